@@ -5,23 +5,19 @@
 The table is generated, and a test compares that README with this command's output.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import fields
-from typing import TYPE_CHECKING, Any
+from functools import partial
+from typing import Any
 
 import numpy as np
 
 from bench.commands.compressors.guarantees import round_trip
 from bench.commands.speed.compressors import builtin_names
 from bench.harness.root import communicator
+from bench.options import Options
 from mpiddl.compression import Compressor, compressors
 from mpiddl.errors import ConfigurationError
-
-if TYPE_CHECKING:
-    from bench.options import Options
-
 
 B = 8  # vector length
 DRAWS = 50  # round trips per input
@@ -89,13 +85,10 @@ def _outlier(compressor: Compressor) -> str:
     return "itself" if error == 0 else _grade(error)
 
 
-def _non_finite(bad: float) -> Callable[[Compressor], str]:
-    def count(compressor: Compressor) -> str:
-        with np.errstate(all="ignore"):
-            out, _ = round_trip(compressor, np.where(IS_SPECIAL, bad, OTHERS))
-        return f"{np.count_nonzero(~np.isfinite(out))} of {B}"
-
-    return count
+def _non_finite(special: float, compressor: Compressor) -> str:
+    with np.errstate(all="ignore"):
+        out, _ = round_trip(compressor, np.where(IS_SPECIAL, special, OTHERS))
+    return f"{np.count_nonzero(~np.isfinite(out))} of {B}"
 
 
 def _refused(compressor: Compressor) -> str:
@@ -114,15 +107,13 @@ def _refused(compressor: Compressor) -> str:
 
 
 COLUMNS: dict[str, Callable[[Compressor], str]] = {
-    "one entry": lambda compressor: classify_error(compressor, np.array([-2.5])),
-    "constant": lambda compressor: classify_error(compressor, np.full(B, 3.0)),
-    "ties": lambda compressor: classify_error(compressor, np.resize([3.0, -3.0], B)),
+    "one entry": partial(classify_error, x=np.array([-2.5])),
+    "constant": partial(classify_error, x=np.full(B, 3.0)),
+    "ties": partial(classify_error, x=np.resize([3.0, -3.0], B)),
     "outlier": _outlier,
-    "tiny": lambda compressor: classify_error(
-        compressor, np.full(B, np.finfo(np.float64).smallest_subnormal)
-    ),
-    "NaN": _non_finite(np.nan),
-    "infinity": _non_finite(np.inf),
+    "tiny": partial(classify_error, x=np.full(B, np.finfo(np.float64).smallest_subnormal)),
+    "NaN": partial(_non_finite, np.nan),
+    "infinity": partial(_non_finite, np.inf),
     "refused": _refused,
 }
 

@@ -7,6 +7,7 @@ from pathlib import Path
 from bench.harness.root import communicator
 from bench.options import Options
 from mpiddl.errors import ConfigurationError
+from mpiddl.problems import problem, problems
 
 WORKERS = 8  # number of workers for which problem constants are shown
 
@@ -24,7 +25,6 @@ def _print() -> None:
     from bench.output.console import open_console
     from bench.output.tables import name_tables
     from bench.perfmodel.cluster import MEASURED, NETWORKS, bundled_clusters
-    from mpiddl.problems import problems
     from mpiddl.recipes import meaning, recipes
     from theory.catalogue import THEOREMS
 
@@ -49,8 +49,6 @@ def _first_line(path: Path) -> str:
 
 def _described(name: str) -> str:
     """Return a problem's summary, dimension and known constants."""
-    from mpiddl.problems import problem, problems
-
     meaning = (problems[name].__doc__ or "").partition("\n")[0]
     try:
         instance = problem(name, WORKERS)

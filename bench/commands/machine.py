@@ -9,6 +9,7 @@ from bench.harness.network import measure_machine
 from bench.harness.root import from_root, require_writable
 from bench.harness.timing_model import ConstantGradient, time_runs, timing_run
 from bench.options import Options
+from bench.output.files import write_text
 from bench.perfmodel.machine import REPETITIONS, LayerTimes, Machine, Reading, reading, time_layers
 from mpiddl.comm.mpi import MPICommunicator
 from mpiddl.layout import Layout
@@ -31,8 +32,6 @@ def machine(options: Options) -> None:
     console.print(_table(model, timings))
     console.print(f"\na gradient takes {timings.gradient} s", markup=False)
     if options.out is not None:
-        from bench.output.files import write_text
-
         rows = zip(timings.backward, model.layout.names, strict=True)
         lines = [f"{one.value:.3e}  # {name}\n" for one, name in rows]
         write_text(options.out, f"# {model.name}, backward pass, seconds\n{''.join(lines)}")
@@ -71,9 +70,7 @@ def _table(model: Problem, timings: LayerTimes) -> object:
     from bench.output.tables import plain_table
 
     table = plain_table("layer", "entries", "forward s", "backward s")
-    rows = zip(
-        model.layout.names, model.layout.sizes, timings.forward, timings.backward, strict=True
-    )
-    for name, size, forward, backward in rows:
+    columns = model.layout.names, model.layout.sizes, timings.forward, timings.backward
+    for name, size, forward, backward in zip(*columns, strict=True):
         table.add_row(Text(name), f"{size:,}", Text(str(forward)), Text(str(backward)))
     return table

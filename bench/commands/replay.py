@@ -5,12 +5,10 @@ rounding if it may come from another CPU type. The simulation gives the time tha
 on a network. A second simulation lets that network determine the order.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from bench.commands.trace import simulate_curve
 from bench.harness.arithmetic import CAUSE, GPU, TOLERANCE, columns_close, fingerprint
@@ -19,15 +17,13 @@ from bench.harness.network import resolve_network
 from bench.harness.recordings import Recording, load_all
 from bench.harness.root import communicator
 from bench.options import Options
+from bench.output.console import open_console
 from bench.output.numbers import significant
 from bench.output.traces import write_trace
 from bench.perfmodel.cluster import Preset
+from mpiddl.comm.simulated import Span
 from mpiddl.compression.draws import device_draws
 from mpiddl.runtime.record import COLUMNS, Curve
-
-if TYPE_CHECKING:
-    from mpiddl.comm.simulated import Span
-
 
 HEADERS = (
     *("\nrun", "\nrounds", "\npushes", "staleness\nmean, max", "\nequal"),
@@ -104,23 +100,20 @@ def replay(options: Options) -> None:
     with communicator() as comm:
         text = options.replay_network
         network = None if text is None else resolve_network(comm, text)
-        first = comm.rank == 0
-    if first and not _replay(options, network):
+    if comm.rank == 0 and not _replay(options, network):
         raise SystemExit(1)
 
 
 def _replay(options: Options, network: Preset | None) -> bool:
     """Replay, print the results and write traces; return whether all replays match."""
-    from bench.output.console import open_console
-
     assert options.out is not None
-    recording = load_all(options.out, options.name)
+    recordings = load_all(options.out, options.name)
     console, replays = open_console(), []
-    for one in recording:
+    for one in recordings:
         replayed = replay_recording(one, network)
         replays.append(replayed)
         if options.trace is not None:
-            path = trace_path(options.trace, one.name, len(recording) > 1)
+            path = trace_path(options.trace, one.name, len(recordings) > 1)
             write_trace(path, replayed.spans, one.run)
             console.print(f"trace of {one.name}: {path}", markup=False)
     console.print(_table(replays))
@@ -131,11 +124,9 @@ def _replay(options: Options, network: Preset | None) -> bool:
         "f: final loss",
         markup=False,
     )
-    for replayed in replays:
-        if replayed.mismatches:
-            console.print(
-                f"{replayed.recording.name} differs: {replayed.mismatches[0]}", markup=False
-            )
+    for each in replays:
+        if each.mismatches:
+            console.print(f"{each.recording.name} differs: {each.mismatches[0]}", markup=False)
     if any(replayed.verdict == "up to rounding" for replayed in replays):
         console.print(f"equal up to rounding: within {TOLERANCE:g}, as expected of {CAUSE}")
     if any(replayed.mismatches and not replayed.recording.bitwise for replayed in replays):

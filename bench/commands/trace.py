@@ -1,20 +1,15 @@
 """The `trace` command: simulate a variant and write a trace file."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 from bench.harness.network import resolve_network
 from bench.harness.root import communicator
+from bench.harness.variants import resolve_free_density
 from bench.options import Options
 from bench.output.traces import write_trace
-from bench.perfmodel.cluster import Preset
+from mpiddl.comm.simulated import Network, Span
 from mpiddl.errors import Diverged
+from mpiddl.problems import problem
 from mpiddl.runtime.record import Curve
 from mpiddl.train import Run, simulate
-
-if TYPE_CHECKING:
-    from mpiddl.comm.simulated import Network, Span
 
 
 def simulate_curve(run: Run, network: Network, spans: list[Span] | None = None) -> Curve:
@@ -30,15 +25,9 @@ def simulate_curve(run: Run, network: Network, spans: list[Span] | None = None) 
 def trace(options: Options) -> None:
     """Simulate a variant and write its trace, on rank 0."""
     with communicator() as comm:
-        first, network = comm.rank == 0, resolve_network(comm, options.network)
-    if first:
-        _trace(options, network)
-
-
-def _trace(options: Options, network: Preset) -> None:
-    from bench.harness.variants import resolve_free_density
-    from mpiddl.problems import problem
-
+        network = resolve_network(comm, options.network)
+    if comm.rank != 0:
+        return
     assert options.out is not None
     (name,), compute = options.problems, options.compute or 0.0
     instance = problem(name, options.workers, options.seed)

@@ -93,12 +93,9 @@ def changes(
 
     for scale, more, less in SCALINGS.values():
         for text, sign in ((more, 1), (less, -1)):
-            at_largest_factor = changed_advice(scale, FACTORS[-1] ** sign)
-            if at_largest_factor is not None:  # otherwise smaller factors have no effect either
+            if at_largest := changed_advice(scale, FACTORS[-1] ** sign):  # else no factor matters
                 tried = ((step, changed_advice(scale, step**sign)) for step in FACTORS[:-1])
-                step, best = next(
-                    ((s, one) for s, one in tried if one), (FACTORS[-1], at_largest_factor)
-                )
+                step, best = next(((s, one) for s, one in tried if one), (FACTORS[-1], at_largest))
                 yield Change(text.format(step), best)
 
 
@@ -112,7 +109,7 @@ def _still_good(rows: list[Ranked], current: Ranked) -> bool:
 
 
 def sensitivity(setting: Setting, goal: Goal | None, current: Ranked) -> tuple[str, float]:
-    """Return the parameter with the largest |d log(time) / d log(parameter)|, and that slope."""
+    """Return the parameter with the largest |d log(time) / d log(parameter)|, and that value."""
     setting, only = coarse(setting), {(current.method.kind, current.method.compressor.text)}
 
     def seconds(altered: Setting) -> float:
@@ -120,11 +117,11 @@ def sensitivity(setting: Setting, goal: Goal | None, current: Ranked) -> tuple[s
         return min(one.seconds for one in rows if _kind(one) == _kind(current))
 
     before = seconds(setting)
-    slopes = {
+    exponents = {
         name: log(seconds(scale(setting, SENSITIVITY_FACTOR)) / before) / log(SENSITIVITY_FACTOR)
         for name, (scale, _, _) in SCALINGS.items()
     }
-    return max(slopes.items(), key=lambda item: abs(item[1]))
+    return max(exponents.items(), key=lambda item: abs(item[1]))
 
 
 def breakeven(setting: Setting, goal: Goal | None, compressed: Ranked) -> float | None:
@@ -135,9 +132,8 @@ def breakeven(setting: Setting, goal: Goal | None, compressed: Ranked) -> float 
     setting, kind = coarse(setting), (compressed.method.kind, compressed.method.compressor.text)
 
     def saves_time(factor: float) -> bool:
-        rows = rank_methods(
-            _scale_bandwidth(setting, factor), goal, {kind, ("allreduce", "identity")}
-        )
+        scaled = _scale_bandwidth(setting, factor)
+        rows = rank_methods(scaled, goal, {kind, ("allreduce", "identity")})
         plain = next(one.seconds for one in rows if one.method.exact)
         seconds = next(one.seconds for one in rows if _kind(one) == _kind(compressed))
         return (1 + MODEL_ERROR) * seconds < plain

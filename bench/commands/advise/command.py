@@ -33,6 +33,7 @@ def advise(options: Options) -> None:
         return
     from bench.commands.advise.accuracy import describe, public_errors
     from bench.commands.advise.table import show  # rank 0 only
+    from bench.output.files import write
 
     goal = None if options.epsilon is None else Goal(options.epsilon, options.noise)
     advice = Advice(setting, goal)
@@ -40,8 +41,6 @@ def advise(options: Options) -> None:
     errors = public_errors()
     console.print(f"\n{describe(errors)}", markup=False)
     if options.out is not None:
-        from bench.output.files import write
-
         write(options.out / "advice.json", advice.as_dict() | {"model_error": errors})
         console.print(f"\nwritten to {options.out}: advice.json", markup=False)
 

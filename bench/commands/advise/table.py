@@ -46,9 +46,8 @@ def show(console: Console, advice: Advice) -> None:
         for part in first:
             console.print(Text.assemble((label.ljust(LABEL_WIDTH), "bold"), part))
             label = ""
-        start = Text.assemble(
-            (label.ljust(LABEL_WIDTH), "bold"), last, ": " if last and variant else ""
-        )
+        colon = ": " if last and variant else ""
+        start = Text.assemble((label.ljust(LABEL_WIDTH), "bold"), last, colon)
         _with_variant(console, start, Text(variant))
     console.print()
     names = [Text(best.method.short_name) for _, _, best in advice.upgrades]

@@ -6,9 +6,7 @@ table.py and files.py print and save the results.
 
 from collections.abc import Mapping
 
-Cell = tuple[str, str]
-
-
+Cell = tuple[str, str]  # synchronization, architecture
 CELLS: Mapping[Cell, Mapping[str, str]] = {
     ("bsp", "allreduce"): {"S-SGD": "bsp / allreduce"},
     ("bsp", "ps"): {

@@ -1,7 +1,5 @@
 """The `cells` command: compare the twelve cells in simulated time."""
 
-from dataclasses import replace
-
 from bench.commands.cells.runs import Cells, Setting
 from bench.harness.header import print_header
 from bench.harness.jobs import validate_jobs
@@ -33,28 +31,25 @@ def cells(options: Options) -> None:
             outcomes = runner.run("cells", runs.finals(choice))
         if console is None:
             return
-        from bench.commands.cells.results import Results  # rank 0 only
+        from bench.commands.cells.files import save  # rank 0 only
+        from bench.commands.cells.results import Results
         from bench.commands.cells.table import show
 
         results = Results(runs, choice, outcomes, network.name)
         show(console, results)
         if options.out is not None:
-            from bench.commands.cells.files import save
-
             names = ", ".join(save(options.out, results.contents()))
             console.print(f"\nwritten to {options.out}: {names}", markup=False)
 
 
 def _setting(options: Options, network: Network) -> Setting:
-    """Return the setting given by the command-line options."""
-    default = Setting(network)
-    problem = (options.problems or (default.problem,))[0]
+    problem = (options.problems or (Setting.problem,))[0]
     grid = options.grid or step_size_grid(cached_problem(problem, options.workers, options.seed))
-    return replace(
-        default,
+    return Setting(
+        network,
         problem=problem,
         workers=options.workers,
-        steps=options.steps or default.steps,
+        steps=options.steps or Setting.steps,
         grid=grid,
         seed=options.seed,
         seeds=options.seeds,

@@ -86,9 +86,8 @@ class Cells:
             steps = [variant.sync.steps(index) for index in range(rounds)]
             last_rounds = ends(compute_times, setting.workers, steps)
         problem = cached_problem(setting.problem, setting.workers, seed)
-        return Run(
-            variant, problem, rounds, -(-rounds // SNAPSHOTS), compute_times, ends=last_rounds
-        )
+        every = -(-rounds // SNAPSHOTS)
+        return Run(variant, problem, rounds, every, compute_times, ends=last_rounds)
 
     def _key(self, algorithm: Algorithm, step_size: float, seed: int) -> Hashable:
         return "cells", self.setting, algorithm, step_size, seed

@@ -33,20 +33,14 @@ def _cells(results: Results) -> Table:
     reached = [result.cost for result in best.values() if result.cost]
     fastest = min((cost.seconds for cost in reached), default=0.0)
     fewest = min((cost.bytes for cost in reached), default=0.0)
-    table = Table(box=None, pad_edge=False, padding=(0, 3, 1, 0))
-    for name in ("", *ARCHITECTURES.values()):
-        table.add_column(name)
+    table = Table("", *ARCHITECTURES.values(), box=None, pad_edge=False, padding=(0, 3, 1, 0))
     for sync, name in SYNCHRONIZATIONS.items():
-        cells = [
-            _shown(best.get((sync, architecture)), fastest, fewest)
-            for architecture in ARCHITECTURES
-        ]
+        cells = (_cell_text(best.get((sync, one)), fastest, fewest) for one in ARCHITECTURES)
         table.add_row(Text(name, style="bold"), *cells)
     return table
 
 
-def _shown(result: Result | None, fastest: float, fewest: float) -> Text:
-    """Return the text of one cell."""
+def _cell_text(result: Result | None, fastest: float, fewest: float) -> Text:
     if result is None:
         return Text("left out", style="dim")
     text, cost = Text(result.algorithm.name), result.cost
@@ -63,9 +57,7 @@ def _shown(result: Result | None, fastest: float, fewest: float) -> Text:
 def _algorithms(results: Results) -> Table:
     """Return a row per algorithm, ordered by cell, with its step size and final f - f*."""
     best = {id(result) for result in results.best.values()}
-    table = Table(box=None, pad_edge=False, padding=(0, 3, 0, 0))
-    for name in ("", "algorithm", "variant"):
-        table.add_column(name)
+    table = Table("", "algorithm", "variant", box=None, pad_edge=False, padding=(0, 3, 0, 0))
     for name in ("time", "bytes", "f - f*"):
         table.add_column(name, justify="right")
     for result in results.all:

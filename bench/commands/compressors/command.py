@@ -27,18 +27,14 @@ def compressors(options: Options) -> None:
             runner.run("losses", runs.finals(chosen))
             if console is None:
                 return
-            from bench.commands.compressors.output import results  # rank 0 only
+            from bench.commands.compressors.output import results, save, show  # rank 0 only
 
             progress.stage("compressors", len(specs))
             rows = []
             for row in results(specs, runs.curves(runner.outcomes, chosen), quick):
                 rows.append(row)
                 progress.advance(1)
-        from bench.commands.compressors.output import show
-
         show(console, rows)
         if options.out is not None:
-            from bench.commands.compressors.output import save
-
             names = ", ".join(save(options.out, rows))
             console.print(f"\nwritten to {options.out}: {names}", markup=False)

@@ -157,7 +157,6 @@ def _panels(rows: Sequence[Result]) -> Iterator[tuple[str, Markup, list[Stroke]]
 
 
 BANDWIDTH = 10.0  # Gbit/s that the recommendation assumes
-NEVER = "never"
 LEGENDS = (
     """
 constant: omega (unbiased) or delta (contraction) of one rank's message, for 100 entries
@@ -182,13 +181,10 @@ def show(console: Console, rows: Sequence[Result]) -> None:
         *("encode", "decode"),
     )
     for row in rows:
-        table.add_row(
-            Text(row.text),
-            row.kind,
-            *(short(value) for value in (row.constant_stated, row.constant_measured)),
-            *(short(value) for value in (row.bits_stated, row.bits_measured, row.entropy_bits)),
-            *(short(value) for value in (row.encode_copies, row.decode_copies)),
-        )
+        constants = row.constant_stated, row.constant_measured
+        bits = row.bits_stated, row.bits_measured, row.entropy_bits
+        times = row.encode_copies, row.decode_copies
+        table.add_row(Text(row.text), row.kind, *map(short, (*constants, *bits, *times)))
     console.print()
     console.print(table)
     console.print(LEGENDS[0])
@@ -197,16 +193,12 @@ def show(console: Console, rows: Sequence[Result]) -> None:
     )
     best = {name: min(_loss(row, name) for row in rows) for name in DEFAULT_PROBLEMS}
     for row in rows:
-        losses = (_loss(row, name) for name in DEFAULT_PROBLEMS)
         second.add_row(
             Text(row.text),
             "summed" if row.cost.summable else "sharded" if 32 in row.cost.sharded else "gathered",
             short(row.cost.ratio(32)),
-            *(_breakeven(row, n) for n in RANKS),
-            *(
-                "-" if loss == float("inf") else f"{'* ' if loss == best[name] else ''}{loss:.2e}"
-                for name, loss in zip(DEFAULT_PROBLEMS, losses, strict=True)
-            ),
+            *("never" if gbps is None else short(gbps) for gbps in map(row.cost.breakeven, RANKS)),
+            *(_loss_cell(_loss(row, name), best[name]) for name in DEFAULT_PROBLEMS),
         )
     console.print(second)
     console.print(LEGENDS[1])
@@ -214,9 +206,8 @@ def show(console: Console, rows: Sequence[Result]) -> None:
         console.print(line, markup=False)
 
 
-def _breakeven(row: Result, n: int) -> str:
-    gbps = row.cost.breakeven(n)
-    return NEVER if gbps is None else short(gbps)
+def _loss_cell(loss: float, best: float) -> str:
+    return "-" if loss == float("inf") else f"{'* ' if loss == best else ''}{loss:.2e}"
 
 
 def _loss(row: Result, problem: str) -> float:

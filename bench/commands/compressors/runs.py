@@ -108,9 +108,8 @@ class Runs:
             curves = [self._within(finished, problem, outcome) for outcome in outcomes]
             length = min(len(loss) for _, loss in curves)
             loss = np.mean([loss[:length] for _, loss in curves], axis=0)
-            result[problem, text] = TrainingCurve(
-                variant, tuple(curves[0][0][:length]), tuple(loss.tolist())
-            )
+            sent = curves[0][0][:length]
+            result[problem, text] = TrainingCurve(variant, tuple(sent), tuple(loss.tolist()))
         return result
 
     def _within(

@@ -9,6 +9,7 @@ from dataclasses import replace
 from bench.commands.doctor.checks import Finding, findings
 from bench.commands.doctor.probe import Rank, all_ranks, in_child, this_process
 from bench.options import Options
+from bench.output.console import open_console
 from bench.output.numbers import count
 from mpiddl import launcher
 from mpiddl.errors import ConfigurationError
@@ -68,17 +69,13 @@ def _trial(library: str) -> tuple[Finding, list[Rank]]:
         started = Finding("launcher", "warning", "the library's mpirun is not on the PATH", remedy)
     if isinstance(ranks, str):
         return _failure(mpirun or "none", ranks)
-    first = ranks[0]
-    return started, [
-        replace(this_process(), shm_error=first.shm_error, cuda_aware=first.cuda_aware)
-    ]
+    local = replace(this_process(), shm_error=ranks[0].shm_error, cuda_aware=ranks[0].cuda_aware)
+    return started, [local]
 
 
 def _show(found: Sequence[Finding]) -> None:
     from rich.table import Column, Table
     from rich.text import Text
-
-    from bench.output.console import open_console
 
     columns = Column(no_wrap=True), Column(no_wrap=True), Column(overflow="fold")
     table = Table.grid(*columns, padding=(0, 2))

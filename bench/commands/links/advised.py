@@ -6,10 +6,8 @@ against the best methods of other kinds that need no extra machines. Any faster 
 A kind is a synchronization mode on an architecture, with or without compression.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
+from functools import partial
 
 import numpy as np
 
@@ -23,11 +21,8 @@ from bench.perfmodel.cluster import Cluster
 from bench.perfmodel.machine import Machine
 from bench.perfmodel.methods import Setting, candidate_compressors
 from bench.perfmodel.workload import Layer, Workload
+from mpiddl.comm.mpi import MPICommunicator
 from mpiddl.stragglers import Constant
-
-if TYPE_CHECKING:
-    from mpiddl.comm.mpi import MPICommunicator
-
 
 LIMIT = 1.05  # on the step time, relative to the fastest method
 # Compute times; an all-reduce of the model takes SECONDS.
@@ -39,18 +34,17 @@ def time_advice(
     group: MPICommunicator, placement: Placement, machine: Machine
 ) -> Iterator[Measurement]:
     """Yield, on rank 0, the recommended method's step time relative to the fastest; collective."""
-    width = layer_width(group.size, machine)  # the width of a square layer
+    width = layer_width(group.size, machine)
     layers = [Layer(f"layer {number}", (width, width), 1.0) for number in range(LAYERS)]
     for seconds in GRADIENT_SECONDS:
         workload = Workload("constant_gradient", 1, seconds, layers)
-        variants = from_root(group, lambda: _candidates(workload, group.size, machine))  # noqa: B023
+        variants = from_root(group, partial(_candidates, workload, group.size, machine))
         model = ConstantGradient(group.size, workload.layout)
-        # seconds per step and seconds waited, (repetitions, methods, 2); None except on rank 0
         runs = [timing_run(model, variant, seconds) for variant in variants]
         timings = time_runs(group, runs, REPETITIONS)
         if timings is None:
             continue
-        steps = timings[:, :, 0]
+        steps = timings[:, :, 0]  # seconds per step, (repetitions, methods)
         best = int(np.median(steps, axis=0).argmin())
         what = f"advised: {variants[0].rpartition(' / ')[0]}"
         if best:

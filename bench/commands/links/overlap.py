@@ -8,10 +8,7 @@ schedule hides in the simulator, on the measured network. In addition, `planned`
 than `whole`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
 
 import numpy as np
 
@@ -20,12 +17,9 @@ from bench.commands.machine import schedule_arguments, with_loop_overhead
 from bench.commands.speed.measure import Measurement, summarize
 from bench.harness.timing_model import ConstantGradient, time_runs, timing_run
 from bench.perfmodel.machine import Machine
+from mpiddl.comm.mpi import MPICommunicator
 from mpiddl.layout import Layout
 from mpiddl.train import simulate
-
-if TYPE_CHECKING:
-    from mpiddl.comm.mpi import MPICommunicator
-
 
 SECONDS, LAYERS, REPETITIONS = 0.12, 8, 3
 BASELINE, UNIT = "whole", "x achievable"

@@ -33,6 +33,7 @@ from bench.harness.variants import (
 )
 from bench.options import Options
 from bench.output.console import Progress
+from bench.output.files import new_folder
 from bench.perfmodel.cluster import Preset
 from bench.perfmodel.machine import gradient_seconds
 from mpiddl.errors import ConfigurationError
@@ -94,15 +95,11 @@ def _with_folder(comm: MPICommunicator, options: Options, console: Any) -> Optio
     """Return the options with a new folder under out/, unless they name one; collective."""
 
     def create() -> Path | None:
-        from bench.output.files import new_folder
-
         try:
             return new_folder(Path("out"))
         except OSError as error:
-            reason = f"out/ cannot be written ({error.strerror})"
-            console.print(
-                f"notice: {reason}; results are not saved without --out DIR", markup=False
-            )
+            notice = f"notice: out/ cannot be written ({error.strerror}); results are not saved"
+            console.print(f"{notice} without --out DIR", markup=False)
             return None
 
     if options.out is not None or not options.save:
@@ -130,7 +127,8 @@ def _curves(
         train_rows(runner, rows, results)
         runner.seconds["rows"] = perf_counter() - began
         if not options.entries:
-            measure_laws(runner, (table for table, _ in rows), results)
+            for table in dict.fromkeys(table for table, _ in rows if table.linear):
+                measure_laws(runner, table, results)
             runner.seconds["laws"] = perf_counter() - began - runner.seconds["rows"]
         runner.run("claims", claim_jobs)
     schedules, memory = timelines(comm, network.network) if options.out else [], _memory(comm)

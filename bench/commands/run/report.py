@@ -9,6 +9,7 @@ from typing import Any
 from rich.console import Console
 
 from bench.claims import Budget, verdicts
+from bench.commands.cells.files import save as save_cells
 from bench.commands.cells.results import Results
 from bench.commands.cells.runs import Cells, Choice
 from bench.commands.cells.table import show
@@ -17,11 +18,14 @@ from bench.commands.run.rows import TunedRow, build_rows
 from bench.commands.run.saved import contents
 from bench.commands.run.tables import variants_table, verdicts_table
 from bench.harness.jobs import Outcomes
-from bench.harness.judge import Decision, Verdict
+from bench.harness.judge import Decision
 from bench.harness.sweep import StepSizes, TunedTable
 from bench.harness.timelines.bars import Timeline
 from bench.harness.variants import SEEDS, Entry
+from bench.html import NAME, write_report
+from bench.html.checks import unfinished_page
 from bench.options import Options
+from bench.output.files import write, write_text
 from bench.output.schema import with_stored_keys
 from bench.perfmodel.cluster import Preset
 
@@ -49,9 +53,7 @@ class Report:
             for table, choice in zip(full_run.tables, full_run.choices, strict=True)
         }
         self.cells = full_run.cells and Results(*full_run.cells, full_run.outcomes, network.name)
-        self.verdicts: list[Verdict] = list(
-            verdicts(options.claim_names, full_run.outcomes, full_run.budget)
-        )
+        self.verdicts = list(verdicts(options.claim_names, full_run.outcomes, full_run.budget))
 
     @cached_property
     def rows(self) -> list[TunedRow]:
@@ -147,11 +149,6 @@ class Report:
         """Write all files, if the command line names a folder."""
         if self.options.out is None:
             return
-        from bench.commands.cells.files import save as save_cells
-        from bench.html import NAME, write_report
-        from bench.html.checks import unfinished_page
-        from bench.output.files import write, write_text
-
         full_run, out = self.full_run, self.options.out
         (out / "replays").mkdir(exist_ok=True)
         for old in (out / "replays").glob("*.json"):

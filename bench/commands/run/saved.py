@@ -56,7 +56,8 @@ def contents(
     for table, row in all_rows:
         # The first seed ran under MPI, and its result depends on timing.
         if row.first.mpi_curve is not None and timing_dependent(row.first.job.run):
-            yield f"replays/{replay_name(row.entry, table.name)}", _replay(table, row, network)
+            replay = replay_record(row.first, network, table.settings.compute)
+            yield f"replays/{replay_name(row.entry, table.name)}", replay
 
 
 def replay_name(entry: Entry, problem: str) -> str:
@@ -80,12 +81,9 @@ def _problem(table: TunedTable, rows: Sequence[TunedRow]) -> dict[str, Any]:
 
 def _curves(table: TunedTable, row: TunedRow, finished: Outcomes) -> Iterator[dict[str, Any]]:
     """Yield all runs of one variant: every step size, further seeds, and the one under MPI."""
-    trials = [
-        finished[table.key(row.entry, step_size, table.settings.seed)]
-        for step_size in row.entry.step_sizes(table.grid)
-    ]
-    trials.extend(row.outcomes[1:])
-    for outcome in trials:
+    step_sizes = row.entry.step_sizes(table.grid)
+    trials = [finished[table.key(row.entry, one, table.settings.seed)] for one in step_sizes]
+    for outcome in (*trials, *row.outcomes[1:]):
         yield curve_record(row, outcome, outcome.curve, "simulator")
         if outcome.mpi_curve is not None:
             yield curve_record(row, outcome, outcome.mpi_curve, "mpi")
@@ -113,10 +111,8 @@ def curve_record(row: TunedRow, outcome: Outcome, curve: Curve, backend: str) ->
     return with_stored_keys(vars(record))  # asdict would copy every number
 
 
-def _replay(table: TunedTable, row: TunedRow, network: Preset) -> dict[str, Any]:
-    event_log, curve = row.first.event_log, row.first.mpi_curve
-    assert event_log is not None
+def replay_record(outcome: Outcome, network: Preset, seconds: float) -> dict[str, Any]:
+    """Return the recording of an asynchronous MPI run whose gradients take `seconds`."""
+    run, curve, event_log = outcome.job.run, outcome.mpi_curve, outcome.event_log
     assert curve is not None
-    return recordings.to_json(
-        row.first.job.run, curve, event_log, network, table.settings.compute, row.first.arithmetic
-    )
+    return recordings.to_json(run, curve, event_log, network, seconds, outcome.arithmetic)

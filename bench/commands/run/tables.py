@@ -4,21 +4,16 @@ The best row is bold and starred, and outcomes are coloured. Colour is always ac
 so piped output loses nothing. Each row is followed by its variant string, for use with --variant.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from math import isfinite, isnan
-from typing import TYPE_CHECKING
 
 from rich.console import Group
-from rich.table import Table
+from rich.table import Column, Table
 from rich.text import Text
 
+from bench.commands.run.rows import TunedRow
 from bench.harness.judge import Decision, Verdict, format_prediction
 from bench.output.numbers import number, short
-
-if TYPE_CHECKING:
-    from bench.commands.run.rows import TunedRow  # imports the cost formulas, which is slow
 
 STYLES = {Decision.HOLDS: "green", Decision.FAILS: "bold red", Decision.UNDECIDED: "yellow"}
 WIDE = 92  # terminal width from which columns are two spaces apart
@@ -103,9 +98,7 @@ def _gap(row: TunedRow) -> str:
 
 def verdicts_table(verdicts: Sequence[Verdict]) -> Table:
     """Return a table of claims: outcome, statement, predicted and measured value, and method."""
-    table = Table.grid(padding=(0, 2, 0, 0))
-    table.add_column(no_wrap=True)
-    table.add_column()
+    table = Table.grid(Column(no_wrap=True), Column(), padding=(0, 2, 0, 0))
     for verdict in verdicts:
         interval = f" [{number(verdict.low)}, {number(verdict.high)}]"
         if isnan(verdict.low) or verdict.low == verdict.high:

@@ -14,11 +14,9 @@ def survey(options: Options) -> None:
         console, _ = print_header(comm)
     if console is None:
         return
-    from bench.commands.survey.show import show  # rank 0 only
+    from bench.commands.survey import files, show  # rank 0 only
 
     results = Results(table)
-    show(console, results)
+    show.show(console, results)
     if options.out is not None:
-        from bench.commands.survey.files import save
-
-        console.print(f"written to {options.out}: {', '.join(save(options.out, results))}")
+        console.print(f"written to {options.out}: {', '.join(files.save(options.out, results))}")

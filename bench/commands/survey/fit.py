@@ -38,9 +38,9 @@ def robust_least_squares(residuals: Callable[[Array], Array], x: Array) -> tuple
         return np.atleast_2d(approx_fprime(point, residuals, STEP))
 
     result = least_squares(residuals, x, jacobian, loss="soft_l1", ftol=TOLERANCE)
-    slopes = jacobian(result.x)  # result.jac is rescaled by the loss
+    j = jacobian(result.x)  # result.jac is rescaled by the loss
     weights = 1 / np.hypot(1, result.fun)
-    return result.x, np.sqrt(np.diag(np.linalg.inv(slopes.T * weights @ slopes)))
+    return result.x, np.sqrt(np.diag(np.linalg.inv(j.T * weights @ j)))
 
 
 MODELS = {"ResNet-50": "resnet50", "BERT-Base": "bert_base", "BERT-Large": "bert_large"}

@@ -1,10 +1,7 @@
 """Step-time models of the survey's seven methods on its cluster.
 
-The survey is Shi et al., "A Quantitative Survey of Communication Optimizations in Distributed Deep
-Learning", arXiv:2005.13247.
-
 A2A stands for all-reduce, PS for parameter server, WFBP for wait-free backpropagation, and MG for
-merged gradients.
+merged gradients. `bench.commands.survey` cites the survey.
 
 | method            | schedule                                                  | architecture    |
 |-------------------|-----------------------------------------------------------|-----------------|

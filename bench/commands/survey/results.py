@@ -199,9 +199,7 @@ def findings(fit: Fit) -> Iterator[Finding]:
     """Yield the survey's two main conclusions, checked against the predictions."""
     keys = product(MODELS, NETWORKS, METHODS)
     efficiency = {key: fit.seconds(*key, 1) / fit.seconds(*key, MAX_GPUS) for key in keys}
-    best = {
-        model: max(efficiency[model, INFINIBAND, method] for method in METHODS) for model in MODELS
-    }
+    best = {one: max(efficiency[one, INFINIBAND, method] for method in METHODS) for one in MODELS}
     intensities = {model: intensity(fit, model) for model in MODELS}
     yield Finding(
         "low-intensity models do not scale, even with the best lossless method on InfiniBand",
@@ -216,7 +214,7 @@ def findings(fit: Fit) -> Iterator[Finding]:
     server_methods = [method for method in METHODS if method.endswith("-PS")]
     ring_methods = [method for method in METHODS if method not in server_methods]
     architecture_gain, schedule_gain = 1.0, 1.0
-    for setting in {(model, network) for model, network, _ in efficiency}:
+    for setting in product(MODELS, NETWORKS):
         for method in server_methods:
             counterpart = method.replace("-PS", "-A2A")
             ratio = efficiency[*setting, method] / efficiency[*setting, counterpart]
@@ -263,7 +261,6 @@ def figures(fit: Fit) -> Iterator[Figure]:
 
 
 def _with_nvlink(cluster: ClusterCosts) -> ClusterCosts:
-    """Return `cluster` with 8 NVLink-connected GPUs per host."""
     return replace(cluster, gpus=8, bus=0.0)
 
 

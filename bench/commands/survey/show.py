@@ -1,21 +1,16 @@
 """Console output of `survey`: predictions, errors and fitted parameters."""
 
-from __future__ import annotations
+from collections.abc import Iterator
+from itertools import product
 
-from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING
-
+from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
 from bench.commands.survey.fit import MODELS, NETWORKS, PARAMETERS
 from bench.commands.survey.methods import METHODS
-from bench.commands.survey.results import GPUS, Results, Score, figures, findings
+from bench.commands.survey.results import GPUS, Results, figures, findings
 from bench.output.tables import plain_table
-
-if TYPE_CHECKING:
-    from rich.console import Console
-
 
 UNITS = {"us": 1e6, "ms": 1e3, "GB/s": 1e-9, "": 1.0}
 
@@ -33,10 +28,8 @@ def _parts(results: Results) -> Iterator[Table | Text]:
         f"fitted to {len(results.fitted)} results of 1, 4 and 8 GPUs; the rest is extrapolated",
     )
     yield _rates(results)
-    mislabelled = ", ".join(
-        sorted(f"{model} {method}" for model, method in results.fit.mislabelled)
-    )
-    yield Text(f"these 100GbE results appear to have been measured on 10GbE:\n{mislabelled}", "dim")
+    pairs = ", ".join(sorted(map(" ".join, results.fit.mislabelled)))
+    yield Text(f"these 100GbE results appear to have been measured on 10GbE:\n{pairs}", "dim")
     yield _scores(results)
     yield Text(
         "best: settings where the method predicted to be fastest is within 3% of the fastest\n"
@@ -48,25 +41,23 @@ def _parts(results: Results) -> Iterator[Table | Text]:
     yield _figures(results)
 
 
-def _percent(fraction: float | None) -> str:
-    return "" if fraction is None else f"{100 * fraction:.{0 if fraction >= 0.0995 else 1}f}"
+def _percent(fraction: float) -> str:
+    return f"{100 * fraction:.{0 if fraction >= 0.0995 else 1}f}"
 
 
 def _rates(results: Results) -> Table:
     headers = (method.replace("ByteScheduler", "ByteS.").replace("-", "\n") for method in METHODS)
     table = plain_table("model", "\nnetwork", "\nGPUs", *headers, narrow=True)
-    for model in MODELS:
-        for network in NETWORKS:
-            for gpus in GPUS:
-                cells = []
-                for method in METHODS:
-                    key = (model, network, method, gpus)
-                    linear_rate = results.fitted[model, network, method, 1].rate * gpus
-                    row = results.measured.get(key)
-                    measured = "" if row is None else f"/{_percent(row.rate / linear_rate)}"
-                    cells.append(_percent(results.fit.rate(key) / linear_rate) + measured)
-                names = (model, network.partition("-")[0]) if gpus == GPUS[0] else ("", "")
-                table.add_row(*names, str(gpus), *cells)
+    for model, network, gpus in product(MODELS, NETWORKS, GPUS):
+        cells = []
+        for method in METHODS:
+            key = (model, network, method, gpus)
+            linear_rate = results.fitted[model, network, method, 1].rate * gpus
+            row = results.measured.get(key)
+            measured = "" if row is None else f"/{_percent(row.rate / linear_rate)}"
+            cells.append(_percent(results.fit.rate(key) / linear_rate) + measured)
+        names = (model, network.partition("-")[0]) if gpus == GPUS[0] else ("", "")
+        table.add_row(*names, str(gpus), *cells)
     return table
 
 
@@ -77,14 +68,9 @@ def _scores(results: Results) -> Table:
         *("median", "mean", "p90", "max", "best", "order"),
     )
     for name, one in results.scores.items():
-        table.add_row(name, *_cells(one))
+        errors = (f"{100 * error:.1f}" for error in (one.median, one.mean, one.p90, one.max_error))
+        table.add_row(name, *errors, f"{one.correct}/{one.settings}", f"{one.rank_correlation:.2f}")
     return table
-
-
-def _cells(score: Score) -> Sequence[str]:
-    errors = (score.median, score.mean, score.p90, score.max_error)
-    correct = f"{score.correct}/{score.settings}"
-    return [*(f"{100 * error:.1f}" for error in errors), correct, f"{score.rank_correlation:.2f}"]
 
 
 def _parameters(results: Results) -> Table:

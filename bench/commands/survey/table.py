@@ -112,9 +112,8 @@ def _names(table: tables.Table, column: int, kind: str, known: Collection[str] |
     spelling = {folded(name): name for name in known}
     for line, name in zip(table.lines, names, strict=True):
         if folded(name) not in spelling:
-            raise file_error(
-                table.path, line, unknown(kind, name, known), "Correct or remove the row"
-            )
+            cause = unknown(kind, name, known)
+            raise file_error(table.path, line, cause, "Correct or remove the row")
     return [spelling[folded(name)] for name in names]
 
 
@@ -133,14 +132,9 @@ def find_mislabelled(rows: Mapping[Key, Throughput], slow: str, fast: str) -> se
     for (model, network, method, gpus), row in rows.items():
         on_slow = rows.get((model, slow, method, gpus))
         single_gpu = rows.get((model, slow, method, 1))
-        if (
-            network == fast
-            and method.endswith("-PS")
-            and gpus == BASELINE_GPUS
-            and on_slow
-            and single_gpu
-        ):
-            waits = row.seconds > 1.1 * single_gpu.seconds
-            if waits and abs(row.seconds / on_slow.seconds - 1) < SAME_NETWORK:
-                pairs.add((model, method))
+        if (network, gpus) != (fast, BASELINE_GPUS) or not (on_slow and single_gpu):
+            continue
+        waits = method.endswith("-PS") and row.seconds > 1.1 * single_gpu.seconds
+        if waits and abs(row.seconds / on_slow.seconds - 1) < SAME_NETWORK:
+            pairs.add((model, method))
     return pairs

@@ -107,9 +107,7 @@ def sweep(options: SweepOptions) -> None:
         with Progress(console) as progress:
             runner = _ResumableRunner(comm, store, progress, options.time_limit or inf)
             if finished := runner.complete("step sizes", search.trials()):
-                choose = partial(
-                    search.choose, runner.outcomes, lambda _, outcome: final_gap(outcome)
-                )
+                choose = partial(search.choose, runner.outcomes, lambda _, run: final_gap(run))
                 choice = from_root(comm, choose)
                 finished = runner.complete("seeds", search.finals(choice))
     if console is None:

@@ -43,9 +43,8 @@ def show(console: Console, summary: SweepRecord) -> None:
         table = plain_table(*HEAD)
         for row in rows:
             table.add_row(*map(Text, _cells(row)))
-        console.print(
-            Text(f"\n{title}; target accuracy {percent(rows[0].target, 1)}", "bold"), table
-        )
+        heading = f"\n{title}; target accuracy {percent(rows[0].target, 1)}"
+        console.print(Text(heading, "bold"), table)
     network, longest = summary.network, max(row.epochs for row in summary.rows)
     legend = (
         f"\n{count(summary.epochs, 'epoch')} (up to {longest:.3g} in whole rounds), "

@@ -21,7 +21,9 @@ from typing import TYPE_CHECKING, Any
 from bench.commands.verify.execution import LoggedProgress, Plan, TrialRunner
 from bench.commands.verify.runs import arrays, build
 from bench.commands.verify.spec import Spec
+from bench.harness.header import print_header
 from bench.harness.jobs import Job, Outcomes, timing_dependent, validate_jobs
+from bench.harness.root import communicator, from_root, require_writable
 from bench.options import Options
 from mpiddl.errors import ConfigurationError
 
@@ -38,14 +40,9 @@ def verify(options: Options) -> None:
 
     Invalid input raises on all ranks before the first run. Rank 0 exits with 1 if a check fails.
     """
-    # These imports initialize MPI, which importing a submodule of this package must not do.
-    from bench.harness.header import print_header
-    from bench.harness.root import from_root, require_writable
-    from mpiddl.comm.mpi import MPICommunicator
-
     path, code = options.theory, 0
     assert path is not None
-    with MPICommunicator() as comm:
+    with communicator() as comm:
         require_writable(comm, options.out)
         theory: list[dict[str, Any]] = []  # filled on rank 0 only
         from_root(comm, lambda: theory.extend(_read(path)))

@@ -55,11 +55,10 @@ class DoubledResidual(ErrorFeedback):
 
     def open(self, like: Array, key: Key, start: Array | None = None) -> ErrorFeedbackState:
         """Return a channel state that adds its residual to every input an extra time."""
-        state: Any = super().open(like, key, start)
+        state = super().open(like, key, start)
         send = state.send
-        state.send = lambda v: send(v + state.residual)
-        opened: ErrorFeedbackState = state
-        return opened
+        state.send = lambda v: send(v + state.residual)  # type: ignore[method-assign]
+        return state
 
 
 @dataclass(frozen=True)
@@ -94,9 +93,9 @@ def channel(spec: Spec, d: int) -> Channel:
         if not isclose(correct_step, spec.reference_step):
             return WrongStepDiana(compressor, spec.reference_step)
         return Difference(compressor) if correct_step == 1 else Diana(compressor)
-    channels: dict[int, Any] = {0: Direct, 1: ErrorFeedback, 2: DoubledResidual}
-    opened: Channel = channels[spec.feedback if sends_updates(spec) else 0](compressor)
-    return opened
+    if not sends_updates(spec):
+        return Direct(compressor)
+    return {1: ErrorFeedback, 2: DoubledResidual}[spec.feedback](compressor)
 
 
 def sends_updates(spec: Spec) -> bool:

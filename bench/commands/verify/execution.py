@@ -68,14 +68,12 @@ class TrialRunner(JobRunner):
 
     def run(self, title: str, jobs: Sequence[Job]) -> Outcomes:
         """Run `jobs`; return their outcomes on rank 0; collective."""
-        mpi_results, arrival_orders = self._under_mpi(
-            f"{title}, under MPI", [job for job in jobs if job.mpi]
-        )
+        mpi_jobs = [job for job in jobs if job.mpi]
+        mpi_results, arrival_orders = self._under_mpi(f"{title}, under MPI", mpi_jobs)
         ordered = []
         for job in jobs:
-            run = replace(
-                job.run, replay_order=arrival_orders.get(job.key, job.run.replay_order), compute=0.0
-            )
+            order = arrival_orders.get(job.key, job.run.replay_order)
+            run = replace(job.run, replay_order=order, compute=0.0)
             ordered.append(replace(job, run=with_cached_decoding(run)))
         simulations = self._simulate(f"{title}, simulated", ordered)
         return {
@@ -89,10 +87,8 @@ class TrialRunner(JobRunner):
         comm, results = self.comm, []
         stride = max(1, int(min(comm.allgather(comm.ranks_per_core))) - 1)
         ranks = range(0, comm.size, stride)
-        my_jobs = (
-            assign_to_ranks(jobs, len(ranks))[ranks.index(comm.rank)] if comm.rank in ranks else []
-        )
-        for index in sorted(my_jobs):
+        assigned = dict(zip(ranks, assign_to_ranks(jobs, len(ranks)), strict=True))
+        for index in sorted(assigned.get(comm.rank, ())):
             results.append((jobs[index].key, simulate_job(jobs[index])))
             self.progress.advance(len(ranks))
         return {key: one for part in self._gather(title, results) or () for key, one in part}
@@ -110,9 +106,8 @@ class TrialRunner(JobRunner):
             lengths[shortest] += _seconds(job)
         views = [_view(comm, index) for index in range(len(queues))]
         engine, done = Engine(comm), []
-        stretch = max(
-            1.0, sum(callable(queue[0].run.compute) for queue in queues) / RUNS_PER_COMPUTE_TIME
-        )
+        timed_queues = sum(callable(queue[0].run.compute) for queue in queues)
+        stretch = max(1.0, timed_queues / RUNS_PER_COMPUTE_TIME)
 
         def work(queue: list[Job], view: MPICommunicator) -> Task[None]:
             for job in queue:

@@ -121,9 +121,8 @@ def arrays(spec: Spec, outcomes: Sequence[Outcome]) -> Trajectory:
         return _compressed(spec, outcomes, y, g, v)
     if spec.mom:
         v[:, 1:] += spec.mom / (1 - spec.mom) * np.diff(v, axis=1)
-    return Trajectory(
-        y[:, first:last], g[:, first:last], v[:, first + spec.delay :][:, : spec.T + 1]
-    )
+    v = v[:, first + spec.delay :][:, : spec.T + 1]
+    return Trajectory(y[:, first:last], g[:, first:last], v)
 
 
 def _compressed(
@@ -139,9 +138,8 @@ def _compressed(
         return Trajectory(y, g, v - e.mean(axis=2), e, inputs=inputs)
     decoded = stack_traces(outcomes, "decompressed")
     if spec.H == 1:
-        return Trajectory(
-            y, g, v, decompressed=decoded, inputs=components.innovations(spec, g, decoded)
-        )
+        inputs = components.innovations(spec, g, decoded)
+        return Trajectory(y, g, v, decompressed=decoded, inputs=inputs)
     compression_error[:, last] = decoded / spec.gam - inputs[:, last]
     return Trajectory(y, g, v, decompressed=g + compression_error, inputs=inputs)
 

@@ -15,6 +15,7 @@ from typing import Any
 
 import numpy as np
 
+from bench.claims import logged
 from bench.commands.verify import components
 from bench.commands.verify.spec import Spec
 from bench.harness.jobs import Outcome, stack_traces
@@ -22,7 +23,6 @@ from bench.harness.wrappers import ScaledGradient
 from mpiddl.architecture.parameter_server import ParameterServer
 from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
-from mpiddl.event_log import FIELDS
 from mpiddl.optim import Optimizers
 from mpiddl.optim.sgd import SGD
 from mpiddl.problems import Problem
@@ -49,11 +49,10 @@ def build(spec: Spec, problem: Problem, staleness: float, seed: int) -> Run:
     sync = SSP(int(staleness)) if isfinite(staleness) else ASP()
     durations, rounds = SPEED_MODELS[spec.speeds](spec.n, seed), spec.T // spec.n
     optimizer = SGD(spec.n * spec.gam)
-    optimizers = (
-        Optimizers(optimizer, SGD(1))
-        if components.sends_updates(spec)
-        else Optimizers(None, optimizer)
-    )
+    if components.sends_updates(spec):
+        optimizers = Optimizers(optimizer, SGD(1))
+    else:
+        optimizers = Optimizers(None, optimizer)
     channel = components.channel(spec, problem.layout.size)
     variant = Variant(sync, ParameterServer(servers=1), channel, Whole(), optimizers)
     return Run(
@@ -77,9 +76,8 @@ def trajectories(outcomes: Sequence[Outcome]) -> tuple[Array, ...]:
 
 
 def _in_order(run: Outcome) -> tuple[Array, ...]:
-    assert run.event_log is not None
     *workers, server = run.traces
-    worker, clock, delay = (run.event_log[:, FIELDS.index(x)] for x in ("worker", "clock", "delay"))
+    worker, clock, delay = (logged(run, column) for column in ("worker", "clock", "delay"))
     y, g = (np.stack([getattr(trace, name) for trace in workers]) for name in ("y", "g"))
     decoded = np.stack(
         [trace.g if trace.decompressed is None else trace.decompressed for trace in workers]
@@ -146,8 +144,7 @@ def view_trajectories(spec: Spec, outcomes: Sequence[Outcome]) -> tuple[Array, A
 
 def _visible_updates(spec: Spec, run: Outcome) -> Array:
     """Return how many updates of each worker every view includes, (T, n)."""
-    assert run.event_log is not None
-    worker, clock, delay = (run.event_log[:, FIELDS.index(x)] for x in ("worker", "clock", "delay"))
+    worker, clock, delay = (logged(run, column) for column in ("worker", "clock", "delay"))
     pushed = np.cumsum(np.eye(spec.n, dtype=np.int64)[worker], axis=0)
     before = np.vstack((np.zeros((1, spec.n), dtype=np.int64), pushed))
     seen = np.empty_like(pushed)

@@ -60,9 +60,7 @@ def reasons(checks: Mapping[str, Check]) -> str:
             if check.status is status:
                 names.setdefault(check.detail, []).append(CHECK_LABELS.get(name, name))
         if names:
-            return "; ".join(
-                f"{', '.join(check_names)}: {detail}" for detail, check_names in names.items()
-            )
+            return "; ".join(f"{', '.join(labels)}: {detail}" for detail, labels in names.items())
     return ""
 
 

@@ -7,13 +7,13 @@ and plans the next.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from bench.commands.run.curves.law_runs import LawRun, execute
+from bench.commands.run.curves.law_runs import execute
 from bench.commands.run.curves.study import Plan, Study, study
 from bench.commands.run.curves.tables import Table, default_entries, default_steps, problem_options
 from bench.harness.device import require_device
@@ -70,36 +70,31 @@ def select_rows(
 
     An unreadable file, or a requested variant that cannot run, raises on all ranks.
     """
-    seconds = GRADIENT_SECONDS if options.compute is None else options.compute
-    compute_times = stragglers.parse(
-        options.run_stragglers or f"lognormal:{seconds!r},sigma=1", options.seed
-    )
+    compute = GRADIENT_SECONDS if options.compute is None else options.compute
+    straggler_model = options.run_stragglers or f"lognormal:{compute!r},sigma=1"
+    compute_times = stragglers.parse(straggler_model, options.seed)
+    seconds = compute_times.model.mean
     rows, notices, omitted = list[tuple[Table, Entry]](), list[str](), dict[str, list[str]]()
     for source in from_root(comm, partial(_sources, options)):
         notices += getattr(source, "notices", ())
-        problem_settings = from_root(
-            comm, partial(problem_options, source, comm.size, options.sharding)
-        )
+        settings = from_root(comm, partial(problem_options, source, comm.size, options.sharding))
         table = Table(
             source,
-            problem_settings,
+            settings,
             comm.size,
             options.seed,
             network.network,
             compute_times,
-            1,
-            options.quick,
+            steps=1,
+            quick=options.quick,
+            device=options.device,
         )
-        table.device = options.device
-        require_device(comm, table.device, table.problem())
-        resolve_free_topk = partial(
-            resolve_free_density,
-            options.entries,
-            table.problem(),
-            compute_times.model.mean,
-            network.network,
+        problem = table.problem()
+        require_device(comm, table.device, problem)
+        requested = from_root(
+            comm, partial(resolve_free_density, options.entries, problem, seconds, table.network)
         )
-        requested, entries = from_root(comm, resolve_free_topk), []
+        entries = []
         for entry in requested or default_entries(table.linear, options.quick):
             try:
                 table.job(entry, 1.0).run.check(comm.size)
@@ -124,16 +119,12 @@ def train_rows(
     """Study, train and judge all rows; `results` is None on ranks other than 0; collective."""
     comm, progress = runner.comm, runner.progress
     cores = from_root(comm, lambda: round(comm.size / comm.ranks_per_core))
-    first_wave_size, wave_size = min(comm.size, cores), min(comm.size, ROWS_PER_CORE * cores)
-    waves = [
-        rows[:first_wave_size],
-        *(rows[k : k + wave_size] for k in range(first_wave_size, len(rows), wave_size)),
-    ]
+    first_size, size = min(comm.size, cores), min(comm.size, ROWS_PER_CORE * cores)
+    waves = [rows[:first_size], *(rows[k : k + size] for k in range(first_size, len(rows), size))]
     trained: list[tuple[Table, Plan, Study, Job, Execution]] = []
 
-    def plan_wave(wave: Sequence[tuple[Table, Entry]]) -> list[Plan]:
-        assert results is not None
-        return results.plan(wave)
+    def plan(wave: Sequence[tuple[Table, Entry]]) -> list[Plan]:
+        return from_root(comm, lambda: results.plan(wave) if results else [])
 
     def judge() -> None:
         while results is not None and trained:
@@ -145,11 +136,11 @@ def train_rows(
 
     progress.stage("checking rows", len(rows))
     # Rows are assigned from the last rank down, since rank 0 also plans and judges.
-    next_plans, my_row = from_root(comm, partial(plan_wave, waves[0])), comm.size - 1 - comm.rank
+    next_plans, my_row = plan(waves[0]), comm.size - 1 - comm.rank
     for wave, next_wave in zip(waves, [*waves[1:], ()], strict=True):
         judge()
         my_study = study(wave[my_row][0], next_plans[my_row]) if my_row < len(wave) else None
-        plans, next_plans = next_plans, from_root(comm, partial(plan_wave, next_wave))
+        plans, next_plans = next_plans, plan(next_wave)
         step_sizes, studies = comm.allgather(my_study and my_study.step), comm.gather(my_study)
         for k, (table, entry) in enumerate(wave):
             job = table.job(entry, step_sizes[-1 - k])
@@ -160,18 +151,11 @@ def train_rows(
             judge()
 
 
-def measure_laws(runner: JobRunner, tables: Iterable[Table], results: Results | None) -> None:
-    """Measure and judge the laws on each linear problem; collective."""
-    comm, progress = runner.comm, runner.progress
-    for table in dict.fromkeys(table for table in tables if table.linear):
-        progress.clear()
-        planned = from_root(comm, partial(_plan_laws, results, table))
-        for name, runs in planned.items():
-            samples = [execute(comm, table, run) for run in runs]
-            if results is not None:
-                results.add_law(table, name, runs, samples)
-
-
-def _plan_laws(results: Results | None, table: Table) -> dict[str, list[LawRun]]:
-    assert results is not None
-    return results.plan_laws(table)
+def measure_laws(runner: JobRunner, table: Table, results: Results | None) -> None:
+    """Measure and judge the laws on a linear problem; collective."""
+    runner.progress.clear()
+    planned = from_root(runner.comm, lambda: results.plan_laws(table) if results else {})
+    for name, runs in planned.items():
+        samples = [execute(runner.comm, table, run) for run in runs]
+        if results is not None:
+            results.add_law(table, name, runs, samples)

@@ -67,9 +67,8 @@ def _parts(compressor: Any) -> Iterator[Any]:
     while compressor is not None:
         if compressor.name in DEFINITIONS and getattr(compressor, "dither", "exact") == "exact":
             options = _options(compressor)
-            changes = {
-                name: min(options[name], OPTION_CAPS[name]) for name in options.keys() & OPTION_CAPS
-            }
+            capped = options.keys() & OPTION_CAPS
+            changes = {name: min(options[name], OPTION_CAPS[name]) for name in capped}
             if isinstance(compressor, CompressorWrapper):
                 changes["inner"] = (RandK if compressor.name == "each" else TopK)(INNER_RATIO)
             elif "inner" in options:
@@ -102,18 +101,17 @@ def _errors(compressor: Any) -> Array:
 def _exchange(compressor: Any, v: Array, comm: SimulatedCommunicator, _: Engine) -> Task[Array]:
     """Return this worker's decompressed messages and the means, (2, MESSAGES, b)."""
     layers = ((SIDE,),) * SIDE if compressor.name == "each" else ((SIDE, SIDE),)
-    state = open_compressor(
-        compressor, v[0, 0], Key(0, comm.rank, 0, senders=comm.size, shapes=layers)
-    )
+    key = Key(0, comm.rank, 0, senders=comm.size, shapes=layers)
+    state = open_compressor(compressor, v[0, 0], key)
     communicate = CollectiveRunner(comm, collective("ring"), allgathers["ring"])
     sent, received = result = np.empty((2, *v[:, 0].shape))
     for t, vector in enumerate(v[:, comm.rank].copy()):
         if not state.linear:  # payloads that cannot be summed are all-gathered
             payloads = yield from communicate(Gather(state.send(vector), state.capacity), 0)
-            sent[t] = state.decompressed()  # the decompressed value of the message just sent
+            sent[t] = state.decompressed()
             received[t] = sum(state.receive(*one) for one in enumerate(payloads)) / comm.size
             continue
-        # This calls back once this worker's own message is known
+        # `_record` is called once this worker's own message is known.
         collectives = average_and_update(state, vector, partial(_record, state, sent[t]))
         request = next(collectives)
         try:

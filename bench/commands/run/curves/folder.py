@@ -7,8 +7,7 @@ from typing import Any
 
 from bench.commands.run.curves.plots import plots
 from bench.commands.run.curves.rows import CheckedRow
-from bench.commands.run.saved import curve_record, replay_name
-from bench.harness import recordings
+from bench.commands.run.saved import curve_record, replay_name, replay_record
 from bench.harness.judge import Verdict
 from bench.harness.timelines.bars import Timeline
 from bench.html import NAME, write_report
@@ -46,10 +45,7 @@ class Folder:
         if table.name not in self.machine["run"]["problems"]:
             self._describe(row)
         if outcome.event_log is not None:  # an asynchronous run
-            recorded = outcome.job.run, outcome.mpi_curve, outcome.event_log
-            replay = recordings.to_json(
-                *recorded, self.network, table.compute_times.model.mean, outcome.arithmetic
-            )
+            replay = replay_record(outcome, self.network, table.compute_times.model.mean)
             if not isinstance(table.source, str):
                 replay["dataset"] = f"data-{table.source.digest}.npz"
                 table.source.save(path / "replays" / replay["dataset"])

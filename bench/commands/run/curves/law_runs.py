@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 class LawRun:
     """One point of a law: `copies` models that take `steps` steps from `start` on `workers` ranks.
 
-    The perturbation P is averaged over the steps from `settled` on; if that is None, the final
+    The perturbation P is averaged after the first `burn_in` steps; if that is None, the final
     f - f* is measured. The law gives the value `predicted` where its variable equals `x`.
     """
 
@@ -43,7 +43,7 @@ class LawRun:
     steps: int
     copies: int
     step_size: float
-    settled: int | None
+    burn_in: int | None
     start: Array
     x: float
     predicted: float
@@ -81,7 +81,7 @@ class Copies(Wrapped):
         points = x.reshape(1, self.run.copies, -1)
         gradients = self.model.on_batches(points, *batch)
         out[...] = gradients.ravel()
-        if self.run.settled is not None:
+        if self.run.burn_in is not None:
             self.points.append(points[0] - self.run.start)
             self.gradients.append(gradients[0])
         yield from ((READY, layer) for layer in reversed(layers))
@@ -106,12 +106,12 @@ def _train(comm: MPICommunicator, table: Table, run: LawRun) -> Array:
         warnings.simplefilter("ignore", TrafficWarning)
         final = engine.run(program(job, comm, engine)).x.reshape(run.copies, -1)
     comm.reconcile()
-    if run.settled is None:
+    if run.burn_in is None:
         loss = problem.model.loss
         return None if comm.rank else loss(final) - loss(run.start[None])
-    moves = -run.step_size / run.workers * np.array(problem.gradients)
-    engine.run(total(comm.uncounted(), moves.reshape(-1)))
-    virtual = np.cumsum(moves, axis=0) - moves
+    updates = -run.step_size / run.workers * np.array(problem.gradients)
+    engine.run(total(comm.uncounted(), updates.reshape(-1)))
+    virtual = np.cumsum(updates, axis=0) - updates
     distances = ((problem.points - virtual) ** 2).sum(axis=-1)  # (steps, copies)
-    by_worker = comm.gather(distances[run.settled :].mean(axis=0))
+    by_worker = comm.gather(distances[run.burn_in :].mean(axis=0))
     return by_worker and np.mean(by_worker, axis=0)

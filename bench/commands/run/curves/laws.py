@@ -21,9 +21,9 @@ from theory.empirical.statistics import COVERAGE, Estimate, mean, slope
 
 EXPONENT_TOLERANCE, VALUE_TOLERANCE = 0.15, 0.2  # each beside the sampling error
 MIN_RANKS = {SPEEDUP: 4, PERIOD: 2, SPECTRAL_GAP: 6, DELAY: 1, DENSITY: 2}
-MAX_RING = 16  # workers; a ring takes time n^2 to settle
-FLOOR_STEP = 0.25  # of the table's step size: small enough for the quadratic model of f
-CURVATURE = 0.01  # gam L T, so small that the leading order in gam is exact to 1 %
+MAX_RING_WORKERS = 16  # a ring takes time n^2 to become stationary
+SPEEDUP_STEP_FRACTION = 0.25  # of the table's step size: small enough for the quadratic model of f
+STEP_SIZE_SCALE = 0.01  # gam L T, so small that the leading order in gam is exact to 1 %
 
 
 def plan_laws(table: Table) -> tuple[dict[str, list[LawRun]], dict[str, str]]:
@@ -46,7 +46,7 @@ def plan_laws(table: Table) -> tuple[dict[str, list[LawRun]], dict[str, str]]:
     return planned, left_out
 
 
-def _ladder(low: int, high: int, count: int) -> list[int]:
+def _log_spaced(low: int, high: int, count: int) -> list[int]:
     return sorted({round(size) for size in np.geomspace(low, high, count)})
 
 
@@ -55,36 +55,37 @@ def _runs(law: Law, table: Table, optimum: Array) -> Iterator[LawRun]:
     ranks, d = table.ranks, optimum.size
 
     def run(
-        variant: str, workers: int, steps: int, copies: int, settled: int | None, **values: Any
+        variant: str, workers: int, steps: int, copies: int, burn_in: int | None, **values: Any
     ) -> LawRun:
         model: Any = model_of(workers)
-        gam = CURVATURE / (steps * (model.smoothness + model.row_smoothness / model.batch))
-        if settled is None:
-            gam = FLOOR_STEP * common_step(model, optimum)
+        gam = STEP_SIZE_SCALE / (steps * (model.smoothness + model.row_smoothness / model.batch))
+        if burn_in is None:
+            gam = SPEEDUP_STEP_FRACTION * common_step(model, optimum)
         values |= constants(law, model, optimum, values.get("w"))
         x, predicted = law.at(gam=gam, T=steps, **values)
-        return LawRun(variant, workers, steps, copies, gam, settled, optimum, x, predicted)
+        return LawRun(variant, workers, steps, copies, gam, burn_in, optimum, x, predicted)
 
-    tree = "allreduce:tree / identity / whole"
+    tree, ring = "allreduce:tree / identity / whole", "bsp / gossip:ring / identity / whole"
     if law is SPEEDUP:
-        for n in _ladder(2, ranks, 5):
-            yield run(f"bsp / {tree}", n, 64, 512, None)
+        for n in _log_spaced(2, ranks, 5):
+            yield run(f"bsp / {tree}", n, steps=64, copies=512, burn_in=None)
     elif law is PERIOD:
         for period in (4, 8, 16, 32):
-            copies = max(32, 512 // ranks)
-            yield run(f"local:{period} / {tree}", ranks, max(16, 2 * period), copies, 0, H=period)
+            steps, copies = max(16, 2 * period), max(32, 512 // ranks)
+            yield run(f"local:{period} / {tree}", ranks, steps, copies, burn_in=0, H=period)
     elif law is SPECTRAL_GAP:
-        for n in _ladder(4, min(ranks, MAX_RING), 4):
+        for n in _log_spaced(4, min(ranks, MAX_RING_WORKERS), 4):
             w = mixing.matrix("ring", n)
-            settled = ceil(5 / (1 - mixing.measured_lam(w)))
-            yield run("bsp / gossip:ring / identity / whole", n, settled + 48, 128, settled, w=w)
+            burn_in = ceil(5 / (1 - mixing.measured_lam(w)))
+            yield run(ring, n, burn_in + 48, copies=128, burn_in=burn_in, w=w)
     elif law is DELAY:
         for tau in (1, 2, 4, 8):
-            yield run(f"ssp:{tau} / {tree}", ranks, 4 + 6 * tau, 256, tau, tau=tau)
+            steps = 4 + 6 * tau
+            yield run(f"ssp:{tau} / {tree}", ranks, steps, copies=256, burn_in=tau, tau=tau)
     else:
         for kept in sorted({ceil(d / 2**k) for k in range(2, 6)} - {d}, reverse=True):
             variant = f"bsp / allreduce / ef+topk:{(kept - 0.5) / d!r} / layerwise"
-            yield run(variant, 2, 192, 8, 96, delta=kept / d)
+            yield run(variant, workers=2, steps=192, copies=8, burn_in=96, delta=kept / d)
 
 
 @np.errstate(all="ignore")
@@ -93,7 +94,7 @@ def judge_law(
 ) -> LawRecord:
     """Compare the exponent and the values that `runs` measured with those of the law."""
     # P is proportional to gam^2, which differs between the runs.
-    unit = np.array([1 if run.settled is None else run.step_size**2 for run in runs])
+    unit = np.array([1 if run.burn_in is None else run.step_size**2 for run in runs])
     law, values = LAWS[name], np.transpose(samples) / unit
     x, formula = np.array([run.x for run in runs]), [run.predicted for run in runs] / unit
     exponent, fit = law.exponent(x, formula), Estimate(nan, nan, nan)
@@ -103,7 +104,7 @@ def judge_law(
     verdict, reason = _verdict(law, exponent, fit, ratios)
     kind, label = ("bound", "bound") if law.one_sided else ("theory", "law")
     lines = mean_line("MPI runs", x, values), line(label, x, formula, kind)
-    quantity = law.quantity if runs[0].settled is None else f"{law.quantity} / gam^2"
+    quantity = law.quantity if runs[0].burn_in is None else f"{law.quantity} / gam^2"
     return LawRecord(
         name,
         verdict,

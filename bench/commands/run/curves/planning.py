@@ -25,7 +25,8 @@ from theory.curves.prediction import common_step, sampled_loss
 
 # As a fraction of the initial distance to x*. A tiny step size always gives a bound just below 1.
 MAX_USEFUL_BOUND = 0.99
-MAX_HALVINGS, FAR = 2, 0.15  # of the step size, while the closure's relative error is above FAR
+MAX_HALVINGS = 2  # of the step size, while the prediction's relative error is above MAX_ERROR
+MAX_ERROR = 0.15
 BSP = Entry(NAMED["bsp"])
 
 
@@ -51,12 +52,10 @@ def table_step_size(table: Table, entries: Iterable[Entry]) -> float:
     """Return the step size of all rows that do not set their own."""
     model, grid = table.objective(), default_grid(table)
     if isinstance(model, LinearModel):
-        algorithms = (
-            algorithm_of(table.job(one, 1.0).run) for one in entries if not one.has_optimizer
-        )
-        step = common_step(model, table.problem().optimum, algorithms)
+        runs = (table.job(one, 1.0).run for one in entries if not one.has_optimizer)
+        step = common_step(model, table.problem().optimum, map(algorithm_of, runs))
         for _ in range(MAX_HALVINGS):
-            if not _beyond_closure(Sampler(table, _plan(table, BSP, grid)), model, step):
+            if not _mispredicted(Sampler(table, _plan(table, BSP, grid)), model, step):
                 break
             step /= 2
         return float(Context(2, ROUND_DOWN).create_decimal(step))
@@ -65,13 +64,13 @@ def table_step_size(table: Table, entries: Iterable[Entry]) -> float:
     return Sampler(table, _plan(table, BSP, grid)).tune(grid)[0]
 
 
-def _beyond_closure(sampler: Sampler, model: LinearModel, step: float) -> bool:
+def _mispredicted(sampler: Sampler, model: LinearModel, step: float) -> bool:
     """Return whether the prediction is far from its own process; the recursion has no part."""
     prediction, algorithm = sampler.predict(step)[0], sampler.plan.algorithm.with_step(step)
     if prediction is None:
         return False
     gaps = sampled_loss(algorithm, model, sampler.points, None, PILOT_RUNS) - sampler.plan.f_star
-    return bool((np.abs(prediction - gaps.mean(axis=0)) > allowance(gaps, FAR)).any())
+    return bool((np.abs(prediction - gaps.mean(axis=0)) > allowance(gaps, MAX_ERROR)).any())
 
 
 def _plan(table: Table, entry: Entry, grid: tuple[float, ...] | None) -> Plan:
@@ -110,12 +109,9 @@ def plan_row(
         found = guarantee(plan.algorithm, model, plan.optimum, steps, order)
     except (NoTheorem, RuleViolation) as reason:
         return plan, str(reason)
-    convex = found.strongly_convex
-    if (
-        convex is not None
-        and convex.bound(convex.experiment.step, steps) < MAX_USEFUL_BOUND * convex.initial
-    ):
-        plan = replace(plan, distance_experiment=convex.experiment)
+    if (convex := found.strongly_convex) is not None:
+        if convex.bound(convex.experiment.step, steps) < MAX_USEFUL_BOUND * convex.initial:
+            plan = replace(plan, distance_experiment=convex.experiment)
     return replace(plan, experiment=found.experiment), found
 
 

@@ -27,12 +27,10 @@ def plots(row: CheckedRow) -> Iterator[Series]:
         lines.append(replace(predicted, low=low, high=high))
     quantity = "f" if row.table.problem().constants.f_star is None else "f - f*"
     yield Series("loss", "gradients per worker", quantity, tuple(lines), log_y=True)
-    if row.checks["rate"].value is None:
+    if (measured := row.checks["rate"].value) is None:
         return
     t, means = horizons(study), np.array([one.samples.mean() for one in study.rate])
-    lines = [
-        line(f"reference runs: exponent {row.checks['rate'].value:.2f}", t, means, "reference")
-    ]
+    lines = [line(f"reference runs: exponent {measured:.2f}", t, means, "reference")]
     if (exponent := row.record["rate_predicted"]) is not None:
         label = f"{row.record['theorem']}: exponent {exponent:g}"
         lines.append(line(label, t, means[0] * (t / t[0]) ** exponent, "theory"))

@@ -128,9 +128,8 @@ def _compare(outcome: Outcome, algorithm: Algorithm, order: Order | None) -> tup
     if errors(measured, *unguided).max() > TOLERANCE and not algorithm.up.lossless:
         # Rounding may have broken a tie in the compressor differently. Repeat, guided by the run's
         # own compressor inputs.
-        draws = RunDraws(
-            draws.seed, compressor_inputs(outcome.job.run_on_device, outcome.event_log)
-        )
+        inputs = compressor_inputs(outcome.job.run_on_device, outcome.event_log)
+        draws = RunDraws(draws.seed, inputs)
         expected, scale = follow(objective, draws)
     differences = errors(measured, expected, scale)
     error = float(differences.max())

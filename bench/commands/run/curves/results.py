@@ -1,7 +1,6 @@
 """Rank 0's side of the default run: it plans rows and laws, judges, prints and saves them."""
 
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -83,14 +82,11 @@ class Results:
         bsp = self._baselines[table]
         if not self.rows or self.rows[-1].table is not table:
             self.printer.heading(table, bsp.target)
-        outcome = _outcome(
-            job, study.simulated, under_mpi, "same_in_both_worlds" in self.options.claim_names
-        )
+        replayed = "same_in_both_worlds" in self.options.claim_names  # the claim BitwiseIdentical
+        outcome = _outcome(job, study.simulated, under_mpi, replayed)
         guarantee = self._guarantees[table, plan.entry]
         self.rows.append(CheckedRow(table, plan, guarantee, study, outcome, bsp.target, bsp))
-        if self.folder is not None:
-            with self._writing():
-                self.folder.add(self.rows[-1])
+        self._save(lambda folder: folder.add(self.rows[-1]))
         self.printer.row(self.rows[-1])
         return outcome
 
@@ -105,15 +101,13 @@ class Results:
     ) -> None:
         """Judge, save and print a law whose runs have ended."""
         self.laws.append(judge_law(table, name, runs, samples))
-        if self.folder is not None:
-            with self._writing():
-                self.folder.write_laws(self.laws)
+        self._save(lambda folder: folder.write_laws(self.laws))
         self.printer.law(self.laws[-1])
 
-    @contextmanager
-    def _writing(self) -> Iterator[None]:
+    def _save(self, write: Callable[[Folder], None]) -> None:
         try:
-            yield
+            if self.folder is not None:
+                write(self.folder)
         except OSError as error:
             self.printer.text(f"notice: no further results are saved: {error}")
             self.folder = None
@@ -127,9 +121,7 @@ class Results:
         printer.legend(self.rows, self.network)
         if claims:
             printer.console.print("", verdicts_table(claims))
-        if self.folder is not None:
-            with self._writing():
-                self.folder.finish(claims, timelines, **machine)
+        self._save(lambda folder: folder.finish(claims, timelines, **machine))
         printer.text("")
         printer.winners(self.rows)
         printer.summary("row", row_verdicts)
@@ -143,7 +135,6 @@ class Results:
         if self.folder is not None:
             where = f"report: {self.folder.path / NAME}"
         printer.console.print(Text(where), soft_wrap=True)
-        unsaved = self.folder is None and self.options.out is not None
-        return (
-            1 if "FAILS" in (*row_verdicts, *law_verdicts, *claim_verdicts) else 2 if unsaved else 0
-        )
+        if "FAILS" in (*row_verdicts, *law_verdicts, *claim_verdicts):
+            return 1
+        return 2 if self.folder is None and self.options.out is not None else 0  # saving failed

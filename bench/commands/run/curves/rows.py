@@ -117,13 +117,8 @@ class CheckedRow:
         """The run's bytes, times, staleness and own checks, as in the tables of --full."""
         entry, grid, study = self.plan.entry, self.plan.grid, self.study
         at_grid_edge = len(grid) > 1 and study.tuned in (grid[0], grid[-1])
-        return TunedRow(
-            entry,
-            None if entry.has_optimizer else study.step,
-            at_grid_edge,
-            [self.outcome],
-            self.target,
-        )
+        step_size = None if entry.has_optimizer else study.step
+        return TunedRow(entry, step_size, at_grid_edge, [self.outcome], self.target)
 
     @cached_property
     def record(self) -> dict[str, Any]:

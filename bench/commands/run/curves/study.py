@@ -8,6 +8,7 @@ runs once, for simulated time and for the arrival order of the reference runs. A
 from collections.abc import Sequence
 from copy import copy
 from dataclasses import dataclass, field, replace
+from functools import partial
 from math import ceil, sqrt
 
 import numpy as np
@@ -120,15 +121,12 @@ class Sampler:
         losses = np.empty((len(steps), len(self.points)))
         for group, draws in groups(algorithm, len(steps), table.seed, self._calls):
             if plan.missing:
-                pairs = zip(steps[group], draws.seeds, strict=True)
-                losses[group] = [
-                    simulate_job(table.job(plan.entry, *p)).curve["loss"] for p in pairs
-                ]
+                jobs = map(partial(table.job, plan.entry), steps[group], draws.seeds)
+                losses[group] = [simulate_job(job).curve["loss"] for job in jobs]
                 continue
-            with_step_sizes = algorithm.with_step(
-                np.array(steps[group])[:, None], algorithm.optimizer.schedule
-            )
-            models = iterate(with_step_sizes, self.objective, draws, self.points, self.order).model
+            step_sizes = np.array(steps[group])[:, None]
+            batched = algorithm.with_step(step_sizes, algorithm.optimizer.schedule)
+            models = iterate(batched, self.objective, draws, self.points, self.order).model
             losses[group] = np.transpose([self.objective.loss(x) for x in models])
         return np.where(np.isfinite(losses), losses - plan.f_star, np.inf)
 

@@ -131,13 +131,12 @@ class Printer:
         value, high, ratios = law.measured or 0.0, law.high or 0.0, [r or 0.0 for r in law.ratios]
         cells = [
             f"{series.y_label.removesuffix(' / gam^2')} vs {series.x_label}",
-            f"{law.relation.strip('=') and '<= '}{law.predicted:.2f}",
+            f"{'<= ' if law.relation == '<=' else ''}{law.predicted:.2f}",
             f"{value:.2f}±{max(0.01, high - value):.2f}" if isfinite(value) else "-",
             f"{_ratio(min(ratios))} to {_ratio(max(ratios))}",
         ]
-        self._line(
-            law.law, cells, law.verdict + ": bound" * (law.relation == "<=" and not law.reason)
-        )
+        evidence = ": bound" if law.relation == "<=" and not law.reason else ""
+        self._line(law.law, cells, law.verdict + evidence)
         if law.reason:
             self.text(f"  {law.reason}")
 

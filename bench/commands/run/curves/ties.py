@@ -32,12 +32,8 @@ def compressor_inputs(run: Run, event_log: Array | None) -> Inputs:
     channel: Any = run.variant.channel
     channel = replace(channel, compressor=_RecordingCompressor(channel.compressor, inputs))
     arrival_order = None if event_log is None else replay_order_of(event_log)
-    simulate_job(
-        Job(
-            "ties",
-            replace(run, variant=replace(run.variant, channel=channel), replay_order=arrival_order),
-        )
-    )
+    variant = replace(run.variant, channel=channel)
+    simulate_job(Job("ties", replace(run, variant=variant, replay_order=arrival_order)))
     return inputs
 
 

@@ -15,17 +15,11 @@ def check_bytes(outcome: Outcome, algorithm: Algorithm) -> Check:
     run, sent = outcome.job.run, outcome.sent
     if sent != outcome.received:
         return Check(Status.FAILED, f"{sent:,} bytes were sent and {outcome.received:,} received")
-    round_cost = cost_per_round(run)
-    expected = (
-        _from_log(outcome, algorithm) if round_cost is None else round_cost.bytes * run.clocks
-    )
+    cost = cost_per_round(run)
+    expected = _from_log(outcome, algorithm) if cost is None else cost.bytes * run.clocks
     if expected is None or outcome.diverged:
         return Check(Status.NOT_APPLICABLE, f"no formula; {sent:,} bytes sent and received")
-    if (
-        sent == expected
-        and round_cost is not None
-        and not traffic_matches(outcome, round_cost.messages, round_cost.bytes)
-    ):
+    if sent == expected and cost and not traffic_matches(outcome, cost.messages, cost.bytes):
         return Check(Status.FAILED, "the messages or bytes of some rounds differ from the formula")
     detail = f"{sent:,} bytes sent and received; the formula gives {expected:,}"
     return Check(passed_if(sent == expected), detail, expected)

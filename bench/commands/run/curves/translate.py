@@ -25,15 +25,13 @@ def missing_reference(run: Run) -> str:
     """Return the part of a run that has no reference recursion, or an empty string."""
     variant: Any = run.variant
     parts = [(variant.sync, SYNCHRONIZATIONS), (variant.architecture, ARCHITECTURES)]
-    parts += [
-        (rule, OPTIMIZERS) for rule in (variant.optimizers.inner, variant.optimizers.outer) if rule
-    ]
+    optimizers = variant.optimizers.inner, variant.optimizers.outer
+    parts += [(optimizer, OPTIMIZERS) for optimizer in optimizers if optimizer]
     for channel in _channels(run):
         parts.append((channel, MEMORIES))
         if hasattr(channel.compressor, "open") and channel.compressor.name not in COMPRESSORS:
-            parts.append(
-                (channel.compressor, COLLECTIVE if variant.architecture.global_mean else ())
-            )
+            known = COLLECTIVE if variant.architecture.global_mean else ()
+            parts.append((channel.compressor, known))
     missing = [str(part) for part, known in parts if part.name not in known]
     missing += [
         f"the weight decay of {part}" for part, _ in parts if getattr(part, "weight_decay", 0)
@@ -74,17 +72,11 @@ def _scattered(run: Run) -> tuple[int, ...]:
         return ()
     form = reduction(variant.architecture.reduce, variant.architecture.collective)
     compressor, problem = variant.channel.compressor, run.problem
+    shapes_of, dtype, n = problem.layout.whole, problem.dtype, problem.workers
     return tuple(
         bucket.index
         for bucket in run.plan.buckets
-        if scatters(
-            form,
-            compressor,
-            problem.layout.whole(bucket.span),
-            bucket.size,
-            problem.dtype,
-            problem.workers,
-        )
+        if scatters(form, compressor, shapes_of(bucket.span), bucket.size, dtype, n)
     )
 
 
