@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any, Literal, Protocol
+from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeVar
 
 import numpy as np
 
@@ -107,6 +107,17 @@ class Claim(Protocol):
 
 
 claims: Registry[Claim] = Registry("bench.claims", "claim")
+C = TypeVar("C", bound=Claim)
+
+
+def register(name: str) -> Callable[[type[C]], type[C]]:
+    """Return a class decorator that adds the claim to `claims`, with its default settings."""
+
+    def add(cls: type[C]) -> type[C]:
+        claims.register(name)(cls())
+        return cls
+
+    return add
 
 
 def make_run(text: str, problem: Problem, rounds: int, every: int | None = 1, **more: Any) -> Run:

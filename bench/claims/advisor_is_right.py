@@ -13,7 +13,7 @@ from functools import cache
 
 import numpy as np
 
-from bench.claims import DEFAULT_WORKERS, Budget, Claim, claims, make_run
+from bench.claims import DEFAULT_WORKERS, Budget, Claim, make_run, register
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict, check_equal
 from bench.output.series import prediction_plot
@@ -31,6 +31,7 @@ FAMILIES = 6  # method families run per scenario
 STEPS = 8
 
 
+@register("advisor_is_right")
 @dataclass(frozen=True)
 class AdvisorIsRight(Claim):
     """The claim; the advisor assumes links `scale` times as fast as the actual ones."""
@@ -81,7 +82,6 @@ class AdvisorIsRight(Claim):
 
 @cache
 def _setting(scenario: tuple[int, float], network: Network, seed: int) -> Setting:
-    """Return the workload and cluster of a scenario."""
     slowdown, compute_ratio = scenario
     link = replace(network, beta=slowdown * network.beta)
     cluster = Cluster("", link, nodes=DEFAULT_WORKERS)
@@ -118,6 +118,3 @@ def _rounds(method: Method) -> int:
 def _step_seconds(outcomes: Outcomes, scenario: tuple[int, float], method: Method) -> float:
     seconds = outcomes["advisor_is_right", scenario, method.text].curve["seconds"]
     return float(seconds[-1]) / (_rounds(method) * method.period)
-
-
-claims.register("advisor_is_right")(AdvisorIsRight())

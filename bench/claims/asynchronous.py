@@ -15,7 +15,7 @@ from functools import partial
 
 import numpy as np
 
-from bench.claims import Budget, Claim, claims, delayed_errors, find_theorem, logged, make_run
+from bench.claims import Budget, Claim, delayed_errors, find_theorem, logged, make_run, register
 from bench.claims.staleness import seconds
 from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.harness.judge import Subject, Verdict, check_attained, check_bound, require_control_fails
@@ -43,6 +43,7 @@ def squared_norms(run: Outcome) -> Array:
     return np.einsum("td,td->t", x, x)
 
 
+@register("asynchronous_noise")
 @dataclass(frozen=True)
 class DelayNoise(Claim):
     """The error matches the logged delays, which the prediction scales by `scale`."""
@@ -83,6 +84,7 @@ class DelayNoise(Claim):
         return delayed_errors(read_at, STEP_SIZE, DIM, 1.0, RADIUS)[:-1]
 
 
+@register("asynchronous_bound")
 @dataclass(frozen=True)
 class DelayBound(Claim):
     """The bound for round-robin workers; runs use `step_size`, the bound `STEP_SIZE`."""
@@ -121,7 +123,3 @@ class DelayBound(Claim):
         return replace(require_control_fails(main, control), reason=reason).with_plots(
             Series("Stale gradients", "pushes t", "|grad f(x_t)|^2", lines, log_y=True)
         )
-
-
-claims.register("asynchronous_noise")(DelayNoise())
-claims.register("asynchronous_bound")(DelayBound())

@@ -18,7 +18,7 @@ from dataclasses import dataclass, replace
 
 import numpy as np
 
-from bench.claims import Budget, Claim, claims, delayed_errors, make_run
+from bench.claims import Budget, Claim, delayed_errors, make_run, register
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import (
     Subject,
@@ -41,6 +41,7 @@ ROUNDS, BURN_IN = 60, 15
 TOLERANCE = 1e-3  # relative, on time: a straggler's push delays the others by one message
 
 
+@register("backup_workers")
 @dataclass(frozen=True)
 class BackupWorkers(Claim):
     """Runs with `backups` backup workers behave like runs with n - `BACKUPS` workers."""
@@ -123,6 +124,3 @@ def _round_seconds(network: Network) -> float:
 def exact(workers: int) -> Array:
     """Return E|x_t|^2 after t rounds with this number of workers, (T + 1,)."""
     return delayed_errors(np.arange(ROUNDS), STEP_SIZE, DIM, 1.0 / workers)
-
-
-claims.register("backup_workers")(BackupWorkers())

@@ -10,12 +10,13 @@ Broken if   one bit differs. If the ranks round differently, as on mixed CPUs, o
 
 from dataclasses import dataclass
 
-from bench.claims import Budget, Claim, claims
+from bench.claims import Budget, Claim, register
 from bench.harness.arithmetic import CAUSE, REMEDY, TOLERANCE
 from bench.harness.jobs import Outcomes
 from bench.harness.judge import Subject, Verdict, check_equal, undecided
 
 
+@register("same_in_both_worlds")  # its key in verdicts.json
 @dataclass(frozen=True)
 class BitwiseIdentical(Claim):
     """MPI runs equal their simulations."""
@@ -41,6 +42,3 @@ class BitwiseIdentical(Claim):
             reason += f"; the first that differs is {first.job.run.variant}: {first.difference}"
         same = len(compared) - len(wrong)
         return check_equal(self.subject, len(compared), [same] if compared else [], reason)
-
-
-claims.register("same_in_both_worlds")(BitwiseIdentical())  # its key in verdicts.json

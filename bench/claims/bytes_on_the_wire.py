@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from fractions import Fraction
 from typing import TYPE_CHECKING
 
-from bench.claims import Budget, Claim, claims
+from bench.claims import Budget, Claim, register
 from bench.harness.jobs import Outcome, Outcomes, traffic_may_lag
 from bench.harness.judge import Decision, Subject, Verdict, undecided
 from mpiddl.runtime.record import Curve
@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from bench.harness.predict import Formula
 
 
+@register("bytes_on_the_wire")
 @dataclass(frozen=True)
 class BytesOnTheWire(Claim):
     """All runs match `formula`, by default `bench.harness.predict.cost_per_round`."""
@@ -79,6 +80,3 @@ def traffic_matches(outcome: Outcome, messages: int, nbytes: int) -> bool:
         for curve in curves
         for name, total in (("bytes", nbytes), ("messages", messages))
     )
-
-
-claims.register("bytes_on_the_wire")(BytesOnTheWire())

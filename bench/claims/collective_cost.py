@@ -16,7 +16,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 
-from bench.claims import Budget, Claim, claims, make_run
+from bench.claims import Budget, Claim, make_run, register
 from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.harness.judge import Subject, Verdict, check_equal
 from bench.output.series import prediction_plot
@@ -43,6 +43,7 @@ def exchanges() -> list[str]:
     return [*sums, *gathers, *graphs, "ps / identity", "ps:servers=1 / identity"]
 
 
+@register("collective_cost")
 @dataclass(frozen=True)
 class CollectiveCost(Claim):
     """The claim; `substitutes` maps an exchange to another one whose formula is used instead."""
@@ -122,6 +123,3 @@ def formula(text: str, budget: Budget) -> Evaluated | None:
     if architecture.has_servers:
         return at(parameter_server(architecture.servers or None), b, ITEMSIZE)
     return at(ALLREDUCE[name], b, ITEMSIZE) if name in ALLREDUCE else None
-
-
-claims.register("collective_cost")(CollectiveCost())

@@ -17,7 +17,7 @@ from dataclasses import dataclass, replace
 
 import numpy as np
 
-from bench.claims import Budget, Claim, claims, find_theorem
+from bench.claims import Budget, Claim, find_theorem, register
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import (
     Decision,
@@ -43,6 +43,7 @@ def _problem(seed: int) -> PureAveraging:
     return PureAveraging(iso(WORKERS, seed, d=ENTRIES))
 
 
+@register("few_words")  # its key in --claims and verdicts.json
 @dataclass(frozen=True)
 class CompressedGossip(Claim):
     """The claim, for channels that compress differences to a reference or the models themselves."""
@@ -106,6 +107,3 @@ def limit(seed: int) -> Array:
     symbols["C0"] = float(np.sqrt(((offsets - offsets.mean(axis=0)) ** 2).sum() / WORKERS))
     symbols["B0"] = float(np.sqrt((offsets**2).sum() / WORKERS))
     return np.array([find_theorem("choco").at(T=T, **symbols) for T in range(1, ROUNDS + 1)])
-
-
-claims.register("few_words")(CompressedGossip())  # its key in --claims and verdicts.json

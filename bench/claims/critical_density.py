@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from itertools import product
 from math import inf
 
-from bench.claims import Budget, Claim, claims, find_theorem, make_run
+from bench.claims import Budget, Claim, find_theorem, make_run, register
 from bench.claims.critical_staleness import mean_error, problem, tuned_step_size
 from bench.harness.critical import SEEDS, Grid, Point
 from bench.harness.jobs import Job, Outcomes
@@ -28,6 +28,7 @@ GRIDS = Grid((2, 4), (0.1, 0.5)), Grid((2,), (0.1,))  # by default and in quick 
 VARIANT = "bsp / allreduce / ef+randk:{} / whole / sgd:{}>sgd:1"
 
 
+@register("critical_density")
 @dataclass(frozen=True)
 class CriticalDensity(Claim):
     """The claim; the prediction scales each compression ratio by `scale`."""
@@ -77,6 +78,3 @@ def predicted(n: int, sigma2: float, density: float) -> tuple[float, float]:
     limit = inf if theorem.violated_conditions(**symbols) else theorem.at(**symbols)
     errors = random_mask_distances(n, density, step_size, sigma2, ROUNDS)
     return limit, float(errors[BURN_IN:ROUNDS].mean())
-
-
-claims.register("critical_density")(CriticalDensity())

@@ -20,7 +20,7 @@ from typing import Any
 
 import numpy as np
 
-from bench.claims import Budget, Claim, claims, find_theorem, make_run
+from bench.claims import Budget, Claim, find_theorem, make_run, register
 from bench.harness.critical import SEEDS, Grid, Point
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict
@@ -48,6 +48,7 @@ def problem(kind: str, n: int, seed: int, sigma2: float) -> Problem:
     return UnequalCurvature(quadratic, CURVATURE_SPREAD)
 
 
+@register("critical_period")
 @dataclass(frozen=True)
 class CriticalPeriod(Claim):
     """The claim; runs use `periods`, the prediction uses `PERIODS` scaled by `scale`."""
@@ -119,6 +120,3 @@ def _non_iid_prediction(n: int, sigma2: float, H: int) -> tuple[float, float]:
         n=n, T=STEPS, H=H, gam=STEP_SIZE, L=analysis.L, sigma2=sigma2, zeta2=zeta2, Delta=0.0
     )
     return bound, float((mean**2 + variance)[SNAPSHOT_STEPS::SNAPSHOT_STEPS].mean())
-
-
-claims.register("critical_period")(CriticalPeriod())

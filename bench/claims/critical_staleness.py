@@ -20,7 +20,7 @@ from math import inf, isfinite, sqrt
 
 import numpy as np
 
-from bench.claims import Budget, Claim, claims, delayed_errors, find_theorem, make_run
+from bench.claims import Budget, Claim, delayed_errors, find_theorem, make_run, register
 from bench.harness.critical import SEEDS, Grid, Point
 from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.harness.judge import Subject, Verdict
@@ -45,6 +45,7 @@ def problem(n: int, seed: int, sigma2: float) -> Problem:
     return iso(n, seed, sigma2=sigma2, d=DIM, radius=0.0)
 
 
+@register("critical_staleness")
 @dataclass(frozen=True)
 class CriticalStaleness(Claim):
     """The claim; the prediction scales each staleness s by `scale`."""
@@ -103,6 +104,3 @@ def exact(step_size: float, noise: float, s: int) -> float:
     """Return the mean of E|x_t|^2 over t = BURN_IN .. UPDATES - 1."""
     read_at = np.maximum(np.arange(UPDATES) - s, 0)
     return float(delayed_errors(read_at, step_size, 1, noise)[BURN_IN:UPDATES].mean())
-
-
-claims.register("critical_staleness")(CriticalStaleness())

@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 
 import numpy as np
 
-from bench.claims import Budget, Claim, claims, find_theorem, make_run
+from bench.claims import Budget, Claim, find_theorem, make_run, register
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict, check_bound, require_control_fails
 from bench.output.series import Series, line
@@ -30,6 +30,7 @@ def _problem(seed: int) -> Quadratics:
     return heta(WORKERS, seed, spectrum=SPECTRUM, sigma2=0.0, radius=0.0)
 
 
+@register("difference")
 @dataclass(frozen=True)
 class Difference(Claim):
     """The claim, for channels that compress differences to a reference or the gradients."""
@@ -79,6 +80,3 @@ class Difference(Claim):
         return replace(require_control_fails(main, control), reason=reason).with_plots(
             Series("Bias of top-k", "round", "|grad f|^2", tuple(lines), log_y=True)
         )
-
-
-claims.register("difference")(Difference())

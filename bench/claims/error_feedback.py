@@ -22,7 +22,7 @@ from dataclasses import dataclass, replace
 
 import numpy as np
 
-from bench.claims import Budget, Claim, claims, find_theorem
+from bench.claims import Budget, Claim, claims, find_theorem, register
 from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.harness.judge import Subject, Verdict, check_bound, require_control_fails
 from bench.output.series import Series, line, mean_line
@@ -45,6 +45,7 @@ def _sign_counterexample(seed: int) -> Quadratics:
     return Quadratics("opposed", 2, seed, matrices, np.zeros((2, 2)), sigma2=SIGMA2, radius=2**0.5)
 
 
+@register("error_feedback")
 @dataclass(frozen=True)
 class ErrorFeedback(Claim):
     """The claim, for a compressor with contraction constant `delta`; `problem` takes a seed."""
@@ -117,5 +118,4 @@ SIGNS = ErrorFeedback(
     1 / 2,
     Subject("sign meets its bound only with error feedback", THEOREM),
 )
-claims.register("error_feedback")(ErrorFeedback())
 claims.register("error_feedback_signs")(SIGNS)

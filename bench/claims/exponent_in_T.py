@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-from bench.claims import Budget, Claim, claims, find_theorem, rate_in
+from bench.claims import Budget, Claim, claims, find_theorem, rate_in, register
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict, check_exponent
 from bench.output.series import Series, line, mean_line
@@ -29,6 +29,7 @@ T_DECREASING, DIM = (16, 32, 64, 128, 256), 1000
 DENSITY = 0.5  # top-k density of the error-feedback runs
 
 
+@register("exponent_in_T")
 @dataclass(frozen=True)
 class Tuned(Claim):
     """The rate of runs whose step size is tuned to their length T.
@@ -59,7 +60,8 @@ class Tuned(Claim):
 
     def jobs(self, budget: Budget) -> list[Job]:
         """Return one run per T and seed."""
-        jobs, problem = [], partial(iso, self.workers, d=100, sigma2=self.sigma2)
+        problem = partial(iso, self.workers, d=100, sigma2=self.sigma2)
+        jobs = []
         for T in self.lengths:
             text = VARIANT.format(self.compressor, self.step_size_for(T))
             jobs += budget.per_seed(("tuned", self.compressor, self.power, T), text, problem, T)
@@ -89,6 +91,7 @@ class Tuned(Claim):
         )
 
 
+@register("exponent_in_T_decreasing")
 @dataclass(frozen=True)
 class Decreasing(Claim):
     """The rate within a single run; `rate` is its step-size schedule."""
@@ -126,10 +129,8 @@ class Decreasing(Claim):
 
 WITH_FEEDBACK = Subject("top-k with error feedback keeps the T^(-1/2) rate", "ef-sgd-convex")
 
-claims.register("exponent_in_T")(Tuned())
 claims.register("exponent_in_T_remembered")(
     Tuned(
         compressor=f"ef+topk:{DENSITY}", first_step_size=0.05, shortest=256, subject=WITH_FEEDBACK
     )
 )
-claims.register("exponent_in_T_decreasing")(Decreasing())

@@ -10,7 +10,7 @@ Broken if   communication is exposed where it is predicted to be hidden, or vice
 
 from dataclasses import dataclass
 
-from bench.claims import Budget, Claim, claims, make_run
+from bench.claims import Budget, Claim, make_run, register
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict, check_equal
 from bench.output.series import Series, line
@@ -24,6 +24,7 @@ ROUNDS, BURN_IN = 8, 3  # total rounds, first steady-state round
 TOLERANCE = 1e-9  # relative, for rounding errors accumulated in times
 
 
+@register("free_density")
 @dataclass(frozen=True)
 class FreeDensity(Claim):
     """The claim; the prediction scales the gradient time by `scale`."""
@@ -79,6 +80,3 @@ def _gradient_seconds(budget: Budget) -> float:
 def _round_seconds(times: Array) -> float:
     """Return the mean seconds per round in the steady state."""
     return float(times[ROUNDS - 1] - times[BURN_IN]) / (ROUNDS - 1 - BURN_IN)
-
-
-claims.register("free_density")(FreeDensity())

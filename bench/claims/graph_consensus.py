@@ -18,7 +18,7 @@ from functools import partial
 
 import numpy as np
 
-from bench.claims import Budget, Claim, claims, find_theorem, make_run
+from bench.claims import Budget, Claim, find_theorem, make_run, register
 from bench.claims.spectral_gap import GRAPHS, SpectralGap, cycle, cycle_lam
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict, check_bound, worst
@@ -44,6 +44,7 @@ class _ShiftedAlongMode(Wrapped):
         return self.shifts[worker : worker + 1].copy()
 
 
+@register("graph_consensus")
 @dataclass(frozen=True)
 class GraphConsensus(Claim):
     """Gossip on each graph meets the consensus bound of its claimed graph.
@@ -67,7 +68,8 @@ class GraphConsensus(Claim):
 
     def jobs(self, budget: Budget) -> list[Job]:
         """Return one run per order and seed, and one per graph, simulated."""
-        jobs, noisy = [], partial(iso, WORKERS, sigma2=SIGMA2, zeta2=ZETA2)
+        noisy = partial(iso, WORKERS, sigma2=SIGMA2, zeta2=ZETA2)
+        jobs = []
         for order in ORDERS:
             text = VARIANT.format(f"{self.graph},order={order}", STEP_SIZE)
             jobs += budget.per_seed(("graph_consensus", self.graph, order), text, noisy, ROUNDS)
@@ -124,6 +126,3 @@ def _consensus_bound(order: str, lam: float, sigma2: float = SIGMA2) -> float:
     return find_theorem(f"dpsgd-nonconvex-{order}").perturbation_at(
         n=WORKERS, T=ROUNDS, gam=STEP_SIZE, L=1.0, lam=lam, sigma2=sigma2, zeta2=ZETA2, Delta=0.5
     )
-
-
-claims.register("graph_consensus")(GraphConsensus())

@@ -15,7 +15,7 @@ from itertools import product
 
 import numpy as np
 
-from bench.claims import Budget, Claim, claims, make_run
+from bench.claims import Budget, Claim, make_run, register
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Decision, Subject, Verdict, check_equal
 from bench.output.series import Series, line
@@ -29,6 +29,7 @@ PLOTTED = 1.0  # the zeta2 whose curves are plotted
 CONVERGED, TOLERANCE = 1e-10, 1e-8
 
 
+@register("heterogeneity")
 @dataclass(frozen=True)
 class Heterogeneity(Claim):
     """The architecture `stalls` ends at the D-PSGD fixed point, those in `converge` at x*."""
@@ -95,6 +96,3 @@ def _fixed_point_error(problem: Quadratics) -> float:
     iteration_matrix = np.einsum("ij,jkl->ikjl", w, step).reshape(n * d, n * d)
     x: Array = np.linalg.solve(np.eye(n * d) - iteration_matrix, (w @ offset).ravel()).reshape(n, d)
     return float(np.sqrt(np.sum((x - problem.optimum) ** 2) / n))
-
-
-claims.register("heterogeneity")(Heterogeneity())

@@ -14,7 +14,7 @@ from functools import partial
 
 import numpy as np
 
-from bench.claims import Budget, Claim, claims
+from bench.claims import Budget, Claim, register
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict, check_close
 from bench.output.series import Series, mean_line
@@ -26,6 +26,7 @@ VARIANT = "bsp / allreduce / identity / whole / sgd:{}"
 BATCH = 32
 
 
+@register("large_batch")
 @dataclass(frozen=True)
 class LargeBatch(Claim):
     """The claim; n workers use `scale` times the step size of one worker."""
@@ -70,6 +71,3 @@ class LargeBatch(Claim):
         return check_close(self.subject, scaled, single, reason, TOLERANCE).with_plots(
             Series("Batches of n times 32 images", "samples", "loss", lines, log_y=True)
         )
-
-
-claims.register("large_batch")(LargeBatch())

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 
-from bench.claims import Budget, Claim, claims, find_theorem, rate_in
+from bench.claims import Budget, Claim, find_theorem, rate_in, register
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict, check_exponent
 from bench.output.series import Series, line, mean_line
@@ -25,6 +25,7 @@ ROUNDS, BURN_IN = 24, 12
 MIN_WORKERS = 8  # n goes at least this far: a slope through fewer points is unreliable
 
 
+@register("linear_speedup")
 @dataclass(frozen=True)
 class LinearSpeedup(Claim):
     """The claim; `problem` builds the problem from a number of workers and a seed."""
@@ -41,9 +42,8 @@ class LinearSpeedup(Claim):
         """Return one run per size and seed."""
         jobs = []
         for n in self.sizes(budget.ranks):
-            jobs += budget.per_seed(
-                ("linear_speedup", n), VARIANT, partial(self.problem, n), ROUNDS
-            )
+            problem = partial(self.problem, n)
+            jobs += budget.per_seed(("linear_speedup", n), VARIANT, problem, ROUNDS)
         return jobs
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
@@ -64,6 +64,3 @@ class LinearSpeedup(Claim):
         return verdict.with_plots(
             Series("Stationary error", "workers n", "|x - x*|^2", lines, log_x=True, log_y=True)
         )
-
-
-claims.register("linear_speedup")(LinearSpeedup())

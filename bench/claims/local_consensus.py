@@ -14,7 +14,7 @@ from functools import partial
 
 import numpy as np
 
-from bench.claims import Budget, Claim, claims, find_theorem
+from bench.claims import Budget, Claim, find_theorem, register
 from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.harness.judge import Subject, Verdict, check_bound
 from bench.output.series import Series, line, mean_line
@@ -25,6 +25,7 @@ WORKERS, STEPS, STEP_SIZE, ZETA2 = 4, 160, 0.05, 1.0
 PROBLEM = partial(NonConvex, WORKERS, zeta2=ZETA2)  # of a seed
 
 
+@register("local_consensus")
 @dataclass(frozen=True)
 class LocalConsensus(Claim):
     """Workers that average every `period` steps meet the bound for the period `claimed`."""
@@ -83,6 +84,3 @@ def _consensus_distances(run: Outcome) -> Array:
     """Return (1/n) sum |y_i - ybar|^2, (T,); worker i evaluates its gradient at y_i."""
     models = np.stack([trace.y for trace in run.traces])
     return ((models - models.mean(axis=0)) ** 2).sum(axis=2).mean(axis=0)
-
-
-claims.register("local_consensus")(LocalConsensus())

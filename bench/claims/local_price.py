@@ -13,7 +13,7 @@ from functools import partial
 
 import numpy as np
 
-from bench.claims import Budget, Claim, claims, find_theorem
+from bench.claims import Budget, Claim, find_theorem, register
 from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.harness.judge import Subject, Verdict, check_bound, require_control_fails
 from bench.output.series import Series, line, mean_line
@@ -24,6 +24,7 @@ PROBLEM = partial(Softplus, WORKERS, sigma2=SIGMA2, d=DIM)  # of a seed
 VARIANT = "local:{} / allreduce / identity / whole / sgd:{}"
 
 
+@register("local_price")
 @dataclass(frozen=True)
 class LocalPrice(Claim):
     """The claim; runs use `periods`, bounds use `claimed`, and the last period is checked."""
@@ -79,6 +80,3 @@ def limit(period: int) -> float:
     L, R2 = problem.constants.L or 0.0, float(offset @ offset)
     theorem = find_theorem(LocalPrice.subject.theorem)
     return theorem.at(n=WORKERS, T=STEPS, H=period, gam=STEP_SIZE, L=L, sigma2=SIGMA2, R2=R2)
-
-
-claims.register("local_price")(LocalPrice())

@@ -16,7 +16,7 @@ from functools import cache
 
 import numpy as np
 
-from bench.claims import Budget, Claim, claims, gaps
+from bench.claims import Budget, Claim, gaps, register
 from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.harness.judge import Subject, Verdict, check_bound, worst
 from bench.output.series import Series, mean_line
@@ -37,6 +37,7 @@ def _problem(seed: int) -> Problem:
     return problem("breast_cancer", WORKERS, seed, batch=BATCH)
 
 
+@register("loss_by_bytes")
 @dataclass(frozen=True)
 class LossByBytes(Claim):
     """The claim for the `plotted` compressors, and outside quick mode also for the `others`."""
@@ -89,6 +90,3 @@ class LossByBytes(Claim):
 def gap_at(run: Outcome, max_bytes: float) -> float:
     """Return f - f* at the last round within a budget of `max_bytes` bytes."""
     return float(gaps(run)[np.searchsorted(run.curve["bytes"], max_bytes, side="right") - 1])
-
-
-claims.register("loss_by_bytes")(LossByBytes())

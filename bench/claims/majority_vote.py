@@ -17,7 +17,7 @@ from typing import Any
 
 import numpy as np
 
-from bench.claims import Budget, Claim, claims, find_theorem
+from bench.claims import Budget, Claim, find_theorem, register
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict, check_exponent
 from bench.output.series import Series, line, mean_line
@@ -31,6 +31,7 @@ GRADIENT = np.geomspace(0.003, 3, DIM)  # the noise of each entry has standard d
 CONE = partial(PseudoHuber, spectrum=GRADIENT / TIP, c=TIP, sigma2=DIM, radius=DIM**0.5)
 
 
+@register("majority_vote")
 @dataclass(frozen=True)
 class MajorityVote(Claim):
     """The claim; `problem` builds the problem from a number of workers and a seed."""
@@ -64,6 +65,3 @@ class MajorityVote(Claim):
 
 def _sign_error_cost(losses: Any) -> float:
     return float(GRADIENT.sum() - (losses[0] - losses[-1]) / (STEP_SIZE * ROUNDS))
-
-
-claims.register("majority_vote")(MajorityVote())

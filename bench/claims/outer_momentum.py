@@ -17,7 +17,7 @@ from dataclasses import dataclass, replace
 
 import numpy as np
 
-from bench.claims import Budget, Claim, claims, make_run
+from bench.claims import Budget, Claim, make_run, register
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Decision, Subject, Verdict, check_equal
 from bench.output.series import Series, line
@@ -32,6 +32,7 @@ TARGET, END = 1e-6, 1e-4  # relative distances; the rate is measured from END to
 TOLERANCE = 1e-3
 
 
+@register("outer_momentum")
 @dataclass(frozen=True)
 class OuterMomentum(Claim):
     """The claim; the run uses momentum `beta`, the prediction uses `claimed`."""
@@ -100,6 +101,3 @@ def _first_round_below(distances: Array, fraction: float) -> int:
     """Return the first round within `fraction` of the initial distance, or else the last round."""
     hits = np.flatnonzero(distances <= fraction * distances[0])
     return int(hits[0]) if len(hits) else len(distances) - 1
-
-
-claims.register("outer_momentum")(OuterMomentum())

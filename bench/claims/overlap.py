@@ -18,7 +18,7 @@ from itertools import product
 
 import numpy as np
 
-from bench.claims import Budget, Claim, check_ratio, claims
+from bench.claims import Budget, Claim, check_ratio, register
 from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.harness.judge import Subject, Verdict, check_bound, worst
 from bench.harness.timelines.model import schedule_runs, two_worker_costs
@@ -32,6 +32,7 @@ SLOWDOWN, SLACK, ROUNDS = 16, 1.05, 4
 ROUNDING = 1e-9  # relative, for rounding errors accumulated in times
 
 
+@register("overlap")
 @dataclass(frozen=True)
 class Overlap(Claim):
     """The claim; `scale` multiplies the lower bound, and `planned` is compared with `whole`."""
@@ -112,6 +113,3 @@ def _plot(length: str, ratios: Mapping[str, Sequence[float]]) -> Series:
     lines.append(line("theory.least_step", WORK, 1.0, "bound"))
     labels = "gradient time / message time", "step time / lower bound"
     return Series(f"Step time, {length} vectors", *labels, tuple(lines), log_x=True, log_y=True)
-
-
-claims.register("overlap")(Overlap())

@@ -17,7 +17,7 @@ from typing import Any
 
 import numpy as np
 
-from bench.claims import Budget, Claim, claims, find_theorem, make_run
+from bench.claims import Budget, Claim, find_theorem, make_run, register
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict, check_equal
 from bench.harness.wrappers import PureAveraging
@@ -87,6 +87,7 @@ class SlowestMode(PureAveraging):
         return np.array([self.mode[worker] if step == 0 else 0.0])
 
 
+@register("spectral_gap")
 @dataclass(frozen=True)
 class SpectralGap(Claim):
     """The claim; `graphs` maps each graph that is run to the one whose lam is predicted."""
@@ -129,6 +130,3 @@ class SpectralGap(Claim):
         return check_equal(self.subject, count, [matches], reason).with_plots(
             Series("Consensus distance", "round", "|X - J X|", tuple(lines), log_y=True)
         )
-
-
-claims.register("spectral_gap")(SpectralGap())

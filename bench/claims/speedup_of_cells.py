@@ -23,7 +23,7 @@ from typing import Any
 
 import numpy as np
 
-from bench.claims import Budget, Claim, check_ratio, claims, delayed_errors, find_theorem, rate_in
+from bench.claims import Budget, Claim, check_ratio, delayed_errors, find_theorem, rate_in, register
 from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.harness.judge import Decision, Subject, Verdict, check_exponent, decide, undecided, worst
 from bench.output.series import Series, line, mean_line
@@ -61,6 +61,7 @@ NETWORK = NETWORKS["10gbe"].network
 STATIONARY_ROUNDS = 100  # rounds needed to reach the stationary state
 
 
+@register("speedup_of_cells")
 @dataclass(frozen=True)
 class SpeedupOfCells(Claim):
     """The claim; `problem` builds the problem from a number of workers and a seed."""
@@ -173,6 +174,3 @@ def _plots(sizes: Sequence[int], errors: Mapping[str, Any]) -> tuple[Series, Ser
         Series("Twelve cells", "workers n", "|x - x*|^2", tuple(lines), log_x=True, log_y=True),
         Series("Twelve cells, times n", "workers n", relative, tuple(scaled_lines), log_x=True),
     )
-
-
-claims.register("speedup_of_cells")(SpeedupOfCells())

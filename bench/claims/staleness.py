@@ -13,7 +13,7 @@ from functools import partial
 
 import numpy as np
 
-from bench.claims import Budget, Claim, claims, logged, make_run
+from bench.claims import Budget, Claim, logged, make_run, register
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Decision, Subject, Verdict, check_equal
 from bench.output.series import Line, Series, line
@@ -32,6 +32,7 @@ def seconds(durations: Durations, worker: int, step: int) -> float:
     return TIME_UNIT * durations(worker, step)
 
 
+@register("staleness")
 @dataclass(frozen=True)
 class Staleness(Claim):
     """The maximum staleness in runs of `variant` equals `claimed`."""
@@ -75,6 +76,7 @@ def frequencies(label: str, numbers: Ints) -> Line:
     return line(label, range(len(counts)), counts / numbers.size)
 
 
+@register("staleness_zero")
 @dataclass(frozen=True)
 class ZeroStaleness(Claim):
     """The variants `one` and `other` give bitwise identical curves."""
@@ -86,7 +88,8 @@ class ZeroStaleness(Claim):
 
     def jobs(self, budget: Budget) -> list[Job]:
         """Return two runs per seed."""
-        jobs, problem = [], partial(iso, BSP_WORKERS)
+        problem = partial(iso, BSP_WORKERS)
+        jobs = []
         for text in (self.one, self.other):
             variant = f"{text} / identity / whole / sgd:0.1"
             jobs += budget.per_seed(("zero_staleness", text), variant, problem, ROUNDS, every=4)
@@ -107,7 +110,3 @@ class ZeroStaleness(Claim):
             f"{budget.describe(BSP_WORKERS)}"
         )
         return check_equal(self.subject, budget.seeds, [equals], reason)
-
-
-claims.register("staleness")(Staleness())
-claims.register("staleness_zero")(ZeroStaleness())

@@ -14,7 +14,7 @@ from functools import partial
 
 import numpy as np
 
-from bench.claims import Budget, Claim, claims, delayed_errors
+from bench.claims import Budget, Claim, delayed_errors, register
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict, check_attained, require_control_fails, worst
 from bench.output.series import Series, line, mean_line
@@ -26,6 +26,7 @@ ROUNDS, BURN_IN = 120, 40
 STALENESS = (0, 1, 2, 4, 8)
 
 
+@register("staleness_price")
 @dataclass(frozen=True)
 class StalenessPrice(Claim):
     """The claim; runs use the staleness values `run`, predictions use `claimed`."""
@@ -39,7 +40,8 @@ class StalenessPrice(Claim):
 
     def jobs(self, budget: Budget) -> list[Job]:
         """Return one run per staleness and seed."""
-        jobs, problem = [], partial(iso, WORKERS, d=DIM, radius=0.0)
+        problem = partial(iso, WORKERS, d=DIM, radius=0.0)
+        jobs = []
         for s in dict.fromkeys(self.run):
             text = f"ssp:{s} / allreduce / identity / whole / sgd:{STEP_SIZE}"
             jobs += budget.per_seed(("staleness_price", s), text, problem, ROUNDS)
@@ -74,6 +76,3 @@ def exact(s: int) -> Array:
     """Return E|x_t|^2 for t < T, (T,); round T, which drains the pipeline, is excluded."""
     read_at = np.maximum(np.arange(ROUNDS) - s, 0)
     return delayed_errors(read_at, STEP_SIZE, DIM, 1.0 / WORKERS)[read_at]  # s rounds late
-
-
-claims.register("staleness_price")(StalenessPrice())

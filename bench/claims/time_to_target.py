@@ -21,7 +21,7 @@ from math import inf, nan
 
 import numpy as np
 
-from bench.claims import Budget, Claim, check_ratio, claims, gaps
+from bench.claims import Budget, Claim, check_ratio, claims, gaps, register
 from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.harness.judge import Decision, Subject, Verdict, check_bound, worst
 from bench.harness.sweep import cached_problem
@@ -40,6 +40,7 @@ SLOW = "slow:1e-3,factor=4"
 STRAGGLER_MODELS = (SLOW, "lognormal:1e-3,sigma=1", "intermittent:1e-3,chance=0.1,factor=10")
 
 
+@register("time_to_target")
 @dataclass(frozen=True)
 class TimeToTarget(Claim):
     """Under each straggler model, each variant (most asynchronous first) beats or ties the next."""
@@ -73,7 +74,8 @@ class TimeToTarget(Claim):
 
     def jobs(self, budget: Budget) -> list[Job]:
         """Return one simulated run per straggler model, variant and seed."""
-        jobs, texts = [], (*self.variants, *self._baselines.values())
+        texts = (*self.variants, *self._baselines.values())
+        jobs = []
         for stragglers, text, seed in product(self.straggler_models, texts, budget.all_seeds):
             key = "time_to_target", stragglers, text, seed
             jobs.append(Job(key, run(text, parse(stragglers, seed)), network=budget.network))
@@ -149,7 +151,6 @@ def _gaps_at(run: Outcome, seconds: Array) -> Array:
     return gaps(run)[known]
 
 
-claims.register("time_to_target")(TimeToTarget())
 claims.register("time_to_target_gossip")(
     TimeToTarget(
         ("asp / pairwise:ring", "ssp:3 / gossip:ring", "bsp / gossip:ring"),

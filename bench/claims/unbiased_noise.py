@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 
-from bench.claims import Budget, Claim, claims, find_theorem
+from bench.claims import Budget, Claim, find_theorem, register
 from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.harness.judge import (
     Decision,
@@ -75,10 +75,10 @@ def omega_of(compressor: str, count: int) -> float:
 
 
 def _gradient_line(label: str, runs: Sequence[Outcome]) -> Line:
-    """Return a plot line of |grad f(x_t)|^2 against t."""
     return mean_line(label, range(ROUNDS), [run.curve["grad_norm2"][:-1] for run in runs])
 
 
+@register("unbiased_noise")
 @dataclass(frozen=True)
 class UnbiasedNoise(Claim):
     """The claim for random-k, predicted with k = `claimed`, and for QSGD."""
@@ -123,6 +123,7 @@ class UnbiasedNoise(Claim):
         return verdict.with_plots(plot)
 
 
+@register("unbiased_noise_shared")
 @dataclass(frozen=True)
 class SharedMask(Claim):
     """The claim for random-k with one mask for all workers, predicted with k = `claimed`."""
@@ -159,7 +160,3 @@ class SharedMask(Claim):
             line("independent masks, mean", rounds, independent_limit, "bound"),
         )
         return verdict.with_plots(Series("Shared mask", "round", "|grad f|^2", lines, log_y=True))
-
-
-claims.register("unbiased_noise")(UnbiasedNoise())
-claims.register("unbiased_noise_shared")(SharedMask())

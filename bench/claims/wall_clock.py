@@ -18,7 +18,7 @@ from math import ceil, inf, isfinite
 
 import numpy as np
 
-from bench.claims import Budget, Claim, check_ratio, claims, delayed_errors, make_run
+from bench.claims import Budget, Claim, check_ratio, delayed_errors, make_run, register
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict, worst
 from bench.harness.wrappers import UnequalCurvature
@@ -42,6 +42,7 @@ VALUES = {"H": (1, 2, 4, 8, 16), "1/delta": (1, 2, 3, 4, 8), "s": (0, 1, 2, 4, 8
 GRADIENT_SECONDS = {"H": 2.5e-5, "1/delta": 3.5e-5, "s": 2e-4}
 
 
+@register("wall_clock")
 @dataclass(frozen=True)
 class WallClock(Claim):
     """The claim; the prediction scales communication times by `scale`."""
@@ -166,6 +167,3 @@ def _plot(parameter: str, timings: Sequence[float], expected: Sequence[float]) -
         x, y = ([column[index] for index in hits] for column in (VALUES[parameter], seconds))
         lines.append(line(name, x, y, kind))
     return Series(f"Time to target, by {parameter}", parameter, "simulated seconds", tuple(lines))
-
-
-claims.register("wall_clock")(WallClock())

@@ -12,7 +12,7 @@ from math import sqrt
 
 import numpy as np
 
-from bench.claims import Budget, Claim, claims, find_theorem, make_run
+from bench.claims import Budget, Claim, find_theorem, make_run, register
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict, check_equal
 from bench.output.series import Series, line
@@ -22,6 +22,7 @@ WORKERS, ROUNDS, STEP_SIZE, DIM = 4, 40, 0.5, 10
 TOLERANCE = 1e-9  # relative
 
 
+@register("worst_case")
 @dataclass(frozen=True)
 class WorstCase(Claim):
     """The claim; the run uses `step_size`, the bound assumes `STEP_SIZE`."""
@@ -53,6 +54,3 @@ class WorstCase(Claim):
             line("bound for T steps", rounds[1:], limits, "bound"),
         )
         return verdict.with_plots(Series("The worst case", "round", "f(x) - f*", lines, log_y=True))
-
-
-claims.register("worst_case")(WorstCase())
