@@ -42,7 +42,8 @@ def tuned_step_size(n: int, sigma2: float) -> float:
 @cache
 def problem(n: int, seed: int, sigma2: float) -> Problem:
     """Return the problem, started at its minimum."""
-    return iso(n, seed, sigma2=sigma2, d=DIM, radius=0.0)
+    result: Problem = iso(n, seed, sigma2=sigma2, d=DIM, radius=0.0)
+    return result
 
 
 @register("critical_staleness")

@@ -27,7 +27,8 @@ ERROR_FEEDBACK = f"ef+topk:{DENSITY}"
 
 def _problem(seed: int) -> Quadratics:
     """Return the problem; it has no noise, so the seed does not matter."""
-    return heta(WORKERS, seed, spectrum=SPECTRUM, sigma2=0.0, radius=0.0)
+    problem: Quadratics = heta(WORKERS, seed, spectrum=SPECTRUM, sigma2=0.0, radius=0.0)
+    return problem
 
 
 @register("difference")

@@ -35,7 +35,8 @@ VARIANT = "bsp / allreduce / {} / whole / sgd:{}>sgd:1"
 
 def _topk_counterexample(seed: int) -> Quadratics:
     """Return the three-worker problem on which plain top-1 diverges."""
-    return bez(3, seed, sigma2=SIGMA2)
+    problem: Quadratics = bez(3, seed, sigma2=SIGMA2)
+    return problem
 
 
 def _sign_counterexample(seed: int) -> Quadratics:

@@ -82,7 +82,10 @@ class Heterogeneity(Claim):
 
 def _problem(seed: int, zeta2: float) -> Quadratics:
     """Return the problem; it has no noise, so the seed does not matter."""
-    return heta(WORKERS, seed, zeta2=zeta2, spectrum=SPECTRUM, sigma2=0.0, radius=0.0)
+    problem: Quadratics = heta(
+        WORKERS, seed, zeta2=zeta2, spectrum=SPECTRUM, sigma2=0.0, radius=0.0
+    )
+    return problem
 
 
 def _fixed_point_error(problem: Quadratics) -> float:
