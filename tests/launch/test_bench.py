@@ -20,6 +20,7 @@ SMALL = (
     *("--claims", "bytes_on_the_wire,same_in_both_worlds,linear_speedup,overlap"),
 )
 FREE = "ssp:1 / allreduce / ef+topk:free / whole"
+TUNED = ("--full", "--claims", "none")  # planning the claims takes seconds on every rank
 MOST_MB = 100  # peak memory of ranks other than 0
 
 
@@ -32,14 +33,10 @@ USAGE = [
     (["--variant", "bsp / gossip:ring / mc+sign / whole / sgd:1"], 2, "keeps a residual"),
     (["--full", "--variant", "bsp / gossip:ring / mc+sign / whole / sgd:1"], 2, "keeps a residual"),
     (["--variant", "bsp / ps:servers=3 / identity / whole"], 2, "3 servers leave no rank"),
-    (
-        ["--full", "--variant", "bsp / ps:servers=3 / identity / whole"],
-        2,
-        "3 servers leave no rank",
-    ),
+    ([*TUNED, "--variant", "bsp / ps:servers=3 / identity / whole"], 2, "3 servers leave no rank"),
     (["--network", "/nosuch/net.toml"], 2, "/nosuch/net.toml"),
     (["--variant", FREE, "--compute", "0"], 2, "no density satisfies"),
-    (["--full", "--variant", FREE, "--compute", "0"], 2, "no density satisfies"),
+    ([*TUNED, "--variant", FREE, "--compute", "0"], 2, "no density satisfies"),
     (["report", "/nosuch"], 2, "/nosuch"),
     (["--out", "/proc/nosuch"], 2, "/proc/nosuch"),
     (["verify", "--theory", "/nosuch.json"], 2, "/nosuch.json"),
