@@ -296,6 +296,12 @@ RENAMED: Renames = {
     "theory.cost.exchanges:dynamic": {"clocks": "rounds"},
     "theory.cost.exchanges:oktopk": {"said": "reduced"},
     "theory.cost.exchanges:pairwise": {"meetings": "exchanges"},
+    "theory.cost.forms": {
+        "al": "theory.symbols:latency",
+        "be": "theory.symbols:byte_time",
+        "ga": "theory.symbols:reduce_time",
+        **{name: f"theory.symbols:{name}" for name in ("b", "n", "w")},
+    },
     "theory.curves.algorithm:Algorithm": {"served": "has_servers"},
     "theory.curves.draws:Draws.inputs": {"turns": "seqs"},
     "theory.curves.draws:Draws.mask": {"turns": "seqs"},

@@ -3,7 +3,7 @@
 The names are ASCII because ``gamma``, ``beta``, ``zeta``, ``S``, ``N``, ``E``, ``I``, ``O`` and
 ``Q`` already mean something in sympy. All symbols are positive, so that sympy may pull them out of
 roots; a limit such as ``sigma2 = 0`` is taken by substitution. `LOCALS` makes ``sympify`` read a
-formula in these symbols. Formulas, reports and keywords use the short name in quotes.
+formula in these symbols. Printed formulas, reports and keywords use the name in quotes.
 
 Units: steps are counts, vectors are in units of x, f in units of f. So gam is x^2/f, L and mu are
 f/x^2, sigma2, zeta2 and G2 are (f/x)^2.
@@ -86,11 +86,11 @@ m = _count("m", "rounds after which a one-peer exponential graph averages exactl
 Tp = _count("Tp", "synchronous steps before local steps begin")
 b = _count("b", "entries of a message")
 w = _count("w", "bytes per entry")
-al = _define("al", "seconds per message")
-be = _define("be", "seconds per byte sent")
-ga = _define("ga", "seconds per byte reduced")
-gs = _define("gs", "seconds per gradient computation")
-es = _define("es", "seconds per exchange of the full vector")
+latency = _define("al", "seconds per message")
+byte_time = _define("be", "seconds per byte sent")
+reduce_time = _define("ga", "seconds per byte reduced")
+gradient_time = _define("gs", "seconds per gradient computation")
+exchange_time = _define("es", "seconds per exchange of the full vector")
 eps = _define("eps", "target error")
 
 

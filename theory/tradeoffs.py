@@ -44,7 +44,20 @@ from typing import NamedTuple
 import sympy as sp
 
 from theory.cost import ALLGATHER
-from theory.symbols import H, T, delta, eps, es, gs, n, s, sigma2, symbol, tauavg, zeta2
+from theory.symbols import (
+    H,
+    T,
+    delta,
+    eps,
+    exchange_time,
+    gradient_time,
+    n,
+    s,
+    sigma2,
+    symbol,
+    tauavg,
+    zeta2,
+)
 from theory.theorem import Theorem
 from theory.wire import PAYLOAD
 
@@ -59,10 +72,15 @@ class Tradeoff(NamedTuple):
 
 
 TRADEOFFS: Mapping[str, Tradeoff] = {
-    "H": Tradeoff("local_sgd", "local-sgd-convex-iid", {}, gs + es / H),
-    "delta": Tradeoff("error_feedback", "ef-sgd-convex", {zeta2: sp.S.Zero}, gs + delta * es),
+    "H": Tradeoff("local_sgd", "local-sgd-convex-iid", {}, gradient_time + exchange_time / H),
+    "delta": Tradeoff(
+        "error_feedback", "ef-sgd-convex", {zeta2: sp.S.Zero}, gradient_time + delta * exchange_time
+    ),
     "s": Tradeoff(  # treat the mean of n gradients as one gradient with variance sigma2 / n
-        "delayed", "asgd-nonconvex", {tauavg: s, sigma2: sigma2 / n}, (gs + es) / (s + 1)
+        "delayed",
+        "asgd-nonconvex",
+        {tauavg: s, sigma2: sigma2 / n},
+        (gradient_time + exchange_time) / (s + 1),
     ),
 }
 

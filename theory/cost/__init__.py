@@ -8,7 +8,7 @@ Totals   Messages and bytes are summed over ranks; time ends when the last rank 
          double trees and of variable-length payloads are exact recurrences; all other costs are
          closed forms.
 Buckets  The costs of several buckets add up.
-Files    forms.py symbols and evaluation | sums.py all-reduces | double_tree.py the double-tree
+Files    forms.py evaluation | sums.py all-reduces | double_tree.py the double-tree
          recurrence | exchanges.py other collectives, servers, gossip, and compressors whose ranks
          select entries jointly (`JOINT`) or renew shared state periodically (`RENEWED`)
 Source   Thakur, Rabenseifner, Gropp, "Optimization of collective communication operations in

@@ -18,7 +18,8 @@ from typing import Any
 import numpy as np
 import sympy as sp
 
-from theory.cost.forms import Cost, Evaluated, al, b, be, ceil_log2, ga, n, smaller, w
+from theory.cost.forms import Cost, Evaluated, ceil_log2, smaller
+from theory.symbols import b, byte_time, latency, n, reduce_time, w
 from theory.wire import Shapes, entries_kept, factor_entries, index_bytes, topk
 from theory.wire import terngrad as digits
 
@@ -29,20 +30,22 @@ BOUNDARY_BYTES = 8  # bytes of a region boundary of Ok-Topk (float64)
 m = b * w
 
 ALLGATHER: dict[str, Cost] = {
-    "ring": Cost(n * (n - 1), n * (n - 1) * m, (n - 1) * (al + be * m)),
+    "ring": Cost(n * (n - 1), n * (n - 1) * m, (n - 1) * (latency + byte_time * m)),
     "bruck": Cost(
         n * ceil_log2(n),
         n * (n - 1) * (m + HEADER),
-        ceil_log2(n) * al + (n - 1) * be * (m + HEADER),
+        ceil_log2(n) * latency + (n - 1) * byte_time * (m + HEADER),
     ),
 }
 """All-gather of b w bytes per rank. See `gathered` for variable lengths."""
 
-BARRIER = Cost(n * ceil_log2(n), sp.Integer(0), ceil_log2(n) * al)
+BARRIER = Cost(n * ceil_log2(n), sp.Integer(0), ceil_log2(n) * latency)
 """Dissemination barrier: in round j, rank i sends an empty message to rank i + 2^j."""
 
 SHARED = Cost(
-    2 * BARRIER.messages, sp.Integer(0), 2 * BARRIER.time + ga * (n - 1) * w * sp.ceiling(b / n)
+    2 * BARRIER.messages,
+    sp.Integer(0),
+    2 * BARRIER.time + reduce_time * (n - 1) * w * sp.ceiling(b / n),
 )
 """Shared-memory all-reduce: between two barriers, each rank sums its block of the n vectors."""
 
@@ -122,7 +125,7 @@ def parameter_server(servers: int | sp.Expr | None = None) -> Cost:
     """
     senders, shards = (n - 1, n) if servers is None else (n, sp.sympify(servers))
     shard = sp.ceiling(b / shards) * w
-    time = smaller(1, b) * 2 * senders * (al + be * shard)
+    time = smaller(1, b) * 2 * senders * (latency + byte_time * shard)
     return Cost(2 * senders * smaller(shards, b), 2 * senders * m, time)
 
 
@@ -153,7 +156,7 @@ def backup_workers(pushes: int | sp.Expr, servers: int | sp.Expr = 1) -> Cost:
     `pushes` counts those to each server. If that differs, evaluate each shard with `servers` = 1.
     """
     shards, shard = smaller(servers, b), sp.ceiling(b / sp.sympify(servers)) * w
-    time = smaller(1, b) * pushes * (2 * al + be * (2 * shard + REPLY_HEADER))
+    time = smaller(1, b) * pushes * (2 * latency + byte_time * (2 * shard + REPLY_HEADER))
     return Cost(2 * pushes * shards, pushes * (2 * m + REPLY_HEADER * shards), time)
 
 
@@ -180,13 +183,13 @@ def dynamic(number: Cost, mean: Cost, rounds: int | sp.Expr, means: int | sp.Exp
     return Cost(*(rounds * scalar.subs(one) + means * vector for scalar, vector in parts))
 
 
-BROADCAST = Cost(n - 1, (n - 1) * m, ceil_log2(n) * (al + be * m))
+BROADCAST = Cost(n - 1, (n - 1) * m, ceil_log2(n) * (latency + byte_time * m))
 """Broadcast of one vector."""
 
-MERGE = Cost(2 * (n - 1), 2 * (n - 1) * m, 2 * ceil_log2(n) * (al + be * m))
+MERGE = Cost(2 * (n - 1), 2 * (n - 1) * m, 2 * ceil_log2(n) * (latency + byte_time * m))
 """Pairwise merge of payloads of b w bytes into one of the same size, followed by a broadcast."""
 
-ALLTOALL = Cost(n * (n - 1), n * (n - 1) * m, (n - 1) * (al + be * m))
+ALLTOALL = Cost(n * (n - 1), n * (n - 1) * m, (n - 1) * (latency + byte_time * m))
 """All-to-all of b w bytes per pair of ranks."""
 
 
@@ -280,7 +283,7 @@ Each function takes the costs of an all-reduce (`mean`) and of an all-gather (`g
 def gossip(degree: int | sp.Expr) -> Cost:
     """Return the cost for each rank to send its vector to `degree` <= n - 1 ranks in turn."""
     neighbours = sp.Min(degree, n - 1)
-    return Cost(n * neighbours, n * neighbours * m, neighbours * (al + be * m))
+    return Cost(n * neighbours, n * neighbours * m, neighbours * (latency + byte_time * m))
 
 
 def gossip_by(matrix: Any) -> Cost:
@@ -293,7 +296,7 @@ def gossip_by(matrix: Any) -> Cost:
     adjacency = (np.asarray(matrix) != 0) & ~np.eye(len(matrix), dtype=bool)
     distances = [np.flatnonzero(np.roll(row, -rank)) for rank, row in enumerate(adjacency)]
     edges, circulant = int(adjacency.sum()), all(np.array_equal(distances[0], d) for d in distances)
-    time = len(distances[0]) * (al + be * m) if circulant else sp.nan
+    time = len(distances[0]) * (latency + byte_time * m) if circulant else sp.nan
     return Cost(sp.Integer(edges), edges * m, time)
 
 

@@ -1,4 +1,4 @@
-"""`Cost`: the messages, bytes and time of an exchange as formulas, and the symbols they use."""
+"""`Cost`: the messages, bytes and time of an exchange as formulas."""
 
 from dataclasses import dataclass
 from math import isqrt
@@ -6,10 +6,7 @@ from typing import Any
 
 import sympy as sp
 
-from theory.symbols import al, b, be, ga, n, w
-
-__all__ = ["Cost", "Evaluated", "al", "b", "be", "ceil_log2", "floor_log2", "ga", "n"]
-__all__ += ["smaller", "square_side", "w"]
+__all__ = ["Cost", "Evaluated", "ceil_log2", "floor_log2", "smaller", "square_side"]
 
 
 class floor_log2(sp.Function):  # type: ignore[misc]  # named as it prints

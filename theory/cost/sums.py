@@ -24,23 +24,27 @@ from typing import Any
 import sympy as sp
 
 from theory.cost.double_tree import double_tree_time, pieces
-from theory.cost.forms import Cost, al, b, be, ceil_log2, floor_log2, ga, n, square_side, w
+from theory.cost.forms import Cost, ceil_log2, floor_log2, square_side
+from theory.symbols import b, byte_time, latency, n, reduce_time, w
 
 PIECE = 2**18  # maximum chunk size of the double tree, in bytes
 _i = sp.Symbol("i", integer=True, positive=True)
 m = b * w
 OPTIMAL_BYTES = 2 * (n - 1) * m
+_ROUND_TRIP = 2 * (latency + byte_time * m) + reduce_time * m  # send, reduce and return a vector
 
 
 def _power_of_two_costs() -> dict[str, Cost]:
     k = floor_log2(n)
     p, r = 2**k, n - 2**k
-    fold = sp.Min(1, r) * (2 * (al + be * m) + ga * m)
+    fold = sp.Min(1, r) * _ROUND_TRIP
     half = sp.ceiling(b / 2**_i) * w
-    steps = sp.Sum(2 * al + 2 * be * half + ga * half, (_i, 1, k))
+    steps = sp.Sum(2 * latency + 2 * byte_time * half + reduce_time * half, (_i, 1, k))
     doubled = k * p + 2 * r
     return {
-        "recursive_doubling": Cost(doubled, doubled * m, k * (al + be * m + ga * m) + fold),
+        "recursive_doubling": Cost(
+            doubled, doubled * m, k * (latency + byte_time * m + reduce_time * m) + fold
+        ),
         "halving_doubling": Cost(2 * k * p + 2 * r, OPTIMAL_BYTES, steps + fold),
     }
 
@@ -48,7 +52,7 @@ def _power_of_two_costs() -> dict[str, Cost]:
 def _ring(ranks: Any, entries: Any) -> sp.Expr:
     """Return the time of a ring all-reduce: a reduce-scatter followed by an all-gather."""
     block = sp.ceiling(entries / ranks) * w
-    return (ranks - 1) * (2 * (al + be * block) + ga * block)
+    return (ranks - 1) * (2 * (latency + byte_time * block) + reduce_time * block)
 
 
 def _two_levels(name: str, g: Any) -> Cost:
@@ -66,13 +70,14 @@ def _two_levels(name: str, g: Any) -> Cost:
 def double_tree(piece: int) -> Cost:
     """Return the cost of a double tree with chunks of at most `piece` bytes."""
     count = pieces(b, w, piece)
-    return Cost(4 * (n - 1) * count, OPTIMAL_BYTES, double_tree_time(n, b, w, count, al, be, ga))
+    time = double_tree_time(n, b, w, count, latency, byte_time, reduce_time)
+    return Cost(4 * (n - 1) * count, OPTIMAL_BYTES, time)
 
 
 ALLREDUCE: dict[str, Cost] = {
-    "naive": Cost(2 * (n - 1), OPTIMAL_BYTES, (n - 1) * (2 * (al + be * m) + ga * m)),
+    "naive": Cost(2 * (n - 1), OPTIMAL_BYTES, (n - 1) * _ROUND_TRIP),
     "ring": Cost(2 * n * (n - 1), OPTIMAL_BYTES, _ring(n, b)),
-    "tree": Cost(2 * (n - 1), OPTIMAL_BYTES, ceil_log2(n) * (2 * (al + be * m) + ga * m)),
+    "tree": Cost(2 * (n - 1), OPTIMAL_BYTES, ceil_log2(n) * _ROUND_TRIP),
     **_power_of_two_costs(),
     **{name: _two_levels(name, square_side(n)) for name in ("torus", "hierarchical")},
     "double_tree": double_tree(PIECE),
