@@ -1,14 +1,12 @@
 """Draw the pictures of training over a slow link, on two emulated hosts. Needs transformers.
 
-python docs/slow_link.py timeline          # one step at 1 Gbit/s, without and with overlap
-python docs/slow_link.py loss out/text.json  # at 100 Mbit/s, from `peers --only text --json`
+timeline  one step at 1 Gbit/s, without and with overlap
+loss      runs `peers --only text` at 100 Mbit/s, prints its table and draws its first seed
 """
 
 import argparse
-import json
 import subprocess
 import sys
-from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
 from time import perf_counter
@@ -27,7 +25,7 @@ SCHEDULES = {
     "fused:4MB": "With overlap (fused:4MB)",
 }
 PHASES = {"forward": "#0a6ebd", "backward": "#00875f", "waiting": "#c8321e", "AdamW": "#8a9099"}
-TURNS, STEPS = 7, 320
+TURNS = 7
 
 
 class Step(NamedTuple):
@@ -48,7 +46,7 @@ def timed_step(loop: Any) -> Step:
     def mark() -> None:
         step.ends.append(perf_counter() - began)
 
-    def timed_run(*arguments: Any) -> Iterator[Any]:
+    def timed_run(*arguments: Any) -> Any:
         start = perf_counter() - began
         result = yield from run(*arguments)
         step.buckets.append((start, perf_counter() - began))
@@ -106,31 +104,38 @@ def timeline(comm: Any) -> Any:
     return figure
 
 
-def loss(comm: Any, results: Path) -> Any:
-    """Return the picture of seed 0's held-out loss, at the rates in `results`; collective."""
+def loss(comm: Any) -> Any:
+    """Return the picture of the held-out loss with seed 0; collective."""
     from matplotlib.figure import Figure
+    from rich.console import Console
 
+    from bench.commands.peers import time_to_target
     from bench.commands.peers.theirs import gloo
-    from bench.commands.peers.time_to_target import HAMLET, loss_curve
+    from bench.commands.speed.command import table
 
-    units = {row["what"]: row["unit"] for row in json.loads(results.read_text())["measures"]}
+    curves, loss_curve = [], time_to_target.loss_curve
+
+    def recorded(comm: Any, task: Any, method: Any, rate: float, seed: int, steps: int) -> Any:
+        curve = loss_curve(comm, task, method, rate, seed, steps)
+        if seed == 0:
+            curves.append(curve)
+        return curve
+
+    with gloo(comm), patch.object(time_to_target, "loss_curve", recorded):
+        rows = list(time_to_target.time_on_text(comm))
+    if comm.rank == 0:
+        Console(width=120).print(table(rows))
     figure = Figure(figsize=(10, 3.8), layout="constrained")
     by_time, by_step = figure.subplots(1, 2, sharey=True)
-    with gloo(comm):
-        for name, method in HAMLET.methods().items():
-            rate = float(units[f"{name}: steps"].split()[-1])
-            curve = loss_curve(comm, HAMLET._replace(target=0), method, rate, 0, STEPS)
-            steps, seconds, losses = curve.T
-            style = "--" if name.startswith("DDP") else "-"
-            by_time.plot(seconds, losses, style, linewidth=1.2)
-            by_step.plot(steps, losses, style, linewidth=1.2, label=name)
-            if comm.rank == 0:
-                print(f"{name}: held-out loss {losses[-1]:.3f} after {STEPS} steps", flush=True)
-    by_time.set(xlabel="seconds", ylabel="held-out loss", xscale="log", ylim=(None, 3.2))
-    by_time.xaxis.set_major_formatter("{x:g}")
+    for name, curve in zip(time_to_target.HAMLET.methods(), curves, strict=True):
+        steps, seconds, losses = curve.T
+        style = "--" if name.startswith("DDP") else "-"
+        by_time.plot(seconds, losses, style, linewidth=1.2)
+        by_step.plot(steps, losses, style, linewidth=1.2, label=name)
+    by_time.set(xlabel="seconds", ylabel="held-out loss", ylim=(2.3, 3.2))
     by_step.set(xlabel="steps")
     for axes in (by_time, by_step):
-        axes.axhline(HAMLET.target, color="0.6", linewidth=0.8)
+        axes.axhline(time_to_target.HAMLET.target, color="0.6", linewidth=0.8)
         axes.spines[["top", "right"]].set_visible(False)
     by_step.legend(loc="center left", bbox_to_anchor=(1, 0.5), frameon=False, fontsize=8)
     return figure
@@ -140,13 +145,9 @@ def main() -> int:
     """Enter new namespaces, build the hosts there, and draw on their ranks."""
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("picture", choices=BANDWIDTH)
-    parser.add_argument("results", type=Path, nargs="?", help="for loss: the output of peers")
     parser.add_argument("--stage", choices=("hosts", "ranks"), help=argparse.SUPPRESS)
     options = parser.parse_args()
-    if options.picture == "loss" and not (options.results and options.results.is_file()):
-        parser.error("loss needs the file that `peers --only text --json FILE` wrote")
-    files = [str(options.results.resolve())] if options.results else []
-    again = [sys.executable, str(Path(__file__).resolve()), options.picture, *files, "--stage"]
+    again = [sys.executable, str(Path(__file__).resolve()), options.picture, "--stage"]
     if options.stage is None:
         return run_in_namespaces([*again, "hosts"])
     if options.stage == "hosts":
@@ -157,7 +158,7 @@ def main() -> int:
     from mpiddl.comm.mpi import MPICommunicator
 
     with MPICommunicator() as comm:
-        figure = timeline(comm) if options.picture == "timeline" else loss(comm, options.results)
+        figure = timeline(comm) if options.picture == "timeline" else loss(comm)
         if comm.rank == 0:
             figure.savefig(IMAGES / f"slow-link-{options.picture}.png", dpi=120)
     return 0

@@ -15,6 +15,7 @@ import torch
 from torch.nn.functional import cross_entropy, interpolate
 
 from bench.commands.peers.loops import Loop, Method, Workload, ddp, distributed, hooked
+from bench.commands.peers.memory import keep_freed_memory
 from bench.commands.peers.models import BATCH, MODELS, SIDE
 from bench.commands.peers.transformer import gpt2, link
 from bench.commands.speed.measure import Measurement, summarize
@@ -172,4 +173,5 @@ def time_on_text(comm: MPICommunicator) -> Iterator[Measurement]:
     """Compare on text, for 100 Mbit/s; collective."""
     bandwidth, limited = link(comm, 100)
     yield bandwidth
+    keep_freed_memory()
     yield from _compared(comm, HAMLET, (4.0, 1.3) if limited else (None, None))
