@@ -75,7 +75,7 @@ MOVED: Table = {
     "theory.descents.asgd_feedback": (
         "theory.catalogue.delayed",
         {
-            "ENTRIES": "FEEDBACK_ENTRIES",
+            "ENTRIES": "FEEDBACK_INEQUALITIES",
             "bounded": "theory.catalogue.second_moment:bounded_gradient_entry",
         },
     ),
@@ -87,7 +87,7 @@ MOVED: Table = {
     "theory.descents.delayed": (
         "theory.catalogue.delayed",
         {
-            "ENTRIES": "DELAY_ENTRIES",
+            "ENTRIES": "DELAY_INEQUALITIES",
             "_delayed": "_delayed_entry",
             "quantized": "quantized_descent",
         },
@@ -253,18 +253,29 @@ MOVED: Table = {
     "theory.wrong_signs": ("theory.proof.identities", {}),
 }
 
+_INEQUALITIES = {"ENTRIES": "STEP_INEQUALITIES"}  # in every module of the catalogue
+
 RENAMED: Renames = {
     "theory.axioms": {"lengths": "norms"},
+    **{f"theory.catalogue.{name}": _INEQUALITIES for name in (*_FAMILIES, "strongly_convex")},
+    "theory.catalogue.delayed": {
+        **_INEQUALITIES,
+        "DELAY_ENTRIES": "DELAY_INEQUALITIES",
+        "FEEDBACK_ENTRIES": "FEEDBACK_INEQUALITIES",
+    },
     "theory.catalogue.local_sgd": {
+        **_INEQUALITIES,
         "parting": "consensus_error_step",
         "D_NEXT": "theory.proof.lemmas:D_NEXT",
     },
     "theory.catalogue.local_sgd:mean_gap": {"spread": "consensus"},
     "theory.catalogue.second_moment": {
+        **_INEQUALITIES,
         "bounded_entry": "bounded_gradient_entry",
         "delays": "max_delay",
     },
     "theory.catalogue.unbiased": {
+        **_INEQUALITIES,
         "ONE": "SHARED_VARIANCE",
         "OWN": "INDEPENDENT_VARIANCE",
         "OWN_MASK": "INDEPENDENT_MASKS",
@@ -614,10 +625,11 @@ RENAMED: Renames = {
     "theory.proof.tuning:tune_power_step": {"prepare": "relax"},
     "theory.report": {"Tried": "TrialResult", "foundations": "basis_table", "try_out": "run_trial"},
     "theory.report:Report": {"unfounded": "basis_problems"},
-    "theory.samplers.delays": {"most_apart": "most_misplaced"},
+    "theory.samplers.delays": {"growth": "growth_rate", "most_apart": "most_misplaced"},
     "theory.samplers.graphs": {"LENGTH_SAMPLERS": "NORM_SAMPLERS"},
     "theory.samplers.instances": {
         "CURVATURE": "STRONG_CONVEXITY",
+        "ENTRIES": "DIM",
         "between": "two_points",
         "within": "deviations",
         "Draw": "Sampler",

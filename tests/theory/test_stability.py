@@ -19,7 +19,7 @@ from theory.proof.check import check
 from theory.proof.derivation import Proof, Refused
 from theory.proof.lyapunov import root_moduli, roots_move_outwards, stability_limit
 from theory.proof.positivity import Domain
-from theory.samplers.delays import growth
+from theory.samplers.delays import growth_rate
 from theory.symbols import symbol
 
 gam, L, tau = symbol("gam"), symbol("L"), symbol("tau")
@@ -70,7 +70,7 @@ def test_roots_and_matrix_powers_confirm_the_threshold(delay: int) -> None:
     for fraction, converges in ((0.98, True), (1.02, False)):
         largest = root_moduli(delay, fraction * threshold(delay))[0]
         assert bool(largest < 1) is converges
-        assert growth(delay, fraction * threshold(delay)) == pytest.approx(largest, rel=1e-9)
+        assert growth_rate(delay, fraction * threshold(delay)) == pytest.approx(largest, rel=1e-9)
     at = np.exp(1j * np.pi / (2 * delay + 1))
     assert abs(at ** (delay + 1) - at**delay + threshold(delay)) < 1e-12
 

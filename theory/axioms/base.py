@@ -45,11 +45,11 @@ def axiom(
 ) -> Callable[[Callable[..., Terms]], Axiom]:
     """Register the decorated function as an axiom; its docstring is the statement."""
 
-    def keep(terms: Callable[..., Terms]) -> Axiom:
+    def register(terms: Callable[..., Terms]) -> Axiom:
         name, text = terms.__name__, " ".join((terms.__doc__ or "").split())
         AXIOMS[name] = Axiom(
             name, text, source, status, frozenset(needs), terms, equality, averaged
         )
         return AXIOMS[name]
 
-    return keep
+    return register

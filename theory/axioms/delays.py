@@ -13,7 +13,7 @@ from theory.statement import Assumption, Status
 from theory.symbols import s, sigma2, tauavg, tauC, taumax, workers
 
 SUMMATION_ORDER = "exchanging the order of summation"
-HO = "after Ho et al. 2013: bounded staleness limits the pushes between a read and a push"
+HO_SOURCE = "after Ho et al. 2013: bounded staleness limits the pushes between a read and a push"
 
 
 @axiom(Status.SAMPLED, "Cauchy-Schwarz")
@@ -69,7 +69,7 @@ def mean_delay(delay: Scalar) -> Terms:
     return {"tauavg": Form.of(ONE, tauavg), "delay": Form.of(delay, -1)}
 
 
-@axiom(Status.SAMPLED, HO, Assumption.BOUNDED_STALENESS)
+@axiom(Status.SAMPLED, HO_SOURCE, Assumption.BOUNDED_STALENESS)
 def ssp_max_delay(delay: Scalar) -> Terms:
     """For SSP with staleness s and Pw workers, max_t tau_t <= (2 s + 1)(Pw - 1).
 

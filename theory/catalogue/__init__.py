@@ -2,11 +2,11 @@
 
 Each module is discovered automatically and defines:
 
-THEOREMS  statements, proofs, and settings: the update rule and what the proof's names mean
-ENTRIES   per-step inequalities, checked numerically on runs; each function returns the left and
-          right side of one (notation in `theory.empirical.inequalities`)
-trials()  the runs to check, and negative controls that violate an assumption and must fail
-RATES     the runs that measure convergence rates, for theorems with a recommended step size
+THEOREMS           statements, proofs, and settings: the update rule and what the proof's names mean
+STEP_INEQUALITIES  checked numerically on runs; each function returns the left and right side of
+                   one (notation in `theory.empirical.inequalities`)
+trials()           the runs to check, and negative controls that violate an assumption and must fail
+RATES              runs that measure convergence rates, for theorems with a recommended step size
 
 Constants are defined in `theory.symbols`, and the test problems in `theory.testbed`. Unless a
 module says otherwise, v is the mean model, X holds the workers' models, and J X is their mean.

@@ -48,15 +48,15 @@ from theory.theorem import Limit, Theorem
 # --- Notation of the proofs ---
 
 
-def _descended(run: Run, point: Array) -> Array:
+def _gd_step(run: Run, point: Array) -> Array:
     return np.asarray(point - run.gam * run.gradients(point))
 
 
-def _from_minimum(run: Run) -> Array:
+def _local_models(run: Run) -> Array:
     """Return the local models of a round that starts at x*."""
     point = run.star
     for step in range(run.trial.H):
-        point = np.where(run.scalar(run.k) > step, _descended(run, point), point)
+        point = np.where(run.scalar(run.k) > step, _gd_step(run, point), point)
     return point
 
 
@@ -66,31 +66,31 @@ def _gossip_fixed_point(run: Run) -> Array:
     return np.asarray(run.star - run.gam * inverse @ run.mix(run.gradients(run.star)))
 
 
-LOCAL_GD = Setting(NAMES, points=(_from_minimum,)).extended(
+LOCAL_GD = Setting(NAMES, points=(_local_models,)).extended(
     "H",
     names={
         "y": Meaning(
             "a_i - x*, where a_i takes local steps from x* in each round",
-            lambda run: _from_minimum(run) - run.star,
+            lambda run: _local_models(run) - run.star,
         ),
         "u": Meaning(
             "grad f_i(a_i) - grad f_i(x*)",
-            lambda run: run.gradients(_from_minimum(run)) - run.gradients(run.star),
+            lambda run: run.gradients(_local_models(run)) - run.gradients(run.star),
         ),
-        "q": Meaning("the mean of y", lambda run: _from_minimum(run) - run.star),
+        "q": Meaning("the mean of y", lambda run: _local_models(run) - run.star),
         "q_0": Meaning(
-            "q at the start of the round", lambda run: run.start(_from_minimum(run)) - run.star
+            "q at the start of the round", lambda run: run.start(_local_models(run)) - run.star
         ),
         "q_H": Meaning(
-            "q after H steps", lambda run: run.end(_descended(run, _from_minimum(run))) - run.star
+            "q after H steps", lambda run: run.end(_gd_step(run, _local_models(run))) - run.star
         ),
-        "z": Meaning("x_i - a_i", lambda run: run.x - _from_minimum(run)),
+        "z": Meaning("x_i - a_i", lambda run: run.x - _local_models(run)),
         "z_H": Meaning(
-            "z after H steps", lambda run: run.end(run.local - _descended(run, _from_minimum(run)))
+            "z after H steps", lambda run: run.end(run.local - _gd_step(run, _local_models(run)))
         ),
         "w": Meaning(
             "grad f_i(x_i) - grad f_i(a_i)",
-            lambda run: run.exact - run.gradients(_from_minimum(run)),
+            lambda run: run.exact - run.gradients(_local_models(run)),
         ),
         "s": Meaning("v - x* at the start of the round", lambda run: run.start(run.v) - run.star),
         "s'": Meaning("v - x* after the round", lambda run: run.end(later(run.v)) - run.star),
@@ -123,16 +123,16 @@ HETEROGENEITY = sp.sqrt(zeta2_star)  # norm of the workers' gradients at the min
 MEAN_DRIFT = gam * HETEROGENEITY / (1 - rho) * (1 - (1 - rho**H) / (H * (1 - rho)))
 
 
-def local(proof: Proof) -> sp.Expr:
+def local_gd_bias(proof: Proof) -> sp.Expr:
     """Show that a round contracts by rho^H, and bound the drift of a round that starts at x*.
 
     Local steps from x* satisfy y' - x* = p - gam g*. The workers' gradients g* at x* sum to 0, so
     the mean q of y - x* changes only through u = grad f_i(y_k) - g*.
     """
-    y, u, p, star = (whole_stack(name) for name in ("y", "u", "p", "g*"))
+    y, u, p, g_star = (whole_stack(name) for name in ("y", "u", "p", "g*"))
     y_next = whole_stack("y'")
-    parts = bounds.gradient_contraction(proof, y, u, p), bounds.gradients_at_minimum(proof, star)
-    step = bounds.triangle_inequality(proof, y_next, p - gam * star, *parts)
+    parts = bounds.gradient_contraction(proof, y, u, p), bounds.gradients_at_minimum(proof, g_star)
+    step = bounds.triangle_inequality(proof, y_next, p - gam * g_star, *parts)
     y_bound = unroll(proof, step, norm(y), norm(y_next), ZERO, steps=k)
     mean, _ = round_average(proof, norm(y), y_bound, MEAN_DRIFT)
 
@@ -155,26 +155,26 @@ def local(proof: Proof) -> sp.Expr:
     return proof.expand(unroll(proof, claim, norm(s), norm(s_next), sp.sqrt(R2), steps=T / H)) ** 2
 
 
-def gossip(proof: Proof) -> sp.Expr:
+def gossip_gd_bias(proof: Proof) -> sp.Expr:
     """Compare the models with x* + c, where c = W (c - gam g*) and g* are the gradients at x*.
 
     A step maps x* + c to x* + c - gam W u, where u is the change of the gradients from x* to
     x* + c. The stack z = X - x* - c contracts by rho, and its mean is xbar - x*.
     """
-    c, unmixed, star = map(Vector.deviation, ("c", "a", "g*"))
+    c, unmixed, g_star = map(Vector.deviation, ("c", "a", "g*"))
     claim = proof.root(proof.axiom("mixing", unmixed, c))
     stack = whole_stack("g*")
-    projection = proof.root(proof.axiom("projection", stack, star))
-    to_star = proof.substitute(projection, bounds.gradients_at_minimum(proof, stack), norm(stack))
-    step = bounds.triangle_inequality(proof, unmixed, c - gam * star, to_star)
+    projection = proof.root(proof.axiom("projection", stack, g_star))
+    het_bound = proof.substitute(projection, bounds.gradients_at_minimum(proof, stack), norm(stack))
+    step = bounds.triangle_inequality(proof, unmixed, c - gam * g_star, het_bound)
     claim = proof.substitute(claim, step, norm(unmixed))
     c_bound = proof.isolate(claim, norm(c))
     c_claim = proof.bounded(norm(c), c_bound, "c is the fixed point")
 
     z, g, p, u, before, after = (whole_stack(x) for x in ("z", "g", "p", "u", "y", "z'"))
-    changed = proof.substitute(bounds.lipschitz_gradient(proof, u, c), c_claim, norm(c))
+    u_bound = proof.substitute(bounds.lipschitz_gradient(proof, u, c), c_claim, norm(c))
     contracted = bounds.gradient_contraction(proof, z, g, p)
-    step = bounds.triangle_inequality(proof, before, p - gam * u, contracted, changed)
+    step = bounds.triangle_inequality(proof, before, p - gam * u, contracted, u_bound)
     mixing = proof.root(proof.axiom("nonexpansive_mixing", before, after))
     claim = proof.substitute(mixing, step, norm(before))
     first, z0, mean = whole_stack("z_start"), whole_stack("z0"), Vector.mean("z'")
@@ -214,7 +214,7 @@ THEOREMS = (
         conditions=(gam * (mu + L) <= 2, sp.Eq(sp.Mod(T, H), 0)),
         bound=(rho**T * sp.sqrt(R2) + (1 - rho**T) * LOCAL_BIAS) ** 2,
         where={rho: 1 - gam * mu},
-        derive=local,
+        derive=local_gd_bias,
         setting=LOCAL_GD,
         limits=(Limit("bsp-sc-const", {H: sp.Integer(1)}, target={sigma2: ZERO}),),
     ),
@@ -228,7 +228,7 @@ THEOREMS = (
         conditions=(gam * (mu + L) <= 2,),
         bound=(rho**T * (sp.sqrt(R2) + GOSSIP_OFFSET) + (1 - rho**T) * L / mu * GOSSIP_OFFSET) ** 2,
         where={rho: 1 - gam * mu},
-        derive=gossip,
+        derive=gossip_gd_bias,
         setting=GOSSIP_GD,
         limits=(Limit("bsp-sc-const", {lam: ZERO}, target={sigma2: ZERO}),),
     ),
@@ -249,7 +249,7 @@ _STAGES: dict[str, StageCheck] = {
     "end": _fixed_point_error,
 }
 
-ENTRIES = {
+STEP_INEQUALITIES = {
     "local-gd-bias": Entry(_STAGES, final_distance2),
     "gossip-gd-bias": Entry(_STAGES, final_distance2),
 }

@@ -58,7 +58,7 @@ def strongly_convex(proof: Proof) -> sp.Expr:
     return unroll(proof, claim, sq(z), X_NEXT, R2)
 
 
-def decreasing(proof: Proof) -> sp.Expr:
+def decreasing_step(proof: Proof) -> sp.Expr:
     """Follow `strongly_convex` with the decreasing step size gam_t = 1 / (mu (t + a))."""
     step = 1 / (mu * (t + a))
     claim = lemmas.distance_step(proof, X_NEXT, z, g, step)
@@ -98,7 +98,7 @@ LARGE_STEP = Case("gam > 2/(mu + L)", (gam * (mu + L) > 2,), {rho: gam * L - 1})
 
 # Linear speed-up: n workers with variance n sigma2 match one worker with variance sigma2.
 SPEED_UP = {sigma2: n * sigma2}
-TEXTBOOK = (1 - gam * mu) ** T * R2 + gam * sigma2 / (n * mu)
+TEXTBOOK_BOUND = (1 - gam * mu) ** T * R2 + gam * sigma2 / (n * mu)
 
 THEOREMS = (
     Theorem(
@@ -126,7 +126,7 @@ THEOREMS = (
         where={rho: sp.Max(sp.Abs(1 - gam * mu), sp.Abs(1 - gam * L))},
         derive=strongly_convex,
         setting=SGD,
-        tuned=tuning.strongly_convex_tuning(L, ZERO, tuning.relax_to(TEXTBOOK)),
+        tuned=tuning.strongly_convex_tuning(L, ZERO, tuning.relax_to(TEXTBOOK_BOUND)),
         limits=(Limit("bsp-sc-const", SPEED_UP, target={n: 1}),),
         cases=(SMALL_STEP, LARGE_STEP),
         attained=True,
@@ -139,7 +139,7 @@ THEOREMS = (
         assumes=lemmas.SMOOTH_SGD | {Assumption.STRONGLY_CONVEX},
         conditions=(a >= (L / mu + 1) / 2,),
         bound=((a - 1) ** 2 * R2 + T * sigma2 / (n * mu**2)) / (T + a - 1) ** 2,
-        derive=decreasing,
+        derive=decreasing_step,
         setting=SGD.extended("a"),
         tuned=Tuned(
             step=1 / (mu * (t + a)),
@@ -190,19 +190,19 @@ def _decreasing_descent(measured: Measured, values: Values) -> tuple[Floats, flo
     return time_average(left), values["sigma2"] / values["n"]
 
 
-def _convex(measured: Measured, values: Values) -> tuple[Floats, float]:
+def _convex_descent(measured: Measured, values: Values) -> tuple[Floats, float]:
     gam, e = values["gam"], measured.distance2
     left = e[:, 1:] - e[:, :-1] + 2 * gam * measured.loss[:, :-1]
     return time_average(left) / gam**2, values["sigma2"] / values["n"]
 
 
-ENTRIES = {
+STEP_INEQUALITIES = {
     "bsp-nonconvex": standard_entry("bsp-nonconvex"),
     "bsp-sc-const": standard_entry("bsp-sc-const", _constant_descent, final_distance2),
     "bsp-sc-decreasing": standard_entry(
         "bsp-sc-decreasing", _decreasing_descent, final_distance2, step_sizes=_decreasing_steps
     ),
-    "bsp-convex": standard_entry("bsp-convex", _convex, average_gap),
+    "bsp-convex": standard_entry("bsp-convex", _convex_descent, average_gap),
 }
 
 
@@ -213,7 +213,7 @@ def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
     iso = Trial("bsp-nonconvex", "iso", n=8, T=200, gam=0.2)
     nc = Trial("bsp-nonconvex", "nc", n=4, T=200, gam=0.2)
-    exact = replace(nc, options={"sigma2": 0.0}, seeds=2)  # gradients exact up to rounding
+    noiseless = replace(nc, options={"sigma2": 0.0}, seeds=2)  # gradients exact up to rounding
     const = Trial("bsp-sc-const", "iso", n=8, T=200, gam=0.3)
     spec = replace(const, problem="spec", options={"spectrum": SPECTRUM_KAPPA_10}, gam=0.5)
     decaying = Trial("bsp-sc-decreasing", "iso", n=8, T=200, step_offset=1.0)
@@ -226,7 +226,7 @@ def trials() -> list[Trial]:
         *controls_of(replace(iso, options={"d": 100}), faults.FROZEN_NOISE),
         *controls_of(iso, faults.STEP_TOO_LARGE, gam=2.5),
         nc,
-        *with_controls(exact, faults.SCALED_GRADIENTS),
+        *with_controls(noiseless, faults.SCALED_GRADIENTS),
         *with_controls(const, faults.SHARED_NOISE),
         *controls_of(const, faults.STEP_TOO_LARGE, gam=2.5),
         spec,

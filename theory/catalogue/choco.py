@@ -149,10 +149,10 @@ UPDATE_NORM = consensus_step * laplacian_norm  # of gc (W - I)
 CONSENSUS_FACTOR = 1 - consensus_step * (1 - lam)
 ESTIMATE_FACTOR = RELATIVE_ERROR * (1 + UPDATE_NORM)
 COUPLING = UPDATE_NORM**2 * RELATIVE_ERROR
-R = (CONSENSUS_FACTOR + ESTIMATE_FACTOR) / 2 + sp.sqrt(
+SPECTRAL_RADIUS = (CONSENSUS_FACTOR + ESTIMATE_FACTOR) / 2 + sp.sqrt(
     ((CONSENSUS_FACTOR - ESTIMATE_FACTOR) / 2) ** 2 + COUPLING
 )
-CONTRACTS = sp.Lt(
+CONTRACTION_CONDITION = sp.Lt(
     UPDATE_NORM * RELATIVE_ERROR * (1 - lam + laplacian_norm), (1 - lam) * (1 - RELATIVE_ERROR)
 )
 
@@ -186,9 +186,9 @@ THEOREMS = (
         measure=Measure.CONSENSUS,
         statement="H <- H + C(X - H); X <- X + gc (W H - H).",
         assumes=ASSUMPTIONS,
-        conditions=(CONTRACTS,),
+        conditions=(CONTRACTION_CONDITION,),
         bound=r**T * sp.sqrt(C0**2 + RELATIVE_ERROR * B0**2),
-        where={r: R},
+        where={r: SPECTRAL_RADIUS},
         derive=consensus,
         setting=EXCHANGE.extended(start=choices.DISTINCT_STARTS),
         limits=(Limit("gossip-consensus", PLAIN_GOSSIP),),
@@ -201,7 +201,7 @@ THEOREMS = (
         "H). Common initial model, which also initializes the estimates H. The f_i may differ. v "
         "= mean x.",
         assumes=bounds.BOUNDED_GRADIENTS | ASSUMPTIONS,
-        conditions=(gam * L <= 1, CONTRACTS, bounds.H_DIVIDES_T),
+        conditions=(gam * L <= 1, CONTRACTION_CONDITION, bounds.H_DIVIDES_T),
         bound=bounds.leading_terms(gam) + gam**2 * L**2 * G2 * bounds.mean_square_radius(R0),
         where={R0: H * DRIFT_PER_STEP},
         derive=nonconvex,
@@ -250,7 +250,7 @@ def _at_last_recorded_step(values: Values) -> Values:
     return _bound_values(values, values["T"] - 1)
 
 
-ENTRIES = {
+STEP_INEQUALITIES = {
     "choco": Entry(
         {"contraction": contraction, "perturbation": _lyapunov_factor},
         _relative_distance,
@@ -273,8 +273,8 @@ FULL_MIXING = Control("consensus step size 1, which diverges", "perturbation", {
 
 def tuned_topology(graph: str, k: int) -> str:
     """Return the 8-worker topology with the best consensus step size for top-k of 10 entries."""
-    found = compressed_gossip_constants(graph, 8)
-    return f"{graph},gamma={best_consensus_step(found['lam'], found['bW'], k / 10):.2g}"
+    constants = compressed_gossip_constants(graph, 8)
+    return f"{graph},gamma={best_consensus_step(constants['lam'], constants['bW'], k / 10):.2g}"
 
 
 def trials() -> list[Trial]:

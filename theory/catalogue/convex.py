@@ -38,7 +38,7 @@ NAMES = {"gy": SGD.names["g"]}
 # --- Theorems and proofs ---
 
 
-def _lemma(proof: Proof, step: sp.Expr, perturbation: Claim) -> sp.Expr:
+def _perturbed_gap_bound(proof: Proof, step: sp.Expr, perturbation: Claim) -> sp.Expr:
     """Bound the average gap at v, given a bound on the average of |r|^2, r = y - v."""
     z, g, r = Vector.mean("zv"), Vector.mean("gy"), whole_stack("r")
     claim = lemmas.distance_step(proof, X_NEXT, z, g, step)
@@ -47,58 +47,58 @@ def _lemma(proof: Proof, step: sp.Expr, perturbation: Claim) -> sp.Expr:
     return proof.expand(proof.isolate(proof.substitute(claim, perturbation, sq(r)), F))
 
 
-def _in_rounds(proof: Proof, mechanisms: Mechanisms, start: sp.Expr) -> sp.Expr:
-    """Apply the lemma; a round starts with |r| at most `start` times the length of a step."""
+def _gap_bound_in_rounds(proof: Proof, mechanisms: Mechanisms, start_radius: sp.Expr) -> sp.Expr:
+    """Apply the lemma; a round starts with |r| at most `start_radius` times the norm of a step."""
     step = mechanisms.step(proof)
-    (r, bound), length = perturbation_radius(proof, mechanisms, step), step * sp.sqrt(G2)
-    claim, mean = round_average_square(proof, sq(r), bound, length * start, length)
+    (r, bound), step_norm = perturbation_radius(proof, mechanisms, step), step * sp.sqrt(G2)
+    claim, mean = round_average_square(proof, sq(r), bound, step_norm * start_radius, step_norm)
     proof.perturbation = proof.expand(mean)
-    return _lemma(proof, step, claim)
+    return _perturbed_gap_bound(proof, step, claim)
 
 
 def composition(proof: Proof) -> sp.Expr:
     """Combine local steps, momentum, gossip, error feedback and delays."""
-    everything = Mechanisms(momentum=True, gossip=True, feedback=True, delay=True)
-    return _in_rounds(proof, everything, second_moment.START_RADIUS)
+    mechanisms = Mechanisms(momentum=True, gossip=True, feedback=True, delay=True)
+    return _gap_bound_in_rounds(proof, mechanisms, second_moment.START_RADIUS)
 
 
 def compressed_gossip(proof: Proof) -> sp.Expr:
     """Start each round from the consensus distance of CHOCO."""
-    return _in_rounds(proof, choco.sgd_mechanisms(proof), R0)
+    return _gap_bound_in_rounds(proof, choco.sgd_mechanisms(proof), R0)
 
 
-def server(proof: Proof) -> sp.Expr:
+def async_feedback(proof: Proof) -> sp.Expr:
     """Bound |y - v| by the residuals and the change of v during the delay; n = 1."""
-    return _lemma(proof, gam, delayed.feedback_perturbation(proof)).subs(n, UNIT)
+    return _perturbed_gap_bound(proof, gam, delayed.feedback_perturbation(proof)).subs(n, UNIT)
 
 
 def counterpart(
     nonconvex: Theorem, name: str, derive: Callable[[Proof], sp.Expr], limit: Limit
 ) -> Theorem:
     """Return the statement for convex f_i that corresponds to a nonconvex theorem."""
-    tuned, setting, start = nonconvex.tuned, nonconvex.setting, {Delta: L * R2 / 2}
+    tuned, setting, initial_gap = nonconvex.tuned, nonconvex.setting, {Delta: L * R2 / 2}
     assert tuned is not None
     assert setting is not None
-    number = nonconvex.source.reference.partition(";")[0]
+    arxiv_id = nonconvex.source.reference.partition(";")[0]
     return replace(
         nonconvex,
         name=name,
-        source=replace(nonconvex.source, reference=f"{number}; the convex case is derived here"),
+        source=replace(nonconvex.source, reference=f"{arxiv_id}; the convex case is derived here"),
         measure=Measure.GAP,
         assumes=nonconvex.assumes - {Assumption.SMOOTH} | {Assumption.EACH_CONVEX},
-        bound=_scaled(nonconvex.bound),
+        bound=_convex_bound(nonconvex.bound),
         derive=derive,
         setting=setting.extended(names=NAMES),
         tuned=replace(
             tuned,
-            step=sp.Min(*(x.xreplace(start) for x in tuned.step.args), evaluate=False),
-            value=_scaled(tuned.value),
+            step=sp.Min(*(x.xreplace(initial_gap) for x in tuned.step.args), evaluate=False),
+            value=_convex_bound(tuned.value),
         ),
         limits=(limit,),
     )
 
 
-def _scaled(bound: sp.Expr) -> sp.Expr:
+def _convex_bound(bound: sp.Expr) -> sp.Expr:
     return sp.Add(*(term.xreplace({Delta: L * R2 / 2}) / (2 * L) for term in bound.args))
 
 
@@ -109,7 +109,7 @@ THEOREMS = tuple(
     for nonconvex, name, derive, target in (
         ("composition-G", "composition-convex", composition, {}),
         ("choco-sgd", "choco-convex", compressed_gossip, {}),
-        ("asgd-feedback", "asgd-feedback-convex", server, {n: UNIT}),
+        ("asgd-feedback", "asgd-feedback-convex", async_feedback, {n: UNIT}),
     )
 )
 
@@ -129,10 +129,10 @@ def entry(nonconvex: Entry, adjusted: Callable[[Values], Values] = dict) -> Entr
     return replace(nonconvex, stages={**nonconvex.stages, "descent": lemma}, quantity=average_gap)
 
 
-ENTRIES = {
-    "composition-convex": entry(second_moment.ENTRIES["composition-G"]),
-    "choco-convex": entry(choco.ENTRIES["choco-sgd"]),
-    "asgd-feedback-convex": entry(delayed.ENTRIES["asgd-feedback"]),
+STEP_INEQUALITIES = {
+    "composition-convex": entry(second_moment.STEP_INEQUALITIES["composition-G"]),
+    "choco-convex": entry(choco.STEP_INEQUALITIES["choco-sgd"]),
+    "asgd-feedback-convex": entry(delayed.STEP_INEQUALITIES["asgd-feedback"]),
 }
 
 # --- Trials and rates ---

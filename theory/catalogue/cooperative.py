@@ -79,10 +79,10 @@ THEOREMS = (
 
 # --- Per-step inequalities ---
 
-_LOCAL = local_sgd.ENTRIES["local-sgd-convex-iid"]
+_LOCAL_SGD = local_sgd.STEP_INEQUALITIES["local-sgd-convex-iid"]
 
-ENTRIES = {
-    "cooperative-sgd": _LOCAL.with_stages(perturbation=perturbation_bound("cooperative-sgd"))
+STEP_INEQUALITIES = {
+    "cooperative-sgd": _LOCAL_SGD.with_stages(perturbation=perturbation_bound("cooperative-sgd"))
 }
 
 
@@ -91,13 +91,13 @@ ENTRIES = {
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
-    far = {"radius": 5.0, "spectrum": (0.1,) * 100}
-    ring = Trial("cooperative-sgd", "pseudo_huber", 8, 200, 0.2, far, H=4, topology="ring")
+    far_start = {"radius": 5.0, "spectrum": (0.1,) * 100}
+    ring = Trial("cooperative-sgd", "pseudo_huber", 8, 200, 0.2, far_start, H=4, topology="ring")
     cube = replace(ring, topology="hypercube")
-    flat = replace(cube, options={**far, "spectrum": (0.01,) * 100})
+    low_curvature = replace(cube, options={**far_start, "spectrum": (0.01,) * 100})
     return [
         *with_controls(ring, faults.NO_AVERAGING, faults.SHARED_NOISE),
-        *with_controls(flat, faults.RING_FOR_HYPERCUBE),
+        *with_controls(low_curvature, faults.RING_FOR_HYPERCUBE),
         *controls_of(replace(cube, problem="iso", options={"d": 100}), faults.FROZEN_NOISE),
         *controls_of(ring, faults.STEP_TOO_LARGE, gam=15.0),
         replace(cube, problem="iso", options={"radius": 0.3}, gam=0.05, H=1),

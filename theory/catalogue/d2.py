@@ -58,18 +58,18 @@ from theory.theorem import Case, Limit, Theorem
 # --- Notation of the proofs ---
 
 
-def _uncorrected(run: Run) -> Array:
+def _sgd_step(run: Run) -> Array:
     return np.asarray(run.x - run.star - run.gam * (run.sampled - run.gradients(run.star)))
 
 
 def _dual(run: Run) -> Array:
     """Return y, where S y_0 = gam g* and y' = y + S q."""
-    first, step = np.linalg.pinv(run.root, 1e-9) @ run.gradients(run.star)[0], _uncorrected(run)
+    first, step = np.linalg.pinv(run.root, 1e-9) @ run.gradients(run.star)[0], _sgd_step(run)
     return run.iterate(run.gam * first, lambda y, t: y + run.root @ (step[t] - run.root @ y))
 
 
-def _corrected(run: Run) -> Array:
-    return np.asarray(_uncorrected(run) - run.root @ _dual(run))
+def _d2_step(run: Run) -> Array:
+    return np.asarray(_sgd_step(run) - run.root @ _dual(run))
 
 
 NOISELESS = Setting(NAMES, {"topology": "ring,gamma=0.5", "gossip": "d2"})
@@ -87,9 +87,9 @@ SETTING = NOISELESS.extended(
             "the correction; S is the square root of I - W", lambda run: run.root @ _dual(run)
         ),
         "S q": Meaning(
-            "S applied to q = z - gam (g + xi) - S y", lambda run: run.root @ _corrected(run)
+            "S applied to q = z - gam (g + xi) - S y", lambda run: run.root @ _d2_step(run)
         ),
-        "S S q": Meaning("(I - W) q", lambda run: run.root @ run.root @ _corrected(run)),
+        "S S q": Meaning("(I - W) q", lambda run: run.root @ run.root @ _d2_step(run)),
     },
 )
 
@@ -124,15 +124,15 @@ def d2(proof: Proof) -> sp.Expr:
 
 def _unroll_lyapunov(proof: Proof, claim: Claim, z: Vector, y: Vector) -> sp.Expr:
     """Unroll V' <= max(rho^2, lam) V + noise from |y_0| <= gam |g*| / sqrt(1 - lam)."""
-    named = proof.define(V, z.part("mean"), z.part("deviation"), y)
-    slow = proof.domain.nonnegative((1 - gam * mu) ** 2 - lam)
-    claim = proof.substitute(claim, named, sq(z.part("mean")) if slow else sq(y))
-    for part in (y,) if slow else (z.part("mean"), z.part("deviation")):
+    v_definition = proof.define(V, z.part("mean"), z.part("deviation"), y)
+    fast_mixing = proof.domain.nonnegative((1 - gam * mu) ** 2 - lam)
+    claim = proof.substitute(claim, v_definition, sq(z.part("mean")) if fast_mixing else sq(y))
+    for part in (y,) if fast_mixing else (z.part("mean"), z.part("deviation")):
         claim = proof.absorb(claim, sq(part))
-    star, dev, y0 = whole_stack("g*"), Vector.deviation("g*"), Vector.deviation("y0")
+    g_star, dev, y0 = whole_stack("g*"), Vector.deviation("g*"), Vector.deviation("y0")
     first = proof.axiom("root_lower_bound", y0, gam * dev)
-    first = proof.substitute(first, proof.axiom("projection", star, dev), sq(dev))
-    first = proof.substitute(first, proof.axiom("heterogeneity_at_minimum", star), sq(star))
+    first = proof.substitute(first, proof.axiom("projection", g_star, dev), sq(dev))
+    first = proof.substitute(first, proof.axiom("heterogeneity_at_minimum", g_star), sq(g_star))
     initial, z0, z_next = Scalar("V0"), whole_stack("z0"), whole_stack("z'")
     first = proof.substitute(proof.define(initial, z0, y0), first, sq(y0))
     first = proof.substitute(first, proof.known(sq(z0), R2), sq(z0))
@@ -143,11 +143,11 @@ def _unroll_lyapunov(proof: Proof, claim: Claim, z: Vector, y: Vector) -> sp.Exp
 
 def stability(proof: Proof) -> sp.Expr:
     """Eigenvalues >= -1/3 are stable for all gam < 2/L; lower ones are unstable for small gam."""
-    needed = list(stability_margins(proof))
+    margins = list(stability_margins(proof))
     for condition in proof.domain.conditions:
         slack = condition.gts - condition.lts
-        if not any(is_zero(slack - each) for each in needed):
-            proof.refuse(f"{condition} is not one of the required conditions: {needed}")
+        if not any(is_zero(slack - each) for each in margins):
+            proof.refuse(f"{condition} is not one of the required conditions: {margins}")
     growth = Scalar("growth")
     return proof.isolate(proof.axiom("d2_stable_modes", growth), growth)
 
@@ -164,7 +164,7 @@ TANG_STABILITY = replace(
     reference="arXiv:1803.07068, which assumes this condition on W; here shown to be necessary and "
     "sufficient",
 )
-ONE_MODEL = {lam: ZERO, neg: ZERO, zeta2_star: ZERO}
+EXACT_CONSENSUS = {lam: ZERO, neg: ZERO, zeta2_star: ZERO}
 FAST_MIXING = Case("lam <= (1 - gam mu)^2", (lam <= (1 - gam * mu) ** 2,), {r: (1 - gam * mu) ** 2})
 SLOW_MIXING = Case("lam > (1 - gam mu)^2", (lam > (1 - gam * mu) ** 2,), {r: lam})
 
@@ -184,8 +184,8 @@ THEOREMS = (
         derive=d2,
         setting=SETTING,
         limits=(
-            Limit("bsp-sc-const", ONE_MODEL, target={n: sp.Integer(1)}),
-            Limit("bsp-sc-const", ONE_MODEL, Kind.IMPLIED_BY),
+            Limit("bsp-sc-const", EXACT_CONSENSUS, target={n: sp.Integer(1)}),
+            Limit("bsp-sc-const", EXACT_CONSENSUS, Kind.IMPLIED_BY),
         ),
         cases=(FAST_MIXING, SLOW_MIXING),
     ),
@@ -213,34 +213,34 @@ THEOREMS = (
 
 def _consensus(measured: Measured, values: Values) -> tuple[Floats, float]:
     d2, steps = catalogue.THEOREMS["d2"], range(1, int(values["T"]))
-    allowed = [d2.at(**{**values, "T": step}) for step in steps]  # consensus at t = 0
-    return time_average(measured.perturbation), float(np.sum(allowed)) / values["T"]
+    step_bounds = [d2.at(**{**values, "T": step}) for step in steps]  # consensus at t = 0
+    return time_average(measured.perturbation), float(np.sum(step_bounds)) / values["T"]
 
 
-def _distance(measured: Measured) -> Floats:
+def _mean_distance2(measured: Measured) -> Floats:
     """Return (1/n) sum |x_i - x*|^2, (S, T); v is the mean model."""
     return measured.perturbation + measured.distance2[:, :-1]
 
 
-def _last(measured: Measured) -> Floats:
-    return _distance(measured)[:, -1]
+def _final_distance2(measured: Measured) -> Floats:
+    return _mean_distance2(measured)[:, -1]
 
 
 def _at_last_recorded_step(values: Values) -> Values:
     return {**values, "T": values["T"] - 1}
 
 
-def _growth(measured: Measured) -> Floats:
-    return growth_factor(_distance(measured))
+def _growth_rate(measured: Measured) -> Floats:
+    return growth_factor(_mean_distance2(measured))
 
 
-ENTRIES = {
+STEP_INEQUALITIES = {
     "d2": Entry(
         {"unbiased": uncorrelated_noise, "smoothness": smoothness, "perturbation": _consensus},
-        _last,
+        _final_distance2,
         bound_values=_at_last_recorded_step,
     ),
-    "d2-stability": Entry({"noise": no_noise, "smoothness": smoothness}, _growth),
+    "d2-stability": Entry({"noise": no_noise, "smoothness": smoothness}, _growth_rate),
 }
 
 

@@ -81,8 +81,8 @@ def nonconvex(proof: Proof) -> sp.Expr:
     p, cost = whole_stack("p"), communication_cost(proof)
     cost = proof.substitute(cost, proof.axiom("compression_variance", p, Q_VARIANCE), Q_VARIANCE)
     radius = proof.abbreviate_bound(R0, norm(x), x_bound, STEP_NORM)
-    size = proof.isolate(proof.substitute(p_bound, radius, norm(x)), norm(p)) ** 2
-    cost = proof.substitute(cost, proof.bounded(sq(p), size, "for all t"), sq(p))
+    p_norm2 = proof.isolate(proof.substitute(p_bound, radius, norm(x)), norm(p)) ** 2
+    cost = proof.substitute(cost, proof.bounded(sq(p), p_norm2, "for all t"), sq(p))
 
     mechanisms = Mechanisms(consensus_distance=R0 * STEP_NORM)
     return bounds.descent_with_bounded_gradients(proof, mechanisms, R0, exchange=cost)
@@ -99,7 +99,7 @@ TANG = Source(
 START_RADIUS = H * sp.sqrt(1 + omega) / (1 - sp.sqrt(lam**2 + omega * laplacian_norm**2))
 
 
-def noise(start: sp.Expr) -> sp.Expr:
+def variance(start: sp.Expr) -> sp.Expr:
     """Return the variance per worker and step, including the compression error."""
     return sigma2 + omega * G2 * (laplacian_norm * start + H) ** 2 / H
 
@@ -116,13 +116,15 @@ THEOREMS = (
         | lemmas.INDEPENDENT_COMPRESSORS
         | {Assumption.MIXING, Assumption.GOSSIP_UPDATE_NORM},
         conditions=(gam * L <= 1, lam**2 + omega * laplacian_norm**2 < 1, bounds.H_DIVIDES_T),
-        bound=bounds.leading_terms(gam, noise(R0))
+        bound=bounds.leading_terms(gam, variance(R0))
         + gam**2 * L**2 * G2 * bounds.mean_square_radius(R0),
         where={R0: START_RADIUS},
         derive=nonconvex,
         setting=SETTING,
         perturbation=gam**2 * G2 * bounds.mean_square_radius(R0),
-        tuned=bounds.tuned_step(bounds.mean_square_radius(START_RADIUS), noise=noise(START_RADIUS)),
+        tuned=bounds.tuned_step(
+            bounds.mean_square_radius(START_RADIUS), noise=variance(START_RADIUS)
+        ),
         limits=(
             Limit(
                 "composition-G",
@@ -143,7 +145,7 @@ THEOREMS = (
 
 # --- Per-step inequalities ---
 
-ENTRIES = {"dcd-psgd": compressed_entry("dcd-psgd")}
+STEP_INEQUALITIES = {"dcd-psgd": compressed_entry("dcd-psgd")}
 
 
 # --- Trials and rates ---

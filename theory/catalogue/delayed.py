@@ -140,7 +140,7 @@ SERVER_FEEDBACK = SGD.extended(
 MAX_DELAY, CONCURRENCY = Scalar("max tau"), Scalar("concurrency")
 
 
-def _delayed(proof: Proof, *, compressed: bool) -> sp.Expr:
+def _delayed_bound(proof: Proof, *, compressed: bool) -> sp.Expr:
     max_delay = proof.isolate(proof.axiom("max_delay", MAX_DELAY), MAX_DELAY)
     concurrency = proof.isolate(proof.axiom("max_concurrency", CONCURRENCY), CONCURRENCY)
     mean = partial(proof.axiom, "mean_delay", bounds.DELAY)
@@ -149,23 +149,23 @@ def _delayed(proof: Proof, *, compressed: bool) -> sp.Expr:
 
 def asynchronous(proof: Proof) -> sp.Expr:
     """Derive the bound from the assumed delays and concurrency."""
-    return _delayed(proof, compressed=False)
+    return _delayed_bound(proof, compressed=False)
 
 
-def quantized(proof: Proof) -> sp.Expr:
+def compressed_async(proof: Proof) -> sp.Expr:
     """Follow `asynchronous`, with a compression variance proportional to the squared gradient."""
-    return _delayed(proof, compressed=True)
+    return _delayed_bound(proof, compressed=True)
 
 
-def stale(proof: Proof) -> sp.Expr:
+def bounded_staleness(proof: Proof) -> sp.Expr:
     """Derive the bound from the delays that SSP permits."""
     max_delay = proof.isolate(proof.axiom("ssp_max_delay", MAX_DELAY), MAX_DELAY)
-    others = proof.axiom("ssp_concurrency", CONCURRENCY)
-    concurrency = proof.isolate(others, CONCURRENCY)
+    concurrency_bound = proof.axiom("ssp_concurrency", CONCURRENCY)
+    concurrency = proof.isolate(concurrency_bound, CONCURRENCY)
 
     def mean() -> Claim:
         by_concurrency = proof.axiom("delay_by_concurrency", bounds.DELAY, CONCURRENCY)
-        return proof.substitute(by_concurrency, others, CONCURRENCY)
+        return proof.substitute(by_concurrency, concurrency_bound, CONCURRENCY)
 
     return bounds.descent_with_delays(proof, max_delay, concurrency, mean)
 
@@ -176,12 +176,12 @@ def delay_below_noise(mean: sp.Expr, larger: sp.Expr, noise: sp.Expr) -> Relaxat
     For gam L (1 + 2 larger) <= 1, the delay term gam L noise (2 gam L larger) is below the noise
     term gam L noise.
     """
-    twice = 2 * Delta / (gam * T) + 2 * gam * L * noise
+    relaxed_bound = 2 * Delta / (gam * T) + 2 * gam * L * noise
 
     def relax(bound: sp.Expr, domain: Domain) -> sp.Expr:
         if not domain.nonnegative(larger**2 - mean**2) or not domain.nonnegative(mean):
             raise Refused(f"{larger} is not proved to exceed {mean}")
-        return relax_to(twice)(bound.subs(mean, larger), domain)
+        return relax_to(relaxed_bound)(bound.subs(mean, larger), domain)
 
     return relax
 
@@ -211,19 +211,19 @@ SSP_DELAYS = {taumax: (2 * s + 1) * (workers - 1), tauC: workers - 1, tauavg: wo
 INITIAL_TERM = 2 * Delta / (gam * T)
 
 
-def _tuned(mean: sp.Expr, typical: sp.Expr, larger: sp.Expr = UNIT) -> Tuned:
-    """Tune the step size so that the noise, of variance `larger` sigma2, dominates the delays."""
-    limit, noise = 1 / (L * (larger + 2 * typical)), larger * sigma2
+def _tuned_step(mean: sp.Expr, delay: sp.Expr, factor: sp.Expr = UNIT) -> Tuned:
+    """Tune the step size so that the noise, of variance `factor` sigma2, dominates the delays."""
+    limit, noise = 1 / (L * (factor + 2 * delay)), factor * sigma2
     return Tuned(
         step=sp.Min(limit, sp.sqrt(Delta / (L * T * noise))),
-        value=2 * L * Delta * (larger + 2 * typical) / T + 4 * sp.sqrt(L * Delta * noise / T),
+        value=2 * L * Delta * (factor + 2 * delay) / T + 4 * sp.sqrt(L * Delta * noise / T),
         rate_T=-sp.Rational(1, 2),
         rate_n=sp.Integer(0),
-        compute=tune_power_step(limit, delay_below_noise(mean, typical, noise)),
+        compute=tune_power_step(limit, delay_below_noise(mean, delay, noise)),
     )
 
 
-ONE_BY_ONE = "x_{t+1} = x_t - gam g(x_{t - tau_t}): the server applies each gradient on arrival"
+ASYNC_STEP = "x_{t+1} = x_t - gam g(x_{t - tau_t}): the server applies each gradient on arrival"
 ASSUMPTIONS = frozenset(
     {Assumption.SMOOTH, Assumption.UNBIASED, Assumption.VARIANCE, Assumption.IDENTICAL_OBJECTIVES}
 )
@@ -232,13 +232,13 @@ DELAY_THEOREMS = (
         name="asgd-nonconvex",
         source=LIAN,
         measure=Measure.GRADSQ_X,
-        statement=f"{ONE_BY_ONE}.",
+        statement=f"{ASYNC_STEP}.",
         assumes=ASSUMPTIONS | {Assumption.DELAYS},
         conditions=(gam * L + 2 * gam**2 * L**2 * taumax * tauC <= 1,),
         bound=INITIAL_TERM + gam * L * sigma2 + 2 * gam**2 * L**2 * sigma2 * tauavg,
         derive=asynchronous,
         setting=SERVER,
-        tuned=_tuned(tauavg, EFFECTIVE_DELAY),
+        tuned=_tuned_step(tauavg, EFFECTIVE_DELAY),
         limits=(Limit("bsp-nonconvex", NO_DELAY, Kind.IMPLIED_BY, target={n: UNIT}),),
     ),
     Theorem(
@@ -250,9 +250,9 @@ DELAY_THEOREMS = (
         assumes=ASSUMPTIONS | {Assumption.DELAYS, Assumption.UNBIASED_COMPRESSION},
         conditions=(gam * L * (1 + omega) + 2 * gam**2 * L**2 * (taumax + omega) * tauC <= 1,),
         bound=INITIAL_TERM + gam * L * (1 + 2 * gam * L * tauavg) * (1 + omega) * sigma2,
-        derive=quantized,
+        derive=compressed_async,
         setting=SERVER.extended(**QSGD),
-        tuned=_tuned(tauavg, COMPRESSED_DELAY, 1 + omega),
+        tuned=_tuned_step(tauavg, COMPRESSED_DELAY, 1 + omega),
         limits=(
             Limit("asgd-nonconvex", {omega: ZERO}),
             Limit("qsgd-nonconvex", NO_DELAY, Kind.IMPLIED_BY, target={n: UNIT, zeta2: ZERO}),
@@ -262,14 +262,14 @@ DELAY_THEOREMS = (
         name="ssp-nonconvex",
         source=HO,
         measure=Measure.GRADSQ_X,
-        statement=f"{ONE_BY_ONE}; each of the Pw workers waits if it is more than s clocks ahead "
+        statement=f"{ASYNC_STEP}; each of the Pw workers waits if it is more than s clocks ahead "
         "of the slowest.",
         assumes=ASSUMPTIONS | {Assumption.BOUNDED_STALENESS},
         conditions=(gam * L + 2 * gam**2 * L**2 * (2 * s + 1) * (workers - 1) ** 2 <= 1,),
         bound=INITIAL_TERM + gam * L * sigma2 + 2 * gam**2 * L**2 * sigma2 * (workers - 1),
-        derive=stale,
+        derive=bounded_staleness,
         setting=SERVER,
-        tuned=_tuned(workers - 1, EFFECTIVE_SSP_DELAY),
+        tuned=_tuned_step(workers - 1, EFFECTIVE_SSP_DELAY),
         limits=(
             Limit("asgd-nonconvex", {}, target=SSP_DELAYS),
             Limit("bsp-nonconvex", {workers: UNIT}, Kind.IMPLIED_BY, target={n: UNIT}),
@@ -291,8 +291,8 @@ def feedback_perturbation(proof: Proof) -> Claim:
     e_bound = unroll(proof, claim, norm(e), norm(error), ZERO, forever=True)
 
     w, total, e_j = Vector.mean("w"), Vector.mean("E"), whole_stack("e_j")
-    each = transfer(proof, norm(error), e_bound, norm(e_j))
-    residuals = bounds.sum_of_terms(proof, "E", e_j, each, workers)
+    e_j_bound = transfer(proof, norm(error), e_bound, norm(e_j))
+    residuals = bounds.sum_of_terms(proof, "E", e_j, e_j_bound, workers)
     claim = proof.substitute(proof.axiom("minkowski", r, total - w), residuals, norm(total))
     claim = proof.substitute(claim, bounds.delay_drift(proof, gam, g_bound), norm(w))
     radius = proof.isolate(claim, norm(r))
@@ -345,10 +345,10 @@ THEOREMS = (*DELAY_THEOREMS, *FEEDBACK_THEOREMS)
 
 # --- Per-step inequalities ---
 
-_DEFAULT = bounded_gradient_entry("asgd-feedback")
+_EF_ENTRY = bounded_gradient_entry("asgd-feedback")
 
-FEEDBACK_ENTRIES = {
-    "asgd-feedback": replace(_DEFAULT, stages={"delays": max_delay, **_DEFAULT.stages})
+FEEDBACK_INEQUALITIES = {
+    "asgd-feedback": replace(_EF_ENTRY, stages={"delays": max_delay, **_EF_ENTRY.stages})
 }
 
 
@@ -365,20 +365,20 @@ def _compressed_delay_error(measured: Measured, values: Values) -> tuple[Floats,
     return time_average(measured.perturbation), 2 * values["gam"] ** 2 * added
 
 
-def _delays(measured: Measured, values: Values) -> tuple[Floats, float]:
+def _delay_ratio(measured: Measured, values: Values) -> tuple[Floats, float]:
     """Return the largest ratio of measured to assumed delay; every seed must satisfy the bound."""
     if measured.delays is None:
         return np.full(len(measured.noise2), np.inf), 1.0
-    found = [Delays.of(one) for one in measured.delays]
+    stats = [Delays.of(one) for one in measured.delays]
     worst = max(
         max(
             _ratio(one.longest, values["taumax"]),
             _ratio(one.concurrency, values["tauC"]),
             _ratio(one.mean, values["tauavg"]),
         )
-        for one in found
+        for one in stats
     )
-    return np.full(len(found), worst), 1.0
+    return np.full(len(stats), worst), 1.0
 
 
 def _ratio(measured: float, claimed: float) -> float:
@@ -388,21 +388,21 @@ def _ratio(measured: float, claimed: float) -> float:
 
 
 def _delayed_entry(theorem: str) -> Entry:
-    usual = standard_entry(theorem, perturbation=_delay_error)
-    return replace(usual, stages={"delays": _delays, **usual.stages})
+    entry = standard_entry(theorem, perturbation=_delay_error)
+    return replace(entry, stages={"delays": _delay_ratio, **entry.stages})
 
 
-_PLAIN = _delayed_entry("asgd-nonconvex")
-_COMPRESSED = _PLAIN.with_stages(perturbation=_compressed_delay_error, descent=quantized_descent)
+_ASYNC = _delayed_entry("asgd-nonconvex")
+_COMPRESSED = _ASYNC.with_stages(perturbation=_compressed_delay_error, descent=quantized_descent)
 
-DELAY_ENTRIES = {
-    "asgd-nonconvex": _PLAIN,
+DELAY_INEQUALITIES = {
+    "asgd-nonconvex": _ASYNC,
     "ssp-nonconvex": _delayed_entry("ssp-nonconvex"),
     "asgd-quant": with_compression(_COMPRESSED),
 }
 
 
-ENTRIES = DELAY_ENTRIES | FEEDBACK_ENTRIES
+STEP_INEQUALITIES = DELAY_INEQUALITIES | FEEDBACK_INEQUALITIES
 
 
 # --- Trials and rates ---
@@ -414,7 +414,7 @@ ASYNCHRONOUS = Control("6 asynchronous workers instead of 1", "perturbation", {"
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
     asp = Trial("asgd-nonconvex", "iso", n=4, T=600, gam=0.015, staleness=inf, seeds=8)
-    slow = replace(asp, problem="nc", T=400, gam=0.018, speeds="slow")
+    straggler = replace(asp, problem="nc", T=400, gam=0.018, speeds="slow")
     ssp = Trial("ssp-nonconvex", "iso", n=4, T=400, gam=0.1, staleness=1)
     very_stale = replace(ssp, problem="nc", n=2, T=200, gam=0.15, staleness=3, speeds="slow")
     noiseless = replace(ssp, options={"sigma2": 0.0}, seeds=2)
@@ -426,7 +426,7 @@ def trials() -> list[Trial]:
         *controls_of(replace(asp, n=2), MORE_WORKERS),
         *controls_of(replace(asp, options={"d": 100}), faults.FROZEN_NOISE),
         *controls_of(asp, faults.STEP_TOO_LARGE, gam=0.02),
-        slow,
+        straggler,
         ssp,
         *controls_of(replace(ssp, T=200, staleness=0, speeds="slow"), faults.UNBOUNDED_STALENESS),
         *controls_of(ssp, faults.STEP_TOO_LARGE, gam=0.15),
@@ -454,12 +454,12 @@ def _compressed_trials() -> list[Trial]:
 
 
 def _feedback_trials() -> list[Trial]:
-    top = Trial("asgd-feedback", "nc", n=4, T=200, gam=0.02, staleness=1, compressor="topk", k=5)
+    topk = Trial("asgd-feedback", "nc", n=4, T=200, gam=0.02, staleness=1, compressor="topk", k=5)
     return [
-        *with_controls(top, faults.RESIDUAL_DROPPED, faults.RESIDUAL_ADDED_TWICE),
-        *controls_of(replace(top, staleness=0, speeds="slow"), faults.UNBOUNDED_STALENESS),
-        *controls_of(top, faults.STEP_TOO_LARGE, gam=1.5),
-        replace(top, n=2, options={"d": 2, "sigma2": 0.1}, k=1),
+        *with_controls(topk, faults.RESIDUAL_DROPPED, faults.RESIDUAL_ADDED_TWICE),
+        *controls_of(replace(topk, staleness=0, speeds="slow"), faults.UNBOUNDED_STALENESS),
+        *controls_of(topk, faults.STEP_TOO_LARGE, gam=1.5),
+        replace(topk, n=2, options={"d": 2, "sigma2": 0.1}, k=1),
     ]
 
 

@@ -96,11 +96,11 @@ def _shift_step(proof: Proof) -> Claim:
 
 def _absorb_gradients(proof: Proof, claim: Claim) -> Claim:
     """Contract |z|^2 by strong convexity, and absorb the |u_i|^2 into the gap f(x) - f*."""
-    ubar, rest = u.part("mean"), sq(u.part("deviation"))
+    ubar, u_dev2 = u.part("mean"), sq(u.part("deviation"))
     claim = proof.substitute(claim, proof.axiom("strong_convex_gap", F, ubar, z), cross(ubar, z))
     gap = proof.axiom("smooth_gap_on_average", F, u)
-    claim = proof.substitute(claim, gap, rest)
-    claim = proof.substitute(claim, proof.absorb(gap, rest), sq(ubar))
+    claim = proof.substitute(claim, gap, u_dev2)
+    claim = proof.substitute(claim, proof.absorb(gap, u_dev2), sq(ubar))
     return proof.absorb(claim, F, at={L: 1 / (gam * (1 + 6 * omega / n))})
 
 
@@ -116,10 +116,10 @@ def strongly_convex(proof: Proof) -> sp.Expr:
     claim = _absorb_gradients(proof, proof.substitute(claim, _shift_step(proof), SHIFT_ERROR_NEXT))
     claim = proof.substitute(claim, before, sq(z))
     claim = proof.absorb(claim, SHIFT_ERROR, at={mu: SHIFT_STEP / (2 * gam)})
-    first = whole_stack("g*")
-    heterogeneity = proof.isolate(proof.axiom("heterogeneity_at_minimum", first), sq(first))
-    reached = unroll(proof, claim, V, V_NEXT, R2 + weight * heterogeneity, forever=True)
-    return bounds.lyapunov_component(proof, after, V_NEXT, reached, X_NEXT)
+    g_star = whole_stack("g*")
+    heterogeneity = proof.isolate(proof.axiom("heterogeneity_at_minimum", g_star), sq(g_star))
+    final = unroll(proof, claim, V, V_NEXT, R2 + weight * heterogeneity, forever=True)
+    return bounds.lyapunov_component(proof, after, V_NEXT, final, X_NEXT)
 
 
 MISHCHENKO = Source(
@@ -175,7 +175,7 @@ def _shift_bound(measured: Measured, values: Values) -> tuple[Floats, Floats]:
     return left, values["zs"] / values["T"] + fraction * forcing
 
 
-ENTRIES = {
+STEP_INEQUALITIES = {
     "diana": with_compression(standard_entry("diana", _descent, final_distance2, _shift_bound))
 }
 

@@ -58,7 +58,7 @@ def _scaled(proof: Proof, name: str, of: str, deviations: sp.Expr, mean_factor: 
 
 def nonconvex(proof: Proof) -> sp.Expr:
     """Bound the distance from the centre, which exceeds that from v; apply the descent lemma."""
-    (g, g_bound), length = bounds.gradient_bound(proof), gam * sp.sqrt(G2)
+    (g, g_bound), step_norm = bounds.gradient_bound(proof), gam * sp.sqrt(G2)
     z, after, first, last, mixed, r = map(whole_stack, ("z", "z'", "z_0", "z_H", "z_1", "r"))
     one_step = bounds.triangle_inequality(proof, after, z - gam * g, g_bound)
     exchange = _scaled(proof, "z_1", "z_H", 1 - moving_rate / n, 1 - moving_rate / n - moving_rate)
@@ -71,8 +71,8 @@ def nonconvex(proof: Proof) -> sp.Expr:
     claim = proof.root(_scaled(proof, "r", "z", sp.S.One, 1 / (n + 1)))
     claim = proof.substitute(claim, proof.bounded(norm(z), distance, "in a round"), norm(z))
     radius = proof.isolate(claim, norm(r))
-    start_radius = length * H * rho / (1 - rho)
-    claim, average = round_average_square(proof, sq(r), radius, start_radius, length)
+    start_radius = step_norm * H * rho / (1 - rho)
+    claim, average = round_average_square(proof, sq(r), radius, start_radius, step_norm)
     proof.perturbation = proof.expand(average)
     bound = lemmas.perturbed_descent(proof, claim, sq(r), lambda gradient: -STEP * gradient)
     return proof.expand(bound)
@@ -105,15 +105,17 @@ THEOREMS = (
 # --- Per-step inequalities ---
 
 
-def _of_mean(values: Values) -> Values:
+def _mean_step_values(values: Values) -> Values:
     """Return the values with the step size of v."""
     return {**values, "gam": values["gam"] * values["n"] / (values["n"] + 1)}
 
 
 _ENTRY = bounded_gradient_entry("easgd").with_stages(
-    descent=lambda measured, values: summed_descent(measured, _of_mean(values))
+    descent=lambda measured, values: summed_descent(measured, _mean_step_values(values))
 )
-ENTRIES = {"easgd": replace(_ENTRY, step_sizes=lambda values: constant_steps(_of_mean(values)))}
+STEP_INEQUALITIES = {
+    "easgd": replace(_ENTRY, step_sizes=lambda values: constant_steps(_mean_step_values(values)))
+}
 
 # --- Trials and rates ---
 
@@ -133,6 +135,6 @@ def trials() -> list[Trial]:
 
 
 # Noise dominates the perturbation only for few workers and long runs.
-_RATE = replace(RATE_NONCONVEX, n=3, T=16000, H=1, moving_rate=0.9)
-_RATE = replace(_RATE, options={**_RATE.options, "sigma2": 20.0})
-RATES: Rates = {"easgd": (_RATE, (4000, 8000, 16000), (2, 3, 4))}
+_RATE_TRIAL = replace(RATE_NONCONVEX, n=3, T=16000, H=1, moving_rate=0.9)
+_RATE_TRIAL = replace(_RATE_TRIAL, options={**_RATE_TRIAL.options, "sigma2": 20.0})
+RATES: Rates = {"easgd": (_RATE_TRIAL, (4000, 8000, 16000), (2, 3, 4))}

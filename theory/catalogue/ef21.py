@@ -87,8 +87,8 @@ def nonconvex(proof: Proof) -> sp.Expr:
 
     weight = gam / (2 * (1 - DECAY))
     before = potential(proof, V, {F: sp.Integer(1), G: weight})
-    then = potential(proof, V_NEXT, {F_NEXT: sp.Integer(1), G_next: weight})
-    claim = lyapunov_step(proof, before, then, F, (f_claim, F_NEXT), (g_claim, G_next))
+    after = potential(proof, V_NEXT, {F_NEXT: sp.Integer(1), G_next: weight})
+    claim = lyapunov_step(proof, before, after, F, (f_claim, F_NEXT), (g_claim, G_next))
     claim = proof.absorb(claim, sq(s), at={L: (1 - (gam * Ltil * DECAY_SUM) ** 2) / gam})
     claim = telescope(proof, claim, V, V_NEXT, Delta + weight * G0)
     return proof.isolate(claim, sq(h))
@@ -163,14 +163,14 @@ def _descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
 def _estimate_error(measured: Measured, values: Values) -> tuple[Floats, Floats]:
     """G contracts by 1 - theta, plus a term for the change of the gradients."""
     theta = 1 - np.sqrt(1 - values["delta"])
-    grown = (1 - values["delta"]) / theta * values["Ltil"] ** 2 * _squared_step(measured, values)
-    return theta * time_average(measured.compression.error2), values["G0"] / values["T"] + grown
+    drift = (1 - values["delta"]) / theta * values["Ltil"] ** 2 * _squared_step(measured, values)
+    return theta * time_average(measured.compression.error2), values["G0"] / values["T"] + drift
 
 
 _ENTRY = standard_entry("ef21", _descent, perturbation=_estimate_error)
 _ENTRY = _ENTRY.with_stages(smoothness=_smoothness, contraction=_contraction)
 
-ENTRIES = {"ef21": replace(_ENTRY, directions=mean_decompressed)}
+STEP_INEQUALITIES = {"ef21": replace(_ENTRY, directions=mean_decompressed)}
 
 
 # --- Trials and rates ---
@@ -185,15 +185,15 @@ NO_ESTIMATES = Control(
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
-    top = Trial("ef21", "nc", n=4, T=200, gam=0.25, compressor="topk", k=5, seeds=2)
-    top = replace(top, options={"sigma2": 0.0, "zeta2": 1.0}, reference_step=1.0)
-    flat = {"sigma2": 0.0, "zeta2": 1.0, "spectrum": SPECTRUM_KAPPA_10}
-    sign = replace(top, problem="spec", options=flat, compressor="sign", k=0, gam=0.05)
-    het = replace(top, problem="het", options={"sigma2": 0.0, "zeta2": 0.5}, k=2, gam=0.1)
+    topk = Trial("ef21", "nc", n=4, T=200, gam=0.25, compressor="topk", k=5, seeds=2)
+    topk = replace(topk, options={"sigma2": 0.0, "zeta2": 1.0}, reference_step=1.0)
+    options = {"sigma2": 0.0, "zeta2": 1.0, "spectrum": SPECTRUM_KAPPA_10}
+    sign = replace(topk, problem="spec", options=options, compressor="sign", k=0, gam=0.05)
+    het = replace(topk, problem="het", options={"sigma2": 0.0, "zeta2": 0.5}, k=2, gam=0.1)
     return [
-        *with_controls(top, NO_ESTIMATES),
-        *controls_of(replace(top, T=20), OVERSCALED),
-        *controls_of(top, faults.STEP_TOO_LARGE, gam=10.0),
+        *with_controls(topk, NO_ESTIMATES),
+        *controls_of(replace(topk, T=20), OVERSCALED),
+        *controls_of(topk, faults.STEP_TOO_LARGE, gam=10.0),
         sign,
         het,
     ]

@@ -85,8 +85,8 @@ def nonconvex(proof: Proof) -> sp.Expr:
     claim = telescope(proof, claim, F, lemmas.F_NEXT, Delta)
     bound = proof.isolate(proof.substitute(claim, residuals, RESIDUAL), sq(h))
 
-    reached = proof.bounded(sq(h), bound, "the bound derived above")
-    proof.perturbation = proof.isolate(proof.substitute(residuals, reached, sq(h)), RESIDUAL)
+    h_bound = proof.bounded(sq(h), bound, "the bound derived above")
+    proof.perturbation = proof.isolate(proof.substitute(residuals, h_bound, sq(h)), RESIDUAL)
     return bound
 
 
@@ -105,12 +105,12 @@ BOUND = (2 * Delta / (gam * T) + gam * L * sigma2 / n + gam**2 * L**2 * RESIDUAL
     1 - gam * L - GRADIENT_TERM
 )
 
-AT_MOST_DOUBLED = enlarge((1 / (1 - gam * L - GRADIENT_TERM), sp.Integer(2)))
+RELAX_BY_FACTOR_2 = enlarge((1 / (1 - gam * L - GRADIENT_TERM), sp.Integer(2)))
 
 STATEMENT = (
     "p_i = gam g_i(x) + e_i; e_i <- p_i - C(p_i); x <- x - mean_i C(p_i). Initially e_i = 0."
 )
-ASSUMES = lemmas.SMOOTH_SGD | {Assumption.HETEROGENEITY, Assumption.CONTRACTION}
+ASSUMPTIONS = lemmas.SMOOTH_SGD | {Assumption.HETEROGENEITY, Assumption.CONTRACTION}
 
 NONCONVEX_THEOREMS = (
     Theorem(
@@ -118,13 +118,13 @@ NONCONVEX_THEOREMS = (
         source=KARIMIREDDY,
         measure=Measure.GRADSQ_X,
         statement=STATEMENT,
-        assumes=ASSUMES,
+        assumes=ASSUMPTIONS,
         conditions=(gam * L + GRADIENT_TERM < 1,),
         bound=BOUND,
         derive=nonconvex,
         setting=FEEDBACK,
         perturbation=gam**2 * (1 - delta) * (4 * (BOUND + zeta2) / delta**2 + 2 * sigma2 / delta),
-        tuned=nonconvex_tuning(delta / (4 * L), L**2 * RESIDUAL_TERM, AT_MOST_DOUBLED, factor=2),
+        tuned=nonconvex_tuning(delta / (4 * L), L**2 * RESIDUAL_TERM, RELAX_BY_FACTOR_2, factor=2),
         limits=(Limit("bsp-nonconvex", {delta: 1}, Kind.IMPLIED_BY),),
     ),
 )
@@ -161,9 +161,9 @@ def strongly_convex(proof: Proof) -> sp.Expr:
 
     Smoothness bounds f(x) - f* from below in terms of f(v) - f*, which grows quadratically in z.
     """
-    at_v = Scalar("F(v)")
-    claim = proof.substitute(_virtual_step(proof), proof.axiom("descent", F, at_v, h, -ebar), F)
-    claim = proof.substitute(claim, proof.axiom("quadratic_growth", at_v, z), at_v)
+    gap_at_v = Scalar("F(v)")
+    claim = proof.substitute(_virtual_step(proof), proof.axiom("descent", F, gap_at_v, h, -ebar), F)
+    claim = proof.substitute(claim, proof.axiom("quadratic_growth", gap_at_v, z), gap_at_v)
     claim = _mean_residual(proof, claim)
     residuals = lemmas.residual_step(proof, h, e, RESIDUAL, RESIDUAL_NEXT)
 
@@ -174,8 +174,8 @@ def strongly_convex(proof: Proof) -> sp.Expr:
     claim = proof.absorb(claim, RESIDUAL, at={mu: delta / (4 * gam)})
     max_step = (sp.sqrt(1 + 32 * (1 - delta) / delta**2) - 1) * delta**2 / (16 * L * (1 - delta))
     claim = proof.absorb(claim, sq(h), at={gam: max_step})
-    reached = unroll(proof, claim, V, V_NEXT, R2, forever=True)
-    return bounds.lyapunov_component(proof, after, V_NEXT, reached, X_NEXT)
+    final = unroll(proof, claim, V, V_NEXT, R2, forever=True)
+    return bounds.lyapunov_component(proof, after, V_NEXT, final, X_NEXT)
 
 
 STICH = Source(
@@ -196,7 +196,7 @@ CONVEX_THEOREMS = (
         source=STICH,
         measure=Measure.GAP_X,
         statement=STATEMENT + " 4 gam L <= delta is sufficient.",
-        assumes=ASSUMES | {Assumption.CONVEX},
+        assumes=ASSUMPTIONS | {Assumption.CONVEX},
         conditions=(2 * gam * L + 16 * GRADIENT_TERM_CONVEX <= 1,),
         bound=R2 / (2 * gam * T) + gam * sigma2 / (2 * n) + gam**2 * L * RESIDUAL_TERM,
         derive=convex,
@@ -209,7 +209,7 @@ CONVEX_THEOREMS = (
         source=STICH,
         measure=Measure.DIST,
         statement=STATEMENT + " v = x - mean_i e_i. 4 gam L <= delta is sufficient.",
-        assumes=ASSUMES | {Assumption.CONVEX, Assumption.STRONGLY_CONVEX},
+        assumes=ASSUMPTIONS | {Assumption.CONVEX, Assumption.STRONGLY_CONVEX},
         conditions=(gam * L + 8 * GRADIENT_TERM_CONVEX <= 1, 4 * gam * mu <= delta),
         bound=(1 - gam * mu) ** T * R2 + gam * sigma2 / (n * mu) + gam**2 * DRIFT_STRONGLY_CONVEX,
         derive=strongly_convex,
@@ -240,8 +240,8 @@ def contraction(measured: Measured, values: Values) -> tuple[Floats, Floats]:
 def _residual_sides(measured: Measured, values: Values) -> tuple[Floats, Floats]:
     """|mean e|^2 <= E, E_{t+1} <= (1 - delta/2) E_t + gradient terms, summed over t."""
     delta, gam = values["delta"], values["gam"]
-    push = (2 - delta) / delta * (time_average(measured.mean_gradient2) + values["zeta2"])
-    added = gam**2 * (1 - delta) * (push + values["sigma2"])
+    gradient_term = (2 - delta) / delta * (time_average(measured.mean_gradient2) + values["zeta2"])
+    added = gam**2 * (1 - delta) * (gradient_term + values["sigma2"])
     residuals = measured.perturbation if measured.residual2 is None else measured.residual2[:, :-1]
     return time_average(residuals), 2 / delta * added
 
@@ -253,7 +253,7 @@ def _convex_descent(measured: Measured, values: Values) -> tuple[Floats, Floats]
     return left, 2 * L * time_average(measured.perturbation) / gam + values["sigma2"] / values["n"]
 
 
-def _strongly_convex(measured: Measured, values: Values) -> tuple[Floats, Floats]:
+def _strongly_convex_descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
     gam, L, e = values["gam"], values["L"], measured.distance2
     left = e[:, 1:] - (1 - gam * values["mu"]) * e[:, :-1]
     left = time_average(left + (gam / L - gam**2) * measured.mean_gradient2) / gam**2
@@ -264,15 +264,15 @@ def _gap_at_x(measured: Measured) -> Floats:
     return time_average(measured.loss_at_x)
 
 
-def _feedback(theorem: str, descent: StageCheck, quantity: Callable[[Measured], Floats]) -> Entry:
+def _ef_entry(theorem: str, descent: StageCheck, quantity: Callable[[Measured], Floats]) -> Entry:
     entry = standard_entry(theorem, descent, quantity, perturbation=_residual_sides)
     return entry.with_stages(contraction=contraction)
 
 
-ENTRIES = {
-    "ef-sgd-nonconvex": _feedback("ef-sgd-nonconvex", summed_descent, average_gradient2_at_x),
-    "ef-sgd-convex": _feedback("ef-sgd-convex", _convex_descent, _gap_at_x),
-    "ef-sgd-sc": _feedback("ef-sgd-sc", _strongly_convex, final_distance2),
+STEP_INEQUALITIES = {
+    "ef-sgd-nonconvex": _ef_entry("ef-sgd-nonconvex", summed_descent, average_gradient2_at_x),
+    "ef-sgd-convex": _ef_entry("ef-sgd-convex", _convex_descent, _gap_at_x),
+    "ef-sgd-sc": _ef_entry("ef-sgd-sc", _strongly_convex_descent, final_distance2),
 }
 
 
@@ -281,19 +281,19 @@ ENTRIES = {
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
-    top = Trial("ef-sgd-nonconvex", "nc", n=4, T=200, gam=0.1, compressor="topk", k=5)
-    het = replace(top, options={"zeta2": 0.5}, gam=0.05)
-    sign = replace(top, problem="iso", compressor="sign", k=0, gam=0.02)
-    high_dimensional = replace(top, options={"d": 100}, k=50)
+    topk = Trial("ef-sgd-nonconvex", "nc", n=4, T=200, gam=0.1, compressor="topk", k=5)
+    het = replace(topk, options={"zeta2": 0.5}, gam=0.05)
+    sign = replace(topk, problem="iso", compressor="sign", k=0, gam=0.02)
+    high_dimensional = replace(topk, options={"d": 100}, k=50)
     return [
         *with_controls(
-            top,
+            topk,
             faults.RESIDUAL_DROPPED,
             faults.RESIDUAL_ADDED_TWICE,
             faults.TOP_1,
             faults.SHARED_NOISE,
         ),
-        replace(top, empirical_delta=True),
+        replace(topk, empirical_delta=True),
         het,
         *controls_of(high_dimensional, faults.FROZEN_NOISE),
         *with_controls(sign, faults.RESIDUAL_DROPPED),

@@ -101,7 +101,7 @@ def compressed_entry(theorem: str) -> Entry:
     return with_compression(bounded_gradient_entry(theorem).with_stages(descent=quantized_descent))
 
 
-ENTRIES = {"fedpaq-nonconvex": compressed_entry("fedpaq-nonconvex")}
+STEP_INEQUALITIES = {"fedpaq-nonconvex": compressed_entry("fedpaq-nonconvex")}
 
 
 # --- Trials and rates ---

@@ -81,15 +81,15 @@ def convex_last(proof: Proof) -> sp.Expr:
     claim = proof.substitute(proof.substitute(claim, before, F), stepped, F_NEXT)
     claim = proof.bounded(V_NEXT, unroll(proof, claim, V, V_NEXT, R2), "after T steps")
     claim = proof.substitute(claim, at_last_step(proof, after), V_NEXT)
-    completed = proof.axiom("square", z_next - (gam * T + 1 / L) * g_next)
-    claim = proof.substitute(claim, completed, sq(z_next))
+    completed_square = proof.axiom("square", z_next - (gam * T + 1 / L) * g_next)
+    claim = proof.substitute(claim, completed_square, sq(z_next))
     claim = proof.substitute(
         claim, proof.axiom("convex_smooth_gap", F_NEXT, g_next, z_next), cross(z_next, g_next)
     )
     return proof.isolate(claim, F_NEXT)
 
 
-def clipped(proof: Proof) -> sp.Expr:
+def clipped_gd(proof: Proof) -> sp.Expr:
     """Telescope the descent lemma, using |k|^2 <= <h, k> for the clipped gradient k."""
     h, k = Vector.mean("h"), Vector.mean("k")
     claim = proof.axiom("descent", F, F_NEXT, h, -gam * k)
@@ -141,7 +141,7 @@ THEOREMS = (
         assumes=frozenset({Assumption.SMOOTH}),
         conditions=(gam * L < 2,),
         bound=2 * Delta / (gam * T * (2 - gam * L)),
-        derive=clipped,
+        derive=clipped_gd,
         setting=NOISELESS.extended(optimizer="clipped", clip=0.6),
         # Halving the step size and doubling T does not increase the bound.
         limits=(Limit("clipped-gd", {}, Kind.IMPLIED_BY, target={T: 2 * T, gam: gam / 2}),),
@@ -158,15 +158,15 @@ def _lyapunov_factor(measured: Measured, values: Values) -> tuple[Floats, float]
     s = values["gam"] * np.arange(int(values["T"]))
     weighted = 2 * s * measured.loss[:, :-1] + s * (s + 1 / values["L"]) * measured.gradient2
     v = measured.distance2[:, :-1] + weighted
-    rises = np.divide(v[:, 1:], v[:, :-1], out=np.zeros_like(v[:, 1:]), where=v[:, :-1] > 0)
-    return rises.max(axis=1, initial=0.0), 1.0
+    ratios = np.divide(v[:, 1:], v[:, :-1], out=np.zeros_like(v[:, 1:]), where=v[:, :-1] > 0)
+    return ratios.max(axis=1, initial=0.0), 1.0
 
 
-def _gap_at_the_end(measured: Measured) -> Floats:
+def _final_gap(measured: Measured) -> Floats:
     return measured.loss[:, -1]
 
 
-_DEFAULT = standard_entry("gd-convex", _lyapunov_factor, _gap_at_the_end)
+_CONVEX_ENTRY = standard_entry("gd-convex", _lyapunov_factor, _final_gap)
 
 
 def _clipped_descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
@@ -185,8 +185,8 @@ _CLIPPED = standard_entry(
     "clipped-gd", _clipped_descent, lambda measured: time_average(measured.alignment)
 )
 
-ENTRIES = {
-    "gd-convex": _DEFAULT.with_stages(noise=no_noise),
+STEP_INEQUALITIES = {
+    "gd-convex": _CONVEX_ENTRY.with_stages(noise=no_noise),
     "clipped-gd": replace(_CLIPPED.with_stages(noise=no_noise), directions=_clipped_gradients),
 }
 

@@ -58,7 +58,7 @@ def nonconvex_cta(proof: Proof) -> sp.Expr:
     return lemmas.perturbed_descent(proof, proof.bounded(atom, growth.squared, "for all t"), atom)
 
 
-def _tuned(factor: sp.Expr, drift: sp.Expr) -> Tuned:
+def _tuned_step(factor: sp.Expr, drift: sp.Expr) -> Tuned:
     """Tune for step sizes at which the contraction `factor` is at most (1 + lam) / 2."""
     relax = enlarge((1 / (1 - factor), 2 / (1 - lam)), (1 / (1 - factor**2), 2 / (1 - lam)))
     return nonconvex_tuning((1 - lam) / (2 * L), drift, relax)
@@ -81,7 +81,7 @@ LIAN = Source(
 
 LIAN_CTA = replace(LIAN, reference="arXiv:1705.09056; explicit constants by the pq-lemma")
 
-FACTOR = lam * (1 + gam * L)  # contraction factor of the consensus distance
+CONTRACTION_ATC = lam * (1 + gam * L)  # of the consensus distance
 # Coefficient of gam^2 in the relaxed bound used for tuning.
 DRIFT = (
     L**2
@@ -89,7 +89,7 @@ DRIFT = (
     * (2 * sp.sqrt(zeta2) / (1 - lam) + sp.sqrt(2 * sigma2 * (1 - 1 / n) / (1 - lam))) ** 2
 )
 
-FACTOR_CTA = lam + gam * L
+CONTRACTION_CTA = lam + gam * L
 DRIFT_CTA = DRIFT / lam**2
 
 THEOREMS = (
@@ -114,11 +114,11 @@ THEOREMS = (
         assumes=lemmas.SMOOTH_SGD | {Assumption.HETEROGENEITY, Assumption.MIXING},
         conditions=(gam * L <= 1, lam * (1 + gam * L) < 1),
         bound=leading_terms(gam) + L**2 * CONSENSUS_ERROR,
-        where={r: FACTOR},
+        where={r: CONTRACTION_ATC},
         derive=nonconvex_atc,
         setting=GOSSIP,
         perturbation=CONSENSUS_ERROR,
-        tuned=_tuned(FACTOR, DRIFT),
+        tuned=_tuned_step(CONTRACTION_ATC, DRIFT),
         limits=(
             Limit("bsp-nonconvex", {lam: 0}, Kind.IMPLIED_BY),
             Limit("bsp-nonconvex", {n: 1, zeta2: 0}, Kind.IMPLIED_BY),
@@ -134,11 +134,11 @@ THEOREMS = (
         assumes=lemmas.SMOOTH_SGD | {Assumption.HETEROGENEITY, Assumption.MIXING},
         conditions=(lam + gam * L < 1,),
         bound=leading_terms(gam) + L**2 * CONSENSUS_ERROR_CTA,
-        where={r: FACTOR_CTA},
+        where={r: CONTRACTION_CTA},
         derive=nonconvex_cta,
         setting=GOSSIP.extended(gossip="cta"),
         perturbation=CONSENSUS_ERROR_CTA,
-        tuned=_tuned(FACTOR_CTA, DRIFT_CTA),
+        tuned=_tuned_step(CONTRACTION_CTA, DRIFT_CTA),
         limits=(
             Limit("bsp-nonconvex", {lam: 0}, Kind.IMPLIED_BY),
             Limit("bsp-nonconvex", {n: 1, zeta2: 0}, Kind.IMPLIED_BY),
@@ -160,7 +160,7 @@ def _mixing(measured: Measured, values: Values) -> tuple[Floats, float]:
     return factor.max(axis=1), values["lam"]
 
 
-ENTRIES = {
+STEP_INEQUALITIES = {
     "gossip-consensus": Entry(
         {"perturbation": _mixing}, relative_consensus_distance, bound_values=from_unit_distance
     ),
@@ -174,7 +174,7 @@ ENTRIES = {
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
-    pure = Trial(
+    gossip_only = Trial(
         "gossip-consensus",
         "iso",
         n=8,
@@ -183,7 +183,7 @@ def trials() -> list[Trial]:
         start=choices.DISTINCT_STARTS,
         seeds=8,
     )
-    cube = replace(pure, topology="hypercube")
+    cube = replace(gossip_only, topology="hypercube")
     ring = Trial("dpsgd-nonconvex-atc", "het", n=8, T=200, gam=0.05, topology="ring")
     ring = replace(ring, options={"zeta2": 0.1})
     sgd_cube = replace(ring, topology="hypercube")
@@ -191,7 +191,7 @@ def trials() -> list[Trial]:
     wrong_order = Control("workers combine before they adapt", "perturbation", {"gossip": "cta"})
     cta = replace(ring, theorem="dpsgd-nonconvex-cta", gossip="cta")
     return [
-        *with_controls(pure, faults.NOT_COLUMN_STOCHASTIC),
+        *with_controls(gossip_only, faults.NOT_COLUMN_STOCHASTIC),
         *controls_of(cube, faults.RING_FOR_HYPERCUBE),
         *with_controls(ring, faults.NOT_COLUMN_STOCHASTIC, faults.SHARED_NOISE),
         *controls_of(sgd_cube, faults.RING_FOR_HYPERCUBE, wrong_order),

@@ -76,7 +76,7 @@ def nonconvex_iid(proof: Proof) -> sp.Expr:
     return lemmas.perturbed_descent(proof, consensus, atom)
 
 
-def short_rounds(bound: sp.Expr, domain: Domain) -> sp.Expr:
+def relax_for_short_rounds(bound: sp.Expr, domain: Domain) -> sp.Expr:
     """Replace the average over a round by a polynomial in H, for gam L (H - 1) <= 1/4.
 
     (DRIFT + DIFFUSION)^2 <= 2 DRIFT^2 + 2 DIFFUSION^2, and r^k - 1 <= k (r - 1) r^(k-1) (identity
@@ -86,8 +86,8 @@ def short_rounds(bound: sp.Expr, domain: Domain) -> sp.Expr:
         raise Refused("gam L (H - 1) <= 1/4 is not proved")
     max_growth = sp.exp(HALF)
     drift2 = (DRIFT.subs(GROWTH**k, 1 + k * gam * L)) ** 2 * max_growth
-    spread2 = (DIFFUSION**2).subs(GROWTH ** (2 * k), 1 + k * (GROWTH**2 - 1) * max_growth)
-    total = sp.summation(sp.expand(sp.cancel(2 * drift2 + 2 * spread2)), (k, 0, H - 1))
+    diffusion2 = (DIFFUSION**2).subs(GROWTH ** (2 * k), 1 + k * (GROWTH**2 - 1) * max_growth)
+    total = sp.summation(sp.expand(sp.cancel(2 * drift2 + 2 * diffusion2)), (k, 0, H - 1))
     return bound.subs(CONSENSUS_ERROR, sp.factor(total) / H)
 
 
@@ -126,7 +126,7 @@ NONCONVEX_THEOREMS = (
         derive=nonconvex,
         setting=SGD.extended("H"),
         perturbation=CONSENSUS_ERROR,
-        tuned=nonconvex_tuning(1 / (4 * L * H), DRIFT_COEFFICIENT, short_rounds),
+        tuned=nonconvex_tuning(1 / (4 * L * H), DRIFT_COEFFICIENT, relax_for_short_rounds),
         limits=(
             Limit("bsp-nonconvex", {H: 1}, Kind.IMPLIED_BY),
             Limit("bsp-nonconvex", {n: 1, zeta2: 0}, Kind.IMPLIED_BY),
@@ -196,20 +196,20 @@ def mean_gap(proof: Proof, consensus: Claim) -> sp.Expr:
 
 def strongly_convex_iid(proof: Proof) -> sp.Expr:
     """For identical objectives, only noise increases D and the mean contracts by 1 - gam mu."""
-    worst = _consensus_after(proof, H - 1)
+    d_bound = _consensus_after(proof, H - 1)
 
-    gaps, lowest = Scalar("mean_i f(x_i) - f*"), Scalar("f(y) - f*")
+    gaps, gap_at_y = Scalar("mean_i f(x_i) - f*"), Scalar("f(y) - f*")
     claim = lemmas.distance_step(proof, X_NEXT, zbar, gbar)
-    curved = proof.absorb(proof.axiom("strong_convex_gap", gaps, g, z), sq(z_dev))
-    claim = proof.substitute(claim, curved, cross(zbar, gbar))
+    convexity = proof.absorb(proof.axiom("strong_convex_gap", gaps, g, z), sq(z_dev))
+    claim = proof.substitute(claim, convexity, cross(zbar, gbar))
     claim = proof.substitute(claim, proof.axiom("descent", gaps, F, g, -z_dev), gaps)
     # f* <= f(y), y = xbar - gbar / L, gives |gbar|^2 <= 2 L (f(xbar) - f*) + L^2 D.
-    below = proof.axiom("descent", gaps, lowest, g, -z_dev - 1 / L * gbar)
-    below = proof.substitute(below, proof.axiom("convex_lower", gaps, F, g, -z_dev), gaps)
-    below = proof.absorb(below, lowest)
-    claim = proof.substitute(claim, below, sq(gbar))
+    gbar_bound = proof.axiom("descent", gaps, gap_at_y, g, -z_dev - 1 / L * gbar)
+    gbar_bound = proof.substitute(gbar_bound, proof.axiom("convex_lower", gaps, F, g, -z_dev), gaps)
+    gbar_bound = proof.absorb(gbar_bound, gap_at_y)
+    claim = proof.substitute(claim, gbar_bound, sq(gbar))
     claim = proof.absorb(claim, F, at={gam: 1 / L})
-    claim = proof.substitute(claim, proof.bounded(sq(z_dev), worst, "within a round"), sq(z_dev))
+    claim = proof.substitute(claim, proof.bounded(sq(z_dev), d_bound, "within a round"), sq(z_dev))
     return unroll(proof, claim, sq(zbar), X_NEXT, R2, forever=True)
 
 
@@ -276,14 +276,14 @@ THEOREMS = (*NONCONVEX_THEOREMS, *CONVEX_THEOREMS)
 # --- Per-step inequalities ---
 
 
-def _convex(measured: Measured, values: Values) -> tuple[Floats, Floats]:
+def _convex_descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
     gam, e = values["gam"], measured.distance2
     left = e[:, 1:] - e[:, :-1] + 2 * gam * measured.loss[:, :-1]
     drift = values["L"] * time_average(measured.perturbation) / gam
     return time_average(left) / gam**2, drift + values["sigma2"] / values["n"]
 
 
-def _strongly_convex(measured: Measured, values: Values) -> tuple[Floats, Floats]:
+def _strongly_convex_descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
     gam, L, e = values["gam"], values["L"], measured.distance2
     left = e[:, 1:] - (1 - gam * values["mu"]) * e[:, :-1]
     drift = L * (1 + gam * L) * time_average(measured.perturbation) / gam
@@ -296,12 +296,12 @@ def _consensus_sides(measured: Measured, values: Values) -> tuple[Floats, float]
     return time_average(measured.perturbation), per_step * (values["H"] - 1) / 2
 
 
-ENTRIES = {
+STEP_INEQUALITIES = {
     "local-sgd-nonconvex": standard_entry("local-sgd-nonconvex"),
     "local-sgd-nonconvex-iid": standard_entry("local-sgd-nonconvex-iid"),
-    "local-sgd-convex-iid": standard_entry("local-sgd-convex-iid", _convex, average_gap),
+    "local-sgd-convex-iid": standard_entry("local-sgd-convex-iid", _convex_descent, average_gap),
     "local-sgd-sc-iid": standard_entry(
-        "local-sgd-sc-iid", _strongly_convex, final_distance2, perturbation=_consensus_sides
+        "local-sgd-sc-iid", _strongly_convex_descent, final_distance2, perturbation=_consensus_sides
     ),
 }
 

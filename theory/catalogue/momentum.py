@@ -65,7 +65,7 @@ g, p, r = Vector.mean("g"), Vector.mean("p"), Vector.mean("r")
 XI = NOISE.part("mean")
 
 
-def _gradients(proof: Proof) -> Claim:
+def _gradient_part_bound(proof: Proof) -> Claim:
     """On average |p|^2 <= |g|^2 / (1 - mom)^2, p' = mom p + g."""
     after = Scalar("|p'|^2")
     claim = proof.define(after, mom * p + g)
@@ -73,7 +73,7 @@ def _gradients(proof: Proof) -> Claim:
     return telescope(proof, claim, sq(p), after, ZERO)
 
 
-def _noise(proof: Proof) -> sp.Expr:
+def _noise_part_bound(proof: Proof) -> sp.Expr:
     """|r|^2 <= sigma2 / (n (1 - mom^2)), r' = mom r + xi."""
     after = Scalar("|r'|^2")
     claim = lemmas.drop_noise(proof, proof.define(after, mom * r + XI))
@@ -90,9 +90,9 @@ def nonconvex(proof: Proof) -> sp.Expr:
     claim = proof.absorb(claim, sq(h))
     claim = proof.substitute(claim, proof.axiom("young", p, r, sp.Integer(1)), cross(p, r))
     claim = telescope(proof, claim, F, lemmas.F_NEXT, Delta)
-    r_bound = proof.bounded(sq(r), _noise(proof), "for all t")
+    r_bound = proof.bounded(sq(r), _noise_part_bound(proof), "for all t")
     claim = proof.substitute(claim, r_bound, sq(r))
-    claim = proof.substitute(claim, _gradients(proof), sq(p))
+    claim = proof.substitute(claim, _gradient_part_bound(proof), sq(p))
     bound = proof.isolate(claim, sq(g))
     return proof.expand(bound)
 
@@ -140,7 +140,7 @@ def _eta(values: Values) -> float:
     return values["gam"] / (1 - values["mom"])
 
 
-def _steps(values: Values) -> Floats:
+def _step_sizes(values: Values) -> Floats:
     return np.full(int(values["T"]), _eta(values))
 
 
@@ -158,12 +158,12 @@ def _momentum_offset(measured: Measured, values: Values) -> tuple[Floats, Floats
 
 def with_momentum(entry: Entry) -> Entry:
     """Return the entry for a virtual iterate whose step size is eta, not gam."""
-    return replace(entry.with_stages(descent=_descent), step_sizes=_steps)
+    return replace(entry.with_stages(descent=_descent), step_sizes=_step_sizes)
 
 
-_PLAIN = standard_entry("momentum-nonconvex", _descent, average_gradient2_at_x, _momentum_offset)
+_ENTRY = standard_entry("momentum-nonconvex", _descent, average_gradient2_at_x, _momentum_offset)
 
-ENTRIES = {"momentum-nonconvex": with_momentum(_PLAIN)}
+STEP_INEQUALITIES = {"momentum-nonconvex": with_momentum(_ENTRY)}
 
 
 # --- Trials and rates ---
@@ -174,17 +174,17 @@ MORE_MOMENTUM = Control("momentum 0.9 instead of 0.5", "identity", {"mom": 0.9})
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
     plain = Trial("momentum-nonconvex", "iso", n=8, T=200, gam=0.1)
-    half = replace(plain, mom=0.5)
-    heavy = replace(plain, mom=0.9, gam=0.005)
-    nc = replace(heavy, problem="nc", options={"zeta2": 1.0}, n=4)
+    mom_05 = replace(plain, mom=0.5)
+    mom_09 = replace(plain, mom=0.9, gam=0.005)
+    nc = replace(mom_09, problem="nc", options={"zeta2": 1.0}, n=4)
     return [
         *with_controls(replace(plain, T=400, options={"radius": 0.0}), faults.UNEXPECTED_MOMENTUM),
-        *with_controls(half, MORE_MOMENTUM, faults.SHARED_NOISE),
-        *controls_of(half, faults.STEP_TOO_LARGE, gam=0.4),
-        heavy,
-        *controls_of(replace(heavy, options={"d": 100}), faults.FROZEN_NOISE),
+        *with_controls(mom_05, MORE_MOMENTUM, faults.SHARED_NOISE),
+        *controls_of(mom_05, faults.STEP_TOO_LARGE, gam=0.4),
+        mom_09,
+        *controls_of(replace(mom_09, options={"d": 100}), faults.FROZEN_NOISE),
         *with_controls(nc, faults.NO_AVERAGING),
-        replace(heavy, mom=0.99, gam=0.00005, T=400),
+        replace(mom_09, mom=0.99, gam=0.00005, T=400),
     ]
 
 

@@ -68,7 +68,7 @@ GRADIENTS = whole_stack("g")
 z = Vector.deviation("z")
 
 
-def _consensus(proof: Proof) -> ConsensusBound:
+def _consensus_bound(proof: Proof) -> ConsensusBound:
     """Bound D = (1/n) sum_i E|x_i - xbar|^2: drift adds linearly, sampling noise in quadrature."""
     y, g, u, after = (Vector.deviation(one) for one in ("y", "g", "u", "x'"))
     g_bound = proof.axiom("second_moment", GRADIENTS)
@@ -89,7 +89,7 @@ def _consensus(proof: Proof) -> ConsensusBound:
 
 def nonconvex(proof: Proof) -> sp.Expr:
     """Apply the descent lemma at the mean model with the local gradient of one worker."""
-    growth = _consensus(proof)
+    growth = _consensus_bound(proof)
     proof.perturbation = growth.squared
     bound = proof.bounded(sq(z), growth.squared, "for all t")
     h, d, u = Vector.mean("h"), Vector.stack("d"), Vector.mean("u")
@@ -167,7 +167,7 @@ THEOREMS = (
 # --- Per-step inequalities ---
 
 
-def _steps(values: Values) -> Floats:
+def _step_sizes(values: Values) -> Floats:
     return np.full(int(values["T"]), values["gam"] / values["n"])
 
 
@@ -195,7 +195,7 @@ _STAGES: dict[str, StageCheck] = {
     "perturbation": perturbation_bound("adpsgd-sync"),
 }
 
-ENTRIES = {"adpsgd-sync": Entry(_STAGES, average_gradient2, _steps)}
+STEP_INEQUALITIES = {"adpsgd-sync": Entry(_STAGES, average_gradient2, _step_sizes)}
 
 
 # --- Trials and rates ---
@@ -211,13 +211,13 @@ def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
     ring = Trial("adpsgd-sync", "nc", n=8, T=400, gam=0.1, topology="ring", gossip=choices.PAIRWISE)
     heterogeneous = {"d": 2, "zeta2": 25.0, "sigma2": 0.5}
-    flat = {"zeta2": 25.0, "sigma2": 0.1, "spectrum": (0.1,) * 10}
+    low_curvature = {"zeta2": 25.0, "sigma2": 0.1, "spectrum": (0.1,) * 10}
     complete = replace(ring, topology="complete", options=heterogeneous)
     return [
         *with_controls(ring, MORE_NOISE),
         *with_controls(complete, SAME_WORKER, faults.DISCONNECTED, SYNCHRONOUS),
         *controls_of(replace(complete, options={"d": 100}), faults.FROZEN_NOISE),
-        replace(complete, problem="pseudo_huber", options=flat, n=4),
+        replace(complete, problem="pseudo_huber", options=low_curvature, n=4),
         replace(ring, topology="hypercube", options=heterogeneous),
     ]
 

@@ -61,14 +61,14 @@ SETTING = Setting(
 
 def consensus(proof: Proof) -> sp.Expr:
     """Show that s = (x - w xbar)/sqrt(phi) contracts, then use z - xbar = s sqrt(phi)/w."""
-    s, mixed, s0, z, first = map(whole_stack, ("s", "s'", "s0", "z'", "z0"))
+    s, mixed, s0, z, z0 = map(whole_stack, ("s", "s'", "s0", "z'", "z0"))
     claim = proof.root(proof.axiom("push_sum_contraction", s, mixed))
-    largest = proof.root(proof.axiom("max_weight", s0, first))
-    begin = proof.substitute(largest, bounds.known_norm(proof, first, C0), norm(first))
-    distance = unroll(proof, claim, norm(s), norm(mixed), proof.isolate(begin, norm(s0)))
+    max_weight = proof.root(proof.axiom("max_weight", s0, z0))
+    s0_bound = proof.substitute(max_weight, bounds.known_norm(proof, z0, C0), norm(z0))
+    distance = unroll(proof, claim, norm(s), norm(mixed), proof.isolate(s0_bound, norm(s0)))
     s_bound = proof.bounded(norm(mixed), distance, "after T steps")
-    smallest = proof.root(proof.axiom("min_weight", mixed, z))
-    return proof.isolate(proof.substitute(smallest, s_bound, norm(mixed)), norm(z))
+    min_weight = proof.root(proof.axiom("min_weight", mixed, z))
+    return proof.isolate(proof.substitute(min_weight, s_bound, norm(mixed)), norm(z))
 
 
 KEMPE = Source(
@@ -109,7 +109,7 @@ def _consensus_ratio(measured: Measured, values: Values) -> tuple[Floats, float]
     return ratios.max(axis=1), 1.0
 
 
-ENTRIES = {
+STEP_INEQUALITIES = {
     "push-sum": Entry(
         {"perturbation": _consensus_ratio},
         relative_consensus_distance,

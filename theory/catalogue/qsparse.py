@@ -23,12 +23,12 @@ from theory.theorem import Limit, Theorem
 
 # --- Theorems and proofs ---
 
-RESIDUAL = H * bounds.RESIDUAL_FACTOR  # bound on the residual, in units of gam sqrt(G2)
+RESIDUAL_BOUND = H * bounds.RESIDUAL_FACTOR  # in units of gam sqrt(G2)
 
 
 def nonconvex(proof: Proof) -> sp.Expr:
     """Bound |x_i - v| by the drift of k local steps plus the mean residual."""
-    return bounds.descent_with_bounded_gradients(proof, Mechanisms(feedback=True), RESIDUAL)
+    return bounds.descent_with_bounded_gradients(proof, Mechanisms(feedback=True), RESIDUAL_BOUND)
 
 
 BASU = Source(
@@ -39,7 +39,7 @@ BASU = Source(
 )
 
 # Bound on the average of |x_i - v|^2.
-PERTURBATION = gam**2 * G2 * bounds.mean_square_radius(RESIDUAL)
+PERTURBATION = gam**2 * G2 * bounds.mean_square_radius(RESIDUAL_BOUND)
 
 THEOREMS = (
     Theorem(
@@ -55,7 +55,7 @@ THEOREMS = (
         derive=nonconvex,
         setting=SGD.extended("H", names=LOCAL_UPDATE_NAMES, **TOP_K),
         perturbation=PERTURBATION,
-        tuned=bounds.tuned_step(bounds.mean_square_radius(RESIDUAL)),
+        tuned=bounds.tuned_step(bounds.mean_square_radius(RESIDUAL_BOUND)),
         limits=(
             Limit("pr-sgd", {delta: UNIT}),
             Limit("composition-G", {}, target={lam: ZERO, mom: ZERO, tau: ZERO}),
@@ -70,7 +70,7 @@ THEOREMS = (
 
 _ENTRY = bounded_gradient_entry("qsparse-local-sgd").with_stages(contraction=contraction)
 
-ENTRIES = {"qsparse-local-sgd": _ENTRY}
+STEP_INEQUALITIES = {"qsparse-local-sgd": _ENTRY}
 
 
 # --- Trials and rates ---
@@ -78,22 +78,22 @@ ENTRIES = {"qsparse-local-sgd": _ENTRY}
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
-    top = Trial(
+    topk = Trial(
         "qsparse-local-sgd", "nc", 4, 128, 0.01, HIGH_HETEROGENEITY, H=4, compressor="topk", k=5
     )
-    noisy = replace(top, options={"sigma2": 5.0})
+    noisy = replace(topk, options={"sigma2": 5.0})
     return [
         *with_controls(
-            top,
+            topk,
             faults.RESIDUAL_DROPPED,
             faults.RESIDUAL_ADDED_TWICE,
             faults.SHARED_NOISE,
             faults.LONGER_ROUNDS,
         ),
-        *controls_of(top, faults.STEP_TOO_LARGE, gam=1.5),
+        *controls_of(topk, faults.STEP_TOO_LARGE, gam=1.5),
         *with_controls(noisy, faults.TOP_1),
         replace(noisy, empirical_delta=True),
-        replace(top, problem="pseudo_huber", options={"zeta2": 4.0}, compressor="sign", k=0, H=8),
+        replace(topk, problem="pseudo_huber", options={"zeta2": 4.0}, compressor="sign", k=0, H=8),
     ]
 
 

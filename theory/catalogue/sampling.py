@@ -55,9 +55,9 @@ BATCH_SMOOTHNESS = L * (1 - 1 / n) + 2 * Lmax / n
 def contract_by_gap(proof: Proof, claim: Claim, z: Vector, g: Vector, limit: sp.Expr) -> sp.Expr:
     """Absorb |g|^2 in `claim` into the gap f(x) - f*, for gam <= `limit`, and unroll |z|^2."""
     # f* <= f(y), y = x - g / L, gives |g|^2 <= 2 L (f(x) - f*).
-    lowest = Scalar("f(y) - f*")
-    below = proof.absorb(proof.axiom("descent", F, lowest, g, -1 / L * g), lowest)
-    claim = proof.substitute(claim, below, sq(g))
+    gap_at_y = Scalar("f(y) - f*")
+    g_bound = proof.absorb(proof.axiom("descent", F, gap_at_y, g, -1 / L * g), gap_at_y)
+    claim = proof.substitute(claim, g_bound, sq(g))
     claim = proof.substitute(claim, proof.axiom("strong_convex_gap", F, g, z), cross(z, g))
     return unroll(proof, proof.absorb(claim, F, at={gam: limit}), sq(z), X_NEXT, R2, forever=True)
 
@@ -72,8 +72,8 @@ def strongly_convex(proof: Proof) -> sp.Expr:
     """Bound the variance at x by twice the variance at x* plus a multiple of f(x) - f*."""
     z, g, total = Vector.mean("z"), Vector.mean("g"), Scalar("noise")
     claim = lemmas.drop_noise(proof, proof.define(X_NEXT, z - gam * (g + NOISE.part("mean"))))
-    averaged = proof.axiom("independent", NOISE, total)
-    claim = proof.substitute(claim, averaged, sq(NOISE.part("mean")))
+    independence = proof.axiom("independent", NOISE, total)
+    claim = proof.substitute(claim, independence, sq(NOISE.part("mean")))
 
     change, at_minimum = whole_stack("change"), whole_stack("at_minimum")
     variance = proof.axiom("sampling_variance", change + at_minimum, g, total)
@@ -124,18 +124,18 @@ THEOREMS = (
 # --- Per-step inequalities ---
 
 
-def _variance(measured: Measured, values: Values) -> Floats:
+def _variance_bound(measured: Measured, values: Values) -> Floats:
     """Return the bound on the variance of one worker, averaged over t, with shape (S,)."""
     gap_term = 4 * values["Lmax"] * time_average(measured.loss[:, :-1])
     return gap_term + 2 * values["ss"] - time_average(measured.mean_gradient2)
 
 
 def _noise(measured: Measured, values: Values) -> tuple[Floats, Floats]:
-    return time_average(measured.noise2), _variance(measured, values) / values["n"]
+    return time_average(measured.noise2), _variance_bound(measured, values) / values["n"]
 
 
 def _unbiased(measured: Measured, values: Values) -> tuple[Floats, Floats]:
-    return measured.summed_noise2, _variance(measured, values)
+    return measured.summed_noise2, _variance_bound(measured, values)
 
 
 def _descent(measured: Measured, values: Values) -> tuple[Floats, float]:
@@ -146,9 +146,9 @@ def _descent(measured: Measured, values: Values) -> tuple[Floats, float]:
     return time_average(left) / gam**2, 2 * values["ss"] / n
 
 
-_DEFAULT = standard_entry("bsp-sc-sampling", _descent, final_distance2)
+_ENTRY = standard_entry("bsp-sc-sampling", _descent, final_distance2)
 
-ENTRIES = {"bsp-sc-sampling": _DEFAULT.with_stages(noise=_noise, unbiased=_unbiased)}
+STEP_INEQUALITIES = {"bsp-sc-sampling": _ENTRY.with_stages(noise=_noise, unbiased=_unbiased)}
 
 
 # --- Trials and rates ---

@@ -71,17 +71,17 @@ from theory.theorem import Limit, Theorem
 # --- Notation of the proofs ---
 
 
-def _recent(run: Run) -> Array:
+def _recent_gradients(run: Run) -> Array:
     """Return the gradients of the last m - 1 steps."""
     return np.stack([earlier(run.sampled, ago) for ago in range(len(run.matrices) - 1, 0, -1)])
 
 
-def _accumulated(run: Run) -> Array:
+def _recent_sums(run: Run) -> Array:
     """Return the effect of the first j of these gradients on the models, for j = 0 .. m - 1."""
-    found = [np.zeros(run.y.shape)]
-    for j, g in enumerate(_recent(run), 1):
-        found.append(run.mix(found[-1] - run.gam * g, ago=len(run.matrices) - j))
-    return np.stack(found)
+    updates = [np.zeros(run.y.shape)]
+    for j, g in enumerate(_recent_gradients(run), 1):
+        updates.append(run.mix(updates[-1] - run.gam * g, ago=len(run.matrices) - j))
+    return np.stack(updates)
 
 
 PERIODIC = SGD.extended("H", names=LOCAL_UPDATE_NAMES)
@@ -90,16 +90,16 @@ ONE_PEER = SGD.extended(
     "m",
     names=STOCHASTIC_NAMES
     | {
-        "g_j": Meaning("the gradients of the j-th of the last m - 1 steps", _recent),
+        "g_j": Meaning("the gradients of the j-th of the last m - 1 steps", _recent_gradients),
         "a_j": Meaning(
             "the part of the models due to the first j of these steps",
-            lambda run: _accumulated(run)[:-1],
+            lambda run: _recent_sums(run)[:-1],
         ),
-        "a_j'": Meaning("a_j for j + 1", lambda run: _accumulated(run)[1:]),
+        "a_j'": Meaning("a_j for j + 1", lambda run: _recent_sums(run)[1:]),
         "a": Meaning(
-            "the part of the models due to the last m - 1 steps", lambda run: _accumulated(run)[-1]
+            "the part of the models due to the last m - 1 steps", lambda run: _recent_sums(run)[-1]
         ),
-        "left": Meaning("the older part of the models", lambda run: run.x - _accumulated(run)[-1]),
+        "left": Meaning("the older part of the models", lambda run: run.x - _recent_sums(run)[-1]),
     },
     topology="one_peer_exponential",
 )
@@ -124,8 +124,8 @@ def momentum(proof: Proof) -> sp.Expr:
 
 def composition(proof: Proof) -> sp.Expr:
     """Combine local steps, momentum, gossip, error feedback and delays."""
-    everything = Mechanisms(momentum=True, gossip=True, feedback=True, delay=True)
-    return bounds.descent_with_bounded_gradients(proof, everything, START_RADIUS)
+    mechanisms = Mechanisms(momentum=True, gossip=True, feedback=True, delay=True)
+    return bounds.descent_with_bounded_gradients(proof, mechanisms, START_RADIUS)
 
 
 CONSENSUS_ERROR = gam**2 * G2 * bounds.mean_square_radius(ZERO)
@@ -259,15 +259,15 @@ def one_peer_radius(proof: Proof) -> sp.Expr:
     _, g_bound = bounds.gradient_bound(proof)
     z, y, mixed, g_dev = (Vector.deviation(name) for name in ("a_j", "y", "a_j'", "g_j"))
     claim = proof.root(proof.axiom("nonexpansive_deviation", y, mixed))
-    moved = proof.axiom("minkowski", y, z - gam * g_dev)
-    moved = bounds.substitute_projection(proof, moved, g_dev, whole_stack("g_j"), g_bound)
-    claim = proof.substitute(claim, moved, norm(y))
-    added = unroll(proof, claim, norm(z), norm(mixed), sp.Integer(0), steps=m - 1)
+    y_bound = proof.axiom("minkowski", y, z - gam * g_dev)
+    y_bound = bounds.substitute_projection(proof, y_bound, g_dev, whole_stack("g_j"), g_bound)
+    claim = proof.substitute(claim, y_bound, norm(y))
+    a_bound = unroll(proof, claim, norm(z), norm(mixed), sp.Integer(0), steps=m - 1)
 
     x, left, a = map(Vector.deviation, ("x", "left", "a"))
     claim = proof.axiom("minkowski", x, left + a)
     claim = proof.substitute(claim, proof.axiom("finite_time_consensus", left), norm(left))
-    claim = proof.substitute(claim, transfer(proof, norm(mixed), added, norm(a)), norm(a))
+    claim = proof.substitute(claim, transfer(proof, norm(mixed), a_bound, norm(a)), norm(a))
     return proof.isolate(claim, norm(x))
 
 
@@ -335,7 +335,7 @@ def max_delay(measured: Measured, values: Values) -> tuple[Floats, float]:
 _ALL = with_momentum(bounded_gradient_entry("composition-G"))
 _COMPRESSION = {"contraction": contraction}
 
-ENTRIES = {
+STEP_INEQUALITIES = {
     "pr-sgd": bounded_gradient_entry("pr-sgd"),
     "post-local-sgd": bounded_gradient_entry("post-local-sgd"),
     "one-peer-exp": bounded_gradient_entry("one-peer-exp"),
@@ -362,37 +362,37 @@ def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
     local = Trial("pr-sgd", "nc", n=8, T=192, gam=0.02, options=HETEROGENEOUS, H=4)
     homogeneous = replace(local, options={"d": 2})
-    flat = replace(local, problem="pseudo_huber", T=200, options=LOW_CURVATURE, H=10)
-    post = replace(flat, theorem="post-local-sgd", warmup=100)
+    low_curvature = replace(local, problem="pseudo_huber", T=200, options=LOW_CURVATURE, H=10)
+    post = replace(low_curvature, theorem="post-local-sgd", warmup=100)
     peer = replace(local, theorem="one-peer-exp", H=1, topology="one_peer_exponential")
     return [
         *with_controls(local, faults.LONGER_ROUNDS, faults.SHARED_NOISE),
         *controls_of(homogeneous, MORE_NOISE),
         *controls_of(local, faults.STEP_TOO_LARGE, gam=1.5),
-        *with_controls(flat, faults.NO_AVERAGING),
+        *with_controls(low_curvature, faults.NO_AVERAGING),
         *with_controls(post, NO_SYNCHRONOUS_PHASE, faults.SHARED_NOISE),
         replace(post, problem="nc", options=HETEROGENEOUS, H=20, warmup=40),
         *with_controls(peer, RING, faults.SHARED_NOISE),
         *controls_of(peer, SIX_WORKERS, n=6),
         replace(peer, problem="pseudo_huber", options=LOW_CURVATURE, n=4),
-        *_momentum(),
-        *_composed(),
+        *_momentum_trials(),
+        *_composed_trials(),
     ]
 
 
-def _momentum() -> list[Trial]:
+def _momentum_trials() -> list[Trial]:
     """Return the trials with one momentum buffer per worker."""
-    half = Trial("local-momentum-G", "nc", 8, 200, 0.01, HETEROGENEOUS, H=4, mom=0.5)
-    no_momentum = replace(half, options={"d": 2}, mom=0.0)
+    base = Trial("local-momentum-G", "nc", 8, 200, 0.01, HETEROGENEOUS, H=4, mom=0.5)
+    no_momentum = replace(base, options={"d": 2}, mom=0.0)
     return [
-        *with_controls(half, faults.NO_AVERAGING, faults.SHARED_NOISE),
+        *with_controls(base, faults.NO_AVERAGING, faults.SHARED_NOISE),
         *controls_of(no_momentum, faults.UNEXPECTED_MOMENTUM),
-        *controls_of(half, faults.STEP_TOO_LARGE, gam=0.6),
-        replace(half, problem="pseudo_huber", options=LOW_CURVATURE, H=10, mom=0.9, gam=0.002),
+        *controls_of(base, faults.STEP_TOO_LARGE, gam=0.6),
+        replace(base, problem="pseudo_huber", options=LOW_CURVATURE, H=10, mom=0.9, gam=0.002),
     ]
 
 
-def _composed() -> list[Trial]:
+def _composed_trials() -> list[Trial]:
     """Return the trials that combine two or three mechanisms; the tests combine all five."""
     gossip = Trial("composition-G", "nc", 8, 200, 0.01, HETEROGENEOUS, H=4, topology="ring")
     cube = replace(gossip, topology="hypercube")

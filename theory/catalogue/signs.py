@@ -64,23 +64,23 @@ L1_NORM, WRONG_SIGNS = Scalar("|h|_1"), Scalar("w")
 h, s = Vector.mean("h"), Vector.mean("s")
 
 
-def _signs(proof: Proof, cost: str) -> sp.Expr:
+def _sign_descent(proof: Proof, cost_axiom: str) -> sp.Expr:
     """Telescope f, which decreases by gam |h|_1 minus the cost of wrong signs."""
     claim = proof.axiom("descent_by_entry", F, F_NEXT, h, s)
     split = proof.axiom("sign_decomposition", L1_NORM, h, s, WRONG_SIGNS)
     claim = proof.substitute(claim, split, cross(h, s))
-    claim = proof.substitute(claim, proof.axiom(cost, WRONG_SIGNS), WRONG_SIGNS)
+    claim = proof.substitute(claim, proof.axiom(cost_axiom, WRONG_SIGNS), WRONG_SIGNS)
     return proof.isolate(telescope(proof, claim, F, F_NEXT, Delta), L1_NORM)
 
 
 def sign_of_mean(proof: Proof) -> sp.Expr:
     """Derive the bound for the sign of the mean gradient."""
-    return _signs(proof, "sign_of_mean")
+    return _sign_descent(proof, "sign_of_mean")
 
 
-def majority(proof: Proof) -> sp.Expr:
+def majority_vote(proof: Proof) -> sp.Expr:
     """Derive the bound for a majority vote over the workers' signs."""
-    return _signs(proof, "vote")
+    return _sign_descent(proof, "vote")
 
 
 SIGN_SGD = Source(
@@ -124,7 +124,7 @@ THEOREMS = (
         assumes=ASSUMPTIONS | {Assumption.IDENTICAL_OBJECTIVES, Assumption.SYMMETRIC_NOISE},
         conditions=(),
         bound=NOISELESS_BOUND + sp.sqrt(3) * s1 / sp.sqrt(n),
-        derive=majority,
+        derive=majority_vote,
         setting=SETTING.extended(compressor="signs", feedback=0),
         # Equal to the bound of sign-sgd with the noise scaled by sqrt(3).
         limits=(Limit("sign-sgd", {s1: s1 / sp.sqrt(3)}, target={}),),
@@ -147,12 +147,14 @@ def _l1_norm(measured: Measured) -> Floats:
 
 
 def _sign_directions(
-    of: Callable[[Trajectory, Values], Floats], run: Trajectory, values: Values
+    mean_of: Callable[[Trajectory, Values], Floats], run: Trajectory, values: Values
 ) -> Floats:
-    return update_direction("signs", 0.0, of(run, values), np.arange(int(values["T"]))[:, None])
+    return update_direction(
+        "signs", 0.0, mean_of(run, values), np.arange(int(values["T"]))[:, None]
+    )
 
 
-def _entry(theorem: str, floor: float, of: Callable[[Trajectory, Values], Floats]) -> Entry:
+def _entry(theorem: str, floor: float, mean_of: Callable[[Trajectory, Values], Floats]) -> Entry:
     """Return the per-step inequalities for an error floor of `floor` s1 / sqrt(n)."""
 
     def wrong_signs(measured: Measured, values: Values) -> tuple[Floats, float]:
@@ -160,10 +162,10 @@ def _entry(theorem: str, floor: float, of: Callable[[Trajectory, Values], Floats
         return cost, floor * values["s1"] / sqrt(values["n"])
 
     entry = standard_entry(theorem, _descent, _l1_norm).with_stages(signs=wrong_signs)
-    return replace(entry, directions=partial(_sign_directions, of))
+    return replace(entry, directions=partial(_sign_directions, mean_of))
 
 
-ENTRIES = {
+STEP_INEQUALITIES = {
     "sign-sgd": _entry("sign-sgd", 1.0, mean_gradients),
     "sign-majority": _entry("sign-majority", sqrt(3), mean_decompressed),
 }

@@ -98,14 +98,14 @@ def regret(proof: Proof) -> sp.Expr:
     claim = proof.substitute(claim, proof.axiom("view_error", g, w, STEP_SUM), cross(w, g))
     upper = proof.isolate(proof.axiom("bounded_distance", z), sq(z))
     claim = abel_sum(proof, claim, sq(z), X_NEXT, upper, (STEP_SIZE, STEP))
-    times = proof.isolate(proof.axiom("misplaced_views", VIEW_COUNT), VIEW_COUNT)
-    reordered = proof.axiom("exchange_view_sums", STEP_SUM, STEP_SIZE, times)
+    max_views = proof.isolate(proof.axiom("misplaced_views", VIEW_COUNT), VIEW_COUNT)
+    reordered = proof.axiom("exchange_view_sums", STEP_SUM, STEP_SIZE, max_views)
     claim = proof.substitute(claim, reordered, STEP_SUM)
     mean_step = proof.axiom("mean_sqrt_schedule", STEP_SIZE, FIRST_STEP)
     return proof.isolate(proof.substitute(claim, mean_step, STEP_SIZE), F)
 
 
-def published(proof: Proof) -> sp.Expr:
+def published_regret(proof: Proof) -> sp.Expr:
     """Relax `regret` to the published constant, using 2 N + 1 + 2 M <= 8 N."""
     claim = Claim(Form({ONE: regret(proof), F: sp.Integer(-1)}))
     return proof.isolate(proof.relax(claim, ONE, 8 * N / (2 * N + 1 + 2 * M)), F)
@@ -122,7 +122,7 @@ STATEMENT = (
     "y_t = x_0 - the updates visible to the worker of step t; update t is gam_t g_t(y_t), gam_t = "
     "Fd / sqrt(2 G2 (s + 1) Pw (t + 1)). The bound applies to f(y_t), or f_t(y_t) if f changes."
 )
-ASSUMED = frozenset(
+ASSUMPTIONS = frozenset(
     {
         Assumption.CONVEX,
         Assumption.UNBIASED,
@@ -138,7 +138,7 @@ THEOREMS = (
         source=HO,
         measure=Measure.GAP_X,
         statement=STATEMENT,
-        assumes=ASSUMED,
+        assumes=ASSUMPTIONS,
         conditions=(),
         bound=distance_bound * sp.sqrt(G2) * (2 * N + 1 + 2 * M) / sp.sqrt(2 * N * T),
         derive=regret,
@@ -159,10 +159,10 @@ THEOREMS = (
         source=HO,
         measure=Measure.GAP_X,
         statement=STATEMENT,
-        assumes=ASSUMED,
+        assumes=ASSUMPTIONS,
         conditions=(),
         bound=4 * distance_bound * sp.sqrt(2 * G2 * N / T),
-        derive=published,
+        derive=published_regret,
         setting=SETTING,
         limits=(Limit("ssp-regret", {}, Kind.IMPLIED_BY),),
     ),
@@ -172,13 +172,13 @@ THEOREMS = (
 # --- Per-step inequalities ---
 
 
-def _steps(values: Values) -> Floats:
+def _step_sizes(values: Values) -> Floats:
     first = values["Fd"] / np.sqrt(2 * values["G2"] * (values["s"] + 1) * values["Pw"])
     steps: Floats = first / np.sqrt(np.arange(int(values["T"])) + 1)
     return steps
 
 
-def _misplaced(measured: Measured, values: Values) -> tuple[Floats, float]:
+def _misplaced_count(measured: Measured, values: Values) -> tuple[Floats, float]:
     if measured.misplaced is None:
         return np.full(len(measured.distance2), np.inf), 1.0
     return np.full(len(measured.distance2), float(measured.misplaced.max())), _max_misplaced(values)
@@ -194,14 +194,14 @@ def _max_distance(measured: Measured, values: Values) -> tuple[Floats, float]:
 
 
 def _descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
-    steps, e = _steps(values), measured.distance2
+    steps, e = _step_sizes(values), measured.distance2
     progress = (e[:, :-1] - e[:, 1:]) / (2 * steps) + steps / 2 * measured.second_moment
     view_error = np.sqrt(measured.second_moment * measured.perturbation)
     return time_average(measured.loss_at_x), time_average(progress + view_error)
 
 
 def _view_error(measured: Measured, values: Values) -> tuple[Floats, float]:
-    length = _max_misplaced(values) * np.sqrt(values["G2"]) * _steps(values).mean()
+    length = _max_misplaced(values) * np.sqrt(values["G2"]) * _step_sizes(values).mean()
     return time_average(np.sqrt(measured.perturbation)), float(length)
 
 
@@ -210,7 +210,7 @@ def _regret(measured: Measured) -> Floats:
 
 
 _STAGES: dict[str, StageCheck] = {
-    "views": _misplaced,
+    "views": _misplaced_count,
     "reach": _max_distance,
     "second_moment": bounded_second_moment,
     "unbiased": uncorrelated_noise,
@@ -218,7 +218,9 @@ _STAGES: dict[str, StageCheck] = {
     "perturbation": _view_error,
 }
 
-ENTRIES = {name: Entry(_STAGES, _regret, _steps) for name in ("ssp-regret", "ssp-regret-published")}
+STEP_INEQUALITIES = {
+    name: Entry(_STAGES, _regret, _step_sizes) for name in ("ssp-regret", "ssp-regret-published")
+}
 
 
 # --- Trials ---
@@ -227,7 +229,7 @@ STEEP = {"d": 1, "L": 20.0, "c": 0.05, "radius": 0.75}
 HIGH_DIMENSIONAL = {"d": 400, "L": 1.0, "c": 0.05, "radius": 0.5}
 
 UNBOUNDED_STALENESS = Control("the staleness bound is not enforced", "views", {"staleness": 900})
-STALE = Control("staleness 900 instead of 0", "perturbation", {"staleness": 900})
+LARGE_STALENESS = Control("staleness 900 instead of 0", "perturbation", {"staleness": 900})
 DISTANT_START = Control(
     "the initial model is too far from x*", "reach", {"options": {**STEEP, "radius": 9.0}}
 )
@@ -244,7 +246,7 @@ CONSTANT_STEP = Control(
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
     base = Trial("ssp-regret", "huber", n=4, T=400, options=STEEP, staleness=1, sqrt_schedule=0.2)
-    fresh = replace(base, staleness=0, T=800, options={**STEEP, "radius": 0.5}, seeds=6)
+    no_staleness = replace(base, staleness=0, T=800, options={**STEEP, "radius": 0.5}, seeds=6)
     high_dimensional = replace(base, options=HIGH_DIMENSIONAL)
     smooth = replace(base, problem="pseudo_huber", options={"radius": 1.0}, n=5, sqrt_schedule=0.8)
     as_published = replace(base, theorem="ssp-regret-published")
@@ -252,7 +254,7 @@ def trials() -> list[Trial]:
         *with_controls(base, CONSTANT_STEP),
         *with_controls(high_dimensional, MORE_NOISE, faults.FROZEN_NOISE),
         *with_controls(replace(base, staleness=3, speeds="slow"), UNBOUNDED_STALENESS),
-        *with_controls(replace(fresh, speeds="oldest"), STALE),
+        *with_controls(replace(no_staleness, speeds="oldest"), LARGE_STALENESS),
         smooth,
         *with_controls(as_published, DISTANT_START),
         *controls_of(replace(as_published, staleness=0, speeds="slow"), UNBOUNDED_STALENESS),

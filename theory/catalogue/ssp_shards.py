@@ -40,15 +40,15 @@ from theory.theorem import Limit, Theorem
 # --- Notation of the proofs ---
 
 
-def _old(run: Run) -> Array:
+def _v_old(run: Run) -> Array:
     return run.read(run.v)
 
 
-def _middle(run: Run) -> Array:
-    return _old(run) - run.gam * run.window_sum(mean(run.noise))
+def _v_mid(run: Run) -> Array:
+    return _v_old(run) - run.gam * run.window_sum(mean(run.noise))
 
 
-def _sums(name: str, terms: Callable[[Run], Array]) -> dict[str, Meaning]:
+def _window_sum_names(name: str, terms: Callable[[Run], Array]) -> dict[str, Meaning]:
     text = "summed over the last s rounds"
     return {
         f"sum {name}": Meaning(f"mean {name}, {text}", lambda r: r.window_sum(mean(terms(r)))),
@@ -62,18 +62,18 @@ NAMES = {
     **STOCHASTIC_NAMES,
     **DELAY_NAMES,
     **convex.NAMES,
-    **_sums("gy", lambda r: r.exact),
-    **_sums("xi", lambda r: r.noise),
+    **_window_sum_names("gy", lambda r: r.exact),
+    **_window_sum_names("xi", lambda r: r.noise),
     **partial_sums("r", "y_i - v", lambda r: -r.gam * r.read_errors),
     "r": SGD.names["r"],
     "g_j": Meaning("the stochastic gradients of round t - s + j", lambda r: r.nearby_gradients),
     "d_j": Meaning("the part of mean g_j in y_i, less that in v", lambda r: r.read_errors),
-    "zv_old": Meaning("v_{t-s} - x*", lambda r: _old(r) - r.star),
-    "zv_mid": Meaning("v_{t-s} - gam sum xi - x*", lambda r: _middle(r) - r.star),
-    "h_old": Meaning("grad f(v_{t-s})", lambda r: r.gradient(_old(r))),
-    "h_mid": Meaning("grad f(v_{t-s} - gam sum xi)", lambda r: r.gradient(_middle(r))),
+    "zv_old": Meaning("v_{t-s} - x*", lambda r: _v_old(r) - r.star),
+    "zv_mid": Meaning("v_{t-s} - gam sum xi - x*", lambda r: _v_mid(r) - r.star),
+    "h_old": Meaning("grad f(v_{t-s})", lambda r: r.gradient(_v_old(r))),
+    "h_mid": Meaning("grad f(v_{t-s} - gam sum xi)", lambda r: r.gradient(_v_mid(r))),
 }
-SETTING = replace(SGD.extended("s", names=NAMES), points=(_old, _middle))
+SETTING = replace(SGD.extended("s", names=NAMES), points=(_v_old, _v_mid))
 
 # --- Theorems and proofs ---
 
@@ -85,10 +85,10 @@ def _perturbation(proof: Proof, lead: sp.Expr) -> Claim:
     """Bound |y - v|^2 by adding up the 2 s + 1 rounds in which the two can differ."""
     stack, stack_bound = bounds.gradient_bound(proof)
     g_j, d_j = whole_stack("g_j"), whole_stack("d_j")
-    each = transfer(proof, norm(stack), proof.isolate(stack_bound, norm(stack)), norm(g_j))
+    g_j_bound = transfer(proof, norm(stack), proof.isolate(stack_bound, norm(stack)), norm(g_j))
     masked = proof.root(proof.axiom("masked_mean", g_j, d_j))
     partial, after = whole_stack("r_j"), whole_stack("r_j'")
-    claim = bounds.triangle_inequality(proof, after, partial - gam * d_j, masked, each)
+    claim = bounds.triangle_inequality(proof, after, partial - gam * d_j, masked, g_j_bound)
     radius = unroll(proof, claim, norm(partial), norm(after), sp.S.Zero, steps=2 * lead + 1)
     transfer(proof, norm(after), radius, norm(r))
     proof.perturbation = radius**2
@@ -115,10 +115,13 @@ def _bound_noise(
         claim = proof.substitute(claim, young, cross(end, xi))
         claim = proof.substitute(claim, change(start - end, total), cross(start, end))
     claim = lemmas.drop_noise(proof, claim)
-    each = lemmas.mean_noise(proof, proof.define(Scalar("Var"), xi))
+    xi_bound = lemmas.mean_noise(proof, proof.define(Scalar("Var"), xi))
     for fact, atom in (
         (proof.axiom("orthogonal_sum", noise, noise_squares), sq(noise)),
-        (sum_over_delay(proof, each, {Scalar("Var"): noise_squares, ONE: DELAY}), noise_squares),
+        (
+            sum_over_delay(proof, xi_bound, {Scalar("Var"): noise_squares, ONE: DELAY}),
+            noise_squares,
+        ),
         (proof.axiom("largest_lead", DELAY), DELAY),
         (proof.axiom("cauchy_schwarz", gradients, gradient_squares, lead), sq(gradients)),
         (proof.axiom("exchange_window_sums", gradient_squares, g, lead), gradient_squares),
@@ -172,7 +175,7 @@ THEOREMS = (NONCONVEX, convex.counterpart(NONCONVEX, "ssp-shards-convex", convex
 # --- Per-step inequalities ---
 
 
-def _inflated(values: Values) -> Values:
+def _stale_variance(values: Values) -> Values:
     """Return the values with the variance that stale noise adds."""
     factor = 1 + np.sqrt(values["s"]) + values["gam"] * values["L"] * values["s"] ** 2
     return {**values, "sigma2": 2 * factor * values["sigma2"]}
@@ -180,14 +183,14 @@ def _inflated(values: Values) -> Values:
 
 def _descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
     step, decrease = values["gam"], measured.loss[:, 0] - measured.loss[:, -1]
-    noise = step * values["L"] * _inflated(values)["sigma2"] / values["n"]
+    noise = step * values["L"] * _stale_variance(values)["sigma2"] / values["n"]
     right = 2 * decrease / (step * values["T"]) + noise + time_average(measured.gradient_error2)
     return time_average(measured.gradient2), right
 
 
-ENTRIES = {
+STEP_INEQUALITIES = {
     "ssp-shards": bounded_gradient_entry("ssp-shards").with_stages(descent=_descent),
-    "ssp-shards-convex": convex.entry(bounded_gradient_entry("ssp-shards-convex"), _inflated),
+    "ssp-shards-convex": convex.entry(bounded_gradient_entry("ssp-shards-convex"), _stale_variance),
 }
 
 # --- Trials and rates ---
@@ -211,6 +214,6 @@ def trials() -> list[Trial]:
     ]
 
 
-_RATE = replace(RATE_NONCONVEX, n=2, T=8000, H=1, ssp_staleness=1, speeds="even")
-RATES: Rates = {"ssp-shards": (_RATE, (4000, 8000, 16000), N_GRID[:3])}
+_RATE_TRIAL = replace(RATE_NONCONVEX, n=2, T=8000, H=1, ssp_staleness=1, speeds="even")
+RATES: Rates = {"ssp-shards": (_RATE_TRIAL, (4000, 8000, 16000), N_GRID[:3])}
 RATES["ssp-shards-convex"] = convex.convex_rates(RATES, "ssp-shards")

@@ -48,7 +48,7 @@ from theory.theorem import Limit, Theorem
 # --- Notation of the proofs ---
 
 
-def _inside(run: Run, step: float) -> Array:
+def _count_stable_roots(run: Run, step: float) -> Array:
     return run.scalar(np.sum(root_moduli(run.trial.delay, step * run.values["L"]) < 1).item())
 
 
@@ -57,19 +57,19 @@ SETTING = Setting(NAMES).extended(
     names={
         "inside": Meaning(
             "the number of characteristic roots inside the unit circle",
-            lambda run: _inside(run, run.gam),
+            lambda run: _count_stable_roots(run, run.gam),
         ),
         "inside at small gam": Meaning(
-            "that number as gam tends to 0", lambda run: _inside(run, 1e-6)
+            "that number as gam tends to 0", lambda run: _count_stable_roots(run, 1e-6)
         ),
     },
 )
 
 # --- Theorems and proofs ---
 
-INSIDE_AT_SMALL_STEP = Scalar("inside at small gam")
-INSIDE = Scalar("inside")
-GROWTH = Scalar("growth")
+STABLE_ROOTS_AT_0 = Scalar("inside at small gam")
+STABLE_ROOTS = Scalar("inside")
+GROWTH_RATE = Scalar("growth")
 
 
 def stable(proof: Proof) -> sp.Expr:
@@ -79,12 +79,12 @@ def stable(proof: Proof) -> sp.Expr:
     slack = stated.gts - stated.lts
     if not isinstance(stated, sp.Lt) or not is_zero(slack - (limit - gam) * L):
         proof.refuse(f"{stated} is not gam < {limit}")
-    every = proof.known(INSIDE_AT_SMALL_STEP, tau + 1)
-    constant = proof.axiom("constant_root_count", INSIDE_AT_SMALL_STEP, INSIDE)
-    claim = proof.substitute(constant, every, INSIDE_AT_SMALL_STEP)
-    if not is_zero(proof.isolate(claim, INSIDE) - tau - 1):
+    all_stable = proof.known(STABLE_ROOTS_AT_0, tau + 1)
+    constant = proof.axiom("constant_root_count", STABLE_ROOTS_AT_0, STABLE_ROOTS)
+    claim = proof.substitute(constant, all_stable, STABLE_ROOTS_AT_0)
+    if not is_zero(proof.isolate(claim, STABLE_ROOTS) - tau - 1):
         proof.refuse("not all roots are inside the unit circle")
-    return proof.isolate(proof.axiom("stable_roots", GROWTH), GROWTH)
+    return proof.isolate(proof.axiom("stable_roots", GROWTH_RATE), GROWTH_RATE)
 
 
 LEVIN_MAY = Source(
@@ -118,11 +118,11 @@ THEOREMS = (
 
 
 def _delay_error(measured: Measured, values: Values) -> tuple[Floats, Floats]:
-    moved = (values["gam"] * values["tau"]) ** 2 * time_average(measured.mean_gradient2)
-    return time_average(measured.perturbation), moved
+    bound = (values["gam"] * values["tau"]) ** 2 * time_average(measured.mean_gradient2)
+    return time_average(measured.perturbation), bound
 
 
-def _growth(measured: Measured) -> Floats:
+def _growth_rate(measured: Measured) -> Floats:
     return growth_factor(measured.distance2)
 
 
@@ -132,7 +132,7 @@ _STAGES: dict[str, StageCheck] = {
     "perturbation": _delay_error,
 }
 
-ENTRIES = {"delay-stability": Entry(_STAGES, _growth)}
+STEP_INEQUALITIES = {"delay-stability": Entry(_STAGES, _growth_rate)}
 
 
 # --- Trials ---
@@ -144,7 +144,7 @@ def _max_step(delay: int) -> float:
     return float(2 * np.sin(np.pi / (2 * (2 * delay + 1))))
 
 
-def _at(delay: int, fraction: float, problem: str = "iso") -> Trial:
+def _trial_at(delay: int, fraction: float, problem: str = "iso") -> Trial:
     """Return a trial at `fraction` of the largest stable step size."""
     trial = Trial(
         "delay-stability", problem, n=2, T=400, gam=fraction * _max_step(delay), delay=delay
@@ -154,11 +154,11 @@ def _at(delay: int, fraction: float, problem: str = "iso") -> Trial:
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
-    delay1, delay10 = _at(1, 0.98), _at(10, 0.98)
+    delay1, delay10 = _trial_at(1, 0.98), _trial_at(10, 0.98)
     noisy = Control("gradients are noisy", "noise", {"options": {"sigma2": 1e-6}})
     return [
         *with_controls(delay1, LONGER_DELAY, faults.SCALED_GRADIENTS, noisy),
         *controls_of(delay1, faults.STEP_TOO_LARGE, gam=1.02 * _max_step(1)),
-        replace(_at(3, 0.98, "het"), options={"sigma2": 0.0, "zeta2": 1.0}),
+        replace(_trial_at(3, 0.98, "het"), options={"sigma2": 0.0, "zeta2": 1.0}),
         *with_controls(delay10, faults.STEP_TOO_LARGE, gam=1.02 * _max_step(10)),
     ]

@@ -76,7 +76,7 @@ z, h, u = Vector.mean("zv"), Vector.mean("h"), whole_stack("u")
 START_RADIUS = bounds.EXCHANGE_RADIUS + tau
 
 
-def _distance(proof: Proof, offset: Vector, bound: sp.Expr) -> sp.Expr:
+def _distance_bound(proof: Proof, offset: Vector, bound: sp.Expr) -> sp.Expr:
     """Bound |v_T - x*|^2, given |offset|^2 <= bound at every step for offset = +-(y - v)."""
     ubar, proof.perturbation = Vector.mean("u"), bound
     claim = lemmas.distance_step(proof, X_NEXT, z, h + ubar)
@@ -88,7 +88,7 @@ def _distance(proof: Proof, offset: Vector, bound: sp.Expr) -> sp.Expr:
     return unroll(proof, claim, sq(z), X_NEXT, R2, forever=True)
 
 
-def _heterogeneous(proof: Proof, *, gossip: bool) -> sp.Expr:
+def _heterogeneous_bound(proof: Proof, *, gossip: bool) -> sp.Expr:
     """Bound the consensus error, which a gradient step on a convex f_i does not increase."""
     x, mixed, y, w, p = map(Vector.deviation, ("x", "x'", "y", "w", "p"))
     contracted = bounds.gradient_contraction(proof, x, u, whole_stack("p"))
@@ -103,17 +103,17 @@ def _heterogeneous(proof: Proof, *, gossip: bool) -> sp.Expr:
     growth = unroll_drift_and_noise(
         proof, y_bound, claim, sq(x), after, forever=gossip, steps=H - 1
     )
-    return _distance(proof, x, growth.squared)
+    return _distance_bound(proof, x, growth.squared)
 
 
 def local(proof: Proof) -> sp.Expr:
     """Bound the drift of H - 1 local steps, then contract the mean model's distance to x*."""
-    return _heterogeneous(proof, gossip=False)
+    return _heterogeneous_bound(proof, gossip=False)
 
 
 def decentralized(proof: Proof) -> sp.Expr:
     """Bound the consensus error under gossip, then contract the mean model's distance to x*."""
-    return _heterogeneous(proof, gossip=True)
+    return _heterogeneous_bound(proof, gossip=True)
 
 
 def composition(proof: Proof) -> sp.Expr:
@@ -122,19 +122,19 @@ def composition(proof: Proof) -> sp.Expr:
     r, bound = bounds.perturbation_radius(proof, mechanisms, gam)
     step_norm = gam * sp.sqrt(G2)
     radius = round_maximum(proof, norm(r), bound, step_norm * START_RADIUS, step_norm)
-    return _distance(proof, r, radius**2)
+    return _distance_bound(proof, r, radius**2)
 
 
 def one_peer(proof: Proof) -> sp.Expr:
     """Only the last m - 1 steps separate the models; contract their mean's distance to x*."""
-    return _distance(proof, Vector.deviation("x"), second_moment.one_peer_radius(proof) ** 2)
+    return _distance_bound(proof, Vector.deviation("x"), second_moment.one_peer_radius(proof) ** 2)
 
 
 def asynchronous(proof: Proof) -> sp.Expr:
     """Bound the change of the model during a delay, then contract its distance to x*; n = 1."""
     w, (_, g_bound) = Vector.mean("w"), bounds.gradient_bound(proof)
     drift = proof.isolate(bounds.delay_drift(proof, gam, g_bound), norm(w))
-    return _distance(proof, w, drift**2).subs(n, 1)
+    return _distance_bound(proof, w, drift**2).subs(n, 1)
 
 
 def _compressed(proof: Proof, variance: Callable[[Proof, Claim], Claim], limit: sp.Expr) -> sp.Expr:
@@ -143,12 +143,12 @@ def _compressed(proof: Proof, variance: Callable[[Proof, Claim], Claim], limit: 
     return sampling.contract_by_gap(proof, variance(proof, claim), z, h, limit)
 
 
-def independent(proof: Proof) -> sp.Expr:
+def independent_masks(proof: Proof) -> sp.Expr:
     """Treat compression errors as noise; the gap absorbs the part that grows with the gradient."""
     return _compressed(proof, unbiased.independent_errors, 1 / (L * (1 + omega / n)))
 
 
-def shared(proof: Proof) -> sp.Expr:
+def shared_mask(proof: Proof) -> sp.Expr:
     """Treat the error of the compressed mean gradient as noise, and absorb it into the gap."""
     return _compressed(proof, unbiased.shared_errors, 1 / (L * (1 + omega)))
 
@@ -165,11 +165,11 @@ def _theorem(
     **fields: Any,
 ) -> Theorem:
     """Return the theorem for P = gam^2 `radius2`, the variance `noise` and gam `curvature` <= 1."""
-    number = source.reference.partition(";")[0]
+    arxiv_id = source.reference.partition(";")[0]
     return Theorem(
         name=name,
         source=replace(
-            source, reference=f"{number}; the algorithm; the constants are derived here"
+            source, reference=f"{arxiv_id}; the algorithm; the constants are derived here"
         ),
         measure=Measure.DIST,
         statement=statement,
@@ -182,13 +182,13 @@ def _theorem(
     )
 
 
-def _synchronous(
+def _bsp_limit(
     at: dict[sp.Symbol, sp.Expr], target: dict[sp.Symbol, sp.Expr] | None = None
 ) -> tuple[Limit]:
     return (Limit("bsp-sc-const", at, Kind.IMPLIED_BY, target=target),)
 
 
-_INDEPENDENT, _SHARED = unbiased.THEOREMS
+_QSGD, _QSGD_SHARED = unbiased.THEOREMS
 (_ONE_PEER,) = second_moment.ONE_PEER_THEOREMS
 
 THEOREMS = (
@@ -200,7 +200,7 @@ THEOREMS = (
         radius2=((H - 1) * sp.sqrt(zeta2) + sp.sqrt((H - 1) * sigma2 * (1 - 1 / n))) ** 2,
         derive=local,
         setting=SGD.extended("H"),
-        limits=_synchronous({H: UNIT}),
+        limits=_bsp_limit({H: UNIT}),
     ),
     _theorem(
         "dpsgd-sc-atc",
@@ -212,7 +212,7 @@ THEOREMS = (
         * (sp.sqrt(zeta2) / (1 - lam) + sp.sqrt(sigma2 * (1 - 1 / n) / (1 - lam**2))) ** 2,
         derive=decentralized,
         setting=GOSSIP,
-        limits=_synchronous({lam: ZERO}),
+        limits=_bsp_limit({lam: ZERO}),
     ),
     _theorem(
         "composition-sc",
@@ -227,7 +227,7 @@ THEOREMS = (
         radius2=G2 * (START_RADIUS + H - 1) ** 2,
         derive=composition,
         setting=second_moment.COMPOSED,
-        limits=_synchronous({H: UNIT, lam: ZERO, delta: UNIT, tau: ZERO}),
+        limits=_bsp_limit({H: UNIT, lam: ZERO, delta: UNIT, tau: ZERO}),
     ),
     _theorem(
         "one-peer-sc",
@@ -239,7 +239,7 @@ THEOREMS = (
         conditions=(sp.Eq(n, 2**m),),
         derive=one_peer,
         setting=second_moment.ONE_PEER,
-        limits=_synchronous({n: sp.Integer(2), m: UNIT}),
+        limits=_bsp_limit({n: sp.Integer(2), m: UNIT}),
         equivalent_mutants=_ONE_PEER.equivalent_mutants,
     ),
     _theorem(
@@ -254,30 +254,30 @@ THEOREMS = (
         noise=n * sigma2,
         derive=asynchronous,
         setting=SGD.extended("Pw", names=DELAY_DRIFT_NAMES),
-        limits=_synchronous({tau: ZERO}, {n: UNIT}),
+        limits=_bsp_limit({tau: ZERO}, {n: UNIT}),
     ),
     _theorem(
         "qsgd-sc",
-        _INDEPENDENT.source,
-        _INDEPENDENT.statement,
-        *_INDEPENDENT.assumes,
+        _QSGD.source,
+        _QSGD.statement,
+        *_QSGD.assumes,
         noise=unbiased.INDEPENDENT_VARIANCE,
         curvature=L * (1 + omega / n),
-        derive=independent,
+        derive=independent_masks,
         setting=unbiased.INDEPENDENT_MASKS,
-        limits=_synchronous({omega: ZERO}),
+        limits=_bsp_limit({omega: ZERO}),
         equivalent_mutants=sampling.GAP_MUTANTS,
     ),
     _theorem(
         "qsgd-sc-shared",
-        _SHARED.source,
-        _SHARED.statement,
-        *_SHARED.assumes,
+        _QSGD_SHARED.source,
+        _QSGD_SHARED.statement,
+        *_QSGD_SHARED.assumes,
         noise=unbiased.SHARED_VARIANCE,
         curvature=L * (1 + omega),
-        derive=shared,
+        derive=shared_mask,
         setting=unbiased.SHARED_MASK,
-        limits=_synchronous({omega: ZERO}),
+        limits=_bsp_limit({omega: ZERO}),
         equivalent_mutants=sampling.GAP_MUTANTS,
     ),
 )
@@ -298,7 +298,7 @@ def _from_nonconvex(nonconvex: Entry, **stages: StageCheck) -> Entry:
     return replace(nonconvex.with_stages(descent=_descent, **stages), quantity=final_distance2)
 
 
-ENTRIES = {
+STEP_INEQUALITIES = {
     "local-sgd-sc": standard_entry("local-sgd-sc", _descent, final_distance2),
     "dpsgd-sc-atc": standard_entry("dpsgd-sc-atc", _descent, final_distance2),
     "composition-sc": _from_nonconvex(
@@ -308,8 +308,8 @@ ENTRIES = {
     "asgd-sc": _from_nonconvex(
         second_moment.bounded_gradient_entry("asgd-sc"), delays=second_moment.max_delay
     ),
-    "qsgd-sc": _from_nonconvex(unbiased.ENTRIES["qsgd-nonconvex"]),
-    "qsgd-sc-shared": _from_nonconvex(unbiased.ENTRIES["qsgd-nonconvex-shared"]),
+    "qsgd-sc": _from_nonconvex(unbiased.STEP_INEQUALITIES["qsgd-nonconvex"]),
+    "qsgd-sc-shared": _from_nonconvex(unbiased.STEP_INEQUALITIES["qsgd-nonconvex-shared"]),
 }
 
 # --- Trials and rates ---

@@ -83,22 +83,22 @@ def tracking(proof: Proof) -> sp.Expr:
     z_bound = bounds.triangle_inequality(proof, after, p - gam * ubar, contracted, u_bound)
     bounds.expect_form(proof, z_bound, {norm(z): rho, norm(x): gam * L, norm(after): -UNIT})
 
-    moved, x_next = Vector.deviation("a"), Vector.deviation("x'")
-    x_bound = proof.root(proof.axiom("mixing", moved, x_next))
-    moved_bound = bounds.triangle_inequality(proof, moved, x - gam * y)
-    x_bound = proof.substitute(x_bound, moved_bound, norm(moved))
+    unmixed, x_next = Vector.deviation("a"), Vector.deviation("x'")
+    x_bound = proof.root(proof.axiom("mixing", unmixed, x_next))
+    unmixed_bound = bounds.triangle_inequality(proof, unmixed, x - gam * y)
+    x_bound = proof.substitute(x_bound, unmixed_bound, norm(unmixed))
     bounds.expect_form(proof, x_bound, {norm(x): lam, norm(y): lam * gam, norm(x_next): -UNIT})
 
-    j, jump, update = whole_stack("j"), Vector.deviation("j"), whole_stack("d")
+    j, j_dev, update = whole_stack("j"), Vector.deviation("j"), whole_stack("d")
     update_bound = bounds.triangle_inequality(
         proof, update, x_next - x - gam * h - gam * ubar, x_bound, u_bound
     )
     update_bound = proof.substitute(update_bound, proof.root(proof.axiom("smooth", h, z)), norm(h))
-    j_bound = bounds.lipschitz_gradient(proof, j, update, jump)
+    j_bound = bounds.lipschitz_gradient(proof, j, update, j_dev)
     j_bound = proof.substitute(j_bound, update_bound, norm(update))
     mixed, y_next = Vector.deviation("W y"), Vector.deviation("y'")
     y_bound = proof.root(proof.axiom("mixing", y, mixed))
-    y_bound = bounds.triangle_inequality(proof, y_next, mixed + jump, y_bound, j_bound)
+    y_bound = bounds.triangle_inequality(proof, y_next, mixed + j_dev, y_bound, j_bound)
     expected: dict[Atom, sp.Expr] = {
         norm(z): gam * L**2,
         norm(x): L * (1 + lam + gam * L),
@@ -118,28 +118,28 @@ def _unroll_lyapunov(
     """Combine the three recursions with the weights of V, and unroll the result."""
     weights = (sp.Integer(1), CONSENSUS_WEIGHT, TRACKING_WEIGHT)
     before = potential(proof, V, dict(zip(map(norm, vectors), weights, strict=True)))
-    then = potential(proof, V_NEXT, dict(zip(map(norm, next_vectors), weights, strict=True)))
+    after = potential(proof, V_NEXT, dict(zip(map(norm, next_vectors), weights, strict=True)))
     for one, other, weight in zip(vectors, next_vectors, weights, strict=True):
-        if before.form[norm(one)] != weight or then.form[norm(other)] != weight:
+        if before.form[norm(one)] != weight or after.form[norm(other)] != weight:
             proof.refuse("V and V' do not have the expected weights")
     parts = zip(claims, map(norm, next_vectors), strict=True)
-    claim = lyapunov_step(proof, before, then, norm(vectors[0]), *parts)
+    claim = lyapunov_step(proof, before, after, norm(vectors[0]), *parts)
     claim = proof.restate(claim, Form({a: proof.expand(e) for a, e in claim.form.terms.items()}))
     for vector in vectors[1:]:
         claim = proof.absorb(claim, norm(vector))
     final = unroll(proof, claim, V, V_NEXT, _initial_value(proof))
-    return bounds.lyapunov_component(proof, then, V_NEXT, final, norm(next_vectors[0])) ** 2
+    return bounds.lyapunov_component(proof, after, V_NEXT, final, norm(next_vectors[0])) ** 2
 
 
 def _initial_value(proof: Proof) -> sp.Expr:
     """Bound V at the common initial model, where |y~| <= L |x_0 - x*| + sqrt(zs)."""
-    g, w, star, z0 = map(whole_stack, ("g0", "w", "g*", "z0"))
+    g, w, g_star, z0 = map(whole_stack, ("g0", "w", "g*", "z0"))
     dev = Vector.deviation("g0")
-    parts = bounds.lipschitz_gradient(proof, w, z0), bounds.gradients_at_minimum(proof, star)
-    first = bounds.project(proof, g, dev, bounds.triangle_inequality(proof, g, w + star, *parts))
+    parts = bounds.lipschitz_gradient(proof, w, z0), bounds.gradients_at_minimum(proof, g_star)
+    first = bounds.project(proof, g, dev, bounds.triangle_inequality(proof, g, w + g_star, *parts))
     initial = Scalar("V0")
-    named = potential(proof, initial, {norm(z0): sp.Integer(1), norm(dev): TRACKING_WEIGHT})
-    first = proof.substitute(named, first, norm(dev))
+    v_definition = potential(proof, initial, {norm(z0): sp.Integer(1), norm(dev): TRACKING_WEIGHT})
+    first = proof.substitute(v_definition, first, norm(dev))
     first = proof.substitute(first, bounds.known_norm(proof, z0, sp.sqrt(R2)), norm(z0))
     return proof.isolate(first, initial)
 
@@ -151,7 +151,7 @@ NEDIC = Source(
     "arXiv:1607.03218; adapted: adapt-then-combine order, by a Lyapunov function of norms",
 )
 # The bound is invariant under doubling the objectives and halving the step size.
-RESCALED = {gam: gam / 2, L: 2 * L, mu: 2 * mu, zeta2_star: 4 * zeta2_star}
+RESCALING = {gam: gam / 2, L: 2 * L, mu: 2 * mu, zeta2_star: 4 * zeta2_star}
 
 THEOREMS = (
     Theorem(
@@ -167,7 +167,7 @@ THEOREMS = (
         * (sp.sqrt(R2) + TRACKING_WEIGHT * (L * sp.sqrt(R2) + sp.sqrt(zeta2_star))) ** 2,
         derive=tracking,
         setting=SETTING,
-        limits=(Limit("gradient-tracking", RESCALED, target={}),),
+        limits=(Limit("gradient-tracking", RESCALING, target={}),),
     ),
 )
 
@@ -180,11 +180,11 @@ _WEIGHT = CompiledExpression(NAME, CONSENSUS_WEIGHT)
 
 def _consensus(measured: Measured, values: Values) -> tuple[Floats, float]:
     steps = range(1, int(values["T"]))  # consensus at t = 0
-    allowed = sum(catalogue.THEOREMS[NAME].at(**{**values, "T": step}) for step in steps)
-    return time_average(measured.perturbation), allowed / _WEIGHT(values) ** 2 / values["T"]
+    bound_sum = sum(catalogue.THEOREMS[NAME].at(**{**values, "T": step}) for step in steps)
+    return time_average(measured.perturbation), bound_sum / _WEIGHT(values) ** 2 / values["T"]
 
 
-ENTRIES = {
+STEP_INEQUALITIES = {
     NAME: Entry(
         {"noise": no_noise, "smoothness": smoothness, "perturbation": _consensus}, final_distance2
     )

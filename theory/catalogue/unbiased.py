@@ -68,7 +68,7 @@ def _descent(proof: Proof) -> Claim:
     return lemmas.mean_noise(proof, lemmas.drop_random_terms(proof, claim))
 
 
-def _bound(proof: Proof, claim: Claim) -> sp.Expr:
+def _telescoped_bound(proof: Proof, claim: Claim) -> sp.Expr:
     return proof.isolate(telescope(proof, claim, F, lemmas.F_NEXT, Delta), sq(h))
 
 
@@ -81,9 +81,9 @@ def independent_errors(proof: Proof, claim: Claim) -> Claim:
     return proof.substitute(claim, upper, Q_VARIANCE)
 
 
-def independent(proof: Proof) -> sp.Expr:
+def independent_masks(proof: Proof) -> sp.Expr:
     """Telescope the descent lemma, with independent compression errors as further noise."""
-    return _bound(proof, independent_errors(proof, _descent(proof)))
+    return _telescoped_bound(proof, independent_errors(proof, _descent(proof)))
 
 
 def shared_errors(proof: Proof, claim: Claim) -> Claim:
@@ -95,9 +95,9 @@ def shared_errors(proof: Proof, claim: Claim) -> Claim:
     return proof.substitute(claim, upper, Q_VARIANCE)
 
 
-def shared(proof: Proof) -> sp.Expr:
+def shared_mask_bound(proof: Proof) -> sp.Expr:
     """Telescope the descent lemma, with the error of the compressed mean as further noise."""
-    return _bound(proof, shared_errors(proof, _descent(proof)))
+    return _telescoped_bound(proof, shared_errors(proof, _descent(proof)))
 
 
 ALISTARH = Source(
@@ -117,7 +117,7 @@ INDEPENDENT_VARIANCE = (1 + omega) * sigma2 + omega * zeta2
 SHARED_VARIANCE = (1 + omega) * sigma2
 
 
-def _tuned(curvature: sp.Expr, noise: sp.Expr) -> Tuned:
+def _tuned_step(curvature: sp.Expr, noise: sp.Expr) -> Tuned:
     """Return the tuned step size for (2 Delta/(gam T) + gam L noise/n)/(2 - gam curvature)."""
     relax = enlarge((1 / (2 - gam * curvature), sp.S.One))
     return nonconvex_tuning(1 / curvature, sp.S.Zero, relax, noise=noise)
@@ -134,9 +134,9 @@ THEOREMS = (
         conditions=(gam * L * (1 + omega / n) < 2,),
         bound=(2 * Delta / (gam * T) + gam * L * INDEPENDENT_VARIANCE / n)
         / (2 - gam * L * (1 + omega / n)),
-        derive=independent,
+        derive=independent_masks,
         setting=INDEPENDENT_MASKS,
-        tuned=_tuned(L * (1 + omega / n), INDEPENDENT_VARIANCE),
+        tuned=_tuned_step(L * (1 + omega / n), INDEPENDENT_VARIANCE),
         limits=(
             Limit("bsp-nonconvex", {omega: 0}),
             Limit("qsgd-nonconvex-shared", {n: 1, zeta2: 0}, target={n: 1}),
@@ -152,9 +152,9 @@ THEOREMS = (
         assumes=lemmas.SMOOTH_SGD | {Assumption.UNBIASED_COMPRESSION, Assumption.SHARED_MASK},
         conditions=(gam * L * (1 + omega) < 2,),
         bound=(2 * Delta / (gam * T) + gam * L * SHARED_VARIANCE / n) / (2 - gam * L * (1 + omega)),
-        derive=shared,
+        derive=shared_mask_bound,
         setting=SHARED_MASK,
-        tuned=_tuned(L * (1 + omega), SHARED_VARIANCE),
+        tuned=_tuned_step(L * (1 + omega), SHARED_VARIANCE),
         limits=(
             Limit("bsp-nonconvex", {omega: 0}),
             Limit("qsgd-nonconvex-shared", {sigma2: n * sigma2}, target={n: 1}),
@@ -197,7 +197,7 @@ def with_compression(entry: Entry, variance: StageCheck = independent_compressio
     return replace(entry, directions=mean_decompressed)
 
 
-ENTRIES = {
+STEP_INEQUALITIES = {
     "qsgd-nonconvex": with_compression(standard_entry("qsgd-nonconvex", quantized_descent)),
     "qsgd-nonconvex-shared": with_compression(
         standard_entry("qsgd-nonconvex-shared", quantized_descent), _shared_mask
@@ -216,14 +216,14 @@ def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
     randk = Trial("qsgd-nonconvex", "iso", n=4, T=200, gam=0.2, compressor="randk", k=5)
     randk = replace(randk, options={"zeta2": 1.0}, feedback=0)
-    exact = replace(randk, options={"sigma2": 0.0})
+    noiseless = replace(randk, options={"sigma2": 0.0})
     qsgd = replace(randk, problem="nc", compressor="qsgd", k=1, gam=0.1)
     shared_mask = replace(randk, theorem="qsgd-nonconvex-shared", masks="shared")
     return [
         *with_controls(randk, faults.FEWER_ENTRIES, faults.SHARED_NOISE),
         *controls_of(replace(randk, k=2), faults.BIASED_COMPRESSOR),
         *controls_of(randk, faults.STEP_TOO_LARGE, gam=1.7),
-        *with_controls(exact, faults.SHARED_MASK),
+        *with_controls(noiseless, faults.SHARED_MASK),
         replace(randk, problem="spec", options={"spectrum": SPECTRUM_KAPPA_10}, gam=0.5),
         qsgd,
         replace(qsgd, k=4),

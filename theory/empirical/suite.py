@@ -41,6 +41,6 @@ TRIALS: tuple[Trial, ...] = tuple(
 
 
 ENTRIES: dict[str, Entry] = {
-    name: entry for family in _FAMILIES.values() for name, entry in family.ENTRIES.items()
+    name: entry for family in _FAMILIES.values() for name, entry in family.STEP_INEQUALITIES.items()
 }
 """The per-step inequalities of each theorem's proof, in measured quantities."""

@@ -16,7 +16,7 @@ from theory.samplers.compression import COMPRESSOR_SAMPLERS, FINITE_SUM_SAMPLERS
 from theory.samplers.delays import DELAY_SAMPLERS, STABILITY_SAMPLERS, VIEW_SAMPLERS
 from theory.samplers.graphs import NEIGHBOUR_SAMPLERS, NORM_SAMPLERS, PAIRWISE_SAMPLERS
 from theory.samplers.instances import (
-    ENTRIES,
+    DIM,
     SMOOTHNESS,
     STRONG_CONVEXITY,
     WORKERS,
@@ -48,36 +48,36 @@ def sample(name: str, rng: np.random.Generator) -> dict[str, float]:
 # --- noise and workers ----------------------------------------------------------------------------
 
 
-def _noise(rng: np.random.Generator) -> Floats:
+def _enumerated_noise(rng: np.random.Generator) -> Floats:
     """Return all sign patterns over workers, each worker with a scale of its own."""
     signs = np.array(list(itertools.product((-1.0, 1.0), repeat=WORKERS)))
-    noise: Floats = signs[:, :, None] * rng.normal(size=(1, WORKERS, ENTRIES))
+    noise: Floats = signs[:, :, None] * rng.normal(size=(1, WORKERS, DIM))
     return noise
 
 
 def _known_and_noise(rng: np.random.Generator) -> Instance:
-    noise = _noise(rng)
+    noise = _enumerated_noise(rng)
     known = np.broadcast_to(points(rng), noise.shape)
     return Instance((x, y), {"x": known, "y": noise})
 
 
 def _mean_of_noise(rng: np.random.Generator) -> Instance:
-    noise = _noise(rng)
+    noise = _enumerated_noise(rng)
     return Instance((x, TOTAL), {"x": noise}, {TOTAL: mean_square(noise)}, {"n": WORKERS})
 
 
-def _top_one(rng: np.random.Generator) -> Instance:
+def _top1_error(rng: np.random.Generator) -> Instance:
     """Top-1 of each worker's vector; delta = 1/d, attained by equal magnitudes."""
     vector = points(rng) if rng.random() < 0.5 else np.sign(points(rng))
     error = vector.copy()
     np.put_along_axis(error, np.abs(vector).argmax(axis=2)[:, :, None], 0.0, axis=2)
-    return Instance((x, y), {"x": vector, "y": error}, {}, {"delta": 1 / ENTRIES})
+    return Instance((x, y), {"x": vector, "y": error}, {}, {"delta": 1 / DIM})
 
 
 # --- geometry -------------------------------------------------------------------------------------
 
 
-def _pair(rng: np.random.Generator) -> tuple[Floats, Floats]:
+def _stack_pair(rng: np.random.Generator) -> tuple[Floats, Floats]:
     first = points(rng)
     return first, first * rng.choice([1.0, 2.0]) if rng.random() < 0.5 else points(rng)
 
@@ -92,12 +92,12 @@ def _pythagoras(rng: np.random.Generator) -> Instance:
 
 
 def _young(rng: np.random.Generator) -> Instance:
-    first, second = _pair(rng)
+    first, second = _stack_pair(rng)
     return Instance((x, y, sp.Rational(int(rng.integers(1, 4)))), {"x": first, "y": second})
 
 
 def _minkowski(rng: np.random.Generator) -> Instance:
-    first, second = _pair(rng)
+    first, second = _stack_pair(rng)
     first, second = (stack - stack.mean(axis=1, keepdims=True) for stack in (first, second))
     parts = Vector.deviation("x") - sp.Integer(2) * Vector.deviation("y")
     stacks = {"x": first, "y": -second, "z": first + 2 * second}
@@ -105,21 +105,21 @@ def _minkowski(rng: np.random.Generator) -> Instance:
 
 
 def _quadratic_growth(rng: np.random.Generator) -> Instance:
-    drawn = from_minimum(STRONG_CONVEXITY)(rng)
-    gap, _, offset = drawn.arguments
-    return replace(drawn, arguments=(gap, offset))
+    instance = from_minimum(STRONG_CONVEXITY)(rng)
+    gap, _, offset = instance.arguments
+    return replace(instance, arguments=(gap, offset))
 
 
 def _exponential(rng: np.random.Generator) -> Instance:
     return Instance((sp.Float(rng.choice([0.0, rng.normal()])),))
 
 
-# Negative curvature, for axioms that are tight only on nonconvex functions.
-CONCAVE = -SMOOTHNESS / 4
+# For axioms that are tight only on nonconvex functions.
+NEGATIVE_CURVATURE = -SMOOTHNESS / 4
 
 SAMPLERS: dict[str, Sampler] = FormerKeys(RENAMED_AXIOMS)
 SAMPLERS |= {
-    "descent": two_points(CONCAVE),
+    "descent": two_points(NEGATIVE_CURVATURE),
     "convex_lower": two_points(0.0),
     "strong_convex_gap": from_minimum(STRONG_CONVEXITY),
     "convex_smooth_gap": from_minimum(0.0),
@@ -127,11 +127,11 @@ SAMPLERS |= {
     "quadratic_growth": _quadratic_growth,
     "cocoercive_pairs": deviations(0.0),
     "strongly_cocoercive": differences(STRONG_CONVEXITY),
-    "smooth": differences(CONCAVE),
+    "smooth": differences(NEGATIVE_CURVATURE),
     "expansive_gradient": differences(STRONG_CONVEXITY),
     "martingale_orthogonal": _known_and_noise,
     "independent": _mean_of_noise,
-    "contraction": _top_one,
+    "contraction": _top1_error,
     "square": _squares,
     "pythagoras": _pythagoras,
     "young": _young,

@@ -15,7 +15,7 @@ import numpy as np
 from theory.dynamics.compressed import update_direction
 from theory.proof.forms import Scalar, Vector
 from theory.samplers.instances import (
-    ENTRIES,
+    DIM,
     SMOOTHNESS,
     WORKERS,
     Floats,
@@ -31,19 +31,19 @@ VARIANCE, GAP = Scalar("variance"), Scalar("gap")
 
 
 def _inputs(rng: np.random.Generator) -> Floats:
-    """Return compressor inputs (1, WORKERS, ENTRIES), sometimes identical across workers."""
+    """Return compressor inputs (1, WORKERS, DIM), sometimes identical across workers."""
     vectors = points(rng)
     return np.broadcast_to(vectors[:, :1], vectors.shape) if rng.random() < 0.3 else vectors
 
 
 def _masks(*, shared: bool) -> Floats:
-    """Return the factors of every entry in every outcome, (outcomes, WORKERS, ENTRIES)."""
-    kept = (
-        np.repeat(np.arange(ENTRIES)[:, None], WORKERS, axis=1)
+    """Return the factors of every entry in every outcome, (outcomes, WORKERS, DIM)."""
+    kept_index = (
+        np.repeat(np.arange(DIM)[:, None], WORKERS, axis=1)
         if shared
-        else np.array(list(itertools.product(range(ENTRIES), repeat=WORKERS)))
+        else np.array(list(itertools.product(range(DIM), repeat=WORKERS)))
     )
-    return ENTRIES * np.eye(ENTRIES)[kept]
+    return DIM * np.eye(DIM)[kept_index]
 
 
 def _known_and_error(rng: np.random.Generator) -> Instance:
@@ -56,7 +56,7 @@ def _known_and_error(rng: np.random.Generator) -> Instance:
 def _relative_variance(rng: np.random.Generator) -> Instance:
     inputs = _inputs(rng)
     variance = mean_square((_masks(shared=True) - 1) * inputs)
-    return Instance((x, VARIANCE), {"x": inputs}, {VARIANCE: variance}, {"omega": ENTRIES - 1})
+    return Instance((x, VARIANCE), {"x": inputs}, {VARIANCE: variance}, {"omega": DIM - 1})
 
 
 def _independent_masks(rng: np.random.Generator) -> Instance:
@@ -71,18 +71,18 @@ def _shared_mask(rng: np.random.Generator) -> Instance:
     return Instance((x, VARIANCE), {"x": (masks - 1) * inputs}, {VARIANCE: variance})
 
 
-def _on_average(rng: np.random.Generator) -> Instance:
+def _smooth_on_average(rng: np.random.Generator) -> Instance:
     """A different quadratic per worker, all evaluated at the same two points."""
     curvatures = SMOOTHNESS * rng.random((1, WORKERS, 1))
-    offset = np.broadcast_to(points(rng)[:, :1], (1, WORKERS, ENTRIES))
-    average = float(np.sqrt((curvatures**2).mean()))
-    return Instance((y, x_mean), {"x": offset, "y": curvatures * offset}, {}, {"Ltil": average})
+    offset = np.broadcast_to(points(rng)[:, :1], (1, WORKERS, DIM))
+    l_tilde = float(np.sqrt((curvatures**2).mean()))
+    return Instance((y, x_mean), {"x": offset, "y": curvatures * offset}, {}, {"Ltil": l_tilde})
 
 
-def _gap(rng: np.random.Generator) -> Instance:
-    """Like `_on_average`, sometimes with maximal curvatures; the mean objective has x* = 0."""
+def _smooth_gap_on_average(rng: np.random.Generator) -> Instance:
+    """Like `_smooth_on_average`, sometimes with maximal curvatures; x* = 0."""
     curvatures = SMOOTHNESS * rng.choice([rng.random((1, WORKERS, 1)), np.ones((1, WORKERS, 1))])
-    offset = np.broadcast_to(points(rng)[:, :1], (1, WORKERS, ENTRIES))
+    offset = np.broadcast_to(points(rng)[:, :1], (1, WORKERS, DIM))
     gap = float((curvatures / 2 * offset**2).sum(axis=2).mean())
     return Instance((GAP, y), {"y": curvatures * offset}, {GAP: gap}, {"L": SMOOTHNESS})
 
@@ -92,35 +92,35 @@ COMPRESSOR_SAMPLERS: dict[str, Sampler] = {
     "compression_variance": _relative_variance,
     "independent_compression": _independent_masks,
     "shared_mask": _shared_mask,
-    "smooth_on_average": _on_average,
-    "smooth_gap_on_average": _gap,
+    "smooth_on_average": _smooth_on_average,
+    "smooth_gap_on_average": _smooth_gap_on_average,
 }
 
 
-SAMPLES = 6  # terms f_j of a finite sum
+NUM_SAMPLES = 6  # terms f_j of a finite sum
 
 
 def _sample_gradients(rng: np.random.Generator) -> Instance:
     """Per-sample gradients, shared by all workers, and their variance."""
-    gradients = rng.normal(size=(SAMPLES, 1, ENTRIES)) + rng.normal(size=ENTRIES)
+    gradients = rng.normal(size=(NUM_SAMPLES, 1, DIM)) + rng.normal(size=DIM)
     mean = gradients.mean(axis=0, keepdims=True)
     stacks = {"x": gradients, "y": np.broadcast_to(mean, gradients.shape)}
     return Instance((x_mean, y_mean, VARIANCE), stacks, {VARIANCE: mean_square(gradients - mean)})
 
 
-def _losses(rng: np.random.Generator) -> Instance:
+def _expected_smoothness(rng: np.random.Generator) -> Instance:
     """f_j = 1/2 sum_k a_jk x_k^2 + b_jk x_k, a_jk in [0, Lmax], sum_j b_jk = 0, so x* = 0."""
-    here = points(rng)[:, :1]
-    curvatures = rng.choice([0.0, 0.5, 1.0], size=(SAMPLES, 1, ENTRIES)) * SMOOTHNESS
+    point = points(rng)[:, :1]
+    curvatures = rng.choice([0.0, 0.5, 1.0], size=(NUM_SAMPLES, 1, DIM)) * SMOOTHNESS
     if rng.random() < 0.5:
         curvatures = np.round(curvatures / SMOOTHNESS) * SMOOTHNESS  # only extreme curvatures
-    gap = float((curvatures * here**2 / 2).sum(axis=2).mean())
-    return Instance((GAP, x_mean), {"x": curvatures * here}, {GAP: gap}, {"Lmax": SMOOTHNESS})
+    gap = float((curvatures * point**2 / 2).sum(axis=2).mean())
+    return Instance((GAP, x_mean), {"x": curvatures * point}, {GAP: gap}, {"Lmax": SMOOTHNESS})
 
 
 FINITE_SUM_SAMPLERS: dict[str, Sampler] = {
     "sampling_variance": _sample_gradients,
-    "expected_smoothness": _losses,
+    "expected_smoothness": _expected_smoothness,
 }
 
 
@@ -129,18 +129,18 @@ F_X, F_Y = Scalar("f(x)"), Scalar("f(y)")
 L1_NORM, WRONG_SIGNS = Scalar("length"), Scalar("wrong")
 
 
-def _quadratic(rng: np.random.Generator) -> Instance:
+def _descent_by_entry(rng: np.random.Generator) -> Instance:
     """A separable quadratic with the largest curvature that L1 allows, or a random lower one."""
     x, gam = points(rng), float(rng.choice([0.01, 1.0]))
     signs = rng.choice([-1.0, 1.0], size=x.shape)
-    spectrum = SMOOTHNESS * rng.choice([1.0, rng.uniform(-1, 1)], size=ENTRIES)
+    spectrum = SMOOTHNESS * rng.choice([1.0, rng.uniform(-1, 1)], size=DIM)
     before, after = (float((spectrum * y**2 / 2).sum(axis=2).mean()) for y in (x, x - gam * signs))
-    symbols = {"gam": gam, "L1": SMOOTHNESS * ENTRIES}
+    symbols = {"gam": gam, "L1": SMOOTHNESS * DIM}
     stacks = {"g": spectrum * x, "s": signs}
     return Instance((F_X, F_Y, g, s), stacks, {F_X: before, F_Y: after}, symbols)
 
 
-def _signs(rng: np.random.Generator) -> Instance:
+def _sign_decomposition(rng: np.random.Generator) -> Instance:
     """Random signs, some of which disagree with the gradient."""
     gradient = points(rng)
     signs = rng.choice([-1.0, 1.0], size=gradient.shape)
@@ -160,9 +160,9 @@ def _sign_of_mean(rng: np.random.Generator) -> Instance:
     n, p = int(rng.integers(1, 4)), float(rng.choice([0.5, rng.uniform(0.1, 0.9)]))
     a = np.sqrt(p / (1 - p))
     h = a * float(rng.choice([1.0, rng.uniform(0, 1.5)]))
-    ups = np.arange(n + 1)
-    mean = (ups / a - (n - ups) * a) / n
-    probability = np.array([comb(n, k) * p**k * (1 - p) ** (n - k) for k in ups])
+    num_positive = np.arange(n + 1)
+    mean = (num_positive / a - (n - num_positive) * a) / n
+    probability = np.array([comb(n, k) * p**k * (1 - p) ** (n - k) for k in num_positive])
     wrong = h * float(probability[h + mean <= 1e-12].sum())
     return Instance((WRONG_SIGNS,), {}, {WRONG_SIGNS: wrong}, {"n": n, "s1": 1.0})
 
@@ -170,9 +170,9 @@ def _sign_of_mean(rng: np.random.Generator) -> Instance:
 def _vote(rng: np.random.Generator) -> Instance:
     """A majority vote on a scalar h > 0 with uniform noise of variance 1; ties count as wrong."""
     n, h = int(rng.integers(1, 9)), float(rng.choice([0.95, rng.uniform(0, 2)]))
-    right = min(1.0, 0.5 + h / np.sqrt(12))
+    p_correct = min(1.0, 0.5 + h / np.sqrt(12))
     votes = range(n // 2 + 1)
-    p_wrong = sum(comb(n, k) * right**k * (1 - right) ** (n - k) for k in votes)
+    p_wrong = sum(comb(n, k) * p_correct**k * (1 - p_correct) ** (n - k) for k in votes)
     return Instance((WRONG_SIGNS,), {}, {WRONG_SIGNS: h * p_wrong}, {"n": n, "s1": 1.0})
 
 
@@ -183,8 +183,8 @@ def _clipping(rng: np.random.Generator) -> Instance:
 
 
 SIGN_SAMPLERS: dict[str, Sampler] = {
-    "descent_by_entry": _quadratic,
-    "sign_decomposition": _signs,
+    "descent_by_entry": _descent_by_entry,
+    "sign_decomposition": _sign_decomposition,
     "sign_of_mean": _sign_of_mean,
     "vote": _vote,
     "clipping": _clipping,

@@ -25,7 +25,7 @@ from theory.dynamics.events import (
 from theory.proof.forms import Scalar, Vector
 from theory.proof.lyapunov import root_moduli
 from theory.samplers.instances import (
-    ENTRIES,
+    DIM,
     SMOOTHNESS,
     WORKERS,
     Floats,
@@ -46,14 +46,14 @@ def _delays(rng: np.random.Generator) -> Ints:
     return schedule(n, STEPS, inf, SPEED_MODELS[speeds](n, int(rng.integers(100)))).delays
 
 
-def _window(rng: np.random.Generator) -> Instance:
+def _cauchy_schwarz(rng: np.random.Generator) -> Instance:
     """A sum of up to three vectors, sometimes identical, with their count as the window size."""
-    number = int(rng.integers(1, 4))
-    vectors = rng.normal(size=(number, 1, 1, ENTRIES))
+    count = int(rng.integers(1, 4))
+    vectors = rng.normal(size=(count, 1, 1, DIM))
     if rng.random() < 0.5:
         vectors[:] = vectors[0]
     squares = float((vectors**2).sum())
-    arguments = (x, SUM_OF_SQUARES, sp.Integer(number))
+    arguments = (x, SUM_OF_SQUARES, sp.Integer(count))
     return Instance(arguments, {"x": vectors.sum(axis=0)}, {SUM_OF_SQUARES: squares})
 
 
@@ -61,26 +61,26 @@ def _window_sums(rng: np.random.Generator) -> Instance:
     """Vectors along a schedule, sometimes nonzero only at the step in the most delay windows."""
     delays = _delays(rng)
     steps = np.arange(STEPS)
-    inside = (steps >= (steps - delays)[:, None]) & (steps < steps[:, None])
-    vectors: Floats = rng.normal(size=(STEPS, 1, ENTRIES))
+    in_window = (steps >= (steps - delays)[:, None]) & (steps < steps[:, None])
+    vectors: Floats = rng.normal(size=(STEPS, 1, DIM))
     if rng.random() < 0.5:
-        vectors[steps != inside.sum(axis=0).argmax()] = 0.0
-    squares = float((inside @ (vectors**2).sum(axis=(1, 2))).mean())
-    times = sp.Integer(Delays.of(delays).concurrency)
-    return Instance((SUM_OF_SQUARES, x, times), {"x": vectors}, {SUM_OF_SQUARES: squares})
+        vectors[steps != in_window.sum(axis=0).argmax()] = 0.0
+    squares = float((in_window @ (vectors**2).sum(axis=(1, 2))).mean())
+    concurrency = sp.Integer(Delays.of(delays).concurrency)
+    return Instance((SUM_OF_SQUARES, x, concurrency), {"x": vectors}, {SUM_OF_SQUARES: squares})
 
 
 def _mean_delay(rng: np.random.Generator) -> Instance:
-    found = Delays.of(_delays(rng))
+    stats = Delays.of(_delays(rng))
     delay, concurrency = Scalar("delay"), Scalar("concurrency")
-    return Instance((delay, concurrency), {}, {delay: found.mean, concurrency: found.concurrency})
+    return Instance((delay, concurrency), {}, {delay: stats.mean, concurrency: stats.concurrency})
 
 
-def _orthogonal(rng: np.random.Generator) -> Instance:
+def _orthogonal_sum(rng: np.random.Generator) -> Instance:
     """Three martingale differences whose norms depend on the earlier signs."""
     signs = np.array(list(itertools.product((-1.0, 1.0), repeat=3)))[:, :, None, None]
     before = np.cumsum(signs, axis=1) - signs
-    noise = signs * (2 + before) * rng.normal(size=(1, 3, 1, ENTRIES))
+    noise = signs * (2 + before) * rng.normal(size=(1, 3, 1, DIM))
     squares = float((noise**2).sum(axis=(1, 2, 3)).mean())
     return Instance((x, SUM_OF_SQUARES), {"x": noise.sum(axis=1)}, {SUM_OF_SQUARES: squares})
 
@@ -91,25 +91,25 @@ def _ssp_delays(rng: np.random.Generator) -> tuple[Delays, dict[str, float]]:
     speeds: Durations = worst_case_durations(staleness)
     if rng.random() < 0.5:
         speeds = SPEED_MODELS[str(rng.choice(list(SPEED_MODELS)))](n, int(rng.integers(100)))
-    found = Delays.of(schedule(n, 100, staleness, speeds).delays)
-    return found, {"Pw": n, "s": staleness}
+    stats = Delays.of(schedule(n, 100, staleness, speeds).delays)
+    return stats, {"Pw": n, "s": staleness}
 
 
 def _ssp_largest_delay(rng: np.random.Generator) -> Instance:
-    found, symbols = _ssp_delays(rng)
-    return Instance((COUNT,), {}, {COUNT: found.longest}, symbols)
+    stats, symbols = _ssp_delays(rng)
+    return Instance((COUNT,), {}, {COUNT: stats.longest}, symbols)
 
 
 def _ssp_concurrency(rng: np.random.Generator) -> Instance:
-    found, symbols = _ssp_delays(rng)
-    return Instance((COUNT,), {}, {COUNT: found.concurrency}, symbols)
+    stats, symbols = _ssp_delays(rng)
+    return Instance((COUNT,), {}, {COUNT: stats.concurrency}, symbols)
 
 
 DELAY_SAMPLERS: dict[str, Sampler] = {
-    "cauchy_schwarz": _window,
+    "cauchy_schwarz": _cauchy_schwarz,
     "exchange_window_sums": _window_sums,
     "delay_by_concurrency": _mean_delay,
-    "orthogonal_sum": _orthogonal,
+    "orthogonal_sum": _orthogonal_sum,
     "ssp_max_delay": _ssp_largest_delay,
     "ssp_concurrency": _ssp_concurrency,
 }
@@ -118,20 +118,20 @@ DELAY_SAMPLERS: dict[str, Sampler] = {
 BEFORE, AFTER = Scalar("before"), Scalar("after")
 
 
-def growth(delay: int, step: float) -> float:
+def growth_rate(delay: int, step: float) -> float:
     """Return lim |C^k|^(1/k) of the recursion's matrix C (Gelfand), by squaring fifty times."""
     power = np.eye(delay + 1, k=-1)
     power[0, 0] += 1
     power[0, -1] -= step
-    log = 0.0  # log of the accumulated normalization, per step
-    for times in range(50):
+    log_rate = 0.0  # log of the accumulated normalization, per step
+    for squarings in range(50):
         norm = float(np.linalg.norm(power))
-        log += np.log(norm) / 2**times
+        log_rate += np.log(norm) / 2**squarings
         power = (power / norm) @ (power / norm)
-    return float(np.exp(log))
+    return float(np.exp(log_rate))
 
 
-def _crossings(delay: int) -> list[float]:
+def _unit_circle_crossings(delay: int) -> list[float]:
     """Return the values of gam a at which a characteristic root is on the unit circle."""
     angles = np.pi * (1 + 4 * np.arange(delay + 1)) / (2 * delay + 1)
     return sorted({round(float(2 * np.sin(angle / 2)), 9) for angle in angles})
@@ -140,9 +140,9 @@ def _crossings(delay: int) -> list[float]:
 def _between_crossings(rng: np.random.Generator) -> Instance:
     """Two step sizes between which no root crosses the unit circle."""
     delay = int(rng.integers(6))
-    ends = [0.0, *_crossings(delay), 3.0]
-    place = int(rng.integers(len(ends) - 1))
-    low, high = ends[place], ends[place + 1]
+    boundaries = [0.0, *_unit_circle_crossings(delay), 3.0]
+    interval = int(rng.integers(len(boundaries) - 1))
+    low, high = boundaries[interval], boundaries[interval + 1]
     steps = low + (high - low) * rng.uniform(0.02, 0.98, size=2)
     counts = [float(np.sum(root_moduli(delay, float(step)) < 1)) for step in steps]
     return Instance((BEFORE, AFTER), {}, dict(zip((BEFORE, AFTER), counts, strict=True)))
@@ -152,8 +152,8 @@ def _stable_step(rng: np.random.Generator) -> Instance:
     """A step size below the first crossing, sometimes only marginally."""
     delay = int(rng.integers(6))
     fraction = 1 - 1e-11 if rng.random() < 0.5 else rng.uniform(0.1, 1)
-    found = growth(delay, fraction * _crossings(delay)[0])
-    return Instance((AFTER,), {}, {AFTER: found})
+    rate = growth_rate(delay, fraction * _unit_circle_crossings(delay)[0])
+    return Instance((AFTER,), {}, {AFTER: rate})
 
 
 STABILITY_SAMPLERS: dict[str, Sampler] = {
@@ -168,16 +168,16 @@ g, w = Vector.mean("g"), Vector.mean("w")
 
 def _view_error(rng: np.random.Generator) -> Instance:
     """A gradient and three signed updates, sometimes all parallel."""
-    gradients = rng.normal(size=(4, 1, 1, ENTRIES))
+    gradients = rng.normal(size=(4, 1, 1, DIM))
     signs = rng.choice([-1.0, 1.0], size=3)
     if rng.random() < 0.5:
         gradients[:] = gradients[0]
         signs[:] = 1.0
     steps = rng.uniform(0.1, 1.0, size=3)
     misplaced: Floats = np.tensordot(steps * signs, gradients[1:], axes=1)
-    most = float((gradients**2).sum(axis=(1, 2, 3)).max())
+    max_norm2 = float((gradients**2).sum(axis=(1, 2, 3)).max())
     stacks = {"g": gradients[0], "w": misplaced}
-    return Instance((g, w, STEP_SUM), stacks, {STEP_SUM: float(steps.sum())}, {"G2": most})
+    return Instance((g, w, STEP_SUM), stacks, {STEP_SUM: float(steps.sum())}, {"G2": max_norm2})
 
 
 def most_misplaced(
@@ -189,31 +189,31 @@ def most_misplaced(
     `rng`, it includes the worst-case subset.
     """
     clock, worker = np.divmod(np.arange(workers * clocks), workers)
-    after = np.arange(clock.size)[:, None] > np.arange(clock.size)  # row: view, column: update
-    between = np.abs(clock[:, None] - clock) <= s
-    optional = between & (worker[:, None] != worker)
-    wrong = optional if rng is None else optional & (rng.random(optional.shape) < rng.random())
-    seen = after ^ wrong
+    precedes = np.arange(clock.size)[:, None] > np.arange(clock.size)  # row: view, column: update
+    within_staleness = np.abs(clock[:, None] - clock) <= s
+    optional = within_staleness & (worker[:, None] != worker)
+    flipped = optional if rng is None else optional & (rng.random(optional.shape) < rng.random())
+    seen = precedes ^ flipped
     always = (clock < clock[:, None] - s) | ((worker == worker[:, None]) & (clock < clock[:, None]))
     assert np.all(seen[always])
-    return int((seen != after).sum(axis=0).max())
+    return int((seen != precedes).sum(axis=0).max())
 
 
-def _views(rng: np.random.Generator) -> Instance:
+def _misplaced_views(rng: np.random.Generator) -> Instance:
     workers, s = int(rng.integers(1, 4)), int(rng.integers(0, 3))
-    found = most_misplaced(workers, 8, s, rng if rng.random() < 0.5 else None)
-    return Instance((COUNT,), {}, {COUNT: float(found)}, {"Pw": workers, "s": s})
+    count = most_misplaced(workers, 8, s, rng if rng.random() < 0.5 else None)
+    return Instance((COUNT,), {}, {COUNT: float(count)}, {"Pw": workers, "s": s})
 
 
 def _view_sums(rng: np.random.Generator) -> Instance:
     """Step sizes assigned to random sums; sometimes every sum contains all of them."""
     steps = rng.uniform(0.1, 1.0, size=6)
-    inside = rng.random((6, 6)) < 0.5
+    in_sum = rng.random((6, 6)) < 0.5
     if rng.random() < 0.5:
-        inside = np.ones((6, 6), dtype=bool)
-    times = int(inside.sum(axis=0).max())
-    scalars = {STEP_SUM: float((inside @ steps).mean()), STEP: float(steps.mean())}
-    return Instance((STEP_SUM, STEP, times), {}, scalars)
+        in_sum = np.ones((6, 6), dtype=bool)
+    max_views = int(in_sum.sum(axis=0).max())
+    scalars = {STEP_SUM: float((in_sum @ steps).mean()), STEP: float(steps.mean())}
+    return Instance((STEP_SUM, STEP, max_views), {}, scalars)
 
 
 def _sqrt_steps(rng: np.random.Generator) -> Instance:
@@ -224,7 +224,7 @@ def _sqrt_steps(rng: np.random.Generator) -> Instance:
 
 def _three_points(rng: np.random.Generator) -> Instance:
     """f_i = <a_i, phi(x)> + <b_i, x> with phi = x^2 / 2 or log cosh x; the b_i sum to 0."""
-    a = SMOOTHNESS * rng.choice([0, 0.3, 1], size=(WORKERS, ENTRIES)) ** rng.integers(2)
+    a = SMOOTHNESS * rng.choice([0, 0.3, 1], size=(WORKERS, DIM)) ** rng.integers(2)
     v, y, b = points(rng)[:, :1], points(rng), points(rng)
     phi, slope = (v**2 / 2, y) if rng.random() < 0.5 else (np.log(np.cosh(v)), np.tanh(y))
     gap, stacks = Scalar("gap"), {"g": a * slope + b - b.mean(axis=1), "z": v + 0 * y, "r": y - v}
@@ -232,9 +232,9 @@ def _three_points(rng: np.random.Generator) -> Instance:
     return Instance(arguments, stacks, {gap: float((a * phi).sum()) / WORKERS}, {"L": SMOOTHNESS})
 
 
-def _masked(rng: np.random.Generator) -> Instance:
+def _masked_mean(rng: np.random.Generator) -> Instance:
     """Random masks; sometimes full ones on equal vectors."""
-    u, masks = points(rng), rng.integers(-1, 2, size=(WORKERS, WORKERS, ENTRIES))
+    u, masks = points(rng), rng.integers(-1, 2, size=(WORKERS, WORKERS, DIM))
     if rng.random() < 0.5:
         u[:], masks[:] = u[:, :1], 1
     stacks = {"u": u, "m": (masks * u).mean(axis=1)[None]}
@@ -244,9 +244,9 @@ def _masked(rng: np.random.Generator) -> Instance:
 VIEW_SAMPLERS: dict[str, Sampler] = {
     "convex_gap": from_minimum(0.0),
     "view_error": _view_error,
-    "misplaced_views": _views,
+    "misplaced_views": _misplaced_views,
     "exchange_view_sums": _view_sums,
     "mean_sqrt_schedule": _sqrt_steps,
     "three_point": _three_points,
-    "masked_mean": _masked,
+    "masked_mean": _masked_mean,
 }

@@ -17,7 +17,7 @@ from theory.proof.forms import ONE, Base, Form, Inner, Norm, Scalar, Vector
 from theory.symbols import symbol
 
 Floats = npt.NDArray[np.float64]
-WORKERS, ENTRIES = 4, 3
+WORKERS, DIM = 4, 3
 SMOOTHNESS, STRONG_CONVEXITY = 2.0, 0.5
 SYMBOL_VALUES = {"L": SMOOTHNESS, "mu": STRONG_CONVEXITY}
 
@@ -61,13 +61,13 @@ class Instance:
 Sampler = Callable[[np.random.Generator], Instance]
 
 
-def _separable(
+def _separable_function(
     rng: np.random.Generator, min_curvature: float
 ) -> Callable[[Floats], tuple[float, Floats]]:
     """Return a random function (mean value, gradients) with curvature in [min_curvature, L]."""
     top = SMOOTHNESS
     kind = rng.integers(4)
-    spectrum = rng.choice([min_curvature, top, 0.5 * (min_curvature + top)], size=ENTRIES)
+    spectrum = rng.choice([min_curvature, top, 0.5 * (min_curvature + top)], size=DIM)
     if kind == 0:
         spectrum[:] = min_curvature
     elif kind == 1:
@@ -96,8 +96,8 @@ def mean_square(stack: Floats) -> float:
 
 
 def points(rng: np.random.Generator) -> Floats:
-    """Return a random point per worker, (1, WORKERS, ENTRIES), at one of three scales."""
-    return rng.normal(size=(1, WORKERS, ENTRIES)) * float(rng.choice([0.01, 1.0, 3.0]))
+    """Return a random point per worker, (1, WORKERS, DIM), at one of three scales."""
+    return rng.normal(size=(1, WORKERS, DIM)) * float(rng.choice([0.01, 1.0, 3.0]))
 
 
 def two_points(min_curvature: float) -> Sampler:
@@ -109,9 +109,9 @@ def interpolated(min_curvature: float) -> Sampler:
     """Instances (f(x), f(y), grad f(x), grad f(y), y - x)."""
 
     def draw(rng: np.random.Generator) -> Instance:
-        function, x, y = _separable(rng, min_curvature), points(rng), points(rng)
-        (at_x, gradient), (at_y, gradient_y) = function(x), function(y)
-        stacks, values = {"g": gradient, "h": gradient_y, "z": y - x}, {F_X: at_x, F_Y: at_y}
+        function, x, y = _separable_function(rng, min_curvature), points(rng), points(rng)
+        (f_x, gradient), (f_y, gradient_y) = function(x), function(y)
+        stacks, values = {"g": gradient, "h": gradient_y, "z": y - x}, {F_X: f_x, F_Y: f_y}
         return Instance((F_X, F_Y, g, Vector.stack("h"), z), stacks, values, SYMBOL_VALUES)
 
     return draw
@@ -122,7 +122,7 @@ def from_minimum(min_curvature: float) -> Sampler:
 
     def draw(rng: np.random.Generator) -> Instance:
         x = points(rng)
-        gap, gradient = _separable(rng, min_curvature)(x)
+        gap, gradient = _separable_function(rng, min_curvature)(x)
         return Instance((F_X, g, z), {"g": gradient, "z": x}, {F_X: gap}, SYMBOL_VALUES)
 
     return draw
@@ -132,7 +132,7 @@ def differences(min_curvature: float) -> Sampler:
     """Instances (grad f(x) - grad f(y), x - y)."""
 
     def draw(rng: np.random.Generator) -> Instance:
-        function, x, y = _separable(rng, min_curvature), points(rng), points(rng)
+        function, x, y = _separable_function(rng, min_curvature), points(rng), points(rng)
         stacks = {"g": function(x)[1] - function(y)[1], "z": x - y}
         return Instance((g, z), stacks, {}, SYMBOL_VALUES)
 
@@ -144,7 +144,7 @@ def deviations(min_curvature: float) -> Sampler:
 
     def draw(rng: np.random.Generator) -> Instance:
         x = points(rng)
-        stacks = {"g": _separable(rng, min_curvature)(x)[1], "z": x}
+        stacks = {"g": _separable_function(rng, min_curvature)(x)[1], "z": x}
         return Instance((Vector.deviation("g"), Vector.deviation("z")), stacks, {}, SYMBOL_VALUES)
 
     return draw
