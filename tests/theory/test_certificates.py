@@ -9,7 +9,7 @@ import sympy as sp
 from theory.catalogue import THEOREMS
 from theory.catalogue.gd import extremal
 from theory.dynamics.simulate import simulate
-from theory.proof.check import derived, run
+from theory.proof.check import derives_bound, run
 from theory.proof.derivation import Mutation, Proof, Refused
 from theory.proof.forms import Scalar, Vector, inner
 from theory.proof.lyapunov import certificate
@@ -66,13 +66,13 @@ def test_every_multiplier_of_gd_is_needed():
     assert len(sites) == 4
     for site in sites:
         for kind in ("doubled", "dropped", "negated"):
-            assert not derived(GD, case, Mutation(site, kind))
+            assert not derives_bound(GD, case, Mutation(site, kind))
 
 
 def test_gd_certificate_extends_beyond_step_size_one_over_l():
     (case,) = GD.cases
-    assert derived(GD, case, domain=Domain([gam * L <= sp.Rational(7, 5)]))
-    assert not derived(GD, case, domain=Domain([gam * L <= sp.Rational(3, 2)]))
+    assert derives_bound(GD, case, domain=Domain([gam * L <= sp.Rational(7, 5)]))
+    assert not derives_bound(GD, case, domain=Domain([gam * L <= sp.Rational(3, 2)]))
 
 
 def gap(T: int, step: float) -> tuple[float, float]:

@@ -24,8 +24,8 @@ from theory.proof.bounds import (
     RESIDUAL_FACTOR,
     Mechanisms,
     perturbation_radius,
+    stacked_vector,
     virtual_step,
-    whole_stack,
 )
 from theory.proof.derivation import Proof, Refused
 from theory.proof.forms import ONE, Claim, Form, Norm, Scalar, Vector
@@ -276,6 +276,6 @@ def test_inference_rules_over_rounds_reject_invalid_claims() -> None:
 
 
 def test_unsplit_stack_has_a_single_norm() -> None:
-    (base,) = whole_stack("r").terms
+    (base,) = stacked_vector("r").terms
     assert str(Norm(base)) == "|r|"
-    assert str(sq(whole_stack("r"))) == "|r|^2"
+    assert str(sq(stacked_vector("r"))) == "|r|^2"

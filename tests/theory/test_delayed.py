@@ -20,7 +20,7 @@ from theory.dynamics.events import (
 from theory.dynamics.simulate import simulate
 from theory.empirical.measured import Trajectory, measure
 from theory.empirical.stages import evaluate
-from theory.empirical.suite import ENTRIES
+from theory.empirical.suite import STEP_INEQUALITIES
 from theory.empirical.trial import Trial
 from theory.exact.moments import moments
 from theory.exact.worst_cases import exact_ratios
@@ -210,4 +210,4 @@ def test_single_worker_has_no_delay(name: str) -> None:
     assert not run.delays.any()
     values = trial.values()
     assert THEOREMS[name].at(**values) >= THEOREMS["bsp-nonconvex"].at(**values)
-    assert "delays" in ENTRIES[name].stages
+    assert "delays" in STEP_INEQUALITIES[name].stages

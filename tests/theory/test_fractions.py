@@ -8,8 +8,8 @@ import numpy as np
 import pytest
 import sympy as sp
 
-from theory.dynamics.affine import unrolled
-from theory.proof.algebra import canonical, factored, is_zero, over_generators
+from theory.dynamics.affine import affine_scan
+from theory.proof.algebra import canonical, factor_positive, is_zero, over_generators
 from theory.proof.forms import cancel_factors
 from theory.proof.positivity import Domain
 from theory.symbols import symbol
@@ -35,7 +35,7 @@ def expression(rng, depth):
 def test_random_expression(seed):
     e = expression(random.Random(seed), 3)
     values = [e.xreplace(point) for point in POINTS]
-    for rewritten in (cancel_factors(e), factored(e)):
+    for rewritten in (cancel_factors(e), factor_positive(e)):
         assert [rewritten.xreplace(point) for point in POINTS] == values
         assert is_zero(rewritten - e)
         assert over_generators(canonical(rewritten - e + gam)).numerator()
@@ -55,4 +55,4 @@ def test_affine_recursion_equals_the_loop(steps):
     expected = [np.ones(3)]
     for factor, term in zip(factors, added, strict=True):
         expected.append(factor * expected[-1] + term)
-    np.testing.assert_allclose(unrolled(expected[0], factors, added), expected, rtol=1e-12)
+    np.testing.assert_allclose(affine_scan(expected[0], factors, added), expected, rtol=1e-12)

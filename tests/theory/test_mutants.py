@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from theory.catalogue import THEOREMS
-from theory.proof.check import check, derived, run, statement_mutants
+from theory.proof.check import check, derives_bound, run, statement_mutants
 from theory.proof.derivation import Mutation
 from theory.proof.forms import Vector
 
@@ -35,12 +35,12 @@ def test_proof_coefficients_are_mutation_sites():
 
 
 def test_equivalent_mutation_is_not_detected():
-    """Negative control: `derived` is True where nothing changes, and for a true equivalence."""
+    """Negative control: `derives_bound` is True where nothing changes, and for an equivalence."""
     theorem = THEOREMS["local-sgd-sc-iid"]
     (case,) = theorem.cases
-    assert derived(theorem, case, Mutation("no such site", "doubled"))
-    assert derived(theorem, case, Mutation("descent#2.f(y)", "doubled"))
-    assert not derived(theorem, case, Mutation("descent#2.curvature", "doubled"))
+    assert derives_bound(theorem, case, Mutation("no such site", "doubled"))
+    assert derives_bound(theorem, case, Mutation("descent#2.f(y)", "doubled"))
+    assert not derives_bound(theorem, case, Mutation("descent#2.curvature", "doubled"))
 
 
 def test_equivalent_mutants_must_be_declared_and_must_survive():

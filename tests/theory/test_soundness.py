@@ -293,7 +293,7 @@ def wrong(argument):
     if isinstance(argument, Vector):
         return argument + Vector.stack("xi") + Vector.mean("z0")
     if isinstance(argument, Norm):
-        return Norm(*bounds.whole_stack("z0").terms)
+        return Norm(*bounds.stacked_vector("z0").terms)
     if isinstance(argument, Atom):
         return F if argument != F else ONE
     return argument + sp.Rational(1, 3) if isinstance(argument, sp.Expr) else Form.of(ONE, 7)

@@ -15,7 +15,7 @@ from theory.dynamics.simulate import simulate
 from theory.dynamics.views import Views, misplaced, server_views, stalest_views, views_of
 from theory.empirical.measured import measure
 from theory.empirical.stages import evaluate
-from theory.empirical.suite import ENTRIES
+from theory.empirical.suite import STEP_INEQUALITIES
 from theory.empirical.trial import Trial
 from theory.samplers.delays import most_misplaced
 from theory.symbols import symbol
@@ -87,7 +87,7 @@ def test_one_worker_is_sgd_with_decreasing_step_sizes() -> None:
     trial = replace(SSP, n=1)
     run = simulate(trial)
     np.testing.assert_allclose(run.y[:, :, 0], run.v[:, :-1], atol=1e-12)
-    steps = ENTRIES[NAME].step_sizes(trial.values())
+    steps = STEP_INEQUALITIES[NAME].step_sizes(trial.values())
     np.testing.assert_allclose(steps, 0.2 / np.sqrt(np.arange(400) + 1), rtol=1e-12)
 
 

@@ -12,7 +12,7 @@ from theory.catalogue import THEOREMS
 from theory.dynamics.simulate import compress, distinct_starts, draw, simulate
 from theory.empirical.measured import Stage
 from theory.empirical.stages import Trajectory, evaluate
-from theory.empirical.suite import ENTRIES
+from theory.empirical.suite import STEP_INEQUALITIES
 from theory.empirical.trial import Trial
 
 LOCAL = Trial("local-sgd-nonconvex", "nc", 8, 120, 0.05, {"zeta2": 0.5}, H=4)
@@ -28,7 +28,7 @@ def broken(found: Mapping[str, Stage]) -> set[str]:
 
 
 def test_every_theorem_has_an_entry() -> None:
-    assert set(ENTRIES) == set(THEOREMS)
+    assert set(STEP_INEQUALITIES) == set(THEOREMS)
 
 
 def test_all_stages_hold_on_a_correct_run() -> None:

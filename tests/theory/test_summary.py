@@ -16,7 +16,7 @@ from theory.questions.bound import evaluate, names
 from theory.report import as_json, verify
 from theory.summary.formats import FORMATS, read_exponents
 from theory.summary.latex import latex
-from theory.summary.orders import order, rescaled
+from theory.summary.orders import order, rescale
 from theory.summary.page import page
 from theory.summary.table import CENTRAL, Setting, rows
 from theory.symbols import symbol
@@ -91,12 +91,12 @@ def largest_ratio(value, terms) -> float:
 def test_an_order_bounds_its_rate_up_to_a_constant(name):
     """dcd-psgd is undefined for large omega; the table only names it."""
     theorem, gc = THEOREMS[name], (1 - symbol("lam")) * symbol("delta") / 16
-    value = rescaled(theorem.expand(theorem.tuned.value).subs(symbol("gc"), gc))
+    value = rescale(theorem.expand(theorem.tuned.value).subs(symbol("gc"), gc))
     assert 0.1 < largest_ratio(value, order(value)) < 1000
 
 
 def test_an_order_without_its_last_term_is_no_bound():
-    value = rescaled(THEOREMS["local-sgd-nonconvex"].tuned.value)
+    value = rescale(THEOREMS["local-sgd-nonconvex"].tuned.value)
     assert largest_ratio(value, order(value)) < 100 < 1000 < largest_ratio(value, order(value)[:-1])
 
 

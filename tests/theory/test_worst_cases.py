@@ -10,7 +10,13 @@ import pytest
 from theory.catalogue import THEOREMS
 from theory.empirical.slopes import RATES, slopes
 from theory.empirical.trial import Trial
-from theory.exact.worst_cases import TIGHTENED, WORST_CASES, WorstCase, exact_ratios, worst_case
+from theory.exact.worst_cases import (
+    TIGHTENING_FACTOR,
+    WORST_CASES,
+    WorstCase,
+    exact_ratios,
+    worst_case,
+)
 from theory.symbols import symbol
 
 
@@ -20,7 +26,7 @@ def test_worst_case_attains_the_bound(theorem: str) -> None:
     assert worst is not None
     assert worst.ok
     assert worst.ratio > 0.99
-    assert worst.ratio / TIGHTENED > 1, "nine tenths of the bound must be violated"
+    assert worst.ratio / TIGHTENING_FACTOR > 1, "nine tenths of the bound must be violated"
 
 
 def test_exactly_the_attained_bounds_have_worst_cases() -> None:

@@ -28,7 +28,7 @@ from theory.empirical.inequalities import (
 from theory.empirical.measured import Measured
 from theory.empirical.trial import NOISELESS_SPECTRUM, Control, Trial, controls_of, with_controls
 from theory.proof import bounds
-from theory.proof.bounds import ZERO, norm, whole_stack
+from theory.proof.bounds import ZERO, norm, stacked_vector
 from theory.proof.derivation import Proof
 from theory.proof.forms import Vector
 from theory.proof.rules import (
@@ -39,7 +39,7 @@ from theory.proof.rules import (
     unroll,
 )
 from theory.proof.runs import Array, Run, later
-from theory.proof.setting import NAMES, Meaning, Setting
+from theory.proof.setting import NAMES, Binding, Setting
 from theory.statement import Assumption, Measure, Source
 from theory.symbols import R2, H, L, T, gam, k, lam, mu, rho, sigma2, zeta2_star
 from theory.testbed import Floats
@@ -69,46 +69,46 @@ def _gossip_fixed_point(run: Run) -> Array:
 LOCAL_GD = Setting(NAMES, points=(_local_models,)).extended(
     "H",
     names={
-        "y": Meaning(
+        "y": Binding(
             "a_i - x*, where a_i takes local steps from x* in each round",
             lambda run: _local_models(run) - run.star,
         ),
-        "u": Meaning(
+        "u": Binding(
             "grad f_i(a_i) - grad f_i(x*)",
             lambda run: run.gradients(_local_models(run)) - run.gradients(run.star),
         ),
-        "q": Meaning("the mean of y", lambda run: _local_models(run) - run.star),
-        "q_0": Meaning(
+        "q": Binding("the mean of y", lambda run: _local_models(run) - run.star),
+        "q_0": Binding(
             "q at the start of the round", lambda run: run.start(_local_models(run)) - run.star
         ),
-        "q_H": Meaning(
+        "q_H": Binding(
             "q after H steps", lambda run: run.end(_gd_step(run, _local_models(run))) - run.star
         ),
-        "z": Meaning("x_i - a_i", lambda run: run.x - _local_models(run)),
-        "z_H": Meaning(
+        "z": Binding("x_i - a_i", lambda run: run.x - _local_models(run)),
+        "z_H": Binding(
             "z after H steps", lambda run: run.end(run.local - _gd_step(run, _local_models(run)))
         ),
-        "w": Meaning(
+        "w": Binding(
             "grad f_i(x_i) - grad f_i(a_i)",
             lambda run: run.exact - run.gradients(_local_models(run)),
         ),
-        "s": Meaning("v - x* at the start of the round", lambda run: run.start(run.v) - run.star),
-        "s'": Meaning("v - x* after the round", lambda run: run.end(later(run.v)) - run.star),
+        "s": Binding("v - x* at the start of the round", lambda run: run.start(run.v) - run.star),
+        "s'": Binding("v - x* after the round", lambda run: run.end(later(run.v)) - run.star),
     },
 )
 GOSSIP_GD = Setting(NAMES, points=(_gossip_fixed_point,)).extended(
     names={
-        "c": Meaning(
+        "c": Binding(
             "the solution of c = W (c - gam g*) with mean 0",
             lambda run: _gossip_fixed_point(run) - run.star,
         ),
-        "z": Meaning("x_i - x* - c_i", lambda run: run.x - _gossip_fixed_point(run)),
-        "z'": Meaning("z after the step", lambda run: later(run.x) - _gossip_fixed_point(run)),
-        "g": Meaning(
+        "z": Binding("x_i - x* - c_i", lambda run: run.x - _gossip_fixed_point(run)),
+        "z'": Binding("z after the step", lambda run: later(run.x) - _gossip_fixed_point(run)),
+        "g": Binding(
             "grad f_i(x_i) - grad f_i(x* + c_i)",
             lambda run: run.exact - run.gradients(_gossip_fixed_point(run)),
         ),
-        "u": Meaning(
+        "u": Binding(
             "grad f_i(x* + c_i) - grad f_i(x*)",
             lambda run: run.gradients(_gossip_fixed_point(run)) - run.gradients(run.star),
         ),
@@ -129,8 +129,8 @@ def local_gd_bias(proof: Proof) -> sp.Expr:
     Local steps from x* satisfy y' - x* = p - gam g*. The workers' gradients g* at x* sum to 0, so
     the mean q of y - x* changes only through u = grad f_i(y_k) - g*.
     """
-    y, u, p, g_star = (whole_stack(name) for name in ("y", "u", "p", "g*"))
-    y_next = whole_stack("y'")
+    y, u, p, g_star = (stacked_vector(name) for name in ("y", "u", "p", "g*"))
+    y_next = stacked_vector("y'")
     parts = bounds.gradient_contraction(proof, y, u, p), bounds.gradients_at_minimum(proof, g_star)
     step = bounds.triangle_inequality(proof, y_next, p - gam * g_star, *parts)
     y_bound = unroll(proof, step, norm(y), norm(y_next), ZERO, steps=k)
@@ -145,7 +145,7 @@ def local_gd_bias(proof: Proof) -> sp.Expr:
     drift = proof.substitute(drift, bounds.known_norm(proof, first, ZERO), norm(first))
     drift_bound = proof.bounded(norm(last), proof.isolate(drift, norm(last)), "a round from x*")
 
-    z, w, p, end = map(whole_stack, ("z", "w", "z'", "z_H"))
+    z, w, p, end = map(stacked_vector, ("z", "w", "z'", "z_H"))
     s, s_next, end_mean = map(Vector.mean, ("s", "s'", "z_H"))
     step = bounds.gradient_contraction(proof, z, w, p)
     contracted = contract_over_round(proof, step, norm(z), norm(p), norm(end), norm(s))
@@ -163,7 +163,7 @@ def gossip_gd_bias(proof: Proof) -> sp.Expr:
     """
     c, unmixed, g_star = map(Vector.deviation, ("c", "a", "g*"))
     claim = proof.root(proof.axiom("mixing", unmixed, c))
-    stack = whole_stack("g*")
+    stack = stacked_vector("g*")
     projection = proof.root(proof.axiom("projection", stack, g_star))
     het_bound = proof.substitute(projection, bounds.gradients_at_minimum(proof, stack), norm(stack))
     step = bounds.triangle_inequality(proof, unmixed, c - gam * g_star, het_bound)
@@ -171,13 +171,13 @@ def gossip_gd_bias(proof: Proof) -> sp.Expr:
     c_bound = proof.isolate(claim, norm(c))
     c_claim = proof.bounded(norm(c), c_bound, "c is the fixed point")
 
-    z, g, p, u, before, after = (whole_stack(x) for x in ("z", "g", "p", "u", "y", "z'"))
+    z, g, p, u, before, after = (stacked_vector(x) for x in ("z", "g", "p", "u", "y", "z'"))
     u_bound = proof.substitute(bounds.lipschitz_gradient(proof, u, c), c_claim, norm(c))
     contracted = bounds.gradient_contraction(proof, z, g, p)
     step = bounds.triangle_inequality(proof, before, p - gam * u, contracted, u_bound)
     mixing = proof.root(proof.axiom("nonexpansive_mixing", before, after))
     claim = proof.substitute(mixing, step, norm(before))
-    first, z0, mean = whole_stack("z_start"), whole_stack("z0"), Vector.mean("z'")
+    first, z0, mean = stacked_vector("z_start"), stacked_vector("z0"), Vector.mean("z'")
     z0_norm = bounds.known_norm(proof, z0, sp.sqrt(R2))
     start = bounds.triangle_inequality(proof, first, z0 - c, z0_norm, c_claim)
     final = unroll(proof, claim, norm(z), norm(after), proof.isolate(start, norm(first)))

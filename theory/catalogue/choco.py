@@ -29,14 +29,14 @@ from theory.empirical.inequalities import Entry, Values
 from theory.empirical.measured import Measured
 from theory.empirical.trial import HIGH_HETEROGENEITY, Control, Trial, controls_of, with_controls
 from theory.proof import bounds
-from theory.proof.bounds import UNIT, ZERO, Mechanisms, norm, whole_stack
+from theory.proof.bounds import UNIT, ZERO, Mechanisms, norm, stacked_vector
 from theory.proof.derivation import Proof
 from theory.proof.forms import Claim, Form, Vector
 from theory.proof.lemmas import V_NEXT, V
 from theory.proof.lyapunov import CoupledNorms, coupled_contraction, coupled_fixed_point
 from theory.proof.rules import transfer, unroll
 from theory.proof.runs import later
-from theory.proof.setting import GOSSIP, LOCAL_UPDATE_NAMES, TOP_K, Meaning
+from theory.proof.setting import GOSSIP, LOCAL_UPDATE_NAMES, TOP_K, Binding
 from theory.statement import Assumption, Kind, Measure, Source
 from theory.symbols import (
     B0,
@@ -64,18 +64,18 @@ EXCHANGE = GOSSIP.extended(
     "gc",
     names=LOCAL_UPDATE_NAMES
     | {
-        "x": Meaning("the models X before the exchange", lambda run: run.end(run.local)),
-        "x'": Meaning("the models after the exchange", lambda run: run.end(later(run.x))),
-        "p": Meaning(
+        "x": Binding("the models X before the exchange", lambda run: run.end(run.local)),
+        "x'": Binding("the models after the exchange", lambda run: run.end(later(run.x))),
+        "p": Binding(
             "X - H, the compressor input",
             lambda run: run.inputs * (run.gam if run.trial.H == 1 else 1),
         ),
-        "e": Meaning("p - C(p), the compression error", lambda run: run.end(later(run.e))),
-        "W x": Meaning("x after plain gossip", lambda run: run.mix(run.end(run.local))),
-        "(W - I) x": Meaning(
+        "e": Binding("p - C(p), the compression error", lambda run: run.end(later(run.e))),
+        "W x": Binding("x after plain gossip", lambda run: run.mix(run.end(run.local))),
+        "(W - I) x": Binding(
             "the change of x in plain gossip", lambda run: run.end(run.mix(run.local) - run.local)
         ),
-        "(W - I) e": Meaning(
+        "(W - I) e": Binding(
             "the change of e in plain gossip", lambda run: run.end(later(run.mix(run.e) - run.e))
         ),
     },
@@ -94,8 +94,8 @@ def exchange(proof: Proof) -> CoupledNorms:
     With the compression error e = p - C(p), X' = X + gc (W - I)(X - e) and X' - H' = e + X' - X.
     """
     x, x_next, mixed, e_dev = map(Vector.deviation, ("x", "x'", "W x", "e"))
-    p, p_next, e = map(whole_stack, ("p", "p'", "e"))
-    x_update, e_update = whole_stack("(W - I) x"), whole_stack("(W - I) e")
+    p, p_next, e = map(stacked_vector, ("p", "p'", "e"))
+    x_update, e_update = stacked_vector("(W - I) x"), stacked_vector("(W - I) e")
     e_claim = proof.root(proof.axiom("contraction", p, e))
 
     parts = (1 - consensus_step) * x + consensus_step * (mixed - e_update)

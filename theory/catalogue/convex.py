@@ -22,7 +22,7 @@ from theory.empirical.inequalities import Entry, Values, average_gap, time_avera
 from theory.empirical.measured import Measured
 from theory.empirical.trial import Trial, controls_of, with_controls
 from theory.proof import lemmas
-from theory.proof.bounds import UNIT, ZERO, Mechanisms, perturbation_radius, whole_stack
+from theory.proof.bounds import UNIT, ZERO, Mechanisms, perturbation_radius, stacked_vector
 from theory.proof.derivation import Proof
 from theory.proof.forms import Claim, Vector
 from theory.proof.lemmas import X_NEXT, F, cross, sq
@@ -40,7 +40,7 @@ NAMES = {"gy": SGD.names["g"]}
 
 def _perturbed_gap_bound(proof: Proof, step: sp.Expr, perturbation: Claim) -> sp.Expr:
     """Bound the average gap at v, given a bound on the average of |r|^2, r = y - v."""
-    z, g, r = Vector.mean("zv"), Vector.mean("gy"), whole_stack("r")
+    z, g, r = Vector.mean("zv"), Vector.mean("gy"), stacked_vector("r")
     claim = lemmas.distance_step(proof, X_NEXT, z, g, step)
     claim = proof.substitute(claim, proof.axiom("three_point", F, g, z, r), cross(g, z))
     claim = telescope(proof, proof.absorb(claim, sq(g), at={step: 1 / L}), sq(z), X_NEXT, R2)

@@ -42,14 +42,14 @@ from theory.empirical.trial import (
 )
 from theory.proof import bounds, lemmas
 from theory.proof.algebra import is_zero
-from theory.proof.bounds import UNIT, ZERO, whole_stack
+from theory.proof.bounds import UNIT, ZERO, stacked_vector
 from theory.proof.derivation import Proof
 from theory.proof.forms import ONE, Atom, Claim, Scalar, Vector
 from theory.proof.lemmas import NOISE, V_NEXT, V, cross, sq
 from theory.proof.roots import stability_margins
 from theory.proof.rules import unroll
 from theory.proof.runs import Array, Run, later
-from theory.proof.setting import NAMES, Meaning, Setting
+from theory.proof.setting import NAMES, Binding, Setting
 from theory.statement import Assumption, Kind, Measure, Source
 from theory.symbols import R2, L, T, gam, lam, mu, n, neg, r, sigma2, tau, zeta2_star
 from theory.testbed import Floats
@@ -76,20 +76,20 @@ NOISELESS = Setting(NAMES, {"topology": "ring,gamma=0.5", "gossip": "d2"})
 SETTING = NOISELESS.extended(
     "sigma2",
     names={
-        "g": Meaning(
+        "g": Binding(
             "grad f_i(x_i) - grad f_i(x*)", lambda run: run.exact - run.gradients(run.star)
         ),
-        "z'": Meaning("z after the step", lambda run: later(run.x) - run.star),
-        "y": Meaning("the dual variable: S y0 = gam g* and y' = y + S q", _dual),
-        "y0": Meaning("y at the start", lambda run: run.initial(_dual(run))),
-        "y'": Meaning("y after the step", lambda run: later(_dual(run))),
-        "S y": Meaning(
+        "z'": Binding("z after the step", lambda run: later(run.x) - run.star),
+        "y": Binding("the dual variable: S y0 = gam g* and y' = y + S q", _dual),
+        "y0": Binding("y at the start", lambda run: run.initial(_dual(run))),
+        "y'": Binding("y after the step", lambda run: later(_dual(run))),
+        "S y": Binding(
             "the correction; S is the square root of I - W", lambda run: run.root @ _dual(run)
         ),
-        "S q": Meaning(
+        "S q": Binding(
             "S applied to q = z - gam (g + xi) - S y", lambda run: run.root @ _d2_step(run)
         ),
-        "S S q": Meaning("(I - W) q", lambda run: run.root @ run.root @ _d2_step(run)),
+        "S S q": Binding("(I - W) q", lambda run: run.root @ run.root @ _d2_step(run)),
     },
 )
 
@@ -129,11 +129,11 @@ def _unroll_lyapunov(proof: Proof, claim: Claim, z: Vector, y: Vector) -> sp.Exp
     claim = proof.substitute(claim, v_definition, sq(z.part("mean")) if fast_mixing else sq(y))
     for part in (y,) if fast_mixing else (z.part("mean"), z.part("deviation")):
         claim = proof.absorb(claim, sq(part))
-    g_star, dev, y0 = whole_stack("g*"), Vector.deviation("g*"), Vector.deviation("y0")
+    g_star, dev, y0 = stacked_vector("g*"), Vector.deviation("g*"), Vector.deviation("y0")
     first = proof.axiom("root_lower_bound", y0, gam * dev)
     first = proof.substitute(first, proof.axiom("projection", g_star, dev), sq(dev))
     first = proof.substitute(first, proof.axiom("heterogeneity_at_minimum", g_star), sq(g_star))
-    initial, z0, z_next = Scalar("V0"), whole_stack("z0"), whole_stack("z'")
+    initial, z0, z_next = Scalar("V0"), stacked_vector("z0"), stacked_vector("z'")
     first = proof.substitute(proof.define(initial, z0, y0), first, sq(y0))
     first = proof.substitute(first, proof.known(sq(z0), R2), sq(z0))
     final = unroll(proof, claim, V, V_NEXT, proof.isolate(first, initial))

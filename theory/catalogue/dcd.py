@@ -13,13 +13,13 @@ from theory.empirical import faults
 from theory.empirical.grids import N_GRID, RATE_LOCAL_QSGD, SHORT_T_GRID, Rates
 from theory.empirical.trial import HIGH_HETEROGENEITY, Control, Trial, controls_of, with_controls
 from theory.proof import bounds, lemmas
-from theory.proof.bounds import UNIT, ZERO, Mechanisms, norm, whole_stack
+from theory.proof.bounds import UNIT, ZERO, Mechanisms, norm, stacked_vector
 from theory.proof.derivation import Proof
 from theory.proof.forms import Claim, Vector
 from theory.proof.lemmas import D_NEXT, Q_VARIANCE, cross, sq
 from theory.proof.lyapunov import add_in_quadrature
 from theory.proof.rules import unroll
-from theory.proof.setting import GOSSIP, LOCAL_UPDATE_NAMES, QSGD, Meaning
+from theory.proof.setting import GOSSIP, LOCAL_UPDATE_NAMES, QSGD, Binding
 from theory.statement import Assumption, Kind, Measure, Source
 from theory.symbols import G2, R0, H, L, delta, gam, lam, laplacian_norm, mom, omega, sigma2, tau
 from theory.theorem import Limit, Theorem
@@ -30,8 +30,8 @@ SETTING = GOSSIP.extended(
     "H",
     names=LOCAL_UPDATE_NAMES
     | {
-        "W s": Meaning("s after plain gossip", lambda run: run.mix(run.start(run.x))),
-        "(W - I) s": Meaning(
+        "W s": Binding("s after plain gossip", lambda run: run.mix(run.start(run.x))),
+        "(W - I) s": Binding(
             "the change of s in plain gossip", lambda run: run.start(run.mix(run.x) - run.x)
         ),
     },
@@ -50,7 +50,7 @@ def exchange(proof: Proof, moved: Claim) -> tuple[Claim, Claim]:
     With the local update d and the compression error q, p = W s - s - d and s' = W s - d + q.
     """
     x, after, mixed, y, d_dev = map(Vector.deviation, ("s", "s'", "W s", "y", "d_H"))
-    p, d, x_update = map(whole_stack, ("p", "d_H", "(W - I) s"))
+    p, d, x_update = map(stacked_vector, ("p", "d_H", "(W - I) s"))
     y_bound = proof.axiom("minkowski", y, mixed - d_dev)
     y_bound = proof.substitute(y_bound, proof.root(proof.axiom("mixing", x, mixed)), norm(mixed))
     y_bound = bounds.substitute_projection(proof, y_bound, d_dev, d, moved)
@@ -78,7 +78,7 @@ def nonconvex(proof: Proof) -> sp.Expr:
     x, after = Vector.deviation("s"), Vector.deviation("s'")
     x_bound = unroll(proof, claim, norm(x), norm(after), ZERO, forever=True)
 
-    p, cost = whole_stack("p"), communication_cost(proof)
+    p, cost = stacked_vector("p"), communication_cost(proof)
     cost = proof.substitute(cost, proof.axiom("compression_variance", p, Q_VARIANCE), Q_VARIANCE)
     radius = proof.abbreviate_bound(R0, norm(x), x_bound, STEP_NORM)
     p_norm2 = proof.isolate(proof.substitute(p_bound, radius, norm(x)), norm(p)) ** 2

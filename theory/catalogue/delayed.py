@@ -39,7 +39,7 @@ from theory.empirical.inequalities import Entry, Values, standard_entry, time_av
 from theory.empirical.measured import Measured
 from theory.empirical.trial import Control, Trial, controls_of, with_controls
 from theory.proof import bounds, lemmas
-from theory.proof.bounds import UNIT, ZERO, norm, whole_stack
+from theory.proof.bounds import UNIT, ZERO, norm, stacked_vector
 from theory.proof.derivation import Proof, Refused
 from theory.proof.forms import Claim, Scalar, Vector
 from theory.proof.lemmas import sq
@@ -52,7 +52,7 @@ from theory.proof.setting import (
     QSGD,
     SGD,
     TOP_K,
-    Meaning,
+    Binding,
     partial_sums,
 )
 from theory.proof.tuning import Relaxation, relax_to, tune_power_step
@@ -93,22 +93,22 @@ SERVER = SGD.extended(
     "Pw",
     names=DELAY_NAMES
     | {
-        "concurrency": Meaning(
+        "concurrency": Binding(
             "the largest number of other gradients in flight",
             lambda run: run.scalar(run.concurrency),
         ),
-        "sum g": Meaning(
+        "sum g": Binding(
             "the sum of the exact gradients applied since the read",
             lambda run: run.window_sum(run.exact),
         ),
-        "sum e": Meaning(
+        "sum e": Binding(
             "the sum of their noise and compression errors",
             lambda run: run.window_sum(run.noise + run.errors),
         ),
-        "sum|g|^2": Meaning(
+        "sum|g|^2": Binding(
             "the sum of the squared terms of sum g", lambda run: run.window_sum(square(run.exact))
         ),
-        "sum|e|^2": Meaning(
+        "sum|e|^2": Binding(
             "the sum of the squared terms of sum e",
             lambda run: run.window_sum(square(run.noise + run.errors)),
         ),
@@ -121,13 +121,13 @@ SERVER_FEEDBACK = SGD.extended(
         **partial_sums(
             "E", "the sum of all residuals at the read", lambda run: run.read(_residuals(run))
         ),
-        "e_j": Meaning(
+        "e_j": Binding(
             "the residual of worker j at the read", lambda run: run.read(_residuals(run))
         ),
-        "e": Meaning(
+        "e": Binding(
             "the sender's residual", lambda run: (run.senders * _residuals(run)).sum(axis=0)
         ),
-        "e'": Meaning(
+        "e'": Binding(
             "the sender's new residual",
             lambda run: (run.senders * later(_residuals(run))).sum(axis=0),
         ),
@@ -284,13 +284,13 @@ def feedback_perturbation(proof: Proof) -> Claim:
     Each residual satisfies |e| <= phi gam sqrt(G2).
     """
     g, g_bound = bounds.gradient_bound(proof)
-    p, e, error, r = (whole_stack(name) for name in ("p", "e", "e'", "r"))
+    p, e, error, r = (stacked_vector(name) for name in ("p", "e", "e'", "r"))
     claim = proof.root(proof.axiom("contraction", p, error))
     claim = proof.substitute(claim, proof.axiom("minkowski", p, gam * g + e), norm(p))
     claim = proof.substitute(claim, g_bound, norm(g))
     e_bound = unroll(proof, claim, norm(e), norm(error), ZERO, forever=True)
 
-    w, total, e_j = Vector.mean("w"), Vector.mean("E"), whole_stack("e_j")
+    w, total, e_j = Vector.mean("w"), Vector.mean("E"), stacked_vector("e_j")
     e_j_bound = transfer(proof, norm(error), e_bound, norm(e_j))
     residuals = bounds.sum_of_terms(proof, "E", e_j, e_j_bound, workers)
     claim = proof.substitute(proof.axiom("minkowski", r, total - w), residuals, norm(total))
@@ -302,7 +302,7 @@ def feedback_perturbation(proof: Proof) -> Claim:
 
 def with_feedback(proof: Proof) -> sp.Expr:
     """Apply the descent lemma at v, with the perturbation of `feedback_perturbation`."""
-    r = whole_stack("r")
+    r = stacked_vector("r")
     return lemmas.perturbed_descent(proof, feedback_perturbation(proof), sq(r)).subs(n, UNIT)
 
 

@@ -25,14 +25,14 @@ from theory.empirical.inequalities import Values, final_distance2, standard_entr
 from theory.empirical.measured import Measured
 from theory.empirical.trial import NOISELESS_SPECTRUM, Control, Trial, controls_of, with_controls
 from theory.proof import bounds, lemmas
-from theory.proof.bounds import UNIT, whole_stack
+from theory.proof.bounds import UNIT, stacked_vector
 from theory.proof.derivation import Proof
 from theory.proof.forms import Claim, Scalar, Vector
 from theory.proof.lemmas import NOISE, Q_VARIANCE, V_NEXT, X_NEXT, F, V, cross, sq
 from theory.proof.lyapunov import potential
 from theory.proof.rules import unroll
 from theory.proof.runs import Array, Run
-from theory.proof.setting import QSGD, SGD, Meaning
+from theory.proof.setting import QSGD, SGD, Binding
 from theory.proof.tuning import relax_to, strongly_convex_tuning
 from theory.statement import INDEPENDENT_NOISE, Assumption, Kind, Measure, Source
 from theory.symbols import R2, L, T, gam, mu, n, omega, sigma2, zeta2_star
@@ -53,8 +53,8 @@ def _shifts(run: Run) -> Array:
 SETTING = SGD.extended(
     "omega",
     names={
-        "u": Meaning("grad f_i(x) - grad f_i(x*)", lambda run: run.exact - run.gradients(run.star)),
-        "d": Meaning(
+        "u": Binding("grad f_i(x) - grad f_i(x*)", lambda run: run.exact - run.gradients(run.star)),
+        "d": Binding(
             "h_i - grad f_i(x*), the error of the shifts",
             lambda run: _shifts(run) - run.gradients(run.star),
         ),
@@ -116,7 +116,7 @@ def strongly_convex(proof: Proof) -> sp.Expr:
     claim = _absorb_gradients(proof, proof.substitute(claim, _shift_step(proof), SHIFT_ERROR_NEXT))
     claim = proof.substitute(claim, before, sq(z))
     claim = proof.absorb(claim, SHIFT_ERROR, at={mu: SHIFT_STEP / (2 * gam)})
-    g_star = whole_stack("g*")
+    g_star = stacked_vector("g*")
     heterogeneity = proof.isolate(proof.axiom("heterogeneity_at_minimum", g_star), sq(g_star))
     final = unroll(proof, claim, V, V_NEXT, R2 + weight * heterogeneity, forever=True)
     return bounds.lyapunov_component(proof, after, V_NEXT, final, X_NEXT)

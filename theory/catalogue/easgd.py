@@ -16,13 +16,13 @@ from theory.empirical.grids import RATE_NONCONVEX, Rates
 from theory.empirical.inequalities import Values, constant_steps, summed_descent
 from theory.empirical.trial import Control, Trial, controls_of, with_controls
 from theory.proof import bounds, lemmas
-from theory.proof.bounds import mean_square_radius, norm, whole_stack
+from theory.proof.bounds import mean_square_radius, norm, stacked_vector
 from theory.proof.derivation import Proof
 from theory.proof.forms import Claim, Form, Vector
 from theory.proof.lemmas import sq
 from theory.proof.rules import add_over_round, round_average_square, unroll
 from theory.proof.runs import Array, Run, later, mean
-from theory.proof.setting import SGD, STOCHASTIC_NAMES, Meaning
+from theory.proof.setting import SGD, STOCHASTIC_NAMES, Binding
 from theory.statement import Kind, Measure, Source
 from theory.symbols import G2, H, L, gam, k, n, rho
 from theory.symbols import consensus_step as moving_rate
@@ -35,10 +35,10 @@ def _centre(run: Run) -> Array:
 
 
 NAMES = STOCHASTIC_NAMES | {
-    "z": Meaning("x_i - c", lambda r: r.x - _centre(r)),
-    "z_0": Meaning("z at the start of the round", lambda r: r.start(r.x - _centre(r))),
-    "z_H": Meaning("z before the exchange", lambda r: r.end(r.local - _centre(r))),
-    "z_1": Meaning("z after the exchange", lambda r: r.end(later(r.x - _centre(r)))),
+    "z": Binding("x_i - c", lambda r: r.x - _centre(r)),
+    "z_0": Binding("z at the start of the round", lambda r: r.start(r.x - _centre(r))),
+    "z_H": Binding("z before the exchange", lambda r: r.end(r.local - _centre(r))),
+    "z_1": Binding("z after the exchange", lambda r: r.end(later(r.x - _centre(r)))),
 }
 
 # --- Theorem and proof ---
@@ -50,8 +50,8 @@ START_RADIUS = H * (n / moving_rate - 1)
 def _scaled(proof: Proof, name: str, of: str, deviations: sp.Expr, mean_factor: sp.Expr) -> Claim:
     """Return |name|^2 <= deviations^2 |of|^2, where `name` scales the two parts of `of`."""
     deviation, average = Vector.deviation(of), Vector.mean(of)
-    claim = proof.identify(whole_stack(name), deviations * deviation + mean_factor * average)
-    split = proof.identify(whole_stack(of), deviation + average)
+    claim = proof.identify(stacked_vector(name), deviations * deviation + mean_factor * average)
+    split = proof.identify(stacked_vector(of), deviation + average)
     claim = proof.substitute(claim, split, sq(deviation))
     return proof.absorb(claim, sq(average))
 
@@ -59,7 +59,7 @@ def _scaled(proof: Proof, name: str, of: str, deviations: sp.Expr, mean_factor: 
 def nonconvex(proof: Proof) -> sp.Expr:
     """Bound the distance from the centre, which exceeds that from v; apply the descent lemma."""
     (g, g_bound), step_norm = bounds.gradient_bound(proof), gam * sp.sqrt(G2)
-    z, after, first, last, mixed, r = map(whole_stack, ("z", "z'", "z_0", "z_H", "z_1", "r"))
+    z, after, first, last, mixed, r = map(stacked_vector, ("z", "z'", "z_0", "z_H", "z_1", "r"))
     one_step = bounds.triangle_inequality(proof, after, z - gam * g, g_bound)
     exchange = _scaled(proof, "z_1", "z_H", 1 - moving_rate / n, 1 - moving_rate / n - moving_rate)
     proof.abbreviate(rho, 1 - moving_rate / n, rho < 1)

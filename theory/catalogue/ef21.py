@@ -32,7 +32,7 @@ from theory.proof.lemmas import F_NEXT, V_NEXT, F, V, cross, sq
 from theory.proof.lyapunov import lyapunov_step, potential
 from theory.proof.rules import telescope
 from theory.proof.runs import later
-from theory.proof.setting import NAMES, TOP_K, Meaning, Setting
+from theory.proof.setting import NAMES, TOP_K, Binding, Setting
 from theory.proof.tuning import tune_largest_step
 from theory.statement import Assumption, Kind, Measure, Source
 from theory.symbols import G0, Delta, L, Ltil, T, delta, gam, sigma2, theta
@@ -43,10 +43,10 @@ from theory.theorem import Limit, Theorem, Tuned
 
 SETTING = Setting(NAMES).extended(
     names={
-        "s": Meaning("the gradient estimates h_i", lambda run: run.decompressed),
-        "d": Meaning("h_i - grad f_i(x), the error of the estimates", lambda run: run.errors),
-        "d'": Meaning("d at the next step", lambda run: later(run.errors)),
-        "u": Meaning(
+        "s": Binding("the gradient estimates h_i", lambda run: run.decompressed),
+        "d": Binding("h_i - grad f_i(x), the error of the estimates", lambda run: run.errors),
+        "d'": Binding("d at the next step", lambda run: later(run.errors)),
+        "u": Binding(
             "the change of grad f_i(x) in the step", lambda run: later(run.exact) - run.exact
         ),
     },

@@ -42,7 +42,7 @@ from theory.proof.forms import Claim, Scalar, Vector
 from theory.proof.lemmas import NOISE, V_NEXT, X_NEXT, F, V, cross, sq
 from theory.proof.lyapunov import lyapunov_step, potential
 from theory.proof.rules import telescope, unroll
-from theory.proof.setting import NAMES, NAMES_AT_X, SGD, TOP_K, Meaning, gap_at
+from theory.proof.setting import NAMES, NAMES_AT_X, SGD, TOP_K, Binding, gap_at
 from theory.proof.tuning import convex_tuning, enlarge, nonconvex_tuning, strongly_convex_tuning
 from theory.statement import Assumption, Kind, Measure, Source
 from theory.symbols import R2, Delta, L, T, delta, gam, mu, n, sigma2, zeta2
@@ -55,7 +55,7 @@ FEEDBACK = SGD.extended(
     names=NAMES_AT_X
     | {
         "z": NAMES["zv"],
-        "u": Meaning(
+        "u": Binding(
             "grad f(x) - grad f(v)", lambda run: run.gradient(run.x) - run.gradient(run.v)
         ),
     },

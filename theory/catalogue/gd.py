@@ -33,7 +33,7 @@ from theory.proof.lemmas import F_NEXT, V_NEXT, F, V, cross, sq
 from theory.proof.lyapunov import certificate, potential
 from theory.proof.rules import at_last_step, telescope, unroll
 from theory.proof.runs import later
-from theory.proof.setting import NAMES, Meaning, Setting
+from theory.proof.setting import NAMES, Binding, Setting
 from theory.statement import Assumption, Kind, Measure, Source
 from theory.symbols import R2, Delta, L, T, gam, t
 from theory.testbed import Floats
@@ -43,8 +43,8 @@ from theory.theorem import Limit, Theorem
 
 NOISELESS = Setting(NAMES).extended(
     names={
-        "g'": Meaning("the gradient after the step", lambda run: later(run.exact)),
-        "k": Meaning("the clipped gradient", lambda run: (run.v - later(run.v)) / run.gam),
+        "g'": Binding("the gradient after the step", lambda run: later(run.exact)),
+        "k": Binding("the clipped gradient", lambda run: (run.v - later(run.v)) / run.gam),
     }
 )
 

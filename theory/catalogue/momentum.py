@@ -37,7 +37,7 @@ from theory.proof.derivation import Proof
 from theory.proof.forms import Claim, Scalar, Vector
 from theory.proof.lemmas import NOISE, F, cross, sq
 from theory.proof.rules import telescope, unroll
-from theory.proof.setting import SGD, Meaning
+from theory.proof.setting import SGD, Binding
 from theory.proof.tuning import relax_to, tune_power_step
 from theory.statement import Kind, Measure, Source
 from theory.symbols import Delta, L, T, eta, mom, n, sigma2
@@ -49,10 +49,10 @@ from theory.theorem import Limit, Theorem, Tuned
 SETTING = SGD.extended(
     "mom",
     names={
-        "p": Meaning(
+        "p": Binding(
             "the part of the momentum due to exact gradients", lambda run: run.momentum(run.exact)
         ),
-        "r": Meaning("the part of the momentum due to noise", lambda run: run.momentum(run.noise)),
+        "r": Binding("the part of the momentum due to noise", lambda run: run.momentum(run.noise)),
     },
 )
 

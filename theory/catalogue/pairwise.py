@@ -38,12 +38,12 @@ from theory.empirical.inequalities import (
 )
 from theory.empirical.measured import Measured
 from theory.empirical.trial import Control, Trial, controls_of, with_controls
-from theory.proof.bounds import norm, whole_stack
+from theory.proof.bounds import norm, stacked_vector
 from theory.proof.derivation import Proof
 from theory.proof.forms import Vector
 from theory.proof.lemmas import D_NEXT, F_NEXT, NOISE, F, cross, drop_noise, sq
 from theory.proof.rules import ConsensusBound, telescope, unroll_drift_and_noise
-from theory.proof.setting import GOSSIP, NAMES, STOCHASTIC_NAMES, Meaning
+from theory.proof.setting import GOSSIP, NAMES, STOCHASTIC_NAMES, Binding
 from theory.proof.tuning import tune_power_step
 from theory.statement import Assumption, Kind, Measure, Source
 from theory.symbols import G2, Delta, L, T, gam, n, nu, sigma2
@@ -55,7 +55,7 @@ from theory.theorem import Limit, Theorem, Tuned
 SETTING = GOSSIP.extended(
     names=STOCHASTIC_NAMES
     | {
-        "u": Meaning("n g_i for the active worker, 0 for the others", lambda run: run.applied),
+        "u": Binding("n g_i for the active worker, 0 for the others", lambda run: run.applied),
         "d": NAMES["u"],
     },
     gossip=choices.PAIRWISE,
@@ -64,7 +64,7 @@ SETTING = GOSSIP.extended(
 # --- Theorems and proofs ---
 
 STEP = gam / n
-GRADIENTS = whole_stack("g")
+GRADIENTS = stacked_vector("g")
 z = Vector.deviation("z")
 
 

@@ -26,11 +26,11 @@ from theory.empirical.inequalities import (
 from theory.empirical.measured import Measured
 from theory.empirical.trial import Control, Trial, with_controls
 from theory.proof import bounds
-from theory.proof.bounds import norm, whole_stack
+from theory.proof.bounds import norm, stacked_vector
 from theory.proof.derivation import Proof
 from theory.proof.rules import unroll
 from theory.proof.runs import later
-from theory.proof.setting import Meaning, Setting
+from theory.proof.setting import Binding, Setting
 from theory.statement import Assumption, Measure, Source
 from theory.symbols import C0, T, lam, skew
 from theory.testbed import Floats
@@ -40,14 +40,14 @@ from theory.theorem import Limit, Theorem
 
 SETTING = Setting(
     {
-        "z0": Meaning("x_i - xbar at the start", lambda run: run.initial(run.y - run.v)),
-        "z'": Meaning("x_i / w_i - xbar after the step", lambda run: later(run.y - run.v)),
-        "s": Meaning(
+        "z0": Binding("x_i - xbar at the start", lambda run: run.initial(run.y - run.v)),
+        "z'": Binding("x_i / w_i - xbar after the step", lambda run: later(run.y - run.v)),
+        "s": Binding(
             "(x_i - w_i xbar) / sqrt(phi_i), divided by the least w_i / sqrt(phi_i)",
             lambda run: run.weights * (run.y - run.v),
         ),
-        "s0": Meaning("s at the start", lambda run: run.initial(run.weights * (run.y - run.v))),
-        "s'": Meaning("s after the step", lambda run: later(run.weights * (run.y - run.v))),
+        "s0": Binding("s at the start", lambda run: run.initial(run.weights * (run.y - run.v))),
+        "s'": Binding("s after the step", lambda run: later(run.weights * (run.y - run.v))),
     },
     {
         "topology": choices.PUSH_SUM_RING,
@@ -61,7 +61,7 @@ SETTING = Setting(
 
 def consensus(proof: Proof) -> sp.Expr:
     """Show that s = (x - w xbar)/sqrt(phi) contracts, then use z - xbar = s sqrt(phi)/w."""
-    s, mixed, s0, z, z0 = map(whole_stack, ("s", "s'", "s0", "z'", "z0"))
+    s, mixed, s0, z, z0 = map(stacked_vector, ("s", "s'", "s0", "z'", "z0"))
     claim = proof.root(proof.axiom("push_sum_contraction", s, mixed))
     max_weight = proof.root(proof.axiom("max_weight", s0, z0))
     s0_bound = proof.substitute(max_weight, bounds.known_norm(proof, z0, C0), norm(z0))

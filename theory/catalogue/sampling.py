@@ -19,12 +19,12 @@ from theory.empirical.inequalities import Values, final_distance2, standard_entr
 from theory.empirical.measured import Measured
 from theory.empirical.trial import Trial, controls_of, with_controls
 from theory.proof import lemmas
-from theory.proof.bounds import UNIT, ZERO, whole_stack
+from theory.proof.bounds import UNIT, ZERO, stacked_vector
 from theory.proof.derivation import Proof
 from theory.proof.forms import Claim, Scalar, Vector
 from theory.proof.lemmas import NOISE, X_NEXT, F, cross, sq
 from theory.proof.rules import unroll
-from theory.proof.setting import SGD, Meaning
+from theory.proof.setting import SGD, Binding
 from theory.proof.tuning import strongly_convex_tuning
 from theory.statement import Assumption, Kind, Measure, Source
 from theory.symbols import R2, L, Lmax, T, gam, mu, n, sigma2, sigma2_star
@@ -35,11 +35,11 @@ from theory.theorem import Limit, Theorem
 
 SETTING = SGD.extended(
     names={
-        "change": Meaning(
+        "change": Binding(
             "grad f_j(x) - grad f_j(x*) for the sampled j",
             lambda run: run.sampled - run.stochastic(run.star),
         ),
-        "at_minimum": Meaning(
+        "at_minimum": Binding(
             "grad f_j(x*) for the sampled j", lambda run: run.stochastic(run.star)
         ),
     },
@@ -75,7 +75,7 @@ def strongly_convex(proof: Proof) -> sp.Expr:
     independence = proof.axiom("independent", NOISE, total)
     claim = proof.substitute(claim, independence, sq(NOISE.part("mean")))
 
-    change, at_minimum = whole_stack("change"), whole_stack("at_minimum")
+    change, at_minimum = stacked_vector("change"), stacked_vector("at_minimum")
     variance = proof.axiom("sampling_variance", change + at_minimum, g, total)
     claim = proof.substitute(claim, variance, total)
     young = proof.axiom("young", change, at_minimum, UNIT)

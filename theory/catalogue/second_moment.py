@@ -29,7 +29,7 @@ from theory.empirical.inequalities import Entry, Values, bounded_second_moment, 
 from theory.empirical.measured import Measured
 from theory.empirical.trial import Control, Trial, controls_of, with_controls
 from theory.proof import bounds, lemmas
-from theory.proof.bounds import UNIT, ZERO, Mechanisms, norm, whole_stack
+from theory.proof.bounds import UNIT, ZERO, Mechanisms, norm, stacked_vector
 from theory.proof.derivation import Proof
 from theory.proof.forms import Vector
 from theory.proof.lemmas import sq
@@ -41,7 +41,7 @@ from theory.proof.setting import (
     SGD,
     STOCHASTIC_NAMES,
     TOP_K,
-    Meaning,
+    Binding,
 )
 from theory.proof.tuning import enlarge
 from theory.statement import Assumption, Kind, Measure, Source
@@ -90,16 +90,16 @@ ONE_PEER = SGD.extended(
     "m",
     names=STOCHASTIC_NAMES
     | {
-        "g_j": Meaning("the gradients of the j-th of the last m - 1 steps", _recent_gradients),
-        "a_j": Meaning(
+        "g_j": Binding("the gradients of the j-th of the last m - 1 steps", _recent_gradients),
+        "a_j": Binding(
             "the part of the models due to the first j of these steps",
             lambda run: _recent_sums(run)[:-1],
         ),
-        "a_j'": Meaning("a_j for j + 1", lambda run: _recent_sums(run)[1:]),
-        "a": Meaning(
+        "a_j'": Binding("a_j for j + 1", lambda run: _recent_sums(run)[1:]),
+        "a": Binding(
             "the part of the models due to the last m - 1 steps", lambda run: _recent_sums(run)[-1]
         ),
-        "left": Meaning("the older part of the models", lambda run: run.x - _recent_sums(run)[-1]),
+        "left": Binding("the older part of the models", lambda run: run.x - _recent_sums(run)[-1]),
     },
     topology="one_peer_exponential",
 )
@@ -260,7 +260,7 @@ def one_peer_radius(proof: Proof) -> sp.Expr:
     z, y, mixed, g_dev = (Vector.deviation(name) for name in ("a_j", "y", "a_j'", "g_j"))
     claim = proof.root(proof.axiom("nonexpansive_deviation", y, mixed))
     y_bound = proof.axiom("minkowski", y, z - gam * g_dev)
-    y_bound = bounds.substitute_projection(proof, y_bound, g_dev, whole_stack("g_j"), g_bound)
+    y_bound = bounds.substitute_projection(proof, y_bound, g_dev, stacked_vector("g_j"), g_bound)
     claim = proof.substitute(claim, y_bound, norm(y))
     a_bound = unroll(proof, claim, norm(z), norm(mixed), sp.Integer(0), steps=m - 1)
 

@@ -34,7 +34,7 @@ from theory.proof.forms import Scalar, Vector
 from theory.proof.lemmas import F_NEXT, F, cross
 from theory.proof.rules import telescope
 from theory.proof.runs import dot, later
-from theory.proof.setting import SGD, Meaning
+from theory.proof.setting import SGD, Binding
 from theory.statement import Assumption, Measure, Source
 from theory.symbols import L1, Delta, T, gam, n, s1
 from theory.testbed import Floats
@@ -44,11 +44,11 @@ from theory.theorem import Limit, Theorem
 
 SETTING = SGD.extended(
     names={
-        "s": Meaning("the signs that the step follows", lambda run: np.sign(run.v - later(run.v))),
-        "|h|_1": Meaning(
+        "s": Binding("the signs that the step follows", lambda run: np.sign(run.v - later(run.v))),
+        "|h|_1": Binding(
             "the 1-norm of h", lambda run: dot(run.gradient(run.v), np.sign(run.gradient(run.v)))
         ),
-        "w": Meaning(
+        "w": Binding(
             "the sum of the |h_j| whose sign s_j is wrong",
             lambda run: dot(
                 abs(run.gradient(run.v)), run.gradient(run.v) * (later(run.v) - run.v) > 0

@@ -48,7 +48,7 @@ from theory.proof.derivation import Proof
 from theory.proof.forms import ONE, Claim, Form, Scalar, Vector
 from theory.proof.lemmas import NOISE, X_NEXT, F, cross, sq
 from theory.proof.rules import abel_sum
-from theory.proof.setting import SGD, STOCHASTIC_NAMES, Meaning, gap_at
+from theory.proof.setting import SGD, STOCHASTIC_NAMES, Binding, gap_at
 from theory.statement import Assumption, Kind, Measure, Source
 from theory.symbols import G2, R2, L, T, distance_bound, gam, n, s, sigma2, t, workers
 from theory.testbed import Floats
@@ -62,16 +62,16 @@ SETTING = SGD.extended(
     names=STOCHASTIC_NAMES
     | {
         "F": gap_at("f(y_t) - f* at the view y_t", lambda run: run.y),
-        "z": Meaning(
+        "z": Binding(
             "x_t - x*, where x_t contains all updates before t", lambda run: run.v - run.star
         ),
-        "w": Meaning("y_t - x_t, the updates that the view misplaces", lambda run: run.y - run.v),
-        "step": Meaning("the step size gam_t", lambda run: run.scalar(run.trial.step_sizes())),
-        "sum gam_u": Meaning(
+        "w": Binding("y_t - x_t, the updates that the view misplaces", lambda run: run.y - run.v),
+        "step": Binding("the step size gam_t", lambda run: run.scalar(run.trial.step_sizes())),
+        "sum gam_u": Binding(
             "the sum of the step sizes of the updates in w",
             lambda run: run.scalar(abs(run.misplaced) @ run.trial.step_sizes()),
         ),
-        "affected views": Meaning(
+        "affected views": Binding(
             "the largest number of views that misplace one update",
             lambda run: run.scalar(abs(run.misplaced).sum(axis=0).max()),
         ),

@@ -24,13 +24,13 @@ from theory.empirical.inequalities import Values, time_average
 from theory.empirical.measured import Measured
 from theory.empirical.trial import Control, Trial, controls_of, with_controls
 from theory.proof import bounds, lemmas
-from theory.proof.bounds import DELAY, norm, whole_stack
+from theory.proof.bounds import DELAY, norm, stacked_vector
 from theory.proof.derivation import Proof
 from theory.proof.forms import ONE, Claim, Scalar, Vector
 from theory.proof.lemmas import F_NEXT, NOISE, X_NEXT, F, cross, sq
 from theory.proof.rules import sum_over_delay, telescope, transfer, unroll
 from theory.proof.runs import Array, Run, mean, square
-from theory.proof.setting import DELAY_NAMES, SGD, STOCHASTIC_NAMES, Meaning, partial_sums
+from theory.proof.setting import DELAY_NAMES, SGD, STOCHASTIC_NAMES, Binding, partial_sums
 from theory.proof.tuning import nonconvex_tuning
 from theory.statement import Assumption, Kind, Measure
 from theory.symbols import G2, R2, Delta, L, gam, n, s, sigma2
@@ -48,11 +48,11 @@ def _v_mid(run: Run) -> Array:
     return _v_old(run) - run.gam * run.window_sum(mean(run.noise))
 
 
-def _window_sum_names(name: str, terms: Callable[[Run], Array]) -> dict[str, Meaning]:
+def _window_sum_names(name: str, terms: Callable[[Run], Array]) -> dict[str, Binding]:
     text = "summed over the last s rounds"
     return {
-        f"sum {name}": Meaning(f"mean {name}, {text}", lambda r: r.window_sum(mean(terms(r)))),
-        f"sum|{name}|^2": Meaning(
+        f"sum {name}": Binding(f"mean {name}, {text}", lambda r: r.window_sum(mean(terms(r)))),
+        f"sum|{name}|^2": Binding(
             f"|mean {name}|^2, {text}", lambda r: r.window_sum(square(mean(terms(r))))
         ),
     }
@@ -66,28 +66,28 @@ NAMES = {
     **_window_sum_names("xi", lambda r: r.noise),
     **partial_sums("r", "y_i - v", lambda r: -r.gam * r.read_errors),
     "r": SGD.names["r"],
-    "g_j": Meaning("the stochastic gradients of round t - s + j", lambda r: r.nearby_gradients),
-    "d_j": Meaning("the part of mean g_j in y_i, less that in v", lambda r: r.read_errors),
-    "zv_old": Meaning("v_{t-s} - x*", lambda r: _v_old(r) - r.star),
-    "zv_mid": Meaning("v_{t-s} - gam sum xi - x*", lambda r: _v_mid(r) - r.star),
-    "h_old": Meaning("grad f(v_{t-s})", lambda r: r.gradient(_v_old(r))),
-    "h_mid": Meaning("grad f(v_{t-s} - gam sum xi)", lambda r: r.gradient(_v_mid(r))),
+    "g_j": Binding("the stochastic gradients of round t - s + j", lambda r: r.nearby_gradients),
+    "d_j": Binding("the part of mean g_j in y_i, less that in v", lambda r: r.read_errors),
+    "zv_old": Binding("v_{t-s} - x*", lambda r: _v_old(r) - r.star),
+    "zv_mid": Binding("v_{t-s} - gam sum xi - x*", lambda r: _v_mid(r) - r.star),
+    "h_old": Binding("grad f(v_{t-s})", lambda r: r.gradient(_v_old(r))),
+    "h_mid": Binding("grad f(v_{t-s} - gam sum xi)", lambda r: r.gradient(_v_mid(r))),
 }
 SETTING = replace(SGD.extended("s", names=NAMES), points=(_v_old, _v_mid))
 
 # --- Theorems and proofs ---
 
-g, xi, r = Vector.mean("gy"), NOISE.part("mean"), whole_stack("r")
+g, xi, r = Vector.mean("gy"), NOISE.part("mean"), stacked_vector("r")
 LEAD = Scalar("max tau")
 
 
 def _perturbation(proof: Proof, lead: sp.Expr) -> Claim:
     """Bound |y - v|^2 by adding up the 2 s + 1 rounds in which the two can differ."""
     stack, stack_bound = bounds.gradient_bound(proof)
-    g_j, d_j = whole_stack("g_j"), whole_stack("d_j")
+    g_j, d_j = stacked_vector("g_j"), stacked_vector("d_j")
     g_j_bound = transfer(proof, norm(stack), proof.isolate(stack_bound, norm(stack)), norm(g_j))
     masked = proof.root(proof.axiom("masked_mean", g_j, d_j))
-    partial, after = whole_stack("r_j"), whole_stack("r_j'")
+    partial, after = stacked_vector("r_j"), stacked_vector("r_j'")
     claim = bounds.triangle_inequality(proof, after, partial - gam * d_j, masked, g_j_bound)
     radius = unroll(proof, claim, norm(partial), norm(after), sp.S.Zero, steps=2 * lead + 1)
     transfer(proof, norm(after), radius, norm(r))
@@ -133,7 +133,7 @@ def _bound_noise(
 
 def nonconvex(proof: Proof) -> sp.Expr:
     """Apply the descent lemma at v."""
-    h, u = Vector.mean("h"), whole_stack("u")
+    h, u = Vector.mean("h"), stacked_vector("u")
     claim = proof.axiom("descent", F, F_NEXT, h, -gam * (g + xi))
     claim = proof.substitute(claim, proof.axiom("projection", u, g - h), cross(g, h))
     claim = proof.substitute(claim, proof.axiom("smooth", u, r), sq(u))

@@ -39,7 +39,7 @@ from theory.proof.derivation import Proof
 from theory.proof.forms import Scalar
 from theory.proof.lyapunov import root_moduli, stability_limit
 from theory.proof.runs import Array, Run
-from theory.proof.setting import NAMES, Meaning, Setting
+from theory.proof.setting import NAMES, Binding, Setting
 from theory.statement import Assumption, Measure, Source
 from theory.symbols import L, gam, tau
 from theory.testbed import Floats
@@ -55,11 +55,11 @@ def _count_stable_roots(run: Run, step: float) -> Array:
 SETTING = Setting(NAMES).extended(
     "tau",
     names={
-        "inside": Meaning(
+        "inside": Binding(
             "the number of characteristic roots inside the unit circle",
             lambda run: _count_stable_roots(run, run.gam),
         ),
-        "inside at small gam": Meaning(
+        "inside at small gam": Binding(
             "that number as gam tends to 0", lambda run: _count_stable_roots(run, 1e-6)
         ),
     },

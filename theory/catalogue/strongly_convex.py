@@ -40,7 +40,7 @@ from theory.empirical.inequalities import (
 from theory.empirical.measured import Measured
 from theory.empirical.trial import Trial, controls_of, with_controls
 from theory.proof import bounds, lemmas
-from theory.proof.bounds import UNIT, ZERO, Mechanisms, norm, whole_stack
+from theory.proof.bounds import UNIT, ZERO, Mechanisms, norm, stacked_vector
 from theory.proof.derivation import Proof
 from theory.proof.forms import Claim, Vector
 from theory.proof.lemmas import COMPRESSION_ERROR, D_NEXT, NOISE, X_NEXT, cross, sq
@@ -71,7 +71,7 @@ from theory.theorem import Limit, Theorem
 
 # --- Theorems and proofs ---
 
-z, h, u = Vector.mean("zv"), Vector.mean("h"), whole_stack("u")
+z, h, u = Vector.mean("zv"), Vector.mean("h"), stacked_vector("u")
 # |y - v| at the start of a round / (gam sqrt(G2)).
 START_RADIUS = bounds.EXCHANGE_RADIUS + tau
 
@@ -91,9 +91,9 @@ def _distance_bound(proof: Proof, offset: Vector, bound: sp.Expr) -> sp.Expr:
 def _heterogeneous_bound(proof: Proof, *, gossip: bool) -> sp.Expr:
     """Bound the consensus error, which a gradient step on a convex f_i does not increase."""
     x, mixed, y, w, p = map(Vector.deviation, ("x", "x'", "y", "w", "p"))
-    contracted = bounds.gradient_contraction(proof, x, u, whole_stack("p"))
+    contracted = bounds.gradient_contraction(proof, x, u, stacked_vector("p"))
     contracted = proof.relax(contracted, norm(x), 1 / rho)
-    part = proof.root(proof.axiom("projection", whole_stack("p"), p))
+    part = proof.root(proof.axiom("projection", stacked_vector("p"), p))
     w_bound = proof.root(proof.axiom("heterogeneity", w))
     y_bound = bounds.triangle_inequality(proof, y, p - gam * w, part, contracted, w_bound)
     noisy = y - gam * NOISE.part("deviation")

@@ -27,14 +27,14 @@ from theory.empirical.measured import Measured
 from theory.empirical.trial import NOISELESS_SPECTRUM, Control, Trial, controls_of, with_controls
 from theory.evaluation import CompiledExpression
 from theory.proof import bounds
-from theory.proof.bounds import UNIT, norm, whole_stack
+from theory.proof.bounds import UNIT, norm, stacked_vector
 from theory.proof.derivation import Proof
 from theory.proof.forms import Atom, Claim, Form, Scalar, Vector
 from theory.proof.lemmas import V_NEXT, V
 from theory.proof.lyapunov import lyapunov_step, potential
 from theory.proof.rules import unroll
 from theory.proof.runs import Array, Run, later
-from theory.proof.setting import NAMES, Meaning, Setting
+from theory.proof.setting import NAMES, Binding, Setting
 from theory.statement import Assumption, Measure, Source
 from theory.symbols import R2, L, T, gam, lam, mu, rho, zeta2_star
 from theory.testbed import Floats
@@ -50,12 +50,12 @@ def _tracker(run: Run) -> Array:
 
 SETTING = Setting(NAMES).extended(
     names={
-        "y": Meaning("the gradient trackers Y", _tracker),
-        "W y": Meaning("y after gossip", lambda run: run.mix(_tracker(run))),
-        "j": Meaning(
+        "y": Binding("the gradient trackers Y", _tracker),
+        "W y": Binding("y after gossip", lambda run: run.mix(_tracker(run))),
+        "j": Binding(
             "the change of grad f_i(x_i) in the step", lambda run: later(run.exact) - run.exact
         ),
-        "w": Meaning(
+        "w": Binding(
             "grad f_i(x_0) - grad f_i(x*)",
             lambda run: run.initial(run.exact) - run.gradients(run.star),
         ),
@@ -77,7 +77,12 @@ def tracking(proof: Proof) -> sp.Expr:
     the change j of the gradients is at most L times the change of x.
     """
     z, h, p, after = (Vector.mean(name) for name in ("z", "h", "p", "z'"))
-    x, y, u, ubar = Vector.deviation("x"), Vector.deviation("y"), whole_stack("u"), Vector.mean("u")
+    x, y, u, ubar = (
+        Vector.deviation("x"),
+        Vector.deviation("y"),
+        stacked_vector("u"),
+        Vector.mean("u"),
+    )
     u_bound = bounds.lipschitz_gradient(proof, u, x, ubar)
     contracted = bounds.gradient_contraction(proof, z, h, p)
     z_bound = bounds.triangle_inequality(proof, after, p - gam * ubar, contracted, u_bound)
@@ -89,7 +94,7 @@ def tracking(proof: Proof) -> sp.Expr:
     x_bound = proof.substitute(x_bound, unmixed_bound, norm(unmixed))
     bounds.expect_form(proof, x_bound, {norm(x): lam, norm(y): lam * gam, norm(x_next): -UNIT})
 
-    j, j_dev, update = whole_stack("j"), Vector.deviation("j"), whole_stack("d")
+    j, j_dev, update = stacked_vector("j"), Vector.deviation("j"), stacked_vector("d")
     update_bound = bounds.triangle_inequality(
         proof, update, x_next - x - gam * h - gam * ubar, x_bound, u_bound
     )
@@ -133,7 +138,7 @@ def _unroll_lyapunov(
 
 def _initial_value(proof: Proof) -> sp.Expr:
     """Bound V at the common initial model, where |y~| <= L |x_0 - x*| + sqrt(zs)."""
-    g, w, g_star, z0 = map(whole_stack, ("g0", "w", "g*", "z0"))
+    g, w, g_star, z0 = map(stacked_vector, ("g0", "w", "g*", "z0"))
     dev = Vector.deviation("g0")
     parts = bounds.lipschitz_gradient(proof, w, z0), bounds.gradients_at_minimum(proof, g_star)
     first = bounds.project(proof, g, dev, bounds.triangle_inequality(proof, g, w + g_star, *parts))

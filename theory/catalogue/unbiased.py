@@ -36,7 +36,7 @@ from theory.proof.forms import Claim, Vector
 from theory.proof.lemmas import COMPRESSION_ERROR, NOISE, Q_VARIANCE, F, sq
 from theory.proof.rules import telescope
 from theory.proof.runs import mean, square
-from theory.proof.setting import QSGD, SGD, Meaning
+from theory.proof.setting import QSGD, SGD, Binding
 from theory.proof.tuning import enlarge, nonconvex_tuning
 from theory.statement import Assumption, Measure, Source
 from theory.symbols import Delta, L, T, gam, n, omega, sigma2, zeta2
@@ -48,7 +48,7 @@ from theory.theorem import Limit, Theorem, Tuned
 INDEPENDENT_MASKS = SGD.extended(**QSGD)
 SHARED_MASK = INDEPENDENT_MASKS.extended(
     names={
-        "Var q": Meaning(
+        "Var q": Binding(
             "the variance of compressing the mean gradient", lambda run: square(mean(run.errors))
         )
     },

@@ -5,7 +5,7 @@ import numpy as np
 from theory.testbed import Floats
 
 
-def unrolled(first: Floats, factors: Floats, added: Floats) -> Floats:
+def affine_scan(first: Floats, factors: Floats, added: Floats) -> Floats:
     """Return x_0 = `first` and x_{t+1} = factors_t x_t + added_t, elementwise, (T + 1, ...).
 
     Two steps compose to one affine map, which halves the recursion.
@@ -15,7 +15,7 @@ def unrolled(first: Floats, factors: Floats, added: Floats) -> Floats:
         x[0] = first
     else:
         even, odd = slice(0, -1, 2), slice(1, None, 2)
-        twice = factors[odd] * factors[even], factors[odd] * added[even] + added[odd]
-        x[::2] = unrolled(first, *twice)
+        two_steps = factors[odd] * factors[even], factors[odd] * added[even] + added[odd]
+        x[::2] = affine_scan(first, *two_steps)
     x[1::2] = factors[::2] * x[:-1:2] + added[::2]
     return x

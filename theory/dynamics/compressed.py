@@ -29,7 +29,7 @@ from numpy.typing import NDArray
 
 from theory import choices
 from theory.compression import largest, qsgd, random_k, scaled_sign
-from theory.dynamics.affine import unrolled
+from theory.dynamics.affine import affine_scan
 from theory.empirical.measured import Trajectory
 from theory.testbed import Floats, Problem, Quadratic
 
@@ -56,7 +56,7 @@ def update_direction(
     return mean
 
 
-def skewed(noise: Floats, size: float) -> Floats:
+def skew_noise(noise: Floats, size: float) -> Floats:
     """Map normal `noise` to skewed noise with the same standard deviation, `size`."""
     return np.where(noise > _SKEW_THRESHOLD * size, size / SKEW_MAGNITUDE, -SKEW_MAGNITUDE * size)
 
@@ -121,4 +121,4 @@ def second_moments(trial: Trial, oracle: Quadratic) -> Floats:
     heterogeneity = 0.0 if shared else (oracle.s**2).mean(axis=0) / n
     factors = (1 - gam * a) ** 2 + omega * (gam * a) ** 2 / (1 if shared else n)
     added = gam**2 * (noise / n + omega * (heterogeneity + noise / n))
-    return unrolled(oracle.x0**2, factors, added)
+    return affine_scan(oracle.x0**2, factors, added)

@@ -103,12 +103,12 @@ def run_tracking(trial: Trial, oracle: Problem, drawn: NDArray[Any]) -> Trajecto
     w, gam = matrix(trial.topology, trial.n), trial.gam
     y, g = np.empty((2, *drawn.shape[:3], oracle.d))
     x, v = (np.tile(oracle.x0, (len(drawn), rows, 1)) for rows in (trial.n, trial.T + 1))
-    tracker = last = np.zeros_like(x)  # gradient tracker and previous gradient
+    tracker = g_previous = np.zeros_like(x)
     unmixed = x
     for t in range(trial.T):
         y[:, t], g[:, t] = x, oracle.stochastic(x, drawn[:, t])
         if trial.gossip == "tracking":
-            tracker, last = tracker + g[:, t] - last, g[:, t]
+            tracker, g_previous = tracker + g[:, t] - g_previous, g[:, t]
             x, tracker = w @ (x - gam * tracker), w @ tracker
         else:
             mixed = 2 * x - unmixed - gam * g[:, t] if t else x - gam * g[:, t]

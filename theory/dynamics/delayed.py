@@ -80,9 +80,9 @@ def second_moments(read: Ints, step_sizes: Floats, oracle: Quadratic) -> SecondM
     squares = np.empty((read.size + 1, oracle.d))
     delay_error2 = np.empty((read.size, oracle.d))
     for a, x0 in np.unique(np.column_stack((oracle.a, oracle.x0)), axis=0).tolist():
-        alike = (oracle.a == a) & (oracle.x0 == x0)
+        columns = (oracle.a == a) & (oracle.x0 == x0)
         found = _coordinate_moments(read, step_sizes, a, x0, oracle.sigma2 / oracle.d)
-        squares[:, alike], delay_error2[:, alike] = (part[:, None] for part in found)
+        squares[:, columns], delay_error2[:, columns] = (part[:, None] for part in found)
     return SecondMoments(squares, delay_error2)
 
 
@@ -90,20 +90,20 @@ def _coordinate_moments(
     read: Ints, step_sizes: Floats, a: float, x0: float, variance: float
 ) -> tuple[Floats, Floats]:
     """Return E x_t^2 (T + 1,) and E (x_t - y_t)^2 (T,) of one coordinate."""
-    last = {int(r): t for t, r in enumerate(read)}  # last use of each row of K
+    last_use = {int(r): t for t, r in enumerate(read)}  # last use of each row of K
     m, k = np.empty(read.size + 1), {0: np.zeros(read.size)}
     m[0] = x0
     squares, delay_error2 = np.empty(m.size), np.empty(read.size)
     squares[0] = x0**2
     for t, (r, gam) in enumerate(zip(read.tolist(), step_sizes, strict=True)):
-        now, then = k[t], k[r]
-        delay_error2[t] = (m[t] - m[r]) ** 2 + variance * float(np.sum((now - then)[:t] ** 2))
+        k_now, k_read = k[t], k[r]
+        delay_error2[t] = (m[t] - m[r]) ** 2 + variance * float(np.sum((k_now - k_read)[:t] ** 2))
         m[t + 1] = m[t] - gam * a * m[r]
-        row = now - gam * a * then
+        row = k_now - gam * a * k_read
         row[t] += gam
         k[t + 1] = row
         squares[t + 1] = m[t + 1] ** 2 + variance * float(row[: t + 1] @ row[: t + 1])
         for old in {t, r}:
-            if last.get(old, -1) <= t:
+            if last_use.get(old, -1) <= t:
                 del k[old]
     return squares, delay_error2

@@ -35,9 +35,9 @@ class Delays:
     def of(cls, delays: Ints) -> Delays:
         """Summarize delays (T,), the number of updates between each read and its push."""
         steps = np.arange(delays.size)
-        begun = np.bincount(steps - delays, minlength=delays.size)
-        windows = np.cumsum(begun) - steps - 1  # gradients in flight
-        return cls(int(delays.max()), int(windows.max()), float(delays.mean()))
+        reads_per_step = np.bincount(steps - delays, minlength=delays.size)
+        in_flight = np.cumsum(reads_per_step) - steps - 1
+        return cls(int(delays.max()), int(in_flight.max()), float(delays.mean()))
 
 
 @dataclass(frozen=True)
@@ -64,35 +64,35 @@ def schedule(
     `staleness` is infinite for ASP, `durations` are positive, and a worker pushes at most `clocks`
     times.
     """
-    done, read = [0] * n, [0] * n
+    clock_of, read = [0] * n, [0] * n
     waiting, running = set(range(n)), list[tuple[float, int]]()
     pushes: list[tuple[int, int]] = []
     now = 0.0
     while len(pushes) < steps:
         for worker in sorted(waiting):
-            if done[worker] - min(done) <= staleness:
+            if clock_of[worker] - min(clock_of) <= staleness:
                 waiting.remove(worker)
                 read[worker] = len(pushes)
-                heapq.heappush(running, (now + durations(worker, done[worker]), worker))
+                heapq.heappush(running, (now + durations(worker, clock_of[worker]), worker))
         now, worker = heapq.heappop(running)
         pushes.append((worker, read[worker]))
-        done[worker] += 1
-        if done[worker] < clocks:
+        clock_of[worker] += 1
+        if clock_of[worker] < clocks:
             waiting.add(worker)
     workers, reads = np.array(pushes, dtype=np.int64).T
     return Schedule(workers, reads)
 
 
-def _even(n: int, seed: int) -> Durations:
+def _equal_speeds(n: int, seed: int) -> Durations:
     return lambda worker, clock: 1.0
 
 
-def _random(n: int, seed: int) -> Durations:
+def _exponential_times(n: int, seed: int) -> Durations:
     """Independent, exponentially distributed computation times."""
     return lambda worker, clock: _draw("exponential", (), seed, worker, clock)
 
 
-def _slow(n: int, seed: int) -> Durations:
+def _one_straggler(n: int, seed: int) -> Durations:
     """Computation times with 10% jitter; the last of several workers is 20 times slower."""
 
     def durations(worker: int, clock: int) -> float:
@@ -108,9 +108,9 @@ def _draw(distribution: str, parameters: tuple[float, ...], *key: int) -> float:
 
 
 SPEED_MODELS: dict[str, Callable[[int, int], Durations]] = {
-    "even": _even,
-    "random": _random,
-    "slow": _slow,
+    "even": _equal_speeds,
+    "random": _exponential_times,
+    "slow": _one_straggler,
 }
 """Worker speed models: each maps (number of workers, seed) to reproducible computation times."""
 

@@ -10,7 +10,7 @@ from theory.testbed import Floats
 
 COMPRESSED_GOSSIP = ("choco", "dcd")
 CORRECTED_GOSSIP = ("d2", "tracking")
-STEPS = 200  # enough rounds for the push-sum weights to converge
+WEIGHT_ROUNDS = 200  # enough rounds for the push-sum weights to converge
 
 
 def graph_and_consensus_step(topology: str) -> tuple[str, float]:
@@ -78,7 +78,7 @@ def skew(p: Floats) -> float:
     """Return sqrt(max / min) of w_i^2 / phi_i over all workers and rounds, for weights w."""
     phi, w = perron(p), np.ones(len(p))
     ratios = []
-    for _ in range(STEPS):
+    for _ in range(WEIGHT_ROUNDS):
         ratios.append(w**2 / phi)
         w = p @ w
     return float(np.sqrt(np.max(ratios) / np.min(ratios)))

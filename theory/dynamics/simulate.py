@@ -39,7 +39,7 @@ from numpy.typing import NDArray
 
 from theory import choices
 from theory.dynamics import compressed, delayed, graph_constants, servers, views
-from theory.dynamics.compressed import compress, compressor_draws, skewed
+from theory.dynamics.compressed import compress, compressor_draws, skew_noise
 from theory.dynamics.decentralized import run_compressed_gossip, run_push_sum, run_tracking
 from theory.dynamics.events import activation_probabilities
 from theory.dynamics.graph_constants import COMPRESSED_GOSSIP, CORRECTED_GOSSIP
@@ -72,14 +72,14 @@ def run_composed(trial: Trial, oracle: Problem, xi: Floats) -> Trajectory:
     round_of = {step: index for index, step in enumerate(exchanges(trial))}
     shape = (trial.seeds, trial.T, trial.n, oracle.d)
     y, g, v = np.empty(shape), np.empty(shape), np.empty((trial.seeds, trial.T + 1, oracle.d))
-    past = np.empty((trial.T + 1, trial.seeds, trial.n, oracle.d))
-    v[:, 0] = past[0] = oracle.x0
-    x, m, e = past[0].copy(), np.zeros_like(past[0]), np.zeros_like(past[0])
+    history = np.empty((trial.T + 1, trial.seeds, trial.n, oracle.d))
+    v[:, 0] = history[0] = oracle.x0
+    x, m, e = history[0].copy(), np.zeros_like(history[0]), np.zeros_like(history[0])
     inputs, decoded = np.zeros(shape), np.empty(shape)
     residuals = np.zeros((trial.seeds, trial.T + 1, trial.n, oracle.d))
-    synchronized, virtual = x, np.empty_like(past[1:])
+    synchronized, virtual = x, np.empty_like(history[1:])
     for t in range(trial.T):
-        y[:, t] = past[max(t - trial.delay, 0)]
+        y[:, t] = history[max(t - trial.delay, 0)]
         g[:, t] = oracle.stochastic(y[:, t], xi[:, t])
         m = trial.mom * m + g[:, t]
         x = x - step_sizes[t] * m
@@ -93,7 +93,7 @@ def run_composed(trial: Trial, oracle: Problem, xi: Floats) -> Trajectory:
                 decoded[:, t] += (received - p) / step_sizes[t]
             synchronized = x = period[round_of[t] % len(period)] @ x
         residuals[:, t + 1] = e
-        past[t + 1] = x
+        history[t + 1] = x
         virtual[t] = x - e - step_sizes[t] * trial.mom / (1 - trial.mom) * m if trial.mom else x - e
     v[:, 1:] = virtual.mean(axis=2).swapaxes(0, 1)
     if trial.compressor == "identity":
@@ -141,7 +141,7 @@ def simulate(trial: Trial) -> Trajectory:
     if trial.start == choices.DISTINCT_STARTS:
         if trial.gossip == choices.PUSH_SUM:
             return run_push_sum(trial, starts)
-        return _mixed(trial, None, starts, np.zeros((trial.seeds, trial.T, trial.n, oracle.d)))
+        return _run_mixed(trial, None, starts, np.zeros((trial.seeds, trial.T, trial.n, oracle.d)))
     if trial.sqrt_schedule is not None:
         return views.run(trial, oracle, draw(replace(trial, n=1), oracle))
     if trial.staleness is not None:
@@ -157,8 +157,8 @@ def simulate(trial: Trial) -> Trajectory:
         return run_pairwise(trial, oracle, xi)
     if trial.compressor != "identity" or trial.optimizer != "sgd":
         feedback = trial.feedback and not trial.reference_step and trial.optimizer == "sgd"
-        return _feedback(trial, oracle, xi) if feedback else compressed.run(trial, oracle, xi)
-    return _mixed(trial, oracle, starts, xi)
+        return _run_feedback(trial, oracle, xi) if feedback else compressed.run(trial, oracle, xi)
+    return _run_mixed(trial, oracle, starts, xi)
 
 
 def distinct_starts(seed: int, n: int, d: int) -> Floats:
@@ -173,11 +173,11 @@ def draw(trial: Trial, oracle: Problem) -> NDArray[Any]:
     seeds = (np.random.default_rng([seed, 0]) for seed in range(trial.seeds))
     drawn = np.stack([oracle.draws(rng, steps, workers) for rng in seeds])
     if trial.noise == "skewed" and isinstance(oracle, Synthetic):
-        drawn = skewed(drawn, np.sqrt(oracle.sigma2 / oracle.d))
+        drawn = skew_noise(drawn, np.sqrt(oracle.sigma2 / oracle.d))
     return np.broadcast_to(drawn, (trial.seeds, trial.T, trial.n, *drawn.shape[3:]))
 
 
-def _mixed(trial: Trial, oracle: Problem | None, x: Floats, drawn: NDArray[Any]) -> Trajectory:
+def _run_mixed(trial: Trial, oracle: Problem | None, x: Floats, drawn: NDArray[Any]) -> Trajectory:
     w, step_sizes = graph_constants.push_sum_matrix(trial.topology, trial.n), trial.step_sizes()
     seeds, n, d = x.shape
     y, g = np.empty((seeds, trial.T, n, d)), np.zeros((seeds, trial.T, n, d))
@@ -196,7 +196,7 @@ def _mixed(trial: Trial, oracle: Problem | None, x: Floats, drawn: NDArray[Any])
     return Trajectory(y, g, v)
 
 
-def _feedback(trial: Trial, oracle: Problem, xi: Floats) -> Trajectory:
+def _run_feedback(trial: Trial, oracle: Problem, xi: Floats) -> Trajectory:
     step_sizes = trial.step_sizes()
     y, g, inputs = np.empty(xi.shape), np.empty(xi.shape), np.empty(xi.shape)
     x = np.tile(oracle.x0, (trial.seeds, 1))

@@ -33,13 +33,13 @@ def server_views(n: int, clocks: int, staleness: float, speeds: str, seed: int) 
 
     Each worker stops after `clocks` updates.
     """
-    plan = schedule(n, n * clocks, staleness, SPEED_MODELS[speeds](n, seed), clocks)
-    pushed = np.cumsum(np.eye(n, dtype=np.int64)[plan.worker], axis=0)
+    arrivals = schedule(n, n * clocks, staleness, SPEED_MODELS[speeds](n, seed), clocks)
+    pushed = np.cumsum(np.eye(n, dtype=np.int64)[arrivals.worker], axis=0)
     before = np.vstack((np.zeros((1, n), dtype=np.int64), pushed))
-    clock = pushed[np.arange(n * clocks), plan.worker] - 1
-    order = clock * n + plan.worker
+    clock = pushed[np.arange(n * clocks), arrivals.worker] - 1
+    order = clock * n + arrivals.worker
     seen = np.empty_like(pushed)
-    seen[order] = before[plan.read]
+    seen[order] = before[arrivals.read]
     return Views(order, seen)
 
 
@@ -69,10 +69,10 @@ def misplaced(seen: Ints) -> int:
     steps, n = seen.shape
     clock, worker = np.divmod(np.arange(steps), n)
     in_reference = clock[:, None] + (np.arange(n) < worker[:, None])
-    ends = np.zeros((n, steps // n + 1), dtype=np.int64)
-    np.add.at(ends, (np.arange(n), np.minimum(in_reference, seen)), 1)
-    np.add.at(ends, (np.arange(n), np.maximum(in_reference, seen)), -1)
-    return int(np.cumsum(ends, axis=1).max())
+    count_changes = np.zeros((n, steps // n + 1), dtype=np.int64)
+    np.add.at(count_changes, (np.arange(n), np.minimum(in_reference, seen)), 1)
+    np.add.at(count_changes, (np.arange(n), np.maximum(in_reference, seen)), -1)
+    return int(np.cumsum(count_changes, axis=1).max())
 
 
 def run(trial: Trial, oracle: Problem, drawn: NDArray[Any]) -> Trajectory:
@@ -83,12 +83,12 @@ def run(trial: Trial, oracle: Problem, drawn: NDArray[Any]) -> Trajectory:
     cumulative = np.zeros((trial.seeds, n, trial.T // n + 1, oracle.d))
     y = np.empty((trial.seeds, trial.T, 1, oracle.d))
     g = np.empty_like(y)
-    for now in order.T:
-        view = cumulative[seeds[:, None], workers, seen[seeds, now]].sum(axis=1)
-        y[seeds, now, 0] = oracle.x0 - view
-        g[seeds, now] = oracle.stochastic(y[seeds, now], drawn[seeds, now])
-        clock, worker = np.divmod(now, n)
-        step = step_sizes[now, None] * g[seeds, now, 0]
+    for t in order.T:
+        view = cumulative[seeds[:, None], workers, seen[seeds, t]].sum(axis=1)
+        y[seeds, t, 0] = oracle.x0 - view
+        g[seeds, t] = oracle.stochastic(y[seeds, t], drawn[seeds, t])
+        clock, worker = np.divmod(t, n)
+        step = step_sizes[t, None] * g[seeds, t, 0]
         cumulative[seeds, worker, clock + 1] = cumulative[seeds, worker, clock] + step
     v = np.tile(oracle.x0, (trial.seeds, trial.T + 1, 1))
     v[:, 1:] -= np.cumsum(step_sizes[:, None] * g[:, :, 0], axis=1)

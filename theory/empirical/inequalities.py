@@ -142,8 +142,8 @@ def growth_factor(squares: Floats) -> Floats:
     quarter = squares.shape[1] // 4
     last = squares[:, -quarter:].max(axis=1)
     before = squares[:, -2 * quarter : -quarter].max(axis=1)
-    grown = np.divide(last, before, out=np.zeros_like(last), where=before > 0)
-    factor: Floats = grown ** (1 / (2 * quarter))
+    growth = np.divide(last, before, out=np.zeros_like(last), where=before > 0)
+    factor: Floats = growth ** (1 / (2 * quarter))
     return factor
 
 

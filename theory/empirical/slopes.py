@@ -21,7 +21,7 @@ from theory.dynamics.simulate import simulate
 from theory.empirical.grids import Rates
 from theory.empirical.measured import measure
 from theory.empirical.statistics import Estimate, exact_slope, slope
-from theory.empirical.suite import ENTRIES
+from theory.empirical.suite import STEP_INEQUALITIES
 from theory.empirical.trial import Trial
 from theory.evaluation import CompiledExpression
 from theory.exact.moments import has_exact_moments, moments
@@ -29,7 +29,7 @@ from theory.symbols import T, t
 from theory.testbed import Floats
 
 TOLERANCE = 0.1  # allowed difference between the measured slope and the bound's
-ASYMPTOTIC = 0.2  # allowed difference between the bound's slope on the grid and as T -> inf
+RATE_TOLERANCE = 0.2  # between the bound's slope on the grid and as T -> inf
 MAX_REMAINING = 0.01  # largest remaining fraction of the initial error
 
 
@@ -53,7 +53,7 @@ class Slope:
     def ok(self) -> bool:
         """Whether noise dominates and the interval is within TOLERANCE of the bound's slope."""
         near = self.measured.low - TOLERANCE <= self.expected <= self.measured.high + TOLERANCE
-        return self.noise_dominated and near and abs(self.expected - self.rate) <= ASYMPTOTIC
+        return self.noise_dominated and near and abs(self.expected - self.rate) <= RATE_TOLERANCE
 
     def __str__(self) -> str:
         measured, where = self.measured, "" if self.noise_dominated else " outside the noise regime"
@@ -124,4 +124,6 @@ def _error(trial: Trial) -> Floats:
     if has_exact_moments(trial):
         return moments(trial).bounded_quantity(THEOREMS[trial.theorem].measure)[-1:]
     run = simulate(trial)
-    return ENTRIES[trial.theorem].quantity(measure(run, trial.step_sizes(), trial.oracle()))
+    return STEP_INEQUALITIES[trial.theorem].quantity(
+        measure(run, trial.step_sizes(), trial.oracle())
+    )

@@ -38,7 +38,7 @@ import numpy as np
 from theory.catalogue import THEOREMS
 from theory.empirical.measured import TOLERANCE, Stage, Trajectory, measure, square
 from theory.empirical.statistics import ratio
-from theory.empirical.suite import ENTRIES
+from theory.empirical.suite import STEP_INEQUALITIES
 from theory.testbed import Floats, Oracle
 
 __all__ = ["Trajectory", "evaluate"]
@@ -57,7 +57,7 @@ def evaluate(
     Raises ValueError if shapes disagree with each other or with the claimed n and T.
     """
     _check_shapes(run, values)
-    entry = ENTRIES[theorem]
+    entry = STEP_INEQUALITIES[theorem]
     claim = entry.bound_values(values)
     violated = float(len(THEOREMS[theorem].violated_conditions(**claim)))
     conditions = Stage("conditions", violated, violated, violated, limit=0.0)
@@ -70,8 +70,8 @@ def evaluate(
     ratios["bound"] = ratio(entry.quantity(measured), THEOREMS[theorem].at(**claim))
     limit = 1 + math.sqrt(tolerance)  # allow for rounding when the bound is tight
     stages = (Stage(name, r.value, r.low, r.high, limit) for name, r in ratios.items())
-    identity = _exact("identity", update_error, run, tolerance)
-    return conditions, identity, *_reads(run, tolerance), *stages
+    identity = _identity_stage("identity", update_error, run, tolerance)
+    return conditions, identity, *_read_stages(run, tolerance), *stages
 
 
 def _check_shapes(run: Trajectory, values: Mapping[str, float]) -> None:
@@ -90,17 +90,17 @@ def _check_shapes(run: Trajectory, values: Mapping[str, float]) -> None:
         )
 
 
-def _reads(run: Trajectory, tolerance: float) -> tuple[Stage, ...]:
+def _read_stages(run: Trajectory, tolerance: float) -> tuple[Stage, ...]:
     """Check that each gradient was evaluated at the model that its recorded delay indicates."""
     if run.delays is None:
         return ()
     read = np.arange(run.delays.shape[1]) - run.delays
     x = run.v if run.e is None else run.v + run.e.mean(axis=2)
-    then = np.take_along_axis(x, read[:, :, None], axis=1)
-    return (_exact("reads", run.y - then[:, :, None], run, tolerance),)
+    x_at_read = np.take_along_axis(x, read[:, :, None], axis=1)
+    return (_identity_stage("reads", run.y - x_at_read[:, :, None], run, tolerance),)
 
 
-def _exact(name: str, defects: Floats, run: Trajectory, tolerance: float) -> Stage:
+def _identity_stage(name: str, defects: Floats, run: Trajectory, tolerance: float) -> Stage:
     """Return a stage that requires `defects` to be zero up to rounding."""
     scale = float(np.sqrt(square(run.v).max())) or 1.0
     defect = float(np.sqrt(square(defects).max())) / scale

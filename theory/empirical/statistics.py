@@ -25,7 +25,7 @@ class Estimate:
 
 
 @cache
-def _student(samples: int, coverage: float) -> float:
+def _t_quantile(samples: int, coverage: float) -> float:
     """Return the two-sided quantile of Student's t with samples - 1 degrees of freedom."""
     from scipy.special import stdtrit  # deferred: only rank 0 computes intervals
 
@@ -38,8 +38,8 @@ def mean(samples: Any, coverage: float = COVERAGE) -> Estimate:
     value = float(x.mean())
     if x.size == 1 or not np.isfinite(value):
         return Estimate(value, value, value)
-    half = _student(x.size, coverage) * float(x.std(ddof=1)) / np.sqrt(x.size)
-    return Estimate(value, value - half, value + half)
+    half_width = _t_quantile(x.size, coverage) * float(x.std(ddof=1)) / np.sqrt(x.size)
+    return Estimate(value, value - half_width, value + half_width)
 
 
 def ratio(above: Any, below: Any, coverage: float = COVERAGE) -> Estimate:
@@ -48,16 +48,16 @@ def ratio(above: Any, below: Any, coverage: float = COVERAGE) -> Estimate:
     The interval is that of the mean of above - value * below (delta method). Only zero satisfies
     a bound of zero, so 0 / 0 is 0 and any other x / 0 is infinite.
     """
-    top = np.asarray(above, dtype=np.float64)
-    bottom = np.broadcast_to(np.asarray(below, dtype=np.float64), top.shape)
-    scale = float(bottom.mean())
+    num = np.asarray(above, dtype=np.float64)
+    den = np.broadcast_to(np.asarray(below, dtype=np.float64), num.shape)
+    scale = float(den.mean())
     if scale == 0:
-        value = 0.0 if not np.any(top) else float("inf")
+        value = 0.0 if not np.any(num) else float("inf")
         return Estimate(value, value, value)
-    value = float(top.mean()) / scale
+    value = float(num.mean()) / scale
     if not np.isfinite(value):
         return Estimate(value, value, value)
-    residual = mean((top - value * bottom) / scale, coverage)
+    residual = mean((num - value * den) / scale, coverage)
     return Estimate(value, value + residual.low, value + residual.high)
 
 

@@ -40,7 +40,7 @@ TRIALS: tuple[Trial, ...] = tuple(
 """All trials, each followed by its negative controls."""
 
 
-ENTRIES: dict[str, Entry] = {
+STEP_INEQUALITIES: dict[str, Entry] = {
     name: entry for family in _FAMILIES.values() for name, entry in family.STEP_INEQUALITIES.items()
 }
 """The per-step inequalities of each theorem's proof, in measured quantities."""

@@ -113,7 +113,7 @@ class Trial:
         values = oracle.values | {"T": self.T, "H": self.H, "d": oracle.d}
         values |= {"gam": self.gam} if self.step_offset is None else {"a": self.step_offset}
         values |= {"mom": self.mom, "Tp": self.warmup, "tau": self.delay, "clip": self.clip}
-        values |= self._graph()
+        values |= self._graph_constants()
         if self.second_moment is not None:
             values["G2"] = self.second_moment
         if isinstance(oracle, HeterogeneousQuadratic) and self.gossip == "atc":
@@ -122,10 +122,10 @@ class Trial:
         values |= error_constants(self.compressor, self.k, oracle.d)
         if self.reference_step and "delta" in values:
             # All f_i have the same Hessian; G0 bounds the error of the first messages.
-            first = oracle.gradients(np.broadcast_to(oracle.x0, (self.n, oracle.d)))
+            gradients = oracle.gradients(np.broadcast_to(oracle.x0, (self.n, oracle.d)))
             error_ratio = 1 - values["delta"]
-            values |= {"Ltil": oracle.L, "G0": error_ratio * float((first**2).sum() / self.n)}
-        values |= self._delays()
+            values |= {"Ltil": oracle.L, "G0": error_ratio * float((gradients**2).sum() / self.n)}
+        values |= self._delay_bounds()
         values |= {} if self.ssp_staleness is None else {"s": self.ssp_staleness}
         values |= {"gc": self.moving_rate} if self.moving_rate else {}
         if self.sqrt_schedule is not None:  # the distance bound Fd that implies this step size
@@ -138,7 +138,7 @@ class Trial:
         delta = {"delta": empirical_delta(run, self.step_sizes())} if self.empirical_delta else {}
         return self.values() | delta
 
-    def _graph(self) -> dict[str, float]:
+    def _graph_constants(self) -> dict[str, float]:
         """Return the graph constants that the trial's algorithm needs."""
         if self.gossip in COMPRESSED_GOSSIP:
             return graph_constants.compressed_gossip_constants(self.topology, self.n)
@@ -151,7 +151,7 @@ class Trial:
             found |= {"neg": graph_constants.negative_eigenvalue(self.topology, self.n)}
         return found
 
-    def _delays(self) -> dict[str, float]:
+    def _delay_bounds(self) -> dict[str, float]:
         """Return the delay bounds implied by the staleness bound or, without one, by T.
 
         Each other worker has one gradient in flight. Equally fast ASP workers push round-robin.
@@ -161,10 +161,10 @@ class Trial:
         others, s = self.n - 1, self.staleness
         claimed = {"Pw": float(self.n), "tauC": others, "tauavg": others}
         if np.isfinite(s):
-            longest = (2 * s + 1) * others
-            return claimed | {"s": s, "taumax": longest, "tau": longest}
-        longest = others if self.speeds == "even" else self.T - 1
-        return claimed | {"taumax": longest, "tau": longest}
+            max_delay = (2 * s + 1) * others
+            return claimed | {"s": s, "taumax": max_delay, "tau": max_delay}
+        max_delay = others if self.speeds == "even" else self.T - 1
+        return claimed | {"taumax": max_delay, "tau": max_delay}
 
 
 # Options of test problems.

@@ -87,9 +87,9 @@ def fixed_point(problem: HeterogeneousQuadratic, gam: float, H: int, w: Floats) 
     n, d = problem.b.shape
     centres = problem.b - np.linalg.solve(problem.A, problem.s[..., None])[..., 0]
     decay = np.linalg.matrix_power(np.eye(d) - gam * problem.A, H)
-    moved = centres - np.einsum("ijk,ik->ij", decay, centres)
+    offsets = centres - np.einsum("ijk,ik->ij", decay, centres)
     mixed = np.einsum("ij,jkm->ikjm", w, decay).reshape(n * d, n * d)
-    solution: Floats = np.linalg.solve(np.eye(n * d) - mixed, (w @ moved).ravel())
+    solution: Floats = np.linalg.solve(np.eye(n * d) - mixed, (w @ offsets).ravel())
     return solution.reshape(n, d)
 
 

@@ -34,7 +34,7 @@ import numpy as np
 
 from theory import choices
 from theory.dynamics import compressed, delayed
-from theory.dynamics.affine import unrolled
+from theory.dynamics.affine import affine_scan
 from theory.dynamics.graph_constants import COMPRESSED_GOSSIP, CORRECTED_GOSSIP
 from theory.empirical.trial import Trial
 from theory.exact.noise import second_moments
@@ -43,7 +43,7 @@ from theory.statement import Measure
 from theory.testbed import Floats, LeastSquares, Quadratic
 
 
-class Squares(NamedTuple):
+class MomentumMoments(NamedTuple):
     """E x_t^2 by coordinate, and E |x_t - v_t|^2: (T + 1, d) and (T + 1,)."""
 
     model: Floats
@@ -57,7 +57,7 @@ def is_heavy_ball(trial: Trial) -> bool:
     return bool(trial.mom and exact_average and undelayed)
 
 
-def momentum_second_moments(trial: Trial, oracle: Quadratic) -> Squares:
+def momentum_second_moments(trial: Trial, oracle: Quadratic) -> MomentumMoments:
     """Return the moments of momentum SGD. The workers' linear terms cancel in the mean."""
     gam, mom, a = trial.gam, trial.mom, oracle.a
     transition = np.empty((oracle.d, 2, 2))
@@ -71,7 +71,7 @@ def momentum_second_moments(trial: Trial, oracle: Quadratic) -> Squares:
         found[t] = np.diagonal(second, axis1=1, axis2=2)
         second = transition @ second @ transition.transpose(0, 2, 1) + noise
     offset2 = (gam * mom / (1 - mom)) ** 2 * found[:, :, 1].sum(axis=1)
-    return Squares(found[:, :, 0], offset2)
+    return MomentumMoments(found[:, :, 0], offset2)
 
 
 @dataclass(frozen=True)
@@ -107,13 +107,13 @@ def has_exact_moments(trial: Trial) -> bool:
     if trial.start == choices.DISTINCT_STARTS or trial.ssp_staleness is not None:
         return False
     w = cycle(trial.topology, trial.n)[0]
-    plain = trial.topology not in TIME_VARYING and not (trial.warmup or trial.delay)
-    plain = plain and trial.optimizer == "sgd" and (not trial.mom or is_heavy_ball(trial))
-    plain = plain and (trial.compressor == "identity" or _is_plain_randk(trial))
+    linear = trial.topology not in TIME_VARYING and not (trial.warmup or trial.delay)
+    linear = linear and trial.optimizer == "sgd" and (not trial.mom or is_heavy_ball(trial))
+    linear = linear and (trial.compressor == "identity" or _is_plain_randk(trial))
     if isinstance(trial.oracle(), LeastSquares):
         uniform = trial.H == 1 and trial.topology == "complete" and trial.staleness is None
-        return plain and uniform and trial.noise == choices.INDEPENDENT
-    return plain and isinstance(trial.oracle(), Quadratic) and bool(np.all(w == w.T))
+        return linear and uniform and trial.noise == choices.INDEPENDENT
+    return linear and isinstance(trial.oracle(), Quadratic) and bool(np.all(w == w.T))
 
 
 def moments(trial: Trial) -> Moments:
@@ -139,24 +139,24 @@ def moments(trial: Trial) -> Moments:
 def _mixing_moments(trial: Trial, oracle: Quadratic) -> Moments:
     """Moments of local steps with periodic mixing by W."""
     n, a, step_sizes = trial.n, oracle.a[:, None], trial.step_sizes()[:, None, None]
-    factors, basis = _modes(matrix(trial.topology, n))
+    spectrum, basis = _eigenbasis(matrix(trial.topology, n))
     noise = np.full(n, oracle.sigma2 / oracle.d)
     if trial.noise == "shared":
         noise = noise * n * (np.arange(n) == 0)
     start, s = np.outer(oracle.x0, basis.sum(axis=0)), oracle.s.T @ basis
-    mixed = np.where(np.arange(1, trial.T + 1)[:, None, None] % trial.H == 0, factors, 1.0)
+    mixed = np.where(np.arange(1, trial.T + 1)[:, None, None] % trial.H == 0, spectrum, 1.0)
     before, after = (mixed, 1.0) if trial.gossip == "cta" else (1.0, mixed)
-    shrink = after * (before - step_sizes * a)
-    mean = unrolled(start, shrink, -after * step_sizes * s)
-    squares = mean**2 + unrolled(np.zeros_like(start), shrink**2, (after * step_sizes) ** 2 * noise)
+    rho = after * (before - step_sizes * a)
+    mean = affine_scan(start, rho, -after * step_sizes * s)
+    squares = mean**2 + affine_scan(np.zeros_like(start), rho**2, (after * step_sizes) ** 2 * noise)
     average, perturbation = squares[:, :, 0] / n, squares[:, :, 1:].sum(axis=(1, 2)) / n
     return _from_squares(average, perturbation, oracle)
 
 
 def _server_moments(trial: Trial, oracle: Quadratic) -> Moments:
     """Moments of a server's model under the first seed's schedule, with E|x_t - y_t|^2."""
-    plan = delayed.arrival_schedules(replace(trial, seeds=1))[0]
-    squares, delay_error2 = delayed.second_moments(plan.read, trial.step_sizes(), oracle)
+    arrivals = delayed.arrival_schedules(replace(trial, seeds=1))[0]
+    squares, delay_error2 = delayed.second_moments(arrivals.read, trial.step_sizes(), oracle)
     return _from_squares(squares, delay_error2.sum(axis=1), oracle)
 
 
@@ -173,7 +173,7 @@ def _is_plain_randk(trial: Trial) -> bool:
     return stateless and synchronous and trial.noise == choices.INDEPENDENT
 
 
-def _modes(w: Floats) -> tuple[Floats, Floats]:
+def _eigenbasis(w: Floats) -> tuple[Floats, Floats]:
     """Return eigenvalues (n,) and eigenvectors (n, n) of W, (1, .., 1) / sqrt(n) first."""
     values, vectors = np.linalg.eigh(w + 1 / len(w))  # J lifts the constant mode from 1 to 2
     return values[::-1] - (np.arange(len(w)) == 0), vectors[:, ::-1]

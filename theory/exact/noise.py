@@ -44,7 +44,7 @@ def random_mask_distances(
     return distance2
 
 
-class Sampled(NamedTuple):
+class LeastSquaresMoments(NamedTuple):
     """E |grad f(x)|^2, E f(x) - f* and E |x - x*|^2 at t = 0 .. T, (T + 1,) each."""
 
     gradsq: Floats
@@ -52,7 +52,7 @@ class Sampled(NamedTuple):
     dist: Floats
 
 
-def second_moments(oracle: LeastSquares, step_sizes: Floats, workers: int) -> Sampled:
+def second_moments(oracle: LeastSquares, step_sizes: Floats, workers: int) -> LeastSquaresMoments:
     """Return the exact moments for step sizes (T,) with `workers` sampled rows per step."""
     a, r, A = oracle.a, oracle.residuals, oracle.hessian
     m = oracle.x0 - oracle.optimum
@@ -65,4 +65,4 @@ def second_moments(oracle: LeastSquares, step_sizes: Floats, workers: int) -> Sa
         C = (a * weights[:, None]).T @ a / len(a)
         M = M - gam * (AM + AM.T) + gam**2 * (C / workers + (1 - 1 / workers) * (AM @ A))
         m = m - gam * (A @ m)
-    return Sampled(*found)
+    return LeastSquaresMoments(*found)

@@ -33,7 +33,7 @@ from theory.mixing import lam, matrix
 from theory.proof.lyapunov import root_moduli
 from theory.testbed import Floats
 
-TIGHTENED = 0.9  # a bound multiplied by this must be violated
+TIGHTENING_FACTOR = 0.9  # a bound multiplied by this must be violated
 ROUNDING = 1e-9
 
 
@@ -47,8 +47,8 @@ class WorstCase:
 
     @property
     def ok(self) -> bool:
-        """Whether the bound holds and `TIGHTENED` times the bound does not."""
-        return TIGHTENED < self.ratio <= 1 + ROUNDING
+        """Whether the bound holds and `TIGHTENING_FACTOR` times the bound does not."""
+        return TIGHTENING_FACTOR < self.ratio <= 1 + ROUNDING
 
 
 def exact_ratios(trial: Trial) -> Floats:
@@ -111,7 +111,7 @@ def _sign_walk() -> WorstCase:
     return WorstCase("sign-sgd", "linear tails, noise +1 or -1", ratio)
 
 
-def _mask(theorem: str, masks: str) -> WorstCase:
+def _random_k(theorem: str, masks: str) -> WorstCase:
     trial = Trial(theorem, "iso", n=8, T=400, gam=0.5, options={"zeta2": 1.0}, masks=masks)
     trial = replace(trial, compressor="randk", k=5, feedback=0)
     setting = f"iso, n = 8, gam = 0.5, 5 of 10 entries, masks: {masks}"
@@ -141,8 +141,8 @@ WORST_CASES: dict[str, Callable[[], WorstCase]] = {
     "gossip-consensus": _gossip,
     "delay-stability": _delay,
     "d2-stability": _d2,
-    "qsgd-nonconvex": lambda: _mask("qsgd-nonconvex", choices.INDEPENDENT),
-    "qsgd-nonconvex-shared": lambda: _mask("qsgd-nonconvex-shared", "shared"),
+    "qsgd-nonconvex": lambda: _random_k("qsgd-nonconvex", choices.INDEPENDENT),
+    "qsgd-nonconvex-shared": lambda: _random_k("qsgd-nonconvex-shared", "shared"),
 }
 """Worst-case constructions for the tight bounds, by theorem name."""
 

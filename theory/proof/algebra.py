@@ -65,17 +65,17 @@ def _factors(expression: sp.Expr) -> tuple[sp.Rational, tuple[tuple[sp.Expr, int
     """Return the constant and the irreducible factors, each positive at the reference point."""
     constant, factors = sp.Integer(1), []
     for x in sp.Mul.make_args(expression):
-        part, direction = x.args if x.is_Pow and x.exp.is_Integer else (x, 1)
+        part, power = x.args if x.is_Pow and x.exp.is_Integer else (x, 1)
         coefficient, found = _factor_list(part)
-        constant *= coefficient**direction
+        constant *= coefficient**power
         for base, multiplicity in found:
             flip = bool(_numeric(base, None).real < 0)
-            constant *= (-1) ** (direction * multiplicity % 2) if flip else 1
-            factors.append((-base if flip else base, direction * multiplicity))
+            constant *= (-1) ** (power * multiplicity % 2) if flip else 1
+            factors.append((-base if flip else base, power * multiplicity))
     return constant, tuple(factors)
 
 
-def factored(expression: sp.Expr) -> sp.Expr:
+def factor_positive(expression: sp.Expr) -> sp.Expr:
     """Return a product of irreducible factors that are positive in practice, such as 1 - lam."""
     constant, factors = _factors(expression)
     return sp.Mul(constant, *(base**power for base, power in factors))
@@ -116,7 +116,7 @@ def canonical(expression: sp.Expr) -> sp.Expr:
     return expression
 
 
-def reduced(polynomial: sp.Expr) -> sp.Expr:
+def reduce_roots(polynomial: sp.Expr) -> sp.Expr:
     """Expand, and replace the q-th power of a q-th root by its radicand."""
     polynomial = sp.expand(polynomial)
     for g in polynomial.free_symbols & GENERATORS.keys():
@@ -131,7 +131,7 @@ def reduced(polynomial: sp.Expr) -> sp.Expr:
                 c * base ** (m // exponent.q) * g ** (m % exponent.q)
                 for (m,), c in collected.terms()
             )
-            return reduced(sp.Add(*terms))
+            return reduce_roots(sp.Add(*terms))
     return polynomial
 
 
@@ -204,26 +204,26 @@ def _sum_is_zero(expression: sp.Expr) -> bool:
     count = high + 1
     if low != 0 or not count.is_Symbol or term.has(count):
         return False
-    closed = -rest / factors[0]
-    step = closed.subs(count, count + 1) - closed - term.subs(index, count)
-    return is_zero(step) and is_zero(closed.subs(count, 1) - term.subs(index, 0))
+    closed_form = -rest / factors[0]
+    step = closed_form.subs(count, count + 1) - closed_form - term.subs(index, count)
+    return is_zero(step) and is_zero(closed_form.subs(count, 1) - term.subs(index, 0))
 
 
 def evaluate_sums(expression: sp.Expr) -> sp.Expr:
     """Evaluate the sums in `expression` that have numeric limits or a zero summand."""
-    done = {
+    values = {
         total: total.doit()
         for total in expression.atoms(sp.Sum)
         if total.function == 0 or all(bound.is_Integer for bound in total.limits[0][1:])
     }
-    return expression.xreplace(done)
+    return expression.xreplace(values)
 
 
 @cache
 def _random_value(variable: sp.Symbol, seed: int) -> sp.Rational:
-    draw = random.Random(f"{variable} {seed}")
-    small = sp.Rational(draw.randint(5, 30), 97)
-    return sp.Integer(draw.randint(2, 6)) if variable.is_integer else small
+    rng = random.Random(f"{variable} {seed}")
+    fraction = sp.Rational(rng.randint(5, 30), 97)
+    return sp.Integer(rng.randint(2, 6)) if variable.is_integer else fraction
 
 
 @cache

@@ -22,7 +22,7 @@ from theory.samplers import SAMPLERS, sample
 from theory.statement import Status
 from theory.theorem import Theorem
 
-DRAWS = 60  # random instances of each axiom
+INSTANCES_PER_AXIOM = 60
 Items = tuple[tuple[str, str], ...]
 
 # The identities behind axioms. That a square is non-negative needs none.
@@ -63,15 +63,15 @@ def basis(theorem: Theorem, proofs: Sequence[Proof] | None = None) -> Basis:
         identities += ["growth"] * theorem.tuned.value.has(sp.exp)
     identities += [identity for name in axioms for identity in _IDENTITIES_OF_AXIOM.get(name, ())]
 
-    def labelled(status: Status) -> dict[str, str]:
+    def axioms_with(status: Status) -> dict[str, str]:
         return {name: AXIOMS[name].text for name in axioms if AXIOMS[name].status is status}
 
     conditions = sum(len(side_conditions(proof)) for proof in proofs)
-    sampled = labelled(Status.SAMPLED) | {
+    sampled = axioms_with(Status.SAMPLED) | {
         "side conditions": f"{conditions} conditions that tie the proof's vectors and updates to "
         "the algorithm, tested on three runs of its recursion."
     }
-    proved = labelled(Status.PROVED)
+    proved = axioms_with(Status.PROVED)
     for name in identities:
         proved.setdefault(name, (inspect.getdoc(IDENTITIES[name]) or name).partition("\n")[0])
     proved["algebra"] = "Every combination of inequalities, and the sign of every multiplier."
@@ -99,8 +99,8 @@ def axiom_problems(name: str) -> list[str]:
 def _sampling_problems(name: str, *definitions: object) -> tuple[str, ...]:
     """Sample once per process for the same axiom and sampler, the `definitions`."""
     rng = np.random.default_rng(7)
-    drawn = [sample(name, rng) for _ in range(DRAWS)]
-    terms = {label: np.array([one[label] for one in drawn]) for label in drawn[0]}
+    instances = [sample(name, rng) for _ in range(INSTANCES_PER_AXIOM)]
+    terms = {label: np.array([one[label] for one in instances]) for label in instances[0]}
     slack, scale = sum(terms.values()), max(1.0, np.abs([*terms.values()]).max())
 
     def holds(slack: object) -> bool:

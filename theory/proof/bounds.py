@@ -92,7 +92,7 @@ EXCHANGE_RADIUS = H * (RESIDUAL_FACTOR + GOSSIP_FACTOR + 2 * RESIDUAL_FACTOR * G
 ZERO, UNIT = sp.Integer(0), sp.Integer(1)
 
 
-def whole_stack(name: str) -> Vector:
+def stacked_vector(name: str) -> Vector:
     """Return the stack `name` as a single base vector."""
     return Vector.of(Base(name, "whole"))
 
@@ -105,7 +105,7 @@ def norm(vector: Vector) -> Norm:
 
 def gradient_bound(proof: Proof) -> tuple[Vector, Claim]:
     """Return the gradients g and the bound |g| <= sqrt(G2)."""
-    g = whole_stack("g")
+    g = stacked_vector("g")
     return g, proof.root(proof.axiom("second_moment", g))
 
 
@@ -156,7 +156,7 @@ class Mechanisms:
 
 def _momentum_bound(proof: Proof, g: Vector, g_bound: Claim) -> tuple[Vector, Claim]:
     """Return the updated momentum m' and the bound |m'| <= sqrt(G2) / (1 - mom)."""
-    m, after = whole_stack("m"), whole_stack("m'")
+    m, after = stacked_vector("m"), stacked_vector("m'")
     claim = proof.axiom("minkowski", after, mom * m + g)
     claim = proof.substitute(claim, g_bound, norm(g))
     upper = unroll(proof, claim, norm(m), norm(after), ZERO, forever=True)
@@ -171,12 +171,12 @@ def _step_bound(
     (base,) = update.terms
     if base.part == "whole":
         return proof.substitute(claim, per_step, Norm(base))
-    return substitute_projection(proof, claim, Vector.of(base), whole_stack(base.name), per_step)
+    return substitute_projection(proof, claim, Vector.of(base), stacked_vector(base.name), per_step)
 
 
 def round_update(proof: Proof, update: Vector, per_step: Claim) -> tuple[Vector, sp.Expr]:
     """Return the update d_H = s - x_H of one round and a bound on its norm."""
-    d, after, d_H = whole_stack("d"), whole_stack("d'"), whole_stack("d_H")
+    d, after, d_H = stacked_vector("d"), stacked_vector("d'"), stacked_vector("d_H")
     one_step = _step_bound(proof, after, d, update, per_step)
     bound = unroll(proof, one_step, norm(d), norm(after), ZERO, steps=H)
     transfer(proof, norm(after), bound, norm(d_H))
@@ -185,7 +185,7 @@ def round_update(proof: Proof, update: Vector, per_step: Claim) -> tuple[Vector,
 
 def _residual_bound(proof: Proof, update: Vector, per_step: Claim) -> Claim:
     """Bound the residual |e| by phi times the largest update |d| of a round."""
-    p, e, error = (whole_stack(name) for name in ("p", "e", "e'"))
+    p, e, error = (stacked_vector(name) for name in ("p", "e", "e'"))
     d, d_bound = round_update(proof, update, per_step)
     claim = proof.root(proof.axiom("contraction", p, error))
     claim = proof.substitute(claim, proof.axiom("minkowski", p, d + e), norm(p))
@@ -204,8 +204,8 @@ def _consensus_bound(proof: Proof, step: Claim, e_bound: Claim | None) -> sp.Exp
         message, e, error = (Vector.deviation(one) for one in ("sent", "e", "e'"))
         claim = proof.root(proof.axiom("mixing", message, mixed))
         parts = proof.axiom("minkowski", message, last - e + error)
-        parts = substitute_projection(proof, parts, e, whole_stack("e"), e_bound)
-        parts = substitute_projection(proof, parts, error, whole_stack("e'"), e_bound)
+        parts = substitute_projection(proof, parts, e, stacked_vector("e"), e_bound)
+        parts = substitute_projection(proof, parts, error, stacked_vector("e'"), e_bound)
         claim = proof.substitute(claim, parts, norm(message))
     claim = proof.substitute(claim, moved, norm(last))
     return unroll(proof, claim, norm(first), norm(mixed), ZERO, forever=True)
@@ -213,8 +213,8 @@ def _consensus_bound(proof: Proof, step: Claim, e_bound: Claim | None) -> sp.Exp
 
 def delay_drift(proof: Proof, step: sp.Expr, g_bound: Claim) -> Claim:
     """Bound |v_t - v_{t - tau}|, where each step changes v by -step times the mean gradient."""
-    g, delay = whole_stack("g"), Scalar("max tau")
-    each = transfer(proof, norm(g), proof.isolate(g_bound, norm(g)), norm(whole_stack("g_j")))
+    g, delay = stacked_vector("g"), Scalar("max tau")
+    each = transfer(proof, norm(g), proof.isolate(g_bound, norm(g)), norm(stacked_vector("g_j")))
     steps = proof.isolate(proof.axiom("bounded_delay", delay), delay)
     return sum_of_terms(proof, "w", -step * Vector.mean("g_j"), each, steps)
 
@@ -246,20 +246,20 @@ def perturbation_radius(
         start = _consensus_bound(proof, one_step, e_bound)
     deviation = unroll(proof, one_step, norm(z), norm(after), start, steps=k)
 
-    e, m, w, r = Vector.mean("e"), Vector.mean("m"), Vector.mean("w"), whole_stack("r")
+    e, m, w, r = Vector.mean("e"), Vector.mean("m"), Vector.mean("w"), stacked_vector("r")
     parts = z + e if e_bound else z
     parts = parts + step * mom * m if mechanisms.momentum else parts
-    offset = whole_stack("o") if mechanisms.delay else r
+    offset = stacked_vector("o") if mechanisms.delay else r
     claim = proof.axiom("minkowski", offset, parts)
     claim = proof.substitute(claim, proof.bounded(norm(z), deviation, "in a round"), norm(z))
     if e_bound:
-        claim = substitute_projection(proof, claim, e, whole_stack("e"), e_bound)
+        claim = substitute_projection(proof, claim, e, stacked_vector("e"), e_bound)
     if mechanisms.momentum:
-        claim = substitute_projection(proof, claim, m, whole_stack("m"), per_step)
+        claim = substitute_projection(proof, claim, m, stacked_vector("m"), per_step)
     if mechanisms.delay:
-        read = whole_stack("o_read")
-        then = transfer(proof, norm(offset), proof.isolate(claim, norm(offset)), norm(read))
-        claim = proof.substitute(proof.axiom("minkowski", r, read - w), then, norm(read))
+        read = stacked_vector("o_read")
+        read_bound = transfer(proof, norm(offset), proof.isolate(claim, norm(offset)), norm(read))
+        claim = proof.substitute(proof.axiom("minkowski", r, read - w), read_bound, norm(read))
         claim = proof.substitute(claim, delay_drift(proof, step, g_bound), norm(w))
     return r, proof.isolate(claim, norm(r))
 
@@ -272,15 +272,15 @@ def virtual_step(proof: Proof, mechanisms: Mechanisms, step: sp.Expr, gradient: 
     m, x, s, e, error = (Vector.mean(one) for one in ("m", "x", "s", "e", "e'"))
     message = s - x + e - error  # the mean of C(p), p = s - x + e
     defect = (s - message) - error - (x - e)
-    if _simplified(defect).terms:
+    if _simplify(defect).terms:
         proof.refuse(f"communication changes v by {defect}")
     after = mom * m + gradient
     with_momentum: Vector = -(1 - mom) * step * after - step * mom * (after - m)
     plain: Vector = -step * gradient
-    return _simplified(with_momentum) if mechanisms.momentum else plain
+    return _simplify(with_momentum) if mechanisms.momentum else plain
 
 
-def _simplified(vector: Vector) -> Vector:
+def _simplify(vector: Vector) -> Vector:
     return Vector({b: cancel_factors(c) for b, c in vector.terms.items() if cancel_factors(c) != 0})
 
 
@@ -362,10 +362,10 @@ def triangle_inequality(proof: Proof, after: Vector, parts: Vector, *bounds: Cla
     """Apply the triangle inequality to `after` = `parts`, then substitute `bounds`."""
     claim = proof.axiom("minkowski", after, parts)
     for bound in bounds:
-        below = [x for x, c in bound.form.terms.items() if isinstance(x, Norm) and c.is_negative]
-        if len(below) != 1:
+        lhs = [x for x, c in bound.form.terms.items() if isinstance(x, Norm) and c.is_negative]
+        if len(lhs) != 1:
             proof.refuse(f"{bound} does not bound exactly one norm")
-        claim = proof.substitute(claim, bound, below[0])
+        claim = proof.substitute(claim, bound, lhs[0])
     return claim
 
 
@@ -421,9 +421,9 @@ def _bound_window(
     claim = proof.substitute(claim, cauchy_schwarz, sq(gradients))
     claim = proof.substitute(claim, proof.axiom("orthogonal_sum", noise, noise_squares), sq(noise))
     error = Scalar("Var e")
-    each = lemmas.drop_compression_error(proof, proof.define(error, e))
-    each = _bound_noise(proof, each, g, compressed)
-    total = sum_over_delay(proof, each, {error: noise_squares, sq(g): squares_sum, ONE: DELAY})
+    per_step = lemmas.drop_compression_error(proof, proof.define(error, e))
+    per_step = _bound_noise(proof, per_step, g, compressed)
+    total = sum_over_delay(proof, per_step, {error: noise_squares, sq(g): squares_sum, ONE: DELAY})
     return proof.substitute(claim, total, noise_squares)
 
 

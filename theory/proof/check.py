@@ -43,11 +43,11 @@ def run(
         raise Refused(str(error)) from error
 
 
-def _stated(theorem: Theorem, case: Case, expression: sp.Expr) -> sp.Expr:
+def _expand(theorem: Theorem, case: Case, expression: sp.Expr) -> sp.Expr:
     return expression.xreplace(case.where).xreplace(theorem.where)
 
 
-def derived(
+def derives_bound(
     theorem: Theorem,
     case: Case,
     mutation: Mutation | None = None,
@@ -69,7 +69,7 @@ def matches_statement(theorem: Theorem, case: Case, proof: Proof, bound: sp.Expr
     if (proof.perturbation is None) != (theorem.perturbation is None):
         return False
     pairs = (bound, theorem.bound), (proof.perturbation, theorem.perturbation)
-    return all(same(x, _stated(theorem, case, stated)) for x, stated in pairs if x is not None)
+    return all(same(x, _expand(theorem, case, stated)) for x, stated in pairs if x is not None)
 
 
 def all_mutants(theorem: Theorem) -> Iterator[Mutant]:
@@ -81,10 +81,10 @@ def all_mutants(theorem: Theorem) -> Iterator[Mutant]:
         for site, kinds in proof.sites.items():
             for kind in kinds:
                 mutation = Mutation(site, kind)
-                detected = not derived(theorem, case, mutation, domain)
+                detected = not derives_bound(theorem, case, mutation, domain)
                 yield Mutant(f"{prefix}{mutation}", detected)
         for text, bound in statement_mutants(theorem.bound):
-            detected = not same(computed, _stated(theorem, case, bound))
+            detected = not same(computed, _expand(theorem, case, bound))
             yield Mutant(f"{prefix}bound: {text}", detected)
     yield from _relaxed_conditions(theorem)
 
@@ -101,7 +101,7 @@ def _relaxed_conditions(theorem: Theorem) -> Iterator[Mutant]:
         )
         others = [c for c in theorem.conditions if c != condition]
         detected = any(
-            not derived(theorem, case, domain=Domain((*others, relaxed, *case.conditions)))
+            not derives_bound(theorem, case, domain=Domain((*others, relaxed, *case.conditions)))
             for case in theorem.cases
         )
         yield Mutant(f"condition: {relaxed}", detected)
@@ -123,8 +123,8 @@ def _summand_mutants(expression: sp.Expr) -> Iterator[tuple[str, sp.Expr]]:
         if isinstance(expression, sp.Add):
             for kind, factor in Mutation.FACTORS.items():
                 yield f"{part} {kind}", rebuild(*rest[:i], factor * part, *rest[i + 1 :])
-        for text, inside in _summand_mutants(part):
-            yield text, rebuild(*rest[:i], inside, *rest[i + 1 :])
+        for text, mutated in _summand_mutants(part):
+            yield text, rebuild(*rest[:i], mutated, *rest[i + 1 :])
 
 
 @dataclass(frozen=True)
@@ -159,9 +159,9 @@ def check(theorem: Theorem, *, mutants: bool = True) -> SymbolicReport:
     """Verify `theorem` symbolically; with ``mutants=False`` skip mutation testing."""
     problems: list[str] = []
     proofs, equal = _derive(theorem, problems)
-    problems += _uncovered(theorem)
-    limits = tuple((limit, _limit(theorem, limit, problems)) for limit in theorem.limits)
-    tuned, rate = _tuned(theorem, problems)
+    problems += _case_problems(theorem)
+    limits = tuple((limit, _check_limit(theorem, limit, problems)) for limit in theorem.limits)
+    tuned, rate = _check_tuning(theorem, problems)
     tried = list(all_mutants(theorem)) if mutants and equal else []
     excluded = dict(theorem.equivalent_mutants)
     survivors = [x.name for x in tried if not x.detected]
@@ -213,14 +213,14 @@ def _derive(theorem: Theorem, problems: list[str]) -> tuple[list[Proof], bool]:
     return proofs, equal and sound
 
 
-def _limit(theorem: Theorem, limit: Limit, problems: list[str]) -> bool:
+def _check_limit(theorem: Theorem, limit: Limit, problems: list[str]) -> bool:
     why = limit_problem(theorem, limit)
     if why:
         problems.append(f"limit {limit.to}: {why}")
     return not why
 
 
-def _uncovered(theorem: Theorem) -> list[str]:
+def _case_problems(theorem: Theorem) -> list[str]:
     """Report gaps between the cases and symbols that a case resolves incorrectly."""
     problems = []
     if sp.Or(*(sp.And(*case.conditions) for case in theorem.cases)) != sp.true:
@@ -233,7 +233,7 @@ def _uncovered(theorem: Theorem) -> list[str]:
     return problems
 
 
-def _tuned(theorem: Theorem, problems: list[str]) -> tuple[bool | None, bool | None]:
+def _check_tuning(theorem: Theorem, problems: list[str]) -> tuple[bool | None, bool | None]:
     """Compute the tuned step, its value and the exponents; compare with the stated ones."""
     tuned = theorem.tuned
     if tuned is None:
@@ -243,17 +243,17 @@ def _tuned(theorem: Theorem, problems: list[str]) -> tuple[bool | None, bool | N
     except Refused as refusal:
         problems.append(f"tuning refused: {refusal}")
         return False, False
-    good = same(value, tuned.value) and _same_step(step, tuned.step)
-    if not good:
+    verified = same(value, tuned.value) and _same_step(step, tuned.step)
+    if not verified:
         problems.append(f"tuned: computed {value} at gam = {step}")
     elif why := counterexample(theorem, tuned):
         problems.append(f"tuned: {why}")
-        good = False
+        verified = False
     found = rates(tuned)
     rate = found == (tuned.rate_T, tuned.rate_n)
     if not rate:
         problems.append(f"rates: computed {found}")
-    return good, rate
+    return verified, rate
 
 
 def _same_step(computed: sp.Expr, stated: sp.Expr) -> bool:

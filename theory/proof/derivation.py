@@ -97,12 +97,12 @@ class Proof:
     @property
     def steps(self) -> list[Step]:
         """The steps so far."""
-        return [_step(line) for line in self._facts.lines]
+        return [_as_step(line) for line in self._facts.lines]
 
     @property
     def gaps(self) -> list[Step]:
         """The steps that were used without being derived."""
-        return [_step(line) for line in self._facts.gaps]
+        return [_as_step(line) for line in self._facts.gaps]
 
     def refuse(self, why: str) -> NoReturn:
         """Raise `Refused`."""
@@ -164,8 +164,8 @@ class Proof:
         if name not in AXIOMS:
             self.refuse(f"there is no axiom {name!r}")
         axiom, facts = AXIOMS[name], self._facts
-        self._real(*arguments)
-        if name == "young" and not self._positive(sp.sympify(arguments[-1])):
+        self._require_real(*arguments)
+        if name == "young" and not self._is_positive(sp.sympify(arguments[-1])):
             self.refuse(f"Young's inequality needs s > 0, which is not proved for {arguments[-1]}")
         terms = _instance(axiom, arguments, self.domain)
         # Doubling c q >= 0 gives an equivalent claim, as does doubling or negating c q = 0.
@@ -184,14 +184,14 @@ class Proof:
                 facts.require(name, *arguments)
         return claim
 
-    def _positive(self, value: sp.Expr) -> bool:
+    def _is_positive(self, value: sp.Expr) -> bool:
         """Return whether `value` > 0, except on the domain's boundary, where limits are taken."""
         return not is_zero(value) and (
             self.domain.nonnegative(value)
             or all(map(self.domain.nonnegative, value.as_numer_denom()))
         )
 
-    def _real(self, *arguments: object) -> None:
+    def _require_real(self, *arguments: object) -> None:
         """Refuse coefficients that may be complex, since their squares may be negative."""
         for argument in arguments:
             for c in argument.terms.values() if isinstance(argument, Vector) else (argument,):
@@ -245,7 +245,7 @@ class Proof:
     def abbreviate_bound(self, name: sp.Symbol, atom: Atom, bound: sp.Expr, unit: sp.Expr) -> Claim:
         """Return the derived ``atom <= bound``, with `bound` written as `name` times `unit`."""
         line = self._facts.bounding(atom, bound)
-        if not (atom.nonnegative and self._positive(unit)):
+        if not (atom.nonnegative and self._is_positive(unit)):
             self.refuse(f"{bound} / {unit} may be negative")
         self._abbreviate(name, cancel_factors(bound / unit))
         self._facts.remember(atom, name * unit, line)
@@ -263,7 +263,7 @@ class Proof:
         factor = _multiplier(claim.form[atom], by.form[atom])
         if not by.equality and not self.domain.nonnegative(factor):
             self.refuse(f"{atom} cannot be replaced: the multiplier {factor} may be negative")
-        result = Claim(_eliminated(claim.form, by.form, atom), claim.equality and by.equality)
+        result = Claim(_eliminate(claim.form, by.form, atom), claim.equality and by.equality)
         return self._facts.infer(result, label, f"eliminate {atom} from {{}}", claim, by)
 
     def absorb(
@@ -308,7 +308,7 @@ class Proof:
 
     def define(self, scalar: Scalar, *vectors: Vector) -> Claim:
         """Define `scalar` as the sum of the squared norms of `vectors`."""
-        self._real(*vectors)
+        self._require_real(*vectors)
         value = _total(*(inner(u, u) for u in vectors))
         claim = Claim(_total(value, Form.of(scalar, -1)), equality=True)
         squares = " + ".join(f"|{u}|^2" for u in vectors)
@@ -318,7 +318,7 @@ class Proof:
 
     def identify(self, name: Vector, value: Vector) -> Claim:
         """Define the base vector `name` as `value`, and return ``|value|^2 = |name|^2``."""
-        self._real(value)
+        self._require_real(value)
         (base,) = name.terms
         claim = Claim(_total(inner(value, value), Form.of(Inner(base, base), -1)), equality=True)
         self._facts.add(claim, f"definition of {base}", f"expand {base} = {value}")
@@ -363,7 +363,7 @@ class Proof:
         return self._facts.bound(atom, bound, f"solve for {atom}", "solve {}", [line], line.scope)
 
 
-def _step(line: Line) -> Step:
+def _as_step(line: Line) -> Step:
     reason = line.reason.replace("{}", " and ".join(f"({number})" for number in line.uses))
     return Step(str(line.claim), line.label, line.status, reason, line.scope.value)
 
@@ -400,6 +400,6 @@ def _multiplier(coefficient: sp.Expr, other: sp.Expr) -> sp.Expr:
 
 
 @cache
-def _eliminated(form: Form, by: Form, atom: Atom) -> Form:
+def _eliminate(form: Form, by: Form, atom: Atom) -> Form:
     multiple: Form = _multiplier(form[atom], by[atom]) * by.without(atom)
     return form.without(atom) + multiple

@@ -162,7 +162,7 @@ class Facts:
             or self._claims.get((-1 * claim.form, True))
             or self.gap(claim)
         )
-        return _within(found, scopes)
+        return _require_scope(found, scopes)
 
     def bound(
         self,
@@ -196,7 +196,7 @@ class Facts:
 
     def bounding(self, atom: Atom, bound: sp.Expr, *scopes: Scope) -> Line:
         """Return the line that gives ``atom <= bound``, in one of `scopes` if any are given."""
-        return _within(self.find(atom, bound) or self.line(at_most(atom, bound)), scopes)
+        return _require_scope(self.find(atom, bound) or self.line(at_most(atom, bound)), scopes)
 
     def require(self, name: str, *arguments: object) -> None:
         """Attach a side condition to the latest line."""
@@ -208,7 +208,7 @@ class Facts:
         self.require("definition", name, value)
 
 
-def _within(line: Line, scopes: tuple[Scope, ...]) -> Line:
+def _require_scope(line: Line, scopes: tuple[Scope, ...]) -> Line:
     if scopes and line.scope not in scopes:
         raise Refused(f"step {line.number} holds {line.scope.value}, not {scopes[0].value}")
     return line

@@ -21,7 +21,7 @@ from typing import Generic, NamedTuple, TypeVar
 import sympy as sp
 from sympy.printing.str import StrPrinter
 
-from theory.proof.algebra import at_reference, factored
+from theory.proof.algebra import at_reference, factor_positive
 from theory.proof.fractions import Fractions, variables
 
 _STACK_MARK = ContextVar("stack mark", default="")
@@ -221,11 +221,11 @@ def cancel_factors(coefficient: sp.Expr) -> sp.Expr:
         return coefficient
     # Write every half-integer power of a base with one variable, its square root.
     halves = [x for x in variables(coefficient) if x.is_Pow and (2 * x.exp).is_Integer]
-    marked = coefficient.xreplace({x: _root(x.base) ** (2 * x.exp) for x in halves})
+    in_roots = coefficient.xreplace({x: _root(x.base) ** (2 * x.exp) for x in halves})
     bases = {_root(x.base): x.base for x in halves}
-    fractions = Fractions(marked, {g: (x, 2) for g, x in bases.items() if marked.has(g)})
-    top, bottom = map(fractions.as_expr, fractions.cancelled())
-    return (top / bottom).xreplace({g: sp.sqrt(base) for g, base in bases.items()})
+    fractions = Fractions(in_roots, {g: (x, 2) for g, x in bases.items() if in_roots.has(g)})
+    num, den = map(fractions.as_expr, fractions.cancelled())
+    return (num / den).xreplace({g: sp.sqrt(base) for g, base in bases.items()})
 
 
 @cache
@@ -245,7 +245,7 @@ def shortest_form(coefficient: sp.Expr) -> sp.Expr:
     """Factor a coefficient if that gives fewer minus signs or, on a tie, no more characters."""
     if len(variables(coefficient)) > 7:  # slow, and a long bound reads better as derived
         return coefficient
-    forms = (factored(coefficient), coefficient)
+    forms = (factor_positive(coefficient), coefficient)
     return min(forms, key=lambda form: (_text(form).count("-"), len(_text(form))))
 
 

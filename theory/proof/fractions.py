@@ -42,7 +42,7 @@ def _irreducible(
     return int(constant), factors
 
 
-def _factored(p: PolyElement) -> tuple[int, Counter[PolyElement]]:
+def _factorize(p: PolyElement) -> tuple[int, Counter[PolyElement]]:
     """Return the sign and the irreducible factors, factoring in only the variables that occur."""
     if not p:
         raise ZeroDivisionError("a denominator is identically zero")
@@ -79,27 +79,27 @@ class Fractions:
 
     def numerator(self) -> PolyElement:
         """Return a polynomial that is zero exactly if the expression is."""
-        return self._reduced(self._quotient(self._expression)[0])
+        return self._reduce_roots(self._quotient(self._expression)[0])
 
     def cancelled(self) -> tuple[PolyElement, PolyElement]:
         """Return the numerator and the denominator, without their common factors."""
-        top, factors = self.numerator(), self._quotient(self._expression)[1].copy()
+        num, factors = self.numerator(), self._quotient(self._expression)[1].copy()
         for factor in factors:
             while factors[factor] and not factor.is_ground:
-                quotient = _divided(top, factor)
+                quotient = _exact_quotient(num, factor)
                 if quotient is None:
                     break
-                top = quotient
+                num = quotient
                 factors[factor] -= 1
-        bottom = self._reduced(self._product(factors))
-        common = sp.ZZ.gcd(top.content(), bottom.content())
-        return top.quo_ground(common), bottom.quo_ground(common)
+        den = self._reduce_roots(self._product(factors))
+        common = sp.ZZ.gcd(num.content(), den.content())
+        return num.quo_ground(common), den.quo_ground(common)
 
     def factor_list(self) -> tuple[sp.Rational, list[tuple[sp.Expr, int]]]:
         """Return the constant and the irreducible factors, with positive and negative powers."""
-        top, bottom = self._quotient(self._expression)
-        sign, factors = _factored(top) if top else (0, Counter())
-        factors.subtract(bottom)
+        num, den = self._quotient(self._expression)
+        sign, factors = _factorize(num) if num else (0, Counter())
+        factors.subtract(den)
         found = [(self.as_expr(p), power) for p, power in factors.items() if power]
         constant = sp.Mul(sign, *(p**power for p, power in found if p.is_Rational))
         return constant, [(p, power) for p, power in found if not p.is_Rational]
@@ -118,51 +118,51 @@ class Fractions:
 
     def _quotient(self, e: sp.Expr) -> _Quotient:
         if e not in self._known:
-            self._known[e] = self._computed(e)
+            self._known[e] = self._compute_quotient(e)
         return self._known[e]
 
-    def _computed(self, e: sp.Expr) -> _Quotient:
+    def _compute_quotient(self, e: sp.Expr) -> _Quotient:
         if e.is_Rational:
             return self._ring(e.p), Counter({self._ring(e.q): 1} if e.q > 1 else {})
         if e.is_Pow:
-            (top, bottom), power = self._quotient(e.base), abs(int(e.exp))
+            (num, den), power = self._quotient(e.base), abs(int(e.exp))
             if e.exp < 0:
-                sign, factors = _factored(self._reduced(top))
-                top, bottom = sign * self._product(bottom), factors
-            return top**power, Counter({p: power * count for p, count in bottom.items()})
-        parts, bottom = [self._quotient(x) for x in e.args], Counter()
+                sign, factors = _factorize(self._reduce_roots(num))
+                num, den = sign * self._product(den), factors
+            return num**power, Counter({p: power * count for p, count in den.items()})
+        parts, den = [self._quotient(x) for x in e.args], Counter()
         for _, factors in parts:
             if factors:
-                bottom = bottom + factors if e.is_Mul else bottom | factors
+                den = den + factors if e.is_Mul else den | factors
         if e.is_Mul:
-            return prod(top for top, _ in parts), bottom
-        tops = (top * self._product(bottom - factors) if bottom else top for top, factors in parts)
-        return sum(tops), bottom
+            return prod(num for num, _ in parts), den
+        nums = (num * self._product(den - factors) if den else num for num, factors in parts)
+        return sum(nums), den
 
-    def _reduced(self, p: PolyElement) -> PolyElement:
+    def _reduce_roots(self, p: PolyElement) -> PolyElement:
         for root, (base, q) in self._roots.items():
             i = self.variables.index(root)
             if p.degree(i) >= q and not self._quotient(base)[1]:
                 high = {(*m[:i], m[i] - q, *m[i + 1 :]): c for m, c in p.items() if m[i] >= q}
                 low = {m: c for m, c in p.items() if m[i] < q}
-                return self._reduced(p.new(low) + p.new(high) * self._quotient(base)[0])
+                return self._reduce_roots(p.new(low) + p.new(high) * self._quotient(base)[0])
         return p
 
 
-def _divided(p: PolyElement, factor: PolyElement) -> PolyElement | None:
+def _exact_quotient(p: PolyElement, factor: PolyElement) -> PolyElement | None:
     """Return p / factor if that is a polynomial. Integer values rule out most factors quickly."""
     if len(factor) == 1:
         i = factor.LM.index(1)
         return p.quo_term(factor.LT) if all(m[i] for m in p) else None
-    top, bottom = (sum(c * _value(m) for m, c in x.items()) for x in (p, factor))
-    if bottom and top % bottom:
+    num, den = (sum(c * _at_test_point(m) for m, c in x.items()) for x in (p, factor))
+    if den and num % den:
         return None
     quotient, remainder = p.div(factor)
     return None if remainder else quotient
 
 
 @cache
-def _value(monomial: tuple[int, ...]) -> int:
+def _at_test_point(monomial: tuple[int, ...]) -> int:
     return int(prod((101 + 38 * i * i) ** power for i, power in enumerate(monomial)))
 
 

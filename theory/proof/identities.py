@@ -22,8 +22,7 @@ from theory.proof.rules import geometric
 from theory.symbols import H, L, gam, k, lam, tau
 
 a, b, d, h, p, q, r, s = sp.symbols("a b d h p q r s", positive=True)
-# Proves signs for all values of the symbols, with no further condition.
-EVERYWHERE = Domain()
+UNCONSTRAINED = Domain()
 
 IDENTITIES: dict[str, Callable[[], bool]] = {}
 
@@ -54,7 +53,7 @@ def pq_lemma() -> bool:
     p_next, q_next = r * p + a, sp.sqrt(r**2 * q**2 + b**2)
     margin = (p_next + q_next) ** 2 - (r * (p + q) + a) ** 2 - b**2
     gain = is_zero(margin - 2 * p_next * (q_next - r * q))
-    return gain and EVERYWHERE.nonnegative(q_next**2 - (r * q) ** 2)
+    return gain and UNCONSTRAINED.nonnegative(q_next**2 - (r * q) ** 2)
 
 
 @_identity
@@ -103,7 +102,7 @@ def growth() -> bool:
     factor = 1 + gam * L
     claim = k * (factor - 1) * factor ** (k - 1) - factor**k + 1
     step = claim.subs(k, k + 1) - factor * claim
-    return is_zero(claim.subs(k, 1)) and EVERYWHERE.nonnegative(step)
+    return is_zero(claim.subs(k, 1)) and UNCONSTRAINED.nonnegative(step)
 
 
 @_identity
@@ -205,7 +204,7 @@ def wrong_sign() -> bool:
     parabola = (d - x) ** 2 / (4 * d)
     mean = sp.expand(parabola).subs(x**2, d**2).subs(x, 0)
     above = sp.expand(parabola.subs(x, -h - p) - h - (d - h) ** 2 / (4 * d))
-    return is_zero(mean - d / 2) and EVERYWHERE.nonnegative(above)
+    return is_zero(mean - d / 2) and UNCONSTRAINED.nonnegative(above)
 
 
 @_identity
@@ -223,4 +222,4 @@ def vote() -> bool:
     near = cost.subs(e, sp.sqrt(h2 / 12))
     far = cost.subs(e, sp.Rational(1, 2) - 2 / (9 * h2)).subs(h2, sp.Rational(4, 3) + p)
     exact = is_zero(1 / (2 * z) - 1 / (1 + z**2) - margin) and is_zero(3 - h2 - near)
-    return exact and EVERYWHERE.nonnegative(3 - far)
+    return exact and UNCONSTRAINED.nonnegative(3 - far)

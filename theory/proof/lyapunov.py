@@ -98,14 +98,14 @@ class CoupledNorms(NamedTuple):
             claim = proof.one_step(f"{label} {after}", claim)
             if set(claim.form.terms) - {*self.before} != {after} or claim.form[after] != -1:
                 proof.refuse(f"{claim} does not bound {after} by {self.before}")
-            rows.append([proof.domain.resolve(claim.form[length]) for length in self.before])
+            rows.append([proof.domain.resolve(claim.form[norm]) for norm in self.before])
         m = sp.Matrix(rows)
         if not all(proof.domain.nonnegative(entry) for entry in m):
             proof.refuse(f"an entry of {m} may be negative")
         margin = (1 - m[0, 0]) * (1 - m[1, 1]) - m[0, 1] * m[1, 0]
-        needed = [c.gts - c.lts for c in proof.domain.conditions if isinstance(c, (sp.Lt, sp.Gt))]
-        enough = any(cancel_factors(margin / slack).is_positive for slack in needed)
-        if not enough or not proof.domain.nonnegative(1 - m[0, 0], strict=True):
+        slacks = [c.gts - c.lts for c in proof.domain.conditions if isinstance(c, (sp.Lt, sp.Gt))]
+        contracts = any(cancel_factors(margin / slack).is_positive for slack in slacks)
+        if not contracts or not proof.domain.nonnegative(1 - m[0, 0], strict=True):
             proof.refuse(f"the recursion with matrix {m} may grow")
         return m
 
@@ -124,9 +124,9 @@ def coupled_contraction(
     Also derive ``a' <= V'``.
     """
     m = pair.matrix(proof, proof.visit("coupled contraction"))
-    half, half_gap = (m[0, 0] + m[1, 1]) / 2, (m[0, 0] - m[1, 1]) / 2
+    half_trace, half_gap = (m[0, 0] + m[1, 1]) / 2, (m[0, 0] - m[1, 1]) / 2
     facts, weight = proof._facts, cancel_factors(m[0, 1] / m[1, 0])
-    proof._abbreviate(r, half + sp.sqrt(half_gap**2 + m[0, 1] * m[1, 0]), r < 1)
+    proof._abbreviate(r, half_trace + sp.sqrt(half_gap**2 + m[0, 1] * m[1, 0]), r < 1)
     claim, label = Claim(Form.of(total, r) - Form.of(after)), "the symmetrized matrix has norm r"
     facts.add(claim, label, f"by {{}}: {label}", _lines(proof, *pair.claims))
     facts.identities.append("coupled_lengths")
@@ -254,8 +254,8 @@ def roots_move_outwards() -> bool:
     conjugate of z the real part of (z - 1)((tau + 1)/z - tau) is (2 tau + 1)(1 - (z + 1/z)/2).
     """
     z, c = sp.symbols("z c", positive=True)
-    mode = z ** (tau + 1) - z**tau + c
-    slope = -sp.diff(mode, c) / sp.diff(mode, z) / z - (z - 1) / (c * ((tau + 1) * z - tau))
+    poly = z ** (tau + 1) - z**tau + c
+    slope = -sp.diff(poly, c) / sp.diff(poly, z) / z - (z - 1) / (c * ((tau + 1) * z - tau))
     follows = is_zero(slope.subs(c, z**tau - z ** (tau + 1)))
     product = (z - 1) * ((tau + 1) / z - tau)
     real = (product + product.subs(z, 1 / z)) / 2

@@ -30,19 +30,19 @@ def _names(item: object) -> Iterator[Base | Scalar | sp.Symbol]:
         yield from _names(part)
 
 
-def _occurring(proof: Proof) -> Iterator[Base | Scalar | sp.Symbol]:
+def _names_in_proof(proof: Proof) -> Iterator[Base | Scalar | sp.Symbol]:
     return _names((*proof._facts.lines, *proof._facts.obligations))
 
 
 def constants(proof: Proof) -> set[str]:
     """Return the symbols in the coefficients of a derivation."""
-    return {x.name for x in _occurring(proof) if isinstance(x, sp.Symbol)}
+    return {x.name for x in _names_in_proof(proof) if isinstance(x, sp.Symbol)}
 
 
 def definitions(proof: Proof, setting: Setting) -> dict[str, str]:
     """Return the meaning of each vector, scalar and abbreviation, in the order of first use."""
     facts, found = proof._facts, {}
-    for x in _occurring(proof):
+    for x in _names_in_proof(proof):
         if isinstance(x, sp.Symbol) or x == ONE:
             continue
         if x.name in setting.names:

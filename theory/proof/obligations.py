@@ -111,7 +111,7 @@ def _round_ends(w: Witness, before: Atom, after: Atom, first: Atom, last: Atom) 
     return w.equal(first, w.run.start(w(before))) and w.equal(last, w.run.end(w(after)))
 
 
-def _among(values: Array, known: Array) -> bool:
+def _all_among(values: Array, known: Array) -> bool:
     """Return whether each of `values` is 0 or one of `known`."""
     distances = np.abs(values.reshape(-1, 1) - np.append(known, 0))
     return bool((distances <= TOLERANCE).any(axis=1).all())
@@ -120,12 +120,12 @@ def _among(values: Array, known: Array) -> bool:
 @_condition("earlier_value", "{0} is 0 or an earlier value of {1}")
 def _earlier_value(w: Witness, before: Atom, after: Atom) -> bool:
     u, v = w(before), w(after)
-    return all(_among(u[..., t, :, :], v[..., :t, :, :]) for t in range(w.steps))
+    return all(_all_among(u[..., t, :, :], v[..., :t, :, :]) for t in range(w.steps))
 
 
 @_condition("other_step", "{1} is 0 or a value of {0}")
 def _other_step(w: Witness, atom: Atom, to: Atom) -> bool:
-    return _among(w(to)[..., : w.steps, :, :], w(atom))
+    return _all_among(w(to)[..., : w.steps, :, :], w(atom))
 
 
 @_condition("read_step", "{1} is {0} a constant number of steps earlier, and 0 at first")
@@ -150,8 +150,8 @@ def _whole_rounds(w: Witness, atom: Atom) -> bool:
 
 
 @_condition("warm_up", "{0} is 0 in the {1} synchronous steps")
-def _warm_up(w: Witness, atom: Atom, begin: sp.Expr) -> bool:
-    return w.equal(begin, w.run.trial.warmup) and _whole_rounds(w, atom)
+def _warm_up(w: Witness, atom: Atom, warmup: sp.Expr) -> bool:
+    return w.equal(warmup, w.run.trial.warmup) and _whole_rounds(w, atom)
 
 
 @_condition("communication", "{1} - {0} is {3} - {2} at the last step of a round, and else 0")
@@ -207,11 +207,11 @@ def _gap(w: Witness, gap: Scalar, gradient: Vector, offset: Vector) -> bool:
     return w.equal(gradient, w.run.gradient(w.point(gap))) and _offset(w, gap, offset)
 
 
-def _common(w: Witness, point: Array) -> bool:
+def _is_shared(w: Witness, point: Array) -> bool:
     return w.equal(point, mean(point))
 
 
-def _differences(
+def _is_change(
     w: Witness,
     gradients: Vector,
     points: Vector,
@@ -221,7 +221,7 @@ def _differences(
     change, distance = w(gradients), w(points)
     return any(
         w.equal(distance, x - y) and w.equal(change, gradient(x) - gradient(y))
-        for x, y in permutations([x for x in w.points if not common or _common(w, x)], 2)
+        for x, y in permutations([x for x in w.points if not common or _is_shared(w, x)], 2)
         for gradient in of
     )
 
@@ -232,7 +232,7 @@ _CHANGE = "{0} is the change of the gradient between two points that are {1} apa
 @_condition("strongly_cocoercive", _CHANGE)
 def _change(w: Witness, gradients: Vector, points: Vector) -> bool:
     r = w.run  # the assumptions cover the f_i only where workers hold different models
-    return _differences(w, gradients, points, r.gradient, *[r.gradients] * (not _common(w, r.y)))
+    return _is_change(w, gradients, points, r.gradient, *[r.gradients] * (not _is_shared(w, r.y)))
 
 
 @_condition("smooth expansive_gradient", _CHANGE)
@@ -242,9 +242,7 @@ def _unsigned_change(w: Witness, gradients: Vector, points: Vector) -> bool:
 
 @_condition("smooth_on_average", _CHANGE)
 def _local_change(w: Witness, gradients: Vector, points: Vector) -> bool:
-    return any(
-        _differences(w, gradients, x, w.run.gradients, common=True) for x in (points, -points)
-    )
+    return any(_is_change(w, gradients, x, w.run.gradients, common=True) for x in (points, -points))
 
 
 @_condition("cocoercive_pairs", "{0} and {1} are the deviations of the gradients and the models")
@@ -256,7 +254,7 @@ def _pairs(w: Witness, gradients: Vector, points: Vector) -> bool:
 @_condition("smooth_gap_on_average", "{1} is the change of grad f_i from x* to the point of {0}")
 def _from_minimum(w: Witness, gap: Scalar, change: Vector) -> bool:
     r, x = w.run, w.point(gap)
-    return _common(w, x) and w.equal(change, r.gradients(x) - r.gradients(r.star))
+    return _is_shared(w, x) and w.equal(change, r.gradients(x) - r.gradients(r.star))
 
 
 @_condition("expected_smoothness", "{1} is the change of grad f_j from x* to the point of {0}")
@@ -298,7 +296,7 @@ def _variances(w: Witness, squares: Scalar, count: Scalar) -> bool:
 @_condition("heterogeneity", "{0} is grad f_i - grad f at one point")
 def _heterogeneity(w: Witness, difference: Vector) -> bool:
     return any(
-        _common(w, x) and w.equal(difference, deviation(w.run.gradients(x))) for x in w.points
+        _is_shared(w, x) and w.equal(difference, deviation(w.run.gradients(x))) for x in w.points
     )
 
 
@@ -367,11 +365,11 @@ def _wrong_sign_cost(gradient: Array, votes: Array) -> Array:
 
 
 @_condition("sign_decomposition", "{0} is the 1-norm of {1}, and {3} its part where {2} is wrong")
-def _split(w: Witness, length: Scalar, gradient: Vector, signs: Vector, wrong: Scalar) -> bool:
+def _split(w: Witness, l1_norm: Scalar, gradient: Vector, signs: Vector, wrong: Scalar) -> bool:
     h, s = w(gradient), w(signs)
     return (
         w.equal(np.abs(s), 1)
-        and w.equal(length, dot(h, np.sign(h)))
+        and w.equal(l1_norm, dot(h, np.sign(h)))
         and w.equal(wrong, _wrong_sign_cost(h, s))
     )
 
@@ -414,7 +412,7 @@ def _gossip_update(w: Witness, before: Vector, update: Vector) -> bool:
     return _mixed(w, before, before + update)
 
 
-def _by_one_of(w: Witness, matrices: list[Array], before: Vector, after: Vector) -> bool:
+def _maps_by_any(w: Witness, matrices: list[Array], before: Vector, after: Vector) -> bool:
     """Return whether, at each step, one of `matrices` maps `before` to `after`."""
     u, v = w(before) + np.zeros(w.run.y.shape), w(after)
     return w.equal(np.sqrt(np.min([square(matrix @ u - v) for matrix in matrices], axis=0)), 0)
@@ -422,7 +420,7 @@ def _by_one_of(w: Witness, matrices: list[Array], before: Vector, after: Vector)
 
 @_condition("nonexpansive_deviation", "{1} is one of the matrices W_t applied to {0}")
 def _mixed_by_any(w: Witness, before: Vector, after: Vector) -> bool:
-    return _by_one_of(w, list(w.run.matrices), before, after)
+    return _maps_by_any(w, list(w.run.matrices), before, after)
 
 
 @_condition("root_upper_bound", "{1} is S applied to {0}")
@@ -452,7 +450,7 @@ def _weighted(w: Witness, scaled: Vector, deviations: Vector) -> bool:
     return any(w.equal(scaled, x * w(deviations)) for x in (now, later(now), w.run.initial(now)))
 
 
-def _active(w: Witness, part: Callable[[Array], Array], update: Vector) -> bool:
+def _is_active_update(w: Witness, part: Callable[[Array], Array], update: Vector) -> bool:
     return w.run.trial.gossip == choices.PAIRWISE and w.equal(update, part(w.run.applied))
 
 
@@ -461,29 +459,29 @@ def _active(w: Witness, part: Callable[[Array], Array], update: Vector) -> bool:
 )
 def _estimate(w: Witness, known: Vector, update: Vector, gradients: Vector) -> bool:
     return w.predictable(known, "worker") and any(
-        _active(w, part, update) and w.equal(gradients, part(w.run.sampled))
+        _is_active_update(w, part, update) and w.equal(gradients, part(w.run.sampled))
         for part in (mean, deviation)
     )
 
 
 @_condition("active_mean", "{0} is the active worker's gradient among {1}")
 def _active_mean(w: Witness, update: Vector, gradients: Vector) -> bool:
-    return _active(w, mean, update) and w.equal(gradients, w.run.sampled)
+    return _is_active_update(w, mean, update) and w.equal(gradients, w.run.sampled)
 
 
 @_condition("active_deviation", "{0} is the deviation of the active worker's estimate of {1}")
 def _active_deviation(w: Witness, update: Vector, gradients: Vector) -> bool:
-    return _active(w, deviation, update) and w.equal(gradients, w.run.sampled)
+    return _is_active_update(w, deviation, update) and w.equal(gradients, w.run.sampled)
 
 
 @_condition("random_mixing", "{0} is the deviation before a random pair averages, and {1} after")
 def _pair_averages(w: Witness, before: Vector, after: Vector) -> bool:
-    r, unit = w.run, np.eye(w.run.trial.n)
+    r, eye = w.run, np.eye(w.run.trial.n)
     if r.trial.gossip != choices.PAIRWISE or not w.equal(after, deviation(later(r.x))):
         return False
-    pairs = (unit[i] - unit[j] for i, j in edges(r.trial.topology, r.trial.n))
+    pairs = (eye[i] - eye[j] for i, j in edges(r.trial.topology, r.trial.n))
     stepped = w.equal(before, deviation(r.x - r.gam / r.trial.n * r.applied))
-    return stepped and _by_one_of(w, [unit - np.outer(d, d) / 2 for d in pairs], before, after)
+    return stepped and _maps_by_any(w, [eye - np.outer(d, d) / 2 for d in pairs], before, after)
 
 
 # --- Delays ---
@@ -525,9 +523,9 @@ def _noise_sum(w: Witness, total: Vector, squares: Scalar) -> bool:
 @_condition(
     "exchange_window_sums", "{0} sums |{1}|^2 since the read, and the concurrency is at most {2}"
 )
-def _window_squares(w: Witness, squares: Scalar, each: Vector, times: sp.Expr) -> bool:
+def _window_squares(w: Witness, squares: Scalar, each: Vector, concurrency: sp.Expr) -> bool:
     is_sum = w.equal(squares, w.run.window_sum(square(w(each))))
-    return is_sum and _at_most(w, w.run.scalar(w.run.concurrency), times)
+    return is_sum and _at_most(w, w.run.scalar(w.run.concurrency), concurrency)
 
 
 def _misplaced(w: Witness) -> Array:
@@ -557,9 +555,9 @@ def _view_error(w: Witness, gradient: Vector, misplaced: Vector, steps: Scalar) 
 
 
 @_condition("exchange_view_sums", "{0} sums {1} over misplaced updates, each in at most {2} views")
-def _misplaced_steps(w: Witness, steps: Scalar, step: Scalar, times: sp.Expr) -> bool:
+def _misplaced_steps(w: Witness, steps: Scalar, step: Scalar, max_views: sp.Expr) -> bool:
     is_sum = w.equal(steps, np.tensordot(_misplaced(w), w(step), 1))
-    return is_sum and _at_most(w, _most_misplaced(w), times)
+    return is_sum and _at_most(w, _most_misplaced(w), max_views)
 
 
 @_condition("mean_sqrt_schedule", "{0} is {1} / sqrt(t + 1)")
@@ -592,7 +590,7 @@ def _masked_mean(w: Witness, stack: Vector, masked: Vector) -> bool:
 # --- Linear stability ---
 
 
-def _stable(w: Witness, recursion: str) -> bool:
+def _is_stable(w: Witness, recursion: str) -> bool:
     needed = w.facts.stable_if.get(recursion, (sp.false,))
     return all(map(w.facts.domain.implies, needed))
 
@@ -600,7 +598,7 @@ def _stable(w: Witness, recursion: str) -> bool:
 def _delayed_descent(w: Witness) -> bool:
     r = w.run
     follows = w.equal(later(r.v), r.v - r.gam * r.gradient(r.read(r.v)))
-    return follows and "tau" in w.setting.parameters and _stable(w, "delay")
+    return follows and "tau" in w.setting.parameters and _is_stable(w, "delay")
 
 
 @_condition("constant_root_count", "gam is below the first step size with a root on the circle")
@@ -620,4 +618,4 @@ def _stable_d2(w: Witness, growth: Scalar) -> bool:
     r = w.run
     unmixed = 2 * later(r.x) - r.x - r.gam * (later(r.exact) - r.exact)
     follows = w.equal(later(r.x, 2), r.mix(unmixed))
-    return follows and _stable(w, "d2") and w.equal(growth, r.values["growth"])
+    return follows and _is_stable(w, "d2") and w.equal(growth, r.values["growth"])

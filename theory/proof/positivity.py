@@ -57,13 +57,13 @@ class Domain:
         # Whether a symbol can be isolated depends on the order: try until all are solved.
         orders = [[*usable, *ranges], [*ranges, *reversed(usable)], [*ranges, *usable]]
         for order in orders:
-            self._begin()
-            self._use(order)
+            self._reset()
+            self._add_conditions(order)
             if not self._facts:
                 break
         self._ranged = set().union(*(c.free_symbols for c in order))
 
-    def _begin(self) -> None:
+    def _reset(self) -> None:
         self._map: dict[sp.Symbol, sp.Expr] = {}  # eliminated symbols, in the free variables
         self._weak: set[sp.Symbol] = {LOCALS[x] for x in _MAY_VANISH}  # variables that may be 0
         self._fresh: list[sp.Symbol] = []  # the slack variables
@@ -79,35 +79,35 @@ class Domain:
             self._parts[conditions] = Domain((*self.conditions, *conditions))
         return self._parts[conditions]
 
-    def _use(self, conditions: Sequence[sp.Rel]) -> None:
+    def _add_conditions(self, conditions: Sequence[sp.Rel]) -> None:
         for condition in conditions:
             slack = condition.gts - condition.lts
             strict = isinstance(condition, (sp.Lt, sp.Gt))
-            if not self._known(slack, strict) and not self._solve(slack, strict):
+            if not self._provable(slack, strict) and not self._solve(slack, strict):
                 self._facts.append((slack, strict))
 
     def _solve(self, slack: sp.Expr, strict: bool) -> bool:
         """Eliminate one symbol so that `slack` >= 0 holds by construction."""
-        fractions = Fractions(self._substituted(slack))
+        fractions = Fractions(self._substitute(slack))
         if not all(map(_nonnegative, fractions.variables)):
             return False
-        top, bottom = fractions.cancelled()
-        if len({c > 0 for c in bottom.values()}) > 1:
+        num, den = fractions.cancelled()
+        if len({c > 0 for c in den.values()}) > 1:
             return False
-        top = top if bottom.LC > 0 else -top
+        num = num if den.LC > 0 else -num
         s = sp.Dummy("s", positive=True)
         for x in (*(LOCALS[name] for name in _SOLVE_FOR), *self._fresh):
             if x in self._map or [y for y in fractions.variables if y.has(x)] != [x]:
                 continue
             i = fractions.variables.index(x)
-            if top.degree(i) != 1:
+            if num.degree(i) != 1:
                 continue
             # top = (p1 x + p0) - (m1 x + m0), with positive coefficients
             p1, p0, m1, m0 = (
                 fractions.as_expr(
-                    top.new({m: c for m, c in part.coeff_wrt(i, power).items() if c > 0})
+                    num.new({m: c for m, c in part.coeff_wrt(i, power).items() if c > 0})
                 )
-                for part in (top, -top)
+                for part in (num, -num)
                 for power in (1, 0)
             )
             if p1 == 0 and m0 == 0 and strict >= (x in self._weak):  # m1 x <= p0
@@ -123,64 +123,64 @@ class Domain:
             return True
         return False
 
-    def _substituted(self, expression: sp.Expr) -> sp.Expr:
+    def _substitute(self, expression: sp.Expr) -> sp.Expr:
         """Rewrite `expression` in the free variables; powers and roots become bounded variables."""
-        expression = self._reduced(canonical(expression))
+        expression = self._reduce_roots(canonical(expression))
         for g in sorted(expression.free_symbols & GENERATORS.keys(), key=str):
             if g in self._map or g in self._weak:
                 continue
             base, exponent = GENERATORS[g]
             self._weak.add(g)
             s = sp.Dummy("s", positive=True)
-            if self._known(1 - base, False) and self._known(base, False):
+            if self._provable(1 - base, False) and self._provable(base, False):
                 self._map[g] = 1 / (1 + s)
-                if not self._known(base, True):
+                if not self._provable(base, True):
                     self._closed.add(s)
-            elif not exponent.is_Rational and self._known(base - 1, False):
+            elif not exponent.is_Rational and self._provable(base - 1, False):
                 self._map[g] = 1 + s
             self._weak.add(s)
-        return self._reduced(expression.xreplace(self._map))
+        return self._reduce_roots(expression.xreplace(self._map))
 
     @staticmethod
-    def _reduced(expression: sp.Expr) -> sp.Expr:
+    def _reduce_roots(expression: sp.Expr) -> sp.Expr:
         """Apply g^6 = x to roots g, since substitution may have introduced both g and x."""
         roots = (g for g in expression.free_symbols & GENERATORS.keys())
         if not any(GENERATORS[g][1].is_Rational for g in roots):
             return expression
         fractions = over_generators(expression)
-        top, bottom = map(fractions.as_expr, fractions.cancelled())
-        return top / bottom
+        num, den = map(fractions.as_expr, fractions.cancelled())
+        return num / den
 
-    def _orthant(self, expression: sp.Expr) -> int:
+    def _sign(self, expression: sp.Expr) -> int:
         """Return 1 if `expression` is provably > 0, 0 if provably >= 0, and -1 otherwise."""
         fractions = Fractions(expression)
         try:
-            top, bottom = fractions.cancelled()
+            num, den = fractions.cancelled()
         except ZeroDivisionError:
             return -1
-        if not top:
+        if not num:
             return 0
-        if len({c > 0 for c in (*top.values(), *bottom.values())}) > 1:
+        if len({c > 0 for c in (*num.values(), *den.values())}) > 1:
             return -1
-        weak = []
+        may_vanish = []
         for i, x in enumerate(fractions.variables):
-            if (top.degree(i) or bottom.degree(i)) and not _nonnegative(x):
+            if (num.degree(i) or den.degree(i)) and not _nonnegative(x):
                 return -1
             if x.free_symbols & self._weak or not x.is_positive:
-                weak.append(i)
-        return int(any(not any(monomial[i] for i in weak) for monomial in top))
+                may_vanish.append(i)
+        return int(any(not any(monomial[i] for i in may_vanish) for monomial in num))
 
-    def _known(self, expression: sp.Expr, strict: bool) -> bool:
-        free = self._substituted(expression)
+    def _provable(self, expression: sp.Expr, strict: bool) -> bool:
+        free = self._substitute(expression)
         for g in free.free_symbols & GENERATORS.keys():  # the base may be negative
-            if not self._known(GENERATORS[g][0], False):
+            if not self._provable(GENERATORS[g][0], False):
                 return False
         if strict and free.free_symbols & self._closed:
             return False
-        if self._orthant(free) >= int(strict):
+        if self._sign(free) >= int(strict):
             return True
         for fact, fact_strict in self._facts:
-            if fact_strict >= strict and self._orthant(free / self._substituted(fact)) >= strict:
+            if fact_strict >= strict and self._sign(free / self._substitute(fact)) >= strict:
                 return True
         return False
 
@@ -190,8 +190,8 @@ class Domain:
         if key not in self._signs:
             new = _ranges(key[0].free_symbols - self._ranged)
             self._ranged |= key[0].free_symbols
-            self._use(new)
-            self._signs[key] = self._known(key[0], strict)
+            self._add_conditions(new)
+            self._signs[key] = self._provable(key[0], strict)
         return self._signs[key]
 
     def real(self, expression: sp.Expr) -> bool:

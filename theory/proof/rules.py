@@ -28,7 +28,7 @@ def geometric(r: sp.Expr, steps: sp.Expr) -> sp.Expr:
     return steps if r == 1 else (1 - r**steps) / (1 - r)
 
 
-def _recursion(
+def _parse_recursion(
     proof: Proof, label: str, claim: Claim, before: Atom, after: Atom
 ) -> tuple[sp.Expr, sp.Expr]:
     """Return r and c from a claim of the form ``after <= r before + c``."""
@@ -44,7 +44,7 @@ def _premise(proof: Proof, claim: Claim, *scopes: Scope) -> Line:
     return proof._facts.line(claim, Scope.ALWAYS, *scopes)
 
 
-def _start(proof: Proof, label: str, start: sp.Expr) -> sp.Expr:
+def _register_start(proof: Proof, label: str, start: sp.Expr) -> sp.Expr:
     """Register the value at t = 0 as a mutation site, unless it is zero."""
     if start == 0:
         return start
@@ -61,7 +61,7 @@ def telescope(proof: Proof, claim: Claim, before: Atom, after: Atom, start: sp.E
     label = proof.visit("telescope")
     line = _premise(proof, claim, Scope.AVERAGE, Scope.ROUND_AVERAGE)
     claim = proof.one_step(label, claim)
-    first = _start(proof, label, start)
+    first = _register_start(proof, label, start)
     if claim.form[after] != -1 or not after.nonnegative:
         proof.refuse(f"not of the form {after} <= {before} + ...: {claim}")
     rest = claim.form.without(after) - Form.of(before)
@@ -90,8 +90,8 @@ def unroll(
     rounds, and k, H - 1 or H within a round. Any other value is the length of a window.
     """
     label, line = proof.visit("unroll"), _premise(proof, claim)
-    r, c = _recursion(proof, label, claim, before, after)
-    first = _start(proof, label, start)
+    r, c = _parse_recursion(proof, label, claim, before, after)
+    first = _register_start(proof, label, start)
     if not proof.domain.nonnegative(r):
         proof.refuse(f"the factor {r} may be negative")
     proof.require_nonnegative(c)
@@ -103,10 +103,10 @@ def unroll(
         proof.refuse(f"the factor {r} is not proved to be below 1")
     proof._facts.identities.append("geometric_sum")
     count = None if forever and start == 0 else steps
-    return _unrolled(proof, label, line, (before, after), start, bound, count)
+    return _conclude(proof, label, line, (before, after), start, bound, count)
 
 
-def _unrolled(
+def _conclude(
     proof: Proof,
     label: str,
     line: Line,
@@ -154,21 +154,21 @@ def unroll_weighted(
     `weight` is an expression in t; the sum of weight_{t+1} c_t is checked by induction on T.
     """
     label, line = proof.visit("unroll"), proof._facts.line(claim, Scope.ALWAYS)
-    r, c = _recursion(proof, label, claim, before, after)
-    first = _start(proof, label, start)
-    following = weight.subs(t, t + 1)
-    if not proof.domain.nonnegative(weight) or not is_zero(following * r - weight):
+    r, c = _parse_recursion(proof, label, claim, before, after)
+    first = _register_start(proof, label, start)
+    next_weight = weight.subs(t, t + 1)
+    if not proof.domain.nonnegative(weight) or not is_zero(next_weight * r - weight):
         proof.refuse(f"{weight} does not telescope the factor {r}")
-    if not proof.domain.nonnegative(following, strict=True) or sp.Tuple(r, c, weight).has(k, T):
+    if not proof.domain.nonnegative(next_weight, strict=True) or sp.Tuple(r, c, weight).has(k, T):
         proof.refuse(f"the weight {weight} may vanish, or the recursion depends on k or T")
-    term = cancel_factors(following * c)
+    term = cancel_factors(next_weight * c)
     total = sp.summation(term, (t, 0, T - 1))
-    grows = is_zero(total.subs(T, T + 1) - total - term.subs(t, T))
-    if not grows or not is_zero(total.subs(T, 0)):
+    step_holds = is_zero(total.subs(T, T + 1) - total - term.subs(t, T))
+    if not step_holds or not is_zero(total.subs(T, 0)):
         proof.refuse(f"no closed form for the sum of {term}")
     bound = (weight.subs(t, 0) * first + total) / weight.subs(t, T)
     proof._facts.identities.append("weighted_unroll")
-    return _unrolled(proof, label, line, (before, after), start, bound, T)
+    return _conclude(proof, label, line, (before, after), start, bound, T)
 
 
 class ConsensusBound(NamedTuple):
@@ -210,20 +210,20 @@ def unroll_drift_and_noise(
     if not isinstance(norm_y, Norm):
         proof.refuse(f"not of the form |y| <= r |z| + a: {roots}")
     square_y = Inner(norm_y.base, norm_y.base)
-    c2, b2 = _recursion(proof, f"{label} squares", squares, square_y, after)
+    c2, b2 = _parse_recursion(proof, f"{label} squares", squares, square_y, after)
     c = sp.sqrt(c2)
     q, a = c * roots.form[norm_z], c * roots.form[ONE]
     proof.require_nonnegative(c2, q, a, b2)
     if forever:
         if not any(proof.domain.nonnegative(1 - x, strict=True) for x in (q, q**2)):  # q >= 0
             proof.refuse(f"the factor {q} is not proved to be below 1")
-        growth = ConsensusBound(a / (1 - q), sp.sqrt(b2 / (1 - q**2)))
+        bound = ConsensusBound(a / (1 - q), sp.sqrt(b2 / (1 - q**2)))
     else:
-        growth = ConsensusBound(a * geometric(q, steps), sp.sqrt(b2 * geometric(q**2, steps)))
+        bound = ConsensusBound(a * geometric(q, steps), sp.sqrt(b2 * geometric(q**2, steps)))
     proof._facts.identities += ["pq_lemma", "pq_closed_form", *["pq_limit"] * forever]
     count = None if forever else steps
-    _unrolled(proof, label, lines[0], (before, after), sp.S.Zero, growth.squared, count, lines[1])
-    return growth
+    _conclude(proof, label, lines[0], (before, after), sp.S.Zero, bound.squared, count, lines[1])
+    return bound
 
 
 def round_average(
@@ -240,18 +240,18 @@ def round_average(
         if bound.has(H) or not is_zero(step) or not is_zero(sp.together(total).subs(H, 0)):
             proof.refuse(f"{closed} is not the average of {bound}")
         mean = closed
-    return _averaged(proof, atom, bound, mean)
+    return _add_average(proof, atom, bound, mean)
 
 
-def _in_round(proof: Proof, atom: Atom, bound: sp.Expr) -> Line:
+def _bound_in_round(proof: Proof, atom: Atom, bound: sp.Expr) -> Line:
     """Return the line that bounds `atom` by an expression in which only k varies."""
     if bound.has(t) or proof._facts.expand_bounds(bound) != bound:
         proof.refuse(f"{bound} may vary other than through k")
     return proof._facts.bounding(atom, bound, Scope.ROUND, Scope.READ, Scope.ALWAYS)
 
 
-def _averaged(proof: Proof, atom: Atom, bound: sp.Expr, mean: sp.Expr) -> tuple[Claim, sp.Expr]:
-    label, line = "average over a round", _in_round(proof, atom, bound)
+def _add_average(proof: Proof, atom: Atom, bound: sp.Expr, mean: sp.Expr) -> tuple[Claim, sp.Expr]:
+    label, line = "average over a round", _bound_in_round(proof, atom, bound)
     proof._facts.bound(atom, mean, label, "average {} over k < H", [line], Scope.ROUND_AVERAGE)
     proof._facts.require("whole_rounds", atom)
     return proof.bounded(atom, mean, label), mean
@@ -281,8 +281,8 @@ def abel_sum(
     weight, (name, gam_t) = claim.form[before], step
     if not is_zero(claim.form[after] + weight):
         proof.refuse(f"not of the form w ({before} - {after}) + ...: {claim}")
-    grows = (weight**2).subs(t, t + 1) - weight**2
-    if not (proof.domain.nonnegative(weight) and proof.domain.nonnegative(grows)):
+    increase = (weight**2).subs(t, t + 1) - weight**2
+    if not (proof.domain.nonnegative(weight) and proof.domain.nonnegative(increase)):
         proof.refuse(f"the weight {weight} may decrease")
     rest = claim.form.without(before, after, ONE)
     rest += Form.of(name, sp.cancel(claim.form[ONE] / gam_t))
@@ -311,7 +311,7 @@ def add_over_round(
     if not is_zero(claim.form[before] - 1) or not proof.domain.nonnegative(claim.form[ONE]):
         proof.refuse(f"not of the form {after} <= {before} + c, c >= 0: {claim}")
     form = Form.of(first or before) + Form.of(ONE, H * claim.form[ONE]) - Form.of(last)
-    return _whole_round(proof, label, line, form, before, after, first or before, last)
+    return _add_round(proof, label, line, form, before, after, first or before, last)
 
 
 def contract_over_round(
@@ -319,14 +319,14 @@ def contract_over_round(
 ) -> Claim:
     """Return ``last <= r^H first``, the result of H steps of ``after <= r before``."""
     label, line = proof.visit("contract"), _premise(proof, claim)
-    r, c = _recursion(proof, label, claim, before, after)
+    r, c = _parse_recursion(proof, label, claim, before, after)
     if c != 0 or not proof.domain.nonnegative(r):
         proof.refuse(f"not of the form {after} <= r {before}, r >= 0: {claim}")
     form = Form.of(first, r**H) - Form.of(last)
-    return _whole_round(proof, label, line, form, before, after, first, last)
+    return _add_round(proof, label, line, form, before, after, first, last)
 
 
-def _whole_round(proof: Proof, label: str, line: Line, form: Form, *atoms: Atom) -> Claim:
+def _add_round(proof: Proof, label: str, line: Line, form: Form, *atoms: Atom) -> Claim:
     proof._facts.add(Claim(form), label, "apply {} to the H steps of a round", [line])
     proof._facts.require("next_local_step", *atoms[:2])
     proof._facts.require("round_ends", *atoms)
@@ -380,7 +380,7 @@ def round_average_linear(
     _require_linear_in_k(proof, bound, start, slope)
     mean = start + slope * (H - 1) / 2
     proof._facts.identities.append("sums_in_a_round")
-    return _averaged(proof, atom, bound, mean)
+    return _add_average(proof, atom, bound, mean)
 
 
 def round_average_square(
@@ -390,7 +390,7 @@ def round_average_square(
     _require_linear_in_k(proof, bound, start, slope)
     mean = start**2 + start * slope * (H - 1) + slope**2 * (H - 1) * (2 * H - 1) / 6
     proof._facts.identities.append("sums_in_a_round")
-    return _averaged(proof, atom, bound**2, mean)
+    return _add_average(proof, atom, bound**2, mean)
 
 
 def average_after_warmup(
@@ -416,7 +416,7 @@ def round_maximum(
     """Return the maximum over k < H of `bound`, which is proved to be start + k slope."""
     _require_linear_in_k(proof, bound, start, slope)
     proof.require_nonnegative(slope)
-    line, maximum = _in_round(proof, atom, bound), start + (H - 1) * slope
+    line, maximum = _bound_in_round(proof, atom, bound), start + (H - 1) * slope
     return proof._facts.bound(atom, maximum, "largest", "k < H in {}", [line], Scope.ALWAYS)
 
 

@@ -255,8 +255,8 @@ class Run:
     @cached_property
     def delays(self) -> Array:
         """The delay of each step's gradient, (steps,)."""
-        longest = self.trial.ssp_staleness or self.trial.delay
-        return self._recorded("delays", np.minimum(self.t, longest))
+        max_delay = self.trial.ssp_staleness or self.trial.delay
+        return self._recorded("delays", np.minimum(self.t, max_delay))
 
     @cached_property
     def concurrency(self) -> int:
@@ -269,8 +269,8 @@ class Run:
 
     def window(self, u: Array, length: int) -> Array:
         """Return the values since the read, with leading zeros up to `length` terms."""
-        inside = self.scalar(self.delays)
-        return np.stack([np.where(j <= inside, earlier(u, j), 0) for j in range(length, 0, -1)])
+        delays = self.scalar(self.delays)
+        return np.stack([np.where(j <= delays, earlier(u, j), 0) for j in range(length, 0, -1)])
 
     def window_sum(self, u: Array) -> Array:
         """Return the sum of the values since the read."""

@@ -23,7 +23,7 @@ from theory.statement import Assumption
 Value = Callable[[Run], Array]
 
 
-class Meaning(NamedTuple):
+class Binding(NamedTuple):
     """A name in words and on a run. For an optimality gap, `point` is where f is evaluated."""
 
     text: str
@@ -31,9 +31,9 @@ class Meaning(NamedTuple):
     point: Value | None = None
 
 
-def gap_at(text: str, point: Value) -> Meaning:
+def gap_at(text: str, point: Value) -> Binding:
     """Return the meaning f(point) - f*."""
-    return Meaning(text, lambda r: r.gap(point(r)), point)
+    return Binding(text, lambda r: r.gap(point(r)), point)
 
 
 @dataclass(frozen=True, eq=False)
@@ -46,7 +46,7 @@ class Setting:
     points at which the proof takes gradients.
     """
 
-    names: Mapping[str, Meaning]
+    names: Mapping[str, Binding]
     fields: Mapping[str, Any] = field(default_factory=dict)
     parameters: tuple[str, ...] = ()
     points: tuple[Value, ...] = ()
@@ -67,18 +67,18 @@ class Setting:
         return {Assumption.IDENTICAL_OBJECTIVES} if one_objective else set()
 
     def extended(
-        self, *parameters: str, names: Mapping[str, Meaning] | None = None, **fields: Any
+        self, *parameters: str, names: Mapping[str, Binding] | None = None, **fields: Any
     ) -> Setting:
         """Return this setting with more parameters, and more or other names and fields."""
         names, fields = {**self.names, **(names or {})}, {**self.fields, **fields}
         return Setting(names, fields, (*self.parameters, *parameters), self.points)
 
 
-def partial_sums(name: str, text: str, terms: Value) -> dict[str, Meaning]:
+def partial_sums(name: str, text: str, terms: Value) -> dict[str, Binding]:
     """Return the meanings of a sum over j and of its partial sums."""
     return {
-        name: Meaning(text, lambda r: terms(r).sum(axis=0)),
-        f"{name}_j": Meaning(
+        name: Binding(text, lambda r: terms(r).sum(axis=0)),
+        f"{name}_j": Binding(
             f"the sum of the first j terms of {name}", lambda r: terms(r).cumsum(axis=0) - terms(r)
         ),
     }
@@ -91,51 +91,51 @@ NAMES = {
         "the gap at y = v - (1/L) mean g", lambda r: r.v - mean(r.exact) / r.values["L"]
     ),
     "mean_i f(x_i) - f*": gap_at("the mean gap of the workers' models", lambda r: r.y),
-    "z": Meaning("x_i - x*", lambda r: r.x - r.star),
-    "z0": Meaning("x_0 - x*", lambda r: r.initial(r.v) - r.star),
-    "zv": Meaning("v - x*", lambda r: r.v - r.star),
-    "x": Meaning("the models x_i", lambda r: r.x),
-    "x'": Meaning("the models after the step", lambda r: later(r.x)),
-    "r": Meaning("y_i - v", lambda r: r.y - r.v),
-    "g": Meaning("grad f_i(y_i), the exact gradients", lambda r: r.exact),
-    "g*": Meaning("grad f_i(x*)", lambda r: r.gradients(r.star)),
-    "h": Meaning("grad f(v)", lambda r: r.gradient(r.v)),
-    "u": Meaning("grad f_i(y_i) - grad f_i(v)", lambda r: r.exact - r.gradients(r.v)),
-    "w": Meaning("grad f_i(v) - grad f(v)", lambda r: deviation(r.gradients(r.v))),
-    "xi": Meaning("the gradient noise: stochastic minus exact gradient", lambda r: r.noise),
-    "noise": Meaning("(1/n) sum_i E|xi_i|^2", lambda r: square(r.noise)),
-    "q": Meaning("the compression errors", lambda r: r.errors),
-    "Var q": Meaning("(1/n) sum_i E|q_i|^2", lambda r: square(r.errors)),
-    "e": Meaning("the residuals before communication", lambda r: r.e),
-    "e'": Meaning("the residuals after communication", lambda r: r.end(later(r.e))),
-    "s": Meaning("the models at the start of the round", lambda r: r.start(r.x)),
-    "s'": Meaning("the models at the start of the next round", lambda r: r.end(later(r.x))),
-    "x_H": Meaning("the models after H steps, before communication", lambda r: r.end(r.local)),
-    "W x": Meaning("the models after plain gossip", lambda r: r.mix(r.x)),
-    "W z": Meaning("z after plain gossip", lambda r: r.mix(r.x - r.star)),
-    "growth": Meaning(
+    "z": Binding("x_i - x*", lambda r: r.x - r.star),
+    "z0": Binding("x_0 - x*", lambda r: r.initial(r.v) - r.star),
+    "zv": Binding("v - x*", lambda r: r.v - r.star),
+    "x": Binding("the models x_i", lambda r: r.x),
+    "x'": Binding("the models after the step", lambda r: later(r.x)),
+    "r": Binding("y_i - v", lambda r: r.y - r.v),
+    "g": Binding("grad f_i(y_i), the exact gradients", lambda r: r.exact),
+    "g*": Binding("grad f_i(x*)", lambda r: r.gradients(r.star)),
+    "h": Binding("grad f(v)", lambda r: r.gradient(r.v)),
+    "u": Binding("grad f_i(y_i) - grad f_i(v)", lambda r: r.exact - r.gradients(r.v)),
+    "w": Binding("grad f_i(v) - grad f(v)", lambda r: deviation(r.gradients(r.v))),
+    "xi": Binding("the gradient noise: stochastic minus exact gradient", lambda r: r.noise),
+    "noise": Binding("(1/n) sum_i E|xi_i|^2", lambda r: square(r.noise)),
+    "q": Binding("the compression errors", lambda r: r.errors),
+    "Var q": Binding("(1/n) sum_i E|q_i|^2", lambda r: square(r.errors)),
+    "e": Binding("the residuals before communication", lambda r: r.e),
+    "e'": Binding("the residuals after communication", lambda r: r.end(later(r.e))),
+    "s": Binding("the models at the start of the round", lambda r: r.start(r.x)),
+    "s'": Binding("the models at the start of the next round", lambda r: r.end(later(r.x))),
+    "x_H": Binding("the models after H steps, before communication", lambda r: r.end(r.local)),
+    "W x": Binding("the models after plain gossip", lambda r: r.mix(r.x)),
+    "W z": Binding("z after plain gossip", lambda r: r.mix(r.x - r.star)),
+    "growth": Binding(
         "the asymptotic growth factor per step", lambda r: r.scalar(r.values["growth"])
     ),
 }
 NAMES_AT_X = {
-    "h": Meaning("grad f(x)", lambda r: r.gradient(r.x)),
-    "w": Meaning("grad f_i(x) - grad f(x)", lambda r: deviation(r.gradients(r.x))),
+    "h": Binding("grad f(x)", lambda r: r.gradient(r.x)),
+    "w": Binding("grad f_i(x) - grad f(x)", lambda r: deviation(r.gradients(r.x))),
 }
-STOCHASTIC_NAMES = {"g": Meaning("the stochastic gradients at y_i", lambda r: r.sampled)}
+STOCHASTIC_NAMES = {"g": Binding("the stochastic gradients at y_i", lambda r: r.sampled)}
 LOCAL_UPDATE_NAMES = STOCHASTIC_NAMES | {
-    "m": Meaning("the momentum buffers", lambda r: r.momentum(r.sampled)),
-    "d": Meaning("the local update since the start of the round", lambda r: r.start(r.x) - r.x),
-    "d_H": Meaning("the local update of the whole round", lambda r: r.start(r.x) - r.end(r.local)),
+    "m": Binding("the momentum buffers", lambda r: r.momentum(r.sampled)),
+    "d": Binding("the local update since the start of the round", lambda r: r.start(r.x) - r.x),
+    "d_H": Binding("the local update of the whole round", lambda r: r.start(r.x) - r.end(r.local)),
     "F+": gap_at("f(v) - f* after the step, before any communication", lambda r: mean(r.local)),
     "F_H": gap_at("f(v) - f* before the round's communication", lambda r: r.end(mean(r.local))),
     "F''": gap_at("f(v) - f* after the round's communication", lambda r: r.end(later(r.v))),
-    "h_H": Meaning(
+    "h_H": Binding(
         "grad f(v) before the round's communication", lambda r: r.gradient(r.end(mean(r.local)))
     ),
 }
 DELAY_NAMES = {
-    "tau_t": Meaning("the delay of this step's gradient", lambda r: r.scalar(r.delays)),
-    "max tau": Meaning("the largest delay", lambda r: r.scalar(r.delays.max())),
+    "tau_t": Binding("the delay of this step's gradient", lambda r: r.scalar(r.delays)),
+    "max tau": Binding("the largest delay", lambda r: r.scalar(r.delays.max())),
 }
 DELAY_DRIFT_NAMES = {
     **DELAY_NAMES,
@@ -145,11 +145,11 @@ DELAY_DRIFT_NAMES = {
         "the change of v since the read",
         lambda r: r.window(later(r.v) - r.v, int(r.values["tau"])),
     ),
-    "g_j": Meaning(
+    "g_j": Binding(
         "the stochastic gradients of step j since the read",
         lambda r: r.window(r.sampled, int(r.values["tau"])),
     ),
-    "o_read": Meaning("x_i - v at the time of the read", lambda r: r.read(r.x - r.v)),
+    "o_read": Binding("x_i - v at the time of the read", lambda r: r.read(r.x - r.v)),
 }
 
 TOP_K: dict[str, Any] = {"compressor": "topk", "k": 2}

@@ -49,13 +49,13 @@ _MEASURES: dict[Measure, tuple[tuple[Scope, ...], Callable[[Run], Array]]] = {
 
 def setting_of(theorem: Theorem) -> Setting | None:
     """Return the theorem's setting, or that of a theorem with the same statement."""
-    alike = (
+    matching = (
         known
         for key in ("name", "derive", "statement")
         for known in catalogue.THEOREMS.values()
         if getattr(known, key) == getattr(theorem, key) and known.statement == theorem.statement
     )
-    return theorem.setting or next((known.setting for known in alike), None)
+    return theorem.setting or next((known.setting for known in matching), None)
 
 
 def _text(obligation: Obligation) -> str:
@@ -84,11 +84,11 @@ def soundness_problems(theorem: Theorem, proof: Proof, bound: sp.Expr) -> list[s
         found.append("the bound or a condition depends on the step index t or k")
     identical = Assumption.IDENTICAL_OBJECTIVES in theorem.assumes
     for run in runs(setting, identical, fingerprint(proof._facts)):
-        found += _on_run(theorem, proof, bound, Witness(setting, proof._facts, run))
+        found += _problems_on_run(theorem, proof, bound, Witness(setting, proof._facts, run))
     return list(dict.fromkeys(found))
 
 
-def _on_run(theorem: Theorem, proof: Proof, bound: sp.Expr, w: Witness) -> Iterator[str]:
+def _problems_on_run(theorem: Theorem, proof: Proof, bound: sp.Expr, w: Witness) -> Iterator[str]:
     for one in w.facts.obligations:
         where = f"step {one.line} ({w.facts.lines[one.line - 1].label})"
         w.line = one.line
@@ -98,16 +98,16 @@ def _on_run(theorem: Theorem, proof: Proof, bound: sp.Expr, w: Witness) -> Itera
         except Refused as refusal:
             yield f"{where}: {refusal}"
     r, (scopes, measure) = w.run, _MEASURES[theorem.measure]
-    if not _concluded(w, measure(r), bound, scopes):
+    if not _is_derived(w, measure(r), bound, scopes):
         yield f"no step derives the returned bound for {theorem.measure.value}"
     if proof.perturbation is not None:
         # With plain error feedback y - v is the mean residual, so the residuals bound it too.
-        larger = [square(r.y - r.v)] + [square(r.e)] * w.part_of(r.y - r.v, r.e)
-        if not any(_concluded(w, value, proof.perturbation, _AVERAGE) for value in larger):
+        candidates = [square(r.y - r.v)] + [square(r.e)] * w.part_of(r.y - r.v, r.e)
+        if not any(_is_derived(w, value, proof.perturbation, _AVERAGE) for value in candidates):
             yield "no step derives the returned bound for the perturbation"
 
 
-def _concluded(w: Witness, value: Array, bound: sp.Expr, scopes: tuple[Scope, ...]) -> bool:
+def _is_derived(w: Witness, value: Array, bound: sp.Expr, scopes: tuple[Scope, ...]) -> bool:
     """Return whether the kernel derived `bound` for an atom that equals `value` on the run."""
     r = w.run
     steps = r.t == r.last if scopes is _LAST and ends_with_full_round(w) else True

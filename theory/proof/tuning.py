@@ -70,7 +70,7 @@ def relax_to(larger: sp.Expr) -> Relaxation:
     return relax
 
 
-def _relaxed(theorem: Theorem, limit: sp.Expr, relax: Relaxation) -> sp.Expr:
+def _relaxed_bound(theorem: Theorem, limit: sp.Expr, relax: Relaxation) -> sp.Expr:
     """Return the prepared bound for gam <= limit, after checking that the theorem holds there."""
     given = [condition for condition in theorem.conditions if not condition.has(gam)]
     domain = Domain([sp.Le(gam, limit), *given])
@@ -84,15 +84,15 @@ def tune_power_step(limit: sp.Expr, relax: Relaxation = as_stated) -> Tuner:
     """Tune b/(gam T) + c gam + e gam^2 for gam <= limit."""
 
     def compute(theorem: Theorem) -> tuple[sp.Expr, sp.Expr]:
-        terms = sp.Add.make_args(_relaxed(theorem, limit, relax))
+        terms = sp.Add.make_args(_relaxed_bound(theorem, limit, relax))
         scaled = sp.Add(*(term * gam * T for term in terms))
         b, *rest = (
             sp.diff(scaled, gam, i, simplify=False).xreplace({gam: sp.S.Zero}) / sp.factorial(i)
             for i in range(4)
         )
         cs = [c / T for c in rest]
-        shape = b + T * sum(c * gam**i for i, c in enumerate(cs, start=1))
-        if cs[0] != 0 or any(c.has(T) for c in (b, *cs)) or not is_zero(scaled - shape):
+        cubic = b + T * sum(c * gam**i for i, c in enumerate(cs, start=1))
+        if cs[0] != 0 or any(c.has(T) for c in (b, *cs)) or not is_zero(scaled - cubic):
             raise Refused(f"{scaled / (gam * T)} is not of the form b/(gam T) + c gam + e gam^2")
         steps, value = [limit], b / (limit * T)
         for p, c in ((p, c) for p, c in enumerate(cs) if c != 0):
@@ -185,7 +185,7 @@ def tune_log_step(limit: sp.Expr, relax: Relaxation = as_stated, noise: sp.Expr 
     """
 
     def compute(theorem: Theorem) -> tuple[sp.Expr, sp.Expr]:
-        bound = _relaxed(theorem, limit, relax)
+        bound = _relaxed_bound(theorem, limit, relax)
         decay = sp.Dummy("m", positive=True)
         marked = bound.subs((1 - gam * mu) ** T, decay)
         if not is_zero(sp.diff(marked, decay) - R2):

@@ -29,7 +29,7 @@ from theory.symbols import LOCALS, MEANING
 from theory.testbed import Floats, Problem, Synthetic
 
 TOLERANCE = 1e-11  # absolute; the quantities of a run are of order 1
-_SCALE = 1e5  # a coefficient beyond this or its inverse could hide an error below the tolerance
+_MAX_MAGNITUDE = 1e5  # beyond this or its inverse, a coefficient could hide an error
 _OPERATIONS: dict[type, Callable[..., Any]] = {
     sp.Add: lambda *terms: sum(terms),
     sp.Mul: lambda *factors: math.prod(factors),
@@ -39,8 +39,8 @@ _OPERATIONS: dict[type, Callable[..., Any]] = {
     sp.log: np.log,
 }
 _RUNS = 3
-# The values of the integer parameters; m is the period of a time-varying graph.
-_COUNTS = {
+# m is the period of a time-varying graph.
+_INTEGER_RANGES = {
     "n": range(5, 18),
     "H": range(2, 9),
     "Tp": range(2, 12),
@@ -51,11 +51,11 @@ _COUNTS = {
 }
 # A longer formula in these symbols could be right for all of their values above, and for no other.
 _MAX_OCCURRENCES = 2
-_INTEGERS = [LOCALS[name] for name in (*_COUNTS, "Pw", "T", "t", "k") if name in LOCALS]
+_INTEGERS = [LOCALS[name] for name in (*_INTEGER_RANGES, "Pw", "T", "t", "k") if name in LOCALS]
 
 
 @dataclass(frozen=True)
-class _Generic(Synthetic):
+class _GenericProblem(Synthetic):
     """f_i = sum_j a_ij (sqrt(1 + x_j^2) - 1) + <b_i, x>, where the b_i sum to 0."""
 
     a: Floats
@@ -76,13 +76,13 @@ class _Generic(Synthetic):
 
 
 class _GenericTrial(Trial):
-    """A trial on `_Generic`; `options` holds the symbols' values."""
+    """A trial on `_GenericProblem`; `options` holds the symbols' values."""
 
     def oracle(self) -> Problem:
         n, d, values = self.n if self.staleness is None else 1, 6, self.options
         rng = np.random.default_rng(values["seed"])
         a, b = rng.uniform(0.3, 1, (2, 1 if values["equal"] else n, d))
-        return _Generic(n, d, 1.0, values["sigma2"], 0.0, values["R2"] + 1, a, deviation(b))
+        return _GenericProblem(n, d, 1.0, values["sigma2"], 0.0, values["R2"] + 1, a, deviation(b))
 
     def step_sizes(self) -> Floats:
         if self.step_offset is None:
@@ -111,7 +111,7 @@ def fingerprint(facts: Facts) -> str:
 def runs(setting: Setting, equal: bool, seed: str = "") -> tuple[Run, ...]:
     """Run the recursion with parameters drawn from `seed`; with `equal`, on one objective."""
     rng = random.Random(seed)
-    counts = {name: rng.sample(allowed, _RUNS) for name, allowed in _COUNTS.items()}
+    counts = {name: rng.sample(allowed, _RUNS) for name, allowed in _INTEGER_RANGES.items()}
     return tuple(
         _run(setting, equal, {name: drawn[i] for name, drawn in counts.items()}, rng, i > 0)
         for i in range(_RUNS)
@@ -207,20 +207,20 @@ class Witness:
                 if term not in self._values:
                     self._values[term] = None
                     try:
-                        self._values[term] = self._named(term)
+                        self._values[term] = self._look_up(term)
                     except Refused:
                         del self._values[term]
                         raise
                 if (found := self._values[term]) is None:
                     raise Refused(f"the definition of {term} is circular")
                 return found
-        return self.run.scalar(self._number(self.facts.expanded(term)))
+        return self.run.scalar(self._evaluate(self.facts.expanded(term)))
 
-    def _number(self, e: sp.Expr) -> Any:
+    def _evaluate(self, e: sp.Expr) -> Any:
         if e.is_Symbol and e == LOCALS.get(e.name):
             return getattr(self.run, e.name) if varies(e) else self.run.values[e.name]
         if e.is_Number and e.is_finite:
-            if max(map(abs, sp.Rational(e).as_numer_denom())) > _SCALE:
+            if max(map(abs, sp.Rational(e).as_numer_denom())) > _MAX_MAGNITUDE:
                 raise Refused(f"{e} has too many digits to be tested on a run")
             return float(e)
         if any(e.count(x) > _MAX_OCCURRENCES for x in e.free_symbols.intersection(_INTEGERS)):
@@ -228,18 +228,18 @@ class Witness:
         if e.func not in _OPERATIONS:
             raise Refused(f"{e} has no value on a run")
         with np.errstate(all="ignore"):  # NaN equals nothing
-            value = _OPERATIONS[e.func](*map(self._number, e.args))
-        if 0 < np.abs(value).max() < 1 / _SCALE or np.abs(value).max() > _SCALE:
+            value = _OPERATIONS[e.func](*map(self._evaluate, e.args))
+        if 0 < np.abs(value).max() < 1 / _MAX_MAGNITUDE or np.abs(value).max() > _MAX_MAGNITUDE:
             raise Refused(f"{e} is too small or too large to be tested on a run")
         return value
 
-    def _named(self, name: Base | Scalar) -> Array:
+    def _look_up(self, name: Base | Scalar) -> Array:
         definitions = self.facts.definitions
         if name.name in self.setting.names:
             value = self.setting.names[name.name].value(self.run)
         elif name in definitions:
             value = self(definitions[name])
-            if TOLERANCE / 100 < np.abs(value).max() < 1 / _SCALE:
+            if TOLERANCE / 100 < np.abs(value).max() < 1 / _MAX_MAGNITUDE:
                 raise Refused(f"{name} is too small to be tested on a run")
         elif isinstance(name, Base) and name._replace(part="whole") in definitions:
             value = self(name._replace(part="whole"))
@@ -301,10 +301,10 @@ class Witness:
             at = int(r.last[t]) if event == "compression" else int(t)
             at -= r.trial.ssp_staleness or 0  # a read of s rounds earlier may come later in time
             # The steps from the event until each record depends on it.
-            unknown = {"y": int(not r.trial.ssp_staleness), "v": 1, "e": 1, "decompressed": 0}
-            unknown |= dict.fromkeys(("g", "inputs"), int(event == "compression"))
-            hidden = {x: _nan_from(getattr(r.record, x), at + wait) for x, wait in unknown.items()}
-            past = replace(r, record=replace(r.record, **hidden))
+            lags = {"y": int(not r.trial.ssp_staleness), "v": 1, "e": 1, "decompressed": 0}
+            lags |= dict.fromkeys(("g", "inputs"), int(event == "compression"))
+            masked = {x: _nan_from(getattr(r.record, x), at + lag) for x, lag in lags.items()}
+            past = replace(r, record=replace(r.record, **masked))
             if event == "noise":  # the draws may be indices, so change them instead
                 past = replace(past, draws=np.concatenate((r.draws[:at], r.draws[at - 1 : -1])))
             if not self.equal(vector, Witness(self.setting, self.facts, past)(vector), r.t == t):
@@ -315,6 +315,6 @@ class Witness:
 def _nan_from(recorded: Array | None, step: int) -> Any:
     if recorded is None:
         return None
-    hidden = recorded.copy()
-    hidden[:, step:] = np.nan
-    return hidden
+    masked = recorded.copy()
+    masked[:, step:] = np.nan
+    return masked

@@ -11,7 +11,7 @@ import numpy as np
 from theory.dynamics.decentralized import d2_spectral_radius
 from theory.dynamics.graph_constants import contraction, perron
 from theory.mixing import cycle, edges, measured_nu
-from theory.proof.bounds import whole_stack
+from theory.proof.bounds import stacked_vector
 from theory.proof.forms import Scalar, Vector
 from theory.samplers.instances import DIM, WORKERS, Floats, Instance, Sampler, points
 
@@ -24,7 +24,7 @@ def _projection(rng: np.random.Generator) -> Instance:
     mean = stack.mean(axis=1, keepdims=True)
     if rng.random() < 0.5:
         stack = np.broadcast_to(mean, stack.shape) if part is MEAN else stack - mean
-    return Instance((whole_stack("x"), part), {"x": stack})
+    return Instance((stacked_vector("x"), part), {"x": stack})
 
 
 def _one_peer_rounds(rounds: int, rng: np.random.Generator) -> tuple[Floats, Floats]:
@@ -114,7 +114,7 @@ def _gossip_update(rng: np.random.Generator) -> Instance:
     u = _random_stack_or_mode(rng, np.array([1.0, -1, 1, -1])[:, None])
     laplacian_norm = float(np.linalg.norm(w - np.eye(WORKERS), 2))
     stacks = {"u": u, "s": w @ u - u}
-    return Instance((U, whole_stack("s")), stacks, {}, {"bW": laplacian_norm})
+    return Instance((U, stacked_vector("s")), stacks, {}, {"bW": laplacian_norm})
 
 
 def _root_upper_bound(rng: np.random.Generator) -> Instance:
@@ -132,7 +132,7 @@ def _doubly_stochastic(rng: np.random.Generator) -> Instance:
     if rng.random() < 0.5:
         before = np.broadcast_to(before[:, :1], before.shape)
     after = _ring_matrix(rng, 0.5) @ before
-    return Instance((whole_stack("u"), whole_stack("s")), {"u": before, "s": after})
+    return Instance((stacked_vector("u"), stacked_vector("s")), {"u": before, "s": after})
 
 
 def _d2_growth(rng: np.random.Generator) -> Instance:
@@ -155,7 +155,7 @@ def _push_sum(rng: np.random.Generator) -> Instance:
         mode = np.linalg.svd(centred)[2][0][:, None] * sqrt_phi
         before = np.broadcast_to(mode, (1, WORKERS, DIM))
     stacks = {"u": before / sqrt_phi, "s": p @ before / sqrt_phi}
-    arguments = (whole_stack("u"), whole_stack("s"))
+    arguments = (stacked_vector("u"), stacked_vector("s"))
     return Instance(arguments, stacks, {}, {"lam": contraction(p)})
 
 
@@ -165,7 +165,7 @@ def _push_sum_weights(rng: np.random.Generator) -> Instance:
     ratios = rng.uniform(1, skew**2, size=(WORKERS, 1))
     ratios = (ratios, np.ones((WORKERS, 1)), np.full((WORKERS, 1), skew**2))[rng.integers(3)]
     stacks = {"u": np.sqrt(ratios) * deviation, "s": deviation}
-    return Instance((whole_stack("u"), whole_stack("s")), stacks, {}, {"skew": skew})
+    return Instance((stacked_vector("u"), stacked_vector("s")), stacks, {}, {"skew": skew})
 
 
 NEIGHBOUR_SAMPLERS: dict[str, Sampler] = {
@@ -200,7 +200,7 @@ def _active_worker(part: Callable[[str], Vector]) -> Sampler:
     def draw(rng: np.random.Generator) -> Instance:
         gradients = points(rng)
         stacks = {"u": _single_worker_updates(gradients), "g": gradients}
-        return Instance((part("u"), whole_stack("g")), stacks, {}, {"n": WORKERS})
+        return Instance((part("u"), stacked_vector("g")), stacks, {}, {"n": WORKERS})
 
     return draw
 

@@ -37,15 +37,15 @@ LEGEND = (
     "for a compressed one, k neighbours. A server replies uncompressed; all-reduce gathers "
     "compressed messages.",
 )
-SETTING = ("architecture", "synchronization", "compression", "bytes per round")
-RESULT = ("objective", "rate", "linear speed-up after", "theorem")
-MEASURED = "Measured exponents at the tuned step size"
-MEASURED_HEADS = ("theorem", "in", "predicted", "bound on the grid", "measured", "verified")
-UNMEASURED = "The report has no exponents; verify measures them unless --quick is given."
+SETTING_HEADER = ("architecture", "synchronization", "compression", "bytes per round")
+RESULT_HEADER = ("objective", "rate", "linear speed-up after", "theorem")
+EXPONENTS_TITLE = "Measured exponents at the tuned step size"
+EXPONENT_HEADER = ("theorem", "in", "predicted", "bound on the grid", "measured", "verified")
+NO_EXPONENTS = "The report has no exponents; verify measures them unless --quick is given."
 PIPE_WIDTH = 150  # columns, if the output is not a terminal
 
 
-class Measured(NamedTuple):
+class MeasuredExponent(NamedTuple):
     """An exponent from the report of `verify`: asymptotic, of the bound on the grid, and fitted."""
 
     theorem: str
@@ -58,20 +58,20 @@ class Measured(NamedTuple):
     verified: bool
 
     def cells(self) -> list[str]:
-        """Return the row under MEASURED_HEADS."""
+        """Return the row under EXPONENT_HEADER."""
         fitted = f"{self.value:z.2f} [{self.low:z.2f}, {self.high:z.2f}]"
         expected = (f"{self.predicted:g}", f"{self.on_grid:z.2f}")
         return [self.theorem, self.axis, *expected, fitted, "holds" if self.verified else "FAILS"]
 
 
-Exponents = Sequence[Measured] | None
+Exponents = Sequence[MeasuredExponent] | None
 
 
-def read_exponents(path: Path) -> list[Measured]:
+def read_exponents(path: Path) -> list[MeasuredExponent]:
     """Read the exponents that `python -m theory verify --json` wrote."""
     try:
         return [
-            Measured(
+            MeasuredExponent(
                 theorem=str(report["name"]),
                 axis=str(slope["axis"]),
                 predicted=float(slope["rate"]),
@@ -125,7 +125,7 @@ def _rate(result: Result, tex: bool) -> str:
 
 
 def _lines(row: Row, tex: bool, text: Callable[[str], str] = str) -> Iterator[list[str]]:
-    """Yield the cells under SETTING and RESULT for each result of a row."""
+    """Yield the cells under SETTING_HEADER and RESULT_HEADER for each result of a row."""
     formula = "${}$".format if tex else "{}".format
     architecture, synchronization, compression, momentum = row.setting
     traffic = " / ".join(formula(_sum([x], tex)) for x in row.traffic.values())
@@ -157,18 +157,18 @@ def terminal(rows: Sequence[Row], exponents: Exponents) -> str:
     if not console.is_terminal:
         console.width = PIPE_WIDTH
     with console.capture() as captured:
-        console.print(TITLE, "", _grid([RESULT]), sep="\n", style="bold")
+        console.print(TITLE, "", _grid([RESULT_HEADER]), sep="\n", style="bold")
         for row in rows:
             lines = list(_lines(row, tex=False))
             console.print("\n{}, {}, compression: {}; bytes: {}".format(*lines[0]), style="bold")
-            console.print(_grid([line[len(SETTING) :] for line in lines]))
+            console.print(_grid([line[len(SETTING_HEADER) :] for line in lines]))
         console.print("", *LEGEND, sep="\n")
         if exponents is not None:
-            measured = Table(*MEASURED_HEADS, title=MEASURED, box=HORIZONTALS, padding=0)
+            measured = Table(*EXPONENT_HEADER, title=EXPONENTS_TITLE, box=HORIZONTALS, padding=0)
             measured.columns[0].no_wrap = measured.columns[4].no_wrap = True
             for exponent in exponents:
                 measured.add_row(*exponent.cells())
-            console.print("", measured if exponents else UNMEASURED, sep="\n")
+            console.print("", measured if exponents else NO_EXPONENTS, sep="\n")
     return "\n".join(line.rstrip() for line in captured.get().splitlines())
 
 
@@ -179,10 +179,10 @@ def markdown(rows: Sequence[Row], exponents: Exponents) -> str:
         return "\n".join(f"| {' | '.join(x)} |" for x in (heads, ["---"] * len(heads), *body))
 
     body = [line for row in rows for line in _lines(row, True, lambda x: x.replace("*", r"\*"))]
-    parts = [table(SETTING + RESULT, body), "\n".join(f"- {text}" for text in LEGEND)]
+    parts = [table(SETTING_HEADER + RESULT_HEADER, body), "\n".join(f"- {text}" for text in LEGEND)]
     if exponents is not None:
-        measured = table(MEASURED_HEADS, [exponent.cells() for exponent in exponents])
-        parts += [f"{MEASURED}:", measured if exponents else UNMEASURED]
+        measured = table(EXPONENT_HEADER, [exponent.cells() for exponent in exponents])
+        parts += [f"{EXPONENTS_TITLE}:", measured if exponents else NO_EXPONENTS]
     return "\n\n".join(parts)
 
 
@@ -197,10 +197,10 @@ def as_latex(rows: Sequence[Row], exponents: Exponents) -> str:
     widths = (0.07, 0.08, 0.07, 0.1, 0.06, 0.23, 0.1, 0.14)
     columns = "".join(rf"p{{{width}\linewidth}}" for width in widths)
     body = [line for row in rows for line in _lines(row, True, escape)]
-    parts = [table(columns, SETTING + RESULT, body), *map(escape, LEGEND)]
+    parts = [table(columns, SETTING_HEADER + RESULT_HEADER, body), *map(escape, LEGEND)]
     if exponents is not None:
-        measured = table("llrrrl", MEASURED_HEADS, [[*map(escape, x.cells())] for x in exponents])
-        parts += [f"{MEASURED}:", measured if exponents else UNMEASURED]
+        measured = table("llrrrl", EXPONENT_HEADER, [[*map(escape, x.cells())] for x in exponents])
+        parts += [f"{EXPONENTS_TITLE}:", measured if exponents else NO_EXPONENTS]
     header = r"% Needs \usepackage{amsmath,longtable} and a landscape page."
     return "\n\n".join([header, r"{\scriptsize", *parts, "}"])
 

@@ -28,7 +28,7 @@ SYMBOLS = {
     "tauC": r"\tau_C",
     "skew": r"\chi",
 }
-SQUARES = {
+SQUARED_SYMBOLS = {
     "sigma2": r"\sigma",
     "zeta2": r"\zeta",
     "ss": r"\sigma_{\star}",
@@ -101,15 +101,15 @@ ASSUMPTIONS = {
     "SHARED_MASK": "$C$ is linear and shared by all workers: $AVG_i C(x_i) = C(AVG_i x_i)$",
     "SMOOTH_ON_AVERAGE": r"$AVG_i |\nabla f_i(x) - \nabla f_i(y)|^2 \le \tilde{L}^2 |x - y|^2$",
 }
-_ROOTS = {name: sp.Symbol(f"{name}root", positive=True) for name in SQUARES}
+_ROOTS = {name: sp.Symbol(f"{name}root", positive=True) for name in SQUARED_SYMBOLS}
 _NAMES = {symbol(name): text for name, text in SYMBOLS.items()}
-_NAMES |= {_ROOTS[name]: text for name, text in SQUARES.items()}
+_NAMES |= {_ROOTS[name]: text for name, text in SQUARED_SYMBOLS.items()}
 
 
 def latex(expression: sp.Basic) -> str:
     """Return a formula or condition in the usual notation: sigma2 as sigma squared, and so on."""
-    for rest in expression.atoms(sp.Mod):
-        return rf"{latex(rest.args[1])} \text{{ divides }} {latex(rest.args[0])}"
+    for modulo in expression.atoms(sp.Mod):
+        return rf"{latex(modulo.args[1])} \text{{ divides }} {latex(modulo.args[0])}"
     if isinstance(expression, sp.Rel):
         relation = {"<": r"\lt", ">": r"\gt", "<=": r"\le", ">=": r"\ge", "==": "=", "!=": r"\ne"}
         return f"{latex(expression.lhs)} {relation[expression.rel_op]} {latex(expression.rhs)}"
@@ -128,7 +128,7 @@ class _Printer(LatexPrinter):  # type: ignore[misc]
         return sorted(expr.as_ordered_terms(), key=lambda term: term.could_extract_minus_sign())
 
 
-def _expanded(text: str) -> str:
+def _expand_shorthand(text: str) -> str:
     for pattern, replacement in SHORTHAND.items():
         text = re.sub(pattern, replacement, text)
     return text
@@ -137,13 +137,13 @@ def _expanded(text: str) -> str:
 def measure(quantity: Measure) -> str:
     """Return the bounded quantity as a formula."""
     known = MEASURES.get(quantity.name)
-    return _expanded(known) if known else rf"\text{{{escape(quantity.value)}}}"
+    return _expand_shorthand(known) if known else rf"\text{{{escape(quantity.value)}}}"
 
 
 def assumption(hypothesis: Assumption) -> str:
     """Return an assumption as Markdown with inline formulas."""
     known = ASSUMPTIONS.get(hypothesis.name)
-    return _expanded(known) if known else re.sub(r"([*_<|])", r"\\\1", hypothesis.value)
+    return _expand_shorthand(known) if known else re.sub(r"([*_<|])", r"\\\1", hypothesis.value)
 
 
 def escape(text: str) -> str:

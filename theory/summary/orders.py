@@ -3,11 +3,11 @@
 Every parameter is rewritten as a variable that is at least 1 and grows with the difficulty, such
 as 1 / (1 - lam). A monomial is then dropped if another has no smaller exponent in any of them.
 
-GAP       1 / spectral gap of the graph, which is 1 - lam or, for random gossip, 1 - nu
-RATIO     1 / delta of a contractive compressor: d / k for top-k
-VARIANCE  1 + omega, where omega is the relative variance of an unbiased compressor
-MEMORY    1 / (1 - momentum)
-NOISE     the gradients' standard deviation, heterogeneity and size
+INVERSE_GAP        1 / (1 - lam) or, for random gossip, 1 / (1 - nu)
+COMPRESSION_RATIO  1 / delta of a contractive compressor: d / k for top-k
+VARIANCE_FACTOR    1 + omega, where omega is the relative variance of an unbiased compressor
+MOMENTUM_HORIZON   1 / (1 - momentum)
+NOISE              the gradients' standard deviation, heterogeneity and size
 """
 
 import math
@@ -21,33 +21,34 @@ import sympy as sp
 from theory.evaluation import PreciseExpression
 from theory.symbols import T, n, symbol
 
-GAP, RATIO, VARIANCE, MEMORY = sp.symbols("GAP RATIO VARIANCE MEMORY", positive=True)
+INVERSE_GAP, COMPRESSION_RATIO, VARIANCE_FACTOR, MOMENTUM_HORIZON = sp.symbols(
+    "GAP RATIO VARIANCE MEMORY", positive=True
+)
 NOISE = sigma, zeta, G = sp.symbols("sigma zeta G", positive=True)  # of any size
 # The symbols of `theory.symbols` in these variables.
-RESCALED = {
+RESCALING = {
     **dict.fromkeys(("L", "Lmax", "Ltil", "mu", "a", "Delta", "R2", "Fd", "G0"), sp.Integer(1)),
     **dict.fromkeys(("sigma2", "ss"), sigma**2),
     **dict.fromkeys(("zeta2", "zs"), zeta**2),
-    **dict.fromkeys(("lam", "nu"), 1 - 1 / GAP),
+    **dict.fromkeys(("lam", "nu"), 1 - 1 / INVERSE_GAP),
     "G2": G**2,
-    "delta": 1 / RATIO,
-    "omega": VARIANCE - 1,
-    "mom": 1 - 1 / MEMORY,
+    "delta": 1 / COMPRESSION_RATIO,
+    "omega": VARIANCE_FACTOR - 1,
+    "mom": 1 - 1 / MOMENTUM_HORIZON,
     "bW": sp.Integer(2),  # its largest value
 }
-# The variables as they are printed.
-SHOWN = {
-    GAP: 1 / sp.Symbol("p", positive=True),
-    RATIO: 1 / symbol("delta"),
-    VARIANCE: sp.Symbol("q", positive=True),
-    MEMORY: 1 / (1 - symbol("mom")),
+DISPLAY_FORMS = {
+    INVERSE_GAP: 1 / sp.Symbol("p", positive=True),
+    COMPRESSION_RATIO: 1 / symbol("delta"),
+    VARIANCE_FACTOR: sp.Symbol("q", positive=True),
+    MOMENTUM_HORIZON: 1 / (1 - symbol("mom")),
 }
 
 
-def rescaled(expression: sp.Expr) -> sp.Expr:
+def rescale(expression: sp.Expr) -> sp.Expr:
     """Rewrite in the variables of this module; problem constants and logarithms become 1."""
     expression = expression.xreplace(dict.fromkeys(expression.atoms(sp.log), sp.Integer(1)))
-    return expression.xreplace({symbol(name): value for name, value in RESCALED.items()})
+    return expression.xreplace({symbol(name): value for name, value in RESCALING.items()})
 
 
 def exponent(monomial: sp.Expr, variable: sp.Symbol) -> sp.Rational:
@@ -55,7 +56,7 @@ def exponent(monomial: sp.Expr, variable: sp.Symbol) -> sp.Rational:
     return sp.Rational(monomial.as_powers_dict().get(variable, 0))
 
 
-def _pruned(monomials: Iterable[sp.Expr]) -> tuple[sp.Expr, ...]:
+def _prune(monomials: Iterable[sp.Expr]) -> tuple[sp.Expr, ...]:
     """Drop each monomial that is at most another, or the geometric mean of two others."""
     kept = sorted(set(monomials), key=lambda x: (-exponent(x, T), sp.default_sort_key(x)))
     powers = {x: Counter({} if x == 1 else x.as_powers_dict()) for x in kept}
@@ -82,14 +83,14 @@ def _monomial(total: sp.Expr) -> sp.Expr | None:
     variables = sorted(total.free_symbols, key=str)
     function = PreciseExpression("a sum", total)
 
-    def size(decades: Iterable[int]) -> float:
+    def log_value(decades: Iterable[int]) -> float:
         point = {str(x): 2 * 10.0**k for x, k in zip(variables, decades, strict=True)}
         return math.log10(function(point))
 
     try:
-        corners = {corner: size(corner) for corner in product((0, 9), repeat=len(variables))}
+        corners = {corner: log_value(corner) for corner in product((0, 9), repeat=len(variables))}
         far = corners[(9,) * len(variables)]
-        sixths = [round(6 * (size(9 + (x == y) for y in variables) - far)) for x in variables]
+        sixths = [round(6 * (log_value(9 + (x == y) for y in variables) - far)) for x in variables]
     except (ValueError, TypeError, ZeroDivisionError):  # not positive everywhere
         return None
     errors = [
@@ -113,15 +114,15 @@ def order(expression: sp.Expr) -> tuple[sp.Expr, ...]:
         if (single := _monomial(expression)) is not None:
             return (single,)
     if expression.is_Add or isinstance(expression, sp.Max | sp.Abs):
-        return _pruned(x for term in expression.args for x in order(term))
+        return _prune(x for term in expression.args for x in order(term))
     if expression.is_Mul:
-        return _pruned(sp.Mul(*factors) for factors in product(*map(order, expression.args)))
+        return _prune(sp.Mul(*factors) for factors in product(*map(order, expression.args)))
     if expression.is_Pow and expression.exp.is_Rational:
         base, power = expression.args
         if power > 0:
-            return _pruned(sp.powdenest(x**power, force=True) for x in order(base))
+            return _prune(sp.powdenest(x**power, force=True) for x in order(base))
         if isinstance(base, sp.Min):
-            return _pruned(x for term in base.args for x in order(term**power))
+            return _prune(x for term in base.args for x in order(term**power))
         if not base.has(*NOISE) and (single := _monomial(base)) is not None:
             return (single**power,)
     return (expression,)
@@ -133,7 +134,7 @@ def transient(rate: Iterable[sp.Expr], also: Iterable[sp.Expr] = ()) -> tuple[sp
     `also` are other lower limits on T. The result is None if there is no linear speed-up, that is,
     if the leading term is not a function of n T.
     """
-    terms = _pruned(x.xreplace(dict.fromkeys(NOISE, sp.Integer(1))) for x in rate)
+    terms = _prune(x.xreplace(dict.fromkeys(NOISE, sp.Integer(1))) for x in rate)
     slowest = exponent(terms[0], T)
     leading = [x for x in terms if exponent(x, T) == slowest]
     if any(exponent(x, n) != slowest for x in leading):
@@ -143,4 +144,4 @@ def transient(rate: Iterable[sp.Expr], also: Iterable[sp.Expr] = ()) -> tuple[sp
         for x in terms
         if x not in leading
     ]
-    return _pruned([*limits, *also]) or (sp.Integer(1),)
+    return _prune([*limits, *also]) or (sp.Integer(1),)

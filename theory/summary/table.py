@@ -13,23 +13,23 @@ import sympy as sp
 
 from theory import catalogue, cost
 from theory.statement import Assumption
-from theory.summary.orders import SHOWN, order, rescaled, transient
+from theory.summary.orders import DISPLAY_FORMS, order, rescale, transient
 from theory.symbols import G2, H, T, b, delta, gam, lam, mom, n, omega, s, sigma2, symbol, tau, w
 from theory.theorem import Theorem
 
-FULL, COMPRESSED, DEGREE = sp.symbols("B C k", positive=True)
+FULL_BYTES, COMPRESSED_BYTES, DEGREE = sp.symbols("B C k", positive=True)
 
 CENTRAL, SERVER, ALLREDUCE, GOSSIP = "PS / all-reduce", "PS", "all-reduce", "gossip"
 BSP, SSP, ASP, LOCAL = "BSP", "SSP", "ASP", "local SGD"
 NONE, UNBIASED, BIASED, SPARSE = "none", "quantization", "biased quantization", "sparsification"
-OBJECTIVES = STRONG, CONVEX, NONCONVEX = "strongly convex", "convex", "non-convex"
+OBJECTIVES = STRONGLY_CONVEX, CONVEX, NONCONVEX = "strongly convex", "convex", "non-convex"
 SYSTEMS = (
     (CENTRAL, BSP),
     *product((SERVER, ALLREDUCE), (SSP, ASP)),
     (CENTRAL, LOCAL),
     *product((GOSSIP,), (BSP, SSP, ASP, LOCAL)),
 )
-NO_RATE = ("CONSENSUS", "GROWTH")  # measures of averaging and of stability
+MEASURES_WITHOUT_RATE = ("CONSENSUS", "GROWTH")  # measures of averaging and of stability
 RESTRICTIONS = {
     Assumption.IDENTICAL_OBJECTIVES: "IID data",
     Assumption.UNIFORM_SAMPLES: "finite sum",
@@ -82,7 +82,7 @@ class Row(NamedTuple):
 
 def _objective(theorem: Theorem) -> str:
     if Assumption.STRONGLY_CONVEX in theorem.assumes:
-        return STRONG
+        return STRONGLY_CONVEX
     return CONVEX if theorem.assumes & {Assumption.CONVEX, Assumption.EACH_CONVEX} else NONCONVEX
 
 
@@ -203,13 +203,13 @@ def _result(
     tuned, after = not value.has(gam), None
     rate: tuple[sp.Expr, ...] = (value,)
     if tuned:
-        terms = order(rescaled(value))
+        terms = order(rescale(value))
         # The conditions of the tuning have the form c log(...) <= c' T.
         assumed = [c for c in theorem.tuned.assuming if c.has(sp.log)] if theorem.tuned else []
-        limits = [x for c in assumed for x in order(rescaled(T * specialized(c.lts / c.gts)))]
+        limits = [x for c in assumed for x in order(rescale(T * specialized(c.lts / c.gts)))]
         after = transient(terms, limits)
-        after = after and tuple(x.xreplace(SHOWN) for x in after)
-        rate = tuple(x.xreplace(SHOWN) for x in terms)
+        after = after and tuple(x.xreplace(DISPLAY_FORMS) for x in after)
+        rate = tuple(x.xreplace(DISPLAY_FORMS) for x in terms)
     name, objective, logarithmic = theorem.name, _objective(theorem), value.has(sp.log)
     return Result(name, objective, rate, tuned, logarithmic, after, (*remarks,), (*others,))
 
@@ -217,10 +217,10 @@ def _result(
 def _traffic(setting: Setting) -> dict[str, sp.Expr]:
     """Return the bytes of all workers in one round, from the formulas of `theory.cost`."""
     compressed = setting.compression != NONE
-    size = COMPRESSED if compressed else FULL
+    size = COMPRESSED_BYTES if compressed else FULL_BYTES
     neighbours = cost.pairwise(n) if setting.synchronization == ASP else cost.gossip(DEGREE)
     exchanges = {
-        SERVER: (cost.parameter_server(1), (size + FULL) / 2),  # replies are not compressed
+        SERVER: (cost.parameter_server(1), (size + FULL_BYTES) / 2),  # replies are not compressed
         ALLREDUCE: ((cost.ALLGATHER if compressed else cost.ALLREDUCE)["ring"], size),
         GOSSIP: (neighbours, size),
     }
@@ -244,7 +244,7 @@ def rows(theorems: Iterable[Theorem] | None = None) -> list[Row]:
     """Return the table for `theorems`, by default the whole catalogue."""
     covering: dict[tuple[Setting, str], list[tuple[Theorem, Substitution]]] = {}
     for theorem in catalogue.THEOREMS.values() if theorems is None else theorems:
-        if theorem.measure.quantity not in NO_RATE:
+        if theorem.measure.quantity not in MEASURES_WITHOUT_RATE:
             for setting, case in _coverage(theorem):
                 covering.setdefault((setting, _objective(theorem)), []).append((theorem, case))
     table = []

@@ -30,15 +30,15 @@ from theory.testbed.synthetic import Huber, NonConvex, PseudoHuber, Quadratic, S
 __all__ = ["Floats", "Huber", "LeastSquares", "NonConvex", "OPTIONS"]
 __all__ += ["Oracle", "PseudoHuber", "Quadratic", "Synthetic", "problem", "shifts"]
 
-_NOISE = {"sigma2", "zeta2", "radius"}
+_COMMON_OPTIONS = {"sigma2", "zeta2", "radius"}
 OPTIONS: dict[str, set[str]] = {
-    "iso": {"d", "L"} | _NOISE,
-    "spec": {"spectrum"} | _NOISE,
-    "het": {"spectrum"} | _NOISE,
-    "nc": {"d", "L"} | _NOISE,
-    "huber": {"d", "L", "c"} | _NOISE,
-    "pseudo_huber": {"spectrum", "c"} | _NOISE,
-    "heta": {"spectrum", "spread"} | _NOISE,
+    "iso": {"d", "L"} | _COMMON_OPTIONS,
+    "spec": {"spectrum"} | _COMMON_OPTIONS,
+    "het": {"spectrum"} | _COMMON_OPTIONS,
+    "nc": {"d", "L"} | _COMMON_OPTIONS,
+    "huber": {"d", "L", "c"} | _COMMON_OPTIONS,
+    "pseudo_huber": {"spectrum", "c"} | _COMMON_OPTIONS,
+    "heta": {"spectrum", "spread"} | _COMMON_OPTIONS,
     "least_squares": {"samples", "spectrum", "batch"},
 }
 

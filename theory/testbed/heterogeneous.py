@@ -20,10 +20,10 @@ def hessians_and_centres(n: int, spectrum: Floats, spread: float) -> tuple[Float
     matrices, centres = np.empty((n, d, d)), np.empty((n, d))
     for i in range(n):
         seed = np.random.SeedSequence(0, spawn_key=(5, i))
-        draws = np.random.Generator(np.random.SFC64(seed))
-        q = np.linalg.qr(draws.standard_normal((d, d)))[0]
+        rng = np.random.Generator(np.random.SFC64(seed))
+        q = np.linalg.qr(rng.standard_normal((d, d)))[0]
         matrices[i] = (q * spectrum) @ q.T
-        centres[i] = spread / np.sqrt(d) * draws.standard_normal(d)
+        centres[i] = spread / np.sqrt(d) * rng.standard_normal(d)
     return (matrices + matrices.transpose(0, 2, 1)) / 2, centres
 
 

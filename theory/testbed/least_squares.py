@@ -15,8 +15,8 @@ from theory.testbed.base import Floats, Problem
 
 def synthetic_rows(samples: int, spectrum: Floats) -> tuple[Floats, Floats]:
     """Return synthetic rows a (m, d) and targets y (m,)."""
-    stream = np.random.Generator(np.random.SFC64(np.random.SeedSequence(0, spawn_key=(5,))))
-    z = stream.standard_normal((samples, spectrum.size + 1))
+    rng = np.random.Generator(np.random.SFC64(np.random.SeedSequence(0, spawn_key=(5,))))
+    z = rng.standard_normal((samples, spectrum.size + 1))
     rows = z[:, :-1] * np.sqrt(spectrum)
     return rows, rows.sum(axis=1) + z[:, -1]
 

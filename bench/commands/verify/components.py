@@ -28,7 +28,7 @@ from mpiddl.optim.rates import Rate
 from mpiddl.optim.sgd import SGD
 from mpiddl.optim.signs import Signs as SignSGD
 from theory import choices
-from theory.dynamics.compressed import OVERSCALE, skewed
+from theory.dynamics.compressed import OVERSCALE, skew_noise
 
 
 def optimizer(spec: Spec, rate: float | Rate) -> OptimizerConfig:
@@ -46,7 +46,7 @@ class SkewedNoise(Wrapped):
     def batch(self, worker: int, step: int) -> Any:
         """Return noise of the same variance, (d,)."""
         std = np.sqrt(self.inner.noise2(self.start()) / self.layout.size)
-        return skewed(self.inner.batch(worker, step), float(std))
+        return skew_noise(self.inner.batch(worker, step), float(std))
 
 
 @dataclass(frozen=True)
