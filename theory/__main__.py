@@ -87,19 +87,19 @@ def _parser() -> argparse.ArgumentParser:
 
 
 def _theorem_table() -> Table:
-    listed = Table("theorem", "bounds", "source")
+    table = Table("theorem", "bounds", "source")
     for name, theorem in THEOREMS.items():
         source = f"{theorem.source.authors} {theorem.source.year}"
-        listed.add_row(name, theorem.measure.value, source)
-    listed.columns[0].no_wrap = True
-    return listed
+        table.add_row(name, theorem.measure.value, source)
+    table.columns[0].no_wrap = True
+    return table
 
 
 def _compressor_table() -> Table:
-    listed = Table("compressor", "constant for vectors of b entries", "attained by")
+    table = Table("compressor", "constant for vectors of b entries", "attained by")
     for name, constant in CONSTANTS.items():
-        listed.add_row(name, str(constant), constant.attained or "-")
-    return listed
+        table.add_row(name, str(constant), constant.attained or "-")
+    return table
 
 
 if __name__ == "__main__":

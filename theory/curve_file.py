@@ -24,7 +24,7 @@ from theory.testbed import Floats
 __all__ = ["COLUMNS", "Log", "Run", "escaped", "read_log"]
 
 MAX_BYTES, MAX_RUNS, MAX_STEP = 200_000_000, 1000, 1e15
-UNIX_TIME = 1e9  # a larger number of seconds is a date
+MIN_UNIX_TIME = 1e9  # a larger number of seconds is a date
 NOT_FINITE = re.compile(r"[-+]?(nan|inf|infinity)", re.IGNORECASE)
 Column = tuple[Floats, NDArray[np.bool_]]  # the values, and the mask of cells that are not empty
 
@@ -143,11 +143,11 @@ def _add_runs(log: Log, table: Table, roles: Mapping[str, int], file: str) -> No
         groups.setdefault(" ".join(seed.split()), []).append(row)
     if len(groups) > MAX_RUNS:
         raise file_error(table.path, None, f"there are over {MAX_RUNS} seeds", "Use a subset")
-    judged = [columns[x] for x in QUANTITIES if x in columns] or [columns["lr"]]
+    quantities = [columns[x] for x in QUANTITIES if x in columns] or [columns["lr"]]
     for seed, members in sorted(groups.items()):
         label = f"{file} seed {quoted(seed)}".strip() if len(groups) > 1 else file
         group = np.array(members)
-        main, logged = max(judged, key=lambda column: int(column[1][group].sum()))
+        main, logged = max(quantities, key=lambda column: int(column[1][group].sum()))
         if not logged[group].any():
             _reject(table, group, "the run has steps but no values", "Check what is logged")
         kept, steps, notices = in_order(counter[group], epochs[group], main[group], logged[group])
@@ -205,7 +205,7 @@ def _add_run(log: Log, role: str, run: Run) -> None:
         if not np.isfinite(values).all() or not (rises > 0).any() or (rises < 0).mean() > 0.1:
             log.notices.append(f"the column of {role} is not cumulative, and is not used")
             return
-        start = 0 if role == "seconds" and values[0] > UNIX_TIME else values[0]
+        start = 0 if role == "seconds" and values[0] > MIN_UNIX_TIME else values[0]
         if (restarts := rises < 0).any():  # as in a resumed run
             gaps = np.diff(steps)
             rises[restarts] = gaps[restarts] * rises[~restarts].sum() / gaps[~restarts].sum()

@@ -95,7 +95,7 @@ def show(console: Console, theorem: Theorem) -> None:
     if max(map(len, pretty.splitlines())) <= console.width:  # the statement has the plain form
         console.out(pretty, highlight=False)
     section("", (("where", f"{name} = {meaning}") for name, meaning in theorem.where.items()))
-    section("", _recommended(theorem.tuned) if theorem.tuned else ())
+    section("", _tuned_lines(theorem.tuned) if theorem.tuned else ())
     section("Symbols", _symbols(theorem, proofs))
     section("Facts used", (("axiom", f"{x}: {AXIOMS[x].text}") for x in report.basis.axioms))
     notation = (("notation", x) for x in CONVENTIONS)
@@ -112,7 +112,7 @@ def show(console: Console, theorem: Theorem) -> None:
         texts = (x if x in report.basis.axioms else f"{x}: {text}" for x, text in items)
         section("", ((status, text) for text in texts))
     for number, (limit, proved) in enumerate(report.limits):
-        here, there = _at(limit.substitution, "at"), _at(limit.target, "with")
+        here, there = _format_values(limit.substitution, "at"), _format_values(limit.target, "with")
         relation = f"{here} {limit.kind.value} {limit.to} {there}".strip()
         line = "limit", f"{relation}; {'proved' if proved else 'FAILS'}"
         section("" if number else "Special cases", [line])
@@ -166,12 +166,12 @@ def _steps(proof: Proof) -> Lines:
 
 def _condition(condition: sp.Rel) -> str:
     """Format a condition, writing a modulus as "H divides T"."""
-    for rest in condition.atoms(sp.Mod):
-        return f"{rest.args[1]} divides {rest.args[0]}"
+    for modulus in condition.atoms(sp.Mod):
+        return f"{modulus.args[1]} divides {modulus.args[0]}"
     return str(condition)
 
 
-def _recommended(tuned: Tuned) -> Lines:
+def _tuned_lines(tuned: Tuned) -> Lines:
     names, (step, value) = abbreviated((tuned.step, tuned.value))
     yield "tuned gam", step
     yield "value", value
@@ -207,7 +207,7 @@ def legend(theorem: Theorem, more: Iterable[str] = ()) -> list[tuple[str, str]]:
     return rows
 
 
-def _at(values: Mapping[sp.Symbol, sp.Expr] | None, prefix: str) -> str:
+def _format_values(values: Mapping[sp.Symbol, sp.Expr] | None, prefix: str) -> str:
     """Return ``at H = 1, zeta2 = 0``, or nothing for no values."""
     text = ", ".join(f"{variable} = {value}" for variable, value in (values or {}).items())
     return f"{prefix} {text}" if text else ""

@@ -37,9 +37,9 @@ def least_step(
     The times are per layer, first layer first, and `al` is the latency of a message. With `waits`,
     a step waits for all messages of the previous step.
     """
-    computed = [f + b for f, b in zip(forward, backward, strict=True)]
-    later = [*accumulate(reversed(computed))][::-1]
-    before = [0, *accumulate(forward)] if waits else [0] * len(computed)
+    layer_times = [f + b for f, b in zip(forward, backward, strict=True)]
+    later = [*accumulate(reversed(layer_times))][::-1]
+    before = [0, *accumulate(forward)] if waits else [0] * len(layer_times)
     return max(
         al + sending + computation + waiting
         for sending, computation, waiting in zip(accumulate(transfer), later, before, strict=False)

@@ -135,7 +135,7 @@ def fastest_weight(graph: str, n: int) -> sp.Expr:
     return sp.Min(2 / (found.smallest + found.largest), 1 / found.degree)
 
 
-def _exponential(n: int) -> Any:
+def _exponential_eigenvalues(n: int) -> Any:
     offsets = 2 ** np.arange((n - 1).bit_length())
     angles = 2 * np.pi / n * np.outer(np.arange(1, n), offsets)
     return (1 + np.exp(1j * angles).sum(axis=1)) / (1 + len(offsets))
@@ -169,7 +169,7 @@ def lam(topology: str, n: int) -> float:
         return _one_peer_lam(n)
     graph, damping = _parse_topology(topology, n)
     if graph == "exponential":
-        found = np.abs(1 + float(damping) * (_exponential(n) - 1))
+        found = np.abs(1 + float(damping) * (_exponential_eigenvalues(n) - 1))
         return float(found.max(initial=0.0))
     eigenvalues = extremes(graph, max(n, 2)).eigenvalues
     return max(abs(float(1 + damping * (each - 1))) for each in eigenvalues) if n > 1 else 0.0

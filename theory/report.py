@@ -178,7 +178,7 @@ def as_json(report: Report) -> dict[str, Any]:
     return plain
 
 
-def _stored(cls: type, entries: Mapping[str, Any]) -> dict[str, Any]:
+def _with_stored_keys(cls: type, entries: Mapping[str, Any]) -> dict[str, Any]:
     keys = stored_keys(cls)
     return {keys.get(name, name): json_types(value) for name, value in entries.items()}
 
@@ -188,8 +188,8 @@ def json_types(value: Any) -> Any:
     if is_dataclass(value):
         entries = {field.name: getattr(value, field.name) for field in fields(value)}
         if isinstance(value, Control):
-            entries["overrides"] = _stored(Trial, value.overrides)
-        return _stored(type(value), entries)
+            entries["overrides"] = _with_stored_keys(Trial, value.overrides)
+        return _with_stored_keys(type(value), entries)
     if isinstance(value, dict):
         return {str(key): json_types(entry) for key, entry in value.items()}
     if isinstance(value, (list, tuple)):

@@ -100,7 +100,7 @@ def stationary_point(parameter: str) -> sp.Expr:
     free = sp.Dummy("x")  # unrestricted in sign: the other root is negative
     slope = sp.diff(seconds(parameter).subs(symbol(parameter), free), free)
     roots = sp.solve(sp.numer(sp.together(slope)), free)
-    return next(root for root in roots if _positive(root))
+    return next(root for root in roots if _is_positive_root(root))
 
 
 def best_value(parameter: str, **numbers: float) -> float:
@@ -111,7 +111,7 @@ def best_value(parameter: str, **numbers: float) -> float:
     return min(max(float(stationary_point(parameter).subs(known)), low), high)
 
 
-def _positive(root: sp.Expr) -> bool:
+def _is_positive_root(root: sp.Expr) -> bool:
     """Whether `root` is the positive root, tested numerically at a large eps."""
     return bool(root.subs(eps, 100).subs(n, 2).subs({x: 1 for x in root.free_symbols}) > 0)
 

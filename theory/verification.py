@@ -39,12 +39,12 @@ def run(
         tasks["compressor constants"] = all_constant_problems
         tasks["axioms and identities"] = foundation_problems
     tasks |= {name: partial(verify, name, quick) for name in names or THEOREMS}
-    results, began = {}, time.monotonic()
+    results, start_time = {}, time.monotonic()
     write = partial(console.print, markup=False, highlight=False, soft_wrap=True)
     write(f"verifying {', '.join(tasks) if names else f'{len(THEOREMS)} theorems'}")
-    for name, result in _completed(tasks):
+    for name, result in _run_in_parallel(tasks):
         results[name] = result
-        progress = f"{len(results)}/{len(tasks)}, {time.monotonic() - began:.0f} s"
+        progress = f"{len(results)}/{len(tasks)}, {time.monotonic() - start_time:.0f} s"
         write(f"{name}: {'FAILS' if _problems(result) else 'holds'}  [{progress}]")
     reports = [result for name in tasks if isinstance(result := results[name], Report)]
     if not quiet:
@@ -60,9 +60,9 @@ def run(
         write(problem)
     if file:
         text = json.dumps([as_json(report) for report in reports], indent=1, allow_nan=False)
-        unfinished = file.with_name(file.name + ".tmp")
-        unfinished.write_text(text + "\n", "utf-8")
-        unfinished.replace(file)
+        temporary = file.with_name(file.name + ".tmp")
+        temporary.write_text(text + "\n", "utf-8")
+        temporary.replace(file)
     return int(bool(problems))
 
 
@@ -76,7 +76,7 @@ def _start_worker() -> None:
     gc.set_threshold(50_000, 20, 100)  # the memoized algebra is large and never garbage
 
 
-def _completed(tasks: dict[str, Callable[[], Result]]) -> Iterator[tuple[str, Result]]:
+def _run_in_parallel(tasks: dict[str, Callable[[], Result]]) -> Iterator[tuple[str, Result]]:
     """Yield the results as they arrive. Forked workers inherit the catalogue."""
     cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count()
     pool = ProcessPoolExecutor(min(cores or 1, len(tasks)), get_context("fork"), _start_worker)

@@ -31,7 +31,7 @@ from theory.curves.draws import Draws
 from theory.curves.measures import Experiment, constants_at, measure
 from theory.curves.objective import LinearModel
 from theory.curves.orders import Order
-from theory.curves.prediction import expected_loss, obstacle, step_limit
+from theory.curves.prediction import expected_loss, step_limit, unsupported_reason
 from theory.curves.recursion import iterate
 
 
@@ -43,7 +43,7 @@ def test_default_rows_cover_the_twelve_cells_with_one_step_size_and_all_are_pred
         for p in plans
     }
     order = Order(128, [], None)
-    reasons = {obstacle(p.algorithm, table.objective(p.entry), order) for p in plans}
+    reasons = {unsupported_reason(p.algorithm, table.objective(p.entry), order) for p in plans}
     assert (len(plans), len(cells), reasons, {p.step for p in plans}) == (21, 12, {""}, {0.3})
     model = table.objective()
     assert sum(len(np.unique(model.targets[shard])) == 1 for shard in model.shards) == 31
@@ -106,7 +106,7 @@ def test_prediction_includes_the_noise_of_compression(name, compressor):
 def test_a_large_covariance_is_not_predicted():
     table = table_of("digits", ranks=32)
     plan, _ = plan_row(table, parse_entry("gossip-ring"), None)
-    assert "too large" in obstacle(plan.algorithm.with_step(plan.step), table.objective())
+    assert "too large" in unsupported_reason(plan.algorithm.with_step(plan.step), table.objective())
 
 
 @pytest.mark.parametrize(

@@ -18,7 +18,7 @@ from tests.bench.tables import table_of
 from theory.curves.algorithm import Channel
 from theory.curves.draws import Draws
 from theory.curves.objective import LinearModel
-from theory.curves.prediction import expected_loss, obstacle, sampled_loss
+from theory.curves.prediction import expected_loss, sampled_loss, unsupported_reason
 from theory.curves.recursion import iterate
 
 TRUE_GRADIENT = LinearModel.stochastic
@@ -138,7 +138,7 @@ def test_without_noise_prediction_and_particles_equal_the_recursion(text):
     model = LinearModel("logistic", *data, 1, full.ridge, full.x0 + np.linspace(0, 1, full.d))
     problem = model, sampler.points, sampler.order
     exact = model.loss(iterate(algorithm, model, Draws(1, 0), *problem[1:]).model[:, 0])
-    assert not obstacle(algorithm, model, sampler.order)
+    assert not unsupported_reason(algorithm, model, sampler.order)
     assert sampled_loss(algorithm, *problem, 1)[0] == pytest.approx(exact, rel=1e-9)
     if algorithm.up.lossless:
         assert expected_loss(algorithm, *problem) == pytest.approx(exact, rel=1e-9)

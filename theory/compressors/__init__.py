@@ -67,12 +67,12 @@ def _random_mask_error(scale: sp.Expr, error2: sp.Expr) -> bool:
     return is_zero(probability * (scale - 1) ** 2 + (1 - probability) - error2)
 
 
-def _random_scaled() -> bool:
+def _randk() -> bool:
     """Keeping an entry with probability k/b, scaled by b/k, has relative variance b/k - 1."""
     return _random_mask_error(b / k, b / k - 1)
 
 
-def _random() -> bool:
+def _unscaled_randk() -> bool:
     """Keeping an entry with probability k/b has relative squared error 1 - k/b."""
     return _random_mask_error(sp.Integer(1), 1 - k / b)
 
@@ -127,8 +127,8 @@ CONSTANTS: dict[str, Constant] = {
     "identity": Constant(True, sp.Integer(0), EVERY_VECTOR, _identity),
     "topk": Constant(False, k / b, EQUAL_MAGNITUDES, _topk),
     "sign": Constant(False, 1 / b, "one nonzero entry", _mean_magnitude),
-    "randk": Constant(True, b / k - 1, EVERY_VECTOR, _random_scaled),
-    "randk, not scaled": Constant(False, k / b, EVERY_VECTOR, _random),
+    "randk": Constant(True, b / k - 1, EVERY_VECTOR, _randk),
+    "randk, not scaled": Constant(False, k / b, EVERY_VECTOR, _unscaled_randk),
     "qsgd, s = 1": Constant(True, sp.sqrt(b) - 1, EQUAL_MAGNITUDES, _qsgd_one_level),
     "qsgd, s > 1": Constant(True, QSGD_OMEGA, "", _qsgd),
     "fp16": Constant(

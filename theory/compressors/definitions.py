@@ -33,20 +33,20 @@ Options: TypeAlias = Mapping[str, Any]
 Random: TypeAlias = np.random.Generator
 
 
-def _count(ratio: float, b: int) -> int:
+def _entries_kept(ratio: float, b: int) -> int:
     """Return how many of b entries are kept."""
     return min(b, max(1, ceil(ratio * b - 1e-9)))
 
 
-def _largest(v: Array, ratio: float) -> Array:
-    return largest(v, _count(ratio, v.shape[-1]))
+def _topk_mask(v: Array, ratio: float) -> Array:
+    return largest(v, _entries_kept(ratio, v.shape[-1]))
 
 
-def _top(v: Array, ratio: float) -> Array:
-    return v * _largest(v, ratio)
+def _topk(v: Array, ratio: float) -> Array:
+    return v * _topk_mask(v, ratio)
 
 
-def _above(v: Array, threshold: float) -> Array:
+def _keep_above(v: Array, threshold: float) -> Array:
     return v * (abs(v) >= min(threshold, abs(v).max()))
 
 
@@ -77,20 +77,20 @@ def _deterministic(name: str, parameter: Callable[[Options, int], Any]) -> Defin
 # --- Quantizers ---
 
 
-def _round(v: Array, low: Array, high: Array, random: Random) -> Array:
+def _stochastic_round(v: Array, low: Array, high: Array, random: Random) -> Array:
     up = random.random(v.size) < (abs(v) - low) / (high - low)
     return np.sign(v) * np.where(up, high, low)
 
 
 def _natural(v: Array, options: Options, random: Random) -> Array:
     low = 2 ** np.floor(np.log2(abs(v)))
-    return _round(v, low, 2 * low, random)
+    return _stochastic_round(v, low, 2 * low, random)
 
 
 def _dithering(v: Array, options: Options, random: Random) -> Array:
     levels = np.linalg.norm(v) * np.array([0, *2.0 ** np.arange(1 - options["levels"], 1)])
     upper = np.searchsorted(levels, abs(v))
-    return _round(v, levels[upper - 1], levels[upper], random)
+    return _stochastic_round(v, levels[upper - 1], levels[upper], random)
 
 
 def _qsgd(v: Array, options: Options, random: Random) -> Array:
@@ -113,7 +113,7 @@ def _mask(b: int, k: int, random: Random) -> Array:
 
 
 def _randk(v: Array, options: Options, random: Random) -> Array:
-    k = _count(options["ratio"], v.size)
+    k = _entries_kept(options["ratio"], v.size)
     return random_k(v, k, _mask(v.size, k, random))
 
 
@@ -130,23 +130,23 @@ def _probabilities(size: Array, total: int) -> Array:
 
 
 def _optimal(v: Array, options: Options, random: Random) -> Array:
-    p = _probabilities(abs(v), _count(options["ratio"], v.size))
+    p = _probabilities(abs(v), _entries_kept(options["ratio"], v.size))
     return v / p * (random.random(v.size) < p)
 
 
 def _sampled(v: Array, options: Options, random: Random) -> Array:
     ratio, m = options["ratio"], ceil(options["sample"] * v.size)
-    threshold = np.sort(abs(v[random.integers(v.size, size=m)]))[-_count(ratio, m)]
-    return v if _count(ratio, v.size) == v.size else _top(_above(v, threshold), ratio)
+    threshold = np.sort(abs(v[random.integers(v.size, size=m)]))[-_entries_kept(ratio, m)]
+    return v if _entries_kept(ratio, v.size) == v.size else _topk(_keep_above(v, threshold), ratio)
 
 
 def _gaussiank(v: Array, options: Options, random: Random) -> Array:
-    k = _count(options["ratio"], v.size)
+    k = _entries_kept(options["ratio"], v.size)
     threshold = NormalDist(abs(v.mean()), v.std()).inv_cdf(1 - options["ratio"] / 2)
     for _ in range(3):
-        count = np.count_nonzero(_above(v, threshold))
+        count = np.count_nonzero(_keep_above(v, threshold))
         threshold *= 0.5 if 3 * count < 2 * k else 1.5 if 3 * count > 4 * k else 1
-    return v if k == v.size else _above(v, threshold)
+    return v if k == v.size else _keep_above(v, threshold)
 
 
 def _variance(v: Array, setting: Setting) -> Array:
@@ -154,7 +154,7 @@ def _variance(v: Array, setting: Setting) -> Array:
     result, squares, unsent = np.empty_like(v), 0.0 * v[0], 0.0 * v[0]
     for t, r in enumerate(v):
         squares = squares + (r - unsent) ** 2
-        sent = (r**2 > setting.options["times"] * squares) | _largest(r, 0)
+        sent = (r**2 > setting.options["times"] * squares) | _topk_mask(r, 0)
         result[t], unsent, squares = r * sent, r * ~sent, 0.999 * squares * ~sent
     return result
 
@@ -164,36 +164,36 @@ def _variance(v: Array, setting: Setting) -> Array:
 
 def _gtopk(v: Array, setting: Setting) -> Array:
     ratio, n = setting.options["ratio"], v.shape[1]
-    sent, sums = _top(v, ratio), _top(v, ratio)
+    sent, sums = _topk(v, ratio), _topk(v, ratio)
     for distance in 2 ** np.arange((n - 1).bit_length()):
         for i in range(0, n - distance, 2 * distance):
             both = sums[:, i] + sums[:, i + distance]
-            sums[:, i] = _top(both, ratio)
+            sums[:, i] = _topk(both, ratio)
             sent[:, i] -= both - sums[:, i]  # what a merge drops stays with the merging worker
     return sent * (sums[:, :1] != 0)
 
 
 def _oktopk(v: Array, setting: Setting) -> Array:
     ratio = setting.options["ratio"]
-    size = abs(_top(v, ratio).sum(axis=1, keepdims=True))
-    thresholds = np.sort(size)[..., -_count(ratio, v.shape[2]), None]
-    return _top(v, ratio) * (size >= thresholds[np.arange(len(v)) // 32 * 32])
+    size = abs(_topk(v, ratio).sum(axis=1, keepdims=True))
+    thresholds = np.sort(size)[..., -_entries_kept(ratio, v.shape[2]), None]
+    return _topk(v, ratio) * (size >= thresholds[np.arange(len(v)) // 32 * 32])
 
 
 def _scalecom(v: Array, setting: Setting) -> Array:
     t = np.arange(len(v))
-    return v * _largest(v[t, t % v.shape[1]], setting.options["ratio"])[:, None]
+    return v * _topk_mask(v[t, t % v.shape[1]], setting.options["ratio"])[:, None]
 
 
 def _countsketch(v: Array, setting: Setting) -> Array:
     options, b, random = setting.options, v.shape[2], setting.streams(0, None, 0)
-    columns = options["columns"] * _count(options["ratio"], b)
+    columns = options["columns"] * _entries_kept(options["ratio"], b)
     block, shape = np.arange(b) // columns, (options["rows"], ceil(b / columns))
     hashes = (np.arange(b) + random.integers(columns, size=shape)[:, block]) % columns
     signs = random.choice([-1.0, 1.0], size=shape)[:, block]
     sketch = signs[..., None] * (hashes[..., None] == np.arange(columns))  # (rows, b, columns)
     estimates = np.median(v.mean(axis=1) @ sketch @ sketch.mT, axis=0)
-    return v * _largest(estimates, options["ratio"])[:, None]
+    return v * _topk_mask(estimates, options["ratio"])[:, None]
 
 
 # --- Low rank: the rank must be less than half the matrix's side ---
@@ -225,32 +225,32 @@ def _gradiveq(v: Array, setting: Setting) -> Array:
 
 def _after(v: Array, setting: Setting) -> Array:
     first = setting.options["messages"]
-    return np.concatenate((v[:first], _top(v[first:], INNER_RATIO)))
+    return np.concatenate((v[:first], _topk(v[first:], INNER_RATIO)))
 
 
 def _warmup(v: Array, setting: Setting) -> Array:
     options = setting.options
     # There are `steps` stages of `messages` messages; each divides the ratio by `by`.
     stages = np.maximum(options["steps"] - np.arange(len(v)) // options["messages"], 0)
-    return np.array([*map(_top, v, INNER_RATIO * float(options["by"]) ** stages)])
+    return np.array([*map(_topk, v, INNER_RATIO * float(options["by"]) ** stages)])
 
 
 def _budget(v: Array, options: Options, random: Random) -> Array:
     ratio = INNER_RATIO
     # `lost` is the largest allowed relative squared error.
-    while np.sum((v - _top(v, ratio)) ** 2) > options["lost"] * (v @ v):
+    while np.sum((v - _topk(v, ratio)) ** 2) > options["lost"] * (v @ v):
         ratio *= 2
-    return _top(v, ratio)
+    return _topk(v, ratio)
 
 
 def _accordion(v: Array, setting: Setting) -> Array:
     options, norms = setting.options, np.linalg.norm(v, axis=2)
     # Send `by` times as many entries, except after two windows of nearly equal total norm.
-    result, window = _top(v, INNER_RATIO * options["by"]), options["messages"]
+    result, window = _topk(v, INNER_RATIO * options["by"]), options["messages"]
     for t in range(2 * window, len(v), window):
         before, last = norms[t - 2 * window : t].reshape(2, window, -1).sum(axis=1)
         steady = abs(last - before) <= options["change"] * before
-        result[t : t + window, steady] = _top(v[t : t + window, steady], INNER_RATIO)
+        result[t : t + window, steady] = _topk(v[t : t + window, steady], INNER_RATIO)
     return result
 
 
@@ -265,7 +265,7 @@ def _each(v: Array, setting: Setting) -> Array:
 
 def _clip(v: Array, options: Options, random: Random) -> Array:
     limit = options["width"] * np.sqrt(np.mean(v * v))
-    return _top(np.clip(v, -limit, limit), INNER_RATIO)
+    return _topk(np.clip(v, -limit, limit), INNER_RATIO)
 
 
 DEFINITIONS: dict[str, Definition] = {
@@ -278,10 +278,10 @@ DEFINITIONS: dict[str, Definition] = {
     "qsgd": _stateless(_qsgd),
     "elias": _stateless(_qsgd),
     "terngrad": _terngrad,
-    "topk": lambda v, setting: _top(v, setting.options["ratio"]),
+    "topk": lambda v, setting: _topk(v, setting.options["ratio"]),
     "threshold": _deterministic("threshold", lambda options, b: options["least"]),
     "adacomp": _deterministic("adacomp", lambda options, b: options["size"]),
-    "binary": _deterministic("binary", lambda options, b: _count(options["ratio"], b)),
+    "binary": _deterministic("binary", lambda options, b: _entries_kept(options["ratio"], b)),
     "randk": _stateless(_randk),
     "bernoulli": _stateless(_bernoulli),
     "optimal": _stateless(_optimal),

@@ -19,7 +19,7 @@ from theory.compressors.low_rank import atomo_moments, factor_moments
 from theory.testbed import Floats
 
 Moments = tuple[Floats, Floats]
-ROUNDING = 1e-12
+TOLERANCE = 1e-12
 
 
 def _deterministic(x: Floats, decoded: Floats) -> Moments:
@@ -77,7 +77,7 @@ def _bf16(x: Floats, parameter: int) -> Moments:
     return _deterministic(x, np.ldexp(np.rint(fraction * 2**8), exponent - 8))
 
 
-def _dithered(x: Floats, s: int) -> Moments:
+def _dithering(x: Floats, s: int) -> Moments:
     """Stochastic rounding of |x_j| / |x| to the levels 0, 2^(1-s), .., 1/2, 1."""
     norm = np.sqrt((x**2).sum(axis=-1, keepdims=True))
     ratio, threshold = np.minimum(np.abs(x) / norm, 1), 2.0 ** (1 - s)
@@ -98,13 +98,13 @@ def _int8(x: Floats, block: int) -> Moments:
     return _deterministic(x, decoded)
 
 
-QUANTIZED: dict[str, Callable[[Floats, int], Moments]] = {
+QUANTIZER_MOMENTS: dict[str, Callable[[Floats, int], Moments]] = {
     "terngrad": _ternary,
     "natural": _natural,
     "onebit": _two_means,
     "sketchml": _sketchml,
     "bf16": _bf16,
-    "dithering": _dithered,
+    "dithering": _dithering,
     "int8": _int8,
 }
 """Exact moments for `quantizers.QUANTIZERS`; the parameter is the level count or block size."""
@@ -123,7 +123,7 @@ def _count_above(x: Floats, threshold: Floats | float) -> Floats:
     return np.maximum(count, 1)
 
 
-def _above(x: Floats, threshold: int) -> Moments:
+def _threshold(x: Floats, threshold: int) -> Moments:
     """Keep the magnitudes that reach the threshold `threshold`."""
     return _deterministic(x, _keep_largest(x, _count_above(x, threshold)))
 
@@ -197,14 +197,14 @@ def _one_sign(x: Floats, k: int) -> Moments:
     return np.where(other[:, None] < error2[:, None], down, up), np.minimum(error2, other)
 
 
-def _random_rounded(x: Floats, k: int) -> Moments:
+def _randk_natural(x: Floats, k: int) -> Moments:
     """Natural compression after random-k, which keeps entries with probability k/b, times b/k."""
     mean, error2 = _natural(x, 0)
     norm2 = (x**2).sum(axis=-1)
     return mean, x.shape[-1] / k * (error2 + norm2) - norm2
 
 
-def _largest_rounded(x: Floats, k: int) -> Moments:
+def _topk_natural(x: Floats, k: int) -> Moments:
     """Natural compression after top-k, scaled by 8/9 to make it contractive."""
     kept, factor = x * largest(x, k), 8 / 9
     mean, error2 = _natural(kept, 0)
@@ -212,8 +212,8 @@ def _largest_rounded(x: Floats, k: int) -> Moments:
     return factor * mean, factor**2 * (error2 + kept_norm2) - 2 * factor * kept_norm2 + norm2
 
 
-SPARSIFIED: dict[str, Callable[[Floats, int], Moments]] = {
-    "threshold": _above,
+SPARSIFIER_MOMENTS: dict[str, Callable[[Floats, int], Moments]] = {
+    "threshold": _threshold,
     "sampled": _sampled_threshold,
     "gaussiank": _gaussiank,
     "bernoulli": _bernoulli,
@@ -222,8 +222,8 @@ SPARSIFIED: dict[str, Callable[[Floats, int], Moments]] = {
     "adacomp": _adacomp,
     "threelc": _threelc,
     "binary": _one_sign,
-    "randk*natural": _random_rounded,
-    "topk*natural": _largest_rounded,
+    "randk*natural": _randk_natural,
+    "topk*natural": _topk_natural,
 }
 """Exact moments for `sparsifiers.SPARSIFIERS`; the parameter is k unless noted otherwise."""
 
@@ -235,7 +235,7 @@ def _sparse_ternary(x: Floats, k: int) -> Moments:
     return _deterministic(x, mask * np.where(x < 0, -mean, mean))
 
 
-def _masked(x: Floats, k: int, scale: float) -> Moments:
+def _random_mask(x: Floats, k: int, scale: float) -> Moments:
     """Every set of k entries is equally likely."""
     b = x.shape[-1]
     masks = np.array([np.isin(np.arange(b), kept) for kept in itertools.combinations(range(b), k)])
@@ -243,7 +243,7 @@ def _masked(x: Floats, k: int, scale: float) -> Moments:
 
 
 def _randk(x: Floats, k: int) -> Moments:
-    return _masked(x, k, x.shape[-1] / k)
+    return _random_mask(x, k, x.shape[-1] / k)
 
 
 def _qsgd(x: Floats, s: int) -> Moments:
@@ -270,12 +270,12 @@ MOMENTS: dict[str, Callable[[Floats, int], Moments]] = {
     "topk": lambda x, k: _deterministic(x, x * largest(x, k)),
     "sign": lambda x, _: _deterministic(x, scaled_sign(x + 0.0)),
     "randk": _randk,
-    "randk, not scaled": lambda x, k: _masked(x, k, 1.0),
+    "randk, not scaled": lambda x, k: _random_mask(x, k, 1.0),
     "qsgd, s = 1": _qsgd,
     "qsgd, s > 1": _qsgd,
     "fp16": lambda x, _: _deterministic(x, fp16(x)),
-    **QUANTIZED,
-    **SPARSIFIED,
+    **QUANTIZER_MOMENTS,
+    **SPARSIFIER_MOMENTS,
     "topk*sign": _sparse_ternary,
     "factors": factor_moments,
     "powersgd": factor_moments,
@@ -349,12 +349,12 @@ def constant_problems(name: str, constant: Constant) -> list[str]:
         errors = relative_errors(name, x, parameter)
         limit = guaranteed_error(constant, b, parameter)
         setting = f"b = {b}, k or s = {parameter}"
-        if not np.all(errors <= limit + ROUNDING):
+        if not np.all(errors <= limit + TOLERANCE):
             found.append(f"violated for {setting}")
         attaining = _ATTAINING_ROWS[constant.attained.partition(" ")[0]]
-        if not np.allclose(errors[attaining], limit, atol=ROUNDING):
+        if not np.allclose(errors[attaining], limit, atol=TOLERANCE):
             found.append(f"not attained for {setting}")
-        if constant.unbiased and not np.allclose(MOMENTS[name](x, parameter)[0], x, atol=ROUNDING):
+        if constant.unbiased and not np.allclose(MOMENTS[name](x, parameter)[0], x, atol=TOLERANCE):
             found.append(f"biased for {setting}")
     return found
 

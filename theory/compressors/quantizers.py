@@ -13,7 +13,7 @@ from theory.symbols import b, s
 r = sp.Symbol("r", nonnegative=True)
 # Dithering: x is sqrt(b) times the lowest level. omega is x - 1 unless x < SWITCH and s > 1.
 x = sp.sqrt(b) * 2 ** (1 - s)
-SWITCH, SMALL_OMEGA = sp.Rational(9, 4), sp.Rational(1, 8) + 2 * x**2 / 9
+BREAKPOINT, SMALL_OMEGA = sp.Rational(9, 4), sp.Rational(1, 8) + 2 * x**2 / 9
 EPS = sp.Rational(1, 2**8)
 """Bound on the relative error of rounding to 8 significant bits."""
 INT8_INTERVALS = 255
@@ -51,7 +51,7 @@ def _bf16() -> bool:
     return Domain().nonnegative(EPS * (1 + r) - EPS) and is_zero(last - (1 - EPS) * r)
 
 
-def _dithered() -> bool:
+def _dithering() -> bool:
     """Below the lowest level t, an entry r has variance r (t - r); above it, see `_natural`.
 
     For s = 1 all entries are below t. Their variance is r^2/8 + 2 t^2/9 minus a square. If they
@@ -61,7 +61,7 @@ def _dithered() -> bool:
     t, p, q = sp.symbols("t p q", nonnegative=True)
     square = sp.Rational(9, 8) * (r - 4 * t / 9) ** 2
     each = is_zero(r**2 / 8 + 2 * t**2 / 9 - r * (t - r) - square)
-    far, y = SWITCH + p, 1 - q
+    far, y = BREAKPOINT + p, 1 - q
     less = far - 1 - (sp.Rational(1, 8) + far * y - sp.Rational(9, 8) * y**2)
     return each and is_zero(less - q * (p + sp.Rational(9, 8) * q))
 
@@ -84,9 +84,9 @@ QUANTIZERS: dict[str, Constant] = {
     "bf16": Constant(False, 1 - EPS**2, "", _bf16, "1 - 1/2^16"),
     "dithering": Constant(
         True,
-        sp.Piecewise((x - 1, sp.Or(sp.Eq(s, 1), x >= SWITCH)), (SMALL_OMEGA, True)),
+        sp.Piecewise((x - 1, sp.Or(sp.Eq(s, 1), x >= BREAKPOINT)), (SMALL_OMEGA, True)),
         "",
-        _dithered,
+        _dithering,
         "x - 1 if s = 1 or x >= 9/4, else 1/8 + 2 x^2/9, where x = sqrt(b) 2^(1-s)",
     ),
     "int8": Constant(

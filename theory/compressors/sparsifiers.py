@@ -42,14 +42,14 @@ def _optimal() -> bool:
     return is_zero(sampled_case) and Domain().nonnegative(always_kept_case) and _bernoulli()
 
 
-def _random_rounded() -> bool:
+def _randk_natural() -> bool:
     """Composing unbiased compressors multiplies their second-moment factors 1 + omega."""
     probability, scale = k / b, b / k
     second = probability * scale**2 * NATURAL
     return is_zero(second - 1 - (NATURAL * b / k - 1))
 
 
-def _largest_rounded() -> bool:
+def _topk_natural() -> bool:
     """Rounding retains 1/(1 + omega) of the kept k m + p; the other b - k squares are at most m."""
     kept, dropped = k * m + p, rest * m - q
     delta = k / (k + rest) / NATURAL
@@ -95,7 +95,7 @@ def _one_of_two_signs() -> bool:
 EQUAL_MAGNITUDES = "all magnitudes equal"
 # The probability that an entry is sent, if an empty Bernoulli mask is replaced by one entry.
 KEEP_PROBABILITY = k / b + (1 - k / b) ** b / b
-FACTOR = s / 4  # sparsity multiplier of 3LC, with s in quarters
+MULTIPLIER = s / 4  # sparsity multiplier of 3LC, with s in quarters
 
 SPARSIFIERS: dict[str, Constant] = {
     "threshold": Constant(False, 1 / b, f"{EQUAL_MAGNITUDES}, below threshold", _keeps_largest),
@@ -107,14 +107,14 @@ SPARSIFIERS: dict[str, Constant] = {
     "adacomp": Constant(False, 4 / (sp.Min(b, s) + 3), "", _adacomp),
     "threelc": Constant(
         False,
-        FACTOR * (2 - FACTOR) / (1 + (b - 1) * FACTOR**2 / 4),
+        MULTIPLIER * (2 - MULTIPLIER) / (1 + (b - 1) * MULTIPLIER**2 / 4),
         "half the scale, all but the largest",
         _threelc,
         "m (2 - m)/(1 + (b - 1) m^2/4), m the factor",
     ),
     "binary": Constant(False, 1 / sp.Max(sp.Min(b, 2 * k), k + (b - k) / k), "", _one_of_two_signs),
-    "randk*natural": Constant(True, NATURAL * b / k - 1, "4/3 in all entries", _random_rounded),
-    "topk*natural": Constant(False, k / b / NATURAL, "4/3 in all entries", _largest_rounded),
+    "randk*natural": Constant(True, NATURAL * b / k - 1, "4/3 in all entries", _randk_natural),
+    "topk*natural": Constant(False, k / b / NATURAL, "4/3 in all entries", _topk_natural),
 }
 
 

@@ -95,7 +95,7 @@ def _plan(n: int) -> Plan:
     children = defaultdict(list)
     for (tree, child), parent in parents.items():
         children[tree, parent].append((tree, child))
-    colour = _coloured(parents, children)
+    colour = _colour_edges(parents, children)
 
     def next_step(edge: Edge, before: list[int]) -> int:
         step = max(before, default=-1) + 1
@@ -105,8 +105,8 @@ def _plan(n: int) -> Plan:
         return next_step(edge, [climb(each) for each in children[edge]])
 
     def descend(edge: Edge) -> int:
-        over = (edge[0], parents[edge])
-        return next_step(edge, [descend(over)] if over in parents else [])
+        parent_edge = (edge[0], parents[edge])
+        return next_step(edge, [descend(parent_edge)] if parent_edge in parents else [])
 
     return Plan(parents, {edge: climb(edge) for edge in parents}, {e: descend(e) for e in parents})
 
@@ -120,7 +120,7 @@ def _parent_pairs(low: int, high: int, parent: int | None) -> list[tuple[int, in
     return own + _parent_pairs(low, root - 1, root) + _parent_pairs(root + 1, high, root)
 
 
-def _coloured(parents: dict[Edge, int], children: dict[Edge, list[Edge]]) -> dict[Edge, int]:
+def _colour_edges(parents: dict[Edge, int], children: dict[Edge, list[Edge]]) -> dict[Edge, int]:
     """Return the parity of every edge."""
     conflicts = defaultdict(list)
     for tree, child in parents:

@@ -21,7 +21,7 @@ import sympy as sp
 from theory.cost.forms import Cost, Evaluated, ceil_log2, smaller
 from theory.symbols import b, byte_time, latency, n, reduce_time, w
 from theory.wire import Shapes, entries_kept, factor_entries, index_bytes, topk
-from theory.wire import terngrad as digits
+from theory.wire import terngrad as terngrad_bytes
 
 HEADER = 4  # bytes of a record's length prefix in Bruck's all-gather
 COUNTER_BYTES = 8  # bytes per rank in a round announcement: its number of included updates
@@ -82,13 +82,13 @@ def in_steps(
     steps: Iterable[tuple[int, Sequence[int]]], ranks: int, al: float, be: float
 ) -> Evaluated:
     """Return the cost of a sequence of cyclic shifts, each given as (distance, bytes per rank)."""
-    ready, latency, slope = [Fraction(0)] * ranks, Fraction(al), Fraction(be)
+    ready, latency, per_byte = [Fraction(0)] * ranks, Fraction(al), Fraction(be)
     messages = total = 0
     for distance, sent in steps:
         after = list(ready)
         for source in range(ranks):
             dest = (source + distance) % ranks
-            until = max(ready[source], ready[dest]) + latency + slope * sent[source]
+            until = max(ready[source], ready[dest]) + latency + per_byte * sent[source]
             after[source], after[dest] = max(after[source], until), max(after[dest], until)
         ready, messages, total = after, messages + ranks, total + sum(sent)
     return Evaluated(messages, total, float(max(ready)))
@@ -206,7 +206,7 @@ def alltoall(sizes: Sequence[Sequence[int]], al: float = 0.0, be: float = 0.0) -
 def scalecom(mean: Cost, gather: Cost, n: int, b: int, w: int, ratio: float) -> Evaluated:
     """Return the cost of broadcasting the leader's top-k indices and averaging those entries."""
     k = int(entries_kept(b, ratio))
-    return summed(BROADCAST.at(n=n, b=int(index_bytes(b, k))), mean.at(n=n, b=k, w=w))
+    return total_cost(BROADCAST.at(n=n, b=int(index_bytes(b, k))), mean.at(n=n, b=k, w=w))
 
 
 def gtopk(mean: Cost, gather: Cost, n: int, b: int, w: int, ratio: float) -> Evaluated:
@@ -232,7 +232,7 @@ def oktopk(
 
     parts = [[nbytes(*each) for each in zip(row, sizes, strict=True)] for row in entries]
     large = [nbytes(*each) for each in zip(reduced, sizes, strict=True)]
-    return summed(alltoall(parts), gathered(gather, large))
+    return total_cost(alltoall(parts), gathered(gather, large))
 
 
 def countsketch(
@@ -240,7 +240,7 @@ def countsketch(
 ) -> Evaluated:
     """Return the cost of averaging a `rows` x (`columns` k) sketch and then k selected entries."""
     k = int(entries_kept(b, ratio))
-    return summed(*(mean.at(n=n, b=part, w=w) for part in (rows * columns * k, k)))
+    return total_cost(*(mean.at(n=n, b=part, w=w) for part in (rows * columns * k, k)))
 
 
 def powersgd(
@@ -254,15 +254,17 @@ def powersgd(
     shapes: Shapes = (),
 ) -> Evaluated:
     """Return the cost of averaging the left factors and then the right factors, if any."""
-    return summed(*(mean.at(n=n, b=part, w=w) for part in factor_entries(b, rank, shapes) if part))
+    return total_cost(
+        *(mean.at(n=n, b=part, w=w) for part in factor_entries(b, rank, shapes) if part)
+    )
 
 
 def terngrad(mean: Cost, gather: Cost, n: int, b: int, w: int, scale: str) -> Evaluated:
     """Return the cost of all-gathering the scales and then the ternary digits."""
-    return summed(*(gather.at(n=n, b=part) for part in (w, int(digits(b, w)))))
+    return total_cost(*(gather.at(n=n, b=part) for part in (w, int(terngrad_bytes(b, w)))))
 
 
-def summed(*costs: Evaluated) -> Evaluated:
+def total_cost(*costs: Evaluated) -> Evaluated:
     """Return the total messages and bytes of consecutive exchanges."""
     return Evaluated(sum(cost.messages for cost in costs), sum(cost.bytes for cost in costs), 0.0)
 
@@ -341,7 +343,7 @@ def oktopk_renewed(
     selected, sizes = np.diff(cuts).tolist(), np.diff(ends).tolist()
     regular = oktopk(gather, w, sizes, [selected] * n, selected)
     magnitudes = gathered(gather, [min(k, size) * w for size in sizes])
-    return summed(mean.at(n=n, b=n - 1, w=BOUNDARY_BYTES), magnitudes, regular), regular
+    return total_cost(mean.at(n=n, b=n - 1, w=BOUNDARY_BYTES), magnitudes, regular), regular
 
 
 RENEWED: dict[str, Callable[..., tuple[Evaluated, Evaluated]]] = {

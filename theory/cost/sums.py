@@ -27,7 +27,7 @@ from theory.cost.double_tree import double_tree_time, pieces
 from theory.cost.forms import Cost, ceil_log2, floor_log2, square_side
 from theory.symbols import b, byte_time, latency, n, reduce_time, w
 
-PIECE = 2**18  # maximum chunk size of the double tree, in bytes
+MAX_CHUNK_BYTES = 2**18  # of the double tree
 _i = sp.Symbol("i", integer=True, positive=True)
 m = b * w
 OPTIMAL_BYTES = 2 * (n - 1) * m
@@ -80,7 +80,7 @@ ALLREDUCE: dict[str, Cost] = {
     "tree": Cost(2 * (n - 1), OPTIMAL_BYTES, ceil_log2(n) * _ROUND_TRIP),
     **_power_of_two_costs(),
     **{name: _two_levels(name, square_side(n)) for name in ("torus", "hierarchical")},
-    "double_tree": double_tree(PIECE),
+    "double_tree": double_tree(MAX_CHUNK_BYTES),
 }
 """All-reduce costs by algorithm name. Two-level algorithms use the most nearly square grid."""
 

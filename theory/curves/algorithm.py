@@ -20,7 +20,7 @@ from theory.shards import shards_of
 Array: TypeAlias = Any  # a NumPy array; docstrings give the shapes
 Shapes: TypeAlias = tuple[tuple[int, ...], ...]
 
-SERVERS = ("ps", "easgd", "dc_asgd", "staleness_aware")
+SERVER_ARCHITECTURES = ("ps", "easgd", "dc_asgd", "staleness_aware")
 
 
 @dataclass(frozen=True)
@@ -121,7 +121,7 @@ class Algorithm:
     @property
     def has_servers(self) -> bool:
         """Whether parameter servers hold the model."""
-        return self.architecture in SERVERS
+        return self.architecture in SERVER_ARCHITECTURES
 
     @property
     def asynchronous(self) -> bool:

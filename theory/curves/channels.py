@@ -24,7 +24,7 @@ from theory.curves.draws import Draws, Link
 COMPRESSORS = ("identity", "fp16", "qsgd", "topk", "randk", "sign", "signs")
 COLLECTIVE = ("scalecom", "powersgd")  # computed by all workers together, in an all-reduce
 MEMORIES = ("", "ef", "efg", "lp", "mc", "diff", "diana")
-ROUNDING = 1e-12  # two inputs closer than this, relative to max(1, |v|_inf), differ by rounding
+TIE_TOLERANCE = 1e-12  # inputs closer than this, relative to max(1, |v|_inf), differ by rounding
 
 
 class Senders:
@@ -90,7 +90,7 @@ class Senders:
         if run_inputs is None:
             return result
         other = self._compress(run_inputs, senders, seqs)
-        rounding = ROUNDING * np.abs(v).max(axis=-1, initial=1.0)
+        rounding = TIE_TOLERANCE * np.abs(v).max(axis=-1, initial=1.0)
         same_input = np.abs(run_inputs - v).max(axis=-1) <= rounding
         tie = same_input & (np.abs(other - result).max(axis=-1) > rounding)
         self.draws.ties += int(tie.sum())

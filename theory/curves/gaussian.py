@@ -19,9 +19,9 @@ from theory.curves.channels import Senders
 from theory.curves.draws import Draws, Link
 from theory.curves.objective import LinearModel
 
-NODES = 12  # of the Gauss-Hermite rule
-POINTS = 4096  # at which compressors are evaluated in a round, over all senders
-MIN_POINTS = 128  # per sender
+QUADRATURE_NODES = 12  # of the Gauss-Hermite rule
+FIT_POINTS = 4096  # at which compressors are evaluated in a round, over all senders
+MIN_FIT_POINTS = 128  # per sender
 
 
 class Affine(NamedTuple):
@@ -60,11 +60,11 @@ class Linearization:
         self.algorithm, self.model, outputs = algorithm, model, model.outputs
         self.design = np.kron(model.features[model.rows], np.eye(outputs))  # (n, rows C, d)
         self.targets = model.targets[model.rows][:, :, None]
-        real = np.arange(model.rows.shape[1]) < model.sizes[:, None]
-        self.row_weights = real * (model.weights / model.sizes)[:, None]
+        unpadded = np.arange(model.rows.shape[1]) < model.sizes[:, None]
+        self.row_weights = unpadded * (model.weights / model.sizes)[:, None]
         self.identity, self.rng = np.eye(model.d), np.random.default_rng(0)
         if outputs == 1:
-            nodes, weights = np.polynomial.hermite_e.hermegauss(NODES)
+            nodes, weights = np.polynomial.hermite_e.hermegauss(QUADRATURE_NODES)
             self.nodes, self.weights = nodes[:, None], weights / weights.sum()
         else:  # the spherical cubature rule of degree 3
             self.nodes = np.sqrt(outputs) * np.vstack((np.eye(outputs), -np.eye(outputs)))
@@ -145,7 +145,7 @@ class Linearization:
         unbiased compressor only the noise is fitted.
         """
         k, d = m.shape
-        points = max(POINTS // k, MIN_POINTS, 4 * d) // 2 * 2
+        points = max(FIT_POINTS // k, MIN_FIT_POINTS, 4 * d) // 2 * 2
         z = self.rng.standard_normal((k, points // 2, d))
         z = z @ np.linalg.inv(np.linalg.cholesky(2 * z.mT @ z / points)).mT
         z = np.concatenate((z, -z), axis=1)

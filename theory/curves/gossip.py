@@ -15,12 +15,12 @@ from theory.curves.algorithm import Array, Block
 from theory.curves.workers import ALL, Rule, Workers
 
 
-def times(w: Array, x: Array) -> Array:
+def apply_mixing(w: Array, x: Array) -> Array:
     """Return W X for an array X whose first axis is the worker."""
     return (w @ x.reshape(len(w), -1)).reshape(x.shape)
 
 
-def _start(workers: Workers, block: Block) -> Array:
+def _initial_models(workers: Workers, block: Block) -> Array:
     return np.tile(workers.start(block), (workers.n, 1, 1))
 
 
@@ -33,14 +33,14 @@ def _mixer(workers: Workers, block: Block, start: Array) -> Callable[[Array, int
 
     def mix(y: Array, t: int) -> Array:
         difference, senders = links[t % len(links)]
-        return y + times(difference, senders.send(y))
+        return y + apply_mixing(difference, senders.send(y))
 
     return mix
 
 
 def gossip(workers: Workers, block: Block) -> Rule:
     """D-PSGD, CHOCO-SGD and DeepSqueeze: X <- mix(X - U), or mix(X) - U in the order cta."""
-    x, mix_first = _start(workers, block), workers.algorithm.options.get("order") == "cta"
+    x, mix_first = _initial_models(workers, block), workers.algorithm.options.get("order") == "cta"
     mix, outer = _mixer(workers, block, x), workers.outer(x)
     for t in range(workers.rounds):
         u = yield from workers.take(block, ALL, t)
@@ -50,7 +50,7 @@ def gossip(workers: Workers, block: Block) -> Rule:
 
 def d2(workers: Workers, block: Block) -> Rule:
     """D2: X_{t+1} = mix(2 X_t - X_{t-1} - U_t + U_{t-1})."""
-    x = _start(workers, block)
+    x = _initial_models(workers, block)
     mix, x_before, u_before = _mixer(workers, block, x), x, np.zeros_like(x)
     for t in range(workers.rounds):
         u = yield from workers.take(block, ALL, t)
@@ -60,26 +60,26 @@ def d2(workers: Workers, block: Block) -> Rule:
 
 def dcd(workers: Workers, block: Block) -> Rule:
     """DCD-PSGD: X <- X + C(W X - U - X)."""
-    x, up, (w,) = _start(workers, block), workers.senders(block), workers.algorithm.mixing
+    x, up, (w,) = _initial_models(workers, block), workers.senders(block), workers.algorithm.mixing
     for t in range(workers.rounds):
         u = yield from workers.take(block, ALL, t)
-        x = x + up.send(times(w, x) - u - x)
+        x = x + up.send(apply_mixing(w, x) - u - x)
         workers.give(block, ALL, t + 1, x)
 
 
 def ecd(workers: Workers, block: Block) -> Rule:
     """ECD-PSGD: X' = W H - U;  H <- H + (2/t) (C(X + (t/2) (X' - X)) - H),  t = 1, 2, ..."""
-    x, up, (w,) = _start(workers, block), workers.senders(block), workers.algorithm.mixing
+    x, up, (w,) = _initial_models(workers, block), workers.senders(block), workers.algorithm.mixing
     h = x
     for t in range(1, workers.rounds + 1):
-        new = times(w, h) - (yield from workers.take(block, ALL, t - 1))
+        new = apply_mixing(w, h) - (yield from workers.take(block, ALL, t - 1))
         x, h = new, h + 2 / t * (up.send(x + t / 2 * (new - x)) - h)
         workers.give(block, ALL, t, x)
 
 
 def tracking(workers: Workers, block: Block) -> Rule:
     """Gradient tracking: Y <- Y + G_t - G_{t-1};  (X, Y) <- mix(outer(X, Y), Y)."""
-    x = _start(workers, block)
+    x = _initial_models(workers, block)
     y = before = np.zeros_like(x)
     mix, outer = _mixer(workers, block, np.dstack((x, y))), workers.outer(x)
     for t in range(workers.rounds):
@@ -91,11 +91,11 @@ def tracking(workers: Workers, block: Block) -> Rule:
 
 def push_sum(workers: Workers, block: Block) -> Rule:
     """Stochastic gradient push: X = mix(w Z - U);  w <- W w;  Z <- X / w."""
-    z, weight = _start(workers, block), np.ones((workers.n, 1, 1))
+    z, weight = _initial_models(workers, block), np.ones((workers.n, 1, 1))
     mix, outer, matrices = _mixer(workers, block, z), workers.outer(z), workers.algorithm.mixing
     for t in range(workers.rounds):
         u = yield from workers.take(block, ALL, t)
-        x, weight = mix(weight * z - u, t), times(matrices[t % len(matrices)], weight)
+        x, weight = mix(weight * z - u, t), apply_mixing(matrices[t % len(matrices)], weight)
         z = z - outer.step(z - x / weight, t)
         workers.give(block, ALL, t + 1, z)
 

@@ -21,7 +21,7 @@ from theory.statement import Assumption, Measure
 from theory.theorem import Theorem
 
 # Theorems not about the mean model but v, which moves by the uncompressed, undelayed mean gradient.
-VIRTUAL = (
+VIRTUAL_THEOREMS = (
     "composition-G",
     "qsparse-local-sgd",
     "composition-sc",
@@ -31,7 +31,7 @@ VIRTUAL = (
     "ssp-shards",
     "easgd",
 )
-STRONGLY_CONVEX = {  # the theorem for the same algorithm on strongly convex losses
+STRONGLY_CONVEX_COUNTERPART = {
     "local-sgd-nonconvex": "local-sgd-sc",
     "qsgd-nonconvex": "qsgd-sc",
     "qsgd-nonconvex-shared": "qsgd-sc-shared",
@@ -100,7 +100,7 @@ def guarantee(
     `order` returns the arrival order. It is called only if the theorem depends on the delays.
     Raises `NoTheorem` if no theorem covers the algorithm, or no step size meets its conditions.
     """
-    name, specific = _select(algorithm, model, order)
+    name, specific = _select_theorem(algorithm, model, order)
     theorem, x0, L = catalogue.THEOREMS[name], model.x0[None], model.smoothness
     values = {
         "n": algorithm.n,
@@ -115,7 +115,7 @@ def guarantee(
         **specific,
     }
     distance = {Measure.DIST: "distance", Measure.DIST_X: "worker_distance"}.get(theorem.measure)
-    quantity = distance or ("virtual" if name in VIRTUAL else "gradient")
+    quantity = distance or ("virtual" if name in VIRTUAL_THEOREMS else "gradient")
     initial = values["R2"] if distance else float((model.gradient(x0) ** 2).sum())
     by_arrival = "Pw" in specific
     updates = algorithm.n if by_arrival else 1
@@ -140,21 +140,24 @@ def _best_step(found: Guarantee, steps: int) -> float | None:
 
 def _strongly_convex(nonconvex: Guarantee, steps: int) -> Guarantee | None:
     """Return the counterpart of a nonconvex theorem, if it has one and the model has a penalty."""
-    name, values = STRONGLY_CONVEX.get(nonconvex.theorem.name), nonconvex.values
+    name, values = STRONGLY_CONVEX_COUNTERPART.get(nonconvex.theorem.name), nonconvex.values
     if name is None or not values["mu"] or values.get("mom"):
         return None
     found = replace(nonconvex, theorem=catalogue.THEOREMS[name], initial=values["R2"])
-    step, quantity = _best_step(found, steps), "virtual_distance" if name in VIRTUAL else "distance"
+    step, quantity = (
+        _best_step(found, steps),
+        "virtual_distance" if name in VIRTUAL_THEOREMS else "distance",
+    )
     return None if step is None else replace(found, experiment=Experiment(quantity, step))
 
 
-def _select(
+def _select_theorem(
     algorithm: Algorithm, model: LinearModel, order: Callable[[], Order]
 ) -> tuple[str, dict[str, float]]:
     """Return the theorem's name, and the values of the symbols that are particular to it."""
     up = algorithm.up
     if algorithm.optimizer.name == "momentum":
-        return _momentum(algorithm)
+        return _select_momentum(algorithm)
     accumulates = algorithm.period > 1 and algorithm.inner is None
     if not algorithm.plain_sgd or algorithm.doubling or accumulates:
         raise NoTheorem(UNCOVERED)
@@ -163,7 +166,7 @@ def _select(
     if algorithm.scattered:
         raise NoTheorem("the theorems compress once, and reduce=scatter compresses the mean again")
     if algorithm.asynchronous:
-        return _asynchronous(algorithm, model, order)
+        return _select_async(algorithm, model, order)
     if algorithm.warmup:
         if algorithm.averages and up.lossless:
             return "post-local-sgd", {"Tp": algorithm.warmup}
@@ -171,10 +174,10 @@ def _select(
     if algorithm.architecture == "easgd" and up.lossless and algorithm.down.lossless:
         beta = algorithm.options["beta"]
         return "easgd", {"gc": beta, "lam": 1 - beta / algorithm.n}
-    return _averaging(algorithm, model) if algorithm.averages else _decentralized(algorithm)
+    return _select_averaging(algorithm, model) if algorithm.averages else _select_gossip(algorithm)
 
 
-def _momentum(algorithm: Algorithm) -> tuple[str, dict[str, float]]:
+def _select_momentum(algorithm: Algorithm) -> tuple[str, dict[str, float]]:
     """Cover heavy-ball momentum on the mean gradient, or on each worker with plain averaging."""
     optimizer, constants = algorithm.optimizer, {"mom": algorithm.optimizer.options["beta"]}
     heavy_ball = optimizer.schedule is None and not optimizer.options["nesterov"]
@@ -192,20 +195,20 @@ def _momentum(algorithm: Algorithm) -> tuple[str, dict[str, float]]:
     raise NoTheorem(UNCOVERED)
 
 
-def _independent(algorithm: Algorithm) -> bool:
+def _has_independent_errors(algorithm: Algorithm) -> bool:
     """Return whether compression is unbiased, with errors that are independent between workers."""
     return "omega" in algorithm.compression() and algorithm.up.options.get("mask") != "shared"
 
 
-def _error_feedback(algorithm: Algorithm) -> bool:
+def _has_error_feedback(algorithm: Algorithm) -> bool:
     """Return whether a contraction keeps its whole residual; ef equals efg at a constant step."""
     up, contractive = algorithm.up, "delta" in algorithm.compression()
     return contractive and up.memory in ("ef", "efg") and up.memory_options.get("decay", 1) == 1
 
 
-def _averaging(algorithm: Algorithm, model: LinearModel) -> tuple[str, dict[str, float]]:
+def _select_averaging(algorithm: Algorithm, model: LinearModel) -> tuple[str, dict[str, float]]:
     up, local = algorithm.up, algorithm.period > 1
-    feedback = _error_feedback(algorithm)
+    feedback = _has_error_feedback(algorithm)
     if algorithm.staleness:
         if not local and (up.lossless or feedback):
             return "composition-G", {"tau": algorithm.staleness, "lam": 0, "mom": 0}
@@ -216,18 +219,18 @@ def _averaging(algorithm: Algorithm, model: LinearModel) -> tuple[str, dict[str,
         return "bsp-sc-decreasing", {"L": L, "a": (L / 2 + noise) / model.ridge + 1}
     elif feedback:
         return "qsparse-local-sgd" if local else "ef-sgd-nonconvex", {"tau": 0, "lam": 0}
-    elif not up.memory and _independent(algorithm):
+    elif not up.memory and _has_independent_errors(algorithm):
         return "fedpaq-nonconvex" if local else "qsgd-nonconvex", {}
     elif not up.memory and not local and up.external is None:
         return "qsgd-nonconvex-shared", {}
-    elif up.memory == "diana" and _independent(algorithm) and not local:
+    elif up.memory == "diana" and _has_independent_errors(algorithm) and not local:
         return "diana", {}
     elif up.memory == "diff":
         raise NoTheorem("ef21 assumes exact gradients")
     raise NoTheorem(UNCOVERED)
 
 
-def _decentralized(algorithm: Algorithm) -> tuple[str, dict[str, float]]:
+def _select_gossip(algorithm: Algorithm) -> tuple[str, dict[str, float]]:
     up, name, local = algorithm.up, algorithm.architecture, algorithm.period > 1
     order, matrices = algorithm.options.get("order", "atc"), algorithm.mixing
     if name == "tracking":
@@ -246,14 +249,14 @@ def _decentralized(algorithm: Algorithm) -> tuple[str, dict[str, float]]:
     if algorithm.mixes and up.memory == "diff" and order == "atc" and algorithm.compression():
         constants = {"lam": measured_lam(graph), "bW": distance_from_identity(graph)}
         return "choco-sgd", {**constants, "gc": algorithm.options["gamma"]}
-    if name == "dcd" and _independent(algorithm):
+    if name == "dcd" and _has_independent_errors(algorithm):
         return "dcd-psgd", {"lam": lam, "bW": distance_from_identity(w)}
     if name == "d2" and up.lossless:
         return "d2", {"lam": lam, "neg": max(0.0, -round(np.linalg.eigvalsh(w)[0], 12))}
     raise NoTheorem(UNCOVERED)
 
 
-def _asynchronous(
+def _select_async(
     algorithm: Algorithm, model: LinearModel, order: Callable[[], Order]
 ) -> tuple[str, dict[str, float]]:
     up, n = algorithm.up, algorithm.n
@@ -262,11 +265,11 @@ def _asynchronous(
     plain = algorithm.period == 1 and algorithm.architecture in ("ps", "allreduce")
     if not plain or not algorithm.down.lossless or algorithm.options.get("backup"):
         raise NoTheorem(UNCOVERED)
-    s, feedback = algorithm.staleness, _error_feedback(algorithm) and not up.lossless
+    s, feedback = algorithm.staleness, _has_error_feedback(algorithm) and not up.lossless
     if up.memory and not feedback:
         raise NoTheorem(UNCOVERED)
     if not (algorithm.has_servers and model.replicated and len(algorithm.blocks) == 1):
-        if feedback or not _independent(algorithm):
+        if feedback or not _has_independent_errors(algorithm):
             raise NoTheorem(
                 "with error feedback or a shared mask, the SSP and ASP theorems assume replicated "
                 "data and one server"

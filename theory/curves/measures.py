@@ -13,7 +13,7 @@ from theory.curves.algorithm import Algorithm, Array
 from theory.curves.draws import Draws
 from theory.curves.objective import LinearModel
 from theory.curves.orders import Order
-from theory.curves.recursion import groups, iterate
+from theory.curves.recursion import iterate, run_groups
 
 
 @dataclass(frozen=True)
@@ -61,7 +61,7 @@ def _sample_times(total: int, density: int) -> list[int]:
     return times
 
 
-class _Recorded:
+class _RecordingObjective:
     """An objective that adds up the gradients of an asynchronous run, and keeps some of the reads.
 
     The gradient of worker i's round t counts for the step `steps[t, i]` of v.
@@ -112,7 +112,7 @@ def measure(
     gradients_due, constants_due = set(_sample_times(steps, 16)), set(_sample_times(steps, 4))
     constants: list[dict[str, float]] = []
 
-    def group(draws: Draws) -> tuple[Array, Array]:
+    def measure_group(draws: Draws) -> tuple[Array, Array]:
         virtual, visited = np.tile(model.x0, (draws.runs, 1)), dict[int, Array]()
 
         def observe(t: int, x: Array, g: Array) -> None:
@@ -128,7 +128,7 @@ def measure(
         elif experiment.quantity == "virtual":
             steps_of_v = _steps_of_v(order, rounds, algorithm.n, experiment.by_arrival)
             kept = constants_due if with_constants else set()
-            recorded = _Recorded(model, steps_of_v, draws.runs, kept)
+            recorded = _RecordingObjective(model, steps_of_v, draws.runs, kept)
             result = iterate(algorithm, recorded, draws, [rounds], replace(order, shown=None))
             path = model.x0 - experiment.step / algorithm.n * recorded.sums.cumsum(axis=0)
             visited = {t: path[t] for t in sorted(gradients_due)}
@@ -149,7 +149,7 @@ def measure(
                 values += result.consensus2[-1]
         return values, model.loss(last)
 
-    results = [group(draws) for _, draws in groups(algorithm, runs, seed, rounds)]
+    results = [measure_group(draws) for _, draws in run_groups(algorithm, runs, seed, rounds)]
     samples, losses = np.hstack(results)
     largest = {name: max(one[name] for one in constants) for name in (*constants, {})[0]}
     decrease = float(model.loss(model.x0[None])[0] - losses.mean())

@@ -18,7 +18,7 @@ import numpy as np
 from theory.curves.algorithm import Array
 from theory.curves.draws import Draws
 
-CURVATURE = {"logistic": 0.25, "least_squares": 1.0, "softmax": 0.5}  # bounds on phi''
+MAX_CURVATURE = {"logistic": 0.25, "least_squares": 1.0, "softmax": 0.5}  # bounds on phi''
 
 
 class Objective(Protocol):
@@ -138,18 +138,18 @@ class LinearModel:
         workers = [0] if self.replicated else np.flatnonzero(self.weights).tolist()
         norms = [np.linalg.norm(self.features[self.shards[i]], 2) for i in workers]
         largest = (np.square(norms) * (self.weights / self.sizes)[workers]).max()
-        return float(CURVATURE[self.kind] * largest + self.ridge)
+        return float(MAX_CURVATURE[self.kind] * largest + self.ridge)
 
     @cached_property
     def global_smoothness(self) -> float:
         """The smoothness constant of f."""
         largest = np.linalg.norm(self.features, 2) ** 2 / len(self.features)
-        return float(CURVATURE[self.kind] * largest + self.ridge)
+        return float(MAX_CURVATURE[self.kind] * largest + self.ridge)
 
     @cached_property
     def row_smoothness(self) -> float:
         """The smoothness of one row's loss, averaged with weights proportional to itself."""
-        return _self_weighted(CURVATURE[self.kind] * self._norms2) * float(self.weights.max())
+        return _self_weighted(MAX_CURVATURE[self.kind] * self._norms2) * float(self.weights.max())
 
     def row_curvature(self, x: Array) -> float:
         """Return the same average of the rows' curvatures at x (d,), in place of their bounds."""

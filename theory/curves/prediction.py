@@ -12,7 +12,7 @@ import numpy as np
 
 from theory.curves.algorithm import Algorithm, Array
 from theory.curves.channels import COMPRESSORS
-from theory.curves.gaussian import NODES, Linearization
+from theory.curves.gaussian import QUADRATURE_NODES, Linearization
 from theory.curves.moments import MAX_ENTRIES, Moments
 from theory.curves.objective import LinearModel
 from theory.curves.orders import Order
@@ -38,7 +38,7 @@ def step_limit(algorithm: Algorithm, model: LinearModel) -> float:
     return 1 / ((1 + delay) * (model.smoothness + variance * model.row_smoothness / model.batch))
 
 
-def common_step(
+def default_step_size(
     model: LinearModel, optimum: Array | None, algorithms: Iterable[Algorithm] = ()
 ) -> float:
     """Return the step size 1 / L of f, lowered where a single batch would overshoot.
@@ -51,7 +51,7 @@ def common_step(
     return min([1 / max(model.global_smoothness, row / model.batch), *limits])
 
 
-def obstacle(algorithm: Algorithm, model: LinearModel, order: Order | None = None) -> str:
+def unsupported_reason(algorithm: Algorithm, model: LinearModel, order: Order | None = None) -> str:
     """Return why there is no prediction, or an empty string."""
     up, name = algorithm.up, algorithm.architecture
     if algorithm.asynchronous and order is None:
@@ -75,7 +75,7 @@ def obstacle(algorithm: Algorithm, model: LinearModel, order: Order | None = Non
     common_model = algorithm.averages and (up.lossless or not up.memory)
     state = d * (2 + algorithm.staleness if common_model else n * (1 + algorithm.asynchronous))
     joint = 4 * state**2 * (d if common_model else d + n) / algorithm.period
-    entries = max(state**2, rows * max(d, NODES))
+    entries = max(state**2, rows * max(d, QUADRATURE_NODES))
     if 6 * rows * d**2 + 16 * n * d**3 + joint > MAX_OPERATIONS or entries > MAX_ENTRIES:
         return TOO_LARGE
     return ""

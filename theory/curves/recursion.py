@@ -10,7 +10,7 @@ from typing import NamedTuple
 import numpy as np
 
 from theory.curves import allreduce, gossip, servers
-from theory.curves.algorithm import SERVERS, Algorithm, Array, Block
+from theory.curves.algorithm import SERVER_ARCHITECTURES, Algorithm, Array, Block
 from theory.curves.draws import Draws
 from theory.curves.objective import Objective
 from theory.curves.orders import Order, RuleViolation
@@ -29,8 +29,8 @@ SYNCHRONOUS: dict[str, Callable[[Workers, Block], Rule]] = {
     "tracking": gossip.tracking,
     "push_sum": gossip.push_sum,
 }
-ARCHITECTURES = frozenset({*SYNCHRONOUS, *SERVERS, "pairwise"})
-STATE = 1 << 16  # entries in all models of runs that are computed together
+ARCHITECTURES = frozenset({*SYNCHRONOUS, *SERVER_ARCHITECTURES, "pairwise"})
+MAX_GROUP_ENTRIES = 1 << 16  # over all models of runs that are computed together
 
 
 class Iterates(NamedTuple):
@@ -40,10 +40,12 @@ class Iterates(NamedTuple):
     consensus2: Array
 
 
-def groups(algorithm: Algorithm, runs: int, *seed: int) -> Iterator[tuple[slice, Draws]]:
+def run_groups(algorithm: Algorithm, runs: int, *seed: int) -> Iterator[tuple[slice, Draws]]:
     """Split independent runs into groups that fit the cache; yield each with its draws."""
     size = algorithm.n * sum(block.size for block in algorithm.blocks)
-    group_size = 1 if algorithm.architecture == "dynamic" else max(1, min(128, STATE // size))
+    group_size = (
+        1 if algorithm.architecture == "dynamic" else max(1, min(128, MAX_GROUP_ENTRIES // size))
+    )
     for first in range(0, runs, group_size):
         count = min(group_size, runs - first)
         yield slice(first, first + count), Draws(count, *seed, first)

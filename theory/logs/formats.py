@@ -23,8 +23,8 @@ PAIR = re.compile(  # such as "train loss: 2.5", "'loss': 2.5", "Step [10/500]" 
     r"|(?<![\w/.:-])(?P<count>\d+)/\s*\d+(?![\w/.])",  # a progress bar's "10/500"
     re.IGNORECASE,
 )
-PRINTED = re.compile(r"(?i)(loss|objective|norm|distance2)\w{0,9}[\"']?[:= \t]+[\"']?[-+\dnit]")
-COLOUR = re.compile(r"\x1b\[[\d;]*[A-Za-z]")
+METRIC_LINE = re.compile(r"(?i)(loss|objective|norm|distance2)\w{0,9}[\"']?[:= \t]+[\"']?[-+\dnit]")
+ANSI_ESCAPE = re.compile(r"\x1b\[[\d;]*[A-Za-z]")
 WANDB = re.compile(r"(?P<run>.+) - (?P<metric>.+?)(?P<range>__MIN|__MAX)?")
 
 
@@ -32,14 +32,14 @@ def tables(path: Path, text: str, chosen: Mapping[str, str]) -> list[tuple[str, 
     """Return the log as tables, each with the name of its run, if any, and its chosen columns."""
     notices: list[str] = []
     records = _json_records(path, text, notices)
-    if not records and PRINTED.search(text):
+    if not records and METRIC_LINE.search(text):
         records = list(_printed_records(path, text))
         if sum(bool({"step", "epoch", chosen.get("step")} & set(x)) for _, x in records) < 2:
             records = []
     if records:
         return [("", _table(path, records, chosen, notices), chosen)]
     table = parse_table(path, text, max_rows=MAX_ROWS, max_cells=MAX_CELLS, names=COLUMNS)
-    return _wandb_runs(table, chosen) or [("", _pivoted(table, chosen), chosen)]
+    return _wandb_runs(table, chosen) or [("", _pivot(table, chosen), chosen)]
 
 
 def _table(
@@ -105,7 +105,7 @@ def _json_records(path: Path, text: str, notices: list[str]) -> list[Record]:
 def _printed_records(path: Path, text: str) -> Iterator[Record]:
     """Yield the named numbers of each line with a quantity. An epoch carries over to later ones."""
     epoch: dict[str, str] = {}
-    for number, line in split_lines(path, COLOUR.sub("", text), MAX_ROWS)[0]:
+    for number, line in split_lines(path, ANSI_ESCAPE.sub("", text), MAX_ROWS)[0]:
         cells: dict[str, str] = {}
         progress = None
         for match in PAIR.finditer(line):
@@ -131,7 +131,7 @@ def _printed_records(path: Path, text: str) -> Iterator[Record]:
             yield number, epoch | cells
 
 
-def _pivoted(table: Table, chosen: Mapping[str, str]) -> Table:
+def _pivot(table: Table, chosen: Mapping[str, str]) -> Table:
     """Give each metric a column, if the table has one row per metric, as MLflow writes it."""
     keys = [key(name) for name in table.header]
     tag = next((keys.index(x) for x in ("tag", "metric", "key") if x in keys), None)

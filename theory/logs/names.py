@@ -101,20 +101,20 @@ def find_roles(table: Table, chosen: Mapping[str, str], notices: list[str]) -> d
         roles["step"] = roles["epoch"]
     losses = [j for j in keys if _is_loss(table.header[j])]
     losses = [j for j in losses if not is_held_out(table.header[j])]
-    judged = bool(set(roles) & set(QUANTITIES))
-    if not judged and "value" in keys.values():
-        role, judged = _tag_role(table), True
+    has_quantity = bool(set(roles) & set(QUANTITIES))
+    if not has_quantity and "value" in keys.values():
+        role, has_quantity = _tag_role(table), True
         roles[role] = table.column("value")
         notices.append(f"the column Value is read as {role}; change with --column QUANTITY=Value")
-    elif losses and "loss" not in roles and (len(losses) == 1 or not judged):
+    elif losses and "loss" not in roles and (len(losses) == 1 or not has_quantity):
         losses = [j for j in losses if keys[j] == "totalloss"] or losses
-        roles["loss"], judged = _choose_column(table, "loss", losses), True
+        roles["loss"], has_quantity = _choose_column(table, "loss", losses), True
         notices.append(f"{table.describe(roles['loss'])} is read as the loss")
     present = f"the columns are {listed(table.header)}" if table.header else "it has no header"
     if "step" not in roles:
         cause = f"the file has no column step ({present})"
         raise file_error(table.path, None, cause, "Add it, or choose one with --column step=NAME")
-    if not judged:
+    if not has_quantity:
         cause = f"the file has no column loss, grad_norm2 or distance2 ({present})"
         raise file_error(table.path, None, cause, "Add one, or choose with --column loss=NAME")
     unused = [j for j in keys if j not in roles.values() and not table.is_index(j)]

@@ -11,7 +11,7 @@ import sympy as sp
 from scipy.optimize import minimize_scalar
 
 from theory.questions.bound import INITIAL, MAX_STEPS, STABILITY, Bound, evaluate, names
-from theory.questions.constants import InputError, described, find_theorem, validated
+from theory.questions.constants import InputError, describe, find_theorem, validate
 from theory.statement import Assumption
 
 CAUSES = {
@@ -24,7 +24,7 @@ CAUSES = {
     "graph": {"lam", "nu", "m"},
     "momentum": {"mom"},
 }
-WORST_CASE = (
+WORST_CASE_NOTE = (
     "T is the worst case over all problems with these constants; a real run with a larger step "
     "can need hundreds of times fewer"
 )
@@ -96,7 +96,7 @@ def ask(theorem: str, epsilon: float | None = None, **constants: float) -> Answe
     InputError
         If constants are missing or violate a condition; the message names all of them.
     """
-    found, values = find_theorem(theorem), validated(constants)
+    found, values = find_theorem(theorem), validate(constants)
     if epsilon is None:
         epsilon = values.pop("eps", None)
     if epsilon is not None and not 0 < epsilon < math.inf:
@@ -132,7 +132,7 @@ def ask(theorem: str, epsilon: float | None = None, **constants: float) -> Answe
         answer.epsilon = epsilon
         answer.iterations = bound.first(lambda steps: bound(**best(steps)) <= epsilon * (1 + 1e-12))
         if answer.iterations:
-            answer.notes.append(WORST_CASE)
+            answer.notes.append(WORST_CASE_NOTE)
     answer.T = int(values["T"]) if "T" in values else answer.iterations
     if answer.unreachable:
         limit = best(bound.round_up(MAX_STEPS))
@@ -168,7 +168,7 @@ def _require_applicable(bound: Bound) -> None:
     problems = bound.violated()
     if missing := [name for name in bound.missing if name != "gam"]:
         example = " ".join(f"{name}=..." for name in missing)
-        problems.append(f"missing constants: {described(missing)}. Add --set {example}")
+        problems.append(f"missing constants: {describe(missing)}. Add --set {example}")
     if problems:
         if bound.admissible:
             problems.append(f"admissible step sizes: {bound.admissible}")

@@ -16,17 +16,17 @@ from theory.empirical.statistics import Estimate
 from theory.logs.names import COSTS, QUANTITIES
 from theory.questions.constants import InputError
 from theory.questions.quantities import Curve, curve
-from theory.questions.smoothing import Smoothed, smoothed
-from theory.questions.symptoms import doubt, explosion, frozen, overflow
+from theory.questions.smoothing import SmoothedCurve, smooth
+from theory.questions.symptoms import find_blowup, find_freeze, find_overflow, reason_to_doubt
 from theory.questions.verdict import Finding, Verdict
 
-SLOWDOWN, MIN_POINTS = 1.5, 10
+MAX_SLOWDOWN, MIN_POINTS = 1.5, 10
 SIGMAS = 2.0  # standard errors on each side of an interval
 # Two single runs of one method are assumed to differ by up to a factor in steps, or else in their
 # loss by the smaller of two shares: of the descent after the first 1 % of steps, and of the loss.
 STEP_SPREAD, DESCENT_SPREAD, LOSS_SPREAD = 1.2, 0.02, 0.05
-RESOLUTION = 0.1  # the largest share of the baseline's descent that noise may hide
-HELD_OUT = "compare a held-out loss with --column loss=NAME"
+MAX_NOISE_SHARE = 0.1  # the largest share of the baseline's descent that noise may hide
+HELD_OUT_ADVICE = "compare a held-out loss with --column loss=NAME"
 
 
 @dataclass
@@ -36,14 +36,14 @@ class Costs:
     slowdown: float
     unit: str
     notes: list[str]
-    curves: tuple[Smoothed, ...] = ()
+    curves: tuple[SmoothedCurve, ...] = ()
     target: float | None = None  # the baseline's final loss plus its uncertainty
     level: float | None = None
     amounts: dict[str, tuple[float, float]] = field(default_factory=dict)
     ratios: dict[str, Estimate] = field(default_factory=dict)  # the run's over the baseline's
 
 
-def against_baseline(run: Log, base: Log, slowdown: float = SLOWDOWN) -> tuple[Finding, Costs]:
+def against_baseline(run: Log, base: Log, slowdown: float = MAX_SLOWDOWN) -> tuple[Finding, Costs]:
     """Return whether `run` needs at most `slowdown` times the steps of `base`, and the costs."""
     if not 1 <= slowdown < math.inf:
         raise InputError(f"--slowdown must be at least 1, got {slowdown:g}")
@@ -54,8 +54,8 @@ def against_baseline(run: Log, base: Log, slowdown: float = SLOWDOWN) -> tuple[F
     for name, log in (("baseline", base), ("run", run)):
         if "loss" not in log.columns:
             raise InputError(f"the {name} has no loss. Choose one with --column loss=NAME")
-        exploded = (explosion("loss", one) for one in log.columns["loss"])
-        if broken := overflow(log) or next(filter(None, exploded), None):
+        exploded = (find_blowup("loss", one) for one in log.columns["loss"])
+        if broken := find_overflow(log) or next(filter(None, exploded), None):
             unusable = Finding(Verdict.UNDECIDED, f"the baseline {broken.reason}", "repair it")
             return (broken if log is run else unusable), costs
     losses = [curve("loss", log.columns["loss"], None) for log in (run, base)]
@@ -66,25 +66,27 @@ def against_baseline(run: Log, base: Log, slowdown: float = SLOWDOWN) -> tuple[F
     origin = max(0.0, min(2 * loss.t[0] - loss.t[1] for loss in losses))
     if origin:
         costs.notes.append(f"{run.unit}s are counted from {origin:.0f}, where the logs begin")
-    own, other = costs.curves = tuple(smoothed(loss.t - origin, loss.runs) for loss in losses)
+    own, other = costs.curves = tuple(smooth(loss.t - origin, loss.runs) for loss in losses)
     pair = _Pair(own, other, losses)
     finding = _judge(costs, pair)
     for name in (x for x in COSTS if costs.ratios and x in run.costs and x in base.costs):
         _add_cost(costs, name, (run, base), origin)
     if finding.verdict is Verdict.HOLDS:
-        stops = (frozen(x, one) for x in QUANTITIES for one in run.columns.get(x, ()))
+        stops = (find_freeze(x, one) for x in QUANTITIES for one in run.columns.get(x, ()))
         if stopped := next(filter(None, stops), None):
             return Finding(Verdict.UNDECIDED, stopped.reason, "find out why it stopped"), costs
         if not run.held_out:
-            finding = finding._replace(advice=f"a training loss misses data left out; {HELD_OUT}")
-        finding = doubt(run) or _suspiciously_low(pair, run, base) or finding
+            finding = finding._replace(
+                advice=f"a training loss misses data left out; {HELD_OUT_ADVICE}"
+            )
+        finding = reason_to_doubt(run) or _suspiciously_low(pair, run, base) or finding
     return finding, costs
 
 
 class _Pair:
     """A run and its baseline; `seeds` is 1 for single runs, and shrinks with their number."""
 
-    def __init__(self, run: Smoothed, base: Smoothed, losses: list[Curve]) -> None:
+    def __init__(self, run: SmoothedCurve, base: SmoothedCurve, losses: list[Curve]) -> None:
         self.run, self.base = run, base
         self.single = min(len(loss.runs) for loss in losses) == 1
         self.seeds = math.sqrt(np.mean([1 / len(loss.runs) for loss in losses]))
@@ -129,7 +131,7 @@ class _Pair:
 
 def _judge(costs: Costs, pair: _Pair) -> Finding:
     limit, units, end = costs.slowdown, f"{costs.unit}s", float(pair.run.y[-1])
-    if pair.uncertainty[-1] > RESOLUTION * np.ptp(pair.base.y):
+    if pair.uncertainty[-1] > MAX_NOISE_SHARE * np.ptp(pair.base.y):
         reason = "the baseline's loss does not fall clearly, given its noise"
         return Finding(Verdict.UNDECIDED, reason, "log from step 0, more often, or more seeds")
     level = pair.clear_level()
@@ -177,5 +179,5 @@ def _suspiciously_low(pair: _Pair, run: Log, base: Log) -> Finding | None:
     same = abs(np.interp(other.t, own.t, own.mean) - other.mean).mean() < 0.1 * other.mean.mean()
     if same and pair.run.y[-1] < pair.base.y[-1] - pair.uncertainty[-1]:
         reason = "the loss ends lower at the same step sizes, as it does when data are left out"
-        return Finding(Verdict.UNDECIDED, reason, HELD_OUT)
+        return Finding(Verdict.UNDECIDED, reason, HELD_OUT_ADVICE)
     return None

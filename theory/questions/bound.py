@@ -18,7 +18,7 @@ from theory.theorem import Theorem
 INITIAL = frozenset({"Delta", "R2", "C0", "B0", "G0"})  # describe the initial point
 STABILITY = (Measure.GROWTH, Measure.GROWTH_X)  # these theorems have conditions but no rate
 MAX_STEPS = 10**24
-FOREVER = 10**200  # stands for an infinite T
+INFINITE_T = 10**200
 
 
 def names(*expressions: sp.Basic) -> set[str]:
@@ -58,7 +58,7 @@ def evaluate(expression: sp.Expr, values: Mapping[str, float]) -> float:
 
 
 @cache
-def _test(condition: sp.Rel) -> CompiledExpression:
+def _compile_condition(condition: sp.Rel) -> CompiledExpression:
     return CompiledExpression("the condition", with_tolerance(condition))
 
 
@@ -86,11 +86,11 @@ class Bound:
         """Describe the violated conditions, among those whose symbols all have values."""
         values, found = self.values | more, []
         for condition in self.conditions:
-            test = _test(condition)
+            test = _compile_condition(condition)
             if set(test.symbol_names) <= set(values) and not test(values):
                 text = f"{condition.lhs} {condition.rel_op} {condition.rhs}"
-                for rest in condition.atoms(sp.Mod):
-                    text = f"{rest.args[1]} divides {rest.args[0]}"
+                for modulus in condition.atoms(sp.Mod):
+                    text = f"{modulus.args[1]} divides {modulus.args[0]}"
                 given = ", ".join(f"{x}={values[x]:g}" for x in test.symbol_names)
                 found.append(f"the condition {text} is violated by {given}")
         return found
@@ -125,7 +125,7 @@ class Bound:
             return "any gam > 0"
         strict = any(
             condition.rel_op in "<>"
-            and not _test(condition)(self.values | {"gam": largest * (1 + 1e-9)})
+            and not _compile_condition(condition)(self.values | {"gam": largest * (1 + 1e-9)})
             for condition in self.step_conditions
         )
         return f"0 < gam {'<' if strict else '<='} {largest:.6g}"
@@ -160,11 +160,11 @@ class Bound:
     @cached_property
     def floor(self) -> float | None:
         """The limit of the bound as T grows; None if it is positive but cannot be evaluated."""
-        if self.theorem.measure in STABILITY or self(**self._generic | {"T": FOREVER}) < 1e-60:
+        if self.theorem.measure in STABILITY or self(**self._generic | {"T": INFINITE_T}) < 1e-60:
             return 0.0
         if set(self.missing) - INITIAL or self.violated():
             return None
-        limit = self(**dict.fromkeys(INITIAL, 1.0), T=FOREVER)
+        limit = self(**dict.fromkeys(INITIAL, 1.0), T=INFINITE_T)
         return limit if limit > 1e-100 else 0.0
 
     @cached_property

@@ -17,18 +17,18 @@ from theory.curve_file import Log
 from theory.logs.names import QUANTITIES
 from theory.questions.bound import INITIAL, STABILITY, Bound, names
 from theory.questions.comparison import Comparison, compare
-from theory.questions.constants import InputError, find_theorem, validated
+from theory.questions.constants import InputError, find_theorem, validate
 from theory.questions.fit import Exponent, Fit, fit
 from theory.questions.quantities import Conversion, Curve, conversion, curve, factor
 from theory.questions.symptoms import (
-    OVERFLOW,
-    doubt,
-    explosion,
-    finite,
-    frozen,
+    OVERFLOW_LIMIT,
+    find_blowup,
+    find_freeze,
+    find_overflow,
+    finite_prefix,
     missing_descent,
-    overflow,
-    spent_step_size,
+    reason_to_doubt,
+    vanished_step_size,
 )
 from theory.questions.trend import trend
 from theory.questions.verdict import Finding, Verdict
@@ -37,10 +37,10 @@ from theory.theorem import Theorem
 __all__ = ["Evidence", "Finding", "Verdict", "check"]
 
 MIN_POINTS, MIN_STEPS, MIN_SPAN = 10, 50, 8  # span: last step / first step
-TOLERANCE = 0.15  # on exponents: a factor log T adds 0.14 at T = 1000
-STALLED, PROGRESS = 0.02, 0.1  # relative decreases: none to speak of, and enough to judge
-DEMANDING = 0.1  # a bound or a final level below this share of the start shows real progress
-VARYING_LR = "lr varies, but the bound is for a constant gam, so it is not evaluated"
+EXPONENT_TOLERANCE = 0.15  # a factor log T adds 0.14 at T = 1000
+STALL_FRACTION, MIN_PROGRESS = 0.02, 0.1  # relative decreases
+GOAL_SHARE = 0.1  # a bound or a final level below this share of the start shows real progress
+VARYING_LR_NOTE = "lr varies, but the bound is for a constant gam, so it is not evaluated"
 
 
 @dataclass
@@ -74,20 +74,20 @@ def check(log: Log, theorem: str, **constants: float) -> tuple[Finding, Evidence
 
     Raises `InputError` if a constant is invalid, or no column is related to the theorem's quantity.
     """
-    found, values = find_theorem(theorem), validated(constants)
+    found, values = find_theorem(theorem), validate(constants)
     logged = {column: runs for column, runs in log.columns.items() if column in QUANTITIES}
     chosen, notes = conversion(found, logged, values), list(dict.fromkeys(log.notices))
     bound = _bound(found, values, log, notes)
     evidence = Evidence(bound, chosen, violated=bound.violated(), notes=notes)
     needed = names(*(x for x in (chosen.lower, chosen.upper) if x is not None))
     needed |= {"f_star"} if chosen.column == "loss" else set()
-    useful = [] if VARYING_LR in notes else bound.missing
+    useful = [] if VARYING_LR_NOTE in notes else bound.missing
     evidence.missing = list(dict.fromkeys([*useful, *sorted(needed - set(values))]))
 
-    f_star, runs = values.get("f_star"), [finite(run) for run in logged[chosen.column]]
+    f_star, runs = values.get("f_star"), [finite_prefix(run) for run in logged[chosen.column]]
     if all(len(run.steps) for run in runs):
         evidence.curve = curve(chosen.column, runs, f_star, chosen.power)
-    if diverged := overflow(log):
+    if diverged := find_overflow(log):
         return diverged, evidence
     main = evidence.curve
     assert main is not None
@@ -113,7 +113,7 @@ def check(log: Log, theorem: str, **constants: float) -> tuple[Finding, Evidence
         advice = f"rerun within the conditions{steps}, or leave out the constants to check the rate"
         finding = Finding(Verdict.UNDECIDED, reason, advice)
     elif finding.verdict is Verdict.HOLDS:
-        finding = doubt(log) or _f_star_from_log(main, f_star) or finding
+        finding = reason_to_doubt(log) or _f_star_from_log(main, f_star) or finding
     return finding, evidence
 
 
@@ -128,23 +128,23 @@ def _bound(theorem: Theorem, given: dict[str, float], log: Log, notes: list[str]
         rates = np.concatenate([run.values for run in log.columns["lr"]])
         if not np.allclose(rates, rates[0], rtol=1e-6, atol=0):
             values.pop("gam", None)
-            notes.append(VARYING_LR)
+            notes.append(VARYING_LR_NOTE)
         elif "gam" in values and not math.isclose(values["gam"], rates[0], rel_tol=0.01):
             notes.append(f"gam={values['gam']:g} is used, although the logged lr is {rates[0]:g}")
-        elif "gam" not in values and 0 < rates[0] < OVERFLOW:
+        elif "gam" not in values and 0 < rates[0] < OVERFLOW_LIMIT:
             values["gam"] = float(rates[0])
             notes.append(f"gam={rates[0]:g} is taken from the column lr")
     for name, column in (("Delta", "loss"), ("R2", "distance2"), ("C0", "consensus")):
         runs, zero = log.columns.get(column), values.get("f_star") if column == "loss" else 0
         if name in symbols - set(values) and runs and zero is not None:
             start = float(np.mean([run.values[0] for run in runs])) - zero
-            if all(run.steps[0] <= 1 for run in runs) and 0 <= start < OVERFLOW:
+            if all(run.steps[0] <= 1 for run in runs) and 0 <= start < OVERFLOW_LIMIT:
                 values[name] = start
                 notes.append(f"{name}={start:.4g} is taken from the first {column}")
     for name, column in (("sigma2", "grad_variance"), ("n", "workers")):
         if name in symbols - set(values) and column in log.columns:
             level = float(np.mean([run.values.mean() for run in log.columns[column]]))
-            if 0 < level < OVERFLOW:
+            if 0 < level < OVERFLOW_LIMIT:
                 values[name] = round(level) if name == "n" else level
                 notes.append(f"{name}={values[name]:.4g} is the mean of the column {column}")
     if set(bound.missing) - INITIAL == {"n"} and not symbols & {"H", "lam", "nu", "m", "omega"}:
@@ -200,16 +200,18 @@ def _broken_run(evidence: Evidence, log: Log, main: Curve) -> Finding | None:
     undecided = None
     for column in dict.fromkeys((main.column, "loss")):
         for run in log.columns.get(column, ()):
-            if (exploded := explosion(column, run)) and not evidence.within_floor(main.mean[-1]):
+            if (exploded := find_blowup(column, run)) and not evidence.within_floor(main.mean[-1]):
                 return exploded
-            if evidence.fit and (stop := frozen(column, run, evidence.bound.values.get("f_star"))):
+            if evidence.fit and (
+                stop := find_freeze(column, run, evidence.bound.values.get("f_star"))
+            ):
                 if stop.verdict is Verdict.FAILS:
                     return stop
                 undecided = stop
-    if evidence.fit and (spent := spent_step_size(log)):
+    if evidence.fit and (spent := vanished_step_size(log)):
         if _vanishes(main):
             return undecided
-        high = trend(main).end > DEMANDING**2 * main.mean[0]
+        high = trend(main).end > GOAL_SHARE**2 * main.mean[0]
         if main.absolute and high and not evidence.fit.converged:
             return Finding(Verdict.FAILS, f"stalled: {spent}", "a slower decay would go further")
         return Finding(Verdict.UNDECIDED, f"training has stopped: {spent}", "decay more slowly")
@@ -232,8 +234,8 @@ def _judge(evidence: Evidence, log: Log, main: Curve, loss: Curve | None) -> Fin
 
     # Without convexity the gradient may grow while training proceeds; the loss shows progress.
     by_loss = evidence.conversion.target.startswith("grad") and loss and _long_enough(loss)
-    symptom = _by_trend(evidence, loss if loss and by_loss else main)
-    finding = symptom or _by_rate(evidence, evidence.fit, main, descends=bool(by_loss))
+    symptom = _judge_trend(evidence, loss if loss and by_loss else main)
+    finding = symptom or _judge_rate(evidence, evidence.fit, main, descends=bool(by_loss))
     shape, met = trend(main), compared is not None and compared.status == "met"
     if finding.verdict is Verdict.HOLDS and by_loss and not _vanishes(main):
         if shortfall := missing_descent(log, bound.values.get("gam")):
@@ -250,13 +252,13 @@ def _judge(evidence: Evidence, log: Log, main: Curve, loss: Curve | None) -> Fin
     if compared and met and not (symptom and shape.rise and not permitted):
         share = compared.bound / max(upper * float(main.mean[0]), main.resolution)
         unopposed = finding.verdict is not Verdict.FAILS or (permitted and not symptom)
-        if (share <= DEMANDING and unopposed) or (share < 1 and finding.verdict is Verdict.HOLDS):
+        if (share <= GOAL_SHARE and unopposed) or (share < 1 and finding.verdict is Verdict.HOLDS):
             return Finding(Verdict.HOLDS, "the curve meets the bound")
         reason = f"the bound is {share:.2g} times the initial value, so a frozen run meets it too"
         if finding.verdict is Verdict.FAILS:
             reason = f"{finding.reason}; the bound still allows this"
         advice = "reduce gam, start farther from the optimum, or compare with --baseline"
-        goal = min(shape.end / 2, DEMANDING * float(main.mean[0])) * upper
+        goal = min(shape.end / 2, GOAL_SHARE * float(main.mean[0])) * upper
         if (crossing := bound.first(lambda steps: bound(T=steps) <= goal) or 0) > main.t[-1]:
             advice = f"run {crossing:,} steps, where the bound demands more than the present level"
         return Finding(Verdict.UNDECIDED, reason, advice)
@@ -266,7 +268,7 @@ def _judge(evidence: Evidence, log: Log, main: Curve, loss: Curve | None) -> Fin
     return finding
 
 
-def _by_trend(evidence: Evidence, one: Curve) -> Finding | None:
+def _judge_trend(evidence: Evidence, one: Curve) -> Finding | None:
     """Return a finding unless the curve makes clear progress."""
     shape = trend(one)
     name = "loss - f*" if one.column == "loss" and one.absolute else one.column
@@ -275,7 +277,7 @@ def _by_trend(evidence: Evidence, one: Curve) -> Finding | None:
     fall = shape.fall / max(abs(shape.end + shape.fall), abs(shape.end), one.resolution)
     if one.absolute and np.abs(one.mean).max() <= one.resolution:
         return Finding(Verdict.UNDECIDED, f"{name} is 0 throughout", "start away from the optimum")
-    if shape.above_start and not (may_rise and fall > PROGRESS and shape.end < 3 * shape.start):
+    if shape.above_start and not (may_rise and fall > MIN_PROGRESS and shape.end < 3 * shape.start):
         reason = f"{name} rises from {shape.start:.4g} to {shape.end:.4g}"
         fluctuates = shape.noise > 0.02 * abs(shape.end) and not shape.growing
         steady = evidence.fit and evidence.fit.steady
@@ -288,15 +290,15 @@ def _by_trend(evidence: Evidence, one: Curve) -> Finding | None:
             reason += " and stays there, which may be a noise floor"
             return Finding(Verdict.UNDECIDED, reason, evidence.more("reduce the step size"))
         return Finding(Verdict.FAILS, f"diverging: {reason}")
-    if shape.rise > STALLED * abs(shape.end):
+    if shape.rise > STALL_FRACTION * abs(shape.end):
         reason = f"{name} falls to {shape.best:.4g}, then rises to {shape.end:.4g}"
         if not may_rise and shape.rise > 0.25 * (shape.start - shape.best):
             return Finding(Verdict.FAILS, f"diverging: {reason}")
         if shape.end > 10 * shape.best > 0:
             return Finding(Verdict.UNDECIDED, reason, evidence.more())
-    if fall >= PROGRESS:
+    if fall >= MIN_PROGRESS:
         return None
-    if fall >= STALLED or (fall and not one.absolute and _levels_off(one)):
+    if fall >= STALL_FRACTION or (fall and not one.absolute and _levels_off(one)):
         return Finding(Verdict.UNDECIDED, f"{name} falls by only {fall:.1%}", evidence.more())
     reason = f"{name} stays at {shape.end:.4g}"
     if one.t[0] > 1 and not fall and (floor_possible or not one.absolute):
@@ -315,14 +317,14 @@ def _levels_off(series: Curve) -> bool:
     return bool(middle - last < 0.1 * (series.mean[0] - last))
 
 
-def _reaches(exponent: Exponent | None, predicted: float) -> bool:
+def _reaches_rate(exponent: Exponent | None, predicted: float) -> bool:
     if exponent is None:
         return False
     consistent = exponent.low <= predicted and exponent.high <= predicted / 2
-    return consistent or (exponent.value <= predicted + TOLERANCE and exponent.high < 0)
+    return consistent or (exponent.value <= predicted + EXPONENT_TOLERANCE and exponent.high < 0)
 
 
-def _by_rate(evidence: Evidence, measured: Fit, main: Curve, descends: bool) -> Finding:
+def _judge_rate(evidence: Evidence, measured: Fit, main: Curve, descends: bool) -> Finding:
     """Judge floor and exponent. `descends`: a gradient theorem, and the loss is known to fall."""
     bound, chosen, floor = evidence.bound, evidence.conversion, measured.floor
     geometric = bound.exponent == -math.inf
@@ -345,9 +347,9 @@ def _by_rate(evidence: Evidence, measured: Fit, main: Curve, descends: bool) -> 
         reason = f"the exponent stays at {overall.value:.2f} for two decades, against {rate}"
         # Where a floor is allowed, correct runs are slow while they approach it, but their slope
         # changes. The logistic loss on separable data is the exception, at about t^-0.2.
-        limit = -TOLERANCE if main.column == "loss" and predicted > -1 else predicted
+        limit = -EXPONENT_TOLERANCE if main.column == "loss" and predicted > -1 else predicted
         unexplained = bound.floor == 0 or (measured.power_law and overall.low > limit)
-        if unexplained and overall.low > predicted + 1.5 * TOLERANCE:
+        if unexplained and overall.low > predicted + 1.5 * EXPONENT_TOLERANCE:
             return Finding(Verdict.FAILS, f"too slow: {reason}", slow_start)
     wanted = "grad_norm2 with log=FILE" if chosen.target == "grad_norm2" else chosen.target
     if not main.absolute:
@@ -358,7 +360,7 @@ def _by_rate(evidence: Evidence, measured: Fit, main: Curve, descends: bool) -> 
         reason = f"{chosen.column} falls, but that does not bound {chosen.target}"
         return Finding(Verdict.UNDECIDED, reason, f"log {wanted}, or add --set mu=...")
     error = 3 * shape.noise / math.sqrt(len(main.t) // 10)
-    fell = shape.end + error <= DEMANDING * main.mean.max()
+    fell = shape.end + error <= GOAL_SHARE * main.mean.max()
     if _vanishes(main) or (measured.converged and fell and main.column == "loss"):
         return Finding(Verdict.HOLDS, "the curve falls to zero, within its noise and rounding")
 
@@ -368,7 +370,7 @@ def _by_rate(evidence: Evidence, measured: Fit, main: Curve, descends: bool) -> 
         exponents.append(measured.tail)
     levels_off = measured.plateau or (floor and bound.floor != 0)
     recent = (x for x in exponents if x and x.last > main.t[-1] / 2)
-    if fell and not levels_off and any(_reaches(exponent, predicted) for exponent in recent):
+    if fell and not levels_off and any(_reaches_rate(exponent, predicted) for exponent in recent):
         return Finding(Verdict.HOLDS, "the curve falls at least as fast as predicted")
     if levels_off:
         reason = f"the curve levels off near {shape.end:.4g}, at a noise floor or by a fault"

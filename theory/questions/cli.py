@@ -136,7 +136,7 @@ def _ask(options: argparse.Namespace) -> int:
 
 def _check(options: argparse.Namespace) -> int:
     from theory.questions import output, plot
-    from theory.questions.baseline import SLOWDOWN, against_baseline
+    from theory.questions.baseline import MAX_SLOWDOWN, against_baseline
     from theory.questions.check import check
 
     constants = parse_constants(options.set)
@@ -147,7 +147,7 @@ def _check(options: argparse.Namespace) -> int:
     columns = dict(pair.split("=", 1) for pair in options.column)
     log, written = read_log(options.files, columns), {}
     if options.baseline:
-        slowdown = SLOWDOWN if options.slowdown is None else options.slowdown
+        slowdown = MAX_SLOWDOWN if options.slowdown is None else options.slowdown
         finding, costs = against_baseline(log, read_log(options.baseline, columns), slowdown)
         if costs.curves:
             draw = partial(plot.baseline_figure, finding, costs)

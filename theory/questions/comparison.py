@@ -16,10 +16,10 @@ from theory.questions.bound import Bound
 from theory.questions.quantities import Conversion, Curve, factor, running_mean
 from theory.testbed import Floats
 
-# The constants of gradient noise and of compression, from `theory.symbols`.
-RANDOM = ("sigma2", "ss", "s1", "G2", "omega", "delta")  # if all are absent or 0, runs are exact
-ALLOWANCE = 1.5  # for a deviation of one run that lasts through a whole window
-IMPLAUSIBLE = 30.0  # a squared Gaussian exceeds this multiple of its mean with probability 4e-8
+# Of gradients and of compression, from `theory.symbols`. If all are absent or 0, runs are exact.
+NOISE_CONSTANTS = ("sigma2", "ss", "s1", "G2", "omega", "delta")
+ONE_RUN_SLACK = 1.5  # for a deviation of one run that lasts through a whole window
+MAX_NOISE_RATIO = 30.0  # a squared Gaussian exceeds this times its mean with probability 4e-8
 
 
 @dataclass(frozen=True)
@@ -42,7 +42,7 @@ def bound_along(bound: Bound, t: Floats, averaged: bool) -> Floats:
     return np.asarray(np.exp(np.interp(steps, grid, logs, left=np.inf)))
 
 
-def _batches(values: Floats) -> Floats:
+def _batch_means(values: Floats) -> Floats:
     return np.array([part.mean() for part in np.array_split(values, min(5, len(values)))])
 
 
@@ -51,10 +51,10 @@ def _lower_limit(ratios: Floats, logged: Floats, allowance: float) -> float:
 
     A running mean hides its own uncertainty, so the scatter of the `logged` values counts too.
     """
-    batches, levels = _batches(ratios.mean(axis=0)), _batches(logged)
+    batches, levels = _batch_means(ratios.mean(axis=0)), _batch_means(logged)
     if batches.min() <= 0:
         return 0.0
-    limits = [float(batches.min()) / IMPLAUSIBLE]
+    limits = [float(batches.min()) / MAX_NOISE_RATIO]
     if len(ratios) > 2:
         limits.append(mean(ratios.mean(axis=1), 0.9999).low)
     if len(logged) >= 8 and levels.min() > 0:
@@ -73,13 +73,13 @@ def compare(curve: Curve, conversion: Conversion, bound: Bound) -> Comparison | 
     lower, upper = factor(conversion.lower, bound.values), factor(conversion.upper, bound.values)
     measured = running_mean(t, curve.runs, interpolate=False) if conversion.averaged else curve.runs
     ratios = (measured - curve.resolution) / limit
-    random = any(bound.values[x] for x in RANDOM if x in bound.symbols)
+    stochastic = any(bound.values[x] for x in NOISE_CONSTANTS if x in bound.symbols)
     quarters = np.floor(np.log(t[-1] / t) / math.log(4))
     windows = [np.flatnonzero(quarters == k) for k in np.unique(quarters)]
-    if random:
+    if stochastic:
         # Early windows hold few independent values, however smooth they look. With decreasing step
         # sizes, so do all windows.
-        least = ALLOWANCE if "gam" in bound.symbols else 3 * ALLOWANCE
+        least = ONE_RUN_SLACK if "gam" in bound.symbols else 3 * ONE_RUN_SLACK
         allowances = [1 + (least * 2**k - 1) / len(ratios) ** 0.5 for k in range(len(windows))]
         limits = [
             _lower_limit(ratios[:, window], logged[window], allowance)
@@ -87,7 +87,7 @@ def compare(curve: Curve, conversion: Conversion, bound: Bound) -> Comparison | 
         ]
         final = max(
             _lower_limit(ratios[:, windows[0]], logged[windows[0]], 1.1),
-            float(ratios[:, -1].mean()) / ALLOWANCE if conversion.averaged else 0.0,
+            float(ratios[:, -1].mean()) / ONE_RUN_SLACK if conversion.averaged else 0.0,
             float(ratios[:, windows[0]].mean()) / 3 if logged.min() >= 0 else 0.0,
         )
     else:

@@ -25,7 +25,7 @@ ALIASES = {
     "f*": "f_star",
     "epsilon": "eps",
 }
-LARGEST = 1e30
+MAX_ABS = 1e30
 LIMITS = {"H": 1e5, "m": 100}  # the most local steps, and the longest period of a graph
 
 
@@ -47,7 +47,7 @@ def find_theorem(name: str) -> Theorem:
     raise InputError(f"unknown theorem {name!r}.{hint} See: python -m theory list")
 
 
-def described(names: Iterable[str]) -> str:
+def describe(names: Iterable[str]) -> str:
     """Return the names of constants with their meanings."""
     return ", ".join(f"{name} ({MEANINGS[name]})" for name in names)
 
@@ -74,24 +74,24 @@ def parse_constants(arguments: Sequence[str]) -> dict[str, float]:
         if name in values and values[name] != number(value):
             raise InputError(f"{name!r} is set twice, to different values. Keep one")
         values[name] = number(value)
-    return validated(values)
+    return validate(values)
 
 
-def validated(values: Mapping[str, float]) -> dict[str, float]:
+def validate(values: Mapping[str, float]) -> dict[str, float]:
     """Return the constants, with counts as integers; InputError if one is unknown or impossible."""
     result = dict(values)
     for name, value in values.items():
         if name not in MEANINGS:
             hint = _suggestion(name, MEANINGS)
             raise InputError(f"unknown constant {name!r}.{hint} See: python -m theory show THEOREM")
-        low, high = -LARGEST if name == "f_star" else 0, LIMITS.get(name, LARGEST)
+        low, high = -MAX_ABS if name == "f_star" else 0, LIMITS.get(name, MAX_ABS)
         if not (math.isfinite(value) and low <= value <= high):
             raise InputError(f"{name} must be between {low:g} and {high:g}, got {value:g}")
-        if name != "f_star" and 0 < value < 1 / LARGEST:
-            raise InputError(f"{name}={value:g} is below the limit of {1 / LARGEST:g}. Rescale it")
+        if name != "f_star" and 0 < value < 1 / MAX_ABS:
+            raise InputError(f"{name}={value:g} is below the limit of {1 / MAX_ABS:g}. Rescale it")
         if name in LOCALS and LOCALS[name].is_integer:
             if value != int(value):
-                raise InputError(f"{described([name])} must be an integer, got {value:g}")
+                raise InputError(f"{describe([name])} must be an integer, got {value:g}")
             result[name] = int(value)
     for name in values:
         for fact in RANGE.get(name, ()):

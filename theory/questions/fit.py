@@ -23,7 +23,7 @@ from theory.testbed import Floats
 COVERAGE = 0.95
 BINS_PER_DECADE = 8
 MODEL_ERROR = 0.02  # relative deviation from the fitted form that is expected without noise
-FLAT = 0.1  # a log-log slope below this in magnitude is a plateau
+PLATEAU_SLOPE = 0.1  # the largest magnitude, in a log-log plot
 POWERS = (*np.arange(-0.05, -1.5, -0.05), -1.5, -1.75, -2, -2.5, -3, -4, -6, -10, -30)
 ZERO = Estimate(0.0, 0.0, 0.0)
 
@@ -66,7 +66,7 @@ class Fit:
     shift: float  # added to the steps
 
 
-def binned(t: Floats, runs: Floats) -> Bins:
+def log_bins(t: Floats, runs: Floats) -> Bins:
     """Average `runs` (S, m) in bins of equal width in log t."""
     width = min(1 / BINS_PER_DECADE, math.log10(t[-1] / t[0]) / 12) or 1.0
     starts = np.flatnonzero(np.diff(np.floor(np.log10(t[-1] / t) / width), prepend=-1))
@@ -154,7 +154,7 @@ def _is_power_law(bins: Bins) -> bool:
 def fit(curve: Curve, shift: float = 0.0) -> Fit:
     """Measure a curve of at least 10 points; exponents are those of t + shift."""
     t, y, resolution = curve.t + shift, curve.mean, curve.resolution
-    bins = binned(t, curve.runs)
+    bins = log_bins(t, curve.runs)
     late = y[min(np.searchsorted(curve.t, curve.t[-1] / 2), len(y) - 5) :]
     batches = np.array([part.mean() for part in np.array_split(late, 5)])
     level = mean(batches, COVERAGE)
@@ -164,14 +164,14 @@ def fit(curve: Curve, shift: float = 0.0) -> Fit:
     steady = _is_steady(bins)
     positive = bins._replace(error=0 * bins.error) if y.min() >= 0 else bins  # however noisy
     raw, overall = (_exponent(positive, ZERO, resolution, span) for span in (10, 100))
-    plateau = bool(curve.absolute and not converged and tail and tail.low > -2 * FLAT)
-    plateau = plateau and tail is not None and abs(tail.value) < FLAT
+    plateau = bool(curve.absolute and not converged and tail and tail.low > -2 * PLATEAU_SLOPE)
+    plateau = plateau and tail is not None and abs(tail.value) < PLATEAU_SLOPE
 
     floor: Estimate | None = None
     if not converged:
         lowest = 0.0 if curve.absolute or y.min() >= 0 else float(y.min() - np.ptp(y))
         limit = _asymptote(bins, lowest, resolution)
-        if tail and tail.high >= 0 and raw and raw.value > -3 * FLAT:
+        if tail and tail.high >= 0 and raw and raw.value > -3 * PLATEAU_SLOPE:
             floor = level
         elif not curve.absolute or limit.low > 0.3 * bins.y[-1]:
             floor = limit
@@ -182,7 +182,7 @@ def fit(curve: Curve, shift: float = 0.0) -> Fit:
     elif floor:
         margin = max(margin, min(4 * (floor.high - floor.value), np.ptp(bins.y) / 20))
     exponent = _exponent(bins, base, margin) if floor else raw
-    average = _exponent(binned(t, running_mean(curve.t, curve.runs)), base, margin)
+    average = _exponent(log_bins(t, running_mean(curve.t, curve.runs)), base, margin)
     power_law = steady and _is_power_law(bins)
     return Fit(
         floor, plateau, converged, exponent, average, tail, raw, overall, steady, power_law, shift

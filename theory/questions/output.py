@@ -46,7 +46,7 @@ def answer_lines(answer: Answer) -> Lines:
     yield from (("note", note) for note in answer.notes)
 
 
-def _compared(compared: Comparison) -> str:
+def _format_comparison(compared: Comparison) -> str:
     low, high, status = compared.low, compared.high, STATUS[compared.status]
     if low is not None and low == high:
         measured = f"{low:.4g} (ratio {low / compared.bound:.3g})"
@@ -94,7 +94,7 @@ def check_lines(finding: Finding, evidence: Evidence) -> Lines:
         yield "noise floor", floor
     yield from (("condition", text) for text in evidence.violated)
     if evidence.comparison:
-        yield "bound", _compared(evidence.comparison)
+        yield "bound", _format_comparison(evidence.comparison)
     elif evidence.missing:
         yield "bound", f"not evaluated; missing constants: {', '.join(evidence.missing)}"
     yield from _verdict_lines(finding, evidence.notes)

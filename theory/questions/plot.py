@@ -8,7 +8,7 @@ import numpy as np
 from theory.questions.baseline import SIGMAS, Costs
 from theory.questions.check import Evidence
 from theory.questions.comparison import bound_along
-from theory.questions.fit import binned
+from theory.questions.fit import log_bins
 from theory.questions.quantities import Curve, factor, running_mean
 from theory.questions.verdict import Finding
 
@@ -22,7 +22,7 @@ def figure(curve: Curve, finding: Finding, evidence: Evidence) -> Any:
     fig = Figure(figsize=(7.5, 4.8), layout="constrained")
     axes, conversion, fit = fig.subplots(), evidence.conversion, evidence.fit
     shown = np.unique(np.geomspace(1, len(curve.t), MAX_POINTS).round().astype(int)) - 1
-    t, bins = curve.t[shown], binned(curve.t, curve.runs)
+    t, bins = curve.t[shown], log_bins(curve.t, curve.runs)
     axes.set_xscale("log")
     if bins.y.min() > 0 or (curve.absolute and bins.y.max() > 0):
         axes.set_yscale("log", nonpositive="mask")

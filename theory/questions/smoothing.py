@@ -14,12 +14,12 @@ from scipy.optimize import isotonic_regression
 
 from theory.testbed import Floats
 
-BIN, WINDOW = 1.05, 4  # a window has 4 bins, each of which ends 5 % later than it begins
-NEIGHBOURS = 12  # the fewest values from which noise is estimated
+BIN_RATIO, WINDOW = 1.05, 4  # a window has 4 bins, each of which ends 5 % later than it begins
+MIN_NOISE_SAMPLES = 12
 
 
 @dataclass(frozen=True)
-class Smoothed:
+class SmoothedCurve:
     """The windows' centres, their means made monotone, and the standard errors of the means."""
 
     t: Floats
@@ -41,14 +41,14 @@ class Smoothed:
 def _noise(values: Floats, first: NDArray[np.intp], last: NDArray[np.intp]) -> Floats:
     """Estimate one value's standard deviation in each range of indices, by second differences."""
     squares = np.diff(values, 2) ** 2 / 6
-    starts = np.clip(first, 0, max(len(squares) - NEIGHBOURS, 0)).astype(int)
-    stops = np.maximum(last, starts + NEIGHBOURS).astype(int)
+    starts = np.clip(first, 0, max(len(squares) - MIN_NOISE_SAMPLES, 0)).astype(int)
+    stops = np.maximum(last, starts + MIN_NOISE_SAMPLES).astype(int)
     return np.sqrt([squares[a:b].mean() for a, b in zip(starts, stops, strict=True)])
 
 
-def smoothed(t: Floats, runs: Floats) -> Smoothed:
+def smooth(t: Floats, runs: Floats) -> SmoothedCurve:
     """Smooth the mean of `runs` (S, m), logged at steps t >= 1 (m,)."""
-    edges = np.geomspace(t[0], t[-1], max(round(math.log(t[-1] / t[0], BIN)), 2 * WINDOW) + 1)
+    edges = np.geomspace(t[0], t[-1], max(round(math.log(t[-1] / t[0], BIN_RATIO)), 2 * WINDOW) + 1)
     knots = np.union1d(t, edges)
     values = np.array([np.interp(knots, t, run) for run in runs])
     sums = cumulative_trapezoid(values, knots, initial=0)[:, np.searchsorted(knots, edges)]
@@ -64,4 +64,4 @@ def smoothed(t: Floats, runs: Floats) -> Smoothed:
     y = means.mean(axis=0)
     falling = isotonic_regression(y, weights=high - low, increasing=False).x
     # A level counts as reached only if the run stays there.
-    return Smoothed(np.sqrt(low * high), np.maximum(falling, y[-1]), np.max(errors, axis=0))
+    return SmoothedCurve(np.sqrt(low * high), np.maximum(falling, y[-1]), np.max(errors, axis=0))

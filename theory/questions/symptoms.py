@@ -8,18 +8,18 @@ from scipy.integrate import cumulative_trapezoid
 from theory.curve_file import Log, Run
 from theory.logs.names import QUANTITIES
 from theory.questions.quantities import curve
-from theory.questions.trend import ABRUPT, frozen_from
+from theory.questions.trend import RECENT_CHANGES, frozen_from
 from theory.questions.verdict import Finding, Verdict
 
-OVERFLOW = 1e100
-EXPLOSION = 1e3  # growth over the start that counts as divergence
-SPENT = 0.01  # the second half's share of the summed step sizes; a cosine schedule leaves 0.18
+OVERFLOW_LIMIT = 1e100
+MAX_GROWTH = 1e3  # over the start; more counts as divergence
+MIN_LATE_LR_SHARE = 0.01  # of the summed step sizes, in the second half; cosine leaves 0.18
 MIN_DESCENT = 0.25  # of sum gam |grad f|^2; the descent lemma gives 0.5 without noise
 
 
-def finite(run: Run) -> Run:
+def finite_prefix(run: Run) -> Run:
     """Return a run up to its first overflow."""
-    keep = np.logical_and.accumulate(np.abs(run.values) < OVERFLOW)
+    keep = np.logical_and.accumulate(np.abs(run.values) < OVERFLOW_LIMIT)
     return Run(run.steps[keep], run.values[keep], run.label)
 
 
@@ -28,47 +28,47 @@ def _label(column: str, run: Run) -> str:
     return f"{column} of {run.label}" if run.label else column
 
 
-def overflow(log: Log) -> Finding | None:
+def find_overflow(log: Log) -> Finding | None:
     """Find a quantity that ends as NaN or infinity."""
     for column in (x for x in log.columns if x in QUANTITIES):
         for run in log.columns[column]:
-            if (index := len(finite(run).steps)) < len(run.steps):
+            if (index := len(finite_prefix(run).steps)) < len(run.steps):
                 what = f"{_label(column, run)} is {run.values[index]:.3g}"
                 return Finding(Verdict.FAILS, f"diverged: {what} at step {run.steps[index]:.0f}")
     return None
 
 
-def explosion(column: str, run: Run) -> Finding | None:
+def find_blowup(column: str, run: Run) -> Finding | None:
     """Find a last value far above the first ones, which an average could hide."""
     y = run.values
     early = np.abs(y[: max(2, len(y) // 10)]).max()
     climbs = len(y) > 4 and (np.diff(y[-4:]) > 0).all() and y[-1] == y.max()
-    if y[-1] > (10 if climbs and not column.startswith("grad") else EXPLOSION) * early > 0:
+    if y[-1] > (10 if climbs and not column.startswith("grad") else MAX_GROWTH) * early > 0:
         reason = f"diverged: {_label(column, run)} grows from {y[0]:.3g} to {y[-1]:.3g}"
         return Finding(Verdict.FAILS, reason)
     return None
 
 
-def frozen(column: str, run: Run, f_star: float | None = None) -> Finding | None:
+def find_freeze(column: str, run: Run, f_star: float | None = None) -> Finding | None:
     """Find a quantity that stops changing abruptly, where a converging one would slow down."""
     series = curve(column, [run], f_star)
     if len(series.t) < 10 or (index := frozen_from(series)) is None:
         return None
     reason = f"{_label(column, run)} is exactly {run.values[-1]:.6g}"
     reason += f" from step {run.steps[index]:.0f} on"
-    if not 0 < index < ABRUPT:
+    if not 0 < index < RECENT_CHANGES:
         return Finding(Verdict.FAILS, f"stalled: {reason}")
     reason += ": it has either converged or stalled"
     return Finding(Verdict.UNDECIDED, reason, "log every early step")
 
 
-def spent_step_size(log: Log) -> str | None:
+def vanished_step_size(log: Log) -> str | None:
     """Describe a schedule under which the second half of a run cannot move."""
-    for run in map(finite, log.columns.get("lr", ())):
+    for run in map(finite_prefix, log.columns.get("lr", ())):
         if len(run.steps) > 2:
             total = cumulative_trapezoid(run.values, run.steps, initial=0)
             late = total[-1] - np.interp(run.steps[[0, -1]].mean(), run.steps, total)
-            if late <= SPENT * total[-1]:
+            if late <= MIN_LATE_LR_SHARE * total[-1]:
                 end = f"{_label('lr', run)} ends at {run.values[-1]:.2g}"
                 share = late / (total[-1] or 1)
                 return f"{end}, and the second half has {share:.2%} of the summed step sizes"
@@ -100,7 +100,7 @@ def missing_descent(log: Log, step_size: float | None) -> str | None:
     return None
 
 
-def doubt(log: Log) -> Finding | None:
+def reason_to_doubt(log: Log) -> Finding | None:
     """Return what keeps the logged values from counting as a pass, however good they are."""
     if log.blank_from is not None:
         reason = f"values are empty from step {log.blank_from}, which is how pandas writes NaN"

@@ -9,7 +9,7 @@ from scipy.stats import linregress
 
 from theory.questions.quantities import Curve
 
-ABRUPT = 4  # changes before a constant stretch that show whether the curve slowed down
+RECENT_CHANGES = 4  # changes before a constant stretch that show whether the curve slowed down
 SIGMAS = 4.0  # standard errors that make a difference significant
 
 
@@ -77,14 +77,14 @@ def frozen_from(curve: Curve) -> int | None:
     """
     y = curve.mean
     changes = np.flatnonzero(np.diff(y))
-    zeroed = curve.column.startswith("grad") and len(changes) >= ABRUPT  # as by a detached graph
+    zeroed = curve.column.startswith("grad") and len(changes) >= RECENT_CHANGES  # a detached graph
     zeroed = zeroed and abs(y[changes[-1]]) > 1e-4 * y.max()
     if abs(y[-1]) <= 10 * curve.resolution and not zeroed:
         return None
     if not len(changes):
         return 0 if curve.absolute or curve.t[0] == 1 else None
     index = int(changes[-1]) + 1
-    recent = np.abs(np.diff(y[: index + 1]))[-ABRUPT:]
+    recent = np.abs(np.diff(y[: index + 1]))[-RECENT_CHANGES:]
     if len(y) - index < max(5, len(y) // 5):
         return None
     abrupt = recent.min() > 20 * curve.resolution and recent[-2:].sum() > 0.1 * recent[:2].sum()

@@ -70,7 +70,7 @@ def _mean(values: Floats) -> Interval:
     return Interval(*map(float, astuple(mean(values, coverage=0.95))))
 
 
-def _workers(signal: Floats, total: Floats, n: float) -> Interval:
+def _useful_workers(signal: Floats, total: Floats, n: float) -> Interval:
     """Return N from p = mean(signal) / mean(total), with an interval by the delta method."""
     if total.mean() <= 0:
         return Interval(math.inf, 0.0, math.inf)
@@ -118,7 +118,7 @@ def scaling(log: Log, f_star: float | None = None) -> Scaling:
             int(steps[part[-1]]),
             _mean(norm2[part]),
             _mean(sigma2[part]),
-            _workers(signal[part], total[part], n),
+            _useful_workers(signal[part], total[part], n),
         )
         for part in parts
     ]
@@ -130,7 +130,7 @@ def scaling(log: Log, f_star: float | None = None) -> Scaling:
         constants["Delta"] = float(losses[0].values[0] - (f_star or 0))
         if f_star is None:
             notes.append("Delta is the first loss, which assumes that no loss is negative")
-    workers = _workers(signal, total, n)
+    workers = _useful_workers(signal, total, n)
     if not constants["sigma2"]:
         notes.append("the gradients have no noise: check that the workers draw different batches")
     if workers.high == math.inf:

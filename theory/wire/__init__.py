@@ -22,7 +22,7 @@ import sympy as sp
 __all__ = ["MESSAGE", "PAYLOAD", "SPARSE", "Shapes"]
 
 TRITS_PER_BYTE = 5  # 3^5 is less than 2^8
-HALF_BYTES = 2  # a float16 value, or the shared int16 exponent
+FLOAT16_BYTES = 2  # a float16 value, or the shared int16 exponent
 
 
 def identity(b: Any, w: Any) -> sp.Expr:
@@ -42,7 +42,7 @@ def signs(b: Any, w: Any) -> sp.Expr:
 
 def fp16(b: Any, w: Any) -> sp.Expr:
     """Two bytes per entry and one shared exponent, regardless of `w`."""
-    return HALF_BYTES * (sp.sympify(b) + 1)
+    return FLOAT16_BYTES * (sp.sympify(b) + 1)
 
 
 def qsgd(b: Any, w: Any, levels: Any, bucket: int = 0, dither: str = "exact") -> sp.Expr:
@@ -69,7 +69,7 @@ def onebit(b: Any, w: Any) -> sp.Expr:
 
 def bf16(b: Any, w: Any) -> sp.Expr:
     """Two bytes per entry and, for float64, one shared exponent."""
-    return HALF_BYTES * (sp.sympify(b) + sp.Piecewise((0, sp.Eq(w, 4)), (1, True)))
+    return FLOAT16_BYTES * (sp.sympify(b) + sp.Piecewise((0, sp.Eq(w, 4)), (1, True)))
 
 
 def dithering(b: Any, w: Any, levels: Any) -> sp.Expr:
@@ -154,7 +154,9 @@ SPARSE: dict[str, Callable[..., sp.Expr]] = {
 COUNT_BYTES = 4  # a count, uint32
 
 
-def entries(decompressed: Any, w: int, *, inner: PayloadSize | None = None, **options: Any) -> int:
+def sparse_entries(
+    decompressed: Any, w: int, *, inner: PayloadSize | None = None, **options: Any
+) -> int:
     """A count, the values (optionally compressed by `inner`), and their indices."""
     k = int(np.count_nonzero(decompressed))
     values = k * w if inner is None else inner(k)
@@ -201,14 +203,14 @@ def threelc(decompressed: Any, w: int, sparsity: Any) -> int:
 
 
 DATA_DEPENDENT: dict[str, Callable[..., int]] = {
-    "threshold": entries,
-    "sampled": entries,
-    "gaussiank": entries,
+    "threshold": sparse_entries,
+    "sampled": sparse_entries,
+    "gaussiank": sparse_entries,
     "elias": elias,
     "bernoulli": bernoulli,
     "optimal": optimal,
-    "variance": entries,
-    "adacomp": entries,
+    "variance": sparse_entries,
+    "adacomp": sparse_entries,
     "binary": binary,
     "threelc": threelc,
 }

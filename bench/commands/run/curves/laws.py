@@ -16,7 +16,7 @@ from mpiddl.arrays import Array
 from theory import mixing
 from theory.curves.algorithm import Algorithm
 from theory.curves.laws import DELAY, DENSITY, LAWS, PERIOD, SPECTRAL_GAP, SPEEDUP, Law, constants
-from theory.curves.prediction import common_step, obstacle
+from theory.curves.prediction import default_step_size, unsupported_reason
 from theory.empirical.statistics import COVERAGE, Estimate, mean, slope
 
 EXPONENT_TOLERANCE, VALUE_TOLERANCE = 0.15, 0.2  # each beside the sampling error
@@ -30,7 +30,7 @@ def plan_laws(table: Table) -> tuple[dict[str, list[LawRun]], dict[str, str]]:
     """Return the runs of each law, and for the laws that are left out the reason."""
     model: Any = table.objective()
     optimum, planned, left_out = table.problem().optimum, {}, {}
-    if optimum is None or obstacle(Algorithm(model.n, ()), model):
+    if optimum is None or unsupported_reason(Algorithm(model.n, ()), model):
         return {}, dict.fromkeys(LAWS, "the data set is too large")
     for name, law in LAWS.items():
         if table.ranks < MIN_RANKS[law]:
@@ -60,7 +60,7 @@ def _runs(law: Law, table: Table, optimum: Array) -> Iterator[LawRun]:
         model: Any = model_of(workers)
         gam = STEP_SIZE_SCALE / (steps * (model.smoothness + model.row_smoothness / model.batch))
         if burn_in is None:
-            gam = SPEEDUP_STEP_FRACTION * common_step(model, optimum)
+            gam = SPEEDUP_STEP_FRACTION * default_step_size(model, optimum)
         values |= constants(law, model, optimum, values.get("w"))
         x, predicted = law.at(gam=gam, T=steps, **values)
         return LawRun(variant, workers, steps, copies, gam, burn_in, optimum, x, predicted)

@@ -21,7 +21,7 @@ from bench.harness.variants import GRIDS, NAMED, Entry, step_size_grid
 from theory.curves.guarantees import Guarantee, NoTheorem, guarantee
 from theory.curves.objective import LinearModel
 from theory.curves.orders import Order, RuleViolation
-from theory.curves.prediction import common_step, sampled_loss
+from theory.curves.prediction import default_step_size, sampled_loss
 
 # As a fraction of the initial distance to x*. A tiny step size always gives a bound just below 1.
 MAX_USEFUL_BOUND = 0.99
@@ -53,7 +53,7 @@ def table_step_size(table: Table, entries: Iterable[Entry]) -> float:
     model, grid = table.objective(), default_grid(table)
     if isinstance(model, LinearModel):
         runs = (table.job(one, 1.0).run for one in entries if not one.has_optimizer)
-        step = common_step(model, table.problem().optimum, map(algorithm_of, runs))
+        step = default_step_size(model, table.problem().optimum, map(algorithm_of, runs))
         for _ in range(MAX_HALVINGS):
             if not _mispredicted(Sampler(table, _plan(table, BSP, grid)), model, step):
                 break

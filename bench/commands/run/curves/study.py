@@ -24,8 +24,8 @@ from theory.curves.algorithm import Algorithm
 from theory.curves.measures import Experiment, Measurement, measure
 from theory.curves.objective import LinearModel
 from theory.curves.orders import Order, RuleViolation
-from theory.curves.prediction import TOO_LARGE, expected_loss, obstacle, sampled_loss
-from theory.curves.recursion import groups, iterate
+from theory.curves.prediction import TOO_LARGE, expected_loss, sampled_loss, unsupported_reason
+from theory.curves.recursion import iterate, run_groups
 
 BOUND_STEPS = 512
 RATE_STEPS = 128  # the shortest horizon of the stall test; doubled where the transient is longer
@@ -119,7 +119,7 @@ class Sampler:
         table, plan, algorithm = self.table, self.plan, self.plan.algorithm
         self._calls += 1
         losses = np.empty((len(steps), len(self.points)))
-        for group, draws in groups(algorithm, len(steps), table.seed, self._calls):
+        for group, draws in run_groups(algorithm, len(steps), table.seed, self._calls):
             if plan.missing:
                 jobs = map(partial(table.job, plan.entry), steps[group], draws.seeds)
                 losses[group] = [simulate_job(job).curve["loss"] for job in jobs]
@@ -160,7 +160,7 @@ class Sampler:
         if plan.missing or not isinstance(model, LinearModel):
             return None, plan.missing or "computed for linear models only"
         algorithm = plan.algorithm.with_step(step, plan.algorithm.optimizer.schedule)
-        if reason := obstacle(algorithm, model, self.order):
+        if reason := unsupported_reason(algorithm, model, self.order):
             return None, reason
         try:
             return expected_loss(algorithm, model, self.points, self.order) - plan.f_star, ""
