@@ -24,7 +24,7 @@ DRAWS = 50  # round trips per input
 SPECIAL_INDEX = 5
 OTHERS = np.array([1.0, -2.0, 0.5, 1.5, -1.0, 0.0, 2.0, -0.5])  # the ordinary entries
 IS_SPECIAL = np.arange(B) == SPECIAL_INDEX  # mask of the outlier, NaN or infinity
-NUMBERS = {-1: "-1", 0: "0", 1.5: "1.5", 10**9: "10^9"}  # parameter values to try, with labels
+PARAMETERS = {-1: "-1", 0: "0", 1.5: "1.5", 10**9: "10^9"}  # parameter values to try, with labels
 PAGE = """\
 # Compressors on edge-case inputs
 
@@ -91,8 +91,8 @@ def _non_finite(special: float, compressor: Compressor) -> str:
     return f"{np.count_nonzero(~np.isfinite(out))} of {B}"
 
 
-def _refused(compressor: Compressor) -> str:
-    """Return which of `NUMBERS` are rejected as the positional parameter, if there is one."""
+def _rejected_values(compressor: Compressor) -> str:
+    """Return which of `PARAMETERS` are rejected as the positional parameter, if there is one."""
     if all(field.kw_only or not field.init for field in fields(compressor)):  # type: ignore[arg-type]
         return ""
 
@@ -103,7 +103,7 @@ def _refused(compressor: Compressor) -> str:
             return False
         return True
 
-    return ", ".join(label for number, label in NUMBERS.items() if not accepted(number))
+    return ", ".join(label for number, label in PARAMETERS.items() if not accepted(number))
 
 
 COLUMNS: dict[str, Callable[[Compressor], str]] = {
@@ -114,7 +114,7 @@ COLUMNS: dict[str, Callable[[Compressor], str]] = {
     "tiny": partial(classify_error, x=np.full(B, np.finfo(np.float64).smallest_subnormal)),
     "NaN": partial(_non_finite, np.nan),
     "infinity": partial(_non_finite, np.inf),
-    "refused": _refused,
+    "refused": _rejected_values,
 }
 
 

@@ -31,7 +31,7 @@ def _print() -> None:
     sections: dict[str, Iterable[tuple[str, str]]] = {
         "variants": NAMED.items(),
         "recipes": [(name, meaning(name)) for name in recipes],
-        "problems": [(name, _described(name)) for name in problems],
+        "problems": [(name, _describe_problem(name)) for name in problems],
         "claims": [(name, claims[name].subject.claim) for name in claims],
         "networks": [
             *((name, preset.meaning) for name, preset in NETWORKS.items()),
@@ -47,7 +47,7 @@ def _first_line(path: Path) -> str:
     return path.read_text("utf-8").partition("\n")[0].lstrip("# ")
 
 
-def _described(name: str) -> str:
+def _describe_problem(name: str) -> str:
     """Return a problem's summary, dimension and known constants."""
     meaning = (problems[name].__doc__ or "").partition("\n")[0]
     try:

@@ -15,7 +15,7 @@ from bench.commands.advise.accuracy import describe, error_ranges, public_errors
 from bench.commands.advise.advice import Advice
 from bench.commands.advise.changes import upgrades
 from bench.commands.advise.table import show
-from bench.commands.survey.results import Figure
+from bench.commands.survey.results import PublishedResult
 from bench.harness.variants import parse_entry
 from bench.perfmodel import methods
 from bench.perfmodel.cluster import Cluster, FatTree, bundled_clusters, read
@@ -189,7 +189,11 @@ def test_shards_are_ranked_above_an_all_gather_and_cost_what_the_formula_gives()
 
 
 def test_the_stated_error_follows_from_the_figures():
-    figures = [Figure("A, x", "s", 10, 12), Figure("A, y", "s", 10, 7), Figure("B", "s", 2, 3)]
+    figures = [
+        PublishedResult("A, x", "s", 10, 12),
+        PublishedResult("A, y", "s", 10, 7),
+        PublishedResult("B", "s", 2, 3),
+    ]
     assert "-30% to +20% for A, +50% to +50% for B" in describe(error_ranges(figures))
 
 

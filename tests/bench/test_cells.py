@@ -10,7 +10,7 @@ from xml.etree import ElementTree
 import pytest
 
 from bench.commands.cells import CELLS
-from bench.commands.cells.files import picture, save
+from bench.commands.cells.files import plot_svg, save
 from bench.commands.cells.results import Result, Results
 from bench.commands.cells.runs import Cells, Setting
 from bench.harness.jobs import Outcome
@@ -159,4 +159,4 @@ def test_a_curve_with_missing_values_is_drawn(results):
     objects[0]["curve"]["loss"][-1] = None
     objects[0] |= {"outcome": "diverged", "seconds_to_target": None}
     records = [build(CellRecord, one, "cells.json") for one in objects]
-    ElementTree.fromstring(picture(records))
+    ElementTree.fromstring(plot_svg(records))

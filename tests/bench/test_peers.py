@@ -51,4 +51,4 @@ def test_a_leak_exceeds_the_limit_on_allocated_memory(leak):
 
     growth = memory._growth(SimpleNamespace(allgather=lambda own: [own]), work, 100)
     assert growth == pytest.approx(12 / 10.2 if leak else 1, abs=0.01)
-    assert (growth > memory.GROWTH) == bool(leak)
+    assert (growth > memory.MAX_GROWTH) == bool(leak)

@@ -13,15 +13,21 @@ from bench.commands.survey import results
 from bench.commands.survey.fit import MODELS, NETWORKS, PARAMETERS, Fit, fit, robust_least_squares
 from bench.commands.survey.methods import (
     ETHERNET,
-    INTERFACE,
     METHODS,
+    NIC_BYTE_SECONDS,
     ClusterCosts,
     Negotiation,
     mg_wfbp_plan,
     seconds,
     simulate,
 )
-from bench.commands.survey.results import figures, findings, held_out, linear, score
+from bench.commands.survey.results import (
+    findings,
+    held_out,
+    linear_scaling,
+    published_results,
+    score,
+)
 from bench.commands.survey.table import calibration_table, find_mislabelled, read
 from bench.perfmodel.models import workload
 from bench.perfmodel.step import ServerPipeline, predict_step
@@ -71,7 +77,7 @@ def test_ring_and_server_times_match_their_formulas(workers: int):
     assert copied == pytest.approx(moved * far)
     for method in METHODS:
         assert exposed(method, PLAIN, workers) < (0.1 if far else 1e-9)  # the interface is left
-    interface = 2 * INTERFACE * size * far  # of a host: its bytes cross the bus once more
+    interface = 2 * NIC_BYTE_SECONDS * size * far  # of a host: its bytes cross the bus once more
     assert exposed("BSP-PS", PLAIN, workers) == pytest.approx(interface, abs=1e-9)
     served = exposed("BSP-PS", replace(PLAIN, host_bus=100 * byte), workers)
     assert served == pytest.approx(200 * size * byte * (workers > 1), rel=1e-3)
@@ -164,7 +170,7 @@ def test_scores_match_a_worked_example(tmp_path: Path):
     assert held_out({**calibration_table(), **rows}, calibration_table()) == rows
     assert {key[3] for key in held_out(calibration_table(), calibration_table())} == {4, 8}
     key = next(iter(rows))
-    assert linear(calibration_table(), key) == 2 * calibration_table()[*key[:3], 8].rate
+    assert linear_scaling(calibration_table(), key) == 2 * calibration_table()[*key[:3], 8].rate
 
 
 HEAD = "model,batch_size,network,method,gpus,samples_per_s\n"
@@ -205,7 +211,7 @@ def test_predictions_have_the_documented_csv_format(monkeypatch: pytest.MonkeyPa
             assert float(anchored) == pytest.approx(calibration_table()[*names, 8].rate, abs=0.01)
     assert made.scores["fitted to them"].mean < 0.03
     assert all(finding.holds for finding in findings(INITIAL))
-    assert len(list(figures(INITIAL))) == 14
+    assert len(list(published_results(INITIAL))) == 14
 
 
 def test_throughput_per_gpu_never_rises_with_more_gpus():

@@ -10,10 +10,10 @@ import numpy as np
 import pytest
 from rich.console import Console
 
-from bench.commands.verify import _compared, _jobs, _judge, _read, _specs, execution
+from bench.commands.verify import _comparison_lines, _jobs, _judge, _read, _specs, execution
 from bench.commands.verify.caching import with_cached_decoding
 from bench.commands.verify.report import Entry, report, table
-from bench.commands.verify.runs import arrays, build
+from bench.commands.verify.runs import build, to_trajectory
 from bench.commands.verify.spec import Spec
 from bench.commands.verify.stacking import separable
 from bench.harness.jobs import Job, timing_dependent
@@ -92,12 +92,12 @@ def test_a_run_that_differs_from_the_simulator_is_named(simulated):
     index = KINDS["gossip-consensus", None]
     (outcome,) = simulated([Job(0, build(SPECS[index][0], 0))]).values()
     same = replace(outcome, same=True)
-    lines = _compared({0: same, 1: same, 2: outcome})  # the last did not run under MPI
+    lines = _comparison_lines({0: same, 1: same, 2: outcome})  # the last did not run under MPI
     assert lines == [
         "2 of 2 MPI runs are bitwise identical to the simulator",
         "1 runs with additional seeds were only simulated",
     ]
-    lines = _compared({0: same, 1: replace(outcome, same=False, differs="the column loss")})
+    lines = _comparison_lines({0: same, 1: replace(outcome, same=False, differs="the column loss")})
     assert lines[0].startswith("1 of 2")
     assert "the column loss" in lines[1]
 
@@ -249,7 +249,7 @@ def test_arrays_have_the_shapes_of_the_theory_and_start_without_consensus(simula
     index = KINDS["gossip-consensus", None]
     spec, _ = SPECS[index]
     found = simulated([Job(seed, build(spec, seed), traced=True) for seed in range(2)])
-    recorded = arrays(spec, list(found.values()))
+    recorded = to_trajectory(spec, list(found.values()))
     assert recorded.y.shape == recorded.g.shape == (2, spec.T, spec.n, 10)
     assert recorded.v.shape == (2, spec.T + 1, 10)
     assert not recorded.g.any()

@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 
 from bench.commands.verify import _judge, _specs
-from bench.commands.verify.runs import arrays, build
+from bench.commands.verify.runs import build, to_trajectory
 from bench.harness.jobs import Job
 from mpiddl.errors import ConfigurationError
 from mpiddl.event_log import FIELDS
@@ -57,7 +57,7 @@ def test_the_arrival_order_matches_the_theory(simulated, staleness, pace):
 
 def test_workers_read_delayed_server_models(simulated):
     index, spec = next(iter(SPECS.items()))
-    recorded = arrays(spec, make(simulated, spec, seeds=2))
+    recorded = to_trajectory(spec, make(simulated, spec, seeds=2))
     assert recorded.y.shape == recorded.g.shape == (2, spec.T, 1, 10)
     assert recorded.v.shape == (2, spec.T + 1, 10)
     read = np.arange(spec.T) - recorded.delays

@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from bench.commands.speed.collectives import CASES, OURS, UNITS
+from bench.commands.speed.collectives import ALGORITHMS, CASES, UNITS
 from tests.launcher import ROOT, environment, launch, mpirun
 
 pytestmark = pytest.mark.skipif(mpirun() is None, reason="no mpirun beside Python nor on PATH")
@@ -182,6 +182,6 @@ def test_speed_writes_its_measurements(tmp_path, least, code):
     measures = json.loads(file.read_text("utf-8"))["measures"]
     rows = [(one["what"], one["unit"]) for one in measures]
     assert len(set(rows)) == len(rows)
-    sums = {(f"{name}, {case}", unit) for name in OURS for case in CASES for unit in UNITS}
+    sums = {(f"{name}, {case}", unit) for name in ALGORITHMS for case in CASES for unit in UNITS}
     assert sums < set(rows)
     assert all(0 < one["low"] <= one["median"] <= one["high"] for one in measures)

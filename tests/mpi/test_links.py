@@ -50,7 +50,7 @@ def test_all_measurements_are_returned_on_rank_0(comm, monkeypatch):
         "ring",
         "halving_doubling",
     }
-    assert found["overlap"][0].limit == overlap.SLACK
+    assert found["overlap"][0].limit == overlap.MAX_PLANNED_RATIO
     if len(found["overlap"]) > 2:  # else the machine is so busy that nothing can be hidden
         assert [one.limit for one in found["overlap"]][-2:] == [None, overlap.MIN_OVERLAP]
     assert [one.median >= 1 for one in found["advice"]] == [True]

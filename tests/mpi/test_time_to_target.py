@@ -12,7 +12,7 @@ torch = pytest.importorskip("torch")
 from bench.commands.peers import slow_link, time_to_target  # noqa: E402
 from bench.commands.peers.loops import Workload, distributed  # noqa: E402
 from bench.commands.peers.theirs import gloo  # noqa: E402
-from bench.commands.peers.transformer import link  # noqa: E402
+from bench.commands.peers.transformer import measure_link  # noqa: E402
 
 pytestmark = pytest.mark.mpi
 
@@ -47,7 +47,7 @@ def test_a_variant_that_does_not_train_meets_no_limit(comm, monkeypatch):
 
 
 def test_limits_do_not_apply_on_another_link(comm):
-    assert not link(comm, 10**9)[1]
+    assert not measure_link(comm, 10**9)[1]
 
 
 def test_every_method_is_timed_beside_the_floor(comm, monkeypatch):

@@ -3,11 +3,11 @@
 from collections.abc import Iterable, Mapping
 
 from bench.commands.survey.fit import fit
-from bench.commands.survey.results import Figure, figures
+from bench.commands.survey.results import PublishedResult, published_results
 from bench.commands.survey.table import calibration_table
 
 
-def error_ranges(published: Iterable[Figure]) -> dict[str, tuple[float, float]]:
+def error_ranges(published: Iterable[PublishedResult]) -> dict[str, tuple[float, float]]:
     """Return the lowest and highest value of predicted / published - 1, by system."""
     errors: dict[str, list[float]] = {}
     for figure in published:
@@ -18,7 +18,7 @@ def error_ranges(published: Iterable[Figure]) -> dict[str, tuple[float, float]]:
 
 def public_errors() -> dict[str, tuple[float, float]]:
     """Fit the model to the calibration table and return its errors on the public figures."""
-    return error_ranges(figures(fit(calibration_table())))
+    return error_ranges(published_results(fit(calibration_table())))
 
 
 def describe(errors: Mapping[str, tuple[float, float]]) -> str:

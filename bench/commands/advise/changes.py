@@ -55,7 +55,7 @@ SCALINGS: dict[str, tuple[Scaling, str, str]] = {
 }
 
 
-def coarse(setting: Setting) -> Setting:
+def coarsen(setting: Setting) -> Setting:
     """Merge adjacent layers so that the setting is cheaper to evaluate repeatedly."""
     workload = setting.workload
     count = len(workload.layers)
@@ -85,7 +85,7 @@ def changes(
     setting: Setting, goal: Goal | None, current: Ranked, finalists: Collection[Candidate]
 ) -> Iterator[Change]:
     """Yield, per parameter and direction, the smallest of `FACTORS` that changes the advice."""
-    setting = coarse(setting)
+    setting = coarsen(setting)
 
     def changed_advice(scale: Scaling, factor: float) -> Ranked | None:
         rows = rank_methods(scale(setting, factor), goal, finalists)
@@ -110,7 +110,7 @@ def _still_good(rows: list[Ranked], current: Ranked) -> bool:
 
 def sensitivity(setting: Setting, goal: Goal | None, current: Ranked) -> tuple[str, float]:
     """Return the parameter with the largest |d log(time) / d log(parameter)|, and that value."""
-    setting, only = coarse(setting), {(current.method.kind, current.method.compressor.text)}
+    setting, only = coarsen(setting), {(current.method.kind, current.method.compressor.text)}
 
     def seconds(altered: Setting) -> float:
         rows = rank_methods(altered, goal, only)
@@ -129,7 +129,7 @@ def breakeven(setting: Setting, goal: Goal | None, compressed: Ranked) -> float 
 
     The gain must exceed the model's error. Return inf if it always does and None if it never does.
     """
-    setting, kind = coarse(setting), (compressed.method.kind, compressed.method.compressor.text)
+    setting, kind = coarsen(setting), (compressed.method.kind, compressed.method.compressor.text)
 
     def saves_time(factor: float) -> bool:
         scaled = _scale_bandwidth(setting, factor)

@@ -22,7 +22,7 @@ idle: waiting time. Compressed methods are shown only if they are faster.
 Each method is a valid --variant; its time is for its best collective and schedule (see --out)"""
 LABEL_WIDTH = 13  # columns of the labels of the reasons
 UNITS = (("ms", 1e-3), ("us", 1e-6))
-SHORT = 5e-3  # iterations shorter than this many seconds are shown in microseconds
+MICROSECONDS_BELOW = 5e-3  # seconds per iteration
 
 
 def show(console: Console, advice: Advice) -> None:
@@ -37,7 +37,7 @@ def show(console: Console, advice: Advice) -> None:
         f"{cluster.inter_node.alpha * 1e6:.3g} us latency\n",
         markup=False,
     )
-    _with_variants(console, _methods(advice), "method", _marked(advice))
+    _print_variant_table(console, _methods(advice), "method", _marked_names(advice))
     console.print(LEGEND.format(_unit(advice)[0]), markup=False)
     console.print()
     for label, line in reasons(advice):
@@ -48,13 +48,13 @@ def show(console: Console, advice: Advice) -> None:
             label = ""
         colon = ": " if last and variant else ""
         start = Text.assemble((label.ljust(LABEL_WIDTH), "bold"), last, colon)
-        _with_variant(console, start, Text(variant))
+        _print_variant(console, start, Text(variant))
     console.print()
     names = [Text(best.method.short_name) for _, _, best in advice.upgrades]
-    _with_variants(console, _upgrades(advice), "recommended", names)
+    _print_variant_table(console, _upgrades(advice), "recommended", names)
 
 
-def _with_variant(console: Console, start: Text, variant: Text) -> None:
+def _print_variant(console: Console, start: Text, variant: Text) -> None:
     """Print `variant` after `start`, or below it, but unbroken so that it can be copied."""
     if variant and len(start) + len(variant) > console.width:
         start.rstrip()
@@ -63,17 +63,17 @@ def _with_variant(console: Console, start: Text, variant: Text) -> None:
     console.print(start + variant, soft_wrap=True)
 
 
-def _with_variants(console: Console, table: Table, title: str, variants: list[Text]) -> None:
+def _print_variant_table(console: Console, table: Table, title: str, variants: list[Text]) -> None:
     """Print a table with a last column of variant strings."""
     rendered = console.render_lines(table, console.options.update_width(1000), pad=False)
     header, rule, *rows = ("".join(segment.text for segment in line) for line in rendered)
     header += f"  {title}"
     console.print(Text.assemble((header, "bold"), "\n", rule[0] * len(header)), soft_wrap=True)
     for row, variant in zip(rows, variants, strict=True):
-        _with_variant(console, Text(f"{row}  "), variant)
+        _print_variant(console, Text(f"{row}  "), variant)
 
 
-def _marked(advice: Advice) -> list[Text]:
+def _marked_names(advice: Advice) -> list[Text]:
     """Return the names of the shown methods, marked as recommended or tied."""
     best, *others = advice.shown
     names = (f"{'=' if one in advice.ties else ' '} {one.method.short_name}" for one in others)
@@ -82,7 +82,7 @@ def _marked(advice: Advice) -> list[Text]:
 
 def _unit(advice: Advice) -> tuple[str, float]:
     """Return the name of the display unit for step times, and its length in seconds."""
-    return UNITS[advice.setting.workload.seconds < SHORT]
+    return UNITS[advice.setting.workload.seconds < MICROSECONDS_BELOW]
 
 
 def _methods(advice: Advice) -> Table:

@@ -17,7 +17,7 @@ def save(folder: Path, objects: Sequence[Mapping[str, Any]]) -> list[str]:
     names = ["cells.json"]
     if can_draw():
         records = [build(CellRecord, one, "cells.json") for one in objects]
-        write_text(folder / "cells.svg", picture(records))
+        write_text(folder / "cells.svg", plot_svg(records))
         names.append("cells.svg")
     if (folder / NAME).exists():
         write_report(folder)
@@ -25,6 +25,6 @@ def save(folder: Path, objects: Sequence[Mapping[str, Any]]) -> list[str]:
     return names
 
 
-def picture(cells: Sequence[CellRecord]) -> str:
+def plot_svg(cells: Sequence[CellRecord]) -> str:
     """Return an SVG document with one panel and legend per architecture."""
     return sheet(panels(cells), cells[0].setting.replace("\n", "; "))

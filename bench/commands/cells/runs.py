@@ -110,16 +110,16 @@ class Cells:
         if given is not None:
             return Target(given, "given")
         baseline, setting = self.algorithms[0], self.setting
-        halves = [
+        gaps = [
             _gap_halfway(outcomes[self._key(baseline, step_size, setting.seed)])
             for step_size in setting.grid
         ]
-        if not isfinite(min(halves)):
+        if not isfinite(min(gaps)):
             raise ConfigurationError(
                 f"{baseline.name} diverges with every step size in {setting.grid}: specify a "
                 "target or smaller step sizes"
             )
-        return Target(min(halves), f"the best value of {baseline.name} after half of its steps")
+        return Target(min(gaps), f"the best value of {baseline.name} after half of its steps")
 
     def choose(self, outcomes: Outcomes, given: float | None) -> Choice:
         """Return the target (`given`, or derived from S-SGD) and the best step sizes."""

@@ -122,7 +122,7 @@ def measure_average(compressor: Compressor, like: Any) -> MeasuredAverage:
             before, phases, reply = comm.traffic.sent.bytes, state.average(like), None
             for phase in count():
                 began = time.thread_time()
-                request = _next(phases, reply)
+                request = _next_request(phases, reply)
                 took = time.thread_time() - began
                 slowest[message][phase] = max(slowest[message][phase], took)
                 if request is None:
@@ -143,7 +143,7 @@ def measure_average(compressor: Compressor, like: Any) -> MeasuredAverage:
     )
 
 
-def _next(phases: Generator[Any, Any, Any], reply: Any) -> Any:
+def _next_request(phases: Generator[Any, Any, Any], reply: Any) -> Any:
     """Return the next requested collective, or None at the end."""
     try:
         return phases.send(reply)

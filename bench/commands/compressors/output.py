@@ -86,7 +86,7 @@ def results(
         encode, decode = np.median(timer.time_compressor(text, REPETITIONS[quick]), axis=0).tolist()
         sent: float = payload_bytes
         coding = encode * copy_seconds, decode * copy_seconds
-        sharded = _sharded(compressor, vector)
+        sharded = _sharded_bytes(compressor, vector)
         cost = AveragingCost(vector.nbytes, {"gathered": payload_bytes}, *coding, sharded)
         if compressor.linear:
             averaging = measure_average(compressor, vector)  # the simulated cost of one averaging
@@ -107,7 +107,7 @@ def results(
         )
 
 
-def _sharded(compressor: Compressor, vector: Array) -> dict[int, float]:
+def _sharded_bytes(compressor: Compressor, vector: Array) -> dict[int, float]:
     """Return the payload bytes of all shards, from the first, for each n at which `auto` shards."""
     return {
         n: n * round_trip(compressor, vector[: vector.size // n])[1].size
@@ -117,7 +117,7 @@ def _sharded(compressor: Compressor, vector: Array) -> dict[int, float]:
 
 
 COLOURS = ("blue", "green", "orange", "purple", "red")
-BEST = len(COLOURS)  # labelled curves, besides the uncompressed one
+LABELLED_CURVES = len(COLOURS)  # besides the uncompressed one
 
 
 def save(folder: Path, rows: Sequence[Result]) -> list[str]:
@@ -125,12 +125,12 @@ def save(folder: Path, rows: Sequence[Result]) -> list[str]:
     write(folder / "compressors.json", [row.as_dict() for row in rows])
     names = ["compressors.json"]
     if can_draw():
-        write_text(folder / "compressors.svg", picture(rows))
+        write_text(folder / "compressors.svg", plot_svg(rows))
         names.append("compressors.svg")
     return names
 
 
-def picture(rows: Sequence[Result]) -> str:
+def plot_svg(rows: Sequence[Result]) -> str:
     """Return an SVG document with one panel per problem."""
     caption = f"{WORKERS} workers; numbered: uncompressed and the best compressors"
     return sheet(_panels(rows), caption)
@@ -141,10 +141,10 @@ def _panels(rows: Sequence[Result]) -> Iterator[tuple[str, Markup, list[Stroke]]
         curves = {row.text: one for row in rows if (one := row.curves[problem])}
         ranked = sorted(curves, key=lambda name: curves[name].loss[-1])
         ranked.remove(IDENTITY)
-        named = {IDENTITY: "ink", **dict(zip(ranked[:BEST], COLOURS, strict=False))}
+        named = {IDENTITY: "ink", **dict(zip(ranked[:LABELLED_CURVES], COLOURS, strict=False))}
         strokes = [
             Stroke("", curves[name].bytes, curves[name].loss, "muted", thin=True)
-            for name in ranked[BEST:]
+            for name in ranked[LABELLED_CURVES:]
         ]
         strokes += [
             Stroke(name, curves[name].bytes, curves[name].loss, colour, number=number)

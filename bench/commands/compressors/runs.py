@@ -58,9 +58,9 @@ class Runs:
     def __init__(self, texts: Sequence[str], steps: int, seeds: int) -> None:
         self.steps, self.seeds = steps, seeds
         cases = product(DEFAULT_PROBLEMS, dict.fromkeys((IDENTITY, *texts)))
-        self.variants = {case: usable for case in cases if (usable := [*self._possible(*case)])}
+        self.variants = {case: usable for case in cases if (usable := [*self._runnable(*case)])}
 
-    def _possible(self, problem: str, text: str) -> Iterator[str]:
+    def _runnable(self, problem: str, text: str) -> Iterator[str]:
         for step_size in GRIDS[problem]:
             for variant in candidate_variants(text, step_size):
                 try:
@@ -91,7 +91,7 @@ class Runs:
         """Return the variant with the lowest loss, by problem and compressor."""
 
         def final_loss(case: Case, outcome: Outcome) -> float:
-            loss = self._within(finished, case[0], outcome)[1][-1]
+            loss = self._curve_in_budget(finished, case[0], outcome)[1][-1]
             return loss if np.isfinite(loss) else inf
 
         return self._sweep.choose(finished, final_loss)
@@ -105,14 +105,14 @@ class Runs:
         result = {}
         for (problem, text), outcomes in self._sweep.outcomes(chosen, finished).items():
             variant = chosen[problem, text]
-            curves = [self._within(finished, problem, outcome) for outcome in outcomes]
+            curves = [self._curve_in_budget(finished, problem, outcome) for outcome in outcomes]
             length = min(len(loss) for _, loss in curves)
             loss = np.mean([loss[:length] for _, loss in curves], axis=0)
             sent = curves[0][0][:length]
             result[problem, text] = TrainingCurve(variant, tuple(sent), tuple(loss.tolist()))
         return result
 
-    def _within(
+    def _curve_in_budget(
         self, finished: Outcomes, problem: str, outcome: Outcome
     ) -> tuple[list[float], list[float]]:
         """Return the bytes and f - f* of `outcome` at the snapshots within the byte budget."""

@@ -9,7 +9,7 @@ from bench.harness.arithmetic import REMEDY, describe_mismatch
 from bench.output.numbers import count, size
 from mpiddl.comm.out_of_band import format_ranks
 
-SMALL_SHM = 256 << 20  # bytes; MPI's own buffers are there too, and a container has 64 MB
+MIN_SHM_BYTES = 256 << 20  # MPI's own buffers are there too, and a container has 64 MB
 ONE_THREAD = "export OMP_NUM_THREADS=1 OPENBLAS_NUM_THREADS=1 MKL_NUM_THREADS=1"
 
 
@@ -70,7 +70,7 @@ def _shared_memory(node: Sequence[Rank]) -> Finding:
     text = "no /dev/shm" if free is None else f"{size(free)} free in /dev/shm"
     if error:
         text += f"; allreduce:auto falls back to messages ({error})"
-    small = free is not None and free < SMALL_SHM
+    small = free is not None and free < MIN_SHM_BYTES
     remedy = "enlarge /dev/shm, as with docker run --shm-size=1g"
     return _check("shared memory", f"{node[0].host}: {text}", error or small, remedy)
 

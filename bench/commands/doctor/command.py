@@ -18,7 +18,7 @@ INSTALL = (
     "pip install mpi4py mpich; or load your site's MPI and, if mpi4py does not find it, set "
     "MPI4PY_LIBMPI to its libmpi.so"
 )
-GRACE = 5.0  # seconds for rank 0 to print before another rank's failure ends the job
+GRACE_SECONDS = 5.0  # for rank 0 to print before another rank's failure ends the job
 STYLES = {"ok": "green", "note": "dim", "warning": "yellow", "error": "bold red"}
 
 
@@ -29,7 +29,7 @@ def doctor(options: Options) -> None:
     except ConfigurationError as error:
         found, ranks = [Finding("MPI library", "error", str(error), INSTALL)], [this_process()]
     else:
-        started, ranks = _job(library) if launcher.in_job() else _trial(library)
+        started, ranks = _check_job(library) if launcher.in_job() else _check_trial_job(library)
         found = [Finding("MPI library", "ok", library), started]
     if launcher.rank() == 0:
         found += findings(ranks)
@@ -37,7 +37,7 @@ def doctor(options: Options) -> None:
         if any(finding.status == "error" for finding in found):
             raise SystemExit(1)
     elif found[0].status == "error":  # the other ranks may be waiting for this one in MPI_Init
-        time.sleep(GRACE)
+        time.sleep(GRACE_SECONDS)
         raise SystemExit(f"rank {launcher.rank()} on {ranks[0].host}: {found[0].text}: {INSTALL}")
 
 
@@ -47,7 +47,7 @@ def _failure(name: str, message: str) -> tuple[Finding, list[Rank]]:
     return Finding("launcher", "error", f"{name}: {text}", remedy), [this_process()]
 
 
-def _job(library: str) -> tuple[Finding, list[Rank]]:
+def _check_job(library: str) -> tuple[Finding, list[Rank]]:
     """Check the job that this process belongs to."""
     name = "srun" if launcher.under_srun() else "mpirun"
     ranks = all_ranks() if "mpi4py.MPI" in sys.modules else in_child(library)
@@ -56,7 +56,7 @@ def _job(library: str) -> tuple[Finding, list[Rank]]:
     return Finding("launcher", "ok", f"{name} started a job of {count(len(ranks), 'rank')}"), ranks
 
 
-def _trial(library: str) -> tuple[Finding, list[Rank]]:
+def _check_trial_job(library: str) -> tuple[Finding, list[Rank]]:
     """Check this machine, and the mpirun on the PATH with a job of two ranks."""
     mpirun = shutil.which("mpirun") or shutil.which("mpiexec")
     if mpirun:

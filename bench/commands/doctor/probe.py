@@ -21,9 +21,9 @@ from mpiddl import devices, launcher
 from mpiddl.errors import ConfigurationError
 
 TIMEOUT = 120  # seconds for all ranks to start
-MARK = "mpiddl doctor: "  # starts the child's line of JSON
-HOME = str(Path(__file__).resolve().parents[3])
-CHILD = f"import sys; sys.path.insert(0, {HOME!r}); import {__name__} as probe; probe.main()"
+PREFIX = "mpiddl doctor: "  # starts the child's line of JSON
+ROOT = str(Path(__file__).resolve().parents[3])
+CHILD = f"import sys; sys.path.insert(0, {ROOT!r}); import {__name__} as probe; probe.main()"
 OVERSUBSCRIBE = {  # Open MPI 4 and 5, for a trial on a machine with one core
     "OMPI_MCA_rmaps_base_oversubscribe": "1",
     "PRTE_MCA_rmaps_default_mapping_policy": ":oversubscribe",
@@ -86,7 +86,7 @@ def main() -> None:
     except ConfigurationError as error:
         answer = str(error)
     if launcher.rank() == 0:
-        print(f"\n{MARK}{json.dumps(answer)}", flush=True)
+        print(f"\n{PREFIX}{json.dumps(answer)}", flush=True)
 
 
 def in_child(library: str, *mpirun: str) -> list[Rank] | str:
@@ -117,8 +117,8 @@ def in_child(library: str, *mpirun: str) -> list[Rank] | str:
         log.seek(0)
         lines = [line.strip() for line in log if line.strip("- \n")]
     for line in lines:
-        if line.startswith(MARK):
-            answer, _ = json.JSONDecoder().raw_decode(line, len(MARK))
+        if line.startswith(PREFIX):
+            answer, _ = json.JSONDecoder().raw_decode(line, len(PREFIX))
             return answer if isinstance(answer, str) else [Rank(**rank) for rank in answer]
     if any("--allow-run-as-root" in line for line in lines):
         return "Open MPI refuses to run as root: use another user, or mpirun --allow-run-as-root"

@@ -79,9 +79,9 @@ def time_auto(
         if timings := time_allreduces(comm, case, ["auto"]):
             what, each = f"auto, {case.nbytes >> 20} MB, {placement}", timings["auto"] / case.calls
             max_ratio = AUTO_LIMITS.get(placement, UPPER_LIMIT) if case.nbytes >= LONG else None
-            floor = lower_bound(case.nbytes, placement, machine)
+            bound = lower_bound(case.nbytes, placement, machine)
             yield summarize(what, "ms", 1e3 * each)
-            yield summarize(what, "x lower bound", each / floor, max_ratio)
+            yield summarize(what, "x lower bound", each / bound, max_ratio)
             yield summarize(what, "x as fast as MPI", timings[BLOCKING] / timings["auto"])
 
 
@@ -92,7 +92,7 @@ def time_group(
     timings = time_allreduces(comm, case, rank_group.names)
     if timings is None:
         return
-    floor = lower_bound(case.nbytes, rank_group.placement, machine) * case.calls
+    bound = lower_bound(case.nbytes, rank_group.placement, machine) * case.calls
     pieces = 2 * rank_group.placement.hosts
     # seconds per message (al), per byte sent (be) and per byte added (ga)
     symbols = {"al": machine.alpha.value, "be": machine.beta.value, "ga": machine.gamma.value}
@@ -100,13 +100,13 @@ def time_group(
     for name in rank_group.names:
         what = f"{name}, {where}"
         max_ratio = UPPER_LIMIT if case.nbytes >= rank_group.min_judged_bytes else None
-        yield summarize(what, "x lower bound", timings[name] / floor, max_ratio)
+        yield summarize(what, "x lower bound", timings[name] / bound, max_ratio)
         formula = "ring" if name == "ring" else "halving_doubling"
         predicted = _predicted(formula, rank_group, case, symbols)
         unit = "x predicted" + EXTRAPOLATED * machine.extrapolated(case.nbytes / pieces)
         yield summarize(what, unit, timings[name] / case.calls / predicted)
         yield summarize(what, "x as fast as MPI", timings[BLOCKING] / timings[name])
-    fastest = np.min([timings[name] for name in rank_group.names], axis=0) / floor
+    fastest = np.min([timings[name] for name in rank_group.names], axis=0) / bound
     yield summarize(f"the fastest, {where}", "x lower bound", fastest, LOWER_LIMIT, at_least=True)
 
 

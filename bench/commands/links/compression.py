@@ -73,7 +73,7 @@ def _measure_group(
     slowest = np.max(per_rank, axis=0)
     for column, text in enumerate(COMPRESSORS, 1):
         breakeven = costs[text].breakeven(group.size) or 0.0
-        clear = not 1 / MARGIN < bandwidth / (breakeven or MARGIN * bandwidth) < MARGIN
-        ratios, limit = slowest[:, column] / slowest[:, 0], 1.0 if clear else None
+        decisive = not 1 / MARGIN < bandwidth / (breakeven or MARGIN * bandwidth) < MARGIN
+        ratios, limit = slowest[:, column] / slowest[:, 0], 1.0 if decisive else None
         slower = bandwidth > breakeven
         yield summarize(f"{text}, {where}", "x uncompressed", ratios, limit, at_least=slower)

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator
 
 
-HEADERS = 66  # bytes: Ethernet 14, IP 20, TCP 32
+HEADER_BYTES = 66  # Ethernet 14, IP 20, TCP 32
 MAX_DEVIATION = 5.0  # percent, on any host
 ENTRIES, ROUNDS = 1 << 20, 2
 EXCHANGES = (
@@ -32,21 +32,21 @@ EXCHANGES = (
 )
 
 
-class Sent(NamedTuple):
+class TxCounters(NamedTuple):
     """The transmit counters of this host."""
 
     bytes: int
     packets: int
 
 
-def sent(text: str) -> Sent:
+def sent(text: str) -> TxCounters:
     """Sum the counters of all non-loopback interfaces in `text`, the content of /proc/net/dev."""
     rows = (line.partition(":") for line in text.splitlines() if ":" in line)
     numbers = [rest.split() for name, _, rest in rows if name.strip() != "lo"]
-    return Sent(sum(int(row[8]) for row in numbers), sum(int(row[9]) for row in numbers))
+    return TxCounters(sum(int(row[8]) for row in numbers), sum(int(row[9]) for row in numbers))
 
 
-def _now() -> Sent:
+def _read_counters() -> TxCounters:
     return sent(Path("/proc/self/net/dev").read_text("utf-8"))
 
 
@@ -57,13 +57,13 @@ def compare_byte_counts(comm: MPICommunicator, placement: Placement) -> Iterator
     for text in EXCHANGES:
         exchange = BucketExchange(comm, text, step, ROUNDS)
         comm.rendezvous()
-        before, counted = _now(), -_remote_bytes(comm, host, placement)
+        before, counted = _read_counters(), -_remote_bytes(comm, host, placement)
         comm.rendezvous()
         exchange.run_rounds(ROUNDS)
         comm.rendezvous()
-        after, counted = _now(), counted + _remote_bytes(comm, host, placement)
+        after, counted = _read_counters(), counted + _remote_bytes(comm, host, placement)
         exchange.close()
-        payload = after.bytes - before.bytes - HEADERS * (after.packets - before.packets)
+        payload = after.bytes - before.bytes - HEADER_BYTES * (after.packets - before.packets)
         per_rank = comm.gather((payload, counted))
         if per_rank is not None:
             payloads, ours = np.array(per_rank).reshape(placement.hosts, placement.ranks, 2).T

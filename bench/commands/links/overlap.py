@@ -24,7 +24,7 @@ from mpiddl.train import simulate
 SECONDS, LAYERS, REPETITIONS = 0.12, 8, 3
 BASELINE, UNIT = "whole", "x achievable"
 MIN_OVERLAP = 0.9  # fraction of the achievable overlap that the best schedule must reach
-SLACK = 1.05  # limit on the step time of `planned`, relative to `whole`
+MAX_PLANNED_RATIO = 1.05  # limit on the step time of `planned`, relative to `whole`
 
 
 def layer_width(ranks: int, machine: Machine) -> int:
@@ -37,8 +37,8 @@ def schedules(ranks: int, machine: Machine) -> tuple[str, ...]:
     """Return the schedules to compare, configured with the measured times."""
     layer = 4 * layer_width(ranks, machine) ** 2
     times = schedule_arguments(f"{2 * SECONDS / 3:.1e}", ranks, machine)
-    cut = f"partitioned:{layer}B,credit={2 * layer}B"
-    return (BASELINE, "layerwise", cut, f"merged:{times}", f"planned:{times}")
+    partitioned = f"partitioned:{layer}B,credit={2 * layer}B"
+    return (BASELINE, "layerwise", partitioned, f"merged:{times}", f"planned:{times}")
 
 
 def overlap(
@@ -58,7 +58,7 @@ def overlap(
         return
     exposed = dict(zip(texts, timings[:, :, 1].T, strict=True))
     steps = timings[:, :, 0].T  # `whole` is the first, `planned` the last
-    yield summarize("planned, step time", f"x {BASELINE}", steps[-1] / steps[0], SLACK)
+    yield summarize("planned, step time", f"x {BASELINE}", steps[-1] / steps[0], MAX_PLANNED_RATIO)
     network = machine.preset.network
     simulated = [simulate(one, network)[0].exposed for one in jobs]
     achievable = 1 - min(simulated[1:]) / simulated[0]

@@ -27,7 +27,7 @@ RANKS = 2, 4  # numbers of ranks at which the limit applies
 LIMIT = {"MLP": 1.8}  # minimum speedup over DistributedDataParallel with default options
 MAX_LOSS_DIFFERENCE = 1e-3  # relative loss difference allowed for rounding after `STEPS` steps
 STEPS, PAIRS = 10, 9
-FASTER = "x as fast"
+UNIT = "x as fast"
 
 
 def peers(options: Options) -> None:
@@ -102,9 +102,9 @@ class Pairs:
         yield summarize(
             f"{name}: loss difference", "relative", [self.loss_difference], MAX_LOSS_DIFFERENCE
         )
-        yield summarize(f"{name} vs DDP", FASTER, default_ddp / ours, limit, at_least=True)
-        yield summarize(f"{name} allreduce vs DDP", FASTER, default_ddp / sent, at_least=True)
-        yield summarize(f"{name} vs tuned DDP", FASTER, fastest / ours, at_least=True)
-        yield summarize(f"{name} TorchProblem vs DDP", FASTER, default_ddp / module, at_least=True)
+        yield summarize(f"{name} vs DDP", UNIT, default_ddp / ours, limit, at_least=True)
+        yield summarize(f"{name} allreduce vs DDP", UNIT, default_ddp / sent, at_least=True)
+        yield summarize(f"{name} vs tuned DDP", UNIT, fastest / ours, at_least=True)
+        yield summarize(f"{name} TorchProblem vs DDP", UNIT, default_ddp / module, at_least=True)
         yield summarize(f"{name}, mpiddl step", "ms", ours * 1e3)
         yield summarize(f"{name}, DDP step", "ms", default_ddp * 1e3)

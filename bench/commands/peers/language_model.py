@@ -14,7 +14,7 @@ from bench.commands.speed.measure import Measurement, alternate, summarize
 from mpiddl.comm.mpi import MPICommunicator
 
 BLOCKS, BLOCK, PAIRS = 3, 4, 7  # a block of steps is one round of DiLoCo
-POWERSGD_TIME, POWERSGD_MEMORY = 1.15, 1.3  # limits, relative to BSP
+MAX_POWERSGD_TIME, MAX_POWERSGD_MEMORY = 1.15, 1.3  # relative to BSP
 
 
 def language_model(comm: MPICommunicator) -> Iterator[Measurement]:
@@ -51,7 +51,7 @@ def language_model(comm: MPICommunicator) -> Iterator[Measurement]:
             yield summarize(f"{what}: sent", "MB per step", [last["bytes"] / BLOCKS / BLOCK / 1e6])
     yield summarize("distilgpt2: memory", "x DDP", [peaks["bsp"] / peaks["DDP"]], MAX_OVER_DDP)
     ratios = [peaks["powersgd"] / peaks["bsp"]]
-    yield summarize("distilgpt2, powersgd: memory", "x bsp", ratios, POWERSGD_MEMORY)
+    yield summarize("distilgpt2, powersgd: memory", "x bsp", ratios, MAX_POWERSGD_MEMORY)
 
     def time_ratios(first: str, second: str) -> Any:
         with Loop(workload, methods[first]) as one, Loop(workload, methods[second]) as other:
@@ -60,7 +60,7 @@ def language_model(comm: MPICommunicator) -> Iterator[Measurement]:
             timings = comm.allgather(alternate(comm, contenders, PAIRS))[0]
         return timings[first] / timings[second]
 
-    faster, slower = (1.0, POWERSGD_TIME) if comm.size == 2 else (None, None)
+    faster, slower = (1.0, MAX_POWERSGD_TIME) if comm.size == 2 else (None, None)
     yield summarize(
         "distilgpt2 vs DDP", "x as fast", time_ratios("DDP", "bsp"), faster, at_least=True
     )

@@ -26,12 +26,12 @@ from mpiddl.variant import Variant
 
 WIDTH, SAMPLES, REPETITIONS = 1024, 16, 3
 MODEL_BYTES = 2 * 4 * WIDTH * (WIDTH + 1)  # 8.4 MB
-MAX_OVER_DDP, MODELS_IN_RUN, GROWTH = 1.25, 16, 1.05  # limits
+MAX_OVER_DDP, MAX_MODEL_COPIES, MAX_GROWTH = 1.25, 16, 1.05
 LIBC = ctypes.CDLL(None)
 M_TRIM_THRESHOLD, M_MMAP_MAX = -1, -4  # from malloc.h
 
 
-def _status(field: str) -> int:
+def _proc_status_bytes(field: str) -> int:
     lines = Path("/proc/self/status").read_text("utf-8").splitlines()
     return next(int(line.split()[1]) * 1024 for line in lines if line.startswith(field))
 
@@ -41,9 +41,9 @@ def peak_memory(comm: MPICommunicator, work: Callable[[], object]) -> int:
     gc.collect()
     release_free_memory()
     Path("/proc/self/clear_refs").write_text("5", "utf-8")  # resets this process's peak
-    before = _status("VmRSS")
+    before = _proc_status_bytes("VmRSS")
     work()
-    return int(max(comm.allgather(_status("VmHWM") - before)))
+    return int(max(comm.allgather(_proc_status_bytes("VmHWM") - before)))
 
 
 def keep_freed_memory() -> None:
@@ -99,24 +99,24 @@ def memory(comm: MPICommunicator) -> Iterator[Measurement]:
         variant = Variant.parse("bsp / allreduce / identity / whole / adam:0.001")
         run(Run(variant, problem, rounds), callback=callback)
 
-    def models(work: Callable[[int], None], steps: int) -> Any:
+    def peak_copies(work: Callable[[int], None], steps: int) -> Any:
         work(1)  # imports and caches are not counted
         peaks = [peak_memory(comm, partial(work, steps)) for _ in range(REPETITIONS)]
         return np.array(peaks) / MODEL_BYTES
 
-    theirs = models(partial(own_loop, ddp), 10)
+    theirs = peak_copies(partial(own_loop, ddp), 10)
     yield summarize("memory, DDP", "models", theirs)
     for architecture in ("allreduce", "allreduce:auto"):
         work = partial(own_loop, distributed(f"bsp / {architecture}"))
-        ours = models(work, 10)
+        ours = peak_copies(work, 10)
         yield summarize(f"memory, {architecture}", "x DDP", ours / theirs, MAX_OVER_DDP)
-    yield summarize("memory, 10x the steps", "x", models(work, 100) / ours, GROWTH)
-    short, long = models(with_curve, 5), models(with_curve, 50)
-    yield summarize("memory, run with curve", "models", long, MODELS_IN_RUN)
-    yield summarize("memory, run, 10x the rounds", "x", long / short, GROWTH)
-    longer = models(partial(own_loop, ddp), 100)
+    yield summarize("memory, 10x the steps", "x", peak_copies(work, 100) / ours, MAX_GROWTH)
+    short, long = peak_copies(with_curve, 5), peak_copies(with_curve, 50)
+    yield summarize("memory, run with curve", "models", long, MAX_MODEL_COPIES)
+    yield summarize("memory, run, 10x the rounds", "x", long / short, MAX_GROWTH)
+    longer = peak_copies(partial(own_loop, ddp), 100)
     yield summarize("memory, DDP, 10x the steps", "x", longer / theirs)
     if all(comm.allgather(_allocated())):
-        yield summarize("allocated, 10x the steps", "x", [_growth(comm, work, 100)], GROWTH)
+        yield summarize("allocated, 10x the steps", "x", [_growth(comm, work, 100)], MAX_GROWTH)
         growth = _growth(comm, with_curve, 50)
-        yield summarize("allocated, run, 10x the rounds", "x", [growth], GROWTH)
+        yield summarize("allocated, run, 10x the rounds", "x", [growth], MAX_GROWTH)

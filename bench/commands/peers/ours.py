@@ -42,7 +42,7 @@ def torch_problem(model: Model, problem: Network) -> TorchProblem:
     return TorchProblem(module, CrossEntropyLoss(), loader, problem.workers)
 
 
-class Unmeasured:
+class WithoutEvaluation:
     """A problem wrapper that skips evaluation, so that only training is timed."""
 
     def __init__(self, problem: Problem) -> None:
@@ -70,6 +70,6 @@ def step_seconds(
     comm: MPICommunicator, problem: Any, steps: int, variant: Variant = SHARED
 ) -> float:
     """Return, on rank 0, the mean time of `steps` steps after an equal warm-up; collective."""
-    job = Run(variant, Unmeasured(problem), 2 * steps, every=steps)
+    job = Run(variant, WithoutEvaluation(problem), 2 * steps, every=steps)
     curve = run(job, comm).curve
     return nan if curve is None else float(curve["seconds"][2] - curve["seconds"][1]) / steps

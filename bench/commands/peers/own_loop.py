@@ -16,7 +16,7 @@ from mpiddl.trainer import Trainer
 RANKS = 2, 4  # numbers of ranks at which the limits apply
 LIMITS = {"allreduce": 1.0, "allreduce:auto": 1.3}  # minimum speedups over DDP
 STEPS, PAIRS = 20, 11
-LAYERS, PER_LAYER = 200, 1.5  # ten times the layers may take this factor longer per layer
+LAYERS, MAX_SETUP_GROWTH = 200, 1.5  # ten times the layers may take this factor longer per layer
 
 
 def step_time(comm: MPICommunicator) -> Iterator[Measurement]:
@@ -49,4 +49,4 @@ def setup_time(comm: MPICommunicator) -> Iterator[Measurement]:
     contenders = {"few": partial(set_up, LAYERS), "many": partial(set_up, 10 * LAYERS)}
     if timings := alternate(comm, contenders, 5):
         ratios = timings["many"] / timings["few"] / 10
-        yield summarize("set-up, 10x the layers", "x per layer", ratios, PER_LAYER)
+        yield summarize("set-up, 10x the layers", "x per layer", ratios, MAX_SETUP_GROWTH)

@@ -14,7 +14,7 @@ import torch
 
 from bench.commands.peers.loops import Loop, Method, Workload, ddp, distributed, hooked
 from bench.commands.peers.memory import keep_freed_memory
-from bench.commands.peers.transformer import gpt2, link
+from bench.commands.peers.transformer import gpt2, measure_link
 from bench.commands.speed.measure import Measurement, summarize
 from bench.perfmodel.machine import barrier
 from mpiddl.comm.mpi import MPICommunicator
@@ -79,7 +79,7 @@ def _seconds(
 
 def synchronous(comm: MPICommunicator) -> Iterator[Measurement]:
     """Yield the step times of dense and compressed BSP, for 1 Gbit/s; collective."""
-    bandwidth, limited = link(comm, 1000)
+    bandwidth, limited = measure_link(comm, 1000)
     ours = {variant: distributed(variant) for variant in (*DENSE, *FP16, POWERSGD, *OTHERS)}
     timings = _seconds(comm, THEIRS | ours, TURNS, 1)
     floor = timings.pop("floor")
@@ -101,7 +101,7 @@ def synchronous(comm: MPICommunicator) -> Iterator[Measurement]:
 
 def diloco(comm: MPICommunicator) -> Iterator[Measurement]:
     """Yield the step times of DiLoCo with and without overlap, for 100 Mbit/s; collective."""
-    bandwidth, limited = link(comm, 100)
+    bandwidth, limited = measure_link(comm, 100)
     limits = {f"local:{PERIOD}": None, f"ssp:1,period={PERIOD}": OVERLAPPED if limited else None}
     outer = "momentum:0.7,nesterov=yes"
     methods = {sync: distributed(f"{sync} / allreduce:auto / int8", outer) for sync in limits}

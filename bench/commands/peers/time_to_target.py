@@ -17,7 +17,7 @@ from torch.nn.functional import cross_entropy, interpolate
 from bench.commands.peers.loops import Loop, Method, Workload, ddp, distributed, hooked
 from bench.commands.peers.memory import keep_freed_memory
 from bench.commands.peers.models import BATCH, MODELS, SIDE
-from bench.commands.peers.transformer import gpt2, link
+from bench.commands.peers.transformer import gpt2, measure_link
 from bench.commands.speed.measure import Measurement, summarize
 from bench.perfmodel.machine import barrier
 from mpiddl.comm.mpi import MPICommunicator
@@ -171,7 +171,7 @@ def time_to_target(comm: MPICommunicator) -> Iterator[Measurement]:
 
 def time_on_text(comm: MPICommunicator) -> Iterator[Measurement]:
     """Compare on text, for 100 Mbit/s; collective."""
-    bandwidth, limited = link(comm, 100)
+    bandwidth, limited = measure_link(comm, 100)
     yield bandwidth
     keep_freed_memory()
     yield from _compared(comm, HAMLET, (4.0, 1.3) if limited else (None, None))

@@ -11,7 +11,7 @@ from mpiddl.comm.mpi import MPICommunicator
 from mpiddl.errors import ConfigurationError
 from mpiddl.reduction import allreduce
 
-PROBE = 4 << 20  # bytes of the all-reduce that measures the link
+PROBE_BYTES = 4 << 20  # bytes of the all-reduce that measures the link
 
 
 def import_transformers() -> Any:
@@ -30,9 +30,9 @@ def gpt2(**config: Any) -> Any:
     return transformers.GPT2LMHeadModel(transformers.GPT2Config(**config))
 
 
-def link(comm: MPICommunicator, mbit: int) -> tuple[Measurement, bool]:
+def measure_link(comm: MPICommunicator, mbit: int) -> tuple[Measurement, bool]:
     """Return the measured bandwidth, and whether these are two ranks joined by `mbit` Mbit/s."""
-    probe = partial(allreduce, np.zeros(PROBE // 8), comm, collective="auto")
+    probe = partial(allreduce, np.zeros(PROBE_BYTES // 8), comm, collective="auto")
     timings = comm.allgather(alternate(comm, {"probe": probe}, 3))[0]
-    found = summarize("all-reduce of 4 MB", "Mbit/s", PROBE * 8e-6 / timings["probe"])
+    found = summarize("all-reduce of 4 MB", "Mbit/s", PROBE_BYTES * 8e-6 / timings["probe"])
     return found, comm.size == 2 and mbit / 2 < found.median < mbit * 1.1

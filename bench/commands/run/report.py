@@ -71,7 +71,7 @@ class Report:
     def show(self, console: Console) -> None:
         """Print the tables, their legend and the location of the result files."""
         for table, table_rows in self.tables.values():
-            console.print("\n".join(["", *self._about(table, table_rows), ""]), markup=False)
+            console.print("\n".join(["", *self._heading(table, table_rows), ""]), markup=False)
             unknown = table.problem().constants.f_star is None
             rendered = variants_table(table_rows, "f" if unknown else "f - f*", console.width)
             console.print(rendered, soft_wrap=True)
@@ -86,7 +86,7 @@ class Report:
             where = f"written to {self.options.out}: JSON and report.html"
         console.print(f"\n{where}", markup=False, soft_wrap=True)
 
-    def _about(self, table: TunedTable, table_rows: Sequence[TunedRow]) -> Iterator[str]:
+    def _heading(self, table: TunedTable, table_rows: Sequence[TunedRow]) -> Iterator[str]:
         """Yield the lines above a table: problem, step sizes, target and gradient time."""
         problem, asked = table.problem(), self.options.steps
         f_star = problem.constants.f_star

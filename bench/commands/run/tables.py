@@ -16,7 +16,7 @@ from bench.harness.judge import Decision, Verdict, format_prediction
 from bench.output.numbers import number, short
 
 STYLES = {Decision.HOLDS: "green", Decision.FAILS: "bold red", Decision.UNDECIDED: "yellow"}
-WIDE = 92  # terminal width from which columns are two spaces apart
+WIDE_TERMINAL = 92  # terminal width from which columns are two spaces apart
 HEADERS = (
     *("\nvariant", "step\nsize ", "\n{f}", "\n95 %", "test\nacc.", "{B}\nsent ", "\n"),
     *("wait\ntime", "ms to\ntarget", "{B} to\ntarget", "rounds\nstale"),
@@ -27,7 +27,7 @@ NAME_WIDTH = 21  # characters shown of a variant's name
 def variants_table(rows: Sequence[TunedRow], measure: str, width: int) -> Text:
     """Return the table of variants, two lines each; `measure` is ``f - f*`` or ``f``.
 
-    In a terminal narrower than `WIDE`, the table fits in 80 columns.
+    In a terminal narrower than `WIDE_TERMINAL`, the table fits in 80 columns.
     """
     unit, unit_name = (1e6, "MB") if max(row.first.sent for row in rows) >= 1e6 else (1e3, "kB")
     head = [title.format(f=measure, B=unit_name) for title in HEADERS]
@@ -35,17 +35,17 @@ def variants_table(rows: Sequence[TunedRow], measure: str, width: int) -> Text:
     shown = [i for i in range(len(head)) if any(line[i] for line in all_cells)]
     lines = [[line[i] for i in shown] for line in all_cells]
     heads = [head[i].split("\n") for i in shown]
-    gap = 2 if width >= WIDE else 1
+    gap = 2 if width >= WIDE_TERMINAL else 1
     widths = [
         max(*map(len, title), *(len(line[column]) for line in lines))
         for column, title in enumerate(heads)
     ]
     text = Text()
     for level in (0, 1):
-        text.append(f"{_joined([title[level] for title in heads], widths, gap)}\n", "bold")
+        text.append(f"{_format_line([title[level] for title in heads], widths, gap)}\n", "bold")
     text.append("─" * (sum(widths) + gap * (len(widths) - 1)) + "\n")
     for row, line in zip(rows, lines, strict=True):
-        text.append(f"{_joined(line, widths, gap)}\n", "bold" if row.best else "")
+        text.append(f"{_format_line(line, widths, gap)}\n", "bold" if row.best else "")
         text.append(f"    {_variant_string(row)}\n", "dim")
         if not row.traffic_matches:
             text.append("    the bytes differ from their formula\n", "bold red")
@@ -55,7 +55,7 @@ def variants_table(rows: Sequence[TunedRow], measure: str, width: int) -> Text:
     return text
 
 
-def _joined(cells: Sequence[str], widths: Sequence[int], gap: int) -> str:
+def _format_line(cells: Sequence[str], widths: Sequence[int], gap: int) -> str:
     first, *others = zip(cells, widths, strict=True)
     parts = [first[0].ljust(first[1]), *(cell.rjust(width) for cell, width in others)]
     return (" " * gap).join(parts).rstrip()

@@ -40,10 +40,10 @@ UNIT = "x as fast as MPI"
 def time_auto(comm: MPICommunicator) -> list[Measurement]:
     """Return the results on rank 0, and [] elsewhere; collective over COMM_WORLD."""
     cases = [case for case in CASES if case.nbytes * comm.size <= MAX_MEMORY]
-    return [measure for case in cases for measure in _measured(comm, case)]
+    return [measure for case in cases for measure in _measure_case(comm, case)]
 
 
-def _measured(comm: MPICommunicator, case: Case) -> Iterator[Measurement]:
+def _measure_case(comm: MPICommunicator, case: Case) -> Iterator[Measurement]:
     from mpi4py.MPI import COMM_WORLD
 
     x = np.full(case.nbytes // np.dtype(case.dtype).itemsize, comm.rank, case.dtype)

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 
 RANKS = 4  # number of ranks at which `speed` also times the compressors
-OURS = ("ring", "halving_doubling")
+ALGORITHMS = ("ring", "halving_doubling")
 UNITS = ("x MPI_Allreduce", "x MPI_Iallreduce")
 BLOCKING = "blocking"
 
@@ -53,14 +53,14 @@ CASES = (
 
 def time_fixed(comm: MPICommunicator) -> list[Measurement]:
     """Return all-reduce times relative to MPI's on rank 0, and [] elsewhere; collective."""
-    return [measure for case in CASES for measure in _measured(comm, case)]
+    return [measure for case in CASES for measure in _measure_case(comm, case)]
 
 
-def _measured(comm: MPICommunicator, case: Case) -> Iterator[Measurement]:
-    timings = time_allreduces(comm, case, (*OURS, "native"))
+def _measure_case(comm: MPICommunicator, case: Case) -> Iterator[Measurement]:
+    timings = time_allreduces(comm, case, (*ALGORITHMS, "native"))
     if timings is None:
         return
-    for name in OURS:
+    for name in ALGORITHMS:
         for unit, other in zip(UNITS, (BLOCKING, "native"), strict=True):
             yield summarize(f"{name}, {case}", unit, timings[name] / timings[other])
 

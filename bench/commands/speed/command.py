@@ -29,7 +29,7 @@ def speed(options: Options) -> None:
             )
         require_writable(comm, options.out, file=True)
         console, machine = print_header(comm)
-        measurements = _measured(comm)
+        measurements = _run_benchmarks(comm)
     if console is not None:
         report_measurements(console, machine, comm.size, measurements, 1, options.out)
 
@@ -61,7 +61,7 @@ def report_measurements(
         raise SystemExit(1)
 
 
-def _measured(comm: MPICommunicator) -> list[Measurement]:
+def _run_benchmarks(comm: MPICommunicator) -> list[Measurement]:
     rows = [*time_auto(comm), *time_rounds(comm), *time_fixed(comm), *time_exchanges(comm)]
     if comm.rank == 0:
         rows.append(message_rate())

@@ -32,8 +32,8 @@ LONG_LIMITS = LIMITS | {"qsgd:127": (11, None), "qsgd:127,dither=recycled": (2.5
 UNIT = "x memory copy"
 PACK_LIMIT = 1.2  # for packing the sign bits alone
 TIME_BUDGET = 0.2  # seconds: slow compressors get fewer repetitions
-SUMMED = "powersgd:4"  # timed on one rank: both projections and the reconstruction
-LONG_SUMMED_LIMIT = 5  # two reads and a write of a long vector take almost 3 copies
+LINEAR_COMPRESSOR = "powersgd:4"  # timed on one rank: both projections and the reconstruction
+LONG_LINEAR_LIMIT = 5  # two reads and a write of a long vector take almost 3 copies
 TYPICAL = {  # settings for compressors whose defaults do not compress
     "after": "after:10*sign",
     "clip": "clip*terngrad",
@@ -103,7 +103,7 @@ def _copy(v: Any, out: Any) -> None:
     out[...] = v
 
 
-def _summing(text: str, like: Any) -> Callable[[Any, Any], object]:
+def _local_averager(text: str, like: Any) -> Callable[[Any, Any], object]:
     """Return a function that runs the all-reduce rounds of compressor `text` on a single rank."""
     channel = open_compressor(compressors.parse(text), like, LATE_KEY)
 
@@ -129,23 +129,23 @@ def time_compressors() -> list[Measurement]:
     unlimited = {text: (None, None) for text in typical_specs() if text not in LIMITS}
     rows = [
         summarize("signs packed", UNIT, timer.copies(REPETITIONS, _pack), PACK_LIMIT),
-        _summed_row(timer, REPETITIONS, "", None),
+        _linear_row(timer, REPETITIONS, "", None),
         *_rows(timer, LIMITS | unlimited, REPETITIONS, ""),
     ]
     del timer
     long_timer = CompressorTimer(LONG_ENTRIES, 1)
     return [
         *rows,
-        _summed_row(long_timer, LONG_REPETITIONS, ", 25M", LONG_SUMMED_LIMIT),
+        _linear_row(long_timer, LONG_REPETITIONS, ", 25M", LONG_LINEAR_LIMIT),
         *_rows(long_timer, LONG_LIMITS, LONG_REPETITIONS, ", 25M"),
     ]
 
 
-def _summed_row(
+def _linear_row(
     timer: CompressorTimer, repetitions: int, suffix: str, limit: float | None
 ) -> Measurement:
-    ratios = timer.copies(repetitions, _summing(SUMMED, timer.vectors[0]))
-    return summarize(f"{SUMMED} summed{suffix}", UNIT, ratios, limit)
+    ratios = timer.copies(repetitions, _local_averager(LINEAR_COMPRESSOR, timer.vectors[0]))
+    return summarize(f"{LINEAR_COMPRESSOR} summed{suffix}", UNIT, ratios, limit)
 
 
 def _rows(

@@ -31,13 +31,15 @@ LABELS = {"gossip:ring": "gossip round", "ps": "parameter server round"}
 
 def time_exchanges(comm: MPICommunicator) -> list[Measurement]:
     """Return round times relative to plain mpi4py on rank 0, and [] elsewhere; collective."""
-    return [row for case in product(LABELS, SIZES) for row in _measured(comm, *case)]
+    return [row for case in product(LABELS, SIZES) for row in _measure_exchange(comm, *case)]
 
 
-def _measured(comm: MPICommunicator, architecture: str, entries: int) -> Iterator[Measurement]:
+def _measure_exchange(
+    comm: MPICommunicator, architecture: str, entries: int
+) -> Iterator[Measurement]:
     total = ROUNDS * (REPETITIONS + 1)
     ours = BucketExchange(comm, f"{architecture} / identity", np.full(entries, STEP), total)
-    bare = BARE[architecture](comm, entries)
+    bare = BASELINES[architecture](comm, entries)
     timings = np.empty((REPETITIONS + 1, 2))
     for row in timings:
         for column, run_rounds in enumerate((ours.run_rounds, bare.run_rounds)):
@@ -157,7 +159,7 @@ class BareServers:
         self.x[...] = self.anchor
 
 
-BARE: dict[str, Callable[[Any, int], Any]] = {
+BASELINES: dict[str, Callable[[Any, int], Any]] = {
     "gossip:ring": BareGossip,
     "ps": BareServers,
 }

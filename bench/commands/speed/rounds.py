@@ -37,7 +37,7 @@ def time_rounds(comm: MPICommunicator) -> Iterator[Measurement]:
         for _ in range(REPETITIONS + 1):
             result = mpiddl.run(job, comm)
             barrier(comm)
-            x, seconds = _bare(problem)
+            x, seconds = _train_bare_loop(problem)
             timings.append((result.worked, seconds))
         if not np.allclose(result.x, x, atol=1e-5):
             raise ProtocolError(f"the bare loop and {variant} trained different models of {name}")
@@ -47,7 +47,7 @@ def time_rounds(comm: MPICommunicator) -> Iterator[Measurement]:
             yield summarize(f"BSP round, {name}", "x bare loop", ours / bare, limit)
 
 
-def _bare(problem: Problem) -> tuple[Array, float]:
+def _train_bare_loop(problem: Problem) -> tuple[Array, float]:
     from mpi4py import MPI
 
     world, x = MPI.COMM_WORLD, problem.start().copy()

@@ -17,7 +17,7 @@ def save(folder: Path, results: Results) -> list[str]:
     """Write the predictions and plots to `folder` and return the file names."""
     files = {"predictions.csv": "".join(f"{line}\n" for line in results.lines())}
     if can_draw():
-        files |= dict(pictures(results))
+        files |= dict(plots(results))
     for name, text in files.items():
         write_text(folder / name, text)
     return list(files)
@@ -27,7 +27,7 @@ COLOURS = ("blue", "green", "orange", "red", "purple", "muted", "ink")
 CAPTION = "solid: predicted, dotted: measured"
 
 
-def pictures(results: Results) -> Iterator[tuple[str, str]]:
+def plots(results: Results) -> Iterator[tuple[str, str]]:
     """Yield the name and content of one SVG file per model, with one panel per network."""
     for model in MODELS:
         keys = product([model], NETWORKS, METHODS, GPUS)

@@ -24,7 +24,7 @@ from bench.perfmodel.workload import Workload
 from mpiddl.arrays import Array
 
 TOLERANCE = 1e-4  # relative decrease of the loss at which the fit stops
-STEP = 1e-2  # finite-difference step: spans the small jumps where messages change order
+JACOBIAN_STEP = 1e-2  # finite-difference step: spans the small jumps where messages change order
 
 
 def robust_least_squares(residuals: Callable[[Array], Array], x: Array) -> tuple[Array, Array]:
@@ -35,7 +35,7 @@ def robust_least_squares(residuals: Callable[[Array], Array], x: Array) -> tuple
     from scipy.optimize import approx_fprime, least_squares  # rank 0 only
 
     def jacobian(point: Array) -> Array:
-        return np.atleast_2d(approx_fprime(point, residuals, STEP))
+        return np.atleast_2d(approx_fprime(point, residuals, JACOBIAN_STEP))
 
     result = least_squares(residuals, x, jacobian, loss="soft_l1", ftol=TOLERANCE)
     j = jacobian(result.x)  # result.jac is rescaled by the loss
@@ -45,7 +45,7 @@ def robust_least_squares(residuals: Callable[[Array], Array], x: Array) -> tuple
 
 MODELS = {"ResNet-50": "resnet50", "BERT-Base": "bert_base", "BERT-Large": "bert_large"}
 NETWORKS = TCP_10G, TCP_100G, INFINIBAND = ("10GbE-TCP", "100GbE-TCP", "100GbIB-RDMA")
-GPUS = 4  # per host
+GPUS_PER_HOST = 4
 
 
 class Parameter(NamedTuple):
@@ -92,7 +92,7 @@ class Fit:
         values, tcp = self.values, network.endswith("TCP")
         speed = "10g" if network == TCP_10G else "100g"
         return ClusterCosts(
-            gpus=GPUS,
+            gpus=GPUS_PER_HOST,
             start=values["start"],
             local_hop=values["hop_rdma"],
             hop=values["hop_tcp" if tcp else "hop_rdma"],
@@ -130,7 +130,7 @@ def _by_name(values: Array) -> dict[str, float]:
 def fit(rows: Mapping[Key, Throughput]) -> Fit:
     """Fit the parameters to `rows`; the result is deterministic."""
     mislabelled = find_mislabelled(rows, TCP_10G, TCP_100G)
-    keys, measured, weights = _measured(rows.values())
+    keys, measured, weights = _fit_targets(rows.values())
 
     def residuals(log_values: Array) -> Array:
         candidate = Fit(_by_name(np.exp(log_values)), {}, mislabelled)
@@ -142,7 +142,7 @@ def fit(rows: Mapping[Key, Throughput]) -> Fit:
     return Fit(_by_name(np.exp(log_values)), _by_name(standard_errors), mislabelled)
 
 
-def _measured(rows: Iterable[Throughput]) -> tuple[list[Key], Array, Array]:
+def _fit_targets(rows: Iterable[Throughput]) -> tuple[list[Key], Array, Array]:
     """Return the keys, log step times and weights; noisy measurements get less weight.
 
     Single-host rows do not depend on the network and are averaged over networks.
@@ -150,7 +150,7 @@ def _measured(rows: Iterable[Throughput]) -> tuple[list[Key], Array, Array]:
     groups: dict[Key, list[Throughput]] = {}
     for row in rows:
         if row.gpus > 1:
-            network = row.network if row.gpus > GPUS else TCP_10G
+            network = row.network if row.gpus > GPUS_PER_HOST else TCP_10G
             groups.setdefault((row.model, network, row.method, row.gpus), []).append(row)
     logs = [np.mean([np.log(row.seconds) for row in group]) for group in groups.values()]
     relative_std = [np.mean([row.spread for row in group]) for group in groups.values()]

@@ -84,7 +84,7 @@ def mg_wfbp_plan(
     return tuple(range(first, end) for end, first in zip(bounds, bounds[1:], strict=False))[::-1]
 
 
-INTERFACE = 0.5 / 12.5e9  # seconds per byte at 100 Gbit/s, full duplex
+NIC_BYTE_SECONDS = 0.5 / 12.5e9  # seconds per byte at 100 Gbit/s, full duplex
 
 
 class Ring(NamedTuple):
@@ -146,10 +146,10 @@ class ClusterCosts:
         if hosts == 1:  # a single host needs no server
             return ServerPipeline(self.host_bus if workers > 1 else 0.0, 0.0, self.contention)
         wire = max(self.framing * self.wire, self.connection / hosts) + self.kernel_copy
-        return ServerPipeline(self.host_bus + INTERFACE, wire, self.contention)
+        return ServerPipeline(self.host_bus + NIC_BYTE_SECONDS, wire, self.contention)
 
 
-SHARPNESS = 6  # order of the p-norm used as a smooth maximum of two bottlenecks
+SMOOTH_MAX_P = 6  # order of the p-norm used as a smooth maximum of two bottlenecks
 # Schedules of ByteScheduler-A2A (4 M entries per partition) and, below, of the server methods.
 # `credit` limits the bytes in flight.
 RING_PARTITIONS = f"partitioned:{ITEMSIZE * 4_000_000}B,credit={ITEMSIZE * 16_000_000}B"
@@ -195,7 +195,7 @@ def _plan(workload: Workload, method: str, times: tuple[float, float]) -> Plan:
 
 
 @lru_cache(maxsize=4096)
-def _simulated(
+def _cached_step(
     workload: Workload, method: str, times: tuple[float, float], transport: Ring | ServerPipeline
 ) -> Step:
     """Predict a step; cached because the fit repeats most evaluations."""
@@ -210,7 +210,7 @@ def simulate(workload: Workload, method: str, cluster: ClusterCosts, workers: in
     count = min(planned, key=lambda known: abs(known - workers))
     times = planned[count] if METHODS[method].schedule is None else (0.0, 0.0)
     transport = cluster.servers(workers) if METHODS[method].has_servers else cluster.ring(workers)
-    return _simulated(workload, method, times, transport)
+    return _cached_step(workload, method, times, transport)
 
 
 def seconds(
@@ -223,5 +223,5 @@ def seconds(
     per_layer = overhead.layer + 2 * cluster.latency(workers) * log2(workers)
     negotiation = overhead.step + per_layer * len(workload.layers)
     larger = max(step_time, negotiation)
-    powers = (step_time / larger) ** SHARPNESS + (negotiation / larger) ** SHARPNESS
-    return float(larger * powers ** (1 / SHARPNESS))
+    powers = (step_time / larger) ** SMOOTH_MAX_P + (negotiation / larger) ** SMOOTH_MAX_P
+    return float(larger * powers ** (1 / SMOOTH_MAX_P))

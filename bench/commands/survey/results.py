@@ -1,8 +1,8 @@
 """Predictions from the survey fit, their accuracy, and the conclusions they support.
 
 `score` compares predicted and measured throughput and method rankings. `findings` re-derives the
-survey's conclusions from the predictions for 32 GPUs. `figures` predicts published Horovod and
-BytePS results with the same fitted parameters, as follows.
+survey's conclusions from the predictions for 32 GPUs. `published_results` predicts Horovod's and
+BytePS's results with the same fitted parameters, as follows.
 
 Sources  Sergeev & Del Balso, "Horovod", 2018 (arXiv:1802.05799); the benchmarks in Horovod's
          documentation; the performance and gradient compression pages of BytePS's documentation.
@@ -31,7 +31,7 @@ from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
 from mpiddl.schedule import schedules
 
-CLOSE = 0.97  # fraction of the best throughput that still counts as best
+NEAR_BEST_FRACTION = 0.97  # of the best throughput
 
 
 @dataclass(frozen=True)
@@ -61,7 +61,7 @@ def score(measured: Mapping[Key, Throughput], predicted: Mapping[Key, float]) ->
     for keys in settings.values():
         rates = np.array([measured[key].rate for key in keys])
         predictions = np.array([predicted[key] for key in keys])
-        correct += bool(rates[predictions.argmax()] >= CLOSE * rates.max())
+        correct += bool(rates[predictions.argmax()] >= NEAR_BEST_FRACTION * rates.max())
         correlations.append(_spearman(rates, predictions))
     return Score(
         median=float(np.median(errors)),
@@ -81,7 +81,7 @@ def _spearman(x: Array, y: Array) -> float:
     return float(spearmanr(x, y).statistic) if np.ptp(x) and np.ptp(y) else 0.0
 
 
-def linear(rows: Mapping[Key, Throughput], key: Key) -> float:
+def linear_scaling(rows: Mapping[Key, Throughput], key: Key) -> float:
     """Return the baseline prediction: throughput scaled linearly from 8 GPUs."""
     model, network, method, gpus = key
     return rows[model, network, method, BASELINE_GPUS].rate * gpus / BASELINE_GPUS
@@ -142,7 +142,7 @@ class Results:
         guesses = {
             "predicted": {key: rate(key) for key in rows},
             "predicted, anchored at 8 GPUs": {key: self.anchored(key) for key in rows},
-            "linear from 8 GPUs": {key: linear(self.fitted, key) for key in rows},
+            "linear from 8 GPUs": {key: linear_scaling(self.fitted, key) for key in rows},
         }
         return {name: score(rows, guess) for name, guess in guesses.items()}
 
@@ -230,8 +230,8 @@ def findings(fit: Fit) -> Iterator[Finding]:
     )
 
 
-P100 = {"inception3": 142.0, "resnet101": 132.0, "vgg16": 154.0}  # samples per second
-PUBLISHED = {  # percent of linear speedup, by GPU count
+P100_THROUGHPUT = {"inception3": 142.0, "resnet101": 132.0, "vgg16": 154.0}  # samples per second
+HOROVOD_EFFICIENCY = {  # percent of linear speedup, by GPU count
     "inception3": {128: 90.0, 512: 90.0},
     "resnet101": {128: 90.0, 512: 90.0},
     "vgg16": {128: 79.0, 512: 68.0},
@@ -241,7 +241,7 @@ HOSTS = 8
 
 
 @dataclass(frozen=True)
-class Figure:
+class PublishedResult:
     """A published result and its prediction, both in `unit`."""
 
     what: str
@@ -250,44 +250,44 @@ class Figure:
     predicted: float
 
 
-def figures(fit: Fit) -> Iterator[Figure]:
+def published_results(fit: Fit) -> Iterator[PublishedResult]:
     """Yield the published Horovod and BytePS results with their predictions."""
     rdma, tcp = fit.cluster_costs(INFINIBAND), fit.cluster_costs(TCP_100G)
     yield from _horovod(replace(rdma, wire=GBIT / 25))
     slow_tcp = replace(_with_nvlink(tcp), wire=GBIT / 20)
     yield from _byteps_against_horovod(slow_tcp, "20 Gbit/s TCP", (144.0, 200.0))
     yield from _byteps_against_horovod(replace(rdma, gpus=8), "100 Gbit/s RoCE", (107.0, 117.0))
-    yield from _compressed(replace(_with_nvlink(tcp), wire=GBIT / 25))
+    yield from _byteps_compression(replace(_with_nvlink(tcp), wire=GBIT / 25))
 
 
 def _with_nvlink(cluster: ClusterCosts) -> ClusterCosts:
     return replace(cluster, gpus=8, bus=0.0)
 
 
-def _fused(model: Workload, cluster: ClusterCosts, workers: int) -> float:
+def _fused_seconds(model: Workload, cluster: ClusterCosts, workers: int) -> float:
     """Return the step time with Horovod's tensor fusion."""
     plan = schedules.parse("fused:64MB").plan(model.layout, ITEMSIZE)
     return predict_step(model, plan, cluster.ring(workers).costs).seconds
 
 
-def _horovod(cluster: ClusterCosts) -> Iterator[Figure]:
-    for name, published in PUBLISHED.items():
-        model = workload(name).with_seconds(workload(name).batch / P100[name])
+def _horovod(cluster: ClusterCosts) -> Iterator[PublishedResult]:
+    for name, published in HOROVOD_EFFICIENCY.items():
+        model = workload(name).with_seconds(workload(name).batch / P100_THROUGHPUT[name])
         for gpus, percent in published.items():
-            predicted = 100 * model.seconds / _fused(model, cluster, gpus)
+            predicted = 100 * model.seconds / _fused_seconds(model, cluster, gpus)
             what = f"Horovod, 25 Gbit/s RoCE, {name}, {gpus} GPUs"
-            yield Figure(what, "% of linear", percent, predicted)
+            yield PublishedResult(what, "% of linear", percent, predicted)
 
 
 def _byteps_against_horovod(
     cluster: ClusterCosts, network: str, published: tuple[float, float]
-) -> Iterator[Figure]:
+) -> Iterator[PublishedResult]:
     workers = HOSTS * cluster.gpus
     for name, percent in zip(("resnet50", "vgg16"), published, strict=True):
         model = workload(name)
-        served = simulate(model, "WFBP-PS", cluster, workers).seconds
-        speed = 100 * _fused(model, cluster, workers) / served
-        yield Figure(f"BytePS, {network}, {name}", "% of Horovod", percent, speed)
+        ps_seconds = simulate(model, "WFBP-PS", cluster, workers).seconds
+        speed = 100 * _fused_seconds(model, cluster, workers) / ps_seconds
+        yield PublishedResult(f"BytePS, {network}, {name}", "% of Horovod", percent, speed)
 
 
 def _resnet18() -> Iterator[Layer]:
@@ -305,13 +305,13 @@ def _resnet18() -> Iterator[Layer]:
     yield weights("classes", (100, channels), 1)
 
 
-def _compressed(cluster: ClusterCosts) -> Iterator[Figure]:
+def _byteps_compression(cluster: ClusterCosts) -> Iterator[PublishedResult]:
     """Yield the time of 200 epochs on 32 GPUs, with and without compression."""
     steps, layers = 200 * 50_000 / (32 * 32), tuple(_resnet18())
     rate = 6.2e12 / sum(3 * one.work for one in layers)  # as ResNet-50
     model = Workload("resnet18", 32, 32 / rate, layers)
     exposed = steps * simulate(model, "WFBP-PS", cluster, 32).exposed
     what, baseline = "BytePS, 25 Gbit/s, ResNet-18, 200 epochs", 703.2
-    yield Figure(what, "s", baseline, steps * model.seconds + exposed)
+    yield PublishedResult(what, "s", baseline, steps * model.seconds + exposed)
     for compressor, seconds in (("one-bit", 629.4), ("random-k", 502.0), ("top-k", 507.9)):
-        yield Figure(f"{what}, {compressor}", "s", seconds, baseline - exposed)
+        yield PublishedResult(f"{what}, {compressor}", "s", seconds, baseline - exposed)

@@ -9,7 +9,7 @@ from rich.text import Text
 
 from bench.commands.survey.fit import MODELS, NETWORKS, PARAMETERS
 from bench.commands.survey.methods import METHODS
-from bench.commands.survey.results import GPUS, Results, figures, findings
+from bench.commands.survey.results import GPUS, Results, findings, published_results
 from bench.output.tables import plain_table
 
 UNITS = {"us": 1e6, "ms": 1e3, "GB/s": 1e-9, "": 1.0}
@@ -38,7 +38,7 @@ def _parts(results: Results) -> Iterator[Table | Text]:
     )
     yield _parameters(results)
     yield _findings(results)
-    yield _figures(results)
+    yield _published_results(results)
 
 
 def _percent(fraction: float) -> str:
@@ -90,9 +90,9 @@ def _findings(results: Results) -> Table:
     return table
 
 
-def _figures(results: Results) -> Table:
+def _published_results(results: Results) -> Table:
     table = plain_table("other published results", "", "published", "predicted", "error")
-    for one in figures(results.fit):
+    for one in published_results(results.fit):
         error = one.predicted / one.published - 1
         numbers = f"{one.published:.4g}", f"{one.predicted:.4g}", f"{error:+.0%}"
         table.add_row(one.what, one.unit, *numbers)

@@ -30,7 +30,7 @@ FIELDS = {
 MAX_ROWS, MAX_BYTES = 100_000, 50_000_000
 BASELINE_GPUS = 8  # two hosts
 # Relative difference below which two rows count as measured on the same network.
-SAME_NETWORK = 0.03
+SAME_NETWORK_TOLERANCE = 0.03
 Key = tuple[str, str, str, int]  # model, network, method, GPUs
 
 
@@ -72,9 +72,9 @@ def read(path: Path, known: Mapping[str, Collection[str]] | None = None) -> dict
         cause = f"this is not a table of results: it lacks {', '.join(absent)}"
         raise file_error(path, table.header_line, cause, remedy)
     gpus, batches = (
-        _positive(table, columns[name], MAX_WORKERS) for name in ("gpus", "batch_size")
+        _positive_column(table, columns[name], MAX_WORKERS) for name in ("gpus", "batch_size")
     )
-    rates = _positive(table, columns["samples_per_s"])
+    rates = _positive_column(table, columns["samples_per_s"])
     deviations = np.zeros(len(rates))
     if "std" in columns:
         deviations = np.nan_to_num(table.optional_numbers(columns["std"]))
@@ -94,7 +94,7 @@ def read(path: Path, known: Mapping[str, Collection[str]] | None = None) -> dict
     return rows
 
 
-def _positive(table: tables.Table, column: int, max_count: int | None = None) -> list[float]:
+def _positive_column(table: tables.Table, column: int, max_count: int | None = None) -> list[float]:
     """Return a column of positive numbers, or of integers from 1 to `max_count`."""
     values: list[float] = table.numbers(column).tolist()
     for row, value in enumerate(values):
@@ -135,6 +135,6 @@ def find_mislabelled(rows: Mapping[Key, Throughput], slow: str, fast: str) -> se
         if (network, gpus) != (fast, BASELINE_GPUS) or not (on_slow and single_gpu):
             continue
         waits = method.endswith("-PS") and row.seconds > 1.1 * single_gpu.seconds
-        if waits and abs(row.seconds / on_slow.seconds - 1) < SAME_NETWORK:
+        if waits and abs(row.seconds / on_slow.seconds - 1) < SAME_NETWORK_TOLERANCE:
             pairs.add((model, method))
     return pairs

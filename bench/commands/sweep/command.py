@@ -32,11 +32,11 @@ if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator
 
 
-UNFINISHED = 3  # the exit code after --time-limit
+EXIT_UNFINISHED = 3  # after --time-limit
 
 
 @contextmanager
-def _writing(folder: Path) -> Iterator[None]:
+def _report_write_errors(folder: Path) -> Iterator[None]:
     try:
         yield
     except OSError as error:
@@ -84,7 +84,7 @@ class _ResumableRunner:
 
     def _save(self, jobs: Sequence[Job], results: Sequence[Execution]) -> bool:
         """Save finished jobs, and return whether the deadline has passed."""
-        with _writing(self.store.folder):
+        with _report_write_errors(self.store.folder):
             for job, execution in zip(jobs, results, strict=True):
                 self.store.save(job, execution)
                 self.outcomes[job.key] = Outcome.of(job, execution, None, None)
@@ -115,15 +115,15 @@ def sweep(options: SweepOptions) -> None:
     if not finished:
         saved = f"{count(len(runner.outcomes), 'run')} saved in {out}"
         console.print(f"time limit: {saved}; repeat the command to resume", markup=False)
-        raise SystemExit(UNFINISHED)
+        raise SystemExit(EXIT_UNFINISHED)
     from bench.commands.sweep import plots, results, tables  # rank 0 only
 
     summary = results.summarize(experiment, choice, runner.outcomes, machine)
     tables.show(console, summary)
-    with _writing(out):
-        names, pictures = tables.save(out, summary), plots.save(out, summary)
+    with _report_write_errors(out):
+        names, plot_names = tables.save(out, summary), plots.save(out, summary)
     console.print(
-        f"\nwritten to {out}: {', '.join(names + pictures)}", markup=False, soft_wrap=True
+        f"\nwritten to {out}: {', '.join(names + plot_names)}", markup=False, soft_wrap=True
     )
-    if not pictures:
+    if not plot_names:
         console.print("for plots, install matplotlib and repeat the command")

@@ -8,7 +8,7 @@ from typing import Any
 
 import numpy as np
 
-from bench.commands.sweep.tables import settings
+from bench.commands.sweep.tables import rows_by_setting
 from bench.html.pictures import can_draw, set_ticks
 from bench.output.schema import SweepRecord, SweepRow
 
@@ -88,7 +88,7 @@ def _figure(summary: SweepRecord, panels: Sequence[Panel], share_y: bool) -> Any
     from matplotlib.figure import Figure
     from matplotlib.lines import Line2D
 
-    groups, names = settings(summary), dict.fromkeys(row.name for row in summary.rows)
+    groups, names = rows_by_setting(summary), dict.fromkeys(row.name for row in summary.rows)
     styles: Styles = {
         name: {"color": f"C{k}", "marker": marker, "markersize": 3.5, "linewidth": 1.2}
         for k, (name, marker) in enumerate(zip(names, cycle("osv^DPX<>")))

@@ -20,7 +20,7 @@ from bench.output.schema import (
     build,
 )
 
-FRACTION = 0.85  # the default target, relative to the first variant's best final accuracy
+TARGET_FRACTION = 0.85  # the default target, relative to the first variant's best final accuracy
 
 
 def summarize(
@@ -96,7 +96,7 @@ def _target(rows: Sequence[SweepRow], problem: str) -> float | None:
     """Return the default target accuracy of `problem`; None if all of its runs diverged."""
     finals = [(r.name, r.accuracy) for r in rows if r.problem == problem and r.accuracy is not None]
     own = [accuracy for name, accuracy in finals if name == finals[0][0]]
-    return FRACTION * max(own) if own else None
+    return TARGET_FRACTION * max(own) if own else None
 
 
 def cost_to_target(curve: SweepCurve, target: float) -> tuple[float, float] | None:

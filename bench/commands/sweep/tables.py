@@ -16,13 +16,13 @@ from bench.output.schema import SweepRecord, SweepRow
 from bench.output.tables import plain_table
 from mpiddl.inputs.errors import csv_text
 
-HEAD = (
+HEADERS = (
     *("\nvariant", "\nworkers", "step \nsize ", "test\naccuracy, %", "bytes\nsent"),
     *("time to\ntarget", "bytes to\ntarget"),
 )
 
 
-def settings(summary: SweepRecord) -> dict[str, list[SweepRow]]:
+def rows_by_setting(summary: SweepRecord) -> dict[str, list[SweepRow]]:
     """Return the rows of each problem and sharding, by title."""
     groups = groupby(summary.rows, lambda row: f"{row.problem}, {SHARDINGS[row.sharding]}")
     return {title: list(rows) for title, rows in groups}
@@ -39,8 +39,8 @@ def _cells(row: SweepRow) -> list[str]:
 
 def show(console: Console, summary: SweepRecord) -> None:
     """Print one table per problem and sharding, and a legend."""
-    for title, rows in settings(summary).items():
-        table = plain_table(*HEAD)
+    for title, rows in rows_by_setting(summary).items():
+        table = plain_table(*HEADERS)
         for row in rows:
             table.add_row(*map(Text, _cells(row)))
         heading = f"\n{title}; target accuracy {percent(rows[0].target, 1)}"

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from bench.commands.verify.execution import LoggedProgress, Plan, TrialRunner
-from bench.commands.verify.runs import arrays, build
+from bench.commands.verify.runs import build, to_trajectory
 from bench.commands.verify.spec import Spec
 from bench.harness.header import print_header
 from bench.harness.jobs import Job, Outcomes, timing_dependent, validate_jobs
@@ -62,7 +62,7 @@ def verify(options: Options) -> None:
             results, machine = _judge(specs, outcomes), machine | {"stages": runner.seconds}
             skipped = len(_specs(options.only)) - len(specs)
             code = report(console, options.out, machine, theory, results, options.only, skipped)
-            console.print("\n".join(_compared(outcomes)), markup=False)
+            console.print("\n".join(_comparison_lines(outcomes)), markup=False)
             code = code or int(any(outcome.identical is False for outcome in outcomes.values()))
     if code:
         raise SystemExit(code)
@@ -124,7 +124,7 @@ def _jobs(specs: Mapping[int, tuple[Spec, int]], first: int) -> list[Job]:
     return jobs
 
 
-def _compared(outcomes: Outcomes) -> list[str]:
+def _comparison_lines(outcomes: Outcomes) -> list[str]:
     """Return a summary of the MPI-simulator comparison and one line per mismatch."""
     compared = [outcome for outcome in outcomes.values() if outcome.identical is not None]
     wrong = [outcome for outcome in compared if not outcome.identical]
@@ -152,7 +152,7 @@ def _judge(specs: dict[int, tuple[Spec, int]], outcomes: Outcomes) -> list[Trial
             stage = Stage("divergence", diverged, diverged, diverged, limit=0.0)
             results.append(TrialResult(trial, (stage,), exact=None))
             continue
-        run = arrays(spec, runs)
+        run = to_trajectory(spec, runs)
         stages = evaluate(trial.theorem, run, trial.oracle(), trial.claimed(run))
         results.append(TrialResult(trial, stages, exact=None))
     return results

@@ -182,7 +182,7 @@ def architecture(spec: Spec, seed: int = 0) -> Architecture:
     return (UncheckedGossip if unchecked else Gossip)(graph, gamma, order=spec.gossip, **options)
 
 
-def weights(spec: Spec, rounds: int) -> Array:
+def push_sum_weights(spec: Spec, rounds: int) -> Array:
     """Return the push-sum weights at each round boundary, (rounds + 1, n); 1 for other methods."""
     history = np.ones((rounds + 1, spec.n))
     method = architecture(spec)
@@ -198,7 +198,7 @@ def compresses_models(spec: Spec) -> bool:
     return spec.gossip in ("choco", "dcd")
 
 
-class Recorded(NamedTuple):
+class GossipTrajectory(NamedTuple):
     """The fields of `theory.empirical.measured.Trajectory` that compressed gossip has."""
 
     y: Array
@@ -209,7 +209,7 @@ class Recorded(NamedTuple):
     inputs: Array
 
 
-def trajectories(spec: Spec, outcomes: Sequence[Outcome]) -> Recorded:
+def trajectories(spec: Spec, outcomes: Sequence[Outcome]) -> GossipTrajectory:
     """Return the trajectories of compressed gossip.
 
     For CHOCO-SGD, e is the model minus its public estimate after a message. For DCD-PSGD, the
@@ -226,10 +226,10 @@ def trajectories(spec: Spec, outcomes: Sequence[Outcome]) -> Recorded:
     if spec.gossip == "dcd":
         scaled_inputs[:, round_ends], received = -inputs / spec.gam, g.copy()
         received[:, round_ends] += error / spec.gam
-        return Recorded(y, g, v, e=None, decompressed=received, inputs=scaled_inputs)
+        return GossipTrajectory(y, g, v, e=None, decompressed=received, inputs=scaled_inputs)
     estimates = np.concatenate((y[:, :1], decoded[:, :-1]), axis=1) if spec.reference_step else 0
     scaled_inputs[:, round_ends] = (inputs - estimates) / spec.gam
     e = np.concatenate((np.zeros_like(error[:, :1]), error), axis=1)
     e = e[:, np.arange(y.shape[1] + 1) // spec.H]  # constant within a round
     y, g, v, e, inputs = (array[:, first:] for array in (y, g, v, e, scaled_inputs))
-    return Recorded(y, g, v, e, decompressed=None, inputs=inputs)
+    return GossipTrajectory(y, g, v, e, decompressed=None, inputs=inputs)

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, cast
 
 from bench.commands.verify.caching import with_cached_decoding
 from bench.commands.verify.spec import Spec
-from bench.commands.verify.stacking import separable, stacked, unstacked
+from bench.commands.verify.stacking import separable, stack_jobs, unstack_outcome
 from bench.harness.jobs import Execution, Job, Outcome, Outcomes
 from bench.harness.runner import (
     JobRunner,
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
 
 # Runs in flight on a communicator, without and with emulated compute time.
-CONCURRENT, CONCURRENT_TIMED = 32, 12
+MAX_RUNS, MAX_TIMED_RUNS = 32, 12
 ROUND_SECONDS = 1e-3  # without emulated compute time, for load balancing
 RUNS_PER_COMPUTE_TIME = 3  # With more runs than this, the emulated compute time is stretched.
 
@@ -51,14 +51,14 @@ class Plan:
             stack = (run.variant, run.ranks, run.clocks) if separable(spec) else identity
             stacks[stack][identity].append(job)
         self._stacks = [[*stack.values()] for stack in stacks.values()]
-        self.jobs = [stacked([equal[0] for equal in stack]) for stack in self._stacks]
+        self.jobs = [stack_jobs([equal[0] for equal in stack]) for stack in self._stacks]
 
     def outcomes(self, results: Outcomes) -> Outcomes:
         """Return the outcomes of the original jobs, given those of `self.jobs`."""
         return {
             job.key: replace(outcome, job=job)
             for executed, stack in zip(self.jobs, self._stacks, strict=True)
-            for equal, outcome in zip(stack, unstacked(results[executed.key]), strict=True)
+            for equal, outcome in zip(stack, unstack_outcome(results[executed.key]), strict=True)
             for job in equal
         }
 
@@ -96,9 +96,9 @@ class TrialRunner(JobRunner):
     def _one_by_one(
         self, jobs: Sequence[Job], comm: MPICommunicator, groups: int
     ) -> list[tuple[Job, RankResult]]:
-        """Run `jobs` in up to `CONCURRENT` queues, each with its own tags and traffic counters."""
+        """Run `jobs` in up to `MAX_RUNS` queues, each with its own tags and traffic counters."""
         timed = any(callable(job.run.compute) for job in jobs)
-        queues = [list[Job]() for _ in jobs[: CONCURRENT_TIMED if timed else CONCURRENT]]
+        queues = [list[Job]() for _ in jobs[: MAX_TIMED_RUNS if timed else MAX_RUNS]]
         lengths = [0.0] * len(queues)
         for job in sorted(jobs, key=_seconds, reverse=True):
             shortest = lengths.index(min(lengths))

@@ -136,7 +136,7 @@ def table(entries: Sequence[Entry]) -> Table:
     result.columns[0].no_wrap = True
     for entry in entries:
         runs, controls = entry.split()
-        limit, stage = highest([[asdict(stage) for stage in one.stages] for one in runs])
+        limit, stage = worst_ratio([[asdict(stage) for stage in one.stages] for one in runs])
         proof, mutants_caught, theory_ratio, slopes, controls_caught = _theory_cells(entry.theory)
         result.add_row(
             entry.name,
@@ -146,7 +146,7 @@ def table(entries: Sequence[Entry]) -> Table:
             f"{limit:.2f} {stage}",
             slopes,
             controls_caught,
-            caught([one.ok for one in controls]),
+            format_caught([one.ok for one in controls]),
             Text("FAILS", "bold red") if entry.problems else Text("holds", "green"),
         )
     return result
@@ -160,13 +160,13 @@ def _theory_cells(theory: Mapping[str, Any] | None) -> tuple[str, str, str, str,
     return (
         str(len(symbolic["steps"])) if symbolic["derived"] else "fails",
         f"{symbolic['noticed']}/{symbolic['mutants']}" if symbolic["mutants"] else "-",
-        f"{highest([run['stages'] for run in theory['runs']])[0]:.2f}",
+        f"{worst_ratio([run['stages'] for run in theory['runs']])[0]:.2f}",
         " ".join(f"{float(slope['measured']['value']):.2f}" for slope in slopes) or "-",
-        caught([control["ok"] for control in theory["controls"]]),
+        format_caught([control["ok"] for control in theory["controls"]]),
     )
 
 
-def highest(runs: Sequence[Sequence[Mapping[str, Any]]]) -> tuple[float, str]:
+def worst_ratio(runs: Sequence[Sequence[Mapping[str, Any]]]) -> tuple[float, str]:
     """Return the largest lower confidence limit of all stages that are ratios, and its stage."""
     ratios = [stage for stages in runs for stage in stages if stage["limit"] >= 1]
     if not ratios:
@@ -181,6 +181,6 @@ def _sort_key(low: float | str) -> float:
     return inf if isnan(number) else number
 
 
-def caught(controls: Sequence[bool]) -> str:
+def format_caught(controls: Sequence[bool]) -> str:
     """Format the number of negative controls that failed as expected, out of all."""
     return f"{sum(controls)}/{len(controls)}"

@@ -89,7 +89,7 @@ def _rate(spec: Spec, objective: Problem) -> float | Rate:
     return decreasing(objective.constants.mu or 0.0, spec.step_offset)
 
 
-def arrays(spec: Spec, outcomes: Sequence[Outcome]) -> Trajectory:
+def to_trajectory(spec: Spec, outcomes: Sequence[Outcome]) -> Trajectory:
     """Return iterates, gradients, virtual sequence and residuals of runs with different seeds.
 
     The virtual sequence is the mean model (weighted, in push-sum) minus the mean residual, plus the
@@ -116,16 +116,16 @@ def arrays(spec: Spec, outcomes: Sequence[Outcome]) -> Trajectory:
     g = stack_traces(outcomes, "g")
     final_models = np.stack([[trace.x for trace in run.traces] for run in outcomes])
     models = np.concatenate((y, final_models[:, None]), axis=1)
-    v = (models * decentralized.weights(spec, y.shape[1])[:, :, None]).mean(axis=2)
+    v = (models * decentralized.push_sum_weights(spec, y.shape[1])[:, :, None]).mean(axis=2)
     if spec.compressor != "identity":
-        return _compressed(spec, outcomes, y, g, v)
+        return _compressed_trajectory(spec, outcomes, y, g, v)
     if spec.mom:
         v[:, 1:] += spec.mom / (1 - spec.mom) * np.diff(v, axis=1)
     v = v[:, first + spec.delay :][:, : spec.T + 1]
     return Trajectory(y[:, first:last], g[:, first:last], v)
 
 
-def _compressed(
+def _compressed_trajectory(
     spec: Spec, outcomes: Sequence[Outcome], y: Array, g: Array, v: Array
 ) -> Trajectory:
     """Return the trajectory of a compressed run, with or without error feedback."""

@@ -70,12 +70,12 @@ def trajectories(outcomes: Sequence[Outcome]) -> tuple[Array, ...]:
     These are y, g and the decompressed messages (S, T, 1, d), the combined residual (S, T + 1, 1,
     d), the server's model (S, T + 1, d), and the delays (S, T).
     """
-    ordered = [_in_order(run) for run in outcomes]
+    ordered = [_in_arrival_order(run) for run in outcomes]
     y, g, decoded, e, x, delays = (np.stack(arrays) for arrays in zip(*ordered, strict=True))
     return y[:, :, None], g[:, :, None], decoded[:, :, None], e[:, :, None], x, delays
 
 
-def _in_order(run: Outcome) -> tuple[Array, ...]:
+def _in_arrival_order(run: Outcome) -> tuple[Array, ...]:
     *workers, server = run.traces
     worker, clock, delay = (logged(run, column) for column in ("worker", "clock", "delay"))
     y, g = (np.stack([getattr(trace, name) for trace in workers]) for name in ("y", "g"))
@@ -119,10 +119,10 @@ class SqrtSchedule(ScaledGradient):
 
     def batch(self, worker: int, step: int) -> Any:
         """Return the inner batch and the step size of this gradient."""
-        return self.inner.batch(worker, step), _step(self.first, step * self.senders + worker)
+        return self.inner.batch(worker, step), _step_size(self.first, step * self.senders + worker)
 
 
-def _step(first: float, t: Any) -> Any:
+def _step_size(first: float, t: Any) -> Any:
     return first / np.sqrt(t + 1)
 
 
@@ -133,7 +133,7 @@ def view_trajectories(spec: Spec, outcomes: Sequence[Outcome]) -> tuple[Array, A
     one update is in y or in v, but not in both.
     """
     assert spec.sqrt_schedule is not None
-    step_sizes = _step(spec.sqrt_schedule, np.arange(spec.T))[:, None]
+    step_sizes = _step_size(spec.sqrt_schedule, np.arange(spec.T))[:, None]
     y, updates = (stack_traces(outcomes, name, slice(spec.n)) for name in ("y", "g"))
     shape = (len(outcomes), spec.T, -1)
     y, updates = y.reshape(shape), updates.reshape(shape)

@@ -60,7 +60,7 @@ class Stacked(Wrapped):
         return np.concatenate([part.full_gradient(x[span], worker) for part, span in self.parts])
 
 
-def stacked(jobs: Sequence[Job]) -> Job:
+def stack_jobs(jobs: Sequence[Job]) -> Job:
     """Return one job for `jobs`, which differ only in their problems."""
     if len(jobs) == 1:
         return jobs[0]
@@ -68,7 +68,7 @@ def stacked(jobs: Sequence[Job]) -> Job:
     return replace(jobs[0], run=run, mpi=any(job.mpi for job in jobs))
 
 
-def unstacked(outcome: Outcome) -> list[Outcome]:
+def unstack_outcome(outcome: Outcome) -> list[Outcome]:
     """Return `outcome` once per part, with that part's slice of the traces."""
     problem = outcome.job.run.problem
     if not isinstance(problem, Stacked):

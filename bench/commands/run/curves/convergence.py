@@ -29,7 +29,7 @@ QUANTITIES = {
 }
 
 
-def band(study: Study) -> Array:
+def tolerance_band(study: Study) -> Array:
     """Return the allowed distance (points,) between the prediction and the mean of the runs."""
     return allowance(study.gaps, study.tolerance)
 
@@ -48,7 +48,7 @@ def check_prediction(study: Study) -> Check:
     detail = f"differs from the mean of {len(study.gaps)} reference runs by up to {worst:.1%}"
     if not doubt.any():
         return Check(Status.PASSED, f"{detail}; limit {study.tolerance:.0%}", worst)
-    if study.particles is None or _differ(study.gaps[:, doubt], study.particles[:, doubt]):
+    if study.particles is None or _samples_differ(study.gaps[:, doubt], study.particles[:, doubt]):
         return Check(Status.FAILED, detail, worst)
     bias = np.abs(study.particles.mean(axis=0) / study.prediction - 1)
     if (bias[doubt] <= study.tolerance / 2).all() and study.outside(study.gaps).any():
@@ -56,7 +56,7 @@ def check_prediction(study: Study) -> Check:
     return Check(Status.NOT_APPLICABLE, UNTRUSTED, worst)
 
 
-def _differ(runs: Array, particles: Array) -> bool:
+def _samples_differ(runs: Array, particles: Array) -> bool:
     """Return whether two samples differ at some point, by a test that heavy tails do not blunt."""
     from scipy.stats import mannwhitneyu
 

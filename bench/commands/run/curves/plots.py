@@ -8,7 +8,7 @@ from dataclasses import replace
 
 import numpy as np
 
-from bench.commands.run.curves.convergence import QUANTITIES, band, horizons
+from bench.commands.run.curves.convergence import QUANTITIES, horizons, tolerance_band
 from bench.commands.run.curves.rows import CheckedRow
 from bench.output.series import Series, line
 
@@ -22,7 +22,7 @@ def plots(row: CheckedRow) -> Iterator[Series]:
         label = f"mean of {len(study.gaps)} {'simulated' if row.plan.missing else 'reference'} runs"
         lines.append(line(label, steps, study.gaps.mean(axis=0), "reference"))
     if row.prediction is not None:
-        low, high = (tuple(row.prediction + sign * band(study)) for sign in (-1, 1))
+        low, high = (tuple(row.prediction + sign * tolerance_band(study)) for sign in (-1, 1))
         predicted = line("prediction, with tolerance", steps, row.prediction, "theory")
         lines.append(replace(predicted, low=low, high=high))
     quantity = "f" if row.table.problem().constants.f_star is None else "f - f*"

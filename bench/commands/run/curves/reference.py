@@ -25,7 +25,7 @@ from theory.curves.recursion import iterate
 
 TOLERANCE = 1e-8  # relative, for the loss and the consensus distance
 FLOOR = 1e-12  # absolute, times max(1, |x|)
-DIVERGED = 10.0  # a run whose loss rises by this many times the initial loss has diverged
+DIVERGENCE_FACTOR = 10.0  # a run whose loss rises by this many times the initial loss has diverged
 PERTURBATION = 1e-14  # relative, of gradients, to find where rounding errors take over
 
 
@@ -87,7 +87,7 @@ def _require_placement(algorithm: Algorithm) -> None:
 def _diverged(losses: Array, f_star: float | None) -> bool:
     """The scale is the loss as well as the gap: a start near the optimum has almost no gap."""
     scale = max(abs(losses[0]), losses[0] - (f_star or 0.0))
-    return not losses[-1] - losses[0] <= DIVERGED * (scale or 1.0)
+    return not losses[-1] - losses[0] <= DIVERGENCE_FACTOR * (scale or 1.0)
 
 
 @dataclass
@@ -110,7 +110,7 @@ def _compare(outcome: Outcome, algorithm: Algorithm, order: Order | None) -> tup
     run, curve = outcome.job.run, outcome.mpi_curve or outcome.curve
     objective, points = objective_of(run.problem), curve["clock"].astype(int).tolist()
 
-    def follow(objective: Objective, draws: RunDraws) -> tuple[Array, Array]:
+    def run_recursion(objective: Objective, draws: RunDraws) -> tuple[Array, Array]:
         """Return loss and consensus distance (2, points), and the scales of their errors."""
         result = iterate(algorithm, objective, draws, points, order)
         x = result.model[:, 0]
@@ -124,20 +124,20 @@ def _compare(outcome: Outcome, algorithm: Algorithm, order: Order | None) -> tup
 
     measured = np.array([curve["loss"], np.sqrt(curve["consensus2"])])
     draws = unguided_draws = RunDraws(run.problem.seed)
-    expected, scale = unguided = follow(objective, draws)
+    expected, scale = unguided = run_recursion(objective, draws)
     if errors(measured, *unguided).max() > TOLERANCE and not algorithm.up.lossless:
         # Rounding may have broken a tie in the compressor differently. Repeat, guided by the run's
         # own compressor inputs.
         inputs = compressor_inputs(outcome.job.run_on_device, outcome.event_log)
         draws = RunDraws(draws.seed, inputs)
-        expected, scale = follow(objective, draws)
+        expected, scale = run_recursion(objective, draws)
     differences = errors(measured, expected, scale)
     error = float(differences.max())
     if error > TOLERANCE:
         first = int(np.argmax(differences > TOLERANCE))
         detail = f"differs from the recursion from step {curve['step'][first]:.0f} on"
         same_ties = RunDraws(draws.seed, unguided_draws.own)  # a tie is no sign of chaos
-        perturbed = follow(_Perturbed(objective, objective.x0), same_ties)[0]
+        perturbed = run_recursion(_Perturbed(objective, objective.x0), same_ties)[0]
         if 10 * errors(perturbed, *unguided)[first] >= differences[first]:
             detail += ", where rounding errors have grown as large: use smaller or fewer steps"
             return Check(Status.UNDECIDED, detail, error), expected[0]

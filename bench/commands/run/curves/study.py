@@ -198,9 +198,11 @@ def _study(sampler: Sampler, runs: dict[float, Execution]) -> Study:
     add_prediction(result, sampler)
     if plan.experiment is not None and isinstance(model, LinearModel):
         _stall_test(result, sampler, model, plan.experiment)
-        result.bound, result.isolated_bound = _bounded(sampler, plan.experiment)
+        result.bound, result.isolated_bound = _measure_bound(sampler, plan.experiment)
     if plan.distance_experiment is not None:
-        result.distance, result.isolated_distance = _bounded(sampler, plan.distance_experiment)
+        result.distance, result.isolated_distance = _measure_bound(
+            sampler, plan.distance_experiment
+        )
     return result
 
 
@@ -249,7 +251,7 @@ def _stall_test(result: Study, sampler: Sampler, model: LinearModel, theorem: Ex
         result.rate.append(_measure(sampler, halfway, scaled, shortest * factor))
 
 
-def _bounded(sampler: Sampler, experiment: Experiment) -> tuple[Measurement, Measurement]:
+def _measure_bound(sampler: Sampler, experiment: Experiment) -> tuple[Measurement, Measurement]:
     """Measure what a theorem bounds: for the algorithm, and for workers that train alone."""
     plan, model, n = sampler.plan, sampler.objective, sampler.plan.algorithm.n
     assert isinstance(model, LinearModel)

@@ -20,8 +20,8 @@ from bench.perfmodel.cluster import Preset
 WIDTH, NAME_WIDTH = 100, 18
 STYLES = {"HOLDS": "green", "FAILS": "bold red", "UNDECIDED": "yellow"}
 # The two lines of each column's title, and its width.
-SETTINGS, SENT = (("", "n", 2), ("step", "size", 4)), ("bytes", "sent", 5)
-TO_TARGET = ("ms to", "target", 6), ("bytes to", "target", 8)
+SETTING_COLUMNS, BYTES_COLUMN = (("", "n", 2), ("step", "size", 4)), ("bytes", "sent", 5)
+TARGET_COLUMNS = ("ms to", "target", 6), ("bytes to", "target", 8)
 LINEAR_COLUMNS = ("final", "gap", 6), ("gap/bsp", "measured", 8), ("gap/bsp", "predicted", 9)
 OTHER_COLUMNS = ("final", "loss", 6), ("loss/", "bsp", 5), ("test", "accuracy", 8)
 LAW_COLUMNS = (
@@ -68,10 +68,10 @@ class Printer:
             quantity = "loss" if f_star is None else "gap"
             self.text(f"target: {quantity} {target.value:.3g} ({target.meaning})")
         if table.linear:
-            columns = *LINEAR_COLUMNS, ("curve", "error", 5), SENT
+            columns = *LINEAR_COLUMNS, ("curve", "error", 5), BYTES_COLUMN
         else:
-            columns = *OTHER_COLUMNS, SENT, ("bytes/", "fp32", 6)
-        self._titles("variant", *SETTINGS, *columns, *TO_TARGET)
+            columns = *OTHER_COLUMNS, BYTES_COLUMN, ("bytes/", "fp32", 6)
+        self._titles("variant", *SETTING_COLUMNS, *columns, *TARGET_COLUMNS)
 
     def _titles(self, name: str, *columns: tuple[str, str, int]) -> None:
         upper, lower, widths = zip(*columns, strict=True)

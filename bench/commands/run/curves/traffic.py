@@ -16,7 +16,7 @@ def check_bytes(outcome: Outcome, algorithm: Algorithm) -> Check:
     if sent != outcome.received:
         return Check(Status.FAILED, f"{sent:,} bytes were sent and {outcome.received:,} received")
     cost = cost_per_round(run)
-    expected = _from_log(outcome, algorithm) if cost is None else cost.bytes * run.clocks
+    expected = _bytes_from_log(outcome, algorithm) if cost is None else cost.bytes * run.clocks
     if expected is None or outcome.diverged:
         return Check(Status.NOT_APPLICABLE, f"no formula; {sent:,} bytes sent and received")
     if sent == expected and cost and not traffic_matches(outcome, cost.messages, cost.bytes):
@@ -25,7 +25,7 @@ def check_bytes(outcome: Outcome, algorithm: Algorithm) -> Check:
     return Check(passed_if(sent == expected), detail, expected)
 
 
-def _from_log(outcome: Outcome, algorithm: Algorithm) -> int | None:
+def _bytes_from_log(outcome: Outcome, algorithm: Algorithm) -> int | None:
     """Return the bytes of eager all-reduce or backup workers, given the logged exchanges."""
     run, architecture = outcome.job.run, outcome.job.run.variant.architecture
     if outcome.event_log is None:

@@ -61,11 +61,11 @@ def algorithm_of(run: Run) -> Algorithm:
         inner=variant.optimizers.inner and _optimizer(variant.optimizers.inner, steps),
         outer=_optimizer(variant.optimizers.outer, steps),
         matrices=_matrices(variant.architecture, n),
-        scattered=_scattered(run),
+        scattered=_scattered_buckets(run),
     )
 
 
-def _scattered(run: Run) -> tuple[int, ...]:
+def _scattered_buckets(run: Run) -> tuple[int, ...]:
     """Return the buckets that are averaged by shards; the check of bytes verifies the choice."""
     variant: Any = run.variant
     if not hasattr(variant.architecture, "reduce"):
