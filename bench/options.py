@@ -71,19 +71,19 @@ class Options:
 def arg_type(read: Callable[[str], T]) -> Callable[[str], T]:
     """Wrap `read` so that argparse reports its ConfigurationError as a usage error."""
 
-    def reading(text: str) -> T:
+    def parse_argument(text: str) -> T:
         try:
             return read(text)
         except ConfigurationError as error:
             raise argparse.ArgumentTypeError(str(error)) from None
 
-    return reading
+    return parse_argument
 
 
 def parse_int(least: int, text: str, limit: int | None = None) -> int:
     """Parse an integer from `least` to `limit`, written like 10000, 10_000 or 1e4."""
-    written = re.fullmatch(r"\+?(\d+(_\d+)*(\.0)?|\d+(\.\d+)?[eE]\+?\d{1,3})", text.strip())
-    value = Decimal(written[0]) if written else None
+    match = re.fullmatch(r"\+?(\d+(_\d+)*(\.0)?|\d+(\.\d+)?[eE]\+?\d{1,3})", text.strip())
+    value = Decimal(match[0]) if match else None
     if value is None or value != int(value) or value < least:
         raise argparse.ArgumentTypeError(f"expected an integer of at least {least}, got {text!r}")
     if limit is not None and value > limit:
@@ -118,12 +118,12 @@ def parse_positive(what: str, text: str) -> float:
 
 def parse_step_sizes(text: str) -> tuple[float, ...]:
     """Parse comma-separated step sizes and return them in increasing order."""
-    found = {_finite(item) for item in text.split(",")}
-    if not all(step > 0 for step in found):
+    step_sizes = {_finite(item) for item in text.split(",")}
+    if not all(step > 0 for step in step_sizes):
         raise argparse.ArgumentTypeError(
             f"expected step sizes above 0, as in 0.1,0.3,1; got {text!r}"
         )
-    return tuple(sorted(found))
+    return tuple(sorted(step_sizes))
 
 
 def parse_network(text: str) -> str:

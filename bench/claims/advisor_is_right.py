@@ -46,7 +46,7 @@ class AdvisorIsRight(Claim):
             job(scenario, method, setting)
             for scenario in SCENARIOS
             for setting in [_setting(scenario, budget.network, budget.seed)]
-            for method in [*fastest(setting), self.recommended(setting)]
+            for method in [*fastest_methods(setting), self.recommended(setting)]
         ]
 
     def recommended(self, setting: Setting) -> Method:
@@ -61,7 +61,7 @@ class AdvisorIsRight(Claim):
         ratios, misses, points = [], [], list[tuple[float, float]]()
         for scenario in SCENARIOS:
             setting = _setting(scenario, budget.network, budget.seed)
-            recommended, rivals = self.recommended(setting), fastest(setting)
+            recommended, rivals = self.recommended(setting), fastest_methods(setting)
             times = [_step_seconds(outcomes, scenario, one) for one in rivals]
             ratios.append(_step_seconds(outcomes, scenario, recommended) / min(times))
             points += zip((one.seconds for one in rivals), times, strict=True)
@@ -95,7 +95,7 @@ def _setting(scenario: tuple[int, float], network: Network, seed: int) -> Settin
 
 
 @cache
-def fastest(setting: Setting) -> tuple[Method, ...]:
+def fastest_methods(setting: Setting) -> tuple[Method, ...]:
     """Return the best method of each of the `FAMILIES` families predicted to be fastest."""
     return tuple(one.method for one in best_of_kinds(rank_methods(setting))[:FAMILIES])
 

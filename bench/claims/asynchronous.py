@@ -16,7 +16,7 @@ from functools import partial
 import numpy as np
 
 from bench.claims import Budget, Claim, delayed_errors, find_theorem, logged, make_run, register
-from bench.claims.staleness import seconds
+from bench.claims.staleness import gradient_seconds
 from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.harness.judge import Subject, Verdict, check_attained, check_bound, require_control_fails
 from bench.output.series import Series, line, mean_line
@@ -30,7 +30,7 @@ ROUNDS, DIM, RADIUS, STEP_SIZE = 80, 40, 0.5, 0.2  # RADIUS is |x0|; the step si
 def job(budget: Budget, stragglers: str, n: int, seed: int, step_size: float = STEP_SIZE) -> Job:
     """Return a job with n workers of the named speed profile, and one asynchronous server."""
     text = f"asp / ps:servers=1 / identity / whole / sgd:{n * step_size!r}"
-    compute = partial(seconds, SPEED_MODELS[stragglers](n, seed))
+    compute = partial(gradient_seconds, SPEED_MODELS[stragglers](n, seed))
     run = make_run(text, iso(n, seed, d=DIM, radius=RADIUS), ROUNDS, every=ROUNDS, compute=compute)
     return budget.job(("asynchronous", stragglers, n, seed), run, traced=True)
 

@@ -73,7 +73,7 @@ class BackupWorkers(Claim):
         time_verdict = check_equal(self.subject, 1.0, ratios, "", TOLERANCE)
         noise = [run["distance2"][BURN_IN:].mean() for run in runs]
         fewer, full = (
-            check_attained(self.subject, noise, exact(n)[BURN_IN:].mean())
+            check_attained(self.subject, noise, exact_errors(n)[BURN_IN:].mean())
             for n in (WORKERS - BACKUPS, WORKERS)
         )
         reason = (
@@ -87,16 +87,16 @@ class BackupWorkers(Claim):
 
 def _plots(runs: Sequence[Curve], network: Network) -> tuple[Series, Series]:
     rounds, predicted = np.arange(ROUNDS + 1), _round_seconds(network)
-    waits = predicted + (SLOWDOWN - 1) * _gradient_seconds(network)
+    without_backup = predicted + (SLOWDOWN - 1) * _gradient_seconds(network)
     time = (
         mean_line("measured", rounds, [run["seconds"] for run in runs]),
         line("formula", rounds, predicted * rounds, "theory"),
-        line("no backup (approx.)", rounds, waits * rounds, "theory"),
+        line("no backup (approx.)", rounds, without_backup * rounds, "theory"),
     )
     noise = (
         mean_line("measured", rounds, [run["distance2"] for run in runs]),
-        line("n - 1 workers", rounds, exact(WORKERS - BACKUPS), "theory"),
-        line("n workers", rounds, exact(WORKERS), "theory"),
+        line("n - 1 workers", rounds, exact_errors(WORKERS - BACKUPS), "theory"),
+        line("n workers", rounds, exact_errors(WORKERS), "theory"),
     )
     return (
         Series("Time with one slow worker", "round", "simulated seconds", time),
@@ -121,6 +121,6 @@ def _round_seconds(network: Network) -> float:
     return _gradient_seconds(network) + (WORKERS - BACKUPS) * reply + push
 
 
-def exact(workers: int) -> Array:
+def exact_errors(workers: int) -> Array:
     """Return E|x_t|^2 after t rounds with this number of workers, (T + 1,)."""
     return delayed_errors(np.arange(ROUNDS), STEP_SIZE, DIM, 1.0 / workers)

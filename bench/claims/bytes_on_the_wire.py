@@ -69,14 +69,14 @@ def traffic_matches(outcome: Outcome, messages: int, nbytes: int) -> bool:
     """
     run, rounds = outcome.job.run, _mean_rounds(outcome.job.run)
 
-    def counted(curve: Curve, name: str, total: int) -> bool:
+    def column_matches(curve: Curve, name: str, total: int) -> bool:
         if traffic_may_lag(run):
             return bool(curve[name][-1] == float(total * rounds))
         return bool((curve[name] == total * curve["clock"]).all())
 
     curves = [curve for curve in (outcome.curve, outcome.mpi_curve) if curve is not None]
     return outcome.sent == outcome.received == nbytes * rounds and all(
-        counted(curve, name, total)
+        column_matches(curve, name, total)
         for curve in curves
         for name, total in (("bytes", nbytes), ("messages", messages))
     )

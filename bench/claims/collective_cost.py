@@ -31,14 +31,14 @@ if TYPE_CHECKING:
 MIN_WORKERS = 2
 ENTRIES, ITEMSIZE, DENSITY, ROUNDS = 720, 8, 0.25, 3
 TOLERANCE = 1e-9  # relative, for rounding errors accumulated in times
-SPARSE = f"topk:{DENSITY}"  # compressor for the all-gather runs
+GATHER_COMPRESSOR = f"topk:{DENSITY}"
 
 
 def exchanges() -> list[str]:
     """Return the "architecture / compressor" string of every timed exchange."""
     fixed = [name for name in allreduces if name not in ("auto", "native")]
     sums = [f"allreduce:{name} / identity" for name in fixed]
-    gathers = [f"allreduce:gather={name} / {SPARSE}" for name in allgathers]
+    gathers = [f"allreduce:gather={name} / {GATHER_COMPRESSOR}" for name in allgathers]
     graphs = [f"gossip:{graph} / identity" for graph in ("complete", "exponential", "ring")]
     return [*sums, *gathers, *graphs, "ps / identity", "ps:servers=1 / identity"]
 

@@ -68,7 +68,7 @@ class CompressedGossip(Claim):
         names = self.with_reference, self.without_reference
         groups = [budget.by_seed(outcomes, "compressed_gossip", channel) for channel in names]
         distances = [[np.sqrt(run.curve["consensus2"]) for run in runs] for runs in groups]
-        limits = np.array([limit(seed) for seed in budget.all_seeds])
+        limits = np.array([consensus_bounds(seed) for seed in budget.all_seeds])
         main, control = (
             check_bound(self.subject, [run[-1] for run in runs], limits[:, -1])
             for runs in distances
@@ -95,7 +95,7 @@ class CompressedGossip(Claim):
         )
 
 
-def limit(seed: int) -> Array:
+def consensus_bounds(seed: int) -> Array:
     """Return the bound after 1, 2, .. rounds; the initial reference is x0."""
     from theory.dynamics.compressor_constants import error_constants
     from theory.dynamics.graph_constants import compressed_gossip_constants

@@ -82,8 +82,10 @@ class CriticalStaleness(Claim):
         ]
         assumed = [round(self.scale * s) for s in STALENESS]
         step_size, noise = tuned_step_size(n, sigma2), sigma2 / n
-        bounds = [limit(step_size, noise, s) for s in assumed]
-        return Point(n, STALENESS, errors, bounds, [exact(step_size, noise, s) for s in assumed])
+        bounds = [error_bound(step_size, noise, s) for s in assumed]
+        return Point(
+            n, STALENESS, errors, bounds, [exact_error(step_size, noise, s) for s in assumed]
+        )
 
 
 def mean_error(run: Outcome, first: int, end: int) -> float:
@@ -92,7 +94,7 @@ def mean_error(run: Outcome, first: int, end: int) -> float:
     return result if isfinite(result) and not run.diverged else inf
 
 
-def limit(step_size: float, noise: float, s: int) -> float:
+def error_bound(step_size: float, noise: float, s: int) -> float:
     """Return the bound on the mean of |x_t|^2, inf where it does not apply."""
     theorem = find_theorem("asgd-nonconvex")
     delay_terms = dict.fromkeys(("taumax", "tauC", "tauavg"), s)
@@ -101,7 +103,7 @@ def limit(step_size: float, noise: float, s: int) -> float:
 
 
 @cache
-def exact(step_size: float, noise: float, s: int) -> float:
+def exact_error(step_size: float, noise: float, s: int) -> float:
     """Return the mean of E|x_t|^2 over t = BURN_IN .. UPDATES - 1."""
     read_at = np.maximum(np.arange(UPDATES) - s, 0)
     return float(delayed_errors(read_at, step_size, 1, noise)[BURN_IN:UPDATES].mean())

@@ -31,7 +31,7 @@ DENSITY = 0.5  # top-k density of the error-feedback runs
 
 @register("exponent_in_T")
 @dataclass(frozen=True)
-class Tuned(Claim):
+class TunedStepRate(Claim):
     """The rate of runs whose step size is tuned to their length T.
 
     The step size is `first_step_size` at T = `shortest` and scales as T^`power`.
@@ -93,7 +93,7 @@ class Tuned(Claim):
 
 @register("exponent_in_T_decreasing")
 @dataclass(frozen=True)
-class Decreasing(Claim):
+class DecreasingStepRate(Claim):
     """The rate within a single run; `rate` is its step-size schedule."""
 
     rate: str = "1@decay:1"
@@ -130,7 +130,7 @@ class Decreasing(Claim):
 WITH_FEEDBACK = Subject("top-k with error feedback keeps the T^(-1/2) rate", "ef-sgd-convex")
 
 claims.register("exponent_in_T_remembered")(
-    Tuned(
+    TunedStepRate(
         compressor=f"ef+topk:{DENSITY}", first_step_size=0.05, shortest=256, subject=WITH_FEEDBACK
     )
 )

@@ -92,15 +92,15 @@ class GraphConsensus(Claim):
             lines.append(mean_line(order, rounds, distances))
             lines.append(line(f"{order}, lemma", rounds, limit, "bound"))
         by_graph, plot = self.all_graphs(outcomes)
-        nearest = worst(list(by_graph.values()))
-        name = next(graph for graph, verdict in by_graph.items() if verdict is nearest)
+        tightest = worst(list(by_graph.values()))
+        name = next(graph for graph, verdict in by_graph.items() if verdict is tightest)
         reason = (
             f"|x_i - xbar|^2 / bound: on a {self.claimed} {both[0].measured:.2f} (atc) and "
             f"{both[1].measured:.2f} (cta), {budget.describe(WORKERS)}; of {len(by_graph)} graphs, "
-            f"one run each, tightest on {name}, {nearest.measured:.2f}; n = {WORKERS}"
+            f"one run each, tightest on {name}, {tightest.measured:.2f}; n = {WORKERS}"
         )
         noisy = Series("Consensus distance", "round", "|x_i - xbar|^2", tuple(lines))
-        return replace(worst([*both, nearest]), reason=reason).with_plots(noisy, plot)
+        return replace(worst([*both, tightest]), reason=reason).with_plots(noisy, plot)
 
     def all_graphs(self, outcomes: Outcomes) -> tuple[dict[str, Verdict], Series]:
         """Return a verdict per graph, and a plot of consensus distance against spectral gap."""

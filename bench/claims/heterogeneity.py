@@ -6,7 +6,7 @@ Theorem     without noise, D-PSGD (adapt then combine) converges to the fixed po
 Problem     heta: quadratics with a different curvature and minimum on each worker, plus a gradient
             shift of adjustable size zeta2
 Measured    sqrt((1/n) sum |x_i - x*|^2) after the last round, for every zeta2: for D-PSGD it equals
-            that of the fixed point, for the others it is below `CONVERGED`
+            that of the fixed point, for the others it is below `CONVERGED_DISTANCE`
 Broken if   D-PSGD is claimed to reach x*, or the others to stall
 """
 
@@ -26,7 +26,7 @@ WORKERS, ROUNDS, STEP_SIZE = 6, 140, 0.4
 GRAPH, SPECTRUM = "ring", tuple(float(a) for a in np.geomspace(0.25, 1.0, 6))
 ZETA2 = (0.0, 1.0, 4.0)
 PLOTTED = 1.0  # the zeta2 whose curves are plotted
-CONVERGED, TOLERANCE = 1e-10, 1e-8
+CONVERGED_DISTANCE, TOLERANCE = 1e-10, 1e-8
 
 
 @register("heterogeneity")
@@ -63,20 +63,20 @@ class Heterogeneity(Claim):
         reason = (
             f"error of {self.stalls} / error of the fixed point, tolerance {TOLERANCE:g}, zeta2 = "
             f"{', '.join(f'{zeta2:g}' for zeta2 in ZETA2)}; error of {' and '.join(self.converge)} "
-            f"{remaining:.0e}, limit {CONVERGED:g}; n = {WORKERS}, simulated"
+            f"{remaining:.0e}, limit {CONVERGED_DISTANCE:g}; n = {WORKERS}, simulated"
         )
-        ratios = [seen / value for seen, value in zip(stalled, exact, strict=True)]
+        ratios = [measured / value for measured, value in zip(stalled, exact, strict=True)]
         verdict = check_equal(self.subject, 1.0, ratios, reason, TOLERANCE)
-        if not remaining < CONVERGED:  # also catches NaN
+        if not remaining < CONVERGED_DISTANCE:  # also catches NaN
             verdict = replace(verdict, outcome=Decision.FAILS)
         rounds = outcomes["heterogeneity", self.stalls, PLOTTED].curve["clock"]
         lines = [line(name, rounds, np.maximum(errors[name, PLOTTED], 1e-16)) for name in names]
         lines.append(line("fixed point of D-PSGD", rounds, exact[ZETA2.index(PLOTTED)], "theory"))
-        ended = line(self.stalls, ZETA2, stalled), line("fixed point", ZETA2, exact, "theory")
+        final_lines = line(self.stalls, ZETA2, stalled), line("fixed point", ZETA2, exact, "theory")
         label = "|x_i - x*|"
         return verdict.with_plots(
             Series(f"Heterogeneity, zeta2 = {PLOTTED:g}", "round", label, tuple(lines), log_y=True),
-            Series("Bias of D-PSGD", "zeta2", label, ended),
+            Series("Bias of D-PSGD", "zeta2", label, final_lines),
         )
 
 

@@ -45,10 +45,10 @@ class LocalPrice(Claim):
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Compare the loss at the longest period with the bound and with period 1."""
         gaps = [
-            [gap(outcomes["local_price", period, seed]) for period in self.periods]
+            [mean_gap(outcomes["local_price", period, seed]) for period in self.periods]
             for seed in budget.all_seeds
         ]
-        limits = [limit(period) for period in self.claimed]
+        limits = [gap_bound(period) for period in self.claimed]
         longest = [row[-1] for row in gaps]
         vs_bound = check_bound(self.subject, longest, limits[-1])
         vs_bsp = check_bound(self.subject, longest, [row[0] for row in gaps])
@@ -65,7 +65,7 @@ class LocalPrice(Claim):
         )
 
 
-def gap(run: Outcome) -> float:
+def mean_gap(run: Outcome) -> float:
     """Return the mean over steps of f(xbar) - f*."""
     problem = run.job.run.problem
     means = np.mean([trace.y for trace in run.traces], axis=0)
@@ -73,7 +73,7 @@ def gap(run: Outcome) -> float:
     return float(np.mean(losses)) - (problem.constants.f_star or 0.0)
 
 
-def limit(period: int) -> float:
+def gap_bound(period: int) -> float:
     """Return the bound for `period` local steps."""
     problem = PROBLEM(0)
     offset = problem.start() - problem.optimum

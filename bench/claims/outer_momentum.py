@@ -28,7 +28,7 @@ WORKERS, PERIOD, ROUNDS = 4, 4, 320
 SPECTRUM = np.geomspace(0.003, 1.0, 10)
 INNER_STEP_SIZES = np.linspace(0.02, 1.98, 99)
 OUTER_STEP_SIZES = np.linspace(0.1, 4.0, 40)
-TARGET, END = 1e-6, 1e-4  # relative distances; the rate is measured from END to TARGET
+TARGET, RATE_WINDOW_START = 1e-6, 1e-4  # relative distances; the rate is measured between them
 TOLERANCE = 1e-3
 
 
@@ -60,8 +60,8 @@ class OuterMomentum(Claim):
         errors = np.sqrt(outcomes["outer_momentum", self.beta].curve["distance2"])
         baseline = np.sqrt(outcomes["outer_momentum", 0.0].curve["distance2"])
         with_momentum, without = (_first_round_below(one, TARGET) for one in (errors, baseline))
-        predicted = float(radius(self.claimed, *_best_step_sizes(self.beta)))
-        tail = errors[_first_round_below(errors, END) : with_momentum + 1]
+        predicted = float(spectral_radius(self.claimed, *_best_step_sizes(self.beta)))
+        tail = errors[_first_round_below(errors, RATE_WINDOW_START) : with_momentum + 1]
         reason = (
             f"contraction per round, tolerance {TOLERANCE:g}; "
             f"{with_momentum} rounds to {TARGET:g} of the initial distance, "
@@ -82,7 +82,7 @@ class OuterMomentum(Claim):
         return verdict.with_plots(Series("Outer momentum", "round", "|x - x*|", lines, log_y=True))
 
 
-def radius(beta: float, inner: float | Array, outer: float | Array) -> Array:
+def spectral_radius(beta: float, inner: float | Array, outer: float | Array) -> Array:
     """Return the spectral radius of one round; `inner` and `outer` broadcast."""
     q = 1 - (1 - np.asarray(inner)[..., None] * SPECTRUM) ** PERIOD
     trace = 1 + beta - np.asarray(outer)[..., None] * q  # of matrices with determinant beta
@@ -92,7 +92,7 @@ def radius(beta: float, inner: float | Array, outer: float | Array) -> Array:
 
 def _best_step_sizes(beta: float) -> tuple[float, float]:
     """Return the inner and outer step sizes that minimize the spectral radius."""
-    radii = radius(beta, INNER_STEP_SIZES[:, None], OUTER_STEP_SIZES)
+    radii = spectral_radius(beta, INNER_STEP_SIZES[:, None], OUTER_STEP_SIZES)
     row, column = np.unravel_index(np.argmin(radii), radii.shape)
     return float(INNER_STEP_SIZES[row]), float(OUTER_STEP_SIZES[column])
 

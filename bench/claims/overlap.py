@@ -27,9 +27,9 @@ from mpiddl.comm.simulated import Network
 from mpiddl.schedule import schedules
 
 # Transfer time / total latency, and gradient time / message time.
-LENGTHS, WORK = {"short": 0.1, "long": 3.0}, (0.3, 1.0, 3.0)
-SLOWDOWN, SLACK, ROUNDS = 16, 1.05, 4
-ROUNDING = 1e-9  # relative, for rounding errors accumulated in times
+TRANSFER_RATIOS, WORK_RATIOS = {"short": 0.1, "long": 3.0}, (0.3, 1.0, 3.0)
+SLOWDOWN, MAX_RATIO, ROUNDS = 16, 1.05, 4
+TOLERANCE = 1e-9  # relative, for rounding errors accumulated in times
 
 
 @register("overlap")
@@ -49,7 +49,7 @@ class Overlap(Claim):
         """Return one run per setting and schedule; simulated."""
         network = _slow_network(budget)
         jobs = []
-        for (length, latencies), work in product(LENGTHS.items(), WORK):
+        for (length, latencies), work in product(TRANSFER_RATIOS.items(), WORK_RATIOS):
             for name, run in schedule_runs(network, latencies, work).items():
                 shorter = replace(run, clocks=ROUNDS, every=ROUNDS)
                 jobs.append(Job(("overlap", length, work, name), shorter, network=network))
@@ -58,27 +58,27 @@ class Overlap(Claim):
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Compare every run with the lower bound, and the planned runs with `whole`."""
         vs_bound, vs_whole, plots = [], [], []
-        for length in LENGTHS:
+        for length in TRANSFER_RATIOS:
             steps = [
                 {name: _step_seconds(outcomes["overlap", length, work, name]) for name in schedules}
-                for work in WORK
+                for work in WORK_RATIOS
             ]
-            lower_bounds = [self.scale * _lower_bound(budget, length, work) for work in WORK]
+            lower_bounds = [self.scale * _lower_bound(budget, length, work) for work in WORK_RATIOS]
             for by_schedule, limit in zip(steps, lower_bounds, strict=True):
                 vs_bound += [
-                    self.bound(limit * (1 - ROUNDING), seconds) for seconds in by_schedule.values()
+                    self.bound(limit * (1 - TOLERANCE), seconds) for seconds in by_schedule.values()
                 ]
                 planned, whole = [by_schedule[self.planned]], [by_schedule["whole"]]
-                vs_whole.append(check_ratio(self.subject, planned, whole, SLACK, exact=True))
+                vs_whole.append(check_ratio(self.subject, planned, whole, MAX_RATIO, exact=True))
             pairs = list(zip(steps, lower_bounds, strict=True))
             ratios = {name: [times[name] / limit for times, limit in pairs] for name in schedules}
             plots.append(_plot(length, ratios))
-        nearest, slowest = worst(vs_bound), worst(vs_whole)
+        tightest, slowest = worst(vs_bound), worst(vs_whole)
         reason = (
             f"lower bound / step time, best of {len(vs_bound)} runs; {self.planned} / whole, "
-            f"at most {SLACK}: {slowest.measured:.2f}; simulated"
+            f"at most {MAX_RATIO}: {slowest.measured:.2f}; simulated"
         )
-        return replace(worst([nearest, slowest]), reason=reason).with_plots(*plots)
+        return replace(worst([tightest, slowest]), reason=reason).with_plots(*plots)
 
     def bound(self, seconds: float, limit: float) -> Verdict:
         """Check that `seconds` is at most `limit`."""
@@ -101,15 +101,15 @@ def _lower_bound(budget: Budget, length: str, work: float) -> float:
 
     network = _slow_network(budget)
     alpha, beta = two_worker_costs(network)
-    run = schedule_runs(network, LENGTHS[length], work)["whole"]
+    run = schedule_runs(network, TRANSFER_RATIOS[length], work)["whole"]
     forward, backward = run.passes(0, 0)
-    width = np.dtype(run.problem.dtype).itemsize
-    sent = [beta * width * size for size in run.problem.layout.sizes]
-    return least_step(forward, backward, sent, alpha)
+    itemsize = np.dtype(run.problem.dtype).itemsize
+    transfer_times = [beta * itemsize * size for size in run.problem.layout.sizes]
+    return least_step(forward, backward, transfer_times, alpha)
 
 
 def _plot(length: str, ratios: Mapping[str, Sequence[float]]) -> Series:
-    lines = [line(name, WORK, steps) for name, steps in ratios.items()]
-    lines.append(line("theory.least_step", WORK, 1.0, "bound"))
+    lines = [line(name, WORK_RATIOS, steps) for name, steps in ratios.items()]
+    lines.append(line("theory.least_step", WORK_RATIOS, 1.0, "bound"))
     labels = "gradient time / message time", "step time / lower bound"
     return Series(f"Step time, {length} vectors", *labels, tuple(lines), log_x=True, log_y=True)

@@ -8,7 +8,7 @@ Measured    in each of the twelve cells, the log-log slope against n of the mean
             a burn-in, where x is the server's model or the average model. Delays arise from
             log-normal compute times on 10 Gb Ethernet. The average model would have this slope even
             without communication, so the workers' squared distance from it must also be at most
-            `SPREAD` times that of isolated workers
+            `MAX_CONSENSUS_RATIO` times that of isolated workers
 Regime      gam = 0.3 and delays of at most a few rounds; the asynchronous server's logged delays
             satisfy the condition of asgd-nonconvex. Workers start at x*, so all error is due to
             noise. Delays, and hence the constant, depend slightly on n, so the slope's whole
@@ -55,7 +55,7 @@ STEP_SIZE, STEPS, SNAPSHOT_STEPS, DIM = 0.3, 8, 2, 1000
 SIZES, QUICK_SIZES = (8, 32, 256), (8, 32)  # numbers of workers
 SEEDS = 3  # maximum with 256 workers: d is large, so each run has low variance
 TOLERANCE = 0.25
-SPREAD = 0.5
+MAX_CONSENSUS_RATIO = 0.5
 COMPUTE_TIMES = "lognormal:1e-3,sigma=0.2"
 NETWORK = NETWORKS["10gbe"].network
 STATIONARY_ROUNDS = 100  # rounds needed to reach the stationary state
@@ -113,7 +113,7 @@ class SpeedupOfCells(Claim):
         reason = (
             f"slope over n = {sizes[0]} .. {sizes[-1]} in the worst cell, {cell}; "
             f"{held} of {len(CELLS)} cells are within {TOLERANCE:g}; squared consensus distance "
-            f"/ that of isolated workers {widest.measured:.2f}, limit {SPREAD:g}, in "
+            f"/ that of isolated workers {widest.measured:.2f}, limit {MAX_CONSENSUS_RATIO:g}, in "
             f"{next(one for one in CELLS if spreads[one] is widest)}; {len(seeds)} seeds, simulated"
         )
         verdict = replace(verdict, reason=reason)
@@ -126,7 +126,7 @@ class SpeedupOfCells(Claim):
         n = runs[0].job.run.problem.workers
         isolated = (1 - 1 / n) * STEP_SIZE / (2 - STEP_SIZE) * (1 - (1 - STEP_SIZE) ** (2 * STEPS))
         final = [run.curve["consensus2"][-1] for run in runs]
-        return check_ratio(self.subject, final, [isolated] * len(runs), SPREAD)
+        return check_ratio(self.subject, final, [isolated] * len(runs), MAX_CONSENSUS_RATIO)
 
 
 def _seeds_and_sizes(budget: Budget) -> tuple[Sequence[int], Sequence[int]]:
@@ -154,7 +154,7 @@ def _step_size_admissible(run: Outcome) -> bool:
     return not find_theorem("asgd-nonconvex").violated_conditions(**symbols, **delay_terms)
 
 
-def exact(n: int, delay: int = 0) -> float:
+def stationary_error(n: int, delay: int = 0) -> float:
     """Return the stationary E|x - x*|^2 when every update is delayed by `delay` rounds."""
     read_at = np.maximum(np.arange(STATIONARY_ROUNDS) - delay, 0)
     return float(delayed_errors(read_at, STEP_SIZE, 1, 1.0 / n)[-1])
@@ -162,13 +162,16 @@ def exact(n: int, delay: int = 0) -> float:
 
 def _plots(sizes: Sequence[int], errors: Mapping[str, Any]) -> tuple[Series, Series]:
     """Return plots of the error and of n times the error."""
-    unit = exact(1)
+    unit = stationary_error(1)
     scaled = {cell: np.array(errors[cell]) * np.array(sizes) / unit for cell in CELLS}
-    known = {"no delay": exact(1) / unit, "delay of 1 round": exact(1, 1) / unit}
+    ratios = {
+        "no delay": stationary_error(1) / unit,
+        "delay of 1 round": stationary_error(1, 1) / unit,
+    }
     lines = [mean_line(cell, sizes, errors[cell]) for cell in CELLS]
-    lines.append(line("1/n, exact for bsp", sizes, [exact(n) for n in sizes], "theory"))
+    lines.append(line("1/n, exact for bsp", sizes, [stationary_error(n) for n in sizes], "theory"))
     scaled_lines = [mean_line(cell, sizes, scaled[cell]) for cell in CELLS]
-    scaled_lines += [line(label, sizes, value, "theory") for label, value in known.items()]
+    scaled_lines += [line(label, sizes, value, "theory") for label, value in ratios.items()]
     relative = "n |x - x*|^2, relative to bsp"
     return (
         Series("Twelve cells", "workers n", "|x - x*|^2", tuple(lines), log_x=True, log_y=True),

@@ -27,7 +27,7 @@ BSP_WORKERS = 4  # a power of two, so that averaging identical models for a snap
 IGNORED_COLUMNS = ("seconds", "bytes", "messages")  # columns in which server and all-reduce differ
 
 
-def seconds(durations: Durations, worker: int, step: int) -> float:
+def gradient_seconds(durations: Durations, worker: int, step: int) -> float:
     """Return the seconds of one gradient."""
     return TIME_UNIT * durations(worker, step)
 
@@ -47,7 +47,7 @@ class Staleness(Claim):
         text = f"{self.variant} / ps:servers=1 / identity / whole / sgd:0.1"
         jobs = []
         for seed in budget.all_seeds:
-            compute = partial(seconds, SPEED_MODELS["random"](WORKERS, seed))
+            compute = partial(gradient_seconds, SPEED_MODELS["random"](WORKERS, seed))
             run = make_run(text, iso(WORKERS, seed), ROUNDS, every=None, compute=compute)
             jobs.append(budget.job(("staleness", self.variant, seed), run))
         return jobs

@@ -51,13 +51,13 @@ class StalenessPrice(Claim):
         """Compare the error at every staleness with its exact value."""
         groups = [budget.by_seed(outcomes, "staleness_price", s) for s in self.run]
         errors = [[run.curve["distance2"][BURN_IN:-1].mean() for run in runs] for runs in groups]
-        expected = [exact(s)[BURN_IN:].mean() for s in self.claimed]
+        expected = [exact_errors(s)[BURN_IN:].mean() for s in self.claimed]
         verdicts = [
             check_attained(self.subject, samples, value)
             for samples, value in zip(errors, expected, strict=True)
         ]
         main, longest = worst(verdicts), self.claimed[-1]
-        control = check_attained(self.subject, errors[-1], exact(0)[BURN_IN:].mean())
+        control = check_attained(self.subject, errors[-1], exact_errors(0)[BURN_IN:].mean())
         reason = (
             f"mean |x_t|^2 / exact value, s = {self.claimed[verdicts.index(main)]}; s = "
             f"{longest} vs. s = 0: {control.measured:.2f}; n = {WORKERS}, "
@@ -72,7 +72,7 @@ class StalenessPrice(Claim):
         )
 
 
-def exact(s: int) -> Array:
+def exact_errors(s: int) -> Array:
     """Return E|x_t|^2 for t < T, (T,); round T, which drains the pipeline, is excluded."""
     read_at = np.maximum(np.arange(ROUNDS) - s, 0)
     return delayed_errors(read_at, STEP_SIZE, DIM, 1.0 / WORKERS)[read_at]  # s rounds late

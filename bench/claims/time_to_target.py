@@ -8,7 +8,7 @@ Measured    simulated time until f - f* falls to `TARGET` times its initial valu
             samples and compute times. ASP / BSP is at most 1, and no adjacent pair may be in the
             wrong order. The formula ignores the error due to staleness. The average model of gossip
             would reach the target even without mixing, so the final squared consensus distance must
-            be at most `SPREAD` times that of isolated workers
+            be at most `MAX_CONSENSUS_RATIO` times that of isolated workers
 Regime      early training. With a persistent straggler SSP leads BSP by at most s rounds, and
             staleness eventually lets BSP overtake it
 Broken if   the asynchronous variants wait for stragglers, or gossip does not mix
@@ -34,10 +34,10 @@ from mpiddl.variant import Variant
 
 WORKERS, STEP_SIZE, TARGET = 8, 0.2, 0.15
 ROUNDS, ASP_ROUNDS = 16, 28  # rounds per worker; under ASP, rounds of the fastest worker
-SPREAD = 0.5
+MAX_CONSENSUS_RATIO = 0.5
 ISOLATED = "{} / gossip:ring,gamma=1e-12"  # the same steps, with negligible mixing
-SLOW = "slow:1e-3,factor=4"
-STRAGGLER_MODELS = (SLOW, "lognormal:1e-3,sigma=1", "intermittent:1e-3,chance=0.1,factor=10")
+SLOW_WORKER = "slow:1e-3,factor=4"
+STRAGGLER_MODELS = (SLOW_WORKER, "lognormal:1e-3,sigma=1", "intermittent:1e-3,chance=0.1,factor=10")
 
 
 @register("time_to_target")
@@ -70,7 +70,7 @@ class TimeToTarget(Claim):
             [run.curve["consensus2"][-1] for run in budget.by_seed(outcomes, *key, one)]
             for one in (text, self._baselines[text])
         )
-        return check_ratio(self.subject, mixing, isolated, SPREAD)
+        return check_ratio(self.subject, mixing, isolated, MAX_CONSENSUS_RATIO)
 
     def jobs(self, budget: Budget) -> list[Job]:
         """Return one simulated run per straggler model, variant and seed."""
@@ -91,7 +91,7 @@ class TimeToTarget(Claim):
             first, middle = (check_bound(self.subject, times[i], times[-1]) for i in (0, 1))
             adjacent = (check_bound(self.subject, *pair, "") for pair in pairwise(times))
             verdicts += [first, *(one for one in adjacent if one.outcome is Decision.FAILS)]
-            ratio = np.mean([formula(parse(stragglers, seed)) for seed in budget.all_seeds])
+            ratio = np.mean([time_ratio(parse(stragglers, seed)) for seed in budget.all_seeds])
             name = stragglers.partition(":")[0]
             summaries.append(f"{name} {first.measured:.2f} ({ratio:.2f}; {middle.measured:.2f})")
             plots.append(self.plot(name, runs))
@@ -105,7 +105,7 @@ class TimeToTarget(Claim):
             verdicts += [] if widest.outcome is Decision.HOLDS else [widest]
             reason += (
                 f"; squared consensus distance / that of isolated workers {widest.measured:.2f}, "
-                f"limit {SPREAD:g}"
+                f"limit {MAX_CONSENSUS_RATIO:g}"
             )
         return replace(worst(verdicts), reason=reason).with_plots(*plots)
 
@@ -132,7 +132,7 @@ def run(text: str, stragglers: Pace) -> Run:
     return Run(variant, task, ASP_ROUNDS, every=1, compute=stragglers, ends=last_rounds)
 
 
-def formula(stragglers: Pace) -> float:
+def time_ratio(stragglers: Pace) -> float:
     """Return the ratio of ASP time to BSP time for n gradients."""
     times = np.array([[stragglers(i, step) for step in range(ROUNDS)] for i in range(WORKERS)])
     return float(1 / (times.max(axis=0).mean() * np.mean(1 / times.mean(axis=1))))
@@ -154,7 +154,7 @@ def _gaps_at(run: Outcome, seconds: Array) -> Array:
 claims.register("time_to_target_gossip")(
     TimeToTarget(
         ("asp / pairwise:ring", "ssp:3 / gossip:ring", "bsp / gossip:ring"),
-        (SLOW,),
+        (SLOW_WORKER,),
         Subject(
             "with a straggler, AD-PSGD is faster than stale gossip, which beats D-PSGD",
             "1 / (t_max mean_i 1/t_i)",

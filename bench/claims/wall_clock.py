@@ -111,15 +111,15 @@ def _seconds_to_target(errors: Array, seconds: Array) -> float:
 def _predicted_seconds(parameter: str, value: int, scale: float) -> float:
     """Return the predicted seconds to the target, with communication scaled by `scale`."""
     gradient, exchange = GRADIENT_SECONDS[parameter], scale * _exchange_seconds(parameter, value)
-    errors = exact(parameter, value)
+    errors = exact_errors(parameter, value)
     if parameter != "s":
         per_round = _period(parameter, value) * gradient + exchange
         return _seconds_to_target(errors, per_round * np.arange(len(errors)))
-    begun, ended = [0.0], [0.0]
+    starts, ends = [0.0], [0.0]
     for index in range(len(errors) - 1):  # one all-reduce is in flight at a time
-        ended.append(max(begun[-1] + gradient, ended[-1]) + exchange)
-        begun.append(max(begun[-1] + gradient, ended[max(index + 1 - value, 0)]))
-    return _seconds_to_target(errors, np.array(begun))
+        ends.append(max(starts[-1] + gradient, ends[-1]) + exchange)
+        starts.append(max(starts[-1] + gradient, ends[max(index + 1 - value, 0)]))
+    return _seconds_to_target(errors, np.array(starts))
 
 
 def _exchange_seconds(parameter: str, value: int) -> float:
@@ -131,7 +131,7 @@ def _exchange_seconds(parameter: str, value: int) -> float:
     return ALLREDUCE["halving_doubling"].at(n=N, b=DIM, w=8, **network).time
 
 
-def exact(parameter: str, value: int) -> Array:
+def exact_errors(parameter: str, value: int) -> Array:
     """Return E|x|^2 after every round."""
     from theory.exact.bias import HeterogeneousCurvature as Exact
     from theory.exact.noise import random_mask_distances
@@ -150,13 +150,13 @@ def _choice_from_bounds(parameter: str, scale: float) -> int:
     """Return the index of the value closest to the choice from the bounds."""
     from theory.tradeoffs import best_value
 
-    numbers = dict(L=1.0, n=N, sigma2=SIGMA2, gam=STEP_SIZE, gs=GRADIENT_SECONDS[parameter])
-    numbers["es"] = scale * _exchange_seconds(parameter, 1)
+    symbols = dict(L=1.0, n=N, sigma2=SIGMA2, gam=STEP_SIZE, gs=GRADIENT_SECONDS[parameter])
+    symbols["es"] = scale * _exchange_seconds(parameter, 1)
     name = parameter.rpartition("/")[2]
     eps = EPS if name == "s" else EPS / 2  # |grad f|^2, or f - f*
-    wanted = best_value(name, eps=eps, **numbers)
+    optimum = best_value(name, eps=eps, **symbols)
     values = np.array(VALUES[parameter], float)
-    return int(np.argmin(abs(values - (1 / wanted if parameter == "1/delta" else wanted))))
+    return int(np.argmin(abs(values - (1 / optimum if parameter == "1/delta" else optimum))))
 
 
 def _plot(parameter: str, timings: Sequence[float], expected: Sequence[float]) -> Series:

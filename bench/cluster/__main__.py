@@ -10,21 +10,21 @@ from functools import partial
 
 from bench.cluster.hosts import build, rate, shape
 from bench.cluster.launch import mpirun_command
-from bench.cluster.namespaces import obstacle, run_in_namespaces
+from bench.cluster.namespaces import run_in_namespaces, unsupported_reason
 from mpiddl.errors import ConfigurationError
 
-SKIPPED = 77  # the exit code for a skipped test in Automake and Meson
-INSIDE = "--inside"
-DEFAULT = ["links"]
-SLOWEST, FASTEST = "10kbit", "1000gbit"  # on slower links, a job takes minutes to start
+EXIT_SKIP = 77  # the exit code for a skipped test in Automake and Meson
+INSIDE_FLAG = "--inside"
+DEFAULT_COMMAND = ["links"]
+MIN_RATE, MAX_RATE = "10kbit", "1000gbit"  # on slower links, a job takes minutes to start
 SLOW_RUN = "100mbit", ["links", "--only", "compression"]  # the second default run
 
 
 def _bandwidth(text: str) -> str:
     known = re.fullmatch(r"[0-9]+(\.[0-9]+)?[kmg]bit", text, re.ASCII)
-    if not known or not rate(SLOWEST) <= rate(text) <= rate(FASTEST):
+    if not known or not rate(MIN_RATE) <= rate(text) <= rate(MAX_RATE):
         raise argparse.ArgumentTypeError(
-            f"expected {SLOWEST} to {FASTEST} in kbit, mbit or gbit, as in 100mbit; got {text!r}"
+            f"expected {MIN_RATE} to {MAX_RATE} in kbit, mbit or gbit, as in 100mbit; got {text!r}"
         )
     return text
 
@@ -35,7 +35,7 @@ def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="python -m bench.cluster",
         description="Run an mpiddl.bench command on hosts emulated on this machine.",
-        epilog=f"Exits with the command's exit code, or {SKIPPED} if hosts cannot be emulated.",
+        epilog=f"Exits with the command's exit code, or {EXIT_SKIP} if hosts cannot be emulated.",
     )
     add, positive = parser.add_argument, partial(parse_int, 1)
     add("--hosts", type=positive, default=4, metavar="N", help="number of hosts; default: 4")
@@ -51,28 +51,28 @@ def _parser() -> argparse.ArgumentParser:
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Run the command line `argv` and return the benchmark's exit code, or `SKIPPED`."""
+    """Run the command line `argv` and return the benchmark's exit code, or `EXIT_SKIP`."""
     arguments = [*(sys.argv[1:] if argv is None else argv)]
-    if arguments[:1] == [INSIDE]:
-        return _inside(_parser().parse_args(arguments[1:]))
+    if arguments[:1] == [INSIDE_FLAG]:
+        return _run_inside_namespaces(_parser().parse_args(arguments[1:]))
     probe = [sys.executable, "-m", "mpiddl.bench", "--version"]  # reports missing dependencies
     if code := subprocess.call(probe, stdout=subprocess.DEVNULL):
         return code
     _parser().parse_args(arguments)
-    reason = obstacle()
+    reason = unsupported_reason()
     if reason is not None:
         return _skip(reason)
-    return run_in_namespaces([sys.executable, "-m", "bench.cluster", INSIDE, *arguments])
+    return run_in_namespaces([sys.executable, "-m", "bench.cluster", INSIDE_FLAG, *arguments])
 
 
 def _skip(reason: str) -> int:
     print(f"mpiddl.cluster: skipped, no hosts can be emulated here: {reason}", file=sys.stderr)
-    return SKIPPED
+    return EXIT_SKIP
 
 
-def _inside(options: argparse.Namespace) -> int:
+def _run_inside_namespaces(options: argparse.Namespace) -> int:
     command = options.command[options.command[:1] == ["--"] :]
-    runs = [(options.bandwidth, command or DEFAULT), *([] if command else [SLOW_RUN])]
+    runs = [(options.bandwidth, command or DEFAULT_COMMAND), *([] if command else [SLOW_RUN])]
     code = 0
     try:
         build(options.hosts)

@@ -31,7 +31,7 @@ exec ip netns exec "$host" unshare --uts sh -c "hostname $host; $*"
 ADDRESS = "10.0.{}.{}"
 PACKET_SECONDS = 250e-6
 QUEUED_PACKETS = 4
-SHORTEST, LONGEST = 1600, 64000  # packet size limits in bytes
+MIN_PACKET_BYTES, MAX_PACKET_BYTES = 1600, 64000
 UNITS = {"k": 1e3, "m": 1e6, "g": 1e9}
 
 
@@ -42,8 +42,8 @@ def names(hosts: int) -> list[str]:
 
 def build(hosts: int) -> None:
     """Create the switch, hosts, links and agent; raise CalledProcessError if not permitted."""
-    for place in ("/run", "/dev/shm"):  # private mounts, discarded with the cluster
-        _call(f"mount -t tmpfs cluster {place}")
+    for mount_point in ("/run", "/dev/shm"):  # private mounts, discarded with the cluster
+        _call(f"mount -t tmpfs cluster {mount_point}")
     os.environ["TMPDIR"] = "/run"
     AGENT.write_text(SSH, "utf-8")
     AGENT.chmod(0o755)
@@ -68,10 +68,10 @@ def _host_commands(number: int) -> Iterator[str]:
     yield f"ip -n {host} addr add {ADDRESS.format(*divmod(number, 250))}/16 dev eth0"
     yield f"ip -n {host} link set eth0 up"
     yield f"ip -n {host} link set lo up"
-    yield _setting(host, "tcp_congestion_control", "reno")
+    yield _sysctl_command(host, "tcp_congestion_control", "reno")
 
 
-def _setting(host: str, name: str, value: object) -> str:
+def _sysctl_command(host: str, name: str, value: object) -> str:
     """Return the command that sets a TCP parameter on `host`."""
     return f"ip netns exec {host} sh -c 'echo {value} > /proc/sys/net/ipv4/{name}'"
 
@@ -83,14 +83,14 @@ def rate(bandwidth: str) -> float:
 
 def shape(hosts: int, bandwidth: str) -> None:
     """Limit both ends of every link to `bandwidth`, such as 100mbit."""
-    carried = rate(bandwidth) / 8 * PACKET_SECONDS
-    packet = round(min(max(carried, SHORTEST), LONGEST))
-    bucket = f"tbf rate {bandwidth} burst {packet + SHORTEST} latency 200ms"
+    target_bytes = rate(bandwidth) / 8 * PACKET_SECONDS
+    packet = round(min(max(target_bytes, MIN_PACKET_BYTES), MAX_PACKET_BYTES))
+    bucket = f"tbf rate {bandwidth} burst {packet + MIN_PACKET_BYTES} latency 200ms"
     for number, host in enumerate(names(hosts), 1):
-        _call(_setting(host, "tcp_limit_output_bytes", QUEUED_PACKETS * packet))
-        for place, device in ((host, "eth0"), ("switch", f"port{number}")):
-            _call(f"ip -n {place} link set {device} gso_max_size {packet}")
-            _call(f"tc -n {place} qdisc replace dev {device} root {bucket}")
+        _call(_sysctl_command(host, "tcp_limit_output_bytes", QUEUED_PACKETS * packet))
+        for namespace, device in ((host, "eth0"), ("switch", f"port{number}")):
+            _call(f"ip -n {namespace} link set {device} gso_max_size {packet}")
+            _call(f"tc -n {namespace} qdisc replace dev {device} root {bucket}")
 
 
 def _call(line: str) -> None:

@@ -19,29 +19,29 @@ OPENMPI = {
 
 def mpirun_command(hosts: int, ranks: int, command: Sequence[str]) -> list[str]:
     """Return the argument list that runs `command` with `ranks` ranks per host."""
-    places = os.pathsep.join([str(Path(sys.executable).parent), os.environ.get("PATH", "")])
-    mpirun = shutil.which("mpirun", path=places)
+    search_path = os.pathsep.join([str(Path(sys.executable).parent), os.environ.get("PATH", "")])
+    mpirun = shutil.which("mpirun", path=search_path)
     if mpirun is None:
         raise ConfigurationError("no mpirun found next to the Python executable or on the PATH")
     version = subprocess.run([mpirun, "--version"], capture_output=True, text=True, check=False)
     launcher = _openmpi if "Open MPI" in version.stdout else _mpich
     host_list = ",".join(f"{host}:{ranks}" for host in names(hosts))
-    inside = [*launcher(mpirun, host_list, ranks), *command]
-    return [str(AGENT), names(hosts)[0], shlex.join(inside)]
+    argv = [*launcher(mpirun, host_list, ranks), *command]
+    return [str(AGENT), names(hosts)[0], shlex.join(argv)]
 
 
-def _mpich(mpirun: str, places: str, ranks: int) -> list[str]:
+def _mpich(mpirun: str, host_list: str, ranks: int) -> list[str]:
     return [
         *(mpirun, "-launcher", "ssh", "-launcher-exec", str(AGENT), "-iface", "eth0"),
-        *("-hosts", places, "-ppn", str(ranks)),
+        *("-hosts", host_list, "-ppn", str(ranks)),
         *("-genv", "UCX_NET_DEVICES", "eth0", "-genv", "UCX_TLS", "tcp,self"),
     ]
 
 
-def _openmpi(mpirun: str, places: str, ranks: int) -> list[str]:
+def _openmpi(mpirun: str, host_list: str, ranks: int) -> list[str]:
     return [
         *("env", *(f"{name}={value}" for name, value in OPENMPI.items())),
-        *(mpirun, "--host", places, "--map-by", f"ppr:{ranks}:node"),
+        *(mpirun, "--host", host_list, "--map-by", f"ppr:{ranks}:node"),
         *("--oversubscribe", "--bind-to", "none"),
         *("--prtemca", "plm_ssh_agent", str(AGENT), "--prtemca", "plm_ssh_no_tree_spawn", "1"),
         *("--prtemca", "prte_if_include", "eth0"),

@@ -24,25 +24,25 @@ def in_namespaces(command: Sequence[str]) -> list[str]:
     return [*UNSHARE, *(["--map-root-user"] if os.geteuid() else []), *command]
 
 
-def obstacle() -> str | None:
+def unsupported_reason() -> str | None:
     """Return the reason why this user cannot create the namespaces, or None."""
     for tool, package in PACKAGES.items():
         if shutil.which(tool) is None:
             return f"{tool} not found: install the Linux package {package}"
-    tried = subprocess.run(in_namespaces(["true"]), capture_output=True, text=True, check=False)
-    if tried.returncode == 0:
+    probe = subprocess.run(in_namespaces(["true"]), capture_output=True, text=True, check=False)
+    if probe.returncode == 0:
         return None
-    return f"namespaces are not permitted here ({tried.stderr.strip()}): try it as root"
+    return f"namespaces are not permitted here ({probe.stderr.strip()}): try it as root"
 
 
 def run_in_namespaces(command: Sequence[str]) -> int:
     """Run `command` in private namespaces; return its exit code (130 or 143 if interrupted)."""
 
-    def leave(number: int, _: Any) -> None:
+    def exit_on_signal(number: int, _: Any) -> None:
         raise SystemExit(128 + number)
 
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        signal.signal(number, leave)
+        signal.signal(number, exit_on_signal)
     with subprocess.Popen(in_namespaces(command)) as process:
         try:
             return process.wait()

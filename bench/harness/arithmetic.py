@@ -12,7 +12,7 @@ from typing import Any
 import numpy as np
 
 TOLERANCE = 1e-6  # relative to the largest value of a curve's column
-FLOOR = 1e-20  # absolute: the consensus error of identical replicas is pure rounding error
+ABSOLUTE_TOLERANCE = 1e-20  # the consensus error of identical replicas is pure rounding error
 GPU = "gpu"  # added to the fingerprints of a run on GPUs, whose sums have no fixed order
 CAUSE = "different CPUs, GPUs, BLAS kernels or thread counts"
 REMEDY = (
@@ -47,5 +47,5 @@ def describe_mismatch(fingerprints: Sequence[str]) -> str:
 def columns_close(one: Any, other: Any) -> bool:
     """Return whether two columns (m,) agree up to `TOLERANCE`; None and NaN equal each other."""
     first, second = np.array([one, other], dtype=np.float64)
-    allowed = FLOOR + TOLERANCE * np.abs(first[np.isfinite(first)]).max(initial=0.0)
+    allowed = ABSOLUTE_TOLERANCE + TOLERANCE * np.abs(first[np.isfinite(first)]).max(initial=0.0)
     return bool(np.allclose(first, second, rtol=0, atol=allowed, equal_nan=True))

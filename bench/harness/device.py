@@ -25,8 +25,8 @@ def require_device(comm: MPICommunicator, device: str, problem: Problem | None =
         gpu: Any = select(device)
         name = f"{gpu} ({gpu.name})"
         if problem is not None:
-            placed = to_device(problem, gpu)
-            list(placed.gradient(placed.start(), placed.batch(0, 0), placed.start()))
+            on_gpu = to_device(problem, gpu)
+            list(on_gpu.gradient(on_gpu.start(), on_gpu.batch(0, 0), on_gpu.start()))
     except ConfigurationError as error:
         failure = str(error)
     names, failures = zip(*comm.allgather((name, failure)), strict=True)

@@ -69,8 +69,8 @@ def cost_per_round(run: Run) -> Evaluated | None:
 
 def dense_bytes(run: Run) -> Fraction:
     """Return the bytes per worker of one all-reduce of the whole vector, uncompressed."""
-    n, width = run.problem.workers, np.dtype(run.problem.dtype).itemsize
-    cost = ALLREDUCE["halving_doubling"].at(n=n, b=run.problem.layout.size, w=width)
+    n, itemsize = run.problem.workers, np.dtype(run.problem.dtype).itemsize
+    cost = ALLREDUCE["halving_doubling"].at(n=n, b=run.problem.layout.size, w=itemsize)
     return Fraction(cost.bytes, n)
 
 

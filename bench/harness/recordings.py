@@ -55,7 +55,7 @@ class Recording:
 
 
 @dataclass(frozen=True)
-class _Content:
+class _RecordingSchema:
     """The schema of a recording."""
 
     variant: str
@@ -131,12 +131,12 @@ def load(path: Path) -> Recording:
         raise ConfigurationError(f"{path} cannot be read: {error.strerror or error}") from None
     except ValueError as error:
         raise ConfigurationError(f"{path} is not valid JSON ({error}): {REMEDY}") from None
-    form = data.get("format") if isinstance(data, dict) else None
-    if form != FORMAT:
+    version = data.get("format") if isinstance(data, dict) else None
+    if version != FORMAT:
         raise ConfigurationError(
-            f"{path} has format {form!r}, but this mpiddl reads format {FORMAT}: {REMEDY}"
+            f"{path} has format {version!r}, but this mpiddl reads format {FORMAT}: {REMEDY}"
         )
-    saved = build(_Content, data, str(path))
+    saved = build(_RecordingSchema, data, str(path))
     event_log = _columns(saved.event_log, EventRecord._fields, path, "services", (int,))
     curve = _columns(saved.curve, COLUMNS, path, "curve", (int, float, type(None)))
     rows = np.array([event_log[name] for name in FIELDS], dtype=np.int64).T
@@ -149,7 +149,7 @@ def load(path: Path) -> Recording:
         raise ConfigurationError(f"{path} describes an invalid run: {error}") from error
 
 
-def _problem(saved: _Content, folder: Path) -> Problem:
+def _problem(saved: _RecordingSchema, folder: Path) -> Problem:
     if not saved.dataset:
         return problem(saved.problem, saved.n, saved.seed, **saved.options)
     from bench.inputs.datasets import read
@@ -158,7 +158,7 @@ def _problem(saved: _Content, folder: Path) -> Problem:
     return read(folder / Path(saved.dataset).name).problem(saved.n, saved.seed, **options)
 
 
-def _run(saved: _Content, event_log: Any, folder: Path) -> Run:
+def _run(saved: _RecordingSchema, event_log: Any, folder: Path) -> Run:
     variant, instance = Variant.parse(saved.variant), _problem(saved, folder)
     compute: Any = saved.gradient_seconds
     if saved.stragglers:

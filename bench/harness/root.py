@@ -75,10 +75,10 @@ def require_writable(comm: MPICommunicator, out: Path | None, *, file: bool = Fa
     def probe() -> None:
         from bench.output.files import why_unwritable  # imported on rank 0 only
 
-        trouble = None if out is None else why_unwritable(out.parent if file else out)
+        reason = None if out is None else why_unwritable(out.parent if file else out)
         if file and out is not None and out.is_dir():
-            trouble = f"{out} is a folder: write the name of a file"
-        if trouble is not None:
-            raise ConfigurationError(trouble)
+            reason = f"{out} is a folder: write the name of a file"
+        if reason is not None:
+            raise ConfigurationError(reason)
 
     from_root(comm, probe)

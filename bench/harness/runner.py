@@ -110,7 +110,7 @@ GRADIENT_COST, ENTRY_COST = 30, 0.1  # per step; per vector entry
 
 
 @contextmanager
-def _quiet() -> Iterator[None]:
+def _suppress_warnings() -> Iterator[None]:
     """Suppress warnings about divergence and excess traffic, which the tables report."""
     with np.errstate(over="ignore", invalid="ignore"), warnings.catch_warnings():
         warnings.simplefilter("ignore", TrafficWarning)
@@ -121,7 +121,7 @@ def simulate_job(job: Job) -> Execution:
     """Run `job` in the simulator and return its result."""
     task, log = with_tracing(job.run) if job.traced else (job.run_on_device, None)
     world = World(job.size, job.network or Network(0.0, 0.0))
-    with _quiet():
+    with _suppress_warnings():
         results = world.run(partial(program, task))
     traffic = [comm.traffic for comm in world.communicators]
     del world
@@ -158,11 +158,11 @@ def assign_to_ranks(jobs: Sequence[Job], ranks: int) -> list[list[int]]:
     """Assign jobs to ranks deterministically, longest first; return each rank's job indices."""
     assignments: list[list[int]] = [[] for _ in range(ranks)]
     load = [(0.0, rank) for rank in range(ranks)]  # a heap
-    efforts = [estimated_cost(job.run) for job in jobs]
-    for index in sorted(range(len(jobs)), key=lambda index: -efforts[index]):
+    costs = [estimated_cost(job.run) for job in jobs]
+    for index in sorted(range(len(jobs)), key=lambda index: -costs[index]):
         rank_load, rank = load[0]
         assignments[rank].append(index)
-        heapreplace(load, (rank_load + efforts[index], rank))
+        heapreplace(load, (rank_load + costs[index], rank))
     return assignments
 
 
@@ -209,7 +209,7 @@ class JobRunner:
     def under_mpi(self, job: Job) -> Execution | None:
         """Run one job on all ranks without simulating it; return the result on rank 0."""
         self.comm.agree("the run", hash_jobs([job]))
-        rank_results = self.comm.gather(self._one_by_one([job], self.comm, 0)[0][1])
+        rank_results = self.comm.gather(self._run_batch([job], self.comm, 0)[0][1])
         return None if rank_results is None else combine_ranks(rank_results)
 
     def _simulate(self, title: str, jobs: Sequence[Job]) -> Mapping[Hashable, Execution]:
@@ -267,31 +267,31 @@ class JobRunner:
         groups = self.comm.size // size
         self.comm.agree(f"the runs on {size} ranks", hash_jobs(jobs))
         if size == self.comm.size:
-            return self._one_by_one(jobs, self.comm, 1)
+            return self._run_batch(jobs, self.comm, 1)
         group = min(self.comm.rank // size, groups)  # leftover ranks form an idle group
         with self.comm.split(group) as comm:
-            return self._one_by_one(jobs[group::groups] if group < groups else (), comm, groups)
+            return self._run_batch(jobs[group::groups] if group < groups else (), comm, groups)
 
-    def _one_by_one(
+    def _run_batch(
         self, jobs: Sequence[Job], comm: MPICommunicator, groups: int
     ) -> list[tuple[Job, RankResult]]:
         """Run jobs on `comm` like `mpiddl.run`, but with consistency checks once per batch.
 
         With 32 ranks on two cores, these collective checks take as long as a short run.
         """
-        done = [(job, self._one(job, comm, groups)) for job in jobs]
+        done = [(job, self._run_job(job, comm, groups)) for job in jobs]
         comm.reconcile()
         return done
 
-    def _one(self, job: Job, comm: MPICommunicator, groups: int) -> RankResult:
+    def _run_job(self, job: Job, comm: MPICommunicator, groups: int) -> RankResult:
         """Run one job on all ranks of `comm`; synchronous jobs skip the emulated compute time."""
-        planned = job.run_on_device
-        if not timing_dependent(planned):
-            planned = replace(planned, compute=0.0)
-        task, log = with_tracing(planned) if job.traced else (planned, None)
+        run = job.run_on_device
+        if not timing_dependent(run):
+            run = replace(run, compute=0.0)
+        task, log = with_tracing(run) if job.traced else (run, None)
         sent, received = comm.traffic.sent.bytes, comm.traffic.received.bytes
         engine = Engine(comm)
-        with _quiet():
+        with _suppress_warnings():
             result = engine.run(program(task, comm, engine))
         self.progress.advance(groups)
         sent, received = comm.traffic.sent.bytes - sent, comm.traffic.received.bytes - received

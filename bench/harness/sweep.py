@@ -90,10 +90,10 @@ class Sweep(Generic[V, C]):
         Ties go to the earlier candidate. The score must not be NaN; use inf for a diverged run.
         """
 
-        def scored(variant: V, candidate: C) -> float | tuple[float, ...]:
+        def score_of(variant: V, candidate: C) -> float | tuple[float, ...]:
             return score(variant, outcomes[self.key(variant, candidate, self.seeds.start)])
 
-        return {one: min(self.candidates(one), key=partial(scored, one)) for one in self.variants}
+        return {one: min(self.candidates(one), key=partial(score_of, one)) for one in self.variants}
 
     def finals(self, choice: Mapping[V, C], *, mpi: bool = False) -> list[Job]:
         """Return the chosen runs with every seed; with `mpi`, the first also runs under MPI."""

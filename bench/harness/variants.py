@@ -33,7 +33,7 @@ from mpiddl.spelling import DEFAULT_PARTS, normalized_parts, part_position, spli
 from mpiddl.variant import Variant
 
 FREE = "topk:free"
-DIGITS = Context(prec=3, rounding=ROUND_DOWN)  # round down so that communication stays hidden
+THREE_DIGITS = Context(prec=3, rounding=ROUND_DOWN)  # so that communication stays hidden
 
 
 def parsable_text(parts: Sequence[str]) -> str:
@@ -64,7 +64,7 @@ def resolve_free_density(
             f"of {problem.name} ({seconds:.1g} s): use a number, such as topk:0.01, or a longer "
             "--compute"
         )
-    compressor = f"topk:{float(DIGITS.divide(ratio.numerator, ratio.denominator)):g}"
+    compressor = f"topk:{float(THREE_DIGITS.divide(ratio.numerator, ratio.denominator)):g}"
     resolved = (replace(entry, text=entry.text.replace(FREE, compressor)) for entry in entries)
     return tuple(dict.fromkeys(resolved))
 

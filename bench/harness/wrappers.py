@@ -125,12 +125,12 @@ class SharedNoise(Wrapped):
 
     def batch(self, worker: int, step: int) -> Any:
         """Return worker 0's noise plus this worker's shift, or worker 0's samples."""
-        drawn = self.inner.batch(0, step)
-        if not isinstance(drawn, np.ndarray):
-            return drawn
+        shared_batch = self.inner.batch(0, step)
+        if not isinstance(shared_batch, np.ndarray):
+            return shared_batch
         x = self.start()
         shift = self.full_gradient(x, worker) - self.full_gradient(x, 0)
-        return drawn + shift
+        return shared_batch + shift
 
 
 class FrozenNoise(Wrapped):

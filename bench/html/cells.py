@@ -7,7 +7,7 @@ import numpy as np
 
 from bench.html.curves import MODE_COLOURS, positive_values
 from bench.html.markup import Markup, about, element, figure, join
-from bench.html.pictures import Axes, Stroke, legend, panel
+from bench.html.pictures import Axes, PlotLine, legend, panel
 from bench.html.tables import scrolling
 from bench.output.numbers import seconds, size
 from bench.output.schema import ARCHITECTURES, SYNCHRONIZATIONS, CellRecord
@@ -26,8 +26,7 @@ def section(cells: Sequence[CellRecord], with_plots: bool) -> Iterator[tuple[str
     parts = [about(ABOUT), about(cells[0].setting), _table(cells)]
     if with_plots:
         figures = (
-            figure(title.capitalize(), picture, legend(strokes))
-            for title, picture, strokes in panels(cells)
+            figure(title.capitalize(), plot, legend(lines)) for title, plot, lines in panels(cells)
         )
         parts.append(element("div", *figures, class_="pictures"))
     yield "cells", "Twelve cells", join(parts)
@@ -66,7 +65,7 @@ def _or_inf(value: float | None) -> float:
     return inf if value is None else value
 
 
-def panels(cells: Sequence[CellRecord]) -> Iterator[tuple[str, Markup, list[Stroke]]]:
+def panels(cells: Sequence[CellRecord]) -> Iterator[tuple[str, Markup, list[PlotLine]]]:
     """Yield each architecture's name, its plot of loss against time, and the plotted lines."""
     colours = {name: MODE_COLOURS[sync] for sync, name in SYNCHRONIZATIONS.items()}
     y_label = "loss" if cells[0].f_star is None else "f - f*"
@@ -84,13 +83,13 @@ def panels(cells: Sequence[CellRecord]) -> Iterator[tuple[str, Markup, list[Stro
         ranked = sorted(records, key=lambda one: _or_inf(one.seconds_to_target))
         best = [one for one in ranked if one.best_of_cell]
         others = [one for one in records if not one.best_of_cell]
-        strokes = [Stroke("", *_curve(one), "muted", thin=True) for one in others]
+        lines = [PlotLine("", *_curve(one), "muted", thin=True) for one in others]
         for number, one in enumerate(best, 1):
             label, colour = f"{one.synchronization}: {one.algorithm}", colours[one.synchronization]
-            strokes.append(Stroke(label, *_curve(one), colour, number=number))
+            lines.append(PlotLine(label, *_curve(one), colour, number=number))
         first = best[0].algorithm if best else "none"
         alt = f"{architecture}: {y_label} against simulated time, first at the target: {first}"
-        yield architecture, panel(strokes, axes, alt), strokes
+        yield architecture, panel(lines, axes, alt), lines
 
 
 def _curve(record: CellRecord) -> tuple[np.ndarray, np.ndarray]:

@@ -8,7 +8,7 @@ from typing import Any
 import numpy as np
 
 from bench.html.markup import Markup, element, join
-from bench.html.pictures import Axes, Stroke, legend, panel
+from bench.html.pictures import Axes, PlotLine, legend, panel
 from bench.html.results import ResultFolder
 from bench.html.tables import badge
 from bench.output.schema import CHECK_LABELS, CheckRecord, RowRecord, Series
@@ -55,18 +55,18 @@ def _check(name: str, check: CheckRecord) -> Markup:
 
 
 def _plot(row: RowRecord, series: Series) -> Markup:
-    strokes = []
+    lines = []
     for line in series.lines:
         y = np.array(line.y, dtype=float)
         y[np.abs(y) > 1e100] = np.nan
         low, high = (band and np.array(band, dtype=float) for band in (line.low, line.high))
         colour, dash = LINE_STYLES.get(line.kind, LINE_STYLES["measured"])
-        strokes.append(
-            Stroke(line.label, np.array(line.x, dtype=float), y, colour, low, high, dash)
+        lines.append(
+            PlotLine(line.label, np.array(line.x, dtype=float), y, colour, low, high, dash)
         )
-    log_y = series.log_y and any((stroke.y > 0).any() for stroke in strokes)
+    log_y = series.log_y and any((one.y > 0).any() for one in lines)
     axes = Axes(series.x_label, series.y_label, series.log_x, log_y)
-    return element("div", panel(strokes, axes, f"{row.name}: {series.title}"), legend(strokes))
+    return element("div", panel(lines, axes, f"{row.name}: {series.title}"), legend(lines))
 
 
 def unfinished_page(rows: Sequence[Mapping[str, Any]], folder: Path) -> str:

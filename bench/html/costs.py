@@ -3,7 +3,7 @@
 import numpy as np
 
 from bench.html.markup import Markup, element
-from bench.html.pictures import Axes, Stroke, legend, line_style, panel
+from bench.html.pictures import Axes, PlotLine, legend, line_style, panel
 from bench.output.schema import Network
 from mpiddl.arrays import Array
 from theory.cost import ALLREDUCE
@@ -24,16 +24,16 @@ def costs(ranks: int, network: Network) -> Markup:
     table = np.array(list(times.values()))
     fastest = [list(times)[at] for at in dict.fromkeys(table.argmin(axis=0).tolist())]
     order = fastest + [name for name in times if name not in fastest]
-    x, strokes = WIDTH * np.array(LENGTHS, dtype=np.float64), []
+    x, lines = WIDTH * np.array(LENGTHS, dtype=np.float64), []
     for number, name in enumerate(order, 1):
         ratios = times[name] / table.min(axis=0)
         if name in fastest:
             colour, dash = line_style(COLOURS, number - 1)
-            strokes.append(Stroke(name, x, ratios, colour, dash=dash, number=number))
+            lines.append(PlotLine(name, x, ratios, colour, dash=dash, number=number))
         else:
-            strokes.append(Stroke(name, x, ratios, "muted", number=number, thin=True))
+            lines.append(PlotLine(name, x, ratios, "muted", number=number, thin=True))
     axes = Axes("message size", "time relative to the fastest", True, True, "bytes")
     alt = f"All-reduce time against message size: {', '.join(fastest)} are fastest"
     return element(
-        "figure", panel(strokes, axes, alt), element("figcaption", legend(strokes)), class_="wide"
+        "figure", panel(lines, axes, alt), element("figcaption", legend(lines)), class_="wide"
     )

@@ -12,7 +12,7 @@ from math import inf, isfinite
 import numpy as np
 
 from bench.html.markup import Markup, element, figure, join
-from bench.html.pictures import Axes, Stroke, legend, panel
+from bench.html.pictures import Axes, PlotLine, legend, panel
 from bench.html.results import ResultFolder
 from bench.output.numbers import scientific
 from bench.output.schema import CurveRecord, RowRecord
@@ -141,20 +141,20 @@ def _row(
     """Return a row of plots, one per x axis, with a shared legend."""
     ranked = sorted(traces, key=lambda trace: inf if trace.row.gap is None else trace.row.gap)
     chosen = [*zip(bsp, ["ink"], strict=False), *zip(ranked, PALETTE, strict=False)]
-    rest, pictures, strokes = ranked[len(PALETTE) :], list[Markup](), list[Stroke]()
+    rest, plots, lines = ranked[len(PALETTE) :], list[Markup](), list[PlotLine]()
     for name, label, unit in X_AXES:
         log, (least, most) = name != "step", x_ranges[name]
         span = (least / 1.15, most * 1.3) if log else (0.0, most)
         axes = Axes(label, y_label, log, y_range is not None, unit, x_range=span, y_range=y_range)
-        strokes = [Stroke("", trace.x[name], trace.y, "muted", thin=True) for trace in rest]
+        lines = [PlotLine("", trace.x[name], trace.y, "muted", thin=True) for trace in rest]
         for trace, colour in chosen:
             if trace.predicted is not None:
-                strokes.append(Stroke("", trace.x[name], trace.predicted, colour, wide=True))
+                lines.append(PlotLine("", trace.x[name], trace.predicted, colour, wide=True))
         for number, (trace, colour) in enumerate(chosen, 1):
             caption = f"{trace.row.name}: {scientific(trace.row.gap)}"
             curve = trace.x[name], trace.y, colour, trace.low, trace.high
-            strokes.append(Stroke(caption, *curve, number=number))
+            lines.append(PlotLine(caption, *curve, number=number))
         alt = f"{problem}, {title}: {y_label} against {label}"
-        pictures.append(element("div", panel(strokes, axes, alt)))
-    caption = legend(strokes, *([f"grey: {len(rest)} more"] if rest else []))
-    return figure(title, element("div", *pictures, class_="pictures"), caption)
+        plots.append(element("div", panel(lines, axes, alt)))
+    caption = legend(lines, *([f"grey: {len(rest)} more"] if rest else []))
+    return figure(title, element("div", *plots, class_="pictures"), caption)

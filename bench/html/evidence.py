@@ -7,13 +7,13 @@ from functools import partial
 import numpy as np
 
 from bench.html.markup import Markup, Piece, element, figure, join
-from bench.html.pictures import DASHES, Axes, Stroke, histogram, legend, line_style, panel
+from bench.html.pictures import DASHES, Axes, PlotLine, histogram, legend, line_style, panel
 from bench.html.tables import badge
 from bench.output.numbers import interval, plain, symbols
 from bench.output.schema import LawRecord, Line, Replay, Series, VerdictRecord
 
 MEASURED_COLOURS = ("blue", "green", "purple", "orange")
-MANY = 8  # with more lines than this, only measurements are numbered
+MAX_NUMBERED = 8  # with more lines than this, only measurements are numbered
 # (column of the event log, label, colour)
 HISTOGRAMS = (
     ("staleness", "staleness: rounds missing in a pull", "orange"),
@@ -55,19 +55,19 @@ def laws(records: Sequence[LawRecord], with_plots: bool) -> Markup:
 def _figure(
     series: Series, outcome: str, subtitle: str, *notes: Piece, with_plot: bool = True
 ) -> Markup:
-    strokes = _strokes(series.lines)
+    lines = _plot_lines(series.lines)
     axes = Axes(symbols(series.x_label), symbols(series.y_label), series.log_x, series.log_y)
-    alt = f"{series.title}: {', '.join(stroke.label for stroke in strokes)}; {outcome}"
+    alt = f"{series.title}: {', '.join(line.label for line in lines)}; {outcome}"
     title = join([symbols(series.title), " ", badge(outcome), element("small", subtitle)])
     if not with_plot:
         return figure(title, None, *notes)
-    return figure(title, panel(strokes, axes, alt), legend(strokes), *notes)
+    return figure(title, panel(lines, axes, alt), legend(lines), *notes)
 
 
-def _strokes(lines: Sequence[Line]) -> list[Stroke]:
-    """Return the styled lines; if there are more than `MANY`, number only the measured ones."""
+def _plot_lines(lines: Sequence[Line]) -> list[PlotLine]:
+    """Return the styled lines; beyond `MAX_NUMBERED` lines, number only the measured ones."""
     seen: Counter[str] = Counter()
-    strokes, many = list[Stroke](), len(lines) > MANY
+    plot_lines, many = list[PlotLine](), len(lines) > MAX_NUMBERED
     for line in lines:
         index, measured = seen[line.kind], line.kind == "measured"
         seen[line.kind] += 1
@@ -80,8 +80,8 @@ def _strokes(lines: Sequence[Line]) -> list[Stroke]:
         kind_is_clear = measured or line.kind in line.label
         caption = line.label if kind_is_clear else f"{line.label} ({line.kind})"
         shown = number if measured or not many else None
-        strokes.append(Stroke(symbols(caption), x, y, colour, low, high, dash, shown))
-    return strokes
+        plot_lines.append(PlotLine(symbols(caption), x, y, colour, low, high, dash, shown))
+    return plot_lines
 
 
 def _style(kind: str, index: int) -> tuple[str, str]:
@@ -98,7 +98,7 @@ def staleness(replays: Sequence[Replay]) -> Markup:
 
 
 def _histograms(replay: Replay) -> Markup:
-    pictures, caption = [], []
+    plots, caption = [], []
     for column, label, colour in HISTOGRAMS:
         values = replay.column(column)
         if not values.size:
@@ -107,6 +107,6 @@ def _histograms(replay: Replay) -> Markup:
         caption.append(f"{column}: mean {plain(mean, 3)}, max {plain(largest)}")
         alt = f"{replay.variant} on {replay.problem}, {caption[-1]}"
         axes = Axes(label, "frequency, %", integer_ticks=True)
-        pictures.append(histogram(values, axes, alt, colour))
-    pair = element("div", *pictures, class_="pair")
+        plots.append(histogram(values, axes, alt, colour))
+    pair = element("div", *plots, class_="pair")
     return figure(replay.variant, pair, "; ".join(caption) or "no reads were recorded")

@@ -17,7 +17,7 @@ from mpiddl.errors import ConfigurationError
 
 Point: TypeAlias = tuple[float, float]
 RANKS = 16  # ranks drawn: a 4 x 4 torus, a 4-dimensional hypercube
-RADIUS, DOT = 44.0, 3.4
+RADIUS, DOT_RADIUS = 44.0, 3.4
 
 
 def graphs(ranks: int | None) -> Markup:
@@ -25,7 +25,7 @@ def graphs(ranks: int | None) -> Markup:
     return element("div", *(_figure(name, ranks) for name in LAYOUTS), class_="graphs")
 
 
-def gap(matrices: Sequence[Matrix]) -> float:
+def spectral_gap(matrices: Sequence[Matrix]) -> float:
     """Return the spectral gap 1 - lam of the product of `matrices`, one period of mixing matrices.
 
     If the rows do not sum to 1, as in push-sum, lam is the second largest eigenvalue modulus.
@@ -38,13 +38,13 @@ def gap(matrices: Sequence[Matrix]) -> float:
 
 def _figure(name: str, ranks: int | None) -> Markup:
     matrices = cycle(find(name), RANKS)
-    drawn_gap, w = plain(gap(matrices), 3), sum(matrices[1:], matrices[0])
+    drawn_gap, w = plain(spectral_gap(matrices), 3), sum(matrices[1:], matrices[0])
     oneway = " one way" if (w != w.T).any() else ""
     rounds = f" in {len(matrices)} rounds" if len(matrices) > 1 else ""
     notes = [f"1 - λ = {drawn_gap}{rounds}", f"{edges(matrices[0])} messages{oneway}"]
     if ranks is not None and ranks != RANKS:
         try:
-            run_gap = plain(gap(cycle(find(name), ranks)), 3)
+            run_gap = plain(spectral_gap(cycle(find(name), ranks)), 3)
         except ConfigurationError:
             run_gap = "none"
         notes.append(f"on {ranks} ranks: {run_gap}")
@@ -58,7 +58,7 @@ def _drawing(w: Matrix, positions: list[Point], label: str) -> Markup:
     linked = (w + w.T - np.diag(np.diagonal(w + w.T))) != 0
     pairs = [(i, j) for i in range(len(w)) for j in range(i) if linked[i, j]]
     paths = "".join(_edge(positions[i], positions[j], positions) for i, j in pairs)
-    dots = join(element("circle", cx=f"{x:.1f}", cy=f"{y:.1f}", r=DOT) for x, y in positions)
+    dots = join(element("circle", cx=f"{x:.1f}", cy=f"{y:.1f}", r=DOT_RADIUS) for x, y in positions)
     return element(
         "svg",
         element("title", label),
@@ -74,14 +74,14 @@ def _edge(a: Point, b: Point, positions: list[Point]) -> str:
     """Return an SVG path from `a` to `b`, curved if a straight line would cross a dot."""
     (ax, ay), (bx, by) = a, b
     length = ((bx - ax) ** 2 + (by - ay) ** 2) ** 0.5
-    through = any(
+    crosses_dot = any(
         (x, y) not in (a, b)
         and abs((bx - ax) * (y - ay) - (by - ay) * (x - ax)) < 0.5 * length
         and (x - ax) * (x - bx) + (y - ay) * (y - by) < 0
         for x, y in positions
     )
     start = f"M{ax:.1f} {ay:.1f}"
-    if not through:
+    if not crosses_dot:
         return f"{start}L{bx:.1f} {by:.1f}"
     bend = 0.32 if (ax + bx) * (by - ay) - (ay + by) * (bx - ax) > 0 else -0.32  # outwards
     middle = (ax + bx) / 2 + bend * (by - ay), (ay + by) / 2 - bend * (bx - ax)

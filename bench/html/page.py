@@ -29,12 +29,12 @@ HOW_TO_READ = (
     "are counted at the transport and compared with their formula. A claim HOLDS if its interval "
     "agrees with theory, FAILS if it does not, and is UNDECIDED if the interval is too wide."
 )
-CHECKED = (
+CHECKS_INTRO = (
     "Each variant was trained under MPI and must equal an independent NumPy recursion on the same "
     "batches. Thin lines are the mean of many runs of that recursion. The broad, pale line under "
     "each is the curve that theory predicts from the data; networks have none."
 )
-LAWS = (
+LAWS_INTRO = (
     "MPI runs that start at the optimum, against formulas without fitted constants. P is the mean "
     "squared distance of the workers' models from the path of their mean gradient. Limits: 0.15 "
     "for the exponent and 20 % for each value, plus sampling error."
@@ -61,7 +61,7 @@ def page(results: ResultFolder) -> str:
     introduction = [element("p", text, class_="reading") for text in (ABOUT, HOW_TO_READ)]
     introduction.insert(0, _machine(results.machine))
     if results.plots:
-        introduction = [about(CHECKED)]
+        introduction = [about(CHECKS_INTRO)]
         sections.append(("machine", "Machine", _machine(results.machine)))
     links = (element("a", title, href=f"#{name}") for name, title, _ in sections)
     contents = (
@@ -133,7 +133,7 @@ def _problems(results: ResultFolder, with_plots: bool) -> Iterator[tuple[str, st
         table = tables.variants(rows, name, curves.gap_name(results, name))
         yield f"problem-{number}", name, join([text, plots, table])
         if laws := [law for law in results.laws if law.problem == name]:
-            parts = about(LAWS), evidence.laws(laws, with_plots)
+            parts = about(LAWS_INTRO), evidence.laws(laws, with_plots)
             yield f"laws-{number}", f"{name}: laws", join(parts)
 
 
@@ -193,5 +193,5 @@ def _costs(results: ResultFolder, with_plots: bool) -> Iterator[tuple[str, str, 
             "relative to the fastest algorithm. Thick lines are fastest at some message size: "
             "latency dominates for small messages, bandwidth for large ones."
         )
-        picture = costs.costs(ranks, network)
-        yield "costs", "Collectives", join([about(text), picture])
+        plot = costs.costs(ranks, network)
+        yield "costs", "Collectives", join([about(text), plot])

@@ -1,4 +1,4 @@
-"""Line plots and histograms as SVG, inline in the report or as a standalone file (`sheet`).
+"""Line plots and histograms as SVG, inline in the report or as a file (`standalone_svg`).
 
 Matplotlib is imported on first use. Highlighted lines end in a number that refers to an HTML
 legend, where long labels can wrap. Embedded plots get unique ids and rounded coordinates. Colours
@@ -67,7 +67,7 @@ def swatch(colour: str, dash: str) -> Markup:
     return element("svg", line, viewBox="0 0 28 10", class_="swatch", aria_hidden="true")
 
 
-def legend(strokes: Sequence[Stroke], *more: str) -> Markup:
+def legend(strokes: Sequence[PlotLine], *more: str) -> Markup:
     """Return a legend with each line's number, swatch and label, followed by `more`.
 
     Unnumbered lines of the same style share one entry, and are omitted if they have no label.
@@ -91,18 +91,18 @@ def legend(strokes: Sequence[Stroke], *more: str) -> Markup:
 MIN_SPACING = 9.5  # minimum distance between the centres of two line numbers, in points
 
 
-def number_lines(ax: Any, strokes: Sequence[Stroke]) -> None:
+def number_lines(ax: Any, strokes: Sequence[PlotLine]) -> None:
     """Draw each line's number near its end, avoiding overlaps."""
     (left, bottom), (right, top) = ax.transAxes.transform([(0, 0), (1, 1)])
     unit = ax.figure.dpi / 72
-    ends: list[tuple[float, float, Stroke]] = []
+    ends: list[tuple[float, float, PlotLine]] = []
     for stroke in strokes:
         at = ax.transData.transform(np.c_[stroke.x, stroke.y])
         shown = at[np.isfinite(at).all(axis=1)]
         if len(shown):
             x, y = np.clip(shown[-1], (left, bottom), (right, top))
             ends.append((x + 7 * unit, y, stroke))
-    columns: list[list[tuple[float, float, Stroke]]] = []
+    columns: list[list[tuple[float, float, PlotLine]]] = []
     for end in sorted(ends, key=lambda end: end[0]):
         if not columns or end[0] - columns[-1][-1][0] >= MIN_SPACING * unit:
             columns.append([])
@@ -130,19 +130,19 @@ def spread_out(wanted: Array, least: float, low: float, high: float) -> Array:
     return np.clip(fitted, low, high - steps[-1:]) + steps
 
 
-def _draw_number(ax: Any, position: Array, stroke: Stroke) -> None:
-    text = str(stroke.number)
-    plain: dict[str, Any] = {"transform": ax.transAxes, "clip_on": False, "zorder": 5}
-    colour, paper = placeholder(stroke.colour), placeholder("paper")
-    ax.plot(*position, "o", color=colour, markersize=9, mew=0.5, mec=paper, **plain)
+def _draw_number(ax: Any, position: Array, line: PlotLine) -> None:
+    text = str(line.number)
+    common: dict[str, Any] = {"transform": ax.transAxes, "clip_on": False, "zorder": 5}
+    colour, paper = placeholder(line.colour), placeholder("paper")
+    ax.plot(*position, "o", color=colour, markersize=9, mew=0.5, mec=paper, **common)
     ax.text(
         *position, text, color=paper, fontsize=7.5 - len(text), fontweight="bold",
-        ha="center", va="center_baseline", **plain,
+        ha="center", va="center_baseline", **common,
     )  # fmt: skip
 
 
 DASHES = ("", "5 2", "1.5 1.5", "6 1.5 1.5 1.5", "8 2 2 2", "2.5 1")
-SETTINGS: dict[Any, Any] = {
+RC_PARAMS: dict[Any, Any] = {
     "svg.fonttype": "none",
     "svg.hashsalt": "mpiddl",
     "font.size": 8.0,
@@ -155,7 +155,7 @@ LOG_TICKS = ((30.0, (1.0, 2.0, 5.0)), (300.0, (1.0, 3.0)))  # (largest ratio, ti
 
 
 @dataclass(frozen=True)
-class Stroke:
+class PlotLine:
     """A styled line of arrays (m,) in one of `COLOURS`; a wide one is pale, to lie underneath."""
 
     label: str
@@ -198,7 +198,7 @@ def can_draw() -> bool:
     return True
 
 
-def _open(axes: Axes, width: float = PLOT_WIDTH, height: float = PLOT_HEIGHT) -> tuple[Any, Any]:
+def _figure(axes: Axes, width: float = PLOT_WIDTH, height: float = PLOT_HEIGHT) -> tuple[Any, Any]:
     """Return a figure and its axes, with only the left and bottom spines."""
     from matplotlib.figure import Figure
 
@@ -236,7 +236,7 @@ def set_ticks(axis: Any, log: bool, unit: str, whole: bool) -> None:
     axis.set_major_formatter(FuncFormatter(lambda value, _: FORMATS[unit](value)))
 
 
-def _finish(ax: Any, axes: Axes) -> None:
+def _format_axes(ax: Any, axes: Axes) -> None:
     """Set the ticks and widen the left margin to fit their labels."""
     set_ticks(ax.xaxis, axes.log_x, axes.x_unit, axes.integer_ticks)
     set_ticks(ax.yaxis, axes.log_y, "plain", axes.integer_ticks)
@@ -245,58 +245,58 @@ def _finish(ax: Any, axes: Axes) -> None:
     ax.set_position((left, box.y0, box.x1 - left, box.height))
 
 
-def panel(strokes: Sequence[Stroke], axes: Axes, alt: str) -> Markup:
+def panel(strokes: Sequence[PlotLine], axes: Axes, alt: str) -> Markup:
     """Return a line plot with the alternative text `alt`."""
     from matplotlib import rc_context
 
-    with rc_context(SETTINGS):
-        figure, ax = _open(axes)
+    with rc_context(RC_PARAMS):
+        figure, ax = _figure(axes)
         if axes.x_range is not None:
             ax.set_xlim(*axes.x_range)
         if axes.y_range is not None:
             ax.set_ylim(*axes.y_range)
-        floor = _floor(strokes, axes)
+        floor = _band_floor(strokes, axes)
         for order, stroke in enumerate(strokes):
             _draw(ax, stroke, order, floor)
         ax.axis(ax.axis())  # freeze the axis limits
-        _finish(ax, axes)
-        if axes.log_x and len(counts := _counts(strokes)):
+        _format_axes(ax, axes)
+        if axes.log_x and len(counts := _integer_ticks(strokes)):
             ax.set_xticks(counts)
         number_lines(ax, [stroke for stroke in strokes if stroke.number is not None])
         return embed(figure, alt)
 
 
-def _counts(strokes: Sequence[Stroke]) -> Any:
+def _integer_ticks(lines: Sequence[PlotLine]) -> Any:
     """Return the x values as ticks if they are a few well-separated integers, else no ticks."""
-    x = np.unique(np.concatenate([np.asarray(stroke.x, dtype=np.float64) for stroke in strokes]))
+    x = np.unique(np.concatenate([np.asarray(line.x, dtype=np.float64) for line in lines]))
     x = x[x > 0]  # a log axis shows only positive values
     few = 0 < len(x) <= TICKS and (x == np.round(x)).all() and (x[1:] >= 1.5 * x[:-1]).all()
     return x if few else x[:0]
 
 
-def _floor(strokes: Sequence[Stroke], axes: Axes) -> float:
+def _band_floor(lines: Sequence[PlotLine], axes: Axes) -> float:
     """Return the lower limit to which confidence bands are clipped."""
     if axes.y_range is not None or not axes.log_y:
         return axes.y_range[0] if axes.y_range else -np.inf
-    y = np.concatenate([np.asarray(stroke.y, dtype=np.float64) for stroke in strokes])
+    y = np.concatenate([np.asarray(line.y, dtype=np.float64) for line in lines])
     return float(y[y > 0].min()) if (y > 0).any() else 1.0
 
 
-def _draw(ax: Any, stroke: Stroke, order: int, floor: float) -> None:
-    colour, zorder = placeholder(stroke.colour), 2 + order / 100
-    if stroke.low is not None and stroke.high is not None:
-        low = np.maximum(stroke.low, floor)
-        shown = np.greater(stroke.x, 0 if ax.get_xscale() == "log" else -np.inf)
+def _draw(ax: Any, line: PlotLine, order: int, floor: float) -> None:
+    colour, zorder = placeholder(line.colour), 2 + order / 100
+    if line.low is not None and line.high is not None:
+        low = np.maximum(line.low, floor)
+        shown = np.greater(line.x, 0 if ax.get_xscale() == "log" else -np.inf)
         style: dict[str, Any] = {"color": colour, "alpha": 0.12, "linewidth": 0, "zorder": 1}
-        ax.fill_between(stroke.x, low, stroke.high, where=shown, **style)
-    dashes = [float(length) for length in stroke.dash.split()]
-    markers = len(stroke.x) <= 12 and not (stroke.thin or stroke.wide or dashes)
+        ax.fill_between(line.x, low, line.high, where=shown, **style)
+    dashes = [float(length) for length in line.dash.split()]
+    markers = len(line.x) <= 12 and not (line.thin or line.wide or dashes)
     ax.plot(
-        stroke.x,
-        stroke.y,
+        line.x,
+        line.y,
         color=colour,
-        linewidth=0.6 if stroke.thin else 4.5 if stroke.wide else 1.2,
-        alpha=0.65 if stroke.thin else 0.22 if stroke.wide else 1,
+        linewidth=0.6 if line.thin else 4.5 if line.wide else 1.2,
+        alpha=0.65 if line.thin else 0.22 if line.wide else 1,
         linestyle=(0, dashes) if dashes else "-",
         marker="o" if markers else None,
         markersize=2.6,
@@ -311,8 +311,8 @@ def histogram(values: Any, axes: Axes, alt: str, colour: str) -> Markup:
     width = max(1, int(np.ceil((values.max() + 1) / 40)))
     edges = np.arange(0, values.max() + 1 + width, width) - 0.5
     counts, _ = np.histogram(values, edges)
-    with rc_context(SETTINGS):
-        figure, ax = _open(axes, 2.7, 1.75)
+    with rc_context(RC_PARAMS):
+        figure, ax = _figure(axes, 2.7, 1.75)
         ax.set_position((0.12, 0.235, 0.84, 0.61))
         middles = edges[:-1] + width / 2
         ax.bar(middles, 100 * counts / len(values), width * 0.86, color=placeholder(colour))
@@ -320,35 +320,35 @@ def histogram(values: Any, axes: Axes, alt: str, colour: str) -> Markup:
         ax.set_xlim(-0.6, max(float(values.max()), 4.0) + 0.6)
         ax.set_axisbelow(True)
         ax.grid(visible=False, axis="x")
-        _finish(ax, axes)
+        _format_axes(ax, axes)
         return embed(figure, alt)
 
 
-WIDTH, HEIGHT, LINE = 360, 260, 18  # panel size and text line height, in pixels
+WIDTH, HEIGHT, LINE_HEIGHT = 360, 260, 18  # panel size and text line height, in pixels
 STYLE = (Path(__file__).parent / "style.css").read_text("utf-8")
 
 
-def sheet(panels: Iterable[tuple[str, Markup, Sequence[Stroke]]], below: str) -> str:
+def standalone_svg(panels: Iterable[tuple[str, Markup, Sequence[PlotLine]]], below: str) -> str:
     """Return an SVG document of titled panels side by side, with legends and a caption `below`."""
     parts, legend_rows, columns = [], 0, 0
-    for title, drawn, strokes in panels:
-        left, named = 10 + columns * (WIDTH + 10), [one for one in strokes if one.number]
+    for title, svg, lines in panels:
+        left, numbered = 10 + columns * (WIDTH + 10), [one for one in lines if one.number]
         parts.append(_text(left, 20, title, "font-weight='bold'"))
-        inner = str(drawn).replace("<svg ", f"<svg x='{left}' y='28' width='{WIDTH}' ", 1)
+        inner = str(svg).replace("<svg ", f"<svg x='{left}' y='28' width='{WIDTH}' ", 1)
         parts.append(inner.replace("width=", f"height='{HEIGHT}' width=", 1))
-        for row, one in enumerate(named, 1):
-            at, label = 28 + HEIGHT + row * LINE, f"{one.number}  {one.label}"
+        for row, one in enumerate(numbered, 1):
+            at, label = 28 + HEIGHT + row * LINE_HEIGHT, f"{one.number}  {one.label}"
             parts.append(_text(left, at, label, f"style='fill:var(--{one.colour})'"))
-        legend_rows, columns = max(legend_rows, len(named)), columns + 1
-    size = columns * (WIDTH + 10) + 10, 28 + HEIGHT + (legend_rows + 2) * LINE
+        legend_rows, columns = max(legend_rows, len(numbered)), columns + 1
+    size = columns * (WIDTH + 10) + 10, 28 + HEIGHT + (legend_rows + 2) * LINE_HEIGHT
     themes = STYLE[: STYLE.index("* {")]  # the colours, light and dark
-    last = _text(10, size[1] - 10, below, "font-size='10'")
+    caption = _text(10, size[1] - 10, below, "font-size='10'")
     return (
         f"<svg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 {size[0]} {size[1]}' "
         f"width='{size[0]}' height='{size[1]}' font-size='12'>"
         f"<style>{themes} text {{ fill: var(--ink); font-family: var(--font) }}</style>"
         "<rect width='100%' height='100%' style='fill:var(--paper)'/>"
-        f"{''.join(parts)}{last}</svg>\n"
+        f"{''.join(parts)}{caption}</svg>\n"
     )
 
 

@@ -98,10 +98,10 @@ def _drawing(timeline: Timeline, longest: float, tick: float, summary: str) -> M
         for bar in bars:
             row = top + ROW_HEIGHT * (bar.what == "message")
             css_class = "forward" * (bar.what == "forward")
-            for layer, begin, end in _pieces(bar, timeline.sizes, BAR_GAP / scale):
+            for layer, begin, end in _segments(bar, timeline.sizes, BAR_GAP / scale):
                 box = _box(begin * scale, end * scale, row, ROW_HEIGHT - 1)
                 paths[layer, css_class] = paths.get((layer, css_class), "") + box
-        for begin, end in _gaps(bars, _end(timeline)):
+        for begin, end in _idle_intervals(bars, _end(timeline)):
             idle += _box(begin * scale, end * scale, top + ROW_HEIGHT / 2 - 1.5, 2)
     layers = []
     for (layer, css_class), path in sorted(paths.items()):
@@ -125,10 +125,10 @@ def _box(begin: float, end: float, top: float, height: float) -> str:
     return f"M{begin:.1f} {top:g}h{end - begin:.1f}v{height:g}H{begin:.1f}z"
 
 
-def _pieces(bar: Bar, sizes: Sequence[int], between: float) -> Iterator[tuple[int, float, float]]:
+def _segments(bar: Bar, sizes: Sequence[int], gap: float) -> Iterator[tuple[int, float, float]]:
     """Split `bar` in proportion to layer sizes; yield (layer, begin, end), last layer first."""
     layers, seconds = range(bar.last, bar.first - 1, -1), bar.end - bar.begin
-    begin, seconds = bar.begin, seconds - min(between, seconds / 4)
+    begin, seconds = bar.begin, seconds - min(gap, seconds / 4)
     unit = seconds / sum(sizes[layer] for layer in layers)
     for layer in layers:
         end = begin + unit * sizes[layer]
@@ -136,7 +136,7 @@ def _pieces(bar: Bar, sizes: Sequence[int], between: float) -> Iterator[tuple[in
         begin = end
 
 
-def _gaps(bars: Sequence[Bar], end: float) -> Iterator[tuple[float, float]]:
+def _idle_intervals(bars: Sequence[Bar], end: float) -> Iterator[tuple[float, float]]:
     """Yield the intervals in which the worker is idle."""
     busy = sorted((bar.begin, bar.end) for bar in bars if bar.what != "message")
     for (_, one), (other, _) in pairwise([(0.0, 0.0), *busy, (end, end)]):

@@ -14,7 +14,7 @@ from mpiddl.inputs.tables import Table, is_missing, is_numeric, normalized
 
 MISSING = ("drop", "fill")
 ARFF = re.compile(r"(\s*%[^\n]*\n)*+\s*@relation\b", re.IGNORECASE)
-MANY = 20  # distinct texts, above which a column with few repeats is no category
+MAX_CATEGORIES = 20  # distinct texts, above which a column with few repeats is no category
 QUANTITY = re.compile(  # an amount, a date, or a number with a unit
     r"[-+(\u2212]?[$\u00a3\u20ac]?\s*\d[\d\s.,:/T-]*([%)$\u00a3\u20ac]|(\s|[.,]\d+)[^\W\d]{1,3})?"
 )
@@ -45,7 +45,7 @@ def arff_table(path: Path, text: str) -> Table:
     return Table(path, tuple(names), cells.astype(np.dtypes.StringDType()), numbers, ())
 
 
-def _absent(table: Table, column: int) -> Array:
+def _missing_mask(table: Table, column: int) -> Array:
     cells = table.cells[:, column].tolist()
     markers = set(filter(is_missing, set(cells)))
     return np.array([cell in markers for cell in cells])
@@ -53,7 +53,7 @@ def _absent(table: Table, column: int) -> Array:
 
 def complete_rows(table: Table, columns: list[int], notices: list[str]) -> Table:
     """Return the rows that have a value in all `columns`."""
-    kept = ~np.any([_absent(table, column) for column in columns], axis=0)
+    kept = ~np.any([_missing_mask(table, column) for column in columns], axis=0)
     if not kept.any():
         remedy = "Pass --missing fill, or check --label"
         raise file_error(table.path, None, "every row has a missing value", remedy)
@@ -72,11 +72,13 @@ def is_text(table: Table, column: int) -> bool:
         x for x in present if is_numeric(x) or QUANTITY.fullmatch(x) and not RANGE.fullmatch(x)
     }
     texts = sum(cell in present and cell not in numbers for cell in cells)
-    few = len(numbers) <= MANY and texts >= 2 and 10 * texts >= len(cells)  # 2, 3, 4, 5more
-    return texts > sum(cell in numbers for cell in cells) or few
+    mixed = (
+        len(numbers) <= MAX_CATEGORIES and texts >= 2 and 10 * texts >= len(cells)
+    )  # 2, 3, 4, 5more
+    return texts > sum(cell in numbers for cell in cells) or mixed
 
 
-def unused_because(table: Table, column: int) -> str | None:
+def exclusion_reason(table: Table, column: int) -> str | None:
     """Return why a column is no feature, if it is not."""
     cells = table.cells[:, column].tolist()
     if table.is_index(column):
@@ -86,14 +88,14 @@ def unused_because(table: Table, column: int) -> str | None:
     if is_text(table, column):
         present = [cell for cell in cells if not is_missing(cell)]
         distinct = len(set(present))
-        if distinct == len(cells) >= 10 or distinct > max(MANY, len(present) / 2):
+        if distinct == len(cells) >= 10 or distinct > max(MAX_CATEGORIES, len(present) / 2):
             return f"has {distinct:,} different texts, like an identifier, and is left out"
     return None
 
 
 def require_complete(table: Table, column: int, remedy: str) -> None:
     """Raise ConfigurationError with `remedy` at the first missing value of a column."""
-    for row in np.flatnonzero(_absent(table, column)).tolist():
+    for row in np.flatnonzero(_missing_mask(table, column)).tolist():
         cell = table.cells[row, column]
         cause = f"{table.describe(column)} has a missing value{f' ({quoted(cell)})' * bool(cell)}"
         raise file_error(table.path, table.lines[row], cause, remedy)
@@ -113,9 +115,9 @@ def categories(table: Table, column: int, notices: list[str]) -> Array:
     return indices
 
 
-def filled(table: Table, column: int, notices: list[str]) -> Array:
+def impute_mean(table: Table, column: int, notices: list[str]) -> Array:
     """Return a numeric column with the mean in place of missing values."""
-    if not (absent := _absent(table, column)).any():
+    if not (absent := _missing_mask(table, column)).any():
         return table.numbers(column)
     values = table.optional_numbers(column)
     values[absent] = 0 if absent.all() else values[~absent].mean()

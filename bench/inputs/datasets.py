@@ -179,7 +179,7 @@ def _features(table: tables.Table, used: list[int], fill: bool, notices: list[st
     parts = [
         coded[j][:, np.newaxis] == np.arange(coded[j].max() + 1)
         if j in coded
-        else columns.filled(table, j, notices)
+        else columns.impute_mean(table, j, notices)
         for j in used
     ]
     return np.column_stack(parts).astype(np.float64, order="C", copy=False)
@@ -191,7 +191,7 @@ def _likely_label(table: tables.Table, used: list[int]) -> int | None:
     if named:
         return None if table.cells.shape[1] - 1 in named else named[0]
     counts = {j: len(set(table.cells[:, j].tolist())) for j in (*used, -1)}
-    few = [j for j in used if 1 < counts[j] <= columns.MANY < counts[-1]]
+    few = [j for j in used if 1 < counts[j] <= columns.MAX_CATEGORIES < counts[-1]]
     return few[0] if len(few) == 1 or few[:1] == used[:1] else None
 
 
@@ -214,7 +214,7 @@ def _read_table(
     if label and label.isdecimal() and label in table.header:
         notices.append(f"--label {label} is read as a name: {source}")
     for j in (j for j in range(width) if j != target):
-        if reason := columns.unused_because(table, j):
+        if reason := columns.exclusion_reason(table, j):
             notices.append(f"{table.describe(j)} {reason}")
         else:
             used.append(j)

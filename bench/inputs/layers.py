@@ -23,28 +23,28 @@ HELP = 'Use the columns name,shape,flop, or {"layers": [{"name": "a", "shape": [
 
 PREFIXES = {"": 1.0, "k": 1e3, "m": 1e6, "g": 1e9, "t": 1e12}
 OPERATIONS = {"flop": 1, "flops": 1, "mac": 2, "macs": 2, "multadds": 2}
-FLOP = {
+FLOP_SCALES = {
     name: PREFIXES[prefix] * OPERATIONS[unit]
     for prefix in PREFIXES
     for unit in OPERATIONS
     for name in (prefix + unit, unit + prefix)
 }
-SECONDS = {q + unit: TIME_UNITS[unit] for q in ("", "time", "duration") for unit in TIME_UNITS}
-del SECONDS["s"], SECONDS["times"]  # a stride, a number of repetitions
-SCALES = FLOP | SECONDS
+TIME_SCALES = {q + unit: TIME_UNITS[unit] for q in ("", "time", "duration") for unit in TIME_UNITS}
+del TIME_SCALES["s"], TIME_SCALES["times"]  # a stride, a number of repetitions
+SCALES = FLOP_SCALES | TIME_SCALES
 LAYER_FIELDS: dict[str, Collection[str]] = {
     "name": ("layer", "layername", "tensor", "parameter"),
     "shape": ("dims", "dimensions"),
-    "flop": FLOP,
-    "seconds": SECONDS,
+    "flop": FLOP_SCALES,
+    "seconds": TIME_SCALES,
 }
 MODEL_FIELDS: dict[str, Collection[str]] = {
     "layers": (),
     "name": ("model",),
     "batch": ("batchsize",),
-    "seconds": SECONDS,
+    "seconds": TIME_SCALES,
 }
-RESEMBLES = {  # unknown names that may be meant as a field
+NEAR_MISSES = {  # unknown names that may be meant as a field
     "flop": r"flop|macs|madd|^g?ops$|operations|cost|^work$",
     "seconds": r"time(?!stamp|zone)|second|duration|latency|elapsed|forward|backward",
     "batch": r"batch(?!norm)|^bs$",
@@ -103,9 +103,9 @@ def read(path: Path) -> LayerList:
     name = escaped(str(model.get("name") or path.stem))
     parsed = LayerList(name, None if batch is None else int(batch), model.number("seconds"))
     # Operation counts yield to a column called seconds, but not to one of its synonyms.
-    counted = all(row.get("flop") is not None for row in rows)
+    all_have_flop = all(row.get("flop") is not None for row in rows)
     parsed.timed = rows[0].get("seconds") is not None
-    if counted and parsed.timed and field_key(rows[0].values["seconds"][0]) != "seconds":
+    if all_have_flop and parsed.timed and field_key(rows[0].values["seconds"][0]) != "seconds":
         parsed.timed = False
     used, unused = ("seconds", "flop") if parsed.timed else ("flop", "seconds")
     for row in rows:
@@ -113,7 +113,7 @@ def read(path: Path) -> LayerList:
             raise row.error("has no name or no shape", HELP)
         row.where += f", {quoted(row.get('name'))}"
         shape, work = _shape(row), row.number(used)
-        if (row.get("seconds") is not None) != parsed.timed and (parsed.timed or not counted):
+        if (row.get("seconds") is not None) != parsed.timed and (parsed.timed or not all_have_flop):
             cause = f"has {'no ' * parsed.timed}seconds, unlike layer 1"
             raise row.error(cause, "Give the time of every layer or of none")
         if row.get(unused) is not None:
@@ -143,13 +143,13 @@ def _match(
     """Match the fields, and refuse an unknown name that resembles one left at its default."""
     spelled = [re.sub(r"(?i)(?<=time)[\W_]+s\W*$", " sec", name) for name in names]
     positions = match_fields(path, line, spelled, fields)
-    absent = [name for name in RESEMBLES if name in fields and name not in positions]
+    absent = [name for name in NEAR_MISSES if name in fields and name not in positions]
     if "flop" in fields and len(absent) == 1:  # either one gives a layer's cost
         return positions
     for name in (name for j, name in enumerate(names) if j not in positions.values()):
         key = field_key(name)
         for meant in absent:
-            if re.search(RESEMBLES[meant], key) or get_close_matches(key, [meant], cutoff=0.75):
+            if re.search(NEAR_MISSES[meant], key) or get_close_matches(key, [meant], cutoff=0.75):
                 units = ", ms or us according to its unit" if meant == "seconds" else ""
                 cause = f"{quoted(name)} is unknown, but may be meant to give {meant}"
                 raise file_error(path, line, cause, f"Rename it to {meant}{units}, or remove it")

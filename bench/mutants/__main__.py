@@ -45,8 +45,8 @@ def _measure(mutants: Sequence[Mutant], timeout: float, out: Path | None) -> int
         raise ConfigurationError(f"--timeout must be positive, got {timeout:g}")
     if (launcher.launched() or ("", 1))[1] > 1:
         raise ConfigurationError("this command starts its own MPI jobs: run it without mpirun")
-    if out is not None and (trouble := why_unwritable(out)):
-        raise ConfigurationError(trouble)
+    if out is not None and (reason := why_unwritable(out)):
+        raise ConfigurationError(reason)
     results, controls, total = list[Result](), 0, len({mutant.command for mutant in mutants})
     print(f"mutants: {len(mutants)}; control runs without a bug: {total}", flush=True)
     for finished in run(mutants, timeout):

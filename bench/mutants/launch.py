@@ -52,8 +52,8 @@ def _prepare(commands: Sequence[Command], folder: Path) -> None:
     """Write the theory's files, which do not depend on the library. A failure shows in controls."""
     for command in commands:
         if command.preparation:
-            line = [sys.executable, *command.preparation]
-            subprocess.run(line, cwd=folder, env=_environment(), stdout=subprocess.DEVNULL)
+            argv = [sys.executable, *command.preparation]
+            subprocess.run(argv, cwd=folder, env=_environment(), stdout=subprocess.DEVNULL)
 
 
 def _job(
@@ -61,10 +61,10 @@ def _job(
 ) -> Iterator[tuple[Task, Observation]]:
     """Remove and run `tasks` in one MPI job, up to the first that crashes or hangs."""
     (folder / "tasks").write_bytes(pickle.dumps(tasks))
-    line = ["mpirun", "-np", str(ranks), sys.executable, "-m", "bench.mutants.worker"]
+    argv = ["mpirun", "-np", str(ranks), sys.executable, "-m", "bench.mutants.worker"]
     with (folder / "log").open("w") as log:
         job = subprocess.Popen(
-            line, cwd=folder, env=_environment(), stdin=subprocess.DEVNULL, stdout=log, stderr=log
+            argv, cwd=folder, env=_environment(), stdin=subprocess.DEVNULL, stdout=log, stderr=log
         )
     try:
         while tasks:
@@ -85,11 +85,11 @@ def _job(
             yield task, Observation(crash=reason or "the job ended early")
             return
     finally:
-        _stop(job, patience=0 if tasks else 5)
+        _stop(job, grace_seconds=0 if tasks else 5)
 
 
-def _stop(job: subprocess.Popen[bytes], patience: float) -> None:
-    for seconds, escalate in ((patience, job.terminate), (10, job.kill)):
+def _stop(job: subprocess.Popen[bytes], grace_seconds: float) -> None:
+    for seconds, escalate in ((grace_seconds, job.terminate), (10, job.kill)):
         try:
             job.wait(seconds)
         except subprocess.TimeoutExpired:

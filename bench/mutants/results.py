@@ -9,7 +9,7 @@ from typing import Any
 
 from bench.mutants.mutant import Mutant
 
-REQUIRED = 95  # percent of the mutants
+MIN_CAUGHT_PERCENT = 95
 
 
 @dataclass(frozen=True)
@@ -88,7 +88,7 @@ class Result:
 
 def passed(results: Sequence[Result]) -> bool:
     """Whether all control runs pass and enough mutants are caught."""
-    enough = 100 * sum(one.caught for one in results) >= REQUIRED * len(results)
+    enough = 100 * sum(one.caught for one in results) >= MIN_CAUGHT_PERCENT * len(results)
     return enough and all(one.valid for one in results)
 
 
@@ -105,5 +105,5 @@ def summary(results: Sequence[Result]) -> str:
     for title, count in counts.items() if caught else ():
         lines.append(f"caught by {title}: {', '.join(f'{k} {n}' for k, n in count.most_common())}")
     lines += [str(one) for one in results if not one.caught] or ["missed: none"]
-    rate = f"{100 * len(caught) / len(results):.1f} %; required: {REQUIRED} %"
+    rate = f"{100 * len(caught) / len(results):.1f} %; required: {MIN_CAUGHT_PERCENT} %"
     return "\n".join([*lines, f"{len(caught)} of {len(results)} mutants caught ({rate})"])

@@ -29,8 +29,8 @@ LAUNCHERS = {
     *("hydra_pmi_proxy", "hydra_bstrap_pr", "mpirun", "mpiexec", "mpiexec.hydra"),
     *("prterun", "prte", "prted", "orterun", "orted"),
 }
-WIDTH = 100  # columns if the output is not a terminal
-BAR = 30  # columns of the bar
+DEFAULT_WIDTH = 100  # columns if the output is not a terminal
+BAR_WIDTH = 30  # columns
 REDRAW = 0.1  # minimum seconds between redraws
 
 
@@ -86,7 +86,7 @@ def open_console() -> Console:
     console = partial(Console, highlight=False, emoji=False)
     terminal = open_terminal()
     if terminal is None:
-        columns = shutil.get_terminal_size((WIDTH, 24)).columns
+        columns = shutil.get_terminal_size((DEFAULT_WIDTH, 24)).columns
         return console(file=sys.stdout, force_terminal=False, color_system=None, width=columns)
     columns = os.get_terminal_size(terminal.fileno()).columns or 80
     return console(file=terminal, force_terminal=True, width=columns)
@@ -117,11 +117,11 @@ class Progress:
             return
         from rich.text import Text
 
-        filled = BAR * min(self._done, self._total) // max(self._total, 1)
+        filled = BAR_WIDTH * min(self._done, self._total) // max(self._total, 1)
         line = Text.assemble(
             f"{self._name} ",
             ("━" * filled, "green"),
-            ("━" * (BAR - filled), "bright_black"),
+            ("━" * (BAR_WIDTH - filled), "bright_black"),
             f" {self._done}/{self._total} {now - self._began:.0f} s{self._remaining()}",
         )
         line.truncate(self._console.width - 1)

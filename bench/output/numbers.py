@@ -10,7 +10,7 @@ from re import sub
 
 DASH = "–"
 SUPERSCRIPTS = str.maketrans("-0123456789", "⁻⁰¹²³⁴⁵⁶⁷⁸⁹")
-SIZES = ((1e12, "TB"), (1e9, "GB"), (1e6, "MB"), (1e3, "kB"), (1.0, "B"))
+BYTE_UNITS = ((1e12, "TB"), (1e9, "GB"), (1e6, "MB"), (1e3, "kB"), (1.0, "B"))
 SYMBOLS = {
     "beta": "β",
     "delta": "δ",
@@ -22,7 +22,7 @@ SYMBOLS = {
     "xbar": "x̄",
     "zeta2": "ζ²",
 }
-TIMES = ((1.0, "s"), (1e-3, "ms"), (1e-6, "µs"), (1e-9, "ns"))
+TIME_UNITS = ((1.0, "s"), (1e-3, "ms"), (1e-6, "µs"), (1e-9, "ns"))
 
 
 def significant(
@@ -63,7 +63,7 @@ def compact(value: float, digits: int = 2) -> str:
 
 def compact_size(value: float) -> str:
     """Format bytes in four characters, such as 512, 1.2k or 34M."""
-    unit, name = next((pair for pair in SIZES if value >= 0.9995 * pair[0]), SIZES[-1])
+    unit, name = next((pair for pair in BYTE_UNITS if value >= 0.9995 * pair[0]), BYTE_UNITS[-1])
     return f"{value / unit:.{int(unit > 1 and value < 9.95 * unit)}f}{name[:-1]}"
 
 
@@ -103,12 +103,12 @@ def count(value: float | None, thing: str) -> str:
 
 def size(value: float | None, digits: int = 3) -> str:
     """Return bytes with a unit: 12.3 kB."""
-    return _with_unit(value, SIZES, digits)
+    return _with_unit(value, BYTE_UNITS, digits)
 
 
 def seconds(value: float | None, digits: int = 3) -> str:
     """Return seconds with a unit: 4.5 ms."""
-    return _with_unit(value, TIMES, digits)
+    return _with_unit(value, TIME_UNITS, digits)
 
 
 def interval(low: float | None, high: float | None, show: Callable[[float | None], str]) -> str:
@@ -131,7 +131,7 @@ def _with_unit(value: float | None, units: tuple[tuple[float, str], ...], digits
     if value is None or not isfinite(value):
         return DASH
     if value == 0:
-        return f"0 {units[-1][1] if units is SIZES else units[0][1]}"
+        return f"0 {units[-1][1] if units is BYTE_UNITS else units[0][1]}"
     unit, name = next((pair for pair in units if abs(value) >= pair[0]), units[-1])
     return f"{_rounded(value / unit, digits)} {name}"
 

@@ -441,8 +441,8 @@ def _convert(value: Any, hint: Any, where: str) -> Any:
         return build(hint, value, where)  # type: ignore[arg-type]
     kind, inner = get_origin(hint) or hint, get_args(hint)
     kind = list if kind is Sequence else kind
-    fits: Any = (int, float) if kind is float else kind
-    if not isinstance(value, fits) or (isinstance(value, bool) and kind is not bool):
+    accepted_types: Any = (int, float) if kind is float else kind
+    if not isinstance(value, accepted_types) or (isinstance(value, bool) and kind is not bool):
         shown = repr(value)[:40]
         raise ConfigurationError(f"{where} is {shown}, not {kind.__name__}: run bench again")
     if kind is list:

@@ -47,7 +47,7 @@ def events(spans: Sequence[Span], run: Run) -> Iterator[dict[str, Any]]:
     for span in sorted(spans, key=lambda span: (span.start, span.end)):
         begin, end = round(span.start * 1e9), round(span.end * 1e9)
         if span.kind == "transfer":
-            outward, inward = _messages(span, run)
+            outward, inward = _transfer_labels(span, run)
             rows = [(span.rank, SEND, outward), (span.peer, RECEIVE, inward)]
         else:
             tid = COMPUTE
@@ -57,7 +57,7 @@ def events(spans: Sequence[Span], run: Run) -> Iterator[dict[str, Any]]:
             rows = [(span.rank, tid, span.label)]
         for rank, tid, name in rows:
             tracks.add((rank, tid))
-            timed_events.append(_complete(rank, tid, name, begin, end, span))
+            timed_events.append(_event(rank, tid, name, begin, end, span))
     for rank in sorted({rank for rank, _ in tracks}):
         yield _metadata("process_name", rank, 0, name=_rank_name(rank, run))
         yield _metadata("process_sort_index", rank, 0, sort_index=rank)
@@ -67,7 +67,7 @@ def events(spans: Sequence[Span], run: Run) -> Iterator[dict[str, Any]]:
     yield from timed_events
 
 
-def _complete(rank: int, tid: int, name: str, begin: int, end: int, span: Span) -> dict[str, Any]:
+def _event(rank: int, tid: int, name: str, begin: int, end: int, span: Span) -> dict[str, Any]:
     """Return a complete event; times are whole nanoseconds so that adjacent events abut."""
     event = {
         "ph": "X",
@@ -92,7 +92,7 @@ def _metadata(what: str, rank: int, tid: int, **args: Any) -> dict[str, Any]:
     return {"ph": "M", "name": what, "pid": rank, "tid": tid, "args": args}
 
 
-def _messages(span: Span, run: Run) -> tuple[str, str]:
+def _transfer_labels(span: Span, run: Run) -> tuple[str, str]:
     """Return the labels of a transfer on the sender's and the receiver's track."""
     source, dest = span.rank, span.peer
     if not run.variant.architecture.has_servers:

@@ -38,7 +38,7 @@ MIN_SECONDS = 0.05  # of ping-pong per size and repetition
 REPETITIONS = 7  # sizes are interleaved so that transient load affects them all
 ADDITION_BYTES = 2**23
 ADDITIONS = 8  # per repetition: enough to span time slices
-GRADIENTS = 101  # repetitions when timing a gradient
+GRADIENT_REPETITIONS = 101
 
 
 @dataclass(frozen=True)
@@ -162,7 +162,7 @@ class LayerTimes:
     gradient: Reading
 
 
-def time_layers(problem: Problem, repetitions: int = GRADIENTS) -> LayerTimes:
+def time_layers(problem: Problem, repetitions: int = GRADIENT_REPETITIONS) -> LayerTimes:
     """Time stochastic gradients, including batch sampling, on this core."""
     timings = _layer_times(problem, repetitions)
     forward, backward = (tuple(map(reading, each.T.tolist())) for each in timings.swapaxes(0, 1))
@@ -186,5 +186,5 @@ def _layer_times(problem: Problem, repetitions: int) -> Array:
 
 def gradient_seconds(problem: Problem) -> float:
     """Return the seconds per gradient, rounded to one digit so that reruns tend to agree."""
-    totals = _layer_times(problem, GRADIENTS).sum(axis=(1, 2))
+    totals = _layer_times(problem, GRADIENT_REPETITIONS).sum(axis=(1, 2))
     return float(f"{median(totals.tolist()):.0e}")

@@ -57,7 +57,7 @@ from mpiddl.layout import Layout, Plan
 from mpiddl.schedule.merged import merge
 from mpiddl.stragglers import Model
 
-COPIES = {  # encoding and decoding time, in memory copies
+CODEC_COSTS = {  # encoding and decoding time, in memory copies
     "ef+int8": (5.5, 4.3),
     "natural": (18.0, 10.0),
     "ef+sign": (3.9, 0.8),
@@ -114,7 +114,7 @@ IDENTITY = CompressorCost("identity")
 def candidate_compressors(layout: Layout) -> list[CompressorCost]:
     """Return the candidate compressors for `layout`, starting with the identity."""
     candidates = [IDENTITY]
-    for text, copies in COPIES.items():
+    for text, copies in CODEC_COSTS.items():
         compressor: Any = parse_channel(text).compressor
         nbytes = compressor.for_shapes(layout.shapes).wire(layout.size, np.dtype(np.float32)).nbytes
         candidates.append(
@@ -172,7 +172,7 @@ def _architecture_costs(cluster: Cluster, compressor: CompressorCost) -> dict[st
         gather = "allreduce:reduce=gather" if ratio * nodes > 2 else "allreduce"  # avoids a warning
         costs = {gather: intra_node + allgather_cost(cluster).compressed(ratio)}
         if nodes > 2:
-            costs[SCATTER] = intra_node + _scattered(cluster).compressed(ratio)
+            costs[SCATTER] = intra_node + _scatter_cost(cluster).compressed(ratio)
     if nodes == 1 or compressor.joint:
         return costs
     for text, servers in (("ps", 0), (f"ps:servers={nodes}", nodes)):
@@ -188,7 +188,7 @@ def _architecture_costs(cluster: Cluster, compressor: CompressorCost) -> dict[st
     return costs
 
 
-def _scattered(cluster: Cluster) -> AffineCost:
+def _scatter_cost(cluster: Cluster) -> AffineCost:
     """Return the cost of an all-to-all of shards, followed by their all-gather."""
     push_and_pull, gather = server_cost(cluster, 0), allgather_cost(cluster)
     return AffineCost(

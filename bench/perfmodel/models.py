@@ -90,8 +90,8 @@ Branch = tuple[tuple[int, int], ...]  # output channels and kernel entries of ea
 
 def _factorized(channels: int) -> tuple[Branch, ...]:
     """Return the branches of an Inception module with 1 x 7 and 7 x 1 kernels."""
-    once = ((channels, 1), (channels, 7), (192, 7))
-    return ((192, 1),), once, ((channels, 1), *3 * ((channels, 7),), (192, 7)), ((192, 1),)
+    single_7x7 = ((channels, 1), (channels, 7), (192, 7))
+    return ((192, 1),), single_7x7, ((channels, 1), *3 * ((channels, 7),), (192, 7)), ((192, 1),)
 
 
 def _module_35(pooled: int) -> tuple[Branch, ...]:

@@ -128,16 +128,16 @@ def predict_step(
     spans = transport.spans(
         sizes, ready, backward_end, first_layers if priority else np.arange(len(sizes))
     )
-    needed: list[list[Span]] = [[] for _ in workload.layers]
+    arrivals: list[list[Span]] = [[] for _ in workload.layers]
     for layer, (_, end), seconds in zip(
         first_layers.tolist(), spans, decoding.tolist(), strict=True
     ):
-        needed[layer if overlap_forward else 0].append((end, seconds))
+        arrivals[layer if overlap_forward else 0].append((end, seconds))
     return Step(
         workload,
         float(workload.seconds + encoding.sum() + decoding.sum()),
         [(bucket.layers, span) for bucket, span in zip(buckets, spans, strict=True)],
-        _forward_starts(workload.forward.tolist(), needed, backward_end),
+        _forward_starts(workload.forward.tolist(), arrivals, backward_end),
     )
 
 
@@ -146,11 +146,11 @@ def _seconds(operation: Operation | None, sizes: Array) -> Array:
 
 
 def _forward_starts(
-    forward: Sequence[float], needed: Sequence[Sequence[Span]], now: float
+    forward: Sequence[float], arrivals: Sequence[Sequence[Span]], now: float
 ) -> list[float]:
     """Return each layer's start time, given the arrival and decoding times of its messages."""
     starts = []
-    for seconds, messages in zip(forward, needed, strict=True):
+    for seconds, messages in zip(forward, arrivals, strict=True):
         for end, decoding in sorted(messages):
             now = max(now, end) + decoding
         starts.append(now)

@@ -14,7 +14,7 @@ from bench.perfmodel.methods import Method
 from theory.wall_clock import steps_to_reach
 
 StepCount = tuple[str, float]  # theorem name and step count; ("", inf) if no theorem applies
-NONE = ("", inf)
+NO_THEOREM = ("", inf)
 _steps = cache(steps_to_reach)  # many methods share a theorem and its parameters
 
 
@@ -24,7 +24,7 @@ def guaranteed_steps(
     """Return the theorem that covers `method`, and the steps per worker to reach `epsilon`."""
     theorem = _theorem(method, workers, nodes)
     if theorem is None:
-        return NONE
+        return NO_THEOREM
     name, symbols = theorem
     units = {"L": 1.0, "Delta": 1.0, "sigma2": noise, "zeta2": 0.0, "G2": 2.0 + noise}
     steps = _steps(name, epsilon, **units, **symbols)

@@ -23,7 +23,7 @@ from bench.claims.critical_period import CriticalPeriod
 from bench.claims.critical_staleness import CriticalStaleness
 from bench.claims.difference import Difference
 from bench.claims.error_feedback import SIGNS, ErrorFeedback
-from bench.claims.exponent_in_T import Decreasing, Tuned
+from bench.claims.exponent_in_T import DecreasingStepRate, TunedStepRate
 from bench.claims.free_density import FreeDensity
 from bench.claims.graph_consensus import GraphConsensus
 from bench.claims.heterogeneity import Heterogeneity
@@ -139,11 +139,11 @@ CONTROLS = {
     "workers share their noise": LinearSpeedup(same_noise),
     "voters share their noise": MajorityVote(lambda n, seed: SharedNoise(CONE(n, seed))),
     "in all cells workers share their noise": SpeedupOfCells(same_noise),
-    "the step does not depend on T": Tuned(power=0.0),
-    "the top-k step does not depend on T": Tuned(
+    "the step does not depend on T": TunedStepRate(power=0.0),
+    "the top-k step does not depend on T": TunedStepRate(
         power=0.0, compressor="ef+topk:0.5", first_step_size=0.05
     ),
-    "the step does not decrease": Decreasing(rate="0.1"),
+    "the step does not decrease": DecreasingStepRate(rate="0.1"),
     "the step is a little shorter": WorstCase(step_size=0.49),
     "the step of n workers is that of one": LargeBatch(scale=1.0),
     "H = 16 runs, H = 2 is claimed": LocalConsensus(16, 2),

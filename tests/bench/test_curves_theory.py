@@ -24,7 +24,7 @@ from bench.harness.jobs import Outcome
 from bench.harness.predict import cost_per_round
 from bench.harness.runner import simulate_job
 from bench.harness.variants import full_entries, parse_entry
-from bench.html.pictures import Axes, Stroke, panel
+from bench.html.pictures import Axes, PlotLine, panel
 from tests.bench.tables import table_of
 from theory.curves.algorithm import Algorithm, Channel, Optimizer
 from theory.curves.draws import Draws
@@ -297,7 +297,7 @@ def test_a_declared_guarantee_is_tested(draw, detail):
 
 
 def test_tick_labels_keep_their_digits():
-    assert ">0.015<" in panel([Stroke("", [0, 1], [0.005, 0.02], "blue")], Axes("x", "y"), "")
+    assert ">0.015<" in panel([PlotLine("", [0, 1], [0.005, 0.02], "blue")], Axes("x", "y"), "")
 
 
 def test_interpolated_gradient_norms_equal_the_mean_over_all_steps():

@@ -38,9 +38,11 @@ def test_formatted_numbers_round_trip(value):
 @pytest.mark.parametrize("value", [1e-9, 999e-9, 4.2e-3, 0.9996, 1.0, 75.0, 7200.0])
 def test_formatted_units_round_trip(value):
     text, unit = numbers.seconds(value).split()
-    assert float(text) * dict(map(reversed, numbers.TIMES))[unit] == pytest.approx(value, rel=5e-3)
+    assert float(text) * dict(map(reversed, numbers.TIME_UNITS))[unit] == pytest.approx(
+        value, rel=5e-3
+    )
     text, unit = numbers.size(value * 1e9).split()
-    size = dict(map(reversed, numbers.SIZES))[unit]
+    size = dict(map(reversed, numbers.BYTE_UNITS))[unit]
     assert float(text) * size == pytest.approx(value * 1e9, rel=5e-3)
 
 
@@ -72,12 +74,12 @@ def test_graph_nodes_do_not_overlap_or_leave_the_figure():
     for name, layout in graphs.LAYOUTS.items():
         points = np.array(layout(graphs.RANKS))
         apart = np.linalg.norm(points[:, None] - points, axis=2) + 100 * np.eye(len(points))
-        assert apart.min() > 2 * graphs.DOT, name
-        assert np.abs(points).max() < 54 - graphs.DOT
+        assert apart.min() > 2 * graphs.DOT_RADIUS, name
+        assert np.abs(points).max() < 54 - graphs.DOT_RADIUS
 
 
-def stroke(label: str, y: list[float], **more: object) -> pictures.Stroke:
-    return pictures.Stroke(label, np.arange(1.0, len(y) + 1), np.array(y), "blue", **more)
+def stroke(label: str, y: list[float], **more: object) -> pictures.PlotLine:
+    return pictures.PlotLine(label, np.arange(1.0, len(y) + 1), np.array(y), "blue", **more)
 
 
 @pytest.mark.parametrize(
@@ -141,7 +143,7 @@ def test_long_tick_labels_widen_the_margin():
     ("x", "ticks"), [((2, 8, 32), ["2", "8", "32"]), ((2, 2.5, 32), ["2", "5", "10", "20"])]
 )
 def test_a_few_integer_values_become_ticks(x, ticks):
-    line = pictures.Stroke("a", np.array(x), np.array([0.1, 0.2, 0.3]), "blue")
+    line = pictures.PlotLine("a", np.array(x), np.array([0.1, 0.2, 0.3]), "blue")
     drawn = pictures.panel([line], pictures.Axes("x", "y", log_x=True), "")
     assert re.findall(r">(\d+)</text>", drawn) == ticks
 

@@ -12,16 +12,17 @@ from pathlib import Path
 import pytest
 
 from bench.cluster import hosts, namespaces
-from bench.cluster.__main__ import SKIPPED, main
+from bench.cluster.__main__ import EXIT_SKIP, main
 from bench.cluster.launch import mpirun_command
-from bench.cluster.namespaces import obstacle
+from bench.cluster.namespaces import unsupported_reason
 from tests.launcher import HANG, ROOT, environment, mpirun
 
 AWKWARD = ["two parts", "$HOME `id`", "it's", '"', "*", "", "a;b&c|d>e", "-x"]
 SHOW = "import sys; print(sys.argv[1:])"
 
 needs_hosts = pytest.mark.skipif(
-    mpirun() is None or obstacle() is not None, reason=f"no mpirun, or {obstacle()}"
+    mpirun() is None or unsupported_reason() is not None,
+    reason=f"no mpirun, or {unsupported_reason()}",
 )
 
 
@@ -68,11 +69,11 @@ def test_invalid_cluster_options_are_rejected(argv, capsys):
 
 def test_unavailable_namespaces_skip_with_a_reason(monkeypatch, capsys):
     monkeypatch.setattr(namespaces, "UNSHARE", ("sh", "-c", "echo not permitted >&2; exit 1"))
-    assert main([]) == SKIPPED
+    assert main([]) == EXIT_SKIP
     assert "skipped" in (output := capsys.readouterr().err)
     assert "not permitted" in output
     monkeypatch.setenv("PATH", "/nosuch")
-    assert main([]) == SKIPPED
+    assert main([]) == EXIT_SKIP
     assert "util-linux" in capsys.readouterr().err
 
 

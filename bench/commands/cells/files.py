@@ -6,7 +6,7 @@ from typing import Any
 
 from bench.html import NAME, write_report
 from bench.html.cells import panels
-from bench.html.pictures import can_draw, sheet
+from bench.html.pictures import can_draw, standalone_svg
 from bench.output.files import write, write_text
 from bench.output.schema import CellRecord, build
 
@@ -27,4 +27,4 @@ def save(folder: Path, objects: Sequence[Mapping[str, Any]]) -> list[str]:
 
 def plot_svg(cells: Sequence[CellRecord]) -> str:
     """Return an SVG document with one panel and legend per architecture."""
-    return sheet(panels(cells), cells[0].setting.replace("\n", "; "))
+    return standalone_svg(panels(cells), cells[0].setting.replace("\n", "; "))

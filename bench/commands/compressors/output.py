@@ -26,7 +26,7 @@ from bench.commands.compressors.runs import IDENTITY, WORKERS, TrainingCurve
 from bench.commands.speed.compressors import CompressorTimer
 from bench.harness.variants import DEFAULT_PROBLEMS
 from bench.html.markup import Markup
-from bench.html.pictures import Axes, Stroke, can_draw, panel, sheet
+from bench.html.pictures import Axes, PlotLine, can_draw, panel, standalone_svg
 from bench.output.files import write, write_text
 from bench.output.numbers import short
 from bench.output.tables import plain_table
@@ -133,21 +133,21 @@ def save(folder: Path, rows: Sequence[Result]) -> list[str]:
 def plot_svg(rows: Sequence[Result]) -> str:
     """Return an SVG document with one panel per problem."""
     caption = f"{WORKERS} workers; numbered: uncompressed and the best compressors"
-    return sheet(_panels(rows), caption)
+    return standalone_svg(_panels(rows), caption)
 
 
-def _panels(rows: Sequence[Result]) -> Iterator[tuple[str, Markup, list[Stroke]]]:
+def _panels(rows: Sequence[Result]) -> Iterator[tuple[str, Markup, list[PlotLine]]]:
     for problem in DEFAULT_PROBLEMS:
         curves = {row.text: one for row in rows if (one := row.curves[problem])}
         ranked = sorted(curves, key=lambda name: curves[name].loss[-1])
         ranked.remove(IDENTITY)
         named = {IDENTITY: "ink", **dict(zip(ranked[:LABELLED_CURVES], COLOURS, strict=False))}
         strokes = [
-            Stroke("", curves[name].bytes, curves[name].loss, "muted", thin=True)
+            PlotLine("", curves[name].bytes, curves[name].loss, "muted", thin=True)
             for name in ranked[LABELLED_CURVES:]
         ]
         strokes += [
-            Stroke(name, curves[name].bytes, curves[name].loss, colour, number=number)
+            PlotLine(name, curves[name].bytes, curves[name].loss, colour, number=number)
             for number, (name, colour) in enumerate(named.items(), 1)
         ]
         y_label = "f - f*" if problem == DEFAULT_PROBLEMS[0] else "loss"

@@ -9,7 +9,7 @@ from bench.commands.survey.methods import METHODS
 from bench.commands.survey.results import GPUS, Results
 from bench.commands.survey.table import Key
 from bench.html.markup import Markup
-from bench.html.pictures import DASHES, Axes, Stroke, can_draw, panel, sheet
+from bench.html.pictures import DASHES, Axes, PlotLine, can_draw, panel, standalone_svg
 from bench.output.files import write_text
 
 
@@ -34,7 +34,7 @@ def plots(results: Results) -> Iterator[tuple[str, str]]:
         y_max = 1.05 * max(_percent(results, key, results.fit.rate(key)) for key in keys)
         axes = Axes("GPUs", "percent of linear speedup", log_x=True, y_range=(0.0, y_max))
         panels = [(network, *_panel(results, model, network, axes)) for network in NETWORKS]
-        yield f"survey-{model.lower()}.svg", sheet(panels, f"{model}; {CAPTION}")
+        yield f"survey-{model.lower()}.svg", standalone_svg(panels, f"{model}; {CAPTION}")
 
 
 def _percent(results: Results, key: Key, rate: float) -> float:
@@ -43,14 +43,14 @@ def _percent(results: Results, key: Key, rate: float) -> float:
     return 100 * rate / gpus / results.fitted[model, network, method, 1].rate
 
 
-def _panel(results: Results, model: str, network: str, axes: Axes) -> tuple[Markup, list[Stroke]]:
+def _panel(results: Results, model: str, network: str, axes: Axes) -> tuple[Markup, list[PlotLine]]:
     strokes = []
     for number, (method, colour) in enumerate(zip(METHODS, COLOURS, strict=True), 1):
         keys = [(model, network, method, gpus) for gpus in GPUS]
         known = [key for key in keys if key in results.measured]
         measured = [_percent(results, key, results.measured[key].rate) for key in known]
         predicted = [_percent(results, key, results.fit.rate(key)) for key in keys]
-        strokes.append(Stroke("", [gpus for *_, gpus in known], measured, colour, dash=DASHES[2]))
-        strokes.append(Stroke(method, GPUS, predicted, colour, number=number))
+        strokes.append(PlotLine("", [gpus for *_, gpus in known], measured, colour, dash=DASHES[2]))
+        strokes.append(PlotLine(method, GPUS, predicted, colour, number=number))
     alt = f"{model} on {network}: percent of linear speedup of seven methods against GPUs"
     return panel(strokes, axes, alt), strokes

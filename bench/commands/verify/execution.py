@@ -18,7 +18,7 @@ from bench.harness.jobs import Execution, Job, Outcome, Outcomes
 from bench.harness.runner import (
     JobRunner,
     RankResult,
-    _quiet,
+    _suppress_warnings,
     assign_to_ranks,
     rank_result,
     simulate_job,
@@ -117,7 +117,7 @@ class TrialRunner(JobRunner):
         def work_all() -> Task[None]:
             yield [engine.start(task, "trials") for task in map(work, queues, views)]
 
-        with _quiet():
+        with _suppress_warnings():
             engine.run(work_all())
         for view in views:
             view.reconcile()

@@ -60,7 +60,7 @@ def timeline(name: str, run: Run, backend: str, spans: Sequence[Span], exposed: 
     shown = []
     for row, step_starts in zip(rows, starts, strict=True):
         bars = [*_compute_bars(row), *_message_bars(row, plan, seconds * MERGE_GAP)]
-        shown.append(list(_clipped(bars, step_starts[first], seconds)))
+        shown.append(list(_clip_bars(bars, step_starts[first], seconds)))
     sizes = [*run.problem.layout.sizes]
     return Timeline(name, str(run.variant.schedule), backend, seconds, exposed, sizes, shown)
 
@@ -99,7 +99,7 @@ def _message_bars(row: Sequence[Span], plan: Plan, merge_gap: float) -> Iterator
         yield current
 
 
-def _clipped(bars: Sequence[Bar], start: float, seconds: float) -> Iterator[Bar]:
+def _clip_bars(bars: Sequence[Bar], start: float, seconds: float) -> Iterator[Bar]:
     """Yield `bars` clipped to the steps shown, in seconds from `start`."""
     for bar in bars:
         begin, end = max(bar.begin - start, 0.0), min(bar.end - start, STEPS * seconds)

@@ -17,8 +17,8 @@ from mpiddl.train import Run
 from mpiddl.variant import Variant
 
 SIZES = (1, 2, 3, 4, 6, 8, 10, 12, 36, 14, 4)  # layer sizes, in percent
-SHORTEST, LONGEST = 10**4, 4 * 10**6  # entries
-LATENCIES = 3  # transfer time divided by the total latency of all layers
+MIN_ENTRIES, MAX_ENTRIES = 10**4, 4 * 10**6
+TRANSFER_RATIO = 3  # transfer time divided by the total latency of all layers
 WORKERS, ROUNDS = 2, 6
 
 
@@ -28,7 +28,7 @@ def two_worker_costs(network: Network) -> tuple[float, float]:
 
 
 def schedule_runs(
-    network: Network, latencies: float = LATENCIES, work: float = 1.0
+    network: Network, latencies: float = TRANSFER_RATIO, work: float = 1.0
 ) -> Mapping[str, Run]:
     """Return a two-worker run for each schedule name, sized for `network`.
 
@@ -36,8 +36,8 @@ def schedule_runs(
     times as long as one all-reduce of the whole vector.
     """
     alpha, beta = two_worker_costs(network)
-    wanted = latencies * len(SIZES) * alpha / (4 * beta) if beta else SHORTEST
-    unit = int(np.clip(wanted, SHORTEST, LONGEST)) // sum(SIZES)
+    entries = latencies * len(SIZES) * alpha / (4 * beta) if beta else MIN_ENTRIES
+    unit = int(np.clip(entries, MIN_ENTRIES, MAX_ENTRIES)) // sum(SIZES)
     names = tuple(f"layer {number}" for number in range(1, len(SIZES) + 1))
     problem = ConstantGradient(WORKERS, Layout(names, tuple((unit * size,) for size in SIZES)))
     nbytes = 4 * problem.layout.size
