@@ -219,7 +219,11 @@ RENAMED: Renames = {
         "settled": "drained",
     },
     "mpiddl.architecture.allreduce:require_eager": {"seats": "optimizers", "whom": "architecture"},
-    "mpiddl.architecture.backup": {"Backup": "BackupServer", "Latecomer": "BackupClient"},
+    "mpiddl.architecture.backup": {
+        "Backup": "BackupServer",
+        "Latecomer": "BackupClient",
+        "HEAD": "HEADER_BYTES",
+    },
     "mpiddl.architecture.backup:BackupClient": {"asks": "awaits_reply"},
     "mpiddl.architecture.backup:BackupServer": {
         "spare": "backups",
@@ -402,7 +406,11 @@ RENAMED: Renames = {
         "lanes": "buckets",
         "script": "replay_order",
     },
-    "mpiddl.architecture.weights": {"links": "adjacency", "shares": "column_stochastic"},
+    "mpiddl.architecture.weights": {
+        "links": "adjacency",
+        "shares": "column_stochastic",
+        "ROUNDING": "TOLERANCE",
+    },
     "mpiddl.architecture.worker": {"End": "ShardClient", "ServedExchange": "ServerExchange"},
     "mpiddl.architecture.worker:ServerExchange": {"ends": "clients"},
     "mpiddl.architecture.worker:ServerExchange.__init__": {"ends": "clients"},
@@ -529,6 +537,7 @@ RENAMED: Renames = {
     "mpiddl.compression.direct:open_compressor": {"contracts": "contractive"},
     "mpiddl.compression.error_feedback": {"ErrorFeedbackLine": "ErrorFeedbackState"},
     "mpiddl.compression.error_feedback:ErrorFeedbackState": _STATE | {"memory": "residual"},
+    "mpiddl.compression.factors": {"directions": "shared_normals"},
     "mpiddl.compression.joint": {
         "Joint": "GlobalSparsifier",
         "JointLine": "GlobalSparsifierState",
@@ -569,6 +578,7 @@ RENAMED: Renames = {
     },
     "mpiddl.compression.randk:RandK": {"rarity": "inverse_probability"},
     "mpiddl.compression.sparse": {
+        "COUNT": "COUNT_BYTES",
         "Counted": "VariableSparsifier",
         "Entries": "IndexedSparsifier",
         "OfShare": "Sparsifier",
@@ -631,7 +641,7 @@ RENAMED: Renames = {
     "mpiddl.optim": {"Rule": "OptimizerConfig", "Seats": "Optimizers"},
     "mpiddl.optim.adam:Moments": {"rule": "config", "follow": "update_first"},
     "mpiddl.optim.adam:Moments.__init__": {"rule": "config"},
-    "mpiddl.optim.options": {"Stepping": "BaseOptimizerConfig"},
+    "mpiddl.optim.options": {"Stepping": "BaseOptimizerConfig", "TINY": "MIN_POSITIVE"},
     "mpiddl.optim.options:BaseOptimizerConfig": {"as_it_is": "is_identity"},
     "mpiddl.optim.single_worker": {"Alone": "SingleWorker"},
     "mpiddl.optim.single_worker:SingleWorker": {"way": "update"},

@@ -511,7 +511,7 @@ MUTANTS = (
     _mutant(
         "compressor/scalecom",
         "the leader does not rotate",
-        "self._next(rank).sequence %",
+        "self._next_key(rank).sequence %",
         "self.key.sequence %",
         full_row("ef-scalecom"),
     ),

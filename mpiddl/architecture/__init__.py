@@ -91,8 +91,8 @@ class ExchangeContext:
     def open_channel(self, like: Array, start: Array | None = None, shard: int = 0) -> ChannelState:
         """Return channel state for vectors like `like` (b,), with initial reference `start`."""
         size = self.bucket.x.size or 1  # a layer may be empty
-        copies, extra = divmod(like.size, size)  # a tracker or a weight may be appended
-        shapes = self.key.shapes * copies
+        repetitions, extra = divmod(like.size, size)  # a tracker or a weight may be appended
+        shapes = self.key.shapes * repetitions
         if shapes and extra:
             shapes += ((extra,),)
         return open_state(self.channel, like, self.key._replace(shard=shard, shapes=shapes), start)

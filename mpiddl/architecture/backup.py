@@ -34,14 +34,14 @@ from mpiddl.compression import Channel
 from mpiddl.errors import ConfigurationError
 from mpiddl.event_log import ReplayOrder
 
-HEAD = 8  # bytes of a reply header, two int32: the latest round, and whether the push was accepted
+HEADER_BYTES = 8  # two int32: the latest round, and whether the push was accepted
 
 
 class BackupClient(ShardClient):
     """Shard client that adds a rejected (late) update to its next push."""
 
     may_be_late: ClassVar[bool] = True
-    header_bytes: ClassVar[int] = HEAD
+    header_bytes: ClassVar[int] = HEADER_BYTES
 
     def __init__(
         self, context: ExchangeContext, shard: Shard, down: Channel, local_server: Server | None
@@ -73,11 +73,11 @@ class BackupClient(ShardClient):
             return
         self.awaits_reply = False
         super().receive()
-        head = getattr(self.local_server, "local_header", None) or on_host(
-            self.recv_buffer[:HEAD].view("int32")
+        header = getattr(self.local_server, "local_header", None) or on_host(
+            self.recv_buffer[:HEADER_BYTES].view("int32")
         )
-        self.round = int(head[0])
-        if head[1]:
+        self.round = int(header[0])
+        if header[1]:
             self.late[...] = 0
         else:
             self.late[...] = self.last_state.decompressed()
@@ -93,7 +93,7 @@ class BackupServer(SequentialServer):
         self.backups, self.round = backups, 0
         self.reached = [-1] * len(self.clocks)  # the round of the last reply to each worker
         self.joined: dict[int, tuple[list[int], Request]] = {}  # rows and pushes of this round
-        xp, capacity = namespace(self.x), HEAD + self.states[0].capacity
+        xp, capacity = namespace(self.x), HEADER_BYTES + self.states[0].capacity
         self.reply_buffers = {worker: xp.empty(capacity, xp.uint8) for worker in self.recv_buffers}
         self.local_header = -1, 0  # reply header for the co-located worker
         self.listen()
@@ -139,10 +139,10 @@ class BackupServer(SequentialServer):
         if worker == self.comm.rank:
             self.local_header = header
         else:
-            message = self.reply_buffers[worker][: HEAD + payload.nbytes]
-            head = message[:HEAD].view("int32")
-            head[0], head[1] = header
-            message[HEAD:] = payload
+            message = self.reply_buffers[worker][: HEADER_BYTES + payload.nbytes]
+            header_view = message[:HEADER_BYTES].view("int32")
+            header_view[0], header_view[1] = header
+            message[HEADER_BYTES:] = payload
             payload = message
         self.send_reply(worker, row, 0, state, payload)
         push.finish(push.nbytes)

@@ -85,12 +85,12 @@ class _Server(AsyncServer):
         self.mean *= self.scratch
         self.mean *= self.config.lam
         if self.config.decay:
-            self._adapt()
+            self._divide_by_rms()
         self.mean += g
         self.mean /= n
         apply_fraction(self.outer, self.x, self.mean, self.pushes // n, 1 / n)
 
-    def _adapt(self) -> None:
+    def _divide_by_rms(self) -> None:
         """Divide the correction by the running RMS; `scratch` holds the new squared gradient."""
         self.square *= self.config.decay
         self.scratch *= 1 - self.config.decay

@@ -140,7 +140,7 @@ class RoundStarter:
 
     def start_if_ready(self) -> None:
         """Start the next round if rank 0 waits for a quorum and has one."""
-        if not self.begin.done and self._enough():
+        if not self.begin.done and self._has_quorum():
             self.begin.finish()
 
     def next(self) -> Task[list[int]]:
@@ -149,7 +149,7 @@ class RoundStarter:
         if rank:
             yield self.comm.irecv(counts, rank & (rank - 1), START_TAG)
         else:
-            self.begin = Request("a quorum", done=self._enough())
+            self.begin = Request("a quorum", done=self._has_quorum())
             yield self.begin
             counts[:] = self.pushed if self.replay_order is None else self.replay_order[self.rounds]
         for child in _children(rank, self.comm.size):
@@ -157,7 +157,7 @@ class RoundStarter:
         self.counts, self.rounds = [int(count) for count in counts], self.rounds + 1
         return self.counts
 
-    def _enough(self) -> bool:
+    def _has_quorum(self) -> bool:
         """Return whether enough ranks have a pending update to start a round."""
         if self.replay_order is not None:
             due = self.replay_order[self.rounds]
@@ -294,8 +294,8 @@ def require_rounds(
         _require_nondecreasing(bucket, "update counts", sent, clocks)
         _require_nondecreasing(bucket, "round counts", read, [rounds[bucket]] * n)
         _require_end(bucket, list(zip(*sent, strict=True)), tuple(clocks))
-        _require_bound(bucket, sent, read, clocks, at_least)
-        if not _can_be_followed(sent, read, clocks):
+        _require_staleness_bound(bucket, sent, read, clocks, at_least)
+        if not _is_replayable(sent, read, clocks):
             raise ConfigurationError(
                 f"the replay order of bucket {bucket} would deadlock: {REMEDY}"
             )
@@ -322,7 +322,7 @@ def _require_end(bucket: int, rounds: Sequence[tuple[int, ...]], clocks: tuple[i
         )
 
 
-def _require_bound(
+def _require_staleness_bound(
     bucket: int,
     sent: Sequence[Sequence[int]],
     read: Sequence[Sequence[int]],
@@ -341,7 +341,7 @@ def _require_bound(
             )
 
 
-def _can_be_followed(
+def _is_replayable(
     sent: Sequence[Sequence[int]], read: Sequence[Sequence[int]], clocks: Sequence[int]
 ) -> bool:
     """Return whether every round can start, i.e. its updates have been pushed by then."""

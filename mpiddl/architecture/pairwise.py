@@ -61,22 +61,22 @@ from mpiddl.synchronization import Synchronization
 
 def partners(links: Any, seed: int, clocks: Sequence[int]) -> list[Any]:
     """Return each worker's partner in each round, int (clocks,), or (0,) without neighbours."""
-    partner = np.asarray(links, dtype=bool)
-    return _sample_partners(partner.tobytes(), seed, tuple(clocks))
+    adjacency = np.asarray(links, dtype=bool)
+    return _sample_partners(adjacency.tobytes(), seed, tuple(clocks))
 
 
 @lru_cache(maxsize=4)  # called by every simulated rank
 def _sample_partners(links: bytes, seed: int, clocks: tuple[int, ...]) -> list[Any]:
-    partner = np.frombuffer(links, dtype=bool).reshape(len(clocks), -1)
+    adjacency = np.frombuffer(links, dtype=bool).reshape(len(clocks), -1)
     chosen = []
     for worker, end in enumerate(clocks):
-        neighbours = np.flatnonzero(partner[worker])
+        neighbours = np.flatnonzero(adjacency[worker])
         draws = stream(seed, Purpose.PARTNERS, worker).integers(max(neighbours.size, 1), size=end)
         chosen.append(neighbours[draws] if neighbours.size else neighbours)
     return chosen
 
 
-DRAWS = 4096  # partners drawn at a time
+PARTNER_BLOCK = 4096  # partners drawn at a time
 
 
 class _Partners:
@@ -92,16 +92,18 @@ class _Partners:
     def __getitem__(self, clock: int) -> int:
         if clock < self.size:
             return int(self.first[clock])
-        index, offset = divmod(clock, DRAWS)
+        index, offset = divmod(clock, PARTNER_BLOCK)
         if not 0 <= self.index <= index:
             self.index, self.random = -1, stream(self.seed, Purpose.PARTNERS, self.worker)
         while self.index < index:
-            self.block = self.neighbours[self.random.integers(self.neighbours.size, size=DRAWS)]
+            self.block = self.neighbours[
+                self.random.integers(self.neighbours.size, size=PARTNER_BLOCK)
+            ]
             self.index += 1
         return int(self.block[offset])
 
     def __contains__(self, rank: int) -> bool:
-        return bool(rank in (self.first if self.size < DRAWS else self.neighbours))
+        return bool(rank in (self.first if self.size < PARTNER_BLOCK else self.neighbours))
 
 
 def require_replayable(replay_order: ReplayOrder, all_partners: Sequence[Any]) -> None:
@@ -362,8 +364,8 @@ class Pairwise(ServerlessArchitecture):
         links, seed = self.links(len(clocks)), context.key.seed
         if replay_order is not None and context.bucket.index == 0:
             require_replayable(replay_order, partners(links, seed, clocks))
-        chosen = partners(links, seed, [min(end, DRAWS) for end in clocks])
-        if max(clocks) > DRAWS:
+        chosen = partners(links, seed, [min(end, PARTNER_BLOCK) for end in clocks])
+        if max(clocks) > PARTNER_BLOCK:
             chosen = [
                 _Partners(first, np.flatnonzero(links[worker]), seed, worker)
                 for worker, first in enumerate(chosen)

@@ -46,7 +46,7 @@ from mpiddl.optim import Optimizers
 from mpiddl.replica import Exchange
 from mpiddl.synchronization import Synchronization
 
-ROUNDING = 1e-12
+TOLERANCE = 1e-12
 
 
 def check_push_sum_weights(matrices: Sequence[Matrix], name: str) -> None:
@@ -70,9 +70,9 @@ def check_push_sum_weights(matrices: Sequence[Matrix], name: str) -> None:
 
 def _check_weights(p: Matrix, where: str) -> None:
     require_nonnegative(p, where)
-    wrong = np.flatnonzero(np.abs(p.sum(axis=0) - 1) > ROUNDING)
+    wrong = np.flatnonzero(np.abs(p.sum(axis=0) - 1) > TOLERANCE)
     if wrong.size:
-        only_rows = bool((np.abs(p.sum(axis=1) - 1) <= ROUNDING).all())
+        only_rows = bool((np.abs(p.sum(axis=1) - 1) <= TOLERANCE).all())
         raise ConfigurationError(
             f"{where} is not column-stochastic: column {wrong[0]} sums to "
             f"{p[:, wrong[0]].sum():.13g}, so the sum of all models would drift; "
@@ -112,9 +112,9 @@ class Weighted:
 
     def open(self, like: Array, key: Key, start: Array | None = None) -> WeightedState:
         """Return channel state for vectors like `like` (b + 1,), with reference `start` or 0."""
-        begin = None if start is None else start[:-1]
-        others = key._replace(shapes=key.shapes[:-1])
-        return WeightedState(open_state(self.inner, like[:-1], others, begin), like)
+        inner_start = None if start is None else start[:-1]
+        inner_key = key._replace(shapes=key.shapes[:-1])
+        return WeightedState(open_state(self.inner, like[:-1], inner_key, inner_start), like)
 
 
 class WeightedState:
@@ -183,8 +183,8 @@ class _Exchange(Exchange):
         self.message = namespace(x).ones(x.size + 1, x.dtype)  # message layout: X', then w
         self.message[:-1] = x
         self.shared, self.weight = self.message[:-1], self.message[-1:]  # views of X' and w
-        own = replace(context, channel=Weighted(context.channel))
-        self.mixer = Mixer(own, self.message, matrices, gamma)
+        weighted_context = replace(context, channel=Weighted(context.channel))
+        self.mixer = Mixer(weighted_context, self.message, matrices, gamma)
         self.clock = -1  # the last round sent
         self.handle: Handle[Array]
 

@@ -14,11 +14,11 @@ def require_choices(replay_order: ReplayOrder, expected: Mapping[tuple[int, int]
     """Raise ConfigurationError unless each (bucket, location) has `expected` entries."""
     for bucket, location in sorted({*replay_order, *expected}):
         found = len(replay_order.get((bucket, location), ()))
-        due = expected.get((bucket, location), 0)
-        if found != due:
+        required = expected.get((bucket, location), 0)
+        if found != required:
             raise ConfigurationError(
                 f"the replay order has {found} entries for location {location} of bucket "
-                f"{bucket}, but this run needs {due}: {REMEDY}"
+                f"{bucket}, but this run needs {required}: {REMEDY}"
             )
 
 
@@ -64,9 +64,9 @@ def can_be_followed(
             unfinished = (count for count, end in zip(counts, clocks, strict=True) if count < end)
             slowest.append(min(unfinished, default=inf))
         for worker, end in enumerate(clocks):
-            due = at_least(sent[worker] - 1)
+            required = at_least(sent[worker] - 1)
             processed = (counts[worker] == sent[worker] for counts in received)
-            if sent[worker] < end and all(processed) and due < min(slowest, default=inf):
+            if sent[worker] < end and all(processed) and required < min(slowest, default=inf):
                 sent[worker] += 1
                 progressed = True
     return not any(remaining)

@@ -45,8 +45,8 @@ def reduction(reduce: str, collective: str) -> str:
 
 def require_scatter(compressor: Compressor) -> None:
     """Raise ConfigurationError if `compressor` is all-gathered and cannot be sharded."""
-    if obstacle := _obstacle(compressor):
-        raise ConfigurationError(f"reduce=scatter compresses each shard separately, but {obstacle}")
+    if reason := _unsupported_reason(compressor):
+        raise ConfigurationError(f"reduce=scatter compresses each shard separately, but {reason}")
 
 
 def scatters(form: str, compressor: Compressor, shapes: Shapes, b: int, dtype: Any, n: int) -> bool:
@@ -55,7 +55,7 @@ def scatters(form: str, compressor: Compressor, shapes: Shapes, b: int, dtype: A
     Summable payloads are always all-reduced. The form ``auto`` compares the payload sizes after any
     warm-up, or their upper bounds if they depend on the data.
     """
-    if form == "gather" or compressor.linear or _obstacle(compressor):
+    if form == "gather" or compressor.linear or _unsupported_reason(compressor):
         return False
     if form == "scatter":
         return True
@@ -64,9 +64,9 @@ def scatters(form: str, compressor: Compressor, shapes: Shapes, b: int, dtype: A
         final = final.inner
 
     def nbytes(part: slice) -> int:
-        pieces = _pieces(final, shapes, part)
-        fitted = final.for_shapes(pieces) if pieces else final
-        return int(fitted.wire(part.stop - part.start, dtype).nbytes)
+        shard_shapes = _shard_shapes(final, shapes, part)
+        specialized = final.for_shapes(shard_shapes) if shard_shapes else final
+        return int(specialized.wire(part.stop - part.start, dtype).nbytes)
 
     whole = slice(0, b)
     return 2 * sum(nbytes(shard.part) for shard in shards(whole, n, n)) < n * nbytes(whole)
@@ -78,7 +78,7 @@ def _nested(compressor: Any) -> Iterator[Any]:
         compressor = getattr(compressor, "inner", None)
 
 
-def _obstacle(compressor: Compressor) -> str:
+def _unsupported_reason(compressor: Compressor) -> str:
     """Return why `compressor` cannot be sharded, with the remedy; empty if it can or is summed."""
     for one in _nested(compressor):
         if one.linear and getattr(one, "name", "") == "terngrad":
@@ -88,7 +88,7 @@ def _obstacle(compressor: Compressor) -> str:
     return ""
 
 
-def _pieces(compressor: Compressor, shapes: Shapes, part: slice) -> Shapes:
+def _shard_shapes(compressor: Compressor, shapes: Shapes, part: slice) -> Shapes:
     """Return the flat shapes of the layers' pieces in `part`; () if `compressor` ignores layers."""
     if not any(hasattr(one, "shapes") for one in _nested(compressor)):
         return ()
@@ -128,7 +128,7 @@ class ShardedChannel:
         kinds: dict[tuple[int, Shapes], int] = {}
         for shard in shards(context.bucket.span, n, n):
             owner, like = shard.rank, context.bucket.x[shard.part]
-            shapes = _pieces(channel.compressor, key.shapes, shard.part)
+            shapes = _shard_shapes(channel.compressor, key.shapes, shard.part)
             self.bounds[owner] = shard.part.start, shard.part.stop
             self.up[owner] = open_state(channel, like, key._replace(shard=2 * owner, shapes=shapes))
             self.kind[owner] = kinds.setdefault((like.size, shapes), len(kinds))

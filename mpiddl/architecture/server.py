@@ -172,9 +172,9 @@ class Server:
             raise ProtocolError(
                 f"staleness {missing} of worker {worker} violates {self.context.sync}"
             )
-        own = worker == self.comm.rank
-        self.recorder.event_log.record_reply(row, missing, 0 if own else payload.nbytes)
-        if not own:
+        is_local = worker == self.comm.rank
+        self.recorder.event_log.record_reply(row, missing, 0 if is_local else payload.nbytes)
+        if not is_local:
             return self.comm.isend(payload, worker, PULL)
         self.local_reply[...] = state.decompressed()
         self.local_replied.finish()
@@ -227,11 +227,11 @@ class SequentialServer(Server):
         """Queue a push and process those due; completes when its receive buffer is free."""
         self.pending[worker] = free = Request(f"turn of worker {worker}")
         free.nbytes = nbytes
-        while (due := self._due()) in self.pending:
+        while (due := self._next_worker()) in self.pending:
             self.process(due, self.pending.pop(due))
         return free
 
-    def _due(self) -> int:
+    def _next_worker(self) -> int:
         """Return the worker whose push is next, or -1 if there is none."""
         if self.order is None:
             return next(iter(self.pending), -1)

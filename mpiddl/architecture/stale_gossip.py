@@ -37,7 +37,7 @@ from mpiddl.errors import ConfigurationError, ProtocolError
 from mpiddl.event_log import ReplayOrder
 
 # Under asp, a bucket has as many send buffers as fit into SEND_BYTES, within these limits.
-SEND_BYTES, FEWEST_SENDS, MOST_SENDS = 1 << 20, 8, 1024
+SEND_BYTES, MIN_SENDS, MAX_SENDS = 1 << 20, 8, 1024
 
 
 class ReceivedModels:
@@ -162,10 +162,10 @@ class StaleGossipExchange(GossipExchange):
     def pull(self, at_least: int) -> Generator[Wait, None, None]:
         """Wait for every neighbour's model of round `at_least` or later, then mix."""
         mixer, me = self.mixer, self.comm.rank
-        limit = min(max(SEND_BYTES // mixer.state.capacity, FEWEST_SENDS), MOST_SENDS)
+        limit = min(max(SEND_BYTES // mixer.state.capacity, MIN_SENDS), MAX_SENDS)
         if len(self.sends) >= limit and not isfinite(self.staleness):
             yield self.sends[0][1]  # the oldest buffer, for the next push
-        yield self._reached(at_least)
+        yield self._model_requests(at_least)
         mixer.reset()
         for source in sorted([me, *self.received]):
             if source == me:
@@ -175,7 +175,7 @@ class StaleGossipExchange(GossipExchange):
             mixer.accumulate(self.neighbours.weights[source], sent)
         self.apply_mixed(mixer.combine(self.state, self.last_model))
 
-    def _reached(self, clock: int) -> list[Request]:
+    def _model_requests(self, clock: int) -> list[Request]:
         """Return requests for each neighbour's model of round `clock`, or its last one."""
         return [
             one.reached(min(clock, self.round_limits[one.source] - 1))
@@ -189,7 +189,7 @@ class StaleGossipExchange(GossipExchange):
 
     def drain(self) -> Generator[Wait, None, None]:
         """Receive all models that the neighbours have sent."""
-        yield self._reached(max(self.round_limits))
+        yield self._model_requests(max(self.round_limits))
 
     def restart(self) -> None:
         """Replace the neighbours' last models too."""
@@ -235,7 +235,7 @@ def require_versions(
             versions = [int(version) for version in choices[at :: len(sources[rank])]]
             _check_versions(bucket, rank, source, versions, clocks, at_least)
             needed[rank].setdefault(source, []).append(versions)
-    if not _can_be_followed(needed, clocks):
+    if not _is_replayable(needed, clocks):
         raise ConfigurationError(f"the replay order would deadlock: {REMEDY}")
 
 
@@ -248,10 +248,10 @@ def _check_versions(
     at_least: Callable[[int], int],
 ) -> None:
     last, end = clocks[source] - 1, clocks[rank]
-    due = [*map(at_least, range(end - 1)), end - 1]  # the last pull waits for everything
+    required = [*map(at_least, range(end - 1)), end - 1]  # the last pull waits for everything
     fits = all(
-        min(least, last) <= version <= last and version >= -1
-        for least, version in zip(due, versions, strict=True)
+        min(oldest, last) <= version <= last and version >= -1
+        for oldest, version in zip(required, versions, strict=True)
     )
     if not fits or any(later < earlier for earlier, later in pairwise(versions)):
         raise ConfigurationError(
@@ -260,7 +260,7 @@ def _check_versions(
         )
 
 
-def _can_be_followed(needed: Sequence[dict[int, list[list[int]]]], clocks: Sequence[int]) -> bool:
+def _is_replayable(needed: Sequence[dict[int, list[list[int]]]], clocks: Sequence[int]) -> bool:
     """Return whether all ranks finish, given that round c + 1 is sent after the pull of round c.
 
     `needed` holds the rounds to mix by rank, source and bucket.
@@ -269,11 +269,11 @@ def _can_be_followed(needed: Sequence[dict[int, list[list[int]]]], clocks: Seque
     progressed = True
     while progressed:
         progressed = False
-        for rank, of in enumerate(needed):
+        for rank, by_source in enumerate(needed):
             pull = sent[rank] - 1
             if pull < clocks[rank] and all(
                 versions[pull] < sent[source]
-                for source, buckets in of.items()
+                for source, buckets in by_source.items()
                 for versions in buckets
             ):
                 sent[rank] += 1

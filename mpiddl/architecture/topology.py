@@ -99,15 +99,15 @@ def matrices_of(graph: str, weights: str, n: int) -> tuple[Matrix, ...]:
     """
     require_weights(weights)
     topology = find(graph)
-    own = cycle(topology, n)
+    matrices = cycle(topology, n)
     if weights == "graph":
-        return own
+        return matrices
     if weights == "metropolis":
-        return tuple(metropolis(adjacency(w)) for w in own)
+        return tuple(metropolis(adjacency(w)) for w in matrices)
     spectrum = getattr(topology, "spectrum", None)
     if spectrum is None:
         raise ConfigurationError(
             "weights=fastest has a closed form only for edge-transitive graphs (complete, "
             f"hypercube, ring, star), not for {graph}: use weights=metropolis"
         )
-    return own if n < 3 else (fastest(adjacency(own[0]), *spectrum(n)),)
+    return matrices if n < 3 else (fastest(adjacency(matrices[0]), *spectrum(n)),)

@@ -89,7 +89,7 @@ def edges(w: Matrix) -> int:
     return int(np.count_nonzero(w) - np.count_nonzero(np.diagonal(w)))
 
 
-ROUNDING = 1e-12
+TOLERANCE = 1e-12
 
 
 def check_mixing(matrices: Sequence[Matrix], name: str) -> None:
@@ -97,7 +97,7 @@ def check_mixing(matrices: Sequence[Matrix], name: str) -> None:
     where = f"topology {name} on {len(matrices[0])} ranks"
     for w in matrices:
         _require_doubly_stochastic(w, where)
-        if np.abs(w @ w.T - w.T @ w).max() > ROUNDING:
+        if np.abs(w @ w.T - w.T @ w).max() > TOLERANCE:
             raise ConfigurationError(
                 f"{where} has weights that are neither symmetric nor normal (W W^T is not W^T W): "
                 "the one-step bound may not describe repeated mixing; use (W + W^T) / 2, or an "
@@ -110,7 +110,7 @@ def check_mixing(matrices: Sequence[Matrix], name: str) -> None:
             f"{where} is disconnected: no edge joins {listed}{', ...' if len(pieces) > 4 else ''}; "
             "add an edge between them"
         )
-    if contraction(reduce(np.matmul, matrices)) > 1 - ROUNDING:
+    if contraction(reduce(np.matmul, matrices)) > 1 - TOLERANCE:
         raise ConfigurationError(
             f"{where} is periodic: an eigenvalue of W other than the first has modulus 1, so "
             "models are swapped, not mixed; put weight on the diagonal, as in (I + W) / 2"
@@ -130,7 +130,7 @@ def require_nonnegative(w: Matrix, where: str) -> None:
 def _require_doubly_stochastic(w: Matrix, where: str) -> None:
     require_nonnegative(w, where)
     for axis, sums in (("row", w.sum(axis=1)), ("column", w.sum(axis=0))):
-        wrong = np.flatnonzero(np.abs(sums - 1) > ROUNDING)
+        wrong = np.flatnonzero(np.abs(sums - 1) > TOLERANCE)
         if wrong.size:
             raise ConfigurationError(
                 f"{where} is not doubly stochastic: {axis} {wrong[0]} sums to "

@@ -81,7 +81,7 @@ class _State(DirectState):
 
     def send(self, v: Array) -> Array:
         """Encode `v` (b,) with this window's compressor; return the payload, uint8 (used,)."""
-        key = self._next(self.key.sender)
+        key = self._next_key(self.key.sender)
         self.used = self.accordion.encode_with(self.index, v, self.payload, key)
         self.count += 1
         if v.size:

@@ -31,7 +31,7 @@ class Atomo(LowRankCompressor):
 
     def quality(self, b: int) -> Unbiased:
         """Return omega = min(m1, m2) / r - 1 of the worst layer."""
-        return Unbiased(max((least / self.rank - 1 for least in self.min_dims(b)), default=0.0))
+        return Unbiased(max((min_dim / self.rank - 1 for min_dim in self.min_dims(b)), default=0.0))
 
     def encode(self, v: Array, payload: Array, key: Key) -> int:
         """Encode r weighted pairs of singular vectors for each matrix in `v` (b,)."""
@@ -48,10 +48,10 @@ class Atomo(LowRankCompressor):
 
     def _sample_components(self, m: Array, draw: float) -> tuple[Array, Array]:
         """Sample u (m1, r) and weighted v' (r, m2) from `m`, given a uniform `draw` in [0, 1)."""
-        xp, r, size = namespace(m), self.rank, namespace(m).abs(m).max()
-        valid = xp.isfinite(size) & (size > 0)
-        unit = xp.where(valid, m / xp.where(valid, size, 1), 0)  # the SVD fails on NaN
-        left, values, right = xp.linalg.svd(unit, full_matrices=False)
+        xp, r, peak = namespace(m), self.rank, namespace(m).abs(m).max()
+        valid = xp.isfinite(peak) & (peak > 0)
+        normalized = xp.where(valid, m / xp.where(valid, peak, 1), 0)  # the SVD fails on NaN
+        left, values, right = xp.linalg.svd(normalized, full_matrices=False)
         order, tail_sums = xp.arange(values.size), xp.cumsum(values[::-1])[::-1]
         certain = xp.argmax((r - order) * values <= tail_sums)
         others = tail_sums[certain]
@@ -60,5 +60,5 @@ class Atomo(LowRankCompressor):
         drawn = xp.searchsorted(xp.cumsum(probability), draw + xp.arange(r), side="right")
         drawn = xp.minimum(drawn, values.size - 1)  # guard against rounding in cumsum
         weight = xp.where(drawn < certain, values[drawn], others / (r - certain))
-        weight = weight * xp.where(xp.isfinite(size), size, float("nan"))
+        weight = weight * xp.where(xp.isfinite(peak), peak, float("nan"))
         return left[:, drawn], weight[:, None] * right[drawn]

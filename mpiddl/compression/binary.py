@@ -21,7 +21,7 @@ from typing import Any, ClassVar
 from mpiddl.arrays import Array, namespace, on_host
 from mpiddl.compression import Contractive, Key, coding, compressors
 from mpiddl.compression.sparse import (
-    COUNT,
+    COUNT_BYTES,
     Sparsifier,
     append_count,
     largest,
@@ -40,7 +40,7 @@ class Binary(Sparsifier):
 
     def wire(self, b: int, dtype: Any) -> Wire:
         """Return the wire format: mean, indices, count."""
-        return Wire(mean=(dtype, 1), positions=("uint8", -(-b // 8)), count=("uint8", COUNT))
+        return Wire(mean=(dtype, 1), positions=("uint8", -(-b // 8)), count=("uint8", COUNT_BYTES))
 
     def quality(self, b: int) -> Contractive:
         """Return the worst-case delta."""
@@ -62,7 +62,9 @@ class Binary(Sparsifier):
         """Set `out` (b,) to the mean at the selected indices and to zero elsewhere."""
         mean = payload[: out.itemsize].view(out.dtype)
         out[...] = 0 * mean
-        indices = coding.read_indices(payload[out.itemsize : -COUNT], out.size, read_count(payload))
+        indices = coding.read_indices(
+            payload[out.itemsize : -COUNT_BYTES], out.size, read_count(payload)
+        )
         out[indices] = mean
 
     def _largest_positive(self, v: Array) -> tuple[Array, Array]:

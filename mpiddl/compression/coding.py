@@ -150,9 +150,9 @@ def read_signs(packed: Array, ends: Array, out: Array) -> None:
 def _index_layout(b: int, k: int) -> tuple[int, int, int]:
     """Return l and the byte sizes of the low and high parts; l = 0 means a bitmap."""
     low = (b // k).bit_length() - 1 if k else 0
-    lows, rest = -(-k * low // 8), -(-(k + (b - 1 >> low)) // 8)
+    lows, highs = -(-k * low // 8), -(-(k + (b - 1 >> low)) // 8)
     bitmap = -(-b // 8)
-    return (low, lows, rest) if low and lows + rest < bitmap else (0, 0, bitmap)
+    return (low, lows, highs) if low and lows + highs < bitmap else (0, 0, bitmap)
 
 
 def nbytes(b: int, k: int) -> int:
@@ -165,14 +165,14 @@ def write_indices(chosen: Array, b: int, packed: Array) -> int:
     xp, k = namespace(chosen), chosen.size
     if not k:
         return 0
-    low, lows, rest = _index_layout(b, k)
-    bits = xp.zeros(8 * (lows + rest), "uint8")
+    low, lows, highs = _index_layout(b, k)
+    bits = xp.zeros(8 * (lows + highs), "uint8")
     marks = bits[8 * lows :]
-    marks[_unary(xp, chosen, low) if low else chosen] = 1
+    marks[_unary_positions(xp, chosen, low) if low else chosen] = 1
     if low:
         _low_bits(xp, chosen[:, None], low, bits[: k * low].reshape(k, low))
-    packed[: lows + rest] = xp.packbits(bits)
-    return lows + rest
+    packed[: lows + highs] = xp.packbits(bits)
+    return lows + highs
 
 
 def read_indices(packed: Array, b: int, k: int) -> Array:
@@ -182,14 +182,14 @@ def read_indices(packed: Array, b: int, k: int) -> Array:
         return xp.arange(0)
     low, lows, _ = _index_layout(b, k)
     bits = xp.unpackbits(packed)
-    marks = _ones(bits[8 * lows :], k)
+    marks = _set_bit_positions(bits[8 * lows :], k)
     if not low:
         return marks
     bits = bits[: k * low].reshape(k, low)
-    return _joined(xp, marks, _weighted(xp, bits, low).sum(axis=1), low)
+    return _join_high_low(xp, marks, _place_values(xp, bits, low).sum(axis=1), low)
 
 
-def _ones(bits: Array, k: int) -> Array:
+def _set_bit_positions(bits: Array, k: int) -> Array:
     """Return the positions of the `k` ones in `bits`; a device need not report their number."""
     xp = namespace(bits)
     if xp is np:
@@ -198,7 +198,7 @@ def _ones(bits: Array, k: int) -> Array:
 
 
 @fused
-def _unary(xp: Any, indices: Array, low: int) -> Array:
+def _unary_positions(xp: Any, indices: Array, low: int) -> Array:
     return (indices >> low) + xp.arange(indices.size)
 
 
@@ -208,19 +208,19 @@ def _low_bits(xp: Any, numbers: Array, low: int, bits: Array) -> None:
 
 
 @fused
-def _weighted(xp: Any, bits: Array, low: int) -> Array:
+def _place_values(xp: Any, bits: Array, low: int) -> Array:
     return bits.astype("int64") << xp.arange(low)
 
 
 @fused
-def _joined(xp: Any, marks: Array, lows: Array, low: int) -> Array:
+def _join_high_low(xp: Any, marks: Array, lows: Array, low: int) -> Array:
     return (marks - xp.arange(marks.size) << low) + lows
 
 
-PERIOD = 2**16  # period of the recycled dither table
+DITHER_PERIOD = 2**16
 
 
-def _raw(generator: Any, size: int, dtype: Any) -> Any:
+def _random_uints(generator: Any, size: int, dtype: Any) -> Any:
     """Return `size` random unsigned integers of the same width as `dtype`."""
     width = np.dtype(dtype).itemsize
     if isinstance(generator, CounterGenerator):
@@ -229,15 +229,17 @@ def _raw(generator: Any, size: int, dtype: Any) -> Any:
     return raw.view(f"uint{8 * width}")[:size]
 
 
-def _fresh(generator: Any, b: int, dtype: Any, levels: int) -> Iterator[Any]:
+def _exact_dither(generator: Any, b: int, dtype: Any, levels: int) -> Iterator[Any]:
     """Yield `b` uniform numbers in [levels, levels + 1), block by block."""
     if isinstance(generator, CounterGenerator):
         for part in block_slices(b) if generator.xp is np else [slice(0, b)]:
-            yield generator.random(part.stop - part.start, dtype, _bits(dtype, levels), levels)
+            yield generator.random(
+                part.stop - part.start, dtype, _fraction_bits(dtype, levels), levels
+            )
         return
-    bits, scratch = _bits(dtype, levels), np.empty(min(b, ENTRIES), dtype)
+    bits, scratch = _fraction_bits(dtype, levels), np.empty(min(b, ENTRIES), dtype)
     for part in block_slices(b):
-        raw = _raw(generator, part.stop - part.start, dtype)
+        raw = _random_uints(generator, part.stop - part.start, dtype)
         raw >>= 8 * raw.itemsize - bits
         numbers = scratch[: raw.size]
         numbers[...] = raw.view(f"int{8 * raw.itemsize}")
@@ -246,31 +248,31 @@ def _fresh(generator: Any, b: int, dtype: Any, levels: int) -> Iterator[Any]:
         yield numbers
 
 
-def _recycled(generator: Any, b: int, dtype: Any, levels: int) -> Iterator[Any]:
-    """Like `_fresh`, but read each block from a random offset in the dither table."""
+def _recycled_dither(generator: Any, b: int, dtype: Any, levels: int) -> Iterator[Any]:
+    """Like `_exact_dither`, but read each block from a random offset in the dither table."""
     if isinstance(generator, CounterGenerator):  # a table saves a device nothing
-        yield from _fresh(generator, b, dtype, levels)
+        yield from _exact_dither(generator, b, dtype, levels)
         return
-    table, spans = _table(np.dtype(dtype), levels), [*block_slices(b)]
-    for part, start in zip(spans, generator.integers(PERIOD, size=len(spans)), strict=True):
+    table, spans = _dither_table(np.dtype(dtype), levels), [*block_slices(b)]
+    for part, start in zip(spans, generator.integers(DITHER_PERIOD, size=len(spans)), strict=True):
         yield table[start : start + part.stop - part.start]
 
 
 @cache
-def _table(dtype: Any, levels: int) -> Any:
+def _dither_table(dtype: Any, levels: int) -> Any:
     """Return a periodic table of shuffled, equally spaced numbers in [levels, levels + 1)."""
-    bits = min(PERIOD.bit_length() - 1, _bits(dtype, levels))
-    order = np.random.Generator(np.random.SFC64(0)).permutation(PERIOD) % 2**bits
-    repeated = np.resize(order, PERIOD + ENTRIES).astype(dtype)
+    bits = min(DITHER_PERIOD.bit_length() - 1, _fraction_bits(dtype, levels))
+    order = np.random.Generator(np.random.SFC64(0)).permutation(DITHER_PERIOD) % 2**bits
+    repeated = np.resize(order, DITHER_PERIOD + ENTRIES).astype(dtype)
     return levels + repeated * dtype.type(2.0**-bits)
 
 
-def _bits(dtype: Any, levels: int) -> int:
+def _fraction_bits(dtype: Any, levels: int) -> int:
     """Return the number of fraction bits that `dtype` has for values up to 2 levels + 1."""
     return np.finfo(dtype).nmant - levels.bit_length()
 
 
-DITHERS = {"exact": _fresh, "recycled": _recycled}
+DITHERS = {"exact": _exact_dither, "recycled": _recycled_dither}
 """Sources of random numbers for stochastic rounding."""
 
 
@@ -308,7 +310,7 @@ def round_to_powers(v: Array, generator: Any) -> Array:
     The result holds the sign and the biased exponent: 0 for zero, 1 for the smallest normal number.
     Adding random bits to the mantissa carries into the exponent with the required probability.
     """
-    mantissa_bits, raw = np.finfo(v.dtype).nmant, _raw(generator, v.size, v.dtype)
+    mantissa_bits, raw = np.finfo(v.dtype).nmant, _random_uints(generator, v.size, v.dtype)
     namespace(raw).invert(raw, out=raw)  # equivalent to `Generator.random() < probability`
     raw >>= 8 * raw.itemsize - mantissa_bits
     bits = namespace(v).asarray(raw)
@@ -322,8 +324,8 @@ def exponent(v: Array) -> Array:
 
     If an entry is not finite, return the dtype's maximum exponent so that no other entry overflows.
     """
-    xp, top = namespace(v), max_abs(v)
-    return xp.where(xp.isfinite(top), xp.frexp(top)[1], np.finfo(v.dtype).maxexp).astype("int32")
+    xp, peak = namespace(v), max_abs(v)
+    return xp.where(xp.isfinite(peak), xp.frexp(peak)[1], np.finfo(v.dtype).maxexp).astype("int32")
 
 
 def scaled(v: Array, power: Array, out: Array) -> None:

@@ -9,7 +9,7 @@ Paper   S_rc = sum of s_r(j) v_j over all j with h_r(j) = c;   v_j is about the 
 Notation
         v_i: `v`, the vector of rank i, of b entries
         S: `counters` (rows, c), c = columns k
-        h_r, s_r: the counter index and the sign in row r, from `_pieces`
+        h_r, s_r: the counter index and the sign in row r, from `_hash_slices`
         I: `chosen`
         k = ceil(ratio b), at least 1
 Cost    two all-reduces, of rows columns k entries and of k: less than b where ratio is small
@@ -68,11 +68,11 @@ class _State(GlobalSparsifierState):
         """Average the sketches, then the entries with the largest estimates."""
         xp, b = namespace(v), v.size
         counters = xp.zeros((self.rows, self.columns), v.dtype)
-        for row, entries, indices, sign in self._pieces(b):
+        for row, entries, indices, sign in self._hash_slices(b):
             counters[row, indices] += sign * v[entries]
         counters = (yield counters.reshape(-1)).reshape(self.rows, -1)
         estimates = xp.empty((self.rows, b), v.dtype)
-        for row, entries, indices, sign in self._pieces(b):
+        for row, entries, indices, sign in self._hash_slices(b):
             estimates[row, entries] = sign * counters[row, indices]
         chosen = largest(_median(estimates), self.k)
         values = v[chosen]
@@ -80,7 +80,7 @@ class _State(GlobalSparsifierState):
         mean = yield values + nan_unless_finite(v)
         return self.scatter(chosen, mean)
 
-    def _pieces(self, b: int) -> Iterator[tuple[int, slice, slice, float]]:
+    def _hash_slices(self, b: int) -> Iterator[tuple[int, slice, slice, float]]:
         """Yield (row, slice of the `b` entries, slice of the counters, sign)."""
         for row, (shifts, signs) in enumerate(zip(self.shifts, self.signs, strict=True)):
             for block, (shift, sign) in enumerate(zip(shifts, signs, strict=True)):

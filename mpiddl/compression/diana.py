@@ -45,7 +45,7 @@ class DianaState(DifferenceState):
         super().__init__(inner, like, start, sender)
         self.step_size = step_size
 
-    def _take(self, h: Array, change: Array) -> Array:
+    def _apply_change(self, h: Array, change: Array) -> Array:
         """Return the estimate h + `change`, and move the reference `h` by `step_size` times it."""
         decoded: Array = h + change
         h += self.step_size * change

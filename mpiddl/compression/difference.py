@@ -82,7 +82,9 @@ class DifferenceState:
             return self.estimate
         if source not in self.references:
             self.references[source] = self.start.copy()
-        return self._take(self.references[source], self.compressor_state.receive(source, payload))
+        return self._apply_change(
+            self.references[source], self.compressor_state.receive(source, payload)
+        )
 
     def average(self, v: Array) -> Generator[Array, Array, Array]:
         """Average C(v - h) over the ranks and update the mean reference."""
@@ -93,7 +95,7 @@ class DifferenceState:
         mean = yield from average_and_update(
             self.compressor_state, self.difference, self._update_own_reference
         )
-        return self._take(self.mean, mean)
+        return self._apply_change(self.mean, mean)
 
     def restart(self, start: Array) -> None:
         """Set all references to `start` (b,)."""
@@ -101,9 +103,9 @@ class DifferenceState:
             reference[...] = start
 
     def _update_own_reference(self) -> None:
-        self.estimate = self._take(self.own_reference, self.compressor_state.decompressed())
+        self.estimate = self._apply_change(self.own_reference, self.compressor_state.decompressed())
 
-    def _take(self, h: Array, change: Array) -> Array:
+    def _apply_change(self, h: Array, change: Array) -> Array:
         """Add `change` (b,) to the reference `h` (b,); return the new estimate."""
         h += change
         return h

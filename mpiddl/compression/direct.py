@@ -42,12 +42,12 @@ def open_compressor(
     if (dtype := str(getattr(like, "dtype", type(like).__name__))) not in ("float32", "float64"):
         raise BufferMismatch(f"compressors require float32 or float64 arrays, got {dtype}")
     accept_former_compressor_names(compressor)
-    fitted = compressor.for_shapes(key.shapes) if key.shapes else compressor
-    accept_former_names(fitted, Compressor)
-    if hasattr(fitted, "open"):  # much faster than isinstance on a protocol
-        state = cast(StatefulCompressor, fitted).open(like, key, contractive)
+    shaped = compressor.for_shapes(key.shapes) if key.shapes else compressor
+    accept_former_names(shaped, Compressor)
+    if hasattr(shaped, "open"):  # much faster than isinstance on a protocol
+        state = cast(StatefulCompressor, shaped).open(like, key, contractive)
         return accept_former_names(state, ChannelState)
-    return DirectState(fitted, like, key, fitted.quality(like.size).factor if contractive else 1.0)
+    return DirectState(shaped, like, key, shaped.quality(like.size).factor if contractive else 1.0)
 
 
 def average_and_update(
@@ -90,7 +90,7 @@ class DirectState:
 
     def send(self, v: Array) -> Array:
         """Encode `v` (b,); return the payload, uint8 (used,)."""
-        self.used = self.compressor.encode(v, self.payload, self._next(self.key.sender))
+        self.used = self.compressor.encode(v, self.payload, self._next_key(self.key.sender))
         return self.payload[: self.used]
 
     def decompressed(self) -> Array:
@@ -101,7 +101,7 @@ class DirectState:
     def receive(self, source: int, payload: Array) -> Array:
         """Decode the next payload from `source`; this rank's own was counted by `send`."""
         key = self.key.at(self.message_counts[source] - 1) if source == self.key.sender else None
-        return self._decode(payload, self.received_vector, key or self._next(source))
+        return self._decode(payload, self.received_vector, key or self._next_key(source))
 
     def average(self, v: Array) -> Generator[Array, Array, Array]:
         """Average the payload values in one all-reduce, then decode."""
@@ -118,7 +118,7 @@ class DirectState:
             out *= self.factor
         return out
 
-    def _next(self, sender: int) -> Key:
+    def _next_key(self, sender: int) -> Key:
         """Return the key of the next message of `sender`, and count that message."""
         key = self.key  # _make is much faster than _replace
         sequence = self.message_counts.get(sender, key.sequence)  # a checkpoint may set the key

@@ -17,7 +17,7 @@ import numpy as np
 from mpiddl.arrays import Array
 from mpiddl.kernels import fused
 
-INCREMENT = 0x9E3779B97F4A7C15
+SPLITMIX_INCREMENT = 0x9E3779B97F4A7C15
 SHUFFLE_ROUNDS = 24
 _EMULATE_DEVICE = [False]  # a stack, shared with progress threads
 
@@ -44,7 +44,7 @@ class CounterGenerator:
         self.xp, self.state = xp, int(generator.integers(2**64, dtype=np.uint64))
 
     def _advance(self, count: int) -> np.uint64:
-        state, self.state = self.state, (self.state + int(count) * INCREMENT) % 2**64
+        state, self.state = self.state, (self.state + int(count) * SPLITMIX_INCREMENT) % 2**64
         return np.uint64(state)
 
     def bits(self, size: int, dtype: Any) -> Array:
@@ -77,13 +77,13 @@ class CounterGenerator:
             return self.integers(0, b, size)
         out, seeds = self.xp.empty(size, "int64"), np.empty(SHUFFLE_ROUNDS + 2, np.uint64)
         _bits(np, seeds, self._advance(seeds.size))
-        _distinct(self.xp, out, np.uint64(b), seeds[0], *(seeds[1:] % np.uint64(b)))
+        _permutation_prefix(self.xp, out, np.uint64(b), seeds[0], *(seeds[1:] % np.uint64(b)))
         return out
 
 
 def _hash(state: Any, index: Array) -> Array:
     """Return the outputs number `index`, uint64, of SplitMix64 from `state`."""
-    z = (index + 1) * np.uint64(INCREMENT) + state
+    z = (index + 1) * np.uint64(SPLITMIX_INCREMENT) + state
     z = (z ^ z >> 30) * np.uint64(0xBF58476D1CE4E5B9)
     z = (z ^ z >> 27) * np.uint64(0x94D049BB133111EB)
     return z ^ z >> 31
@@ -116,7 +116,7 @@ def _integers(xp: Any, out: Array, state: Any, low: int, count: Any) -> None:
 
 
 @fused
-def _distinct(xp: Any, out: Array, b: Any, state: Any, offset: Any, *pivots: Any) -> None:
+def _permutation_prefix(xp: Any, out: Array, b: Any, state: Any, offset: Any, *pivots: Any) -> None:
     """Write the first entries of a random permutation of 0 .. b - 1 (a swap-or-not shuffle).
 
     Each round pairs x with pivot - x mod b and swaps the pair on a coin flip. The uniform `offset`

@@ -65,10 +65,10 @@ def _gamma_encode(number: Array) -> Array:
     if not number.size:
         return xp.zeros(0, "uint8")
     zeros = xp.frexp(number.astype("float32"))[1] - 1
-    first, rest = xp.cumsum(zeros + 1), xp.cumsum(zeros)
-    ends = first[-1] + rest
+    prefix_ends, suffix_ends = xp.cumsum(zeros + 1), xp.cumsum(zeros)
+    ends = prefix_ends[-1] + suffix_ends
     bits = xp.zeros(int(on_host(ends[-1:])[0]), "uint8")
-    bits[first - 1] = 1
+    bits[prefix_ends - 1] = 1
     for bit in range(MAX_SUFFIX_BITS):
         active = xp.flatnonzero(zeros > bit)
         if not active.size:
@@ -81,9 +81,9 @@ def _gamma_decode(code: Array, b: int) -> Array:
     """Decode `b` integers from the gamma code `code`, uint8."""
     xp = namespace(code)
     bits = xp.unpackbits(code)
-    first = xp.flatnonzero(bits)[:b]
-    zeros = xp.diff(first, prepend=-1) - 1
-    ends, number = first[-1] + 1 + xp.cumsum(zeros), xp.ones(b, "int64")
+    leading_ones = xp.flatnonzero(bits)[:b]
+    zeros = xp.diff(leading_ones, prepend=-1) - 1
+    ends, number = leading_ones[-1] + 1 + xp.cumsum(zeros), xp.ones(b, "int64")
     for bit in range(MAX_SUFFIX_BITS):
         active = xp.flatnonzero(zeros > bit)
         if not active.size:

@@ -24,7 +24,7 @@ from mpiddl.compression.draws import generator_for
 from mpiddl.compression.low_rank import LowRankCompressor, LowRankFactors
 
 
-def directions(like: Array, key: Key) -> Array:
+def shared_normals(like: Array, key: Key) -> Array:
     """Return standard normal numbers shaped like `like`, identical on every rank."""
     return generator_for(namespace(like), key.shared_rng()).standard_normal(
         like.size, dtype=like.dtype
@@ -43,7 +43,7 @@ class Factors(LowRankCompressor):
     def encode(self, v: Array, payload: Array, key: Key) -> int:
         """Write the factors of `v` (b,)."""
         v, factors = namespace(v).ascontiguousarray(v), LowRankFactors(self, v, payload)  # for BLAS
-        factors.all_q[...] = directions(factors.all_q, key)  # Q0, stored in place of Q
+        factors.all_q[...] = shared_normals(factors.all_q, key)  # Q0, stored in place of Q
         factors.compute_p(v)  # P = M Q0
         factors.orthonormalize()
         factors.compute_q(v)  # Q = P' M

@@ -63,11 +63,11 @@ def _convert(source: Array, out: Array) -> None:
     the same numbers from float32 several times as fast; from float64 it would round twice.
     """
     torch = sys.modules.get("torch")
-    if torch and all(_is_plain(one) for one in (source, out)):
+    if torch and all(_torch_can_convert(one) for one in (source, out)):
         torch.from_numpy(out).copy_(torch.from_numpy(source))
     else:
         out[...] = source
 
 
-def _is_plain(v: Array) -> bool:
+def _torch_can_convert(v: Array) -> bool:
     return type(v) is np.ndarray and v.itemsize <= 4 and v.flags.carray

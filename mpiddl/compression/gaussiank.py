@@ -41,11 +41,11 @@ class GaussianK(Sparsifier, VariableSparsifier):
         xp, k = namespace(v), self.count(v.size)
         if k == v.size:
             return above(v, 0)
-        top = max_abs(v)
+        peak = max_abs(v)
         quantile = NormalDist().inv_cdf(1 - self.ratio / 2)
         with np.errstate(invalid="ignore"):  # v may contain infinities
-            scaled = v / xp.where(top > 0, top, 1).astype(v.dtype)  # keeps the squares finite
-            threshold = top * (abs(xp.mean(scaled)) + quantile * xp.std(scaled))
+            scaled = v / xp.where(peak > 0, peak, 1).astype(v.dtype)  # keeps the squares finite
+            threshold = peak * (abs(xp.mean(scaled)) + quantile * xp.std(scaled))
         found = above(v, threshold)
         for _ in range(MAX_ADJUSTMENTS):
             if 2 * k <= 3 * found.size <= 4 * k:

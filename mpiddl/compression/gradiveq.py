@@ -73,7 +73,7 @@ class _State(DirectState):
 
     def average(self, v: Array) -> Generator[Array, Array, Array]:
         """Average P or, at the start of a period, average `v` and refit Q."""
-        self.was_dense = self._next(self.key.sender).sequence % self.every == 0
+        self.was_dense = self._next_key(self.key.sender).sequence % self.every == 0
         if self.was_dense:
             self.sent_vector[...] = self.received_vector[...] = v
             self.received_vector[...] = yield self.received_vector

@@ -24,7 +24,7 @@ from mpiddl.compression.wire import Wire
 from mpiddl.errors import ConfigurationError
 from mpiddl.kernels import fused
 
-STEPS = 255
+MAX_LEVEL = 255
 MAX_BLOCK = 2**16
 
 
@@ -52,7 +52,7 @@ class Int8(BaseCompressor):
 
     def quality(self, b: int) -> Contractive:
         """Return delta = 1 - (k - 2) / (2 255^2) of the worst vector."""
-        return Contractive(1 - max(min(self.block, b) - 2, 0) / (2 * STEPS**2))
+        return Contractive(1 - max(min(self.block, b) - 2, 0) / (2 * MAX_LEVEL**2))
 
     def encode(self, v: Array, payload: Array, key: Key) -> int:
         """Encode the range of each block of `v` (b,) and the nearest level of each entry."""
@@ -94,14 +94,14 @@ def _write_ends(xp: Any, low: Array, high: Array, minima: Array, maxima: Array) 
 def _quantize(xp: Any, table: Array, low: Array, high: Array) -> None:
     table -= low
     table /= xp.where(high > low, high - low, 1)
-    table *= STEPS
+    table *= MAX_LEVEL
     xp.rint(table, out=table)
 
 
 @fused
 def _dequantize(xp: Any, steps: Array, low: Array, high: Array) -> Array:
     weight = steps.astype(low.dtype)
-    weight /= STEPS
+    weight /= MAX_LEVEL
     values = 1 - weight
     values *= low
     weight *= high

@@ -131,11 +131,11 @@ class LowRankFactors:
         """Normalize the rows of each Q; replace zero or non-finite rows from `fresh`."""
         xp, start = namespace(fresh), 0
         for _, _, q in self.matrices:
-            other = fresh[start : start + q.size].reshape(q.shape)
+            fallback = fresh[start : start + q.size].reshape(q.shape)
             start += q.size
-            size = xp.abs(q).max(axis=1, keepdims=True)
-            valid = xp.isfinite(size) & (size > 0)
-            q[...] = xp.where(valid, q, other) / xp.where(valid, size, 1)
+            peak = xp.abs(q).max(axis=1, keepdims=True)
+            valid = xp.isfinite(peak) & (peak > 0)
+            q[...] = xp.where(valid, q, fallback) / xp.where(valid, peak, 1)
 
     def orthonormalize(self) -> None:
         """Orthonormalize the columns of each P, completing the basis if it is rank-deficient."""

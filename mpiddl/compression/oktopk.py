@@ -34,7 +34,7 @@ from mpiddl.compression.joint import (
 )
 from mpiddl.compression.sparse import largest
 
-PERIOD = 32  # messages between updates of the regions and theta
+REFRESH_INTERVAL = 32  # messages between updates of the regions and theta
 
 
 @compressors.register("oktopk")
@@ -53,7 +53,7 @@ class _State(GlobalSparsifierState):
     def average(self, v: Array) -> Generator[Any, Any, Array]:
         """Reduce the local top-k entries by region, then all-gather the largest sums."""
         xp, n, rank = namespace(v), self.key.senders, self.key.sender
-        refresh = (self.message_counts[rank] - self.key.sequence) % PERIOD == 0
+        refresh = (self.message_counts[rank] - self.key.sequence) % REFRESH_INTERVAL == 0
         capacity = min(n * self.k, v.size) * v.itemsize + -(-v.size // 8)  # maximum payload size
         indices, values = unpack_sparse(self.send(v).copy(), v.size, v.dtype)
         if refresh:

@@ -21,7 +21,7 @@ from typing import Any, ClassVar
 from mpiddl.arrays import Array, max_abs, namespace
 from mpiddl.compression import Key, Unbiased, coding, compressors
 from mpiddl.compression.draws import generator_for
-from mpiddl.compression.sparse import COUNT, Sparsifier, append_count, read_count
+from mpiddl.compression.sparse import COUNT_BYTES, Sparsifier, append_count, read_count
 from mpiddl.compression.wire import Wire
 
 
@@ -46,19 +46,22 @@ class Optimal(Sparsifier):
         peak = max_abs(v) if v.size else xp.zeros((), v.dtype)
         scaled = xp.abs(v) / xp.where(peak > 0, peak, 1).astype(v.dtype)
         scaled = xp.where(xp.isfinite(peak), scaled, 0)  # sample nothing if v is not finite
-        unit = _unit(scaled, self.count(v.size))
+        unit = _saturation_threshold(scaled, self.count(v.size))
         draws = generator_for(xp, key.sender_rng()).random(v.size, dtype=v.dtype)
         chosen = xp.flatnonzero(draws * unit < scaled)
-        size = xp.maximum(xp.abs(v[chosen]), peak * unit)
-        least = size.min() if size.size else 0 * peak
-        larger = size[size > least]
-        wire = _wire_format(v.size, v.dtype, size.size, larger.size)
+        magnitude = xp.maximum(xp.abs(v[chosen]), peak * unit)
+        least = magnitude.min() if magnitude.size else 0 * peak
+        larger = magnitude[magnitude > least]
+        wire = _wire_format(v.size, v.dtype, magnitude.size, larger.size)
         fields = wire.views(payload)
         fields.least[...], fields.larger[...] = least, larger
         # one bit each: whether the magnitude exceeds `least`, and whether the entry is negative
-        fields.marks[...], fields.minus[...] = xp.packbits(size > least), xp.packbits(v[chosen] < 0)
+        fields.marks[...], fields.minus[...] = (
+            xp.packbits(magnitude > least),
+            xp.packbits(v[chosen] < 0),
+        )
         coding.write_indices(chosen, v.size, fields.positions)
-        return append_count(payload, wire.nbytes - COUNT, size.size)
+        return append_count(payload, wire.nbytes - COUNT_BYTES, magnitude.size)
 
     def decode(self, payload: Array, out: Array, key: Key) -> None:
         """Scatter `payload` into a zeroed `out` (b,); the count is read on the host."""
@@ -82,13 +85,13 @@ def _wire_format(b: int, dtype: Any, k: int, larger: int) -> Wire:
         marks=bits,
         minus=bits,
         positions=indices,
-        count=("uint8", COUNT),
+        count=("uint8", COUNT_BYTES),
     )
 
 
-def _unit(size: Array, k: int) -> Any:
-    """Return u such that min(1, size / u) sums to `k`; 0 if at most `k` sizes are nonzero."""
-    rest = size[size > 0]
+def _saturation_threshold(magnitude: Array, k: int) -> Any:
+    """Return u such that min(1, magnitude / u) sums to `k`; 0 if at most `k` are nonzero."""
+    rest = magnitude[magnitude > 0]
     if rest.size <= k:
         return 0
     while True:

@@ -24,7 +24,7 @@ from typing import ClassVar
 from mpiddl.arrays import Array, namespace
 from mpiddl.compression import ChannelState, Key, compressors
 from mpiddl.compression.direct import DirectState
-from mpiddl.compression.factors import Factors, directions
+from mpiddl.compression.factors import Factors, shared_normals
 from mpiddl.compression.low_rank import LowRankFactors
 from mpiddl.errors import ConfigurationError
 
@@ -66,11 +66,11 @@ class _State(DirectState):
         self.payload[...] = 0
         self.local = LowRankFactors(compressor, like, self.payload)
         self.averaged = LowRankFactors(compressor, like, namespace(like).zeros_like(self.payload))
-        self.fresh = directions(self.local.all_q, key)
+        self.fresh = shared_normals(self.local.all_q, key)
 
     def send(self, v: Array) -> Array:
         """Factor `v` (b,) locally; return the payload, uint8 (used,)."""
-        self._begin(self.local, v)
+        self._compute_p(self.local, v)
         self.local.orthonormalize()
         self.local.compute_q(v)  # Q = P' M
         return self.payload
@@ -78,7 +78,7 @@ class _State(DirectState):
     def average(self, v: Array) -> Generator[Array, Array, Array]:
         """All-reduce P, then Q."""
         local, averaged = self.local, self.averaged
-        self._begin(averaged, v)
+        self._compute_p(averaged, v)
         local.plain_and_p[...] = averaged.plain_and_p
         averaged.plain_and_p[...] = yield averaged.plain_and_p
         averaged.orthonormalize()
@@ -97,11 +97,11 @@ class _State(DirectState):
         """Subtract `decompressed()` from `v` (b,) without storing it."""
         self.local.subtract_from(v)
 
-    def _begin(self, factors: LowRankFactors, v: Array) -> None:
+    def _compute_p(self, factors: LowRankFactors, v: Array) -> None:
         """Compute P = M Q' for `v` (b,), from the previous Q or a random one."""
-        key = self._next(self.key.sender)
+        key = self._next_key(self.key.sender)
         if not self.warm:
-            self.fresh = directions(factors.all_q, key)
+            self.fresh = shared_normals(factors.all_q, key)
             factors.all_q[...] = 0
         factors.normalize_q(self.fresh)  # normalize Q, and replace its unusable rows by random ones
         factors.compute_p(v)

@@ -82,12 +82,12 @@ class QSGD(LevelQuantizer):
         if not v.size:
             fields.norm[...] = 0
         else:
-            least = self.levels * np.finfo(v.dtype).tiny
-            namespace(v).maximum(l2_norms(v, self.size(v.size)), least, out=fields.norm)
+            min_norm = self.levels * np.finfo(v.dtype).tiny
+            namespace(v).maximum(l2_norms(v, self.size(v.size)), min_norm, out=fields.norm)
             generator = generator_for(namespace(v), key.sender_rng())
             draws = DITHERS[self.dither](generator, v.size, v.dtype, self.levels)
             numbers = unpacked_buffer(fields.packed, self.bits, v.size)
-            round_stochastically(v, self._units(fields.norm, v.size), self.levels, draws, numbers)
+            round_stochastically(v, self._spacing(fields.norm, v.size), self.levels, draws, numbers)
             pack(numbers, self.bits, fields.packed)
         return wire.nbytes
 
@@ -95,9 +95,9 @@ class QSGD(LevelQuantizer):
         """Decode the signed levels, times norm / s, into `out` (b,)."""
         fields = self.wire(out.size, out.dtype).views(payload)
         numbers = unpack(fields.packed, self.bits, out.size)
-        _dequantize(namespace(out), out, numbers, self.levels, self._units(fields.norm, out.size))
+        _dequantize(namespace(out), out, numbers, self.levels, self._spacing(fields.norm, out.size))
 
-    def _units(self, norm: Array, b: int) -> Array:
+    def _spacing(self, norm: Array, b: int) -> Array:
         """Return the spacing of the levels: (1,) for a single norm, else (b,)."""
         units = norm / self.levels
         return units if units.size == 1 else namespace(norm).repeat(units, self.size(b))[:b]

@@ -42,7 +42,7 @@ class _State(GlobalSparsifierState):
     def average(self, v: Array) -> Generator[Any, Any, Array]:
         """Broadcast the leader's indices, then average the values at those indices."""
         rank, b = self.key.sender, v.size
-        leader = self._next(rank).sequence % self.key.senders
+        leader = self._next_key(rank).sequence % self.key.senders
         encoded = namespace(v).empty(coding.nbytes(b, self.k), "uint8")
         if rank == leader:
             coding.write_indices(largest(v, self.k), b, encoded)

@@ -40,8 +40,8 @@ class ScaledSign(BaseCompressor):
         """Write the signs of `v` (b,) and its mean magnitude into `payload`."""
         xp, wire = namespace(v), self.wire(v.size, v.dtype)
         fields, total = wire.views(payload), 0
-        for part, block, size in blocks(v):
-            total = total + xp.abs(block, out=size).sum()
+        for part, block, scratch in blocks(v):
+            total = total + xp.abs(block, out=scratch).sum()
             write_signs(xp.signbit(block), part, fields.bits)
         fields.scale[...] = total / max(v.size, 1)
         return wire.nbytes

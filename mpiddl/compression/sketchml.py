@@ -25,7 +25,7 @@ from mpiddl.compression.coding import pack, uint_dtype, unpack
 from mpiddl.compression.levels import LevelQuantizer
 from mpiddl.compression.wire import Wire
 
-SAMPLE = 2**16  # maximum number of entries used to estimate the quantiles
+MAX_SAMPLE_SIZE = 2**16  # maximum number of entries used to estimate the quantiles
 
 
 @compressors.register("sketchml")
@@ -47,14 +47,14 @@ class SketchML(LevelQuantizer):
         """Write the mean of every group of `v` (b,), and the sign and group of every entry."""
         xp, wire, groups = namespace(v), self.wire(v.size, v.dtype), self.levels + 1
         if v.size:
-            fields, size = wire.views(payload), xp.abs(v)
-            sample = xp.sort(size[:: -(-v.size // SAMPLE)])
+            fields, magnitude = wire.views(payload), xp.abs(v)
+            sample = xp.sort(magnitude[:: -(-v.size // MAX_SAMPLE_SIZE)])
             ends = sample[xp.arange(1, groups) * sample.size // groups]
             group = xp.zeros(v.size, "uint8")
             for end in range(self.levels):
-                group += size >= ends[end]
-            entries = xp.maximum(xp.bincount(group, minlength=groups), 1)
-            fields.means[...] = xp.bincount(group, size / entries[group], groups)
+                group += magnitude >= ends[end]
+            counts = xp.maximum(xp.bincount(group, minlength=groups), 1)
+            fields.means[...] = xp.bincount(group, magnitude / counts[group], groups)
             minus = xp.signbit(v).astype(uint_dtype(self.bits)) << (self.bits - 1)
             pack(minus | group, self.bits, fields.packed)
         return wire.nbytes

@@ -21,7 +21,7 @@ from mpiddl.kernels import fused
 from mpiddl.registry import is_number
 
 MAX_SORTED = 256  # entries up to which sorting is faster than the calls that avoid it
-SAMPLE = 2**14  # approximate sample size for estimating the top-k threshold
+SAMPLE_SIZE = 2**14  # approximate sample size for estimating the top-k threshold
 
 
 @dataclass(frozen=True)
@@ -77,7 +77,7 @@ def largest(v: Array, k: int) -> Array:
         chosen = np.fmax(-np.abs(v), -np.inf).argsort(kind="stable")[:k]  # NaN counts as infinite
         chosen.sort()
         return chosen
-    step = v.size // SAMPLE | 1  # an odd stride avoids aliasing with even matrix widths
+    step = v.size // SAMPLE_SIZE | 1  # an odd stride avoids aliasing with even matrix widths
     sample = _magnitude(v[::step])
     index = sample.size - int(k / step + 4 * sqrt(k / step) + 4)
     chosen = indices_at_least(v, xp.partition(sample, index)[index]) if index > 0 else sample[:0]
@@ -159,7 +159,7 @@ class IndexedSparsifier(WithValueCompressor):
         out[coding.read_indices(payload[end:], out.size, k)] = values
 
 
-COUNT = 4  # bytes of a count
+COUNT_BYTES = 4
 
 
 @dataclass(frozen=True)
@@ -177,7 +177,7 @@ class VariableSparsifier(IndexedSparsifier):
         plain = b * np.dtype(dtype).itemsize  # low-rank payload sizes are not monotone in b
         values = max(self.values.wire(b, dtype).nbytes, plain)
         return Wire(
-            values=("uint8", values), positions=("uint8", -(-b // 8)), count=("uint8", COUNT)
+            values=("uint8", values), positions=("uint8", -(-b // 8)), count=("uint8", COUNT_BYTES)
         )
 
     def quality(self, b: int) -> Contractive:
@@ -198,19 +198,19 @@ class VariableSparsifier(IndexedSparsifier):
 
     def decode(self, payload: Array, out: Array, key: Key) -> None:
         """Scatter `payload` into a zeroed `out` (b,)."""
-        self.decode_entries(payload[:-COUNT], read_count(payload), out, key)
+        self.decode_entries(payload[:-COUNT_BYTES], read_count(payload), out, key)
 
 
 def append_count(payload: Array, used: int, number: int) -> int:
     """Append the count `number` after `used` bytes of `payload`; return the new size."""
-    end = used + COUNT  # written as bytes because the offset may be unaligned
+    end = used + COUNT_BYTES  # written as bytes because the offset may be unaligned
     payload[used:end] = namespace(payload).full(1, number, "uint32").view("uint8")
     return end
 
 
 def read_count(payload: Array) -> int:
     """Return the count at the end of `payload`, uint8 (used,); synchronizes with the device."""
-    return int(on_host(payload[-COUNT:]).view("uint32")[0])
+    return int(on_host(payload[-COUNT_BYTES:]).view("uint32")[0])
 
 
 def above(v: Array, threshold: Any) -> Array:
@@ -218,8 +218,8 @@ def above(v: Array, threshold: Any) -> Array:
 
     NaN is always selected and zero never is.
     """
-    xp, kind = namespace(v), np.finfo(v.dtype)
-    smallest = kind.smallest_subnormal if xp is np else kind.tiny  # GPUs flush subnormals to 0
+    xp, finfo = namespace(v), np.finfo(v.dtype)
+    smallest = finfo.smallest_subnormal if xp is np else finfo.tiny  # GPUs flush subnormals to 0
     found = indices_at_least(v, xp.maximum(threshold, smallest).astype(v.dtype))
     if found.size or not v.size:
         return found

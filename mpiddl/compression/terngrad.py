@@ -50,7 +50,7 @@ class SharedScaleState(DirectState):
 
         A rank with non-finite input keeps its own scale.
         """
-        xp, key = namespace(v), self._next(self.key.sender)
+        xp, key = namespace(v), self._next_key(self.key.sender)
         own = xp.zeros(1, v.dtype)
         if v.size:
             own[...] = max_abs(v)

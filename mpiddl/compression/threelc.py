@@ -24,9 +24,9 @@ from mpiddl.compression.coding import DIGITS, read_trits, write_trits
 from mpiddl.compression.wire import Wire
 from mpiddl.validation import check_interval
 
-ZEROS = 121  # the byte of five zeros
-LONGEST = 14  # longest run that one byte encodes
-RUNS = 255 - LONGEST  # a run of length n is coded as RUNS + n
+ZERO_GROUP = 121  # the byte of five zeros
+MAX_RUN = 14  # longest run that one byte encodes
+RUN_CODE_BASE = 255 - MAX_RUN  # a run of length n is coded as RUN_CODE_BASE + n
 
 
 @compressors.register("threelc")
@@ -73,21 +73,21 @@ class ThreeLC(BaseCompressor):
 
 
 def _run_length_encode(digits: Array) -> Array:
-    """Replace each run of up to 14 ZEROS bytes in `digits` by one byte."""
+    """Replace each run of up to 14 ZERO_GROUP bytes in `digits` by one byte."""
     xp = namespace(digits)
-    other = digits != ZEROS
-    last = xp.concatenate((xp.full(1, -1), xp.flatnonzero(other)))[xp.cumsum(other)]
+    nonzero = digits != ZERO_GROUP
+    last = xp.concatenate((xp.full(1, -1), xp.flatnonzero(nonzero)))[xp.cumsum(nonzero)]
     offset = xp.arange(digits.size) - last - 1  # position within the current run
-    kept = xp.flatnonzero(other | (offset % LONGEST == 0))
+    kept = xp.flatnonzero(nonzero | (offset % MAX_RUN == 0))
     length = xp.diff(xp.concatenate((kept, xp.full(1, digits.size))))
-    return xp.where(length > 1, RUNS + length, digits[kept]).astype("uint8")
+    return xp.where(length > 1, RUN_CODE_BASE + length, digits[kept]).astype("uint8")
 
 
 def _run_length_decode(code: Array, count: int) -> Array:
     """Expand the run-length `code` to `count` bytes."""
     xp = namespace(code)
-    run = code > RUNS + 1
-    length = xp.where(run, code.astype("int64") - RUNS, 1)
-    digits = xp.full(count, ZEROS, "uint8")
-    digits[xp.cumsum(length) - length] = xp.where(run, ZEROS, code)
+    run = code > RUN_CODE_BASE + 1
+    length = xp.where(run, code.astype("int64") - RUN_CODE_BASE, 1)
+    digits = xp.full(count, ZERO_GROUP, "uint8")
+    digits[xp.cumsum(length) - length] = xp.where(run, ZERO_GROUP, code)
     return digits

@@ -72,7 +72,7 @@ class _State(DirectState):
 
     def send(self, v: Array) -> Array:
         """Encode the significant entries of `v` (b,); return the payload, uint8 (used,)."""
-        xp, key = namespace(v), self._next(self.key.sender)
+        xp, key = namespace(v), self._next_key(self.key.sender)
         with np.errstate(over="ignore", invalid="ignore"):
             square = (v - self.unsent) ** 2
             self.squares += xp.where(xp.isfinite(square), square, 0)

@@ -28,7 +28,7 @@ class Wire:
     @property
     def fields(self) -> dict[str, tuple[np.dtype[Any], int]]:
         """The dtype and number of elements of each field."""
-        return {name: (kind, count) for name, kind, count, _ in self._layout}
+        return {name: (dtype, count) for name, dtype, count, _ in self._layout}
 
     @property
     def nbytes(self) -> int:
@@ -38,8 +38,8 @@ class Wire:
     def views(self, payload: Array) -> Any:
         """Return the fields of `payload`, uint8 (at least nbytes,), as attributes; no copies."""
         views = SimpleNamespace()
-        for name, kind, _, span in self._layout:
-            setattr(views, name, payload[span].view(kind))
+        for name, dtype, _, span in self._layout:
+            setattr(views, name, payload[span].view(dtype))
         return views
 
 
@@ -47,7 +47,7 @@ class Wire:
 def _layout(*fields: tuple[str, tuple[Any, int]]) -> tuple[list[tuple[str, Any, int, slice]], int]:
     """Return the name, dtype, count and byte range of each field, and the total size."""
     layout, stop = [], 0
-    for name, (kind, count) in fields:
-        start, stop = stop, stop + np.dtype(kind).itemsize * int(count)
-        layout.append((name, np.dtype(kind), int(count), slice(start, stop)))
+    for name, (dtype, count) in fields:
+        start, stop = stop, stop + np.dtype(dtype).itemsize * int(count)
+        layout.append((name, np.dtype(dtype), int(count), slice(start, stop)))
     return layout, stop

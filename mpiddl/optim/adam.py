@@ -23,7 +23,7 @@ from typing import Any
 from mpiddl.arrays import Array, namespace
 from mpiddl.kernels import fused, specialized
 from mpiddl.optim import Optimizer, optimizers
-from mpiddl.optim.options import TINY, BaseOptimizerConfig
+from mpiddl.optim.options import MIN_POSITIVE, BaseOptimizerConfig
 from mpiddl.optim.weight_decay import WeightDecay
 
 
@@ -43,7 +43,7 @@ class Adaptive(BaseOptimizerConfig):
         super().__post_init__()
         self.require("beta1", 0, 1)
         self.require("beta2", 0, 1)
-        self.require("eps", TINY)
+        self.require("eps", MIN_POSITIVE)
 
 
 @optimizers.register("adam")

@@ -20,7 +20,7 @@ from typing import ClassVar
 
 from mpiddl.arrays import Array, namespace
 from mpiddl.optim import optimizers
-from mpiddl.optim.options import TINY
+from mpiddl.optim.options import MIN_POSITIVE
 from mpiddl.optim.weight_decay import WeightDecay
 
 
@@ -36,7 +36,7 @@ class Clipped(WeightDecay):
 
     def __post_init__(self) -> None:
         super().__post_init__()
-        self.require("norm", TINY)
+        self.require("norm", MIN_POSITIVE)
 
     def open(self, like: Array, layers: tuple[slice, ...]) -> _Clipped:
         """Return an optimizer for vectors like `like` (b,) that hold the whole model."""

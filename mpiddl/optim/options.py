@@ -8,7 +8,7 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.optim.rates import Rate, as_rate, rate_at
 from mpiddl.registry import Described, is_number
 
-TINY = 1e-30  # representable in float32
+MIN_POSITIVE = 1e-30  # representable in float32
 
 
 @dataclass(frozen=True)

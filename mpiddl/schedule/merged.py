@@ -33,7 +33,7 @@ from mpiddl.layout import Layout, Plan
 from mpiddl.schedule import schedules
 from mpiddl.schedule.timed import Timed
 
-ROUNDING = 1e-9  # relative tolerance for times summed in a different order
+RTOL = 1e-9  # relative tolerance for times summed in a different order
 
 
 def merge(
@@ -64,7 +64,7 @@ def merge(
     found, first, deadline = [], 0, ends[0]
     while first < count:
         stop = best[first]
-        while stop < count and completion_time(first, stop + 1) <= deadline + ROUNDING * ends[0]:
+        while stop < count and completion_time(first, stop + 1) <= deadline + RTOL * ends[0]:
             stop += 1
         found.append(range(first, stop))
         deadline -= alpha + beta * (prefix[stop] - prefix[first])

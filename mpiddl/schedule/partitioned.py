@@ -45,14 +45,14 @@ class Partitioned(Described):
         chunks = sum(-(-size // longest) or 1 for size in layout.sizes)
         require_at_most(chunks, MAX_BUCKETS, f"chunks of {self.size}", f"use {EXAMPLE}")
         layers = range(len(layout.names))
-        cut = [(layer, piece) for layer in layers for piece in _cut(layout.span(layer), longest)]
+        cut = [(layer, piece) for layer in layers for piece in _split(layout.span(layer), longest)]
         buckets = (
             Bucket(i, piece, range(layer, layer + 1)) for i, (layer, piece) in enumerate(cut)
         )
         return Plan(tuple(buckets), in_bytes(self.credit, EXAMPLE))
 
 
-def _cut(span: slice, longest: int) -> Iterator[slice]:
+def _split(span: slice, longest: int) -> Iterator[slice]:
     """Split `span` evenly into the fewest chunks of at most `longest` entries."""
     size = span.stop - span.start
     pieces = max(1, -(-size // longest))

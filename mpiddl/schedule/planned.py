@@ -28,7 +28,7 @@ from mpiddl.schedule.partitioned import Partitioned
 from mpiddl.schedule.timed import Timed
 
 CREDIT_CHUNKS = 4  # chunks in flight
-HALVINGS = 7  # candidate chunk sizes range from the largest layer down to 1/128 of it
+MAX_HALVINGS = 7  # candidate chunk sizes range from the largest layer down to 1/128 of it
 
 
 @schedules.register("planned")
@@ -43,7 +43,7 @@ class Planned(Timed):
     def candidates(self, layout: Layout, itemsize: int) -> Iterator[Plan]:
         """Yield the candidates: the merged plan and one partitioned plan per chunk size."""
         yield Merged(self.backward, self.alpha, self.beta).plan(layout, itemsize)
-        for halvings in range(HALVINGS + 1):
+        for halvings in range(MAX_HALVINGS + 1):
             size = max(itemsize, max(layout.sizes) * itemsize >> halvings)
             chunks = sum(-(-entries // (size // itemsize)) or 1 for entries in layout.sizes)
             if chunks > MAX_BUCKETS:

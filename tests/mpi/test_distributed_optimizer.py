@@ -203,7 +203,7 @@ def test_equals_the_powersgd_hook(comm, gloo, monkeypatch):
         return torch.from_numpy(q_for(shape[-2]).T).reshape(shape) if options else draw(*shape)
 
     initial = np.concatenate([q_for(12).ravel(), q_for(16).ravel()])
-    monkeypatch.setattr("mpiddl.compression.powersgd.directions", lambda like, key: initial)
+    monkeypatch.setattr("mpiddl.compression.powersgd.shared_normals", lambda like, key: initial)
     monkeypatch.setattr(torch, "randn", randn)
     theirs = gloo(built(mlp, comm.rank))
     state = hooks.PowerSGDState(None, 2, start_powerSGD_iter=2, min_compression_rate=1)

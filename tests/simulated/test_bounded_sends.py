@@ -40,10 +40,10 @@ def most_pending_sends(variant, rounds, monkeypatch):
 @pytest.mark.parametrize("variant", VARIANTS)
 def test_pending_sends_are_bounded(variant, monkeypatch):
     monkeypatch.setattr(stale_gossip, "SEND_BYTES", 0)  # as for a large model
-    assert most_pending_sends(variant, 50, monkeypatch) <= 2 * 2 * stale_gossip.FEWEST_SENDS
+    assert most_pending_sends(variant, 50, monkeypatch) <= 2 * 2 * stale_gossip.MIN_SENDS
 
 
 def test_a_small_model_may_queue_more_but_not_without_bound(monkeypatch):
     assert most_pending_sends(VARIANTS[0], 50, monkeypatch) == 2 * 50
-    monkeypatch.setattr(stale_gossip, "MOST_SENDS", 20)
+    monkeypatch.setattr(stale_gossip, "MAX_SENDS", 20)
     assert most_pending_sends(VARIANTS[0], 50, monkeypatch) == 2 * 20

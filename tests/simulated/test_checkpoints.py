@@ -289,7 +289,7 @@ def test_checkpoints_of_format_1_still_resume(tmp_path):
 def test_partners_drawn_in_blocks_equal_those_drawn_at_once(monkeypatch):
     job = job_of("asp / pairwise:complete", clocks=40)
     expected = simulate(job)[0].events
-    monkeypatch.setattr(pairwise, "DRAWS", 7)
+    monkeypatch.setattr(pairwise, "PARTNER_BLOCK", 7)
     monkeypatch.setattr(World, "_require_end", lambda world: None)
     np.testing.assert_array_equal(simulate(job)[0].events, expected)
 

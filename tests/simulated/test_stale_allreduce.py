@@ -440,7 +440,7 @@ def test_quorum_that_needs_a_rank_blocked_on_another_bucket_deadlocks(monkeypatc
         all_ = zip(self.pushed, self.counts, self.clocks, strict=True)
         return len(news) + sum(p <= count and p < end for p, count, end in all_) < self.quorum
 
-    monkeypatch.setattr(RoundStarter, "_enough", ignore_blocked)
+    monkeypatch.setattr(RoundStarter, "_has_quorum", ignore_blocked)
     with pytest.raises(Deadlock):
         simulate(wide(4, 0), NETWORK, shuffle=0)
 

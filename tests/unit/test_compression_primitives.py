@@ -8,8 +8,8 @@ import pytest
 from mpiddl.arrays import ENTRIES, Purpose, block_slices, l2_norm, max_abs, stream
 from mpiddl.compression import Key, compressors
 from mpiddl.compression.coding import (
+    DITHER_PERIOD,
     DITHERS,
-    PERIOD,
     exponent,
     look_up,
     pack,
@@ -20,7 +20,7 @@ from mpiddl.compression.coding import (
     unpack,
     write_signs,
 )
-from mpiddl.compression.sparse import SAMPLE, largest
+from mpiddl.compression.sparse import SAMPLE_SIZE, largest
 from mpiddl.errors import ConfigurationError
 
 
@@ -99,8 +99,12 @@ def test_stochastic_rounding_is_unbiased_and_preserves_integers(dither, dtype, l
 
 
 def test_recycled_dither_is_equally_spaced_with_a_random_offset():
-    drawn = np.concatenate([*DITHERS["recycled"](stream(0, Purpose.NOISE), PERIOD, np.float32, 1)])
-    assert np.array_equal(np.sort(drawn), 1 + np.arange(PERIOD, dtype=np.float32) / PERIOD)
+    drawn = np.concatenate(
+        [*DITHERS["recycled"](stream(0, Purpose.NOISE), DITHER_PERIOD, np.float32, 1)]
+    )
+    assert np.array_equal(
+        np.sort(drawn), 1 + np.arange(DITHER_PERIOD, dtype=np.float32) / DITHER_PERIOD
+    )
     again = next(DITHERS["recycled"](stream(1, Purpose.NOISE), 8, np.float32, 1))
     assert not np.array_equal(again, drawn[:8])
 
@@ -115,16 +119,16 @@ def sorted_largest(v, k):
     return np.sort(np.argsort(-magnitude, kind="stable")[:k])
 
 
-@pytest.mark.parametrize("k", [1, 100, 5000, 5 * SAMPLE])
+@pytest.mark.parametrize("k", [1, 100, 5000, 5 * SAMPLE_SIZE])
 def test_topk_with_a_sampled_threshold_is_exact(k):
     rng = np.random.default_rng(k)
-    v = rng.standard_normal(6 * SAMPLE).astype(np.float32)
+    v = rng.standard_normal(6 * SAMPLE_SIZE).astype(np.float32)
     ties, bad, sparse = np.round(v), v.copy(), np.zeros_like(v)
     bad[[3, 70_000]] = np.nan, -np.inf
     sparse[:50] = 1.0  # most of the largest are zeros
     rising = np.arange(v.size, dtype=np.float32)
     unlike = v.copy()
-    unlike[:: v.size // SAMPLE | 1] *= 1e6  # only the sampled entries are large
+    unlike[:: v.size // SAMPLE_SIZE | 1] *= 1e6  # only the sampled entries are large
     for one in (v, ties, bad, sparse, rising, unlike):
         assert np.array_equal(largest(one, k), sorted_largest(one, k))
 

@@ -45,7 +45,7 @@ def test_estimates_are_unbiased_with_the_predicted_variance():
         state = parse_channel("countsketch:0.05,rows=1").open(v, Key(seed, 0, 0))
         row, place, sign = next(
             (row, places.start + 3 - entries.start, sign)
-            for row, entries, places, sign in state._pieces(40)
+            for row, entries, places, sign in state._hash_slices(40)
             if entries.start <= 3 < entries.stop
         )
         errors.append(sign * next(state.average(v)).reshape(1, -1)[row, place] - v[3])

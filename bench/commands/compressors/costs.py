@@ -21,7 +21,7 @@ from mpiddl.comm.simulated import SimulatedCommunicator, World
 from mpiddl.compression import Compressor, Key
 from mpiddl.compression.base import AllToAll, Broadcast, Gather, Merge
 from mpiddl.compression.direct import open_compressor
-from mpiddl.compression.oktopk import PERIOD
+from mpiddl.compression.oktopk import REFRESH_INTERVAL
 
 RANKS = (2, 8, 32, 1024)
 BROADCAST = "told"  # its released key
@@ -101,7 +101,7 @@ def as_allreduce_size(total: float) -> float:
 
 def amortized(compressor: Any, first: float, later: float) -> float:
     """Return the amortized cost, if periodic refreshes cost `first` and other messages `later`."""
-    return later + (first - later) / getattr(compressor, "every", PERIOD)
+    return later + (first - later) / getattr(compressor, "every", REFRESH_INTERVAL)
 
 
 def measure_average(compressor: Compressor, like: Any) -> MeasuredAverage:

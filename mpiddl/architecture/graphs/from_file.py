@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
-from mpiddl.architecture.weights import ROUNDING, Matrix, adjacency, column_stochastic, metropolis
+from mpiddl.architecture.weights import TOLERANCE, Matrix, adjacency, column_stochastic, metropolis
 from mpiddl.inputs.errors import file_error
 from mpiddl.inputs.loading import load, notify
 
@@ -26,8 +26,8 @@ if TYPE_CHECKING:
     from mpiddl.inputs.graphs import GraphFile
 
 
-SCALING_STEPS = 10_000
-SCALING_WORK = 10**9  # matrix entries over all steps
+MAX_SINKHORN_STEPS = 10_000
+MAX_SINKHORN_WORK = 10**9  # matrix entries over all steps
 
 
 @dataclass(frozen=True)
@@ -149,7 +149,7 @@ def _from_edges(graph: GraphFile, n: int) -> Matrix:
         np.fill_diagonal(w, 0)
         return column_stochastic(w > 0) if graph.directed else metropolis(w > 0)
     if not graph.directed:
-        for i, j in np.argwhere(np.abs(w - w.T) > ROUNDING).tolist():
+        for i, j in np.argwhere(np.abs(w - w.T) > TOLERANCE).tolist():
             cause = f"{_edge(graph, rows[i, j])} has another weight in the opposite direction"
             raise graph.error(rows[i, j], cause, "Write directed edges as i > j WEIGHT")
     others = [i for i in range(n) if i not in loops]
@@ -172,11 +172,11 @@ def _rescale_if_rounded(graph: GraphFile, w: Matrix) -> Matrix:
     """Rescale W if only rounding keeps it from being stochastic. Other faults are left in it."""
     if graph.decimals < 1 or not ((w >= 0) & (w <= 1)).all():
         return w
-    excess, errors = np.abs(w.sum(axis=0) - 1), _rounding_errors(graph, w)
-    if excess.max() <= ROUNDING or (excess > errors.sum(axis=0) + ROUNDING).any():
+    deviation, errors = np.abs(w.sum(axis=0) - 1), _rounding_errors(graph, w)
+    if deviation.max() <= TOLERANCE or (deviation > errors.sum(axis=0) + TOLERANCE).any():
         return w
     repaired: Matrix = w / w.sum(axis=0)
-    if (np.abs(w.sum(axis=1) - 1) <= errors.sum(axis=1) + ROUNDING).all():
+    if (np.abs(w.sum(axis=1) - 1) <= errors.sum(axis=1) + TOLERANCE).all():
         scaled = _doubly_stochastic(w)
         repaired = repaired if scaled is None else scaled
     notify(
@@ -192,13 +192,13 @@ def _doubly_stochastic(w: Matrix) -> Matrix | None:
     symmetric = np.array_equal(w, w.T)
     left = right = np.ones(len(w))
     with np.errstate(all="ignore"):  # the factors diverge if there is no solution
-        for _ in range(max(100, min(SCALING_STEPS, SCALING_WORK // w.size))):
+        for _ in range(max(100, min(MAX_SINKHORN_STEPS, MAX_SINKHORN_WORK // w.size))):
             if symmetric:
                 left = right = np.sqrt(right / (w * right).sum(axis=1))
             else:
                 left = 1 / (w * right).sum(axis=1)
                 right = 1 / (w.T * left).sum(axis=1)
             scaled: Matrix = w * np.outer(left, right)  # no BLAS: all hosts need the same bits
-            if np.abs(scaled.sum(axis=1) - 1).max() < ROUNDING / 100:
+            if np.abs(scaled.sum(axis=1) - 1).max() < TOLERANCE / 100:
                 return scaled
     return None

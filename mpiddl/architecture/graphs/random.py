@@ -116,8 +116,8 @@ class RandomRegular(Described):
         """Return W (n, n); a single rank has no neighbours."""
         if n == 1:
             return np.eye(1)
-        if not _possible(n, self.degree):
-            allowed = [degree for degree in range(1, n) if _possible(n, degree)]
+        if not _regular_graph_exists(n, self.degree):
+            allowed = [degree for degree in range(1, n) if _regular_graph_exists(n, degree)]
             nearest = sorted(sorted(allowed, key=lambda degree: abs(degree - self.degree))[:2])
             raise ConfigurationError(
                 f"no connected graph of {n} ranks is regular of degree {self.degree} (this needs "
@@ -142,7 +142,7 @@ def _connected_regular(n: int, degree: int, seed: int) -> Array:
     raise AssertionError("count() has no end")
 
 
-def _possible(n: int, degree: int) -> bool:
+def _regular_graph_exists(n: int, degree: int) -> bool:
     return degree < n and n * degree % 2 == 0 and (degree > 1 or n == 2)
 
 
