@@ -66,7 +66,7 @@ class Trainer(Session):
     ) -> None:
         super().__init__(comm, warn_after, timeout)
         self._single = not isinstance(params, Mapping)
-        with self._on_all_ranks():
+        with self._raise_on_all_ranks():
             self.variant = variant if isinstance(variant, Variant) else Variant.parse(variant)
             named = _arrays({SINGLE: params} if self._single else params)
             _require_floats(named)

@@ -53,13 +53,13 @@ class BatchedCollectives:
     ) -> None:
         """Add the rank of `operation` to the oldest matching collective it has not joined."""
         rounds, rank = self._open[name, where, tag], operation.rank
-        mine = next((one for one in rounds if rank not in one), None)
-        if mine is None:
-            rounds.append(mine := {})
-        mine[rank] = Joined(x, self._fabric.now, operation)
-        if len(mine) == self._size:
-            rounds.remove(mine)
-            parts = [mine[rank] for rank in range(self._size)]
+        joined = next((pending for pending in rounds if rank not in pending), None)
+        if joined is None:
+            rounds.append(joined := {})
+        joined[rank] = Joined(x, self._fabric.now, operation)
+        if len(joined) == self._size:
+            rounds.remove(joined)
+            parts = [joined[rank] for rank in range(self._size)]
             if len({(part.x.dtype, part.x.size) for part in parts}) > 1:
                 raise ProtocolError(f"{operation.label}: the vectors differ in size or dtype")
             for part, end in zip(parts, ALGORITHMS[name](parts, network), strict=True):
@@ -116,11 +116,11 @@ def _halving_doubling(parts: list[Joined], network: Network) -> Times:
     n, b = len(parts), parts[0].x.size
     k = n.bit_length() - 1
     extra, clock = n - (1 << k), _Clock(parts, network)
-    even, whole = 2 * np.arange(extra), np.full(extra, b)
+    even, full_sizes = 2 * np.arange(extra), np.full(extra, b)
     vectors = np.array([part.x for part in parts])
     vectors[even] += vectors[even + 1]
-    clock.now[even] = clock.now[even + 1] = clock.send(even + 1, even, whole)
-    clock.add(even, whole)
+    clock.now[even] = clock.now[even + 1] = clock.send(even + 1, even, full_sizes)
+    clock.add(even, full_sizes)
     member = np.arange(1 << k)
     ranks = np.where(member < extra, 2 * member, member + extra)
     sums = vectors[ranks]
@@ -135,7 +135,7 @@ def _halving_doubling(parts: list[Joined], network: Network) -> Times:
         sizes = kept
     for peers, kept in reversed(history):
         _swap(clock, ranks, peers, kept)
-    clock.now[even] = clock.now[even + 1] = clock.send(even, even + 1, whole)
+    clock.now[even] = clock.now[even + 1] = clock.send(even, even + 1, full_sizes)
     for part in parts:
         part.x[...] = sums[0]
     return clock.now

@@ -7,7 +7,7 @@ from mpi4py import MPI
 
 from mpiddl.errors import ConfigurationError
 
-VARIABLE = "MPIDDL_CUDA_AWARE"
+CUDA_AWARE_ENV = "MPIDDL_CUDA_AWARE"
 
 
 def cuda_aware() -> bool:
@@ -16,9 +16,9 @@ def cuda_aware() -> bool:
     Asks MPIX_Query_cuda_support (Open MPI 5, MPICH), or else reads the memory kinds of MPI 4.1. For
     other libraries, MPIDDL_CUDA_AWARE=1 or 0 overrides the answer.
     """
-    if override := os.environ.get(VARIABLE):
+    if override := os.environ.get(CUDA_AWARE_ENV):
         if override not in ("0", "1"):
-            raise ConfigurationError(f"{VARIABLE} must be 0 or 1, got {override!r}")
+            raise ConfigurationError(f"{CUDA_AWARE_ENV} must be 0 or 1, got {override!r}")
         return override == "1"
     vendor, version = MPI.get_vendor()
     if vendor == "Open MPI" and version < (5,):  # it reports how it was built, not how it runs

@@ -157,7 +157,7 @@ class Engine:
         for _ in range(len(self.ready)):
             self.ready.popleft().advance()
         if self.conditional:
-            for entry in self._fulfilled():
+            for entry in self._pop_unblocked():
                 entry.advance()
                 resumed = True
         if self.yielded and not resumed:
@@ -167,7 +167,7 @@ class Engine:
             return True
         return resumed
 
-    def _fulfilled(self) -> Iterator[Handle[Any]]:
+    def _pop_unblocked(self) -> Iterator[Handle[Any]]:
         watching, self.conditional = self.conditional, []
         for condition, handle in watching:
             if condition():

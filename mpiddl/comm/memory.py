@@ -19,7 +19,7 @@ from mpiddl.arrays import Array, namespace
 from mpiddl.errors import ConfigurationError
 
 FOLDER = "/dev/shm"
-LINE = 64  # cache line size in bytes; rows are aligned to it
+CACHE_LINE = 64  # bytes; rows are aligned to it
 
 
 def require_host(like: Array) -> None:
@@ -30,22 +30,22 @@ def require_host(like: Array) -> None:
         )
 
 
-def mapped(allgather: Callable[[Any], list[Any]], rank: int, rows: int, like: Array) -> Array:
+def map_shared(allgather: Callable[[Any], list[Any]], rank: int, rows: int, like: Array) -> Array:
     """Allocate shared zeros (rows, b) like `like` (b,); collective, also in its errors."""
     require_host(like)
-    nbytes = rows * (-(-max(like.nbytes, 1) // LINE) * LINE)
-    on_all = partial(_on_all_ranks, allgather, nbytes)
+    nbytes = rows * (-(-max(like.nbytes, 1) // CACHE_LINE) * CACHE_LINE)
+    on_all = partial(_run_and_gather, allgather, nbytes)
     with ExitStack() as stack:
-        with ExitStack() as named:
+        with ExitStack() as until_unlink:
             create = partial(NamedTemporaryFile, prefix="mpiddl-", dir=FOLDER)
-            path = on_all(lambda: named.enter_context(create()).name if rank == 0 else "")[0]
+            path = on_all(lambda: until_unlink.enter_context(create()).name if rank == 0 else "")[0]
             file = on_all(lambda: stack.enter_context(open(path, "r+b")).fileno())[rank]
         on_all(lambda: os.posix_fallocate(file, 0, nbytes) if rank == 0 else None)
         memory = mmap(file, nbytes)
     return np.frombuffer(memory, like.dtype).reshape(rows, -1)[:, : like.size]
 
 
-def _on_all_ranks(
+def _run_and_gather(
     allgather: Callable[[Any], list[Any]], nbytes: int, action: Callable[[], Any]
 ) -> list[Any]:
     """Run `action` and gather its results; raise on all ranks if it failed on any."""

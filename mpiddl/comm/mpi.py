@@ -21,7 +21,7 @@ from mpi4py import MPI
 from mpiddl.arrays import Array
 from mpiddl.comm import Request, Traffic
 from mpiddl.comm.buffers import require_flat, require_peer, require_target
-from mpiddl.comm.cuda import VARIABLE, cuda_aware
+from mpiddl.comm.cuda import CUDA_AWARE_ENV, cuda_aware
 from mpiddl.comm.guard import _abort, check_launcher, duplicate, guard
 from mpiddl.comm.heartbeats import Heartbeats
 from mpiddl.comm.memory import require_host
@@ -116,14 +116,14 @@ class MPICommunicator(OutOfBand):
         if not self._same_repr(mine):
             self.agree("chunk_bytes", chunk_bytes)
             everyone = self.allgather(mine)
-        refused = [
+        unaware = [
             r for r, (_, mode, aware) in enumerate(everyone) if mode == "direct" and not aware
         ]
-        if refused:
+        if unaware:
             raise ConfigurationError(
                 f"staging='direct' requires a CUDA-aware MPI, but {self.library} reports no CUDA "
-                f"support on {format_ranks(refused)}: omit staging to copy through pinned host "
-                f"memory, or set {VARIABLE}=1 if the library does support CUDA"
+                f"support on {format_ranks(unaware)}: omit staging to copy through pinned host "
+                f"memory, or set {CUDA_AWARE_ENV}=1 if the library does support CUDA"
             )
         return "direct" if all(aware for _, _, aware in everyone) else "staged"
 
@@ -175,14 +175,14 @@ class MPICommunicator(OutOfBand):
             if buf.dtype not in TYPES:
                 raise BufferMismatch(f"MPI supports {', '.join(map(str, TYPES))}; got {buf.dtype}")
             require_peer(self, peer, tag, TAGS)
-            number, multiplexer = direct_tag(self._bucket, tag, self._stream), None
-            if number is None:
-                number = address(self._bucket, tag, self._stream)
+            mpi_tag, multiplexer = direct_tag(self._bucket, tag, self._stream), None
+            if mpi_tag is None:
+                mpi_tag = address(self._bucket, tag, self._stream)
                 multiplexer = self._multiplexers[self._raw is self._out_of_band]
                 self._transfers.multiplexers.add(multiplexer)
-            kind, name = TYPES[buf.dtype], self._name(tag)
+            datatype, name = TYPES[buf.dtype], self._name(tag)
             self._envelopes[key] = Envelope(
-                self._raw, kind, peer, number, self.traffic, name, multiplexer
+                self._raw, datatype, peer, mpi_tag, self.traffic, name, multiplexer
             )
         return self._envelopes[key]
 

@@ -20,16 +20,16 @@ import numpy as np
 
 from mpiddl.arrays import Array
 from mpiddl.comm import Request
-from mpiddl.comm.memory import LINE
-from mpiddl.comm.out_of_band import EAGER, format_ranks
+from mpiddl.comm.memory import CACHE_LINE
+from mpiddl.comm.out_of_band import SPIN_POLLS, format_ranks
 from mpiddl.comm.slots import Slots, Steps
 from mpiddl.comm.summation import RowSum
 from mpiddl.comm.transfers import yield_cpu
 from mpiddl.errors import ProtocolError
 
-SLOT = 1 << 20  # bytes per rank
-SLOTS = 16 << 20  # bytes of all ranks' slots, at most
-SHORT = 128 << 10  # bytes of all ranks' vectors, up to which every rank sums them all
+SLOT_BYTES = 1 << 20  # per rank
+MAX_TOTAL_SLOT_BYTES = 16 << 20
+MAX_SHORT_BYTES = 128 << 10  # of all ranks' vectors, up to which every rank sums them all
 PROPOSAL = struct.Struct("qq8s")  # key, entries, dtype
 NO_KEY = (1 << 63) - 1
 
@@ -94,9 +94,9 @@ class Node:
     ) -> None:
         """Allocate the buffer with `zeros`; `sync` orders memory and `progress` enters MPI."""
         n = self.size
-        slot = max(min(SLOT, SLOTS // n) // LINE, n) * LINE
-        short = SHORT // n // LINE * LINE
-        half = n * (2 * short + LINE)  # one of the two sets of short slots, flags and proposals
+        slot = max(min(SLOT_BYTES, MAX_TOTAL_SLOT_BYTES // n) // CACHE_LINE, n) * CACHE_LINE
+        short = MAX_SHORT_BYTES // n // CACHE_LINE * CACHE_LINE
+        half = n * (2 * short + CACHE_LINE)  # one of two sets of short slots, flags and proposals
         table = zeros(n + 2 + -(-2 * half // slot), slot, np.uint8)
         halves = table[n + 2 :].reshape(-1)[: 2 * half].reshape(2, half)
         shorts, control = halves[:, : 2 * n * short], halves[:, 2 * n * short :]
@@ -123,7 +123,7 @@ class Node:
         proposals[self._mine] = digest
         for _ in steps:
             self._enter_barrier()
-            if not self.spin(EAGER):
+            if not self.spin(SPIN_POLLS):
                 while not self.spin(1):
                     self._progress()
                     idle()

@@ -14,12 +14,12 @@ import numpy as np
 
 from mpiddl.arrays import Array
 from mpiddl.comm import Traffic
-from mpiddl.comm.memory import mapped
+from mpiddl.comm.memory import map_shared
 from mpiddl.comm.transfers import yield_cpu
 from mpiddl.errors import ConfigurationError, ProtocolError
 
-SHORT = 512  # bytes of text that ranks compare in one call
-EAGER = 2000  # polls without sleeping, where latency matters
+REPR_BYTES = 512  # bytes of text that ranks compare in one call
+SPIN_POLLS = 2000  # polls without sleeping, where latency matters
 MAX_EARLY_INTERVAL = 0.002  # seconds between polls, early in a wait
 MAX_INTERVAL = 0.05  # after waiting 20 times this long; many pollers would occupy a core
 
@@ -78,7 +78,7 @@ class OutOfBand:
 
     def shared(self, like: Array) -> Array:
         """Allocate shared zeros (n + 1, b) like `like` (b,); collective, on one machine only."""
-        return mapped(self.allgather, self.rank, self.size + 1, like)
+        return map_shared(self.allgather, self.rank, self.size + 1, like)
 
     def agree(self, what: str, value: object) -> None:
         """Raise ConfigurationError on all ranks unless they have an equal `value`; collective.
@@ -108,7 +108,7 @@ class OutOfBand:
             raise ConfigurationError("this communicator is closed: create a new one")
         everyone = bytearray(len(digest) * self.size)
         request = self._out_of_band.Iallgather(digest, everyone)
-        for _ in range(EAGER):
+        for _ in range(SPIN_POLLS):
             if request.Test():
                 break
             yield_cpu()
@@ -119,8 +119,11 @@ class OutOfBand:
     def _same_repr(self, value: object) -> bool:
         """Return whether `value` has the same short repr on all ranks; a fast equality test."""
         text = np.frombuffer(repr(value).encode(), np.uint8)
-        mine, everyone = np.zeros(SHORT, np.uint8), np.empty((self.size, SHORT), np.uint8)
-        if text.size < SHORT:
+        mine, everyone = (
+            np.zeros(REPR_BYTES, np.uint8),
+            np.empty((self.size, REPR_BYTES), np.uint8),
+        )
+        if text.size < REPR_BYTES:
             mine[0], mine[1 : 1 + text.size] = 1, text
         wait_with_backoff(self._out_of_band.Iallgather(mine, everyone))
         return bool(everyone[:, 0].all() and (everyone == everyone[0]).all())

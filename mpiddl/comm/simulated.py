@@ -97,16 +97,16 @@ class SimulatedCommunicator:
         """Add `other` to `target` now; the request completes after gamma seconds per byte."""
         require_target(target)
         target += other
-        return self._pass(self.network.gamma * target.nbytes, "addition")
+        return self._elapse(self.network.gamma * target.nbytes, "addition")
 
     def emulate_compute(self, seconds: float, what: str = "computation") -> Request:
         """Emulate `seconds` of computation; ProtocolError unless finite and nonnegative."""
         if not 0 <= seconds < float("inf"):
             raise ProtocolError(f"compute time must be finite and at least 0, got {seconds}")
         self.traffic.computed += seconds
-        return self._pass(seconds, what)
+        return self._elapse(seconds, what)
 
-    def _pass(self, seconds: float, label: str) -> Request:
+    def _elapse(self, seconds: float, label: str) -> Request:
         if seconds == 0:
             return NO_TIME
         computation = Operation(self.rank, label, self.traffic)
@@ -140,15 +140,15 @@ class SimulatedCommunicator:
 
 
 T = TypeVar("T")
-MANY = 32  # above this number of ranks, collectives are batched by default
-STEPS_AT_ONCE = 100_000  # more scheduler steps at one instant indicate an endless polling loop
+MAX_UNBATCHED_RANKS = 32  # above this number of ranks, collectives are batched by default
+MAX_STEPS_PER_INSTANT = 100_000  # more indicate an endless polling loop
 
 
 class World:
     """The `size` ranks of a simulated run; see `Fabric` for `shuffle` and `trace`.
 
     `batched` sets whether to batch collectives (batched.py). If None, they are batched when there
-    are more than `MANY` ranks and neither `shuffle` nor `trace` is given.
+    are more than `MAX_UNBATCHED_RANKS` ranks and neither `shuffle` nor `trace` is given.
     """
 
     def __init__(
@@ -164,7 +164,7 @@ class World:
             raise ConfigurationError(f"a simulation needs at least one rank, got {size}")
         self._fabric = Fabric(size, shuffle, trace)
         if batched is None:
-            batched = size > MANY and shuffle is None and trace is None
+            batched = size > MAX_UNBATCHED_RANKS and shuffle is None and trace is None
         collectives = BatchedCollectives(self._fabric, size)
         self.communicators = [
             SimulatedCommunicator(
@@ -193,34 +193,34 @@ class World:
             for comm, engine in zip(self.communicators, self._engines, strict=True):
                 self._running = comm.rank
                 handles.append(engine.start(program(comm, engine), "main"))
-                self._settle(comm.rank)
+                self._run_until_blocked(comm.rank)
             while ranks := self._fabric.process_next():
                 for rank in ranks:
-                    self._settle(rank)
+                    self._run_until_blocked(rank)
         except Exception as error:
             error.add_note(f"on simulated rank {self._running}, at {self.now} s")
             raise
         self._require_end()
         return [handle.value for handle in handles]
 
-    def _settle(self, rank: int) -> None:
+    def _run_until_blocked(self, rank: int) -> None:
         """Run the tasks of a rank until all are blocked."""
         engine = self._engines[rank]
         self._running = rank
-        for _ in range(STEPS_AT_ONCE):
+        for _ in range(MAX_STEPS_PER_INSTANT):
             if not (engine.ready or engine.conditional or engine.yielded) or not engine.step():
                 return
         names = ", ".join(sorted(task.label for task in [*engine.ready, *engine.yielded]))
         raise ProtocolError(f"{names}: a task that polls stalls virtual time; yield a request")
 
     def _require_end(self) -> None:
-        left = [f"  rank {each.rank}: {each.label}" for each in self._fabric.unmatched()]
+        unmatched = [f"  rank {each.rank}: {each.label}" for each in self._fabric.unmatched()]
         waits = []
         for rank, engine in enumerate(self._engines):
             tasks = sorted(str(task) for task in engine.alive) or ["all tasks have finished"]
             waits += [f"  rank {rank}: {task}" for task in tasks]
         if any(engine.alive for engine in self._engines):
-            lines = [f"all ranks are blocked at {self.now} s", *waits, "unmatched:", *left]
+            lines = [f"all ranks are blocked at {self.now} s", *waits, "unmatched:", *unmatched]
             raise Deadlock("\n".join(lines))
-        if left:
-            raise ProtocolError("\n".join(["the run ended with unmatched messages:", *left]))
+        if unmatched:
+            raise ProtocolError("\n".join(["the run ended with unmatched messages:", *unmatched]))

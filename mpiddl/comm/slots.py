@@ -19,11 +19,11 @@ from typing import Any, TypeAlias
 import numpy as np
 
 from mpiddl.arrays import Array
-from mpiddl.comm.memory import LINE
+from mpiddl.comm.memory import CACHE_LINE
 from mpiddl.comm.summation import BLOCK, RowSum, divide
 
-MEDIUM = 64 << 10  # bytes of a vector, up to which every rank has its own slot
-CACHED = 512  # most sets of views
+MEDIUM_BYTES = 64 << 10  # bytes of a vector, up to which every rank has its own slot
+MAX_CACHED_VIEWS = 512
 
 # An operation yields at each barrier. Until the first, it only writes to its part of the slots.
 Steps: TypeAlias = Iterator[None]
@@ -49,16 +49,16 @@ class Slots:
         self._published, self._sync = [flags.data for flags in published], sync
         self.index, self.size, self.turn = index, len(slots), 1
         self._slots, self._result, self._short = slots, result, short
-        self._short_bytes, self._medium_bytes = short.shape[-1], min(MEDIUM, slots.shape[1])
+        self._short_bytes, self._medium_bytes = (short.shape[-1], min(MEDIUM_BYTES, slots.shape[1]))
         self._pairs = 1 << max((self.size - 1).bit_length() - 1, 0)  # some may be single ranks
-        self._chunk_bytes = slots.size // self._pairs // LINE * LINE
+        self._chunk_bytes = slots.size // self._pairs // CACHE_LINE * CACHE_LINE
         self._sum = RowSum(self.size)
         self._views: dict[object, Any] = {}
 
     def _cached(self, make: Callable[[Slots, Array], Any], x: Array) -> Any:
         key = make, x.size, x.dtype
         if (views := self._views.get(key)) is None:
-            if len(self._views) == CACHED:
+            if len(self._views) == MAX_CACHED_VIEWS:
                 self._views.clear()
             views = self._views[key] = make(self, x)
         return views
@@ -184,5 +184,5 @@ class Slots:
 
 def _shard(x: Array, index: int, count: int) -> slice:
     """Return shard `index` of `count` of x (b,), in whole cache lines; the last may be empty."""
-    width = -(-x.nbytes // (count * LINE)) * LINE // x.itemsize
+    width = -(-x.nbytes // (count * CACHE_LINE)) * CACHE_LINE // x.itemsize
     return slice(min(index * width, x.size), min((index + 1) * width, x.size))

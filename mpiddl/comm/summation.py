@@ -11,7 +11,7 @@ import numpy as np
 from mpiddl.arrays import Array
 
 BLOCK = 256 << 10  # bytes per row summed at a time, so that partial sums stay in the cache
-PRODUCT = 1 << 18  # entries per BLAS call; larger calls may start threads
+MAX_BLAS_ENTRIES = 1 << 18  # entries per BLAS call; larger calls may start threads
 
 
 def divide(x: Array, divisor: int) -> None:
@@ -35,7 +35,7 @@ def sum_in_one_pass(table: Array, out: Array, divisor: int) -> None:
     """
     exact = divisor.bit_count() == 1
     weights = np.full(len(table), 1 / divisor if exact else 1, out.dtype)
-    step = max(PRODUCT // len(table), 1)
+    step = max(MAX_BLAS_ENTRIES // len(table), 1)
     for start in range(0, out.size, step):
         block = np.matmul(weights, table[:, start : start + step], out[start : start + step])
         if not exact:

@@ -1,6 +1,6 @@
 """Map any number of buckets and their tags to MPI tags up to 32,767, the standard's minimum bound.
 
-Idea    The first `DIRECT` tags of the first 1,193 buckets have MPI tags of their own. Any other
+Idea    The first `DIRECT_TAGS` of the first 1,193 buckets have MPI tags of their own. Any other
         message is multiplexed: a header with its address precedes it, and the receiver holds it by
         a matched probe until its receive is posted. The payload is not copied.
 Cost    One more message of 8 bytes, which like MPI's own envelope is not counted as traffic.
@@ -13,10 +13,10 @@ from typing import Any
 import numpy as np
 from mpi4py import MPI
 
-BOUND = 32_767
-HEARTBEAT, HEADER, PAYLOAD = BOUND - 2, BOUND - 1, BOUND
+MAX_MPI_TAG = 32_767
+HEARTBEAT, HEADER, PAYLOAD = MAX_MPI_TAG - 2, MAX_MPI_TAG - 1, MAX_MPI_TAG
 TAGS = 1 << 12  # tags per bucket
-DIRECT = 8
+DIRECT_TAGS = 8
 STREAMS = 3  # independent message sequences within one tag
 
 
@@ -29,9 +29,9 @@ def direct_tag(bucket: int | None, tag: int, stream: int = 0) -> int | None:
     """Return the MPI tag reserved for `tag` of `bucket`, or None if it is multiplexed."""
     if bucket is None and not stream:
         return tag
-    first = TAGS + (0 if bucket is None else bucket + 1) * DIRECT * STREAMS
-    fits = tag < DIRECT and first + DIRECT * STREAMS <= HEARTBEAT
-    return first + stream * DIRECT + tag if fits else None
+    first = TAGS + (0 if bucket is None else bucket + 1) * DIRECT_TAGS * STREAMS
+    fits = tag < DIRECT_TAGS and first + DIRECT_TAGS * STREAMS <= HEARTBEAT
+    return first + stream * DIRECT_TAGS + tag if fits else None
 
 
 class Multiplexer:

@@ -30,14 +30,14 @@ from mpiddl.comm import Request, Traffic
 from mpiddl.devices import Device
 from mpiddl.errors import ConfigurationError, ProtocolError
 
-LARGEST = (1 << 31) - 8  # largest message size in bytes that every MPI supports
+MAX_MESSAGE_BYTES = (1 << 31) - 8  # what every MPI supports
 
 
 def require_chunk(chunk_bytes: int) -> None:
     """Raise ConfigurationError unless `chunk_bytes` is in range and aligned for every dtype."""
-    if chunk_bytes % 8 or not 8 <= chunk_bytes <= LARGEST:
+    if chunk_bytes % 8 or not 8 <= chunk_bytes <= MAX_MESSAGE_BYTES:
         raise ConfigurationError(
-            f"chunk_bytes must be a multiple of 8 in [8, {LARGEST}], got {chunk_bytes}"
+            f"chunk_bytes must be a multiple of 8 in [8, {MAX_MESSAGE_BYTES}], got {chunk_bytes}"
         )
 
 
@@ -153,10 +153,10 @@ class Incoming(Request):
 
 POLL_INTERVAL = 100e-6  # in seconds, while tasks can run
 BURST = 20  # consecutive polls, each after yielding the CPU
-SEGMENTS = 32  # polls of `advance_long_messages`
+LONG_MESSAGE_POLLS = 32  # polls of `advance_long_messages`
 SPIN = 50  # empty bursts before the first sleep, with one core per rank
 NODE_SPIN = 20  # the same while a shared-memory operation is pending, whose polls are cheap
-SHORTEST, LONGEST = 20e-6, 200e-6  # range of sleep durations in seconds
+MIN_SLEEP, MAX_SLEEP = 20e-6, 200e-6  # in seconds
 
 yield_cpu = getattr(os, "sched_yield", lambda: None)  # macOS has none
 
@@ -222,21 +222,21 @@ class Transfers:
     def drain(self, *raws: Any, limit: float = 10.0) -> None:
         """Complete the sends on the communicators `raws`; ProtocolError after `limit` seconds."""
         deadline = time.perf_counter() + limit
-        while sends := [o.label for o in self._of(raws) if isinstance(o, Outgoing)]:
+        while sends := [o.label for o in self._operations_on(raws) if isinstance(o, Outgoing)]:
             if time.perf_counter() > deadline:
                 raise ProtocolError(f"never received: {'; '.join(sends)}")
             self.idle()
 
     def cancel(self, *raws: Any) -> None:
         """Cancel the unmatched receives on the communicators `raws`."""
-        for operation in self._of(raws):
+        for operation in self._operations_on(raws):
             index = self._operations.index(operation)
             if self._requests[index]:  # a multiplexed receive may have no request yet
                 self._requests[index].Cancel()
                 self._requests[index].Wait()
             self._remove(index)
 
-    def _of(self, raws: tuple[Any, ...]) -> list[Outgoing | Incoming]:
+    def _operations_on(self, raws: tuple[Any, ...]) -> list[Outgoing | Incoming]:
         return [o for o in self._operations if any(o.raw is raw for raw in raws)]
 
     def progress(self) -> bool:
@@ -247,7 +247,7 @@ class Transfers:
 
     def advance_long_messages(self) -> None:
         """Poll several times in a row, since one call of MPI moves only a segment over TCP."""
-        for _ in range(SEGMENTS):
+        for _ in range(LONG_MESSAGE_POLLS):
             self._poll()
 
     def idle(self) -> None:
@@ -260,16 +260,16 @@ class Transfers:
             self._idle_calls = 0
             return
         self._idle_calls += 1
-        sharing = self.nodes and any(node.pending for node in self.nodes)
-        asleep = self._idle_calls - (max(self._spin, NODE_SPIN) if sharing else self._spin)
-        if asleep <= 0:
+        node_pending = self.nodes and any(node.pending for node in self.nodes)
+        sleeps = self._idle_calls - (max(self._spin, NODE_SPIN) if node_pending else self._spin)
+        if sleeps <= 0:
             for _ in range(BURST):
                 yield_cpu()
                 if self._poll():
                     self._idle_calls = 0
                     return
             return
-        pause = self._backoff * min(SHORTEST * asleep, LONGEST)
+        pause = self._backoff * min(MIN_SLEEP * sleeps, MAX_SLEEP)
         if self._timers:
             pause = min(pause, max(self._timers[0][0] - time.perf_counter(), 0.0))
         time.sleep(pause)
@@ -309,11 +309,11 @@ class Transfers:
             return False
         completed = []
         for index, status in zip(ended, self._statuses):  # noqa: B905 - statuses may be longer
-            more = self._operations[index].advance(status)
-            if more is None:
+            next_request = self._operations[index].advance(status)
+            if next_request is None:
                 completed.append(index)
             else:
-                self._requests[index] = more
+                self._requests[index] = next_request
         for index in sorted(completed, reverse=True):
             self._remove(index)
         return True

@@ -21,10 +21,10 @@ if TYPE_CHECKING:
 
 BACKGROUND = "background"  # the name of tasks that always wait, and are left out of reports
 WARN_AFTER = 60.0  # default seconds before the first report
-LISTED = 6  # tasks, and ranks, per report
-POLL = 0.02  # seconds between polls for heartbeats
-REQUESTS = 8  # requests for heartbeats before each report
-SUSPENDED = 1.0  # seconds between two checks beyond which this process was not running
+MAX_LISTED = 6  # tasks, and ranks, per report
+POLL_INTERVAL = 0.02  # seconds between polls for heartbeats
+HEARTBEATS_PER_REPORT = 8
+SUSPENSION_SECONDS = 1.0  # a longer gap between checks: a scheduler suspended this process
 
 
 class Watchdog:
@@ -53,7 +53,7 @@ class Watchdog:
         self._poll(now)
 
     def _poll(self, now: float) -> None:
-        if now - self._polled >= POLL and self.heartbeats:
+        if now - self._polled >= POLL_INTERVAL and self.heartbeats:
             self._polled = now
             self.heartbeats.poll(now - self._progressed)
 
@@ -64,14 +64,14 @@ class Watchdog:
             return
         if restart:
             self.began, self.next_report = now, self.warn_after
-        elif now - self._checked > SUSPENDED:  # as by a scheduler; the others need time to reply
-            self.began += now - self._checked - SUSPENDED / 10
+        elif now - self._checked > SUSPENSION_SECONDS:  # the others need time to reply
+            self.began += now - self._checked - SUSPENSION_SECONDS / 10
         self._checked = now
         if heartbeats:
             self._poll(now)
-            if heartbeats.last_progress > self.began + POLL:
+            if heartbeats.last_progress > self.began + POLL_INTERVAL:
                 self.began, self.next_report = heartbeats.last_progress, self.warn_after
-            interval = min(self.next_report, self.timeout) / REQUESTS
+            interval = min(self.next_report, self.timeout) / HEARTBEATS_PER_REPORT
             if now - max(self.began, self._requested) >= interval:
                 self._requested = now
                 heartbeats.request()
@@ -102,8 +102,8 @@ class Watchdog:
 
 
 def _listed(items: list[str]) -> str:
-    more = [f"and {len(items) - LISTED} more"] if len(items) > LISTED else []
-    return "; ".join(items[:LISTED] + more)
+    more = [f"and {len(items) - MAX_LISTED} more"] if len(items) > MAX_LISTED else []
+    return "; ".join(items[:MAX_LISTED] + more)
 
 
 def _seconds(name: str, value: object) -> float:

@@ -18,13 +18,13 @@ import numpy as np
 from mpi4py import MPI
 
 from mpiddl.arrays import Array
-from mpiddl.comm.memory import LINE, mapped
+from mpiddl.comm.memory import CACHE_LINE, map_shared
 from mpiddl.errors import ConfigurationError
 
 # Large NumPy arrays start 16 bytes into a page. On AMD Zen 3, memcpy is 17 times slower if the
 # target's offset in its page is just above the source's, so tables start in the middle of a page.
 PAGE, OFFSET = 4096, 2048
-SPARE = 8 << 20  # bytes of /dev/shm that must remain for MPI's own segments
+HEADROOM = 8 << 20  # bytes of /dev/shm that must remain for MPI's own segments
 
 # The windows of closed communicators that were still in use, by their ranks in COMM_WORLD.
 _left_open: dict[tuple[int, ...], list[Any]] = {}
@@ -41,9 +41,11 @@ class Windows:
         """Allocate shared zeros (rows, entries) with aligned rows; collective."""
         self.collect()
         machine = self.machine
-        width = -(-max(entries * np.dtype(dtype).itemsize, 1) // LINE) * LINE
+        width = -(-max(entries * np.dtype(dtype).itemsize, 1) // CACHE_LINE) * CACHE_LINE
         nbytes = rows * width
-        mapped(machine.allgather, machine.rank, 1, np.broadcast_to(np.uint8(0), nbytes + SPARE))
+        map_shared(
+            machine.allgather, machine.rank, 1, np.broadcast_to(np.uint8(0), nbytes + HEADROOM)
+        )
         window = self._allocate(nbytes + PAGE)
         memory = np.frombuffer(cast(bytes, window.Shared_query(0)[0]), np.uint8)
         self._open.append((window, weakref.ref(memory)))  # the base of all views

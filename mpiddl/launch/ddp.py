@@ -141,14 +141,14 @@ class DDPSession(DistributedOptimizer):
 
     def summary(self, workers: Any) -> str:
         """Describe the mean of `workers`, beside a ring all-reduce of gradients; collective."""
-        ring, traffic = 2 * (self.workers - 1) / self.workers, self._comm.traffic
-        sent = traffic.sent.bytes + ring * traffic.native_bytes
-        dense = ring * self.passes * sum(one.nbytes for one in self._flat.parameters)
+        ring_factor, traffic = 2 * (self.workers - 1) / self.workers, self._comm.traffic
+        sent = traffic.sent.bytes + ring_factor * traffic.native_bytes
+        dense = ring_factor * self.passes * sum(one.nbytes for one in self._flat.parameters)
         own = self.new_steps, sent, dense, self._driver.waited, time.perf_counter() - self.began
         steps, sent, dense, waited, seconds = map(fmean, zip(*workers.allgather(own), strict=True))
-        share = f" ({100 * sent / dense:.3g} % of dense all-reduce)" if dense else ""
+        percentage = f" ({100 * sent / dense:.3g} % of dense all-reduce)" if dense else ""
         return (
-            f"per worker {steps:.0f} steps, {sent:,.0f} bytes sent{share}, {waited:.1f} of "
+            f"per worker {steps:.0f} steps, {sent:,.0f} bytes sent{percentage}, {waited:.1f} of "
             f"{seconds:.1f} s waiting"
         )
 
@@ -221,8 +221,8 @@ class Training:
             refuse(f"{option} of DistributedDataParallel", "leave it out")
         new, group = ddp.reducer, ddp.process_group
         earlier = [one for one in self.open if one.group is group]
-        gone = group.comm.allgather([one.ddp() is None for one in earlier])
-        self.close(one for one, *votes in zip(earlier, *gone, strict=True) if all(votes))
+        collected = group.comm.allgather([one.ddp() is None for one in earlier])
+        self.close(one for one, *votes in zip(earlier, *collected, strict=True) if all(votes))
         self.close(one for one in self.open if one.parameters & new.parameters)
         # DDP's broadcast before each forward pass would make every step synchronous.
         after_rounds = self.sends_updates and ddp.broadcast_buffers

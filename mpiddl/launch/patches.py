@@ -86,9 +86,9 @@ def _patch_process_groups(workers: Any, training: Training) -> None:
                 )
         process_group.initialize(workers, given.get("timeout"), ProcessGroup)
 
-    new_group, ours = dist.new_group, {"backend": process_group.BACKEND, "pg_options": None}
+    new_group, overrides = dist.new_group, {"backend": process_group.BACKEND, "pg_options": None}
     _replace("init_process_group", init_process_group)
-    _replace("new_group", lambda given: new_group(**given | ours))
+    _replace("new_group", lambda given: new_group(**given | overrides))
     _replace("monitored_barrier", lambda given: dist.barrier(given.get("group")))
 
 

@@ -15,14 +15,14 @@ class StateCarrier:
         optimizer.register_state_dict_post_hook(self.add_to)
         optimizer.register_load_state_dict_pre_hook(self.take_from)
 
-    def _keyed(self, optimizer: Any) -> Iterator[tuple[str, Any]]:
+    def _sessions_by_key(self, optimizer: Any) -> Iterator[tuple[str, Any]]:
         for index, session in enumerate(self.sessions_of(optimizer)):
             yield f"{KEY}{index or ''}", session
 
     def add_to(self, optimizer: Any, state_dict: dict[str, Any]) -> None:
         """Add each session's state under a key of its own."""
         state_dict.update((key, one) for key, one in self.early.items() if key.startswith(KEY))
-        for key, session in self._keyed(optimizer):
+        for key, session in self._sessions_by_key(optimizer):
             session._state_dicts.add_to(optimizer, part := dict(state_dict))
             state_dict[key] = part.get(KEY)
 
@@ -37,7 +37,7 @@ class StateCarrier:
 
     def deliver(self, optimizer: Any, session: Any) -> None:
         """Give `session` its part of what was loaded, if it trains `optimizer`'s parameters."""
-        for key, one in self._keyed(optimizer) if self.early else ():
+        for key, one in self._sessions_by_key(optimizer) if self.early else ():
             if one is session:
                 saved = self.early.pop(key, None)
                 session._state_dicts.take_from(optimizer, self.early | {KEY: saved})

@@ -20,8 +20,8 @@ def correct(outputs: Any, targets: Any, loss: Any) -> Any:
         return None
     function, keywords = getattr(loss, "func", loss), getattr(loss, "keywords", {})  # a partial
     if outputs.numel() == targets.numel():
-        for kind, same, threshold in THRESHOLDS:
-            if isinstance(loss, kind) or function is same:
+        for loss_class, loss_function, threshold in THRESHOLDS:
+            if isinstance(loss, loss_class) or function is loss_function:
                 return (outputs.flatten() > threshold) == (targets.flatten() > 0.5)
         if outputs.shape != targets.shape or outputs.ndim < 2 or outputs.shape[1] < 2:
             return None

@@ -25,7 +25,7 @@ from mpiddl.spelling import normalized_parts
 from mpiddl.synchronization.post_local import PostLocal
 from mpiddl.variant import DEFAULTS, Variant, parse_channel
 
-BUCKETS = "fused:25MB"  # the default schedule, with DDP's bucket size
+SCHEDULE = "fused:25MB"  # DDP's bucket size
 
 
 @dataclass(frozen=True)
@@ -136,7 +136,7 @@ class Algorithm:
                 f"the variant must be a string of at most four parts, since the PyTorch optimizer "
                 f"takes the steps, got '{text}': leave out the optimizer, or pass it as outer="
             )
-        parsed = Variant.parse(" / ".join([*parts, *(*DEFAULTS[:3], BUCKETS)[len(parts) :]]))
+        parsed = Variant.parse(" / ".join([*parts, *(*DEFAULTS[:3], SCHEDULE)[len(parts) :]]))
         sync, architecture, channel = parsed.sync, parsed.architecture, parsed.channel
         if getattr(architecture, "name", "") in ("tracking", "dc_asgd"):
             raise ConfigurationError(

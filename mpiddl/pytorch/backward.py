@@ -33,8 +33,8 @@ from mpiddl.pytorch.graph import is_reentrant, nodes_of, reads_detached
 from mpiddl.pytorch.internals import AccumulateGrad, autocast_enabled, has_backward_hooks, version
 
 # A write through `.data` leaves no trace but the values. Checksums detect it: in every step for
-# models up to SMALL bytes, and otherwise in the first steps and every PERIOD steps.
-SMALL, PERIOD = 2**18, 64
+# models up to CHECKSUM_ALWAYS_BYTES, and otherwise in the first steps and then at intervals.
+CHECKSUM_ALWAYS_BYTES, CHECKSUM_INTERVAL = 2**18, 64
 
 
 def trainable_parameters(module: Any) -> dict[str, Any]:
@@ -98,8 +98,13 @@ class Copy:
                 one.data, one.grad = value, gradient
             self._bits = [one.numpy().reshape(-1).view(np.uint8).data for one in self._values]
             self._versions = self._current_versions()
-        due = self._writes or x.nbytes <= SMALL or self.steps < 3 or self.steps % PERIOD == 0
-        self._checksums = self._current_checksums() if due else None
+        checksum_due = (
+            self._writes
+            or x.nbytes <= CHECKSUM_ALWAYS_BYTES
+            or self.steps < 3
+            or self.steps % CHECKSUM_INTERVAL == 0
+        )
+        self._checksums = self._current_checksums() if checksum_due else None
         self.steps += 1
 
     def views(self, vector: Array) -> list[Any]:
@@ -116,7 +121,8 @@ class Copy:
         return [(version(one), one.data_ptr()) for one in self.layers]
 
     def _current_checksums(self) -> list[object]:
-        return [*map(bytes if self._x.nbytes <= SMALL else crc32, self._bits)]  # a copy is faster
+        # a copy is faster
+        return [*map(bytes if self._x.nbytes <= CHECKSUM_ALWAYS_BYTES else crc32, self._bits)]
 
     def _check_unchanged(self) -> None:
         """Raise ConfigurationError if the module changed a parameter since `bind`."""
@@ -144,15 +150,15 @@ class Copy:
         others = {id(leaf): leaf for leaf in found if id(leaf) not in self._own}
         for key, leaf in others.items():
             if isinstance(leaf, torch.nn.Parameter) or key in self._others:
-                raise self._untrained(leaf)
+                raise self._untrained_error(leaf)
         self._others = others
         if self._overlaps:
-            new = len(nodes) not in self._graphs
+            new_graph = len(nodes) not in self._graphs
             self._graphs.add(len(nodes))
             reentrant = any(map(is_reentrant, {*map(type, nodes)}))
-            self._overlaps = not (reentrant or (new and reads_detached(nodes, self._x)))
+            self._overlaps = not (reentrant or (new_graph and reads_detached(nodes, self._x)))
 
-    def _untrained(self, leaf: Any) -> ConfigurationError:
+    def _untrained_error(self, leaf: Any) -> ConfigurationError:
         for name, parameter in self._original.named_parameters():
             if parameter is leaf:
                 return ConfigurationError(

@@ -21,7 +21,7 @@ from mpiddl.pytorch.seeding import seeded
 from mpiddl.runtime.agreement import digest
 
 PREFETCH = 256  # batches of indices that are drawn under one seed
-PASSES = 10  # an evaluation takes at most this many times the data set: samplers may be endless
+MAX_EVAL_PASSES = 10  # over the data set: samplers may be endless
 PROBED_SAMPLES, PROBED_BYTES = 4096, 2**25  # compared between ranks, if samples are computed
 
 
@@ -92,7 +92,7 @@ class Epochs:
 
     def first(self) -> list[Array]:
         """Return the batches of the first epoch."""
-        batches, left = [], PASSES * len(self._loader.dataset)
+        batches, left = [], MAX_EVAL_PASSES * len(self._loader.dataset)
         for epoch, rows in self._iterate():
             if epoch or left <= 0:
                 break

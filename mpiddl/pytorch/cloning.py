@@ -22,7 +22,7 @@ from mpiddl.pytorch.internals import TENSOR_HOOKS
 
 __all__ = ["TENSOR_HOOKS", "clone", "joined"]
 
-DEPTH, WIDTH = 5, 4096  # of the search for references: levels, and entries of a container
+MAX_DEPTH, MAX_CONTAINER_SIZE = 5, 4096  # of the search for references
 
 
 def joined(module: Any, loss: Any) -> Any:
@@ -82,17 +82,17 @@ class _Redirect:
         self._known = {id(value): value for value in memo.values()} | memo
         self._visited: list[Any] = []  # keeps their ids from being reused
 
-    def __call__(self, value: Any, depth: int = DEPTH) -> Any:
+    def __call__(self, value: Any, depth: int = MAX_DEPTH) -> Any:
         if id(value) not in self._known and depth:
             self._visited.append(value)
             self._known[id(value)] = value  # ends cycles
-            self._known[id(value)] = self._rebuilt(value, depth - 1)
+            self._known[id(value)] = self._rebuild(value, depth - 1)
         return self._known.get(id(value), value)
 
     def _changes(self, table: dict[Any, Any], depth: int) -> dict[Any, Any]:
         return {key: new for key, old in [*table.items()] if (new := self(old, depth)) is not old}
 
-    def _rebuilt(self, value: Any, depth: int) -> Any:
+    def _rebuild(self, value: Any, depth: int) -> Any:
         if isinstance(value, FunctionType):
             return self._function(value, depth)
         if isinstance(value, MethodType):
@@ -102,10 +102,10 @@ class _Redirect:
             old = value.func, value.args, value.keywords
             new = self(old, depth + 1)
             return value if new is old else partial(new[0], *new[1], **new[2])
-        if type(value) in (list, tuple) and len(value) <= WIDTH:
+        if type(value) in (list, tuple) and len(value) <= MAX_CONTAINER_SIZE:
             if changes := self._changes(dict(enumerate(value)), depth):
                 return type(value)(changes.get(index, one) for index, one in enumerate(value))
-        elif isinstance(value, dict) and len(value) <= WIDTH:
+        elif isinstance(value, dict) and len(value) <= MAX_CONTAINER_SIZE:
             items = [*value.items()]
             if (redirected := self(items, depth + 2)) is not items:
                 value = copy(value)
@@ -123,8 +123,8 @@ class _Redirect:
         for index, cell in enumerate(cells):
             with suppress(ValueError):  # not assigned yet
                 free[index] = cell.cell_contents
-        library = scope.get("__name__", "").startswith("torch.")
-        names = () if library else _names(function.__code__, "LOAD_GLOBAL")
+        in_torch = scope.get("__name__", "").startswith("torch.")
+        names = () if in_torch else _names(function.__code__, "LOAD_GLOBAL")
         used = self._changes({name: scope[name] for name in names if name in scope}, depth)
         if used and (stored := next(_names(function.__code__, "STORE_GLOBAL"), None)):
             raise ConfigurationError(

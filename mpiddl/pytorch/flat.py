@@ -119,8 +119,8 @@ def broadcast_tensors(
             part.copy_(piece)
             if part.data_ptr() != tensor.data_ptr():
                 # an expanded tensor is written through one entry of each repeated dimension
-                once = tuple(slice(None if stride else 1) for stride in tensor.stride())
-                tensor[once].copy_(part.view(tensor.dtype).view(tensor.shape)[once])
+                unexpanded = tuple(slice(None if stride else 1) for stride in tensor.stride())
+                tensor[unexpanded].copy_(part.view(tensor.dtype).view(tensor.shape)[unexpanded])
 
 
 def _as_bytes(tensor: Tensor) -> Tensor:

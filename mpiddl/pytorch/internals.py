@@ -13,7 +13,7 @@ import torch
 
 from mpiddl.errors import ConfigurationError
 
-TESTED = "2.13"
+TESTED_VERSION = "2.13"
 # The attributes of a tensor that hold its hooks, and the methods that register them.
 TENSOR_HOOKS = {
     "_backward_hooks": "register_hook",
@@ -29,7 +29,7 @@ def require(owner: Any, *paths: str) -> None:
         except AttributeError:
             raise ConfigurationError(
                 f"PyTorch {torch.__version__} lacks {path}, which mpiddl uses; it is tested with "
-                f"PyTorch {TESTED}: pip install 'torch=={TESTED}.*'"
+                f"PyTorch {TESTED_VERSION}: pip install 'torch=={TESTED_VERSION}.*'"
             ) from None
 
 
@@ -104,21 +104,21 @@ def saved_names(kind: type) -> list[str]:
 def after_backward(function: Any) -> None:
     """Call `function` at the end of the outermost backward pass; use from an autograd hook."""
 
-    def finished() -> None:
+    def on_pass_end() -> None:
         # Reentrant checkpointing runs a nested pass inside a node of the outer one.
         outer = torch._C._current_autograd_node()
-        later = [node for node, _ in getattr(outer, "next_functions", ()) if node is not None]
-        if not later:
+        next_nodes = [node for node, _ in getattr(outer, "next_functions", ()) if node is not None]
+        if not next_nodes:
             function()
             return
 
-        def resumed(gradients: object) -> None:
+        def on_outer_resume(gradients: object) -> None:
             handle.remove()
             after_backward(function)
 
-        handle = later[0].register_prehook(resumed)
+        handle = next_nodes[0].register_prehook(on_outer_resume)
 
-    torch.autograd.Variable._execution_engine.queue_callback(finished)
+    torch.autograd.Variable._execution_engine.queue_callback(on_pass_end)
 
 
 @cache

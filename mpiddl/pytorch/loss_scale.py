@@ -22,12 +22,12 @@ def watch_scalers() -> None:
     scale = torch.amp.GradScaler.scale
 
     @wraps(scale)
-    def watched(scaler: Any, outputs: Any) -> Any:
+    def scale_and_record(scaler: Any, outputs: Any) -> Any:
         if not scaler.is_enabled():
             return scale(scaler, outputs)
         if not isinstance(outputs, torch.Tensor):
-            each = map(scaler.scale, outputs)
-            return type(outputs)(each) if isinstance(outputs, list | tuple) else each
+            results = map(scaler.scale, outputs)
+            return type(outputs)(results) if isinstance(outputs, list | tuple) else results
         scaled = scale(scaler, outputs)
         if scaled.requires_grad:
             scaled.register_hook(partial(_begin_backward, scaler))
@@ -35,7 +35,7 @@ def watch_scalers() -> None:
             observer.scale = scale(scaler, torch.ones((), device=outputs.device))
         return scaled
 
-    torch.amp.GradScaler.scale = watched
+    torch.amp.GradScaler.scale = scale_and_record
 
 
 def _begin_backward(scaler: Any, gradient: Any) -> None:

@@ -24,7 +24,7 @@ from mpiddl.pytorch.internals import own_buffers, own_parameters, sparse_parts
 
 State = dict[str, Any]
 
-INTERNAL = frozenset(vars(nn.Module())) - {"training"}
+MODULE_INTERNALS = frozenset(vars(nn.Module())) - {"training"}
 # objects whose attributes are not searched for state
 OPAQUE = (type, FunctionType, MethodType, ModuleType, Logger, nn.Module, torch.Tensor, dict)
 SEQUENCES: dict[str, Any] = {"list": list, "tuple": tuple, "set": set, "Size": torch.Size}
@@ -36,8 +36,8 @@ class _NotState(Exception):
 
 def changes(module: Any, original: Any) -> State:
     """Return copies of the values of `module` that differ from those of `original`, by path."""
-    before = dict(_encoded(original))
-    found = _encoded(module)
+    before = dict(_encode_values(original))
+    found = _encode_values(module)
     return {path: deepcopy(value) for path, value in found if not _equal(value, before.get(path))}
 
 
@@ -62,14 +62,14 @@ def _attributes(path: str, owner: Any, depth: int) -> Iterator[tuple[str, Any]]:
     yield path, vars(owner)
     for name, value in vars(owner).items() if depth else ():
         opaque = isinstance(value, OPAQUE) or type(value).__module__.startswith("torch._")
-        if not opaque and name not in INTERNAL and getattr(value, "__dict__", None):
+        if not opaque and name not in MODULE_INTERNALS and getattr(value, "__dict__", None):
             yield from _attributes(f"{path}.{name}", value, depth - 1)
 
 
-def _encoded(module: Any) -> Iterator[tuple[str, Any]]:
+def _encode_values(module: Any) -> Iterator[tuple[str, Any]]:
     for path, table in _tables(module):
         for name, value in table.items():
-            if name not in INTERNAL:
+            if name not in MODULE_INTERNALS:
                 if path.endswith("._buffers") and value is not None:
                     value = value.detach()
                 with suppress(_NotState):

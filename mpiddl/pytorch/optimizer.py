@@ -25,12 +25,12 @@ from mpiddl.pytorch.ownership import (
 from mpiddl.pytorch.probe import GradientProbe, sketch_of
 from mpiddl.pytorch.rates import initial_rates, rescale
 from mpiddl.pytorch.reducer import Reducer
-from mpiddl.pytorch.state import broadcast_optimizer_state, readable, to_arrays, to_tensors
+from mpiddl.pytorch.state import broadcast_optimizer_state, to_arrays, to_numpy, to_tensors
 from mpiddl.pytorch.state_dicts import KEY, STEPS, StateDicts
 from mpiddl.pytorch.tensors import on_stream
 from mpiddl.pytorch.training_state import TrainingState
 from mpiddl.replica import Replica
-from mpiddl.runtime.replicas import PERIOD
+from mpiddl.runtime.replicas import CHECK_INTERVAL
 from mpiddl.runtime.session import Folder, Session
 from mpiddl.runtime.sketch import Sketch
 from mpiddl.runtime.training_log import EVERY
@@ -97,7 +97,7 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
     ) -> None:
         Session.__init__(self, comm, warn_after, timeout)
         self.model, self.optimizer = model, optimizer
-        with self._on_all_ranks():
+        with self._raise_on_all_ranks():
             self._algorithm = algorithm = Algorithm(variant, outer)
             self._named = named = named_parameters(model, optimizer)
             self._ignored = ignored = ignored_names(model)
@@ -119,7 +119,9 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
         self._rates = initial_rates(optimizer)
         tensors = shared | (self._shared_buffers() if broadcast_buffers else {})
         self._require_same("the model", [_describe(*item) for item in tensors.items()])
-        self._require_same("the optimizer", self._groups(options=algorithm.averages_gradients))
+        self._require_same(
+            "the optimizer", self._describe_groups(options=algorithm.averages_gradients)
+        )
         self._has_buffers = len(tensors) > len(shared)
         self._managed = {id(parameter) for parameter in flat.parameters}
         self._sync, self._in_backward, self._reduced = True, False, False
@@ -176,7 +178,7 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
         self._flat.move_into(self._views)
         return replica
 
-    def _groups(self, options: bool) -> list[str]:
+    def _describe_groups(self, options: bool) -> list[str]:
         """Describe the optimizer and its parameter groups, optionally with their options."""
         names = {id(parameter): name for name, parameter in self._named.items()}
         found = [type(self.optimizer).__name__]
@@ -263,7 +265,7 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
         if not self._averages_gradients or parameter.grad is None:
             if not (self.steps or layer):
                 self._passes += 1
-                if self._passes == PERIOD:
+                if self._passes == CHECK_INTERVAL:
                     self._warn_if_never_stepped()
             return
         self._reducer.accumulated(layer)
@@ -385,7 +387,7 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
     def _local_step(self, closure: Callable[[], Any] | None) -> Any:
         """Step the wrapped optimizer, unless a GradScaler has found an overflow."""
 
-        def with_mean() -> Any:
+        def averaging_closure() -> Any:
             loss = None
             if closure is not None:
                 self._reduced = False
@@ -402,8 +404,8 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
                     parameter.grad.div_(scale)
         self._stepping = True
         if closure is None:
-            with_mean()
-        loss = self.optimizer.step() if closure is None else self.optimizer.step(with_mean)
+            averaging_closure()
+        loss = self.optimizer.step() if closure is None else self.optimizer.step(averaging_closure)
         self._stepping = False
         return loss
 
@@ -498,7 +500,7 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
         if any(one.layout == torch.strided and one.isnan().any() for one in self.model.buffers()):
             return False
         nonempty = (one.data for one in self._flat.parameters if one.numel())
-        return all(end.isfinite() for one in nonempty for end in torch.aminmax(one))
+        return all(extreme.isfinite() for one in nonempty for extreme in torch.aminmax(one))
 
     def _settings(self) -> dict[str, Any]:
         return {
@@ -507,7 +509,7 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
                 f"{name} {tuple(one.shape)} {one.dtype}" for name, one in self._named.items()
             ],
             "module": [name for name, module in self.model.named_modules() if own_buffers(module)],
-            "optimizer": self._groups(options=False),
+            "optimizer": self._describe_groups(options=False),
         }
 
     def _tensors(self) -> dict[str, Any]:
@@ -515,7 +517,7 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
         return {name: one for name, one in entries if isinstance(one, torch.Tensor)}
 
     def _model(self) -> dict[str, Array]:
-        return {name: readable(tensor) for name, tensor in self._tensors().items()}
+        return {name: to_numpy(tensor) for name, tensor in self._tensors().items()}
 
     def _extra_state(self) -> Any:
         return to_arrays(super()._extra_state())

@@ -12,7 +12,7 @@ from mpiddl.runtime.session import Session
 
 MANAGED: set[int] = set()  # ids of the parameters of all open optimizers
 WRAPPERS = ("DistributedDataParallel", "FullyShardedDataParallel")
-SEVERAL = (
+WRAP_EACH_HINT = (
     "for several optimizers, wrap each with torch.nn.ParameterList(its parameters) as the model"
 )
 
@@ -54,12 +54,12 @@ def require_available(trainable: Mapping[str, Any], optimizer: Any, exact: bool)
         if id(parameter) in MANAGED:
             raise ConfigurationError(
                 f"parameter {name} belongs to another open DistributedOptimizer: close that one; "
-                f"{SEVERAL}"
+                f"{WRAP_EACH_HINT}"
             )
         if not exact and id(parameter) not in optimized:
             raise ConfigurationError(
                 f"parameter {name} is trainable but not in the optimizer, which only uncompressed "
-                f"bsp / allreduce supports: freeze it with requires_grad_(False); {SEVERAL}"
+                f"bsp / allreduce supports: freeze it with requires_grad_(False); {WRAP_EACH_HINT}"
             )
 
 

@@ -56,8 +56,8 @@ class GradientProbe:
     def _add(self, layer: int, gradients: tuple[Any]) -> None:
         before, added = self.parameters[layer].grad, gradients[0]
         if before is None and layer in self._parts:  # the earlier passes were discarded
-            kept = self._parts.items()
-            self._parts = {k: v for k, v in kept if self.parameters[k].grad is not None}
+            parts = self._parts.items()
+            self._parts = {k: v for k, v in parts if self.parameters[k].grad is not None}
         if before is None or not before.to_dense().any():  # after zero_grad()
             self._parts[layer] = []
         elif layer not in self._parts:

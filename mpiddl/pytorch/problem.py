@@ -39,7 +39,7 @@ from mpiddl.pytorch.module_state import State, changes, restore
 from mpiddl.pytorch.seeding import seeded
 from mpiddl.runtime.agreement import DATA, digest
 
-MODES = "_mpiddl_training"  # on a result of `holding`: the submodules that were in training mode
+TRAINING_MODES_ATTR = "_mpiddl_training"  # on a result of `holding`: submodules that were training
 
 
 class TorchProblem(Sampled):
@@ -213,7 +213,7 @@ class TorchProblem(Sampled):
                 "requires_grad first, or create a new problem"
             )
         for part in copy.both.modules():
-            names = vars(part).pop(MODES, ())
+            names = vars(part).pop(TRAINING_MODES_ATTR, ())
             modes = (one.training for one in part.modules())
             if names and trainable_parameters(part) and not any(modes):
                 for name, one in part.named_modules():
@@ -293,14 +293,14 @@ class TorchProblem(Sampled):
 
     def _parts(self, worker: int | None = None) -> tuple[list[Array], Batch]:
         """Return all rows, or one worker's, both split into batches and as one `Batch`."""
-        every = Batch(np.arange(len(self._rows)), 1.0 / len(self._rows))
-        batch = every if worker is None else self._whole_shard(worker)
+        all_rows = Batch(np.arange(len(self._rows)), 1.0 / len(self._rows))
+        batch = all_rows if worker is None else self._whole_shard(worker)
         if self._epoch:
             return self._epoch, batch
         rows, size = self._indices[batch.rows], self._loader.batch_size
         if rows.size % size and self._needs_full_batches:
-            kept = np.resize(rows, (max(1, rows.size // size), size))
-            return [*kept], batch._replace(scale=batch.scale * rows.size / kept.size)
+            batches = np.resize(rows, (max(1, rows.size // size), size))
+            return [*batches], batch._replace(scale=batch.scale * rows.size / batches.size)
         count = -(-rows.size // size)
         if size > 1:  # split evenly, since batch norm needs > 1 sample
             count = max(1, min(count, rows.size // 2))
@@ -327,7 +327,7 @@ class TorchProblem(Sampled):
         summed = getattr(self._loss, "reduction", None) == "sum"
         return int(self._batch if summed and self._batch else rows.size)
 
-    def _trained(self, x: Array, owned: bool = False) -> Copy:
+    def _eval_copy(self, x: Array, owned: bool = False) -> Copy:
         """Return a copy in evaluation mode, with views of `x` (d,) and the matching buffers."""
         x = x if owned else np.array(x, self.dtype)  # the module might write to it
         if x.shape != self._start.shape:
@@ -347,7 +347,7 @@ class TorchProblem(Sampled):
             for one, measured in zip(_batch_norms(copy.module), norms, strict=True):
                 own_buffers(one).update(own_buffers(measured))
         modes = [name for name, one in copy.module.named_modules() if one.training]
-        vars(copy.module)[MODES] = modes
+        vars(copy.module)[TRAINING_MODES_ATTR] = modes
         copy.both.eval()
         return copy
 
@@ -360,7 +360,7 @@ class TorchProblem(Sampled):
     @contextmanager
     def _evaluating(self, x: Array, owned: bool = False) -> Iterator[Copy]:
         with _autograd(), self._seeded():
-            copy = self._trained(x, owned)
+            copy = self._eval_copy(x, owned)
             yield copy
             copy.release()
 
@@ -370,15 +370,15 @@ class TorchProblem(Sampled):
         It has the buffers of the run that ended at `x`, or else of the latest run. A new
         TorchProblem trains it in its former modes.
         """
-        return self._exported(x).module
+        return self._export(x).module
 
     def trained_loss(self, x: Array) -> Any:
         """Return the loss with its parameters from `x` (d,), like `holding` for the module."""
-        return self._exported(x).loss
+        return self._export(x).loss
 
-    def _exported(self, x: Array) -> Copy:
+    def _export(self, x: Array) -> Copy:
         with _autograd():
-            copy = self._trained(x)
+            copy = self._eval_copy(x)
             for one in copy.layers:
                 one.data = one.data.clone()  # torch.save would write all of x for a view
         return copy
@@ -503,9 +503,9 @@ def _batch_norms(module: Any) -> list[Any]:
 
 def _settings(module: Any) -> list[Any]:
     """Return the settings of one of PyTorch's modules, and its mode if that matters."""
-    modal = hasattr(module, "running_mean") or "Dropout" in type(module).__name__
+    mode_matters = hasattr(module, "running_mean") or "Dropout" in type(module).__name__
     constants = [getattr(module, name, None) for name in getattr(module, "__constants__", ())]
-    return [modal and module.training, constants]
+    return [mode_matters and module.training, constants]
 
 
 def _check_choice(name: str, value: str, *choices: str) -> None:
@@ -524,7 +524,7 @@ def _check_module(module: Any, loss: Any) -> None:
     both = joined(module, loss)
     layers, tensors = [*trainable_parameters(both).values()], [*both.parameters(), *both.buffers()]
     kinds = {str(one.dtype).removeprefix("torch.") for one in layers}
-    for wrong, why in (
+    for failed, message in (
         (not layers, "the module has no trainable parameters: set requires_grad on at least one"),
         (
             any(map(torch.nn.parameter.is_lazy, tensors)),
@@ -548,8 +548,8 @@ def _check_module(module: Any, loss: Any) -> None:
             "DistributedDataParallel would average the gradients itself: pass its .module",
         ),
     ):
-        if wrong:
-            raise ConfigurationError(why)
+        if failed:
+            raise ConfigurationError(message)
     for name, one in both.named_modules():
         renormalizes = isinstance(one, nn.Embedding | nn.EmbeddingBag) and one.max_norm
         if renormalizes and trainable_parameters(one):

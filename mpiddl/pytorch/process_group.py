@@ -84,7 +84,7 @@ def on_main_thread() -> bool:
     return threading.current_thread() is threading.main_thread()
 
 
-def _keep(request: MPI.Request) -> None:
+def _keep_alive(request: MPI.Request) -> None:
     _pending[:] = [*filter(None, _pending), request]  # a completed request is false
 
 
@@ -101,7 +101,7 @@ class Transfer(internals.work_class()):  # type: ignore[misc]
         self.group, self.host, self.status = group, _host(tensor), MPI.Status()
         self.target = tensor if receives else None
         self.request = start(_bytes(self.host))
-        _keep(self.request)
+        _keep_alive(self.request)
 
     def is_completed(self) -> bool:
         """Return whether the message has been sent, or has arrived in its tensor."""

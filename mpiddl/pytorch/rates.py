@@ -7,8 +7,8 @@ the optimizer was constructed with another rate, the saved rates are scaled by t
 from collections.abc import Sequence
 from typing import Any
 
-IN_GROUPS = ("lr", "initial_lr", "max_lr", "min_lr")
-IN_SCHEDULERS = ("base_lrs", "_last_lr", "max_lrs")  # lists with one rate per group
+GROUP_LR_KEYS = ("lr", "initial_lr", "max_lr", "min_lr")
+SCHEDULER_LR_KEYS = ("base_lrs", "_last_lr", "max_lrs")  # lists with one rate per group
 
 
 def initial_rates(optimizer: Any) -> list[float]:
@@ -21,16 +21,16 @@ def rescale(optimizer: Any, extra: Any, before: Sequence[float], now: Sequence[f
     groups = optimizer["param_groups"]
     for index, (group, old, new) in enumerate(zip(groups, before, now, strict=False)):
         if old and old != new:
-            group.update({key: group[key] / old * new for key in IN_GROUPS if key in group})
-            for rates in _scheduled(extra):
+            group.update({key: group[key] / old * new for key in GROUP_LR_KEYS if key in group})
+            for rates in _scheduler_rates(extra):
                 if len(rates) == len(groups):
                     rates[index] = rates[index] / old * new
 
 
-def _scheduled(value: Any) -> list[list[Any]]:
+def _scheduler_rates(value: Any) -> list[list[Any]]:
     """Return the lists of rates of all schedulers in the nested containers `value`."""
     if isinstance(value, dict):
-        own = [value[key] for key in IN_SCHEDULERS if key in value]
-        return own + _scheduled(list(value.values()))
+        own = [value[key] for key in SCHEDULER_LR_KEYS if key in value]
+        return own + _scheduler_rates(list(value.values()))
     nested = value if isinstance(value, list | tuple) else ()
-    return [rates for item in nested for rates in _scheduled(item)]
+    return [rates for item in nested for rates in _scheduler_rates(item)]

@@ -27,7 +27,7 @@ from mpiddl.pytorch.flat import FlatParameters, can_alias
 from mpiddl.pytorch.internals import version
 from mpiddl.pytorch.loss_scale import loss_scale, watch_scalers
 
-USED = 3  # tag on the uncounted communicator
+TAG = 3  # on the uncounted communicator
 DENSE, SPARSE = 1, 1 << 32  # what a rank adds to a parameter's entry of `used`
 
 
@@ -55,9 +55,9 @@ class Reducer:
         )
         self.scale = 1.0
         # sums and matrix products propagate an overflow by themselves
-        multiplies = getattr(core.variant.channel.compressor, "name", "") == "powersgd"
+        is_powersgd = getattr(core.variant.channel.compressor, "name", "") == "powersgd"
         for bucket in core.buckets:
-            bucket.checks_finite = self.compresses and not multiplies
+            bucket.checks_finite = self.compresses and not is_powersgd
 
     def hooks(self) -> list[Any]:
         """Register and return the hooks that compression needs."""
@@ -154,11 +154,11 @@ class Reducer:
                 self._take(layer)
             self._send(layer)
         self.counts[-1] = step
-        counted = core.engine.start(self.allreduce(self.comm, self.counts, USED), "used parameters")
+        handle = core.engine.start(self.allreduce(self.comm, self.counts, TAG), "used parameters")
         core.end_step()
         for bucket in reversed(core.buckets.all):  # decode while the last one is in flight
             yield from bucket.pull(core.clock - 1, core.clock - 1)
-        yield counted
+        yield handle
         if self.counts[-1] != step * self.comm.size:
             raise ConfigurationError(
                 f"a backward pass in step {step} of rank {self.comm.rank} was averaged with one of "

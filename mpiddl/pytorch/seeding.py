@@ -13,11 +13,11 @@ from mpiddl.arrays import Purpose, stream
 @contextmanager
 def seeded(seed: int, *key: int) -> Iterator[None]:
     """Seed the generators of PyTorch, NumPy and `random`, and restore their states on exit."""
-    generator, legacy = torch.default_generator, np.random.mtrand._rand
-    of_torch, of_python = generator.get_state(), random.getstate()
-    of_numpy = legacy.get_state(False)
-    if of_numpy["bit_generator"] == "MT19937":  # set_state reads a list much faster than an array
-        of_numpy["state"]["key"] = of_numpy["state"]["key"].tolist()
+    generator, np_generator = torch.default_generator, np.random.mtrand._rand
+    torch_state, python_state = generator.get_state(), random.getstate()
+    np_state = np_generator.get_state(False)
+    if np_state["bit_generator"] == "MT19937":  # set_state reads a list much faster than an array
+        np_state["state"]["key"] = np_state["state"]["key"].tolist()
     value = int(stream(seed, Purpose.NOISE, *key).integers(2**63))
     # torch.manual_seed would also queue a call, with its stack, for every absent device
     generator.manual_seed(value)
@@ -26,6 +26,6 @@ def seeded(seed: int, *key: int) -> Iterator[None]:
     try:
         yield
     finally:
-        generator.set_state(of_torch)
-        legacy.set_state(of_numpy)
-        random.setstate(of_python)
+        generator.set_state(torch_state)
+        np_generator.set_state(np_state)
+        random.setstate(python_state)

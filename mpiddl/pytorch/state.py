@@ -16,7 +16,7 @@ from mpiddl.pytorch.internals import sparse_parts
 TENSOR, GENERATOR = "torch.Tensor", "torch.Generator"  # keys that mark a converted value
 
 
-def readable(tensor: Any) -> Any:
+def to_numpy(tensor: Any) -> Any:
     """Return `tensor` as a dense NumPy array; dtypes that NumPy lacks become float32, exactly."""
     tensor = tensor.detach().to_dense()
     if tensor.is_floating_point() and tensor.element_size() < 4 and tensor.dtype != torch.float16:
@@ -27,7 +27,7 @@ def readable(tensor: Any) -> Any:
 def to_arrays(value: Any) -> Any:
     """Replace the tensors and generators in nested containers; CPU tensors are not copied."""
     if isinstance(value, torch.Generator):
-        return {GENERATOR: readable(value.get_state()), "device": value.device.type}
+        return {GENERATOR: to_numpy(value.get_state()), "device": value.device.type}
     if not isinstance(value, torch.Tensor):
         return _map(to_arrays, value)
     if value.is_sparse:  # not coalesced, which would change the order of later sums
@@ -35,7 +35,7 @@ def to_arrays(value: Any) -> Any:
         return {TENSOR: parts, "coalesced": value.is_coalesced()}
     dtype = str(value.dtype).removeprefix("torch.")
     strides = torch.empty_like(value.to_dense(), device="meta").stride()
-    return {TENSOR: readable(value), "dtype": dtype, "strides": strides}
+    return {TENSOR: to_numpy(value), "dtype": dtype, "strides": strides}
 
 
 def to_tensors(value: Any) -> Any:

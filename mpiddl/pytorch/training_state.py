@@ -27,7 +27,7 @@ from mpiddl.pytorch.algorithm import Algorithm
 from mpiddl.pytorch.flat import FlatParameters
 from mpiddl.runtime.replicas import checksum
 
-REPLACEABLE = ("number of ranks", "graph", "seed", "device")  # an outer optimizer ignores these
+IGNORED_SETTINGS = ("number of ranks", "graph", "seed", "device")  # by an outer optimizer
 
 
 class TrainingState:
@@ -67,12 +67,12 @@ class TrainingState:
             "steps": steps,
             "rank": core.comm.rank,
             "settings": json.dumps(self.settings),
-            "weights": -1 if closed or self.previous else self._weights(),
+            "weights": -1 if closed or self.previous else self._weights_checksum(),
             "tree": json.dumps(tree),
             "arrays": [torch.from_numpy(np.array(on_host(one))) for one in encoder.arrays],
         }
 
-    def _weights(self) -> int:
+    def _weights_checksum(self) -> int:
         return checksum(np.array([checksum(layer) for layer in self.flat.arrays()]))
 
     def load(self, saved: dict[str, Any] | None, steps: int, local_state: bool) -> None:
@@ -111,7 +111,7 @@ class TrainingState:
         """Return the parts of `saved` that fit this rank, in the order of decoding."""
         stored = json.loads(saved.get("settings", "{}"))
         differing = {name for name, value in self.settings.items() if stored.get(name) != value}
-        if not differing.issubset(REPLACEABLE):
+        if not differing.issubset(IGNORED_SETTINGS):
             return []
         own = not differing and saved["rank"] == self.core.comm.rank
         return [part for part in json.loads(saved["tree"]) if own or part != "core"]
@@ -122,7 +122,7 @@ class TrainingState:
         own = {
             "steps": saved["steps"] if saved else None,
             "parts": self._parts(saved) if saved else [],
-            "same": bool(saved and saved.get("weights") == self._weights()),
+            "same": bool(saved and saved.get("weights") == self._weights_checksum()),
             "changed": self._changed(),
         }
         workers = (yield from on_all(core.comm.uncounted(), lambda: own))[: core.workers]
@@ -133,11 +133,11 @@ class TrainingState:
                 "load_state_dict on all workers, with state dicts that were saved together"
             )
         parts = [part for part in workers[0]["parts"] if all(part in w["parts"] for w in workers)]
-        same = all(one["same"] for one in workers)
+        same_weights = all(one["same"] for one in workers)
         if saved:
             self._warn(saved, parts)
             self._decode(saved, parts)
-        if "core" in parts and workers[0]["same"] and not same:
+        if "core" in parts and workers[0]["same"] and not same_weights:
             warnings.warn(
                 "load_state_dict does not restore the other workers' own models: they do not hold "
                 "the weights that were saved with their state dicts. Load each worker's weights "
@@ -147,7 +147,7 @@ class TrainingState:
             )
         moved = any(one["changed"] for one in workers)
         if steps[0] is not None:
-            moved = not (same and "core" in parts)
+            moved = not (same_weights and "core" in parts)
         if moved and not self.algorithm.averages_gradients:
             yield from self._restart(keep_anchor=workers[0]["same"] and "anchor" in parts)
         self.discard()

@@ -52,7 +52,7 @@ ATTRIBUTES = {  # of the built-in problem classes
     "the objective": ("_spectrum", "_L", "_c", "_steepness", "_mu", "_tilt", "_sigma2"),
 }
 BLOCK = 2**16  # entries that are hashed or projected at a time
-ROUNDING = {4: 1e-6, 8: 1e-12}  # relative tolerance, by bytes per float
+RTOL = {4: 1e-6, 8: 1e-12}  # by bytes per float
 
 
 def check_problem(comm: OutOfBand, problem: Any) -> None:
@@ -73,7 +73,7 @@ def check_problem(comm: OutOfBand, problem: Any) -> None:
         value = values.get(name)
         shown, sketches = zip(*comm.allgather((comparable(value), _sketch(value))), strict=True)
         for rank, sketch in enumerate(sketches):
-            if not _close(sketches[0], sketch):
+            if not _sketches_match(sketches[0], sketch):
                 remedy = REMEDIES.get(name, "build the problem identically on every rank")
                 raise ConfigurationError(
                     f"ranks disagree on {name}: {shown[0]!r} on rank 0; {shown[rank]!r} on rank "
@@ -120,7 +120,7 @@ def _extends_builtin(problem: Base) -> bool:
 
 def comparable(value: Any) -> Any:
     """Return `value` if it is short and its repr is complete, or else its type and a hash."""
-    if _plain(value) and len(repr(value)) <= 200:
+    if _is_plain(value) and len(repr(value)) <= 200:
         return value
     if isinstance(value, np.ndarray):
         return f"array of shape {value.shape}, {value.dtype}, {digest(value)}"
@@ -128,9 +128,9 @@ def comparable(value: Any) -> Any:
     return f"{name} with hash {digest(value)}"
 
 
-def _plain(value: Any) -> bool:
+def _is_plain(value: Any) -> bool:
     if isinstance(value, tuple | list):
-        return all(map(_plain, value))
+        return all(map(_is_plain, value))
     return value is None or isinstance(value, str | Number | np.dtype)
 
 
@@ -209,16 +209,16 @@ def _sketch(value: Any) -> tuple[str, Array]:
     weights += np.sign(weights)  # every entry counts
     exact, rows = [], []
     for leaf in _leaves(value):
-        if isinstance(leaf, str) or leaf.dtype.kind != "f" or leaf.itemsize not in ROUNDING:
+        if isinstance(leaf, str) or leaf.dtype.kind != "f" or leaf.itemsize not in RTOL:
             exact.append(digest(leaf))
             continue
         finite = np.isfinite(leaf)
         exact.append(digest(finite))
-        wide = np.where(finite, leaf, 0).astype(np.float64)
-        wide = np.arcsinh(wide)  # so that a column of large values does not hide the others
-        rows.append((wide @ weights[: wide.size], ROUNDING[leaf.itemsize] * np.linalg.norm(wide)))
+        x = np.where(finite, leaf, 0).astype(np.float64)
+        x = np.arcsinh(x)  # so that a column of large values does not hide the others
+        rows.append((x @ weights[: x.size], RTOL[leaf.itemsize] * np.linalg.norm(x)))
     return digest(exact), np.array(rows).reshape(-1, 2)
 
 
-def _close(a: tuple[str, Array], b: tuple[str, Array]) -> bool:
+def _sketches_match(a: tuple[str, Array], b: tuple[str, Array]) -> bool:
     return a[0] == b[0] and bool((abs(a[1][:, 0] - b[1][:, 0]) <= a[1][:, 1]).all())

@@ -92,7 +92,7 @@ class Mark(NamedTuple):
     messages: int
 
 
-NOTHING = Mark(0.0, 0, 0)
+ZERO_MARK = Mark(0.0, 0, 0)
 
 
 def _now(comm: Communicator) -> Mark:
@@ -112,7 +112,7 @@ def latest(clock: int, kept: Mapping[int, Any], nothing: Any) -> Any:
     return kept[max(known)] if known else nothing
 
 
-def last(comm: Communicator, own: Sequence[float] | Array) -> Task[Array]:
+def max_over_ranks(comm: Communicator, own: Sequence[float] | Array) -> Task[Array]:
     """Return the elementwise maximum over all ranks of the times `own` (snapshots,)."""
     times = np.zeros((comm.size, len(own)))
     times[comm.rank] = own
@@ -151,12 +151,12 @@ class Recorder:
         self._marks: dict[int, Mark] = {}
         self._shard_times: dict[int, float] = {}
         self._journal = Journal(self.snapshots)
-        self._origin = NOTHING  # the zero of saved marks, on this process's clock and counters
+        self._origin = ZERO_MARK  # the zero of saved marks, on this process's clock and counters
 
     def _schedule(self, due: Sequence[int]) -> None:
         self.due_clocks, self._is_due = tuple(due), frozenset(due).__contains__
-        ends = Counter(self.clocks).items()
-        self._clock_of = {sum(many * min(c, own) for own, many in ends): c for c in due}
+        counts = Counter(self.clocks).items()
+        self._clock_of = {sum(workers * min(c, own) for own, workers in counts): c for c in due}
 
     def due(self, clock: int) -> bool:
         """Return whether this worker takes a snapshot at the start of round `clock`."""
@@ -177,9 +177,9 @@ class Recorder:
         """
         for handle in engine.alive:
             if handle.label != BACKGROUND and not getattr(handle.task, "gi_running", False):
-                handle.task = self._counted(handle.task, clock, comm)
+                handle.task = self._count_traffic(handle.task, clock, comm)
 
-    def _counted(self, task: Task[Any], clock: int, comm: Communicator) -> Task[Any]:
+    def _count_traffic(self, task: Task[Any], clock: int, comm: Communicator) -> Task[Any]:
         while True:
             before = _now(comm)
             try:
@@ -248,7 +248,7 @@ class Recorder:
     def restore(self, state: dict[str, Any], clock: int, comm: Communicator) -> None:
         """Continue from `collect`; the stored snapshot rounds apply up to round `clock`."""
         saved = self._saved_tables(state)
-        origin = self._origin = Mark(*map(sub, _now(comm), state.get("now", NOTHING)))
+        origin = self._origin = Mark(*map(sub, _now(comm), state.get("now", ZERO_MARK)))
         past = [due for due in saved["due"][0] if due <= clock]
         self._schedule(past + [due for due in self.due_clocks if due > clock])
         self.snapshots.restore(saved["snapshots"])
@@ -270,16 +270,16 @@ class Recorder:
         can be in different rounds at the same time.
         """
         chosen = (yield from self._snapshot_rounds(comm)) if asynchronous else self.due_clocks
-        marks = [latest(clock, self._marks, NOTHING) for clock in chosen]
-        before = latest(0, self._marks, NOTHING)  # earlier runs may have used this communicator
+        marks = [latest(clock, self._marks, ZERO_MARK) for clock in chosen]
+        before = latest(0, self._marks, ZERO_MARK)  # earlier runs may have used this communicator
         sent = np.array([np.subtract(mark[1:], before[1:]) for mark in marks], np.float64)
         yield from total(comm, sent.reshape(-1))
         seconds = np.array([mark.seconds for mark in marks])
         if self.has_servers:
             own = [self._shard_times.get(clock, -inf) for clock in self.due_clocks]
-            seconds = yield from last(comm, own)
+            seconds = yield from max_over_ranks(comm, own)
         elif asynchronous:
-            seconds = yield from last(comm, seconds)
+            seconds = yield from max_over_ranks(comm, seconds)
         metrics: list[tuple[float, ...]] = []
         group = max(1, BATCH_ENTRIES // max(problem.layout.size, 1))
         for first in range(0, len(chosen), group):
@@ -363,11 +363,11 @@ class Recorder:
         yield from total(comm, marks.reshape(-1))
         due = np.broadcast_to(self.due_clocks, marks.shape)
         order = np.lexsort((due.reshape(-1), marks.reshape(-1)))
-        place = np.argsort(order).reshape(marks.shape)
+        position = np.argsort(order).reshape(marks.shape)
         completed = np.cumsum(np.diff(counts, axis=1, prepend=0).reshape(-1)[order])
-        until = np.searchsorted(completed, counts.sum(axis=0)).clip(place[:, 0].max())
+        until = np.searchsorted(completed, counts.sum(axis=0)).clip(position[:, 0].max())
         until[-1] = completed.size - 1  # the last point includes all snapshots
-        return [due[comm.rank, place[comm.rank] <= at][-1] for at in until]
+        return [due[comm.rank, position[comm.rank] <= at][-1] for at in until]
 
 
 def _distance2(x: Array, y: Array) -> float:

@@ -4,8 +4,8 @@ Ranks exchange gradients or updates, so nothing corrects a model that the user's
 some of them. The result is a warning, since the difference may be intended, or only the rounding of
 another kind of processor.
 
-Cost    every PERIOD steps, one pass over the model and two uncounted collectives of an integer per
-        layer
+Cost    every CHECK_INTERVAL steps, one pass over the model and two uncounted collectives of an
+        integer per layer
 """
 
 import warnings
@@ -20,7 +20,7 @@ from mpiddl.comm.collectives.broadcast import broadcast
 from mpiddl.comm.engine import Task
 from mpiddl.core import Core
 
-PERIOD = 100
+CHECK_INTERVAL = 100
 COLUMNS = 4093  # a prime, so that rows of a layer are not summed with each other
 
 
@@ -46,7 +46,7 @@ class ReplicaCheck:
 
     def due(self, steps: int) -> bool:
         """Return whether all workers call `after_step` after this many `steps`."""
-        new_period = steps // PERIOD != self.checked // PERIOD
+        new_period = steps // CHECK_INTERVAL != self.checked // CHECK_INTERVAL
         return new_period and self.lockstep and not (self.reported or self.core.local_step)
 
     def after_step(self, steps: int) -> Task[None]:
@@ -69,14 +69,14 @@ class ReplicaCheck:
         """Describe the layers that differ from rank 0's, or return ""; collective."""
         core, comm = self.core, self.core.comm.uncounted()
         own = np.array([checksum(layer) for layer in self.layers(final)], np.int64)
-        first = yield from broadcast(comm, own.copy(), 0, 0)
-        ranks = ((own != first) & core.is_worker).astype(np.int64)
-        yield from total(comm, ranks)
-        if not (layers := np.flatnonzero(ranks)).size:
+        of_rank0 = yield from broadcast(comm, own.copy(), 0, 0)
+        mismatches = ((own != of_rank0) & core.is_worker).astype(np.int64)
+        yield from total(comm, mismatches)
+        if not (layers := np.flatnonzero(mismatches)).size:
             return ""
         return (
-            f"{layers.size} of {ranks.size} parameters differ from rank 0's, "
-            f"{core.layout.names[layers[0]]} on {ranks[layers[0]]} of the other ranks"
+            f"{layers.size} of {mismatches.size} parameters differ from rank 0's, "
+            f"{core.layout.names[layers[0]]} on {mismatches[layers[0]]} of the other ranks"
         )
 
     def _warn(self, when: str, final: bool = False) -> Task[None]:

@@ -72,12 +72,12 @@ class Session:
         self._extra: Mapping[str, Any] = {}
         self._loaded: dict[str, Any] = {}
         self._log: TrainingLog | None = None
-        with self._on_all_ranks():
+        with self._raise_on_all_ranks():
             watchdog = Watchdog(self.rank, warn_after, timeout, self._comm.heartbeats)
             self._driver = Driver(Engine(self._comm, watchdog))
 
     @contextmanager
-    def _on_all_ranks(self) -> Iterator[None]:
+    def _raise_on_all_ranks(self) -> Iterator[None]:
         """Raise an error of the set-up on all ranks, even if only some of them have it."""
         own: Exception | None = None
         try:
@@ -111,19 +111,19 @@ class Session:
         model = SimpleNamespace(name="model", workers=self.workers, layout=layout, dtype=x.dtype)
         with ExitStack() as files:
             files.enter_context(shared_files(self._comm, variant))  # as rank 0 reads them
-            with self._on_all_ranks():
+            with self._raise_on_all_ranks():
                 require_integer("seed", seed, 0)
                 variant.check(model, self.size)
                 plan = variant.plan(model)
-            ends = [f"a bucket up to entry {bucket.span.stop}" for bucket in plan.buckets]
+            bucket_ends = [f"a bucket up to entry {bucket.span.stop}" for bucket in plan.buckets]
             graph = f"the graph {variant.architecture.fingerprint(self.size)}"
-            self._require_same("the graph and the buckets", [graph, *ends])
+            self._require_same("the graph and the buckets", [graph, *bucket_ends])
             self._files = files.pop_all()
         return plan
 
     def _prepare_log(self, path: Folder | None, every: int) -> Callable[[], None]:
         """Validate the log's options, collectively; return what starts it after `_start`."""
-        with self._on_all_ranks():
+        with self._raise_on_all_ranks():
             others = [one._log for one in shutdown.unclosed if one._log and not one._abandoned]
             file = open_log(path, every, self.rank, others)
         self._require_same("the log", ["no log" if path is None else f"log_every={every}"])

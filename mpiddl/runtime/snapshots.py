@@ -14,7 +14,7 @@ import numpy as np
 from mpiddl.arrays import Array, on_host
 from mpiddl.errors import CheckpointError, ConfigurationError
 
-IN_MEMORY = 4 << 20  # bytes per rank
+MAX_MEMORY_BYTES = 4 << 20  # per rank
 # By name: lists that only grow, and dicts whose values are replaced but never modified.
 Tables: TypeAlias = dict[str, Any]
 
@@ -67,14 +67,14 @@ class Snapshots:
 
     def put(self, x: Array) -> int:
         """Store a copy of `x` and return its index."""
-        if self._bytes_in_memory + x.nbytes <= IN_MEMORY:
+        if self._bytes_in_memory + x.nbytes <= MAX_MEMORY_BYTES:
             self._bytes_in_memory += x.nbytes
             self._entries.append(on_host(x).copy())
             return len(self._entries) - 1
-        if x.nbytes > IN_MEMORY:  # cheap beside the write, and gaps in the heap cannot accumulate
+        if x.nbytes > MAX_MEMORY_BYTES:  # cheap beside the write; heap gaps cannot accumulate
             release_free_memory()
         try:
-            self._entries.append(self._opened().append(np.asarray(on_host(x), order="C")))
+            self._entries.append(self._get_file().append(np.asarray(on_host(x), order="C")))
         except OSError as error:
             where = self.path or "the temporary directory (TMPDIR)"
             raise ConfigurationError(
@@ -91,14 +91,14 @@ class Snapshots:
         """Return the array of `entry`; raise CheckpointError if the file does not hold it."""
         if not isinstance(entry, dict):
             return entry
-        if (x := self._opened().read(entry)) is None:
+        if (x := self._get_file().read(entry)) is None:
             raise CheckpointError(
                 f"{self.path or 'the snapshot file'} is truncated or damaged: restore it from a "
                 "copy; mpiddl.load_model(folder) reads the model alone"
             )
         return x
 
-    def _opened(self) -> _File:
+    def _get_file(self) -> _File:
         if self._file is None and self.path is not None:
             self.path.parent.mkdir(parents=True, exist_ok=True)
             self.path.touch()
@@ -113,14 +113,14 @@ class Snapshots:
         """Move the arrays in memory to the file, and return the entries for a checkpoint."""
         for index, entry in enumerate(self._entries):
             if not isinstance(entry, dict):
-                self._entries[index] = self._opened().append(entry)
+                self._entries[index] = self._get_file().append(entry)
         self._bytes_in_memory = 0
         return self._entries
 
     def commit(self, x: Array) -> dict[str, Any]:
         """Append `x` to the file, make the file durable, and return the entry for `read`."""
-        entry = self._opened().append(x)
-        os.fsync(self._opened().descriptor)
+        entry = self._get_file().append(x)
+        os.fsync(self._get_file().descriptor)
         return entry
 
     def validate(self, entries: list[Any]) -> None:

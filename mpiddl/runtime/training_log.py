@@ -34,7 +34,7 @@ from mpiddl.runtime.sketch import Sketch
 EVERY = 50  # the default steps between probes
 MAX_ROWS, MIN_STRIDE = 5, 10  # rows between two probes; steps between two rows
 TAG = 16  # on the uncounted communicator
-FIELDS = 9  # numbers in a message before the sketches
+HEADER_SIZE = 9  # numbers in a message before the sketches
 RUNNING, CLOSED, IDLE = range(3)  # IDLE: closed without a step, so it must not replace any row
 EMPTY = np.zeros(0)
 
@@ -103,8 +103,8 @@ class TrainingLog:
             self._measure(steps)
 
     def _measure(self, steps: int) -> None:
-        unseen = self.core.comm.traffic.native_bytes  # MPI's own all-reduce hides its messages
-        sent = math.nan if unseen else self._bytes_sent() + self._replies()
+        native = self.core.comm.traffic.native_bytes  # MPI's own all-reduce hides its messages
+        sent = math.nan if native else self._bytes_sent() + self._replies()
         self._counters = steps, time.perf_counter() - self._started, sent
         with np.errstate(over="ignore", invalid="ignore"):
             self._sketched = on_host(self._model(self.sketch)) if self.probed else EMPTY
@@ -169,21 +169,23 @@ class _Collector:
     def listen(self, worker: int) -> Task[None]:
         while worker in self.running:
             if worker not in self.receives:
-                buffer = np.empty(FIELDS + 2 * self.size)
+                buffer = np.empty(HEADER_SIZE + 2 * self.size)
                 self.receives[worker] = self.comm.irecv(buffer, worker, TAG), buffer
             yield self.receives[worker][0]
             self.add(worker, self.receives.pop(worker)[1])
 
     def add(self, worker: int, message: Array) -> None:
-        step, seconds, sent, lr, total, count, a, b, status = message[:FIELDS].tolist()
-        queue, end = self.queues[worker], FIELDS + int(a)
-        probe = (message[FIELDS:end], message[end : end + int(b)]) if a else None
+        step, seconds, sent, lr, total, count, x_size, g_size, status = message[
+            :HEADER_SIZE
+        ].tolist()
+        queue, end = self.queues[worker], HEADER_SIZE + int(x_size)
+        probe = (message[HEADER_SIZE:end], message[end : end + int(g_size)]) if x_size else None
         if self.latest_only and queue and status == RUNNING:
             old = queue.pop()
             total, count, probe = total + old.losses[0], count + old.losses[1], probe or old.probe
-        known = None if math.isnan(sent) else int(sent), None if math.isnan(lr) else lr
+        bytes_and_lr = None if math.isnan(sent) else int(sent), None if math.isnan(lr) else lr
         if status != IDLE:
-            queue.append(Record(int(step), seconds, *known, (total, int(count)), probe))
+            queue.append(Record(int(step), seconds, *bytes_and_lr, (total, int(count)), probe))
         if status != RUNNING:
             self.running.remove(worker)
         while any(self.queues) and all(self.queues[one] for one in self.running):

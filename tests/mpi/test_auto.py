@@ -38,11 +38,11 @@ def no_space(*_):
 def placed(request, monkeypatch):
     """A communicator on pretended nodes, with a buffer so small that vectors need many chunks."""
     monkeypatch.setattr(mpi, "_machine", lambda comm: comm.Split(NODES[request.param](comm.rank)))
-    monkeypatch.setattr(node, "SLOT", 1 << 15)
-    monkeypatch.setattr(node, "SHORT", 1 << 10)
-    monkeypatch.setattr(auto, "LONG", 1 << 10)
-    monkeypatch.setattr(auto, "PIECE", 40_000)
-    monkeypatch.setattr(auto, "MESSAGE", 1)
+    monkeypatch.setattr(node, "SLOT_BYTES", 1 << 15)
+    monkeypatch.setattr(node, "MAX_SHORT_BYTES", 1 << 10)
+    monkeypatch.setattr(auto, "RING_MIN_BYTES", 1 << 10)
+    monkeypatch.setattr(auto, "MIN_PIECE_BYTES", 40_000)
+    monkeypatch.setattr(auto, "MIN_MESSAGE_BYTES", 1)
     with mpi.MPICommunicator() as comm:
         comm.full = request.param == "full /dev/shm"
         if comm.full and comm.rank == 0:
@@ -164,7 +164,7 @@ def test_device_arrays_are_staged_once_or_sent_directly(monkeypatch, aware):
 
 
 def test_segments_change_neither_sums_nor_counts(comm, monkeypatch):
-    monkeypatch.setattr(blocks, "SEGMENT", 64)
+    monkeypatch.setattr(blocks, "MIN_SEGMENT_BYTES", 64)
     for index, b in enumerate([65, 1001]):  # of 65 entries only one half is segmented
         vectors = test_collectives.floats(comm.size, b, np.float32)
         test_collectives.compare(comm, halving_doubling.allreduce, vectors, index)

@@ -9,7 +9,7 @@ import pytest
 
 import mpiddl
 from mpiddl.errors import ConfigurationError
-from mpiddl.runtime.replicas import PERIOD
+from mpiddl.runtime.replicas import CHECK_INTERVAL
 
 torch = pytest.importorskip("torch")
 nn = torch.nn
@@ -57,13 +57,15 @@ def replicas_are_equal(comm, model):
 def test_replicas_that_differ_are_reported_on_all_ranks(comm, tmp_path, variant, dtype):
     model, folder = network(dtype), comm.allgather(tmp_path)[0]
     opt = distributed(model, variant)
-    train(model, opt, PERIOD)
+    train(model, opt, CHECK_INTERVAL)
     opt.save(folder)
     if comm.rank == 1:
         model[2].bias.data[3] += 4
-    with pytest.warns(UserWarning, match=f"step {2 * PERIOD}, .* Likely causes: a scheduler"):
-        train(model, opt, PERIOD)
-    train(model, opt, PERIOD)  # once is enough
+    with pytest.warns(
+        UserWarning, match=f"step {2 * CHECK_INTERVAL}, .* Likely causes: a scheduler"
+    ):
+        train(model, opt, CHECK_INTERVAL)
+    train(model, opt, CHECK_INTERVAL)  # once is enough
     with pytest.warns(UserWarning, match=r"equal in save\(\)"):
         opt.save(folder)
     with pytest.warns(UserWarning, match=r"equal in close\(\)"):

@@ -8,7 +8,7 @@ import pytest
 from mpiddl.arrays import Purpose, stream
 from mpiddl.comm.batched import ALGORITHMS
 from mpiddl.comm.collectives import collective
-from mpiddl.comm.simulated import MANY, Network, World
+from mpiddl.comm.simulated import MAX_UNBATCHED_RANKS, Network, World
 from mpiddl.errors import Deadlock, ProtocolError
 from mpiddl.problems import problem
 from mpiddl.train import Run, program, simulate
@@ -82,10 +82,10 @@ def test_only_large_worlds_without_shuffle_or_trace_are_batched():
         comm = World(*args, **options).communicators[0]
         return comm.join_batched("halving_doubling", np.zeros(1), 0) is not None
 
-    assert not at_once(MANY)
-    assert at_once(MANY + 1)
-    assert not at_once(MANY + 1, shuffle=1)
-    assert not at_once(MANY + 1, trace=[])
+    assert not at_once(MAX_UNBATCHED_RANKS)
+    assert at_once(MAX_UNBATCHED_RANKS + 1)
+    assert not at_once(MAX_UNBATCHED_RANKS + 1, shuffle=1)
+    assert not at_once(MAX_UNBATCHED_RANKS + 1, trace=[])
     assert World(9, batched=True).communicators[0].join_batched("ring", np.zeros(1), 0) is None
 
 

@@ -313,7 +313,7 @@ DAMAGE = {
 
 @pytest.mark.parametrize("message", DAMAGE)
 def test_a_damaged_checkpoint_is_refused_and_its_model_still_loads(message, tmp_path, monkeypatch):
-    monkeypatch.setattr(mpiddl.runtime.snapshots, "IN_MEMORY", 0)
+    monkeypatch.setattr(mpiddl.runtime.snapshots, "MAX_MEMORY_BYTES", 0)
     job, (pattern, damage) = job_of("bsp", clocks=4), DAMAGE[message]
     x = checkpointed(job, tmp_path)[0][0].x
     damage(next(tmp_path.glob(pattern)))
@@ -337,7 +337,7 @@ def test_another_run_is_refused_with_what_differs(tmp_path):
 
 
 def test_a_crash_at_any_stage_of_a_save_leaves_a_checkpoint(tmp_path, monkeypatch):
-    monkeypatch.setattr(mpiddl.runtime.snapshots, "IN_MEMORY", 0)
+    monkeypatch.setattr(mpiddl.runtime.snapshots, "MAX_MEMORY_BYTES", 0)
     job, live, copies = job_of("ssp:1 / allreduce / ef+sign", 3, every=1), tmp_path / "live", []
     checkpointed(replace(job, clocks=1), live)
     (live / "notes.txt").write_text("mine")
@@ -366,7 +366,7 @@ def test_divergence_does_not_replace_the_checkpoint(tmp_path):
 def test_spilled_snapshots_give_the_same_curve(variant, monkeypatch):
     job = job_of(variant)
     expected = simulate(job)
-    monkeypatch.setattr(mpiddl.runtime.snapshots, "IN_MEMORY", 300)
+    monkeypatch.setattr(mpiddl.runtime.snapshots, "MAX_MEMORY_BYTES", 300)
     monkeypatch.setattr(mpiddl.runtime.record, "BATCH_ENTRIES", 1)
     assert_same(simulate(job), expected)
 

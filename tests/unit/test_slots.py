@@ -24,8 +24,8 @@ def start(one, key, x, divisor=1):
 
 @pytest.mark.parametrize("n", [2, 3, 4, 6, 7, 8, 13, 32])
 def test_any_interleaving_gives_the_result_of_halving_doubling(n, monkeypatch):
-    monkeypatch.setattr(node, "SLOT", 1 << 14)
-    monkeypatch.setattr(node, "SHORT", 1 << 12)
+    monkeypatch.setattr(node, "SLOT_BYTES", 1 << 14)
+    monkeypatch.setattr(node, "MAX_SHORT_BYTES", 1 << 12)
     random, ranks = np.random.default_rng(n), nodes(n)
     tables = [random.standard_normal((n, b), "f4") for b in (0, 1, 9, 9, 1000, 4096, 4097, 16_385)]
     expected = [table.copy() for table in tables]

@@ -29,8 +29,8 @@ from mpiddl.comm.collectives.subgroup import among
 from mpiddl.comm.engine import Engine, Task
 from mpiddl.comm.node import Node
 
-PIECE, MESSAGE = 2 << 20, 128 << 10  # least bytes of a pipelined piece, and of its part per rank
-LONG = 32 << 10  # bytes per rank from which the ring beats folding to a power of two
+MIN_PIECE_BYTES, MIN_MESSAGE_BYTES = 2 << 20, 128 << 10  # per pipelined piece; its part per rank
+RING_MIN_BYTES = 32 << 10  # bytes per rank from which the ring beats folding to a power of two
 
 
 def allreduce(
@@ -54,7 +54,7 @@ def allreduce(
             yield from allreduce(comm, host, tag, mean=mean)
     elif nodes == 1 or on_device:
         yield from _by_messages(comm, x, out, tag, divisor, nodes)
-    elif (count := x.nbytes // max(PIECE, MESSAGE * comm.size)) < 2:
+    elif (count := x.nbytes // max(MIN_PIECE_BYTES, MIN_MESSAGE_BYTES * comm.size)) < 2:
         yield from _across_nodes(comm, [(x, out)], tag, divisor)
     else:
         pieces, streams = [*zip(blocks(x, count), blocks(out, count), strict=True)], mpi.streams()
@@ -157,7 +157,7 @@ def _by_messages(
 ) -> Task[None]:
     if out is not x:
         out[...] = x
-    ring = nodes > 1 and comm.size.bit_count() > 1 and x.nbytes >= LONG * comm.size
+    ring = nodes > 1 and comm.size.bit_count() > 1 and x.nbytes >= RING_MIN_BYTES * comm.size
     yield from collective("ring" if ring else "halving_doubling")(comm, out, tag)
     if divisor != 1:
         out /= divisor

@@ -13,15 +13,15 @@ from mpiddl.comm import Communicator
 from mpiddl.comm.engine import Task
 from mpiddl.errors import BufferMismatch, ConfigurationError
 
-SEGMENT, SEGMENTS = 1 << 20, 16  # of a long message: least bytes per segment, and most segments
+MIN_SEGMENT_BYTES, MAX_SEGMENTS = 1 << 20, 16  # of a long message
 
 
 def block(x: Array, index: int, blocks: int) -> Array:
     """Return block `index` (cyclic) of x (b,); the first b % blocks have one entry more."""
     index %= blocks
-    floor, longer = divmod(x.size, blocks)
-    start = index * floor + min(index, longer)
-    return x[start : start + floor + (index < longer)]
+    base_size, remainder = divmod(x.size, blocks)
+    start = index * base_size + min(index, remainder)
+    return x[start : start + base_size + (index < remainder)]
 
 
 def blocks(x: Array, count: int) -> list[Array]:
@@ -95,9 +95,9 @@ def send_and_add(
 def _segments(x: Array | None, split: bool) -> list[Array]:
     if x is None:
         return []
-    if not split or x.nbytes <= 2 * SEGMENT:
+    if not split or x.nbytes <= 2 * MIN_SEGMENT_BYTES:
         return [x]
-    step = max(SEGMENT // x.itemsize, -(-x.size // SEGMENTS))
+    step = max(MIN_SEGMENT_BYTES // x.itemsize, -(-x.size // MAX_SEGMENTS))
     return [x[start : start + step] for start in range(0, x.size, step)]
 
 

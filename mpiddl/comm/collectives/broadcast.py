@@ -16,15 +16,15 @@ from mpiddl.comm.engine import Task
 def broadcast(comm: Communicator, x: Array, root: int = 0, tag: int = 0) -> Task[Array]:
     """Broadcast x (used,) from `root` into buffers at least that long; return the used part."""
     require_target(x)
-    place, distance = (comm.rank - root) % comm.size, 1
-    while distance < comm.size and not place & distance:
+    relative_rank, distance = (comm.rank - root) % comm.size, 1
+    while distance < comm.size and not relative_rank & distance:
         distance *= 2
-    if place:  # `distance` is the lowest set bit
+    if relative_rank:  # `distance` is the lowest set bit
         receive = comm.irecv(x, (comm.rank - distance) % comm.size, tag)
         yield receive
         x = x[: receive.nbytes // x.itemsize]
     while distance > 1:
         distance //= 2
-        if place + distance < comm.size:
+        if relative_rank + distance < comm.size:
             yield comm.isend(x, (comm.rank + distance) % comm.size, tag)
     return x

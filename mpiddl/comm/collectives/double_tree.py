@@ -37,9 +37,9 @@ def allreduce(comm: Communicator, x: Array, tag: int = 0, piece: int = PIECE) ->
     count = max(1, -(-halves[0].nbytes // max(piece, x.itemsize)))
     parts = [[block(half, index, count) for index in range(count)] for half in halves]
     scratch = namespace(x).empty(parts[0][0].size, x.dtype)
-    mine = [edge for edge in edges(comm.size) if comm.rank in (edge.child, edge.parent)]
+    my_edges = [edge for edge in edges(comm.size) if comm.rank in (edge.child, edge.parent)]
     for down in (False, True):
-        for _, transfers in groupby(_timetable(mine, count, down), key=lambda meeting: meeting[0]):
+        for _, transfers in groupby(_timetable(my_edges, count, down), key=lambda row: row[0]):
             requests, added = [], None
             for _, edge, index in transfers:
                 part, is_child = parts[edge.tree][index], comm.rank == edge.child
@@ -56,10 +56,10 @@ def allreduce(comm: Communicator, x: Array, tag: int = 0, piece: int = PIECE) ->
                 yield comm.add(added, buffer)
 
 
-def _timetable(mine: list[Edge], count: int, down: bool) -> list[tuple[int, Edge, int]]:
+def _timetable(my_edges: list[Edge], count: int, down: bool) -> list[tuple[int, Edge, int]]:
     """Return a rank's transfers as (step, edge, chunk), ordered by step."""
     return sorted(
         ((edge.down if down else edge.up) + 2 * index, edge, index)
-        for edge in mine
+        for edge in my_edges
         for index in range(count)
     )

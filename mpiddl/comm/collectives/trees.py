@@ -36,10 +36,10 @@ def edges(size: int) -> tuple[Edge, ...]:
     """Return the edges of both trees over `size` ranks."""
     trees = [_tree(size, tree) for tree in (0, 1)]
     found = []
-    for tree, (above, colour) in enumerate(zip(trees, _colours(trees), strict=True)):
-        below = _below(above)
-        for child, parent in above.items():
-            up, down = _up(child, below, colour), _down(child, above, colour)
+    for tree, (parents, colour) in enumerate(zip(trees, _colours(trees), strict=True)):
+        children = _children(parents)
+        for child, parent in parents.items():
+            up, down = (_up_step(child, children, colour), _down_step(child, parents, colour))
             found.append(Edge(tree, child, parent, up, down))
     return tuple(found)
 
@@ -57,10 +57,10 @@ def _tree(size: int, tree: int) -> dict[int, int]:
     return found
 
 
-def _below(above: dict[int, int]) -> dict[int, list[int]]:
+def _children(parents: dict[int, int]) -> dict[int, list[int]]:
     """Return the children of every inner node."""
     found: dict[int, list[int]] = {}
-    for child, parent in above.items():
+    for child, parent in parents.items():
         found.setdefault(parent, []).append(child)
     return found
 
@@ -68,27 +68,31 @@ def _below(above: dict[int, int]) -> dict[int, list[int]]:
 def _colours(trees: list[dict[int, int]]) -> list[dict[int, int]]:
     """Return the colour, 0 or 1, of each child's parent edge in both trees."""
     colours: list[dict[int, int]] = [{}, {}]
-    below = [_below(above) for above in trees]
+    children = [_children(parents) for parents in trees]
     for start in [(tree, child) for tree in (0, 1) for child in trees[tree]]:
         pending = [(*start, 0)]
         while pending:
             tree, child, colour = pending.pop()
             if child not in colours[tree]:
                 colours[tree][child] = colour
-                beside = [(tree, each) for each in below[tree][trees[tree][child]] if each != child]
+                siblings = [
+                    (tree, each) for each in children[tree][trees[tree][child]] if each != child
+                ]
                 other = [(1 - tree, child)] if child in trees[1 - tree] else []
-                pending += [(*each, 1 - colour) for each in beside + other]
+                pending += [(*each, 1 - colour) for each in siblings + other]
     return colours
 
 
-def _up(child: int, below: dict[int, list[int]], colour: dict[int, int]) -> int:
+def _up_step(child: int, children: dict[int, list[int]], colour: dict[int, int]) -> int:
     """Return the first step of its colour in which `child` can send its sum to its parent."""
-    earliest = max((_up(each, below, colour) + 1 for each in below.get(child, [])), default=0)
+    earliest = max(
+        (_up_step(each, children, colour) + 1 for each in children.get(child, [])), default=0
+    )
     return earliest + (earliest + colour[child]) % 2
 
 
-def _down(child: int, above: dict[int, int], colour: dict[int, int]) -> int:
+def _down_step(child: int, parents: dict[int, int], colour: dict[int, int]) -> int:
     """Return the first step of its colour in which `child` can receive the result."""
-    parent = above[child]
-    earliest = _down(parent, above, colour) + 1 if parent in above else 0
+    parent = parents[child]
+    earliest = _down_step(parent, parents, colour) + 1 if parent in parents else 0
     return earliest + (earliest + colour[child]) % 2
