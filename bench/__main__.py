@@ -56,7 +56,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         if launcher.rank() == 0:
             _execute_without_mpi(argv)
     elif missing := launcher.import_error():
-        _, processes = launcher.launched() or ("", 1)
+        _, processes = launcher.launcher_size() or ("", 1)
         if mode is Mode.MPI or processes > 1:
             return launcher.refuse(missing)
         _execute_without_mpi(argv)

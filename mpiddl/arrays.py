@@ -76,18 +76,18 @@ def stream(seed: int, purpose: Purpose, *key: int) -> np.random.Generator:
     return np.random.Generator(np.random.SFC64(sequence))
 
 
-ENTRIES = 2**17  # 512 KB of float32
+BLOCK_ENTRIES = 2**17  # 512 KB of float32
 
 
 def block_slices(b: int, of: int = 1) -> Iterator[slice]:
     """Return consecutive block slices of `b` entries, aligned to multiples of `of`."""
-    size = max(ENTRIES // of, 1) * of
+    size = max(BLOCK_ENTRIES // of, 1) * of
     return (slice(start, min(start + size, b)) for start in range(0, b, size))
 
 
 def block_slices_of(v: Array, of: int = 1) -> Iterator[slice]:
     """Return the block slices of `v` (b,): `block_slices` on the host, a single one on a device."""
-    if v.size > ENTRIES - of and device_of(v) is None:
+    if v.size > BLOCK_ENTRIES - of and device_of(v) is None:
         return block_slices(v.size, of)
     return iter((slice(0, v.size),) if v.size else ())
 
@@ -98,17 +98,17 @@ def blocks(v: Array, dtype: Any = None) -> Iterator[tuple[slice, Array, Array]]:
     The scratch buffer has type `dtype` and is reused for all blocks.
     """
     xp = namespace(v)
-    scratch = xp.empty(min(v.size, ENTRIES) if xp is np else v.size, dtype or v.dtype)
+    scratch = xp.empty(min(v.size, BLOCK_ENTRIES) if xp is np else v.size, dtype or v.dtype)
     for part in block_slices_of(v):
         yield part, v[part], scratch[: part.stop - part.start]
 
 
 def max_abs(v: Array) -> Array:
     """Return max |v_j| of `v` (b,), b > 0, or NaN if non-finite, without a device transfer."""
-    xp, found = namespace(v), 0
+    xp, largest = namespace(v), 0
     for part in block_slices_of(v):
-        found = _larger(xp, v[part].max(), v[part].min(), found)
-    return _finite_or_nan(xp, found).astype(v.dtype, copy=False)
+        largest = _larger(xp, v[part].max(), v[part].min(), largest)
+    return _finite_or_nan(xp, largest).astype(v.dtype, copy=False)
 
 
 @fused
@@ -123,15 +123,15 @@ def _finite_or_nan(xp: Any, x: Array) -> Array:
 
 def l2_norm(v: Array) -> Array:
     """Return the 2-norm of `v` (b,), b > 0, avoiding overflow; NaN if `v` is non-finite."""
-    xp, least = namespace(v), v.size * np.finfo(v.dtype).tiny
+    xp, min_total = namespace(v), v.size * np.finfo(v.dtype).tiny
     with np.errstate(all="ignore"):
         # Strides would change the summation order.
         total = _sum_of_squares(xp.ascontiguousarray(v[part]) for part in block_slices_of(v))
-        if xp is np and _in_range(total, least):  # a device computes both branches: no transfer
+        if xp is np and _in_range(total, min_total):  # a device computes both branches: no transfer
             return np.sqrt(total)
-        top = max_abs(v)
-        scaled = _sum_of_squares(_normalized(xp, v[part], top) for part in block_slices_of(v))
-        return _root(xp, total, least, top, scaled)
+        largest = max_abs(v)
+        scaled = _sum_of_squares(_normalized(xp, v[part], largest) for part in block_slices_of(v))
+        return _root(xp, total, min_total, largest, scaled)
 
 
 def _sum_of_squares(vectors: Iterator[Array]) -> Array:
@@ -141,9 +141,9 @@ def _sum_of_squares(vectors: Iterator[Array]) -> Array:
     return np.float64(0) if total is None else total
 
 
-def _in_range(total: Array, least: Any) -> Array:
+def _in_range(total: Array, min_total: Any) -> Array:
     """Whether a sum of squares is unaffected by underflow and overflow."""
-    return (total * np.finfo(total.dtype).eps > least) & (total < np.inf)
+    return (total * np.finfo(total.dtype).eps > min_total) & (total < np.inf)
 
 
 @fused
@@ -158,23 +158,23 @@ def _root(xp: Any, total: Array, least: Any, top: Array, scaled: Array) -> Array
 
 def l2_norms(v: Array, size: int) -> Array:
     """Return the 2-norm of each chunk of `size` entries of `v` (b,), b > 0; see `l2_norm`."""
-    xp, found = namespace(v), []
+    xp, norms = namespace(v), []
     whole = v.size // size * size if size < v.size else 0
     for part in block_slices_of(v[:whole], size):
         table = v[part].reshape(-1, size)
-        top = xp.abs(table).max(axis=1, keepdims=True)
+        largest = xp.abs(table).max(axis=1, keepdims=True)
         with np.errstate(invalid="ignore"):  # a chunk may contain inf
-            normalized = _normalized(xp, table, top)
-            found.append(top[:, 0] * xp.sqrt((normalized * normalized).sum(axis=1)))
+            normalized = _normalized(xp, table, largest)
+            norms.append(largest[:, 0] * xp.sqrt((normalized * normalized).sum(axis=1)))
     if whole < v.size:
-        found.append(l2_norm(v[whole:]).reshape(1))
-    return found[0] if len(found) == 1 else xp.concatenate(found)
+        norms.append(l2_norm(v[whole:]).reshape(1))
+    return norms[0] if len(norms) == 1 else xp.concatenate(norms)
 
 
 def indices_at_least(v: Array, least: Array) -> Array:
     """Return the ascending indices of the entries of `v` (b,) with |v_j| >= least or NaN."""
     xp = namespace(v)
     below = xp.empty(v.size, bool)
-    for part, block, size in blocks(v):
-        xp.less(xp.abs(block, out=size), least, out=below[part])
+    for part, block, magnitudes in blocks(v):
+        xp.less(xp.abs(block, out=magnitudes), least, out=below[part])
     return xp.flatnonzero(~below)

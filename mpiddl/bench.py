@@ -20,9 +20,9 @@ from mpiddl.launcher import import_error, refuse
 __all__ = ["keep_memory", "main", "refuse"]
 
 INSTALL_ROOT = Path(__file__).resolve().parents[1]
-QUEUE = "MPIR_CVAR_CH4_SHM_POSIX_IQUEUE_NUM_CELLS"  # MPICH: cells of 64 KB that a rank maps
+QUEUE_CELLS = "MPIR_CVAR_CH4_SHM_POSIX_IQUEUE_NUM_CELLS"  # MPICH: cells of 64 KB that a rank maps
 ONE_COPY = "MPIR_CVAR_CH4_CMA_ENABLE"  # MPICH: off by default, since it needs permission
-THREADS = ("OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS", "MKL_NUM_THREADS")
+THREAD_VARIABLES = ("OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS", "MKL_NUM_THREADS")
 MALLOPT_BYTES = {-1: 64 << 20, -3: 32 << 20}  # M_TRIM_THRESHOLD, M_MMAP_THRESHOLD
 
 
@@ -64,15 +64,15 @@ def main(argv: Sequence[str] | None = None) -> int:
         return refuse("start it as a module: python -m mpiddl.bench")
     argv = sys.argv[1:] if argv is None else argv
     if "doctor" not in argv[:1]:  # it reports what the user's own programs get
-        for name in THREADS:
+        for name in THREAD_VARIABLES:
             os.environ.setdefault(name, "1")
-    os.environ.setdefault(QUEUE, "8")  # the default of 64 costs each of 32 ranks 10 MB
+    os.environ.setdefault(QUEUE_CELLS, "8")  # the default of 64 costs each of 32 ranks 10 MB
     os.environ.setdefault(ONE_COPY, str(int(can_read_peer_memory())))
     keep_memory()
     gc.set_threshold(20_000)  # imports and simulations allocate many objects but few cycles
-    problem = package_error("bench") or package_error("theory") or import_error(("numpy",))
-    if problem is not None:
-        return refuse(problem)
+    error = package_error("bench") or package_error("theory") or import_error(("numpy",))
+    if error is not None:
+        return refuse(error)
     from bench.__main__ import main as bench
 
     return bench(argv)

@@ -20,7 +20,7 @@ import numpy as np
 
 from mpiddl.errors import BufferMismatch, ConfigurationError
 
-LOCAL_RANK = (  # a scheduler's variable comes last: an mpirun inside its job inherits it
+LOCAL_RANK_VARIABLES = (  # a scheduler's variable comes last: an mpirun inside its job inherits it
     "OMPI_COMM_WORLD_LOCAL_RANK",
     "MV2_COMM_WORLD_LOCAL_RANK",
     "MPI_LOCALRANKID",
@@ -93,13 +93,13 @@ class Cuda:
 
     def current(self) -> AbstractContextManager[None]:
         """Capture this thread's stream; another thread enters the result, once, to work on it."""
-        return self._entered(self._cupy.cuda.get_current_stream(self.index), stay=True)
+        return self._stream_context(self._cupy.cuda.get_current_stream(self.index), stay=True)
 
     def on_stream(self, handle: int) -> AbstractContextManager[None]:
         """Return a context in which this GPU and its CUDA stream `handle` are current."""
         stream = SimpleNamespace(__cuda_stream__=lambda: (0, handle))
         with self._cupy.cuda.Device(self.index):
-            return self._entered(self._cupy.cuda.Stream.from_external(stream))
+            return self._stream_context(self._cupy.cuda.Stream.from_external(stream))
 
     def order_streams(self) -> None:
         """Wait for the stream of the previous call, if this thread's current stream is another.
@@ -112,7 +112,7 @@ class Cuda:
                 previous.synchronize()
 
     @contextmanager
-    def _entered(self, stream: Any, stay: bool = False) -> Iterator[None]:
+    def _stream_context(self, stream: Any, stay: bool = False) -> Iterator[None]:
         if stay:  # returning to a new thread's GPU 0 would create a context there
             self.use()
         with self._cupy.cuda.Device(self.index), stream:
@@ -205,7 +205,7 @@ def gpu_count() -> int:
 
 def local_rank() -> int:
     """Return this process's rank within its node as the launcher reports it, or 0 without one."""
-    for name in LOCAL_RANK:
+    for name in LOCAL_RANK_VARIABLES:
         if value := os.environ.get(name):
             if not value.isdecimal():
                 raise ConfigurationError(f"{name}={value!r} is not a rank: correct or unset it")

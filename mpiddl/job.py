@@ -23,7 +23,7 @@ from mpiddl.runtime.agreement import comparable
 from mpiddl.runtime.record import Curve, due_clocks
 from mpiddl.variant import Variant
 
-FROM_FILES = ", which requires identical files and packages on every host"  # error message suffix
+SAME_FILES_HINT = ", which requires identical files and packages on every host"
 
 
 class Progress(NamedTuple):
@@ -260,8 +260,8 @@ class Run:
                 (name, comparable(value)) for name, value in problem.options.items()
             ),
             "the layers": f"{len(layout.names)} of {layout.size} {dtype}, {_digest(layout.shapes)}",
-            f"the plan{FROM_FILES}": f"{len(ends)} buckets, {_digest(ends)}",
-            f"the graph{FROM_FILES}": self.variant.architecture.fingerprint(self.ranks),
+            f"the plan{SAME_FILES_HINT}": f"{len(ends)} buckets, {_digest(ends)}",
+            f"the graph{SAME_FILES_HINT}": self.variant.architecture.fingerprint(self.ranks),
             "the clocks": self.all_clocks,
             "the snapshots": self.every if self.curve else "none",
             "the replay order": hash(

@@ -78,7 +78,7 @@ class Source(NamedTuple):
 
 def fused(function: F) -> F:
     """Make an element-wise function a single kernel on a GPU; see the module docstring."""
-    FUSED.append(_name(function))
+    FUSED.append(_kernel_name(function))
 
     @wraps(function)
     def call(xp: Any, *args: Any, **constants: Any) -> Any:
@@ -94,11 +94,11 @@ def specialized(function: F, xp: Any) -> F:
     return cast(F, cast(Any, function).__wrapped__) if xp is np else function
 
 
-def _name(function: Any) -> str:
+def _kernel_name(function: Any) -> str:
     return f"mpiddl_{function.__module__.rpartition('.')[2]}_{function.__name__.lstrip('_')}"
 
 
-def _scratch(function: Any) -> int | None:
+def _scratch_position(function: Any) -> int | None:
     """Return the position of the argument `scratch`, not counting `xp`."""
     names = function.__code__.co_varnames[1 : function.__code__.co_argcount]
     return names.index("scratch") if "scratch" in names else None
@@ -107,7 +107,7 @@ def _scratch(function: Any) -> int | None:
 def _launch(function: Any, xp: Any, args: list[Any], constants: dict[str, Any]) -> Any:
     first, build = args[0], getattr(device_of(args[0]), "kernel", None)
     if build is None:  # a device without a compiler takes one operation at a time
-        if (scratch := _scratch(function)) is not None:
+        if (scratch := _scratch_position(function)) is not None:
             args[scratch] = xp.empty_like(first)
         return function(xp, *args, **constants)
     args = [arg if hasattr(arg, "dtype") else first.dtype.type(arg) for arg in args]
@@ -125,7 +125,7 @@ def _translate(function: Any, *dtypes: Any, **constants: Any) -> tuple[Source, l
     trace = _Trace()
     values = [_Value(trace, f"a{k}", dtype) for k, dtype in enumerate(dtypes)]
     result = function(trace, *values, **constants)
-    operands = [k for k in range(len(values)) if k != _scratch(function)]
+    operands = [k for k in range(len(values)) if k != _scratch_position(function)]
     written = [k for k in operands if values[k].name != f"a{k}"]
     read = [k for k in operands if k not in written]
     stores = {f"a{k}": values[k] for k in written}
@@ -135,7 +135,7 @@ def _translate(function: Any, *dtypes: Any, **constants: Any) -> tuple[Source, l
         ", ".join(f"{dtypes[k]} a{k}" for k in read),
         ", ".join(f"{value.dtype} {name}" for name, value in stores.items()),
         "\n".join([*trace.lines, *(f"{name} = {value.name};" for name, value in stores.items())]),
-        _name(function),
+        _kernel_name(function),
     )
     return source, read + written, None if result is None else result.dtype
 
@@ -214,11 +214,11 @@ class _Value:
         raise TypeError("a fused function cannot branch on a value: use xp.where")
 
 
-def _define(ufunc: str, method: str) -> None:
+def _define_operator(ufunc: str, method: str) -> None:
     setattr(_Value, f"__{method}__", lambda a, b: a.trace.ufunc(ufunc, a, b))
     setattr(_Value, f"__r{method}__", lambda a, b: a.trace.ufunc(ufunc, b, a))
     setattr(_Value, f"__i{method}__", lambda a, b: a.trace.ufunc(ufunc, a, b, out=a))
 
 
 for _ufunc, (_method, _) in _OPERATORS.items():
-    _define(_ufunc, _method)
+    _define_operator(_ufunc, _method)

@@ -14,14 +14,14 @@ from typing import Any
 from mpiddl.errors import ConfigurationError, MpiddlError
 
 # In order of precedence: the ranks of an mpirun inside a Slurm step inherit Slurm's variables.
-RANK = ("OMPI_COMM_WORLD_RANK", "PMI_RANK", "PMIX_RANK", "PALS_RANKID", "SLURM_PROCID")
-SIZE = ("OMPI_COMM_WORLD_SIZE", "PMI_SIZE")
-STEP_SIZE = ("SLURM_STEP_NUM_TASKS", "SLURM_NTASKS")
-MPIRUN = ("OMPI_COMM_WORLD_SIZE", "MPI_LOCALNRANKS")  # set by Open MPI's and by MPICH's
+RANK_VARIABLES = ("OMPI_COMM_WORLD_RANK", "PMI_RANK", "PMIX_RANK", "PALS_RANKID", "SLURM_PROCID")
+SIZE_VARIABLES = ("OMPI_COMM_WORLD_SIZE", "PMI_SIZE")
+SLURM_SIZE_VARIABLES = ("SLURM_STEP_NUM_TASKS", "SLURM_NTASKS")
+MPIRUN_VARIABLES = ("OMPI_COMM_WORLD_SIZE", "MPI_LOCALNRANKS")  # set by Open MPI's and by MPICH's
 RUN_ID = "TORCHELASTIC_RUN_ID"  # set by torchrun, and to "mpiddl" by `mpiddl launch`
 SPAWN = "torch.multiprocessing.spawn"
-LAST_STEP = 0xFFFFFFF0  # Slurm's larger step ids denote batch scripts and salloc's shell
-VERSION = """
+MAX_SLURM_STEP_ID = 0xFFFFFFF0  # Slurm's larger step ids denote batch scripts and salloc's shell
+VERSION_SCRIPT = """
 try:
     from mpi4py import MPI
 except Exception as error:
@@ -30,25 +30,25 @@ print(MPI.Get_library_version())
 """
 
 
-def _first(names: tuple[str, ...]) -> tuple[str, int] | None:
+def _env_int(names: tuple[str, ...]) -> tuple[str, int] | None:
     values = ((name, os.environ.get(name, "")) for name in names)
     return next(((name, int(text)) for name, text in values if text.isdecimal()), None)
 
 
 def under_srun() -> bool:
     """Return whether srun started this process, with no mpirun in between."""
-    step = _first(("SLURM_STEP_ID",))
-    return step is not None and step[1] <= LAST_STEP and _first(MPIRUN) is None
+    step = _env_int(("SLURM_STEP_ID",))
+    return step is not None and step[1] <= MAX_SLURM_STEP_ID and _env_int(MPIRUN_VARIABLES) is None
 
 
-def launched() -> tuple[str, int] | None:
+def launcher_size() -> tuple[str, int] | None:
     """Return the name and value of the launcher's process count, or None without a launcher."""
-    return _first(SIZE + STEP_SIZE if under_srun() else SIZE)
+    return _env_int(SIZE_VARIABLES + SLURM_SIZE_VARIABLES if under_srun() else SIZE_VARIABLES)
 
 
 def in_job() -> bool:
     """Return whether a launcher started this process; Slurm's batch script does not count."""
-    return launched() is not None or _first(RANK[:-1]) is not None
+    return launcher_size() is not None or _env_int(RANK_VARIABLES[:-1]) is not None
 
 
 def rank() -> int:
@@ -56,7 +56,7 @@ def rank() -> int:
 
     MPI is not initialized, so data loader workers may call it. They get their parent's rank.
     """
-    found = _first(RANK)
+    found = _env_int(RANK_VARIABLES)
     return found[1] if found else 0
 
 
@@ -66,7 +66,7 @@ def size() -> int:
     Under `mpiddl launch` that excludes dedicated servers. Like `rank`, it reads the launcher's
     variables; only if they lack the number is MPI initialized.
     """
-    found = _first(("WORLD_SIZE",)) if os.environ.get(RUN_ID) == "mpiddl" else launched()
+    found = _env_int(("WORLD_SIZE",)) if os.environ.get(RUN_ID) == "mpiddl" else launcher_size()
     if found is None and in_job():
         return int(import_module("mpi4py.MPI").COMM_WORLD.size)
     count = found[1] if found else 1
@@ -76,13 +76,13 @@ def size() -> int:
 
 def require_own_launcher(size: int) -> None:
     """Raise ConfigurationError if PyTorch's tools started processes that are not MPI's `size`."""
-    found, cause = _first(("WORLD_SIZE",)), ""
+    found, cause = _env_int(("WORLD_SIZE",)), ""
     if found and found[1] < size and os.environ.get(RUN_ID) == "mpiddl":
         raise ConfigurationError(
             "COMM_WORLD includes the dedicated servers of mpiddl launch, which do not run the "
             "script: use torch.distributed, or start the script with plain mpirun"
         )
-    if found and found[1] > size and _first(("RANK", "LOCAL_RANK")):
+    if found and found[1] > size and _env_int(("RANK", "LOCAL_RANK")):
         cause = (
             f"torchrun, accelerate launch or Lightning started {found[1]} processes (WORLD_SIZE)"
         )
@@ -103,7 +103,7 @@ def library_version() -> str:
     """
     import subprocess
 
-    command = [sys.executable, "-W", "ignore", "-c", VERSION]
+    command = [sys.executable, "-W", "ignore", "-c", VERSION_SCRIPT]
     environment = os.environ | {"MPI4PY_RC_INITIALIZE": "0"}
     child = subprocess.run(command, env=environment, capture_output=True, errors="replace")
     if child.returncode:
@@ -130,7 +130,7 @@ def remedy(library: str) -> str:
 
 def mismatch(size: int, library: str) -> str | None:
     """Return an error message if the launcher did not start the `size` ranks that MPI sees."""
-    found = launched()
+    found = launcher_size()
     if found is None or found[1] == size:
         return None
     return (
@@ -150,9 +150,9 @@ def srun_warning() -> str:
         version = library_version()
     except ConfigurationError:
         return ""
-    offered, name = "PMIX_RANK" in os.environ, library_name(version)
-    doubtful = not offered if "Open MPI" in name else offered and "--with-pmix" not in version
-    return f"if {name} does not start under this srun, {remedy(name)}" if doubtful else ""
+    has_pmix, name = "PMIX_RANK" in os.environ, library_name(version)
+    may_abort = not has_pmix if "Open MPI" in name else has_pmix and "--with-pmix" not in version
+    return f"if {name} does not start under this srun, {remedy(name)}" if may_abort else ""
 
 
 def import_error(modules: tuple[str, ...] = ("numpy", "mpi4py.MPI")) -> str | None:

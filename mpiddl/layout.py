@@ -52,13 +52,13 @@ class Layout:
 
     def within(self, span: slice) -> tuple[slice, ...]:
         """Return the slices of the layers that intersect `span`, relative to its start."""
-        return within((self.span(layer) for layer in self._near(span)), span)
+        return within((self.span(layer) for layer in self._candidate_layers(span)), span)
 
     def whole(self, span: slice) -> tuple[tuple[int, ...], ...]:
         """Return the shapes of the layers in `span`, or () if it splits a layer."""
-        inside = [k for k in self._near(span) if within([self.span(k)], span)]
-        cut = sum(prod(self.shapes[k]) for k in inside) != span.stop - span.start
-        return () if cut else tuple(self.shapes[k] for k in inside)
+        inside = [k for k in self._candidate_layers(span) if within([self.span(k)], span)]
+        splits_layer = sum(prod(self.shapes[k]) for k in inside) != span.stop - span.start
+        return () if splits_layer else tuple(self.shapes[k] for k in inside)
 
     def span(self, layer: int) -> slice:
         """Return the slice of the flat vector that holds `layer`."""
@@ -68,7 +68,7 @@ class Layout:
         """Return the layers of the flat vector `x` (d,), as views in their shapes."""
         return [x[self.span(layer)].reshape(shape) for layer, shape in enumerate(self.shapes)]
 
-    def _near(self, span: slice) -> range:
+    def _candidate_layers(self, span: slice) -> range:
         """Return the layers from the first to the last that can intersect `span`."""
         first = max(bisect_right(self._bounds, span.start) - 1, 0)
         return range(first, min(bisect_left(self._bounds, span.stop), len(self.names)))

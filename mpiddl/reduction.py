@@ -24,7 +24,7 @@ from mpiddl.comm.summation import divide, sum_in_one_pass
 from mpiddl.devices import device_of
 from mpiddl.errors import BufferMismatch, ConfigurationError
 
-NATIVE = 16 << 10  # bytes up to which `auto` calls MPI_Allreduce, if it has no shared memory
+MAX_NATIVE_BYTES = 16 << 10  # up to which `auto` calls MPI_Allreduce, without shared memory
 ARGUMENTS = "the shape, dtype, op and collective of allreduce"
 FLOATS = {np.dtype(np.float32): "float32", np.dtype(np.float64): "float64"}
 _serial = count()  # tells SharedGradients of equal shape apart
@@ -72,7 +72,7 @@ def allreduce(
     ours = attached.comm if attached else comm
     try:
         if collective == "auto" and (op == "mean" or op == "sum") and _are_plain(x, out):
-            _auto(ours, x, out, op)
+            _allreduce_auto(ours, x, out, op)
             return out
         return _allreduce(x, ours, str(op), str(collective).strip(), out)
     except BaseException as error:
@@ -93,7 +93,7 @@ def _allreduce(x: Array, comm: Any, op: str, collective: str, out: Array | None)
         source = _as_array(x)
         target = None if out is None else _as_target(out, source)
     except BufferMismatch as error:
-        _agree(comm, str(error))
+        _require_same_arguments(comm, str(error))
         raise
     on_host = isinstance(source, np.ndarray)
     direct = target is not None and target.flags.c_contiguous
@@ -101,10 +101,10 @@ def _allreduce(x: Array, comm: Any, op: str, collective: str, out: Array | None)
     if collective == "auto" and on_host and op in ("mean", "sum"):
         if np.may_share_memory(source, total):
             total[...], source = source, total  # free if they are the same view
-        _auto(comm, source, total, op)
+        _allreduce_auto(comm, source, total, op)
     else:
         where = () if on_host or collective not in ("auto", "native") else ("on a device",)
-        _agree(comm, source.shape, source.dtype, op, collective, *where)
+        _require_same_arguments(comm, source.shape, source.dtype, op, collective, *where)
         mean, algorithm = _is_mean(op), chosen(collective, comm.size)
         total[...] = source
         Engine(comm).run(algorithm(comm, total.reshape(-1)))
@@ -133,7 +133,7 @@ def _are_plain(x: Any, out: Any) -> bool:
     )
 
 
-def _auto(comm: Any, x: Array, out: Array, op: str) -> None:
+def _allreduce_auto(comm: Any, x: Array, out: Array, op: str) -> None:
     """Reduce a NumPy array into a C-contiguous `out`, which is x or does not overlap it."""
     text, digest = _signature(x.shape, x.dtype, op, "auto")
     flat, divisor = out.ravel(), comm.size if op == "mean" else 1
@@ -144,8 +144,8 @@ def _auto(comm: Any, x: Array, out: Array, op: str) -> None:
     elif done is False or not comm.same(digest):
         comm.agree(ARGUMENTS, text)  # raises
     elif comm.node(blocking=True).shares:  # the first call has just allocated it
-        _auto(comm, x, out, op)
-    elif x.nbytes <= NATIVE:
+        _allreduce_auto(comm, x, out, op)
+    elif x.nbytes <= MAX_NATIVE_BYTES:
         comm.native_sum(source, flat)
         divide(flat, divisor)
     else:
@@ -232,7 +232,7 @@ def _signature(*arguments: object) -> tuple[str, bytes]:
     return text, blake2b(ascii(text).encode(), digest_size=PROPOSAL.size).digest()
 
 
-def _agree(comm: Any, *arguments: object) -> None:
+def _require_same_arguments(comm: Any, *arguments: object) -> None:
     """Wait for all ranks; raise ConfigurationError on all unless their `arguments` are equal."""
     text, digest = _signature(*arguments)
     if not comm.same(digest):
@@ -269,10 +269,10 @@ class SharedGradient:
                 "SharedGradient requires nonnegative integer dimensions and NumPy's float32 or "
                 f"float64, got shape {shape!r} and dtype {dtype!r}"
             )
-            _agree(ours, message)
+            _require_same_arguments(ours, message)
             raise BufferMismatch(message) from error
         self._comm, self._name = ours, f"SharedGradient {like.shape} {like.dtype}"
-        _agree(ours, self._name)
+        _require_same_arguments(ours, self._name)
         self._node = node = ours.node(blocking=True)
         try:
             table = ours.windows.zeros(node.size + 1, like.size, like.dtype)
@@ -323,5 +323,5 @@ class SharedGradient:
 
     def _barrier(self, op: str) -> None:
         self._comm.sync_memory()
-        _agree(self._comm, self._name, str(op))
+        _require_same_arguments(self._comm, self._name, str(op))
         self._comm.sync_memory()

@@ -56,7 +56,7 @@ def format_spec(described: Described, own: Iterable[Field[Any]]) -> str:
         value = getattr(described, field.name)
         if value != field.default:
             bare = position == 0 and not field.kw_only
-            options.append(_text(value) if bare else f"{field.name}={_text(value)}")
+            options.append(_format(value) if bare else f"{field.name}={_format(value)}")
     return ":".join([described.name, ",".join(options)] if options else [described.name])
 
 
@@ -96,11 +96,11 @@ def _split_arguments(arguments: str) -> Iterator[tuple[str, str]]:
 def _normalized_value(text: str) -> str:
     """Rewrite a percentage as a fraction, and a boolean as yes or no."""
     if percent := re.fullmatch(r"(\d+\.?\d*|\.\d+)(?:[eE]([-+]?\d{1,3}))?\s*%", text):
-        return _text(float(f"{percent[1]}e{int(percent[2] or 0) - 2}"))  # 0.7 / 100 is not 0.007
+        return _format(float(f"{percent[1]}e{int(percent[2] or 0) - 2}"))  # 0.7 / 100 is not 0.007
     return BOOLEANS.get(text.lower(), text)
 
 
-def _value(text: str) -> Any:
+def _parse_value(text: str) -> Any:
     if re.fullmatch(QUOTED, text):
         return text[1:-1].replace('""', '"')
     for number in (int, float):
@@ -111,12 +111,12 @@ def _value(text: str) -> Any:
     return {"yes": True, "no": False}.get(text, text)
 
 
-def _text(value: Any) -> str:
+def _format(value: Any) -> str:
     if isinstance(value, bool):
         return ("no", "yes")[value]
     text = str(value)
     if isinstance(value, str | PathLike) and (
-        re.search(r'[,"]|\s/|/\s|^[-\w\s]+=|^\s|\s$', text) or _value(text) != text
+        re.search(r'[,"]|\s/|/\s|^[-\w\s]+=|^\s|\s$', text) or _parse_value(text) != text
     ):
         return '"' + text.replace('"', '""') + '"'
     return text.replace("e+", "e") if isinstance(value, float) else text  # "+" is a separator
@@ -132,8 +132,8 @@ def unknown(kind: str, name: str, known: Iterable[str]) -> str:
     from difflib import get_close_matches  # lazy import: only needed for errors
 
     names = sorted({*known})
-    begun = sorted((one for one in names if name and one.startswith(name)), key=len)
-    near = begun or get_close_matches(name, names, 1)
+    completions = sorted((one for one in names if name and one.startswith(name)), key=len)
+    near = completions or get_close_matches(name, names, 1)
     hint = f" (did you mean {near[0]!r}?)" if near else ""
     return f"unknown {kind} {name!r}{hint}; available: {', '.join(names)}"
 
@@ -164,13 +164,13 @@ class Registry(Generic[T]):
     def register(self, name: str) -> Callable[[T], T]:
         """Return a decorator that registers its argument under `name`."""
 
-        def keep(thing: T) -> T:
+        def keep(component: T) -> T:
             if name in self._found:
                 raise ConfigurationError(f"{self.kind} {name!r} is already registered")
-            if isinstance(thing, type) and issubclass(thing, Described):
-                thing.name = name
-            self._found[name] = thing
-            return thing
+            if isinstance(component, type) and issubclass(component, Described):
+                component.name = name
+            self._found[name] = component
+            return component
 
         return keep
 
@@ -210,7 +210,7 @@ class Registry(Generic[T]):
             if field in parameters:
                 if parameters[field].annotation not in (str, "str"):
                     value = _normalized_value(value)
-                if option and built_in and _value(value) == value:
+                if option and built_in and _parse_value(value) == value:
                     value = option(field, value)
             options.append(f"{key}={value}" if key else value)
         return f"{name}:{','.join(options)}"
@@ -264,9 +264,9 @@ class Registry(Generic[T]):
             if key in named:
                 raise ConfigurationError(f"{self.kind} {text!r} specifies {key} twice: remove one")
             if key:
-                named[key] = _value(value)
+                named[key] = _parse_value(value)
             else:
-                positional.append(_value(value))
+                positional.append(_parse_value(value))
         return positional, named
 
     def _scan(self) -> None:
@@ -278,7 +278,7 @@ class Registry(Generic[T]):
             for module in pkgutil.iter_modules(package.__path__):
                 importlib.import_module(f"{self.package}.{module.name}")
 
-    def _look(self, name: str) -> None:
+    def _import_component(self, name: str) -> None:
         """Import the module `name`, then the whole subpackage if `name` is still unregistered."""
         home = f"{self.package}.{name}"
         if name not in self._found and name.isidentifier():
@@ -291,13 +291,13 @@ class Registry(Generic[T]):
             self._scan()
 
     def __getitem__(self, name: str) -> T:
-        self._look(name)
+        self._import_component(name)
         if name not in self._found:
             raise ConfigurationError(unknown(self.kind, name, self._found))
         return self._found[name]
 
     def __contains__(self, name: str) -> bool:
-        self._look(name)
+        self._import_component(name)
         return name in self._found
 
     def __iter__(self) -> Iterator[str]:

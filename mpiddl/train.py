@@ -160,13 +160,13 @@ def work(
     began, sent_before = comm.now(), comm.traffic.sent.bytes
     diverged_at: int | None = None
     from_peer = False
-    early = callback is not None or any(bucket.exchange.pulls_early for bucket in core.buckets)
+    pull_first = callback is not None or any(bucket.exchange.pulls_early for bucket in core.buckets)
     for clock in range(first, clocks + 1):
         if checkpoints:
             yield from checkpoints.after_round(save=clock > first)
         if clock == clocks:
             yield from core.pull(at_least=clock - 1)
-        elif early or not core.finite or recorder.due(clock):
+        elif pull_first or not core.finite or recorder.due(clock):
             yield from core.pull()
         if recorder.due(clock):
             recorder.take(clock, x, comm)

@@ -16,7 +16,7 @@ from mpiddl.runtime.session import Folder, Session
 from mpiddl.runtime.training_log import EVERY, TrainingLog
 from mpiddl.variant import Variant
 
-SINGLE = "params"  # the name of the parameters if they are one array
+SINGLE_ARRAY_NAME = "params"
 
 
 class Trainer(Session):
@@ -68,7 +68,7 @@ class Trainer(Session):
         self._single = not isinstance(params, Mapping)
         with self._raise_on_all_ranks():
             self.variant = variant if isinstance(variant, Variant) else Variant.parse(variant)
-            named = _arrays({SINGLE: params} if self._single else params)
+            named = _arrays({SINGLE_ARRAY_NAME: params} if self._single else params)
             _require_floats(named)
         described = [f"{name} {array.shape} {array.dtype}" for name, array in named.items()]
         self._require_same("the parameters", described)
@@ -92,7 +92,7 @@ class Trainer(Session):
     @property
     def params(self) -> Any:
         """The current parameters, structured as given. `step`, `load` and `close` update them."""
-        return self._params[SINGLE] if self._single else self._user_params
+        return self._params[SINGLE_ARRAY_NAME] if self._single else self._user_params
 
     def step(self, gradient: Array | Mapping[str, Array]) -> None:
         """Take one step with this worker's `gradient`, which has the structure of `params`.
@@ -132,7 +132,7 @@ class Trainer(Session):
         log.send(log.sketch(core.replica.g) if log.probed else None, lr)
 
     def _copy(self, gradient: Any) -> None:
-        named = gradient if isinstance(gradient, Mapping) else {SINGLE: gradient}
+        named = gradient if isinstance(gradient, Mapping) else {SINGLE_ARRAY_NAME: gradient}
         if named.keys() != self._gradients.keys():
             expected = "one array" if self._single else f"a dict with keys {list(self._params)}"
             found = f"keys {list(named)}" if named is gradient else type(gradient).__name__

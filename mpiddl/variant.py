@@ -171,11 +171,11 @@ class Variant:
             )
 
     def _check_compressor(self) -> None:
-        compressor, waits = self.channel.compressor, not self.sync.staleness
+        compressor, synchronous = self.channel.compressor, not self.sync.staleness
         if getattr(self.optimizers.outer, "is_identity", False):
             compressor.quality(1)  # rejects compressors without an error bound
-        together = self.architecture.global_mean and waits and not compressor.single_phase
-        if compressor != compressor.standalone and not together:
+        jointly = self.architecture.global_mean and synchronous and not compressor.single_phase
+        if compressor != compressor.standalone and not jointly:
             raise ConfigurationError(
                 f"{compressor} requires all ranks to compress jointly, but with {self.sync} / "
                 f"{self.architecture} each compresses independently: use {compressor.standalone}, "
@@ -207,8 +207,8 @@ class Variant:
                 )
 
     def _check_credit(self) -> None:
-        waits = self.architecture.global_mean and not self.sync.staleness
-        if not waits and not self.architecture.has_servers:
+        synchronous = self.architecture.global_mean and not self.sync.staleness
+        if not synchronous and not self.architecture.has_servers:
             raise ConfigurationError(
                 f"{self.schedule} limits the bytes in flight, but {self.sync} / "
                 f"{self.architecture} does not wait for transfers to complete: use bsp / "

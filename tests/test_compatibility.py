@@ -38,7 +38,7 @@ from mpiddl.architecture import architectures
 from mpiddl.compression import compressors
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems.logistic import Logistic
-from mpiddl.problems.parts import Chain, finished
+from mpiddl.problems.parts import Chain, run_to_completion
 from mpiddl.problems.parts.masked import MaskedPrediction
 from mpiddl.problems.parts.tanh import Tanh
 from mpiddl.problems.penalty import NonconvexPenalty
@@ -304,9 +304,9 @@ def test_a_layer_may_override_either_pair_of_methods(names: tuple[str, str]):
 
     model = Chain(type("Steeper", (Tanh,), {names[0]: forward, names[1]: backward})())
     x = np.array([[0.3]])
-    y, kept = finished(model.ahead([], x))
+    y, kept = run_to_completion(model.ahead([], x))
     assert y == pytest.approx(np.tanh(2 * x))
-    assert finished(model.behind([], kept, np.ones_like(x), [])) == pytest.approx(
+    assert run_to_completion(model.behind([], kept, np.ones_like(x), [])) == pytest.approx(
         2 / np.cosh(2 * x) ** 2
     )
 

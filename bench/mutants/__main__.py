@@ -43,7 +43,7 @@ def _select(names: Sequence[str]) -> list[Mutant]:
 def _measure(mutants: Sequence[Mutant], timeout: float, out: Path | None) -> int:
     if not timeout > 0:
         raise ConfigurationError(f"--timeout must be positive, got {timeout:g}")
-    if (launcher.launched() or ("", 1))[1] > 1:
+    if (launcher.launcher_size() or ("", 1))[1] > 1:
         raise ConfigurationError("this command starts its own MPI jobs: run it without mpirun")
     if out is not None and (reason := why_unwritable(out)):
         raise ConfigurationError(reason)

@@ -14,7 +14,7 @@ from tempfile import TemporaryDirectory
 from bench.mutants.commands import Command
 from bench.mutants.mutant import ROOT, Mutant
 from bench.mutants.results import Observation, Result, read
-from mpiddl.bench import THREADS
+from mpiddl.bench import THREAD_VARIABLES
 from mpiddl.errors import ConfigurationError
 
 Task = tuple[int, Command, Mutant | None]  # without a mutant, the control run
@@ -42,7 +42,7 @@ def run(mutants: Sequence[Mutant], timeout: float) -> Iterator[Command | Result]
 
 
 def _environment() -> dict[str, str]:
-    environment = dict.fromkeys(THREADS, "1") | dict(os.environ)
+    environment = dict.fromkeys(THREAD_VARIABLES, "1") | dict(os.environ)
     for name, first in (("PYTHONPATH", ROOT), ("PATH", Path(sys.executable).parent)):
         environment[name] = os.pathsep.join(filter(None, (str(first), environment.get(name))))
     return environment | {"PYTHONDONTWRITEBYTECODE": "1"}

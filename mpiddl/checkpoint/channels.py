@@ -39,7 +39,7 @@ def restart(
         state.sums = messages - state.message_counts[state.sender]
         state.states.clear()
         state.last = state._state(state.sender)
-    if (wrapped := _wrapped(state)) is not None:
+    if (wrapped := _inner_state(state)) is not None:
         restart(wrapped, messages)
     else:  # random compressors continue their streams rather than repeat them
         state.key = state.key.at(messages)
@@ -47,7 +47,7 @@ def restart(
     return state
 
 
-def _wrapped(state: Any) -> Any:
+def _inner_state(state: Any) -> Any:
     """Return the channel state, live or saved, that `state` encodes with; None if it is itself."""
     if hasattr(state, "sums") and not hasattr(state, "inner"):  # a staged one
         return state.last
@@ -85,13 +85,13 @@ def restart_means(means: Means, context: ExchangeContext, saved: list[Saved]) ->
                 else:
                     receiver.references[owner] = up.start.copy()
     if before and context.channel.has_residual:
-        owners = namespace(means.like).zeros_like(means.like)
+        owner_residual = namespace(means.like).zeros_like(means.like)
         for shard in before:  # an owner sent on one of its states; the others' residuals are zero
             residuals = (down.residual.read() for down in saved[shard.rank].sharded.down)
             size = shard.part.stop - shard.part.start
-            copy_into(owners[shard.part], sum(one for one in residuals if one.size == size))
+            copy_into(owner_residual[shard.part], sum(one for one in residuals if one.size == size))
         for part, state in senders:
-            state.residual += owners[part]
+            state.residual += owner_residual[part]
 
 
 def _copy_adaptive(state: Any, saved: list[Any]) -> None:
@@ -109,4 +109,4 @@ def _copy_adaptive(state: Any, saved: list[Any]) -> None:
                     copy_into(getattr(state, name), value)
                 else:
                     setattr(state, name, np.asarray(value).item())
-        state, saved = _wrapped(state), [_wrapped(one) for one in saved]
+        state, saved = _inner_state(state), [_inner_state(one) for one in saved]

@@ -13,11 +13,11 @@ import numpy as np
 from mpiddl.errors import CheckpointError, ConfigurationError
 
 
-def _stateful(value: object) -> bool:
+def _is_stateful(value: object) -> bool:
     return hasattr(value, "state_dict") and hasattr(value, "load_state_dict")
 
 
-def named(extra: object) -> Mapping[str, Any]:
+def validate_extra(extra: object) -> Mapping[str, Any]:
     """Validate the argument `extra`."""
     if extra is not None and not isinstance(extra, Mapping):
         raise ConfigurationError(
@@ -28,7 +28,7 @@ def named(extra: object) -> Mapping[str, Any]:
 
 def collect(value: Any) -> Any:
     """Replace the stateful objects in nested containers by their state dicts."""
-    if _stateful(value):
+    if _is_stateful(value):
         return value.state_dict()
     if type(value) is dict:
         return {key: collect(item) for key, item in value.items()}
@@ -41,7 +41,7 @@ def _is_generator(value: object) -> bool:
 
 def _restorable(target: Any, saved: Any, path: str) -> Iterator[tuple[Any, Any, str]]:
     """Yield the generators and stateful objects in `target`, with their saved states and names."""
-    if _stateful(target) or _is_generator(target):
+    if _is_stateful(target) or _is_generator(target):
         yield target, saved, path
     elif isinstance(target, Mapping) and isinstance(saved, Mapping):
         for key in (key for key in target if key in saved):
@@ -51,8 +51,8 @@ def _restorable(target: Any, saved: Any, path: str) -> Iterator[tuple[Any, Any, 
             yield from _restorable(item, state, f"{path}[{index}]")
 
 
-def _set(target: Any, saved: Any) -> None:
-    if _stateful(target):
+def _load_state(target: Any, saved: Any) -> None:
+    if _is_stateful(target):
         target.load_state_dict(saved)
     elif isinstance(target, np.random.Generator):
         target.bit_generator.state = saved.bit_generator.state
@@ -66,7 +66,7 @@ def restore(target: Any, saved: Any, path: str = "extra") -> None:
     """Restore the generators and stateful objects in the nested containers `target`, in place."""
     for item, state, name in _restorable(target, saved, path):
         try:
-            _set(item, state)
+            _load_state(item, state)
         except Exception as error:
             raise CheckpointError(
                 f"{name} does not accept its saved state ({error}): build it as it was when saved"
@@ -83,7 +83,7 @@ def snapshot(extra: Mapping[str, Any]) -> Callable[[], None]:
     def undo() -> None:
         for target, state in copies:
             with suppress(Exception):
-                _set(target, state)
+                _load_state(target, state)
 
     return undo
 

@@ -211,17 +211,17 @@ class _BucketResizer:
     def servers(self, exchange: Any, architecture: Any) -> None:
         """Workers start from the servers' model, which includes every push."""
         context, bucket, clock = self.context, self.bucket, self.clock
-        before = self.former.architecture.shards(bucket.span, len(self.saved))
-        old_servers: Parts = [(one.part, self.exchanges[one.rank].servers) for one in before]
+        old_shards = self.former.architecture.shards(bucket.span, len(self.saved))
+        old_servers: Parts = [(one.part, self.exchanges[one.rank].servers) for one in old_shards]
         by_rank = [{client.rank: client for client in one.clients} for one in self.old]
-        clients = [(one.part, [each[one.rank] for each in by_rank]) for one in before]
+        clients = [(one.part, [each[one.rank] for each in by_rank]) for one in old_shards]
         uplinks = [(part, [client.up for client in some]) for part, some in clients]
         if exchange.clients:
             self._start_from(reshard(old_servers, self.whole, "x"), architecture.sends_gradients)
-        after = {one.rank: one for one in architecture.shards(bucket.span, context.comm.size)}
+        new_shards = {one.rank: one for one in architecture.shards(bucket.span, context.comm.size)}
         down = parse_channel(architecture.down)
         for client in exchange.clients:
-            shard = after[client.rank]
+            shard = new_shards[client.rank]
             if not keys_of(client.__class__).complete:
                 refuse_resize(client)
             up = open_uplink(context, shard, client.x, client.exchanges_models)

@@ -1,7 +1,7 @@
 """Defer termination signals until a checkpoint is written.
 
 Launchers signal a rank's whole process group, which includes the workers of a data loader. These
-must outlive a warning signal, or the rank fails before it saves.
+must outlive a preemption signal, or the rank fails before it saves.
 """
 
 from __future__ import annotations
@@ -13,9 +13,9 @@ import threading
 import time
 from typing import Any
 
-DEFERRED = (signal.SIGTERM, signal.SIGINT, signal.SIGUSR1, signal.SIGUSR2)
-WARNINGS = (signal.SIGUSR1, signal.SIGUSR2)
-REPEATED_AFTER = 1.0  # seconds; a terminal and a launcher may both deliver one Ctrl-C
+DEFERRED_SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGUSR1, signal.SIGUSR2)
+PREEMPTION_SIGNALS = (signal.SIGUSR1, signal.SIGUSR2)
+DEBOUNCE_SECONDS = 1.0  # a terminal and a launcher may both deliver one Ctrl-C
 
 _listeners: list[Signals] = []
 _protectors: set[Signals] = set()
@@ -34,9 +34,9 @@ class Signals:
         return self in _listeners
 
     def protect_children(self) -> None:
-        """Make the processes that are started from now on ignore warning signals."""
+        """Make the processes that are started from now on ignore preemption signals."""
         _protectors.add(self)
-        _inherited()[__name__] = _IgnoreWarnings()
+        _multiprocessing_config()[__name__] = _IgnoreWarnings()
 
     def install(self) -> None:
         """Start recording, unless this is not the main thread."""
@@ -44,13 +44,15 @@ class Signals:
             self.protect_children()
             _listeners.append(self)
             if not _previous:
-                _previous.update({number: signal.signal(number, _handle) for number in DEFERRED})
+                _previous.update(
+                    {number: signal.signal(number, _handle_signal) for number in DEFERRED_SIGNALS}
+                )
 
     def restore(self) -> None:
         """Stop recording; the last listener reinstalls the previous handlers."""
         _protectors.discard(self)
         if not _protectors:
-            _inherited().pop(__name__, None)
+            _multiprocessing_config().pop(__name__, None)
         if self.installed and threading.current_thread() is threading.main_thread():
             _listeners.remove(self)
             if not _listeners:
@@ -62,11 +64,11 @@ class Signals:
             signal.raise_signal(self.received)
 
 
-def _handle(number: int, frame: object) -> None:
+def _handle_signal(number: int, frame: object) -> None:
     for listener in _listeners:
         if not listener.received:
             listener.received, listener.when = number, time.monotonic()
-        elif number == signal.SIGINT and time.monotonic() - listener.when > REPEATED_AFTER:
+        elif number == signal.SIGINT and time.monotonic() - listener.when > DEBOUNCE_SECONDS:
             raise KeyboardInterrupt
 
 
@@ -78,14 +80,14 @@ def _reset() -> None:
 
 
 def _reset_in_child() -> None:
-    """Let a parent terminate its forked workers, but keep them alive through a warning signal."""
+    """Let a parent terminate its forked workers, but let them outlive a preemption signal."""
     _reset()
     if _protectors:
-        _ignore_warnings()
+        _ignore_preemption_signals()
 
 
-def _ignore_warnings() -> None:
-    for number in WARNINGS:
+def _ignore_preemption_signals() -> None:
+    for number in PREEMPTION_SIGNALS:
         signal.signal(number, signal.SIG_IGN)
 
 
@@ -93,10 +95,10 @@ class _IgnoreWarnings:
     """Takes effect when it is unpickled: in spawned processes, which run no fork handler."""
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return _ignore_warnings, ()
+        return _ignore_preemption_signals, ()
 
 
-def _inherited() -> dict[str, Any]:
+def _multiprocessing_config() -> dict[str, Any]:
     """Return the settings that `multiprocessing` passes to every process that it starts."""
     return getattr(multiprocessing.current_process(), "_config", {})
 

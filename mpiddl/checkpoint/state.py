@@ -33,8 +33,8 @@ from mpiddl.comm.engine import Engine
 from mpiddl.devices import is_array
 from mpiddl.errors import CheckpointError
 
-KEEP = ["keep", None]  # the node of a value that is not saved
-CONFIGURATION = (Request, Engine, ModuleType, type, partial, slice, range, np.dtype, np.ufunc)
+UNSAVED = ["keep", None]
+CONFIGURATION_TYPES = (Request, Engine, ModuleType, type, partial, slice, range, np.dtype, np.ufunc)
 SEQUENCES: dict[str, Any] = {
     "list": list,
     "tuple": tuple,
@@ -48,7 +48,7 @@ MAPPINGS: dict[str, Any] = {"counter": Counter, "ordered": OrderedDict, "dict": 
 def _is_configuration(value: object) -> bool:
     parameters = getattr(type(value), "__dataclass_params__", None)
     return (
-        isinstance(value, CONFIGURATION)
+        isinstance(value, CONFIGURATION_TYPES)
         or isroutine(value)
         or getattr(parameters, "frozen", False)
         or (callable(value) and type(value).__module__.startswith(("numpy", "cupy")))
@@ -108,7 +108,7 @@ class Encoder:
         for kind, container in SEQUENCES.items():
             if isinstance(value, container):
                 items = [self.encode(one, f"{path}[{i}]", objects) for i, one in enumerate(value)]
-                return KEEP if items and all(one is KEEP for one in items) else [kind, items]
+                return UNSAVED if items and all(one is UNSAVED for one in items) else [kind, items]
         for kind, container in MAPPINGS.items():
             if isinstance(value, container):
                 pairs = [
@@ -117,12 +117,12 @@ class Encoder:
                 ]
                 return [kind, pairs]
         if objects and _is_configuration(value):
-            return KEEP
+            return UNSAVED
         if id(value) in self._seen:
             return ["same", self._seen[id(value)][0]]
         number = len(self._seen)
         self._seen[id(value)] = number, value
-        kind, content = self._mutable(value, path, objects)
+        kind, content = self._encode_mutable(value, path, objects)
         return [kind, [number, content]]
 
     def _store(self, array: Array, path: str) -> int:
@@ -131,7 +131,7 @@ class Encoder:
         self.arrays.append(array)
         return len(self.arrays) - 1
 
-    def _mutable(self, value: Any, path: str, objects: bool) -> tuple[str, Any]:
+    def _encode_mutable(self, value: Any, path: str, objects: bool) -> tuple[str, Any]:
         if is_array(value):
             return "array" if isinstance(value, np.ndarray) else "device", self._store(value, path)
         if isinstance(value, np.random.Generator):
@@ -153,7 +153,7 @@ class Encoder:
     def _object(self, value: Any, path: str) -> dict[str, Any]:
         keys, nodes = keys_of(value.__class__), {}
         for name, attribute in _attributes(value).items():
-            if (node := self.encode(attribute, f"{path}.{name}")) is KEEP:
+            if (node := self.encode(attribute, f"{path}.{name}")) is UNSAVED:
                 continue
             if keys.complete and name not in keys.by_attribute:
                 raise CheckpointError(

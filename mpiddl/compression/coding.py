@@ -28,7 +28,7 @@ from typing import Any
 
 import numpy as np
 
-from mpiddl.arrays import ENTRIES, Array, block_slices, max_abs, namespace
+from mpiddl.arrays import BLOCK_ENTRIES, Array, block_slices, max_abs, namespace
 from mpiddl.compression.draws import CounterGenerator
 from mpiddl.kernels import fused
 
@@ -237,7 +237,7 @@ def _exact_dither(generator: Any, b: int, dtype: Any, levels: int) -> Iterator[A
                 part.stop - part.start, dtype, _fraction_bits(dtype, levels), levels
             )
         return
-    bits, scratch = _fraction_bits(dtype, levels), np.empty(min(b, ENTRIES), dtype)
+    bits, scratch = _fraction_bits(dtype, levels), np.empty(min(b, BLOCK_ENTRIES), dtype)
     for part in block_slices(b):
         raw = _random_uints(generator, part.stop - part.start, dtype)
         raw >>= 8 * raw.itemsize - bits
@@ -263,7 +263,7 @@ def _dither_table(dtype: Any, levels: int) -> Any:
     """Return a periodic table of shuffled, equally spaced numbers in [levels, levels + 1)."""
     bits = min(DITHER_PERIOD.bit_length() - 1, _fraction_bits(dtype, levels))
     order = np.random.Generator(np.random.SFC64(0)).permutation(DITHER_PERIOD) % 2**bits
-    repeated = np.resize(order, DITHER_PERIOD + ENTRIES).astype(dtype)
+    repeated = np.resize(order, DITHER_PERIOD + BLOCK_ENTRIES).astype(dtype)
     return levels + repeated * dtype.type(2.0**-bits)
 
 
@@ -287,7 +287,7 @@ def round_stochastically(
     """
     xp = namespace(v)
     scale = (1 / unit).astype(v.dtype, copy=False)
-    scratch, start = xp.empty(min(v.size, ENTRIES), v.dtype), 0
+    scratch, start = xp.empty(min(v.size, BLOCK_ENTRIES), v.dtype), 0
     with np.errstate(invalid="ignore", over="ignore"):
         for drawn in draws:
             part, start = slice(start, start + drawn.size), start + drawn.size

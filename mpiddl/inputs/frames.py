@@ -24,14 +24,14 @@ def dense_arrays(features: Any, labels: Any) -> tuple[Any, Any]:
     if hasattr(features, "toarray"):
         features = _dense("features", features)
     elif hasattr(features, "columns") and len(features.columns):
-        features = np.column_stack([_numeric(*column) for column in _columns(features)])
+        features = np.column_stack([_numeric_column(*column) for column in _columns(features)])
     if hasattr(labels, "toarray"):
         labels = _dense("labels", labels).squeeze()
     elif hasattr(labels, "columns"):
         if len(labels.columns) == 1:
-            labels = _classes(_columns(labels)[0][1])
+            labels = _encode_labels(_columns(labels)[0][1])
     elif hasattr(labels, "to_numpy"):
-        labels = _classes(labels)
+        labels = _encode_labels(labels)
     return features, labels
 
 
@@ -62,7 +62,7 @@ def _values(where: str, column: Any) -> Any:
     return np.array(values.tolist()) if values.dtype == object else values
 
 
-def _numeric(name: object, column: Any) -> Any:
+def _numeric_column(name: object, column: Any) -> Any:
     where = f"features, column {quoted(name)}"
     values = _values(where, column)
     if values.dtype.kind not in "fiub" or values.ndim != 1:
@@ -75,7 +75,7 @@ def _numeric(name: object, column: Any) -> Any:
     return values
 
 
-def _classes(column: Any) -> Any:
+def _encode_labels(column: Any) -> Any:
     """Return numeric labels unchanged, and text labels as their positions in sort order."""
     values = _values("labels", column)
     if values.dtype.kind != "U":

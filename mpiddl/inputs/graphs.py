@@ -25,8 +25,8 @@ from mpiddl.inputs.tables import Array, Table
 
 MAX_ENTRIES = 4096**2
 MAX_EDGES = 1_000_000
-MAX_DOCUMENT = 20_000_000  # bytes of XML, GML or JSON, whose parsers need many times as much memory
-SAMPLE = 10_000  # weights from which the printed precision is detected
+MAX_DOCUMENT_BYTES = 20_000_000  # XML, GML and JSON parsers need many times as much memory
+SAMPLE_WEIGHTS = 10_000  # weights from which the printed precision is detected
 SOURCES = ("src", "from", "fromnodeid", "sender", "u", "i", "node1", "row")
 TARGETS = ("dst", "dest", "destination", "to", "tonodeid", "receiver", "v", "j", "node2", "col")
 EDGE_FIELDS = {  # with their synonyms
@@ -101,7 +101,7 @@ def read_graph(path: Path, data: bytes) -> GraphFile:
 
 def _precision(cells: Iterable[object]) -> tuple[int, int]:
     """Return the most decimal places and significant digits among printed numbers."""
-    texts = {str(cell).replace(",", ".") for cell in islice(cells, SAMPLE)}
+    texts = {str(cell).replace(",", ".") for cell in islice(cells, SAMPLE_WEIGHTS)}
     numbers = [Decimal(text).as_tuple() for text in texts if DECIMAL.fullmatch(text)]
     decimals = max((-int(number.exponent) for number in numbers), default=0)
     return decimals, max((len(number.digits) for number in numbers), default=0)
@@ -146,24 +146,24 @@ def _matrix_market(path: Path, text: str) -> GraphFile:
     return GraphFile(path, values, "matrix", *_precision(line.split()[-1] for _, line in body))
 
 
-def _networkx(path: Path, text: str, form: str) -> GraphFile:
-    if len(text) > MAX_DOCUMENT:
-        cause = f"the contents exceed the limit of {MAX_DOCUMENT / 1e6:g} MB for this format"
+def _networkx(path: Path, text: str, file_format: str) -> GraphFile:
+    if len(text) > MAX_DOCUMENT_BYTES:
+        cause = f"the contents exceed the limit of {MAX_DOCUMENT_BYTES / 1e6:g} MB for this format"
         raise file_error(path, None, cause, "Save an edge list")
     try:
         import networkx as nx
     except ImportError as error:
         remedy = "Run pip install networkx, or save an edge list"
         raise file_error(path, None, "this format needs NetworkX", remedy) from error
-    document = parse_json(path, text) if form == "json" else {}
+    document = parse_json(path, text) if file_format == "json" else {}
     try:
-        if form == "gml":
+        if file_format == "gml":
             graph = nx.parse_gml(text.strip().split("\n"), label="id")
             labels = dict(graph.nodes(data="label"))
             if all(RANK.fullmatch(str(label)) for label in labels.values()):
                 graph = nx.parse_gml(text.strip().split("\n"))  # NetworkX's ids are only positions
-        elif form != "json":
-            graph = getattr(nx, f"read_{form}")(io.BytesIO(text.strip().encode()))
+        elif file_format != "json":
+            graph = getattr(nx, f"read_{file_format}")(io.BytesIO(text.strip().encode()))
         elif "adjacency" in document:
             graph = nx.adjacency_graph(document)
         else:
@@ -223,7 +223,7 @@ def _adjacency_list(path: Path, text: str) -> GraphFile:
 def _from_text(path: Path, text: str) -> GraphFile:
     """Rewrite arrows and NetworkX's attribute dictionaries as cells, then read the table."""
     rewritten, previous = [], 1
-    arrows, unused, marked = set[int](), set[str](), False
+    arrows, unused, has_edge_syntax = set[int](), set[str](), False
     for number, line in tables.split_lines(path, text, MAX_EDGES)[0]:
         if attributes := re.fullmatch(r"([^{#]*?[\s,;])(\{.*\})\s*(#.*)?", line):
             try:
@@ -238,7 +238,7 @@ def _from_text(path: Path, text: str) -> GraphFile:
             line = f"{arrow[1]} {arrow[3]}"
             if arrow[2] in (">", "->"):
                 arrows.add(number)
-        marked = marked or bool(attributes or arrow)
+        has_edge_syntax = has_edge_syntax or bool(attributes or arrow)
         rewritten.append("\n" * (number - previous) + line)
         previous = number
     if not rewritten:
@@ -249,7 +249,7 @@ def _from_text(path: Path, text: str) -> GraphFile:
     notify(path, *table.notices)
     _notify_attributes(path, unused)
     graph = _from_table(table)
-    if not marked:
+    if not has_edge_syntax:
         numbered = re.fullmatch(r"\s*0([,;\t])1(\1[2])?\s*", rewritten[0].replace('"', ""))
         return replace(graph, maybe_header=bool(numbered))
     directed = frozenset(row for row, line in enumerate(table.lines) if line in arrows)

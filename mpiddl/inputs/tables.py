@@ -151,10 +151,10 @@ def is_missing(cell: str) -> bool:
 
 def is_numeric(cell: str) -> bool:
     """Whether a cell is a number with either decimal mark, or a boolean."""
-    return any(_fits(cell, mark) for mark in NUMBER)
+    return any(_is_number_with(cell, mark) for mark in NUMBER)
 
 
-def _fits(cell: str, mark: str) -> bool:
+def _is_number_with(cell: str, mark: str) -> bool:
     return bool(NUMBER[mark].fullmatch(cell)) or cell.lower() in BOOLEANS
 
 
@@ -260,14 +260,14 @@ class Table:
     def _decimal_marks(self) -> set[str]:
         """The decimal marks that the first rows use unambiguously."""
         cells = self.cells[:SAMPLE].ravel().tolist()
-        fitting = ([mark for mark in NUMBER if _fits(cell, mark)] for cell in cells)
+        fitting = ([mark for mark in NUMBER if _is_number_with(cell, mark)] for cell in cells)
         return {marks[0] for marks in fitting if len(marks) == 1}
 
     def _decimal_mark(self, column: int, cells: list[str]) -> str:
         """Return the decimal mark with which all cells of a column are numbers."""
         marks = list(NUMBER)
         for row, cell in enumerate(cells):
-            marks = [mark for mark in marks if _fits(cell, mark)]
+            marks = [mark for mark in marks if _is_number_with(cell, mark)]
             if not marks and is_numeric(cell):
                 cause = f"mixes decimal points and commas ({quoted(cell)})"
                 raise self._error(row, column, cause, "Use one decimal mark")
@@ -462,13 +462,13 @@ def parse_named_table(
     """
     lines, comments = split_lines(path, text, max_rows)
 
-    def known(candidate: tuple[Line, str]) -> int:
+    def count_known_names(candidate: tuple[Line, str]) -> int:
         line, separator = candidate
         return len({field_key(cell) for cell in line.text[:10_000].split(separator)} & {*keys})
 
     for group, least in ((lines, 2), (comments, 2), (lines, 1)):  # savetxt comments its header out
-        best = max(product(group[:SAMPLE], SEPARATORS), key=known, default=None)
-        if best and known(best) >= least:
+        best = max(product(group[:SAMPLE], SEPARATORS), key=count_known_names, default=None)
+        if best and count_known_names(best) >= least:
             break
     else:
         line = lines[0].number if lines else None

@@ -22,10 +22,10 @@ BACKWARD = {q + u: UNITS[u] for q in ("backward", "backwardtime", "bwd") for u i
 TIME = {q + u: UNITS[u] for q in ("", "time", "times", "duration") for u in UNITS if q + u}
 FIELDS = {"backward": BACKWARD, "seconds": TIME}
 SUBSECOND = "|".join(unit for unit, seconds in TIME_UNITS.items() if seconds < 1)
-DECLARATION = re.compile(  # matches a `field_key`
+UNIT_DECLARATION = re.compile(  # matches a `field_key`
     rf"(?:layers?|name|backward|bwd|pass|times?|durations?|units?|per|are|in)*({SUBSECOND})"
 )
-MENTION = re.compile(rf"(?<![^\W\d_])({SUBSECOND})(?![^\W_])", re.IGNORECASE)
+UNIT_MENTION = re.compile(rf"(?<![^\W\d_])({SUBSECOND})(?![^\W_])", re.IGNORECASE)
 
 
 @dataclass(frozen=True, eq=False)
@@ -115,13 +115,15 @@ def _separator(path: Path, text: str) -> str | None:
         return None
     if first and "," in cells[first - 1] and all("," in cell for cell in numbers):
         return None  # the header has two columns
-    if all("," in cell for cell in numbers) and _counts([c.partition(",")[0] for c in numbers]):
+    if all("," in cell for cell in numbers) and _are_row_numbers(
+        [c.partition(",")[0] for c in numbers]
+    ):
         cause = "the comma may mark decimals or follow a row number"
         raise file_error(path, lines[first].number, cause, "Use decimal points")
     return ";"
 
 
-def _counts(cells: list[str]) -> bool:
+def _are_row_numbers(cells: list[str]) -> bool:
     """Whether the cells number several rows, from 0 or from 1."""
     return len(cells) > 1 and any(cells == [str(k + i) for i in range(len(cells))] for k in (0, 1))
 
@@ -132,14 +134,14 @@ def _declared_unit(path: Path, text: str) -> float:
     for number, line in enumerate(text.split("\n", tables.SAMPLE)[:-1], 1):
         if not tables.COMMENT.match(line) and re.search(r"\d", line):
             break
-        if match := DECLARATION.fullmatch(field_key(line[:200])):
+        if match := UNIT_DECLARATION.fullmatch(field_key(line[:200])):
             declared.setdefault(TIME_UNITS[match[1]], number)
     if len(declared) > 1:
         raise file_error(path, max(declared.values()), "this is a second unit", "Keep one")
     for unit, number in declared.items():
         notify(path, f"the times are read in units of {unit:g} s, as line {number} states")
         return unit
-    if match := MENTION.search(text):
+    if match := UNIT_MENTION.search(text):
         number = text.count("\n", 0, match.start()) + 1
         notify(
             path,
@@ -180,7 +182,9 @@ def _from_table(table: Table, text: str) -> LayerTimes:
     if rows == 1 and len(numeric) == width and not table.header:
         values = np.concatenate([table.numbers(j) for j in numeric])
         return LayerTimes(path, _declared_unit(path, text) * values)
-    index = [j for j in numeric[:-1] if _counts(table.cells[:, j].tolist()) or table.is_index(j)]
+    index = [
+        j for j in numeric[:-1] if _are_row_numbers(table.cells[:, j].tolist()) or table.is_index(j)
+    ]
     named = match_fields(path, table.header_line, table.header, FIELDS)
     column, stated = named.get("backward", named.get("seconds")), None
     if column is not None:

@@ -8,7 +8,7 @@ Cost    one scratch block
 from dataclasses import dataclass
 from typing import Any
 
-from mpiddl.arrays import ENTRIES, Array, block_slices_of, namespace
+from mpiddl.arrays import BLOCK_ENTRIES, Array, block_slices_of, namespace
 from mpiddl.kernels import fused, specialized
 from mpiddl.optim import Optimizer, optimizers
 from mpiddl.optim.weight_decay import WeightDecay
@@ -33,7 +33,7 @@ class _SGD:
     def __init__(self, config: SGD, like: Array) -> None:
         self.config, self.xp = config, namespace(like)
         self.step = specialized(_step, self.xp)
-        self.scratch = namespace(like).empty(min(like.size, ENTRIES), like.dtype)
+        self.scratch = namespace(like).empty(min(like.size, BLOCK_ENTRIES), like.dtype)
 
     def apply(self, x: Array, direction: Array, t: int) -> None:
         rate = self.config.at(t)

@@ -45,7 +45,7 @@ def text(name: str) -> tuple[Array, str]:
     return numbers.astype(np.uint8), alphabet.tobytes().decode("ascii")
 
 
-def real(name: str, values: Any, axes: int) -> Array:
+def as_float64(name: str, values: Any, axes: int) -> Array:
     """Return `values` as a new C-contiguous float64 array; the input is not touched.
 
     Raises BufferMismatch if the dtype is not real or a mask would be lost, and ConfigurationError
@@ -64,10 +64,10 @@ def real(name: str, values: Any, axes: int) -> Array:
 def standardised(features: Any) -> Array:
     """Return `features` with columns of mean 0 and variance 1 (divided by m); a constant one is 0.
 
-    The result (m, p) is new. Raises as `real` does, and ConfigurationError if a column contains
-    NaN, inf or values whose squares are out of range.
+    The result (m, p) is new. Raises as `as_float64` does, and ConfigurationError if a column
+    contains NaN, inf or values whose squares are out of range.
     """
-    table = real("features", features, 2)
+    table = as_float64("features", features, 2)
     constant = (table == table[0]).all(axis=0)
     with np.errstate(over="ignore", invalid="ignore"):
         table -= table.mean(axis=0)
@@ -85,7 +85,7 @@ def standardised(features: Any) -> Array:
 
 def signs(labels: Any) -> Array:
     """Return -1 for the smaller and +1 for the larger label; `labels` (m,) has two values."""
-    values = real("labels", labels, 1)
+    values = as_float64("labels", labels, 1)
     classes, indices = np.unique(values, return_inverse=True)
     if len(classes) != 2 or np.isnan(classes).any():
         shown = ", ".join(f"{kind:g}" for kind in classes[:5])

@@ -79,7 +79,7 @@ class Softmax(SoftmaxRegression):
         super().__init__("digits", workers, seed, *digits_rows(), lam=lam, **options)
 
 
-def convolutions(side: int, filters: int, classes: int) -> Chain:
+def cnn(side: int, filters: int, classes: int) -> Chain:
     """Return the `digits_cnn` model for one-channel square images; `side` is a multiple of 4."""
     features = (side // 4) ** 2 * 2 * filters
     return Chain(
@@ -105,7 +105,7 @@ def digits_cnn(
     `options`; the default batch size is 16.
     """
     rows, held_out = digits_rows()
-    model = convolutions(8, require_integer("filters", filters, 1), CLASSES)
+    model = cnn(8, require_integer("filters", filters, 1), CLASSES)
     lam = require_number("lam", lam)
     return Network("digits_cnn", workers, seed, rows, held_out, model, lam, **options)
 

@@ -26,7 +26,7 @@ from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import problems
 from mpiddl.problems.base import require_integer, require_number
-from mpiddl.problems.digits import convolutions
+from mpiddl.problems.digits import cnn
 from mpiddl.problems.network import Network
 from mpiddl.problems.parts.dense import perceptron
 
@@ -91,7 +91,7 @@ def fashion_cnn(
     the first convolution and the penalty (lam/2) |x|^2. See `Network` for `options`; the default
     batch size is 16.
     """
-    model = convolutions(SIDE, require_integer("filters", filters, 1), CLASSES)
+    model = cnn(SIDE, require_integer("filters", filters, 1), CLASSES)
     lam = require_number("lam", lam)
     rows, held_out = fashion_rows(require_integer("images", images, 1))
     return Network("fashion_cnn", workers, seed, rows, held_out, model, lam, **options)

@@ -152,11 +152,11 @@ class FiniteSum(Sampled):
         """Return the largest factor(n w_i) bound(V_i), or None if one is not known."""
         largest = 0.0
         for weight, v in map(self._shard, self._shards.distinct):
-            times = factor(weight)
-            found = bound(v) if times else 0.0
+            multiplier = factor(weight)
+            found = bound(v) if multiplier else 0.0
             if found is None:
                 return None
-            largest = max(largest, times * found)
+            largest = max(largest, multiplier * found)
         return largest
 
     @cached_property

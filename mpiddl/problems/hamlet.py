@@ -41,7 +41,7 @@ from mpiddl.problems.parts.masked import MaskedPrediction
 from mpiddl.problems.parts.tied import Tied
 from mpiddl.problems.parts.transformer import transformer
 
-CHARACTERS = 65  # alphabet size, and the index of the mask token
+VOCAB_SIZE = 65  # also the index of the mask token
 MASKED_FRACTION, P_MASK_TOKEN, P_RANDOM_TOKEN = 0.15, 0.8, 0.1
 
 
@@ -93,9 +93,9 @@ def _mask(sequences: Array, key: int) -> Array:
     positions = random.permuted(np.tile(np.arange(length), (count, 1)), axis=1)
     positions = positions[:, : masked_count(length)]
     original = np.take_along_axis(sequences, positions, axis=1)
-    draws, others = random.random(original.shape), random.integers(CHARACTERS, size=original.shape)
+    draws, others = random.random(original.shape), random.integers(VOCAB_SIZE, size=original.shape)
     unmasked = np.where(draws < P_MASK_TOKEN + P_RANDOM_TOKEN, others, original)
-    shown = np.where(draws < P_MASK_TOKEN, CHARACTERS, unmasked)
+    shown = np.where(draws < P_MASK_TOKEN, VOCAB_SIZE, unmasked)
     masked = sequences.copy()
     np.put_along_axis(masked, positions, shown, axis=1)
     return np.column_stack((masked, positions, original))
@@ -121,7 +121,7 @@ def hamlet_decoder(
     is 16.
     """
     rows, held_out = next_character_rows(length, texts)
-    model = Tied(CHARACTERS, width, transformer(length, width, heads, blocks, causal=True))
+    model = Tied(VOCAB_SIZE, width, transformer(length, width, heads, blocks, causal=True))
     lam, labels = require_number("lam", lam), length
     return Network(
         "hamlet_decoder", workers, seed, rows, held_out, model, lam, labels=labels, **options
@@ -147,7 +147,7 @@ def hamlet_encoder(
     """
     rows, held_out = masked_rows(length, texts)
     inner = transformer(length, width, heads, blocks, causal=False)
-    model = MaskedPrediction(length, Tied(CHARACTERS + 1, width, inner))
+    model = MaskedPrediction(length, Tied(VOCAB_SIZE + 1, width, inner))
     lam, labels = require_number("lam", lam), masked_count(length)
     return Network(
         "hamlet_encoder", workers, seed, rows, held_out, model, lam, labels=labels, **options
@@ -172,7 +172,7 @@ def hamlet_lstm(
     """
     rows, held_out = next_character_rows(length, texts)
     width = require_integer("width", width, 1)
-    model = Tied(CHARACTERS, width, Chain(Dense(width, 4 * width), LSTM(width)))
+    model = Tied(VOCAB_SIZE, width, Chain(Dense(width, 4 * width), LSTM(width)))
     lam, labels = require_number("lam", lam), length
     return Network(
         "hamlet_lstm", workers, seed, rows, held_out, model, lam, labels=labels, **options

@@ -92,8 +92,8 @@ class PseudoHuber(Synthetic):
 
     def _value(self, x: Array) -> float:
         t = np.minimum(np.abs(x) / self._c, 1e300)  # an inf would give inf/inf
-        rise = t * (t / (1.0 + np.hypot(1.0, t)))
-        return self._c**2 * float(self._spectrum @ rise)
+        sqrt_term = t * (t / (1.0 + np.hypot(1.0, t)))
+        return self._c**2 * float(self._spectrum @ sqrt_term)
 
     def _span_gradient(self, x: Array, out: Array, span: slice) -> None:
         xp = namespace(x)

@@ -34,7 +34,7 @@ from mpiddl.layout import Layout
 from mpiddl.problems import READY, Event
 from mpiddl.problems.base import IGNORE_OVERFLOW
 from mpiddl.problems.finite_sum import FiniteSum
-from mpiddl.problems.parts import Layer, Steps, finished
+from mpiddl.problems.parts import Layer, Steps, run_to_completion
 from mpiddl.problems.parts.entropy import cross_entropy, cross_entropy_gradient
 from mpiddl.problems.penalty import Ridge
 from mpiddl.problems.sampling import Batch
@@ -77,7 +77,7 @@ class Network(FiniteSum):
         labels: int = 1,
         **options: Any,
     ) -> None:
-        layout = Layout(_numbered(model.names), model.shapes)
+        layout = Layout(_unique_names(model.names), model.shapes)
         super().__init__(name, workers, seed, layout, rows, Ridge(lam), **options)
         self._held_out, self._model, self._labels = held_out, model, labels
         for v in (rows, held_out):
@@ -115,7 +115,7 @@ class Network(FiniteSum):
         """Return the outputs (k, C) for the rows `v`, and their classes (k,)."""
         (a, y), w = self._split_labels(v), self.layout.views(x)
         chunks = (a[k : k + CHUNK] for k in range(0, max(len(a), 1), CHUNK))
-        z = np.concatenate([finished(self._model(w, chunk))[0] for chunk in chunks])
+        z = np.concatenate([run_to_completion(self._model(w, chunk))[0] for chunk in chunks])
         return z.reshape(len(y), z.shape[-1]), y
 
     def _forward_backward(
@@ -123,10 +123,10 @@ class Network(FiniteSum):
     ) -> Steps[None]:
         """Run forward and backward; write `scale` times the summed row gradients into `g`."""
         a, y = self._split_labels(v)
-        z, kept = yield from self._model(w, a)
-        e = cross_entropy_gradient(z.reshape(len(y), z.shape[-1]), y)
-        e *= scale / self._labels
-        yield from self._model.backpropagate(w, kept, e.reshape(z.shape), g)
+        z, saved = yield from self._model(w, a)
+        grad_logits = cross_entropy_gradient(z.reshape(len(y), z.shape[-1]), y)
+        grad_logits *= scale / self._labels
+        yield from self._model.backpropagate(w, saved, grad_logits.reshape(z.shape), g)
 
     def _gradient_events(
         self, v: Array, batch: Batch, x: Array, out: Array
@@ -153,7 +153,9 @@ class Network(FiniteSum):
         out = super()._complete_gradient(v[:CHUNK], batch, x)
         g, w = np.empty_like(out), self.layout.views(x)
         for k in range(CHUNK, len(v), CHUNK):
-            finished(self._forward_backward(v[k : k + CHUNK], batch.scale, w, self.layout.views(g)))
+            run_to_completion(
+                self._forward_backward(v[k : k + CHUNK], batch.scale, w, self.layout.views(g))
+            )
             out += g
         return out
 
@@ -163,7 +165,7 @@ class Network(FiniteSum):
     def _variance(self, v: Array, x: Array) -> float:
         w, g, mean, squares = self.layout.views(x), np.empty_like(x), np.zeros_like(x), 0.0
         for k in range(len(v)):
-            finished(self._forward_backward(v[k : k + 1], 1.0, w, self.layout.views(g)))
+            run_to_completion(self._forward_backward(v[k : k + 1], 1.0, w, self.layout.views(g)))
             squares += float(g @ g) / len(v)
             mean += g / len(v)
         return max(squares - float(mean @ mean), 0.0)
@@ -175,7 +177,7 @@ class Network(FiniteSum):
         return float(np.mean(z.argmax(axis=1) == y)) if len(y) else nan
 
 
-def _numbered(names: tuple[str, ...]) -> tuple[str, ...]:
+def _unique_names(names: tuple[str, ...]) -> tuple[str, ...]:
     """Return `names`; those that occur more than once get a number."""
     return tuple(
         name if names.count(name) == 1 else f"{name}{names[: i + 1].count(name)}"

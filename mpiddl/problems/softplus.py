@@ -61,8 +61,8 @@ class Softplus(Synthetic):
         return np.diag(self._steepness * q * (1.0 - q) + self._mu)
 
     def _value(self, x: Array) -> float:
-        rise = np.logaddexp(0.0, self._steepness * x) / self._steepness
-        return float(np.sum(rise - self._tilt * x + 0.5 * self._mu * x * x))
+        softplus = np.logaddexp(0.0, self._steepness * x) / self._steepness
+        return float(np.sum(softplus - self._tilt * x + 0.5 * self._mu * x * x))
 
     def _span_gradient(self, x: Array, out: Array, span: slice) -> None:
         out[...] = self._derivative(x)

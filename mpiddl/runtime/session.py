@@ -272,7 +272,7 @@ class Session:
             self._require_worker()
             require_interval("every", every)
             require_keep("keep", keep)
-            folder, self._extra = folder_name(folder), extras.named(extra)
+            folder, self._extra = folder_name(folder), extras.validate_extra(extra)
             if not self._coordinator.signals.installed:  # fail now, not when a signal arrives
                 Encoder().encode(self._extra_state(), "extra", objects=False)
             self._coordinator.lock(folder)
@@ -333,7 +333,7 @@ class Session:
             return None
 
         with self._active(call):
-            self._extra = extras.named(extra)
+            self._extra = extras.validate_extra(extra)
             error = self._driver.wait(attempt(), f"{call}()")
         if error is not None:
             raise error

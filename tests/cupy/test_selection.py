@@ -13,7 +13,7 @@ import pytest
 
 import mpiddl
 from mpiddl.arrays import namespace, on_host
-from mpiddl.devices import LOCAL_RANK, cuda, device_of, select
+from mpiddl.devices import LOCAL_RANK_VARIABLES, cuda, device_of, select
 from mpiddl.errors import ConfigurationError
 from tests.cupy import mock_runtime
 from tests.cupy.mock_runtime import counted, events
@@ -21,7 +21,7 @@ from tests.cupy.mock_runtime import counted, events
 
 @pytest.fixture(autouse=True)
 def no_launcher(monkeypatch):
-    for name in LOCAL_RANK:
+    for name in LOCAL_RANK_VARIABLES:
         monkeypatch.delenv(name, raising=False)
     yield
     cuda(0).use()

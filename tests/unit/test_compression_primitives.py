@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from mpiddl.arrays import ENTRIES, Purpose, block_slices, l2_norm, max_abs, stream
+from mpiddl.arrays import BLOCK_ENTRIES, Purpose, block_slices, l2_norm, max_abs, stream
 from mpiddl.compression import Key, compressors
 from mpiddl.compression.coding import (
     DITHER_PERIOD,
@@ -24,7 +24,7 @@ from mpiddl.compression.sparse import SAMPLE_SIZE, largest
 from mpiddl.errors import ConfigurationError
 
 
-@pytest.mark.parametrize("b", [0, 1, ENTRIES, 2 * ENTRIES + 5])
+@pytest.mark.parametrize("b", [0, 1, BLOCK_ENTRIES, 2 * BLOCK_ENTRIES + 5])
 @pytest.mark.parametrize("of", [1, 8, 2048, 60_000, 200_000])
 def test_blocks_are_aligned_and_cover_the_vector(b, of):
     found = [*block_slices(b, of)]
@@ -60,7 +60,7 @@ def test_signs_round_trip(b):
 
 
 def test_norms_neither_overflow_nor_underflow():
-    v = np.random.default_rng(0).standard_normal(ENTRIES + 9)
+    v = np.random.default_rng(0).standard_normal(BLOCK_ENTRIES + 9)
     for scale in (1e-300, 1.0, 1e300):
         assert l2_norm(v * scale) == pytest.approx(np.linalg.norm(v) * scale, rel=1e-12)
         assert max_abs(v * scale) == np.abs(v * scale).max()
@@ -144,7 +144,7 @@ def roundtrip(compressor, v):
 @pytest.mark.parametrize("name", ["sign", "onebit", "qsgd:7", "natural", "terngrad"])
 def test_multi_block_vectors_keep_their_signs(name):
     """Elementwise quantizers encode the last, partial block like the first."""
-    compressor, b = compressors.parse(name), 2 * ENTRIES + 13
+    compressor, b = compressors.parse(name), 2 * BLOCK_ENTRIES + 13
     v = np.resize(np.array([1.0, -1.0, -1.0], np.float32), b)
     v[-2] = -2000.0
     out = roundtrip(compressor, v)
@@ -155,7 +155,7 @@ def test_multi_block_vectors_keep_their_signs(name):
 def test_int8_compresses_blocks_independently():
     compressor, v = (
         compressors.parse("int8:3000"),
-        np.random.default_rng(0).standard_normal(ENTRIES + 13),
+        np.random.default_rng(0).standard_normal(BLOCK_ENTRIES + 13),
     )
     parts_of = [v[start : start + 3000] for start in range(0, v.size, 3000)]
     assert np.array_equal(

@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 
 from mpiddl.errors import BufferMismatch, ConfigurationError
-from mpiddl.problems.datasets import load, real, signed_rows, signs, standardised, text
+from mpiddl.problems.datasets import as_float64, load, signed_rows, signs, standardised, text
 
 RANDOM = np.random.default_rng(3)
 TABLE = RANDOM.integers(0, 100, (12, 4)).astype(np.float64)
@@ -96,7 +96,7 @@ def test_any_layout_and_real_dtype_is_copied_and_not_modified(layout):
     if isinstance(given, np.ndarray):
         given = given.view()
         given.flags.writeable = False
-    taken = real("features", given, 2)
+    taken = as_float64("features", given, 2)
     assert taken.flags.c_contiguous
     assert taken.flags.owndata
     assert taken.dtype == np.float64

@@ -10,7 +10,7 @@ from scipy import stats
 
 import mpiddl
 from mpiddl import devices
-from mpiddl.arrays import ENTRIES
+from mpiddl.arrays import BLOCK_ENTRIES
 from mpiddl.compression import compressors
 from mpiddl.compression.draws import CounterGenerator, device_draws
 from mpiddl.errors import ConfigurationError
@@ -96,7 +96,7 @@ def test_local_rank_of_mpirun_overrides_the_scheduler(monkeypatch):
 
 @pytest.mark.parametrize("text", "fp16 int8 sign qsgd:4 topk terngrad natural randk".split())
 def test_long_vectors_match_the_blocked_host_code_without_uploads(text):
-    device, v = FakeDevice(), checks.vector("float64", ENTRIES + 13)
+    device, v = FakeDevice(), checks.vector("float64", BLOCK_ENTRIES + 13)
     checks.check_compressor(device, text, v, exact=False)
     assert device.uploaded == v.nbytes
 

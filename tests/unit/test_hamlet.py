@@ -8,8 +8,8 @@ import pytest
 from mpiddl.comm.simulated import Network
 from mpiddl.problems import problem
 from mpiddl.problems.datasets import text
-from mpiddl.problems.hamlet import CHARACTERS, masked_rows, next_character_rows
-from mpiddl.problems.parts import finished
+from mpiddl.problems.hamlet import VOCAB_SIZE, masked_rows, next_character_rows
+from mpiddl.problems.parts import run_to_completion
 from mpiddl.problems.sampling import Batch
 from mpiddl.recipes import recipes
 from mpiddl.train import Run, simulate
@@ -20,7 +20,7 @@ MODELS = ("hamlet_decoder", "hamlet_encoder", "hamlet_lstm")
 
 def test_labels_are_the_characters_that_follow():
     numbers, alphabet = text("hamlet")
-    assert len(alphabet) == CHARACTERS
+    assert len(alphabet) == VOCAB_SIZE
     play, cut = "".join(alphabet[n] for n in numbers), len(numbers) * 9 // 10
     for rows, part in zip(next_character_rows(7, 40), (play[:cut], play[cut:]), strict=True):
         sequences = ["".join(alphabet[int(n)] for n in row) for row in rows]
@@ -43,8 +43,8 @@ def test_masked_characters_are_stored_as_labels():
     assert all(row.tobytes() in numbers.tobytes() for row in restored.astype(np.uint8))
     assert ((seen != restored).sum(axis=1) <= 3).all()
     assert all(len({*row}) == 3 for row in positions.tolist())
-    assert np.mean(shown == CHARACTERS) == pytest.approx(0.8, abs=0.02)
-    assert np.mean(shown == targets) == pytest.approx(0.1 + 0.1 / CHARACTERS, abs=0.015)
+    assert np.mean(shown == VOCAB_SIZE) == pytest.approx(0.8, abs=0.02)
+    assert np.mean(shown == targets) == pytest.approx(0.1 + 0.1 / VOCAB_SIZE, abs=0.015)
     assert np.array_equal(rows, masked_rows(20, 4000)[0]), "the same at every launch"
 
 
@@ -54,10 +54,10 @@ def test_only_the_encoder_depends_on_later_characters(name):
     w = task.layout.views(task.start())
     a = task._split_labels(task._rows)[0]
     perturbed = a.copy()
-    perturbed[:, 5] = (a[:, 5] + 1) % CHARACTERS
+    perturbed[:, 5] = (a[:, 5] + 1) % VOCAB_SIZE
     if name == "hamlet_encoder":
         a[:, 8:] = perturbed[:, 8:] = 2  # the position to predict
-    z, other = (finished(task._model(w, each))[0] for each in (a, perturbed))
+    z, other = (run_to_completion(task._model(w, each))[0] for each in (a, perturbed))
     if name == "hamlet_encoder":
         assert not np.isclose(z, other).all(axis=2).any()
     else:

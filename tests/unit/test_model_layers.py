@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 
 from mpiddl.problems import NEED, READY
-from mpiddl.problems.parts import Chain, Layer, finished
+from mpiddl.problems.parts import Chain, Layer, run_to_completion
 from mpiddl.problems.parts.attention import Attention
 from mpiddl.problems.parts.convolution import Convolution
 from mpiddl.problems.parts.dense import Dense, perceptron
@@ -67,14 +67,14 @@ def make_layer(name: str) -> tuple[Layer, list[Any], Any]:
 def gradients(layer: Layer, w: list[Any], a: Any, e: Any) -> list[Any]:
     """Return the gradients of <e, output> with respect to `w` and `a`."""
     g = [np.full_like(each, np.nan) for each in w]
-    _, kept = finished(layer(w, a))
-    return [*g, finished(layer.backpropagate(w, kept, e, g))]
+    _, kept = run_to_completion(layer(w, a))
+    return [*g, run_to_completion(layer.backpropagate(w, kept, e, g))]
 
 
 @every
 def test_gradients_match_finite_differences(name):
     layer, w, a = make_layer(name)
-    e = np.random.default_rng(5).standard_normal(finished(layer(w, a))[0].shape)
+    e = np.random.default_rng(5).standard_normal(run_to_completion(layer(w, a))[0].shape)
     for array, gradient in zip([*w, a], gradients(layer, w, a, e), strict=True):
         if array is TEXT or array is ASKED:
             assert gradient is None
@@ -87,7 +87,7 @@ def test_gradients_match_finite_differences(name):
         )
         for h in (1e-5, -1e-5):
             array[...] = kept + h * direction
-            found.append(np.vdot(e, finished(layer(w, a))[0]))
+            found.append(np.vdot(e, run_to_completion(layer(w, a))[0]))
         array[...] = kept
         assert (found[0] - found[1]) / 2e-5 == pytest.approx(np.vdot(gradient, direction), rel=1e-7)
 
@@ -95,7 +95,7 @@ def test_gradients_match_finite_differences(name):
 @every
 def test_arrays_are_accessed_only_between_need_and_ready(name):
     layer, w, a = make_layer(name)
-    e = np.random.default_rng(5).standard_normal(finished(layer(w, a))[0].shape)
+    e = np.random.default_rng(5).standard_normal(run_to_completion(layer(w, a))[0].shape)
     plain, given, errors = gradients(layer, w, a, e), a.copy(), e.copy()
     seen, g, got = ([np.full_like(each, np.nan) for each in w] for _ in range(3))
     events = []
@@ -126,9 +126,9 @@ def test_arrays_are_accessed_only_between_need_and_ready(name):
 @every
 def test_float32_is_preserved_and_close_to_float64(name):
     layer, w, a = make_layer(name)
-    z = finished(layer(w, a))[0]
+    z = run_to_completion(layer(w, a))[0]
     narrow = [each.astype(np.float32) for each in w], a.astype(np.float32)
-    found = finished(layer(*narrow))[0]
+    found = run_to_completion(layer(*narrow))[0]
     assert found.dtype == np.float32
     assert np.allclose(found, z, rtol=1e-5, atol=1e-5)
     both = gradients(layer, *narrow, np.ones_like(found)), gradients(layer, w, a, np.ones_like(z))
@@ -144,11 +144,13 @@ def test_device_results_are_bitwise_identical_without_host_reads(name):
     layer, w, a = make_layer(name)
     device = FakeDevice()
     on_device = [device.array(each, np.float64) for each in (*w, a)]
-    z, _ = finished(layer(on_device[:-1], on_device[-1]))
+    z, _ = run_to_completion(layer(on_device[:-1], on_device[-1]))
     e = np.ones(z.shape)
     g = [device.array(each, np.float64) for each in w]
-    _, kept = finished(layer(on_device[:-1], on_device[-1]))
-    back = finished(layer.backpropagate(on_device[:-1], kept, device.array(e, np.float64), g))
+    _, kept = run_to_completion(layer(on_device[:-1], on_device[-1]))
+    back = run_to_completion(
+        layer.backpropagate(on_device[:-1], kept, device.array(e, np.float64), g)
+    )
     for there, here in zip([*g, back], gradients(layer, w, a, e), strict=True):
         assert there is here is None or np.array_equal(there.get(), here)
 

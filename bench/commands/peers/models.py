@@ -11,7 +11,7 @@ import numpy as np
 from torch import nn
 
 from mpiddl.arrays import Array, Purpose, stream
-from mpiddl.problems.digits import convolutions
+from mpiddl.problems.digits import cnn
 from mpiddl.problems.network import Network
 from mpiddl.problems.parts import Layer
 from mpiddl.problems.parts.dense import perceptron
@@ -67,5 +67,5 @@ def _cnn() -> Any:
 
 MODELS = (
     Model("MLP", partial(perceptron, SIDE * SIDE, 512, 512, CLASSES), _mlp, (1, 1, 1)),
-    Model("CNN", partial(convolutions, SIDE, 8, CLASSES), _cnn, (3, 3, SIDE // 4)),
+    Model("CNN", partial(cnn, SIDE, 8, CLASSES), _cnn, (3, 3, SIDE // 4)),
 )

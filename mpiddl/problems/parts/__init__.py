@@ -27,7 +27,7 @@ import numpy as np
 from mpiddl.arrays import Array
 from mpiddl.problems import Event
 
-__all__ = ["Chain", "Layer", "Steps", "finished", "shifted"]
+__all__ = ["Chain", "Layer", "Steps", "run_to_completion", "shifted"]
 
 T = TypeVar("T")
 Steps: TypeAlias = Generator[tuple[Event, int], None, T]  # yields events, then returns T
@@ -78,7 +78,7 @@ def shifted(steps: Steps[T], by: int) -> Steps[T]:
         yield event, by + i
 
 
-def finished(steps: Steps[T]) -> T:
+def run_to_completion(steps: Steps[T]) -> T:
     """Run `steps` to completion, ignoring the events, and return the result."""
     while True:
         try:

@@ -34,10 +34,10 @@ class Attention(Layer):
     def __init__(self, heads: int, causal: bool) -> None:
         self._heads, self._causal = heads, causal
 
-    def _split(self, a: Array, kinds: int) -> list[Array]:
-        """Return `kinds` views (b, heads, T, p/heads) of `a` (b, T, kinds p)."""
-        parted = a.reshape(*a.shape[:2], kinds, self._heads, -1)
-        return [namespace(a).swapaxes(parted[:, :, kind], 1, 2) for kind in range(kinds)]
+    def _split(self, a: Array, count: int) -> list[Array]:
+        """Return `count` views (b, heads, T, p/heads) of `a` (b, T, count p)."""
+        by_head = a.reshape(*a.shape[:2], count, self._heads, -1)
+        return [namespace(a).swapaxes(by_head[:, :, index], 1, 2) for index in range(count)]
 
     def forward(self, w: Sequence[Array], a: Array) -> Steps[tuple[Array, tuple[Array, Array]]]:
         """Return Z with the heads concatenated."""

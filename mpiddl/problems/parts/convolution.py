@@ -22,9 +22,9 @@ def _patches(a: Array, k: int) -> Array:
 
     The image is zero-padded.
     """
-    (b, height, width, channels), xp, edge = a.shape, namespace(a), k // 2
+    (b, height, width, channels), xp, padding = a.shape, namespace(a), k // 2
     padded = xp.zeros((b, height + k - 1, width + k - 1, channels), dtype=a.dtype)
-    padded[:, edge : edge + height, edge : edge + width] = a
+    padded[:, padding : padding + height, padding : padding + width] = a
     image, down, right, channel = padded.strides
     shape, strides = (b, height, width, k, k * channels), (image, down, right, down, channel)
     patches = xp.lib.stride_tricks.as_strided(padded, shape, strides)  # not copied yet
@@ -58,14 +58,14 @@ class Convolution(Dense):
         yield from super().backward(w, kept, e, g)
         return grad_input
 
-    def _input_gradient(self, filters: Array, e: Array) -> Array:
-        k, outputs = self._size, e.shape[-1]
+    def _input_gradient(self, filters: Array, grad_output: Array) -> Array:
+        k, outputs = self._size, grad_output.shape[-1]
         rotated = filters.reshape(k, k, -1, outputs)[::-1, ::-1].transpose(0, 1, 3, 2)
-        rows = _patches(e, k).reshape(-1, k * k * outputs)
+        rows = _patches(grad_output, k).reshape(-1, k * k * outputs)
         grad_input = rows @ rotated.reshape(k * k * outputs, -1)
-        return grad_input.reshape(*e.shape[:-1], grad_input.shape[-1])
+        return grad_input.reshape(*grad_output.shape[:-1], grad_input.shape[-1])
 
-    def _total(self, e: Array, out: Array) -> None:
+    def _sum_rows(self, e: Array, out: Array) -> None:
         """Sum the rows of `e` into `out`; for many short rows a product is much faster."""
         xp = namespace(e)
         xp.matmul(xp.ones(len(e), dtype=e.dtype), e, out=out)

@@ -58,14 +58,14 @@ class Dense(Layer):
     ) -> Steps[Array | None]:
         """Return the input gradient, or None for the first layer."""
         inputs, e = kept.reshape(-1, kept.shape[-1]), e.reshape(-1, e.shape[-1])
-        self._total(e, g[1])
+        self._sum_rows(e, g[1])
         yield READY, 1  # the gradient g[1] is final and may be sent
         namespace(e).matmul(inputs.T, e, out=g[0])
         grad_input = None if self._first else (e @ w[0].T).reshape(kept.shape)
         yield READY, 0
         return grad_input
 
-    def _total(self, e: Array, out: Array) -> None:
+    def _sum_rows(self, e: Array, out: Array) -> None:
         """Write the sum of the rows of `e` (k, outputs) into `out`."""
         e.sum(axis=0, out=out)
 

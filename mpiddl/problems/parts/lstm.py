@@ -40,7 +40,7 @@ class _Activations(NamedTuple):
     h: Array
 
 
-def _quarters(a: Array) -> tuple[Array, Array, Array, Array]:
+def _split_gates(a: Array) -> tuple[Array, Array, Array, Array]:
     """Return views of the columns of `a` (.., 4 p) that belong to i, f, o and m."""
     p = a.shape[-1] // 4
     return a[..., :p], a[..., p : 2 * p], a[..., 2 * p : 3 * p], a[..., 3 * p :]
@@ -68,13 +68,13 @@ class LSTM(Layer):
         gates, tanh_c = xp.swapaxes(a, 0, 1).copy(), xp.empty((length, b, p), dtype=a.dtype)
         c, h = (xp.zeros((length + 1, b, p), dtype=a.dtype) for _ in range(2))
         for t in range(length):
-            now, sigmoids = gates[t], gates[t, :, : 3 * p]
-            now += h[t] @ w[0]
+            step_gates, sigmoids = gates[t], gates[t, :, : 3 * p]
+            step_gates += h[t] @ w[0]
             sigmoids *= 0.5  # sigmoid(z) = (1 + tanh(z/2))/2, which cannot overflow
-            xp.tanh(now, out=now)
+            xp.tanh(step_gates, out=step_gates)
             sigmoids += 1.0
             sigmoids *= 0.5
-            i, f, o, m = _quarters(now)
+            i, f, o, m = _split_gates(step_gates)
             xp.multiply(f, c[t], out=c[t + 1])
             c[t + 1] += i * m
             xp.tanh(c[t + 1], out=tanh_c[t])
@@ -86,19 +86,19 @@ class LSTM(Layer):
     ) -> Steps[Array]:
         """Return the input gradient s_1 .. s_T."""
         (gates, tanh_c, c, h), xp = kept, namespace(e)
-        i, f, o, m = _quarters(gates)
+        i, f, o, m = _split_gates(gates)
         derivatives, s = gates * (1.0 - gates), xp.empty_like(gates)
-        _quarters(derivatives)[3][...] = 1.0 - m * m
-        into_c = o * (1.0 - tanh_c * tanh_c)
+        _split_gates(derivatives)[3][...] = 1.0 - m * m
+        dh_dc = o * (1.0 - tanh_c * tanh_c)
         d, grad_next = xp.zeros_like(c[0]), xp.zeros_like(c[0])
         for t in reversed(range(len(gates))):
             grad_h = e[:, t] + grad_next
-            d += grad_h * into_c[t]
-            to_i, to_f, to_o, to_m = _quarters(s[t])
-            xp.multiply(d, m[t], out=to_i)
-            xp.multiply(d, c[t], out=to_f)
-            xp.multiply(grad_h, tanh_c[t], out=to_o)
-            xp.multiply(d, i[t], out=to_m)
+            d += grad_h * dh_dc[t]
+            grad_i, grad_f, grad_o, grad_m = _split_gates(s[t])
+            xp.multiply(d, m[t], out=grad_i)
+            xp.multiply(d, c[t], out=grad_f)
+            xp.multiply(grad_h, tanh_c[t], out=grad_o)
+            xp.multiply(d, i[t], out=grad_m)
             s[t] *= derivatives[t]
             grad_next = s[t] @ w[0].T
             d *= f[t]

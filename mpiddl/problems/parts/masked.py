@@ -30,12 +30,12 @@ class MaskedPrediction(Layer):
     def forward(self, w: Sequence[Array], a: Array) -> Steps[tuple[Array, Any]]:
         """Return z (b, positions, C)."""
         z, saved = yield from self._inner(w, a[:, : self._length])
-        at = namespace(a).arange(len(a))[:, None], a[:, self._length :].astype(np.intp)
-        return z[at], (z.shape, at, saved)
+        index = namespace(a).arange(len(a))[:, None], a[:, self._length :].astype(np.intp)
+        return z[index], (z.shape, index, saved)
 
     def backward(self, w: Sequence[Array], kept: Any, e: Array, g: Sequence[Array]) -> Steps[Array]:
         """Scatter `e` to the selected positions and backpropagate through F."""
-        shape, at, saved = kept
+        shape, index, saved = kept
         scattered = namespace(e).zeros(shape, dtype=e.dtype)
-        scattered[at] = e
+        scattered[index] = e
         return (yield from self._inner.backpropagate(w, saved, scattered, g))

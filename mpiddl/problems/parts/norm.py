@@ -65,10 +65,10 @@ class Norm(Layer):
         """Return the input gradient."""
         (u, r), xp, shape = kept, namespace(e), e.shape
         e = e.reshape(u.shape)
-        rows = xp.ones(len(e), dtype=e.dtype)
-        xp.matmul(rows, e, out=g[1])
+        ones = xp.ones(len(e), dtype=e.dtype)
+        xp.matmul(ones, e, out=g[1])
         yield READY, 1  # the gradient g[1] is final and may be sent
-        xp.matmul(rows, e * u, out=g[0])
+        xp.matmul(ones, e * u, out=g[0])
         s = e * w[0]
         s -= _mean(s) + u * _mean(s * u)
         s *= r

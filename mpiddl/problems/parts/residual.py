@@ -27,8 +27,8 @@ class Residual(Layer):
 
     def forward(self, w: Sequence[Array], a: Array) -> Steps[tuple[Array, Any]]:
         """Return a + F(a)."""
-        z, kept = yield from self._inner(w, a)
-        return a + z, kept
+        z, saved = yield from self._inner(w, a)
+        return a + z, saved
 
     def backward(self, w: Sequence[Array], kept: Any, e: Array, g: Sequence[Array]) -> Steps[Array]:
         """Return `e` plus the input gradient of F."""
