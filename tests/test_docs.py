@@ -247,6 +247,7 @@ def test_figures_draws_rows_of_the_default_run(tmp_path, monkeypatch, capsys):
     figures = runpy.run_path(str(ROOT / "docs/figures.py"))
     pictures = figures["LESSONS"]
     others = "curves", "bytes-per-rank", "sweep-workers", "sweep-step-sizes"
+    others += "slow-link-timeline", "slow-link-loss"
     assert {*pictures, *others} == {path.stem for path in ROOT.glob("docs/images/*")}
     assert {name for rows in pictures.values() for name in rows} <= set(LINEAR.split())
 

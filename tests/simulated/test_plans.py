@@ -54,7 +54,7 @@ def test_uncompressed_result_is_independent_of_the_schedule(n):
 def test_empty_layer_has_no_effect(plan, monkeypatch):
     whole = simulate(job("bsp / allreduce:naive / identity / whole", 2), SLOW)
     layout = Layout(("none", "a", "nothing", "b"), ((0,), (12,), (0, 3), (8,)))
-    monkeypatch.setattr(synthetic, "_pieces", lambda d, layers: layout)
+    monkeypatch.setattr(synthetic, "_equal_layers", lambda d, layers: layout)
     for compression in ("identity", "ef+topk:0.9", "ef+powersgd:1"):
         found = simulate(job(f"bsp / allreduce:naive / {compression} / {plan}", 2), SLOW)
         assert compression != "identity" or np.array_equal(found[0].x, whole[0].x)
@@ -168,8 +168,8 @@ def test_planner_chooses_one_message_when_optimal():
 
 def test_plan_is_cached_until_its_file_changes(tmp_path, monkeypatch):
     tried, layout, times = [], Layout(("a", "b"), ((1000,), (1000,))), tmp_path / "times"
-    make = Planned.tried
-    monkeypatch.setattr(Planned, "tried", lambda *given: tried.append(1) or make(*given))
+    make = Planned.candidates
+    monkeypatch.setattr(Planned, "candidates", lambda *given: tried.append(1) or make(*given))
 
     def planned(text):
         times.write_text(text, "utf-8")
