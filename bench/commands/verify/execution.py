@@ -93,7 +93,7 @@ class TrialRunner(JobRunner):
             self.progress.advance(len(ranks))
         return {key: one for part in self._gather(title, results) or () for key, one in part}
 
-    def _one_by_one(
+    def _run_batch(
         self, jobs: Sequence[Job], comm: MPICommunicator, groups: int
     ) -> list[tuple[Job, RankResult]]:
         """Run `jobs` in up to `MAX_RUNS` queues, each with its own tags and traffic counters."""

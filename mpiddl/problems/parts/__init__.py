@@ -27,7 +27,7 @@ import numpy as np
 from mpiddl.arrays import Array
 from mpiddl.problems import Event
 
-__all__ = ["Chain", "Layer", "Steps", "run_to_completion", "shifted"]
+__all__ = ["Chain", "Layer", "Steps", "shifted"]
 
 T = TypeVar("T")
 Steps: TypeAlias = Generator[tuple[Event, int], None, T]  # yields events, then returns T
