@@ -79,7 +79,7 @@ class CudaTensor:
 
 def test_tensors_are_viewed_without_a_copy_on_pytorchs_stream(monkeypatch):
     stream = SimpleNamespace(device=CudaTensor.device, cuda_stream=STREAM)
-    torch = SimpleNamespace(Tensor=CudaTensor, strided="strided", bfloat16="bfloat16")
+    torch = SimpleNamespace(Tensor=object, device=object, strided="strided", bfloat16="bfloat16")
     entered = []
     torch.cuda = SimpleNamespace(
         current_stream=lambda device: stream,
