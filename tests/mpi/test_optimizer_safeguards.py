@@ -189,6 +189,9 @@ def test_results_do_not_depend_on_the_loss_scale(comm, channel, clips):
 def test_no_part_of_a_skipped_step_returns_through_other_buckets(comm, channel):
     runs = [scaled_run(channel, [8.0] * 6, overflow=size) for size in (1, 1000)]
     assert torch.equal(*runs)
+    before_overflow = scaled_run(channel, [8.0] * 2)
+    assert runs[0].isfinite().all()
+    assert not torch.equal(runs[0], before_overflow)  # a NaN residual would skip all later steps
 
 
 @pytest.mark.parametrize(("channel", "reported"), [("ef+sign", 1), ("diff+sign", 1), ("sign", 0)])
