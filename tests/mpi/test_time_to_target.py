@@ -42,7 +42,8 @@ def test_each_method_gets_the_rate_that_reaches_the_target(comm, monkeypatch):
 
 def test_a_variant_that_does_not_train_meets_no_limit(comm, monkeypatch):
     rows = compared(comm, monkeypatch, distributed("local:8", "sgd:1e-9"))
-    assert (rows["ours"].unit, rows["ours"].median) == ("seeds missed", 3)
+    assert rows["ours"].unit in {"seeds missed at rate 0.0001", "seeds missed at rate 0.3"}
+    assert rows["ours"].median == 3
     assert rows["best variant vs DDP"].median == rows["best variant vs best hook"].median == 0
 
 
@@ -50,8 +51,24 @@ def test_limits_do_not_apply_on_another_link(comm):
     assert not measure_link(comm, 10**9)[1]
 
 
-def test_every_method_is_timed_beside_the_floor(comm, monkeypatch):
-    monkeypatch.setattr(slow_link, "workload", lambda rank: regression(None, 0.1)[0])
+def own_weight(rank):
+    def loss(module, step):
+        return (module(torch.eye(2)[rank]) - 3).square().sum()
+
+    module = partial(torch.nn.Linear, 2, 1, bias=False)
+    return Workload(module, partial(torch.optim.SGD, lr=0.1), loss)
+
+
+def test_every_method_is_timed_beside_the_floor_and_must_learn_from_its_peer(comm, monkeypatch):
+    monkeypatch.setattr(slow_link, "workload", own_weight)
     monkeypatch.setattr(slow_link, "keep_freed_memory", lambda: None)
-    timings = slow_link._seconds(comm, {"ours": distributed("ssp:1,period=2")}, turns=3, steps=2)
-    assert {name: one.shape for name, one in timings.items()} == {"floor": (3,), "ours": (3,)}
+    methods = {
+        "ours": distributed("ssp:1,period=2"),
+        "silent": lambda module, optimizer: (module, optimizer),
+        "frozen": distributed("local:2", "sgd:1e-9"),
+    }
+    timings, progress = slow_link._measure(comm, methods, turns=3, steps=2)
+    assert {name: one.shape for name, one in timings.items()} == dict.fromkeys(
+        ["floor", *methods], (3,)
+    )
+    assert [row.holds for row in progress] == [True, False, False]

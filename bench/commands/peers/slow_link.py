@@ -24,6 +24,7 @@ WARM_UP = 3  # steps: DDP rebuilds its buckets in the second, and starts PowerSG
 TURNS, ROUND_TURNS, PERIOD = 15, 7, 4
 OVER_DDP, OVER_HOOK = 1.2, 1.15  # minimum speedups
 COMPRESSED, OVERLAPPED = 1.12, 1.10  # maximum times, relative to the floor
+MIN_PROGRESS = 0.1  # a method that does not communicate makes none
 BSP = "bsp / allreduce:auto"
 DENSE = BSP, f"{BSP} / identity / fused:4MB"
 FP16 = f"{BSP} / fp16", f"{BSP} / fp16 / fused:4MB"
@@ -49,13 +50,14 @@ def workload(rank: int) -> Workload:
     )
 
 
-def _seconds(
+def _measure(
     comm: MPICommunicator, methods: Mapping[str, Method], turns: int, steps: int
-) -> dict[str, Any]:
-    """Return the slowest rank's seconds per step (turns,), for each method and the floor.
+) -> tuple[dict[str, Any], list[Measurement]]:
+    """Return the slowest rank's seconds per step (turns,) and each method's progress.
 
     Several `steps` are a round. It follows an untimed one, so that an exchange is in flight at its
-    start and none of another method is.
+    start and none of another method is. Progress is the fall of the loss on the next rank's batch,
+    which needs communication, relative to that of the floor on its own batch.
     """
 
     def floor(module: Any, optimizer: Any) -> tuple[Any, Any]:
@@ -67,23 +69,37 @@ def _seconds(
         barrier(comm)
         return loop.train(steps) / steps
 
+    @torch.no_grad()
+    def losses() -> Any:
+        others = [remote.loss(loop.module, 0) for loop in loops[1:]]
+        return np.array([own.loss(loops[0].module, 0), *others])
+
     keep_freed_memory()
-    methods = {"floor": floor, **methods}
+    own, remote = workload(comm.rank), workload((comm.rank + 1) % comm.size)
     with ExitStack() as stack:
-        loops = [stack.enter_context(Loop(workload(comm.rank), one)) for one in methods.values()]
+        loops = [stack.enter_context(Loop(own, one)) for one in (floor, *methods.values())]
+        initial = losses()
         for loop in loops:
             loop.train(max(steps, WARM_UP))
         timings = [[timed(loop) for loop in loops] for _ in range(turns)]
-    return dict(zip(methods, np.max(comm.allgather(timings), axis=0).T, strict=True))
+        falls = initial - losses()
+    progress = [
+        summarize(f"{name}: progress", "x floor", [least], MIN_PROGRESS, at_least=True)
+        for name, least in zip(
+            methods, np.min(comm.allgather(falls[1:] / falls[0]), 0), strict=True
+        )
+    ]
+    seconds = np.max(comm.allgather(timings), axis=0).T
+    return dict(zip(("floor", *methods), seconds, strict=True)), progress
 
 
 def synchronous(comm: MPICommunicator) -> Iterator[Measurement]:
     """Yield the step times of dense and compressed BSP, for 1 Gbit/s; collective."""
     bandwidth, limited = measure_link(comm, 1000)
     ours = {variant: distributed(variant) for variant in (*DENSE, *FP16, POWERSGD, *OTHERS)}
-    timings = _seconds(comm, THEIRS | ours, TURNS, 1)
+    timings, progress = _measure(comm, THEIRS | ours, TURNS, 1)
     floor = timings.pop("floor")
-    yield from (bandwidth, summarize("floor", "s per step", floor))
+    yield from (bandwidth, *progress, summarize("floor", "s per step", floor))
     yield from (summarize(name, "x floor", seconds / floor) for name, seconds in timings.items())
 
     def best(*names: str) -> Any:
@@ -105,7 +121,7 @@ def diloco(comm: MPICommunicator) -> Iterator[Measurement]:
     limits = {f"local:{PERIOD}": None, f"ssp:1,period={PERIOD}": OVERLAPPED if limited else None}
     outer = "momentum:0.7,nesterov=yes"
     methods = {sync: distributed(f"{sync} / allreduce:auto / int8", outer) for sync in limits}
-    timings = _seconds(comm, methods, ROUND_TURNS, PERIOD)
-    yield from (bandwidth, summarize("floor", "s per step", timings["floor"]))
+    timings, progress = _measure(comm, methods, ROUND_TURNS, PERIOD)
+    yield from (bandwidth, *progress, summarize("floor", "s per step", timings["floor"]))
     for sync, limit in limits.items():
         yield summarize(f"DiLoCo, {sync}, int8", "x floor", timings[sync] / timings["floor"], limit)

@@ -103,6 +103,7 @@ HAMLET = Task(
     hooks={"fp16": FP16, "PowerSGD": partial(hooked, "powerSGD", rank=4), "post-local": POST_LOCAL},
     variants={
         "PowerSGD": distributed("bsp / allreduce:auto / ef+powersgd:4"),
+        "PowerSGD, 2 dense steps": distributed("bsp / allreduce:auto / ef+after:2*powersgd:4"),
         "DiLoCo, int8": distributed(f"{LOCAL} / int8", "momentum:0.7,beta=0.5,nesterov=yes"),
         "overlapped DiLoCo, int8": distributed(
             f"ssp:1,period={PERIOD} / allreduce:auto / int8",
@@ -151,7 +152,7 @@ def _compared(comm: MPICommunicator, task: Task, limits: Any) -> Iterator[Measur
     for name, (steps, seconds, losses) in zip(methods, np.transpose(ends, (1, 2, 0)), strict=True):
         timings[name] = np.where(losses <= task.target, seconds, np.inf)
         if missed := int(np.isinf(timings[name]).sum()):
-            yield summarize(name, "seeds missed", [missed])
+            yield summarize(name, f"seeds missed at rate {rates[name]}", [missed])
         else:
             yield summarize(name, f"s to loss {task.target}", seconds)
             yield summarize(f"{name}: steps", f"at rate {rates[name]}", steps)
