@@ -10,7 +10,7 @@ from theory.catalogue import THEOREMS
 from theory.catalogue.gd import extremal
 from theory.dynamics.simulate import simulate
 from theory.proof.check import derives_bound, run
-from theory.proof.derivation import Mutation, Proof, Refused
+from theory.proof.derivation import Mutation, Proof, ProofError
 from theory.proof.forms import Scalar, Vector, inner
 from theory.proof.lyapunov import certificate
 from theory.proof.positivity import Domain
@@ -48,7 +48,7 @@ def test_sum_of_squares_is_accepted():
 )
 def test_invalid_certificate_is_rejected(slack, other, why):
     proof = Proof(Domain())
-    with pytest.raises(Refused, match=why):
+    with pytest.raises(ProofError, match=why):
         certificate(proof, GOAL, parts(proof, slack, other))
 
 

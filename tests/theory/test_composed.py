@@ -27,7 +27,7 @@ from theory.proof.bounds import (
     stacked_vector,
     virtual_step,
 )
-from theory.proof.derivation import Proof, Refused
+from theory.proof.derivation import Proof, ProofError
 from theory.proof.forms import ONE, Claim, Form, Norm, Scalar, Vector
 from theory.proof.lemmas import sq
 from theory.proof.positivity import Domain
@@ -224,7 +224,7 @@ def test_perturbation_radius_of_each_mechanism(mechanisms: Mechanisms, start: sp
 
 def test_too_large_step_size_is_rejected() -> None:
     for momentum, condition in ((True, gam * L <= 1), (False, gam * L <= 2)):
-        with pytest.raises(Refused, match="is not proved"):
+        with pytest.raises(ProofError, match="is not proved"):
             Mechanisms(momentum=momentum).step(Proof(Domain((condition,))))
 
 
@@ -259,19 +259,19 @@ def test_inference_rules_over_rounds_reject_invalid_claims() -> None:
     x, after, last = Scalar("X"), Scalar("X'"), Scalar("X_H")
     proof = Proof(Domain())
     for terms in ({x: lam, ONE: G2}, {x: sp.Integer(1), ONE: -G2}, {ONE: G2}):
-        with pytest.raises(Refused, match="not of the form"):
+        with pytest.raises(ProofError, match="not of the form"):
             add_over_round(proof, Claim(Form({**terms, after: sp.Integer(-1)})), x, after, last)
     last = Scalar("X_H")
     for terms in ({after: lam, ONE: G2}, {after: sp.Integer(1), ONE: -G2}, {x: sp.Integer(1)}):
         exchange = Claim(Form({**terms, last: sp.Integer(-1)}))
-        with pytest.raises(Refused, match="not of the form|negative"):
+        with pytest.raises(ProofError, match="not of the form|negative"):
             once_a_round(proof, Claim(Form.of(x)), exchange, after, last)
     for bound in (k**2, eta * k, 1 + gam * k):
-        with pytest.raises(Refused, match="is not"):
+        with pytest.raises(ProofError, match="is not"):
             round_average_linear(proof, x, bound, sp.Integer(0), gam)
-        with pytest.raises(Refused, match="is not"):
+        with pytest.raises(ProofError, match="is not"):
             round_average_square(proof, x, bound, sp.Integer(0), gam)
-    with pytest.raises(Refused, match="negative"):
+    with pytest.raises(ProofError, match="negative"):
         average_after_warmup(proof, x, G2, 2 * T)
 
 

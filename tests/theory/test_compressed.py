@@ -16,7 +16,7 @@ from theory.empirical.measured import measure
 from theory.empirical.stages import evaluate
 from theory.empirical.trial import Control, Trial
 from theory.exact.moments import has_exact_moments, moments
-from theory.proof.derivation import Proof, Refused
+from theory.proof.derivation import Proof, ProofError
 from theory.proof.forms import Claim, Scalar, Vector, inner
 from theory.proof.lemmas import COMPRESSION_ERROR, NOISE, drop_noise
 from theory.proof.lyapunov import potential
@@ -189,7 +189,7 @@ def test_compression_error_is_not_orthogonal_to_gradient_noise() -> None:
 def test_lyapunov_weights_must_be_nonnegative() -> None:
     parts = {Scalar("A"): sp.Integer(1), Scalar("B"): gam - 1 / L}
     assert potential(Proof(Domain([gam * L >= 1])), Scalar("V"), parts).equality
-    with pytest.raises(Refused, match="weight"):
+    with pytest.raises(ProofError, match="weight"):
         potential(Proof(Domain([gam * L <= 1])), Scalar("V"), parts)
 
 

@@ -11,15 +11,15 @@ from theory.cost import (
     BARRIER,
     SHARED,
     Cost,
+    allgatherv,
     allreduce,
     ceil_log2,
     compressed_server,
     dynamic,
     eager,
     floor_log2,
-    gathered,
     gossip,
-    gossip_by,
+    gossip_over,
     pairwise,
     parameter_server,
     square_side,
@@ -196,13 +196,13 @@ def test_a_double_tree_of_two_ranks_is_a_pipeline() -> None:
 
 def test_allgather_with_variable_message_sizes() -> None:
     # messages of 1, 2 and 0 bytes; the largest delays the neighbouring ranks
-    ring = gathered("ring", [1, 2, 0], al=1.0, be=1.0)
+    ring = allgatherv("ring", [1, 2, 0], al=1.0, be=1.0)
     assert (ring.messages, ring.bytes, ring.time) == (6, 6, 6.0)
-    bruck = gathered("bruck", [1, 2, 0], al=1.0, be=1.0)
+    bruck = allgatherv("bruck", [1, 2, 0], al=1.0, be=1.0)
     assert (bruck.messages, bruck.bytes, bruck.time) == (6, 30, 14.0)
     for name in ALLGATHER:
         for n in (1, 2, 5, 8):
-            alike = gathered(name, [9] * n, al=0.5, be=0.25)
+            alike = allgatherv(name, [9] * n, al=0.5, be=0.25)
             assert alike == ALLGATHER[name].at(n=n, b=9, al=0.5, be=0.25)
 
 
@@ -210,16 +210,16 @@ def test_gossip_on_any_graph() -> None:
     eye = np.eye(6)
     ring = eye + np.roll(eye, 1, axis=1) + np.roll(eye, -1, axis=1)
     numbers = {"n": 6, "b": 5, "w": 4, "al": 1.0, "be": 1.0}
-    assert gossip_by(ring).at(**numbers) == gossip(2).at(**numbers)
-    assert gossip_by(np.ones((6, 6))).at(**numbers) == gossip(5).at(**numbers)
+    assert gossip_over(ring).at(**numbers) == gossip(2).at(**numbers)
+    assert gossip_over(np.ones((6, 6))).at(**numbers) == gossip(5).at(**numbers)
     one_way = eye + np.roll(eye, 1, axis=1)
-    assert gossip_by(one_way).at(**numbers) == gossip(1).at(**numbers)
+    assert gossip_over(one_way).at(**numbers) == gossip(1).at(**numbers)
     star = eye.copy()
     star[0], star[:, 0] = 1, 1
-    at = gossip_by(star).at(**numbers)
+    at = gossip_over(star).at(**numbers)
     assert (at.messages, at.bytes) == (10, 10 * 20)
     assert np.isnan(at.time), "a star is not circulant"
-    assert gossip_by(np.eye(1)).at(n=1, b=5).messages == 0
+    assert gossip_over(np.eye(1)).at(n=1, b=5).messages == 0
 
 
 def test_parameter_server() -> None:

@@ -14,7 +14,7 @@ from theory.proof import lemmas
 from theory.proof.algebra import same
 from theory.proof.basis import axiom_problems
 from theory.proof.check import check
-from theory.proof.derivation import Proof, Refused
+from theory.proof.derivation import Proof, ProofError
 from theory.proof.forms import ONE, Claim, Form, Inner, Scalar, Vector, inner
 from theory.proof.identities import IDENTITIES
 from theory.proof.lemmas import NOISE, sq
@@ -364,7 +364,7 @@ def test_a_gradient_step_contracts(short):
 def test_iid_gradient_step_is_nonexpansive():
     claim = Claim(inner(z - gam * g, z - gam * g))
     assert lemmas.nonexpansive(proof_under(gam * L <= 2), claim, z, g).form.terms == {sq(z): 1}
-    with pytest.raises(Refused):
+    with pytest.raises(ProofError):
         lemmas.nonexpansive(proof_under(gam * L <= 3), claim, z, g)
 
 
@@ -388,7 +388,7 @@ def test_error_feedback_residual_lemma():
 
 def test_gossip_and_local_steps_have_the_same_drift():
     r = lam * (1 + gam * L)
-    with pytest.raises(Refused, match="below 1"):
+    with pytest.raises(ProofError, match="below 1"):
         lemmas.consensus(proof_under(), gossip=True)
     (_, local), (_, gossip) = (lemmas.consensus(proof_under(r < 1), gossip=x) for x in (0, 1))
     assert same(gossip.drift, lam * gam * sp.sqrt(symbol("zeta2")) / (1 - r))
@@ -421,7 +421,7 @@ def test_unroll_matches_the_recursion():
 )
 def test_unroll_rejects_invalid_recursions(terms):
     claim = Claim(Form({a: sp.sympify(c) for a, c in terms.items()}))
-    with pytest.raises(Refused):
+    with pytest.raises(ProofError):
         unroll(proof_under(), claim, X, X_NEXT, Delta)
 
 
@@ -435,7 +435,7 @@ def test_telescope_keeps_the_contraction_term():
 def test_weights_must_telescope():
     a = symbol("a")
     claim = Claim(Form({X: (1 - 1 / (t + a)) ** 2, ONE: sigma2, X_NEXT: sp.Integer(-1)}))
-    with pytest.raises(Refused, match="telescope"):
+    with pytest.raises(ProofError, match="telescope"):
         unroll_weighted(proof_under(a >= 1), claim, X, X_NEXT, Delta, weight=t + a)
 
 
@@ -443,32 +443,32 @@ def test_an_average_needs_its_closed_form():
     right = (geometric(1 + gam * L, H) - H) / (gam * L * H)
     bound = geometric(1 + gam * L, k)
     assert same(round_average(proof_under(), X, bound, right)[1], right)
-    with pytest.raises(Refused, match="not the average"):
+    with pytest.raises(ProofError, match="not the average"):
         round_average(proof_under(), X, bound, right + 1)
 
 
 def test_a_multiplier_of_the_wrong_sign_is_rejected():
     claim = Claim(Form({X: sp.Integer(-1), ONE: sigma2}))
     lower = Claim(Form({X: sp.Integer(-1), ONE: Delta}))
-    with pytest.raises(Refused, match="multiplier"):
+    with pytest.raises(ProofError, match="multiplier"):
         proof_under().substitute(claim, lower, X)
 
 
 def test_absorb_requires_the_exact_step_size_condition():
     claim = Claim(Form({X: gam**2 - 2 * gam / L, ONE: sigma2}))
     assert proof_under(gam * L <= 2).absorb(claim, X, at={gam: 2 / L}).form[X] == 0
-    with pytest.raises(Refused, match="positive"):
+    with pytest.raises(ProofError, match="positive"):
         proof_under(gam * L <= 3).absorb(claim, X)
-    with pytest.raises(Refused, match="vanish"):
+    with pytest.raises(ProofError, match="vanish"):
         proof_under(gam * L <= 1).absorb(claim, X, at={gam: 1 / L})
 
 
 def test_inner_products_may_be_negative():
     claim = Claim(inner(u, v))
     (cross,) = claim.form.terms
-    with pytest.raises(Refused, match="may be negative"):
+    with pytest.raises(ProofError, match="may be negative"):
         proof_under().absorb(claim, cross)
-    with pytest.raises(Refused, match="cannot take the square root of .* may be negative"):
+    with pytest.raises(ProofError, match="cannot take the square root of .* may be negative"):
         proof_under().root(claim)
 
 
@@ -476,16 +476,16 @@ def test_relax_only_enlarges():
     claim = Claim(Form({X: delta}))
     larger = proof_under().relax(claim, X, 2 / (2 - delta))
     assert same(larger.form[X], 2 * delta / (2 - delta))
-    with pytest.raises(Refused, match="larger"):
+    with pytest.raises(ProofError, match="larger"):
         proof_under().relax(claim, X, delta)
 
 
 def test_isolate_needs_a_positive_coefficient():
     claim = Claim(Form({X: -(1 - gam * L), ONE: sigma2}))
     assert same(proof_under(gam * L < 1).isolate(claim, X), sigma2 / (1 - gam * L))
-    with pytest.raises(Refused, match="vanish"):
+    with pytest.raises(ProofError, match="vanish"):
         proof_under(gam * L <= 1).isolate(claim, X)
-    with pytest.raises(Refused, match="not solved"):
+    with pytest.raises(ProofError, match="not solved"):
         proof_under(gam * L < 1).isolate(Claim(claim.form + Form.of(X_NEXT)), X)
 
 

@@ -12,7 +12,7 @@ from math import inf
 import numpy as np
 import pytest
 
-from theory.compression import largest
+from theory.compression import top_k_mask
 from theory.curves.algorithm import Algorithm, Channel, Optimizer
 from theory.curves.draws import Draws
 from theory.curves.orders import Order
@@ -145,10 +145,10 @@ class Replay(Draws):
         inputs = self.run.g if self.run.inputs is None else self.run.inputs
         return self._of_messages(np.where(inputs[0] < 0, self.u, 1 - self.u), senders, seqs)
 
-    def mask(self, link, senders, seqs, size, kept):
+    def mask(self, link, senders, seqs, size, nnz):
         if senders is None:  # one mask for all workers
             senders, seqs = [0], seqs[:1]
-        return largest(self._of_messages(self.u, senders, seqs), kept)
+        return top_k_mask(self._of_messages(self.u, senders, seqs), nnz)
 
     def order(self) -> Order | None:
         """Return the trial's arrivals, followed by those that give all workers T rounds."""

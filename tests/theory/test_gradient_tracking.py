@@ -14,7 +14,7 @@ from theory.dynamics.decentralized import d2_spectral_radius
 from theory.dynamics.simulate import simulate
 from theory.empirical.trial import NOISELESS_SPECTRUM, Trial
 from theory.proof.check import check
-from theory.proof.derivation import Proof, Refused
+from theory.proof.derivation import Proof, ProofError
 from theory.proof.positivity import Domain
 from theory.proof.roots import jury_criterion, stability_margins
 from theory.symbols import symbol
@@ -102,7 +102,7 @@ def test_proof_requires_the_stability_criterion(monkeypatch: pytest.MonkeyPatch)
     assert jury_criterion()
     assert stability_margins(Proof(domain))
     monkeypatch.setattr("theory.proof.roots.jury_criterion", lambda: False)
-    with pytest.raises(Refused, match="criterion"):
+    with pytest.raises(ProofError, match="criterion"):
         stability_margins(Proof(domain))
 
 

@@ -26,11 +26,11 @@ def prioritized(forward, backward, sent) -> int:
     return forward_end(forward, arrivals)
 
 
-def in_order(forward, backward, sent, al, order) -> int:
+def in_order(forward, backward, sent, latency, order) -> int:
     """Return the step time if each layer is sent as one message, in `order`."""
     now, arrivals = 0, [0] * len(sent)
     for layer in order:
-        now = arrivals[layer] = max(now, sum(backward[layer:])) + al + sent[layer]
+        now = arrivals[layer] = max(now, sum(backward[layer:])) + latency + sent[layer]
     return forward_end(forward, arrivals)
 
 
@@ -48,15 +48,15 @@ def test_preemptive_priority_schedule_attains_the_bound(layers):
 
 
 @given(layer_times, st.integers(0, 3))
-def test_no_order_of_whole_layers_beats_the_bound(layers, al):
+def test_no_order_of_whole_layers_beats_the_bound(layers, latency):
     forward, backward, sent = zip(*layers, strict=True)
-    least = least_step(forward, backward, sent, al)
-    waits = least_step(forward, backward, sent, al, waits=True)
-    assert least <= waits
+    least = least_step(forward, backward, sent, latency)
+    with_barrier = least_step(forward, backward, sent, latency, barrier=True)
+    assert least <= with_barrier
     for order in permutations(range(len(sent))):
-        assert in_order(forward, backward, sent, al, order) >= least
-        together = in_order([0] * len(sent), backward, sent, al, order) + sum(forward)
-        assert together >= waits
+        assert in_order(forward, backward, sent, latency, order) >= least
+        together = in_order([0] * len(sent), backward, sent, latency, order) + sum(forward)
+        assert together >= with_barrier
 
 
 def test_compute_bound_and_communication_bound_cases():
@@ -65,4 +65,4 @@ def test_compute_bound_and_communication_bound_cases():
         least_step([1, 1], [2, 2], [3, 0]) == 6 + 3
     )  # the first layer is ready last, needed first
     assert least_step([1, 1], [2, 2], [0, 60]) == 60 + 3
-    assert least_step([1, 1], [2, 2], [0, 60], waits=True) == pytest.approx(60 + 3 + 1)
+    assert least_step([1, 1], [2, 2], [0, 60], barrier=True) == pytest.approx(60 + 3 + 1)

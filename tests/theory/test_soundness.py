@@ -16,7 +16,7 @@ from theory.catalogue import THEOREMS
 from theory.empirical.suite import TRIALS
 from theory.proof import bounds, lemmas
 from theory.proof.check import check, run
-from theory.proof.derivation import Refused
+from theory.proof.derivation import ProofError
 from theory.proof.facts import at_most
 from theory.proof.forms import ONE, Atom, Claim, Form, Norm, Scalar, Vector
 from theory.proof.lemmas import F_NEXT, NOISE, F, sq
@@ -38,11 +38,14 @@ def problems(name, derive=None, **changes):
     theorem = replace(theorem, derive=derive or theorem.derive, tuned=None, limits=(), **changes)
     try:
         proof, bound = run(theorem, theorem.cases[0])
-    except Refused:
+    except ProofError:
         pass
     else:
         theorem = replace(
-            theorem, bound=bound, assumes=frozenset(proof.used), perturbation=proof.perturbation
+            theorem,
+            bound=bound,
+            assumes=frozenset(proof.assumptions_used),
+            perturbation=proof.perturbation,
         )
     return " ".join(check(theorem, mutants=False).problems)
 
@@ -68,15 +71,15 @@ def test_valid_proofs_are_accepted():
 
 FORGED = at_most(sq(g), FAST)
 CLAIMS = {
-    "bounded": (lambda p: p.bounded(sq(g), FAST, "for all t"), "not derived"),
+    "bounded": (lambda p: p.use_bound(sq(g), FAST, "for all t"), "not derived"),
     "built": (lambda p: FORGED, "not derived"),
     "recorded": (lambda p: p.record(FORGED, "clearly", Status.PROVED), "not derived"),
-    "one step": (lambda p: p.one_step("step", FORGED), "not derived"),
+    "one step": (lambda p: p.mutate_claim("step", FORGED), "not derived"),
     "edited": (lambda p: replace(p.axiom("square", g), form=FORGED.form), "not derived"),
     "reversed": (lambda p: Claim(-1 * p.axiom("square", g).form), "not derived"),
     "averaged": (lambda p: round_average(p, sq(g), FAST)[0], "not derived"),
     "restated": (lambda p: p.restate(p.axiom("square", g), FORGED.form), "differs"),
-    "known": (lambda p: p.known(sq(g), Delta / T), "side condition"),
+    "known": (lambda p: p.known_value(sq(g), Delta / T), "side condition"),
     "transferred": (
         lambda p: transfer(p, sq(xi), p.isolate(lemmas.mean_noise(p, p.define(X, xi)), X), sq(g)),
         "side condition",
@@ -110,7 +113,7 @@ def test_false_claim_is_rejected(name):
 
 
 def narrowed(proof):
-    proof.domain = proof.domain.also(gam * L <= 1)
+    proof.domain = proof.domain.restrict(gam * L <= 1)
     return descend(proof)
 
 
@@ -311,5 +314,5 @@ def test_side_conditions_fail_for_a_wrong_last_argument(name):
         witness.line = line
         if CONDITIONS[kind].text and kind != "whole_rounds":  # that is about the theorem
             assert CONDITIONS[kind].holds(witness, *others, last)
-            with suppress(Refused):  # an argument that cannot be tested is rejected too
+            with suppress(ProofError):  # an argument that cannot be tested is rejected too
                 assert not CONDITIONS[kind].holds(witness, *others, wrong(last)), (line, kind)

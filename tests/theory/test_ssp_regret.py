@@ -12,12 +12,12 @@ from theory.catalogue import THEOREMS
 from theory.catalogue.ssp_regret import M, N
 from theory.dynamics.events import SPEED_MODELS
 from theory.dynamics.simulate import simulate
-from theory.dynamics.views import Views, misplaced, server_views, stalest_views, views_of
+from theory.dynamics.views import Views, max_mismatches, server_views, stalest_views, views_of
 from theory.empirical.measured import measure
 from theory.empirical.stages import evaluate
 from theory.empirical.suite import STEP_INEQUALITIES
 from theory.empirical.trial import Trial
-from theory.samplers.delays import most_misplaced
+from theory.samplers.delays import max_view_mismatches
 from theory.symbols import symbol
 
 NAME, PUBLISHED = "ssp-regret", "ssp-regret-published"
@@ -33,9 +33,9 @@ def allowed(s: int, n: int) -> int:
 @pytest.mark.parametrize("s", [0, 1, 2, 3])
 def test_bound_on_misplaced_updates_is_tight(n: int, s: int) -> None:
     """The worst-case views attain the count, and random views never exceed it."""
-    assert most_misplaced(n, 12, s) == allowed(s, n)
+    assert max_view_mismatches(n, 12, s) == allowed(s, n)
     rng = np.random.default_rng(0)
-    assert all(most_misplaced(n, 12, s, rng) <= allowed(s, n) for _ in range(20))
+    assert all(max_view_mismatches(n, 12, s, rng) <= allowed(s, n) for _ in range(20))
 
 
 def all_views(n: int, clocks: int, s: int) -> list[Views]:
@@ -46,7 +46,7 @@ def all_views(n: int, clocks: int, s: int) -> list[Views]:
 
 
 def brute(views: Views) -> int:
-    """Compute `misplaced` by checking every update in every view."""
+    """Compute `max_mismatches` by checking every update in every view."""
     steps, n = views.seen.shape
     clock, worker = np.divmod(np.arange(steps), n)
     inside = clock < views.seen[:, worker]
@@ -63,13 +63,13 @@ def test_views_satisfy_the_ssp_guarantee(n: int, s: int) -> None:
         assert np.all(views.seen >= clock[:, None] - s)
         assert np.all(views.seen <= np.minimum(clock[:, None] + s + 1, clocks))
         assert np.all(views.seen[np.arange(n * clocks), worker] == clock)
-        assert misplaced(views.seen) == brute(views) <= allowed(s, n)
+        assert max_mismatches(views.seen) == brute(views) <= allowed(s, n)
 
 
 def test_unbounded_staleness_exceeds_the_misplacement_bound() -> None:
     """Negative control."""
     for views in (server_views(4, 100, np.inf, "slow", 0), stalest_views(4, 100, 900)):
-        assert misplaced(views.seen) == brute(views) > 10 * allowed(1, 4)
+        assert max_mismatches(views.seen) == brute(views) > 10 * allowed(1, 4)
 
 
 @pytest.mark.parametrize("speeds", [*SPEED_MODELS, "oldest"])

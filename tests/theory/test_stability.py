@@ -16,7 +16,7 @@ from theory.empirical.stages import evaluate
 from theory.empirical.trial import Trial
 from theory.proof import lyapunov
 from theory.proof.check import check
-from theory.proof.derivation import Proof, Refused
+from theory.proof.derivation import Proof, ProofError
 from theory.proof.lyapunov import root_moduli, roots_move_outwards, stability_limit
 from theory.proof.positivity import Domain
 from theory.samplers.delays import growth_rate
@@ -47,14 +47,14 @@ def test_threshold_is_derived() -> None:
 )
 def test_other_stability_conditions_are_rejected(conditions: tuple[sp.Rel, ...]) -> None:
     """The condition is necessary and sufficient; at equality a root lies on the unit circle."""
-    with pytest.raises(Refused, match="is not"):
+    with pytest.raises(ProofError, match="is not"):
         stable(Proof(Domain(conditions)))
     assert not check(replace(THEOREMS[NAME], conditions=conditions), mutants=False).ok
 
 
 def test_root_that_may_reenter_the_unit_circle_is_rejected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(lyapunov, "roots_move_outwards", lambda: False)
-    with pytest.raises(Refused, match="re-enter the unit circle"):
+    with pytest.raises(ProofError, match="re-enter the unit circle"):
         stability_limit(Proof(Domain()))
 
 

@@ -1,7 +1,6 @@
 """The `Axiom` class and its registry.
 
-An axiom is a named inequality that the proof kernel uses without deriving it. Each axiom has a side
-condition on its arguments in `theory.proof.obligations`.
+Each axiom has a side condition on its arguments in `theory.proof.obligations`.
 """
 
 from collections.abc import Callable, Mapping
@@ -16,7 +15,7 @@ Terms = Mapping[str, Form]  # the labelled terms of a sum that an axiom asserts 
 
 @dataclass(frozen=True)
 class Axiom:
-    """A named inequality (or equality) between atoms.
+    """A named inequality (or equality) that the proof kernel uses without deriving it.
 
     `terms` builds the labelled terms of the claim from vectors, scalars and numbers, and `text`
     states it. It holds under the assumptions `needs`. `source` is an author and year, or why none

@@ -11,9 +11,9 @@ from theory.symbols import n, omega
 
 
 @axiom(Status.SAMPLED, "E C(p) = p given p", Assumption.UNBIASED_COMPRESSION, equality=True)
-def compression_orthogonal(known: Vector, error: Vector) -> Terms:
+def compression_orthogonal(fixed: Vector, error: Vector) -> Terms:
     """The compression error is orthogonal to any u fixed beforehand: E<u, C(p) - p> = 0."""
-    return {"product": inner(known, error)}
+    return {"product": inner(fixed, error)}
 
 
 @axiom(Status.SAMPLED, "assumption on omega", Assumption.UNBIASED_COMPRESSION)

@@ -12,9 +12,9 @@ from theory.symbols import n, nu
 
 
 @axiom(Status.SAMPLED, "uniform sampling of the worker", Assumption.UNIFORM_WORKER, equality=True)
-def active_unbiased(known: Vector, update: Vector, gradients: Vector) -> Terms:
+def active_unbiased(fixed: Vector, update: Vector, gradients: Vector) -> Terms:
     """E<w, u> = E<w, g> for any mean or deviation w fixed before the worker is sampled."""
-    return {"active": inner(known, update), "all": -inner(known, gradients)}
+    return {"active": inner(fixed, update), "all": -inner(fixed, gradients)}
 
 
 @axiom(Status.SAMPLED, "uniform sampling of the worker", Assumption.UNIFORM_WORKER, equality=True)

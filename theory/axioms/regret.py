@@ -1,8 +1,8 @@
 """Axioms for the regret analysis of SSP, which compares stale views with a reference sequence.
 
-Update t = c Pw + p is that of worker p at clock c. The reference iterate x_t contains all updates
-before t. Gradient t is computed at the view y_t, which contains the updates visible to the worker.
-The difference w_t = y_t - x_t consists of the updates that are in only one of the two.
+Of Pw workers, worker p makes update t = c Pw + p at clock c. The reference iterate x_t contains all
+updates before t. Gradient t is computed at the view y_t: the updates visible to the worker.
+The difference w_t = y_t - x_t consists of the misplaced updates, which are in only one of the two.
 """
 
 import sympy as sp
@@ -28,9 +28,9 @@ def bounded_distance(offset: Vector) -> Terms:
 
 
 @axiom(Status.SAMPLED, "Cauchy-Schwarz for every update", Assumption.SECOND_MOMENT)
-def view_error(gradient: Vector, misplaced: Vector, steps: Scalar) -> Terms:
+def view_error(gradient: Vector, error: Vector, steps: Scalar) -> Terms:
     """If w_t consists of updates of norm gam_u |g_u|, then E<g_t, w_t> <= G2 sum_u gam_u."""
-    return {"steps": Form.of(steps, G2), "product": -inner(gradient, misplaced)}
+    return {"steps": Form.of(steps, G2), "product": -inner(gradient, error)}
 
 
 @axiom(Status.SAMPLED, "only views of clocks c - s .. c + s can differ", Assumption.STALE_VIEWS)

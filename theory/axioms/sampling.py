@@ -1,6 +1,6 @@
 """Axioms for gradients sampled uniformly from a finite sum f = (1/m) sum_j f_j.
 
-For vectors that depend on the sample j, <u, v> denotes the mean over samples.
+If u and v depend on the sample j, <u, v> is the mean over samples. `sigma2_star` prints as ss.
 """
 
 from theory.axioms.base import Terms, axiom

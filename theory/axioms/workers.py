@@ -7,9 +7,9 @@ from theory.symbols import delta, lam, n, sigma2, zeta2
 
 
 @axiom(Status.SAMPLED, "the noise has zero mean given the past", Assumption.UNBIASED, equality=True)
-def martingale_orthogonal(known: Vector, noise: Vector) -> Terms:
+def martingale_orthogonal(fixed: Vector, noise: Vector) -> Terms:
     """A vector fixed before the noise is drawn is orthogonal to it: E<u, xi> = 0."""
-    return {"product": inner(known, noise)}
+    return {"product": inner(fixed, noise)}
 
 
 @axiom(

@@ -107,16 +107,16 @@ def _qsgd() -> bool:
 
 def _fp16() -> bool:
     """The maximum is in [2^14, 2^15), so norm2 >= 2^28; each entry meets one of the two bounds."""
-    above = norm2 - 2**28
+    excess = norm2 - 2**28
     dropped = FP16_RELATIVE_ERROR**2 * norm2 + b * FP16_ABSOLUTE_ERROR**2
     allowed = (1 - CONSTANTS["fp16"].value) * norm2
-    return is_zero(allowed - dropped - above * b / sp.Integer(2) ** 78)
+    return is_zero(allowed - dropped - excess * b / sp.Integer(2) ** 78)
 
 
 def _scaled() -> bool:
     """Expand E|Q/(1 + omega) - x|^2 with E|Q|^2 = (1 + omega) norm2 - p, p >= 0."""
-    second = (1 + omega) * norm2 - p
-    error2 = second / (1 + omega) ** 2 - 2 * norm2 / (1 + omega) + norm2
+    second_moment = (1 + omega) * norm2 - p
+    error2 = second_moment / (1 + omega) ** 2 - 2 * norm2 / (1 + omega) + norm2
     return is_zero((1 - 1 / (1 + omega)) * norm2 - error2 - p / (1 + omega) ** 2)
 
 

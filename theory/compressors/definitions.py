@@ -13,7 +13,7 @@ from typing import Any, TypeAlias
 
 import numpy as np
 
-from theory.compression import largest, qsgd, random_k
+from theory.compression import qsgd, random_k, top_k_mask
 from theory.compressors.outcomes import MOMENTS
 
 Array: TypeAlias = Any
@@ -34,12 +34,11 @@ Random: TypeAlias = np.random.Generator
 
 
 def _entries_kept(ratio: float, b: int) -> int:
-    """Return how many of b entries are kept."""
     return min(b, max(1, ceil(ratio * b - 1e-9)))
 
 
 def _topk_mask(v: Array, ratio: float) -> Array:
-    return largest(v, _entries_kept(ratio, v.shape[-1]))
+    return top_k_mask(v, _entries_kept(ratio, v.shape[-1]))
 
 
 def _topk(v: Array, ratio: float) -> Array:
@@ -58,9 +57,9 @@ def _stateless(rule: Callable[[Array, Options, Random], Array], shared: bool = F
     """Return the definition that applies `rule` to each message (b,) separately."""
 
     def definition(v: Array, setting: Setting) -> Array:
-        result, common = np.empty_like(v), shared or setting.options.get("mask") == "shared"
+        result, is_shared = np.empty_like(v), shared or setting.options.get("mask") == "shared"
         for t, i in np.ndindex(v.shape[:2]):
-            random = setting.streams(t, None if common else i, 0)
+            random = setting.streams(t, None if is_shared else i, 0)
             result[t, i] = rule(v[t, i], setting.options, random)
         return result
 
@@ -123,10 +122,10 @@ def _bernoulli(v: Array, options: Options, random: Random) -> Array:
     return v * _mask(b, max(1, random.binomial(b, p)), random) * b / expected_count
 
 
-def _probabilities(size: Array, total: int) -> Array:
-    """Return min(1, c size), with c such that the sum is `total`."""
-    tails = np.cumsum(np.sort(size))[::-1][:total]
-    return np.minimum(1, size * np.max((total - np.arange(total)) / tails))
+def _probabilities(magnitudes: Array, total: int) -> Array:
+    """Return min(1, c magnitudes), with c such that the sum is `total`."""
+    tails = np.cumsum(np.sort(magnitudes))[::-1][:total]
+    return np.minimum(1, magnitudes * np.max((total - np.arange(total)) / tails))
 
 
 def _optimal(v: Array, options: Options, random: Random) -> Array:
@@ -175,9 +174,9 @@ def _gtopk(v: Array, setting: Setting) -> Array:
 
 def _oktopk(v: Array, setting: Setting) -> Array:
     ratio = setting.options["ratio"]
-    size = abs(_topk(v, ratio).sum(axis=1, keepdims=True))
-    thresholds = np.sort(size)[..., -_entries_kept(ratio, v.shape[2]), None]
-    return _topk(v, ratio) * (size >= thresholds[np.arange(len(v)) // 32 * 32])
+    magnitudes = abs(_topk(v, ratio).sum(axis=1, keepdims=True))
+    thresholds = np.sort(magnitudes)[..., -_entries_kept(ratio, v.shape[2]), None]
+    return _topk(v, ratio) * (magnitudes >= thresholds[np.arange(len(v)) // 32 * 32])
 
 
 def _scalecom(v: Array, setting: Setting) -> Array:
@@ -236,9 +235,8 @@ def _warmup(v: Array, setting: Setting) -> Array:
 
 
 def _budget(v: Array, options: Options, random: Random) -> Array:
-    ratio = INNER_RATIO
-    # `lost` is the largest allowed relative squared error.
-    while np.sum((v - _topk(v, ratio)) ** 2) > options["lost"] * (v @ v):
+    ratio, max_relative_error2 = INNER_RATIO, options["lost"]
+    while np.sum((v - _topk(v, ratio)) ** 2) > max_relative_error2 * (v @ v):
         ratio *= 2
     return _topk(v, ratio)
 

@@ -38,8 +38,8 @@ def _random_projection() -> bool:
     u, v, m, n = sp.symbols("u v m n")
 
     def retained(this: sp.Expr, other: sp.Expr) -> sp.Expr:
-        own = this * X + this * other * G
-        return own / (1 + own + other * Y)
+        weight = this * X + this * other * G
+        return weight / (1 + weight + other * Y)
 
     monotone = Domain().nonnegative(sp.together(retained(s + p, s) - retained(s, s + p)))
     return monotone and is_zero(u * m + v * n - u * n - v * m - (u - v) * (m - n))

@@ -1,8 +1,8 @@
 """Exact moments of the compressors, and tests of their constants on adversarial vectors.
 
-Each function in `MOMENTS` takes m row vectors x (m, b), for small b, and one parameter, such as the
-entries kept (k) or the quantization levels (s). It returns E C(x) (m, b) and E|C(x) - x|^2 (m,),
-with exact expectations over all random outcomes.
+`MOMENTS` has a function for each key of `CONSTANTS`. It takes m row vectors x (m, b), for small b,
+and one parameter, such as the entries kept (k), the levels (s) or a block size. It returns E C(x)
+(m, b) and E|C(x) - x|^2 (m,), with exact expectations over all random outcomes.
 """
 
 import itertools
@@ -13,7 +13,7 @@ from typing import Any
 
 import numpy as np
 
-from theory.compression import fp16, largest, scaled_sign
+from theory.compression import fp16, scaled_sign, top_k_mask
 from theory.compressors import CONSTANTS, Constant
 from theory.compressors.low_rank import atomo_moments, factor_moments
 from theory.testbed import Floats
@@ -23,7 +23,6 @@ TOLERANCE = 1e-12
 
 
 def _deterministic(x: Floats, decoded: Floats) -> Moments:
-    """Return the moments of a deterministic compressor from its output."""
     return decoded, ((decoded - x) ** 2).sum(axis=-1)
 
 
@@ -34,10 +33,10 @@ def _equally_likely(x: Floats, outcomes: Floats) -> Moments:
 
 def _stochastic_round(x: Floats, low: Floats, high: Floats) -> Moments:
     """Unbiased stochastic rounding of |x| to `low` or `high`."""
-    size, gap = np.abs(x), high - low
-    up = np.divide(size - low, gap, out=np.zeros_like(x), where=gap > 0)
+    magnitude, gap = np.abs(x), high - low
+    up = np.divide(magnitude - low, gap, out=np.zeros_like(x), where=gap > 0)
     mean = np.sign(x) * (low + up * gap)
-    return mean, (up * (high - size) ** 2 + (1 - up) * (size - low) ** 2).sum(axis=-1)
+    return mean, (up * (high - magnitude) ** 2 + (1 - up) * (magnitude - low) ** 2).sum(axis=-1)
 
 
 def _mean_over(members: Any, x: Floats) -> Any:
@@ -64,10 +63,10 @@ def _two_means(x: Floats, parameter: int) -> Moments:
 
 def _sketchml(x: Floats, s: int) -> Moments:
     """Replace magnitudes with group means, split at s quantiles; ties go to the upper group."""
-    size, b = np.abs(x), x.shape[-1]
-    quantiles = np.sort(size, axis=-1)[:, np.arange(1, s + 1) * b // (s + 1)]
-    group = (size[:, :, None] >= quantiles[:, None]).sum(axis=-1)
-    means = sum(_mean_over(group == number, size) for number in range(s + 1))
+    magnitude, b = np.abs(x), x.shape[-1]
+    quantiles = np.sort(magnitude, axis=-1)[:, np.arange(1, s + 1) * b // (s + 1)]
+    group = (magnitude[:, :, None] >= quantiles[:, None]).sum(axis=-1)
+    means = sum(_mean_over(group == number, magnitude) for number in range(s + 1))
     return _deterministic(x, means * np.where(x < 0, -1, 1))
 
 
@@ -107,7 +106,6 @@ QUANTIZER_MOMENTS: dict[str, Callable[[Floats, int], Moments]] = {
     "dithering": _dithering,
     "int8": _int8,
 }
-"""Exact moments for `quantizers.QUANTIZERS`; the parameter is the level count or block size."""
 
 
 def _keep_largest(x: Floats, count: Floats) -> Floats:
@@ -124,7 +122,6 @@ def _count_above(x: Floats, threshold: Floats | float) -> Floats:
 
 
 def _threshold(x: Floats, threshold: int) -> Moments:
-    """Keep the magnitudes that reach the threshold `threshold`."""
     return _deterministic(x, _keep_largest(x, _count_above(x, threshold)))
 
 
@@ -165,9 +162,9 @@ def _bernoulli(x: Floats, k: int) -> Moments:
 def _optimal(x: Floats, k: int) -> Moments:
     """Always keep the n largest, for the least n that leaves other probabilities at most 1."""
     error2 = np.zeros(len(x))
-    for row, size in enumerate(np.sort(np.abs(x), axis=-1)[:, ::-1]):
+    for row, magnitudes in enumerate(np.sort(np.abs(x), axis=-1)[:, ::-1]):
         for n in range(k):
-            others = size[n:]
+            others = magnitudes[n:]
             if others[0] * (k - n) <= others.sum() * (1 + 1e-12):
                 error2[row] = others.sum() ** 2 / (k - n) - (others**2).sum()
                 break
@@ -192,7 +189,7 @@ def _threelc(x: Floats, quarters: int) -> Moments:
 def _one_sign(x: Floats, k: int) -> Moments:
     """Replace the top k entries of one sign by their mean, using the sign with less error."""
     sides = (np.maximum(x, 0), np.minimum(x, 0))
-    decoded = (_mean_over(side * largest(side, k) != 0, side) for side in sides)
+    decoded = (_mean_over(side * top_k_mask(side, k) != 0, side) for side in sides)
     (up, error2), (down, other) = (_deterministic(x, one) for one in decoded)
     return np.where(other[:, None] < error2[:, None], down, up), np.minimum(error2, other)
 
@@ -206,7 +203,7 @@ def _randk_natural(x: Floats, k: int) -> Moments:
 
 def _topk_natural(x: Floats, k: int) -> Moments:
     """Natural compression after top-k, scaled by 8/9 to make it contractive."""
-    kept, factor = x * largest(x, k), 8 / 9
+    kept, factor = x * top_k_mask(x, k), 8 / 9
     mean, error2 = _natural(kept, 0)
     norm2, kept_norm2 = (x**2).sum(axis=-1), (kept**2).sum(axis=-1)
     return factor * mean, factor**2 * (error2 + kept_norm2) - 2 * factor * kept_norm2 + norm2
@@ -218,25 +215,23 @@ SPARSIFIER_MOMENTS: dict[str, Callable[[Floats, int], Moments]] = {
     "gaussiank": _gaussiank,
     "bernoulli": _bernoulli,
     "optimal": _optimal,
-    "variance": lambda x, _: _deterministic(x, x * largest(x, 1)),
+    "variance": lambda x, _: _deterministic(x, x * top_k_mask(x, 1)),
     "adacomp": _adacomp,
     "threelc": _threelc,
     "binary": _one_sign,
     "randk*natural": _randk_natural,
     "topk*natural": _topk_natural,
 }
-"""Exact moments for `sparsifiers.SPARSIFIERS`; the parameter is k unless noted otherwise."""
 
 
 def _sparse_ternary(x: Floats, k: int) -> Moments:
     """Keep the signs of the top k entries and their mean magnitude; zero counts as positive."""
-    mask = largest(x, k)
+    mask = top_k_mask(x, k)
     mean = np.abs(x * mask).sum(axis=-1, keepdims=True) / k
     return _deterministic(x, mask * np.where(x < 0, -mean, mean))
 
 
 def _random_mask(x: Floats, k: int, scale: float) -> Moments:
-    """Every set of k entries is equally likely."""
     b = x.shape[-1]
     masks = np.array([np.isin(np.arange(b), kept) for kept in itertools.combinations(range(b), k)])
     return _equally_likely(x, scale * masks[:, None] * x)
@@ -261,13 +256,13 @@ def _rescaled_randk(x: Floats, k: int) -> Moments:
     """Random-k scaled by 1/(1 + omega); the error follows from its second moment."""
     mean, error2 = _randk(x, k)
     omega, norm2 = x.shape[-1] / k - 1, (x**2).sum(axis=-1)
-    second = error2 + norm2
-    return mean / (1 + omega), second / (1 + omega) ** 2 - 2 * norm2 / (1 + omega) + norm2
+    second_moment = error2 + norm2
+    return mean / (1 + omega), second_moment / (1 + omega) ** 2 - 2 * norm2 / (1 + omega) + norm2
 
 
 MOMENTS: dict[str, Callable[[Floats, int], Moments]] = {
     "identity": lambda x, _: _deterministic(x, x.copy()),
-    "topk": lambda x, k: _deterministic(x, x * largest(x, k)),
+    "topk": lambda x, k: _deterministic(x, x * top_k_mask(x, k)),
     "sign": lambda x, _: _deterministic(x, scaled_sign(x + 0.0)),
     "randk": _randk,
     "randk, not scaled": lambda x, k: _random_mask(x, k, 1.0),
@@ -282,7 +277,6 @@ MOMENTS: dict[str, Callable[[Floats, int], Moments]] = {
     "atomo": atomo_moments,
     "Q/(1 + omega)": _rescaled_randk,
 }
-"""Exact moments for `theory.compressors.CONSTANTS`; the parameter, if used, is k or s."""
 
 
 def adversaries(b: int, s: int, rng: np.random.Generator) -> Floats:
@@ -294,22 +288,21 @@ def adversaries(b: int, s: int, rng: np.random.Generator) -> Floats:
     signs = rng.choice([-1.0, 1.0], size=(7, b))
     one_hot = np.eye(b)[0]
     halfway = (np.arange(b) % s + 0.5) / s
-    above = (1 + 2.0**-11) * 2.0 ** -rng.integers(0, 5, size=b)
+    above_powers = (1 + 2.0**-11) * 2.0 ** -rng.integers(0, 5, size=b)
     special = [
         np.ones(b),
         one_hot,
         one_hot + (1 - one_hot) / (1 + np.sqrt(b)),
         one_hot + (1 - one_hot) * s / 8,
         halfway,
-        above,
+        above_powers,
         np.geomspace(1, 1e-12, b),
     ]
     random = rng.standard_normal((40, b)) * np.exp(3 * rng.standard_normal((40, b)) * rng.random())
     orthogonal = np.zeros(b)  # as a matrix, its rows are orthogonal
     orthogonal[:: b // isqrt(b) + 1] = 1
-    # Signs matter here.
-    plain = np.stack([orthogonal, np.full(b, 4 / 3), one_hot, one_hot - np.eye(b)[1]])
-    return np.concatenate((signs * np.stack(special), random, plain))
+    fixed_signs = np.stack([orthogonal, np.full(b, 4 / 3), one_hot, one_hot - np.eye(b)[1]])
+    return np.concatenate((signs * np.stack(special), random, fixed_signs))
 
 
 def relative_errors(name: str, x: Floats, parameter: int) -> Floats:
@@ -343,20 +336,20 @@ _PARAMETERS |= {"threshold": (2, 3), "adacomp": (2, 4), "threelc": (4, 5, 7)}
 
 def constant_problems(name: str, constant: Constant) -> list[str]:
     """Return the failed checks of a constant: not proved, violated, not attained, or biased."""
-    found = [] if constant.proof() else ["not proved"]
+    problems = [] if constant.proof() else ["not proved"]
     for b, parameter in ((b, p) for b in (2, 5, 8) for p in _PARAMETERS.get(name, (1, 2))):
         x = adversaries(b, parameter, np.random.default_rng([b, parameter]))
         errors = relative_errors(name, x, parameter)
         limit = guaranteed_error(constant, b, parameter)
         setting = f"b = {b}, k or s = {parameter}"
         if not np.all(errors <= limit + TOLERANCE):
-            found.append(f"violated for {setting}")
+            problems.append(f"violated for {setting}")
         attaining = _ATTAINING_ROWS[constant.attained.partition(" ")[0]]
         if not np.allclose(errors[attaining], limit, atol=TOLERANCE):
-            found.append(f"not attained for {setting}")
+            problems.append(f"not attained for {setting}")
         if constant.unbiased and not np.allclose(MOMENTS[name](x, parameter)[0], x, atol=TOLERANCE):
-            found.append(f"biased for {setting}")
-    return found
+            problems.append(f"biased for {setting}")
+    return problems
 
 
 def all_constant_problems() -> list[str]:

@@ -11,11 +11,10 @@ from theory.proof.positivity import Domain
 from theory.symbols import b, s
 
 r = sp.Symbol("r", nonnegative=True)
-# Dithering: x is sqrt(b) times the lowest level. omega is x - 1 unless x < SWITCH and s > 1.
+# Dithering: x is sqrt(b) times the lowest level. omega is x - 1 unless x < BREAKPOINT and s > 1.
 x = sp.sqrt(b) * 2 ** (1 - s)
 BREAKPOINT, SMALL_OMEGA = sp.Rational(9, 4), sp.Rational(1, 8) + 2 * x**2 / 9
-EPS = sp.Rational(1, 2**8)
-"""Bound on the relative error of rounding to 8 significant bits."""
+EPS = sp.Rational(1, 2**8)  # bounds the relative error of rounding to bf16's 8 significant bits
 INT8_INTERVALS = 255
 
 
@@ -40,15 +39,15 @@ def _natural() -> bool:
 def _two_means() -> bool:
     """The mean of n <= b same-sign entries with squared norm r retains (r + p)/n >= r/b."""
     n = sp.Symbol("n", positive=True)
-    more, p = sp.symbols("more p", nonnegative=True)
-    return Domain().nonnegative((r + p) / n - r / (n + more))
+    q, p = sp.symbols("q p", nonnegative=True)
+    return Domain().nonnegative((r + p) / n - r / (n + q))  # b = n + q
 
 
 def _bf16() -> bool:
     """Rounding in [1, 2] has relative error at most 2^-8, even when saturating at 2 - 2^-7."""
-    cut = 2 - 2 * EPS
-    last = EPS * (2 - r) - (2 - r - cut)  # margin of a saturated entry 2 - r, r >= 0
-    return Domain().nonnegative(EPS * (1 + r) - EPS) and is_zero(last - (1 - EPS) * r)
+    largest = 2 - 2 * EPS
+    margin = EPS * (2 - r) - (2 - r - largest)  # of a saturated entry 2 - r, r >= 0
+    return Domain().nonnegative(EPS * (1 + r) - EPS) and is_zero(margin - (1 - EPS) * r)
 
 
 def _dithering() -> bool:
@@ -60,10 +59,10 @@ def _dithering() -> bool:
     """
     t, p, q = sp.symbols("t p q", nonnegative=True)
     square = sp.Rational(9, 8) * (r - 4 * t / 9) ** 2
-    each = is_zero(r**2 / 8 + 2 * t**2 / 9 - r * (t - r) - square)
-    far, y = BREAKPOINT + p, 1 - q
-    less = far - 1 - (sp.Rational(1, 8) + far * y - sp.Rational(9, 8) * y**2)
-    return each and is_zero(less - q * (p + sp.Rational(9, 8) * q))
+    per_entry = is_zero(r**2 / 8 + 2 * t**2 / 9 - r * (t - r) - square)
+    x, y = BREAKPOINT + p, 1 - q
+    margin = x - 1 - (sp.Rational(1, 8) + x * y - sp.Rational(9, 8) * y**2)
+    return per_entry and is_zero(margin - q * (p + sp.Rational(9, 8) * q))
 
 
 def _int8() -> bool:

@@ -14,9 +14,8 @@ from theory.symbols import b, n, s
 from theory.testbed import Floats
 
 k, c, norm2 = sp.symbols("k c norm2", positive=True)
-m, p, q, t, rest, more = sp.symbols("m p q t rest more", nonnegative=True)
-NATURAL = sp.Rational(9, 8)
-"""1 + omega of rounding to powers of two."""
+m, p, q, t, rest, others = sp.symbols("m p q t rest others", nonnegative=True)
+NATURAL = sp.Rational(9, 8)  # 1 + omega of natural compression: rounding to powers of two
 
 
 def _keeps_largest() -> bool:
@@ -37,16 +36,16 @@ def _optimal() -> bool:
     """
     size = p * m  # m is u
     sampled_case = size**2 * (1 / c - 1 / p) + m**2 * (c - p) - m**2 * (c - p) ** 2 / c
-    less = 1 / (1 + rest)  # c, at most 1
-    always_kept_case = (m + q) ** 2 * (1 / less - 1) + m**2 * (less - 1)
+    c_at_most_1 = 1 / (1 + rest)
+    always_kept_case = (m + q) ** 2 * (1 / c_at_most_1 - 1) + m**2 * (c_at_most_1 - 1)
     return is_zero(sampled_case) and Domain().nonnegative(always_kept_case) and _bernoulli()
 
 
 def _randk_natural() -> bool:
     """Composing unbiased compressors multiplies their second-moment factors 1 + omega."""
     probability, scale = k / b, b / k
-    second = probability * scale**2 * NATURAL
-    return is_zero(second - 1 - (NATURAL * b / k - 1))
+    second_moment = probability * scale**2 * NATURAL
+    return is_zero(second_moment - 1 - (NATURAL * b / k - 1))
 
 
 def _topk_natural() -> bool:
@@ -57,11 +56,11 @@ def _topk_natural() -> bool:
 
 
 def _adacomp() -> bool:
-    """A bin of s entries keeps its maximum, 1, and `more` others, with squared norm 1 + p.
+    """A bin of s entries keeps its maximum, 1, and `others` more, with squared norm 1 + p.
 
     Each of the `rest` dropped entries has a square below 1/4.
     """
-    size, kept, dropped = 1 + rest + more, 1 + p, rest / 4 - q
+    size, kept, dropped = 1 + rest + others, 1 + p, rest / 4 - q
     return Domain().nonnegative(kept - 4 / (size + 3) * (kept + dropped))
 
 
@@ -73,9 +72,9 @@ def _threelc() -> bool:
     """
     m = 2 - t
     u = t / 2 - p
-    more = 2 * m * u - m * (2 - m) * ((m / 2 + u) ** 2 - m**2 / 4)
+    margin = 2 * m * u - m * (2 - m) * ((m / 2 + u) ** 2 - m**2 / 4)
     exact = is_zero(1 - (m - 1) ** 2 - m * (2 - m))
-    return exact and is_zero(more - m * u * (m**2 / 2 + t * p))
+    return exact and is_zero(margin - m * u * (m**2 / 2 + t * p))
 
 
 def _one_of_two_signs() -> bool:
@@ -88,8 +87,8 @@ def _one_of_two_signs() -> bool:
     """
     r, n = sp.Symbol("r"), k + rest
     squares = n * (r / k) ** 2 + 2 * (r / k) * (1 - r) + (1 - r) ** 2
-    below = (1 - r) + r * n / k**2 - squares
-    return is_zero(below - r * (1 - r) * (rest / k**2 + 1 - 1 / k))
+    margin = (1 - r) + r * n / k**2 - squares
+    return is_zero(margin - r * (1 - r) * (rest / k**2 + 1 - 1 / k))
 
 
 EQUAL_MAGNITUDES = "all magnitudes equal"

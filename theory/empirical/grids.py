@@ -11,7 +11,7 @@ from theory.empirical.trial import Trial
 Rates = dict[str, tuple[Trial, tuple[int, ...], tuple[int, ...]]]
 """By theorem: the trial at its default T and n, the grid of T, the grid of n."""
 
-RATE_ISO = Trial("", "iso", n=4, T=8000, options={"d": 1, "radius": 0.3})
+RATE_ISO = Trial("", "iso", n=4, T=8000, options={"d": 1, "radius": 0.3})  # isotropic quadratic
 RATE_FAR_START = replace(RATE_ISO, options={"d": 1, "radius": 1.0})
 RATE_FEEDBACK = replace(RATE_ISO, options={"d": 4, "radius": 0.3}, compressor="topk", k=2)
 RATE_FEEDBACK = replace(RATE_FEEDBACK, T=1000, seeds=16)

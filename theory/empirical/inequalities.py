@@ -4,7 +4,7 @@ A stage is one inequality left <= right of a proof. Its check is a function (mea
 (left, right) of the runs' statistics and the claimed constants; left is (S,), and right is (S,) or
 a number. Averages run over t = 0 .. T-1. v, y_i, g_i and m are as in `theory.empirical.measured`.
 
-The descent stage of every nonconvex theorem is the master lemma. With A, B, Q the averages of
+The descent stage of every nonconvex theorem is `summed_descent`. With A, B, Q the averages of
 |grad f(v)|^2, |m|^2 and |grad f(v) - m|^2:
     A + (1 - gam L) B <= 2 (f(v_0) - f(v_T)) / (gam T) + gam L sigma2 / n + Q
 
@@ -21,11 +21,11 @@ from typing import TypeAlias
 import numpy as np
 
 from theory import catalogue
-from theory.empirical.measured import NO_MESSAGES, Measured, Trajectory
+from theory.empirical.measured import NO_MESSAGES, RunStats, Trajectory
 from theory.testbed import Floats
 
 Values: TypeAlias = Mapping[str, float]
-StageCheck: TypeAlias = Callable[[Measured, Values], tuple[Floats, Floats | float]]
+StageCheck: TypeAlias = Callable[[RunStats, Values], tuple[Floats, Floats | float]]
 
 
 def mean_gradients(run: Trajectory, values: Values) -> Floats:
@@ -49,13 +49,13 @@ def constant_steps(values: Values) -> Floats:
 
 @dataclass(frozen=True)
 class Entry:
-    """How a theorem is checked: its stages, and the quantity that it bounds.
+    """A theorem's entry in `STEP_INEQUALITIES`: its stages, and the quantity that it bounds.
 
     The theorem is evaluated at `bound_values`. `directions` gives (v_t - v_{t+1}) / step size.
     """
 
     stages: Mapping[str, StageCheck]
-    quantity: Callable[[Measured], Floats]
+    quantity: Callable[[RunStats], Floats]
     step_sizes: Callable[[Values], Floats] = constant_steps
     bound_values: Callable[[Values], Values] = dict
     directions: Callable[[Trajectory, Values], Floats] = mean_gradients
@@ -71,33 +71,33 @@ def time_average(per_step: Floats) -> Floats:
     return mean
 
 
-def uncorrelated_noise(measured: Measured, values: Values) -> tuple[Floats, float]:
+def uncorrelated_noise(measured: RunStats, values: Values) -> tuple[Floats, float]:
     """The noise is uncorrelated across steps."""
     return measured.summed_noise2, values["sigma2"]
 
 
-def noise_variance(measured: Measured, values: Values) -> tuple[Floats, float]:
+def noise_variance(measured: RunStats, values: Values) -> tuple[Floats, float]:
     """Averaging over n workers divides the variance by n."""
     return time_average(measured.noise2), values["sigma2"] / values["n"]
 
 
-def no_noise(measured: Measured, values: Values) -> tuple[Floats, float]:
+def no_noise(measured: RunStats, values: Values) -> tuple[Floats, float]:
     """There is no noise."""
     return time_average(measured.noise2), 0.0
 
 
-def bounded_second_moment(measured: Measured, values: Values) -> tuple[Floats, float]:
+def bounded_second_moment(measured: RunStats, values: Values) -> tuple[Floats, float]:
     """The second moment of the stochastic gradients is at most G2."""
     return time_average(measured.second_moment), values["G2"]
 
 
-def smoothness(measured: Measured, values: Values) -> tuple[Floats, Floats]:
+def smoothness(measured: RunStats, values: Values) -> tuple[Floats, Floats]:
     """The mean gradient differs from that at v by at most L sqrt(P)."""
     bound = values["L"] ** 2 * time_average(measured.perturbation)
     return time_average(measured.gradient_error2), bound
 
 
-def summed_descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
+def summed_descent(measured: RunStats, values: Values) -> tuple[Floats, Floats]:
     """The descent lemma, summed over t."""
     eta, L = values["gam"], values["L"]
     left = time_average(measured.gradient2) + (1 - eta * L) * time_average(measured.mean_gradient2)
@@ -110,29 +110,29 @@ def summed_descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
 def perturbation_bound(theorem: str) -> StageCheck:
     """Return the stage that compares P with the theorem's perturbation bound (0 if it has none)."""
 
-    def sides(measured: Measured, values: Values) -> tuple[Floats, float]:
+    def sides(measured: RunStats, values: Values) -> tuple[Floats, float]:
         bound = catalogue.THEOREMS[theorem].perturbation_at(**values)
         return time_average(measured.perturbation), bound
 
     return sides
 
 
-def average_gradient2(measured: Measured) -> Floats:
+def average_gradient2(measured: RunStats) -> Floats:
     """Return the average of |grad f(v)|^2, (S,)."""
     return time_average(measured.gradient2)
 
 
-def average_gradient2_at_x(measured: Measured) -> Floats:
+def average_gradient2_at_x(measured: RunStats) -> Floats:
     """Return the average of |grad f(x)|^2, (S,): all y_i = x, so m = grad f(x)."""
     return time_average(measured.mean_gradient2)
 
 
-def average_gap(measured: Measured) -> Floats:
+def average_gap(measured: RunStats) -> Floats:
     """Return the average of f(v) - f*, (S,)."""
     return time_average(measured.loss[:, :-1])
 
 
-def final_distance2(measured: Measured) -> Floats:
+def final_distance2(measured: RunStats) -> Floats:
     """Return |v_T - x*|^2, (S,)."""
     return measured.distance2[:, -1]
 
@@ -147,7 +147,7 @@ def growth_factor(squares: Floats) -> Floats:
     return factor
 
 
-def relative_consensus_distance(measured: Measured) -> Floats:
+def relative_consensus_distance(measured: RunStats) -> Floats:
     """Return the final |X - J X|_F relative to its initial value; rounding error counts as 0."""
     start, last = np.sqrt(measured.perturbation[:, 0]), np.sqrt(measured.perturbation[:, -1])
     remaining = np.where(last > measured.tolerance * start, last, 0.0)
@@ -162,7 +162,7 @@ def from_unit_distance(values: Values) -> Values:
 def standard_entry(
     theorem: str,
     descent: StageCheck = summed_descent,
-    quantity: Callable[[Measured], Floats] = average_gradient2,
+    quantity: Callable[[RunStats], Floats] = average_gradient2,
     perturbation: StageCheck | None = None,
     step_sizes: Callable[[Values], Floats] = constant_steps,
 ) -> Entry:

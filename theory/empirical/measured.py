@@ -43,17 +43,17 @@ def messages(
     before = np.concatenate((np.zeros_like(decompressed[:, :1]), decompressed[:, :-1]), axis=1)
     aligned = (np.sign(inputs) * error).sum(axis=1)
     return Messages(
-        mean_error2=square(error.mean(axis=2)),
-        input2=square(inputs).mean(axis=-1),
-        mean_input2=square(inputs.mean(axis=2)),
-        bias=(square(error.sum(axis=1)) + square(aligned)).mean(axis=-1) / (2 * g.shape[1]),
-        error2=square(error).mean(axis=-1),
-        innovation2=square(g - before).mean(axis=-1),
-        direction2=square(mean),
-        direction_error2=square(mean - exact.mean(axis=2)),
-        gradient_change2=square(np.diff(exact, axis=1, append=exact[:, -1:])).mean(axis=-1),
-        gradient_offset2=square(exact - at_optimum).mean(axis=-1),
-        reference_error2=square(g - inputs - at_optimum).mean(axis=-1),
+        mean_error2=sq_norm(error.mean(axis=2)),
+        input2=sq_norm(inputs).mean(axis=-1),
+        mean_input2=sq_norm(inputs.mean(axis=2)),
+        bias=(sq_norm(error.sum(axis=1)) + sq_norm(aligned)).mean(axis=-1) / (2 * g.shape[1]),
+        error2=sq_norm(error).mean(axis=-1),
+        innovation2=sq_norm(g - before).mean(axis=-1),
+        direction2=sq_norm(mean),
+        direction_error2=sq_norm(mean - exact.mean(axis=2)),
+        gradient_change2=sq_norm(np.diff(exact, axis=1, append=exact[:, -1:])).mean(axis=-1),
+        gradient_offset2=sq_norm(exact - at_optimum).mean(axis=-1),
+        reference_error2=sq_norm(g - inputs - at_optimum).mean(axis=-1),
     )
 
 
@@ -65,8 +65,8 @@ NO_MESSAGES = "this theorem needs the decompressed messages, which were not reco
 class Trajectory:
     """S runs of T steps of n workers; arrays are (S, T, n, d) unless stated.
 
-    `misplaced` (S,) is the most steps t at which one update is in y_t or v_t but not both. `inputs`
-    is 0 at steps without a message, and None if the gradients themselves are compressed.
+    `view_mismatches` (S,) is the most steps t at which one update is in only one of y_t and v_t.
+    `inputs` is 0 at steps without a message, and None if the gradients themselves are compressed.
     """
 
     y: Floats  # where the stochastic gradients were evaluated
@@ -75,16 +75,13 @@ class Trajectory:
     e: Floats | None = None  # the residuals of error feedback, (S, T + 1, n, d)
     decompressed: Floats | None = None  # the gradients as received, if there is no error feedback
     delays: NDArray[np.int64] | None = None  # y_t = v_{t - delays_t} if asynchronous, (S, T)
-    misplaced: NDArray[np.int64] | None = None
-    inputs: Floats | None = None  # of the compressor, over the step size
+    view_mismatches: NDArray[np.int64] | None = None
+    inputs: Floats | None = None  # the compressor's inputs, divided by the step size
 
 
 @dataclass(frozen=True)
-class Measured:
-    """Measured quantities, (S, T) unless stated; None where the run did not record enough.
-
-    `summed_noise2` is small only for uncorrelated noise.
-    """
+class RunStats:
+    """Measured quantities, (S, T) unless stated; None where the run did not record enough."""
 
     noise2: Floats  # |mean g - m|^2
     gradient2: Floats  # |grad f(v)|^2
@@ -94,7 +91,7 @@ class Measured:
     second_moment: Floats  # (1/n) sum |g_i|^2
     gradient_l1: Floats  # |grad f(v)|_1
     alignment: Floats  # <grad f(v_t), v_t - v_{t+1}> / gam_t; 0 where gam_t = 0
-    summed_noise2: Floats  # (1/n) sum_i |sum_t (g_i - grad f_i(y_i))|^2 / T, (S,)
+    summed_noise2: Floats  # (1/n) sum_i |sum_t noise_i|^2 / T, (S,); small only if uncorrelated
     loss: Floats  # f(v) - f*, (S, T + 1)
     loss_at_x: Floats  # f - f* at the mean of the y_i
     distance: Floats | None  # |v - x*|^2, (S, T + 1)
@@ -102,7 +99,7 @@ class Measured:
     input2: Floats | None  # (1/n) sum |gam p_i|^2
     messages: Messages | None
     delays: NDArray[np.int64] | None
-    misplaced: NDArray[np.int64] | None
+    view_mismatches: NDArray[np.int64] | None
     tolerance: float = TOLERANCE
 
     @property
@@ -124,41 +121,40 @@ class Measured:
 
 def measure(
     run: Trajectory, step_sizes: Floats, oracle: Oracle, tolerance: float = TOLERANCE
-) -> Measured:
-    """Compute what the stages need, for the step sizes `step_sizes`; rounding errors count as 0."""
+) -> RunStats:
+    """Compute the statistics that the stages need; rounding errors count as 0."""
     before, exact = run.v[:, :-1], oracle.gradients(run.y)
     gradient, m = oracle.gradient(before), exact.mean(axis=2)
-    summed = square((run.g - exact).sum(axis=1)).mean(axis=-1) / run.g.shape[1]
-    distance2 = square(run.y - before[:, :, None]).mean(axis=-1)
+    summed_noise2 = sq_norm((run.g - exact).sum(axis=1)).mean(axis=-1) / run.g.shape[1]
+    distance2 = sq_norm(run.y - before[:, :, None]).mean(axis=-1)
     progress = -(gradient * np.diff(run.v, axis=1)).sum(axis=-1)
     residual2 = input2 = None
     if run.e is not None and run.inputs is not None:
-        residual2 = square(run.e).mean(axis=-1)
-        input2 = square(step_sizes[:, None, None] * run.inputs).mean(axis=-1)
-    return Measured(
-        noise2=_zero_if_rounding(square(run.g.mean(axis=2) - m), square(run.g), tolerance),
-        gradient2=square(gradient),
-        mean_gradient2=square(m),
-        gradient_error2=_zero_if_rounding(square(gradient - m), square(gradient), tolerance),
-        summed_noise2=_zero_if_rounding(summed, square(run.g), tolerance),
-        perturbation=_zero_if_rounding(distance2, square(run.v), tolerance),
-        second_moment=square(run.g).mean(axis=-1),
+        residual2 = sq_norm(run.e).mean(axis=-1)
+        input2 = sq_norm(step_sizes[:, None, None] * run.inputs).mean(axis=-1)
+    return RunStats(
+        noise2=_zero_if_rounding(sq_norm(run.g.mean(axis=2) - m), sq_norm(run.g), tolerance),
+        gradient2=sq_norm(gradient),
+        mean_gradient2=sq_norm(m),
+        gradient_error2=_zero_if_rounding(sq_norm(gradient - m), sq_norm(gradient), tolerance),
+        summed_noise2=_zero_if_rounding(summed_noise2, sq_norm(run.g), tolerance),
+        perturbation=_zero_if_rounding(distance2, sq_norm(run.v), tolerance),
+        second_moment=sq_norm(run.g).mean(axis=-1),
         gradient_l1=np.abs(gradient).sum(axis=-1),
         alignment=np.divide(progress, step_sizes, np.zeros_like(progress), where=step_sizes > 0),
         loss=oracle.value(run.v) - oracle.f_star,
         loss_at_x=oracle.value(run.y.mean(axis=2)) - oracle.f_star,
-        distance=None if oracle.optimum is None else square(run.v - oracle.optimum),
+        distance=None if oracle.optimum is None else sq_norm(run.v - oracle.optimum),
         residual2=residual2,
         input2=input2,
         messages=_message_statistics(run, exact, oracle),
         delays=run.delays,
-        misplaced=run.misplaced,
+        view_mismatches=run.view_mismatches,
         tolerance=tolerance,
     )
 
 
 def _message_statistics(run: Trajectory, exact: Floats, oracle: Oracle) -> Messages | None:
-    """Return the compression statistics, if messages were recorded."""
     if run.decompressed is None:
         return None
     optimum = np.zeros(exact.shape[-1]) if oracle.optimum is None else oracle.optimum
@@ -167,7 +163,7 @@ def _message_statistics(run: Trajectory, exact: Floats, oracle: Oracle) -> Messa
     return messages(run.decompressed, run.g, exact, inputs, at_optimum)
 
 
-def square(x: Floats) -> Floats:
+def sq_norm(x: Floats) -> Floats:
     """Return |x|^2 over the last axis."""
     norm2: Floats = np.einsum("...j,...j->...", x, x)
     return norm2

@@ -38,8 +38,7 @@ class Slope:
     """A measured exponent and the theorem's prediction.
 
     `axis` is "T" or "n". `rate` is the exponent for large T, and `expected` that of the bound on
-    the grid `points`. Noise dominates if, at every point, the step size is uncapped and the initial
-    error has decayed.
+    the grid `points`.
     """
 
     axis: str
@@ -52,8 +51,8 @@ class Slope:
     @property
     def ok(self) -> bool:
         """Whether noise dominates and the interval is within TOLERANCE of the bound's slope."""
-        near = self.measured.low - TOLERANCE <= self.expected <= self.measured.high + TOLERANCE
-        return self.noise_dominated and near and abs(self.expected - self.rate) <= RATE_TOLERANCE
+        agrees = self.measured.low - TOLERANCE <= self.expected <= self.measured.high + TOLERANCE
+        return self.noise_dominated and agrees and abs(self.expected - self.rate) <= RATE_TOLERANCE
 
     def __str__(self) -> str:
         measured, where = self.measured, "" if self.noise_dominated else " outside the noise regime"
@@ -75,12 +74,12 @@ def slopes(theorem: str) -> tuple[Slope, ...]:
         return ()
     base, T_grid, n_grid = RATES[theorem]
     base = replace(base, theorem=theorem)
-    in_t = [_with_tuned_step(replace(base, T=steps)) for steps in T_grid]
-    in_n = [_with_tuned_step(replace(base, n=workers)) for workers in n_grid]
+    by_T = [_with_tuned_step(replace(base, T=steps)) for steps in T_grid]
+    by_n = [_with_tuned_step(replace(base, n=workers)) for workers in n_grid]
     rate_t, rate_n = float(tuned.rate_T), float(tuned.rate_n)
-    distinct = {(trial.T, trial.n): trial for trial in (*in_t, *in_n)}  # the two grids cross
+    distinct = {(trial.T, trial.n): trial for trial in (*by_T, *by_n)}  # the two grids cross
     errors = {point: _error(trial) for point, trial in distinct.items()}
-    return _slope("T", T_grid, in_t, rate_t, errors), _slope("n", n_grid, in_n, rate_n, errors)
+    return _slope("T", T_grid, by_T, rate_t, errors), _slope("n", n_grid, by_n, rate_n, errors)
 
 
 def _slope(
@@ -110,7 +109,6 @@ def _with_tuned_step(trial: Trial) -> Trial:
 
 
 def _noise_dominates(trial: Trial) -> bool:
-    """Whether a T-dependent step size is below its cap and the initial error has decayed."""
     gam = trial.step_sizes()
     gam_at_2T = _with_tuned_step(replace(trial, T=2 * trial.T)).step_sizes()
     tuned = THEOREMS[trial.theorem].tuned

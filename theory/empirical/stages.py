@@ -36,7 +36,7 @@ from collections.abc import Mapping
 import numpy as np
 
 from theory.catalogue import THEOREMS
-from theory.empirical.measured import TOLERANCE, Stage, Trajectory, measure, square
+from theory.empirical.measured import TOLERANCE, Stage, Trajectory, measure, sq_norm
 from theory.empirical.statistics import ratio
 from theory.empirical.suite import STEP_INEQUALITIES
 from theory.testbed import Floats, Oracle
@@ -59,8 +59,8 @@ def evaluate(
     _check_shapes(run, values)
     entry = STEP_INEQUALITIES[theorem]
     claim = entry.bound_values(values)
-    violated = float(len(THEOREMS[theorem].violated_conditions(**claim)))
-    conditions = Stage("conditions", violated, violated, violated, limit=0.0)
+    failures = float(len(THEOREMS[theorem].violated_conditions(**claim)))
+    conditions = Stage("conditions", failures, failures, failures, limit=0.0)
     if not conditions.ok:
         return (conditions,)
     step_sizes = entry.step_sizes(values)
@@ -70,7 +70,7 @@ def evaluate(
     ratios["bound"] = ratio(entry.quantity(measured), THEOREMS[theorem].at(**claim))
     limit = 1 + math.sqrt(tolerance)  # allow for rounding when the bound is tight
     stages = (Stage(name, r.value, r.low, r.high, limit) for name, r in ratios.items())
-    identity = _identity_stage("identity", update_error, run, tolerance)
+    identity = _zero_defect_stage("identity", update_error, run, tolerance)
     return conditions, identity, *_read_stages(run, tolerance), *stages
 
 
@@ -94,14 +94,13 @@ def _read_stages(run: Trajectory, tolerance: float) -> tuple[Stage, ...]:
     """Check that each gradient was evaluated at the model that its recorded delay indicates."""
     if run.delays is None:
         return ()
-    read = np.arange(run.delays.shape[1]) - run.delays
+    read_step = np.arange(run.delays.shape[1]) - run.delays
     x = run.v if run.e is None else run.v + run.e.mean(axis=2)
-    x_at_read = np.take_along_axis(x, read[:, :, None], axis=1)
-    return (_identity_stage("reads", run.y - x_at_read[:, :, None], run, tolerance),)
+    x_at_read = np.take_along_axis(x, read_step[:, :, None], axis=1)
+    return (_zero_defect_stage("reads", run.y - x_at_read[:, :, None], run, tolerance),)
 
 
-def _identity_stage(name: str, defects: Floats, run: Trajectory, tolerance: float) -> Stage:
-    """Return a stage that requires `defects` to be zero up to rounding."""
-    scale = float(np.sqrt(square(run.v).max())) or 1.0
-    defect = float(np.sqrt(square(defects).max())) / scale
+def _zero_defect_stage(name: str, defects: Floats, run: Trajectory, tolerance: float) -> Stage:
+    scale = float(np.sqrt(sq_norm(run.v).max())) or 1.0
+    defect = float(np.sqrt(sq_norm(defects).max())) / scale
     return Stage(name, defect, defect, defect, limit=tolerance)

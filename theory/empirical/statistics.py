@@ -96,5 +96,5 @@ def exact_slope(x: Any, values: Any) -> Estimate:
     """
     log_x = np.log(np.asarray(x, dtype=np.float64))
     logs = np.log(np.asarray(values, dtype=np.float64))
-    local = np.diff(logs) / np.diff(log_x)
-    return Estimate(float(_fit(log_x, logs)), float(local.min()), float(local.max()))
+    local_slopes = np.diff(logs) / np.diff(log_x)
+    return Estimate(float(_fit(log_x, logs)), float(local_slopes.min()), float(local_slopes.max()))

@@ -43,4 +43,3 @@ TRIALS: tuple[Trial, ...] = tuple(
 STEP_INEQUALITIES: dict[str, Entry] = {
     name: entry for family in _FAMILIES.values() for name, entry in family.STEP_INEQUALITIES.items()
 }
-"""The per-step inequalities of each theorem's proof, in measured quantities."""

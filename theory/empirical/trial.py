@@ -108,7 +108,7 @@ class Trial:
         return np.asarray(1 / (mu * (np.arange(self.T) + self.step_offset)))
 
     def values(self) -> dict[str, float]:
-        """Return the claimed values by symbol name."""
+        """Return the claimed values, keyed by the names in `theory.symbols.MEANING`."""
         oracle = self.oracle()
         values = oracle.values | {"T": self.T, "H": self.H, "d": oracle.d}
         values |= {"gam": self.gam} if self.step_offset is None else {"a": self.step_offset}
@@ -129,8 +129,8 @@ class Trial:
         values |= {} if self.ssp_staleness is None else {"s": self.ssp_staleness}
         values |= {"gc": self.moving_rate} if self.moving_rate else {}
         if self.sqrt_schedule is not None:  # the distance bound Fd that implies this step size
-            worst = 2 * values["G2"] * (values["s"] + 1) * values["Pw"]
-            values["Fd"] = self.sqrt_schedule * float(np.sqrt(worst))
+            scale2 = 2 * values["G2"] * (values["s"] + 1) * values["Pw"]
+            values["Fd"] = self.sqrt_schedule * float(np.sqrt(scale2))
         return values
 
     def claimed(self, run: Trajectory) -> dict[str, float]:
@@ -139,17 +139,16 @@ class Trial:
         return self.values() | delta
 
     def _graph_constants(self) -> dict[str, float]:
-        """Return the graph constants that the trial's algorithm needs."""
         if self.gossip in COMPRESSED_GOSSIP:
             return graph_constants.compressed_gossip_constants(self.topology, self.n)
         if self.gossip == choices.PUSH_SUM:
             return graph_constants.push_sum_constants(self.topology, self.n)
-        found = mixing_constants(self.topology, self.n)
+        constants = mixing_constants(self.topology, self.n)
         if self.gossip == choices.PAIRWISE:
-            found |= {"nu": nu(self.topology, self.n)}
+            constants |= {"nu": nu(self.topology, self.n)}
         if self.gossip in CORRECTED_GOSSIP:
-            found |= {"neg": graph_constants.negative_eigenvalue(self.topology, self.n)}
-        return found
+            constants |= {"neg": graph_constants.negative_eigenvalue(self.topology, self.n)}
+        return constants
 
     def _delay_bounds(self) -> dict[str, float]:
         """Return the delay bounds implied by the staleness bound or, without one, by T.
@@ -159,7 +158,7 @@ class Trial:
         if self.staleness is None:
             return {}
         others, s = self.n - 1, self.staleness
-        claimed = {"Pw": float(self.n), "tauC": others, "tauavg": others}
+        claimed = {"Pw": float(self.n), "tauC": others, "tauavg": others}  # workers, concurrency
         if np.isfinite(s):
             max_delay = (2 * s + 1) * others
             return claimed | {"s": s, "taumax": max_delay, "tau": max_delay}

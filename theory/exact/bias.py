@@ -77,9 +77,8 @@ class HeterogeneousCurvature:
         return float((along_u**2 + self.curvature_spread**2 * variance).max())
 
 
-def _exclusive_cumsum(powers: Floats) -> Floats:
-    """Return the exclusive cumulative sum of the rows of `powers` (H + 1, n)."""
-    return np.cumsum(powers, axis=0) - powers
+def _exclusive_cumsum(rows: Floats) -> Floats:
+    return np.cumsum(rows, axis=0) - rows
 
 
 def fixed_point(problem: HeterogeneousQuadratic, gam: float, H: int, w: Floats) -> Floats:

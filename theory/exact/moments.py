@@ -1,6 +1,6 @@
 """Exact second moments of linear recursions: bounds and rates without sampling noise.
 
-The problems iso, spec and het are quadratics with curvatures a_j, per-worker linear terms s and
+The `Quadratic` test problems have curvatures a_j, per-worker linear terms s and
 additive noise xi. On them, BSP, local SGD and gossip with a symmetric W are linear, and decouple
 across coordinates j and eigenvectors u_k of W. With x_jk = u_k' x_j (x_j holds coordinate j of all
 workers) and W_t = W every H steps, else I,
@@ -66,12 +66,12 @@ def momentum_second_moments(trial: Trial, oracle: Quadratic) -> MomentumMoments:
     noise = oracle.sigma2 / (trial.n * oracle.d) * np.outer((-gam, 1), (-gam, 1))
     second = np.zeros((oracle.d, 2, 2))  # raw second moments of (x, m): u u' + C
     second[:, 0, 0] = oracle.x0**2
-    found = np.empty((trial.T + 1, oracle.d, 2))
+    diagonals = np.empty((trial.T + 1, oracle.d, 2))
     for t in range(trial.T + 1):
-        found[t] = np.diagonal(second, axis1=1, axis2=2)
+        diagonals[t] = np.diagonal(second, axis1=1, axis2=2)
         second = transition @ second @ transition.transpose(0, 2, 1) + noise
-    offset2 = (gam * mom / (1 - mom)) ** 2 * found[:, :, 1].sum(axis=1)
-    return MomentumMoments(found[:, :, 0], offset2)
+    offset2 = (gam * mom / (1 - mom)) ** 2 * diagonals[:, :, 1].sum(axis=1)
+    return MomentumMoments(diagonals[:, :, 0], offset2)
 
 
 @dataclass(frozen=True)
@@ -109,7 +109,7 @@ def has_exact_moments(trial: Trial) -> bool:
     w = cycle(trial.topology, trial.n)[0]
     linear = trial.topology not in TIME_VARYING and not (trial.warmup or trial.delay)
     linear = linear and trial.optimizer == "sgd" and (not trial.mom or is_heavy_ball(trial))
-    linear = linear and (trial.compressor == "identity" or _is_plain_randk(trial))
+    linear = linear and (trial.compressor == "identity" or _is_sync_stateless_randk(trial))
     if isinstance(trial.oracle(), LeastSquares):
         uniform = trial.H == 1 and trial.topology == "complete" and trial.staleness is None
         return linear and uniform and trial.noise == choices.INDEPENDENT
@@ -123,21 +123,20 @@ def moments(trial: Trial) -> Moments:
     if not has_exact_moments(trial):
         raise ValueError(f"no exact moments are available for {trial}")
     if isinstance(oracle, LeastSquares):
-        sampled = second_moments(oracle, trial.step_sizes(), trial.n)
-        return Moments(*sampled, perturbation=np.zeros_like(sampled.dist))
+        exact = second_moments(oracle, trial.step_sizes(), trial.n)
+        return Moments(*exact, perturbation=np.zeros_like(exact.dist))
     assert isinstance(oracle, Quadratic)
     if trial.staleness is not None:
         return _server_moments(trial, oracle)
-    if _is_plain_randk(trial):
+    if _is_sync_stateless_randk(trial):
         squares = compressed.second_moments(trial, oracle)
         return _from_squares(squares, np.zeros(trial.T + 1), oracle)
     if trial.mom:
         return _from_squares(*momentum_second_moments(trial, oracle), oracle)
-    return _mixing_moments(trial, oracle)
+    return _periodic_mixing_moments(trial, oracle)
 
 
-def _mixing_moments(trial: Trial, oracle: Quadratic) -> Moments:
-    """Moments of local steps with periodic mixing by W."""
+def _periodic_mixing_moments(trial: Trial, oracle: Quadratic) -> Moments:
     n, a, step_sizes = trial.n, oracle.a[:, None], trial.step_sizes()[:, None, None]
     spectrum, basis = _eigenbasis(matrix(trial.topology, n))
     noise = np.full(n, oracle.sigma2 / oracle.d)
@@ -166,8 +165,7 @@ def _from_squares(squares: Floats, perturbation: Floats, oracle: Quadratic) -> M
     return Moments(gradsq, gap, squares.sum(axis=1), perturbation)
 
 
-def _is_plain_randk(trial: Trial) -> bool:
-    """Whether the trial is synchronous random-k SGD without error feedback."""
+def _is_sync_stateless_randk(trial: Trial) -> bool:
     stateless = trial.compressor == "randk" and not (trial.feedback or trial.reference_step)
     synchronous = trial.topology == "complete" and trial.H == 1 and trial.staleness is None
     return stateless and synchronous and trial.noise == choices.INDEPENDENT

@@ -57,12 +57,12 @@ def second_moments(oracle: LeastSquares, step_sizes: Floats, workers: int) -> Le
     a, r, A = oracle.a, oracle.residuals, oracle.hessian
     m = oracle.x0 - oracle.optimum
     M = np.outer(m, m)
-    found = np.empty((3, len(step_sizes) + 1))
+    moments = np.empty((3, len(step_sizes) + 1))
     for t, gam in enumerate((*step_sizes, 0.0)):
         AM = A @ M
-        found[:, t] = np.trace(AM @ A), np.trace(AM) / 2, np.trace(M)
+        moments[:, t] = np.trace(AM @ A), np.trace(AM) / 2, np.trace(M)
         weights = ((a @ M) * a).sum(axis=1) - 2 * r * (a @ m) + r**2
         C = (a * weights[:, None]).T @ a / len(a)
         M = M - gam * (AM + AM.T) + gam**2 * (C / workers + (1 - 1 / workers) * (AM @ A))
         m = m - gam * (A @ m)
-    return LeastSquaresMoments(*found)
+    return LeastSquaresMoments(*moments)

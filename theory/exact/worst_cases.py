@@ -1,12 +1,12 @@
 """Worst-case problems on which the bounds are tight: measured / bound reaches 1.
 
-A tight bound cannot be improved: 0.9 times the bound must be violated here, which also
-shows that the comparison can fail. No sampling noise: ratios are exact up to rounding.
+0.9 times a tight bound must be violated here, which also shows that the comparison can fail. The
+ratios are exact up to rounding. iso is the isotropic quadratic of `theory.testbed`.
 
 bsp-nonconvex      iso; ratio 1 - O(1/T)           bsp-sc-const       iso; 1 at every T
 bsp-convex         iso, gam = 1/L; ratio 1 - O(1/T)  bsp-sc-decreasing  iso, a = 1; 1 at every T
-gd-convex          a Huber function made for T and gam; 1 at every T
-qsgd-nonconvex     iso, random entries, own masks or one for all; ratio 1 - O(1/T)
+gd-convex          a Huber function chosen for T and gam; 1 at every T
+qsgd-nonconvex     iso, random entries, independent or shared masks; ratio 1 - O(1/T)
 clipped-gd         iso, clipping inactive; ratio 1 - O(1/T)
 sign-sgd           a gradient just below the noise of +1 or -1; ratio 1 - O(1/sqrt(T))
 delay-stability    iso, a step size just below the stability threshold; 1 in the limit
@@ -126,8 +126,8 @@ def _delay() -> WorstCase:
 
 
 def _d2() -> WorstCase:
-    found = [d2_spectral_radius(-1 / 3, step) for step in np.geomspace(1e-6, 1.999, 50)]
-    return WorstCase("d2-stability", "eigenvalue -1/3, steps from 1e-6 to 1.999", max(found))
+    radii = [d2_spectral_radius(-1 / 3, step) for step in np.geomspace(1e-6, 1.999, 50)]
+    return WorstCase("d2-stability", "eigenvalue -1/3, steps from 1e-6 to 1.999", max(radii))
 
 
 WORST_CASES: dict[str, Callable[[], WorstCase]] = {
@@ -144,7 +144,6 @@ WORST_CASES: dict[str, Callable[[], WorstCase]] = {
     "qsgd-nonconvex": lambda: _random_k("qsgd-nonconvex", choices.INDEPENDENT),
     "qsgd-nonconvex-shared": lambda: _random_k("qsgd-nonconvex-shared", "shared"),
 }
-"""Worst-case constructions for the tight bounds, by theorem name."""
 
 
 def worst_case(theorem: str) -> WorstCase | None:

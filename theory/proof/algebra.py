@@ -36,7 +36,7 @@ _REFERENCE = {
     "a": 40,
     "gam": "1/64",
     "mu": "1/4",
-    "Pw": 4,
+    "Pw": 4,  # workers of a parameter server
 }
 
 
@@ -66,9 +66,9 @@ def _factors(expression: sp.Expr) -> tuple[sp.Rational, tuple[tuple[sp.Expr, int
     constant, factors = sp.Integer(1), []
     for x in sp.Mul.make_args(expression):
         part, power = x.args if x.is_Pow and x.exp.is_Integer else (x, 1)
-        coefficient, found = _factor_list(part)
+        coefficient, irreducibles = _factor_list(part)
         constant *= coefficient**power
-        for base, multiplicity in found:
+        for base, multiplicity in irreducibles:
             flip = bool(_numeric(base, None).real < 0)
             constant *= (-1) ** (power * multiplicity % 2) if flip else 1
             factors.append((-base if flip else base, power * multiplicity))

@@ -25,7 +25,7 @@ from theory.theorem import Theorem
 INSTANCES_PER_AXIOM = 60
 Items = tuple[tuple[str, str], ...]
 
-# The identities behind axioms. That a square is non-negative needs none.
+# The identities that prove each axiom; that a square is non-negative needs none.
 _IDENTITIES_OF_AXIOM = {
     "square": (),
     "young": ("young",),

@@ -160,14 +160,14 @@ def _momentum_bound(proof: Proof, g: Vector, g_bound: Claim) -> tuple[Vector, Cl
     claim = proof.axiom("minkowski", after, mom * m + g)
     claim = proof.substitute(claim, g_bound, norm(g))
     upper = unroll(proof, claim, norm(m), norm(after), ZERO, forever=True)
-    return after, proof.bounded(norm(after), upper, "for all t")
+    return after, proof.use_bound(norm(after), upper, "for all t")
 
 
 def _step_bound(
-    proof: Proof, moved: Vector, start: Vector, update: Vector, per_step: Claim
+    proof: Proof, after: Vector, start: Vector, update: Vector, per_step: Claim
 ) -> Claim:
-    """Return |moved| <= |start| + |update|, with the last term bounded using `per_step`."""
-    claim = proof.axiom("minkowski", moved, start + update)
+    """Return |after| <= |start| + |update|, with the last term bounded using `per_step`."""
+    claim = proof.axiom("minkowski", after, start + update)
     (base,) = update.terms
     if base.part == "whole":
         return proof.substitute(claim, per_step, Norm(base))
@@ -189,15 +189,15 @@ def _residual_bound(proof: Proof, update: Vector, per_step: Claim) -> Claim:
     d, d_bound = round_update(proof, update, per_step)
     claim = proof.root(proof.axiom("contraction", p, error))
     claim = proof.substitute(claim, proof.axiom("minkowski", p, d + e), norm(p))
-    claim = proof.substitute(claim, proof.bounded(norm(d), d_bound, "within a round"), norm(d))
+    claim = proof.substitute(claim, proof.use_bound(norm(d), d_bound, "within a round"), norm(d))
     e_bound = unroll(proof, claim, norm(e), norm(error), ZERO, forever=True)
-    return proof.bounded(norm(e), e_bound, "for all t")
+    return proof.use_bound(norm(e), e_bound, "for all t")
 
 
 def _consensus_bound(proof: Proof, step: Claim, e_bound: Claim | None) -> sp.Expr:
     """Bound the consensus distance |s~| after gossip, uniformly over rounds."""
     z, after, first, last, mixed = map(Vector.deviation, ("z", "z'", "s", "x_H", "s'"))
-    moved = add_over_round(proof, step, norm(z), norm(after), norm(last), norm(first))
+    round_bound = add_over_round(proof, step, norm(z), norm(after), norm(last), norm(first))
     if e_bound is None:
         claim = proof.root(proof.axiom("mixing", last, mixed))
     else:
@@ -207,7 +207,7 @@ def _consensus_bound(proof: Proof, step: Claim, e_bound: Claim | None) -> sp.Exp
         parts = substitute_projection(proof, parts, e, stacked_vector("e"), e_bound)
         parts = substitute_projection(proof, parts, error, stacked_vector("e'"), e_bound)
         claim = proof.substitute(claim, parts, norm(message))
-    claim = proof.substitute(claim, moved, norm(last))
+    claim = proof.substitute(claim, round_bound, norm(last))
     return unroll(proof, claim, norm(first), norm(mixed), ZERO, forever=True)
 
 
@@ -251,7 +251,7 @@ def perturbation_radius(
     parts = parts + step * mom * m if mechanisms.momentum else parts
     offset = stacked_vector("o") if mechanisms.delay else r
     claim = proof.axiom("minkowski", offset, parts)
-    claim = proof.substitute(claim, proof.bounded(norm(z), deviation, "in a round"), norm(z))
+    claim = proof.substitute(claim, proof.use_bound(norm(z), deviation, "in a round"), norm(z))
     if e_bound:
         claim = substitute_projection(proof, claim, e, stacked_vector("e"), e_bound)
     if mechanisms.momentum:
@@ -276,8 +276,8 @@ def virtual_step(proof: Proof, mechanisms: Mechanisms, step: sp.Expr, gradient: 
         proof.refuse(f"communication changes v by {defect}")
     after = mom * m + gradient
     with_momentum: Vector = -(1 - mom) * step * after - step * mom * (after - m)
-    plain: Vector = -step * gradient
-    return _simplify(with_momentum) if mechanisms.momentum else plain
+    without_momentum: Vector = -step * gradient
+    return _simplify(with_momentum) if mechanisms.momentum else without_momentum
 
 
 def _simplify(vector: Vector) -> Vector:
@@ -308,9 +308,9 @@ def tuned_step(
     noise: sp.Expr = sigma2,
 ) -> Tuned:
     """Return the tuned step size, times `scale`, for a given `mean_square_radius`."""
-    plain = nonconvex_tuning(1 / L, L**2 * G2 * radius2, noise=noise)
-    step = sp.Min(*(scale * candidate for candidate in plain.step.args), evaluate=False)
-    return replace(plain, step=step, compute=tune_power_step(scale / L, relax))
+    tuned = nonconvex_tuning(1 / L, L**2 * G2 * radius2, noise=noise)
+    step = sp.Min(*(scale * candidate for candidate in tuned.step.args), evaluate=False)
+    return replace(tuned, step=step, compute=tune_power_step(scale / L, relax))
 
 
 def descent_with_bounded_gradients(
@@ -352,7 +352,7 @@ def lyapunov_component(
     proof: Proof, definition: Claim, total: Scalar, bound: sp.Expr, atom: Atom
 ) -> sp.Expr:
     """Bound the term `atom` of a Lyapunov function, given its `definition` and total <= bound."""
-    claim = proof.substitute(proof.bounded(total, bound, "after T steps"), definition, total)
+    claim = proof.substitute(proof.use_bound(total, bound, "after T steps"), definition, total)
     for other in definition.form.without(total, atom).terms:
         claim = proof.absorb(claim, other)
     return proof.isolate(claim, atom)
@@ -384,13 +384,13 @@ def expect_form(proof: Proof, claim: Claim, form: Mapping[Atom, sp.Expr]) -> Cla
 
 
 def gradients_at_minimum(proof: Proof, star: Vector) -> Claim:
-    """Return |star| <= sqrt(zs) for the workers' gradients at the minimizer."""
+    """Return |star| <= sqrt(zeta2_star), for the stack `star` of the grad f_i(x*)."""
     return proof.root(proof.axiom("heterogeneity_at_minimum", star))
 
 
 def known_norm(proof: Proof, vector: Vector, length: sp.Expr) -> Claim:
     """Return |vector| = `length`, which holds by the definition of `length`."""
-    return proof.known(norm(vector), length)
+    return proof.known_value(norm(vector), length)
 
 
 MeanDelayBound = Callable[[], Claim]
@@ -451,5 +451,5 @@ def descent_with_delays(
     variance = omega if compressed else ZERO
     linear, quadratic = 1 + variance, concurrency * (max_delay + variance)
     # At this L, the condition gam L linear + 2 gam^2 L^2 quadratic <= 1 holds with equality.
-    critical = (sp.sqrt(linear**2 + 8 * quadratic) - linear) / (4 * quadratic * gam)
-    return proof.isolate(proof.absorb(claim, sq(g), at={L: critical}), sq(h))
+    critical_L = (sp.sqrt(linear**2 + 8 * quadratic) - linear) / (4 * quadratic * gam)
+    return proof.isolate(proof.absorb(claim, sq(g), at={L: critical_L}), sq(h))

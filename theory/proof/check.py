@@ -16,7 +16,7 @@ import sympy as sp
 from theory.limits import limit_problem
 from theory.proof.algebra import same
 from theory.proof.basis import Basis, basis
-from theory.proof.derivation import Mutation, Proof, Refused
+from theory.proof.derivation import Mutation, Proof, ProofError
 from theory.proof.positivity import Domain
 from theory.proof.soundness import setting_of, soundness_problems
 from theory.proof.tuning import counterexample, rates
@@ -35,12 +35,12 @@ class Mutant:
 def run(
     theorem: Theorem, case: Case, mutation: Mutation | None = None, domain: Domain | None = None
 ) -> tuple[Proof, sp.Expr]:
-    """Derive `theorem` in `case`; return the proof and the bound, or raise `Refused`."""
+    """Derive `theorem` in `case`; return the proof and the bound, or raise `ProofError`."""
     proof = Proof(domain or Domain((*theorem.conditions, *case.conditions)), mutation)
     try:
         return proof, sp.sympify(theorem.derive(proof))
     except ZeroDivisionError as error:
-        raise Refused(str(error)) from error
+        raise ProofError(str(error)) from error
 
 
 def _expand(theorem: Theorem, case: Case, expression: sp.Expr) -> sp.Expr:
@@ -56,11 +56,11 @@ def derives_bound(
     """Return whether the engine derives the stated bound under `mutation`."""
     try:
         proof, bound = run(theorem, case, mutation, domain)
-    except Refused:
+    except ProofError:
         return False
     if proof._facts.gaps or not matches_statement(theorem, case, proof, bound):
         return False
-    # A mutant fails by algebra.
+    # A mutant must be detected by algebra alone.
     return mutation is not None or not soundness_problems(theorem, proof, bound)
 
 
@@ -86,11 +86,10 @@ def all_mutants(theorem: Theorem) -> Iterator[Mutant]:
         for text, bound in statement_mutants(theorem.bound):
             detected = not same(computed, _expand(theorem, case, bound))
             yield Mutant(f"{prefix}bound: {text}", detected)
-    yield from _relaxed_conditions(theorem)
+    yield from _relaxed_condition_mutants(theorem)
 
 
-def _relaxed_conditions(theorem: Theorem) -> Iterator[Mutant]:
-    """Try each step size condition relaxed by a factor of 2."""
+def _relaxed_condition_mutants(theorem: Theorem) -> Iterator[Mutant]:
     for condition in theorem.conditions:
         if isinstance(condition, sp.Eq):
             continue
@@ -115,16 +114,15 @@ def statement_mutants(bound: sp.Expr) -> Iterator[tuple[str, sp.Expr]]:
 
 
 def _summand_mutants(expression: sp.Expr) -> Iterator[tuple[str, sp.Expr]]:
-    """Yield copies of `expression`, each with one argument of one Add changed."""
-    rebuild, rest = expression.func, expression.args
-    for i, part in enumerate(rest):
+    rebuild, args = expression.func, expression.args
+    for i, part in enumerate(args):
         if not isinstance(part, sp.Expr):
             continue
         if isinstance(expression, sp.Add):
             for kind, factor in Mutation.FACTORS.items():
-                yield f"{part} {kind}", rebuild(*rest[:i], factor * part, *rest[i + 1 :])
+                yield f"{part} {kind}", rebuild(*args[:i], factor * part, *args[i + 1 :])
         for text, mutated in _summand_mutants(part):
-            yield text, rebuild(*rest[:i], mutated, *rest[i + 1 :])
+            yield text, rebuild(*args[:i], mutated, *args[i + 1 :])
 
 
 @dataclass(frozen=True)
@@ -195,7 +193,7 @@ def _derive(theorem: Theorem, problems: list[str]) -> tuple[list[Proof], bool]:
     for case in theorem.cases:
         try:
             proof, bound = run(theorem, case)
-        except Refused as refusal:
+        except ProofError as refusal:
             problems.append(f"{case.name or 'derivation'} refused: {refusal}")
             equal = False
             continue
@@ -205,7 +203,7 @@ def _derive(theorem: Theorem, problems: list[str]) -> tuple[list[Proof], bool]:
         problems += unsound
         sound = sound and not unsound
         setting = setting_of(theorem)
-        used = proof.used | (setting.assumes if setting else set())
+        used = proof.assumptions_used | (setting.assumes if setting else set())
         if mismatched := ", ".join(sorted(x.name for x in used ^ theorem.assumes)):
             problems.append(f"used but not assumed, or assumed but not used: {mismatched}")
     if not equal:
@@ -240,7 +238,7 @@ def _check_tuning(theorem: Theorem, problems: list[str]) -> tuple[bool | None, b
         return None, None
     try:
         step, value = tuned.compute(theorem)
-    except Refused as refusal:
+    except ProofError as refusal:
         problems.append(f"tuning refused: {refusal}")
         return False, False
     verified = same(value, tuned.value) and _same_step(step, tuned.step)
@@ -249,10 +247,10 @@ def _check_tuning(theorem: Theorem, problems: list[str]) -> tuple[bool | None, b
     elif why := counterexample(theorem, tuned):
         problems.append(f"tuned: {why}")
         verified = False
-    found = rates(tuned)
-    rate = found == (tuned.rate_T, tuned.rate_n)
+    exponents = rates(tuned)
+    rate = exponents == (tuned.rate_T, tuned.rate_n)
     if not rate:
-        problems.append(f"rates: computed {found}")
+        problems.append(f"rates: computed {exponents}")
     return verified, rate
 
 

@@ -1,7 +1,7 @@
 """The proof kernel, which combines axioms into one-step inequalities and records each step.
 
 A `Proof` holds the domain of a theorem and applies inference rules to claims. Each rule raises
-`Refused` unless its side conditions are proved: multipliers have the correct sign, no atom is left
+`ProofError` unless its side conditions are proved: multipliers have the right sign, no atom is left
 over, and the step size condition suffices. Rules that sum over time are in `theory.proof.rules`. A
 proof run with a `Mutation` must fail or yield a different bound (`theory.proof.check`).
 
@@ -19,7 +19,7 @@ import sympy as sp
 from theory.axioms import AXIOMS
 from theory.axioms.base import Axiom, Terms
 from theory.proof.algebra import is_zero
-from theory.proof.facts import Facts, Line, Refused, Scope, at_most, varies
+from theory.proof.facts import Facts, Line, ProofError, Scope, at_most, depends_on_step
 from theory.proof.forms import (
     ONE,
     Atom,
@@ -37,7 +37,7 @@ from theory.proof.positivity import Domain
 from theory.statement import Assumption, Status, Step
 from theory.symbols import R0, eta, kappa, r, rho, theta
 
-__all__ = ["Mutation", "Proof", "Refused"]
+__all__ = ["Mutation", "Proof", "ProofError"]
 
 
 _ABBREVIATIONS = {eta, rho, r, R0, theta, kappa}
@@ -67,7 +67,7 @@ class Proof:
     def __init__(self, domain: Domain, mutation: Mutation | None = None) -> None:
         self._facts = Facts(domain)
         self._mutation = mutation
-        self._count: dict[str, int] = {}
+        self._label_counts: dict[str, int] = {}
         self.sites: dict[str, tuple[str, ...]] = {}
         self.perturbation: sp.Expr | None = None
         self.substitutions: dict[sp.Dummy, sp.Expr] = {}
@@ -87,10 +87,10 @@ class Proof:
         for condition in domain.conditions:
             if not self.domain.implies(condition):
                 self._facts.gap(str(condition))
-        self._facts.domain = self.domain.also(*domain.conditions)
+        self._facts.domain = self.domain.restrict(*domain.conditions)
 
     @property
-    def used(self) -> set[Assumption]:
+    def assumptions_used(self) -> set[Assumption]:
         """The assumptions of the axioms used so far."""
         return {need for name in self._facts.axioms for need in AXIOMS[name].needs}
 
@@ -105,8 +105,8 @@ class Proof:
         return [_as_step(line) for line in self._facts.gaps]
 
     def refuse(self, why: str) -> NoReturn:
-        """Raise `Refused`."""
-        raise Refused(why)
+        """Raise `ProofError`."""
+        raise ProofError(why)
 
     def require_nonnegative(self, *values: sp.Expr) -> None:
         """Refuse unless all `values` are proved to be non-negative."""
@@ -116,17 +116,17 @@ class Proof:
 
     # --- bookkeeping ------------------------------------------------------------------------------
 
-    def visit(self, name: str) -> str:
+    def new_label(self, name: str) -> str:
         """Return a label for this use of `name`, the same in every run."""
-        self._count[name] = self._count.get(name, 0) + 1
-        return f"{name}#{self._count[name]}"
+        self._label_counts[name] = self._label_counts.get(name, 0) + 1
+        return f"{name}#{self._label_counts[name]}"
 
-    def skipped(self, label: str) -> bool:
+    def should_skip(self, label: str) -> bool:
         """Register the rule application `label` and return whether the mutation skips it."""
         self.sites[label] = ("skipped",)
         return self._mutation == Mutation(label, "skipped")
 
-    def mutated(
+    def mutate_terms(
         self, label: str, terms: Mapping[str, Form], kinds: Iterable[str] = Mutation.FACTORS
     ) -> list[Form]:
         """Register the terms of `label` as mutation sites and return them, mutated if selected."""
@@ -139,15 +139,15 @@ class Proof:
             forms.append(form)
         return forms
 
-    def coefficients(self, label: str, values: Mapping[str, sp.Expr]) -> list[sp.Expr]:
-        """Like `mutated`, for numbers."""
+    def mutate_numbers(self, label: str, values: Mapping[str, sp.Expr]) -> list[sp.Expr]:
+        """Like `mutate_terms`, for numbers."""
         terms = {name: Form.of(ONE, value) for name, value in values.items()}
-        return [form[ONE] for form in self.mutated(label, terms)]
+        return [form[ONE] for form in self.mutate_terms(label, terms)]
 
-    def one_step(self, label: str, claim: Claim) -> Claim:
+    def mutate_claim(self, label: str, claim: Claim) -> Claim:
         """Register the coefficients of a one-step inequality as mutation sites."""
         terms = {str(atom): Form.of(atom, c) for atom, c in claim.form.terms.items()}
-        changed = Claim(Form.total(self.mutated(label, terms)))
+        changed = Claim(Form.total(self.mutate_terms(label, terms)))
         return self._facts.alias(changed, self._facts.line(claim))
 
     def record(self, claim: Claim, because: str, status: Status = Status.PROVED) -> Claim:
@@ -171,7 +171,8 @@ class Proof:
         # Doubling c q >= 0 gives an equivalent claim, as does doubling or negating c q = 0.
         single_term = ("dropped",) if axiom.equality else ("dropped", "negated")
         kinds = single_term if len(terms) == 1 else Mutation.FACTORS
-        claim = Claim(_total(*self.mutated(self.visit(name), terms, kinds)), axiom.equality)
+        forms = self.mutate_terms(self.new_label(name), terms, kinds)
+        claim = Claim(_total(*forms), axiom.equality)
         scope = Scope.AVERAGE if axiom.averaged else Scope.ALWAYS
         facts.add(claim, name, scope=scope, status=axiom.status)
         facts.axioms.append(axiom.name)
@@ -198,17 +199,17 @@ class Proof:
                 if not isinstance(c, Atom) and not self.domain.real(c):
                     self.refuse(f"{c} is not proved to be a real number")
 
-    def bounded(self, atom: Atom, bound: sp.Expr, because: str) -> Claim:
+    def use_bound(self, atom: Atom, bound: sp.Expr, because: str) -> Claim:
         """Return ``atom <= bound``, which a rule has derived, with a new symbol for `bound`.
 
         The symbol keeps later coefficients short. It is non-negative because the atom is.
         """
         facts = self._facts
-        line = facts.bounding(atom, bound)
-        value = facts.remember(atom, bound, line)
+        line = facts.line_of_bound(atom, bound)
+        value = facts.index_bound(atom, bound, line)
         if not atom.nonnegative:
             self.refuse(f"{atom} may be negative")
-        if varies(value) and line.scope is Scope.ALWAYS:
+        if depends_on_step(value) and line.scope is Scope.ALWAYS:
             self.refuse(f"the bound {value} depends on the step")
         variable = _bound_symbol(len(facts.bound_symbols) + 1)
         facts.bound_symbols[variable] = value
@@ -233,30 +234,30 @@ class Proof:
         facts = self._facts
         value = facts.expanded(value)
         if facts.abbreviations.get(name) != value:
-            taken = name in facts.abbreviations or name in self.domain.symbols
-            if taken or name not in _ABBREVIATIONS:
+            in_use = name in facts.abbreviations or name in self.domain.symbols
+            if in_use or name not in _ABBREVIATIONS:
                 self.refuse(f"{name} already has a meaning")
-            if varies(value) or value.free_symbols & _ABBREVIATIONS:
+            if depends_on_step(value) or value.free_symbols & _ABBREVIATIONS:
                 self.refuse(f"{value} is not a constant of the theorem")
             facts.abbreviations[name] = value
         if conditions:
-            facts.domain = self.domain.also(*conditions)
+            facts.domain = self.domain.restrict(*conditions)
 
     def abbreviate_bound(self, name: sp.Symbol, atom: Atom, bound: sp.Expr, unit: sp.Expr) -> Claim:
         """Return the derived ``atom <= bound``, with `bound` written as `name` times `unit`."""
-        line = self._facts.bounding(atom, bound)
+        line = self._facts.line_of_bound(atom, bound)
         if not (atom.nonnegative and self._is_positive(unit)):
             self.refuse(f"{bound} / {unit} may be negative")
         self._abbreviate(name, cancel_factors(bound / unit))
-        self._facts.remember(atom, name * unit, line)
-        return self.bounded(atom, name * unit, f"definition of {name}")
+        self._facts.index_bound(atom, name * unit, line)
+        return self.use_bound(atom, name * unit, f"definition of {name}")
 
     # --- inference rules --------------------------------------------------------------------------
 
     def substitute(self, claim: Claim, by: Claim, atom: Atom) -> Claim:
         """Add the multiple of `by` that removes `atom` from `claim`."""
-        label = self.visit(f"substitute {atom}")
-        if self.skipped(label):
+        label = self.new_label(f"substitute {atom}")
+        if self.should_skip(label):
             return claim
         if by.form[atom] == 0 or claim.form[atom] == 0:
             self.refuse(f"{atom} is not in both of: {claim.form}; {by.form}")
@@ -274,8 +275,8 @@ class Proof:
         If `at` is given, the coefficient must vanish there, so the step size condition has no
         slack.
         """
-        label = self.visit(f"absorb {atom}")
-        if self.skipped(label):
+        label = self.new_label(f"absorb {atom}")
+        if self.should_skip(label):
             return claim
         coefficient = claim.form[atom]
         if not atom.nonnegative:
@@ -289,8 +290,8 @@ class Proof:
 
     def relax(self, claim: Claim, atom: Atom, factor: sp.Expr) -> Claim:
         """Multiply the coefficient of `atom` by `factor` >= 1, to make it simpler."""
-        label = self.visit(f"relax {atom}")
-        if self.skipped(label):
+        label = self.new_label(f"relax {atom}")
+        if self.should_skip(label):
             return claim
         coefficient = claim.form[atom]
         signs = self.domain.nonnegative(coefficient), self.domain.nonnegative(factor - 1)
@@ -325,7 +326,7 @@ class Proof:
         self._facts.define(base, value)
         return claim
 
-    def known(self, atom: Atom, value: sp.Expr) -> Claim:
+    def known_value(self, atom: Atom, value: sp.Expr) -> Claim:
         """Return ``atom = value``, which holds by the definitions of both, as in |z0|^2 = R2."""
         claim = Claim(at_most(atom, value).form, equality=True)
         self._facts.add(claim, f"value of {atom}", "by definition", status=Status.SAMPLED)

@@ -4,8 +4,7 @@ This is the private state of a `Proof`. Only the kernel writes to it: `derivatio
 `lyapunov` and `roots`. Claims are looked up by value, so one that was built or edited elsewhere
 is not found. Using it leaves a gap, and `theory.proof.check` rejects a proof with gaps.
 
-A side condition says what the proof's names must be in the algorithm, such as "z' is z after one
-step".
+A side condition ties the proof's names to the algorithm, such as "z' is z after one step".
 """
 
 from collections.abc import Iterable
@@ -22,7 +21,7 @@ from theory.statement import Status
 from theory.symbols import k, t
 
 
-class Refused(Exception):
+class ProofError(Exception):
     """An inference rule does not apply: its side condition is false or not proved."""
 
 
@@ -77,7 +76,7 @@ def at_most(atom: Atom, bound: sp.Expr) -> Claim:
 
 
 @cache
-def varies(expression: sp.Expr) -> bool:
+def depends_on_step(expression: sp.Expr) -> bool:
     """Return whether `expression` depends on the step index t or k."""
     return bool(sp.sympify(expression).free_symbols & {t, k})
 
@@ -96,7 +95,7 @@ class Facts:
         self.abbreviations: dict[sp.Symbol, sp.Expr] = {}
         self.axioms: list[str] = []
         self.identities: list[str] = []
-        self.stable_if: dict[str, tuple[sp.Rel, ...]] = {}  # by recursion
+        self.stable_if: dict[str, tuple[sp.Rel, ...]] = {}  # stability conditions by algorithm
         self._claims: dict[tuple[Form, bool], Line] = {}
 
     def expand_bounds(self, expression: sp.Expr) -> sp.Expr:
@@ -136,18 +135,19 @@ class Facts:
         if scopes == {Scope.ROUND_AVERAGE, Scope.AVERAGE}:
             scopes = {Scope.AVERAGE}
         if len(scopes) > 1:
-            raise Refused(f"{label} mixes claims {' and '.join(sorted(x.value for x in scopes))}")
+            mixed = " and ".join(sorted(x.value for x in scopes))
+            raise ProofError(f"{label} mixes claims {mixed}")
         scope = scopes.pop() if scopes else Scope.ALWAYS
         if scope not in (Scope.ALWAYS, Scope.ROUND):
-            self.constant(claim, *premises)
+            self.require_constant(claim, *premises)
         self.add(claim, label, reason, uses, scope)
         return claim
 
-    def constant(self, *claims: Claim) -> None:
+    def require_constant(self, *claims: Claim) -> None:
         """Refuse claims whose coefficients change from step to step."""
         for claim in claims:
-            if any(map(varies, claim.form.terms.values())):
-                raise Refused(f"a coefficient of {claim.form} depends on the step")
+            if any(map(depends_on_step, claim.form.terms.values())):
+                raise ProofError(f"a coefficient of {claim.form} depends on the step")
 
     def gap(self, claim: Claim | str, label: str = "not derived") -> Line:
         """Add a line that nothing justifies."""
@@ -156,13 +156,13 @@ class Facts:
 
     def line(self, claim: Claim, *scopes: Scope) -> Line:
         """Return the line that establishes `claim`, in one of `scopes` if any are given."""
-        found = (
+        line = (
             self._claims.get((claim.form, claim.equality))
             or self._claims.get((claim.form, True))
             or self._claims.get((-1 * claim.form, True))
             or self.gap(claim)
         )
-        return _require_scope(found, scopes)
+        return _require_scope(line, scopes)
 
     def bound(
         self,
@@ -175,9 +175,9 @@ class Facts:
     ) -> sp.Expr:
         """Add ``atom <= bound`` and return the bound, written out."""
         line = self.add(at_most(atom, bound), label, reason, uses, scope)
-        return self.remember(atom, bound, line)
+        return self.index_bound(atom, bound, line)
 
-    def remember(self, atom: Atom, bound: sp.Expr, line: Line) -> sp.Expr:
+    def index_bound(self, atom: Atom, bound: sp.Expr, line: Line) -> sp.Expr:
         """Note that `line` gives ``atom <= bound``, and return the bound, written out."""
         bound = self.expand_bounds(bound)
         self.bounds.setdefault(atom, []).append((bound, line))
@@ -187,14 +187,14 @@ class Facts:
 
     def find(self, atom: Atom, bound: sp.Expr) -> Line | None:
         """Return the latest line that gives ``atom <= bound``, if there is one."""
-        known = self.bounds.get(atom, [])[::-1]
-        for value, line in known:
+        bounds = self.bounds.get(atom, [])[::-1]
+        for value, line in bounds:
             if value == bound:
                 return line
         bound = self.expanded(bound)
-        return next((line for value, line in known if is_zero(self.expanded(value) - bound)), None)
+        return next((line for value, line in bounds if is_zero(self.expanded(value) - bound)), None)
 
-    def bounding(self, atom: Atom, bound: sp.Expr, *scopes: Scope) -> Line:
+    def line_of_bound(self, atom: Atom, bound: sp.Expr, *scopes: Scope) -> Line:
         """Return the line that gives ``atom <= bound``, in one of `scopes` if any are given."""
         return _require_scope(self.find(atom, bound) or self.line(at_most(atom, bound)), scopes)
 
@@ -210,5 +210,5 @@ class Facts:
 
 def _require_scope(line: Line, scopes: tuple[Scope, ...]) -> Line:
     if scopes and line.scope not in scopes:
-        raise Refused(f"step {line.number} holds {line.scope.value}, not {scopes[0].value}")
+        raise ProofError(f"step {line.number} holds {line.scope.value}, not {scopes[0].value}")
     return line

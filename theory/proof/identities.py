@@ -39,9 +39,9 @@ def _vanishes(form: Form) -> bool:
 @_identity
 def geometric_sum() -> bool:
     """From x_0 = a, x' = r x + b gives x_k = r^k a + b (1 + r + ... + r^(k-1))."""
-    closed = r**k * a + b * geometric(r, k)
-    step = is_zero(closed.subs(k, k + 1) - r * closed - b)
-    return step and is_zero(closed.subs(k, 0) - a)
+    x_k = r**k * a + b * geometric(r, k)
+    step = is_zero(x_k.subs(k, k + 1) - r * x_k - b)
+    return step and is_zero(x_k.subs(k, 0) - a)
 
 
 @_identity
@@ -52,8 +52,8 @@ def pq_lemma() -> bool:
     """
     p_next, q_next = r * p + a, sp.sqrt(r**2 * q**2 + b**2)
     margin = (p_next + q_next) ** 2 - (r * (p + q) + a) ** 2 - b**2
-    gain = is_zero(margin - 2 * p_next * (q_next - r * q))
-    return gain and UNCONSTRAINED.nonnegative(q_next**2 - (r * q) ** 2)
+    margin_holds = is_zero(margin - 2 * p_next * (q_next - r * q))
+    return margin_holds and UNCONSTRAINED.nonnegative(q_next**2 - (r * q) ** 2)
 
 
 @_identity
@@ -61,8 +61,8 @@ def pq_closed_form() -> bool:
     """The closed forms of p_k and q_k^2 satisfy their recursions."""
     drift, noise = a * geometric(r, k), b**2 * geometric(r**2, k)
     start = is_zero(drift.subs(k, 0)) and is_zero(noise.subs(k, 0))
-    follows = is_zero(drift.subs(k, k + 1) - r * drift - a)
-    return start and follows and is_zero(noise.subs(k, k + 1) - r**2 * noise - b**2)
+    drift_step = is_zero(drift.subs(k, k + 1) - r * drift - a)
+    return start and drift_step and is_zero(noise.subs(k, k + 1) - r**2 * noise - b**2)
 
 
 @_identity
@@ -154,8 +154,8 @@ def delay_threshold() -> bool:
     v = sp.pi / (2 * (2 * tau + 1))
     z, half = sp.exp(2 * sp.I * v), 2 * sp.I * sp.sin(v) * sp.exp(sp.I * v)
     chord = is_zero(sp.expand((z - 1 - half).rewrite(sp.exp)))
-    turn = sp.exp(sp.I * sp.simplify((2 * tau + 1) * v))
-    return chord and is_zero(2 * sp.I * sp.sin(v) * turn + STABILITY_LIMIT * L)
+    rotation = sp.exp(sp.I * sp.simplify((2 * tau + 1) * v))
+    return chord and is_zero(2 * sp.I * sp.sin(v) * rotation + STABILITY_LIMIT * L)
 
 
 @_identity
@@ -188,9 +188,9 @@ def minkowski() -> bool:
 def pythagoras() -> bool:
     """The mean and the deviation of a stack are orthogonal, so their squared norms add."""
     u = Vector.stack("u")
-    mean, rest = u.part("mean"), u.part("deviation")
-    form = inner(u, u) - inner(mean, mean) - inner(rest, rest)
-    return _vanishes(form) and not inner(mean, rest).terms
+    mean, deviation = u.part("mean"), u.part("deviation")
+    form = inner(u, u) - inner(mean, mean) - inner(deviation, deviation)
+    return _vanishes(form) and not inner(mean, deviation).terms
 
 
 @_identity
@@ -203,8 +203,8 @@ def wrong_sign() -> bool:
     x = sp.Symbol("x")
     parabola = (d - x) ** 2 / (4 * d)
     mean = sp.expand(parabola).subs(x**2, d**2).subs(x, 0)
-    above = sp.expand(parabola.subs(x, -h - p) - h - (d - h) ** 2 / (4 * d))
-    return is_zero(mean - d / 2) and UNCONSTRAINED.nonnegative(above)
+    excess = sp.expand(parabola.subs(x, -h - p) - h - (d - h) ** 2 / (4 * d))
+    return is_zero(mean - d / 2) and UNCONSTRAINED.nonnegative(excess)
 
 
 @_identity
@@ -219,7 +219,7 @@ def vote() -> bool:
     z, e, h2 = sp.symbols("z e h2", positive=True)  # z = sqrt(n/q) e
     margin = (1 - z) ** 2 / (2 * z * (1 + z**2))
     cost = h2 * (sp.Rational(1, 4) - e**2) / e**2
-    near = cost.subs(e, sp.sqrt(h2 / 12))
-    far = cost.subs(e, sp.Rational(1, 2) - 2 / (9 * h2)).subs(h2, sp.Rational(4, 3) + p)
-    exact = is_zero(1 / (2 * z) - 1 / (1 + z**2) - margin) and is_zero(3 - h2 - near)
-    return exact and UNCONSTRAINED.nonnegative(3 - far)
+    small_h_cost = cost.subs(e, sp.sqrt(h2 / 12))
+    large_h_cost = cost.subs(e, sp.Rational(1, 2) - 2 / (9 * h2)).subs(h2, sp.Rational(4, 3) + p)
+    exact = is_zero(1 / (2 * z) - 1 / (1 + z**2) - margin) and is_zero(3 - h2 - small_h_cost)
+    return exact and UNCONSTRAINED.nonnegative(3 - large_h_cost)

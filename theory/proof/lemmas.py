@@ -19,7 +19,7 @@ from theory.statement import INDEPENDENT_NOISE, Assumption
 from theory.symbols import Delta, L, delta, gam
 
 F, F_NEXT, F_AFTER_SYNC = Scalar("F"), Scalar("F'"), Scalar("F''")
-F_LOCAL, F_BEFORE_SYNC = Scalar("F+"), Scalar("F_H")  # before communication: any step, the last
+F_LOCAL, F_BEFORE_SYNC = Scalar("F+"), Scalar("F_H")  # before communication: at any step, at step H
 NOISE = Vector.stack("xi")
 COMPRESSION_ERRORS = Vector.stack("q")  # compression errors, drawn after the gradient noise
 COMPRESSION_ERROR = COMPRESSION_ERRORS.part("mean")
@@ -56,10 +56,10 @@ def drop_noise(proof: Proof, claim: Claim) -> Claim:
     for atom in claim.form.terms:
         if not isinstance(atom, Inner):
             continue
-        known, noise = sorted((atom.left, atom.right), key=lambda base: base in NOISE.terms)
-        if known in (*NOISE.terms, *COMPRESSION_ERRORS.terms) or noise not in NOISE.terms:
+        fixed, noise = sorted((atom.left, atom.right), key=lambda base: base in NOISE.terms)
+        if fixed in (*NOISE.terms, *COMPRESSION_ERRORS.terms) or noise not in NOISE.terms:
             continue
-        orthogonal = proof.axiom("martingale_orthogonal", Vector.of(known), Vector.of(noise))
+        orthogonal = proof.axiom("martingale_orthogonal", Vector.of(fixed), Vector.of(noise))
         claim = proof.substitute(claim, orthogonal, atom)
     return claim
 
@@ -69,9 +69,9 @@ def drop_compression_error(proof: Proof, claim: Claim) -> Claim:
     for atom in claim.form.terms:
         if not isinstance(atom, Inner) or atom.nonnegative:
             continue
-        known, error = sorted((atom.left, atom.right), key=lambda b: b in COMPRESSION_ERRORS.terms)
+        fixed, error = sorted((atom.left, atom.right), key=lambda b: b in COMPRESSION_ERRORS.terms)
         if error in COMPRESSION_ERRORS.terms:
-            orthogonal = proof.axiom("compression_orthogonal", Vector.of(known), Vector.of(error))
+            orthogonal = proof.axiom("compression_orthogonal", Vector.of(fixed), Vector.of(error))
             claim = proof.substitute(claim, orthogonal, atom)
     return claim
 
@@ -133,8 +133,8 @@ def gradient_step(proof: Proof, claim: Claim, z: Vector, g: Vector) -> Claim:
     """
     cocoercive = proof.axiom("strongly_cocoercive", g, z)
     claim = proof.substitute(claim, cocoercive, cross(g, z))
-    small = proof.domain.nonnegative(-claim.form[sq(g)])
-    bound = proof.axiom("expansive_gradient" if small else "smooth", g, z)
+    is_small = proof.domain.nonnegative(-claim.form[sq(g)])
+    bound = proof.axiom("expansive_gradient" if is_small else "smooth", g, z)
     return proof.substitute(claim, bound, sq(g))
 
 
@@ -164,24 +164,24 @@ def drift(proof: Proof, y: Vector, z: Vector, *, iid: bool, mixed: Vector | None
 
 
 def consensus(
-    proof: Proof, *, gossip: bool = False, iid: bool = False, first: bool = False
+    proof: Proof, *, gossip: bool = False, iid: bool = False, mix_first: bool = False
 ) -> tuple[Inner, ConsensusBound]:
     """Bound D = (1/n) sum_i E|x_i - xbar|^2 under local steps, with or without gossip.
 
     Without gossip the bound holds at step k of a round that starts at D = 0. With gossip after each
-    step, or before it if `first`, it holds for all t.
+    step, or before it if `mix_first`, it holds for all t.
     """
     y, z = Vector.deviation("y"), Vector.deviation("z")
-    mixed = Vector.deviation("W z" if first else "x'")
-    roots = drift(proof, y, z, iid=iid, mixed=mixed if first else None)
+    mixed = Vector.deviation("W z" if mix_first else "x'")
+    y_bound = drift(proof, y, z, iid=iid, mixed=mixed if mix_first else None)
     noisy = y - gam * NOISE.part("deviation")
-    if gossip and not first:
+    if gossip and not mix_first:
         claim = proof.axiom("mixing", noisy, mixed)
         claim = proof.substitute(claim, proof.define(D_NEXT, mixed), sq(mixed))
     else:
         claim = proof.define(D_NEXT, noisy)
     claim = deviation_noise(proof, drop_noise(proof, claim))
-    return sq(z), unroll_drift_and_noise(proof, roots, claim, sq(z), D_NEXT, forever=gossip)
+    return sq(z), unroll_drift_and_noise(proof, y_bound, claim, sq(z), D_NEXT, forever=gossip)
 
 
 def perturbed_descent(

@@ -14,9 +14,6 @@ r - m11 = x^2 and r - m22 = y^2, we have m12 m21 = x^2 y^2 and
 
 If a constant is added to both norms before each step, both stay below the fixed point.
 
-`potential` defines a Lyapunov function V = sum_j c_j q_j of coupled quantities q_j. If the
-remaining terms can be absorbed, V satisfies a one-step inequality of its own.
-
 `stability_limit` finds the largest stable gam of x_{t+1} = x_t - gam a x_{t-tau}, whose
 characteristic equation is z - 1 + gam a z^(-tau) = 0. At gam = 0 one root is 1 and the others are
 0. For small gam that root is 1 - gam a + .., so all are inside the unit circle. For a root
@@ -39,7 +36,7 @@ import sympy as sp
 
 from theory.proof.algebra import is_zero
 from theory.proof.derivation import Proof
-from theory.proof.facts import Line, Root, Scope, varies
+from theory.proof.facts import Line, Root, Scope, depends_on_step
 from theory.proof.forms import (
     ONE,
     Atom,
@@ -60,8 +57,8 @@ Parts = Mapping[str, tuple[sp.Expr, Claim]]
 
 def certificate(proof: Proof, goal: Form, parts: Parts) -> Claim:
     """Prove ``goal >= 0`` as the sum of non-negative multiplier times inequality over `parts`."""
-    label = proof.visit("certificate")
-    multipliers = proof.coefficients(label, {name: m for name, (m, _) in parts.items()})
+    label = proof.new_label("certificate")
+    multipliers = proof.mutate_numbers(label, {name: m for name, (m, _) in parts.items()})
     total = Form({})
     for (name, (_, claim)), multiplier in zip(parts.items(), multipliers, strict=True):
         if not claim.equality and not proof.domain.nonnegative(multiplier):
@@ -72,7 +69,7 @@ def certificate(proof: Proof, goal: Form, parts: Parts) -> Claim:
         proof.refuse(f"{label} leaves {rest}")
     because = ", ".join(f"{shortest_form(m)} times {name}" for name, (m, _) in parts.items())
     premises = (claim for _, claim in parts.values())
-    if any(varies(m) for m, _ in parts.values()):
+    if any(depends_on_step(m) for m, _ in parts.values()):
         for _, claim in parts.values():
             proof._facts.line(claim, Scope.ALWAYS)
     return proof._facts.infer(Claim(goal), f"{label}: {because}", f"add {{}}: {because}", *premises)
@@ -95,7 +92,7 @@ class CoupledNorms(NamedTuple):
             proof.refuse("the coupled norms must be distinct")
         rows = []
         for claim, after in zip(self.claims, self.after, strict=True):
-            claim = proof.one_step(f"{label} {after}", claim)
+            claim = proof.mutate_claim(f"{label} {after}", claim)
             if set(claim.form.terms) - {*self.before} != {after} or claim.form[after] != -1:
                 proof.refuse(f"{claim} does not bound {after} by {self.before}")
             rows.append([proof.domain.resolve(claim.form[norm]) for norm in self.before])
@@ -112,7 +109,7 @@ class CoupledNorms(NamedTuple):
 
 def _lines(proof: Proof, *claims: Claim) -> list[Line]:
     """Return the lines of claims that hold at every step, with constant coefficients."""
-    proof._facts.constant(*claims)
+    proof._facts.require_constant(*claims)
     return [proof._facts.line(claim, Scope.ALWAYS) for claim in claims]
 
 
@@ -123,7 +120,7 @@ def coupled_contraction(
 
     Also derive ``a' <= V'``.
     """
-    m = pair.matrix(proof, proof.visit("coupled contraction"))
+    m = pair.matrix(proof, proof.new_label("coupled contraction"))
     half_trace, half_gap = (m[0, 0] + m[1, 1]) / 2, (m[0, 0] - m[1, 1]) / 2
     facts, weight = proof._facts, cancel_factors(m[0, 1] / m[1, 0])
     proof._abbreviate(r, half_trace + sp.sqrt(half_gap**2 + m[0, 1] * m[1, 0]), r < 1)
@@ -142,7 +139,7 @@ def coupled_fixed_point(
     proof: Proof, pair: CoupledNorms, added: sp.Expr
 ) -> tuple[sp.Expr, sp.Expr]:
     """Bound both norms for all t, if they start at 0 and grow by `added` before each step."""
-    m = pair.matrix(proof, proof.visit("coupled fixed point"))
+    m = pair.matrix(proof, proof.new_label("coupled fixed point"))
     proof.require_nonnegative(added)
     facts, label = proof._facts, "fixed point of the coupled recursion"
     (a, b), (c, d) = m.tolist()
@@ -162,9 +159,9 @@ def add_in_quadrature(
     This follows from |z|^2 <= w1 |u|^2 + w2 |v|^2, |u| <= a1 |x| + c1 and |v| <= a2 |x| + c2 by the
     triangle inequality in the plane (identity `lengths_in_a_plane`).
     """
-    label, slope, rest, used = proof.visit("quadrature"), sp.Integer(0), sp.Integer(0), set()
+    label, slope, rest, seen = proof.new_label("quadrature"), sp.Integer(0), sp.Integer(0), set()
     uses = _lines(proof, squares, *components)
-    squares = proof.one_step(label, squares)
+    squares = proof.mutate_claim(label, squares)
     for claim in components:
         bounded = [x for x, c in claim.form.terms.items() if isinstance(x, Norm) and c == -1]
         if len(bounded) != 1 or set(claim.form.terms) - {start, ONE} != {*bounded}:
@@ -175,9 +172,9 @@ def add_in_quadrature(
             proof.refuse(f"{claim} or its weight {weight} may be negative")
         slope += weight * claim.form[start] ** 2
         rest += weight * claim.form[ONE] ** 2
-        used.add(component)
+        seen.add(component)
     square = Inner(total.base, total.base)
-    if set(squares.form.terms) != {square, *used} or squares.form[square] != -1:
+    if set(squares.form.terms) != {square, *seen} or squares.form[square] != -1:
         proof.refuse(f"{squares} does not bound {total} by the given components")
     result = Claim(Form({start: sp.sqrt(slope), ONE: sp.sqrt(rest)}) - Form.of(total))
     proof._facts.add(result, label, "the triangle inequality in the plane, on {}", uses)
@@ -190,9 +187,9 @@ Weights = Mapping[Atom, sp.Expr]
 
 def potential(proof: Proof, name: Scalar, weights: Weights) -> Claim:
     """Define the Lyapunov function V = `name` as sum_j c_j q_j; c_j >= 0, so V bounds its parts."""
-    label = proof.visit(f"potential {name}")
+    label = proof.new_label(f"potential {name}")
     terms = {str(atom): Form.of(atom, c) for atom, c in weights.items()}
-    total = Form.total(proof.mutated(label, terms))
+    total = Form.total(proof.mutate_terms(label, terms))
     for atom, c in total.terms.items():
         if not (atom.nonnegative and proof.domain.nonnegative(c)):
             proof.refuse(f"the weight {c} of {atom} may be negative")
@@ -218,9 +215,9 @@ def lyapunov_step(
 
 def stability_limit(proof: Proof) -> sp.Expr:
     """Return the smallest step size at which a root for curvature L reaches the unit circle."""
-    label = proof.visit("modes")
+    label = proof.new_label("modes")
     terms = {"next": sp.Integer(1), "now": sp.Integer(-1), "delayed": gam * L}
-    c_next, c_now, c_delayed = proof.coefficients(label, terms)
+    c_next, c_now, c_delayed = proof.mutate_numbers(label, terms)
     if not is_zero(c_next + c_now) or not Domain().nonnegative(c_next, strict=True):
         proof.refuse("z = 1 is not a root at step size 0")
     if not Domain().nonnegative(c_delayed, strict=True):
@@ -238,9 +235,9 @@ def stability_limit(proof: Proof) -> sp.Expr:
 
 def _angle(proof: Proof) -> sp.Expr:
     """Return the smallest phi > 0 at which z - 1 and -z^(-tau) have the same argument."""
-    label = proof.visit("angle")
+    label = proof.new_label("angle")
     terms = {"chord": sp.S.Half, "delayed": tau, "right angle": sp.pi / 2, "minus pi": -sp.pi}
-    chord, delay, right_angle, minus_pi = proof.coefficients(label, terms)
+    chord, delay, right_angle, minus_pi = proof.mutate_numbers(label, terms)
     angle = sp.factor(-(right_angle + minus_pi) / (chord + delay))
     reason = "compare arguments in z - 1 = -gam L z^(-tau), for a root z = exp(i phi)"
     proof._facts.add(f"({chord + delay}) phi + {right_angle} = pi", label, reason)
@@ -256,10 +253,10 @@ def roots_move_outwards() -> bool:
     z, c = sp.symbols("z c", positive=True)
     poly = z ** (tau + 1) - z**tau + c
     slope = -sp.diff(poly, c) / sp.diff(poly, z) / z - (z - 1) / (c * ((tau + 1) * z - tau))
-    follows = is_zero(slope.subs(c, z**tau - z ** (tau + 1)))
+    slope_holds = is_zero(slope.subs(c, z**tau - z ** (tau + 1)))
     product = (z - 1) * ((tau + 1) / z - tau)
     real = (product + product.subs(z, 1 / z)) / 2
-    return follows and is_zero(real - (2 * tau + 1) * (1 - (z + 1 / z) / 2))
+    return slope_holds and is_zero(real - (2 * tau + 1) * (1 - (z + 1 / z) / 2))
 
 
 def root_moduli(delay: int, step: float) -> Floats:

@@ -1,8 +1,4 @@
-"""The names that occur in a derivation, with their definitions.
-
-They form the legend of a printed proof. A meaning comes from the theorem's `Setting` or from a step
-of the proof.
-"""
+"""The legend of a printed proof: each name, as the theorem's `Setting` or a step defines it."""
 
 from collections.abc import Iterator
 
@@ -41,18 +37,18 @@ def constants(proof: Proof) -> set[str]:
 
 def definitions(proof: Proof, setting: Setting) -> dict[str, str]:
     """Return the meaning of each vector, scalar and abbreviation, in the order of first use."""
-    facts, found = proof._facts, {}
+    facts, legend = proof._facts, {}
     for x in _names_in_proof(proof):
         if isinstance(x, sp.Symbol) or x == ONE:
             continue
         if x.name in setting.names:
-            found[x.name] = setting.names[x.name].text
+            legend[x.name] = setting.names[x.name].text
         elif x in facts.definitions:
             defining = (one for one in facts.obligations if one.name == "definition")
             step = next(one.line for one in defining if one.arguments[0] == x)
             value = facts.definitions[x]
-            short = isinstance(x, Base) or not isinstance(value, Form)
-            found[str(x)] = f"{value}, from step {step}" if short else f"defined in step {step}"
+            inline = isinstance(x, Base) or not isinstance(value, Form)
+            legend[str(x)] = f"{value}, from step {step}" if inline else f"defined in step {step}"
         elif not (isinstance(x, Base) and x._replace(part="whole") in facts.definitions):
-            found[str(x)] = "arbitrary"
-    return found | {f"{x} (number)": str(value) for x, value in facts.abbreviations.items()}
+            legend[str(x)] = "arbitrary"
+    return legend | {f"{x} (number)": str(value) for x, value in facts.abbreviations.items()}

@@ -5,9 +5,8 @@ algorithm: the descent lemma needs a gradient and the step between its two point
 needs consecutive values of one quantity. Each is a function of a `Witness` and the arguments of
 the axiom or rule. An axiom without an entry in `CONDITIONS` cannot be used.
 
-`_condition` takes the names that it serves, separated by spaces, and the condition as text. `w(x)`
-is the value of x at every step of the `theory.proof.runs.Run` r = w.run, and `w.equal(x, y, mask)`
-compares up to rounding.
+`_condition` takes space-separated names of axioms and rules, and the condition as text. `w(x)` is
+the value of x at every step of the run r = w.run; `w.equal(x, y, mask)` compares up to rounding.
 """
 
 from collections.abc import Callable
@@ -22,9 +21,9 @@ from theory._compat import RENAMED_AXIOMS, FormerKeys
 from theory.dynamics.compressed import compress
 from theory.mixing import edges
 from theory.proof.forms import Atom, Norm, Scalar, Vector
-from theory.proof.runs import Array, deviation, dot, earlier, later, mean, square
+from theory.proof.runs import Array, deviation, dot, earlier, later, mean, sq_norm
 from theory.proof.witness import TOLERANCE, Witness
-from theory.symbols import H, T, Tp, k, symbol, t
+from theory.symbols import H, T, k, symbol, t, warmup_steps
 
 Test = Callable[..., bool]
 
@@ -47,8 +46,7 @@ def _condition(names: str, text: str) -> Callable[[Test], Test]:
     return register
 
 
-def _quantity(names: str, text: str, value: Callable[[Witness], Array]) -> None:
-    """Register axioms about one particular quantity."""
+def _must_be(names: str, text: str, value: Callable[[Witness], Array]) -> None:
     _condition(names, f"{{0}} is {text}")(lambda w, argument: w.equal(argument, value(w)))
 
 
@@ -66,7 +64,7 @@ def _has_rounds(w: Witness) -> bool:
 
 def ends_with_full_round(w: Witness) -> bool:
     """Return whether the theorem's conditions make the run end with a complete round."""
-    steps = T - (Tp if w.run.trial.warmup else 0)
+    steps = T - (warmup_steps if w.run.trial.warmup else 0)
     return _has_rounds(w) and sp.Eq(sp.Mod(steps, H), 0) in w.facts.domain.conditions
 
 
@@ -83,12 +81,12 @@ def _next_step(w: Witness, before: Atom, after: Atom) -> bool:
 @_condition("next_round", "{1} is {0} after one round, and H divides T")
 def _next_round(w: Witness, before: Atom, after: Atom) -> bool:
     r, u = w.run, w(before)
-    return ends_with_full_round(w) and not r.trial.warmup and w.equal(after, r.end(later(u)))
+    return ends_with_full_round(w) and not r.trial.warmup and w.equal(after, r.round_end(later(u)))
 
 
 @_condition("next_local_step", "within a round, {1} is {0} after one step")
 def _next_local_step(w: Witness, before: Atom, after: Atom) -> bool:
-    return _has_rounds(w) and w.equal(after, later(w(before)), w.run.t < w.run.last)
+    return _has_rounds(w) and w.equal(after, later(w(before)), w.run.t < w.run.last_step)
 
 
 @_condition("start", "{0} starts from at most {1}")
@@ -108,11 +106,10 @@ def _round_start(w: Witness, before: Atom, start: sp.Expr) -> bool:
 
 @_condition("round_ends", "{2} is {0} at the start of the round, and {3} is {1} at its end")
 def _round_ends(w: Witness, before: Atom, after: Atom, first: Atom, last: Atom) -> bool:
-    return w.equal(first, w.run.start(w(before))) and w.equal(last, w.run.end(w(after)))
+    return w.equal(first, w.run.round_start(w(before))) and w.equal(last, w.run.round_end(w(after)))
 
 
-def _all_among(values: Array, known: Array) -> bool:
-    """Return whether each of `values` is 0 or one of `known`."""
+def _all_zero_or_in(values: Array, known: Array) -> bool:
     distances = np.abs(values.reshape(-1, 1) - np.append(known, 0))
     return bool((distances <= TOLERANCE).any(axis=1).all())
 
@@ -120,12 +117,12 @@ def _all_among(values: Array, known: Array) -> bool:
 @_condition("earlier_value", "{0} is 0 or an earlier value of {1}")
 def _earlier_value(w: Witness, before: Atom, after: Atom) -> bool:
     u, v = w(before), w(after)
-    return all(_all_among(u[..., t, :, :], v[..., :t, :, :]) for t in range(w.steps))
+    return all(_all_zero_or_in(u[..., t, :, :], v[..., :t, :, :]) for t in range(w.steps))
 
 
 @_condition("other_step", "{1} is 0 or a value of {0}")
 def _other_step(w: Witness, atom: Atom, to: Atom) -> bool:
-    return _all_among(w(to)[..., : w.steps, :, :], w(atom))
+    return _all_zero_or_in(w(to)[..., : w.steps, :, :], w(atom))
 
 
 @_condition("read_step", "{1} is {0} a constant number of steps earlier, and 0 at first")
@@ -157,7 +154,7 @@ def _warm_up(w: Witness, atom: Atom, warmup: sp.Expr) -> bool:
 @_condition("communication", "{1} - {0} is {3} - {2} at the last step of a round, and else 0")
 def _communication(w: Witness, local: Atom, final: Atom, before: Atom, after: Atom) -> bool:
     r = w.run
-    change = r.scalar(r.t == r.last) * (w(after) - w(before))
+    change = r.scalar(r.t == r.last_step) * (w(after) - w(before))
     return _has_rounds(w) and not r.trial.warmup and w.equal(w(final) - w(local), change)
 
 
@@ -196,7 +193,7 @@ def _interpolation(
 
 @_condition("quadratic_growth", "{1} leads from x* to the point of {0}")
 def _offset(w: Witness, gap: Scalar, offset: Vector) -> bool:
-    return w.equal(offset, w.point(gap) - w.run.star)
+    return w.equal(offset, w.point(gap) - w.run.x_star)
 
 
 @_condition(
@@ -215,14 +212,14 @@ def _is_change(
     w: Witness,
     gradients: Vector,
     points: Vector,
-    *of: Callable[[Array], Array],
-    common: bool = False,
+    *oracles: Callable[[Array], Array],
+    shared: bool = False,
 ) -> bool:
     change, distance = w(gradients), w(points)
     return any(
         w.equal(distance, x - y) and w.equal(change, gradient(x) - gradient(y))
-        for x, y in permutations([x for x in w.points if not common or _is_shared(w, x)], 2)
-        for gradient in of
+        for x, y in permutations([x for x in w.points if not shared or _is_shared(w, x)], 2)
+        for gradient in oracles
     )
 
 
@@ -232,7 +229,8 @@ _CHANGE = "{0} is the change of the gradient between two points that are {1} apa
 @_condition("strongly_cocoercive", _CHANGE)
 def _change(w: Witness, gradients: Vector, points: Vector) -> bool:
     r = w.run  # the assumptions cover the f_i only where workers hold different models
-    return _is_change(w, gradients, points, r.gradient, *[r.gradients] * (not _is_shared(w, r.y)))
+    oracles = [r.gradient] if _is_shared(w, r.y) else [r.gradient, r.worker_grads]
+    return _is_change(w, gradients, points, *oracles)
 
 
 @_condition("smooth expansive_gradient", _CHANGE)
@@ -242,11 +240,12 @@ def _unsigned_change(w: Witness, gradients: Vector, points: Vector) -> bool:
 
 @_condition("smooth_on_average", _CHANGE)
 def _local_change(w: Witness, gradients: Vector, points: Vector) -> bool:
-    return any(_is_change(w, gradients, x, w.run.gradients, common=True) for x in (points, -points))
+    oracle = w.run.worker_grads
+    return any(_is_change(w, gradients, x, oracle, shared=True) for x in (points, -points))
 
 
 @_condition("cocoercive_pairs", "{0} and {1} are the deviations of the gradients and the models")
-def _pairs(w: Witness, gradients: Vector, points: Vector) -> bool:
+def _cocoercive_pairs(w: Witness, gradients: Vector, points: Vector) -> bool:
     r = w.run
     return w.equal(gradients, deviation(r.gradient(r.y))) and w.equal(points, deviation(r.y))
 
@@ -254,41 +253,41 @@ def _pairs(w: Witness, gradients: Vector, points: Vector) -> bool:
 @_condition("smooth_gap_on_average", "{1} is the change of grad f_i from x* to the point of {0}")
 def _from_minimum(w: Witness, gap: Scalar, change: Vector) -> bool:
     r, x = w.run, w.point(gap)
-    return _is_shared(w, x) and w.equal(change, r.gradients(x) - r.gradients(r.star))
+    return _is_shared(w, x) and w.equal(change, r.worker_grads(x) - r.worker_grads(r.x_star))
 
 
 @_condition("expected_smoothness", "{1} is the change of grad f_j from x* to the point of {0}")
 def _sampled_from_minimum(w: Witness, gap: Scalar, change: Vector) -> bool:
     r = w.run
-    return w.equal(w.point(gap), r.y) and w.equal(change, r.sampled - r.stochastic(r.star))
+    return w.equal(w.point(gap), r.y) and w.equal(change, r.g_sampled - r.sample_grads(r.x_star))
 
 
 # --- Noise and heterogeneity ---
 
-_quantity("bounded_variance", "the workers' gradient variance", lambda w: square(w.run.noise))
-_quantity("second_moment", "the stochastic gradient", lambda w: w.run.sampled)
-_quantity("heterogeneity_at_minimum", "grad f_i(x*)", lambda w: w.run.gradients(w.run.star))
-_quantity("noise_at_minimum", "grad f_j(x*)", lambda w: w.run.stochastic(w.run.star))
-_quantity("bounded_distance", "x_t - x*", lambda w: w.run.v - w.run.star)
+_must_be("bounded_variance", "the workers' gradient variance", lambda w: sq_norm(w.run.noise))
+_must_be("second_moment", "the stochastic gradient", lambda w: w.run.g_sampled)
+_must_be("heterogeneity_at_minimum", "grad f_i(x*)", lambda w: w.run.worker_grads(w.run.x_star))
+_must_be("noise_at_minimum", "grad f_j(x*)", lambda w: w.run.sample_grads(w.run.x_star))
+_must_be("bounded_distance", "x_t - x*", lambda w: w.run.v - w.run.x_star)
 
 
 @_condition("martingale_orthogonal", "{1} is gradient noise, and {0} is fixed before it is drawn")
-def _orthogonal(w: Witness, known: Vector, noise: Vector) -> bool:
+def _orthogonal(w: Witness, fixed: Vector, noise: Vector) -> bool:
     r = w.run
     # Stale views: steps are not numbered in the order of time.
     if r.trial.sqrt_schedule is not None:
-        return w.equal(noise, r.noise) and w.equal(known, r.y - r.star)
-    return w.part_of(noise, r.noise) and w.predictable(known, "noise")
+        return w.equal(noise, r.noise) and w.equal(fixed, r.y - r.x_star)
+    return w.part_of(noise, r.noise) and w.predictable(fixed, "noise")
 
 
 @_condition("independent", "{0} is the gradient noise, and {1} its variance")
 def _independent(w: Witness, noise: Vector, total: Scalar) -> bool:
-    return w.equal(noise.part("mean"), mean(w.run.noise)) and w.equal(total, square(w.run.noise))
+    return w.equal(noise.part("mean"), mean(w.run.noise)) and w.equal(total, sq_norm(w.run.noise))
 
 
 @_condition("summed_variance", "{0} is the variance of {1} stochastic gradient(s)")
 def _variances(w: Witness, squares: Scalar, count: Scalar) -> bool:
-    r, each = w.run, square(w.run.noise)
+    r, each = w.run, sq_norm(w.run.noise)
     options = ((each, r.scalar(1)), (r.window_sum(each), r.scalar(r.delays)))
     return any(w.equal(squares, total) and w.equal(count, terms) for total, terms in options)
 
@@ -296,7 +295,7 @@ def _variances(w: Witness, squares: Scalar, count: Scalar) -> bool:
 @_condition("heterogeneity", "{0} is grad f_i - grad f at one point")
 def _heterogeneity(w: Witness, difference: Vector) -> bool:
     return any(
-        _is_shared(w, x) and w.equal(difference, deviation(w.run.gradients(x))) for x in w.points
+        _is_shared(w, x) and w.equal(difference, deviation(w.run.worker_grads(x))) for x in w.points
     )
 
 
@@ -307,8 +306,8 @@ def _vanishes(w: Witness, vector: Vector) -> bool:
 
 @_condition("sampling_variance", "{0} is the sampled gradient, {1} its mean and {2} its variance")
 def _sampling_variance(w: Witness, gradients: Vector, exact: Vector, total: Scalar) -> bool:
-    is_variance = w.equal(total, square(w.run.noise))
-    return w.equal(gradients, w.run.sampled) and w.equal(exact, w.run.exact) and is_variance
+    is_variance = w.equal(total, sq_norm(w.run.noise))
+    return w.equal(gradients, w.run.g_sampled) and w.equal(exact, w.run.g_exact) and is_variance
 
 
 @_condition("projection", "{1} is the mean or the deviation of {0}")
@@ -320,7 +319,7 @@ def _projection(w: Witness, whole: Vector, part: Vector) -> bool:
 
 
 @_condition("contraction", "{1} is the error of compressing {0}")
-def _compressed(w: Witness, before: Vector, error: Vector) -> bool:
+def _compression_error(w: Witness, before: Vector, error: Vector) -> bool:
     trial, p = w.run.trial, w(before)
     contractive = trial.compressor in ("topk", "damped") and p.shape[-1] > trial.k
     return contractive and w.equal(error, p - compress(trial.compressor, trial.k, p))
@@ -329,30 +328,30 @@ def _compressed(w: Witness, before: Vector, error: Vector) -> bool:
 @_condition(
     "compression_orthogonal", "{1} is a compression error, and {0} is fixed before compression"
 )
-def _error_orthogonal(w: Witness, known: Vector, error: Vector) -> bool:
-    return w.part_of(error, w.run.errors) and w.predictable(known, "compression")
+def _error_orthogonal(w: Witness, fixed: Vector, error: Vector) -> bool:
+    return w.part_of(error, w.run.compression_errors) and w.predictable(fixed, "compression")
 
 
 @_condition("compression_variance", "{1} is the variance of compressing {0}")
 def _compression_variance(w: Witness, inputs: Vector, variance: Scalar) -> bool:
     r = w.run
-    pairs = [(r.inputs, r.errors)]
+    pairs = [(r.compressor_inputs, r.compression_errors)]
     if r.trial.masks == "shared":
-        pairs.append((mean(r.inputs), mean(r.errors)))
-    return any(w.equal(inputs, p) and w.equal(variance, square(q)) for p, q in pairs)
+        pairs.append((mean(r.compressor_inputs), mean(r.compression_errors)))
+    return any(w.equal(inputs, p) and w.equal(variance, sq_norm(q)) for p, q in pairs)
 
 
 @_condition(
     "independent_compression", "{0} is the mean of independent errors, and {1} their variance"
 )
 def _independent_errors(w: Witness, error: Vector, variance: Scalar) -> bool:
-    q, independent = w.run.errors, w.run.trial.masks == choices.INDEPENDENT
-    return independent and w.equal(error.part("mean"), mean(q)) and w.equal(variance, square(q))
+    q, independent = w.run.compression_errors, w.run.trial.masks == choices.INDEPENDENT
+    return independent and w.equal(error.part("mean"), mean(q)) and w.equal(variance, sq_norm(q))
 
 
 @_condition("shared_mask", "{1} is the variance of the mean error {0}")
 def _shared_errors(w: Witness, error: Vector, variance: Scalar) -> bool:
-    return w.equal(variance, square(w(error.part("mean"))))
+    return w.equal(variance, sq_norm(w(error.part("mean"))))
 
 
 @_condition("descent_by_entry", "{2} is the gradient, and the step is -gam times the signs {3}")
@@ -365,7 +364,7 @@ def _wrong_sign_cost(gradient: Array, votes: Array) -> Array:
 
 
 @_condition("sign_decomposition", "{0} is the 1-norm of {1}, and {3} its part where {2} is wrong")
-def _split(w: Witness, l1_norm: Scalar, gradient: Vector, signs: Vector, wrong: Scalar) -> bool:
+def _signs(w: Witness, l1_norm: Scalar, gradient: Vector, signs: Vector, wrong: Scalar) -> bool:
     h, s = w(gradient), w(signs)
     return (
         w.equal(np.abs(s), 1)
@@ -374,24 +373,25 @@ def _split(w: Witness, l1_norm: Scalar, gradient: Vector, signs: Vector, wrong: 
     )
 
 
-_quantity(
+_must_be(
     "sign_of_mean",
     "the cost of the mean gradient's wrong signs",
-    lambda w: _wrong_sign_cost(mean(w.run.exact), mean(w.run.sampled)),
+    lambda w: _wrong_sign_cost(mean(w.run.g_exact), mean(w.run.g_sampled)),
 )
 
 
 @_condition("vote", "{0} is the cost of the majority's wrong signs, however ties are broken")
 def _vote(w: Witness, wrong: Scalar) -> bool:
     r = w.run
-    votes = mean(np.sign(r.sampled))
-    return w.equal(wrong, _wrong_sign_cost(mean(r.exact), np.where(votes, votes, r.v - later(r.v))))
+    votes = mean(np.sign(r.g_sampled))
+    signs = np.where(votes, votes, r.v - later(r.v))
+    return w.equal(wrong, _wrong_sign_cost(mean(r.g_exact), signs))
 
 
 @_condition("clipping", "{1} is {0}, clipped")
 def _clipped(w: Witness, gradient: Vector, clipped: Vector) -> bool:
     h, c = w(gradient), w.run.trial.clip
-    return c > 0 and w.equal(clipped, h * c / np.maximum(np.sqrt(square(h)), c))
+    return c > 0 and w.equal(clipped, h * c / np.maximum(np.sqrt(sq_norm(h)), c))
 
 
 # --- Gossip ---
@@ -415,7 +415,7 @@ def _gossip_update(w: Witness, before: Vector, update: Vector) -> bool:
 def _maps_by_any(w: Witness, matrices: list[Array], before: Vector, after: Vector) -> bool:
     """Return whether, at each step, one of `matrices` maps `before` to `after`."""
     u, v = w(before) + np.zeros(w.run.y.shape), w(after)
-    return w.equal(np.sqrt(np.min([square(matrix @ u - v) for matrix in matrices], axis=0)), 0)
+    return w.equal(np.sqrt(np.min([sq_norm(matrix @ u - v) for matrix in matrices], axis=0)), 0)
 
 
 @_condition("nonexpansive_deviation", "{1} is one of the matrices W_t applied to {0}")
@@ -425,7 +425,7 @@ def _mixed_by_any(w: Witness, before: Vector, after: Vector) -> bool:
 
 @_condition("root_upper_bound", "{1} is S applied to {0}")
 def _times_root(w: Witness, u: Vector, s_u: Vector) -> bool:
-    return w.equal(s_u, w.run.root @ (w(u) + np.zeros(w.run.y.shape)))
+    return w.equal(s_u, w.run.sqrt_laplacian @ (w(u) + np.zeros(w.run.y.shape)))
 
 
 @_condition("root_lower_bound", "{1} is S applied to {0}, which has mean 0")
@@ -445,33 +445,33 @@ def _push_sum_step(w: Witness, before: Vector, after: Vector) -> bool:
 
 
 @_condition("min_weight max_weight", "{0} is {1}, scaled by the push-sum weights")
-def _weighted(w: Witness, scaled: Vector, deviations: Vector) -> bool:
-    now = w.run.weights
-    return any(w.equal(scaled, x * w(deviations)) for x in (now, later(now), w.run.initial(now)))
+def _push_sum_weights(w: Witness, scaled: Vector, deviations: Vector) -> bool:
+    w_t = w.run.weights
+    return any(w.equal(scaled, x * w(deviations)) for x in (w_t, later(w_t), w.run.initial(w_t)))
 
 
 def _is_active_update(w: Witness, part: Callable[[Array], Array], update: Vector) -> bool:
-    return w.run.trial.gossip == choices.PAIRWISE and w.equal(update, part(w.run.applied))
+    return w.run.trial.gossip == choices.PAIRWISE and w.equal(update, part(w.run.g_applied))
 
 
 @_condition(
     "active_unbiased", "{1} is the active worker's estimate of {2}, and {0} is fixed beforehand"
 )
-def _estimate(w: Witness, known: Vector, update: Vector, gradients: Vector) -> bool:
-    return w.predictable(known, "worker") and any(
-        _is_active_update(w, part, update) and w.equal(gradients, part(w.run.sampled))
+def _active_unbiased(w: Witness, fixed: Vector, update: Vector, gradients: Vector) -> bool:
+    return w.predictable(fixed, "worker") and any(
+        _is_active_update(w, part, update) and w.equal(gradients, part(w.run.g_sampled))
         for part in (mean, deviation)
     )
 
 
 @_condition("active_mean", "{0} is the active worker's gradient among {1}")
 def _active_mean(w: Witness, update: Vector, gradients: Vector) -> bool:
-    return _is_active_update(w, mean, update) and w.equal(gradients, w.run.sampled)
+    return _is_active_update(w, mean, update) and w.equal(gradients, w.run.g_sampled)
 
 
 @_condition("active_deviation", "{0} is the deviation of the active worker's estimate of {1}")
 def _active_deviation(w: Witness, update: Vector, gradients: Vector) -> bool:
-    return _is_active_update(w, deviation, update) and w.equal(gradients, w.run.sampled)
+    return _is_active_update(w, deviation, update) and w.equal(gradients, w.run.g_sampled)
 
 
 @_condition("random_mixing", "{0} is the deviation before a random pair averages, and {1} after")
@@ -480,21 +480,21 @@ def _pair_averages(w: Witness, before: Vector, after: Vector) -> bool:
     if r.trial.gossip != choices.PAIRWISE or not w.equal(after, deviation(later(r.x))):
         return False
     pairs = (eye[i] - eye[j] for i, j in edges(r.trial.topology, r.trial.n))
-    stepped = w.equal(before, deviation(r.x - r.gam / r.trial.n * r.applied))
-    return stepped and _maps_by_any(w, [eye - np.outer(d, d) / 2 for d in pairs], before, after)
+    has_stepped = w.equal(before, deviation(r.x - r.gam / r.trial.n * r.g_applied))
+    return has_stepped and _maps_by_any(w, [eye - np.outer(d, d) / 2 for d in pairs], before, after)
 
 
 # --- Delays ---
 
-_quantity(
+_must_be(
     "bounded_delay max_delay ssp_max_delay",
     "the largest delay",
     lambda w: w.run.scalar(w.run.delays.max()),
 )
-_quantity(
+_must_be(
     "max_concurrency ssp_concurrency", "the concurrency", lambda w: w.run.scalar(w.run.concurrency)
 )
-_quantity("mean_delay", "the delay", lambda w: w.run.scalar(w.run.delays))
+_must_be("mean_delay", "the delay", lambda w: w.run.scalar(w.run.delays))
 
 
 @_condition("delay_by_concurrency", "{0} is the delay, and {1} the concurrency")
@@ -502,62 +502,62 @@ def _delays(w: Witness, delay: Scalar, concurrency: Scalar) -> bool:
     return w.equal(delay, w.run.scalar(w.run.delays)) and w.equal(concurrency, w.run.concurrency)
 
 
-def _sums(w: Witness, total: Vector, squares: Scalar, each: Array) -> bool:
+def _is_window_sum(w: Witness, total: Vector, squares: Scalar, each: Array) -> bool:
     return any(
-        w.equal(total, w.run.window_sum(u)) and w.equal(squares, w.run.window_sum(square(u)))
+        w.equal(total, w.run.window_sum(u)) and w.equal(squares, w.run.window_sum(sq_norm(u)))
         for u in (each, mean(each))
     )
 
 
 @_condition("cauchy_schwarz", "{0} and {1} sum at most {2} gradients and their squares")
 def _window(w: Witness, total: Vector, squares: Scalar, max_delay: sp.Expr) -> bool:
-    r = w.run
-    return _sums(w, total, squares, r.exact) and _at_most(w, r.scalar(r.delays.max()), max_delay)
+    is_sum = _is_window_sum(w, total, squares, w.run.g_exact)
+    return is_sum and _at_most(w, w.run.scalar(w.run.delays.max()), max_delay)
 
 
 @_condition("orthogonal_sum", "{0} and {1} sum the errors since the read and their squares")
 def _noise_sum(w: Witness, total: Vector, squares: Scalar) -> bool:
-    return _sums(w, total, squares, w.run.noise + w.run.errors)
+    return _is_window_sum(w, total, squares, w.run.noise + w.run.compression_errors)
 
 
 @_condition(
     "exchange_window_sums", "{0} sums |{1}|^2 since the read, and the concurrency is at most {2}"
 )
 def _window_squares(w: Witness, squares: Scalar, each: Vector, concurrency: sp.Expr) -> bool:
-    is_sum = w.equal(squares, w.run.window_sum(square(w(each))))
+    is_sum = w.equal(squares, w.run.window_sum(sq_norm(w(each))))
     return is_sum and _at_most(w, w.run.scalar(w.run.concurrency), concurrency)
 
 
-def _misplaced(w: Witness) -> Array:
-    """Return whether update u is misplaced in view t; NaN if the recursion has no views."""
+def _mismatches(w: Witness) -> Array:
+    """Return whether update u is in only one of x_t and the view y_t; NaN without views."""
     if w.run.trial.sqrt_schedule is None:
         return np.full((w.run.trial.T,) * 2, np.nan)
-    return np.asarray(np.abs(w.run.misplaced))
+    return np.asarray(np.abs(w.run.view_difference))
 
 
-def _most_misplaced(w: Witness) -> Array:
-    return w.run.scalar(_misplaced(w).sum(axis=0).max())
+def _max_view_mismatches(w: Witness) -> Array:
+    return w.run.scalar(_mismatches(w).sum(axis=0).max())
 
 
-_quantity(
-    "misplaced_views", "the largest number of views that misplace one update", _most_misplaced
+_must_be(
+    "misplaced_views", "the largest number of views that misplace one update", _max_view_mismatches
 )
 
 
 @_condition("view_error", "{0} is the gradient, {1} the misplaced updates and {2} their step sizes")
-def _view_error(w: Witness, gradient: Vector, misplaced: Vector, steps: Scalar) -> bool:
+def _view_error(w: Witness, gradient: Vector, error: Vector, steps: Scalar) -> bool:
     r, gam = w.run, w.run.trial.step_sizes()
     return (
-        w.equal(steps, r.scalar(_misplaced(w) @ gam))
-        and w.equal(gradient, r.sampled)
-        and w.equal(misplaced, np.tensordot(r.misplaced * gam, r.sampled, 1))
+        w.equal(steps, r.scalar(_mismatches(w) @ gam))
+        and w.equal(gradient, r.g_sampled)
+        and w.equal(error, np.tensordot(r.view_difference * gam, r.g_sampled, 1))
     )
 
 
 @_condition("exchange_view_sums", "{0} sums {1} over misplaced updates, each in at most {2} views")
-def _misplaced_steps(w: Witness, steps: Scalar, step: Scalar, max_views: sp.Expr) -> bool:
-    is_sum = w.equal(steps, np.tensordot(_misplaced(w), w(step), 1))
-    return is_sum and _at_most(w, _most_misplaced(w), max_views)
+def _view_sums(w: Witness, steps: Scalar, step: Scalar, max_views: sp.Expr) -> bool:
+    is_sum = w.equal(steps, np.tensordot(_mismatches(w), w(step), 1))
+    return is_sum and _at_most(w, _max_view_mismatches(w), max_views)
 
 
 @_condition("mean_sqrt_schedule", "{0} is {1} / sqrt(t + 1)")
@@ -572,7 +572,7 @@ def _sqrt_schedule(w: Witness, step: Scalar, first: sp.Expr) -> bool:
 def _three_point(w: Witness, gap: Scalar, gradient: Vector, offset: Vector, errors: Vector) -> bool:
     r = w.run
     at_v = w.equal(w.point(gap), r.v) and _offset(w, gap, offset)
-    return at_v and w.equal(gradient, mean(r.exact)) and w.equal(errors, r.y - r.v)
+    return at_v and w.equal(gradient, mean(r.g_exact)) and w.equal(errors, r.y - r.v)
 
 
 @_condition("largest_lead", "{0} is the number of earlier rounds that a read may lack")
@@ -595,20 +595,20 @@ def _is_stable(w: Witness, recursion: str) -> bool:
     return all(map(w.facts.domain.implies, needed))
 
 
-def _delayed_descent(w: Witness) -> bool:
+def _is_delayed_descent(w: Witness) -> bool:
     r = w.run
-    follows = w.equal(later(r.v), r.v - r.gam * r.gradient(r.read(r.v)))
+    follows = w.equal(later(r.v), r.v - r.gam * r.gradient(r.at_read(r.v)))
     return follows and "tau" in w.setting.parameters and _is_stable(w, "delay")
 
 
 @_condition("constant_root_count", "gam is below the first step size with a root on the circle")
 def _no_crossing(w: Witness, before: Scalar, after: Scalar) -> bool:
-    return _delayed_descent(w) and w.equal(before, after)
+    return _is_delayed_descent(w) and w.equal(before, after)
 
 
 @_condition("stable_roots", "the recursion is delayed gradient descent, below its stability limit")
 def _stable_delay(w: Witness, growth: Scalar) -> bool:
-    return _delayed_descent(w) and w.equal(growth, w.run.values["growth"])
+    return _is_delayed_descent(w) and w.equal(growth, w.run.values["growth"])
 
 
 @_condition(
@@ -616,6 +616,6 @@ def _stable_delay(w: Witness, growth: Scalar) -> bool:
 )
 def _stable_d2(w: Witness, growth: Scalar) -> bool:
     r = w.run
-    unmixed = 2 * later(r.x) - r.x - r.gam * (later(r.exact) - r.exact)
+    unmixed = 2 * later(r.x) - r.x - r.gam * (later(r.g_exact) - r.g_exact)
     follows = w.equal(later(r.x, 2), r.mix(unmixed))
     return follows and _is_stable(w, "d2") and w.equal(growth, r.values["growth"])

@@ -19,7 +19,7 @@ from theory.proof.algebra import GENERATORS, canonical, over_generators
 from theory.proof.fractions import Fractions
 from theory.symbols import LOCALS, RANGE
 
-# Symbols that may be zero: an expression that vanishes with one of them is not strictly positive.
+# Keys of `theory.symbols.MEANING`. An expression that vanishes with one is not strictly positive.
 _MAY_VANISH = set(
     "t k Delta R2 Fd sigma2 s1 L1 ss zeta2 G2 lam nu mom tau Tp C0 G0 omega s taumax tauC tauavg "
     "zs neg bW B0".split()
@@ -37,21 +37,21 @@ def _nonnegative(variable: sp.Expr) -> bool:
 
 def _ranges(variables: set[sp.Symbol]) -> list[sp.Rel]:
     """Return the constraints in `theory.symbols.RANGE` on `variables`, except x > 0 and x >= 0."""
-    facts = [c for x in sorted(variables, key=str) for c in RANGE.get(str(x), ())]
-    return [c for c in facts if c.lts != 0]
+    constraints = [c for x in sorted(variables, key=str) for c in RANGE.get(str(x), ())]
+    return [c for c in constraints if c.lts != 0]
 
 
 class Domain:
     """The set of points that satisfy all `conditions` and the ranges of their symbols.
 
-    Conditions that cannot be solved are kept as facts: their slack is known to be positive.
+    Conditions that cannot be solved for a symbol are kept: their slack is known to be positive.
     """
 
     def __init__(self, conditions: Iterable[sp.Rel] = ()) -> None:
         self.conditions = tuple(dict.fromkeys(conditions))
         self.symbols = frozenset(x for c in self.conditions for x in c.free_symbols)
-        self._reals: dict[sp.Expr, bool] = {}
-        self._parts: dict[tuple[sp.Rel, ...], Domain] = {}
+        self._is_real: dict[sp.Expr, bool] = {}
+        self._subdomains: dict[tuple[sp.Rel, ...], Domain] = {}
         usable = [c for c in self.conditions if isinstance(c, (sp.Le, sp.Lt, sp.Ge, sp.Gt))]
         ranges = _ranges(set().union(*(c.free_symbols for c in usable)))
         # Whether a symbol can be isolated depends on the order: try until all are solved.
@@ -59,32 +59,32 @@ class Domain:
         for order in orders:
             self._reset()
             self._add_conditions(order)
-            if not self._facts:
+            if not self._unsolved:
                 break
-        self._ranged = set().union(*(c.free_symbols for c in order))
+        self._range_added = set().union(*(c.free_symbols for c in order))
 
     def _reset(self) -> None:
-        self._map: dict[sp.Symbol, sp.Expr] = {}  # eliminated symbols, in the free variables
-        self._weak: set[sp.Symbol] = {LOCALS[x] for x in _MAY_VANISH}  # variables that may be 0
-        self._fresh: list[sp.Symbol] = []  # the slack variables
-        self._closed: set[sp.Symbol] = set()  # powers that may be 0, so no strict inequality
-        self._facts: list[tuple[sp.Expr, bool]] = []  # unsolved conditions: (slack, is strict)
+        self._solved: dict[sp.Symbol, sp.Expr] = {}  # eliminated symbols, in the free variables
+        self._may_vanish: set[sp.Symbol] = {LOCALS[x] for x in _MAY_VANISH}
+        self._slacks: list[sp.Symbol] = []
+        self._vanishing_powers: set[sp.Symbol] = set()  # these rule out strict inequalities
+        self._unsolved: list[tuple[sp.Expr, bool]] = []  # (slack, is strict)
         self._signs: dict[tuple[sp.Expr, bool], bool] = {}
 
-    def also(self, *conditions: sp.Rel) -> Domain:
+    def restrict(self, *conditions: sp.Rel) -> Domain:
         """Return the part of the domain where `conditions` hold too."""
         if all(condition in self.conditions for condition in conditions):
             return self
-        if conditions not in self._parts:
-            self._parts[conditions] = Domain((*self.conditions, *conditions))
-        return self._parts[conditions]
+        if conditions not in self._subdomains:
+            self._subdomains[conditions] = Domain((*self.conditions, *conditions))
+        return self._subdomains[conditions]
 
     def _add_conditions(self, conditions: Sequence[sp.Rel]) -> None:
         for condition in conditions:
             slack = condition.gts - condition.lts
             strict = isinstance(condition, (sp.Lt, sp.Gt))
             if not self._provable(slack, strict) and not self._solve(slack, strict):
-                self._facts.append((slack, strict))
+                self._unsolved.append((slack, strict))
 
     def _solve(self, slack: sp.Expr, strict: bool) -> bool:
         """Eliminate one symbol so that `slack` >= 0 holds by construction."""
@@ -96,13 +96,13 @@ class Domain:
             return False
         num = num if den.LC > 0 else -num
         s = sp.Dummy("s", positive=True)
-        for x in (*(LOCALS[name] for name in _SOLVE_FOR), *self._fresh):
-            if x in self._map or [y for y in fractions.variables if y.has(x)] != [x]:
+        for x in (*(LOCALS[name] for name in _SOLVE_FOR), *self._slacks):
+            if x in self._solved or [y for y in fractions.variables if y.has(x)] != [x]:
                 continue
             i = fractions.variables.index(x)
             if num.degree(i) != 1:
                 continue
-            # top = (p1 x + p0) - (m1 x + m0), with positive coefficients
+            # num = (p1 x + p0) - (m1 x + m0), with positive coefficients
             p1, p0, m1, m0 = (
                 fractions.as_expr(
                     num.new({m: c for m, c in part.coeff_wrt(i, power).items() if c > 0})
@@ -110,16 +110,16 @@ class Domain:
                 for part in (num, -num)
                 for power in (1, 0)
             )
-            if p1 == 0 and m0 == 0 and strict >= (x in self._weak):  # m1 x <= p0
-                value = p0 / m1 * (s if x in self._weak else 1) / (1 + s)
+            if p1 == 0 and m0 == 0 and strict >= (x in self._may_vanish):  # m1 x <= p0
+                value = p0 / m1 * (s if x in self._may_vanish else 1) / (1 + s)
             elif m1 == 0 and p0 == 0:  # m0 <= p1 x
                 value = m0 / p1 * (1 + s)
             else:
                 continue
-            if not strict or x in self._weak:
-                self._weak.add(s)
-            self._fresh.append(s)
-            self._map = {y: e.xreplace({x: value}) for y, e in self._map.items()} | {x: value}
+            if not strict or x in self._may_vanish:
+                self._may_vanish.add(s)
+            self._slacks.append(s)
+            self._solved = {y: e.xreplace({x: value}) for y, e in self._solved.items()} | {x: value}
             return True
         return False
 
@@ -127,19 +127,19 @@ class Domain:
         """Rewrite `expression` in the free variables; powers and roots become bounded variables."""
         expression = self._reduce_roots(canonical(expression))
         for g in sorted(expression.free_symbols & GENERATORS.keys(), key=str):
-            if g in self._map or g in self._weak:
+            if g in self._solved or g in self._may_vanish:
                 continue
             base, exponent = GENERATORS[g]
-            self._weak.add(g)
+            self._may_vanish.add(g)
             s = sp.Dummy("s", positive=True)
             if self._provable(1 - base, False) and self._provable(base, False):
-                self._map[g] = 1 / (1 + s)
+                self._solved[g] = 1 / (1 + s)
                 if not self._provable(base, True):
-                    self._closed.add(s)
+                    self._vanishing_powers.add(s)
             elif not exponent.is_Rational and self._provable(base - 1, False):
-                self._map[g] = 1 + s
-            self._weak.add(s)
-        return self._reduce_roots(expression.xreplace(self._map))
+                self._solved[g] = 1 + s
+            self._may_vanish.add(s)
+        return self._reduce_roots(expression.xreplace(self._solved))
 
     @staticmethod
     def _reduce_roots(expression: sp.Expr) -> sp.Expr:
@@ -166,7 +166,7 @@ class Domain:
         for i, x in enumerate(fractions.variables):
             if (num.degree(i) or den.degree(i)) and not _nonnegative(x):
                 return -1
-            if x.free_symbols & self._weak or not x.is_positive:
+            if x.free_symbols & self._may_vanish or not x.is_positive:
                 may_vanish.append(i)
         return int(any(not any(monomial[i] for i in may_vanish) for monomial in num))
 
@@ -175,12 +175,12 @@ class Domain:
         for g in free.free_symbols & GENERATORS.keys():  # the base may be negative
             if not self._provable(GENERATORS[g][0], False):
                 return False
-        if strict and free.free_symbols & self._closed:
+        if strict and free.free_symbols & self._vanishing_powers:
             return False
         if self._sign(free) >= int(strict):
             return True
-        for fact, fact_strict in self._facts:
-            if fact_strict >= strict and self._sign(free / self._substitute(fact)) >= strict:
+        for slack, is_strict in self._unsolved:
+            if is_strict >= strict and self._sign(free / self._substitute(slack)) >= strict:
                 return True
         return False
 
@@ -188,23 +188,23 @@ class Domain:
         """Return whether `expression` >= 0 (> 0 if `strict`) is proved on the domain."""
         key = (sp.sympify(expression), strict)
         if key not in self._signs:
-            new = _ranges(key[0].free_symbols - self._ranged)
-            self._ranged |= key[0].free_symbols
+            new = _ranges(key[0].free_symbols - self._range_added)
+            self._range_added |= key[0].free_symbols
             self._add_conditions(new)
             self._signs[key] = self._provable(key[0], strict)
         return self._signs[key]
 
     def real(self, expression: sp.Expr) -> bool:
         """Return whether `expression` is proved to be real wherever it is defined."""
-        if expression not in self._reals:
+        if expression not in self._is_real:
             e = sp.sympify(expression)
             if e.is_Add or e.is_Mul or e.is_Pow:
                 root = e.is_Pow and not e.exp.is_integer
-                found = all(map(self.real, e.args)) and (not root or self.nonnegative(e.base))
+                is_real = all(map(self.real, e.args)) and (not root or self.nonnegative(e.base))
             else:
-                found = bool(e.is_real)
-            self._reals[expression] = found
-        return self._reals[expression]
+                is_real = bool(e.is_real)
+            self._is_real[expression] = is_real
+        return self._is_real[expression]
 
     def implies(self, condition: sp.Rel) -> bool:
         """Return whether `condition` is proved on the domain."""

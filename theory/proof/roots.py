@@ -32,10 +32,10 @@ def stability_margins(proof: Proof) -> tuple[sp.Expr, sp.Expr]:
     at the smallest eigenvalue, where z = -1 becomes a root as gam -> 0, and nonnegative at l = 1,
     so they are positive in between.
     """
-    label, step = proof.visit("modes"), gam * L
+    label, step = proof.new_label("modes"), gam * L
     terms = {"next": z**2, "now": -2 * eigenvalue * z, "gradient": eigenvalue * step * z}
     terms |= {"before": eigenvalue, "previous gradient": -eigenvalue * step}
-    polynomial = cancel_factors(sp.Add(*proof.coefficients(label, terms)))
+    polynomial = cancel_factors(sp.Add(*proof.mutate_numbers(label, terms)))
     if not is_zero(polynomial.subs(eigenvalue, 1) - (z - 1) * (z - 1 + step)):
         proof.refuse("the mean does not follow gradient descent")
     if not jury_criterion():

@@ -1,14 +1,11 @@
 """Inference rules that turn a one-step inequality into a bound after T steps.
 
-`telescope` and the unrolling rules solve recursions. `abel_sum` applies Abel summation for
-decreasing step sizes. The remaining rules sum or average over rounds of H steps; unlike
-`round_average`, `round_average_linear` and `round_average_square` accept a bound that depends on H.
+The rules solve recursions, or sum or average over rounds of H steps. Unlike `round_average`,
+`round_average_linear` and `round_average_square` accept a bound that depends on H.
 
 The closed forms are proved by induction in `theory.proof.identities`. The coefficients of each
 one-step inequality are registered as mutation sites. That `after` is the next value of
 `before`, which starts from `start`, is a side condition (`theory.proof.obligations`).
-
-A window is the steps between reading a model and applying its gradient.
 """
 
 from collections.abc import Mapping
@@ -18,7 +15,7 @@ import sympy as sp
 
 from theory.proof.algebra import is_zero
 from theory.proof.derivation import Proof
-from theory.proof.facts import Line, Scope, varies
+from theory.proof.facts import Line, Scope, depends_on_step
 from theory.proof.forms import ONE, Atom, Claim, Form, Inner, Norm, Scalar, cancel_factors
 from theory.symbols import H, T, k, rho, t
 
@@ -32,7 +29,7 @@ def _parse_recursion(
     proof: Proof, label: str, claim: Claim, before: Atom, after: Atom
 ) -> tuple[sp.Expr, sp.Expr]:
     """Return r and c from a claim of the form ``after <= r before + c``."""
-    claim = proof.one_step(label, claim)
+    claim = proof.mutate_claim(label, claim)
     if set(claim.form.terms) - {ONE, before} != {after} or claim.form[after] != -1:
         proof.refuse(f"not of the form {after} <= r {before} + c: {claim}")
     return claim.form[before], claim.form[ONE]
@@ -40,7 +37,7 @@ def _parse_recursion(
 
 def _premise(proof: Proof, claim: Claim, *scopes: Scope) -> Line:
     """Return the line of a claim with constant coefficients that holds always or in `scopes`."""
-    proof._facts.constant(claim)
+    proof._facts.require_constant(claim)
     return proof._facts.line(claim, Scope.ALWAYS, *scopes)
 
 
@@ -48,7 +45,7 @@ def _register_start(proof: Proof, label: str, start: sp.Expr) -> sp.Expr:
     """Register the value at t = 0 as a mutation site, unless it is zero."""
     if start == 0:
         return start
-    (first,) = proof.mutated(label, {"start": Form.of(ONE, start)}, ("doubled", "dropped"))
+    (first,) = proof.mutate_terms(label, {"start": Form.of(ONE, start)}, ("doubled", "dropped"))
     return first[ONE]
 
 
@@ -58,9 +55,9 @@ def telescope(proof: Proof, claim: Claim, before: Atom, after: Atom, start: sp.E
     ``before`` at t = 0 is at most `start`; ``after`` at t = T - 1 is dropped, being non-negative.
     If `before` has a coefficient other than 1, the rest of it is kept as an average.
     """
-    label = proof.visit("telescope")
+    label = proof.new_label("telescope")
     line = _premise(proof, claim, Scope.AVERAGE, Scope.ROUND_AVERAGE)
-    claim = proof.one_step(label, claim)
+    claim = proof.mutate_claim(label, claim)
     first = _register_start(proof, label, start)
     if claim.form[after] != -1 or not after.nonnegative:
         proof.refuse(f"not of the form {after} <= {before} + ...: {claim}")
@@ -87,9 +84,9 @@ def unroll(
 
     Since c >= 0, for start 0 the bound also holds at all earlier steps. With `forever` the sum
     1 + r + ... is bounded by 1 / (1 - r). `steps` is T for the whole run, T/H for a recursion over
-    rounds, and k, H - 1 or H within a round. Any other value is the length of a window.
+    rounds, and k, H - 1 or H within a round. Any other value is the length of a delay.
     """
-    label, line = proof.visit("unroll"), _premise(proof, claim)
+    label, line = proof.new_label("unroll"), _premise(proof, claim)
     r, c = _parse_recursion(proof, label, claim, before, after)
     first = _register_start(proof, label, start)
     if not proof.domain.nonnegative(r):
@@ -114,35 +111,35 @@ def _conclude(
     start: sp.Expr,
     bound: sp.Expr,
     steps: sp.Expr | None,
-    *more: Line,
+    *other_lines: Line,
 ) -> sp.Expr:
     """Record the solution of a recursion after `steps` steps, or after any number from 0."""
     facts, (before, after) = proof._facts, atoms
     if steps in (T, T / H):
         atom, scope = after, Scope.LAST
-        link = "next_step" if steps == T else "next_round"
-        needs = [(link, before, after), ("start", before, start)]
+        successor = "next_step" if steps == T else "next_round"
+        conditions = [(successor, before, after), ("start", before, start)]
     elif steps == k:
         atom, scope = before, Scope.ROUND
-        needs = [("next_local_step", before, after), ("round_start", before, start)]
+        conditions = [("next_local_step", before, after), ("round_start", before, start)]
     elif start != 0:
         proof.refuse(f"a recursion of {steps} steps must start from 0; the run has T steps")
     elif steps is None:
-        atom, scope, needs = after, Scope.ALWAYS, [("earlier_value", before, after)]
+        atom, scope, conditions = after, Scope.ALWAYS, [("earlier_value", before, after)]
     elif proof.domain.nonnegative(-steps):
         proof.refuse(f"{steps} is not a number of steps")
     elif steps in (H, H - 1):
         atom, scope = after if steps == H else before, Scope.ALWAYS
-        needs = [("next_local_step", before, after), ("round_start", before, start)]
+        conditions = [("next_local_step", before, after), ("round_start", before, start)]
     else:
         atom, scope = after, Scope.ALWAYS
-        needs = [("next_in_window", before, after), ("window_length", before, steps)]
+        conditions = [("next_in_window", before, after), ("window_length", before, steps)]
     reason = "induction on {} from 0" if steps is None else f"apply {{}} {steps} times"
-    bound = facts.bound(atom, bound, label, reason, [line, *more], scope)
+    bound = facts.bound(atom, bound, label, reason, [line, *other_lines], scope)
     if steps is None:
-        facts.remember(before, bound, facts.lines[-1])
-    for need in needs:
-        facts.require(*need)
+        facts.index_bound(before, bound, facts.lines[-1])
+    for condition in conditions:
+        facts.require(*condition)
     return bound
 
 
@@ -153,7 +150,7 @@ def unroll_weighted(
 
     `weight` is an expression in t; the sum of weight_{t+1} c_t is checked by induction on T.
     """
-    label, line = proof.visit("unroll"), proof._facts.line(claim, Scope.ALWAYS)
+    label, line = proof.new_label("unroll"), proof._facts.line(claim, Scope.ALWAYS)
     r, c = _parse_recursion(proof, label, claim, before, after)
     first = _register_start(proof, label, start)
     next_weight = weight.subs(t, t + 1)
@@ -199,11 +196,11 @@ def unroll_drift_and_noise(
     sqrt(D) <= c a (q^k - 1)/(q - 1) + b sqrt((q^2k - 1)/(q^2 - 1)); `forever` takes k to infinity,
     for q < 1. `steps` = H - 1 bounds D at every step of a round.
     """
-    label = proof.visit("pq-unroll")
+    label = proof.new_label("pq-unroll")
     lines = _premise(proof, roots), _premise(proof, squares)
     if not before.nonnegative:
         proof.refuse(f"{before} is not a square")
-    roots = proof.one_step(f"{label} roots", roots)
+    roots = proof.mutate_claim(f"{label} roots", roots)
     norm_z = Norm(before.left)
     others = {x: c for x, c in roots.form.terms.items() if x not in (norm_z, ONE)}
     (norm_y,) = others if list(others.values()) == [-1] else (None,)
@@ -247,14 +244,14 @@ def _bound_in_round(proof: Proof, atom: Atom, bound: sp.Expr) -> Line:
     """Return the line that bounds `atom` by an expression in which only k varies."""
     if bound.has(t) or proof._facts.expand_bounds(bound) != bound:
         proof.refuse(f"{bound} may vary other than through k")
-    return proof._facts.bounding(atom, bound, Scope.ROUND, Scope.READ, Scope.ALWAYS)
+    return proof._facts.line_of_bound(atom, bound, Scope.ROUND, Scope.READ, Scope.ALWAYS)
 
 
 def _add_average(proof: Proof, atom: Atom, bound: sp.Expr, mean: sp.Expr) -> tuple[Claim, sp.Expr]:
     label, line = "average over a round", _bound_in_round(proof, atom, bound)
     proof._facts.bound(atom, mean, label, "average {} over k < H", [line], Scope.ROUND_AVERAGE)
     proof._facts.require("whole_rounds", atom)
-    return proof.bounded(atom, mean, label), mean
+    return proof.use_bound(atom, mean, label), mean
 
 
 def abel_sum(
@@ -270,14 +267,14 @@ def abel_sum(
     sum_t w_t (D_t - D_{t+1}) = w_0 D_0 + sum_t (w_t - w_{t-1}) D_t - w_{T-1} D_T is at most
     w_{T-1} times the largest D_t, which is at most `maximum`. `step` names the average of gam_t.
     """
-    facts, label = proof._facts, proof.visit("add up")
-    uses = facts.line(claim, Scope.ALWAYS), facts.bounding(before, maximum, Scope.ALWAYS)
+    facts, label = proof._facts, proof.new_label("add up")
+    uses = facts.line(claim, Scope.ALWAYS), facts.line_of_bound(before, maximum, Scope.ALWAYS)
     depends_on_k = sp.Tuple(*claim.form.terms.values()).has(k)
-    if varies(facts.expand_bounds(maximum)) or not after.nonnegative or depends_on_k:
+    if depends_on_step(facts.expand_bounds(maximum)) or not after.nonnegative or depends_on_k:
         proof.refuse(
             f"{after} may be negative, or {maximum} or a coefficient may vary within a round"
         )
-    claim = proof.one_step(label, claim)
+    claim = proof.mutate_claim(label, claim)
     weight, (name, gam_t) = claim.form[before], step
     if not is_zero(claim.form[after] + weight):
         proof.refuse(f"not of the form w ({before} - {after}) + ...: {claim}")
@@ -304,8 +301,8 @@ def add_over_round(
 
     `first` is `before` at the start of a round, and `last` is `after` at its end.
     """
-    label, line = proof.visit("repeat"), _premise(proof, claim, Scope.ROUND_AVERAGE)
-    claim = proof.one_step(label, claim)
+    label, line = proof.new_label("repeat"), _premise(proof, claim, Scope.ROUND_AVERAGE)
+    claim = proof.mutate_claim(label, claim)
     if set(claim.form.terms) - {ONE} != {before, after} or claim.form[after] != -1:
         proof.refuse(f"not of the form {after} <= {before} + c: {claim}")
     if not is_zero(claim.form[before] - 1) or not proof.domain.nonnegative(claim.form[ONE]):
@@ -318,7 +315,7 @@ def contract_over_round(
     proof: Proof, claim: Claim, before: Atom, after: Atom, last: Atom, first: Atom
 ) -> Claim:
     """Return ``last <= r^H first``, the result of H steps of ``after <= r before``."""
-    label, line = proof.visit("contract"), _premise(proof, claim)
+    label, line = proof.new_label("contract"), _premise(proof, claim)
     r, c = _parse_recursion(proof, label, claim, before, after)
     if c != 0 or not proof.domain.nonnegative(r):
         proof.refuse(f"not of the form {after} <= r {before}, r >= 0: {claim}")
@@ -337,7 +334,7 @@ def round_contraction(proof: Proof) -> sp.Expr:
     """Return rho^H and add rho^H < 1 to the domain, given 0 <= rho < 1."""
     if not proof.domain.nonnegative(1 - rho, strict=True):
         proof.refuse("rho may be 1")
-    proof._facts.domain = proof.domain.also(rho**H < 1)
+    proof._facts.domain = proof.domain.restrict(rho**H < 1)
     return rho**H
 
 
@@ -354,9 +351,9 @@ def once_a_round(
     `step` names the quantity after any step, before and after communication if there is any. The
     second replaces the first in `claim`.
     """
-    label = proof.visit("once a round")
+    label = proof.new_label("once a round")
     uses = _premise(proof, claim), _premise(proof, exchange)
-    exchange = proof.one_step(label, exchange)
+    exchange = proof.mutate_claim(label, exchange)
     cost = exchange.form[ONE]
     if dict(exchange.form.without(ONE).terms) != {after: 1, last: -1}:
         proof.refuse(f"not of the form {last} <= {after} + c: {exchange}")
@@ -401,13 +398,13 @@ def average_after_warmup(
     if not proof.domain.nonnegative(fraction) or not proof.domain.nonnegative(bound):
         proof.refuse(f"{fraction} or {bound} may be negative")
     facts, label = proof._facts, "average over all steps"
-    line = facts.bounding(atom, bound, Scope.ROUND_AVERAGE, Scope.ALWAYS)
-    if varies(bound):
+    line = facts.line_of_bound(atom, bound, Scope.ROUND_AVERAGE, Scope.ALWAYS)
+    if depends_on_step(bound):
         proof.refuse(f"{bound} depends on the step")
     reason = f"{{}} applies after {warmup} steps; before, the term is 0"
     facts.bound(atom, fraction * bound, label, reason, [line], Scope.AVERAGE)
     facts.require("warm_up", atom, warmup)
-    return proof.bounded(atom, fraction * bound, label), fraction * bound
+    return proof.use_bound(atom, fraction * bound, label), fraction * bound
 
 
 def round_maximum(
@@ -426,14 +423,14 @@ def transfer(proof: Proof, atom: Atom, bound: sp.Expr, to: Atom) -> Claim:
     If the bound depends on the step k of a round, `to` must be `atom` at the time of a read.
     """
     facts = proof._facts
-    line = facts.bounding(atom, bound, Scope.ALWAYS, Scope.ROUND)
+    line = facts.line_of_bound(atom, bound, Scope.ALWAYS, Scope.ROUND)
     always = line.scope is Scope.ALWAYS
     if not atom.nonnegative or facts.expand_bounds(bound).has(t):
         proof.refuse(f"{atom} may be negative, or its bound depends on t")
     scope, reason = Scope.ALWAYS if always else Scope.READ, "by {}"
     facts.bound(to, bound, "transfer", reason, [line], scope)
     facts.require("other_step" if always else "read_step", atom, to)
-    return proof.bounded(to, bound, "transfer")
+    return proof.use_bound(to, bound, "transfer")
 
 
 def sum_over_delay(proof: Proof, claim: Claim, sums: Mapping[Atom, Scalar]) -> Claim:

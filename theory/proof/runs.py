@@ -1,10 +1,9 @@
 """One simulated run of an algorithm, with the operations that give a proof's names their values.
 
 A vector is an array (steps, n, d), or (steps, 1, d) if all workers share it. A scalar is
-(steps, 1, 1). A quantity of a round has the same value at all of its steps. The terms of a window
-have a further leading axis j. The run continues beyond T, so that step T - 1 has a successor.
-
-A window is the steps between reading a model and applying its gradient.
+(steps, 1, 1). A quantity of a round has the same value at all of its steps. The terms of a delay
+window, from reading a model to applying its gradient, have a further leading axis j. The run
+continues beyond T, so that step T - 1 has a successor.
 """
 
 from collections.abc import Callable, Mapping
@@ -29,7 +28,7 @@ from theory.dynamics.views import views_of
 from theory.empirical.measured import Trajectory
 from theory.empirical.trial import Trial
 from theory.mixing import TIME_VARYING, cycle
-from theory.proof.facts import Refused
+from theory.proof.facts import ProofError
 from theory.testbed import Problem
 
 Array = NDArray[Any]
@@ -50,7 +49,7 @@ def dot(u: Array, v: Array) -> Array:
     return mean((u * v).sum(axis=-1, keepdims=True))
 
 
-def square(u: Array) -> Array:
+def sq_norm(u: Array) -> Array:
     """Return the squared norm, averaged over workers."""
     return dot(u, u)
 
@@ -73,13 +72,13 @@ class Run:
 
     trial: Trial
     oracle: Problem
-    record: Trajectory
+    trajectory: Trajectory
     draws: Array
     values: Mapping[str, float]
 
     def _recorded(self, name: str, default: Array | None = None) -> Array:
-        found = getattr(self.record, name)
-        return np.asarray(default if found is None else found[0])
+        by_seed = getattr(self.trajectory, name)
+        return np.asarray(default if by_seed is None else by_seed[0])
 
     # --- time ---
 
@@ -94,32 +93,32 @@ class Run:
         return np.asarray(np.maximum(self.t - self.trial.warmup, 0) % self.trial.H)
 
     @cached_property
-    def last(self) -> Array:
+    def last_step(self) -> Array:
         """The last step of each step's round, (steps,)."""
         return np.where(self.t < self.trial.warmup, self.t, self.t - self.k + self.trial.H - 1)
 
-    def start(self, u: Array) -> Array:
+    def round_start(self, u: Array) -> Array:
         """Return the value at the first step of the round."""
         return u[..., self.t - self.k, :, :]
 
-    def end(self, u: Array) -> Array:
+    def round_end(self, u: Array) -> Array:
         """Return the value at the last step of the round."""
-        return u[..., self.last, :, :]
+        return u[..., self.last_step, :, :]
 
     def initial(self, u: Array) -> Array:
         """Return the value at t = 0."""
         return u[..., 0 * self.t, :, :]
 
     def scalar(self, value: float | Array) -> Array:
-        """Return a number, or one number per step, as a scalar."""
+        """Return a number, or one number per step, as an array (steps, 1, 1)."""
         return np.broadcast_to(value, self.t.shape)[:, None, None].astype(float)
 
     def iterate(self, first: Array, step: Callable[[Array, int], Array]) -> Array:
         """Return the sequence u_0 = `first`, u_{t+1} = step(u_t, t)."""
-        found = [first]
+        sequence = [first]
         for t in range(self.trial.T - 1):
-            found.append(step(found[-1], t))
-        return np.stack(found)
+            sequence.append(step(sequence[-1], t))
+        return np.stack(sequence)
 
     def momentum(self, u: Array) -> Array:
         """Return m before each step of m <- mom m + u, from 0."""
@@ -150,15 +149,16 @@ class Run:
     @cached_property
     def x(self) -> Array:
         """The current models, which differ from y if gradients are delayed."""
-        return later(self.y, self.trial.delay) if self.record.delays is None else self.v + self.e
+        on_server = self.trajectory.delays is not None
+        return self.v + self.e if on_server else later(self.y, self.trial.delay)
 
     @cached_property
-    def local(self) -> Array:
+    def x_local(self) -> Array:
         """The models after the gradient step, before communication."""
-        return np.asarray(self.x - self.gam * later(self.momentum(self.sampled)))
+        return np.asarray(self.x - self.gam * later(self.momentum(self.g_sampled)))
 
     @cached_property
-    def star(self) -> Array:
+    def x_star(self) -> Array:
         """The minimizer."""
         return np.broadcast_to(np.asarray(self.oracle.optimum), self.v.shape)
 
@@ -170,52 +170,53 @@ class Run:
         """Return grad f(point_i)."""
         return self.oracle.gradient(point)
 
-    def gradients(self, point: Array) -> Array:
+    def worker_grads(self, point: Array) -> Array:
         """Return grad f_i(point_i)."""
         return self.oracle.gradients(np.broadcast_to(point, self.y.shape))
 
-    def stochastic(self, point: Array) -> Array:
+    def sample_grads(self, point: Array) -> Array:
         """Return the stochastic gradients at `point`, with each step's random draws."""
         return self.oracle.stochastic(np.broadcast_to(point, self.y.shape), self.draws)
 
     @cached_property
-    def exact(self) -> Array:
+    def g_exact(self) -> Array:
         """The gradients grad f_i(y_i)."""
-        return self.gradients(self.y)
+        return self.worker_grads(self.y)
 
     @cached_property
-    def applied(self) -> Array:
+    def g_applied(self) -> Array:
         """The recorded gradients; in pairwise gossip, n g_i for the active worker and else 0."""
         return self._recorded("g")
 
     @cached_property
-    def sampled(self) -> Array:
+    def g_sampled(self) -> Array:
         """The stochastic gradients of all workers."""
-        return self.stochastic(self.y) if self.trial.gossip == choices.PAIRWISE else self.applied
+        pairwise = self.trial.gossip == choices.PAIRWISE
+        return self.sample_grads(self.y) if pairwise else self.g_applied
 
     @cached_property
     def noise(self) -> Array:
         """The gradient noise."""
-        return np.asarray(self.sampled - self.exact)
+        return np.asarray(self.g_sampled - self.g_exact)
 
     # --- compression ---
 
     @cached_property
     def decompressed(self) -> Array:
         """The gradients as the receivers reconstruct them."""
-        return self._recorded("decompressed", self.sampled)
+        return self._recorded("decompressed", self.g_sampled)
 
     @cached_property
-    def inputs(self) -> Array:
+    def compressor_inputs(self) -> Array:
         """The compressor inputs: gradients or, with local steps, model updates."""
-        inputs = self._recorded("inputs", self.sampled)
-        return inputs if self.trial.H == 1 else self.gam * self.end(inputs)
+        inputs = self._recorded("inputs", self.g_sampled)
+        return inputs if self.trial.H == 1 else self.gam * self.round_end(inputs)
 
     @cached_property
-    def errors(self) -> Array:
+    def compression_errors(self) -> Array:
         """The compression errors of the gradients or, with local steps, of the models."""
-        errors: Array = self.decompressed - self.sampled
-        return errors if self.trial.H == 1 else -self.gam * self.end(errors)
+        errors: Array = self.decompressed - self.g_sampled
+        return errors if self.trial.H == 1 else -self.gam * self.round_end(errors)
 
     # --- graphs ---
 
@@ -233,7 +234,7 @@ class Run:
         return np.asarray(w @ (u + np.zeros(self.y.shape)))
 
     @cached_property
-    def root(self) -> Array:
+    def sqrt_laplacian(self) -> Array:
         """The square root S of I - W, for a symmetric W."""
         values, vectors = np.linalg.eigh(np.eye(self.y.shape[1]) - self.matrices[0])
         return np.asarray(vectors * np.sqrt(np.where(values > 1e-12, values, 0)) @ vectors.T)
@@ -263,7 +264,7 @@ class Run:
         """The largest number of other gradients in flight."""
         return Delays.of(self.delays).concurrency
 
-    def read(self, u: Array) -> Array:
+    def at_read(self, u: Array) -> Array:
         """Return the value at the time when the model was read."""
         return u[..., self.t - self.delays, :, :]
 
@@ -286,25 +287,25 @@ class Run:
     def nearby_rounds(self) -> Array:
         """The rounds t - s .. t + s, in which an SSP read can differ from v; (2 s + 1, steps)."""
         if (s := self.trial.ssp_staleness) is None:
-            raise Refused("the recursion has no rounds with a bounded lead")
+            raise ProofError("the recursion has no rounds with a bounded lead")
         return np.asarray(self.t + np.arange(-s, s + 1)[:, None])
 
     @cached_property
     def nearby_gradients(self) -> Array:
         """The stochastic gradients of `nearby_rounds`; 0 before the run began."""
         rounds = self.nearby_rounds
-        return np.where(rounds[..., None, None] < 0, 0, self.sampled[rounds % self.trial.T])
+        return np.where(rounds[..., None, None] < 0, 0, self.g_sampled[rounds % self.trial.T])
 
     @cached_property
     def read_errors(self) -> Array:
-        """The part of the mean of `nearby_gradients` that a worker has read, less that in v."""
+        """The part of the mean of `nearby_gradients` that a worker has read, minus that in v."""
         rounds, (_, n, d) = self.nearby_rounds[..., None, None, None], self.y.shape
         in_read = rounds < visible_updates(self.trial, 0, d)[1].reshape(-1, n, n, d)
         masks = in_read.astype(int) - (rounds < self.t[:, None, None, None])
         return np.asarray((masks * self.nearby_gradients[:, :, None]).mean(axis=3))
 
     @cached_property
-    def misplaced(self) -> Array:
+    def view_difference(self) -> Array:
         """Entry (t, u) is 1 if update u is only in x_t, and -1 if it is only in the view y_t."""
         clock, worker = np.divmod(self.t, self.trial.n)
         visible = clock < views_of(self.trial)[0].seen[:, worker]

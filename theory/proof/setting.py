@@ -1,11 +1,10 @@
-"""What a proof is about: an update rule (recursion), and the value of each name on its runs.
+"""The algorithm (recursion) that a proof analyses, and the value of each name on its runs.
 
 A setting is part of a theorem's statement. `theory.proof.witness` runs its recursion and checks
 the side conditions of the proof with these values. `python -m theory show` prints the texts. A
 name that the proof defines itself needs no entry.
 
-`NAMES` is the default notation, and the other tables extend or override it. A read is the step at
-which a delayed gradient's model was fetched.
+`NAMES` is the default notation, and the other tables extend or override it.
 
 Worker i has the model x_i and takes its gradient at y_i; v is the mean model less pending updates.
 """
@@ -17,14 +16,14 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from theory._compat import RENAMED
-from theory.proof.runs import Array, Run, deviation, later, mean, square
+from theory.proof.runs import Array, Run, deviation, later, mean, sq_norm
 from theory.statement import Assumption
 
 Value = Callable[[Run], Array]
 
 
 class Binding(NamedTuple):
-    """A name in words and on a run. For an optimality gap, `point` is where f is evaluated."""
+    """A name's description and value on a run. An optimality gap evaluates f at `point`."""
 
     text: str
     value: Value
@@ -32,7 +31,7 @@ class Binding(NamedTuple):
 
 
 def gap_at(text: str, point: Value) -> Binding:
-    """Return the meaning f(point) - f*."""
+    """Return the binding for f(point) - f*."""
     return Binding(text, lambda r: r.gap(point(r)), point)
 
 
@@ -41,9 +40,9 @@ class Setting:
     """A recursion of `theory.dynamics` and the notation of a proof about it.
 
     `fields` of `Trial` select the recursion; synchronous SGD needs none. `parameters` are the
-    symbols besides n and gam that it depends on: sigma2 (gradient noise), H, Tp, mom, tau, a, omega
-    (DIANA's shifts), gc, m, s (SSP), Pw (a server) and Fd (stale views). `points` are auxiliary
-    points at which the proof takes gradients.
+    symbols besides n and gam that it depends on: sigma2 (gradient noise), H, Tp (warm-up steps),
+    mom, tau, a, omega (DIANA), gc (consensus step size), m, s (SSP), Pw (a server's workers) and Fd
+    (distance bound of stale views). The proof may also take gradients at `points`.
     """
 
     names: Mapping[str, Binding]
@@ -75,7 +74,7 @@ class Setting:
 
 
 def partial_sums(name: str, text: str, terms: Value) -> dict[str, Binding]:
-    """Return the meanings of a sum over j and of its partial sums."""
+    """Return the bindings for a sum over j and of its partial sums."""
     return {
         name: Binding(text, lambda r: terms(r).sum(axis=0)),
         f"{name}_j": Binding(
@@ -88,49 +87,58 @@ NAMES = {
     "F": gap_at("f(v) - f*", lambda r: r.v),
     "F'": gap_at("f(v) - f* after the step", lambda r: later(r.v)),
     "f(y) - f*": gap_at(
-        "the gap at y = v - (1/L) mean g", lambda r: r.v - mean(r.exact) / r.values["L"]
+        "the gap at y = v - (1/L) mean g", lambda r: r.v - mean(r.g_exact) / r.values["L"]
     ),
     "mean_i f(x_i) - f*": gap_at("the mean gap of the workers' models", lambda r: r.y),
-    "z": Binding("x_i - x*", lambda r: r.x - r.star),
-    "z0": Binding("x_0 - x*", lambda r: r.initial(r.v) - r.star),
-    "zv": Binding("v - x*", lambda r: r.v - r.star),
+    "z": Binding("x_i - x*", lambda r: r.x - r.x_star),
+    "z0": Binding("x_0 - x*", lambda r: r.initial(r.v) - r.x_star),
+    "zv": Binding("v - x*", lambda r: r.v - r.x_star),
     "x": Binding("the models x_i", lambda r: r.x),
     "x'": Binding("the models after the step", lambda r: later(r.x)),
     "r": Binding("y_i - v", lambda r: r.y - r.v),
-    "g": Binding("grad f_i(y_i), the exact gradients", lambda r: r.exact),
-    "g*": Binding("grad f_i(x*)", lambda r: r.gradients(r.star)),
+    "g": Binding("grad f_i(y_i), the exact gradients", lambda r: r.g_exact),
+    "g*": Binding("grad f_i(x*)", lambda r: r.worker_grads(r.x_star)),
     "h": Binding("grad f(v)", lambda r: r.gradient(r.v)),
-    "u": Binding("grad f_i(y_i) - grad f_i(v)", lambda r: r.exact - r.gradients(r.v)),
-    "w": Binding("grad f_i(v) - grad f(v)", lambda r: deviation(r.gradients(r.v))),
+    "u": Binding("grad f_i(y_i) - grad f_i(v)", lambda r: r.g_exact - r.worker_grads(r.v)),
+    "w": Binding("grad f_i(v) - grad f(v)", lambda r: deviation(r.worker_grads(r.v))),
     "xi": Binding("the gradient noise: stochastic minus exact gradient", lambda r: r.noise),
-    "noise": Binding("(1/n) sum_i E|xi_i|^2", lambda r: square(r.noise)),
-    "q": Binding("the compression errors", lambda r: r.errors),
-    "Var q": Binding("(1/n) sum_i E|q_i|^2", lambda r: square(r.errors)),
+    "noise": Binding("(1/n) sum_i E|xi_i|^2", lambda r: sq_norm(r.noise)),
+    "q": Binding("the compression errors", lambda r: r.compression_errors),
+    "Var q": Binding("(1/n) sum_i E|q_i|^2", lambda r: sq_norm(r.compression_errors)),
     "e": Binding("the residuals before communication", lambda r: r.e),
-    "e'": Binding("the residuals after communication", lambda r: r.end(later(r.e))),
-    "s": Binding("the models at the start of the round", lambda r: r.start(r.x)),
-    "s'": Binding("the models at the start of the next round", lambda r: r.end(later(r.x))),
-    "x_H": Binding("the models after H steps, before communication", lambda r: r.end(r.local)),
+    "e'": Binding("the residuals after communication", lambda r: r.round_end(later(r.e))),
+    "s": Binding("the models at the start of the round", lambda r: r.round_start(r.x)),
+    "s'": Binding("the models at the start of the next round", lambda r: r.round_end(later(r.x))),
+    "x_H": Binding(
+        "the models after H steps, before communication", lambda r: r.round_end(r.x_local)
+    ),
     "W x": Binding("the models after plain gossip", lambda r: r.mix(r.x)),
-    "W z": Binding("z after plain gossip", lambda r: r.mix(r.x - r.star)),
+    "W z": Binding("z after plain gossip", lambda r: r.mix(r.x - r.x_star)),
     "growth": Binding(
         "the asymptotic growth factor per step", lambda r: r.scalar(r.values["growth"])
     ),
 }
 NAMES_AT_X = {
     "h": Binding("grad f(x)", lambda r: r.gradient(r.x)),
-    "w": Binding("grad f_i(x) - grad f(x)", lambda r: deviation(r.gradients(r.x))),
+    "w": Binding("grad f_i(x) - grad f(x)", lambda r: deviation(r.worker_grads(r.x))),
 }
-STOCHASTIC_NAMES = {"g": Binding("the stochastic gradients at y_i", lambda r: r.sampled)}
+STOCHASTIC_NAMES = {"g": Binding("the stochastic gradients at y_i", lambda r: r.g_sampled)}
 LOCAL_UPDATE_NAMES = STOCHASTIC_NAMES | {
-    "m": Binding("the momentum buffers", lambda r: r.momentum(r.sampled)),
-    "d": Binding("the local update since the start of the round", lambda r: r.start(r.x) - r.x),
-    "d_H": Binding("the local update of the whole round", lambda r: r.start(r.x) - r.end(r.local)),
-    "F+": gap_at("f(v) - f* after the step, before any communication", lambda r: mean(r.local)),
-    "F_H": gap_at("f(v) - f* before the round's communication", lambda r: r.end(mean(r.local))),
-    "F''": gap_at("f(v) - f* after the round's communication", lambda r: r.end(later(r.v))),
+    "m": Binding("the momentum buffers", lambda r: r.momentum(r.g_sampled)),
+    "d": Binding(
+        "the local update since the start of the round", lambda r: r.round_start(r.x) - r.x
+    ),
+    "d_H": Binding(
+        "the local update of the whole round", lambda r: r.round_start(r.x) - r.round_end(r.x_local)
+    ),
+    "F+": gap_at("f(v) - f* after the step, before any communication", lambda r: mean(r.x_local)),
+    "F_H": gap_at(
+        "f(v) - f* before the round's communication", lambda r: r.round_end(mean(r.x_local))
+    ),
+    "F''": gap_at("f(v) - f* after the round's communication", lambda r: r.round_end(later(r.v))),
     "h_H": Binding(
-        "grad f(v) before the round's communication", lambda r: r.gradient(r.end(mean(r.local)))
+        "grad f(v) before the round's communication",
+        lambda r: r.gradient(r.round_end(mean(r.x_local))),
     ),
 }
 DELAY_NAMES = {
@@ -147,9 +155,9 @@ DELAY_DRIFT_NAMES = {
     ),
     "g_j": Binding(
         "the stochastic gradients of step j since the read",
-        lambda r: r.window(r.sampled, int(r.values["tau"])),
+        lambda r: r.window(r.g_sampled, int(r.values["tau"])),
     ),
-    "o_read": Binding("x_i - v at the time of the read", lambda r: r.read(r.x - r.v)),
+    "o_read": Binding("x_i - v at the time of the read", lambda r: r.at_read(r.x - r.v)),
 }
 
 TOP_K: dict[str, Any] = {"compressor": "topk", "k": 2}

@@ -12,9 +12,9 @@ import sympy as sp
 from theory import catalogue
 from theory.proof.algebra import same
 from theory.proof.derivation import Proof
-from theory.proof.facts import Obligation, Refused, Scope, varies
+from theory.proof.facts import Obligation, ProofError, Scope, depends_on_step
 from theory.proof.obligations import CONDITIONS, ends_with_full_round
-from theory.proof.runs import Array, Run, dot, later, square
+from theory.proof.runs import Array, Run, dot, later, sq_norm
 from theory.proof.setting import Setting
 from theory.proof.witness import Witness, fingerprint, runs
 from theory.statement import Assumption, Measure
@@ -26,22 +26,22 @@ _LAST = (Scope.LAST, Scope.ALWAYS)
 
 
 def _clipped_measure(r: Run) -> Array:
-    norm = np.sqrt(square(r.gradient(r.v)))
+    norm = np.sqrt(sq_norm(r.gradient(r.v)))
     return np.asarray(np.minimum(norm, r.trial.clip or np.nan) * norm)
 
 
 # For each measure: the steps for which its bound must have been derived, and its value on a run.
 _MEASURES: dict[Measure, tuple[tuple[Scope, ...], Callable[[Run], Array]]] = {
-    Measure.GRADSQ: (_AVERAGE, lambda r: square(r.gradient(r.v))),
-    Measure.GRADSQ_X: (_AVERAGE, lambda r: square(r.gradient(r.x))),
+    Measure.GRADSQ: (_AVERAGE, lambda r: sq_norm(r.gradient(r.v))),
+    Measure.GRADSQ_X: (_AVERAGE, lambda r: sq_norm(r.gradient(r.x))),
     Measure.GRAD1: (_AVERAGE, lambda r: dot(r.gradient(r.v), np.sign(r.gradient(r.v)))),
     Measure.CLIPPED_GRAD: (_AVERAGE, _clipped_measure),
     Measure.GAP: (_AVERAGE, lambda r: r.gap(r.v)),
     Measure.GAP_X: (_AVERAGE, lambda r: r.gap(r.x)),
     Measure.LAST_GAP: (_LAST, lambda r: r.gap(later(r.x))),
-    Measure.DIST: (_LAST, lambda r: square(later(r.v) - r.star)),
-    Measure.DIST_X: (_LAST, lambda r: square(later(r.x) - r.star)),
-    Measure.CONSENSUS: (_LAST, lambda r: np.sqrt(square(later(r.x) - r.initial(r.v)))),
+    Measure.DIST: (_LAST, lambda r: sq_norm(later(r.v) - r.x_star)),
+    Measure.DIST_X: (_LAST, lambda r: sq_norm(later(r.x) - r.x_star)),
+    Measure.CONSENSUS: (_LAST, lambda r: np.sqrt(sq_norm(later(r.x) - r.initial(r.v)))),
     Measure.GROWTH: (_LAST, lambda r: r.scalar(r.values["growth"])),
     Measure.GROWTH_X: (_LAST, lambda r: r.scalar(r.values["growth"])),
 }
@@ -72,20 +72,20 @@ def side_conditions(proof: Proof) -> list[tuple[int, str]]:
 
 def soundness_problems(theorem: Theorem, proof: Proof, bound: sp.Expr) -> list[str]:
     """Return why `proof`, which returned `bound`, does not prove it; empty if it does."""
-    found = [f"step {line.number} is not derived: {line.claim}" for line in proof._facts.gaps]
+    problems = [f"step {line.number} is not derived: {line.claim}" for line in proof._facts.gaps]
     setting = setting_of(theorem)
     if setting is None:
-        found.append("the theorem names no recursion: set Theorem.setting (theory.proof.setting)")
-        return found
+        why = "the theorem names no recursion: set Theorem.setting (theory.proof.setting)"
+        return [*problems, why]
     stated = [x.setting for x in catalogue.THEOREMS.values() if x.statement == theorem.statement]
     if stated and not any(x and x.recursion == setting.recursion for x in stated):
-        found.append("the setting's recursion is not the one that the statement describes")
-    if any(map(varies, (bound, *proof.domain.conditions))):
-        found.append("the bound or a condition depends on the step index t or k")
+        problems.append("the setting's recursion is not the one that the statement describes")
+    if any(map(depends_on_step, (bound, *proof.domain.conditions))):
+        problems.append("the bound or a condition depends on the step index t or k")
     identical = Assumption.IDENTICAL_OBJECTIVES in theorem.assumes
     for run in runs(setting, identical, fingerprint(proof._facts)):
-        found += _problems_on_run(theorem, proof, bound, Witness(setting, proof._facts, run))
-    return list(dict.fromkeys(found))
+        problems += _problems_on_run(theorem, proof, bound, Witness(setting, proof._facts, run))
+    return list(dict.fromkeys(problems))
 
 
 def _problems_on_run(theorem: Theorem, proof: Proof, bound: sp.Expr, w: Witness) -> Iterator[str]:
@@ -95,14 +95,14 @@ def _problems_on_run(theorem: Theorem, proof: Proof, bound: sp.Expr, w: Witness)
         try:
             if one.name not in CONDITIONS or not CONDITIONS[one.name].holds(w, *one.arguments):
                 yield f"{where}: side condition fails on the recursion: {_text(one)}"
-        except Refused as refusal:
+        except ProofError as refusal:
             yield f"{where}: {refusal}"
     r, (scopes, measure) = w.run, _MEASURES[theorem.measure]
     if not _is_derived(w, measure(r), bound, scopes):
         yield f"no step derives the returned bound for {theorem.measure.value}"
     if proof.perturbation is not None:
         # With plain error feedback y - v is the mean residual, so the residuals bound it too.
-        candidates = [square(r.y - r.v)] + [square(r.e)] * w.part_of(r.y - r.v, r.e)
+        candidates = [sq_norm(r.y - r.v)] + [sq_norm(r.e)] * w.part_of(r.y - r.v, r.e)
         if not any(_is_derived(w, value, proof.perturbation, _AVERAGE) for value in candidates):
             yield "no step derives the returned bound for the perturbation"
 
@@ -110,17 +110,17 @@ def _problems_on_run(theorem: Theorem, proof: Proof, bound: sp.Expr, w: Witness)
 def _is_derived(w: Witness, value: Array, bound: sp.Expr, scopes: tuple[Scope, ...]) -> bool:
     """Return whether the kernel derived `bound` for an atom that equals `value` on the run."""
     r = w.run
-    steps = r.t == r.last if scopes is _LAST and ends_with_full_round(w) else True
-    single = {n: 1} if r.trial.staleness is not None else {}  # one gradient per step
-    for atom, known in reversed(w.facts.bounds.items()):
+    steps = r.t == r.last_step if scopes is _LAST and ends_with_full_round(w) else True
+    one_per_step = {n: 1} if r.trial.staleness is not None else {}  # a server applies one gradient
+    for atom, bounds in reversed(w.facts.bounds.items()):
         try:
             if not w.equal(atom, value, steps):
                 continue
-        except Refused:
+        except ProofError:
             continue
-        for derived, line in reversed(known):
-            expanded = w.facts.expanded(derived).subs(single)
-            applies = line.scope in scopes and not varies(expanded)
+        for derived, line in reversed(bounds):
+            expanded = w.facts.expanded(derived).subs(one_per_step)
+            applies = line.scope in scopes and not depends_on_step(expanded)
             if applies and (expanded == bound or same(expanded, bound)):
                 return True
     return False

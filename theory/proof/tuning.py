@@ -17,7 +17,7 @@ import sympy as sp
 
 from theory.evaluation import CompiledExpression
 from theory.proof.algebra import is_zero
-from theory.proof.derivation import Refused
+from theory.proof.derivation import ProofError
 from theory.proof.forms import cancel_factors
 from theory.proof.positivity import Domain
 from theory.symbols import MEANING, R2, Delta, L, T, gam, mu, n, sigma2
@@ -45,9 +45,9 @@ def enlarge(*pairs: tuple[sp.Expr, sp.Expr]) -> Relaxation:
             dummy = sp.Dummy("m", positive=True)
             marked = bound.subs(old, dummy)
             if not marked.has(dummy):
-                raise Refused(f"{old} does not occur in {bound}")
+                raise ProofError(f"{old} does not occur in {bound}")
             if not domain.nonnegative(new - old) or not domain.nonnegative(sp.diff(marked, dummy)):
-                raise Refused(f"{old} may not be enlarged to {new}")
+                raise ProofError(f"{old} may not be enlarged to {new}")
             bound = marked.subs(dummy, new)
         return bound
 
@@ -64,19 +64,19 @@ def relax_to(larger: sp.Expr) -> Relaxation:
 
     def relax(bound: sp.Expr, domain: Domain) -> sp.Expr:
         if not domain.nonnegative(larger - bound):
-            raise Refused(f"{larger} is not proved to exceed {bound}")
+            raise ProofError(f"{larger} is not proved to exceed {bound}")
         return larger
 
     return relax
 
 
 def _relaxed_bound(theorem: Theorem, limit: sp.Expr, relax: Relaxation) -> sp.Expr:
-    """Return the prepared bound for gam <= limit, after checking that the theorem holds there."""
+    """Return the relaxed bound for gam <= limit, after checking that the theorem holds there."""
     given = [condition for condition in theorem.conditions if not condition.has(gam)]
     domain = Domain([sp.Le(gam, limit), *given])
     for condition in theorem.conditions:
         if not isinstance(condition, sp.Eq) and not domain.implies(condition):
-            raise Refused(f"gam <= {limit} does not imply {condition}")
+            raise ProofError(f"gam <= {limit} does not imply {condition}")
     return relax(domain.resolve(theorem.expand(theorem.bound)), domain)
 
 
@@ -93,13 +93,13 @@ def tune_power_step(limit: sp.Expr, relax: Relaxation = as_stated) -> Tuner:
         cs = [c / T for c in rest]
         cubic = b + T * sum(c * gam**i for i, c in enumerate(cs, start=1))
         if cs[0] != 0 or any(c.has(T) for c in (b, *cs)) or not is_zero(scaled - cubic):
-            raise Refused(f"{scaled / (gam * T)} is not of the form b/(gam T) + c gam + e gam^2")
+            raise ProofError(f"{scaled / (gam * T)} is not of the form b/(gam T) + c gam + e gam^2")
         steps, value = [limit], b / (limit * T)
         for p, c in ((p, c) for p, c in enumerate(cs) if c != 0):
             dummy = sp.Dummy("c", positive=True)
             best = (b / (dummy * T)) ** sp.Rational(1, p + 1)
             if not is_zero(dummy * best**p - b / (best * T)):
-                raise Refused(f"the step size {best} does not balance its term")
+                raise ProofError(f"the step size {best} does not balance its term")
             steps.append(best.xreplace({dummy: c}))
             value += (2 * dummy * best**p).xreplace({dummy: c})
         return sp.Min(*steps, evaluate=False), value
@@ -169,9 +169,9 @@ def tune_largest_step(limit: sp.Expr, substitution: Mapping[sp.Symbol, sp.Expr])
         domain = Domain([sp.Le(gam, limit.subs(substitution))])
         for condition in theorem.conditions:
             if not domain.implies(condition.subs(substitution)):
-                raise Refused(f"gam <= {limit} does not imply {condition}")
+                raise ProofError(f"gam <= {limit} does not imply {condition}")
         if not domain.nonnegative(-sp.diff(bound, gam).subs(substitution)):
-            raise Refused(f"{bound} is not proved to decrease with gam")
+            raise ProofError(f"{bound} is not proved to decrease with gam")
         return limit, bound.subs(gam, limit)
 
     return compute
@@ -189,7 +189,7 @@ def tune_log_step(limit: sp.Expr, relax: Relaxation = as_stated, noise: sp.Expr 
         decay = sp.Dummy("m", positive=True)
         marked = bound.subs((1 - gam * mu) ** T, decay)
         if not is_zero(sp.diff(marked, decay) - R2):
-            raise Refused(f"{bound} is not of the form (1 - gam mu)^T R2 + ...")
+            raise ProofError(f"{bound} is not of the form (1 - gam mu)^T R2 + ...")
         step = sp.log(error_reduction(noise)) / (mu * T)
         return step, marked.subs(decay, sp.exp(-gam * mu * T)).subs(gam, step)
 
@@ -206,9 +206,9 @@ def counterexample(theorem: Theorem, tuned: Tuned) -> str:
     rng, tested = random.Random(str(tuned.value)), 0
     for _ in range(300):
         at = {name: rng.uniform(0.05, 1) for name in MEANING}
-        at |= {name: rng.randint(2, 6) for name in ("H", "m", "Pw")}
+        at |= {name: rng.randint(2, 6) for name in ("H", "m", "Pw")}  # Pw: a server's workers
         at |= {"n": 2 ** at["m"], "T": at["H"] * 10 ** rng.randint(1, 8), "Tp": at["H"]}
-        at |= {"a": 20 * at["a"], "gc": at["gc"] ** 3}
+        at |= {"a": 20 * at["a"], "gc": at["gc"] ** 3}  # gc: the consensus step size
         with np.errstate(all="ignore"):
             at["gam"], value, *admissible = evaluate(at)
         if all(admissible):
@@ -240,5 +240,5 @@ def rates(tuned: Tuned) -> tuple[sp.Expr, sp.Expr]:
     leading = max(exponent for exponent, _ in terms)
     with_n = {_exponent(term, n) for exponent, term in terms if exponent == leading}
     if len(with_n) != 1:
-        raise Refused(f"no single exponent of n: {with_n}")
+        raise ProofError(f"no single exponent of n: {with_n}")
     return leading, with_n.pop()

@@ -21,11 +21,11 @@ import sympy as sp
 from theory import choices
 from theory.dynamics.simulate import draw, simulate
 from theory.empirical.trial import Trial
-from theory.proof.facts import Facts, Refused, Root, Scope, varies
+from theory.proof.facts import Facts, ProofError, Root, Scope, depends_on_step
 from theory.proof.forms import ONE, Atom, Base, Form, Inner, Norm, Scalar, Vector
-from theory.proof.runs import Array, Run, deviation, dot, later, mean, square
+from theory.proof.runs import Array, Run, deviation, dot, later, mean, sq_norm
 from theory.proof.setting import Setting
-from theory.symbols import LOCALS, MEANING
+from theory.symbols import LOCALS, MEANING, consensus_step, distance_bound, workers, zeta2_star
 from theory.testbed import Floats, Problem, Synthetic
 
 TOLERANCE = 1e-11  # absolute; the quantities of a run are of order 1
@@ -39,19 +39,18 @@ _OPERATIONS: dict[type, Callable[..., Any]] = {
     sp.log: np.log,
 }
 _RUNS = 3
-# m is the period of a time-varying graph.
 _INTEGER_RANGES = {
     "n": range(5, 18),
     "H": range(2, 9),
-    "Tp": range(2, 12),
+    "Tp": range(2, 12),  # warm-up steps
     "tau": range(2, 8),
-    "m": range(2, 6),
+    "m": range(2, 6),  # the period of a time-varying graph
     "s": range(1, 5),
     "rounds": range(8, 13),
 }
 # A longer formula in these symbols could be right for all of their values above, and for no other.
 _MAX_OCCURRENCES = 2
-_INTEGERS = [LOCALS[name] for name in (*_INTEGER_RANGES, "Pw", "T", "t", "k") if name in LOCALS]
+_INTEGERS = [workers, *(LOCALS[x] for x in (*_INTEGER_RANGES, "T", "t", "k") if x in LOCALS)]
 
 
 @dataclass(frozen=True)
@@ -81,7 +80,7 @@ class _GenericTrial(Trial):
     def oracle(self) -> Problem:
         n, d, values = self.n if self.staleness is None else 1, 6, self.options
         rng = np.random.default_rng(values["seed"])
-        a, b = rng.uniform(0.3, 1, (2, 1 if values["equal"] else n, d))
+        a, b = rng.uniform(0.3, 1, (2, 1 if values["identical"] else n, d))
         return _GenericProblem(n, d, 1.0, values["sigma2"], 0.0, values["R2"] + 1, a, deviation(b))
 
     def step_sizes(self) -> Floats:
@@ -108,25 +107,25 @@ def fingerprint(facts: Facts) -> str:
 
 
 @lru_cache(maxsize=16)
-def runs(setting: Setting, equal: bool, seed: str = "") -> tuple[Run, ...]:
-    """Run the recursion with parameters drawn from `seed`; with `equal`, on one objective."""
+def runs(setting: Setting, identical: bool, seed: str = "") -> tuple[Run, ...]:
+    """Run the recursion with parameters drawn from `seed`; with `identical`, all f_i = f."""
     rng = random.Random(seed)
     counts = {name: rng.sample(allowed, _RUNS) for name, allowed in _INTEGER_RANGES.items()}
     return tuple(
-        _run(setting, equal, {name: drawn[i] for name, drawn in counts.items()}, rng, i > 0)
+        _run(setting, identical, {name: drawn[i] for name, drawn in counts.items()}, rng, i > 0)
         for i in range(_RUNS)
     )
 
 
 def _run(
-    setting: Setting, equal: bool, chosen: dict[str, Any], rng: random.Random, asymmetric: bool
+    setting: Setting, identical: bool, chosen: dict[str, Any], rng: random.Random, asymmetric: bool
 ) -> Run:
     # A symbol that does not affect the run gets an arbitrary value, never a neutral one like H = 1.
     values: dict[str, Any] = {name: rng.uniform(0.3, 0.8) for name in (*MEANING, "growth")}
     chosen = chosen | {"a": rng.uniform(9, 14), "gam": rng.uniform(0.06, 0.12)}
-    free = setting.parameters
-    values |= {name: chosen[name] for name in ("n", "gam", *free) if name in chosen}
-    if "m" in free:
+    parameters = setting.parameters
+    values |= {name: chosen[name] for name in ("n", "gam", *parameters) if name in chosen}
+    if "m" in parameters:
         values["n"] = 2 ** values["m"]
     field_of_symbol = {
         "H": "H",
@@ -136,7 +135,7 @@ def _run(
         "a": "step_offset",
         "s": "ssp_staleness",
     }
-    fields = {field_of_symbol[name]: values[name] for name in free if name in field_of_symbol}
+    fields = {field_of_symbol[name]: values[name] for name in parameters if name in field_of_symbol}
     fields.update(setting.fields)
     if asymmetric:  # nothing may rely on a symmetric W or an orthogonal residual
         if fields.get("topology") == "ring" and fields.get("gossip") != choices.PAIRWISE:
@@ -146,40 +145,41 @@ def _run(
     n, period = values["n"], chosen["H"]
     values["T"] = fields.get("warmup", 0) + chosen["rounds"] * period
     steps = values["T"] + (3 + chosen["tau"] // period) * period
-    if "omega" in free:  # DIANA: the step size of its reference vectors
+    if "omega" in parameters:  # DIANA: the step size of its reference vectors
         fields["reference_step"] = 1 / (1 + values["omega"])
     if "moving_rate" in fields:
-        fields["moving_rate"] = values["gc"]
-    elif "gc" in free:  # compressed gossip: the consensus step size
-        fields["topology"] += f",gamma={values['gc']}"
-    if "Pw" in free:  # a server that applies one gradient per step
+        fields["moving_rate"] = values[consensus_step.name]
+    elif consensus_step.name in parameters:  # compressed gossip
+        fields["topology"] += f",gamma={values[consensus_step.name]}"
+    if workers.name in parameters:  # a server that applies one gradient per step
         s = fields["staleness"] = chosen["s"]
-        values |= {"Pw": n, "n": 1, "s": s, "tau": (2 * s + 1) * (n - 1)}
+        values |= {workers.name: n, "n": 1, "s": s, "tau": (2 * s + 1) * (n - 1)}
         steps = n * math.ceil(steps / n)
-    if "Fd" in free:  # stale views, with step sizes that fall as 1 / sqrt(t + 1)
-        fields["sqrt_schedule"] = values["Fd"] / math.sqrt(2 * values["G2"] * (values["s"] + 1) * n)
+    if distance_bound.name in parameters:  # stale views, with step sizes c / sqrt(t + 1)
+        scale = math.sqrt(2 * values["G2"] * (values["s"] + 1) * n)
+        fields["sqrt_schedule"] = values[distance_bound.name] / scale
     if "problem" in fields:
         trial = Trial("", n=n, T=steps, gam=values["gam"], seeds=1, **fields)
     else:
-        options = values | {"equal": equal, "sigma2": values["sigma2"] * ("sigma2" in free)}
-        options["seed"] = rng.getrandbits(32)
+        sigma2 = values["sigma2"] * ("sigma2" in parameters)
+        options = values | {"identical": identical, "sigma2": sigma2, "seed": rng.getrandbits(32)}
         trial = _GenericTrial("", "generic", n, steps, values["gam"], options, seeds=1, **fields)
     oracle = trial.oracle()
     draws = draw(replace(trial, n=oracle.n), oracle)[0]
     run = Run(trial, oracle, simulate(trial), draws, values)
     initial = {
         "Delta": run.gap(run.v),
-        "R2": square(run.v - run.star),
-        "zs": square(run.gradients(run.star)),
-        "G0": square(run.decompressed - run.exact),
-        "C0": np.sqrt(square(run.y - run.v)),  # per worker, like the consensus distance
-        "B0": np.sqrt(square(run.gam * run.inputs)),
+        "R2": sq_norm(run.v - run.x_star),
+        zeta2_star.name: sq_norm(run.worker_grads(run.x_star)),
+        "G0": sq_norm(run.decompressed - run.g_exact),
+        "C0": np.sqrt(sq_norm(run.y - run.v)),  # per worker, like the consensus distance
+        "B0": np.sqrt(sq_norm(run.gam * run.compressor_inputs)),
     }
     return replace(run, values=values | {x: u[0].item() for x, u in initial.items()})
 
 
 class Witness:
-    """The values of a derivation's names on one run; a name without a meaning raises `Refused`."""
+    """The values of a derivation's names on one run; an undefined name raises `ProofError`."""
 
     def __init__(self, setting: Setting, facts: Facts, run: Run) -> None:
         self.setting, self.facts, self.run = setting, facts, run
@@ -202,35 +202,35 @@ class Witness:
             case Inner():
                 return dot(self(term.left), self(term.right))
             case Norm():
-                return np.asarray(np.sqrt(square(self(term.base))))
+                return np.asarray(np.sqrt(sq_norm(self(term.base))))
             case Base() | Scalar():
                 if term not in self._values:
                     self._values[term] = None
                     try:
                         self._values[term] = self._look_up(term)
-                    except Refused:
+                    except ProofError:
                         del self._values[term]
                         raise
                 if (found := self._values[term]) is None:
-                    raise Refused(f"the definition of {term} is circular")
+                    raise ProofError(f"the definition of {term} is circular")
                 return found
         return self.run.scalar(self._evaluate(self.facts.expanded(term)))
 
     def _evaluate(self, e: sp.Expr) -> Any:
         if e.is_Symbol and e == LOCALS.get(e.name):
-            return getattr(self.run, e.name) if varies(e) else self.run.values[e.name]
+            return getattr(self.run, e.name) if depends_on_step(e) else self.run.values[e.name]
         if e.is_Number and e.is_finite:
             if max(map(abs, sp.Rational(e).as_numer_denom())) > _MAX_MAGNITUDE:
-                raise Refused(f"{e} has too many digits to be tested on a run")
+                raise ProofError(f"{e} has too many digits to be tested on a run")
             return float(e)
         if any(e.count(x) > _MAX_OCCURRENCES for x in e.free_symbols.intersection(_INTEGERS)):
-            raise Refused(f"{e} repeats an integer parameter too often to be tested on runs")
+            raise ProofError(f"{e} repeats an integer parameter too often to be tested on runs")
         if e.func not in _OPERATIONS:
-            raise Refused(f"{e} has no value on a run")
+            raise ProofError(f"{e} has no value on a run")
         with np.errstate(all="ignore"):  # NaN equals nothing
             value = _OPERATIONS[e.func](*map(self._evaluate, e.args))
         if 0 < np.abs(value).max() < 1 / _MAX_MAGNITUDE or np.abs(value).max() > _MAX_MAGNITUDE:
-            raise Refused(f"{e} is too small or too large to be tested on a run")
+            raise ProofError(f"{e} is too small or too large to be tested on a run")
         return value
 
     def _look_up(self, name: Base | Scalar) -> Array:
@@ -240,21 +240,21 @@ class Witness:
         elif name in definitions:
             value = self(definitions[name])
             if TOLERANCE / 100 < np.abs(value).max() < 1 / _MAX_MAGNITUDE:
-                raise Refused(f"{name} is too small to be tested on a run")
+                raise ProofError(f"{name} is too small to be tested on a run")
         elif isinstance(name, Base) and name._replace(part="whole") in definitions:
             value = self(name._replace(part="whole"))
         else:
-            raise Refused(f"{name} is defined neither in the proof nor in the theorem's setting")
+            raise ProofError(f"{name} is defined neither in the proof nor in the theorem's setting")
         if isinstance(name, Scalar):
             if value.shape[-2:] != (1, 1) or (value < -TOLERANCE).any():
-                raise Refused(f"{name} is not a non-negative number")
+                raise ProofError(f"{name} is not a non-negative number")
             return value
         if name.part == "whole":
             return value
         return mean(value) if name.part == "mean" else deviation(value)
 
     def equal(self, left: Any, right: Any, where: Array | bool = True) -> bool:
-        """Return whether two things agree at all steps t < T, or at those in the mask `where`."""
+        """Return whether two terms agree at all steps t < T, or at those in the mask `where`."""
         difference = (self(left) - self(right))[..., (self.run.t < self.steps) & where, :, :]
         return bool((np.abs(difference) <= TOLERANCE).all())
 
@@ -265,28 +265,28 @@ class Witness:
 
     def point(self, gap: Scalar) -> Array:
         """Return the point at which `gap` evaluates f - f*."""
-        meaning = self.setting.names.get(getattr(gap, "name", ""))
-        if meaning is None or meaning.point is None:
-            raise Refused(f"{gap} is not a value of f - f*")
-        return meaning.point(self.run)
+        binding = self.setting.names.get(getattr(gap, "name", ""))
+        if binding is None or binding.point is None:
+            raise ProofError(f"{gap} is not a value of f - f*")
+        return binding.point(self.run)
 
     @cached_property
     def points(self) -> list[Array]:
         """The points at which a proof may take gradients."""
         r = self.run
-        usual = [r.y, r.v, r.star, later(r.y), r.initial(r.v)]
+        usual = [r.y, r.v, r.x_star, later(r.y), r.initial(r.v)]
         return usual + [point(r) for point in self.setting.points]
 
     def bounded_by(self, bound: sp.Expr) -> list[Atom]:
         """Return the atoms for which the proof has derived the constant `bound` at every step."""
-        if varies(bound := self.facts.expand_bounds(bound)):
+        if depends_on_step(bound := self.facts.expand_bounds(bound)):
             return []
         return [
             atom
-            for atom, known in self.facts.bounds.items()
+            for atom, bounds in self.facts.bounds.items()
             if any(
                 value == bound and line.scope is Scope.ALWAYS and line.number < self.line
-                for value, line in known
+                for value, line in bounds
             )
         ]
 
@@ -298,13 +298,13 @@ class Witness:
         r = self.run
         steps = r.t[self.steps - r.trial.H : self.steps]
         for t in steps:
-            at = int(r.last[t]) if event == "compression" else int(t)
+            at = int(r.last_step[t]) if event == "compression" else int(t)
             at -= r.trial.ssp_staleness or 0  # a read of s rounds earlier may come later in time
-            # The steps from the event until each record depends on it.
+            # How many steps after the event each recorded array depends on it.
             lags = {"y": int(not r.trial.ssp_staleness), "v": 1, "e": 1, "decompressed": 0}
             lags |= dict.fromkeys(("g", "inputs"), int(event == "compression"))
-            masked = {x: _nan_from(getattr(r.record, x), at + lag) for x, lag in lags.items()}
-            past = replace(r, record=replace(r.record, **masked))
+            masked = {x: _nan_from(getattr(r.trajectory, x), at + lag) for x, lag in lags.items()}
+            past = replace(r, trajectory=replace(r.trajectory, **masked))
             if event == "noise":  # the draws may be indices, so change them instead
                 past = replace(past, draws=np.concatenate((r.draws[:at], r.draws[at - 1 : -1])))
             if not self.equal(vector, Witness(self.setting, self.facts, past)(vector), r.t == t):

@@ -1,7 +1,4 @@
-"""Random instances that test that the axioms hold and that strengthened versions fail.
-
-`SAMPLERS` maps the name of an axiom to a function that draws an `Instance` of it.
-"""
+"""Random instances that test that the axioms hold and that strengthened versions fail."""
 
 import itertools
 from dataclasses import replace
@@ -49,16 +46,16 @@ def sample(name: str, rng: np.random.Generator) -> dict[str, float]:
 
 
 def _enumerated_noise(rng: np.random.Generator) -> Floats:
-    """Return all sign patterns over workers, each worker with a scale of its own."""
+    """Return all sign patterns over workers, with a different scale per worker."""
     signs = np.array(list(itertools.product((-1.0, 1.0), repeat=WORKERS)))
     noise: Floats = signs[:, :, None] * rng.normal(size=(1, WORKERS, DIM))
     return noise
 
 
-def _known_and_noise(rng: np.random.Generator) -> Instance:
+def _fixed_and_noise(rng: np.random.Generator) -> Instance:
     noise = _enumerated_noise(rng)
-    known = np.broadcast_to(points(rng), noise.shape)
-    return Instance((x, y), {"x": known, "y": noise})
+    fixed = np.broadcast_to(points(rng), noise.shape)
+    return Instance((x, y), {"x": fixed, "y": noise})
 
 
 def _mean_of_noise(rng: np.random.Generator) -> Instance:
@@ -117,7 +114,7 @@ def _exponential(rng: np.random.Generator) -> Instance:
 # For axioms that are tight only on nonconvex functions.
 NEGATIVE_CURVATURE = -SMOOTHNESS / 4
 
-SAMPLERS: dict[str, Sampler] = FormerKeys(RENAMED_AXIOMS)
+SAMPLERS: dict[str, Sampler] = FormerKeys(RENAMED_AXIOMS)  # by axiom
 SAMPLERS |= {
     "descent": two_points(NEGATIVE_CURVATURE),
     "convex_lower": two_points(0.0),
@@ -129,7 +126,7 @@ SAMPLERS |= {
     "strongly_cocoercive": differences(STRONG_CONVEXITY),
     "smooth": differences(NEGATIVE_CURVATURE),
     "expansive_gradient": differences(STRONG_CONVEXITY),
-    "martingale_orthogonal": _known_and_noise,
+    "martingale_orthogonal": _fixed_and_noise,
     "independent": _mean_of_noise,
     "contraction": _top1_error,
     "square": _squares,

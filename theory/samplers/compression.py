@@ -46,11 +46,11 @@ def _masks(*, shared: bool) -> Floats:
     return DIM * np.eye(DIM)[kept_index]
 
 
-def _known_and_error(rng: np.random.Generator) -> Instance:
+def _fixed_and_error(rng: np.random.Generator) -> Instance:
     inputs = _inputs(rng)
     error = (_masks(shared=False) - 1) * inputs
-    known = inputs if rng.random() < 0.5 else points(rng)
-    return Instance((x, y), {"x": np.broadcast_to(known, error.shape), "y": error})
+    fixed = inputs if rng.random() < 0.5 else points(rng)
+    return Instance((x, y), {"x": np.broadcast_to(fixed, error.shape), "y": error})
 
 
 def _relative_variance(rng: np.random.Generator) -> Instance:
@@ -88,7 +88,7 @@ def _smooth_gap_on_average(rng: np.random.Generator) -> Instance:
 
 
 COMPRESSOR_SAMPLERS: dict[str, Sampler] = {
-    "compression_orthogonal": _known_and_error,
+    "compression_orthogonal": _fixed_and_error,
     "compression_variance": _relative_variance,
     "independent_compression": _independent_masks,
     "shared_mask": _shared_mask,

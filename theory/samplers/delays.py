@@ -3,9 +3,8 @@
 Stacks have one worker where the server applies one gradient per step. For axioms about averages
 over t, the outcomes are the steps.
 
-A window is the steps between a worker's read and its push. A view is the model that a worker sees;
-an update is misplaced if the view lacks an earlier or includes a later one. The delayed recursion
-is x_{t+1} = x_t - gam a x_{t-delay}, for curvature a.
+A window is the steps between a read and its push. A view is the model that one of the Pw workers
+sees. The delayed recursion is x_{t+1} = x_t - gam a x_{t-delay}, for curvature a.
 """
 
 import itertools
@@ -174,16 +173,16 @@ def _view_error(rng: np.random.Generator) -> Instance:
         gradients[:] = gradients[0]
         signs[:] = 1.0
     steps = rng.uniform(0.1, 1.0, size=3)
-    misplaced: Floats = np.tensordot(steps * signs, gradients[1:], axes=1)
+    error: Floats = np.tensordot(steps * signs, gradients[1:], axes=1)
     max_norm2 = float((gradients**2).sum(axis=(1, 2, 3)).max())
-    stacks = {"g": gradients[0], "w": misplaced}
+    stacks = {"g": gradients[0], "w": error}
     return Instance((g, w, STEP_SUM), stacks, {STEP_SUM: float(steps.sum())}, {"G2": max_norm2})
 
 
-def most_misplaced(
+def max_view_mismatches(
     workers: int, clocks: int, s: int, rng: np.random.Generator | None = None
 ) -> int:
-    """Return the maximum number of views in which one update is misplaced.
+    """Return the most views that include one update too early or lack it although it is due.
 
     A view at clock c includes a random subset of the other workers' clocks c - s .. c + s. Without
     `rng`, it includes the worst-case subset.
@@ -199,9 +198,9 @@ def most_misplaced(
     return int((seen != precedes).sum(axis=0).max())
 
 
-def _misplaced_views(rng: np.random.Generator) -> Instance:
+def _view_mismatches(rng: np.random.Generator) -> Instance:
     workers, s = int(rng.integers(1, 4)), int(rng.integers(0, 3))
-    count = most_misplaced(workers, 8, s, rng if rng.random() < 0.5 else None)
+    count = max_view_mismatches(workers, 8, s, rng if rng.random() < 0.5 else None)
     return Instance((COUNT,), {}, {COUNT: float(count)}, {"Pw": workers, "s": s})
 
 
@@ -244,7 +243,7 @@ def _masked_mean(rng: np.random.Generator) -> Instance:
 VIEW_SAMPLERS: dict[str, Sampler] = {
     "convex_gap": from_minimum(0.0),
     "view_error": _view_error,
-    "misplaced_views": _misplaced_views,
+    "misplaced_views": _view_mismatches,
     "exchange_view_sums": _view_sums,
     "mean_sqrt_schedule": _sqrt_steps,
     "three_point": _three_points,

@@ -89,7 +89,6 @@ def _sqrt_laplacian(rng: np.random.Generator) -> tuple[Floats, Floats, float]:
 
 
 def _random_stack_or_mode(rng: np.random.Generator, mode: Floats) -> Floats:
-    """Return a random stack, or one along `mode`."""
     if rng.random() < 0.5:
         return points(rng)
     return np.broadcast_to(mode, (1, WORKERS, DIM))
@@ -189,9 +188,9 @@ def _single_worker_updates(gradients: Floats) -> Floats:
 
 def _random_worker(rng: np.random.Generator) -> Instance:
     """The mean or deviation of the update of a uniformly sampled worker."""
-    known, gradients = points(rng), points(rng)
+    fixed, gradients = points(rng), points(rng)
     part = (Vector.mean, Vector.deviation)[rng.integers(2)]
-    stacks = {"x": known, "u": _single_worker_updates(gradients), "g": gradients}
+    stacks = {"x": fixed, "u": _single_worker_updates(gradients), "g": gradients}
     broadcast = {name: np.broadcast_to(stack, stacks["u"].shape) for name, stack in stacks.items()}
     return Instance((part("x"), part("u"), part("g")), broadcast)
 

@@ -65,25 +65,25 @@ def _separable_function(
     rng: np.random.Generator, min_curvature: float
 ) -> Callable[[Floats], tuple[float, Floats]]:
     """Return a random function (mean value, gradients) with curvature in [min_curvature, L]."""
-    top = SMOOTHNESS
+    L = SMOOTHNESS
     kind = rng.integers(4)
-    spectrum = rng.choice([min_curvature, top, 0.5 * (min_curvature + top)], size=DIM)
+    spectrum = rng.choice([min_curvature, L, 0.5 * (min_curvature + L)], size=DIM)
     if kind == 0:
         spectrum[:] = min_curvature
     elif kind == 1:
-        spectrum[:] = top
+        spectrum[:] = L
 
     def quadratic(points: Floats) -> tuple[float, Floats]:
         return float((spectrum * points**2 / 2).sum(axis=2).mean()), spectrum * points
 
     def log_cosh(points: Floats) -> tuple[float, Floats]:
-        values = (top - min_curvature) * np.log(np.cosh(points)) + min_curvature * points**2 / 2
-        gradients = (top - min_curvature) * np.tanh(points) + min_curvature * points
+        values = (L - min_curvature) * np.log(np.cosh(points)) + min_curvature * points**2 / 2
+        gradients = (L - min_curvature) * np.tanh(points) + min_curvature * points
         return float(values.sum(axis=2).mean()), gradients
 
     def nonconvex(points: Floats) -> tuple[float, Floats]:
-        values = top / 2 * points**2 / (1 + points**2)
-        return float(values.sum(axis=2).mean()), top * points / (1 + points**2) ** 2
+        values = L / 2 * points**2 / (1 + points**2)
+        return float(values.sum(axis=2).mean()), L * points / (1 + points**2) ** 2
 
     if kind < 3:
         return quadratic

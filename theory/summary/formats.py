@@ -1,8 +1,4 @@
-"""The table of rates for a terminal, and as Markdown, LaTeX and JSON.
-
-A `Row` is one combination of architecture, synchronization and compression. Its convex and
-non-convex cells hold `Result`s, each a theorem with its rate as a sum of monomials.
-"""
+"""The table of rates for a terminal, and as Markdown, LaTeX and JSON."""
 
 import json
 from collections.abc import Callable, Iterator, Sequence

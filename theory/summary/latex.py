@@ -11,7 +11,7 @@ from sympy.printing.latex import LatexPrinter
 from theory.statement import Assumption, Measure
 from theory.symbols import symbol
 
-SYMBOLS = {
+SYMBOLS = {  # keyed like `theory.symbols.MEANING`
     "gam": r"\gamma",
     "gc": r"\gamma_c",
     "lam": r"\lambda",
@@ -136,14 +136,14 @@ def _expand_shorthand(text: str) -> str:
 
 def measure(quantity: Measure) -> str:
     """Return the bounded quantity as a formula."""
-    known = MEASURES.get(quantity.name)
-    return _expand_shorthand(known) if known else rf"\text{{{escape(quantity.value)}}}"
+    formula = MEASURES.get(quantity.name)
+    return _expand_shorthand(formula) if formula else rf"\text{{{escape(quantity.value)}}}"
 
 
 def assumption(hypothesis: Assumption) -> str:
     """Return an assumption as Markdown with inline formulas."""
-    known = ASSUMPTIONS.get(hypothesis.name)
-    return _expand_shorthand(known) if known else re.sub(r"([*_<|])", r"\\\1", hypothesis.value)
+    text = ASSUMPTIONS.get(hypothesis.name)
+    return _expand_shorthand(text) if text else re.sub(r"([*_<|])", r"\\\1", hypothesis.value)
 
 
 def escape(text: str) -> str:

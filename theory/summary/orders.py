@@ -2,12 +2,6 @@
 
 Every parameter is rewritten as a variable that is at least 1 and grows with the difficulty, such
 as 1 / (1 - lam). A monomial is then dropped if another has no smaller exponent in any of them.
-
-INVERSE_GAP        1 / (1 - lam) or, for random gossip, 1 / (1 - nu)
-COMPRESSION_RATIO  1 / delta of a contractive compressor: d / k for top-k
-VARIANCE_FACTOR    1 + omega, where omega is the relative variance of an unbiased compressor
-MOMENTUM_HORIZON   1 / (1 - momentum)
-NOISE              the gradients' standard deviation, heterogeneity and size
 """
 
 import math
@@ -19,23 +13,24 @@ from itertools import combinations, product
 import sympy as sp
 
 from theory.evaluation import PreciseExpression
-from theory.symbols import T, n, symbol
+from theory.symbols import T, distance_bound, laplacian_norm, n, sigma2_star, symbol, zeta2_star
 
 INVERSE_GAP, COMPRESSION_RATIO, VARIANCE_FACTOR, MOMENTUM_HORIZON = sp.symbols(
     "GAP RATIO VARIANCE MEMORY", positive=True
 )
-NOISE = sigma, zeta, G = sp.symbols("sigma zeta G", positive=True)  # of any size
+NOISE = sigma, zeta, G = sp.symbols("sigma zeta G", positive=True)  # of the gradients; any size
 # The symbols of `theory.symbols` in these variables.
 RESCALING = {
-    **dict.fromkeys(("L", "Lmax", "Ltil", "mu", "a", "Delta", "R2", "Fd", "G0"), sp.Integer(1)),
-    **dict.fromkeys(("sigma2", "ss"), sigma**2),
-    **dict.fromkeys(("zeta2", "zs"), zeta**2),
+    **dict.fromkeys(("L", "Lmax", "Ltil", "mu", "a", "Delta", "R2", "G0"), sp.Integer(1)),
+    distance_bound.name: sp.Integer(1),
+    **dict.fromkeys(("sigma2", sigma2_star.name), sigma**2),
+    **dict.fromkeys(("zeta2", zeta2_star.name), zeta**2),
     **dict.fromkeys(("lam", "nu"), 1 - 1 / INVERSE_GAP),
     "G2": G**2,
-    "delta": 1 / COMPRESSION_RATIO,
+    "delta": 1 / COMPRESSION_RATIO,  # k / d for top-k
     "omega": VARIANCE_FACTOR - 1,
     "mom": 1 - 1 / MOMENTUM_HORIZON,
-    "bW": sp.Integer(2),  # its largest value
+    laplacian_norm.name: sp.Integer(2),  # its largest value
 }
 DISPLAY_FORMS = {
     INVERSE_GAP: 1 / sp.Symbol("p", positive=True),
@@ -89,8 +84,8 @@ def _monomial(total: sp.Expr) -> sp.Expr | None:
 
     try:
         corners = {corner: log_value(corner) for corner in product((0, 9), repeat=len(variables))}
-        far = corners[(9,) * len(variables)]
-        sixths = [round(6 * (log_value(9 + (x == y) for y in variables) - far)) for x in variables]
+        top = corners[(9,) * len(variables)]
+        sixths = [round(6 * (log_value(9 + (x == y) for y in variables) - top)) for x in variables]
     except (ValueError, TypeError, ZeroDivisionError):  # not positive everywhere
         return None
     errors = [
@@ -106,13 +101,13 @@ def _monomial(total: sp.Expr) -> sp.Expr | None:
 def order(expression: sp.Expr) -> tuple[sp.Expr, ...]:
     """Return monomials whose sum bounds a rescaled expression, the slowest in T first.
 
-    A denominator that is no monomial is kept as it is.
+    A denominator that is not a monomial is kept as it is.
     """
     if expression.is_number:
         return (sp.Integer(1),) if expression else ()
     if isinstance(expression, sp.Add | sp.Abs) and not expression.has(*NOISE):
-        if (single := _monomial(expression)) is not None:
-            return (single,)
+        if (monomial := _monomial(expression)) is not None:
+            return (monomial,)
     if expression.is_Add or isinstance(expression, sp.Max | sp.Abs):
         return _prune(x for term in expression.args for x in order(term))
     if expression.is_Mul:
@@ -123,8 +118,8 @@ def order(expression: sp.Expr) -> tuple[sp.Expr, ...]:
             return _prune(sp.powdenest(x**power, force=True) for x in order(base))
         if isinstance(base, sp.Min):
             return _prune(x for term in base.args for x in order(term**power))
-        if not base.has(*NOISE) and (single := _monomial(base)) is not None:
-            return (single**power,)
+        if not base.has(*NOISE) and (monomial := _monomial(base)) is not None:
+            return (monomial**power,)
     return (expression,)
 
 

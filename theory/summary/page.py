@@ -54,10 +54,10 @@ def _statement(theorem: Theorem, family: str) -> Iterator[str]:
         yield _display(rf"\gamma = {latex(_abbreviated(tuned.step, theorem))}")
         yield "makes this at most"
         yield _display(latex(_abbreviated(tuned.value, theorem)))
-    found = basis(theorem)
+    parts = basis(theorem)
     yield " ".join(
         f"{status}: {', '.join(f'`{name}`' for name, _ in items)}."
-        for status, items in (("Sampled", found.sampled), ("Proved", found.proved))
+        for status, items in (("Sampled", parts.sampled), ("Proved", parts.proved))
     )
     credit = f"{source.authors}, {source.year}, {source.title}{reference}".replace("*", r"\*")
     yield f"Source: {credit}. [Proof](../theory/catalogue/{family}.py)."

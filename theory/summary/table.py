@@ -44,7 +44,7 @@ Substitution = dict[sp.Symbol, sp.Expr]
 
 
 class Setting(NamedTuple):
-    """What a row of the table is about."""
+    """The combination that a row of the table describes."""
 
     architecture: str
     synchronization: str
@@ -140,7 +140,7 @@ def _compressions(theorem: Theorem, architecture: str) -> dict[str, Substitution
         noisier = {x: {sigma2: sigma2 + v * G2, G2: (1 + v) * G2} for x, v in variances.items()}
         return {NONE: {}, **noisier}
     compresses_models = Assumption.GOSSIP_UPDATE_NORM in theorem.assumes
-    # An unbiased compressor over 1 + omega is a contraction.
+    # An unbiased compressor divided by 1 + omega is a contraction.
     if Assumption.CONTRACTION in theorem.assumes:
         exact = {} if compresses_models else {NONE: {delta: 1}}
         if architecture == GOSSIP and not compresses_models:  # it sends full models
@@ -190,8 +190,9 @@ def _result(
         remarks += ["no worker is over s rounds ahead"] * (setting.synchronization == ASP)
         remarks += ["random-k without error feedback"] * (setting.compression == SPARSE)
     remarks += [f"{name}={value}".replace(" ", "") for name, value in case.items()]
+    # Pw is the number of workers, tauC the concurrency and gc the consensus step size.
     common = {"Pw": n, "tauC": n - 1, "tauavg": n - 1, "taumax": tau, "gc": (1 - lam) * delta / 16}
-    # These count single gradients.
+    # In these theorems, T counts single gradients.
     if _on_server(theorem) or Assumption.UNIFORM_WORKER in theorem.assumes:
         common["T"] = n * T
 
