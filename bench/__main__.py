@@ -22,7 +22,7 @@ __all__ = ["main"]
 def _execute(argv: Sequence[str]) -> None:
     load_plugins(argv)
     options = parse(argv)
-    module, _, function = COMMANDS[options.command].where.partition(":")
+    module, _, function = COMMANDS[options.command].entry_point.partition(":")
     try:
         getattr(import_module(module), function)(options)
     except MemoryError as error:
@@ -65,7 +65,7 @@ def main(argv: Sequence[str] | None = None) -> int:
 
         mpi = sys.modules["mpi4py.MPI"]
         library = launcher.library_name(mpi.Get_library_version())
-        if message := launcher.mismatch(mpi.COMM_WORLD.size, library):
+        if message := launcher.mismatch_error(mpi.COMM_WORLD.size, library):
             return launcher.refuse(message)  # once, whereas each separate job's guard would print
         with guard():
             _execute(argv)

@@ -17,11 +17,11 @@ from bench.perfmodel.cluster import MEASURED
 from mpiddl.errors import ConfigurationError
 from mpiddl.launcher import ArgumentParser
 from mpiddl.problems import problems
-from mpiddl.registry import unknown
+from mpiddl.registry import unknown_message
 
 __all__ = ["COMMANDS", "Mode", "Options", "load_plugins", "mode_of", "parse"]
 
-ABOUT = """\
+DESCRIPTION = """\
 Trains distributed SGD variants under MPI and checks their loss curves and bytes against theory.
 
   mpirun -np 32 python -m mpiddl.bench            check the curves (the command run)
@@ -42,14 +42,11 @@ class Mode(Enum):
 
 
 class Command(NamedTuple):
-    """A subcommand: the MODULE:FUNCTION that all ranks call, its help and its option setup.
+    """A subcommand. One with options of its own names their subclass of `Options`."""
 
-    A command with options of its own names their subclass of `Options`.
-    """
-
-    where: str
-    about: str
-    add: Callable[[argparse.ArgumentParser], None] = lambda parser: None
+    entry_point: str  # MODULE:FUNCTION, which all ranks call
+    description: str
+    add_options: Callable[[argparse.ArgumentParser], None] = lambda parser: None
     mode: Mode = Mode.MPI
     options: type[Options] = Options
 
@@ -171,13 +168,13 @@ def _program() -> str:
 
 def _parser() -> ArgumentParser:
     groups = [
-        "\n".join([f"{purpose}:", *(f"  {name:12} {COMMANDS[name].about}" for name in names)])
+        "\n".join([f"{purpose}:", *(f"  {name:12} {COMMANDS[name].description}" for name in names)])
         for purpose, names in GROUPS.items()
     ]
     parser = ArgumentParser(
         prog=_program(),
         usage="%(prog)s [-h] [--version] [COMMAND] ...",
-        description="\n\n".join([ABOUT, *groups]),
+        description="\n\n".join([DESCRIPTION, *groups]),
         epilog="COMMAND --help lists a command's options. The default command is run.",
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
@@ -187,7 +184,7 @@ def _parser() -> ArgumentParser:
         dest="command", required=True, prog=_program(), metavar="COMMAND", help=argparse.SUPPRESS
     )
     for name, command in COMMANDS.items():
-        command.add(commands.add_parser(name, description=command.about))
+        command.add_options(commands.add_parser(name, description=command.description))
     return parser
 
 
@@ -211,15 +208,15 @@ def load_plugins(argv: Sequence[str]) -> None:
                     raise ConfigurationError(failure)
 
 
-def _check_run(parser: ArgumentParser, values: dict[str, Any]) -> None:
-    """Reject options of `run` that would have no effect."""
+def _reject_ineffective_options(parser: ArgumentParser, values: dict[str, Any]) -> None:
     files = [text for text in values["problems"] if text not in problems]
     if values["full"] and (
         values["sharding"] not in (None, "replicated") or values["run_stragglers"]
     ):
         parser.error("--full has replicated data and no stragglers: leave it out to set these")
     if values["full"] and files:
-        parser.error(f"{unknown('problem', files[0], problems)}; for a file, leave out --full")
+        message = unknown_message("problem", files[0], problems)
+        parser.error(f"{message}; for a file, leave out --full")
     if not files and (values["label"] is not None or values["loss"] or values["missing"]):
         parser.error("--missing, --label and --loss describe a data file: add --problem FILE")
     if values["run_stragglers"] and values["compute"] is not None:
@@ -232,17 +229,17 @@ def parse(argv: Sequence[str]) -> Options:
     Exits with code 0 after --help or --version, and 2 after a usage error, which rank 0 prints.
     """
     parser = _parser()
-    named = bool(argv) and argv[0] in (*COMMANDS, "-h", "--help", "--version")
-    if argv and not named and not argv[0].startswith("-"):
-        parser.error(unknown("command", argv[0], COMMANDS))
-    values = vars(parser.parse_args(argv if named else ["run", *argv]))
+    has_command = bool(argv) and argv[0] in (*COMMANDS, "-h", "--help", "--version")
+    if argv and not has_command and not argv[0].startswith("-"):
+        parser.error(unknown_message("command", argv[0], COMMANDS))
+    values = vars(parser.parse_args(argv if has_command else ["run", *argv]))
     if values["command"] == "run":
         for flag, field in (("problem", "problems"), ("variant", "entries")):
             values[field] = tuple(dict.fromkeys(values.pop(flag) or ()))
         values["seeds"] = values["seeds"] or (4 if values["quick"] else 8)
         values.setdefault("claims", None if values["full"] else ())
         values["save"] = True
-        _check_run(parser, values)
+        _reject_ineffective_options(parser, values)
     options = COMMANDS[values["command"]].options
     if not hasattr(options, "plugin"):
         values.pop("plugin", None)

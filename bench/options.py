@@ -12,7 +12,7 @@ from typing import TypeVar
 from bench.harness.variants import Entry
 from bench.perfmodel.cluster import MEASURED, NETWORKS, bundled_clusters, is_file, preset
 from mpiddl.errors import ConfigurationError
-from mpiddl.registry import folded
+from mpiddl.registry import fold_name
 
 MAX_STEPS = 1_000_000
 MAX_SEEDS = 1_000
@@ -130,7 +130,7 @@ def parse_network(text: str) -> str:
     """Validate a network name or ALPHA,BETA; files and "measured" are resolved later."""
     if text not in NETWORKS:
         names = (*NETWORKS, MEASURED, *bundled_clusters())
-        text = next((name for name in names if folded(name) == folded(text)), text)
+        text = next((name for name in names if fold_name(name) == fold_name(text)), text)
     if text != MEASURED and not is_file(text):
         preset(text)
     return text

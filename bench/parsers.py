@@ -24,7 +24,7 @@ from bench.perfmodel.models import MODELS
 from mpiddl.errors import ConfigurationError
 from mpiddl.limits import MAX_SIMULATED_RANKS, MAX_WORKERS
 from mpiddl.problems import problems
-from mpiddl.registry import unknown
+from mpiddl.registry import unknown_message
 
 NETWORK_FORMS = "|".join((*NETWORKS, MEASURED, "FILE", "ALPHA,BETA"))
 STRAGGLER_FORMS = (
@@ -84,7 +84,7 @@ def _shardings(text: str) -> tuple[str, ...]:
     names = tuple(dict.fromkeys(_names(text)))
     for name in names:
         if name not in SHARDINGS:
-            raise argparse.ArgumentTypeError(unknown("sharding", name, SHARDINGS))
+            raise argparse.ArgumentTypeError(unknown_message("sharding", name, SHARDINGS))
     return names
 
 
@@ -97,8 +97,8 @@ def _accuracy(text: str) -> float:
 
 def add_plugin(parser: Parser) -> None:
     """Add --plugin. Plugins are loaded before the other options, which may name their classes."""
-    about = "a Python file that registers a compressor or a problem; repeatable"
-    parser.add_argument("--plugin", type=Path, action="append", metavar="FILE.py", help=about)
+    help_text = "a Python file that registers a compressor or a problem; repeatable"
+    parser.add_argument("--plugin", type=Path, action="append", metavar="FILE.py", help=help_text)
 
 
 def add_json(parser: Parser) -> None:
@@ -109,34 +109,34 @@ def add_json(parser: Parser) -> None:
 
 
 def _add_int(
-    parser: Parser, flag: str, about: str, low: int, high: int | None, **more: Any
+    parser: Parser, flag: str, help_text: str, low: int, high: int | None, **kwargs: Any
 ) -> None:
-    if "default" in more:
-        about += "; default: %(default)s"
+    if "default" in kwargs:
+        help_text += "; default: %(default)s"
     parser.add_argument(
-        flag, type=partial(parse_int, low, limit=high), metavar="N", help=about, **more
+        flag, type=partial(parse_int, low, limit=high), metavar="N", help=help_text, **kwargs
     )
 
 
-def _add_length(parser: Parser, flag: str, about: str, **more: Any) -> None:
+def _add_steps(parser: Parser, flag: str, help_text: str, **kwargs: Any) -> None:
     """Add --steps or --rounds, and the former name of both."""
-    _add_int(parser, flag, about, 1, MAX_STEPS, dest="steps", **more)
+    _add_int(parser, flag, help_text, 1, MAX_STEPS, dest="steps", **kwargs)
     _add_int(parser, "--clocks", f"the same as {flag}", 1, MAX_STEPS, dest="steps")
 
 
-def _add_seed(parser: Parser, about: str = "the random seed") -> None:
-    _add_int(parser, "--seed", about, 0, None, default=0)
+def _add_seed(parser: Parser, help_text: str = "the random seed") -> None:
+    _add_int(parser, "--seed", help_text, 0, None, default=0)
 
 
 def _add_problem(
-    parser: Parser, default: tuple[str, ...], about: str, flag: str = "--problem"
+    parser: Parser, default: tuple[str, ...], help_text: str, flag: str = "--problem"
 ) -> None:
     parser.add_argument(flag, dest="problems", type=arg_type(single_problem), default=default,
-        metavar="NAME", help=about)  # fmt: skip
+        metavar="NAME", help=help_text)  # fmt: skip
 
 
-def _add_grid(parser: Parser, about: str = "step sizes to try; default: by problem") -> None:
-    parser.add_argument("--grid", type=parse_step_sizes, metavar="A,B,..", help=about)
+def _add_grid(parser: Parser, help_text: str = "step sizes to try; default: by problem") -> None:
+    parser.add_argument("--grid", type=parse_step_sizes, metavar="A,B,..", help=help_text)
 
 
 def _add_network(parser: Parser, default: str | None = "10gbe", dest: str = "network") -> None:
@@ -146,10 +146,10 @@ def _add_network(parser: Parser, default: str | None = "10gbe", dest: str = "net
 
 
 def _add_stragglers(
-    parser: Parser, default: str | None, shown: str = "", dest: str = "stragglers"
+    parser: Parser, default: str | None, default_text: str = "", dest: str = "stragglers"
 ) -> None:
-    about = f"the time of a gradient: {STRAGGLER_FORMS}; default: {shown or default}"
-    parser.add_argument("--stragglers", default=default, dest=dest, metavar="TEXT", help=about)
+    help_text = f"the time of a gradient: {STRAGGLER_FORMS}; default: {default_text or default}"
+    parser.add_argument("--stragglers", default=default, dest=dest, metavar="TEXT", help=help_text)
     parser.add_argument("--st", dest=dest, help=argparse.SUPPRESS)  # not --steps
 
 
@@ -195,7 +195,7 @@ def _add_run(parser: Parser) -> None:
         help="where the variants train; cuda chooses a GPU by node-local rank; "
         "default: cpu")  # fmt: skip
     defaults = f"128, for neural networks 32, with --full {STEPS[0]}"
-    _add_length(parser, "--steps", f"gradients per worker; default: {defaults}")
+    _add_steps(parser, "--steps", f"gradients per worker; default: {defaults}")
     _add_grid(parser, "train each row at the best of these step sizes; default: one step size "
         "per table, with --full a grid per problem")  # fmt: skip
     _add_seed(parser)
@@ -218,8 +218,8 @@ def _add_run(parser: Parser) -> None:
 
 def _add_verify(parser: Parser) -> None:
     add = parser.add_argument
-    about = "the output of python -m theory verify --json FILE"
-    add("--theory", type=Path, required=True, metavar="FILE", help=about)
+    help_text = "the output of python -m theory verify --json FILE"
+    add("--theory", type=Path, required=True, metavar="FILE", help=help_text)
     add("--only", type=_names, default=(), metavar="NAME,..", help="which theorems; default: all")
     _add_seed(parser)
     add("--quick", action="store_true", help="one trial and one negative control per theorem")
@@ -243,7 +243,7 @@ def _add_trace(parser: Parser) -> None:
     _add_problem(parser, (problem,), f"a problem from list; default: {problem}")
     _add_problem(parser, (problem,), argparse.SUPPRESS, "--p")  # not --plugin
     _add_int(parser, "--workers", "number of workers", 1, MAX_SIMULATED_RANKS, default=4)
-    _add_length(parser, "--rounds", "communication rounds", default=4)
+    _add_steps(parser, "--rounds", "communication rounds", default=4)
     _add_seed(parser)
     _add_network(parser)
     add("--compute", type=partial(parse_nonnegative, "seconds"), default=1e-4, metavar="S",
@@ -255,7 +255,7 @@ def _add_trace(parser: Parser) -> None:
 def _add_cells(parser: Parser) -> None:
     _add_problem(parser, (), "a problem from list; default: breast_cancer")
     _add_int(parser, "--workers", "number of workers", 2, MAX_SIMULATED_RANKS, default=8)
-    _add_length(parser, "--steps", "gradients per worker; default: 96")
+    _add_steps(parser, "--steps", "gradients per worker; default: 96")
     _add_grid(parser)
     _add_seed(parser)
     _add_int(parser, "--seeds", "repetitions", 1, MAX_SEEDS, default=3)
@@ -283,8 +283,8 @@ def _add_advise(parser: Parser) -> None:
     add("--network", type=arg_type(parse_network), default="v100-10gbe",
         metavar=f"NAME|{NETWORK_FORMS}",
         help="a cluster from list, or the network between nodes; default: %(default)s")  # fmt: skip
-    about = "number of nodes; default: the cluster's, or 8 for a network"
-    _add_int(parser, "--nodes", about, 1, MAX_WORKERS)
+    help_text = "number of nodes; default: the cluster's, or 8 for a network"
+    _add_int(parser, "--nodes", help_text, 1, MAX_WORKERS)
     add("--epsilon", type=partial(parse_positive, "an epsilon"), metavar="E",
         help="rank methods by the time until their bound on the mean of |grad f|^2 reaches "
         "E L (f(x0) - f*), such as E = 0.01; default: rank by time per step")  # fmt: skip
@@ -354,8 +354,8 @@ def add_sweep(parser: Parser) -> None:
         parser, "--batch", "samples per worker and gradient", 1, None, default=SweepOptions.batch
     )
     _add_seed(parser, "the first seed, which selects the step size")
-    about = "runs at the selected step size; default: 2"
-    _add_int(parser, "--seeds", about, 1, MAX_SEEDS, dest="repetitions")
+    help_text = "runs at the selected step size; default: 2"
+    _add_int(parser, "--seeds", help_text, 1, MAX_SEEDS, dest="repetitions")
     add("--network", type=arg_type(parse_network), default="2e-5,8e-8", metavar=NETWORK_FORMS,
         help="the simulated network; default: %(default)s (100 Mbit/s)")  # fmt: skip
     _add_stragglers(parser, "lognormal:1e-3,sigma=0.3")
@@ -368,8 +368,7 @@ def add_sweep(parser: Parser) -> None:
         help="folder for the runs, tables and plots; default: %(default)s")  # fmt: skip
 
 
-# command -> the function that adds its options
-ADD = {
+ADD = {  # command -> the function that adds its options
     "run": _add_run,
     "verify": _add_verify,
     "report": _add_result_folder,

@@ -125,7 +125,7 @@ def make_run(text: str, problem: Problem, rounds: int, every: int | None = 1, **
     return Run(Variant.parse(text), problem, rounds, every, **more)
 
 
-def logged(outcome: Outcome, column: str) -> Array:
+def events(outcome: Outcome, column: str) -> Array:
     """Return a column of a run's event log, such as the delay of every push."""
     assert outcome.event_log is not None
     return outcome.event_log[:, FIELDS.index(column)]

@@ -20,7 +20,7 @@ from bench.output.series import prediction_plot
 from bench.perfmodel.cluster import Cluster
 from bench.perfmodel.collectives import allreduce_costs
 from bench.perfmodel.methods import Method, Setting, candidate_compressors
-from bench.perfmodel.ranking import MODEL_ERROR, best_of_kinds, rank_methods, recommend
+from bench.perfmodel.ranking import MODEL_ERROR, best_per_family, rank_methods, recommend
 from bench.perfmodel.workload import Layer, Workload
 from mpiddl.comm.simulated import Network
 from mpiddl.problems import problem
@@ -68,14 +68,14 @@ class AdvisorIsRight(Claim):
             if ratios[-1] > 1 + MODEL_ERROR:
                 winner = rivals[times.index(min(times))]
                 misses.append(f"{recommended.short_name}, not {winner.short_name}")
-        right = len(SCENARIOS) - len(misses)
+        correct = len(SCENARIOS) - len(misses)
         missed = f"; missed: {'; '.join(misses)}" if misses else ""
         reason = (
             f"scenarios (of {len(SCENARIOS)}) within {MODEL_ERROR:.0%} of the fastest method; time "
             f"/ best time: {', '.join(f'{ratio:.3f}' for ratio in ratios)}; {len(points)} "
             f"methods, n = {DEFAULT_WORKERS}, simulated{missed}"
         )
-        return check_equal(self.subject, len(SCENARIOS), [right], reason).with_plots(
+        return check_equal(self.subject, len(SCENARIOS), [correct], reason).with_plots(
             prediction_plot("Time per step (s)", "predicted", "methods", points)
         )
 
@@ -97,7 +97,7 @@ def _setting(scenario: tuple[int, float], network: Network, seed: int) -> Settin
 @cache
 def fastest_methods(setting: Setting) -> tuple[Method, ...]:
     """Return the best method of each of the `FAMILIES` families predicted to be fastest."""
-    return tuple(one.method for one in best_of_kinds(rank_methods(setting))[:FAMILIES])
+    return tuple(one.method for one in best_per_family(rank_methods(setting))[:FAMILIES])
 
 
 def job(scenario: tuple[int, float], method: Method, setting: Setting) -> Job:
@@ -111,7 +111,6 @@ def job(scenario: tuple[int, float], method: Method, setting: Setting) -> Job:
 
 
 def _rounds(method: Method) -> int:
-    """Return the number of rounds in `STEPS` steps, at least two."""
     return max(2, STEPS // method.period)
 
 

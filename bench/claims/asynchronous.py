@@ -15,7 +15,7 @@ from functools import partial
 
 import numpy as np
 
-from bench.claims import Budget, Claim, delayed_errors, find_theorem, logged, make_run, register
+from bench.claims import Budget, Claim, delayed_errors, events, find_theorem, make_run, register
 from bench.claims.staleness import gradient_seconds
 from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.harness.judge import Subject, Verdict, check_attained, check_bound, require_control_fails
@@ -37,7 +37,7 @@ def job(budget: Budget, stragglers: str, n: int, seed: int, step_size: float = S
 
 def squared_norms(run: Outcome) -> Array:
     """Return |x_t|^2 before every push, (T,)."""
-    models = run.traces[-1].v  # the last rank is the server; v is its model after each push
+    models = run.traces[-1].server_models  # the last rank is the server
     assert models is not None
     x = np.vstack((run.job.run.problem.start(), models[:-1]))
     return np.einsum("td,td->t", x, x)
@@ -61,9 +61,9 @@ class DelayNoise(Claim):
         """Compare the mean of |x_t|^2 with its exact value for each seed."""
         n = self.workers
         runs = budget.by_seed(outcomes, "asynchronous", "random", n)
-        expected = [self.exact(logged(run, "delay")) for run in runs]
+        expected = [self.exact(events(run, "delay")) for run in runs]
         observed = [squared_norms(run) for run in runs]
-        longest = max(int(logged(run, "delay").max()) for run in runs)
+        longest = max(int(events(run, "delay").max()) for run in runs)
         reason = (
             f"mean |x_t|^2 / exact value; delays up to {longest}; n = {n}, {budget.describe(n + 1)}"
         )
@@ -103,7 +103,7 @@ class DelayBound(Claim):
         """Compare the mean of |grad f(x_t)|^2 with both bounds."""
         n = self.workers
         runs = budget.by_seed(outcomes, "asynchronous", "even", n)
-        observed, stats = [squared_norms(run) for run in runs], Delays.of(logged(runs[0], "delay"))
+        observed, stats = [squared_norms(run) for run in runs], Delays.of(events(runs[0], "delay"))
         symbols = dict(T=ROUNDS * n, gam=STEP_SIZE, L=1.0, sigma2=1.0, Delta=RADIUS**2 / 2)
         delay_terms = {"taumax": stats.longest, "tauC": stats.concurrency, "tauavg": stats.mean}
         limit = find_theorem(self.subject.theorem).at(**symbols, **delay_terms)

@@ -104,9 +104,8 @@ def _plots(runs: Sequence[Curve], network: Network) -> tuple[Series, Series]:
     )
 
 
-def _message_seconds(network: Network, more: int = 0) -> float:
-    """Return the seconds to send one vector plus `more` bytes."""
-    return network.alpha + network.beta * (DIM * ITEMSIZE + more)
+def _message_seconds(network: Network, header_bytes: int = 0) -> float:
+    return network.alpha + network.beta * (DIM * ITEMSIZE + header_bytes)
 
 
 def _gradient_seconds(network: Network) -> float:

@@ -59,7 +59,7 @@ class BytesOnTheWire(Claim):
 
 def _mean_rounds(run: Run) -> Fraction:
     """Return the mean number of rounds per worker, allowing for workers that stop early."""
-    return Fraction(sum(run.all_clocks), run.problem.workers)
+    return Fraction(sum(run.worker_rounds), run.problem.workers)
 
 
 def traffic_matches(outcome: Outcome, messages: int, nbytes: int) -> bool:

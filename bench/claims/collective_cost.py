@@ -25,11 +25,11 @@ from mpiddl.problems.quadratic import iso
 from mpiddl.variant import Variant
 
 if TYPE_CHECKING:
-    from theory.cost import Cost, Evaluated
+    from theory.cost import Cost, NumericCost
 
 
 MIN_WORKERS = 2
-ENTRIES, ITEMSIZE, DENSITY, ROUNDS = 720, 8, 0.25, 3
+MIN_ENTRIES, ITEMSIZE, DENSITY, ROUNDS = 720, 8, 0.25, 3
 TOLERANCE = 1e-9  # relative, for rounding errors accumulated in times
 GATHER_COMPRESSOR = f"topk:{DENSITY}"
 
@@ -88,12 +88,10 @@ class CollectiveCost(Claim):
 
 
 def _vector_length(n: int) -> int:
-    """Return the length of the vector, which n divides."""
-    return n * -(-ENTRIES // n)
+    return n * -(-MIN_ENTRIES // n)
 
 
-def _counts_match(outcome: Outcome, cost: Evaluated) -> bool:
-    """Return whether total messages and bytes match `cost`, simulated and under MPI."""
+def _counts_match(outcome: Outcome, cost: NumericCost) -> bool:
     curves = [curve for curve in (outcome.curve, outcome.mpi_curve) if curve is not None]
     return all(
         curve[name][-1] == total * ROUNDS
@@ -102,21 +100,21 @@ def _counts_match(outcome: Outcome, cost: Evaluated) -> bool:
     )
 
 
-def formula(text: str, budget: Budget) -> Evaluated | None:
+def formula(text: str, budget: Budget) -> NumericCost | None:
     """Return the cost of one round of an exchange, or None if there is no formula."""
-    from theory.cost import ALLGATHER, ALLREDUCE, gossip_by, parameter_server
+    from theory.cost import ALLGATHER, ALLREDUCE, gossip_over, parameter_server
     from theory.wire import PAYLOAD
 
     n = budget.workers(MIN_WORKERS)
     b, network = _vector_length(n), budget.network
 
-    def at(cost: Cost, b: int, w: int = 1) -> Evaluated:
+    def at(cost: Cost, b: int, w: int = 1) -> NumericCost:
         return cost.at(n=n, b=b, w=w, al=network.alpha, be=network.beta, ga=network.gamma)
 
     architecture: Any = Variant.parse(f"bsp / {text} / whole / sgd:1").architecture
     kind, _, name = text.partition(" / ")[0].rpartition(":")
     if kind == "gossip":
-        return at(gossip_by(architecture.matrices(n)[0]), b, ITEMSIZE)
+        return at(gossip_over(architecture.matrices(n)[0]), b, ITEMSIZE)
     if "gather=" in name:
         payload = int(PAYLOAD["topk"](b, ITEMSIZE, DENSITY))
         return at(ALLGATHER[name.removeprefix("gather=")], payload)

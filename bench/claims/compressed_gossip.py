@@ -39,7 +39,6 @@ VARIANT = f"bsp / gossip:{GRAPH},gamma={GAMMA} / {{}} / whole / sgd:1"
 
 
 def _problem(seed: int) -> PureAveraging:
-    """Return a pure averaging problem, whose first step scatters the workers."""
     return PureAveraging(iso(WORKERS, seed, d=ENTRIES))
 
 

@@ -110,7 +110,6 @@ def _iid_bound(n: int, sigma2: float, H: int) -> float:
 
 
 def _non_iid_prediction(n: int, sigma2: float, H: int) -> tuple[float, float]:
-    """Return the bound and the exact error for heterogeneous workers."""
     from theory.exact.bias import HeterogeneousCurvature as Exact
 
     analysis = Exact(n, CURVATURE_SPREAD, 1.0, sigma2)

@@ -34,13 +34,11 @@ VARIANT = "bsp / allreduce / {} / whole / sgd:{}>sgd:1"
 
 
 def _topk_counterexample(seed: int) -> Quadratics:
-    """Return the three-worker problem on which plain top-1 diverges."""
     problem: Quadratics = bez(3, seed, sigma2=SIGMA2)
     return problem
 
 
 def _sign_counterexample(seed: int) -> Quadratics:
-    """Return the two-worker problem on which gradient signs cancel."""
     a = np.array([(1.5, -0.5), (-0.5, 1.5)])
     matrices = 2 * a[:, :, np.newaxis] * a[:, np.newaxis, :]
     return Quadratics("opposed", 2, seed, matrices, np.zeros((2, 2)), sigma2=SIGMA2, radius=2**0.5)
@@ -78,8 +76,8 @@ class ErrorFeedback(Claim):
         )
         limits, workers = [self.limit(run) for run in runs], runs[0].job.run.problem.workers
         main, control = (
-            check_bound(self.subject, [one.curve["grad_norm2"][:-1].mean() for one in some], limits)
-            for some in (runs, without_feedback)
+            check_bound(self.subject, [r.curve["grad_norm2"][:-1].mean() for r in group], limits)
+            for group in (runs, without_feedback)
         )
         reason = (
             f"|grad f|^2 / bound; {control.measured:.2g} without error feedback; n = {workers}, "

@@ -24,7 +24,7 @@ from bench.output.series import Series, line, mean_line
 from mpiddl.problems.quadratic import iso
 
 VARIANT = "bsp / allreduce / {} / whole / sgd:{}"
-MULTIPLES = 1, 2, 4, 8  # multiples of the smallest T
+MULTIPLES = 1, 2, 4, 8  # of `min_rounds`
 T_DECREASING, DIM = (16, 32, 64, 128, 256), 1000
 DENSITY = 0.5  # top-k density of the error-feedback runs
 
@@ -34,29 +34,29 @@ DENSITY = 0.5  # top-k density of the error-feedback runs
 class TunedStepRate(Claim):
     """The rate of runs whose step size is tuned to their length T.
 
-    The step size is `first_step_size` at T = `shortest` and scales as T^`power`.
+    The step size is `first_step_size` at T = `min_rounds` and scales as T^`power`.
     """
 
     power: float = -0.5
     workers: int = 2
     compressor: str = "identity"
     first_step_size: float = 0.1
-    shortest: int = 64
+    min_rounds: int = 64
     subject: Subject = Subject("with a tuned step the error falls as T^(-1/2)", "bsp-convex")
 
     @property
     def lengths(self) -> list[int]:
         """The run lengths T."""
-        return [times * self.shortest for times in MULTIPLES]
+        return [factor * self.min_rounds for factor in MULTIPLES]
 
     @property
     def sigma2(self) -> float:
         """The gradient variance for which `first_step_size` is the tuned one at the smallest T."""
-        return self.workers / (self.shortest * self.first_step_size**2)
+        return self.workers / (self.min_rounds * self.first_step_size**2)
 
     def step_size_for(self, T: int) -> float:
         """Return the step size for a run of T rounds."""
-        return self.first_step_size * float((T / self.shortest) ** self.power)
+        return self.first_step_size * float((T / self.min_rounds) ** self.power)
 
     def jobs(self, budget: Budget) -> list[Job]:
         """Return one run per T and seed."""
@@ -131,6 +131,6 @@ WITH_FEEDBACK = Subject("top-k with error feedback keeps the T^(-1/2) rate", "ef
 
 claims.register("exponent_in_T_remembered")(
     TunedStepRate(
-        compressor=f"ef+topk:{DENSITY}", first_step_size=0.05, shortest=256, subject=WITH_FEEDBACK
+        compressor=f"ef+topk:{DENSITY}", first_step_size=0.05, min_rounds=256, subject=WITH_FEEDBACK
     )
 )

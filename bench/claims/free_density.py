@@ -53,14 +53,14 @@ class FreeDensity(Claim):
             hidden_density(self.scale * compute, n=n, b=ENTRIES, w=ITEMSIZE, al=al, be=be)
         )
         times = [
-            _round_seconds(outcomes["free_density", one].curve["seconds"]) for one in DENSITIES
+            _steady_round_time(outcomes["free_density", one].curve["seconds"]) for one in DENSITIES
         ]
-        right = [
+        agrees = [
             (time <= compute * (1 + TOLERANCE)) == (one <= cutoff)
             for one, time in zip(DENSITIES, times, strict=True)
         ]
         reason = (
-            f"densities (of {len(right)}) hidden or exposed as predicted; threshold {cutoff:.3g}; "
+            f"densities (of {len(agrees)}) hidden or exposed as predicted; threshold {cutoff:.3g}; "
             f"tolerance {TOLERANCE:g}; n = {n}, simulated"
         )
         lines = (
@@ -68,7 +68,7 @@ class FreeDensity(Claim):
             line("threshold", [cutoff, cutoff], [1, max(times) / compute], "theory"),
         )
         plot = Series("Time per round", "density", "round time / gradient time", lines, log_x=True)
-        return check_equal(self.subject, len(right), [sum(right)], reason).with_plots(plot)
+        return check_equal(self.subject, len(agrees), [sum(agrees)], reason).with_plots(plot)
 
 
 def _gradient_seconds(budget: Budget) -> float:
@@ -77,6 +77,5 @@ def _gradient_seconds(budget: Budget) -> float:
     return others.bit_length() * network.alpha + sent * network.beta
 
 
-def _round_seconds(times: Array) -> float:
-    """Return the mean seconds per round in the steady state."""
+def _steady_round_time(times: Array) -> float:
     return float(times[ROUNDS - 1] - times[BURN_IN]) / (ROUNDS - 1 - BURN_IN)

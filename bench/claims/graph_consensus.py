@@ -22,7 +22,7 @@ from bench.claims import Budget, Claim, find_theorem, make_run, register
 from bench.claims.spectral_gap import GRAPHS, SpectralGap, cycle, cycle_lam
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict, check_bound, worst
-from bench.harness.wrappers import Wrapped
+from bench.harness.wrappers import ProblemWrapper
 from bench.output.series import Line, Series, line, mean_line
 from mpiddl.arrays import Array
 from mpiddl.problems.quadratic import iso
@@ -32,7 +32,7 @@ ORDERS = ("atc", "cta")
 VARIANT = "bsp / gossip:{} / identity / whole / sgd:{}"
 
 
-class _ShiftedAlongMode(Wrapped):
+class _ShiftedAlongMode(ProblemWrapper):
     """Noiseless gradients shifted by s_i = sqrt(n zeta2) mode_i; `mode` (n,) has unit norm."""
 
     def __init__(self, workers: int, seed: int, mode: Array) -> None:
@@ -122,7 +122,6 @@ class GraphConsensus(Claim):
 
 
 def _consensus_bound(order: str, lam: float, sigma2: float = SIGMA2) -> float:
-    """Return the bound on the mean squared distance."""
     return find_theorem(f"dpsgd-nonconvex-{order}").perturbation_at(
         n=WORKERS, T=ROUNDS, gam=STEP_SIZE, L=1.0, lam=lam, sigma2=sigma2, zeta2=ZETA2, Delta=0.5
     )

@@ -32,10 +32,10 @@ CONVERGED_DISTANCE, TOLERANCE = 1e-10, 1e-8
 @register("heterogeneity")
 @dataclass(frozen=True)
 class Heterogeneity(Claim):
-    """The architecture `stalls` ends at the D-PSGD fixed point, those in `converge` at x*."""
+    """The `biased` architecture ends at the D-PSGD fixed point, the `unbiased` ones at x*."""
 
-    stalls: str = f"gossip:{GRAPH}"
-    converge: tuple[str, ...] = (f"d2:{GRAPH}", f"tracking:{GRAPH}")
+    biased: str = f"gossip:{GRAPH}"
+    unbiased: tuple[str, ...] = (f"d2:{GRAPH}", f"tracking:{GRAPH}")
 
     subject = Subject(
         "heterogeneity biases D-PSGD as predicted, but not D2 or gradient tracking",
@@ -45,7 +45,7 @@ class Heterogeneity(Claim):
     def jobs(self, budget: Budget) -> list[Job]:
         """Return one run per architecture and zeta2; without noise one seed is enough."""
         jobs = []
-        for architecture, zeta2 in product((self.stalls, *self.converge), ZETA2):
+        for architecture, zeta2 in product((self.biased, *self.unbiased), ZETA2):
             text = f"bsp / {architecture} / identity / whole / sgd:{STEP_SIZE}"
             run = make_run(text, _problem(budget.seed, zeta2), ROUNDS, every=4)
             jobs.append(Job(("heterogeneity", architecture, zeta2), run))
@@ -53,26 +53,26 @@ class Heterogeneity(Claim):
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Check the final distances from the minimum."""
-        names, errors = (self.stalls, *self.converge), {}
+        names, errors = (self.biased, *self.unbiased), {}
         for name, zeta2 in product(names, ZETA2):
             curve = outcomes["heterogeneity", name, zeta2].curve
             errors[name, zeta2] = np.sqrt(curve["consensus2"] + curve["distance2"])
-        stalled = [float(errors[self.stalls, zeta2][-1]) for zeta2 in ZETA2]
+        stalled = [float(errors[self.biased, zeta2][-1]) for zeta2 in ZETA2]
         exact = [_fixed_point_error(_problem(budget.seed, zeta2)) for zeta2 in ZETA2]
-        remaining = np.max([errors[name, zeta2][-1] for name in self.converge for zeta2 in ZETA2])
+        remaining = np.max([errors[name, zeta2][-1] for name in self.unbiased for zeta2 in ZETA2])
         reason = (
-            f"error of {self.stalls} / error of the fixed point, tolerance {TOLERANCE:g}, zeta2 = "
-            f"{', '.join(f'{zeta2:g}' for zeta2 in ZETA2)}; error of {' and '.join(self.converge)} "
+            f"error of {self.biased} / error of the fixed point, tolerance {TOLERANCE:g}, zeta2 = "
+            f"{', '.join(f'{zeta2:g}' for zeta2 in ZETA2)}; error of {' and '.join(self.unbiased)} "
             f"{remaining:.0e}, limit {CONVERGED_DISTANCE:g}; n = {WORKERS}, simulated"
         )
         ratios = [measured / value for measured, value in zip(stalled, exact, strict=True)]
         verdict = check_equal(self.subject, 1.0, ratios, reason, TOLERANCE)
         if not remaining < CONVERGED_DISTANCE:  # also catches NaN
             verdict = replace(verdict, outcome=Decision.FAILS)
-        rounds = outcomes["heterogeneity", self.stalls, PLOTTED].curve["clock"]
+        rounds = outcomes["heterogeneity", self.biased, PLOTTED].curve["clock"]
         lines = [line(name, rounds, np.maximum(errors[name, PLOTTED], 1e-16)) for name in names]
         lines.append(line("fixed point of D-PSGD", rounds, exact[ZETA2.index(PLOTTED)], "theory"))
-        final_lines = line(self.stalls, ZETA2, stalled), line("fixed point", ZETA2, exact, "theory")
+        final_lines = line(self.biased, ZETA2, stalled), line("fixed point", ZETA2, exact, "theory")
         label = "|x_i - x*|"
         return verdict.with_plots(
             Series(f"Heterogeneity, zeta2 = {PLOTTED:g}", "round", label, tuple(lines), log_y=True),

@@ -66,7 +66,6 @@ class LocalConsensus(Claim):
 
 
 def _consensus_bound(period: int) -> float:
-    """Return the bound on the mean consensus distance for `period` local steps."""
     problem = PROBLEM(0)
     return find_theorem(LocalConsensus.subject.theorem).perturbation_at(
         n=WORKERS,

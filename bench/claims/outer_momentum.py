@@ -91,7 +91,6 @@ def spectral_radius(beta: float, inner: float | Array, outer: float | Array) -> 
 
 
 def _best_step_sizes(beta: float) -> tuple[float, float]:
-    """Return the inner and outer step sizes that minimize the spectral radius."""
     radii = spectral_radius(beta, INNER_STEP_SIZES[:, None], OUTER_STEP_SIZES)
     row, column = np.unravel_index(np.argmin(radii), radii.shape)
     return float(INNER_STEP_SIZES[row]), float(OUTER_STEP_SIZES[column])

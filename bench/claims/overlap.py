@@ -49,8 +49,8 @@ class Overlap(Claim):
         """Return one run per setting and schedule; simulated."""
         network = _slow_network(budget)
         jobs = []
-        for (length, latencies), work in product(TRANSFER_RATIOS.items(), WORK_RATIOS):
-            for name, run in schedule_runs(network, latencies, work).items():
+        for (length, transfer), work in product(TRANSFER_RATIOS.items(), WORK_RATIOS):
+            for name, run in schedule_runs(network, transfer, work).items():
                 shorter = replace(run, clocks=ROUNDS, every=ROUNDS)
                 jobs.append(Job(("overlap", length, work, name), shorter, network=network))
         return jobs
@@ -63,7 +63,7 @@ class Overlap(Claim):
                 {name: _step_seconds(outcomes["overlap", length, work, name]) for name in schedules}
                 for work in WORK_RATIOS
             ]
-            lower_bounds = [self.scale * _lower_bound(budget, length, work) for work in WORK_RATIOS]
+            lower_bounds = [self.scale * _min_step_time(budget, length, w) for w in WORK_RATIOS]
             for by_schedule, limit in zip(steps, lower_bounds, strict=True):
                 vs_bound += [
                     self.bound(limit * (1 - TOLERANCE), seconds) for seconds in by_schedule.values()
@@ -86,7 +86,6 @@ class Overlap(Claim):
 
 
 def _slow_network(budget: Budget) -> Network:
-    """Return the benchmark's network with `SLOWDOWN` times the cost per byte."""
     network = budget.network
     return Network(network.alpha, SLOWDOWN * network.beta, SLOWDOWN * network.gamma)
 
@@ -95,14 +94,13 @@ def _step_seconds(run: Outcome) -> float:
     return float(run.curve["seconds"][-1]) / run.job.run.clocks
 
 
-def _lower_bound(budget: Budget, length: str, work: float) -> float:
-    """Return the lower bound on the seconds per step."""
+def _min_step_time(budget: Budget, length: str, work: float) -> float:
     from theory.least_step import least_step
 
     network = _slow_network(budget)
     alpha, beta = two_worker_costs(network)
     run = schedule_runs(network, TRANSFER_RATIOS[length], work)["whole"]
-    forward, backward = run.passes(0, 0)
+    forward, backward = run.layer_seconds(0, 0)
     itemsize = np.dtype(run.problem.dtype).itemsize
     transfer_times = [beta * itemsize * size for size in run.problem.layout.sizes]
     return least_step(forward, backward, transfer_times, alpha)

@@ -103,25 +103,25 @@ class SpeedupOfCells(Claim):
         verdict = worst([*slopes.values()])
         cell = next(cell for cell in CELLS if slopes[cell] is verdict)
         held = sum(one.outcome is Decision.HOLDS for one in slopes.values())
-        spreads = {
-            cell: worst([self._spread(column) for column in zip(*runs[cell], strict=True)])
+        mixing = {
+            cell: worst([self._check_mixing(column) for column in zip(*runs[cell], strict=True)])
             for cell in CELLS
         }
-        widest = worst([*spreads.values()])
+        widest = worst([*mixing.values()])
         if widest.outcome is not Decision.HOLDS:
             verdict = worst([verdict, widest])
         reason = (
             f"slope over n = {sizes[0]} .. {sizes[-1]} in the worst cell, {cell}; "
             f"{held} of {len(CELLS)} cells are within {TOLERANCE:g}; squared consensus distance "
             f"/ that of isolated workers {widest.measured:.2f}, limit {MAX_CONSENSUS_RATIO:g}, in "
-            f"{next(one for one in CELLS if spreads[one] is widest)}; {len(seeds)} seeds, simulated"
+            f"{next(one for one in CELLS if mixing[one] is widest)}; {len(seeds)} seeds, simulated"
         )
         verdict = replace(verdict, reason=reason)
         if not all(_step_size_admissible(one) for row in runs["asp / ps:servers=1"] for one in row):
             verdict = undecided(self.subject, "delays are too long for this step size", -1.0)
         return verdict.with_plots(*_plots(sizes, errors))
 
-    def _spread(self, runs: Sequence[Outcome]) -> Verdict:
+    def _check_mixing(self, runs: Sequence[Outcome]) -> Verdict:
         """Compare the final consensus distance of one cell and size with no communication."""
         n = runs[0].job.run.problem.workers
         isolated = (1 - 1 / n) * STEP_SIZE / (2 - STEP_SIZE) * (1 - (1 - STEP_SIZE) ** (2 * STEPS))
@@ -161,7 +161,6 @@ def stationary_error(n: int, delay: int = 0) -> float:
 
 
 def _plots(sizes: Sequence[int], errors: Mapping[str, Any]) -> tuple[Series, Series]:
-    """Return plots of the error and of n times the error."""
     unit = stationary_error(1)
     scaled = {cell: np.array(errors[cell]) * np.array(sizes) / unit for cell in CELLS}
     ratios = {

@@ -13,7 +13,7 @@ from functools import partial
 
 import numpy as np
 
-from bench.claims import Budget, Claim, logged, make_run, register
+from bench.claims import Budget, Claim, events, make_run, register
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Decision, Subject, Verdict, check_equal
 from bench.output.series import Line, Series, line
@@ -55,8 +55,8 @@ class Staleness(Claim):
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Check the maximum staleness and the maximum delay."""
         runs = budget.by_seed(outcomes, "staleness", self.variant)
-        staleness = np.concatenate([logged(run, "staleness") for run in runs])
-        delay = np.concatenate([logged(run, "delay") for run in runs])
+        staleness = np.concatenate([events(run, "staleness") for run in runs])
+        delay = np.concatenate([events(run, "delay") for run in runs])
         max_delay = (2 * self.claimed + 1) * (WORKERS - 1)
         reason = (
             f"maximum staleness in {staleness.size} pulls; maximum delay {delay.max()}, bound "
@@ -97,10 +97,10 @@ class ZeroStaleness(Claim):
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Count the seeds whose curves are equal in all columns but time and traffic."""
-        equals = 0
+        matches = 0
         for seed in budget.all_seeds:
             one, other = (outcomes["zero_staleness", x, seed].curve for x in (self.one, self.other))
-            equals += all(
+            matches += all(
                 np.array_equal(one[name], other[name], equal_nan=True)
                 for name in COLUMNS
                 if name not in IGNORED_COLUMNS
@@ -109,4 +109,4 @@ class ZeroStaleness(Claim):
             f"curves (of {budget.seeds}) identical to those of {self.other}; n = {BSP_WORKERS}, "
             f"{budget.describe(BSP_WORKERS)}"
         )
-        return check_equal(self.subject, budget.seeds, [equals], reason)
+        return check_equal(self.subject, budget.seeds, [matches], reason)

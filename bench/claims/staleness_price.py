@@ -29,9 +29,9 @@ STALENESS = (0, 1, 2, 4, 8)
 @register("staleness_price")
 @dataclass(frozen=True)
 class StalenessPrice(Claim):
-    """The claim; runs use the staleness values `run`, predictions use `claimed`."""
+    """The claim; runs use the `actual` staleness values, predictions the `claimed` ones."""
 
-    run: tuple[int, ...] = STALENESS
+    actual: tuple[int, ...] = STALENESS
     claimed: tuple[int, ...] = STALENESS
 
     subject = Subject(
@@ -42,14 +42,14 @@ class StalenessPrice(Claim):
         """Return one run per staleness and seed."""
         problem = partial(iso, WORKERS, d=DIM, radius=0.0)
         jobs = []
-        for s in dict.fromkeys(self.run):
+        for s in dict.fromkeys(self.actual):
             text = f"ssp:{s} / allreduce / identity / whole / sgd:{STEP_SIZE}"
             jobs += budget.per_seed(("staleness_price", s), text, problem, ROUNDS)
         return jobs
 
     def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
         """Compare the error at every staleness with its exact value."""
-        groups = [budget.by_seed(outcomes, "staleness_price", s) for s in self.run]
+        groups = [budget.by_seed(outcomes, "staleness_price", s) for s in self.actual]
         errors = [[run.curve["distance2"][BURN_IN:-1].mean() for run in runs] for runs in groups]
         expected = [exact_errors(s)[BURN_IN:].mean() for s in self.claimed]
         verdicts = [

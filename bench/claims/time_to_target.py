@@ -28,7 +28,7 @@ from bench.harness.sweep import cached_problem
 from bench.output.series import Series, line, mean_line
 from mpiddl.architecture import architectures
 from mpiddl.arrays import Array
-from mpiddl.stragglers import Pace, ends, parse
+from mpiddl.stragglers import Pace, completed_rounds, parse
 from mpiddl.train import Run
 from mpiddl.variant import Variant
 
@@ -64,7 +64,7 @@ class TimeToTarget(Claim):
             if hasattr(architectures.parse(text.partition(" / ")[2]), "graph")
         }
 
-    def _spread(self, outcomes: Outcomes, budget: Budget, stragglers: str, text: str) -> Verdict:
+    def _mixing(self, outcomes: Outcomes, budget: Budget, stragglers: str, text: str) -> Verdict:
         key = "time_to_target", stragglers
         mixing, isolated = (
             [run.curve["consensus2"][-1] for run in budget.by_seed(outcomes, *key, one)]
@@ -101,7 +101,7 @@ class TimeToTarget(Claim):
             f"/ {last}): {', '.join(summaries)}; n = {WORKERS}, {budget.seeds} seeds, simulated"
         )
         if pairs := [*product(self.straggler_models, self._baselines)]:
-            widest = worst([self._spread(outcomes, budget, *pair) for pair in pairs])
+            widest = worst([self._mixing(outcomes, budget, *pair) for pair in pairs])
             verdicts += [] if widest.outcome is Decision.HOLDS else [widest]
             reason += (
                 f"; squared consensus distance / that of isolated workers {widest.measured:.2f}, "
@@ -113,8 +113,8 @@ class TimeToTarget(Claim):
         """Return a plot of f - f* against time, up to the end of the second variant's runs."""
         grid = np.linspace(0, max(one.curve["seconds"][-1] for one in runs[1]), 40)
         lines = [
-            mean_line(text, grid, [_gaps_at(one, grid) for one in some])
-            for text, some in zip(self.variants, runs, strict=True)
+            mean_line(text, grid, [_gaps_at(one, grid) for one in group])
+            for text, group in zip(self.variants, runs, strict=True)
         ]
         lines.append(line("target", grid, TARGET * gaps(runs[-1][0])[0], "theory"))
         return Series(
@@ -128,7 +128,7 @@ def run(text: str, stragglers: Pace) -> Run:
     task = cached_problem("breast_cancer", WORKERS, stragglers.seed)
     if variant.sync.staleness < inf:
         return Run(variant, task, ROUNDS, every=1, compute=stragglers)
-    last_rounds = ends(stragglers, WORKERS, [1] * ASP_ROUNDS)
+    last_rounds = completed_rounds(stragglers, WORKERS, [1] * ASP_ROUNDS)
     return Run(variant, task, ASP_ROUNDS, every=1, compute=stragglers, ends=last_rounds)
 
 

@@ -68,7 +68,7 @@ def mean_square(run: Outcome) -> float:
 
 
 def omega_of(compressor: str, count: int) -> float:
-    """Return the proven omega in dimension D, for k = `count` entries or s = `count` levels."""
+    """Return the proven omega in dimension `DIM`, for k = `count` entries or s = `count` levels."""
     from theory.compressors import CONSTANTS
 
     return CONSTANTS[compressor].at(b=DIM, k=count, s=count)

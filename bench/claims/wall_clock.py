@@ -68,9 +68,9 @@ class WallClock(Claim):
             expected = [_predicted_seconds(name, value, self.scale) for value in values]
             best, exact = min(timings), int(np.argmin(expected))
             by_bounds = _choice_from_bounds(name, self.scale)
-            for index, slack in ((exact, EXACT_LIMIT), (by_bounds, BOUNDS_LIMIT)):
+            for index, limit in ((exact, EXACT_LIMIT), (by_bounds, BOUNDS_LIMIT)):
                 verdicts.append(
-                    check_ratio(self.subject, [timings[index]], [best], slack, exact=True)
+                    check_ratio(self.subject, [timings[index]], [best], limit, exact=True)
                 )
             summaries.append(
                 f"{name} = {values[exact]} takes {timings[exact] / best:.2f} times the best time, "
@@ -92,13 +92,12 @@ def run(parameter: str, value: int, seed: int) -> Run:
     return make_run(
         VARIANTS[parameter].format(argument, STEP_SIZE),
         UnequalCurvature(quadratic, CURVATURE_SPREAD) if heterogeneous else quadratic,
-        STEPS // _period(parameter, value),
+        STEPS // _steps_per_round(parameter, value),
         compute=GRADIENT_SECONDS[parameter],
     )
 
 
-def _period(parameter: str, value: int) -> int:
-    """Return the number of steps per round."""
+def _steps_per_round(parameter: str, value: int) -> int:
     return value if parameter == "H" else 1
 
 
@@ -109,11 +108,10 @@ def _seconds_to_target(errors: Array, seconds: Array) -> float:
 
 
 def _predicted_seconds(parameter: str, value: int, scale: float) -> float:
-    """Return the predicted seconds to the target, with communication scaled by `scale`."""
     gradient, exchange = GRADIENT_SECONDS[parameter], scale * _exchange_seconds(parameter, value)
     errors = exact_errors(parameter, value)
     if parameter != "s":
-        per_round = _period(parameter, value) * gradient + exchange
+        per_round = _steps_per_round(parameter, value) * gradient + exchange
         return _seconds_to_target(errors, per_round * np.arange(len(errors)))
     starts, ends = [0.0], [0.0]
     for index in range(len(errors) - 1):  # one all-reduce is in flight at a time

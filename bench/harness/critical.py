@@ -39,20 +39,20 @@ class Point:
         rows = np.asarray(self.errors, dtype=np.float64)
         return [ratio(column, rows[:, 0]) for column in rows.T]
 
-    def critical(self, ratios: Sequence[float]) -> int:
+    def critical_index(self, ratios: Sequence[float]) -> int:
         """Return the index of the largest value up to which no ratio exceeds 1 + EXTRA_ERROR."""
         above = [index for index, increase in enumerate(ratios) if not increase <= 1 + EXTRA_ERROR]
         return min(above, default=len(ratios)) - 1
 
-    def predicted(self, errors: Sequence[float]) -> int:
+    def predicted_index(self, errors: Sequence[float]) -> int:
         """Return the index of the critical value for the predicted `errors`."""
-        return self.critical([error / errors[0] for error in errors])
+        return self.critical_index([error / errors[0] for error in errors])
 
-    def measured(self) -> tuple[int, int, int]:
+    def measured_indices(self) -> tuple[int, int, int]:
         """Return the indices of the measured critical value and of its confidence limits."""
         ratios = self.error_ratios()
         value, low, high = (
-            self.critical([getattr(increase, part) for increase in ratios])
+            self.critical_index([getattr(increase, part) for increase in ratios])
             for part in ("value", "high", "low")
         )
         return value, low, high
@@ -60,7 +60,7 @@ class Point:
     @property
     def bound_decision(self) -> Decision:
         """Whether the value that the bound allows adds at most `EXTRA_ERROR` when measured."""
-        increase = self.error_ratios()[self.predicted(self.bound)]
+        increase = self.error_ratios()[self.predicted_index(self.bound)]
         return decide(increase.low, increase.high, -inf, 1 + EXTRA_ERROR)
 
     @property
@@ -68,7 +68,7 @@ class Point:
         """Whether the measured critical value is within one grid step of the exact one."""
         if self.exact is None:
             return Decision.HOLDS
-        predicted, (_, low, high) = self.predicted(self.exact), self.measured()
+        predicted, (_, low, high) = self.predicted_index(self.exact), self.measured_indices()
         return decide(low, high, predicted - 1, predicted + 1)
 
 
@@ -92,14 +92,14 @@ def plot_critical(points: Sequence[Point], label: str = "") -> list[Line]:
     """Return plot lines of the critical value against n: measured, exact if known, and bound."""
     x = tuple(float(point.n) for point in points)
     value, low, high = (
-        tuple(float(point.values[point.measured()[part]]) for point in points) for part in range(3)
+        tuple(float(p.values[p.measured_indices()[part]]) for p in points) for part in range(3)
     )
     label = f", {label}" if label else ""
     plot_lines = [Line(f"measured{label}", x, value, "measured", low, high)]
     for name, kind in (("exact", "theory"), ("bound", "bound")):
         predictions = [getattr(point, name) for point in points]
         if None not in predictions:
-            indices = [point.predicted(one) for point, one in zip(points, predictions, strict=True)]
+            indices = map(Point.predicted_index, points, predictions)
             y = tuple(float(point.values[at]) for point, at in zip(points, indices, strict=True))
             plot_lines.append(Line(f"{name}{label}", x, y, kind))
     return plot_lines
@@ -131,7 +131,7 @@ class Grid:
         `parameter` is the name used in plot titles, and `unit` labels the y-axis.
         """
         all_points = list(points.values())
-        ratios = [one.error_ratios()[one.predicted(one.bound)].value for one in all_points]
+        ratios = [p.error_ratios()[p.predicted_index(p.bound)].value for p in all_points]
         reason = (
             f"points (of {len(all_points)}) as predicted within one grid value, "
             f"n = {', '.join(map(str, self.workers))}, "
@@ -139,12 +139,12 @@ class Grid:
             f"{max(ratios):.2f}, limit {1 + EXTRA_ERROR:g}; "
             f"{len(all_points[0].errors)} seeds, simulated"
         )
-        kinds = dict.fromkeys(kind for kind, _, _ in points)
+        labels = dict.fromkeys(label for label, _, _ in points)
         plots, y_label = [], f"{unit} (capped at {all_points[0].values[-1]})"
         for sigma2 in self.noise:
             lines: list[Line] = []
-            for kind in kinds:
-                lines += plot_critical([points[kind, n, sigma2] for n in self.workers], kind)
+            for label in labels:
+                lines += plot_critical([points[label, n, sigma2] for n in self.workers], label)
             title = f"{parameter} for {EXTRA_ERROR:.0%} more error, sigma2 = {sigma2:g}"
             plots.append(Series(title, "workers n", y_label, tuple(lines), log_x=True, log_y=log_y))
         return judge_points(subject, all_points, reason).with_plots(*plots)

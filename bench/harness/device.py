@@ -1,4 +1,4 @@
-"""--device: the rows' runs train on a GPU; references, ensembles and claims stay on the CPU."""
+"""--device: variants train on a GPU; reference runs and claims stay on the CPU."""
 
 from __future__ import annotations
 

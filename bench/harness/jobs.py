@@ -62,14 +62,14 @@ class Execution:
     traces: tuple[Trace, ...] = ()  # by rank, if the job is traced and did not diverge
     event_log: Array | None = None  # if the run allows staleness
     exposed: float = 0.0  # fraction of the time that workers waited for communication
-    arithmetic: frozenset[str] = frozenset()  # the `fingerprint` of each process involved
+    fingerprints: frozenset[str] = frozenset()  # of how each process involved rounds
 
 
 @dataclass(frozen=True)
 class Outcome:
     """The combined simulator and MPI results of a job.
 
-    Bytes, traces, event log and arithmetic are those of the MPI `Execution`, if there is one. The
+    Bytes, traces, event log and fingerprints are those of the MPI `Execution`, if any. The
     two curves of an asynchronous run differ, because the arrival order depends on timing; such a
     run is compared with its replay in the simulator.
 
@@ -90,7 +90,7 @@ class Outcome:
     difference: str = ""  # describes the first one
     exposed: tuple[float, ...] = (0.0,)  # in the simulator, then under MPI
     rounding_only: bool = False
-    arithmetic: frozenset[str] = frozenset()
+    fingerprints: frozenset[str] = frozenset()
 
     @classmethod
     def of(
@@ -98,10 +98,10 @@ class Outcome:
     ) -> Outcome:
         """Combine the executions of `job`; `replay` simulates a timing-dependent MPI run."""
         preferred = under_mpi or simulated
-        arithmetic = preferred.arithmetic if job.device == "cpu" else preferred.arithmetic | {GPU}
+        fingerprints = preferred.fingerprints | (set() if job.device == "cpu" else {GPU})
         expected, traffic_lags, rounded = replay or simulated, traffic_may_lag(job.run), False
         difference = first_difference(expected, under_mpi, traffic_lags) if under_mpi else ""
-        if under_mpi and difference and len(expected.arithmetic | arithmetic) > 1:
+        if under_mpi and difference and len(expected.fingerprints | fingerprints) > 1:
             difference = first_difference(expected, under_mpi, traffic_lags, bitwise=False)
             rounded = not difference
             if rounded and not all(
@@ -125,7 +125,7 @@ class Outcome:
             difference,
             tuple(execution.exposed for execution in (simulated, under_mpi) if execution),
             rounded,
-            arithmetic,
+            fingerprints,
         )
 
 
@@ -155,15 +155,15 @@ def traffic_may_lag(run: Run) -> bool:
 
 
 def exposed_fraction(times: Iterable[tuple[float, float]]) -> float:
-    """Return the overall fraction of time spent waiting, from each rank's `(exposed, worked)`."""
-    waiting, worked = map(sum, zip(*times, strict=True))
-    return waiting / worked if worked else 0.0
+    """Return the fraction of time spent waiting, from each rank's (waiting, total) seconds."""
+    waiting, total = map(sum, zip(*times, strict=True))
+    return waiting / total if total else 0.0
 
 
 def digest(x: Array, trace: Trace | None) -> str:
     """Return the SHA-256 hash of a model and its trace."""
     checksum = sha256(np.ascontiguousarray(on_host(x)).data)
-    for part in (trace.y, trace.g, trace.e, trace.v) if trace else ():
+    for part in (trace.y, trace.g, trace.e, trace.server_models) if trace else ():
         if part is not None:
             checksum.update(np.ascontiguousarray(part).data)
     return checksum.hexdigest()

@@ -88,11 +88,11 @@ def format_prediction(verdict: Verdict, number: Callable[[float], str]) -> str:
     return f"{verdict.relation.value} {text}"
 
 
-def decide(low: float, high: float, least: float, most: float) -> Decision:
-    """Return whether the interval [low, high] lies in [least, most], outside it, or neither."""
-    if least <= low and high <= most:
+def decide(low: float, high: float, lower: float, upper: float) -> Decision:
+    """Return whether the interval [low, high] lies in [lower, upper], outside it, or neither."""
+    if lower <= low and high <= upper:
         return Decision.HOLDS
-    return Decision.FAILS if high < least or low > most else Decision.UNDECIDED
+    return Decision.FAILS if high < lower or low > upper else Decision.UNDECIDED
 
 
 def undecided(subject: Subject, reason: str, predicted: float = nan) -> Verdict:

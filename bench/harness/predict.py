@@ -28,20 +28,20 @@ from theory.cost import (
     ALLREDUCE,
     JOINT,
     SHARED,
-    Evaluated,
+    NumericCost,
     allreduce,
     compressed_server,
-    gossip_by,
+    gossip_over,
     pairwise,
-    scattered,
+    scatter_allgather,
 )
 from theory.shards import shards_of
 from theory.wire import MESSAGE, PAYLOAD, PayloadSize
 
-Formula = Callable[[Run], Evaluated | None]
+Formula = Callable[[Run], NumericCost | None]
 
 
-def cost_per_round(run: Run) -> Evaluated | None:
+def cost_per_round(run: Run) -> NumericCost | None:
     """Return the messages and bytes of one round, summed over ranks.
 
     Returns None if no formula applies:
@@ -55,15 +55,15 @@ def cost_per_round(run: Run) -> Evaluated | None:
     """
     if run.ends is not None and not _uniform_cost(run.variant.architecture):
         return None
-    total, itemsize = Evaluated(0, 0, 0.0), np.dtype(run.problem.dtype).itemsize
+    total, itemsize = NumericCost(0, 0, 0.0), np.dtype(run.problem.dtype).itemsize
     layout = run.problem.layout
     for bucket in run.variant.plan(run.problem).buckets:
         components: Any = run.variant.architecture, run.variant.channel.compressor
-        shapes = layout.whole(bucket.span)
+        shapes = layout.layer_shapes(bucket.span)
         cost = _bucket_cost(*components, shapes, bucket.size, itemsize, run.problem.workers)
         if cost is None:
             return None
-        total = Evaluated(total.messages + cost.messages, total.bytes + cost.bytes, 0.0)
+        total = NumericCost(total.messages + cost.messages, total.bytes + cost.bytes, 0.0)
     return total
 
 
@@ -74,7 +74,7 @@ def dense_bytes(run: Run) -> Fraction:
     return Fraction(cost.bytes, n)
 
 
-def averaging_cost(compressor: Any, b: int, w: int, n: int, reduce: str = "") -> Evaluated | None:
+def averaging_cost(compressor: Any, b: int, w: int, n: int, reduce: str = "") -> NumericCost | None:
     """Return the cost of averaging `n` vectors of `b` entries, or None without a formula."""
     return _bucket_cost(AllReduce(reduce=reduce), compressor, (), b, w, n)
 
@@ -120,8 +120,7 @@ def _fixed_size(compressor: Any, w: int, b: int, shapes: Shapes) -> PayloadSize 
 @cache
 def _bucket_cost(
     architecture: Hashable, compressor: Any, shapes: Shapes, b: int, w: int, n: int
-) -> Evaluated | None:
-    """Return the cost per round of a bucket of `b` entries of `w` bytes, on `n` workers."""
+) -> NumericCost | None:
     if isinstance(compressor, Clip):  # clipping does not change the size
         compressor = compressor.inner
     size_of = _fixed_size(compressor, w, b, shapes)
@@ -145,7 +144,7 @@ def _bucket_cost(
                 return gathered
             shards = shards_of(b, n, shapes)
             sizes = [payload_size(compressor.for_shapes(one.shapes), w)(one.size) for one in shards]
-            sharded = scattered(architecture.gather, n, sizes)
+            sharded = scatter_allgather(architecture.gather, n, sizes)
             return sharded if form == "scatter" or sharded.bytes < gathered.bytes else gathered
         cost = allreduce(architecture.collective)
         if cost is not None and compressor.name in JOINT:  # workers compress together
@@ -157,7 +156,7 @@ def _bucket_cost(
 
 def _gossip_cost(
     architecture: Neighbours | Pairwise, size_of: PayloadSize, b: int, w: int, n: int
-) -> Evaluated | None:
+) -> NumericCost | None:
     """Return the cost of one gossip round, or None if the message count varies over a cycle."""
     if architecture.name not in MESSAGE:
         return None
@@ -165,5 +164,5 @@ def _gossip_cost(
     if isinstance(architecture, Pairwise):
         exchanges = n if n > 1 else 0  # each worker contacts one peer
         return pairwise(exchanges).at(n=n, b=message)
-    costs = [gossip_by(matrix).at(n=n, b=message) for matrix in architecture.matrices(n)]
+    costs = [gossip_over(matrix).at(n=n, b=message) for matrix in architecture.matrices(n)]
     return costs[0] if len({cost.messages for cost in costs}) == 1 else None

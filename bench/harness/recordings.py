@@ -18,7 +18,7 @@ from bench.perfmodel.cluster import Preset
 from mpiddl import stragglers
 from mpiddl.comm.simulated import Network
 from mpiddl.errors import ConfigurationError, MpiddlError
-from mpiddl.event_log import FIELDS, EventRecord, replay_order_of
+from mpiddl.event_log import FIELDS, replay_order_of
 from mpiddl.problems import Problem, problem
 from mpiddl.runtime.record import COLUMNS, Curve
 from mpiddl.train import Run
@@ -37,12 +37,12 @@ class Recording:
     event_log: np.ndarray[Any, np.dtype[np.int64]]  # (pushes, len(FIELDS))
     curve: Mapping[str, Numbers]  # by column; None replaces non-finite values
     network: Preset  # the simulated network of the original benchmark
-    arithmetic: frozenset[str] = frozenset()  # the ranks' fingerprints, if they were recorded
+    fingerprints: frozenset[str] = frozenset()  # of how the ranks round, if recorded
 
     @property
     def bitwise(self) -> bool:
         """Whether all recorded ranks are known to round as this process does."""
-        return self.arithmetic == {fingerprint()}
+        return self.fingerprints == {fingerprint()}
 
     @property
     def without_order(self) -> Run:
@@ -137,7 +137,7 @@ def load(path: Path) -> Recording:
             f"{path} has format {version!r}, but this mpiddl reads format {FORMAT}: {REMEDY}"
         )
     saved = build(_RecordingSchema, data, str(path))
-    event_log = _columns(saved.event_log, EventRecord._fields, path, "services", (int,))
+    event_log = _columns(saved.event_log, FIELDS, path, "services", (int,))
     curve = _columns(saved.curve, COLUMNS, path, "curve", (int, float, type(None)))
     rows = np.array([event_log[name] for name in FIELDS], dtype=np.int64).T
     try:
@@ -173,7 +173,7 @@ def _run(saved: _RecordingSchema, event_log: Any, folder: Path) -> Run:
 
 
 def _columns(
-    table: Mapping[str, Any], names: tuple[str, ...], path: Path, what: str, kinds: Any
+    table: Mapping[str, Any], names: tuple[str, ...], path: Path, what: str, types: Any
 ) -> Mapping[str, Any]:
     """Return `table` after checking its column names, column lengths and value types."""
     columns = table.values()
@@ -181,7 +181,7 @@ def _columns(
         raise ConfigurationError(
             f"{path}: {what} has the columns {', '.join(table)}, not {', '.join(names)}: {REMEDY}"
         )
-    mistyped = any(type(one) not in kinds for column in columns for one in column)
+    mistyped = any(type(one) not in types for column in columns for one in column)
     if mistyped or len({len(column) for column in columns}) > 1 or not table[names[0]]:
         raise ConfigurationError(f"{path}: {what} is not a table of numbers: {REMEDY}")
     return table

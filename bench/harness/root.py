@@ -1,4 +1,4 @@
-"""The ranks of a command, and rank 0's part: it alone reads and writes files."""
+"""The communicator of a command, and file access, which only rank 0 performs."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 T = TypeVar("T")
-_SINGLE = ContextVar("single_process", default=False)
+_SINGLE_PROCESS = ContextVar("single_process", default=False)
 
 
 class _SingleProcess:
@@ -33,16 +33,16 @@ class _SingleProcess:
 @contextmanager
 def single_process() -> Iterator[None]:
     """Make `communicator` avoid MPI within this block."""
-    token = _SINGLE.set(True)
+    token = _SINGLE_PROCESS.set(True)
     try:
         yield
     finally:
-        _SINGLE.reset(token)
+        _SINGLE_PROCESS.reset(token)
 
 
 def communicator() -> AbstractContextManager[MPICommunicator]:
     """Open the communicator of all ranks, or of this process in `single_process`; collective."""
-    if _SINGLE.get():
+    if _SINGLE_PROCESS.get():
         return nullcontext(cast("MPICommunicator", _SingleProcess()))
     from mpiddl.comm.mpi import MPICommunicator  # deferred: initializes MPI
 

@@ -59,8 +59,8 @@ class RankResult:
     digest: str
     trace: Trace | None
     event_log: Array | None
-    times: tuple[float, float]
-    arithmetic: str = field(default_factory=fingerprint)
+    times: tuple[float, float]  # seconds spent waiting, and in total
+    fingerprint: str = field(default_factory=fingerprint)
 
 
 def rank_result(
@@ -70,7 +70,7 @@ def rank_result(
     diverged = result.diverged is not None
     trace = None if log is None or diverged else log.trace(rank, result.x)
     events = result.events if timing_dependent(run) else None  # large, and otherwise not needed
-    checksum, times = digest(result.x, trace), (result.exposed, result.worked)
+    checksum, times = digest(result.x, trace), (result.exposed, result.train_seconds)
     return RankResult(result.curve, diverged, sent, received, checksum, trace, events, times)
 
 
@@ -98,7 +98,7 @@ def combine_ranks(results: Sequence[RankResult]) -> Execution:
         tuple(result.trace for result in results if result.trace is not None),
         results[0].event_log,
         exposed_fraction(result.times for result in results),
-        frozenset(result.arithmetic for result in results),
+        frozenset(result.fingerprint for result in results),
     )
 
 
@@ -177,16 +177,16 @@ class JobRunner:
         self.comm, self.progress = comm, progress
         self.outcomes: dict[Hashable, Outcome] = {}
         self.seconds: dict[str, float] = {}
-        self._known: set[Hashable] = set()
+        self._seen_keys: set[Hashable] = set()
         self._simulated: dict[Hashable, Execution] = {}
         gc.freeze()  # exclude existing objects from the collection after each job
 
     def run(self, title: str, jobs: Sequence[Job]) -> Outcomes:
         """Run validated `jobs`, the same on every rank; return their outcomes on rank 0."""
         jobs = list({job.key: job for job in jobs}.values())
-        fresh = [job for job in jobs if job.key not in self._known]
-        self._known.update(job.key for job in fresh)
-        self._simulated |= self._simulate(f"{title}, simulated", fresh)
+        new_jobs = [job for job in jobs if job.key not in self._seen_keys]
+        self._seen_keys.update(job.key for job in new_jobs)
+        self._simulated |= self._simulate(f"{title}, simulated", new_jobs)
         mpi_jobs = [job for job in jobs if job.mpi]
         mpi_results, replay_orders = self._under_mpi(f"{title}, under MPI", mpi_jobs)
         replay_jobs = [
@@ -299,10 +299,10 @@ class JobRunner:
 
     def _begin(self, title: str, total: int) -> None:
         self.progress.stage(title, total)
-        self._began = time.perf_counter()
+        self._stage_start = time.perf_counter()
 
     def _gather(self, title: str, local: list[Any]) -> list[Any] | None:
         """Gather every rank's list on rank 0 and record the duration of the stage `title`."""
         gathered = self.comm.gather(local)
-        self.seconds[title] = time.perf_counter() - self._began
+        self.seconds[title] = time.perf_counter() - self._stage_start
         return gathered

@@ -17,7 +17,7 @@ from mpiddl import stragglers
 from mpiddl.comm.simulated import Network
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import Problem, problem
-from mpiddl.synchronization import clocks_of
+from mpiddl.synchronization import rounds_in
 from mpiddl.train import Run
 
 SNAPSHOTS = 16  # approximate maximum per run
@@ -150,7 +150,7 @@ class TunedTable:
     def run(self, entry: Entry, step_size: float | None, seed: int) -> Run:
         """Return one run."""
         variant, instance = entry.variant(step_size), self.problem(entry, seed)
-        rounds = clocks_of(variant.sync, self.steps)
+        rounds = rounds_in(variant.sync, self.steps)
         snapshots = max(
             2, min(SNAPSHOTS, MAX_SNAPSHOT_VALUES // (instance.layout.size * self.settings.ranks))
         )

@@ -20,7 +20,7 @@ class Target:
     """A target for f - f* (or f, if f* is unknown), and a description of its origin."""
 
     value: float
-    meaning: str
+    description: str
 
 
 @dataclass(frozen=True)
@@ -58,8 +58,8 @@ def common_target(given: float | None, runs: Mapping[Entry, Sequence[Outcome]]) 
     entry = baseline if baseline in finite else min(finite, key=lambda one: finite[one][-1])
     rounds = runs[entry][0].curve["clock"]
     half = int(np.argmax(rounds >= rounds[-1] / 2))
-    meaning = f"the value of {entry.name} at round {rounds[half]:.0f} of {rounds[-1]:.0f}"
-    return Target(float(finite[entry][half]), meaning)
+    description = f"the value of {entry.name} at round {rounds[half]:.0f} of {rounds[-1]:.0f}"
+    return Target(float(finite[entry][half]), description)
 
 
 def cost_to_target(outcomes: Sequence[Outcome], target: Target | None) -> TargetCost | None:

@@ -1,6 +1,6 @@
 """A dummy model for timing the training loop.
 
-The gradient is a fixed Gaussian vector, released layer by layer. Its compute time is a parameter of
+The gradient is a fixed Gaussian vector, produced layer by layer. Its compute time is a parameter of
 the run, as if an accelerator did the work. The loss is 0, so evaluation takes no time.
 """
 
@@ -35,11 +35,11 @@ class ConstantGradient(Base):
     def __init__(self, workers: int, layout: Layout) -> None:
         super().__init__("constant_gradient", workers, 0, layout, np.float32)
         random = stream(0, Purpose.NOISE)
-        self._slope = random.standard_normal(layout.size, dtype=np.float32)
+        self._fixed_gradient = random.standard_normal(layout.size, dtype=np.float32)
 
     def start(self) -> Array:
         """Return the zero vector (d,)."""
-        return np.zeros_like(self._slope)
+        return np.zeros_like(self._fixed_gradient)
 
     def batch(self, worker: int, step: int) -> None:
         """Return None: there is no data."""
@@ -50,7 +50,7 @@ class ConstantGradient(Base):
         yield from ((NEED, layer) for layer in layers)
         for layer in reversed(layers):
             span = self._spans[layer]
-            out[span] = self._slope[span]
+            out[span] = self._fixed_gradient[span]
             yield READY, layer
 
     def loss(self, x: Array) -> float:
@@ -83,6 +83,6 @@ def time_runs(comm: MPICommunicator, jobs: Sequence[Run], repetitions: int) -> A
         for one, job in zip(row, jobs, strict=True):
             result = run(job, comm)
             steps = job.clocks * job.variant.sync.period
-            one[:] = result.worked / steps, result.exposed / steps
+            one[:] = result.train_seconds / steps, result.exposed / steps
     per_rank = comm.gather(timings)
     return None if per_rank is None else np.max(per_rank, axis=0)

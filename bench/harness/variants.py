@@ -27,12 +27,12 @@ import numpy as np
 from mpiddl.comm.simulated import Network
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import Problem
-from mpiddl.registry import folded, unknown
+from mpiddl.registry import fold_name, unknown_message
 from mpiddl.runtime.shared_files import shared_files
 from mpiddl.spelling import DEFAULT_PARTS, normalized_parts, part_position, split
 from mpiddl.variant import Variant
 
-FREE = "topk:free"
+FREE_TOPK = "topk:free"
 THREE_DIGITS = Context(prec=3, rounding=ROUND_DOWN)  # so that communication stays hidden
 
 
@@ -40,19 +40,19 @@ def parsable_text(parts: Sequence[str]) -> str:
     """Join `parts` into a variant string that can be parsed, with `topk:1` for `topk:free`."""
     spec = " / ".join(parts)
     components = parts[1], parts[2].rpartition("+")[2].strip(), parts[3]
-    if FREE in spec and components != ("allreduce", FREE, "whole"):
+    if FREE_TOPK in spec and components != ("allreduce", FREE_TOPK, "whole"):
         raise ConfigurationError(
-            f"{FREE} requires allreduce with the schedule whole, got {spec!r}: use "
-            f"SYNCHRONIZATION / allreduce / ef+{FREE} / whole, or a number such as topk:0.01"
+            f"{FREE_TOPK} requires allreduce with the schedule whole, got {spec!r}: use "
+            f"SYNCHRONIZATION / allreduce / ef+{FREE_TOPK} / whole, or a number such as topk:0.01"
         )
-    return spec.replace(FREE, "topk:1")
+    return spec.replace(FREE_TOPK, "topk:1")
 
 
 def resolve_free_density(
     entries: Sequence[Entry], problem: Problem, seconds: float, network: Network
 ) -> tuple[Entry, ...]:
     """Resolve `topk:free` for a gradient that takes `seconds`, and drop duplicates."""
-    if not any(FREE in entry.text for entry in entries):
+    if not any(FREE_TOPK in entry.text for entry in entries):
         return tuple(entries)
     from theory.tradeoffs import hidden_density  # deferred: rarely needed
 
@@ -60,12 +60,12 @@ def resolve_free_density(
     ratio = hidden_density(seconds, n=n, b=b, w=w, al=network.alpha, be=network.beta)
     if not ratio:
         raise ConfigurationError(
-            f"no density satisfies {FREE}: {n} ranks cannot all-gather one entry during a gradient "
-            f"of {problem.name} ({seconds:.1g} s): use a number, such as topk:0.01, or a longer "
-            "--compute"
+            f"no density satisfies {FREE_TOPK}: {n} ranks cannot all-gather one entry during a "
+            f"gradient of {problem.name} ({seconds:.1g} s): use a number, such as topk:0.01, or a "
+            "longer --compute"
         )
     compressor = f"topk:{float(THREE_DIGITS.divide(ratio.numerator, ratio.denominator)):g}"
-    resolved = (replace(entry, text=entry.text.replace(FREE, compressor)) for entry in entries)
+    resolved = (replace(entry, text=entry.text.replace(FREE_TOPK, compressor)) for entry in entries)
     return tuple(dict.fromkeys(resolved))
 
 
@@ -216,16 +216,16 @@ def _resolve_name(text: str) -> str:
     from mpiddl.recipes import recipes  # deferred: loads every recipe
 
     name = text.partition(":")[0].strip()
-    specs = {folded(known): spec for known, spec in NAMED.items()}
+    specs = {fold_name(known): spec for known, spec in NAMED.items()}
     # The row power-sgd and the recipe power_sgd differ, so the exact spelling decides first.
-    if folded(text) in specs and (name.lower() in NAMED or name.lower() not in recipes):
-        return specs[folded(text)]
+    if fold_name(text) in specs and (name.lower() in NAMED or name.lower() not in recipes):
+        return specs[fold_name(text)]
     if recipes.resolve(name):
         return str(recipes.parse(text))
     if part_position(text) is None and "/" not in text:
         raise ConfigurationError(
-            f"{unknown('variant', text, [*NAMED, *recipes])}; or use a variant string such as "
-            f"{NAMED['ef-top-k']!r}"
+            f"{unknown_message('variant', text, [*NAMED, *recipes])}; or use a variant string "
+            f"such as {NAMED['ef-top-k']!r}"
         )
     return text
 

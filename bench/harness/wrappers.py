@@ -33,7 +33,7 @@ class Trace:
     e: Array | None  # (M + 1, d): with error feedback, the residual before and after each message
     decompressed: Array | None = None  # (M, d), as received; with compression but no residual
     inputs: Array | None = None  # (M, d), of the compressor
-    v: Array | None = None  # (pushes, d): a dedicated server's models; it has no y, g or e
+    server_models: Array | None = None  # (pushes, d), of a dedicated server, which has no y, g or e
 
 
 @dataclass
@@ -45,13 +45,13 @@ class Log:
     e: defaultdict[int, list[Array]] = field(default_factory=lambda: defaultdict(list))
     decompressed: defaultdict[int, list[Array]] = field(default_factory=lambda: defaultdict(list))
     inputs: defaultdict[int, list[Array]] = field(default_factory=lambda: defaultdict(list))
-    v: list[Array] = field(default_factory=list)
+    server_models: list[Array] = field(default_factory=list)
 
     def trace(self, worker: int, x: Array) -> Trace:
         """Return the trace of a worker or dedicated server whose final model is `x` (d,)."""
         if worker not in self.y:
             empty = np.empty((0, x.size))
-            return Trace(empty, empty, x, None, v=np.stack(self.v))
+            return Trace(empty, empty, x, None, server_models=np.stack(self.server_models))
         residuals = self.e.get(worker)
         e = np.stack([np.zeros_like(x), *residuals]) if residuals else None
         messages = (
@@ -61,7 +61,7 @@ class Log:
         return Trace(np.stack(self.y[worker]), np.stack(self.g[worker]), x, e, *messages)
 
 
-class Wrapped:
+class ProblemWrapper:
     """Base class for problem wrappers; delegates everything to `inner`."""
 
     def __init__(self, inner: Problem) -> None:
@@ -108,7 +108,7 @@ class Wrapped:
         return self.inner.test_accuracy(x)
 
 
-class ScaledGradient(Wrapped):
+class ScaledGradient(ProblemWrapper):
     """Base class for problems whose batch is the inner batch and a factor for its gradient."""
 
     def gradient(self, x: Array, batch: Any, out: Array) -> Iterator[tuple[Event, int]]:
@@ -120,7 +120,7 @@ class ScaledGradient(Wrapped):
             yield event, layer
 
 
-class SharedNoise(Wrapped):
+class SharedNoise(ProblemWrapper):
     """Negative control: all workers use the noise or the samples of worker 0."""
 
     def batch(self, worker: int, step: int) -> Any:
@@ -133,7 +133,7 @@ class SharedNoise(Wrapped):
         return shared_batch + shift
 
 
-class FrozenNoise(Wrapped):
+class FrozenNoise(ProblemWrapper):
     """Negative control: every step reuses the noise of step 0."""
 
     def batch(self, worker: int, step: int) -> Any:
@@ -141,7 +141,7 @@ class FrozenNoise(Wrapped):
         return self.inner.batch(worker, 0)
 
 
-class PureAveraging(Wrapped):
+class PureAveraging(ProblemWrapper):
     """Pure averaging: the first gradient scatters the workers, and later gradients are zero.
 
     With step size 1, worker i is at x0 - z_i before the first exchange, where z_i ~ N(0, I).
@@ -162,7 +162,7 @@ class PureAveraging(Wrapped):
             yield event, layer
 
 
-class _TracedProblem(Wrapped):
+class _TracedProblem(ProblemWrapper):
     """A problem that logs its gradients and the points at which they are evaluated."""
 
     def __init__(self, inner: Problem, log: Log) -> None:
@@ -251,7 +251,7 @@ class _TracedOptimizer:
 
         def traced_apply(x: Array, direction: Array, t: int) -> None:
             apply(x, direction, t)
-            self.log.v.append(x.copy())
+            self.log.server_models.append(x.copy())
 
         optimizer.apply = traced_apply
         return cast(Optimizer, optimizer)
@@ -270,7 +270,7 @@ def with_tracing(run: Run) -> tuple[Run, Log]:
     return replace(run, variant=variant, problem=_TracedProblem(run.problem, log)), log
 
 
-class AtMinimum(Wrapped):
+class AtMinimum(ProblemWrapper):
     """A problem whose workers start at x*, so that noise alone moves them; x* must be known."""
 
     def start(self) -> Array:
@@ -280,7 +280,7 @@ class AtMinimum(Wrapped):
         return self.optimum.astype(self.dtype)
 
 
-class UnequalCurvature(Wrapped):
+class UnequalCurvature(ProblemWrapper):
     """A quadratic with f_i(x) = f(x) + spread c_i |x|^2 / 2 + <s_i, x>.
 
     The c_i are the coefficients of the shifts s_i = sqrt(zeta2) c_i u. They sum to zero, so f and

@@ -6,13 +6,13 @@ from math import inf
 import numpy as np
 
 from bench.html.curves import MODE_COLOURS, positive_values
-from bench.html.markup import Markup, about, element, figure, join
+from bench.html.markup import Markup, element, figure, intro, join
 from bench.html.pictures import Axes, PlotLine, legend, panel
 from bench.html.tables import scrolling
 from bench.output.numbers import seconds, size
 from bench.output.schema import ARCHITECTURES, SYNCHRONIZATIONS, CellRecord
 
-ABOUT = (
+INTRO = (
     "Every synchronization mode on every architecture. Each cell shows the algorithm that reaches "
     "the target first, with its simulated time and the bytes sent by all ranks until then. Stars "
     "mark the lowest values."
@@ -23,7 +23,7 @@ def section(cells: Sequence[CellRecord], with_plots: bool) -> Iterator[tuple[str
     """Yield the section's id, title and content, if there are cells."""
     if not cells:
         return
-    parts = [about(ABOUT), about(cells[0].setting), _table(cells)]
+    parts = [intro(INTRO), intro(cells[0].setting), _table(cells)]
     if with_plots:
         figures = (
             figure(title.capitalize(), plot, legend(lines)) for title, plot, lines in panels(cells)
@@ -53,11 +53,11 @@ def _cell(record: CellRecord | None, fastest: float, fewest: float) -> Markup:
     if record.seconds_to_target is None:
         return element("td", record.algorithm, element("small", record.outcome))
     values = []
-    for text, is_least in (
+    for text, is_best in (
         (seconds(record.seconds_to_target), record.seconds_to_target == fastest),
         (size(record.bytes_to_target), record.bytes_to_target == fewest),
     ):
-        values.append(element("strong", f"{text} \u2605") if is_least else element("span", text))
+        values.append(element("strong", f"{text} \u2605") if is_best else element("span", text))
     return element("td", record.algorithm, element("small", values[0], ", ", values[1]))
 
 

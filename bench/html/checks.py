@@ -1,4 +1,4 @@
-"""The details of every row, folded: its curves and each of its checks."""
+"""The report's collapsible details of every variant: its curves and each of its checks."""
 
 import shlex
 from collections.abc import Iterator, Mapping, Sequence
@@ -41,8 +41,8 @@ def _figure(row: RowRecord, plots: Sequence[Series]) -> Markup:
     checks = element("ul", *(_check(name, row.checks[name]) for name in names), class_="checks")
     panels = (_plot(row, series) for series in plots)
     body = element("div", *panels, checks, class_="pictures checked")
-    unfolded = row.verdict != "HOLDS"
-    return element("details", element("summary", *title), body, class_="row", open=unfolded)
+    expanded = row.verdict != "HOLDS"
+    return element("details", element("summary", *title), body, class_="row", open=expanded)
 
 
 def _check(name: str, check: CheckRecord) -> Markup:

@@ -9,22 +9,21 @@ from mpiddl.arrays import Array
 from theory.cost import ALLREDUCE
 
 LENGTHS = tuple(2**power for power in range(0, 25, 3))  # entries
-WIDTH = 8  # bytes per entry
+ITEMSIZE = 8  # bytes
 COLOURS = ("blue", "green", "orange", "purple", "red")
 
 
 def costs(ranks: int, network: Network) -> Markup:
     """Return the plot for `ranks` ranks; thick lines are fastest at some message size."""
-    # seconds per message, per byte sent and per byte added
-    al, be, ga = network.alpha, network.beta, network.gamma
+    link = {"al": network.alpha, "be": network.beta, "ga": network.gamma}
     times: dict[str, Array] = {
-        name: np.array([cost.at(n=ranks, b=b, w=WIDTH, al=al, be=be, ga=ga).time for b in LENGTHS])
+        name: np.array([cost.at(n=ranks, b=b, w=ITEMSIZE, **link).time for b in LENGTHS])
         for name, cost in ALLREDUCE.items()
     }
     table = np.array(list(times.values()))
     fastest = [list(times)[at] for at in dict.fromkeys(table.argmin(axis=0).tolist())]
     order = fastest + [name for name in times if name not in fastest]
-    x, lines = WIDTH * np.array(LENGTHS, dtype=np.float64), []
+    x, lines = ITEMSIZE * np.array(LENGTHS, dtype=np.float64), []
     for number, name in enumerate(order, 1):
         ratios = times[name] / table.min(axis=0)
         if name in fastest:

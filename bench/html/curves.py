@@ -35,7 +35,7 @@ X_AXES = (
 
 
 @dataclass(frozen=True)
-class Trace:
+class MeanCurve:
     """A variant's curve: x values by axis name, and the mean f - f*; arrays (m,)."""
 
     row: RowRecord
@@ -63,17 +63,17 @@ def gap_name(results: ResultFolder, problem: str) -> str:
 
 def curves(results: ResultFolder, problem: str) -> Markup:
     """Return the plots of `problem`."""
-    traces = list(read_traces(results, problem))
-    if not traces:
+    means = list(mean_curves(results, problem))
+    if not means:
         return element("p", "No curves were written for this problem.", class_="note")
     y_label = gap_name(results, problem)
     x_ranges = {}
     for name, *_ in X_AXES:
-        x = positive_values([trace.x[name] for trace in traces])
+        x = positive_values([curve.x[name] for curve in means])
         x_ranges[name] = (float(x.min()), float(x.max())) if x.size else (0.5, 1.0)
-    y_range, bsp = _y_range(traces), [trace for trace in traces if trace.row.name == "bsp"]
-    others = [trace for trace in traces if trace.row.name != "bsp"]
-    groups = {name: [trace for trace in others if trace.family == name] for name in FAMILIES}
+    y_range, bsp = _y_range(means), [curve for curve in means if curve.row.name == "bsp"]
+    others = [curve for curve in means if curve.row.name != "bsp"]
+    groups = {name: [curve for curve in others if curve.family == name] for name in FAMILIES}
     groups = {name: group for name, group in groups.items() if group}
     if len(others) <= len(PALETTE):
         groups = {"All variants": others}
@@ -83,7 +83,7 @@ def curves(results: ResultFolder, problem: str) -> Markup:
     )
 
 
-def read_traces(results: ResultFolder, problem: str) -> Iterator[Trace]:
+def mean_curves(results: ResultFolder, problem: str) -> Iterator[MeanCurve]:
     """Yield the mean curve of every row, with the simulator's bytes and times if there are any."""
     records: defaultdict[tuple[str, str], list[CurveRecord]] = defaultdict(list)
     for record in results.curves:
@@ -93,17 +93,17 @@ def read_traces(results: ResultFolder, problem: str) -> Iterator[Trace]:
     for row in results.rows:
         runs = records[row.name, "simulator"] or records[row.name, "mpi"]
         if row.problem == problem and runs:
-            trace = _trace(row, runs, results.settings(problem).f_star or 0.0)
+            curve = _mean_curve(row, runs, results.settings(problem).f_star or 0.0)
             lines = [line for series in plots.get(row.name, [])[:1] for line in series.lines]
-            y = {one.kind: np.array(one.y, float) for one in lines if len(one.y) == len(trace.y)}
+            y = {one.kind: np.array(one.y, float) for one in lines if len(one.y) == len(curve.y)}
             # The reference runs do not describe a library that fails.
             measured = y.get("measured" if row.verdict == "FAILS" else "reference")
             if measured is not None:
-                trace = Trace(row, trace.x, np.where(measured < 1e100, measured, np.nan))
-            yield replace(trace, predicted=y.get("theory"))
+                curve = MeanCurve(row, curve.x, np.where(measured < 1e100, measured, np.nan))
+            yield replace(curve, predicted=y.get("theory"))
 
 
-def _trace(row: RowRecord, runs: Sequence[CurveRecord], f_star: float) -> Trace:
+def _mean_curve(row: RowRecord, runs: Sequence[CurveRecord], f_star: float) -> MeanCurve:
     length = min(len(run.clock) for run in runs)
     table = {
         name: np.array([(getattr(run, name) or run.clock)[:length] for run in runs], np.float64)
@@ -111,7 +111,8 @@ def _trace(row: RowRecord, runs: Sequence[CurveRecord], f_star: float) -> Trace:
     }
     estimates = [mean(column - f_star, COVERAGE) for column in table.pop("loss").T]
     y, low, high = np.array([astuple(estimate) for estimate in estimates]).T
-    return Trace(row, {name: values.mean(axis=0) for name, values in table.items()}, y, low, high)
+    x = {name: values.mean(axis=0) for name, values in table.items()}
+    return MeanCurve(row, x, y, low, high)
 
 
 def positive_values(arrays: Sequence[Array]) -> Array:
@@ -120,10 +121,10 @@ def positive_values(arrays: Sequence[Array]) -> Array:
     return flat[np.isfinite(flat) & (flat > 0)]
 
 
-def _y_range(traces: Sequence[Trace]) -> tuple[float, float] | None:
+def _y_range(means: Sequence[MeanCurve]) -> tuple[float, float] | None:
     """Return the shared y range, from below the smallest value to above the initial one."""
-    positive = positive_values([trace.y for trace in traces])
-    starts = [trace.y[0] for trace in traces if isfinite(trace.y[0]) and trace.y[0] > 0]
+    positive = positive_values([curve.y for curve in means])
+    starts = [curve.y[0] for curve in means if isfinite(curve.y[0]) and curve.y[0] > 0]
     if not positive.size or not starts:
         return None
     return float(positive.min()) / 1.3, max(starts) * 1.15
@@ -132,28 +133,28 @@ def _y_range(traces: Sequence[Trace]) -> tuple[float, float] | None:
 def _row(
     problem: str,
     title: str,
-    bsp: Sequence[Trace],
-    traces: Sequence[Trace],
+    bsp: Sequence[MeanCurve],
+    means: Sequence[MeanCurve],
     x_ranges: dict[str, tuple[float, float]],
     y_range: tuple[float, float] | None,
     y_label: str,
 ) -> Markup:
     """Return a row of plots, one per x axis, with a shared legend."""
-    ranked = sorted(traces, key=lambda trace: inf if trace.row.gap is None else trace.row.gap)
+    ranked = sorted(means, key=lambda curve: inf if curve.row.gap is None else curve.row.gap)
     chosen = [*zip(bsp, ["ink"], strict=False), *zip(ranked, PALETTE, strict=False)]
     rest, plots, lines = ranked[len(PALETTE) :], list[Markup](), list[PlotLine]()
     for name, label, unit in X_AXES:
-        log, (least, most) = name != "step", x_ranges[name]
-        span = (least / 1.15, most * 1.3) if log else (0.0, most)
+        log, (low, high) = name != "step", x_ranges[name]
+        span = (low / 1.15, high * 1.3) if log else (0.0, high)
         axes = Axes(label, y_label, log, y_range is not None, unit, x_range=span, y_range=y_range)
-        lines = [PlotLine("", trace.x[name], trace.y, "muted", thin=True) for trace in rest]
-        for trace, colour in chosen:
-            if trace.predicted is not None:
-                lines.append(PlotLine("", trace.x[name], trace.predicted, colour, wide=True))
-        for number, (trace, colour) in enumerate(chosen, 1):
-            caption = f"{trace.row.name}: {scientific(trace.row.gap)}"
-            curve = trace.x[name], trace.y, colour, trace.low, trace.high
-            lines.append(PlotLine(caption, *curve, number=number))
+        lines = [PlotLine("", curve.x[name], curve.y, "muted", thin=True) for curve in rest]
+        for curve, colour in chosen:
+            if curve.predicted is not None:
+                lines.append(PlotLine("", curve.x[name], curve.predicted, colour, wide=True))
+        for number, (curve, colour) in enumerate(chosen, 1):
+            caption = f"{curve.row.name}: {scientific(curve.row.gap)}"
+            series = curve.x[name], curve.y, colour, curve.low, curve.high
+            lines.append(PlotLine(caption, *series, number=number))
         alt = f"{problem}, {title}: {y_label} against {label}"
         plots.append(element("div", panel(lines, axes, alt)))
     caption = legend(lines, *([f"grey: {len(rest)} more"] if rest else []))

@@ -9,7 +9,7 @@ import numpy as np
 from bench.html.markup import Markup, Piece, element, figure, join
 from bench.html.pictures import DASHES, Axes, PlotLine, histogram, legend, line_style, panel
 from bench.html.tables import badge
-from bench.output.numbers import interval, plain, symbols
+from bench.output.numbers import interval, plain, typeset
 from bench.output.schema import LawRecord, Line, Replay, Series, VerdictRecord
 
 MEASURED_COLOURS = ("blue", "green", "purple", "orange")
@@ -24,7 +24,7 @@ HISTOGRAMS = (
 def claims(records: Sequence[VerdictRecord]) -> Markup:
     """Return one plot per series of each verdict."""
     figures = [
-        _figure(one, verdict.outcome, symbols(verdict.claim))
+        _figure(one, verdict.outcome, typeset(verdict.claim))
         for verdict in records
         for one in verdict.series
     ]
@@ -56,16 +56,15 @@ def _figure(
     series: Series, outcome: str, subtitle: str, *notes: Piece, with_plot: bool = True
 ) -> Markup:
     lines = _plot_lines(series.lines)
-    axes = Axes(symbols(series.x_label), symbols(series.y_label), series.log_x, series.log_y)
+    axes = Axes(typeset(series.x_label), typeset(series.y_label), series.log_x, series.log_y)
     alt = f"{series.title}: {', '.join(line.label for line in lines)}; {outcome}"
-    title = join([symbols(series.title), " ", badge(outcome), element("small", subtitle)])
+    title = join([typeset(series.title), " ", badge(outcome), element("small", subtitle)])
     if not with_plot:
         return figure(title, None, *notes)
     return figure(title, panel(lines, axes, alt), legend(lines), *notes)
 
 
 def _plot_lines(lines: Sequence[Line]) -> list[PlotLine]:
-    """Return the styled lines; beyond `MAX_NUMBERED` lines, number only the measured ones."""
     seen: Counter[str] = Counter()
     plot_lines, many = list[PlotLine](), len(lines) > MAX_NUMBERED
     for line in lines:
@@ -80,7 +79,7 @@ def _plot_lines(lines: Sequence[Line]) -> list[PlotLine]:
         kind_is_clear = measured or line.kind in line.label
         caption = line.label if kind_is_clear else f"{line.label} ({line.kind})"
         shown = number if measured or not many else None
-        plot_lines.append(PlotLine(symbols(caption), x, y, colour, low, high, dash, shown))
+        plot_lines.append(PlotLine(typeset(caption), x, y, colour, low, high, dash, shown))
     return plot_lines
 
 

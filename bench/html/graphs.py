@@ -12,7 +12,7 @@ import numpy as np
 
 from bench.html.markup import Markup, element, join
 from bench.output.numbers import plain
-from mpiddl.architecture.topology import Matrix, contraction, cycle, edges, find
+from mpiddl.architecture.topology import Matrix, contraction, count_edges, cycle, find
 from mpiddl.errors import ConfigurationError
 
 Point: TypeAlias = tuple[float, float]
@@ -41,7 +41,7 @@ def _figure(name: str, ranks: int | None) -> Markup:
     drawn_gap, w = plain(spectral_gap(matrices), 3), sum(matrices[1:], matrices[0])
     oneway = " one way" if (w != w.T).any() else ""
     rounds = f" in {len(matrices)} rounds" if len(matrices) > 1 else ""
-    notes = [f"1 - λ = {drawn_gap}{rounds}", f"{edges(matrices[0])} messages{oneway}"]
+    notes = [f"1 - λ = {drawn_gap}{rounds}", f"{count_edges(matrices[0])} messages{oneway}"]
     if ranks is not None and ranks != RANKS:
         try:
             run_gap = plain(spectral_gap(cycle(find(name), ranks)), 3)

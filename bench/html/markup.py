@@ -38,7 +38,7 @@ def element(name: str, /, *content: Piece, **attributes: str | float | bool | No
     return Markup(f"<{start}>" if name in VOID else f"<{start}>{join(content)}</{name}>")
 
 
-def about(*content: Piece) -> Markup:
+def intro(*content: Piece) -> Markup:
     """Return the paragraph that introduces a section."""
     return element("p", *content, class_="about")
 

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from bench.html import cells, checks, costs, curves, evidence, graphs, tables, timelines
-from bench.html.markup import Markup, about, element, join
+from bench.html.markup import Markup, element, intro, join
 from bench.html.pictures import can_draw
 from bench.html.results import ResultFolder
 from bench.output.numbers import count, plain, scientific, seconds
@@ -16,7 +16,7 @@ NO_MATPLOTLIB = (
     'pip install "mpiddl[report]" and rebuild the report with '
     "python -m mpiddl.bench report DIR."
 )
-ABOUT = (
+INTRO = (
     "Workers train one model with data-parallel SGD. A variant specifies the synchronization mode, "
     "the architecture, the compressor and the communication schedule. A round is the interval "
     "between two exchanges of a worker."
@@ -58,10 +58,10 @@ def page(results: ResultFolder) -> str:
     sections += [*cells.section(results.cells, with_plots), *timelines.section(results.timelines)]
     sections += [*_claims(results, with_plots), _graphs(results)]
     sections += [*_staleness(results, with_plots), *_costs(results, with_plots)]
-    introduction = [element("p", text, class_="reading") for text in (ABOUT, HOW_TO_READ)]
+    introduction = [element("p", text, class_="reading") for text in (INTRO, HOW_TO_READ)]
     introduction.insert(0, _machine(results.machine))
     if results.plots:
-        introduction = [about(CHECKS_INTRO)]
+        introduction = [intro(CHECKS_INTRO)]
         sections.append(("machine", "Machine", _machine(results.machine)))
     links = (element("a", title, href=f"#{name}") for name, title, _ in sections)
     contents = (
@@ -112,7 +112,7 @@ def _machine(machine: Machine) -> Markup:
         f"{seconds(network.beta)} per byte sent, {seconds(network.gamma)} per byte reduced",
         "seeds per claim": run.seeds and f"{run.seeds}, starting at {plain(run.seed)}",
     }
-    shared = (
+    shared_cores = (
         "Ranks share cores, so wall-clock times are not comparable. Simulated times, bytes and "
         "curves are unaffected."
     )
@@ -121,19 +121,19 @@ def _machine(machine: Machine) -> Markup:
         for name, value in entries.items()
         if value
     )
-    note = element("p", shared, class_="note") if machine.oversubscribed else None
+    note = element("p", shared_cores, class_="note") if machine.oversubscribed else None
     return join([element("dl", *pairs), note])
 
 
 def _problems(results: ResultFolder, with_plots: bool) -> Iterator[tuple[str, str, Markup]]:
     for number, name in enumerate(results.problems, 1):
         rows = [row for row in results.rows if row.problem == name]
-        text = about(_describe_problem(results, name, rows[0].target))
+        text = intro(_describe_problem(results, name, rows[0].target))
         plots = curves.curves(results, name) if with_plots else None
         table = tables.variants(rows, name, curves.gap_name(results, name))
         yield f"problem-{number}", name, join([text, plots, table])
         if laws := [law for law in results.laws if law.problem == name]:
-            parts = about(LAWS_INTRO), evidence.laws(laws, with_plots)
+            parts = intro(LAWS_INTRO), evidence.laws(laws, with_plots)
             yield f"laws-{number}", f"{name}: laws", join(parts)
 
 
@@ -166,7 +166,7 @@ def _graphs(results: ResultFolder) -> tuple[str, str, Markup]:
         "1 - λ is the spectral gap. Message counts are totals over all ranks for one mixing step."
     )
     drawn = graphs.graphs(ranks if ranks > 1 else None)
-    return "graphs", "Graphs", join([about(text), drawn])
+    return "graphs", "Graphs", join([intro(text), drawn])
 
 
 def _staleness(results: ResultFolder, with_plots: bool) -> Iterator[tuple[str, str, Markup]]:
@@ -176,7 +176,7 @@ def _staleness(results: ResultFolder, with_plots: bool) -> Iterator[tuple[str, s
             "mark the mean. Staleness counts the rounds of the slowest worker that a pull misses. "
             "Delay counts the pushes of other workers between a pull and the resulting push."
         )
-        parts = [about(text)]
+        parts = [intro(text)]
         for problem in dict.fromkeys(replay.problem for replay in results.replays):
             replays = [replay for replay in results.replays if replay.problem == problem]
             summary = element("summary", f"{problem}: {count(len(replays), 'run')}")
@@ -194,4 +194,4 @@ def _costs(results: ResultFolder, with_plots: bool) -> Iterator[tuple[str, str, 
             "latency dominates for small messages, bandwidth for large ones."
         )
         plot = costs.costs(ranks, network)
-        yield "costs", "Collectives", join([about(text), plot])
+        yield "costs", "Collectives", join([intro(text), plot])

@@ -23,7 +23,7 @@ from bench.output.numbers import FORMATS
 from mpiddl.arrays import Array
 
 COLOURS = ("ink", "muted", "rule", "paper", "blue", "green", "orange", "purple", "red", "teal")
-_serial = count(1)
+_figure_ids = count(1)
 
 
 def placeholder(colour: str) -> str:
@@ -38,7 +38,7 @@ def embed(figure: Any, alt: str) -> Markup:
     text = buffer.getvalue()
     text = text[text.index("<svg") :]
     text = re.sub(r"<metadata>.*?</metadata>|<!--.*?-->", "", text, flags=re.DOTALL)
-    prefix, used = f"f{next(_serial)}-", set(re.findall(r"#([\w-]+)[\")]", text))
+    prefix, used = f"f{next(_figure_ids)}-", set(re.findall(r"#([\w-]+)[\")]", text))
     text = re.sub(
         r' id="([^"]*)"',
         lambda match: f' id="{prefix}{match[1]}"' if match[1] in used else "",
@@ -67,20 +67,20 @@ def swatch(colour: str, dash: str) -> Markup:
     return element("svg", line, viewBox="0 0 28 10", class_="swatch", aria_hidden="true")
 
 
-def legend(strokes: Sequence[PlotLine], *more: str) -> Markup:
+def legend(lines: Sequence[PlotLine], *more: str) -> Markup:
     """Return a legend with each line's number, swatch and label, followed by `more`.
 
     Unnumbered lines of the same style share one entry, and are omitted if they have no label.
     """
     by_style: dict[tuple[str, str], list[str]] = {}
     entries = []
-    for stroke in strokes:
-        if stroke.number is not None:
-            disc = element("b", str(stroke.number), style=f"background:var(--{stroke.colour})")
-            sample = swatch(stroke.colour, stroke.dash)
-            entries.append(element("li", disc, sample, element("span", stroke.label)))
-        elif stroke.label:
-            by_style.setdefault((stroke.colour, stroke.dash), []).append(stroke.label)
+    for line in lines:
+        if line.number is not None:
+            disc = element("b", str(line.number), style=f"background:var(--{line.colour})")
+            sample = swatch(line.colour, line.dash)
+            entries.append(element("li", disc, sample, element("span", line.label)))
+        elif line.label:
+            by_style.setdefault((line.colour, line.dash), []).append(line.label)
     entries += [
         element("li", swatch(*style), element("span", ", ".join(dict.fromkeys(labels))))
         for style, labels in by_style.items()
@@ -91,17 +91,17 @@ def legend(strokes: Sequence[PlotLine], *more: str) -> Markup:
 MIN_SPACING = 9.5  # minimum distance between the centres of two line numbers, in points
 
 
-def number_lines(ax: Any, strokes: Sequence[PlotLine]) -> None:
+def number_lines(ax: Any, lines: Sequence[PlotLine]) -> None:
     """Draw each line's number near its end, avoiding overlaps."""
     (left, bottom), (right, top) = ax.transAxes.transform([(0, 0), (1, 1)])
     unit = ax.figure.dpi / 72
     ends: list[tuple[float, float, PlotLine]] = []
-    for stroke in strokes:
-        at = ax.transData.transform(np.c_[stroke.x, stroke.y])
+    for line in lines:
+        at = ax.transData.transform(np.c_[line.x, line.y])
         shown = at[np.isfinite(at).all(axis=1)]
         if len(shown):
             x, y = np.clip(shown[-1], (left, bottom), (right, top))
-            ends.append((x + 7 * unit, y, stroke))
+            ends.append((x + 7 * unit, y, line))
     columns: list[list[tuple[float, float, PlotLine]]] = []
     for end in sorted(ends, key=lambda end: end[0]):
         if not columns or end[0] - columns[-1][-1][0] >= MIN_SPACING * unit:
@@ -110,8 +110,8 @@ def number_lines(ax: Any, strokes: Sequence[PlotLine]) -> None:
     for column in columns:
         column.sort(key=lambda end: end[1])
         heights = spread_out(np.array([y for _, y, _ in column]), MIN_SPACING * unit, bottom, top)
-        for (x, _, stroke), y in zip(column, heights, strict=True):
-            _draw_number(ax, ax.transAxes.inverted().transform((x, y)), stroke)
+        for (x, _, line), y in zip(column, heights, strict=True):
+            _draw_number(ax, ax.transAxes.inverted().transform((x, y)), line)
 
 
 def spread_out(wanted: Array, least: float, low: float, high: float) -> Array:
@@ -221,17 +221,17 @@ def _figure(axes: Axes, width: float = PLOT_WIDTH, height: float = PLOT_HEIGHT) 
     return figure, ax
 
 
-def set_ticks(axis: Any, log: bool, unit: str, whole: bool) -> None:
+def set_ticks(axis: Any, log: bool, unit: str, integer: bool) -> None:
     """Choose ticks for the current range of `axis`."""
     from matplotlib.ticker import FuncFormatter, LogLocator, MaxNLocator, NullLocator
 
-    least, most = axis.get_view_interval()
-    if log and most > MIN_LOG_RATIO * least:
-        between = (subs for span, subs in LOG_TICKS if most < span * least)
+    low, high = axis.get_view_interval()
+    if log and high > MIN_LOG_RATIO * low:
+        between = (subs for span, subs in LOG_TICKS if high < span * low)
         subs = next(between, (1.0,))
         axis.set_major_locator(LogLocator(subs=subs, numticks=TICKS))
     else:
-        axis.set_major_locator(MaxNLocator(TICKS, steps=(1, 2, 5, 10), integer=whole))
+        axis.set_major_locator(MaxNLocator(TICKS, steps=(1, 2, 5, 10), integer=integer))
     axis.set_minor_locator(NullLocator())
     axis.set_major_formatter(FuncFormatter(lambda value, _: FORMATS[unit](value)))
 
@@ -245,7 +245,7 @@ def _format_axes(ax: Any, axes: Axes) -> None:
     ax.set_position((left, box.y0, box.x1 - left, box.height))
 
 
-def panel(strokes: Sequence[PlotLine], axes: Axes, alt: str) -> Markup:
+def panel(lines: Sequence[PlotLine], axes: Axes, alt: str) -> Markup:
     """Return a line plot with the alternative text `alt`."""
     from matplotlib import rc_context
 
@@ -255,14 +255,14 @@ def panel(strokes: Sequence[PlotLine], axes: Axes, alt: str) -> Markup:
             ax.set_xlim(*axes.x_range)
         if axes.y_range is not None:
             ax.set_ylim(*axes.y_range)
-        floor = _band_floor(strokes, axes)
-        for order, stroke in enumerate(strokes):
-            _draw(ax, stroke, order, floor)
+        floor = _confidence_band_floor(lines, axes)
+        for order, line in enumerate(lines):
+            _draw(ax, line, order, floor)
         ax.axis(ax.axis())  # freeze the axis limits
         _format_axes(ax, axes)
-        if axes.log_x and len(counts := _integer_ticks(strokes)):
+        if axes.log_x and len(counts := _integer_ticks(lines)):
             ax.set_xticks(counts)
-        number_lines(ax, [stroke for stroke in strokes if stroke.number is not None])
+        number_lines(ax, [line for line in lines if line.number is not None])
         return embed(figure, alt)
 
 
@@ -274,8 +274,7 @@ def _integer_ticks(lines: Sequence[PlotLine]) -> Any:
     return x if few else x[:0]
 
 
-def _band_floor(lines: Sequence[PlotLine], axes: Axes) -> float:
-    """Return the lower limit to which confidence bands are clipped."""
+def _confidence_band_floor(lines: Sequence[PlotLine], axes: Axes) -> float:
     if axes.y_range is not None or not axes.log_y:
         return axes.y_range[0] if axes.y_range else -np.inf
     y = np.concatenate([np.asarray(line.y, dtype=np.float64) for line in lines])

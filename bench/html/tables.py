@@ -4,7 +4,7 @@ from collections.abc import Iterable, Sequence
 from itertools import compress
 
 from bench.html.markup import Markup, Piece, element
-from bench.output.numbers import DASH, interval, percent, plain, scientific, seconds, size, symbols
+from bench.output.numbers import DASH, interval, percent, plain, scientific, seconds, size, typeset
 from bench.output.schema import RowRecord, VerdictRecord
 
 COLUMNS = (
@@ -24,7 +24,7 @@ COLUMNS = (
     ("staleness", "rounds of the slowest worker missing in a pull: mean, max"),
     ("MPI vs simulator", "whether the MPI and simulated curves are bitwise identical"),
 )
-OUTCOMES = {"HOLDS": "✓", "FAILS": "✗", "UNDECIDED": "?"}
+OUTCOME_MARKS = {"HOLDS": "✓", "FAILS": "✗", "UNDECIDED": "?"}
 
 
 def scrolling(table: Markup, label: str) -> Markup:
@@ -32,23 +32,23 @@ def scrolling(table: Markup, label: str) -> Markup:
     return element("div", table, class_="scroll", tabindex=0, role="region", aria_label=label)
 
 
-def _table(caption: str, heads: Iterable[Markup], rows: Iterable[Markup], style: str) -> Markup:
+def _table(caption: str, headers: Iterable[Markup], rows: Iterable[Markup], style: str) -> Markup:
     hidden = element("caption", caption, class_="visually-hidden")
-    head = element("thead", element("tr", *heads))
+    head = element("thead", element("tr", *headers))
     return element("table", hidden, head, element("tbody", *rows), class_=style)
 
 
 def badge(outcome: str, evidence: str = "") -> Markup:
     """Return an outcome as a coloured badge, which names the evidence if there is any."""
-    text = ": ".join(filter(None, (f"{OUTCOMES.get(outcome, '')} {outcome}", evidence)))
+    text = ": ".join(filter(None, (f"{OUTCOME_MARKS.get(outcome, '')} {outcome}", evidence)))
     return element("span", text, class_=f"badge {outcome.lower()} {evidence}".strip())
 
 
-def _mark(right: bool | None, yes: str, no: str) -> Markup:
-    if right is None:
+def _mark(ok: bool | None, yes: str, no: str) -> Markup:
+    if ok is None:
         return Markup(DASH)
-    sign, label = ("✓", yes) if right else ("✗", no)
-    style = "right" if right else "wrong"
+    sign, label = ("✓", yes) if ok else ("✗", no)
+    style = "right" if ok else "wrong"
     return element("span", f"{sign} ", element("span", label), class_=style)
 
 
@@ -60,9 +60,9 @@ def variants(rows: Sequence[RowRecord], problem: str, gap: str) -> Markup:
     """Return the table of one problem's variants, without empty columns; `gap` names the metric."""
     cells = [_cells(row) for row in rows]
     shown = [any(cell != [DASH] for cell in column) for column in zip(*cells, strict=True)]
-    heads = (
-        element("th", gap if name == "gap" else name, scope="col", title=meaning)
-        for name, meaning in compress(COLUMNS, [True, *shown])
+    headers = (
+        element("th", gap if name == "gap" else name, scope="col", title=tooltip)
+        for name, tooltip in compress(COLUMNS, [True, *shown])
     )
     body = (
         element(
@@ -73,7 +73,7 @@ def variants(rows: Sequence[RowRecord], problem: str, gap: str) -> Markup:
         )
         for row, row_cells in zip(rows, cells, strict=True)
     )
-    table = _table(f"Variants on {problem}", heads, body, "variants")
+    table = _table(f"Variants on {problem}", headers, body, "variants")
     return scrolling(table, f"table of variants on {problem}")
 
 
@@ -97,8 +97,8 @@ def _name(row: RowRecord) -> Markup:
 def _cells(row: RowRecord) -> list[list[Piece]]:
     formula: Piece = "no formula"
     if row.bytes_formula is not None and row.bytes_per_clock is not None:
-        right = row.bytes_formula == row.bytes_per_clock
-        formula = _mark(right, "= formula", f"formula: {plain(row.bytes_formula)}")
+        ok = row.bytes_formula == row.bytes_per_clock
+        formula = _mark(ok, "= formula", f"formula: {plain(row.bytes_formula)}")
     gap: list[Piece] = [element("span", "diverged", class_="wrong")]
     if row.gap is not None:
         gap = [scientific(row.gap), _small(interval(row.gap_low, row.gap_high, scientific))]
@@ -140,19 +140,19 @@ def _step(row: RowRecord) -> list[Piece]:
 def verdicts(records: Sequence[VerdictRecord]) -> Markup:
     """Return the table of all claims."""
     names = ("verdict", "claim", "predicted", "measured", "method")
-    heads = (element("th", name, scope="col") for name in names)
+    headers = (element("th", name, scope="col") for name in names)
     body = (
         element(
             "tr",
             element("td", badge(one.outcome)),
-            element("th", symbols(one.claim), element("small", one.theorem), scope="row"),
+            element("th", typeset(one.claim), element("small", one.theorem), scope="row"),
             element("td", _predicted(one), class_="number"),
             element("td", plain(one.measured), _small(_interval(one)), class_="number"),
-            element("td", symbols(one.reason)),
+            element("td", typeset(one.reason)),
         )
         for one in records
     )
-    table = _table("Claims and their verdicts", heads, body, "verdicts")
+    table = _table("Claims and their verdicts", headers, body, "verdicts")
     return scrolling(table, "table of verdicts")
 
 

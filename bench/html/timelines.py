@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from itertools import pairwise
 
 from bench.harness.timelines.bars import Bar, Timeline
-from bench.html.markup import Markup, about, element, join
+from bench.html.markup import Markup, element, intro, join
 from bench.output.numbers import percent, seconds
 
 AXIS_WIDTH, ROW_HEIGHT, WORKER_GAP = 1000.0, 14, 6  # in SVG units, pixels, pixels
@@ -15,7 +15,7 @@ LABEL_STYLE = f"line-height:{ROW_HEIGHT}px;row-gap:{WORKER_GAP}px"
 BACKENDS = {"simulator": "Simulated", "mpi": "Measured under MPI"}
 TICKS = 8  # at most
 BAR_GAP = 1.5  # gap between adjacent bars, in SVG units
-ABOUT = (
+INTRO = (
     "Two steps of two workers under every schedule, ordered by simulated time. The synthetic "
     "model has {layers} layers of equal compute time, with most of the parameters near the "
     "output. A message has the colours of the layers that it carries."
@@ -30,16 +30,16 @@ def section(timelines: Sequence[Timeline]) -> Iterator[tuple[str, str, Markup]]:
     """Yield the section's id, title and content, if there are timelines."""
     if timelines:
         layers = len(timelines[0].sizes)
-        quickest = sorted(timelines, key=lambda one: (one.backend != "simulator", one.step))
-        order = [one.schedule for one in quickest]
+        by_speed = sorted(timelines, key=lambda one: (one.backend != "simulator", one.step))
+        order = [one.schedule for one in by_speed]
         ranked = sorted(timelines, key=lambda one: order.index(one.schedule))
         backends = (
-            element("div", element("h4", title), *_backend(own))
+            element("div", element("h4", title), *_backend_figures(group))
             for backend, title in BACKENDS.items()
-            if (own := [one for one in ranked if one.backend == backend])
+            if (group := [one for one in ranked if one.backend == backend])
         )
         content = element("div", *backends, class_="timelines")
-        text = about(ABOUT.format(layers=layers), " ", MPI_NOTE)
+        text = intro(INTRO.format(layers=layers), " ", MPI_NOTE)
         yield "schedules", "Schedules", join([text, _legend(layers), content])
 
 
@@ -55,10 +55,10 @@ def _legend(layers: int) -> Markup:
     return element("ul", *items, class_="legend bands")
 
 
-def _backend(timelines: Sequence[Timeline]) -> Iterator[Markup]:
+def _backend_figures(timelines: Sequence[Timeline]) -> Iterator[Markup]:
     """Yield the timelines of one backend (simulator or MPI) on a shared time axis."""
     longest = max(_end(timeline) for timeline in timelines)
-    tick = _tick(longest)
+    tick = _round_tick_spacing(longest)
     for timeline in timelines:
         summary = (
             f"{seconds(timeline.step)} per step, {percent(timeline.exposed)} of the time waiting"
@@ -82,8 +82,7 @@ def _end(timeline: Timeline) -> float:
     return max(bar.end for bars in timeline.workers for bar in bars)
 
 
-def _tick(longest: float) -> float:
-    """Return a round tick spacing in seconds."""
+def _round_tick_spacing(longest: float) -> float:
     unit = 10.0 ** int(f"{longest / TICKS:e}".partition("e")[2])
     return next(unit * factor for factor in (1, 2, 5, 10) if unit * factor * TICKS >= longest)
 
@@ -137,7 +136,6 @@ def _segments(bar: Bar, sizes: Sequence[int], gap: float) -> Iterator[tuple[int,
 
 
 def _idle_intervals(bars: Sequence[Bar], end: float) -> Iterator[tuple[float, float]]:
-    """Yield the intervals in which the worker is idle."""
     busy = sorted((bar.begin, bar.end) for bar in bars if bar.what != "message")
     for (_, one), (other, _) in pairwise([(0.0, 0.0), *busy, (end, end)]):
         if other > one:

@@ -31,7 +31,7 @@ LAUNCHERS = {
 }
 DEFAULT_WIDTH = 100  # columns if the output is not a terminal
 BAR_WIDTH = 30  # columns
-REDRAW = 0.1  # minimum seconds between redraws
+REDRAW_SECONDS = 0.1  # minimum interval
 
 
 def _ancestors() -> list[tuple[int, str]]:
@@ -98,13 +98,13 @@ class Progress:
     def __init__(self, console: Console | None) -> None:
         self._console = console
         self._name, self._done, self._total, self._logged = "", 0, 0, 0
-        self._began = self._drawn = self._end = 0.0
+        self._start = self._drawn_at = self._eta = 0.0
 
     def stage(self, name: str, total: int) -> None:
         """End the current stage and start the stage `name`, which has `total` work items."""
         self.clear()
         self._name, self._done, self._total, self._logged = name, 0, total, 0
-        self._began, self._drawn, self._end = time.monotonic(), 0.0, 0.0
+        self._start, self._drawn_at, self._eta = time.monotonic(), 0.0, 0.0
         if self._console is not None and not self._console.is_terminal:
             self._console.print(f"{name} ({total})", markup=False)
         self.advance(0)
@@ -113,7 +113,8 @@ class Progress:
         """Record that `parts` more work items are done."""
         self._done += parts
         now = time.monotonic()
-        if self._console is None or not self._console.is_terminal or now < self._drawn + REDRAW:
+        too_soon = now < self._drawn_at + REDRAW_SECONDS
+        if self._console is None or not self._console.is_terminal or too_soon:
             return
         from rich.text import Text
 
@@ -122,19 +123,19 @@ class Progress:
             f"{self._name} ",
             ("━" * filled, "green"),
             ("━" * (BAR_WIDTH - filled), "bright_black"),
-            f" {self._done}/{self._total} {now - self._began:.0f} s{self._remaining()}",
+            f" {self._done}/{self._total} {now - self._start:.0f} s{self._remaining()}",
         )
         line.truncate(self._console.width - 1)
         self.clear()
         self._console.print(line, end="", no_wrap=True)
-        self._drawn = now
+        self._drawn_at = now
 
     def estimate(self) -> None:
         """Extrapolate when the stage will end. A log gets a line for every sixth of the stage."""
         if self._console is None or not 0 < self._done < self._total:
             return
-        elapsed = time.monotonic() - self._began
-        self._end = self._began + elapsed * self._total / self._done
+        elapsed = time.monotonic() - self._start
+        self._eta = self._start + elapsed * self._total / self._done
         if not self._console.is_terminal and self._done >= self._logged + self._total / 6:
             self._logged = self._done
             done = f"{self._name}: {self._done}/{self._total} in {elapsed:.0f} s"
@@ -143,17 +144,17 @@ class Progress:
         self.advance(0)
 
     def _remaining(self) -> str:
-        return f", about {max(1.0, self._end - time.monotonic()):.0f} s left" if self._end else ""
+        return f", about {max(1.0, self._eta - time.monotonic()):.0f} s left" if self._eta else ""
 
     def clear(self) -> None:
         """Erase the bar before other output is printed; `advance` redraws it."""
-        if self._drawn and self._console is not None:
+        if self._drawn_at and self._console is not None:
             from rich.control import Control
             from rich.segment import ControlType
 
             erase = Control(ControlType.CARRIAGE_RETURN, (ControlType.ERASE_IN_LINE, 2))
             self._console.control(erase)
-            self._drawn = 0.0
+            self._drawn_at = 0.0
 
     def __enter__(self) -> Progress:
         return self

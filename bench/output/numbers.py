@@ -1,6 +1,6 @@
 """Formatting of numbers, units and formulas. Missing values become a dash.
 
-`significant` does the rounding. `plain`, `scientific` and `power` typeset exponents for the report;
+`significant` does the rounding. `plain`, `scientific` and `tick` typeset exponents for the report;
 `number`, `short` and `compact` write ASCII for terminal columns of decreasing width.
 """
 
@@ -82,7 +82,7 @@ def scientific(value: float | None) -> str:
     return f"{digits}·10{exponent.translate(SUPERSCRIPTS)}"
 
 
-def power(value: float) -> str:
+def tick(value: float) -> str:
     """Format a tick label: 10⁻³, 2·10⁻³, 0.1, 1, 500, 10⁴."""
     if value == 0 or 0.01 <= abs(value) < 1e4:
         return f"{value:g}"
@@ -118,13 +118,13 @@ def interval(low: float | None, high: float | None, show: Callable[[float | None
     return f"[{show(low)}, {show(high)}]"
 
 
-def symbols(text: str) -> str:
+def typeset(text: str) -> str:
     """Replace ASCII notation with Unicode symbols: |grad f|^2 becomes |∇f|².
 
     Parameter assignments such as beta=0.3 are kept, so that they remain valid on the command line.
     """
     names = rf"\b({'|'.join(SYMBOLS)})\b(?!=)"
-    return sub(names, lambda found: SYMBOLS[found[0]], text).replace("^2", "²")
+    return sub(names, lambda match: SYMBOLS[match[0]], text).replace("^2", "²")
 
 
 def _with_unit(value: float | None, units: tuple[tuple[float, str], ...], digits: int) -> str:
@@ -140,4 +140,4 @@ def _rounded(value: float, digits: int) -> str:
     return f"{float(significant(value, digits, str(value))):g}"  # 1e+03 becomes 1000
 
 
-FORMATS: dict[str, Callable[[float], str]] = {"plain": power, "bytes": size, "seconds": seconds}
+FORMATS: dict[str, Callable[[float], str]] = {"plain": tick, "bytes": size, "seconds": seconds}

@@ -429,7 +429,6 @@ def build(kind: type[T], entry: Any, where: str) -> T:
 
 
 def _convert(value: Any, hint: Any, where: str) -> Any:
-    """Validate `value` against the type `hint`, building nested records."""
     if hint is Any:
         return value
     if hint == Numbers and type(value) is list and {*map(type, value)} <= {int, float, NoneType}:

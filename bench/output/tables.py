@@ -28,7 +28,7 @@ def name_tables(sections: Mapping[str, Iterable[tuple[str, str]]]) -> Group:
             box=None, pad_edge=False, padding=(0, 2), show_header=False, title_justify="left"
         )
         table.title = Text(title, "bold")
-        for name, meaning in entries:
-            table.add_row(Text(f"  {name}"), Text(meaning))
+        for name, description in entries:
+            table.add_row(Text(f"  {name}"), Text(description))
         parts += [table, Text()]
     return Group(*parts)

@@ -47,8 +47,8 @@ def events(spans: Sequence[Span], run: Run) -> Iterator[dict[str, Any]]:
     for span in sorted(spans, key=lambda span: (span.start, span.end)):
         begin, end = round(span.start * 1e9), round(span.end * 1e9)
         if span.kind == "transfer":
-            outward, inward = _transfer_labels(span, run)
-            rows = [(span.rank, SEND, outward), (span.peer, RECEIVE, inward)]
+            send_label, receive_label = _send_and_receive_labels(span, run)
+            rows = [(span.rank, SEND, send_label), (span.peer, RECEIVE, receive_label)]
         else:
             tid = COMPUTE
             while busy_until.get((span.rank, tid), 0) > begin:
@@ -92,8 +92,7 @@ def _metadata(what: str, rank: int, tid: int, **args: Any) -> dict[str, Any]:
     return {"ph": "M", "name": what, "pid": rank, "tid": tid, "args": args}
 
 
-def _transfer_labels(span: Span, run: Run) -> tuple[str, str]:
-    """Return the labels of a transfer on the sender's and the receiver's track."""
+def _send_and_receive_labels(span: Span, run: Run) -> tuple[str, str]:
     source, dest = span.rank, span.peer
     if not run.variant.architecture.has_servers:
         return f"message to {dest}", f"message from {source}"
@@ -107,8 +106,8 @@ def _rank_name(rank: int, run: Run) -> str:
     workers, architecture = run.problem.workers, run.variant.architecture
     if rank >= workers:
         return f"server {rank - workers}"
-    both = architecture.has_servers and not architecture.servers
-    return f"worker and server {rank}" if both else f"worker {rank}"
+    colocated = architecture.has_servers and not architecture.servers
+    return f"worker and server {rank}" if colocated else f"worker {rank}"
 
 
 def _track_name(tid: int) -> str:

@@ -45,7 +45,7 @@ from mpiddl.comm.simulated import Network
 from mpiddl.errors import ConfigurationError
 from mpiddl.inputs.errors import escaped
 from mpiddl.limits import MAX_WORKERS, require_at_most
-from mpiddl.registry import folded, unknown
+from mpiddl.registry import fold_name, unknown_message
 
 
 class Fabric(Protocol):
@@ -128,19 +128,19 @@ FABRICS: dict[str, type[Fabric]] = {"fat-tree": FatTree, "torus": Torus, "bcube"
 
 
 class Bus(NamedTuple):
-    """PCIe and NVLink bandwidth in GB/s (0 without NVLink), and a description."""
+    """PCIe and NVLink bandwidth in GB/s (0 without NVLink)."""
 
     pcie: float
     nvlink: float
-    meaning: str
+    description: str
 
 
 class LinkProtocol(NamedTuple):
-    """Latency in seconds, maximum bandwidth in GB/s, and a description."""
+    """Latency in seconds and maximum bandwidth in GB/s."""
 
     alpha: float
     max_bandwidth: float
-    meaning: str
+    description: str
 
 
 BUSES = {
@@ -157,7 +157,7 @@ PROTOCOLS = {
     "infiniband": LinkProtocol(1.5e-6, 1e3, "RDMA over InfiniBand"),
 }
 BUS_LATENCY = 5e-6  # latency between the GPUs of a node, in seconds
-PCIE_SLOWDOWN = 2  # during computation
+PCIE_SLOWDOWN = 2  # while the GPUs compute
 
 
 def link_costs(protocol: str, gbit: float, gamma: float) -> Network:
@@ -180,7 +180,7 @@ class Cluster:
     nics: int = 1  # per node
     gpudirect: bool = False  # whether NICs read GPU memory directly
     fabric: Fabric = FatTree()
-    computing: bool = False  # whether the GPUs compute while they send
+    gpus_busy: bool = False  # whether they compute while they send
 
     def __post_init__(self) -> None:
         if min(self.nodes, self.gpus, self.nics) < 1:
@@ -202,19 +202,19 @@ class Cluster:
     @property
     def inter_node(self) -> Network:
         """Inter-node message costs, with all NICs sending and all GPUs reducing in parallel."""
-        beta, gamma = max(self.link.beta, self._pcie), self.link.gamma
+        beta, gamma = max(self.link.beta, self._pcie_beta), self.link.gamma
         return replace(self.link, beta=beta / self.nics, gamma=gamma / self.gpus)
 
     @property
     def intra_node(self) -> Network:
         """Intra-node message costs."""
         nvlink = BUSES[self.bus].nvlink if self.bus else 0.0
-        return Network(BUS_LATENCY, 1e-9 / nvlink if nvlink else self._pcie, self.link.gamma)
+        return Network(BUS_LATENCY, 1e-9 / nvlink if nvlink else self._pcie_beta, self.link.gamma)
 
     @property
-    def _pcie(self) -> float:
+    def _pcie_beta(self) -> float:
         """Seconds per byte leaving a GPU over PCIe."""
-        crossings = (2 - self.gpudirect) * (PCIE_SLOWDOWN if self.computing else 1)
+        crossings = (2 - self.gpudirect) * (PCIE_SLOWDOWN if self.gpus_busy else 1)
         return crossings * 1e-9 / BUSES[self.bus].pcie if self.bus else 0.0
 
 
@@ -228,7 +228,7 @@ class Preset:
 
     network: Network
     name: str
-    meaning: str = ""
+    description: str = ""
 
 
 NETWORKS = {
@@ -261,8 +261,8 @@ def preset(text: str) -> Preset:
     except ValueError:
         known = [*NETWORKS, *clusters, MEASURED]
         raise ConfigurationError(
-            f"{unknown('network', text, known)}, or give ALPHA,BETA in seconds per message and "
-            "seconds per byte, such as 2e-5,8e-10, or the path of a file FILE.toml"
+            f"{unknown_message('network', text, known)}, or give ALPHA,BETA in seconds per message "
+            "and seconds per byte, such as 2e-5,8e-10, or the path of a file FILE.toml"
         ) from None
     return Preset(Network(alpha, beta, gamma), text)
 
@@ -273,8 +273,8 @@ def read_network(path: Path) -> Preset:
     return Preset(cluster.inter_node, cluster.name)
 
 
-MAX_BYTES = 1_000_000
-FOLDER = Path(__file__).parent / "clusters"
+MAX_FILE_BYTES = 1_000_000
+CLUSTERS_FOLDER = Path(__file__).parent / "clusters"
 GPU_GAMMA = 2.5e-12  # seconds per byte added by a GPU: 400 GB/s
 LINK_REMEDY = 'set protocol = "tcp" and gbit = 10, or alpha = SECONDS and beta = SECONDS_PER_BYTE'
 KEYS: dict[str, tuple[type, ...]] = {
@@ -285,13 +285,12 @@ KEYS: dict[str, tuple[type, ...]] = {
 }
 TYPE_NAMES = {int: "an integer", float: "a number", str: "a quoted string", bool: "true or false"}
 CHOICES: dict[str, Iterable[str]] = {"protocol": PROTOCOLS, "bus": BUSES, "fabric": FABRICS}
-# The fabric that each of these settings requires.
 REQUIRED_FABRIC = {"rack": "fat-tree", "oversubscription": "fat-tree", "dimensions": "torus"}
 
 
 def bundled_clusters() -> dict[str, Path]:
     """Return the paths of the bundled cluster files by name."""
-    return {path.stem: path for path in sorted(FOLDER.glob("*.toml"))}
+    return {path.stem: path for path in sorted(CLUSTERS_FOLDER.glob("*.toml"))}
 
 
 def read(path: Path) -> Cluster:
@@ -300,7 +299,7 @@ def read(path: Path) -> Cluster:
 
     from mpiddl.inputs.tables import read_text
 
-    text = read_text(path, MAX_BYTES)
+    text = read_text(path, MAX_FILE_BYTES)
     # Not TOML, but unambiguous: Python's booleans and non-breaking spaces.
     text = re.sub(r"(?im)^([^=#\n]*=\s*)(true|false)\b", lambda m: m[1] + m[2].lower(), text)
     try:
@@ -312,11 +311,11 @@ def read(path: Path) -> Cluster:
         ) from error
     config: dict[str, Any] = {}
     for name, value in given.items():
-        key = folded(name) if folded(name) in KEYS else name
+        key = fold_name(name) if fold_name(name) in KEYS else name
         if key in config:
             raise _setting_error(path, text, key, f"{key} is set twice: remove one")
         if key in CHOICES and isinstance(value, str):
-            value = next((c for c in CHOICES[key] if folded(c) == folded(value)), value)
+            value = next((c for c in CHOICES[key] if fold_name(c) == fold_name(value)), value)
         elif KEYS.get(key) == (int,) and isinstance(value, float) and value.is_integer():
             value = int(value)
         config[key] = value
@@ -330,22 +329,21 @@ def read(path: Path) -> Cluster:
 
 def _setting_error(path: Path, text: str, key: str, problem: str) -> ConfigurationError:
     """Return an error that names the line of `key`, unless the key is empty."""
-    names = (folded(line.partition("=")[0]).strip("\"'[]") for line in text.split("\n"))
-    lines = (f", line {k}" for k, name in enumerate(names, 1) if key and name == folded(key))
+    names = (fold_name(line.partition("=")[0]).strip("\"'[]") for line in text.split("\n"))
+    lines = (f", line {k}" for k, name in enumerate(names, 1) if key and name == fold_name(key))
     return ConfigurationError(escaped(f"--network {path}{next(lines, '')}: {problem}"))
 
 
 def _config_errors(config: dict[str, Any]) -> Iterator[tuple[str, str]]:
-    """Yield the key and an error message for each invalid setting."""
     for key, value in config.items():
         if key not in KEYS:
-            yield key, unknown("cluster setting", key, KEYS)
+            yield key, unknown_message("cluster setting", key, KEYS)
         elif type(value) not in KEYS[key]:
             yield key, f"{key} = {value!r} is not {TYPE_NAMES[KEYS[key][-1]]}"
         elif type(value) is int and abs(value) > 2**53:
             yield key, f"{key} is too large: check its digits"
         elif key in CHOICES and value not in set(CHOICES[key]):
-            yield key, unknown(key, value, CHOICES[key])
+            yield key, unknown_message(key, value, CHOICES[key])
         elif key in REQUIRED_FABRIC and config.get("fabric", "fat-tree") != REQUIRED_FABRIC[key]:
             fabric = REQUIRED_FABRIC[key]
             yield key, f'{key} requires fabric = "{fabric}": set that fabric or remove {key}'

@@ -65,12 +65,12 @@ def reading(repetitions: Sequence[float]) -> Reading:
 
 @dataclass(frozen=True)
 class Machine:
-    """Measured alpha, beta and gamma; `longest` is the largest message timed, in bytes."""
+    """The measured alpha, beta and gamma."""
 
     alpha: Reading
     beta: Reading
     gamma: Reading
-    longest: int
+    max_timed_bytes: int
 
     def __str__(self) -> str:
         return f"latency {self.alpha} s, transfer {self.beta} s/B, addition {self.gamma} s/B"
@@ -85,7 +85,7 @@ class Machine:
 
     def extrapolated(self, nbytes: float) -> bool:
         """Return whether `nbytes` exceeds the largest message timed."""
-        return nbytes > self.longest
+        return nbytes > self.max_timed_bytes
 
 
 def message_seconds(comm: MPICommunicator) -> dict[int, list[float]]:

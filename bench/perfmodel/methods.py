@@ -47,7 +47,7 @@ from bench.perfmodel.collectives import (
     intra_node_cost,
     server_cost,
 )
-from bench.perfmodel.step import Costs, predict_step
+from bench.perfmodel.step import SerialTransfers, predict_step
 from bench.perfmodel.waiting import asp_step_time, bsp_step_time, gossip_step_time, ssp_step_time
 from bench.perfmodel.workload import ITEMSIZE, Workload
 from mpiddl.arrays import Purpose, stream
@@ -130,8 +130,8 @@ class Exchange:
     kind: str  # the architecture's name without parameters
     text: str  # the architecture in variant syntax
     channel: str
-    operation: Seconds  # communication time by vector size, with idle GPUs
-    busy: Seconds  # the same with computing GPUs
+    idle_cost: Seconds  # communication time by vector size, with idle GPUs
+    busy_cost: Seconds  # the same with computing GPUs
     payloads: int = 1  # that each worker decodes
     servers: int = 0  # dedicated machines
     # The neighbours that a node waits for, as differences of ranks; () for all nodes.
@@ -142,12 +142,12 @@ def exchanges(cluster: Cluster, compressor: CompressorCost, nbytes: int) -> Iter
     """Yield each architecture that supports `compressor`, for vectors of `nbytes`."""
     nodes, idle = cluster.nodes, _architecture_costs(cluster, compressor)
     busy = (
-        _architecture_costs(replace(cluster, computing=True), compressor) if cluster.bus else idle
+        _architecture_costs(replace(cluster, gpus_busy=True), compressor) if cluster.bus else idle
     )
     size = np.array(float(nbytes))
     allreduces = [text for text in idle if text.startswith("allreduce")]
     best = {min(allreduces, key=lambda text: float(one[text](size))) for one in (idle, busy)}
-    for text, operation in idle.items():
+    for text, cost in idle.items():
         kind = text.partition(":")[0]
         if kind == "allreduce" and compressor.summable and text not in best:
             continue
@@ -158,7 +158,7 @@ def exchanges(cluster: Cluster, compressor: CompressorCost, nbytes: int) -> Iter
         channel = compressor.gossip_channel if offsets else compressor.text
         servers = nodes if "servers" in text else 0
         spec = f"{text},gamma=0.2" if offsets and compressor != IDENTITY else text
-        yield Exchange(kind, spec, channel, operation, busy[text], payloads, servers, offsets)
+        yield Exchange(kind, spec, channel, cost, busy[text], payloads, servers, offsets)
 
 
 def _architecture_costs(cluster: Cluster, compressor: CompressorCost) -> dict[str, Seconds]:
@@ -203,7 +203,6 @@ def _with_second_round(seconds: Seconds, compressor: CompressorCost) -> Seconds:
 
 
 def _gossip_offsets(nodes: int) -> dict[str, tuple[int, ...]]:
-    """Return the offsets of a node's neighbours in each gossip graph."""
     powers = tuple(2**bit for bit in range((nodes - 1).bit_length()))
     return {"gossip:ring": (1, nodes - 1), "gossip:exponential": powers}
 
@@ -265,7 +264,7 @@ class Method:
         return int(number) if mode == "local" else 1
 
     @property
-    def exact(self) -> bool:
+    def matches_sgd(self) -> bool:
         """Whether the method produces the iterates of plain SGD."""
         return (
             self.sync == "bsp" and self.kind in ("allreduce", "ps") and self.compressor == IDENTITY
@@ -291,10 +290,11 @@ def _methods_of(
     decode = exchange.payloads * compressor.decode * copy_seconds_per_byte
     if exchange.text == SCATTER:
         encode *= 1 + 1 / cluster.nodes  # the mean of the own shard
-    costs = Costs(exchange.operation, exchange.busy, partial(mul, encode), partial(mul, decode))
+    codec = partial(mul, encode), partial(mul, decode)
+    transport = SerialTransfers(exchange.idle_cost, exchange.busy_cost, *codec)
     encoding, decoding = encode * workload.bytes, decode * workload.bytes
     for schedule, plan in _plans(workload, exchange):
-        step = predict_step(workload, plan, costs, overlap_forward=True)
+        step = predict_step(workload, plan, transport, overlap_forward=True)
         sending = sum(end - begin for _, (begin, end) in step.messages)
         times = _step_times(setting, exchange, encoding + decoding, sending, step.exposed)
         for sync, period, seconds in times:
@@ -322,7 +322,7 @@ def _methods_of(
 def _plans(workload: Workload, exchange: Exchange) -> Iterator[tuple[str, Plan]]:
     """Yield the schedules and their plans: a single message, and optimally merged layers."""
     yield "whole", Plan.of(workload.layout, [range(len(workload.layers))])
-    empty, full = exchange.busy(np.array([0.0, float(workload.bytes)])).tolist()
+    empty, full = exchange.busy_cost(np.array([0.0, float(workload.bytes)])).tolist()
     alpha, beta = empty, (full - empty) / workload.bytes  # seconds per message and per byte
     if beta:
         text = f"merged:{workload.backward.sum():.2g},alpha={alpha:.1e},beta={beta:.1e}"
@@ -331,11 +331,11 @@ def _plans(workload: Workload, exchange: Exchange) -> Iterator[tuple[str, Plan]]
 
 
 def _step_times(
-    setting: Setting, exchange: Exchange, coding: float, sending: float, exposed: float
+    setting: Setting, exchange: Exchange, codec_time: float, sending: float, exposed: float
 ) -> Iterator[tuple[str, int, float]]:
     """Yield each mode, its period and its step time, given K, M and E; synchronous modes first."""
     stragglers, workers, kind = setting.stragglers, setting.cluster.workers, exchange.kind
-    no_waiting = asp_step_time(stragglers, workers) + coding
+    no_waiting = asp_step_time(stragglers, workers) + codec_time
     if kind == "pairwise":
         yield "asp", 1, no_waiting + exposed
         return
@@ -344,14 +344,14 @@ def _step_times(
         if exchange.offsets
         else bsp_step_time(stragglers, workers)
     )
-    yield "bsp", 1, with_waiting + coding + exposed
+    yield "bsp", 1, with_waiting + codec_time + exposed
     for period in PERIODS:
-        seconds = bsp_step_time(stragglers, workers, period) + (coding + exposed) / period
+        seconds = bsp_step_time(stragglers, workers, period) + (codec_time + exposed) / period
         yield f"local:{period}", period, seconds
     if exchange.servers:
         exposed = max(0.0, exposed - sending / 2 * (1 - 1 / exchange.servers))
-    busy = ssp_step_time(stragglers, workers, STALENESS[kind]) + coding
-    yield f"ssp:{STALENESS[kind]}", 1, busy + exposed if kind == "ps" else max(busy, sending)
+    ssp = ssp_step_time(stragglers, workers, STALENESS[kind]) + codec_time
+    yield f"ssp:{STALENESS[kind]}", 1, ssp + exposed if kind == "ps" else max(ssp, sending)
     asp_seconds = {
         "allreduce": no_waiting + 2 * sending,
         "ps": no_waiting + exposed,

@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 from bench.perfmodel.workload import ITEMSIZE, Layer, Workload, read
 from mpiddl.errors import ConfigurationError
-from mpiddl.registry import folded, unknown
+from mpiddl.registry import fold_name, unknown_message
 
 FLOP_PER_BYTE = 17.0  # FLOPs per byte of memory traffic on a V100: 15.7e12 / 0.9e12
 
@@ -38,8 +38,7 @@ def memory_bound(name: str, size: int, entries: float, flop: float = 0.0) -> Lay
     return Layer(name, (size,), flop + FLOP_PER_BYTE * ITEMSIZE * entries, flop)
 
 
-def _linear(name: str, shape: tuple[int, ...], uses: float) -> Iterator[Layer]:
-    """Yield a dense or convolutional layer and its bias."""
+def _with_bias(name: str, shape: tuple[int, ...], uses: float) -> Iterator[Layer]:
     yield weights(name, shape, uses)
     yield bias(f"{name}.bias", shape[0])
 
@@ -68,7 +67,7 @@ def resnet(*blocks: int) -> Iterator[Layer]:
             if block == 0:
                 yield from _conv_batch_norm(f"{name}.shortcut", (4 * width, channels, 1, 1), side)
             channels, input_side = 4 * width, side
-    yield from _linear("classes", (1000, channels), 1)
+    yield from _with_bias("classes", (1000, channels), 1)
 
 
 def vgg16() -> Iterator[Layer]:
@@ -77,12 +76,12 @@ def vgg16() -> Iterator[Layer]:
     for stage, (width, count) in enumerate(((64, 2), (128, 2), (256, 3), (512, 3), (512, 3))):
         for number in range(count):
             name = f"stage{stage + 1}.{number + 1}"
-            yield from _linear(name, (width, channels, 3, 3), side * side)
+            yield from _with_bias(name, (width, channels, 3, 3), side * side)
             channels = width
         side //= 2
-    yield from _linear("wide", (4096, 512 * 7 * 7), 1)
-    yield from _linear("narrow", (4096, 4096), 1)
-    yield from _linear("classes", (1000, 4096), 1)
+    yield from _with_bias("wide", (4096, 512 * 7 * 7), 1)
+    yield from _with_bias("narrow", (4096, 4096), 1)
+    yield from _with_bias("classes", (1000, 4096), 1)
 
 
 Branch = tuple[tuple[int, int], ...]  # output channels and kernel entries of each convolution
@@ -94,13 +93,11 @@ def _factorized(channels: int) -> tuple[Branch, ...]:
     return ((192, 1),), single_7x7, ((channels, 1), *3 * ((channels, 7),), (192, 7)), ((192, 1),)
 
 
-def _module_35(pooled: int) -> tuple[Branch, ...]:
-    """Return the branches of an Inception module for 35 x 35 feature maps."""
+def _inception_35x35(pooled: int) -> tuple[Branch, ...]:
     return ((64, 1),), ((48, 1), (64, 25)), ((64, 1), (96, 9), (96, 9)), ((pooled, 1),)
 
 
-# The branches of the last two Inception modules, for 8 x 8 feature maps.
-MODULE_8: tuple[Branch, ...] = (
+INCEPTION_8X8: tuple[Branch, ...] = (
     ((320, 1),),
     ((384, 1), (384, 3), (384, 3)),
     ((448, 1), (384, 9), (384, 3), (384, 3)),
@@ -111,17 +108,17 @@ MODULES: tuple[tuple[int, int, tuple[Branch, ...]], ...] = (  # input channels, 
     (32, 147, (((32, 9), (64, 9)),)),
     (64, 73, (((80, 1),),)),
     (80, 71, (((192, 9),),)),
-    (192, 35, _module_35(32)),
-    (256, 35, _module_35(64)),
-    (288, 35, _module_35(64)),
+    (192, 35, _inception_35x35(32)),
+    (256, 35, _inception_35x35(64)),
+    (288, 35, _inception_35x35(64)),
     (288, 17, (((384, 9),),)),
     (288, 35, (((64, 1), (96, 9)),)),
     (96, 17, (((96, 9),),)),
-    *((768, 17, _factorized(seven)) for seven in (128, 160, 160, 192)),
+    *((768, 17, _factorized(width)) for width in (128, 160, 160, 192)),
     (768, 17, (((192, 1),), ((192, 1), (192, 7), (192, 7)))),
     (192, 8, (((320, 9),), ((192, 9),))),
-    (1280, 8, MODULE_8),
-    (2048, 8, MODULE_8),
+    (1280, 8, INCEPTION_8X8),
+    (2048, 8, INCEPTION_8X8),
 )
 
 
@@ -134,7 +131,7 @@ def inception() -> Iterator[Layer]:
                 name = f"module{number}{letter}.{depth}"
                 yield from _conv_batch_norm(name, (out, inner, kernel), side)
                 inner = out
-    yield from _linear("classes", (1000, 2048), 1)
+    yield from _with_bias("classes", (1000, 2048), 1)
 
 
 HEAD_DIM = 64  # of an attention head
@@ -149,14 +146,14 @@ def _layer_norm(name: str, width: int, tokens: int) -> Iterator[Layer]:
 def _block(name: str, width: int, tokens: int, fused_qkv: bool = False) -> Iterator[Layer]:
     """Yield a transformer block; `fused_qkv` fuses the query, key and value projections."""
     for part in ("attention",) if fused_qkv else ("query", "key", "value"):
-        yield from _linear(f"{name}.{part}", (3 * width if fused_qkv else width, width), tokens)
+        yield from _with_bias(f"{name}.{part}", (3 * width if fused_qkv else width, width), tokens)
     yield weights(f"{name}.output", (width, width), tokens)
     scores = width // HEAD_DIM * tokens**2  # scaled, masked, softmax, dropout: 8 passes
     yield memory_bound(f"{name}.output.bias", width, 8 * scores, 4.0 * tokens**2 * width)
     yield from _layer_norm(f"{name}.attended", width, tokens)
     yield weights(f"{name}.wide", (4 * width, width), tokens)
     yield memory_bound(f"{name}.wide.bias", 4 * width, 4 * 4 * width * tokens)  # GELU: 4 passes
-    yield from _linear(f"{name}.narrow", (width, 4 * width), tokens)
+    yield from _with_bias(f"{name}.narrow", (width, 4 * width), tokens)
     yield from _layer_norm(f"{name}.end", width, tokens)
 
 
@@ -168,9 +165,9 @@ def bert(blocks: int, width: int, tokens: int = 64, vocabulary: int = 30528) -> 
     yield from _layer_norm("embedded", width, tokens)
     for block in range(blocks):
         yield from _block(f"block{block + 1}", width, tokens)
-    yield from _linear("pooled", (width, width), 1)
-    yield from _linear("next", (2, width), 1)
-    yield from _linear("guess", (width, width), tokens)
+    yield from _with_bias("pooled", (width, width), 1)
+    yield from _with_bias("next", (2, width), 1)
+    yield from _with_bias("guess", (width, width), tokens)
     yield from _layer_norm("guessed", width, tokens)
     yield memory_bound(
         "decoder.bias", vocabulary, 4 * vocabulary * tokens, 2.0 * vocabulary * width * tokens
@@ -191,12 +188,12 @@ def gpt2(blocks: int = 12, width: int = 768, tokens: int = 1024) -> Iterator[Lay
 
 
 class Model(NamedTuple):
-    """A layer factory, the per-worker batch size, single-device samples/s, and a description."""
+    """A built-in model, with the batch size and throughput of one device."""
 
     layers: Callable[[], Iterable[Layer]]
     batch: int
-    rate: float
-    meaning: str
+    throughput: float  # samples per second
+    description: str
 
 
 MODELS = {
@@ -219,9 +216,9 @@ def workload(text: str) -> Workload:
     """Return the built-in workload named `text`, or read one from the file `text`."""
     if is_file(text):
         return read(Path(text))
-    text = next((name for name in MODELS if folded(name) == folded(text)), text)
+    text = next((name for name in MODELS if fold_name(name) == fold_name(text)), text)
     if text not in MODELS:
-        also = "or give the path of a FILE.json or FILE.csv that lists the layers"
-        raise ConfigurationError(f"{unknown('model', text, MODELS)}, {also}")
+        hint = "or give the path of a FILE.json or FILE.csv that lists the layers"
+        raise ConfigurationError(f"{unknown_message('model', text, MODELS)}, {hint}")
     model = MODELS[text]
-    return Workload(text, model.batch, model.batch / model.rate, tuple(model.layers()))
+    return Workload(text, model.batch, model.batch / model.throughput, tuple(model.layers()))

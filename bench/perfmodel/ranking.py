@@ -29,7 +29,7 @@ class Goal:
 
 
 @dataclass(frozen=True)
-class Ranked:
+class RankedMethod:
     """A method and its ranking time `seconds`: per step or, with a goal, for all `steps`.
 
     `theorem` gives the step count. Without a goal or a theorem, it is "" and `steps` is inf.
@@ -46,7 +46,7 @@ class Ranked:
         method = self.method
         sync = STRICTEST_FIRST.index(method.sync.partition(":")[0])
         return (
-            not method.exact,
+            not method.matches_sgd,
             method.servers > 0,
             sync,
             method.compressor != IDENTITY,
@@ -56,11 +56,11 @@ class Ranked:
 
 def rank_methods(
     setting: Setting, goal: Goal | None = None, only: Collection[Candidate] | None = None
-) -> list[Ranked]:
+) -> list[RankedMethod]:
     """Return the methods, fastest first; with a `goal`, only those covered by a theorem."""
     candidates = methods(setting, only)
     if goal is None:
-        rows = [Ranked(one, one.seconds) for one in candidates]
+        rows = [RankedMethod(one, one.seconds) for one in candidates]
     else:
         bounded = (_time_to_goal(setting, goal, one) for one in candidates)
         rows = [one for one in bounded if isfinite(one.seconds)]
@@ -71,45 +71,45 @@ def rank_methods(
     return sorted(rows, key=lambda one: one.seconds)
 
 
-def _time_to_goal(setting: Setting, goal: Goal, method: Method) -> Ranked:
+def _time_to_goal(setting: Setting, goal: Goal, method: Method) -> RankedMethod:
     cluster = setting.cluster
     theorem, steps = guaranteed_steps(
         method, cluster.workers, cluster.nodes, goal.epsilon, goal.noise
     )
-    return Ranked(method, steps * method.seconds, theorem, steps)
+    return RankedMethod(method, steps * method.seconds, theorem, steps)
 
 
-def is_tied(row: Ranked, fastest: Ranked) -> bool:
+def is_tied(row: RankedMethod, fastest: RankedMethod) -> bool:
     """Return whether `row` is within the model's error of `fastest`."""
     return row.seconds <= (1 + MODEL_ERROR) * fastest.seconds
 
 
-def recommend(rows: Sequence[Ranked]) -> Ranked:
+def recommend(rows: Sequence[RankedMethod]) -> RankedMethod:
     """Return the simplest of the methods that tie with the first row."""
     best = rows[0].seconds
     ties = [one for one in rows if is_tied(one, rows[0])]
 
-    def order(one: Ranked) -> tuple[object, ...]:
+    def order(one: RankedMethod) -> tuple[object, ...]:
         slower = round(log(one.seconds / best) / RESOLUTION)
         return one.complexity, slower, one.method.schedule != "whole"
 
     return min(ties, key=order)
 
 
-def best_of_kinds(rows: Sequence[Ranked]) -> list[Ranked]:
+def best_per_family(rows: Sequence[RankedMethod]) -> list[RankedMethod]:
     """Return the best method for each synchronization mode and architecture.
 
     Dedicated servers count as a separate architecture. The best compressed method is included as
     well if it beats the best uncompressed one by more than the model's error.
     """
-    fastest: dict[tuple[str, str, bool, bool], Ranked] = {}
+    fastest: dict[tuple[str, str, bool, bool], RankedMethod] = {}
     for row in rows:
         method, sync = row.method, row.method.sync.partition(":")[0]
-        kind = sync, method.kind, method.servers > 0, method.compressor == IDENTITY
-        fastest.setdefault(kind, row)
+        family = sync, method.kind, method.servers > 0, method.compressor == IDENTITY
+        fastest.setdefault(family, row)
 
-    def worth_showing(kind: tuple[str, str, bool, bool], row: Ranked) -> bool:
-        uncompressed = fastest.get((*kind[:3], True), row)
+    def worth_showing(family: tuple[str, str, bool, bool], row: RankedMethod) -> bool:
+        uncompressed = fastest.get((*family[:3], True), row)
         return row is uncompressed or row.seconds * (1 + MODEL_ERROR) < uncompressed.seconds
 
-    return [row for kind, row in fastest.items() if worth_showing(kind, row)]
+    return [row for family, row in fastest.items() if worth_showing(family, row)]

@@ -42,19 +42,19 @@ class CommunicationModel(Protocol):
 
 
 @dataclass(frozen=True)
-class Costs:
+class SerialTransfers:
     """A communication model that transfers one bucket at a time."""
 
-    operation: Operation  # the transfer time
-    busy: Operation | None = None  # the same during the backward pass; defaults to `operation`
+    idle_cost: Operation  # the transfer time
+    busy_cost: Operation | None = None  # the same during the backward pass; default: `idle_cost`
     encode: Operation | None = None
     decode: Operation | None = None
 
     def spans(self, sizes: Array, ready: Array, backward_end: float, order: Array) -> list[Span]:
         """Return the start and end time of each transfer."""
-        quick = self.operation(sizes)
-        slow = quick if self.busy is None else self.busy(sizes)
-        times = list(zip(*(one.tolist() for one in (ready, quick, slow, order)), strict=True))
+        idle = self.idle_cost(sizes)
+        busy = idle if self.busy_cost is None else self.busy_cost(sizes)
+        times = list(zip(*(one.tolist() for one in (ready, idle, busy, order)), strict=True))
         spans: list[Span] = [(0.0, 0.0)] * len(times)
         waiting: list[tuple[int, int]] = []
         now, next_ready = 0.0, 0
@@ -75,7 +75,7 @@ class Step:
     """A predicted step."""
 
     workload: Workload
-    computing: float  # seconds spent computing, encoding and decoding
+    compute_seconds: float  # including encoding and decoding
     messages: Sequence[tuple[range, Span]]  # the layers, start and end of each
     forward_starts: Sequence[float]  # of each layer
 
@@ -87,19 +87,16 @@ class Step:
     @property
     def exposed(self) -> float:
         """Communication time that is not overlapped with computation."""
-        return self.seconds - self.computing
+        return self.seconds - self.compute_seconds
 
 
-def transfer_end(begin: float, quick: float, slow: float, backward_end: float) -> float:
-    """Return the end time of a transfer that starts at `begin` and speeds up at `backward_end`.
-
-    The whole transfer would take `slow` seconds at the first rate and `quick` at the second.
-    """
+def transfer_end(begin: float, idle: float, busy: float, backward_end: float) -> float:
+    """Return when a transfer ends; it takes `busy` seconds before `backward_end`, `idle` after."""
     if begin >= backward_end:
-        return begin + quick
-    if begin + slow <= backward_end:
-        return begin + slow
-    return backward_end + quick * (1 - (backward_end - begin) / slow)
+        return begin + idle
+    if begin + busy <= backward_end:
+        return begin + busy
+    return backward_end + idle * (1 - (backward_end - begin) / busy)
 
 
 def predict_step(

@@ -22,7 +22,7 @@ def guaranteed_steps(
     method: Method, workers: int, nodes: int, epsilon: float, noise: float
 ) -> StepCount:
     """Return the theorem that covers `method`, and the steps per worker to reach `epsilon`."""
-    theorem = _theorem(method, workers, nodes)
+    theorem = _theorem_and_symbols(method, workers, nodes)
     if theorem is None:
         return NO_THEOREM
     name, symbols = theorem
@@ -32,8 +32,7 @@ def guaranteed_steps(
     return name, max(1.0, steps / workers) if counts_single_updates else steps
 
 
-def _theorem(method: Method, n: int, nodes: int) -> tuple[str, dict[str, float]] | None:
-    """Return the applicable theorem's name and the values of its symbols, or None."""
+def _theorem_and_symbols(method: Method, n: int, nodes: int) -> tuple[str, dict[str, float]] | None:
     if method.scatters:
         return None  # the theorems compress once
     sync, _, number = method.sync.partition(":")

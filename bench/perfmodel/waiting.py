@@ -18,8 +18,8 @@ from mpiddl.arrays import Array, Purpose, stream
 from mpiddl.stragglers import Constant, Model
 
 STEPS = 32  # at least two rounds of the longest period
-DRAWS = 2**14  # target number of samples, so that rare delays occur
-MAX_SAMPLED = 2**17  # workers
+SAMPLES = 2**14  # a target, so that rare delays occur
+MAX_SAMPLED_WORKERS = 2**17
 
 
 @lru_cache(2)
@@ -27,8 +27,8 @@ def _times(model: Model, workers: int) -> Array:
     """Sample compute times, (steps, workers); constant times need only one column."""
     if isinstance(model, Constant):
         return np.full((STEPS, 1), model.mean)
-    rounds = min(32, -(-DRAWS // (STEPS * workers)))
-    return model.table(stream(0, Purpose.PACE), STEPS * rounds, min(workers, MAX_SAMPLED))
+    rounds = min(32, -(-SAMPLES // (STEPS * workers)))
+    return model.table(stream(0, Purpose.PACE), STEPS * rounds, min(workers, MAX_SAMPLED_WORKERS))
 
 
 @lru_cache
@@ -53,7 +53,7 @@ def ssp_step_time(model: Model, workers: int, staleness: int) -> float:
     for step, compute_times in enumerate(times):
         slowest = ends[step - staleness].max() if step > staleness else 0.0
         ends[step + 1] = np.maximum(ends[step], slowest) + compute_times
-    return _steady_state(ends)
+    return _steady_step_time(ends)
 
 
 @lru_cache
@@ -66,10 +66,9 @@ def gossip_step_time(model: Model, workers: int, distances: tuple[int, ...]) -> 
         for distance in distances:
             np.maximum(latest, np.roll(ends[step], distance), out=latest)
         ends[step + 1] = latest + compute_times
-    return _steady_state(ends)
+    return _steady_step_time(ends)
 
 
-def _steady_state(ends: Array) -> float:
-    """Return the mean step time over the second half of the steps."""
+def _steady_step_time(ends: Array) -> float:
     half = len(ends) // 2
     return float((ends[-1] - ends[half]).mean()) / (len(ends) - 1 - half)

@@ -109,7 +109,7 @@ class Workload:
         return np.asarray(np.cumsum(self.backward[::-1])[::-1])
 
 
-BATCH = 32  # if the file gives none
+DEFAULT_BATCH = 32
 FLOP_RATE = 6.2e12  # FLOP/s of a V100 training ResNet-50
 
 
@@ -119,11 +119,11 @@ def read(path: Path) -> Workload:
 
     parsed = files.read(path)
     layers = tuple(
-        Layer(name, shape, work, 0.0 if parsed.timed else work)
+        Layer(name, shape, work, 0.0 if parsed.has_times else work)
         for name, shape, work in parsed.layers
     )
-    batch, work = parsed.batch or BATCH, sum(layer.work for layer in layers)
-    estimate = work if parsed.timed else 3 * batch * work / FLOP_RATE
+    batch, work = parsed.batch or DEFAULT_BATCH, sum(layer.work for layer in layers)
+    estimate = work if parsed.has_times else 3 * batch * work / FLOP_RATE
     try:
         return Workload(
             parsed.name, batch, estimate if parsed.seconds is None else parsed.seconds, layers

@@ -30,7 +30,7 @@ from mpiddl.problems import problem
 from mpiddl.stragglers import parse
 from mpiddl.variant import Variant
 from tests.cost import lines_executed
-from theory.cost import scattered
+from theory.cost import scatter_allgather
 
 GPU = 2.5e-12
 
@@ -64,7 +64,7 @@ def seconds(result: Advice, start: str) -> float:
 def test_plain_sgd_is_recommended_on_a_perfect_network():
     result = advice(gbit=1e9, alpha=0.0)
     assert result.best.method.text.startswith("bsp / allreduce:halving_doubling / identity / whole")
-    assert result.best is result.plain
+    assert result.best is result.best_plain
     assert "compression" in printed(result)
     assert "no gain here" in printed(result)
     assert len({one.method.sync for one in result.ties}) >= 4
@@ -72,9 +72,9 @@ def test_plain_sgd_is_recommended_on_a_perfect_network():
 
 def test_compression_is_recommended_on_a_slow_network():
     result = advice(gbit=0.1)
-    assert not result.best.method.exact
+    assert not result.best.method.matches_sgd
     assert result.best.method.compressor.ratio < 1
-    assert result.plain.seconds > 10 * result.best.seconds
+    assert result.best_plain.seconds > 10 * result.best.seconds
     assert "its iterates differ from plain SGD's" in printed(result)
 
 
@@ -113,7 +113,7 @@ def test_compression_is_faster_only_below_the_break_even_bandwidth():
             if one.method.text.startswith("bsp / allreduce")
             and one.method.compressor.text == compressor
         )
-        assert (there.plain.seconds > (1 + MODEL_ERROR) * few) is pays
+        assert (there.best_plain.seconds > (1 + MODEL_ERROR) * few) is pays
 
 
 def test_a_straggler_slows_only_synchronous_methods():
@@ -184,7 +184,7 @@ def test_shards_are_ranked_above_an_all_gather_and_cost_what_the_formula_gives()
         result.setting.cluster.link,
     )
     assert best.sending == pytest.approx(
-        scattered("bruck", 8, [shard] * 8, link.alpha, link.beta).time
+        scatter_allgather("bruck", 8, [shard] * 8, link.alpha, link.beta).time
     )
 
 
@@ -204,7 +204,7 @@ def test_the_largest_public_error_is_that_of_byteps():
 
 def test_with_an_epsilon_methods_are_ranked_by_their_bounds():
     result = advice(gbit=100, epsilon=1e-2)
-    assert result.best.method.exact
+    assert result.best.method.matches_sgd
     assert result.best.theorem == "bsp-nonconvex"
     theorems = {one.theorem for one in result.rows}
     assert len(theorems) >= 8
@@ -222,7 +222,7 @@ def test_upgrades_are_applicable_and_never_slower():
     result = Advice(replace(setting, cluster=cluster))
     assert len(result.upgrades) == 6
     for text, plain, best in result.upgrades:
-        assert plain.seconds <= result.plain.seconds * 1.01, text
+        assert plain.seconds <= result.best_plain.seconds * 1.01, text
         assert best.seconds <= result.rows[0].seconds * (1 + MODEL_ERROR), text
     assert len(list(upgrades(setting))) == 2
 
@@ -234,7 +234,9 @@ def test_the_allreduce_choice_accounts_for_bus_contention():
     setting = replace(advice().setting, workload=profile)
     took = [
         min(
-            one.seconds for one in rank_methods(replace(setting, cluster=there)) if one.method.exact
+            one.seconds
+            for one in rank_methods(replace(setting, cluster=there))
+            if one.method.matches_sgd
         )
         for there in (before, replace(before, gpudirect=True))
     ]

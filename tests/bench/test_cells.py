@@ -83,7 +83,7 @@ def test_the_straggler_must_be_an_existing_worker():
 def test_the_best_of_a_cell_reaches_the_target_first(results):
     for cell, best in results.best.items():
         others = [one for one in results.all if one.algorithm.cell == cell]
-        assert all(best.rank <= one.rank for one in others)
+        assert all(best.sort_key <= one.sort_key for one in others)
     assert len(results.best) == 12
 
 
@@ -91,7 +91,7 @@ def test_asynchronous_algorithms_finish_before_the_straggler(results):
     ends = {
         one.algorithm.name: float(one.runs[0].curve["seconds"][-1])
         for one in results.all
-        if one.outcome != "diverged"
+        if one.status != "diverged"
     }
     assert ends["Downpour"] < 0.5 * ends["S-SGD"]
     assert ends["AD-PSGD"] < 0.5 * ends["D-PSGD"]
@@ -125,7 +125,7 @@ def test_a_run_that_ends_above_the_target_has_not_reached_it(results):
     made, choice = results.cells, results.choice
     found = {run.job.key: run for one in results.all for run in one.runs}
     strict = Results(made, replace(choice, target=Target(-1.0, "no")), found, "10gbe")
-    assert {one.outcome for one in strict.all} == {"not reached"}
+    assert {one.status for one in strict.all} == {"not reached"}
     assert strict.all[0].cost is None
 
 

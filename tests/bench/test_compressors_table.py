@@ -33,7 +33,7 @@ from theory import cost as costs
 
 TEXTS = ["identity", "sign", "qsgd:1"]
 CHOSEN = ["accordion*qsgd:1", "budget:0.01*qsgd:1"]
-RENEWED = ["gradiveq:1,every=4", "oktopk:0.1"]
+WITH_REFRESH = ["gradiveq:1,every=4", "oktopk:0.1"]
 KEYS = {
     *("name", "kind", "constant_stated", "constant_measured", "bits_stated", "bits_measured"),
     *("entropy_bits", "encode_copies", "decode_copies", "breakeven_gbps", "loss_at_equal_bytes"),
@@ -113,7 +113,9 @@ def bytes_of(text):
     return predicted_bytes(compressor, decoded, payload), counted
 
 
-@pytest.mark.parametrize("text", [*typical_specs(), *CHOSEN, *RENEWED, "elias:1", "powersgd:2"])
+@pytest.mark.parametrize(
+    "text", [*typical_specs(), *CHOSEN, *WITH_REFRESH, "elias:1", "powersgd:2"]
+)
 def test_bytes_match_the_formula(text):
     stated, counted = bytes_of(text)
     assert stated == pytest.approx(counted, rel=1e-14)
@@ -132,17 +134,17 @@ def test_bytes_match_the_selected_compressor(text):
     assert payload.size in found
 
 
-@pytest.mark.parametrize("text", RENEWED)
+@pytest.mark.parametrize("text", WITH_REFRESH)
 def test_an_extra_byte_in_a_periodic_refresh_is_detected(text, monkeypatch):
     """Negative control."""
     name = compressors.parse(text).name
-    usual = costs.RENEWED[name]
+    usual = costs.WITH_REFRESH[name]
 
     def longer(*args, **numbers):
         first, later = usual(*args, **numbers)
         return replace(first, bytes=first.bytes + 1), later
 
-    monkeypatch.setitem(costs.RENEWED, name, longer)
+    monkeypatch.setitem(costs.WITH_REFRESH, name, longer)
     stated, counted = bytes_of(text)
     assert stated > counted * (1 + 1e-6)
 
@@ -184,15 +186,16 @@ def test_unbiased_compressors_run_with_and_without_error_feedback():
 
 
 def test_the_break_even_bandwidth_balances_bytes_and_encoding_time():
-    gathered = AveragingCost(8000, {"gathered": 250}, encode=1e-6, decode=1e-6)
-    assert gathered.saved(2) == 8000 - 250
+    gathered = AveragingCost(8000, {"gathered": 250}, encode_seconds=1e-6, decode_seconds=1e-6)
+    assert gathered.bytes_saved(2) == 8000 - 250
     assert gathered.breakeven(2) == pytest.approx(8e-9 * 7750 / 3e-6)
     assert gathered.breakeven(1024) is None  # the all-gather sends more than is saved
     summed, merged = (
-        AveragingCost(8000, {way: 250}, encode=1e-6, decode=0) for way in ("summed", "merged")
+        AveragingCost(8000, {way: 250}, encode_seconds=1e-6, decode_seconds=0)
+        for way in ("summed", "merged")
     )
     assert summed.breakeven(1024) > summed.breakeven(2)
-    assert merged.saved(1024) == 2 * 1023 / 1024 * 8000 - 20 * 250  # ten rounds up, ten down
+    assert merged.bytes_saved(1024) == 2 * 1023 / 1024 * 8000 - 20 * 250  # ten rounds up, ten down
 
 
 def test_the_cheaper_form_is_priced_against_float32(rows):
@@ -203,7 +206,7 @@ def test_the_cheaper_form_is_priced_against_float32(rows):
 
 
 def test_compressors_that_save_no_time_are_reported(rows):
-    lines = [*advice([replace(row, cost=replace(row.cost, sharded={})) for row in rows])]
+    lines = [*advice([replace(row, cost=replace(row.cost, sharded_bytes={})) for row in rows])]
     assert any(line.startswith("1,024 ranks, any network") and "sign" in line for line in lines)
     assert not any("identity" in line for line in lines)
 

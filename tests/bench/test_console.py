@@ -21,7 +21,7 @@ import os, sys
 rank = {RANK}
 import bench.output.console
 from bench.output.console import Progress, open_console
-bench.output.console.REDRAW = 0.0
+bench.output.console.REDRAW_SECONDS = 0.0
 console = open_console() if rank == "0" else None
 with Progress(console) as progress:
     for name in ("one", "two [b]"):

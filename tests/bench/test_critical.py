@@ -61,7 +61,7 @@ def test_one_seed_is_undecided():
 
 def test_a_diverged_run_exceeds_the_error_limit():
     point = Point(2, VALUES, seeds(1.0, 1.1, inf, inf), (1.0, 1.1, 1.3, 1.4))
-    assert point.measured() == (1, 1, 1)
+    assert point.measured_indices() == (1, 1, 1)
 
 
 def test_plots_show_measured_exact_and_bound_values():

@@ -142,7 +142,7 @@ def test_a_wrong_selection_is_not_excused_as_a_tie(monkeypatch):
     def misses_one(v, k):
         return np.sort(np.delete(np.argsort(-np.abs(v))[: k + 1], k - 1))
 
-    monkeypatch.setattr("mpiddl.compression.topk.largest", misses_one)
+    monkeypatch.setattr("mpiddl.compression.topk.topk_indices", misses_one)
     outcome = outcome_of("bsp / allreduce / ef+topk:0.3 / whole", rare_features())
     assert check_run(outcome)["reference"].status is Status.FAILED
 

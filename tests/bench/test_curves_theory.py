@@ -44,7 +44,7 @@ def test_default_rows_cover_the_twelve_cells_with_one_step_size_and_all_are_pred
     }
     order = Order(128, [], None)
     reasons = {unsupported_reason(p.algorithm, table.objective(p.entry), order) for p in plans}
-    assert (len(plans), len(cells), reasons, {p.step for p in plans}) == (21, 12, {""}, {0.3})
+    assert (len(plans), len(cells), reasons, {p.step_size for p in plans}) == (21, 12, {""}, {0.3})
     model = table.objective()
     assert sum(len(np.unique(model.targets[shard])) == 1 for shard in model.shards) == 31
 
@@ -106,7 +106,9 @@ def test_prediction_includes_the_noise_of_compression(name, compressor):
 def test_a_large_covariance_is_not_predicted():
     table = table_of("digits", ranks=32)
     plan, _ = plan_row(table, parse_entry("gossip-ring"), None)
-    assert "too large" in unsupported_reason(plan.algorithm.with_step(plan.step), table.objective())
+    assert "too large" in unsupported_reason(
+        plan.algorithm.with_step(plan.step_size), table.objective()
+    )
 
 
 @pytest.mark.parametrize(
@@ -191,7 +193,7 @@ def test_top_k_without_feedback_misses_the_rate_that_it_has_with_feedback():
     forgetful = replace(plan.algorithm, up=replace(plan.algorithm.up, memory=""))
     stalled = study(table, replace(plan, algorithm=forgetful))
     assert check_rate(stalled, found).status is Status.FAILED
-    stalled.rate_experiment = replace(stalled.rate_experiment, transient=1000)
+    stalled.stall_experiment = replace(stalled.stall_experiment, transient=1000)
     assert check_rate(stalled, found).status is Status.UNDECIDED
 
 
@@ -199,10 +201,10 @@ def test_divergence_of_other_seeds_is_undecided_and_fails_at_an_admissible_step_
     table = table_of("logistic")
     plan, found = plan_row(table, parse_entry("local-4"), None)
     samples = study(table, plan)
-    outcome = Outcome.of(table.job(plan.entry, samples.step), samples.simulated, None, None)
+    outcome = Outcome.of(table.job(plan.entry, samples.step_size), samples.simulation, None, None)
 
     def divergence(step):
-        row = CheckedRow(table, plan, found, replace(samples, step=step), outcome, None)
+        row = CheckedRow(table, plan, found, replace(samples, step_size=step), outcome, None)
         return row.checks["divergence"].status, row.checks["divergence"].detail
 
     admissible = found.experiment.step
@@ -271,7 +273,7 @@ def test_noisy_evidence_is_undecided():
     table = table_of("logistic")
     plan, found = plan_row(table, parse_entry("local-4"), None)
     samples, outlier = study(table, plan), np.array([1.0, 1, 1, 1, 1, 1, 1, 100])
-    samples.rate[-1].samples[:] *= outlier
+    samples.stall_test[-1].samples[:] *= outlier
     samples.bound.samples[:] *= outlier
     assert check_rate(samples, found).status is Status.UNDECIDED
     assert check_bound(samples, found).status is Status.UNDECIDED

@@ -10,12 +10,12 @@ from pathlib import Path
 import pytest
 
 from bench.commands.doctor.checks import findings
-from bench.commands.doctor.probe import Rank
+from bench.commands.doctor.probe import RankInfo
 from tests.launcher import HANG, environment, launch, mpirun
 
 DOCTOR = ["-m", "mpiddl.bench", "doctor"]
 HEALTHY = [
-    Rank(f"host{node}", [0, 1], 1, "same", 1 << 30, f"GPU {k}", "", k, node, k, "", True)
+    RankInfo(f"host{node}", [0, 1], 1, "same", 1 << 30, f"GPU {k}", "", k, node, k, "", True)
     for node in (0, 2)
     for k in (0, 1)
 ]

@@ -8,7 +8,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from bench.commands.edges import COLUMNS, B, classify_error
+from bench.commands.edges import COLUMNS, LENGTH, classify_error
 from mpiddl.compression import compressors
 from mpiddl.compression.qsgd import QSGD
 
@@ -23,7 +23,7 @@ def test_finite_inputs_stay_finite_and_non_finite_ones_propagate():
         for name in ("one entry", "constant", "ties", "outlier", "tiny"):
             assert cells[name] != "not finite", cells
         for name in ("NaN", "infinity"):
-            assert re.fullmatch(rf"[1-{B}] of {B}", cells[name]), cells
+            assert re.fullmatch(rf"[1-{LENGTH}] of {LENGTH}", cells[name]), cells
 
 
 @pytest.mark.parametrize(

@@ -162,9 +162,9 @@ def test_zeros_are_left_out_of_a_logarithmic_axis():
 
 
 def test_formulas_get_symbols_and_other_text_is_unchanged():
-    assert numbers.symbols("|grad f(xbar)|^2, sigma2 = 5") == "|∇f(x̄)|², σ² = 5"
+    assert numbers.typeset("|grad f(xbar)|^2, sigma2 = 5") == "|∇f(x̄)|², σ² = 5"
     for text in ("ring,delta=0.3", "a gradient", "lambda", "gossip:ring"):
-        assert numbers.symbols(text) == text
+        assert numbers.typeset(text) == text
 
 
 def test_an_interval_below_zero_reaches_the_bottom_of_a_logarithmic_axis():

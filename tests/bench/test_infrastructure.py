@@ -22,7 +22,7 @@ from bench.perfmodel.cluster import (
 )
 from bench.perfmodel.collectives import allgather_cost, allreduce_costs, server_cost
 from bench.perfmodel.models import workload
-from bench.perfmodel.step import Costs, predict_step
+from bench.perfmodel.step import SerialTransfers, predict_step
 from mpiddl.comm.collectives import allgathers, collective
 from mpiddl.comm.simulated import Network, World
 from mpiddl.errors import ConfigurationError
@@ -109,10 +109,10 @@ def test_bandwidth_depends_on_bus_gpudirect_and_nics():
     direct = replace(plain, gpudirect=True)
     assert direct.inter_node.beta == pytest.approx(once)
     assert replace(direct, nics=2).inter_node.beta == pytest.approx(once / 2)
-    assert replace(direct, computing=True).inter_node.beta == pytest.approx(2 * once)
+    assert replace(direct, gpus_busy=True).inter_node.beta == pytest.approx(2 * once)
     linked = replace(plain, bus="nvlink2")
     assert linked.intra_node.beta < once / 10
-    assert replace(linked, computing=True).intra_node == linked.intra_node
+    assert replace(linked, gpus_busy=True).intra_node == linked.intra_node
 
 
 def test_shipped_clusters_are_valid_network_presets():
@@ -161,12 +161,14 @@ def test_the_survey_clusters_match_its_measurements():
             continue
         cluster = replace(read(bundled_clusters()[name]), nodes=row.gpus // 4)
         idle, busy = (
-            allreduce_costs(replace(cluster, computing=computing))["ring"]
+            allreduce_costs(replace(cluster, gpus_busy=computing))["ring"]
             for computing in (False, True)
         )
         model = workload(row.model.lower().replace("-5", "5").replace("-", "_"))
         plan = schedules.parse(schedule).plan(model.layout, 4)
-        errors.append(predict_step(model, plan, Costs(idle, busy)).seconds / row.seconds - 1)
+        errors.append(
+            predict_step(model, plan, SerialTransfers(idle, busy)).seconds / row.seconds - 1
+        )
     assert len(errors) == 24
     assert np.median(np.abs(errors)) < 0.05
     assert np.max(np.abs(errors)) < 0.15

@@ -148,7 +148,7 @@ def test_a_data_frame_saved_as_json_gives_its_layers(saved):
 
 
 def two_times(path):
-    return list(Merged(str(path), 1, 1).seconds(Layout(("a", "b"), ((1,), (1,)))))
+    return list(Merged(str(path), 1, 1).backward_times(Layout(("a", "b"), ((1,), (1,)))))
 
 
 @pytest.mark.parametrize(

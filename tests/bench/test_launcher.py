@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from mpiddl.launcher import mismatch, srun_warning
+from mpiddl.launcher import mismatch_error, srun_warning
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -166,8 +166,8 @@ def test_simulations_run_without_mpi(tmp_path):
 )
 def test_the_remedy_for_a_mismatch_fits_the_launcher(monkeypatch, variables, library, remedy):
     monkeypatch.setattr(os, "environ", dict(variables))
-    assert remedy in mismatch(1, library)
-    assert mismatch(4, library) is None
+    assert remedy in mismatch_error(1, library)
+    assert mismatch_error(4, library) is None
 
 
 @pytest.mark.parametrize(

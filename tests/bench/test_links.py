@@ -10,7 +10,7 @@ import pytest
 from bench.commands.links import allreduce, overlap
 from bench.commands.links.advised import _candidates
 from bench.commands.links.allreduce import CASES, lower_bound, rank_groups
-from bench.commands.links.counters import sent
+from bench.commands.links.counters import parse_counters
 from bench.commands.links.hosts import Placement, find_placement
 from bench.commands.links.overlap import LAYERS, SECONDS, layer_width, schedules
 from bench.perfmodel.machine import Machine, reading
@@ -42,7 +42,7 @@ def test_other_placements_are_refused_with_a_remedy(hosts):
 
 
 def test_all_interfaces_but_the_loopback_are_counted():
-    assert sent(INTERFACES) == (2030, 23)
+    assert parse_counters(INTERFACES) == (2030, 23)
 
 
 def test_the_lower_bound_counts_the_traffic_of_a_host():

@@ -22,7 +22,7 @@ PREFIX = "from mpiddl.problems import problems\nproblems.register('mine')(print)
 @pytest.fixture(autouse=True)
 def restore_registries(monkeypatch):
     for registry in plugins.REGISTRIES:
-        monkeypatch.setattr(registry, "_found", {name: registry[name] for name in registry})
+        monkeypatch.setattr(registry, "_components", {name: registry[name] for name in registry})
     yield
     for name in [name for name in sys.modules if name.startswith("mpiddl_plugin_")]:
         del sys.modules[name]

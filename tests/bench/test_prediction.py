@@ -11,7 +11,7 @@ from bench.commands.run.curves.checks import Status
 from bench.commands.run.curves.convergence import check_prediction
 from bench.commands.run.curves.planning import baseline, plan_row, table_step_size
 from bench.commands.run.curves.study import Sampler, Study, add_prediction, study
-from bench.commands.run.curves.tables import LINEAR, default_entries
+from bench.commands.run.curves.tables import LINEAR_ROWS, default_entries
 from bench.harness.runner import simulate_job
 from bench.harness.variants import parse_entry
 from tests.bench.tables import table_of
@@ -28,7 +28,7 @@ def sampler_of(table, text):
     plan = plan_row(table, parse_entry(text), None)[0]
     if not plan.algorithm.asynchronous:
         return Sampler(table, plan)
-    job = table.job(plan.entry, plan.step)
+    job = table.job(plan.entry, plan.step_size)
     order = order_of(plan.algorithm, simulate_job(job).event_log, job.run.clocks)
     return Sampler(table, plan, order)
 
@@ -36,7 +36,7 @@ def sampler_of(table, text):
 @cache
 def default_row(name):
     sampler = sampler_of(table_of(ranks=32, steps=128), name)
-    prediction = sampler.predict(sampler.plan.step)[0]
+    prediction = sampler.predict(sampler.plan.step_size)[0]
     return sampler, dict(zip(sampler.points, prediction, strict=True))
 
 
@@ -50,7 +50,7 @@ def only(workers):
 
 
 def noisier(self, x, *rest):
-    mean = self.local(x)[0]
+    mean = self.local_gradients(x)[0]
     return mean + 32**0.5 * (TRUE_GRADIENT(self, x, *rest) - mean)
 
 
@@ -105,7 +105,7 @@ def judge(monkeypatch, right, prediction, change):
     altered.points = [t * period // plan.algorithm.period for t in theory.points]
     theory.predict = lambda step: (np.array([prediction[t] for t in theory.points]), "")
     with np.errstate(all="ignore"):
-        result = Study(plan.step, None, altered.ensemble(plan.step), 0, None, None)
+        result = Study(plan.step_size, None, altered.ensemble(plan.step_size), 0, None, None)
         add_prediction(result, theory)
     return check_prediction(result)
 
@@ -132,7 +132,7 @@ OTHERS = [
 @pytest.mark.parametrize("text", [*UNCOMPRESSED, *OTHERS])
 def test_without_noise_prediction_and_particles_equal_the_recursion(text):
     sampler = sampler_of(table_of("logistic", 6), text)
-    full, algorithm = sampler.objective, sampler.plan.algorithm.with_step(sampler.plan.step)
+    full, algorithm = sampler.objective, sampler.plan.algorithm.with_step(sampler.plan.step_size)
     rows = [shard[0] for shard in full.shards]  # one row for each worker
     data = full.features[rows], full.targets[rows, 0], np.arange(full.n)[:, None]
     model = LinearModel("logistic", *data, 1, full.ridge, full.x0 + np.linspace(0, 1, full.d))
@@ -145,7 +145,7 @@ def test_without_noise_prediction_and_particles_equal_the_recursion(text):
     assert expected_loss(algorithm.with_step(0.1), *problem) != pytest.approx(exact, rel=1e-2)
 
 
-@pytest.mark.parametrize("text", LINEAR.split())
+@pytest.mark.parametrize("text", LINEAR_ROWS.split())
 @pytest.mark.parametrize("loss", ["least_squares", "softmax"])
 @pytest.mark.sampled
 def test_every_row_is_predicted_for_every_loss(loss, text):
@@ -160,7 +160,7 @@ def test_every_row_is_predicted_for_every_loss(loss, text):
 @pytest.mark.parametrize(("data", "text"), [("skewed", "ps-2-top-k"), ("rare", "top-k")])
 def test_far_from_gaussian_a_right_row_is_not_judged_and_a_wrong_one_fails(monkeypatch, data, text):
     sampler = sampler_of(table_of(data, 5, steps=128), text)
-    prediction = dict(zip(sampler.points, sampler.predict(sampler.plan.step)[0], strict=True))
+    prediction = dict(zip(sampler.points, sampler.predict(sampler.plan.step_size)[0], strict=True))
     right = judge(monkeypatch, sampler, prediction, {})
     assert (right.status, right.value > 0.2) == (Status.NOT_APPLICABLE, True)
     assert "trustworthy" in right.detail
@@ -173,7 +173,7 @@ def test_one_huge_run_does_not_widen_the_band_enough_to_pass():
     gaps[0] *= 1e6
     result = Study(0.3, None, gaps, 0, None, None)
     add_prediction(result, sampler)
-    assert not result.outside(gaps).any()
+    assert not result.outside_tolerance(gaps).any()
     assert check_prediction(result).status is Status.FAILED
 
 
@@ -192,12 +192,15 @@ def test_the_baseline_is_the_row_of_bsp():
     table = table_of()
     row, bsp = study(table, plan_row(table, parse_entry("bsp"), None)[0]), baseline(table, None)
     assert (bsp.gap, bsp.predicted_gap) == (row.gaps.mean(axis=0)[-1], row.prediction[-1])
-    assert (bsp.target.value, bsp.target.meaning) == (row.gaps.mean(axis=0)[8], "bsp after 8 steps")
+    assert (bsp.target.value, bsp.target.description) == (
+        row.gaps.mean(axis=0)[8],
+        "bsp after 8 steps",
+    )
 
 
 def test_the_target_lies_above_the_noise_floor():
     bsp = baseline(table_of("logistic", steps=128), None)
-    assert (bsp.target.value, bsp.target.meaning) == (2 * bsp.gap, "twice the final gap of bsp")
+    assert (bsp.target.value, bsp.target.description) == (2 * bsp.gap, "twice the final gap of bsp")
 
 
 @pytest.mark.parametrize(("scale", "step"), [(1.0, 0.3), (1.5, 0.075)])

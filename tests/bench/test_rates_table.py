@@ -116,7 +116,7 @@ def test_a_misplaced_entry_is_detected(setting, theorem, remarks, why):
 def measured(text, step_factor=1.0, **changes):
     """Return the guarantee of a variant, and a measurement of the quantity that it bounds."""
     table, plan, found = planned(text, "servers=1" in text)
-    job = table.job(plan.entry, plan.step or plan.grid[0])
+    job = table.job(plan.entry, plan.step_size or plan.grid[0])
     order = order_of(plan.algorithm, simulated(job).services, job.run.clocks)
     experiment = replace(found.experiment, step=step_factor * found.experiment.step, **changes)
     rounds, model = plan.algorithm.rounds_for(256), table.objective(plan.entry)

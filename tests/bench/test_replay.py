@@ -47,7 +47,7 @@ def test_a_replay_is_bitwise_identical(tmp_path, name):
     again = replay_recording(load(record(tmp_path, name)))
     assert not again.mismatches
     assert again.network.network == NETWORK.network
-    assert again.recorded_order["seconds"][-1] > 0
+    assert again.replayed_curve["seconds"][-1] > 0
     assert again.recording.column("staleness").max() > 0
 
 
@@ -61,8 +61,8 @@ def test_options_of_the_problem_are_recorded(tmp_path):
 def test_another_network_changes_the_time_but_not_the_replayed_curve(path):
     slow, fast = replay_recording(load(path)), replay_recording(load(path), NETWORKS["ib100"])
     assert not fast.mismatches
-    assert fast.recorded_order["seconds"][-1] < slow.recorded_order["seconds"][-1]
-    assert not np.array_equal(slow.own_order["loss"], slow.recorded_order["loss"])
+    assert fast.replayed_curve["seconds"][-1] < slow.replayed_curve["seconds"][-1]
+    assert not np.array_equal(slow.simulated_curve["loss"], slow.replayed_curve["loss"])
 
 
 def changed(path, change):
@@ -95,7 +95,7 @@ def test_the_last_bit_of_a_curve_is_compared(path, column):
     again = replay_recording(load(path))
     value = again.recording.curve[column][1]
     changed(path, lambda content: content["curve"][column].__setitem__(1, np.nextafter(value, 9e9)))
-    (message,) = differences(load(path), again.recorded_order)
+    (message,) = differences(load(path), again.replayed_curve)
     assert message.startswith(f"{column}, row 1: recorded ")
 
 
@@ -123,9 +123,9 @@ def test_rounding_errors_are_allowed_unless_the_cpu_is_the_same(path, recorded_o
 def test_bytes_are_compared_at_the_end(path):
     again = replay_recording(load(path))
     changed(path, lambda content: content["curve"]["bytes"].__setitem__(1, 1.0))
-    assert not differences(load(path), again.recorded_order)
+    assert not differences(load(path), again.replayed_curve)
     changed(path, lambda content: content["curve"]["bytes"].__setitem__(-1, 1.0))
-    assert differences(load(path), again.recorded_order)
+    assert differences(load(path), again.replayed_curve)
 
 
 def test_a_diverged_run_is_replayed(tmp_path):

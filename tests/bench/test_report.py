@@ -68,7 +68,7 @@ def shown(this: Report, width: int = 100) -> str:
 
 def test_a_passing_report_shows_no_failure(material):
     this = make(material)
-    assert this.code == 0
+    assert this.exit_code == 0
     text = shown(this)
     assert "DIFFERS" not in text
     assert "differ" not in text
@@ -103,7 +103,7 @@ def test_rows_have_intervals_accuracy_staleness_and_grid_edges(material):
     for row in this.rows:
         assert row.gap.low < row.gap.value < row.gap.high
         assert (row.staleness is not None) is (row.entry.name == "asp")
-        assert row.edge is (
+        assert row.at_grid_edge is (
             row.step_size in (0.3, 3.0) and row.first.job.run.problem.name != "digits_mlp"
         )
     accuracies = {name: [row.accuracy for row in own] for name, (_, own) in this.tables.items()}
@@ -124,7 +124,7 @@ def test_a_byte_mismatch_is_shown_and_exits_with_1(material, monkeypatch):
     wrong = lambda run: replace(right(run), bytes=right(run).bytes + 1)  # noqa: E731
     monkeypatch.setattr(bench_rows, "cost_per_round", wrong)
     this = make(material)
-    assert this.code == 1
+    assert this.exit_code == 1
     assert shown(this).count("DIFFERS") == len(this.rows)
 
 
@@ -134,7 +134,7 @@ def test_an_mpi_mismatch_is_shown_and_exits_with_1(material):
         return replace(outcome, identical=False, difference="the column loss") if wrong else outcome
 
     this = make(material, change)
-    assert this.code == 1
+    assert this.exit_code == 1
     assert shown(this).count("MPI and simulator differ in the column loss") == 2
     verdict = next(one for one in this.verdicts if one.name == "same_in_both_worlds")
     assert verdict.outcome is Decision.FAILS
@@ -143,9 +143,9 @@ def test_an_mpi_mismatch_is_shown_and_exits_with_1(material):
 def test_a_failed_claim_exits_with_1(material):
     this = make(material)
     this.verdicts[0] = replace(this.verdicts[0], outcome=Decision.FAILS)
-    assert this.code == 1
+    assert this.exit_code == 1
     this.verdicts[0] = replace(this.verdicts[0], outcome=Decision.UNDECIDED)
-    assert this.code == 0
+    assert this.exit_code == 0
 
 
 def load(folder, name):

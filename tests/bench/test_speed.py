@@ -74,5 +74,5 @@ def test_times_are_relative_to_a_memory_copy(monkeypatch):
     clock = FakeTime()
     monkeypatch.setattr(compressors, "time", clock)
     monkeypatch.setattr(compressors, "_copy", lambda *_: clock.sleep(3.0))
-    ratios = compressors.CompressorTimer(8, 12).copies(15, lambda *_: clock.sleep(6.0))
+    ratios = compressors.CompressorTimer(8, 12).time_in_copies(15, lambda *_: clock.sleep(6.0))
     assert np.array_equal(ratios, np.full((15, 1), 2.0))

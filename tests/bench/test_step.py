@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 
 from bench.perfmodel.models import MODELS, workload
-from bench.perfmodel.step import Costs, predict_step, transfer_end
+from bench.perfmodel.step import SerialTransfers, predict_step, transfer_end
 from bench.perfmodel.workload import ITEMSIZE, Layer, Workload
 from mpiddl.errors import ConfigurationError
 from mpiddl.schedule import schedules
@@ -33,7 +33,11 @@ SMALL = Workload(
 def timed_step(model, schedule, operation, priority=False, overlap_forward=False, **more):
     plan = schedules.parse(schedule).plan(model.layout, ITEMSIZE)
     return predict_step(
-        model, plan, Costs(operation, **more), priority=priority, overlap_forward=overlap_forward
+        model,
+        plan,
+        SerialTransfers(operation, **more),
+        priority=priority,
+        overlap_forward=overlap_forward,
     )
 
 
@@ -73,9 +77,11 @@ def test_bus_contention_lasts_until_the_backward_pass_ends():
     assert transfer_end(0.0, 1.0, 4.0, 2.0) == 2.5  # half of it in 2 s, the rest in 0.5 s
     assert transfer_end(0.0, 1.0, 2.0, 2.0) == 2.0
     assert transfer_end(3.0, 1.0, 4.0, 2.0) == 4.0
-    slow = timed_step(SMALL, "layerwise", lambda size: size, busy=lambda size: 2 * size)
+    slow = timed_step(SMALL, "layerwise", lambda size: size, busy_cost=lambda size: 2 * size)
     assert slow.messages[0][1] == (1.0, 4 + (1 - 3 / 8) * 4)
-    assert timed_step(SMALL, "whole", lambda size: size, busy=lambda size: 9 * size).exposed == 12
+    assert (
+        timed_step(SMALL, "whole", lambda size: size, busy_cost=lambda size: 9 * size).exposed == 12
+    )
 
 
 def test_priority_and_crossing_let_the_first_layers_begin_earlier():
@@ -96,7 +102,7 @@ def test_priority_and_crossing_let_the_first_layers_begin_earlier():
 def test_encoding_delays_the_following_layers():
     coded = {"encode": lambda size: 0 * size + 1, "decode": lambda size: 0 * size + 0.5}
     found = timed_step(SMALL, "layerwise", lambda size: 0 * size, **coded)
-    assert found.computing == 6 + 3 + 1.5
+    assert found.compute_seconds == 6 + 3 + 1.5
     assert found.exposed == 0
     assert [begin for _, (begin, _) in found.messages] == [2, 4, 7]
 

@@ -36,7 +36,7 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.schedule import schedules
 
 PLAIN = ClusterCosts(
-    gpus=4, start=0.0, local_hop=0.0, hop=0.0, bus=0.0, host_bus=0.0, wire=0.0,
+    gpus=4, startup=0.0, local_hop=0.0, hop=0.0, bus=0.0, host_bus=0.0, wire=0.0,
     kernel_copy=0.0, connection=0.0, framing=1.0, contention=0.0,
 )  # fmt: skip
 FREE = Negotiation(0.0, 0.0)
@@ -68,7 +68,7 @@ def test_the_vendored_table_is_complete_and_mislabelled_networks_are_found():
 def test_ring_and_server_times_match_their_formulas(workers: int):
     start, hop, byte = 1e-3, 1e-4, 1e-9
     size, passes, far = BERT.bytes, 2 * (workers - 1), workers > 4
-    latency = replace(PLAIN, start=start, local_hop=hop, hop=3 * hop)
+    latency = replace(PLAIN, startup=start, local_hop=hop, hop=3 * hop)
     started = start + passes * hop * (3 if far else 1) if passes else 0.0
     assert exposed("BSP-A2A", latency, workers) == pytest.approx(started, abs=1e-12)
     moved = passes / workers * size * byte

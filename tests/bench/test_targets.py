@@ -31,8 +31,8 @@ def test_the_target_is_what_bsp_reaches_after_half_of_its_rounds():
     runs = {OTHER: [outcome([9, 1, 1, 1, 1])], BSP: [outcome([9, 8, 7, 6, 5])]}
     target = common_target(None, runs)
     assert target.value == 7.0
-    assert "bsp" in target.meaning
-    assert "round 2 of 4" in target.meaning
+    assert "bsp" in target.description
+    assert "round 2 of 4" in target.description
 
 
 def test_without_bsp_the_best_variant_sets_the_target():

@@ -17,7 +17,7 @@ from bench.commands.verify.runs import build, to_trajectory
 from bench.commands.verify.spec import Spec
 from bench.commands.verify.stacking import separable
 from bench.harness.jobs import Job, timing_dependent
-from mpiddl.compression.direct import DirectState
+from mpiddl.compression.direct import CompressorState
 from mpiddl.compression.error_feedback import ErrorFeedback
 from mpiddl.compression.topk import TopK
 from mpiddl.errors import ConfigurationError
@@ -109,7 +109,7 @@ def test_every_theorem_has_trials_and_every_trial_can_be_built():
         run = build(spec, 0)
         run.check(spec.ranks)
         one_by_one = run.variant.architecture.has_servers or spec.gossip == "pairs"
-        assert (sum(run.all_clocks) if one_by_one else run.clocks) * spec.H >= spec.T
+        assert (sum(run.worker_rounds) if one_by_one else run.clocks) * spec.H >= spec.T
 
 
 def test_trials_run_the_components_of_the_library():
@@ -133,7 +133,7 @@ def test_a_pairwise_trial_detects_a_partner_that_does_not_average(simulated, mon
     index = KINDS["adpsgd-sync", None]
     specs = {index: (SPECS[index][0], 2)}
     assert _judge(specs, simulated(_jobs(specs, 0)))[0].ok
-    monkeypatch.setattr(DirectState, "decompressed", lambda self: 0.0)
+    monkeypatch.setattr(CompressorState, "decompressed", lambda self: 0.0)
     (tried,) = _judge(specs, simulated(_jobs(specs, 0)))
     assert "identity" in [stage.name for stage in tried.stages if not stage.ok]
 
@@ -299,7 +299,7 @@ CONTROL = next(index for (name, what), index in KINDS.items() if name == "bsp-no
 )
 def test_an_entry_lists_its_failures(on_paper, run, control, problems):
     entry = Entry("bsp-nonconvex", on_paper, [tried(RUN, run), tried(CONTROL, control)])
-    assert len(entry.problems) == problems
+    assert len(entry.failures) == problems
     assert entry.as_dict()["ok"] is not bool(problems)
     console = Console(width=110, file=open("/dev/null", "w"), record=True)
     console.print(table([entry]))

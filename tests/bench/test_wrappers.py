@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 
 from bench.harness.jobs import Job
-from bench.harness.wrappers import PureAveraging, Wrapped
+from bench.harness.wrappers import ProblemWrapper, PureAveraging
 from mpiddl.problems import problem
 from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
@@ -55,7 +55,7 @@ def test_decompressed_messages_reproduce_the_model(simulated, compressor):
 
 def test_a_wrapper_delegates_to_its_problem():
     inner = problem("breast_cancer", 3, 1)
-    outer, x = Wrapped(inner), np.full(inner.layout.size, 0.1)
+    outer, x = ProblemWrapper(inner), np.full(inner.layout.size, 0.1)
     assert (outer.name, outer.workers, outer.seed) == (inner.name, inner.workers, inner.seed)
     assert (outer.constants, outer.loss(x)) == (inner.constants, inner.loss(x))
     assert outer.noise2(x) == inner.noise2(x)

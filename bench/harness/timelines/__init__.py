@@ -40,7 +40,7 @@ def timelines(comm: MPICommunicator, network: Network) -> list[Timeline]:
     with comm.split(int(comm.rank >= WORKERS)) as group:
         if comm.rank < WORKERS:
             for name, run in schedule_runs(SLOW_LINK).items():
-                results += _measured(name, run, group)
+                results += _timeline_under_mpi(name, run, group)
     comm.rendezvous()
     return results
 
@@ -49,16 +49,16 @@ def simulated(name: str, run: Run, network: Network) -> Timeline:
     """Return the simulated timeline of `run`."""
     spans: list[Span] = []
     results = World(run.ranks, network, trace=spans).run(partial(program, run))
-    exposed = exposed_fraction((one.exposed, one.worked) for one in results)
+    exposed = exposed_fraction((one.exposed, one.train_seconds) for one in results)
     return timeline(name, run, "simulator", spans, exposed)
 
 
-def _measured(name: str, run: Run, comm: MPICommunicator) -> Iterator[Timeline]:
+def _timeline_under_mpi(name: str, run: Run, comm: MPICommunicator) -> Iterator[Timeline]:
     """Run under MPI; yield the timeline on rank 0."""
     traced = TracingCommunicator(comm)
     engine = Engine(traced)
     result = engine.run(program(run, traced, engine))
-    gathered = comm.gather((traced.spans, (result.exposed, result.worked)))
+    gathered = comm.gather((traced.spans, (result.exposed, result.train_seconds)))
     if gathered is not None:
         spans = [span for rank_spans, _ in gathered for span in rank_spans]
         yield timeline(name, run, "mpi", spans, exposed_fraction(times for _, times in gathered))

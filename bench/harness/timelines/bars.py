@@ -41,7 +41,7 @@ class Timeline:
     """The activity of all workers under one schedule; an entry of timelines.json."""
 
     schedule: str  # its name
-    line: str  # its specification, with parameters
+    line: str  # the schedule in variant syntax, with its parameters
     backend: str  # "simulator" or "mpi"
     step: float  # seconds
     exposed: float  # fraction of the time that workers waited for communication
@@ -111,23 +111,22 @@ class TracingCommunicator:
     """A wrapper that traces the sends and computations of the communicator `inner`.
 
     `spans` lists the completed operations in order of completion, timed by `inner.now()`. The
-    wrapper of a bucket's communicator appends `where` to its labels and shares the records of
-    `first`.
+    wrapper of a bucket's communicator shares them with its `parent`.
     """
 
     def __init__(
-        self, inner: Any, where: str = "", first: TracingCommunicator | None = None
+        self, inner: Any, label_suffix: str = "", parent: TracingCommunicator | None = None
     ) -> None:
-        self.inner, self.where = inner, where
-        self.spans: list[Span] = first.spans if first else []
-        self._pending: list[tuple[Request, Span]] = first._pending if first else []
+        self.inner, self.label_suffix = inner, label_suffix
+        self.spans: list[Span] = parent.spans if parent else []
+        self._pending: list[tuple[Request, Span]] = parent._pending if parent else []
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self.inner, name)
 
     def isend(self, buf: Array, dest: int, tag: int = 0) -> Request:
         """Start a send and record it."""
-        label, began = f"tag {tag}{self.where}", self.inner.now()
+        label, began = f"tag {tag}{self.label_suffix}", self.inner.now()
         request: Request = self.inner.isend(buf, dest, tag)
         span = Span("transfer", self.rank, dest, buf.nbytes, label, began, 0.0)
         self._pending.append((request, span))
