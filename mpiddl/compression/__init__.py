@@ -44,7 +44,7 @@ bytes each. Invalid options raise ConfigurationError.
 
 | spec      | channel            | memory                      | needs       | residual  | ref.   |
 |-----------|--------------------|-----------------------------|-------------|-----------|--------|
-| `C`       | Direct             | none                        | any C       |           |        |
+| `C`       | MemorylessChannel  | none                        | any C       |           |        |
 | `ef+C`    | ErrorFeedback      | sender: residual            | contraction | yes       |        |
 | `efg+C`   | (a subclass)       | as ef, on gradients         | contraction | yes       |        |
 | `mc:m+C`  | MomentumCorrection | sender: residual, momentum  | contraction | yes       |        |
@@ -61,7 +61,7 @@ compresses less while the input norm changes quickly. `each*D` compresses each l
 
 A channel that needs a contraction replaces an unbiased C by C / (1 + omega), which is contractive
 with delta = 1 / (1 + omega). Sender and receivers apply the factor when they decode
-(`Unbiased.factor`, direct.py).
+(`Unbiased.contraction_scale`, direct.py).
 
 A compressor is `linear` if the mean can be computed by summing payloads, or by the collectives that
 its state requests. Every compressor propagates non-finite input, and all except `signs` decode a
@@ -103,7 +103,7 @@ __all__ = [
 
 @dataclass(frozen=True)
 class Memory(Described):
-    """Base class for channels. Prints as ``NAME:OPTIONS+COMPRESSOR``."""
+    """Base class for channels: what is kept between messages. Prints as ``NAME:OPTIONS+C``."""
 
     compressor: Compressor
 
@@ -120,7 +120,7 @@ class Compressor(Protocol):
 
     @property
     def linear(self) -> bool:
-        """Whether the mean is computed by sums: payloads add, or the compressor is stateful."""
+        """Whether payloads can be summed, or the state averages with its own collectives."""
 
     @property
     def single_phase(self) -> bool:
@@ -132,7 +132,7 @@ class Compressor(Protocol):
 
     @property
     def standalone(self) -> Compressor:
-        """The compressor to use outside a synchronous all-reduce; usually `self`."""
+        """The form that needs no other rank, for servers and gossip; usually `self`."""
 
     def for_shapes(self, shapes: Shapes) -> Compressor:
         """Return the compressor specialized to the given layer shapes."""
@@ -161,7 +161,7 @@ class StatefulCompressor(Compressor, Protocol):
 
 
 class ChannelState(Protocol):
-    """The buffers and state of a channel, for one bucket on one rank."""
+    """One bucket's encoder and decoder on one rank; the caller transmits the payloads."""
 
     capacity: int  # maximum payload size in bytes
     compressor_state: ChannelState  # the same channel without residuals and references

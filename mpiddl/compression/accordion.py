@@ -26,7 +26,7 @@ from typing import Any
 
 from mpiddl.arrays import Array, l2_norm, on_host
 from mpiddl.compression import ChannelState, Compressor, Key, compressors
-from mpiddl.compression.direct import DirectState
+from mpiddl.compression.direct import CompressorState
 from mpiddl.compression.wrappers import AdaptiveWrapper, require_number, scale_parameter
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import is_number
@@ -65,16 +65,17 @@ class Accordion(AdaptiveWrapper):
 
     def open(self, like: Array, key: Key, contractive: bool) -> ChannelState:
         """Return the state that tracks the norms of vectors like `like` (b,)."""
-        return _State(self, like, key, self.quality(like.size).factor if contractive else 1.0)
+        scale = self.quality(like.size).contraction_scale if contractive else 1.0
+        return _State(self, like, key, scale)
 
     def encode(self, v: Array, payload: Array, key: Key) -> int:
         """Encode `v` (b,) with low compression."""
         return self.encode_with(LOW_COMPRESSION, v, payload, key)
 
 
-class _State(DirectState):
-    def __init__(self, compressor: Accordion, like: Array, key: Key, factor: float) -> None:
-        super().__init__(compressor, like, key, factor)
+class _State(CompressorState):
+    def __init__(self, compressor: Accordion, like: Array, key: Key, scale: float) -> None:
+        super().__init__(compressor, like, key, scale)
         self.accordion, self.index, self.count = compressor, LOW_COMPRESSION, 0
         self.norm_sum: Any = 0.0
         self.last_norm_sum = 0.0

@@ -40,6 +40,6 @@ class After(StagedWrapper):
         return Identity(), self.inner
 
     @property
-    def begins(self) -> Sequence[int]:
+    def stage_starts(self) -> Sequence[int]:
         """The index of the first message of each stage."""
         return 0, self.messages

@@ -67,7 +67,7 @@ class Key(NamedTuple):
 class BaseCompressor(Described):
     """Base class for compressors, with defaults for the `Compressor` protocol."""
 
-    linear: ClassVar[bool] = False  # whether messages are averaged with `ChannelState.average`
+    linear: ClassVar[bool] = False  # if True, `ChannelState.average` replaces the all-gather
     single_phase: ClassVar[bool] = True  # whether averaging takes a single exchange
     fixed_size: ClassVar[bool] = True  # whether the payload size is fixed
 
@@ -101,13 +101,13 @@ class Unbiased:
     independent: bool = True
 
     @property
-    def factor(self) -> float:
-        """The scale factor that makes C contractive."""
+    def contraction_scale(self) -> float:
+        """The factor that makes C contractive."""
         return 1 / (1 + self.omega)
 
     @property
     def delta(self) -> float:
-        """The delta of the scaled compressor."""
+        """The delta of C times `contraction_scale`."""
         return 1 / (1 + self.omega)
 
 
@@ -116,7 +116,7 @@ class Contractive:
     """E|C(v) - v|^2 <= (1 - delta) |v|^2 with 0 < delta <= 1."""
 
     delta: float
-    factor: ClassVar[float] = 1.0  # already contractive
+    contraction_scale: ClassVar[float] = 1.0  # already contractive
 
 
 @dataclass(frozen=True)

@@ -2,7 +2,6 @@
 
 Source  Kalamkar et al., "A study of BFLOAT16 for deep learning training", 2019.  arXiv:1905.12322
 Paper   C(v)_j = bfloat16(v_j): 8 exponent bits like a float32, 8 significant bits
-Notation `exponent`: that of the largest magnitude, or 0 for float32
 Cost    2 bytes per entry; float64 adds 2 bytes for the shared exponent
 Quality contractive, delta = 1 - 2^-16: the relative error of an entry is at most 1 / 257, or nearly
         1 / 256 for the largest float32 values
@@ -19,10 +18,10 @@ import numpy as np
 
 from mpiddl.arrays import Array, blocks
 from mpiddl.compression import BaseCompressor, Contractive, Key, compressors
-from mpiddl.compression.coding import exponent, scaled
+from mpiddl.compression.coding import ldexp, max_exponent
 from mpiddl.compression.wire import Wire
 
-FLOAT32_EXPONENT_BITS = 8  # exponent bits of a float32
+FLOAT32_EXPONENT_BITS = 8
 BFLOAT16_MAX = (2 - 2.0**-7) * 2.0**127
 
 
@@ -33,10 +32,8 @@ class BFloat16(BaseCompressor):
 
     def wire(self, b: int, dtype: Any) -> Wire:
         """Return the wire format: b bfloat16 values, then a shared exponent for float64."""
-        return Wire(
-            values=("uint16", b),
-            exponent=("int16", int(np.finfo(dtype).nexp > FLOAT32_EXPONENT_BITS)),
-        )
+        needs_scaling = np.finfo(dtype).nexp > FLOAT32_EXPONENT_BITS
+        return Wire(values=("uint16", b), exponent=("int16", int(needs_scaling)))
 
     def quality(self, b: int) -> Contractive:
         """Return delta = 1 - 2^-16."""
@@ -47,10 +44,10 @@ class BFloat16(BaseCompressor):
         wire = self.wire(v.size, v.dtype)
         fields = wire.views(payload)
         needs_scaling = v.size > 0 and fields.exponent.size > 0
-        fields.exponent[...] = power = exponent(v) if needs_scaling else 0
+        fields.exponent[...] = power = max_exponent(v) if needs_scaling else 0
         for part, block, scratch in blocks(v):
             if needs_scaling:
-                scaled(block, -power, scratch)
+                ldexp(block, -power, scratch)
             else:
                 scratch[...] = block
             fields.values[part] = _round_to_upper_half(scratch.astype("float32", copy=False))
@@ -64,7 +61,7 @@ class BFloat16(BaseCompressor):
             scratch <<= 16
             block[...] = scratch.view("float32")
             if fields.exponent.size:
-                scaled(block, fields.exponent.astype("int32"), block)
+                ldexp(block, fields.exponent.astype("int32"), block)
 
 
 def _round_to_upper_half(v: Array) -> Array:

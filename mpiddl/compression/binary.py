@@ -4,9 +4,7 @@ Source  Sattler, Wiedemann, Mueller & Samek, "Sparse binary compression: towards
         learning with minimal communication", IJCNN 2019, Algorithm 2.  arXiv:1805.08768
 Paper   m = mean of the k largest v_j;   n = mean of the k largest -v_j;
         C(v)_j = m on the first set if m >= n, else -n on the second set;   0 elsewhere
-Notation
-        k = ceil(ratio b), at least 1
-        the selected set: `indices`
+Notation k = ceil(ratio b), at least 1
 Cost    a 4-byte count, w bytes for the mean, and the indices (coding.py)
 Quality contractive, delta = 1 / max(min(b, 2 k), k + (b - k) / k), approached when one sign has
         equal magnitudes and the other has one large entry among tiny ones
@@ -24,9 +22,9 @@ from mpiddl.compression.sparse import (
     COUNT_BYTES,
     Sparsifier,
     append_count,
-    largest,
     nan_unless_finite,
     read_count,
+    topk_indices,
 )
 from mpiddl.compression.wire import Wire
 
@@ -70,6 +68,6 @@ class Binary(Sparsifier):
     def _largest_positive(self, v: Array) -> tuple[Array, Array]:
         """Return the indices and the mean of the k largest positive entries of `v` (b,)."""
         xp = namespace(v)
-        indices = largest(xp.maximum(v, 0), self.count(v.size))
+        indices = topk_indices(xp.maximum(v, 0), self.count(v.size))
         indices = indices[~(v[indices] <= 0)]
         return indices, v[indices].sum() / max(indices.size, 1)

@@ -25,7 +25,7 @@ from mpiddl.compression.identity import Identity
 from mpiddl.compression.wrappers import AdaptiveWrapper, require_number, scale_parameter
 from mpiddl.validation import check_interval
 
-MAX_CANDIDATES = 16  # number of candidates, up to 2^15 times the initial parameter
+MAX_CANDIDATES = 16  # up to 2^15 times the initial parameter
 
 
 @compressors.register("budget")

@@ -1,7 +1,7 @@
 """Parsing of channel specifications: an optional memory and a compressor.
 
-topk:0.01        Direct(TopK(0.01))          the compression error is discarded
-ef+topk:0.01     ErrorFeedback(TopK(0.01))   the compression error is kept as a residual
+topk:0.01        MemorylessChannel(TopK(0.01))   the compression error is discarded
+ef+topk:0.01     ErrorFeedback(TopK(0.01))       the compression error is kept as a residual
 
 A memory is the state kept between messages. The package docstring lists all memories.
 """
@@ -19,7 +19,7 @@ from mpiddl.compression import (
     memories,
     momentum_correction,
 )
-from mpiddl.compression.direct import Direct
+from mpiddl.compression.direct import MemorylessChannel
 from mpiddl.compression.sparse import WithValueCompressor
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import split_unquoted
@@ -50,5 +50,5 @@ def parse_channel(text: str) -> Channel:
             nested.quality(maxsize)  # raises if there is no error bound for long vectors
         needs_bound = bool(plus) or isinstance(nested, WithValueCompressor)
         nested = getattr(nested, "inner", None)
-    channel: Channel = memories.parse(prefix, compressor) if plus else Direct(compressor)
+    channel: Channel = memories.parse(prefix, compressor) if plus else MemorylessChannel(compressor)
     return channel

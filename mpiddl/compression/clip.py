@@ -78,13 +78,13 @@ class Clip(CompressorWrapper):
 
     def encode(self, v: Array, payload: Array, key: Key) -> int:
         """Clip `v` (b,) and encode it with `inner`."""
-        return self.delegates[0].encode(self.cut(v), payload, key)
+        return self.delegates[0].encode(self.clip_outliers(v), payload, key)
 
     def decode(self, payload: Array, out: Array, key: Key) -> None:
         """Decode `payload` into `out` (b,) with `inner`."""
         self.delegates[0].decode(payload, out, key)
 
-    def cut(self, v: Array) -> Array:
+    def clip_outliers(self, v: Array) -> Array:
         """Return `v` (b,) with its outliers clipped."""
         if not v.size:
             return v
@@ -100,7 +100,7 @@ class _State:
         return getattr(self.inner, name)  # delegate everything except sending
 
     def send(self, v: Array) -> Array:
-        return self.inner.send(self.clip.cut(v))
+        return self.inner.send(self.clip.clip_outliers(v))
 
     def average(self, v: Array) -> Generator[Any, Any, Array]:
-        return self.inner.average(self.clip.cut(v))
+        return self.inner.average(self.clip.clip_outliers(v))

@@ -155,7 +155,7 @@ def _index_layout(b: int, k: int) -> tuple[int, int, int]:
     return (low, lows, highs) if low and lows + highs < bitmap else (0, 0, bitmap)
 
 
-def nbytes(b: int, k: int) -> int:
+def index_nbytes(b: int, k: int) -> int:
     """Return the size in bytes of `k` encoded indices out of `b`."""
     return sum(_index_layout(b, k)[1:]) if k else 0
 
@@ -176,7 +176,7 @@ def write_indices(chosen: Array, b: int, packed: Array) -> int:
 
 
 def read_indices(packed: Array, b: int, k: int) -> Array:
-    """Decode `k` sorted indices below `b` from `packed`, uint8 (nbytes(b, k),)."""
+    """Decode `k` sorted indices below `b` from `packed`, uint8 (index_nbytes(b, k),)."""
     xp = namespace(packed)
     if not k:
         return xp.arange(0)
@@ -319,7 +319,7 @@ def round_to_powers(v: Array, generator: Any) -> Array:
     return bits
 
 
-def exponent(v: Array) -> Array:
+def max_exponent(v: Array) -> Array:
     """Return e, int32, such that the largest magnitude of `v` (b,), b > 0, is in [2^(e-1), 2^e).
 
     If an entry is not finite, return the dtype's maximum exponent so that no other entry overflows.
@@ -328,7 +328,7 @@ def exponent(v: Array) -> Array:
     return xp.where(xp.isfinite(peak), xp.frexp(peak)[1], np.finfo(v.dtype).maxexp).astype("int32")
 
 
-def scaled(v: Array, power: Array, out: Array) -> None:
+def ldexp(v: Array, power: Array, out: Array) -> None:
     """Write `v` (b,) times 2^power to `out` (b,), in two steps because 2^power may overflow."""
     _scale(namespace(v), v, np.int32(power) if isinstance(power, int) else power, out)
 
@@ -341,12 +341,12 @@ def _scale(xp: Any, v: Array, power: Array, out: Array) -> None:
         v = out
 
 
-DIGITS = 5  # ternary digits per byte
+TRITS_PER_BYTE = 5  # a trit is a ternary digit
 
 
 def write_trits(numbers: Array, packed: Array) -> None:
     """Pack the ternary digits `numbers`, uint8 (b,), b > 0, least significant digit first."""
-    _pack_trits(namespace(packed), packed, *_columns(padded_rows(numbers, DIGITS)))
+    _pack_trits(namespace(packed), packed, *_columns(padded_rows(numbers, TRITS_PER_BYTE)))
 
 
 @fused
@@ -359,5 +359,5 @@ def _pack_trits(xp: Any, packed: Array, *digits: Array) -> None:
 def read_trits(packed: Array, scale: Array, out: Array) -> None:
     """Overwrite `out` (b,) with minus `scale` (1,) for 0, zero for 1 and `scale` for 2."""
     xp = namespace(out)
-    digits = xp.arange(256)[:, None] // 3 ** xp.arange(DIGITS) % 3
+    digits = xp.arange(256)[:, None] // 3 ** xp.arange(TRITS_PER_BYTE) % 3
     look_up((digits - 1).astype(out.dtype) * scale, packed, out)

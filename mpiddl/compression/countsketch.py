@@ -26,7 +26,7 @@ from dataclasses import dataclass
 from mpiddl.arrays import Array, namespace
 from mpiddl.compression import ChannelState, Key, compressors
 from mpiddl.compression.joint import GlobalSparsifier, GlobalSparsifierState
-from mpiddl.compression.sparse import largest, nan_unless_finite
+from mpiddl.compression.sparse import nan_unless_finite, topk_indices
 from mpiddl.errors import ConfigurationError
 
 
@@ -74,7 +74,7 @@ class _State(GlobalSparsifierState):
         estimates = xp.empty((self.rows, b), v.dtype)
         for row, entries, indices, sign in self._hash_slices(b):
             estimates[row, entries] = sign * counters[row, indices]
-        chosen = largest(_median(estimates), self.k)
+        chosen = topk_indices(_median(estimates), self.k)
         values = v[chosen]
         self.record_sent(chosen, values)
         mean = yield values + nan_unless_finite(v)

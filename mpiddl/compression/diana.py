@@ -32,7 +32,7 @@ class Diana(Difference):
     def open(self, like: Array, key: Key, start: Array | None = None) -> DianaState:
         """Return the state for vectors like `like` (b,), with references at `start` or 0."""
         inner = open_compressor(self.compressor, like, key)
-        step_size = self.compressor.quality(like.size).factor
+        step_size = self.compressor.quality(like.size).contraction_scale
         return DianaState(inner, like, start, key.sender, step_size)
 
 

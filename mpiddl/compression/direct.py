@@ -22,7 +22,7 @@ from mpiddl.errors import BufferMismatch
 
 
 @dataclass(frozen=True)
-class Direct(Memory):
+class MemorylessChannel(Memory):
     """Send C(v) without a residual or a reference vector."""
 
     def open(self, like: Array, key: Key, start: Array | None = None) -> ChannelState:
@@ -33,7 +33,7 @@ class Direct(Memory):
 def open_compressor(
     compressor: Compressor, like: Array, key: Key, contractive: bool = False
 ) -> ChannelState:
-    """Return the state of a direct channel for vectors like `like` (b,).
+    """Return the state of a memoryless channel for vectors like `like` (b,).
 
     With `contractive`, an unbiased C is scaled to C / (1 + omega), as error feedback requires.
 
@@ -47,7 +47,8 @@ def open_compressor(
     if hasattr(shaped, "open"):  # much faster than isinstance on a protocol
         state = cast(StatefulCompressor, shaped).open(like, key, contractive)
         return accept_former_names(state, ChannelState)
-    return DirectState(shaped, like, key, shaped.quality(like.size).factor if contractive else 1.0)
+    scale = shaped.quality(like.size).contraction_scale if contractive else 1.0
+    return CompressorState(shaped, like, key, scale)
 
 
 def average_and_update(
@@ -67,18 +68,15 @@ def average_and_update(
             return stop.value
 
 
-class DirectState:
-    """Channel state with buffers and per-sender message counters; decodes to `factor` C(v).
-
-    The counters start at `key.sequence`.
-    """
+class CompressorState:
+    """A compressor with its buffers, and a count of each sender's messages from `key.sequence`."""
 
     single_phase = True
     transient: ClassVar[tuple[str, ...]] = ("payload", "sent_vector", "received_vector")
 
-    def __init__(self, compressor: Compressor, like: Array, key: Key, factor: float = 1.0) -> None:
+    def __init__(self, compressor: Compressor, like: Array, key: Key, scale: float = 1.0) -> None:
         xp = namespace(like)
-        self.compressor, self.key, self.factor = compressor, key, factor
+        self.compressor, self.key, self.decode_scale = compressor, key, scale
         self.linear = compressor.linear
         self.compressor_state: ChannelState = self
         self.capacity = compressor.wire(like.size, like.dtype).nbytes
@@ -114,8 +112,8 @@ class DirectState:
 
     def _decode(self, payload: Array, out: Array, key: Key) -> Array:
         self.compressor.decode(payload, out, key)
-        if self.factor != 1:
-            out *= self.factor
+        if self.decode_scale != 1:
+            out *= self.decode_scale
         return out
 
     def _next_key(self, sender: int) -> Key:

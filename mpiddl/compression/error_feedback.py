@@ -5,7 +5,7 @@ Source  Seide et al., "1-bit stochastic gradient descent", Interspeech 2014;  St
 Paper   p = v + a e;   send C(p);   e <- p - C(p)
 Notation
         v: `v` (b,), a model update that includes the step size
-        e: `residual` (b,), the residual
+        e: `residual` (b,)
         C(p): `decompressed()`
         a: `decay`, 1 in both papers
 Quality for a = 1, the sum of all decoded messages + e = the sum of all v, up to rounding

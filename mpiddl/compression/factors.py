@@ -26,9 +26,8 @@ from mpiddl.compression.low_rank import LowRankCompressor, LowRankFactors
 
 def shared_normals(like: Array, key: Key) -> Array:
     """Return standard normal numbers shaped like `like`, identical on every rank."""
-    return generator_for(namespace(like), key.shared_rng()).standard_normal(
-        like.size, dtype=like.dtype
-    )
+    generator = generator_for(namespace(like), key.shared_rng())
+    return generator.standard_normal(like.size, dtype=like.dtype)
 
 
 @compressors.register("factors")

@@ -21,7 +21,7 @@ import numpy as np
 
 from mpiddl.arrays import Array, blocks
 from mpiddl.compression import BaseCompressor, Contractive, Key, compressors
-from mpiddl.compression.coding import exponent, scaled
+from mpiddl.compression.coding import ldexp, max_exponent
 from mpiddl.compression.wire import Wire
 
 
@@ -42,9 +42,9 @@ class Half(BaseCompressor):
         """Write `v` (b,), scaled to the range of float16."""
         wire = self.wire(v.size, v.dtype)
         fields = wire.views(payload)
-        fields.exponent[...] = power = exponent(v) if v.size else 0
+        fields.exponent[...] = power = max_exponent(v) if v.size else 0
         for part, block, scratch in blocks(v):
-            scaled(block, 15 - power, scratch)
+            ldexp(block, 15 - power, scratch)
             _convert(scratch, fields.values[part])
         return wire.nbytes
 
@@ -53,7 +53,7 @@ class Half(BaseCompressor):
         fields = self.wire(out.size, out.dtype).views(payload)
         for part, block, _ in blocks(out):
             _convert(fields.values[part], block)
-            scaled(block, fields.exponent.astype("int32") - 15, block)
+            ldexp(block, fields.exponent.astype("int32") - 15, block)
 
 
 def _convert(source: Array, out: Array) -> None:

@@ -23,7 +23,7 @@ import numpy as np
 
 from mpiddl.arrays import Array, max_abs, namespace
 from mpiddl.compression import Key, compressors
-from mpiddl.compression.sparse import Sparsifier, VariableSparsifier, above
+from mpiddl.compression.sparse import Sparsifier, VariableSparsifier, indices_above
 
 MAX_ADJUSTMENTS = 3
 
@@ -31,25 +31,22 @@ MAX_ADJUSTMENTS = 3
 @compressors.register("gaussiank")
 @dataclass(frozen=True)
 class GaussianK(Sparsifier, VariableSparsifier):
-    """Send the entries above a Gaussian estimate of the top-k threshold.
-
-    See `Sparsifier` for `ratio` and `WithValueCompressor` for `inner`.
-    """
+    """Send about `ratio` of the entries, above a Gaussian estimate of the top-k threshold."""
 
     def select(self, v: Array, key: Key) -> Array:
         """Return the indices of the entries of `v` (b,) that reach the threshold."""
         xp, k = namespace(v), self.count(v.size)
         if k == v.size:
-            return above(v, 0)
+            return indices_above(v, 0)
         peak = max_abs(v)
         quantile = NormalDist().inv_cdf(1 - self.ratio / 2)
         with np.errstate(invalid="ignore"):  # v may contain infinities
             scaled = v / xp.where(peak > 0, peak, 1).astype(v.dtype)  # keeps the squares finite
             threshold = peak * (abs(xp.mean(scaled)) + quantile * xp.std(scaled))
-        found = above(v, threshold)
+        found = indices_above(v, threshold)
         for _ in range(MAX_ADJUSTMENTS):
             if 2 * k <= 3 * found.size <= 4 * k:
                 break
             threshold = threshold * (0.5 if found.size < k else 1.5)
-            found = above(v, threshold)
+            found = indices_above(v, threshold)
         return found

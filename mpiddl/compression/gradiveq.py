@@ -22,7 +22,7 @@ from typing import ClassVar
 
 from mpiddl.arrays import Array, namespace
 from mpiddl.compression import ChannelState, Key, compressors
-from mpiddl.compression.direct import DirectState
+from mpiddl.compression.direct import CompressorState
 from mpiddl.compression.factors import Factors
 from mpiddl.compression.low_rank import LowRankFactors
 from mpiddl.validation import check_integer
@@ -58,7 +58,7 @@ class GradiVeQ(Factors):
         return _State(self, like, key)
 
 
-class _State(DirectState):
+class _State(CompressorState):
     single_phase = False
 
     def __init__(self, compressor: GradiVeQ, like: Array, key: Key) -> None:

@@ -30,7 +30,7 @@ from mpiddl.compression.joint import (
     pack_sparse,
     unpack_sparse,
 )
-from mpiddl.compression.sparse import largest
+from mpiddl.compression.sparse import topk_indices
 
 
 @compressors.register("gtopk")
@@ -64,7 +64,7 @@ class _State(GlobalSparsifierState):
         sums = xp.zeros(indices.size, dtype)
         sums[xp.searchsorted(indices, mine)] = values
         sums[xp.searchsorted(indices, theirs)] += others
-        kept = largest(sums, self.k)
+        kept = topk_indices(sums, self.k)
         payload = pack_sparse(indices[kept], sums[kept], b)
         sums[kept] = 0
         self.dropped[indices] += sums

@@ -10,7 +10,7 @@ from typing import Any, ClassVar
 
 from mpiddl.arrays import Array
 from mpiddl.compression import BaseCompressor, ChannelState, Key, Unbiased, compressors
-from mpiddl.compression.direct import DirectState
+from mpiddl.compression.direct import CompressorState
 from mpiddl.compression.wire import Wire
 
 
@@ -43,7 +43,7 @@ class Identity(BaseCompressor):
         return _State(self, like, key)
 
 
-class _State(DirectState):
+class _State(CompressorState):
     """Channel state that skips decoding after an all-reduce."""
 
     def average(self, v: Array) -> Generator[Array, Array, Array]:

@@ -8,7 +8,7 @@ import numpy as np
 
 from mpiddl.arrays import Array, namespace
 from mpiddl.compression import Contractive, Key, coding
-from mpiddl.compression.direct import DirectState
+from mpiddl.compression.direct import CompressorState
 from mpiddl.compression.sparse import Sparsifier
 from mpiddl.compression.topk import TopK
 from mpiddl.compression.wire import Wire
@@ -43,7 +43,7 @@ class GlobalSparsifier(Sparsifier):
         self.standalone.decode(payload, out, key)
 
 
-class GlobalSparsifierState(DirectState):
+class GlobalSparsifierState(CompressorState):
     """Channel state whose payload, after `average`, holds this rank's k contributed entries."""
 
     single_phase = False
@@ -67,7 +67,7 @@ class GlobalSparsifierState(DirectState):
 def pack_sparse(indices: Array, values: Array, b: int, /) -> Array:
     """Return a payload of `values` (k,) followed by their sorted `indices` below `b`."""
     end = values.nbytes
-    payload = namespace(values).empty(end + coding.nbytes(b, indices.size), "uint8")
+    payload = namespace(values).empty(end + coding.index_nbytes(b, indices.size), "uint8")
     payload[:end] = values.view("uint8")
     coding.write_indices(indices, b, payload[end:])
     return payload
@@ -78,7 +78,7 @@ def unpack_sparse(payload: Array, b: int, dtype: Any) -> tuple[Array, Array]:
     w: int = np.dtype(dtype).itemsize
 
     def nbytes(k: int) -> int:
-        return k * w + coding.nbytes(b, k)
+        return k * w + coding.index_nbytes(b, k)
 
     k = bisect_left(range(b + 1), payload.size, key=nbytes)
     return coding.read_indices(payload[k * w :], b, k), payload[: k * w].view(dtype)

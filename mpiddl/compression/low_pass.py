@@ -4,7 +4,7 @@ Source  Chen et al., "ScaleCom: scalable sparsified gradient compression for com
         distributed training", NeurIPS 2020, Algorithm 1.  arXiv:2104.11125
 Paper   p = e + v;   send C(p);   e <- (1 - beta) e + beta (p - C(p))
 Notation
-        e: `residual` (b,), the residual, with its previous value in `last`
+        e: `residual` (b,)
         C(p): `decompressed()`
 Quality beta = 1 is plain error feedback. A smaller beta makes the residuals of the ranks more
         similar, which helps global sparsifiers, but discards the fraction 1 - beta of v - C(p)
@@ -45,15 +45,15 @@ class LowPassState(ErrorFeedbackState):
 
     def __init__(self, inner: ChannelState, like: Array, beta: float) -> None:
         super().__init__(inner, like)
-        self.beta, self.last = beta, self.residual.copy()
+        self.beta, self.previous_residual = beta, self.residual.copy()
 
     def _add(self, v: Array) -> None:
-        self.last[...] = self.residual
+        self.previous_residual[...] = self.residual
         super()._add(v)
 
     def _update_residual(self) -> None:
         """After a send, blend the new compression error with the previous residual."""
         super()._update_residual()
-        self.residual -= self.last
+        self.residual -= self.previous_residual
         self.residual *= self.beta
-        self.residual += self.last
+        self.residual += self.previous_residual

@@ -178,10 +178,8 @@ class LowRankFactors:
 
 def _blocks(v: Array, layer: Layer, p: Array) -> Iterator[tuple[Array, Array]]:
     """Yield matching row blocks of the matrix of `layer` in `v` (b,) and of `p` (m1, r)."""
-    m, step = (
-        v[layer.span].reshape(layer.rows, -1),
-        BLOCK_MULTIPLICATIONS // (layer.columns * p.shape[1]) or 1,
-    )
+    m = v[layer.span].reshape(layer.rows, -1)
+    step = BLOCK_MULTIPLICATIONS // (layer.columns * p.shape[1]) or 1
     if namespace(v) is not np:  # blocks only help a CPU cache
         step = layer.rows
     return ((m[row : row + step], p[row : row + step]) for row in range(0, layer.rows, step))

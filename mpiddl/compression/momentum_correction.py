@@ -7,7 +7,7 @@ Notation
         g: `v` (b,), an update
         m: `beta`
         u: `velocity` (b,), the momentum
-        v: `residual` (b,), the residual
+        v: `residual` (b,)
         C(v): `decompressed()`
 Quality without masking and clipping, the sum of all decoded messages + v equals the sum of the
         momentum SGD updates, up to rounding. The method is then ef+C with the inner optimizer

@@ -4,7 +4,6 @@ Source  Horvath, Ho, Horvath, Sahu, Canini & Richtarik, "Natural compression for
         learning", 2019.  arXiv:1905.10988
 Paper   C(v)_j = sign(v_j) 2^e or sign(v_j) 2^(e+1), where 2^e <= |v_j| < 2^(e+1), the latter with
         probability |v_j| / 2^e - 1
-Notation `code`: the sign and exponent bits of the floating-point representation
 Cost    9 bits an entry of float32 (sign, 8 of exponent), 12 of float64 (sign, 11), packed
 Quality unbiased, omega = 1 / 8, attained where all magnitudes are 4/3 of powers of two; errors of
         different senders are independent
@@ -41,7 +40,7 @@ class Natural(BaseCompressor):
         return Unbiased(0.125 if b else 0.0)
 
     def encode(self, v: Array, payload: Array, key: Key) -> int:
-        """Write sign and power of every entry of `v` (b,)."""
+        """Write the code of every entry of `v` (b,): its sign and exponent bits."""
         xp, wire, nan_code = namespace(v), self.wire(v.size, v.dtype), 2 ** np.finfo(v.dtype).nexp
         codes, generator = xp.empty(v.size, "uint16"), generator_for(xp, key.sender_rng())
         for part, block, scratch in blocks(v):

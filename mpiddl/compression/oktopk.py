@@ -32,7 +32,7 @@ from mpiddl.compression.joint import (
     pack_sparse,
     unpack_sparse,
 )
-from mpiddl.compression.sparse import largest
+from mpiddl.compression.sparse import topk_indices
 
 REFRESH_INTERVAL = 32  # messages between updates of the regions and theta
 
@@ -63,7 +63,7 @@ class _State(GlobalSparsifierState):
         own_region = yield AllToAll(xp.concatenate(parts), capacity, [len(each) for each in parts])
         sums = self._sum_region(own_region)
         if refresh:
-            candidates = abs(sums[largest(sums, min(self.k, sums.size))]).view("uint8")
+            candidates = abs(sums[topk_indices(sums, min(self.k, sums.size))]).view("uint8")
             gathered = yield Gather(candidates, self.k * v.itemsize)
             self.threshold = xp.sort(xp.concatenate(gathered).view(v.dtype))[-self.k :][:1]
         large = xp.flatnonzero(~(abs(sums) < self.threshold) & (sums != 0))  # NaN is selected too

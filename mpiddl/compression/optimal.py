@@ -55,11 +55,8 @@ class Optimal(Sparsifier):
         wire = _wire_format(v.size, v.dtype, magnitude.size, larger.size)
         fields = wire.views(payload)
         fields.least[...], fields.larger[...] = least, larger
-        # one bit each: whether the magnitude exceeds `least`, and whether the entry is negative
-        fields.marks[...], fields.minus[...] = (
-            xp.packbits(magnitude > least),
-            xp.packbits(v[chosen] < 0),
-        )
+        fields.marks[...] = xp.packbits(magnitude > least)
+        fields.minus[...] = xp.packbits(v[chosen] < 0)
         coding.write_indices(chosen, v.size, fields.positions)
         return append_count(payload, wire.nbytes - COUNT_BYTES, magnitude.size)
 
@@ -78,7 +75,7 @@ class Optimal(Sparsifier):
 
 def _wire_format(b: int, dtype: Any, k: int, larger: int) -> Wire:
     """Return the wire format of `k` of `b` entries, `larger` of which exceed the minimum."""
-    bits, indices = ("uint8", -(-k // 8)), ("uint8", coding.nbytes(b, k))
+    bits, indices = ("uint8", -(-k // 8)), ("uint8", coding.index_nbytes(b, k))
     return Wire(
         least=(dtype, 1),
         larger=(dtype, larger),

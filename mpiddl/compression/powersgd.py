@@ -23,7 +23,7 @@ from typing import ClassVar
 
 from mpiddl.arrays import Array, namespace
 from mpiddl.compression import ChannelState, Key, compressors
-from mpiddl.compression.direct import DirectState
+from mpiddl.compression.direct import CompressorState
 from mpiddl.compression.factors import Factors, shared_normals
 from mpiddl.compression.low_rank import LowRankFactors
 from mpiddl.errors import ConfigurationError
@@ -32,10 +32,7 @@ from mpiddl.errors import ConfigurationError
 @compressors.register("powersgd")
 @dataclass(frozen=True)
 class PowerSGD(Factors):
-    """Send factors of the mean.
-
-    `warm` sets whether to start from the previous message's Q rather than a random one.
-    """
+    """Send factors of the mean, starting from the previous Q if `warm`, else a random one."""
 
     warm: bool = True
 
@@ -55,9 +52,7 @@ class PowerSGD(Factors):
         return _State(self, like, key)
 
 
-class _State(DirectState):
-    """The `local` factors, the `averaged` factors and a random initial Q."""
-
+class _State(CompressorState):
     single_phase = False
 
     def __init__(self, compressor: PowerSGD, like: Array, key: Key) -> None:
@@ -66,7 +61,7 @@ class _State(DirectState):
         self.payload[...] = 0
         self.local = LowRankFactors(compressor, like, self.payload)
         self.averaged = LowRankFactors(compressor, like, namespace(like).zeros_like(self.payload))
-        self.fresh = shared_normals(self.local.all_q, key)
+        self.random_q = shared_normals(self.local.all_q, key)
 
     def send(self, v: Array) -> Array:
         """Factor `v` (b,) locally; return the payload, uint8 (used,)."""
@@ -101,7 +96,7 @@ class _State(DirectState):
         """Compute P = M Q' for `v` (b,), from the previous Q or a random one."""
         key = self._next_key(self.key.sender)
         if not self.warm:
-            self.fresh = shared_normals(factors.all_q, key)
+            self.random_q = shared_normals(factors.all_q, key)
             factors.all_q[...] = 0
-        factors.normalize_q(self.fresh)  # normalize Q, and replace its unusable rows by random ones
+        factors.normalize_q(self.random_q)  # also replaces zero or non-finite rows
         factors.compute_p(v)

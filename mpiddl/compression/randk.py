@@ -44,11 +44,11 @@ class RandK(Sparsifier, WithValueCompressor):
     @property
     def linear(self) -> bool:  # type: ignore[override]
         """Whether payloads can be summed: the mask is shared and `inner` is linear."""
-        return self.mask == "shared" and self.values.linear
+        return self.mask == "shared" and self.value_compressor.linear
 
     def wire(self, b: int, dtype: Any) -> Wire:
         """Return the wire format: k values."""
-        return self.values.wire(self.count(b), dtype)
+        return self.value_compressor.wire(self.count(b), dtype)
 
     def inverse_probability(self, b: int) -> float:
         """Return the inverse inclusion probability for a vector of `b` entries."""
@@ -56,27 +56,27 @@ class RandK(Sparsifier, WithValueCompressor):
 
     def quality(self, b: int) -> Unbiased | Contractive:
         """Return omega = b / k - 1, combined with the bound of `inner` if there is one."""
-        values, scale = self.values.quality(self.count(b)), self.inverse_probability(b)
-        if isinstance(values, Contractive):
-            return Contractive(values.delta / scale)
-        return Unbiased((1 + values.omega) * scale - 1, independent=self.mask == "private")
+        bound, scale = self.value_compressor.quality(self.count(b)), self.inverse_probability(b)
+        if isinstance(bound, Contractive):
+            return Contractive(bound.delta / scale)
+        return Unbiased((1 + bound.omega) * scale - 1, independent=self.mask == "private")
 
     def encode(self, v: Array, payload: Array, key: Key) -> int:
         """Write the drawn entries of `v` (b,)."""
-        values = v[self.drawn(v, key)] + nan_unless_finite(v)
-        return self.values.encode(values, payload, key.nested())
+        values = v[self.sample_indices(v, key)] + nan_unless_finite(v)
+        return self.value_compressor.encode(values, payload, key.nested())
 
     def decode(self, payload: Array, out: Array, key: Key) -> None:
         """Scatter `payload` into `out` (b,), scaled if unbiased; the other entries become 0."""
-        drawn = self.drawn(out, key)
-        values = namespace(out).empty(drawn.size, out.dtype)
-        self.values.decode(payload, values, key.nested())
-        if isinstance(self.values.quality(drawn.size), Unbiased):
+        indices = self.sample_indices(out, key)
+        values = namespace(out).empty(indices.size, out.dtype)
+        self.value_compressor.decode(payload, values, key.nested())
+        if isinstance(self.value_compressor.quality(indices.size), Unbiased):
             values *= self.inverse_probability(out.size)
         out[...] = 0
-        out[drawn] = values
+        out[indices] = values
 
-    def drawn(self, v: Array, key: Key) -> Array:
+    def sample_indices(self, v: Array, key: Key) -> Array:
         """Sample distinct indices on the device of `v` (b,)."""
         generator = key.shared_rng() if self.mask == "shared" else key.sender_rng()
         count = self.draw_count(v.size, generator)

@@ -20,7 +20,7 @@ from math import ceil
 from mpiddl.arrays import Array, namespace
 from mpiddl.compression import Key, compressors
 from mpiddl.compression.draws import generator_for
-from mpiddl.compression.sparse import Sparsifier, VariableSparsifier, above, largest
+from mpiddl.compression.sparse import Sparsifier, VariableSparsifier, indices_above, topk_indices
 from mpiddl.validation import check_interval
 
 
@@ -40,10 +40,10 @@ class Sampled(Sparsifier, VariableSparsifier):
         """Return the indices of at most k entries of `v` (b,) that reach the threshold."""
         k = self.count(v.size)
         if k == v.size:
-            return above(v, 0)
+            return indices_above(v, 0)
         xp, m = namespace(v), ceil(self.sample * v.size)
         drawn = generator_for(xp, key.sender_rng()).integers(0, v.size, m)
         index = m - self.count(m)
         threshold = xp.partition(xp.abs(v[drawn]), index)[index]
-        found = above(v, threshold)  # the indices where |v| >= threshold
-        return found if found.size <= k else found[largest(v[found], k)]
+        found = indices_above(v, threshold)
+        return found if found.size <= k else found[topk_indices(v[found], k)]

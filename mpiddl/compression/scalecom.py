@@ -25,7 +25,7 @@ from mpiddl.arrays import Array, namespace
 from mpiddl.compression import ChannelState, Key, coding, compressors
 from mpiddl.compression.base import Broadcast
 from mpiddl.compression.joint import GlobalSparsifier, GlobalSparsifierState
-from mpiddl.compression.sparse import largest, nan_unless_finite
+from mpiddl.compression.sparse import nan_unless_finite, topk_indices
 
 
 @compressors.register("scalecom")
@@ -43,9 +43,9 @@ class _State(GlobalSparsifierState):
         """Broadcast the leader's indices, then average the values at those indices."""
         rank, b = self.key.sender, v.size
         leader = self._next_key(rank).sequence % self.key.senders
-        encoded = namespace(v).empty(coding.nbytes(b, self.k), "uint8")
+        encoded = namespace(v).empty(coding.index_nbytes(b, self.k), "uint8")
         if rank == leader:
-            coding.write_indices(largest(v, self.k), b, encoded)
+            coding.write_indices(topk_indices(v, self.k), b, encoded)
         indices = coding.read_indices((yield Broadcast(encoded, leader)), b, self.k)
         values = v[indices]
         self.record_sent(indices, values)

@@ -6,7 +6,6 @@ Paper   C(v)_j = sign(v_j) m_g, g the group of |v_j| between two quantiles and m
 Notation
         s: `levels`; there are s + 1 groups
         g: `group`
-        quantiles: `ends`
         m_g: `means`
 Cost    s + 1 means of w bytes; 1 sign bit and ceil(log2(s + 1)) bits for g per entry, packed
 Quality contractive, delta >= 1 / b: a group of n entries keeps 1 / n of their squares at least
@@ -49,10 +48,10 @@ class SketchML(LevelQuantizer):
         if v.size:
             fields, magnitude = wire.views(payload), xp.abs(v)
             sample = xp.sort(magnitude[:: -(-v.size // MAX_SAMPLE_SIZE)])
-            ends = sample[xp.arange(1, groups) * sample.size // groups]
+            quantiles = sample[xp.arange(1, groups) * sample.size // groups]
             group = xp.zeros(v.size, "uint8")
-            for end in range(self.levels):
-                group += magnitude >= ends[end]
+            for index in range(self.levels):
+                group += magnitude >= quantiles[index]
             counts = xp.maximum(xp.bincount(group, minlength=groups), 1)
             fields.means[...] = xp.bincount(group, magnitude / counts[group], groups)
             minus = xp.signbit(v).astype(uint_dtype(self.bits)) << (self.bits - 1)

@@ -59,7 +59,7 @@ def nan_unless_finite(v: Array) -> Any:
         return 0 * v.max() + 0 * v.min()
 
 
-def largest(v: Array, k: int) -> Array:
+def topk_indices(v: Array, k: int) -> Array:
     """Return the indices of the k largest |v|, increasing; ties go to the lowest indices.
 
     A sample gives a lower bound on the threshold, so only a few candidates are partitioned. A
@@ -121,7 +121,7 @@ class WithValueCompressor(BaseCompressor):
     @property
     def fixed_size(self) -> bool:  # type: ignore[override]
         """Whether the encoded values have a fixed size."""
-        return self.values.fixed_size
+        return self.value_compressor.fixed_size
 
     @property
     def standalone(self) -> Any:
@@ -129,7 +129,7 @@ class WithValueCompressor(BaseCompressor):
         return replace(self, inner=self.inner and self.inner.standalone)
 
     @property
-    def values(self) -> Compressor:
+    def value_compressor(self) -> Compressor:
         """The compressor for the values: `inner`, or identity."""
         return self.inner or Identity()
 
@@ -140,21 +140,21 @@ class IndexedSparsifier(WithValueCompressor):
 
     def wire_for(self, b: int, k: int, dtype: Any) -> Wire:
         """Return the wire format for `k` of `b` entries: values, then indices."""
-        values = self.values.wire(k, dtype).nbytes
-        return Wire(values=("uint8", values), positions=("uint8", coding.nbytes(b, k)))
+        values = self.value_compressor.wire(k, dtype).nbytes
+        return Wire(values=("uint8", values), positions=("uint8", coding.index_nbytes(b, k)))
 
     def encode_entries(self, v: Array, chosen: Array, payload: Array, key: Key) -> int:
         """Encode `v` (b,) at the sorted indices `chosen` (k,); return the bytes used."""
-        used = self.values.encode(v[chosen], payload, key.nested())
+        used = self.value_compressor.encode(v[chosen], payload, key.nested())
         return used + coding.write_indices(chosen, v.size, payload[used:])
 
     def decode_entries(self, payload: Array, k: int, out: Array, key: Key) -> None:
         """Decode the `k` entries of `payload`, uint8 (used,), into a zeroed `out` (b,)."""
-        end = payload.size - coding.nbytes(out.size, k)
+        end = payload.size - coding.index_nbytes(out.size, k)
         values = namespace(out).empty(k, out.dtype)
-        self.values.decode(payload[:end], values, key.nested())
-        if (factor := self.values.quality(k).factor) != 1:
-            values *= factor
+        self.value_compressor.decode(payload[:end], values, key.nested())
+        if (scale := self.value_compressor.quality(k).contraction_scale) != 1:
+            values *= scale
         out[...] = 0
         out[coding.read_indices(payload[end:], out.size, k)] = values
 
@@ -175,7 +175,7 @@ class VariableSparsifier(IndexedSparsifier):
     def wire(self, b: int, dtype: Any) -> Wire:
         """Return the wire format: up to b values, an index bitmap and the count."""
         plain = b * np.dtype(dtype).itemsize  # low-rank payload sizes are not monotone in b
-        values = max(self.values.wire(b, dtype).nbytes, plain)
+        values = max(self.value_compressor.wire(b, dtype).nbytes, plain)
         return Wire(
             values=("uint8", values), positions=("uint8", -(-b // 8)), count=("uint8", COUNT_BYTES)
         )
@@ -186,7 +186,7 @@ class VariableSparsifier(IndexedSparsifier):
         The k largest entries hold at least k / b of |v|^2, and every inner compressor satisfies
         delta(k) >= delta(1) / k.
         """
-        return Contractive(self.values.quality(1).delta / b if b else 1.0)
+        return Contractive(self.value_compressor.quality(1).delta / b if b else 1.0)
 
     def encode(self, v: Array, payload: Array, key: Key) -> int:
         """Encode the selected entries of `v` (b,) and their count."""
@@ -213,7 +213,7 @@ def read_count(payload: Array) -> int:
     return int(on_host(payload[-COUNT_BYTES:]).view("uint32")[0])
 
 
-def above(v: Array, threshold: Any) -> Array:
+def indices_above(v: Array, threshold: Any) -> Array:
     """Return the sorted indices where |v| >= threshold or, if none, the index of the largest.
 
     NaN is always selected and zero never is.

@@ -4,9 +4,7 @@ Source  Wen et al., "TernGrad: ternary gradients to reduce communication in dist
         learning", NeurIPS 2017.  arXiv:1705.07878
 Paper   C(v)_j = s sign(v_j) b_j;   b_j = 1 with probability |v_j| / s, else 0;   s = max |v|, with
         scale=shared the largest of all ranks ("scaler sharing")
-Notation
-        s: `scale`
-        `numbers`: the ternary digits 1 + sign(v_j) b_j
+Notation s: `scale`
 Cost    w bytes for the scale and ceil(b / 5): five ternary digits fill a byte (3^5 = 243);
         scale=shared gathers all scales first
 Quality unbiased, omega = (sqrt(b) - 1) / 2, attained where one magnitude is 1 and all others are
@@ -27,22 +25,21 @@ from typing import Any
 import numpy as np
 
 from mpiddl.arrays import Array, max_abs, namespace
-from mpiddl.compression import BaseCompressor, ChannelState, Key, Unbiased, compressors
+from mpiddl.compression import BaseCompressor, ChannelState, Key, Unbiased, coding, compressors
 from mpiddl.compression.base import Gather
-from mpiddl.compression.coding import DIGITS, DITHERS, read_trits, round_stochastically, write_trits
-from mpiddl.compression.direct import DirectState
+from mpiddl.compression.direct import CompressorState
 from mpiddl.compression.draws import generator_for
 from mpiddl.compression.wire import Wire
 from mpiddl.errors import ConfigurationError
 
 
-class SharedScaleState(DirectState):
+class SharedScaleState(CompressorState):
     """Channel state for scaler sharing; the compressor `quantizer` must accept a given scale."""
 
     single_phase = False
 
-    def __init__(self, compressor: Any, like: Array, key: Key, factor: float) -> None:
-        super().__init__(compressor, like, key, factor)
+    def __init__(self, compressor: Any, like: Array, key: Key, scale: float) -> None:
+        super().__init__(compressor, like, key, scale)
         self.quantizer = compressor
 
     def average(self, v: Array) -> Generator[Any, Any, Array]:
@@ -95,12 +92,12 @@ class TernGrad(BaseCompressor):
     def open(self, like: Array, key: Key, contractive: bool) -> ChannelState:
         """Return the channel state for vectors like `like` (b,)."""
         size = like.size if self.single_phase else like.size * key.senders
-        factor = self.quality(size).factor if contractive else 1.0
-        return (DirectState if self.single_phase else SharedScaleState)(self, like, key, factor)
+        scale = self.quality(size).contraction_scale if contractive else 1.0
+        return (CompressorState if self.single_phase else SharedScaleState)(self, like, key, scale)
 
     def wire(self, b: int, dtype: Any) -> Wire:
-        """Return the wire format: the scale, then the packed digits (0 encodes -1)."""
-        return Wire(scale=(dtype, 1), digits=("uint8", -(-b // DIGITS)))
+        """Return the wire format: the scale, then the packed digits 1 + sign(v_j) b_j."""
+        return Wire(scale=(dtype, 1), digits=("uint8", -(-b // coding.TRITS_PER_BYTE)))
 
     def quality(self, b: int) -> Unbiased:
         """Return the worst-case omega, (sqrt(b) - 1) / 2."""
@@ -118,15 +115,15 @@ class TernGrad(BaseCompressor):
         if v.size:
             scale = namespace(v).maximum(scale, np.finfo(v.dtype).tiny)
             fields.scale[...] = scale
-            numbers = namespace(v).empty(v.size, "uint8")
+            digits = namespace(v).empty(v.size, "uint8")
             generator = generator_for(namespace(v), key.sender_rng())
-            draws = DITHERS["exact"](generator, v.size, v.dtype, 1)
-            round_stochastically(v, scale, 1, draws, numbers)
-            numbers -= numbers > 2  # the inverse of a scale may be rounded up
-            write_trits(numbers, fields.digits)
+            draws = coding.DITHERS["exact"](generator, v.size, v.dtype, 1)
+            coding.round_stochastically(v, scale, 1, draws, digits)
+            digits -= digits > 2  # the inverse of a scale may be rounded up
+            coding.write_trits(digits, fields.digits)
         return wire.nbytes
 
     def decode(self, payload: Array, out: Array, key: Key) -> None:
         """Decode `payload` into `out` (b,) as -1, 0 or 1 times the scale."""
         fields = self.wire(out.size, out.dtype).views(payload)
-        read_trits(fields.digits, fields.scale, out)
+        coding.read_trits(fields.digits, fields.scale, out)

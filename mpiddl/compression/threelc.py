@@ -20,7 +20,7 @@ import numpy as np
 
 from mpiddl.arrays import Array, max_abs, namespace
 from mpiddl.compression import BaseCompressor, Contractive, Key, compressors
-from mpiddl.compression.coding import DIGITS, read_trits, write_trits
+from mpiddl.compression.coding import TRITS_PER_BYTE, read_trits, write_trits
 from mpiddl.compression.wire import Wire
 from mpiddl.validation import check_interval
 
@@ -44,7 +44,7 @@ class ThreeLC(BaseCompressor):
 
     def wire(self, b: int, dtype: Any) -> Wire:
         """Return the wire format: the scale, then the digits."""
-        return Wire(scale=(dtype, 1), digits=("uint8", -(-b // DIGITS)))
+        return Wire(scale=(dtype, 1), digits=("uint8", -(-b // TRITS_PER_BYTE)))
 
     def quality(self, b: int) -> Contractive:
         """Return the worst-case delta."""
@@ -67,7 +67,7 @@ class ThreeLC(BaseCompressor):
 
     def decode(self, payload: Array, out: Array, key: Key) -> None:
         """Decode `payload` into `out` (b,) as -1, 0 or 1 times the scale."""
-        count = -(-out.size // DIGITS)
+        count = -(-out.size // TRITS_PER_BYTE)
         scale = payload[: out.itemsize].view(out.dtype)
         read_trits(_run_length_decode(payload[out.itemsize :], count), scale, out)
 

@@ -20,7 +20,7 @@ import numpy as np
 
 from mpiddl.arrays import Array
 from mpiddl.compression import Key, compressors
-from mpiddl.compression.sparse import VariableSparsifier, above
+from mpiddl.compression.sparse import VariableSparsifier, indices_above
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import is_number
 
@@ -41,4 +41,4 @@ class Threshold(VariableSparsifier):
 
     def select(self, v: Array, key: Key) -> Array:
         """Return the indices where `v` (b,) reaches the threshold, or that of its largest entry."""
-        return above(v, min(self.least, float(np.finfo(v.dtype).max)))
+        return indices_above(v, min(self.least, float(np.finfo(v.dtype).max)))

@@ -20,7 +20,7 @@ from typing import Any
 
 from mpiddl.arrays import Array
 from mpiddl.compression import Contractive, Key, compressors
-from mpiddl.compression.sparse import IndexedSparsifier, Sparsifier, largest
+from mpiddl.compression.sparse import IndexedSparsifier, Sparsifier, topk_indices
 from mpiddl.compression.wire import Wire
 
 
@@ -36,11 +36,11 @@ class TopK(Sparsifier, IndexedSparsifier):
     def quality(self, b: int) -> Contractive:
         """Return delta = k / b, times that of k values in `inner`."""
         k = self.count(b)
-        return Contractive(self.values.delta_after_topk(b, k) if b else 1.0)
+        return Contractive(self.value_compressor.delta_after_topk(b, k) if b else 1.0)
 
     def encode(self, v: Array, payload: Array, key: Key) -> int:
         """Write the k largest entries of `v` (b,) into `payload`."""
-        return self.encode_entries(v, largest(v, self.count(v.size)), payload, key)
+        return self.encode_entries(v, topk_indices(v, self.count(v.size)), payload, key)
 
     def decode(self, payload: Array, out: Array, key: Key) -> None:
         """Scatter `payload` into `out` (b,); the other entries become 0."""

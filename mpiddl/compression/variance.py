@@ -27,8 +27,8 @@ import numpy as np
 
 from mpiddl.arrays import Array, namespace
 from mpiddl.compression import ChannelState, Contractive, Key, compressors
-from mpiddl.compression.direct import DirectState
-from mpiddl.compression.sparse import VariableSparsifier, largest
+from mpiddl.compression.direct import CompressorState
+from mpiddl.compression.sparse import VariableSparsifier, topk_indices
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import is_number
 
@@ -60,11 +60,11 @@ class Variance(VariableSparsifier):
 
     def select(self, v: Array, key: Key) -> Array:
         """Return the index of the largest entry of `v` (b,); without history, no other passes."""
-        index = largest(v, 1)
+        index = topk_indices(v, 1)
         return index[v[index] != 0]
 
 
-class _State(DirectState):
+class _State(CompressorState):
     def __init__(self, compressor: Variance, like: Array, key: Key) -> None:
         super().__init__(compressor, like, key)
         self.sparsifier = compressor

@@ -53,6 +53,6 @@ class Warmup(StagedWrapper):
         return *early, self.inner
 
     @property
-    def begins(self) -> Sequence[int]:
+    def stage_starts(self) -> Sequence[int]:
         """The index of the first message of each stage."""
         return range(0, (self.steps + 1) * self.messages, self.messages)

@@ -116,19 +116,19 @@ def scale_parameter(compressor: Compressor, times: float) -> Compressor:
 class StagedState:
     """State of a `StagedWrapper`. Stages open on demand and close after all senders leave.
 
-    `begins` holds the index of the first message of each stage, counted from `key.sequence`, and
-    `begin` returns the channel state of a stage. `capacity` is the largest payload of any stage.
+    `starts` are message indices from `key.sequence`; `capacity` is the largest of any stage.
     """
 
     def __init__(
-        self, begins: Sequence[int], begin: Callable[[int], ChannelState], capacity: int, key: Key
+        self, starts: Sequence[int], opener: Callable[[int], ChannelState], capacity: int, key: Key
     ) -> None:
-        self.begins, self.begin, self.capacity, self.sender = begins, begin, capacity, key.sender
+        self.stage_starts, self.open_stage = starts, opener
+        self.capacity, self.sender = capacity, key.sender
         self.compressor_state: ChannelState = self
         self.message_counts: defaultdict[int, int] = defaultdict(lambda: key.sequence)
-        self.sums = 0  # all-reduced messages, which count for every sender
+        self.summed_count = 0  # all-reduced messages, which count for every sender
         self.states: dict[int, ChannelState] = {}  # states of the open stages
-        self.last = self._state(self.sender)
+        self.last_state = self._state(self.sender)
 
     @property
     def linear(self) -> bool:
@@ -138,45 +138,45 @@ class StagedState:
     @property
     def single_phase(self) -> bool:
         """Whether the last message's C(v) was known when `average` yielded its first array."""
-        return self.last.single_phase
+        return self.last_state.single_phase
 
     def send(self, v: Array) -> Array:
         """Encode `v` (b,) with the current stage and return the payload."""
-        self.last = self._state(self.sender)
+        self.last_state = self._state(self.sender)
         self.message_counts[self.sender] += 1
-        return self.last.send(v)
+        return self.last_state.send(v)
 
     def decompressed(self) -> Array:
         """Return the decompressed value of the last message sent, (b,)."""
-        return self.last.decompressed()
+        return self.last_state.decompressed()
 
     def receive(self, source: int, payload: Array) -> Array:
         """Decode the next payload from `source`, (b,)."""
         if source == self.sender:
-            return self.last.receive(source, payload)
+            return self.last_state.receive(source, payload)
         state = self._state(source)
         self.message_counts[source] += 1
         return state.receive(source, payload)
 
     def average(self, v: Array) -> Generator[Array, Array, Array]:
         """Average `v` (b,) over the ranks with the current stage."""
-        self.last = self._state(self.sender)
-        self.sums += 1
-        return (yield from self.last.average(v))
+        self.last_state = self._state(self.sender)
+        self.summed_count += 1
+        return (yield from self.last_state.average(v))
 
     def create_state(self, index: int) -> ChannelState:
         """Return fresh state for stage `index`, for a checkpoint to fill."""
-        return self.begin(index)
+        return self.open_stage(index)
 
     def _stage(self, messages: int) -> int:
-        return bisect_right(self.begins, self.sums + messages) - 1
+        return bisect_right(self.stage_starts, self.summed_count + messages) - 1
 
     def _state(self, sender: int) -> ChannelState:
         index = self._stage(self.message_counts[sender])
         if index not in self.states:
             oldest = self._stage(min(self.message_counts.values()))
             self.states = {at: state for at, state in self.states.items() if at >= oldest}
-            self.states[index] = self.begin(index)
+            self.states[index] = self.open_stage(index)
         return self.states[index]
 
 
@@ -185,7 +185,7 @@ class StagedWrapper(CompressorWrapper):
     """A wrapper that selects the compressor by message index; the last stage uses `inner`."""
 
     @property
-    def begins(self) -> Sequence[int]:
+    def stage_starts(self) -> Sequence[int]:
         """The index of the first message of each stage, ascending from 0."""
         raise NotImplementedError
 
@@ -201,12 +201,12 @@ class StagedWrapper(CompressorWrapper):
 
     def open(self, like: Array, key: Key, contractive: bool) -> ChannelState:
         """Return the state that runs the stages in turn, for vectors like `like` (b,)."""
-        begins, compressors = self.begins, self.delegates
+        starts, compressors = self.stage_starts, self.delegates
 
-        def begin(index: int) -> ChannelState:
-            return open_compressor(compressors[index], like, key.at(begins[index]), contractive)
+        def open_stage(index: int) -> ChannelState:
+            return open_compressor(compressors[index], like, key.at(starts[index]), contractive)
 
-        return StagedState(begins, begin, self.wire(like.size, like.dtype).nbytes, key)
+        return StagedState(starts, open_stage, self.wire(like.size, like.dtype).nbytes, key)
 
     def encode(self, v: Array, payload: Array, key: Key) -> int:
         """Encode `v` (b,) with the compressor for message `key.sequence`."""
@@ -217,4 +217,4 @@ class StagedWrapper(CompressorWrapper):
         self._compressor(key).decode(payload, out, key)
 
     def _compressor(self, key: Key) -> Compressor:
-        return self.delegates[bisect_right(self.begins, key.sequence) - 1]
+        return self.delegates[bisect_right(self.stage_starts, key.sequence) - 1]

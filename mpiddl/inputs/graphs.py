@@ -35,8 +35,8 @@ EDGE_FIELDS = {  # with their synonyms
     "weight": ("weights", "w", "value"),
     "type": (),  # Gephi writes Directed or Undirected
 }
-NETWORKX = {".graphml": "graphml", ".gml": "gml", ".gexf": "gexf", ".net": "pajek"}
-RANK = re.compile(r"n?\d{1,9}")  # igraph writes n0, n1, ...
+NETWORKX_FORMATS = {".graphml": "graphml", ".gml": "gml", ".gexf": "gexf", ".net": "pajek"}
+RANK_LABEL = re.compile(r"n?\d{1,9}")  # igraph writes n0, n1, ...
 DECIMAL = re.compile(r"\+?(\d+\.?\d*|\.\d+)([eE][-+]?\d{1,3})?")
 ARROW = re.compile(r"(\s*-?\d+)\s*(-?>|--|<->)\s*(-?\d.*)")
 
@@ -86,8 +86,8 @@ def read_graph(path: Path, data: bytes) -> GraphFile:
         return _matrix_market(path, text.lstrip())
     if re.match(r"(strict\s+)?(di)?graph\b.*\{", start):
         raise file_error(path, 1, "the DOT format is not supported", "Save an edge list or GraphML")
-    if start.startswith("{") or suffix in NETWORKX and re.match("[<*a-z]", start):
-        return _networkx(path, text, NETWORKX.get(suffix, "json"))
+    if start.startswith("{") or suffix in NETWORKX_FORMATS and re.match("[<*a-z]", start):
+        return _networkx(path, text, NETWORKX_FORMATS.get(suffix, "json"))
     if start.startswith("["):  # JSON, or a printed list or array
         rows = re.findall(r"[\[(]([^\[\]()]*)[\])]", text)
         if re.sub(r"[\[(][^\[\]()]*[\])]|[\s,\[\]]", "", text):
@@ -160,7 +160,7 @@ def _networkx(path: Path, text: str, file_format: str) -> GraphFile:
         if file_format == "gml":
             graph = nx.parse_gml(text.strip().split("\n"), label="id")
             labels = dict(graph.nodes(data="label"))
-            if all(RANK.fullmatch(str(label)) for label in labels.values()):
+            if all(RANK_LABEL.fullmatch(str(label)) for label in labels.values()):
                 graph = nx.parse_gml(text.strip().split("\n"))  # NetworkX's ids are only positions
         elif file_format != "json":
             graph = getattr(nx, f"read_{file_format}")(io.BytesIO(text.strip().encode()))
@@ -187,7 +187,7 @@ def _networkx(path: Path, text: str, file_format: str) -> GraphFile:
 
 
 def _node(path: Path, line: int | None, label: object) -> int:
-    if not RANK.fullmatch(str(label)):
+    if not RANK_LABEL.fullmatch(str(label)):
         cause = f"the node {quoted(label)} is not a rank"
         raise file_error(path, line, cause, "Number the nodes from 0")
     return int(str(label).removeprefix("n"))
@@ -295,7 +295,7 @@ def _named_edges(table: Table, named: dict[str, int]) -> GraphFile:
     if not {*types} <= {"directed", "undirected"}:
         del named["type"]
         types = []
-    notify(table.path, *table.unused(named.values()))
+    notify(table.path, *table.unused_notices(named.values()))
     graph = _columns(table, [column for field, column in named.items() if field != "type"])
     directed = frozenset(row for row, kind in enumerate(types) if kind == "directed")
     return replace(graph, kind="edges", directed=directed)

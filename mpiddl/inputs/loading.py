@@ -1,4 +1,4 @@
-"""Load a file from the local disk or, inside `shared`, use what rank 0 has read."""
+"""Load a file from the local disk or, inside `read_on_rank_0`, use what rank 0 has read."""
 
 import os
 from collections.abc import Callable, Iterable, Iterator
@@ -49,7 +49,7 @@ def _parse(reader: Reader[Any], path: Path, data: bytes) -> Any:
 
 
 @contextmanager
-def shared(comm: Any, files: Iterable[tuple[Reader[Any], str]]) -> Iterator[None]:
+def read_on_rank_0(comm: Any, files: Iterable[tuple[Reader[Any], str]]) -> Iterator[None]:
     """Read `files` on rank 0 and let `load` return them on all ranks; entering is collective."""
     contents, failure = {}, None
     if comm.rank == 0:

@@ -214,7 +214,7 @@ class Table:
             return False
         return all(map(str.isdecimal, cells)) or all(map(_is_text, cells))
 
-    def unused(self, used: Collection[int]) -> list[str]:
+    def unused_notices(self, used: Collection[int]) -> list[str]:
         """Return a notice for each column outside `used` that is neither empty nor an index."""
         return [
             f"{self.describe(j)} is not used"

@@ -115,9 +115,8 @@ def _separator(path: Path, text: str) -> str | None:
         return None
     if first and "," in cells[first - 1] and all("," in cell for cell in numbers):
         return None  # the header has two columns
-    if all("," in cell for cell in numbers) and _are_row_numbers(
-        [c.partition(",")[0] for c in numbers]
-    ):
+    before_comma = [cell.partition(",")[0] for cell in numbers]
+    if all("," in cell for cell in numbers) and _are_row_numbers(before_comma):
         cause = "the comma may mark decimals or follow a row number"
         raise file_error(path, lines[first].number, cause, "Use decimal points")
     return ";"
@@ -206,7 +205,7 @@ def _from_table(table: Table, text: str) -> LayerTimes:
     else:
         unit, used = _row_units(table, units, stated), [*used, units]
     labels = [j for j in range(width) if j not in numeric and j != units and table.cells[0, j]][:1]
-    notify(path, *table.unused([*used, *labels]))
+    notify(path, *table.unused_notices([*used, *labels]))
     names = table.cells[:, labels[0]].tolist() if labels else ()
     zero_first = width == 1 and not table.header and table.cells[0, 0] == "0"
     return LayerTimes(path, unit * table.numbers(column), names, table.lines, zero_first)

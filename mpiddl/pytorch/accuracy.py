@@ -13,7 +13,7 @@ THRESHOLDS = (  # of binary classifiers; only the loss tells logits from probabi
 )
 
 
-def correct(outputs: Any, targets: Any, loss: Any) -> Any:
+def correct_predictions(outputs: Any, targets: Any, loss: Any) -> Any:
     """Return whether each label is predicted, as a flat tensor, or None if that is not defined."""
     outputs = getattr(outputs, "logits", outputs)
     if not isinstance(outputs, torch.Tensor) or not isinstance(targets, torch.Tensor):

@@ -1,7 +1,7 @@
 """The variant that a `DistributedOptimizer` runs, given its variant string and outer optimizer.
 
 The user's optimizer steps outside the training core. Where gradients are averaged, the core's outer
-optimizer only delivers the mean. Where updates are exchanged, its inner optimizer does nothing.
+optimizer only stores the mean. Where updates are exchanged, its inner optimizer does nothing.
 """
 
 from collections.abc import Callable, Generator
@@ -14,7 +14,7 @@ import torch
 from mpiddl.architecture.allreduce import AllReduce
 from mpiddl.arrays import Array
 from mpiddl.compression import ChannelState, Key
-from mpiddl.compression.direct import Direct, DirectState
+from mpiddl.compression.direct import CompressorState, MemorylessChannel
 from mpiddl.compression.identity import Identity
 from mpiddl.errors import ConfigurationError
 from mpiddl.optim import OptimizerConfig, Optimizers, optimizers
@@ -29,7 +29,7 @@ SCHEDULE = "fused:25MB"  # DDP's bucket size
 
 
 @dataclass(frozen=True)
-class _External:
+class _NoOpOptimizer:
     """The inner optimizer of the core: the user's optimizer has already moved x."""
 
     whole_layers: ClassVar[bool] = False
@@ -45,7 +45,7 @@ class _External:
 
 
 @dataclass(frozen=True)
-class Deliver(_External):
+class CopyMean(_NoOpOptimizer):
     """An outer optimizer that copies the mean gradient into `out`, by default into x."""
 
     out: Array = None
@@ -56,7 +56,7 @@ class Deliver(_External):
 
 
 @dataclass(frozen=True)
-class _TorchRule:
+class _TorchOuterConfig:
     """An outer optimizer from PyTorch: `build(parameters)` is called for each bucket or shard."""
 
     build: Callable[[list[Any]], Any]
@@ -88,9 +88,7 @@ class _TorchOuter:
     def load_state_dict(self, state: Any) -> None:
         state = to_tensors(state)
         for saved, group in zip(state["param_groups"], self.optimizer.param_groups, strict=True):
-            if (
-                "lr" in group and "initial_lr" not in saved
-            ):  # no scheduler, so the rate is the user's
+            if "lr" in group and "initial_lr" not in saved:  # no scheduler: the user's rate applies
                 saved["lr"] = group["lr"]
         self.optimizer.load_state_dict(state)
 
@@ -105,7 +103,7 @@ class _InPlace(Identity):
         return _InPlaceState(self, like[:0], key)
 
 
-class _InPlaceState(DirectState):
+class _InPlaceState(CompressorState):
     def average(self, v: Array) -> Generator[Array, Array, Array]:
         return (yield v)
 
@@ -117,14 +115,8 @@ class Algorithm:
     ----------
     text : str
         The four parts of the variant, with defaults filled in.
-    checked, variant : Variant
-        The variant to validate, and the one to run.
-    collective : bool
-        Whether every round ends with an all-reduce that all ranks wait for.
     averages_gradients : bool
         Whether gradients rather than updates are exchanged.
-    has_outer : bool
-        Whether the user gave an outer optimizer.
     warmup : int
         The number of first steps in which post-local SGD averages gradients instead of updates.
     """
@@ -143,21 +135,21 @@ class Algorithm:
                 f"{architecture} corrects raw gradients, but here the PyTorch optimizer's updates "
                 "are sent: use gossip, d2 or ps, or mpiddl.Trainer"
             )
-        self.collective = isinstance(architecture, AllReduce) and not sync.staleness
-        self.averages_gradients = self.collective and sync.period == 1 and outer is None
+        self.blocking_allreduce = isinstance(architecture, AllReduce) and not sync.staleness
+        self.averages_gradients = self.blocking_allreduce and sync.period == 1 and outer is None
         self.has_outer = outer is not None
-        optimizers = Optimizers(_External(), _outer(outer))
-        self.checked = self.variant = replace(parsed, optimizers=optimizers)
+        optimizers = Optimizers(_NoOpOptimizer(), _outer(outer))
+        self.variant_to_check = self.variant = replace(parsed, optimizers=optimizers)
         if self.averages_gradients:
             if str(channel).startswith(("ef+", "ef:")):
                 channel = parse_channel("efg" + str(channel)[2:])
-            self.variant = replace(parsed, channel=channel, optimizers=Optimizers(None, Deliver()))
+            self.variant = replace(parsed, channel=channel, optimizers=Optimizers(None, CopyMean()))
             if getattr(channel, "on_gradients", False) or not channel.has_residual:
-                self.checked = self.variant
+                self.variant_to_check = self.variant
         self.text = f"{sync} / {architecture} / {channel} / {parsed.schedule}"
         self.warmup = 0
-        if self.collective and str(channel) == "identity":
-            self.variant = replace(self.variant, channel=Direct(_InPlace()))
+        if self.blocking_allreduce and str(channel) == "identity":
+            self.variant = replace(self.variant, channel=MemorylessChannel(_InPlace()))
             if isinstance(sync, PostLocal) and outer is None and not self.averages_gradients:
                 self.warmup = max(sync.after - 1, 0)
 
@@ -170,12 +162,11 @@ def _outer(outer: Any) -> OptimizerConfig:
         return rule
     if isinstance(outer, torch.optim.Optimizer) and len(outer.param_groups) == 1:
         kind, group = type(outer), outer.param_groups[0]
-        options = {
-            name: group[name] for name in outer.defaults if name in signature(kind).parameters
-        }
-        return _TorchRule(lambda parameters: kind(parameters, **options))
+        accepted = signature(kind).parameters
+        options = {name: group[name] for name in outer.defaults if name in accepted}
+        return _TorchOuterConfig(lambda parameters: kind(parameters, **options))
     if callable(outer) and isinstance(outer([torch.zeros(1)]), torch.optim.Optimizer):
-        return _TorchRule(outer)
+        return _TorchOuterConfig(outer)
     raise ConfigurationError(
         f"outer must be a string, a PyTorch optimizer with one parameter group, or a function that "
         f"builds one, got {type(outer).__name__}: use outer='momentum:0.7,nesterov=yes'"

@@ -28,7 +28,7 @@ import torch
 
 from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
-from mpiddl.pytorch.cloning import clone, joined
+from mpiddl.pytorch.cloning import clone, combine
 from mpiddl.pytorch.graph import is_reentrant, nodes_of, reads_detached
 from mpiddl.pytorch.internals import AccumulateGrad, autocast_enabled, has_backward_hooks, version
 
@@ -39,15 +39,13 @@ CHECKSUM_ALWAYS_BYTES, CHECKSUM_INTERVAL = 2**18, 64
 
 def trainable_parameters(module: Any) -> dict[str, Any]:
     """Return the trainable parameters of `module` by name; shared parameters appear once."""
-    return {
-        name: parameter for name, parameter in module.named_parameters() if parameter.requires_grad
-    }
+    return {name: one for name, one in module.named_parameters() if one.requires_grad}
 
 
 def trainable(module: Any, loss: Any) -> dict[str, Any]:
     """Return the trainable parameters of `module`, followed by those of `loss`, by name."""
     found: dict[str, Any] = {}
-    for path, parameter in trainable_parameters(joined(module, loss)).items():
+    for path, parameter in trainable_parameters(combine(module, loss)).items():
         name = path.removeprefix("module.")
         while name in found:  # the module has a submodule named loss
             name = f"loss.{name}"
@@ -61,7 +59,7 @@ def differentiate(loss: Any) -> None:
         loss.backward()
 
 
-class Copy:
+class ModuleCopy:
     """A copy of `module` that is backed by flat vectors and reports when gradients are ready.
 
     `loss` is copied with it. Call `bind` before using either.
@@ -69,19 +67,19 @@ class Copy:
 
     def __init__(self, module: Any, loss: Any = None) -> None:
         self.module, self.loss = clone(module, loss)
-        self.both = joined(self.module, self.loss)
+        self.combined = combine(self.module, self.loss)
         named = trainable(self.module, self.loss)
         self.names, self.layers = [*named], [*named.values()]
         self.steps = 0
-        self._original = joined(module, loss)
-        self._own = {*map(id, self.layers)}
-        self._others: dict[int, Any] = {}  # other leaves of the previous graph
-        self._graphs: set[int] = set()  # the sizes of the graphs so far
-        self._overlaps = not has_backward_hooks((*self.layers, *self.both.modules()))
+        self._original = combine(module, loss)
+        self._layer_ids = {*map(id, self.layers)}
+        self._other_leaves: dict[int, Any] = {}  # of the previous graph
+        self._graph_sizes: set[int] = set()
+        self._overlaps = not has_backward_hooks((*self.layers, *self.combined.modules()))
         self._x: Array = None
         self._g: Array = None
         self._checksums: list[object] | None = None
-        self._writes = False  # whether an in-place operation on a parameter was seen
+        self._saw_write = False  # whether an in-place operation on a parameter was seen
         self._hooked = False
         self._ready: SimpleQueue[int | Future[None]] = SimpleQueue()
         self._running: list[Future[None]] = []
@@ -92,14 +90,13 @@ class Copy:
         if x is not self._x or g is not self._g:
             self._x, self._g = x, g
             self._values, self._gradients = self.views(x), self.views(g)
-            for one, value, gradient in zip(
-                self.layers, self._values, self._gradients, strict=True
-            ):
+            views = zip(self.layers, self._values, self._gradients, strict=True)
+            for one, value, gradient in views:
                 one.data, one.grad = value, gradient
-            self._bits = [one.numpy().reshape(-1).view(np.uint8).data for one in self._values]
+            self._bytes = [one.numpy().reshape(-1).view(np.uint8).data for one in self._values]
             self._versions = self._current_versions()
         checksum_due = (
-            self._writes
+            self._saw_write
             or x.nbytes <= CHECKSUM_ALWAYS_BYTES
             or self.steps < 3
             or self.steps % CHECKSUM_INTERVAL == 0
@@ -121,8 +118,8 @@ class Copy:
         return [(version(one), one.data_ptr()) for one in self.layers]
 
     def _current_checksums(self) -> list[object]:
-        # a copy is faster
-        return [*map(bytes if self._x.nbytes <= CHECKSUM_ALWAYS_BYTES else crc32, self._bits)]
+        # for a small model, a copy is faster than a CRC
+        return [*map(bytes if self._x.nbytes <= CHECKSUM_ALWAYS_BYTES else crc32, self._bytes)]
 
     def _check_unchanged(self) -> None:
         """Raise ConfigurationError if the module changed a parameter since `bind`."""
@@ -132,7 +129,7 @@ class Copy:
                 if one.data_ptr() != value.data_ptr() and not torch.equal(one, value):
                     changed.append(name)
                 one.data = value
-            self._writes, self._versions = True, self._current_versions()
+            self._saw_write, self._versions = True, self._current_versions()
         if self._checksums is not None:
             sums = zip(self.names, self._checksums, self._current_checksums(), strict=True)
             changed += [name for name, before, after in sums if before != after]
@@ -147,14 +144,14 @@ class Copy:
         """Check that `loss` depends on no other trainable tensor; decide whether to overlap."""
         nodes = nodes_of(loss, inputs)
         found = (one.variable for one in nodes if type(one) is AccumulateGrad)
-        others = {id(leaf): leaf for leaf in found if id(leaf) not in self._own}
+        others = {id(leaf): leaf for leaf in found if id(leaf) not in self._layer_ids}
         for key, leaf in others.items():
-            if isinstance(leaf, torch.nn.Parameter) or key in self._others:
+            if isinstance(leaf, torch.nn.Parameter) or key in self._other_leaves:
                 raise self._untrained_error(leaf)
-        self._others = others
+        self._other_leaves = others
         if self._overlaps:
-            new_graph = len(nodes) not in self._graphs
-            self._graphs.add(len(nodes))
+            new_graph = len(nodes) not in self._graph_sizes
+            self._graph_sizes.add(len(nodes))
             reentrant = any(map(is_reentrant, {*map(type, nodes)}))
             self._overlaps = not (reentrant or (new_graph and reads_detached(nodes, self._x)))
 
@@ -171,7 +168,7 @@ class Copy:
             "as an nn.Parameter of either to train it, or call requires_grad_(False) on it"
         )
 
-    def _announce(self, layer: int, _: Any) -> None:
+    def _mark_ready(self, layer: int, _: Any) -> None:
         self._ready.put(layer)
 
     def collect(self) -> None:
@@ -212,7 +209,8 @@ class Copy:
         if not self._hooked:
             self._hooked = True
             for layer, one in enumerate(self.layers):
-                one.register_post_accumulate_grad_hook(partial(Copy._announce, proxy(self), layer))
+                hook = partial(ModuleCopy._mark_ready, proxy(self), layer)
+                one.register_post_accumulate_grad_hook(hook)
         self._ready = SimpleQueue()
         self._running = [thread.submit(run)]
         self._running[0].add_done_callback(self._ready.put)

@@ -20,12 +20,12 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.pytorch.batches import leaves
 from mpiddl.pytorch.internals import TENSOR_HOOKS
 
-__all__ = ["TENSOR_HOOKS", "clone", "joined"]
+__all__ = ["TENSOR_HOOKS", "clone", "combine"]
 
 MAX_DEPTH, MAX_CONTAINER_SIZE = 5, 4096  # of the search for references
 
 
-def joined(module: Any, loss: Any) -> Any:
+def combine(module: Any, loss: Any) -> Any:
     """Return one module that contains `module` and, if it is a module or its method, `loss`."""
     owner = getattr(loss, "__self__", loss)
     return nn.ModuleDict(
@@ -38,24 +38,24 @@ def clone(module: Any, loss: Any) -> tuple[Any, Any]:
 
     Until then these share memory with the originals.
     """
-    both = joined(module, loss)
+    combined = combine(module, loss)
     memo: dict[int, Any] = {}
-    for parameter in both.parameters():
+    for parameter in combined.parameters():
         if parameter.requires_grad and type(parameter) is nn.Parameter:
             memo[id(parameter)] = nn.Parameter(parameter.data)
-    for part in both.modules():
+    for part in combined.modules():
         for value in leaves(vars(part)):
             if isinstance(value, torch.Tensor) and not value.is_leaf:
                 memo[id(value)] = value.detach().clone()
     try:
         with torch.no_grad():  # or TorchScript's copies would not be leaves
-            copied = deepcopy(both, memo)
+            copied = deepcopy(combined, memo)
     except (TypeError, RuntimeError) as error:
         raise ConfigurationError(
             f"every worker needs a copy of the module and the loss, but copy.deepcopy failed "
             f"({error}): remove that attribute, or define __deepcopy__"
         ) from error
-    parameters = [*zip(both.parameters(), copied.parameters(), strict=True)]
+    parameters = [*zip(combined.parameters(), copied.parameters(), strict=True)]
     memo.update((id(old), new) for old, new in parameters)
     redirect = _Redirect(memo)
     for old, new in parameters:

@@ -12,7 +12,7 @@ from mpiddl.layout import Layout
 from mpiddl.pytorch.tensors import as_array, as_tensor
 
 Tensor: TypeAlias = Any
-COALESCE = 1 << 22  # bytes of small tensors that are broadcast together
+COALESCE_BYTES = 1 << 22  # of small tensors that are broadcast together
 ALIGNMENT = 16  # bytes; torch.compile assumes it of a parameter at the start of its storage
 
 
@@ -102,7 +102,7 @@ def broadcast_tensors(
         if tensor.layout != torch.strided or not tensor.numel():
             continue
         nbytes += tensor.nbytes
-        if not groups or nbytes > COALESCE or tensor.device != groups[-1][0].device:
+        if not groups or nbytes > COALESCE_BYTES or tensor.device != groups[-1][0].device:
             groups.append([])
             nbytes = tensor.nbytes
         groups[-1].append(tensor.data)

@@ -60,7 +60,7 @@ def sparse_parts(tensor: Any) -> tuple[Any, Any]:
     return tensor._indices(), tensor._values()
 
 
-class BeforeLoading(ChainMap[Any, Any]):
+class LoadPreHook(ChainMap[Any, Any]):
     """Calls `hook(module, assign)` before `module.load_state_dict`, until `remove` is called.
 
     It stands in for the module's dict of hooks, so that pickles and copies get that dict alone.
@@ -79,7 +79,7 @@ class BeforeLoading(ChainMap[Any, Any]):
     def remove(self) -> None:
         """Remove the hook; another optimizer may have added its own since."""
         self.maps[1].clear()
-        while isinstance(hooks := self.module._load_state_dict_pre_hooks, BeforeLoading):
+        while isinstance(hooks := self.module._load_state_dict_pre_hooks, LoadPreHook):
             if hooks.maps[1]:
                 break
             self.module._load_state_dict_pre_hooks = hooks.maps[0]

@@ -12,7 +12,7 @@ import torch
 
 from mpiddl.pytorch.internals import after_backward
 
-_running: list[Any] = []  # the scaler of the running backward pass, if there is one
+_active_scaler: list[Any] = []  # the scaler of the running backward pass, if there is one
 observers: WeakSet[Any] = WeakSet()  # each scaled loss sets their `scale`, a tensor
 
 
@@ -39,10 +39,10 @@ def watch_scalers() -> None:
 
 
 def _begin_backward(scaler: Any, gradient: Any) -> None:
-    _running[:] = [scaler]
-    after_backward(_running.clear)
+    _active_scaler[:] = [scaler]
+    after_backward(_active_scaler.clear)
 
 
 def loss_scale() -> float:
     """Return the scale of the running backward pass, or 1; use from an autograd hook."""
-    return float(_running[0].get_scale()) if _running else 1.0
+    return float(_active_scaler[0].get_scale()) if _active_scaler else 1.0

@@ -34,7 +34,7 @@ class _NotState(Exception):
     """The value is code, a trainable parameter, or a result that is part of an autograd graph."""
 
 
-def changes(module: Any, original: Any) -> State:
+def changed_state(module: Any, original: Any) -> State:
     """Return copies of the values of `module` that differ from those of `original`, by path."""
     before = dict(_encode_values(original))
     found = _encode_values(module)

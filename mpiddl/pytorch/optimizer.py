@@ -12,7 +12,7 @@ from mpiddl.arrays import Array, finite
 from mpiddl.comm.engine import Task
 from mpiddl.comm.watchdog import WARN_AFTER
 from mpiddl.errors import CheckpointError, ConfigurationError, Diverged
-from mpiddl.pytorch.algorithm import Algorithm, Deliver
+from mpiddl.pytorch.algorithm import Algorithm, CopyMean
 from mpiddl.pytorch.flat import FlatParameters, broadcast_tensors
 from mpiddl.pytorch.internals import after_backward, ignored_names, own_buffers
 from mpiddl.pytorch.ownership import (
@@ -26,14 +26,14 @@ from mpiddl.pytorch.probe import GradientProbe, sketch_of
 from mpiddl.pytorch.rates import initial_rates, rescale
 from mpiddl.pytorch.reducer import Reducer
 from mpiddl.pytorch.state import broadcast_optimizer_state, to_arrays, to_numpy, to_tensors
-from mpiddl.pytorch.state_dicts import KEY, STEPS, StateDicts
+from mpiddl.pytorch.state_dicts import KEY, STEPS_KEY, StateDicts
 from mpiddl.pytorch.tensors import on_stream
 from mpiddl.pytorch.training_state import TrainingState
 from mpiddl.replica import Replica
 from mpiddl.runtime.replicas import CHECK_INTERVAL
-from mpiddl.runtime.session import Folder, Session
+from mpiddl.runtime.session import Session, StrPath
 from mpiddl.runtime.sketch import Sketch
-from mpiddl.runtime.training_log import EVERY
+from mpiddl.runtime.training_log import LOG_EVERY
 
 
 class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc]
@@ -92,8 +92,8 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
         seed: int = 0,
         warn_after: float | None = WARN_AFTER,
         timeout: float | None = None,
-        log: Folder | None = None,
-        log_every: int = EVERY,
+        log: StrPath | None = None,
+        log_every: int = LOG_EVERY,
     ) -> None:
         Session.__init__(self, comm, warn_after, timeout)
         self.model, self.optimizer = model, optimizer
@@ -112,25 +112,24 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
                     "PyTorch runs the backward pass of a CUDA module in another thread, but MPI "
                     f"has thread level {self._comm.thread_level}: keep mpi4py's default, MULTIPLE"
                 )
-            steps = optimizer.param_groups[0].pop(STEPS, 0)
+            steps = optimizer.param_groups[0].pop(STEPS_KEY, 0)
             with on_stream(flat.device):
                 vector = flat.zeros()
         self.variant, self._stateless_buckets = algorithm.text, exact
-        self._rates = initial_rates(optimizer)
+        self._base_lrs = initial_rates(optimizer)
         tensors = shared | (self._shared_buffers() if broadcast_buffers else {})
         self._require_same("the model", [_describe(*item) for item in tensors.items()])
-        self._require_same(
-            "the optimizer", self._describe_groups(options=algorithm.averages_gradients)
-        )
+        groups = self._describe_groups(options=algorithm.averages_gradients)
+        self._require_same("the optimizer", groups)
         self._has_buffers = len(tensors) > len(shared)
         self._managed = {id(parameter) for parameter in flat.parameters}
         self._sync, self._in_backward, self._reduced = True, False, False
-        self._per_rank = {id(named[name]) for name in ignored & named.keys()}
+        self._ignored_ids = {id(named[name]) for name in ignored & named.keys()}
         self._stepping = self._has_gradients = False
-        self._passes = 0  # backward passes before the first step
+        self._backward_passes = 0  # before the first step
         self._probe: GradientProbe | None = None
         start_log = self._prepare_log(log, log_every)
-        plan = self._plan(algorithm.checked, flat.layout, vector, seed)
+        plan = self._plan(algorithm.variant_to_check, flat.layout, vector, seed)
         with on_stream(flat.device):
             initial = broadcast_tensors(tensors.values(), self._broadcast)
             self._driver.wait(initial, "the broadcast of the parameters")
@@ -141,7 +140,7 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
             steps = self._comm.allgather(steps)[0]
             self._start(algorithm.variant, flat.layout, plan, self._replica(vector), seed)
             self._reducer = Reducer(flat, self._core)
-        self._local = [(bucket.inner, bucket.outer) for bucket in self._core.buckets]
+        self._bucket_optimizers = [(bucket.inner, bucket.outer) for bucket in self._core.buckets]
         self._hooks = [
             parameter.register_post_accumulate_grad_hook(partial(self._on_gradient, layer))
             for layer, parameter in enumerate(flat.parameters)
@@ -173,7 +172,7 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
             return Replica.of_gradient(vector)
         self._flat.move_into(self._flat.views(vector))
         shared = self._comm if self._algorithm.variant.architecture.shares_memory else None
-        replica = Replica(vector, accumulate=False, local_steps=True, shared_comm=shared)
+        replica = Replica(vector, accumulate=False, inner_optimizer=True, shared_comm=shared)
         self._views = self._flat.views(replica.x)
         self._flat.move_into(self._views)
         return replica
@@ -264,8 +263,8 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
         self._state_dicts.apply("backward")
         if not self._averages_gradients or parameter.grad is None:
             if not (self.steps or layer):
-                self._passes += 1
-                if self._passes == CHECK_INTERVAL:
+                self._backward_passes += 1
+                if self._backward_passes == CHECK_INTERVAL:
                     self._warn_if_never_stepped()
             return
         self._reducer.accumulated(layer)
@@ -279,7 +278,7 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
                 self._driver.call(self._reducer.ready, layer)
 
     def _warn_if_never_stepped(self) -> None:
-        if self.steps or not self._has_gradients or self._state_dicts.state.previous:
+        if self.steps or not self._has_gradients or self._state_dicts.state.old_weights:
             return
         anchors = self._flat.views(self._core.replica.anchor)
         pairs = zip(self._flat.parameters, anchors, strict=True)
@@ -295,8 +294,8 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
         self._reducer.begin(in_step)
         if self._algorithm.warmup:
             for bucket in self._core.buckets:
-                bucket.inner, bucket.outer = None, Deliver(bucket.g)
-            self._rewind()
+                bucket.inner, bucket.outer = None, CopyMean(bucket.g)
+            self._advance_warmup()
 
     def _end_reduction(self) -> None:
         with self._active("backward"):
@@ -304,11 +303,11 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
             if self._has_buffers:
                 self._driver.wait(self._broadcast_buffers(), "the broadcast of the buffers")
         if self._algorithm.warmup:
-            for bucket, optimizers in zip(self._core.buckets, self._local, strict=True):
+            for bucket, optimizers in zip(self._core.buckets, self._bucket_optimizers, strict=True):
                 bucket.inner, bucket.outer = optimizers
         self._in_backward, self._reduced = False, True
 
-    def _rewind(self) -> None:
+    def _advance_warmup(self) -> None:
         """During the warm-up, make the model the anchor and count one round per step."""
         core = self._core
         self._flat.move_into(self._views)
@@ -339,18 +338,18 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
             if self._probe:
                 self._probe.include_assigned()
             loss = self._local_step(closure)
-            if self._probe and self._log and self._log.due:
+            if self._probe and self._log and self._log.row_due:
                 self._driver.call(self._log.send, self._probe.gradient(), self._learning_rate())
             if not averages:
                 self._driver.wait(self._exchange_update(), "step()")
             self.steps += 1
-            self._reduced = self._has_gradients = self._reducer.unused = False
+            self._reduced = self._has_gradients = self._reducer.mean_awaits_step = False
             if averages and self._algorithm.warmup:
-                self._rewind()
+                self._advance_warmup()
                 for parameter in self._flat.parameters:  # the gradient's buffer will hold updates
                     if parameter.grad is not None and not self._averages_gradients:
                         parameter.grad = parameter.grad.clone()
-            if averages and self._reducer.uneven:
+            if averages and self._reducer.mixed_timing:
                 self._driver.wait(self._require_same_step(), "step()")
             if self._replica_check.due(self.steps):
                 self._driver.wait(self._replica_check.after_step(self.steps), "step()")
@@ -364,7 +363,7 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
         if self._log:
             super()._begin_step()
             self._probe = self._probe or GradientProbe(self._flat, self._log.sketch)
-            self._probe.reset(self._log.probed)
+            self._probe.reset(self._log.probe_due)
 
     def _sketch_model(self, sketch: Sketch) -> Array:
         if self._averages_gradients:  # the workers' models are equal
@@ -381,8 +380,8 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
                 "backward() through the model on all ranks, with the loss times 0 if need be"
             )
 
-    def _replicated(self, final: bool) -> Iterable[Array]:
-        return super()._replicated(final) if self._views and not final else self._flat.arrays()
+    def _common_layers(self, final: bool) -> Iterable[Array]:
+        return super()._common_layers(final) if self._views and not final else self._flat.arrays()
 
     def _local_step(self, closure: Callable[[], Any] | None) -> Any:
         """Step the wrapped optimizer, unless a GradScaler has found an overflow."""
@@ -424,7 +423,7 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
             )
         for group in self.param_groups:
             for parameter in group["params"]:
-                known = id(parameter) in self._managed or id(parameter) in self._per_rank
+                known = id(parameter) in self._managed or id(parameter) in self._ignored_ids
                 if not known and parameter.grad is not None:
                     names = (name for name, one in self._named.items() if one is parameter)
                     raise ConfigurationError(
@@ -446,13 +445,13 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
         if not core.ends_round:
             core.end_step()
             return
-        self._take_parameters(sends=True)
+        self._read_parameters(sends=True)
         yield from core.take_step()
         self._flat.update_from(self._views)
-        if self._algorithm.collective:
+        if self._algorithm.blocking_allreduce:
             yield from self._broadcast_buffers()
 
-    def _take_parameters(self, sends: bool) -> None:
+    def _read_parameters(self, sends: bool) -> None:
         replica = self._core.replica
         self._flat.move_into(self._views)
         if sends:
@@ -468,7 +467,7 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
         if self._views:
             self._warn_if_never_stepped()
             self._state_dicts.state.swap_weights()  # until `_finish`
-            self._take_parameters(sends=self._core.local_step > 0)
+            self._read_parameters(sends=self._core.local_step > 0)
             yield from self._core.flush()
             self._flat.update_from(self._views)
 
@@ -476,7 +475,7 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
         if self._views:
             self._flat.update_from(self._views)
         self._state_dicts.state.swap_weights()
-        self._state_dicts.state.previous = []
+        self._state_dicts.state.old_weights = []
         yield from self._broadcast_buffers()
 
     def _release(self) -> None:
@@ -496,7 +495,7 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
         while self._hooks:
             self._hooks.pop().remove()
 
-    def _finite(self) -> bool:
+    def _is_finite(self) -> bool:
         if any(one.layout == torch.strided and one.isnan().any() for one in self.model.buffers()):
             return False
         nonempty = (one.data for one in self._flat.parameters if one.numel())
@@ -522,16 +521,16 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
     def _extra_state(self) -> Any:
         return to_arrays(super()._extra_state())
 
-    def _collect(self) -> dict[str, Any]:
+    def _get_state(self) -> dict[str, Any]:
         device, parameters = self._flat.device, self._flat.parameters
         pending = self._has_gradients
         saved = self.model.state_dict().items()
-        state = super()._collect() | {
+        state = super()._get_state() | {
             "parameters": self._named,
             "buffers": dict(self.model.named_buffers()),
             "module state": {name: one for name, one in saved if name.endswith("_extra_state")},
             "optimizer": self.optimizer.state_dict(),
-            "learning rates": self._rates,
+            "learning rates": self._base_lrs,
             "gradients": [parameter.grad if pending else None for parameter in parameters],
             "reduction": (self._reduced, pending, self._reducer.used),
             "torch random": torch.get_rng_state(),
@@ -549,7 +548,7 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
 
     def _restore(self, state: dict[str, Any]) -> None:
         state, device = to_tensors(state), self._flat.device
-        rescale(state["optimizer"], state["extra"], state.get("learning rates", ()), self._rates)
+        rescale(state["optimizer"], state["extra"], state.get("learning rates", ()), self._base_lrs)
         super()._restore(state)
         self._state_dicts.state.discard()
         for name, parameter in self._named.items():

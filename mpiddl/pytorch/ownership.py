@@ -24,9 +24,8 @@ def named_parameters(model: Any, optimizer: Any) -> dict[str, Any]:
             f"expected a module and an optimizer, got {type(model).__name__} and "
             f"{type(optimizer).__name__}: use DistributedOptimizer(model, optimizer, variant)"
         )
-    if isinstance(model, torch.nn.parallel.DistributedDataParallel) or isinstance(
-        optimizer, Session
-    ):
+    is_ddp = isinstance(model, torch.nn.parallel.DistributedDataParallel)
+    if is_ddp or isinstance(optimizer, Session):
         raise ConfigurationError(
             "the model or the optimizer is already distributed: pass the unwrapped one"
         )

@@ -30,12 +30,12 @@ from mpiddl.layout import Layout
 from mpiddl.problems import NEED, READY, Constants, Event
 from mpiddl.problems.base import require_integer
 from mpiddl.problems.sampling import Batch, Sampled
-from mpiddl.pytorch.accuracy import correct
-from mpiddl.pytorch.backward import Copy, differentiate, trainable, trainable_parameters
+from mpiddl.pytorch.accuracy import correct_predictions
+from mpiddl.pytorch.backward import ModuleCopy, differentiate, trainable, trainable_parameters
 from mpiddl.pytorch.batches import Epochs, check_loader, contents, fetch, leaves, pair, uniform_rows
-from mpiddl.pytorch.cloning import joined
+from mpiddl.pytorch.cloning import combine
 from mpiddl.pytorch.internals import BatchNorm, forward_pre_hooks, own_buffers
-from mpiddl.pytorch.module_state import State, changes, restore
+from mpiddl.pytorch.module_state import State, changed_state, restore
 from mpiddl.pytorch.seeding import seeded
 from mpiddl.runtime.agreement import DATA, digest
 
@@ -106,11 +106,10 @@ class TorchProblem(Sampled):
                 "workers take the batches of this loader's sampler in turn, so they cannot have "
                 "fixed shards: omit sharding='disjoint', or use a uniform sampler with order='auto'"
             )
-        # the batches to evaluate, if workers follow the sampler
-        self._epoch = (
-            Epochs(loader, require_integer("seed", seed, 0)).first() if uniform is None else []
-        )
-        self._indices = np.concatenate(self._epoch) if uniform is None else uniform
+        self._loader_batches: list[Array] = []  # one epoch, if workers follow the sampler
+        if uniform is None:
+            self._loader_batches = Epochs(loader, require_integer("seed", seed, 0)).first()
+        self._indices = np.concatenate(self._loader_batches) if uniform is None else uniform
         if self._indices.size < require_integer("workers", workers, 1):
             raise ConfigurationError(
                 f"only {self._indices.size} samples for {workers} workers: use fewer workers"
@@ -124,11 +123,11 @@ class TorchProblem(Sampled):
         state = digest([*chain(module.parameters(), module.buffers())])
         self.options = options | {"start, alike after torch.manual_seed": state}
         self.local_data = False
-        self._copies: dict[int, Copy] = {}  # one per worker, since the simulator runs them all
+        self._copies: dict[int, ModuleCopy] = {}  # by worker: the simulator runs them all
         self._epochs: dict[int, Epochs] = {}
-        self._latest: dict[int, State] = {}  # by worker, once it has finished
-        self._results: dict[str, dict[int, State]] = {}  # by hash of the final model, and worker
-        self._restored: State | None = None
+        self._final_states: dict[int, State] = {}  # by worker
+        self._states_by_model: dict[str, dict[int, State]] = {}  # by hash of x, then worker
+        self._restored_state: State | None = None
         self._thread, self._threaded = ThreadPoolExecutor(1, "backward"), overlap
 
     @property
@@ -148,19 +147,19 @@ class TorchProblem(Sampled):
         """Return what ranks must agree on besides the options; see `mpiddl.runtime.agreement`."""
         with self._seeded():
             self._fetch(self.batch(0, 0)[2].rows)  # so that servers too reject a wrong batch type
-        both = joined(self._module, self._loss)
+        combined = combine(self._module, self._loss)
         values: dict[str, Any] = {
             "the submodules of the module and the loss, and their settings": [
                 # other classes may show per-rank values
                 (name, type(one), type(one).__module__.startswith("torch.nn") and _settings(one))
-                for name, one in both.named_modules()
+                for name, one in combined.named_modules()
             ],
-            "the order of batches": "loader" if self._epoch else "uniform",
+            "the order of batches": "loader" if self._loader_batches else "uniform",
         }
         if not self.local_data:
             samples = contents(self._loader.dataset, self._indices.tolist())
-            values[DATA] = [self._epoch or self._indices, samples]
-            owner = both["loss"]  # class weights, for instance, derive from the data
+            values[DATA] = [self._loader_batches or self._indices, samples]
+            owner = combined["loss"]  # class weights, for instance, derive from the data
             values["the loss"] = [
                 getattr(self._loss, "__qualname__", None),
                 owner is None or [*owner.parameters(), *owner.buffers()],
@@ -171,7 +170,7 @@ class TorchProblem(Sampled):
 
     def batch(self, worker: int, step: int) -> Any:
         """Return the worker, the step and the sampled rows of the data set."""
-        if not self._epoch:
+        if not self._loader_batches:
             rows, scale, shift = super().batch(worker, step)
             return worker, step, Batch(self._indices[rows], scale, shift)
         self._wait()
@@ -204,21 +203,21 @@ class TorchProblem(Sampled):
                         out[self._spans[layer]] += drawn.shift
                     yield READY, layer
 
-    def _copy(self, state: State) -> Copy:
+    def _copy(self, state: State) -> ModuleCopy:
         """Return a copy of the module and the loss with `state`, in the modes for training."""
-        copy = Copy(self._module, self._loss)
+        copy = ModuleCopy(self._module, self._loss)
         if tuple(copy.names) != self.layout.names:
             raise ConfigurationError(
                 "the module's trainable parameters changed after TorchProblem was created: set "
                 "requires_grad first, or create a new problem"
             )
-        for part in copy.both.modules():
+        for part in copy.combined.modules():
             names = vars(part).pop(TRAINING_MODES_ATTR, ())
             modes = (one.training for one in part.modules())
             if names and trainable_parameters(part) and not any(modes):
                 for name, one in part.named_modules():
                     one.training = name in names
-        restore(copy.both, state)
+        restore(copy.combined, state)
         return copy
 
     def _wait(self) -> None:
@@ -235,7 +234,7 @@ class TorchProblem(Sampled):
         batch = self._loader.collate_fn(fetch(self._loader.dataset, rows.tolist()))
         return batch if self._loss is None else pair(batch)
 
-    def _batch_loss(self, copy: Copy, rows: Array) -> Any:
+    def _batch_loss(self, copy: ModuleCopy, rows: Array) -> Any:
         return _forward(copy.module, copy.loss, self._fetch(rows))
 
     # State besides x; the training loop calls these methods between steps
@@ -244,14 +243,14 @@ class TorchProblem(Sampled):
         """Reset `worker` for a new run; `overlap` is whether the run gains from early layers."""
         self._wait()
         self._copies.pop(worker, None)
-        self._latest.pop(worker, None)
+        self._final_states.pop(worker, None)
         self._threaded = self._overlap and overlap
 
     def finish(self, worker: int, x: Array) -> None:
         """Keep the state of `worker` for its final model `x` (d,), and free its module."""
-        state = self._latest[worker] = self.state_dict(worker)
+        state = self._final_states[worker] = self.state_dict(worker)
         if state:
-            self._results.setdefault(digest(x), {})[worker] = state
+            self._states_by_model.setdefault(digest(x), {})[worker] = state
         if worker in self._copies:
             self._copies.pop(worker).release()
 
@@ -259,8 +258,8 @@ class TorchProblem(Sampled):
         """Return the buffers and attributes that `worker` changed; with x, enough to resume."""
         self._wait()
         if worker not in self._copies:
-            return self._latest.get(worker, {})
-        return changes(self._copies[worker].both, joined(self._module, self._loss))
+            return self._final_states.get(worker, {})
+        return changed_state(self._copies[worker].combined, combine(self._module, self._loss))
 
     def load_state_dict(self, worker: int, state: State) -> None:
         """Give `worker` the `state` that `state_dict` returned."""
@@ -275,28 +274,28 @@ class TorchProblem(Sampled):
     @contextmanager
     def restored(self, snapshot: State) -> Iterator[None]:
         """Evaluate with the buffers of `snapshot` inside this context."""
-        before, self._restored = self._restored, snapshot
+        before, self._restored_state = self._restored_state, snapshot
         try:
             yield
         finally:
-            self._restored = before
+            self._restored_state = before
 
     def _state_for(self, x: Array) -> State:
         """Return the state of the run that ended at `x` (d,), or else of the latest run."""
-        if self._restored is not None:
-            return self._restored
-        if self._results and (states := self._results.get(digest(x))):
+        if self._restored_state is not None:
+            return self._restored_state
+        if self._states_by_model and (states := self._states_by_model.get(digest(x))):
             return states[min(states)]
-        return self.state_dict(min((*self._copies, *self._latest), default=0))
+        return self.state_dict(min((*self._copies, *self._final_states), default=0))
 
     # Evaluation
 
-    def _parts(self, worker: int | None = None) -> tuple[list[Array], Batch]:
+    def _split_rows(self, worker: int | None = None) -> tuple[list[Array], Batch]:
         """Return all rows, or one worker's, both split into batches and as one `Batch`."""
         all_rows = Batch(np.arange(len(self._rows)), 1.0 / len(self._rows))
         batch = all_rows if worker is None else self._whole_shard(worker)
-        if self._epoch:
-            return self._epoch, batch
+        if self._loader_batches:
+            return self._loader_batches, batch
         rows, size = self._indices[batch.rows], self._loader.batch_size
         if rows.size % size and self._needs_full_batches:
             batches = np.resize(rows, (max(1, rows.size // size), size))
@@ -313,7 +312,7 @@ class TorchProblem(Sampled):
             return False
         with _autograd(), self._seeded():
             copy = self._copy_at(self._start, self.state_dict(0))
-            copy.both.eval()
+            copy.combined.eval()
             try:
                 self._batch_loss(copy, self._indices[: self._loader.batch_size - 1])
             except (RuntimeError, ValueError, IndexError, AssertionError):
@@ -327,7 +326,7 @@ class TorchProblem(Sampled):
         summed = getattr(self._loss, "reduction", None) == "sum"
         return int(self._batch if summed and self._batch else rows.size)
 
-    def _eval_copy(self, x: Array, owned: bool = False) -> Copy:
+    def _eval_copy(self, x: Array, owned: bool = False) -> ModuleCopy:
         """Return a copy in evaluation mode, with views of `x` (d,) and the matching buffers."""
         x = x if owned else np.array(x, self.dtype)  # the module might write to it
         if x.shape != self._start.shape:
@@ -348,17 +347,17 @@ class TorchProblem(Sampled):
                 own_buffers(one).update(own_buffers(measured))
         modes = [name for name, one in copy.module.named_modules() if one.training]
         vars(copy.module)[TRAINING_MODES_ATTR] = modes
-        copy.both.eval()
+        copy.combined.eval()
         return copy
 
-    def _copy_at(self, x: Array, state: State) -> Copy:
+    def _copy_at(self, x: Array, state: State) -> ModuleCopy:
         copy = self._copy(state)
         for parameter, value in zip(copy.layers, copy.views(x), strict=True):
             parameter.data = value
         return copy
 
     @contextmanager
-    def _evaluating(self, x: Array, owned: bool = False) -> Iterator[Copy]:
+    def _evaluating(self, x: Array, owned: bool = False) -> Iterator[ModuleCopy]:
         with _autograd(), self._seeded():
             copy = self._eval_copy(x, owned)
             yield copy
@@ -376,7 +375,7 @@ class TorchProblem(Sampled):
         """Return the loss with its parameters from `x` (d,), like `holding` for the module."""
         return self._export(x).loss
 
-    def _export(self, x: Array) -> Copy:
+    def _export(self, x: Array) -> ModuleCopy:
         with _autograd():
             copy = self._eval_copy(x)
             for one in copy.layers:
@@ -385,13 +384,13 @@ class TorchProblem(Sampled):
 
     def _mixed_batches(self) -> list[Array]:
         """Return all rows in batches like those of training: stored ones may hold one class."""
-        batches = self._parts()[0]
-        if self._epoch:
+        batches = self._split_rows()[0]
+        if self._loader_batches:
             return batches
         rows = stream(0, Purpose.SAMPLES).permutation(np.concatenate(batches))
         return np.split(rows, np.cumsum([one.size for one in batches[:-1]], dtype=int))
 
-    def _losses(self, copy: Copy, batches: list[Array]) -> list[float]:
+    def _losses(self, copy: ModuleCopy, batches: list[Array]) -> list[float]:
         """Return the weighted loss of each of the `batches`."""
         return _without_graph(
             lambda: [self._batch_loss(copy, rows).item() * self._weight(rows) for rows in batches]
@@ -400,12 +399,12 @@ class TorchProblem(Sampled):
     def loss(self, x: Array) -> float:
         """Return f at `x` (d,)."""
         with self._evaluating(x) as copy:
-            batches, whole = self._parts()
+            batches, whole = self._split_rows()
             return float(sum(self._losses(copy, batches))) * whole.scale
 
     def full_gradient(self, x: Array, worker: int | None = None) -> Array:
         """Return grad f(x), or grad f_i(x) of one worker; float64 (d,), a new array."""
-        batches, batch = self._parts(worker)
+        batches, batch = self._split_rows(worker)
         out: Array = np.zeros(self.layout.size)
         if self.dtype == np.float32:  # to save memory, both vectors start as halves of the result
             values, g = np.split(out.view(np.float32), 2)
@@ -486,14 +485,14 @@ def _forward(module: Any, loss: Any, batch: Any) -> Any:
     return value
 
 
-def _correct(copy: Copy, batch: Any) -> Any:
+def _correct(copy: ModuleCopy, batch: Any) -> Any:
     if copy.loss is not None:
         inputs, targets = pair(batch, "held_out")
-        return correct(copy.module(inputs), targets, copy.loss)
+        return correct_predictions(copy.module(inputs), targets, copy.loss)
     labels = batch.get("labels") if isinstance(batch, Mapping) else None
     if getattr(labels, "ndim", None) != 1:  # a model may shift the labels of a sequence
         return None
-    return correct(_call(copy.module, batch), labels, None)
+    return correct_predictions(_call(copy.module, batch), labels, None)
 
 
 def _batch_norms(module: Any) -> list[Any]:
@@ -521,8 +520,9 @@ def _check_module(module: Any, loss: Any) -> None:
         raise ConfigurationError(
             f"loss = {loss!r}: must be a function or an instance, such as nn.CrossEntropyLoss()"
         )
-    both = joined(module, loss)
-    layers, tensors = [*trainable_parameters(both).values()], [*both.parameters(), *both.buffers()]
+    combined = combine(module, loss)
+    layers = [*trainable_parameters(combined).values()]
+    tensors = [*combined.parameters(), *combined.buffers()]
     kinds = {str(one.dtype).removeprefix("torch.") for one in layers}
     for failed, message in (
         (not layers, "the module has no trainable parameters: set requires_grad on at least one"),
@@ -544,20 +544,20 @@ def _check_module(module: Any, loss: Any) -> None:
             "trainable parameters must not be sparse tensors: use to_dense()",
         ),
         (
-            any(isinstance(one, nn.parallel.DistributedDataParallel) for one in both.modules()),
+            any(isinstance(one, nn.parallel.DistributedDataParallel) for one in combined.modules()),
             "DistributedDataParallel would average the gradients itself: pass its .module",
         ),
     ):
         if failed:
             raise ConfigurationError(message)
-    for name, one in both.named_modules():
+    for name, one in combined.named_modules():
         renormalizes = isinstance(one, nn.Embedding | nn.EmbeddingBag) and one.max_norm
         if renormalizes and trainable_parameters(one):
             raise ConfigurationError(
                 f"{name} has max_norm, which modifies its weight in place, differently on each "
                 "worker: omit max_norm and apply torch.renorm to the embeddings in forward"
             )
-    _check_aliases(both)
+    _check_aliases(combined)
 
 
 def _check_aliases(module: Any) -> None:

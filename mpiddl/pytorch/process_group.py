@@ -35,7 +35,7 @@ Tensor: TypeAlias = Any
 BACKEND = "mpiddl"
 CALL_BYTES = 96  # of the description of a call
 CHUNK = 1 << 27  # entries per MPI call, whose counts may be 32-bit
-POLL = 0.01  # seconds between polls of the open optimizers
+POLL_SECONDS = 0.01  # between polls of the open optimizers
 OPS = {
     "SUM": MPI.SUM,
     "AVG": MPI.SUM,
@@ -129,9 +129,9 @@ class ProcessGroup(dist.ProcessGroup):  # type: ignore[misc]
     def __init__(self, comm: Any, name: str, timeout: timedelta) -> None:
         super().__init__(comm.rank, comm.size)
         self.comm, self.label, self.timeout = comm, name, timeout
-        self.direct = duplicate(comm)  # for the script's own messages and tags
+        self.p2p = duplicate(comm)  # for the script's own messages and tags
         self.ranks = frozenset(comm.group.Translate_ranks(None, MPI.COMM_WORLD.group))
-        self.left = False
+        self.has_left = False
         groups.append(self)
 
     def getBackendName(self) -> str:
@@ -146,7 +146,7 @@ class ProcessGroup(dist.ProcessGroup):  # type: ignore[misc]
         watchdog = Watchdog(self.rank(), WARN_AFTER, (timeout or self.timeout).total_seconds())
         waiting = [_Call(call)]
         watchdog.check(waiting, restart=True)
-        while not wait_with_backoff(request, POLL):
+        while not wait_with_backoff(request, POLL_SECONDS):
             watchdog.check(waiting, restart=False)
             for session in unclosed:
                 if on_main_thread() and not session._abandoned:
@@ -158,7 +158,7 @@ class ProcessGroup(dist.ProcessGroup):  # type: ignore[misc]
         request = self.comm.Iallgather(call.encode().ljust(CALL_BYTES)[:CALL_BYTES], calls)
         return request, calls
 
-    def agree(self, call: str) -> None:
+    def match_call(self, call: str) -> None:
         """Wait for all ranks; raise ConfigurationError unless they all make this `call`."""
         request, calls = self.announce(call)
         self.wait_for(request, call)
@@ -172,8 +172,8 @@ class ProcessGroup(dist.ProcessGroup):  # type: ignore[misc]
 
     def leave(self, call: str) -> None:
         """Announce this rank's last `call` once, since the others answer only one."""
-        if not self.left:
-            self.left = True
+        if not self.has_left:
+            self.has_left = True
             _last_calls.append(self.announce(call)[0])
 
     def shutdown(self) -> None:
@@ -181,12 +181,12 @@ class ProcessGroup(dist.ProcessGroup):  # type: ignore[misc]
         if self in groups and not MPI.Is_finalized():
             groups.remove(self)
             self.leave("destroy_process_group")
-            self.direct.Free()
+            self.p2p.Free()
 
-    def _reduced(self, call: str, tensor: Tensor, opts: Any) -> Tensor:
+    def _host_reduce(self, call: str, tensor: Tensor, opts: Any) -> Tensor:
         """Return the reduction of `tensor` over all ranks, on the host; it may be overwritten."""
         op = "SUM" if opts is None else opts.reduceOp.op.name
-        self.agree(f"{call} ({op}) of {tensor.numel()} {tensor.dtype}")
+        self.match_call(f"{call} ({op}) of {tensor.numel()} {tensor.dtype}")
         if op not in OPS or (op.startswith("B") and tensor.is_floating_point()):
             self.refuse(f"ReduceOp.{op} on {tensor.dtype}")
         total = _host(tensor.to_dense())
@@ -200,7 +200,7 @@ class ProcessGroup(dist.ProcessGroup):  # type: ignore[misc]
 
     def _exchange(self, call: str, outputs: Sequence[Tensor], inputs: Sequence[Tensor]) -> Any:
         """Receive outputs[r] from rank r and send it inputs[r], except where they are None."""
-        self.agree(call)
+        self.match_call(call)
         transfers = [
             Transfer(self, partial(start, **{peer: rank}), tensor, tensors is outputs)
             for tensors, start, peer in (
@@ -226,19 +226,20 @@ class ProcessGroup(dist.ProcessGroup):  # type: ignore[misc]
 
     def allreduce(self, tensors: Any, opts: Any = None) -> Any:
         for tensor in tensors:
-            _store(tensor, self._reduced("all_reduce", tensor, opts))
+            _store(tensor, self._host_reduce("all_reduce", tensor, opts))
         return internals.completed_work(tensors)
 
     allreduce_coalesced = allreduce
 
     def reduce(self, tensors: Any, opts: Any) -> Any:
-        total = self._reduced(f"reduce to rank {opts.rootRank}", tensors[0].clone(), opts)
+        total = self._host_reduce(f"reduce to rank {opts.rootRank}", tensors[0].clone(), opts)
         if self.rank() == opts.rootRank:
             _store(tensors[0], total)
         return internals.completed_work(tensors)
 
     def reduce_scatter(self, outputs: Any, inputs: Any, opts: Any = None) -> Any:
-        total = self._reduced("reduce_scatter", torch.cat([*map(torch.flatten, inputs[0])]), opts)
+        flat = torch.cat([*map(torch.flatten, inputs[0])])
+        total = self._host_reduce("reduce_scatter", flat, opts)
         own = total.split([one.numel() for one in inputs[0]])[self.rank()]
         _store(outputs[0], own.view(outputs[0].shape))
         return internals.completed_work(outputs)
@@ -248,7 +249,8 @@ class ProcessGroup(dist.ProcessGroup):  # type: ignore[misc]
 
     def broadcast(self, tensors: Any, opts: Any) -> Any:
         for tensor in tensors:
-            self.agree(f"broadcast from rank {opts.rootRank} of {tensor.numel()} {tensor.dtype}")
+            call = f"broadcast from rank {opts.rootRank} of {tensor.numel()} {tensor.dtype}"
+            self.match_call(call)
             host = _host(tensor)
             for start in range(0, host.nbytes, CHUNK):
                 self.comm.Bcast(_bytes(host)[start : start + CHUNK], opts.rootRank)
@@ -284,14 +286,14 @@ class ProcessGroup(dist.ProcessGroup):  # type: ignore[misc]
         return internals.completed_work([output])
 
     def barrier(self, opts: Any = None) -> Any:
-        self.agree("barrier")
+        self.match_call("barrier")
         return internals.completed_work([])
 
     def send(self, tensors: Any, dest: int, tag: int) -> Transfer:
-        return Transfer(self, partial(self.direct.Isend, dest=dest, tag=tag), tensors[0], False)
+        return Transfer(self, partial(self.p2p.Isend, dest=dest, tag=tag), tensors[0], False)
 
     def recv(self, tensors: Any, source: int, tag: int) -> Transfer:
-        return Transfer(self, partial(self.direct.Irecv, source=source, tag=tag), tensors[0], True)
+        return Transfer(self, partial(self.p2p.Irecv, source=source, tag=tag), tensors[0], True)
 
     def recv_anysource(self, tensors: Any, tag: int) -> Transfer:
         return self.recv(tensors, MPI.ANY_SOURCE, tag)

@@ -20,7 +20,7 @@ from torch.utils.hooks import unserializable_hook
 from mpiddl.arrays import finite
 from mpiddl.comm.collectives import collective
 from mpiddl.comm.engine import Task
-from mpiddl.compression.direct import Direct
+from mpiddl.compression.direct import MemorylessChannel
 from mpiddl.core import Core
 from mpiddl.errors import ConfigurationError
 from mpiddl.pytorch.flat import FlatParameters, can_alias
@@ -39,20 +39,19 @@ class Reducer:
         self.views = flat.views(core.replica.g)
         self.counts = np.zeros(len(self.views) + 2, np.int64)  # `used`, `in_step` and the step
         self.used = self.counts[:-2]  # since the last reduction
-        self.uneven = False  # whether some ranks averaged in backward() and others in step()
-        self.done: set[int] = set()  # the layers whose gradient this pass has finished
-        self.next = len(self.views) - 1  # the next layer for the core
+        self.mixed_timing = False  # some ranks averaged in backward() and others in step()
+        self.ready_layers: set[int] = set()  # in this pass
+        self.next_layer = len(self.views) - 1  # to hand to the core
         auto = getattr(core.variant.architecture, "collective", "") == "auto"
         self.allreduce = collective("auto" if auto else "recursive_doubling")
         self.compresses = str(core.variant.channel) != "identity"
-        self.means: dict[int, tuple[Any, int]] = {}  # by layer: the last `.grad`, and its version
-        self.carried: set[int] = set()  # the layers whose `.grad` still holds that mean
-        self.unused = False  # whether no step has followed the last mean
-        self.stateful = not isinstance(core.variant.channel, Direct)
+        self.last_means: dict[int, tuple[Any, int]] = {}  # by layer: `.grad` and its version
+        self.layers_with_mean: set[int] = set()  # still in their `.grad`
+        self.mean_awaits_step = False
+        self.stateful = not isinstance(core.variant.channel, MemorylessChannel)
         # a plain cast to half precision needs the loss scale, as the backward pass does
-        self.unscales = self.stateful or (
-            self.compresses and "fp16" not in str(core.variant.channel)
-        )
+        uses_fp16 = "fp16" in str(core.variant.channel)
+        self.unscales = self.stateful or (self.compresses and not uses_fp16)
         self.scale = 1.0
         # sums and matrix products propagate an overflow by themselves
         is_powersgd = getattr(core.variant.channel.compressor, "name", "") == "powersgd"
@@ -78,20 +77,21 @@ class Reducer:
         self.used[layer] = SPARSE if self.parameters[layer].grad.is_sparse else DENSE
 
     def _before_accumulation(self, layer: int, incoming: Any) -> None:
-        gradient, (mean, before) = self.parameters[layer].grad, self.means.get(layer, (None, 0))
-        self.carried.discard(layer)
+        gradient = self.parameters[layer].grad
+        mean, before = self.last_means.get(layer, (None, 0))
+        self.layers_with_mean.discard(layer)
         if mean and gradient is not None and mean() is gradient and version(gradient) == before:
             if gradient.any():  # zeroing does not always raise the version
-                self.carried.add(layer)
+                self.layers_with_mean.add(layer)
 
     def check_accumulation(self, layer: int, in_closure: bool = False) -> None:
         """Warn or raise if the last mean was added to or dropped, which the channel cannot know."""
-        channel, unused = self.core.variant.channel, self.unused and not in_closure
-        if self.means.pop(layer, None) is None:
+        channel, was_dropped = self.core.variant.channel, self.mean_awaits_step and not in_closure
+        if self.last_means.pop(layer, None) is None:
             return
-        self.unused = False
-        if layer not in self.carried:
-            if unused and self.stateful:
+        self.mean_awaits_step = False
+        if layer not in self.layers_with_mean:
+            if was_dropped and self.stateful:
                 warnings.warn(
                     f"an averaged gradient was not followed by step(). If it was dropped, as in a "
                     f"GAN, part of it returns through the state of {channel}: run that backward() "
@@ -99,7 +99,7 @@ class Reducer:
                     stacklevel=1,
                 )
             return
-        self.means.clear()
+        self.last_means.clear()
         cause = f"backward() added to an averaged gradient, which {channel} would process again"
         remedy = "run all but the last backward() of a step under no_sync(), and call zero_grad()"
         if self.stateful and not getattr(channel, "on_gradients", False):
@@ -109,18 +109,17 @@ class Reducer:
     def ready(self, layer: int) -> None:
         """Take the gradient of `layer`, and start the buckets that are complete."""
         core = self.core
-        if layer > self.next and any(
-            one.pushed == core.clock for one in core.buckets.touching(layer)
-        ):
+        was_ready = layer > self.next_layer
+        if was_ready and any(one.last_pushed == core.clock for one in core.buckets.touching(layer)):
             raise ConfigurationError(
                 f"parameter {core.layout.names[layer]} got a second gradient in one backward pass, "
                 "after its bucket was sent: use checkpoint(..., use_reentrant=False)"
             )
         self._take(layer)
-        self.done.add(layer)
-        while self.next in self.done:
-            self._send(self.next)
-            self.next -= 1
+        self.ready_layers.add(layer)
+        while self.next_layer in self.ready_layers:
+            self._send(self.next_layer)
+            self.next_layer -= 1
         core.engine.poll()
 
     def _send(self, layer: int) -> None:
@@ -149,8 +148,8 @@ class Reducer:
     def finish(self, step: int) -> Task[None]:
         """Send the remaining buckets, wait for all means and assign them to `.grad`."""
         core = self.core
-        for layer in range(self.next, -1, -1):
-            if layer not in self.done:
+        for layer in range(self.next_layer, -1, -1):
+            if layer not in self.ready_layers:
                 self._take(layer)
             self._send(layer)
         self.counts[-1] = step
@@ -165,12 +164,11 @@ class Reducer:
                 "another step: call backward(), step() and load_state_dict() equally often on all "
                 "ranks, or use no_sync() or torch.autograd.grad for a pass on one rank"
             )
-        self.uneven = 0 < self.counts[-2] < self.comm.size
+        self.mixed_timing = 0 < self.counts[-2] < self.comm.size
         if self.scale != 1:
             core.replica.g *= self.scale
-        for parameter, view, used in zip(
-            self.parameters, self.views, self.used.tolist(), strict=True
-        ):
+        use_counts = self.used.tolist()
+        for parameter, view, used in zip(self.parameters, self.views, use_counts, strict=True):
             if used and not used % SPARSE:
                 parameter.grad = view.to(parameter.dtype).to_sparse(1)
             elif used and not can_alias(parameter, view):
@@ -179,16 +177,16 @@ class Reducer:
                 parameter.grad = view.detach()
         for layer, parameter in enumerate(self.parameters if self.compresses else ()):
             if parameter.grad is not None:
-                self.means[layer] = weakref.ref(parameter.grad), version(parameter.grad)
+                self.last_means[layer] = weakref.ref(parameter.grad), version(parameter.grad)
         self._recover_from_overflow()
-        self.used[...], self.next = 0, len(self.views) - 1
-        self.done.clear()
+        self.used[...], self.next_layer = 0, len(self.views) - 1
+        self.ready_layers.clear()
 
     def _recover_from_overflow(self) -> None:
         """Reset the compressors after a non-finite mean, since a GradScaler drops all buckets."""
         core = self.core
         core.finite = True
-        self.unused = self.compresses and finite(core.replica.g)
-        if self.compresses and not self.unused:
+        self.mean_awaits_step = self.compresses and finite(core.replica.g)
+        if self.compresses and not self.mean_awaits_step:
             for bucket in core.buckets:
                 core.open(bucket)

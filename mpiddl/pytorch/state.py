@@ -8,7 +8,7 @@ import numpy as np
 import torch
 
 from mpiddl.comm import Communicator
-from mpiddl.comm.collectives import total
+from mpiddl.comm.collectives import naive_sum
 from mpiddl.comm.collectives.broadcast import broadcast
 from mpiddl.comm.engine import Task
 from mpiddl.pytorch.internals import sparse_parts
@@ -77,7 +77,7 @@ def broadcast_optimizer_state(
     shared = {index: one for index, one in enumerate(parameters) if id(one) in managed}
     state = {at: optimizer.state[one] for at, one in shared.items() if one in optimizer.state}
     accepts, file = comm.rank > 0 and (replace or not state), io.BytesIO()
-    yield from total(comm, takers := np.array([int(accepts)]))
+    yield from naive_sum(comm, takers := np.array([int(accepts)]))
     if comm.rank == 0 and state and takers[0]:
         torch.save(state, file)
     size = yield from broadcast(comm, np.array([file.tell()]))

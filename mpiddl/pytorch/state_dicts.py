@@ -8,13 +8,13 @@ stop as for a checkpoint. The order of the two loads therefore does not matter.
 from typing import Any
 
 from mpiddl.errors import ConfigurationError
-from mpiddl.pytorch.internals import BeforeLoading
+from mpiddl.pytorch.internals import LoadPreHook
 from mpiddl.pytorch.training_state import TrainingState
 from mpiddl.runtime.coordinator import LOAD_STATE_DICT
 from mpiddl.runtime.session import Session
 
 KEY = "mpiddl"  # in the optimizer's state dict
-STEPS = "mpiddl_steps"  # in its first parameter group, which a plain optimizer keeps on loading
+STEPS_KEY = "mpiddl_steps"  # in its first parameter group, which a plain optimizer keeps on loading
 
 
 class StateDicts:
@@ -35,7 +35,7 @@ class StateDicts:
         trained = {id(parameter) for parameter in self.state.flat.parameters}
         for module in model.modules():
             if not trained.isdisjoint(map(id, module.parameters(recurse=False))):
-                self.handles.append(BeforeLoading(module, self._before_loading))
+                self.handles.append(LoadPreHook(module, self._before_loading))
 
     def detach(self) -> None:
         """Remove all hooks."""
@@ -55,20 +55,21 @@ class StateDicts:
                 state_dict[KEY] = session._driver.call(state.collect, session.steps)
         # torch.distributed.checkpoint requires a stored dict to have all keys of one after a step
         if session.steps > 1 and not state.stateless and "param_groups" in state_dict:
-            state_dict["param_groups"][0][STEPS] = session.steps
+            state_dict["param_groups"][0][STEPS_KEY] = session.steps
 
     def take_from(self, optimizer: Any, state_dict: dict[str, Any]) -> None:
         """Remove the training state from `state_dict`, a shallow copy, and load it."""
         session, saved = self.session, state_dict.pop(KEY, None)
         first, *others = state_dict.get("param_groups") or [{}]
-        if STEPS in first:
+        if STEPS_KEY in first:
             state_dict["param_groups"] = [first := dict(first), *others]
-            steps = first.pop(STEPS)
+            steps = first.pop(STEPS_KEY)
             saved = saved or {"steps": steps}
         if session.is_worker and not self.busy:
             self.state.load(saved, session.steps, bool(state_dict.get("state", True)))
             if saved:
-                session._autosaved = session._coordinator.position = session.steps = saved["steps"]
+                session.steps = saved["steps"]
+                session._autosave_step = session._coordinator.position = session.steps
                 session._begin_step()
 
     def _before_loading(self, module: Any, assign: bool) -> None:
@@ -83,6 +84,6 @@ class StateDicts:
     def apply(self, call: str) -> None:
         """In the public method `call`, let any loads take effect; then it is collective."""
         session = self.session
-        if self.state.pending():
+        if self.state.has_pending_load():
             with session._active(call):
                 session._driver.wait(session._coordinator.load_state_dict(), "load_state_dict()")

@@ -39,35 +39,35 @@ class TrainingState:
         self.compresses = str(variant.channel) != "identity"
         self.stateless = algorithm.averages_gradients and not self.compresses
         # whether the workers hold all state between two steps, and whether each counts its rounds
-        self.complete = not (variant.timing_dependent or architecture.servers)
+        self.is_complete = not (variant.timing_dependent or architecture.servers)
         self.counts_rounds = not (variant.timing_dependent or architecture.has_servers)
         self.outer = [bucket.outer for bucket in core.buckets]  # outlives `Core.release`
         self.settings = json.loads(json.dumps(settings_of(core)))
-        self.saved: dict[str, Any] | None = None
-        self.local_state = self.warned = False
-        self.previous: list[Any] = []  # the parameters before the model was loaded
-        self.loads: Counter[int] = Counter()  # by id of the module
+        self.loaded: dict[str, Any] | None = None
+        self.has_local_state = self.warned = False
+        self.old_weights: list[Any] = []  # the parameters before the model was loaded
+        self.load_counts: Counter[int] = Counter()  # by id of the module
 
     def drain(self) -> Task[None]:
-        """Complete the means of a pipelined all-reduce, which the other workers start unasked."""
-        for bucket in self.core.buckets if self.complete else ():
+        """Complete the means of a pipelined all-reduce, which the peers start by themselves."""
+        for bucket in self.core.buckets if self.is_complete else ():
             yield from bucket.exchange.drain()
 
     def collect(self, steps: int, closed: bool = False) -> dict[str, Any]:
         """Return this rank's state as tensors and plain data; follows `drain`."""
-        if self.saved is not None or self.stateless:
-            return self.saved or {"steps": steps}
+        if self.loaded is not None or self.stateless:
+            return self.loaded or {"steps": steps}
         core, encoder = self.core, Encoder()
         tree = {"outer": encoder.encode(self.outer, "outer")}
         if not (closed or self.algorithm.averages_gradients):
             tree["anchor"] = encoder.encode(core.replica.anchor, "anchor")
-        if self.complete and not closed:
+        if self.is_complete and not closed:
             tree["core"] = encoder.encode(core.state(), "state")
         return {
             "steps": steps,
             "rank": core.comm.rank,
             "settings": json.dumps(self.settings),
-            "weights": -1 if closed or self.previous else self._weights_checksum(),
+            "weights": -1 if closed or self.old_weights else self._weights_checksum(),
             "tree": json.dumps(tree),
             "arrays": [torch.from_numpy(np.array(on_host(one))) for one in encoder.arrays],
         }
@@ -75,39 +75,40 @@ class TrainingState:
     def _weights_checksum(self) -> int:
         return checksum(np.array([checksum(layer) for layer in self.flat.arrays()]))
 
-    def load(self, saved: dict[str, Any] | None, steps: int, local_state: bool) -> None:
-        """Keep `saved`, if any, for `apply`; `local_state` is whether the optimizer has state."""
-        self.local_state, self.warned = local_state, False
+    def load(self, saved: dict[str, Any] | None, steps: int, has_local_state: bool) -> None:
+        """Keep `saved`, if any, for `apply`; `has_local_state` refers to the optimizer."""
+        self.has_local_state, self.warned = has_local_state, False
         if self.stateless or (saved and not saved["steps"] and not steps):  # nothing to restore
             return
-        self.saved = saved
+        self.loaded = saved
         self._warn(saved or {"steps": 0})
 
     def before_loading(self, module: Any) -> None:
         """Note that the parameters of `module` are about to be overwritten."""
-        self.previous = self.previous or [one.detach().clone() for one in self.flat.parameters]
-        self.loads[id(module)] += 1
+        if not self.old_weights:
+            self.old_weights = [one.detach().clone() for one in self.flat.parameters]
+        self.load_counts[id(module)] += 1
 
-    def pending(self) -> bool:
+    def has_pending_load(self) -> bool:
         """Return whether the workers must `apply`; weights swapped out and back need nothing."""
-        if self.previous and min(self.loads.values()) > 1 and not self._changed():
-            self.previous, self.loads = [], Counter()
-        return bool(self.previous) or self.saved is not None
+        if self.old_weights and min(self.load_counts.values()) > 1 and not self._weights_changed():
+            self.old_weights, self.load_counts = [], Counter()
+        return bool(self.old_weights) or self.loaded is not None
 
     def discard(self) -> None:
         """Forget what was loaded."""
-        self.saved, self.previous, self.loads = None, [], Counter()
+        self.loaded, self.old_weights, self.load_counts = None, [], Counter()
 
-    def _changed(self) -> bool:
-        return not all(map(torch.equal, self.previous, self.flat.parameters))
+    def _weights_changed(self) -> bool:
+        return not all(map(torch.equal, self.old_weights, self.flat.parameters))
 
     def swap_weights(self) -> None:
         """Exchange loaded weights with the previous ones, so that a round can end without them."""
-        for index, previous in enumerate(self.previous):
-            self.previous[index] = self.flat.parameters[index].detach().clone()
+        for index, previous in enumerate(self.old_weights):
+            self.old_weights[index] = self.flat.parameters[index].detach().clone()
             self.flat.parameters[index].data.copy_(previous)
 
-    def _parts(self, saved: dict[str, Any]) -> list[str]:
+    def _usable_parts(self, saved: dict[str, Any]) -> list[str]:
         """Return the parts of `saved` that fit this rank, in the order of decoding."""
         stored = json.loads(saved.get("settings", "{}"))
         differing = {name for name, value in self.settings.items() if stored.get(name) != value}
@@ -118,12 +119,12 @@ class TrainingState:
 
     def apply(self) -> Task[None]:
         """Restore what the workers have loaded; collective, with no message in flight."""
-        core, saved = self.core, self.saved
+        core, saved = self.core, self.loaded
         own = {
             "steps": saved["steps"] if saved else None,
-            "parts": self._parts(saved) if saved else [],
+            "parts": self._usable_parts(saved) if saved else [],
             "same": bool(saved and saved.get("weights") == self._weights_checksum()),
-            "changed": self._changed(),
+            "changed": self._weights_changed(),
         }
         workers = (yield from on_all(core.comm.uncounted(), lambda: own))[: core.workers]
         steps = [one["steps"] for one in workers]
@@ -167,7 +168,7 @@ class TrainingState:
             core.resume({"position": (clock, local_step)})
             for bucket in core.buckets:
                 bucket.skip(clock - 1)
-                if self.algorithm.collective and self.compresses:
+                if self.algorithm.blocking_allreduce and self.compresses:
                     core.open(bucket)
         for bucket in core.buckets:
             bucket.exchange.limits_changed()
@@ -190,12 +191,12 @@ class TrainingState:
 
     def _warn(self, saved: dict[str, Any], parts: list[str] | None = None) -> None:
         """Warn, once per load, about what these `parts` of `saved` do not restore."""
-        parts = self._parts(saved) if parts is None else parts
+        parts = self._usable_parts(saved) if parts is None else parts
         if "core" in parts or self.warned:
             return
         variant, (clock, local_step) = self.core.variant, self._position(saved["steps"])
         common_model = variant.architecture.sends_gradients and not local_step
-        own = "rank" not in saved or (saved["rank"] == self.core.comm.rank and not self.complete)
+        own = "rank" not in saved or (saved["rank"] == self.core.comm.rank and not self.is_complete)
         replicated = self.counts_rounds and not variant.architecture.shares_memory
         losses = {
             "the residuals and other state of the compressor": self.compresses,
@@ -203,7 +204,7 @@ class TrainingState:
             and not (replicated and "outer" in parts),
             "the other workers' own models and optimizer state": self.core.workers > 1
             and not (self.algorithm.averages_gradients or own)
-            and (self.local_state or not common_model),
+            and (self.has_local_state or not common_model),
             "the updates that were in flight": variant.sync.staleness,
             "the position in the schedule of rounds": not self.counts_rounds
             and (local_step or variant.sync.steps(clock) != variant.sync.steps(0)),
@@ -214,7 +215,7 @@ class TrainingState:
             if not parts:
                 cause = "this state dict was not saved by a DistributedOptimizer like this one, or "
                 cause += "was loaded before constructing it"
-            elif not self.complete:
+            elif not self.is_complete:
                 cause = "a state dict does not include servers or asynchronous peers"
             warnings.warn(
                 f"load_state_dict does not restore {'; '.join(lost)} for {self.algorithm.text}, "

@@ -8,7 +8,7 @@ import pytest
 from mpiddl.compression import Key, compressors, memories
 from mpiddl.compression.diana import Diana, DianaState
 from mpiddl.compression.difference import Difference
-from mpiddl.compression.direct import Direct
+from mpiddl.compression.direct import MemorylessChannel
 from mpiddl.compression.error_feedback import ErrorFeedback, ErrorFeedbackState
 from mpiddl.compression.identity import Identity
 from mpiddl.compression.qsgd import QSGD
@@ -19,7 +19,7 @@ from tests.silent import SILENT
 KEY = Key(seed=3, sender=0, bucket=0)
 CASES = ["topk:0.3", "randk:0.3", "randk:0.3,mask=shared", "qsgd:1", "powersgd:1"]
 CASES += [name for name in compressors if name not in SILENT]
-CHANNELS = [Direct, *(memories[name] for name in memories)]
+CHANNELS = [MemorylessChannel, *(memories[name] for name in memories)]
 
 
 @pytest.mark.sampled
@@ -40,7 +40,7 @@ def test_sent_plus_residual_equals_the_sum_of_inputs(name, dtype):
 
 
 def test_without_error_feedback_small_entries_are_lost():
-    state = Direct(TopK(0.25)).open(np.zeros(4), KEY)
+    state = MemorylessChannel(TopK(0.25)).open(np.zeros(4), KEY)
     decoded = np.zeros(4)
     for _ in range(20):
         state.send(np.array([4.0, 3.0, 2.0, 1.0]))
@@ -79,7 +79,7 @@ def test_sender_and_receiver_decode_the_same_values(name):
 @pytest.mark.parametrize("make", CHANNELS)
 @pytest.mark.parametrize("compressor", [Identity(), RandK(0.25, "shared")], ids=str)
 def test_allreduce_matches_the_mean_of_decoded_messages(make, compressor):
-    """`rounds` returns the mean of the senders' decompressed values."""
+    """`average` returns the mean of the senders' decompressed values."""
     rng, n, start = np.random.default_rng(4), 3, np.arange(8.0)
     by_sums, by_messages = (
         [make(compressor).open(np.zeros(8), Key(3, i, 0), start) for i in range(n)]
@@ -113,7 +113,7 @@ def test_lossless_rounds_return_the_mean_and_leave_no_residual(memory):
 @pytest.mark.parametrize("make", CHANNELS)
 def test_channel_reports_whether_it_keeps_a_residual_or_reference(make):
     channel = make(TopK(0.25))
-    assert channel.has_residual == (make not in (Direct, Difference, Diana))
+    assert channel.has_residual == (make not in (MemorylessChannel, Difference, Diana))
     assert channel.has_reference == (make in (Difference, Diana))
 
 
@@ -151,7 +151,9 @@ def test_diana_converges_to_a_constant_input(compressor):
     """With a reference step size of 1, the unbiased compressors diverge instead."""
     v = np.random.default_rng(2).standard_normal(16)
     state = Diana(compressor).open(np.zeros(16), KEY)
-    whole = DianaState(Direct(compressor).open(np.zeros(16), KEY), np.zeros(16), None, 0, 1.0)
+    whole = DianaState(
+        MemorylessChannel(compressor).open(np.zeros(16), KEY), np.zeros(16), None, 0, 1.0
+    )
     for _ in range(300):
         for each in (state, whole):
             each.send(v)
@@ -200,7 +202,9 @@ def test_residual_of_a_noncontractive_compressor_diverges():
     """Negative control: omit the factor 1 / (1 + omega)."""
     states = {
         "scaled": ErrorFeedback(RandK(0.1)).open(np.zeros(50), KEY),
-        "as it is": ErrorFeedbackState(Direct(RandK(0.1)).open(np.zeros(50), KEY), np.zeros(50)),
+        "as it is": ErrorFeedbackState(
+            MemorylessChannel(RandK(0.1)).open(np.zeros(50), KEY), np.zeros(50)
+        ),
     }
     for state in states.values():
         for _ in range(200):

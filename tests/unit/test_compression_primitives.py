@@ -10,17 +10,17 @@ from mpiddl.compression import Key, compressors
 from mpiddl.compression.coding import (
     DITHER_PERIOD,
     DITHERS,
-    exponent,
+    ldexp,
     look_up,
+    max_exponent,
     pack,
     read_signs,
     round_stochastically,
-    scaled,
     uint_dtype,
     unpack,
     write_signs,
 )
-from mpiddl.compression.sparse import SAMPLE_SIZE, largest
+from mpiddl.compression.sparse import SAMPLE_SIZE, topk_indices
 from mpiddl.errors import ConfigurationError
 
 
@@ -74,8 +74,8 @@ def test_scaling_by_powers_of_two_is_exact(dtype):
     v = np.array([3.0, -0.1], dtype)
     for power in (-100, 0, 101):
         far, back = v * dtype(2.0**power), np.empty_like(v)
-        assert exponent(far) == power + 2
-        scaled(far, -exponent(far), back)
+        assert max_exponent(far) == power + 2
+        ldexp(far, -max_exponent(far), back)
         assert np.array_equal(back, v / 4)
 
 
@@ -130,7 +130,7 @@ def test_topk_with_a_sampled_threshold_is_exact(k):
     unlike = v.copy()
     unlike[:: v.size // SAMPLE_SIZE | 1] *= 1e6  # only the sampled entries are large
     for one in (v, ties, bad, sparse, rising, unlike):
-        assert np.array_equal(largest(one, k), sorted_largest(one, k))
+        assert np.array_equal(topk_indices(one, k), sorted_largest(one, k))
 
 
 def roundtrip(compressor, v):

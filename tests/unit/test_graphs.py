@@ -10,8 +10,8 @@ from mpiddl.architecture.gossip import Gossip
 from mpiddl.architecture.push_sum import check_push_sum_weights
 from mpiddl.architecture.topology import (
     contraction,
+    count_edges,
     cycle,
-    edges,
     find,
     matrices_of,
     metropolis,
@@ -127,9 +127,9 @@ def test_messages_are_counted_by_edges(graph):
         "path": 14 / 8,
         "star": 14 / 8,
     }
-    assert edges(find(graph).matrix(8)) == per_rank[graph] * 8
-    assert edges(find(graph).matrix(1)) == 0
-    assert edges(find(graph).matrix(2)) == 2
+    assert count_edges(find(graph).matrix(8)) == per_rank[graph] * 8
+    assert count_edges(find(graph).matrix(1)) == 0
+    assert count_edges(find(graph).matrix(2)) == 2
 
 
 @pytest.mark.parametrize("n", [3, 5, 6, 7, 12])
@@ -270,7 +270,7 @@ def test_one_peer_exponential_averages_exactly_only_for_powers_of_two():
         assert np.allclose(find("one_peer_exponential").matrix(n), 1 / n, rtol=0, atol=1e-15)
         rounds = cycle(find("one_peer_exponential"), n)
         assert len(rounds) == n.bit_length() - 1
-        assert all(edges(w) == n for w in rounds)
+        assert all(count_edges(w) == n for w in rounds)
         for t, w in enumerate(rounds):
             assert all(w[i, (i - 2**t) % n] == 0.5 for i in range(n))
     for n in (3, 5, 6, 7, 12):

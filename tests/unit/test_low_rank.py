@@ -124,7 +124,7 @@ def test_stale_warm_start_can_lose_almost_everything():
 
 def test_initial_factors_match_across_ranks_and_differ_across_layers():
     states = open_channels("powersgd:2")
-    starts = [state.fresh for state in states]
+    starts = [state.random_q for state in states]
     assert all(np.array_equal(starts[0], start) for start in starts)
     assert not np.array_equal(starts[0][:60], starts[0][60:120])
 

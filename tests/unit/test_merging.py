@@ -79,7 +79,7 @@ def test_measured_times_come_from_a_file(tmp_path):
     path = tmp_path / "times"
     path.write_text("0.5  # a\n0.1\n0.3\n", "utf-8")
     schedule = schedules.parse(f"merged:{path},alpha=0.2,beta=1e-06")
-    assert np.allclose(schedule.ready(LAYERS), [0.9, 0.4, 0.3])
+    assert np.allclose(schedule.ready_times(LAYERS), [0.9, 0.4, 0.3])
     assert [bucket.layers for bucket in schedule.plan(LAYERS, 8).buckets] == [range(1), range(1, 3)]
     for text in ("0.1\n0.2\n", "0.1\n-1\n0.2\n", "0.1\nnan\n0.2\n"):
         path.write_text(text, "utf-8")

@@ -20,7 +20,7 @@ from mpiddl.problems.parts.pool import Pool, Reshape
 from mpiddl.problems.parts.positional import PositionalEmbedding
 from mpiddl.problems.parts.residual import Residual
 from mpiddl.problems.parts.tanh import Tanh
-from mpiddl.problems.parts.tied import Tied
+from mpiddl.problems.parts.tied import TiedEmbedding
 from mpiddl.problems.parts.transformer import transformer
 from tests.fake_device import FakeDevice
 
@@ -29,7 +29,7 @@ ASKED = np.column_stack((TEXT, [[3, 0], [1, 2]]))
 
 # Every layer with its input or input shape; the first axis is the batch.
 LAYERS: dict[str, tuple[Layer, Any]] = {
-    "asked": (MaskedPrediction(4, Tied(6, 3, Tanh())), ASKED),
+    "asked": (MaskedPrediction(4, TiedEmbedding(6, 3, Tanh())), ASKED),
     "attention": (Attention(2, causal=False), (3, 5, 12)),
     "causal attention": (Attention(2, causal=True), (3, 5, 12)),
     "dense": (Dense(5, 3), (4, 5)),
@@ -44,7 +44,7 @@ LAYERS: dict[str, tuple[Layer, Any]] = {
     "places": (PositionalEmbedding(4, 5), (2, 4, 5)),
     "residual": (Residual(Chain(Norm(5), Dense(5, 5), Tanh())), (4, 5)),
     "tanh": (Tanh(), (4, 5)),
-    "tied": (Tied(6, 4, Chain(Dense(4, 16), LSTM(4))), TEXT),
+    "tied": (TiedEmbedding(6, 4, Chain(Dense(4, 16), LSTM(4))), TEXT),
     "transformer": (transformer(4, 6, heads=2, blocks=2, causal=True), (2, 4, 6)),
     "chain": (Chain(Dense(5, 4), Tanh(), Chain(Tanh(), Dense(4, 3)), Tanh()), (4, 5)),
 }

@@ -18,9 +18,9 @@ def test_indices_round_trip(b):
         first, last = np.arange(k), np.arange(b - k, b)
         some = np.sort(rng.choice(b, k, replace=False))
         for chosen in (first, last, some):
-            packed = np.full(coding.nbytes(b, k) + 3, 0xAB, np.uint8)
+            packed = np.full(coding.index_nbytes(b, k) + 3, 0xAB, np.uint8)
             used = coding.write_indices(chosen, b, packed)
-            assert used == coding.nbytes(b, k) == formula(b, k)
+            assert used == coding.index_nbytes(b, k) == formula(b, k)
             assert (packed[used:] == 0xAB).all()
             assert np.array_equal(coding.read_indices(packed[:used], b, k), chosen)
 
@@ -29,8 +29,8 @@ def test_indices_round_trip(b):
 def test_encoded_size_is_close_to_the_entropy(k):
     b = 100_000
     least = log2(comb(b, k))  # the entropy
-    assert least <= 8 * coding.nbytes(b, k) < least + 0.7 * k + 16
+    assert least <= 8 * coding.index_nbytes(b, k) < least + 0.7 * k + 16
 
 
 def test_int32_positions_would_cost_more():
-    assert 4 * 1000 > 3 * coding.nbytes(100_000, 1000)
+    assert 4 * 1000 > 3 * coding.index_nbytes(100_000, 1000)

@@ -59,8 +59,8 @@ def test_compressor_is_unbiased(compressor, dtype):
 
 
 def test_every_key_field_changes_the_random_stream():
-    key = Key(5, 1, 1, turn=1, shard=1, depth=1)
-    names = ("seed", "bucket", "turn", "shard", "depth")
+    key = Key(5, 1, 1, sequence=1, shard=1, depth=1)
+    names = ("seed", "bucket", "sequence", "shard", "depth")
     others = [key, *(key._replace(**{name: 2}) for name in names)]
     neighbour = key._replace(sender=2)
     assert len({one.sender_rng().integers(2**62) for one in [*others, neighbour]}) == 7

@@ -24,7 +24,7 @@ def test_disjoint_shards_cover_the_rows_once(samples, workers, seed, sort):
     assert max(lengths) - min(lengths) <= 1
     assert shards.weights == tuple(workers * length / samples for length in lengths)
     assert sum(shards.weights) == pytest.approx(workers)
-    assert shards.distinct == range(workers)
+    assert shards.distinct_workers == range(workers)
 
 
 def test_partition_is_determined_by_the_seed():
@@ -53,7 +53,7 @@ def test_replicated_workers_share_all_rows():
     assert all(np.array_equal(rows, np.arange(7)) for rows in shards.rows)
     assert shards.weights == (1.0, 1.0, 1.0)
     assert shards.shared
-    assert shards.distinct == range(1)
+    assert shards.distinct_workers == range(1)
 
 
 def test_disjoint_data_counts_as_shared_only_for_one_worker():

@@ -11,7 +11,7 @@ import pytest
 
 from mpiddl.architecture import architectures
 from mpiddl.compression import compressors, memories
-from mpiddl.compression.direct import Direct
+from mpiddl.compression.direct import MemorylessChannel
 from mpiddl.errors import ConfigurationError
 from mpiddl.optim import Optimizers, Pair, optimizers
 from mpiddl.recipes import recipes
@@ -141,7 +141,7 @@ def test_random_variants_parse_back():
         if "inner" in (field.name for field in fields(compressor)):
             with suppress(ConfigurationError):
                 compressor = replace(compressor, inner=compressors["qsgd"](rng.randint(1, 9)))
-        channel = Direct(compressor)
+        channel = MemorylessChannel(compressor)
         if rng.random() < 0.3:
             channel = drawn(rng, memories, compressors["topk"](rng.random()))
         rules = [rng.choice([None, drawn(rng, optimizers)]), drawn(rng, optimizers)]

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from mpiddl.errors import ConfigurationError
-from mpiddl.stragglers import EXAMPLES, ends, parse, stragglers
+from mpiddl.stragglers import EXAMPLES, completed_rounds, parse, stragglers
 
 SAMPLE = 4000
 
@@ -85,11 +85,11 @@ def test_invalid_specs_are_rejected(text, message):
 
 def test_workers_end_when_the_fastest_does():
     slow = parse("slow:1.0,worker=0,factor=4", 0)
-    assert ends(slow, 3, [1] * 10) == (2, 10, 10)
-    assert ends(slow, 3, [5, 1]) == (1, 2, 2)  # at least 1
-    assert ends(parse("constant:1.0", 0), 2, [4, 4]) == (2, 2)
+    assert completed_rounds(slow, 3, [1] * 10) == (2, 10, 10)
+    assert completed_rounds(slow, 3, [5, 1]) == (1, 2, 2)  # at least 1
+    assert completed_rounds(parse("constant:1.0", 0), 2, [4, 4]) == (2, 2)
     drawn = parse("lognormal:1.0,sigma=1", 5)
-    made = ends(drawn, 4, [2] * 25)
+    made = completed_rounds(drawn, 4, [2] * 25)
     took = [
         sum(drawn(worker, step) for step in range(2 * clocks)) for worker, clocks in enumerate(made)
     ]

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from mpiddl.errors import ConfigurationError
-from mpiddl.synchronization import clocks_of, synchronizations
+from mpiddl.synchronization import rounds_in, synchronizations
 from mpiddl.synchronization.growing import Growing
 from mpiddl.synchronization.local import Local
 from mpiddl.synchronization.post_local import PostLocal
@@ -77,7 +77,7 @@ def test_wrong_round_start_is_detected():
 @given(steps=st.integers(0, 200))
 def test_clocks_of_counts_complete_rounds(text, steps):
     sync = synchronizations.parse(text)
-    many = clocks_of(sync, steps)
+    many = rounds_in(sync, steps)
     assert sync.start(many) <= steps < sync.start(many + 1)
 
 

@@ -16,7 +16,7 @@ SECONDS = [0.001, 0.25, 0.003]
 def read(path, text=None):
     if text is not None:
         path.write_bytes(text.encode())
-    return Merged(str(path), 1, 1).seconds(LAYOUT).tolist()
+    return Merged(str(path), 1, 1).backward_times(LAYOUT).tolist()
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from mpiddl.architecture.allreduce import AllReduce
-from mpiddl.compression.direct import Direct
+from mpiddl.compression.direct import MemorylessChannel
 from mpiddl.compression.identity import Identity
 from mpiddl.errors import ConfigurationError
 from mpiddl.optim import Optimizers
@@ -105,6 +105,6 @@ def test_optimizer_is_outer_when_gradients_are_exchanged():
 
 def test_decreasing_step_size_appears_in_the_spec():
     optimizers = Optimizers(None, SGD(decreasing(mu=0.5, a=2)))
-    variant = Variant(BSP(), AllReduce(), Direct(Identity()), Whole(), optimizers)
+    variant = Variant(BSP(), AllReduce(), MemorylessChannel(Identity()), Whole(), optimizers)
     assert str(variant) == "bsp / allreduce / identity / whole / sgd:1.0@decay:2"
     assert Variant.parse(str(variant)) == variant

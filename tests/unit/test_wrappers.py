@@ -146,9 +146,9 @@ def test_decay_shrinks_the_residual():
 
 def test_layers_that_fill_a_span_have_their_shapes():
     layout = Layout(("a", "b", "c"), ((2, 3), (4,), (5, 1)))
-    assert layout.whole(slice(0, 15)) == ((2, 3), (4,), (5, 1))
-    assert layout.whole(slice(6, 15)) == ((4,), (5, 1))
-    assert layout.whole(slice(0, 9)) == layout.whole(slice(1, 10)) == ()
+    assert layout.layer_shapes(slice(0, 15)) == ((2, 3), (4,), (5, 1))
+    assert layout.layer_shapes(slice(6, 15)) == ((4,), (5, 1))
+    assert layout.layer_shapes(slice(0, 9)) == layout.layer_shapes(slice(1, 10)) == ()
 
 
 @pytest.mark.parametrize(("architecture", "whole"), [("allreduce", True), ("ps", False)])
