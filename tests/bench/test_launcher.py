@@ -98,7 +98,8 @@ def test_mpich_single_copy_is_enabled_if_process_memory_is_readable(tmp_path: Pa
     show = (
         "import os, mpiddl.bench as launcher\n"
         "launcher.package_error = lambda name: 'stop here'\n"
-        "print(launcher.can_read_peer_memory(), launcher.main([]), os.environ[launcher.ONE_COPY])\n"
+        "print(launcher.can_read_peer_memory(), launcher.main([]), "
+        "os.environ[launcher.SINGLE_COPY_VARIABLE])\n"
     )
     default = start(tmp_path, "-c", show)
     assert default.stdout in ("True 2 1\n", "False 2 0\n"), default.stderr
