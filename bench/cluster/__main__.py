@@ -8,7 +8,7 @@ import sys
 from collections.abc import Sequence
 from functools import partial
 
-from bench.cluster.hosts import build, rate, shape
+from bench.cluster.hosts import bit_rate, build, limit_bandwidth
 from bench.cluster.launch import mpirun_command
 from bench.cluster.namespaces import run_in_namespaces, unsupported_reason
 from mpiddl.errors import ConfigurationError
@@ -21,8 +21,8 @@ SLOW_RUN = "100mbit", ["links", "--only", "compression"]  # the second default r
 
 
 def _bandwidth(text: str) -> str:
-    known = re.fullmatch(r"[0-9]+(\.[0-9]+)?[kmg]bit", text, re.ASCII)
-    if not known or not rate(MIN_RATE) <= rate(text) <= rate(MAX_RATE):
+    valid = re.fullmatch(r"[0-9]+(\.[0-9]+)?[kmg]bit", text, re.ASCII)
+    if not valid or not bit_rate(MIN_RATE) <= bit_rate(text) <= bit_rate(MAX_RATE):
         raise argparse.ArgumentTypeError(
             f"expected {MIN_RATE} to {MAX_RATE} in kbit, mbit or gbit, as in 100mbit; got {text!r}"
         )
@@ -40,8 +40,8 @@ def _parser() -> argparse.ArgumentParser:
     add, positive = parser.add_argument, partial(parse_int, 1)
     add("--hosts", type=positive, default=4, metavar="N", help="number of hosts; default: 4")
     add("--ranks", type=positive, default=2, metavar="N", help="ranks per host; default: 2")
-    speed = "link bandwidth, as in 100mbit; default: 1gbit"
-    add("--bandwidth", type=_bandwidth, default="1gbit", metavar="RATE", help=speed)
+    bandwidth_help = "link bandwidth, as in 100mbit; default: 1gbit"
+    add("--bandwidth", type=_bandwidth, default="1gbit", metavar="RATE", help=bandwidth_help)
     command_help = (
         "arguments given to python -m mpiddl.bench, such as cells --workers 8; default: links, "
         "then links --only compression at 100mbit"
@@ -77,7 +77,7 @@ def _run_inside_namespaces(options: argparse.Namespace) -> int:
     try:
         build(options.hosts)
         for bandwidth, arguments in runs:
-            shape(options.hosts, bandwidth)
+            limit_bandwidth(options.hosts, bandwidth)
             print(
                 f"{options.hosts} emulated hosts share {len(os.sched_getaffinity(0))} cores; "
                 f"{bandwidth} between them",

@@ -20,7 +20,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 AGENT = Path("/run/agent")
-SSH = """\
+AGENT_SCRIPT = """\
 #!/bin/sh
 # [OPTIONS] HOST COMMAND..: run it on a host of this cluster, as ssh would
 while case $1 in -*) ;; *) false ;; esac; do shift; done
@@ -35,7 +35,7 @@ MIN_PACKET_BYTES, MAX_PACKET_BYTES = 1600, 64000
 UNITS = {"k": 1e3, "m": 1e6, "g": 1e9}
 
 
-def names(hosts: int) -> list[str]:
+def hostnames(hosts: int) -> list[str]:
     """Return the hostnames of a cluster of `hosts` hosts."""
     return [f"host{number}" for number in range(1, hosts + 1)]
 
@@ -45,9 +45,11 @@ def build(hosts: int) -> None:
     for mount_point in ("/run", "/dev/shm"):  # private mounts, discarded with the cluster
         _call(f"mount -t tmpfs cluster {mount_point}")
     os.environ["TMPDIR"] = "/run"
-    AGENT.write_text(SSH, "utf-8")
+    AGENT.write_text(AGENT_SCRIPT, "utf-8")
     AGENT.chmod(0o755)
-    known = [f"{ADDRESS.format(*divmod(i, 250))} {name}" for i, name in enumerate(names(hosts), 1)]
+    known = [
+        f"{ADDRESS.format(*divmod(i, 250))} {name}" for i, name in enumerate(hostnames(hosts), 1)
+    ]
     Path("/run/hosts").write_text("\n".join(["127.0.0.1 localhost", *known, ""]), "utf-8")
     for line in (
         "mount --bind /run/hosts /etc/hosts",
@@ -76,17 +78,17 @@ def _sysctl_command(host: str, name: str, value: object) -> str:
     return f"ip netns exec {host} sh -c 'echo {value} > /proc/sys/net/ipv4/{name}'"
 
 
-def rate(bandwidth: str) -> float:
+def bit_rate(bandwidth: str) -> float:
     """Convert a `bandwidth` such as 100mbit to bits per second."""
     return float(bandwidth[:-4]) * UNITS[bandwidth[-4]]
 
 
-def shape(hosts: int, bandwidth: str) -> None:
+def limit_bandwidth(hosts: int, bandwidth: str) -> None:
     """Limit both ends of every link to `bandwidth`, such as 100mbit."""
-    target_bytes = rate(bandwidth) / 8 * PACKET_SECONDS
+    target_bytes = bit_rate(bandwidth) / 8 * PACKET_SECONDS
     packet = round(min(max(target_bytes, MIN_PACKET_BYTES), MAX_PACKET_BYTES))
     bucket = f"tbf rate {bandwidth} burst {packet + MIN_PACKET_BYTES} latency 200ms"
-    for number, host in enumerate(names(hosts), 1):
+    for number, host in enumerate(hostnames(hosts), 1):
         _call(_sysctl_command(host, "tcp_limit_output_bytes", QUEUED_PACKETS * packet))
         for namespace, device in ((host, "eth0"), ("switch", f"port{number}")):
             _call(f"ip -n {namespace} link set {device} gso_max_size {packet}")

@@ -8,10 +8,10 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-from bench.cluster.hosts import AGENT, names
+from bench.cluster.hosts import AGENT, hostnames
 from mpiddl.errors import ConfigurationError
 
-OPENMPI = {
+OPENMPI_ENVIRONMENT = {
     "OMPI_ALLOW_RUN_AS_ROOT": "1",  # the user namespace maps the caller to root
     "OMPI_ALLOW_RUN_AS_ROOT_CONFIRM": "1",
 }
@@ -25,9 +25,9 @@ def mpirun_command(hosts: int, ranks: int, command: Sequence[str]) -> list[str]:
         raise ConfigurationError("no mpirun found next to the Python executable or on the PATH")
     version = subprocess.run([mpirun, "--version"], capture_output=True, text=True, check=False)
     launcher = _openmpi if "Open MPI" in version.stdout else _mpich
-    host_list = ",".join(f"{host}:{ranks}" for host in names(hosts))
+    host_list = ",".join(f"{host}:{ranks}" for host in hostnames(hosts))
     argv = [*launcher(mpirun, host_list, ranks), *command]
-    return [str(AGENT), names(hosts)[0], shlex.join(argv)]
+    return [str(AGENT), hostnames(hosts)[0], shlex.join(argv)]
 
 
 def _mpich(mpirun: str, host_list: str, ranks: int) -> list[str]:
@@ -40,7 +40,7 @@ def _mpich(mpirun: str, host_list: str, ranks: int) -> list[str]:
 
 def _openmpi(mpirun: str, host_list: str, ranks: int) -> list[str]:
     return [
-        *("env", *(f"{name}={value}" for name, value in OPENMPI.items())),
+        *("env", *(f"{name}={value}" for name, value in OPENMPI_ENVIRONMENT.items())),
         *(mpirun, "--host", host_list, "--map-by", f"ppr:{ranks}:node"),
         *("--oversubscribe", "--bind-to", "none"),
         *("--prtemca", "plm_ssh_agent", str(AGENT), "--prtemca", "plm_ssh_no_tree_spawn", "1"),

@@ -12,9 +12,9 @@ from mpiddl.arrays import Array
 from mpiddl.inputs.errors import file_error, listed, quoted
 from mpiddl.inputs.tables import Table, is_missing, is_numeric, normalized
 
-MISSING = ("drop", "fill")
-ARFF = re.compile(r"(\s*%[^\n]*\n)*+\s*@relation\b", re.IGNORECASE)
-MAX_CATEGORIES = 20  # distinct texts, above which a column with few repeats is no category
+MISSING_MODES = ("drop", "fill")
+ARFF_HEADER = re.compile(r"(\s*%[^\n]*\n)*+\s*@relation\b", re.IGNORECASE)
+MAX_CATEGORIES = 20  # distinct texts, above which a column with few repeats is not categorical
 QUANTITY = re.compile(  # an amount, a date, or a number with a unit
     r"[-+(\u2212]?[$\u00a3\u20ac]?\s*\d[\d\s.,:/T-]*([%)$\u00a3\u20ac]|(\s|[.,]\d+)[^\W\d]{1,3})?"
 )
@@ -27,9 +27,9 @@ def arff_table(path: Path, text: str) -> Table:
 
     lines = [line.strip() for line in text.split("\n")]
     start = next((k for k, line in enumerate(lines, 1) if line.lower().startswith("@data")), 0)
-    numbers = [k for k, line in enumerate(lines, 1) if k > start and line[:1] not in ("", "%")]
+    line_numbers = [k for k, line in enumerate(lines, 1) if k > start and line[:1] not in ("", "%")]
     remedy = "Use dense rows with numeric and nominal attributes, or save the data as CSV"
-    if not start or not numbers:
+    if not start or not line_numbers:
         raise file_error(path, None, "the ARFF file has no rows after @data", remedy)
     try:
         rows, attributes = arff.loadarff(io.StringIO("\n".join(lines)))
@@ -37,12 +37,12 @@ def arff_table(path: Path, text: str) -> Table:
         cause = f"SciPy cannot read the ARFF file ({type(error).__name__}: {error})"
         raise file_error(path, None, cause, remedy) from error
     names = attributes.names()
-    for number in numbers:  # SciPy drops surplus cells
-        found = re.sub(r"'[^']*'|\"[^\"]*\"", "", lines[number - 1]).rstrip(",").count(",") + 1
-        if found > len(names):
-            raise file_error(path, number, f"expected {len(names)} cells, found {found}", remedy)
+    for number in line_numbers:  # SciPy drops surplus cells
+        count = re.sub(r"'[^']*'|\"[^\"]*\"", "", lines[number - 1]).rstrip(",").count(",") + 1
+        if count > len(names):
+            raise file_error(path, number, f"expected {len(names)} cells, found {count}", remedy)
     cells = np.column_stack([rows[name].astype(str) for name in names])
-    return Table(path, tuple(names), cells.astype(np.dtypes.StringDType()), numbers, ())
+    return Table(path, tuple(names), cells.astype(np.dtypes.StringDType()), line_numbers, ())
 
 
 def _missing_mask(table: Table, column: int) -> Array:
@@ -53,13 +53,13 @@ def _missing_mask(table: Table, column: int) -> Array:
 
 def complete_rows(table: Table, columns: list[int], notices: list[str]) -> Table:
     """Return the rows that have a value in all `columns`."""
-    kept = ~np.any([_missing_mask(table, column) for column in columns], axis=0)
-    if not kept.any():
+    keep = ~np.any([_missing_mask(table, column) for column in columns], axis=0)
+    if not keep.any():
         remedy = "Pass --missing fill, or check --label"
         raise file_error(table.path, None, "every row has a missing value", remedy)
-    if not kept.all():
-        notices.append(f"{(~kept).sum():,} of {len(kept):,} rows miss a value and are left out")
-    return replace(table, cells=table.cells[kept], lines=np.asarray(table.lines)[kept].tolist())
+    if not keep.all():
+        notices.append(f"{(~keep).sum():,} of {len(keep):,} rows miss a value and are left out")
+    return replace(table, cells=table.cells[keep], lines=np.asarray(table.lines)[keep].tolist())
 
 
 def is_text(table: Table, column: int) -> bool:
@@ -72,14 +72,13 @@ def is_text(table: Table, column: int) -> bool:
         x for x in present if is_numeric(x) or QUANTITY.fullmatch(x) and not RANGE.fullmatch(x)
     }
     texts = sum(cell in present and cell not in numbers for cell in cells)
-    mixed = (
-        len(numbers) <= MAX_CATEGORIES and texts >= 2 and 10 * texts >= len(cells)
-    )  # 2, 3, 4, 5more
+    # Categories that are partly numbers, as in 2, 3, 4, 5more.
+    mixed = len(numbers) <= MAX_CATEGORIES and texts >= 2 and 10 * texts >= len(cells)
     return texts > sum(cell in numbers for cell in cells) or mixed
 
 
 def exclusion_reason(table: Table, column: int) -> str | None:
-    """Return why a column is no feature, if it is not."""
+    """Return why a column is not used as a feature, or None."""
     cells = table.cells[:, column].tolist()
     if table.is_index(column):
         return "is a row index and is not used as a feature"

@@ -21,7 +21,7 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.inputs import tables
 from mpiddl.inputs.arrays import array_header
 from mpiddl.inputs.errors import escaped, file_error, listed, quoted
-from mpiddl.registry import unknown
+from mpiddl.registry import unknown_message
 
 __all__ = ["MAX_BYTES", "MAX_ENTRIES", "MAX_PARAMETERS", "MAX_ROWS", "Dataset", "read"]
 
@@ -43,12 +43,12 @@ class _Samples:
     path: Path
     features: Array
     labels: list[Any]  # all numbers or all text
-    source: str  # where the labels are, for messages
+    label_source: str  # for messages
     lines: Sequence[int] | None
     notices: list[str]
     name: str | None = None  # this and the loss are stored by `Dataset.save`
     loss: str | None = None
-    hint: str = ""  # how to select a column that looks more like the label
+    label_hint: str = ""  # how to select a column that looks more like the label
 
     def error(self, row: int, cause: str, remedy: str) -> ConfigurationError:
         if self.lines is None:
@@ -66,9 +66,9 @@ def read(
     `missing` is drop or fill, for a table with missing values.
     """
     if loss is not None and loss not in LOSSES:
-        raise ConfigurationError(unknown("loss", loss, LOSSES))
-    if missing is not None and missing not in columns.MISSING:
-        raise ConfigurationError(unknown("missing", missing, columns.MISSING))
+        raise ConfigurationError(unknown_message("loss", loss, LOSSES))
+    if missing is not None and missing not in columns.MISSING_MODES:
+        raise ConfigurationError(unknown_message("missing", missing, columns.MISSING_MODES))
     samples = _read_samples(Path(path), label, loss, missing)
     loss = loss or samples.loss or "logistic"
     _check_values(samples, samples.features, "feature")
@@ -121,7 +121,7 @@ def _check_values(samples: _Samples, matrix: Array, kind: str) -> None:
 
 def _encode_labels(samples: _Samples, loss: str) -> Array:
     """Return the targets, or the index of each label among the sorted classes."""
-    path, labels, source = samples.path, samples.labels, samples.source
+    path, labels, source = samples.path, samples.labels, samples.label_source
     textual = isinstance(labels[0], str)
     if textual:
         labels = [unicodedata.normalize("NFC", " ".join(label.split())) for label in labels]
@@ -147,8 +147,8 @@ def _encode_labels(samples: _Samples, loss: str) -> Array:
             labels.index(rarest),
             f"logistic regression needs 2 label values, but {source} has {len(classes):,} "
             f"({listed(classes)}); this row has the rarest, {quoted(rarest)}",
-            f"The label is the last column; {samples.hint}. Or pass {remedy}"
-            if samples.hint
+            f"The label is the last column; {samples.label_hint}. Or pass {remedy}"
+            if samples.label_hint
             else f"Pass {remedy}, or check --label",
         )
     rows, width = samples.features.shape
@@ -173,12 +173,12 @@ def _features(table: tables.Table, used: list[int], fill: bool, notices: list[st
     remedy = "Pass --missing drop to leave out such rows, or --missing fill to fill in the mean"
     for j in () if fill else used:
         columns.require_complete(table, j, remedy)
-    coded = {j: columns.categories(table, j, notices) for j in used if columns.is_text(table, j)}
-    width = len(used) + sum(int(indices.max()) for indices in coded.values())
+    codes = {j: columns.categories(table, j, notices) for j in used if columns.is_text(table, j)}
+    width = len(used) + sum(int(indices.max()) for indices in codes.values())
     _check_size(table.path, None, len(table.cells), width)
     parts = [
-        coded[j][:, np.newaxis] == np.arange(coded[j].max() + 1)
-        if j in coded
+        codes[j][:, np.newaxis] == np.arange(codes[j].max() + 1)
+        if j in codes
         else columns.impute_mean(table, j, notices)
         for j in used
     ]
@@ -191,14 +191,14 @@ def _likely_label(table: tables.Table, used: list[int]) -> int | None:
     if named:
         return None if table.cells.shape[1] - 1 in named else named[0]
     counts = {j: len(set(table.cells[:, j].tolist())) for j in (*used, -1)}
-    few = [j for j in used if 1 < counts[j] <= columns.MAX_CATEGORIES < counts[-1]]
-    return few[0] if len(few) == 1 or few[:1] == used[:1] else None
+    categorical = [j for j in used if 1 < counts[j] <= columns.MAX_CATEGORIES < counts[-1]]
+    return categorical[0] if len(categorical) == 1 or categorical[:1] == used[:1] else None
 
 
 def _read_table(
     path: Path, text: str, label: str | None, loss: str | None, missing: str | None
 ) -> _Samples:
-    if columns.ARFF.match(text):
+    if columns.ARFF_HEADER.match(text):
         table = columns.arff_table(path, text)
     else:
         table = tables.parse_table(
@@ -242,7 +242,7 @@ def _read_table(
         raise file_error(path, table.lines[0], cause, remedy)
     elif any(numeric):
         notices.append(f"{source} mixes numbers and text; each spelling is a separate class")
-    return _Samples(path, features, labels, source, table.lines, notices, hint=hint)
+    return _Samples(path, features, labels, source, table.lines, notices, label_hint=hint)
 
 
 def _libsvm_entries(path: Path, line: int, tokens: Sequence[str]) -> dict[int, float]:
@@ -320,24 +320,24 @@ def _read_npz(path: Path, data: bytes, label: str | None) -> _Samples:
             if loss not in (None, *LOSSES):
                 raise ValueError(f"unknown loss {quoted(loss)}")
             wanted = LABEL_NAMES if label is None else (tables.normalized(label),)
-            ys = [n for n in names if tables.normalized(n) in wanted]
-            xs = [n for n in names if n not in ys]
-            if len(xs) > 1:
-                xs = [n for n in xs if tables.normalized(n) in FEATURE_NAMES]
-            if len(xs) != 1 or len(ys) != 1:
+            y_names = [n for n in names if tables.normalized(n) in wanted]
+            x_names = [n for n in names if n not in y_names]
+            if len(x_names) > 1:
+                x_names = [n for n in x_names if tables.normalized(n) in FEATURE_NAMES]
+            if len(x_names) != 1 or len(y_names) != 1:
                 cause = f"cannot identify features and labels among the arrays [{listed(names)}]"
                 raise file_error(path, None, cause, remedy)
-            x = _npz_array(path, archive, xs[0], "fiub")
-            y = _npz_array(path, archive, ys[0], "fiubUS")
+            x = _npz_array(path, archive, x_names[0], "fiub")
+            y = _npz_array(path, archive, y_names[0], "fiubUS")
     except (zipfile.BadZipFile, zlib.error, ValueError, EOFError, OSError, RuntimeError) as error:
         raise file_error(path, None, f"not a valid .npz file ({error})", remedy) from error
     if not len(x) == len(y) == y.size:
         cause = f"features of shape {x.shape} do not match labels of shape {y.shape}"
         raise file_error(path, None, cause, "Save features as (m, p) and labels as (m,)")
-    if unused := [n for n in names if n not in xs + ys]:
+    if unused := [n for n in names if n not in x_names + y_names]:
         notices.append(f"arrays that are not used: {listed(unused)}")
     if y.dtype.kind == "S":
         y = np.strings.decode(y, "utf-8", "backslashreplace")
     features = np.array(x.reshape(len(x), -1), dtype=np.float64, order="C")
-    source = f"the array {quoted(ys[0])}"
+    source = f"the array {quoted(y_names[0])}"
     return _Samples(path, features, y.ravel().tolist(), source, None, notices, name, loss)

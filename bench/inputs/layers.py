@@ -19,14 +19,14 @@ from mpiddl.limits import MAX_LAYERS
 
 MAX_BYTES = 50_000_000
 MAX_PARAMETERS = 10**15  # counts stay exact in float64
-HELP = 'Use the columns name,shape,flop, or {"layers": [{"name": "a", "shape": [64, 10]}]}'
+FORMAT_HELP = 'Use the columns name,shape,flop, or {"layers": [{"name": "a", "shape": [64, 10]}]}'
 
 PREFIXES = {"": 1.0, "k": 1e3, "m": 1e6, "g": 1e9, "t": 1e12}
-OPERATIONS = {"flop": 1, "flops": 1, "mac": 2, "macs": 2, "multadds": 2}
+FLOPS_PER_UNIT = {"flop": 1, "flops": 1, "mac": 2, "macs": 2, "multadds": 2}
 FLOP_SCALES = {
-    name: PREFIXES[prefix] * OPERATIONS[unit]
+    name: PREFIXES[prefix] * FLOPS_PER_UNIT[unit]
     for prefix in PREFIXES
-    for unit in OPERATIONS
+    for unit in FLOPS_PER_UNIT
     for name in (prefix + unit, unit + prefix)
 }
 TIME_SCALES = {q + unit: TIME_UNITS[unit] for q in ("", "time", "duration") for unit in TIME_UNITS}
@@ -44,7 +44,7 @@ MODEL_FIELDS: dict[str, Collection[str]] = {
     "batch": ("batchsize",),
     "seconds": TIME_SCALES,
 }
-NEAR_MISSES = {  # unknown names that may be meant as a field
+SIMILAR_NAMES = {  # unknown names that may be meant as a field
     "flop": r"flop|macs|madd|^g?ops$|operations|cost|^work$",
     "seconds": r"time(?!stamp|zone)|second|duration|latency|elapsed|forward|backward",
     "batch": r"batch(?!norm)|^bs$",
@@ -53,12 +53,12 @@ NEAR_MISSES = {  # unknown names that may be meant as a field
 
 @dataclass
 class LayerList:
-    """The contents of a file. A layer's `work` is in seconds if `timed`, and otherwise in FLOPs."""
+    """The contents of a file. A layer's `work` is in FLOPs unless `has_times`."""
 
     name: str
     batch: int | None = None
     seconds: float | None = None
-    timed: bool = False
+    has_times: bool = False
     layers: list[tuple[str, tuple[int, ...], float]] = field(default_factory=list)
 
 
@@ -102,19 +102,21 @@ def read(path: Path) -> LayerList:
         raise model.error(f"has a batch of {batch:g}", "Use an integer batch of at least 1")
     name = escaped(str(model.get("name") or path.stem))
     parsed = LayerList(name, None if batch is None else int(batch), model.number("seconds"))
-    # Operation counts yield to a column called seconds, but not to one of its synonyms.
+    # A column called seconds takes precedence over FLOP counts; its synonyms do not.
     all_have_flop = all(row.get("flop") is not None for row in rows)
-    parsed.timed = rows[0].get("seconds") is not None
-    if all_have_flop and parsed.timed and field_key(rows[0].values["seconds"][0]) != "seconds":
-        parsed.timed = False
-    used, unused = ("seconds", "flop") if parsed.timed else ("flop", "seconds")
+    parsed.has_times = rows[0].get("seconds") is not None
+    if all_have_flop and parsed.has_times and field_key(rows[0].values["seconds"][0]) != "seconds":
+        parsed.has_times = False
+    used, unused = ("seconds", "flop") if parsed.has_times else ("flop", "seconds")
     for row in rows:
         if row.get("name") is None or row.get("shape") is None:
-            raise row.error("has no name or no shape", HELP)
+            raise row.error("has no name or no shape", FORMAT_HELP)
         row.where += f", {quoted(row.get('name'))}"
         shape, work = _shape(row), row.number(used)
-        if (row.get("seconds") is not None) != parsed.timed and (parsed.timed or not all_have_flop):
-            cause = f"has {'no ' * parsed.timed}seconds, unlike layer 1"
+        if (row.get("seconds") is not None) != parsed.has_times and (
+            parsed.has_times or not all_have_flop
+        ):
+            cause = f"has {'no ' * parsed.has_times}seconds, unlike layer 1"
             raise row.error(cause, "Give the time of every layer or of none")
         if row.get(unused) is not None:
             notices.append(f"{quoted(row.values[unused][0])} is not used: the layers give {used}")
@@ -141,15 +143,15 @@ def _match(
     path: Path, line: int | None, names: Sequence[str], fields: Mapping[str, Collection[str]]
 ) -> dict[str, int]:
     """Match the fields, and refuse an unknown name that resembles one left at its default."""
-    spelled = [re.sub(r"(?i)(?<=time)[\W_]+s\W*$", " sec", name) for name in names]
-    positions = match_fields(path, line, spelled, fields)
-    absent = [name for name in NEAR_MISSES if name in fields and name not in positions]
+    normalized = [re.sub(r"(?i)(?<=time)[\W_]+s\W*$", " sec", name) for name in names]
+    positions = match_fields(path, line, normalized, fields)
+    absent = [name for name in SIMILAR_NAMES if name in fields and name not in positions]
     if "flop" in fields and len(absent) == 1:  # either one gives a layer's cost
         return positions
     for name in (name for j, name in enumerate(names) if j not in positions.values()):
         key = field_key(name)
         for meant in absent:
-            if re.search(NEAR_MISSES[meant], key) or get_close_matches(key, [meant], cutoff=0.75):
+            if re.search(SIMILAR_NAMES[meant], key) or get_close_matches(key, [meant], cutoff=0.75):
                 units = ", ms or us according to its unit" if meant == "seconds" else ""
                 cause = f"{quoted(name)} is unknown, but may be meant to give {meant}"
                 raise file_error(path, line, cause, f"Rename it to {meant}{units}, or remove it")
@@ -159,11 +161,11 @@ def _match(
 def _table_rows(path: Path, text: str, notices: list[str]) -> list[_Row]:
     keys = {key for name, synonyms in LAYER_FIELDS.items() for key in (name, *synonyms)}
     limits = {"max_rows": MAX_LAYERS, "max_cells": 50 * MAX_LAYERS}
-    table = tables.parse_named_table(path, text, keys, HELP, **limits)
+    table = tables.parse_named_table(path, text, keys, FORMAT_HELP, **limits)
     columns = _match(path, table.header_line, table.header, LAYER_FIELDS)
     if "name" not in columns and table.is_index(0):  # a data frame indexed by name
         columns["name"] = 0
-    notices += [*table.notices, *table.unused(columns.values())]
+    notices += [*table.notices, *table.unused_notices(columns.values())]
     rows = [_Row(path, line, f"layer {k}", {}) for k, line in enumerate(table.lines, 1)]
     for name, j in columns.items():
         values = table.cells[:, j].tolist()
@@ -199,7 +201,7 @@ def _json_rows(path: Path, document: Any, notices: list[str]) -> tuple[_Row, lis
     model = row("the model", {"layers": document} if isinstance(document, list) else document, True)
     layers = model.get("layers")
     if not isinstance(layers, list) or not layers:
-        raise model.error("has no layers", HELP)
+        raise model.error("has no layers", FORMAT_HELP)
     if len(layers) > MAX_LAYERS:
         raise model.error(f"exceeds the limit of {MAX_LAYERS:,} layers", "Merge adjacent ones")
     return model, [row(f"layer {k}", layer) for k, layer in enumerate(layers, 1)]
@@ -214,7 +216,7 @@ def _shape(row: _Row) -> tuple[int, ...]:
         raise row.error(cause, "Join the sides with x, without thousands separators")
     if bracketed := re.fullmatch(r"(?:torch\.Size|TensorShape)?[(\[]+(.*?),?[)\]]+", text):
         text = bracketed[1].replace("'", "").strip()
-    sides = re.split(r"\s*[xX\u00d7*,;]\s*|\s+", text) if text or not bracketed else []
-    if len(sides) > 16 or not all(re.fullmatch(r"(0|[1-9]\d{0,15})(\.00?)?", s) for s in sides):
+    dims = re.split(r"\s*[xX\u00d7*,;]\s*|\s+", text) if text or not bracketed else []
+    if len(dims) > 16 or not all(re.fullmatch(r"(0|[1-9]\d{0,15})(\.00?)?", s) for s in dims):
         raise row.error(cause, "Use integers, as in 64x3x7x7")
-    return tuple(int(side.partition(".")[0]) for side in sides)
+    return tuple(int(side.partition(".")[0]) for side in dims)

@@ -54,7 +54,7 @@ def load(path: Path | str, source: str) -> None:
         del sys.modules[name]
         for registry, known in zip(REGISTRIES, before, strict=True):
             for added in set(registry) - known:
-                del registry._found[added]
+                del registry._components[added]
         raise _plugin_error(filename, error) from error
     if before == [set(registry) for registry in REGISTRIES]:
         del sys.modules[name]

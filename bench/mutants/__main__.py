@@ -13,19 +13,19 @@ from bench.mutants.results import Result, passed, summary
 from bench.output.files import why_unwritable, write
 from mpiddl import launcher
 from mpiddl.errors import ConfigurationError
-from mpiddl.registry import unknown
+from mpiddl.registry import unknown_message
 
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(prog="python -m bench.mutants", description=__doc__)
-    about = "mutants, or families such as memory; default: all"
-    parser.add_argument("names", nargs="*", metavar="NAME", help=about)
+    help_text = "mutants, or families such as memory; default: all"
+    parser.add_argument("names", nargs="*", metavar="NAME", help=help_text)
     add = parser.add_mutually_exclusive_group().add_argument
     add("--list", action="store_true", help="show the bugs and their commands without running")
     add("--export", type=Path, metavar="DIR", help="copy the packages to DIR with one bug")
     add("--out", type=Path, metavar="DIR", help="write mutants.json to DIR")
-    about = "for each command; default: 300"
-    parser.add_argument("--timeout", type=float, default=300, metavar="SECONDS", help=about)
+    help_text = "for each command; default: 300"
+    parser.add_argument("--timeout", type=float, default=300, metavar="SECONDS", help=help_text)
     return parser
 
 
@@ -36,11 +36,11 @@ def _select(names: Sequence[str]) -> list[Mutant]:
             known.setdefault(name, []).append(mutant)
     for name in names:
         if name not in known:
-            raise ConfigurationError(unknown("mutant", name, known))
+            raise ConfigurationError(unknown_message("mutant", name, known))
     return [*dict.fromkeys(mutant for name in names for mutant in known[name])] or [*MUTANTS]
 
 
-def _measure(mutants: Sequence[Mutant], timeout: float, out: Path | None) -> int:
+def _run_and_report(mutants: Sequence[Mutant], timeout: float, out: Path | None) -> int:
     if not timeout > 0:
         raise ConfigurationError(f"--timeout must be positive, got {timeout:g}")
     if (launcher.launcher_size() or ("", 1))[1] > 1:
@@ -76,7 +76,7 @@ def main(argv: Sequence[str] | None = None) -> int:
             mutants[0].export(options.export)
             print(f"in {options.export}, run: {mutants[0].command}")
         else:
-            return _measure(mutants, options.timeout, options.out)
+            return _run_and_report(mutants, options.timeout, options.out)
     except (ConfigurationError, OSError) as error:
         return launcher.refuse(str(error))
     except KeyboardInterrupt:

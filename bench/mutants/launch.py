@@ -35,7 +35,7 @@ def run(mutants: Sequence[Mutant], timeout: float) -> Iterator[Command | Result]
         with TemporaryDirectory(prefix="mpiddl-mutants-") as name:
             _prepare([*commands], Path(name))
             while tasks:
-                for (_, command, bug), observation in _job(tasks, ranks, Path(name), timeout):
+                for (_, command, bug), observation in _run_job(tasks, ranks, Path(name), timeout):
                     if bug is None:
                         controls[command] = observation
                     yield command if bug is None else Result(bug, controls[command], observation)
@@ -56,7 +56,7 @@ def _prepare(commands: Sequence[Command], folder: Path) -> None:
             subprocess.run(argv, cwd=folder, env=_environment(), stdout=subprocess.DEVNULL)
 
 
-def _job(
+def _run_job(
     tasks: deque[Task], ranks: int, folder: Path, timeout: float
 ) -> Iterator[tuple[Task, Observation]]:
     """Remove and run `tasks` in one MPI job, up to the first that crashes or hangs."""
@@ -68,19 +68,20 @@ def _job(
         )
     try:
         while tasks:
-            task, deadline = tasks.popleft(), time.monotonic() + timeout
-            finished, error = (folder / f"{task[0]}.{suffix}" for suffix in ("exit", "error"))
+            index, _, mutant = task = tasks.popleft()
+            deadline = time.monotonic() + timeout
+            finished, error = (folder / f"{index}.{suffix}" for suffix in ("exit", "error"))
             while not finished.exists() and job.poll() is None and time.monotonic() < deadline:
                 time.sleep(0.05)
             if finished.exists():
-                yield task, read(folder / str(task[0]), finished.read_text("utf-8"))
+                yield task, read(folder / str(index), finished.read_text("utf-8"))
                 continue
             reason = f"no result within {timeout:g} s"
             if error.exists():
                 reason = error.read_text("utf-8")
             elif job.poll() is not None:
                 reason = (folder / "log").read_text("utf-8", "replace")[-1000:].strip()
-                if task[2] is None:
+                if mutant is None:
                     raise ConfigurationError(f"mpirun failed on the unmodified library:\n{reason}")
             yield task, Observation(crash=reason or "the job ended early")
             return

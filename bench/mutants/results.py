@@ -49,21 +49,21 @@ class Result:
     mutated: Observation
 
     @property
-    def valid(self) -> bool:
+    def control_passed(self) -> bool:
         """Whether the command passes without the bug."""
         return not (self.control.failed or self.control.crash)
 
     @property
     def caught(self) -> bool:
         """Whether the bug, and only the bug, makes a check fail."""
-        return self.valid and bool(self.mutated.failed)
+        return self.control_passed and bool(self.mutated.failed)
 
     @property
     def reason(self) -> str:
         """The checks that failed, or why the mutant counts as missed."""
-        shown = self.mutated if self.valid else self.control
+        shown = self.mutated if self.control_passed else self.control
         text = "; ".join(f"{name}: {detail}" for name, detail in shown.failed.items())
-        if not self.valid:
+        if not self.control_passed:
             return f"the control run fails: {text or shown.crash}"
         return f"a crash is not a catch: {shown.crash}" if shown.crash else text or "no check fails"
 
@@ -88,22 +88,22 @@ class Result:
 
 def passed(results: Sequence[Result]) -> bool:
     """Whether all control runs pass and enough mutants are caught."""
-    enough = 100 * sum(one.caught for one in results) >= MIN_CAUGHT_PERCENT * len(results)
-    return enough and all(one.valid for one in results)
+    enough = 100 * sum(result.caught for result in results) >= MIN_CAUGHT_PERCENT * len(results)
+    return enough and all(result.control_passed for result in results)
 
 
 def summary(results: Sequence[Result]) -> str:
     """Return the totals and the list of misses."""
-    caught = [one for one in results if one.caught]
-    controls = {one.mutant.command: one.valid for one in results}
+    caught = [result for result in results if result.caught]
+    controls = {result.mutant.command: result.control_passed for result in results}
     counts = {
-        "family": Counter(one.mutant.name.partition("/")[0] for one in caught),
-        "suite": Counter(one.mutant.command.suite for one in caught),
-        "check": Counter(name for one in caught for name in one.mutated.failed),
+        "family": Counter(result.mutant.name.partition("/")[0] for result in caught),
+        "suite": Counter(result.mutant.command.suite for result in caught),
+        "check": Counter(name for result in caught for name in result.mutated.failed),
     }
     lines = [f"{sum(controls.values())} of {len(controls)} control runs pass without a bug"]
     for title, count in counts.items() if caught else ():
         lines.append(f"caught by {title}: {', '.join(f'{k} {n}' for k, n in count.most_common())}")
-    lines += [str(one) for one in results if not one.caught] or ["missed: none"]
+    lines += [str(result) for result in results if not result.caught] or ["missed: none"]
     rate = f"{100 * len(caught) / len(results):.1f} %; required: {MIN_CAUGHT_PERCENT} %"
     return "\n".join([*lines, f"{len(caught)} of {len(results)} mutants caught ({rate})"])

@@ -2,8 +2,7 @@
 
 Without noise, both converge to a fixed point at distance O(gam) from the minimizer. The theorems
 bound this distance for strongly convex functions. The trials use quadratics with different
-Hessians, for which `theory.exact.bias` computes the fixed point. The value `end` is its distance
-from x*, and `way` its distance from x_0.
+Hessians, for which `theory.exact.bias` computes the fixed point.
 
 Each step contracts towards the fixed point X by rho = 1 - gam mu, so runs must satisfy:
 
@@ -25,7 +24,7 @@ from theory.empirical.inequalities import (
     no_noise,
     smoothness,
 )
-from theory.empirical.measured import Measured
+from theory.empirical.measured import RunStats
 from theory.empirical.trial import NOISELESS_SPECTRUM, Control, Trial, controls_of, with_controls
 from theory.proof import bounds
 from theory.proof.bounds import ZERO, norm, stacked_vector
@@ -49,12 +48,12 @@ from theory.theorem import Limit, Theorem
 
 
 def _gd_step(run: Run, point: Array) -> Array:
-    return np.asarray(point - run.gam * run.gradients(point))
+    return np.asarray(point - run.gam * run.worker_grads(point))
 
 
 def _local_models(run: Run) -> Array:
     """Return the local models of a round that starts at x*."""
-    point = run.star
+    point = run.x_star
     for step in range(run.trial.H):
         point = np.where(run.scalar(run.k) > step, _gd_step(run, point), point)
     return point
@@ -63,7 +62,7 @@ def _local_models(run: Run) -> Array:
 def _gossip_fixed_point(run: Run) -> Array:
     """Return x* + c, where c = W (c - gam g*) has mean 0."""
     inverse = np.linalg.pinv(np.eye(run.trial.n) - run.matrices[0], 1e-9)
-    return np.asarray(run.star - run.gam * inverse @ run.mix(run.gradients(run.star)))
+    return np.asarray(run.x_star - run.gam * inverse @ run.mix(run.worker_grads(run.x_star)))
 
 
 LOCAL_GD = Setting(NAMES, points=(_local_models,)).extended(
@@ -71,46 +70,45 @@ LOCAL_GD = Setting(NAMES, points=(_local_models,)).extended(
     names={
         "y": Binding(
             "a_i - x*, where a_i takes local steps from x* in each round",
-            lambda run: _local_models(run) - run.star,
+            lambda r: _local_models(r) - r.x_star,
         ),
         "u": Binding(
             "grad f_i(a_i) - grad f_i(x*)",
-            lambda run: run.gradients(_local_models(run)) - run.gradients(run.star),
+            lambda r: r.worker_grads(_local_models(r)) - r.worker_grads(r.x_star),
         ),
-        "q": Binding("the mean of y", lambda run: _local_models(run) - run.star),
+        "q": Binding("the mean of y", lambda r: _local_models(r) - r.x_star),
         "q_0": Binding(
-            "q at the start of the round", lambda run: run.start(_local_models(run)) - run.star
+            "q at the start of the round", lambda r: r.round_start(_local_models(r)) - r.x_star
         ),
         "q_H": Binding(
-            "q after H steps", lambda run: run.end(_gd_step(run, _local_models(run))) - run.star
+            "q after H steps", lambda r: r.round_end(_gd_step(r, _local_models(r))) - r.x_star
         ),
-        "z": Binding("x_i - a_i", lambda run: run.x - _local_models(run)),
+        "z": Binding("x_i - a_i", lambda r: r.x - _local_models(r)),
         "z_H": Binding(
-            "z after H steps", lambda run: run.end(run.local - _gd_step(run, _local_models(run)))
+            "z after H steps", lambda r: r.round_end(r.x_local - _gd_step(r, _local_models(r)))
         ),
         "w": Binding(
-            "grad f_i(x_i) - grad f_i(a_i)",
-            lambda run: run.exact - run.gradients(_local_models(run)),
+            "grad f_i(x_i) - grad f_i(a_i)", lambda r: r.g_exact - r.worker_grads(_local_models(r))
         ),
-        "s": Binding("v - x* at the start of the round", lambda run: run.start(run.v) - run.star),
-        "s'": Binding("v - x* after the round", lambda run: run.end(later(run.v)) - run.star),
+        "s": Binding("v - x* at the start of the round", lambda r: r.round_start(r.v) - r.x_star),
+        "s'": Binding("v - x* after the round", lambda r: r.round_end(later(r.v)) - r.x_star),
     },
 )
 GOSSIP_GD = Setting(NAMES, points=(_gossip_fixed_point,)).extended(
     names={
         "c": Binding(
             "the solution of c = W (c - gam g*) with mean 0",
-            lambda run: _gossip_fixed_point(run) - run.star,
+            lambda r: _gossip_fixed_point(r) - r.x_star,
         ),
-        "z": Binding("x_i - x* - c_i", lambda run: run.x - _gossip_fixed_point(run)),
-        "z'": Binding("z after the step", lambda run: later(run.x) - _gossip_fixed_point(run)),
+        "z": Binding("x_i - x* - c_i", lambda r: r.x - _gossip_fixed_point(r)),
+        "z'": Binding("z after the step", lambda r: later(r.x) - _gossip_fixed_point(r)),
         "g": Binding(
             "grad f_i(x_i) - grad f_i(x* + c_i)",
-            lambda run: run.exact - run.gradients(_gossip_fixed_point(run)),
+            lambda r: r.g_exact - r.worker_grads(_gossip_fixed_point(r)),
         ),
         "u": Binding(
             "grad f_i(x* + c_i) - grad f_i(x*)",
-            lambda run: run.gradients(_gossip_fixed_point(run)) - run.gradients(run.star),
+            lambda r: r.worker_grads(_gossip_fixed_point(r)) - r.worker_grads(r.x_star),
         ),
     },
     topology="ring",
@@ -118,7 +116,7 @@ GOSSIP_GD = Setting(NAMES, points=(_gossip_fixed_point,)).extended(
 
 # --- Theorems and proofs ---
 
-HETEROGENEITY = sp.sqrt(zeta2_star)  # norm of the workers' gradients at the minimizer
+HETEROGENEITY = sp.sqrt(zeta2_star)  # norm of the workers' gradients at x*; printed as sqrt(zs)
 # The average of |y_k - x*| over k < H, for local steps y_k that start from x*.
 MEAN_DRIFT = gam * HETEROGENEITY / (1 - rho) * (1 - (1 - rho**H) / (H * (1 - rho)))
 
@@ -143,7 +141,7 @@ def local_gd_bias(proof: Proof) -> sp.Expr:
     first, last = Vector.mean("q_0"), Vector.mean("q_H")
     drift = add_over_round(proof, drift, norm(q), norm(after), norm(last), norm(first))
     drift = proof.substitute(drift, bounds.known_norm(proof, first, ZERO), norm(first))
-    drift_bound = proof.bounded(norm(last), proof.isolate(drift, norm(last)), "a round from x*")
+    drift_bound = proof.use_bound(norm(last), proof.isolate(drift, norm(last)), "a round from x*")
 
     z, w, p, end = map(stacked_vector, ("z", "w", "z'", "z_H"))
     s, s_next, end_mean = map(Vector.mean, ("s", "s'", "z_H"))
@@ -169,7 +167,7 @@ def gossip_gd_bias(proof: Proof) -> sp.Expr:
     step = bounds.triangle_inequality(proof, unmixed, c - gam * g_star, het_bound)
     claim = proof.substitute(claim, step, norm(unmixed))
     c_bound = proof.isolate(claim, norm(c))
-    c_claim = proof.bounded(norm(c), c_bound, "c is the fixed point")
+    c_claim = proof.use_bound(norm(c), c_bound, "c is the fixed point")
 
     z, g, p, u, before, after = (stacked_vector(x) for x in ("z", "g", "p", "u", "y", "z'"))
     u_bound = proof.substitute(bounds.lipschitz_gradient(proof, u, c), c_claim, norm(c))
@@ -181,7 +179,7 @@ def gossip_gd_bias(proof: Proof) -> sp.Expr:
     z0_norm = bounds.known_norm(proof, z0, sp.sqrt(R2))
     start = bounds.triangle_inequality(proof, first, z0 - c, z0_norm, c_claim)
     final = unroll(proof, claim, norm(z), norm(after), proof.isolate(start, norm(first)))
-    z_bound = proof.bounded(norm(after), final, "after T steps")
+    z_bound = proof.use_bound(norm(after), final, "after T steps")
     claim = bounds.project(proof, after, mean, z_bound)
     return proof.expand(proof.isolate(claim, norm(mean))) ** 2
 
@@ -238,9 +236,10 @@ THEOREMS = (
 # --- Per-step inequalities ---
 
 
-def _fixed_point_error(measured: Measured, values: Values) -> tuple[Floats, float]:
+def _fixed_point_error(measured: RunStats, values: Values) -> tuple[Floats, float]:
     decay = (1 - values["gam"] * values["mu"]) ** values["T"]
-    return np.abs(np.sqrt(final_distance2(measured)) - values["end"]), decay * values["way"]
+    bias, initial_distance = values["end"], values["way"]
+    return np.abs(np.sqrt(final_distance2(measured)) - bias), decay * initial_distance
 
 
 _STAGES: dict[str, StageCheck] = {
@@ -255,7 +254,7 @@ STEP_INEQUALITIES = {
 }
 
 
-# --- Trials ---
+# --- Trials (heta = unequal Hessians) ---
 
 NO_AVERAGING = Control("workers never average", "end", {"H": 192})
 RARE_AVERAGING = Control("H = 64 instead of 4", "end", {"H": 64})

@@ -25,7 +25,7 @@ from theory.empirical.inequalities import (
     standard_entry,
     time_average,
 )
-from theory.empirical.measured import Measured
+from theory.empirical.measured import RunStats
 from theory.empirical.trial import SPECTRUM_KAPPA_10, Trial, controls_of, with_controls
 from theory.proof import lemmas, tuning
 from theory.proof.bounds import UNIT, ZERO
@@ -178,19 +178,19 @@ def _decreasing_steps(values: Values) -> Floats:
     return 1 / (values["mu"] * (np.arange(int(values["T"])) + values["a"]))
 
 
-def _constant_descent(measured: Measured, values: Values) -> tuple[Floats, float]:
+def _constant_descent(measured: RunStats, values: Values) -> tuple[Floats, float]:
     gam, e = values["gam"], measured.distance2
     rho2 = max(abs(1 - gam * values["mu"]), abs(1 - gam * values["L"])) ** 2
     return (e[:, 1:] - rho2 * e[:, :-1]).mean(axis=1) / gam**2, values["sigma2"] / values["n"]
 
 
-def _decreasing_descent(measured: Measured, values: Values) -> tuple[Floats, float]:
+def _decreasing_descent(measured: RunStats, values: Values) -> tuple[Floats, float]:
     gam, e = _decreasing_steps(values), measured.distance2
     left = (e[:, 1:] - (1 - gam * values["mu"]) ** 2 * e[:, :-1]) / gam**2
     return time_average(left), values["sigma2"] / values["n"]
 
 
-def _convex_descent(measured: Measured, values: Values) -> tuple[Floats, float]:
+def _convex_descent(measured: RunStats, values: Values) -> tuple[Floats, float]:
     gam, e = values["gam"], measured.distance2
     left = e[:, 1:] - e[:, :-1] + 2 * gam * measured.loss[:, :-1]
     return time_average(left) / gam**2, values["sigma2"] / values["n"]
@@ -206,32 +206,32 @@ STEP_INEQUALITIES = {
 }
 
 
-# --- Trials and rates ---
+# --- Trials and rates (iso = isotropic, spec = anisotropic, nc = nonconvex) ---
 
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
-    iso = Trial("bsp-nonconvex", "iso", n=8, T=200, gam=0.2)
-    nc = Trial("bsp-nonconvex", "nc", n=4, T=200, gam=0.2)
-    noiseless = replace(nc, options={"sigma2": 0.0}, seeds=2)  # gradients exact up to rounding
+    isotropic = Trial("bsp-nonconvex", "iso", n=8, T=200, gam=0.2)
+    non_convex = Trial("bsp-nonconvex", "nc", n=4, T=200, gam=0.2)
+    noiseless = replace(non_convex, options={"sigma2": 0.0}, seeds=2)  # exact up to rounding
     const = Trial("bsp-sc-const", "iso", n=8, T=200, gam=0.3)
-    spec = replace(const, problem="spec", options={"spectrum": SPECTRUM_KAPPA_10}, gam=0.5)
+    anisotropic = replace(const, problem="spec", options={"spectrum": SPECTRUM_KAPPA_10}, gam=0.5)
     decaying = Trial("bsp-sc-decreasing", "iso", n=8, T=200, step_offset=1.0)
-    decaying_spec = replace(
+    decaying_anisotropic = replace(
         decaying, problem="spec", options={"spectrum": SPECTRUM_KAPPA_10}, step_offset=5.5
     )
     convex = Trial("bsp-convex", "spec", n=8, T=200, gam=0.5)
     return [
-        *with_controls(iso, faults.SHARED_NOISE),
-        *controls_of(replace(iso, options={"d": 100}), faults.FROZEN_NOISE),
-        *controls_of(iso, faults.STEP_TOO_LARGE, gam=2.5),
-        nc,
+        *with_controls(isotropic, faults.SHARED_NOISE),
+        *controls_of(replace(isotropic, options={"d": 100}), faults.FROZEN_NOISE),
+        *controls_of(isotropic, faults.STEP_TOO_LARGE, gam=2.5),
+        non_convex,
         *with_controls(noiseless, faults.SCALED_GRADIENTS),
         *with_controls(const, faults.SHARED_NOISE),
         *controls_of(const, faults.STEP_TOO_LARGE, gam=2.5),
-        spec,
+        anisotropic,
         *with_controls(decaying, faults.SHARED_NOISE, faults.CONSTANT_STEP),
-        decaying_spec,
+        decaying_anisotropic,
         *with_controls(convex, faults.SHARED_NOISE),
         *controls_of(convex, faults.STEP_TOO_LARGE, gam=1.5),
         replace(convex, problem="iso", options={}, gam=0.9),

@@ -26,7 +26,7 @@ from theory.dynamics.graph_constants import best_consensus_step, compressed_goss
 from theory.empirical import faults
 from theory.empirical.grids import N_GRID, RATE_LOCAL_TOPK, T_GRID, Rates
 from theory.empirical.inequalities import Entry, Values
-from theory.empirical.measured import Measured
+from theory.empirical.measured import RunStats
 from theory.empirical.trial import HIGH_HETEROGENEITY, Control, Trial, controls_of, with_controls
 from theory.proof import bounds
 from theory.proof.bounds import UNIT, ZERO, Mechanisms, norm, stacked_vector
@@ -61,22 +61,24 @@ from theory.theorem import Limit, Theorem
 # --- Notation of the proofs ---
 
 EXCHANGE = GOSSIP.extended(
-    "gc",
+    consensus_step.name,
     names=LOCAL_UPDATE_NAMES
     | {
-        "x": Binding("the models X before the exchange", lambda run: run.end(run.local)),
-        "x'": Binding("the models after the exchange", lambda run: run.end(later(run.x))),
+        "x": Binding("the models X before the exchange", lambda run: run.round_end(run.x_local)),
+        "x'": Binding("the models after the exchange", lambda run: run.round_end(later(run.x))),
         "p": Binding(
             "X - H, the compressor input",
-            lambda run: run.inputs * (run.gam if run.trial.H == 1 else 1),
+            lambda run: run.compressor_inputs * (run.gam if run.trial.H == 1 else 1),
         ),
-        "e": Binding("p - C(p), the compression error", lambda run: run.end(later(run.e))),
-        "W x": Binding("x after plain gossip", lambda run: run.mix(run.end(run.local))),
+        "e": Binding("p - C(p), the compression error", lambda run: run.round_end(later(run.e))),
+        "W x": Binding("x after plain gossip", lambda run: run.mix(run.round_end(run.x_local))),
         "(W - I) x": Binding(
-            "the change of x in plain gossip", lambda run: run.end(run.mix(run.local) - run.local)
+            "the change of x in plain gossip",
+            lambda run: run.round_end(run.mix(run.x_local) - run.x_local),
         ),
         "(W - I) e": Binding(
-            "the change of e in plain gossip", lambda run: run.end(later(run.mix(run.e) - run.e))
+            "the change of e in plain gossip",
+            lambda run: run.round_end(later(run.mix(run.e) - run.e)),
         ),
     },
     gossip="choco",
@@ -121,7 +123,7 @@ def consensus(proof: Proof) -> sp.Expr:
     final = unroll(proof, claim, V, V_NEXT, sp.sqrt(C0**2 + weight * B0**2))
     x_bound = norm(Vector.deviation("x'"))
     part = Claim(Form.of(V_NEXT) - Form.of(x_bound))  # derived by `coupled_contraction`
-    claim = proof.substitute(part, proof.bounded(V_NEXT, final, "after T steps"), V_NEXT)
+    claim = proof.substitute(part, proof.use_bound(V_NEXT, final, "after T steps"), V_NEXT)
     return proof.expand(proof.isolate(claim, x_bound))
 
 
@@ -145,7 +147,7 @@ def nonconvex(proof: Proof) -> sp.Expr:
 RELATIVE_ERROR = sp.sqrt(1 - delta)
 UPDATE_NORM = consensus_step * laplacian_norm  # of gc (W - I)
 # The two inequalities of `exchange` form a 2x2 matrix: its diagonal, the product of its other two
-# entries, and its largest eigenvalue R.
+# entries, and its largest eigenvalue.
 CONSENSUS_FACTOR = 1 - consensus_step * (1 - lam)
 ESTIMATE_FACTOR = RELATIVE_ERROR * (1 + UPDATE_NORM)
 COUPLING = UPDATE_NORM**2 * RELATIVE_ERROR
@@ -219,7 +221,7 @@ THEOREMS = (
 # --- Per-step inequalities ---
 
 
-def _estimate_error(measured: Measured) -> Floats:
+def _estimate_error(measured: RunStats) -> Floats:
     """Return |X - H|^2 before each message."""
     assert measured.input2 is not None
     return measured.input2
@@ -230,7 +232,7 @@ def _bound_values(values: Values, steps: float) -> Values:
     return {**values, "T": steps, "C0": 1.0, "B0": 0.0}
 
 
-def _lyapunov_factor(measured: Measured, values: Values) -> tuple[Floats, float]:
+def _lyapunov_factor(measured: RunStats, values: Values) -> tuple[Floats, float]:
     """Return the largest one-step contraction factor per seed, above the rounding level."""
     p_next = np.sqrt(1 - values["delta"]) * _estimate_error(measured)
     norms = np.sqrt(measured.perturbation + p_next)
@@ -240,7 +242,7 @@ def _lyapunov_factor(measured: Measured, values: Values) -> tuple[Floats, float]
     return factors.max(axis=1), catalogue.THEOREMS["choco"].at(**_bound_values(values, 1))
 
 
-def _relative_distance(measured: Measured) -> Floats:
+def _relative_distance(measured: RunStats) -> Floats:
     first = measured.perturbation[:, 0] + _estimate_error(measured)[:, 0]
     last = measured.perturbation[:, -1]
     return np.sqrt(np.divide(last, first, out=np.zeros_like(last), where=first > 0))
@@ -260,7 +262,7 @@ STEP_INEQUALITIES = {
 }
 
 
-# --- Trials and rates ---
+# --- Trials and rates (iso = isotropic, nc = nonconvex) ---
 
 NO_ESTIMATES = Control(
     "models are sent instead of differences", "perturbation", {"reference_step": False}
@@ -274,7 +276,8 @@ FULL_MIXING = Control("consensus step size 1, which diverges", "perturbation", {
 def tuned_topology(graph: str, k: int) -> str:
     """Return the 8-worker topology with the best consensus step size for top-k of 10 entries."""
     constants = compressed_gossip_constants(graph, 8)
-    return f"{graph},gamma={best_consensus_step(constants['lam'], constants['bW'], k / 10):.2g}"
+    step = best_consensus_step(constants["lam"], constants[laplacian_norm.name], k / 10)
+    return f"{graph},gamma={step:.2g}"
 
 
 def trials() -> list[Trial]:
@@ -301,7 +304,6 @@ def trials() -> list[Trial]:
 
 
 def _sgd_trials(base: Trial) -> list[Trial]:
-    """Return the CHOCO-SGD trials, with local steps and strongly heterogeneous data."""
     local = replace(base, problem="nc", options=HIGH_HETEROGENEITY, H=4)
     far = replace(local, n=8, options={"sigma2": 5.0, "radius": 100.0})
     cube = replace(local, n=8, topology=tuned_topology("hypercube", 8), k=8)

@@ -19,7 +19,7 @@ from theory.catalogue import choco, delayed, second_moment
 from theory.empirical import faults
 from theory.empirical.grids import Rates
 from theory.empirical.inequalities import Entry, Values, average_gap, time_average
-from theory.empirical.measured import Measured
+from theory.empirical.measured import RunStats
 from theory.empirical.trial import Trial, controls_of, with_controls
 from theory.proof import lemmas
 from theory.proof.bounds import UNIT, ZERO, Mechanisms, perturbation_radius, stacked_vector
@@ -116,13 +116,13 @@ THEOREMS = tuple(
 # --- Per-step inequalities ---
 
 
-def entry(nonconvex: Entry, adjusted: Callable[[Values], Values] = dict) -> Entry:
+def entry(nonconvex: Entry, adjust_values: Callable[[Values], Values] = dict) -> Entry:
     """Return the checks of the nonconvex theorem, with the lemma in place of its descent stage."""
 
-    def lemma(measured: Measured, values: Values) -> tuple[Floats, Floats]:
+    def lemma(measured: RunStats, values: Values) -> tuple[Floats, Floats]:
         step, error = nonconvex.step_sizes(values)[0], measured.distance2
         progress = (error[:, 0] - error[:, -1]) / (step * values["T"])
-        noise = step * adjusted(values)["sigma2"] / values["n"]
+        noise = step * adjust_values(values)["sigma2"] / values["n"]
         drift = values["L"] * time_average(measured.perturbation)
         return 2 * average_gap(measured), progress + noise + drift
 
@@ -135,7 +135,7 @@ STEP_INEQUALITIES = {
     "asgd-feedback-convex": entry(delayed.STEP_INEQUALITIES["asgd-feedback"]),
 }
 
-# --- Trials and rates ---
+# --- Trials and rates (nc = nonconvex) ---
 
 FLAT = {"zeta2": 25.0, "sigma2": 0.5, "spectrum": (0.1, 0.5)}  # heterogeneity dominates |g|
 

@@ -86,7 +86,7 @@ STEP_INEQUALITIES = {
 }
 
 
-# --- Trials and rates ---
+# --- Trials and rates (iso = isotropic) ---
 
 
 def trials() -> list[Trial]:

@@ -1,7 +1,7 @@
 """Convergence of D2: decentralized SGD with a correction for the bias from heterogeneous data.
 
-The Lyapunov function is E|x_i - x*|^2 plus the squared norm of the correction. The heterogeneity at
-x* enters only its initial value, so its effect vanishes for large T, with or without noise. The
+The Lyapunov function is E|x_i - x*|^2 plus the squared norm of the correction. The heterogeneity zs
+at x* enters only its initial value, so its effect vanishes for large T, with or without noise. The
 theorem d2 requires a positive semidefinite mixing matrix, such as (I + W)/2; d2-stability gives the
 lower limit on the eigenvalues.
 
@@ -31,7 +31,7 @@ from theory.empirical.inequalities import (
     time_average,
     uncorrelated_noise,
 )
-from theory.empirical.measured import Measured
+from theory.empirical.measured import RunStats
 from theory.empirical.trial import (
     NOISELESS_SPECTRUM,
     SPECTRUM_KAPPA_10,
@@ -59,17 +59,18 @@ from theory.theorem import Case, Limit, Theorem
 
 
 def _sgd_step(run: Run) -> Array:
-    return np.asarray(run.x - run.star - run.gam * (run.sampled - run.gradients(run.star)))
+    return np.asarray(run.x - run.x_star - run.gam * (run.g_sampled - run.worker_grads(run.x_star)))
 
 
 def _dual(run: Run) -> Array:
     """Return y, where S y_0 = gam g* and y' = y + S q."""
-    first, step = np.linalg.pinv(run.root, 1e-9) @ run.gradients(run.star)[0], _sgd_step(run)
-    return run.iterate(run.gam * first, lambda y, t: y + run.root @ (step[t] - run.root @ y))
+    S, step = run.sqrt_laplacian, _sgd_step(run)
+    first = np.linalg.pinv(S, 1e-9) @ run.worker_grads(run.x_star)[0]
+    return run.iterate(run.gam * first, lambda y, t: y + S @ (step[t] - S @ y))
 
 
 def _d2_step(run: Run) -> Array:
-    return np.asarray(_sgd_step(run) - run.root @ _dual(run))
+    return np.asarray(_sgd_step(run) - run.sqrt_laplacian @ _dual(run))
 
 
 NOISELESS = Setting(NAMES, {"topology": "ring,gamma=0.5", "gossip": "d2"})
@@ -77,19 +78,23 @@ SETTING = NOISELESS.extended(
     "sigma2",
     names={
         "g": Binding(
-            "grad f_i(x_i) - grad f_i(x*)", lambda run: run.exact - run.gradients(run.star)
+            "grad f_i(x_i) - grad f_i(x*)", lambda run: run.g_exact - run.worker_grads(run.x_star)
         ),
-        "z'": Binding("z after the step", lambda run: later(run.x) - run.star),
+        "z'": Binding("z after the step", lambda run: later(run.x) - run.x_star),
         "y": Binding("the dual variable: S y0 = gam g* and y' = y + S q", _dual),
         "y0": Binding("y at the start", lambda run: run.initial(_dual(run))),
         "y'": Binding("y after the step", lambda run: later(_dual(run))),
         "S y": Binding(
-            "the correction; S is the square root of I - W", lambda run: run.root @ _dual(run)
+            "the correction; S is the square root of I - W",
+            lambda run: run.sqrt_laplacian @ _dual(run),
         ),
         "S q": Binding(
-            "S applied to q = z - gam (g + xi) - S y", lambda run: run.root @ _d2_step(run)
+            "S applied to q = z - gam (g + xi) - S y",
+            lambda run: run.sqrt_laplacian @ _d2_step(run),
         ),
-        "S S q": Binding("(I - W) q", lambda run: run.root @ run.root @ _d2_step(run)),
+        "S S q": Binding(
+            "(I - W) q", lambda run: run.sqrt_laplacian @ run.sqrt_laplacian @ _d2_step(run)
+        ),
     },
 )
 
@@ -135,7 +140,7 @@ def _unroll_lyapunov(proof: Proof, claim: Claim, z: Vector, y: Vector) -> sp.Exp
     first = proof.substitute(first, proof.axiom("heterogeneity_at_minimum", g_star), sq(g_star))
     initial, z0, z_next = Scalar("V0"), stacked_vector("z0"), stacked_vector("z'")
     first = proof.substitute(proof.define(initial, z0, y0), first, sq(y0))
-    first = proof.substitute(first, proof.known(sq(z0), R2), sq(z0))
+    first = proof.substitute(first, proof.known_value(sq(z0), R2), sq(z0))
     final = unroll(proof, claim, V, V_NEXT, proof.isolate(first, initial))
     parts = proof.define(V_NEXT, z_next, Vector.deviation("y'"))
     return bounds.lyapunov_component(proof, parts, V_NEXT, final, sq(z_next))
@@ -211,18 +216,18 @@ THEOREMS = (
 # --- Per-step inequalities ---
 
 
-def _consensus(measured: Measured, values: Values) -> tuple[Floats, float]:
+def _consensus(measured: RunStats, values: Values) -> tuple[Floats, float]:
     d2, steps = catalogue.THEOREMS["d2"], range(1, int(values["T"]))
     step_bounds = [d2.at(**{**values, "T": step}) for step in steps]  # consensus at t = 0
     return time_average(measured.perturbation), float(np.sum(step_bounds)) / values["T"]
 
 
-def _mean_distance2(measured: Measured) -> Floats:
+def _mean_distance2(measured: RunStats) -> Floats:
     """Return (1/n) sum |x_i - x*|^2, (S, T); v is the mean model."""
     return measured.perturbation + measured.distance2[:, :-1]
 
 
-def _final_distance2(measured: Measured) -> Floats:
+def _final_distance2(measured: RunStats) -> Floats:
     return _mean_distance2(measured)[:, -1]
 
 
@@ -230,7 +235,7 @@ def _at_last_recorded_step(values: Values) -> Values:
     return {**values, "T": values["T"] - 1}
 
 
-def _growth_rate(measured: Measured) -> Floats:
+def _growth_rate(measured: RunStats) -> Floats:
     return growth_factor(_mean_distance2(measured))
 
 
@@ -244,7 +249,7 @@ STEP_INEQUALITIES = {
 }
 
 
-# --- Trials ---
+# --- Trials (iso = isotropic, het = non-IID, heta = unequal Hessians) ---
 
 NO_CORRECTION = Control("plain gossip without the correction", "bound", {"gossip": "atc"})
 FULL_MIXING = Control("W instead of (I + W)/2", "bound", {"topology": "hypercube"})
@@ -264,7 +269,7 @@ def trials() -> list[Trial]:
     cube = Trial("d2-stability", "het", 8, 100, 0.1, {"sigma2": 0.0}, gossip="d2", seeds=2)
     cube = replace(cube, topology="hypercube,gamma=0.5")
     noisy = Control("gradients are noisy", "noise", {"options": {"sigma2": 1e-6}})
-    square = replace(cube, n=4, topology="hypercube")  # its smallest eigenvalue is -1/3
+    four_workers = replace(cube, n=4, topology="hypercube")  # its smallest eigenvalue is -1/3
     return [
         *with_controls(ring, faults.NOT_COLUMN_STOCHASTIC),
         *controls_of(high_dimensional, faults.FROZEN_NOISE),
@@ -272,5 +277,5 @@ def trials() -> list[Trial]:
         *with_controls(heterogeneous, faults.DISCONNECTED, NO_CORRECTION),
         *with_controls(cube, FULL_MIXING, noisy),
         *controls_of(cube, UNSTABLE_EIGENVALUE, topology="hypercube"),
-        *with_controls(square, faults.STEP_TOO_LARGE, gam=2.1),
+        *with_controls(four_workers, faults.STEP_TOO_LARGE, gam=2.1),
     ]

@@ -2,6 +2,7 @@
 
 Notation:
     s, s': the models at the start of this round and of the next
+    bW:    |I - W|, the norm of the graph Laplacian
 """
 
 from dataclasses import replace
@@ -30,9 +31,9 @@ SETTING = GOSSIP.extended(
     "H",
     names=LOCAL_UPDATE_NAMES
     | {
-        "W s": Binding("s after plain gossip", lambda run: run.mix(run.start(run.x))),
+        "W s": Binding("s after plain gossip", lambda run: run.mix(run.round_start(run.x))),
         "(W - I) s": Binding(
-            "the change of s in plain gossip", lambda run: run.start(run.mix(run.x) - run.x)
+            "the change of s in plain gossip", lambda run: run.round_start(run.mix(run.x) - run.x)
         ),
     },
     gossip="dcd",
@@ -44,7 +45,7 @@ SETTING = GOSSIP.extended(
 STEP_NORM = gam * sp.sqrt(G2)  # bound on the norm of one step
 
 
-def exchange(proof: Proof, moved: Claim) -> tuple[Claim, Claim]:
+def exchange(proof: Proof, d_bound: Claim) -> tuple[Claim, Claim]:
     """Bound the new consensus error s'~ and the compressor input p by the previous error s~.
 
     With the local update d and the compression error q, p = W s - s - d and s' = W s - d + q.
@@ -53,11 +54,11 @@ def exchange(proof: Proof, moved: Claim) -> tuple[Claim, Claim]:
     p, d, x_update = map(stacked_vector, ("p", "d_H", "(W - I) s"))
     y_bound = proof.axiom("minkowski", y, mixed - d_dev)
     y_bound = proof.substitute(y_bound, proof.root(proof.axiom("mixing", x, mixed)), norm(mixed))
-    y_bound = bounds.substitute_projection(proof, y_bound, d_dev, d, moved)
+    y_bound = bounds.substitute_projection(proof, y_bound, d_dev, d, d_bound)
     p_bound = proof.axiom("minkowski", p, x_update - d)
     update_bound = proof.root(proof.axiom("gossip_update", x, x_update))
     p_bound = proof.substitute(p_bound, update_bound, norm(x_update))
-    p_bound = proof.substitute(p_bound, moved, norm(d))
+    p_bound = proof.substitute(p_bound, d_bound, norm(d))
 
     q, q_dev = Vector.stack("q"), Vector.deviation("q")
     claim = proof.define(D_NEXT, y + q_dev)
@@ -74,7 +75,7 @@ def nonconvex(proof: Proof) -> sp.Expr:
     """Apply the descent lemma at the mean model, where compression variance is divided by n."""
     g, g_bound = bounds.gradient_bound(proof)
     d, d_bound = bounds.round_update(proof, gam * g, g_bound)
-    claim, p_bound = exchange(proof, proof.bounded(norm(d), d_bound, "within a round"))
+    claim, p_bound = exchange(proof, proof.use_bound(norm(d), d_bound, "within a round"))
     x, after = Vector.deviation("s"), Vector.deviation("s'")
     x_bound = unroll(proof, claim, norm(x), norm(after), ZERO, forever=True)
 
@@ -82,7 +83,7 @@ def nonconvex(proof: Proof) -> sp.Expr:
     cost = proof.substitute(cost, proof.axiom("compression_variance", p, Q_VARIANCE), Q_VARIANCE)
     radius = proof.abbreviate_bound(R0, norm(x), x_bound, STEP_NORM)
     p_norm2 = proof.isolate(proof.substitute(p_bound, radius, norm(x)), norm(p)) ** 2
-    cost = proof.substitute(cost, proof.bounded(sq(p), p_norm2, "for all t"), sq(p))
+    cost = proof.substitute(cost, proof.use_bound(sq(p), p_norm2, "for all t"), sq(p))
 
     mechanisms = Mechanisms(consensus_distance=R0 * STEP_NORM)
     return bounds.descent_with_bounded_gradients(proof, mechanisms, R0, exchange=cost)
@@ -148,7 +149,7 @@ THEOREMS = (
 STEP_INEQUALITIES = {"dcd-psgd": compressed_entry("dcd-psgd")}
 
 
-# --- Trials and rates ---
+# --- Trials and rates (nc = nonconvex) ---
 
 TOO_FEW_LEVELS = Control("one quantization level is too few for a ring", "conditions")
 ONE_LEVEL = Control("1 quantization level instead of 16", "compression", {"k": 1})

@@ -18,7 +18,7 @@ A trial has T server steps for any number of workers. Without a staleness bound 
 largest delay possible in T steps, and uses a correspondingly small step size.
 
 Notation:
-    n: gradients averaged per step, here 1; in a trial, the number of workers
+    n: gradients averaged per step, here 1; in a trial, the number of workers (Pw in theorems)
     v: the server model, minus the residuals under error feedback
 """
 
@@ -36,16 +36,16 @@ from theory.dynamics.events import Delays
 from theory.empirical import faults
 from theory.empirical.grids import N_GRID, RATE_ISO, SHORT_T_GRID, T_GRID, Rates
 from theory.empirical.inequalities import Entry, Values, standard_entry, time_average
-from theory.empirical.measured import Measured
+from theory.empirical.measured import RunStats
 from theory.empirical.trial import Control, Trial, controls_of, with_controls
 from theory.proof import bounds, lemmas
 from theory.proof.bounds import UNIT, ZERO, norm, stacked_vector
-from theory.proof.derivation import Proof, Refused
+from theory.proof.derivation import Proof, ProofError
 from theory.proof.forms import Claim, Scalar, Vector
 from theory.proof.lemmas import sq
 from theory.proof.positivity import Domain
 from theory.proof.rules import transfer, unroll
-from theory.proof.runs import Array, Run, earlier, later, square
+from theory.proof.runs import Array, Run, earlier, later, sq_norm
 from theory.proof.setting import (
     DELAY_DRIFT_NAMES,
     DELAY_NAMES,
@@ -90,7 +90,7 @@ def _residuals(run: Run) -> Array:
 
 
 SERVER = SGD.extended(
-    "Pw",
+    workers.name,
     names=DELAY_NAMES
     | {
         "concurrency": Binding(
@@ -99,30 +99,31 @@ SERVER = SGD.extended(
         ),
         "sum g": Binding(
             "the sum of the exact gradients applied since the read",
-            lambda run: run.window_sum(run.exact),
+            lambda run: run.window_sum(run.g_exact),
         ),
         "sum e": Binding(
             "the sum of their noise and compression errors",
-            lambda run: run.window_sum(run.noise + run.errors),
+            lambda run: run.window_sum(run.noise + run.compression_errors),
         ),
         "sum|g|^2": Binding(
-            "the sum of the squared terms of sum g", lambda run: run.window_sum(square(run.exact))
+            "the sum of the squared terms of sum g",
+            lambda run: run.window_sum(sq_norm(run.g_exact)),
         ),
         "sum|e|^2": Binding(
             "the sum of the squared terms of sum e",
-            lambda run: run.window_sum(square(run.noise + run.errors)),
+            lambda run: run.window_sum(sq_norm(run.noise + run.compression_errors)),
         ),
     },
 )
 SERVER_FEEDBACK = SGD.extended(
-    "Pw",
+    workers.name,
     names={
         **DELAY_DRIFT_NAMES,
         **partial_sums(
-            "E", "the sum of all residuals at the read", lambda run: run.read(_residuals(run))
+            "E", "the sum of all residuals at the read", lambda run: run.at_read(_residuals(run))
         ),
         "e_j": Binding(
-            "the residual of worker j at the read", lambda run: run.read(_residuals(run))
+            "the residual of worker j at the read", lambda run: run.at_read(_residuals(run))
         ),
         "e": Binding(
             "the sender's residual", lambda run: (run.senders * _residuals(run)).sum(axis=0)
@@ -170,18 +171,18 @@ def bounded_staleness(proof: Proof) -> sp.Expr:
     return bounds.descent_with_delays(proof, max_delay, concurrency, mean)
 
 
-def delay_below_noise(mean: sp.Expr, larger: sp.Expr, noise: sp.Expr) -> Relaxation:
-    """Return a relaxation that bounds the mean delay by `larger` and doubles the noise term.
+def delay_below_noise(mean: sp.Expr, upper: sp.Expr, noise: sp.Expr) -> Relaxation:
+    """Return a relaxation that bounds the mean delay by `upper` and doubles the noise term.
 
-    For gam L (1 + 2 larger) <= 1, the delay term gam L noise (2 gam L larger) is below the noise
+    For gam L (1 + 2 upper) <= 1, the delay term gam L noise (2 gam L upper) is below the noise
     term gam L noise.
     """
     relaxed_bound = 2 * Delta / (gam * T) + 2 * gam * L * noise
 
     def relax(bound: sp.Expr, domain: Domain) -> sp.Expr:
-        if not domain.nonnegative(larger**2 - mean**2) or not domain.nonnegative(mean):
-            raise Refused(f"{larger} is not proved to exceed {mean}")
-        return relax_to(relaxed_bound)(bound.subs(mean, larger), domain)
+        if not domain.nonnegative(upper**2 - mean**2) or not domain.nonnegative(mean):
+            raise ProofError(f"{upper} is not proved to exceed {mean}")
+        return relax_to(relaxed_bound)(bound.subs(mean, upper), domain)
 
     return relax
 
@@ -297,7 +298,7 @@ def feedback_perturbation(proof: Proof) -> Claim:
     claim = proof.substitute(claim, bounds.delay_drift(proof, gam, g_bound), norm(w))
     radius = proof.isolate(claim, norm(r))
     proof.perturbation = radius**2
-    return proof.bounded(sq(r), radius**2, "for all t")
+    return proof.use_bound(sq(r), radius**2, "for all t")
 
 
 def with_feedback(proof: Proof) -> sp.Expr:
@@ -352,31 +353,30 @@ FEEDBACK_INEQUALITIES = {
 }
 
 
-def _delay_error(measured: Measured, values: Values) -> tuple[Floats, Floats]:
+def _delay_error(measured: RunStats, values: Values) -> tuple[Floats, Floats]:
     """Bound the change of the server model between a read and the corresponding push."""
     return _compressed_delay_error(measured, {**values, "omega": 0.0})
 
 
-def _compressed_delay_error(measured: Measured, values: Values) -> tuple[Floats, Floats]:
-    """Bound the change of the server model during a delay, including compression errors."""
+def _compressed_delay_error(measured: RunStats, values: Values) -> tuple[Floats, Floats]:
     variance, drift = values["omega"], values["tauC"] * time_average(measured.mean_gradient2)
     noise = values["tauavg"] * values["sigma2"]
     added = (values["taumax"] + variance) * drift + (1 + variance) * noise
     return time_average(measured.perturbation), 2 * values["gam"] ** 2 * added
 
 
-def _delay_ratio(measured: Measured, values: Values) -> tuple[Floats, float]:
+def _delay_ratio(measured: RunStats, values: Values) -> tuple[Floats, float]:
     """Return the largest ratio of measured to assumed delay; every seed must satisfy the bound."""
     if measured.delays is None:
         return np.full(len(measured.noise2), np.inf), 1.0
-    stats = [Delays.of(one) for one in measured.delays]
+    stats = [Delays.of(delays) for delays in measured.delays]
     worst = max(
         max(
-            _ratio(one.longest, values["taumax"]),
-            _ratio(one.concurrency, values["tauC"]),
-            _ratio(one.mean, values["tauavg"]),
+            _ratio(delays.longest, values["taumax"]),
+            _ratio(delays.concurrency, values["tauC"]),
+            _ratio(delays.mean, values["tauavg"]),
         )
-        for one in stats
+        for delays in stats
     )
     return np.full(len(stats), worst), 1.0
 
@@ -405,7 +405,7 @@ DELAY_INEQUALITIES = {
 STEP_INEQUALITIES = DELAY_INEQUALITIES | FEEDBACK_INEQUALITIES
 
 
-# --- Trials and rates ---
+# --- Trials and rates (iso = isotropic, nc = nonconvex) ---
 
 MORE_WORKERS = Control("6 workers instead of 2", "delays", {"n": 6})
 ASYNCHRONOUS = Control("6 asynchronous workers instead of 1", "perturbation", {"n": 6})
@@ -439,7 +439,6 @@ def trials() -> list[Trial]:
 
 
 def _compressed_trials() -> list[Trial]:
-    """Return the trials with random-k and QSGD."""
     randk = Trial("asgd-quant", "iso", n=4, T=400, gam=0.08, staleness=1, seeds=8)
     randk = replace(randk, compressor="randk", k=5, feedback=0)
     asp_qsgd = replace(randk, problem="nc", staleness=inf, gam=0.015, compressor="qsgd", k=1)

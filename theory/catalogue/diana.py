@@ -2,15 +2,10 @@
 
 Per-step inequalities, with a = 1 / (1 + omega) and D_t = (1/n) sum_i |h_i - grad f_i(x*)|^2:
 
-descent       e_{t+1} <= (1 - gam mu) e_t - 2 gam (f(x_t) - f*) + gam^2 |m|^2
-                         + gam^2 (sigma2 / n + |mean q|^2)
+descent       |x_{t+1} - x*|^2 <= (1 - gam mu) |x_t - x*|^2 - 2 gam (f(x_t) - f*)
+                  + gam^2 (|grad f(x_t)|^2 + sigma2 / n + |mean compression error|^2)
 perturbation  a avg D_t <= D_0 / T + a (avg (1/n) sum |grad f_i(x_t) - grad f_i(x*)|^2 + sigma2)
 compression   the compression variance is proportional to |g_i - h_i|^2, not to |g_i|^2
-
-Notation:
-    e_t: |x_t - x*|^2
-    m:   the mean of the exact gradients
-    q:   the compression error
 """
 
 from dataclasses import replace
@@ -22,7 +17,7 @@ from theory.catalogue.unbiased import with_compression
 from theory.empirical import faults
 from theory.empirical.grids import N_GRID, RATE_RANDK, SHORT_T_GRID, Rates
 from theory.empirical.inequalities import Values, final_distance2, standard_entry, time_average
-from theory.empirical.measured import Measured
+from theory.empirical.measured import RunStats
 from theory.empirical.trial import NOISELESS_SPECTRUM, Control, Trial, controls_of, with_controls
 from theory.proof import bounds, lemmas
 from theory.proof.bounds import UNIT, stacked_vector
@@ -53,10 +48,12 @@ def _shifts(run: Run) -> Array:
 SETTING = SGD.extended(
     "omega",
     names={
-        "u": Binding("grad f_i(x) - grad f_i(x*)", lambda run: run.exact - run.gradients(run.star)),
+        "u": Binding(
+            "grad f_i(x) - grad f_i(x*)", lambda run: run.g_exact - run.worker_grads(run.x_star)
+        ),
         "d": Binding(
             "h_i - grad f_i(x*), the error of the shifts",
-            lambda run: _shifts(run) - run.gradients(run.star),
+            lambda run: _shifts(run) - run.worker_grads(run.x_star),
         ),
     },
     **QSGD,
@@ -160,19 +157,19 @@ THEOREMS = (
 # --- Per-step inequalities ---
 
 
-def _descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
+def _descent(measured: RunStats, values: Values) -> tuple[Floats, Floats]:
     gam, e = values["gam"], measured.distance2
     left = e[:, 1:] - (1 - gam * values["mu"]) * e[:, :-1] + 2 * gam * measured.loss[:, :-1]
     left = time_average(left) / gam**2 - time_average(measured.mean_gradient2)
     return left, values["sigma2"] / values["n"] + time_average(measured.compression.mean_error2)
 
 
-def _shift_bound(measured: Measured, values: Values) -> tuple[Floats, Floats]:
+def _shift_bound(measured: RunStats, values: Values) -> tuple[Floats, Floats]:
     """The shifts approach the gradients at x*, up to noise and the gradient change from x* to x."""
-    messages, fraction = measured.compression, 1 / (1 + values["omega"])
+    messages, shift_step = measured.compression, 1 / (1 + values["omega"])
     forcing = time_average(messages.gradient_offset2) + values["sigma2"]
-    left = fraction * time_average(messages.reference_error2)
-    return left, values["zs"] / values["T"] + fraction * forcing
+    left = shift_step * time_average(messages.reference_error2)
+    return left, values[zeta2_star.name] / values["T"] + shift_step * forcing
 
 
 STEP_INEQUALITIES = {
@@ -180,7 +177,7 @@ STEP_INEQUALITIES = {
 }
 
 
-# --- Trials and rates ---
+# --- Trials and rates (iso = isotropic, heta = unequal Hessians) ---
 
 NOISELESS = {"zeta2": 1.0, "sigma2": 0.0}
 

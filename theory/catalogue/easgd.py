@@ -1,7 +1,7 @@
 """Synchronous EASGD, as local SGD with gossip on a star.
 
-The n workers are the leaves, every edge has the weight gc / n, and the centre c is a node without
-gradients. Gossip keeps the mean v of all n + 1 nodes, which therefore moves with the step size
+The n workers are the leaves, every edge has the weight gc / n for the moving rate gc, and the
+centre c has no gradients. Gossip keeps the mean v of all n + 1 nodes, so v has the step size
 gam n / (n + 1). It multiplies the deviations of x_i - c by 1 - gc / n and their mean by
 1 - gc (n + 1) / n. The spectral gap is only gc / n, so the perturbation grows with n^2.
 """
@@ -36,9 +36,9 @@ def _centre(run: Run) -> Array:
 
 NAMES = STOCHASTIC_NAMES | {
     "z": Binding("x_i - c", lambda r: r.x - _centre(r)),
-    "z_0": Binding("z at the start of the round", lambda r: r.start(r.x - _centre(r))),
-    "z_H": Binding("z before the exchange", lambda r: r.end(r.local - _centre(r))),
-    "z_1": Binding("z after the exchange", lambda r: r.end(later(r.x - _centre(r)))),
+    "z_0": Binding("z at the start of the round", lambda r: r.round_start(r.x - _centre(r))),
+    "z_H": Binding("z before the exchange", lambda r: r.round_end(r.x_local - _centre(r))),
+    "z_1": Binding("z after the exchange", lambda r: r.round_end(later(r.x - _centre(r)))),
 }
 
 # --- Theorem and proof ---
@@ -69,7 +69,7 @@ def nonconvex(proof: Proof) -> sp.Expr:
     start = unroll(proof, claim, norm(first), norm(mixed), sp.S.Zero, forever=True)
     distance = unroll(proof, one_step, norm(z), norm(after), start, steps=k)
     claim = proof.root(_scaled(proof, "r", "z", sp.S.One, 1 / (n + 1)))
-    claim = proof.substitute(claim, proof.bounded(norm(z), distance, "in a round"), norm(z))
+    claim = proof.substitute(claim, proof.use_bound(norm(z), distance, "in a round"), norm(z))
     radius = proof.isolate(claim, norm(r))
     start_radius = step_norm * H * rho / (1 - rho)
     claim, average = round_average_square(proof, sq(r), radius, start_radius, step_norm)
@@ -95,7 +95,7 @@ THEOREMS = (
         conditions=(gam * L * n <= n + 1, moving_rate * (n + 2) <= 2 * n, bounds.H_DIVIDES_T),
         bound=bounds.leading_terms(STEP) + gam**2 * L**2 * G2 * mean_square_radius(START_RADIUS),
         derive=nonconvex,
-        setting=SGD.extended("H", "gc", names=NAMES, moving_rate=True),
+        setting=SGD.extended("H", moving_rate.name, names=NAMES, moving_rate=True),
         perturbation=gam**2 * G2 * mean_square_radius(START_RADIUS),
         tuned=bounds.tuned_step((gam / STEP) ** 2 * mean_square_radius(START_RADIUS), gam / STEP),
         limits=(Limit("bsp-nonconvex", {H: sp.S.One}, Kind.IMPLIED_BY, target={gam: STEP}),),
@@ -105,19 +105,18 @@ THEOREMS = (
 # --- Per-step inequalities ---
 
 
-def _mean_step_values(values: Values) -> Values:
-    """Return the values with the step size of v."""
+def _with_step_of_v(values: Values) -> Values:
     return {**values, "gam": values["gam"] * values["n"] / (values["n"] + 1)}
 
 
 _ENTRY = bounded_gradient_entry("easgd").with_stages(
-    descent=lambda measured, values: summed_descent(measured, _mean_step_values(values))
+    descent=lambda measured, values: summed_descent(measured, _with_step_of_v(values))
 )
 STEP_INEQUALITIES = {
-    "easgd": replace(_ENTRY, step_sizes=lambda values: constant_steps(_mean_step_values(values)))
+    "easgd": replace(_ENTRY, step_sizes=lambda values: constant_steps(_with_step_of_v(values)))
 }
 
-# --- Trials and rates ---
+# --- Trials and rates (nc = nonconvex) ---
 
 WEAK_COUPLING = Control(
     "the moving rate is 0.05 instead of 0.6", "perturbation", {"moving_rate": 0.05}

@@ -1,17 +1,14 @@
-"""Convergence of EF21: workers compress their gradient minus a running estimate c_i.
+"""Convergence of EF21: workers compress their gradient minus a running estimate h_i.
 
-Per-step inequalities, with G_t = (1/n) sum |c_i - g_i|^2:
+Per-step inequalities, with G_t = (1/n) sum |h_i - g_i|^2:
 
-contraction   avg G_t <= (1 - delta) avg (1/n) sum |g_i - c_i|^2, with the previous c_i
+contraction   avg G_t <= (1 - delta) avg (1/n) sum |g_i - h_i|^2, with the previous h_i
 smoothness    avg (1/n) sum |grad f_i(x_{t+1}) - grad f_i(x_t)|^2 <= Ltil^2 avg |x_{t+1} - x_t|^2
-descent       A + (1 - gam L) avg |mean c|^2 <= 2 (f(x_0) - f(x_T)) / (gam T) + avg |mean c - m|^2
+descent       avg |grad f(x_t)|^2 + (1 - gam L) avg |mean h|^2
+                  <= 2 (f(x_0) - f(x_T)) / (gam T) + avg |mean h - grad f(x_t)|^2
 perturbation  theta avg G_t <= G_0 / T + (1 - delta)/theta Ltil^2 avg |x_{t+1} - x_t|^2
 
-The theorem writes h_i for c_i. The trials have no noise, so all seeds give the same run.
-
-Notation:
-    m: the mean of the exact gradients
-    A: the average of |grad f(x_t)|^2
+The trials have no noise, so all seeds give the same run.
 """
 
 from dataclasses import replace
@@ -23,7 +20,7 @@ from theory import choices
 from theory.empirical import faults
 from theory.empirical.grids import N_GRID, RATE_FEEDBACK, SHORT_T_GRID, Rates
 from theory.empirical.inequalities import Values, mean_decompressed, standard_entry, time_average
-from theory.empirical.measured import Measured
+from theory.empirical.measured import RunStats
 from theory.empirical.trial import SPECTRUM_KAPPA_10, Control, Trial, controls_of, with_controls
 from theory.proof import lemmas
 from theory.proof.derivation import Proof
@@ -44,10 +41,12 @@ from theory.theorem import Limit, Theorem, Tuned
 SETTING = Setting(NAMES).extended(
     names={
         "s": Binding("the gradient estimates h_i", lambda run: run.decompressed),
-        "d": Binding("h_i - grad f_i(x), the error of the estimates", lambda run: run.errors),
-        "d'": Binding("d at the next step", lambda run: later(run.errors)),
+        "d": Binding(
+            "h_i - grad f_i(x), the error of the estimates", lambda run: run.compression_errors
+        ),
+        "d'": Binding("d at the next step", lambda run: later(run.compression_errors)),
         "u": Binding(
-            "the change of grad f_i(x) in the step", lambda run: later(run.exact) - run.exact
+            "the change of grad f_i(x) in the step", lambda run: later(run.g_exact) - run.g_exact
         ),
     },
     reference_step=1.0,
@@ -132,27 +131,27 @@ THEOREMS = (
 # --- Per-step inequalities ---
 
 
-def _contraction(measured: Measured, values: Values) -> tuple[Floats, Floats]:
+def _contraction(measured: RunStats, values: Values) -> tuple[Floats, Floats]:
     """Each message contracts the error of the gradient estimates."""
     messages = measured.compression
     return time_average(messages.error2), (1 - values["delta"]) * time_average(messages.innovation2)
 
 
-def _squared_step(measured: Measured, values: Values) -> Floats:
+def _squared_step(measured: RunStats, values: Values) -> Floats:
     """Return the sum of |x_{t+1} - x_t|^2 over all steps but the last, divided by T."""
     direction = measured.compression.direction2.copy()
     direction[:, -1] = 0
     return values["gam"] ** 2 * time_average(direction)
 
 
-def _smoothness(measured: Measured, values: Values) -> tuple[Floats, Floats]:
+def _smoothness(measured: RunStats, values: Values) -> tuple[Floats, Floats]:
     """The gradients are Ltil-Lipschitz on average over workers."""
     change = time_average(measured.compression.gradient_change2)
     return change, values["Ltil"] ** 2 * _squared_step(measured, values)
 
 
-def _descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
-    """The descent lemma along -mean c, summed over t."""
+def _descent(measured: RunStats, values: Values) -> tuple[Floats, Floats]:
+    """The descent lemma along -mean h, summed over t."""
     messages, gam = measured.compression, values["gam"]
     direction2 = time_average(messages.direction2)
     left = time_average(measured.gradient2) + (1 - gam * values["L"]) * direction2
@@ -160,7 +159,7 @@ def _descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
     return left, 2 * decrease / (gam * values["T"]) + time_average(messages.direction_error2)
 
 
-def _estimate_error(measured: Measured, values: Values) -> tuple[Floats, Floats]:
+def _estimate_error(measured: RunStats, values: Values) -> tuple[Floats, Floats]:
     """G contracts by 1 - theta, plus a term for the change of the gradients."""
     theta = 1 - np.sqrt(1 - values["delta"])
     drift = (1 - values["delta"]) / theta * values["Ltil"] ** 2 * _squared_step(measured, values)
@@ -173,7 +172,7 @@ _ENTRY = _ENTRY.with_stages(smoothness=_smoothness, contraction=_contraction)
 STEP_INEQUALITIES = {"ef21": replace(_ENTRY, directions=mean_decompressed)}
 
 
-# --- Trials and rates ---
+# --- Trials and rates (spec = anisotropic, het = non-IID, nc = nonconvex) ---
 
 OVERSCALED = Control(
     "top-5 is scaled by 2.5", "contraction", {"compressor": choices.AMPLIFIED_TOP_K}
@@ -189,13 +188,13 @@ def trials() -> list[Trial]:
     topk = replace(topk, options={"sigma2": 0.0, "zeta2": 1.0}, reference_step=1.0)
     options = {"sigma2": 0.0, "zeta2": 1.0, "spectrum": SPECTRUM_KAPPA_10}
     sign = replace(topk, problem="spec", options=options, compressor="sign", k=0, gam=0.05)
-    het = replace(topk, problem="het", options={"sigma2": 0.0, "zeta2": 0.5}, k=2, gam=0.1)
+    non_iid = replace(topk, problem="het", options={"sigma2": 0.0, "zeta2": 0.5}, k=2, gam=0.1)
     return [
         *with_controls(topk, NO_ESTIMATES),
         *controls_of(replace(topk, T=20), OVERSCALED),
         *controls_of(topk, faults.STEP_TOO_LARGE, gam=10.0),
         sign,
-        het,
+        non_iid,
     ]
 
 

@@ -34,7 +34,7 @@ from theory.empirical.inequalities import (
     summed_descent,
     time_average,
 )
-from theory.empirical.measured import Measured
+from theory.empirical.measured import RunStats
 from theory.empirical.trial import SPECTRUM_KAPPA_10, Trial, controls_of, with_controls
 from theory.proof import bounds, lemmas
 from theory.proof.derivation import Proof
@@ -85,7 +85,7 @@ def nonconvex(proof: Proof) -> sp.Expr:
     claim = telescope(proof, claim, F, lemmas.F_NEXT, Delta)
     bound = proof.isolate(proof.substitute(claim, residuals, RESIDUAL), sq(h))
 
-    h_bound = proof.bounded(sq(h), bound, "the bound derived above")
+    h_bound = proof.use_bound(sq(h), bound, "the bound derived above")
     proof.perturbation = proof.isolate(proof.substitute(residuals, h_bound, sq(h)), RESIDUAL)
     return bound
 
@@ -226,7 +226,7 @@ THEOREMS = (*NONCONVEX_THEOREMS, *CONVEX_THEOREMS)
 # --- Per-step inequalities ---
 
 
-def contraction(measured: Measured, values: Values) -> tuple[Floats, Floats]:
+def contraction(measured: RunStats, values: Values) -> tuple[Floats, Floats]:
     """Check |p - C(p)|^2 <= (1 - delta) |p|^2 over the steps that send a message.
 
     Both sides are 0 if no residuals were recorded.
@@ -237,7 +237,7 @@ def contraction(measured: Measured, values: Values) -> tuple[Floats, Floats]:
     return time_average(left), (1 - values["delta"]) * time_average(measured.input2)
 
 
-def _residual_sides(measured: Measured, values: Values) -> tuple[Floats, Floats]:
+def _residual_sides(measured: RunStats, values: Values) -> tuple[Floats, Floats]:
     """|mean e|^2 <= E, E_{t+1} <= (1 - delta/2) E_t + gradient terms, summed over t."""
     delta, gam = values["delta"], values["gam"]
     gradient_term = (2 - delta) / delta * (time_average(measured.mean_gradient2) + values["zeta2"])
@@ -246,25 +246,25 @@ def _residual_sides(measured: Measured, values: Values) -> tuple[Floats, Floats]
     return time_average(residuals), 2 / delta * added
 
 
-def _convex_descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
+def _convex_descent(measured: RunStats, values: Values) -> tuple[Floats, Floats]:
     gam, L, e = values["gam"], values["L"], measured.distance2
     left = e[:, 1:] - e[:, :-1] + 2 * gam * measured.loss_at_x
     left = time_average(left + (gam / (2 * L) - gam**2) * measured.mean_gradient2) / gam**2
     return left, 2 * L * time_average(measured.perturbation) / gam + values["sigma2"] / values["n"]
 
 
-def _strongly_convex_descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
+def _strongly_convex_descent(measured: RunStats, values: Values) -> tuple[Floats, Floats]:
     gam, L, e = values["gam"], values["L"], measured.distance2
     left = e[:, 1:] - (1 - gam * values["mu"]) * e[:, :-1]
     left = time_average(left + (gam / L - gam**2) * measured.mean_gradient2) / gam**2
     return left, L * time_average(measured.perturbation) / gam + values["sigma2"] / values["n"]
 
 
-def _gap_at_x(measured: Measured) -> Floats:
+def _gap_at_x(measured: RunStats) -> Floats:
     return time_average(measured.loss_at_x)
 
 
-def _ef_entry(theorem: str, descent: StageCheck, quantity: Callable[[Measured], Floats]) -> Entry:
+def _ef_entry(theorem: str, descent: StageCheck, quantity: Callable[[RunStats], Floats]) -> Entry:
     entry = standard_entry(theorem, descent, quantity, perturbation=_residual_sides)
     return entry.with_stages(contraction=contraction)
 
@@ -276,13 +276,13 @@ STEP_INEQUALITIES = {
 }
 
 
-# --- Trials and rates ---
+# --- Trials and rates (iso = isotropic, spec = anisotropic, het = non-IID, nc = nonconvex) ---
 
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
     topk = Trial("ef-sgd-nonconvex", "nc", n=4, T=200, gam=0.1, compressor="topk", k=5)
-    het = replace(topk, options={"zeta2": 0.5}, gam=0.05)
+    non_iid = replace(topk, options={"zeta2": 0.5}, gam=0.05)
     sign = replace(topk, problem="iso", compressor="sign", k=0, gam=0.02)
     high_dimensional = replace(topk, options={"d": 100}, k=50)
     return [
@@ -294,7 +294,7 @@ def trials() -> list[Trial]:
             faults.SHARED_NOISE,
         ),
         replace(topk, empirical_delta=True),
-        het,
+        non_iid,
         *controls_of(high_dimensional, faults.FROZEN_NOISE),
         *with_controls(sign, faults.RESIDUAL_DROPPED),
         *_convex_trials(),
@@ -302,7 +302,6 @@ def trials() -> list[Trial]:
 
 
 def _convex_trials() -> list[Trial]:
-    """Return the trials on convex objectives, including heterogeneous ones."""
     base = Trial("ef-sgd-convex", "spec", n=4, T=200, gam=0.1, compressor="topk", k=5)
     heterogeneous = replace(
         base, theorem="ef-sgd-sc", options={"spectrum": SPECTRUM_KAPPA_10, "zeta2": 0.5}

@@ -49,7 +49,7 @@ def nonconvex(proof: Proof) -> sp.Expr:
     g, g_bound = bounds.gradient_bound(proof)
     d, d_bound = bounds.round_update(proof, gam * g, g_bound)
     claim = proof.substitute(claim, proof.axiom("compression_variance", d, Q_VARIANCE), Q_VARIANCE)
-    claim = proof.substitute(claim, proof.bounded(sq(d), d_bound**2, "within a round"), sq(d))
+    claim = proof.substitute(claim, proof.use_bound(sq(d), d_bound**2, "within a round"), sq(d))
     return bounds.descent_with_bounded_gradients(proof, Mechanisms(), exchange=claim)
 
 
@@ -104,7 +104,7 @@ def compressed_entry(theorem: str) -> Entry:
 STEP_INEQUALITIES = {"fedpaq-nonconvex": compressed_entry("fedpaq-nonconvex")}
 
 
-# --- Trials and rates ---
+# --- Trials and rates (nc = nonconvex) ---
 
 
 def trials() -> list[Trial]:

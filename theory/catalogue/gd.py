@@ -2,11 +2,10 @@
 
 Per-step inequalities:
 
-gd-convex   V_{t+1} <= V_t,  V_t = e_t + 2 s (f(x_t) - f*) + s (s + 1/L)|grad f(x_t)|^2,  s = t gam
+gd-convex   V_{t+1} <= V_t,  V_t = |z|^2 + 2 s (f(x_t) - f*) + s (s + 1/L)|g|^2,  s = t gam
 clipped-gd  f(x_{t+1}) <= f(x_t) - gam (1 - gam L/2) <grad f(x_t), k_t>,  k_t the clipped gradient
 
 Notation:
-    e_t:  |x_t - x*|^2
     z:    x - x*
     g, h: grad f(x)
 """
@@ -25,7 +24,7 @@ from theory.empirical.inequalities import (
     standard_entry,
     time_average,
 )
-from theory.empirical.measured import Measured, Trajectory
+from theory.empirical.measured import RunStats, Trajectory
 from theory.empirical.trial import Control, Trial, controls_of, with_controls
 from theory.proof.derivation import Proof
 from theory.proof.forms import Claim, Scalar, Vector
@@ -43,7 +42,7 @@ from theory.theorem import Limit, Theorem
 
 NOISELESS = Setting(NAMES).extended(
     names={
-        "g'": Binding("the gradient after the step", lambda run: later(run.exact)),
+        "g'": Binding("the gradient after the step", lambda run: later(run.g_exact)),
         "k": Binding("the clipped gradient", lambda run: (run.v - later(run.v)) / run.gam),
     }
 )
@@ -79,7 +78,7 @@ def convex_last(proof: Proof) -> sp.Expr:
     }
     claim = certificate(proof, (before.form - stepped.form).without(V, V_NEXT), parts)
     claim = proof.substitute(proof.substitute(claim, before, F), stepped, F_NEXT)
-    claim = proof.bounded(V_NEXT, unroll(proof, claim, V, V_NEXT, R2), "after T steps")
+    claim = proof.use_bound(V_NEXT, unroll(proof, claim, V, V_NEXT, R2), "after T steps")
     claim = proof.substitute(claim, at_last_step(proof, after), V_NEXT)
     completed_square = proof.axiom("square", z_next - (gam * T + 1 / L) * g_next)
     claim = proof.substitute(claim, completed_square, sq(z_next))
@@ -153,7 +152,7 @@ THEOREMS = (
 # --- Per-step inequalities ---
 
 
-def _lyapunov_factor(measured: Measured, values: Values) -> tuple[Floats, float]:
+def _lyapunov_factor(measured: RunStats, values: Values) -> tuple[Floats, float]:
     """Return the largest V_{t+1} / V_t of each seed."""
     s = values["gam"] * np.arange(int(values["T"]))
     weighted = 2 * s * measured.loss[:, :-1] + s * (s + 1 / values["L"]) * measured.gradient2
@@ -162,14 +161,14 @@ def _lyapunov_factor(measured: Measured, values: Values) -> tuple[Floats, float]
     return ratios.max(axis=1, initial=0.0), 1.0
 
 
-def _final_gap(measured: Measured) -> Floats:
+def _final_gap(measured: RunStats) -> Floats:
     return measured.loss[:, -1]
 
 
 _CONVEX_ENTRY = standard_entry("gd-convex", _lyapunov_factor, _final_gap)
 
 
-def _clipped_descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
+def _clipped_descent(measured: RunStats, values: Values) -> tuple[Floats, Floats]:
     """The descent lemma for clipped gradients, summed over t."""
     decrease = measured.loss[:, 0] - measured.loss[:, -1]
     left = (1 - values["gam"] * values["L"] / 2) * time_average(measured.alignment)
@@ -191,7 +190,7 @@ STEP_INEQUALITIES = {
 }
 
 
-# --- Trials ---
+# --- Trials (iso = isotropic, het = non-IID, nc = nonconvex) ---
 
 
 def extremal(T: int, gam: float) -> Trial:
@@ -204,17 +203,17 @@ def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
     worst = extremal(100, 0.5)
     noisy = Control("gradients are noisy", "noise", {"options": {**worst.options, "sigma2": 1e-6}})
-    iso = Trial("gd-convex", "iso", n=4, T=100, gam=0.05, options={"sigma2": 0.0}, seeds=2)
-    het = replace(iso, problem="het")
-    clipping = replace(iso, theorem="clipped-gd", optimizer="clipped", clip=0.2, gam=0.5)
+    isotropic = Trial("gd-convex", "iso", n=4, T=100, gam=0.05, options={"sigma2": 0.0}, seeds=2)
+    non_iid = replace(isotropic, problem="het")
+    clipping = replace(isotropic, theorem="clipped-gd", optimizer="clipped", clip=0.2, gam=0.5)
     biased = Control(
         "clipping skewed noise causes bias", "noise", {"noise": "skewed", "options": {}}
     )
     unclipped = Control("gradients are not clipped", "identity", {"clip": 1.0})
     return [
         *with_controls(worst, noisy),
-        *with_controls(iso, faults.SCALED_GRADIENTS),
-        *with_controls(het, faults.STEP_TOO_LARGE, gam=1.5),
+        *with_controls(isotropic, faults.SCALED_GRADIENTS),
+        *with_controls(non_iid, faults.STEP_TOO_LARGE, gam=1.5),
         *with_controls(clipping, unclipped, faults.SCALED_GRADIENTS, biased),
         *controls_of(clipping, faults.STEP_TOO_LARGE, gam=2.5),
         replace(clipping, problem="nc", gam=1.0),

@@ -20,7 +20,7 @@ from theory.empirical.inequalities import (
     relative_consensus_distance,
     standard_entry,
 )
-from theory.empirical.measured import Measured
+from theory.empirical.measured import RunStats
 from theory.empirical.trial import Control, Trial, controls_of, with_controls
 from theory.proof import lemmas
 from theory.proof.bounds import leading_terms, norm
@@ -48,14 +48,14 @@ def nonconvex_atc(proof: Proof) -> sp.Expr:
     """Apply the descent lemma at xbar; gossip after each step bounds the consensus error."""
     atom, growth = lemmas.consensus(proof, gossip=True)
     proof.perturbation = growth.squared
-    return lemmas.perturbed_descent(proof, proof.bounded(atom, growth.squared, "for all t"), atom)
+    return lemmas.perturbed_descent(proof, proof.use_bound(atom, growth.squared, "for all t"), atom)
 
 
 def nonconvex_cta(proof: Proof) -> sp.Expr:
     """Follow `nonconvex_atc`, except that the drift and noise of the latest step are not mixed."""
-    atom, growth = lemmas.consensus(proof, gossip=True, first=True)
+    atom, growth = lemmas.consensus(proof, gossip=True, mix_first=True)
     proof.perturbation = growth.squared
-    return lemmas.perturbed_descent(proof, proof.bounded(atom, growth.squared, "for all t"), atom)
+    return lemmas.perturbed_descent(proof, proof.use_bound(atom, growth.squared, "for all t"), atom)
 
 
 def _tuned_step(factor: sp.Expr, drift: sp.Expr) -> Tuned:
@@ -150,7 +150,7 @@ THEOREMS = (
 # --- Per-step inequalities ---
 
 
-def _mixing(measured: Measured, values: Values) -> tuple[Floats, float]:
+def _mixing(measured: RunStats, values: Values) -> tuple[Floats, float]:
     """Return the largest one-step contraction factor per seed, above the rounding level."""
     norm = np.sqrt(measured.perturbation)
     before, after, start = norm[:, :-1], norm[:, 1:], norm[:, :1]
@@ -169,7 +169,7 @@ STEP_INEQUALITIES = {
 }
 
 
-# --- Trials and rates ---
+# --- Trials and rates (iso = isotropic, het = non-IID, nc = nonconvex) ---
 
 
 def trials() -> list[Trial]:
@@ -187,7 +187,7 @@ def trials() -> list[Trial]:
     ring = Trial("dpsgd-nonconvex-atc", "het", n=8, T=200, gam=0.05, topology="ring")
     ring = replace(ring, options={"zeta2": 0.1})
     sgd_cube = replace(ring, topology="hypercube")
-    nc = replace(ring, problem="nc", options={"zeta2": 1.0}, n=4, gam=0.1)
+    non_convex = replace(ring, problem="nc", options={"zeta2": 1.0}, n=4, gam=0.1)
     wrong_order = Control("workers combine before they adapt", "perturbation", {"gossip": "cta"})
     cta = replace(ring, theorem="dpsgd-nonconvex-cta", gossip="cta")
     return [
@@ -195,11 +195,11 @@ def trials() -> list[Trial]:
         *controls_of(cube, faults.RING_FOR_HYPERCUBE),
         *with_controls(ring, faults.NOT_COLUMN_STOCHASTIC, faults.SHARED_NOISE),
         *controls_of(sgd_cube, faults.RING_FOR_HYPERCUBE, wrong_order),
-        nc,
+        non_convex,
         replace(ring, options={"zeta2": 0.1, "sigma2": 0.0}, seeds=2),
         *with_controls(cta, faults.NOT_COLUMN_STOCHASTIC, faults.SHARED_NOISE),
         *with_controls(replace(cta, topology="hypercube", options={}), faults.RING_FOR_HYPERCUBE),
-        replace(nc, theorem="dpsgd-nonconvex-cta", gossip="cta"),
+        replace(non_convex, theorem="dpsgd-nonconvex-cta", gossip="cta"),
     ]
 
 

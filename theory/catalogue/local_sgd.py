@@ -27,11 +27,11 @@ from theory.empirical.inequalities import (
     standard_entry,
     time_average,
 )
-from theory.empirical.measured import Measured
+from theory.empirical.measured import RunStats
 from theory.empirical.trial import SPECTRUM_KAPPA_10, Trial, controls_of, with_controls
 from theory.proof import lemmas
 from theory.proof.bounds import H_DIVIDES_T, leading_terms
-from theory.proof.derivation import Proof, Refused
+from theory.proof.derivation import Proof, ProofError
 from theory.proof.forms import Claim, Scalar, Vector
 from theory.proof.lemmas import NOISE, X_NEXT, F, cross, sq
 from theory.proof.positivity import Domain
@@ -83,7 +83,7 @@ def relax_for_short_rounds(bound: sp.Expr, domain: Domain) -> sp.Expr:
     `growth`) for r = GROWTH and r^2, where r^k <= exp(gam L (H - 1)) <= exp(1/4).
     """
     if not domain.nonnegative(sp.Rational(1, 4) - gam * L * (H - 1)):
-        raise Refused("gam L (H - 1) <= 1/4 is not proved")
+        raise ProofError("gam L (H - 1) <= 1/4 is not proved")
     max_growth = sp.exp(HALF)
     drift2 = (DRIFT.subs(GROWTH**k, 1 + k * gam * L)) ** 2 * max_growth
     diffusion2 = (DIFFUSION**2).subs(GROWTH ** (2 * k), 1 + k * (GROWTH**2 - 1) * max_growth)
@@ -209,7 +209,8 @@ def strongly_convex_iid(proof: Proof) -> sp.Expr:
     gbar_bound = proof.absorb(gbar_bound, gap_at_y)
     claim = proof.substitute(claim, gbar_bound, sq(gbar))
     claim = proof.absorb(claim, F, at={gam: 1 / L})
-    claim = proof.substitute(claim, proof.bounded(sq(z_dev), d_bound, "within a round"), sq(z_dev))
+    consensus = proof.use_bound(sq(z_dev), d_bound, "within a round")
+    claim = proof.substitute(claim, consensus, sq(z_dev))
     return unroll(proof, claim, sq(zbar), X_NEXT, R2, forever=True)
 
 
@@ -276,21 +277,21 @@ THEOREMS = (*NONCONVEX_THEOREMS, *CONVEX_THEOREMS)
 # --- Per-step inequalities ---
 
 
-def _convex_descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
+def _convex_descent(measured: RunStats, values: Values) -> tuple[Floats, Floats]:
     gam, e = values["gam"], measured.distance2
     left = e[:, 1:] - e[:, :-1] + 2 * gam * measured.loss[:, :-1]
     drift = values["L"] * time_average(measured.perturbation) / gam
     return time_average(left) / gam**2, drift + values["sigma2"] / values["n"]
 
 
-def _strongly_convex_descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
+def _strongly_convex_descent(measured: RunStats, values: Values) -> tuple[Floats, Floats]:
     gam, L, e = values["gam"], values["L"], measured.distance2
     left = e[:, 1:] - (1 - gam * values["mu"]) * e[:, :-1]
     drift = L * (1 + gam * L) * time_average(measured.perturbation) / gam
     return time_average(left) / gam**2, drift + values["sigma2"] / values["n"]
 
 
-def _consensus_sides(measured: Measured, values: Values) -> tuple[Floats, float]:
+def _consensus_sides(measured: RunStats, values: Values) -> tuple[Floats, float]:
     """For identical convex f_i, D_k <= k gam^2 sigma2 (1 - 1/n) at step k, averaged over k."""
     per_step = values["gam"] ** 2 * values["sigma2"] * (1 - 1 / values["n"])
     return time_average(measured.perturbation), per_step * (values["H"] - 1) / 2
@@ -306,18 +307,18 @@ STEP_INEQUALITIES = {
 }
 
 
-# --- Trials and rates ---
+# --- Trials and rates (iso = isotropic, spec = anisotropic, nc = nonconvex) ---
 
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
-    sc = Trial("local-sgd-sc-iid", "iso", 8, 200, 0.1, {"radius": 0.2}, H=4)
-    flat = replace(sc, problem="spec", options={"spectrum": SPECTRUM_KAPPA_10, "radius": 0.3})
+    base = Trial("local-sgd-sc-iid", "iso", 8, 200, 0.1, {"radius": 0.2}, H=4)
+    flat = replace(base, problem="spec", options={"spectrum": SPECTRUM_KAPPA_10, "radius": 0.3})
     iid = Trial("local-sgd-nonconvex-iid", "nc", n=8, T=200, gam=0.05, H=4)
     convex = Trial("local-sgd-convex-iid", "pseudo_huber", 8, 200, 0.2, {"radius": 5.0}, H=4)
-    het = replace(iid, theorem="local-sgd-nonconvex", options={"zeta2": 1.0})
+    non_iid = replace(iid, theorem="local-sgd-nonconvex", options={"zeta2": 1.0})
     return [
-        *with_controls(sc, faults.NO_AVERAGING, faults.SHARED_NOISE),
+        *with_controls(base, faults.NO_AVERAGING, faults.SHARED_NOISE),
         flat,
         *with_controls(convex, faults.NO_AVERAGING, faults.SHARED_NOISE),
         *controls_of(replace(convex, problem="iso", options={"d": 100}), faults.FROZEN_NOISE),
@@ -325,8 +326,8 @@ def trials() -> list[Trial]:
         replace(convex, problem="iso", options={"radius": 0.3}, H=8),
         *with_controls(iid, faults.NO_AVERAGING, faults.SHARED_NOISE),
         *controls_of(replace(iid, options={"d": 100}), faults.FROZEN_NOISE),
-        *with_controls(het, faults.NO_AVERAGING, faults.SHARED_NOISE),
-        replace(het, options={"zeta2": 0.1}, H=10, gam=0.02),
+        *with_controls(non_iid, faults.NO_AVERAGING, faults.SHARED_NOISE),
+        replace(non_iid, options={"zeta2": 0.1}, H=10, gam=0.02),
     ]
 
 

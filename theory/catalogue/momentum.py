@@ -1,17 +1,13 @@
 """Convergence of SGD with heavy-ball momentum: m <- mom m + mean_i g_i(x), x <- x - gam m.
 
 With eta = gam / (1 - mom), the virtual iterate v = x - eta mom m takes plain SGD steps of size eta
-with gradients computed at x. All workers step synchronously.
+with gradients computed at x. All workers step synchronously. h = grad f(v), g = grad f(x).
 
 Per-step inequalities, with y_i = x:
 
 descent       the perturbed descent lemma with the step size of v, eta = gam / (1 - mom)
 perturbation  avg |x - v|^2 <= 2 eta^2 mom^2 (avg |grad f(x)|^2 / (1 - mom)^2
                                              + sigma2 / (n (1 - mom^2))), measured gradients
-
-Notation:
-    h, g: grad f(v) and grad f(x)
-    p, r: the gradient and noise parts of the momentum m = p + r
 """
 
 from dataclasses import replace
@@ -29,7 +25,7 @@ from theory.empirical.inequalities import (
     summed_descent,
     time_average,
 )
-from theory.empirical.measured import Measured
+from theory.empirical.measured import RunStats
 from theory.empirical.trial import Control, Trial, controls_of, with_controls
 from theory.proof import lemmas
 from theory.proof.bounds import ETA, ZERO, Mechanisms, virtual_step
@@ -50,7 +46,7 @@ SETTING = SGD.extended(
     "mom",
     names={
         "p": Binding(
-            "the part of the momentum due to exact gradients", lambda run: run.momentum(run.exact)
+            "the part of the momentum due to exact gradients", lambda run: run.momentum(run.g_exact)
         ),
         "r": Binding("the part of the momentum due to noise", lambda run: run.momentum(run.noise)),
     },
@@ -90,7 +86,7 @@ def nonconvex(proof: Proof) -> sp.Expr:
     claim = proof.absorb(claim, sq(h))
     claim = proof.substitute(claim, proof.axiom("young", p, r, sp.Integer(1)), cross(p, r))
     claim = telescope(proof, claim, F, lemmas.F_NEXT, Delta)
-    r_bound = proof.bounded(sq(r), _noise_part_bound(proof), "for all t")
+    r_bound = proof.use_bound(sq(r), _noise_part_bound(proof), "for all t")
     claim = proof.substitute(claim, r_bound, sq(r))
     claim = proof.substitute(claim, _gradient_part_bound(proof), sq(p))
     bound = proof.isolate(claim, sq(g))
@@ -144,11 +140,11 @@ def _step_sizes(values: Values) -> Floats:
     return np.full(int(values["T"]), _eta(values))
 
 
-def _descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
+def _descent(measured: RunStats, values: Values) -> tuple[Floats, Floats]:
     return summed_descent(measured, {**values, "gam": _eta(values)})
 
 
-def _momentum_offset(measured: Measured, values: Values) -> tuple[Floats, Floats]:
+def _momentum_offset(measured: RunStats, values: Values) -> tuple[Floats, Floats]:
     """Bound the average of |x - v|^2 = |eta mom m|^2."""
     mom = values["mom"]
     drift = time_average(measured.mean_gradient2) / (1 - mom) ** 2
@@ -166,7 +162,7 @@ _ENTRY = standard_entry("momentum-nonconvex", _descent, average_gradient2_at_x, 
 STEP_INEQUALITIES = {"momentum-nonconvex": with_momentum(_ENTRY)}
 
 
-# --- Trials and rates ---
+# --- Trials and rates (iso = isotropic, nc = nonconvex) ---
 
 MORE_MOMENTUM = Control("momentum 0.9 instead of 0.5", "identity", {"mom": 0.9})
 
@@ -176,14 +172,14 @@ def trials() -> list[Trial]:
     plain = Trial("momentum-nonconvex", "iso", n=8, T=200, gam=0.1)
     mom_05 = replace(plain, mom=0.5)
     mom_09 = replace(plain, mom=0.9, gam=0.005)
-    nc = replace(mom_09, problem="nc", options={"zeta2": 1.0}, n=4)
+    non_convex = replace(mom_09, problem="nc", options={"zeta2": 1.0}, n=4)
     return [
         *with_controls(replace(plain, T=400, options={"radius": 0.0}), faults.UNEXPECTED_MOMENTUM),
         *with_controls(mom_05, MORE_MOMENTUM, faults.SHARED_NOISE),
         *controls_of(mom_05, faults.STEP_TOO_LARGE, gam=0.4),
         mom_09,
         *controls_of(replace(mom_09, options={"d": 100}), faults.FROZEN_NOISE),
-        *with_controls(nc, faults.NO_AVERAGING),
+        *with_controls(non_convex, faults.NO_AVERAGING),
         replace(mom_09, mom=0.99, gam=0.00005, T=400),
     ]
 

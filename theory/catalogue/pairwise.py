@@ -36,7 +36,7 @@ from theory.empirical.inequalities import (
     smoothness,
     time_average,
 )
-from theory.empirical.measured import Measured
+from theory.empirical.measured import RunStats
 from theory.empirical.trial import Control, Trial, controls_of, with_controls
 from theory.proof.bounds import norm, stacked_vector
 from theory.proof.derivation import Proof
@@ -55,7 +55,7 @@ from theory.theorem import Limit, Theorem, Tuned
 SETTING = GOSSIP.extended(
     names=STOCHASTIC_NAMES
     | {
-        "u": Binding("n g_i for the active worker, 0 for the others", lambda run: run.applied),
+        "u": Binding("n g_i for the active worker, 0 for the others", lambda run: run.g_applied),
         "d": NAMES["u"],
     },
     gossip=choices.PAIRWISE,
@@ -70,7 +70,7 @@ z = Vector.deviation("z")
 
 def _consensus_bound(proof: Proof) -> ConsensusBound:
     """Bound D = (1/n) sum_i E|x_i - xbar|^2: drift adds linearly, sampling noise in quadrature."""
-    y, g, u, after = (Vector.deviation(one) for one in ("y", "g", "u", "x'"))
+    y, g, u, after = (Vector.deviation(name) for name in ("y", "g", "u", "x'"))
     g_bound = proof.axiom("second_moment", GRADIENTS)
     y_bound = proof.axiom("minkowski", y, z - STEP * g)
     projection = proof.root(proof.axiom("projection", GRADIENTS, g))
@@ -91,7 +91,7 @@ def nonconvex(proof: Proof) -> sp.Expr:
     """Apply the descent lemma at the mean model with the local gradient of one worker."""
     growth = _consensus_bound(proof)
     proof.perturbation = growth.squared
-    bound = proof.bounded(sq(z), growth.squared, "for all t")
+    bound = proof.use_bound(sq(z), growth.squared, "for all t")
     h, d, u = Vector.mean("h"), Vector.stack("d"), Vector.mean("u")
     dbar = d.part("mean")
     claim = proof.axiom("descent", F, F_NEXT, h, -STEP * u)
@@ -171,15 +171,15 @@ def _step_sizes(values: Values) -> Floats:
     return np.full(int(values["T"]), values["gam"] / values["n"])
 
 
-def _second_moment(measured: Measured, values: Values) -> tuple[Floats, float]:
+def _second_moment(measured: RunStats, values: Values) -> tuple[Floats, float]:
     return time_average(measured.second_moment) / values["n"], values["G2"]
 
 
-def _uniform_sampling(measured: Measured, values: Values) -> tuple[Floats, float]:
+def _uniform_sampling(measured: RunStats, values: Values) -> tuple[Floats, float]:
     return measured.summed_noise2, values["n"] * values["G2"]
 
 
-def _descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
+def _descent(measured: RunStats, values: Values) -> tuple[Floats, Floats]:
     step, L = values["gam"] / values["n"], values["L"]
     decrease = measured.loss[:, 0] - measured.loss[:, -1]
     right = 2 * decrease / (step * values["T"]) + step * L * values["G2"]
@@ -198,7 +198,7 @@ _STAGES: dict[str, StageCheck] = {
 STEP_INEQUALITIES = {"adpsgd-sync": Entry(_STAGES, average_gradient2, _step_sizes)}
 
 
-# --- Trials and rates ---
+# --- Trials and rates (nc = nonconvex) ---
 
 SAME_WORKER = Control(
     "the same worker is always active", "unbiased", {"speeds": choices.ONLY_WORKER_0}

@@ -23,7 +23,7 @@ from theory.empirical.inequalities import (
     from_unit_distance,
     relative_consensus_distance,
 )
-from theory.empirical.measured import Measured
+from theory.empirical.measured import RunStats
 from theory.empirical.trial import Control, Trial, with_controls
 from theory.proof import bounds
 from theory.proof.bounds import norm, stacked_vector
@@ -66,7 +66,7 @@ def consensus(proof: Proof) -> sp.Expr:
     max_weight = proof.root(proof.axiom("max_weight", s0, z0))
     s0_bound = proof.substitute(max_weight, bounds.known_norm(proof, z0, C0), norm(z0))
     distance = unroll(proof, claim, norm(s), norm(mixed), proof.isolate(s0_bound, norm(s0)))
-    s_bound = proof.bounded(norm(mixed), distance, "after T steps")
+    s_bound = proof.use_bound(norm(mixed), distance, "after T steps")
     min_weight = proof.root(proof.axiom("min_weight", mixed, z))
     return proof.isolate(proof.substitute(min_weight, s_bound, norm(mixed)), norm(z))
 
@@ -100,7 +100,7 @@ THEOREMS = (
 # --- Per-step inequalities ---
 
 
-def _consensus_ratio(measured: Measured, values: Values) -> tuple[Floats, float]:
+def _consensus_ratio(measured: RunStats, values: Values) -> tuple[Floats, float]:
     """Return the largest measured / bound per seed, with the bound floored at rounding level."""
     distance, start = np.sqrt(measured.perturbation), np.sqrt(measured.perturbation[:, :1])
     bound = values["skew"] * values["lam"] ** np.arange(distance.shape[1])
@@ -118,7 +118,7 @@ STEP_INEQUALITIES = {
 }
 
 
-# --- Trials ---
+# --- Trials (iso = isotropic) ---
 
 NO_DEBIASING = Control("models are not divided by their weights", "perturbation", {"gossip": "atc"})
 ROW_STOCHASTIC = Control(

@@ -73,7 +73,7 @@ _ENTRY = bounded_gradient_entry("qsparse-local-sgd").with_stages(contraction=con
 STEP_INEQUALITIES = {"qsparse-local-sgd": _ENTRY}
 
 
-# --- Trials and rates ---
+# --- Trials and rates (nc = nonconvex) ---
 
 
 def trials() -> list[Trial]:

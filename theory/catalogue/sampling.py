@@ -5,8 +5,7 @@ Per-step inequalities, with a variance that depends on x and e_t = |x_t - x*|^2:
 bsp-sc-sampling  E|xi_i|^2 <= 4 Lmax (f(x) - f*) + 2 ss - |grad f(x)|^2,  S = L (1 - 1/n) + 2 Lmax/n
                  e_{t+1} <= (1 - gam mu) e_t - 2 gam (1 - gam S)(f(x_t) - f*) + 2 gam^2 ss / n
 
-Notation:
-    z, g: x - x*, and grad f(x)
+Here ss is the variance at x* (`sigma2_star`), z = x - x* and g = grad f(x).
 """
 
 from dataclasses import replace
@@ -16,7 +15,7 @@ import sympy as sp
 from theory.empirical import faults
 from theory.empirical.grids import N_GRID, T_GRID, Rates
 from theory.empirical.inequalities import Values, final_distance2, standard_entry, time_average
-from theory.empirical.measured import Measured
+from theory.empirical.measured import RunStats
 from theory.empirical.trial import Trial, controls_of, with_controls
 from theory.proof import lemmas
 from theory.proof.bounds import UNIT, ZERO, stacked_vector
@@ -37,10 +36,10 @@ SETTING = SGD.extended(
     names={
         "change": Binding(
             "grad f_j(x) - grad f_j(x*) for the sampled j",
-            lambda run: run.sampled - run.stochastic(run.star),
+            lambda run: run.g_sampled - run.sample_grads(run.x_star),
         ),
         "at_minimum": Binding(
-            "grad f_j(x*) for the sampled j", lambda run: run.stochastic(run.star)
+            "grad f_j(x*) for the sampled j", lambda run: run.sample_grads(run.x_star)
         ),
     },
     problem="least_squares",
@@ -124,26 +123,26 @@ THEOREMS = (
 # --- Per-step inequalities ---
 
 
-def _variance_bound(measured: Measured, values: Values) -> Floats:
+def _variance_bound(measured: RunStats, values: Values) -> Floats:
     """Return the bound on the variance of one worker, averaged over t, with shape (S,)."""
     gap_term = 4 * values["Lmax"] * time_average(measured.loss[:, :-1])
-    return gap_term + 2 * values["ss"] - time_average(measured.mean_gradient2)
+    return gap_term + 2 * values[sigma2_star.name] - time_average(measured.mean_gradient2)
 
 
-def _noise(measured: Measured, values: Values) -> tuple[Floats, Floats]:
+def _noise(measured: RunStats, values: Values) -> tuple[Floats, Floats]:
     return time_average(measured.noise2), _variance_bound(measured, values) / values["n"]
 
 
-def _unbiased(measured: Measured, values: Values) -> tuple[Floats, Floats]:
+def _unbiased(measured: RunStats, values: Values) -> tuple[Floats, Floats]:
     return measured.summed_noise2, _variance_bound(measured, values)
 
 
-def _descent(measured: Measured, values: Values) -> tuple[Floats, float]:
+def _descent(measured: RunStats, values: Values) -> tuple[Floats, float]:
     gam, n, e = values["gam"], values["n"], measured.distance2
     smoothness = values["L"] * (1 - 1 / n) + 2 * values["Lmax"] / n
     gap_term = 2 * gam * (1 - gam * smoothness) * measured.loss[:, :-1]
     left = e[:, 1:] - (1 - gam * values["mu"]) * e[:, :-1] + gap_term
-    return time_average(left) / gam**2, 2 * values["ss"] / n
+    return time_average(left) / gam**2, 2 * values[sigma2_star.name] / n
 
 
 _ENTRY = standard_entry("bsp-sc-sampling", _descent, final_distance2)

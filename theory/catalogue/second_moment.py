@@ -26,7 +26,7 @@ from theory.catalogue.momentum import with_momentum
 from theory.empirical import faults
 from theory.empirical.grids import N_GRID, RATE_NONCONVEX, T_GRID, Rates
 from theory.empirical.inequalities import Entry, Values, bounded_second_moment, standard_entry
-from theory.empirical.measured import Measured
+from theory.empirical.measured import RunStats
 from theory.empirical.trial import Control, Trial, controls_of, with_controls
 from theory.proof import bounds, lemmas
 from theory.proof.bounds import UNIT, ZERO, Mechanisms, norm, stacked_vector
@@ -51,7 +51,6 @@ from theory.symbols import (
     H,
     L,
     T,
-    Tp,
     delta,
     eta,
     gam,
@@ -64,6 +63,7 @@ from theory.symbols import (
     tauavg,
     tauC,
     taumax,
+    warmup_steps,
 )
 from theory.testbed import Floats
 from theory.theorem import Limit, Theorem
@@ -73,7 +73,7 @@ from theory.theorem import Limit, Theorem
 
 def _recent_gradients(run: Run) -> Array:
     """Return the gradients of the last m - 1 steps."""
-    return np.stack([earlier(run.sampled, ago) for ago in range(len(run.matrices) - 1, 0, -1)])
+    return np.stack([earlier(run.g_sampled, ago) for ago in range(len(run.matrices) - 1, 0, -1)])
 
 
 def _recent_sums(run: Run) -> Array:
@@ -114,7 +114,7 @@ def local(proof: Proof) -> sp.Expr:
 
 def post_local(proof: Proof) -> sp.Expr:
     """Follow `local`, after Tp synchronous steps."""
-    return bounds.descent_with_bounded_gradients(proof, Mechanisms(), warmup=Tp)
+    return bounds.descent_with_bounded_gradients(proof, Mechanisms(), warmup=warmup_steps)
 
 
 def momentum(proof: Proof) -> sp.Expr:
@@ -129,7 +129,7 @@ def composition(proof: Proof) -> sp.Expr:
 
 
 CONSENSUS_ERROR = gam**2 * G2 * bounds.mean_square_radius(ZERO)
-LOCAL_FRACTION = (T - Tp) / T  # fraction of steps in the local phase
+LOCAL_FRACTION = (T - warmup_steps) / T  # fraction of steps in the local phase
 MOMENTUM_OFFSET = mom / (1 - mom)  # momentum offset, in units of eta sqrt(G2)
 START_RADIUS = bounds.EXCHANGE_RADIUS + MOMENTUM_OFFSET + tau
 
@@ -183,17 +183,17 @@ COMPOSED_THEOREMS = (
         measure=Measure.GRADSQ,
         statement=f"Tp steps x <- x - gam mean_i g_i(x), then {LOCAL_SGD}. The f_i may differ.",
         assumes=bounds.BOUNDED_GRADIENTS,
-        conditions=(gam * L <= 1, sp.Eq(sp.Mod(T - Tp, H), 0)),
+        conditions=(gam * L <= 1, sp.Eq(sp.Mod(T - warmup_steps, H), 0)),
         bound=bounds.leading_terms(gam) + LOCAL_FRACTION * L**2 * CONSENSUS_ERROR,
         derive=post_local,
-        setting=PERIODIC.extended("Tp"),
+        setting=PERIODIC.extended(warmup_steps.name),
         perturbation=LOCAL_FRACTION * CONSENSUS_ERROR,
         tuned=bounds.tuned_step(
             bounds.mean_square_radius(ZERO), relax=enlarge((LOCAL_FRACTION, UNIT))
         ),
         limits=(
-            Limit("pr-sgd", {Tp: ZERO}),
-            Limit("bsp-nonconvex", {Tp: T}, Kind.IMPLIED_BY),
+            Limit("pr-sgd", {warmup_steps: ZERO}),
+            Limit("bsp-nonconvex", {warmup_steps: T}, Kind.IMPLIED_BY),
             Limit("bsp-nonconvex", {H: UNIT}, Kind.IMPLIED_BY),
         ),
     ),
@@ -264,9 +264,9 @@ def one_peer_radius(proof: Proof) -> sp.Expr:
     claim = proof.substitute(claim, y_bound, norm(y))
     a_bound = unroll(proof, claim, norm(z), norm(mixed), sp.Integer(0), steps=m - 1)
 
-    x, left, a = map(Vector.deviation, ("x", "left", "a"))
-    claim = proof.axiom("minkowski", x, left + a)
-    claim = proof.substitute(claim, proof.axiom("finite_time_consensus", left), norm(left))
+    x, older, a = map(Vector.deviation, ("x", "left", "a"))
+    claim = proof.axiom("minkowski", x, older + a)
+    claim = proof.substitute(claim, proof.axiom("finite_time_consensus", older), norm(older))
     claim = proof.substitute(claim, transfer(proof, norm(mixed), a_bound, norm(a)), norm(a))
     return proof.isolate(claim, norm(x))
 
@@ -275,7 +275,7 @@ def nonconvex(proof: Proof) -> sp.Expr:
     """Apply the descent lemma at the mean model; only the last m - 1 steps separate the models."""
     x, x_bound = Vector.deviation("x"), one_peer_radius(proof)
     proof.perturbation = x_bound**2
-    return lemmas.perturbed_descent(proof, proof.bounded(sq(x), x_bound**2, "for all t"), sq(x))
+    return lemmas.perturbed_descent(proof, proof.use_bound(sq(x), x_bound**2, "for all t"), sq(x))
 
 
 CONSENSUS_ERROR_ONE_PEER = gam**2 * G2 * (m - 1) ** 2
@@ -325,7 +325,7 @@ def bounded_gradient_entry(theorem: str) -> Entry:
     return replace(plain, stages={"second_moment": bounded_second_moment, **plain.stages})
 
 
-def max_delay(measured: Measured, values: Values) -> tuple[Floats, float]:
+def max_delay(measured: RunStats, values: Values) -> tuple[Floats, float]:
     """The maximum delay over all seeds is at most tau."""
     if measured.delays is None:
         return np.zeros(len(measured.noise2)), values["tau"]
@@ -344,7 +344,7 @@ STEP_INEQUALITIES = {
 }
 
 
-# --- Trials and rates ---
+# --- Trials and rates (nc = nonconvex) ---
 
 HETEROGENEOUS = {"d": 2, "zeta2": 25.0, "sigma2": 0.5}
 LOW_CURVATURE = {"zeta2": 25.0, "sigma2": 0.1, "spectrum": (0.1,) * 10}
@@ -381,7 +381,6 @@ def trials() -> list[Trial]:
 
 
 def _momentum_trials() -> list[Trial]:
-    """Return the trials with one momentum buffer per worker."""
     base = Trial("local-momentum-G", "nc", 8, 200, 0.01, HETEROGENEOUS, H=4, mom=0.5)
     no_momentum = replace(base, options={"d": 2}, mom=0.0)
     return [

@@ -27,7 +27,7 @@ from theory.empirical.inequalities import (
     standard_entry,
     time_average,
 )
-from theory.empirical.measured import Measured, Trajectory
+from theory.empirical.measured import RunStats, Trajectory
 from theory.empirical.trial import Control, Trial, controls_of, with_controls
 from theory.proof.derivation import Proof
 from theory.proof.forms import Scalar, Vector
@@ -135,14 +135,14 @@ THEOREMS = (
 # --- Per-step inequalities ---
 
 
-def _descent(measured: Measured, values: Values) -> tuple[Floats, float]:
+def _descent(measured: RunStats, values: Values) -> tuple[Floats, float]:
     """The coordinate-wise descent lemma, summed over t."""
     gam, decrease = values["gam"], measured.loss[:, 0] - measured.loss[:, -1]
     left = time_average(measured.alignment) - decrease / (gam * values["T"])
     return 2 * left / gam, values["L1"]
 
 
-def _l1_norm(measured: Measured) -> Floats:
+def _l1_norm(measured: RunStats) -> Floats:
     return time_average(measured.gradient_l1)
 
 
@@ -157,7 +157,7 @@ def _sign_directions(
 def _entry(theorem: str, floor: float, mean_of: Callable[[Trajectory, Values], Floats]) -> Entry:
     """Return the per-step inequalities for an error floor of `floor` s1 / sqrt(n)."""
 
-    def wrong_signs(measured: Measured, values: Values) -> tuple[Floats, float]:
+    def wrong_signs(measured: RunStats, values: Values) -> tuple[Floats, float]:
         cost = time_average(measured.gradient_l1 - measured.alignment)
         return cost, floor * values["s1"] / sqrt(values["n"])
 
@@ -171,7 +171,7 @@ STEP_INEQUALITIES = {
 }
 
 
-# --- Trials ---
+# --- Trials (iso = isotropic, nc = nonconvex) ---
 
 
 def trials() -> list[Trial]:

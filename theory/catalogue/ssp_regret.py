@@ -1,6 +1,6 @@
 """The regret bound of SSP for convex functions and decreasing step sizes, after Ho et al.
 
-At clock c, worker p computes its gradient at a view of the model that contains its own updates, all
+At clock c, worker p of Pw computes its gradient at a view of the model with its own updates, all
 other updates of clocks < c - s, and possibly later ones. f may change from step to step. With
 t = c Pw + p, update t has step size gam_t = Fd / sqrt(2 G2 (s + 1) Pw (t + 1)). Multiplied by T,
 the result bounds the regret sum_t f_t(y_t) - f_t(x*), for every x* with
@@ -12,7 +12,7 @@ larger for all T, s and Pw; the constant 3 would suffice.
 
 Per-step inequalities, with v = x_t and n = 1:
 
-views         each update occurs in at most (2 s + 1)(Pw - 1) of the differences w
+views         each update occurs in at most (2 s + 1)(Pw - 1) of the differences y_t - x_t
 reach         max_t avg (1/2)|x_t - x*|^2 <= Fd^2, over seeds
 descent       avg (f(y_t) - f*) <= avg ((e_t - e_{t+1}) / (2 gam_t) + (gam_t / 2)|g_t|^2
                                         + |g_t||y_t - x_t|)
@@ -22,8 +22,7 @@ The trials use a steep function with a sharp minimum, so |g|^2 is close to G2 al
 
 Notation:
     x_t, y_t: the model with all updates before t, and the view that gradient t uses
-    z, w:     x_t - x*, and y_t - x_t
-    e_t:      |z|^2
+    e_t:      |x_t - x*|^2
     g, xi:    the stochastic gradient at y_t, and its noise
 """
 
@@ -41,7 +40,7 @@ from theory.empirical.inequalities import (
     time_average,
     uncorrelated_noise,
 )
-from theory.empirical.measured import Measured
+from theory.empirical.measured import RunStats
 from theory.empirical.trial import Control, Trial, controls_of, with_controls
 from theory.proof.bounds import UNIT, ZERO
 from theory.proof.derivation import Proof
@@ -57,23 +56,23 @@ from theory.theorem import Limit, Theorem
 # --- Notation of the proofs ---
 
 SETTING = SGD.extended(
-    "Pw",
-    "Fd",
+    workers.name,
+    distance_bound.name,
     names=STOCHASTIC_NAMES
     | {
         "F": gap_at("f(y_t) - f* at the view y_t", lambda run: run.y),
         "z": Binding(
-            "x_t - x*, where x_t contains all updates before t", lambda run: run.v - run.star
+            "x_t - x*, where x_t contains all updates before t", lambda run: run.v - run.x_star
         ),
         "w": Binding("y_t - x_t, the updates that the view misplaces", lambda run: run.y - run.v),
         "step": Binding("the step size gam_t", lambda run: run.scalar(run.trial.step_sizes())),
         "sum gam_u": Binding(
             "the sum of the step sizes of the updates in w",
-            lambda run: run.scalar(abs(run.misplaced) @ run.trial.step_sizes()),
+            lambda run: run.scalar(abs(run.view_difference) @ run.trial.step_sizes()),
         ),
         "affected views": Binding(
             "the largest number of views that misplace one update",
-            lambda run: run.scalar(abs(run.misplaced).sum(axis=0).max()),
+            lambda run: run.scalar(abs(run.view_difference).sum(axis=0).max()),
         ),
     },
 )
@@ -173,44 +172,46 @@ THEOREMS = (
 
 
 def _step_sizes(values: Values) -> Floats:
-    first = values["Fd"] / np.sqrt(2 * values["G2"] * (values["s"] + 1) * values["Pw"])
+    max_distance, worker_count = values[distance_bound.name], values[workers.name]
+    first = max_distance / np.sqrt(2 * values["G2"] * (values["s"] + 1) * worker_count)
     steps: Floats = first / np.sqrt(np.arange(int(values["T"])) + 1)
     return steps
 
 
-def _misplaced_count(measured: Measured, values: Values) -> tuple[Floats, float]:
-    if measured.misplaced is None:
+def _affected_views(measured: RunStats, values: Values) -> tuple[Floats, float]:
+    if measured.view_mismatches is None:
         return np.full(len(measured.distance2), np.inf), 1.0
-    return np.full(len(measured.distance2), float(measured.misplaced.max())), _max_misplaced(values)
+    count = float(measured.view_mismatches.max())
+    return np.full(len(measured.distance2), count), _max_views(values)
 
 
-def _max_misplaced(values: Values) -> float:
-    return (2 * values["s"] + 1) * (values["Pw"] - 1)
+def _max_views(values: Values) -> float:
+    return (2 * values["s"] + 1) * (values[workers.name] - 1)
 
 
-def _max_distance(measured: Measured, values: Values) -> tuple[Floats, float]:
+def _max_distance(measured: RunStats, values: Values) -> tuple[Floats, float]:
     farthest = measured.distance2.mean(axis=0).max() / 2
-    return np.full(len(measured.distance2), farthest), values["Fd"] ** 2
+    return np.full(len(measured.distance2), farthest), values[distance_bound.name] ** 2
 
 
-def _descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
+def _descent(measured: RunStats, values: Values) -> tuple[Floats, Floats]:
     steps, e = _step_sizes(values), measured.distance2
     progress = (e[:, :-1] - e[:, 1:]) / (2 * steps) + steps / 2 * measured.second_moment
     view_error = np.sqrt(measured.second_moment * measured.perturbation)
     return time_average(measured.loss_at_x), time_average(progress + view_error)
 
 
-def _view_error(measured: Measured, values: Values) -> tuple[Floats, float]:
-    length = _max_misplaced(values) * np.sqrt(values["G2"]) * _step_sizes(values).mean()
+def _view_error(measured: RunStats, values: Values) -> tuple[Floats, float]:
+    length = _max_views(values) * np.sqrt(values["G2"]) * _step_sizes(values).mean()
     return time_average(np.sqrt(measured.perturbation)), float(length)
 
 
-def _regret(measured: Measured) -> Floats:
+def _regret(measured: RunStats) -> Floats:
     return time_average(measured.loss_at_x)
 
 
 _STAGES: dict[str, StageCheck] = {
-    "views": _misplaced_count,
+    "views": _affected_views,
     "reach": _max_distance,
     "second_moment": bounded_second_moment,
     "unbiased": uncorrelated_noise,

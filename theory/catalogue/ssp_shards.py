@@ -21,7 +21,7 @@ from theory.catalogue.second_moment import bounded_gradient_entry
 from theory.empirical import faults
 from theory.empirical.grids import N_GRID, RATE_NONCONVEX, Rates
 from theory.empirical.inequalities import Values, time_average
-from theory.empirical.measured import Measured
+from theory.empirical.measured import RunStats
 from theory.empirical.trial import Control, Trial, controls_of, with_controls
 from theory.proof import bounds, lemmas
 from theory.proof.bounds import DELAY, norm, stacked_vector
@@ -29,7 +29,7 @@ from theory.proof.derivation import Proof
 from theory.proof.forms import ONE, Claim, Scalar, Vector
 from theory.proof.lemmas import F_NEXT, NOISE, X_NEXT, F, cross, sq
 from theory.proof.rules import sum_over_delay, telescope, transfer, unroll
-from theory.proof.runs import Array, Run, mean, square
+from theory.proof.runs import Array, Run, mean, sq_norm
 from theory.proof.setting import DELAY_NAMES, SGD, STOCHASTIC_NAMES, Binding, partial_sums
 from theory.proof.tuning import nonconvex_tuning
 from theory.statement import Assumption, Kind, Measure
@@ -41,7 +41,7 @@ from theory.theorem import Limit, Theorem
 
 
 def _v_old(run: Run) -> Array:
-    return run.read(run.v)
+    return run.at_read(run.v)
 
 
 def _v_mid(run: Run) -> Array:
@@ -53,7 +53,7 @@ def _window_sum_names(name: str, terms: Callable[[Run], Array]) -> dict[str, Bin
     return {
         f"sum {name}": Binding(f"mean {name}, {text}", lambda r: r.window_sum(mean(terms(r)))),
         f"sum|{name}|^2": Binding(
-            f"|mean {name}|^2, {text}", lambda r: r.window_sum(square(mean(terms(r))))
+            f"|mean {name}|^2, {text}", lambda r: r.window_sum(sq_norm(mean(terms(r))))
         ),
     }
 
@@ -62,14 +62,14 @@ NAMES = {
     **STOCHASTIC_NAMES,
     **DELAY_NAMES,
     **convex.NAMES,
-    **_window_sum_names("gy", lambda r: r.exact),
+    **_window_sum_names("gy", lambda r: r.g_exact),
     **_window_sum_names("xi", lambda r: r.noise),
     **partial_sums("r", "y_i - v", lambda r: -r.gam * r.read_errors),
     "r": SGD.names["r"],
     "g_j": Binding("the stochastic gradients of round t - s + j", lambda r: r.nearby_gradients),
     "d_j": Binding("the part of mean g_j in y_i, less that in v", lambda r: r.read_errors),
-    "zv_old": Binding("v_{t-s} - x*", lambda r: _v_old(r) - r.star),
-    "zv_mid": Binding("v_{t-s} - gam sum xi - x*", lambda r: _v_mid(r) - r.star),
+    "zv_old": Binding("v_{t-s} - x*", lambda r: _v_old(r) - r.x_star),
+    "zv_mid": Binding("v_{t-s} - gam sum xi - x*", lambda r: _v_mid(r) - r.x_star),
     "h_old": Binding("grad f(v_{t-s})", lambda r: r.gradient(_v_old(r))),
     "h_mid": Binding("grad f(v_{t-s} - gam sum xi)", lambda r: r.gradient(_v_mid(r))),
 }
@@ -78,7 +78,7 @@ SETTING = replace(SGD.extended("s", names=NAMES), points=(_v_old, _v_mid))
 # --- Theorems and proofs ---
 
 g, xi, r = Vector.mean("gy"), NOISE.part("mean"), stacked_vector("r")
-LEAD = Scalar("max tau")
+MAX_LEAD = Scalar("max tau")
 
 
 def _perturbation(proof: Proof, lead: sp.Expr) -> Claim:
@@ -92,20 +92,20 @@ def _perturbation(proof: Proof, lead: sp.Expr) -> Claim:
     radius = unroll(proof, claim, norm(partial), norm(after), sp.S.Zero, steps=2 * lead + 1)
     transfer(proof, norm(after), radius, norm(r))
     proof.perturbation = radius**2
-    return proof.bounded(sq(r), radius**2, "for all t")
+    return proof.use_bound(sq(r), radius**2, "for all t")
 
 
 def _bound_noise(
     proof: Proof, claim: Claim, name: str, scale: sp.Expr, change: Callable[[Vector, Vector], Claim]
 ) -> Claim:
-    """Remove the noise from `claim`, where it meets the function `name` of v; bound |y - v|^2.
+    """Remove the noise from `claim`, where it multiplies the function `name` of v; bound |y - v|^2.
 
     `change(a, b)` gives |a| <= `scale` gam |b| for the change a of that function along -gam b.
     """
     now, middle, old = (Vector.mean(name + suffix) for suffix in ("", "_mid", "_old"))
     gradients, noise = Vector.mean("sum gy"), Vector.mean("sum xi")
     gradient_squares, noise_squares = Scalar("sum|gy|^2"), Scalar("sum|xi|^2")
-    lead = proof.isolate(proof.axiom("largest_lead", LEAD), LEAD)
+    lead = proof.isolate(proof.axiom("largest_lead", MAX_LEAD), MAX_LEAD)
     claim = proof.substitute(claim, proof.axiom("young", g, xi, sp.S.One), cross(g, xi))
     for end, start, total, weight in (
         (now, middle, gradients, 1 / (2 * L * scale * gam**2 * s**2)),
@@ -181,7 +181,7 @@ def _stale_variance(values: Values) -> Values:
     return {**values, "sigma2": 2 * factor * values["sigma2"]}
 
 
-def _descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
+def _descent(measured: RunStats, values: Values) -> tuple[Floats, Floats]:
     step, decrease = values["gam"], measured.loss[:, 0] - measured.loss[:, -1]
     noise = step * values["L"] * _stale_variance(values)["sigma2"] / values["n"]
     right = 2 * decrease / (step * values["T"]) + noise + time_average(measured.gradient_error2)
@@ -193,7 +193,7 @@ STEP_INEQUALITIES = {
     "ssp-shards-convex": convex.entry(bounded_gradient_entry("ssp-shards-convex"), _stale_variance),
 }
 
-# --- Trials and rates ---
+# --- Trials and rates (nc = nonconvex) ---
 
 UNBOUNDED_LEAD = Control(
     "the staleness bound is not enforced", "perturbation", {"ssp_staleness": 900}

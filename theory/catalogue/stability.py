@@ -7,12 +7,9 @@ a characteristic root lies on the unit circle (see `theory.proof.lyapunov`).
 
 The trials run without noise just below the limit. Per-step inequalities:
 
-perturbation  avg |x_t - x_{t-tau}|^2 <= gam^2 tau^2 avg |m|^2
+perturbation  avg |x_t - x_{t-tau}|^2 <= gam^2 tau^2 avg |grad f(x_{t-tau})|^2
 bound         the growth factor of |x_t - x*| per step, estimated from its maxima over the third
               and the last quarter of a run
-
-Notation:
-    m: the mean of the exact gradients
 """
 
 from dataclasses import replace
@@ -31,7 +28,7 @@ from theory.empirical.inequalities import (
     smoothness,
     time_average,
 )
-from theory.empirical.measured import Measured
+from theory.empirical.measured import RunStats
 from theory.empirical.trial import Control, Trial, controls_of, with_controls
 from theory.proof.algebra import is_zero
 from theory.proof.bounds import ZERO
@@ -79,7 +76,7 @@ def stable(proof: Proof) -> sp.Expr:
     slack = stated.gts - stated.lts
     if not isinstance(stated, sp.Lt) or not is_zero(slack - (limit - gam) * L):
         proof.refuse(f"{stated} is not gam < {limit}")
-    all_stable = proof.known(STABLE_ROOTS_AT_0, tau + 1)
+    all_stable = proof.known_value(STABLE_ROOTS_AT_0, tau + 1)
     constant = proof.axiom("constant_root_count", STABLE_ROOTS_AT_0, STABLE_ROOTS)
     claim = proof.substitute(constant, all_stable, STABLE_ROOTS_AT_0)
     if not is_zero(proof.isolate(claim, STABLE_ROOTS) - tau - 1):
@@ -117,12 +114,12 @@ THEOREMS = (
 # --- Per-step inequalities ---
 
 
-def _delay_error(measured: Measured, values: Values) -> tuple[Floats, Floats]:
+def _delay_error(measured: RunStats, values: Values) -> tuple[Floats, Floats]:
     bound = (values["gam"] * values["tau"]) ** 2 * time_average(measured.mean_gradient2)
     return time_average(measured.perturbation), bound
 
 
-def _growth_rate(measured: Measured) -> Floats:
+def _growth_rate(measured: RunStats) -> Floats:
     return growth_factor(measured.distance2)
 
 
@@ -135,7 +132,7 @@ _STAGES: dict[str, StageCheck] = {
 STEP_INEQUALITIES = {"delay-stability": Entry(_STAGES, _growth_rate)}
 
 
-# --- Trials ---
+# --- Trials (iso = isotropic, het = non-IID) ---
 
 LONGER_DELAY = Control("a delay of 20 steps instead of 1", "bound", {"delay": 20})
 

@@ -37,7 +37,7 @@ from theory.empirical.inequalities import (
     standard_entry,
     time_average,
 )
-from theory.empirical.measured import Measured
+from theory.empirical.measured import RunStats
 from theory.empirical.trial import Trial, controls_of, with_controls
 from theory.proof import bounds, lemmas
 from theory.proof.bounds import UNIT, ZERO, Mechanisms, norm, stacked_vector
@@ -64,6 +64,7 @@ from theory.symbols import (
     rho,
     sigma2,
     tau,
+    workers,
     zeta2,
 )
 from theory.testbed import Floats
@@ -84,7 +85,7 @@ def _distance_bound(proof: Proof, offset: Vector, bound: sp.Expr) -> sp.Expr:
     claim = lemmas.gradient_step(proof, proof.substitute(claim, young, cross(z, ubar)), z, h)
     claim = proof.substitute(claim, proof.axiom("projection", u, ubar), sq(ubar))
     claim = proof.substitute(claim, proof.axiom("smooth", u, offset), sq(u))
-    claim = proof.substitute(claim, proof.bounded(sq(offset), bound, "for all t"), sq(offset))
+    claim = proof.substitute(claim, proof.use_bound(sq(offset), bound, "for all t"), sq(offset))
     return unroll(proof, claim, sq(z), X_NEXT, R2, forever=True)
 
 
@@ -253,7 +254,7 @@ THEOREMS = (
         radius2=G2 * tau**2,
         noise=n * sigma2,
         derive=asynchronous,
-        setting=SGD.extended("Pw", names=DELAY_DRIFT_NAMES),
+        setting=SGD.extended(workers.name, names=DELAY_DRIFT_NAMES),
         limits=_bsp_limit({tau: ZERO}, {n: UNIT}),
     ),
     _theorem(
@@ -285,7 +286,7 @@ THEOREMS = (
 # --- Per-step inequalities ---
 
 
-def _descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
+def _descent(measured: RunStats, values: Values) -> tuple[Floats, Floats]:
     gam, mu, e = values["gam"], values["mu"], measured.distance2
     left = time_average(e[:, 1:] - (1 - gam * mu) * e[:, :-1]) / gam**2
     added = values["L"] ** 2 * time_average(measured.perturbation) / (gam * mu)
@@ -312,7 +313,7 @@ STEP_INEQUALITIES = {
     "qsgd-sc-shared": _from_nonconvex(unbiased.STEP_INEQUALITIES["qsgd-nonconvex-shared"]),
 }
 
-# --- Trials and rates ---
+# --- Trials and rates (iso = isotropic) ---
 
 
 def trials() -> list[Trial]:

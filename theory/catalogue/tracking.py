@@ -1,6 +1,6 @@
 """Convergence of gradient tracking: workers estimate the mean gradient and step along it.
 
-The heterogeneity at x* enters only the initial value of the Lyapunov function V, so its effect
+The heterogeneity zs at x* enters only the initial value of the Lyapunov function V, so its effect
 vanishes for large T. The per-step inequality, without noise:
 
 perturbation  |x~| is at most V divided by its weight in V; V contracts by 1 - gam mu/2 per step
@@ -23,7 +23,7 @@ from theory.empirical.inequalities import (
     smoothness,
     time_average,
 )
-from theory.empirical.measured import Measured
+from theory.empirical.measured import RunStats
 from theory.empirical.trial import NOISELESS_SPECTRUM, Control, Trial, controls_of, with_controls
 from theory.evaluation import CompiledExpression
 from theory.proof import bounds
@@ -44,7 +44,7 @@ from theory.theorem import Limit, Theorem
 
 
 def _tracker(run: Run) -> Array:
-    g = run.sampled
+    g = run.g_sampled
     return run.iterate(g[0], lambda y, t: run.matrices[0] @ y + g[t + 1] - g[t])
 
 
@@ -53,11 +53,11 @@ SETTING = Setting(NAMES).extended(
         "y": Binding("the gradient trackers Y", _tracker),
         "W y": Binding("y after gossip", lambda run: run.mix(_tracker(run))),
         "j": Binding(
-            "the change of grad f_i(x_i) in the step", lambda run: later(run.exact) - run.exact
+            "the change of grad f_i(x_i) in the step", lambda run: later(run.g_exact) - run.g_exact
         ),
         "w": Binding(
             "grad f_i(x_0) - grad f_i(x*)",
-            lambda run: run.initial(run.exact) - run.gradients(run.star),
+            lambda run: run.initial(run.g_exact) - run.worker_grads(run.x_star),
         ),
     },
     topology="ring",
@@ -124,8 +124,8 @@ def _unroll_lyapunov(
     weights = (sp.Integer(1), CONSENSUS_WEIGHT, TRACKING_WEIGHT)
     before = potential(proof, V, dict(zip(map(norm, vectors), weights, strict=True)))
     after = potential(proof, V_NEXT, dict(zip(map(norm, next_vectors), weights, strict=True)))
-    for one, other, weight in zip(vectors, next_vectors, weights, strict=True):
-        if before.form[norm(one)] != weight or after.form[norm(other)] != weight:
+    for vector, next_vector, weight in zip(vectors, next_vectors, weights, strict=True):
+        if before.form[norm(vector)] != weight or after.form[norm(next_vector)] != weight:
             proof.refuse("V and V' do not have the expected weights")
     parts = zip(claims, map(norm, next_vectors), strict=True)
     claim = lyapunov_step(proof, before, after, norm(vectors[0]), *parts)
@@ -137,7 +137,7 @@ def _unroll_lyapunov(
 
 
 def _initial_value(proof: Proof) -> sp.Expr:
-    """Bound V at the common initial model, where |y~| <= L |x_0 - x*| + sqrt(zs)."""
+    """Bound V at the common initial model, where |y~| <= L |x_0 - x*| + sqrt(zeta2_star)."""
     g, w, g_star, z0 = map(stacked_vector, ("g0", "w", "g*", "z0"))
     dev = Vector.deviation("g0")
     parts = bounds.lipschitz_gradient(proof, w, z0), bounds.gradients_at_minimum(proof, g_star)
@@ -183,7 +183,7 @@ NAME = "gradient-tracking"
 _WEIGHT = CompiledExpression(NAME, CONSENSUS_WEIGHT)
 
 
-def _consensus(measured: Measured, values: Values) -> tuple[Floats, float]:
+def _consensus(measured: RunStats, values: Values) -> tuple[Floats, float]:
     steps = range(1, int(values["T"]))  # consensus at t = 0
     bound_sum = sum(catalogue.THEOREMS[NAME].at(**{**values, "T": step}) for step in steps)
     return time_average(measured.perturbation), bound_sum / _WEIGHT(values) ** 2 / values["T"]
@@ -196,7 +196,7 @@ STEP_INEQUALITIES = {
 }
 
 
-# --- Trials ---
+# --- Trials (het = non-IID, heta = unequal Hessians) ---
 
 NO_TRACKING = Control("local gradients instead of tracked ones", "bound", {"gossip": "atc"})
 

@@ -28,14 +28,14 @@ from theory.empirical.inequalities import (
     summed_descent,
     time_average,
 )
-from theory.empirical.measured import Measured
+from theory.empirical.measured import RunStats
 from theory.empirical.trial import SPECTRUM_KAPPA_10, Control, Trial, controls_of, with_controls
 from theory.proof import lemmas
 from theory.proof.derivation import Proof
 from theory.proof.forms import Claim, Vector
 from theory.proof.lemmas import COMPRESSION_ERROR, NOISE, Q_VARIANCE, F, sq
 from theory.proof.rules import telescope
-from theory.proof.runs import mean, square
+from theory.proof.runs import mean, sq_norm
 from theory.proof.setting import QSGD, SGD, Binding
 from theory.proof.tuning import enlarge, nonconvex_tuning
 from theory.statement import Assumption, Measure, Source
@@ -49,7 +49,8 @@ INDEPENDENT_MASKS = SGD.extended(**QSGD)
 SHARED_MASK = INDEPENDENT_MASKS.extended(
     names={
         "Var q": Binding(
-            "the variance of compressing the mean gradient", lambda run: square(mean(run.errors))
+            "the variance of compressing the mean gradient",
+            lambda run: sq_norm(mean(run.compression_errors)),
         )
     },
     compressor="randk",
@@ -167,24 +168,24 @@ THEOREMS = (
 # --- Per-step inequalities ---
 
 
-def independent_compression(measured: Measured, values: Values) -> tuple[Floats, Floats]:
+def independent_compression(measured: RunStats, values: Values) -> tuple[Floats, Floats]:
     """Independent compression: averaging divides the compression variance by n."""
     messages, factor = measured.compression, values["omega"] / values["n"]
     return time_average(messages.mean_error2), factor * time_average(messages.input2)
 
 
-def _shared_mask(measured: Measured, values: Values) -> tuple[Floats, Floats]:
+def _shared_mask(measured: RunStats, values: Values) -> tuple[Floats, Floats]:
     """Shared mask: the compression variance is that of compressing the mean gradient."""
     messages = measured.compression
     return time_average(messages.mean_error2), values["omega"] * time_average(messages.mean_input2)
 
 
-def unbiased_compression(measured: Measured, values: Values) -> tuple[Floats, Floats]:
+def unbiased_compression(measured: RunStats, values: Values) -> tuple[Floats, Floats]:
     """Unbiasedness: compression errors do not accumulate, even if weighted by the input signs."""
     return measured.compression.bias, values["omega"] * time_average(measured.compression.input2)
 
 
-def quantized_descent(measured: Measured, values: Values) -> tuple[Floats, Floats]:
+def quantized_descent(measured: RunStats, values: Values) -> tuple[Floats, Floats]:
     """The perturbed descent lemma, with the compression error as additional noise."""
     left, right = summed_descent(measured, values)
     error = time_average(measured.compression.mean_error2)
@@ -205,7 +206,7 @@ STEP_INEQUALITIES = {
 }
 
 
-# --- Trials and rates ---
+# --- Trials and rates (iso = isotropic, spec = anisotropic, nc = nonconvex) ---
 
 NO_SHARED_MASK = Control(
     "independent masks instead of a shared one", "compression", {"masks": choices.INDEPENDENT}

@@ -1,7 +1,6 @@
 """What a theorem promises for given constants: step size, iterations and the dominating term.
 
-Constants have the names of `theory.symbols`; `CAUSES` groups them by meaning. The floor of a bound
-is its limit as T grows.
+Constants have the names of `theory.symbols`. The floor of a bound is its limit as T grows.
 """
 
 import math
@@ -10,16 +9,17 @@ from dataclasses import dataclass, field
 import sympy as sp
 from scipy.optimize import minimize_scalar
 
-from theory.questions.bound import INITIAL, MAX_STEPS, STABILITY, Bound, evaluate, names
+from theory.questions.bound import INITIAL_ERRORS, MAX_STEPS, STABILITY, Bound, evaluate, names
 from theory.questions.constants import InputError, describe, find_theorem, validate
 from theory.statement import Assumption
+from theory.symbols import sigma2_star, workers, zeta2_star
 
-CAUSES = {
-    "gradient noise": {"sigma2", "ss", "s1"},
+SYMBOLS_BY_CAUSE = {
+    "gradient noise": {"sigma2", sigma2_star.name, "s1"},
     "gradient size": {"G2"},
-    "heterogeneity": {"zeta2", "zs"},
+    "heterogeneity": {"zeta2", zeta2_star.name},
     "local steps": {"H"},
-    "staleness": {"tau", "taumax", "tauavg", "s", "Pw"},
+    "staleness": {"tau", "taumax", "tauavg", "s", workers.name},
     "compression": {"omega", "delta"},
     "graph": {"lam", "nu", "m"},
     "momentum": {"mom"},
@@ -121,7 +121,7 @@ def ask(theorem: str, epsilon: float | None = None, **constants: float) -> Answe
         answer.notes.append("this theorem states which step sizes are stable; it gives no rate")
         return answer
     # One gradient per step: on an asynchronous server, or from one random worker.
-    on_server = bound.symbols & {"Pw", "tauC", "tau"} and "n" not in bound.symbols
+    on_server = bound.symbols & {workers.name, "tauC", "tau"} and "n" not in bound.symbols
     if on_server or Assumption.UNIFORM_WORKER in found.assumes:
         answer.notes.append("T counts the gradients of all workers together")
 
@@ -130,7 +130,7 @@ def ask(theorem: str, epsilon: float | None = None, **constants: float) -> Answe
 
     if epsilon is not None:
         answer.epsilon = epsilon
-        answer.iterations = bound.first(lambda steps: bound(**best(steps)) <= epsilon * (1 + 1e-12))
+        answer.iterations = bound.min_steps(lambda T: bound(**best(T)) <= epsilon * (1 + 1e-12))
         if answer.iterations:
             answer.notes.append(WORST_CASE_NOTE)
     answer.T = int(values["T"]) if "T" in values else answer.iterations
@@ -138,8 +138,8 @@ def ask(theorem: str, epsilon: float | None = None, **constants: float) -> Answe
         limit = best(bound.round_up(MAX_STEPS))
         answer.terms = _terms(bound.expression, bound.values | limit)
         remedy = "; leave out gam to have it tuned" if answer.step else ""
-        still = f"after {MAX_STEPS:.0e} steps the bound is still {bound(**limit):.4g}"
-        answer.notes.append(still + remedy)
+        note = f"after {MAX_STEPS:.0e} steps the bound is still {bound(**limit):.4g}"
+        answer.notes.append(note + remedy)
     elif answer.T is None:
         answer.notes.append("give --epsilon or --set T=... for the tuned step size and the bound")
     if answer.T is None:
@@ -154,12 +154,12 @@ def ask(theorem: str, epsilon: float | None = None, **constants: float) -> Answe
     return answer
 
 
-def with_measured(
+def add_measured_constants(
     theorem: str, given: dict[str, float], measured: dict[str, float]
 ) -> dict[str, float]:
     """Return the `given` constants, completed by the `measured` ones that the theorem uses."""
     used = Bound(find_theorem(theorem), {}).symbols
-    if "Pw" in used and "Pw" not in given:  # `Bound` takes it from n
+    if workers.name in used and workers.name not in given:  # `Bound` takes it from n
         used.add("n")
     return {name: value for name, value in measured.items() if name in used} | given
 
@@ -208,7 +208,7 @@ def _add_closed_form(answer: Answer, bound: Bound) -> None:
 
     steps = answer.T
     if epsilon is not None and "T" not in bound.values:
-        steps = bound.first(lambda steps: value(steps) <= epsilon)
+        steps = bound.min_steps(lambda steps: value(steps) <= epsilon)
     if steps is not None and math.isfinite(value(steps)):
         point = bound.values | {"T": steps}
         answer.formula_step, answer.formula_iterations = evaluate(expand(tuned.step), point), steps
@@ -222,8 +222,8 @@ def _terms(expression: sp.Expr, values: dict[str, float]) -> list[Term]:
     total, terms = sum(parts.values()), []
     for part, value in parts.items():
         present = {name for name in names(part) if values[name]}
-        causes = [cause for cause, symbols in CAUSES.items() if symbols & present]
-        if present & INITIAL and not present & {"sigma2", "ss", "G2", "zeta2"}:
+        causes = [cause for cause, symbols in SYMBOLS_BY_CAUSE.items() if symbols & present]
+        if present & INITIAL_ERRORS and not present & {"sigma2", sigma2_star.name, "G2", "zeta2"}:
             causes.insert(0, "initial error")
         if 0 < value < math.inf:
             terms.append(Term(str(part / bottom), ", ".join(causes) or "step size", value / total))

@@ -17,7 +17,7 @@ from theory.logs.names import COSTS, QUANTITIES
 from theory.questions.constants import InputError
 from theory.questions.quantities import Curve, curve
 from theory.questions.smoothing import SmoothedCurve, smooth
-from theory.questions.symptoms import find_blowup, find_freeze, find_overflow, reason_to_doubt
+from theory.questions.symptoms import find_bad_values, find_blowup, find_freeze, find_overflow
 from theory.questions.verdict import Finding, Verdict
 
 MAX_SLOWDOWN, MIN_POINTS = 1.5, 10
@@ -31,7 +31,7 @@ HELD_OUT_ADVICE = "compare a held-out loss with --column loss=NAME"
 
 @dataclass
 class Costs:
-    """The steps, seconds and bytes (`amounts`) of the run and the baseline to the loss `level`."""
+    """The steps, seconds and bytes that the run and the baseline need to reach `level`."""
 
     slowdown: float
     unit: str
@@ -54,10 +54,10 @@ def against_baseline(run: Log, base: Log, slowdown: float = MAX_SLOWDOWN) -> tup
     for name, log in (("baseline", base), ("run", run)):
         if "loss" not in log.columns:
             raise InputError(f"the {name} has no loss. Choose one with --column loss=NAME")
-        exploded = (find_blowup("loss", one) for one in log.columns["loss"])
-        if broken := find_overflow(log) or next(filter(None, exploded), None):
-            unusable = Finding(Verdict.UNDECIDED, f"the baseline {broken.reason}", "repair it")
-            return (broken if log is run else unusable), costs
+        blowups = (find_blowup("loss", one) for one in log.columns["loss"])
+        if failure := find_overflow(log) or next(filter(None, blowups), None):
+            unusable = Finding(Verdict.UNDECIDED, f"the baseline {failure.reason}", "repair it")
+            return (failure if log is run else unusable), costs
     losses = [curve("loss", log.columns["loss"], None) for log in (run, base)]
     if (points := min(len(loss.t) for loss in losses)) < MIN_POINTS:
         reason = f"a log is too short: {points} points"
@@ -67,93 +67,94 @@ def against_baseline(run: Log, base: Log, slowdown: float = MAX_SLOWDOWN) -> tup
     if origin:
         costs.notes.append(f"{run.unit}s are counted from {origin:.0f}, where the logs begin")
     own, other = costs.curves = tuple(smooth(loss.t - origin, loss.runs) for loss in losses)
-    pair = _Pair(own, other, losses)
+    pair = _CurvePair(own, other, losses)
     finding = _judge(costs, pair)
     for name in (x for x in COSTS if costs.ratios and x in run.costs and x in base.costs):
         _add_cost(costs, name, (run, base), origin)
     if finding.verdict is Verdict.HOLDS:
-        stops = (find_freeze(x, one) for x in QUANTITIES for one in run.columns.get(x, ()))
-        if stopped := next(filter(None, stops), None):
-            return Finding(Verdict.UNDECIDED, stopped.reason, "find out why it stopped"), costs
+        freezes = (find_freeze(x, one) for x in QUANTITIES for one in run.columns.get(x, ()))
+        if freeze := next(filter(None, freezes), None):
+            return Finding(Verdict.UNDECIDED, freeze.reason, "find out why it stopped"), costs
         if not run.held_out:
             finding = finding._replace(
                 advice=f"a training loss misses data left out; {HELD_OUT_ADVICE}"
             )
-        finding = reason_to_doubt(run) or _suspiciously_low(pair, run, base) or finding
+        finding = find_bad_values(run) or _find_too_low_loss(pair, run, base) or finding
     return finding, costs
 
 
-class _Pair:
-    """A run and its baseline; `seeds` is 1 for single runs, and shrinks with their number."""
+class _CurvePair:
+    """A run and its baseline; `seed_scale` is 1 for single runs and shrinks with more seeds."""
 
     def __init__(self, run: SmoothedCurve, base: SmoothedCurve, losses: list[Curve]) -> None:
         self.run, self.base = run, base
-        self.single = min(len(loss.runs) for loss in losses) == 1
-        self.seeds = math.sqrt(np.mean([1 / len(loss.runs) for loss in losses]))
+        self.has_single_seed = min(len(loss.runs) for loss in losses) == 1
+        self.seed_scale = math.sqrt(np.mean([1 / len(loss.runs) for loss in losses]))
         descent = np.interp(base.t[-1] / 100, base.t, base.y) - base.y[-1]
         margin = min(DESCENT_SPREAD * descent, LOSS_SPREAD * abs(base.y[-1]))
-        self.margin = float(self.seeds * max(margin, 1e-4 * np.ptp(base.y)) + losses[1].resolution)
+        margin = max(margin, 1e-4 * np.ptp(base.y))
+        self.margin = float(self.seed_scale * margin + losses[1].resolution)
         # A run's own noise must not make its target easier, so only the baseline's counts here.
         self.uncertainty = np.hypot(self.margin, SIGMAS * math.sqrt(2) * base.error)
         self.target = float(base.y[-1] + self.uncertainty[-1])
 
-    def clear_level(self) -> float:
+    def lowest_resolved_loss(self) -> float:
         """Return the lowest loss whose uncertainty moves the baseline by STEP_SPREAD at most."""
         levels = np.maximum(self.base.y, self.target)
-        later = np.array([self.base.reaches(x) for x in levels - self.uncertainty])
-        spread = np.maximum(later / [self.base.reaches(x) for x in levels], STEP_SPREAD)
+        later = np.array([self.base.steps_to(x) for x in levels - self.uncertainty])
+        spread = np.maximum(later / [self.base.steps_to(x) for x in levels], STEP_SPREAD)
         spread[levels == self.target] = math.inf
         return float(levels[np.flatnonzero(spread == spread.min())[-1]])
 
-    def steps(self, level: float, shift: float = 0) -> tuple[float, float]:
+    def steps_to(self, level: float, shift: float = 0) -> tuple[float, float]:
         """Return both runs' steps to `level`, or to the run's end, if its loss were higher."""
         lowest = max(level, self.run.y[-1] + shift)
-        return self.run.reaches(level - shift), self.base.reaches(lowest)
+        return self.run.steps_to(level - shift), self.base.steps_to(lowest)
 
     def ratio(self, level: float) -> Estimate:
-        """Return the ratio of `steps`, with an interval for noise and for other seeds."""
+        """Return the ratio of `steps_to`, with an interval for noise and for other seeds."""
         errors = self.run.error_at(level), self.base.error_at(max(level, self.run.y[-1]))
         shift = math.hypot(self.margin, SIGMAS * math.hypot(*errors))
         # Seeds differ most in where they end, so a failure there needs a second margin.
         shifts = (-shift - self.margin * (level == self.target), 0, shift)
-        low, value, high = (truediv(*self.steps(level, x)) for x in shifts)
-        spread = STEP_SPREAD**self.seeds
+        low, value, high = (truediv(*self.steps_to(level, x)) for x in shifts)
+        spread = STEP_SPREAD**self.seed_scale
         return Estimate(value, min(low, value / spread), max(high, value * spread))
 
-    def on_course(self, steps: float) -> bool:
+    def reaches_target_by(self, steps: float) -> bool:
         """Whether the run is at the target, or nearly so and at a pace to be there by `steps`."""
         t, y = self.run.t, self.run.y
-        if t[-1] < self.base.reaches(self.target):  # a run that was cut short could still stall
+        if t[-1] < self.base.steps_to(self.target):  # a run that was cut short could still stall
             return bool(y[-1] <= self.target)
-        pace = (np.interp(t[-1] / STEP_SPREAD, t, y) - y[-1]) / math.log(STEP_SPREAD)
-        return bool(y[-1] - pace * np.clip(math.log(steps / t[-1]), 0, math.log(2)) <= self.target)
+        slope = (np.interp(t[-1] / STEP_SPREAD, t, y) - y[-1]) / math.log(STEP_SPREAD)
+        return bool(y[-1] - slope * np.clip(math.log(steps / t[-1]), 0, math.log(2)) <= self.target)
 
 
-def _judge(costs: Costs, pair: _Pair) -> Finding:
+def _judge(costs: Costs, pair: _CurvePair) -> Finding:
     limit, units, end = costs.slowdown, f"{costs.unit}s", float(pair.run.y[-1])
     if pair.uncertainty[-1] > MAX_NOISE_SHARE * np.ptp(pair.base.y):
         reason = "the baseline's loss does not fall clearly, given its noise"
         return Finding(Verdict.UNDECIDED, reason, "log from step 0, more often, or more seeds")
-    level = pair.clear_level()
+    level = pair.lowest_resolved_loss()
     final, ratio = pair.ratio(pair.target), pair.ratio(level)
-    allowed = limit * pair.base.reaches(pair.target)
-    arrives = pair.on_course(allowed)
+    max_steps = limit * pair.base.steps_to(pair.target)
+    in_time = pair.reaches_target_by(max_steps)
     caught_up = ratio.low > limit >= final.value
-    if final.low > limit or final.high <= limit or caught_up or not (arrives or ratio.low > limit):
+    if final.low > limit or final.high <= limit or caught_up or not (in_time or ratio.low > limit):
         level, ratio = pair.target, final
     costs.target, costs.level = pair.target, max(level, end)
-    costs.amounts["steps"], costs.ratios["steps"] = pair.steps(level), ratio
+    costs.amounts["steps"], costs.ratios["steps"] = pair.steps_to(level), ratio
 
     reason = f"the run needs {ratio.value:.2f} times the {units} to reach {costs.level:.4g}"
     if end > pair.target:
         reason += f"; it ends at {end:.4g}, and the baseline at {pair.base.y[-1]:.4g}"
     if ratio.low > limit:
         return Finding(Verdict.FAILS, reason)
-    if ratio.high <= limit and not arrives and allowed > pair.run.t[-1]:
-        return Finding(Verdict.UNDECIDED, reason, f"continue it to {allowed:,.0f} {units}")
-    if ratio.high > limit or not arrives:
-        few = "one seed" if pair.single else "these seeds"
-        reason += f"; {few} cannot decide whether it costs over {limit:g} times the {units}"
+    if ratio.high <= limit and not in_time and max_steps > pair.run.t[-1]:
+        return Finding(Verdict.UNDECIDED, reason, f"continue it to {max_steps:,.0f} {units}")
+    if ratio.high > limit or not in_time:
+        seeds = "one seed" if pair.has_single_seed else "these seeds"
+        reason += f"; {seeds} cannot decide whether it costs over {limit:g} times the {units}"
         return Finding(Verdict.UNDECIDED, reason, "give more seeds of both, or log more often")
     return Finding(Verdict.HOLDS, reason)
 
@@ -162,17 +163,17 @@ def _add_cost(costs: Costs, name: str, logs: tuple[Log, Log], origin: float) -> 
     """Convert the steps to seconds or bytes; the interval is that of the steps."""
     spent = []
     for log, steps in zip(logs, costs.amounts["steps"], strict=True):
-        used = curve(name, log.costs[name], None)
-        before = used.mean[0] if origin else 0
-        spent.append(float(np.interp(steps + origin, used.t, used.mean) - before))
+        cumulative = curve(name, log.costs[name], None)
+        before = cumulative.mean[0] if origin else 0
+        spent.append(float(np.interp(steps + origin, cumulative.t, cumulative.mean) - before))
     if spent[1] > 0:
         steps_ratio, costs.amounts[name] = costs.ratios["steps"], (spent[0], spent[1])
         scale = spent[0] / spent[1] / steps_ratio.value
         costs.ratios[name] = Estimate(*(scale * x for x in astuple(steps_ratio)))
 
 
-def _suspiciously_low(pair: _Pair, run: Log, base: Log) -> Finding | None:
-    """Doubt a training loss that ends lower at the same step sizes, as it is on less data."""
+def _find_too_low_loss(pair: _CurvePair, run: Log, base: Log) -> Finding | None:
+    """Flag a training loss that ends lower at the same step sizes, as it does on less data."""
     if not all("lr" in log.columns for log in (run, base)) or run.held_out:
         return None
     own, other = (curve("lr", log.columns["lr"], None) for log in (run, base))

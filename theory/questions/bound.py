@@ -1,7 +1,4 @@
-"""A theorem's bound and conditions at a user's constants, some of which may be missing.
-
-Constants have the names of `theory.symbols`.
-"""
+"""A theorem's bound and conditions at a user's constants, some of which may be missing."""
 
 import math
 from collections.abc import Callable, Mapping
@@ -12,10 +9,10 @@ import sympy as sp
 
 from theory.evaluation import CompiledExpression, PreciseExpression, with_tolerance
 from theory.statement import Measure
-from theory.symbols import MEANING, T, gam, symbol
+from theory.symbols import MEANING, T, consensus_step, gam, symbol, warmup_steps, workers
 from theory.theorem import Theorem
 
-INITIAL = frozenset({"Delta", "R2", "C0", "B0", "G0"})  # describe the initial point
+INITIAL_ERRORS = frozenset({"Delta", "R2", "C0", "B0", "G0"})
 STABILITY = (Measure.GROWTH, Measure.GROWTH_X)  # these theorems have conditions but no rate
 MAX_STEPS = 10**24
 INFINITE_T = 10**200
@@ -70,8 +67,8 @@ class Bound:
         self.expression = theorem.expand(theorem.bound)
         self.conditions = [theorem.expand(condition) for condition in theorem.conditions]
         self.symbols = names(self.expression, *self.conditions)
-        if "Pw" in self.symbols and "n" not in self.symbols and "n" in values:
-            self.values.setdefault("Pw", self.values.pop("n"))
+        if workers.name in self.symbols and "n" not in self.symbols and "n" in values:
+            self.values.setdefault(workers.name, self.values.pop("n"))
 
     def __call__(self, **values: float) -> float:
         """Evaluate the bound, without checking its conditions."""
@@ -84,16 +81,16 @@ class Bound:
 
     def violated(self, **more: float) -> list[str]:
         """Describe the violated conditions, among those whose symbols all have values."""
-        values, found = self.values | more, []
+        values, violations = self.values | more, []
         for condition in self.conditions:
-            test = _compile_condition(condition)
-            if set(test.symbol_names) <= set(values) and not test(values):
+            holds = _compile_condition(condition)
+            if set(holds.symbol_names) <= set(values) and not holds(values):
                 text = f"{condition.lhs} {condition.rel_op} {condition.rhs}"
                 for modulus in condition.atoms(sp.Mod):
                     text = f"{modulus.args[1]} divides {modulus.args[0]}"
-                given = ", ".join(f"{x}={values[x]:g}" for x in test.symbol_names)
-                found.append(f"the condition {text} is violated by {given}")
-        return found
+                given = ", ".join(f"{x}={values[x]:g}" for x in holds.symbol_names)
+                violations.append(f"the condition {text} is violated by {given}")
+        return violations
 
     @cached_property
     def step_conditions(self) -> list[sp.Rel]:
@@ -132,13 +129,14 @@ class Bound:
 
     def round_up(self, steps: float) -> int:
         """Return the first T >= steps that the theorem covers: some need complete rounds."""
-        start = int(self.values.get("Tp", 0)) if "Tp" in self.symbols else 0
-        rounds = any(condition.has(sp.Mod) for condition in self.conditions)
-        period = int(self.values.get("H", 1)) if rounds else 1
-        steps = max(math.ceil(steps), start, 1)
-        return steps + (start - steps) % period
+        key = warmup_steps.name
+        warmup = int(self.values.get(key, 0)) if key in self.symbols else 0
+        needs_full_rounds = any(condition.has(sp.Mod) for condition in self.conditions)
+        period = int(self.values.get("H", 1)) if needs_full_rounds else 1
+        steps = max(math.ceil(steps), warmup, 1)
+        return steps + (warmup - steps) % period
 
-    def first(self, reached: Callable[[int], bool]) -> int | None:
+    def min_steps(self, reached: Callable[[int], bool]) -> int | None:
         """Return the first T at which `reached` holds, by bisection; None beyond MAX_STEPS."""
         low, high = 0, 1
         while not reached(self.round_up(high)):
@@ -151,20 +149,20 @@ class Bound:
         return self.round_up(high)
 
     @cached_property
-    def _generic(self) -> dict[str, float]:
-        """Admissible constants that are zero only where the user's are: the bound's shape."""
-        special = {"gam": 1e-4, "gc": 1e-3, "omega": 0.01, "L": 1, "a": 2}
+    def _stand_ins(self) -> dict[str, float]:
+        """Admissible stand-in constants, zero only where the user's are, to find the rate."""
+        special = {"gam": 1e-4, consensus_step.name: 1e-3, "omega": 0.01, "L": 1, "a": 2}
         values = {x: special.get(x, 2 if symbol(x).is_integer else 0.5) for x in self.symbols}
-        return values | {x: 0 for x in set(self.values) - INITIAL if self.values[x] == 0}
+        return values | {x: 0 for x in set(self.values) - INITIAL_ERRORS if self.values[x] == 0}
 
     @cached_property
     def floor(self) -> float | None:
         """The limit of the bound as T grows; None if it is positive but cannot be evaluated."""
-        if self.theorem.measure in STABILITY or self(**self._generic | {"T": INFINITE_T}) < 1e-60:
+        if self.theorem.measure in STABILITY or self(**self._stand_ins | {"T": INFINITE_T}) < 1e-60:
             return 0.0
-        if set(self.missing) - INITIAL or self.violated():
+        if set(self.missing) - INITIAL_ERRORS or self.violated():
             return None
-        limit = self(**dict.fromkeys(INITIAL, 1.0), T=INFINITE_T)
+        limit = self(**dict.fromkeys(INITIAL_ERRORS, 1.0), T=INFINITE_T)
         return limit if limit > 1e-100 else 0.0
 
     @cached_property
@@ -179,5 +177,5 @@ class Bound:
         geometric = any(power.exp.has(T) for power in self.expression.atoms(sp.Pow))
         if geometric or self.theorem.measure in STABILITY:
             return -math.inf
-        first, second, third = (self(**self._generic | {"T": 10**k}) for k in (8, 9, 10))
+        first, second, third = (self(**self._stand_ins | {"T": 10**k}) for k in (8, 9, 10))
         return round(math.log10((second - third) / (first - second)), 2) if second > third else -1

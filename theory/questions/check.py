@@ -15,19 +15,19 @@ import numpy as np
 
 from theory.curve_file import Log
 from theory.logs.names import QUANTITIES
-from theory.questions.bound import INITIAL, STABILITY, Bound, names
+from theory.questions.bound import INITIAL_ERRORS, STABILITY, Bound, names
 from theory.questions.comparison import Comparison, compare
 from theory.questions.constants import InputError, find_theorem, validate
 from theory.questions.fit import Exponent, Fit, fit
 from theory.questions.quantities import Conversion, Curve, conversion, curve, factor
 from theory.questions.symptoms import (
     OVERFLOW_LIMIT,
+    descent_shortfall,
+    find_bad_values,
     find_blowup,
     find_freeze,
     find_overflow,
     finite_prefix,
-    missing_descent,
-    reason_to_doubt,
     vanished_step_size,
 )
 from theory.questions.trend import trend
@@ -39,13 +39,13 @@ __all__ = ["Evidence", "Finding", "Verdict", "check"]
 MIN_POINTS, MIN_STEPS, MIN_SPAN = 10, 50, 8  # span: last step / first step
 EXPONENT_TOLERANCE = 0.15  # a factor log T adds 0.14 at T = 1000
 STALL_FRACTION, MIN_PROGRESS = 0.02, 0.1  # relative decreases
-GOAL_SHARE = 0.1  # a bound or a final level below this share of the start shows real progress
+GOAL_RATIO = 0.1  # of the start; a bound or a final level below it shows real progress
 VARYING_LR_NOTE = "lr varies, but the bound is for a constant gam, so it is not evaluated"
 
 
 @dataclass
 class Evidence:
-    """What was measured; `missing` lists the constants that the bound still needs."""
+    """The measurements behind a verdict, with the missing constants and violated conditions."""
 
     bound: Bound
     conversion: Conversion
@@ -56,15 +56,15 @@ class Evidence:
     violated: list[str] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
 
-    def more(self, otherwise: str = "run 10 times longer") -> str:
-        """Return advice: `otherwise`, or the missing constants."""
+    def advice(self, otherwise: str = "run 10 times longer") -> str:
+        """Return `otherwise`, and the alternative of giving the missing constants."""
         constants = " ".join(f"{name}=..." for name in self.missing)
         return f"{otherwise}, or add --set {constants}" if constants else otherwise
 
     def within_floor(self, level: float) -> bool:
         """Whether the given constants permit a logged `level` forever, up to sampling error."""
         lower = factor(self.conversion.lower, self.bound.values)
-        if not (lower and self.bound.floor and self.curve and self.curve.absolute):
+        if not (lower and self.bound.floor and self.curve and self.curve.min_is_zero):
             return False
         return lower * level <= 2 * self.bound.floor
 
@@ -95,9 +95,9 @@ def check(log: Log, theorem: str, **constants: float) -> tuple[Finding, Evidence
         notes.append("the runs log different steps; their mean covers the range that they share")
     loss = curve("loss", logged["loss"], f_star) if "loss" in logged else None
     if loss and f_star is not None:
-        _require_minimum(loss, f_star)
+        _validate_f_star(loss, f_star)
     applies = log.unit == "step" and found.measure not in STABILITY
-    if applies and main.absolute and not (bound.missing or evidence.violated):
+    if applies and main.min_is_zero and not (bound.missing or evidence.violated):
         evidence.comparison = compare(main, chosen, bound)
     if _long_enough(main):
         shift = max(values.get("a", 1) - 1, 0) if "a" in bound.symbols else 0
@@ -105,7 +105,7 @@ def check(log: Log, theorem: str, **constants: float) -> tuple[Finding, Evidence
         if shift:
             notes.append("exponents and their ranges are in terms of step + a")
 
-    findings = filter(None, (_broken_run(evidence, log, main), _judge(evidence, log, main, loss)))
+    findings = filter(None, (_find_fault(evidence, log, main), _judge(evidence, log, main, loss)))
     finding = min(findings, key=lambda one: one.verdict is not Verdict.FAILS)
     if finding.verdict is not Verdict.FAILS and evidence.violated:
         reason = f"the theorem does not cover this run: {'; '.join(evidence.violated)}"
@@ -113,7 +113,7 @@ def check(log: Log, theorem: str, **constants: float) -> tuple[Finding, Evidence
         advice = f"rerun within the conditions{steps}, or leave out the constants to check the rate"
         finding = Finding(Verdict.UNDECIDED, reason, advice)
     elif finding.verdict is Verdict.HOLDS:
-        finding = reason_to_doubt(log) or _f_star_from_log(main, f_star) or finding
+        finding = find_bad_values(log) or _find_circular_f_star(main, f_star) or finding
     return finding, evidence
 
 
@@ -147,13 +147,14 @@ def _bound(theorem: Theorem, given: dict[str, float], log: Log, notes: list[str]
             if 0 < level < OVERFLOW_LIMIT:
                 values[name] = round(level) if name == "n" else level
                 notes.append(f"{name}={values[name]:.4g} is the mean of the column {column}")
-    if set(bound.missing) - INITIAL == {"n"} and not symbols & {"H", "lam", "nu", "m", "omega"}:
+    may_grow_with_n = symbols & {"H", "lam", "nu", "m", "omega"}
+    if set(bound.missing) - INITIAL_ERRORS == {"n"} and not may_grow_with_n:
         values["n"] = 1
         notes.append("n=1 is assumed, which gives the weakest bound")
     return Bound(theorem, values)
 
 
-def _require_minimum(loss: Curve, f_star: float) -> None:
+def _validate_f_star(loss: Curve, f_star: float) -> None:
     """Reject an f_star that the loss stays below; single minibatch losses may be lower."""
     late = loss.mean[-max(len(loss.t) // 4, 10) :]
     if len(late) >= 10 and late.mean() + 6 * late.std() / len(late) ** 0.5 < -2 * loss.resolution:
@@ -163,8 +164,8 @@ def _require_minimum(loss: Curve, f_star: float) -> None:
         )
 
 
-def _f_star_from_log(main: Curve, f_star: float | None) -> Finding | None:
-    """Doubt an f_star that may be read off the log, since every run converges to its own end.
+def _find_circular_f_star(main: Curve, f_star: float | None) -> Finding | None:
+    """Flag an f_star that may be read off the log, since every run converges to its own end.
 
     It was not if it is 0, or if the loss settles on it to many more digits than it has.
     """
@@ -192,36 +193,36 @@ def _long_enough(series: Curve) -> bool:
 def _vanishes(series: Curve) -> bool:
     """Whether a curve ends at zero up to rounding, and not merely up to noise."""
     late = np.abs(series.mean[-max(len(series.t) // 10, 3) :]).max()
-    return series.absolute and late <= max(series.resolution, 1e-6 * series.mean.max())
+    return series.min_is_zero and late <= max(series.resolution, 1e-6 * series.mean.max())
 
 
-def _broken_run(evidence: Evidence, log: Log, main: Curve) -> Finding | None:
+def _find_fault(evidence: Evidence, log: Log, main: Curve) -> Finding | None:
     """Find a run that explodes or stops, which the mean over runs or a loose bound could hide."""
     undecided = None
     for column in dict.fromkeys((main.column, "loss")):
         for run in log.columns.get(column, ()):
-            if (exploded := find_blowup(column, run)) and not evidence.within_floor(main.mean[-1]):
-                return exploded
+            if (blowup := find_blowup(column, run)) and not evidence.within_floor(main.mean[-1]):
+                return blowup
             if evidence.fit and (
-                stop := find_freeze(column, run, evidence.bound.values.get("f_star"))
+                freeze := find_freeze(column, run, evidence.bound.values.get("f_star"))
             ):
-                if stop.verdict is Verdict.FAILS:
-                    return stop
-                undecided = stop
-    if evidence.fit and (spent := vanished_step_size(log)):
+                if freeze.verdict is Verdict.FAILS:
+                    return freeze
+                undecided = freeze
+    if evidence.fit and (cause := vanished_step_size(log)):
         if _vanishes(main):
             return undecided
-        high = trend(main).end > GOAL_SHARE**2 * main.mean[0]
-        if main.absolute and high and not evidence.fit.converged:
-            return Finding(Verdict.FAILS, f"stalled: {spent}", "a slower decay would go further")
-        return Finding(Verdict.UNDECIDED, f"training has stopped: {spent}", "decay more slowly")
+        high = trend(main).end > GOAL_RATIO**2 * main.mean[0]
+        if main.min_is_zero and high and not evidence.fit.converged:
+            return Finding(Verdict.FAILS, f"stalled: {cause}", "a slower decay would go further")
+        return Finding(Verdict.UNDECIDED, f"training has stopped: {cause}", "decay more slowly")
     return undecided
 
 
 def _judge(evidence: Evidence, log: Log, main: Curve, loss: Curve | None) -> Finding:
-    compared, bound = evidence.comparison, evidence.bound
-    if compared and compared.status == "violated":
-        reason = f"the bound is violated: {compared.low:.4g} against {compared.bound:.4g}"
+    comparison, bound = evidence.comparison, evidence.bound
+    if comparison and comparison.status == "violated":
+        reason = f"the bound is violated: {comparison.low:.4g} against {comparison.bound:.4g}"
         advice = "this assumes that the constants and the step size are those of the whole run"
         if main.column == "grad_norm2" and "grad_variance" not in log.columns:
             advice += ", and that grad_norm2 is of the full gradient, not of a minibatch"
@@ -233,49 +234,49 @@ def _judge(evidence: Evidence, log: Log, main: Curve, loss: Curve | None) -> Fin
         return Finding(Verdict.UNDECIDED, reason, advice)
 
     # Without convexity the gradient may grow while training proceeds; the loss shows progress.
-    by_loss = evidence.conversion.target.startswith("grad") and loss and _long_enough(loss)
-    symptom = _judge_trend(evidence, loss if loss and by_loss else main)
-    finding = symptom or _judge_rate(evidence, evidence.fit, main, descends=bool(by_loss))
-    shape, met = trend(main), compared is not None and compared.status == "met"
-    if finding.verdict is Verdict.HOLDS and by_loss and not _vanishes(main):
-        if shortfall := missing_descent(log, bound.values.get("gam")):
+    judge_by_loss = evidence.conversion.target.startswith("grad") and loss and _long_enough(loss)
+    symptom = _judge_trend(evidence, loss if loss and judge_by_loss else main)
+    finding = symptom or _judge_rate(evidence, evidence.fit, main, loss_falls=bool(judge_by_loss))
+    shape, met = trend(main), comparison is not None and comparison.status == "met"
+    if finding.verdict is Verdict.HOLDS and judge_by_loss and not _vanishes(main):
+        if shortfall := descent_shortfall(log, bound.values.get("gam")):
             reason = f"{shortfall}, as at a noise floor, in a stall, or with minibatch gradients"
-            advice = evidence.more("log the gradient with log=FILE, or compare with --baseline")
+            advice = evidence.advice("log the gradient with log=FILE, or compare with --baseline")
             finding = Finding(Verdict.UNDECIDED, reason, advice)
-    if compared and compared.status == "exceeded" and finding.verdict is not Verdict.FAILS:
+    if comparison and comparison.status == "exceeded" and finding.verdict is not Verdict.FAILS:
         reason = "the curve is above the bound, but by an amount that chance could explain"
         return Finding(Verdict.UNDECIDED, reason, f"log {max(5, 4 * len(main.runs))} seeds")
-    if symptom and symptom.verdict is Verdict.FAILS and loss and by_loss and trend(loss).rise:
+    if symptom and symptom.verdict is Verdict.FAILS and loss and judge_by_loss and trend(loss).rise:
         return symptom
-    permitted = evidence.within_floor(float(main.mean[len(main.t) // 2 :].mean()))
+    within_floor = evidence.within_floor(float(main.mean[len(main.t) // 2 :].mean()))
     upper = factor(evidence.conversion.upper, bound.values) or 1
-    if compared and met and not (symptom and shape.rise and not permitted):
-        share = compared.bound / max(upper * float(main.mean[0]), main.resolution)
-        unopposed = finding.verdict is not Verdict.FAILS or (permitted and not symptom)
-        if (share <= GOAL_SHARE and unopposed) or (share < 1 and finding.verdict is Verdict.HOLDS):
+    if comparison and met and not (symptom and shape.rise and not within_floor):
+        ratio = comparison.bound / max(upper * float(main.mean[0]), main.resolution)
+        unopposed = finding.verdict is not Verdict.FAILS or (within_floor and not symptom)
+        if (ratio <= GOAL_RATIO and unopposed) or (ratio < 1 and finding.verdict is Verdict.HOLDS):
             return Finding(Verdict.HOLDS, "the curve meets the bound")
-        reason = f"the bound is {share:.2g} times the initial value, so a frozen run meets it too"
+        reason = f"the bound is {ratio:.2g} times the initial value, so a frozen run meets it too"
         if finding.verdict is Verdict.FAILS:
             reason = f"{finding.reason}; the bound still allows this"
         advice = "reduce gam, start farther from the optimum, or compare with --baseline"
-        goal = min(shape.end / 2, GOAL_SHARE * float(main.mean[0])) * upper
-        if (crossing := bound.first(lambda steps: bound(T=steps) <= goal) or 0) > main.t[-1]:
+        goal = min(shape.end / 2, GOAL_RATIO * float(main.mean[0])) * upper
+        if (crossing := bound.min_steps(lambda steps: bound(T=steps) <= goal) or 0) > main.t[-1]:
             advice = f"run {crossing:,} steps, where the bound demands more than the present level"
         return Finding(Verdict.UNDECIDED, reason, advice)
-    if permitted and finding.verdict is Verdict.FAILS:
+    if within_floor and finding.verdict is Verdict.FAILS:
         reason = "the run is within the permitted noise floor, but shows too little descent to it"
         return Finding(Verdict.UNDECIDED, reason, "start farther from the optimum, or reduce gam")
     return finding
 
 
-def _judge_trend(evidence: Evidence, one: Curve) -> Finding | None:
+def _judge_trend(evidence: Evidence, curve: Curve) -> Finding | None:
     """Return a finding unless the curve makes clear progress."""
-    shape = trend(one)
-    name = "loss - f*" if one.column == "loss" and one.absolute else one.column
+    shape = trend(curve)
+    name = "loss - f*" if curve.column == "loss" and curve.min_is_zero else curve.column
     floor_possible = evidence.bound.floor != 0
-    may_rise = one.column.startswith("grad") and evidence.conversion.target.startswith("grad")
-    fall = shape.fall / max(abs(shape.end + shape.fall), abs(shape.end), one.resolution)
-    if one.absolute and np.abs(one.mean).max() <= one.resolution:
+    may_rise = curve.column.startswith("grad") and evidence.conversion.target.startswith("grad")
+    fall = shape.fall / max(abs(shape.end + shape.fall), abs(shape.end), curve.resolution)
+    if curve.min_is_zero and np.abs(curve.mean).max() <= curve.resolution:
         return Finding(Verdict.UNDECIDED, f"{name} is 0 throughout", "start away from the optimum")
     if shape.above_start and not (may_rise and fall > MIN_PROGRESS and shape.end < 3 * shape.start):
         reason = f"{name} rises from {shape.start:.4g} to {shape.end:.4g}"
@@ -284,30 +285,31 @@ def _judge_trend(evidence: Evidence, one: Curve) -> Finding | None:
         if may_rise and shape.end < (10 if shape.growing else 100) * shape.start and not steady:
             if fluctuates or not (evidence.fit and evidence.fit.plateau):
                 reason += ", as it may while a non-convex loss falls"
-                return Finding(Verdict.UNDECIDED, reason, evidence.more("log the loss too"))
-        from_optimum = (one.column != "loss" and not may_rise) or abs(shape.start) <= one.resolution
+                return Finding(Verdict.UNDECIDED, reason, evidence.advice("log the loss too"))
+        starts_at_zero = abs(shape.start) <= curve.resolution
+        from_optimum = (curve.column != "loss" and not may_rise) or starts_at_zero
         if floor_possible and fluctuates and from_optimum and not shape.rise:
             reason += " and stays there, which may be a noise floor"
-            return Finding(Verdict.UNDECIDED, reason, evidence.more("reduce the step size"))
+            return Finding(Verdict.UNDECIDED, reason, evidence.advice("reduce the step size"))
         return Finding(Verdict.FAILS, f"diverging: {reason}")
     if shape.rise > STALL_FRACTION * abs(shape.end):
         reason = f"{name} falls to {shape.best:.4g}, then rises to {shape.end:.4g}"
         if not may_rise and shape.rise > 0.25 * (shape.start - shape.best):
             return Finding(Verdict.FAILS, f"diverging: {reason}")
         if shape.end > 10 * shape.best > 0:
-            return Finding(Verdict.UNDECIDED, reason, evidence.more())
+            return Finding(Verdict.UNDECIDED, reason, evidence.advice())
     if fall >= MIN_PROGRESS:
         return None
-    if fall >= STALL_FRACTION or (fall and not one.absolute and _levels_off(one)):
-        return Finding(Verdict.UNDECIDED, f"{name} falls by only {fall:.1%}", evidence.more())
+    if fall >= STALL_FRACTION or (fall and not curve.min_is_zero and _levels_off(curve)):
+        return Finding(Verdict.UNDECIDED, f"{name} falls by only {fall:.1%}", evidence.advice())
     reason = f"{name} stays at {shape.end:.4g}"
-    if one.t[0] > 1 and not fall and (floor_possible or not one.absolute):
-        reason += f", but may have fallen before step {one.t[0]:.0f}"
-        return Finding(Verdict.UNDECIDED, reason, evidence.more("log from step 0"))
-    if shape.unclear or (one.column != "loss" and shape.noise > 0.25 * abs(shape.end)):
+    if curve.t[0] > 1 and not fall and (floor_possible or not curve.min_is_zero):
+        reason += f", but may have fallen before step {curve.t[0]:.0f}"
+        return Finding(Verdict.UNDECIDED, reason, evidence.advice("log from step 0"))
+    if shape.too_noisy or (curve.column != "loss" and shape.noise > 0.25 * abs(shape.end)):
         reason += ", with noise that could hide a trend"
-        return Finding(Verdict.UNDECIDED, reason, evidence.more("log the full-batch loss"))
-    advice = "if the run starts at its noise floor, " + evidence.more("start farther away")
+        return Finding(Verdict.UNDECIDED, reason, evidence.advice("log the full-batch loss"))
+    advice = "if the run starts at its noise floor, " + evidence.advice("start farther away")
     return Finding(Verdict.FAILS, f"stalled: {reason}", advice if floor_possible else "")
 
 
@@ -324,35 +326,35 @@ def _reaches_rate(exponent: Exponent | None, predicted: float) -> bool:
     return consistent or (exponent.value <= predicted + EXPONENT_TOLERANCE and exponent.high < 0)
 
 
-def _judge_rate(evidence: Evidence, measured: Fit, main: Curve, descends: bool) -> Finding:
-    """Judge floor and exponent. `descends`: a gradient theorem, and the loss is known to fall."""
-    bound, chosen, floor = evidence.bound, evidence.conversion, measured.floor
+def _judge_rate(evidence: Evidence, fitted: Fit, main: Curve, loss_falls: bool) -> Finding:
+    """Judge floor and exponent. `loss_falls` is set only for theorems on the gradient."""
+    bound, chosen, floor = evidence.bound, evidence.conversion, fitted.floor
     geometric = bound.exponent == -math.inf
     predicted = -1.5 if geometric else bound.exponent  # geometric decay outruns every power
     rate = "geometric decay" if geometric else f"{predicted:g}"
-    can_fail = main.absolute and chosen.lower is not None
-    raw, overall, shape = measured.raw, measured.overall, trend(main)
-    slow_start = f"an ill-conditioned problem can look like this for long: {evidence.more()}"
+    can_fail = main.min_is_zero and chosen.lower is not None
+    decade, two_decades, shape = fitted.raw, fitted.overall, trend(main)
+    slow_advice = f"an ill-conditioned problem can look like this for long: {evidence.advice()}"
 
-    flattens = floor and raw and floor.low > 0.7 * shape.end and raw.high - raw.low < 0.3
-    flat = measured.plateau or (flattens and not bound.floor)
+    flattens = floor and decade and floor.low > 0.7 * shape.end and decade.high - decade.low < 0.3
+    flat = fitted.plateau or (flattens and not bound.floor)
     if can_fail and flat and bound.floor is not None:
         known = bound.floor == 0 or factor(chosen.lower, bound.values)
-        lasting = bound.floor or (raw and raw.low > predicted / 2)
+        lasting = bound.floor or (decade and decade.low > predicted / 2)
         if known and lasting and not evidence.within_floor(floor.low if floor else shape.best):
             permits = f"a floor of {bound.floor:.4g}" if bound.floor else "no floor"
             reason = f"the curve levels off at {shape.end:.4g}, but the theorem permits {permits}"
-            return Finding(Verdict.FAILS, reason, slow_start)
-    if measured.steady and overall and can_fail and not (floor or descends):
-        reason = f"the exponent stays at {overall.value:.2f} for two decades, against {rate}"
+            return Finding(Verdict.FAILS, reason, slow_advice)
+    if fitted.steady and two_decades and can_fail and not (floor or loss_falls):
+        reason = f"the exponent stays at {two_decades.value:.2f} for two decades, against {rate}"
         # Where a floor is allowed, correct runs are slow while they approach it, but their slope
         # changes. The logistic loss on separable data is the exception, at about t^-0.2.
         limit = -EXPONENT_TOLERANCE if main.column == "loss" and predicted > -1 else predicted
-        unexplained = bound.floor == 0 or (measured.power_law and overall.low > limit)
-        if unexplained and overall.low > predicted + 1.5 * EXPONENT_TOLERANCE:
-            return Finding(Verdict.FAILS, f"too slow: {reason}", slow_start)
+        unexplained = bound.floor == 0 or (fitted.power_law and two_decades.low > limit)
+        if unexplained and two_decades.low > predicted + 1.5 * EXPONENT_TOLERANCE:
+            return Finding(Verdict.FAILS, f"too slow: {reason}", slow_advice)
     wanted = "grad_norm2 with log=FILE" if chosen.target == "grad_norm2" else chosen.target
-    if not main.absolute:
+    if not main.min_is_zero:
         reason = f"the loss falls, but the theorem bounds {bound.theorem.measure.value}"
         log = "" if chosen.target == "loss" else f"log {wanted}, "
         return Finding(Verdict.UNDECIDED, reason, f"{log}add --set f_star=..., or use --baseline")
@@ -360,24 +362,24 @@ def _judge_rate(evidence: Evidence, measured: Fit, main: Curve, descends: bool) 
         reason = f"{chosen.column} falls, but that does not bound {chosen.target}"
         return Finding(Verdict.UNDECIDED, reason, f"log {wanted}, or add --set mu=...")
     error = 3 * shape.noise / math.sqrt(len(main.t) // 10)
-    fell = shape.end + error <= GOAL_SHARE * main.mean.max()
-    if _vanishes(main) or (measured.converged and fell and main.column == "loss"):
+    fell = shape.end + error <= GOAL_RATIO * main.mean.max()
+    if _vanishes(main) or (fitted.converged and fell and main.column == "loss"):
         return Finding(Verdict.HOLDS, "the curve falls to zero, within its noise and rounding")
 
     # The running mean that some theorems bound is no evidence: it falls like 1/T after any stall.
-    exponents = [raw, None if floor or bound.floor != 0 else overall]
-    if raw and measured.tail and measured.tail.high < raw.value:  # it is still steepening
-        exponents.append(measured.tail)
-    levels_off = measured.plateau or (floor and bound.floor != 0)
+    exponents = [decade, None if floor or bound.floor != 0 else two_decades]
+    if decade and fitted.tail and fitted.tail.high < decade.value:  # it is still steepening
+        exponents.append(fitted.tail)
+    levels_off = fitted.plateau or (floor and bound.floor != 0)
     recent = (x for x in exponents if x and x.last > main.t[-1] / 2)
     if fell and not levels_off and any(_reaches_rate(exponent, predicted) for exponent in recent):
         return Finding(Verdict.HOLDS, "the curve falls at least as fast as predicted")
     if levels_off:
         reason = f"the curve levels off near {shape.end:.4g}, at a noise floor or by a fault"
-        return Finding(Verdict.UNDECIDED, reason, evidence.more("compare with --baseline"))
+        return Finding(Verdict.UNDECIDED, reason, evidence.advice("compare with --baseline"))
     reason = f"the exponent has neither reached {rate} nor settled"
-    if measured.converged:
+    if fitted.converged:
         reason = f"{main.column} falls below its own noise, which hides any floor"
     elif not fell:
         reason = f"{main.column} has not clearly fallen to a tenth of its largest value"
-    return Finding(Verdict.UNDECIDED, reason, evidence.more("run 10 times longer with 5 seeds"))
+    return Finding(Verdict.UNDECIDED, reason, evidence.advice("run 10 times longer with 5 seeds"))

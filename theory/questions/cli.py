@@ -50,9 +50,9 @@ def add_commands(commands: Any) -> None:
         help="CSV, JSON or printed lines with step and loss, grad_norm2 or distance2, optionally "
         "seed and lr. Several files are runs with different seeds",
     )
-    against = check.add_mutually_exclusive_group(required=True)
-    against.add_argument("--theorem", metavar="NAME", help="see the list command")
-    against.add_argument(
+    reference = check.add_mutually_exclusive_group(required=True)
+    reference.add_argument("--theorem", metavar="NAME", help="see the list command")
+    reference.add_argument(
         "--baseline",
         nargs="+",
         action="extend",
@@ -66,16 +66,16 @@ def add_commands(commands: Any) -> None:
         metavar="FACTOR",
         help="how many times the baseline's steps a run may need (default: 1.5)",
     )
-    pairs: dict[str, Any] = {"nargs": "+", "action": "extend", "default": []}
+    pair_list: dict[str, Any] = {"nargs": "+", "action": "extend", "default": []}
     check.add_argument(
-        "--column", metavar="ROLE=NAME", help="other column names: step=it loss=nll", **pairs
+        "--column", metavar="ROLE=NAME", help="other column names: step=it loss=nll", **pair_list
     )
     plot = check.add_mutually_exclusive_group()
     plot.add_argument("--plot", type=Path, metavar="FILE", help="default: out/LOG-NAME.png")
     plot.add_argument("--no-plot", action="store_true", help="write no plot")
     for parser in (ask, check):
         parser.add_argument(
-            "--set", metavar="NAME=VALUE", help="constants: L=1 sigma2=1 n=32 gam=0.1", **pairs
+            "--set", metavar="NAME=VALUE", help="constants: L=1 sigma2=1 n=32 gam=0.1", **pair_list
         )
         parser.add_argument(
             "--format", type=str.lower, choices=("terminal", "json"), default="terminal"
@@ -91,8 +91,8 @@ def run(options: argparse.Namespace) -> int:
         return 2
 
 
-def _print(form: str, lines: Iterable[tuple[str, str]], record: dict[str, Any]) -> None:
-    if form == "json":  # JSON has no infinity, so it becomes a string
+def _print(output_format: str, lines: Iterable[tuple[str, str]], record: dict[str, Any]) -> None:
+    if output_format == "json":  # JSON has no infinity, so it becomes a string
         print(json.dumps(json.loads(json.dumps(record), parse_constant=str), indent=1))
     else:
         print("\n".join(f"{label:<16} {escaped(text)}" for label, text in lines))
@@ -115,7 +115,7 @@ def _page(options: argparse.Namespace) -> int:
 
 
 def _ask(options: argparse.Namespace) -> int:
-    from theory.questions.ask import ask, with_measured
+    from theory.questions.ask import add_measured_constants, ask
     from theory.questions.output import answer_lines
     from theory.questions.workers import scaling
 
@@ -128,7 +128,7 @@ def _ask(options: argparse.Namespace) -> int:
         if not options.theorem:
             _print(options.format, lines, record)
             return 0
-        constants = with_measured(options.theorem, constants, measured.constants)
+        constants = add_measured_constants(options.theorem, constants, measured.constants)
     answer = ask(options.theorem, options.epsilon, **constants)
     _print(options.format, [*lines, *answer_lines(answer)], record | asdict(answer))
     return int(answer.unreachable)
@@ -145,21 +145,21 @@ def _check(options: argparse.Namespace) -> int:
     if constants if options.baseline else options.slowdown is not None:
         raise InputError("--set goes with --theorem, and --slowdown with --baseline. Remove one")
     columns = dict(pair.split("=", 1) for pair in options.column)
-    log, written = read_log(options.files, columns), {}
+    log, plot_line = read_log(options.files, columns), {}
     if options.baseline:
         slowdown = MAX_SLOWDOWN if options.slowdown is None else options.slowdown
         finding, costs = against_baseline(log, read_log(options.baseline, columns), slowdown)
         if costs.curves:
             draw = partial(plot.baseline_figure, finding, costs)
-            written = _plot(options, "baseline", draw, costs.notes)
+            plot_line = _plot(options, "baseline", draw, costs.notes)
         lines, record = output.baseline_lines(finding, costs), output.baseline_json(finding, costs)
     else:
         finding, evidence = check(log, options.theorem, **constants)
         if evidence.curve:
             draw = partial(plot.figure, evidence.curve, finding, evidence)
-            written = _plot(options, evidence.bound.theorem.name, draw, evidence.notes)
+            plot_line = _plot(options, evidence.bound.theorem.name, draw, evidence.notes)
         lines, record = output.check_lines(finding, evidence), output.check_json(finding, evidence)
-    _print(options.format, [*lines, *written.items()], record | written)
+    _print(options.format, [*lines, *plot_line.items()], record | plot_line)
     return finding.verdict.value
 
 
@@ -172,10 +172,10 @@ def _plot(
     if not find_spec("matplotlib"):
         notes.append("the plot needs Matplotlib: pip install matplotlib")
         return {}
-    path, drawn = options.plot or Path("out", f"{options.files[0].stem}-{name}.png"), draw()
+    path, figure = options.plot or Path("out", f"{options.files[0].stem}-{name}.png"), draw()
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
-        drawn.savefig(path, format=path.suffix[1:] or "png", dpi=130)
+        figure.savefig(path, format=path.suffix[1:] or "png", dpi=130)
     except (OSError, ValueError) as error:
         problem = f"cannot write the plot {str(path)!r} ({error}). Choose another with --plot"
         if options.plot:

@@ -14,10 +14,11 @@ from scipy.signal import detrend
 from theory.empirical.statistics import mean
 from theory.questions.bound import Bound
 from theory.questions.quantities import Conversion, Curve, factor, running_mean
+from theory.symbols import sigma2_star
 from theory.testbed import Floats
 
-# Of gradients and of compression, from `theory.symbols`. If all are absent or 0, runs are exact.
-NOISE_CONSTANTS = ("sigma2", "ss", "s1", "G2", "omega", "delta")
+# If all of these are absent or 0, runs are deterministic.
+NOISE_CONSTANTS = ("sigma2", sigma2_star.name, "s1", "G2", "omega", "delta")
 ONE_RUN_SLACK = 1.5  # for a deviation of one run that lasts through a whole window
 MAX_NOISE_RATIO = 30.0  # a squared Gaussian exceeds this times its mean with probability 4e-8
 
@@ -67,20 +68,20 @@ def _lower_limit(ratios: Floats, logged: Floats, allowance: float) -> float:
 def compare(curve: Curve, conversion: Conversion, bound: Bound) -> Comparison | None:
     """Compare, given all constants; None if the run ends before the theorem applies."""
     t, logged = curve.t, curve.mean
-    limit = bound_along(bound, t, conversion.averaged)
-    if not np.isfinite(limit[-1]):
+    bounds = bound_along(bound, t, conversion.averaged)
+    if not np.isfinite(bounds[-1]):
         return None
     lower, upper = factor(conversion.lower, bound.values), factor(conversion.upper, bound.values)
     measured = running_mean(t, curve.runs, interpolate=False) if conversion.averaged else curve.runs
-    ratios = (measured - curve.resolution) / limit
+    ratios = (measured - curve.resolution) / bounds
     stochastic = any(bound.values[x] for x in NOISE_CONSTANTS if x in bound.symbols)
-    quarters = np.floor(np.log(t[-1] / t) / math.log(4))
-    windows = [np.flatnonzero(quarters == k) for k in np.unique(quarters)]
+    window_index = np.floor(np.log(t[-1] / t) / math.log(4))
+    windows = [np.flatnonzero(window_index == k) for k in np.unique(window_index)]
     if stochastic:
         # Early windows hold few independent values, however smooth they look. With decreasing step
         # sizes, so do all windows.
-        least = ONE_RUN_SLACK if "gam" in bound.symbols else 3 * ONE_RUN_SLACK
-        allowances = [1 + (least * 2**k - 1) / len(ratios) ** 0.5 for k in range(len(windows))]
+        slack = ONE_RUN_SLACK if "gam" in bound.symbols else 3 * ONE_RUN_SLACK
+        allowances = [1 + (slack * 2**k - 1) / len(ratios) ** 0.5 for k in range(len(windows))]
         limits = [
             _lower_limit(ratios[:, window], logged[window], allowance)
             for window, allowance in zip(windows, allowances, strict=True)
@@ -103,5 +104,5 @@ def compare(curve: Curve, conversion: Conversion, bound: Bound) -> Comparison | 
         status = "met"
     value = max(float(measured[:, index].mean()), 0.0)
     low, high = (None if x is None else x * value for x in (lower, upper))
-    vacuous = bool(limit[-1] >= (upper or lower or math.inf) * logged[0])
-    return Comparison(status, int(t[index]), float(limit[index]), low, high, vacuous)
+    vacuous = bool(bounds[-1] >= (upper or lower or math.inf) * logged[0])
+    return Comparison(status, int(t[index]), float(bounds[index]), low, high, vacuous)

@@ -26,7 +26,7 @@ ALIASES = {
     "epsilon": "eps",
 }
 MAX_ABS = 1e30
-LIMITS = {"H": 1e5, "m": 100}  # the most local steps, and the longest period of a graph
+MAX_VALUES = {"H": 1e5, "m": 100}  # local steps, and the period of a graph
 
 
 class InputError(ValueError):
@@ -69,8 +69,8 @@ def parse_constants(arguments: Sequence[str]) -> dict[str, float]:
         name, equals, value = pair.partition("=")
         if not equals:
             raise InputError(f"--set takes NAME=VALUE, such as L=1, but got {pair!r}")
-        alike = [known for known in MEANINGS if known.lower() == name.lower()]
-        name = alike[0] if len(alike) == 1 else ALIASES.get(name.lower(), name)
+        matches = [known for known in MEANINGS if known.lower() == name.lower()]
+        name = matches[0] if len(matches) == 1 else ALIASES.get(name.lower(), name)
         if name in values and values[name] != number(value):
             raise InputError(f"{name!r} is set twice, to different values. Keep one")
         values[name] = number(value)
@@ -84,7 +84,7 @@ def validate(values: Mapping[str, float]) -> dict[str, float]:
         if name not in MEANINGS:
             hint = _suggestion(name, MEANINGS)
             raise InputError(f"unknown constant {name!r}.{hint} See: python -m theory show THEOREM")
-        low, high = -MAX_ABS if name == "f_star" else 0, LIMITS.get(name, MAX_ABS)
+        low, high = -MAX_ABS if name == "f_star" else 0, MAX_VALUES.get(name, MAX_ABS)
         if not (math.isfinite(value) and low <= value <= high):
             raise InputError(f"{name} must be between {low:g} and {high:g}, got {value:g}")
         if name != "f_star" and 0 < value < 1 / MAX_ABS:
@@ -95,8 +95,8 @@ def validate(values: Mapping[str, float]) -> dict[str, float]:
             result[name] = int(value)
     for name in values:
         for fact in RANGE.get(name, ()):
-            test = CompiledExpression(name, with_tolerance(fact))
-            if set(test.symbol_names) <= set(values) and not test(values):
-                given = ", ".join(f"{x}={values[x]:g}" for x in test.symbol_names)
+            holds = CompiledExpression(name, with_tolerance(fact))
+            if set(holds.symbol_names) <= set(values) and not holds(values):
+                given = ", ".join(f"{x}={values[x]:g}" for x in holds.symbol_names)
                 raise InputError(f"the condition {fact} is violated by {given}")
     return result

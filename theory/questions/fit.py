@@ -73,9 +73,9 @@ def log_bins(t: Floats, runs: Floats) -> Bins:
     counts = np.diff(starts, append=len(t))
     means = np.add.reduceat(runs, starts, axis=1) / counts
     # Second differences remove the trend; for independent noise their median size is 1.65 sigma.
-    rough = np.abs(np.diff(runs.mean(axis=0), 2)) if len(t) > 2 else np.zeros(1)
+    diff2 = np.abs(np.diff(runs.mean(axis=0), 2)) if len(t) > 2 else np.zeros(1)
     noise = [
-        np.median(rough[max(0, min(start, len(rough) - 12)) : start + max(count, 12)]) / 1.65
+        np.median(diff2[max(0, min(start, len(diff2) - 12)) : start + max(count, 12)]) / 1.65
         for start, count in zip(starts, counts, strict=True)
     ]
     centres = np.exp(np.add.reduceat(np.log(t), starts) / counts)
@@ -104,34 +104,34 @@ def _slope(bins: Bins, window: NDArray[np.bool_], floor: Estimate = ZERO) -> Exp
 
 def _exponent(bins: Bins, floor: Estimate, margin: float, span: float = 10) -> Exponent | None:
     """Fit the last factor `span` of steps in which the excess is above noise and `margin`."""
-    clear = bins.y - floor.value > np.maximum(3 * bins.error, margin)
+    significant = bins.y - floor.value > np.maximum(3 * bins.error, margin)
     peak = int(bins.y.argmax())
-    lost = np.flatnonzero(~clear[peak:])
-    last = max(peak + lost[0] - 1, 0) if len(lost) else len(clear) - 1
+    insignificant = np.flatnonzero(~significant[peak:])
+    last = max(peak + insignificant[0] - 1, 0) if len(insignificant) else len(significant) - 1
     first = min(bins.t[last] / span, bins.t[max(last - 2, 0)])
     if bins.t[peak] < bins.t[last] / 3 and peak <= last - 2:
         first = max(first, bins.t[peak])
     return _slope(bins, (bins.t >= first) & (bins.t <= bins.t[last]), floor)
 
 
-def _asymptote(bins: Bins, lowest: float, resolution: float) -> Estimate:
-    """Fit c >= lowest on a grid of p and t0; the interval is that of the profile likelihood."""
+def _asymptote(bins: Bins, min_level: float, resolution: float) -> Estimate:
+    """Fit c >= min_level on a grid of p and t0; the interval is that of the profile likelihood."""
     start = min(max(bins.y.argmax(), np.searchsorted(bins.t, bins.t[-1] / 100)), len(bins.t) - 6)
-    t, y, error = (x[max(start, 0) :] for x in (bins.t, bins.y - lowest, bins.error))
+    t, y, error = (x[max(start, 0) :] for x in (bins.t, bins.y - min_level, bins.error))
     excess = y - y.min()
     scale = np.hypot(error, MODEL_ERROR * (excess + np.quantile(excess, 0.25))) + resolution
     levels, misfits = [], []
     for power, shift in product(POWERS, (0, *np.geomspace(t[0] / 10, 30 * t[-1], 24))):
         design = np.column_stack([np.ones(len(t)), ((t + shift) / (t[0] + shift)) ** power])
         solution, norm = nnls(design * (scale.min() / scale)[:, None], y / scale, maxiter=100)
-        levels.append(lowest + float(solution[0] * scale.min()))
+        levels.append(min_level + float(solution[0] * scale.min()))
         misfits.append(norm**2)
     best = int(np.argmin(misfits))
     threshold = 4 * max(1, misfits[best] / max(len(t) - 4, 1))
     plausible = np.array(levels)[np.array(misfits) <= misfits[best] + threshold]
     half = math.sqrt(threshold / np.sum(scale**-2))  # of c alone, at one point of the grid
     low, high = float(plausible.min()) - half, float(plausible.max()) + half
-    return Estimate(levels[best], max(low, lowest), high)
+    return Estimate(levels[best], max(low, min_level), high)
 
 
 def _is_steady(bins: Bins) -> bool:
@@ -159,25 +159,25 @@ def fit(curve: Curve, shift: float = 0.0) -> Fit:
     batches = np.array([part.mean() for part in np.array_split(late, 5)])
     level = mean(batches, COVERAGE)
     noisy_zero = late.min() < 0 and bins.y[-1] <= 3 * bins.error[-1]
-    converged = curve.absolute and bool(batches[-1] <= resolution or noisy_zero)
+    converged = curve.min_is_zero and bool(batches[-1] <= resolution or noisy_zero)
     tail = _slope(bins, bins.t >= bins.t[-1] / 4)
     steady = _is_steady(bins)
     positive = bins._replace(error=0 * bins.error) if y.min() >= 0 else bins  # however noisy
     raw, overall = (_exponent(positive, ZERO, resolution, span) for span in (10, 100))
-    plateau = bool(curve.absolute and not converged and tail and tail.low > -2 * PLATEAU_SLOPE)
+    plateau = bool(curve.min_is_zero and not converged and tail and tail.low > -2 * PLATEAU_SLOPE)
     plateau = plateau and tail is not None and abs(tail.value) < PLATEAU_SLOPE
 
     floor: Estimate | None = None
     if not converged:
-        lowest = 0.0 if curve.absolute or y.min() >= 0 else float(y.min() - np.ptp(y))
+        lowest = 0.0 if curve.min_is_zero or y.min() >= 0 else float(y.min() - np.ptp(y))
         limit = _asymptote(bins, lowest, resolution)
         if tail and tail.high >= 0 and raw and raw.value > -3 * PLATEAU_SLOPE:
             floor = level
-        elif not curve.absolute or limit.low > 0.3 * bins.y[-1]:
+        elif not curve.min_is_zero or limit.low > 0.3 * bins.y[-1]:
             floor = limit
     base = floor or ZERO
     margin = resolution
-    if floor and curve.absolute:
+    if floor and curve.min_is_zero:
         margin = max(margin, floor.value / 2, 2 * (floor.high - floor.value))
     elif floor:
         margin = max(margin, min(4 * (floor.high - floor.value), np.ptp(bins.y) / 20))

@@ -12,7 +12,7 @@ from theory.questions.comparison import Comparison
 from theory.questions.verdict import Finding, Verdict
 
 Lines = Iterator[tuple[str, str]]
-STATUS = {
+STATUS_TEXT = {
     "met": "met",
     "violated": "violated",
     "exceeded": "exceeded, but not significantly",
@@ -46,19 +46,19 @@ def answer_lines(answer: Answer) -> Lines:
     yield from (("note", note) for note in answer.notes)
 
 
-def _format_comparison(compared: Comparison) -> str:
-    low, high, status = compared.low, compared.high, STATUS[compared.status]
+def _format_comparison(comparison: Comparison) -> str:
+    low, high, status = comparison.low, comparison.high, STATUS_TEXT[comparison.status]
     if low is not None and low == high:
-        measured = f"{low:.4g} (ratio {low / compared.bound:.3g})"
+        measured = f"{low:.4g} (ratio {low / comparison.bound:.3g})"
     else:
         limits = (("at least", low), ("at most", high))
         measured = " and ".join(f"{side} {x:.4g}" for side, x in limits if x is not None)
-    if compared.status == "met" and high and high > compared.bound:
+    if comparison.status == "met" and high and high > comparison.bound:
         status += " within noise and rounding"
-    if compared.vacuous and compared.status != "violated":
+    if comparison.vacuous and comparison.status != "violated":
         status += "; vacuous, since it is above the initial value"
     measured = f", measured {measured}" if measured else ""
-    return f"{compared.bound:.4g} at step {compared.step}{measured}: {status}"
+    return f"{comparison.bound:.4g} at step {comparison.step}{measured}: {status}"
 
 
 def check_lines(finding: Finding, evidence: Evidence) -> Lines:
@@ -77,7 +77,7 @@ def check_lines(finding: Finding, evidence: Evidence) -> Lines:
         above = ", above the floor" if fit.floor else ""
         if fit.exponent:
             yield "fitted exponent", f"{fit.exponent}{above}"
-        if fit.raw and (not fit.exponent or (fit.floor and curve.absolute and bound.floor == 0)):
+        if fit.raw and (not fit.exponent or (fit.floor and curve.min_is_zero and bound.floor == 0)):
             yield "fitted exponent", f"{fit.raw}, including the floor"
         elif not fit.exponent:
             yield "fitted exponent", "too few points during the descent; log early steps more often"
@@ -88,7 +88,7 @@ def check_lines(finding: Finding, evidence: Evidence) -> Lines:
         floor = "none visible"
         if fit.floor:
             floor = f"{fit.floor.value:.4g} [{fit.floor.low:.4g}, {fit.floor.high:.4g}]"
-            floor += "" if curve.absolute else ", including the unknown f*"
+            floor += "" if curve.min_is_zero else ", including the unknown f*"
         if bound.floor is not None:
             floor += f"; the theorem permits {bound.floor:.4g} in {chosen.target}"
         yield "noise floor", floor

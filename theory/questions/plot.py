@@ -24,7 +24,7 @@ def figure(curve: Curve, finding: Finding, evidence: Evidence) -> Any:
     shown = np.unique(np.geomspace(1, len(curve.t), MAX_POINTS).round().astype(int)) - 1
     t, bins = curve.t[shown], log_bins(curve.t, curve.runs)
     axes.set_xscale("log")
-    if bins.y.min() > 0 or (curve.absolute and bins.y.max() > 0):
+    if bins.y.min() > 0 or (curve.min_is_zero and bins.y.max() > 0):
         axes.set_yscale("log", nonpositive="mask")
     axes.plot(t, curve.mean[shown], color="0.8", linewidth=0.7, label="logged")
     axes.plot(bins.t, bins.y, "o", color="C0", markersize=3, label="mean of each bin")
@@ -51,7 +51,7 @@ def figure(curve: Curve, finding: Finding, evidence: Evidence) -> Any:
         axes.plot(t, bound_along(evidence.bound, t, conversion.averaged) / scale, "C3", label=label)
         if axes.get_yscale() == "log":
             axes.set_ylim(bottom=max(axes.get_ylim()[0], lowest / 1e3))
-    name = "loss - f*" if curve.column == "loss" and curve.absolute else curve.column
+    name = "loss - f*" if curve.column == "loss" and curve.min_is_zero else curve.column
     axes.set(
         xlabel="step, counted from 1",
         ylabel=name if conversion.power == 1 else f"sqrt({name})",

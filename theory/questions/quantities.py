@@ -70,7 +70,7 @@ def factor(expression: sp.Expr | None, values: Mapping[str, float]) -> float | N
 def conversion(theorem: Theorem, logged: Collection[str], given: Collection[str]) -> Conversion:
     """Choose the most informative column. Giving mu declares that f is strongly convex."""
     target, averaged = TARGETS[theorem.measure.quantity]
-    strong = "mu" in given or theorem.assumes & {Assumption.STRONGLY_CONVEX, Assumption.QUADRATIC}
+    has_mu = "mu" in given or theorem.assumes & {Assumption.STRONGLY_CONVEX, Assumption.QUADRATIC}
     options = {target: (ONE, ONE), **FACTORS[target]}
     usable = [column for column in options if column in logged]
     if not usable:
@@ -78,8 +78,8 @@ def conversion(theorem: Theorem, logged: Collection[str], given: Collection[str]
             f"{theorem.name} bounds {theorem.measure.value}, which does not follow from "
             f"{', '.join(logged)}. Log {' or '.join(options)}, or choose another theorem"
         )
-    column = min(usable, key=lambda x: bool(strong) and x == "loss" and "f_star" not in given)
-    lower, upper = (None if x is None or (x.has(mu) and not strong) else x for x in options[column])
+    column = min(usable, key=lambda x: bool(has_mu) and x == "loss" and "f_star" not in given)
+    lower, upper = (None if x is None or (x.has(mu) and not has_mu) else x for x in options[column])
     if theorem.measure.quantity == "CLIPPED_GRAD":  # clipping makes the quantity smaller
         lower = None
     power = 0.5 if (target, column) == ("grad_norm1", "grad_norm2") else 1.0
@@ -90,14 +90,13 @@ def conversion(theorem: Theorem, logged: Collection[str], given: Collection[str]
 class Curve:
     """One column of S runs (S, m), at m common steps t that count from 1.
 
-    f_star is subtracted from a loss. The values are `absolute` if they are 0 at the optimum, unlike
-    a loss without f_star. Values and differences below `resolution` may be rounding errors.
+    f_star is subtracted from a loss. Values and differences below `resolution` may be rounding.
     """
 
     column: str
     t: Floats
     runs: Floats
-    absolute: bool
+    min_is_zero: bool
     resolution: float
 
     @property
@@ -132,9 +131,9 @@ def curve(column: str, runs: Sequence[Run], f_star: float | None, power: float =
             resolution = max(resolution, min(_last_digit(np.array([f_star])), 0.01 * abs(f_star)))
     elif column in ("consensus", "grad_norm1"):
         resolution = max(resolution, 1e-6 * start)
-    absolute = column != "loss" or f_star is not None
+    min_is_zero = column != "loss" or f_star is not None
     values = values if power == 1 else np.maximum(values, 0) ** power  # estimates may be negative
-    return Curve(column, steps + (steps[0] == 0), values, absolute, resolution**power)
+    return Curve(column, steps + (steps[0] == 0), values, min_is_zero, resolution**power)
 
 
 def running_mean(t: Floats, values: Floats, interpolate: bool = True) -> Floats:

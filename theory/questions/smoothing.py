@@ -1,4 +1,4 @@
-"""A noisy loss as a falling curve with standard errors, from which to read when it got where.
+"""Smooth a noisy loss into a decreasing curve with standard errors, to time each loss level.
 
 Each value is the mean over a window of steps whose width is proportional to the step. A run that is
 slower by some factor then gives the same curve, shifted by that factor.
@@ -26,7 +26,7 @@ class SmoothedCurve:
     y: Floats
     error: Floats
 
-    def reaches(self, level: float) -> float:
+    def steps_to(self, level: float) -> float:
         """Return the step from which the curve is at or below `level`, or else its last step."""
         k = int(np.searchsorted(-self.y, -level))
         if k in (0, len(self.t)):
@@ -35,7 +35,7 @@ class SmoothedCurve:
 
     def error_at(self, level: float) -> float:
         """Return the standard error where the curve reaches `level`."""
-        return float(np.interp(self.reaches(level), self.t, self.error))
+        return float(np.interp(self.steps_to(level), self.t, self.error))
 
 
 def _noise(values: Floats, first: NDArray[np.intp], last: NDArray[np.intp]) -> Floats:

@@ -23,7 +23,7 @@ class Trend:
     noise: float  # the standard deviation of one value near the end
     fall: float  # the largest significant decrease from an earlier level to the end
     rise: float  # the largest such increase
-    unclear: bool  # noise could hide a substantial change
+    too_noisy: bool  # to rule out a substantial change
     above_start: bool  # by a significant amount, at the end
     growing: bool  # throughout the second half
 
@@ -35,10 +35,10 @@ def trend(curve: Curve) -> Trend:
     size = len(y) // 10
     noise = float(detrend(y[-max(len(y) // 4, 7) :]).std(ddof=2))
     end, error = float(tenths[-1]), noise / math.sqrt(size)
-    heads = [(float(y[: 2**k].mean()), 2**k) for k in range((len(y) // 3).bit_length())]
+    prefix_means = [(float(y[: 2**k].mean()), 2**k) for k in range((len(y) // 3).bit_length())]
     falls = [
         level - end
-        for level, count in [*heads, *((float(level), size) for level in tenths[:5])]
+        for level, count in [*prefix_means, *((float(level), size) for level in tenths[:5])]
         if level - end > SIGMAS * math.hypot(noise / math.sqrt(count), error) + curve.resolution
         and (count > 1 or level > y[len(y) // 2 :].max() + 2 * noise)  # noise may be skewed
     ]
@@ -46,12 +46,12 @@ def trend(curve: Curve) -> Trend:
     drop, stderr = -float(line.slope) * span, float(np.nan_to_num(line.stderr)) * span
     if drop > SIGMAS * stderr + curve.resolution and y[0] - end > noise:
         falls.append(min(drop, float(y[0]) - end))
-    suggested = drop > 2 * stderr + 0.05 * abs(end) or abs(y[0] - end) > 2 * noise + 0.2 * abs(end)
-    early = min(noise, float(np.diff(y[:20], 2).std()) / math.sqrt(6))
+    weak_trend = drop > 2 * stderr + 0.05 * abs(end) or abs(y[0] - end) > 2 * noise + 0.2 * abs(end)
+    early_noise = min(noise, float(np.diff(y[:20], 2).std()) / math.sqrt(6))
     growing = bool((np.diff(tenths[4:]) > curve.resolution).all())
-    above_start = all(end > level for level, _ in heads[:3]) and any(
-        end - level > SIGMAS * math.hypot(early / math.sqrt(count), 0 if growing else error)
-        for level, count in heads
+    above_start = all(end > level for level, _ in prefix_means[:3]) and any(
+        end - level > SIGMAS * math.hypot(early_noise / math.sqrt(count), 0 if growing else error)
+        for level, count in prefix_means
     )
     above_start |= bool(y[len(y) // 2 :].min() > 3 * y[0] > 0)  # however wildly it oscillates
     rise = end - float(tenths.min())
@@ -64,7 +64,7 @@ def trend(curve: Curve) -> Trend:
         noise=noise,
         fall=max(falls, default=0.0),
         rise=rise if significant else 0.0,
-        unclear=bool(suggested or stderr > 0.3 * abs(end)),
+        too_noisy=bool(weak_trend or stderr > 0.3 * abs(end)),
         above_start=above_start and end - y[0] > 0.05 * abs(y[0]),
         growing=growing,
     )
@@ -82,7 +82,7 @@ def frozen_from(curve: Curve) -> int | None:
     if abs(y[-1]) <= 10 * curve.resolution and not zeroed:
         return None
     if not len(changes):
-        return 0 if curve.absolute or curve.t[0] == 1 else None
+        return 0 if curve.min_is_zero or curve.t[0] == 1 else None
     index = int(changes[-1]) + 1
     recent = np.abs(np.diff(y[: index + 1]))[-RECENT_CHANGES:]
     if len(y) - index < max(5, len(y) // 5):

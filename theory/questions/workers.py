@@ -38,7 +38,7 @@ class Interval(NamedTuple):
 
 @dataclass(frozen=True)
 class Phase:
-    """The means over the steps `first` to `last`, and N as `workers`."""
+    """The means and the useful number of workers over the steps `first` to `last`."""
 
     first: int
     last: int
@@ -49,7 +49,7 @@ class Phase:
 
 @dataclass(frozen=True)
 class Scaling:
-    """N for the whole run and in its phases, and the constants of `theory.symbols` in the log."""
+    """The useful number of workers, overall and by phase, and the constants found in the log."""
 
     workers: Interval
     phases: list[Phase]
@@ -59,9 +59,9 @@ class Scaling:
     def lines(self) -> Iterator[tuple[str, str]]:
         """Yield the label and text of each line of the answer."""
         yield "useful workers", f"{self.workers}: with so many, each is half as efficient as one"
-        for one in self.phases:
-            moments = f"|grad f|^2 = {one.grad_norm2}, sigma2 = {one.sigma2}"
-            yield f"steps {one.first}-{one.last}", f"{one.workers} workers; {moments}"
+        for phase in self.phases:
+            moments = f"|grad f|^2 = {phase.grad_norm2}, sigma2 = {phase.sigma2}"
+            yield f"steps {phase.first}-{phase.last}", f"{phase.workers} workers; {moments}"
         yield "constants", " ".join(f"{name}={x:.4g}" for name, x in self.constants.items())
         yield from (("note", note) for note in self.notes)
 
@@ -93,13 +93,13 @@ def _probes(log: Log) -> tuple[Floats, dict[str, Floats]]:
     for name in ("grad_norm2", "grad_variance", "workers", "heterogeneity", "consensus2"):
         known = {t: x for run in runs.get(name, ()) for t, x in zip(*run[:2], strict=True)}
         columns[name] = np.array([known.get(step, 0.0) for step in steps])
-    kept = np.isfinite([*columns.values()]).all(axis=0) & (columns["workers"] > 1)
-    if kept.sum() < MIN_PROBES:
+    usable = np.isfinite([*columns.values()]).all(axis=0) & (columns["workers"] > 1)
+    if usable.sum() < MIN_PROBES:
         raise InputError(
-            f"the log has {kept.sum()} finite estimates of the gradient, but {MIN_PROBES} are "
+            f"the log has {usable.sum()} finite estimates of the gradient, but {MIN_PROBES} are "
             "needed. Train for longer, or lower log_every (launch --log-every)"
         )
-    return steps[kept], {name: values[kept] for name, values in columns.items()}
+    return steps[usable], {name: values[usable] for name, values in columns.items()}
 
 
 def scaling(log: Log, f_star: float | None = None) -> Scaling:
