@@ -10,7 +10,7 @@ from matplotlib.figure import Figure
 from matplotlib.ticker import EngFormatter
 
 import mpiddl
-from bench.html.curves import FAMILIES, X_AXES, Trace, read_traces
+from bench.html.curves import FAMILIES, X_AXES, MeanCurve, mean_curves
 from bench.html.results import read
 
 PROBLEM = "breast_cancer"
@@ -28,17 +28,17 @@ COLOURS = ("#1b1f24", "#0a6ebd", "#c06a00", "#00875f", "#a3478f", "#c8321e", "#0
 UNITS = {"plain": "", "bytes": "B", "seconds": "s"}
 
 
-def draw(groups: Mapping[str, Sequence[Trace]]) -> Figure:
+def draw(groups: Mapping[str, Sequence[MeanCurve]]) -> Figure:
     """Return the report's comparison: for each group, the gap against steps, bytes and time."""
     figure = Figure(figsize=(10, 0.6 + 2.1 * len(groups)), layout="constrained")
     rows = figure.subplots(len(groups), len(X_AXES), sharex="col", sharey=True, squeeze=False)
-    for panels, (title, traces) in zip(rows, groups.items(), strict=True):
+    for panels, (title, curves) in zip(rows, groups.items(), strict=True):
         for axes, (column, label, unit) in zip(panels, X_AXES, strict=True):
-            for trace, colour in zip(traces, COLOURS, strict=False):
-                x = trace.x[column]
-                if trace.predicted is not None:
-                    axes.plot(x, trace.predicted, color=colour, linewidth=5, alpha=0.22)
-                axes.plot(x, trace.y, color=colour, linewidth=1.2, label=trace.row.name, zorder=3)
+            for curve, colour in zip(curves, COLOURS, strict=False):
+                x = curve.x[column]
+                if curve.predicted is not None:
+                    axes.plot(x, curve.predicted, color=colour, linewidth=5, alpha=0.22)
+                axes.plot(x, curve.y, color=colour, linewidth=1.2, label=curve.row.name, zorder=3)
             axes.set(xlabel=label, ylabel="f - f*", yscale="log")
             if column != "step":
                 axes.set_xscale("log", nonpositive="mask")
@@ -92,15 +92,15 @@ def main() -> None:
     options = parser.parse_args()
     remedy = "pass the result folder of mpirun -np 32 python -m mpiddl.bench"
     try:
-        traces = {trace.row.name: trace for trace in read_traces(read(options.folder), PROBLEM)}
+        curves = {curve.row.name: curve for curve in mean_curves(read(options.folder), PROBLEM)}
     except mpiddl.ConfigurationError as error:
         parser.error(f"{error}; {remedy}")
-    if missing := {name for names in LESSONS.values() for name in names} - traces.keys():
+    if missing := {name for names in LESSONS.values() for name in names} - curves.keys():
         parser.error(f"no {PROBLEM} rows for {', '.join(sorted(missing))}: {remedy}")
-    pictures = {name: {"": [traces[one] for one in rows]} for name, rows in LESSONS.items()}
-    bsp = traces.pop("bsp")
+    pictures = {name: {"": [curves[one] for one in rows]} for name, rows in LESSONS.items()}
+    bsp = curves.pop("bsp")
     pictures["curves"] = {
-        family: [bsp, *(trace for trace in traces.values() if trace.family == family)]
+        family: [bsp, *(curve for curve in curves.values() if curve.family == family)]
         for family in FAMILIES
     }
     options.out.mkdir(parents=True, exist_ok=True)

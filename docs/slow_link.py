@@ -13,7 +13,7 @@ from time import perf_counter
 from typing import Any, NamedTuple
 from unittest.mock import patch
 
-from bench.cluster.hosts import build, shape
+from bench.cluster.hosts import build, limit_bandwidth
 from bench.cluster.launch import mpirun_command
 from bench.cluster.namespaces import run_in_namespaces
 
@@ -152,7 +152,7 @@ def main() -> int:
         return run_in_namespaces([*again, "hosts"])
     if options.stage == "hosts":
         build(2)
-        shape(2, BANDWIDTH[options.picture])
+        limit_bandwidth(2, BANDWIDTH[options.picture])
         return subprocess.call(mpirun_command(2, 1, [*again, "ranks"]))
 
     from mpiddl.comm.mpi import MPICommunicator

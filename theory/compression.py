@@ -7,7 +7,7 @@ import numpy as np
 from theory.testbed import Floats
 
 
-def largest(v: Floats, k: int) -> Any:
+def top_k_mask(v: Floats, k: int) -> Any:
     """Return the mask of the k largest magnitudes; ties go to the lowest index."""
     size = np.abs(v)
     threshold = np.sort(size)[..., -k, None]

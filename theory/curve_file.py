@@ -99,7 +99,7 @@ def _reject(table: Table, rows: NDArray[np.intp], cause: str, remedy: str) -> No
 
 
 def _columns(table: Table, roles: Mapping[str, int], notices: list[str]) -> dict[str, Column]:
-    """Return the numeric columns, and remove the shards' share from the estimates of `log=`."""
+    """Return the numeric columns, and correct the estimates of `log=` for heterogeneous shards."""
     columns = {x: _numbers(table, roles[x]) for x in (*QUANTITIES, "lr") if x in roles}
     for role in (x for x in ("epoch", *COSTS, *PROBES) if x in roles):
         try:
@@ -113,9 +113,9 @@ def _columns(table: Table, roles: Mapping[str, int], notices: list[str]) -> dict
     if {"grad_norm2", *PROBES} - {"consensus2"} <= set(columns):
         workers = columns["workers"][0]
         with np.errstate(invalid="ignore"):
-            share = columns["heterogeneity"][0] / np.maximum(workers - 1, 1)
-            columns["grad_norm2"][0][:] += share
-            columns["grad_variance"][0][:] -= workers * share
+            correction = columns["heterogeneity"][0] / np.maximum(workers - 1, 1)
+            columns["grad_norm2"][0][:] += correction
+            columns["grad_variance"][0][:] -= workers * correction
     return columns
 
 
@@ -150,18 +150,18 @@ def _add_runs(log: Log, table: Table, roles: Mapping[str, int], file: str) -> No
         main, logged = max(quantities, key=lambda column: int(column[1][group].sum()))
         if not logged[group].any():
             _reject(table, group, "the run has steps but no values", "Check what is logged")
-        kept, steps, notices = in_order(counter[group], epochs[group], main[group], logged[group])
+        used, steps, notices = in_order(counter[group], epochs[group], main[group], logged[group])
         for text, row in {text: row for row, text in reversed(notices)}.items():
             log.notices.append(f"{label} line {table.lines[group[row]]}: {text}".strip())
-        rows = group[kept]
+        rows = group[used]
         last_losses = columns["loss"][0][rows[columns["loss"][1][rows]]] if "loss" in roles else []
-        healthy = len(last_losses) > 0 and bool(np.isfinite(last_losses[-1]))
+        ends_finite = len(last_losses) > 0 and bool(np.isfinite(last_losses[-1]))
         for role, (values, logged) in columns.items():
             run = Run(steps[logged[rows]], values[rows][logged[rows]], label)
             if role in QUANTITIES and len(run.steps) < len(rows):
                 _note_blanks(log, role, run, steps[-1])
             if len(run.steps):
-                _add_run(log, role, _without_skipped(run, role, healthy, log.notices))
+                _add_run(log, role, _without_skipped(run, role, ends_finite, log.notices))
 
 
 def _note_blanks(log: Log, role: str, run: Run, last: float) -> None:
@@ -174,17 +174,17 @@ def _note_blanks(log: Log, role: str, run: Run, last: float) -> None:
         log.blank_from = int(run.steps[-1] + spacing)
 
 
-def _without_skipped(run: Run, role: str, healthy: bool, notices: list[str]) -> Run:
+def _without_skipped(run: Run, role: str, ends_finite: bool, notices: list[str]) -> Run:
     """Leave out overflows that the run recovers from, since mixed precision skips those updates.
 
-    If the last loss is finite (`healthy`), the log may also end with as many in a row as before.
+    If the last loss is finite, the log may also end with as many in a row as before.
     """
     finite = np.flatnonzero(np.isfinite(run.values))
     if len(finite) in (0, len(run.steps)):
         return run
     trailing = np.arange(finite[-1] + 1, len(run.steps))
     usual = max(1, np.diff(finite, prepend=-1).max() - 1)
-    rows = finite if healthy and len(trailing) <= usual else np.r_[finite, trailing]
+    rows = finite if ends_finite and len(trailing) <= usual else np.r_[finite, trailing]
     if (count := len(run.steps) - len(rows)) and role in QUANTITIES:
         where = f"{count} of {len(run.steps)} values of {role} are not finite, and are left out"
         notices.append(f"{where} as skipped mixed-precision steps, since the run goes on")

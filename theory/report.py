@@ -43,21 +43,21 @@ __all__ = ["Report", "abbreviated", "as_json", "legend", "show", "table", "verif
 class TrialResult:
     """A trial and the results of its stages.
 
-    `exact` is the largest exact measured / bound over T; None for controls and nonlinear updates.
+    `exact_ratio` is the largest exact error / bound over T; None for controls or nonlinear updates.
     """
 
     trial: Trial
     stages: tuple[Stage, ...]
-    exact: float | None
+    exact_ratio: float | None
 
     @property
     def ok(self) -> bool:
         """Whether all stages passed, or the negative control failed as expected."""
-        exact = self.exact is None or self.exact <= 1 + ROUNDING
+        exact = self.exact_ratio is None or self.exact_ratio <= 1 + ROUNDING
         return exact and self.trial.as_expected(self.stages)
 
     @property
-    def problem(self) -> str:
+    def failure(self) -> str:
         """Description of the failure, if `ok` is False."""
         if self.trial.control is not None:
             control = self.trial.control
@@ -87,7 +87,7 @@ class Report:
         found = [*self.symbolic.problems, *self.basis_problems]
         found += ["no trial was run"] * (not self.runs)
         found += ["no negative control"] * (not self.controls)
-        found += [result.problem for result in (*self.runs, *self.controls) if not result.ok]
+        found += [result.failure for result in (*self.runs, *self.controls) if not result.ok]
         found += [f"slope in {slope}" for slope in self.slopes or () if not slope.ok]
         if self.worst is not None and not self.worst.ok:
             found.append(f"worst case reaches {self.worst.ratio:.6g} of the bound")

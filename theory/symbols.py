@@ -83,7 +83,7 @@ R0 = _define(
     "R0", "distance of the query points from v at the start of a round, in units of eta sqrt(G2)"
 )
 m = _count("m", "rounds after which a one-peer exponential graph averages exactly, n = 2^m")
-Tp = _count("Tp", "synchronous steps before local steps begin")
+warmup_steps = _count("Tp", "synchronous steps before local steps begin")
 b = _count("b", "entries of a message")
 w = _count("w", "bytes per entry")
 latency = _define("al", "seconds per message")
@@ -113,7 +113,7 @@ RANGE: dict[str, tuple[sp.Rel, ...]] = {
     **{x.name: (sp.Ge(x, 0, evaluate=False), sp.Lt(x, 1)) for x in (lam, nu, mom)},
     "mu": (sp.Gt(mu, 0, evaluate=False), sp.Le(mu, L)),
     "Lmax": (sp.Ge(Lmax, L),),
-    "Tp": (sp.Ge(Tp, 0, evaluate=False), sp.Le(Tp, T)),
+    "Tp": (sp.Ge(warmup_steps, 0, evaluate=False), sp.Le(warmup_steps, T)),
     # The delays sum to the same total as the counts of gradients in flight.
     "tauavg": (sp.Ge(tauavg, 0, evaluate=False), sp.Le(tauavg, taumax), sp.Le(tauavg, tauC)),
 }

@@ -77,8 +77,6 @@ class Theorem:
     ----------
     name : str
         Key in the catalogue.
-    source : Source
-        Where the statement comes from.
     measure : Measure
         The bounded quantity.
     statement : str
@@ -87,8 +85,6 @@ class Theorem:
         The hypotheses; the derivation uses these and no others.
     conditions : tuple of Relational
         Conditions in addition to the ranges in `theory.symbols.RANGE`.
-    bound : Expr
-        The stated bound.
     derive : callable
         Derives the bound and, if there is one, the perturbation bound.
     where : Mapping

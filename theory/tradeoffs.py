@@ -63,12 +63,12 @@ from theory.wire import PAYLOAD
 
 
 class Tradeoff(NamedTuple):
-    """A parameter's trade-off: theorem family and name, substitutions, and time per step."""
+    """The theorem and the time per step that determine a parameter's best value."""
 
     family: str
     theorem: str
-    given: Mapping[sp.Symbol, sp.Expr]
-    step: sp.Expr
+    substitution: Mapping[sp.Symbol, sp.Expr]
+    step_time: sp.Expr
 
 
 TRADEOFFS: Mapping[str, Tradeoff] = {
@@ -90,8 +90,8 @@ def seconds(parameter: str) -> sp.Expr:
     tradeoff = TRADEOFFS[parameter]
     family: Iterable[Theorem] = import_module(f"theory.catalogue.{tradeoff.family}").THEOREMS
     bound = next(one.bound for one in family if one.name == tradeoff.theorem)
-    rest = sp.limit(bound.subs(tradeoff.given), T, sp.oo)
-    return tradeoff.step / (eps - rest)
+    rest = sp.limit(bound.subs(tradeoff.substitution), T, sp.oo)
+    return tradeoff.step_time / (eps - rest)
 
 
 @cache

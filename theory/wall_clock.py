@@ -22,7 +22,7 @@ RESIDUAL = "sqrt(1 - delta)/(1 - sqrt(1 - delta))"  # of error feedback, per uni
 # How far a worker can be from the virtual (mean) model when a round starts, in gradient steps.
 START_RADIUS = f"(H*({GOSSIP} + {RESIDUAL} + 2*{GOSSIP}*{RESIDUAL}) + mom/(1 - mom) + tau)"
 
-TUNED_BOUNDS = {  # (1 / (L * largest step size), variance term, drift term)
+TUNED_BOUNDS = {  # (1 / (L * largest step size), variance term, drift term); Pw: workers
     "bsp-nonconvex": ("1", "sigma2/n", "0"),
     "qsgd-nonconvex": ("1 + omega/n", "((1 + omega)*sigma2 + omega*zeta2)/n", "0"),
     "ef-sgd-nonconvex": (

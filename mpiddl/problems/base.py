@@ -31,12 +31,12 @@ from mpiddl.limits import MAX_WORKERS, require_at_most
 IGNORE_OVERFLOW = np.errstate(over="ignore", invalid="ignore")  # training reports divergence
 
 
-def require_number(name: str, value: object, low: float = 0.0, *, above: bool = False) -> float:
-    """Return option `value` as a finite float of at least `low`, or `above` it; else raise."""
+def require_number(name: str, value: object, low: float = 0.0, *, strict: bool = False) -> float:
+    """Return option `value` as a finite float >= `low`, or > `low` if `strict`; else raise."""
     if isinstance(value, Real) and isfinite(found := float(value)):
-        if found > low or (found == low and not above):
+        if found > low or (found == low and not strict):
             return found
-    bound = f"above {low:g}" if above else f"of at least {low:g}"
+    bound = f"above {low:g}" if strict else f"of at least {low:g}"
     raise ConfigurationError(f"{name} = {value!r}: must be a finite number {bound}")
 
 

@@ -31,7 +31,7 @@ from mpiddl.problems.network import Network
 from mpiddl.problems.parts.dense import perceptron
 
 CLASSES, SIDE = 10, 28
-FOLDER, VARIABLE = "/usr/share/datasets/fashion-mnist", "MPIDDL_FASHION_MNIST"
+FOLDER, FOLDER_ENV = "/usr/share/datasets/fashion-mnist", "MPIDDL_FASHION_MNIST"
 MEAN, DEVIATION = 0.2860, 0.3530  # of the training pixels, scaled to [0, 1]
 
 
@@ -42,7 +42,7 @@ def fashion_rows(images: int) -> tuple[Array, Array]:
     standardises the pixels. The arrays are cached per process and read-only. Raises
     ConfigurationError if the data is missing or corrupt.
     """
-    folder = os.environ.get(VARIABLE) or FOLDER
+    folder = os.environ.get(FOLDER_ENV) or FOLDER
     return _rows(folder, "train", images), _rows(folder, "t10k", images)
 
 
@@ -71,7 +71,7 @@ def _read(path: str, shape: tuple[int, ...], limit: int) -> Array:
     except (OSError, EOFError, ValueError) as error:
         raise ConfigurationError(
             f"Fashion-MNIST cannot be read ({path}: {error}): install Debian's package "
-            f"dataset-fashion-mnist, or set {VARIABLE} to a folder with its four files"
+            f"dataset-fashion-mnist, or set {FOLDER_ENV} to a folder with its four files"
         ) from error
 
 

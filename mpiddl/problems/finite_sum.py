@@ -7,10 +7,6 @@
 See sampling.py for the batches and the data fractions w_i, and base.py for the shifts s_i. In every
 case, (1/n) sum f_i = f.
 
-Notation
-        row k: `_rows[k]`, its label last
-        n w_i: `_shards.weights[i]`
-        n w_i/b: `Batch.scale`
 Known exactly
         over V_i, the rows of shard i, from the bounds that a subclass provides:
   L      = max_i n w_i `_curvature`(V_i) + the penalty's
@@ -53,25 +49,25 @@ class FiniteSum(Sampled):
         super().__init__(name, workers, seed, layout, rows, **options)
         self._penalty = accept_former_names(penalty, Ridge)
 
-    # Defined by subclasses. `v` (b, p) is a possibly empty set of rows.
+    # Defined by subclasses. `rows` (b, p), with the label last, may be empty.
 
-    def _value(self, v: Array, x: Array) -> float:
+    def _value(self, rows: Array, x: Array) -> float:
         """Return the mean loss in float64, or 0 if there are no rows."""
         raise NotImplementedError
 
-    def _gradient_sum(self, v: Array, x: Array, scale: float, out: Array) -> None:
+    def _gradient_sum(self, rows: Array, x: Array, scale: float, out: Array) -> None:
         """Write `scale` times the sum of the rows' gradients at x (d,) into `out` (d,)."""
         raise NotImplementedError
 
-    def _variance(self, v: Array, x: Array) -> float:
+    def _variance(self, rows: Array, x: Array) -> float:
         """Return the gradient variance of a uniformly drawn row, summed over coordinates."""
         raise NotImplementedError
 
-    def _curvature(self, v: Array) -> float | None:
+    def _curvature(self, rows: Array) -> float | None:
         """Return a bound on the eigenvalues of the mean's Hessian at any x."""
         return None
 
-    def _variance_bound(self, v: Array) -> float | None:
+    def _variance_bound(self, rows: Array) -> float | None:
         """Return a bound on `_variance` at any x."""
         return None
 
@@ -97,17 +93,17 @@ class FiniteSum(Sampled):
         return self._gradient_events(rows, batch, x, out)
 
     def _gradient_events(
-        self, v: Array, batch: Batch, x: Array, out: Array
+        self, rows: Array, batch: Batch, x: Array, out: Array
     ) -> Iterator[tuple[Event, int]]:
-        """Like `gradient`, given the rows `v` of `batch`; computes all layers at once."""
+        """Like `gradient`, given the `rows` of `batch`; computes all layers at once."""
         layers = range(len(self._spans))
         yield from ((NEED, layer) for layer in layers)
-        self._differentiate(v, batch, x, out)
+        self._differentiate(rows, batch, x, out)
         yield from ((READY, layer) for layer in reversed(layers))
 
     @IGNORE_OVERFLOW
-    def _differentiate(self, v: Array, batch: Batch, x: Array, out: Array) -> None:
-        self._gradient_sum(v, x, batch.scale, out)
+    def _differentiate(self, rows: Array, batch: Batch, x: Array, out: Array) -> None:
+        self._gradient_sum(rows, x, batch.scale, out)
         out += self._penalty.gradient(x)
         out += batch.shift
 
@@ -123,17 +119,17 @@ class FiniteSum(Sampled):
     @IGNORE_OVERFLOW
     def full_gradient(self, x: Array, worker: int | None = None) -> Array:
         """Return grad f(x), or grad f_i(x) of one worker, exactly; float64 (d,), a new array."""
-        x, v = np.asarray(x, dtype=np.float64), self._rows64
-        batch = Batch(np.arange(len(v)), 1.0 / len(v))
+        x, rows = np.asarray(x, dtype=np.float64), self._rows64
+        batch = Batch(np.arange(len(rows)), 1.0 / len(rows))
         if worker is not None:
             batch = self._whole_shard(worker)
-            v = v[batch.rows]
-        return self._complete_gradient(v, batch, x)
+            rows = rows[batch.rows]
+        return self._complete_gradient(rows, batch, x)
 
-    def _complete_gradient(self, v: Array, batch: Batch, x: Array) -> Array:
+    def _complete_gradient(self, rows: Array, batch: Batch, x: Array) -> Array:
         """Run `_gradient_events` to completion and return the gradient."""
         out = np.empty(self.layout.size)
-        for _ in self._gradient_events(v, batch, x, out):
+        for _ in self._gradient_events(rows, batch, x, out):
             pass
         return out
 
@@ -141,9 +137,9 @@ class FiniteSum(Sampled):
     def noise2(self, x: Array, worker: int | None = None) -> float:
         """Return E|g_i(x) - grad f_i(x)|^2 of one worker, or the mean over workers, exactly."""
         x, total = np.asarray(x, dtype=np.float64), 0.0
-        workers = self._shards.distinct if worker is None else (worker,)
-        for weight, v in map(self._shard, workers):
-            total += self._variance_factor(weight) * self._variance(v, x)
+        workers = self._shards.distinct_workers if worker is None else (worker,)
+        for weight, rows in map(self._shard, workers):
+            total += self._variance_factor(weight) * self._variance(rows, x)
         return total / len(workers)
 
     def _largest(
@@ -151,9 +147,9 @@ class FiniteSum(Sampled):
     ) -> float | None:
         """Return the largest factor(n w_i) bound(V_i), or None if one is not known."""
         largest = 0.0
-        for weight, v in map(self._shard, self._shards.distinct):
+        for weight, rows in map(self._shard, self._shards.distinct_workers):
             multiplier = factor(weight)
-            found = bound(v) if multiplier else 0.0
+            found = bound(rows) if multiplier else 0.0
             if found is None:
                 return None
             largest = max(largest, multiplier * found)

@@ -1,6 +1,6 @@
 """Character-level language models on Shakespeare's Hamlet.
 
-Each row is a sequence of T characters in one of two formats:
+The option `texts` is the number of training sequences. Each is a row of inputs, then labels:
 
     next-character prediction: the characters, then the successor of each
     masked prediction: the characters, the masked positions, the original characters
@@ -38,7 +38,7 @@ from mpiddl.problems.parts import Chain
 from mpiddl.problems.parts.dense import Dense
 from mpiddl.problems.parts.lstm import LSTM
 from mpiddl.problems.parts.masked import MaskedPrediction
-from mpiddl.problems.parts.tied import Tied
+from mpiddl.problems.parts.tied import TiedEmbedding
 from mpiddl.problems.parts.transformer import transformer
 
 VOCAB_SIZE = 65  # also the index of the mask token
@@ -48,23 +48,23 @@ MASKED_FRACTION, P_MASK_TOKEN, P_RANDOM_TOKEN = 0.15, 0.8, 0.1
 @cache
 def _split_text() -> tuple[Array, Array]:
     """Return the training text and the test text."""
-    numbers, _ = text("hamlet")
-    cut = len(numbers) * 9 // 10
-    return numbers[:cut], numbers[cut:]
+    tokens, _ = text("hamlet")
+    cut = len(tokens) * 9 // 10
+    return tokens[:cut], tokens[cut:]
 
 
-def _sequences(length: int, extra: int, texts: int) -> tuple[Array, Array]:
-    """Return `texts` training and `texts` / 4 test sequences of `length` + `extra` characters."""
-    size, found = require_integer("length", length, 1) + extra, []
-    counts = require_integer("texts", texts, 1), -(-texts // 4)
+def _sequences(length: int, extra: int, sequences: int) -> tuple[Array, Array]:
+    """Return the training sequences and a quarter as many for testing, `length` + `extra` long."""
+    size, splits = require_integer("length", length, 1) + extra, []
+    counts = require_integer("texts", sequences, 1), -(-sequences // 4)
     for part, count in zip(_split_text(), counts, strict=True):
         if size > len(part):
             raise ConfigurationError(
                 f"length = {length}: must be at most {len(part) - extra} to fit in the text"
             )
         starts = np.linspace(0, len(part) - size, count).astype(np.intp)
-        found.append(part[starts[:, None] + np.arange(size)].astype(np.float64))
-    return found[0], found[1]
+        splits.append(part[starts[:, None] + np.arange(size)].astype(np.float64))
+    return splits[0], splits[1]
 
 
 def next_character_rows(length: int, texts: int) -> tuple[Array, Array]:
@@ -89,12 +89,12 @@ def masked_rows(length: int, texts: int) -> tuple[Array, Array]:
 
 def _mask(sequences: Array, key: int) -> Array:
     """Return the masked `sequences`, the masked positions and the original characters."""
-    random, (count, length) = stream(0, Purpose.PROBLEM, key), sequences.shape
-    positions = random.permuted(np.tile(np.arange(length), (count, 1)), axis=1)
+    rng, (count, length) = stream(0, Purpose.PROBLEM, key), sequences.shape
+    positions = rng.permuted(np.tile(np.arange(length), (count, 1)), axis=1)
     positions = positions[:, : masked_count(length)]
     original = np.take_along_axis(sequences, positions, axis=1)
-    draws, others = random.random(original.shape), random.integers(VOCAB_SIZE, size=original.shape)
-    unmasked = np.where(draws < P_MASK_TOKEN + P_RANDOM_TOKEN, others, original)
+    draws, random_ids = rng.random(original.shape), rng.integers(VOCAB_SIZE, size=original.shape)
+    unmasked = np.where(draws < P_MASK_TOKEN + P_RANDOM_TOKEN, random_ids, original)
     shown = np.where(draws < P_MASK_TOKEN, VOCAB_SIZE, unmasked)
     masked = sequences.copy()
     np.put_along_axis(masked, positions, shown, axis=1)
@@ -121,10 +121,10 @@ def hamlet_decoder(
     is 16.
     """
     rows, held_out = next_character_rows(length, texts)
-    model = Tied(VOCAB_SIZE, width, transformer(length, width, heads, blocks, causal=True))
-    lam, labels = require_number("lam", lam), length
+    model = TiedEmbedding(VOCAB_SIZE, width, transformer(length, width, heads, blocks, causal=True))
+    lam = require_number("lam", lam)
     return Network(
-        "hamlet_decoder", workers, seed, rows, held_out, model, lam, labels=labels, **options
+        "hamlet_decoder", workers, seed, rows, held_out, model, lam, labels=length, **options
     )
 
 
@@ -147,10 +147,10 @@ def hamlet_encoder(
     """
     rows, held_out = masked_rows(length, texts)
     inner = transformer(length, width, heads, blocks, causal=False)
-    model = MaskedPrediction(length, Tied(VOCAB_SIZE + 1, width, inner))
-    lam, labels = require_number("lam", lam), masked_count(length)
+    model = MaskedPrediction(length, TiedEmbedding(VOCAB_SIZE + 1, width, inner))
+    lam, n_masked = require_number("lam", lam), masked_count(length)
     return Network(
-        "hamlet_encoder", workers, seed, rows, held_out, model, lam, labels=labels, **options
+        "hamlet_encoder", workers, seed, rows, held_out, model, lam, labels=n_masked, **options
     )
 
 
@@ -172,8 +172,8 @@ def hamlet_lstm(
     """
     rows, held_out = next_character_rows(length, texts)
     width = require_integer("width", width, 1)
-    model = Tied(VOCAB_SIZE, width, Chain(Dense(width, 4 * width), LSTM(width)))
-    lam, labels = require_number("lam", lam), length
+    model = TiedEmbedding(VOCAB_SIZE, width, Chain(Dense(width, 4 * width), LSTM(width)))
+    lam = require_number("lam", lam)
     return Network(
-        "hamlet_lstm", workers, seed, rows, held_out, model, lam, labels=labels, **options
+        "hamlet_lstm", workers, seed, rows, held_out, model, lam, labels=length, **options
     )

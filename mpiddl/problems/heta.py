@@ -1,5 +1,7 @@
 """Quadratics with heterogeneous curvature, on which averaging local models is biased.
 
+The names stand for "heterogeneous A" and for Beznosikov's example.
+
     f_i(x) = 1/2 (x - b_i)'A_i(x - b_i) + <s_i, x>
 
     heta   A_i = Q_i diag(a) Q_i' with rotations Q_i, and b_i, random but independent of the seed
@@ -33,9 +35,9 @@ from mpiddl.problems.synthetic import Synthetic
 
 
 class NoiseBatch(NamedTuple):
-    """The batch of one stochastic gradient: noise plus shift (d,), and the worker."""
+    """The batch of one stochastic gradient; the array has shape (d,)."""
 
-    extra: Array
+    noise_and_shift: Array
     worker: int
 
 
@@ -89,7 +91,7 @@ class Quadratics(Synthetic):
     def _worker_gradient(self, x: Array, batch: NoiseBatch, out: Array) -> None:
         xp, centre = namespace(x), self._on_device(self._centres, x)[batch.worker]
         xp.matmul(self._on_device(self._matrices, x)[batch.worker], x - centre, out=out)
-        out += xp.asarray(batch.extra)
+        out += xp.asarray(batch.noise_and_shift)
 
     def _value(self, x: Array) -> float:
         square = float(x @ x)
@@ -117,7 +119,7 @@ def heta(
     Rotations of one `spectrum`, each a_j above 0, around centres with |b_i| about `spread`;
     `options` as in `Synthetic`.
     """
-    a = np.array(spectrum_of(spectrum, above=True))
+    a = np.array(spectrum_of(spectrum, strict=True))
     n, d = require_integer("workers", workers, 1), len(a)
     require_at_most(n, MAX_WORKERS, "workers")
     matrices, centres = np.empty((n, d, d)), np.empty((n, d))

@@ -16,8 +16,6 @@ Source  Drori & Teboulle, "Performance of first-order methods for smooth convex 
     f(x) = sum_j a_j c^2 (sqrt(1 + (x_j/c)^2) - 1)      f_j' = a_j x_j/sqrt(1 + (x_j/c)^2)
     f_j'' = a_j/(1 + (x_j/c)^2)^(3/2)                   in (0, a_j]: a_j at 0
 
-Notation
-        a: `_spectrum` (d,)
 Known exactly
         L = max a, mu = 0 (convex, asymptotically linear); the unique minimum is f(0) = 0
         G2 = sum_j (a_j c)^2 + sigma2 + zeta2 bounds (1/n) sum E|g_i|^2 everywhere, and is tight
@@ -55,8 +53,8 @@ class Huber(Synthetic):
         c: float = 0.1,
         **options: Any,
     ) -> None:
-        self._L = require_number("L", L, above=True)
-        self._c = require_number("c", c, above=True)
+        self._L = require_number("L", L, strict=True)
+        self._c = require_number("c", c, strict=True)
         d = require_integer("d", d, 1)
         super().__init__("huber", workers, seed, d=d, curvature=(self._L, 0.0), **options)
         self.optimum = np.zeros(d)
@@ -82,8 +80,8 @@ class PseudoHuber(Synthetic):
     def __init__(
         self, workers: int, seed: int, *, spectrum: Any = SPECTRUM, c: float = 1.0, **options: Any
     ) -> None:
-        a = spectrum_of(spectrum, above=True)
-        self._c = require_number("c", c, above=True)
+        a = spectrum_of(spectrum, strict=True)
+        self._c = require_number("c", c, strict=True)
         curvature = (max(a), 0.0)
         super().__init__("pseudo_huber", workers, seed, d=len(a), curvature=curvature, **options)
         self._spectrum = np.array(a, dtype=self.dtype)

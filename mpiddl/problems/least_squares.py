@@ -13,8 +13,6 @@ kappa = L/mu = 470. The data is from B. Efron, T. Hastie, I. Johnstone, R. Tibsh
 Regression", Annals of Statistics 32(2), 2004; see data/LICENSE-data.md for its source and licence.
 
 Notation
-        Lmax: per-sample smoothness
-        (a_k, y_k): row k of `_rows`
         A: the matrix (m, d) of all a_k
         A_i: the m_i rows of worker i's shard
         n w_i: the weight of that shard
@@ -51,35 +49,35 @@ class LeastSquares(FiniteSum):
         layout = Layout(("weights",), ((rows.shape[1] - 1,),))
         super().__init__(name, workers, seed, layout, rows, Ridge(0.0), **options)
 
-    def _residuals(self, v: Array, x: Array) -> Array:
-        return v[:, :-1] @ x - v[:, -1]
+    def _residuals(self, rows: Array, x: Array) -> Array:
+        return rows[:, :-1] @ x - rows[:, -1]
 
-    def _value(self, v: Array, x: Array) -> float:
-        residuals = self._residuals(v, x)
-        return 0.5 * float(residuals @ residuals) / max(len(v), 1)
+    def _value(self, rows: Array, x: Array) -> float:
+        residuals = self._residuals(rows, x)
+        return 0.5 * float(residuals @ residuals) / max(len(rows), 1)
 
-    def _gradient_sum(self, v: Array, x: Array, scale: float, out: Array) -> None:
-        residuals = self._residuals(v, x)
+    def _gradient_sum(self, rows: Array, x: Array, scale: float, out: Array) -> None:
+        residuals = self._residuals(rows, x)
         residuals *= scale
-        namespace(out).matmul(residuals, v[:, :-1], out=out)
+        namespace(out).matmul(residuals, rows[:, :-1], out=out)
 
-    def _variance(self, v: Array, x: Array) -> float:
-        gradients = self._residuals(v, x)[:, np.newaxis] * v[:, :-1]
-        gradients -= gradients.sum(axis=0) / max(len(v), 1)
-        return float(np.vdot(gradients, gradients)) / max(len(v), 1)
+    def _variance(self, rows: Array, x: Array) -> float:
+        gradients = self._residuals(rows, x)[:, np.newaxis] * rows[:, :-1]
+        gradients -= gradients.sum(axis=0) / max(len(rows), 1)
+        return float(np.vdot(gradients, gradients)) / max(len(rows), 1)
 
-    def _spectrum(self, v: Array) -> Array:
+    def _spectrum(self, rows: Array) -> Array:
         """Return the eigenvalues of A'A/m for some rows, smallest first, (d,)."""
-        return np.linalg.eigvalsh(v[:, :-1].T @ v[:, :-1]) / max(len(v), 1)
+        return np.linalg.eigvalsh(rows[:, :-1].T @ rows[:, :-1]) / max(len(rows), 1)
 
-    def _curvature(self, v: Array) -> float:
-        return float(self._spectrum(v)[-1])
+    def _curvature(self, rows: Array) -> float:
+        return float(self._spectrum(rows)[-1])
 
     @cached_property
     def _convexity(self) -> float:
         least = np.inf
-        for weight, v in map(self._shard, self._shards.distinct):
-            spectrum = self._spectrum(v)
+        for weight, rows in map(self._shard, self._shards.distinct_workers):
+            spectrum = self._spectrum(rows)
             nonsingular = spectrum[0] > 1e-12 * spectrum[-1]
             least = min(least, weight * float(spectrum[0]) if nonsingular else 0.0)
         return least

@@ -14,10 +14,7 @@ variance of -q v over the rows by (s + r)^2/4, where s^2 is the variance and r^2
 v.
 
 Notation
-        v_k: `_rows[k]`
-        V: `v` (m, d)
-        V_i: the rows of shard i
-        lam: `_penalty.lam`
+        V (m, d), V_i: the matrix of all rows v_k, and of those of shard i
         n w_i, m_i, b: the weight and size of worker i's shard, and the batch size
 Known exactly
         L = max_i n w_i maxeig(V_i'V_i)/(4 m_i) + lam, for every f_i; mu = lam
@@ -150,18 +147,14 @@ class Logistic(FiniteSum):
 class LogisticRegression(Logistic):
     """The mean logistic loss with a quadratic penalty.
 
-    Parameters
-    ----------
-    rows, workers, seed, **options
-        As in `Logistic`, without `penalty`.
-    lam : float
-        Weight of the penalty, above 0: without it separable data have no minimiser.
+    Its weight `lam` is above 0: without it separable data have no minimiser. The other arguments
+    are those of `Logistic`, without `penalty`.
     """
 
     def __init__(
         self, rows: Array, workers: int, seed: int, *, lam: float = 1e-2, **options: Any
     ) -> None:
-        self._lam = require_number("lam", lam, above=True)
+        self._lam = require_number("lam", lam, strict=True)
         super().__init__(rows, workers, seed, penalty=Ridge(self._lam), **options)
 
     @property
@@ -192,6 +185,6 @@ def logistic_nonconvex(workers: int, seed: int, *, alpha: float = 0.1, **options
 
     Its weight is `alpha` > 0; `options` as in `Logistic`, 16 rows per gradient by default.
     """
-    penalty = NonconvexPenalty(require_number("alpha", alpha, above=True))
+    penalty = NonconvexPenalty(require_number("alpha", alpha, strict=True))
     options = {"name": "logistic_nonconvex", **options}
     return Logistic.from_arrays(*load("breast_cancer"), workers, seed, penalty=penalty, **options)

@@ -11,11 +11,6 @@ on the host.
 A row may have several labels, such as the next character at each position of a sequence. l_k is
 then the mean over its labels.
 
-Notation
-        a, y: the input and label columns of a row
-        z: logits, one vector per label
-        e: dl/dz
-        `batch.shift`: a per-worker constant in the gradient, which adds heterogeneity
 Known exactly
         the gradient variance, computed from the per-sample gradients of all rows
 """
@@ -80,19 +75,19 @@ class Network(FiniteSum):
         layout = Layout(_unique_names(model.names), model.shapes)
         super().__init__(name, workers, seed, layout, rows, Ridge(lam), **options)
         self._held_out, self._model, self._labels = held_out, model, labels
-        for v in (rows, held_out):
-            self._check(v)
+        self._check(rows)
+        self._check(held_out)
 
-    def _check(self, v: Array) -> None:
+    def _check(self, rows: Array) -> None:
         """Raise ConfigurationError if the rows do not fit the model or a label is invalid."""
         try:
-            z, _ = self._outputs(v[:1] * 0, np.zeros(self.layout.size))
+            logits, _ = self._logits(rows[:1] * 0, np.zeros(self.layout.size))
         except (ValueError, IndexError) as error:
             raise ConfigurationError(
-                f"rows of {v.shape[1]} columns, of which {self._labels} are labels, do not fit the "
-                f"model of {self.name}: {error}"
+                f"rows of {rows.shape[1]} columns, of which {self._labels} are labels, do not fit "
+                f"the model of {self.name}: {error}"
             ) from error
-        y, classes = v[:, -self._labels :], z.shape[-1]
+        y, classes = rows[:, -self._labels :], logits.shape[-1]
         wrong = y[(y < 0) | (y >= classes) | (y != np.floor(y))]
         if len(wrong):
             raise ConfigurationError(
@@ -107,40 +102,40 @@ class Network(FiniteSum):
         self._model.initialize(self.layout.views(x), streams)
         return x.astype(self.dtype)
 
-    def _split_labels(self, v: Array) -> tuple[Array, Array]:
+    def _split_labels(self, rows: Array) -> tuple[Array, Array]:
         """Split rows into inputs and flattened class labels."""
-        return v[:, : -self._labels], v[:, -self._labels :].astype(np.intp).reshape(-1)
+        return rows[:, : -self._labels], rows[:, -self._labels :].astype(np.intp).reshape(-1)
 
-    def _outputs(self, v: Array, x: Array) -> tuple[Array, Array]:
-        """Return the outputs (k, C) for the rows `v`, and their classes (k,)."""
-        (a, y), w = self._split_labels(v), self.layout.views(x)
-        chunks = (a[k : k + CHUNK] for k in range(0, max(len(a), 1), CHUNK))
-        z = np.concatenate([run_to_completion(self._model(w, chunk))[0] for chunk in chunks])
-        return z.reshape(len(y), z.shape[-1]), y
+    def _logits(self, rows: Array, x: Array) -> tuple[Array, Array]:
+        """Return the logits (k, C) of `rows`, and their classes (k,)."""
+        (inputs, y), w = self._split_labels(rows), self.layout.views(x)
+        chunks = (inputs[k : k + CHUNK] for k in range(0, max(len(inputs), 1), CHUNK))
+        logits = np.concatenate([run_to_completion(self._model(w, chunk))[0] for chunk in chunks])
+        return logits.reshape(len(y), logits.shape[-1]), y
 
     def _forward_backward(
-        self, v: Array, scale: float, w: list[Array], g: list[Array]
+        self, rows: Array, scale: float, w: list[Array], g: list[Array]
     ) -> Steps[None]:
         """Run forward and backward; write `scale` times the summed row gradients into `g`."""
-        a, y = self._split_labels(v)
-        z, saved = yield from self._model(w, a)
-        grad_logits = cross_entropy_gradient(z.reshape(len(y), z.shape[-1]), y)
+        inputs, y = self._split_labels(rows)
+        logits, saved = yield from self._model(w, inputs)
+        grad_logits = cross_entropy_gradient(logits.reshape(len(y), logits.shape[-1]), y)
         grad_logits *= scale / self._labels
-        yield from self._model.backpropagate(w, saved, grad_logits.reshape(z.shape), g)
+        yield from self._model.backpropagate(w, saved, grad_logits.reshape(logits.shape), g)
 
     def _gradient_events(
-        self, v: Array, batch: Batch, x: Array, out: Array
+        self, rows: Array, batch: Batch, x: Array, out: Array
     ) -> Iterator[tuple[Event, int]]:
-        steps, quiet = self._steps(v, batch, x, out), copy_context()
-        quiet.run(np.seterr, over="ignore", invalid="ignore")  # does not affect the caller
-        while (event := quiet.run(next, steps, None)) is not None:
+        steps, context = self._steps(rows, batch, x, out), copy_context()
+        context.run(np.seterr, over="ignore", invalid="ignore")  # does not affect the caller
+        while (event := context.run(next, steps, None)) is not None:
             yield event
 
-    def _steps(self, v: Array, batch: Batch, x: Array, out: Array) -> Iterator[tuple[Event, int]]:
-        """Backpropagate and add the penalty and shift, without suppressing NumPy warnings."""
+    def _steps(self, rows: Array, batch: Batch, x: Array, out: Array) -> Steps[None]:
+        """Backpropagate and add the penalty and the worker's shift; NumPy warnings stay on."""
         penalised = self._penalty.L > 0
         for event, layer in self._forward_backward(
-            v, batch.scale, self.layout.views(x), self.layout.views(out)
+            rows, batch.scale, self.layout.views(x), self.layout.views(out)
         ):
             if event is READY and (penalised or batch.shift):
                 g = out[self._spans[layer]]
@@ -149,32 +144,32 @@ class Network(FiniteSum):
                 g += batch.shift
             yield event, layer
 
-    def _complete_gradient(self, v: Array, batch: Batch, x: Array) -> Array:
-        out = super()._complete_gradient(v[:CHUNK], batch, x)
+    def _complete_gradient(self, rows: Array, batch: Batch, x: Array) -> Array:
+        out = super()._complete_gradient(rows[:CHUNK], batch, x)
         g, w = np.empty_like(out), self.layout.views(x)
-        for k in range(CHUNK, len(v), CHUNK):
+        for k in range(CHUNK, len(rows), CHUNK):
             run_to_completion(
-                self._forward_backward(v[k : k + CHUNK], batch.scale, w, self.layout.views(g))
+                self._forward_backward(rows[k : k + CHUNK], batch.scale, w, self.layout.views(g))
             )
             out += g
         return out
 
-    def _value(self, v: Array, x: Array) -> float:
-        return cross_entropy(*self._outputs(v, x))
+    def _value(self, rows: Array, x: Array) -> float:
+        return cross_entropy(*self._logits(rows, x))
 
-    def _variance(self, v: Array, x: Array) -> float:
+    def _variance(self, rows: Array, x: Array) -> float:
         w, g, mean, squares = self.layout.views(x), np.empty_like(x), np.zeros_like(x), 0.0
-        for k in range(len(v)):
-            run_to_completion(self._forward_backward(v[k : k + 1], 1.0, w, self.layout.views(g)))
-            squares += float(g @ g) / len(v)
-            mean += g / len(v)
+        for k in range(len(rows)):
+            run_to_completion(self._forward_backward(rows[k : k + 1], 1.0, w, self.layout.views(g)))
+            squares += float(g @ g) / len(rows)
+            mean += g / len(rows)
         return max(squares - float(mean @ mean), 0.0)
 
     @IGNORE_OVERFLOW
     def test_accuracy(self, x: Array) -> float:
         """Return the top-1 accuracy on the held-out labels."""
-        z, y = self._outputs(self._held_out, np.asarray(x, dtype=np.float64))
-        return float(np.mean(z.argmax(axis=1) == y)) if len(y) else nan
+        logits, y = self._logits(self._held_out, np.asarray(x, dtype=np.float64))
+        return float(np.mean(logits.argmax(axis=1) == y)) if len(y) else nan
 
 
 def _unique_names(names: tuple[str, ...]) -> tuple[str, ...]:

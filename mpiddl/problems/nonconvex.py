@@ -45,7 +45,7 @@ class NonConvex(Synthetic):
     def __init__(
         self, workers: int, seed: int, *, d: int = 10, L: float = 1.0, **options: Any
     ) -> None:
-        self._L = require_number("L", L, above=True)
+        self._L = require_number("L", L, strict=True)
         d = require_integer("d", d, 1)
         super().__init__("nc", workers, seed, d=d, curvature=(self._L, None), **options)
         self.optimum = np.zeros(d)

@@ -13,12 +13,8 @@ METRICS = ("loss", "full_gradient", "noise2", "heterogeneity2", "accuracy", "tes
 def to_device(problem: Any, device: str | Device) -> Any:
     """Return `problem` with its model on `device`: "cpu", "cuda" or "cuda:N".
 
-    Its `gradient` must compute on the device of x, as all shipped problems do.
-
-    Raises
-    ------
-    ConfigurationError
-        If the device is unknown or unavailable.
+    Its `gradient` must compute on the device of x, as all shipped problems do. Raises
+    ConfigurationError if the device is unknown or unavailable.
     """
     host, selected = problem.host if isinstance(problem, OnDevice) else problem, select(device)
     return host if selected is None else OnDevice(host, selected)

@@ -4,7 +4,6 @@
     spec   f(x) = 1/2 sum_j a_j x_j^2       L = max a, mu = min a
     het    the same with zeta2 = 1: f_i = f + <s_i, x>, minimised at -s_i/a
 
-Notation a: `_spectrum` (d,)
 Why     under a fixed step size the mean and the covariance of a linear method follow linear
         recursions, so that the expected error is known exactly.
 """
@@ -22,12 +21,12 @@ from mpiddl.problems.synthetic import Synthetic
 SPECTRUM = tuple(float(a) for a in np.geomspace(0.01, 1.0, 10))
 
 
-def spectrum_of(values: Any, *, above: bool = False) -> list[float]:
-    """Return option `spectrum` as one or more numbers of at least 0, or `above` it."""
+def spectrum_of(values: Any, *, strict: bool = False) -> list[float]:
+    """Return option `spectrum` as one or more numbers >= 0, or > 0 if `strict`."""
     entries = np.atleast_1d(np.array(values, dtype=object))  # ragged input is rejected below
     if entries.size and all(type(value) is float and 0 < value < np.inf for value in entries):
         return list(entries)  # long spectra: the general check is ten times slower
-    found = [require_number("spectrum", value, above=above) for value in entries]
+    found = [require_number("spectrum", value, strict=strict) for value in entries]
     if not found:
         raise ConfigurationError("spectrum = (): needs at least one number")
     return found
@@ -59,7 +58,7 @@ def iso(workers: int, seed: int, *, d: int = 10, L: float = 1.0, **options: Any)
 
     f(x) = (L/2) |x|^2 over `d` parameters, L > 0; `options` as in `Synthetic`.
     """
-    spectrum = (require_number("L", L, above=True),) * require_integer("d", d, 1)
+    spectrum = (require_number("L", L, strict=True),) * require_integer("d", d, 1)
     return Quadratic("iso", workers, seed, spectrum, **options)
 
 

@@ -22,7 +22,7 @@ class Shards:
     """The rows of every worker.
 
     `rows` (m_i,) holds the row numbers, one array per worker. `weights` holds n w_i, by which the
-    mean loss over shard i enters f_i; they add up to n. `shared` sets whether all workers have the
+    mean loss over shard i enters f_i; they add up to n. `shared` tells whether all workers have the
     same rows, hence the same objective.
     """
 
@@ -31,7 +31,7 @@ class Shards:
     shared: bool
 
     @property
-    def distinct(self) -> range:
+    def distinct_workers(self) -> range:
         """The workers with distinct data: only the first if the rows are shared, else all."""
         return range(1 if self.shared else len(self.rows))
 

@@ -42,8 +42,8 @@ class Softplus(Synthetic):
         mu: float = 0.1,
         **options: Any,
     ) -> None:
-        self._steepness = require_number("a", a, above=True)
-        self._mu = require_number("mu", mu, above=True)
+        self._steepness = require_number("a", a, strict=True)
+        self._mu = require_number("mu", mu, strict=True)
         self._tilt = require_number("c", c, -np.inf)
         curvature = (self._steepness / 4 + self._mu, self._mu)
         d = require_integer("d", d, 1)

@@ -1,10 +1,7 @@
 """Synthetic objectives with exact constants, additive noise and per-worker gradient shifts.
 
-    f_i(x) = f(x) + <s_i, x>          g_i(x) = grad f(x) + s_i + N(0, sigma2/d I)
+    f_i(x) = f(x) + <s_i, x>          g_i(x) = grad f(x) + s_i + N(0, sigma2/d I)      s_i: base.py
 
-Notation
-        s_i: `_shifts[i]`, all entries equal, see base.py
-        sigma2/d: `_deviation` squared
 Known exactly
         zeta2, at every x. The noise has E|.|^2 = sigma2 at every x and is independent over
         workers and steps.
@@ -89,10 +86,10 @@ class Synthetic(Base):
 
     def batch(self, worker: int, step: int) -> Array:
         """Return the noise plus shift for this worker and step, as a new array (d,)."""
-        extra = self.normal(worker, step)
-        extra *= self._deviation
-        extra += self._shifts[worker]
-        return extra.astype(self.dtype, copy=False)
+        noise = self.normal(worker, step)
+        noise *= self._deviation
+        noise += self._shifts[worker]
+        return noise.astype(self.dtype, copy=False)
 
     def gradient(self, x: Array, batch: Array, out: Array) -> Iterator[tuple[Event, int]]:
         """Write g_i at `x` (d,) into `out` (d,), yielding the events of `Problem.gradient`."""

@@ -5,10 +5,8 @@
 
 Notation
         a_k, y_k: the p features and the label of row k, of m rows; C: classes
-        n: workers; b: batch size; d: parameters; L: smoothness; mu: strong convexity
         A_i: the m_i rows of shard i, for softmax with a column of ones
-        n w_i: its weight, with w_i = m_i / m for disjoint shards
-        Lmax: per-sample smoothness
+        n w_i: its weight, with w_i = m_i / m for disjoint shards; b: batch size
 Ridge     L, mu  = those of `LeastSquares`, plus lam; sigma2 is unbounded
 Softmax   L      = max_i n w_i maxeig(A_i'A_i)/(2 m_i) + lam, because the Hessian in z is at most
                    1/2 (Bohning 1992); mu = lam
@@ -33,19 +31,14 @@ from mpiddl.problems.penalty import Ridge
 class RidgeRegression(LeastSquares):
     """Least squares with an L2 penalty, whose minimiser is unique even with collinear columns.
 
-    Parameters
-    ----------
-    name, workers, seed, rows, **options
-        As in `LeastSquares`.
-    lam : float
-        Weight of the penalty, above 0.
+    Its weight `lam` is above 0. The other arguments are those of `LeastSquares`.
     """
 
     def __init__(
         self, name: str, workers: int, seed: int, rows: Array, *, lam: float = 1e-2, **options: Any
     ) -> None:
         super().__init__(name, workers, seed, rows, **options)
-        self._lam = require_number("lam", lam, above=True)
+        self._lam = require_number("lam", lam, strict=True)
         self._penalty = Ridge(self._lam)
 
     @cached_property
@@ -92,7 +85,7 @@ class SoftmaxRegression(Network):
         lam: float = 1e-2,
         **options: Any,
     ) -> None:
-        self._lam = require_number("lam", lam, above=True)
+        self._lam = require_number("lam", lam, strict=True)
         self.classes = int(rows[:, -1].max()) + 1
         model = perceptron(rows.shape[1] - 1, self.classes)
         held_out = rows[:0] if held_out is None else held_out
@@ -102,24 +95,24 @@ class SoftmaxRegression(Network):
         """Return x0 = 0 (d,): f is convex, so any start will do."""
         return np.zeros(self.layout.size, dtype=self.dtype)
 
-    def _design(self, v: Array) -> Array:
+    def _design(self, rows: Array) -> Array:
         """Return the rows (a_k, 1), (m, p + 1)."""
-        return np.column_stack((v[:, :-1], np.ones(len(v))))
+        return np.column_stack((rows[:, :-1], np.ones(len(rows))))
 
-    def _curvature(self, v: Array) -> float:
-        a = self._design(v)
-        return float(np.linalg.eigvalsh(a.T @ a)[-1]) / (2 * max(len(v), 1))
+    def _curvature(self, rows: Array) -> float:
+        a = self._design(rows)
+        return float(np.linalg.eigvalsh(a.T @ a)[-1]) / (2 * max(len(rows), 1))
 
-    def _variance(self, v: Array, x: Array) -> float:
-        a, m = self._design(v), max(len(v), 1)
-        e = cross_entropy_gradient(*self._outputs(v, x))  # of each row's loss in its logits
-        mean = a.T @ e / m
-        squares = float((a * a).sum(axis=1) @ (e * e).sum(axis=1)) / m  # |a_k' e_k|^2
+    def _variance(self, rows: Array, x: Array) -> float:
+        a, m = self._design(rows), max(len(rows), 1)
+        grad_logits = cross_entropy_gradient(*self._logits(rows, x))
+        mean = a.T @ grad_logits / m
+        squares = float((a * a).sum(axis=1) @ (grad_logits * grad_logits).sum(axis=1)) / m
         return max(squares - float(np.vdot(mean, mean)), 0.0)
 
-    def _variance_bound(self, v: Array) -> float:
-        a = self._design(v)
-        return 2.0 * float(np.vdot(a, a)) / max(len(v), 1)
+    def _variance_bound(self, rows: Array) -> float:
+        a = self._design(rows)
+        return 2.0 * float(np.vdot(a, a)) / max(len(rows), 1)
 
     @property
     def _convexity(self) -> float:
@@ -127,7 +120,7 @@ class SoftmaxRegression(Network):
 
     def _hessian(self, x: Array) -> Array:
         """Return the Hessian of f at x, (d, d)."""
-        a, p = self._design(self._rows64), softmax(self._outputs(self._rows64, x)[0])
+        a, p = self._design(self._rows64), softmax(self._logits(self._rows64, x)[0])
         hessian = np.zeros((x.size, x.size))
         for k in range(0, len(a), CHUNK):  # in chunks: all rows at once would take m d numbers
             outer = a[k : k + CHUNK, :, np.newaxis] * p[k : k + CHUNK, np.newaxis, :]

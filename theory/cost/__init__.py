@@ -1,7 +1,7 @@
 """Communication cost of exchanging one vector: messages, bytes and time for any n and b.
 
-Model    Sending m bytes takes al + be m, and reducing them takes ga m. A rank can send one message
-         and receive one at the same time (full duplex). Empty blocks are sent too.
+Model    Alpha-beta-gamma: sending m bytes takes al + be m, and reducing them ga m. A rank can send
+         one message and receive one at the same time (full duplex). Empty blocks are sent too.
 Notation n: ranks; b: entries; w: bytes per entry; m = b w; al: seconds per message;
          be: seconds per byte sent; ga: seconds per byte reduced
 Totals   Messages and bytes are summed over ranks; time ends when the last rank finishes. Times of
@@ -10,7 +10,7 @@ Totals   Messages and bytes are summed over ranks; time ends when the last rank 
 Buckets  The costs of several buckets add up.
 Files    forms.py evaluation | sums.py all-reduces | double_tree.py the double-tree
          recurrence | exchanges.py other collectives, servers, gossip, and compressors whose ranks
-         select entries jointly (`JOINT`) or renew shared state periodically (`RENEWED`)
+         select entries jointly (`JOINT`) or refresh shared state periodically (`WITH_REFRESH`)
 Source   Thakur, Rabenseifner, Gropp, "Optimization of collective communication operations in
          MPICH", 2005; Chan, Heimlich, Purkayastha, van de Geijn, "Collective communication: theory,
          practice, and experience", 2007. Uneven blocks and the extra steps for n not a power of two
@@ -25,32 +25,25 @@ from theory.cost.exchanges import (
     BROADCAST,
     JOINT,
     MERGE,
-    RENEWED,
     SHARED,
+    WITH_REFRESH,
+    allgatherv,
     alltoall,
     backup_workers,
     compressed_server,
     dynamic,
     eager,
-    gathered,
     gossip,
-    gossip_by,
+    gossip_over,
     pairwise,
     parameter_server,
-    scattered,
+    scatter_allgather,
 )
-from theory.cost.forms import Cost, Evaluated, ceil_log2, floor_log2, square_side
+from theory.cost.forms import Cost, NumericCost, ceil_log2, floor_log2, square_side
 from theory.cost.sums import ALLREDUCE, allreduce
 
-__all__ = ["ALLGATHER", "ALLREDUCE", "BARRIER", "SHARED", "Cost", "Evaluated", "allreduce"]
-__all__ += ["ceil_log2", "double_tree_time", "floor_log2", "gathered", "gossip", "gossip_by"]
-__all__ += [
-    "backup_workers",
-    "dynamic",
-    "eager",
-    "pairwise",
-    "parameter_server",
-    "compressed_server",
-]
-__all__ += ["ALLTOALL", "BROADCAST", "JOINT", "MERGE", "RENEWED", "alltoall", "square_side"]
-__all__ += ["scattered"]
+__all__ = ["ALLGATHER", "ALLREDUCE", "BARRIER", "SHARED", "Cost", "NumericCost", "allreduce"]
+__all__ += ["ceil_log2", "double_tree_time", "floor_log2", "allgatherv", "gossip", "gossip_over"]
+__all__ += ["backup_workers", "dynamic", "eager", "pairwise", "parameter_server"]
+__all__ += ["ALLTOALL", "BROADCAST", "JOINT", "MERGE", "WITH_REFRESH", "alltoall", "square_side"]
+__all__ += ["compressed_server", "scatter_allgather"]

@@ -26,7 +26,7 @@ Edge = tuple[int, int]  # tree, child rank
 class Plan(NamedTuple):
     """The parent of every edge in both trees, and its first upward and downward step."""
 
-    above: dict[Edge, int]
+    parents: dict[Edge, int]
     up: dict[Edge, int]
     down: dict[Edge, int]
 
@@ -63,7 +63,7 @@ class double_tree_time(sp.Function):  # type: ignore[misc]  # named as it prints
         for first, down in ((plan.up, False), (plan.down, True)):
             steps = defaultdict(list)
             for (tree, child), step in first.items():
-                ends = (child, plan.above[tree, child])
+                ends = (child, plan.parents[tree, child])
                 for index, size in enumerate(sizes[tree]):
                     steps[step + 2 * index].append((*(ends[::-1] if down else ends), size))
             for step in sorted(steps):

@@ -3,11 +3,12 @@
 A joint compressor, such as PowerSGD, runs its own collectives. For compressed gossip, pass the size
 from `theory.wire.MESSAGE` as b, with w = 1.
 
-The compressors in `RENEWED` refresh their state periodically. Their functions return the cost of a
-round with a refresh and of one without. They assume that all ranks send the same vector, and count
-the selected entries in its `decompressed` value (b,).
+The functions in `WITH_REFRESH` return the cost of a round that refreshes the compressor's state and
+of one that does not. They assume that all ranks send the same vector, and count the selected
+entries in its `decompressed` value (b,).
 
-Notation  s: servers, each with a slice (shard) of at most e = ceil(b/s) entries
+Notation  al, be: seconds per message (alpha) and per byte (beta);
+          s: servers, each with a slice (shard) of at most e = ceil(b/s) entries
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -18,7 +19,7 @@ from typing import Any
 import numpy as np
 import sympy as sp
 
-from theory.cost.forms import Cost, Evaluated, ceil_log2, smaller
+from theory.cost.forms import Cost, NumericCost, ceil_log2, smaller
 from theory.symbols import b, byte_time, latency, n, reduce_time, w
 from theory.wire import Shapes, entries_kept, factor_entries, index_bytes, topk
 from theory.wire import terngrad as terngrad_bytes
@@ -37,7 +38,7 @@ ALLGATHER: dict[str, Cost] = {
         ceil_log2(n) * latency + (n - 1) * byte_time * (m + HEADER),
     ),
 }
-"""All-gather of b w bytes per rank. See `gathered` for variable lengths."""
+"""All-gather of b w bytes per rank. See `allgatherv` for variable lengths."""
 
 BARRIER = Cost(n * ceil_log2(n), sp.Integer(0), ceil_log2(n) * latency)
 """Dissemination barrier: in round j, rank i sends an empty message to rank i + 2^j."""
@@ -50,18 +51,19 @@ SHARED = Cost(
 """Shared-memory all-reduce: between two barriers, each rank sums its block of the n vectors."""
 
 
-def gathered(name: str, sizes: Sequence[int], al: float = 0.0, be: float = 0.0) -> Evaluated:
+def allgatherv(name: str, sizes: Sequence[int], al: float = 0.0, be: float = 0.0) -> NumericCost:
     """Return the exact cost of a "ring" or "bruck" all-gather of `sizes` bytes from each rank.
 
     Messages and bytes are the closed forms at the mean length. The time is a recurrence: a
     transfer starts when both ranks have finished the previous step.
     """
-    return in_steps((_ring_steps if name == "ring" else _bruck_steps)(sizes), len(sizes), al, be)
+    steps = _ring_steps(sizes) if name == "ring" else _bruck_steps(sizes)
+    return cyclic_shifts(steps, len(sizes), al, be)
 
 
-def scattered(
+def scatter_allgather(
     name: str, n: int, sizes: Sequence[int], al: float = 0.0, be: float = 0.0
-) -> Evaluated:
+) -> NumericCost:
     """Return the cost of a compressed reduce-scatter followed by the all-gather `name`.
 
     `sizes` are the payload bytes of the nonempty shards. Each owner receives n - 1 payloads, and
@@ -71,16 +73,16 @@ def scattered(
     largest = max(sizes, default=0)
     full = ALLGATHER[name].at(n=n, b=largest, al=al, be=be)
     headers = full.bytes - n * (n - 1) * largest
-    return Evaluated(
+    return NumericCost(
         (n - 1) * len(sizes) + full.messages,
         2 * (n - 1) * sum(sizes) + headers,
         (n - 1) * (al + be * largest) + full.time,
     )
 
 
-def in_steps(
+def cyclic_shifts(
     steps: Iterable[tuple[int, Sequence[int]]], ranks: int, al: float, be: float
-) -> Evaluated:
+) -> NumericCost:
     """Return the cost of a sequence of cyclic shifts, each given as (distance, bytes per rank)."""
     ready, latency, per_byte = [Fraction(0)] * ranks, Fraction(al), Fraction(be)
     messages = total = 0
@@ -91,7 +93,7 @@ def in_steps(
             until = max(ready[source], ready[dest]) + latency + per_byte * sent[source]
             after[source], after[dest] = max(after[source], until), max(after[dest], until)
         ready, messages, total = after, messages + ranks, total + sum(sent)
-    return Evaluated(messages, total, float(max(ready)))
+    return NumericCost(messages, total, float(max(ready)))
 
 
 def _ring_steps(sizes: Sequence[int]) -> Iterator[tuple[int, list[int]]]:
@@ -131,7 +133,7 @@ def parameter_server(servers: int | sp.Expr | None = None) -> Cost:
 
 def compressed_server(
     servers: int | None, n: int, b: int, up: Callable[[int], int], down: Callable[[int], int]
-) -> Evaluated:
+) -> NumericCost:
     """Return the cost of one parameter-server round with compression.
 
     `servers` and the pattern are those of `parameter_server`. `up` and `down` map a number of
@@ -143,7 +145,7 @@ def compressed_server(
     sizes = [(floor + 1, longer), (floor, shards - longer if floor else 0)]
     each = sum(count * (up(size) + down(size)) for size, count in sizes if count)
     messages = 2 * senders * sum(count for _, count in sizes)
-    return Evaluated(messages, senders * each, nan)
+    return NumericCost(messages, senders * each, nan)
 
 
 def backup_workers(pushes: int | sp.Expr, servers: int | sp.Expr = 1) -> Cost:
@@ -193,23 +195,23 @@ ALLTOALL = Cost(n * (n - 1), n * (n - 1) * m, (n - 1) * (latency + byte_time * m
 """All-to-all of b w bytes per pair of ranks."""
 
 
-def alltoall(sizes: Sequence[Sequence[int]], al: float = 0.0, be: float = 0.0) -> Evaluated:
+def alltoall(sizes: Sequence[Sequence[int]], al: float = 0.0, be: float = 0.0) -> NumericCost:
     """Return the exact cost where rank i has `sizes[i][j]` bytes for rank j."""
     ranks = len(sizes)
     steps = [
         (step, [row[(rank + step) % ranks] for rank, row in enumerate(sizes)])
         for step in range(1, ranks)
     ]
-    return in_steps(steps, ranks, al, be)
+    return cyclic_shifts(steps, ranks, al, be)
 
 
-def scalecom(mean: Cost, gather: Cost, n: int, b: int, w: int, ratio: float) -> Evaluated:
+def scalecom(mean: Cost, gather: Cost, n: int, b: int, w: int, ratio: float) -> NumericCost:
     """Return the cost of broadcasting the leader's top-k indices and averaging those entries."""
     k = int(entries_kept(b, ratio))
     return total_cost(BROADCAST.at(n=n, b=int(index_bytes(b, k))), mean.at(n=n, b=k, w=w))
 
 
-def gtopk(mean: Cost, gather: Cost, n: int, b: int, w: int, ratio: float) -> Evaluated:
+def gtopk(mean: Cost, gather: Cost, n: int, b: int, w: int, ratio: float) -> NumericCost:
     """Return the cost of merging top-k payloads along a tree; `mean` is unused."""
     return MERGE.at(n=n, b=int(topk(b, w, ratio)))
 
@@ -220,7 +222,7 @@ def oktopk(
     sizes: Sequence[int],
     entries: Sequence[Sequence[int]],
     reduced: Sequence[int],
-) -> Evaluated:
+) -> NumericCost:
     """Return the cost of an Ok-Topk round that does not refresh its regions or threshold.
 
     `gather` is "ring" or "bruck". Region j belongs to rank j and has `sizes[j]` entries; rank i
@@ -232,12 +234,12 @@ def oktopk(
 
     parts = [[nbytes(*each) for each in zip(row, sizes, strict=True)] for row in entries]
     large = [nbytes(*each) for each in zip(reduced, sizes, strict=True)]
-    return total_cost(alltoall(parts), gathered(gather, large))
+    return total_cost(alltoall(parts), allgatherv(gather, large))
 
 
 def countsketch(
     mean: Cost, gather: Cost, n: int, b: int, w: int, ratio: float, rows: int, columns: int
-) -> Evaluated:
+) -> NumericCost:
     """Return the cost of averaging a `rows` x (`columns` k) sketch and then k selected entries."""
     k = int(entries_kept(b, ratio))
     return total_cost(*(mean.at(n=n, b=part, w=w) for part in (rows * columns * k, k)))
@@ -252,24 +254,24 @@ def powersgd(
     rank: int,
     warm: bool = True,
     shapes: Shapes = (),
-) -> Evaluated:
+) -> NumericCost:
     """Return the cost of averaging the left factors and then the right factors, if any."""
     return total_cost(
         *(mean.at(n=n, b=part, w=w) for part in factor_entries(b, rank, shapes) if part)
     )
 
 
-def terngrad(mean: Cost, gather: Cost, n: int, b: int, w: int, scale: str) -> Evaluated:
+def terngrad(mean: Cost, gather: Cost, n: int, b: int, w: int, scale: str) -> NumericCost:
     """Return the cost of all-gathering the scales and then the ternary digits."""
     return total_cost(*(gather.at(n=n, b=part) for part in (w, int(terngrad_bytes(b, w)))))
 
 
-def total_cost(*costs: Evaluated) -> Evaluated:
+def total_cost(*costs: NumericCost) -> NumericCost:
     """Return the total messages and bytes of consecutive exchanges."""
-    return Evaluated(sum(cost.messages for cost in costs), sum(cost.bytes for cost in costs), 0.0)
+    return NumericCost(sum(cost.messages for cost in costs), sum(cost.bytes for cost in costs), 0.0)
 
 
-JOINT: dict[str, Callable[..., Evaluated]] = {
+JOINT: dict[str, Callable[..., NumericCost]] = {
     "countsketch": countsketch,
     "gtopk": gtopk,
     "powersgd": powersgd,
@@ -288,7 +290,7 @@ def gossip(degree: int | sp.Expr) -> Cost:
     return Cost(n * neighbours, n * neighbours * m, neighbours * (latency + byte_time * m))
 
 
-def gossip_by(matrix: Any) -> Cost:
+def gossip_over(matrix: Any) -> Cost:
     """Return the cost of one gossip round with mixing matrix W.
 
     Row i holds the weights of rank i. Each nonzero off-diagonal entry is one message. The time is
@@ -321,15 +323,15 @@ def gradiveq(
     rank: int,
     every: int,
     shapes: Shapes = (),
-) -> tuple[Evaluated, Evaluated]:
+) -> tuple[NumericCost, NumericCost]:
     """Return the costs of a refresh (all entries) and of a regular round (left factors only)."""
     left_entries, _ = factor_entries(decompressed.size, rank, shapes)
     return mean.at(n=n, b=decompressed.size, w=w), mean.at(n=n, b=left_entries, w=w)
 
 
-def oktopk_renewed(
+def oktopk_with_refresh(
     mean: Cost, gather: str, n: int, decompressed: Any, w: int, ratio: float
-) -> tuple[Evaluated, Evaluated]:
+) -> tuple[NumericCost, NumericCost]:
     """Return the costs of an Ok-Topk round with and without a refresh.
 
     A refresh also exchanges the region boundaries and each region's largest magnitudes. Regions
@@ -342,12 +344,12 @@ def oktopk_renewed(
     ends = [0, *indices[cuts[1:-1]].tolist(), decompressed.size]
     selected, sizes = np.diff(cuts).tolist(), np.diff(ends).tolist()
     regular = oktopk(gather, w, sizes, [selected] * n, selected)
-    magnitudes = gathered(gather, [min(k, size) * w for size in sizes])
+    magnitudes = allgatherv(gather, [min(k, size) * w for size in sizes])
     return total_cost(mean.at(n=n, b=n - 1, w=BOUNDARY_BYTES), magnitudes, regular), regular
 
 
-RENEWED: dict[str, Callable[..., tuple[Evaluated, Evaluated]]] = {
+WITH_REFRESH: dict[str, Callable[..., tuple[NumericCost, NumericCost]]] = {
     "gradiveq": gradiveq,
-    "oktopk": oktopk_renewed,
+    "oktopk": oktopk_with_refresh,
 }
 """Cost functions by compressor name; they take the compressor's options as keywords."""

@@ -6,7 +6,7 @@ from typing import Any
 
 import sympy as sp
 
-__all__ = ["Cost", "Evaluated", "ceil_log2", "floor_log2", "smaller", "square_side"]
+__all__ = ["Cost", "NumericCost", "ceil_log2", "floor_log2", "smaller", "square_side"]
 
 
 class floor_log2(sp.Function):  # type: ignore[misc]  # named as it prints
@@ -57,7 +57,7 @@ class square_side(sp.Function):  # type: ignore[misc]  # named as it prints
 
 
 @dataclass(frozen=True)
-class Evaluated:
+class NumericCost:
     """A numeric cost: total messages and bytes over all ranks, and time in seconds."""
 
     messages: int
@@ -82,7 +82,7 @@ class Cost:
         al: float = 0.0,
         be: float = 0.0,
         ga: float = 0.0,
-    ) -> Evaluated:
+    ) -> NumericCost:
         """Evaluate exactly: integers stay integers, seconds are rounded once, at the end."""
         if n < 1 or b < 0 or w < 1 or min(al, be, ga) < 0:
             raise ValueError(
@@ -95,4 +95,5 @@ class Cost:
             exact = {s: sp.Rational(numbers[s.name]) for s in expression.free_symbols}
             return expression.subs(exact).doit()
 
-        return Evaluated(int(value(self.messages)), int(value(self.bytes)), float(value(self.time)))
+        messages, nbytes, time = map(value, (self.messages, self.bytes, self.time))
+        return NumericCost(int(messages), int(nbytes), float(time))

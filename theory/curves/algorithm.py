@@ -42,7 +42,7 @@ class Channel:
         """Whether the receiver gets exactly the vector that was sent."""
         return self.compressor == "identity" and self.memory != "mc"
 
-    def kept(self, size: int) -> int:
+    def entries_kept(self, size: int) -> int:
         """Return the number of entries that a sparsifier keeps."""
         return max(1, ceil(Fraction(str(self.options["ratio"])) * size))
 
@@ -54,12 +54,12 @@ class Channel:
             case "identity":
                 omega = 0.0
             case "randk":
-                omega = size / self.kept(size) - 1
+                omega = size / self.entries_kept(size) - 1
             case "qsgd":
                 s = self.options["levels"]
                 omega = sqrt(size) - 1 if s == 1 else min(size / (4 * s * s), sqrt(size) / s)
             case "topk":
-                return {"delta": self.kept(size) / size}
+                return {"delta": self.entries_kept(size) / size}
             case "sign":
                 return {"delta": 1 / size}
             case "fp16":
@@ -131,13 +131,13 @@ class Algorithm:
         return bool(self.staleness or self.options.get("backup"))
 
     @property
-    def averages(self) -> bool:
+    def is_averaging(self) -> bool:
         """Whether every round moves one common model by the mean of all messages."""
         central = self.architecture in ("allreduce", "shared", "ps")
         return central and not self.asynchronous and self.down.lossless
 
     @property
-    def mixes(self) -> bool:
+    def is_gossip(self) -> bool:
         """Whether it is synchronous gossip with doubly stochastic matrices."""
         gossip = self.architecture in ("gossip", "push_sum") and not self.asynchronous
         return gossip and all(np.allclose(w.sum(axis=1), 1) for w in self.matrices)
@@ -164,7 +164,7 @@ class Algorithm:
         new = replace(self.optimizer, rate=rate, schedule=schedule)
         return replace(self, outer=new) if self.inner is None else replace(self, inner=new)
 
-    def starts(self, rounds: int) -> Array:
+    def round_starts(self, rounds: int) -> Array:
         """Return the number of steps before each round, and after the last: (rounds + 1,)."""
         index = np.arange(rounds)
         steps = np.where(index < self.warmup, 1, self.period)
@@ -174,7 +174,7 @@ class Algorithm:
 
     def rounds_for(self, steps: int) -> int:
         """Return the fewest rounds that have at least `steps` steps."""
-        return int(np.searchsorted(self.starts(steps), steps))
+        return int(np.searchsorted(self.round_starts(steps), steps))
 
     @cached_property
     def blocks(self) -> list[Block]:
@@ -193,7 +193,7 @@ class Algorithm:
         """Return the rank that holds a shard; dedicated servers come after the workers."""
         return block.server + (self.n if self.options.get("servers") else 0)
 
-    def compression(self) -> dict[str, float]:
+    def omega_delta(self) -> dict[str, float]:
         """Return the workers' omega and delta in the worst block, where guaranteed."""
         sizes: set[int] = set()
         for block in self.blocks:

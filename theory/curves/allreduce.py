@@ -39,14 +39,14 @@ def averaging(workers: Workers, block: Block) -> Callable[[Array], Array]:
 
 def pipelined(workers: Workers, block: Block) -> Rule:
     """S-SGD and Pipe-SGD: x <- outer(x, mean_i C(u_i)), s rounds late; the end applies all."""
-    x, mean = workers.start(block), averaging(workers, block)
+    x, mean = workers.initial_model(block), averaging(workers, block)
     outer, pending = workers.outer(x), deque[tuple[Array, int]]()
     for t in range(workers.rounds):
-        u = yield from workers.take(block, ALL, t)
+        u = yield from workers.pop_update(block, ALL, t)
         pending.append((mean(u), t))
         while len(pending) > (workers.algorithm.staleness if t + 1 < workers.rounds else 0):
             x = x - outer.step(*pending.popleft())
-        workers.give(block, ALL, t + 1, x)
+        workers.set_model(block, ALL, t + 1, x)
 
 
 def dynamic(workers: Workers, block: Block) -> Rule:
@@ -54,23 +54,23 @@ def dynamic(workers: Workers, block: Block) -> Rule:
 
     Runs average in different rounds, so this rule takes one run at a time.
     """
-    r, mean = workers.start(block), averaging(workers, block)
+    r, mean = workers.initial_model(block), averaging(workers, block)
     x, outer = r, workers.outer(r)
     for t in range(workers.rounds):
-        x = x - (yield from workers.take(block, ALL, t))
+        x = x - (yield from workers.pop_update(block, ALL, t))
         if ((x - r) ** 2).sum(axis=-1).mean(axis=0).item() > workers.algorithm.options["threshold"]:
             x = r = r - outer.step(mean(r - x), t)
-        workers.give(block, ALL, t + 1, x)
+        workers.set_model(block, ALL, t + 1, x)
 
 
 def eager(workers: Workers, block: Block, rounds: Sequence[tuple[Array, Array]]) -> Rule:
     """Eager-SGD: x <- outer(x, mean_i C(u_i)), with u_i = 0 for workers that have nothing new."""
-    x, mean = workers.start(block), averaging(workers, block)
+    x, mean = workers.initial_model(block), averaging(workers, block)
     outer, counts = workers.outer(x), np.zeros(workers.n, int)
     for contributors, readers in rounds:
         u = np.zeros((workers.n, *x.shape))
-        u[contributors] = yield from workers.take(block, contributors, counts[contributors])
+        u[contributors] = yield from workers.pop_update(block, contributors, counts[contributors])
         x = x - outer.step(mean(u), counts.sum() // workers.n)
         counts[contributors] += 1
-        workers.give(block, readers, counts[readers], x)
-    workers.give(block, ALL, workers.rounds, x)
+        workers.set_model(block, readers, counts[readers], x)
+    workers.set_model(block, ALL, workers.rounds, x)

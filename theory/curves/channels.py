@@ -17,7 +17,7 @@ from math import isqrt, prod, sqrt
 
 import numpy as np
 
-from theory.compression import fp16, largest, qsgd, random_k, scaled_sign
+from theory.compression import fp16, qsgd, random_k, scaled_sign, top_k_mask
 from theory.curves.algorithm import Array, Channel
 from theory.curves.draws import Draws, Link
 
@@ -42,47 +42,47 @@ class Senders:
         self.seqs = np.zeros(len(ranks), int)
         self.e, self.u, self.h = np.zeros(shape), np.zeros(shape), np.zeros(shape) + start
         self.scale = 1 / (1 + channel.constants(self.size).get("omega", 0.0))
-        self.k = channel.kept(self.size) if "ratio" in channel.options else 0
+        self.k = channel.entries_kept(self.size) if "ratio" in channel.options else 0
         self.factors: dict[int, Array] = {}
 
     def send_one(self, v: Array, i: int) -> Array:
         """Return what is received when sender i sends v (S, size)."""
         return v if self.lossless else self.send(v[None], slice(i, i + 1))[0]
 
-    def send(self, v: Array, who: slice = slice(None)) -> Array:
-        """Return what is received when the senders `who` send v (k, S, size)."""
+    def send(self, v: Array, index: slice = slice(None)) -> Array:
+        """Return what is received when the senders at `index` send v (k, S, size)."""
         memory, options = self.channel.memory, self.channel.memory_options
         if self.lossless:
             return v
         if not memory:
-            return self._message(v, who)
+            return self._message(v, index)
         if memory in ("diff", "diana"):
-            q = self._message(v - self.h[who], who)
-            received = self.h[who] + (q if memory == "diana" else self.scale * q)
-            self.h[who] += self.scale * q
+            q = self._message(v - self.h[index], index)
+            received = self.h[index] + (q if memory == "diana" else self.scale * q)
+            self.h[index] += self.scale * q
             return received
         if memory == "mc":
             limit = options["clip"] / sqrt(len(self.ranks))
             v = v / np.maximum(1, np.linalg.norm(v, axis=-1, keepdims=True) / limit)
-            self.u[who] = v = options["beta"] * self.u[who] + v
-        p = v + options.get("decay", 1.0) * self.e[who]
-        received = self.scale * self._message(p, who)
+            self.u[index] = v = options["beta"] * self.u[index] + v
+        p = v + options.get("decay", 1.0) * self.e[index]
+        received = self.scale * self._message(p, index)
         if memory == "lp":
-            self.e[who] += options["beta"] * (v - received)
+            self.e[index] += options["beta"] * (v - received)
         else:
-            self.e[who] = p - received
+            self.e[index] = p - received
         if options.get("mask"):
-            self.u[who] *= received == 0
+            self.u[index] *= received == 0
         return received
 
-    def _message(self, v: Array, who: slice) -> Array:
+    def _message(self, v: Array, index: slice) -> Array:
         """Return C(v), and resolve ties as the followed run did.
 
         A message is a tie if the run's input equals v up to rounding, and yet the reference
         compressor maps the two to different values. The run's output is never used.
         """
-        senders, seqs = self.ranks[who], self.seqs[who].copy()
-        self.seqs[who] += 1
+        senders, seqs = self.ranks[index], self.seqs[index].copy()
+        self.seqs[index] += 1
         if self.channel.compressor == "powersgd":
             return self._low_rank(v, int(seqs[0]))
         result = self._compress(v, senders, seqs)
@@ -106,9 +106,9 @@ class Senders:
             return result
         match self.channel.compressor:
             case "topk":
-                return v * largest(v, self.k)
+                return v * top_k_mask(v, self.k)
             case "scalecom":
-                return v * largest(v[seqs[0] % len(v)], self.k)
+                return v * top_k_mask(v[seqs[0] % len(v)], self.k)
             case "randk":
                 private = senders if options["mask"] == "private" else None
                 mask = self.draws.mask(self.link, private, seqs, self.size, self.k)

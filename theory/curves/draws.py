@@ -42,10 +42,10 @@ class Draws:
         """Return numbers (k, S, size) in [0, 1)."""
         return self.rng.random((len(seqs), self.runs, size))
 
-    def mask(self, link: Link, senders: Array | None, seqs: Array, size: int, kept: int) -> Array:
-        """Return masks (k or 1, S, size), each with `kept` entries set."""
+    def mask(self, link: Link, senders: Array | None, seqs: Array, size: int, nnz: int) -> Array:
+        """Return masks (k or 1, S, size), each with `nnz` nonzero entries."""
         order = self.rng.random((1 if senders is None else len(seqs), self.runs, size))
-        return order <= np.sort(order)[..., kept - 1, None]
+        return order <= np.sort(order)[..., nnz - 1, None]
 
     def normal(self, link: Link, seq: int, size: int) -> Array:
         """Return standard normal numbers (S, size) that all ranks share."""

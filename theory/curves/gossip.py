@@ -21,7 +21,7 @@ def apply_mixing(w: Array, x: Array) -> Array:
 
 
 def _initial_models(workers: Workers, block: Block) -> Array:
-    return np.tile(workers.start(block), (workers.n, 1, 1))
+    return np.tile(workers.initial_model(block), (workers.n, 1, 1))
 
 
 def _mixer(workers: Workers, block: Block, start: Array) -> Callable[[Array, int], Array]:
@@ -43,9 +43,9 @@ def gossip(workers: Workers, block: Block) -> Rule:
     x, mix_first = _initial_models(workers, block), workers.algorithm.options.get("order") == "cta"
     mix, outer = _mixer(workers, block, x), workers.outer(x)
     for t in range(workers.rounds):
-        u = yield from workers.take(block, ALL, t)
+        u = yield from workers.pop_update(block, ALL, t)
         x = x - outer.step(x - (mix(x, t) - u if mix_first else mix(x - u, t)), t)
-        workers.give(block, ALL, t + 1, x)
+        workers.set_model(block, ALL, t + 1, x)
 
 
 def d2(workers: Workers, block: Block) -> Rule:
@@ -53,18 +53,18 @@ def d2(workers: Workers, block: Block) -> Rule:
     x = _initial_models(workers, block)
     mix, x_before, u_before = _mixer(workers, block, x), x, np.zeros_like(x)
     for t in range(workers.rounds):
-        u = yield from workers.take(block, ALL, t)
+        u = yield from workers.pop_update(block, ALL, t)
         x, x_before, u_before = mix(2 * x - x_before - u + u_before, t), x, u
-        workers.give(block, ALL, t + 1, x)
+        workers.set_model(block, ALL, t + 1, x)
 
 
 def dcd(workers: Workers, block: Block) -> Rule:
     """DCD-PSGD: X <- X + C(W X - U - X)."""
     x, up, (w,) = _initial_models(workers, block), workers.senders(block), workers.algorithm.mixing
     for t in range(workers.rounds):
-        u = yield from workers.take(block, ALL, t)
+        u = yield from workers.pop_update(block, ALL, t)
         x = x + up.send(apply_mixing(w, x) - u - x)
-        workers.give(block, ALL, t + 1, x)
+        workers.set_model(block, ALL, t + 1, x)
 
 
 def ecd(workers: Workers, block: Block) -> Rule:
@@ -72,9 +72,9 @@ def ecd(workers: Workers, block: Block) -> Rule:
     x, up, (w,) = _initial_models(workers, block), workers.senders(block), workers.algorithm.mixing
     h = x
     for t in range(1, workers.rounds + 1):
-        new = apply_mixing(w, h) - (yield from workers.take(block, ALL, t - 1))
+        new = apply_mixing(w, h) - (yield from workers.pop_update(block, ALL, t - 1))
         x, h = new, h + 2 / t * (up.send(x + t / 2 * (new - x)) - h)
-        workers.give(block, ALL, t, x)
+        workers.set_model(block, ALL, t, x)
 
 
 def tracking(workers: Workers, block: Block) -> Rule:
@@ -83,10 +83,10 @@ def tracking(workers: Workers, block: Block) -> Rule:
     y = before = np.zeros_like(x)
     mix, outer = _mixer(workers, block, np.dstack((x, y))), workers.outer(x)
     for t in range(workers.rounds):
-        g = yield from workers.take(block, ALL, t)
+        g = yield from workers.pop_update(block, ALL, t)
         y, before = y + g - before, g
         x, y = np.dsplit(mix(np.dstack((x - outer.step(y, t), y)), t), 2)
-        workers.give(block, ALL, t + 1, x)
+        workers.set_model(block, ALL, t + 1, x)
 
 
 def push_sum(workers: Workers, block: Block) -> Rule:
@@ -94,15 +94,15 @@ def push_sum(workers: Workers, block: Block) -> Rule:
     z, weight = _initial_models(workers, block), np.ones((workers.n, 1, 1))
     mix, outer, matrices = _mixer(workers, block, z), workers.outer(z), workers.algorithm.mixing
     for t in range(workers.rounds):
-        u = yield from workers.take(block, ALL, t)
+        u = yield from workers.pop_update(block, ALL, t)
         x, weight = mix(weight * z - u, t), apply_mixing(matrices[t % len(matrices)], weight)
         z = z - outer.step(z - x / weight, t)
-        workers.give(block, ALL, t + 1, z)
+        workers.set_model(block, ALL, t + 1, z)
 
 
 def stale(workers: Workers, block: Block, logs: Sequence[tuple[list[int], Array]]) -> list[Rule]:
     """Gossip with the logged version of each neighbour's model; version -1 is the start."""
-    x0, mix_first = workers.start(block), workers.algorithm.options.get("order") == "cta"
+    x0, mix_first = workers.initial_model(block), workers.algorithm.options.get("order") == "cta"
     up, w = workers.senders(block, 0, x0[0]), workers.algorithm.mixing[0] - np.eye(workers.n)
     sent: list[dict[int, Array]] = [{-1: x0} for _ in logs]
     readers: list[Counter[int]] = [Counter() for _ in logs]  # a version is kept while it has any
@@ -110,7 +110,7 @@ def stale(workers: Workers, block: Block, logs: Sequence[tuple[list[int], Array]
     def worker(i: int, neighbours: list[int], versions: Array) -> Rule:
         x, outer, weights = x0, workers.outer(x0), w[i, [i, *neighbours]]
         for t in range(workers.rounds):
-            u = yield from workers.take(block, i, t)
+            u = yield from workers.pop_update(block, i, t)
             y = x if mix_first else x - u
             models = [up.send_one(y, i)]
             if readers[i][t]:
@@ -122,7 +122,7 @@ def stale(workers: Workers, block: Block, logs: Sequence[tuple[list[int], Array]
                 models.append(sent[j][version] if readers[j][version] else sent[j].pop(version))
             change = weights @ np.array(models).reshape(len(models), -1)
             x = x - outer.step(u - change.reshape(x.shape), t)
-            workers.give(block, i, t + 1, x)
+            workers.set_model(block, i, t + 1, x)
 
     rules = []
     for i, (neighbours, logged) in enumerate(logs):
@@ -142,7 +142,7 @@ def pairwise(
     answers: dict[int, Array] = {}
 
     def worker(i: int, events: list[int], partners: list[int]) -> Rule:
-        x = read = workers.start(block)
+        x = read = workers.initial_model(block)
         outer, t, awaiting_reply = workers.outer(x), 0, False
         # An event j != i answers worker j. Events i alternately send a request and take its reply.
         for j in events * (workers.rounds // len(partners)):
@@ -151,16 +151,16 @@ def pairwise(
                     yield
                 answers[j] = replies.send_one((x - requests.pop((j, i))) / 2, i)
                 x = x - answers[j]
-                workers.events += 1  # counts progress, to detect a deadlock
+                workers.progress += 1  # to detect a deadlock
             elif not awaiting_reply:
-                x, awaiting_reply = x - (yield from workers.take(block, i, t)), True
+                x, awaiting_reply = x - (yield from workers.pop_update(block, i, t)), True
                 requests[i, partners[t % len(partners)]] = up.send_one(x, i)
             else:
                 while workers.n > 1 and i not in answers:
                     yield
                 x = read = read - outer.step(read - x - answers.pop(i, 0), t)
                 t, awaiting_reply = t + 1, False
-                workers.give(block, i, t, x)
-        workers.give(block, i, t, x)
+                workers.set_model(block, i, t, x)
+        workers.set_model(block, i, t, x)
 
     return [worker(i, *log) for i, log in enumerate(logs)]

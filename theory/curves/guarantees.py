@@ -1,6 +1,7 @@
 """Which theorem of the catalogue covers an algorithm on a data set, and with which constants.
 
-Constants are keyed by their names in `theory.symbols`.
+Constants are keyed as the theorems print them (`theory.symbols`). The less usual ones are
+Pw: workers; Tp: warm-up steps; gc: consensus step size; bW: |I - W|_2; zs: zeta2 at x*.
 """
 
 from __future__ import annotations
@@ -109,9 +110,9 @@ def guarantee(
         "mu": model.ridge,
         "Delta": max(0.0, float(model.loss(x0)[0] - model.loss(optimum[None])[0])),
         "R2": float(((x0 - optimum) ** 2).sum()),
-        "zs": float((model.local(optimum[None, None])[0] ** 2).sum() / model.n),
+        "zs": float((model.local_gradients(optimum[None, None])[0] ** 2).sum() / model.n),
         **constants_at(model, x0[None]),
-        **algorithm.compression(),
+        **algorithm.omega_delta(),
         **specific,
     }
     distance = {Measure.DIST: "distance", Measure.DIST_X: "worker_distance"}.get(theorem.measure)
@@ -161,20 +162,22 @@ def _select_theorem(
     accumulates = algorithm.period > 1 and algorithm.inner is None
     if not algorithm.plain_sgd or algorithm.doubling or accumulates:
         raise NoTheorem(UNCOVERED)
-    if not up.memory and "omega" not in algorithm.compression():
+    if not up.memory and "omega" not in algorithm.omega_delta():
         raise NoTheorem("biased compression without error feedback has no guarantee")
     if algorithm.scattered:
         raise NoTheorem("the theorems compress once, and reduce=scatter compresses the mean again")
     if algorithm.asynchronous:
         return _select_async(algorithm, model, order)
     if algorithm.warmup:
-        if algorithm.averages and up.lossless:
+        if algorithm.is_averaging and up.lossless:
             return "post-local-sgd", {"Tp": algorithm.warmup}
         raise NoTheorem(UNCOVERED)
     if algorithm.architecture == "easgd" and up.lossless and algorithm.down.lossless:
         beta = algorithm.options["beta"]
         return "easgd", {"gc": beta, "lam": 1 - beta / algorithm.n}
-    return _select_averaging(algorithm, model) if algorithm.averages else _select_gossip(algorithm)
+    if algorithm.is_averaging:
+        return _select_averaging(algorithm, model)
+    return _select_gossip(algorithm)
 
 
 def _select_momentum(algorithm: Algorithm) -> tuple[str, dict[str, float]]:
@@ -184,12 +187,12 @@ def _select_momentum(algorithm: Algorithm) -> tuple[str, dict[str, float]]:
     if not heavy_ball or not algorithm.up.lossless or algorithm.staleness:
         raise NoTheorem(UNCOVERED)
     if algorithm.inner is None:
-        if algorithm.averages and algorithm.period == 1:
+        if algorithm.is_averaging and algorithm.period == 1:
             return "momentum-nonconvex", constants
     elif algorithm.outer.passthrough and not (algorithm.warmup or algorithm.doubling):
-        if algorithm.averages:
+        if algorithm.is_averaging:
             return "local-momentum-G", constants
-        static_graph = algorithm.mixes and len(algorithm.mixing) == 1
+        static_graph = algorithm.is_gossip and len(algorithm.mixing) == 1
         if static_graph and algorithm.options.get("order") != "cta":
             return "composition-G", {"lam": measured_lam(*algorithm.mixing), "tau": 0, **constants}
     raise NoTheorem(UNCOVERED)
@@ -197,12 +200,12 @@ def _select_momentum(algorithm: Algorithm) -> tuple[str, dict[str, float]]:
 
 def _has_independent_errors(algorithm: Algorithm) -> bool:
     """Return whether compression is unbiased, with errors that are independent between workers."""
-    return "omega" in algorithm.compression() and algorithm.up.options.get("mask") != "shared"
+    return "omega" in algorithm.omega_delta() and algorithm.up.options.get("mask") != "shared"
 
 
 def _has_error_feedback(algorithm: Algorithm) -> bool:
     """Return whether a contraction keeps its whole residual; ef equals efg at a constant step."""
-    up, contractive = algorithm.up, "delta" in algorithm.compression()
+    up, contractive = algorithm.up, "delta" in algorithm.omega_delta()
     return contractive and up.memory in ("ef", "efg") and up.memory_options.get("decay", 1) == 1
 
 
@@ -236,17 +239,17 @@ def _select_gossip(algorithm: Algorithm) -> tuple[str, dict[str, float]]:
     if name == "tracking":
         raise NoTheorem("gradient-tracking assumes exact gradients")
     if len(matrices) != 1:
-        exact = algorithm.mixes and measured_lam(np.linalg.multi_dot(matrices)) < 1e-12
+        exact = algorithm.is_gossip and measured_lam(np.linalg.multi_dot(matrices)) < 1e-12
         if exact and up.lossless and not local and order == "atc":
             return "one-peer-exp", {"m": len(matrices)}
         raise NoTheorem(UNCOVERED)
     (w,), (graph,) = matrices, algorithm.matrices
     lam = measured_lam(w)
-    if algorithm.mixes and up.lossless and not local:
+    if algorithm.is_gossip and up.lossless and not local:
         return f"dpsgd-nonconvex-{order}", {"lam": lam}
-    if algorithm.mixes and up.lossless and order == "atc":
+    if algorithm.is_gossip and up.lossless and order == "atc":
         return "composition-G", {"lam": lam, "tau": 0, "mom": 0}
-    if algorithm.mixes and up.memory == "diff" and order == "atc" and algorithm.compression():
+    if algorithm.is_gossip and up.memory == "diff" and order == "atc" and algorithm.omega_delta():
         constants = {"lam": measured_lam(graph), "bW": distance_from_identity(graph)}
         return "choco-sgd", {**constants, "gc": algorithm.options["gamma"]}
     if name == "dcd" and _has_independent_errors(algorithm):

@@ -108,7 +108,7 @@ def constants(law: Law, model: LinearModel, optimum: Array, w: Array = None) -> 
         curvatures, directions = np.linalg.eigh(g.jacobian.mean(axis=0))
         variances = np.vecdot(directions.T @ g.noise.mean(axis=0), directions.T)
         return {"n": model.n, "mu": curvatures, "sigma2": variances}
-    gradients, variances = (part[:, 0] for part in model.local(optimum[None, None]))
+    gradients, variances = (part[:, 0] for part in model.local_gradients(optimum[None, None]))
     if law is not SPECTRAL_GAP:
         return {"n": model.n, "zeta2": (gradients**2).sum() / model.n, "sigma2": variances.mean()}
     eigenvalues, vectors = (part[..., :-1] for part in np.linalg.eigh(w))  # without the mean

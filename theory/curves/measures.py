@@ -1,7 +1,7 @@
 """The quantities that theorems bound, and the constants that they need, along reference runs.
 
 The runs are those of `theory.curves.recursion`, and the constants those of `theory.symbols`. An
-arrival order with `shown=None` takes all workers' models at the same round.
+arrival order with `snapshots=None` takes all workers' models at the same round.
 """
 
 from dataclasses import dataclass, replace
@@ -44,8 +44,8 @@ class Measurement(NamedTuple):
 
 def constants_at(model: LinearModel, x: Array) -> dict[str, float]:
     """Return sigma2, G2 and zeta2 at the workers' models x (n or 1, S, d), in the worst run."""
-    gradients, variances = model.local(x)
-    at_mean = model.local(x.mean(axis=0, keepdims=True))[0]
+    gradients, variances = model.local_gradients(x)
+    at_mean = model.local_gradients(x.mean(axis=0, keepdims=True))[0]
     return {
         "sigma2": float(variances.max()),
         "G2": float(((gradients**2).sum(axis=-1) + variances).mean(axis=0).max()),
@@ -67,10 +67,10 @@ class _RecordingObjective:
     The gradient of worker i's round t counts for the step `steps[t, i]` of v.
     """
 
-    def __init__(self, model: LinearModel, steps: Array, runs: int, kept: set[int]) -> None:
+    def __init__(self, model: LinearModel, steps: Array, runs: int, read_at: set[int]) -> None:
         self.model, self.steps, self.x0, self.loss = model, steps, model.x0, model.loss
         self.sums = np.zeros((len(steps) + 1, runs, model.d))
-        self.reads = {t: np.empty((model.n, runs, model.d)) for t in kept}
+        self.reads = {t: np.empty((model.n, runs, model.d)) for t in read_at}
 
     def stochastic(self, x: Array, workers: Array, steps: Array, draws: Draws) -> Array:
         g = self.model.stochastic(x, workers, steps, draws)
@@ -103,7 +103,7 @@ def measure(
     Full gradients are evaluated at the first 32 steps and then at intervals of t / 16, and
     interpolated in between. Constants are the largest values at intervals of t / 4.
     """
-    starts, shift = algorithm.starts(rounds), experiment.shift
+    starts, shift = algorithm.round_starts(rounds), experiment.shift
     steps = int(starts[-1])
     schedule = shift / (shift + np.arange(steps)) if shift else None
     algorithm = replace(algorithm, outer=replace(algorithm.outer, schedule=None))
@@ -127,15 +127,15 @@ def measure(
             result = iterate(algorithm, model, draws, [rounds], observer=observe)
         elif experiment.quantity == "virtual":
             steps_of_v = _steps_of_v(order, rounds, algorithm.n, experiment.by_arrival)
-            kept = constants_due if with_constants else set()
-            recorded = _RecordingObjective(model, steps_of_v, draws.runs, kept)
-            result = iterate(algorithm, recorded, draws, [rounds], replace(order, shown=None))
+            read_at = constants_due if with_constants else set()
+            recorded = _RecordingObjective(model, steps_of_v, draws.runs, read_at)
+            result = iterate(algorithm, recorded, draws, [rounds], replace(order, snapshots=None))
             path = model.x0 - experiment.step / algorithm.n * recorded.sums.cumsum(axis=0)
             visited = {t: path[t] for t in sorted(gradients_due)}
             constants.extend(constants_at(model, x) for x in recorded.reads.values())
         else:  # workers have no common step, so the model is observed between rounds
             points = [*_sample_times(rounds, 16), rounds]
-            result = iterate(algorithm, model, draws, points, replace(order, shown=None))
+            result = iterate(algorithm, model, draws, points, replace(order, snapshots=None))
             visited = dict(zip(starts[points].tolist(), result.model, strict=True))
             constants.extend(constants_at(model, x[None]) for x in result.model if with_constants)
         last = result.model[-1]

@@ -122,7 +122,7 @@ class LinearModel:
         """Return grad f (S, d) at x (S, d)."""
         return self._moments(slice(None), x)[0] + self.ridge * x
 
-    def local(self, x: Array) -> tuple[Array, Array]:
+    def local_gradients(self, x: Array) -> tuple[Array, Array]:
         """Return grad f_i (n, S, d) and the variance (n, S) of its estimate at x (n or 1, S, d)."""
         x = np.broadcast_to(x, (self.n, *x.shape[1:]))
         gradients, variances = self.ridge * x, np.zeros(x.shape[:2])

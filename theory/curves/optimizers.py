@@ -17,20 +17,20 @@ class OptimizerState:
         # The momentum buffer or first moment, Adam's second moment, and Adam's step count.
         self.m, self.v, self.count = np.zeros(shape), np.zeros(shape), np.zeros((*shape[:-1], 1))
 
-    def step(self, g: Array, t: Any, who: Any = ...) -> Array:
-        """Return what is subtracted from the models `who`, given the direction g at time t."""
+    def step(self, g: Array, t: Any, index: Any = ...) -> Array:
+        """Return what is subtracted from the models at `index`, for the direction g at time t."""
         optimizer, options = self.optimizer, self.optimizer.options
         match optimizer.name:
             case "sgd":
                 direction = g
             case "momentum":
-                self.m[who] = m = options["beta"] * self.m[who] + g
+                self.m[index] = m = options["beta"] * self.m[index] + g
                 direction = g + options["beta"] * m if options["nesterov"] else m
             case "adam":
                 beta1, beta2 = options["beta1"], options["beta2"]
-                self.count[who] = k = self.count[who] + 1
-                self.m[who] = m = beta1 * self.m[who] + (1 - beta1) * g
-                self.v[who] = v = beta2 * self.v[who] + (1 - beta2) * g * g
+                self.count[index] = k = self.count[index] + 1
+                self.m[index] = m = beta1 * self.m[index] + (1 - beta1) * g
+                self.v[index] = v = beta2 * self.v[index] + (1 - beta2) * g * g
                 direction = m / (1 - beta1**k) / (np.sqrt(v / (1 - beta2**k)) + options["eps"])
             case "signs":
                 direction = np.where(g == 0, 1 - 2 * (t % 2), np.sign(g))

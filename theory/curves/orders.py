@@ -38,13 +38,13 @@ def require(condition: Any, rule: str) -> None:
 class Order:
     """The timing-dependent choices of a run of `rounds` rounds. A longer recursion repeats them.
 
-    `events` has one entry per block, in the form that the architecture's reader returns. `shown`
-    (points, n) has the round of each worker at each point of the curve; it is None with servers.
+    `events` has one entry per block, in the form of the architecture's reader. `snapshots`
+    (points, n) has the round of each worker's model at each point of the curve; None with servers.
     """
 
     rounds: int
     events: list[Any]
-    shown: Array | None
+    snapshots: Array | None
 
 
 def read_order(algorithm: Algorithm, log: Mapping[str, Array], rounds: int) -> Order:
@@ -57,8 +57,8 @@ def read_order(algorithm: Algorithm, log: Mapping[str, Array], rounds: int) -> O
     require(age <= algorithm.staleness, f"staleness: the run logged a read {age} rounds old")
     if algorithm.has_servers:
         return Order(rounds, events, None)
-    shown = [_rows_at(log, SNAPSHOTS, i)["choice"] for i in range(algorithm.n)]
-    return Order(rounds, events, np.array(shown).T)
+    snapshots = [_rows_at(log, SNAPSHOTS, i)["choice"] for i in range(algorithm.n)]
+    return Order(rounds, events, np.array(snapshots).T)
 
 
 def _rows_at(log: Mapping[str, Array], bucket: int, place: int) -> dict[str, list[int]]:

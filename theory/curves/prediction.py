@@ -31,10 +31,10 @@ def step_limit(algorithm: Algorithm, model: LinearModel) -> float:
     compressed stochastic gradient, shortened by a fixed delay.
     """
     independent = 1 if algorithm.up.options.get("mask") == "shared" else algorithm.n
-    variance = 1 + algorithm.compression().get("omega", 0.0) / independent
+    variance = 1 + algorithm.omega_delta().get("omega", 0.0) / independent
     if algorithm.scattered:  # the mean is compressed again
-        variance *= 1 + algorithm.compression().get("omega", 0.0)
-    delay = algorithm.staleness if algorithm.averages else 0
+        variance *= 1 + algorithm.omega_delta().get("omega", 0.0)
+    delay = algorithm.staleness if algorithm.is_averaging else 0
     return 1 / ((1 + delay) * (model.smoothness + variance * model.row_smoothness / model.batch))
 
 
@@ -59,7 +59,7 @@ def unsupported_reason(algorithm: Algorithm, model: LinearModel, order: Order | 
     if not algorithm.plain_sgd:
         return "moments are derived only for SGD with a constant step size"
     if not algorithm.asynchronous:
-        covered = algorithm.averages or algorithm.mixes or name == "easgd"
+        covered = algorithm.is_averaging or algorithm.is_gossip or name == "easgd"
     elif algorithm.has_servers:
         covered = name == "ps" and not algorithm.options.get("backup")
     else:
@@ -68,11 +68,11 @@ def unsupported_reason(algorithm: Algorithm, model: LinearModel, order: Order | 
         return "moments are not derived for this architecture"
     modelled = up.compressor in COMPRESSORS and up.compressor != "signs" and not algorithm.scattered
     memories = ("",) if up.options.get("mask") == "shared" else ("", "ef", "efg")
-    modelled = modelled and algorithm.averages and up.memory in memories
+    modelled = modelled and algorithm.is_averaging and up.memory in memories
     if not (up.lossless or modelled) or not algorithm.down.lossless:
         return "moments are not derived for this form of compression"
     n, d, rows = model.n, model.d, model.rows.size * model.outputs
-    common_model = algorithm.averages and (up.lossless or not up.memory)
+    common_model = algorithm.is_averaging and (up.lossless or not up.memory)
     state = d * (2 + algorithm.staleness if common_model else n * (1 + algorithm.asynchronous))
     joint = 4 * state**2 * (d if common_model else d + n) / algorithm.period
     entries = max(state**2, rows * max(d, QUADRATURE_NODES))

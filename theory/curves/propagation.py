@@ -31,22 +31,24 @@ class Propagation:
         self.algorithm = algorithm = linearization.algorithm
         self.points, self.order = list(points), order
         self.n, self.x0, self.rate = algorithm.n, linearization.model.x0, algorithm.outer.rate
-        self.steps = np.diff(algorithm.starts(points[-1])).tolist()
+        self.steps = np.diff(algorithm.round_starts(points[-1])).tolist()
         self.moments, self.linearization = moments, linearization
         self.assign, self.mean = self.moments.assign, np.full((1, self.n), 1 / self.n)
         self._losses: dict[int, Array] = {}
         self._partial: dict[int, tuple[slice, int]] = {}
         # (worker, round) -> the points of the curve that show that worker's model of that round
         self._points_of: defaultdict[tuple[int, int], list[int]] = defaultdict(list)
-        shown = np.tile(points, (self.n, 1)).T if not order or order.shown is None else order.shown
-        for (k, i), t in np.ndenumerate(np.searchsorted(points, shown)):
+        rounds = order.snapshots if order else None
+        if rounds is None:
+            rounds = np.tile(points, (self.n, 1)).T
+        for (k, i), t in np.ndenumerate(np.searchsorted(points, rounds)):
             self._points_of[i, points[int(t)]].append(points[k])
 
     def losses(self) -> Array:
         """Propagate the moments through all rounds, and return E f at each point."""
         algorithm, order = self.algorithm, self.order
         if not algorithm.asynchronous:
-            rule = self._averaging if algorithm.averages else self._gossip
+            rule = self._averaging if algorithm.is_averaging else self._gossip
             (self._elastic if algorithm.architecture == "easgd" else rule)()
         else:
             assert order is not None

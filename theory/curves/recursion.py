@@ -67,16 +67,16 @@ def iterate(
     workers = Workers(algorithm, objective, draws, points, observer)
     rules = [rule for block in algorithm.blocks for rule in _rules(workers, block, order)]
     while rules:
-        before = workers.events
+        before = workers.progress
         workers.compute()
         rules = [rule for rule in rules if next(rule, True) is None]
-        if rules and workers.events == before:
+        if rules and workers.progress == before:
             raise RuleViolation("delivery: the log uses a message before it was sent")
     workers.compute()
     x = workers.snapshots
     x[-1] = workers.x  # a worker may have answered others after its last round
-    if order is not None and order.shown is not None:
-        x = x[np.searchsorted(points, order.shown), np.arange(algorithm.n)]
+    if order is not None and order.snapshots is not None:
+        x = x[np.searchsorted(points, order.snapshots), np.arange(algorithm.n)]
     model = workers.server_snapshots if algorithm.has_servers else x.mean(axis=1)
     x -= model[:, None]
     return Iterates(model, np.vecdot(x, x).mean(axis=1))

@@ -31,17 +31,17 @@ def synchronous(workers: Workers, block: Block) -> Rule:
     ps      x <- outer(x, mean_i C(u_i));  x_i <- C(x)
     easgd   y_i = x_i - u_i;  e_i = (beta/n) (C(y_i) - C(x));  x_i <- y_i - e_i;  x <- x + sum_i e_i
     """
-    algorithm, x, (up, down) = workers.algorithm, workers.start(block), _links(workers, block)
-    models, outer = x, workers.outer(x)
+    algorithm, x = workers.algorithm, workers.initial_model(block)
+    models, outer, (up, down) = x, workers.outer(x), _links(workers, block)
     for t in range(workers.rounds):
-        u = yield from workers.take(block, ALL, t)
+        u = yield from workers.pop_update(block, ALL, t)
         if algorithm.architecture == "easgd":
             e = algorithm.options["beta"] / workers.n * (up.send(models - u) - down.send_one(x, 0))
             models, x = models - u - e, x - outer.step(-e.sum(axis=0), t)
         else:
             x = x - outer.step(up.send(u).mean(axis=0), t)
             models = down.send_one(x, 0)
-        workers.give(block, ALL, t + 1, models)
+        workers.set_model(block, ALL, t + 1, models)
         workers.record(block, t + 1, x)
 
 
@@ -53,12 +53,12 @@ def asynchronous(workers: Workers, block: Block, order: Sequence[int]) -> Rule:
     dc_asgd          x <- outer(x, (g + lam g g (x - x_i)) / n)
     easgd            the elastic step of `synchronous` for one worker, when it is answered
     """
-    algorithm, n, x = workers.algorithm, workers.n, workers.start(block)
+    algorithm, n, x = workers.algorithm, workers.n, workers.initial_model(block)
     name, options, (up, down) = algorithm.architecture, algorithm.options, _links(workers, block)
     outer, square = workers.outer(x), np.zeros_like(x)
     models, counts, read_at, waiting = [x] * n, [0] * n, [0] * n, list[int]()
     for t, i in enumerate(order):
-        u = yield from workers.take(block, i, counts[i])
+        u = yield from workers.pop_update(block, i, counts[i])
         if name == "easgd":
             models[i] = models[i] - u
         else:
@@ -79,18 +79,18 @@ def asynchronous(workers: Workers, block: Block, order: Sequence[int]) -> Rule:
                 models[j], x = models[j] - e, x - outer.step(-e, t // n)
             else:
                 models[j], read_at[j] = down.send_one(x, j), t + 1
-            workers.give(block, j, counts[j], models[j])
+            workers.set_model(block, j, counts[j], models[j])
         if (t + 1) % n == 0:
             workers.record(block, (t + 1) // n, x)
 
 
 def backup(workers: Workers, block: Block, order: Sequence[int]) -> Rule:
     """Close a round with its first n - b updates; a late one is added to its worker's next."""
-    x, (up, down) = workers.start(block), _links(workers, block)
+    x, (up, down) = workers.initial_model(block), _links(workers, block)
     outer, t, rounds = workers.outer(x), 0, [0] * workers.n
     arrived: dict[int, Array] = {}
     for i in order:
-        g = up.send_one((yield from workers.take(block, i, rounds[i])), i)
+        g = up.send_one((yield from workers.pop_update(block, i, rounds[i])), i)
         if rounds[i] < t:
             workers.updates[i, :, block.span] = g
             answered = [i]
@@ -103,4 +103,4 @@ def backup(workers: Workers, block: Block, order: Sequence[int]) -> Rule:
             workers.record(block, t, x)
         for j in answered:
             rounds[j] = t
-            workers.give(block, j, t, down.send_one(x, j))
+            workers.set_model(block, j, t, down.send_one(x, j))

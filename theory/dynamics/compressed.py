@@ -28,7 +28,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from theory import choices
-from theory.compression import largest, qsgd, random_k, scaled_sign
+from theory.compression import qsgd, random_k, scaled_sign, top_k_mask
 from theory.dynamics.affine import affine_scan
 from theory.empirical.measured import Trajectory
 from theory.testbed import Floats, Problem, Quadratic
@@ -81,10 +81,10 @@ def compress(name: str, k: int, p: Floats, u: Floats | None = None) -> Floats:
     if name == "qsgd" and u is not None:
         return qsgd(p, k, np.where(p < 0, u, 1 - u))  # a small u rounds away from zero
     if name == "randk" and u is not None:
-        return random_k(p, k, largest(u, k))
+        return random_k(p, k, top_k_mask(u, k))
     if name not in _TOP_K:
         raise ValueError(f"unknown compressor {name!r}")
-    return _TOP_K[name] * np.where(largest(p, k), p, 0.0)
+    return _TOP_K[name] * np.where(top_k_mask(p, k), p, 0.0)
 
 
 def compressor_draws(trial: Trial, d: int) -> Floats:

@@ -3,7 +3,7 @@
 `theory.compressors` defines omega and delta. k is the number of entries kept, or of QSGD's levels.
 """
 
-from theory.empirical.measured import Trajectory, square
+from theory.empirical.measured import Trajectory, sq_norm
 from theory.testbed import Floats
 
 
@@ -28,6 +28,6 @@ def empirical_delta(run: Trajectory, step_sizes: Floats) -> float:
     """
     assert run.e is not None
     assert run.inputs is not None
-    input2 = square(step_sizes[:, None, None] * run.inputs).mean(axis=(0, 2))
-    relative_error = square(run.e[:, 1:]).mean(axis=(0, 2))[input2 > 0] / input2[input2 > 0]
+    input2 = sq_norm(step_sizes[:, None, None] * run.inputs).mean(axis=(0, 2))
+    relative_error = sq_norm(run.e[:, 1:]).mean(axis=(0, 2))[input2 > 0] / input2[input2 > 0]
     return 1 - float(relative_error.max())

@@ -1,7 +1,7 @@
 """NumPy simulations of CHOCO-SGD, DCD-PSGD, D2, gradient tracking and push-sum.
 
 Compressed gossip. Let X be the models after the local steps, Y the models after the previous
-exchange, and H the public estimates of the models:
+exchange, H the public estimates of the models, and gc the consensus step size:
 
 choco  H <- H + C(X - H);  X <- X + gc (W H - H)
 dcd    X <- Y + C(W Y - Y + X - Y)
@@ -57,8 +57,8 @@ def run_compressed_gossip(trial: Trial, oracle: Problem, x: Floats, xi: NDArray[
 
     xi (S, T, n, ...) holds the gradients' random draws; trial.gossip is in `COMPRESSED_GOSSIP`.
     """
-    graph, gc = graph_and_consensus_step(trial.topology)
-    mixing = gc * (matrix(graph, trial.n) - np.eye(trial.n))
+    graph, consensus_step = graph_and_consensus_step(trial.topology)
+    mixing = consensus_step * (matrix(graph, trial.n) - np.eye(trial.n))
     step_sizes = trial.step_sizes()
     u = compressor_draws(trial, oracle.d)
     no_gradients = trial.start == choices.DISTINCT_STARTS
@@ -95,18 +95,18 @@ def d2_spectral_radius(eigenvalue: float, step: float) -> float:
     return float(np.abs(np.roots([1, -eigenvalue * (2 - step), eigenvalue * (1 - step)])).max())
 
 
-def run_tracking(trial: Trial, oracle: Problem, drawn: NDArray[Any]) -> Trajectory:
+def run_tracking(trial: Trial, oracle: Problem, draws: NDArray[Any]) -> Trajectory:
     """Return the trajectories of all seeds, given the gradients' random draws (S, T, n, ...).
 
     trial.gossip is "d2" or "tracking".
     """
     w, gam = matrix(trial.topology, trial.n), trial.gam
-    y, g = np.empty((2, *drawn.shape[:3], oracle.d))
-    x, v = (np.tile(oracle.x0, (len(drawn), rows, 1)) for rows in (trial.n, trial.T + 1))
+    y, g = np.empty((2, *draws.shape[:3], oracle.d))
+    x, v = (np.tile(oracle.x0, (len(draws), rows, 1)) for rows in (trial.n, trial.T + 1))
     tracker = g_previous = np.zeros_like(x)
     unmixed = x
     for t in range(trial.T):
-        y[:, t], g[:, t] = x, oracle.stochastic(x, drawn[:, t])
+        y[:, t], g[:, t] = x, oracle.stochastic(x, draws[:, t])
         if trial.gossip == "tracking":
             tracker, g_previous = tracker + g[:, t] - g_previous, g[:, t]
             x, tracker = w @ (x - gam * tracker), w @ tracker

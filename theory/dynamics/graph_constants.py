@@ -15,27 +15,29 @@ WEIGHT_ROUNDS = 200  # enough rounds for the push-sum weights to converge
 
 def graph_and_consensus_step(topology: str) -> tuple[str, float]:
     """Parse a string such as "ring,gamma=0.1" into graph and consensus step size (default 1)."""
-    graph, _, gc = topology.partition(",gamma=")
-    return graph, float(gc or 1)
+    graph, _, consensus_step = topology.partition(",gamma=")
+    return graph, float(consensus_step or 1)
 
 
 def compressed_gossip_constants(topology: str, n: int) -> dict[str, float]:
-    """Return lam and bW of the undamped graph, and the consensus step size gc."""
-    graph, gc = graph_and_consensus_step(topology)
-    return {"lam": lam(graph, n), "bW": distance_from_identity(matrix(graph, n)), "gc": gc}
+    """Return lam and bW = |I - W|_2 of the undamped graph, and the consensus step size gc."""
+    graph, consensus_step = graph_and_consensus_step(topology)
+    laplacian_norm = distance_from_identity(matrix(graph, n))
+    return {"lam": lam(graph, n), "bW": laplacian_norm, "gc": consensus_step}
 
 
-def best_consensus_step(lam: float, bW: float, delta: float) -> float:
+def best_consensus_step(lam: float, laplacian_norm: float, delta: float) -> float:
     """Return the consensus step size gc <= 1 that minimizes CHOCO's contraction factor r.
 
     r is the larger eigenvalue of a symmetric matrix that is linear in gc. It is therefore convex: a
     linear term plus the square root of a quadratic.
     """
     error, gap = sqrt(1 - delta), 1 - lam
-    coupling = bW * error
-    root = sqrt(bW / (gap + bW))
+    coupling = laplacian_norm * error
+    root = sqrt(laplacian_norm / (gap + laplacian_norm))
     numerator = (1 - error) * ((gap + coupling) + (gap - coupling) * root)
-    return min(1.0, numerator / ((gap + coupling) ** 2 + 4 * bW * coupling)) if error else 1.0
+    denominator = (gap + coupling) ** 2 + 4 * laplacian_norm * coupling
+    return min(1.0, numerator / denominator) if error else 1.0
 
 
 def negative_eigenvalue(topology: str, n: int) -> float:

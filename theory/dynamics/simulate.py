@@ -103,7 +103,7 @@ def run_composed(trial: Trial, oracle: Problem, xi: Floats) -> Trajectory:
     return Trajectory(y, g, v, decompressed=decoded, inputs=inputs)
 
 
-def run_pairwise(trial: Trial, oracle: Problem, drawn: NDArray[Any]) -> Trajectory:
+def run_pairwise(trial: Trial, oracle: Problem, draws: NDArray[Any]) -> Trajectory:
     """Run pairwise gossip SGD for all seeds, given the gradients' random draws (S, T, n, ...)."""
     pairs, n, seeds = edges(trial.topology, trial.n), trial.n, np.arange(trial.seeds)
     streams = [np.random.default_rng([seed, 3]) for seed in range(trial.seeds)]
@@ -117,7 +117,7 @@ def run_pairwise(trial: Trial, oracle: Problem, drawn: NDArray[Any]) -> Trajecto
     for t in range(trial.T):
         y[:, t] = x
         active = active_workers[:, t]
-        g[seeds, t, active] = n * oracle.stochastic(x, drawn[:, t])[seeds, active]
+        g[seeds, t, active] = n * oracle.stochastic(x, draws[:, t])[seeds, active]
         x = x - trial.gam / n * g[:, t]
         if chosen_pairs is not None:
             average_pairs(x, chosen_pairs[:, t])
@@ -171,13 +171,13 @@ def draw(trial: Trial, oracle: Problem) -> NDArray[Any]:
     steps = 1 if trial.noise == "frozen" else trial.T
     workers = 1 if trial.noise == "shared" else trial.n
     seeds = (np.random.default_rng([seed, 0]) for seed in range(trial.seeds))
-    drawn = np.stack([oracle.draws(rng, steps, workers) for rng in seeds])
+    draws = np.stack([oracle.draws(rng, steps, workers) for rng in seeds])
     if trial.noise == "skewed" and isinstance(oracle, Synthetic):
-        drawn = skew_noise(drawn, np.sqrt(oracle.sigma2 / oracle.d))
-    return np.broadcast_to(drawn, (trial.seeds, trial.T, trial.n, *drawn.shape[3:]))
+        draws = skew_noise(draws, np.sqrt(oracle.sigma2 / oracle.d))
+    return np.broadcast_to(draws, (trial.seeds, trial.T, trial.n, *draws.shape[3:]))
 
 
-def _run_mixed(trial: Trial, oracle: Problem | None, x: Floats, drawn: NDArray[Any]) -> Trajectory:
+def _run_mixed(trial: Trial, oracle: Problem | None, x: Floats, draws: NDArray[Any]) -> Trajectory:
     w, step_sizes = graph_constants.push_sum_matrix(trial.topology, trial.n), trial.step_sizes()
     seeds, n, d = x.shape
     y, g = np.empty((seeds, trial.T, n, d)), np.zeros((seeds, trial.T, n, d))
@@ -185,7 +185,7 @@ def _run_mixed(trial: Trial, oracle: Problem | None, x: Floats, drawn: NDArray[A
     for t in range(trial.T):
         y[:, t] = x
         if oracle is not None:
-            g[:, t] = oracle.stochastic(x, drawn[:, t])
+            g[:, t] = oracle.stochastic(x, draws[:, t])
         mixes = (t + 1) % trial.H == 0
         if mixes and trial.gossip == "cta":
             x = w @ x - step_sizes[t] * g[:, t]

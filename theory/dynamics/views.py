@@ -2,8 +2,7 @@
 
 Update t = c n + p is worker p's update number c (its clock) and equals -gam_t g_t(y_t). The view
 y_t includes the first `seen[t, q]` updates of each worker q. The reference model x_t includes all
-updates before t, that is, the first c + (q < p) of each q. An update is misplaced in a view if
-exactly one of y_t and x_t includes it.
+updates before t, that is, the first c + (q < p) of each q.
 """
 
 from __future__ import annotations
@@ -64,8 +63,8 @@ def views_of(trial: Trial) -> list[Views]:
     return [server_views(trial.n, clocks, s, trial.speeds, seed) for seed in range(trial.seeds)]
 
 
-def misplaced(seen: Ints) -> int:
-    """Return the maximum number of views in which one update is misplaced; seen is (T, n)."""
+def max_mismatches(seen: Ints) -> int:
+    """Return the most steps t at which one update is in y_t or x_t but not both; seen is (T, n)."""
     steps, n = seen.shape
     clock, worker = np.divmod(np.arange(steps), n)
     in_reference = clock[:, None] + (np.arange(n) < worker[:, None])
@@ -75,7 +74,7 @@ def misplaced(seen: Ints) -> int:
     return int(np.cumsum(count_changes, axis=1).max())
 
 
-def run(trial: Trial, oracle: Problem, drawn: NDArray[Any]) -> Trajectory:
+def run(trial: Trial, oracle: Problem, draws: NDArray[Any]) -> Trajectory:
     """Return the trajectories in update-index order, given the random draws (S, T, 1, ...)."""
     views, n, step_sizes = views_of(trial), trial.n, trial.step_sizes()
     order, seen = (np.stack(part) for part in zip(*views, strict=True))
@@ -86,10 +85,10 @@ def run(trial: Trial, oracle: Problem, drawn: NDArray[Any]) -> Trajectory:
     for t in order.T:
         view = cumulative[seeds[:, None], workers, seen[seeds, t]].sum(axis=1)
         y[seeds, t, 0] = oracle.x0 - view
-        g[seeds, t] = oracle.stochastic(y[seeds, t], drawn[seeds, t])
+        g[seeds, t] = oracle.stochastic(y[seeds, t], draws[seeds, t])
         clock, worker = np.divmod(t, n)
         step = step_sizes[t, None] * g[seeds, t, 0]
         cumulative[seeds, worker, clock + 1] = cumulative[seeds, worker, clock] + step
     v = np.tile(oracle.x0, (trial.seeds, trial.T + 1, 1))
     v[:, 1:] -= np.cumsum(step_sizes[:, None] * g[:, :, 0], axis=1)
-    return Trajectory(y, g, v, misplaced=np.array([misplaced(one) for one in seen]))
+    return Trajectory(y, g, v, view_mismatches=np.array([max_mismatches(one) for one in seen]))

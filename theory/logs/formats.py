@@ -11,7 +11,7 @@ import numpy as np
 
 from mpiddl.inputs.errors import file_error, listed, quoted
 from mpiddl.inputs.tables import Table, parse_table, split_lines
-from theory.logs.names import COLUMNS, QUANTITIES, is_held_out, key, role_of
+from theory.logs.names import COLUMNS, QUANTITIES, canonical, is_held_out, role_of
 
 MAX_ROWS, MAX_CELLS = 2_000_000, 20_000_000
 Record = tuple[int, dict[str, str]]  # a line number, and cells by column name
@@ -114,14 +114,14 @@ def _printed_records(path: Path, text: str) -> Iterator[Record]:
                 continue
             name, both = match["name"], f"{match['before']} {match['name']}"
             role = role_of(both) or role_of(name)
-            if key(name) in ("it", "batch", "update"):  # counters of last resort
+            if canonical(name) in ("it", "batch", "update"):  # counters of last resort
                 progress = progress or match["number"]
             splits = re.split(r"(?<![a-z])train", line[: match.start("name")].lower())
             if role == "loss" and is_held_out(splits[-1]):
                 role = "val_loss"
             elif match["before"] and not role_of(both) and role in (None, "loss"):
                 name, role = both, None  # such as "loss scale" or "aux loss"
-            if "globalstep" in (key(both), key(name)):
+            if "globalstep" in (canonical(both), canonical(name)):
                 cells.pop("step", None)
             cells.setdefault(role or name, match["number"].replace(",", ""))
         epoch = {"epoch": cells["epoch"]} if "epoch" in cells else epoch
@@ -133,9 +133,9 @@ def _printed_records(path: Path, text: str) -> Iterator[Record]:
 
 def _pivot(table: Table, chosen: Mapping[str, str]) -> Table:
     """Give each metric a column, if the table has one row per metric, as MLflow writes it."""
-    keys = [key(name) for name in table.header]
+    keys = [canonical(name) for name in table.header]
     tag = next((keys.index(x) for x in ("tag", "metric", "key") if x in keys), None)
-    if tag is None or "value" not in keys or "value" in map(key, chosen.values()):
+    if tag is None or "value" not in keys or "value" in map(canonical, chosen.values()):
         return table
     value = keys.index("value")
     others = [j for j in range(len(keys)) if j not in (tag, value)]
@@ -164,10 +164,10 @@ def _wandb_runs(table: Table, chosen: Mapping[str, str]) -> list[tuple[str, Tabl
     for run in runs:
         own = [j for j, part in parts.items() if part["run"] == run and not part["range"]]
         own = [j for j in own if names[j] != "_step"]
-        kept = [*(j for j in range(len(names)) if j not in parts), *own]
+        columns = [*(j for j in range(len(names)) if j not in parts), *own]
         rows = np.flatnonzero((table.cells[:, own] != "").any(axis=1)).tolist()
-        header, lines = tuple(names[j] for j in kept), [table.lines[row] for row in rows]
-        one = Table(table.path, header, table.cells[rows][:, kept], lines, notices)
+        header, lines = tuple(names[j] for j in columns), [table.lines[row] for row in rows]
+        one = Table(table.path, header, table.cells[rows][:, columns], lines, notices)
         if rows:
             found.append((quoted(run) if len(runs) > 1 else "", one, chosen))
     return found

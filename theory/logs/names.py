@@ -39,7 +39,7 @@ OTHER_METRIC = re.compile(
 
 
 @lru_cache(4096)
-def key(name: str) -> str:
+def canonical(name: str) -> str:
     """Return a name without case, punctuation and the prefix or suffix "train"."""
     return re.sub(r"^train(ing|er)?|train$", "", re.sub(r"\W", "", normalized(name)))
 
@@ -47,7 +47,7 @@ def key(name: str) -> str:
 @lru_cache(4096)
 def role_of(name: str) -> str | None:
     """Return the role that a name stands for."""
-    return next((x for x in COLUMNS if key(name) in (key(x), *COLUMNS[x])), None)
+    return next((x for x in COLUMNS if canonical(name) in (canonical(x), *COLUMNS[x])), None)
 
 
 def _words(name: str) -> str:
@@ -70,7 +70,8 @@ def _tag_role(table: Table) -> str:
     words = _words(tag).split()
     ends = (role_of(" ".join(words[start:])) for start in range(len(words)))
     role = next((x for x in ends if x in (*QUANTITIES, "lr")), None)
-    role = role or max((x for x in QUANTITIES[1:] if key(x) in key(tag)), key=len, default=None)
+    contained = (x for x in QUANTITIES[1:] if canonical(x) in canonical(tag))
+    role = role or max(contained, key=len, default=None)
     if role or _is_loss(tag) or not (tagged or OTHER_METRIC.search(_words(tag))):
         return role or "loss"
     cause = f"by the file's name, the column Value holds {quoted(tag)}, which is not a loss"
@@ -90,9 +91,9 @@ def _choose_column(table: Table, role: str, found: list[int]) -> int:
 def find_roles(table: Table, chosen: Mapping[str, str], notices: list[str]) -> dict[str, int]:
     """Return the index of the column for each key of COLUMNS that the table has."""
     roles = {role: table.column(name) for role, name in chosen.items()}
-    keys = {j: key(name) for j, name in enumerate(table.header) if j not in roles.values()}
+    keys = {j: canonical(name) for j, name in enumerate(table.header) if j not in roles.values()}
     for role in (role for role in COLUMNS if role not in chosen):
-        found = [j for j, name in keys.items() if name == key(role)]
+        found = [j for j, name in keys.items() if name == canonical(role)]
         if found := found or [j for j, name in keys.items() if name in COLUMNS[role]]:
             roles[role] = _choose_column(table, role, found)
     if "grad_norm2" in roles:

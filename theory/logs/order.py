@@ -41,10 +41,10 @@ def in_order(
         rows = np.argsort(steps, kind="stable")
         return rows, steps[rows], [(x, "the rows are not in order, and are sorted") for x in starts]
     spacing = float(np.median(np.diff(np.unique(steps)))) if np.ptp(steps) else 1.0
-    total, kept, notices = steps.copy(), np.arange(starts[0]), []
+    total, valid, notices = steps.copy(), np.arange(starts[0]), []
     for start, stop in pairwise([*starts, len(steps)]):
         part, offset = np.arange(start, stop), total[start - 1] - steps[start - 1]
-        before, after = (values[rows[logged[rows]]] for rows in (kept, part))
+        before, after = (values[rows[logged[rows]]] for rows in (valid, part))
         restarts = steps[start] < steps[0] + spacing
         if restarts and (
             epochs[start] > epochs[start - 1]
@@ -58,6 +58,6 @@ def in_order(
         else:
             notice = "the steps go back, as in a resumed run; the later values count"
         total[part] += offset
-        kept = np.r_[kept[total[kept] < total[start]], part]
+        valid = np.r_[valid[total[valid] < total[start]], part]
         notices.append((start, notice))
-    return kept, total[kept], notices
+    return valid, total[valid], notices

@@ -69,7 +69,7 @@ class Problem:
         """Return the random draws for all gradients of a run, (steps, workers, ...)."""
         raise NotImplementedError
 
-    def stochastic(self, y: Floats, drawn: NDArray[Any]) -> Floats:
+    def stochastic(self, y: Floats, draws: NDArray[Any]) -> Floats:
         """Return the stochastic gradients at y_i, (..., n, d), given the draws of a step."""
         raise NotImplementedError
 

@@ -68,6 +68,6 @@ class HeterogeneousQuadratic(Synthetic):
         at_optimum = self.gradients(np.broadcast_to(self.optimum, (self.n, self.d)))
         found = super().values | {
             "mu": float(np.linalg.eigvalsh(self.A).min()),
-            "zs": float((at_optimum**2).sum(axis=1).mean()),
+            "zs": float((at_optimum**2).sum(axis=1).mean()),  # zeta2 at x*
         }
         return found if self.n == 1 else {x: v for x, v in found.items() if x != "zeta2"}

@@ -70,10 +70,10 @@ class LeastSquares(Problem):
         """Return the indices of the sampled rows, (steps, workers)."""
         return rng.integers(len(self.a), size=(steps, workers))
 
-    def stochastic(self, y: Floats, drawn: NDArray[np.int64]) -> Floats:
+    def stochastic(self, y: Floats, draws: NDArray[np.int64]) -> Floats:
         """Return the gradients of single rows: (..., n, d), (..., n) -> (..., n, d)."""
-        rows = self.a[drawn]
-        error = (rows * y).sum(axis=-1) - self.y[drawn]
+        rows = self.a[draws]
+        error = (rows * y).sum(axis=-1) - self.y[draws]
         gradients: Floats = rows * error[..., None]
         return gradients
 
@@ -85,5 +85,5 @@ class LeastSquares(Problem):
             "zeta2": 0.0,
             "mu": float(np.linalg.eigvalsh(self.hessian)[0]),
             "Lmax": float(squares.max()),
-            "ss": float((squares * self.residuals**2).mean()),
+            "ss": float((squares * self.residuals**2).mean()),  # sigma2 at x*
         }

@@ -50,9 +50,9 @@ class Synthetic(Problem):
         """Return the noise, (steps, workers, d)."""
         return rng.standard_normal((steps, workers, self.d)) * float(np.sqrt(self.sigma2 / self.d))
 
-    def stochastic(self, y: Floats, drawn: Floats) -> Floats:
-        """Return grad f_i(y_i) plus the noise `drawn`; all arrays are (..., n, d)."""
-        return self.gradients(y) + drawn
+    def stochastic(self, y: Floats, draws: Floats) -> Floats:
+        """Return grad f_i(y_i) plus the noise in `draws`; all arrays are (..., n, d)."""
+        return self.gradients(y) + draws
 
     @property
     def gradient_bound(self) -> float | None:
@@ -63,7 +63,8 @@ class Synthetic(Problem):
     def values(self) -> dict[str, float]:
         """The problem constants by symbol name, including G2 if gradients are bounded."""
         zeta2 = self.zeta2 if self.n > 1 else 0.0
-        found = super().values | {"sigma2": self.sigma2, "zeta2": zeta2, "zs": zeta2}
+        found = super().values | {"sigma2": self.sigma2, "zeta2": zeta2}
+        found["zs"] = zeta2  # at x*
         found["s1"] = float(np.sqrt(self.d * self.sigma2))
         if self.gradient_bound is not None:
             found["G2"] = (self.gradient_bound + np.sqrt(zeta2)) ** 2 + self.sigma2

@@ -1,16 +1,15 @@
 """Neural network layers whose forward and backward passes yield per-parameter events.
 
-    forward(w, a)            a -> output       (NEED, i) just before the array w[i] is read
-    backward(w, kept, e, g)  e -> dl/da        (READY, i) once g[i] is final, last to first
+    forward(w, inputs)                   yields (NEED, i) just before it reads the array w[i]
+    backward(w, saved, grad_output, g)   yields (READY, i) once g[i] is final, last to first
 
-`w` and `g` are the layer's parameter and gradient arrays, as shaped views of the flat vectors. `a`
-(b, ..) is the input batch, and `e` the gradient of the loss l with respect to the output. Both
+`w` and `g` are the layer's parameter and gradient arrays, as shaped views of the flat vectors. Both
 methods are generators, so communication can overlap with them. A container forwards the events of
 its children with `shifted` indices. A shared parameter is READY only after its last use.
 
 After (READY, i), neither w[i] nor g[i] may be accessed, so compute any input gradient that needs
-w[i] first. Do not modify `a` or `e`: another layer may have saved them. Layers compute on the
-device and in the dtype of their arrays.
+w[i] first. Do not modify `inputs` or `grad_output`: another layer may have saved them. Layers
+compute on the device and in the dtype of their arrays. Formulas call the input a and the output z.
 
 Reading order: dense.py, tanh.py, entropy.py; convolution.py, pool.py, norm.py, residual.py; for
 text, tied.py, lstm.py, positional.py, attention.py, gelu.py, transformer.py, masked.py.
@@ -30,6 +29,7 @@ from mpiddl.problems import Event
 __all__ = ["Chain", "Layer", "Steps", "shifted"]
 
 T = TypeVar("T")
+Arrays: TypeAlias = Sequence[Array]
 Steps: TypeAlias = Generator[tuple[Event, int], None, T]  # yields events, then returns T
 
 
@@ -42,30 +42,28 @@ class Layer:
     names: tuple[str, ...] = ()
     shapes: tuple[tuple[int, ...], ...] = ()
 
-    def initialize(self, w: Sequence[Array], streams: Iterator[np.random.Generator]) -> None:
+    def initialize(self, w: Arrays, streams: Iterator[np.random.Generator]) -> None:
         """Initialize the zero-filled parameters `w`, drawing from the next of `streams`."""
 
-    def forward(self, w: Sequence[Array], a: Array) -> Steps[tuple[Array, Any]]:
-        """Return the output for `a` (b, ..) and the values to save for `backward`."""
+    def forward(self, w: Arrays, inputs: Array, /) -> Steps[tuple[Array, Any]]:
+        """Return the output for `inputs` (b, ..) and the values to save for `backward`."""
         raise NotImplementedError
 
-    def backward(self, w: Sequence[Array], kept: Any, e: Array, g: Sequence[Array]) -> Steps[Array]:
-        """Return the input gradient, given the output gradient `e`; write dl/dw to `g`.
+    def backward(self, w: Arrays, saved: Any, grad_output: Array, g: Arrays, /) -> Steps[Array]:
+        """Return the input gradient and write the parameter gradients to `g`.
 
-        `kept` holds the values saved by `forward`. Parameter gradients are summed over the batch;
-        `e` already includes the weight of each sample.
+        `saved` comes from `forward`. Parameter gradients are summed over the batch; `grad_output`
+        already includes the weight of each sample.
         """
         raise NotImplementedError
 
-    def __call__(self, w: Sequence[Array], a: Array) -> Steps[tuple[Array, Any]]:
+    def __call__(self, w: Arrays, inputs: Array) -> Steps[tuple[Array, Any]]:
         """Run `forward`, as a container does for each of its layers."""
-        return self.forward(w, a)
+        return self.forward(w, inputs)
 
-    def backpropagate(
-        self, w: Sequence[Array], kept: Any, e: Array, g: Sequence[Array]
-    ) -> Steps[Array]:
+    def backpropagate(self, w: Arrays, saved: Any, grad_output: Array, g: Arrays) -> Steps[Array]:
         """Run `backward`, as a container does for each of its layers."""
-        return self.backward(w, kept, e, g)
+        return self.backward(w, saved, grad_output, g)
 
 
 def shifted(steps: Steps[T], by: int) -> Steps[T]:
@@ -88,7 +86,7 @@ def run_to_completion(steps: Steps[T]) -> T:
 
 
 class Chain(Layer):
-    """A sequential container: each layer's output is the next layer's input."""
+    """Like `torch.nn.Sequential`: each layer's output is the next layer's input."""
 
     def __init__(self, *layers: Layer) -> None:
         self.names = tuple(name for layer in layers for name in layer.names)
@@ -99,23 +97,24 @@ class Chain(Layer):
             for layer, end in zip(layers, ends, strict=True)
         ]
 
-    def initialize(self, w: Sequence[Array], streams: Iterator[np.random.Generator]) -> None:
+    def initialize(self, w: Arrays, streams: Iterator[np.random.Generator]) -> None:
         """Initialize each layer."""
         for layer, span in self._layers:
             layer.initialize(w[span], streams)
 
-    def forward(self, w: Sequence[Array], a: Array) -> Steps[tuple[Array, Any]]:
+    def forward(self, w: Arrays, inputs: Array, /) -> Steps[tuple[Array, Any]]:
         """Return the output of the last layer."""
-        kept = []
+        output, saved = inputs, []
         for layer, span in self._layers:
-            a, saved = yield from shifted(layer(w[span], a), span.start)
-            kept.append(saved)
-        return a, kept
+            output, layer_saved = yield from shifted(layer(w[span], output), span.start)
+            saved.append(layer_saved)
+        return output, saved
 
-    def backward(self, w: Sequence[Array], kept: Any, e: Array, g: Sequence[Array]) -> Steps[Array]:
+    def backward(self, w: Arrays, saved: Any, grad_output: Array, g: Arrays, /) -> Steps[Array]:
         """Return the input gradient of the first layer."""
-        for (layer, span), saved in zip(reversed(self._layers), reversed(kept), strict=True):
-            e = yield from shifted(layer.backpropagate(w[span], saved, e, g[span]), span.start)
-            if e is None:  # earlier layers need no gradient
-                break
-        return e
+        grad = grad_output
+        for (layer, span), layer_saved in zip(reversed(self._layers), reversed(saved), strict=True):
+            steps = layer.backpropagate(w[span], layer_saved, grad, g[span])
+            if (grad := (yield from shifted(steps, span.start))) is None:
+                break  # earlier layers need no gradient
+        return grad

@@ -1,7 +1,7 @@
 """2D convolution as a matrix product (im2col): the patch around each pixel is one row.
 
     z = patches(a) W + c     a (b, height, width, channels), a filter is a column of W
-    grad a = patches(e) W^     W^ holds the filters rotated by 180 degrees, channel axes swapped
+    grad a = patches(grad z) W^    W^ holds the filters rotated by 180 degrees, channel axes swapped
 
 BLAS computes the products; the remaining cost is copying the patches.
 
@@ -10,10 +10,8 @@ Source  K. Chellapilla, S. Puri, P. Simard, "High performance convolutional neur
 Cost    the patches take k^2 times the memory of the input and are kept until the backward pass
 """
 
-from collections.abc import Sequence
-
 from mpiddl.arrays import Array, namespace
-from mpiddl.problems.parts import Steps
+from mpiddl.problems.parts import Arrays, Steps
 from mpiddl.problems.parts.dense import Dense
 
 
@@ -46,16 +44,17 @@ class Convolution(Dense):
         super().__init__(size * size * channels, filters, first=True)  # skip the patch gradient
         self._size, self._is_first = size, first
 
-    def forward(self, w: Sequence[Array], a: Array) -> Steps[tuple[Array, Array]]:
+    def forward(self, w: Arrays, inputs: Array, /) -> Steps[tuple[Array, Array]]:
         """Return z (b, height, width, filters)."""
-        return (yield from super().forward(w, _patches(a, self._size)))
+        return (yield from super().forward(w, _patches(inputs, self._size)))
 
     def backward(
-        self, w: Sequence[Array], kept: Array, e: Array, g: Sequence[Array]
+        self, w: Arrays, saved: Array, grad_output: Array, g: Arrays, /
     ) -> Steps[Array | None]:
         """Return the input gradient, or None for the first layer."""
-        grad_input = None if self._is_first else self._input_gradient(w[0], e)  # must precede READY
-        yield from super().backward(w, kept, e, g)
+        # This reads w[0], so it must precede READY.
+        grad_input = None if self._is_first else self._input_gradient(w[0], grad_output)
+        yield from super().backward(w, saved, grad_output, g)
         return grad_input
 
     def _input_gradient(self, filters: Array, grad_output: Array) -> Array:
@@ -65,7 +64,7 @@ class Convolution(Dense):
         grad_input = rows @ rotated.reshape(k * k * outputs, -1)
         return grad_input.reshape(*grad_output.shape[:-1], grad_input.shape[-1])
 
-    def _sum_rows(self, e: Array, out: Array) -> None:
-        """Sum the rows of `e` into `out`; for many short rows a product is much faster."""
-        xp = namespace(e)
-        xp.matmul(xp.ones(len(e), dtype=e.dtype), e, out=out)
+    def _sum_rows(self, grad_output: Array, out: Array) -> None:
+        """Sum the rows into `out`; for many short rows a product is much faster."""
+        xp = namespace(grad_output)
+        xp.matmul(xp.ones(len(grad_output), dtype=grad_output.dtype), grad_output, out=out)

@@ -28,6 +28,6 @@ def cross_entropy(z: Array, y: Array) -> float:
 
 def cross_entropy_gradient(z: Array, y: Array) -> Array:
     """Return dl/dz of every row, (k, C)."""
-    e = softmax(z)
-    e[namespace(z).arange(len(z)), y] -= 1.0
-    return e
+    grad = softmax(z)
+    grad[namespace(z).arange(len(z)), y] -= 1.0
+    return grad

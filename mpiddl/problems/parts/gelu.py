@@ -8,11 +8,10 @@ Backward pass
 Differs from the paper: the tanh approximation is used as the definition, so the gradient is exact.
 """
 
-from collections.abc import Sequence
 from math import pi, sqrt
 
 from mpiddl.arrays import Array, namespace
-from mpiddl.problems.parts import Layer, Steps
+from mpiddl.problems.parts import Arrays, Layer, Steps
 
 C, K = sqrt(2 / pi), 0.044715
 
@@ -20,32 +19,32 @@ C, K = sqrt(2 / pi), 0.044715
 class Gelu(Layer):
     """GELU of every entry; no parameters."""
 
-    def forward(self, w: Sequence[Array], a: Array) -> Steps[tuple[Array, tuple[Array, Array]]]:
+    def forward(self, w: Arrays, inputs: Array, /) -> Steps[tuple[Array, tuple[Array, Array]]]:
         """Return z."""
         yield from ()  # a generator without events, since there are no parameters
-        t = a * a
+        t = inputs * inputs
         t *= C * K
         t += C
-        t *= a
-        namespace(a).tanh(t, out=t)
+        t *= inputs
+        namespace(inputs).tanh(t, out=t)
         z = t + 1.0
-        z *= a
+        z *= inputs
         z *= 0.5
-        return z, (a, t)
+        return z, (inputs, t)
 
     def backward(
-        self, w: Sequence[Array], kept: tuple[Array, Array], e: Array, g: Sequence[Array]
+        self, w: Arrays, saved: tuple[Array, Array], grad_output: Array, g: Arrays, /
     ) -> Steps[Array]:
-        """Return e dz/da."""
+        """Return `grad_output` times dz/da."""
         yield from ()
-        a, t = kept
-        grad_input, t_squared = a * a, t * t
+        inputs, t = saved
+        grad_input, t_squared = inputs * inputs, t * t
         grad_input *= 3.0 * C * K
         grad_input += C
-        grad_input *= a
-        grad_input *= namespace(a).subtract(1.0, t_squared, out=t_squared)
+        grad_input *= inputs
+        grad_input *= namespace(inputs).subtract(1.0, t_squared, out=t_squared)
         grad_input += t
         grad_input += 1.0
-        grad_input *= e
+        grad_input *= grad_output
         grad_input *= 0.5
         return grad_input

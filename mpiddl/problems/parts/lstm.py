@@ -21,14 +21,14 @@ Notation
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from typing import NamedTuple
 
 import numpy as np
 
 from mpiddl.arrays import Array, namespace
 from mpiddl.problems import NEED, READY
-from mpiddl.problems.parts import Layer, Steps
+from mpiddl.problems.parts import Arrays, Layer, Steps
 
 
 class _Activations(NamedTuple):
@@ -57,16 +57,17 @@ class LSTM(Layer):
     def __init__(self, width: int) -> None:
         self.shapes = ((width, 4 * width),)
 
-    def initialize(self, w: Sequence[Array], streams: Iterator[np.random.Generator]) -> None:
+    def initialize(self, w: Arrays, streams: Iterator[np.random.Generator]) -> None:
         """Initialize U."""
         w[0][...] = next(streams).standard_normal(self.shapes[0]) / np.sqrt(self.shapes[0][0])
 
-    def forward(self, w: Sequence[Array], a: Array) -> Steps[tuple[Array, _Activations]]:
+    def forward(self, w: Arrays, inputs: Array, /) -> Steps[tuple[Array, _Activations]]:
         """Return h_1 .. h_T."""
         yield NEED, 0  # w[0] is about to be read: the caller may first wait for its update
-        xp, (b, length, _), p = namespace(a), a.shape, self.shapes[0][0]
-        gates, tanh_c = xp.swapaxes(a, 0, 1).copy(), xp.empty((length, b, p), dtype=a.dtype)
-        c, h = (xp.zeros((length + 1, b, p), dtype=a.dtype) for _ in range(2))
+        xp, (b, length, _), p = namespace(inputs), inputs.shape, self.shapes[0][0]
+        gates = xp.swapaxes(inputs, 0, 1).copy()
+        tanh_c = xp.empty((length, b, p), dtype=inputs.dtype)
+        c, h = (xp.zeros((length + 1, b, p), dtype=inputs.dtype) for _ in range(2))
         for t in range(length):
             step_gates, sigmoids = gates[t], gates[t, :, : 3 * p]
             step_gates += h[t] @ w[0]
@@ -82,26 +83,26 @@ class LSTM(Layer):
         return xp.swapaxes(h[1:], 0, 1), _Activations(gates, tanh_c, c, h)
 
     def backward(
-        self, w: Sequence[Array], kept: _Activations, e: Array, g: Sequence[Array]
+        self, w: Arrays, saved: _Activations, grad_output: Array, g: Arrays, /
     ) -> Steps[Array]:
         """Return the input gradient s_1 .. s_T."""
-        (gates, tanh_c, c, h), xp = kept, namespace(e)
+        (gates, tanh_c, c, h), xp = saved, namespace(grad_output)
         i, f, o, m = _split_gates(gates)
         derivatives, s = gates * (1.0 - gates), xp.empty_like(gates)
         _split_gates(derivatives)[3][...] = 1.0 - m * m
         dh_dc = o * (1.0 - tanh_c * tanh_c)
-        d, grad_next = xp.zeros_like(c[0]), xp.zeros_like(c[0])
+        grad_c, grad_next = xp.zeros_like(c[0]), xp.zeros_like(c[0])
         for t in reversed(range(len(gates))):
-            grad_h = e[:, t] + grad_next
-            d += grad_h * dh_dc[t]
+            grad_h = grad_output[:, t] + grad_next
+            grad_c += grad_h * dh_dc[t]
             grad_i, grad_f, grad_o, grad_m = _split_gates(s[t])
-            xp.multiply(d, m[t], out=grad_i)
-            xp.multiply(d, c[t], out=grad_f)
+            xp.multiply(grad_c, m[t], out=grad_i)
+            xp.multiply(grad_c, c[t], out=grad_f)
             xp.multiply(grad_h, tanh_c[t], out=grad_o)
-            xp.multiply(d, i[t], out=grad_m)
+            xp.multiply(grad_c, i[t], out=grad_m)
             s[t] *= derivatives[t]
             grad_next = s[t] @ w[0].T
-            d *= f[t]
+            grad_c *= f[t]
         xp.matmul(h[:-1].reshape(-1, h.shape[2]).T, s.reshape(-1, s.shape[2]), out=g[0])
         yield READY, 0  # the gradient g[0] is final and may be sent
         return xp.swapaxes(s, 0, 1)

@@ -5,13 +5,13 @@ a = (characters, positions)      z = F(characters) at these positions      gradi
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from typing import Any
 
 import numpy as np
 
 from mpiddl.arrays import Array, namespace
-from mpiddl.problems.parts import Layer, Steps
+from mpiddl.problems.parts import Arrays, Layer, Steps
 
 
 class MaskedPrediction(Layer):
@@ -23,19 +23,20 @@ class MaskedPrediction(Layer):
         self.names, self.shapes = inner.names, inner.shapes
         self._length, self._inner = length, inner
 
-    def initialize(self, w: Sequence[Array], streams: Iterator[np.random.Generator]) -> None:
+    def initialize(self, w: Arrays, streams: Iterator[np.random.Generator]) -> None:
         """Initialize F."""
         self._inner.initialize(w, streams)
 
-    def forward(self, w: Sequence[Array], a: Array) -> Steps[tuple[Array, Any]]:
+    def forward(self, w: Arrays, inputs: Array, /) -> Steps[tuple[Array, Any]]:
         """Return z (b, positions, C)."""
-        z, saved = yield from self._inner(w, a[:, : self._length])
-        index = namespace(a).arange(len(a))[:, None], a[:, self._length :].astype(np.intp)
-        return z[index], (z.shape, index, saved)
+        z, inner_saved = yield from self._inner(w, inputs[:, : self._length])
+        positions = inputs[:, self._length :].astype(np.intp)
+        index = namespace(inputs).arange(len(inputs))[:, None], positions
+        return z[index], (z.shape, index, inner_saved)
 
-    def backward(self, w: Sequence[Array], kept: Any, e: Array, g: Sequence[Array]) -> Steps[Array]:
-        """Scatter `e` to the selected positions and backpropagate through F."""
-        shape, index, saved = kept
-        scattered = namespace(e).zeros(shape, dtype=e.dtype)
-        scattered[index] = e
-        return (yield from self._inner.backpropagate(w, saved, scattered, g))
+    def backward(self, w: Arrays, saved: Any, grad_output: Array, g: Arrays, /) -> Steps[Array]:
+        """Scatter `grad_output` to the selected positions and backpropagate through F."""
+        shape, index, inner_saved = saved
+        scattered = namespace(grad_output).zeros(shape, dtype=grad_output.dtype)
+        scattered[index] = grad_output
+        return (yield from self._inner.backpropagate(w, inner_saved, scattered, g))

@@ -3,28 +3,22 @@
 Source  J. Ba, J. Kiros, G. Hinton, "Layer normalization", 2016.  arXiv:1607.06450
 Paper   u = (a - mean a)/sqrt(var a + eps)      z = gain u + bias       means over the last axis
 Backward pass
-        with s = gain e:  grad a = (s - mean s - u mean(s u))/sqrt(var a + eps)
+        with s = gain grad z:  grad a = (s - mean s - u mean(s u))/sqrt(var a + eps)
 
 Batch normalisation (Ioffe & Szegedy 2015) is avoided because it couples the samples of a batch: n
 workers with b samples each would no longer match one worker with n b. Its running statistics would
 also be per-worker state outside x.
-
-Notation
-        gain, bias: `w`
-        u (k, c): the normalised input
-        1/sqrt(var a + eps): `r` (k, 1)
-        eps: `EPSILON`
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 
 import numpy as np
 
 from mpiddl.arrays import Array, namespace
 from mpiddl.problems import NEED, READY
-from mpiddl.problems.parts import Layer, Steps
+from mpiddl.problems.parts import Arrays, Layer, Steps
 
 EPSILON = 1e-5
 
@@ -43,34 +37,34 @@ class Norm(Layer):
     def __init__(self, width: int) -> None:
         self.shapes = ((width,), (width,))
 
-    def initialize(self, w: Sequence[Array], streams: Iterator[np.random.Generator]) -> None:
+    def initialize(self, w: Arrays, streams: Iterator[np.random.Generator]) -> None:
         """Initialize the gain to 1 and the bias to 0."""
         w[0][...] = 1.0
 
-    def forward(self, w: Sequence[Array], a: Array) -> Steps[tuple[Array, tuple[Array, Array]]]:
-        """Return z, of the shape of `a`."""
-        u = a.reshape(-1, a.shape[-1])
+    def forward(self, w: Arrays, inputs: Array, /) -> Steps[tuple[Array, tuple[Array, Array]]]:
+        """Return z, of the shape of `inputs`."""
+        u = inputs.reshape(-1, inputs.shape[-1])
         u = u - _mean(u)
-        r = (_mean(u * u) + EPSILON) ** -0.5
-        u *= r
+        inverse_std = (_mean(u * u) + EPSILON) ** -0.5
+        u *= inverse_std
         yield NEED, 0  # w[0] is about to be read: the caller may first wait for its update
         z = u * w[0]
         yield NEED, 1
         z += w[1]
-        return z.reshape(a.shape), (u, r)
+        return z.reshape(inputs.shape), (u, inverse_std)
 
     def backward(
-        self, w: Sequence[Array], kept: tuple[Array, Array], e: Array, g: Sequence[Array]
+        self, w: Arrays, saved: tuple[Array, Array], grad_output: Array, g: Arrays, /
     ) -> Steps[Array]:
         """Return the input gradient."""
-        (u, r), xp, shape = kept, namespace(e), e.shape
-        e = e.reshape(u.shape)
-        ones = xp.ones(len(e), dtype=e.dtype)
-        xp.matmul(ones, e, out=g[1])
+        (u, inverse_std), xp, shape = saved, namespace(grad_output), grad_output.shape
+        grad_output = grad_output.reshape(u.shape)
+        ones = xp.ones(len(grad_output), dtype=grad_output.dtype)
+        xp.matmul(ones, grad_output, out=g[1])
         yield READY, 1  # the gradient g[1] is final and may be sent
-        xp.matmul(ones, e * u, out=g[0])
-        s = e * w[0]
+        xp.matmul(ones, grad_output * u, out=g[0])
+        s = grad_output * w[0]
         s -= _mean(s) + u * _mean(s * u)
-        s *= r
+        s *= inverse_std
         yield READY, 0
         return s.reshape(shape)

@@ -4,10 +4,8 @@ Source  Y. LeCun, L. Bottou, Y. Bengio, P. Haffner, "Gradient-based learning app
         recognition", Proceedings of the IEEE 1998. Unlike max pooling, averaging is smooth
 """
 
-from collections.abc import Sequence
-
 from mpiddl.arrays import Array, namespace
-from mpiddl.problems.parts import Layer, Steps
+from mpiddl.problems.parts import Arrays, Layer, Steps
 
 Shape = tuple[int, ...]
 
@@ -15,21 +13,19 @@ Shape = tuple[int, ...]
 class Pool(Layer):
     """2 x 2 average pooling of (b, height, width, channels); height and width must be even."""
 
-    def forward(self, w: Sequence[Array], a: Array) -> Steps[tuple[Array, Shape]]:
+    def forward(self, w: Arrays, inputs: Array, /) -> Steps[tuple[Array, Shape]]:
         """Return (b, height/2, width/2, channels)."""
         yield from ()  # a generator without events, since there are no parameters
-        z = a[:, ::2] + a[:, 1::2]
+        z = inputs[:, ::2] + inputs[:, 1::2]
         z = z[:, :, ::2] + z[:, :, 1::2]
         z *= 0.25
-        return z, a.shape
+        return z, inputs.shape
 
-    def backward(
-        self, w: Sequence[Array], kept: Shape, e: Array, g: Sequence[Array]
-    ) -> Steps[Array]:
+    def backward(self, w: Arrays, saved: Shape, grad_output: Array, g: Arrays, /) -> Steps[Array]:
         """Distribute each output gradient equally over its four input pixels."""
         yield from ()
-        grad_input = namespace(e).empty(kept, dtype=e.dtype)
-        quarter = e * 0.25
+        grad_input = namespace(grad_output).empty(saved, dtype=grad_output.dtype)
+        quarter = grad_output * 0.25
         for row in (0, 1):
             for column in (0, 1):
                 grad_input[:, row::2, column::2] = quarter
@@ -42,14 +38,12 @@ class Reshape(Layer):
     def __init__(self, *shape: int) -> None:
         self._shape = shape
 
-    def forward(self, w: Sequence[Array], a: Array) -> Steps[tuple[Array, Shape]]:
-        """Return `a` as (b, *shape)."""
+    def forward(self, w: Arrays, inputs: Array, /) -> Steps[tuple[Array, Shape]]:
+        """Return `inputs` as (b, *shape)."""
         yield from ()
-        return a.reshape(len(a), *self._shape), a.shape
+        return inputs.reshape(len(inputs), *self._shape), inputs.shape
 
-    def backward(
-        self, w: Sequence[Array], kept: Shape, e: Array, g: Sequence[Array]
-    ) -> Steps[Array]:
-        """Return `e` in the shape of `a`."""
+    def backward(self, w: Arrays, saved: Shape, grad_output: Array, g: Arrays, /) -> Steps[Array]:
+        """Return `grad_output` in the shape of `inputs`."""
         yield from ()
-        return e.reshape(kept)
+        return grad_output.reshape(saved)

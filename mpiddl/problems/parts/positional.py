@@ -4,20 +4,20 @@ Source  J. Gehring et al., "Convolutional sequence to sequence learning", ICML 2
         arXiv:1705.03122
 Paper   z_t = a_t + P_t        P (T, p) is initialized from N(0, 1/p)
 Backward pass
-        P_t: sum of e_t over rows      grad a = e
+        grad P_t = sum of grad z_t over rows      grad a = grad z
 
 Attention needs them because it does not otherwise depend on the order of its inputs.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 
 import numpy as np
 
 from mpiddl.arrays import Array
 from mpiddl.problems import NEED, READY
-from mpiddl.problems.parts import Layer, Steps
+from mpiddl.problems.parts import Arrays, Layer, Steps
 
 
 class PositionalEmbedding(Layer):
@@ -28,19 +28,17 @@ class PositionalEmbedding(Layer):
     def __init__(self, length: int, width: int) -> None:
         self.shapes = ((length, width),)
 
-    def initialize(self, w: Sequence[Array], streams: Iterator[np.random.Generator]) -> None:
+    def initialize(self, w: Arrays, streams: Iterator[np.random.Generator]) -> None:
         """Initialize P."""
         w[0][...] = next(streams).standard_normal(self.shapes[0]) / np.sqrt(self.shapes[0][1])
 
-    def forward(self, w: Sequence[Array], a: Array) -> Steps[tuple[Array, None]]:
+    def forward(self, w: Arrays, inputs: Array, /) -> Steps[tuple[Array, None]]:
         """Return a + P."""
         yield NEED, 0  # w[0] is about to be read: the caller may first wait for its update
-        return a + w[0], None
+        return inputs + w[0], None
 
-    def backward(
-        self, w: Sequence[Array], kept: None, e: Array, g: Sequence[Array]
-    ) -> Steps[Array]:
-        """Return e."""
-        e.sum(axis=0, out=g[0])
+    def backward(self, w: Arrays, saved: None, grad_output: Array, g: Arrays, /) -> Steps[Array]:
+        """Return `grad_output` unchanged."""
+        grad_output.sum(axis=0, out=g[0])
         yield READY, 0  # the gradient g[0] is final and may be sent
-        return e
+        return grad_output

@@ -6,13 +6,13 @@ Source  K. He, X. Zhang, S. Ren, J. Sun, "Deep residual learning for image recog
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from typing import Any
 
 import numpy as np
 
 from mpiddl.arrays import Array
-from mpiddl.problems.parts import Layer, Steps
+from mpiddl.problems.parts import Arrays, Layer, Steps
 
 
 class Residual(Layer):
@@ -21,16 +21,16 @@ class Residual(Layer):
     def __init__(self, inner: Layer) -> None:
         self.names, self.shapes, self._inner = inner.names, inner.shapes, inner
 
-    def initialize(self, w: Sequence[Array], streams: Iterator[np.random.Generator]) -> None:
+    def initialize(self, w: Arrays, streams: Iterator[np.random.Generator]) -> None:
         """Initialize `inner`."""
         self._inner.initialize(w, streams)
 
-    def forward(self, w: Sequence[Array], a: Array) -> Steps[tuple[Array, Any]]:
+    def forward(self, w: Arrays, inputs: Array, /) -> Steps[tuple[Array, Any]]:
         """Return a + F(a)."""
-        z, saved = yield from self._inner(w, a)
-        return a + z, saved
+        z, saved = yield from self._inner(w, inputs)
+        return inputs + z, saved
 
-    def backward(self, w: Sequence[Array], kept: Any, e: Array, g: Sequence[Array]) -> Steps[Array]:
-        """Return `e` plus the input gradient of F."""
-        grad_input = yield from self._inner.backpropagate(w, kept, e, g)
-        return e + grad_input
+    def backward(self, w: Arrays, saved: Any, grad_output: Array, g: Arrays, /) -> Steps[Array]:
+        """Return `grad_output` plus the input gradient of F."""
+        grad_input = yield from self._inner.backpropagate(w, saved, grad_output, g)
+        return grad_output + grad_input

@@ -2,57 +2,55 @@
 
 Source  O. Press, L. Wolf, "Using the output embedding to improve language models", EACL 2017.
         arXiv:1608.05859
-Paper   a = E[characters]      h = F(a)      z = h E'        E (C, p) is initialized from N(0, 1/p)
+Paper   a = E[characters]      h = inner(a)      z = h E'    E (C, p) is initialized from N(0, 1/p)
 Backward pass
-        grad h = e E        grad E = e'h, plus grad a summed by character
+        grad h = grad z E        grad E = (grad z)'h, plus grad a summed by character
 
-E is needed first and its gradient is ready last, although the term e'h is computed first. No
+E is needed first and its gradient is ready last, although its first term is computed early. No
 schedule can therefore overlap its message with the backward pass.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from typing import Any
 
 import numpy as np
 
 from mpiddl.arrays import Array, namespace
 from mpiddl.problems import NEED, READY
-from mpiddl.problems.parts import Layer, Steps, shifted
+from mpiddl.problems.parts import Arrays, Layer, Steps, shifted
 
 
-class Tied(Layer):
-    """Embed the characters, apply F = `between`, and project to logits.
+class TiedEmbedding(Layer):
+    """Embed the characters, apply `inner`: (b, T, width) -> (b, T, width), project to logits."""
 
-    `characters` is the vocabulary size C. `width` is the embedding size p. `between` maps from
-    (b, T, p) to (b, T, p).
-    """
+    stored_name = "Tied"  # in the hashes of checkpoints
 
-    def __init__(self, characters: int, width: int, between: Layer) -> None:
-        self.names = ("embedding", *between.names)
-        self.shapes = ((characters, width), *between.shapes)
-        self._between = between
+    def __init__(self, vocab_size: int, width: int, inner: Layer) -> None:
+        self.names = ("embedding", *inner.names)
+        self.shapes = ((vocab_size, width), *inner.shapes)
+        self._inner = inner
 
-    def initialize(self, w: Sequence[Array], streams: Iterator[np.random.Generator]) -> None:
-        """Initialize E, then F."""
+    def initialize(self, w: Arrays, streams: Iterator[np.random.Generator]) -> None:
+        """Initialize E, then `inner`."""
         w[0][...] = next(streams).standard_normal(self.shapes[0]) / np.sqrt(self.shapes[0][1])
-        self._between.initialize(w[1:], streams)
+        self._inner.initialize(w[1:], streams)
 
-    def forward(self, w: Sequence[Array], a: Array) -> Steps[tuple[Array, Any]]:
-        """Return z (b, T, C) for character indices `a` (b, T) of any dtype."""
+    def forward(self, w: Arrays, inputs: Array, /) -> Steps[tuple[Array, Any]]:
+        """Return z (b, T, C) for character indices `inputs` (b, T) of any dtype."""
         yield NEED, 0  # w[0] is about to be read: the caller may first wait for its update
-        a = a.astype(np.intp)
-        h, saved = yield from shifted(self._between(w[1:], w[0][a]), 1)
-        return h @ w[0].T, (a, h, saved)
+        tokens = inputs.astype(np.intp)
+        h, inner_saved = yield from shifted(self._inner(w[1:], w[0][tokens]), 1)
+        return h @ w[0].T, (tokens, h, inner_saved)
 
-    def backward(self, w: Sequence[Array], kept: Any, e: Array, g: Sequence[Array]) -> Steps[None]:
+    def backward(self, w: Arrays, saved: Any, grad_output: Array, g: Arrays, /) -> Steps[None]:
         """Compute the parameter gradients; character indices have no gradient."""
-        (a, h, saved), xp, (count, width) = kept, namespace(e), self.shapes[0]
-        xp.matmul(e.reshape(-1, count).T, h.reshape(-1, width), out=g[0])
-        grad_input = yield from shifted(
-            self._between.backpropagate(w[1:], saved, e @ w[0], g[1:]), 1
-        )
-        one_hot = xp.arange(count)[:, None] == a.reshape(-1)  # matmul fixes the summation order
-        g[0][...] += one_hot.astype(e.dtype) @ grad_input.reshape(-1, width)
+        (tokens, h, inner_saved), xp = saved, namespace(grad_output)
+        vocab_size, width = self.shapes[0]
+        xp.matmul(grad_output.reshape(-1, vocab_size).T, h.reshape(-1, width), out=g[0])
+        steps = self._inner.backpropagate(w[1:], inner_saved, grad_output @ w[0], g[1:])
+        grad_input = yield from shifted(steps, 1)
+        one_hot = xp.arange(vocab_size)[:, None] == tokens.reshape(-1)  # matmul: fixed sum order
+        g[0][...] += one_hot.astype(grad_output.dtype) @ grad_input.reshape(-1, width)
         yield READY, 0  # the gradient g[0] is final and may be sent

@@ -29,9 +29,9 @@ def transformer(length: int, width: int, heads: int, blocks: int, causal: bool) 
     """
     if require_integer("width", width, 1) % require_integer("heads", heads, 1):
         raise ConfigurationError(f"heads = {heads}: must divide width = {width}")
-    parts: list[Layer] = [PositionalEmbedding(length, width)]
+    layers: list[Layer] = [PositionalEmbedding(length, width)]
     for _ in range(require_integer("blocks", blocks, 0)):
         attention = (Dense(width, 3 * width), Attention(heads, causal), Dense(width, width))
         mlp = (Dense(width, 4 * width), Gelu(), Dense(4 * width, width))
-        parts += [Residual(Chain(Norm(width), *attention)), Residual(Chain(Norm(width), *mlp))]
-    return Chain(*parts, Norm(width))
+        layers += [Residual(Chain(Norm(width), *attention)), Residual(Chain(Norm(width), *mlp))]
+    return Chain(*layers, Norm(width))
