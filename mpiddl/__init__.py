@@ -45,7 +45,7 @@ if TYPE_CHECKING:
 
 __version__ = "0.3.0.dev0"
 
-_HOMES = {
+_LAZY_MODULES = {
     "MPICommunicator": "mpiddl.comm.mpi",
     "Network": "mpiddl.comm.simulated",
     "Result": "mpiddl.train",
@@ -99,9 +99,9 @@ __all__ = [
 if not TYPE_CHECKING:  # hidden, so that type checkers report misspelled names
 
     def __getattr__(name: str) -> Any:
-        if name not in _HOMES:
+        if name not in _LAZY_MODULES:
             return _compat.submodule(__name__, name)
-        globals()[name] = getattr(import_module(_HOMES[name]), name)
+        globals()[name] = getattr(import_module(_LAZY_MODULES[name]), name)
         return globals()[name]
 
 

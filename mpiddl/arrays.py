@@ -112,8 +112,8 @@ def max_abs(v: Array) -> Array:
 
 
 @fused
-def _larger(xp: Any, high: Array, low: Array, found: Array) -> Array:
-    return xp.maximum(found, xp.maximum(high, -low))
+def _larger(xp: Any, high: Array, low: Array, so_far: Array) -> Array:
+    return xp.maximum(so_far, xp.maximum(high, -low))
 
 
 @fused
@@ -147,13 +147,13 @@ def _in_range(total: Array, min_total: Any) -> Array:
 
 
 @fused
-def _normalized(xp: Any, v: Array, top: Array) -> Array:
-    return v / xp.where(top > 0, top, 1)
+def _normalized(xp: Any, v: Array, largest: Array) -> Array:
+    return v / xp.where(largest > 0, largest, 1)
 
 
 @fused
-def _root(xp: Any, total: Array, least: Any, top: Array, scaled: Array) -> Array:
-    return xp.where(_in_range(total, least), xp.sqrt(total), top * xp.sqrt(scaled))
+def _root(xp: Any, total: Array, limit: Any, largest: Array, scaled: Array) -> Array:
+    return xp.where(_in_range(total, limit), xp.sqrt(total), largest * xp.sqrt(scaled))
 
 
 def l2_norms(v: Array, size: int) -> Array:

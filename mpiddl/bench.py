@@ -20,8 +20,8 @@ from mpiddl.launcher import import_error, refuse
 __all__ = ["keep_memory", "main", "refuse"]
 
 INSTALL_ROOT = Path(__file__).resolve().parents[1]
-QUEUE_CELLS = "MPIR_CVAR_CH4_SHM_POSIX_IQUEUE_NUM_CELLS"  # MPICH: cells of 64 KB that a rank maps
-ONE_COPY = "MPIR_CVAR_CH4_CMA_ENABLE"  # MPICH: off by default, since it needs permission
+QUEUE_CELLS_VARIABLE = "MPIR_CVAR_CH4_SHM_POSIX_IQUEUE_NUM_CELLS"  # MPICH: 64 KB per mapped cell
+SINGLE_COPY_VARIABLE = "MPIR_CVAR_CH4_CMA_ENABLE"  # MPICH: needs permission, so off by default
 THREAD_VARIABLES = ("OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS", "MKL_NUM_THREADS")
 MALLOPT_BYTES = {-1: 64 << 20, -3: 32 << 20}  # M_TRIM_THRESHOLD, M_MMAP_THRESHOLD
 
@@ -35,11 +35,11 @@ def keep_memory() -> None:
 
 def can_read_peer_memory() -> bool:
     """Return whether Linux lets processes of this user read each other's memory."""
-    nowhere = (ctypes.c_size_t * 2)(1, 1)  # one byte at an unmapped address
-    one, none = ctypes.c_ulong(1), ctypes.c_ulong(0)
+    unmapped = (ctypes.c_size_t * 2)(1, 1)  # one byte at an unmapped address
+    one, zero = ctypes.c_ulong(1), ctypes.c_ulong(0)
     with suppress(AttributeError, OSError):
         read = ctypes.CDLL(None, use_errno=True).process_vm_readv
-        read(os.getppid(), nowhere, one, nowhere, one, none)
+        read(os.getppid(), unmapped, one, unmapped, one, zero)
         return ctypes.get_errno() == errno.EFAULT  # else EPERM, before anything is read
     return False
 
@@ -66,8 +66,8 @@ def main(argv: Sequence[str] | None = None) -> int:
     if "doctor" not in argv[:1]:  # it reports what the user's own programs get
         for name in THREAD_VARIABLES:
             os.environ.setdefault(name, "1")
-    os.environ.setdefault(QUEUE_CELLS, "8")  # the default of 64 costs each of 32 ranks 10 MB
-    os.environ.setdefault(ONE_COPY, str(int(can_read_peer_memory())))
+    os.environ.setdefault(QUEUE_CELLS_VARIABLE, "8")  # 64, the default: 10 MB on each of 32 ranks
+    os.environ.setdefault(SINGLE_COPY_VARIABLE, str(int(can_read_peer_memory())))
     keep_memory()
     gc.set_threshold(20_000)  # imports and simulations allocate many objects but few cycles
     error = package_error("bench") or package_error("theory") or import_error(("numpy",))

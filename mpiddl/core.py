@@ -21,7 +21,7 @@ from mpiddl._compat import accept_former_names
 from mpiddl.architecture import ExchangeContext
 from mpiddl.arrays import Array
 from mpiddl.comm import Communicator
-from mpiddl.comm.collectives import total
+from mpiddl.comm.collectives import naive_sum
 from mpiddl.comm.engine import Engine, Task
 from mpiddl.compression import Key
 from mpiddl.event_log import RecorderProtocol
@@ -32,18 +32,15 @@ from mpiddl.variant import Variant
 
 def replica_for(variant: Variant, x0: Array, comm: Communicator) -> Replica:
     """Return the vectors that `variant` needs, with the initial model `x0` (d,); collective."""
-    local_updates = variant.optimizers.inner is not None
-    accumulate = local_updates or variant.sync.period > 1
-    return Replica(
-        x0, accumulate, local_updates, comm if variant.architecture.shares_memory else None
-    )
+    has_inner = variant.optimizers.inner is not None
+    accumulate = has_inner or variant.sync.period > 1
+    return Replica(x0, accumulate, has_inner, comm if variant.architecture.shares_memory else None)
 
 
 class Core:
     """The training state of one worker or server.
 
-    `recorder` knows the planned rounds of each worker, and records events. `seed` is the seed of
-    the compressors and the gossip partners.
+    `recorder` holds the planned `worker_rounds`; `seed` seeds compressors and gossip partners.
     """
 
     def __init__(
@@ -59,26 +56,26 @@ class Core:
     ) -> None:
         self.variant, self.sync, self.layout, self.replica = variant, variant.sync, layout, replica
         self.comm, self.engine, self.recorder, self.seed = comm, engine, recorder, seed
-        self.workers, self.round_limits = len(recorder.clocks), list(recorder.clocks)
+        self.workers, self.round_limits = len(recorder.worker_rounds), [*recorder.worker_rounds]
         self.is_worker = comm.rank < self.workers
         self.clock = self.local_step = 0  # the current round, and the steps completed in it
         self.rounds_started = 0  # a round starts with its first push
         self.finite = True  # whether all updates so far were finite
-        accumulate = replica.g is not replica.delta
+        accumulate, slices = replica.g is not replica.delta, layout.layer_slices
         self.buckets = BucketStates(
             plan,
             (
-                BucketState(replica, spec, layout.within(spec.span), variant.optimizers, accumulate)
-                for spec in plan.buckets
+                BucketState(replica, one, slices(one.span), variant.optimizers, accumulate)
+                for one in plan.buckets
             ),
         )
-        self._order: dict[int, BucketState] = {}  # in send order: MPI collectives match by order
+        self._send_order: dict[int, BucketState] = {}  # MPI collectives match by order
         self._credit = None
         # MPI's collectives, and a compressor's later phases, need one order of buckets on all ranks
         native = getattr(variant.architecture, "collective", "") == "native"
         self._fixed_order = native or not variant.channel.compressor.single_phase
-        self._early: set[int] = set()  # layers that were ready before a later one
-        self._next = len(layout.names) - 1
+        self._ready_layers: set[int] = set()
+        self._next_layer = len(layout.names) - 1
         if plan.credit is not None:
             self._credit = Credit(engine, plan.credit, len(plan.buckets))
         accept_former_names(comm, Communicator)
@@ -88,7 +85,7 @@ class Core:
 
     def context(self, bucket: BucketState) -> ExchangeContext:
         """Return what the exchange of `bucket` is built from."""
-        index, shapes = bucket.index, self.layout.whole(bucket.span)
+        index, shapes = bucket.index, self.layout.layer_shapes(bucket.span)
         key = Key(self.seed, self.comm.rank, index, senders=self.workers, shapes=shapes)
         comm, channel = self._comms[index], self.variant.channel
         return ExchangeContext(
@@ -122,7 +119,8 @@ class Core:
             at_least = self.sync.required_round(last)
         buckets = self.buckets.all if layer is None else self.buckets.touching(layer)
         if self._fixed_order and buckets and (first := buckets[0].index):
-            buckets = buckets if self.buckets.all[first - 1].pulled >= last else self.buckets.all
+            if self.buckets.all[first - 1].last_pulled < last:
+                buckets = self.buckets.all
         for bucket in buckets:
             yield from bucket.pull(last, at_least)
 
@@ -130,17 +128,17 @@ class Core:
         """Process the buckets that the gradient of `layer` completes."""
         if not self._fixed_order:
             return self._process(layer)
-        self._early.add(layer)
-        while self._next in self._early:
-            self._early.remove(self._next)
-            self._process(self._next)
-            self._next = (self._next - 1) % len(self.layout.names)
+        self._ready_layers.add(layer)
+        while self._next_layer in self._ready_layers:
+            self._ready_layers.remove(self._next_layer)
+            self._process(self._next_layer)
+            self._next_layer = (self._next_layer - 1) % len(self.layout.names)
 
     def _process(self, layer: int) -> None:
         for bucket in self.buckets.completed_by(layer):
             steps = self.sync.steps(self.clock)
             bucket.take_gradient(self.step, self.local_step, steps)
-            self._order[bucket.index] = bucket
+            self._send_order[bucket.index] = bucket
             if self.local_step == steps - 1:
                 self.rounds_started = self.clock + 1
                 self.finite &= bucket.push(self.clock)
@@ -154,7 +152,7 @@ class Core:
 
     def end_round(self, diverged: bool = False) -> None:
         """Send the update of the steps taken so far in this round, or NaN if `diverged`."""
-        for bucket in self._order.values() or reversed(self.buckets.all):
+        for bucket in self._send_order.values() or reversed(self.buckets.all):
             self.finite &= bucket.push(self.clock, diverged)
         self.rounds_started = self.clock = self.clock + 1
         self.local_step = 0
@@ -202,7 +200,7 @@ class Core:
             exchange: Any = getattr(bucket.exchange, "exchange", bucket.exchange)  # under a credit
             for server in exchange.servers:
                 out[server.span] = server.x
-        yield from total(self.comm.uncounted(), out)
+        yield from naive_sum(self.comm.uncounted(), out)
 
     def release(self) -> None:
         """Free the buffers of exchanges and optimizers without waiting for garbage collection."""

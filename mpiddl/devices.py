@@ -93,7 +93,7 @@ class Cuda:
 
     def current(self) -> AbstractContextManager[None]:
         """Capture this thread's stream; another thread enters the result, once, to work on it."""
-        return self._stream_context(self._cupy.cuda.get_current_stream(self.index), stay=True)
+        return self._stream_context(self._cupy.cuda.get_current_stream(self.index), persist=True)
 
     def on_stream(self, handle: int) -> AbstractContextManager[None]:
         """Return a context in which this GPU and its CUDA stream `handle` are current."""
@@ -112,8 +112,8 @@ class Cuda:
                 previous.synchronize()
 
     @contextmanager
-    def _stream_context(self, stream: Any, stay: bool = False) -> Iterator[None]:
-        if stay:  # returning to a new thread's GPU 0 would create a context there
+    def _stream_context(self, stream: Any, persist: bool = False) -> Iterator[None]:
+        if persist:  # returning to a new thread's GPU 0 would create a context there
             self.use()
         with self._cupy.cuda.Device(self.index), stream:
             yield
@@ -149,12 +149,12 @@ class Cuda:
 
 
 _GPUS: dict[int, Cuda] = {}  # one object per GPU, however `cuda` is called
-_FINDERS: dict[type, Callable[[Any], Device]] = {}
+_DEVICE_GETTERS: dict[type, Callable[[Any], Device]] = {}
 
 
 def register(kind: type, find: Callable[[Any], Device]) -> None:
     """Register the exact array type `kind`; `find` returns the device of such an array."""
-    _FINDERS[kind] = find
+    _DEVICE_GETTERS[kind] = find
 
 
 @cache
@@ -217,11 +217,7 @@ def select(device: str | Device = "cuda") -> Device | None:
     """Return the named device and make it current; None for "cpu".
 
     "cuda" assigns the visible GPUs to the ranks of a node in turn. "cuda:N" is visible GPU N.
-
-    Raises
-    ------
-    ConfigurationError
-        If the name is unknown or the GPU is unavailable.
+    Raises ConfigurationError if the name is unknown or the GPU is unavailable.
     """
     if not isinstance(device, str) and hasattr(device, "namespace"):
         return device
@@ -249,7 +245,7 @@ def device_of(x: Any) -> Device | None:
     """
     if type(x) is np.ndarray:
         return None
-    find = _FINDERS.get(type(x))
+    find = _DEVICE_GETTERS.get(type(x))
     if find is not None:
         return find(x)
     if isinstance(x, np.ndarray) and not hasattr(x, "mask"):

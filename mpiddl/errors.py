@@ -34,15 +34,7 @@ class Deadlock(MpiddlError):
 
 
 class Diverged(MpiddlError):
-    """A worker encountered a non-finite value.
-
-    Parameters
-    ----------
-    message : str
-        The rank, the round and a suggested remedy.
-    result : object
-        The result of the run up to that round, or None.
-    """
+    """A worker encountered a non-finite value; `result` is the run's result until then, or None."""
 
     def __init__(self, message: str, result: object = None) -> None:
         super().__init__(message)

@@ -13,7 +13,7 @@ import numpy as np
 
 from mpiddl.arrays import Array
 from mpiddl.comm import Communicator
-from mpiddl.comm.collectives import total
+from mpiddl.comm.collectives import naive_sum
 from mpiddl.comm.engine import Task
 
 SNAPSHOT_LOG = -1  # special bucket index: logs which snapshots of a worker are used in the curve
@@ -27,9 +27,8 @@ class EventRecord(NamedTuple):
 
     Parameters
     ----------
-    lane, place : int
-        The bucket index (or `SNAPSHOT_LOG`) and the location of the event: the server index, the
-        rank if there are no servers, or an architecture-specific index.
+    bucket, location : int
+        An index or `SNAPSHOT_LOG`; and the server, the rank, or an architecture-specific index.
     choice : int
         The timing-dependent decision; on a server, the worker whose push was applied.
     worker, clock : int
@@ -43,8 +42,8 @@ class EventRecord(NamedTuple):
         Sizes of the push and the reply; 0 if no message was sent.
     """
 
-    lane: int
-    place: int
+    bucket: int
+    location: int
     choice: int
     worker: int
     clock: int
@@ -54,7 +53,7 @@ class EventRecord(NamedTuple):
     down_bytes: int
 
 
-FIELDS = EventRecord._fields  # also the column names in stored results
+FIELDS = ("lane", "place", *EventRecord._fields[2:])  # the columns as stored results name them
 
 
 class EventLog:
@@ -66,7 +65,7 @@ class EventLog:
     def record(
         self,
         bucket: int,
-        place: int,
+        location: int,
         choice: int,
         worker: int,
         clock: int,
@@ -74,7 +73,7 @@ class EventLog:
         up_bytes: int = 0,
     ) -> list[int]:
         """Log an event and return its row, to be completed by `record_reply`."""
-        self.rows.append([bucket, place, choice, worker, clock, delay, -1, up_bytes, 0])
+        self.rows.append([bucket, location, choice, worker, clock, delay, -1, up_bytes, 0])
         return self.rows[-1]
 
     def record_reply(self, row: list[int], staleness: int, down_bytes: int) -> None:
@@ -85,13 +84,13 @@ class EventLog:
         """Gather all rows on rank 0, in rank order, as int64 (events, len(FIELDS))."""
         sizes = np.zeros(comm.size)
         sizes[comm.rank] = len(self.rows)
-        yield from total(comm, sizes)
-        mine = np.array(self.rows, dtype=np.int64).reshape(-1)
+        yield from naive_sum(comm, sizes)
+        local = np.array(self.rows, dtype=np.int64).reshape(-1)
         if comm.rank != 0:
-            if mine.size:
-                yield comm.isend(mine, 0)
+            if local.size:
+                yield comm.isend(local, 0)
             return None
-        parts = [mine]
+        parts = [local]
         for source in range(1, comm.size):
             if sizes[source]:
                 parts.append(np.empty(int(sizes[source]) * len(FIELDS), np.int64))
@@ -100,12 +99,9 @@ class EventLog:
 
 
 class RecorderProtocol(Protocol):
-    """Recorder protocol through which an exchange reports events and server shards.
+    """Receives an exchange's events and server shards; `replay_order` is None outside a replay."""
 
-    `clocks` is the number of rounds per worker, and `replay_order` is None outside a replay.
-    """
-
-    clocks: tuple[int, ...]
+    worker_rounds: tuple[int, ...]
     replay_order: ReplayOrder | None
     event_log: EventLog
 
@@ -122,7 +118,7 @@ class NoRecorder:
     """The recorder of a user's own loop: `workers` workers without a known end, and no records."""
 
     def __init__(self, workers: int) -> None:
-        self.clocks = (UNBOUNDED,) * workers
+        self.worker_rounds = (UNBOUNDED,) * workers
         self.replay_order: ReplayOrder | None = None
         self.event_log: EventLog = _DiscardingLog()
 
@@ -133,6 +129,6 @@ class NoRecorder:
 def replay_order_of(events: np.ndarray[Any, np.dtype[np.int64]]) -> ReplayOrder:
     """Return the replay order of an event log: the ordered choices by (bucket, location)."""
     replay_order: defaultdict[tuple[int, int], list[int]] = defaultdict(list)
-    for bucket, place, choice in events[:, :3].tolist():
-        replay_order[bucket, place].append(choice)
+    for bucket, location, choice in events[:, :3].tolist():
+        replay_order[bucket, location].append(choice)
     return dict(replay_order)

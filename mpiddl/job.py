@@ -20,7 +20,7 @@ from mpiddl.limits import MAX_ROUNDS, require_at_most
 from mpiddl.problems import Problem
 from mpiddl.problems.base import require_integer, require_number
 from mpiddl.runtime.agreement import comparable
-from mpiddl.runtime.record import Curve, due_clocks
+from mpiddl.runtime.record import Curve, snapshot_rounds
 from mpiddl.variant import Variant
 
 SAME_FILES_HINT = ", which requires identical files and packages on every host"
@@ -57,8 +57,7 @@ class Result:
     `events` is the event log, with columns `mpiddl.event_log.FIELDS`. It is available on rank 0
     if the run has servers or is timing-dependent, and None otherwise.
 
-    `worked` is the training time in wall-clock or simulated seconds, and `exposed` the part of it
-    spent waiting for communication; see `mpiddl.train`.
+    `exposed` is the part of `train_seconds` (wall-clock or simulated) spent waiting for messages.
     """
 
     x: Array
@@ -66,7 +65,7 @@ class Result:
     diverged: tuple[int, int] | None
     events: Array | None = None
     exposed: float = 0.0
-    worked: float = 0.0
+    train_seconds: float = 0.0
 
 
 @dataclass(frozen=True, init=False)
@@ -163,12 +162,12 @@ class Run:
         return self.variant.plan(self.problem)
 
     @property
-    def all_clocks(self) -> tuple[int, ...]:
+    def worker_rounds(self) -> tuple[int, ...]:
         """Number of rounds per worker."""
         return self.ends or (self.clocks,) * self.problem.workers
 
     @property
-    def snapshots(self) -> int:
+    def snapshot_every(self) -> int:
         """Number of rounds between snapshots."""
         return self.every or max(1, self.clocks // 50)
 
@@ -192,7 +191,7 @@ class Run:
         self.variant.check(self.problem, size)
 
     def _check_replay(self, replay_order: ReplayOrder) -> None:
-        variant, problem = self.variant, self.problem
+        variant, problem, rounds = self.variant, self.problem, self.worker_rounds
         if not variant.timing_dependent:
             raise ConfigurationError(
                 f"{variant} is deterministic, so it takes no replay order: omit replay_order"
@@ -203,16 +202,16 @@ class Run:
                     f"replay order entries must be integers, got {choice!r}: {REMEDY}"
                 )
         spans = [bucket.span for bucket in self.plan.buckets]
-        own = {at: choices for at, choices in replay_order.items() if at[0] != SNAPSHOT_LOG}
-        variant.architecture.check_replay(own, spans, self.ranks, self.all_clocks, variant.sync)
+        events = {at: choices for at, choices in replay_order.items() if at[0] != SNAPSHOT_LOG}
+        variant.architecture.check_replay(events, spans, self.ranks, rounds, variant.sync)
         if not self.curve:
             return
-        shown = {at: choices for at, choices in replay_order.items() if at[0] == SNAPSHOT_LOG}
-        due = due_clocks(self.snapshots, self.clocks)
+        snapshots = {at: choices for at, choices in replay_order.items() if at[0] == SNAPSHOT_LOG}
+        due = snapshot_rounds(self.snapshot_every, self.clocks)
         workers = range(0 if variant.architecture.has_servers else problem.workers)
-        require_choices(shown, {(SNAPSHOT_LOG, worker): len(due) for worker in workers})
-        for (_, worker), clocks in shown.items():
-            if not {*clocks} <= {*due, self.all_clocks[worker]}:
+        require_choices(snapshots, {(SNAPSHOT_LOG, worker): len(due) for worker in workers})
+        for (_, worker), clocks in snapshots.items():
+            if not {*clocks} <= {*due, rounds[worker]}:
                 raise ConfigurationError(
                     f"the replay order refers to rounds in which worker {worker} has no snapshot: "
                     f"{REMEDY}"
@@ -241,7 +240,7 @@ class Run:
                 f"rounds, with a maximum of {self.clocks}, got {ends}"
             )
 
-    def passes(self, worker: int, step: int) -> tuple[list[float], list[float]]:
+    def layer_seconds(self, worker: int, step: int) -> tuple[list[float], list[float]]:
         """Return the additional seconds per layer of the forward and the backward pass."""
         seconds = self.compute(worker, step) if callable(self.compute) else self.compute
         shares = self.shares or (1.0,) * len(self.problem.layout.names)
@@ -262,7 +261,7 @@ class Run:
             "the layers": f"{len(layout.names)} of {layout.size} {dtype}, {_digest(layout.shapes)}",
             f"the plan{SAME_FILES_HINT}": f"{len(ends)} buckets, {_digest(ends)}",
             f"the graph{SAME_FILES_HINT}": self.variant.architecture.fingerprint(self.ranks),
-            "the clocks": self.all_clocks,
+            "the clocks": self.worker_rounds,
             "the snapshots": self.every if self.curve else "none",
             "the replay order": hash(
                 frozenset((at, *one) for at, one in (self.replay_order or {}).items())

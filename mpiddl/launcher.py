@@ -116,7 +116,7 @@ def library_name(version: str) -> str:
     return " ".join(version.splitlines()[0].split(",")[0].split())
 
 
-def remedy(library: str) -> str:
+def launch_hint(library: str) -> str:
     """Return how to start a job whose processes have loaded the MPI `library`."""
     if under_srun():
         plugin = "pmix" if "Open MPI" in library else "pmi2"
@@ -128,14 +128,14 @@ def remedy(library: str) -> str:
     return f"use the mpirun of that library; a pip-installed one is in {folder}"
 
 
-def mismatch(size: int, library: str) -> str | None:
+def mismatch_error(size: int, library: str) -> str | None:
     """Return an error message if the launcher did not start the `size` ranks that MPI sees."""
-    found = launcher_size()
-    if found is None or found[1] == size:
+    if (found := launcher_size()) is None or found[1] == size:
         return None
+    hint = launch_hint(library)
     return (
         f"launcher and MPI library differ: the launcher started {found[1]} processes "
-        f"({found[0]}), but {library} sees {size}, so these are separate jobs: {remedy(library)}"
+        f"({found[0]}), but {library} sees {size}, so these are separate jobs: {hint}"
     )
 
 
@@ -152,7 +152,7 @@ def srun_warning() -> str:
         return ""
     has_pmix, name = "PMIX_RANK" in os.environ, library_name(version)
     may_abort = not has_pmix if "Open MPI" in name else has_pmix and "--with-pmix" not in version
-    return f"if {name} does not start under this srun, {remedy(name)}" if may_abort else ""
+    return f"if {name} does not start under this srun, {launch_hint(name)}" if may_abort else ""
 
 
 def import_error(modules: tuple[str, ...] = ("numpy", "mpi4py.MPI")) -> str | None:

@@ -21,13 +21,7 @@ from mpiddl.limits import MAX_LAYERS, require_at_most
 
 @dataclass(frozen=True)
 class Layout:
-    """The layers of a model inside its flat vector, first layer first.
-
-    Parameters
-    ----------
-    shapes : tuple of tuple of int
-        The shape of each layer; their sizes add up to d.
-    """
+    """The names and shapes of the layers in a model's flat vector (d,), first layer first."""
 
     names: tuple[str, ...]
     shapes: tuple[tuple[int, ...], ...]
@@ -50,13 +44,13 @@ class Layout:
         """Number of parameters of each layer."""
         return tuple(map(prod, self.shapes))
 
-    def within(self, span: slice) -> tuple[slice, ...]:
+    def layer_slices(self, span: slice) -> tuple[slice, ...]:
         """Return the slices of the layers that intersect `span`, relative to its start."""
-        return within((self.span(layer) for layer in self._candidate_layers(span)), span)
+        return intersect((self.span(layer) for layer in self._candidate_layers(span)), span)
 
-    def whole(self, span: slice) -> tuple[tuple[int, ...], ...]:
+    def layer_shapes(self, span: slice) -> tuple[tuple[int, ...], ...]:
         """Return the shapes of the layers in `span`, or () if it splits a layer."""
-        inside = [k for k in self._candidate_layers(span) if within([self.span(k)], span)]
+        inside = [k for k in self._candidate_layers(span) if intersect([self.span(k)], span)]
         splits_layer = sum(prod(self.shapes[k]) for k in inside) != span.stop - span.start
         return () if splits_layer else tuple(self.shapes[k] for k in inside)
 
@@ -80,13 +74,7 @@ class Layout:
 
 @dataclass(frozen=True)
 class Bucket:
-    """A contiguous slice of the flat vector that is exchanged as a unit.
-
-    Parameters
-    ----------
-    layers : range
-        The layers that overlap the bucket.
-    """
+    """A slice of the flat vector that is exchanged as a unit; it overlaps `layers`."""
 
     index: int
     span: slice
@@ -100,19 +88,9 @@ class Bucket:
 
 @dataclass(frozen=True)
 class Plan:
-    """Buckets whose spans partition [0, d) in order.
+    """Buckets whose spans partition [0, d) in order; a gap or overlap raises ConfigurationError.
 
-    Parameters
-    ----------
-    buckets : tuple of Bucket
-        The buckets; under a credit limit, lower indices are sent first.
-    credit : int or None
-        Maximum number of uncompressed bytes in flight; None for no limit.
-
-    Raises
-    ------
-    ConfigurationError
-        If the spans leave a gap or overlap.
+    `credit`, if not None, limits the uncompressed bytes in flight; lower indices are sent first.
     """
 
     buckets: tuple[Bucket, ...]
@@ -150,7 +128,7 @@ class Plan:
         return found
 
 
-def within(pieces: Iterable[slice], span: slice) -> tuple[slice, ...]:
+def intersect(pieces: Iterable[slice], span: slice) -> tuple[slice, ...]:
     """Return the nonempty intersections of `pieces` with `span`, relative to its start."""
     cut = ((max(one.start, span.start), min(one.stop, span.stop)) for one in pieces)
     return tuple(slice(a - span.start, b - span.start) for a, b in cut if a < b)

@@ -15,7 +15,7 @@ import numpy as np
 
 from mpiddl.arrays import Array, namespace
 from mpiddl.comm.collectives import auto, halving_doubling
-from mpiddl.comm.collectives import collective as chosen
+from mpiddl.comm.collectives import collective as select_collective
 from mpiddl.comm.collectives.blocks import blocks
 from mpiddl.comm.engine import Engine
 from mpiddl.comm.node import PROPOSAL
@@ -27,7 +27,7 @@ from mpiddl.errors import BufferMismatch, ConfigurationError
 MAX_NATIVE_BYTES = 16 << 10  # up to which `auto` calls MPI_Allreduce, without shared memory
 ARGUMENTS = "the shape, dtype, op and collective of allreduce"
 FLOATS = {np.dtype(np.float32): "float32", np.dtype(np.float64): "float64"}
-_serial = count()  # tells SharedGradients of equal shape apart
+_instance_ids = count()  # tells SharedGradients of equal shape apart
 
 
 def allreduce(
@@ -68,24 +68,24 @@ def allreduce(
     ConfigurationError
         On all ranks, if they disagree on shape, dtype, `op` or `collective`, or one is unknown.
     """
-    attached = None if isinstance(comm, OutOfBand) else _attached()(comm)
-    ours = attached.comm if attached else comm
+    cached = None if isinstance(comm, OutOfBand) else _cache_lookup()(comm)
+    mpi_comm = cached.comm if cached else comm
     try:
-        if collective == "auto" and (op == "mean" or op == "sum") and _are_plain(x, out):
-            _allreduce_auto(ours, x, out, op)
+        if collective == "auto" and (op == "mean" or op == "sum") and _are_plain_arrays(x, out):
+            _allreduce_auto(mpi_comm, x, out, op)
             return out
-        return _allreduce(x, ours, str(op), str(collective).strip(), out)
+        return _allreduce(x, mpi_comm, str(op), str(collective).strip(), out)
     except BaseException as error:
-        if attached:
-            attached.fail(error)
+        if cached:
+            cached.fail(error)
         raise
 
 
 @cache
-def _attached() -> Any:
-    from mpiddl.comm.mpi import attached  # lazy import: it initializes MPI
+def _cache_lookup() -> Any:
+    from mpiddl.comm.mpi import cached_communicator  # lazy import: it initializes MPI
 
-    return attached
+    return cached_communicator
 
 
 def _allreduce(x: Array, comm: Any, op: str, collective: str, out: Array | None) -> Array:
@@ -105,7 +105,7 @@ def _allreduce(x: Array, comm: Any, op: str, collective: str, out: Array | None)
     else:
         where = () if on_host or collective not in ("auto", "native") else ("on a device",)
         _require_same_arguments(comm, source.shape, source.dtype, op, collective, *where)
-        mean, algorithm = _is_mean(op), chosen(collective, comm.size)
+        mean, algorithm = _is_mean(op), select_collective(collective, comm.size)
         total[...] = source
         Engine(comm).run(algorithm(comm, total.reshape(-1)))
         if mean:
@@ -121,8 +121,8 @@ def _allreduce(x: Array, comm: Any, op: str, collective: str, out: Array | None)
     return float(total) if _is_number(x) else total
 
 
-def _are_plain(x: Any, out: Any) -> bool:
-    """Return whether `_auto` takes the arguments as they are; quick, and False if in doubt."""
+def _are_plain_arrays(x: Any, out: Any) -> bool:
+    """Return whether `_allreduce_auto` needs no conversion; quick, and False if in doubt."""
     return (
         type(x) is type(out) is np.ndarray
         and x.dtype is out.dtype
@@ -140,10 +140,11 @@ def _allreduce_auto(comm: Any, x: Array, out: Array, op: str) -> None:
     source = flat if x is out else x.ravel()
     done = comm.reduce_if_same(digest, source, flat, divisor)
     if done:
-        comm.traffic.share(halving_doubling.transfers(comm.rank, comm.size, x.size, x.itemsize))
-    elif done is False or not comm.same(digest):
+        transfers = halving_doubling.transfers(comm.rank, comm.size, x.size, x.itemsize)
+        comm.traffic.count_shared(transfers)
+    elif done is False or not comm.all_equal(digest):
         comm.agree(ARGUMENTS, text)  # raises
-    elif comm.node(blocking=True).shares:  # the first call has just allocated it
+    elif comm.node(blocking=True).has_buffer:  # the first call has just allocated it
         _allreduce_auto(comm, x, out, op)
     elif x.nbytes <= MAX_NATIVE_BYTES:
         comm.native_sum(source, flat)
@@ -235,7 +236,7 @@ def _signature(*arguments: object) -> tuple[str, bytes]:
 def _require_same_arguments(comm: Any, *arguments: object) -> None:
     """Wait for all ranks; raise ConfigurationError on all unless their `arguments` are equal."""
     text, digest = _signature(*arguments)
-    if not comm.same(digest):
+    if not comm.all_equal(digest):
         comm.agree(ARGUMENTS, text)
 
 
@@ -261,7 +262,7 @@ class SharedGradient:
     """
 
     def __init__(self, shape: Any, dtype: Any = np.float32, comm: Any = None) -> None:
-        ours: Any = comm if isinstance(comm, OutOfBand) else _attached()(comm).comm
+        mpi_comm: Any = comm if isinstance(comm, OutOfBand) else _cache_lookup()(comm).comm
         try:
             like = _as_array(np.broadcast_to(np.zeros((), dtype), shape))
         except (TypeError, ValueError) as error:
@@ -269,16 +270,16 @@ class SharedGradient:
                 "SharedGradient requires nonnegative integer dimensions and NumPy's float32 or "
                 f"float64, got shape {shape!r} and dtype {dtype!r}"
             )
-            _require_same_arguments(ours, message)
+            _require_same_arguments(mpi_comm, message)
             raise BufferMismatch(message) from error
-        self._comm, self._name = ours, f"SharedGradient {like.shape} {like.dtype}"
-        _require_same_arguments(ours, self._name)
-        self._node = node = ours.node(blocking=True)
+        self._comm, self._name = mpi_comm, f"SharedGradient {like.shape} {like.dtype}"
+        _require_same_arguments(mpi_comm, self._name)
+        self._node = node = mpi_comm.node(blocking=True)
         try:
-            table = ours.windows.zeros(node.size + 1, like.size, like.dtype)
+            table = mpi_comm.windows.zeros(node.size + 1, like.size, like.dtype)
         except ConfigurationError:
             table = None
-        everyone = ours.allgather((table is not None, next(_serial)))
+        everyone = mpi_comm.allgather((table is not None, next(_instance_ids)))
         self._name += f" number {everyone[0][1]}"
         self.zero_copy = all(allocated for allocated, _ in everyone)
         self._table = table if self.zero_copy else np.zeros((2, like.size), like.dtype)
@@ -307,8 +308,8 @@ class SharedGradient:
         if not self.zero_copy:
             Engine(comm).run(auto.allreduce(comm, table[0], out=table[1], mean=mean))
             return self._result
-        shards, divisor = blocks(table[-1], node.owners), comm.size if mean else 1
-        if node.index < node.owners:
+        shards, divisor = blocks(table[-1], node.num_shards), comm.size if mean else 1
+        if node.index < node.num_shards:
             mine, start = shards[node.index], sum(shard.size for shard in shards[: node.index])
             rows = table[:-1, start : start + mine.size]
             add = sum_in_one_pass if node.size >= 4 else node.sum

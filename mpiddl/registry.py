@@ -60,17 +60,17 @@ def format_spec(described: Described, own: Iterable[Field[Any]]) -> str:
     return ":".join([described.name, ",".join(options)] if options else [described.name])
 
 
-def folded(name: str) -> str:
+def fold_name(name: str) -> str:
     """Return a name without differences in letter case, spaces, hyphens and underscores."""
     return re.sub(r"[-_\s\u2010-\u2015]", "", name).casefold()
 
 
 def _resolve(name: str, known: Iterable[str]) -> str | None:
     """Return the one name among `known` that `name` spells, or None."""
-    names, key = list(known), folded(name)
+    names, key = list(known), fold_name(name)
     if name in names:
         return name
-    found = [other for other in names if folded(other) == key]
+    found = [other for other in names if fold_name(other) == key]
     found = found or [other for other in SYNONYMS.get(key, ()) if other in names]
     return found[0] if len(found) == 1 else None
 
@@ -89,7 +89,7 @@ def _split_arguments(arguments: str) -> Iterator[tuple[str, str]]:
     """Yield the key and the value of each argument; a positional one has the key ""."""
     for argument in filter(None, map(str.strip, split_unquoted(arguments, ","))):
         key, equals, value = argument.partition("=")
-        named = equals and folded(key).isidentifier()  # otherwise a nested specification or a path
+        named = equals and fold_name(key).isidentifier()  # else a nested specification or a path
         yield (key.strip(), value.strip()) if named else ("", argument)
 
 
@@ -127,20 +127,20 @@ def is_number(value: object) -> bool:
     return isinstance(value, int | float) and not isinstance(value, bool)
 
 
-def unknown(kind: str, name: str, known: Iterable[str]) -> str:
+def unknown_message(kind: str, name: str, known: Iterable[str]) -> str:
     """Return the error message for an unknown name, with the closest match and all choices."""
     from difflib import get_close_matches  # lazy import: only needed for errors
 
     names = sorted({*known})
     completions = sorted((one for one in names if name and one.startswith(name)), key=len)
-    near = completions or get_close_matches(name, names, 1)
-    hint = f" (did you mean {near[0]!r}?)" if near else ""
+    closest = completions or get_close_matches(name, names, 1)
+    hint = f" (did you mean {closest[0]!r}?)" if closest else ""
     return f"unknown {kind} {name!r}{hint}; available: {', '.join(names)}"
 
 
 @cache
-def _parameters(make: Callable[..., Any]) -> Mapping[str, Parameter]:
-    return signature(make).parameters
+def _parameters(factory: Callable[..., Any]) -> Mapping[str, Parameter]:
+    return signature(factory).parameters
 
 
 class Registry(Generic[T]):
@@ -158,32 +158,32 @@ class Registry(Generic[T]):
 
     def __init__(self, package: str, kind: str, *, nests: bool = False) -> None:
         self.package, self.kind, self.nests = package, kind, nests
-        self._found: dict[str, T] = {}
+        self._components: dict[str, T] = {}
         self._scanned = False
 
     def register(self, name: str) -> Callable[[T], T]:
         """Return a decorator that registers its argument under `name`."""
 
-        def keep(component: T) -> T:
-            if name in self._found:
+        def decorator(component: T) -> T:
+            if name in self._components:
                 raise ConfigurationError(f"{self.kind} {name!r} is already registered")
             if isinstance(component, type) and issubclass(component, Described):
                 component.name = name
-            self._found[name] = component
+            self._components[name] = component
             return component
 
-        return keep
+        return decorator
 
     def resolve(self, name: str) -> str | None:
         """Return the registered name that `name` spells, such as topk for Top-K, or None."""
         name = name.strip()
-        return name if name in self else _resolve(name, self._found)
+        return name if name in self else _resolve(name, self._components)
 
     def parameters(self, name: str) -> Mapping[str, Parameter]:
         """Return the parameters of the component that `name` spells; none if it is unknown."""
         found = self.resolve(name)
-        make: Any = None if found is None else self._found[found]
-        return _parameters(make) if callable(make) else {}
+        factory: Any = None if found is None else self._components[found]
+        return _parameters(factory) if callable(factory) else {}
 
     def normalized(
         self, text: str, option: Callable[[str, str], str] | None = None, given: int = 0
@@ -202,7 +202,7 @@ class Registry(Generic[T]):
         if name is None or not arguments.strip():
             return name or text
         parameters = self.parameters(name)
-        built_in = getattr(self._found[name], "__module__", "").startswith(f"{self.package}.")
+        built_in = getattr(self._components[name], "__module__", "").startswith(f"{self.package}.")
         positional, options = iter(list(parameters)[given:]), []
         for typed_key, value in _split_arguments(arguments):
             key = typed_key and (_resolve(typed_key, parameters) or typed_key)
@@ -236,19 +236,19 @@ class Registry(Generic[T]):
             )
         if inner:
             named["inner"] = self.parse("*".join(inner))
-        make: Any = self[name.strip()]
+        factory: Any = self[name.strip()]
         try:
-            return make(*given, *unnamed, **named)
+            return factory(*given, *unnamed, **named)
         except TypeError as error:
-            takes = ", ".join(self.parameters(name))
+            accepted = ", ".join(self.parameters(name))
             remedy = "write NAME:VALUE or NAME:FIELD=VALUE"
-            if takes and re.search(r"positional arguments? but", str(error)):
+            if accepted and re.search(r"positional arguments? but", str(error)):
                 remedy = "name the options as in NAME:FIELD=VALUE, and write decimals with a point"
             if missing := re.search(r"missing \d+ required .*?: (.*)", str(error)):
-                takes += f", and needs a value for {missing[1]}"
+                accepted += f", and needs a value for {missing[1]}"
             raise ConfigurationError(
                 f"{self.kind} {text!r} has invalid arguments: {name.strip()} takes "
-                f"{takes or 'no argument'}; {remedy}"
+                f"{accepted or 'no argument'}; {remedy}"
             ) from error
 
     def _arguments(self, text: str, arguments: str) -> tuple[list[Any], dict[str, Any]]:
@@ -280,26 +280,26 @@ class Registry(Generic[T]):
 
     def _import_component(self, name: str) -> None:
         """Import the module `name`, then the whole subpackage if `name` is still unregistered."""
-        home = f"{self.package}.{name}"
-        if name not in self._found and name.isidentifier():
+        module = f"{self.package}.{name}"
+        if name not in self._components and name.isidentifier():
             try:
-                importlib.import_module(home)
+                importlib.import_module(module)
             except ModuleNotFoundError as error:
-                if error.name != home:
+                if error.name != module:
                     raise
-        if name not in self._found:
+        if name not in self._components:
             self._scan()
 
     def __getitem__(self, name: str) -> T:
         self._import_component(name)
-        if name not in self._found:
-            raise ConfigurationError(unknown(self.kind, name, self._found))
-        return self._found[name]
+        if name not in self._components:
+            raise ConfigurationError(unknown_message(self.kind, name, self._components))
+        return self._components[name]
 
     def __contains__(self, name: str) -> bool:
         self._import_component(name)
-        return name in self._found
+        return name in self._components
 
     def __iter__(self) -> Iterator[str]:
         self._scan()
-        return iter(sorted(self._found))
+        return iter(sorted(self._components))

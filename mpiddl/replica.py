@@ -15,9 +15,8 @@ flat vector.
 Source  Peng et al., "A generic communication scheduler for distributed DNN training acceleration"
         (ByteScheduler), SOSP 2019;  Jayarajan et al., "Priority-based parameter propagation for
         distributed DNN training" (P3), MLSys 2019.  arXiv:1905.03960
-Paper   send the ready bucket of the earliest layer while at most `credit` bytes are in flight,
+Paper   send the ready bucket of the earliest layer while at most `limit` bytes are in flight,
         because the next forward pass needs the earliest layers first
-Notation credit: `limit`
 Safety  Ranks schedule independently, so one could block in bucket 3 and another in bucket 1, each
         without credit for the other's bucket. Therefore a bucket whose predecessors are all
         complete needs no credit. Let k be the first bucket that is incomplete on some rank. Every
@@ -98,16 +97,16 @@ class Exchange(Protocol):
 class Replica:
     """The four vectors of one worker, with the dtype and device of the initial model `x0` (d,).
 
-    With `accumulate`, delta is separate from the gradient. Without `local_steps`, x and anchor are
-    the same array, which saves a copy. The ranks of `shared_comm`, if given, share the anchor and
-    each other's `updates` in memory, and delta is this rank's row.
+    With `accumulate`, delta is separate from the gradient. Without an `inner_optimizer`, x and
+    anchor are one array, which saves a copy. The ranks of `shared_comm`, if given, share the anchor
+    and each other's `updates` in memory, and delta is this rank's row.
     """
 
     def __init__(
         self,
         x0: Array,
         accumulate: bool,
-        local_steps: bool = True,
+        inner_optimizer: bool = True,
         shared_comm: Communicator | None = None,
     ) -> None:
         zeros = namespace(x0).zeros_like
@@ -118,15 +117,15 @@ class Replica:
         )
         self.updates, self.anchor = rows[:-1], rows[-1]
         self.anchor[...] = x0  # in shared memory, all ranks write the same values
-        self.x = x0.copy() if local_steps else self.anchor
+        self.x = x0.copy() if inner_optimizer else self.anchor
         self.delta = self.updates[rank]
         self.g = zeros(x0) if accumulate else self.delta
-        self._shares = shared_comm is not None
+        self._in_shared_memory = shared_comm is not None
 
     @classmethod
     def of_gradient(cls, g: Array) -> Replica:
         """Return a replica whose four vectors are all `g` (d,), for averaging it in place."""
-        replica = cls(g[:0], accumulate=False, local_steps=False)
+        replica = cls(g[:0], accumulate=False, inner_optimizer=False)
         replica.x = replica.anchor = replica.g = replica.delta = g
         replica.updates = [g]
         return replica
@@ -135,11 +134,11 @@ class Replica:
         """After training, keep only x and drop all views of shared memory."""
         self.x = self.anchor = self.model() if self.x is self.anchor else self.x
         self.g = self.delta = self.x[:0]
-        self.updates, self._shares = [], False
+        self.updates, self._in_shared_memory = [], False
 
     def model(self) -> Array:
         """Return x (d,), or a copy if it may be in shared memory."""
-        return self.x.copy() if self._shares else self.x
+        return self.x.copy() if self._in_shared_memory else self.x
 
 
 class BucketState:
@@ -149,6 +148,7 @@ class BucketState:
     `updates` those of all ranks that share memory.
     """
 
+    # the attributes that checkpoints omit
     transient = ("index", "span", "x", "anchor", "g", "delta", "updates", "layers", "checks_finite")
     checks_finite = True  # False where the caller handles a non-finite mean
 
@@ -169,7 +169,7 @@ class BucketState:
         self.updates = [delta[span] for delta in replica.updates]
         self.inner, self.outer = optimizers.open(self.x, layers)
         self.exchange: Exchange  # set later, since the exchange is built from this object
-        self.pushed = self.pulled = -1  # the last rounds sent and applied
+        self.last_pushed = self.last_pulled = -1  # rounds
 
     def take_gradient(self, step: int, h: int, steps: int) -> None:
         """Apply or accumulate the gradient of `step`, local step `h` of `steps` in its round."""
@@ -188,21 +188,21 @@ class BucketState:
         is_finite = not diverged and (not self.checks_finite or finite(self.delta))
         if not is_finite:
             self.delta[...] = float("nan")  # so that any compressor propagates the divergence
-        self.pushed = clock
+        self.last_pushed = clock
         self.exchange.push(clock, is_finite)
         return is_finite
 
     def skip(self, clock: int) -> None:
         """Skip round `clock`, which closed without this rank."""
-        self.pushed = self.pulled = clock
+        self.last_pushed = self.last_pulled = clock
 
     def pull(self, clock: int, at_least: int) -> Generator[Wait, None, None]:
         """Apply the exchange of round `clock` once; raise ProtocolError if it was not pushed."""
-        if self.pushed < clock:
+        if self.last_pushed < clock:
             layers = ", ".join(map(str, self.bucket.layers))
             raise ProtocolError(f"the gradient did not yield READY for all of layers {layers}")
-        if self.pulled < clock:
-            self.pulled = clock
+        if self.last_pulled < clock:
+            self.last_pulled = clock
             yield from self.exchange.pull(at_least)
 
 
@@ -215,8 +215,8 @@ class BucketStates:
         self._touching = tuple(
             tuple(self.all[bucket.index] for bucket in plan.touching(layer)) for layer in layers
         )
-        self._layers = [len(bucket.layers) for bucket in plan.buckets]
-        self._missing = [0] * len(self.all)
+        self._layer_counts = [len(bucket.layers) for bucket in plan.buckets]
+        self._pending = [0] * len(self.all)
 
     def __iter__(self) -> Iterator[BucketState]:
         return iter(self.all)
@@ -229,8 +229,8 @@ class BucketStates:
         """Mark `layer` as ready and yield the buckets that this completes."""
         for bucket in self._touching[layer]:
             index = bucket.index  # a count of 0 means a new step, with all layers pending
-            self._missing[index] = (self._missing[index] or self._layers[index]) - 1
-            if self._missing[index] == 0:
+            self._pending[index] = (self._pending[index] or self._layer_counts[index]) - 1
+            if self._pending[index] == 0:
                 yield bucket
 
 
@@ -246,7 +246,7 @@ class Credit:
         self.in_flight = 0
         self.ready: list[tuple[int, int, Request]] = []  # heap of (bucket, bytes, start request)
         self.completed: set[int] = set()  # buckets completed in this round
-        self.first = 0  # the first incomplete bucket
+        self.first_incomplete = 0
 
     def wrap(self, bucket: BucketState) -> Exchange:
         """Wrap the exchange of `bucket` so that its pushes wait for credit."""
@@ -263,10 +263,10 @@ class Credit:
         """Release the credit of the completed bucket `index` and start waiting buckets."""
         self.in_flight -= nbytes
         self.completed.add(index)
-        while self.first in self.completed:
-            self.first += 1
-        if self.first == self.count:
-            self.first = 0
+        while self.first_incomplete in self.completed:
+            self.first_incomplete += 1
+        if self.first_incomplete == self.count:
+            self.first_incomplete = 0
             self.completed.clear()
         self._start_waiting()
 
@@ -274,7 +274,7 @@ class Credit:
         """Start the waiting buckets in priority order, as far as the credit allows."""
         while self.ready:
             index, nbytes, granted = self.ready[0]
-            if self.in_flight + nbytes > self.limit and index != self.first:
+            if self.in_flight + nbytes > self.limit and index != self.first_incomplete:
                 return
             heappop(self.ready)
             self.in_flight += nbytes

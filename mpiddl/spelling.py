@@ -103,8 +103,8 @@ def _part(text: str, position: int) -> str:
         return _channel(text)
     if position == OPTIMIZER:
         return ">".join(
-            "none" if rule.strip().lower() == "none" else optimizers.normalized(rule, _option)
-            for rule in text.split(">")
+            "none" if stage.strip().lower() == "none" else optimizers.normalized(stage, _option)
+            for stage in text.split(">")
         )
     return REGISTRIES[position].normalized(text, _option) if position < OPTIMIZER else text
 

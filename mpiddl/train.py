@@ -1,8 +1,7 @@
 """Train a `Problem` under MPI (`run`) or in the simulator (`simulate`).
 
-`work` feeds the problem's gradients to the training core (core.py) layer by layer. Before a layer
-of x is read, the buckets that overlap it are pulled. The loop is a generator and blocks only at
-`yield`.
+`worker_loop` feeds the problem's gradients to the core (core.py) layer by layer. Before a layer of
+x is read, the buckets that overlap it are pulled. It is a generator and blocks only at `yield`.
 
 Divergence: a worker with a non-finite update stops computing and sends NaN in all later messages,
 bypassing residuals and reference vectors. Receivers then do the same. No message is omitted, so no
@@ -27,7 +26,7 @@ import numpy as np
 
 from mpiddl.arrays import finite
 from mpiddl.comm import Communicator
-from mpiddl.comm.collectives import total
+from mpiddl.comm.collectives import naive_sum
 from mpiddl.comm.engine import Engine, Task
 from mpiddl.comm.watchdog import WARN_AFTER, Watchdog
 from mpiddl.core import Core, replica_for
@@ -43,7 +42,7 @@ if TYPE_CHECKING:
     from mpiddl.comm.simulated import Network, Span
     from mpiddl.runtime.resume import Checkpoints
 
-__all__ = ["Result", "Run", "first_divergence", "refuse_divergence", "run", "simulate", "timed"]
+__all__ = ["Result", "Run", "first_divergence", "raise_if_diverged", "run", "simulate", "timed"]
 
 
 def first_divergence(
@@ -55,17 +54,17 @@ def first_divergence(
     An asynchronous receiver can be in an earlier round than the sender, so receivers are reported
     only if no rank originated the value.
     """
-    clocks = np.zeros((2, comm.size))  # row 0: originators; row 1: receivers
-    clocks[int(from_peer), comm.rank] = 0 if diverged_at is None else diverged_at + 1
-    yield from total(comm, clocks.reshape(-1))
-    for found in clocks:
+    rounds = np.zeros((2, comm.size))  # row 0: originators; row 1: receivers
+    rounds[int(from_peer), comm.rank] = 0 if diverged_at is None else diverged_at + 1
+    yield from naive_sum(comm, rounds.reshape(-1))
+    for found in rounds:
         if found.any():
             rank = int(np.argmin(np.where(found > 0, found, np.inf)))
             return rank, int(found[rank]) - 1
     return None
 
 
-def refuse_divergence(job: Any, result: Any) -> None:
+def raise_if_diverged(job: Any, result: Any) -> None:
     """Raise Diverged on all ranks if `result` diverged; the exception carries the result."""
     if result.diverged is not None:
         rank, clock = result.diverged
@@ -88,9 +87,9 @@ def timed(task: Task[T], comm: Communicator) -> Task[tuple[T, float, float]]:
         except StopIteration as stop:
             waited -= comm.traffic.computed - computed
             return stop.value, max(waited, 0.0), comm.now() - start
-        began = comm.now()
+        wait_start = comm.now()
         yield wait
-        waited += comm.now() - began
+        waited += comm.now() - wait_start
 
 
 def program(
@@ -107,8 +106,8 @@ def program(
     replica = replica_for(variant, problem.start(), comm)
     snapshots = checkpoints.snapshots(comm.rank) if checkpoints else None
     recorder = Recorder(
-        job.snapshots,
-        job.all_clocks,
+        job.snapshot_every,
+        job.worker_rounds,
         comm.rank,
         has_servers,
         job.replay_order,
@@ -120,16 +119,16 @@ def program(
         problem.begin(comm.rank, overlap=len(job.plan.buckets) > 1 or timing_dependent)
     if checkpoints:
         yield from checkpoints.resume(core, recorder)
-    diverged_at, from_peer, exposed, worked = None, False, 0.0, 0.0
+    diverged_at, from_peer, exposed, seconds = None, False, 0.0, 0.0
     if core.is_worker:
-        working = work(job, core, recorder, callback, checkpoints)
-        (diverged_at, from_peer), exposed, worked = yield from timed(working, comm)
+        loop = worker_loop(job, core, recorder, callback, checkpoints)
+        (diverged_at, from_peer), exposed, seconds = yield from timed(loop, comm)
     if checkpoints:
         yield from checkpoints.close()
     yield from core.close()
     core.release()
     if timing_dependent and job.curve:
-        recorder.settle(comm, replica.x if asynchronous else None)
+        recorder.record_final(comm, replica.x if asynchronous else None)
     x, uncounted, curve = replica.model(), comm.uncounted(), None
     if core.is_worker and hasattr(problem, "finish"):
         problem.finish(comm.rank, x)
@@ -140,10 +139,10 @@ def program(
         curve = yield from recorder.evaluate(problem, uncounted, variant.sync.start, asynchronous)
     logged = has_servers or timing_dependent
     events = (yield from recorder.event_log.collect(uncounted)) if logged else None
-    return Result(x, curve, diverged, events, exposed, worked)
+    return Result(x, curve, diverged, events, exposed, seconds)
 
 
-def work(
+def worker_loop(
     job: Run,
     core: Core,
     recorder: Recorder,
@@ -156,28 +155,28 @@ def work(
     updates.
     """
     comm, x, problem = core.comm, core.replica.x, job.problem
-    first, clocks = core.clock, job.all_clocks[comm.rank]
-    began, sent_before = comm.now(), comm.traffic.sent.bytes
+    first_round, rounds = core.clock, job.worker_rounds[comm.rank]
+    start_time, sent_before = comm.now(), comm.traffic.sent.bytes
     diverged_at: int | None = None
     from_peer = False
     pull_first = callback is not None or any(bucket.exchange.pulls_early for bucket in core.buckets)
-    for clock in range(first, clocks + 1):
+    for clock in range(first_round, rounds + 1):
         if checkpoints:
-            yield from checkpoints.after_round(save=clock > first)
-        if clock == clocks:
+            yield from checkpoints.after_round(save=clock > first_round)
+        if clock == rounds:
             yield from core.pull(at_least=clock - 1)
         elif pull_first or not core.finite or recorder.due(clock):
             yield from core.pull()
         if recorder.due(clock):
-            recorder.take(clock, x, comm)
+            recorder.record_model(clock, x, comm)
             if core.sync.staleness and not job.variant.timing_dependent:
                 recorder.count_in_flight(clock, core.engine, comm)
             if comm.rank == 0 and hasattr(problem, "snapshot"):
-                recorder.take_buffers(clock, problem.snapshot(0))
-        if callback is not None and clock > first:
+                recorder.record_buffers(clock, problem.snapshot(0))
+        if callback is not None and clock > first_round:
             sent = comm.traffic.sent.bytes - sent_before
-            callback(Progress(comm.rank, clock, core.step, x, comm.now() - began, sent))
-        if clock == clocks:
+            callback(Progress(comm.rank, clock, core.step, x, comm.now() - start_time, sent))
+        if clock == rounds:
             break
         if not core.finite:
             core.end_round(diverged=True)
@@ -187,7 +186,7 @@ def work(
             if not core.finite:
                 diverged_at, from_peer = clock, not finite(core.replica.anchor)
     if diverged_at is None and not finite(x):
-        return clocks, True
+        return rounds, True
     return diverged_at, from_peer
 
 
@@ -195,14 +194,14 @@ def _step(job: Run, core: Core) -> Task[None]:
     """Compute one gradient, pulling each layer of x when it is needed."""
     comm, problem, replica, step = core.comm, job.problem, core.replica, core.step
     batch = problem.batch(comm.rank, step)
-    forward, backward = job.passes(comm.rank, step) if job.compute else ([], [])
+    forward, backward = job.layer_seconds(comm.rank, step) if job.compute else ([], [])
     for event, layer in problem.gradient(replica.x, batch, replica.g):
         if event is NEED:
             yield from core.pull(layer)
             if forward and forward[layer]:
                 yield comm.emulate_compute(forward[layer], f"forward {layer}")
                 forward[layer] = 0.0  # NEED may be yielded again for this layer
-            if core.buckets.all[-1].pulled < core.clock - 1:
+            if core.buckets.all[-1].last_pulled < core.clock - 1:
                 yield None  # progress the transfers of later layers
             continue
         if backward and backward[layer]:
@@ -262,7 +261,7 @@ def simulate(
     with np.errstate(over="ignore", invalid="ignore"):  # divergence is reported by Diverged
         world = World(size, network or Network(0.0, 0.0), shuffle=shuffle, trace=trace)
         results = world.run(partial(program, job, callback=callback))
-    refuse_divergence(job, results[0])
+    raise_if_diverged(job, results[0])
     return results
 
 
@@ -316,13 +315,13 @@ def run(
     """
     from mpiddl.comm.mpi import opened  # lazy import: the simulator needs no MPI
 
-    with opened(comm) as ours, shared_files(ours, job.variant):
-        ours.agree("the run", job.signature)
-        job.check(ours.size)
-        check_problem(ours, job.problem)
+    with opened(comm) as mpi, shared_files(mpi, job.variant):
+        mpi.agree("the run", job.signature)
+        job.check(mpi.size)
+        check_problem(mpi, job.problem)
         _require_callable(callback)
-        ours.agree("checkpoint and checkpoint_every", (checkpoint is not None, checkpoint_every))
-        if any(ours.allgather(callback is not None)) and callback is None:
+        mpi.agree("checkpoint and checkpoint_every", (checkpoint is not None, checkpoint_every))
+        if any(mpi.allgather(callback is not None)) and callback is None:
             callback = _ignore  # a callback changes the order of pulls, which ranks must share
         with ExitStack() as stack, np.errstate(over="ignore", invalid="ignore"):
             checkpoints = None
@@ -332,9 +331,9 @@ def run(
                 checkpoints = Checkpoints(job, checkpoint, checkpoint_every, checkpoint_keep)
                 stack.enter_context(checkpoints)
                 # closing a private communicator cancels the receives that stay posted
-                ours = stack.enter_context(ours.duplicate())
-            engine = Engine(ours, Watchdog(ours.rank, warn_after, timeout, ours.heartbeats))
-            result = engine.run(program(job, ours, engine, callback, checkpoints))
-            ours.reconcile()
-    refuse_divergence(job, result)
+                mpi = stack.enter_context(mpi.duplicate())
+            engine = Engine(mpi, Watchdog(mpi.rank, warn_after, timeout, mpi.heartbeats))
+            result = engine.run(program(job, mpi, engine, callback, checkpoints))
+            mpi.reconcile()
+    raise_if_diverged(job, result)
     return result

@@ -12,8 +12,8 @@ from mpiddl.devices import common_device
 from mpiddl.errors import BufferMismatch, ConfigurationError, Diverged
 from mpiddl.layout import Layout
 from mpiddl.optim.options import BaseOptimizerConfig
-from mpiddl.runtime.session import Folder, Session
-from mpiddl.runtime.training_log import EVERY, TrainingLog
+from mpiddl.runtime.session import Session, StrPath
+from mpiddl.runtime.training_log import LOG_EVERY, TrainingLog
 from mpiddl.variant import Variant
 
 SINGLE_ARRAY_NAME = "params"
@@ -61,14 +61,14 @@ class Trainer(Session):
         seed: int = 0,
         warn_after: float | None = WARN_AFTER,
         timeout: float | None = None,
-        log: Folder | None = None,
-        log_every: int = EVERY,
+        log: StrPath | None = None,
+        log_every: int = LOG_EVERY,
     ) -> None:
         super().__init__(comm, warn_after, timeout)
-        self._single = not isinstance(params, Mapping)
+        self._is_array = not isinstance(params, Mapping)
         with self._raise_on_all_ranks():
             self.variant = variant if isinstance(variant, Variant) else Variant.parse(variant)
-            named = _arrays({SINGLE_ARRAY_NAME: params} if self._single else params)
+            named = _arrays({SINGLE_ARRAY_NAME: params} if self._is_array else params)
             _require_floats(named)
         described = [f"{name} {array.shape} {array.dtype}" for name, array in named.items()]
         self._require_same("the parameters", described)
@@ -92,7 +92,7 @@ class Trainer(Session):
     @property
     def params(self) -> Any:
         """The current parameters, structured as given. `step`, `load` and `close` update them."""
-        return self._params[SINGLE_ARRAY_NAME] if self._single else self._user_params
+        return self._params[SINGLE_ARRAY_NAME] if self._is_array else self._user_params
 
     def step(self, gradient: Array | Mapping[str, Array]) -> None:
         """Take one step with this worker's `gradient`, which has the structure of `params`.
@@ -109,7 +109,7 @@ class Trainer(Session):
             self._require_worker()
             self._copy(gradient)
             core = self._core
-            if self._log and self._log.due:
+            if self._log and self._log.row_due:
                 self._driver.call(self._send_record, self._log)
             if is_finite := finite(core.replica.g):
                 self._driver.wait(core.take_step(), "step()")
@@ -129,12 +129,12 @@ class Trainer(Session):
         config = optimizers.inner or optimizers.outer
         t = core.step if optimizers.inner else core.clock
         lr = config.at(t) if isinstance(config, BaseOptimizerConfig) else None
-        log.send(log.sketch(core.replica.g) if log.probed else None, lr)
+        log.send(log.sketch(core.replica.g) if log.probe_due else None, lr)
 
     def _copy(self, gradient: Any) -> None:
         named = gradient if isinstance(gradient, Mapping) else {SINGLE_ARRAY_NAME: gradient}
         if named.keys() != self._gradients.keys():
-            expected = "one array" if self._single else f"a dict with keys {list(self._params)}"
+            expected = "one array" if self._is_array else f"a dict with keys {list(self._params)}"
             found = f"keys {list(named)}" if named is gradient else type(gradient).__name__
             raise ConfigurationError(
                 f"the gradient on rank {self.rank} must be {expected}, like params, got {found}"
@@ -167,8 +167,8 @@ class Trainer(Session):
     def _model(self) -> dict[str, Array]:
         return {str(name): array for name, array in self._params.items()}
 
-    def _collect(self) -> dict[str, Any]:
-        return super()._collect() | {"x": self._core.replica.x}
+    def _get_state(self) -> dict[str, Any]:
+        return super()._get_state() | {"x": self._core.replica.x}
 
     def _restore(self, state: dict[str, Any]) -> None:
         super()._restore(state)

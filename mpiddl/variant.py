@@ -147,7 +147,7 @@ class Variant:
                 f"{self.architecture} on {size} ranks has {workers}: create it with "
                 f"workers={workers}"
             )
-        self._check_feedback()
+        self._check_error_feedback()
         if clocks := getattr(self.optimizers.outer, "warmup", 0):
             check_warmup(self.optimizers.outer, clocks, self.sync, self.architecture, self.channel)
         self._check_compressor()
@@ -156,7 +156,7 @@ class Variant:
         if self.plan(problem).credit is not None:
             self._check_credit()
 
-    def _check_feedback(self) -> None:
+    def _check_error_feedback(self) -> None:
         channel, inner = self.channel, self.optimizers.inner
         if _accumulates_updates(channel) and inner is None:
             raise ConfigurationError(
@@ -172,7 +172,7 @@ class Variant:
 
     def _check_compressor(self) -> None:
         compressor, synchronous = self.channel.compressor, not self.sync.staleness
-        if getattr(self.optimizers.outer, "is_identity", False):
+        if getattr(self.optimizers.outer, "outer_is_identity", False):
             compressor.quality(1)  # rejects compressors without an error bound
         jointly = self.architecture.global_mean and synchronous and not compressor.single_phase
         if compressor != compressor.standalone and not jointly:

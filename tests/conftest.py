@@ -13,7 +13,7 @@ import numpy as np
 import pytest
 from hypothesis import settings
 
-from mpiddl.problems.fashion import VARIABLE
+from mpiddl.problems.fashion import FOLDER_ENV
 from tests.sampling import FULL, omitted
 
 # Derivations take a quarter less time with a larger cache and fewer garbage collections.
@@ -82,5 +82,5 @@ def clothes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
             data = head.tobytes() + entries.astype(np.uint8).tobytes()
             (folder / f"{name}-ubyte.gz").write_bytes(gzip.compress(data, 1))
     with pytest.MonkeyPatch.context() as patch:
-        patch.setenv(VARIABLE, str(folder))
+        patch.setenv(FOLDER_ENV, str(folder))
         yield

@@ -153,4 +153,4 @@ def test_help_groups_every_command_and_says_what_it_does():
     text = python("-m", "mpiddl", "bench", "--help").stdout
     assert text.startswith("usage: mpiddl bench ")
     assert all(f"{purpose}:" in text for purpose in GROUPS)
-    assert all(command.about in text for command in COMMANDS.values())
+    assert all(command.description in text for command in COMMANDS.values())

@@ -26,12 +26,13 @@ from bench.commands.compressors.guarantees import (
 )
 from bench.commands.compressors.output import ENTRIES
 from bench.commands.edges import page
-from bench.commands.run.curves.tables import LINEAR
+from bench.commands.run.curves.tables import LINEAR_ROWS
 from bench.commands.speed.compressors import CompressorTimer, builtin_names, typical_specs
 from bench.commands.survey.fit import NETWORKS, PARAMETERS, Fit
 from bench.commands.survey.methods import METHODS
 from bench.commands.survey.table import calibration_table, find_mislabelled
 from bench.harness.variants import parse_entry
+from bench.html.curves import MeanCurve
 from bench.output.numbers import short
 from mpiddl.compression import compressors
 from mpiddl.problems import problems
@@ -203,7 +204,7 @@ def test_python_blocks_run(code: str, monkeypatch, tmp_path):
         loss = [float(value) for value in run_python(2, "-c", code).strip("[]\n").split()]
         assert loss[-1] < loss[0]
         return
-    monkeypatch.setattr(problems, "_found", {name: problems[name] for name in problems})
+    monkeypatch.setattr(problems, "_components", {name: problems[name] for name in problems})
     namespace = {"__name__": "example"}
     exec(code, namespace)
     if result := namespace.get("result"):
@@ -249,10 +250,10 @@ def test_figures_draws_rows_of_the_default_run(tmp_path, monkeypatch, capsys):
     others = "curves", "bytes-per-rank", "sweep-workers", "sweep-step-sizes"
     others += "slow-link-timeline", "slow-link-loss"
     assert {*pictures, *others} == {path.stem for path in ROOT.glob("docs/images/*")}
-    assert {name for rows in pictures.values() for name in rows} <= set(LINEAR.split())
+    assert {name for rows in pictures.values() for name in rows} <= set(LINEAR_ROWS.split())
 
     x = dict.fromkeys(("step", "bytes", "seconds"), (1, 2))
-    trace = figures["Trace"](SimpleNamespace(name="bsp"), x, [1, 0.5], predicted=[1, 0.4])
+    trace = MeanCurve(SimpleNamespace(name="bsp"), x, [1, 0.5], predicted=[1, 0.4])
     for axes in figures["draw"]({"": [trace]}).axes:
         assert [list(line.get_ydata()) for line in axes.lines] == [[1, 0.4], [1, 0.5]]
 

@@ -9,25 +9,25 @@ from typing import Any
 import numpy as np
 
 from mpiddl.architecture import ExchangeContext
-from mpiddl.architecture.means import Means
+from mpiddl.architecture.means import Averager
 from mpiddl.architecture.scatter import ShardedChannel
 from mpiddl.architecture.server import shards
 from mpiddl.arrays import namespace
 from mpiddl.checkpoint.keys import keys_of
-from mpiddl.checkpoint.saved import Parts, Saved, copy_into, mean, refuse_resize, reshard
+from mpiddl.checkpoint.saved import Saved, Shards, copy_into, mean, refuse_resize, reshard
 from mpiddl.compression.wrappers import StagedState
 
 NO_ENTRIES = slice(0, 0)
 
 
 def restart(
-    state: Any, messages: int, saved: Parts = (), part: slice = NO_ENTRIES, scale: float = 1.0
+    state: Any, messages: int, saved: Shards = (), part: slice = NO_ENTRIES, scale: float = 1.0
 ) -> Any:
     """Return the new channel `state`, set to continue after `messages` messages of every sender.
 
     It takes the entries `part` of the `saved` states, with residuals multiplied by `scale`.
     """
-    if not keys_of(state.__class__).complete:
+    if not keys_of(state.__class__).is_builtin:
         refuse_resize(state)
     for name in ("residual", "velocity"):
         if saved and hasattr(state, name):
@@ -36,9 +36,9 @@ def restart(
         copy_into(state.start, reshard(saved, part, "own_reference"))
         state.own_reference[...] = state.start
     if isinstance(state, StagedState):
-        state.sums = messages - state.message_counts[state.sender]
+        state.summed_count = messages - state.message_counts[state.sender]
         state.states.clear()
-        state.last = state._state(state.sender)
+        state.last_state = state._state(state.sender)
     if (wrapped := _inner_state(state)) is not None:
         restart(wrapped, messages)
     else:  # random compressors continue their streams rather than repeat them
@@ -49,44 +49,44 @@ def restart(
 
 def _inner_state(state: Any) -> Any:
     """Return the channel state, live or saved, that `state` encodes with; None if it is itself."""
-    if hasattr(state, "sums") and not hasattr(state, "inner"):  # a staged one
-        return state.last
+    if hasattr(state, "summed_count") and not hasattr(state, "inner"):  # a staged one
+        return state.last_state
     inner = getattr(state, "inner", state.compressor_state)
     return None if inner is state else inner
 
 
-def restart_means(means: Means, context: ExchangeContext, saved: list[Saved]) -> None:
-    """Continue the `saved` means of an all-reduce, which may have been sharded or not.
+def restart_averager(averager: Averager, context: ExchangeContext, saved: list[Saved]) -> None:
+    """Continue the `saved` averagers of an all-reduce, which may have been sharded or not.
 
     The residual of a shard's owner is missing from the mean as a whole, so every worker adds it.
     """
-    count = means.means_started = saved[0].means_started
-    whole, n = slice(0, means.like.size), len(saved)
-    before = shards(context.bucket.span, n, n) if saved[0].sharded else ()
-    parts: Parts = [(one.part, [old.sharded.up[one.rank] for old in saved]) for one in before]
+    count = averager.means_started = saved[0].means_started
+    whole, n = slice(0, averager.like.size), len(saved)
+    old_shards = shards(context.bucket.span, n, n) if saved[0].sharded else ()
+    parts: Shards = [(one.part, [old.sharded.up[one.rank] for old in saved]) for one in old_shards]
     parts = parts or [(whole, [old.state for old in saved])]
-    if means.sharded is None:
-        means.state = restart(context.open_channel(means.like), count, parts, whole)
-        senders = [(whole, means.state)]
-        if not before:
-            _copy_adaptive(means.state, [old.state for old in saved])
+    if averager.sharded is None:
+        averager.state = restart(context.open_channel(averager.like), count, parts, whole)
+        senders = [(whole, averager.state)]
+        if not old_shards:
+            _copy_adaptive(averager.state, [old.state for old in saved])
     else:
-        channel = means.sharded = ShardedChannel(context)
-        channel.reduced, senders = count, []
+        channel = averager.sharded = ShardedChannel(context)
+        channel.means_reduced, senders = count, []
         for down in channel.down:
             restart(down, count)
         for owner, bounds in channel.bounds.items():
             up: Any = restart(channel.up[owner], count, parts, slice(*bounds))
             senders.append((slice(*bounds), up))
             if context.channel.has_reference:
-                receiver: Any = channel.down[channel.kind[owner]]
-                if owner == means.comm.rank:
+                receiver: Any = channel.down[channel.down_index[owner]]
+                if owner == averager.comm.rank:
                     receiver.own_reference[...] = up.start
                 else:
                     receiver.references[owner] = up.start.copy()
-    if before and context.channel.has_residual:
-        owner_residual = namespace(means.like).zeros_like(means.like)
-        for shard in before:  # an owner sent on one of its states; the others' residuals are zero
+    if old_shards and context.channel.has_residual:
+        owner_residual = namespace(averager.like).zeros_like(averager.like)
+        for shard in old_shards:  # an owner sent on one state; the other residuals are zero
             residuals = (down.residual.read() for down in saved[shard.rank].sharded.down)
             size = shard.part.stop - shard.part.start
             copy_into(owner_residual[shard.part], sum(one for one in residuals if one.size == size))
@@ -95,7 +95,7 @@ def restart_means(means: Means, context: ExchangeContext, saved: list[Saved]) ->
 
 
 def _copy_adaptive(state: Any, saved: list[Any]) -> None:
-    """Keep what a compressor has learnt: low-rank factors Q, variances, or Accordion's choice."""
+    """Copy a compressor's adaptive state: low-rank factors Q, variances, or Accordion's choice."""
     while state is not None and saved[0] is not None:
         if "averaged" in vars(state) and hasattr(saved[0], "averaged"):
             for name in ("local", "averaged"):

@@ -8,23 +8,24 @@ from typing import Any, Protocol
 
 import numpy as np
 
+from mpiddl._compat import accept_former_names
 from mpiddl.arrays import Array
 from mpiddl.checkpoint import settings
 from mpiddl.checkpoint.folder import MODEL, Damaged, Folder
 from mpiddl.checkpoint.lock import lock
 from mpiddl.checkpoint.state import Encoder
 from mpiddl.comm import Communicator
-from mpiddl.comm.collectives import total
+from mpiddl.comm.collectives import naive_sum
 from mpiddl.comm.engine import Task
 from mpiddl.core import Core
 from mpiddl.errors import CheckpointError
 
 
-class Owner(Protocol):
-    """The part of a checkpoint that belongs to the caller of the training core.
+class TrainingLoop(Protocol):
+    """What a checkpoint needs from the caller of the core: `mpiddl.run` or a `Session`.
 
-    A loaded state has two more entries: ``saved workers`` and ``saved variant``. The user's own
-    loop, which continues after a failed load and on any number of ranks, has three more members:
+    A loaded state has two more entries: ``saved workers`` and ``saved variant``. A `Session`,
+    which continues after a failed load and on any number of ranks, has three more members:
 
     - `snapshot()` returns a function that undoes a later `restore`.
     - `resized()` is called once `restore` and resize.py have set the state.
@@ -37,14 +38,14 @@ class Owner(Protocol):
     def model(self) -> Mapping[str, Array]:
         """Return the model by name."""
 
-    def collect(self) -> dict[str, Any]:
+    def get_state(self) -> dict[str, Any]:
         """Return this rank's state as plain data, including its model."""
 
     def validate(self, state: dict[str, Any]) -> None:
         """Raise CheckpointError if `state` cannot be restored; change nothing."""
 
     def restore(self, state: dict[str, Any]) -> None:
-        """Restore what `collect` returned."""
+        """Restore what `get_state` returned."""
 
 
 def on_all(comm: Communicator, stage: Callable[[], Any]) -> Task[list[Any]]:
@@ -61,11 +62,11 @@ def on_all(comm: Communicator, stage: Callable[[], Any]) -> Task[list[Any]]:
     text = np.frombuffer(json.dumps(outcome).encode(), np.uint8)
     sizes = np.zeros(comm.size, np.int64)
     sizes[comm.rank] = text.size
-    yield from total(comm, sizes)
+    yield from naive_sum(comm, sizes)
     joined = np.zeros(sizes.sum(), np.uint8)
     parts = np.split(joined, np.cumsum(sizes)[:-1])
     parts[comm.rank][...] = text
-    yield from total(comm, joined)
+    yield from naive_sum(comm, joined)
     outcomes = [json.loads(part.tobytes()) for part in parts]
     for one in outcomes:
         if "error" in one:
@@ -73,30 +74,33 @@ def on_all(comm: Communicator, stage: Callable[[], Any]) -> Task[list[Any]]:
     return [one["value"] for one in outcomes]
 
 
-def save(core: Core, owner: Owner, path: str, keep: int = 1, continues: bool = False) -> Task[None]:
+def save(
+    core: Core, loop: TrainingLoop, path: str, keep: int = 1, reused: bool = False
+) -> Task[None]:
     """Write a checkpoint to the folder `path`; collective, with no message in flight.
 
-    The newest `keep` checkpoints stay. `continues` is whether this job has used the folder before.
+    The newest `keep` checkpoints stay. `reused` is whether this job has used the folder before.
     """
     comm, folder = core.comm.uncounted(), Folder(path)
+    accept_former_names(loop, TrainingLoop)
 
     def begin() -> int:
         lock(path)
-        return folder.begin(continues)
+        return folder.begin(reused)
 
     serial, *_ = yield from on_all(comm, lambda: begin() if comm.rank == 0 else None)
 
     def write() -> dict[str, Any]:
         encoder = Encoder()
         tree = {
-            "owner": encoder.encode(owner.collect(), "state", objects=False),
+            "owner": encoder.encode(loop.get_state(), "state", objects=False),
             "core": encoder.encode(core.state(), "state"),
         }
         arrays = [("tree", np.frombuffer(json.dumps(tree).encode(), np.uint8))]
         arrays += [(str(index), array) for index, array in enumerate(encoder.arrays)]
         files = folder.write(serial, f"rank-{comm.rank}.npz", arrays)
         if comm.rank == 0:
-            files |= folder.write(serial, MODEL, owner.model().items())
+            files |= folder.write(serial, MODEL, loop.model().items())
         return files
 
     try:
@@ -108,6 +112,6 @@ def save(core: Core, owner: Owner, path: str, keep: int = 1, continues: bool = F
     def commit() -> None:
         if comm.rank == 0:
             files = {name: entry for some in written for name, entry in some.items()}
-            folder.commit(serial, settings.settings_of(core) | owner.settings(), files, keep)
+            folder.commit(serial, settings.settings_of(core) | loop.settings(), files, keep)
 
     yield from on_all(comm, commit)

@@ -26,13 +26,13 @@ def validate_extra(extra: object) -> Mapping[str, Any]:
     return extra or {}
 
 
-def collect(value: Any) -> Any:
+def to_state_dicts(value: Any) -> Any:
     """Replace the stateful objects in nested containers by their state dicts."""
     if _is_stateful(value):
         return value.state_dict()
     if type(value) is dict:
-        return {key: collect(item) for key, item in value.items()}
-    return type(value)(map(collect, value)) if type(value) in (list, tuple) else value
+        return {key: to_state_dicts(item) for key, item in value.items()}
+    return type(value)(map(to_state_dicts, value)) if type(value) in (list, tuple) else value
 
 
 def _is_generator(value: object) -> bool:
@@ -78,7 +78,7 @@ def snapshot(extra: Mapping[str, Any]) -> Callable[[], None]:
     copies = []
     for target, _, _ in _restorable(extra, extra, "extra"):
         with suppress(Exception):  # some have no state before they are first used
-            copies.append((target, deepcopy(collect(target))))
+            copies.append((target, deepcopy(to_state_dicts(target))))
 
     def undo() -> None:
         for target, state in copies:

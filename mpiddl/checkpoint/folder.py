@@ -71,12 +71,12 @@ class Folder:
         names = {serial: _listdir(self.directory(serial)) for serial in self.serials()}
         return [serial for serial, found in names.items() if found and UNFINISHED not in found]
 
-    def begin(self, continues: bool = False) -> int:
+    def begin(self, reused: bool = False) -> int:
         """Create a new state directory and return its number.
 
-        State without a manifest is only replaced if this job `continues` from this folder.
+        State without a manifest is only replaced if this job has `reused` its own folder.
         """
-        if not continues and self.completed() and not _visible(self.path / MANIFEST):
+        if not reused and self.completed() and not _visible(self.path / MANIFEST):
             raise CheckpointError(self._without_manifest())
         serial = max(self.serials(), default=0) + 1
         for interrupted in {*self.serials()} - {*self.completed()}:

@@ -3,7 +3,7 @@
 The keys are part of the file format and never change. An entry ``key=attribute`` names an attribute
 that differs from its key, and ``?`` marks one that a checkpoint may lack, as it is created on first
 use or was added to the format later. A class inherits the entries of its bases. Every attribute is
-either listed here or in its class's `transient`.
+listed either here or in its class's `transient`: as in Java, the attributes that are never saved.
 """
 
 from functools import cache
@@ -13,58 +13,66 @@ ALWAYS_TRANSIENT = frozenset({"scratch", "xp", "comm"})
 
 KEYS = {
     "architecture.allreduce:AllReduceExchange": (
-        "engine lane=bucket means settled=drained under_way=in_flight"
+        "engine lane=bucket means=averager settled=drained under_way=in_flight"
     ),
-    "architecture.backup:BackupServer": "joined news=local_header reached round spare=backups",
-    "architecture.backup:BackupClient": "asks=awaits_reply late round",
+    "architecture.backup:BackupServer": (
+        "joined=round_pushes news=local_header reached=replied_round round spare=backups"
+    ),
+    "architecture.backup:BackupClient": "asks=awaits_reply late=late_update round",
     "architecture.d2:_Exchange": "corrected? previous?",
-    "architecture.dc_asgd:_Server": "config sent_to square",
+    "architecture.dc_asgd:_Server": "config sent_to=sent_models square=mean_square",
     "architecture.dcd:_Exchange": "difference?",
-    "architecture.dynamic:_Exchange": "engine handle? lane=bucket means threshold",
-    "architecture.eager:GlobalModel": "counts early=queued outer rounds slowest until x",
+    "architecture.dynamic:_Exchange": "engine handle? lane=bucket means=averager threshold",
+    "architecture.eager:GlobalModel": "counts early=queued outer rounds slowest until=max_rounds x",
     "architecture.eager:RoundStarter": (
-        "begin counts listeners pushed quorum rounds script=replay_order"
+        "begin=quorum_request counts listeners pushed quorum rounds script=replay_order"
     ),
     "architecture.eager:EagerExchange": (
-        "agreed=global_model calls=starter due known=pending_finite lane=bucket me means pushed "
-        "read reads=pull_location rounds says=push_location sent staleness"
+        "agreed=global_model calls=starter due=replay_rounds known=pending_finite lane=bucket me "
+        "means=averager pushed read=rounds_at_pull reads=pull_location rounds=task "
+        "says=push_location sent=contributed staleness"
     ),
     "architecture.easgd:ElasticAsyncServer": "spring=elastic_term told_by=worker_models",
     "architecture.easgd:ElasticClient": "spring=elastic_term",
     "architecture.easgd:ElasticSyncServer": "spring=elastic_term",
     "architecture.easgd:_ElasticTerm": "alpha e subtract",
-    "architecture.ecd:_Exchange": "estimate? next? z?",
+    "architecture.ecd:_Exchange": "estimate? next=next_model? z?",
     "architecture.gossip_exchange:GossipExchange": (
         "adapt_later clock engine handle? lane=bucket mixer"
     ),
-    "architecture.gossip_exchange:Mixer": "gamma line=state lines=states multiply rounds",
+    "architecture.gossip_exchange:Mixer": (
+        "gamma line=state lines=states multiply rounds=neighbourhoods"
+    ),
     "architecture.means:CollectiveRunner": "allgather allreduce divides=allreduce_averages?",
-    "architecture.means:Means": (
+    "architecture.means:Averager": (
         "allgather allreduce answer=run_collective begun=means_started depth line=state sharded"
     ),
     "architecture.pairwise:ReplayGate": "order past=position waiting",
     "architecture.pairwise:PairwiseExchange": (
-        "answers=reply_tasks clock engine gate halves handle? lane=bucket me met=replies_sent "
-        "met_when_read=replies_at_read model models place=location served=answered_until"
+        "answers=reply_tasks clock engine gate halves=reply_state handle? lane=bucket me "
+        "met=replies_sent met_when_read=replies_at_read model models=request_state place=location "
+        "served=answered_until"
     ),
     "architecture.push_sum:WeightedState": (
         "capacity direct=compressor_state heard=received_vector inner meant=sent_vector payload "
-        "width"
+        "width=weight_bytes"
     ),
     "architecture.push_sum:_Exchange": (
-        "clock engine handle? lane=bucket message mixer shared weight"
+        "clock engine handle? lane=bucket message mixer shared=numerator weight"
     ),
-    "architecture.scatter:ShardedChannel": "down reduced up",
-    "architecture.server:AsyncServer": "divide heard_of=push_counts read slowest waiting",
+    "architecture.scatter:ShardedChannel": "down reduced=means_reduced up",
+    "architecture.server:AsyncServer": (
+        "divide heard_of=push_counts read=pushes_at_reply slowest waiting"
+    ),
     "architecture.server:Server": (
-        "answered=local_replied? down outer place=location shard span station=context "
-        "taken=pushes tasks up x"
+        "answered=local_replied? down outer place=location shard span station=context taken=pushes "
+        "tasks up x"
     ),
-    "architecture.server:SyncServer": "replies round spoken=local_push?",
+    "architecture.server:SyncServer": "replies=reply_state round spoken=local_push?",
     "architecture.server:SequentialServer": "come=pending lines=states order",
     "architecture.shared:_Exchange": "blocks lane=bucket",
     "architecture.stale_gossip:ReceivedModels": (
-        "due kept left=uses_left newest order request source"
+        "due=awaited_round kept=models left=uses_left newest order request source"
     ),
     "architecture.stale_gossip:StaleGossipExchange": (
         "heard=received line=state? listeners place=location staleness turn=neighbours"
@@ -83,8 +91,9 @@ KEYS = {
         "at_once=single_phase by_sums=was_summed capacity direct=compressor_state mean "
         "mine=own_reference speaker=sender spoken=estimate start theirs=references"
     ),
-    "compression.direct:DirectState": (
-        "capacity compressor direct=compressor_state factor key linear turns=message_counts used"
+    "compression.direct:CompressorState": (
+        "capacity compressor direct=compressor_state factor=decode_scale key linear "
+        "turns=message_counts used"
     ),
     "compression.error_feedback:ErrorFeedbackState": (
         "at_once=single_phase capacity decay direct=compressor_state memory=residual"
@@ -93,7 +102,7 @@ KEYS = {
     "compression.gtopk:_State": "rest=dropped?",
     "compression.identity:_State": "",
     "compression.joint:GlobalSparsifierState": "k",
-    "compression.low_pass:LowPassState": "beta last",
+    "compression.low_pass:LowPassState": "beta last=previous_residual",
     "compression.low_rank:LowRankFactors": (
         "first=plain_and_p left=all_p plain second=all_q thin=matrices"
     ),
@@ -101,33 +110,36 @@ KEYS = {
         "most=clip_norm pull=velocity rule=config"
     ),
     "compression.oktopk:_State": "least=threshold? regions?",
-    "compression.powersgd:_State": "fresh mine=local ours=averaged warm",
+    "compression.powersgd:_State": "fresh=random_q mine=local ours=averaged warm",
     "compression.scalecom:_State": "",
     "compression.terngrad:SharedScaleState": "word=quantizer",
     "compression.variance:_State": "left=unsent sparsifier squares",
     "compression.wrappers:StagedState": (
-        "begin begins capacity direct=compressor_state last lines=states speaker=sender sums "
-        "turns=message_counts"
+        "begin=open_stage begins=stage_starts capacity direct=compressor_state last=last_state "
+        "lines=states speaker=sender sums=summed_count turns=message_counts"
     ),
     "optim.adam:Moments": "count m rule=config v",
     "optim.adam:_Adam": "decay moments rule=config step",
     "optim.clipped:_Clipped": "rule=config step",
     "optim.lamb:_LAMB": "moments multiply rule=config step trust",
-    "optim.lars:Trust": "layers updates weights",
+    "optim.lars:TrustRatios": "layers updates=update_norms weights=weight_norms",
     "optim.lars:_LARS": "decay_term multiply rule=config step trust v",
     "optim.momentum:_Momentum": "m rule=config step",
     "optim.one_bit_adam:_Inner": "shared",
     "optim.one_bit_adam:_Outer": "shared",
-    "optim.one_bit_adam:_Shared": "inverse moments rate_sum rule=config size=denominator",
+    "optim.one_bit_adam:_SharedState": "inverse moments rate_sum rule=config size=denominator",
     "optim.quasi_global:_Inner": "shared",
     "optim.quasi_global:_Outer": "shared",
-    "optim.quasi_global:_Shared": "m rate_sum rule=config",
+    "optim.quasi_global:_SharedState": "m rate_sum rule=config",
     "optim.sgd:_SGD": "rule=config step",
     "optim.signs:_Signs": "rule=config step",
     "optim.single_worker:SingleWorker": "inner outer way=update",
     "optim.weight_decay:_Penalized": "inner weight_decay",
     "pytorch.algorithm:_InPlaceState": "",
-    "replica:BucketState": "accumulates bucket exchange inner outer pulled pushed seats=optimizers",
+    "replica:BucketState": (
+        "accumulates bucket exchange inner outer pulled=last_pulled pushed=last_pushed "
+        "seats=optimizers"
+    ),
     "replica:_CreditLimited": "early=pulls_early exchange nbytes piece=index transfer",
 }
 
@@ -137,8 +149,8 @@ class Keys(NamedTuple):
 
     by_attribute: dict[str, str]
     optional: frozenset[str]
-    transient: frozenset[str]  # attributes that are not saved
-    complete: bool  # False for a plugin, whose other attributes are saved under their own names
+    transient: frozenset[str]
+    is_builtin: bool  # a plugin's other attributes are saved under their own names
 
 
 @cache

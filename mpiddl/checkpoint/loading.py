@@ -11,7 +11,7 @@ from typing import Any
 
 import numpy as np
 
-from mpiddl.checkpoint.collective import Owner, on_all
+from mpiddl.checkpoint.collective import TrainingLoop, on_all
 from mpiddl.checkpoint.folder import MODEL, Damaged, Folder, report_fallback, verify
 from mpiddl.checkpoint.settings import require_settings, saved_architecture, settings_of
 from mpiddl.checkpoint.state import Decoder, snapshot
@@ -20,7 +20,7 @@ from mpiddl.core import Core
 from mpiddl.errors import CheckpointError
 
 
-def load(core: Core, owner: Owner, path: str) -> Task[None]:
+def load(core: Core, loop: TrainingLoop, path: str) -> Task[None]:
     """Restore the checkpoint in the folder `path`; collective, with no message in flight.
 
     If it is damaged, the kept ones are tried. If another job replaces it, the new one is.
@@ -42,7 +42,7 @@ def load(core: Core, owner: Owner, path: str) -> Task[None]:
         cause, manifests = tried = found
         for manifest in manifests:
             with ExitStack() as files:
-                checkpoint = _Checkpoint(core, owner, folder, manifest, files)
+                checkpoint = _Checkpoint(core, loop, folder, manifest, files)
                 try:
                     yield from on_all(comm, checkpoint.open)
                 except Damaged as error:
@@ -58,45 +58,45 @@ class _Checkpoint:
     """One save, as one rank reads it. `files` closes what is opened."""
 
     def __init__(
-        self, core: Core, owner: Any, folder: Folder, manifest: dict[str, Any], files: ExitStack
+        self, core: Core, loop: Any, folder: Folder, manifest: dict[str, Any], files: ExitStack
     ) -> None:
-        self.core, self.owner, self.folder = core, owner, folder
+        self.core, self.loop, self.folder = core, loop, folder
         self.manifest, self.stored, self.files = manifest, manifest["settings"], files
-        self.ours = settings_of(core) | owner.settings()
+        self.ours = settings_of(core) | loop.settings()
         self.size = self.stored.get("number of ranks")
         self.architecture = saved_architecture(self.stored, core.variant)
         servers = core.variant.architecture.servers
         same = self.size == core.comm.size and self.architecture.servers == servers
-        self.resizes = not same and hasattr(owner, "resized") and isinstance(self.size, int)
-        self.any_buckets = getattr(owner, "stateless_buckets", False)
-        self.former: Any = None  # the saved job, if this one resizes it
+        self.resizes = not same and hasattr(loop, "resized") and isinstance(self.size, int)
+        self.skip_buckets = getattr(loop, "stateless_buckets", False)
+        self.saved_job: Any = None  # only if this job resizes it
 
     def open(self) -> None:
         """Check the settings, open the files that this rank needs, and verify its share of them."""
         comm, manifest = self.core.comm, self.manifest
         if comm.rank == 0:  # the others agree with it, up to their CPUs' rounding of the data
-            free = ["number of ranks", "graph"] * self.resizes + ["buckets"] * self.any_buckets
-            require_settings(str(self.folder.path), self.stored, self.ours, self.core.variant, free)
+            skip = ["number of ranks", "graph"] * self.resizes + ["buckets"] * self.skip_buckets
+            require_settings(str(self.folder.path), self.stored, self.ours, self.core.variant, skip)
         ranks = range(self.size) if self.resizes else [comm.rank]
-        self.opened = {
+        self.rank_files = {
             rank: self.files.enter_context(self.folder.open(manifest, f"rank-{rank}.npz"))
             for rank in ranks
         }
         if comm.rank == 0:
             self.folder.verified(manifest, MODEL)
-        for rank, file in self.opened.items():
+        for rank, file in self.rank_files.items():
             if rank % comm.size == comm.rank:
                 verify(manifest, file)
 
     def restore(self) -> Task[None]:
         """Restore the verified files; if that fails on any rank, undo it on all."""
-        core, owner, comm = self.core, self.owner, self.core.comm.uncounted()
+        core, loop, comm = self.core, self.loop, self.core.comm.uncounted()
         undo: list[Callable[[], object]] = []
 
         def apply() -> None:
-            if hasattr(owner, "snapshot"):
+            if hasattr(loop, "snapshot"):
                 restore_core = snapshot(core.state(), core.replica.x)
-                undo.extend([owner.snapshot(), lambda: self._resume(restore_core(core.state()))])
+                undo.extend([loop.snapshot(), lambda: self._resume(restore_core(core.state()))])
             self._restore()
 
         yield from on_all(comm, _with_checkpoint_errors(self._prepare, comm.rank))
@@ -116,18 +116,18 @@ class _Checkpoint:
         return int(self.size - self.architecture.servers)
 
     def _prepare(self) -> None:
-        """Read and validate the owner's state; change nothing."""
+        """Read and validate the loop's state; change nothing."""
         core = self.core
         trees: list[tuple[Any, Any]] = []
-        for file in self.opened.values():
+        for file in self.rank_files.values():
             archive = self.files.enter_context(np.load(file, allow_pickle=False))
             tree = json.loads(archive["tree"].tobytes())
             trees.append((tree, lambda index, archive=archive: archive[str(index)]))
         if self.resizes:
             from mpiddl.checkpoint.resize import SavedJob  # lazy: it imports most architectures
 
-            self.former = SavedJob(self.architecture, trees)
-            self.state = self.former.owner_state(core.comm.rank) if core.is_worker else None
+            self.saved_job = SavedJob(self.architecture, trees)
+            self.state = self.saved_job.loop_state(core.comm.rank) if core.is_worker else None
         else:
             self.tree, read = trees[0]
             self.decoder = Decoder(read, core.replica.x)
@@ -136,15 +136,15 @@ class _Checkpoint:
             self.state = self.decoder.decode(self.tree["owner"])
         if self.state is not None:
             self.state |= {"saved workers": self.workers, "saved variant": self.stored["variant"]}
-            self.owner.validate(self.state)
+            self.loop.validate(self.state)
 
     def _restore(self) -> None:
         core, same_buckets = self.core, self.stored["buckets"] == self.ours["buckets"]
         if self.state is not None:
-            self.owner.restore(self.state)
-        if self.former is not None:
-            self.former.resize(core, same_buckets)
-            self.owner.resized()
+            self.loop.restore(self.state)
+        if self.saved_job is not None:
+            self.saved_job.resize(core, same_buckets)
+            self.loop.resized()
             self._resume({"position": (core.clock, core.local_step)})
         elif same_buckets:
             self._resume(self.decoder.decode(self.tree["core"], core.state()))

@@ -16,22 +16,22 @@ LOCK = "mpiddl-lock"
 GRACE_PERIOD = 1.0  # seconds for which the holder may still be exiting
 MAX_LOCKS = 64  # locks per process: a job that saves to ever new folders releases the oldest
 
-_held: dict[str, int] = {}  # descriptors by folder, the most recently used last
+_locks: dict[str, int] = {}  # descriptors by folder, the most recently used last
 
 
 def lock(folder: str) -> None:
     """Lock `folder` for this process; raise CheckpointError if another process holds it."""
     path, folder = Path(folder, LOCK), os.path.realpath(folder)
     with suppress(KeyError, OSError):
-        if os.path.samestat(os.fstat(_held[folder]), path.stat()):  # else the folder was replaced
-            _held[folder] = _held.pop(folder)
+        if os.path.samestat(os.fstat(_locks[folder]), path.stat()):  # else the folder was replaced
+            _locks[folder] = _locks.pop(folder)
             return
     unlock(folder)
-    if len(_held) >= MAX_LOCKS:
-        unlock(next(iter(_held)))
+    if len(_locks) >= MAX_LOCKS:
+        unlock(next(iter(_locks)))
     with suppress(OSError):  # no locks here, or no permission, which saving reports
         path.parent.mkdir(parents=True, exist_ok=True)
-        descriptor = _held[folder] = os.open(path, os.O_RDWR | os.O_CREAT, 0o666)
+        descriptor = _locks[folder] = os.open(path, os.O_RDWR | os.O_CREAT, 0o666)
         if not _acquire(descriptor):
             holder = os.read(descriptor, 200).decode(errors="replace")
             unlock(folder)
@@ -56,14 +56,14 @@ def _acquire(descriptor: int) -> bool:
 
 def unlock(folder: str) -> None:
     """Release this process's lock on `folder`, if it has one."""
-    if (descriptor := _held.pop(os.path.realpath(folder), None)) is not None:
+    if (descriptor := _locks.pop(os.path.realpath(folder), None)) is not None:
         os.close(descriptor)
 
 
 def _close_inherited() -> None:
     """Keep a forked child, such as a data loader's worker, from holding its parent's locks."""
-    while _held:
-        os.close(_held.popitem()[1])
+    while _locks:
+        os.close(_locks.popitem()[1])
 
 
 os.register_at_fork(after_in_child=_close_inherited)

@@ -28,12 +28,12 @@ from mpiddl.architecture import ExchangeContext
 from mpiddl.architecture.push_sum import Weighted
 from mpiddl.architecture.server import open_downlink, open_uplink, shards
 from mpiddl.arrays import Array, block_slices, namespace
-from mpiddl.checkpoint.channels import restart, restart_means
+from mpiddl.checkpoint.channels import restart, restart_averager
 from mpiddl.checkpoint.keys import keys_of
 from mpiddl.checkpoint.saved import (
     LazyDecoder,
-    Parts,
     Saved,
+    Shards,
     copy_into,
     mean,
     refuse_resize,
@@ -46,28 +46,28 @@ from mpiddl.core import Core
 class SavedJob:
     """The job that saved, from its architecture and each rank's tree and reader of arrays.
 
-    `owners` and `cores` hold each rank's state of the `Session` and of the core. `active` lists the
+    `loops` and `cores` hold each rank's state of the `Session` and of the core. `active` lists the
     workers that had not closed; all continue from the position of the `furthest` of them.
     """
 
     def __init__(self, architecture: Any, trees: list[tuple[Any, Callable[[int], Array]]]) -> None:
         self.architecture, self.workers = architecture, len(trees) - architecture.servers
-        self.owners, self.cores = [], []
+        self.loops, self.cores = [], []
         for tree, read in trees:
             decoder = LazyDecoder(read, np.zeros(0))
-            self.owners.append(decoder.decode(tree["owner"]))
+            self.loops.append(decoder.decode(tree["owner"]))
             self.cores.append(decoder.decode(tree["core"]))
-        self.active = [rank for rank in range(self.workers) if not self.owners[rank]["closed"]]
-        self.furthest = max(self.active, key=lambda rank: self.owners[rank]["steps"])
+        self.active = [rank for rank in range(self.workers) if not self.loops[rank]["closed"]]
+        self.furthest = max(self.active, key=lambda rank: self.loops[rank]["steps"])
 
-    def owner_state(self, rank: int) -> dict[str, Any]:
+    def loop_state(self, rank: int) -> dict[str, Any]:
         """Return what the `Session` of worker `rank` restores.
 
         A worker keeps its own extra state, generators and byte count. One that has ``joined`` takes
         a peer's extra state but no generators, or it would repeat that peer's random numbers.
         """
         joined = rank not in self.active
-        own = self.owners[self.active[rank % len(self.active)] if joined else rank]
+        own = self.loops[self.active[rank % len(self.active)] if joined else rank]
         order = sorted(range(self.workers), key=lambda worker: worker != self.furthest)
         state = {"joined": joined, "extra": mean([own["extra"]])}
         state["bytes"] = 0 if joined else own["bytes"]
@@ -75,11 +75,11 @@ class SavedJob:
             if key.endswith("random"):
                 state[key] = None if joined else mean([own[key]])
             else:
-                state[key] = mean([self.owners[worker][key] for worker in order])
+                state[key] = mean([self.loops[worker][key] for worker in order])
         return state
 
-    def resize(self, core: Core, buckets: bool) -> None:
-        """Restore `core`, whose x is already the mean model; its `buckets` only if that is set."""
+    def resize(self, core: Core, with_buckets: bool) -> None:
+        """Restore `core`, whose x is already the mean model."""
         workers, scale = self.cores[: self.workers], self._scale(core)
         clock, local_step = self.cores[self.furthest]["position"]
         if any(one["position"][1] for one in workers):  # so that closing sends that progress
@@ -94,7 +94,7 @@ class SavedJob:
         for bucket in core.buckets:
             if core.is_worker:
                 bucket.skip(clock - 1)
-            if buckets:
+            if with_buckets:
                 _BucketResizer(core.context(bucket), self, clock, scale).resize(core)
 
     def _scale(self, core: Core) -> float:
@@ -115,7 +115,7 @@ def load_optimizer(optimizer: Any, saved: Any) -> None:
     keys = keys_of(optimizer.__class__)
     if type(optimizer).__module__.startswith("mpiddl.") and hasattr(optimizer, "load_state_dict"):
         optimizer.load_state_dict(saved)
-    elif keys.complete:
+    elif keys.is_builtin:
         for name, key in keys.by_attribute.items():
             if isinstance(value := saved.get(key), Saved):
                 load_optimizer(getattr(optimizer, name), value)
@@ -134,35 +134,32 @@ def _is_constant(optimizer: Any, saved: Saved) -> bool:
 
 
 class _BucketResizer:
-    """One bucket on one rank, and what the former ranks had saved for it.
-
-    `exchanges` holds the saved exchange of every former rank, and `old` those of the workers.
-    """
+    """One bucket on one rank, and the exchanges that `old_ranks` and `old_workers` saved."""
 
     def __init__(self, context: ExchangeContext, job: SavedJob, clock: int, scale: float) -> None:
-        self.context, self.former, self.clock, self.scale = context, job, clock, scale
+        self.context, self.saved_job, self.clock, self.scale = context, job, clock, scale
         self.bucket, self.whole = context.bucket, slice(0, context.bucket.x.size)
         self.saved = [one["buckets"][self.bucket.index] for one in job.cores]
-        self.exchanges = [_unwrapped(one.exchange) for one in self.saved]
-        self.old = self.exchanges[: job.workers]
+        self.old_ranks = [_unwrapped(one.exchange) for one in self.saved]
+        self.old_workers = self.old_ranks[: job.workers]
 
     def resize(self, core: Core) -> None:
         """Restore the optimizers and the exchange."""
         bucket, architecture = self.bucket, core.variant.architecture
         exchange = _unwrapped(bucket.exchange)
-        rule = RULES.get(type(exchange).__module__.removeprefix("mpiddl.architecture."))
-        if rule is None:
+        resizer = RESIZERS.get(type(exchange).__module__.removeprefix("mpiddl.architecture."))
+        if resizer is None:
             refuse_resize(exchange)
         sharded = architecture.has_servers or architecture.shares_memory
         for name in ("inner",) if sharded else ("inner", "outer"):
             if core.is_worker:
-                states = [one.get(name) for one in self.saved[: len(self.old)]]
+                states = [one.get(name) for one in self.saved[: len(self.old_workers)]]
                 load_optimizer(getattr(bucket, name), mean(states))
-        rule(self, exchange, architecture)
+        resizer(self, exchange, architecture)
 
     def mean(self, name: str) -> Array:
         """Return the workers' mean of the exchange's vector `name`, on the host."""
-        return mean([getattr(one, name) for one in self.old])
+        return mean([getattr(one, name) for one in self.old_workers])
 
     def move_anchor(self, anchor: Array, scale: float = 1.0) -> None:
         """Replace the anchor by the host array `anchor`, and keep the progress within the round."""
@@ -173,8 +170,8 @@ class _BucketResizer:
 
     def allreduce(self, exchange: Any, architecture: Any) -> None:
         """Means that a pipeline has completed stay pending, and are applied when due."""
-        restart_means(exchange.means, self.context, [one.means for one in self.old])
-        xp, pending = namespace(self.bucket.x), getattr(self.old[0], "drained", ())
+        restart_averager(exchange.averager, self.context, [w.averager for w in self.old_workers])
+        xp, pending = namespace(self.bucket.x), getattr(self.old_workers[0], "drained", ())
         if hasattr(exchange, "drained"):
             exchange.drained = deque(
                 (clock, xp.asarray(update.read()), exchange._reference().copy())
@@ -184,13 +181,14 @@ class _BucketResizer:
     def eager(self, exchange: Any, architecture: Any) -> None:
         """Workers start from the global model, which includes every push."""
         self.allreduce(exchange, architecture)
-        model, starter, saved = exchange.global_model, exchange.starter, self.old[0].global_model
+        model, starter = exchange.global_model, exchange.starter
+        saved = self.old_workers[0].global_model
         self.move_anchor(saved.x.read())
         model.x[...] = self.bucket.anchor
         counts = [self.clock] * len(starter.counts)
         model.counts, starter.counts, starter.pushed = counts, counts.copy(), counts.copy()
-        exchange.pushed = exchange.sent = self.clock
-        exchange.read = model.rounds = starter.rounds = saved.rounds
+        exchange.pushed = exchange.contributed = self.clock
+        exchange.rounds_at_pull = model.rounds = starter.rounds = saved.rounds
 
     def shared(self, exchange: Any, architecture: Any) -> None:
         """Every block of a rank's shard has an outer optimizer."""
@@ -203,7 +201,8 @@ class _BucketResizer:
                 for index, one in enumerate(block_slices(shard.part.stop - start))
             ]
 
-        parts = [(part, [self.old[r].blocks[i][2]]) for r, i, part in blocks(len(self.old))]
+        old = self.old_workers
+        parts = [(part, [old[rank].blocks[i][2]]) for rank, i, part in blocks(len(old))]
         for rank, index, part in blocks(self.context.comm.size):
             if rank == self.context.comm.rank:
                 load_optimizer(exchange.blocks[index][2], reshard(parts, part))
@@ -211,9 +210,9 @@ class _BucketResizer:
     def servers(self, exchange: Any, architecture: Any) -> None:
         """Workers start from the servers' model, which includes every push."""
         context, bucket, clock = self.context, self.bucket, self.clock
-        old_shards = self.former.architecture.shards(bucket.span, len(self.saved))
-        old_servers: Parts = [(one.part, self.exchanges[one.rank].servers) for one in old_shards]
-        by_rank = [{client.rank: client for client in one.clients} for one in self.old]
+        old_shards = self.saved_job.architecture.shards(bucket.span, len(self.saved))
+        old_servers: Shards = [(one.part, self.old_ranks[one.rank].servers) for one in old_shards]
+        by_rank = [{client.rank: client for client in one.clients} for one in self.old_workers]
         clients = [(one.part, [each[one.rank] for each in by_rank]) for one in old_shards]
         uplinks = [(part, [client.up for client in some]) for part, some in clients]
         if exchange.clients:
@@ -222,13 +221,14 @@ class _BucketResizer:
         down = parse_channel(architecture.down)
         for client in exchange.clients:
             shard = new_shards[client.rank]
-            if not keys_of(client.__class__).complete:
+            if not keys_of(client.__class__).is_builtin:
                 refuse_resize(client)
             up = open_uplink(context, shard, client.x, client.exchanges_models)
             client.up = client.last_state = restart(up, clock, uplinks, shard.part, self.scale)
             client.down = restart(open_downlink(context, shard, down, client.anchor), clock)
             if client.may_be_late:
-                copy_into(client.late, self.scale * reshard(clients, shard.part, "late"))
+                late_update = reshard(clients, shard.part, "late_update")
+                copy_into(client.late_update, self.scale * late_update)
                 client.round = clock - 1
         for server in exchange.servers:
             self._server(server, old_servers, uplinks if context.channel.has_reference else ())
@@ -238,12 +238,12 @@ class _BucketResizer:
             self.move_anchor(model, self.scale)
             return
         # Under EASGD, n workers and the centre c agree on c + n / (n + 1) (mean x - c) in the end.
-        n, m, bucket = len(self.old), len(self.context.round_limits), self.bucket
+        n, m, bucket = len(self.old_workers), len(self.context.round_limits), self.bucket
         copy_into(bucket.anchor, model)
         bucket.x[...] = bucket.anchor + n * (m + 1) / ((n + 1) * m) * (bucket.x - bucket.anchor)
 
-    def _server(self, server: Any, old_servers: Parts, uplinks: Parts) -> None:
-        if not keys_of(server.__class__).complete:
+    def _server(self, server: Any, old_servers: Shards, uplinks: Shards) -> None:
+        if not keys_of(server.__class__).is_builtin:
             refuse_resize(server)
         part, clock, n = server.shard.part, self.clock, len(server.clocks)
         copy_into(server.x, reshard(old_servers, part, "x"))
@@ -254,22 +254,22 @@ class _BucketResizer:
         if hasattr(server, "states"):
             server.states = [restart(server.open_downlink(), clock) for _ in range(n)]
         else:
-            server.replies = restart(server.open_downlink(), clock)
+            server.reply_state = restart(server.open_downlink(), clock)
         if hasattr(server, "push_counts"):
-            server.push_counts, server.read = [clock] * n, [server.pushes] * n
+            server.push_counts, server.pushes_at_reply = [clock] * n, [server.pushes] * n
         else:
             server.round = clock
-        if hasattr(server, "reached"):  # backup workers
-            server.reached = [clock - 1] * n
-        if hasattr(server, "sent_to"):  # DC-ASGD
-            copy_into(server.square, reshard(old_servers, part, "square"))
-            server.sent_to = [server.x.copy() for _ in range(n)]
+        if hasattr(server, "replied_round"):  # backup workers
+            server.replied_round = [clock - 1] * n
+        if hasattr(server, "sent_models"):  # DC-ASGD
+            copy_into(server.mean_square, reshard(old_servers, part, "mean_square"))
+            server.sent_models = [server.x.copy() for _ in range(n)]
 
     def _mixer(self, mixer: Any, start: Array, context: ExchangeContext) -> None:
         """Restart the channel of each of the graph's matrices, with the reference `start`."""
         period = len(mixer.states)
         for index in range(period):
-            states = [one.mixer.states[index % len(one.mixer.states)] for one in self.old]
+            states = [one.mixer.states[index % len(one.mixer.states)] for one in self.old_workers]
             saved = [(self.whole, states)] if context.channel.has_residual else []
             state = context.open_channel(start, start, index)
             sent = len(range(index, self.clock, period))
@@ -284,15 +284,15 @@ class _BucketResizer:
             vars(exchange).pop(name, None)
         for received in getattr(exchange, "received", {}).values():
             received.newest = self.clock - 1
-            received.kept = {received.newest: (self.bucket.anchor.copy(), 0)}
+            received.models = {received.newest: (self.bucket.anchor.copy(), 0)}
 
     def push_sum(self, exchange: Any, architecture: Any) -> None:
         """The weights w are folded in: the model is sum(w x) / sum(w), and w is 1."""
-        cores = self.former.cores
-        weights = [float(one.weight.read()[0]) for one in self.old]
+        cores = self.saved_job.cores
+        weights = [float(one.weight.read()[0]) for one in self.old_workers]
         anchors = (one["anchor"].read()[self.bucket.span] for one in cores)
         self.move_anchor(sum(w * x for w, x in zip(weights, anchors, strict=True)) / sum(weights))
-        exchange.shared[...], exchange.weight[...] = self.bucket.anchor, 1
+        exchange.numerator[...], exchange.weight[...] = self.bucket.anchor, 1
         exchange.clock = self.clock - 1
         context = replace(self.context, channel=Weighted(self.context.channel))
         self._mixer(exchange.mixer, exchange.message, context)
@@ -307,8 +307,8 @@ class _BucketResizer:
     def pairwise(self, exchange: Any, architecture: Any) -> None:
         """Requests of all earlier rounds count as answered."""
         copy_into(exchange.model, self.mean("model"))
-        exchange.models = restart(self.context.open_channel(exchange.model), 0)
-        exchange.halves = restart(self.context.open_channel(exchange.model, shard=1), 0)
+        exchange.request_state = restart(self.context.open_channel(exchange.model), 0)
+        exchange.reply_state = restart(self.context.open_channel(exchange.model, shard=1), 0)
         exchange.answered_until = [self.clock] * len(exchange.answered_until)
         exchange.clock = self.clock - 1
 
@@ -318,7 +318,7 @@ def _unwrapped(exchange: Any) -> Any:
     return getattr(exchange, "exchange", exchange)
 
 
-RULES: dict[str, Callable[[_BucketResizer, Any, Any], None]] = {  # by the module of the exchange
+RESIZERS: dict[str, Callable[[_BucketResizer, Any, Any], None]] = {  # by the module of the exchange
     **dict.fromkeys(("allreduce", "dynamic"), _BucketResizer.allreduce),
     **dict.fromkeys(("gossip_exchange", "stale_gossip", "d2", "dcd", "ecd"), _BucketResizer.gossip),
     "eager": _BucketResizer.eager,

@@ -37,7 +37,7 @@ class Saved(dict[str, Any]):
         raise AttributeError(name)
 
 
-Parts = Sequence[tuple[slice, Sequence[Any]]]
+Shards = Sequence[tuple[slice, Sequence[Any]]]
 """Slices that cover a bucket, each with the state that every former worker had for it."""
 
 
@@ -115,7 +115,7 @@ def _mean_sparse(tensors: Sequence[dict[str, Any]], count: int) -> dict[str, Any
     return {key: entries, "coalesced": False}
 
 
-def reshard(parts: Parts, part: slice, name: str | None = None) -> Any:
+def reshard(parts: Shards, part: slice, name: str | None = None) -> Any:
     """Return the workers' mean state for the entries `part`, or only its attribute `name`."""
     pieces = [
         (span, mean([getattr(one, name) for one in states] if name else states))

@@ -55,23 +55,23 @@ def saved_architecture(stored: dict[str, Any], variant: Variant) -> Architecture
 
 
 def require_settings(
-    path: str, stored: dict[str, Any], ours: dict[str, Any], variant: Variant, free: Collection[str]
+    path: str, stored: dict[str, Any], ours: dict[str, Any], variant: Variant, skip: Collection[str]
 ) -> None:
     """Raise CheckpointError unless the `stored` settings are `ours`, which run `variant`.
 
-    The step sizes may differ. So may the settings named in `free`, and what follows from them.
+    The step sizes may differ. So may the settings listed in `skip`, and what follows from them.
     """
     saved, current = _parts(stored.get("variant")), _parts(variant)
-    if "number of ranks" in free:
+    if "number of ranks" in skip:
         current[1] = str(saved_architecture(stored, variant))
-    if "buckets" in free:
+    if "buckets" in skip:
         current[3:4] = saved[3:4]
     for parts in (saved, current):
         parts[-1] = _without_step_sizes(parts[-1], variant)
     differences = []
     for name, value in json.loads(json.dumps(ours)).items():
         theirs = stored.get(name)
-        if theirs == value or name in free or (name == "variant" and saved == current):
+        if theirs == value or name in skip or (name == "variant" and saved == current):
             continue
         if isinstance(theirs, list) and isinstance(value, list):
             pairs = zip([*theirs, "none"], [*value, "none"], strict=False)

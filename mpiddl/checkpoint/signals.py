@@ -26,7 +26,7 @@ class Signals:
     """Records the first termination signal in `received`. A later Ctrl-C interrupts at once."""
 
     def __init__(self) -> None:
-        self.received, self.when = 0, 0.0
+        self.received, self.received_at = 0, 0.0
 
     @property
     def installed(self) -> bool:
@@ -36,7 +36,7 @@ class Signals:
     def protect_children(self) -> None:
         """Make the processes that are started from now on ignore preemption signals."""
         _protectors.add(self)
-        _multiprocessing_config()[__name__] = _IgnoreWarnings()
+        _multiprocessing_config()[__name__] = _IgnorePreemption()
 
     def install(self) -> None:
         """Start recording, unless this is not the main thread."""
@@ -67,8 +67,8 @@ class Signals:
 def _handle_signal(number: int, frame: object) -> None:
     for listener in _listeners:
         if not listener.received:
-            listener.received, listener.when = number, time.monotonic()
-        elif number == signal.SIGINT and time.monotonic() - listener.when > DEBOUNCE_SECONDS:
+            listener.received, listener.received_at = number, time.monotonic()
+        elif number == signal.SIGINT and time.monotonic() - listener.received_at > DEBOUNCE_SECONDS:
             raise KeyboardInterrupt
 
 
@@ -91,7 +91,7 @@ def _ignore_preemption_signals() -> None:
         signal.signal(number, signal.SIG_IGN)
 
 
-class _IgnoreWarnings:
+class _IgnorePreemption:
     """Takes effect when it is unpickled: in spawned processes, which run no fork handler."""
 
     def __reduce__(self) -> tuple[Any, ...]:

@@ -76,7 +76,7 @@ def _by_attribute(nodes: Mapping[str, Any], target: Any) -> dict[str, Any]:
     keys, current = keys_of(target.__class__), _attributes(target)
     attribute_of = {key: attribute for attribute, key in keys.by_attribute.items()}
     wrong = [f"has the unknown key {key!r}" for key in nodes if key not in attribute_of]
-    wrong = wrong if keys.complete else []
+    wrong = wrong if keys.is_builtin else []
     for key, attribute in attribute_of.items():
         required = attribute in current and attribute not in keys.optional
         if required and key not in nodes and _is_saved(current[attribute]):
@@ -155,7 +155,7 @@ class Encoder:
         for name, attribute in _attributes(value).items():
             if (node := self.encode(attribute, f"{path}.{name}")) is UNSAVED:
                 continue
-            if keys.complete and name not in keys.by_attribute:
+            if keys.is_builtin and name not in keys.by_attribute:
                 raise CheckpointError(
                     f"cannot save {path}.{name}, which {type(value).__name__} does not declare: "
                     "set it in a subclass, or give it a key in mpiddl/checkpoint/keys.py"

@@ -20,8 +20,8 @@ def main() -> None:
     for text in VARIANTS:
         variant = mpiddl.Variant.parse(text)
         problem = mpiddl.problem("breast_cancer", workers=8, seed=0)
-        clocks = 200 // variant.sync.period  # the same number of gradients for all
-        curve = mpiddl.simulate(mpiddl.Run(variant, problem, clocks), network)[0].curve
+        rounds = 200 // variant.sync.period  # the same number of gradients for all
+        curve = mpiddl.simulate(mpiddl.Run(variant, problem, rounds), network)[0].curve
         assert curve is not None  # rank 0 records the curve
         last = {name: curve[name][-1] for name in ("loss", "bytes", "seconds")}
         print(f"{last['loss']:9.5f} {last['bytes']:9.0f} {last['seconds']:9.5f}   {text}")

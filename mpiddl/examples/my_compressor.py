@@ -14,14 +14,9 @@ tests. To train with this example in the simulator:
 
 Source  Wangni, Wang, Liu & Zhang, "Gradient sparsification for communication-efficient distributed
         optimization", NeurIPS 2018.  arXiv:1710.09854 (with equal probabilities)
-Paper   C(v)_j = (b / k) v_j for k entries j drawn at random, else 0
-Notation
-        v: the vector to compress, of b entries
-        k: `count`, at most b
-        w: bytes per uncompressed entry
-        omega: the bound on E|C(v) - v|^2 / |v|^2
-Cost    k w bytes: the receiver draws the same indices from the key, so they are not sent
-Quality unbiased, omega = b / k - 1
+Paper   C(v)_j = (b / k) v_j for k = min(`count`, b) of the b entries, drawn at random, else 0
+Cost    k values: the receiver draws the same indices from the key, so they are not sent
+Quality unbiased: E|C(v) - v|^2 <= omega |v|^2 with omega = b / k - 1
 """
 
 from dataclasses import dataclass
@@ -54,23 +49,23 @@ class MyRandomK(BaseCompressor):
         """Write the drawn entries of `v` (b,), scaled."""
         wire = self.wire(v.size, v.dtype)
         scale = max(v.size / self.count, 1.0)
-        wire.views(payload).values[...] = v[self._chosen(v.size, key)] * scale
+        wire.views(payload).values[...] = v[self._indices(v.size, key)] * scale
         return wire.nbytes
 
     def decode(self, payload: Array, out: Array, key: Key) -> None:
         """Scatter the values into `out` (b,)."""
         out[...] = 0
         values = self.wire(out.size, out.dtype).views(payload).values
-        out[self._chosen(out.size, key)] = values
+        out[self._indices(out.size, key)] = values
 
     def reference(self, v: Array, key: Key) -> Array:
         """Return C(v), (b,), in plain NumPy without a payload. Optional; used by the bench."""
-        chosen = self._chosen(v.size, key)
+        indices = self._indices(v.size, key)
         compressed = np.zeros_like(v)
-        compressed[chosen] = v[chosen] * max(v.size / self.count, 1.0)
+        compressed[indices] = v[indices] * max(v.size / self.count, 1.0)
         return compressed
 
-    def _chosen(self, b: int, key: Key) -> Array:
+    def _indices(self, b: int, key: Key) -> Array:
         return key.sender_rng().choice(b, size=min(self.count, b), replace=False)
 
 

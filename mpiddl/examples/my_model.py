@@ -15,19 +15,19 @@ from mpiddl.problems.parts.dense import Dense
 
 
 class Relu(Layer):
-    """Elementwise max(a, 0). For a layer with parameters, see problems/parts/dense.py."""
+    """Elementwise max(inputs, 0). For a layer with parameters, see problems/parts/dense.py."""
 
-    def forward(self, w: Sequence[Array], a: Array) -> Steps[tuple[Array, Array]]:
-        """Return the output, and `a` for `backward`."""
+    def forward(self, w: Sequence[Array], inputs: Array, /) -> Steps[tuple[Array, Array]]:
+        """Return the output, and `inputs` for `backward`."""
         yield from ()  # no parameters, so no NEED events
-        return namespace(a).maximum(a, 0.0), a
+        return namespace(inputs).maximum(inputs, 0.0), inputs
 
     def backward(
-        self, w: Sequence[Array], kept: Array, e: Array, g: Sequence[Array]
+        self, w: Sequence[Array], saved: Array, grad_output: Array, g: Sequence[Array], /
     ) -> Steps[Array]:
-        """Pass the gradient through where `a` was positive."""
+        """Pass the gradient through where the inputs were positive."""
         yield from ()
-        return e * (kept > 0)
+        return grad_output * (saved > 0)
 
 
 def spirals(rows: int, seed: int) -> Array:

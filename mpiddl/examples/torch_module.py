@@ -35,8 +35,8 @@ def main() -> None:
     for text in VARIANTS:
         variant = mpiddl.Variant.parse(text)
         problem = TorchProblem(module, nn.CrossEntropyLoss(), training, 4, held_out=held_out)
-        clocks = 40 // variant.sync.period
-        curve = mpiddl.simulate(mpiddl.Run(variant, problem, clocks, every=clocks))[0].curve
+        rounds = 40 // variant.sync.period
+        curve = mpiddl.simulate(mpiddl.Run(variant, problem, rounds, every=rounds))[0].curve
         assert curve is not None  # rank 0 records the curve
         loss, accuracy, nbytes = (curve[name][-1] for name in ("loss", "accuracy", "bytes"))
         print(f"{loss:8.4f} {accuracy:8.1%} {nbytes:9.0f}   {text}")

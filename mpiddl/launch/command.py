@@ -67,8 +67,8 @@ def main(argv: Sequence[str]) -> int:
         require_own_launcher(world.size)
         if not options.module and not os.path.exists(options.command[0]):
             raise ConfigurationError(f"there is no file {options.command[0]}: for a module, use -m")
-        machine: Any = world.Split_type(MPI.COMM_TYPE_SHARED)
-        if machine.size > 1:  # as torchrun does; PyTorch reads it on import
+        node: Any = world.Split_type(MPI.COMM_TYPE_SHARED)
+        if node.size > 1:  # as torchrun does; PyTorch reads it on import
             os.environ.setdefault("OMP_NUM_THREADS", "1")
         from mpiddl.launch import ddp, patches, servers
 
@@ -78,7 +78,7 @@ def main(argv: Sequence[str]) -> int:
             settings = settings._replace(log=os.path.abspath(options.log), log_every=every)
         cluster = servers.Cluster(world, settings)
         if cluster.workers is None:
-            cluster.serve(machine.rank)
+            cluster.serve(node.rank)
             return 0
         _set_environment(cluster.workers)
         training = ddp.Training(settings, cluster.open)
@@ -94,17 +94,17 @@ def _set_environment(workers: Any) -> None:
     """Set torchrun's variables. Nothing listens at the address; frameworks only require one."""
     from mpi4py import MPI
 
-    machine = workers.Split_type(MPI.COMM_TYPE_SHARED)
-    first = machine.bcast(workers.rank)
-    machines = sorted({*workers.allgather(first)})
-    address = workers.bcast(MPI.Get_processor_name()) if len(machines) > 1 else "127.0.0.1"
+    node = workers.Split_type(MPI.COMM_TYPE_SHARED)
+    first = node.bcast(workers.rank)
+    nodes = sorted({*workers.allgather(first)})
+    address = workers.bcast(MPI.Get_processor_name()) if len(nodes) > 1 else "127.0.0.1"
     variables = {
         "RANK": workers.rank,
         "WORLD_SIZE": workers.size,
-        "LOCAL_RANK": machine.rank,
-        "LOCAL_WORLD_SIZE": machine.size,
-        "GROUP_RANK": machines.index(first),
-        "GROUP_WORLD_SIZE": len(machines),
+        "LOCAL_RANK": node.rank,
+        "LOCAL_WORLD_SIZE": node.size,
+        "GROUP_RANK": nodes.index(first),
+        "GROUP_WORLD_SIZE": len(nodes),
         "ROLE_NAME": "default",
         "ROLE_RANK": workers.rank,
         "ROLE_WORLD_SIZE": workers.size,

@@ -24,9 +24,9 @@ from mpiddl.pytorch import internals, process_group
 from mpiddl.pytorch.algorithm import Algorithm
 from mpiddl.pytorch.optimizer import DistributedOptimizer
 from mpiddl.pytorch.ownership import MANAGED
-from mpiddl.runtime.training_log import EVERY
+from mpiddl.runtime.training_log import LOG_EVERY
 
-_logs = count(1)
+_log_numbers = count(1)
 
 
 class Settings(NamedTuple):
@@ -36,7 +36,7 @@ class Settings(NamedTuple):
     outer: str | None
     seed: int
     log: str | None = None
-    log_every: int = EVERY
+    log_every: int = LOG_EVERY
 
 
 def refuse(feature: str, remedy: str) -> NoReturn:
@@ -57,7 +57,7 @@ def parameter_ids(optimizer: Any) -> set[int]:
 
 def _log_file(name: str, comm: Any) -> Path:
     """Return a new session's log: `name`, with a suffix for later models and other groups."""
-    path, number = Path(name), next(_logs)
+    path, number = Path(name), next(_log_numbers)
     suffix = f"-{number}" * (number > 1) + f"-rank{rank()}" * (comm.rank == 0 and rank() > 0)
     return path.parent / f"{path.stem}{suffix}{path.suffix}"
 
@@ -89,11 +89,11 @@ class DDPSession(DistributedOptimizer):
         )
         self.lr: Any = None  # of the first optimizer in the current step
         self._losses: list[Any] = []  # of the backward passes in the current step
-        self._reached = False  # whether the current backward pass has reached a parameter
+        self._got_gradient = False  # in the current backward pass
         self._sync = self._expects_pass = False
-        self.stepped: set[int] = set()  # ids of the parameters updated in the current step
-        self.new_steps = self.passes = 0  # since construction; passes are those DDP would average
-        self.began, self._driver.waited = time.perf_counter(), 0.0
+        self.stepped_ids: set[int] = set()  # the parameters updated in the current step
+        self.new_steps = self.synced_passes = 0  # since construction
+        self.started, self._driver.waited = time.perf_counter(), 0.0
 
     def expect_backward(self) -> None:
         """Average the next backward pass, if the variant averages gradients."""
@@ -104,19 +104,19 @@ class DDPSession(DistributedOptimizer):
         return []
 
     def _on_gradient(self, layer: int, parameter: Any) -> None:
-        self.passes += self._expects_pass
-        self._expects_pass, self._reached = False, True
+        self.synced_passes += self._expects_pass
+        self._expects_pass, self._got_gradient = False, True
         super()._on_gradient(layer, parameter)
 
     def begin_pass(self) -> None:
         """Forget the losses of the passes whose gradients the script has discarded."""
-        self._reached = False
+        self._got_gradient = False
         if self._losses and all(one.grad is None for one in self._flat.parameters):
             self._losses.clear()
 
     def end_pass(self, loss: Any) -> None:
         """Count `loss` toward this step's, if its backward pass reached the module."""
-        if self._reached and self._probe:
+        if self._got_gradient and self._probe:
             scale = self._probe.scale
             self._losses.append(loss.detach().clone() if scale is None else loss.detach() / scale)
 
@@ -132,7 +132,7 @@ class DDPSession(DistributedOptimizer):
 
     def end_step(self) -> None:
         """Count the step that the script's optimizers have taken."""
-        self.stepped.clear()
+        self.stepped_ids.clear()
         self.new_steps += 1
         if self._losses:
             self.log_loss(sum(self._losses[1:], self._losses[0]))
@@ -143,8 +143,8 @@ class DDPSession(DistributedOptimizer):
         """Describe the mean of `workers`, beside a ring all-reduce of gradients; collective."""
         ring_factor, traffic = 2 * (self.workers - 1) / self.workers, self._comm.traffic
         sent = traffic.sent.bytes + ring_factor * traffic.native_bytes
-        dense = ring_factor * self.passes * sum(one.nbytes for one in self._flat.parameters)
-        own = self.new_steps, sent, dense, self._driver.waited, time.perf_counter() - self.began
+        dense = ring_factor * self.synced_passes * sum(one.nbytes for one in self._flat.parameters)
+        own = self.new_steps, sent, dense, self._driver.waited, time.perf_counter() - self.started
         steps, sent, dense, waited, seconds = map(fmean, zip(*workers.allgather(own), strict=True))
         percentage = f" ({100 * sent / dense:.3g} % of dense all-reduce)" if dense else ""
         return (
@@ -160,12 +160,12 @@ class Reducer(internals.IdleReducer):
         self.ddp, self.group = ref(ddp), ddp.process_group
         self.parameters = {id(one) for one in ddp.module.parameters() if one.requires_grad}
         self.session: DDPSession | None = None
-        self.orphaned = False  # whether a backward pass was prepared without a session
+        self.used_without_session = False
 
     def prepare_for_backward(self, outputs: object) -> None:
         """Called after each forward pass outside `no_sync`, or by Lightning's `manual_backward`."""
         if self.session is None:
-            self.orphaned = True
+            self.used_without_session = True
         else:
             self.session.expect_backward()
 
@@ -186,9 +186,9 @@ class Training:
         self.settings, self.open_session = settings, open_session
         self.sends_updates = not Algorithm(settings.variant, settings.outer).averages_gradients
         self.reducers: WeakSet[Reducer] = WeakSet()
-        self.open: dict[Reducer, DDPSession] = {}
+        self.sessions: dict[Reducer, DDPSession] = {}
         self.optimizers: WeakKeyDictionary[Any, StateCarrier] = WeakKeyDictionary()
-        self.built_ddp = self.trained_alone = False
+        self.built_ddp = self.stepped_without_ddp = False
         self.optimizer_steps = 0
         self.in_step = False  # between an optimizer's pre-hook and the next post-hook
 
@@ -200,15 +200,15 @@ class Training:
             return self._abandon(error)
         try:
             process_group.announce_end()
-            self.close(self.open)
+            self.close(self.sessions)
         except BaseException as failure:
             self._abandon(failure)
             raise
 
     def _abandon(self, error: BaseException) -> None:
         process_group.abandon()
-        while self.open:
-            self.open.popitem()[1].__exit__(type(error), error, None)
+        while self.sessions:
+            self.sessions.popitem()[1].__exit__(type(error), error, None)
 
     def reducer_for(self, ddp: Any) -> Reducer:
         """Return the stand-in for the reducer of a DDP object that is being built or copied."""
@@ -220,22 +220,22 @@ class Training:
         if option := internals.bypasses_reducer(ddp):
             refuse(f"{option} of DistributedDataParallel", "leave it out")
         new, group = ddp.reducer, ddp.process_group
-        earlier = [one for one in self.open if one.group is group]
-        collected = group.comm.allgather([one.ddp() is None for one in earlier])
-        self.close(one for one, *votes in zip(earlier, *collected, strict=True) if all(votes))
-        self.close(one for one in self.open if one.parameters & new.parameters)
+        earlier = [one for one in self.sessions if one.group is group]
+        garbage = group.comm.allgather([one.ddp() is None for one in earlier])
+        self.close(one for one, *votes in zip(earlier, *garbage, strict=True) if all(votes))
+        self.close(one for one in self.sessions if one.parameters & new.parameters)
         # DDP's broadcast before each forward pass would make every step synchronous.
         after_rounds = self.sends_updates and ddp.broadcast_buffers
         if after_rounds:
             ddp.broadcast_buffers = False
-        self.open[new] = new.session = self.open_session(ddp, after_rounds)
+        self.sessions[new] = new.session = self.open_session(ddp, after_rounds)
         self.built_ddp = True
         for optimizer, carrier in self.optimizers.items():
             carrier.deliver(optimizer, new.session)
 
     def pause(self, reducers: Iterable[Reducer]) -> None:
         """Wait for the other workers, who may need more rounds than this one to get here."""
-        sessions = [self.open[one] for one in reducers]
+        sessions = [self.sessions[one] for one in reducers]
         sessions = [one for one in sessions if one._core.variant.timing_dependent]
         pauses = [one._driver.call(one._coordinator.pause) for one in sessions]
         for session, pause in zip(sessions, pauses, strict=True):
@@ -246,19 +246,19 @@ class Training:
         reducers = list(reducers)
         self.pause(reducers if len(reducers) > 1 else ())  # peers may still need any of them
         for reducer in reducers:
-            session = self.open[reducer]
-            if session.stepped:
+            session = self.sessions[reducer]
+            if session.stepped_ids:
                 session.end_step()
             session.close()
             reducer.session = None
-            del self.open[reducer]
+            del self.sessions[reducer]
             outer = f", outer {self.settings.outer}" if self.settings.outer else ""
             notify(f"{session.variant}{outer}: {session.summary(reducer.group.comm)}")
 
     def sessions_of(self, optimizer: Any) -> list[DDPSession]:
         """Return the open sessions that have parameters in `optimizer`, oldest first."""
         own = () if isinstance(optimizer, NoOptimizer) else parameter_ids(optimizer)
-        return [one for one in self.open.values() if not one._managed.isdisjoint(own)]
+        return [one for one in self.sessions.values() if not one._managed.isdisjoint(own)]
 
     def watch(self, optimizer: Any) -> None:
         """Take note of a new optimizer of the script."""
@@ -270,9 +270,9 @@ class Training:
         """End a step in which some optimizer took no part, if `optimizer` begins the next."""
         own = parameter_ids(optimizer)
         for session in self.sessions_of(optimizer):
-            if session.stepped & own:
+            if session.stepped_ids & own:
                 session.end_step()
-            if not session.stepped:
+            if not session.stepped_ids:
                 session.lr = optimizer.param_groups[0].get("lr")
         self.in_step = True
         self.optimizer_steps += 1
@@ -284,9 +284,9 @@ class Training:
             return  # around another optimizer, whose step has been counted
         self.in_step, own = False, parameter_ids(optimizer)
         for session in self.sessions_of(optimizer):
-            session.stepped |= own & session._managed
+            session.stepped_ids |= own & session._managed
             others = (one for one in self.optimizers if one is not optimizer)
-            if (session._managed - session.stepped).isdisjoint(
+            if (session._managed - session.stepped_ids).isdisjoint(
                 each for one in others for each in parameter_ids(one)
             ):
                 session.end_step()
@@ -299,16 +299,16 @@ class Training:
             self.before_step(optimizer)
             self.after_step(optimizer)
 
-    def _check_local(self, stepped: set[int]) -> None:
+    def _check_local(self, stepped_ids: set[int]) -> None:
         """React to a step of parameters that no session manages."""
-        if any(one.orphaned and one.parameters & stepped for one in self.reducers):
+        if any(one.used_without_session and one.parameters & stepped_ids for one in self.reducers):
             refuse(
                 "training a DistributedDataParallel that was copied or unpickled, or whose process "
                 "group was destroyed",
                 "wrap its module in a new one",
             )
-        if not (self.built_ddp or self.trained_alone or MANAGED):
-            self.trained_alone = True
+        if not (self.built_ddp or self.stepped_without_ddp or MANAGED):
+            self.stepped_without_ddp = True
             notify("an optimizer steps, but no DistributedDataParallel exists to average it")
 
     def report_unused(self, required: bool) -> None:
@@ -318,6 +318,6 @@ class Training:
                 f"the script built no DistributedDataParallel, so {self.settings.variant} was not "
                 "used: wrap the model in one, or select the framework's DDP strategy"
             )
-            if required and self.trained_alone and size() > 1:
+            if required and self.stepped_without_ddp and size() > 1:
                 raise ConfigurationError(message)
             notify(message)

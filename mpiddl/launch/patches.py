@@ -64,14 +64,14 @@ def _replace(name: str, function: Callable[[dict[str, Any]], Any]) -> None:
 
 def _patch_process_groups(workers: Any, training: Training) -> None:
     class ProcessGroup(process_group.ProcessGroup):
-        def agree(self, call: str) -> None:
+        def match_call(self, call: str) -> None:
             if process_group.on_main_thread():
-                training.pause(one for one in training.open if one.group.ranks == self.ranks)
-            super().agree(call)
+                training.pause(one for one in training.sessions if one.group.ranks == self.ranks)
+            super().match_call(call)
 
         def shutdown(self) -> None:
             super().shutdown()
-            training.close(one for one in training.open if one.group is self)
+            training.close(one for one in training.sessions if one.group is self)
 
     process, ranks = os.getpid(), {"rank": workers.rank, "world_size": workers.size}
 
@@ -147,7 +147,7 @@ def _patch_backward(training: Training) -> None:
     @wraps(original)
     def backward(tensors: Any, grad_tensors: Any = None, *arguments: Any, **options: Any) -> None:
         is_loss = grad_tensors is None and isinstance(tensors, torch.Tensor)
-        sessions = list(training.open.values()) if is_loss else []
+        sessions = list(training.sessions.values()) if is_loss else []
         for session in sessions:
             session.begin_pass()
         original(tensors, grad_tensors, *arguments, **options)

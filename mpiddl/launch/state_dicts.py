@@ -11,7 +11,7 @@ class StateCarrier:
 
     def __init__(self, optimizer: Any, sessions_of: Callable[[Any], list[Any]]) -> None:
         self.sessions_of = sessions_of
-        self.early: dict[str, Any] = {}  # what was loaded before the model was wrapped
+        self.pending: dict[str, Any] = {}  # what was loaded before the model was wrapped
         optimizer.register_state_dict_post_hook(self.add_to)
         optimizer.register_load_state_dict_pre_hook(self.take_from)
 
@@ -21,27 +21,27 @@ class StateCarrier:
 
     def add_to(self, optimizer: Any, state_dict: dict[str, Any]) -> None:
         """Add each session's state under a key of its own."""
-        state_dict.update((key, one) for key, one in self.early.items() if key.startswith(KEY))
+        state_dict.update((key, one) for key, one in self.pending.items() if key.startswith(KEY))
         for key, session in self._sessions_by_key(optimizer):
             session._state_dicts.add_to(optimizer, part := dict(state_dict))
             state_dict[key] = part.get(KEY)
 
     def take_from(self, optimizer: Any, state_dict: dict[str, Any]) -> None:
         """Hand the state to the sessions, or keep it until they exist."""
-        self.early = {key: state_dict.pop(key) for key in [*state_dict] if key.startswith(KEY)}
-        if self.early or state_dict.get("state"):
-            self.early |= {"state": bool(state_dict.get("state"))}
-            self.early |= {"param_groups": state_dict.get("param_groups")}
+        self.pending = {key: state_dict.pop(key) for key in [*state_dict] if key.startswith(KEY)}
+        if self.pending or state_dict.get("state"):
+            self.pending |= {"state": bool(state_dict.get("state"))}
+            self.pending |= {"param_groups": state_dict.get("param_groups")}
         for session in self.sessions_of(optimizer):
             self.deliver(optimizer, session)
 
     def deliver(self, optimizer: Any, session: Any) -> None:
         """Give `session` its part of what was loaded, if it trains `optimizer`'s parameters."""
-        for key, one in self._sessions_by_key(optimizer) if self.early else ():
+        for key, one in self._sessions_by_key(optimizer) if self.pending else ():
             if one is session:
-                saved = self.early.pop(key, None)
-                session._state_dicts.take_from(optimizer, self.early | {KEY: saved})
+                saved = self.pending.pop(key, None)
+                session._state_dicts.take_from(optimizer, self.pending | {KEY: saved})
         if self.sessions_of(optimizer)[-1:] == [session] and not any(
-            key.startswith(KEY) for key in self.early
+            key.startswith(KEY) for key in self.pending
         ):
-            self.early = {}
+            self.pending = {}

@@ -37,9 +37,9 @@ if TYPE_CHECKING:
     from mpiddl.comm.out_of_band import OutOfBand
 
 
-START, DATA, SHARDS = "the initial model", "the training data", "the sharding"
+INITIAL_MODEL, DATA, SHARDS = "the initial model", "the training data", "the sharding"
 REMEDIES = {
-    START: "seed its initialization identically on every rank",
+    INITIAL_MODEL: "seed its initialization identically on every rank",
     DATA: "load the same samples in the same order on every rank and seed any random split, or "
     "set problem.local_data = True if each rank has its own data",
 }
@@ -71,12 +71,12 @@ def check_problem(comm: OutOfBand, problem: Any) -> None:
         if len({theirs.get(name) for theirs in everyone}) == 1:
             continue
         value = values.get(name)
-        shown, sketches = zip(*comm.allgather((comparable(value), _sketch(value))), strict=True)
+        texts, sketches = zip(*comm.allgather((comparable(value), _sketch(value))), strict=True)
         for rank, sketch in enumerate(sketches):
             if not _sketches_match(sketches[0], sketch):
                 remedy = REMEDIES.get(name, "build the problem identically on every rank")
                 raise ConfigurationError(
-                    f"ranks disagree on {name}: {shown[0]!r} on rank 0; {shown[rank]!r} on rank "
+                    f"ranks disagree on {name}: {texts[0]!r} on rank 0; {texts[rank]!r} on rank "
                     f"{rank}: {remedy}"
                 )
 
@@ -93,7 +93,7 @@ def _values(problem: Any) -> dict[str, Any]:
         "the number of workers": problem.workers,
         "the layer names": problem.layout.names,
         "local_data": local,
-        START: problem.start(),
+        INITIAL_MODEL: problem.start(),
     }
     if isinstance(problem, Base) and _extends_builtin(problem):
         for name, attributes in ATTRIBUTES.items():

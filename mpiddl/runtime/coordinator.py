@@ -23,7 +23,7 @@ from typing import Any, NamedTuple, NoReturn
 import numpy as np
 
 from mpiddl import errors
-from mpiddl.checkpoint.collective import Owner, on_all, save
+from mpiddl.checkpoint.collective import TrainingLoop, on_all, save
 from mpiddl.checkpoint.loading import load
 from mpiddl.checkpoint.lock import lock, unlock
 from mpiddl.checkpoint.signals import Signals
@@ -73,21 +73,21 @@ def require_keep(name: str, keep: object) -> None:
 class Coordinator:
     """One rank's side of the protocol."""
 
-    def __init__(self, core: Core, owner: Owner) -> None:
-        self.core, self.owner, self.comm = core, owner, core.comm.uncounted()
+    def __init__(self, core: Core, loop: TrainingLoop) -> None:
+        self.core, self.loop, self.comm = core, loop, core.comm.uncounted()
         self.signals = Signals()
         self.failure: MpiddlError | None = None  # the failure that all ranks know of
         self.stopped_by = 0  # the signal that ended training
-        self.saved = ""  # the folder of the last save
-        self.used: set[str] = set()  # the folders that this job has loaded or saved
+        self.saved_folder = ""  # of the last save
+        self.folders: set[str] = set()  # loaded or saved by this job
         self._locked: set[str] = set()
         self.finished = False
         self.position = 0  # the last position at which `stop_signal` decided to continue
         self.rounds: list[int] = []  # of each worker, when all last stopped
         self.stops: dict[int, Stop] = {}
-        self._proposals: dict[int, int] = {}
+        self._stop_steps: dict[int, int] = {}
         self._signal = 0
-        self._autosaves = False
+        self._defers_signals = False
         self.tasks: dict[str, Callable[[], Task[Any]]] = {}  # by action; run if no worker closed
         for source in range(self.comm.size):
             if source != self.comm.rank:
@@ -134,7 +134,7 @@ class Coordinator:
     def defer_signals(self) -> None:
         """Make all ranks defer termination signals from now on."""
         self.signals.install()
-        if not self._autosaves:
+        if not self._defers_signals:
             self._announce("autosave", None)
 
     def stop_signal(self, position: int, together: bool = True) -> Task[int]:
@@ -144,8 +144,8 @@ class Coordinator:
         """
         self._notice_signal()
         if self._signal and together:
-            yield from self._wait_for(self._without_proposal, "a reply to the signal")
-        if self._signal and (not together or position >= max(self._proposals.values())):
+            yield from self._wait_for(self._without_stop_step, "a reply to the signal")
+        if self._signal and (not together or position >= max(self._stop_steps.values())):
             return self._signal
         self.position = position
         return 0
@@ -154,8 +154,8 @@ class Coordinator:
         """Raise SystemExit if a signal ended training."""
         if self.stopped_by:
             if self.comm.rank == 0:
-                name = signal.Signals(self.stopped_by).name
-                saved = f"saved a checkpoint in {self.saved}" if self.saved else "saved nothing"
+                name, folder = signal.Signals(self.stopped_by).name, self.saved_folder
+                saved = f"saved a checkpoint in {folder}" if folder else "saved nothing"
                 print(f"mpiddl: stopped by {name}; {saved}", file=sys.stderr, flush=True)
             raise SystemExit(128 + self.stopped_by)
 
@@ -194,10 +194,10 @@ class Coordinator:
             self.failure = failure = getattr(errors, content[0])(content[1])
             raise failure
         if kind == "autosave":
-            self._autosaves = True
+            self._defers_signals = True
         elif kind == "signal":
-            first, (self._signal, self._proposals[source]) = not self._signal, content
-            if first and self.comm.rank in self._without_proposal():
+            first, (self._signal, self._stop_steps[source]) = not self._signal, content
+            if first and self.comm.rank in self._without_stop_step():
                 self._announce("signal", (self._signal, self.position + 1))
         else:
             stop = self.stops[source] = Stop(*content)
@@ -207,14 +207,14 @@ class Coordinator:
                 self.core.engine.start(self._watch(source, stop), BACKGROUND)
 
     def _notice_signal(self) -> None:
-        if self._autosaves:
+        if self._defers_signals:
             self.signals.install()
         if self.signals.received and not self._signal:
             self._announce("signal", (self.signals.received, self.position + 1))
 
-    def _without_proposal(self) -> list[int]:
+    def _without_stop_step(self) -> list[int]:
         closed = {worker for worker, stop in self.stops.items() if stop.action == CLOSE}
-        return sorted({*range(self.core.workers)} - closed - {*self._proposals})
+        return sorted({*range(self.core.workers)} - closed - {*self._stop_steps})
 
     def _running(self) -> list[int]:
         return [worker for worker in range(self.core.workers) if worker not in self.stops]
@@ -277,23 +277,23 @@ class Coordinator:
         for worker in paused:
             del self.stops[worker]
         self.rounds = [stop.rounds for stop in stops.values()]
-        self._set_limits({worker: core.recorder.clocks[worker] for worker in paused})
+        self._set_limits({worker: core.recorder.worker_rounds[worker] for worker in paused})
         if paused:
             yield from on_all(self.comm, lambda: _require_agreement(stops, paused))
             first = next(iter(paused.values()))
             if first.action in self.tasks and paused == stops:
                 yield from self.tasks[first.action]()
             if first.action == LOAD:
-                yield from load(core, self.owner, first.folder)
-                self.used.add(first.folder)
+                yield from load(core, self.loop, first.folder)
+                self.folders.add(first.folder)
             elif first.action == SAVE and all(stop.finite for stop in paused.values()):
                 self._locked.add(first.folder)  # by `save`, each time
                 keep = max(stop.keep for stop in paused.values())
-                yield from save(core, self.owner, first.folder, keep, first.folder in self.used)
-                self.saved = first.folder
-                self.used.add(first.folder)
+                yield from save(core, self.loop, first.folder, keep, first.folder in self.folders)
+                self.saved_folder = first.folder
+                self.folders.add(first.folder)
             elif first.action == SAVE:
-                self.saved = ""
+                self.saved_folder = ""
             self.stopped_by = max(stop.signal for stop in paused.values())
         if not paused or self.stopped_by:
             yield from on_all(self.comm, self.unlock)

@@ -56,7 +56,7 @@ class LogFile:
         self._probes: dict[int, tuple[Array, Array]] = {}  # not yet in a row
         self._deviations: dict[int, Array] = {}  # u_i of the last probe
         self._steps: list[int] = []
-        self._ends: list[int] = []  # the size of the file with 0, 1, ... rows
+        self._sizes: list[int] = []  # of the file with 0, 1, ... rows
         self._failed = False
         try:
             self._open()
@@ -75,13 +75,13 @@ class LogFile:
             header = file.readline(2 * len(HEADER))
             if header and header.rstrip() != HEADER.rstrip():
                 raise ValueError("it exists and is not a training log")
-            self._ends = [len(header) or self._file.write(HEADER)]
+            self._sizes = [len(header) or self._file.write(HEADER)]
             for line in file if header else ():
                 step = line.partition(b",")[0]
                 if not line.endswith(b"\n") or not step.isdigit():  # a killed job's last row
                     break
                 self._steps.append(int(step))
-                self._ends.append(self._ends[-1] + len(line))
+                self._sizes.append(self._sizes[-1] + len(line))
 
     def add(self, records: Mapping[int, Record], mean_step: bool = False) -> None:
         """Write the row of `records`, by worker; its step is the workers' largest or their mean."""
@@ -120,10 +120,10 @@ class LogFile:
     def _write(self, row: list[float | None]) -> None:
         cells = ("" if x is None else str(x) if isinstance(x, int) else f"{x:.9g}" for x in row)
         line, step = (",".join(cells) + "\n").encode(), int(row[0] or 0)
-        kept = bisect_left(self._steps, step)
+        rows = bisect_left(self._steps, step)
         try:
-            if self._file.seek(0, os.SEEK_END) > self._ends[kept]:
-                self._file.truncate(self._ends[kept])
+            if self._file.seek(0, os.SEEK_END) > self._sizes[rows]:
+                self._file.truncate(self._sizes[rows])
             if self._file.write(line) != len(line):
                 raise OSError("the disk is full")
         except OSError as error:  # a full disk must not end training
@@ -131,7 +131,7 @@ class LogFile:
                 warnings.warn(f"rows are missing from {self.path}: {error}", stacklevel=1)
             self._failed = True
         else:
-            self._steps[kept:], self._ends[kept + 1 :] = [step], [self._ends[kept] + len(line)]
+            self._steps[rows:], self._sizes[rows + 1 :] = [step], [self._sizes[rows] + len(line)]
 
 
 def _centered(vectors: list[Array]) -> tuple[Array, Array]:

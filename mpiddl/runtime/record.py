@@ -23,7 +23,7 @@ import numpy as np
 from mpiddl.arrays import Array
 from mpiddl.checkpoint.state import Decoder, Encoder
 from mpiddl.comm import Communicator
-from mpiddl.comm.collectives import total
+from mpiddl.comm.collectives import naive_sum
 from mpiddl.comm.engine import Engine, Task
 from mpiddl.comm.watchdog import BACKGROUND
 from mpiddl.event_log import SNAPSHOT_LOG, EventLog, ReplayOrder
@@ -84,7 +84,7 @@ def measure(problem: Problem, x: Array) -> tuple[float, float, float, float]:
     )
 
 
-class Mark(NamedTuple):
+class Counters(NamedTuple):
     """The time of a snapshot and the traffic this rank had sent by then."""
 
     seconds: float
@@ -92,14 +92,14 @@ class Mark(NamedTuple):
     messages: int
 
 
-ZERO_MARK = Mark(0.0, 0, 0)
+ZERO_COUNTERS = Counters(0.0, 0, 0)
 
 
-def _now(comm: Communicator) -> Mark:
-    return Mark(comm.now(), comm.traffic.sent.bytes, comm.traffic.sent.messages)
+def _now(comm: Communicator) -> Counters:
+    return Counters(comm.now(), comm.traffic.sent.bytes, comm.traffic.sent.messages)
 
 
-def due_clocks(every: int, clocks: int) -> tuple[int, ...]:
+def snapshot_rounds(every: int, clocks: int) -> tuple[int, ...]:
     """Return the snapshot rounds: the multiples of `every`, and the last round."""
     return tuple(sorted({*range(0, clocks, every), clocks}))
 
@@ -116,7 +116,7 @@ def max_over_ranks(comm: Communicator, own: Sequence[float] | Array) -> Task[Arr
     """Return the elementwise maximum over all ranks of the times `own` (snapshots,)."""
     times = np.zeros((comm.size, len(own)))
     times[comm.rank] = own
-    yield from total(comm, times.reshape(-1))
+    yield from naive_sum(comm, times.reshape(-1))
     found: Array = times.max(axis=0)
     return found
 
@@ -124,51 +124,51 @@ def max_over_ranks(comm: Communicator, own: Sequence[float] | Array) -> Task[Arr
 class Recorder:
     """The snapshots and the event log of one rank.
 
-    If `enabled`, a snapshot is taken every `every` rounds and after the last. `clocks` holds each
-    worker's number of rounds; higher ranks are dedicated servers. `snapshots` are by default stored
-    in memory and a temporary file.
+    If `enabled`, a snapshot is taken every `every` rounds and after the last. Ranks beyond
+    `worker_rounds` are dedicated servers. `snapshots` default to memory and a temporary file.
     """
 
     def __init__(
         self,
         every: int,
-        clocks: Sequence[int],
+        worker_rounds: Sequence[int],
         rank: int,
         has_servers: bool = False,
         replay_order: ReplayOrder | None = None,
         snapshots: Snapshots | None = None,
         enabled: bool = True,
     ) -> None:
-        self.clocks, self.has_servers, self.replay_order = tuple(clocks), has_servers, replay_order
-        self.event_log = EventLog()
+        self.worker_rounds, self.replay_order = tuple(worker_rounds), replay_order
+        self.has_servers, self.event_log = has_servers, EventLog()
         self.snapshots, self.enabled = snapshots or Snapshots(), enabled
-        self.own_clocks = self.clocks[rank] if rank < len(self.clocks) else -1
-        self._schedule(due_clocks(every, max(self.clocks)) if enabled else ())
+        self.workers = len(worker_rounds)
+        self.own_rounds = worker_rounds[rank] if rank < self.workers else -1
+        self._schedule(snapshot_rounds(every, max(self.worker_rounds)) if enabled else ())
         # by round; arrays are given by their index in `snapshots`
         self._models: dict[int, int] = {}
         self._shards: defaultdict[int, list[tuple[int, int, int]]] = defaultdict(list)
         self._buffers: dict[int, tuple[Any, list[int]]] = {}
-        self._marks: dict[int, Mark] = {}
+        self._counters: dict[int, Counters] = {}
         self._shard_times: dict[int, float] = {}
         self._journal = Journal(self.snapshots)
-        self._origin = ZERO_MARK  # the zero of saved marks, on this process's clock and counters
+        self._origin = ZERO_COUNTERS  # subtracted from the counters that are saved
 
     def _schedule(self, due: Sequence[int]) -> None:
-        self.due_clocks, self._is_due = tuple(due), frozenset(due).__contains__
-        counts = Counter(self.clocks).items()
-        self._clock_of = {sum(workers * min(c, own) for own, workers in counts): c for c in due}
+        self.snapshot_rounds, self._is_scheduled = tuple(due), frozenset(due).__contains__
+        counts = Counter(self.worker_rounds).items()
+        self._round_at = {sum(workers * min(c, own) for own, workers in counts): c for c in due}
 
     def due(self, clock: int) -> bool:
         """Return whether this worker takes a snapshot at the start of round `clock`."""
-        return self._is_due(clock) or (clock == self.own_clocks and self.enabled)
+        return self._is_scheduled(clock) or (clock == self.own_rounds and self.enabled)
 
-    def take(self, clock: int, x: Array, comm: Communicator) -> None:
+    def record_model(self, clock: int, x: Array, comm: Communicator) -> None:
         """Record x (d,) and this worker's traffic at the start of round `clock`."""
         self._models[clock] = self.snapshots.put(x)
-        if clock != self.own_clocks or clock not in self._marks:  # else its server has counted
-            self._marks[clock] = _now(comm)
-        if clock == self.own_clocks:
-            self._marks[self.due_clocks[-1]] = _now(comm)  # this rank may still send as a server
+        if clock != self.own_rounds or clock not in self._counters:  # else its server has counted
+            self._counters[clock] = _now(comm)
+        if clock == self.own_rounds:
+            self._counters[self.snapshot_rounds[-1]] = _now(comm)  # it may still send as a server
 
     def count_in_flight(self, clock: int, engine: Engine, comm: Communicator) -> None:
         """Add to the snapshot of round `clock` what the rounds in flight have yet to send.
@@ -188,10 +188,10 @@ class Recorder:
                 return stop.value
             finally:
                 _, *sent = map(sub, _now(comm), before)
-                self._marks[clock] = Mark(*map(add, self._marks[clock], (0.0, *sent)))
+                self._counters[clock] = Counters(*map(add, self._counters[clock], (0.0, *sent)))
             yield wait
 
-    def take_buffers(self, clock: int, buffers: Any) -> None:
+    def record_buffers(self, clock: int, buffers: Any) -> None:
         """Record the result of `problem.snapshot`: the state besides x that the loss depends on."""
         encoder = Encoder()
         tree = encoder.encode(buffers, "snapshot", objects=False)
@@ -199,25 +199,26 @@ class Recorder:
 
     def record_shard(self, pushes: int, span: slice, x: Array, comm: Communicator) -> None:
         """Record a server's shard x (b,) if a snapshot is due after `pushes` pushes."""
-        clock = self._clock_of.get(pushes)
+        clock = self._round_at.get(pushes)
         if clock is not None:
             self._shards[clock].append((span.start, span.stop, self.snapshots.put(x)))
             self._shard_times[clock] = comm.now()
-            if clock >= self.own_clocks:  # no worker on this rank will count later replies
-                self._marks[clock] = _now(comm)
+            if clock >= self.own_rounds:  # no worker on this rank will count later replies
+                self._counters[clock] = _now(comm)
 
-    def settle(self, comm: Communicator, x: Array | None) -> None:
+    def record_final(self, comm: Communicator, x: Array | None) -> None:
         """Update the final traffic counts to include replies sent after this rank's last round.
 
         If given, x (d,) is recorded again, since those exchanges may have changed it.
         """
-        clock, sent = self.due_clocks[-1], comm.traffic.sent
-        if clock in self._marks:  # absent on a server without shards
-            self._marks[clock] = Mark(self._marks[clock].seconds, sent.bytes, sent.messages)
+        clock, sent = self.snapshot_rounds[-1], comm.traffic.sent
+        if clock in self._counters:  # absent on a server without shards
+            seconds = self._counters[clock].seconds
+            self._counters[clock] = Counters(seconds, sent.bytes, sent.messages)
         if x is not None:
             self._models[clock] = self.snapshots.put(x)
 
-    def collect(self, comm: Communicator) -> dict[str, Any]:
+    def get_state(self, comm: Communicator) -> dict[str, Any]:
         """Save the records so far, and return what a checkpoint needs to find them."""
         now = tuple(map(sub, _now(comm), self._origin))
         return {"journal": self._journal.append(self._tables()), "now": now}
@@ -225,12 +226,12 @@ class Recorder:
     def _tables(self) -> Tables:
         origin = self._origin
         return {
-            "due": {0: self.due_clocks},
+            "due": {0: self.snapshot_rounds},
             "snapshots": self.snapshots.collect(),
             "models": self._models,
             "pieces": {clock: tuple(pieces) for clock, pieces in self._shards.items()},
             "buffers": self._buffers,
-            "marks": {clock: tuple(map(sub, mark, origin)) for clock, mark in self._marks.items()},
+            "marks": {at: tuple(map(sub, one, origin)) for at, one in self._counters.items()},
             "held": {at: seconds - origin.seconds for at, seconds in self._shard_times.items()},
             "events": self.event_log.rows,
         }
@@ -246,15 +247,17 @@ class Recorder:
         self.snapshots.validate(self._saved_tables(state)["snapshots"])
 
     def restore(self, state: dict[str, Any], clock: int, comm: Communicator) -> None:
-        """Continue from `collect`; the stored snapshot rounds apply up to round `clock`."""
+        """Continue from `get_state`; the stored snapshot rounds apply up to round `clock`."""
         saved = self._saved_tables(state)
-        origin = self._origin = Mark(*map(sub, _now(comm), state.get("now", ZERO_MARK)))
+        origin = self._origin = Counters(*map(sub, _now(comm), state.get("now", ZERO_COUNTERS)))
         past = [due for due in saved["due"][0] if due <= clock]
-        self._schedule(past + [due for due in self.due_clocks if due > clock])
+        self._schedule(past + [due for due in self.snapshot_rounds if due > clock])
         self.snapshots.restore(saved["snapshots"])
         self._models, self._buffers = saved["models"], saved["buffers"]
         self._shards = defaultdict(list, saved["pieces"])
-        self._marks = {at: Mark(*map(add, mark, origin)) for at, mark in saved["marks"].items()}
+        self._counters = {
+            at: Counters(*map(add, one, origin)) for at, one in saved["marks"].items()
+        }
         self._shard_times = {at: seconds + origin.seconds for at, seconds in saved["held"].items()}
         self.event_log.rows = saved["events"]
         if "journal" in state:  # the next record replaces the schedule
@@ -269,27 +272,27 @@ class Recorder:
         `start` maps a round to the number of steps before it. `asynchronous` sets whether workers
         can be in different rounds at the same time.
         """
-        chosen = (yield from self._snapshot_rounds(comm)) if asynchronous else self.due_clocks
-        marks = [latest(clock, self._marks, ZERO_MARK) for clock in chosen]
-        before = latest(0, self._marks, ZERO_MARK)  # earlier runs may have used this communicator
-        sent = np.array([np.subtract(mark[1:], before[1:]) for mark in marks], np.float64)
-        yield from total(comm, sent.reshape(-1))
-        seconds = np.array([mark.seconds for mark in marks])
+        selected = (yield from self._select_rounds(comm)) if asynchronous else self.snapshot_rounds
+        readings = [latest(clock, self._counters, ZERO_COUNTERS) for clock in selected]
+        before = latest(0, self._counters, ZERO_COUNTERS)  # earlier runs may have used `comm`
+        sent = np.array([np.subtract(one[1:], before[1:]) for one in readings], np.float64)
+        yield from naive_sum(comm, sent.reshape(-1))
+        seconds = np.array([one.seconds for one in readings])
         if self.has_servers:
-            own = [self._shard_times.get(clock, -inf) for clock in self.due_clocks]
+            own = [self._shard_times.get(clock, -inf) for clock in self.snapshot_rounds]
             seconds = yield from max_over_ranks(comm, own)
         elif asynchronous:
             seconds = yield from max_over_ranks(comm, seconds)
         metrics: list[tuple[float, ...]] = []
         group = max(1, BATCH_ENTRIES // max(problem.layout.size, 1))
-        for first in range(0, len(chosen), group):
+        for first in range(0, len(selected), group):
             if group == 1:
                 release_free_memory()
-            rows = slice(first, first + group)
-            metrics += yield from self._metrics(problem, comm, self.due_clocks[rows], chosen[rows])
+            due, rows = self.snapshot_rounds, slice(first, first + group)
+            metrics += yield from self._metrics(problem, comm, due[rows], selected[rows])
         if comm.rank != 0:
             return None
-        points = zip(self.due_clocks, seconds - seconds[0], sent, metrics, strict=True)
+        points = zip(self.snapshot_rounds, seconds - seconds[0], sent, metrics, strict=True)
         return Curve(
             tuple(
                 tuple(map(float, (clock, start(clock), since, *traffic, *measured)))
@@ -298,27 +301,27 @@ class Recorder:
         )
 
     def _metrics(
-        self, problem: Problem, comm: Communicator, due: Sequence[int], chosen: Sequence[int]
+        self, problem: Problem, comm: Communicator, due: Sequence[int], selected: Sequence[int]
     ) -> Task[list[tuple[float, ...]]]:
         """Return the last five columns at the rounds `due` on rank 0; collective.
 
-        `chosen` are the rounds of this worker's snapshots at those points.
+        `selected` are the rounds of this worker's snapshots at those points.
         """
         models, consensus2 = np.zeros((len(due), problem.layout.size)), np.zeros(len(due))
-        for model, clock, own in zip(models, due, chosen, strict=True):
+        for model, clock, own in zip(models, due, selected, strict=True):
             if not self.has_servers:
                 model[...] = self._own_model(own)
             for begin, end, index in self._shards.get(clock, ()):
                 model[begin:end] = self.snapshots.get(index)
-        yield from total(comm, models.reshape(-1))
+        yield from naive_sum(comm, models.reshape(-1))
         if not self.has_servers:
-            models /= len(self.clocks)
-        if self.own_clocks >= 0:
-            for row, own in enumerate(chosen):
-                consensus2[row] = _distance2(self._own_model(own), models[row]) / len(self.clocks)
-        yield from total(comm, consensus2)
+            models /= self.workers
+        if self.own_rounds >= 0:
+            for row, own in enumerate(selected):
+                consensus2[row] = _distance2(self._own_model(own), models[row]) / self.workers
+        yield from naive_sum(comm, consensus2)
         metrics: list[tuple[float, ...]] = []
-        for row, own in enumerate(chosen if comm.rank == 0 else ()):
+        for row, own in enumerate(selected if comm.rank == 0 else ()):
             if models.size > BATCH_ENTRIES:
                 release_free_memory()
             with self._restored(problem, own):
@@ -337,7 +340,7 @@ class Recorder:
         decoder = Decoder(lambda index: self.snapshots.get(indices[index]), np.empty(0))
         return problem.restored(decoder.decode(tree))
 
-    def _snapshot_rounds(self, comm: Communicator) -> Task[tuple[int, ...]]:
+    def _select_rounds(self, comm: Communicator) -> Task[tuple[int, ...]]:
         """Return the round of this worker's latest snapshot at each point of the curve.
 
         The point for round c is when, judging by the snapshots, the workers' total number of rounds
@@ -345,25 +348,25 @@ class Recorder:
         follows the replay order if there is one.
         """
         if self.replay_order is not None:
-            chosen = [int(clock) for clock in self.replay_order.get((SNAPSHOT_LOG, comm.rank), ())]
+            selected = list(map(int, self.replay_order.get((SNAPSHOT_LOG, comm.rank), ())))
         else:
-            chosen = yield from self._rounds_by_time(comm)
-        for due, clock in zip(self.due_clocks, chosen, strict=True):
+            selected = yield from self._rounds_by_time(comm)
+        for due, clock in zip(self.snapshot_rounds, selected, strict=True):
             self.event_log.record(SNAPSHOT_LOG, comm.rank, clock, comm.rank, due)
-        return tuple(chosen)
+        return tuple(selected)
 
     def _rounds_by_time(self, comm: Communicator) -> Task[list[int]]:
         """Return the last snapshot round this worker had completed at each point of the curve.
 
         All workers have started at the first point. Ties in time are ordered by round.
         """
-        marks = np.zeros((len(self.clocks), len(self.due_clocks)))
-        counts = np.minimum.outer(self.clocks, self.due_clocks)
-        marks[comm.rank] = [self._marks[int(clock)].seconds for clock in counts[comm.rank]]
-        yield from total(comm, marks.reshape(-1))
-        due = np.broadcast_to(self.due_clocks, marks.shape)
-        order = np.lexsort((due.reshape(-1), marks.reshape(-1)))
-        position = np.argsort(order).reshape(marks.shape)
+        times = np.zeros((self.workers, len(self.snapshot_rounds)))
+        counts = np.minimum.outer(self.worker_rounds, self.snapshot_rounds)
+        times[comm.rank] = [self._counters[int(clock)].seconds for clock in counts[comm.rank]]
+        yield from naive_sum(comm, times.reshape(-1))
+        due = np.broadcast_to(self.snapshot_rounds, times.shape)
+        order = np.lexsort((due.reshape(-1), times.reshape(-1)))
+        position = np.argsort(order).reshape(times.shape)
         completed = np.cumsum(np.diff(counts, axis=1, prepend=0).reshape(-1)[order])
         until = np.searchsorted(completed, counts.sum(axis=0)).clip(position[:, 0].max())
         until[-1] = completed.size - 1  # the last point includes all snapshots

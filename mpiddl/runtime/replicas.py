@@ -15,7 +15,7 @@ from zlib import crc32
 import numpy as np
 
 from mpiddl.arrays import Array, on_host
-from mpiddl.comm.collectives import total
+from mpiddl.comm.collectives import naive_sum
 from mpiddl.comm.collectives.broadcast import broadcast
 from mpiddl.comm.engine import Task
 from mpiddl.core import Core
@@ -38,25 +38,25 @@ class ReplicaCheck:
     def __init__(self, core: Core, layers: Callable[[bool], Iterable[Array]], causes: str) -> None:
         self.core, self.layers, self.causes = core, layers, causes
         architecture = core.variant.architecture
-        self.lockstep = architecture.global_mean and not (
+        self.always_equal = architecture.global_mean and not (
             core.variant.timing_dependent or architecture.shares_memory or core.comm.size == 1
         )
-        self.checked = 0  # the step of the last periodic check
+        self.last_checked_step = 0
         self.reported = False
 
     def due(self, steps: int) -> bool:
         """Return whether all workers call `after_step` after this many `steps`."""
-        new_period = steps // CHECK_INTERVAL != self.checked // CHECK_INTERVAL
-        return new_period and self.lockstep and not (self.reported or self.core.local_step)
+        new_period = steps // CHECK_INTERVAL != self.last_checked_step // CHECK_INTERVAL
+        return new_period and self.always_equal and not (self.reported or self.core.local_step)
 
     def after_step(self, steps: int) -> Task[None]:
         """Warn if the replicas differ; collective."""
-        self.checked = steps
+        self.last_checked_step = steps
         yield from self._warn(f"after step {steps}")
 
     def before_save(self) -> Task[None]:
         """Warn if the replicas differ; collective."""
-        if self.lockstep:
+        if self.always_equal:
             yield from self._warn("in save()")
 
     def at_close(self) -> Task[None]:
@@ -71,7 +71,7 @@ class ReplicaCheck:
         own = np.array([checksum(layer) for layer in self.layers(final)], np.int64)
         of_rank0 = yield from broadcast(comm, own.copy(), 0, 0)
         mismatches = ((own != of_rank0) & core.is_worker).astype(np.int64)
-        yield from total(comm, mismatches)
+        yield from naive_sum(comm, mismatches)
         if not (layers := np.flatnonzero(mismatches)).size:
             return ""
         return (

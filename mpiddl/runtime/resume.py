@@ -57,18 +57,18 @@ class Checkpoints:
         self.coordinator = Coordinator(core, self)
         self.coordinator.signals.install()
 
-        def inspect() -> bool:
+        def prepare_folder() -> bool:
             Path(self.folder).mkdir(parents=True, exist_ok=True)  # fail before training
             self.coordinator.lock(self.folder)
             return has_checkpoint(self.folder)
 
-        if any((yield from on_all(core.comm.uncounted(), inspect))):
+        if any((yield from on_all(core.comm.uncounted(), prepare_folder))):
             yield from self.coordinator.load(self.folder)
 
     def after_round(self, save: bool) -> Task[None]:
         """Save if that is due and `save` allows it, or if a signal ends the run."""
         core, clock = self.core, self.core.clock
-        if clock == self.recorder.own_clocks and core.variant.timing_dependent:
+        if clock == self.recorder.own_rounds and core.variant.timing_dependent:
             yield from core.pull(at_least=clock - 1)  # the last pull, as without checkpoints
         signal = yield from self.coordinator.stop_signal(clock, not core.variant.timing_dependent)
         if signal or (save and (clock % self.every == 0 or clock == self.job.clocks)):
@@ -76,7 +76,7 @@ class Checkpoints:
             is_finite = core.finite and finite(core.replica.x)
             yield from self.coordinator.save(self.folder, is_finite, signal, self.keep)
             self.coordinator.exit_if_stopped()
-        if clock == self.recorder.own_clocks:
+        if clock == self.recorder.own_rounds:
             yield from core.flush()
 
     def close(self) -> Task[None]:
@@ -96,21 +96,21 @@ class Checkpoints:
         numbered = [f"{layer}.{name}" for layer, name in enumerate(names)]
         return dict(zip(names if len(set(names)) == len(names) else numbered, layers, strict=True))
 
-    def collect(self) -> dict[str, Any]:
+    def get_state(self) -> dict[str, Any]:
         """Return the model, the records of the curve and the problem's state."""
         core, problem = self.core, self.job.problem
         state = {
             "x": core.replica.x,
             "planned": self._planned(),
             "rounds": self.coordinator.rounds,
-            "records": self.recorder.collect(core.comm),
+            "records": self.recorder.get_state(core.comm),
         }
         if core.is_worker and hasattr(problem, "state_dict"):
             state["problem"] = problem.state_dict(core.comm.rank)
         return state
 
     def _planned(self) -> list[int]:
-        return [self.job.snapshots, *self.job.all_clocks]
+        return [self.job.snapshot_every, *self.job.worker_rounds]
 
     def validate(self, state: dict[str, Any]) -> None:
         """Accept other numbers of rounds only if all workers continue from the same round."""
@@ -121,18 +121,18 @@ class Checkpoints:
                 f"{self.folder} holds the finished run of {saved!r}, so the step size of "
                 f"'{self.job.variant}' would never be used: use another folder, or more rounds"
             )
-        extends = min(rounds) == max(rounds) < min(self.job.all_clocks)
+        extends = min(rounds) == max(rounds) < min(self.job.worker_rounds)
         if state["planned"] != self._planned() and not extends:
             raise CheckpointError(
                 f"the checkpoint in {self.folder} is after round {max(rounds)} of a run with "
                 f"clocks={max(clocks)} and every={every}, and cannot be continued with "
-                f"clocks={self.job.clocks} and every={self.job.snapshots}: use the original "
+                f"clocks={self.job.clocks} and every={self.job.snapshot_every}: use the original "
                 "clocks, ends and every, or another folder"
             )
         self.recorder.validate(state["records"])
 
     def restore(self, state: dict[str, Any]) -> None:
-        """Restore what `collect` returned."""
+        """Restore what `get_state` returned."""
         core, problem = self.core, self.job.problem
         core.replica.x[...] = namespace(core.replica.x).asarray(state["x"])
         self.recorder.restore(state["records"], max(state["rounds"]), core.comm)

@@ -13,7 +13,7 @@ import numpy as np
 
 from mpiddl.arrays import Array, finite
 from mpiddl.checkpoint import extra as extras
-from mpiddl.checkpoint.collective import Owner
+from mpiddl.checkpoint.collective import TrainingLoop
 from mpiddl.checkpoint.folder import folder_name
 from mpiddl.checkpoint.state import Encoder, snapshot
 from mpiddl.comm.collectives.broadcast import broadcast
@@ -35,7 +35,7 @@ from mpiddl.runtime.sketch import Sketch
 from mpiddl.runtime.training_log import TrainingLog, open_log
 from mpiddl.variant import Variant
 
-Folder = str | PathLike[str]
+StrPath = str | PathLike[str]
 # Seconds between background polls. Between hosts, socket buffers bridge an all-reduce's pauses.
 POLL_PEERS, POLL_TRANSFERS, POLL_SIGNALS = 0.001, 0.003, 0.02
 BROADCAST_TAG = 2  # tag on the uncounted communicator
@@ -67,10 +67,10 @@ class Session:
         )
         self._uncounted = self._comm.uncounted()
         self.rank, self.size, self.steps = self._comm.rank, self._comm.size, 0
-        self._closed = self._closing = self._abandoned = self._resumed_closed = False
-        self._autosaved = self._sent_before = 0
+        self._closed = self._closing = self._abandoned = self._closed_when_saved = False
+        self._autosave_step = self._sent_before = 0
         self._extra: Mapping[str, Any] = {}
-        self._loaded: dict[str, Any] = {}
+        self._loaded_extra: dict[str, Any] = {}
         self._log: TrainingLog | None = None
         with self._raise_on_all_ranks():
             watchdog = Watchdog(self.rank, warn_after, timeout, self._comm.heartbeats)
@@ -121,7 +121,7 @@ class Session:
             self._files = files.pop_all()
         return plan
 
-    def _prepare_log(self, path: Folder | None, every: int) -> Callable[[], None]:
+    def _prepare_log(self, path: StrPath | None, every: int) -> Callable[[], None]:
         """Validate the log's options, collectively; return what starts it after `_start`."""
         with self._raise_on_all_ranks():
             others = [one._log for one in shutdown.unclosed if one._log and not one._abandoned]
@@ -151,18 +151,18 @@ class Session:
         """Open the exchanges and start serving peers."""
         engine, recorder = self._driver.engine, NoRecorder(self.workers)
         self._core = Core(variant, layout, plan, replica, self._comm, engine, recorder, seed)
-        owner = SimpleNamespace(
+        loop = SimpleNamespace(
             settings=self._settings,
             model=self._model,
-            collect=self._collect,
+            get_state=self._get_state,
             validate=self._validate,
             restore=self._restore,
             snapshot=self._snapshot,
             resized=self._resized,
             stateless_buckets=self._stateless_buckets,
         )
-        self._coordinator = Coordinator(self._core, cast(Owner, owner))
-        self._replica_check = ReplicaCheck(self._core, self._replicated, self._causes_of_drift)
+        self._coordinator = Coordinator(self._core, cast(TrainingLoop, loop))
+        self._replica_check = ReplicaCheck(self._core, self._common_layers, self._causes_of_drift)
         self._coordinator.tasks[SAVE] = self._replica_check.before_save
         self._driver.order_streams = getattr(device_of(replica.x), "order_streams", None)
         self._comm.sync_memory()
@@ -212,7 +212,7 @@ class Session:
                 f"rank {self.rank} is a dedicated server and takes no steps: call serve() where "
                 "is_worker is false"
             )
-        if self._resumed_closed and not self._core.variant.timing_dependent:
+        if self._closed_when_saved and not self._core.variant.timing_dependent:
             raise ConfigurationError(
                 f"rank {self.rank} had closed when the checkpoint was saved, and cannot rejoin "
                 "synchronous rounds: call close() on it"
@@ -232,7 +232,7 @@ class Session:
                 )
         self.close()
 
-    def save(self, folder: Folder, extra: Mapping[str, Any] | None = None, keep: int = 1) -> None:
+    def save(self, folder: StrPath, extra: Mapping[str, Any] | None = None, keep: int = 1) -> None:
         """Write all training state to `folder`, replacing its checkpoint atomically.
 
         Every worker that has not closed must call this, between two steps.
@@ -253,12 +253,12 @@ class Session:
             On all ranks, if a file cannot be written or another job saves to `folder`. Training can
             continue.
         """
-        if self.is_worker or not (self._closed and self._coordinator.saved):  # saved in serve()
+        if self.is_worker or not (self._closed and self._coordinator.saved_folder):  # by serve()
             self._save(folder, extra, keep, 0)
 
     def autosave(
         self,
-        folder: Folder,
+        folder: StrPath,
         every: int | None = None,
         extra: Mapping[str, Any] | None = None,
         keep: int = 1,
@@ -279,18 +279,18 @@ class Session:
             self._start_thread(POLL_SIGNALS)
             self._driver.call(self._coordinator.defer_signals)
             signal = self._driver.wait(self._coordinator.stop_signal(self.steps), "autosave()")
-        if signal or (every and self.steps // every > self._autosaved // every):
-            self._autosaved = self.steps
+        if signal or (every and self.steps // every > self._autosave_step // every):
+            self._autosave_step = self.steps
             self._save(folder, extra, keep, signal)
 
     def _save(
-        self, folder: Folder, extra: Mapping[str, Any] | None, keep: int, signal: int
+        self, folder: StrPath, extra: Mapping[str, Any] | None, keep: int, signal: int
     ) -> None:
         coordinator = self._coordinator
         with self._active("save"):
             require_keep("keep", keep)
             others = (one for one in shutdown.unclosed if one is not self and not one._abandoned)
-            if folder_name(folder) in [one._coordinator.saved for one in others]:
+            if folder_name(folder) in [one._coordinator.saved_folder for one in others]:
                 raise CheckpointError(
                     f"{folder} holds the checkpoint of another open optimizer or trainer: give "
                     "each its own folder"
@@ -298,15 +298,15 @@ class Session:
         self._checkpoint(
             "save",
             extra,
-            lambda: coordinator.save(folder_name(folder), self._finite(), signal, keep),
+            lambda: coordinator.save(folder_name(folder), self._is_finite(), signal, keep),
         )
-        if not coordinator.saved:
+        if not coordinator.saved_folder:
             raise CheckpointError(
                 f"a worker's model is not finite, so the checkpoint in {folder} was not replaced: "
                 "load it with a smaller step size"
             )
 
-    def load(self, folder: Folder, extra: Mapping[str, Any] | None = None) -> dict[str, Any]:
+    def load(self, folder: StrPath, extra: Mapping[str, Any] | None = None) -> dict[str, Any]:
         """Restore the checkpoint in `folder` and return its extra state; called by all workers.
 
         Random generators in `extra`, and objects with a `load_state_dict`, are restored in place.
@@ -322,7 +322,7 @@ class Session:
         """
         self._checkpoint("load", extra, lambda: self._coordinator.load(folder_name(folder)))
         self._begin_step()
-        return self._loaded
+        return self._loaded_extra
 
     def _checkpoint(self, call: str, extra: Any, start: Callable[[], Task[None]]) -> None:
         def attempt() -> Task[CheckpointError | None]:
@@ -389,7 +389,7 @@ class Session:
         elif not self._closed:
             self._abandon(error)
 
-    # Subclasses extend the following; see `mpiddl.checkpoint.collective.Owner`.
+    # Subclasses extend the following; see `mpiddl.checkpoint.collective.TrainingLoop`.
 
     def _begin_step(self) -> None:
         """Tell the log, if any, that the model is that of step `steps`."""
@@ -401,7 +401,7 @@ class Session:
 
     _causes_of_drift = "params changed in place on some ranks only"
 
-    def _replicated(self, final: bool) -> Iterable[Array]:
+    def _common_layers(self, final: bool) -> Iterable[Array]:
         """Return the layers of the model that ranks have in common, during training or after it."""
         core = self._core
         model = core.replica.x if final else core.replica.anchor
@@ -424,7 +424,7 @@ class Session:
         self._coordinator.unlock()
         self._files.close()
 
-    def _finite(self) -> bool:
+    def _is_finite(self) -> bool:
         return finite(self._core.replica.x)
 
     def _settings(self) -> dict[str, Any]:
@@ -433,7 +433,7 @@ class Session:
     def _model(self) -> Mapping[str, Array]:
         raise NotImplementedError
 
-    def _collect(self) -> dict[str, Any]:
+    def _get_state(self) -> dict[str, Any]:
         return {
             "steps": self.steps,
             "bytes": self.bytes_sent,
@@ -444,7 +444,7 @@ class Session:
         }
 
     def _extra_state(self) -> Any:
-        return extras.collect(dict(self._extra))
+        return extras.to_state_dicts(dict(self._extra))
 
     def _validate(self, state: dict[str, Any]) -> None:
         for name in self._extra:
@@ -455,23 +455,23 @@ class Session:
                 )
 
     def _restore(self, state: dict[str, Any]) -> None:
-        self._loaded = state["extra"]
+        self._loaded_extra = state["extra"]
         if state.get("joined"):
-            self._loaded = extras.for_new_worker(self._loaded, self._extra, self.rank)
-        extras.restore(self._extra, self._loaded)
-        self._autosaved = self._coordinator.position = self.steps = state["steps"]
+            self._loaded_extra = extras.for_new_worker(self._loaded_extra, self._extra, self.rank)
+        extras.restore(self._extra, self._loaded_extra)
+        self._autosave_step = self._coordinator.position = self.steps = state["steps"]
         self._sent_before += state["bytes"] - self.bytes_sent
         if self._log:
             self._log.load_state_dict(state.get("log"))
-        self._resumed_closed, self.saved_workers = state["closed"], state["saved workers"]
+        self._closed_when_saved, self.saved_workers = state["closed"], state["saved workers"]
         if state["random"] is not None:
             random.setstate(state["random"][0])
             np.random.set_state(state["random"][1])  # noqa: NPY002
 
     def _snapshot(self) -> Callable[[], None]:
         extra, self._extra = self._extra, {}
-        own = {"closed": self._resumed_closed, "saved workers": self.saved_workers}
-        copied = snapshot(self._collect() | own, self._core.replica.x)
+        own = {"closed": self._closed_when_saved, "saved workers": self.saved_workers}
+        copied = snapshot(self._get_state() | own, self._core.replica.x)
         self._extra, undo_extra = extra, extras.snapshot(extra)
 
         def undo() -> None:
@@ -483,4 +483,4 @@ class Session:
         return undo
 
     def _resized(self) -> None:
-        """Take over x, which loading on another number of ranks has moved."""
+        """React to the change of x after loading on another number of ranks."""

@@ -5,7 +5,7 @@ from contextlib import AbstractContextManager
 from typing import Any
 
 from mpiddl.architecture.topology import is_path
-from mpiddl.inputs.loading import Reader, shared
+from mpiddl.inputs.loading import Reader, read_on_rank_0
 
 
 def shared_files(comm: Any, *variants: Any) -> AbstractContextManager[None]:
@@ -14,7 +14,7 @@ def shared_files(comm: Any, *variants: Any) -> AbstractContextManager[None]:
     Entering is collective, and raises ConfigurationError on all ranks if a file cannot be read.
     Leaving is local.
     """
-    return shared(comm, (file for variant in variants for file in _files(variant)))
+    return read_on_rank_0(comm, (file for variant in variants for file in _files(variant)))
 
 
 def _files(variant: Any) -> Iterator[tuple[Reader[Any], str]]:

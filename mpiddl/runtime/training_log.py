@@ -31,7 +31,7 @@ from mpiddl.problems.base import require_integer
 from mpiddl.runtime.log_file import LogFile, Record
 from mpiddl.runtime.sketch import Sketch
 
-EVERY = 50  # the default steps between probes
+LOG_EVERY = 50  # the default steps between probes
 MAX_ROWS, MIN_STRIDE = 5, 10  # rows between two probes; steps between two rows
 TAG = 16  # on the uncounted communicator
 HEADER_SIZE = 9  # numbers in a message before the sketches
@@ -57,8 +57,8 @@ def open_log(path: object, every: object, rank: int, others: list[TrainingLog]) 
 class TrainingLog:
     """Probes a worker every `every` steps; only rank 0 has a `file`.
 
-    `bytes_sent` returns the worker's total, and `model` the sketch of its model. If the current
-    step is `due`, the owner must call `send`: with the gradient if the step is also `probed`.
+    `bytes_sent` returns the worker's total, and `model` the sketch of its model. In a step with
+    `row_due`, the caller must call `send`: with the gradient if `probe_due` is also set.
     """
 
     def __init__(
@@ -71,10 +71,10 @@ class TrainingLog:
     ) -> None:
         self.core, self.file, self.comm = core, file, core.comm.uncounted()
         self.every, self.stride = every, max(MIN_STRIDE, math.ceil(every / MAX_ROWS))
-        self.sketch, self.due, self.probed = Sketch(core.replica.x), False, False
+        self.sketch, self.row_due, self.probe_due = Sketch(core.replica.x), False, False
         self._bytes_sent, self._model = bytes_sent, model
         self._losses: list[Any] = []
-        self._started, self._replies_before = time.perf_counter(), 0
+        self._started, self._reply_offset = time.perf_counter(), 0
         self._first_step: int | None = None  # since construction or `load_state_dict`
         self._collector = file and _Collector(core, file, self.sketch.size)
         if file and core.workers == 1:
@@ -96,28 +96,29 @@ class TrainingLog:
 
     def begin_step(self, steps: int) -> None:
         """Note that the worker has taken `steps` steps, and measure its state if a row is due."""
-        self.probed, self.due = steps % self.every == 0, steps % self.every % self.stride == 0
+        self.probe_due = steps % self.every == 0
+        self.row_due = steps % self.every % self.stride == 0
         if self._first_step is None:
             self._first_step = steps
-        if self.due:
+        if self.row_due:
             self._measure(steps)
 
     def _measure(self, steps: int) -> None:
         native = self.core.comm.traffic.native_bytes  # MPI's own all-reduce hides its messages
-        sent = math.nan if native else self._bytes_sent() + self._replies()
+        sent = math.nan if native else self._bytes_sent() + self._reply_bytes()
         self._counters = steps, time.perf_counter() - self._started, sent
         with np.errstate(over="ignore", invalid="ignore"):
-            self._sketched = on_host(self._model(self.sketch)) if self.probed else EMPTY
+            self._model_sketch = on_host(self._model(self.sketch)) if self.probe_due else EMPTY
 
-    def _replies(self) -> int:
+    def _reply_bytes(self) -> int:
         """Return the bytes from dedicated servers, which no worker counts as sent."""
         received = self.core.comm.traffic.received_from
         servers = range(self.core.workers, self.comm.size)
-        return self._replies_before + sum(received[k].bytes for k in servers if k in received)
+        return self._reply_offset + sum(received[k].bytes for k in servers if k in received)
 
     def send(self, gradient: Array | None, lr: float | None, status: int = RUNNING) -> None:
         """Complete the record that is due with the sketch of the step's `gradient`, if any."""
-        losses, self._losses, model = self._losses, [], self._sketched
+        losses, self._losses, model = self._losses, [], self._model_sketch
         gradient = EMPTY if gradient is None else on_host(gradient)
         header = [*self._counters, math.nan if lr is None else float(lr), sum(map(float, losses))]
         header += [len(losses), model.size, gradient.size, status]
@@ -130,7 +131,7 @@ class TrainingLog:
 
     def close(self, steps: int) -> None:
         """Send the last record, which has no gradient."""
-        self.probed = False
+        self.probe_due = False
         self._measure(steps)
         self.send(None, None, IDLE if steps == self._first_step else CLOSED)
 
@@ -144,13 +145,13 @@ class TrainingLog:
     def state_dict(self) -> dict[str, Any]:
         """Return what the next rows need from the steps so far."""
         seconds, losses = time.perf_counter() - self._started, [*map(float, self._losses)]
-        return {"seconds": seconds, "replies": self._replies(), "losses": losses}
+        return {"seconds": seconds, "replies": self._reply_bytes(), "losses": losses}
 
     def load_state_dict(self, state: dict[str, Any] | None) -> None:
         """Continue from `state`, which is None if the saved run had no log."""
         state = state or {"seconds": 0.0, "replies": 0, "losses": []}
         self._started, self._losses = time.perf_counter() - state["seconds"], [*state["losses"]]
-        self._replies_before += state["replies"] - self._replies()
+        self._reply_offset += state["replies"] - self._reply_bytes()
         self._first_step = None
 
 

@@ -2,27 +2,22 @@
 
 Source  Shi, Chu & Li, "MG-WFBP: efficient data communication for distributed synchronous SGD
         algorithms", INFOCOM 2019.  arXiv:1811.11141
-Paper   given each layer's backward time, and a + b m seconds per message of m bytes:
-            for l = L .. 2:  if layer l-1 is ready less than a seconds after the message of layer l
+Paper   given each layer's backward time, and alpha + beta m seconds per message of m bytes:
+            for l = L .. 2:  if layer l-1 is ready less than alpha after the message of layer l
                              could start, merge the two
         so that the last message of a step completes as early as possible
 Idea    Dynamic programming. Messages are sent sequentially, last layers first. The message of
-        layers i .. j-1 starts once layer i is ready and the previous message is complete:
-            T_j = earliest completion of layers j onward;   T_i = min_j max(T_j, r_i) + a + b m_ij
+        layers i .. j-1 (m_ij bytes) starts once layer i is ready and the previous one is complete:
+            T_j = earliest end of layers j onward; T_i = min_j max(T_j, ready_i) + alpha + beta m_ij
         Finishing earlier never delays later messages, so T_0 is optimal over all 2^(L-1) plans.
         Making each message as long as possible, from the first layer on, gives an optimal plan with
         the fewest messages
-Notation
-        r_i: `ready`
-        a: `alpha`
-        b: `beta`
-        m_ij: bytes of layers i .. j-1, from `prefix`
-Cost    from one message per layer (a = 0) to a single message (large a). Planning takes O(L):
-        the term under the minimum falls with j while T_j > r_i and then rises, so only two j count
+Cost    from one message per layer (alpha = 0) to one in all (large alpha). Planning takes O(L):
+        the term under the minimum falls with j while T_j > ready_i, then rises, so only two j count
 Differs from the paper: the plan is optimal. The paper's greedy rule looks one layer ahead, and
 occasionally merges a layer that is better sent with the following ones. The plan is computed before
-the run, not in its first steps. For all-gathered compressed payloads, scaling b by the bytes sent
-per byte of the vector gives OMGS-SGD.
+the run, not in its first steps. For all-gathered compressed payloads, scaling beta by the bytes
+sent per byte of the vector gives OMGS-SGD.
 """
 
 from collections.abc import Sequence
@@ -47,7 +42,7 @@ def merge(
     """
     count = len(nbytes)
     prefix, starts = [0.0, *accumulate(map(float, nbytes))], list(map(float, ready))
-    ends, best = [0.0] * (count + 1), [count] * count
+    ends, best_stop = [0.0] * (count + 1), [count] * count
 
     def completion_time(first: int, stop: int) -> float:
         """Return the completion time of a message of the layers first .. stop - 1."""
@@ -58,18 +53,18 @@ def merge(
         while sent > first + 1 and ends[sent - 1] <= starts[first]:
             sent -= 1
         shorter = max(sent - 1, first + 1)
-        ends[first], best[first] = min(
+        ends[first], best_stop[first] = min(
             (completion_time(first, sent), sent), (completion_time(first, shorter), shorter)
         )
-    found, first, deadline = [], 0, ends[0]
+    groups, first, deadline = [], 0, ends[0]
     while first < count:
-        stop = best[first]
+        stop = best_stop[first]
         while stop < count and completion_time(first, stop + 1) <= deadline + RTOL * ends[0]:
             stop += 1
-        found.append(range(first, stop))
+        groups.append(range(first, stop))
         deadline -= alpha + beta * (prefix[stop] - prefix[first])
         first = stop
-    return tuple(found)
+    return tuple(groups)
 
 
 @schedules.register("merged")
@@ -80,4 +75,4 @@ class Merged(Timed):
     def plan(self, layout: Layout, itemsize: int) -> Plan:
         """Return the best buckets for these times."""
         nbytes = [size * itemsize for size in layout.sizes]
-        return Plan.of(layout, merge(nbytes, self.ready(layout), self.alpha, self.beta))
+        return Plan.of(layout, merge(nbytes, self.ready_times(layout), self.alpha, self.beta))

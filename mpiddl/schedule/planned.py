@@ -38,7 +38,7 @@ class Planned(Timed):
 
     def plan(self, layout: Layout, itemsize: int) -> Plan:
         """Return the best candidate plan."""
-        return _best(self, layout, itemsize, tuple(self.seconds(layout).tolist()))
+        return _best(self, layout, itemsize, tuple(self.backward_times(layout).tolist()))
 
     def candidates(self, layout: Layout, itemsize: int) -> Iterator[Plan]:
         """Yield the candidates: the merged plan and one partitioned plan per chunk size."""
@@ -50,13 +50,13 @@ class Planned(Timed):
                 return
             yield Partitioned(f"{size}B", f"{CREDIT_CHUNKS * size}B").plan(layout, itemsize)
 
-    def step(self, plan: Plan, layout: Layout, itemsize: int) -> float:
+    def step_time(self, plan: Plan, layout: Layout, itemsize: int) -> float:
         """Return the seconds from the start of a backward pass to the end of the next forward pass.
 
         Buckets are transferred sequentially. Among those waiting for credit, the lowest index goes
         first; a bucket whose predecessors are all complete needs no credit.
         """
-        backward, ready = self.seconds(layout).tolist(), self.ready(layout).tolist()
+        backward, ready = self.backward_times(layout).tolist(), self.ready_times(layout).tolist()
         not_ready = sorted(plan.buckets, key=lambda b: (-b.layers[0], b.index), reverse=True)
         credit = inf if plan.credit is None else plan.credit
         done, oldest, waiting = set[int](), 0, list[int]()  # oldest: the first incomplete bucket
@@ -91,4 +91,4 @@ class Planned(Timed):
 def _best(schedule: Planned, layout: Layout, itemsize: int, _: tuple[float, ...]) -> Plan:
     """Return the best plan; the layer times are in the cache key because their file may change."""
     candidates = schedule.candidates(layout, itemsize)
-    return min(candidates, key=lambda plan: schedule.step(plan, layout, itemsize))
+    return min(candidates, key=lambda plan: schedule.step_time(plan, layout, itemsize))

@@ -41,7 +41,7 @@ class Timed(Described):
                     f"write for example {self.name}:0.1,alpha=1e-4,beta=1e-9"
                 )
 
-    def seconds(self, layout: Layout) -> Array:
+    def backward_times(self, layout: Layout) -> Array:
         """Return how long the backward pass takes in each layer, (L,) in seconds."""
         count = len(layout.names)
         if not isinstance(self.backward, str):
@@ -51,6 +51,6 @@ class Timed(Described):
 
         return seconds_by_layer(load(read_times, self.backward), tuple(layout.names)).copy()
 
-    def ready(self, layout: Layout) -> Array:
+    def ready_times(self, layout: Layout) -> Array:
         """Return when each gradient is ready, (L,) in seconds after the backward pass began."""
-        return np.cumsum(self.seconds(layout)[::-1])[::-1]
+        return np.cumsum(self.backward_times(layout)[::-1])[::-1]

@@ -33,7 +33,7 @@ __all__ = [
     "Model",
     "Pace",
     "Slow",
-    "ends",
+    "completed_rounds",
     "parse",
     "require",
     "stragglers",
@@ -97,7 +97,7 @@ EXAMPLES = {
 }
 
 
-def ends(pace: Pace, workers: int, steps: Sequence[int]) -> tuple[int, ...]:
+def completed_rounds(pace: Pace, workers: int, steps: Sequence[int]) -> tuple[int, ...]:
     """Return the number of rounds each worker has completed when the fastest finishes.
 
     An asynchronous run should stop at a common time. With equal round counts, the slowest worker

@@ -22,7 +22,7 @@ from typing import Any, Protocol
 from mpiddl.registry import Described, Registry
 from mpiddl.validation import check_integer
 
-__all__ = ["FixedPeriod", "Synchronization", "clocks_of", "require_steps", "synchronizations"]
+__all__ = ["FixedPeriod", "Synchronization", "require_steps", "rounds_in", "synchronizations"]
 
 
 class Synchronization(Protocol):
@@ -72,9 +72,9 @@ def require_steps(text: str, steps: object) -> None:
     check_integer(steps, 1, what, f"{text}, or 1 for one step")
 
 
-def clocks_of(sync: Synchronization, steps: int) -> int:
+def rounds_in(sync: Synchronization, steps: int) -> int:
     """Return the number of complete rounds in `steps` steps."""
-    clocks = steps // sync.period
-    while sync.start(clocks + 1) <= steps:
-        clocks += 1
-    return clocks
+    rounds = steps // sync.period
+    while sync.start(rounds + 1) <= steps:
+        rounds += 1
+    return rounds

@@ -1,8 +1,7 @@
 """Bulk synchronous parallel (BSP): all workers synchronize after every step.
 
 Source  Valiant, "A bridging model for parallel computation", Communications of the ACM, 1990.
-Paper   superstep t:  compute;  communicate;  barrier
-Notation  t: `clock`, the index of the communication round
+Paper   superstep (round) `clock`:  compute;  communicate;  barrier
 Cost    one exchange per step
 """
 

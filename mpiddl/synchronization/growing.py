@@ -3,14 +3,10 @@
 Source  Haddadpour, Kamani, Mahdavi & Cadambe, "Local SGD with periodic averaging: tighter analysis
         and adaptive synchronization", NeurIPS 2019 (periods that grow).  arXiv:1910.13598
 Paper   H_1 <= H_2 <= ...;   a round c of H_c local steps, then the average
-Notation
-        H_c = min(H, 2^(c // E))
-        H: `period`
-        E: `every`
-        c: `clock`, the round index
+Notation H_c = min(`period`, 2^(c // `every`)) in round c
 Cost    one exchange every H_c steps
-Differs from the paper: the period doubles every E rounds up to H. In the authors' implementation
-it grows linearly, H_c = (1 + alpha c) H_0.
+Differs from the paper: the period doubles at fixed intervals. In the authors' implementation it
+grows linearly, H_c = (1 + alpha c) H_0.
 """
 
 from dataclasses import dataclass, field

@@ -2,9 +2,7 @@
 
 Source  Stich, "Local SGD converges fast and communicates little", ICLR 2019.  arXiv:1805.09767
 Paper   x_i <- x_i - gam g_i(x_i);   if H divides t + 1:  x_i <- mean_j x_j
-Notation
-        H: `period`
-        t = `clock` H + h: local step h of the communication round `clock`
+Notation t = `clock` H + h, for local step h of round `clock` and H = `period`
 Cost    one exchange every H steps
 Differs from the paper: workers send the update since the last synchronization instead of the model,
 which is equivalent with the outer optimizer SGD(1). A run consists of complete rounds.

@@ -2,11 +2,8 @@
 
 Source  Lin, Stich, Patel & Jaggi, "Don't use large mini-batches, use local SGD", ICLR 2020.
         arXiv:1808.07217
-Paper   t < T':  mini-batch SGD;   t >= T':  local SGD with H steps
-Notation
-        H: `period`
-        T': `after`
-Cost    one exchange per step for T' steps, then one every H steps
+Paper   t < `after`:  mini-batch SGD;   t >= `after`:  local SGD with H = `period` steps
+Cost    one exchange per step for `after` steps, then one every H steps
 """
 
 from dataclasses import dataclass, field

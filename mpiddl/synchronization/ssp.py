@@ -4,9 +4,7 @@ Source  Ho et al., "More effective distributed ML via a stale synchronous parall
         server", NeurIPS 2013.
 Paper   a worker at clock c reads a model that holds all updates of clocks < c - s, all its own,
         and perhaps some later ones
-Notation
-        s: `staleness`
-        c: `clock` + 1, the pull after `clock` reads for the next one
+Notation s = `staleness`, and c = `clock` + 1: the pull after `clock` reads for the next one
 Cost    one exchange every H steps, H `period`
 Differs from the paper: there is no cache. A worker pulls once per clock and waits for all updates
 of clocks <= `clock` - s. A finished worker counts as infinitely far ahead. s = 0 is BSP: updates
