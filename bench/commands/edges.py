@@ -19,12 +19,12 @@ from bench.options import Options
 from mpiddl.compression import Compressor, compressors
 from mpiddl.errors import ConfigurationError
 
-B = 8  # vector length
+LENGTH = 8
 DRAWS = 50  # round trips per input
 SPECIAL_INDEX = 5
-OTHERS = np.array([1.0, -2.0, 0.5, 1.5, -1.0, 0.0, 2.0, -0.5])  # the ordinary entries
-IS_SPECIAL = np.arange(B) == SPECIAL_INDEX  # mask of the outlier, NaN or infinity
-PARAMETERS = {-1: "-1", 0: "0", 1.5: "1.5", 10**9: "10^9"}  # parameter values to try, with labels
+ORDINARY_ENTRIES = np.array([1.0, -2.0, 0.5, 1.5, -1.0, 0.0, 2.0, -0.5])
+IS_SPECIAL = np.arange(LENGTH) == SPECIAL_INDEX  # mask of the outlier, NaN or infinity
+PARAMETER_VALUES = {-1: "-1", 0: "0", 1.5: "1.5", 10**9: "10^9"}  # with their labels
 PAGE = """\
 # Compressors on edge-case inputs
 
@@ -62,9 +62,9 @@ def classify_error(compressor: Compressor, x: Any) -> str:
         return "itself"
     if not draws.any():
         return "zeros"
-    kept = np.count_nonzero(draws, axis=1)
-    if len(set(kept)) == 1 and ((draws == x) | (draws == 0)).all():
-        return f"{kept[0]} of {x.size}"
+    nonzeros = np.count_nonzero(draws, axis=1)
+    if len(set(nonzeros)) == 1 and ((draws == x) | (draws == 0)).all():
+        return f"{nonzeros[0]} of {x.size}"
     unit = np.abs(x).max()  # rescale, since squares of subnormal numbers underflow
     with np.errstate(over="ignore"):  # 1 divided by a subnormal number overflows
         error = (((draws - x) / unit) ** 2).sum(axis=1).mean() / ((x / unit) ** 2).sum()
@@ -77,9 +77,9 @@ def _grade(error: float) -> str:
 
 def _outlier(compressor: Compressor) -> str:
     """Classify the error of the other entries when one entry is 10^9."""
-    x = np.where(IS_SPECIAL, 1e9, OTHERS)
+    x = np.where(IS_SPECIAL, 1e9, ORDINARY_ENTRIES)
     draws = np.array([round_trip(compressor, x, draw)[0] for draw in range(DRAWS)])[:, ~IS_SPECIAL]
-    error = ((draws - x[~IS_SPECIAL]) ** 2).sum(axis=1).mean() / (OTHERS**2).sum()
+    error = ((draws - x[~IS_SPECIAL]) ** 2).sum(axis=1).mean() / (ORDINARY_ENTRIES**2).sum()
     if not draws.any():
         return "zeros"
     return "itself" if error == 0 else _grade(error)
@@ -87,12 +87,12 @@ def _outlier(compressor: Compressor) -> str:
 
 def _non_finite(special: float, compressor: Compressor) -> str:
     with np.errstate(all="ignore"):
-        out, _ = round_trip(compressor, np.where(IS_SPECIAL, special, OTHERS))
-    return f"{np.count_nonzero(~np.isfinite(out))} of {B}"
+        out, _ = round_trip(compressor, np.where(IS_SPECIAL, special, ORDINARY_ENTRIES))
+    return f"{np.count_nonzero(~np.isfinite(out))} of {LENGTH}"
 
 
 def _rejected_values(compressor: Compressor) -> str:
-    """Return which of `PARAMETERS` are rejected as the positional parameter, if there is one."""
+    """Return the `PARAMETER_VALUES` that are rejected as the positional parameter, if any."""
     if all(field.kw_only or not field.init for field in fields(compressor)):  # type: ignore[arg-type]
         return ""
 
@@ -103,15 +103,15 @@ def _rejected_values(compressor: Compressor) -> str:
             return False
         return True
 
-    return ", ".join(label for number, label in PARAMETERS.items() if not accepted(number))
+    return ", ".join(label for number, label in PARAMETER_VALUES.items() if not accepted(number))
 
 
 COLUMNS: dict[str, Callable[[Compressor], str]] = {
     "one entry": partial(classify_error, x=np.array([-2.5])),
-    "constant": partial(classify_error, x=np.full(B, 3.0)),
-    "ties": partial(classify_error, x=np.resize([3.0, -3.0], B)),
+    "constant": partial(classify_error, x=np.full(LENGTH, 3.0)),
+    "ties": partial(classify_error, x=np.resize([3.0, -3.0], LENGTH)),
     "outlier": _outlier,
-    "tiny": partial(classify_error, x=np.full(B, np.finfo(np.float64).smallest_subnormal)),
+    "tiny": partial(classify_error, x=np.full(LENGTH, np.finfo(np.float64).smallest_subnormal)),
     "NaN": partial(_non_finite, np.nan),
     "infinity": partial(_non_finite, np.inf),
     "refused": _rejected_values,
@@ -125,7 +125,7 @@ def page(names: Iterable[str]) -> str:
         cells = (column(compressors.parse(name)) for column in COLUMNS.values())
         rows.append([f"[`{name}`]({name}.py)", *cells])
     table = "\n".join(f"| {' | '.join(row)} |" for row in rows)
-    return PAGE.format(b=B, table=table)
+    return PAGE.format(b=LENGTH, table=table)
 
 
 def edges(options: Options) -> None:

@@ -34,7 +34,7 @@ def _print() -> None:
         "problems": [(name, _describe_problem(name)) for name in problems],
         "claims": [(name, claims[name].subject.claim) for name in claims],
         "networks": [
-            *((name, preset.meaning) for name, preset in NETWORKS.items()),
+            *((name, preset.description) for name, preset in NETWORKS.items()),
             *((name, _first_line(path)) for name, path in bundled_clusters().items()),
             (MEASURED, "measured between the first and last rank before the run"),
         ],
@@ -48,7 +48,6 @@ def _first_line(path: Path) -> str:
 
 
 def _describe_problem(name: str) -> str:
-    """Return a problem's summary, dimension and known constants."""
     meaning = (problems[name].__doc__ or "").partition("\n")[0]
     try:
         instance = problem(name, WORKERS)

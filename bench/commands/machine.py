@@ -51,8 +51,8 @@ def with_loop_overhead(comm: MPICommunicator, measured: Machine) -> Machine:
 
     def alpha() -> Reading:
         fused, separate = timings[:, :, 0].T
-        each = (separate - fused) / (LAYERS - 1) / (2 * comm.size - 2)
-        return reading(np.maximum(each, measured.alpha.value).tolist())
+        per_message = (separate - fused) / (LAYERS - 1) / (2 * comm.size - 2)
+        return reading(np.maximum(per_message, measured.alpha.value).tolist())
 
     return replace(measured, alpha=from_root(comm, alpha))
 

@@ -33,35 +33,35 @@ HEADERS = (
 
 @dataclass(frozen=True)
 class Replayed:
-    """A recorded MPI run, simulated with the recorded arrival order and with the network's own."""
+    """A recorded MPI run and its two simulations."""
 
     recording: Recording
     network: Preset
-    recorded_order: Curve
-    own_order: Curve
+    replayed_curve: Curve  # with the recorded arrival order
+    simulated_curve: Curve  # with the order that the network gives
     spans: list[Span]  # the transfers and computations with the recorded order
 
     @property
     def mismatches(self) -> list[str]:
         """Descriptions of the differences from the MPI run."""
-        return differences(self.recording, self.recorded_order)
+        return differences(self.recording, self.replayed_curve)
 
     @property
     def verdict(self) -> str:
         """The entry of the table's column "equal"."""
         if self.mismatches:
             return "DIFFERS"
-        local = replace(self.recording, arithmetic=frozenset([fingerprint()]))
-        return "up to rounding" if differences(local, self.recorded_order) else "yes"
+        local = replace(self.recording, fingerprints=frozenset([fingerprint()]))
+        return "up to rounding" if differences(local, self.replayed_curve) else "yes"
 
 
 def replay_recording(recording: Recording, network: Preset | None = None) -> Replayed:
     """Replay `recording` on `network` (default: the recorded network)."""
     preset, spans = network or recording.network, list[Any]()
-    with device_draws(GPU in recording.arithmetic):
+    with device_draws(GPU in recording.fingerprints):
         replayed = simulate_curve(recording.run, preset.network, spans)
-        own_order = simulate_curve(recording.without_order, preset.network)
-        return Replayed(recording, preset, replayed, own_order, spans)
+        simulated_curve = simulate_curve(recording.without_order, preset.network)
+        return Replayed(recording, preset, replayed, simulated_curve, spans)
 
 
 def differences(recording: Recording, curve: Curve) -> list[str]:
@@ -71,7 +71,7 @@ def differences(recording: Recording, curve: Curve) -> list[str]:
     a server may reply either before or after its own rank takes an earlier one. Rounding errors are
     allowed unless the recorded ranks are known to round as this process does.
     """
-    wrong, columns = [], curve.as_dict()
+    mismatches, columns = [], curve.as_dict()
     for name in COLUMNS:
         original, replayed = recording.curve[name], columns[name]
         if name in TIME_COLUMNS:
@@ -83,11 +83,11 @@ def differences(recording: Recording, curve: Curve) -> list[str]:
         rows = range(len(original))[-1 if name in TRAFFIC_COLUMNS else 0 :]
         for row in rows:
             if original[row] != replayed[row]:
-                wrong.append(
+                mismatches.append(
                     f"{name}, row {row}: recorded {original[row]!r}, replayed {replayed[row]!r}"
                 )
                 break
-    return wrong
+    return mismatches
 
 
 def trace_path(path: Path, name: str, several: bool) -> Path:
@@ -124,9 +124,9 @@ def _replay(options: Options, network: Preset | None) -> bool:
         "f: final loss",
         markup=False,
     )
-    for each in replays:
-        if each.mismatches:
-            console.print(f"{each.recording.name} differs: {each.mismatches[0]}", markup=False)
+    for replayed in replays:
+        if mismatches := replayed.mismatches:
+            console.print(f"{replayed.recording.name} differs: {mismatches[0]}", markup=False)
     if any(replayed.verdict == "up to rounding" for replayed in replays):
         console.print(f"equal up to rounding: within {TOLERANCE:g}, as expected of {CAUSE}")
     if any(replayed.mismatches and not replayed.recording.bitwise for replayed in replays):
@@ -143,7 +143,7 @@ def _table(replays: Sequence[Replayed]) -> Any:
     for replayed in replays:
         recording, staleness = replayed.recording, replayed.recording.column("staleness")
         staleness = staleness[staleness >= 0]  # -1 marks events without a read
-        curves = replayed.recorded_order, replayed.own_order
+        curves = replayed.replayed_curve, replayed.simulated_curve
         table.add_row(
             Text(recording.name),
             str(recording.run.clocks),

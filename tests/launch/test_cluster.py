@@ -35,7 +35,7 @@ def agent(tmp_path, monkeypatch):
         tool.chmod(0o755)
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
     path = tmp_path / "agent"
-    path.write_text(hosts.SSH)
+    path.write_text(hosts.AGENT_SCRIPT)
     path.chmod(0o755)
     return path
 
@@ -111,11 +111,11 @@ CROSSING = """
 import platform
 from pathlib import Path
 from mpi4py import MPI
-from bench.commands.links.counters import sent
+from bench.commands.links.counters import parse_counters
 comm, data = MPI.COMM_WORLD, bytearray(1 << 20)
 comm.Send(data, 1) if comm.rank == 0 else comm.Recv(data, 0)
 comm.Barrier()
-left = sent(Path("/proc/self/net/dev").read_text()).bytes >> 20
+left = parse_counters(Path("/proc/self/net/dev").read_text()).bytes >> 20
 print("\\n".join(comm.gather(f"{platform.node()} {left}") or []), flush=True)
 """
 
@@ -123,8 +123,8 @@ print("\\n".join(comm.gather(f"{platform.node()} {left}") or []), flush=True)
 def on_two_hosts(source: str) -> str:
     """Run the program `source` on two emulated hosts and return its output."""
     program = (
-        "import subprocess, sys; from bench.cluster.hosts import *; "
-        "from bench.cluster.launch import mpirun_command; build(2); shape(2, '1gbit'); "
+        "import subprocess, sys; from bench.cluster.hosts import build, limit_bandwidth; "
+        "from bench.cluster.launch import mpirun_command; build(2); limit_bandwidth(2, '1gbit'); "
         f"sys.exit(subprocess.call(mpirun_command(2, 1, [sys.executable, '-c', {source!r}])))"
     )
     command = namespaces.in_namespaces([sys.executable, "-c", program])

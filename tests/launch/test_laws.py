@@ -11,7 +11,7 @@ FAULTS = """
 import json, re
 from dataclasses import replace
 from unittest.mock import patch
-from bench.commands.run.curves.law_runs import Copies, execute
+from bench.commands.run.curves.law_runs import IndependentModels, execute
 from bench.harness.root import communicator, from_root
 from tests.bench.tables import table_of
 
@@ -26,7 +26,7 @@ def verdict(name, pattern="", replacement=""):
         from bench.commands.run.curves.laws import judge_law
         return judge_law(table, name, runs, samples).verdict
 
-def half(self, worker, step, right=Copies.batch):  # pairs of workers share their batches
+def half(self, worker, step, right=IndependentModels.batch):  # pairs of workers share their batches
     return right(self, worker // 2 * 2, step)
 
 table = table_of("breast_cancer", 6, "replicated")
@@ -39,7 +39,7 @@ with communicator() as comm:
         "delay": verdict("delay", r"ssp:(\\d+)", lambda m: f"ssp:{int(m[1]) + 1}"),
         "top-k density": verdict("top-k density", r"ef\\+", ""),
     }
-    with patch.object(Copies, "batch", half):
+    with patch.object(IndependentModels, "batch", half):
         wrong["linear speed-up"] = verdict("linear speed-up")
     if comm.rank == 0:
         print(json.dumps([right, wrong]))

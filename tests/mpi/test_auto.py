@@ -47,7 +47,7 @@ def placed(request, monkeypatch):
         comm.full = request.param == "full /dev/shm"
         if comm.full and comm.rank == 0:
             monkeypatch.setattr(os, "posix_fallocate", no_space)
-        assert ("No space" in comm.node().obstacle) == comm.full
+        assert ("No space" in comm.node().shm_error) == comm.full
         yield comm
 
 

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from bench.commands.links import CHECKS, advised, allreduce, compression, counters, overlap
-from bench.commands.links.command import FUNCTIONS
+from bench.commands.links.command import RUNNERS
 from bench.commands.links.hosts import Placement
 from bench.commands.speed.collectives import Case
 from bench.harness.timing_model import ConstantGradient, time_runs, timing_run
@@ -38,7 +38,7 @@ def test_all_measurements_are_returned_on_rank_0(comm, monkeypatch):
     monkeypatch.setattr(compression, "REPETITIONS", 1)
     monkeypatch.setattr(counters, "EXCHANGES", counters.EXCHANGES[:2])
     monkeypatch.setattr(compression, "ENTRIES", 1 << 12)
-    found = {name: [*FUNCTIONS[name](comm, Placement(3, 1), FAST)] for name in CHECKS}
+    found = {name: [*RUNNERS[name](comm, Placement(3, 1), FAST)] for name in CHECKS}
     if comm.rank:
         assert not any(found.values())
         return

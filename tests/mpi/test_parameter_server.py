@@ -83,12 +83,12 @@ def test_ssp_waits_for_stragglers_but_not_for_finished_workers(comm, s, servers)
         event_log, received = result.events, {}
         for _, server, _, worker, clock, delay, missing, *_ in event_log.tolist():
             counts = received.setdefault(server, [0] * n)
-            behind = [h for h, end in zip(counts, this.all_clocks, strict=True) if h < end]
+            behind = [h for h, end in zip(counts, this.worker_rounds, strict=True) if h < end]
             assert clock - min(behind) <= s
             assert 0 <= missing <= s
             assert delay <= (2 * s + 1) * (n - 1) * (s > 0)
             counts[worker] += 1
-        assert all(counts == list(this.all_clocks) for counts in received.values())
+        assert all(counts == list(this.worker_rounds) for counts in received.values())
         if n > 2:
             assert result.curve["seconds"][-1] >= 0.4
 

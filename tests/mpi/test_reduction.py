@@ -9,7 +9,7 @@ import pytest
 from mpi4py import MPI
 
 import mpiddl
-from mpiddl.comm.mpi import attached
+from mpiddl.comm.mpi import cached_communicator
 from mpiddl.errors import BufferMismatch, ConfigurationError
 
 pytestmark = pytest.mark.mpi
@@ -116,7 +116,7 @@ def test_out_may_have_any_layout_and_overlap_the_input(comm, collective):
             x[...] = np.arange(b) + comm.rank
             assert mpiddl.allreduce(x, comm, collective=collective, out=out) is out
             assert np.array_equal(out, expected)
-    native = collective == "auto" and not (comm.size > 1 and comm.node(blocking=True).shares)
+    native = collective == "auto" and not (comm.size > 1 and comm.node(blocking=True).has_buffer)
     assert comm.traffic.native_bytes == (200 if native else 0)
 
 
@@ -153,12 +153,12 @@ def test_cpu_tensors(comm):
 def test_an_mpi4py_communicator_is_set_up_once_and_released_with_it():
     raw, x = MPI.COMM_WORLD.Dup(), np.ones(50_000)
     assert (mpiddl.allreduce(x, raw, "sum", "auto") == raw.size).all()
-    ours = attached(raw).comm
+    ours = cached_communicator(raw).comm
     if raw.size > 1:  # one rank would call MPI_Allreduce, the others use shared memory
         with pytest.raises(ConfigurationError, match="disagree"):
             mpiddl.allreduce(x if raw.rank else x[:3], raw, "sum", "auto")
     assert mpiddl.allreduce(1, raw) == 1
-    assert attached(raw).comm is ours
+    assert cached_communicator(raw).comm is ours
     raw.Free()
     assert not ours.windows._open
     for closed in (raw, ours):

@@ -30,7 +30,7 @@ def test_all_messages_and_layers_are_recorded_with_their_times(comm):
     assert min(took[3:6]) >= 2 * seconds / 9
     assert sum(span.bytes for span in recorder.spans) == comm.traffic.sent.bytes - sent
     assert all(began <= span.start <= span.end <= comm.now() for span in recorder.spans)
-    assert result.worked >= sum(took)
+    assert result.train_seconds >= sum(took)
 
 
 def overlapped_messages(comm, schedule):

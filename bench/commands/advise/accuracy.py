@@ -11,7 +11,7 @@ def error_ranges(published: Iterable[PublishedResult]) -> dict[str, tuple[float,
     """Return the lowest and highest value of predicted / published - 1, by system."""
     errors: dict[str, list[float]] = {}
     for figure in published:
-        system = figure.what.partition(",")[0]
+        system = figure.label.partition(",")[0]
         errors.setdefault(system, []).append(figure.predicted / figure.published - 1)
     return {system: (min(values), max(values)) for system, values in errors.items()}
 

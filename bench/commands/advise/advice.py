@@ -11,8 +11,8 @@ from bench.perfmodel.collectives import allreduce_costs
 from bench.perfmodel.methods import IDENTITY, Candidate, Setting
 from bench.perfmodel.ranking import (
     Goal,
-    Ranked,
-    best_of_kinds,
+    RankedMethod,
+    best_per_family,
     is_tied,
     rank_methods,
     recommend,
@@ -30,46 +30,47 @@ class Advice:
     goal: Goal | None = None
 
     @cached_property
-    def rows(self) -> list[Ranked]:
+    def rows(self) -> list[RankedMethod]:
         """All methods, fastest first."""
         return rank_methods(self.setting, self.goal)
 
     @cached_property
-    def shown(self) -> list[Ranked]:
+    def shown(self) -> list[RankedMethod]:
         """The recommendation and the best of each kind; compressed methods only if faster."""
-        others, name = best_of_kinds(self.rows), self.best.method.short_name
+        others, name = best_per_family(self.rows), self.best.method.short_name
         return [self.best, *(one for one in others if one.method.short_name != name)]
 
     @cached_property
-    def best(self) -> Ranked:
+    def best(self) -> RankedMethod:
         """The recommended method."""
         return recommend(self.rows)
 
     @cached_property
-    def plain(self) -> Ranked:
+    def best_plain(self) -> RankedMethod:
         """The best method that is equivalent to plain SGD and needs no extra machines."""
-        return recommend([one for one in self.rows if one.method.exact and not one.method.servers])
+        exact = (one for one in self.rows if one.method.matches_sgd)
+        return recommend([one for one in exact if not one.method.servers])
 
     @cached_property
-    def best_compressed(self) -> Ranked:
-        """The best method that only adds compression to plain SGD, or `plain` if there is none."""
+    def best_compressed(self) -> RankedMethod:
+        """The best method that only adds compression to plain SGD, or else `best_plain`."""
         for row in self.rows:
             method = row.method
             same_architecture = method.kind in ("allreduce", "ps") and not method.servers
             if same_architecture and method.sync == "bsp" and method.compressor != IDENTITY:
                 return row
-        return self.plain
+        return self.best_plain
 
     @property
-    def ties(self) -> list[Ranked]:
+    def ties(self) -> list[RankedMethod]:
         """The shown methods that are within the model's error of the fastest."""
         return [one for one in self.shown if is_tied(one, self.rows[0])]
 
     @property
     def finalists(self) -> set[Candidate]:
         """The architecture and compressor pairs re-evaluated in the what-if analysis."""
-        finalists = best_of_kinds(self.rows)[:FINALISTS]
-        finalists += self.best, self.plain, self.best_compressed
+        finalists = best_per_family(self.rows)[:FINALISTS]
+        finalists += self.best, self.best_plain, self.best_compressed
         return {(row.method.kind, row.method.compressor.text) for row in finalists}
 
     @cached_property
@@ -78,14 +79,14 @@ class Advice:
         return list(changes(self.setting, self.goal, self.best, self.finalists))
 
     @cached_property
-    def upgrades(self) -> list[tuple[str, Ranked, Ranked]]:
+    def upgrades(self) -> list[tuple[str, RankedMethod, RankedMethod]]:
         """Hardware upgrades, each with the resulting best plain method and recommendation."""
-        found = []
+        results = []
         for text, setting in upgrades(self.setting):
             rows = rank_methods(setting, self.goal, self.finalists)
-            plain = next(one for one in rows if one.method.exact and not one.method.servers)
-            found.append((text, plain, recommend(rows)))
-        return found
+            plain = next(one for one in rows if one.method.matches_sgd and not one.method.servers)
+            results.append((text, plain, recommend(rows)))
+        return results
 
     @cached_property
     def breakeven(self) -> float | None:
@@ -98,7 +99,7 @@ class Advice:
         return sensitivity(self.setting, self.goal, self.best)
 
     @property
-    def slowest(self) -> float:
+    def slowest_seconds(self) -> float:
         """The expected iteration time of the slowest worker."""
         return bsp_step_time(self.setting.stragglers, self.setting.cluster.workers)
 
@@ -131,7 +132,7 @@ class Advice:
             "epsilon": self.goal and self.goal.epsilon,
             "noise": self.goal and self.goal.noise,
             "advised": self.best.method.text,
-            "plain": self.plain.method.text,
+            "plain": self.best_plain.method.text,
             "ties": [one.method.text for one in self.ties],
             "intensity": self.intensity[0],
             "threshold": self.intensity[1],
@@ -150,7 +151,7 @@ class Advice:
             "methods": [self._row(one) for one in self.rows],
         }
 
-    def _row(self, row: Ranked) -> dict[str, Any]:
+    def _row(self, row: RankedMethod) -> dict[str, Any]:
         workload, cluster, method = self.setting.workload, self.setting.cluster, row.method
         return {
             "method": method.text,

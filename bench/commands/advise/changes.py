@@ -7,7 +7,14 @@ from math import log
 
 from bench.perfmodel.cluster import BUSES, FatTree, link_costs
 from bench.perfmodel.methods import Candidate, Setting
-from bench.perfmodel.ranking import MODEL_ERROR, Goal, Ranked, is_tied, rank_methods, recommend
+from bench.perfmodel.ranking import (
+    MODEL_ERROR,
+    Goal,
+    RankedMethod,
+    is_tied,
+    rank_methods,
+    recommend,
+)
 from bench.perfmodel.workload import Layer
 
 FACTORS = (4, 16, 64)  # factors by which each parameter is scaled up and down
@@ -78,18 +85,18 @@ class Change:
     """A description of a change to the cluster, and the resulting recommendation."""
 
     text: str
-    best: Ranked
+    best: RankedMethod
 
 
 def changes(
-    setting: Setting, goal: Goal | None, current: Ranked, finalists: Collection[Candidate]
+    setting: Setting, goal: Goal | None, current: RankedMethod, finalists: Collection[Candidate]
 ) -> Iterator[Change]:
     """Yield, per parameter and direction, the smallest of `FACTORS` that changes the advice."""
     setting = coarsen(setting)
 
-    def changed_advice(scale: Scaling, factor: float) -> Ranked | None:
+    def changed_advice(scale: Scaling, factor: float) -> RankedMethod | None:
         rows = rank_methods(scale(setting, factor), goal, finalists)
-        return None if _still_good(rows, current) else recommend(rows)
+        return None if _ties_with_fastest(rows, current) else recommend(rows)
 
     for scale, more, less in SCALINGS.values():
         for text, sign in ((more, 1), (less, -1)):
@@ -99,21 +106,20 @@ def changes(
                 yield Change(text.format(step), best)
 
 
-def _kind(one: Ranked) -> tuple[str, str, str]:
+def _kind(one: RankedMethod) -> tuple[str, str, str]:
     return one.method.sync, one.method.kind, one.method.compressor.text
 
 
-def _still_good(rows: list[Ranked], current: Ranked) -> bool:
-    """Return whether the current recommendation still ties with the fastest method."""
+def _ties_with_fastest(rows: list[RankedMethod], current: RankedMethod) -> bool:
     return any(_kind(one) == _kind(current) and is_tied(one, rows[0]) for one in rows)
 
 
-def sensitivity(setting: Setting, goal: Goal | None, current: Ranked) -> tuple[str, float]:
+def sensitivity(setting: Setting, goal: Goal | None, current: RankedMethod) -> tuple[str, float]:
     """Return the parameter with the largest |d log(time) / d log(parameter)|, and that value."""
-    setting, only = coarsen(setting), {(current.method.kind, current.method.compressor.text)}
+    setting, candidates = coarsen(setting), {(current.method.kind, current.method.compressor.text)}
 
     def seconds(altered: Setting) -> float:
-        rows = rank_methods(altered, goal, only)
+        rows = rank_methods(altered, goal, candidates)
         return min(one.seconds for one in rows if _kind(one) == _kind(current))
 
     before = seconds(setting)
@@ -124,7 +130,7 @@ def sensitivity(setting: Setting, goal: Goal | None, current: Ranked) -> tuple[s
     return max(exponents.items(), key=lambda item: abs(item[1]))
 
 
-def breakeven(setting: Setting, goal: Goal | None, compressed: Ranked) -> float | None:
+def breakeven(setting: Setting, goal: Goal | None, compressed: RankedMethod) -> float | None:
     """Return the link Gbit/s below which the method `compressed` beats plain SGD.
 
     The gain must exceed the model's error. Return inf if it always does and None if it never does.
@@ -134,7 +140,7 @@ def breakeven(setting: Setting, goal: Goal | None, compressed: Ranked) -> float 
     def saves_time(factor: float) -> bool:
         scaled = _scale_bandwidth(setting, factor)
         rows = rank_methods(scaled, goal, {kind, ("allreduce", "identity")})
-        plain = next(one.seconds for one in rows if one.method.exact)
+        plain = next(one.seconds for one in rows if one.method.matches_sgd)
         seconds = next(one.seconds for one in rows if _kind(one) == _kind(compressed))
         return (1 + MODEL_ERROR) * seconds < plain
 

@@ -64,7 +64,6 @@ def _print_variant(console: Console, start: Text, variant: Text) -> None:
 
 
 def _print_variant_table(console: Console, table: Table, title: str, variants: list[Text]) -> None:
-    """Print a table with a last column of variant strings."""
     rendered = console.render_lines(table, console.options.update_width(1000), pad=False)
     header, rule, *rows = ("".join(segment.text for segment in line) for line in rendered)
     header += f"  {title}"
@@ -115,16 +114,16 @@ def _tenths(value: float) -> str:
 
 def reasons(advice: Advice) -> Iterator[tuple[str, str]]:
     """Yield labelled lines with the recommendation, its reasons and the alternatives."""
-    best, plain = advice.best, advice.plain
+    best, plain = advice.best, advice.best_plain
     yield "do", best.method.text
-    if not best.method.exact:
+    if not best.method.matches_sgd:
         gain = short(plain.seconds / best.seconds)
-        worth = "" if advice.goal else f"; a net gain if it needs under {gain} times the steps"
-        yield "but", f"its iterates differ from plain SGD's: {gain} times as fast{worth}"
+        condition = "" if advice.goal else f"; a net gain if it needs under {gain} times the steps"
+        yield "but", f"its iterates differ from plain SGD's: {gain} times as fast{condition}"
         yield "plain", plain.method.text
     workload, cluster = advice.setting.workload, advice.setting.cluster
-    if advice.slowest > (1 + MODEL_ERROR) * workload.seconds:
-        slowest = f"the slowest of {cluster.workers:,} takes {duration(advice.slowest)}"
+    if advice.slowest_seconds > (1 + MODEL_ERROR) * workload.seconds:
+        slowest = f"the slowest of {cluster.workers:,} takes {duration(advice.slowest_seconds)}"
         yield "workers", f"{slowest} on average, a single worker {duration(workload.seconds)}"
     if plain.method.sending:
         yield from _overlap_reasons(advice)
@@ -136,25 +135,25 @@ def reasons(advice: Advice) -> Iterator[tuple[str, str]]:
 
 
 def _overlap_reasons(advice: Advice) -> Iterator[tuple[str, str]]:
-    method, backward = advice.plain.method, float(advice.setting.workload.backward.sum())
-    exposed = max(0.0, method.waiting - (advice.slowest - advice.setting.workload.seconds))
+    method, backward = advice.best_plain.method, float(advice.setting.workload.backward.sum())
+    exposed = max(0.0, method.waiting - (advice.slowest_seconds - advice.setting.workload.seconds))
     sending = f"{duration(method.sending)} to send uncompressed gradients"
     yield "messages", f"{sending}, {duration(exposed)} exposed; backward pass {duration(backward)}"
     intensity, threshold = advice.intensity
     if intensity:
-        hides = f"{threshold:,.0f} needed to hide a ring all-reduce"
-        yield "intensity", f"{intensity:,.0f} operations per gradient byte; {hides}"
+        needed = f"{threshold:,.0f} needed to hide a ring all-reduce"
+        yield "intensity", f"{intensity:,.0f} operations per gradient byte; {needed}"
 
 
 def _compression_reasons(advice: Advice) -> Iterator[tuple[str, str]]:
-    compressed, plain, breakeven_gbps = advice.best_compressed, advice.plain, advice.breakeven
+    compressed, plain, breakeven_gbps = advice.best_compressed, advice.best_plain, advice.breakeven
     gain = plain.seconds / compressed.seconds
     benefit = f"{short(gain)} times as fast" if gain > 1 + MODEL_ERROR else "no gain here"
-    with_, without = (
+    after, before = (
         f"{short(one.seconds, 3600)} h" if advice.goal else duration(one.seconds)
         for one in (compressed, plain)
     )
-    yield "compression", f"{benefit}: {with_} with {compressed.method.channel}, {without} without"
+    yield "compression", f"{benefit}: {after} with {compressed.method.channel}, {before} without"
     if breakeven_gbps is None:
         yield "", "no gain at any link speed"
     elif isinf(breakeven_gbps):
@@ -165,7 +164,7 @@ def _compression_reasons(advice: Advice) -> Iterator[tuple[str, str]]:
 
 def _upgrades(advice: Advice) -> Table:
     table = plain_table("hardware upgrade", "plain step", "gain")
-    before = advice.plain.seconds
+    before = advice.best_plain.seconds
     for text, plain, _ in advice.upgrades:
         table.add_row(text, duration(plain.method.seconds), f"{before / plain.seconds:.2f}x")
     return table

@@ -24,7 +24,7 @@ class Result:
     cost: TargetCost | None  # None if the mean curve does not reach the target
 
     @property
-    def outcome(self) -> str:
+    def status(self) -> str:
         """The status: "reached", "not reached" or "diverged"."""
         if any(run.diverged for run in self.runs):
             return "diverged"
@@ -46,16 +46,13 @@ class Result:
         return self.runs[0].job.run.problem.constants.f_star
 
     @property
-    def rank(self) -> tuple[float, float]:
-        """The sort key: time to target, then final loss."""
+    def sort_key(self) -> tuple[float, float]:
+        """Time to target, then final loss."""
         return self.cost.seconds if self.cost else inf, self.loss if isfinite(self.loss) else inf
 
     def as_dict(self, best: bool, setting: str) -> dict[str, Any]:
-        """Return the record for cells.json.
-
-        `best` marks the best algorithm of its cell; `setting` describes the common configuration.
-        """
-        (sync, architecture), diverged = self.algorithm.cell, self.outcome == "diverged"
+        """Return the record for cells.json; `best` marks the best algorithm of its cell."""
+        (sync, architecture), diverged = self.algorithm.cell, self.status == "diverged"
         record = CellRecord(
             synchronization=SYNCHRONIZATIONS[sync],
             architecture=ARCHITECTURES[architecture],
@@ -64,7 +61,7 @@ class Result:
             seconds_to_target=self.cost.seconds if self.cost else None,
             bytes_to_target=self.cost.bytes if self.cost else None,
             final_loss=None if diverged else self.loss,
-            outcome=self.outcome,
+            outcome=self.status,
             best_of_cell=best,
             setting=setting,
             f_star=self.f_star,
@@ -92,7 +89,7 @@ class Results:
     def best(self) -> Mapping[Cell, Result]:
         """The fastest result of each cell, or its lowest loss if none reaches the target."""
         best: dict[Cell, Result] = {}
-        for result in sorted(self.all, key=lambda result: result.rank):
+        for result in sorted(self.all, key=lambda result: result.sort_key):
             best.setdefault(result.algorithm.cell, result)
         return best
 
@@ -103,7 +100,7 @@ class Results:
         return (
             f"{setting.problem}: {setting.workers} workers, {setting.steps} gradients each; "
             f"seconds per gradient: {setting.stragglers}; network {self.network}; "
-            f"{setting.seeds} seeds; target: f - f* = {target.value:.3g}, {target.meaning}"
+            f"{setting.seeds} seeds; target: f - f* = {target.value:.3g}, {target.description}"
         )
 
     def contents(self) -> list[dict[str, Any]]:

@@ -16,8 +16,8 @@ from bench.harness.targets import Target, cost_to_target
 from bench.harness.variants import GRIDS, Entry
 from mpiddl.comm.simulated import Network
 from mpiddl.errors import ConfigurationError
-from mpiddl.stragglers import ends, parse
-from mpiddl.synchronization import clocks_of
+from mpiddl.stragglers import completed_rounds, parse
+from mpiddl.synchronization import rounds_in
 from mpiddl.train import Run
 
 SNAPSHOTS = 60  # approximate maximum per run; sets the time resolution
@@ -56,20 +56,16 @@ class Setting:
 
 
 class Cells:
-    """All runs of one setting.
-
-    `algorithms` is ordered by cell. Those that cannot run with this number of workers and steps are
-    in `left_out`, with the reason.
-    """
+    """All runs of one setting, by cell. `left_out` has the reason for each that cannot be run."""
 
     def __init__(self, setting: Setting) -> None:
         self.setting = setting
         self.algorithms: list[Algorithm] = []
         self.left_out: dict[Algorithm, str] = {}
         require_stragglers(setting.stragglers, setting.workers)
-        for cell, lines in CELLS.items():
-            for name, line in lines.items():
-                algorithm = Algorithm(cell, name, Entry(f"{line} / identity / whole"))
+        for cell, variants in CELLS.items():
+            for name, variant in variants.items():
+                algorithm = Algorithm(cell, name, Entry(f"{variant} / identity / whole"))
                 try:
                     run = self.run(algorithm, setting.grid[0], setting.seed)
                     run.check(run.ranks)
@@ -81,10 +77,10 @@ class Cells:
         """Return one run."""
         setting, variant = self.setting, algorithm.entry.variant(step_size)
         compute_times, last_rounds = parse(setting.stragglers, seed), None
-        rounds = clocks_of(variant.sync, setting.steps)
+        rounds = rounds_in(variant.sync, setting.steps)
         if rounds and variant.sync.staleness == inf:
             steps = [variant.sync.steps(index) for index in range(rounds)]
-            last_rounds = ends(compute_times, setting.workers, steps)
+            last_rounds = completed_rounds(compute_times, setting.workers, steps)
         problem = cached_problem(setting.problem, setting.workers, seed)
         every = -(-rounds // SNAPSHOTS)
         return Run(variant, problem, rounds, every, compute_times, ends=last_rounds)
@@ -106,9 +102,9 @@ class Cells:
         """Return the tuning runs: every algorithm with every step size."""
         return self._sweep.trials()
 
-    def _target(self, outcomes: Outcomes, given: float | None) -> Target:
-        if given is not None:
-            return Target(given, "given")
+    def _target(self, outcomes: Outcomes, given_target: float | None) -> Target:
+        if given_target is not None:
+            return Target(given_target, "given")
         baseline, setting = self.algorithms[0], self.setting
         gaps = [
             _gap_halfway(outcomes[self._key(baseline, step_size, setting.seed)])
@@ -121,9 +117,9 @@ class Cells:
             )
         return Target(min(gaps), f"the best value of {baseline.name} after half of its steps")
 
-    def choose(self, outcomes: Outcomes, given: float | None) -> Choice:
-        """Return the target (`given`, or derived from S-SGD) and the best step sizes."""
-        target = self._target(outcomes, given)
+    def choose(self, outcomes: Outcomes, given_target: float | None) -> Choice:
+        """Return the target (derived from S-SGD unless given) and the best step sizes."""
+        target = self._target(outcomes, given_target)
 
         def time_then_loss(_: Algorithm, outcome: Outcome) -> tuple[float, float]:
             cost = None if outcome.diverged else cost_to_target([outcome], target)
@@ -142,7 +138,6 @@ class Cells:
 
 
 def _gap_halfway(outcome: Outcome) -> float:
-    """Return f - f* after half of the rounds."""
     curve, f_star = outcome.curve, outcome.job.run.problem.constants.f_star or 0.0
     row = int((curve["clock"] >= curve["clock"][-1] / 2).argmax())
     return inf if outcome.diverged else float(curve["loss"][row]) - f_star

@@ -24,11 +24,7 @@ def show(console: Console, results: Results) -> None:
 
 
 def _cells(results: Results) -> Table:
-    """Return a row per synchronization and a column per architecture.
-
-    Each cell shows its best algorithm with its time and bytes to the target; * marks the
-    shortest time and the fewest bytes in the table.
-    """
+    """Return a row per synchronization and a column per architecture, with the best algorithms."""
     best = results.best
     reached = [result.cost for result in best.values() if result.cost]
     fastest = min((cost.seconds for cost in reached), default=0.0)
@@ -45,7 +41,7 @@ def _cell_text(result: Result | None, fastest: float, fewest: float) -> Text:
         return Text("left out", style="dim")
     text, cost = Text(result.algorithm.name), result.cost
     if cost is None:
-        return text.append(f"\n{result.outcome}", style="dim")
+        return text.append(f"\n{result.status}", style="dim")
     for value, is_best in (
         (seconds(cost.seconds), cost.seconds == fastest),
         (size(cost.bytes), cost.bytes == fewest),
@@ -67,8 +63,8 @@ def _algorithms(results: Results) -> Table:
             "*" if id(result) in best else "",
             result.algorithm.name,
             variant.replace(" / identity / whole", ""),
-            seconds(cost.seconds) if cost else result.outcome,
+            seconds(cost.seconds) if cost else result.status,
             size(cost.bytes) if cost else "",
-            "" if result.outcome == "diverged" else f"{result.gap:.2e}",
+            "" if result.status == "diverged" else f"{result.gap:.2e}",
         )
     return table

@@ -24,65 +24,62 @@ from mpiddl.compression.direct import open_compressor
 from mpiddl.compression.oktopk import REFRESH_INTERVAL
 
 RANKS = (2, 8, 32, 1024)
-BROADCAST = "told"  # its released key
+ALLREDUCE, ALLGATHER, ALLTOALL = "summed", "gathered", "shared"  # released keys of `PATTERNS`
+BROADCAST, TREE_REDUCE = "told", "merged"
 PATTERNS: dict[str, Callable[[int], float]] = {
-    "summed": lambda n: 2 * (n - 1) / n,
-    "gathered": lambda n: n - 1,
-    "shared": lambda n: (n - 1) / n,  # all-to-all, or all-gather of one of n parts per rank
-    BROADCAST: lambda n: ceil(log2(n)),  # tree broadcast from one rank
-    "merged": lambda n: 2 * ceil(log2(n)),  # tree reduction and broadcast
+    ALLREDUCE: lambda n: 2 * (n - 1) / n,
+    ALLGATHER: lambda n: n - 1,
+    ALLTOALL: lambda n: (n - 1) / n,  # also an all-gather of one of n parts per rank
+    BROADCAST: lambda n: ceil(log2(n)),  # along a tree
+    TREE_REDUCE: lambda n: 2 * ceil(log2(n)),  # with the broadcast of the result
 }
 """By communication pattern, how often a payload is sent sequentially when n ranks average."""
 
 
 @dataclass(frozen=True)
 class AveragingCost:
-    """The cost of averaging one vector.
-
-    `sharded` gives the total payload bytes of the shards, for each number of ranks at which
-    `reduce=auto` shards.
-    """
+    """The cost of averaging one vector."""
 
     dense_bytes: int
     payload_bytes: Mapping[str, float]  # by the keys of `PATTERNS`
-    encode: float  # seconds for a rank's message
-    decode: float  # seconds for each received payload
-    sharded: Mapping[int, float] = field(default_factory=dict)
+    encode_seconds: float  # for a rank's message
+    decode_seconds: float  # for each received payload
+    sharded_bytes: Mapping[int, float] = field(default_factory=dict)  # by n, if reduce=auto shards
 
     @property
     def summable(self) -> bool:
         """Whether messages are reduced, so that each rank receives one vector instead of n."""
-        return "gathered" not in self.payload_bytes
+        return ALLGATHER not in self.payload_bytes
 
-    def sent(self, n: int) -> float:
+    def bytes_sent(self, n: int) -> float:
         """Return the bytes on the critical path."""
-        if n in self.sharded:
-            return PATTERNS["summed"](n) * self.sharded[n]
+        if n in self.sharded_bytes:
+            return PATTERNS[ALLREDUCE](n) * self.sharded_bytes[n]
         return sum(PATTERNS[pattern](n) * nbytes for pattern, nbytes in self.payload_bytes.items())
 
     def ratio(self, n: int) -> float:
-        """Return `sent` as a fraction of that of an uncompressed all-reduce."""
-        return self.sent(n) / (PATTERNS["summed"](n) * self.dense_bytes)
+        """Return `bytes_sent` as a fraction of that of an uncompressed all-reduce."""
+        return self.bytes_sent(n) / (PATTERNS[ALLREDUCE](n) * self.dense_bytes)
 
-    def saved(self, n: int) -> float:
+    def bytes_saved(self, n: int) -> float:
         """Return the bytes saved on the critical path, relative to an uncompressed all-reduce."""
-        return PATTERNS["summed"](n) * self.dense_bytes - self.sent(n)
+        return PATTERNS[ALLREDUCE](n) * self.dense_bytes - self.bytes_sent(n)
 
-    def seconds(self, n: int) -> float:
+    def coding_seconds(self, n: int) -> float:
         """Return each rank's seconds of encoding and decoding, taken as linear in the length."""
-        if n in self.sharded:
-            return (1 + 1 / n) * self.encode + 2 * self.decode
-        return self.encode + n * self.decode
+        if n in self.sharded_bytes:
+            return (1 + 1 / n) * self.encode_seconds + 2 * self.decode_seconds
+        return self.encode_seconds + n * self.decode_seconds
 
     def breakeven(self, n: int) -> float | None:
         """Return the Gbit/s below which compression saves time on `n` ranks; None if never."""
-        saved = self.saved(n)
-        return 8e-9 * saved / self.seconds(n) if saved > 0 else None
+        saved = self.bytes_saved(n)
+        return 8e-9 * saved / self.coding_seconds(n) if saved > 0 else None
 
 
 SIMULATED_RANKS, MESSAGES = 4, 4
 # The pattern of each collective that a compressor can request; any other is an all-reduce.
-REQUEST_PATTERNS = {Merge: "merged", Gather: "shared", Broadcast: BROADCAST, AllToAll: "shared"}
+REQUEST_PATTERNS = {Merge: TREE_REDUCE, Gather: ALLTOALL, Broadcast: BROADCAST, AllToAll: ALLTOALL}
 
 
 @dataclass(frozen=True)
@@ -101,7 +98,8 @@ def as_allreduce_size(total: float) -> float:
 
 def amortized(compressor: Any, first: float, later: float) -> float:
     """Return the amortized cost, if periodic refreshes cost `first` and other messages `later`."""
-    return later + (first - later) / getattr(compressor, "every", REFRESH_INTERVAL)
+    refresh_interval = getattr(compressor, "every", REFRESH_INTERVAL)
+    return later + (first - later) / refresh_interval
 
 
 def measure_average(compressor: Compressor, like: Any) -> MeasuredAverage:
@@ -112,7 +110,7 @@ def measure_average(compressor: Compressor, like: Any) -> MeasuredAverage:
     """
     sent = [0] * MESSAGES
     pattern_bytes = [defaultdict[str, float](float) for _ in sent]
-    slowest = [defaultdict[int, float](float) for _ in sent]  # by phase
+    phase_seconds = [defaultdict[int, float](float) for _ in sent]  # of the slowest rank
 
     def program(comm: SimulatedCommunicator, _: Engine) -> Task[None]:
         execute = CollectiveRunner(comm, allreduces["halving_doubling"], allgathers["bruck"])
@@ -123,18 +121,18 @@ def measure_average(compressor: Compressor, like: Any) -> MeasuredAverage:
             for phase in count():
                 began = time.thread_time()
                 request = _next_request(phases, reply)
-                took = time.thread_time() - began
-                slowest[message][phase] = max(slowest[message][phase], took)
+                elapsed = time.thread_time() - began
+                phase_seconds[message][phase] = max(phase_seconds[message][phase], elapsed)
                 if request is None:
                     break
                 parts = 1 if isinstance(request, Gather) else SIMULATED_RANKS  # gathers add up
-                pattern = REQUEST_PATTERNS.get(type(request), "summed")
+                pattern = REQUEST_PATTERNS.get(type(request), ALLREDUCE)
                 pattern_bytes[message][pattern] += request.nbytes / parts
                 reply = yield from execute(request, 0)
             sent[message] += comm.traffic.sent.bytes - before
 
     World(SIMULATED_RANKS).run(program)
-    seconds = [sum(phases.values()) for phases in slowest]
+    seconds = [sum(phases.values()) for phases in phase_seconds]
     first, later = pattern_bytes[:2]
     return MeasuredAverage(
         as_allreduce_size(amortized(compressor, *sent[:2])),

@@ -16,7 +16,7 @@ from mpiddl.compression import Compressor, Contractive, Key, Unbiased
 from mpiddl.compression.wrappers import AdaptiveWrapper, StagedWrapper
 from mpiddl.errors import ConfigurationError
 from theory.compressors.outcomes import adversaries
-from theory.cost import ALLREDUCE, RENEWED
+from theory.cost import ALLREDUCE, WITH_REFRESH
 from theory.wire import DATA_DEPENDENT, PAYLOAD
 
 ENTRIES = 100  # length of the test vectors
@@ -59,17 +59,17 @@ def measured_constant(compressor: Compressor) -> float:
     The relative squared error is averaged over messages. A vector counts only if the standard error
     of that mean is at most 5%.
     """
-    rows, relative = adversaries(ENTRIES, 4, np.random.default_rng(0)), []
+    rows, relative_errors = adversaries(ENTRIES, 4, np.random.default_rng(0)), []
     for x in np.concatenate((rows[:10], rows[-4:])):
         errors: list[float] = []
         for draws in DRAWS:
-            more = range(len(errors), draws)
-            errors += [((round_trip(compressor, x, draw)[0] - x) ** 2).sum() for draw in more]
+            new_draws = range(len(errors), draws)
+            errors += [((round_trip(compressor, x, draw)[0] - x) ** 2).sum() for draw in new_draws]
             mean = np.mean(errors)
             if np.std(errors) <= MAX_STANDARD_ERROR * mean * np.sqrt(draws):
-                relative.append(float(mean / (x**2).sum()))
+                relative_errors.append(float(mean / (x**2).sum()))
                 break
-    worst = max(relative, default=nan)
+    worst = max(relative_errors, default=nan)
     return 1 - worst if guarantee_kind(compressor) == "contraction" else worst
 
 
@@ -87,9 +87,9 @@ def predicted_bytes(compressor: Any, decoded: Any, payload: Any) -> float | None
     if isinstance(compressor, AdaptiveWrapper):
         chosen = predicted_bytes(compressor.delegates[payload[-1]], decoded, payload[:-1])
         return None if chosen is None else chosen + 1
-    if compressor.name in RENEWED:  # compressors with a periodic, more expensive refresh
+    if compressor.name in WITH_REFRESH:  # a periodic, more expensive message
         parameters = formula_parameters(compressor, decoded.itemsize)
-        means = RENEWED[compressor.name](
+        means = WITH_REFRESH[compressor.name](
             *COLLECTIVES, SIMULATED_RANKS, decoded, decoded.itemsize, **parameters
         )
         return as_allreduce_size(amortized(compressor, *(mean.bytes for mean in means)))

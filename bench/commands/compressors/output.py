@@ -13,7 +13,7 @@ import numpy as np
 from rich.console import Console
 from rich.text import Text
 
-from bench.commands.compressors.costs import RANKS, AveragingCost, measure_average
+from bench.commands.compressors.costs import ALLGATHER, RANKS, AveragingCost, measure_average
 from bench.commands.compressors.guarantees import (
     entropy,
     guarantee_kind,
@@ -56,12 +56,12 @@ class Result:
 
     def as_dict(self) -> dict[str, Any]:
         """Return the record for compressors.json."""
-        own = {name: value for name, value in vars(self).items() if name not in ("cost", "curves")}
+        scalars = {key: value for key, value in vars(self).items() if key not in ("cost", "curves")}
         curves = {name: one and vars(one) for name, one in self.curves.items()}
-        return own | {
+        return scalars | {
             "name": compressors.parse(self.text).name,
             "sums": self.cost.summable,
-            "scatters": {str(n): n in self.cost.sharded for n in RANKS},
+            "scatters": {str(n): n in self.cost.sharded_bytes for n in RANKS},
             "bytes_over_float32": {str(n): self.cost.ratio(n) for n in RANKS},
             "breakeven_gbps": {str(n): self.cost.breakeven(n) for n in RANKS},
             "loss_at_equal_bytes": {
@@ -77,7 +77,7 @@ def results(
 ) -> Iterator[Result]:
     """Measure each compressor in turn, on this rank only."""
     timer = CompressorTimer(ENTRIES, VECTORS)
-    copy_seconds = timer.seconds(5 * VECTORS)
+    copy_seconds = timer.copy_seconds(5 * VECTORS)
     vector = timer.vectors[0]
     for text in texts:
         compressor = compressors.parse(text)
@@ -87,9 +87,9 @@ def results(
         sent: float = payload_bytes
         coding = encode * copy_seconds, decode * copy_seconds
         sharded = _sharded_bytes(compressor, vector)
-        cost = AveragingCost(vector.nbytes, {"gathered": payload_bytes}, *coding, sharded)
+        cost = AveragingCost(vector.nbytes, {ALLGATHER: payload_bytes}, *coding, sharded)
         if compressor.linear:
-            averaging = measure_average(compressor, vector)  # the simulated cost of one averaging
+            averaging = measure_average(compressor, vector)
             sent = averaging.bytes
             cost = AveragingCost(vector.nbytes, averaging.pattern_bytes, averaging.seconds, 0)
         yield Result(
@@ -141,19 +141,19 @@ def _panels(rows: Sequence[Result]) -> Iterator[tuple[str, Markup, list[PlotLine
         curves = {row.text: one for row in rows if (one := row.curves[problem])}
         ranked = sorted(curves, key=lambda name: curves[name].loss[-1])
         ranked.remove(IDENTITY)
-        named = {IDENTITY: "ink", **dict(zip(ranked[:LABELLED_CURVES], COLOURS, strict=False))}
-        strokes = [
+        colours = {IDENTITY: "ink", **dict(zip(ranked[:LABELLED_CURVES], COLOURS, strict=False))}
+        lines = [
             PlotLine("", curves[name].bytes, curves[name].loss, "muted", thin=True)
             for name in ranked[LABELLED_CURVES:]
         ]
-        strokes += [
+        lines += [
             PlotLine(name, curves[name].bytes, curves[name].loss, colour, number=number)
-            for number, (name, colour) in enumerate(named.items(), 1)
+            for number, (name, colour) in enumerate(colours.items(), 1)
         ]
         y_label = "f - f*" if problem == DEFAULT_PROBLEMS[0] else "loss"
         axes = Axes("bytes sent, all ranks", y_label, False, True, "bytes")
         alt = f"{problem}: loss against bytes; lowest loss: {ranked[0]}"
-        yield problem, panel(strokes, axes, alt), strokes
+        yield problem, panel(lines, axes, alt), lines
 
 
 BANDWIDTH = 10.0  # Gbit/s that the recommendation assumes
@@ -188,19 +188,20 @@ def show(console: Console, rows: Sequence[Result]) -> None:
     console.print()
     console.print(table)
     console.print(LEGENDS[0])
-    second = plain_table(
+    cost_table = plain_table(
         "compressor", "messages", "bytes", *(f"n={n:,}" for n in RANKS), *DEFAULT_PROBLEMS
     )
     best = {name: min(_loss(row, name) for row in rows) for name in DEFAULT_PROBLEMS}
     for row in rows:
-        second.add_row(
+        form = "sharded" if 32 in row.cost.sharded_bytes else "gathered"
+        cost_table.add_row(
             Text(row.text),
-            "summed" if row.cost.summable else "sharded" if 32 in row.cost.sharded else "gathered",
+            "summed" if row.cost.summable else form,
             short(row.cost.ratio(32)),
             *("never" if gbps is None else short(gbps) for gbps in map(row.cost.breakeven, RANKS)),
             *(_loss_cell(_loss(row, name), best[name]) for name in DEFAULT_PROBLEMS),
         )
-    console.print(second)
+    console.print(cost_table)
     console.print(LEGENDS[1])
     for line in advice(rows):
         console.print(line, markup=False)

@@ -50,10 +50,7 @@ def candidate_variants(text: str, step_size: float) -> Iterator[str]:
 
 
 class Runs:
-    """The training runs of the compressors `texts`, with at most `steps` rounds each.
-
-    Results are averaged over `seeds` seeds, and the first is used for tuning.
-    """
+    """The training runs of the compressors `texts`, with at most `steps` rounds each."""
 
     def __init__(self, texts: Sequence[str], steps: int, seeds: int) -> None:
         self.steps, self.seeds = steps, seeds

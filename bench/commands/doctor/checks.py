@@ -4,7 +4,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Literal, NamedTuple
 
-from bench.commands.doctor.probe import Rank
+from bench.commands.doctor.probe import RankInfo
 from bench.harness.arithmetic import REMEDY, describe_mismatch
 from bench.output.numbers import count, size
 from mpiddl.comm.out_of_band import format_ranks
@@ -26,36 +26,36 @@ def _check(topic: str, text: str, fault: object, remedy: str) -> Finding:
     return Finding(topic, "warning", text, remedy) if fault else Finding(topic, "ok", text)
 
 
-def findings(ranks: Sequence[Rank]) -> Iterator[Finding]:
+def findings(ranks: Sequence[RankInfo]) -> Iterator[Finding]:
     """Yield the findings by topic; per-node topics have one for each node."""
-    nodes = defaultdict[int, list[Rank]](list)
+    nodes = defaultdict[int, list[RankInfo]](list)
     for rank in ranks:
         nodes[rank.node].append(rank)
-    placed = ", ".join(f"{node[0].host}: {count(len(node), 'rank')}" for node in nodes.values())
+    placement = ", ".join(f"{node[0].host}: {count(len(node), 'rank')}" for node in nodes.values())
     uneven = len({len(node) for node in nodes.values()}) > 1
     remedy = "start equally many ranks on each node, as with srun --ntasks-per-node"
-    yield _check("nodes", f"{count(len(nodes), 'node')} ({placed})", uneven, remedy)
+    yield _check("nodes", f"{count(len(nodes), 'node')} ({placement})", uneven, remedy)
     for check in (_cores, _blas_threads, _shared_memory):
         yield from map(check, nodes.values())
     if len(ranks) > 1:
-        differing = describe_mismatch([rank.arithmetic for rank in ranks])
-        yield _check("arithmetic", differing or "all ranks round alike", differing, REMEDY)
+        mismatch = describe_mismatch([rank.arithmetic for rank in ranks])
+        yield _check("arithmetic", mismatch or "all ranks round alike", mismatch, REMEDY)
     yield from _gpus(ranks)
     yield _cuda_aware(ranks)
 
 
-def _core_count(node: Sequence[Rank]) -> int:
+def _core_count(node: Sequence[RankInfo]) -> int:
     return len({core for rank in node for core in rank.cores})
 
 
-def _cores(node: Sequence[Rank]) -> Finding:
+def _cores(node: Sequence[RankInfo]) -> Finding:
     cores = _core_count(node)
     text = f"{node[0].host}: {count(len(node), 'rank')} on {count(cores, 'core')}"
     remedy = "for timings, start at most one rank per core; curves and bytes are unaffected"
     return _check("cores", text, len(node) > cores, remedy)
 
 
-def _blas_threads(node: Sequence[Rank]) -> Finding:
+def _blas_threads(node: Sequence[RankInfo]) -> Finding:
     threads = [rank.blas_threads or len(rank.cores) for rank in node]
     unset = not all(rank.blas_threads for rank in node)
     text = f"{node[0].host}: {max(threads)} per rank" + " (not set: one per core)" * unset
@@ -65,7 +65,7 @@ def _blas_threads(node: Sequence[Rank]) -> Finding:
     return _check("BLAS threads", text, sum(threads) > max(_core_count(node), len(node)), remedy)
 
 
-def _shared_memory(node: Sequence[Rank]) -> Finding:
+def _shared_memory(node: Sequence[RankInfo]) -> Finding:
     free, error = node[0].shm_free, node[0].shm_error
     text = "no /dev/shm" if free is None else f"{size(free)} free in /dev/shm"
     if error:
@@ -75,28 +75,28 @@ def _shared_memory(node: Sequence[Rank]) -> Finding:
     return _check("shared memory", f"{node[0].host}: {text}", error or small, remedy)
 
 
-def _gpus(ranks: Sequence[Rank]) -> Iterator[Finding]:
-    users = defaultdict[tuple[int, str], list[int]](list)
+def _gpus(ranks: Sequence[RankInfo]) -> Iterator[Finding]:
+    ranks_by_gpu = defaultdict[tuple[int, str], list[int]](list)
     errors = defaultdict[str, list[int]](list)
     for number, rank in enumerate(ranks):
-        (users[rank.node, rank.gpu] if rank.gpu else errors[rank.gpu_error]).append(number)
-    for (_, gpu), numbers in users.items():
+        (ranks_by_gpu[rank.node, rank.gpu] if rank.gpu else errors[rank.gpu_error]).append(number)
+    for (_, gpu), numbers in ranks_by_gpu.items():
         text = f"{format_ranks(numbers)}: {gpu} of {ranks[numbers[0]].host}"
         yield _check("GPU", text, len(numbers) > 1, "start at most one rank per visible GPU")
     for error, numbers in errors.items():
         cause, _, remedy = error.rpartition(": ")
         text = f"none on {format_ranks(numbers)}: {cause}"
-        yield Finding("GPU", "warning" if users else "note", text, remedy)
-    if misplaced := [
+        yield Finding("GPU", "warning" if ranks_by_gpu else "note", text, remedy)
+    if mismatched := [
         number
         for number, rank in enumerate(ranks)
         if rank.gpu and rank.local_rank not in (None, rank.launcher_local_rank)
     ]:
-        text = f"the launcher's node-local rank differs from MPI's on {format_ranks(misplaced)}"
+        text = f"the launcher's node-local rank differs from MPI's on {format_ranks(mismatched)}"
         yield Finding("GPU", "warning", text, "export each process's node-local rank as LOCAL_RANK")
 
 
-def _cuda_aware(ranks: Sequence[Rank]) -> Finding:
+def _cuda_aware(ranks: Sequence[RankInfo]) -> Finding:
     topic = "CUDA-aware MPI"
     if ranks[0].cuda_aware is None:
         return Finding(topic, "note", "unknown until MPI starts")

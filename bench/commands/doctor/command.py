@@ -7,14 +7,14 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from bench.commands.doctor.checks import Finding, findings
-from bench.commands.doctor.probe import Rank, all_ranks, in_child, this_process
+from bench.commands.doctor.probe import RankInfo, all_ranks, in_child, this_process
 from bench.options import Options
 from bench.output.console import open_console
 from bench.output.numbers import count
 from mpiddl import launcher
 from mpiddl.errors import ConfigurationError
 
-INSTALL = (
+REMEDY = (
     "pip install mpi4py mpich; or load your site's MPI and, if mpi4py does not find it, set "
     "MPI4PY_LIBMPI to its libmpi.so"
 )
@@ -27,27 +27,27 @@ def doctor(options: Options) -> None:
     try:
         library = launcher.library_name(launcher.library_version())
     except ConfigurationError as error:
-        found, ranks = [Finding("MPI library", "error", str(error), INSTALL)], [this_process()]
+        report, ranks = [Finding("MPI library", "error", str(error), REMEDY)], [this_process()]
     else:
-        started, ranks = _check_job(library) if launcher.in_job() else _check_trial_job(library)
-        found = [Finding("MPI library", "ok", library), started]
+        launch, ranks = _check_job(library) if launcher.in_job() else _check_trial_job(library)
+        report = [Finding("MPI library", "ok", library), launch]
     if launcher.rank() == 0:
-        found += findings(ranks)
-        _show(found)
-        if any(finding.status == "error" for finding in found):
+        report += findings(ranks)
+        _show(report)
+        if any(finding.status == "error" for finding in report):
             raise SystemExit(1)
-    elif found[0].status == "error":  # the other ranks may be waiting for this one in MPI_Init
+    elif report[0].status == "error":  # the other ranks may be waiting for this one in MPI_Init
         time.sleep(GRACE_SECONDS)
-        raise SystemExit(f"rank {launcher.rank()} on {ranks[0].host}: {found[0].text}: {INSTALL}")
+        raise SystemExit(f"rank {launcher.rank()} on {ranks[0].host}: {report[0].text}: {REMEDY}")
 
 
-def _failure(name: str, message: str) -> tuple[Finding, list[Rank]]:
+def _failure(name: str, message: str) -> tuple[Finding, list[RankInfo]]:
     cause, _, remedy = message.rpartition(": ")
     text, remedy = (cause, remedy) if cause else (message, "")
     return Finding("launcher", "error", f"{name}: {text}", remedy), [this_process()]
 
 
-def _check_job(library: str) -> tuple[Finding, list[Rank]]:
+def _check_job(library: str) -> tuple[Finding, list[RankInfo]]:
     """Check the job that this process belongs to."""
     name = "srun" if launcher.under_srun() else "mpirun"
     ranks = all_ranks() if "mpi4py.MPI" in sys.modules else in_child(library)
@@ -56,30 +56,31 @@ def _check_job(library: str) -> tuple[Finding, list[Rank]]:
     return Finding("launcher", "ok", f"{name} started a job of {count(len(ranks), 'rank')}"), ranks
 
 
-def _check_trial_job(library: str) -> tuple[Finding, list[Rank]]:
+def _check_trial_job(library: str) -> tuple[Finding, list[RankInfo]]:
     """Check this machine, and the mpirun on the PATH with a job of two ranks."""
     mpirun = shutil.which("mpirun") or shutil.which("mpiexec")
     if mpirun:
         ranks = in_child(library, mpirun, "-n", "2")
-        started = Finding("launcher", "ok", f"{mpirun} started a trial job of 2 ranks")
+        launch = Finding("launcher", "ok", f"{mpirun} started a trial job of 2 ranks")
         if not isinstance(ranks, str) and len(ranks) != 2:
-            ranks = f"2 processes did not form one job: {launcher.remedy(library)}"
+            ranks = f"2 processes did not form one job: {launcher.launch_hint(library)}"
     else:
-        ranks, remedy = in_child(library), f"{launcher.remedy(library)}; or run doctor under srun"
-        started = Finding("launcher", "warning", "the library's mpirun is not on the PATH", remedy)
+        ranks = in_child(library)
+        remedy = f"{launcher.launch_hint(library)}; or run doctor under srun"
+        launch = Finding("launcher", "warning", "the library's mpirun is not on the PATH", remedy)
     if isinstance(ranks, str):
         return _failure(mpirun or "none", ranks)
     local = replace(this_process(), shm_error=ranks[0].shm_error, cuda_aware=ranks[0].cuda_aware)
-    return started, [local]
+    return launch, [local]
 
 
-def _show(found: Sequence[Finding]) -> None:
+def _show(report: Sequence[Finding]) -> None:
     from rich.table import Column, Table
     from rich.text import Text
 
     columns = Column(no_wrap=True), Column(no_wrap=True), Column(overflow="fold")
     table = Table.grid(*columns, padding=(0, 2))
-    for topic, status, text, remedy in found:
+    for topic, status, text, remedy in report:
         details = Text(f"{text}\nremedy: {remedy}" if remedy else text)
         table.add_row(Text(status, STYLES[status]), topic, details)
     open_console().print(table)

@@ -31,7 +31,7 @@ OVERSUBSCRIBE = {  # Open MPI 4 and 5, for a trial on a machine with one core
 
 
 @dataclass(frozen=True)
-class Rank:
+class RankInfo:
     """What one process sees. The fields from `node` on come from MPI."""
 
     host: str
@@ -48,10 +48,10 @@ class Rank:
     cuda_aware: bool | None = None
 
 
-def this_process() -> Rank:
+def this_process() -> RankInfo:
     """Return the facts that need no MPI."""
     free = shutil.disk_usage("/dev/shm").free if os.path.isdir("/dev/shm") else None
-    facts = Rank(*host_and_cores(), blas_threads(), fingerprint(), free)
+    facts = RankInfo(*host_and_cores(), blas_threads(), fingerprint(), free)
     try:
         gpu = cast(devices.Cuda, devices.select("cuda"))
         visible = dict(enumerate(os.environ.get("CUDA_VISIBLE_DEVICES", "").split(",")))
@@ -61,7 +61,7 @@ def this_process() -> Rank:
         return replace(facts, gpu_error=str(error).removeprefix("a GPU was requested, but "))
 
 
-def all_ranks() -> list[Rank]:
+def all_ranks() -> list[RankInfo]:
     """Initialize MPI and return the facts of all ranks; collective."""
     from mpiddl.comm.cuda import cuda_aware
     from mpiddl.comm.mpi import MPICommunicator
@@ -72,7 +72,7 @@ def all_ranks() -> list[Rank]:
             this_process(),
             node=node.ranks[0],
             local_rank=node.index,
-            shm_error=node.obstacle,
+            shm_error=node.shm_error,
             cuda_aware=cuda_aware(),
         )
         return comm.allgather(facts)
@@ -89,7 +89,7 @@ def main() -> None:
         print(f"\n{PREFIX}{json.dumps(answer)}", flush=True)
 
 
-def in_child(library: str, *mpirun: str) -> list[Rank] | str:
+def in_child(library: str, *mpirun: str) -> list[RankInfo] | str:
     """Return `all_ranks` of a child process, or why it failed and the remedy; valid on rank 0.
 
     The child is started by the command `mpirun`, or else takes this process's place in its job.
@@ -107,22 +107,23 @@ def in_child(library: str, *mpirun: str) -> list[Rank] | str:
             )
             child.wait(TIMEOUT)
         except OSError as error:
-            return f"{command[0]} does not start ({error.strerror}): {launcher.remedy(library)}"
+            hint = launcher.launch_hint(library)
+            return f"{command[0]} does not start ({error.strerror}): {hint}"
         except subprocess.TimeoutExpired:
             child.terminate()
             return (
                 f"MPI did not start within {TIMEOUT} s: check that the nodes can reach each other "
-                f"and have the same environment, and {launcher.remedy(library)}"
+                f"and have the same environment, and {launcher.launch_hint(library)}"
             )
         log.seek(0)
         lines = [line.strip() for line in log if line.strip("- \n")]
     for line in lines:
         if line.startswith(PREFIX):
             answer, _ = json.JSONDecoder().raw_decode(line, len(PREFIX))
-            return answer if isinstance(answer, str) else [Rank(**rank) for rank in answer]
+            return answer if isinstance(answer, str) else [RankInfo(**rank) for rank in answer]
     if any("--allow-run-as-root" in line for line in lines):
         return "Open MPI refuses to run as root: use another user, or mpirun --allow-run-as-root"
     reason = f"exit code {child.returncode}"
     if lines:
         reason = lines[-1 if lines[0].startswith("Traceback") else 0][:120]
-    return f"MPI does not start ({reason}): {launcher.remedy(library)}"
+    return f"MPI does not start ({reason}): {launcher.launch_hint(library)}"

@@ -24,7 +24,7 @@ from bench.perfmodel.workload import Layer, Workload
 from mpiddl.comm.mpi import MPICommunicator
 from mpiddl.stragglers import Constant
 
-LIMIT = 1.05  # on the step time, relative to the fastest method
+MAX_OVER_FASTEST = 1.05  # limit on the ratio of step times
 # Compute times; an all-reduce of the model takes SECONDS.
 GRADIENT_SECONDS = (2 * SECONDS, SECONDS / 4)
 KINDS, REPETITIONS = 3, 3
@@ -46,10 +46,10 @@ def time_advice(
             continue
         steps = timings[:, :, 0]  # seconds per step, (repetitions, methods)
         best = int(np.median(steps, axis=0).argmin())
-        what = f"advised: {variants[0].rpartition(' / ')[0]}"
+        label = f"advised: {variants[0].rpartition(' / ')[0]}"
         if best:
-            what += f"; fastest: {variants[best].rpartition(' / ')[0]}"
-        yield summarize(what, "x the fastest", steps[:, 0] / steps[:, best], LIMIT)
+            label += f"; fastest: {variants[best].rpartition(' / ')[0]}"
+        yield summarize(label, "x the fastest", steps[:, 0] / steps[:, best], MAX_OVER_FASTEST)
 
 
 def _candidates(workload: Workload, nodes: int, machine: Machine) -> list[str]:

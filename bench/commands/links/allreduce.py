@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, NamedTuple
 import numpy as np
 
 from bench.commands.links.hosts import Placement
-from bench.commands.speed.collectives import BLOCKING, Case, time_allreduces
+from bench.commands.speed.collectives import MPI_ALLREDUCE, Case, time_allreduces
 from bench.commands.speed.measure import Measurement, summarize
 from bench.harness.network import measure_machine
 from bench.perfmodel.machine import Machine
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 
 CASES = (Case(1 << 20, np.float32, 5, 9), Case(16 << 20, np.float32, 1, 5))
-LONG = 8 << 20  # bytes from which links, rather than shared cores, are the bottleneck
+LONG_BYTES = 8 << 20  # from which links, rather than shared cores, are the bottleneck
 UPPER_LIMIT, LOWER_LIMIT = 1.25, 0.95  # relative to the lower bound
 AUTO_LIMITS = {Placement(2, 2): 1.15}  # tighter limits for `auto` on long vectors
 EXTRAPOLATED = " ~"  # marks predictions extrapolated beyond the largest message timed
@@ -38,7 +38,7 @@ class RankGroup(NamedTuple):
 
     placement: Placement
     ranks: range
-    names: tuple[str, ...]
+    algorithms: tuple[str, ...]
     min_judged_bytes: int = 0
 
 
@@ -48,10 +48,10 @@ def rank_groups(placement: Placement) -> Iterator[RankGroup]:
     first_ranks = range(0, hosts * ranks, ranks)
     yield RankGroup(Placement(hosts, 1), first_ranks, ("ring", "halving_doubling"))
     if ranks > 1:
-        both = f"hierarchical:{ranks}", "halving_doubling"
-        yield RankGroup(Placement(2, ranks), range(2 * ranks), both)
+        algorithms = f"hierarchical:{ranks}", "halving_doubling"
+        yield RankGroup(Placement(2, ranks), range(2 * ranks), algorithms)
         if hosts > 2:
-            yield RankGroup(placement, range(hosts * ranks), both, min_judged_bytes=LONG)
+            yield RankGroup(placement, range(hosts * ranks), algorithms, LONG_BYTES)
 
 
 def lower_bound(nbytes: int, placement: Placement, machine: Machine) -> float:
@@ -77,19 +77,20 @@ def time_auto(
     """Time `auto` on all ranks and yield the results on rank 0; collective."""
     for case in CASES:
         if timings := time_allreduces(comm, case, ["auto"]):
-            what, each = f"auto, {case.nbytes >> 20} MB, {placement}", timings["auto"] / case.calls
-            max_ratio = AUTO_LIMITS.get(placement, UPPER_LIMIT) if case.nbytes >= LONG else None
+            label = f"auto, {case.nbytes >> 20} MB, {placement}"
+            per_call, is_long = timings["auto"] / case.calls, case.nbytes >= LONG_BYTES
+            max_ratio = AUTO_LIMITS.get(placement, UPPER_LIMIT) if is_long else None
             bound = lower_bound(case.nbytes, placement, machine)
-            yield summarize(what, "ms", 1e3 * each)
-            yield summarize(what, "x lower bound", each / bound, max_ratio)
-            yield summarize(what, "x as fast as MPI", timings[BLOCKING] / timings["auto"])
+            yield summarize(label, "ms", 1e3 * per_call)
+            yield summarize(label, "x lower bound", per_call / bound, max_ratio)
+            yield summarize(label, "x as fast as MPI", timings[MPI_ALLREDUCE] / timings["auto"])
 
 
 def time_group(
     comm: MPICommunicator, rank_group: RankGroup, case: Case, machine: Machine
 ) -> Iterator[Measurement]:
     """Time all-reduces in one group and yield the results on rank 0; collective."""
-    timings = time_allreduces(comm, case, rank_group.names)
+    timings = time_allreduces(comm, case, rank_group.algorithms)
     if timings is None:
         return
     bound = lower_bound(case.nbytes, rank_group.placement, machine) * case.calls
@@ -97,16 +98,16 @@ def time_group(
     # seconds per message (al), per byte sent (be) and per byte added (ga)
     symbols = {"al": machine.alpha.value, "be": machine.beta.value, "ga": machine.gamma.value}
     where = f"{case.nbytes >> 20} MB, {rank_group.placement}"
-    for name in rank_group.names:
-        what = f"{name}, {where}"
+    for name in rank_group.algorithms:
+        label = f"{name}, {where}"
         max_ratio = UPPER_LIMIT if case.nbytes >= rank_group.min_judged_bytes else None
-        yield summarize(what, "x lower bound", timings[name] / bound, max_ratio)
+        yield summarize(label, "x lower bound", timings[name] / bound, max_ratio)
         formula = "ring" if name == "ring" else "halving_doubling"
         predicted = _predicted(formula, rank_group, case, symbols)
         unit = "x predicted" + EXTRAPOLATED * machine.extrapolated(case.nbytes / pieces)
-        yield summarize(what, unit, timings[name] / case.calls / predicted)
-        yield summarize(what, "x as fast as MPI", timings[BLOCKING] / timings[name])
-    fastest = np.min([timings[name] for name in rank_group.names], axis=0) / bound
+        yield summarize(label, unit, timings[name] / case.calls / predicted)
+        yield summarize(label, "x as fast as MPI", timings[MPI_ALLREDUCE] / timings[name])
+    fastest = np.min([timings[name] for name in rank_group.algorithms], axis=0) / bound
     yield summarize(f"the fastest, {where}", "x lower bound", fastest, LOWER_LIMIT, at_least=True)
 
 

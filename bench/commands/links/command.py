@@ -33,7 +33,7 @@ def _one_rank_per_host(check: Check) -> Check:
     return measure
 
 
-FUNCTIONS: dict[str, Check] = {
+RUNNERS: dict[str, Check] = {
     "bytes": lambda comm, placement, _: compare_byte_counts(comm, placement),
     "fixed": time_fixed,
     "auto": time_auto,
@@ -50,11 +50,11 @@ def links(options: Options) -> None:
         placement = find_placement(comm)
         console, environment = print_header(comm)
         machine, checks = measure_machine(comm), options.only or CHECKS
-        measurements = [one for name in checks for one in FUNCTIONS[name](comm, placement, machine)]
+        measurements = [one for name in checks for one in RUNNERS[name](comm, placement, machine)]
     if console is None:
         return
-    each = f"{placement.hosts} hosts with {placement.ranks} rank{'s' * (placement.ranks > 1)} each"
-    console.print(f"\n{each}; {machine}", markup=False)
+    hosts = f"{placement.hosts} hosts with {placement.ranks} rank{'s' * (placement.ranks > 1)} each"
+    console.print(f"\n{hosts}; {machine}", markup=False)
     if any(one.unit.endswith(EXTRAPOLATED) for one in measurements):
         console.print("~ extrapolated beyond the largest message timed", markup=False)
     if {"fixed", "auto"} & {*checks}:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
-from bench.commands.compressors.costs import AveragingCost
+from bench.commands.compressors.costs import ALLGATHER, AveragingCost
 from bench.commands.links.hosts import Placement
 from bench.commands.speed.bucket import BucketExchange
 from bench.commands.speed.compressors import CompressorTimer
@@ -46,10 +46,10 @@ def time_compression(comm: MPICommunicator, placement: Placement) -> Iterator[Me
 def gather_cost(text: str) -> AveragingCost:
     """Return the message size and single-core coding times of the compressor `text`."""
     timer = CompressorTimer(ENTRIES, VECTORS)
-    like, copy, compressor = timer.vectors[0], timer.seconds(5 * VECTORS), compressors.parse(text)
+    like, copy = timer.vectors[0], timer.copy_seconds(5 * VECTORS)
     encode, decode = np.median(timer.time_compressor(text, REPETITIONS), axis=0).tolist()
-    nbytes = compressor.wire(like.size, like.dtype).nbytes
-    return AveragingCost(like.nbytes, {"gathered": nbytes}, encode * copy, decode * copy)
+    nbytes = compressors.parse(text).wire(like.size, like.dtype).nbytes
+    return AveragingCost(like.nbytes, {ALLGATHER: nbytes}, encode * copy, decode * copy)
 
 
 def _measure_group(

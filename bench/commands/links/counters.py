@@ -39,7 +39,7 @@ class TxCounters(NamedTuple):
     packets: int
 
 
-def sent(text: str) -> TxCounters:
+def parse_counters(text: str) -> TxCounters:
     """Sum the counters of all non-loopback interfaces in `text`, the content of /proc/net/dev."""
     rows = (line.partition(":") for line in text.splitlines() if ":" in line)
     numbers = [rest.split() for name, _, rest in rows if name.strip() != "lo"]
@@ -47,7 +47,7 @@ def sent(text: str) -> TxCounters:
 
 
 def _read_counters() -> TxCounters:
-    return sent(Path("/proc/self/net/dev").read_text("utf-8"))
+    return parse_counters(Path("/proc/self/net/dev").read_text("utf-8"))
 
 
 def compare_byte_counts(comm: MPICommunicator, placement: Placement) -> Iterator[Measurement]:
@@ -57,11 +57,11 @@ def compare_byte_counts(comm: MPICommunicator, placement: Placement) -> Iterator
     for text in EXCHANGES:
         exchange = BucketExchange(comm, text, step, ROUNDS)
         comm.rendezvous()
-        before, counted = _read_counters(), -_remote_bytes(comm, host, placement)
+        before, counted = _read_counters(), -_off_host_bytes(comm, host, placement)
         comm.rendezvous()
         exchange.run_rounds(ROUNDS)
         comm.rendezvous()
-        after, counted = _read_counters(), counted + _remote_bytes(comm, host, placement)
+        after, counted = _read_counters(), counted + _off_host_bytes(comm, host, placement)
         exchange.close()
         payload = after.bytes - before.bytes - HEADER_BYTES * (after.packets - before.packets)
         per_rank = comm.gather((payload, counted))
@@ -71,7 +71,6 @@ def compare_byte_counts(comm: MPICommunicator, placement: Placement) -> Iterator
             yield summarize(f"bytes: {text}", "% off counters", [deviation.max()], MAX_DEVIATION)
 
 
-def _remote_bytes(comm: MPICommunicator, host: int, placement: Placement) -> int:
-    """Return the bytes that this rank has sent to other hosts so far."""
+def _off_host_bytes(comm: MPICommunicator, host: int, placement: Placement) -> int:
     peers = comm.traffic.sent_to.items()
     return sum(count.bytes for peer, count in peers if peer // placement.ranks != host)

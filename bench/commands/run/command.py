@@ -1,7 +1,4 @@
-"""The `run` command: curves checked against theory, or with --full the tables and all claims.
-
-A table is one problem, with a row per variant.
-"""
+"""The `run` command: curves checked against theory, or with --full tuned variants and claims."""
 
 from __future__ import annotations
 
@@ -183,7 +180,7 @@ def _full(
         final = report(options)
         final.save(machine, schedules)
     final.show(console)
-    return final.code
+    return final.exit_code
 
 
 def run(options: Options) -> None:

@@ -61,8 +61,8 @@ class Report:
         return [row for _, table_rows in self.tables.values() for row in table_rows]
 
     @property
-    def code(self) -> int:
-        """The exit code: 1 if a claim or check fails or MPI and the simulator differ, else 0."""
+    def exit_code(self) -> int:
+        """1 if a claim or check fails or MPI and the simulator differ, else 0."""
         failed = any(verdict.outcome is Decision.FAILS for verdict in self.verdicts)
         failed |= any(checks.verdict(row.checks.values()) is Decision.FAILS for row in self.rows)
         differ = any(outcome.identical is False for outcome in self.full_run.outcomes.values())
@@ -88,10 +88,10 @@ class Report:
 
     def _heading(self, table: TunedTable, table_rows: Sequence[TunedRow]) -> Iterator[str]:
         """Yield the lines above a table: problem, step sizes, target and gradient time."""
-        problem, asked = table.problem(), self.options.steps
+        problem, requested = table.problem(), self.options.steps
         f_star = problem.constants.f_star
         known = "" if f_star is None else f", f* = {f_star:.6g}"
-        rounded = f" (asked for {asked})" if asked not in (None, table.steps) else ""
+        rounded = f" (asked for {requested})" if requested not in (None, table.steps) else ""
         yield (
             f"{table.name}: d = {problem.layout.size}, n = {problem.workers}{known}, "
             f"{table.steps} gradients per worker{rounded}"
@@ -101,7 +101,7 @@ class Report:
             yield f"step sizes tried with seed {table.settings.seed}: {grid}"
         target = table_rows[0].target if table_rows else None
         if target is not None:
-            yield f"target: {target.value:.3g}, {target.meaning}"
+            yield f"target: {target.value:.3g}, {target.description}"
         seconds = f"{table.settings.compute:.1g} s"
         yield f"a gradient takes {seconds}{' (measured)' if self.options.compute is None else ''}"
 
@@ -112,7 +112,7 @@ class Report:
         yield "* lowest mean loss over seeds, evaluated at the averaged or server model"
         yield f"95 %: interval over seeds {first} to {last}; seed {first} ran under MPI too"
         yield "= the bytes at every snapshot match theory.cost and theory.wire"
-        if any(row.formula is None for row in self.rows):
+        if any(row.predicted_cost is None for row in self.rows):
             yield "- no formula: the traffic depends on timing or on the values sent"
         if any(row.step_size is None for row in self.rows):
             yield "own: the step size given in the variant string"
@@ -121,7 +121,7 @@ class Report:
                 "^ more than an uncompressed all-reduce: the messages need an all-gather; "
                 "use allreduce:auto"
             )
-        if any(row.edge for row in self.rows):
+        if any(row.at_grid_edge for row in self.rows):
             yield "! the best step size is at the edge of the grid: a better one may lie outside"
         if any(row.staleness for row in self.rows):
             yield "stale: rounds of the slowest worker that a pull missed under MPI, mean/max"

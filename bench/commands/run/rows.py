@@ -20,7 +20,7 @@ from bench.output import schema
 from mpiddl.architecture.allreduce import AllReduce
 from mpiddl.architecture.scatter import scatters
 from mpiddl.event_log import FIELDS
-from theory.cost import Evaluated
+from theory.cost import NumericCost
 from theory.empirical.statistics import Estimate, mean
 
 COVERAGE = 0.95
@@ -32,7 +32,7 @@ class TunedRow:
 
     entry: Entry
     step_size: float | None  # None if the variant string specifies one
-    edge: bool  # whether the step size is the first or last of the grid
+    at_grid_edge: bool  # whether the step size is the first or last tried
     outcomes: Sequence[Outcome]  # one per seed; the first was run under MPI too
     target: Target | None
     best: bool = False  # whether no other row of the table has a lower mean f - f*
@@ -54,14 +54,14 @@ class TunedRow:
         return float(np.mean([outcome.curve["accuracy"][-1] for outcome in self.outcomes]))
 
     @cached_property
-    def formula(self) -> Evaluated | None:
+    def predicted_cost(self) -> NumericCost | None:
         """The predicted messages and bytes per round, or None if there is no formula."""
         return cost_per_round(self.first.job.run)
 
     @property
     def traffic_matches(self) -> bool:
         """Whether the traffic of every run matches the formula; True if there is no formula."""
-        cost = self.formula
+        cost = self.predicted_cost
         return cost is None or all(
             traffic_matches(one, cost.messages, cost.bytes) for one in self.outcomes
         )
@@ -74,7 +74,7 @@ class TunedRow:
         return self.entry.compressed and per_worker > dense_bytes(run)
 
     @property
-    def over_float32(self) -> float | None:
+    def bytes_over_float32(self) -> float | None:
         """Bytes sent / those of a float32 all-reduce at every step; None for one worker."""
         run = self.first.job.run
         per_step = 2 * (run.problem.workers - 1) * 4 * run.problem.layout.size
@@ -92,9 +92,9 @@ class TunedRow:
         event_log = self.first.event_log
         if event_log is None or not timing_dependent(self.first.job.run):
             return None
-        missing = event_log[:, FIELDS.index("staleness")]
-        missing = missing[missing >= 0]  # -1 marks events without a read
-        return {"mean": float(missing.mean()), "max": int(missing.max())} if missing.size else None
+        values = event_log[:, FIELDS.index("staleness")]
+        values = values[values >= 0]  # -1 marks events without a read
+        return {"mean": float(values.mean()), "max": int(values.max())} if values.size else None
 
     @cached_property
     def checks(self) -> dict[str, Check]:
@@ -114,7 +114,7 @@ class TunedRow:
             architecture=str(variant.architecture),
             compressor=str(variant.channel),
             step_size=self.step_size,
-            edge=self.edge,
+            edge=self.at_grid_edge,
             n=run.problem.workers,
             servers=variant.architecture.servers,
             rounds=run.clocks,
@@ -123,9 +123,9 @@ class TunedRow:
             gap_high=self.gap.high,
             accuracy=self.accuracy,
             bytes_per_clock=first.sent / run.clocks,
-            bytes_formula=None if self.formula is None else self.formula.bytes,
+            bytes_formula=None if self.predicted_cost is None else self.predicted_cost.bytes,
             total_bytes=first.sent,
-            bytes_over_float32=self.over_float32,
+            bytes_over_float32=self.bytes_over_float32,
             messages=int(curve["messages"][-1]),
             wall_seconds=float(curve["seconds"][-1]),
             virtual_seconds=float(first.curve["seconds"][-1]),
@@ -156,18 +156,18 @@ def excess_warning(row: TunedRow) -> str:
 
 
 def build_rows(
-    table: TunedTable, choice: StepSizes, finished: Outcomes, given: float | None
+    table: TunedTable, choice: StepSizes, finished: Outcomes, given_target: float | None
 ) -> list[TunedRow]:
-    """Return the rows of `table`; `given` is the value of --target, or None."""
+    """Return the rows of `table`; the target is derived from them unless it is given."""
     runs = {
         entry: [finished[table.key(entry, choice[entry], seed)] for seed in table.seeds]
         for entry in table.entries
     }
-    target = common_target(given, runs)
+    target = common_target(given_target, runs)
     unranked = []
     for entry, outcomes in runs.items():
         tried, step_size = entry.step_sizes(table.grid), choice[entry]
-        edge = len(tried) > 1 and step_size in (tried[0], tried[-1])
-        unranked.append(TunedRow(entry, step_size, edge, outcomes, target))
+        at_grid_edge = len(tried) > 1 and step_size in (tried[0], tried[-1])
+        unranked.append(TunedRow(entry, step_size, at_grid_edge, outcomes, target))
     best = min((row.gap.value for row in unranked), default=inf)
     return [replace(row, best=row.gap.value == best < inf) for row in unranked]

@@ -37,10 +37,7 @@ def contents(
     verdicts: Sequence[Verdict],
     finished: Outcomes,
 ) -> Iterator[tuple[str, Any]]:
-    """Yield the relative path and content of the result files of a `--full` run.
-
-    `machine` is the header, `tables` is keyed by problem, and `network` is the simulated network.
-    """
+    """Yield the relative path and content of the result files of a `--full` run."""
     run = {
         "problems": {name: _problem(*each) for name, each in tables.items()},
         "seed": options.seed,
@@ -67,16 +64,16 @@ def replay_name(entry: Entry, problem: str) -> str:
 
 def _problem(table: TunedTable, rows: Sequence[TunedRow]) -> dict[str, Any]:
     problem, target = table.problem(), rows[0].target if rows else None
-    facts = ProblemSettings(
+    settings = ProblemSettings(
         d=problem.layout.size,
         n=problem.workers,
         f_star=problem.constants.f_star,
         steps=table.steps,
         grid=table.grid,
         target=target.value if target else None,
-        target_meaning=target.meaning if target else "",
+        target_meaning=target.description if target else "",
     )
-    return asdict(facts)
+    return asdict(settings)
 
 
 def _curves(table: TunedTable, row: TunedRow, finished: Outcomes) -> Iterator[dict[str, Any]]:
@@ -115,4 +112,4 @@ def replay_record(outcome: Outcome, network: Preset, seconds: float) -> dict[str
     """Return the recording of an asynchronous MPI run whose gradients take `seconds`."""
     run, curve, event_log = outcome.job.run, outcome.mpi_curve, outcome.event_log
     assert curve is not None
-    return recordings.to_json(run, curve, event_log, network, seconds, outcome.arithmetic)
+    return recordings.to_json(run, curve, event_log, network, seconds, outcome.fingerprints)

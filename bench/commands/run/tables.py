@@ -67,23 +67,23 @@ def _variant_string(row: TunedRow) -> str:
     return f"{run.variant}" + (f"   (n = {run.problem.workers})" if servers else "")
 
 
-def _cells(row: TunedRow, unit: float) -> list[str]:
-    """Return the cells of one row; bytes in units of `unit`."""
+def _cells(row: TunedRow, byte_unit: float) -> list[str]:
     gap, to_target = row.gap, row.target_cost
     half_width = (gap.high - gap.low) / 2 / gap.value if gap.value else 0.0
     staleness, name = row.staleness, row.entry.name
     name = name if len(name) <= NAME_WIDTH else f"{name[: NAME_WIDTH - 2]}.."
+    step_size = "own" if row.step_size is None else f"{row.step_size:g}"
     return [
         f"{'*' if row.best else ' '} {name}",
-        ("own" if row.step_size is None else f"{row.step_size:g}") + ("!" if row.edge else " "),
+        step_size + ("!" if row.at_grid_edge else " "),
         _gap(row),
         f"±{half_width:.0%}" if isfinite(gap.value) and len(row.outcomes) > 1 else "",
         f"{row.accuracy:.1%}" if isfinite(row.accuracy) else "",
-        short(row.first.sent, unit) + ("^" if row.exceeds_dense else " "),
-        "-" if row.formula is None else "=" if row.traffic_matches else "DIFFERS",
+        short(row.first.sent, byte_unit) + ("^" if row.exceeds_dense else " "),
+        "-" if row.predicted_cost is None else "=" if row.traffic_matches else "DIFFERS",
         f"{row.first.exposed[0]:.0%}",
         short(to_target.seconds if to_target else None, 1e-3),
-        short(to_target.bytes if to_target else None, unit),
+        short(to_target.bytes if to_target else None, byte_unit),
         f"{staleness['mean']:.1f}/{staleness['max']}" if staleness else "",
     ]
 

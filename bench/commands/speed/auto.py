@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
-from bench.commands.speed.collectives import BLOCKING, Case
+from bench.commands.speed.collectives import MPI_ALLREDUCE, Case
 from bench.commands.speed.measure import Measurement, alternate, summarize
 from mpiddl.comm.collectives import allreduces
 from mpiddl.errors import ProtocolError
@@ -31,7 +31,7 @@ CASES = {  # the least speed-up over MPI_Allreduce
     Case(16 << 20, np.float32, 1, 9): 1.2,
     Case(64 << 20, np.float32, 1, 5): 1.5,
 }
-LONG, ZERO_COPY = 16 << 20, 4.0  # from this size, the least speed-up of the zero-copy form
+LONG_BYTES, ZERO_COPY_SPEEDUP = 16 << 20, 4.0  # from this size, the least that is required
 MAX_OVER_FIXED = 1.15  # limit on the time relative to the fastest fixed algorithm
 MAX_MEMORY = 512 << 20  # sizes are skipped if all ranks' vectors together are larger
 UNIT = "x as fast as MPI"
@@ -53,22 +53,23 @@ def _measure_case(comm: MPICommunicator, case: Case) -> Iterator[Measurement]:
     contenders: dict[str, Callable[[], object]] = {
         name: partial(allreduce, x, COMM_WORLD, out=y, collective=name) for name in names
     }
-    contenders |= {BLOCKING: partial(COMM_WORLD.Allreduce, x, y), "zero-copy": shared.allreduce}
+    contenders[MPI_ALLREDUCE] = partial(COMM_WORLD.Allreduce, x, y)
+    contenders["zero-copy"] = shared.allreduce
     for name in ("auto", "zero-copy"):
         if not np.all(contenders[name]() == (comm.size - 1) / 2):
             raise ProtocolError(f"{name} computed a wrong mean of {case}")
     timings = alternate(comm, contenders, case.repetitions, case.calls)
     if timings is None:
         return
-    limited = comm.size in RANKS
-    limits = {"auto": CASES[case], "zero-copy": ZERO_COPY if case.nbytes >= LONG else None}
-    for name, limit in limits.items():
-        ratios, what = timings[BLOCKING] / timings[name], f"{name}, {case}"
-        what += " (no shared memory)" * (name == "zero-copy" and not shared.zero_copy)
-        yield summarize(what, UNIT, ratios, limit if limited else None, at_least=True)
+    has_limits = comm.size in RANKS
+    zero_copy_limit = ZERO_COPY_SPEEDUP if case.nbytes >= LONG_BYTES else None
+    for name, limit in (("auto", CASES[case]), ("zero-copy", zero_copy_limit)):
+        ratios, label = timings[MPI_ALLREDUCE] / timings[name], f"{name}, {case}"
+        label += " (no shared memory)" * (name == "zero-copy" and not shared.zero_copy)
+        yield summarize(label, UNIT, ratios, limit if has_limits else None, at_least=True)
     if fixed := {*names} - {"auto"}:
         best = min(fixed, key=lambda name: np.median(timings[name]))
         ratios = timings["auto"] / timings[best]
         yield summarize(
-            f"auto / best, {case}", f"x {best}", ratios, MAX_OVER_FIXED if limited else None
+            f"auto / best, {case}", f"x {best}", ratios, MAX_OVER_FIXED if has_limits else None
         )

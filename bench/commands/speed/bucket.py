@@ -20,21 +20,21 @@ if TYPE_CHECKING:
 
 
 class BucketExchange:
-    """One rank's side of the exchange of one bucket, for at most `total` rounds; collective.
+    """One rank's side of the exchange of one bucket; collective.
 
-    `text` is an architecture and a channel, such as ``gossip:ring / identity``. The update `step`,
+    `text` is an architecture and a channel, such as ``gossip:ring / identity``. `update`,
     float32 (b,), is subtracted from the model before each round. Every rank is a worker.
     """
 
-    def __init__(self, comm: MPICommunicator, text: str, step: Array, total: int) -> None:
+    def __init__(self, comm: MPICommunicator, text: str, update: Array, max_rounds: int) -> None:
         variant = Variant.parse(f"bsp / {text} / whole / sgd:1>sgd:1")
-        layout = Layout(("x",), (step.shape,))
-        (bucket,) = variant.schedule.plan(layout, step.itemsize).buckets
-        replica = Replica(np.zeros_like(step), accumulate=True)
-        self.state = BucketState(replica, bucket, (slice(0, step.size),), variant.optimizers, True)
-        self.step = step
+        layout = Layout(("x",), (update.shape,))
+        (bucket,) = variant.schedule.plan(layout, update.itemsize).buckets
+        replica = Replica(np.zeros_like(update), accumulate=True)
+        self.update, spans = update, (slice(0, update.size),)
+        self.state = BucketState(replica, bucket, spans, variant.optimizers, True)
         recorder = Recorder(
-            total, (total,) * comm.size, comm.rank, variant.architecture.has_servers
+            max_rounds, (max_rounds,) * comm.size, comm.rank, variant.architecture.has_servers
         )
         self.engine, key = Engine(comm), Key(0, comm.rank, 0, senders=comm.size)
         self.state.exchange = variant.architecture.open(
@@ -57,7 +57,7 @@ class BucketExchange:
     def _rounds(self, count: int) -> Task[None]:
         state = self.state
         for _ in range(count):
-            state.x -= self.step
+            state.x -= self.update
             state.push(self.round)
             yield from state.pull(self.round, self.round)
             self.round += 1
@@ -68,8 +68,8 @@ class BucketExchange:
         transport = engine.transport
         assert transport is not None
         while not handle.done:
-            moved = engine.step()
-            if not transport.progress() and not moved:
+            progressed = engine.step()
+            if not transport.progress() and not progressed:
                 transport.idle()
 
     def close(self) -> None:

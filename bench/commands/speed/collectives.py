@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 RANKS = 4  # number of ranks at which `speed` also times the compressors
 ALGORITHMS = ("ring", "halving_doubling")
 UNITS = ("x MPI_Allreduce", "x MPI_Iallreduce")
-BLOCKING = "blocking"
+MPI_ALLREDUCE = "blocking"
 
 
 @dataclass(frozen=True)
@@ -61,7 +61,7 @@ def _measure_case(comm: MPICommunicator, case: Case) -> Iterator[Measurement]:
     if timings is None:
         return
     for name in ALGORITHMS:
-        for unit, other in zip(UNITS, (BLOCKING, "native"), strict=True):
+        for unit, other in zip(UNITS, (MPI_ALLREDUCE, "native"), strict=True):
             yield summarize(f"{name}, {case}", unit, timings[name] / timings[other])
 
 
@@ -70,7 +70,7 @@ def time_allreduces(
 ) -> dict[str, Any] | None:
     """Return the slowest rank's time in each repetition, by algorithm; collective.
 
-    The algorithms alternate, and `BLOCKING` is MPI_Allreduce. Ranks other than 0 return None.
+    The algorithms alternate, and include `MPI_ALLREDUCE`. Ranks other than 0 return None.
     """
     x = np.ones(case.nbytes // np.dtype(case.dtype).itemsize, case.dtype)
     engine = Engine(comm)
@@ -79,6 +79,6 @@ def time_allreduces(
         engine.run(algorithm(comm, x))
 
     contenders = {name: partial(run, collective(name, comm.size)) for name in names}
-    contenders[BLOCKING] = partial(comm.native_sum, x)
+    contenders[MPI_ALLREDUCE] = partial(comm.native_sum, x)
     reset = partial(x.fill, 1)  # repeated sums would overflow
     return alternate(comm, contenders, case.repetitions, case.calls, reset)

@@ -62,7 +62,7 @@ class CompressorTimer:
             rng.standard_normal(out=vector, dtype=np.float32)
         self.outputs = np.zeros_like(self.vectors)
 
-    def copies(self, repetitions: int, *work: Callable[[Any, Any], object]) -> Any:
+    def time_in_copies(self, repetitions: int, *work: Callable[[Any, Any], object]) -> Any:
         """Return the time of each `work` relative to a memory copy, (repetitions, len(work))."""
         timings = np.empty((repetitions + 1, len(work) + 1))
         index = 0
@@ -74,7 +74,7 @@ class CompressorTimer:
                 row[column] = time.thread_time() - began
         return timings[1:, 1:] / timings[1:, :1]  # drop the warm-up
 
-    def seconds(self, repetitions: int) -> float:
+    def copy_seconds(self, repetitions: int) -> float:
         """Return the median time of a copy."""
         timings = []
         for index in range(repetitions):
@@ -90,9 +90,9 @@ class CompressorTimer:
         payload = np.empty(compressor.wire(first.size, first.dtype).nbytes, np.uint8)
         began = time.thread_time()
         used = compressor.encode(first, payload, LATE_KEY)
-        took, message = time.thread_time() - began, payload[:used].copy()
-        repetitions = min(repetitions, max(2, int(TIME_BUDGET / took)))
-        return self.copies(
+        elapsed, message = time.thread_time() - began, payload[:used].copy()
+        repetitions = min(repetitions, max(2, int(TIME_BUDGET / elapsed)))
+        return self.time_in_copies(
             repetitions,
             lambda v, out: compressor.encode(v, payload, LATE_KEY),
             lambda v, out: compressor.decode(message, out, LATE_KEY),
@@ -128,7 +128,7 @@ def time_compressors() -> list[Measurement]:
     timer = CompressorTimer(ENTRIES, VECTORS)
     unlimited = {text: (None, None) for text in typical_specs() if text not in LIMITS}
     rows = [
-        summarize("signs packed", UNIT, timer.copies(REPETITIONS, _pack), PACK_LIMIT),
+        summarize("signs packed", UNIT, timer.time_in_copies(REPETITIONS, _pack), PACK_LIMIT),
         _linear_row(timer, REPETITIONS, "", None),
         *_rows(timer, LIMITS | unlimited, REPETITIONS, ""),
     ]
@@ -144,7 +144,7 @@ def time_compressors() -> list[Measurement]:
 def _linear_row(
     timer: CompressorTimer, repetitions: int, suffix: str, limit: float | None
 ) -> Measurement:
-    ratios = timer.copies(repetitions, _local_averager(LINEAR_COMPRESSOR, timer.vectors[0]))
+    ratios = timer.time_in_copies(repetitions, _local_averager(LINEAR_COMPRESSOR, timer.vectors[0]))
     return summarize(f"{LINEAR_COMPRESSOR} summed{suffix}", UNIT, ratios, limit)
 
 
@@ -153,5 +153,5 @@ def _rows(
 ) -> Iterator[Measurement]:
     for text in limits:
         both = zip(("enc", "dec"), timer.time_compressor(text, repetitions).T, strict=True)
-        for (what, ratios), limit in zip(both, limits[text], strict=True):
-            yield summarize(f"{text} {what}{suffix}", UNIT, ratios, limit)
+        for (label, ratios), limit in zip(both, limits[text], strict=True):
+            yield summarize(f"{text} {label}{suffix}", UNIT, ratios, limit)

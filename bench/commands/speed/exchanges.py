@@ -38,7 +38,7 @@ def _measure_exchange(
     comm: MPICommunicator, architecture: str, entries: int
 ) -> Iterator[Measurement]:
     total = ROUNDS * (REPETITIONS + 1)
-    ours = BucketExchange(comm, f"{architecture} / identity", np.full(entries, STEP), total)
+    ours = BucketExchange(comm, f"{architecture} / identity", np.full(entries, UPDATE), total)
     bare = BASELINES[architecture](comm, entries)
     timings = np.empty((REPETITIONS + 1, 2))
     for row in timings:
@@ -51,12 +51,12 @@ def _measure_exchange(
     per_rank = comm.gather(timings[1:])  # drop the warm-up
     if per_rank is not None:
         slowest = np.max(per_rank, axis=0)
-        what = f"{LABELS[architecture]}, {entries * 4 >> 10} KB"
+        label = f"{LABELS[architecture]}, {entries * 4 >> 10} KB"
         limit = LIMITS.get((architecture, entries)) if limits_apply(comm, WORKERS) else None
-        yield summarize(what, "x bare loop", slowest[:, 0] / slowest[:, 1], limit)
+        yield summarize(label, "x bare loop", slowest[:, 0] / slowest[:, 1], limit)
 
 
-STEP = np.float32(1e-3)
+UPDATE = np.float32(1e-3)
 
 
 class BareGossip:
@@ -65,15 +65,15 @@ class BareGossip:
     def __init__(self, comm: MPICommunicator, entries: int) -> None:
         from mpi4py import MPI  # the baseline bypasses the library's transport
 
-        self.wait, self.raw = MPI.Request.Waitall, MPI.COMM_WORLD
-        n, me = comm.size, comm.rank
-        self.neighbours = sorted({(me + 1) % n, (me - 1) % n} - {me})
+        self.wait, self.world = MPI.Request.Waitall, MPI.COMM_WORLD
+        n, rank = comm.size, comm.rank
+        self.neighbours = sorted({(rank + 1) % n, (rank - 1) % n} - {rank})
         self.x, self.anchor, self.delta, self.payload, self.mixed, self.part, self.decoded = (
             np.zeros(entries, np.float32) for _ in range(7)
         )
         self.buffers = {source: np.empty(entries, np.float32) for source in self.neighbours}
         self.weight = np.float32(1 / (len(self.neighbours) + 1))
-        self.me = me
+        self.rank = rank
 
     def run_rounds(self, count: int) -> None:
         """Run `count` communication rounds."""
@@ -82,16 +82,16 @@ class BareGossip:
 
     def _round(self) -> None:
         x, anchor, mixed, part, decoded = self.x, self.anchor, self.mixed, self.part, self.decoded
-        x -= STEP
+        x -= UPDATE
         np.subtract(anchor, x, out=self.delta)
         np.isfinite(self.delta.sum())
         self.payload[...] = x
-        requests = [self.raw.Irecv(buffer, source, 1) for source, buffer in self.buffers.items()]
-        requests += [self.raw.Isend(self.payload, dest, 1) for dest in self.neighbours]
+        requests = [self.world.Irecv(buffer, source, 1) for source, buffer in self.buffers.items()]
+        requests += [self.world.Isend(self.payload, dest, 1) for dest in self.neighbours]
         self.wait(requests)
         mixed[...] = 0
-        for source in sorted([self.me, *self.neighbours]):
-            decoded[...] = self.payload if source == self.me else self.buffers[source]
+        for source in sorted([self.rank, *self.neighbours]):
+            decoded[...] = self.payload if source == self.rank else self.buffers[source]
             np.multiply(decoded, self.weight, out=part)
             mixed += part
         decoded[...] = self.payload
@@ -110,15 +110,15 @@ class BareServers:
     def __init__(self, comm: MPICommunicator, entries: int) -> None:
         from mpi4py import MPI  # the baseline bypasses the library's transport
 
-        self.wait, self.raw = MPI.Request.Waitall, MPI.COMM_WORLD
-        n, self.me = comm.size, comm.rank
-        self.others = [(self.me + k) % n for k in range(1, n)]
-        bounds = [entries * rank // n for rank in range(n + 1)]
-        self.shards = [slice(*bounds[rank : rank + 2]) for rank in range(n)]
+        self.wait, self.world = MPI.Request.Waitall, MPI.COMM_WORLD
+        n, self.rank = comm.size, comm.rank
+        self.others = [(self.rank + k) % n for k in range(1, n)]
+        bounds = [entries * k // n for k in range(n + 1)]
+        self.shards = [slice(*bounds[k : k + 2]) for k in range(n)]
         self.x, self.anchor, self.delta, self.payload = (
             np.zeros(entries, np.float32) for _ in range(4)
         )
-        own = self.shards[self.me]
+        own = self.shards[self.rank]
         self.server_shard, self.mean, self.reply, self.decoded = (
             np.zeros(own.stop - own.start, np.float32) for _ in range(4)
         )
@@ -131,27 +131,27 @@ class BareServers:
             self._round()
 
     def _round(self) -> None:
-        raw, mean, shards = self.raw, self.mean, self.shards
-        self.x -= STEP
+        world, mean, shards = self.world, self.mean, self.shards
+        self.x -= UPDATE
         np.subtract(self.anchor, self.x, out=self.delta)
         np.isfinite(self.delta.sum())
         self.payload[...] = self.delta
-        pushes = [raw.Irecv(buffer, source, 1) for source, buffer in self.pushed.items()]
-        pulls = [raw.Irecv(self.replies[shards[other]], other, 2) for other in self.others]
-        sends = [raw.Isend(self.payload[shards[other]], other, 1) for other in self.others]
+        pushes = [world.Irecv(buffer, source, 1) for source, buffer in self.pushed.items()]
+        pulls = [world.Irecv(self.replies[shards[other]], other, 2) for other in self.others]
+        sends = [world.Isend(self.payload[shards[other]], other, 1) for other in self.others]
         self.wait(pushes)
         mean[...] = 0
         for source in range(len(shards)):
-            own = source == self.me
-            self.decoded[...] = self.payload[shards[self.me]] if own else self.pushed[source]
+            own = source == self.rank
+            self.decoded[...] = self.payload[shards[self.rank]] if own else self.pushed[source]
             mean += self.decoded
         mean /= len(shards)
         self.server_shard -= mean
         np.isfinite(self.server_shard.sum())
         self.reply[...] = self.server_shard
-        sends += [raw.Isend(self.reply, other, 2) for other in self.others]
+        sends += [world.Isend(self.reply, other, 2) for other in self.others]
         self.wait([*pulls, *sends])
-        self.replies[shards[self.me]] = self.reply
+        self.replies[shards[self.rank]] = self.reply
         self.decoded[...] = self.reply
         for shard in shards:
             self.payload[shard] = self.replies[shard]  # stands in for decoding

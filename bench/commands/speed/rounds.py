@@ -25,12 +25,12 @@ if TYPE_CHECKING:
 
 RANKS, LIMIT = 32, 1.5  # the limit applies on this many ranks, with any MPI
 PROBLEMS = ("breast_cancer", "digits_mlp")
-ROUNDS, REPETITIONS, RATE = 100, 7, 0.05
+ROUNDS, REPETITIONS, STEP_SIZE = 100, 7, 0.05
 
 
 def time_rounds(comm: MPICommunicator) -> Iterator[Measurement]:
     """Yield the results on rank 0; collective over COMM_WORLD."""
-    variant = mpiddl.Variant.parse(f"bsp / allreduce:auto / identity / whole / sgd:{RATE}")
+    variant = mpiddl.Variant.parse(f"bsp / allreduce:auto / identity / whole / sgd:{STEP_SIZE}")
     for name in PROBLEMS:
         problem = mpiddl.problem(name, workers=comm.size, seed=0)
         job, timings = mpiddl.Run(variant, problem, ROUNDS, every=ROUNDS), []
@@ -38,7 +38,7 @@ def time_rounds(comm: MPICommunicator) -> Iterator[Measurement]:
             result = mpiddl.run(job, comm)
             barrier(comm)
             x, seconds = _train_bare_loop(problem)
-            timings.append((result.worked, seconds))
+            timings.append((result.train_seconds, seconds))
         if not np.allclose(result.x, x, atol=1e-5):
             raise ProtocolError(f"the bare loop and {variant} trained different models of {name}")
         if per_rank := comm.gather(timings[1:]):  # drop the warm-up
@@ -51,7 +51,7 @@ def _train_bare_loop(problem: Problem) -> tuple[Array, float]:
     from mpi4py import MPI
 
     world, x = MPI.COMM_WORLD, problem.start().copy()
-    g, rank, scale = np.zeros_like(x), world.rank, RATE / world.size
+    g, rank, scale = np.zeros_like(x), world.rank, STEP_SIZE / world.size
     began = time.perf_counter()
     for step in range(ROUNDS):
         for _ in problem.gradient(x, problem.batch(rank, step), g):

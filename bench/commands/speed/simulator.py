@@ -20,10 +20,10 @@ def message_rate() -> Measurement:
         world = World(RANKS)
         began = time.process_time()
         world.run(_reduce)
-        took = time.process_time() - began
-        rates.append(sum(comm.traffic.sent.messages for comm in world.communicators) / took)
-    what = f"simulated ring, n = {RANKS}"
-    return summarize(what, "messages/s", rates, MIN_RATE, at_least=True)
+        elapsed = time.process_time() - began
+        rates.append(sum(comm.traffic.sent.messages for comm in world.communicators) / elapsed)
+    label = f"simulated ring, n = {RANKS}"
+    return summarize(label, "messages/s", rates, MIN_RATE, at_least=True)
 
 
 def _reduce(comm: SimulatedCommunicator, engine: Engine) -> Task[None]:

@@ -40,17 +40,17 @@ def plots(results: Results) -> Iterator[tuple[str, str]]:
 def _percent(results: Results, key: Key, rate: float) -> float:
     """Return the throughput `rate` as a percentage of linear speedup."""
     model, network, method, gpus = key
-    return 100 * rate / gpus / results.fitted[model, network, method, 1].rate
+    return 100 * rate / gpus / results.calibration[model, network, method, 1].rate
 
 
 def _panel(results: Results, model: str, network: str, axes: Axes) -> tuple[Markup, list[PlotLine]]:
-    strokes = []
+    lines = []
     for number, (method, colour) in enumerate(zip(METHODS, COLOURS, strict=True), 1):
         keys = [(model, network, method, gpus) for gpus in GPUS]
         known = [key for key in keys if key in results.measured]
         measured = [_percent(results, key, results.measured[key].rate) for key in known]
         predicted = [_percent(results, key, results.fit.rate(key)) for key in keys]
-        strokes.append(PlotLine("", [gpus for *_, gpus in known], measured, colour, dash=DASHES[2]))
-        strokes.append(PlotLine(method, GPUS, predicted, colour, number=number))
+        lines.append(PlotLine("", [gpus for *_, gpus in known], measured, colour, dash=DASHES[2]))
+        lines.append(PlotLine(method, GPUS, predicted, colour, number=number))
     alt = f"{model} on {network}: percent of linear speedup of seven methods against GPUs"
-    return panel(strokes, axes, alt), strokes
+    return panel(lines, axes, alt), lines

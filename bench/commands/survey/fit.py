@@ -73,9 +73,8 @@ PARAMETERS = {
     "agreement": Parameter(0.2, 1.0, "ms", "negotiation time per step, ByteScheduler-A2A"),
     "per_layer": Parameter(1e-3, 1.0, "ms", "negotiation time per layer, ByteScheduler-A2A"),
 }
-# Prior means of the log parameters.
-PRIOR_MEAN = np.log([one.initial for one in PARAMETERS.values()])
-PRIOR_STD = np.array([one.log_std for one in PARAMETERS.values()])
+LOG_PRIOR_MEAN = np.log([one.initial for one in PARAMETERS.values()])
+LOG_PRIOR_STD = np.array([one.log_std for one in PARAMETERS.values()])
 NOISE = 0.03  # expected relative error of a prediction; larger errors are down-weighted
 
 
@@ -93,7 +92,7 @@ class Fit:
         speed = "10g" if network == TCP_10G else "100g"
         return ClusterCosts(
             gpus=GPUS_PER_HOST,
-            start=values["start"],
+            startup=values["start"],
             local_hop=values["hop_rdma"],
             hop=values["hop_tcp" if tcp else "hop_rdma"],
             bus=1 / values["bus"],
@@ -135,10 +134,10 @@ def fit(rows: Mapping[Key, Throughput]) -> Fit:
     def residuals(log_values: Array) -> Array:
         candidate = Fit(_by_name(np.exp(log_values)), {}, mislabelled)
         predicted = np.log([candidate.seconds(*key) for key in keys])
-        prior = (log_values - PRIOR_MEAN) / PRIOR_STD
+        prior = (log_values - LOG_PRIOR_MEAN) / LOG_PRIOR_STD
         return np.append(weights * (predicted - measured) / NOISE, prior)
 
-    log_values, standard_errors = robust_least_squares(residuals, PRIOR_MEAN)
+    log_values, standard_errors = robust_least_squares(residuals, LOG_PRIOR_MEAN)
     return Fit(_by_name(np.exp(log_values)), _by_name(standard_errors), mislabelled)
 
 
@@ -153,5 +152,5 @@ def _fit_targets(rows: Iterable[Throughput]) -> tuple[list[Key], Array, Array]:
             network = row.network if row.gpus > GPUS_PER_HOST else TCP_10G
             groups.setdefault((row.model, network, row.method, row.gpus), []).append(row)
     logs = [np.mean([np.log(row.seconds) for row in group]) for group in groups.values()]
-    relative_std = [np.mean([row.spread for row in group]) for group in groups.values()]
+    relative_std = [np.mean([row.relative_std for row in group]) for group in groups.values()]
     return list(groups), np.array(logs), NOISE / np.hypot(NOISE, relative_std)

@@ -43,21 +43,21 @@ from math import log2
 from typing import NamedTuple
 
 from bench.perfmodel.collectives import ring_cost
-from bench.perfmodel.step import Costs, ServerPipeline, Step, predict_step
+from bench.perfmodel.step import SerialTransfers, ServerPipeline, Step, predict_step
 from bench.perfmodel.workload import ITEMSIZE, Workload
 from mpiddl.comm.simulated import Network
 from mpiddl.layout import Plan
 from mpiddl.schedule import schedules
 
-Times = Mapping[int, tuple[float, float]]  # GPU count -> seconds per message, seconds per byte
+AllreduceCosts = Mapping[int, tuple[float, float]]  # GPU count -> seconds per message and per byte
 # The all-reduce costs with which MG-WFBP plans its messages.
-ETHERNET: Times = {
+ETHERNET: AllreduceCosts = {
     4: (0.042e-3, 0.206e-9),
     8: (0.523e-3, 0.857e-9),
     16: (0.908e-3, 0.740e-9),
     32: (4.04e-3, 0.864e-9),
 }
-INFINIBAND: Times = {
+INFINIBAND: AllreduceCosts = {
     4: (0.042e-3, 0.206e-9),
     8: (0.098e-3, 0.306e-9),
     16: (0.708e-3, 0.406e-9),
@@ -90,17 +90,17 @@ NIC_BYTE_SECONDS = 0.5 / 12.5e9  # seconds per byte at 100 Gbit/s, full duplex
 class Ring(NamedTuple):
     """All-reduce latency and time per byte, when idle and during the backward pass (`busy_`)."""
 
-    start: float
-    byte: float
-    busy_start: float
-    busy_byte: float
+    latency: float
+    per_byte: float
+    busy_latency: float
+    busy_per_byte: float
 
     @property
-    def costs(self) -> Costs:
+    def costs(self) -> SerialTransfers:
         """These times as a communication model for `predict_step`."""
-        return Costs(
-            lambda size: self.start + self.byte * size,
-            lambda size: self.busy_start + self.busy_byte * size,
+        return SerialTransfers(
+            lambda size: self.latency + self.per_byte * size,
+            lambda size: self.busy_latency + self.busy_per_byte * size,
         )
 
 
@@ -109,7 +109,7 @@ class ClusterCosts:
     """The communication costs of identical hosts on one network, in seconds."""
 
     gpus: int  # per host
-    start: float  # startup time of an all-reduce
+    startup: float  # of an all-reduce
     local_hop: float  # latency within a host
     hop: float  # mean latency in a ring of several hosts
     bus: float  # per byte, in a ring of GPUs
@@ -131,14 +131,14 @@ class ClusterCosts:
     def ring(self, workers: int) -> Ring:
         """Return the cost of a ring all-reduce."""
         multi_host = self.hosts(workers) > 1
-        latency, slower = self.latency(workers), 1 + self.contention
+        latency, slowdown = self.latency(workers), 1 + self.contention
         network = max(self.wire, self.kernel_copy) if multi_host else 0.0
         idle, busy = (
             ring_cost(workers, Network(latency, max(network, bus), 0.0))
-            for bus in (self.bus, slower * self.bus)
+            for bus in (self.bus, slowdown * self.bus)
         )
-        start = self.start + idle.latency if workers > 1 else 0.0
-        return Ring(start, idle.per_byte, slower * start, busy.per_byte)
+        start = self.startup + idle.latency if workers > 1 else 0.0
+        return Ring(start, idle.per_byte, slowdown * start, busy.per_byte)
 
     def servers(self, workers: int) -> ServerPipeline:
         """Return the parameter-server costs, with one server per worker host."""
@@ -206,9 +206,9 @@ def _cached_step(
 
 def simulate(workload: Workload, method: str, cluster: ClusterCosts, workers: int) -> Step:
     """Predict a step of one of `METHODS` on `workers` GPUs, excluding negotiation."""
-    planned = ETHERNET if cluster.wire > 1e-10 else INFINIBAND
-    count = min(planned, key=lambda known: abs(known - workers))
-    times = planned[count] if METHODS[method].schedule is None else (0.0, 0.0)
+    assumed_costs = ETHERNET if cluster.wire > 1e-10 else INFINIBAND
+    count = min(assumed_costs, key=lambda known: abs(known - workers))
+    times = assumed_costs[count] if METHODS[method].schedule is None else (0.0, 0.0)
     transport = cluster.servers(workers) if METHODS[method].has_servers else cluster.ring(workers)
     return _cached_step(workload, method, times, transport)
 

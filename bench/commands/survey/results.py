@@ -119,10 +119,10 @@ class Results:
     """The fit, its predictions and their scores against `table`, or else the calibration table."""
 
     def __init__(self, table: Mapping[Key, Throughput]) -> None:
-        self.fitted = calibration_table()
-        self.measured = {**self.fitted, **table}
-        self.scored = held_out(table or self.fitted, self.fitted)
-        self.fit: Fit = fit(self.fitted)
+        self.calibration = calibration_table()
+        self.measured = {**self.calibration, **table}
+        self.scored = held_out(table or self.calibration, self.calibration)
+        self.fit: Fit = fit(self.calibration)
 
     @property
     def keys(self) -> Iterator[Key]:
@@ -133,26 +133,26 @@ class Results:
     def scores(self) -> Mapping[str, Score]:
         """Scores of the predictions and their baselines, by label."""
         rows, rate = self.scored, self.fit.rate
-        if rows.keys() <= self.fitted.keys():  # no held-out rows: cross-validate as well
+        if rows.keys() <= self.calibration.keys():  # no held-out rows: cross-validate as well
             others = self._cross_validated()
             return {
                 "fitted to them": score(rows, {key: rate(key) for key in rows}),
                 "fitted to the other two models": score(rows, {key: others[key] for key in rows}),
             }
-        guesses = {
+        predictions = {
             "predicted": {key: rate(key) for key in rows},
             "predicted, anchored at 8 GPUs": {key: self.anchored(key) for key in rows},
-            "linear from 8 GPUs": {key: linear_scaling(self.fitted, key) for key in rows},
+            "linear from 8 GPUs": {key: linear_scaling(self.calibration, key) for key in rows},
         }
-        return {name: score(rows, guess) for name, guess in guesses.items()}
+        return {name: score(rows, predicted) for name, predicted in predictions.items()}
 
     def _cross_validated(self) -> Mapping[Key, float]:
         """Predict each model from a fit to the other two."""
         predictions: dict[Key, float] = {}
         for model in MODELS:
-            others = fit({key: row for key, row in self.fitted.items() if row.model != model})
+            others = fit({key: row for key, row in self.calibration.items() if row.model != model})
             others = replace(others, mislabelled=self.fit.mislabelled)  # a property of the data
-            left_out = [key for key, row in self.fitted.items() if row.model == model]
+            left_out = [key for key, row in self.calibration.items() if row.model == model]
             predictions |= {key: others.rate(key) for key in left_out}
         return predictions
 
@@ -160,7 +160,7 @@ class Results:
         """Return the measured 8-GPU throughput times the predicted speedup over 8 GPUs."""
         model, network, method, _ = key
         known = (model, network, method, BASELINE_GPUS)
-        return self.fitted[known].rate * self.fit.rate(key) / self.fit.rate(known)
+        return self.calibration[known].rate * self.fit.rate(key) / self.fit.rate(known)
 
     def lines(self) -> Iterator[str]:
         """Yield the lines of predictions.csv."""
@@ -179,7 +179,7 @@ SIGNIFICANT_GAIN = 1.1  # speedup from a single design choice that counts as sig
 class Finding:
     """A claim, the supporting numbers, and whether they confirm it."""
 
-    sentence: str
+    claim: str
     numbers: str
     holds: bool
 
@@ -191,7 +191,7 @@ def intensity(fit: Fit, model: str) -> float:
     """
     model_workload = workload(MODELS[model])
     ring = fit.cluster_costs(INFINIBAND).ring(MAX_GPUS)
-    allreduce_seconds = ring.busy_start + ring.busy_byte * model_workload.bytes
+    allreduce_seconds = ring.busy_latency + ring.busy_per_byte * model_workload.bytes
     return float(model_workload.ready[0]) / allreduce_seconds
 
 
@@ -244,7 +244,7 @@ HOSTS = 8
 class PublishedResult:
     """A published result and its prediction, both in `unit`."""
 
-    what: str
+    label: str
     unit: str
     published: float
     predicted: float
@@ -264,8 +264,7 @@ def _with_nvlink(cluster: ClusterCosts) -> ClusterCosts:
     return replace(cluster, gpus=8, bus=0.0)
 
 
-def _fused_seconds(model: Workload, cluster: ClusterCosts, workers: int) -> float:
-    """Return the step time with Horovod's tensor fusion."""
+def _horovod_step_time(model: Workload, cluster: ClusterCosts, workers: int) -> float:
     plan = schedules.parse("fused:64MB").plan(model.layout, ITEMSIZE)
     return predict_step(model, plan, cluster.ring(workers).costs).seconds
 
@@ -274,9 +273,9 @@ def _horovod(cluster: ClusterCosts) -> Iterator[PublishedResult]:
     for name, published in HOROVOD_EFFICIENCY.items():
         model = workload(name).with_seconds(workload(name).batch / P100_THROUGHPUT[name])
         for gpus, percent in published.items():
-            predicted = 100 * model.seconds / _fused_seconds(model, cluster, gpus)
-            what = f"Horovod, 25 Gbit/s RoCE, {name}, {gpus} GPUs"
-            yield PublishedResult(what, "% of linear", percent, predicted)
+            predicted = 100 * model.seconds / _horovod_step_time(model, cluster, gpus)
+            label = f"Horovod, 25 Gbit/s RoCE, {name}, {gpus} GPUs"
+            yield PublishedResult(label, "% of linear", percent, predicted)
 
 
 def _byteps_against_horovod(
@@ -286,7 +285,7 @@ def _byteps_against_horovod(
     for name, percent in zip(("resnet50", "vgg16"), published, strict=True):
         model = workload(name)
         ps_seconds = simulate(model, "WFBP-PS", cluster, workers).seconds
-        speed = 100 * _fused_seconds(model, cluster, workers) / ps_seconds
+        speed = 100 * _horovod_step_time(model, cluster, workers) / ps_seconds
         yield PublishedResult(f"BytePS, {network}, {name}", "% of Horovod", percent, speed)
 
 
@@ -311,7 +310,7 @@ def _byteps_compression(cluster: ClusterCosts) -> Iterator[PublishedResult]:
     rate = 6.2e12 / sum(3 * one.work for one in layers)  # as ResNet-50
     model = Workload("resnet18", 32, 32 / rate, layers)
     exposed = steps * simulate(model, "WFBP-PS", cluster, 32).exposed
-    what, baseline = "BytePS, 25 Gbit/s, ResNet-18, 200 epochs", 703.2
-    yield PublishedResult(what, "s", baseline, steps * model.seconds + exposed)
+    label, baseline = "BytePS, 25 Gbit/s, ResNet-18, 200 epochs", 703.2
+    yield PublishedResult(label, "s", baseline, steps * model.seconds + exposed)
     for compressor, seconds in (("one-bit", 629.4), ("random-k", 502.0), ("top-k", 507.9)):
-        yield PublishedResult(f"{what}, {compressor}", "s", seconds, baseline - exposed)
+        yield PublishedResult(f"{label}, {compressor}", "s", seconds, baseline - exposed)

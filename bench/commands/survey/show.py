@@ -23,9 +23,10 @@ def show(console: Console, results: Results) -> None:
 
 
 def _parts(results: Results) -> Iterator[Table | Text]:
+    fitted = len(results.calibration)
     yield Text.assemble(
         ("percent of linear speedup: predicted/measured\n", "bold"),
-        f"fitted to {len(results.fitted)} results of 1, 4 and 8 GPUs; the rest is extrapolated",
+        f"fitted to {fitted} results of 1, 4 and 8 GPUs; the rest is extrapolated",
     )
     yield _rates(results)
     pairs = ", ".join(sorted(map(" ".join, results.fit.mislabelled)))
@@ -52,7 +53,7 @@ def _rates(results: Results) -> Table:
         cells = []
         for method in METHODS:
             key = (model, network, method, gpus)
-            linear_rate = results.fitted[model, network, method, 1].rate * gpus
+            linear_rate = results.calibration[model, network, method, 1].rate * gpus
             row = results.measured.get(key)
             measured = "" if row is None else f"/{_percent(row.rate / linear_rate)}"
             cells.append(_percent(results.fit.rate(key) / linear_rate) + measured)
@@ -86,7 +87,7 @@ def _findings(results: Results) -> Table:
     table = Table.grid(padding=(0, 2, 0, 0))
     for one in findings(results.fit):
         holds = Text("HOLDS", "green") if one.holds else Text("FAILS", "bold red")
-        table.add_row(holds, Text.assemble((one.sentence, "bold"), f"\n{one.numbers}"))
+        table.add_row(holds, Text.assemble((one.claim, "bold"), f"\n{one.numbers}"))
     return table
 
 
@@ -95,5 +96,5 @@ def _published_results(results: Results) -> Table:
     for one in published_results(results.fit):
         error = one.predicted / one.published - 1
         numbers = f"{one.published:.4g}", f"{one.predicted:.4g}", f"{error:+.0%}"
-        table.add_row(one.what, one.unit, *numbers)
+        table.add_row(one.label, one.unit, *numbers)
     return table

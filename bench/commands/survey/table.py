@@ -15,7 +15,7 @@ from mpiddl.inputs.errors import file_error, quoted
 from mpiddl.inputs.fields import field_key, match_fields
 from mpiddl.inputs.loading import notify
 from mpiddl.limits import MAX_WORKERS
-from mpiddl.registry import folded, unknown
+from mpiddl.registry import fold_name, unknown_message
 
 CALIBRATION = Path(__file__).parent / "calibration.csv"
 COLUMNS = ("model", "batch_size", "network", "method", "gpus", "samples_per_s")
@@ -44,7 +44,7 @@ class Throughput:
     gpus: int
     batch: int  # per GPU
     rate: float  # total samples per second
-    spread: float = 0.0  # standard deviation of the repetitions / their mean; 0 if not given
+    relative_std: float = 0.0  # of the repetitions; 0 if not given
 
     @property
     def key(self) -> Key:
@@ -84,13 +84,13 @@ def read(path: Path, known: Mapping[str, Collection[str]] | None = None) -> dict
     )
     rows: dict[Key, Throughput] = {}
     for k, line in enumerate(table.lines):
-        spread = abs(float(deviations[k])) / rates[k]
+        rel_std = abs(float(deviations[k])) / rates[k]
         row = Throughput(
-            models[k], networks[k], methods[k], int(gpus[k]), int(batches[k]), rates[k], spread
+            models[k], networks[k], methods[k], int(gpus[k]), int(batches[k]), rates[k], rel_std
         )
         if rows.setdefault(row.key, row) is not row:
             raise file_error(path, line, "this setting is a duplicate", "Remove it")
-    notify(path, *table.notices, *table.unused(columns.values()))
+    notify(path, *table.notices, *table.unused_notices(columns.values()))
     return rows
 
 
@@ -109,12 +109,12 @@ def _names(table: tables.Table, column: int, kind: str, known: Collection[str] |
     names = table.texts(column)
     if known is None:
         return names
-    spelling = {folded(name): name for name in known}
+    spelling = {fold_name(name): name for name in known}
     for line, name in zip(table.lines, names, strict=True):
-        if folded(name) not in spelling:
-            cause = unknown(kind, name, known)
+        if fold_name(name) not in spelling:
+            cause = unknown_message(kind, name, known)
             raise file_error(table.path, line, cause, "Correct or remove the row")
-    return [spelling[folded(name)] for name in names]
+    return [spelling[fold_name(name)] for name in names]
 
 
 @cache

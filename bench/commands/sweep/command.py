@@ -70,8 +70,8 @@ class _ResumableRunner:
         for wave in waves:
             if self.expired:
                 return False
-            mine = wave[comm.rank : comm.rank + 1]
-            results = comm.gather([replace(simulate_job(job), event_log=None) for job in mine])
+            my_jobs = wave[comm.rank : comm.rank + 1]
+            results = comm.gather([replace(simulate_job(job), event_log=None) for job in my_jobs])
             self.expired = from_root(comm, partial(self._save, wave, [*chain(*results or ())]))
             self.progress.advance(len(wave))
             self.progress.estimate()

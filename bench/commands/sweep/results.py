@@ -95,8 +95,8 @@ def _row(
 def _target(rows: Sequence[SweepRow], problem: str) -> float | None:
     """Return the default target accuracy of `problem`; None if all of its runs diverged."""
     finals = [(r.name, r.accuracy) for r in rows if r.problem == problem and r.accuracy is not None]
-    own = [accuracy for name, accuracy in finals if name == finals[0][0]]
-    return TARGET_FRACTION * max(own) if own else None
+    first_variant = [accuracy for name, accuracy in finals if name == finals[0][0]]
+    return TARGET_FRACTION * max(first_variant) if first_variant else None
 
 
 def cost_to_target(curve: SweepCurve, target: float) -> tuple[float, float] | None:

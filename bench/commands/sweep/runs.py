@@ -27,12 +27,12 @@ from mpiddl.arrays import Array
 from mpiddl.comm.simulated import Network
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import Problem, problem
-from mpiddl.synchronization import clocks_of
+from mpiddl.synchronization import rounds_in
 from mpiddl.train import Run
 from mpiddl.variant import split
 
 SNAPSHOTS = 8  # per run, after the initial model
-OPTIONS: dict[str, dict[str, Any]] = {"hamlet_lstm": {"texts": 1536, "length": 8}}
+SIZES: dict[str, dict[str, Any]] = {"hamlet_lstm": {"texts": 1536, "length": 8}}
 GRIDS = {"digits_cnn": (0.6, 2.0, 6.0), "hamlet_lstm": (2.5, 8.0, 25.0)}
 
 
@@ -64,7 +64,7 @@ class _WithoutGradientNorm:
 @cache
 def _problem(name: str, sharding: str, workers: int, batch: int | None, seed: int) -> Problem:
     shards: dict[str, Any] = {"sharding": "disjoint", "sort": sharding == "sorted", "batch": batch}
-    instance = problem(name, workers, seed, dtype="float32", **shards, **OPTIONS.get(name, {}))
+    instance = problem(name, workers, seed, dtype="float32", **shards, **SIZES.get(name, {}))
     return cast(Problem, _WithoutGradientNorm(instance))
 
 
@@ -82,8 +82,7 @@ def _samples(name: str) -> int:
 class Experiment:
     """The cases that `options` ask for, and their step-size search `sweep`.
 
-    Cases that cannot run with their number of workers are in `left_out`, with the reason. A
-    requested variant that can never run is an error.
+    `left_out` says why others cannot run. A requested variant that can never run is an error.
     """
 
     def __init__(self, options: SweepOptions, network: Network) -> None:
@@ -115,7 +114,7 @@ class Experiment:
     def _step_sizes(self, case: Case) -> tuple[float | None, ...]:
         return case.entry.step_sizes(self.grids[case.problem])
 
-    def _case(self, name: str, sharding: str, workers: int, given: Entry) -> Case:
+    def _case(self, name: str, sharding: str, workers: int, requested: Entry) -> Case:
         """Return a validated case."""
         options, samples = self.options, self.samples[name]
         if max(workers, options.batch) > samples:
@@ -129,10 +128,10 @@ class Experiment:
             )
         instance = _problem(name, sharding, workers, options.batch, options.seed)
         seconds = stragglers.parse(options.stragglers, options.seed).model.mean
-        (resolved,) = resolve_free_density([given], instance, seconds, self.network)
+        (resolved,) = resolve_free_density([requested], instance, seconds, self.network)
         periodic = [Entry(parsable_text(split(one.text))) for one in self.names]
         steps = round_up(ceil(gradients), periodic)
-        case = Case(name, sharding, workers, self.names[given], resolved, steps)
+        case = Case(name, sharding, workers, self.names[requested], resolved, steps)
         run = self._run(case, self._step_sizes(case)[0], options.seed)
         run.check(run.ranks)
         return case
@@ -140,6 +139,6 @@ class Experiment:
     def _run(self, case: Case, step_size: float | None, seed: int) -> Run:
         variant = case.entry.variant(step_size)
         instance = _problem(case.problem, case.sharding, case.workers, self.options.batch, seed)
-        rounds = clocks_of(variant.sync, case.steps)
+        rounds = rounds_in(variant.sync, case.steps)
         compute_times = stragglers.parse(self.options.stragglers, seed)
         return Run(variant, instance, rounds, ceil(rounds / SNAPSHOTS), compute_times)

@@ -26,12 +26,12 @@ class Store:
 
     def __init__(self, folder: Path, plugins: Sequence[Path] = ()) -> None:
         self.folder = folder
-        self._code = [CURVES_SINCE, *(sha256(p.read_bytes()).hexdigest() for p in plugins)]
+        self._code_version = [CURVES_SINCE, *(sha256(p.read_bytes()).hexdigest() for p in plugins)]
 
     def _settings(self, job: Job) -> dict[str, str]:
         run, problem = job.run, job.run.problem
         settings = {
-            "code": self._code,
+            "code": self._code_version,
             "variant": run.variant,
             "graph": run.variant.architecture.fingerprint(run.ranks),
             "buckets": [bucket.span.stop for bucket in run.plan.buckets],

@@ -73,9 +73,9 @@ def _validate(specs: dict[int, tuple[Spec, int]], only: Sequence[str], size: int
     if not specs:
         unknown = ", ".join(only)
         raise ConfigurationError(f"unknown theorem {unknown}: see python -m theory list")
-    most = max(spec.ranks for spec, _ in specs.values())
-    if size < most:
-        raise ConfigurationError(f"verify needs {most} ranks, got {size}")
+    needed_ranks = max(spec.ranks for spec, _ in specs.values())
+    if size < needed_ranks:
+        raise ConfigurationError(f"verify needs {needed_ranks} ranks, got {size}")
 
 
 def _read(path: Path) -> list[dict[str, Any]]:
@@ -113,12 +113,12 @@ def _specs(names: Sequence[str] = (), quick: bool = False) -> dict[int, tuple[Sp
     return {index: specs[index] for index in sorted(shortest.values())}
 
 
-def _jobs(specs: Mapping[int, tuple[Spec, int]], first: int) -> list[Job]:
-    """Return one job per trial and seed, with seeds starting at `first`."""
+def _jobs(specs: Mapping[int, tuple[Spec, int]], first_seed: int) -> list[Job]:
+    """Return one job per trial and seed."""
     jobs = []
     for index, (spec, seeds) in specs.items():
         for seed in range(seeds):
-            run = build(spec, first + seed)
+            run = build(spec, first_seed + seed)
             asynchronous = timing_dependent(run) and run.replay_order is None
             jobs.append(Job((index, seed), run, traced=True, mpi=seed == 0 or asynchronous))
     return jobs
@@ -127,14 +127,14 @@ def _jobs(specs: Mapping[int, tuple[Spec, int]], first: int) -> list[Job]:
 def _comparison_lines(outcomes: Outcomes) -> list[str]:
     """Return a summary of the MPI-simulator comparison and one line per mismatch."""
     compared = [outcome for outcome in outcomes.values() if outcome.identical is not None]
-    wrong = [outcome for outcome in compared if not outcome.identical]
-    right = len(compared) - len(wrong)
-    lines = [f"{right} of {len(compared)} MPI runs are bitwise identical to the simulator"]
+    differing = [outcome for outcome in compared if not outcome.identical]
+    identical = len(compared) - len(differing)
+    lines = [f"{identical} of {len(compared)} MPI runs are bitwise identical to the simulator"]
     if rounded := sum(outcome.rounding_only for outcome in outcomes.values()):
         lines += [f"{rounded} MPI runs differ from the simulator on ranks that round differently"]
     if simulated := len(outcomes) - len(compared) - rounded:
         lines += [f"{simulated} runs with additional seeds were only simulated"]
-    return lines + [f"{one.job.run.variant}: MPI differs: {one.difference}" for one in wrong]
+    return lines + [f"{one.job.run.variant}: MPI differs: {one.difference}" for one in differing]
 
 
 def _judge(specs: dict[int, tuple[Spec, int]], outcomes: Outcomes) -> list[TrialResult]:
@@ -150,9 +150,9 @@ def _judge(specs: dict[int, tuple[Spec, int]], outcomes: Outcomes) -> list[Trial
         runs = [outcomes[index, seed] for seed in range(seeds)]
         if diverged := sum(outcome.diverged for outcome in runs):
             stage = Stage("divergence", diverged, diverged, diverged, limit=0.0)
-            results.append(TrialResult(trial, (stage,), exact=None))
+            results.append(TrialResult(trial, (stage,), exact_ratio=None))
             continue
         run = to_trajectory(spec, runs)
         stages = evaluate(trial.theorem, run, trial.oracle(), trial.claimed(run))
-        results.append(TrialResult(trial, stages, exact=None))
+        results.append(TrialResult(trial, stages, exact_ratio=None))
     return results

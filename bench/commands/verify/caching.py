@@ -26,10 +26,10 @@ def with_cached_noise(problem: Problem) -> Problem:
         draw, seed, size = problem.normal, problem.seed, problem.layout.size
 
         def normal(worker: int, step: int) -> Array:
-            known = _NORMALS.get((seed, worker, step))
-            if known is None or known.size < size:
-                known = _NORMALS[seed, worker, step] = draw(worker, step)
-            return known[:size].copy()
+            cached = _NORMALS.get((seed, worker, step))
+            if cached is None or cached.size < size:
+                cached = _NORMALS[seed, worker, step] = draw(worker, step)
+            return cached[:size].copy()
 
         problem.normal = normal  # type: ignore[method-assign]
     return problem
@@ -37,7 +37,7 @@ def with_cached_noise(problem: Problem) -> Problem:
 
 def _mask(compressor: RandK, v: Array, key: Key) -> Array:
     if (mask := _MASKS.get((compressor, v.size, key))) is None:
-        mask = _MASKS[compressor, v.size, key] = compressor.drawn(v, key)
+        mask = _MASKS[compressor, v.size, key] = compressor.sample_indices(v, key)
     return mask
 
 
@@ -48,18 +48,18 @@ def with_cached_decoding(run: Run) -> Run:
         return run
     compressor, latest = copy(channel.compressor), dict[int, tuple[Any, Array]]()
     if isinstance(compressor, RandK):
-        vars(compressor)["drawn"] = partial(_mask, channel.compressor)
+        vars(compressor)["sample_indices"] = partial(_mask, channel.compressor)
     original = compressor.decode
 
     def decode(payload: Array, out: Array, key: Key) -> None:
         message = key, payload.tobytes()
-        known, decoded = latest.get(key.sender, (None, None))
-        if known == message:
+        cached, decoded = latest.get(key.sender, (None, None))
+        if cached == message:
             out[...] = decoded
         else:
             original(payload, out, key)
             latest[key.sender] = message, out.copy()
 
-    vars(compressor).update(decode=decode, fitted=lambda shapes: compressor)  # none uses shapes
+    vars(compressor).update(decode=decode, for_shapes=lambda _: compressor)  # none uses shapes
     variant = replace(run.variant, channel=replace(channel, compressor=compressor))
     return replace(run, variant=variant)

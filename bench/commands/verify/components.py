@@ -7,12 +7,12 @@ from typing import Any
 import numpy as np
 
 from bench.commands.verify.spec import Spec
-from bench.harness.wrappers import Wrapped
+from bench.harness.wrappers import ProblemWrapper
 from mpiddl.arrays import Array
 from mpiddl.compression import Channel, Compressor, Key
 from mpiddl.compression.diana import Diana, DianaState
 from mpiddl.compression.difference import Difference
-from mpiddl.compression.direct import Direct
+from mpiddl.compression.direct import MemorylessChannel
 from mpiddl.compression.error_feedback import ErrorFeedback, ErrorFeedbackState
 from mpiddl.compression.identity import Identity
 from mpiddl.compression.qsgd import QSGD
@@ -40,7 +40,7 @@ def optimizer(spec: Spec, rate: float | Rate) -> OptimizerConfig:
     return Momentum(rate, beta=spec.mom) if spec.mom else SGD(rate)
 
 
-class SkewedNoise(Wrapped):
+class SkewedNoise(ProblemWrapper):
     """Zero-mean noise that usually points the wrong way, for homogeneous workers."""
 
     def batch(self, worker: int, step: int) -> Any:
@@ -89,12 +89,12 @@ def channel(spec: Spec, d: int) -> Channel:
     compressor = _compressor(spec, d)
     if spec.reference_step:
         # 1 / (1 + omega) for an unbiased compressor of relative variance omega, and otherwise 1.
-        correct_step = compressor.quality(d).factor
+        correct_step = compressor.quality(d).contraction_scale
         if not isclose(correct_step, spec.reference_step):
             return WrongStepDiana(compressor, spec.reference_step)
         return Difference(compressor) if correct_step == 1 else Diana(compressor)
     if not sends_updates(spec):
-        return Direct(compressor)
+        return MemorylessChannel(compressor)
     return {1: ErrorFeedback, 2: DoubledResidual}[spec.feedback](compressor)
 
 

@@ -127,7 +127,7 @@ class TrialRunner(JobRunner):
 def _seconds(job: Job) -> float:
     """Estimate the duration of `job`; the last worker is the slowest."""
     run = job.run
-    forward, backward = run.passes(run.problem.workers - 1, 0)
+    forward, backward = run.layer_seconds(run.problem.workers - 1, 0)
     return run.clocks * (ROUND_SECONDS + sum(forward + backward))
 
 

@@ -17,7 +17,7 @@ from bench.commands.verify.spec import Spec
 from bench.harness.jobs import Outcome
 from mpiddl.architecture.pairwise import Pairwise, partners
 from mpiddl.arrays import Array
-from mpiddl.compression.direct import Direct
+from mpiddl.compression.direct import MemorylessChannel
 from mpiddl.compression.identity import Identity
 from mpiddl.event_log import SNAPSHOT_LOG
 from mpiddl.optim import Optimizers
@@ -31,7 +31,7 @@ from theory import choices
 
 
 @dataclass(frozen=True)
-class Isolated(UncheckedGraph, Pairwise):  # type: ignore[misc]
+class IsolatedPairwise(UncheckedGraph, Pairwise):  # type: ignore[misc]
     """Negative control: no worker has a neighbour."""
 
     def links(self, n: int) -> Any:
@@ -41,15 +41,15 @@ class Isolated(UncheckedGraph, Pairwise):  # type: ignore[misc]
 
 def _architecture(spec: Spec) -> Pairwise:
     if spec.topology == choices.DISCONNECTED:
-        return Isolated("ring", matrix_name=choices.DISCONNECTED)
+        return IsolatedPairwise("ring", matrix_name=choices.DISCONNECTED)
     return Pairwise(spec.topology)
 
 
 def _exchanges(spec: Spec, problem: Problem) -> list[tuple[int, int]]:
     """Return the active worker and its partner in every step; an isolated worker is its own."""
     active = [*active_workers(spec, problem, problem.seed).active.tolist(), *range(spec.n)]
-    drawn = partners(_architecture(spec).links(spec.n), problem.seed, np.bincount(active).tolist())
-    remaining = [iter(own.tolist()) for own in drawn]
+    draws = partners(_architecture(spec).links(spec.n), problem.seed, np.bincount(active).tolist())
+    remaining = [iter(sequence.tolist()) for sequence in draws]
     return [(worker, next(remaining[worker], worker)) for worker in active]
 
 
@@ -65,7 +65,8 @@ def build(spec: Spec, problem: Problem) -> Run:
             order[0, partner].append(worker)  # the reply
     most_rounds, optimizers = max(rounds), Optimizers(SGD(spec.gam), SGD(1))
     order |= {(SNAPSHOT_LOG, worker): [0, most_rounds] for worker in range(spec.n)}
-    variant = Variant(ASP(), _architecture(spec), Direct(Identity()), Whole(), optimizers)
+    channel = MemorylessChannel(Identity())
+    variant = Variant(ASP(), _architecture(spec), channel, Whole(), optimizers)
     return Run(
         variant, problem, most_rounds, every=most_rounds, replay_order=order, ends=tuple(rounds)
     )

@@ -38,27 +38,27 @@ class Entry:
     results: Sequence[TrialResult]
 
     @property
-    def problems(self) -> list[str]:
+    def failures(self) -> list[str]:
         """Descriptions of the failed checks."""
         failures = ["missing from the theory file"] if self.theory is None else []
-        failures += [f"theory: {what}" for what in (self.theory or {}).get("problems", ())]
-        failures += [f"MPI: {one.problem}" for one in self.results if not one.ok]
+        failures += [f"theory: {text}" for text in (self.theory or {}).get("problems", ())]
+        failures += [f"MPI: {one.failure}" for one in self.results if not one.ok]
         if all(one.trial.control for one in self.results):
             failures.append("MPI: no trial was run")
         return failures
 
-    def split(self) -> tuple[list[TrialResult], list[TrialResult]]:
+    def runs_and_controls(self) -> tuple[list[TrialResult], list[TrialResult]]:
         """Return the MPI trials as (regular runs, negative controls)."""
         runs = [one for one in self.results if one.trial.control is None]
         return runs, [one for one in self.results if one.trial.control is not None]
 
     def as_dict(self) -> dict[str, Any]:
         """Return the entry as a JSON-serializable dictionary."""
-        runs, controls = self.split()
+        runs, controls = self.runs_and_controls()
         return {
             "name": self.name,
-            "ok": not self.problems,
-            "problems": self.problems,
+            "ok": not self.failures,
+            "problems": self.failures,
             "theory": self.theory,
             "mpi": {
                 "runs": [_as_dict(one) for one in runs],
@@ -94,18 +94,18 @@ def report(
     console.print(table(entries))
     console.print(LEGEND, markup=False, highlight=False)
     for entry in entries:
-        for problem in entry.problems:
+        for problem in entry.failures:
             console.print(f"{entry.name}: {problem}", markup=False)
     omitted = _not_checked(entries, skipped)
-    for what in omitted:
-        console.print(f"not checked (--quick): {what}", markup=False)
+    for text in omitted:
+        console.print(f"not checked (--quick): {text}", markup=False)
     if out is None:
         console.print(f"nothing was written; --out DIR writes {NAME}", markup=False)
     else:
         theorems = [entry.as_dict() for entry in entries]
         write(out / NAME, {"machine": machine, "theorems": theorems, "not_checked": omitted})
         console.print(f"written to {out / NAME}", markup=False)
-    return int(any(entry.problems for entry in entries))
+    return int(any(entry.failures for entry in entries))
 
 
 def _not_checked(entries: Sequence[Entry], skipped: int) -> list[str]:
@@ -135,7 +135,7 @@ def table(entries: Sequence[Entry]) -> Table:
     )
     result.columns[0].no_wrap = True
     for entry in entries:
-        runs, controls = entry.split()
+        runs, controls = entry.runs_and_controls()
         limit, stage = worst_ratio([[asdict(stage) for stage in one.stages] for one in runs])
         proof, mutants_caught, theory_ratio, slopes, controls_caught = _theory_cells(entry.theory)
         result.add_row(
@@ -147,7 +147,7 @@ def table(entries: Sequence[Entry]) -> Table:
             slopes,
             controls_caught,
             format_caught([one.ok for one in controls]),
-            Text("FAILS", "bold red") if entry.problems else Text("holds", "green"),
+            Text("FAILS", "bold red") if entry.failures else Text("holds", "green"),
         )
     return result
 

@@ -97,8 +97,8 @@ def to_trajectory(spec: Spec, outcomes: Sequence[Outcome]) -> Trajectory:
     delayed averaging, gradients are evaluated at the model from `delay` steps earlier.
     """
     if spec.sqrt_schedule is not None:
-        y, g, v, misplaced = view_trajectories(spec, outcomes)
-        return Trajectory(y, g, v, misplaced=misplaced)
+        y, g, v, mismatches = view_trajectories(spec, outcomes)
+        return Trajectory(y, g, v, view_mismatches=mismatches)
     if spec.staleness is not None:
         y, g, decoded, e, x, delays = server.trajectories(outcomes)
         if components.sends_updates(spec):

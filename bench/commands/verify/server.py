@@ -15,7 +15,7 @@ from typing import Any
 
 import numpy as np
 
-from bench.claims import logged
+from bench.claims import events
 from bench.commands.verify import components
 from bench.commands.verify.spec import Spec
 from bench.harness.jobs import Outcome, stack_traces
@@ -32,7 +32,7 @@ from mpiddl.synchronization.ssp import SSP
 from mpiddl.train import Run
 from mpiddl.variant import Variant
 from theory.dynamics.events import SPEED_MODELS
-from theory.dynamics.views import misplaced
+from theory.dynamics.views import max_mismatches
 
 UNIT = 5e-4  # seconds per unit of gradient computation time
 
@@ -77,13 +77,13 @@ def trajectories(outcomes: Sequence[Outcome]) -> tuple[Array, ...]:
 
 def _in_arrival_order(run: Outcome) -> tuple[Array, ...]:
     *workers, server = run.traces
-    worker, clock, delay = (logged(run, column) for column in ("worker", "clock", "delay"))
+    worker, clock, delay = (events(run, column) for column in ("worker", "clock", "delay"))
     y, g = (np.stack([getattr(trace, name) for trace in workers]) for name in ("y", "g"))
     decoded = np.stack(
         [trace.g if trace.decompressed is None else trace.decompressed for trace in workers]
     )
-    assert server.v is not None
-    x = np.vstack((y[0, :1], server.v))
+    assert server.server_models is not None
+    x = np.vstack((y[0, :1], server.server_models))
     residual_changes = [
         np.zeros_like(y[0]) if trace.e is None else np.diff(trace.e, axis=0) for trace in workers
     ]
@@ -101,11 +101,11 @@ def round_trajectories(spec: Spec, outcomes: Sequence[Outcome]) -> tuple[Array, 
 def _round_trajectory(spec: Spec, run: Outcome) -> tuple[Array, Array, Array]:
     *workers, server = run.traces
     y, g = (np.stack([getattr(trace, name) for trace in workers], axis=1) for name in ("y", "g"))
-    assert server.v is not None
+    assert server.server_models is not None
     if not spec.moving_rate:  # the server holds v only at the end, when every gradient has arrived
         v = y[0, 0] - spec.gam * np.cumsum(g.mean(axis=1), axis=0)
-        return y, g, np.vstack((y[0, 0], v[:-1], server.v[-1]))
-    centres = np.vstack((y[0, 0], server.v))[np.arange(spec.T + 1) // spec.H]
+        return y, g, np.vstack((y[0, 0], v[:-1], server.server_models[-1]))
+    centres = np.vstack((y[0, 0], server.server_models))[np.arange(spec.T + 1) // spec.H]
     totals = np.vstack((y.sum(axis=1), sum(trace.x for trace in workers)))
     return y, g, (totals + centres) / (spec.n + 1)
 
@@ -127,9 +127,9 @@ def _step_size(first: float, t: Any) -> Any:
 
 
 def view_trajectories(spec: Spec, outcomes: Sequence[Outcome]) -> tuple[Array, Array, Array, Array]:
-    """Return y, g (S, T, 1, d), v (S, T + 1, d) in the fixed order, and `misplaced` (S,).
+    """Return y, g (S, T, 1, d), v (S, T + 1, d) in the fixed order, and the mismatches (S,).
 
-    v applies the updates in the order of t. `misplaced` is the largest number of steps for which
+    v applies the updates in the order of t. A mismatch is the largest number of steps for which
     one update is in y or in v, but not in both.
     """
     assert spec.sqrt_schedule is not None
@@ -138,13 +138,13 @@ def view_trajectories(spec: Spec, outcomes: Sequence[Outcome]) -> tuple[Array, A
     shape = (len(outcomes), spec.T, -1)
     y, updates = y.reshape(shape), updates.reshape(shape)
     v = np.concatenate((y[:, :1], y[:, :1] - np.cumsum(updates, axis=1)), axis=1)
-    misplaced_steps = np.array([misplaced(_visible_updates(spec, run)) for run in outcomes])
-    return y[:, :, None], (updates / step_sizes)[:, :, None], v, misplaced_steps
+    mismatches = np.array([max_mismatches(_visible_updates(spec, run)) for run in outcomes])
+    return y[:, :, None], (updates / step_sizes)[:, :, None], v, mismatches
 
 
 def _visible_updates(spec: Spec, run: Outcome) -> Array:
     """Return how many updates of each worker every view includes, (T, n)."""
-    worker, clock, delay = (logged(run, column) for column in ("worker", "clock", "delay"))
+    worker, clock, delay = (events(run, column) for column in ("worker", "clock", "delay"))
     pushed = np.cumsum(np.eye(spec.n, dtype=np.int64)[worker], axis=0)
     before = np.vstack((np.zeros((1, spec.n), dtype=np.int64), pushed))
     seen = np.empty_like(pushed)

@@ -13,7 +13,7 @@ import numpy as np
 
 from bench.commands.verify.spec import Spec
 from bench.harness.jobs import Job, Outcome
-from bench.harness.wrappers import Trace, Wrapped
+from bench.harness.wrappers import ProblemWrapper, Trace
 from mpiddl.arrays import Array
 from mpiddl.layout import Layout
 from mpiddl.problems import NEED, READY, Event, Problem
@@ -26,7 +26,7 @@ def separable(spec: Spec) -> bool:
     return elementwise and spec.ranks == spec.n and spec.gossip != choices.PAIRWISE
 
 
-class Stacked(Wrapped):
+class Stacked(ProblemWrapper):
     """The problem f(x_1, .., x_m) = f_1(x_1) + .. + f_m(x_m), as a single layer."""
 
     def __init__(self, parts: Sequence[Problem]) -> None:

@@ -98,8 +98,7 @@ def _batch(seed: int, worker: int, step: int, size: int, batch: int) -> Array:
 class RunDraws(Draws):
     """The random numbers of the library's run with a given seed.
 
-    `recorded` has the run's compressor inputs by (bucket, link, sender), for resolving ties;
-    `own` collects those of the recursion.
+    `recorded` has the run's compressor inputs by (bucket, link, sender), for resolving ties.
     """
 
     def __init__(
@@ -107,7 +106,7 @@ class RunDraws(Draws):
     ) -> None:
         super().__init__(1, seed)
         self.seed, self.seeds, self.recorded = seed, [seed], recorded or {}
-        self.own: dict[tuple[int, int, int], list[Array]] = {}
+        self.reference_inputs: dict[tuple[int, int, int], list[Array]] = {}
 
     def _stream(self, link: Link, seq: int, *sender: int) -> Any:
         key = link.bucket, link.number, seq, *sender
@@ -123,12 +122,12 @@ class RunDraws(Draws):
         keys = zip(seqs, senders, strict=True)
         return np.array([[self._stream(link, *key).random(size)] for key in keys])
 
-    def mask(self, link: Link, senders: Array | None, seqs: Array, size: int, kept: int) -> Array:
+    def mask(self, link: Link, senders: Array | None, seqs: Array, size: int, nnz: int) -> Array:
         """Return the run's random masks."""
         masks = np.zeros((len(seqs), 1, size), bool)
         for k, seq in enumerate(seqs):
             generator = self._stream(link, seq, *(() if senders is None else (senders[k],)))
-            masks[k, 0, generator.choice(size, kept, replace=False, shuffle=False)] = True
+            masks[k, 0, generator.choice(size, nnz, replace=False, shuffle=False)] = True
         return masks
 
     def normal(self, link: Link, seq: int, size: int) -> Array:
@@ -138,7 +137,7 @@ class RunDraws(Draws):
     def inputs(self, link: Link, senders: Array, seqs: Array, v: Array) -> Array | None:
         """Return what the run passed to its compressor, if it was recorded."""
         for sender, one in zip(senders.tolist(), v, strict=True):
-            self.own.setdefault((link.bucket, link.number, sender), []).append(one[0])
+            self.reference_inputs.setdefault((link.bucket, link.number, sender), []).append(one[0])
         keys = zip(senders, seqs, strict=True)
         try:
             return np.array([[self.recorded[link.bucket, link.number, i][t]] for i, t in keys])
@@ -157,15 +156,13 @@ class ExternalCompressor:
     """A stateless compressor that the recursions do not implement, such as a plugin's.
 
     Its method `reference(v, key)` is used if it has one; otherwise its own encoder and decoder.
-
-    `text` is the compressor as written in a variant string.
     """
 
-    text: str
+    text: str  # as written in a variant string
     workers: int
 
     @property
-    def independent(self) -> bool:
+    def has_reference(self) -> bool:
         """Whether it has a reference implementation."""
         return hasattr(_compressor(self.text), "reference")
 
@@ -173,7 +170,7 @@ class ExternalCompressor:
         """Return C(v) for one message."""
         compressor = _compressor(self.text, link.shapes)
         key = Key(seed, sender, link.bucket, seq, link.number, self.workers, link.shapes)
-        if self.independent:
+        if self.has_reference:
             return compressor.reference(v.copy(), key)
         payload, out = np.empty(compressor.wire(v.size, v.dtype).nbytes, np.uint8), np.empty(v.size)
         compressor.decode(payload[: compressor.encode(v.copy(), payload, key)], out, key)

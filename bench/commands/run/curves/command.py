@@ -28,7 +28,7 @@ from bench.perfmodel.cluster import Preset
 from mpiddl import stragglers
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import problems
-from mpiddl.registry import unknown
+from mpiddl.registry import unknown_message
 
 if TYPE_CHECKING:
     from bench.commands.run.curves.results import Results
@@ -49,7 +49,8 @@ def _sources(options: Options) -> list[str | Dataset]:
             sources[text] = text
             continue
         if text.isidentifier() and not Path(text).exists():
-            raise ConfigurationError(f"{unknown('problem', text, problems)}; or name a data file")
+            cause = unknown_message("problem", text, problems)
+            raise ConfigurationError(f"{cause}; or name a data file")
         data = read(Path(text), options.label, options.loss, options.missing)
         if data.name in sources or data.name in problems:
             data = replace(data, name=f"{data.name}-{len(sources) + 1}")
@@ -141,7 +142,7 @@ def train_rows(
         judge()
         my_study = study(wave[my_row][0], next_plans[my_row]) if my_row < len(wave) else None
         plans, next_plans = next_plans, plan(next_wave)
-        step_sizes, studies = comm.allgather(my_study and my_study.step), comm.gather(my_study)
+        step_sizes, studies = comm.allgather(my_study and my_study.step_size), comm.gather(my_study)
         for k, (table, entry) in enumerate(wave):
             job = table.job(entry, step_sizes[-1 - k])
             mpi_result = runner.under_mpi(job)

@@ -8,7 +8,7 @@ from dataclasses import astuple
 import numpy as np
 
 from bench.commands.run.curves.checks import Check, Status, passed_if
-from bench.commands.run.curves.study import Study, allowance
+from bench.commands.run.curves.study import Study, allowed_error
 from mpiddl.arrays import Array
 from theory.curves.algorithm import Algorithm
 from theory.curves.draws import Link
@@ -16,7 +16,7 @@ from theory.curves.guarantees import Guarantee
 from theory.curves.measures import Measurement
 from theory.empirical.statistics import exact_slope, mean, slope
 
-SIGNIFICANCE = 1e-5  # of the rank test between reference runs and particles, at each point
+SIGNIFICANCE = 1e-5  # of the rank test between reference runs and `sampled_gaps`, at each point
 UNTRUSTED = "no trustworthy prediction: gradients or messages are too far from Gaussian"
 RATE_TOLERANCE = 0.1  # for lower-order terms at finite horizons, as in verify-theory
 # Plot labels. "Virtual" quantities are taken at v <- v - (step size) (mean gradient).
@@ -31,7 +31,7 @@ QUANTITIES = {
 
 def tolerance_band(study: Study) -> Array:
     """Return the allowed distance (points,) between the prediction and the mean of the runs."""
-    return allowance(study.gaps, study.tolerance)
+    return allowed_error(study.gaps, study.tolerance)
 
 
 @np.errstate(all="ignore")
@@ -42,32 +42,33 @@ def check_prediction(study: Study) -> Check:
     approximation, misses the prediction too and cannot be told from the reference runs.
     """
     if study.prediction is None:
-        return Check(Status.NOT_APPLICABLE, f"no prediction: {study.no_prediction}")
-    measured, doubt = study.gaps.mean(axis=0), study.doubt
+        return Check(Status.NOT_APPLICABLE, f"no prediction: {study.no_prediction_reason}")
+    measured, points = study.gaps.mean(axis=0), study.unconfirmed_points
     worst = float((np.abs(study.prediction - measured) / np.maximum(measured, 1e-12)).max())
     detail = f"differs from the mean of {len(study.gaps)} reference runs by up to {worst:.1%}"
-    if not doubt.any():
+    if not points.any():
         return Check(Status.PASSED, f"{detail}; limit {study.tolerance:.0%}", worst)
-    if study.particles is None or _samples_differ(study.gaps[:, doubt], study.particles[:, doubt]):
+    sampled = study.sampled_gaps
+    if sampled is None or _samples_differ(study.gaps[:, points], sampled[:, points]):
         return Check(Status.FAILED, detail, worst)
-    bias = np.abs(study.particles.mean(axis=0) / study.prediction - 1)
-    if (bias[doubt] <= study.tolerance / 2).all() and study.outside(study.gaps).any():
+    bias = np.abs(sampled.mean(axis=0) / study.prediction - 1)
+    if (bias[points] <= study.tolerance / 2).all() and study.outside_tolerance(study.gaps).any():
         return Check(Status.UNDECIDED, f"{detail}, which may be chance: try another --seed", worst)
     return Check(Status.NOT_APPLICABLE, UNTRUSTED, worst)
 
 
-def _samples_differ(runs: Array, particles: Array) -> bool:
+def _samples_differ(runs: Array, sampled: Array) -> bool:
     """Return whether two samples differ at some point, by a test that heavy tails do not blunt."""
     from scipy.stats import mannwhitneyu
 
-    runs, particles = (np.nan_to_num(one, nan=np.inf, posinf=np.inf) for one in (runs, particles))
-    equal = np.isclose(np.median(runs, axis=0), np.median(particles, axis=0), 1e-9, 1e-12)
-    return bool((mannwhitneyu(runs, particles).pvalue[~equal] < SIGNIFICANCE).any())
+    runs, sampled = (np.nan_to_num(one, nan=np.inf, posinf=np.inf) for one in (runs, sampled))
+    equal = np.isclose(np.median(runs, axis=0), np.median(sampled, axis=0), 1e-9, 1e-12)
+    return bool((mannwhitneyu(runs, sampled).pvalue[~equal] < SIGNIFICANCE).any())
 
 
 def horizons(study: Study) -> Array:
     """Return the abscissae of the stall test: T, or T + a for step sizes 1 / (mu (t + a))."""
-    return np.array([one.steps + study.rate_experiment.shift for one in study.rate])
+    return np.array([one.steps + study.stall_experiment.shift for one in study.stall_test])
 
 
 def check_rate(study: Study, guarantee: Guarantee | str) -> Check:
@@ -75,20 +76,21 @@ def check_rate(study: Study, guarantee: Guarantee | str) -> Check:
 
     Any method that converges passes, because the step sizes are chosen to give that exponent.
     """
-    if not study.rate:
+    if not study.stall_test:
         return Check(Status.NOT_APPLICABLE, "no theorem gives an exponent")
-    samples, experiment = np.transpose([one.samples for one in study.rate]), study.rate_experiment
+    experiment, measurements = study.stall_experiment, study.stall_test
+    samples = np.transpose([one.samples for one in measurements])
     exponent = None if isinstance(guarantee, str) else guarantee.exponent
     if not (np.isfinite(samples).all() and (samples > 0).all()):
         status = Status.NOT_APPLICABLE if exponent is None else Status.UNDECIDED
         return Check(status, "no exponent: reference runs diverged, or started at the optimum")
-    fit, shortest = slope(horizons(study), samples), study.rate[0].steps
+    fit, shortest = slope(horizons(study), samples), measurements[0].steps
     schedule = f"{experiment.step:.2g} sqrt({shortest} / T)"
     if experiment.shift:
         schedule = f"1 / (mu (t + {experiment.shift:.0f}))"
     detail = (
         f"{QUANTITIES[experiment.quantity]} has exponent {fit.value:.2f} [{fit.low:.2f}, "
-        f"{fit.high:.2f}] for T = {shortest} to {study.rate[-1].steps} with steps {schedule}"
+        f"{fit.high:.2f}] for T = {shortest} to {measurements[-1].steps} with steps {schedule}"
     )
     if exponent is None or isinstance(guarantee, str):
         return Check(Status.NOT_APPLICABLE, f"{detail}; not judged", *astuple(fit))
@@ -97,11 +99,11 @@ def check_rate(study: Study, guarantee: Guarantee | str) -> Check:
         detail += " (for smaller steps than these)"
     excess = fit.low - exponent - RATE_TOLERANCE
     # The leading term is (f(x_0) - f(x_T)) / (step T): it falls more slowly while f still falls.
-    decreases = [measurement.decrease for measurement in study.rate]
-    early = shortest < experiment.transient
+    decreases = [measurement.decrease for measurement in measurements]
+    too_short = shortest < experiment.transient
     if not experiment.shift and min(decreases) > 0:
-        early |= excess <= exact_slope(horizons(study), decreases).value
-    if early if excess > 0 else fit.high >= 0:  # slow too early to tell, or perhaps a stall
+        too_short |= excess <= exact_slope(horizons(study), decreases).value
+    if too_short if excess > 0 else fit.high >= 0:  # a slow transient, or perhaps a stall
         detail += "; the runs are too short to tell: raise --steps"
         return Check(Status.UNDECIDED, detail, *astuple(fit))
     return Check(passed_if(excess <= 0), detail, *astuple(fit))

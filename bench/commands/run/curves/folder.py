@@ -52,7 +52,7 @@ class Folder:
             replay["stragglers"] = str(table.compute_times)
             write(path / "replays" / replay_name(row.plan.entry, table.name), replay, indent=None)
         for curve, backend in ((outcome.curve, "simulator"), (outcome.mpi_curve, "mpi")):
-            self.curves.append(curve_record(row.traffic, outcome, curve, backend))
+            self.curves.append(curve_record(row.tuned_row, outcome, curve, backend))
         series = [asdict(one) for one in plots(row)]
         self.plots.append({"problem": table.name, "name": row.name, "series": series})
         self.rows.append(row.record)
@@ -81,7 +81,7 @@ class Folder:
             "sharding": table.sharding,
             "grid": run["grid"] or row.plan.default_grid,
             "target": row.target and row.target.value,
-            "target_meaning": row.target and row.target.meaning,
+            "target_meaning": row.target and row.target.description,
         }
         write(self.path / "machine.json", {**self.machine, "finished": False})
 

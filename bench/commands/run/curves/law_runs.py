@@ -1,7 +1,7 @@
 """The MPI runs on which the laws of `theory.curves.laws` are measured; all ranks.
 
-A run starts at the optimum and trains many independent copies of the model side by side, so that
-one sequence of messages gives many samples.
+A run starts at the optimum and trains many independent models, so that one sequence of messages
+gives many samples.
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ import numpy as np
 
 from bench.commands.run.curves.adapters import objective_of
 from bench.commands.run.curves.tables import Table
-from bench.harness.wrappers import Wrapped
+from bench.harness.wrappers import ProblemWrapper
 from mpiddl.architecture.excess import TrafficWarning
 from mpiddl.arrays import Array
-from mpiddl.comm.collectives import total
+from mpiddl.comm.collectives import naive_sum
 from mpiddl.comm.engine import Engine
 from mpiddl.layout import Layout
 from mpiddl.problems import NEED, READY, Event
-from mpiddl.synchronization import clocks_of
+from mpiddl.synchronization import rounds_in
 from mpiddl.train import Run, program
 from mpiddl.variant import Variant
 
@@ -32,63 +32,62 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class LawRun:
-    """One point of a law: `copies` models that take `steps` steps from `start` on `workers` ranks.
+    """One point of a law: a run that trains independent models side by side.
 
     The perturbation P is averaged after the first `burn_in` steps; if that is None, the final
-    f - f* is measured. The law gives the value `predicted` where its variable equals `x`.
+    f - f* is measured.
     """
 
     variant: str
     workers: int
     steps: int
-    copies: int
+    num_models: int
     step_size: float
     burn_in: int | None
-    start: Array
-    x: float
+    x0: Array
+    variable_value: float  # of the law's variable, such as the period H
     predicted: float
 
 
-class Copies(Wrapped):
-    """Independent copies of a linear problem, which log their points and gradients.
+class IndependentModels(ProblemWrapper):
+    """Independent models of a linear problem, which log their points and gradients.
 
-    The copies divide one large batch that the library draws. With the schedule layerwise, each is a
-    layer of its own.
+    The models divide one large batch that the library draws. With `layerwise`, each is one layer.
     """
 
     def __init__(self, inner: Any, run: LawRun) -> None:
         super().__init__(inner)
         self.model: Any = objective_of(inner)
         self.run, self.points, self.gradients = run, list[Array](), list[Array]()
-        inner._batch *= run.copies
-        layers = run.copies if run.variant.endswith("layerwise") else 1
-        shape = (run.start.size * run.copies // layers,)
+        inner._batch *= run.num_models
+        layers = run.num_models if run.variant.endswith("layerwise") else 1
+        shape = (run.x0.size * run.num_models // layers,)
         self.layout = Layout(tuple(f"copy {k}" for k in range(layers)), (shape,) * layers)
 
     def start(self) -> Array:
-        """Return the initial model of all copies."""
-        return np.tile(self.run.start, self.run.copies)
+        """Return the concatenated initial models."""
+        return np.tile(self.run.x0, self.run.num_models)
 
     def batch(self, worker: int, step: int) -> Any:
-        """Return the worker and its rows (1, copies, batch); an empty shard has weight zero."""
+        """Return the worker and its rows (1, models, batch); an empty shard has weight zero."""
         rows = self.inner.batch(worker, step).rows
-        return np.array([worker]), np.resize(rows, (1, self.run.copies, self.model.batch))
+        return np.array([worker]), np.resize(rows, (1, self.run.num_models, self.model.batch))
 
     def gradient(self, x: Array, batch: Any, out: Array) -> Iterator[tuple[Event, int]]:
-        """Write the gradients of all copies."""
+        """Write the gradients of all models."""
         layers = range(len(self.layout.names))
         yield from ((NEED, layer) for layer in layers)
-        points = x.reshape(1, self.run.copies, -1)
+        points = x.reshape(1, self.run.num_models, -1)
         gradients = self.model.on_batches(points, *batch)
         out[...] = gradients.ravel()
         if self.run.burn_in is not None:
-            self.points.append(points[0] - self.run.start)
+            self.points.append(points[0] - self.run.x0)
             self.gradients.append(gradients[0])
         yield from ((READY, layer) for layer in reversed(layers))
 
 
 def execute(comm: MPICommunicator, table: Table, run: LawRun) -> Array:
-    """Train on the first `run.workers` ranks; return each copy's value on rank 0; collective."""
+    """Train on the first `run.workers` ranks; return each model's value on rank 0; collective."""
     if run.workers == comm.size:
         return _train(comm, table, run)
     with comm.split(int(comm.rank >= run.workers)) as group:
@@ -100,18 +99,18 @@ def execute(comm: MPICommunicator, table: Table, run: LawRun) -> Array:
 @np.errstate(all="ignore")  # a faulty library may diverge
 def _train(comm: MPICommunicator, table: Table, run: LawRun) -> Array:
     variant = Variant.parse(f"{run.variant} / sgd:{run.step_size!r}")
-    problem, engine = Copies(table.divided(run.workers), run), Engine(comm)
-    job = Run(variant, problem, clocks_of(variant.sync, run.steps), curve=False)
+    problem, engine = IndependentModels(table.new_problem(run.workers), run), Engine(comm)
+    job = Run(variant, problem, rounds_in(variant.sync, run.steps), curve=False)
     with warnings.catch_warnings():
         warnings.simplefilter("ignore", TrafficWarning)
-        final = engine.run(program(job, comm, engine)).x.reshape(run.copies, -1)
+        final = engine.run(program(job, comm, engine)).x.reshape(run.num_models, -1)
     comm.reconcile()
     if run.burn_in is None:
         loss = problem.model.loss
-        return None if comm.rank else loss(final) - loss(run.start[None])
+        return None if comm.rank else loss(final) - loss(run.x0[None])
     updates = -run.step_size / run.workers * np.array(problem.gradients)
-    engine.run(total(comm.uncounted(), updates.reshape(-1)))
+    engine.run(naive_sum(comm.uncounted(), updates.reshape(-1)))
     virtual = np.cumsum(updates, axis=0) - updates
-    distances = ((problem.points - virtual) ** 2).sum(axis=-1)  # (steps, copies)
+    distances = ((problem.points - virtual) ** 2).sum(axis=-1)  # (steps, models)
     by_worker = comm.gather(distances[run.burn_in :].mean(axis=0))
     return by_worker and np.mean(by_worker, axis=0)

@@ -38,8 +38,8 @@ def plan_laws(table: Table) -> tuple[dict[str, list[LawRun]], dict[str, str]]:
             continue
         runs = [*_runs(law, table, optimum)]
         # Relative to what the curvature of f causes; below this there is only rounding error.
-        size = [run.predicted / run.step_size**2 / model.global_smoothness for run in runs]
-        if len(runs) < 2 or min(size) < 1e-12 * model.loss(model.x0[None])[0]:
+        scaled = [run.predicted / run.step_size**2 / model.global_smoothness for run in runs]
+        if len(runs) < 2 or min(scaled) < 1e-12 * model.loss(model.x0[None])[0]:
             left_out[name] = "the data has too few features, or too little noise at the optimum"
         else:
             planned[name] = runs
@@ -51,11 +51,11 @@ def _log_spaced(low: int, high: int, count: int) -> list[int]:
 
 
 def _runs(law: Law, table: Table, optimum: Array) -> Iterator[LawRun]:
-    model_of = cache(lambda workers: objective_of(table.divided(workers)))
+    model_of = cache(lambda workers: objective_of(table.new_problem(workers)))
     ranks, d = table.ranks, optimum.size
 
     def run(
-        variant: str, workers: int, steps: int, copies: int, burn_in: int | None, **values: Any
+        variant: str, workers: int, steps: int, models: int, burn_in: int | None, **values: Any
     ) -> LawRun:
         model: Any = model_of(workers)
         gam = STEP_SIZE_SCALE / (steps * (model.smoothness + model.row_smoothness / model.batch))
@@ -63,29 +63,29 @@ def _runs(law: Law, table: Table, optimum: Array) -> Iterator[LawRun]:
             gam = SPEEDUP_STEP_FRACTION * default_step_size(model, optimum)
         values |= constants(law, model, optimum, values.get("w"))
         x, predicted = law.at(gam=gam, T=steps, **values)
-        return LawRun(variant, workers, steps, copies, gam, burn_in, optimum, x, predicted)
+        return LawRun(variant, workers, steps, models, gam, burn_in, optimum, x, predicted)
 
     tree, ring = "allreduce:tree / identity / whole", "bsp / gossip:ring / identity / whole"
     if law is SPEEDUP:
         for n in _log_spaced(2, ranks, 5):
-            yield run(f"bsp / {tree}", n, steps=64, copies=512, burn_in=None)
+            yield run(f"bsp / {tree}", n, steps=64, models=512, burn_in=None)
     elif law is PERIOD:
         for period in (4, 8, 16, 32):
-            steps, copies = max(16, 2 * period), max(32, 512 // ranks)
-            yield run(f"local:{period} / {tree}", ranks, steps, copies, burn_in=0, H=period)
+            steps, models = max(16, 2 * period), max(32, 512 // ranks)
+            yield run(f"local:{period} / {tree}", ranks, steps, models, burn_in=0, H=period)
     elif law is SPECTRAL_GAP:
         for n in _log_spaced(4, min(ranks, MAX_RING_WORKERS), 4):
             w = mixing.matrix("ring", n)
             burn_in = ceil(5 / (1 - mixing.measured_lam(w)))
-            yield run(ring, n, burn_in + 48, copies=128, burn_in=burn_in, w=w)
+            yield run(ring, n, burn_in + 48, models=128, burn_in=burn_in, w=w)
     elif law is DELAY:
         for tau in (1, 2, 4, 8):
             steps = 4 + 6 * tau
-            yield run(f"ssp:{tau} / {tree}", ranks, steps, copies=256, burn_in=tau, tau=tau)
+            yield run(f"ssp:{tau} / {tree}", ranks, steps, models=256, burn_in=tau, tau=tau)
     else:
         for kept in sorted({ceil(d / 2**k) for k in range(2, 6)} - {d}, reverse=True):
             variant = f"bsp / allreduce / ef+topk:{(kept - 0.5) / d!r} / layerwise"
-            yield run(variant, workers=2, steps=192, copies=8, burn_in=96, delta=kept / d)
+            yield run(variant, workers=2, steps=192, models=8, burn_in=96, delta=kept / d)
 
 
 @np.errstate(all="ignore")
@@ -96,7 +96,8 @@ def judge_law(
     # P is proportional to gam^2, which differs between the runs.
     unit = np.array([1 if run.burn_in is None else run.step_size**2 for run in runs])
     law, values = LAWS[name], np.transpose(samples) / unit
-    x, formula = np.array([run.x for run in runs]), [run.predicted for run in runs] / unit
+    x = np.array([run.variable_value for run in runs])
+    formula = [run.predicted for run in runs] / unit
     exponent, fit = law.exponent(x, formula), Estimate(nan, nan, nan)
     ratios = [mean(column) for column in (values / formula).T]
     if np.isfinite(values).all() and (values.mean(axis=0) > 0).all():
@@ -136,7 +137,7 @@ def _verdict(
         return "FAILS", f"the exponent is off by more than {EXPONENT_TOLERANCE}"
     if any(misses(ratio, 1, VALUE_TOLERANCE) for ratio in ratios):
         return "FAILS", f"a value is off by more than {VALUE_TOLERANCE:.0%}"
-    widest = max(ratio.high - ratio.value for ratio in ratios)
-    if not law.one_sided and widest > VALUE_TOLERANCE:
-        return "UNDECIDED", f"the runs vary too much to tell: a value is known to {widest:.0%}"
+    half_width = max(ratio.high - ratio.value for ratio in ratios)
+    if not law.one_sided and half_width > VALUE_TOLERANCE:
+        return "UNDECIDED", f"the runs vary too much to tell: a value is known to {half_width:.0%}"
     return "HOLDS", ""

@@ -1,7 +1,4 @@
-"""Decide a table's step size, baseline and target, and a row's theorem; rank 0.
-
-L is the smoothness constant of the loss.
-"""
+"""Decide a table's step size, baseline and target, and a row's theorem; rank 0."""
 
 from collections.abc import Iterable
 from dataclasses import replace
@@ -12,7 +9,7 @@ from typing import NamedTuple
 import numpy as np
 
 from bench.commands.run.curves.adapters import order_of
-from bench.commands.run.curves.study import BOUND_STEPS, PILOT_RUNS, Plan, Sampler, allowance
+from bench.commands.run.curves.study import BOUND_STEPS, PILOT_RUNS, Plan, Sampler, allowed_error
 from bench.commands.run.curves.tables import Table
 from bench.commands.run.curves.translate import algorithm_of, missing_reference
 from bench.harness.runner import simulate_job
@@ -39,7 +36,7 @@ class Baseline(NamedTuple):
 
 
 def default_grid(table: Table) -> tuple[float, ...]:
-    """Return the step sizes to tune: for a linear model 1, 3, 10, ... from about 0.1 / L."""
+    """Return the step sizes to tune: 1, 3, 10, ... from about 0.1 / L if linear and L-smooth."""
     model = table.objective()
     if not isinstance(model, LinearModel):
         return step_size_grid(table.problem(), table.quick)
@@ -65,12 +62,12 @@ def table_step_size(table: Table, entries: Iterable[Entry]) -> float:
 
 
 def _mispredicted(sampler: Sampler, model: LinearModel, step: float) -> bool:
-    """Return whether the prediction is far from its own process; the recursion has no part."""
+    """Return whether the prediction is far from samples of the process that it approximates."""
     prediction, algorithm = sampler.predict(step)[0], sampler.plan.algorithm.with_step(step)
     if prediction is None:
         return False
     gaps = sampled_loss(algorithm, model, sampler.points, None, PILOT_RUNS) - sampler.plan.f_star
-    return bool((np.abs(prediction - gaps.mean(axis=0)) > allowance(gaps, MAX_ERROR)).any())
+    return bool((np.abs(prediction - gaps.mean(axis=0)) > allowed_error(gaps, MAX_ERROR)).any())
 
 
 def _plan(table: Table, entry: Entry, grid: tuple[float, ...] | None) -> Plan:
@@ -91,35 +88,35 @@ def plan_row(
 ) -> tuple[Plan, Guarantee | str]:
     """Return the plan of a row, and its theorem or the reason why none applies."""
     plan, model = _plan(table, entry, grid), table.objective(entry)
-    if plan.missing or plan.optimum is None or not isinstance(model, LinearModel):
-        return plan, plan.missing or "the problem's constants are not computed"
+    if plan.missing_reference or plan.optimum is None or not isinstance(model, LinearModel):
+        return plan, plan.missing_reference or "the problem's constants are not computed"
 
     def order() -> Order:
         """Return the order in which updates arrive in a simulated run."""
         nonlocal plan
-        job = table.job(entry, plan.step or plan.grid[0])
+        job = table.job(entry, plan.step_size or plan.grid[0])
         simulation = plan.simulation or simulate_job(job)
         plan = replace(plan, simulation=simulation)
-        found = order_of(plan.algorithm, simulation.event_log, job.run.clocks)
-        assert found is not None
-        return found
+        arrival_order = order_of(plan.algorithm, simulation.event_log, job.run.clocks)
+        assert arrival_order is not None
+        return arrival_order
 
-    steps = int(plan.algorithm.starts(plan.algorithm.rounds_for(BOUND_STEPS))[-1])
+    steps = int(plan.algorithm.round_starts(plan.algorithm.rounds_for(BOUND_STEPS))[-1])
     try:
-        found = guarantee(plan.algorithm, model, plan.optimum, steps, order)
+        theorem = guarantee(plan.algorithm, model, plan.optimum, steps, order)
     except (NoTheorem, RuleViolation) as reason:
         return plan, str(reason)
-    if (convex := found.strongly_convex) is not None:
+    if (convex := theorem.strongly_convex) is not None:
         if convex.bound(convex.experiment.step, steps) < MAX_USEFUL_BOUND * convex.initial:
             plan = replace(plan, distance_experiment=convex.experiment)
-    return replace(plan, experiment=found.experiment), found
+    return replace(plan, experiment=theorem.experiment), theorem
 
 
 @np.errstate(all="ignore")
 def baseline(table: Table, grid: tuple[float, ...] | None) -> Baseline:
     """Return what a row `bsp` gives, whether or not the table has one."""
     sampler = Sampler(table, _plan(table, BSP, grid))
-    step = sampler.plan.step or sampler.tune(sampler.plan.grid)[0]
+    step = sampler.plan.step_size or sampler.tune(sampler.plan.grid)[0]
     gaps, prediction = sampler.ensemble(step).mean(axis=0), sampler.predict(step)[0]
     quarter = max(1, len(gaps) // 4)
     target = Target(float(gaps[quarter]), f"bsp after {sampler.points[quarter]} steps")

@@ -18,8 +18,9 @@ def plots(row: CheckedRow) -> Iterator[Series]:
     study, curve = row.study, row.outcome.mpi_curve or row.outcome.curve
     steps = curve["step"]
     lines = [line("MPI run", steps, curve["loss"] - row.plan.f_star)]
-    if not study.violation:  # the event log kept the algorithm's rules
-        label = f"mean of {len(study.gaps)} {'simulated' if row.plan.missing else 'reference'} runs"
+    if not study.rule_violation:
+        kind = "simulated" if row.plan.missing_reference else "reference"
+        label = f"mean of {len(study.gaps)} {kind} runs"
         lines.append(line(label, steps, study.gaps.mean(axis=0), "reference"))
     if row.prediction is not None:
         low, high = (tuple(row.prediction + sign * tolerance_band(study)) for sign in (-1, 1))
@@ -29,11 +30,11 @@ def plots(row: CheckedRow) -> Iterator[Series]:
     yield Series("loss", "gradients per worker", quantity, tuple(lines), log_y=True)
     if (measured := row.checks["rate"].value) is None:
         return
-    t, means = horizons(study), np.array([one.samples.mean() for one in study.rate])
+    t, means = horizons(study), np.array([one.samples.mean() for one in study.stall_test])
     lines = [line(f"reference runs: exponent {measured:.2f}", t, means, "reference")]
     if (exponent := row.record["rate_predicted"]) is not None:
         label = f"{row.record['theorem']}: exponent {exponent:g}"
         lines.append(line(label, t, means[0] * (t / t[0]) ** exponent, "theory"))
-    experiment = study.rate_experiment
+    experiment = study.stall_experiment
     axes = "T + a" if experiment.shift else "horizon T", QUANTITIES[experiment.quantity]
     yield Series("stall test", *axes, tuple(lines), log_x=True, log_y=True)

@@ -80,8 +80,8 @@ def _require_placement(algorithm: Algorithm) -> None:
     """Check where the optimizer acts, because the recursion takes this from the library."""
     memory, local = algorithm.up.memory, algorithm.inner is not None
     if memory in ("ef", "efg", "lp", "mc"):  # the kinds of error feedback
-        held = "model updates" if local else "gradients"
-        require(local != (memory == "efg"), f"feedback: the residual of {memory} holds {held}")
+        contents = "model updates" if local else "gradients"
+        require(local != (memory == "efg"), f"feedback: the residual of {memory} holds {contents}")
 
 
 def _diverged(losses: Array, f_star: float | None) -> bool:
@@ -136,14 +136,14 @@ def _compare(outcome: Outcome, algorithm: Algorithm, order: Order | None) -> tup
     if error > TOLERANCE:
         first = int(np.argmax(differences > TOLERANCE))
         detail = f"differs from the recursion from step {curve['step'][first]:.0f} on"
-        same_ties = RunDraws(draws.seed, unguided_draws.own)  # a tie is no sign of chaos
+        same_ties = RunDraws(draws.seed, unguided_draws.reference_inputs)  # ties are not chaos
         perturbed = run_recursion(_Perturbed(objective, objective.x0), same_ties)[0]
         if 10 * errors(perturbed, *unguided)[first] >= differences[first]:
             detail += ", where rounding errors have grown as large: use smaller or fewer steps"
             return Check(Status.UNDECIDED, detail, error), expected[0]
         return Check(Status.FAILED, f"{detail}, by up to {error:.1e}", error), expected[0]
     for external in (algorithm.up.external, algorithm.down.external):
-        if external is not None and not external.independent:
+        if external is not None and not external.has_reference:
             detail = (
                 f"all but the compressor agrees; {external.text} has no reference(v, key) method"
             )

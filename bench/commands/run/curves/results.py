@@ -35,7 +35,7 @@ from theory.curves.guarantees import Guarantee
 def _outcome(job: Job, simulation: Execution, under_mpi: Execution, replayed: bool) -> Outcome:
     """Compare an MPI run with the simulator; an asynchronous one only if it is `replayed`."""
     outcome = replace(Outcome.of(job, simulation, under_mpi, None), diverged=under_mpi.diverged)
-    if under_mpi.event_log is None:  # no event log: the arrival order does not matter
+    if under_mpi.event_log is None:  # the arrival order does not matter
         return outcome
     if not replayed:
         return replace(outcome, identical=None, difference="")
@@ -64,12 +64,12 @@ class Results:
 
     def plan(self, rows: Sequence[tuple[Table, Entry]]) -> list[Plan]:
         """Return the plans of some rows."""
-        plans, given, grid = [], self.options.target, self.options.grid
+        plans, given_target, grid = [], self.options.target, self.options.grid
         for table, entry in rows:
             if table not in self._baselines:
-                found = baseline(table, grid)
-                target = found.target if given is None else Target(given, "given")
-                self._baselines[table] = found._replace(target=target)
+                bsp = baseline(table, grid)
+                target = bsp.target if given_target is None else Target(given_target, "given")
+                self._baselines[table] = bsp._replace(target=target)
             plan, self._guarantees[table, entry] = plan_row(table, entry, grid)
             target = self._baselines[table].target
             plans.append(plan if target is None else replace(plan, target=target.value))
@@ -83,7 +83,7 @@ class Results:
         if not self.rows or self.rows[-1].table is not table:
             self.printer.heading(table, bsp.target)
         replayed = "same_in_both_worlds" in self.options.claim_names  # the claim BitwiseIdentical
-        outcome = _outcome(job, study.simulated, under_mpi, replayed)
+        outcome = _outcome(job, study.simulation, under_mpi, replayed)
         guarantee = self._guarantees[table, plan.entry]
         self.rows.append(CheckedRow(table, plan, guarantee, study, outcome, bsp.target, bsp))
         self._save(lambda folder: folder.add(self.rows[-1]))

@@ -29,17 +29,13 @@ from theory.empirical.statistics import Estimate, mean
 
 @dataclass(frozen=True, eq=False)
 class CheckedRow:
-    """One variant on one problem. `guarantee` is its theorem, or the reason why it has none.
-
-    `outcome` holds the library's curves under MPI and in the simulator, and `study` the reference
-    runs.
-    """
+    """One variant on one problem."""
 
     table: Table
     plan: Plan
-    guarantee: Guarantee | str
-    study: Study
-    outcome: Outcome
+    guarantee: Guarantee | str  # its theorem, or the reason why it has none
+    study: Study  # the reference runs
+    outcome: Outcome  # the library's runs, under MPI and simulated
     target: Target | None
     baseline: Baseline = Baseline()
 
@@ -51,18 +47,19 @@ class CheckedRow:
     @cached_property
     def checks(self) -> dict[str, Check]:
         """All checks by name."""
-        study, guarantee, checks = self.study, self.guarantee, dict(self.traffic.checks)
-        if study.violation and checks["rules"].status is not Status.FAILED:
-            checks["rules"] = Check(Status.FAILED, f"{study.violation} (in the simulator)")
-        if not self.plan.missing and self.plan.algorithm.up.external is not None:
+        study, guarantee, checks = self.study, self.guarantee, dict(self.tuned_row.checks)
+        if study.rule_violation and checks["rules"].status is not Status.FAILED:
+            checks["rules"] = Check(Status.FAILED, f"{study.rule_violation} (in the simulator)")
+        if not self.plan.missing_reference and self.plan.algorithm.up.external is not None:
             checks["compressor"] = check_compressor(self.plan.algorithm)
         if checks["divergence"].status is Status.PASSED and not (study.gaps < 1e100).all():
             checks["divergence"] = Check(Status.UNDECIDED, "other seeds diverge: lower the step")
-        if not self.table.linear or self.plan.missing or study.violation:
-            absent = Check(Status.NOT_APPLICABLE, "computed for linear models only")
+        if not self.table.linear or self.plan.missing_reference or study.rule_violation:
+            skipped = Check(Status.NOT_APPLICABLE, "computed for linear models only")
             if self.table.linear:
-                absent = Check(Status.UNDECIDED, self.plan.missing or "the log cannot be followed")
-            return checks | dict.fromkeys(("prediction", "rate", "bound"), absent)
+                reason = self.plan.missing_reference or "the log cannot be followed"
+                skipped = Check(Status.UNDECIDED, reason)
+            return checks | dict.fromkeys(("prediction", "rate", "bound"), skipped)
         checks["prediction"] = check_prediction(study)
         checks["rate"] = check_rate(study, guarantee)
         predicted = checks["prediction"].status is Status.PASSED
@@ -72,7 +69,7 @@ class CheckedRow:
         if not isinstance(guarantee, str) and guarantee.strongly_convex is not None:
             checks["distance"] = check_distance(study, guarantee.strongly_convex)
         if checks["divergence"].status is Status.UNDECIDED and not isinstance(guarantee, str):
-            if guarantee.admits(study.step, self.table.steps):
+            if guarantee.admits(study.step_size, self.table.steps):
                 checks["divergence"] = Check(Status.FAILED, "diverged at an admissible step size")
         return checks
 
@@ -100,9 +97,9 @@ class CheckedRow:
         return self.study.prediction if judged else None
 
     @property
-    def reached(self) -> TargetCost:
+    def target_cost(self) -> TargetCost:
         """Simulated seconds and bytes until the mean gap reaches the target; NaN for never."""
-        return self._cost(self.study.gaps.mean(axis=0), self.study.simulated.curve)
+        return self._cost(self.study.gaps.mean(axis=0), self.study.simulation.curve)
 
     def _cost(self, gaps: Array, curve: Curve) -> TargetCost:
         target = self.target.value if self.target else nan
@@ -113,11 +110,11 @@ class CheckedRow:
         return TargetCost(float(curve["seconds"][below[0]]), float(curve["bytes"][below[0]]))
 
     @cached_property
-    def traffic(self) -> TunedRow:
+    def tuned_row(self) -> TunedRow:
         """The run's bytes, times, staleness and own checks, as in the tables of --full."""
         entry, grid, study = self.plan.entry, self.plan.grid, self.study
-        at_grid_edge = len(grid) > 1 and study.tuned in (grid[0], grid[-1])
-        step_size = None if entry.has_optimizer else study.step
+        at_grid_edge = len(grid) > 1 and study.tuned_step_size in (grid[0], grid[-1])
+        step_size = None if entry.has_optimizer else study.step_size
         return TunedRow(entry, step_size, at_grid_edge, [self.outcome], self.target)
 
     @cached_property
@@ -127,16 +124,16 @@ class CheckedRow:
         tuned = self._cost(study.tuned_gaps, study.tuned_curve)
         predicted = nan if self.prediction is None else float(self.prediction[-1])
         return {
-            **self.traffic.as_dict(),
+            **self.tuned_row.as_dict(),
             **summary(self.checks),
             "gap": self.gap.value,
             "gap_low": self.gap.low,
             "gap_high": self.gap.high,
             "runs": len(study.gaps),
             "accuracy": float((self.outcome.mpi_curve or self.outcome.curve)["accuracy"][-1]),
-            "tuned_step_size": None if self.plan.entry.has_optimizer else study.tuned,
-            "seconds_to_target": self.reached.seconds,
-            "bytes_to_target": self.reached.bytes,
+            "tuned_step_size": None if self.plan.entry.has_optimizer else study.tuned_step_size,
+            "seconds_to_target": self.target_cost.seconds,
+            "bytes_to_target": self.target_cost.bytes,
             "tuned_seconds_to_target": tuned.seconds,
             "tuned_bytes_to_target": tuned.bytes,
             "predicted_gap": None if self.prediction is None else predicted,
@@ -149,5 +146,5 @@ class CheckedRow:
         }
 
 
-def _ratio(gap: float, of_bsp: float) -> float | None:
-    return gap / of_bsp if 0 < of_bsp < inf and 0 <= gap < inf else None
+def _ratio(gap: float, bsp_gap: float) -> float | None:
+    return gap / bsp_gap if 0 < bsp_gap < inf and 0 <= gap < inf else None

@@ -19,7 +19,7 @@ from bench.harness.jobs import Execution
 from bench.harness.runner import simulate_job
 from bench.harness.variants import Entry
 from mpiddl.arrays import Array
-from mpiddl.runtime.record import Curve, due_clocks
+from mpiddl.runtime.record import Curve, snapshot_rounds
 from theory.curves.algorithm import Algorithm
 from theory.curves.measures import Experiment, Measurement, measure
 from theory.curves.objective import LinearModel
@@ -28,13 +28,13 @@ from theory.curves.prediction import TOO_LARGE, expected_loss, sampled_loss, uns
 from theory.curves.recursion import iterate, run_groups
 
 BOUND_STEPS = 512
-RATE_STEPS = 128  # the shortest horizon of the stall test; doubled where the transient is longer
-RATE_STEP_SIZE = 0.3  # there, as a fraction of the tuned one, which is close to instability
+STALL_STEPS = 128  # the shortest horizon of the stall test
+STALL_FRACTION = 0.3  # of the tuned step size, which is close to instability
 PILOT_RUNS, MAX_RUNS = 64, 4096
 PRECISION = 0.05  # the relative 95 % half-width from which the number of runs is chosen
 TOLERANCE, TOP_K_TOLERANCE = 0.05, 0.15  # of a prediction, relative
 STANDARD_ERRORS = 3.0  # the sampling error that is allowed beside it
-MIN_PARTICLES = 256
+MIN_SAMPLED_RUNS = 256
 
 
 @dataclass(frozen=True)
@@ -43,8 +43,8 @@ class Plan:
 
     entry: Entry
     algorithm: Algorithm
-    missing: str  # why the algorithm cannot be iterated; empty if it can
-    step: float | None  # the step size of the MPI run; None takes the best of `grid`
+    missing_reference: str  # why the algorithm has no reference recursion; empty if it has one
+    step_size: float | None  # of the MPI run; None takes the best of `grid`
     grid: tuple[float, ...]
     default_grid: tuple[float, ...]  # from which the stall test's first step size is tuned
     f_star: float  # 0 if unknown
@@ -55,7 +55,7 @@ class Plan:
     simulation: Execution | None = None  # at the first step size, if needed to choose the theorem
 
 
-def allowance(gaps: Array, tolerance: float) -> Array:
+def allowed_error(gaps: Array, tolerance: float) -> Array:
     """Return the allowed distance (points,) between a prediction and the mean of `gaps`."""
     error = gaps.std(axis=0, ddof=1) / sqrt(len(gaps))
     return tolerance * gaps.mean(axis=0) + STANDARD_ERRORS * error + 1e-12
@@ -63,43 +63,37 @@ def allowance(gaps: Array, tolerance: float) -> Array:
 
 @dataclass
 class Study:
-    """The samples of a row.
+    """The samples of a row."""
 
-    `gaps` (runs, points) is f - f* at `step`, and `tuned_gaps` (points,) the mean at `tuned`, whose
-    simulated time and bytes are in `tuned_curve`. `violation` is a rule that its log broke.
-    `particles` (runs, points) samples the process that `prediction` approximates; it is drawn only
-    if the prediction is in `doubt`. `rate` is the stall test. `isolated_bound` and
-    `isolated_distance` repeat `bound` and `distance` with workers that never communicate.
-    """
-
-    step: float
-    simulated: Execution
-    gaps: Array
-    tuned: float
-    tuned_gaps: Array
-    tuned_curve: Curve
-    violation: str = ""
+    step_size: float
+    simulation: Execution
+    gaps: Array  # (runs, points)
+    tuned_step_size: float
+    tuned_gaps: Array  # the mean at that step size, (points,)
+    tuned_curve: Curve  # its simulated time and bytes
+    rule_violation: str = ""  # in the simulation's event log
     prediction: Array | None = None
-    no_prediction: str = ""
-    rate_experiment: Experiment = Experiment()
-    rate: list[Measurement] = field(default_factory=list)
+    no_prediction_reason: str = ""
+    stall_experiment: Experiment = Experiment()
+    stall_test: list[Measurement] = field(default_factory=list)
     bound: Measurement | None = None
     distance: Measurement | None = None
     tolerance: float = TOLERANCE
-    particles: Array | None = None
-    isolated_bound: Measurement | None = None
+    sampled_gaps: Array | None = None  # of the process that an unconfirmed prediction approximates
+    isolated_bound: Measurement | None = None  # as `bound`, with workers that never communicate
     isolated_distance: Measurement | None = None
 
-    def outside(self, gaps: Array) -> Array:
+    def outside_tolerance(self, gaps: Array) -> Array:
         """Return at which points the mean of `gaps` is too far from the prediction."""
-        return ~(np.abs(self.prediction - gaps.mean(axis=0)) <= allowance(gaps, self.tolerance))
+        return ~(np.abs(self.prediction - gaps.mean(axis=0)) <= allowed_error(gaps, self.tolerance))
 
     @property
-    def doubt(self) -> Array:
+    def unconfirmed_points(self) -> Array:
         """The points at which the runs miss the prediction, or vary too much to confirm it."""
         assert self.prediction is not None
-        widest = (self.tolerance + STANDARD_ERRORS * PRECISION) * self.prediction + 2e-12
-        return self.outside(self.gaps) | ~(allowance(self.gaps, self.tolerance) <= widest)
+        max_error = (self.tolerance + STANDARD_ERRORS * PRECISION) * self.prediction + 2e-12
+        precise = allowed_error(self.gaps, self.tolerance) <= max_error
+        return self.outside_tolerance(self.gaps) | ~precise
 
 
 class Sampler:
@@ -108,24 +102,24 @@ class Sampler:
     def __init__(self, table: Table, plan: Plan, order: Order | None = None) -> None:
         self.table, self.plan, self.order = table, plan, order
         self.objective, run = table.objective(plan.entry), table.job(plan.entry, 1.0).run
-        self.points = due_clocks(run.snapshots, run.clocks)
+        self.points = snapshot_rounds(run.snapshot_every, run.clocks)
         external = plan.algorithm.up.external or plan.algorithm.down.external
-        self.vectorised = table.linear and not plan.missing and not external
+        self.vectorised = table.linear and not plan.missing_reference and not external
         self._calls = 0
         self._curves: dict[tuple[float, ...], Array] = {}
 
-    def gaps(self, steps: Sequence[float]) -> Array:
+    def gaps(self, step_sizes: Sequence[float]) -> Array:
         """Return f - f* (runs, points) of one new run per step size; inf where it diverged."""
         table, plan, algorithm = self.table, self.plan, self.plan.algorithm
         self._calls += 1
-        losses = np.empty((len(steps), len(self.points)))
-        for group, draws in run_groups(algorithm, len(steps), table.seed, self._calls):
-            if plan.missing:
-                jobs = map(partial(table.job, plan.entry), steps[group], draws.seeds)
+        losses = np.empty((len(step_sizes), len(self.points)))
+        for group, draws in run_groups(algorithm, len(step_sizes), table.seed, self._calls):
+            if plan.missing_reference:
+                jobs = map(partial(table.job, plan.entry), step_sizes[group], draws.seeds)
                 losses[group] = [simulate_job(job).curve["loss"] for job in jobs]
                 continue
-            step_sizes = np.array(steps[group])[:, None]
-            batched = algorithm.with_step(step_sizes, algorithm.optimizer.schedule)
+            column = np.array(step_sizes[group])[:, None]
+            batched = algorithm.with_step(column, algorithm.optimizer.schedule)
             models = iterate(batched, self.objective, draws, self.points, self.order).model
             losses[group] = np.transpose([self.objective.loss(x) for x in models])
         return np.where(np.isfinite(losses), losses - plan.f_star, np.inf)
@@ -148,7 +142,8 @@ class Sampler:
     def ensemble(self, step: float) -> Array:
         """Return the gaps of as many runs as a pilot sample shows that `PRECISION` needs."""
         if not self.vectorised:
-            return self.gaps([step] * (8 if self.table.linear and not self.plan.missing else 3))
+            cheap = self.table.linear and not self.plan.missing_reference
+            return self.gaps([step] * (8 if cheap else 3))
         pilot = self.gaps([step] * PILOT_RUNS)
         relative_std = (pilot.std(axis=0) / pilot.mean(axis=0)).max()
         needed = min(MAX_RUNS, np.nan_to_num(2 * relative_std / PRECISION, posinf=0) ** 2)
@@ -157,8 +152,8 @@ class Sampler:
     def predict(self, step: float) -> tuple[Array | None, str]:
         """Return the expected gaps, or the reason why there are none."""
         plan, model = self.plan, self.objective
-        if plan.missing or not isinstance(model, LinearModel):
-            return None, plan.missing or "computed for linear models only"
+        if plan.missing_reference or not isinstance(model, LinearModel):
+            return None, plan.missing_reference or "computed for linear models only"
         algorithm = plan.algorithm.with_step(step, plan.algorithm.optimizer.schedule)
         if reason := unsupported_reason(algorithm, model, self.order):
             return None, reason
@@ -173,7 +168,7 @@ class Sampler:
 @np.errstate(all="ignore")  # a step size of the grid may diverge
 def study(table: Table, plan: Plan) -> Study:
     """Return the samples of a row."""
-    step = plan.step or plan.grid[0]
+    step = plan.step_size or plan.grid[0]
     job = table.job(plan.entry, step)
     simulation = plan.simulation or simulate_job(job)
     try:
@@ -186,7 +181,7 @@ def study(table: Table, plan: Plan) -> Study:
 
 def _study(sampler: Sampler, runs: dict[float, Execution]) -> Study:
     table, plan, model = sampler.table, sampler.plan, sampler.objective
-    step = plan.step or sampler.tune(plan.grid)[0]
+    step = plan.step_size or sampler.tune(plan.grid)[0]
     gaps = sampler.ensemble(step)
     tuned, tuned_gaps = sampler.tune(plan.grid, plan.target)
     # Simulated time and bytes depend on the step size only if the traffic depends on the values.
@@ -207,15 +202,16 @@ def _study(sampler: Sampler, runs: dict[float, Execution]) -> Study:
 
 
 def add_prediction(result: Study, sampler: Sampler) -> None:
-    """Predict the curve and, if the runs cast doubt on it, sample the prediction's own process."""
+    """Predict the curve and, unless the runs confirm it, sample the process it approximates."""
     plan, model = sampler.plan, sampler.objective
-    result.prediction, result.no_prediction = sampler.predict(result.step)
+    result.prediction, result.no_prediction_reason = sampler.predict(result.step_size)
     result.tolerance = TOP_K_TOLERANCE if plan.algorithm.up.compressor == "topk" else TOLERANCE
-    if result.prediction is not None and isinstance(model, LinearModel) and result.doubt.any():
-        algorithm = plan.algorithm.with_step(result.step)
-        runs = max(MIN_PARTICLES, len(result.gaps))
-        result.particles = sampled_loss(algorithm, model, sampler.points, sampler.order, runs)
-        result.particles -= plan.f_star
+    predicted = result.prediction is not None
+    if predicted and isinstance(model, LinearModel) and result.unconfirmed_points.any():
+        algorithm = plan.algorithm.with_step(result.step_size)
+        runs = max(MIN_SAMPLED_RUNS, len(result.gaps))
+        result.sampled_gaps = sampled_loss(algorithm, model, sampler.points, sampler.order, runs)
+        result.sampled_gaps -= plan.f_star
 
 
 def _measure(
@@ -240,15 +236,16 @@ def _stall_test(result: Study, sampler: Sampler, model: LinearModel, theorem: Ex
     halfway.x0 = (model.x0 + plan.optimum) / 2
     # An asynchronous recursion takes one update at a time, so its long runs are slow.
     fast = sampler.vectorised and sampler.order is None and not table.quick
-    shortest = table.steps * ceil(RATE_STEPS * (1 + (theorem.transient > RATE_STEPS)) / table.steps)
-    result.rate_experiment = base = theorem
+    min_steps = 2 * STALL_STEPS if theorem.transient > STALL_STEPS else STALL_STEPS
+    shortest = table.steps * ceil(min_steps / table.steps)
+    result.stall_experiment = base = theorem
     if not theorem.shift:  # constant step sizes, scaled by 1 / sqrt(T); otherwise decreasing ones
         quantity = "virtual" if theorem.quantity == "virtual" else "gradient"
-        step = RATE_STEP_SIZE * sampler.tune(plan.default_grid)[0] * sqrt(table.steps / shortest)
-        result.rate_experiment = base = replace(theorem, quantity=quantity, step=step)
+        step = STALL_FRACTION * sampler.tune(plan.default_grid)[0] * sqrt(table.steps / shortest)
+        result.stall_experiment = base = replace(theorem, quantity=quantity, step=step)
     for factor in (1, 4, 16) if fast else (1, 2, 4):
         scaled = base if base.shift else replace(base, step=base.step / sqrt(factor))
-        result.rate.append(_measure(sampler, halfway, scaled, shortest * factor))
+        result.stall_test.append(_measure(sampler, halfway, scaled, shortest * factor))
 
 
 def _measure_bound(sampler: Sampler, experiment: Experiment) -> tuple[Measurement, Measurement]:

@@ -12,20 +12,20 @@ from mpiddl.comm.simulated import Network
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import Problem, problem
 from mpiddl.stragglers import Pace
-from mpiddl.synchronization import clocks_of
+from mpiddl.synchronization import rounds_in
 from mpiddl.train import Run
 from theory.curves.objective import Objective
 
 # In the linear table, payloads that cannot be summed go to servers. With about as many parameters
 # as ranks, an all-gather sends more than no compression, and so do shards of one entry.
-LINEAR = (
+LINEAR_ROWS = (
     "bsp local-4 local-16 pipe-1 eager-majority rand-k "
     "ps-2 ps-2-qsgd ps-2-top-k ps-2-ef-top-k ps-2-ef-sign fedavg-4 fedavg-4-ef-top-k "
     "easgd-4 ssp-3 asp gossip-ring sgp local-4-gossip stale-gossip-3 ad-psgd"
 )
-LINEAR_QUICK = "bsp local-4 pipe-1 ps-2 ps-2-ef-top-k easgd-4 asp gossip-ring stale-gossip-3"
-NEURAL_NET = "bsp ef-sign-auto power-sgd local-4 gossip-exponential"
-NEURAL_NET_QUICK = "bsp power-sgd"
+QUICK_LINEAR_ROWS = "bsp local-4 pipe-1 ps-2 ps-2-ef-top-k easgd-4 asp gossip-ring stale-gossip-3"
+NEURAL_ROWS = "bsp ef-sign-auto power-sgd local-4 gossip-exponential"
+QUICK_NEURAL_ROWS = "bsp power-sgd"
 SHARDINGS: dict[str, dict[str, Any]] = {
     "replicated": {"sharding": "replicated"},
     "iid": {"sharding": "disjoint"},
@@ -39,7 +39,7 @@ SNAPSHOT_ENTRIES = 3 << 19  # in all snapshots of a run, approximately
 
 def default_entries(linear: bool, quick: bool) -> tuple[Entry, ...]:
     """Return the default variants for a linear model, or for any other problem."""
-    names = ((NEURAL_NET, NEURAL_NET_QUICK), (LINEAR, LINEAR_QUICK))[linear][quick]
+    names = ((NEURAL_ROWS, QUICK_NEURAL_ROWS), (LINEAR_ROWS, QUICK_LINEAR_ROWS))[linear][quick]
     return tuple(Entry(NAMED[name]) for name in names.split())
 
 
@@ -72,25 +72,20 @@ def problem_options(source: str | Dataset, workers: int, sharding: str | None) -
 
 @dataclass(eq=False)
 class Table:
-    """What the rows of one table share. Every rank has an equal copy.
-
-    `ranks` counts workers and servers, and `steps` the gradients per worker. All rows train on the
-    same batches, with the same compute times and, unless a variant or --grid sets another, the same
-    `step_size`.
-    """
+    """What the rows of one table share, including their batches. Every rank has an equal copy."""
 
     source: str | Dataset
     options: dict[str, Any]
-    ranks: int
+    ranks: int  # workers and servers
     seed: int
     network: Network
     compute_times: Pace
-    steps: int = 0
+    steps: int = 0  # gradients per worker
     quick: bool = False
     _problems: dict[int, Problem] = field(default_factory=dict, repr=False)
     _objectives: dict[int, Objective] = field(default_factory=dict, repr=False)
     device: str = "cpu"
-    step_size: float | None = None
+    step_size: float | None = None  # unless a variant or --grid sets another
 
     def __post_init__(self) -> None:
         self._seconds = lru_cache(CACHED_DRAWS)(self.compute_times.__call__)
@@ -111,7 +106,7 @@ class Table:
         """Whether the problem is a linear model, to which all checks apply."""
         return linear_loss(self.problem()) is not None
 
-    def divided(self, workers: int) -> Problem:
+    def new_problem(self, workers: int) -> Problem:
         """Return a new instance of the problem, divided among `workers`."""
         return _build(self.source, workers, self.seed, **self.options)
 
@@ -124,7 +119,7 @@ class Table:
                 "use ps, where every worker also serves"
             )
         if workers not in self._problems:
-            instance: Any = self.divided(workers)
+            instance: Any = self.new_problem(workers)
             if linear_loss(instance):  # drawing a batch takes longer than its gradient
                 instance.batch = lru_cache(CACHED_DRAWS)(instance.batch)
             self._problems[workers] = instance
@@ -137,14 +132,14 @@ class Table:
             self._objectives[instance.workers] = objective_of(instance)
         return self._objectives[instance.workers]
 
-    def job(self, entry: Entry, step: float, seed: int | None = None) -> Job:
-        """Return a row's run at step size `step`, which a variant with an optimizer ignores."""
-        variant = entry.variant(None if entry.has_optimizer else step)
+    def job(self, entry: Entry, step_size: float, seed: int | None = None) -> Job:
+        """Return a row's run at `step_size`, which a variant with an optimizer ignores."""
+        variant = entry.variant(None if entry.has_optimizer else step_size)
         instance = self.problem(entry)
         if seed is not None:
             instance = _build(self.source, instance.workers, seed, **self.options)
-        rounds = max(1, clocks_of(variant.sync, self.steps))
+        rounds = max(1, rounds_in(variant.sync, self.steps))
         points = max(2, min(MAX_POINTS, SNAPSHOT_ENTRIES // (instance.layout.size * self.ranks)))
         run = Run(variant, instance, rounds, -(-rounds // points), self._seconds)
-        key, device = ("curve", self.name, entry, step), self.device if seed is None else "cpu"
+        key, device = ("curve", self.name, entry, step_size), self.device if seed is None else "cpu"
         return Job(key, run, mpi=True, network=self.network, device=device)

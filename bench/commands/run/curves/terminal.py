@@ -66,7 +66,7 @@ class Printer:
         self.text("", f"{table.name}: {', '.join(facts)}")
         if target is not None:
             quantity = "loss" if f_star is None else "gap"
-            self.text(f"target: {quantity} {target.value:.3g} ({target.meaning})")
+            self.text(f"target: {quantity} {target.value:.3g} ({target.description})")
         if table.linear:
             columns = *LINEAR_COLUMNS, ("curve", "error", 5), BYTES_COLUMN
         else:
@@ -92,10 +92,10 @@ class Printer:
 
     def row(self, row: CheckedRow) -> None:
         """Print a row and, unless it holds, the reason."""
-        record, reached, prediction = row.record, row.reached, row.checks["prediction"]
+        record, cost, prediction = row.record, row.target_cost, row.checks["prediction"]
         gap = exponential(row.gap.value, 1) if isfinite(row.gap.value) else "diverged"
-        cells = [str(record["n"]), compact(row.study.step), gap, _ratio(record["gap_over_bsp"])]
-        sent = compact_size(row.outcome.sent)
+        step_size, sent = compact(row.study.step_size), compact_size(row.outcome.sent)
+        cells = [str(record["n"]), step_size, gap, _ratio(record["gap_over_bsp"])]
         if not row.table.linear:
             accuracy, ratio = record["accuracy"], record["bytes_over_float32"]
             cells += [f"{accuracy:.1%}" if isfinite(accuracy) else "-", sent, _ratio(ratio)]
@@ -105,23 +105,23 @@ class Printer:
             value = prediction.value
             error = "-" if value is None else f"{value:.{int(value < 0.0995)}%}"
             cells += [_ratio(record["predicted_gap_over_bsp"]), error, sent]
-        if isfinite(reached.seconds):
-            cells += [compact(1e3 * reached.seconds, 3), compact_size(reached.bytes)]
+        if isfinite(cost.seconds):
+            cells += [compact(1e3 * cost.seconds, 3), compact_size(cost.bytes)]
         else:
             cells += ["-", "-"]
         self._line(row.name, cells, ": ".join(filter(None, (row.verdict, record["evidence"]))))
         if row.verdict != "HOLDS":
             self.text(f"  {reasons(row.checks)}")
-        if warning := excess_warning(row.traffic):
+        if warning := excess_warning(row.tuned_row):
             self.text(f"  warning: {warning}")
 
-    def laws_heading(self, table: Table, left_out: Mapping[str, str], any_left: bool) -> None:
+    def laws_heading(self, table: Table, left_out: Mapping[str, str], any_planned: bool) -> None:
         """Start the laws of a table, with a notice for those that are left out."""
         self.text("", f"{table.name}: laws, measured on MPI runs that start at the optimum")
         for reason in dict.fromkeys(left_out.values()):
             names = ", ".join(name for name, why in left_out.items() if why == reason)
             self.text(f"left out: {names} ({reason})")
-        if any_left:
+        if any_planned:
             self._has_laws = True
             self._titles("law", *LAW_COLUMNS)
 
@@ -159,12 +159,12 @@ class Printer:
     def winners(self, rows: Sequence[CheckedRow]) -> None:
         """Name the rows of each table that reach the target in the least time and bytes."""
         for table in dict.fromkeys(row.table for row in rows):
-            costs = {r.name: r.reached for r in rows if r.table is table and r.verdict != "FAILS"}
-            costs = {name: cost for name, cost in costs.items() if isfinite(cost.seconds)}
+            valid = (row for row in rows if row.table is table and row.verdict != "FAILS")
+            costs = {r.name: r.target_cost for r in valid if isfinite(r.target_cost.seconds)}
             if len(costs) > 1 and table.ranks > 1:
                 fastest = min(costs, key=lambda name: costs[name].seconds)
-                leanest = min(costs, key=lambda name: costs[name].bytes)
-                first = f"{fastest} reaches the target first, {leanest} with the fewest bytes"
+                fewest_bytes = min(costs, key=lambda name: costs[name].bytes)
+                first = f"{fastest} reaches the target first, {fewest_bytes} with the fewest bytes"
                 self.text(f"{table.name}: {first}")
 
     def evidence(self, rows: Sequence[CheckedRow]) -> None:

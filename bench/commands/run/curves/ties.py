@@ -24,10 +24,7 @@ Inputs: TypeAlias = dict[tuple[int, int, int], list[Array]]
 
 
 def compressor_inputs(run: Run, event_log: Array | None) -> Inputs:
-    """Replay a run in the simulator; return its compressor's inputs by (bucket, link, sender).
-
-    The replay of an asynchronous run follows the arrival order in its `event_log`.
-    """
+    """Replay a run in the simulator, in the order of its log; return its compressor's inputs."""
     inputs: Inputs = {}
     channel: Any = run.variant.channel
     channel = replace(channel, compressor=_RecordingCompressor(channel.compressor, inputs))
@@ -49,7 +46,6 @@ class _Proxy:
 
 class _RecordingCompressor(_Proxy):
     def for_shapes(self, shapes: Any) -> _RecordingCompressor:
-        """Specialize the compressor to a bucket's layer shapes, and keep recording."""
         return _RecordingCompressor(self._wrapped.for_shapes(shapes), self._inputs)
 
     def open(self, like: Array, key: Key, contracts: bool) -> _RecordingState:
@@ -60,11 +56,9 @@ class _RecordingCompressor(_Proxy):
 
 class _RecordingState(_Proxy):
     def send(self, v: Array) -> Any:
-        """Record `v`, then encode it as one message."""
         self._inputs.append(on_host(v).copy())
         return self._wrapped.send(v)
 
     def average(self, v: Array) -> Any:
-        """Record `v`, then start the collectives that average it in compressed form."""
         self._inputs.append(on_host(v).copy())
         return self._wrapped.average(v)

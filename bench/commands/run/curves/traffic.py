@@ -30,18 +30,18 @@ def _bytes_from_log(outcome: Outcome, algorithm: Algorithm) -> int | None:
     run, architecture = outcome.job.run, outcome.job.run.variant.architecture
     if outcome.event_log is None:
         return None
-    # Columns of the log: `place` is the server or rank, and `sender` is meaningful on servers only.
-    bucket, place, sender = outcome.event_log.T[:3]
+    # The location is a server or a rank, and `sender` is meaningful on servers only.
+    bucket, location, sender = outcome.event_log.T[:3]
     if isinstance(architecture, AllReduce) and len(algorithm.blocks) == 1:
         variant = replace(run.variant, architecture=replace(architecture, quorum="all"))
         cost, n = cost_per_round(replace(run, variant=variant)), algorithm.n
         announcement = (n - 1) * 8 * n  # n counters, broadcast before each all-reduce
-        rounds = int(((bucket == 0) & (place == 0)).sum())
+        rounds = int(((bucket == 0) & (location == 0)).sum())
         return None if cost is None else rounds * (cost.bytes + announcement)
     if algorithm.options.get("backup") and algorithm.up.lossless and algorithm.down.lossless:
         itemsize, total = run.problem.start().itemsize, 0
         for block in algorithm.blocks:
-            pushes = sender[(bucket == block.bucket) & (place == block.server)]
+            pushes = sender[(bucket == block.bucket) & (location == block.server)]
             remote = int((pushes != algorithm.server_rank(block)).sum())
             total += remote * (2 * itemsize * block.size + 8)  # an answer has a header of 8 bytes
         return total

@@ -30,9 +30,9 @@ def missing_reference(run: Run) -> str:
     for channel in _channels(run):
         parts.append((channel, MEMORIES))
         if hasattr(channel.compressor, "open") and channel.compressor.name not in COMPRESSORS:
-            known = COLLECTIVE if variant.architecture.global_mean else ()
-            parts.append((channel.compressor, known))
-    missing = [str(part) for part, known in parts if part.name not in known]
+            supported = COLLECTIVE if variant.architecture.global_mean else ()
+            parts.append((channel.compressor, supported))
+    missing = [str(part) for part, supported in parts if part.name not in supported]
     missing += [
         f"the weight decay of {part}" for part, _ in parts if getattr(part, "weight_decay", 0)
     ]
@@ -49,7 +49,7 @@ def algorithm_of(run: Run) -> Algorithm:
     steps = sync.start(run.clocks)  # gradients per worker in all rounds
     return Algorithm(
         n,
-        tuple((bucket.span, layout.whole(bucket.span)) for bucket in run.plan.buckets),
+        tuple((bucket.span, layout.layer_shapes(bucket.span)) for bucket in run.plan.buckets),
         variant.architecture.name,
         _options(variant.architecture),
         period=sync.period,
@@ -72,7 +72,7 @@ def _scattered_buckets(run: Run) -> tuple[int, ...]:
         return ()
     form = reduction(variant.architecture.reduce, variant.architecture.collective)
     compressor, problem = variant.channel.compressor, run.problem
-    shapes_of, dtype, n = problem.layout.whole, problem.dtype, problem.workers
+    shapes_of, dtype, n = problem.layout.layer_shapes, problem.dtype, problem.workers
     return tuple(
         bucket.index
         for bucket in run.plan.buckets
