@@ -21,8 +21,9 @@
 
 An architecture opens one `Exchange` per bucket and rank from an `ExchangeContext`. It uses channels
 and optimizers only through their protocols. A worker *pushes* its update and *pulls* the result;
-`clock` is the index of its communication round. In formulas, n is the number of workers, b the
-number of entries of a bucket and gam the step size. Invalid options raise ConfigurationError.
+`clock` is the index of its communication round, and `clocks` holds each worker's number of rounds.
+In formulas, n is the number of workers, b the number of entries of a bucket and gam the step size.
+Invalid options raise ConfigurationError.
 
 Reading order:
 
@@ -70,8 +71,8 @@ class ExchangeContext:
     recorder : RecorderProtocol
         Records server shards and events.
     round_limits : sequence of int
-        The rounds of each worker that others may wait for; by default `recorder.clocks`. An entry
-        is lowered in place while that worker has stopped; see `mpiddl.runtime.coordinator`.
+        The rounds of each worker that others may wait for; by default `recorder.worker_rounds`.
+        An entry is lowered in place while its worker has stopped; see `mpiddl.runtime.coordinator`.
     """
 
     comm: Communicator
@@ -86,7 +87,7 @@ class ExchangeContext:
     def __post_init__(self) -> None:
         accept_former_names(self.recorder, RecorderProtocol)
         if not self.round_limits:
-            object.__setattr__(self, "round_limits", getattr(self.recorder, "clocks", ()))
+            object.__setattr__(self, "round_limits", getattr(self.recorder, "worker_rounds", ()))
 
     def open_channel(self, like: Array, start: Array | None = None, shard: int = 0) -> ChannelState:
         """Return channel state for vectors like `like` (b,), with initial reference `start`."""

@@ -17,9 +17,7 @@ and is applied s rounds later (`AllReduceExchange`):
 Source  Li, Yu, Li, Avestimehr, Kim & Schwing, "Pipe-SGD: a decentralized pipelined SGD framework
         for distributed deep net training", NeurIPS 2018;  s = 0 is S-SGD
 Paper   x_{t+1} = x_t - gam mean_j g_j(x_{t-s});   pipeline width K = s + 1
-Notation
-        t: `clock`
-        g_j: D_j above; with an inner optimizer, as under `ef`, D_j = gam g_j
+Notation g_j: D_j above; with an inner optimizer, as under `ef`, D_j = gam g_j
 Cost    one collective per round; s + 1 are in flight, each with its own buffers
 Quality Every gradient is delayed by exactly s rounds, so the run is deterministic and replicas are
         bitwise identical. On one worker this is SGD with a constant delay of s steps.
@@ -34,7 +32,7 @@ from typing import ClassVar, NamedTuple
 
 from mpiddl.architecture import ExchangeContext, ServerlessArchitecture, architectures
 from mpiddl.architecture.eager import EagerExchange, require_rounds
-from mpiddl.architecture.means import Mean, Means
+from mpiddl.architecture.means import Averager, PendingMean
 from mpiddl.architecture.scatter import reduction, require_scatter
 from mpiddl.arrays import Array
 from mpiddl.comm import Request
@@ -52,29 +50,29 @@ from mpiddl.synchronization import Synchronization
 
 class _Round(NamedTuple):
     clock: int
-    pending: Mean | PersistentMean
+    pending: PendingMean | PersistentMean
     request: Request
 
 
 class AllReduceExchange(Exchange):
     """Synchronous (s = 0) or pipelined averaging of one bucket on one rank.
 
-    `means` computes up to s + 1 means concurrently. Collectives start in the same order of rounds
-    and buckets on all ranks, as MPI's native ones require.
+    Up to s + 1 means are in flight. Collectives start in the same order of rounds and buckets on
+    all ranks, as MPI's native ones require.
     """
 
     def __init__(
-        self, context: ExchangeContext, means: Means, dense: PersistentMean | None = None
+        self, context: ExchangeContext, averager: Averager, dense: PersistentMean | None = None
     ) -> None:
-        means.persistent = dense or means.persistent
-        self.bucket, self.engine, self.means = context.bucket, context.engine, means
+        averager.persistent = dense or averager.persistent
+        self.bucket, self.engine, self.averager = context.bucket, context.engine, averager
         self.in_flight: deque[_Round] = deque()
         # earlier rounds, completed by `drain`: the round, its mean and the reference after it
         self.drained: deque[tuple[int, Array, Array]] = deque()
 
     def push(self, clock: int, finite: bool) -> None:
         """Start the mean of this round: an all-reduce, or an all-gather if not summable."""
-        pending, request = self.means.start(self.bucket.delta, finite, self.engine, clock)
+        pending, request = self.averager.start(self.bucket.delta, finite, self.engine, clock)
         self.in_flight.append(_Round(clock, pending, request))
 
     def wait_for_push(self) -> Generator[Wait, None, None]:
@@ -97,7 +95,7 @@ class AllReduceExchange(Exchange):
     def flush(self) -> Generator[Wait, None, None]:
         """Drain the pipeline."""
         if self.drained or self.in_flight:
-            yield from self.pull(self.bucket.pushed)
+            yield from self.pull(self.bucket.last_pushed)
 
     def drain(self) -> Generator[Wait, None, None]:
         """Complete the means in flight and keep them until they are due."""
@@ -122,9 +120,9 @@ class AllReduceExchange(Exchange):
     def _reference(self) -> Array:
         """Return the mean reference vector of difference compression, or an empty vector.
 
-        Taking a mean moves it and a later push may read it, so it must not move before it is due.
+        Decoding a mean updates it and a later push may read it, so it must not change too early.
         """
-        return getattr(getattr(self.means, "state", None), "mean", self.bucket.x[:0])
+        return getattr(getattr(self.averager, "state", None), "mean", self.bucket.x[:0])
 
 
 def quorum_size(quorum: str | int, size: int) -> int:
@@ -166,7 +164,7 @@ def require_eager(
         )
 
 
-MAX_STALENESS = 4095  # maximum staleness: each of the s + 1 collectives in flight needs a tag
+MAX_STALENESS = 4095  # each of the s + 1 collectives in flight needs a tag
 
 
 @architectures.register("allreduce")
@@ -255,9 +253,9 @@ class AllReduce(ServerlessArchitecture):
         form = reduction(self.reduce, self.collective)
         # Without staleness, the update is not needed between its encoding and the next step.
         out = None if context.sync.staleness else context.bucket.delta
-        means = Means(context, *collectives, depth, form, warn=not self.reduce, out=out)
+        averager = Averager(context, *collectives, depth, form, warn=not self.reduce, out=out)
         if self.quorum == "all":
             if self.collective == "auto":
-                means.persist(context.channel)
-            return AllReduceExchange(context, means)
-        return EagerExchange(context, means, quorum_size(self.quorum, context.comm.size))
+                averager.persist(context.channel)
+            return AllReduceExchange(context, averager)
+        return EagerExchange(context, averager, quorum_size(self.quorum, context.comm.size))

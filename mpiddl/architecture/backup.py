@@ -6,11 +6,8 @@ Paper   worker i:  read x_t;  push g_i(x_t).
         server, round t:  x_{t+1} = x_t - gam/(n - b) (sum of the first n - b gradients of x_t);
         drop those of earlier rounds
 Notation
-        t: `round`
-        b: `backups`, the number of backup workers
-        workers in the round: `joined`
         D_i: push of worker i
-        e_i: `late`, the updates of worker i that are not yet accepted
+        e_i: `late_update`, the sum of the updates of worker i that are not yet accepted
 Cost    8 more bytes per reply: the round, and whether the push was accepted. Slow workers push in
         fewer rounds; the event log has the counts
 Differs from the paper: a late push is dropped only at the end of the run. Worker i sends
@@ -47,16 +44,15 @@ class BackupClient(ShardClient):
         self, context: ExchangeContext, shard: Shard, down: Channel, local_server: Server | None
     ) -> None:
         super().__init__(context, shard, down, local_server)
-        self.late: Array = namespace(self.x).zeros_like(self.x)
-        # round of the last reply; whether a reply is pending
-        self.round, self.awaits_reply = -1, False
+        self.late_update: Array = namespace(self.x).zeros_like(self.x)
+        self.round, self.awaits_reply = -1, False  # the round is that of the last reply
 
     def push(self, clock: int, finite: bool) -> None:
         """Send the update plus any carried-over updates, unless the round has closed."""
-        self.late += self.delta
+        self.late_update += self.delta
         self.awaits_reply = self.round < clock
         if self.awaits_reply:
-            self.send(self.late, finite)
+            self.send(self.late_update, finite)
 
     def closed(self, clock: int) -> bool:
         """Return whether round `clock` is known to have closed."""
@@ -65,7 +61,7 @@ class BackupClient(ShardClient):
     def restart(self) -> None:
         """Also drop a late update, which belongs to the previous model."""
         super().restart()
-        self.late[...] = 0
+        self.late_update[...] = 0
 
     def receive(self) -> None:
         """Set the anchor to the reply, if any, and keep the update if it was rejected."""
@@ -78,21 +74,21 @@ class BackupClient(ShardClient):
         )
         self.round = int(header[0])
         if header[1]:
-            self.late[...] = 0
+            self.late_update[...] = 0
         else:
-            self.late[...] = self.last_state.decompressed()
+            self.late_update[...] = self.last_state.decompressed()
 
 
 class BackupServer(SequentialServer):
-    """Server with backup workers; a push belongs to the round after the worker's last reply."""
+    """Server with b = `backups`; a push belongs to the round after the worker's last reply."""
 
     transient: ClassVar[tuple[str, ...]] = ("reply_buffers",)
 
     def __init__(self, context: ExchangeContext, shard: Shard, down: Channel, backups: int) -> None:
         super().__init__(context, shard, down)
         self.backups, self.round = backups, 0
-        self.reached = [-1] * len(self.clocks)  # the round of the last reply to each worker
-        self.joined: dict[int, tuple[list[int], Request]] = {}  # rows and pushes of this round
+        self.replied_round = [-1] * len(self.clocks)  # by worker
+        self.round_pushes: dict[int, tuple[list[int], Request]] = {}  # with event log rows
         xp, capacity = namespace(self.x), HEADER_BYTES + self.states[0].capacity
         self.reply_buffers = {worker: xp.empty(capacity, xp.uint8) for worker in self.recv_buffers}
         self.local_header = -1, 0  # reply header for the co-located worker
@@ -100,40 +96,40 @@ class BackupServer(SequentialServer):
 
     def expects(self, worker: int) -> bool:
         """Return whether `worker` has yet to be sent the reply for its final round."""
-        return self.reached[worker] + 1 < self.clocks[worker]
+        return self.replied_round[worker] + 1 < self.clocks[worker]
 
     def process(self, worker: int, push: Request) -> None:
         """Add a push to its round, or reject it if that round has closed."""
-        clock = self.reached[worker] + 1
+        clock = self.replied_round[worker] + 1
         row = self.record_push(worker, clock, self.round - clock, push.nbytes)
         if clock < self.round:
             if not finite(self.decode_push(worker, push.nbytes)):
                 self.x[...] = nan
             self._reply(worker, row, push, False)
             return
-        self.joined[worker] = row, push
+        self.round_pushes[worker] = row, push
         self.limits_changed()
 
     def limits_changed(self) -> None:
         """Close the round if enough of the active workers have joined it."""
         active = sum(self.round < end for end in self.context.round_limits)
-        if len(self.joined) >= max(1, active - self.backups):
+        if len(self.round_pushes) >= max(1, active - self.backups):
             self._close()
 
     def _close(self) -> None:
         self.mean[...] = 0
-        for worker in sorted(self.joined):
-            self.mean += self.decode_push(worker, self.joined[worker][1].nbytes)
-        self.mean /= len(self.joined)
+        for worker in sorted(self.round_pushes):
+            self.mean += self.decode_push(worker, self.round_pushes[worker][1].nbytes)
+        self.mean /= len(self.round_pushes)
         self.outer.apply(self.x, self.mean, self.round)
         self.round += 1
-        joined, self.joined = self.joined, {}
-        for worker, (row, push) in joined.items():
+        pushes, self.round_pushes = self.round_pushes, {}
+        for worker, (row, push) in pushes.items():
             self._reply(worker, row, push, True)
         self.record_shard(sum(min(self.round, end) for end in self.clocks))
 
     def _reply(self, worker: int, row: list[int], push: Request, accepted: bool) -> None:
-        self.reached[worker] = self.round - 1
+        self.replied_round[worker] = self.round - 1
         header = self.round - 1, int(accepted)
         state, payload = self.encode_model(self.states[worker])
         if worker == self.comm.rank:
@@ -172,29 +168,29 @@ class _DryRunServer:
     def __init__(self, order: Sequence[int], clocks: Sequence[int], backups: int) -> None:
         self.remaining = list(reversed(order))  # the next worker is last
         self.clocks, self.backups = clocks, backups
-        self.round, self.reached, self.joined = 0, [-1] * len(clocks), set[int]()
+        self.round, self.replied_round, self.round_pushes = 0, [-1] * len(clocks), set[int]()
 
-    def next_of(self, current: Sequence[int]) -> int:
+    def next_worker(self, current: Sequence[int]) -> int:
         """Return the next worker if it has pushed, else -1; `current` is each worker's round."""
         worker = self.remaining[-1] if self.remaining else -1
         if not 0 <= worker < len(current) or current[worker] >= self.clocks[worker]:
             return -1
-        waits = self.reached[worker] == current[worker] - 1 and worker not in self.joined
-        return worker if waits else -1
+        has_pushed = self.replied_round[worker] == current[worker] - 1
+        return worker if has_pushed and worker not in self.round_pushes else -1
 
     def process(self, worker: int) -> None:
         """Process the next push, which is from `worker`."""
         self.remaining.pop()
         answered = {worker}
-        if self.reached[worker] + 1 == self.round:
-            self.joined.add(worker)
+        if self.replied_round[worker] + 1 == self.round:
+            self.round_pushes.add(worker)
             active = sum(self.round < end for end in self.clocks)
-            if len(self.joined) < max(1, active - self.backups):
+            if len(self.round_pushes) < max(1, active - self.backups):
                 return
-            answered, self.joined = self.joined, set()
+            answered, self.round_pushes = self.round_pushes, set()
             self.round += 1
         for each in answered:
-            self.reached[each] = self.round - 1
+            self.replied_round[each] = self.round - 1
 
 
 def can_be_followed(orders: Sequence[Sequence[int]], clocks: Sequence[int], backups: int) -> bool:
@@ -205,12 +201,12 @@ def can_be_followed(orders: Sequence[Sequence[int]], clocks: Sequence[int], back
     while progressed:
         progressed = False
         for server in servers:
-            while (worker := server.next_of(current)) >= 0:
+            while (worker := server.next_worker(current)) >= 0:
                 server.process(worker)
                 progressed = True
         for worker, clock in enumerate(current):
-            reached = min(server.reached[worker] for server in servers)
-            if clock < clocks[worker] and reached >= clock:
-                current[worker], progressed = reached + 1, True
-    ended = all(clock >= end for clock, end in zip(current, clocks, strict=True))
-    return ended and not any(server.remaining for server in servers)
+            replied_round = min(server.replied_round[worker] for server in servers)
+            if clock < clocks[worker] and replied_round >= clock:
+                current[worker], progressed = replied_round + 1, True
+    all_finished = all(clock >= end for clock, end in zip(current, clocks, strict=True))
+    return all_finished and not any(server.remaining for server in servers)

@@ -51,7 +51,7 @@ def require_downlink(down: str) -> None:
 
 def require_identity_outer(architecture: object, optimizers: Optimizers) -> None:
     """Raise ConfigurationError unless the outer optimizer applies updates unchanged (sgd:1)."""
-    if not getattr(optimizers.outer, "is_identity", False):
+    if not getattr(optimizers.outer, "outer_is_identity", False):
         raise ConfigurationError(
             f"{architecture} requires the mixed model to be used unchanged, but the outer "
             f"optimizer {optimizers.outer} modifies it: use {optimizers.inner}>sgd:1"

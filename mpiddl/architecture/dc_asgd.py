@@ -7,8 +7,8 @@ Paper   x_{t+1} = x_t - gam (g_i + lam_t g_i * g_i * (x_t - b_i));   b_i <- x_{t
         m_t = decay m_{t-1} + (1 - decay) g_i * g_i
 Notation
         g_i: gradient received from worker i
-        b_i: `sent_to[i]`
-        m_t: `square`
+        b_i: `sent_models[i]`
+        m_t: `mean_square`
         *: the elementwise product
 Cost    as ps; a server stores one copy of its shard per worker
 Differs from the paper: gradients are weighted by 1/n, as in server.py. b_i is the model as worker i
@@ -74,13 +74,13 @@ class _Server(AsyncServer):
         super().__init__(context, shard, down)
         xp = namespace(self.x)
         self.config = config
-        self.sent_to = [self.x.copy() for _ in self.clocks]
-        self.square, self.scratch = xp.zeros_like(self.x), xp.empty_like(self.x)
+        self.sent_models = [self.x.copy() for _ in self.clocks]
+        self.mean_square, self.scratch = xp.zeros_like(self.x), xp.empty_like(self.x)
 
     def apply_push(self, worker: int, delay: int, nbytes: int) -> None:
         """Apply the delay-compensated gradient of `worker`, which is built in `mean`."""
         xp, n, g = namespace(self.x), len(self.clocks), self.decode_push(worker, nbytes)
-        xp.subtract(self.x, self.sent_to[worker], out=self.mean)
+        xp.subtract(self.x, self.sent_models[worker], out=self.mean)
         xp.multiply(g, g, out=self.scratch)
         self.mean *= self.scratch
         self.mean *= self.config.lam
@@ -92,10 +92,10 @@ class _Server(AsyncServer):
 
     def _divide_by_rms(self) -> None:
         """Divide the correction by the running RMS; `scratch` holds the new squared gradient."""
-        self.square *= self.config.decay
+        self.mean_square *= self.config.decay
         self.scratch *= 1 - self.config.decay
-        self.square += self.scratch
-        self.scratch[...] = self.square
+        self.mean_square += self.scratch
+        self.scratch[...] = self.mean_square
         self.scratch += 1e-7
         namespace(self.x).sqrt(self.scratch, out=self.scratch)
         self.mean /= self.scratch
@@ -104,5 +104,5 @@ class _Server(AsyncServer):
         self, worker: int, row: list[int], missing: int, state: ChannelState, payload: Array
     ) -> Request:
         """Send the reply, and keep the model that `worker` will decode from it."""
-        self.sent_to[worker][...] = state.decompressed()
+        self.sent_models[worker][...] = state.decompressed()
         return super().send_reply(worker, row, missing, state, payload)

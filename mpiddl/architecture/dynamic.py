@@ -8,7 +8,6 @@ Notation
         x_j: `bucket.x`
         r: `bucket.anchor`, the last average
         r - x_j: `bucket.delta`, averaged
-        Delta: `threshold`
 Cost    one scalar all-reduce per round; one all-reduce or all-gather of updates per synchronization
 Quality the variance of the models is at most Delta after every pull; Delta = 0 is local SGD
 Differs from the paper: the mean squared distance is all-reduced, so all ranks make the same
@@ -23,7 +22,7 @@ from typing import ClassVar
 import numpy as np
 
 from mpiddl.architecture import ExchangeContext, ServerlessArchitecture, architectures
-from mpiddl.architecture.means import Means
+from mpiddl.architecture.means import Averager
 from mpiddl.architecture.scatter import reduction, require_scatter
 from mpiddl.arrays import Array, on_host
 from mpiddl.comm.collectives import allgathers, collective, prepare
@@ -90,14 +89,14 @@ class Dynamic(ServerlessArchitecture):
         prepare(self.collective, context.comm)
         collectives = collective(self.collective), allgathers[self.gather]
         form = reduction(self.reduce, self.collective)
-        means = Means(context, *collectives, reduce=form, warn=not self.reduce)
-        return _Exchange(context, means, self.threshold)
+        averager = Averager(context, *collectives, reduce=form, warn=not self.reduce)
+        return _Exchange(context, averager, self.threshold)
 
 
 class _Exchange(Exchange):
-    def __init__(self, context: ExchangeContext, means: Means, threshold: float) -> None:
+    def __init__(self, context: ExchangeContext, averager: Averager, threshold: float) -> None:
         self.bucket, self.comm, self.engine = context.bucket, context.comm, context.engine
-        self.means, self.threshold = means, threshold
+        self.averager, self.threshold = averager, threshold
         self.handle: Handle[Array | None]
 
     def push(self, clock: int, finite: bool) -> None:
@@ -107,10 +106,10 @@ class _Exchange(Exchange):
         """Return the mean update if the drift exceeds the threshold, else None."""
         delta = self.bucket.delta
         variance = np.array([float(on_host((delta * delta).sum(keepdims=True))[0])])
-        yield from self.means.allreduce(self.comm, variance, DRIFT_TAG)
+        yield from self.averager.allreduce(self.comm, variance, DRIFT_TAG)
         if variance[0] / self.comm.size <= self.threshold:  # false for NaN, which must propagate
             return None
-        mean = self.means.encode(delta, finite)
+        mean = self.averager.encode(delta, finite)
         yield from mean.communicate()
         return (yield from mean.decode())
 

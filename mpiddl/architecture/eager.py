@@ -37,7 +37,7 @@ from typing import ClassVar
 import numpy as np
 
 from mpiddl.architecture import ExchangeContext
-from mpiddl.architecture.means import Means
+from mpiddl.architecture.means import Averager
 from mpiddl.architecture.replay import REMEDY, require_choices
 from mpiddl.arrays import Array, namespace
 from mpiddl.comm import Communicator, Request
@@ -50,39 +50,36 @@ from mpiddl.replica import BucketState, Exchange
 
 def slowest(counts: Sequence[int], clocks: Sequence[int]) -> float:
     """Return the smallest count among unfinished workers, or inf if all have finished."""
-    behind = (count for count, end in zip(counts, clocks, strict=True) if count < end)
-    return min(behind, default=inf)
+    unfinished = (count for count, end in zip(counts, clocks, strict=True) if count < end)
+    return min(unfinished, default=inf)
 
 
 class GlobalModel:
     """The global model x (b,) and the number of updates of each worker that it includes.
 
-    During replay, rounds that complete earlier than the replay order reads them are queued.
-
-    `bucket` provides the initial model and the outer optimizer. `until` is the maximum number of
-    rounds to apply for now; None for no limit.
+    During replay, rounds beyond `max_rounds` are queued until the replay order reads them.
     """
 
     transient: ClassVar[tuple[str, ...]] = ("clocks",)
 
-    def __init__(self, bucket: BucketState, clocks: Sequence[int], until: int | None) -> None:
+    def __init__(self, bucket: BucketState, clocks: Sequence[int], max_rounds: int | None) -> None:
         self.x, self.outer = bucket.anchor.copy(), bucket.outer
-        self.clocks, self.until = clocks, until
+        self.clocks, self.max_rounds = clocks, max_rounds
         self.counts: Sequence[int] = [0] * len(clocks)
         self.slowest: float = 0  # updates in x of the slowest unfinished worker; inf if none
         self.rounds = 0
-        self.queued: deque[tuple[Array, Sequence[int]]] = deque()  # queued (mean, counts)
+        self.queued: deque[tuple[Array, Sequence[int]]] = deque()  # (mean, counts)
 
     def put(self, mean: Array, counts: Sequence[int]) -> None:
         """Apply or queue a round's `mean` (b,); `counts` are the cumulative updates per worker."""
-        if self.rounds == self.until:
+        if self.rounds == self.max_rounds:
             self.queued.append((mean.copy(), counts))
         else:
             self._apply(mean, counts)
 
     def advance_to(self, until: int | None) -> None:
-        """Raise the limit to `until` rounds and apply queued rounds up to it."""
-        self.until = until
+        """Raise `max_rounds` to `until` and apply the queued rounds up to it."""
+        self.max_rounds = until
         while self.queued and self.rounds != until:
             self._apply(*self.queued.popleft())
 
@@ -100,9 +97,8 @@ EMPTY_MESSAGE = np.empty(0, np.uint8)
 class RoundStarter:
     """One rank's side of the protocol that starts rounds.
 
-    `engine` runs the tasks in which rank 0 receives push notifications. `quorum` is the number of
-    ranks that must have a pending update. `replay_order` holds the cumulative updates per rank to
-    replay in each round; None for arrival order.
+    A round starts once `quorum` ranks have a pending update. `replay_order` holds the cumulative
+    updates per rank to replay in each round; None for arrival order.
     """
 
     transient: ClassVar[tuple[str, ...]] = ("clocks",)
@@ -118,7 +114,7 @@ class RoundStarter:
         self.comm, self.clocks, self.quorum, self.replay_order = comm, clocks, quorum, replay_order
         # per rank: updates announced to rank 0, and updates included in rounds so far
         self.pushed, self.counts, self.rounds = [0] * comm.size, [0] * comm.size, 0
-        self.begin = Request(done=True)  # completes when rank 0 may start a round
+        self.quorum_request = Request(done=True)  # used by rank 0
         others = range(1, comm.size) if comm.rank == 0 else ()
         self.listeners = [engine.start(self._listen(each), "pushes of others") for each in others]
 
@@ -140,8 +136,8 @@ class RoundStarter:
 
     def start_if_ready(self) -> None:
         """Start the next round if rank 0 waits for a quorum and has one."""
-        if not self.begin.done and self._has_quorum():
-            self.begin.finish()
+        if not self.quorum_request.done and self._has_quorum():
+            self.quorum_request.finish()
 
     def next(self) -> Task[list[int]]:
         """Wait for the next round to start; return its cumulative update counts per rank."""
@@ -149,8 +145,8 @@ class RoundStarter:
         if rank:
             yield self.comm.irecv(counts, rank & (rank - 1), START_TAG)
         else:
-            self.begin = Request("a quorum", done=self._has_quorum())
-            yield self.begin
+            self.quorum_request = Request("a quorum", done=self._has_quorum())
+            yield self.quorum_request
             counts[:] = self.pushed if self.replay_order is None else self.replay_order[self.rounds]
         for child in _children(rank, self.comm.size):
             self.comm.isend(counts, child, START_TAG)
@@ -160,13 +156,13 @@ class RoundStarter:
     def _has_quorum(self) -> bool:
         """Return whether enough ranks have a pending update to start a round."""
         if self.replay_order is not None:
-            due = self.replay_order[self.rounds]
-            return all(pushed >= number for pushed, number in zip(self.pushed, due, strict=True))
+            needed = self.replay_order[self.rounds]
+            return all(pushed >= count for pushed, count in zip(self.pushed, needed, strict=True))
         pending = [p for p, count in zip(self.pushed, self.counts, strict=True) if p > count]
         if not pending or len(pending) >= self.quorum:
             return bool(pending)
-        least, ends = min(pending), zip(self.pushed, self.clocks, strict=True)
-        return len(pending) + sum(p < least and p < end for p, end in ends) < self.quorum
+        fewest, ends = min(pending), zip(self.pushed, self.clocks, strict=True)
+        return len(pending) + sum(p < fewest and p < end for p, end in ends) < self.quorum
 
 
 def _children(rank: int, size: int) -> Iterator[int]:
@@ -182,34 +178,34 @@ def _children(rank: int, size: int) -> Iterator[int]:
 class EagerExchange(Exchange):
     """Eager all-reduce of one bucket on one rank; a background task participates in rounds.
 
-    Each round logs an event: `place` is the rank, `choice` the number of updates it has
+    Each round logs an event: `location` is the rank, `choice` the number of updates it has
     contributed, `clock` the latest of them, and `delay` the rounds since the model for that
-    gradient was pulled (-1 without a new update). Each pull logs one at place n + rank, with the
+    gradient was pulled (-1 without a new update). Each pull logs one at n + rank, with the
     number of rounds in x as `choice`. A replay order fixes both.
     """
 
     transient = ("clocks", "round_limits", "event_log", "pending", "zeros")
 
-    def __init__(self, context: ExchangeContext, means: Means, quorum: int) -> None:
+    def __init__(self, context: ExchangeContext, averager: Averager, quorum: int) -> None:
         bucket, comm, recorder = context.bucket, context.comm, context.recorder
-        self.bucket, self.me, self.means = bucket, comm.rank, means
-        self.event_log = recorder.event_log
-        self.clocks, self.staleness, replay_order = recorder.clocks, context.sync.staleness, None
-        # where the event log has this rank's contributions, and its pulls
+        self.bucket, self.me, self.averager = bucket, comm.rank, averager
+        self.event_log, replay_order = recorder.event_log, None
+        self.clocks, self.staleness = recorder.worker_rounds, context.sync.staleness
         self.push_location = bucket.index, self.me
         self.pull_location = bucket.index, comm.size + self.me
-        self.due: list[int] | None = None  # during replay: the number of rounds in x at each pull
+        self.replay_rounds: list[int] | None = None  # the number of rounds in x at each pull
         if recorder.replay_order is not None:
             by_rank = (recorder.replay_order[bucket.index, rank] for rank in range(comm.size))
             replay_order = list(zip(*by_rank, strict=True))
-            self.due = [int(number) for number in recorder.replay_order[self.pull_location]]
+            self.replay_rounds = [int(count) for count in recorder.replay_order[self.pull_location]]
         self.pending, self.pending_finite = bucket.x.copy(), True
         self.zeros = namespace(bucket.x).zeros_like(bucket.x)  # sent when no update is pending
-        self.pushed = self.sent = self.read = 0  # updates pushed and contributed; rounds in x
+        self.pushed = self.contributed = self.rounds_at_pull = 0
         self.round_limits = limits = context.round_limits
-        self.global_model = GlobalModel(bucket, limits, self.due[0] if self.due else None)
+        max_rounds = self.replay_rounds[0] if self.replay_rounds else None
+        self.global_model = GlobalModel(bucket, limits, max_rounds)
         self.starter = RoundStarter(comm, context.engine, limits, quorum, replay_order)
-        self.rounds = context.engine.start(self._participate(), "rounds of the all-reduce")
+        self.task = context.engine.start(self._participate(), "rounds of the all-reduce")
 
     def push(self, clock: int, finite: bool) -> None:
         """Store the update for the next round and notify rank 0."""
@@ -219,34 +215,34 @@ class EagerExchange(Exchange):
     def _participate(self) -> Task[None]:
         while self.starter.counts != list(self.clocks):
             counts = yield from self.starter.next()
-            number, new = counts[self.me], counts[self.me] > self.sent
+            count, new = counts[self.me], counts[self.me] > self.contributed
             update, finite = (self.pending, self.pending_finite) if new else (self.zeros, True)
-            mean = self.means.encode(update, finite)
-            delay = self.starter.rounds - 1 - self.read if new else -1
-            event = number, self.me, number - 1, delay, mean.nbytes
+            mean = self.averager.encode(update, finite)
+            delay = self.starter.rounds - 1 - self.rounds_at_pull if new else -1
+            event = count, self.me, count - 1, delay, mean.nbytes
             self.event_log.record(*self.push_location, *event)
             yield from mean.communicate()
-            self.sent = number
+            self.contributed = count
             self.global_model.put((yield from mean.decode()), counts)
 
     def _pull_ready(self, at_least: int) -> bool:
-        if self.due is not None:
-            return self.global_model.rounds == self.due[self.pushed - 1]
+        if self.replay_rounds is not None:
+            return self.global_model.rounds == self.replay_rounds[self.pushed - 1]
         own = self.global_model.counts[self.me]
         return own == self.pushed and self.global_model.slowest > at_least
 
     def pull(self, at_least: int) -> Generator[Wait, None, None]:
         """Update x once it includes this rank's push and all active workers' up to `at_least`."""
         yield partial(self._pull_ready, at_least)
-        missing = int(max(0, self.pushed - self.global_model.slowest))
-        if missing > self.staleness:
-            raise ProtocolError(f"staleness {missing} exceeds the bound {self.staleness}")
-        self.read = self.global_model.rounds
-        row = self.event_log.record(*self.pull_location, self.read, self.me, self.pushed - 1, -1)
-        self.event_log.record_reply(row, missing, 0)
+        staleness = int(max(0, self.pushed - self.global_model.slowest))
+        if staleness > self.staleness:
+            raise ProtocolError(f"staleness {staleness} exceeds the bound {self.staleness}")
+        self.rounds_at_pull = rounds = self.global_model.rounds
+        row = self.event_log.record(*self.pull_location, rounds, self.me, self.pushed - 1, -1)
+        self.event_log.record_reply(row, staleness, 0)
         self._apply()
-        if self.due is not None and self.pushed < len(self.due):
-            self.global_model.advance_to(self.due[self.pushed])
+        if self.replay_rounds is not None and self.pushed < len(self.replay_rounds):
+            self.global_model.advance_to(self.replay_rounds[self.pushed])
 
     def _apply(self) -> None:
         self.bucket.anchor[...] = self.global_model.x
@@ -267,7 +263,7 @@ class EagerExchange(Exchange):
 
     def close(self) -> Generator[Wait, None, None]:
         """Participate in the remaining rounds, then set x to the final global model."""
-        yield [self.rounds, *self.starter.listeners]
+        yield [self.task, *self.starter.listeners]
         self.global_model.advance_to(None)
         self._apply()
 
@@ -293,7 +289,7 @@ def require_rounds(
         read = [[int(number) for number in replay_order[bucket, n + rank]] for rank in range(n)]
         _require_nondecreasing(bucket, "update counts", sent, clocks)
         _require_nondecreasing(bucket, "round counts", read, [rounds[bucket]] * n)
-        _require_end(bucket, list(zip(*sent, strict=True)), tuple(clocks))
+        _require_totals(bucket, list(zip(*sent, strict=True)), tuple(clocks))
         _require_staleness_bound(bucket, sent, read, clocks, at_least)
         if not _is_replayable(sent, read, clocks):
             raise ConfigurationError(
@@ -313,7 +309,7 @@ def _require_nondecreasing(
             )
 
 
-def _require_end(bucket: int, rounds: Sequence[tuple[int, ...]], clocks: tuple[int, ...]) -> None:
+def _require_totals(bucket: int, rounds: list[tuple[int, ...]], clocks: tuple[int, ...]) -> None:
     """Require that the last round, and no earlier one, includes all updates."""
     if [counts == clocks for counts in rounds] != [False] * (len(rounds) - 1) + [True]:
         raise ConfigurationError(
@@ -332,9 +328,9 @@ def _require_staleness_bound(
     """Require every pull to respect the staleness bound; the last one waits for all updates."""
     after = [slowest(counts, clocks) for counts in [[0] * len(clocks), *zip(*sent, strict=True)]]
     for rank, (pulls, end) in enumerate(zip(read, clocks, strict=True)):
-        due, own = [*map(at_least, range(end - 1)), end - 1], [0, *sent[rank]]
+        required, own = [*map(at_least, range(end - 1)), end - 1], [0, *sent[rank]]
         fresh = all(own[rounds] > clock for clock, rounds in enumerate(pulls))
-        if not fresh or any(d >= after[rounds] for d, rounds in zip(due, pulls, strict=True)):
+        if not fresh or any(c >= after[k] for c, k in zip(required, pulls, strict=True)):
             raise ConfigurationError(
                 f"the replay order of bucket {bucket} makes rank {rank} read a model that is too "
                 f"stale: {REMEDY}"

@@ -151,4 +151,4 @@ class ElasticAveraging(ServerArchitecture):
 
     def alpha(self, context: ExchangeContext) -> float:
         """Return the workers' moving rate, beta / n."""
-        return self.beta / len(context.recorder.clocks)
+        return self.beta / len(context.recorder.worker_rounds)

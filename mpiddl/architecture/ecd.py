@@ -7,9 +7,8 @@ Paper   X_{t+1} = W H_t - gam G_t;   Z = X_t + (t/2) (X_{t+1} - X_t);   send C(Z
 Notation
         gam G_t: the update `bucket.delta` of round t - 1
         X_t: `bucket.anchor`, the model at the start of the round
-        X_{t+1}: `next`
+        X_{t+1}: `next_model`
         W H_t: `estimate` (b,)
-        Z: `z` (b,)
         C(Z): `state.decompressed`
         W: the graph's mixing matrix, damped to (1 - gamma) I + gamma W
 Cost    as gossip, plus three vectors (b,)
@@ -46,9 +45,9 @@ class _Exchange(GossipExchange):
         bucket, xp = self.bucket, namespace(self.bucket.x)
         if self.estimate is None:
             self.estimate = bucket.anchor.copy()
-            self.next, self.z = xp.empty_like(bucket.x), xp.empty_like(bucket.x)
-        xp.subtract(self.estimate, bucket.delta, out=self.next)
-        xp.subtract(self.next, bucket.anchor, out=self.z)
+            self.next_model, self.z = xp.empty_like(bucket.x), xp.empty_like(bucket.x)
+        xp.subtract(self.estimate, bucket.delta, out=self.next_model)
+        xp.subtract(self.next_model, bucket.anchor, out=self.z)
         self.z *= (self.clock + 1) / 2
         self.z += bucket.anchor
         return self.z
@@ -62,7 +61,7 @@ class _Exchange(GossipExchange):
         self.scratch -= estimate
         self.scratch *= 2 / (self.clock + 1)
         estimate += self.scratch
-        xp.subtract(bucket.anchor, self.next, out=self.scratch)
+        xp.subtract(bucket.anchor, self.next_model, out=self.scratch)
         bucket.outer.apply(bucket.anchor, self.scratch, self.clock)
         bucket.x[...] = bucket.anchor
 

@@ -15,7 +15,7 @@ from mpiddl.replica import Exchange
 
 
 @dataclass(frozen=True)
-class Round:
+class Neighbourhood:
     """One rank's weights and neighbours in one gossip step.
 
     `weights` is its row of W (n,). `dests` and `sources` hold its out- and in-neighbours, in cyclic
@@ -27,7 +27,7 @@ class Round:
     sources: Sequence[int]
 
     @classmethod
-    def of(cls, w: Matrix, me: int) -> Round:
+    def of(cls, w: Matrix, me: int) -> Neighbourhood:
         """Return the weights and neighbours of rank `me` in the mixing matrix `w` (n, n)."""
         n = len(w)
         dests = [(me + k) % n for k in range(1, n) if w[(me + k) % n, me]]
@@ -48,13 +48,12 @@ class Mixer:
     ) -> None:
         xp, me = namespace(start), context.comm.rank
         self.comm, self.gamma = context.comm, gamma
-        self.rounds = [Round.of(w, me) for w in matrices]
+        self.neighbourhoods = [Neighbourhood.of(w, me) for w in matrices]
         # one channel state per matrix, so that sender and receivers see the same message sequence
         self.states = [context.open_channel(start, start, shard) for shard in range(len(matrices))]
         self.state = self.states[0]
-        sources = {source for one in self.rounds for source in one.sources}
+        sources = {source for one in self.neighbourhoods for source in one.sources}
         self.recv_buffers = {source: xp.empty(self.state.capacity, xp.uint8) for source in sources}
-        # the weighted sum, and a scratch vector
         self.mixed, self.scratch = xp.empty_like(start), xp.empty_like(start)
         self.multiply = xp.multiply
 
@@ -63,9 +62,9 @@ class Mixer:
 
         A non-finite model bypasses the channel's state. The result is valid until the next call.
         """
-        at = clock % len(self.rounds)
-        state = self.states[at] if finite else self.states[at].compressor_state
-        neighbours = self.rounds[at]
+        index = clock % len(self.neighbourhoods)
+        state = self.states[index] if finite else self.states[index].compressor_state
+        neighbours = self.neighbourhoods[index]
         payload = state.send(model)
         sends = [self.comm.isend(payload, dest) for dest in neighbours.dests]
         receives = {
@@ -84,7 +83,7 @@ class Mixer:
         return self.combine(state, model)
 
     def reset(self) -> None:
-        """Reset the weighted sum."""
+        """Reset the weighted sum `mixed`."""
         self.mixed[...] = 0
 
     def accumulate(self, weight: float, decoded: Array) -> None:

@@ -43,10 +43,10 @@ class CollectiveRunner:
             aligned = -(-request.capacity // 8) * 8  # align rows to 8 bytes
             rows = namespace(request.payload).empty((comm.size, aligned), "uint8")
             if isinstance(request, Gather):
-                used = yield from self.allgather(comm, request.payload, rows, tag)
+                sizes = yield from self.allgather(comm, request.payload, rows, tag)
             else:
-                used = yield from alltoall(comm, request.payload, request.sizes, rows, tag)
-            return [rows[source, :size] for source, size in enumerate(used)]
+                sizes = yield from alltoall(comm, request.payload, request.sizes, rows, tag)
+            return [rows[source, :size] for source, size in enumerate(sizes)]
         if self.allreduce_averages:  # it divides by n in the same pass as the sum
             yield from cast(Any, allreduces["auto"])(comm, request, tag, mean=True)
         else:
@@ -55,7 +55,7 @@ class CollectiveRunner:
         return request
 
 
-class Means:
+class Averager:
     """Channel state and buffers for averaging one bucket across ranks.
 
     `depth` is the maximum number of means in flight; they use tags 0 to `depth` - 1. `reduce` is
@@ -91,8 +91,8 @@ class Means:
         self.monitor = monitor_of(context) if warn and reduce == "gather" else None
         self.persistent: PersistentMean | None = None
         self.means_started = 0
-        self.parts: dict[int, Array] = {}  # by tag, allocated on first use
-        self.rows: dict[int, tuple[Array, Array]] = {}
+        self.parts: dict[int, Array] = {}  # send copies by tag, allocated on first use
+        self.rows: dict[int, tuple[Array, Array]] = {}  # all-gather buffers, likewise
 
     def persist(self, channel: Channel) -> None:
         """Reuse one all-reduce for uncompressed, synchronous means in shared memory; collective."""
@@ -103,14 +103,14 @@ class Means:
 
     def start(
         self, v: Array, finite: bool, engine: Engine, clock: int
-    ) -> tuple[Mean | PersistentMean, Request]:
+    ) -> tuple[PendingMean | PersistentMean, Request]:
         """Start averaging `v` (b,); return the pending mean and the request of its collective."""
         if self.persistent:
             return self.persistent, self.persistent.start(v)
         pending = self.encode(v, finite)
         return pending, engine.start(pending.communicate(), f"mean of round {clock}")
 
-    def encode(self, v: Array, finite: bool) -> Mean:
+    def encode(self, v: Array, finite: bool) -> PendingMean:
         """Encode `v` (b,) and return its pending mean; bypass channel state unless `finite`."""
         number, tag = self.means_started, self.means_started % self.depth
         self.means_started += 1
@@ -127,7 +127,7 @@ class Means:
                 out=self.out,
             )
         state = self.state if finite else self.state.compressor_state
-        return (_Reduced if state.linear else _Gathered)(self, state, v, tag)
+        return (_AllReducedMean if state.linear else _AllGatheredMean)(self, state, v, tag)
 
     def report_gathered(self, gathered: int) -> None:
         """Report the total size of the payloads that one mean has all-gathered."""
@@ -152,7 +152,7 @@ class Means:
         return self.rows[tag]
 
 
-class Mean(Protocol):
+class PendingMean(Protocol):
     """A pending mean. Means must be decoded in send order, since `decode` updates channel state."""
 
     nbytes: int  # size of this rank's payload
@@ -166,56 +166,56 @@ class Mean(Protocol):
         raise NotImplementedError
 
 
-class _Reduced(Mean):
+class _AllReducedMean(PendingMean):
     """A pending mean whose collectives the channel state requests, one after another."""
 
-    def __init__(self, means: Means, state: ChannelState, v: Array, tag: int) -> None:
-        self.means, self.tag, self.steps = means, tag, state.average(v)
-        self.data = means.stable_copy(tag, next(self.steps))
-        self.nbytes, self.gathered = self.data.nbytes, 0
+    def __init__(self, averager: Averager, state: ChannelState, v: Array, tag: int) -> None:
+        self.averager, self.tag, self.steps = averager, tag, state.average(v)
+        self.data = averager.stable_copy(tag, next(self.steps))
+        self.nbytes, self.gathered_bytes = self.data.nbytes, 0
 
     def communicate(self) -> Task[None]:
-        gathers = isinstance(self.data, Gather)
-        self.data = yield from self.means.run_collective(self.data, self.tag)
-        if gathers:
-            self.gathered += sum(payload.size for payload in self.data)
+        is_gather = isinstance(self.data, Gather)
+        self.data = yield from self.averager.run_collective(self.data, self.tag)
+        if is_gather:
+            self.gathered_bytes += sum(payload.size for payload in self.data)
 
     def decode(self) -> Task[Array]:
         while True:  # one iteration per collective of the compressor; one for identity
             try:
                 self.data = self.steps.send(self.data)
             except StopIteration as stop:
-                if self.gathered:
-                    self.means.report_gathered(self.gathered)
+                if self.gathered_bytes:
+                    self.averager.report_gathered(self.gathered_bytes)
                 return stop.value
             yield from self.communicate()
 
 
-class _Gathered(Mean):
+class _AllGatheredMean(PendingMean):
     """A pending mean of all-gathered payloads."""
 
-    def __init__(self, means: Means, state: ChannelState, v: Array, tag: int) -> None:
-        self.means, self.tag, self.state = means, tag, state
-        payload, me = state.send(v), means.comm.rank
-        self.rows, self.decoded = means.buffers(tag, state.capacity)
+    def __init__(self, averager: Averager, state: ChannelState, v: Array, tag: int) -> None:
+        self.averager, self.tag, self.state = averager, tag, state
+        payload, me = state.send(v), averager.comm.rank
+        self.rows, self.decoded = averager.buffers(tag, state.capacity)
         self.payload = self.rows[me, : payload.size]
         self.payload[...] = payload
         self.decoded[...] = state.decompressed()  # copy, since the next send overwrites it
         self.nbytes = payload.nbytes
 
     def communicate(self) -> Task[None]:
-        comm = self.means.comm
-        self.used = yield from self.means.allgather(comm, self.payload, self.rows, self.tag)
+        comm = self.averager.comm
+        self.sizes = yield from self.averager.allgather(comm, self.payload, self.rows, self.tag)
 
     def decode(self) -> Task[Array]:
         yield from ()
-        mean, comm = self.means.out, self.means.comm
+        mean, comm = self.averager.out, self.averager.comm
         if mean is None:
             mean = namespace(self.decoded).empty_like(self.decoded)
         for source in range(comm.size):
-            payload = self.rows[source, : self.used[source]]
+            payload = self.rows[source, : self.sizes[source]]
             term = self.decoded if source == comm.rank else self.state.receive(source, payload)
             namespace(mean).add(mean if source else 0, term, out=mean)
         mean /= comm.size
-        self.means.report_gathered(sum(self.used))
+        self.averager.report_gathered(sum(self.sizes))
         return mean

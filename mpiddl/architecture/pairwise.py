@@ -5,7 +5,7 @@ Source  Lian, Zhang, Zhang & Liu, "Asynchronous decentralized parallel stochasti
         "Randomized gossip algorithms", IEEE Trans. Information Theory, 2006
 Paper   x_i <- x_i - gam g_i(x^_i);   j a random neighbour of i;   x_i, x_j <- (x_i + x_j) / 2
 Notation
-        x_i: the current model of rank i
+        x_i: `model`, the current model of rank i
         x^_i: `bucket.x`, the copy read for the gradient, stale if x_i has been averaged since
         gam g_i: `bucket.delta`
 Idea    Rank i sends x_i to j. Even while waiting itself, j replies at once with d = (x_j - x_i) / 2
@@ -94,11 +94,10 @@ class _Partners:
             return int(self.first[clock])
         index, offset = divmod(clock, PARTNER_BLOCK)
         if not 0 <= self.index <= index:
-            self.index, self.random = -1, stream(self.seed, Purpose.PARTNERS, self.worker)
+            self.index, self.rng = -1, stream(self.seed, Purpose.PARTNERS, self.worker)
         while self.index < index:
-            self.block = self.neighbours[
-                self.random.integers(self.neighbours.size, size=PARTNER_BLOCK)
-            ]
+            draws = self.rng.integers(self.neighbours.size, size=PARTNER_BLOCK)
+            self.block = self.neighbours[draws]
             self.index += 1
         return int(self.block[offset])
 
@@ -176,7 +175,7 @@ class ReplayGate:
                 turn.finish()
 
 
-REQUEST_TAG, REPLY_TAG = 0, 1  # tags of requests and replies
+REQUEST_TAG, REPLY_TAG = 0, 1
 
 
 class PairwiseExchange(Exchange):
@@ -194,20 +193,19 @@ class PairwiseExchange(Exchange):
     def __init__(self, context: ExchangeContext, all_partners: Sequence[Array]) -> None:
         bucket, self.comm, self.me = context.bucket, context.comm, context.comm.rank
         self.bucket, self.engine = bucket, context.engine
-        self.event_log, self.clocks = context.recorder.event_log, context.recorder.clocks
+        self.event_log, self.clocks = context.recorder.event_log, context.recorder.worker_rounds
         self.location, replay_order = (bucket.index, self.me), context.recorder.replay_order
         self.gate = ReplayGate(None if replay_order is None else replay_order[self.location])
         self.xp = xp = namespace(bucket.x)
-        # x_i, and a scratch vector
         self.model, self.scratch = bucket.x.copy(), xp.empty_like(bucket.x)
-        self.models = context.open_channel(bucket.x)  # for requests
-        self.halves = context.open_channel(bucket.x, shard=1)  # for replies: half differences
-        self.recv_buffer = xp.empty(self.models.capacity, xp.uint8)
+        self.request_state = context.open_channel(bucket.x)
+        self.reply_state = context.open_channel(bucket.x, shard=1)  # sends half differences
+        self.recv_buffer = xp.empty(self.request_state.capacity, xp.uint8)
         self.partners, self.own_partners = all_partners, all_partners[self.me]
         # by requester: all requests before this round are answered
         self.answered_until = [0] * len(all_partners)
         self.clock = -1  # the last round applied to the model
-        self.replies_sent = self.replies_at_read = 0  # replies sent: in total, and at the last read
+        self.replies_sent = self.replies_at_read = 0
         self.reply_tasks = [
             self.engine.start(self._reply(requester), f"replies to rank {requester}")
             for requester, partner in enumerate(all_partners)
@@ -228,7 +226,7 @@ class PairwiseExchange(Exchange):
             self.gate.advance()
             return 0
         reply = self.comm.irecv(self.recv_buffer, self.own_partners[clock], REPLY_TAG)
-        self.comm.isend(self.models.send(self.model), self.own_partners[clock], REQUEST_TAG)
+        self.comm.isend(self.request_state.send(self.model), self.own_partners[clock], REQUEST_TAG)
         self.gate.advance()
         yield reply
         return reply.nbytes
@@ -249,15 +247,15 @@ class PairwiseExchange(Exchange):
             yield self.gate.turn(requester)
             clock = self._next_request(requester)
             self.answered_until[requester] += 1
-            theirs = self.models.receive(requester, buffer[: request.nbytes])
-            self.xp.subtract(self.model, theirs, out=self.scratch)
+            their_model = self.request_state.receive(requester, buffer[: request.nbytes])
+            self.xp.subtract(self.model, their_model, out=self.scratch)
             self.scratch *= 0.5
-            payload = self.halves.send(self.scratch)
-            self.model -= self.halves.decompressed()
+            payload = self.reply_state.send(self.scratch)
+            self.model -= self.reply_state.decompressed()
             self.replies_sent += 1
             row = self._log(requester, requester, clock, -1, request.nbytes)
-            missing = min(clock + 1, self.clocks[self.me]) - (self.clock + 1)
-            self.event_log.record_reply(row, max(0, missing), payload.nbytes)
+            staleness = min(clock + 1, self.clocks[self.me]) - (self.clock + 1)
+            self.event_log.record_reply(row, max(0, staleness), payload.nbytes)
             reply = buffer[: payload.size]
             reply[...] = payload
             sent = self.comm.isend(reply, requester, REPLY_TAG)
@@ -271,7 +269,7 @@ class PairwiseExchange(Exchange):
         bucket, partner = self.bucket, self.me
         if self.own_partners.size:
             partner = self.own_partners[self.clock]
-            self.model += self.halves.receive(partner, self.recv_buffer[: self.handle.value])
+            self.model += self.reply_state.receive(partner, self.recv_buffer[: self.handle.value])
         self.xp.subtract(bucket.anchor, self.model, out=self.scratch)
         bucket.outer.apply(bucket.anchor, self.scratch, self.clock)
         bucket.x[...] = self.model[...] = bucket.anchor
@@ -306,21 +304,21 @@ class Pairwise(ServerlessArchitecture):
 
     def links(self, n: int) -> Any:
         """Return the symmetric adjacency matrix, bool (n, n), or raise ConfigurationError."""
-        ws = cycle(find(str(self.graph)), n)
-        linked = (ws[0] != 0) & ~np.eye(n, dtype=bool)
-        if len(ws) > 1 or (linked != linked.T).any():
-            what = "time-varying" if len(ws) > 1 else "directed"
+        matrices = cycle(find(str(self.graph)), n)
+        adjacent = (matrices[0] != 0) & ~np.eye(n, dtype=bool)
+        if len(matrices) > 1 or (adjacent != adjacent.T).any():
+            what = "time-varying" if len(matrices) > 1 else "directed"
             raise ConfigurationError(
                 f"{self} requires a static undirected graph, but {self.graph} on {n} ranks is "
                 f"{what}: use another graph, such as ring or complete, or bsp / "
                 f"push_sum:{self.graph}"
             )
-        return linked
+        return adjacent
 
     def matrices(self, n: int) -> tuple[Matrix]:
         """Return E W (n, n), the expected mixing matrix of one exchange."""
-        linked = self.links(n)
-        requests = linked / (n * np.maximum(linked.sum(axis=1, keepdims=True), 1))
+        adjacent = self.links(n)
+        requests = adjacent / (n * np.maximum(adjacent.sum(axis=1, keepdims=True), 1))
         probability = requests + requests.T
         return (np.eye(n) - (np.diag(probability.sum(axis=1)) - probability) / 2,)
 
@@ -360,7 +358,7 @@ class Pairwise(ServerlessArchitecture):
 
     def open(self, context: ExchangeContext) -> Exchange:
         """Return the exchange of one bucket; ConfigurationError if a replay is infeasible."""
-        clocks, replay_order = context.recorder.clocks, context.recorder.replay_order
+        clocks, replay_order = context.recorder.worker_rounds, context.recorder.replay_order
         links, seed = self.links(len(clocks)), context.key.seed
         if replay_order is not None and context.bucket.index == 0:
             require_replayable(replay_order, partners(links, seed, clocks))

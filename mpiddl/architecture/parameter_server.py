@@ -84,7 +84,7 @@ class ServerArchitecture(Described):
         clocks: Sequence[int],
         sync: Synchronization,
     ) -> None:
-        """Check that the servers can process pushes in the order of the replay order."""
+        """Check that the servers can process pushes in the replay order."""
         require_orders(replay_order, self.locations(spans, size), clocks, sync.required_round)
 
     def locations(self, spans: Sequence[slice], size: int) -> dict[tuple[int, int], int]:
@@ -119,7 +119,7 @@ class ServerArchitecture(Described):
             if one.rank == me
         }
         rotated = sorted(bucket_shards, key=lambda one: (one.server - me) % (self.servers or size))
-        is_worker = me < len(context.recorder.clocks)
+        is_worker = me < len(context.recorder.worker_rounds)
         clients = [
             self.make_client(context, one, down, local_servers.get(one.server))
             for one in rotated
@@ -155,7 +155,6 @@ class ParameterServer(ServerArchitecture):
                 f"a round needs at least one worker, but there are {size - self.servers} workers "
                 f"and backup={self.backup}: set backup below the number of workers"
             )
-
         if self.backup and getattr(channel, "momentum", False):
             raise ConfigurationError(
                 f"backup workers resend late updates, which {channel} would add to its momentum "
@@ -174,7 +173,7 @@ class ParameterServer(ServerArchitecture):
         clocks: Sequence[int],
         sync: Synchronization,
     ) -> None:
-        """Check that the servers can process pushes in the order of the replay order."""
+        """Check that the servers can process pushes in the replay order."""
         if self.backup:
             require_rounds(replay_order, self.locations(spans, size), clocks, self.backup)
         else:

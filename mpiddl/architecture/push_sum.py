@@ -124,8 +124,8 @@ class WeightedState:
 
     def __init__(self, inner: ChannelState, like: Array) -> None:
         xp = namespace(like)
-        self.inner, self.width = inner, like.itemsize
-        self.capacity = inner.capacity + self.width
+        self.inner, self.weight_bytes = inner, like.itemsize
+        self.capacity = inner.capacity + self.weight_bytes
         self.payload = xp.empty(self.capacity, xp.uint8)
         self.sent_vector, self.received_vector = xp.empty_like(like), xp.empty_like(like)
         self.compressor_state: ChannelState = self
@@ -135,7 +135,7 @@ class WeightedState:
     def send(self, v: Array) -> Array:
         """Encode `v` (b + 1,); return the payload, uint8 (used,)."""
         body = self.inner.send(v[:-1])
-        payload = self.payload[: body.size + self.width]
+        payload = self.payload[: body.size + self.weight_bytes]
         payload[: body.size] = body
         payload[body.size :] = v[-1:].view("uint8")  # as bytes: the offset may be unaligned
         self.sent_vector[-1:] = v[-1:]
@@ -148,7 +148,7 @@ class WeightedState:
 
     def receive(self, source: int, payload: Array) -> Array:
         """Decode the next payload from `source`; return a vector (b + 1,)."""
-        body = payload.size - self.width
+        body = payload.size - self.weight_bytes
         self.received_vector[:-1] = self.inner.receive(source, payload[:body])
         self.received_vector[-1:].view("uint8")[...] = payload[body:]
         return self.received_vector
@@ -182,7 +182,7 @@ class _Exchange(Exchange):
         x = context.bucket.x
         self.message = namespace(x).ones(x.size + 1, x.dtype)  # message layout: X', then w
         self.message[:-1] = x
-        self.shared, self.weight = self.message[:-1], self.message[-1:]  # views of X' and w
+        self.numerator, self.weight = self.message[:-1], self.message[-1:]  # views of X' and w
         weighted_context = replace(context, channel=Weighted(context.channel))
         self.mixer = Mixer(weighted_context, self.message, matrices, gamma)
         self.clock = -1  # the last round sent
@@ -190,15 +190,15 @@ class _Exchange(Exchange):
 
     def push(self, clock: int, finite: bool) -> None:
         bucket = self.bucket
-        namespace(bucket.x).multiply(bucket.anchor, self.weight, out=self.shared)
-        self.shared -= bucket.delta
+        namespace(bucket.x).multiply(bucket.anchor, self.weight, out=self.numerator)
+        self.numerator -= bucket.delta
         self.clock = clock
         task = self.mixer.mix(clock, self.message, finite)
         self.handle = self.engine.start(task, f"push-sum of round {clock}")
 
     def pull(self, at_least: int) -> Generator[Wait, None, None]:
         yield self.handle
-        bucket, update = self.bucket, self.shared
+        bucket, update = self.bucket, self.numerator
         self.weight[...] = self.handle.value[-1:]
         namespace(bucket.x).divide(self.handle.value[:-1], self.weight, out=update)
         update -= bucket.anchor

@@ -60,7 +60,7 @@ def scatters(form: str, compressor: Compressor, shapes: Shapes, b: int, dtype: A
     if form == "scatter":
         return True
     final: Any = compressor
-    while hasattr(final, "begins"):  # a `StagedWrapper` wrapper
+    while hasattr(final, "stage_starts"):  # a `StagedWrapper`
         final = final.inner
 
     def nbytes(part: slice) -> int:
@@ -100,20 +100,12 @@ def _shard_shapes(compressor: Compressor, shapes: Shapes, part: slice) -> Shapes
 class ShardedChannel:
     """The channel states of one bucket on one rank.
 
-    Attributes
-    ----------
-    bounds : dict
-        The (start, stop) of each owner's shard. If b < n, some ranks own none.
-    up : dict
-        By owner, the state of the messages to that owner.
-    down, kind : list, dict
-        `down[kind[owner]]` is the state of the messages from that owner. Shards of equal shape
-        share one state and its buffers, since a state tells its senders apart.
-    reduced : int
-        Number of means whose shard this rank has averaged and compressed.
+    `bounds` holds the (start, stop) of each owner's shard; if b < n, some ranks own none.
+    `up[owner]` encodes the messages to an owner, and `down[down_index[owner]]` those from it.
+    Shards of equal shape share one such state and its buffers, since it tells its senders apart.
     """
 
-    transient: ClassVar[tuple[str, ...]] = ("bounds", "kind")
+    transient: ClassVar[tuple[str, ...]] = ("bounds", "down_index")
 
     def __init__(self, context: ExchangeContext) -> None:
         channel, key, n = context.channel, context.key, context.comm.size
@@ -123,23 +115,23 @@ class ShardedChannel:
         self.bounds: dict[int, tuple[int, int]] = {}
         self.up: dict[int, ChannelState] = {}
         self.down: list[ChannelState] = []
-        self.kind: dict[int, int] = {}
-        self.reduced = 0
-        kinds: dict[tuple[int, Shapes], int] = {}
+        self.down_index: dict[int, int] = {}
+        self.means_reduced = 0
+        indices: dict[tuple[int, Shapes], int] = {}
         for shard in shards(context.bucket.span, n, n):
             owner, like = shard.rank, context.bucket.x[shard.part]
             shapes = _shard_shapes(channel.compressor, key.shapes, shard.part)
             self.bounds[owner] = shard.part.start, shard.part.stop
             self.up[owner] = open_state(channel, like, key._replace(shard=2 * owner, shapes=shapes))
-            self.kind[owner] = kinds.setdefault((like.size, shapes), len(kinds))
-            if len(kinds) > len(self.down):
+            self.down_index[owner] = indices.setdefault((like.size, shapes), len(indices))
+            if len(indices) > len(self.down):
                 self.down.append(
                     open_state(owner_channel, like, key._replace(shard=OWNER_STREAM, shapes=shapes))
                 )
 
 
 class ScatteredMean:
-    """The pending mean number `number` of `v` (b,); see `means.Mean`.
+    """The pending mean number `number` of `v` (b,); see `means.PendingMean`.
 
     It holds payloads and one decoded shard. Owners compress in the order of the means, so the
     result depends neither on message timing nor on when `decode` is called. If `overlaps`, later
@@ -168,8 +160,7 @@ class ScatteredMean:
             payload = state.send(v[start:stop])
             self.nbytes += payload.nbytes
             if owner == comm.rank:
-                # this rank's contribution, later the shard's mean
-                self.own = state.decompressed().copy()
+                self.own = state.decompressed().copy()  # later replaced by the shard's mean
             else:
                 self.payloads[owner] = payload.copy() if overlaps else payload
 
@@ -189,11 +180,11 @@ class ScatteredMean:
     def _reduce(self) -> Task[int]:
         """Write the compressed mean of this rank's shard to its row; return the bytes used."""
         channel, comm, n, me = self.channel, self.comm, self.comm.size, self.comm.rank
-        up, down, rows = channel.up[me], channel.down[channel.kind[me]], self.rows
+        up, down, rows = channel.up[me], channel.down[channel.down_index[me]], self.rows
         sources = ((me - step) % n for step in range(1, n))
         receives = {source: comm.irecv(rows[source], source, self.tag) for source in sources}
         yield list(receives.values())
-        yield lambda: channel.reduced == self.number
+        yield lambda: channel.means_reduced == self.number
         mean = namespace(self.own).zeros_like(self.own)
         for source in range(n):
             if source == me:
@@ -206,7 +197,7 @@ class ScatteredMean:
         payload = down.send(mean)
         rows[me, : payload.size] = payload
         self.own[...] = down.decompressed()
-        channel.reduced += 1
+        channel.means_reduced += 1
         return int(payload.size)
 
     def decode(self) -> Task[Array]:
@@ -219,5 +210,5 @@ class ScatteredMean:
                 mean[start:stop] = self.own
             else:
                 payload = self.rows[owner, : self.used[owner]]
-                mean[start:stop] = channel.down[channel.kind[owner]].receive(owner, payload)
+                mean[start:stop] = channel.down[channel.down_index[owner]].receive(owner, payload)
         return mean

@@ -22,7 +22,7 @@ Notation
         t: `pushes`, the number of pushes processed
         D: one worker's push
         c_j: the last clock received from unfinished worker j
-        tau = t - `read[i]`: the updates between a worker's read and its write
+        tau = t - `pushes_at_reply[i]`: the updates between a worker's read and its write
 Cost    a receive and a reply buffer per worker: 2 n shards of memory
 Differs from the paper: pushes are weighted by 1/n, so n pushes move x as far as one mean, and the
 step size of Lian et al. is gam/n here. The step size schedule is evaluated at round t // n.
@@ -38,7 +38,7 @@ from mpiddl.comm import Request
 from mpiddl.comm.engine import Handle, Task
 from mpiddl.compression import Channel, ChannelState, restart_state
 from mpiddl.errors import ProtocolError
-from mpiddl.layout import within
+from mpiddl.layout import intersect
 from mpiddl.optim.weight_decay import apply_fraction
 
 
@@ -103,13 +103,13 @@ class Server:
     def __init__(self, context: ExchangeContext, shard: Shard, down: Channel) -> None:
         self.context, self.shard, self.down, self.comm = context, shard, down, context.comm
         bucket, part = context.bucket, shard.part
-        self.recorder, self.clocks = context.recorder, context.recorder.clocks
+        self.recorder, self.clocks = context.recorder, context.recorder.worker_rounds
         self.location = bucket.index, shard.server
         self.x, start = bucket.anchor[part].copy(), bucket.span.start
         self.span = slice(start + part.start, start + part.stop)
         xp = namespace(self.x)
         self.mean, self.local_reply = xp.empty_like(self.x), xp.empty_like(self.x)
-        self.outer = bucket.optimizers.outer.open(self.x, within(bucket.layers, part))
+        self.outer = bucket.optimizers.outer.open(self.x, intersect(bucket.layers, part))
         self.up = open_uplink(context, shard, self.x, self.exchanges_models)
         others = [worker for worker in range(len(self.clocks)) if worker != self.comm.rank]
         self.recv_buffers = {worker: xp.empty(self.up.capacity, xp.uint8) for worker in others}
@@ -126,9 +126,9 @@ class Server:
     def push_local(self, state: ChannelState) -> Request:
         """Accept the co-located worker's push on `state`; completes when `local_reply` is set."""
         self.local_state = state
-        self.local_replied = answered = Request(f"server {self.shard.server}, on this rank")
+        self.local_replied = replied = Request(f"server {self.shard.server}, on this rank")
         self.on_local_push()
-        return answered
+        return replied
 
     def on_local_push(self) -> None:
         """Handle a push from the co-located worker."""
@@ -167,7 +167,7 @@ class Server:
     def send_reply(
         self, worker: int, row: list[int], missing: int, state: ChannelState, payload: Array
     ) -> Request:
-        """Send `worker` the `payload` encoded on `state`; `missing` is the reply's staleness."""
+        """Send `worker` the `payload` encoded on `state`; x is `missing` rounds stale."""
         if missing > self.context.sync.staleness:
             raise ProtocolError(
                 f"staleness {missing} of worker {worker} violates {self.context.sync}"
@@ -190,9 +190,8 @@ class SequentialServer(Server):
 
     def __init__(self, context: ExchangeContext, shard: Shard, down: Channel) -> None:
         super().__init__(context, shard, down)
-        # each worker gets different replies
-        self.states = [self.open_downlink() for _ in self.clocks]
-        self.pending: dict[int, Request] = {}  # pending pushes, in arrival order
+        self.states = [self.open_downlink() for _ in self.clocks]  # replies differ by worker
+        self.pending: dict[int, Request] = {}  # pushes, in arrival order
         replay_order = context.recorder.replay_order
         self.order = None if replay_order is None else replay_order[self.location]
 
@@ -227,8 +226,8 @@ class SequentialServer(Server):
         """Queue a push and process those due; completes when its receive buffer is free."""
         self.pending[worker] = free = Request(f"turn of worker {worker}")
         free.nbytes = nbytes
-        while (due := self._next_worker()) in self.pending:
-            self.process(due, self.pending.pop(due))
+        while (next_worker := self._next_worker()) in self.pending:
+            self.process(next_worker, self.pending.pop(next_worker))
         return free
 
     def _next_worker(self) -> int:
@@ -246,7 +245,7 @@ class AsyncServer(SequentialServer):
         n = len(self.clocks)
         self.push_counts = [0] * n  # pushes of each worker so far
         self.slowest: float = 0  # pushes of the slowest unfinished worker; inf if none
-        self.read = [0] * n  # pushes included in the last reply to each worker
+        self.pushes_at_reply = [0] * n  # at the last reply to each worker
         self.waiting: dict[int, list[int]] = {}  # workers awaiting a reply, and their log rows
         self.divide = namespace(self.x).divide
         self.listen()
@@ -258,7 +257,7 @@ class AsyncServer(SequentialServer):
     def process(self, worker: int, push: Request) -> None:
         """Apply a push and reply to all workers within the staleness bound."""
         clock, nbytes = self.push_counts[worker], push.nbytes
-        delay = self.pushes - self.read[worker]
+        delay = self.pushes - self.pushes_at_reply[worker]
         self.apply_push(worker, delay, nbytes)
         self.waiting[worker] = self.record_push(worker, clock, delay, nbytes)
         self.push_counts[worker] += 1
@@ -269,7 +268,7 @@ class AsyncServer(SequentialServer):
         self.record_shard(self.pushes)
 
     def limits_changed(self) -> None:
-        """Reply to the workers that only stopped ones held back."""
+        """Reply to the workers that were waiting only for stopped workers."""
         self._find_slowest()
         self._release_workers()
 
@@ -290,10 +289,10 @@ class AsyncServer(SequentialServer):
             if required_round(received - 1) < self.slowest:
                 del self.waiting[worker]
                 self.reply(worker, row, int(max(0, received - self.slowest)))
-                self.read[worker] = self.pushes
+                self.pushes_at_reply[worker] = self.pushes
 
     def reply(self, worker: int, row: list[int], missing: int) -> None:
-        """Reply to the last push of `worker`; `missing` is the reply's staleness."""
+        """Reply to the last push of `worker` with a model that is `missing` rounds stale."""
         self.send_reply(worker, row, missing, *self.encode_model(self.states[worker]))
 
 
@@ -303,7 +302,7 @@ class SyncServer(Server):
     def __init__(self, context: ExchangeContext, shard: Shard, down: Channel) -> None:
         super().__init__(context, shard, down)
         self.local_push: Request  # completes when the co-located worker has pushed
-        self.round, self.replies = 0, self.open_downlink()
+        self.round, self.reply_state = 0, self.open_downlink()
         self.tasks = [context.engine.start(self._serve(), f"server {shard.server}")]
 
     def on_local_push(self) -> None:
@@ -316,7 +315,7 @@ class SyncServer(Server):
 
     def downlinks(self) -> list[ChannelState]:
         """Return the one channel state of all replies."""
-        return [self.replies]
+        return [self.reply_state]
 
     def _active(self) -> list[int]:
         return [worker for worker, end in enumerate(self.context.round_limits) if self.round < end]
@@ -338,7 +337,7 @@ class SyncServer(Server):
                 return
             sizes = {worker: pushes[worker].nbytes for worker in active}
             clock, self.round = self.round, self.round + 1
-            encoded = self.aggregate(sizes, clock, self.replies)
+            encoded = self.aggregate(sizes, clock, self.reply_state)
             rows = {worker: self.record_push(worker, clock, 0, sizes[worker]) for worker in active}
             first = self.shard.server % len(active)
             rotated = active[first:] + active[:first]  # servers start with different workers

@@ -27,7 +27,7 @@ from mpiddl.comm.collectives.barrier import barrier
 from mpiddl.comm.engine import Wait
 from mpiddl.compression import Channel
 from mpiddl.errors import ConfigurationError
-from mpiddl.layout import within
+from mpiddl.layout import intersect
 from mpiddl.optim import Optimizers, Pair
 from mpiddl.replica import Exchange
 from mpiddl.synchronization import Synchronization
@@ -79,7 +79,7 @@ class _Exchange(Exchange):
         for one in block_slices(shard.stop - shard.start):
             block = slice(shard.start + one.start, shard.start + one.stop)
             x, updates = bucket.anchor[block], [delta[block] for delta in bucket.updates]
-            outer = bucket.optimizers.outer.open(x, within(bucket.layers, block))
+            outer = bucket.optimizers.outer.open(x, intersect(bucket.layers, block))
             self.blocks.append((x, updates, outer))
 
     def push(self, clock: int, finite: bool) -> None:

@@ -26,7 +26,7 @@ from math import isfinite
 from typing import ClassVar
 
 from mpiddl.architecture import ExchangeContext
-from mpiddl.architecture.gossip_exchange import GossipExchange, Round
+from mpiddl.architecture.gossip_exchange import GossipExchange, Neighbourhood
 from mpiddl.architecture.replay import REMEDY, require_choices
 from mpiddl.architecture.topology import Matrix
 from mpiddl.arrays import Array, namespace
@@ -43,19 +43,18 @@ SEND_BYTES, MIN_SENDS, MAX_SENDS = 1 << 20, 8, 1024
 class ReceivedModels:
     """The models received from one neighbour, by round; round -1 is the initial model.
 
-    `choices` holds the rounds of the models to replay, in order; if None, only the latest model is
-    kept.
+    `choices` holds the rounds to replay, in order; if None, only the latest model is kept.
     """
 
     transient: ClassVar[tuple[str, ...]] = ("spare",)
 
     def __init__(self, source: int, start: Array, choices: Sequence[int] | None) -> None:
         self.source, self.newest = source, -1
-        self.kept = {-1: (start.copy(), 0)}  # (model, message size) by round
+        self.models = {-1: (start.copy(), 0)}  # (model, message size) by round
         self.spare: list[Array] = []  # buffers to reuse
         self.order = None if choices is None else deque(map(int, choices))
         self.uses_left = Counter(self.order or ())  # by round
-        self.due, self.request = -1, Request(done=True)  # the awaited round, and its request
+        self.awaited_round, self.request = -1, Request(done=True)
 
     def put(self, clock: int, model: Array, nbytes: int) -> None:
         """Store a copy of the `model` (b,) of round `clock`, received in `nbytes` bytes."""
@@ -65,26 +64,26 @@ class ReceivedModels:
         if self.order is None or self.uses_left[clock]:
             copy = self.spare.pop() if self.spare else namespace(model).empty_like(model)
             copy[...] = model
-            self.kept[clock] = copy, nbytes
-        self.expect_at_most(self.due)
+            self.models[clock] = copy, nbytes
+        self.expect_at_most(self.awaited_round)
 
     def expect_at_most(self, clock: int) -> None:
         """Wait for no model after round `clock`."""
-        self.due = min(self.due, clock)
-        if not self.request.done and self.newest >= self.due:
+        self.awaited_round = min(self.awaited_round, clock)
+        if not self.request.done and self.newest >= self.awaited_round:
             self.request.finish()
 
-    def reached(self, at_least: int) -> Request:
+    def request_model(self, at_least: int) -> Request:
         """Return a request that completes when a model of round >= `at_least` can be taken."""
-        self.due = self.order[0] if self.order else at_least
-        label = f"the model of rank {self.source} after round {self.due}"
-        self.request = Request(label, done=self.newest >= self.due)
+        self.awaited_round = self.order[0] if self.order else at_least
+        label = f"the model of rank {self.source} after round {self.awaited_round}"
+        self.request = Request(label, done=self.newest >= self.awaited_round)
         return self.request
 
     def take(self) -> tuple[int, Array, int]:
         """Return the round, the model (b,) to mix (valid until `put`) and its message size."""
         clock = self.order.popleft() if self.order else self.newest
-        model, nbytes = self.kept[clock]
+        model, nbytes = self.models[clock]
         if self.order is not None:
             self.uses_left[clock] -= 1
             if not self.uses_left[clock]:
@@ -92,7 +91,7 @@ class ReceivedModels:
         return clock, model, nbytes
 
     def _drop(self, clock: int) -> None:
-        self.spare.append(self.kept.pop(clock)[0])
+        self.spare.append(self.models.pop(clock)[0])
 
 
 class StaleGossipExchange(GossipExchange):
@@ -114,7 +113,7 @@ class StaleGossipExchange(GossipExchange):
         self.round_limits = context.round_limits
         self.location = context.bucket.index, context.comm.rank
         self.staleness = context.sync.staleness
-        self.neighbours = self.mixer.rounds[0]
+        self.neighbours = self.mixer.neighbourhoods[0]
         sources, replay_order = sorted(self.neighbours.sources), context.recorder.replay_order
         choices = None if replay_order is None else list(replay_order.get(self.location, ()))
         self.received = {
@@ -122,7 +121,7 @@ class StaleGossipExchange(GossipExchange):
             for at, source in enumerate(sources)
         }
         self.sends: list[tuple[Array, list[Request]]] = []  # send buffers and their requests
-        self.state: ChannelState  # the channel state and (below) the vector of the last send
+        self.state: ChannelState  # of the last send
         self.last_model: Array
         self.listeners = [
             self.engine.start(self._listen(source), f"recv from rank {source}")
@@ -153,7 +152,7 @@ class StaleGossipExchange(GossipExchange):
     def _listen(self, source: int) -> Task[None]:
         buffer = self.mixer.recv_buffers[source]
         received = self.received[source]
-        while received.newest + 1 < self.recorder.clocks[source]:
+        while received.newest + 1 < self.recorder.worker_rounds[source]:
             message = self.comm.irecv(buffer, source)
             yield message
             model = self.mixer.state.receive(source, buffer[: message.nbytes])
@@ -178,7 +177,7 @@ class StaleGossipExchange(GossipExchange):
     def _model_requests(self, clock: int) -> list[Request]:
         """Return requests for each neighbour's model of round `clock`, or its last one."""
         return [
-            one.reached(min(clock, self.round_limits[one.source] - 1))
+            one.request_model(min(clock, self.round_limits[one.source] - 1))
             for one in self.received.values()
         ]
 
@@ -200,11 +199,11 @@ class StaleGossipExchange(GossipExchange):
     def _take(self, source: int, last: int) -> Array:
         """Return and log the model (b,) of `source` to mix now."""
         clock, model, nbytes = self.received[source].take()
-        missing = max(0, min(self.clock, last) - clock)
-        if missing > self.staleness:
-            raise ProtocolError(f"staleness {missing} of rank {source} exceeds {self.staleness}")
+        staleness = max(0, min(self.clock, last) - clock)
+        if staleness > self.staleness:
+            raise ProtocolError(f"staleness {staleness} of rank {source} exceeds {self.staleness}")
         row = self.recorder.event_log.record(*self.location, clock, source, self.clock, -1, nbytes)
-        self.recorder.event_log.record_reply(row, missing, 0)
+        self.recorder.event_log.record_reply(row, staleness, 0)
         return model
 
     def close(self) -> Generator[Wait, None, None]:
@@ -224,7 +223,7 @@ def require_versions(
     `replay_order` gives, by (bucket, rank), for each pull and each neighbour in rank order, the
     round of its model. `at_least` maps a round to the oldest round that its pull may mix.
     """
-    sources = [sorted(Round.of(w, rank).sources) for rank in range(len(clocks))]
+    sources = [sorted(Neighbourhood.of(w, rank).sources) for rank in range(len(clocks))]
     counts = [end * len(peers) for end, peers in zip(clocks, sources, strict=True)]
     expected = {(bucket, rank): n for bucket in range(buckets) for rank, n in enumerate(counts)}
     require_choices(replay_order, expected)
@@ -249,11 +248,11 @@ def _check_versions(
 ) -> None:
     last, end = clocks[source] - 1, clocks[rank]
     required = [*map(at_least, range(end - 1)), end - 1]  # the last pull waits for everything
-    fits = all(
+    in_range = all(
         min(oldest, last) <= version <= last and version >= -1
         for oldest, version in zip(required, versions, strict=True)
     )
-    if not fits or any(later < earlier for earlier, later in pairwise(versions)):
+    if not in_range or any(later < earlier for earlier, later in pairwise(versions)):
         raise ConfigurationError(
             f"the replay order of bucket {bucket} makes rank {rank} mix models of rank "
             f"{source} that are too stale or unavailable: {REMEDY}"

@@ -5,7 +5,6 @@ Source  Zhang, Gupta, Lian & Liu, "Staleness-aware async-SGD for distributed dee
 Paper   x_{t+1} = x_t - (gam / tau) g(x_{t - tau}),   gam if tau = 0
 Notation
         t: `pushes`, the number of pushes processed
-        g: the received gradient
         tau: `delay`, updates between read and write
 Cost    as ps
 Differs from the paper: every push is an update (n-softsync), so tau counts pushes. The weight

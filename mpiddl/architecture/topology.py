@@ -12,9 +12,9 @@ from mpiddl.architecture.weights import (
     Matrix,
     adjacency,
     contraction,
-    edges,
+    count_edges,
     equal_weights,
-    fastest,
+    fastest_mixing,
     metropolis,
 )
 from mpiddl.errors import ConfigurationError
@@ -26,8 +26,8 @@ __all__ = [
     "Matrix",
     "Topology",
     "contraction",
+    "count_edges",
     "cycle",
-    "edges",
     "equal_weights",
     "find",
     "is_path",
@@ -110,4 +110,4 @@ def matrices_of(graph: str, weights: str, n: int) -> tuple[Matrix, ...]:
             "weights=fastest has a closed form only for edge-transitive graphs (complete, "
             f"hypercube, ring, star), not for {graph}: use weights=metropolis"
         )
-    return matrices if n < 3 else (fastest(adjacency(matrices[0]), *spectrum(n)),)
+    return matrices if n < 3 else (fastest_mixing(adjacency(matrices[0]), *spectrum(n)),)

@@ -8,7 +8,6 @@ Source  Di Lorenzo & Scutari, "NEXT: in-network nonconvex optimization", IEEE Tr
 Paper   Y_0 = G_0;   X_{t+1} = W (X_t - gam Y_t);   Y_{t+1} = W Y_t + G_{t+1} - G_t
 Notation
         G_t: the mean gradient `bucket.delta` of round t
-        tracker Y: `tracker`
         X_t: `bucket.anchor`, the model at the start of the round
         W: the graph's mixing matrix, damped to (1 - gamma) I + gamma W
         gam: the outer optimizer
@@ -71,7 +70,7 @@ class _Exchange(Exchange):
     def __init__(self, context: ExchangeContext, matrices: tuple[Array, ...], gamma: float) -> None:
         self.engine, self.bucket = context.engine, context.bucket
         x, b = context.bucket.x, context.bucket.x.size
-        self.message = namespace(x).zeros(2 * b, x.dtype)  # layout: model, then tracker
+        self.message = namespace(x).zeros(2 * b, x.dtype)  # layout: model X, then tracker Y
         self.message[:b] = x
         self.model, self.tracker = self.message[:b], self.message[b:]
         self.mixer = Mixer(context, self.message, matrices, gamma)

@@ -1,7 +1,7 @@
 """Construction and validation of mixing matrices.
 
-`linked` is a boolean adjacency matrix (n, n) with a zero diagonal; [i, j] is true if rank i
-receives from rank j. It is symmetric unless stated otherwise. A mixing matrix W must be:
+`adjacent[i, j]` is true if rank i receives from rank j != i. It has shape (n, n) and is symmetric
+unless stated otherwise. A mixing matrix W must be:
 
 - doubly stochastic, or the mean of the models drifts;
 - connected, or some ranks never exchange information;
@@ -44,37 +44,37 @@ def equal_weights(n: int, *neighbours: Any) -> Matrix:
     return weights
 
 
-def metropolis(linked: Any) -> Matrix:
+def metropolis(adjacent: Any) -> Matrix:
     """Return Metropolis-Hastings weights: 1 / (1 + the larger degree) on each edge.
 
     They are doubly stochastic on any undirected graph and need only local information.
     """
-    degree = linked.sum(axis=1)
-    w: Matrix = np.where(linked, 1 / (1 + np.maximum.outer(degree, degree)), 0.0)
+    degree = adjacent.sum(axis=1)
+    w: Matrix = np.where(adjacent, 1 / (1 + np.maximum.outer(degree, degree)), 0.0)
     np.fill_diagonal(w, 1 - w.sum(axis=1))
     return w
 
 
-def fastest(linked: Any, least: float, most: float) -> Matrix:
+def fastest_mixing(adjacent: Any, lambda_2: float, lambda_n: float) -> Matrix:
     """Return I - alpha Laplacian, the fastest-mixing weights on an edge-transitive graph.
 
-    `least` and `most` are the extreme nonzero Laplacian eigenvalues. alpha = 2 / (least + most)
-    minimizes |W - J|_2, and is capped so that self-weights stay nonnegative.
+    With the extreme nonzero Laplacian eigenvalues, alpha = 2 / (lambda_2 + lambda_n) minimizes
+    |W - J|_2. It is capped so that self-weights stay nonnegative.
     """
-    degree = linked.sum(axis=1)
-    alpha = min(2 / (least + most), 1 / degree.max())
-    w: Matrix = np.where(linked, alpha, 0.0)
+    degree = adjacent.sum(axis=1)
+    alpha = min(2 / (lambda_2 + lambda_n), 1 / degree.max())
+    w: Matrix = np.where(adjacent, alpha, 0.0)
     np.fill_diagonal(w, 1 - alpha * degree)
     return w
 
 
-def column_stochastic(linked: Any) -> Matrix:
+def column_stochastic(adjacent: Any) -> Matrix:
     """Return the column-stochastic matrix P (n, n) of a directed graph, with equal weights.
 
     The nonzero entries of column j are 1 / (1 + out-degree of j). Rows need not sum to 1 unless the
     graph is regular.
     """
-    weights = linked + np.eye(len(linked))
+    weights = adjacent + np.eye(len(adjacent))
     p: Matrix = weights / weights.sum(axis=0)
     return p
 
@@ -84,7 +84,7 @@ def contraction(w: Matrix) -> float:
     return float(np.linalg.norm(w - 1 / len(w), 2))
 
 
-def edges(w: Matrix) -> int:
+def count_edges(w: Matrix) -> int:
     """Return the total messages per gossip step: the nonzero off-diagonal entries of W."""
     return int(np.count_nonzero(w) - np.count_nonzero(np.diagonal(w)))
 

@@ -17,7 +17,7 @@ class ShardClient:
 
     may_be_late: ClassVar[bool] = False  # whether a round can close without this worker
     exchanges_models: ClassVar[bool] = False
-    header_bytes: ClassVar[int] = 0  # header bytes of a reply
+    header_bytes: ClassVar[int] = 0  # of a reply
     transient: ClassVar[tuple[str, ...]] = (
         "x",
         "anchor",
@@ -37,7 +37,6 @@ class ShardClient:
         bucket, part = context.bucket, shard.part
         self.comm, self.rank, self.local_server = context.comm, shard.rank, local_server
         self.x, self.anchor, self.delta = bucket.x[part], bucket.anchor[part], bucket.delta[part]
-        # channel states to the server (up) and from it (down)
         self.up = open_uplink(context, shard, self.x, self.exchanges_models)
         self.down = open_downlink(context, shard, down, self.anchor)
         self.last_state: ChannelState = self.up
@@ -87,7 +86,6 @@ class ServerExchange(Exchange):
 
     def __init__(self, clients: list[ShardClient], servers: list[Server]) -> None:
         self.clients, self.servers = clients, servers
-        # whether to pull before a round starts, to learn if it has already closed
         self.pulls_early = any(client.may_be_late for client in clients)
 
     def push(self, clock: int, finite: bool) -> None:

@@ -34,9 +34,8 @@ class Count:
 class Traffic:
     """The traffic of one rank, counted at the transport interface.
 
-    `sent_to` and `received_from` are the counts per peer, used to reconcile senders with receivers.
-    `staged_bytes` counts copies between device and host, and `computed` the seconds emulated by
-    `Communicator.emulate_compute`.
+    The counts per peer serve to reconcile senders with receivers. `staged_bytes` counts copies
+    between device and host, and `computed` the seconds of `Communicator.emulate_compute`.
 
     `shared_bytes` is the part of `sent` that went through shared memory instead of messages.
     `native_bytes` is the size of the vectors given to MPI's own all-reduce, whose messages are not
@@ -52,7 +51,7 @@ class Traffic:
     shared_bytes: int = 0
     native_bytes: int = 0
 
-    def share(self, transfers: Iterable[tuple[int, int, int]]) -> None:
+    def count_shared(self, transfers: Iterable[tuple[int, int, int]]) -> None:
         """Count shared-memory transfers: (peer, messages, bytes), the same in both directions."""
         all_messages = all_bytes = 0
         for peer, messages, nbytes in transfers:

@@ -21,8 +21,8 @@ Times: TypeAlias = np.ndarray[Any, np.dtype[np.float64]]
 Sizes: TypeAlias = np.ndarray[Any, np.dtype[np.int64]]
 
 
-class Joined(NamedTuple):
-    """One rank's contribution: its vector x (b,), its entry time and its request."""
+class Contribution(NamedTuple):
+    """One rank's vector x (b,), the time at which it joined the collective, and its request."""
 
     x: Array
     time: float
@@ -34,7 +34,7 @@ class BatchedCollectives:
 
     def __init__(self, fabric: Fabric, size: int) -> None:
         self._fabric, self._size = fabric, size
-        self._open: defaultdict[tuple[str, str, int], list[dict[int, Joined]]] = defaultdict(list)
+        self._pending: dict[tuple[str, str, int], list[dict[int, Contribution]]] = defaultdict(list)
         self._memory: list[tuple[set[int], Array]] = []  # (ranks yet to attach, shared array)
 
     def memory(self, rank: int, like: Array) -> Array:
@@ -52,26 +52,26 @@ class BatchedCollectives:
         self, name: str, where: str, tag: int, x: Array, operation: Operation, network: Network
     ) -> None:
         """Add the rank of `operation` to the oldest matching collective it has not joined."""
-        rounds, rank = self._open[name, where, tag], operation.rank
+        rounds, rank = self._pending[name, where, tag], operation.rank
         joined = next((pending for pending in rounds if rank not in pending), None)
         if joined is None:
             rounds.append(joined := {})
-        joined[rank] = Joined(x, self._fabric.now, operation)
+        joined[rank] = Contribution(x, self._fabric.now, operation)
         if len(joined) == self._size:
             rounds.remove(joined)
-            parts = [joined[rank] for rank in range(self._size)]
-            if len({(part.x.dtype, part.x.size) for part in parts}) > 1:
+            inputs = [joined[rank] for rank in range(self._size)]
+            if len({(each.x.dtype, each.x.size) for each in inputs}) > 1:
                 raise ProtocolError(f"{operation.label}: the vectors differ in size or dtype")
-            for part, end in zip(parts, ALGORITHMS[name](parts, network), strict=True):
-                self._fabric.schedule(float(end), part.operation)
+            for each, end in zip(inputs, ALGORITHMS[name](inputs, network), strict=True):
+                self._fabric.schedule(float(end), each.operation)
 
 
 class _Clock:
     """Tracks when each rank is ready for its next step, (n,), and counts its traffic."""
 
-    def __init__(self, parts: list[Joined], network: Network) -> None:
-        self.parts, self.network, self.itemsize = parts, network, parts[0].x.itemsize
-        self.now: Times = np.array([part.time for part in parts])
+    def __init__(self, inputs: list[Contribution], network: Network) -> None:
+        self.inputs, self.network, self.itemsize = inputs, network, inputs[0].x.itemsize
+        self.now: Times = np.array([each.time for each in inputs])
 
     def send(self, sources: Sizes, dests: Sizes, sizes: Sizes) -> Times:
         """Send `sizes` entries from `sources` to `dests`; return the arrival times."""
@@ -79,7 +79,7 @@ class _Clock:
         nbytes = sizes * self.itemsize
         messages = zip(sources.tolist(), dests.tolist(), nbytes.tolist(), strict=True)
         for source, dest, size in messages:
-            _count(self.parts[source].operation, self.parts[dest].operation, size)
+            _count_message(self.inputs[source].operation, self.inputs[dest].operation, size)
         arrived: Times = start + (self.network.alpha + self.network.beta * nbytes)
         return arrived
 
@@ -88,36 +88,35 @@ class _Clock:
         self.now[ranks] += self.network.gamma * (sizes * self.itemsize)
 
 
-def _naive(parts: list[Joined], network: Network) -> list[float]:
+def _naive(inputs: list[Contribution], network: Network) -> list[float]:
     """Evaluate collectives/naive.py: rank 0 receives from, then sends to, each rank in turn."""
-    (x, now, root), *others = parts
+    (x, now, root), *others = inputs
     seconds = network.alpha + network.beta * x.nbytes
     for other in others:
-        _count(other.operation, root, x.nbytes)
+        _count_message(other.operation, root, x.nbytes)
         now = max(now, other.time) + seconds
         now += network.gamma * x.nbytes
         x += other.x
     ends = [now]
     for other in others:
-        _count(root, other.operation, x.nbytes)
+        _count_message(root, other.operation, x.nbytes)
         ends.append(ends[-1] + seconds)
         other.x[...] = x
     return [ends[-1], *ends[1:]]
 
 
-def _count(sender: Operation, receiver: Operation, nbytes: int) -> None:
-    """Count a message for its sender and its receiver."""
+def _count_message(sender: Operation, receiver: Operation, nbytes: int) -> None:
     sender.traffic.send(receiver.rank, nbytes)
     receiver.traffic.receive(sender.rank, nbytes)
 
 
-def _halving_doubling(parts: list[Joined], network: Network) -> Times:
+def _halving_doubling(inputs: list[Contribution], network: Network) -> Times:
     """Evaluate collectives/halving_doubling.py: nearest peers first, then in reverse order."""
-    n, b = len(parts), parts[0].x.size
+    n, b = len(inputs), inputs[0].x.size
     k = n.bit_length() - 1
-    extra, clock = n - (1 << k), _Clock(parts, network)
+    extra, clock = n - (1 << k), _Clock(inputs, network)
     even, full_sizes = 2 * np.arange(extra), np.full(extra, b)
-    vectors = np.array([part.x for part in parts])
+    vectors = np.array([each.x for each in inputs])
     vectors[even] += vectors[even + 1]
     clock.now[even] = clock.now[even + 1] = clock.send(even + 1, even, full_sizes)
     clock.add(even, full_sizes)
@@ -136,8 +135,8 @@ def _halving_doubling(parts: list[Joined], network: Network) -> Times:
     for peers, kept in reversed(history):
         _swap(clock, ranks, peers, kept)
     clock.now[even] = clock.now[even + 1] = clock.send(even, even + 1, full_sizes)
-    for part in parts:
-        part.x[...] = sums[0]
+    for each in inputs:
+        each.x[...] = sums[0]
     return clock.now
 
 
@@ -148,7 +147,7 @@ def _swap(clock: _Clock, ranks: Sizes, peers: Sizes, sizes: Sizes) -> None:
     clock.now[ranks] = np.maximum(arrived[ranks], arrived[peers])
 
 
-ALGORITHMS: dict[str, Callable[[list[Joined], Network], Iterable[float]]] = {
+ALGORITHMS: dict[str, Callable[[list[Contribution], Network], Iterable[float]]] = {
     "naive": _naive,
     "halving_doubling": _halving_doubling,
 }

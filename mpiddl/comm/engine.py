@@ -42,14 +42,14 @@ class Transport(Protocol):
 class Handle(Request, Generic[T]):
     """A running task, as a request that completes with its return `value`."""
 
-    __slots__ = ("_engine", "_missing", "_value", "task", "waits_for")
+    __slots__ = ("_engine", "_incomplete", "_value", "task", "waits_for")
 
     def __init__(self, engine: Engine, task: Task[T], name: str) -> None:
         super().__init__(name)
         self.task = task
         self.waits_for: Wait = None
         self._engine = engine
-        self._missing = 0
+        self._incomplete = 0
         self._value: T | None = None
 
     @property
@@ -65,19 +65,19 @@ class Handle(Request, Generic[T]):
             labels = [f"condition {getattr(wait, '__qualname__', wait)}"]
         else:
             requests = (wait,) if isinstance(wait, Request) else wait or ()
-            missing = (request for request in requests if not request.done)
-            labels = ["task " * isinstance(each, Handle) + each.label for each in missing]
+            incomplete = (request for request in requests if not request.done)
+            labels = ["task " * isinstance(each, Handle) + each.label for each in incomplete]
         return f"{self.label} waits for {' and '.join(labels) or 'its turn'}"
 
     def arrived(self) -> None:
         """Count one completed request; the last one makes the task runnable."""
-        self._missing -= 1
-        if not self._missing:
+        self._incomplete -= 1
+        if not self._incomplete:
             self._engine.ready.append(self)
 
     def wake(self) -> None:
         """Resume a task that waits for requests, although they have not all completed."""
-        if self._missing:
+        if self._incomplete:
             self._detach()
             self._engine.ready.append(self)
 
@@ -89,7 +89,7 @@ class Handle(Request, Generic[T]):
         self.finish()
 
     def _detach(self) -> None:
-        wait, self._missing = self.waits_for, 0
+        wait, self._incomplete = self.waits_for, 0
         if not callable(wait):
             for request in (wait,) if isinstance(wait, Request) else wait or ():
                 request.waiter = None
@@ -119,13 +119,13 @@ class Handle(Request, Generic[T]):
                 self._engine.conditional.append((wait, self))
                 return True
             return False
-        missing = [request for request in wait if not request.done]
-        for request in missing:
+        incomplete = [request for request in wait if not request.done]
+        for request in incomplete:
             if request.waiter is not None:
                 raise ProtocolError(f"two tasks wait for {request.label!r}")
             request.waiter = self
-        self._missing = len(missing)
-        return bool(missing)
+        self._incomplete = len(incomplete)
+        return bool(incomplete)
 
 
 class Engine:
@@ -168,8 +168,8 @@ class Engine:
         return resumed
 
     def _pop_unblocked(self) -> Iterator[Handle[Any]]:
-        watching, self.conditional = self.conditional, []
-        for condition, handle in watching:
+        blocked, self.conditional = self.conditional, []
+        for condition, handle in blocked:
             if condition():
                 yield handle
             else:
@@ -196,23 +196,23 @@ class Engine:
 
     def run(self, task: Task[T], name: str = "main") -> T:
         """Run `task` and all tasks it starts to completion; return its value."""
-        return self._drive(task, name, everything=True)
+        return self._drive(task, name, all_tasks=True)
 
     def wait(self, task: Task[T], name: str = "main") -> T:
         """Run until `task` completes and return its value; other tasks stay alive."""
-        return self._drive(task, name, everything=False)
+        return self._drive(task, name, all_tasks=False)
 
     def _transport(self) -> Transport:
         if self.transport is None:
             raise ProtocolError("this engine has no transport: it is driven by the simulator")
         return self.transport
 
-    def _drive(self, task: Task[T], name: str, everything: bool) -> T:
+    def _drive(self, task: Task[T], name: str, all_tasks: bool) -> T:
         transport, idle_polls = self._transport(), 0
         handle = self.start(task, name)
         if self.watchdog:
             self.watchdog.progressed()
-        while self.alive if everything else self.ready or not handle.done:
+        while self.alive if all_tasks else self.ready or not handle.done:
             if self.yielded and not self.ready:  # poll before resuming computation
                 transport.progress()
             if (self.ready or self.conditional or self.yielded) and self.step():

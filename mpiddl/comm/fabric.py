@@ -95,18 +95,18 @@ class Span(NamedTuple):
 class Operation(Request):
     """A send or receive of `buf`, or a computation (no buffer), on one rank."""
 
-    __slots__ = ("buf", "rank", "sends", "traffic", "turn")
+    __slots__ = ("buf", "order", "rank", "sends", "traffic")
 
     def __init__(
         self, rank: int, label: str, traffic: Traffic, buf: Array = None, sends: bool = False
     ) -> None:
         super().__init__(label)
         self.rank, self.traffic, self.buf, self.sends = rank, traffic, buf, sends
-        self.turn = (0.0, 0)  # for a send: its posting time and its index among simultaneous ones
+        self.order = (0.0, 0)  # for a send: its posting time and its index among simultaneous ones
 
 
-Turn: TypeAlias = tuple[float, int]
-Pair: TypeAlias = tuple[Turn, int, Envelope, Operation, Operation, Network]  # the int breaks ties
+Order: TypeAlias = tuple[float, int]
+Match: TypeAlias = tuple[Order, int, Envelope, Operation, Operation, Network]  # int breaks ties
 
 
 class Fabric:
@@ -122,22 +122,21 @@ class Fabric:
         self.now = 0.0
         self.trace = trace
         self._rng = None if shuffle is None else Random(shuffle)
-        # last arrival, with shuffle
-        self._latest: defaultdict[Envelope, float] = defaultdict(float)
+        self._last_arrival: defaultdict[Envelope, float] = defaultdict(float)  # with shuffle
         self._events: list[tuple[float, int, Operation, Operation | None]] = []
-        self._scheduled = 0
+        self._sequence = 0
         self._posted: defaultdict[Envelope, deque[Operation]] = defaultdict(deque)
-        self._matched: list[Pair] = []
-        self._turns = [(0.0, 0)] * size
-        self._sending: list[Port] = [[] for _ in range(size)]
-        self._receiving: list[Port] = [[] for _ in range(size)]
+        self._matched: list[Match] = []
+        self._last_order = [(0.0, 0)] * size
+        self._send_ports: list[Port] = [[] for _ in range(size)]
+        self._recv_ports: list[Port] = [[] for _ in range(size)]
 
     def post(self, envelope: Envelope, /, operation: Operation, network: Network) -> None:
         """Match sends and receives that have the same `envelope`, in FIFO order."""
         if operation.sends:
-            time, count = self._turns[envelope[0]]
-            operation.turn = (self.now, count + 1 if time == self.now else 0)
-            self._turns[envelope[0]] = operation.turn
+            time, count = self._last_order[envelope[0]]
+            operation.order = (self.now, count + 1 if time == self.now else 0)
+            self._last_order[envelope[0]] = operation.order
         queue = self._posted[envelope]  # holds only sends or only receives
         if not queue or queue[0].sends is operation.sends:
             queue.append(operation)
@@ -149,7 +148,7 @@ class Fabric:
         if network is FREE:
             self.schedule(self.now, received, sent)
         else:
-            entry = (sent.turn, len(self._matched), envelope, sent, received, network)
+            entry = (sent.order, len(self._matched), envelope, sent, received, network)
             self._matched.append(entry)
 
     def _start_transfers(self) -> None:
@@ -157,11 +156,11 @@ class Fabric:
         for _, _, envelope, sent, received, network in sorted(self._matched):
             source, dest, tag, bucket = envelope
             seconds = network.alpha + network.beta * sent.buf.nbytes
-            start = reserve(self._sending[source], self._receiving[dest], self.now, seconds)
+            start = reserve(self._send_ports[source], self._recv_ports[dest], self.now, seconds)
             until = start + seconds
             if self._rng is not None:
-                until = max(until + 2.0 ** self._rng.uniform(-20, 0), self._latest[envelope])
-                self._latest[envelope] = until
+                until = max(until + 2.0 ** self._rng.uniform(-20, 0), self._last_arrival[envelope])
+                self._last_arrival[envelope] = until
             self.schedule(until, received, sent)
             if self.trace is not None:
                 where = f"tag {tag}{bucket}"
@@ -171,8 +170,8 @@ class Fabric:
 
     def schedule(self, time: float, operation: Operation, sent: Operation | None = None) -> None:
         """Schedule `operation` to complete at `time`: a computation, or the receive of `sent`."""
-        self._scheduled += 1
-        heappush(self._events, (time, self._scheduled, operation, sent))
+        self._sequence += 1
+        heappush(self._events, (time, self._sequence, operation, sent))
 
     def compute(self, seconds: float, computation: Operation) -> None:
         """Schedule `computation` to complete after `seconds`."""

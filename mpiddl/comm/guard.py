@@ -3,7 +3,7 @@
 Under plain `mpirun -np 4 python train.py`, a rank that raises or calls `sys.exit` leaves the others
 hanging. On leaving `guard`, the ranks exchange their outcomes (normal, SystemExit, interrupt,
 mpiddl error or crash) without busy-waiting. A rank that finished normally waits indefinitely; any
-other waits `GRACE` seconds.
+other waits `GRACE_PERIOD` seconds.
 
     all ranks arrive   the lowest rank with the worst outcome reports it; all use its exit code
     timeout            the rank reports its error and its number, and aborts the job
@@ -25,21 +25,21 @@ from mpi4py import MPI
 
 from mpiddl.comm.out_of_band import wait_with_backoff
 from mpiddl.errors import ConfigurationError, MpiddlError
-from mpiddl.launcher import ArgumentParser, error_message, exit_code, library_name, mismatch
+from mpiddl.launcher import ArgumentParser, error_message, exit_code, library_name, mismatch_error
 
 __all__ = ["ArgumentParser", "check_launcher", "duplicate", "guard"]
 
 OUTPUT_DELAY = 0.3  # seconds for the launcher to forward output
-GRACE = 2.0  # seconds that a failed rank waits for the others
+GRACE_PERIOD = 2.0  # seconds that a failed rank waits for the others
 
 
-class Fate(IntEnum):
-    """The outcome of the guarded block on one rank, in order of severity; LEFT is success."""
+class Outcome(IntEnum):
+    """The outcome of the guarded block on one rank, in order of severity."""
 
-    LEFT = 0
-    EXIT = 1
+    SUCCESS = 0
+    SYSTEM_EXIT = 1
     INTERRUPTED = 2
-    REFUSED = 3
+    MPIDDL_ERROR = 3
     CRASHED = 4
 
 
@@ -69,7 +69,7 @@ def check_launcher(size: int) -> None:
     `size` is the size of MPI.COMM_WORLD. Raises ConfigurationError if they differ, as when MPICH's
     mpirun starts a program that uses Open MPI's library: every process is then rank 0 of 1.
     """
-    if message := mismatch(size, library_name(MPI.Get_library_version())):
+    if message := mismatch_error(size, library_name(MPI.Get_library_version())):
         raise ConfigurationError(message)
 
 
@@ -104,31 +104,31 @@ class guard(ContextDecorator):
         trace: TracebackType | None,
     ) -> None:
         try:
-            self._end(error)
+            self._exchange_outcomes(error)
         except KeyboardInterrupt:
             _abort(130)
 
-    def _end(self, error: BaseException | None) -> None:
+    def _exchange_outcomes(self, error: BaseException | None) -> None:
         rank, size = self._guard_comm.rank, self._guard_comm.size
         outcome, code = _outcome(error)
         outcomes = np.empty((size, 3), dtype=np.int64)
         mine = np.array([outcome, code, -rank], dtype=np.int64)
         request = self._guard_comm.Iallgather(mine, outcomes)
-        if not wait_with_backoff(request, inf if outcome is Fate.LEFT else GRACE):
+        if not wait_with_backoff(request, inf if outcome is Outcome.SUCCESS else GRACE_PERIOD):
             if isinstance(error, SystemExit):
                 error = SystemExit(f"mpiddl: rank {rank} of {size} exited early: {error.code or 0}")
             _report(error, f" on rank {rank} of {size}")
             _abort(code or 1)
         worst, code, reporter = max(tuple(row) for row in outcomes.tolist())
-        if worst == Fate.LEFT or (self._reraise and outcomes[:, 0].min() > Fate.LEFT):
+        if worst == Outcome.SUCCESS or (self._reraise and outcomes[:, 0].min() > Outcome.SUCCESS):
             self._guard_comm.Free()
             return
         if rank == -reporter:
-            _report(error, f" on rank {rank} of {size}" if worst == Fate.CRASHED else "")
+            _report(error, f" on rank {rank} of {size}" if worst == Outcome.CRASHED else "")
         # Open MPI kills the job at the first nonzero exit, so wait until the message is printed.
-        wait_with_backoff(self._guard_comm.Ibarrier(), GRACE)
-        if worst == Fate.CRASHED:
-            time.sleep(0 if rank == -reporter else GRACE)
+        wait_with_backoff(self._guard_comm.Ibarrier(), GRACE_PERIOD)
+        if worst == Outcome.CRASHED:
+            time.sleep(0 if rank == -reporter else GRACE_PERIOD)
             _abort(code)
         raise SystemExit(code) from None
 
@@ -136,22 +136,22 @@ class guard(ContextDecorator):
 def _abort(code: int) -> NoReturn:
     """Abort the job and never return; MPI_Abort may return, as it only signals the launcher."""
     MPI.COMM_WORLD.Abort(code)
-    time.sleep(GRACE)
+    time.sleep(GRACE_PERIOD)
     os._exit(code)
 
 
-def _outcome(error: BaseException | None) -> tuple[Fate, int]:
+def _outcome(error: BaseException | None) -> tuple[Outcome, int]:
     if error is None:
-        return Fate.LEFT, 0
+        return Outcome.SUCCESS, 0
     if isinstance(error, SystemExit):
         if error.code is None:
-            return Fate.EXIT, 0
-        return Fate.EXIT, error.code & 0xFF if isinstance(error.code, int) else 1
+            return Outcome.SYSTEM_EXIT, 0
+        return Outcome.SYSTEM_EXIT, error.code & 0xFF if isinstance(error.code, int) else 1
     if isinstance(error, KeyboardInterrupt):
-        return Fate.INTERRUPTED, exit_code(error)
+        return Outcome.INTERRUPTED, exit_code(error)
     if isinstance(error, MpiddlError):
-        return Fate.REFUSED, exit_code(error)
-    return Fate.CRASHED, 1
+        return Outcome.MPIDDL_ERROR, exit_code(error)
+    return Outcome.CRASHED, 1
 
 
 def _report(error: BaseException | None, where: str) -> None:

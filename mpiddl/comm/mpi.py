@@ -145,7 +145,7 @@ class MPICommunicator(OutOfBand):
             buf = to_send(buf, device, self.staging, self.traffic)
         pieces = chunks(buf, self._chunk_bytes)
         outgoing = Outgoing(
-            envelope.sending, self._raw, len(pieces) * (2 if envelope.multiplexer else 1)
+            envelope.send_label, self._raw, len(pieces) * (2 if envelope.multiplexer else 1)
         )
         for piece in pieces:
             if envelope.multiplexer:
@@ -212,28 +212,28 @@ class MPICommunicator(OutOfBand):
                 try:
                     node.attach(self.windows.zeros, self.windows.sync, machine.Iprobe)
                 except ConfigurationError as error:
-                    node.obstacle = str(error)
-                node.obstacle = max(self._out_of_band.allgather(node.obstacle))
-                if node.obstacle:
+                    node.shm_error = str(error)
+                node.shm_error = max(self._out_of_band.allgather(node.shm_error))
+                if node.shm_error:
                     node.detach()
             self._nodes[blocking] = node
             self._transfers.nodes.append(node)
         return self._nodes[blocking]
 
-    def same(self, digest: bytes) -> bool:
-        """Return whether all ranks have the same `digest`, of a proposal's size; a fast barrier."""
+    def all_equal(self, digest: bytes) -> bool:
+        """Return whether all ranks have the same `digest`, of `PROPOSAL.size`; a fast barrier."""
         node = self._nodes.get(True)
-        if node and node.shares:
+        if node and node.has_buffer:
             return node.run(digest, iter((None,)), self.idle)
-        return super().same(digest)
+        return super().all_equal(digest)
 
     def reduce_if_same(self, digest: bytes, x: Array, out: Array, divisor: int) -> bool | None:
-        """Like `same`, and then write the sum of x (b,) over `divisor` to `out` (b,).
+        """Like `all_equal`, and then write the sum of x (b,) over `divisor` to `out` (b,).
 
         Does nothing and returns None unless `node(blocking=True)` has shared memory for all ranks.
         """
         node = self._nodes.get(True)
-        if not node or not node.shares:
+        if not node or not node.has_buffer:
             return None
         return node.run(digest, node.slots.allreduce(x, out, divisor), self._transfers.idle)
 
@@ -412,7 +412,7 @@ def opened(comm: MPICommunicator | MPI.Intracomm | None = None) -> Iterator[MPIC
                 yield ours
 
 
-class _Attached:
+class _CacheEntry:
     """An MPICommunicator that is cached on an mpi4py communicator, with its guard."""
 
     def __init__(self, raw: MPI.Intracomm) -> None:
@@ -442,19 +442,19 @@ def _keyval() -> int:
     return MPI.Comm.Create_keyval(delete_fn=lambda comm, keyval, value: value.close())
 
 
-def attached(comm: MPI.Intracomm | None = None) -> _Attached:
-    """Return the MPICommunicator kept for `comm` until it is freed; the first is collective."""
+def cached_communicator(comm: MPI.Intracomm | None = None) -> _CacheEntry:
+    """Return the MPICommunicator cached on `comm` until it is freed; the first is collective."""
     raw = MPI.COMM_WORLD if comm is None else comm
     if isinstance(raw, MPI.Intracomm):
-        if raw and _may_call():
-            found: _Attached | None = raw.Get_attr(_keyval())  # type: ignore[assignment]
+        if raw and _can_call_mpi():
+            found: _CacheEntry | None = raw.Get_attr(_keyval())  # type: ignore[assignment]
             if found is not None:
                 return found
     elif raw is not MPI.COMM_NULL:
         raise ConfigurationError(
             f"comm must be an mpi4py intracommunicator, an MPICommunicator or None, got {comm!r}"
         )
-    found = _Attached(raw)  # raises if MPI or `raw` cannot be used
+    found = _CacheEntry(raw)  # raises if MPI or `raw` cannot be used
     raw.Set_attr(_keyval(), found)
     return found
 
@@ -464,6 +464,6 @@ def before_finalize(function: Callable[[], None]) -> None:
     MPI.COMM_SELF.Set_attr(MPI.Comm.Create_keyval(delete_fn=lambda *_: function()), None)
 
 
-def _may_call() -> bool:
+def _can_call_mpi() -> bool:
     running = MPI.Is_initialized() and not MPI.Is_finalized()
     return running and (MPI.Query_thread() >= MPI.THREAD_SERIALIZED or MPI.Is_thread_main())

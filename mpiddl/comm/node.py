@@ -60,31 +60,21 @@ class _Operation(Request):
 class Node:
     """The placement of a communicator's ranks, and the shared buffer of this rank's node.
 
-    `groups` holds the ranks of each node.
-
-    Attributes
-    ----------
-    ranks : list of int
-        The ranks of this node; this rank is `ranks[index]`.
-    owners : int
-        The size of the smallest node. That many ranks of each node own a shard of a vector.
-    shares : bool
-        Whether the buffer exists; equal on all ranks.
-    obstacle : str
-        Why the buffer could not be allocated, or "".
+    `groups` holds the ranks of each node, and `ranks` those of this one, with this rank at `index`.
+    A vector has as many shards as the smallest node has ranks. All ranks agree on `has_buffer`.
     """
 
     def __init__(self, groups: Sequence[list[int]], rank: int) -> None:
         self.groups = groups
         self.ranks = next(group for group in groups if rank in group)
         self.index, self.size = self.ranks.index(rank), len(self.ranks)
-        self.owners = min(map(len, groups))
-        self.shares, self.obstacle = False, ""
+        self.num_shards = min(map(len, groups))
+        self.has_buffer, self.shm_error = False, ""
         self.sum = RowSum(self.size)
         self.pending: list[_Operation] = []
         self._running: Iterator[bool] | None = None
         self._barriers = self._polls = 0
-        self._polled: Any = None  # the flags of the current barrier
+        self._current_flags: Any = None
 
     def attach(
         self,
@@ -104,23 +94,23 @@ class Node:
         self.slots = Slots(self.index, table[:n], result, shorts, control[:, n : 2 * n], sync)
         self._flags = [one[:n].data for one in control]
         self._proposals = [one[-n * PROPOSAL.size :].data for one in halves]
-        self._mine = slice(self.index * PROPOSAL.size, (self.index + 1) * PROPOSAL.size)
-        self._numbers = [bytes((number,)) * n for number in range(256)]
-        self._sync, self._progress, self.shares = sync, progress, True
+        self._own_proposal = slice(self.index * PROPOSAL.size, (self.index + 1) * PROPOSAL.size)
+        self._flag_patterns = [bytes((number,)) * n for number in range(256)]
+        self._sync, self._progress, self.has_buffer = sync, progress, True
 
     def detach(self) -> None:
         """Drop the buffer and the pending operations."""
-        if self.shares:
+        if self.has_buffer:
             del self.slots, self._flags, self._proposals
-        self.shares, self._running, self._polled, self.pending = False, None, None, []
+        self.has_buffer, self._running, self._current_flags, self.pending = False, None, None, []
 
     def run(self, digest: bytes, steps: Steps, idle: Callable[[], None]) -> bool:
         """Run `steps` to the end if all ranks give the same `digest`; return whether they did.
 
         Blocks, and calls `idle` during long waits. Use either `run` or `start` on one node.
         """
-        proposals = self._proposals[self.slots.turn]
-        proposals[self._mine] = digest
+        proposals = self._proposals[self.slots.parity]
+        proposals[self._own_proposal] = digest
         for _ in steps:
             self._enter_barrier()
             if not self.spin(SPIN_POLLS):
@@ -135,7 +125,7 @@ class Node:
 
     def spin(self, polls: int) -> bool:
         """Poll the barrier, yielding the CPU in between; return whether all ranks reached it."""
-        flags, expected = self._polled.tobytes, self._expected
+        flags, expected = self._current_flags.tobytes, self._expected
         while flags() != expected:
             if not polls:
                 return False
@@ -155,33 +145,33 @@ class Node:
         while self.pending:
             if self._running is None:
                 self._running = self._run()
-            elif self._polled.tobytes() == self._expected:
+            elif self._current_flags.tobytes() == self._expected:
                 self._sync()
             else:
                 self._polls += 1
                 if not self._polls % 16:  # a peer may be waiting for a message of the caller's
                     self._progress()
                 break
-            useful = next(self._running, None)
-            if useful is None:
+            progressed = next(self._running, None)
+            if progressed is None:
                 self._running, advanced = None, True
                 continue
             self._enter_barrier()
-            if not useful:  # let the caller start the operation that the others are waiting for
+            if not progressed:  # let the caller start the operation that the others are waiting for
                 break
             advanced = True
         return advanced
 
     def _enter_barrier(self) -> None:
         number = self._barriers = (self._barriers + 1) & 0xFF
-        self._polled, self._expected = self._flags[number & 1], self._numbers[number]
-        self.slots.turn ^= 1
+        self._current_flags, self._expected = self._flags[number & 1], self._flag_patterns[number]
+        self.slots.parity ^= 1
         self._sync()
-        self._polled[self.index] = number
+        self._current_flags[self.index] = number
 
     def awaited(self) -> list[int]:
         """Return the ranks that have not reached this rank's barrier, or else all its peers."""
-        flags = zip(self.ranks, self._polled, strict=True) if self.shares else ()
+        flags = zip(self.ranks, self._current_flags, strict=True) if self.has_buffer else ()
         late = [rank for rank, flag in flags if flag != self._barriers]
         return late or [rank for rank in self.ranks if rank != self.ranks[self.index]]
 
@@ -198,28 +188,28 @@ class Node:
         first = True
         while True:
             if operation is None:
-                mine = PROPOSAL.pack(NO_KEY, 0, b"")
+                proposal = PROPOSAL.pack(NO_KEY, 0, b"")
             else:
-                mine, steps = operation.proposal, operation.steps()
+                proposal, steps = operation.proposal, operation.steps()
                 next(steps)
-            proposals = self._proposals[self.slots.turn]
-            proposals[self._mine] = mine
+            proposals = self._proposals[self.slots.parity]
+            proposals[self._own_proposal] = proposal
             yield first
-            if operation is not None and proposals.tobytes() == mine * self.size:
+            if operation is not None and proposals.tobytes() == proposal * self.size:
                 return operation, steps
-            found = list(PROPOSAL.iter_unpack(proposals))
-            largest = max(found)[0]
-            if operation is not None and min(found)[0] == largest:
-                raise self._mismatch(operation, found)
-            least = 0 if first or largest == NO_KEY else largest
-            candidates = (one for one in self.pending if one.key >= least)
+            proposed = list(PROPOSAL.iter_unpack(proposals))
+            largest = max(proposed)[0]
+            if operation is not None and min(proposed)[0] == largest:
+                raise self._mismatch(operation, proposed)
+            min_key = 0 if first or largest == NO_KEY else largest
+            candidates = (one for one in self.pending if one.key >= min_key)
             operation, first = min(candidates, key=lambda one: one.key, default=None), False
 
-    def _mismatch(self, operation: _Operation, found: list[Any]) -> ProtocolError:
+    def _mismatch(self, operation: _Operation, proposed: list[Any]) -> ProtocolError:
         self.pending.remove(operation)
         self._running = None
         vectors = "; ".join(
             f"{entries} {np.dtype(chr(dtype[0]))} on rank {rank}"
-            for rank, (_, entries, dtype) in zip(self.ranks, found, strict=True)
+            for rank, (_, entries, dtype) in zip(self.ranks, proposed, strict=True)
         )
         return ProtocolError(f"the vectors of an all-reduce differ ({operation.name}): {vectors}")

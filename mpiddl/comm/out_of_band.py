@@ -37,16 +37,16 @@ def wait_with_backoff(request: Any, limit: float = inf) -> bool:
 
 
 class OutOfBand:
-    """Out-of-band collectives on `beside`, an mpi4py communicator with no other collectives.
+    """Out-of-band collectives on `raw`, an mpi4py communicator with no other collectives.
 
     As a context manager it closes only on normal exit, since after an exception other ranks may
     never reach `close`.
     """
 
-    def __init__(self, beside: Any) -> None:
-        self._out_of_band = beside
-        self.rank: int = beside.rank
-        self.size: int = beside.size
+    def __init__(self, raw: Any) -> None:
+        self._out_of_band = raw
+        self.rank: int = raw.rank
+        self.size: int = raw.size
         self.traffic = Traffic()
 
     def __enter__(self) -> Self:
@@ -102,7 +102,7 @@ class OutOfBand:
             found = "; ".join(f"{theirs!r} on {format_ranks(ranks)}" for theirs, ranks in groups)
             raise ConfigurationError(f"ranks disagree on {what}: {found}")
 
-    def same(self, digest: bytes) -> bool:
+    def all_equal(self, digest: bytes) -> bool:
         """Return whether all ranks have the same `digest`, of equal length; a fast barrier."""
         if not self._out_of_band:
             raise ConfigurationError("this communicator is closed: create a new one")
@@ -119,10 +119,8 @@ class OutOfBand:
     def _same_repr(self, value: object) -> bool:
         """Return whether `value` has the same short repr on all ranks; a fast equality test."""
         text = np.frombuffer(repr(value).encode(), np.uint8)
-        mine, everyone = (
-            np.zeros(REPR_BYTES, np.uint8),
-            np.empty((self.size, REPR_BYTES), np.uint8),
-        )
+        mine = np.zeros(REPR_BYTES, np.uint8)
+        everyone = np.empty((self.size, REPR_BYTES), np.uint8)
         if text.size < REPR_BYTES:
             mine[0], mine[1 : 1 + text.size] = 1, text
         wait_with_backoff(self._out_of_band.Iallgather(mine, everyone))

@@ -21,22 +21,21 @@ from mpiddl.errors import ConfigurationError, Deadlock, ProtocolError
 
 __all__ = ["Network", "SimulatedCommunicator", "Span", "World"]
 
-NO_TIME = Request("nothing", done=True)
+DONE = Request("nothing", done=True)
 
 
 class SimulatedCommunicator:
     """One rank of a simulated `World`; see `mpiddl.comm.Communicator`.
 
-    `network` is the cost model of this rank's messages and additions. `where` is the label that
-    separates this bucket's messages from those of other buckets. `batched` sets whether to batch
-    collectives; uncounted communicators always do.
+    `network` is the cost model of this rank's messages and additions. `where` names its bucket, and
+    separates its messages from those of others. Uncounted communicators are always `batched`.
     """
 
     __slots__ = (
         "_batched",
         "_fabric",
         "_collectives",
-        "_where",
+        "_suffix",
         "network",
         "rank",
         "size",
@@ -56,25 +55,25 @@ class SimulatedCommunicator:
     ) -> None:
         self._fabric, self.rank, self.size = fabric, rank, size
         self._collectives, self._batched = collectives, batched
-        self.network, self.traffic, self._where = network, traffic, where
+        self.network, self.traffic, self._suffix = network, traffic, where
 
     def isend(self, buf: Array, dest: int, tag: int = 0) -> Request:
         """Start sending `buf` (b,) of any dtype; see the protocol and `Fabric.post` for errors."""
         require_flat(buf)
         require_peer(self, dest, tag)
-        label = f"send to {dest}, tag {tag}{self._where}"
+        label = f"send to {dest}, tag {tag}{self._suffix}"
         send = Operation(self.rank, label, self.traffic, buf, sends=True)
         self.traffic.send(dest, buf.nbytes)
-        self._fabric.post((self.rank, dest, tag, self._where), send, self.network)
+        self._fabric.post((self.rank, dest, tag, self._suffix), send, self.network)
         return send
 
     def irecv(self, buf: Array, source: int, tag: int = 0) -> Request:
         """Start receiving into `buf` (b,), of the sender's dtype and at least its size."""
         require_target(buf)
         require_peer(self, source, tag)
-        label = f"recv from {source}, tag {tag}{self._where}"
+        label = f"recv from {source}, tag {tag}{self._suffix}"
         receive = Operation(self.rank, label, self.traffic, buf)
-        self._fabric.post((source, self.rank, tag, self._where), receive, self.network)
+        self._fabric.post((source, self.rank, tag, self._suffix), receive, self.network)
         return receive
 
     def iallreduce(self, x: Array) -> Request:
@@ -88,9 +87,9 @@ class SimulatedCommunicator:
         if not self._batched or name not in ALGORITHMS:
             return None
         require_target(x)
-        label = f"{name} of all ranks, tag {tag}{self._where}"
+        label = f"{name} of all ranks, tag {tag}{self._suffix}"
         operation = Operation(self.rank, label, self.traffic)
-        self._collectives.join(name, self._where, tag, x, operation, self.network)
+        self._collectives.join(name, self._suffix, tag, x, operation, self.network)
         return operation
 
     def add(self, target: Array, other: Array) -> Request:
@@ -108,7 +107,7 @@ class SimulatedCommunicator:
 
     def _elapse(self, seconds: float, label: str) -> Request:
         if seconds == 0:
-            return NO_TIME
+            return DONE
         computation = Operation(self.rank, label, self.traffic)
         self._fabric.compute(seconds, computation)
         return computation
@@ -119,7 +118,7 @@ class SimulatedCommunicator:
 
     def for_bucket(self, index: int) -> SimulatedCommunicator:
         """Return the communicator of bucket `index`: separate tags, shared traffic counters."""
-        where = f"{self._where}, lane {index}"
+        where = f"{self._suffix}, lane {index}"
         return self._clone(self.network, self.traffic, self._batched, where)
 
     def shared(self, like: Array) -> Array:
@@ -128,7 +127,7 @@ class SimulatedCommunicator:
 
     def uncounted(self) -> SimulatedCommunicator:
         """Return a communicator with separate tags and counters whose messages take no time."""
-        return self._clone(FREE, Traffic(), True, f"{self._where}, uncounted")
+        return self._clone(FREE, Traffic(), True, f"{self._suffix}, uncounted")
 
     def _clone(
         self, network: Network, traffic: Traffic, batched: bool, where: str
@@ -200,7 +199,7 @@ class World:
         except Exception as error:
             error.add_note(f"on simulated rank {self._running}, at {self.now} s")
             raise
-        self._require_end()
+        self._require_finished()
         return [handle.value for handle in handles]
 
     def _run_until_blocked(self, rank: int) -> None:
@@ -213,7 +212,7 @@ class World:
         names = ", ".join(sorted(task.label for task in [*engine.ready, *engine.yielded]))
         raise ProtocolError(f"{names}: a task that polls stalls virtual time; yield a request")
 
-    def _require_end(self) -> None:
+    def _require_finished(self) -> None:
         unmatched = [f"  rank {each.rank}: {each.label}" for each in self._fabric.unmatched()]
         waits = []
         for rank, engine in enumerate(self._engines):

@@ -33,7 +33,7 @@ class Slots:
     """The shared bytes of a node of n ranks, as used by its rank `index`.
 
     `slots` has shape (n, s) and `result` (2 s,). For short vectors, `short` (2, 2, n, t) holds two
-    sets of inputs and results, and `published` (2, n) the results' flags; `turn` selects the set
+    sets of inputs and results, and `published` (2, n) the results' flags; `parity` selects the set
     that no rank is still reading. `sync` orders loads and stores.
     """
 
@@ -47,7 +47,7 @@ class Slots:
         sync: Callable[[], None],
     ) -> None:
         self._published, self._sync = [flags.data for flags in published], sync
-        self.index, self.size, self.turn = index, len(slots), 1
+        self.index, self.size, self.parity = index, len(slots), 1
         self._slots, self._result, self._short = slots, result, short
         self._short_bytes, self._medium_bytes = (short.shape[-1], min(MEDIUM_BYTES, slots.shape[1]))
         self._pairs = 1 << max((self.size - 1).bit_length() - 1, 0)  # some may be single ranks
@@ -72,9 +72,10 @@ class Slots:
         return self._paired(x, out, divisor)
 
     def _replicated(self, x: Array, out: Array, divisor: int) -> Steps:
-        mine, results, additions, left, right = self._cached(Slots._replicated_views, x)[self.turn]
-        published = self._published[self.turn]
-        mine[...], published[self.index] = x, 0
+        views = self._cached(Slots._replicated_views, x)
+        slot, results, additions, left, right = views[self.parity]
+        published = self._published[self.parity]
+        slot[...], published[self.index] = x, 0
         yield
         if (rank := published.tobytes().find(1)) >= 0:
             self._sync()
@@ -97,8 +98,8 @@ class Slots:
         return [(table[row], results, *self._sum.levels(table, reverse)) for table, results in sets]
 
     def _sharded(self, x: Array, out: Array, divisor: int) -> Steps:
-        mine, shard, result, additions, left, right = self._cached(Slots._sharded_views, x)
-        mine[...] = x
+        slot, shard, result, additions, left, right = self._cached(Slots._sharded_views, x)
+        slot[...] = x
         yield
         if shard.size:
             for operands in additions:
@@ -111,8 +112,8 @@ class Slots:
         slots, result = self._slots.view(x.dtype), self._result.view(x.dtype)[: x.size]
         owners = min(self.size, -(-2 * self.size * x.nbytes // BLOCK))  # as few as fit the cache
         shard = _shard(x, self.index, owners)
-        mine = slots[self.index, : x.size]
-        return mine, result[shard], result, *self._sum.levels(slots[:, shard])
+        slot = slots[self.index, : x.size]
+        return slot, result[shard], result, *self._sum.levels(slots[:, shard])
 
     def _paired(self, x: Array, out: Array, divisor: int) -> Steps:
         step, add = self._chunk_bytes // x.itemsize, np.add

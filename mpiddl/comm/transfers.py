@@ -68,16 +68,8 @@ class Outgoing(Request):
 class Envelope:
     """A message envelope and datatype, cached for all messages that share them.
 
-    Parameters
-    ----------
-    raw, datatype : object
-        MPI's communicator and datatype.
-    peer, tag : int
-        The MPI rank and tag.
-    name : str
-        The tag and bucket, for labels.
-    multiplexer : Multiplexer or None
-        Carries the messages if `tag` is an address rather than an MPI tag; see tags.py.
+    `raw` is MPI's communicator, and `name` gives the tag and bucket for labels. A `multiplexer`
+    carries the messages if `tag` is an address rather than an MPI tag; see tags.py.
     """
 
     def __init__(
@@ -94,13 +86,13 @@ class Envelope:
         self.traffic, self.multiplexer = traffic, multiplexer
         self.key = id(multiplexer or raw), peer, tag  # equal keys match the same messages
         name = name or f"tag {tag}"
-        self.sending, self.receiving = f"send to {peer}, {name}", f"recv from {peer}, {name}"
+        self.send_label, self.recv_label = f"send to {peer}, {name}", f"recv from {peer}, {name}"
 
 
 class Incoming(Request):
     """A receive into `wire` (b,); `deliver` is called with the byte count before it completes."""
 
-    __slots__ = ("_received", "_chunk_bytes", "_deliver", "_wire", "envelope", "long")
+    __slots__ = ("_received", "_chunk_bytes", "_on_received", "_buffer", "envelope", "long")
 
     def __init__(
         self,
@@ -110,13 +102,9 @@ class Incoming(Request):
         chunk_bytes: int,
         deliver: Callable[[int], None] | None = None,
     ) -> None:
-        super().__init__(envelope.receiving)
-        self.envelope, self._wire, self._chunk_bytes, self._deliver = (
-            envelope,
-            wire,
-            chunk_bytes,
-            deliver,
-        )
+        super().__init__(envelope.recv_label)
+        self.envelope, self._buffer = envelope, wire
+        self._chunk_bytes, self._on_received = chunk_bytes, deliver
         self.long = bool(wire.nbytes >= chunk_bytes)  # the message may have several chunks
         self._received = 0
 
@@ -127,7 +115,7 @@ class Incoming(Request):
 
     def post(self) -> Any:
         """Post the receive of the next chunk and return its MPI request."""
-        piece, envelope = self._wire, self.envelope
+        piece, envelope = self._buffer, self.envelope
         if self.long:
             start = self._received // piece.itemsize
             piece = piece[start : start + self._chunk_bytes // piece.itemsize]
@@ -144,18 +132,18 @@ class Incoming(Request):
         self._received += nbytes
         if nbytes == self._chunk_bytes:
             return self.post()
-        if self._deliver is not None:
-            self._deliver(self._received)
-        self._wire = self._deliver = None  # a completed request must not keep its buffer alive
+        if self._on_received is not None:
+            self._on_received(self._received)
+        self._buffer = self._on_received = None  # do not keep the buffer alive after completion
         self.finish(self._received)
         return None
 
 
 POLL_INTERVAL = 100e-6  # in seconds, while tasks can run
-BURST = 20  # consecutive polls, each after yielding the CPU
+POLLS_PER_BURST = 20  # each after yielding the CPU
 LONG_MESSAGE_POLLS = 32  # polls of `advance_long_messages`
-SPIN = 50  # empty bursts before the first sleep, with one core per rank
-NODE_SPIN = 20  # the same while a shared-memory operation is pending, whose polls are cheap
+SPIN_BURSTS = 50  # empty bursts before the first sleep, with one core per rank
+NODE_BURSTS = 20  # the same while a shared-memory operation is pending, whose polls are cheap
 MIN_SLEEP, MAX_SLEEP = 20e-6, 200e-6  # in seconds
 
 yield_cpu = getattr(os, "sched_yield", lambda: None)  # macOS has none
@@ -170,7 +158,7 @@ class Transfers:
         self._testsome = testsome
         # On shared cores, bursts take longer and delay other ranks. Tuned by measurement: 6 bursts
         # for two ranks per core, 1 for four, none for five or more.
-        self._spin = round(SPIN / max(ranks_per_core, 1.0) ** 3)
+        self._bursts = round(SPIN_BURSTS / max(ranks_per_core, 1.0) ** 3)
         # With many ranks per core, waiting ranks that wake too often starve the one they wait for.
         self._backoff = min(max(ranks_per_core / 4, 1.0) ** 1.5, 16.0)
         self._requests: list[Any] = []
@@ -180,7 +168,7 @@ class Transfers:
         self._timers: list[tuple[float, int, Request]] = []
         self.nodes: list[Any] = []  # polled for shared-memory operations; see node.py
         self.multiplexers: set[Any] = set()  # those in use; see tags.py
-        self._timed = 0
+        self._timer_count = 0
         self._next_poll = 0.0
         self._idle_calls = 0  # calls of `idle` in this wait
 
@@ -211,8 +199,8 @@ class Transfers:
     def timer(self, seconds: float, what: str) -> Request:
         """Return a request that completes after `seconds`."""
         request = Request(f"{seconds} s of {what}")
-        self._timed += 1
-        heappush(self._timers, (time.perf_counter() + seconds, self._timed, request))
+        self._timer_count += 1
+        heappush(self._timers, (time.perf_counter() + seconds, self._timer_count, request))
         return request
 
     def computing(self) -> bool:
@@ -243,7 +231,7 @@ class Transfers:
         """Poll if the polling interval has elapsed; return whether any operation completed."""
         self._idle_calls = 0
         now = time.perf_counter()
-        return self._finish(now) if now >= self._next_poll else self._expire(now)
+        return self._poll_all(now) if now >= self._next_poll else self._expire(now)
 
     def advance_long_messages(self) -> None:
         """Poll several times in a row, since one call of MPI moves only a segment over TCP."""
@@ -254,16 +242,16 @@ class Transfers:
         """Poll for completed operations, and wait briefly if there are none."""
         if not (self._requests or self._timers or self._idle_calls):
             for node in self.nodes:  # nothing else to poll, so a tight loop will do
-                if node.pending and node.spin(BURST) and node.poll():
+                if node.pending and node.spin(POLLS_PER_BURST) and node.poll():
                     return
-        if self._finish(time.perf_counter()):
+        if self._poll_all(time.perf_counter()):
             self._idle_calls = 0
             return
         self._idle_calls += 1
-        node_pending = self.nodes and any(node.pending for node in self.nodes)
-        sleeps = self._idle_calls - (max(self._spin, NODE_SPIN) if node_pending else self._spin)
+        on_node = self.nodes and any(node.pending for node in self.nodes)
+        sleeps = self._idle_calls - (max(self._bursts, NODE_BURSTS) if on_node else self._bursts)
         if sleeps <= 0:
-            for _ in range(BURST):
+            for _ in range(POLLS_PER_BURST):
                 yield_cpu()
                 if self._poll():
                     self._idle_calls = 0
@@ -274,7 +262,7 @@ class Transfers:
             pause = min(pause, max(self._timers[0][0] - time.perf_counter(), 0.0))
         time.sleep(pause)
 
-    def _finish(self, now: float) -> bool:
+    def _poll_all(self, now: float) -> bool:
         self._next_poll = now + POLL_INTERVAL
         expired = bool(self._timers) and self._expire(now)
         return self._poll() or expired
@@ -297,7 +285,7 @@ class Transfers:
             for incoming, request in multiplexer.match():
                 self._requests[self._operations.index(incoming)] = request
         try:
-            ended = self._testsome(self._requests, self._statuses)
+            indices = self._testsome(self._requests, self._statuses)
         except RuntimeError as error:  # MPI.Exception, such as a message longer than its buffer
             unmatched = {id(multiplexer.unmatched) for multiplexer in self.multiplexers}
             failed = [i for i, r in enumerate(self._requests) if not r and id(r) not in unmatched]
@@ -305,10 +293,10 @@ class Transfers:
             for index in reversed(failed):
                 self._remove(index)
             raise ProtocolError(f"MPI failed in: {labels}: {error}") from error
-        if not ended:
+        if not indices:
             return False
         completed = []
-        for index, status in zip(ended, self._statuses):  # noqa: B905 - statuses may be longer
+        for index, status in zip(indices, self._statuses):  # noqa: B905 - statuses may be longer
             next_request = self._operations[index].advance(status)
             if next_request is None:
                 completed.append(index)
@@ -348,13 +336,13 @@ def require_staging(staging: str) -> None:
 
 def to_send(buf: Array, device: Device, staging: Staging, traffic: Traffic) -> Array:
     """Return the MPI send buffer for the device array `buf`."""
-    wire = buf
+    mpi_buf = buf
     if staging == "staged":
-        wire = device.host_buffer(buf)
-        device.to_host(wire, buf)
+        mpi_buf = device.host_buffer(buf)
+        device.to_host(mpi_buf, buf)
         traffic.staged_bytes += buf.nbytes
     device.synchronize()
-    return wire
+    return mpi_buf
 
 
 def to_receive(
@@ -364,11 +352,11 @@ def to_receive(
     if staging == "direct":
         device.synchronize()
         return buf, None
-    wire = device.host_buffer(buf)
+    mpi_buf = device.host_buffer(buf)
 
-    def deliver(nbytes: int) -> None:
+    def copy_to_device(nbytes: int) -> None:
         count = nbytes // buf.itemsize
-        device.to_device(buf[:count], wire[:count])
+        device.to_device(buf[:count], mpi_buf[:count])
         traffic.staged_bytes += nbytes
 
-    return wire, deliver
+    return mpi_buf, copy_to_device

@@ -44,7 +44,7 @@ class Watchdog:
         self.rank, self.heartbeats = rank, heartbeats
         self.warn_after = _seconds("warn_after", warn_after)
         self.timeout = _seconds("timeout", timeout)
-        self.began, self.next_report = 0.0, inf  # when any rank last progressed; seconds from then
+        self.stall_start, self.next_report = 0.0, inf  # the latter in seconds from the former
         self._progressed = self._checked = self._polled = self._requested = 0.0
 
     def progressed(self) -> None:
@@ -63,19 +63,19 @@ class Watchdog:
         if heartbeats and heartbeats.computing():
             return
         if restart:
-            self.began, self.next_report = now, self.warn_after
+            self.stall_start, self.next_report = now, self.warn_after
         elif now - self._checked > SUSPENSION_SECONDS:  # the others need time to reply
-            self.began += now - self._checked - SUSPENSION_SECONDS / 10
+            self.stall_start += now - self._checked - SUSPENSION_SECONDS / 10
         self._checked = now
         if heartbeats:
             self._poll(now)
-            if heartbeats.last_progress > self.began + POLL_INTERVAL:
-                self.began, self.next_report = heartbeats.last_progress, self.warn_after
+            if heartbeats.last_progress > self.stall_start + POLL_INTERVAL:
+                self.stall_start, self.next_report = heartbeats.last_progress, self.warn_after
             interval = min(self.next_report, self.timeout) / HEARTBEATS_PER_REPORT
-            if now - max(self.began, self._requested) >= interval:
+            if now - max(self.stall_start, self._requested) >= interval:
                 self._requested = now
                 heartbeats.request()
-        waited = now - self.began
+        waited = now - self.stall_start
         if waited >= self.timeout:
             raise Timeout(
                 f"{self._describe(tasks, waited)}. Check that the ranks named are running and make "
@@ -87,21 +87,21 @@ class Watchdog:
             sys.stderr.flush()
 
     def _describe(self, tasks: Iterable[Request], waited: float) -> str:
-        waits = _listed(sorted({str(task) for task in tasks if task.label != BACKGROUND}))
+        waits = _format_list(sorted({str(task) for task in tasks if task.label != BACKGROUND}))
         text = f"rank {self.rank} has made no progress for {waited:.1f} s: {waits}"
         if not self.heartbeats:
             return text
         silent = [
             f"rank {rank} on host {self.heartbeats.hosts[rank]}"
             for rank, replied in enumerate(self.heartbeats.last_reply)
-            if rank != self.rank and replied < self.began + waited / 2
+            if rank != self.rank and replied < self.stall_start + waited / 2
         ]
         if not silent:
             return f"{text}. All ranks are waiting"
-        return f"{text}. Held up by {_listed(silent)} (frozen, or busy outside mpiddl)"
+        return f"{text}. Held up by {_format_list(silent)} (frozen, or busy outside mpiddl)"
 
 
-def _listed(items: list[str]) -> str:
+def _format_list(items: list[str]) -> str:
     more = [f"and {len(items) - MAX_LISTED} more"] if len(items) > MAX_LISTED else []
     return "; ".join(items[:MAX_LISTED] + more)
 

@@ -5,9 +5,7 @@ Source  Kingma & Ba, "Adam: a method for stochastic optimization", ICLR 2015, Al
         ICLR 2019.  arXiv:1711.05101
 Paper   m <- beta1 m + (1 - beta1) g;   v <- beta2 v + (1 - beta2) g^2
         x <- x - gam_k (m / (1 - beta1^k)) / (sqrt(v / (1 - beta2^k)) + eps)      k = 1, 2, ..
-Notation
-        m, v: the first and second moments, of b entries
-        k: `count`, the updates so far
+Notation m, v: the first and second moments, of b entries
 Cost    m, v and one scratch vector (b,)
 Quality invariant to the scale of the gradients, apart from eps
 Differs from the paper: the bias correction uses k, the number of updates by this optimizer; the
@@ -28,7 +26,7 @@ from mpiddl.optim.weight_decay import WeightDecay
 
 
 @dataclass(frozen=True)
-class Adaptive(BaseOptimizerConfig):
+class AdamConfig(BaseOptimizerConfig):
     """Base class with the options of Adam and its variants.
 
     `beta1` and `beta2` are the decay rates of the moving averages of g and g^2, in [0, 1). `eps` is
@@ -48,7 +46,7 @@ class Adaptive(BaseOptimizerConfig):
 
 @optimizers.register("adam")
 @dataclass(frozen=True)
-class Adam(Adaptive, WeightDecay):
+class Adam(AdamConfig, WeightDecay):
     """Adam with bias correction."""
 
     def open(self, like: Array, layers: tuple[slice, ...]) -> Optimizer:
@@ -58,7 +56,7 @@ class Adam(Adaptive, WeightDecay):
 
 @optimizers.register("adamw")
 @dataclass(frozen=True)
-class AdamW(Adaptive, WeightDecay):
+class AdamW(AdamConfig, WeightDecay):
     """Adam with decoupled weight decay, 0.01 by default as in ``torch.optim.AdamW``."""
 
     weight_decay: float = field(default=0.01, kw_only=True)
@@ -69,9 +67,9 @@ class AdamW(Adaptive, WeightDecay):
 
 
 class Moments:
-    """The first and second moment estimates for one vector (b,)."""
+    """The first and second moment estimates for one vector (b,), after k = `count` updates."""
 
-    def __init__(self, config: Adaptive, like: Array) -> None:
+    def __init__(self, config: AdamConfig, like: Array) -> None:
         self.config, self.xp, self.count = config, namespace(like), 0
         self.m, self.v = self.xp.zeros_like(like), self.xp.zeros_like(like)
 
@@ -92,7 +90,7 @@ class Moments:
 
 
 class _Adam:
-    def __init__(self, config: Adaptive, like: Array, decay: float = 0.0) -> None:
+    def __init__(self, config: AdamConfig, like: Array, decay: float = 0.0) -> None:
         self.config, self.moments, self.decay = config, Moments(config, like), decay
         self.step = specialized(_step, self.moments.xp)
         self.scratch = namespace(like).empty_like(like)

@@ -3,9 +3,7 @@
 Source  Pascanu, Mikolov & Bengio, "On the difficulty of training recurrent neural networks", ICML
         2013, Algorithm 1.  arXiv:1211.5063
 Paper   if |g| > c:  g <- c g / |g|;         x <- x - gam_t g
-Notation
-        c: `norm`
-        |g|: over all entries of the model
+Notation |g|: over all entries of the model
 Cost    one scratch vector (b,)
 Quality the step norm is at most gam_t c; for |g| <= c the step is bitwise identical to SGD
 Differs from the paper: as the outer optimizer it clips the aggregated gradient, so n workers match
@@ -27,7 +25,7 @@ from mpiddl.optim.weight_decay import WeightDecay
 @optimizers.register("clipped")
 @dataclass(frozen=True)
 class Clipped(WeightDecay):
-    """SGD with the gradient's norm clipped to `norm`."""
+    """SGD with the gradient's norm clipped to c = `norm`."""
 
     norm: float = 1.0
 

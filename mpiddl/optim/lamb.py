@@ -21,14 +21,14 @@ from typing import ClassVar
 
 from mpiddl.arrays import Array, namespace
 from mpiddl.optim import optimizers
-from mpiddl.optim.adam import Adaptive, Moments
-from mpiddl.optim.lars import Trust
+from mpiddl.optim.adam import AdamConfig, Moments
+from mpiddl.optim.lars import TrustRatios
 from mpiddl.optim.weight_decay import WeightDecay
 
 
 @optimizers.register("lamb")
 @dataclass(frozen=True)
-class LAMB(Adaptive, WeightDecay):
+class LAMB(AdamConfig, WeightDecay):
     """Adam with a step size for each layer; the weight `decay` precedes the trust ratio."""
 
     eps: float = 1e-6
@@ -49,7 +49,8 @@ class LAMB(Adaptive, WeightDecay):
 class _LAMB:
     def __init__(self, config: LAMB, like: Array, layers: tuple[slice, ...]) -> None:
         xp = namespace(like)
-        self.config, self.moments, self.trust = config, Moments(config, like), Trust(like, layers)
+        self.config, self.moments = config, Moments(config, like)
+        self.trust = TrustRatios(like, layers)
         self.multiply, self.step = xp.multiply, xp.empty_like(like)
 
     def apply(self, x: Array, direction: Array, t: int) -> None:
@@ -57,7 +58,7 @@ class _LAMB:
         self.moments.direction(direction, out=self.step)
         self.multiply(x, config.decay, out=trust.scratch)
         self.step += trust.scratch
-        trust.norms(x, out=trust.weights)
-        trust.norms(self.step, out=trust.updates)
+        trust.norms(x, out=trust.weight_norms)
+        trust.norms(self.step, out=trust.update_norms)
         trust.scale(self.step, config.at(t))
         x -= self.step

@@ -25,7 +25,7 @@ from mpiddl.optim import optimizers
 from mpiddl.optim.weight_decay import WeightDecay
 
 
-class Trust:
+class TrustRatios:
     """Layer-wise norms and trust ratios of LARS and LAMB, for vectors like `like` (b,)."""
 
     def __init__(self, like: Array, layers: tuple[slice, ...]) -> None:
@@ -33,8 +33,7 @@ class Trust:
             raise ValueError(f"layers {layers} do not cover a vector of {like.size} entries")
         xp = namespace(like)
         self.xp, self.layers, self.scratch = xp, layers, xp.empty_like(like)
-        # per-layer norms: the numerators and denominators of the trust ratios
-        self.weights, self.updates = (xp.zeros(len(layers), like.dtype) for _ in range(2))
+        self.weight_norms, self.update_norms = (xp.zeros(len(layers), like.dtype) for _ in range(2))
 
     def norms(self, v: Array, out: Array) -> None:
         """Write the 2-norm of each layer of `v` (b,) into `out` (layers,)."""
@@ -45,15 +44,15 @@ class Trust:
         self.xp.sqrt(out, out=out)
 
     def scale(self, u: Array, factor: float) -> None:
-        """Multiply each layer of `u` (b,) by `factor` times its trust ratio, weights / updates."""
-        zero = (self.weights == 0) | (self.updates == 0)
-        self.xp.copyto(self.weights, 1, where=zero)
-        self.xp.copyto(self.updates, 1, where=zero)
-        self.weights /= self.updates
-        self.weights *= factor
+        """Multiply each layer of `u` (b,) by `factor` times weight norm / update norm."""
+        zero = (self.weight_norms == 0) | (self.update_norms == 0)
+        self.xp.copyto(self.weight_norms, 1, where=zero)
+        self.xp.copyto(self.update_norms, 1, where=zero)
+        self.weight_norms /= self.update_norms
+        self.weight_norms *= factor
         for index, layer in enumerate(self.layers):
             part = u[layer]
-            part *= self.weights[index : index + 1]
+            part *= self.weight_norms[index : index + 1]
 
 
 @optimizers.register("lars")
@@ -80,16 +79,16 @@ class LARS(WeightDecay):
 class _LARS:
     def __init__(self, config: LARS, like: Array, layers: tuple[slice, ...]) -> None:
         xp = namespace(like)
-        self.config, self.multiply, self.trust = config, xp.multiply, Trust(like, layers)
+        self.config, self.multiply, self.trust = config, xp.multiply, TrustRatios(like, layers)
         self.v, self.step = xp.zeros_like(like), xp.empty_like(like)
         self.decay_term = xp.zeros(len(layers), like.dtype)
 
     def apply(self, x: Array, direction: Array, t: int) -> None:
         config, trust = self.config, self.trust
-        trust.norms(x, out=trust.weights)
-        trust.norms(direction, out=trust.updates)
-        self.multiply(trust.weights, config.decay, out=self.decay_term)
-        trust.updates += self.decay_term  # |g| + decay |w|
+        trust.norms(x, out=trust.weight_norms)
+        trust.norms(direction, out=trust.update_norms)
+        self.multiply(trust.weight_norms, config.decay, out=self.decay_term)
+        trust.update_norms += self.decay_term  # |g| + decay |w|
         self.multiply(x, config.decay, out=self.step)
         self.step += direction
         trust.scale(self.step, config.at(t))

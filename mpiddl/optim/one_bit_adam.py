@@ -9,9 +9,7 @@ Paper   T_w rounds of Adam on the uncompressed mean gradient.  Then v is frozen,
         each round:       u <- mean of C(sum gam m + e);  x <- x_old - u / (sqrt(v) + eps)
                           m <- u / sum gam
 Notation
-        T_w: `warmup`
         m, v: Adam's first and second moments, in `moments`
-        sqrt(v) + eps: `denominator`
         sum gam: `rate_sum`
         C, e: the channel's compressor and residual
 Cost    m, v, the denominator, its reciprocal and a scratch vector (b,)
@@ -28,15 +26,15 @@ from dataclasses import dataclass
 from mpiddl.arrays import Array, namespace
 from mpiddl.errors import ConfigurationError
 from mpiddl.optim import Optimizer, optimizers
-from mpiddl.optim.adam import Adaptive, Moments
+from mpiddl.optim.adam import AdamConfig, Moments
 from mpiddl.optim.single_worker import SingleWorker
 from mpiddl.optim.weight_decay import WeightDecay
 
 
 @optimizers.register("one_bit_adam")
 @dataclass(frozen=True)
-class OneBitAdam(Adaptive, WeightDecay):
-    """Adam with v frozen after `warmup` rounds. Acts as both inner and outer optimizer."""
+class OneBitAdam(AdamConfig, WeightDecay):
+    """Adam with v frozen after T_w = `warmup` rounds. Acts as both inner and outer optimizer."""
 
     warmup: int = 100
 
@@ -50,7 +48,7 @@ class OneBitAdam(Adaptive, WeightDecay):
 
     def pair(self, like: Array) -> tuple[Optimizer, Optimizer]:
         """Return the inner and the outer optimizer for vectors like `like` (b,)."""
-        shared = _Shared(self, like)
+        shared = _SharedState(self, like)
         return self.with_weight_decay(_Inner(shared), like), _Outer(shared)
 
     def open(self, like: Array, layers: tuple[slice, ...]) -> Optimizer:
@@ -58,14 +56,14 @@ class OneBitAdam(Adaptive, WeightDecay):
         return SingleWorker(*self.pair(like), like)
 
 
-class _Shared:
+class _SharedState:
     def __init__(self, config: OneBitAdam, like: Array) -> None:
         xp = namespace(like)
         self.config, self.moments, self.rate_sum = config, Moments(config, like), 0.0
         self.denominator, self.inverse, self.scratch = (xp.empty_like(like) for _ in range(3))
 
     @property
-    def warm(self) -> bool:
+    def warmed_up(self) -> bool:
         """Whether the warm-up is complete."""
         return self.moments.count >= self.config.warmup
 
@@ -79,12 +77,12 @@ class _Shared:
 
 
 class _Inner:
-    def __init__(self, shared: _Shared) -> None:
+    def __init__(self, shared: _SharedState) -> None:
         self.shared = shared
 
     def apply(self, x: Array, direction: Array, t: int) -> None:
         shared, moments = self.shared, self.shared.moments
-        if not shared.warm:
+        if not shared.warmed_up:
             x -= direction  # makes the communicated update equal to the gradient
             return
         moments.update_first(direction, out=shared.scratch)
@@ -96,16 +94,16 @@ class _Inner:
 
 
 class _Outer:
-    def __init__(self, shared: _Shared) -> None:
+    def __init__(self, shared: _SharedState) -> None:
         self.shared = shared
 
     def apply(self, x: Array, direction: Array, t: int) -> None:
         shared, moments = self.shared, self.shared.moments
-        if not shared.warm:
+        if not shared.warmed_up:
             moments.direction(direction, out=shared.scratch)
             shared.scratch *= shared.config.at(t)
             x -= shared.scratch
-            if shared.warm:
+            if shared.warmed_up:
                 shared.freeze()
             return
         x -= direction

@@ -15,9 +15,8 @@ MIN_POSITIVE = 1e-30  # representable in float32
 class BaseOptimizerConfig(Described):
     """An optimizer configuration whose first field is the step size.
 
-    A subclass sets `is_identity` if, as the outer optimizer, it applies the update unchanged.
-
-    `rate` is the step size gam; a string such as ``"0.1@sqrt"`` is parsed.
+    `rate` is the step size gam; a string such as ``"0.1@sqrt"`` is parsed. A subclass sets
+    `outer_is_identity` if, as the outer optimizer, it applies the update unchanged.
     """
 
     rate: float | Rate

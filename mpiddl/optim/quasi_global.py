@@ -6,7 +6,7 @@ Paper   each step:       x <- x - gam (g + beta m)
         each round:      m <- beta m + (1 - beta) (x_old - x) / (gam H)
 Notation
         g, x_old - x: `direction`
-        m: `m` (b,), shared by the inner and the outer optimizer
+        m: the momentum buffer (b,), shared by the inner and the outer optimizer
         gam H: `rate_sum`, the sum of the step sizes since the last synchronization
 Cost    m and one scratch vector (b,)
 Quality the workers' momenta stay close under heterogeneous data; on a single worker this is
@@ -31,7 +31,7 @@ class QuasiGlobal(WeightDecay):
 
     beta: float = 0.9
 
-    is_identity: ClassVar[bool] = True
+    outer_is_identity: ClassVar[bool] = True  # `_Outer` applies the update to x unchanged
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -39,7 +39,7 @@ class QuasiGlobal(WeightDecay):
 
     def pair(self, like: Array) -> tuple[Optimizer, Optimizer]:
         """Return the inner and the outer optimizer for vectors like `like` (b,), with m = 0."""
-        shared = _Shared(self, like)
+        shared = _SharedState(self, like)
         return self.with_weight_decay(_Inner(shared), like), _Outer(shared)
 
     def open(self, like: Array, layers: tuple[slice, ...]) -> Optimizer:
@@ -47,14 +47,14 @@ class QuasiGlobal(WeightDecay):
         return SingleWorker(*self.pair(like), like)
 
 
-class _Shared:
+class _SharedState:
     def __init__(self, config: QuasiGlobal, like: Array) -> None:
         self.config, self.rate_sum = config, 0.0
         self.m, self.scratch = namespace(like).zeros_like(like), namespace(like).empty_like(like)
 
 
 class _Inner:
-    def __init__(self, shared: _Shared) -> None:
+    def __init__(self, shared: _SharedState) -> None:
         self.shared = shared
 
     def apply(self, x: Array, direction: Array, t: int) -> None:
@@ -67,7 +67,7 @@ class _Inner:
 
 
 class _Outer:
-    def __init__(self, shared: _Shared) -> None:
+    def __init__(self, shared: _SharedState) -> None:
         self.shared = shared
 
     def apply(self, x: Array, direction: Array, t: int) -> None:

@@ -20,7 +20,7 @@ class SGD(WeightDecay):
     """Plain SGD, with optional weight decay."""
 
     @property
-    def is_identity(self) -> bool:
+    def outer_is_identity(self) -> bool:
         """Whether, as the outer optimizer, it applies the aggregated update unchanged."""
         return self.rate == 1 and not self.weight_decay
 

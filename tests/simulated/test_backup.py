@@ -41,7 +41,7 @@ def job(line, n, clocks=8, seed=1, d=D, pace="intermittent:1e-3,chance=0.2,facto
 
 def quorum(run, clock):
     """Return the number of pushes that complete a round."""
-    active = sum(clock < end for end in run.all_clocks)
+    active = sum(clock < end for end in run.worker_rounds)
     return max(1, active - run.variant.architecture.backup)
 
 
@@ -126,7 +126,7 @@ def test_recursion_detects_a_dropped_gradient(monkeypatch):
 
     def forget(self):
         receive(self)
-        self.late[...] = 0
+        self.late_update[...] = 0
 
     monkeypatch.setattr(BackupClient, "receive", forget)
     result = simulate(run, NETWORK, shuffle=3)[0]
@@ -149,7 +149,7 @@ def test_updates_are_conserved(servers, compression, plan, monkeypatch):
         push(self, clock, finite)
 
     def closed(self):
-        count = len(self.joined)
+        count = len(self.round_pushes)
         close(self)
         taken[self.span] += self.mean * count
 
@@ -166,10 +166,10 @@ def test_updates_are_conserved(servers, compression, plan, monkeypatch):
     monkeypatch.setattr(BackupServer, "_close", closed)
     run = job(f"bsp / ps:{servers}backup=2 / {compression} / {plan} / sgd:{GAM}>sgd:1", 4)
     simulate(run, NETWORK, shuffle=2)
-    assert any(end.late.any() for end in ends)
+    assert any(end.late_update.any() for end in ends)
     rest = np.zeros(D)
     for end in ends:
-        rest[spans[id(end)]] += end.late + getattr(end.up, "residual", 0)
+        rest[spans[id(end)]] += end.late_update + getattr(end.up, "residual", 0)
     assert np.allclose(moved, taken + rest, rtol=0, atol=1e-13)
     assert not np.allclose(moved, taken, rtol=0, atol=1e-6)
 
@@ -205,7 +205,7 @@ def check_events(event_log, run):
         for _, _, choice, worker, of, delay, staleness, *_ in rows.tolist():
             assert choice == worker
             assert staleness == 0
-            assert next_round[worker] <= of < run.all_clocks[worker]
+            assert next_round[worker] <= of < run.worker_rounds[worker]
             assert delay == clock - of >= 0
             next_round[worker] = of + 1
             if not delay:
@@ -232,7 +232,7 @@ def test_rounds_complete_in_any_delivery_order(line):
             late += check_events(event_log, run)
             pushes = np.count_nonzero(event_log[:, UP])
             places = len({tuple(place) for place in event_log[:, :2].tolist()})
-            skipped += places * sum(run.all_clocks) - len(event_log)
+            skipped += places * sum(run.worker_rounds) - len(event_log)
             assert np.isfinite(curve["loss"]).all()
             assert curve["messages"][-1] == 2 * pushes
             assert curve["bytes"][-1] == event_log[:, UP:].sum()

@@ -23,7 +23,7 @@ from theory.cost import (
     dynamic,
     eager,
     gossip,
-    gossip_by,
+    gossip_over,
     pairwise,
     parameter_server,
     served,
@@ -55,7 +55,7 @@ def clocks(cost, n, b=D, w=W):
 
 def to_neighbours(kind, graph, encoding):
     """Return the cost formula for encoded messages of `kind` between neighbours in `graph`."""
-    return lambda n, _: clocks(gossip_by(matrix(graph, n)), n, MESSAGE[kind](encoding, D, W), 1)
+    return lambda n, _: clocks(gossip_over(matrix(graph, n)), n, MESSAGE[kind](encoding, D, W), 1)
 
 
 def pairwise_cost(encoding):
@@ -165,7 +165,7 @@ WRONG = {
     "asp / pairwise:complete / identity": pairwise_cost(SIGN),
     "asp / gossip:exponential / topk:0.3": to_neighbours("push_sum", "exponential", topk),
     "bsp / tracking:path / fp16": lambda n, _: clocks(
-        gossip_by(matrix("path", n)), n, 2 * FP16(D), 1
+        gossip_over(matrix("path", n)), n, 2 * FP16(D), 1
     ),
     "bsp / push_sum:exponential / sign": to_neighbours("gossip", "exponential", SIGN),
     "asp / allreduce:quorum=solo / identity": lambda n, _: clocks(MEAN, n),

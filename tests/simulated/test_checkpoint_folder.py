@@ -24,7 +24,7 @@ from tests.simulated.test_resize import START, Loop, train
 @pytest.fixture(autouse=True)
 def in_one_process(monkeypatch):
     """Simulated ranks share signal handlers, and leave receives posted that MPI would cancel."""
-    monkeypatch.setattr("mpiddl.comm.simulated.World._require_end", lambda world: None)
+    monkeypatch.setattr("mpiddl.comm.simulated.World._require_finished", lambda world: None)
     monkeypatch.setattr("mpiddl.checkpoint.signals.Signals.install", lambda self: None)
     monkeypatch.setattr("os.fsync", lambda descriptor: None)
     monkeypatch.setattr(Loop, "model", lambda self: {"x": self.x})
@@ -131,8 +131,8 @@ def test_a_directory_that_nfs_cached_as_absent_is_found(tmp_path, monkeypatch):
             raise FileNotFoundError(errno.ENOENT, "cached")
         return stat(path, **options)
 
-    def begin(self, continues, begin=Folder.begin):
-        serial = begin(self, continues)
+    def begin(self, reused, begin=Folder.begin):
+        serial = begin(self, reused)
         absent.add(folder)
         return serial
 
@@ -165,7 +165,7 @@ def test_the_lock_is_held_from_the_first_save_until_the_end(tmp_path):
 
 
 def test_locks_are_bounded_follow_a_replaced_folder_and_are_optional(tmp_path, monkeypatch):
-    monkeypatch.setattr(lock, "_held", {})
+    monkeypatch.setattr(lock, "_locks", {})
     monkeypatch.setattr(lock, "MAX_LOCKS", 2)
     folders = [tmp_path / name for name in "abc"]
     for folder in folders:

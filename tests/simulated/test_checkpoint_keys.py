@@ -23,7 +23,7 @@ from mpiddl.checkpoint.signals import Signals
 from mpiddl.checkpoint.state import Decoder, Encoder
 from mpiddl.comm.simulated import Network, World
 from mpiddl.compression import Key, compressors, memories
-from mpiddl.compression.direct import DirectState
+from mpiddl.compression.direct import CompressorState
 from mpiddl.compression.identity import Identity
 from mpiddl.core import Core, replica_for
 from mpiddl.errors import CheckpointError
@@ -76,7 +76,7 @@ VARIANTS = [
 @pytest.fixture(autouse=True)
 def in_one_process(monkeypatch):
     """Simulated ranks share signal handlers, and leave receives posted that MPI would cancel."""
-    monkeypatch.setattr(World, "_require_end", lambda world: None)
+    monkeypatch.setattr(World, "_require_finished", lambda world: None)
     monkeypatch.setattr(Signals, "install", lambda self: None)
     monkeypatch.setattr("os.fsync", lambda descriptor: None)
 
@@ -89,7 +89,7 @@ class Model:
     def __init__(self, x):
         self.x = x
 
-    def collect(self):
+    def get_state(self):
         return {"x": self.x}
 
     def validate(self, state):
@@ -172,8 +172,8 @@ def classes_in_checkpoints(monkeypatch, folder: Path) -> set[type]:
 def test_every_built_in_class_in_a_checkpoint_has_keys(monkeypatch, tmp_path):
     found = classes_in_checkpoints(monkeypatch, tmp_path)
     built_in = {cls for cls in found if not cls.__module__.startswith("mpiddl.examples")}
-    assert DirectState in built_in
-    assert {cls for cls in built_in if not keys.keys_of(cls).complete} == set()
+    assert CompressorState in built_in
+    assert {cls for cls in built_in if not keys.keys_of(cls).is_builtin} == set()
 
 
 def assigned(cls: type) -> set[str]:
@@ -194,7 +194,7 @@ def test_every_attribute_has_a_key_or_is_transient(path: str):
 
 
 def channel_state(compressor=None):
-    return DirectState(compressor or Identity(), np.zeros(4), Key(0, 0, 0))
+    return CompressorState(compressor or Identity(), np.zeros(4), Key(0, 0, 0))
 
 
 def encoded(value):
@@ -233,7 +233,7 @@ def test_loading_checks_the_keys_before_it_restores_the_model(released, monkeypa
 
 
 def test_plugins_are_saved_by_reflection():
-    class Counting(DirectState):
+    class Counting(CompressorState):
         transient = ("buffer",)
 
         def __init__(self):

@@ -39,7 +39,7 @@ def in_one_process(monkeypatch):
         assert not [str(task) for engine in world._engines for task in engine.alive]
         assert not [one.label for one in world._fabric.unmatched() if "send" in one.label]
 
-    monkeypatch.setattr(World, "_require_end", require_end)
+    monkeypatch.setattr(World, "_require_finished", require_end)
     monkeypatch.setattr(Signals, "install", lambda self: None)
     monkeypatch.setattr("os.fsync", lambda descriptor: None)
 
@@ -198,7 +198,7 @@ class Model:
     def __init__(self, x):
         self.x = x
 
-    def collect(self):
+    def get_state(self):
         return {"x": self.x}
 
     def validate(self, state):
@@ -290,7 +290,7 @@ def test_partners_drawn_in_blocks_equal_those_drawn_at_once(monkeypatch):
     job = job_of("asp / pairwise:complete", clocks=40)
     expected = simulate(job)[0].events
     monkeypatch.setattr(pairwise, "PARTNER_BLOCK", 7)
-    monkeypatch.setattr(World, "_require_end", lambda world: None)
+    monkeypatch.setattr(World, "_require_finished", lambda world: None)
     np.testing.assert_array_equal(simulate(job)[0].events, expected)
 
 

@@ -475,7 +475,7 @@ def test_allgather_delivers_every_payload_without_padding(name, texts, spare):
             assert (row[payload.size :] == 255).all()
     header = 4 if name == "bruck" else 0
     assert cost(world)[1] == (n - 1) * (sum(sizes) + header * n)
-    at = theory.gathered(name, sizes, DYADIC.alpha, DYADIC.beta)
+    at = theory.allgatherv(name, sizes, DYADIC.alpha, DYADIC.beta)
     assert cost(world) == (at.messages, at.bytes, at.time)
     assert cost(world)[2] <= predicted(ALLGATHER[name], n, max(sizes), 1)[2]
 
@@ -509,7 +509,7 @@ def test_padding_is_detected():
     """Negative control: padded rows deliver the payloads but cost too many bytes."""
     sizes = [3, 0, 5]
     _, _, world = gathered("bruck", [np.zeros(5, np.uint8) for _ in sizes], 5)
-    at = theory.gathered("bruck", sizes, DYADIC.alpha, DYADIC.beta)
+    at = theory.allgatherv("bruck", sizes, DYADIC.alpha, DYADIC.beta)
     assert cost(world)[0] == at.messages
     assert cost(world)[1] > at.bytes
 

@@ -85,7 +85,7 @@ def test_synchronous_runs_are_independent_of_delivery_order(line):
 def check_events(event_log, run):
     """Check that every push got one reply and that the staleness bound held."""
     s = run.variant.sync.staleness
-    ends, found = dict(enumerate(run.all_clocks)), 0
+    ends, found = dict(enumerate(run.worker_rounds)), 0
     for bucket, server in {(bucket, server) for bucket, server in event_log[:, :2].tolist()}:
         rows = event_log[(event_log[:, 0] == bucket) & (event_log[:, 1] == server)]
         found += len(rows)
@@ -114,7 +114,7 @@ def remote_pushes(run):
     """Return the total number of remote pushes and of entries in them."""
     parts = [
         (shard.part, end)
-        for worker, end in enumerate(run.all_clocks)
+        for worker, end in enumerate(run.worker_rounds)
         for shard in remote_shards(run, worker)
     ]
     return sum(end for _, end in parts), sum((part.stop - part.start) * end for part, end in parts)

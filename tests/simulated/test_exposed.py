@@ -25,8 +25,8 @@ def test_run_time_is_compute_plus_exposed_communication():
     for order in ("whole", "layerwise", "fused:10KB"):
         first = results(f"bsp / allreduce:ring / identity / {order}")[0]
         exposed[order] = first.exposed
-        assert first.exposed + CLOCKS * GRADIENT == pytest.approx(first.worked)
-        assert first.worked == first.curve["seconds"][-1]
+        assert first.exposed + CLOCKS * GRADIENT == pytest.approx(first.train_seconds)
+        assert first.train_seconds == first.curve["seconds"][-1]
     assert 0 < exposed["layerwise"] < exposed["whole"]  # overlap hides communication
 
 

@@ -330,7 +330,9 @@ def test_observed_staleness_attains_but_never_exceeds_the_bound(architecture, s,
     most = 0
     for worker, clock, counts in counting.seen:
         behind = [
-            clock - count for count, end in zip(counts, this.all_clocks, strict=True) if count < end
+            clock - count
+            for count, end in zip(counts, this.worker_rounds, strict=True)
+            if count < end
         ]
         assert max(behind, default=0) <= s
         assert counts[worker] == (max(0, clock - s) if pipelined else clock)
@@ -339,7 +341,7 @@ def test_observed_staleness_attains_but_never_exceeds_the_bound(architecture, s,
         assert most == s
     for result in results[:n]:
         if pipelined or "quorum" in architecture:
-            assert np.array_equal(np.rint(-result.x * n).astype(int), this.all_clocks)
+            assert np.array_equal(np.rint(-result.x * n).astype(int), this.worker_rounds)
 
 
 BOUNDED = [

@@ -17,7 +17,7 @@ from mpiddl import _compat
 from mpiddl.architecture.allreduce import AllReduce
 from mpiddl.architecture.parameter_server import ParameterServer
 from mpiddl.architecture.server import SyncServer
-from mpiddl.compression.direct import Direct, DirectState
+from mpiddl.compression.direct import CompressorState, MemorylessChannel
 from mpiddl.compression.error_feedback import ErrorFeedback
 from mpiddl.compression.qsgd import QSGD
 from mpiddl.compression.topk import TopK
@@ -51,7 +51,7 @@ def test_a_channel_state_may_override_and_call_super(former: bool):
     def halved(self):
         return getattr(super(state, self), name)() / 2
 
-    state = type("Halved", (DirectState,), {name: halved})
+    state = type("Halved", (CompressorState,), {name: halved})
 
     @dataclass(frozen=True)
     class Compressor(TopK):
@@ -129,7 +129,9 @@ def test_a_plugin_keeps_its_options_and_its_former_class_variables():
 
 def test_without_adoption_a_former_spelling_is_not_found(monkeypatch):
     monkeypatch.setattr("mpiddl.variant.accept_former_names", lambda instance, protocol: instance)
-    channel = SimpleNamespace(compressor=TopK(0.2), remembers=False, open=Direct(TopK(0.2)).open)
+    channel = SimpleNamespace(
+        compressor=TopK(0.2), remembers=False, open=MemorylessChannel(TopK(0.2)).open
+    )
     with pytest.raises(AttributeError, match="has_residual"):
         trained(replace(BASE, channel=channel))
 
@@ -166,9 +168,9 @@ def test_a_step_with_current_names_never_enters_the_mechanism(text: str):
 
 
 def test_a_patch_of_a_built_in_class_applies_under_either_name():
-    plain, original, results = trained(BASE), DirectState.decompressed, []
+    plain, original, results = trained(BASE), CompressorState.decompressed, []
     for name in ("said", "decompressed"):
-        with mock.patch.object(DirectState, name, lambda self: original(self) / 2):
+        with mock.patch.object(CompressorState, name, lambda self: original(self) / 2):
             results.append(trained(replace(BASE, channel=ErrorFeedback(QSGD(4)))))
     assert results[0] == results[1] != trained(replace(BASE, channel=ErrorFeedback(QSGD(4))))
     assert trained(BASE) == plain

@@ -49,7 +49,7 @@ every_line = pytest.mark.parametrize("line", LINES)
 def chosen_peers(run):
     """Return the peer that each worker chooses after each round."""
     links = run.variant.architecture.links(run.ranks)
-    return [one.tolist() for one in partners(links, run.problem.seed, run.all_clocks)]
+    return [one.tolist() for one in partners(links, run.problem.seed, run.worker_rounds)]
 
 
 def fp16(v):
@@ -122,13 +122,13 @@ def check_events(event_log, run):
         for i in range(run.ranks):
             own = rows(place[i], choice=i)
             assert column(own, "clock").tolist() == [
-                c for c in range(run.all_clocks[i]) for _ in "ab"
+                c for c in range(run.worker_rounds[i]) for _ in "ab"
             ]
             pushed, met, before = 0, 0, 0
             for _, _, who, worker, clock, delay, stale, up, down in place[i].tolist():
                 if who != i:
                     met += 1
-                    behind = min(clock + 1, run.all_clocks[i]) - (pushed + 1) // 2
+                    behind = min(clock + 1, run.worker_rounds[i]) - (pushed + 1) // 2
                     assert (worker, delay, stale) == (who, -1, max(0, behind))
                     assert up == down > 0
                     continue
@@ -182,7 +182,7 @@ def test_any_delivery_order_completes_and_can_be_replayed(line):
             event_log, curve = results[0].events, results[0].curve
             late = max(late, check_events(event_log, run))
             buckets = len(run.variant.schedule.plan(run.problem.layout, 8).buckets)
-            assert curve["messages"][-1] == 2 * sum(run.all_clocks) * buckets
+            assert curve["messages"][-1] == 2 * sum(run.worker_rounds) * buckets
             assert curve["bytes"][-1] == rows(event_log)[:, 7:].sum()
             if index % 10 == 0:
                 again = simulate(replace(run, replay_order=replay_order_of(event_log), compute=0.0))

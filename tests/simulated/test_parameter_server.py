@@ -16,7 +16,7 @@ from mpiddl.architecture.server import shards
 from mpiddl.comm.simulated import Network
 from mpiddl.errors import ConfigurationError, Deadlock, Diverged, ProtocolError
 from mpiddl.event_log import FIELDS, replay_order_of
-from mpiddl.layout import within
+from mpiddl.layout import intersect
 from mpiddl.problems import problem, problems
 from mpiddl.synchronization.ssp import SSP
 from mpiddl.train import Run, simulate
@@ -85,9 +85,9 @@ def test_one_large_layer_and_ten_small_ones_are_shared_evenly(servers):
 
 def test_layer_slices_of_a_shard():
     layers = (slice(0, 5), slice(5, 6), slice(6, 12))
-    assert within(layers, slice(0, 12)) == layers
-    assert within(layers, slice(3, 8)) == (slice(0, 2), slice(2, 3), slice(3, 5))
-    assert within(layers, slice(5, 6)) == (slice(0, 1),)
+    assert intersect(layers, slice(0, 12)) == layers
+    assert intersect(layers, slice(3, 8)) == (slice(0, 2), slice(2, 3), slice(3, 5))
+    assert intersect(layers, slice(5, 6)) == (slice(0, 1),)
 
 
 @pytest.mark.sampled
@@ -240,7 +240,7 @@ def test_lead_over_a_straggler_respects_the_staleness_bound(s, ends, servers):
         ends=ends,
     )
     result = simulate(run, NETWORK)[0]
-    event_log, clocks = result.events, run.all_clocks
+    event_log, clocks = result.events, run.worker_rounds
     assert max(distances(event_log, clocks)) == s == event_log[:, STALENESS].max()
     assert event_log[:, STALENESS].min() >= 0
     assert event_log[:, DELAY].max() <= (2 * s + 1) * 3 * (s > 0)
@@ -256,7 +256,7 @@ def test_fast_workers_finish_early_under_asp():
     )
     result = simulate(run, NETWORK)[0]
     assert result.events[-11:, WORKER].tolist() == [2] * 11
-    assert max(distances(result.events, run.all_clocks)) > 3
+    assert max(distances(result.events, run.worker_rounds)) > 3
     assert result.events[:, DELAY].sum() <= 3 * len(result.events)
 
 

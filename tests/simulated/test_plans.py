@@ -152,7 +152,7 @@ def test_step_times_match_predictions_and_planned_is_fastest(seed, tmp_path):
     ]:
         taken[text] = seconds(text, 3) - seconds(text, 2)  # from one backward pass to the next
         plan = schedules.parse(text).plan(layout, 8)
-        assert taken[text] == pytest.approx(planned.step(plan, layout, 8)), text
+        assert taken[text] == pytest.approx(planned.step_time(plan, layout, 8)), text
     for text in alone:  # faster if links never wait for a rank, as here; not planned
         del taken[text]
     assert taken[f"planned:{times}"] <= min(taken.values()) * (1 + 1e-9)

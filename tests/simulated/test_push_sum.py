@@ -91,7 +91,7 @@ def watched(monkeypatch):
     class Watched(push_sum._Exchange):
         def push(self, clock, finite):
             super().push(clock, finite)
-            row = self.shared.copy(), float(self.weight[0]), self.bucket.delta.copy()
+            row = self.numerator.copy(), float(self.weight[0]), self.bucket.delta.copy()
             seen.append((self.mixer.comm.rank, clock, *row))
 
     monkeypatch.setattr(push_sum, "_Exchange", Watched)

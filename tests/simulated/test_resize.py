@@ -40,7 +40,7 @@ START = np.linspace(-1, 1, LAYOUT.size)
 @pytest.fixture(autouse=True)
 def in_one_process(monkeypatch):
     """Simulated ranks leave receives posted that MPI would cancel."""
-    monkeypatch.setattr(World, "_require_end", lambda world: None)
+    monkeypatch.setattr(World, "_require_finished", lambda world: None)
     monkeypatch.setattr("os.fsync", lambda descriptor: None)
 
 
@@ -52,7 +52,7 @@ class Loop:
     def __init__(self, x):
         self.x, self.steps, self.closed = x, 0, False
 
-    def collect(self):
+    def get_state(self):
         return {"x": self.x, "steps": self.steps, "closed": self.closed, "extra": {}, "bytes": 0}
 
     def validate(self, state):
@@ -367,7 +367,7 @@ class OwnExchange(AllReduceExchange):
 
 class OwnArchitecture(AllReduce):
     def open(self, context):
-        return OwnExchange(context, super().open(context).means)
+        return OwnExchange(context, super().open(context).averager)
 
 
 class OwnOptimizer:
@@ -409,7 +409,7 @@ def test_a_released_checkpoint_resumes_on_another_size(index, workers, tmp_path,
     with tarfile.open(ARCHIVE) as archive:
         names = (one for one in archive if one.name.removeprefix("./").startswith(f"{index}/"))
         archive.extractall(tmp_path, names, filter="data")
-    decode, session = resize.LazyDecoder.decode, Loop(None).collect() | {"steps": SAVED}
+    decode, session = resize.LazyDecoder.decode, Loop(None).get_state() | {"steps": SAVED}
 
     def with_session(*arguments):
         value = decode(*arguments)

@@ -9,7 +9,7 @@ import pytest
 import mpiddl
 from bench.harness.predict import cost_per_round
 from mpiddl.architecture.excess import TrafficWarning
-from mpiddl.architecture.means import Means
+from mpiddl.architecture.means import Averager
 from mpiddl.architecture.scatter import ScatteredMean
 from mpiddl.arrays import on_host
 from mpiddl.comm.simulated import Network
@@ -18,7 +18,7 @@ from mpiddl.errors import ConfigurationError, Diverged
 from mpiddl.problems.placement import OnDevice
 from tests.fake_device import FakeDevice
 from theory.compressors import two_stage
-from theory.cost import scattered
+from theory.cost import scatter_allgather
 
 SCATTER = "allreduce:reduce=scatter"
 LIMITS = {
@@ -62,7 +62,7 @@ def test_bytes_against_dense_float32(channel, n):
 def test_messages_bytes_and_time_follow_the_formula(gather, n, d):
     run = job("fp16", n, f"{SCATTER},gather={gather}", rounds=1, d=d)
     sizes = [2 * part.size + 2 for part in np.array_split(np.empty(d), n) if part.size]
-    cost = scattered(gather, n, sizes, 1e-3, 1e-5)
+    cost = scatter_allgather(gather, n, sizes, 1e-3, 1e-5)
     curve = mpiddl.simulate(run, Network(1e-3, 1e-5))[0].curve
     assert (curve["messages"][-1], curve["bytes"][-1]) == (cost.messages, cost.bytes)
     if not d % n:
@@ -71,7 +71,7 @@ def test_messages_bytes_and_time_follow_the_formula(gather, n, d):
 
 def means_of(channel, v, rounds, monkeypatch):
     """Return the means (rounds, b) of a run in which the ranks always send v (n, b)."""
-    encode, decode, found = Means.encode, ScatteredMean.decode, []
+    encode, decode, found = Averager.encode, ScatteredMean.decode, []
 
     def recording(self):
         mean = yield from decode(self)
@@ -80,7 +80,7 @@ def means_of(channel, v, rounds, monkeypatch):
         return mean
 
     monkeypatch.setattr(
-        Means, "encode", lambda self, _, finite: encode(self, v[self.comm.rank], finite)
+        Averager, "encode", lambda self, _, finite: encode(self, v[self.comm.rank], finite)
     )
     monkeypatch.setattr(ScatteredMean, "decode", recording)
     finish(job(channel, len(v), rounds=rounds, d=v.shape[1]))

@@ -127,7 +127,7 @@ def test_server_matches_the_recursion_from_the_event_log(line, n, ends):
     event_log = result.events
     assert event_log[:, DELAY].any()
     x = pushed(run, event_log, PUSHED[line](n))
-    due = [sum(min(clock, end) for end in run.all_clocks) for clock in range(9)]
+    due = [sum(min(clock, end) for end in run.worker_rounds) for clock in range(9)]
     loss = [run.problem.loss(x[t]) for t in due]
     assert np.allclose(result.curve["loss"], loss, rtol=0, atol=1e-13)
 
@@ -202,7 +202,7 @@ def elastic_arrivals(run, event_log, n, beta):
         x[i] = moved(run, x[i], i, clock)
         received[i] += 1
         waiting.append(i)
-        behind = [h for h, end in zip(received, run.all_clocks, strict=True) if h < end]
+        behind = [h for h, end in zip(received, run.worker_rounds, strict=True) if h < end]
         centre = c[-1]
         for j in list(waiting):
             if run.variant.sync.required_round(received[j] - 1) < min(behind, default=np.inf):
@@ -223,7 +223,7 @@ def test_asynchronous_easgd_matches_the_recursion(sync, n, ends):
     results = simulate(run, NETWORK, shuffle=n)
     x, c = elastic_arrivals(run, results[0].events, n, 0.7)
     assert np.allclose([result.x for result in results[:n]], x, rtol=0, atol=1e-13)
-    due = [sum(min(clock, end) for end in run.all_clocks) for clock in range(9)]
+    due = [sum(min(clock, end) for end in run.worker_rounds) for clock in range(9)]
     loss = [run.problem.loss(c[t]) for t in due]
     assert np.allclose(results[0].curve["loss"], loss, rtol=0, atol=1e-13)
 

@@ -359,7 +359,7 @@ def need(run):
 
 def check_events(event_log, run):
     """Check each round's initiators, updates and staleness; return the maximum staleness."""
-    s, ends, n, worst = run.variant.sync.staleness, run.all_clocks, run.problem.workers, 0
+    s, ends, n, worst = run.variant.sync.staleness, run.worker_rounds, run.problem.workers, 0
     for bucket, (sent, read) in enumerate(choices(event_log, run)):
         assert set(np.diff(sent, axis=0).ravel()) <= {0, 1}
         assert tuple(sent[-1]) == ends
@@ -397,7 +397,7 @@ def priced(run, event_log):
             mean, b, w = ALLREDUCE[run.variant.architecture.collective], b, W
         else:
             mean, b, w = ALLGATHER["bruck"], int(PAYLOAD["topk"](b, W, compression.ratio)), 1
-        cost = eager(mean, sum(run.all_clocks[1:]), len(sent) - 1).at(n=n, b=b, w=w)
+        cost = eager(mean, sum(run.worker_rounds[1:]), len(sent) - 1).at(n=n, b=b, w=w)
         messages, total = messages + cost.messages, total + cost.bytes
     return messages, total
 

@@ -98,7 +98,7 @@ def recursion(run, event_log, code=lambda v: v, refer=False):
         for rank in range(n):
             choices = column(rows(event_log, lane=bucket, place=rank), "choice").tolist()
             k = len(sources[rank])
-            for clock in range(run.all_clocks[rank]):
+            for clock in range(run.worker_rounds[rank]):
                 mixed[bucket, rank, clock] = choices[clock * k : (clock + 1) * k]
     waiting = {}  # the model sent after a round, and the step
     done, moved = [0] * n, True
@@ -106,7 +106,7 @@ def recursion(run, event_log, code=lambda v: v, refer=False):
         moved = False
         for i in range(n):
             clock = done[i]
-            if clock == run.all_clocks[i]:
+            if clock == run.worker_rounds[i]:
                 continue
             if i not in waiting:
                 y = local_update(objective, x[i], i, clock, period)
@@ -131,13 +131,13 @@ def recursion(run, event_log, code=lambda v: v, refer=False):
                 new[span] += of.gamma * (total - received[i][clock][span])
             x[i] = new - step * (of.order == "cta")
             done[i], moved = clock + 1, True
-    assert tuple(done) == run.all_clocks
+    assert tuple(done) == run.worker_rounds
     return x
 
 
 def check_events(event_log, run):
     """Check what every pull mixed; return the greatest staleness."""
-    s, ends, sources = run.variant.sync.staleness, run.all_clocks, neighbours(run)
+    s, ends, sources = run.variant.sync.staleness, run.worker_rounds, neighbours(run)
     buckets = len(run.variant.schedule.plan(run.problem.layout, 8).buckets)
     found = 0
     for bucket in range(buckets):
@@ -207,7 +207,7 @@ def test_any_delivery_order_respects_staleness_and_can_be_replayed(line):
             results = simulate(run, NETWORK, shuffle=seed)
             event_log, curve = results[0].events, results[0].curve
             attained = max(attained, check_events(event_log, run))
-            sent = [run.all_clocks[j] for received in neighbours(run) for j in received]
+            sent = [run.worker_rounds[j] for received in neighbours(run) for j in received]
             buckets = len(run.variant.schedule.plan(run.problem.layout, 8).buckets)
             assert curve["messages"][-1] == sum(sent) * buckets
             if index % 10 == 0:

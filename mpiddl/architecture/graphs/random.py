@@ -1,14 +1,14 @@
 """Random graphs: directed, Erdos-Renyi and regular.
 
 Each graph is determined by the number n of ranks, its parameter and the seed. W is its mixing
-matrix, lam the second largest singular value of W, and `linked` its adjacency matrix.
+matrix, and lam the second largest singular value of W.
 
 `DirectedRandom` is a directed ring i -> i + 1, which ensures strong connectivity, plus every other
 directed edge with probability P. Out-degrees differ, so no locally chosen weights are doubly
 stochastic. The matrix is column-stochastic, for push-sum.
 
 `ErdosRenyi` has each edge independently with probability P. Disconnected samples, the usual case
-for P < ln n / n, are redrawn up to `ATTEMPTS` times.
+for P < ln n / n, are redrawn up to `MAX_DRAWS` times.
 
 Source  Erdos & Renyi, "On random graphs I", Publ. Math. Debrecen, 1959;  Gilbert, "Random graphs",
         Ann. Math. Stat., 1959 (independent edges)
@@ -57,13 +57,13 @@ class DirectedRandom(Described):
     def matrix(self, n: int) -> Matrix:
         """Return the column-stochastic matrix (n, n)."""
         rng = stream(self.seed, Purpose.GRAPH, n)
-        linked = rng.random((n, n)) < self.chance
-        linked[(np.arange(n) + 1) % n, np.arange(n)] = True
-        np.fill_diagonal(linked, False)
-        return column_stochastic(linked)  # equal weights in each column
+        adjacent = rng.random((n, n)) < self.chance
+        adjacent[(np.arange(n) + 1) % n, np.arange(n)] = True
+        np.fill_diagonal(adjacent, False)
+        return column_stochastic(adjacent)
 
 
-ATTEMPTS = 50
+MAX_DRAWS = 50
 
 
 @topologies.register("erdos_renyi")
@@ -84,14 +84,14 @@ class ErdosRenyi(Described):
 
     def matrix(self, n: int) -> Matrix:
         """Return W (n, n) of the first connected sample."""
-        for attempt in range(ATTEMPTS):
+        for attempt in range(MAX_DRAWS):
             rng = stream(self.seed, Purpose.GRAPH, n, attempt)
             upper = np.triu(rng.random((n, n)) < self.chance, 1)
-            linked = upper | upper.T
-            if len(components(linked)) == 1:
-                return metropolis(linked)
+            adjacent = upper | upper.T
+            if len(components(adjacent)) == 1:
+                return metropolis(adjacent)
         raise ConfigurationError(
-            f"edge probability {self.chance} gave no connected graph on {n} ranks in {ATTEMPTS} "
+            f"edge probability {self.chance} gave no connected graph on {n} ranks in {MAX_DRAWS} "
             f"samples: use one well above ln n / n = {log(n) / n:.2g}, or random_regular:4"
         )
 
@@ -132,13 +132,13 @@ def _connected_regular(n: int, degree: int, seed: int) -> Array:
     sampled_degree = min(degree, n - 1 - degree)
     for attempt in count():
         rng = stream(seed, Purpose.GRAPH, n, degree, attempt)
-        linked = _sample_regular(rng, n, sampled_degree)
-        if linked is None:
+        adjacent = _sample_regular(rng, n, sampled_degree)
+        if adjacent is None:
             continue
         if sampled_degree < degree:
-            linked = ~linked & ~np.eye(n, dtype=bool)
-        if len(components(linked)) == 1:
-            return linked
+            adjacent = ~adjacent & ~np.eye(n, dtype=bool)
+        if len(components(adjacent)) == 1:
+            return adjacent
     raise AssertionError("count() has no end")
 
 
@@ -148,17 +148,17 @@ def _regular_graph_exists(n: int, degree: int) -> bool:
 
 def _sample_regular(rng: np.random.Generator, n: int, degree: int) -> Array | None:
     """Sample a regular adjacency matrix, bool (n, n); None if half-edges remain unpairable."""
-    linked, half_edges = np.zeros((n, n), bool), np.repeat(np.arange(n), degree)
+    adjacent, half_edges = np.zeros((n, n), bool), np.repeat(np.arange(n), degree)
     while half_edges.size:
         rng.shuffle(half_edges)
         unpaired: list[int] = []
         for i, j in half_edges.reshape(-1, 2).tolist():
-            if i == j or linked[i, j]:
+            if i == j or adjacent[i, j]:
                 unpaired += i, j
             else:
-                linked[i, j] = linked[j, i] = True
+                adjacent[i, j] = adjacent[j, i] = True
         free = sorted(set(unpaired))
-        if (linked[np.ix_(free, free)] | np.eye(len(free), dtype=bool)).all() and unpaired:
+        if (adjacent[np.ix_(free, free)] | np.eye(len(free), dtype=bool)).all() and unpaired:
             return None
         half_edges = np.array(unpaired, dtype=int)
-    return linked
+    return adjacent

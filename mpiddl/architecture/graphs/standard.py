@@ -133,9 +133,9 @@ class Star(Described):
 
     def matrix(self, n: int) -> Matrix:
         """Return W (n, n)."""
-        linked = np.zeros((n, n), bool)
-        linked[0, 1:] = linked[1:, 0] = True
-        return metropolis(linked)
+        adjacent = np.zeros((n, n), bool)
+        adjacent[0, 1:] = adjacent[1:, 0] = True
+        return metropolis(adjacent)
 
     def spectrum(self, n: int) -> tuple[float, float]:
         """Return the extreme nonzero Laplacian eigenvalues for n > 2: 1 and n."""
@@ -182,9 +182,9 @@ class TwoLevel(Described):
         """Return W (n, n)."""
         group = min(self.group, n)
         node, local_rank = np.divmod(np.arange(n), group)
-        linked = node[:, None] == node
+        adjacent = node[:, None] == node
         next_peer = (node + 1) % (node[-1] + 1) * group + local_rank
         (has_peer,) = np.nonzero(next_peer < n)
-        linked[has_peer, next_peer[has_peer]] = linked[next_peer[has_peer], has_peer] = True
-        np.fill_diagonal(linked, False)
-        return metropolis(linked)
+        adjacent[has_peer, next_peer[has_peer]] = adjacent[next_peer[has_peer], has_peer] = True
+        np.fill_diagonal(adjacent, False)
+        return metropolis(adjacent)

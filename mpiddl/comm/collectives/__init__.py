@@ -49,7 +49,7 @@ from mpiddl.comm.engine import Task
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import Registry
 
-__all__ = ["Allgather", "Allreduce", "allgathers", "allreduces", "collective", "prepare", "total"]
+__all__ = ["Allgather", "Allreduce", "allgathers", "allreduces", "collective", "prepare"]
 
 
 class Allreduce(Protocol):
@@ -71,8 +71,8 @@ class Allgather(Protocol):
         """Fill `out` with all ranks' payloads, sending only the used bytes; collective.
 
         `mine` (used,) is this rank's payload; `used` may differ between ranks and may be 0. Row i
-        of `out` (n, capacity) receives the payload of rank i; the rest of the row is unchanged. The
-        same capacity on every rank. The result holds the bytes in use per row. Raises
+        of `out` (n, capacity) receives the payload of rank i; the rest of the row is unchanged. All
+        ranks must use the same capacity. The result holds the bytes in use per row. Raises
         BufferMismatch if `out` does not have n rows, or a payload exceeds the capacity.
         """
 
@@ -84,9 +84,8 @@ allgathers: Registry[Allgather] = Registry("mpiddl.comm.collectives", "all-gathe
 def collective(text: str, size: int | None = None) -> Allreduce:
     """Return the all-reduce NAME, or NAME:G for groups of G ranks.
 
-    `text` is as in a variant: ``ring``, ``hierarchical``, ``hierarchical:4``. `size` is the number
-    of ranks, if known. Raises ConfigurationError if the name is unknown, the algorithm takes no gro
-    up size, or G does not divide `size`.
+    `text` is as in a variant, e.g. ``hierarchical:4``. Raises ConfigurationError if the name is
+    unknown, the algorithm takes no group size, or G does not divide the number of ranks `size`.
     """
     name, colon, number = text.partition(":")
     algorithm = allreduces[name.strip()]
@@ -109,7 +108,7 @@ def prepare(text: str, comm: Communicator) -> None:
         comm.node()
 
 
-def total(comm: Communicator, x: Array) -> Task[None]:
+def naive_sum(comm: Communicator, x: Array) -> Task[None]:
     """Sum x (b,) over all ranks, in place and in rank order; used for measurements."""
     return _dispatch(allreduces["naive"], "naive", comm, x)
 

@@ -25,7 +25,7 @@ from mpiddl.comm import Communicator, Request
 from mpiddl.comm.buffers import require_target
 from mpiddl.comm.collectives import allreduces, collective, halving_doubling
 from mpiddl.comm.collectives.blocks import blocks
-from mpiddl.comm.collectives.subgroup import among
+from mpiddl.comm.collectives.subgroup import subgroup
 from mpiddl.comm.engine import Engine, Task
 from mpiddl.comm.node import Node
 
@@ -46,9 +46,10 @@ def allreduce(
     node = mpi.node() if comm.size > 1 and hasattr(comm, "node") else None
     divisor, on_device = comm.size if mean else 1, not isinstance(x, np.ndarray)
     nodes = len(node.groups) if node else 1
-    if node and node.shares and nodes == 1 and not on_device:
+    if node and node.has_buffer and nodes == 1 and not on_device:
         yield mpi.on_node(x, tag, partial(node.slots.allreduce, x, out, divisor))
-        comm.traffic.share(halving_doubling.transfers(comm.rank, comm.size, x.size, x.itemsize))
+        transfers = halving_doubling.transfers(comm.rank, comm.size, x.size, x.itemsize)
+        comm.traffic.count_shared(transfers)
     elif node and on_device and mpi.staging == "staged":
         with mpi.staged(x, out) as host:
             yield from allreduce(comm, host, tag, mean=mean)
@@ -83,7 +84,8 @@ class PersistentMean:
     def supports(comm: Any, like: Array) -> bool:
         """Return whether all ranks share memory and `like` is a host array; collective."""
         node = comm.node() if comm.size > 1 and hasattr(comm, "node") else None
-        return bool(node and node.shares and node.size == comm.size and type(like) is np.ndarray)
+        on_host = type(like) is np.ndarray
+        return bool(node and node.has_buffer and node.size == comm.size and on_host)
 
     def start(self, v: Array) -> Request:
         """Start averaging a copy of `v` (b,)."""
@@ -100,7 +102,7 @@ class PersistentMean:
     def decode(self) -> Task[Array]:
         """Count the completed all-reduce and return its mean (b,), valid until the next `start`."""
         yield from ()
-        self._comm.traffic.share(self._transfers)
+        self._comm.traffic.count_shared(self._transfers)
         return self._x
 
 
@@ -109,14 +111,14 @@ def _across_nodes(
 ) -> Task[None]:
     node = comm.node()
     for x, out in pieces:
-        if not node.shares:
+        if not node.has_buffer:
             yield from _by_messages(comm, x, out, tag, divisor, len(node.groups))
             continue
-        shards = blocks(out, node.owners)
-        mine = shards[node.index] if node.index < node.owners else None
-        yield comm.on_node(x, tag, partial(node.slots.reduce_scatter, blocks(x, node.owners), mine))
-        if mine is not None:
-            yield from between_nodes(comm, node, mine, tag, divisor)
+        shards = blocks(out, node.num_shards)
+        own = shards[node.index] if node.index < len(shards) else None
+        yield comm.on_node(x, tag, partial(node.slots.reduce_scatter, blocks(x, len(shards)), own))
+        if own is not None:
+            yield from between_nodes(comm, node, own, tag, divisor)
         yield comm.on_node(x, tag, partial(node.slots.allgather, shards))
         count_shards(comm, node, shards)
 
@@ -140,7 +142,7 @@ def between_nodes(
     comm: Communicator, node: Node, shard: Array, tag: int, divisor: int
 ) -> Task[None]:
     """Sum this rank's `shard` with those of the other nodes and divide it by `divisor`."""
-    owners = among(comm, [group[node.index] for group in node.groups])
+    owners = subgroup(comm, [group[node.index] for group in node.groups])
     return _by_messages(owners, shard, shard, tag, divisor, owners.size)
 
 
@@ -149,7 +151,7 @@ def count_shards(comm: Communicator, node: Node, shards: list[Array]) -> None:
     for index, peer in enumerate(node.ranks):
         owned = [shards[i].nbytes for i in (index, node.index) if i < len(shards)]
         if index != node.index and owned:
-            comm.traffic.share([(peer, len(owned), sum(owned))])
+            comm.traffic.count_shared([(peer, len(owned), sum(owned))])
 
 
 def _by_messages(

@@ -32,7 +32,7 @@ def allreduce(comm: Communicator, x: Array, tag: int = 0) -> Task[None]:
     require_target(x)
     member = yield from fold_in(comm, x, None, tag)
     if member is not None:
-        yield from _among_members(comm, x, member, tag)
+        yield from _halve_and_double(comm, x, member, tag)
     yield from fold_out(comm, x, tag)
 
 
@@ -52,7 +52,7 @@ def transfers(rank: int, size: int, entries: int, itemsize: int) -> list[tuple[i
     return found
 
 
-def _among_members(comm: Communicator, x: Array, member: int, tag: int) -> Task[None]:
+def _halve_and_double(comm: Communicator, x: Array, member: int, tag: int) -> Task[None]:
     window, history = x, []
     for level in range(levels(comm.size)):
         peer = rank_of(member ^ (1 << level), comm.size)

@@ -23,7 +23,7 @@ from mpiddl.comm import Communicator
 from mpiddl.comm.buffers import require_target
 from mpiddl.comm.collectives import allreduces, halving_doubling, ring
 from mpiddl.comm.collectives.blocks import require_groups, square_side
-from mpiddl.comm.collectives.subgroup import among
+from mpiddl.comm.collectives.subgroup import subgroup
 from mpiddl.comm.engine import Task
 
 
@@ -34,8 +34,8 @@ def allreduce(comm: Communicator, x: Array, tag: int = 0, group: int = 0) -> Tas
     group = group or square_side(comm.size)
     require_groups(comm.size, group)
     node, local_rank = divmod(comm.rank, group)
-    intra_node = among(comm, range(node * group, (node + 1) * group))
-    inter_node = among(comm, range(local_rank, comm.size, group))
+    intra_node = subgroup(comm, range(node * group, (node + 1) * group))
+    inter_node = subgroup(comm, range(local_rank, comm.size, group))
     shard = yield from ring.reduce_scatter(intra_node, x, tag)
     yield from halving_doubling.allreduce(inter_node, shard, tag)
     yield from ring.allgather_blocks(intra_node, x, tag)

@@ -22,7 +22,7 @@ class _Subgroup:
         return self._comm.irecv(buf, self._ranks[source], tag)
 
 
-def among(comm: Communicator, ranks: Sequence[int]) -> Communicator:
+def subgroup(comm: Communicator, ranks: Sequence[int]) -> Communicator:
     """Return a communicator of `ranks`, numbered in that order; they must include this rank.
 
     Groups that run concurrent collectives with the same tag may have at most one rank in common.

@@ -18,7 +18,7 @@ from mpiddl.comm import Communicator
 from mpiddl.comm.buffers import require_target
 from mpiddl.comm.collectives import allreduces, ring
 from mpiddl.comm.collectives.blocks import require_groups, square_side
-from mpiddl.comm.collectives.subgroup import among
+from mpiddl.comm.collectives.subgroup import subgroup
 from mpiddl.comm.engine import Task
 
 
@@ -29,8 +29,8 @@ def allreduce(comm: Communicator, x: Array, tag: int = 0, group: int = 0) -> Tas
     group = group or square_side(comm.size)
     require_groups(comm.size, group)
     row, column = divmod(comm.rank, group)
-    row_comm = among(comm, range(row * group, (row + 1) * group))
-    column_comm = among(comm, range(column, comm.size, group))
+    row_comm = subgroup(comm, range(row * group, (row + 1) * group))
+    column_comm = subgroup(comm, range(column, comm.size, group))
     shard = yield from ring.reduce_scatter(row_comm, x, tag)
     yield from ring.allreduce(column_comm, shard, tag)
     yield from ring.allgather_blocks(row_comm, x, tag)
