@@ -77,7 +77,7 @@ MUTANTS = (
     _mutant(
         "architecture/ps/backup",
         "the mean counts the workers that were dropped",
-        "self.mean /= len(self.joined)",
+        "self.mean /= len(self.round_pushes)",
         "self.mean /= len(self.clocks)",
         full_row("ps-2-backup", ranks=8),
         file="architecture/backup.py",
@@ -92,8 +92,8 @@ MUTANTS = (
     _mutant(
         "architecture/dc_asgd",
         "the delay compensation has the wrong sign",
-        "subtract(self.x, self.sent_to[worker],",
-        "subtract(self.sent_to[worker], self.x,",
+        "subtract(self.x, self.sent_models[worker],",
+        "subtract(self.sent_models[worker], self.x,",
         variant("asp", "dc_asgd:servers=1"),
     ),
     _mutant(
@@ -130,7 +130,7 @@ MUTANTS = (
     _mutant(
         "architecture/pairwise",
         "only the requester averages",
-        "self.model -= self.halves.decompressed()",
+        "self.model -= self.reply_state.decompressed()",
         "pass",
         default_row("ad-psgd"),
     ),
@@ -151,8 +151,8 @@ MUTANTS = (
     _mutant(
         "architecture/push_sum/cycle",
         "a time-varying graph keeps its first matrix",
-        "at = clock % len(self.rounds)",
-        "at = 0",
+        "index = clock % len(self.neighbourhoods)",
+        "index = 0",
         default_row("sgp"),
         file="architecture/gossip_exchange.py",
     ),
@@ -419,8 +419,8 @@ MUTANTS = (
     _mutant(
         "compressor/topk",
         "entries are selected by value, not magnitude",
-        "largest(v, self",
-        "largest(v - v.min(), self",
+        "topk_indices(v, self",
+        "topk_indices(v - v.min(), self",
         default_row("ps-2-top-k"),
     ),
     _mutant(
