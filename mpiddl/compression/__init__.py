@@ -3,46 +3,46 @@
 A *compressor* C encodes a vector into a byte payload and decodes it again. A *channel* wraps a
 compressor and holds the state of the sender and the receivers. Neither uses a communicator. A
 compressor is unbiased with variance parameter omega, or contractive with parameter delta (base.py):
-E|C(v) - v|^2 is at most omega |v|^2 or (1 - delta) |v|^2, respectively. A `Key` identifies a
-message and seeds its random numbers. In formulas, v is the vector to compress, of b entries of w
-bytes each. Invalid options raise ConfigurationError.
+E|C(v) - v|^2 is at most omega |v|^2 or (1 - delta) |v|^2, respectively. In formulas, v is the
+vector to compress, of b entries of w bytes each. Each compressor is in the file named like its
+spec. Invalid options raise ConfigurationError.
 
-| spec          | compressor | guarantee                  | bytes for b entries of w bytes        |
-|---------------|------------|----------------------------|---------------------------------------|
-| `identity`    | Identity   | omega = 0                  | b w                                   |
-| `topk:r`      | TopK       | delta = k / b              | k w + positions of k = ceil(r b)      |
-| `randk:r`     | RandK      | omega = b / k - 1          | k w                                   |
-| `sign`        | ScaledSign | delta >= 1 / b             | ceil(b / 8) + w                       |
-| `signs`       | Signs      | none: sends no magnitude   | ceil(b / 8)                           |
-| `qsgd:s`      | QSGD       | omega <= sqrt(b) / s       | w + ceil(b (1 + ceil(log2(s+1))) / 8) |
-| `elias:s`     | Elias      | as qsgd                    | at most as qsgd, data-dependent       |
-| `fp16`        | Half       | delta = 1 - 2^-22 - b/2^78 | 2 b + 2                               |
-| `terngrad`    | TernGrad   | omega = (sqrt(b) - 1) / 2  | w + ceil(b / 5)                       |
-| `natural`     | Natural    | omega = 1 / 8              | ceil(b (9 or 12 where w = 8) / 8)     |
-| `onebit`      | OneBit     | delta >= 1 / b             | ceil(b / 8) + 2 w                     |
-| `bf16`        | BFloat16   | delta = 1 - 2^-16          | 2 b, and 2 where w = 8                |
-| `dithering:s` | Dithering  | omega, see its file        | w + ceil(b (1 + ceil(log2(s+1))) / 8) |
-| `int8:k`      | Int8       | delta >= 1 - (k-2)/2/255^2 | b + 2 w ceil(b / k)                   |
-| `sketchml:s`  | SketchML   | delta >= 1 / b             | as qsgd, and s w                      |
-| `factors:r`   | Factors    | delta = r / min(m1, m2)    | r (m1 + m2) w for a layer m1 x m2     |
-| `atomo:r`     | Atomo      | omega = min(m1, m2)/r - 1  | as factors                            |
-| `powersgd:r`  | PowerSGD   | as factors, if `warm=no`   | as factors                            |
-| `gradiveq:r`  | GradiVeQ   | none in general            | r m1 w, summed; periodically dense    |
-| `threshold:t` | Threshold  | delta >= 1 / b             | 4 + k w + positions of the k above t  |
-| `sampled:r`   | Sampled    | delta >= 1 / b             | the same, at most ceil(r b)           |
-| `gaussiank:r` | GaussianK  | delta >= 1 / b             | the same, about ceil(r b)             |
-| `variance:a`  | Variance   | delta >= 1 / b             | the same, k depends on the variance   |
-| `adacomp:s`   | AdaComp    | delta > 4 / (s + 3)        | the same, k depends on the bins       |
-| `binary:r`    | Binary     | delta >= 1 / (2 k + b / k) | 4 + w + positions of k at most        |
-| `threelc:s`   | ThreeLC    | delta > 4 (2 - s) / (b+3)s | w + ceil(b / 5) at most               |
-| `bernoulli:p` | Bernoulli  | omega <= 1 / p - 1         | w per sampled entry                   |
-| `optimal:r`   | Optimal    | omega = b / k - 1          | 4 + w + about k times (w or 2 bits)   |
-| `countsketch` | Sketched   | none in general            | (rows columns + 1) k w, summed        |
-| `gtopk:r`     | GTopK      | none in general            | as topk, 2 (n - 1) times in all       |
-| `oktopk:r`    | OkTopK     | none in general            | about 2 k w + positions of as many    |
-| `scalecom:r`  | ScaleCom   | delta >= k / (n b), all n  | k w, and once positions of k          |
+| spec          | guarantee                  | bytes for b entries of w bytes        |
+|---------------|----------------------------|---------------------------------------|
+| `identity`    | omega = 0                  | b w                                   |
+| `topk:r`      | delta = k / b              | k w + positions of k = ceil(r b)      |
+| `randk:r`     | omega = b / k - 1          | k w                                   |
+| `sign`        | delta >= 1 / b             | ceil(b / 8) + w                       |
+| `signs`       | none: sends no magnitude   | ceil(b / 8)                           |
+| `qsgd:s`      | omega <= sqrt(b) / s       | w + ceil(b (1 + ceil(log2(s+1))) / 8) |
+| `elias:s`     | as qsgd                    | at most as qsgd, data-dependent       |
+| `fp16`        | delta = 1 - 2^-22 - b/2^78 | 2 b + 2                               |
+| `terngrad`    | omega = (sqrt(b) - 1) / 2  | w + ceil(b / 5)                       |
+| `natural`     | omega = 1 / 8              | ceil(b (9 or 12 where w = 8) / 8)     |
+| `onebit`      | delta >= 1 / b             | ceil(b / 8) + 2 w                     |
+| `bf16`        | delta = 1 - 2^-16          | 2 b, and 2 where w = 8                |
+| `dithering:s` | omega, see its file        | w + ceil(b (1 + ceil(log2(s+1))) / 8) |
+| `int8:k`      | delta >= 1 - (k-2)/2/255^2 | b + 2 w ceil(b / k)                   |
+| `sketchml:s`  | delta >= 1 / b             | as qsgd, and s w                      |
+| `factors:r`   | delta = r / min(m1, m2)    | r (m1 + m2) w for a layer m1 x m2     |
+| `atomo:r`     | omega = min(m1, m2)/r - 1  | as factors                            |
+| `powersgd:r`  | as factors, if `warm=no`   | as factors                            |
+| `gradiveq:r`  | none in general            | r m1 w, summed; periodically dense    |
+| `threshold:t` | delta >= 1 / b             | 4 + k w + positions of the k above t  |
+| `sampled:r`   | delta >= 1 / b             | the same, at most ceil(r b)           |
+| `gaussiank:r` | delta >= 1 / b             | the same, about ceil(r b)             |
+| `variance:a`  | delta >= 1 / b             | the same, k depends on the variance   |
+| `adacomp:s`   | delta > 4 / (s + 3)        | the same, k depends on the bins       |
+| `binary:r`    | delta >= 1 / (2 k + b / k) | 4 + w + positions of k at most        |
+| `threelc:s`   | delta > 4 (2 - s) / (b+3)s | w + ceil(b / 5) at most               |
+| `bernoulli:p` | omega <= 1 / p - 1         | w per sampled entry                   |
+| `optimal:r`   | omega = b / k - 1          | 4 + w + about k times (w or 2 bits)   |
+| `countsketch` | none in general            | (rows columns + 1) k w, summed        |
+| `gtopk:r`     | none in general            | as topk, 2 (n - 1) times in all       |
+| `oktopk:r`    | none in general            | about 2 k w + positions of as many    |
+| `scalecom:r`  | delta >= k / (n b), all n  | k w, and once positions of k          |
 
-| spec      | channel            | memory                      | needs       | residual  | ref.   |
+| spec      | channel            | state between messages      | needs       | residual  | ref.   |
 |-----------|--------------------|-----------------------------|-------------|-----------|--------|
 | `C`       | MemorylessChannel  | none                        | any C       |           |        |
 | `ef+C`    | ErrorFeedback      | sender: residual            | contraction | yes       |        |
@@ -63,9 +63,7 @@ A channel that needs a contraction replaces an unbiased C by C / (1 + omega), wh
 with delta = 1 / (1 + omega). Sender and receivers apply the factor when they decode
 (`Unbiased.contraction_scale`, direct.py).
 
-A compressor is `linear` if the mean can be computed by summing payloads, or by the collectives that
-its state requests. Every compressor propagates non-finite input, and all except `signs` decode a
-zero vector to zeros.
+Every compressor propagates non-finite input, and all except `signs` decode a zero vector to zeros.
 
 Reading order: base.py, wire.py; identity.py, direct.py; topk.py with sparse.py; error_feedback.py,
 difference.py; channels.py. Then any compressor with the base module of its family: sparse.py
@@ -81,34 +79,34 @@ from typing import Any, ClassVar, Protocol
 
 from mpiddl._compat import accept_former_names
 from mpiddl.arrays import Array
-from mpiddl.compression.base import BaseCompressor, Contractive, Key, Shapes, Unbiased
-from mpiddl.compression.wire import Wire
-from mpiddl.registry import Described, Registry, format_spec
+from mpiddl.compression.base import BaseCompressor, Contractive, MessageKey, Shapes, Unbiased
+from mpiddl.compression.wire import WireFormat
+from mpiddl.registry import ComponentSpec, Registry, format_spec
 
 __all__ = [
+    "BaseChannel",
     "BaseCompressor",
     "Channel",
     "ChannelState",
     "Compressor",
     "Contractive",
-    "Key",
-    "Memory",
+    "MessageKey",
     "Shapes",
     "StatefulCompressor",
     "Unbiased",
+    "channel_types",
     "compressors",
-    "memories",
 ]
 
 
 @dataclass(frozen=True)
-class Memory(Described):
+class BaseChannel(ComponentSpec):
     """Base class for channels: what is kept between messages. Prints as ``NAME:OPTIONS+C``."""
 
     compressor: Compressor
 
-    has_residual: ClassVar[bool] = False  # whether the sender keeps a residual
-    has_reference: ClassVar[bool] = False  # whether both ends keep a reference vector
+    has_residual: ClassVar[bool] = False
+    has_reference: ClassVar[bool] = False
     on_gradients: ClassVar[bool] = False  # whether the residual holds gradients, not updates
 
     def __str__(self) -> str:
@@ -119,7 +117,7 @@ class Compressor(Protocol):
     """A stateless encoder and decoder of vectors; one frozen instance serves all buckets."""
 
     @property
-    def linear(self) -> bool:
+    def allreducible(self) -> bool:
         """Whether payloads can be summed, or the state averages with its own collectives."""
 
     @property
@@ -131,32 +129,32 @@ class Compressor(Protocol):
         """Whether the payload size is fixed for a given vector length and dtype."""
 
     @property
-    def standalone(self) -> Compressor:
+    def without_collectives(self) -> Compressor:
         """The form that needs no other rank, for servers and gossip; usually `self`."""
 
     def for_shapes(self, shapes: Shapes) -> Compressor:
         """Return the compressor specialized to the given layer shapes."""
 
-    def wire(self, b: int, dtype: Any) -> Wire:
+    def wire_format(self, b: int, dtype: Any) -> WireFormat:
         """Return the wire format of the largest payload for `b` entries of `dtype`."""
 
-    def quality(self, b: int) -> Unbiased | Contractive:
+    def error_bound(self, b: int) -> Unbiased | Contractive:
         """Return the error bound for `b` entries; raise ConfigurationError if there is none."""
 
     def delta_after_topk(self, b: int, k: int) -> float:
         """Return the delta of top-k followed by this compressor, for `k` of `b` entries."""
 
-    def encode(self, v: Array, payload: Array, key: Key) -> int:
+    def encode(self, v: Array, payload: Array, key: MessageKey) -> int:
         """Encode read-only `v` (b,) into `payload`, uint8 (capacity,); return the bytes used."""
 
-    def decode(self, payload: Array, out: Array, key: Key) -> None:
+    def decode(self, payload: Array, out: Array, key: MessageKey) -> None:
         """Decode `payload`, uint8 (used,), into `out` (b,)."""
 
 
 class StatefulCompressor(Compressor, Protocol):
     """A compressor that creates its own channel state."""
 
-    def open(self, like: Array, key: Key, contractive: bool) -> ChannelState:
+    def open(self, like: Array, key: MessageKey, contractive: bool) -> ChannelState:
         """Return the state for vectors like `like` (b,); contractive if `contractive` is set."""
 
 
@@ -167,24 +165,24 @@ class ChannelState(Protocol):
     compressor_state: ChannelState  # the same channel without residuals and references
 
     @property
-    def linear(self) -> bool:
-        """Whether the next message is averaged with `average`."""
+    def allreducible(self) -> bool:
+        """Whether the next message goes through `average`, instead of an all-gather."""
 
     @property
     def single_phase(self) -> bool:
         """Whether this rank's C(v) is known when `average` yields its first array."""
 
-    def send(self, v: Array) -> Array:
-        """Encode `v` (b,); return the payload, uint8 (used,), valid until the next send."""
+    def encode_message(self, v: Array) -> Array:
+        """Encode `v` (b,); return the payload, uint8 (used,), valid until the next call."""
 
     def decompressed(self) -> Array:
         """Return the decompressed value (b,) of the last message sent, in an internal buffer."""
 
-    def receive(self, source: int, payload: Array) -> Array:
+    def decode_message(self, source: int, payload: Array) -> Array:
         """Decode the next payload from `source`; the result (b,) is valid until the next call."""
 
     def average(self, v: Array) -> Generator[Any, Any, Array]:
-        """Compress `v` and return the decompressed mean over ranks. Requires `linear`.
+        """Compress `v` and return the decompressed mean over ranks; only if `allreducible`.
 
         The generator yields an array and receives its mean, or yields a request from base.py and
         receives the result, possibly several times. `v` must not change until it returns.
@@ -206,7 +204,7 @@ class Channel(Protocol):
     def has_reference(self) -> bool:
         """Whether sender and receivers keep a reference vector for each sender."""
 
-    def open(self, like: Array, key: Key, start: Array | None = None) -> ChannelState:
+    def open(self, like: Array, key: MessageKey, start: Array | None = None) -> ChannelState:
         """Return fresh state for vectors like `like` (b,), sent by rank `key.sender`.
 
         Reference vectors are initialized to `start` (b,), or to 0.
@@ -219,7 +217,9 @@ def accept_former_compressor_names(compressor: Any) -> None:
         compressor = getattr(accept_former_names(compressor, Compressor), "inner", None)
 
 
-def open_state(channel: Channel, like: Array, key: Key, start: Array | None = None) -> ChannelState:
+def open_state(
+    channel: Channel, like: Array, key: MessageKey, start: Array | None = None
+) -> ChannelState:
     """Call `channel.open`, whose result may be duck-typed with former method names."""
     state = accept_former_names(channel.open(like, key, start), ChannelState)
     accept_former_names(getattr(state, "compressor_state", state), ChannelState)
@@ -233,4 +233,4 @@ def restart_state(state: ChannelState, start: Array) -> None:
 
 
 compressors: Registry[Any] = Registry("mpiddl.compression", "compressor", nests=True)
-memories: Registry[Any] = Registry("mpiddl.compression", "memory")
+channel_types: Registry[Any] = Registry("mpiddl.compression", "memory")

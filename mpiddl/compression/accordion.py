@@ -25,7 +25,7 @@ from math import inf
 from typing import Any
 
 from mpiddl.arrays import Array, l2_norm, on_host
-from mpiddl.compression import ChannelState, Compressor, Key, compressors
+from mpiddl.compression import ChannelState, Compressor, MessageKey, compressors
 from mpiddl.compression.direct import CompressorState
 from mpiddl.compression.wrappers import AdaptiveWrapper, require_number, scale_parameter
 from mpiddl.errors import ConfigurationError
@@ -63,24 +63,24 @@ class Accordion(AdaptiveWrapper):
         """The compressors for high and low compression."""
         return self.inner, scale_parameter(self.inner, self.by)
 
-    def open(self, like: Array, key: Key, contractive: bool) -> ChannelState:
+    def open(self, like: Array, key: MessageKey, contractive: bool) -> ChannelState:
         """Return the state that tracks the norms of vectors like `like` (b,)."""
-        scale = self.quality(like.size).contraction_scale if contractive else 1.0
+        scale = self.error_bound(like.size).contraction_scale if contractive else 1.0
         return _State(self, like, key, scale)
 
-    def encode(self, v: Array, payload: Array, key: Key) -> int:
+    def encode(self, v: Array, payload: Array, key: MessageKey) -> int:
         """Encode `v` (b,) with low compression."""
         return self.encode_with(LOW_COMPRESSION, v, payload, key)
 
 
 class _State(CompressorState):
-    def __init__(self, compressor: Accordion, like: Array, key: Key, scale: float) -> None:
+    def __init__(self, compressor: Accordion, like: Array, key: MessageKey, scale: float) -> None:
         super().__init__(compressor, like, key, scale)
         self.accordion, self.index, self.count = compressor, LOW_COMPRESSION, 0
         self.norm_sum: Any = 0.0
         self.last_norm_sum = 0.0
 
-    def send(self, v: Array) -> Array:
+    def encode_message(self, v: Array) -> Array:
         """Encode `v` (b,) with this window's compressor; return the payload, uint8 (used,)."""
         key = self._next_key(self.key.sender)
         self.used = self.accordion.encode_with(self.index, v, self.payload, key)

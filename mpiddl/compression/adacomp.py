@@ -16,7 +16,7 @@ like the paper, which uses the mean of the bin maxima.
 from dataclasses import dataclass
 
 from mpiddl.arrays import Array, namespace
-from mpiddl.compression import Contractive, Key, compressors
+from mpiddl.compression import Contractive, MessageKey, compressors
 from mpiddl.compression.coding import padded_rows
 from mpiddl.compression.sparse import VariableSparsifier
 from mpiddl.validation import check_integer
@@ -32,13 +32,13 @@ class AdaComp(VariableSparsifier):
     def __post_init__(self) -> None:
         check_integer(self.size, 1, "adacomp requires an integer bin size", "adacomp:500")
 
-    def quality(self, b: int) -> Contractive:
+    def error_bound(self, b: int) -> Contractive:
         """Return the infimum of delta over all vectors."""
         if self.inner:
-            return Contractive(4 / (self.size + 3) * super().quality(b).delta)
+            return Contractive(4 / (self.size + 3) * super().error_bound(b).delta)
         return Contractive(4 / (min(b, self.size) + 3) if b else 1.0)
 
-    def select(self, v: Array, key: Key) -> Array:
+    def select(self, v: Array, key: MessageKey) -> Array:
         """Return the sorted indices of the nonzero entries that reach their bin's threshold."""
         xp, size = namespace(v), max(1, min(self.size, v.size))
         bins = padded_rows(xp.abs(v), size)  # one bin per row

@@ -22,7 +22,7 @@ from mpiddl.errors import ConfigurationError
 
 @compressors.register("after")
 @dataclass(frozen=True)
-class After(StagedWrapper):
+class DelayedCompression(StagedWrapper):
     """Send the first `messages` messages uncompressed, and the later ones with `inner`."""
 
     messages: int = 100

@@ -7,9 +7,9 @@ Paper   M = sum of s_i u_i v_i';   C(M) = sum of (s_i / p_i) u_i v_i' over those
 Notation
         M (m1, m2): a layer
         r: `rank`
-        s: `values`, descending
+        s: the singular values, descending
         p: `probability`
-        a: `certain`, the number of components that are always drawn
+        a: `n_certain`
 Cost    as factors.py
 Quality unbiased, omega = min(m1, m2) / r - 1 of the worst layer, attained by matrices whose
         singular values are equal; errors of different senders are independent
@@ -20,7 +20,7 @@ rather than r in expectation. The u_i v_i' are orthogonal, so the variance is th
 from dataclasses import dataclass
 
 from mpiddl.arrays import Array, namespace
-from mpiddl.compression import Key, Unbiased, compressors
+from mpiddl.compression import MessageKey, Unbiased, compressors
 from mpiddl.compression.low_rank import LowRankCompressor, LowRankFactors
 
 
@@ -29,36 +29,32 @@ from mpiddl.compression.low_rank import LowRankCompressor, LowRankFactors
 class Atomo(LowRankCompressor):
     """Send sampled singular vectors. See `LowRankCompressor` for `rank`."""
 
-    def quality(self, b: int) -> Unbiased:
+    def error_bound(self, b: int) -> Unbiased:
         """Return omega = min(m1, m2) / r - 1 of the worst layer."""
         return Unbiased(max((min_dim / self.rank - 1 for min_dim in self.min_dims(b)), default=0.0))
 
-    def encode(self, v: Array, payload: Array, key: Key) -> int:
+    def encode(self, v: Array, payload: Array, key: MessageKey) -> int:
         """Encode r weighted pairs of singular vectors for each matrix in `v` (b,)."""
         factors = LowRankFactors(self, v, payload)
         factors.copy(v)  # copy the layers that are not factored
         draws = key.sender_rng().random(len(factors.matrices)).tolist()
         for (layer, p, q), draw in zip(factors.matrices, draws, strict=True):
             p[...], q[...] = self._sample_components(v[layer.span].reshape(layer.rows, -1), draw)
-        return self.wire(v.size, v.dtype).nbytes
-
-    def decode(self, payload: Array, out: Array, key: Key) -> None:
-        """Decode the sum of the sampled components into `out` (b,)."""
-        LowRankFactors(self, out, payload).expand(out)
+        return self.wire_format(v.size, v.dtype).nbytes
 
     def _sample_components(self, m: Array, draw: float) -> tuple[Array, Array]:
         """Sample u (m1, r) and weighted v' (r, m2) from `m`, given a uniform `draw` in [0, 1)."""
         xp, r, peak = namespace(m), self.rank, namespace(m).abs(m).max()
         valid = xp.isfinite(peak) & (peak > 0)
         normalized = xp.where(valid, m / xp.where(valid, peak, 1), 0)  # the SVD fails on NaN
-        left, values, right = xp.linalg.svd(normalized, full_matrices=False)
-        order, tail_sums = xp.arange(values.size), xp.cumsum(values[::-1])[::-1]
-        certain = xp.argmax((r - order) * values <= tail_sums)
-        others = tail_sums[certain]
-        fraction = xp.where(others > 0, values / xp.where(others > 0, others, 1), 1 / values.size)
-        probability = xp.where(order < certain, 1, (r - certain) * fraction)
+        left, s, right = xp.linalg.svd(normalized, full_matrices=False)
+        order, tail_sums = xp.arange(s.size), xp.cumsum(s[::-1])[::-1]
+        n_certain = xp.argmax((r - order) * s <= tail_sums)
+        tail_sum = tail_sums[n_certain]
+        fraction = xp.where(tail_sum > 0, s / xp.where(tail_sum > 0, tail_sum, 1), 1 / s.size)
+        probability = xp.where(order < n_certain, 1, (r - n_certain) * fraction)
         drawn = xp.searchsorted(xp.cumsum(probability), draw + xp.arange(r), side="right")
-        drawn = xp.minimum(drawn, values.size - 1)  # guard against rounding in cumsum
-        weight = xp.where(drawn < certain, values[drawn], others / (r - certain))
+        drawn = xp.minimum(drawn, s.size - 1)  # guard against rounding in cumsum
+        weight = xp.where(drawn < n_certain, s[drawn], tail_sum / (r - n_certain))
         weight = weight * xp.where(xp.isfinite(peak), peak, float("nan"))
         return left[:, drawn], weight[:, None] * right[drawn]

@@ -1,11 +1,10 @@
 """The compressor base class, message keys, error bounds and collective requests.
 
-A `Key` identifies a message and seeds its random numbers. `Unbiased` and `Contractive` bound the
-compression error for every input: C(v) is the vector v after encoding and decoding.
+The error bounds hold for every input: C(v) is the vector v after encoding and decoding.
 
-`ChannelState.average` can yield a `Broadcast`, `Gather`, `Merge` or `AllToAll` request. All ranks
-must make the same request in the same round, each with its own payload, uint8 (used,). The
-architecture chooses the collective algorithm. `capacity` is the maximum payload size in bytes.
+`ChannelState.average` can yield a `CollectiveRequest`. All ranks must make the same request in the
+same round, each with its own payload, uint8 (used,). The architecture chooses the collective
+algorithm. `capacity` is the maximum payload size in bytes.
 """
 
 from __future__ import annotations
@@ -16,15 +15,15 @@ from typing import Any, ClassVar, NamedTuple, TypeAlias
 
 import numpy as np
 
-from mpiddl.arrays import Array, Purpose, stream
-from mpiddl.registry import Described
+from mpiddl.arrays import Array, Purpose, random_stream
+from mpiddl.registry import ComponentSpec
 
 Shapes: TypeAlias = tuple[tuple[int, ...], ...]
 """Shapes of the layers that a vector is made of, in order."""
 
 
-class Key(NamedTuple):
-    """The identifier of a message. Sender and receivers derive it, so it is never sent.
+class MessageKey(NamedTuple):
+    """Identifies a message and seeds its random numbers. Both ends derive it, so it is never sent.
 
     `sender` is the rank that sends, one of `senders` ranks. `bucket` is the index of the
     bucket, `shard` the server shard within it, and `sequence` the number of earlier messages on the
@@ -41,11 +40,11 @@ class Key(NamedTuple):
     shapes: Shapes = ()
     depth: int = 0
 
-    def at(self, sequence: int, /) -> Key:
+    def at(self, sequence: int, /) -> MessageKey:
         """Return the key of message number `sequence`."""
         return type(self)._make((*self[:3], sequence, *self[4:]))  # much faster than _replace
 
-    def nested(self) -> Key:
+    def nested(self) -> MessageKey:
         """Return the key for a nested compressor, with independent random streams."""
         return type(self)._make((*self[:-1], self.depth + 1))
 
@@ -60,19 +59,19 @@ class Key(NamedTuple):
     def _stream(self, *sender: int) -> np.random.Generator:
         index = self.bucket, self.shard, self.sequence, *sender
         if self.depth:
-            return stream(self.seed, Purpose.NESTED_COMPRESSION, self.depth, *index)
-        return stream(self.seed, Purpose.COMPRESSION, *index)
+            return random_stream(self.seed, Purpose.NESTED_COMPRESSION, self.depth, *index)
+        return random_stream(self.seed, Purpose.COMPRESSION, *index)
 
 
-class BaseCompressor(Described):
+class BaseCompressor(ComponentSpec):
     """Base class for compressors, with defaults for the `Compressor` protocol."""
 
-    linear: ClassVar[bool] = False  # if True, `ChannelState.average` replaces the all-gather
+    allreducible: ClassVar[bool] = False  # if True, `ChannelState.average` replaces the all-gather
     single_phase: ClassVar[bool] = True  # whether averaging takes a single exchange
-    fixed_size: ClassVar[bool] = True  # whether the payload size is fixed
+    fixed_size: ClassVar[bool] = True
 
     @property
-    def standalone(self) -> Any:
+    def without_collectives(self) -> Any:
         """The compressor to use outside a synchronous all-reduce; `self` by default."""
         return self
 
@@ -82,9 +81,9 @@ class BaseCompressor(Described):
 
     def delta_after_topk(self, b: int, k: int) -> float:
         """Return the delta of top-k followed by this compressor: (k / b) delta(k)."""
-        return k / b * float(self.quality(k).delta)
+        return k / b * float(self.error_bound(k).delta)
 
-    def quality(self, b: int) -> Any:
+    def error_bound(self, b: int) -> Any:
         """Return the error bound that holds for every vector of `b` entries."""
         raise NotImplementedError
 
@@ -139,8 +138,8 @@ class Broadcast(CollectiveRequest):
 
 
 @dataclass(frozen=True)
-class Gather(CollectiveRequest):
-    """An all-gather. The result lists the payloads in rank order."""
+class AllGather(CollectiveRequest):
+    """The result lists the payloads in rank order."""
 
     capacity: int
 
@@ -155,7 +154,7 @@ class Merge(CollectiveRequest):
 
 @dataclass(frozen=True)
 class AllToAll(CollectiveRequest):
-    """An all-to-all. The result lists the payloads for this rank, in rank order.
+    """The result lists the payloads for this rank, in rank order.
 
     `payload` concatenates the messages for ranks 0, 1, ..; `sizes` are their lengths in bytes.
     """

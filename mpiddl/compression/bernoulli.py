@@ -20,7 +20,7 @@ import numpy as np
 
 from mpiddl.compression import compressors
 from mpiddl.compression.randk import RandK
-from mpiddl.compression.wire import Wire
+from mpiddl.compression.wire import WireFormat
 from mpiddl.errors import ConfigurationError
 
 
@@ -39,9 +39,9 @@ class Bernoulli(RandK):
                 f"randk:{self.ratio}*{self.inner}"
             )
 
-    def wire(self, b: int, dtype: Any) -> Wire:
+    def wire_format(self, b: int, dtype: Any) -> WireFormat:
         """Return the wire format: up to b values."""
-        return Wire(values=(dtype, b))
+        return WireFormat(values=(dtype, b))
 
     def inverse_probability(self, b: int) -> float:
         """Return the inverse inclusion probability for a vector of `b` entries."""

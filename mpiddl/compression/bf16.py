@@ -16,10 +16,10 @@ from typing import Any
 
 import numpy as np
 
-from mpiddl.arrays import Array, blocks
-from mpiddl.compression import BaseCompressor, Contractive, Key, compressors
+from mpiddl.arrays import Array, blocks_with_scratch
+from mpiddl.compression import BaseCompressor, Contractive, MessageKey, compressors
 from mpiddl.compression.coding import ldexp, max_exponent
-from mpiddl.compression.wire import Wire
+from mpiddl.compression.wire import WireFormat
 
 FLOAT32_EXPONENT_BITS = 8
 BFLOAT16_MAX = (2 - 2.0**-7) * 2.0**127
@@ -30,22 +30,22 @@ BFLOAT16_MAX = (2 - 2.0**-7) * 2.0**127
 class BFloat16(BaseCompressor):
     """Send bfloat16 numbers."""
 
-    def wire(self, b: int, dtype: Any) -> Wire:
+    def wire_format(self, b: int, dtype: Any) -> WireFormat:
         """Return the wire format: b bfloat16 values, then a shared exponent for float64."""
         needs_scaling = np.finfo(dtype).nexp > FLOAT32_EXPONENT_BITS
-        return Wire(values=("uint16", b), exponent=("int16", int(needs_scaling)))
+        return WireFormat(values=("uint16", b), exponent=("int16", int(needs_scaling)))
 
-    def quality(self, b: int) -> Contractive:
+    def error_bound(self, b: int) -> Contractive:
         """Return delta = 1 - 2^-16."""
         return Contractive(1 - 2.0**-16)
 
-    def encode(self, v: Array, payload: Array, key: Key) -> int:
+    def encode(self, v: Array, payload: Array, key: MessageKey) -> int:
         """Round `v` (b,) to bfloat16, scaling float64 input first."""
-        wire = self.wire(v.size, v.dtype)
+        wire = self.wire_format(v.size, v.dtype)
         fields = wire.views(payload)
         needs_scaling = v.size > 0 and fields.exponent.size > 0
         fields.exponent[...] = power = max_exponent(v) if needs_scaling else 0
-        for part, block, scratch in blocks(v):
+        for part, block, scratch in blocks_with_scratch(v):
             if needs_scaling:
                 ldexp(block, -power, scratch)
             else:
@@ -53,10 +53,10 @@ class BFloat16(BaseCompressor):
             fields.values[part] = _round_to_upper_half(scratch.astype("float32", copy=False))
         return wire.nbytes
 
-    def decode(self, payload: Array, out: Array, key: Key) -> None:
+    def decode(self, payload: Array, out: Array, key: MessageKey) -> None:
         """Convert the values into `out` (b,) and undo the scaling."""
-        fields = self.wire(out.size, out.dtype).views(payload)
-        for part, block, scratch in blocks(out, "uint32"):
+        fields = self.wire_format(out.size, out.dtype).views(payload)
+        for part, block, scratch in blocks_with_scratch(out, "uint32"):
             scratch[...] = fields.values[part]
             scratch <<= 16
             block[...] = scratch.view("float32")

@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from typing import Any, ClassVar
 
 from mpiddl.arrays import Array, namespace, on_host
-from mpiddl.compression import Contractive, Key, coding, compressors
+from mpiddl.compression import Contractive, MessageKey, coding, compressors
 from mpiddl.compression.sparse import (
     COUNT_BYTES,
     Sparsifier,
@@ -26,37 +26,38 @@ from mpiddl.compression.sparse import (
     read_count,
     topk_indices,
 )
-from mpiddl.compression.wire import Wire
+from mpiddl.compression.wire import WireFormat
 
 
 @compressors.register("binary")
 @dataclass(frozen=True)
-class Binary(Sparsifier):
+class SparseBinary(Sparsifier):
     """Send the indices and mean of the largest entries of one sign. See `Sparsifier`."""
 
     fixed_size: ClassVar[bool] = False
 
-    def wire(self, b: int, dtype: Any) -> Wire:
+    def wire_format(self, b: int, dtype: Any) -> WireFormat:
         """Return the wire format: mean, indices, count."""
-        return Wire(mean=(dtype, 1), positions=("uint8", -(-b // 8)), count=("uint8", COUNT_BYTES))
+        bitmap = "uint8", -(-b // 8)
+        return WireFormat(mean=(dtype, 1), positions=bitmap, count=("uint8", COUNT_BYTES))
 
-    def quality(self, b: int) -> Contractive:
+    def error_bound(self, b: int) -> Contractive:
         """Return the worst-case delta."""
         k = self.count(b)
         return Contractive(1 / max(min(b, 2 * k), k + (b - k) / k) if b else 1.0)
 
-    def encode(self, v: Array, payload: Array, key: Key) -> int:
+    def encode(self, v: Array, payload: Array, key: MessageKey) -> int:
         """Encode the mean and the indices of the dominant sign of `v` (b,)."""
-        xp, fields = namespace(v), self.wire(v.size, v.dtype).views(payload)
+        xp, fields = namespace(v), self.wire_format(v.size, v.dtype).views(payload)
         sides = [self._largest_positive(v), self._largest_positive(-v)]
-        # the norm of C(v) if the positive, or the negative, entries are sent
-        up, down = on_host(xp.stack([mean * indices.size**0.5 for indices, mean in sides]))
-        indices, mean = sides[int(down > up)]
-        fields.mean[...] = (-mean if down > up else mean) + nan_unless_finite(v)
+        norms = on_host(xp.stack([mean * indices.size**0.5 for indices, mean in sides]))  # of C(v)
+        sends_negative = norms[1] > norms[0]
+        indices, mean = sides[int(sends_negative)]
+        fields.mean[...] = (-mean if sends_negative else mean) + nan_unless_finite(v)
         used = coding.write_indices(indices, v.size, fields.positions)
         return append_count(payload, v.itemsize + used, indices.size)
 
-    def decode(self, payload: Array, out: Array, key: Key) -> None:
+    def decode(self, payload: Array, out: Array, key: MessageKey) -> None:
         """Set `out` (b,) to the mean at the selected indices and to zero elsewhere."""
         mean = payload[: out.itemsize].view(out.dtype)
         out[...] = 0 * mean

@@ -20,7 +20,7 @@ from functools import cached_property
 from math import sqrt
 
 from mpiddl.arrays import Array, l2_norm, namespace, on_host
-from mpiddl.compression import Compressor, Contractive, Key, compressors
+from mpiddl.compression import Compressor, Contractive, MessageKey, compressors
 from mpiddl.compression.identity import Identity
 from mpiddl.compression.wrappers import AdaptiveWrapper, require_number, scale_parameter
 from mpiddl.validation import check_interval
@@ -30,7 +30,7 @@ MAX_CANDIDATES = 16  # up to 2^15 times the initial parameter
 
 @compressors.register("budget")
 @dataclass(frozen=True)
-class Budget(AdaptiveWrapper):
+class ErrorBudget(AdaptiveWrapper):
     """Select the strongest compression whose squared error is at most `lost` |v|^2.
 
     `inner` is the coarsest candidate; its numeric parameter must increase its accuracy.
@@ -49,11 +49,11 @@ class Budget(AdaptiveWrapper):
         candidates = (scale_parameter(self.inner, 2**step) for step in range(MAX_CANDIDATES))
         return *(compressor for compressor in candidates if compressor != Identity()), Identity()
 
-    def quality(self, b: int) -> Contractive:
+    def error_bound(self, b: int) -> Contractive:
         """Return delta = 1 - a."""
         return Contractive(1 - self.lost)
 
-    def encode(self, v: Array, payload: Array, key: Key) -> int:
+    def encode(self, v: Array, payload: Array, key: MessageKey) -> int:
         """Encode `v` (b,) with the first candidate that meets the budget."""
         first, last = 0, len(self.delegates) - 1 if v.size else 0
         limit = sqrt(self.lost) * l2_norm(v) if v.size else 0
@@ -68,7 +68,7 @@ class Budget(AdaptiveWrapper):
                 first = middle + 1
         return self.encode_with(last, v, payload, key)
 
-    def _error(self, compressor: Compressor, payload: Array, v: Array, key: Key) -> Array:
+    def _error(self, compressor: Compressor, payload: Array, v: Array, key: MessageKey) -> Array:
         """Return the norm of the difference between the decoded `payload` and `v` (b,)."""
         decoded = namespace(v).empty_like(v)
         compressor.decode(payload, decoded, key)

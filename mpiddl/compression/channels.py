@@ -1,9 +1,9 @@
-"""Parsing of channel specifications: an optional memory and a compressor.
+"""Parsing of channel specifications: an optional channel type and a compressor.
 
 topk:0.01        MemorylessChannel(TopK(0.01))   the compression error is discarded
 ef+topk:0.01     ErrorFeedback(TopK(0.01))       the compression error is kept as a residual
 
-A memory is the state kept between messages. The package docstring lists all memories.
+The package docstring lists all channel types.
 """
 
 from sys import maxsize
@@ -11,12 +11,12 @@ from sys import maxsize
 from mpiddl.compression import (
     Channel,
     accept_former_compressor_names,
+    channel_types,
     compressors,
     diana,
     difference,
     error_feedback,
     low_pass,
-    memories,
     momentum_correction,
 )
 from mpiddl.compression.direct import MemorylessChannel
@@ -25,30 +25,32 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.registry import split_unquoted
 
 # imported here, so that the registry need not scan the package
-MEMORY_MODULES = diana, difference, error_feedback, low_pass, momentum_correction
+CHANNEL_MODULES = diana, difference, error_feedback, low_pass, momentum_correction
 
 
 def split_channel(text: str) -> tuple[str, str, str]:
-    """Return the memory, the plus sign and the compressor; the first two may be empty."""
-    *memory, compressor = split_unquoted(text, r"(?<![\d.][eE])\+|\+(?!\d)")  # not that of 1e+3
-    return "+".join(memory), "+" if memory else "", compressor
+    """Return the channel type, the plus sign and the compressor; the first two may be empty."""
+    *prefix, compressor = split_unquoted(text, r"(?<![\d.][eE])\+|\+(?!\d)")  # not that of 1e+3
+    return "+".join(prefix), "+" if prefix else "", compressor
 
 
 def parse_channel(text: str) -> Channel:
     """Parse a specification such as ``ef+topk:0.01``; raise ConfigurationError if invalid."""
     prefix, plus, name = split_channel(text)
-    if plus and not memories.resolve(prefix.partition(":")[0]):
+    if plus and not channel_types.resolve(prefix.partition(":")[0]):
         raise ConfigurationError(
             f"unknown channel {prefix!r}; available: COMPRESSOR, "
-            + ", ".join(f"{memory}+COMPRESSOR" for memory in memories)
+            + ", ".join(f"{known}+COMPRESSOR" for known in channel_types)
         )
     compressor = compressors.parse(name)
     accept_former_compressor_names(compressor)
     needs_bound, nested = bool(plus), compressor
     while nested is not None:
         if needs_bound:
-            nested.quality(maxsize)  # raises if there is no error bound for long vectors
+            nested.error_bound(maxsize)  # raises if there is no error bound for long vectors
         needs_bound = bool(plus) or isinstance(nested, WithValueCompressor)
         nested = getattr(nested, "inner", None)
-    channel: Channel = memories.parse(prefix, compressor) if plus else MemorylessChannel(compressor)
+    if not plus:
+        return MemorylessChannel(compressor)
+    channel: Channel = channel_types.parse(prefix, compressor)
     return channel

@@ -20,7 +20,8 @@ from math import inf, sqrt
 from typing import Any, cast
 
 from mpiddl.arrays import Array, l2_norm, namespace
-from mpiddl.compression import ChannelState, Compressor, Contractive, Key, Unbiased, compressors
+from mpiddl.compression import ChannelState, Compressor, compressors
+from mpiddl.compression.base import Contractive, MessageKey, Unbiased
 from mpiddl.compression.direct import open_compressor
 from mpiddl.compression.wrappers import CompressorWrapper
 from mpiddl.errors import ConfigurationError
@@ -47,9 +48,9 @@ class Clip(CompressorWrapper):
         return self.inner.fixed_size
 
     @property
-    def linear(self) -> bool:  # type: ignore[override]
-        """Whether the messages of `inner` are averaged by the collectives in `average`."""
-        return self.inner.linear
+    def allreducible(self) -> bool:  # type: ignore[override]
+        """Whether `inner` is allreducible."""
+        return self.inner.allreducible
 
     @property
     def single_phase(self) -> bool:  # type: ignore[override]
@@ -59,28 +60,28 @@ class Clip(CompressorWrapper):
     @cached_property
     def delegates(self) -> tuple[Compressor, ...]:
         """The compressor that one rank applies to the clipped vector."""
-        return (self.inner.standalone,)
+        return (self.inner.without_collectives,)
 
-    def open(self, like: Array, key: Key, contractive: bool) -> ChannelState:
-        """Return the state for vectors like `like` (b,); see `quality` if `contractive` is set."""
+    def open(self, like: Array, key: MessageKey, contractive: bool) -> ChannelState:
+        """Return the state for vectors like `like` (b,); `contractive` needs an `error_bound`."""
         if contractive:
-            self.quality(like.size)
+            self.error_bound(like.size)
         return cast(ChannelState, _State(self, open_compressor(self.inner, like, key, contractive)))
 
-    def quality(self, b: int) -> Unbiased | Contractive:
+    def error_bound(self, b: int) -> Unbiased | Contractive:
         """Return the bound of `inner` if `b` is too small for clipping to occur, else raise."""
         if b <= self.width**2:
-            return self.inner.quality(b)
+            return self.inner.error_bound(b)
         raise ConfigurationError(
             f"{self} clips entries, so it is neither unbiased nor known to be contractive: use "
             f"{self.inner}"
         )
 
-    def encode(self, v: Array, payload: Array, key: Key) -> int:
+    def encode(self, v: Array, payload: Array, key: MessageKey) -> int:
         """Clip `v` (b,) and encode it with `inner`."""
         return self.delegates[0].encode(self.clip_outliers(v), payload, key)
 
-    def decode(self, payload: Array, out: Array, key: Key) -> None:
+    def decode(self, payload: Array, out: Array, key: MessageKey) -> None:
         """Decode `payload` into `out` (b,) with `inner`."""
         self.delegates[0].decode(payload, out, key)
 
@@ -97,10 +98,10 @@ class _State:
         self.clip, self.inner, self.compressor_state = compressor, inner, self
 
     def __getattr__(self, name: str) -> Any:
-        return getattr(self.inner, name)  # delegate everything except sending
+        return getattr(self.inner, name)  # delegate everything except encoding
 
-    def send(self, v: Array) -> Array:
-        return self.inner.send(self.clip.clip_outliers(v))
+    def encode_message(self, v: Array) -> Array:
+        return self.inner.encode_message(self.clip.clip_outliers(v))
 
     def average(self, v: Array) -> Generator[Any, Any, Array]:
         return self.inner.average(self.clip.clip_outliers(v))

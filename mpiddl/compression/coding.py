@@ -124,12 +124,12 @@ def _unpack(xp: Any, *columns: Array, bits: int) -> None:
 def look_up(table: Array, packed: Array, out: Array) -> None:
     """Fill `out` (b,) with the rows of `table` (.., m) indexed by the bytes `packed`."""
     xp, size = namespace(out), table.shape[1]
-    whole = out.size // size
-    whole_rows = out[: whole * size].reshape(whole, size)
+    n_rows = out.size // size
+    rows = out[: n_rows * size].reshape(n_rows, size)
     # mode="clip" avoids an intermediate buffer; only NumPy supports it
-    xp.take(table, packed[:whole], axis=0, out=whole_rows, **({"mode": "clip"} if xp is np else {}))
+    xp.take(table, packed[:n_rows], axis=0, out=rows, **({"mode": "clip"} if xp is np else {}))
     if rest := out.size % size:
-        out[-rest:] = table[packed[whole : whole + 1]][0, :rest]
+        out[-rest:] = table[packed[n_rows : n_rows + 1]][0, :rest]
 
 
 def write_signs(minus: Array, part: slice, packed: Array) -> None:
@@ -150,9 +150,10 @@ def read_signs(packed: Array, ends: Array, out: Array) -> None:
 def _index_layout(b: int, k: int) -> tuple[int, int, int]:
     """Return l and the byte sizes of the low and high parts; l = 0 means a bitmap."""
     low = (b // k).bit_length() - 1 if k else 0
-    lows, highs = -(-k * low // 8), -(-(k + (b - 1 >> low)) // 8)
+    low_bytes, high_bytes = -(-k * low // 8), -(-(k + (b - 1 >> low)) // 8)
     bitmap = -(-b // 8)
-    return (low, lows, highs) if low and lows + highs < bitmap else (0, 0, bitmap)
+    is_smaller = low and low_bytes + high_bytes < bitmap
+    return (low, low_bytes, high_bytes) if is_smaller else (0, 0, bitmap)
 
 
 def index_nbytes(b: int, k: int) -> int:
@@ -165,14 +166,14 @@ def write_indices(chosen: Array, b: int, packed: Array) -> int:
     xp, k = namespace(chosen), chosen.size
     if not k:
         return 0
-    low, lows, highs = _index_layout(b, k)
-    bits = xp.zeros(8 * (lows + highs), "uint8")
-    marks = bits[8 * lows :]
-    marks[_unary_positions(xp, chosen, low) if low else chosen] = 1
+    low, low_bytes, high_bytes = _index_layout(b, k)
+    bits = xp.zeros(8 * (low_bytes + high_bytes), "uint8")
+    high_bits = bits[8 * low_bytes :]
+    high_bits[_unary_positions(xp, chosen, low) if low else chosen] = 1
     if low:
         _low_bits(xp, chosen[:, None], low, bits[: k * low].reshape(k, low))
-    packed[: lows + highs] = xp.packbits(bits)
-    return lows + highs
+    packed[: low_bytes + high_bytes] = xp.packbits(bits)
+    return low_bytes + high_bytes
 
 
 def read_indices(packed: Array, b: int, k: int) -> Array:
@@ -180,13 +181,13 @@ def read_indices(packed: Array, b: int, k: int) -> Array:
     xp = namespace(packed)
     if not k:
         return xp.arange(0)
-    low, lows, _ = _index_layout(b, k)
+    low, low_bytes, _ = _index_layout(b, k)
     bits = xp.unpackbits(packed)
-    marks = _set_bit_positions(bits[8 * lows :], k)
+    ones = _set_bit_positions(bits[8 * low_bytes :], k)
     if not low:
-        return marks
+        return ones
     bits = bits[: k * low].reshape(k, low)
-    return _join_high_low(xp, marks, _place_values(xp, bits, low).sum(axis=1), low)
+    return _join_high_low(xp, ones, _place_values(xp, bits, low).sum(axis=1), low)
 
 
 def _set_bit_positions(bits: Array, k: int) -> Array:
@@ -213,8 +214,8 @@ def _place_values(xp: Any, bits: Array, low: int) -> Array:
 
 
 @fused
-def _join_high_low(xp: Any, marks: Array, lows: Array, low: int) -> Array:
-    return (marks - xp.arange(marks.size) << low) + lows
+def _join_high_low(xp: Any, ones: Array, low_parts: Array, low: int) -> Array:
+    return (ones - xp.arange(ones.size) << low) + low_parts
 
 
 DITHER_PERIOD = 2**16
@@ -289,18 +290,18 @@ def round_stochastically(
     scale = (1 / unit).astype(v.dtype, copy=False)
     scratch, start = xp.empty(min(v.size, BLOCK_ENTRIES), v.dtype), 0
     with np.errstate(invalid="ignore", over="ignore"):
-        for drawn in draws:
-            part, start = slice(start, start + drawn.size), start + drawn.size
+        for dither in draws:
+            part, start = slice(start, start + dither.size), start + dither.size
             factor = scale[part] if scale.size > 1 else scale
-            _round(xp, v[part], factor, xp.asarray(drawn), scratch[: drawn.size], out[part])
+            _round(xp, v[part], factor, xp.asarray(dither), scratch[: dither.size], out[part])
     if start != v.size:
         raise ValueError(f"{v.size} entries need as many random numbers, got {start}")
 
 
 @fused
-def _round(xp: Any, v: Array, scale: Array, drawn: Array, scratch: Array, out: Array) -> None:
+def _round(xp: Any, v: Array, scale: Array, dither: Array, scratch: Array, out: Array) -> None:
     xp.multiply(v, scale, out=scratch)
-    scratch += drawn
+    scratch += dither
     out[...] = scratch
 
 

@@ -24,7 +24,7 @@ from collections.abc import Generator, Iterator
 from dataclasses import dataclass
 
 from mpiddl.arrays import Array, namespace
-from mpiddl.compression import ChannelState, Key, compressors
+from mpiddl.compression import ChannelState, MessageKey, compressors
 from mpiddl.compression.joint import GlobalSparsifier, GlobalSparsifierState
 from mpiddl.compression.sparse import nan_unless_finite, topk_indices
 from mpiddl.errors import ConfigurationError
@@ -32,11 +32,10 @@ from mpiddl.errors import ConfigurationError
 
 @compressors.register("countsketch")
 @dataclass(frozen=True)
-class Sketched(GlobalSparsifier):
+class CountSketch(GlobalSparsifier):
     """Send the top-k entries estimated from a count sketch of the mean.
 
-    `rows` is the number of sketch rows, over which the median is taken; odd. `columns` is the
-    number of counters per row for each entry sent, at least 1.
+    The median is taken over an odd number of `rows`, each with `columns` counters per entry sent.
     """
 
     rows: int = 3
@@ -51,13 +50,13 @@ class Sketched(GlobalSparsifier):
                 f"{self.rows!r} and {self.columns!r}: use countsketch:{self.ratio},rows=3"
             )
 
-    def open(self, like: Array, key: Key, contractive: bool) -> ChannelState:
+    def open(self, like: Array, key: MessageKey, contractive: bool) -> ChannelState:
         """Return the channel state for vectors like `like` (b,)."""
         return _State(self, like, key)
 
 
 class _State(GlobalSparsifierState):
-    def __init__(self, compressor: Sketched, like: Array, key: Key) -> None:
+    def __init__(self, compressor: CountSketch, like: Array, key: MessageKey) -> None:
         super().__init__(compressor, like, key)
         self.rows, self.columns = compressor.rows, max(compressor.columns * self.k, 1)
         blocks, rng = -(-like.size // self.columns), key.shared_rng()

@@ -19,20 +19,20 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from mpiddl.arrays import Array
-from mpiddl.compression import ChannelState, Key, memories
+from mpiddl.compression import ChannelState, MessageKey, channel_types
 from mpiddl.compression.difference import Difference, DifferenceState
 from mpiddl.compression.direct import open_compressor
 
 
-@memories.register("diana")
+@channel_types.register("diana")
 @dataclass(frozen=True)
 class Diana(Difference):
     """A difference channel that decodes the unbiased estimate h + C(v - h)."""
 
-    def open(self, like: Array, key: Key, start: Array | None = None) -> DianaState:
+    def open(self, like: Array, key: MessageKey, start: Array | None = None) -> DianaState:
         """Return the state for vectors like `like` (b,), with references at `start` or 0."""
         inner = open_compressor(self.compressor, like, key)
-        step_size = self.compressor.quality(like.size).contraction_scale
+        step_size = self.compressor.error_bound(like.size).contraction_scale
         return DianaState(inner, like, start, key.sender, step_size)
 
 

@@ -12,8 +12,8 @@ Quality for constant v the error vanishes: each message multiplies |v - h|^2 by 
 Differs from the paper: references start at a value known to all ranks: 0 (EF21 may start at
 C(v_0)), or x_0 when models are sent. Non-finite vectors bypass them. An unbiased C is
 scaled by 1 / (1 + omega). A receiver allocates one reference (b,) per sender on its first message.
-Summed messages reveal only the mean of all h, so a switch to a nonlinear compressor resets every h
-to that mean.
+Summed messages reveal only the mean of all h, so a switch to a compressor that is not allreducible
+resets every h to that mean.
 """
 
 from __future__ import annotations
@@ -23,18 +23,18 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from mpiddl.arrays import Array, namespace
-from mpiddl.compression import ChannelState, Key, Memory, memories
+from mpiddl.compression import BaseChannel, ChannelState, MessageKey, channel_types
 from mpiddl.compression.direct import average_and_update, open_compressor
 
 
-@memories.register("diff")
+@channel_types.register("diff")
 @dataclass(frozen=True)
-class Difference(Memory):
+class Difference(BaseChannel):
     """A channel whose sender and receivers keep the same reference vector."""
 
     has_reference: ClassVar[bool] = True
 
-    def open(self, like: Array, key: Key, start: Array | None = None) -> DifferenceState:
+    def open(self, like: Array, key: MessageKey, start: Array | None = None) -> DifferenceState:
         """Return the state for vectors like `like` (b,), with references at `start` or 0."""
         inner = open_compressor(self.compressor, like, key, contractive=True)
         return DifferenceState(inner, like, start, key.sender)
@@ -57,18 +57,18 @@ class DifferenceState:
         self.difference = xp.empty_like(like)
 
     @property
-    def linear(self) -> bool:
+    def allreducible(self) -> bool:
         """Whether the next message is averaged with `average`."""
-        return self.compressor_state.linear
+        return self.compressor_state.allreducible
 
-    def send(self, v: Array) -> Array:
+    def encode_message(self, v: Array) -> Array:
         """Encode v - h (b,) and update h; return the payload, uint8 (used,)."""
         if self.was_summed:
             self.was_summed, self.start = False, self.mean.copy()
             self.own_reference[...] = self.mean
             self.references.clear()
         namespace(v).subtract(v, self.own_reference, out=self.difference)
-        payload = self.compressor_state.send(self.difference)
+        payload = self.compressor_state.encode_message(self.difference)
         self._update_own_reference()
         return payload
 
@@ -76,14 +76,14 @@ class DifferenceState:
         """Return the receivers' current estimate of this rank's vector, (b,)."""
         return self.estimate
 
-    def receive(self, source: int, payload: Array) -> Array:
-        """Update and return the estimate (b,) for `source`; `send` updates this rank's own."""
+    def decode_message(self, source: int, payload: Array) -> Array:
+        """Update and return the estimate (b,) for `source`; encoding updates this rank's own."""
         if source == self.sender:
             return self.estimate
         if source not in self.references:
             self.references[source] = self.start.copy()
         return self._apply_change(
-            self.references[source], self.compressor_state.receive(source, payload)
+            self.references[source], self.compressor_state.decode_message(source, payload)
         )
 
     def average(self, v: Array) -> Generator[Array, Array, Array]:

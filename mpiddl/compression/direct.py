@@ -11,10 +11,10 @@ from typing import ClassVar, cast
 from mpiddl._compat import accept_former_names
 from mpiddl.arrays import Array, namespace
 from mpiddl.compression import (
+    BaseChannel,
     ChannelState,
     Compressor,
-    Key,
-    Memory,
+    MessageKey,
     StatefulCompressor,
     accept_former_compressor_names,
 )
@@ -22,16 +22,16 @@ from mpiddl.errors import BufferMismatch
 
 
 @dataclass(frozen=True)
-class MemorylessChannel(Memory):
+class MemorylessChannel(BaseChannel):
     """Send C(v) without a residual or a reference vector."""
 
-    def open(self, like: Array, key: Key, start: Array | None = None) -> ChannelState:
+    def open(self, like: Array, key: MessageKey, start: Array | None = None) -> ChannelState:
         """Return the channel state for vectors like `like` (b,)."""
         return open_compressor(self.compressor, like, key)
 
 
 def open_compressor(
-    compressor: Compressor, like: Array, key: Key, contractive: bool = False
+    compressor: Compressor, like: Array, key: MessageKey, contractive: bool = False
 ) -> ChannelState:
     """Return the state of a memoryless channel for vectors like `like` (b,).
 
@@ -43,11 +43,11 @@ def open_compressor(
         raise BufferMismatch(f"compressors require float32 or float64 arrays, got {dtype}")
     accept_former_compressor_names(compressor)
     shaped = compressor.for_shapes(key.shapes) if key.shapes else compressor
-    accept_former_names(shaped, Compressor)
+    accept_former_compressor_names(shaped)
     if hasattr(shaped, "open"):  # much faster than isinstance on a protocol
         state = cast(StatefulCompressor, shaped).open(like, key, contractive)
         return accept_former_names(state, ChannelState)
-    scale = shaped.quality(like.size).contraction_scale if contractive else 1.0
+    scale = shaped.error_bound(like.size).contraction_scale if contractive else 1.0
     return CompressorState(shaped, like, key, scale)
 
 
@@ -74,19 +74,21 @@ class CompressorState:
     single_phase = True
     transient: ClassVar[tuple[str, ...]] = ("payload", "sent_vector", "received_vector")
 
-    def __init__(self, compressor: Compressor, like: Array, key: Key, scale: float = 1.0) -> None:
+    def __init__(
+        self, compressor: Compressor, like: Array, key: MessageKey, scale: float = 1.0
+    ) -> None:
         xp = namespace(like)
         self.compressor, self.key, self.decode_scale = compressor, key, scale
-        self.linear = compressor.linear
+        self.allreducible = compressor.allreducible
         self.compressor_state: ChannelState = self
-        self.capacity = compressor.wire(like.size, like.dtype).nbytes
+        self.capacity = compressor.wire_format(like.size, like.dtype).nbytes
         self.payload = xp.empty(self.capacity, xp.uint8)
         self.used = 0
         self.message_counts: defaultdict[int, int] = defaultdict(lambda: key.sequence)
         self.sent_vector = xp.empty_like(like)
         self.received_vector = xp.empty_like(like)
 
-    def send(self, v: Array) -> Array:
+    def encode_message(self, v: Array) -> Array:
         """Encode `v` (b,); return the payload, uint8 (used,)."""
         self.used = self.compressor.encode(v, self.payload, self._next_key(self.key.sender))
         return self.payload[: self.used]
@@ -96,29 +98,29 @@ class CompressorState:
         last = self.message_counts[self.key.sender] - 1
         return self._decode(self.payload[: self.used], self.sent_vector, self.key.at(last))
 
-    def receive(self, source: int, payload: Array) -> Array:
-        """Decode the next payload from `source`; this rank's own was counted by `send`."""
+    def decode_message(self, source: int, payload: Array) -> Array:
+        """Decode the next payload from `source`; this rank's own was counted when encoded."""
         key = self.key.at(self.message_counts[source] - 1) if source == self.key.sender else None
         return self._decode(payload, self.received_vector, key or self._next_key(source))
 
     def average(self, v: Array) -> Generator[Array, Array, Array]:
         """Average the payload values in one all-reduce, then decode."""
-        self.send(v)
-        key = self.key.at(self.message_counts[self.key.sender] - 1)  # later sends advance it
+        self.encode_message(v)
+        key = self.key.at(self.message_counts[self.key.sender] - 1)  # later messages advance it
         values = self.payload[: self.used].view(self.sent_vector.dtype)
         mean = yield values
         values[...] = mean
         return self._decode(self.payload[: self.used], self.sent_vector, key)
 
-    def _decode(self, payload: Array, out: Array, key: Key) -> Array:
+    def _decode(self, payload: Array, out: Array, key: MessageKey) -> Array:
         self.compressor.decode(payload, out, key)
         if self.decode_scale != 1:
             out *= self.decode_scale
         return out
 
-    def _next_key(self, sender: int) -> Key:
+    def _next_key(self, sender: int) -> MessageKey:
         """Return the key of the next message of `sender`, and count that message."""
         key = self.key  # _make is much faster than _replace
         sequence = self.message_counts.get(sender, key.sequence)  # a checkpoint may set the key
         self.message_counts[sender] = sequence + 1
-        return Key._make((key.seed, sender, key.bucket, sequence, *key[4:]))
+        return MessageKey._make((key.seed, sender, key.bucket, sequence, *key[4:]))

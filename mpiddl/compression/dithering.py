@@ -22,8 +22,8 @@ from typing import ClassVar
 
 import numpy as np
 
-from mpiddl.arrays import Array, blocks, l2_norm, namespace
-from mpiddl.compression import Key, Unbiased, compressors
+from mpiddl.arrays import Array, blocks_with_scratch, l2_norm, namespace
+from mpiddl.compression import MessageKey, Unbiased, compressors
 from mpiddl.compression.coding import look_up, pack, round_to_powers, unpack
 from mpiddl.compression.draws import generator_for
 from mpiddl.compression.levels import LevelQuantizer
@@ -36,22 +36,22 @@ class Dithering(LevelQuantizer):
 
     max_levels: ClassVar[int] = 127  # 2^-126 of the norm; a sign and a level fit into 8 bits
 
-    def quality(self, b: int) -> Unbiased:
+    def error_bound(self, b: int) -> Unbiased:
         """Return the worst-case omega, or an upper bound if x < 9/4."""
         x = sqrt(b) * 2.0 ** (1 - self.levels)
         tight = self.levels == 1 or x >= 9 / 4
         return Unbiased(max(x - 1, 0.0) if tight else 1 / 8 + 2 * x * x / 9)
 
-    def encode(self, v: Array, payload: Array, key: Key) -> int:
+    def encode(self, v: Array, payload: Array, key: MessageKey) -> int:
         """Write the norm of `v` (b,) and the level of every entry."""
-        xp, wire = namespace(v), self.wire(v.size, v.dtype)
+        xp, wire = namespace(v), self.wire_format(v.size, v.dtype)
         fields = wire.views(payload)
         fields.norm[...] = 0
         if v.size:
             fields.norm[...] = norm = l2_norm(v)
             unit = xp.where(norm > 0, norm, 1).astype(v.dtype)
             codes, generator = xp.empty(v.size, "uint8"), generator_for(xp, key.sender_rng())
-            for part, block, ratio in blocks(v):
+            for part, block, ratio in blocks_with_scratch(v):
                 xp.divide(block, unit, out=ratio)
                 xp.abs(ratio, out=ratio)
                 ratio *= 2.0 ** (self.levels - 1)  # the lowest level is 1
@@ -64,9 +64,9 @@ class Dithering(LevelQuantizer):
             pack(codes, self.bits, fields.packed)
         return wire.nbytes
 
-    def decode(self, payload: Array, out: Array, key: Key) -> None:
+    def decode(self, payload: Array, out: Array, key: MessageKey) -> None:
         """Decode the signed levels, times the norm, into `out` (b,)."""
-        xp, fields = namespace(out), self.wire(out.size, out.dtype).views(payload)
+        xp, fields = namespace(out), self.wire_format(out.size, out.dtype).views(payload)
         number = xp.minimum(xp.arange(2 ** (self.bits - 1)), self.levels)
         powers_of_two = xp.ldexp((number > 0).astype(out.dtype), number - self.levels)
         table = powers_of_two * fields.norm

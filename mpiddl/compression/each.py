@@ -21,26 +21,19 @@ from math import prod
 from typing import Any, ClassVar
 
 from mpiddl.arrays import Array, namespace
-from mpiddl.compression import (
-    Compressor,
-    Contractive,
-    Key,
-    Shapes,
-    Unbiased,
-    accept_former_compressor_names,
-    compressors,
-)
-from mpiddl.compression.wire import Wire
+from mpiddl.compression import Compressor, accept_former_compressor_names, compressors
+from mpiddl.compression.base import Contractive, MessageKey, Shapes, Unbiased
+from mpiddl.compression.wire import WireFormat
 from mpiddl.compression.wrappers import PAYLOAD_FIELD, CompressorWrapper
 from mpiddl.errors import ConfigurationError
 
 
 @compressors.register("each")
 @dataclass(frozen=True)
-class Each(CompressorWrapper):
+class PerLayer(CompressorWrapper):
     """Compress each layer separately with `inner`, which must have a fixed payload size."""
 
-    shapes: Shapes = field(default=(), init=False)  # layer shapes, if known
+    shapes: Shapes = field(default=(), init=False)  # of the layers, if known
 
     fixed_size: ClassVar[bool] = True
 
@@ -55,9 +48,9 @@ class Each(CompressorWrapper):
     @cached_property
     def delegates(self) -> tuple[Compressor, ...]:
         """The compressor that one rank applies to each layer."""
-        return (self.inner.standalone,)
+        return (self.inner.without_collectives,)
 
-    def for_shapes(self, shapes: Shapes) -> Each:
+    def for_shapes(self, shapes: Shapes) -> PerLayer:
         """Return the compressor specialized to the given layer shapes."""
         compressor = replace(self)
         object.__setattr__(compressor, "shapes", shapes)
@@ -67,36 +60,38 @@ class Each(CompressorWrapper):
         """Return the layer sizes, or (b,) if the shapes are unknown."""
         return tuple(map(prod, self.shapes)) or (b,)
 
-    def wire(self, b: int, dtype: Any) -> Wire:
+    def wire_format(self, b: int, dtype: Any) -> WireFormat:
         """Return the wire format: the concatenated payloads of the layers."""
         (compressor,) = self.delegates
-        nbytes = sum(compressor.wire(size, dtype).nbytes for size in self.sizes(b))
-        return Wire(**{PAYLOAD_FIELD: ("uint8", nbytes)})
+        nbytes = sum(compressor.wire_format(size, dtype).nbytes for size in self.sizes(b))
+        return WireFormat(**{PAYLOAD_FIELD: ("uint8", nbytes)})
 
-    def quality(self, b: int) -> Unbiased | Contractive:
+    def error_bound(self, b: int) -> Unbiased | Contractive:
         """Return the error bound of the worst layer."""
-        found = (self.delegates[0].quality(size) for size in self.sizes(b))
-        return min(found, key=lambda quality: quality.delta)
+        bounds = map(self.delegates[0].error_bound, self.sizes(b))
+        return min(bounds, key=lambda bound: bound.delta)
 
-    def encode(self, v: Array, payload: Array, key: Key) -> int:
+    def encode(self, v: Array, payload: Array, key: MessageKey) -> int:
         """Write the layers of `v` (b,), one after the other."""
         for layer, encoded, layer_key in self._layers(v, payload, key):
             scratch = namespace(v).empty_like(encoded)  # a fresh buffer is aligned for any field
             self.delegates[0].encode(layer, scratch, layer_key)
             encoded[...] = scratch
-        return self.wire(v.size, v.dtype).nbytes
+        return self.wire_format(v.size, v.dtype).nbytes
 
-    def decode(self, payload: Array, out: Array, key: Key) -> None:
+    def decode(self, payload: Array, out: Array, key: MessageKey) -> None:
         """Overwrite the layers of `out` (b,)."""
         for layer, encoded, layer_key in self._layers(out, payload, key):
             self.delegates[0].decode(encoded.copy(), layer, layer_key)
 
-    def _layers(self, v: Array, payload: Array, key: Key) -> Iterator[tuple[Array, Array, Key]]:
+    def _layers(
+        self, v: Array, payload: Array, key: MessageKey
+    ) -> Iterator[tuple[Array, Array, MessageKey]]:
         """Yield every layer of `v` (b,), its part of `payload`, and a key of its own."""
-        start = begin = 0
+        start = first_byte = 0
         for index, size in enumerate(self.sizes(v.size)):
-            end = begin + self.delegates[0].wire(size, v.dtype).nbytes
+            end_byte = first_byte + self.delegates[0].wire_format(size, v.dtype).nbytes
             shard = key.shard + (index << 32)
             layer_key = type(key)._make((*key[:4], shard, key.senders, (), key.depth))
-            yield v[start : start + size], payload[begin:end], layer_key
-            start, begin = start + size, end
+            yield v[start : start + size], payload[first_byte:end_byte], layer_key
+            start, first_byte = start + size, end_byte

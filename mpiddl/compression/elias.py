@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from mpiddl.arrays import Array, namespace, on_host
-from mpiddl.compression import Key, compressors
+from mpiddl.compression import MessageKey, compressors
 from mpiddl.compression.coding import pack, unpack
 from mpiddl.compression.qsgd import QSGD
 
@@ -33,10 +33,10 @@ class Elias(QSGD):
 
     fixed_size: ClassVar[bool] = False
 
-    def encode(self, v: Array, payload: Array, key: Key) -> int:
+    def encode(self, v: Array, payload: Array, key: MessageKey) -> int:
         """Encode the norms and levels of `v` (b,), using the gamma code if it is shorter."""
         used = super().encode(v, payload, key)
-        packed = self.wire(v.size, v.dtype).views(payload).packed
+        packed = self.wire_format(v.size, v.dtype).views(payload).packed
         level = unpack(packed, self.bits, v.size).astype("int32") - self.levels
         code = _gamma_encode(2 * abs(level) + (level <= 0))
         if code.size < packed.size:
@@ -44,9 +44,9 @@ class Elias(QSGD):
             used += code.size - packed.size
         return used
 
-    def decode(self, payload: Array, out: Array, key: Key) -> None:
+    def decode(self, payload: Array, out: Array, key: MessageKey) -> None:
         """Undo the gamma code and decode the QSGD payload into `out` (b,)."""
-        wire = self.wire(out.size, out.dtype)
+        wire = self.wire_format(out.size, out.dtype)
         if payload.size < wire.nbytes:
             expanded = namespace(out).zeros(wire.nbytes, "uint8")
             fields = wire.views(expanded)

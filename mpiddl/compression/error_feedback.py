@@ -21,15 +21,14 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from mpiddl.arrays import Array, namespace
-from mpiddl.compression import ChannelState, Key, Memory, memories
+from mpiddl.compression import BaseChannel, ChannelState, MessageKey, channel_types
 from mpiddl.compression.direct import average_and_update, open_compressor
-from mpiddl.errors import ConfigurationError
-from mpiddl.registry import is_number
+from mpiddl.validation import check_interval
 
 
-@memories.register("ef")
+@channel_types.register("ef")
 @dataclass(frozen=True)
-class ErrorFeedback(Memory):
+class ErrorFeedback(BaseChannel):
     """A channel whose sender keeps the compression error as a residual.
 
     `decay` is the factor applied to the residual before each message, in (0, 1]; below 1, old
@@ -40,19 +39,16 @@ class ErrorFeedback(Memory):
     has_residual: ClassVar[bool] = True
 
     def __post_init__(self) -> None:
-        if not is_number(self.decay) or not 0 < self.decay <= 1:
-            raise ConfigurationError(
-                f"{self.name} requires a decay in (0, 1], got {self.decay!r}: use "
-                f"{self.name}+{self.compressor} to keep the full residual"
-            )
+        example = f"{self.name}+{self.compressor} to keep the full residual"
+        check_interval(self.decay, "(0, 1]", f"{self.name} requires a decay", example)
 
-    def open(self, like: Array, key: Key, start: Array | None = None) -> ErrorFeedbackState:
+    def open(self, like: Array, key: MessageKey, start: Array | None = None) -> ErrorFeedbackState:
         """Return the state for vectors like `like` (b,), with a zero residual."""
         inner = open_compressor(self.compressor, like, key, contractive=True)
         return ErrorFeedbackState(inner, like, self.decay)
 
 
-@memories.register("efg")
+@channel_types.register("efg")
 @dataclass(frozen=True)
 class GradientErrorFeedback(ErrorFeedback):
     """Error feedback on gradients instead of model updates, as in PyTorch's PowerSGD hook.
@@ -72,14 +68,14 @@ class ErrorFeedbackState:
         self.residual = namespace(like).zeros_like(like)
 
     @property
-    def linear(self) -> bool:
+    def allreducible(self) -> bool:
         """Whether the next message is averaged with `average`."""
-        return self.compressor_state.linear
+        return self.compressor_state.allreducible
 
-    def send(self, v: Array) -> Array:
+    def encode_message(self, v: Array) -> Array:
         """Encode v + e (b,) and update the residual; return the payload, uint8 (used,)."""
         self._add(v)
-        payload = self.compressor_state.send(self.residual)
+        payload = self.compressor_state.encode_message(self.residual)
         self._update_residual()
         return payload
 
@@ -87,9 +83,9 @@ class ErrorFeedbackState:
         """Return C(v + e) of the last message, (b,)."""
         return self.compressor_state.decompressed()
 
-    def receive(self, source: int, payload: Array) -> Array:
+    def decode_message(self, source: int, payload: Array) -> Array:
         """Decode a payload from `source`, (b,); receivers keep no residual."""
-        return self.compressor_state.receive(source, payload)
+        return self.compressor_state.decode_message(source, payload)
 
     def average(self, v: Array) -> Generator[Array, Array, Array]:
         """Average C(v + e) over the ranks and update the residual."""

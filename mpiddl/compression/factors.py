@@ -19,12 +19,12 @@ so they also approximate batches of more than r samples, penalty terms and resid
 from dataclasses import dataclass
 
 from mpiddl.arrays import Array, namespace
-from mpiddl.compression import Contractive, Key, compressors
+from mpiddl.compression import Contractive, MessageKey, compressors
 from mpiddl.compression.draws import generator_for
 from mpiddl.compression.low_rank import LowRankCompressor, LowRankFactors
 
 
-def shared_normals(like: Array, key: Key) -> Array:
+def shared_normals(like: Array, key: MessageKey) -> Array:
     """Return standard normal numbers shaped like `like`, identical on every rank."""
     generator = generator_for(namespace(like), key.shared_rng())
     return generator.standard_normal(like.size, dtype=like.dtype)
@@ -32,22 +32,18 @@ def shared_normals(like: Array, key: Key) -> Array:
 
 @compressors.register("factors")
 @dataclass(frozen=True)
-class Factors(LowRankCompressor):
+class SufficientFactors(LowRankCompressor):
     """Send randomized low-rank factors. See `LowRankCompressor` for `rank`."""
 
-    def quality(self, b: int) -> Contractive:
+    def error_bound(self, b: int) -> Contractive:
         """Return delta = r / min(m1, m2) of the worst layer."""
         return Contractive(min((self.rank / side for side in self.min_dims(b)), default=1.0))
 
-    def encode(self, v: Array, payload: Array, key: Key) -> int:
+    def encode(self, v: Array, payload: Array, key: MessageKey) -> int:
         """Write the factors of `v` (b,)."""
         v, factors = namespace(v).ascontiguousarray(v), LowRankFactors(self, v, payload)  # for BLAS
         factors.all_q[...] = shared_normals(factors.all_q, key)  # Q0, stored in place of Q
         factors.compute_p(v)  # P = M Q0
         factors.orthonormalize()
         factors.compute_q(v)  # Q = P' M
-        return self.wire(v.size, v.dtype).nbytes
-
-    def decode(self, payload: Array, out: Array, key: Key) -> None:
-        """Decode the products of the factors into `out` (b,)."""
-        LowRankFactors(self, out, payload).expand(out)
+        return self.wire_format(v.size, v.dtype).nbytes

@@ -19,10 +19,10 @@ from typing import Any
 
 import numpy as np
 
-from mpiddl.arrays import Array, blocks
-from mpiddl.compression import BaseCompressor, Contractive, Key, compressors
+from mpiddl.arrays import Array, blocks_with_scratch
+from mpiddl.compression import BaseCompressor, Contractive, MessageKey, compressors
 from mpiddl.compression.coding import ldexp, max_exponent
-from mpiddl.compression.wire import Wire
+from mpiddl.compression.wire import WireFormat
 
 
 @compressors.register("fp16")
@@ -30,28 +30,28 @@ from mpiddl.compression.wire import Wire
 class Half(BaseCompressor):
     """Send float16 numbers."""
 
-    def wire(self, b: int, dtype: Any) -> Wire:
+    def wire_format(self, b: int, dtype: Any) -> WireFormat:
         """Return the wire format: b float16 values, then the exponent of the largest magnitude."""
-        return Wire(values=("float16", b), exponent=("int16", 1))
+        return WireFormat(values=("float16", b), exponent=("int16", 1))
 
-    def quality(self, b: int) -> Contractive:
+    def error_bound(self, b: int) -> Contractive:
         """Return delta = 1 - 2^-22 - b / 2^78."""
         return Contractive(1 - 2.0**-22 - b * 2.0**-78)
 
-    def encode(self, v: Array, payload: Array, key: Key) -> int:
+    def encode(self, v: Array, payload: Array, key: MessageKey) -> int:
         """Write `v` (b,), scaled to the range of float16."""
-        wire = self.wire(v.size, v.dtype)
+        wire = self.wire_format(v.size, v.dtype)
         fields = wire.views(payload)
         fields.exponent[...] = power = max_exponent(v) if v.size else 0
-        for part, block, scratch in blocks(v):
+        for part, block, scratch in blocks_with_scratch(v):
             ldexp(block, 15 - power, scratch)
             _convert(scratch, fields.values[part])
         return wire.nbytes
 
-    def decode(self, payload: Array, out: Array, key: Key) -> None:
+    def decode(self, payload: Array, out: Array, key: MessageKey) -> None:
         """Convert the values into `out` (b,) and undo the scaling."""
-        fields = self.wire(out.size, out.dtype).views(payload)
-        for part, block, _ in blocks(out):
+        fields = self.wire_format(out.size, out.dtype).views(payload)
+        for part, block, _ in blocks_with_scratch(out):
             _convert(fields.values[part], block)
             ldexp(block, fields.exponent.astype("int32") - 15, block)
 

@@ -22,7 +22,7 @@ from statistics import NormalDist
 import numpy as np
 
 from mpiddl.arrays import Array, max_abs, namespace
-from mpiddl.compression import Key, compressors
+from mpiddl.compression import MessageKey, compressors
 from mpiddl.compression.sparse import Sparsifier, VariableSparsifier, indices_above
 
 MAX_ADJUSTMENTS = 3
@@ -33,7 +33,7 @@ MAX_ADJUSTMENTS = 3
 class GaussianK(Sparsifier, VariableSparsifier):
     """Send about `ratio` of the entries, above a Gaussian estimate of the top-k threshold."""
 
-    def select(self, v: Array, key: Key) -> Array:
+    def select(self, v: Array, key: MessageKey) -> Array:
         """Return the indices of the entries of `v` (b,) that reach the threshold."""
         xp, k = namespace(v), self.count(v.size)
         if k == v.size:
@@ -43,10 +43,10 @@ class GaussianK(Sparsifier, VariableSparsifier):
         with np.errstate(invalid="ignore"):  # v may contain infinities
             scaled = v / xp.where(peak > 0, peak, 1).astype(v.dtype)  # keeps the squares finite
             threshold = peak * (abs(xp.mean(scaled)) + quantile * xp.std(scaled))
-        found = indices_above(v, threshold)
+        indices = indices_above(v, threshold)
         for _ in range(MAX_ADJUSTMENTS):
-            if 2 * k <= 3 * found.size <= 4 * k:
+            if 2 * k <= 3 * indices.size <= 4 * k:
                 break
-            threshold = threshold * (0.5 if found.size < k else 1.5)
-            found = indices_above(v, threshold)
-        return found
+            threshold = threshold * (0.5 if indices.size < k else 1.5)
+            indices = indices_above(v, threshold)
+        return indices

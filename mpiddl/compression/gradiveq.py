@@ -21,25 +21,24 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from mpiddl.arrays import Array, namespace
-from mpiddl.compression import ChannelState, Key, compressors
+from mpiddl.compression import ChannelState, MessageKey, compressors
 from mpiddl.compression.direct import CompressorState
-from mpiddl.compression.factors import Factors
+from mpiddl.compression.factors import SufficientFactors
 from mpiddl.compression.low_rank import LowRankFactors
 from mpiddl.validation import check_integer
 
 
 @compressors.register("gradiveq")
 @dataclass(frozen=True)
-class GradiVeQ(Factors):
-    """Send PCA coefficients. Falls back to `Factors` outside a synchronous all-reduce.
+class GradiVeQ(SufficientFactors):
+    """Send PCA coefficients, or `SufficientFactors` outside a synchronous all-reduce.
 
-    `rank` is the number of principal components; see `LowRankCompressor`. `every` is the refitting
-    period in messages, at least 1. The first message of a period is uncompressed.
+    `rank` components are refitted every `every` messages, starting with an uncompressed message.
     """
 
     every: int = 50
 
-    linear: ClassVar[bool] = True
+    allreducible: ClassVar[bool] = True
     single_phase: ClassVar[bool] = False
     fixed_size: ClassVar[bool] = False
 
@@ -49,11 +48,11 @@ class GradiVeQ(Factors):
         check_integer(self.every, 1, "gradiveq requires an integer refitting period", example)
 
     @property
-    def standalone(self) -> Factors:
+    def without_collectives(self) -> SufficientFactors:
         """The compressor to use outside a synchronous all-reduce."""
-        return Factors(self.rank)
+        return SufficientFactors(self.rank)
 
-    def open(self, like: Array, key: Key, contractive: bool) -> ChannelState:
+    def open(self, like: Array, key: MessageKey, contractive: bool) -> ChannelState:
         """Return the channel state for vectors like `like` (b,)."""
         return _State(self, like, key)
 
@@ -61,15 +60,16 @@ class GradiVeQ(Factors):
 class _State(CompressorState):
     single_phase = False
 
-    def __init__(self, compressor: GradiVeQ, like: Array, key: Key) -> None:
+    def __init__(self, compressor: GradiVeQ, like: Array, key: MessageKey) -> None:
         super().__init__(compressor, like, key)
         self.every, self.was_dense = compressor.every, False
-        self.local = LowRankFactors(compressor, like, self.payload)
-        self.averaged = LowRankFactors(compressor, like, namespace(like).zeros_like(self.payload))
+        self.own_factors = LowRankFactors(compressor, like, self.payload)
+        mean_payload = namespace(like).zeros_like(self.payload)
+        self.mean_factors = LowRankFactors(compressor, like, mean_payload)
 
     def decompressed(self) -> Array:
         """Return the decompressed value of this rank's last message, (b,)."""
-        return self.sent_vector if self.was_dense else self.local.expand(self.sent_vector)
+        return self.sent_vector if self.was_dense else self.own_factors.expand(self.sent_vector)
 
     def average(self, v: Array) -> Generator[Array, Array, Array]:
         """Average P or, at the start of a period, average `v` and refit Q."""
@@ -77,10 +77,10 @@ class _State(CompressorState):
         if self.was_dense:
             self.sent_vector[...] = self.received_vector[...] = v
             self.received_vector[...] = yield self.received_vector
-            self.averaged.fit_q(self.received_vector)  # Q = the top right singular vectors
-            self.local.all_q[...] = self.averaged.all_q
+            self.mean_factors.fit_q(self.received_vector)  # Q = the top right singular vectors
+            self.own_factors.all_q[...] = self.mean_factors.all_q
             return self.received_vector
-        self.local.compute_p(v)  # P = M Q'
-        self.averaged.plain_and_p[...] = self.local.plain_and_p
-        self.averaged.plain_and_p[...] = yield self.averaged.plain_and_p
-        return self.averaged.expand(self.received_vector)
+        self.own_factors.compute_p(v)  # P = M Q'
+        self.mean_factors.plain_and_p[...] = self.own_factors.plain_and_p
+        self.mean_factors.plain_and_p[...] = yield self.mean_factors.plain_and_p
+        return self.mean_factors.expand(self.received_vector)

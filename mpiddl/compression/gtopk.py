@@ -22,7 +22,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from mpiddl.arrays import Array, namespace
-from mpiddl.compression import ChannelState, Key, compressors
+from mpiddl.compression import ChannelState, MessageKey, compressors
 from mpiddl.compression.base import Merge
 from mpiddl.compression.joint import (
     GlobalSparsifier,
@@ -38,7 +38,7 @@ from mpiddl.compression.sparse import topk_indices
 class GTopK(GlobalSparsifier):
     """Global top-k by pairwise merging. See `Sparsifier` for `ratio`."""
 
-    def open(self, like: Array, key: Key, contractive: bool) -> ChannelState:
+    def open(self, like: Array, key: MessageKey, contractive: bool) -> ChannelState:
         """Return the channel state for vectors like `like` (b,)."""
         return _State(self, like, key)
 
@@ -48,24 +48,24 @@ class _State(GlobalSparsifierState):
         """Merge the top-k vectors of all ranks and record this rank's contribution."""
         b, dtype = v.size, v.dtype
         self.dropped = namespace(v).zeros_like(v)
-        payload = self.send(v).copy()
+        payload = self.encode_message(v).copy()
         merged = yield Merge(payload, self.capacity, self._join)
         indices, values = unpack_sparse(payload, b, dtype)
         chosen, sums = unpack_sparse(merged, b, dtype)
         self.record_sent(chosen, self.scatter(indices, values)[chosen] - self.dropped[chosen])
         return self.scatter(chosen, sums / self.key.senders)
 
-    def _join(self, one: Array, other: Array) -> Array:
+    def _join(self, first: Array, second: Array) -> Array:
         """Return the top-k payload of the sum of two payloads; the rest goes to `dropped`."""
-        b, dtype, xp = self.dropped.size, self.dropped.dtype, namespace(one)
-        mine, values = unpack_sparse(one, b, dtype)
-        theirs, others = unpack_sparse(other, b, dtype)
-        indices = xp.unique(xp.concatenate((mine, theirs)))
+        b, dtype, xp = self.dropped.size, self.dropped.dtype, namespace(first)
+        first_indices, values = unpack_sparse(first, b, dtype)
+        second_indices, second_values = unpack_sparse(second, b, dtype)
+        indices = xp.unique(xp.concatenate((first_indices, second_indices)))
         sums = xp.zeros(indices.size, dtype)
-        sums[xp.searchsorted(indices, mine)] = values
-        sums[xp.searchsorted(indices, theirs)] += others
-        kept = topk_indices(sums, self.k)
-        payload = pack_sparse(indices[kept], sums[kept], b)
-        sums[kept] = 0
+        sums[xp.searchsorted(indices, first_indices)] = values
+        sums[xp.searchsorted(indices, second_indices)] += second_values
+        largest = topk_indices(sums, self.k)
+        payload = pack_sparse(indices[largest], sums[largest], b)
+        sums[largest] = 0
         self.dropped[indices] += sums
         return payload

@@ -1,7 +1,7 @@
 """The identity compressor: no compression.
 
 Cost    b w bytes for b entries of w bytes
-Quality exact: unbiased with omega = 0; linear
+Quality exact: unbiased with omega = 0; allreducible
 """
 
 from collections.abc import Generator
@@ -9,9 +9,9 @@ from dataclasses import dataclass
 from typing import Any, ClassVar
 
 from mpiddl.arrays import Array
-from mpiddl.compression import BaseCompressor, ChannelState, Key, Unbiased, compressors
+from mpiddl.compression import BaseCompressor, ChannelState, MessageKey, Unbiased, compressors
 from mpiddl.compression.direct import CompressorState
-from mpiddl.compression.wire import Wire
+from mpiddl.compression.wire import WireFormat
 
 
 @compressors.register("identity")
@@ -19,26 +19,26 @@ from mpiddl.compression.wire import Wire
 class Identity(BaseCompressor):
     """Send every entry."""
 
-    linear: ClassVar[bool] = True
+    allreducible: ClassVar[bool] = True
 
-    def wire(self, b: int, dtype: Any) -> Wire:
+    def wire_format(self, b: int, dtype: Any) -> WireFormat:
         """Return the wire format: b values."""
-        return Wire(values=(dtype, b))
+        return WireFormat(values=(dtype, b))
 
-    def quality(self, b: int) -> Unbiased:
+    def error_bound(self, b: int) -> Unbiased:
         """Return omega = 0."""
         return Unbiased(0.0)
 
-    def encode(self, v: Array, payload: Array, key: Key) -> int:
+    def encode(self, v: Array, payload: Array, key: MessageKey) -> int:
         """Copy `v` (b,) into `payload`."""
         payload[: v.nbytes].view(v.dtype)[...] = v
         return int(v.nbytes)
 
-    def decode(self, payload: Array, out: Array, key: Key) -> None:
+    def decode(self, payload: Array, out: Array, key: MessageKey) -> None:
         """Copy `payload` into `out` (b,)."""
         out[...] = payload[: out.nbytes].view(out.dtype)
 
-    def open(self, like: Array, key: Key, contractive: bool) -> ChannelState:
+    def open(self, like: Array, key: MessageKey, contractive: bool) -> ChannelState:
         """Return the channel state for vectors like `like` (b,); no scaling is needed."""
         return _State(self, like, key)
 
@@ -48,4 +48,4 @@ class _State(CompressorState):
 
     def average(self, v: Array) -> Generator[Array, Array, Array]:
         """Return the mean of `v` (b,) over the ranks."""
-        return (yield self.send(v).view(v.dtype))
+        return (yield self.encode_message(v).view(v.dtype))

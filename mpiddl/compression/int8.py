@@ -3,10 +3,10 @@
 Source  Jacob et al., "Quantization and training of neural networks for efficient integer-
         arithmetic-only inference", CVPR 2018.  arXiv:1712.05877 (the affine map, and its rounding)
 Paper   C(v)_j = low + step round((v_j - low) / step);   step = (high - low) / 255
-Notation low, high: `ends`, minimum and maximum of a block of `block` entries
+Notation low, high: the minimum and maximum of a block of `block` entries
 Cost    1 byte per entry, and 2 w for every block
 Quality contractive, delta = 1 - (k - 2) / (2 255^2), k = min(block, b), attained at (1, -1, 0, ..)
-        in one block: 0 lies halfway between two levels, and the ends are exact
+        in one block: 0 lies halfway between two levels, and the extremes are exact
 Differs from the paper: there is no zero point, so a zero in a nonzero block can have an error of up
 to step / 2. The range is taken from the data rather than learned. A block with a non-finite entry
 decodes to NaN. The bound excludes ranges below the smallest normal number.
@@ -18,9 +18,9 @@ from typing import Any
 import numpy as np
 
 from mpiddl.arrays import Array, block_slices_of, namespace
-from mpiddl.compression import BaseCompressor, Contractive, Key, compressors
+from mpiddl.compression import BaseCompressor, Contractive, MessageKey, compressors
 from mpiddl.compression.coding import padded_rows
-from mpiddl.compression.wire import Wire
+from mpiddl.compression.wire import WireFormat
 from mpiddl.errors import ConfigurationError
 from mpiddl.kernels import fused
 
@@ -31,11 +31,7 @@ MAX_BLOCK = 2**16
 @compressors.register("int8")
 @dataclass(frozen=True)
 class Int8(BaseCompressor):
-    """Block-wise affine quantization to 8 bits.
-
-    `block` is the number of entries that share a range, in 1 .. 65536; the last block may be
-    shorter.
-    """
+    """Affine quantization to 8 bits, with one range per `block` entries, or fewer at the end."""
 
     block: int = 2048
 
@@ -46,45 +42,45 @@ class Int8(BaseCompressor):
                 "int8:2048"
             )
 
-    def wire(self, b: int, dtype: Any) -> Wire:
-        """Return the wire format: block minima, block maxima, levels."""
-        return Wire(ends=(dtype, 2 * -(-b // self.block)), steps=("uint8", b))
+    def wire_format(self, b: int, dtype: Any) -> WireFormat:
+        """Return the wire format: the blocks' minima and maxima (ends), then the levels (steps)."""
+        return WireFormat(ends=(dtype, 2 * -(-b // self.block)), steps=("uint8", b))
 
-    def quality(self, b: int) -> Contractive:
+    def error_bound(self, b: int) -> Contractive:
         """Return delta = 1 - (k - 2) / (2 255^2) of the worst vector."""
         return Contractive(1 - max(min(self.block, b) - 2, 0) / (2 * MAX_LEVEL**2))
 
-    def encode(self, v: Array, payload: Array, key: Key) -> int:
+    def encode(self, v: Array, payload: Array, key: MessageKey) -> int:
         """Encode the range of each block of `v` (b,) and the nearest level of each entry."""
-        xp, wire = namespace(v), self.wire(v.size, v.dtype)
+        xp, wire = namespace(v), self.wire_format(v.size, v.dtype)
         fields, size = wire.views(payload), min(self.block, max(v.size, 1))
-        ends, done = fields.ends.reshape(2, -1), 0
+        ranges, first_block = fields.ends.reshape(2, -1), 0
         for part in block_slices_of(v, size):
             table = padded_rows(v[part], size) * 0.5  # halved so that differences cannot overflow
             low, high = table.min(axis=1), table.max(axis=1)
-            span = slice(done, done + len(table))
-            _write_ends(xp, low, high, ends[0, span], ends[1, span])
+            span = slice(first_block, first_block + len(table))
+            _write_ranges(xp, low, high, ranges[0, span], ranges[1, span])
             with np.errstate(invalid="ignore"):  # the levels of a NaN block are unused
                 _quantize(xp, table, low[:, None], high[:, None])
                 fields.steps[part] = table.reshape(-1)[: part.stop - part.start]
-            done = span.stop
+            first_block = span.stop
         return wire.nbytes
 
-    def decode(self, payload: Array, out: Array, key: Key) -> None:
+    def decode(self, payload: Array, out: Array, key: MessageKey) -> None:
         """Dequantize `payload` into `out` (b,)."""
-        fields = self.wire(out.size, out.dtype).views(payload)
+        fields = self.wire_format(out.size, out.dtype).views(payload)
         size = min(self.block, max(out.size, 1))
-        ends, done = fields.ends.reshape(2, -1, 1), 0
+        ranges, first_block = fields.ends.reshape(2, -1, 1), 0
         for part in block_slices_of(out, size):
             steps = padded_rows(fields.steps[part], size)
-            low, high = (ends[side, done : done + len(steps)] for side in (0, 1))
+            low, high = (ranges[side, first_block : first_block + len(steps)] for side in (0, 1))
             table = _dequantize(namespace(out), steps, low, high)
             out[part] = table.reshape(-1)[: part.stop - part.start]
-            done += len(steps)
+            first_block += len(steps)
 
 
 @fused  # one kernel on a GPU
-def _write_ends(xp: Any, low: Array, high: Array, minima: Array, maxima: Array) -> None:
+def _write_ranges(xp: Any, low: Array, high: Array, minima: Array, maxima: Array) -> None:
     finite = xp.isfinite(low) & xp.isfinite(high)
     minima[...] = xp.where(finite, low * 2, np.nan)
     maxima[...] = xp.where(finite, high * 2, np.nan)

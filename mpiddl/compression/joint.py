@@ -7,40 +7,40 @@ from typing import Any, ClassVar
 import numpy as np
 
 from mpiddl.arrays import Array, namespace
-from mpiddl.compression import Contractive, Key, coding
+from mpiddl.compression import Contractive, MessageKey, coding
 from mpiddl.compression.direct import CompressorState
 from mpiddl.compression.sparse import Sparsifier
 from mpiddl.compression.topk import TopK
-from mpiddl.compression.wire import Wire
+from mpiddl.compression.wire import WireFormat
 
 
 @dataclass(frozen=True)
 class GlobalSparsifier(Sparsifier):
     """A sparsifier that selects k entries across all ranks; on its own, a rank uses top-k."""
 
-    linear: ClassVar[bool] = True
+    allreducible: ClassVar[bool] = True
     single_phase: ClassVar[bool] = False
 
     @property
-    def standalone(self) -> TopK:
+    def without_collectives(self) -> TopK:
         """Local top-k, used outside a synchronous all-reduce."""
         return TopK(self.ratio)
 
-    def wire(self, b: int, dtype: Any) -> Wire:
+    def wire_format(self, b: int, dtype: Any) -> WireFormat:
         """Return the wire format of k entries."""
-        return self.standalone.wire(b, dtype)
+        return self.without_collectives.wire_format(b, dtype)
 
-    def quality(self, b: int) -> Contractive:
+    def error_bound(self, b: int) -> Contractive:
         """Return the error bound of local top-k."""
-        return self.standalone.quality(b)
+        return self.without_collectives.error_bound(b)
 
-    def encode(self, v: Array, payload: Array, key: Key) -> int:
+    def encode(self, v: Array, payload: Array, key: MessageKey) -> int:
         """Write the k largest entries of `v` (b,)."""
-        return self.standalone.encode(v, payload, key)
+        return self.without_collectives.encode(v, payload, key)
 
-    def decode(self, payload: Array, out: Array, key: Key) -> None:
+    def decode(self, payload: Array, out: Array, key: MessageKey) -> None:
         """Scatter `payload` into `out` (b,)."""
-        self.standalone.decode(payload, out, key)
+        self.without_collectives.decode(payload, out, key)
 
 
 class GlobalSparsifierState(CompressorState):
@@ -48,7 +48,7 @@ class GlobalSparsifierState(CompressorState):
 
     single_phase = False
 
-    def __init__(self, compressor: GlobalSparsifier, like: Array, key: Key) -> None:
+    def __init__(self, compressor: GlobalSparsifier, like: Array, key: MessageKey) -> None:
         super().__init__(compressor, like, key)
         self.k = compressor.count(like.size)
 

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from typing import Any, ClassVar
 
 from mpiddl.compression import BaseCompressor
-from mpiddl.compression.wire import Wire
+from mpiddl.compression.wire import WireFormat
 from mpiddl.errors import ConfigurationError
 
 
@@ -14,7 +14,7 @@ class LevelQuantizer(BaseCompressor):
 
     levels: int = 7
 
-    max_levels: ClassVar[int]  # the maximum number of levels, set by each subclass
+    max_levels: ClassVar[int]  # set by each subclass
 
     def __post_init__(self) -> None:
         if type(self.levels) is not int or not 1 <= self.levels <= self.max_levels:
@@ -28,6 +28,6 @@ class LevelQuantizer(BaseCompressor):
         """Bits per entry: the sign and ceil(log2(s + 1)) for the level."""
         return 1 + self.levels.bit_length()
 
-    def wire(self, b: int, dtype: Any) -> Wire:
+    def wire_format(self, b: int, dtype: Any) -> WireFormat:
         """Return the wire format: the norm, then the packed bits."""
-        return Wire(norm=(dtype, 1), packed=("uint8", -(-b * self.bits // 8)))
+        return WireFormat(norm=(dtype, 1), packed=("uint8", -(-b * self.bits // 8)))

@@ -17,15 +17,15 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from mpiddl.arrays import Array
-from mpiddl.compression import ChannelState, Key, Memory, memories
+from mpiddl.compression import BaseChannel, ChannelState, MessageKey, channel_types
 from mpiddl.compression.direct import open_compressor
 from mpiddl.compression.error_feedback import ErrorFeedbackState
 from mpiddl.validation import check_interval
 
 
-@memories.register("lp")
+@channel_types.register("lp")
 @dataclass(frozen=True)
-class LowPass(Memory):
+class LowPass(BaseChannel):
     """A channel whose sender keeps a moving average of the error; new errors weigh `beta`."""
 
     beta: float = 0.1
@@ -34,7 +34,7 @@ class LowPass(Memory):
     def __post_init__(self) -> None:
         check_interval(self.beta, "(0, 1]", "lp requires beta", f"lp:0.1+{self.compressor}")
 
-    def open(self, like: Array, key: Key, start: Array | None = None) -> LowPassState:
+    def open(self, like: Array, key: MessageKey, start: Array | None = None) -> LowPassState:
         """Return the state for vectors like `like` (b,), with a zero residual."""
         inner = open_compressor(self.compressor, like, key, contractive=True)
         return LowPassState(inner, like, self.beta)

@@ -20,12 +20,12 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from mpiddl.arrays import Array, namespace
-from mpiddl.compression import BaseCompressor, Shapes
-from mpiddl.compression.wire import Wire
+from mpiddl.compression import BaseCompressor, MessageKey, Shapes
+from mpiddl.compression.wire import WireFormat
 from mpiddl.errors import ConfigurationError
 
 
-class Layer(NamedTuple):
+class LayerMatrix(NamedTuple):
     """The slice and matrix shape of a layer; `columns` is 0 if it is sent uncompressed."""
 
     span: slice
@@ -34,26 +34,27 @@ class Layer(NamedTuple):
 
 
 @cache
-def _layers(b: int, shapes: Shapes, rank: int) -> tuple[Layer, ...]:
+def _layers(b: int, shapes: Shapes, rank: int) -> tuple[LayerMatrix, ...]:
     """Return the layers of a vector of `b` entries."""
     if b and not shapes:
         rows = isqrt(b)
         shapes = (rows, b // rows), (b % rows,)
-    found, start = [], 0
+    layers, start = [], 0
     for shape in shapes:
         rows, columns = shape[0] if shape else 1, prod(shape[1:])
         factored = rank * (rows + columns) < rows * columns
-        found.append(Layer(slice(start, start + rows * columns), rows, columns if factored else 0))
-        start += rows * columns
-    return tuple(found)
+        stop = start + rows * columns
+        layers.append(LayerMatrix(slice(start, stop), rows, columns if factored else 0))
+        start = stop
+    return tuple(layers)
 
 
 @dataclass(frozen=True)
 class LowRankCompressor(BaseCompressor):
     """Base class for compressors that send low-rank factors.
 
-    `rank` is the rank r of the approximation, at least 1. `shapes` are the layer shapes, if known.
-    Set from the problem, not from the variant string.
+    `rank` is the rank r of the approximation, at least 1. The layer `shapes`, if known, are set
+    from the problem, not from the variant string.
     """
 
     rank: int = 4
@@ -70,7 +71,7 @@ class LowRankCompressor(BaseCompressor):
         """Return the compressor specialized to the given layer shapes."""
         return replace(self, shapes=shapes)
 
-    def layers(self, b: int) -> tuple[Layer, ...]:
+    def layers(self, b: int) -> tuple[LayerMatrix, ...]:
         """Return the layers of a vector of `b` entries."""
         return _layers(b, self.shapes, self.rank)
 
@@ -78,13 +79,17 @@ class LowRankCompressor(BaseCompressor):
         """Yield the smaller dimension of each factored matrix."""
         return (min(layer.rows, layer.columns) for layer in self.layers(b) if layer.columns)
 
-    def wire(self, b: int, dtype: Any) -> Wire:
-        """Return the wire format: uncompressed layers, then all P, then all Q."""
+    def wire_format(self, b: int, dtype: Any) -> WireFormat:
+        """Return the wire format: uncompressed layers (plain), all P (left), all Q (right)."""
         factored = [layer for layer in self.layers(b) if layer.columns]
         plain = b - sum(layer.rows * layer.columns for layer in factored)
         left = self.rank * sum(layer.rows for layer in factored)
         right = self.rank * sum(layer.columns for layer in factored)
-        return Wire(plain=(dtype, plain), left=(dtype, left), right=(dtype, right))
+        return WireFormat(plain=(dtype, plain), left=(dtype, left), right=(dtype, right))
+
+    def decode(self, payload: Array, out: Array, key: MessageKey) -> None:
+        """Decode the products of the factors into `out` (b,)."""
+        LowRankFactors(self, out, payload).expand(out)
 
 
 BLOCK_MULTIPLICATIONS = 10**6
@@ -98,11 +103,11 @@ class LowRankFactors:
     """
 
     def __init__(self, compressor: LowRankCompressor, like: Array, payload: Array, /) -> None:
-        fields, r = compressor.wire(like.size, like.dtype).views(payload), compressor.rank
+        fields, r = compressor.wire_format(like.size, like.dtype).views(payload), compressor.rank
         self.all_p, self.all_q = fields.left, fields.right
         self.plain_and_p = payload[: fields.plain.nbytes + fields.left.nbytes].view(like.dtype)
         self.plain: list[tuple[slice, Array]] = []
-        self.matrices: list[tuple[Layer, Array, Array]] = []  # (layer, P, Q)
+        self.matrices: list[tuple[LayerMatrix, Array, Array]] = []  # (layer, P, Q)
         plain = p = q = 0
         for layer in compressor.layers(like.size):
             if layer.columns:
@@ -176,7 +181,7 @@ class LowRankFactors:
                 m -= part @ q
 
 
-def _blocks(v: Array, layer: Layer, p: Array) -> Iterator[tuple[Array, Array]]:
+def _blocks(v: Array, layer: LayerMatrix, p: Array) -> Iterator[tuple[Array, Array]]:
     """Yield matching row blocks of the matrix of `layer` in `v` (b,) and of `p` (m1, r)."""
     m = v[layer.span].reshape(layer.rows, -1)
     step = BLOCK_MULTIPLICATIONS // (layer.columns * p.shape[1]) or 1

@@ -26,7 +26,7 @@ from math import inf, sqrt
 from typing import ClassVar
 
 from mpiddl.arrays import Array, l2_norm, namespace
-from mpiddl.compression import ChannelState, Key, Memory, memories
+from mpiddl.compression import BaseChannel, ChannelState, MessageKey, channel_types
 from mpiddl.compression.direct import open_compressor
 from mpiddl.compression.error_feedback import ErrorFeedbackState
 from mpiddl.errors import ConfigurationError
@@ -34,9 +34,9 @@ from mpiddl.registry import is_number
 from mpiddl.validation import check_interval
 
 
-@memories.register("mc")
+@channel_types.register("mc")
 @dataclass(frozen=True)
-class MomentumCorrection(Memory):
+class MomentumCorrection(BaseChannel):
     """A channel whose sender keeps a momentum buffer and a residual.
 
     `beta` is the momentum factor m, in [0, 1). `mask` sets whether to reset the momentum of the
@@ -62,7 +62,9 @@ class MomentumCorrection(Memory):
                 f"mc requires a positive clipping norm, got clip={self.clip!r}: use clip=1"
             )
 
-    def open(self, like: Array, key: Key, start: Array | None = None) -> MomentumCorrectionState:
+    def open(
+        self, like: Array, key: MessageKey, start: Array | None = None
+    ) -> MomentumCorrectionState:
         """Return the state for vectors like `like` (b,), with zero momentum and residual."""
         inner = open_compressor(self.compressor, like, key, contractive=True)
         return MomentumCorrectionState(inner, like, self, self.clip / sqrt(key.senders))

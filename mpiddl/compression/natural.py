@@ -18,32 +18,33 @@ from typing import Any
 
 import numpy as np
 
-from mpiddl.arrays import Array, blocks, namespace
-from mpiddl.compression import BaseCompressor, Key, Unbiased, compressors
+from mpiddl.arrays import Array, blocks_with_scratch, namespace
+from mpiddl.compression import BaseCompressor, MessageKey, Unbiased, compressors
 from mpiddl.compression.coding import pack, round_to_powers, unpack
 from mpiddl.compression.draws import generator_for
-from mpiddl.compression.wire import Wire
+from mpiddl.compression.wire import WireFormat
 from mpiddl.kernels import fused
 
 
 @compressors.register("natural")
 @dataclass(frozen=True)
-class Natural(BaseCompressor):
+class NaturalCompression(BaseCompressor):
     """Send signs and exponents."""
 
-    def wire(self, b: int, dtype: Any) -> Wire:
+    def wire_format(self, b: int, dtype: Any) -> WireFormat:
         """Return the wire format: the packed sign and exponent of each entry."""
-        return Wire(packed=("uint8", -(-b * (1 + np.finfo(dtype).nexp) // 8)))
+        return WireFormat(packed=("uint8", -(-b * (1 + np.finfo(dtype).nexp) // 8)))
 
-    def quality(self, b: int) -> Unbiased:
+    def error_bound(self, b: int) -> Unbiased:
         """Return omega = 1 / 8."""
         return Unbiased(0.125 if b else 0.0)
 
-    def encode(self, v: Array, payload: Array, key: Key) -> int:
+    def encode(self, v: Array, payload: Array, key: MessageKey) -> int:
         """Write the code of every entry of `v` (b,): its sign and exponent bits."""
-        xp, wire, nan_code = namespace(v), self.wire(v.size, v.dtype), 2 ** np.finfo(v.dtype).nexp
+        xp, wire = namespace(v), self.wire_format(v.size, v.dtype)
+        nan_code = 2 ** np.finfo(v.dtype).nexp
         codes, generator = xp.empty(v.size, "uint16"), generator_for(xp, key.sender_rng())
-        for part, block, scratch in blocks(v):
+        for part, block, scratch in blocks_with_scratch(v):
             scratch[...] = block
             code = round_to_powers(scratch, generator).astype("uint16")  # stochastic rounding
             _mark_nan(xp, code, block, nan_code)
@@ -51,12 +52,12 @@ class Natural(BaseCompressor):
         pack(codes, 1 + np.finfo(v.dtype).nexp, wire.views(payload).packed)
         return wire.nbytes
 
-    def decode(self, payload: Array, out: Array, key: Key) -> None:
+    def decode(self, payload: Array, out: Array, key: MessageKey) -> None:
         """Overwrite `out` (b,) with plus or minus powers of two."""
         xp, finfo = namespace(out), np.finfo(out.dtype)
-        packed = self.wire(out.size, out.dtype).views(payload).packed
+        packed = self.wire_format(out.size, out.dtype).views(payload).packed
         codes = unpack(packed, 1 + finfo.nexp, out.size)
-        for part, block, bits in blocks(out, f"uint{finfo.bits}"):
+        for part, block, bits in blocks_with_scratch(out, f"uint{finfo.bits}"):
             bits[...] = codes[part]
             bits <<= finfo.nmant
             xp.clip(bits.view(out.dtype), finfo.min, finfo.max, out=block)

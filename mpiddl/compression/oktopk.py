@@ -24,8 +24,8 @@ from itertools import pairwise
 from typing import Any, ClassVar
 
 from mpiddl.arrays import Array, namespace, on_host
-from mpiddl.compression import ChannelState, Key, compressors
-from mpiddl.compression.base import AllToAll, Gather
+from mpiddl.compression import ChannelState, MessageKey, compressors
+from mpiddl.compression.base import AllGather, AllToAll
 from mpiddl.compression.joint import (
     GlobalSparsifier,
     GlobalSparsifierState,
@@ -44,7 +44,7 @@ class OkTopK(GlobalSparsifier):
 
     fixed_size: ClassVar[bool] = False
 
-    def open(self, like: Array, key: Key, contractive: bool) -> ChannelState:
+    def open(self, like: Array, key: MessageKey, contractive: bool) -> ChannelState:
         """Return the channel state for vectors like `like` (b,)."""
         return _State(self, like, key)
 
@@ -55,7 +55,7 @@ class _State(GlobalSparsifierState):
         xp, n, rank = namespace(v), self.key.senders, self.key.sender
         refresh = (self.message_counts[rank] - self.key.sequence) % REFRESH_INTERVAL == 0
         capacity = min(n * self.k, v.size) * v.itemsize + -(-v.size // 8)  # maximum payload size
-        indices, values = unpack_sparse(self.send(v).copy(), v.size, v.dtype)
+        indices, values = unpack_sparse(self.encode_message(v).copy(), v.size, v.dtype)
         if refresh:
             ends = on_host((yield self._region_boundaries(indices))).astype(int).tolist()
             self.regions = list(pairwise([0, *ends, v.size]))
@@ -64,10 +64,10 @@ class _State(GlobalSparsifierState):
         sums = self._sum_region(own_region)
         if refresh:
             candidates = abs(sums[topk_indices(sums, min(self.k, sums.size))]).view("uint8")
-            gathered = yield Gather(candidates, self.k * v.itemsize)
+            gathered = yield AllGather(candidates, self.k * v.itemsize)
             self.threshold = xp.sort(xp.concatenate(gathered).view(v.dtype))[-self.k :][:1]
         large = xp.flatnonzero(~(abs(sums) < self.threshold) & (sums != 0))  # NaN is selected too
-        gathered = yield Gather(pack_sparse(large, sums[large], sums.size), capacity)
+        gathered = yield AllGather(pack_sparse(large, sums[large], sums.size), capacity)
         self.received_vector[...] = 0
         for (start, end), payload in zip(self.regions, gathered, strict=True):
             large, received = unpack_sparse(payload, end - start, v.dtype)

@@ -17,10 +17,10 @@ from typing import Any
 
 import numpy as np
 
-from mpiddl.arrays import Array, blocks, namespace
-from mpiddl.compression import BaseCompressor, Contractive, Key, compressors
+from mpiddl.arrays import Array, blocks_with_scratch, namespace
+from mpiddl.compression import BaseCompressor, Contractive, MessageKey, compressors
 from mpiddl.compression.coding import read_signs, write_signs
-from mpiddl.compression.wire import Wire
+from mpiddl.compression.wire import WireFormat
 
 
 @compressors.register("onebit")
@@ -28,31 +28,33 @@ from mpiddl.compression.wire import Wire
 class OneBit(BaseCompressor):
     """Quantize each entry to the mean of the entries with the same sign."""
 
-    def wire(self, b: int, dtype: Any) -> Wire:
+    def wire_format(self, b: int, dtype: Any) -> WireFormat:
         """Return the wire format: the means of the entries >= 0 and < 0, then the signs."""
-        return Wire(means=(dtype, 2), bits=("uint8", -(-b // 8)))
+        return WireFormat(means=(dtype, 2), bits=("uint8", -(-b // 8)))
 
-    def quality(self, b: int) -> Contractive:
+    def error_bound(self, b: int) -> Contractive:
         """Return the worst-case delta, 1 / b."""
         return Contractive(1 / b if b else 1.0)
 
-    def encode(self, v: Array, payload: Array, key: Key) -> int:
+    def encode(self, v: Array, payload: Array, key: MessageKey) -> int:
         """Encode the signs of `v` (b,) and the two means into `payload`."""
-        xp, wire = namespace(v), self.wire(v.size, v.dtype)
-        fields, above, below, count = wire.views(payload), 0, 0, 0
+        xp, wire = namespace(v), self.wire_format(v.size, v.dtype)
+        fields, positive_sum, negative_sum, negatives = wire.views(payload), 0, 0, 0
         with np.errstate(invalid="ignore"):  # v may contain infinities
-            for part, block, scaled in blocks(v):
+            for part, block, scaled in blocks_with_scratch(v):
                 xp.divide(block, 2 * v.size, out=scaled)  # keeps the sums finite
-                size = xp.abs(scaled)
-                above, below = above + (size + scaled).sum(), below + (scaled - size).sum()
+                magnitude = xp.abs(scaled)
+                positive_sum = positive_sum + (magnitude + scaled).sum()
+                negative_sum = negative_sum + (scaled - magnitude).sum()
                 minus = block < 0
-                count = count + xp.count_nonzero(minus)
+                negatives = negatives + xp.count_nonzero(minus)
                 write_signs(minus, part, fields.bits)
-        for side, (total, entries) in enumerate(((above, v.size - count), (below, count))):
+        sides = (positive_sum, v.size - negatives), (negative_sum, negatives)
+        for side, (total, entries) in enumerate(sides):
             fields.means[side : side + 1] = total * (v.size / xp.maximum(entries, 1))
         return wire.nbytes
 
-    def decode(self, payload: Array, out: Array, key: Key) -> None:
+    def decode(self, payload: Array, out: Array, key: MessageKey) -> None:
         """Set each entry of `out` (b,) to the mean for its sign."""
-        fields = self.wire(out.size, out.dtype).views(payload)
+        fields = self.wire_format(out.size, out.dtype).views(payload)
         read_signs(fields.bits, fields.means, out)

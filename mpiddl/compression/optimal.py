@@ -19,28 +19,28 @@ from dataclasses import dataclass
 from typing import Any, ClassVar
 
 from mpiddl.arrays import Array, max_abs, namespace
-from mpiddl.compression import Key, Unbiased, coding, compressors
+from mpiddl.compression import MessageKey, Unbiased, coding, compressors
 from mpiddl.compression.draws import generator_for
 from mpiddl.compression.sparse import COUNT_BYTES, Sparsifier, append_count, read_count
-from mpiddl.compression.wire import Wire
+from mpiddl.compression.wire import WireFormat
 
 
 @compressors.register("optimal")
 @dataclass(frozen=True)
-class Optimal(Sparsifier):
+class MinVarianceSparsifier(Sparsifier):
     """Send `ratio` b entries on average, chosen by importance sampling."""
 
     fixed_size: ClassVar[bool] = False
 
-    def wire(self, b: int, dtype: Any) -> Wire:
+    def wire_format(self, b: int, dtype: Any) -> WireFormat:
         """Return the wire format for up to b entries."""
         return _wire_format(b, dtype, b, self.count(b))
 
-    def quality(self, b: int) -> Unbiased:
+    def error_bound(self, b: int) -> Unbiased:
         """Return the worst-case omega, b / k - 1."""
         return Unbiased(b / self.count(b) - 1 if b else 0.0)
 
-    def encode(self, v: Array, payload: Array, key: Key) -> int:
+    def encode(self, v: Array, payload: Array, key: MessageKey) -> int:
         """Sample entries of `v` (b,) and encode them."""
         xp = namespace(v)
         peak = max_abs(v) if v.size else xp.zeros((), v.dtype)
@@ -60,7 +60,7 @@ class Optimal(Sparsifier):
         coding.write_indices(chosen, v.size, fields.positions)
         return append_count(payload, wire.nbytes - COUNT_BYTES, magnitude.size)
 
-    def decode(self, payload: Array, out: Array, key: Key) -> None:
+    def decode(self, payload: Array, out: Array, key: MessageKey) -> None:
         """Scatter `payload` into a zeroed `out` (b,); the count is read on the host."""
         xp, k = namespace(out), read_count(payload)
         rest = payload.size - _wire_format(out.size, out.dtype, k, 0).nbytes
@@ -73,14 +73,14 @@ class Optimal(Sparsifier):
         out[coding.read_indices(fields.positions, out.size, k)] = values
 
 
-def _wire_format(b: int, dtype: Any, k: int, larger: int) -> Wire:
+def _wire_format(b: int, dtype: Any, k: int, larger: int) -> WireFormat:
     """Return the wire format of `k` of `b` entries, `larger` of which exceed the minimum."""
     bits, indices = ("uint8", -(-k // 8)), ("uint8", coding.index_nbytes(b, k))
-    return Wire(
-        least=(dtype, 1),
-        larger=(dtype, larger),
-        marks=bits,
-        minus=bits,
+    return WireFormat(
+        least=(dtype, 1),  # the smallest magnitude
+        larger=(dtype, larger),  # the magnitudes above it
+        marks=bits,  # which entries have those
+        minus=bits,  # which entries are negative
         positions=indices,
         count=("uint8", COUNT_BYTES),
     )

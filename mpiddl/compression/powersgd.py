@@ -13,8 +13,7 @@ Quality with warm=no, and for the first message, the bound of factors.py holds f
         start has no bound, because the previous Q may be orthogonal to the new input
 Differs from the paper: the rows of Q are normalized, and reset to random values if they are zero or
 not finite. With parameter servers and gossip there is no all-reduce, so each rank sends its own
-factors (`send`), which is a different algorithm. To start uncompressed, use
-``after:100*powersgd:4``.
+factors, which is a different algorithm. To start uncompressed, use ``after:100*powersgd:4``.
 """
 
 from collections.abc import Generator
@@ -22,21 +21,21 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from mpiddl.arrays import Array, namespace
-from mpiddl.compression import ChannelState, Key, compressors
+from mpiddl.compression import ChannelState, MessageKey, compressors
 from mpiddl.compression.direct import CompressorState
-from mpiddl.compression.factors import Factors, shared_normals
+from mpiddl.compression.factors import SufficientFactors, shared_normals
 from mpiddl.compression.low_rank import LowRankFactors
 from mpiddl.errors import ConfigurationError
 
 
 @compressors.register("powersgd")
 @dataclass(frozen=True)
-class PowerSGD(Factors):
+class PowerSGD(SufficientFactors):
     """Send factors of the mean, starting from the previous Q if `warm`, else a random one."""
 
     warm: bool = True
 
-    linear: ClassVar[bool] = True
+    allreducible: ClassVar[bool] = True
     single_phase: ClassVar[bool] = False
 
     def __post_init__(self) -> None:
@@ -47,7 +46,7 @@ class PowerSGD(Factors):
                 f"powersgd:{self.rank},warm=no"
             )
 
-    def open(self, like: Array, key: Key, contractive: bool) -> ChannelState:
+    def open(self, like: Array, key: MessageKey, contractive: bool) -> ChannelState:
         """Return the channel state for vectors like `like` (b,); no scaling is needed."""
         return _State(self, like, key)
 
@@ -55,34 +54,35 @@ class PowerSGD(Factors):
 class _State(CompressorState):
     single_phase = False
 
-    def __init__(self, compressor: PowerSGD, like: Array, key: Key) -> None:
+    def __init__(self, compressor: PowerSGD, like: Array, key: MessageKey) -> None:
         super().__init__(compressor, like, key)
         self.warm, self.used = compressor.warm, self.capacity
         self.payload[...] = 0
-        self.local = LowRankFactors(compressor, like, self.payload)
-        self.averaged = LowRankFactors(compressor, like, namespace(like).zeros_like(self.payload))
-        self.random_q = shared_normals(self.local.all_q, key)
+        self.own_factors = LowRankFactors(compressor, like, self.payload)
+        mean_payload = namespace(like).zeros_like(self.payload)
+        self.mean_factors = LowRankFactors(compressor, like, mean_payload)
+        self.random_q = shared_normals(self.own_factors.all_q, key)
 
-    def send(self, v: Array) -> Array:
+    def encode_message(self, v: Array) -> Array:
         """Factor `v` (b,) locally; return the payload, uint8 (used,)."""
-        self._compute_p(self.local, v)
-        self.local.orthonormalize()
-        self.local.compute_q(v)  # Q = P' M
+        self._compute_p(self.own_factors, v)
+        self.own_factors.orthonormalize()
+        self.own_factors.compute_q(v)  # Q = P' M
         return self.payload
 
     def average(self, v: Array) -> Generator[Array, Array, Array]:
         """All-reduce P, then Q."""
-        local, averaged = self.local, self.averaged
-        self._compute_p(averaged, v)
-        local.plain_and_p[...] = averaged.plain_and_p
-        averaged.plain_and_p[...] = yield averaged.plain_and_p
-        averaged.orthonormalize()
-        local.all_p[...] = averaged.all_p
-        local.compute_q(v)
-        averaged.all_q[...] = local.all_q
-        if averaged.all_q.size:
-            averaged.all_q[...] = yield averaged.all_q
-        return averaged.expand(self.received_vector)
+        own, mean = self.own_factors, self.mean_factors
+        self._compute_p(mean, v)
+        own.plain_and_p[...] = mean.plain_and_p
+        mean.plain_and_p[...] = yield mean.plain_and_p
+        mean.orthonormalize()
+        own.all_p[...] = mean.all_p
+        own.compute_q(v)
+        mean.all_q[...] = own.all_q
+        if mean.all_q.size:
+            mean.all_q[...] = yield mean.all_q
+        return mean.expand(self.received_vector)
 
     def decode_into(self, out: Array) -> None:
         """Make `average` write its result to `out` (b,), which may be its input."""
@@ -90,7 +90,7 @@ class _State(CompressorState):
 
     def subtract_from(self, v: Array) -> None:
         """Subtract `decompressed()` from `v` (b,) without storing it."""
-        self.local.subtract_from(v)
+        self.own_factors.subtract_from(v)
 
     def _compute_p(self, factors: LowRankFactors, v: Array) -> None:
         """Compute P = M Q' for `v` (b,), from the previous Q or a random one."""

@@ -24,11 +24,11 @@ from typing import Any, ClassVar
 import numpy as np
 
 from mpiddl.arrays import Array, l2_norms, namespace
-from mpiddl.compression import Key, Unbiased, compressors
+from mpiddl.compression import MessageKey, Unbiased, compressors
 from mpiddl.compression.coding import DITHERS, pack, round_stochastically, unpack, unpacked_buffer
 from mpiddl.compression.draws import generator_for
 from mpiddl.compression.levels import LevelQuantizer
-from mpiddl.compression.wire import Wire
+from mpiddl.compression.wire import WireFormat
 from mpiddl.errors import ConfigurationError
 from mpiddl.kernels import fused
 
@@ -65,19 +65,19 @@ class QSGD(LevelQuantizer):
         """Return the effective bucket size for `b` entries, at least 1."""
         return min(self.bucket or b, b) or 1
 
-    def wire(self, b: int, dtype: Any) -> Wire:
+    def wire_format(self, b: int, dtype: Any) -> WireFormat:
         """Return the wire format: all norms, then the packed bits."""
         norms = max(-(-b // self.size(b)), 1)
-        return Wire(norm=(dtype, norms), packed=("uint8", -(-b * self.bits // 8)))
+        return WireFormat(norm=(dtype, norms), packed=("uint8", -(-b * self.bits // 8)))
 
-    def quality(self, b: int) -> Unbiased:
+    def error_bound(self, b: int) -> Unbiased:
         """Return the worst-case omega of a bucket: exact for one level, else an upper bound."""
         b, s = self.size(b), self.levels
         return Unbiased(sqrt(b) - 1 if s == 1 else min(b / (4 * s * s), sqrt(b) / s))
 
-    def encode(self, v: Array, payload: Array, key: Key) -> int:
+    def encode(self, v: Array, payload: Array, key: MessageKey) -> int:
         """Write the norms of `v` (b,) and the level of every entry."""
-        wire = self.wire(v.size, v.dtype)
+        wire = self.wire_format(v.size, v.dtype)
         fields = wire.views(payload)
         if not v.size:
             fields.norm[...] = 0
@@ -91,9 +91,9 @@ class QSGD(LevelQuantizer):
             pack(numbers, self.bits, fields.packed)
         return wire.nbytes
 
-    def decode(self, payload: Array, out: Array, key: Key) -> None:
+    def decode(self, payload: Array, out: Array, key: MessageKey) -> None:
         """Decode the signed levels, times norm / s, into `out` (b,)."""
-        fields = self.wire(out.size, out.dtype).views(payload)
+        fields = self.wire_format(out.size, out.dtype).views(payload)
         numbers = unpack(fields.packed, self.bits, out.size)
         _dequantize(namespace(out), out, numbers, self.levels, self._spacing(fields.norm, out.size))
 

@@ -19,10 +19,10 @@ from typing import Any
 import numpy as np
 
 from mpiddl.arrays import Array, namespace
-from mpiddl.compression import Contractive, Key, Unbiased, compressors
+from mpiddl.compression import Contractive, MessageKey, Unbiased, compressors
 from mpiddl.compression.draws import generator_for
 from mpiddl.compression.sparse import Sparsifier, WithValueCompressor, nan_unless_finite
-from mpiddl.compression.wire import Wire
+from mpiddl.compression.wire import WireFormat
 from mpiddl.errors import ConfigurationError
 
 
@@ -42,41 +42,41 @@ class RandK(Sparsifier, WithValueCompressor):
             )
 
     @property
-    def linear(self) -> bool:  # type: ignore[override]
-        """Whether payloads can be summed: the mask is shared and `inner` is linear."""
-        return self.mask == "shared" and self.value_compressor.linear
+    def allreducible(self) -> bool:  # type: ignore[override]
+        """Whether payloads can be summed: the mask is shared and `inner` is allreducible."""
+        return self.mask == "shared" and self.value_compressor.allreducible
 
-    def wire(self, b: int, dtype: Any) -> Wire:
+    def wire_format(self, b: int, dtype: Any) -> WireFormat:
         """Return the wire format: k values."""
-        return self.value_compressor.wire(self.count(b), dtype)
+        return self.value_compressor.wire_format(self.count(b), dtype)
 
     def inverse_probability(self, b: int) -> float:
         """Return the inverse inclusion probability for a vector of `b` entries."""
         return b / self.count(b) if b else 1.0
 
-    def quality(self, b: int) -> Unbiased | Contractive:
+    def error_bound(self, b: int) -> Unbiased | Contractive:
         """Return omega = b / k - 1, combined with the bound of `inner` if there is one."""
-        bound, scale = self.value_compressor.quality(self.count(b)), self.inverse_probability(b)
+        bound, scale = self.value_compressor.error_bound(self.count(b)), self.inverse_probability(b)
         if isinstance(bound, Contractive):
             return Contractive(bound.delta / scale)
         return Unbiased((1 + bound.omega) * scale - 1, independent=self.mask == "private")
 
-    def encode(self, v: Array, payload: Array, key: Key) -> int:
+    def encode(self, v: Array, payload: Array, key: MessageKey) -> int:
         """Write the drawn entries of `v` (b,)."""
         values = v[self.sample_indices(v, key)] + nan_unless_finite(v)
         return self.value_compressor.encode(values, payload, key.nested())
 
-    def decode(self, payload: Array, out: Array, key: Key) -> None:
+    def decode(self, payload: Array, out: Array, key: MessageKey) -> None:
         """Scatter `payload` into `out` (b,), scaled if unbiased; the other entries become 0."""
         indices = self.sample_indices(out, key)
         values = namespace(out).empty(indices.size, out.dtype)
         self.value_compressor.decode(payload, values, key.nested())
-        if isinstance(self.value_compressor.quality(indices.size), Unbiased):
+        if isinstance(self.value_compressor.error_bound(indices.size), Unbiased):
             values *= self.inverse_probability(out.size)
         out[...] = 0
         out[indices] = values
 
-    def sample_indices(self, v: Array, key: Key) -> Array:
+    def sample_indices(self, v: Array, key: MessageKey) -> Array:
         """Sample distinct indices on the device of `v` (b,)."""
         generator = key.shared_rng() if self.mask == "shared" else key.sender_rng()
         count = self.draw_count(v.size, generator)

@@ -18,7 +18,7 @@ from dataclasses import dataclass, field
 from math import ceil
 
 from mpiddl.arrays import Array, namespace
-from mpiddl.compression import Key, compressors
+from mpiddl.compression import MessageKey, compressors
 from mpiddl.compression.draws import generator_for
 from mpiddl.compression.sparse import Sparsifier, VariableSparsifier, indices_above, topk_indices
 from mpiddl.validation import check_interval
@@ -26,7 +26,7 @@ from mpiddl.validation import check_interval
 
 @compressors.register("sampled")
 @dataclass(frozen=True)
-class Sampled(Sparsifier, VariableSparsifier):
+class SampledTopK(Sparsifier, VariableSparsifier):
     """Send at most `ratio` of the entries, above a threshold estimated from `sample` of them."""
 
     sample: float = field(default=0.01, kw_only=True)
@@ -36,7 +36,7 @@ class Sampled(Sparsifier, VariableSparsifier):
         example = f"sampled:{self.ratio},sample=0.01 to sample 1% of the entries"
         check_interval(self.sample, "(0, 1]", "sampled requires a sample fraction", example)
 
-    def select(self, v: Array, key: Key) -> Array:
+    def select(self, v: Array, key: MessageKey) -> Array:
         """Return the indices of at most k entries of `v` (b,) that reach the threshold."""
         k = self.count(v.size)
         if k == v.size:
@@ -45,5 +45,5 @@ class Sampled(Sparsifier, VariableSparsifier):
         drawn = generator_for(xp, key.sender_rng()).integers(0, v.size, m)
         index = m - self.count(m)
         threshold = xp.partition(xp.abs(v[drawn]), index)[index]
-        found = indices_above(v, threshold)
-        return found if found.size <= k else found[topk_indices(v[found], k)]
+        indices = indices_above(v, threshold)
+        return indices if indices.size <= k else indices[topk_indices(v[indices], k)]

@@ -22,7 +22,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from mpiddl.arrays import Array, namespace
-from mpiddl.compression import ChannelState, Key, coding, compressors
+from mpiddl.compression import ChannelState, MessageKey, coding, compressors
 from mpiddl.compression.base import Broadcast
 from mpiddl.compression.joint import GlobalSparsifier, GlobalSparsifierState
 from mpiddl.compression.sparse import nan_unless_finite, topk_indices
@@ -33,7 +33,7 @@ from mpiddl.compression.sparse import nan_unless_finite, topk_indices
 class ScaleCom(GlobalSparsifier):
     """Send the entries selected by the current leader. See `Sparsifier` for `ratio`."""
 
-    def open(self, like: Array, key: Key, contractive: bool) -> ChannelState:
+    def open(self, like: Array, key: MessageKey, contractive: bool) -> ChannelState:
         """Return the channel state for vectors like `like` (b,)."""
         return _State(self, like, key)
 

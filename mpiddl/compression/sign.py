@@ -13,10 +13,10 @@ zero vector has scale 0 and decodes to zeros.
 from dataclasses import dataclass
 from typing import Any
 
-from mpiddl.arrays import Array, blocks, namespace
-from mpiddl.compression import BaseCompressor, Contractive, Key, compressors
+from mpiddl.arrays import Array, blocks_with_scratch, namespace
+from mpiddl.compression import BaseCompressor, Contractive, MessageKey, compressors
 from mpiddl.compression.coding import read_signs, write_signs
-from mpiddl.compression.wire import Wire
+from mpiddl.compression.wire import WireFormat
 
 
 @compressors.register("sign")
@@ -24,11 +24,11 @@ from mpiddl.compression.wire import Wire
 class ScaledSign(BaseCompressor):
     """Send the sign of every entry and the mean magnitude."""
 
-    def wire(self, b: int, dtype: Any) -> Wire:
+    def wire_format(self, b: int, dtype: Any) -> WireFormat:
         """Return the wire format: one scale, then the bits (1 is minus)."""
-        return Wire(scale=(dtype, 1), bits=("uint8", -(-b // 8)))
+        return WireFormat(scale=(dtype, 1), bits=("uint8", -(-b // 8)))
 
-    def quality(self, b: int) -> Contractive:
+    def error_bound(self, b: int) -> Contractive:
         """Return the worst-case delta, 1 / b."""
         return Contractive(1 / b if b else 1.0)
 
@@ -36,17 +36,17 @@ class ScaledSign(BaseCompressor):
         """Return the delta of top-k then sign: attained by equal magnitudes, or by one entry."""
         return min(k / b, 1 / k)
 
-    def encode(self, v: Array, payload: Array, key: Key) -> int:
+    def encode(self, v: Array, payload: Array, key: MessageKey) -> int:
         """Write the signs of `v` (b,) and its mean magnitude into `payload`."""
-        xp, wire = namespace(v), self.wire(v.size, v.dtype)
+        xp, wire = namespace(v), self.wire_format(v.size, v.dtype)
         fields, total = wire.views(payload), 0
-        for part, block, scratch in blocks(v):
+        for part, block, scratch in blocks_with_scratch(v):
             total = total + xp.abs(block, out=scratch).sum()
             write_signs(xp.signbit(block), part, fields.bits)
         fields.scale[...] = total / max(v.size, 1)
         return wire.nbytes
 
-    def decode(self, payload: Array, out: Array, key: Key) -> None:
+    def decode(self, payload: Array, out: Array, key: MessageKey) -> None:
         """Overwrite `out` (b,) with plus or minus the scale."""
-        xp, fields = namespace(out), self.wire(out.size, out.dtype).views(payload)
+        xp, fields = namespace(out), self.wire_format(out.size, out.dtype).views(payload)
         read_signs(fields.bits, xp.concatenate((fields.scale, -fields.scale)), out)

@@ -14,38 +14,38 @@ from dataclasses import dataclass
 from math import nan
 from typing import Any, NoReturn
 
-from mpiddl.arrays import Array, finite, namespace
-from mpiddl.compression import BaseCompressor, Key, compressors
+from mpiddl.arrays import Array, all_finite, namespace
+from mpiddl.compression import BaseCompressor, MessageKey, compressors
 from mpiddl.compression.coding import read_signs
-from mpiddl.compression.wire import Wire
+from mpiddl.compression.wire import WireFormat
 from mpiddl.errors import ConfigurationError
 
 
 @compressors.register("signs")
 @dataclass(frozen=True)
-class Signs(BaseCompressor):
+class UnscaledSign(BaseCompressor):
     """Send the sign of each entry, decoded as +1 or -1."""
 
-    def wire(self, b: int, dtype: Any) -> Wire:
+    def wire_format(self, b: int, dtype: Any) -> WireFormat:
         """Return the wire format: the bits (1 is minus)."""
-        return Wire(bits=("uint8", -(-b // 8)))
+        return WireFormat(bits=("uint8", -(-b // 8)))
 
-    def quality(self, b: int) -> NoReturn:
+    def error_bound(self, b: int) -> NoReturn:
         """Raise ConfigurationError: this compressor has no error bound."""
         raise ConfigurationError(
             "signs sends no magnitude, so its compression error is unbounded: use sign, which "
             "also sends a scale"
         )
 
-    def encode(self, v: Array, payload: Array, key: Key) -> int:
+    def encode(self, v: Array, payload: Array, key: MessageKey) -> int:
         """Encode the signs of `v` (b,); the payload is empty if `v` is not finite."""
-        if not finite(v):
+        if not all_finite(v):
             return 0
         bits = namespace(v).packbits(v <= 0 if key.sequence % 2 else v < 0)
         payload[: bits.size] = bits
         return int(bits.size)
 
-    def decode(self, payload: Array, out: Array, key: Key) -> None:
+    def decode(self, payload: Array, out: Array, key: MessageKey) -> None:
         """Overwrite `out` (b,) with 1 and -1."""
         if not payload.size:
             out[...] = nan

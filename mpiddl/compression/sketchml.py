@@ -19,12 +19,12 @@ from dataclasses import dataclass
 from typing import Any, ClassVar
 
 from mpiddl.arrays import Array, namespace
-from mpiddl.compression import Contractive, Key, compressors
+from mpiddl.compression import Contractive, MessageKey, compressors
 from mpiddl.compression.coding import pack, uint_dtype, unpack
 from mpiddl.compression.levels import LevelQuantizer
-from mpiddl.compression.wire import Wire
+from mpiddl.compression.wire import WireFormat
 
-MAX_SAMPLE_SIZE = 2**16  # maximum number of entries used to estimate the quantiles
+MAX_SAMPLE_SIZE = 2**16  # for estimating the quantiles
 
 
 @compressors.register("sketchml")
@@ -34,17 +34,17 @@ class SketchML(LevelQuantizer):
 
     max_levels: ClassVar[int] = 255
 
-    def wire(self, b: int, dtype: Any) -> Wire:
+    def wire_format(self, b: int, dtype: Any) -> WireFormat:
         """Return the wire format: the means, then the packed bits."""
-        return Wire(means=(dtype, self.levels + 1), packed=("uint8", -(-b * self.bits // 8)))
+        return WireFormat(means=(dtype, self.levels + 1), packed=("uint8", -(-b * self.bits // 8)))
 
-    def quality(self, b: int) -> Contractive:
+    def error_bound(self, b: int) -> Contractive:
         """Return the worst-case delta, 1 / b."""
         return Contractive(1 / b if b else 1.0)
 
-    def encode(self, v: Array, payload: Array, key: Key) -> int:
+    def encode(self, v: Array, payload: Array, key: MessageKey) -> int:
         """Write the mean of every group of `v` (b,), and the sign and group of every entry."""
-        xp, wire, groups = namespace(v), self.wire(v.size, v.dtype), self.levels + 1
+        xp, wire, groups = namespace(v), self.wire_format(v.size, v.dtype), self.levels + 1
         if v.size:
             fields, magnitude = wire.views(payload), xp.abs(v)
             sample = xp.sort(magnitude[:: -(-v.size // MAX_SAMPLE_SIZE)])
@@ -58,9 +58,9 @@ class SketchML(LevelQuantizer):
             pack(minus | group, self.bits, fields.packed)
         return wire.nbytes
 
-    def decode(self, payload: Array, out: Array, key: Key) -> None:
+    def decode(self, payload: Array, out: Array, key: MessageKey) -> None:
         """Overwrite `out` (b,) with plus or minus the mean of each entry's group."""
-        fields = self.wire(out.size, out.dtype).views(payload)
+        fields = self.wire_format(out.size, out.dtype).views(payload)
         codes, half = unpack(fields.packed, self.bits, out.size), 2 ** (self.bits - 1)
         out[...] = fields.means[codes & (half - 1)]
         out *= 1 - 2 * (codes >= half).astype(out.dtype)

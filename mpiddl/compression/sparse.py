@@ -13,9 +13,9 @@ from typing import Any, ClassVar
 import numpy as np
 
 from mpiddl.arrays import Array, indices_at_least, max_abs, namespace, on_host
-from mpiddl.compression import BaseCompressor, Compressor, Contractive, Key, coding
+from mpiddl.compression import BaseCompressor, Compressor, Contractive, MessageKey, coding
 from mpiddl.compression.identity import Identity
-from mpiddl.compression.wire import Wire
+from mpiddl.compression.wire import WireFormat
 from mpiddl.errors import ConfigurationError
 from mpiddl.kernels import fused
 from mpiddl.registry import is_number
@@ -88,10 +88,10 @@ def topk_indices(v: Array, k: int) -> Array:
     candidates = magnitude[magnitude > 0] if chosen.size == v.size else magnitude
     surplus = candidates.size - k
     threshold = xp.partition(candidates, surplus)[surplus] if surplus >= 0 else 0
-    kept = magnitude > threshold
+    is_selected = magnitude > threshold
     ties = xp.flatnonzero(magnitude == threshold)
-    kept[ties[: k - xp.flatnonzero(kept).size]] = True
-    return chosen[kept]
+    is_selected[ties[: k - xp.flatnonzero(is_selected).size]] = True
+    return chosen[is_selected]
 
 
 @fused  # one kernel on a GPU
@@ -124,9 +124,9 @@ class WithValueCompressor(BaseCompressor):
         return self.value_compressor.fixed_size
 
     @property
-    def standalone(self) -> Any:
+    def without_collectives(self) -> Any:
         """The compressor to use outside a synchronous all-reduce."""
-        return replace(self, inner=self.inner and self.inner.standalone)
+        return replace(self, inner=self.inner and self.inner.without_collectives)
 
     @property
     def value_compressor(self) -> Compressor:
@@ -138,22 +138,22 @@ class WithValueCompressor(BaseCompressor):
 class IndexedSparsifier(WithValueCompressor):
     """Base class for sparsifiers that send values and indices."""
 
-    def wire_for(self, b: int, k: int, dtype: Any) -> Wire:
+    def wire_format_for(self, b: int, k: int, dtype: Any) -> WireFormat:
         """Return the wire format for `k` of `b` entries: values, then indices."""
-        values = self.value_compressor.wire(k, dtype).nbytes
-        return Wire(values=("uint8", values), positions=("uint8", coding.index_nbytes(b, k)))
+        values = self.value_compressor.wire_format(k, dtype).nbytes
+        return WireFormat(values=("uint8", values), positions=("uint8", coding.index_nbytes(b, k)))
 
-    def encode_entries(self, v: Array, chosen: Array, payload: Array, key: Key) -> int:
+    def encode_entries(self, v: Array, chosen: Array, payload: Array, key: MessageKey) -> int:
         """Encode `v` (b,) at the sorted indices `chosen` (k,); return the bytes used."""
         used = self.value_compressor.encode(v[chosen], payload, key.nested())
         return used + coding.write_indices(chosen, v.size, payload[used:])
 
-    def decode_entries(self, payload: Array, k: int, out: Array, key: Key) -> None:
+    def decode_entries(self, payload: Array, k: int, out: Array, key: MessageKey) -> None:
         """Decode the `k` entries of `payload`, uint8 (used,), into a zeroed `out` (b,)."""
         end = payload.size - coding.index_nbytes(out.size, k)
         values = namespace(out).empty(k, out.dtype)
         self.value_compressor.decode(payload[:end], values, key.nested())
-        if (scale := self.value_compressor.quality(k).contraction_scale) != 1:
+        if (scale := self.value_compressor.error_bound(k).contraction_scale) != 1:
             values *= scale
         out[...] = 0
         out[coding.read_indices(payload[end:], out.size, k)] = values
@@ -168,35 +168,35 @@ class VariableSparsifier(IndexedSparsifier):
 
     fixed_size: ClassVar[bool] = False
 
-    def select(self, v: Array, key: Key) -> Array:
+    def select(self, v: Array, key: MessageKey) -> Array:
         """Return the sorted indices to send; at least one unless `v` (b,) is zero."""
         raise NotImplementedError
 
-    def wire(self, b: int, dtype: Any) -> Wire:
+    def wire_format(self, b: int, dtype: Any) -> WireFormat:
         """Return the wire format: up to b values, an index bitmap and the count."""
-        plain = b * np.dtype(dtype).itemsize  # low-rank payload sizes are not monotone in b
-        values = max(self.value_compressor.wire(b, dtype).nbytes, plain)
-        return Wire(
+        dense_bytes = b * np.dtype(dtype).itemsize  # low-rank payload sizes are not monotone in b
+        values = max(self.value_compressor.wire_format(b, dtype).nbytes, dense_bytes)
+        return WireFormat(
             values=("uint8", values), positions=("uint8", -(-b // 8)), count=("uint8", COUNT_BYTES)
         )
 
-    def quality(self, b: int) -> Contractive:
+    def error_bound(self, b: int) -> Contractive:
         """Return the worst-case delta, 1 / b, where only the largest entry is sent.
 
         The k largest entries hold at least k / b of |v|^2, and every inner compressor satisfies
         delta(k) >= delta(1) / k.
         """
-        return Contractive(self.value_compressor.quality(1).delta / b if b else 1.0)
+        return Contractive(self.value_compressor.error_bound(1).delta / b if b else 1.0)
 
-    def encode(self, v: Array, payload: Array, key: Key) -> int:
+    def encode(self, v: Array, payload: Array, key: MessageKey) -> int:
         """Encode the selected entries of `v` (b,) and their count."""
         return self.encode_counted(v, self.select(v, key), payload, key)
 
-    def encode_counted(self, v: Array, chosen: Array, payload: Array, key: Key) -> int:
+    def encode_counted(self, v: Array, chosen: Array, payload: Array, key: MessageKey) -> int:
         """Encode `v` (b,) at the sorted indices `chosen`, and append the count."""
         return append_count(payload, self.encode_entries(v, chosen, payload, key), chosen.size)
 
-    def decode(self, payload: Array, out: Array, key: Key) -> None:
+    def decode(self, payload: Array, out: Array, key: MessageKey) -> None:
         """Scatter `payload` into a zeroed `out` (b,)."""
         self.decode_entries(payload[:-COUNT_BYTES], read_count(payload), out, key)
 
@@ -220,7 +220,7 @@ def indices_above(v: Array, threshold: Any) -> Array:
     """
     xp, finfo = namespace(v), np.finfo(v.dtype)
     smallest = finfo.smallest_subnormal if xp is np else finfo.tiny  # GPUs flush subnormals to 0
-    found = indices_at_least(v, xp.maximum(threshold, smallest).astype(v.dtype))
-    if found.size or not v.size:
-        return found
+    indices = indices_at_least(v, xp.maximum(threshold, smallest).astype(v.dtype))
+    if indices.size or not v.size:
+        return indices
     return indices_at_least(v, xp.maximum(max_abs(v), smallest))[:1]

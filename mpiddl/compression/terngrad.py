@@ -25,11 +25,11 @@ from typing import Any
 import numpy as np
 
 from mpiddl.arrays import Array, max_abs, namespace
-from mpiddl.compression import BaseCompressor, ChannelState, Key, Unbiased, coding, compressors
-from mpiddl.compression.base import Gather
+from mpiddl.compression import ChannelState, coding, compressors
+from mpiddl.compression.base import AllGather, BaseCompressor, MessageKey, Unbiased
 from mpiddl.compression.direct import CompressorState
 from mpiddl.compression.draws import generator_for
-from mpiddl.compression.wire import Wire
+from mpiddl.compression.wire import WireFormat
 from mpiddl.errors import ConfigurationError
 
 
@@ -38,7 +38,7 @@ class SharedScaleState(CompressorState):
 
     single_phase = False
 
-    def __init__(self, compressor: Any, like: Array, key: Key, scale: float) -> None:
+    def __init__(self, compressor: Any, like: Array, key: MessageKey, scale: float) -> None:
         super().__init__(compressor, like, key, scale)
         self.quantizer = compressor
 
@@ -48,14 +48,15 @@ class SharedScaleState(CompressorState):
         A rank with non-finite input keeps its own scale.
         """
         xp, key = namespace(v), self._next_key(self.key.sender)
-        own = xp.zeros(1, v.dtype)
+        own_scale = xp.zeros(1, v.dtype)
         if v.size:
-            own[...] = max_abs(v)
-        scales = xp.concatenate((yield Gather(own.view("uint8"), own.nbytes))).view(v.dtype)
-        scale = xp.maximum(own, xp.where(xp.isfinite(scales), scales, 0).max())
+            own_scale[...] = max_abs(v)
+        gathered = yield AllGather(own_scale.view("uint8"), own_scale.nbytes)
+        scales = xp.concatenate(gathered).view(v.dtype)
+        scale = xp.maximum(own_scale, xp.where(xp.isfinite(scales), scales, 0).max())
         self.used = self.quantizer.encode_with_scale(v, scale, self.payload, key)
         mean = xp.zeros_like(v)
-        for payload in (yield Gather(self.payload, self.capacity)):
+        for payload in (yield AllGather(self.payload, self.capacity)):
             mean += self._decode(payload, self.received_vector, key)
         mean /= self.key.senders
         return mean
@@ -75,8 +76,8 @@ class TernGrad(BaseCompressor):
             )
 
     @property
-    def linear(self) -> bool:  # type: ignore[override]
-        """Whether messages are averaged with `average`."""
+    def allreducible(self) -> bool:  # type: ignore[override]
+        """Whether the state runs its own collectives, which it does to share the scale."""
         return self.scale == "shared"
 
     @property
@@ -85,31 +86,31 @@ class TernGrad(BaseCompressor):
         return self.scale == "own"
 
     @property
-    def standalone(self) -> TernGrad:
+    def without_collectives(self) -> TernGrad:
         """The compressor to use outside a synchronous all-reduce."""
         return replace(self, scale="own")
 
-    def open(self, like: Array, key: Key, contractive: bool) -> ChannelState:
+    def open(self, like: Array, key: MessageKey, contractive: bool) -> ChannelState:
         """Return the channel state for vectors like `like` (b,)."""
         size = like.size if self.single_phase else like.size * key.senders
-        scale = self.quality(size).contraction_scale if contractive else 1.0
+        scale = self.error_bound(size).contraction_scale if contractive else 1.0
         return (CompressorState if self.single_phase else SharedScaleState)(self, like, key, scale)
 
-    def wire(self, b: int, dtype: Any) -> Wire:
+    def wire_format(self, b: int, dtype: Any) -> WireFormat:
         """Return the wire format: the scale, then the packed digits 1 + sign(v_j) b_j."""
-        return Wire(scale=(dtype, 1), digits=("uint8", -(-b // coding.TRITS_PER_BYTE)))
+        return WireFormat(scale=(dtype, 1), digits=("uint8", -(-b // coding.TRITS_PER_BYTE)))
 
-    def quality(self, b: int) -> Unbiased:
+    def error_bound(self, b: int) -> Unbiased:
         """Return the worst-case omega, (sqrt(b) - 1) / 2."""
         return Unbiased(max(sqrt(b) - 1, 0.0) / 2)
 
-    def encode(self, v: Array, payload: Array, key: Key) -> int:
+    def encode(self, v: Array, payload: Array, key: MessageKey) -> int:
         """Write the largest magnitude of `v` (b,) and the digit of every entry."""
         return self.encode_with_scale(v, max_abs(v) if v.size else 0, payload, key)
 
-    def encode_with_scale(self, v: Array, scale: Any, payload: Array, key: Key) -> int:
+    def encode_with_scale(self, v: Array, scale: Any, payload: Array, key: MessageKey) -> int:
         """Encode `v` (b,) with the given `scale`, which must be at least max |v|."""
-        wire = self.wire(v.size, v.dtype)
+        wire = self.wire_format(v.size, v.dtype)
         fields = wire.views(payload)
         fields.scale[...] = 0
         if v.size:
@@ -123,7 +124,7 @@ class TernGrad(BaseCompressor):
             coding.write_trits(digits, fields.digits)
         return wire.nbytes
 
-    def decode(self, payload: Array, out: Array, key: Key) -> None:
+    def decode(self, payload: Array, out: Array, key: MessageKey) -> None:
         """Decode `payload` into `out` (b,) as -1, 0 or 1 times the scale."""
-        fields = self.wire(out.size, out.dtype).views(payload)
+        fields = self.wire_format(out.size, out.dtype).views(payload)
         coding.read_trits(fields.digits, fields.scale, out)

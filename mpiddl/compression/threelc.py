@@ -19,9 +19,9 @@ from typing import Any, ClassVar
 import numpy as np
 
 from mpiddl.arrays import Array, max_abs, namespace
-from mpiddl.compression import BaseCompressor, Contractive, Key, compressors
+from mpiddl.compression import BaseCompressor, Contractive, MessageKey, compressors
 from mpiddl.compression.coding import TRITS_PER_BYTE, read_trits, write_trits
-from mpiddl.compression.wire import Wire
+from mpiddl.compression.wire import WireFormat
 from mpiddl.validation import check_interval
 
 ZERO_GROUP = 121  # the byte of five zeros
@@ -42,18 +42,18 @@ class ThreeLC(BaseCompressor):
         example = "threelc:1.75 for high sparsity"
         check_interval(self.sparsity, "[1, 2)", "threelc requires a sparsity multiplier", example)
 
-    def wire(self, b: int, dtype: Any) -> Wire:
+    def wire_format(self, b: int, dtype: Any) -> WireFormat:
         """Return the wire format: the scale, then the digits."""
-        return Wire(scale=(dtype, 1), digits=("uint8", -(-b // TRITS_PER_BYTE)))
+        return WireFormat(scale=(dtype, 1), digits=("uint8", -(-b // TRITS_PER_BYTE)))
 
-    def quality(self, b: int) -> Contractive:
+    def error_bound(self, b: int) -> Contractive:
         """Return the worst-case delta."""
         s = self.sparsity
         return Contractive(s * (2 - s) / (1 + (b - 1) * s * s / 4) if b else 1.0)
 
-    def encode(self, v: Array, payload: Array, key: Key) -> int:
+    def encode(self, v: Array, payload: Array, key: MessageKey) -> int:
         """Encode the scale of `v` (b,) and its run-length coded digits."""
-        xp, fields = namespace(v), self.wire(v.size, v.dtype).views(payload)
+        xp, fields = namespace(v), self.wire_format(v.size, v.dtype).views(payload)
         if not v.size:
             fields.scale[...] = 0
             return int(fields.scale.nbytes)
@@ -65,7 +65,7 @@ class ThreeLC(BaseCompressor):
         fields.digits[: code.size] = code
         return int(fields.scale.nbytes + code.size)
 
-    def decode(self, payload: Array, out: Array, key: Key) -> None:
+    def decode(self, payload: Array, out: Array, key: MessageKey) -> None:
         """Decode `payload` into `out` (b,) as -1, 0 or 1 times the scale."""
         count = -(-out.size // TRITS_PER_BYTE)
         scale = payload[: out.itemsize].view(out.dtype)
@@ -78,9 +78,9 @@ def _run_length_encode(digits: Array) -> Array:
     nonzero = digits != ZERO_GROUP
     last = xp.concatenate((xp.full(1, -1), xp.flatnonzero(nonzero)))[xp.cumsum(nonzero)]
     offset = xp.arange(digits.size) - last - 1  # position within the current run
-    kept = xp.flatnonzero(nonzero | (offset % MAX_RUN == 0))
-    length = xp.diff(xp.concatenate((kept, xp.full(1, digits.size))))
-    return xp.where(length > 1, RUN_CODE_BASE + length, digits[kept]).astype("uint8")
+    code_starts = xp.flatnonzero(nonzero | (offset % MAX_RUN == 0))
+    length = xp.diff(xp.concatenate((code_starts, xp.full(1, digits.size))))
+    return xp.where(length > 1, RUN_CODE_BASE + length, digits[code_starts]).astype("uint8")
 
 
 def _run_length_decode(code: Array, count: int) -> Array:

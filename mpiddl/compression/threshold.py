@@ -19,7 +19,7 @@ from math import isfinite
 import numpy as np
 
 from mpiddl.arrays import Array
-from mpiddl.compression import Key, compressors
+from mpiddl.compression import MessageKey, compressors
 from mpiddl.compression.sparse import VariableSparsifier, indices_above
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import is_number
@@ -39,6 +39,6 @@ class Threshold(VariableSparsifier):
                 "threshold:0.001"
             )
 
-    def select(self, v: Array, key: Key) -> Array:
+    def select(self, v: Array, key: MessageKey) -> Array:
         """Return the indices where `v` (b,) reaches the threshold, or that of its largest entry."""
         return indices_above(v, min(self.least, float(np.finfo(v.dtype).max)))

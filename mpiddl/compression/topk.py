@@ -19,9 +19,9 @@ from dataclasses import dataclass
 from typing import Any
 
 from mpiddl.arrays import Array
-from mpiddl.compression import Contractive, Key, compressors
+from mpiddl.compression import Contractive, MessageKey, compressors
 from mpiddl.compression.sparse import IndexedSparsifier, Sparsifier, topk_indices
-from mpiddl.compression.wire import Wire
+from mpiddl.compression.wire import WireFormat
 
 
 @compressors.register("topk")
@@ -29,19 +29,19 @@ from mpiddl.compression.wire import Wire
 class TopK(Sparsifier, IndexedSparsifier):
     """Send the largest entries. The fraction is `ratio`, and `inner` compresses their values."""
 
-    def wire(self, b: int, dtype: Any) -> Wire:
+    def wire_format(self, b: int, dtype: Any) -> WireFormat:
         """Return the wire format: k values, then their indices."""
-        return self.wire_for(b, self.count(b), dtype)
+        return self.wire_format_for(b, self.count(b), dtype)
 
-    def quality(self, b: int) -> Contractive:
+    def error_bound(self, b: int) -> Contractive:
         """Return delta = k / b, times that of k values in `inner`."""
         k = self.count(b)
         return Contractive(self.value_compressor.delta_after_topk(b, k) if b else 1.0)
 
-    def encode(self, v: Array, payload: Array, key: Key) -> int:
+    def encode(self, v: Array, payload: Array, key: MessageKey) -> int:
         """Write the k largest entries of `v` (b,) into `payload`."""
         return self.encode_entries(v, topk_indices(v, self.count(v.size)), payload, key)
 
-    def decode(self, payload: Array, out: Array, key: Key) -> None:
+    def decode(self, payload: Array, out: Array, key: MessageKey) -> None:
         """Scatter `payload` into `out` (b,); the other entries become 0."""
         self.decode_entries(payload, self.count(out.size), out, key)

@@ -7,7 +7,7 @@ Paper   r <- r + g;   s <- s + g^2;   where r_j^2 > alpha s_j send r_j, then r_j
 Notation
         r: `v` (b,), the input
         g: `v - unsent`, where `unsent` is what the last message left of its input
-        s: `squares`
+        s: `square_sums`
         alpha: `times`
         zeta: `SQUARES_DECAY`
 Cost    a 4-byte count, the values (w bytes each, or encoded by `inner`) and their indices
@@ -26,18 +26,18 @@ from math import isfinite
 import numpy as np
 
 from mpiddl.arrays import Array, namespace
-from mpiddl.compression import ChannelState, Contractive, Key, compressors
+from mpiddl.compression import ChannelState, Contractive, MessageKey, compressors
 from mpiddl.compression.direct import CompressorState
 from mpiddl.compression.sparse import VariableSparsifier, topk_indices
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import is_number
 
-SQUARES_DECAY = 0.999  # decay of the sum of squares of an unsent entry
+SQUARES_DECAY = 0.999  # per message, for the entries that are not sent
 
 
 @compressors.register("variance")
 @dataclass(frozen=True)
-class Variance(VariableSparsifier):
+class VarianceSparsifier(VariableSparsifier):
     """Send the entries whose signal-to-noise ratio r_j^2 / s_j exceeds `times`."""
 
     times: float = 1.5
@@ -49,38 +49,38 @@ class Variance(VariableSparsifier):
                 "variance:1.5"
             )
 
-    def quality(self, b: int) -> Contractive:
+    def error_bound(self, b: int) -> Contractive:
         """Return the worst-case delta over all vectors and histories."""
-        delta = super().quality(b).delta
+        delta = super().error_bound(b).delta
         return Contractive(delta / b if self.inner and b else delta)
 
-    def open(self, like: Array, key: Key, contractive: bool) -> ChannelState:
+    def open(self, like: Array, key: MessageKey, contractive: bool) -> ChannelState:
         """Return the state that accumulates squares for vectors like `like` (b,)."""
         return _State(self, like, key)
 
-    def select(self, v: Array, key: Key) -> Array:
+    def select(self, v: Array, key: MessageKey) -> Array:
         """Return the index of the largest entry of `v` (b,); without history, no other passes."""
         index = topk_indices(v, 1)
         return index[v[index] != 0]
 
 
 class _State(CompressorState):
-    def __init__(self, compressor: Variance, like: Array, key: Key) -> None:
+    def __init__(self, compressor: VarianceSparsifier, like: Array, key: MessageKey) -> None:
         super().__init__(compressor, like, key)
         self.sparsifier = compressor
-        self.squares, self.unsent = (namespace(like).zeros_like(like) for _ in range(2))
+        self.square_sums, self.unsent = (namespace(like).zeros_like(like) for _ in range(2))
 
-    def send(self, v: Array) -> Array:
+    def encode_message(self, v: Array) -> Array:
         """Encode the significant entries of `v` (b,); return the payload, uint8 (used,)."""
         xp, key = namespace(v), self._next_key(self.key.sender)
         with np.errstate(over="ignore", invalid="ignore"):
             square = (v - self.unsent) ** 2
-            self.squares += xp.where(xp.isfinite(square), square, 0)
-            selected = ~(v * v <= self.sparsifier.times * self.squares)
+            self.square_sums += xp.where(xp.isfinite(square), square, 0)
+            selected = ~(v * v <= self.sparsifier.times * self.square_sums)
             selected[self.sparsifier.select(v, key)] = True
             indices = xp.flatnonzero(selected)
             self.used = self.sparsifier.encode_counted(v, indices, self.payload, key)
             self.unsent[...] = v - self.decompressed()
-        self.squares *= SQUARES_DECAY
-        self.squares[indices] = 0
+        self.square_sums *= SQUARES_DECAY
+        self.square_sums[indices] = 0
         return self.payload[: self.used]

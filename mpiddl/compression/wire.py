@@ -13,14 +13,8 @@ import numpy as np
 from mpiddl.arrays import Array
 
 
-class Wire:
-    """A record of named fields.
-
-    Parameters
-    ----------
-    **fields : tuple of (dtype, int)
-        The dtype and number of elements of each field, in payload order.
-    """
+class WireFormat:
+    """A record of named `fields`, each given as (dtype, number of elements), in payload order."""
 
     def __init__(self, **fields: tuple[Any, int]) -> None:
         self._layout, self._nbytes = _layout(*fields.items())

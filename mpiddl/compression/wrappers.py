@@ -13,23 +13,16 @@ from fractions import Fraction
 from typing import Any, ClassVar
 
 from mpiddl.arrays import Array, on_host
-from mpiddl.compression import (
-    BaseCompressor,
-    ChannelState,
-    Compressor,
-    Contractive,
-    Key,
-    Shapes,
-    Unbiased,
-)
+from mpiddl.compression import ChannelState, Compressor
+from mpiddl.compression.base import BaseCompressor, Contractive, MessageKey, Shapes, Unbiased
 from mpiddl.compression.direct import open_compressor
 from mpiddl.compression.identity import Identity
 from mpiddl.compression.topk import TopK
-from mpiddl.compression.wire import Wire
+from mpiddl.compression.wire import WireFormat
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import is_number
 
-# These keys are fixed, because programs can read them through `Wire.fields` and `Wire.views`.
+# These keys are fixed, because programs can read them from a `WireFormat`.
 PAYLOAD_FIELD, SELECTOR_FIELD = "said", "word"
 
 
@@ -47,22 +40,22 @@ class CompressorWrapper(BaseCompressor):
         raise NotImplementedError
 
     @property
-    def standalone(self) -> Any:
+    def without_collectives(self) -> Any:
         """The compressor to use outside a synchronous all-reduce."""
-        return replace(self, inner=self.inner.standalone)
+        return replace(self, inner=self.inner.without_collectives)
 
     def for_shapes(self, shapes: Shapes) -> Any:
         """Return the compressor specialized to the given layer shapes."""
         return replace(self, inner=self.inner.for_shapes(shapes))
 
-    def wire(self, b: int, dtype: Any) -> Wire:
+    def wire_format(self, b: int, dtype: Any) -> WireFormat:
         """Return a wire format large enough for any of the compressors."""
-        nbytes = max(compressor.wire(b, dtype).nbytes for compressor in self.delegates)
-        return Wire(**{PAYLOAD_FIELD: ("uint8", nbytes)})
+        nbytes = max(compressor.wire_format(b, dtype).nbytes for compressor in self.delegates)
+        return WireFormat(**{PAYLOAD_FIELD: ("uint8", nbytes)})
 
-    def quality(self, b: int) -> Unbiased | Contractive:
+    def error_bound(self, b: int) -> Unbiased | Contractive:
         """Return the error bound of `inner`; the derived compressors are at least as accurate."""
-        return self.inner.quality(b)
+        return self.inner.error_bound(b)
 
 
 @dataclass(frozen=True)
@@ -71,17 +64,17 @@ class AdaptiveWrapper(CompressorWrapper):
 
     inner: Compressor = field(default=TopK(0.001), kw_only=True)
 
-    def wire(self, b: int, dtype: Any) -> Wire:
+    def wire_format(self, b: int, dtype: Any) -> WireFormat:
         """Return the wire format: the inner payload, then the selector byte."""
-        return Wire(**super().wire(b, dtype).fields, **{SELECTOR_FIELD: ("uint8", 1)})
+        return WireFormat(**super().wire_format(b, dtype).fields, **{SELECTOR_FIELD: ("uint8", 1)})
 
-    def encode_with(self, index: int, v: Array, payload: Array, key: Key) -> int:
+    def encode_with(self, index: int, v: Array, payload: Array, key: MessageKey) -> int:
         """Encode `v` (b,) with the compressor at `index`; return the bytes used."""
         used = self.delegates[index].encode(v, payload, key)
         payload[used] = index
         return used + 1
 
-    def decode(self, payload: Array, out: Array, key: Key) -> None:
+    def decode(self, payload: Array, out: Array, key: MessageKey) -> None:
         """Decode `payload` into `out` (b,); the selector byte is read on the host."""
         self.delegates[on_host(payload[-1:])[0]].decode(payload[:-1], out, key)
 
@@ -120,7 +113,11 @@ class StagedState:
     """
 
     def __init__(
-        self, starts: Sequence[int], opener: Callable[[int], ChannelState], capacity: int, key: Key
+        self,
+        starts: Sequence[int],
+        opener: Callable[[int], ChannelState],
+        capacity: int,
+        key: MessageKey,
     ) -> None:
         self.stage_starts, self.open_stage = starts, opener
         self.capacity, self.sender = capacity, key.sender
@@ -131,32 +128,32 @@ class StagedState:
         self.last_state = self._state(self.sender)
 
     @property
-    def linear(self) -> bool:
+    def allreducible(self) -> bool:
         """Whether the next message is averaged with `average`."""
-        return self._state(self.sender).linear
+        return self._state(self.sender).allreducible
 
     @property
     def single_phase(self) -> bool:
         """Whether the last message's C(v) was known when `average` yielded its first array."""
         return self.last_state.single_phase
 
-    def send(self, v: Array) -> Array:
+    def encode_message(self, v: Array) -> Array:
         """Encode `v` (b,) with the current stage and return the payload."""
         self.last_state = self._state(self.sender)
         self.message_counts[self.sender] += 1
-        return self.last_state.send(v)
+        return self.last_state.encode_message(v)
 
     def decompressed(self) -> Array:
         """Return the decompressed value of the last message sent, (b,)."""
         return self.last_state.decompressed()
 
-    def receive(self, source: int, payload: Array) -> Array:
+    def decode_message(self, source: int, payload: Array) -> Array:
         """Decode the next payload from `source`, (b,)."""
         if source == self.sender:
-            return self.last_state.receive(source, payload)
+            return self.last_state.decode_message(source, payload)
         state = self._state(source)
         self.message_counts[source] += 1
-        return state.receive(source, payload)
+        return state.decode_message(source, payload)
 
     def average(self, v: Array) -> Generator[Array, Array, Array]:
         """Average `v` (b,) over the ranks with the current stage."""
@@ -190,31 +187,31 @@ class StagedWrapper(CompressorWrapper):
         raise NotImplementedError
 
     @property
-    def linear(self) -> bool:  # type: ignore[override]
-        """Whether all stages are linear."""
-        return all(compressor.linear for compressor in self.delegates)
+    def allreducible(self) -> bool:  # type: ignore[override]
+        """Whether all stages are allreducible."""
+        return all(compressor.allreducible for compressor in self.delegates)
 
     @property
     def single_phase(self) -> bool:  # type: ignore[override]
         """Whether averaging the messages takes a single exchange."""
         return all(compressor.single_phase for compressor in self.delegates)
 
-    def open(self, like: Array, key: Key, contractive: bool) -> ChannelState:
+    def open(self, like: Array, key: MessageKey, contractive: bool) -> ChannelState:
         """Return the state that runs the stages in turn, for vectors like `like` (b,)."""
         starts, compressors = self.stage_starts, self.delegates
 
         def open_stage(index: int) -> ChannelState:
             return open_compressor(compressors[index], like, key.at(starts[index]), contractive)
 
-        return StagedState(starts, open_stage, self.wire(like.size, like.dtype).nbytes, key)
+        return StagedState(starts, open_stage, self.wire_format(like.size, like.dtype).nbytes, key)
 
-    def encode(self, v: Array, payload: Array, key: Key) -> int:
+    def encode(self, v: Array, payload: Array, key: MessageKey) -> int:
         """Encode `v` (b,) with the compressor for message `key.sequence`."""
         return self._compressor(key).encode(v, payload, key)
 
-    def decode(self, payload: Array, out: Array, key: Key) -> None:
+    def decode(self, payload: Array, out: Array, key: MessageKey) -> None:
         """Decode `payload` into `out` (b,) with the compressor for message `key.sequence`."""
         self._compressor(key).decode(payload, out, key)
 
-    def _compressor(self, key: Key) -> Compressor:
+    def _compressor(self, key: MessageKey) -> Compressor:
         return self.delegates[bisect_right(self.stage_starts, key.sequence) - 1]

@@ -1,26 +1,24 @@
 """Numeric arrays in NumPy's .npy and .npz formats, with their size checked before allocation."""
 
-from __future__ import annotations
-
 import io
 import math
-import zipfile
 import zlib
 from pathlib import Path
 from tokenize import TokenError
 from typing import IO, Any
+from zipfile import BadZipFile, ZipFile
 
 import numpy as np
 
-from mpiddl.inputs.errors import file_error, listed
+from mpiddl.inputs.errors import file_error, quoted_list
 
-NPY, ZIP = b"\x93NUMPY", b"PK\x03\x04"
-CORRUPT = (ValueError, EOFError, KeyError, RuntimeError, TokenError, zipfile.BadZipFile, zlib.error)
+NPY_MAGIC, ZIP_MAGIC = b"\x93NUMPY", b"PK\x03\x04"
+READ_ERRORS = (ValueError, EOFError, KeyError, RuntimeError, TokenError, BadZipFile, zlib.error)
 
 
 def is_numpy(path: Path, data: bytes) -> bool:
     """Whether the contents or the name of a file indicate .npy or .npz."""
-    return data.startswith((NPY, ZIP)) or path.suffix.lower() in (".npy", ".npz")
+    return data.startswith((NPY_MAGIC, ZIP_MAGIC)) or path.suffix.lower() in (".npy", ".npz")
 
 
 def array_header(file: IO[bytes]) -> tuple[tuple[int, ...], np.dtype[Any]]:
@@ -51,10 +49,10 @@ def read_array(path: Path, data: bytes, max_entries: int) -> Any:
         return file
 
     try:
-        if not data.startswith(ZIP):
+        if not data.startswith(ZIP_MAGIC):
             array = np.lib.format.read_array(checked(io.BytesIO(data)))
         else:
-            with zipfile.ZipFile(io.BytesIO(data)) as archive:
+            with ZipFile(io.BytesIO(data)) as archive:
                 names = archive.namelist()
                 if len(names) == 1:
                     array = np.lib.format.read_array(checked(archive.open(names[0])))
@@ -69,10 +67,10 @@ def read_array(path: Path, data: bytes, max_entries: int) -> Any:
                         sparse.check_format()
                     array = sparse.toarray()
                 else:
-                    raise ValueError(f"expected one array, found [{listed(names)}]")
+                    raise ValueError(f"expected one array, found [{quoted_list(names)}]")
         if array.dtype.kind not in "fiub":
             raise ValueError(f"expected real numbers, found dtype {array.dtype}")
-    except CORRUPT as error:
+    except READ_ERRORS as error:
         remedy = "Save one array with numpy.save, or export it as CSV"
         raise file_error(path, None, f"the array cannot be read ({error})", remedy) from error
     return array

@@ -5,7 +5,7 @@ from pathlib import Path
 
 from mpiddl.errors import ConfigurationError
 
-__all__ = ["csv_text", "escaped", "file_error", "listed", "quoted"]
+__all__ = ["csv_text", "escaped", "file_error", "quoted", "quoted_list"]
 
 
 def escaped(text: str) -> str:
@@ -24,7 +24,7 @@ def quoted(value: object) -> str:
     return repr(text if len(text) <= 40 else text[:37] + "...")
 
 
-def listed(values: Sequence[object]) -> str:
+def quoted_list(values: Sequence[object]) -> str:
     """Return the first few of `values`, quoted and separated by commas."""
     return ", ".join(map(quoted, values[:6])) + (", ..." if len(values) > 6 else "")
 

@@ -1,7 +1,5 @@
 """Match the column names or keys in a file with the fields that a reader knows."""
 
-from __future__ import annotations
-
 import json
 import re
 import unicodedata
@@ -10,7 +8,7 @@ from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from mpiddl.inputs.errors import file_error, listed, quoted
+from mpiddl.inputs.errors import file_error, quoted, quoted_list
 
 TIME_UNITS = {  # in seconds
     **dict.fromkeys(("seconds", "s", "sec", "secs"), 1.0),
@@ -39,7 +37,7 @@ def match_fields(
         found = [j for j, key in enumerate(keys) if key == field_key(field)]
         found = found or [j for j, key in enumerate(keys) if key in synonyms]
         if len(found) > 1:
-            cause = f"{field} is given more than once: {listed([names[j] for j in found])}"
+            cause = f"{field} is given more than once: {quoted_list([names[j] for j in found])}"
             raise file_error(path, line, cause, "Keep one of them")
         if found:
             positions[field] = found[0]

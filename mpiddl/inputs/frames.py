@@ -6,7 +6,7 @@ from typing import Any
 import numpy as np
 
 from mpiddl.errors import BufferMismatch, ConfigurationError
-from mpiddl.inputs.errors import listed, quoted
+from mpiddl.inputs.errors import quoted, quoted_list
 from mpiddl.inputs.loading import notify
 
 MAX_DENSE_ENTRIES = 50_000_000
@@ -67,8 +67,8 @@ def _numeric_column(name: object, column: Any) -> Any:
     values = _values(where, column)
     if values.dtype.kind not in "fiub" or values.ndim != 1:
         raise BufferMismatch(
-            f"{where}: expected numbers, got {listed(values[:3])}: encode the column, for example "
-            "with pandas.get_dummies, or drop it"
+            f"{where}: expected numbers, got {quoted_list(values[:3])}: encode the column, for "
+            "example with pandas.get_dummies, or drop it"
         )
     if str(name).startswith("Unnamed: "):
         notify(where, "this looks like a saved index, but is used as a feature")
@@ -82,6 +82,6 @@ def _encode_labels(column: Any) -> Any:
         return values
     classes, indices = np.unique(values, return_inverse=True)
     if len(classes) != 2:
-        found = listed(classes.tolist())
+        found = quoted_list(classes.tolist())
         raise ConfigurationError(f"labels: expected two classes, got {len(classes)}: {found}")
     return indices

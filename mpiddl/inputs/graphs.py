@@ -18,7 +18,7 @@ import numpy as np
 from mpiddl.errors import ConfigurationError
 from mpiddl.inputs import tables
 from mpiddl.inputs.arrays import check_entries, is_numpy, read_array
-from mpiddl.inputs.errors import file_error, listed, quoted
+from mpiddl.inputs.errors import file_error, quoted, quoted_list
 from mpiddl.inputs.fields import field_key, match_fields, parse_json
 from mpiddl.inputs.loading import notify
 from mpiddl.inputs.tables import Array, Table
@@ -45,20 +45,10 @@ ARROW = re.compile(r"(\s*-?\d+)\s*(-?>|--|<->)\s*(-?\d.*)")
 class GraphFile:
     """The numbers in a graph file.
 
-    Parameters
-    ----------
-    values : float64 (m, k)
-        A matrix, or rows of source, target and optionally weight.
-    kind : {"matrix", "edges", None}
-        None if the format does not tell.
-    decimals, digits : int
-        The most decimal places and significant digits with which a weight is written.
-    lines : sequence of int
-        The line of each row, if the file has lines.
-    directed : frozenset of int
-        The rows that are directed edges.
-    maybe_header : bool
-        Whether the first row is 0,1 or 0,1,2, which are also pandas' default column names.
+    `values`, float64 (m, k), is a matrix, or rows of source, target and optionally weight; `kind`
+    is None if the format does not tell which. `decimals` and `digits` are the most decimal places
+    and significant digits of a written weight. `lines` numbers the rows, if the file has lines.
+    `maybe_header` marks a first row 0,1 or 0,1,2, which are also pandas' default column names.
     """
 
     path: Path
@@ -67,7 +57,7 @@ class GraphFile:
     decimals: int = 0
     digits: int = 0
     lines: Sequence[int] = ()
-    directed: frozenset[int] = frozenset()
+    directed_rows: frozenset[int] = frozenset()
     maybe_header: bool = False
 
     def error(self, row: int, cause: str, remedy: str) -> ConfigurationError:
@@ -181,9 +171,9 @@ def _networkx(path: Path, text: str, file_format: str) -> GraphFile:
     if len({*map(len, rows)}) > 1:
         raise file_error(path, None, "only some edges have a weight", "Give all or none a weight")
     _notify_attributes(path, unused - {"id"})
-    directed = frozenset(range(len(rows)) if graph.is_directed() else ())
+    directed_rows = frozenset(range(len(rows)) if graph.is_directed() else ())
     values = np.array(rows, np.float64) if rows else np.empty((0, 2))
-    return replace(_from_array(path, values), kind="edges", directed=directed)
+    return replace(_from_array(path, values), kind="edges", directed_rows=directed_rows)
 
 
 def _node(path: Path, line: int | None, label: object) -> int:
@@ -206,7 +196,7 @@ def _weight(path: Path, line: int | None, attributes: Any, unused: set[str]) -> 
 
 def _notify_attributes(path: Path, unused: set[str]) -> None:
     if unused:
-        notify(path, f"the edge attributes {listed(sorted(unused))} are not used")
+        notify(path, f"the edge attributes {quoted_list(sorted(unused))} are not used")
 
 
 def _adjacency_list(path: Path, text: str) -> GraphFile:
@@ -252,11 +242,11 @@ def _from_text(path: Path, text: str) -> GraphFile:
     if not has_edge_syntax:
         numbered = re.fullmatch(r"\s*0([,;\t])1(\1[2])?\s*", rewritten[0].replace('"', ""))
         return replace(graph, maybe_header=bool(numbered))
-    directed = frozenset(row for row, line in enumerate(table.lines) if line in arrows)
-    return replace(graph, kind="edges", directed=directed)
+    directed_rows = frozenset(row for row, line in enumerate(table.lines) if line in arrows)
+    return replace(graph, kind="edges", directed_rows=directed_rows)
 
 
-def _columns(table: Table, columns: Sequence[int]) -> GraphFile:
+def _from_columns(table: Table, columns: Sequence[int]) -> GraphFile:
     values = np.column_stack([table.numbers(j) for j in columns])
     cells = (table.cells[i, columns[k]] for i, k in zip(*np.nonzero(values % 1), strict=True))
     return GraphFile(table.path, values, None, *_precision(cells), table.lines)
@@ -275,7 +265,7 @@ def _from_table(table: Table) -> GraphFile:
         first = table.cells[:, columns[0]].tolist()
         if table.is_index(columns[0]) or (rows > 2 and sorted(first) == sorted(header[1:])):
             index, columns, header = first, columns[1:], header[1:]
-    graph = _columns(table, columns)
+    graph = _from_columns(table, columns)
     if not header and rows == len(columns) + 1 > 3:  # perhaps a matrix under its node numbers
         first = table.cells[0, columns].tolist()
         if _rank_order(first) is not None and graph.values[1:].max() <= 1:
@@ -285,7 +275,7 @@ def _from_table(table: Table) -> GraphFile:
         if len(columns) > 3 or graph.values.max() <= 1:  # otherwise two or three edges
             return _in_rank_order(graph, index, header)
     if len(header) == 3 and field_key(header[2]) not in ("2", "v3", "weight", "weights", "w"):
-        cause = f"cannot tell what the columns {listed(header)} mean"
+        cause = f"cannot tell what the columns {quoted_list(header)} mean"
         raise file_error(path, table.header_line, cause, "Name them source, target and weight")
     return graph
 
@@ -296,9 +286,9 @@ def _named_edges(table: Table, named: dict[str, int]) -> GraphFile:
         del named["type"]
         types = []
     notify(table.path, *table.unused_notices(named.values()))
-    graph = _columns(table, [column for field, column in named.items() if field != "type"])
-    directed = frozenset(row for row, kind in enumerate(types) if kind == "directed")
-    return replace(graph, kind="edges", directed=directed)
+    graph = _from_columns(table, [column for field, column in named.items() if field != "type"])
+    directed_rows = frozenset(row for row, kind in enumerate(types) if kind == "directed")
+    return replace(graph, kind="edges", directed_rows=directed_rows)
 
 
 def _rank_order(labels: list[str]) -> Array | None:

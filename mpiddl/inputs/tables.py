@@ -7,8 +7,6 @@ Encoding, line ends, separator, decimal mark, header and index columns are detec
 skipped that could have been data gets a notice; anything ambiguous raises ConfigurationError.
 """
 
-from __future__ import annotations
-
 import bz2
 import codecs
 import csv
@@ -30,19 +28,19 @@ from typing import Any, NamedTuple, TypeAlias
 import numpy as np
 
 from mpiddl.errors import ConfigurationError
-from mpiddl.inputs.errors import file_error, listed, quoted
+from mpiddl.inputs.errors import file_error, quoted, quoted_list
 from mpiddl.inputs.fields import field_key
 
 Array: TypeAlias = Any
 
-SAMPLE = 100  # lines from which the format is detected
+SAMPLE_LINES = 100  # from which the format is detected
 MAX_LINE = 1_000_000  # characters
 SEPARATORS = "\t;|, "  # the comma comes late because it is also a decimal mark
 MISSING = frozenset({"", "?", "na", "n/a", "nan", "null", "<na>", "#n/a"})
 BOOLEANS = {"false": "0", "true": "1"}
 INDEX_NAME = re.compile(r"|unnamed: \d+(\.\d+)?|index|id|#")
-HASH = r"#(?!N/A|NAME\?|(DIV/0|REF|VALUE|NUM|NULL|SPILL|CALC)!)"  # not a spreadsheet's error value
-COMMENT = re.compile(rf"\s*({HASH}|%|//|```)")
+COMMENT_HASH = r"#(?!N/A|NAME\?|(DIV/0|REF|VALUE|NUM|NULL|SPILL|CALC)!)"  # not Excel errors
+COMMENT = re.compile(rf"\s*({COMMENT_HASH}|%|//|```)")
 NUMBER = {  # by decimal mark
     mark: re.compile(
         rf"[-+\u2212]?(([1-9]\d{{0,2}}([{group}_'\u2019\s]\d{{3}})+|\d+)([{mark}]\d*)?|[{mark}]\d+)"
@@ -53,7 +51,7 @@ NUMBER = {  # by decimal mark
 OPENERS: dict[str, Callable[..., Any]] = {".gz": gzip.open, ".bz2": bz2.open, ".xz": lzma.open}
 
 
-class Line(NamedTuple):
+class TextLine(NamedTuple):
     """A line of a file and its number, counted from 1."""
 
     number: int
@@ -108,13 +106,13 @@ def read_text(path: Path, max_bytes: int) -> str:
     return decode(path, read_bytes(path, max_bytes))
 
 
-def split_lines(path: Path, text: str, max_rows: int) -> tuple[list[Line], list[Line]]:
+def split_lines(path: Path, text: str, max_rows: int) -> tuple[list[TextLine], list[TextLine]]:
     """Return the lines with content and the comment lines; blank lines are left out.
 
     Stops with an error soon after `max_rows`, which leaves room for titles and a header.
     """
-    content: list[Line] = []
-    comments: list[Line] = []
+    content: list[TextLine] = []
+    comments: list[TextLine] = []
     number, position = 1, 0
     for match in re.finditer(r"[^\n]+", text):
         number += match.start() - position
@@ -124,15 +122,15 @@ def split_lines(path: Path, text: str, max_rows: int) -> tuple[list[Line], list[
             raise file_error(path, number, cause, "Write one row per line, with fewer columns")
         if not match[0].isspace():
             lines = comments if COMMENT.match(match[0]) else content
-            lines.append(Line(number, match[0]))
-            if len(lines) > max_rows + SAMPLE:
+            lines.append(TextLine(number, match[0]))
+            if len(lines) > max_rows + SAMPLE_LINES:
                 raise _too_large(path, max_rows, "rows")
     return content, comments
 
 
 def without_comments(text: str) -> str:
     """Remove everything from # to the end of each line, for formats that hold only numbers."""
-    return re.sub(f"{HASH}.*", "", text)
+    return re.sub(f"{COMMENT_HASH}.*", "", text)
 
 
 def _too_large(path: Path, limit: int, unit: str) -> ConfigurationError:
@@ -166,16 +164,8 @@ def _is_text(cell: str) -> bool:
 class Table:
     """The cells of a file, as text.
 
-    Parameters
-    ----------
-    header : tuple of str
-        The column names; empty if the file has none.
-    cells : str (m, k)
-        The rows below the header.
-    lines : sequence of int
-        The line on which each row starts.
-    notices : tuple of str
-        What was skipped or assumed.
+    `header` is empty if the file has no column names. `cells` (m, k) are the rows below it, and
+    `lines` the line number at which each starts. `notices` say what was skipped or assumed.
     """
 
     path: Path
@@ -200,7 +190,7 @@ class Table:
         if not found and re.fullmatch(r"\s*-?\d{1,9}\s*", key) and 1 <= abs(int(key)) <= width:
             return int(key) - 1 if int(key) > 0 else int(key) + int(width)
         cause = f"{len(found)} columns are named" if found else "there is no column"
-        names = f" or a name: {listed(self.header)}" if self.header and not found else ""
+        names = f" or a name: {quoted_list(self.header)}" if self.header and not found else ""
         remedy = f"Give a number from 1 to {width}{names}"
         raise file_error(self.path, None, f"{cause} {quoted(key)}", remedy)
 
@@ -259,7 +249,7 @@ class Table:
     @cached_property
     def _decimal_marks(self) -> set[str]:
         """The decimal marks that the first rows use unambiguously."""
-        cells = self.cells[:SAMPLE].ravel().tolist()
+        cells = self.cells[:SAMPLE_LINES].ravel().tolist()
         fitting = ([mark for mark in NUMBER if _is_number_with(cell, mark)] for cell in cells)
         return {marks[0] for marks in fitting if len(marks) == 1}
 
@@ -289,7 +279,7 @@ class Table:
         return file_error(self.path, self.lines[row], f"{self.describe(column)} {cause}", remedy)
 
 
-def _records(path: Path, lines: Sequence[Line], separator: str) -> Iterator[_Record]:
+def _records(path: Path, lines: Sequence[TextLine], separator: str) -> Iterator[_Record]:
     """Yield the rows that are not empty; a quoted cell may span lines."""
     texts: Iterable[str] = (line.text for line in lines)
     if separator == " ":
@@ -310,16 +300,16 @@ def _records(path: Path, lines: Sequence[Line], separator: str) -> Iterator[_Rec
         raise file_error(path, lines[start].number, str(error), "Check the quotes") from error
 
 
-def _is_plain_grid(lines: Sequence[Line]) -> bool:
+def _is_plain_grid(lines: Sequence[TextLine]) -> bool:
     """Whether the lines have equally many plain numbers, between any mix of spaces and tabs."""
-    texts = [line.text for line in lines[:SAMPLE]]
+    texts = [line.text for line in lines[:SAMPLE_LINES]]
     widths = {len(text.split()) for text in texts}
     return len(widths) == 1 and all(re.fullmatch(r"[-+.\deE\s]+", text) for text in texts)
 
 
-def _separator(lines: Sequence[Line]) -> str:
+def _separator(lines: Sequence[TextLine]) -> str:
     """Return the first separator that most lines contain outside quotes."""
-    texts = [re.sub(r'"[^"]*"', "_", line.text).strip() for line in lines[:SAMPLE]]
+    texts = [re.sub(r'"[^"]*"', "_", line.text).strip() for line in lines[:SAMPLE_LINES]]
     found = next((s for s in SEPARATORS if 2 * sum(s in text for text in texts) > len(texts)), None)
 
     def numeric_rows(separator: str | None) -> int:
@@ -375,11 +365,11 @@ def _has_header(sample: Sequence[_Record], names: Collection[str], notices: list
     else:
         return False
     role = "column names, not as data" if header else "data, not as column names"
-    notices.append(f"line {line} ({listed(first)}) is read as {role}")
+    notices.append(f"line {line} ({quoted_list(first)}) is read as {role}")
     return header
 
 
-def _commented_rows(comments: Sequence[Line], separator: str, width: int) -> Iterator[_Record]:
+def _commented_rows(comments: Sequence[TextLine], separator: str, width: int) -> Iterator[_Record]:
     """Yield the comments that have as many cells as the table."""
     for number, text in comments:
         cells = text.lstrip("#%/ ").split(None if separator == " " else separator)
@@ -402,14 +392,9 @@ def parse_table(
     Raises ConfigurationError if there is no data or too much, or a row has surplus cells. Short
     rows are padded with empty cells, which `Table.texts` and `Table.numbers` report as missing.
 
-    Parameters
-    ----------
-    max_rows, max_cells : int
-        Size limits, checked before the cells are allocated.
-    names : collection of str
-        Expected column names; they identify a header whose other names are numbers.
-    numeric_header : bool
-        Whether a first row 0, 1, ... can be a header, as pandas writes by default.
+    The size limits are checked before the cells are allocated. The expected column `names` identify
+    a header whose other names are numbers. With `numeric_header`, a first row 0, 1, ... can be a
+    header, as pandas writes by default.
     """
     lines, comments = split_lines(path, text, max_rows)
     if lines and (hint := re.fullmatch(r'"?sep=([\t;|, :])"?\s*', lines[0].text)):  # for Excel
@@ -417,7 +402,7 @@ def parse_table(
     elif not numeric_header and _is_plain_grid(lines):
         separator = " "
     separator = separator or _separator(lines)
-    sample = list(islice(_records(path, lines, separator), SAMPLE))
+    sample = list(islice(_records(path, lines, separator), SAMPLE_LINES))
     if not sample:
         raise _no_rows(path)
     width = Counter(len(record.cells) for record in reversed(sample)).most_common(1)[0][0]
@@ -439,14 +424,14 @@ def parse_table(
         if len(header) == width - 1 and numbered:  # R writes no cell above its row names
             header = ["", *header]
         width = len(header)
-    disabled = []
+    skipped = []
     for line, row in _commented_rows(comments, separator, width):
         if any(map(is_numeric, row)):
-            disabled.append(line)
+            skipped.append(line)
         elif not header and line == sample[0].line - 1:  # numpy.savetxt(header=...)
             header_line, header = line, row
-    if disabled:
-        notices.append(f"{len(disabled)} commented-out row(s) skipped, from line {disabled[0]}")
+    if skipped:
+        notices.append(f"{len(skipped)} commented-out row(s) skipped, from line {skipped[0]}")
 
     cells, starts = _cells(path, lines, separator, skip, width, max_rows, max_cells)
     return Table(path, tuple(header), cells, starts, tuple(notices), header_line)
@@ -462,19 +447,19 @@ def parse_named_table(
     """
     lines, comments = split_lines(path, text, max_rows)
 
-    def count_known_names(candidate: tuple[Line, str]) -> int:
+    def count_known_names(candidate: tuple[TextLine, str]) -> int:
         line, separator = candidate
         return len({field_key(cell) for cell in line.text[:10_000].split(separator)} & {*keys})
 
     for group, least in ((lines, 2), (comments, 2), (lines, 1)):  # savetxt comments its header out
-        best = max(product(group[:SAMPLE], SEPARATORS), key=count_known_names, default=None)
+        best = max(product(group[:SAMPLE_LINES], SEPARATORS), key=count_known_names, default=None)
         if best and count_known_names(best) >= least:
             break
     else:
         line = lines[0].number if lines else None
         raise file_error(path, line, "there is no header with the expected names", remedy)
     (number, names), separator = best
-    header = next(_records(path, [Line(number, names.lstrip("#%/ "))], separator)).cells
+    header = next(_records(path, [TextLine(number, names.lstrip("#%/ "))], separator)).cells
     titles = [line for line in lines if line.number < number and "sep=" not in line.text[:5]]
     notices = _title_notices(_records(path, titles, separator))
     rows = [line for line in lines if line.number > number and line.text.strip("-=|:+ \t")]
@@ -482,10 +467,10 @@ def parse_named_table(
         if comment.text.count(separator) >= len(header) - 1:
             if re.match(r"%\w|#\d|//?\w+/", comment.text):  # a name such as %conv1 or #1
                 rows.append(comment)
-            elif len(notices) < SAMPLE:
+            elif len(notices) < SAMPLE_LINES:
                 notices.append(f"line {comment.number} is skipped as a comment")
     rows.sort()
-    sample = [record.cells for record in islice(_records(path, rows, separator), SAMPLE)]
+    sample = [record.cells for record in islice(_records(path, rows, separator), SAMPLE_LINES)]
     if all(row[0] == str(i) and len(row) == len(header) + 1 for i, row in enumerate(sample, 1)):
         if names.startswith('"'):  # R writes no cell above its row names
             header = ["", *header]
@@ -494,7 +479,7 @@ def parse_named_table(
 
 
 def _title_notices(titles: Iterable[_Record]) -> list[str]:
-    return [f"line {line} ({listed(row)}) is skipped as a title" for line, row in titles]
+    return [f"line {line} ({quoted_list(row)}) is skipped as a title" for line, row in titles]
 
 
 def _no_rows(path: Path) -> ConfigurationError:
@@ -503,7 +488,7 @@ def _no_rows(path: Path) -> ConfigurationError:
 
 def _cells(
     path: Path,
-    lines: Sequence[Line],
+    lines: Sequence[TextLine],
     separator: str,
     skip: int,
     width: int,

@@ -10,7 +10,7 @@ import numpy as np
 
 from mpiddl.inputs import tables
 from mpiddl.inputs.arrays import is_numpy, read_array
-from mpiddl.inputs.errors import file_error, listed, quoted
+from mpiddl.inputs.errors import file_error, quoted, quoted_list
 from mpiddl.inputs.fields import TIME_UNITS, field_key, match_fields, parse_json
 from mpiddl.inputs.loading import notify
 from mpiddl.inputs.tables import Array, Table
@@ -18,9 +18,9 @@ from mpiddl.inputs.tables import Array, Table
 MAX_ROWS = 100_000
 REMEDY = "Give the seconds in forward order, and write a line for every layer"
 UNITS: dict[str, float | None] = {"": None, **TIME_UNITS}
-BACKWARD = {q + u: UNITS[u] for q in ("backward", "backwardtime", "bwd") for u in UNITS}
-TIME = {q + u: UNITS[u] for q in ("", "time", "times", "duration") for u in UNITS if q + u}
-FIELDS = {"backward": BACKWARD, "seconds": TIME}
+BACKWARD_KEYS = {q + u: UNITS[u] for q in ("backward", "backwardtime", "bwd") for u in UNITS}
+TIME_KEYS = {q + u: UNITS[u] for q in ("", "time", "times", "duration") for u in UNITS if q + u}
+FIELDS = {"backward": BACKWARD_KEYS, "seconds": TIME_KEYS}
 SUBSECOND = "|".join(unit for unit, seconds in TIME_UNITS.items() if seconds < 1)
 UNIT_DECLARATION = re.compile(  # matches a `field_key`
     rf"(?:layers?|name|backward|bwd|pass|times?|durations?|units?|per|are|in)*({SUBSECOND})"
@@ -32,14 +32,14 @@ UNIT_MENTION = re.compile(rf"(?<![^\W\d_])({SUBSECOND})(?![^\W_])", re.IGNORECAS
 class LayerTimes:
     """The times in a file, with the layers' `names` and the `lines` if it has them.
 
-    `zero_first` is true if the first line is a bare 0, which pandas writes above a series.
+    A bare 0 in the first line may be the name that pandas writes above a series.
     """
 
     path: Path
     seconds: Array
     names: Sequence[str] = ()
     lines: Sequence[int] = ()
-    zero_first: bool = False
+    starts_with_zero: bool = False
 
 
 @lru_cache(maxsize=4)  # also keeps notices from repeating
@@ -49,7 +49,7 @@ def seconds_by_layer(times: LayerTimes, names: tuple[str, ...]) -> Array:
     for k in np.flatnonzero(~(np.isfinite(seconds) & (seconds >= 0))).tolist():
         cause = f"time {k + 1} is {seconds[k]}, not a finite number of at least 0"
         raise file_error(path, times.lines[k] if times.lines else None, cause, REMEDY)
-    if times.zero_first and len(seconds) == len(names) + 1:
+    if times.starts_with_zero and len(seconds) == len(names) + 1:
         notify(path, f"the 0 in line {times.lines[0]} is read as a column name")
         return seconds[1:]
     if len(seconds) != len(names):
@@ -58,7 +58,8 @@ def seconds_by_layer(times: LayerTimes, names: tuple[str, ...]) -> Array:
     if len(rows) == len(names) and rows.keys() == set(names):
         return seconds[[rows[name] for name in names]]
     if rows and tuple(times.names) != names:
-        notify(path, f"the model's layers are named {listed(names)}; the rows are used in order")
+        expected = quoted_list(names)
+        notify(path, f"the model's layers are named {expected}; the rows are used in order")
     return seconds
 
 
@@ -84,7 +85,7 @@ def read_times(path: Path, data: bytes) -> LayerTimes:
         text,
         max_rows=MAX_ROWS,
         max_cells=20 * MAX_ROWS,
-        names=(*BACKWARD, "seconds", "time"),
+        names=(*BACKWARD_KEYS, "seconds", "time"),
         separator=_separator(path, text),
         numeric_header=False,
     )
@@ -100,7 +101,8 @@ def _uncommented_header(text: str) -> str:
         width = len(re.split(r"[,;\s]+", row.strip()))
         cells = re.split(r"[,;\s]+", names.strip()) if width > 1 else [names]
         several_rows = width == 1 or "\n" in rest.strip()  # one row holds a time for each layer
-        if several_rows and len(cells) == width and {*map(field_key, cells)} & {*BACKWARD, *TIME}:
+        has_time_key = {*map(field_key, cells)} & {*BACKWARD_KEYS, *TIME_KEYS}
+        if several_rows and len(cells) == width and has_time_key:
             return f"{names}\n{rest}"
     return text
 
@@ -130,7 +132,7 @@ def _are_row_numbers(cells: list[str]) -> bool:
 def _declared_unit(path: Path, text: str) -> float:
     """Return the seconds per unit that a title or comment above the numbers declares, or 1."""
     declared: dict[float, int] = {}
-    for number, line in enumerate(text.split("\n", tables.SAMPLE)[:-1], 1):
+    for number, line in enumerate(text.split("\n", tables.SAMPLE_LINES)[:-1], 1):
         if not tables.COMMENT.match(line) and re.search(r"\d", line):
             break
         if match := UNIT_DECLARATION.fullmatch(field_key(line[:200])):
@@ -161,15 +163,15 @@ def _unit_column(table: Table, column: int) -> int | None:
     return named.get("unit")
 
 
-def _row_units(table: Table, column: int, stated: float | None) -> Array:
-    """Return each row's unit in seconds (m,), which must agree with one `stated` in the header."""
+def _row_units(table: Table, column: int, header_unit: float | None) -> Array:
+    """Return each row's unit in seconds (m,), which must agree with any `header_unit`."""
     units = []
     for line, cell in zip(table.lines, table.texts(column), strict=True):
         units.append(unit := TIME_UNITS.get(field_key(cell)))
         if unit is None:
             remedy = "Use s, ms, us or ns, and decimal points"
             raise file_error(table.path, line, f"{quoted(cell)} is not a known unit", remedy)
-        if stated not in (None, unit):
+        if header_unit not in (None, unit):
             cause = f"the unit {quoted(cell)} contradicts the header"
             raise file_error(table.path, line, cause, "Name the column time")
     return np.array(units)
@@ -185,27 +187,27 @@ def _from_table(table: Table, text: str) -> LayerTimes:
         j for j in numeric[:-1] if _are_row_numbers(table.cells[:, j].tolist()) or table.is_index(j)
     ]
     named = match_fields(path, table.header_line, table.header, FIELDS)
-    column, stated = named.get("backward", named.get("seconds")), None
+    column, header_unit = named.get("backward", named.get("seconds")), None
     if column is not None:
-        stated = (BACKWARD | TIME)[field_key(table.header[column])]
+        header_unit = (BACKWARD_KEYS | TIME_KEYS)[field_key(table.header[column])]
     else:
         candidates = [j for j in numeric if j not in index]
         unnamed = ("", "0", "1", "x", "v1", "value")  # the defaults of pandas and R
         if len(candidates) != 1 or (
             table.header and field_key(table.header[candidates[0]]) not in unnamed
         ):
-            first = listed(table.header or table.cells[0].tolist())
+            first = quoted_list(table.header or table.cells[0].tolist())
             cause = f"cannot tell which of the columns {first} holds the backward times"
             line = table.header_line or table.lines[0]
             raise file_error(path, line, cause, "Name that column seconds, ms or us")
         column = candidates[0]
     used = [column, *index]
     if (units := _unit_column(table, column)) is None:
-        unit: Array = stated or _declared_unit(path, text)
+        unit: Array = header_unit or _declared_unit(path, text)
     else:
-        unit, used = _row_units(table, units, stated), [*used, units]
+        unit, used = _row_units(table, units, header_unit), [*used, units]
     labels = [j for j in range(width) if j not in numeric and j != units and table.cells[0, j]][:1]
     notify(path, *table.unused_notices([*used, *labels]))
     names = table.cells[:, labels[0]].tolist() if labels else ()
-    zero_first = width == 1 and not table.header and table.cells[0, 0] == "0"
-    return LayerTimes(path, unit * table.numbers(column), names, table.lines, zero_first)
+    starts_with_zero = width == 1 and not table.header and table.cells[0, 0] == "0"
+    return LayerTimes(path, unit * table.numbers(column), names, table.lines, starts_with_zero)

@@ -28,14 +28,8 @@ def init_process_group(comm: Any = None, timeout: timedelta | None = None) -> No
     """Initialize `torch.distributed` over MPI, without an address or port; collective.
 
     Call it instead of `torch.distributed.init_process_group`. Under `mpiddl launch` it is not
-    needed.
-
-    Parameters
-    ----------
-    comm : mpi4py.MPI.Intracomm or None
-        The ranks of the default group; defaults to COMM_WORLD.
-    timeout : timedelta or None
-        How long a call waits for other ranks before it raises `Timeout`; by default 30 minutes.
+    needed. The mpi4py communicator `comm` has the ranks of the default group; by default
+    COMM_WORLD. A call that waits longer than `timeout`, by default 30 minutes, raises `Timeout`.
     """
     from mpiddl.pytorch import process_group  # lazy import: it initializes MPI
 

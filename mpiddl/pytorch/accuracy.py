@@ -30,13 +30,13 @@ def correct_predictions(outputs: Any, targets: Any, loss: Any) -> Any:
         targets = targets.argmax(1)  # one-hot or class probabilities
     if outputs.ndim < 2 or (targets != targets.long()).any():
         return None
-    standard = isinstance(loss, nn.CrossEntropyLoss | nn.NLLLoss)
-    standard |= function in (functional.cross_entropy, functional.nll_loss)
-    axes = {1} if standard else {1, outputs.ndim - 1}  # where the classes may be
-    found = [outputs.argmax(axis).squeeze() for axis in axes if outputs.shape[axis] > 1]
-    found = [one for one in found if one.shape == targets.squeeze().shape]
-    if len(found) != 1:
+    has_class_axis_1 = isinstance(loss, nn.CrossEntropyLoss | nn.NLLLoss)
+    has_class_axis_1 |= function in (functional.cross_entropy, functional.nll_loss)
+    axes = {1} if has_class_axis_1 else {1, outputs.ndim - 1}  # of the classes
+    predictions = [outputs.argmax(axis).squeeze() for axis in axes if outputs.shape[axis] > 1]
+    predictions = [labels for labels in predictions if labels.shape == targets.squeeze().shape]
+    if len(predictions) != 1:
         return None
     targets = targets.flatten().long()
     ignored = getattr(loss, "ignore_index", keywords.get("ignore_index", -100))
-    return (found[0].flatten() == targets)[(targets >= 0) & (targets != ignored)]
+    return (predictions[0].flatten() == targets)[(targets >= 0) & (targets != ignored)]

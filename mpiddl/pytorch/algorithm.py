@@ -13,7 +13,7 @@ import torch
 
 from mpiddl.architecture.allreduce import AllReduce
 from mpiddl.arrays import Array
-from mpiddl.compression import ChannelState, Key
+from mpiddl.compression import ChannelState, MessageKey
 from mpiddl.compression.direct import CompressorState, MemorylessChannel
 from mpiddl.compression.identity import Identity
 from mpiddl.errors import ConfigurationError
@@ -25,7 +25,7 @@ from mpiddl.spelling import normalized_parts
 from mpiddl.synchronization.post_local import PostLocal
 from mpiddl.variant import DEFAULTS, Variant, parse_channel
 
-SCHEDULE = "fused:25MB"  # DDP's bucket size
+DEFAULT_PARTS = (*DEFAULTS[:3], "fused:25MB")  # DDP's bucket size
 
 
 @dataclass(frozen=True)
@@ -99,7 +99,7 @@ class _InPlace(Identity):
 
     in_place: ClassVar[bool] = True
 
-    def open(self, like: Array, key: Key, contractive: bool) -> ChannelState:
+    def open(self, like: Array, key: MessageKey, contractive: bool) -> ChannelState:
         return _InPlaceState(self, like[:0], key)
 
 
@@ -109,16 +109,9 @@ class _InPlaceState(CompressorState):
 
 
 class Algorithm:
-    """A parsed variant string.
+    """A parsed variant string; `text` has its four parts, with defaults filled in.
 
-    Attributes
-    ----------
-    text : str
-        The four parts of the variant, with defaults filled in.
-    averages_gradients : bool
-        Whether gradients rather than updates are exchanged.
-    warmup : int
-        The number of first steps in which post-local SGD averages gradients instead of updates.
+    In its first `warmup_steps`, post-local SGD averages gradients instead of updates.
     """
 
     def __init__(self, text: str, outer: Any) -> None:
@@ -128,7 +121,7 @@ class Algorithm:
                 f"the variant must be a string of at most four parts, since the PyTorch optimizer "
                 f"takes the steps, got '{text}': leave out the optimizer, or pass it as outer="
             )
-        parsed = Variant.parse(" / ".join([*parts, *(*DEFAULTS[:3], SCHEDULE)[len(parts) :]]))
+        parsed = Variant.parse(" / ".join([*parts, *DEFAULT_PARTS[len(parts) :]]))
         sync, architecture, channel = parsed.sync, parsed.architecture, parsed.channel
         if getattr(architecture, "name", "") in ("tracking", "dc_asgd"):
             raise ConfigurationError(
@@ -138,7 +131,7 @@ class Algorithm:
         self.blocking_allreduce = isinstance(architecture, AllReduce) and not sync.staleness
         self.averages_gradients = self.blocking_allreduce and sync.period == 1 and outer is None
         self.has_outer = outer is not None
-        optimizers = Optimizers(_NoOpOptimizer(), _outer(outer))
+        optimizers = Optimizers(_NoOpOptimizer(), _outer_config(outer))
         self.variant_to_check = self.variant = replace(parsed, optimizers=optimizers)
         if self.averages_gradients:
             if str(channel).startswith(("ef+", "ef:")):
@@ -147,24 +140,24 @@ class Algorithm:
             if getattr(channel, "on_gradients", False) or not channel.has_residual:
                 self.variant_to_check = self.variant
         self.text = f"{sync} / {architecture} / {channel} / {parsed.schedule}"
-        self.warmup = 0
+        self.warmup_steps = 0
         if self.blocking_allreduce and str(channel) == "identity":
             self.variant = replace(self.variant, channel=MemorylessChannel(_InPlace()))
             if isinstance(sync, PostLocal) and outer is None and not self.averages_gradients:
-                self.warmup = max(sync.after - 1, 0)
+                self.warmup_steps = max(sync.after - 1, 0)
 
 
-def _outer(outer: Any) -> OptimizerConfig:
+def _outer_config(outer: Any) -> OptimizerConfig:
     if outer is None:
         return SGD(1)
     if isinstance(outer, str) or hasattr(outer, "whole_layers"):
-        rule: OptimizerConfig = optimizers.parse(outer) if isinstance(outer, str) else outer
-        return rule
+        config: OptimizerConfig = optimizers.parse(outer) if isinstance(outer, str) else outer
+        return config
     if isinstance(outer, torch.optim.Optimizer) and len(outer.param_groups) == 1:
-        kind, group = type(outer), outer.param_groups[0]
-        accepted = signature(kind).parameters
+        cls, group = type(outer), outer.param_groups[0]
+        accepted = signature(cls).parameters
         options = {name: group[name] for name in outer.defaults if name in accepted}
-        return _TorchOuterConfig(lambda parameters: kind(parameters, **options))
+        return _TorchOuterConfig(lambda parameters: cls(parameters, **options))
     if callable(outer) and isinstance(outer([torch.zeros(1)]), torch.optim.Optimizer):
         return _TorchOuterConfig(outer)
     raise ConfigurationError(

@@ -28,9 +28,9 @@ import torch
 
 from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
+from mpiddl.pytorch import internals
 from mpiddl.pytorch.cloning import clone, combine
 from mpiddl.pytorch.graph import is_reentrant, nodes_of, reads_detached
-from mpiddl.pytorch.internals import AccumulateGrad, autocast_enabled, has_backward_hooks, version
 
 # A write through `.data` leaves no trace but the values. Checksums detect it: in every step for
 # models up to CHECKSUM_ALWAYS_BYTES, and otherwise in the first steps and then at intervals.
@@ -42,20 +42,20 @@ def trainable_parameters(module: Any) -> dict[str, Any]:
     return {name: one for name, one in module.named_parameters() if one.requires_grad}
 
 
-def trainable(module: Any, loss: Any) -> dict[str, Any]:
+def all_trainable(module: Any, loss: Any) -> dict[str, Any]:
     """Return the trainable parameters of `module`, followed by those of `loss`, by name."""
-    found: dict[str, Any] = {}
+    named: dict[str, Any] = {}
     for path, parameter in trainable_parameters(combine(module, loss)).items():
         name = path.removeprefix("module.")
-        while name in found:  # the module has a submodule named loss
+        while name in named:  # the module has a submodule named loss
             name = f"loss.{name}"
-        found[name] = parameter
-    return found
+        named[name] = parameter
+    return named
 
 
 def differentiate(loss: Any) -> None:
     """Run the backward pass outside of autocast, as PyTorch recommends."""
-    with torch.autocast("cpu", enabled=False) if autocast_enabled() else nullcontext():
+    with torch.autocast("cpu", enabled=False) if internals.autocast_enabled() else nullcontext():
         loss.backward()
 
 
@@ -68,21 +68,22 @@ class ModuleCopy:
     def __init__(self, module: Any, loss: Any = None) -> None:
         self.module, self.loss = clone(module, loss)
         self.combined = combine(self.module, self.loss)
-        named = trainable(self.module, self.loss)
+        named = all_trainable(self.module, self.loss)
         self.names, self.layers = [*named], [*named.values()]
         self.steps = 0
         self._original = combine(module, loss)
         self._layer_ids = {*map(id, self.layers)}
         self._other_leaves: dict[int, Any] = {}  # of the previous graph
         self._graph_sizes: set[int] = set()
-        self._overlaps = not has_backward_hooks((*self.layers, *self.combined.modules()))
+        hook_owners = (*self.layers, *self.combined.modules())
+        self._can_overlap = not internals.has_backward_hooks(hook_owners)
         self._x: Array = None
         self._g: Array = None
         self._checksums: list[object] | None = None
         self._saw_write = False  # whether an in-place operation on a parameter was seen
-        self._hooked = False
-        self._ready: SimpleQueue[int | Future[None]] = SimpleQueue()
-        self._running: list[Future[None]] = []
+        self._has_hooks = False
+        self._ready_layers: SimpleQueue[int | Future[None]] = SimpleQueue()
+        self._running_passes: list[Future[None]] = []
 
     def bind(self, x: Array, g: Array) -> None:
         """Make the parameters views of `x` (d,) and the gradients views of `g` (d,); zero `g`."""
@@ -115,7 +116,7 @@ class ModuleCopy:
             parameter.grad, parameter.data = None, parameter.new_empty(0)
 
     def _current_versions(self) -> list[tuple[int, int]]:
-        return [(version(one), one.data_ptr()) for one in self.layers]
+        return [(internals.tensor_version(one), one.data_ptr()) for one in self.layers]
 
     def _current_checksums(self) -> list[object]:
         # for a small model, a copy is faster than a CRC
@@ -140,20 +141,20 @@ class ModuleCopy:
                 "torch.nn.utils.parametrize does, and run any data-dependent initialization first"
             )
 
-    def inspect(self, loss: Any, inputs: Iterable[Any]) -> None:
+    def check_graph(self, loss: Any, inputs: Iterable[Any]) -> None:
         """Check that `loss` depends on no other trainable tensor; decide whether to overlap."""
         nodes = nodes_of(loss, inputs)
-        found = (one.variable for one in nodes if type(one) is AccumulateGrad)
-        others = {id(leaf): leaf for leaf in found if id(leaf) not in self._layer_ids}
+        leaves = (one.variable for one in nodes if type(one) is internals.AccumulateGrad)
+        others = {id(leaf): leaf for leaf in leaves if id(leaf) not in self._layer_ids}
         for key, leaf in others.items():
             if isinstance(leaf, torch.nn.Parameter) or key in self._other_leaves:
                 raise self._untrained_error(leaf)
         self._other_leaves = others
-        if self._overlaps:
+        if self._can_overlap:
             new_graph = len(nodes) not in self._graph_sizes
             self._graph_sizes.add(len(nodes))
             reentrant = any(map(is_reentrant, {*map(type, nodes)}))
-            self._overlaps = not (reentrant or (new_graph and reads_detached(nodes, self._x)))
+            self._can_overlap = not (reentrant or (new_graph and reads_detached(nodes, self._x)))
 
     def _untrained_error(self, leaf: Any) -> ConfigurationError:
         for name, parameter in self._original.named_parameters():
@@ -169,19 +170,19 @@ class ModuleCopy:
         )
 
     def _mark_ready(self, layer: int, _: Any) -> None:
-        self._ready.put(layer)
+        self._ready_layers.put(layer)
 
-    def collect(self) -> None:
+    def collect_gradients(self) -> None:
         """Move any gradient that a hook or `zero_grad` replaced back into g."""
         for parameter, gradient in zip(self.layers, self._gradients, strict=True):
-            if (found := parameter.grad) is not gradient:
-                gradient[...] = 0 if found is None else found.detach().to_dense()
+            if (current := parameter.grad) is not gradient:
+                gradient[...] = 0 if current is None else current.detach().to_dense()
                 parameter.grad = gradient
 
     def wait(self) -> None:
         """Block until no backward pass of this copy is running."""
-        if self._running:
-            wait([self._running.pop()])
+        if self._running_passes:
+            wait([self._running_passes.pop()])
 
     def backward(
         self, loss: Any, thread: Executor | None, done: Callable[[], object] = lambda: None
@@ -197,23 +198,23 @@ class ModuleCopy:
             finally:
                 done()
 
-        if thread is None or not self._overlaps:
-            self._ready = SimpleQueue()
+        if thread is None or not self._can_overlap:
+            self._ready_layers = SimpleQueue()
             run()
-            self.collect()
+            self.collect_gradients()
             self._check_unchanged()
             yield from reversed(range(len(self.layers)))
             return
-        self.collect()
+        self.collect_gradients()
         self._check_unchanged()
-        if not self._hooked:
-            self._hooked = True
+        if not self._has_hooks:
+            self._has_hooks = True
             for layer, one in enumerate(self.layers):
                 hook = partial(ModuleCopy._mark_ready, proxy(self), layer)
                 one.register_post_accumulate_grad_hook(hook)
-        self._ready = SimpleQueue()
-        self._running = [thread.submit(run)]
-        self._running[0].add_done_callback(self._ready.put)
+        self._ready_layers = SimpleQueue()
+        self._running_passes = [thread.submit(run)]
+        self._running_passes[0].add_done_callback(self._ready_layers.put)
         try:
             yield from self._final_layers()
         finally:
@@ -222,15 +223,15 @@ class ModuleCopy:
     def _final_layers(self) -> Iterator[int]:
         """Yield the layers, last to first, as hooks report them; layer 0 once the pass is over."""
         layer, final = len(self.layers) - 1, set[int]()
-        while isinstance(found := self._ready.get(), int):
-            if found in final:
+        while isinstance(event := self._ready_layers.get(), int):
+            if event in final:
                 raise ConfigurationError(
-                    f"the gradient of {self.names[found]} was accumulated twice in one backward "
+                    f"the gradient of {self.names[event]} was accumulated twice in one backward "
                     "pass, as under reentrant checkpointing: pass overlap=False to TorchProblem"
                 )
-            final.add(found)
+            final.add(event)
             while layer and layer in final:
                 yield layer
                 layer -= 1
-        found.result()
+        event.result()
         yield from range(layer, -1, -1)

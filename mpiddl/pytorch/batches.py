@@ -20,7 +20,7 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.pytorch.seeding import seeded
 from mpiddl.runtime.agreement import digest
 
-PREFETCH = 256  # batches of indices that are drawn under one seed
+CHUNK_BATCHES = 256  # drawn under one seed
 MAX_EVAL_PASSES = 10  # over the data set: samplers may be endless
 PROBED_SAMPLES, PROBED_BYTES = 4096, 2**25  # compared between ranks, if samples are computed
 
@@ -72,7 +72,7 @@ def uniform_rows(loader: Any) -> Array | None:
     return None
 
 
-class Epochs:
+class BatchStream:
     """The batches of indices of a loader's sampler over all epochs, by position.
 
     It iterates over a copy of the sampler, seeded from `seed` and `key`. Going back starts over.
@@ -90,14 +90,14 @@ class Epochs:
         self._position = position + 1
         return rows
 
-    def first(self) -> list[Array]:
+    def first_epoch(self) -> list[Array]:
         """Return the batches of the first epoch."""
-        batches, left = [], MAX_EVAL_PASSES * len(self._loader.dataset)
+        batches, remaining = [], MAX_EVAL_PASSES * len(self._loader.dataset)
         for epoch, rows in self._iterate():
-            if epoch or left <= 0:
+            if epoch or remaining <= 0:
                 break
             batches.append(rows)
-            left -= max(rows.size, 1)
+            remaining -= max(rows.size, 1)
         return batches
 
     def _iterate(self) -> Iterator[tuple[int, Array]]:
@@ -121,14 +121,14 @@ class Epochs:
                             if hasattr(one, "set_epoch"):
                                 one.set_epoch(epoch)
                         iterator = iter(batches)
-                    drawn = [np.fromiter(rows, object) for rows in islice(iterator, PREFETCH)]
+                    drawn = [np.fromiter(rows, object) for rows in islice(iterator, CHUNK_BATCHES)]
                 if not drawn and chunk == 0:
                     raise ConfigurationError(
                         f"the loader's sampler yields no batch in epoch {epoch}: it must be "
                         "iterable repeatedly, and with drop_last it must fill a batch"
                     )
                 yield from ((epoch, rows) for rows in drawn)
-                if len(drawn) < PREFETCH:
+                if len(drawn) < CHUNK_BATCHES:
                     break
 
 
@@ -139,7 +139,7 @@ def fetch(samples: Any, indices: list[Any]) -> Any:
     return [samples[index] for index in indices]
 
 
-def pair(batch: Any, source: str = "the loader") -> tuple[Any, Any]:
+def as_pair(batch: Any, source: str = "the loader") -> tuple[Any, Any]:
     """Return the inputs and targets of `batch`; raise ConfigurationError if it is not a pair."""
     found = f"a single {type(batch).__name__}"
     if isinstance(batch, Mapping):
@@ -164,13 +164,13 @@ def leaves(value: Any) -> list[Any]:
     return [value]
 
 
-def contents(samples: Any, indices: list[Any]) -> Any:
+def fingerprint(samples: Any, indices: list[Any]) -> Any:
     """Return what identifies the samples at `indices`, for a comparison between ranks."""
     if type(samples) is data.TensorDataset:
         return samples.tensors
     if type(samples) is data.Subset:
         inner = [samples.indices[index] for index in indices]
-        return np.asarray(samples.indices), contents(samples.dataset, inner)
+        return np.asarray(samples.indices), fingerprint(samples.dataset, inner)
     order = np.random.default_rng(0).permutation(len(indices))[:PROBED_SAMPLES]
     probed = [indices[position] for position in order]
     first, second = _probe(samples, probed), _probe(samples, probed)
@@ -190,9 +190,9 @@ def _probe(samples: Any, indices: list[Any]) -> list[list[Any]]:
             values = leaves(fetch(samples, [index]))
             for field, leaf in enumerate([v for v in values if not isinstance(v, str)] or values):
                 fields.setdefault(field, []).append(leaf)
-                image = hasattr(leaf, "__array_interface__")
-                sparse = isinstance(leaf, torch.Tensor) and leaf.layout != torch.strided
-                sized = np.asarray(leaf) if image else None if sparse else leaf
+                is_image = hasattr(leaf, "__array_interface__")
+                is_sparse = isinstance(leaf, torch.Tensor) and leaf.layout != torch.strided
+                sized = np.asarray(leaf) if is_image else None if is_sparse else leaf
                 nbytes += getattr(sized, "nbytes", 128)
             if nbytes > PROBED_BYTES:
                 break

@@ -79,22 +79,22 @@ class _Redirect:
     """Maps a value to one that refers to the copies in `memo`, or to itself if it needs none."""
 
     def __init__(self, memo: dict[int, Any]) -> None:
-        self._known = {id(value): value for value in memo.values()} | memo
+        self._results = {id(value): value for value in memo.values()} | memo
         self._visited: list[Any] = []  # keeps their ids from being reused
 
     def __call__(self, value: Any, depth: int = MAX_DEPTH) -> Any:
-        if id(value) not in self._known and depth:
+        if id(value) not in self._results and depth:
             self._visited.append(value)
-            self._known[id(value)] = value  # ends cycles
-            self._known[id(value)] = self._rebuild(value, depth - 1)
-        return self._known.get(id(value), value)
+            self._results[id(value)] = value  # ends cycles
+            self._results[id(value)] = self._rebuild(value, depth - 1)
+        return self._results.get(id(value), value)
 
-    def _changes(self, table: dict[Any, Any], depth: int) -> dict[Any, Any]:
+    def _changed_items(self, table: dict[Any, Any], depth: int) -> dict[Any, Any]:
         return {key: new for key, old in [*table.items()] if (new := self(old, depth)) is not old}
 
     def _rebuild(self, value: Any, depth: int) -> Any:
         if isinstance(value, FunctionType):
-            return self._function(value, depth)
+            return self._rebuild_function(value, depth)
         if isinstance(value, MethodType):
             owner = self(value.__self__, depth)
             return value if owner is value.__self__ else MethodType(value.__func__, owner)
@@ -103,7 +103,7 @@ class _Redirect:
             new = self(old, depth + 1)
             return value if new is old else partial(new[0], *new[1], **new[2])
         if type(value) in (list, tuple) and len(value) <= MAX_CONTAINER_SIZE:
-            if changes := self._changes(dict(enumerate(value)), depth):
+            if changes := self._changed_items(dict(enumerate(value)), depth):
                 return type(value)(changes.get(index, one) for index, one in enumerate(value))
         elif isinstance(value, dict) and len(value) <= MAX_CONTAINER_SIZE:
             items = [*value.items()]
@@ -112,33 +112,33 @@ class _Redirect:
                 value.clear()
                 value.update(redirected)
         elif not isinstance(value, type | ModuleType | torch.Tensor):
-            if changes := self._changes(getattr(value, "__dict__", {}), depth):
+            if changes := self._changed_items(getattr(value, "__dict__", {}), depth):
                 value = copy(value)
                 vars(value).update(changes)
         return value
 
-    def _function(self, function: FunctionType, depth: int) -> FunctionType:
+    def _rebuild_function(self, function: FunctionType, depth: int) -> FunctionType:
         scope, cells = function.__globals__, [*(function.__closure__ or ())]
         free = {}
         for index, cell in enumerate(cells):
             with suppress(ValueError):  # not assigned yet
                 free[index] = cell.cell_contents
         in_torch = scope.get("__name__", "").startswith("torch.")
-        names = () if in_torch else _names(function.__code__, "LOAD_GLOBAL")
-        used = self._changes({name: scope[name] for name in names if name in scope}, depth)
-        if used and (stored := next(_names(function.__code__, "STORE_GLOBAL"), None)):
+        names = () if in_torch else _global_names(function.__code__, "LOAD_GLOBAL")
+        rebound = self._changed_items({n: scope[n] for n in names if n in scope}, depth)
+        if rebound and (stored := next(_global_names(function.__code__, "STORE_GLOBAL"), None)):
             raise ConfigurationError(
-                f"{function.__name__} reads the module through the global {next(iter(used))} and "
-                f"assigns the global {stored}, so it cannot be copied for each worker: keep "
-                f"{stored} in an attribute of the module or in a list"
+                f"{function.__name__} reads the module through the global {next(iter(rebound))} "
+                f"and assigns the global {stored}, so it cannot be copied for each worker: "
+                f"keep {stored} in an attribute of the module or in a list"
             )
-        free = self._changes(free, depth)
+        free = self._changed_items(free, depth)
         old = function.__defaults__, function.__kwdefaults__
         defaults = self(old, depth + 1)
-        if not used and not free and defaults is old:
+        if not rebound and not free and defaults is old:
             return function
         closure = tuple(CellType(free[k]) if k in free else cell for k, cell in enumerate(cells))
-        scope = _Globals(scope, used) if used else scope
+        scope = _Globals(scope, rebound) if rebound else scope
         new = FunctionType(function.__code__, scope, function.__name__, defaults[0], closure)
         new.__kwdefaults__ = defaults[1]
         vars(new).update(vars(function))
@@ -159,9 +159,9 @@ class _Globals(dict[str, Any]):
         return name in self._scope
 
 
-def _names(code: CodeType, operation: str) -> Iterator[str]:
+def _global_names(code: CodeType, operation: str) -> Iterator[str]:
     """Yield the global variables that `code` and the functions inside it load or store."""
     yield from (one.argval for one in get_instructions(code) if one.opname == operation)
     for constant in code.co_consts:
         if isinstance(constant, CodeType):
-            yield from _names(constant, operation)
+            yield from _global_names(constant, operation)

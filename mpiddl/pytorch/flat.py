@@ -68,20 +68,20 @@ class FlatParameters:
                 if can_alias(parameter, view) and not view.data_ptr() % ALIGNMENT:
                     parameter.data = view
 
-    def undo_rounding(self, x: Array, anchor: Array, unchanged_only: bool) -> None:
-        """Add to `x` (d,) what parameters of a lower precision lost of `anchor` (d,).
+    def undo_rounding(self, x: Array, synced_x: Array, unchanged_only: bool) -> None:
+        """Add to `x` (d,) what parameters of a lower precision lost of `synced_x` (d,).
 
         Otherwise that rounding error would be sent as an update in every round. Where a round does
-        not start from the anchor, this applies only to entries that equal the rounded anchor.
+        not start from `synced_x`, this applies only to entries that equal its rounded value.
         """
         for layer, parameter in enumerate(self.parameters):
             if parameter.dtype != self.dtype:
                 span = self.layout.span(layer)
-                own, exact = as_tensor(x[span]), as_tensor(anchor[span])
+                own, exact = as_tensor(x[span]), as_tensor(synced_x[span])
                 rounded = exact.to(parameter.dtype)
                 own += (exact - rounded) * (own == rounded) if unchanged_only else exact - rounded
 
-    def arrays(self) -> Iterator[Array]:
+    def parameter_bytes(self) -> Iterator[Array]:
         """Yield the bytes of each parameter."""
         return (as_array(_as_bytes(parameter.data)) for parameter in self.parameters)
 

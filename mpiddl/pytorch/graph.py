@@ -8,7 +8,7 @@ from typing import Any
 import torch
 
 from mpiddl.arrays import Array
-from mpiddl.pytorch.internals import custom_function, saved_names, shows_saved_tensors
+from mpiddl.pytorch.internals import custom_function, exposes_saved_tensors, saved_tensor_attrs
 
 
 def nodes_of(loss: Any, inputs: Iterable[Any]) -> list[Any]:
@@ -37,11 +37,11 @@ def is_reentrant(kind: type) -> bool:
 
 def reads_detached(nodes: Iterable[Any], x: Array) -> bool:
     """Return whether a node may have saved a part of `x` (d,) to which it passes no gradient."""
-    if not shows_saved_tensors():
+    if not exposes_saved_tensors():
         return True
     memory = range(x.ctypes.data, x.ctypes.data + x.nbytes)
     for node in nodes:
-        for name in saved_names(node.__class__):
+        for name in saved_tensor_attrs(node.__class__):
             saved = getattr(node, name)
             for one in saved if isinstance(saved, tuple) else (saved,):
                 tensor = getattr(one, "data", None)

@@ -1,7 +1,5 @@
 """Every use of PyTorch's private API. Importing this module checks that the names exist."""
 
-from __future__ import annotations
-
 from collections import ChainMap
 from collections.abc import Callable, Iterable
 from functools import cache
@@ -43,7 +41,7 @@ require(torch.nn.Module(), "_load_state_dict_pre_hooks")
 BatchNorm = torch.nn.modules.batchnorm._BatchNorm  # the base class of all batch normalizations
 AccumulateGrad = torch._C._functions.AccumulateGrad  # the autograd node of a leaf
 autocast_enabled = torch._C._is_any_autocast_enabled
-version = attrgetter("_version")  # of a tensor; in-place operations increase it
+tensor_version = attrgetter("_version")  # in-place operations increase it
 own_buffers = attrgetter("_buffers")  # of a module: the mutable dict, without its submodules'
 own_parameters = attrgetter("_parameters")
 forward_pre_hooks = attrgetter("_forward_pre_hooks")
@@ -96,7 +94,7 @@ def custom_function(kind: type) -> Any:
 
 
 @cache
-def saved_names(kind: type) -> list[str]:
+def saved_tensor_attrs(kind: type) -> list[str]:
     """Return the attributes in which autograd nodes of class `kind` keep their saved tensors."""
     return [name for name in dir(kind) if name.startswith("_raw_saved_")]
 
@@ -122,8 +120,8 @@ def after_backward(function: Any) -> None:
 
 
 @cache
-def shows_saved_tensors() -> bool:
-    """Return whether the attributes in `saved_names` have `data`; in older PyTorch they do not."""
+def exposes_saved_tensors() -> bool:
+    """Return whether the `saved_tensor_attrs` have `data`; in older PyTorch they do not."""
     return hasattr(torch._C._autograd.SavedTensor, "data")
 
 
@@ -153,7 +151,7 @@ def completed_work(result: list[Any]) -> Any:
 # DistributedDataParallel under `mpiddl launch`.
 
 
-class IdleReducer:
+class NoOpReducer:
     """The calls of DDP to its reducer and its logger that need no action; it stands in for both."""
 
     def prepare_for_forward(self) -> None:

@@ -5,8 +5,6 @@ step counter or a random generator. The state holds only the values that differ 
 module's, as lists, NumPy arrays and JSON scalars.
 """
 
-from __future__ import annotations
-
 import random
 from collections import deque
 from collections.abc import Iterator

@@ -8,7 +8,7 @@ from typing import Any, NoReturn
 
 import torch
 
-from mpiddl.arrays import Array, finite
+from mpiddl.arrays import Array, all_finite
 from mpiddl.comm.engine import Task
 from mpiddl.comm.watchdog import WARN_AFTER
 from mpiddl.errors import CheckpointError, ConfigurationError, Diverged
@@ -16,7 +16,7 @@ from mpiddl.pytorch.algorithm import Algorithm, CopyMean
 from mpiddl.pytorch.flat import FlatParameters, broadcast_tensors
 from mpiddl.pytorch.internals import after_backward, ignored_names, own_buffers
 from mpiddl.pytorch.ownership import (
-    MANAGED,
+    MANAGED_PARAM_IDS,
     named_parameters,
     refuse_second_reducer,
     require_available,
@@ -26,7 +26,7 @@ from mpiddl.pytorch.probe import GradientProbe, sketch_of
 from mpiddl.pytorch.rates import initial_rates, rescale
 from mpiddl.pytorch.reducer import Reducer
 from mpiddl.pytorch.state import broadcast_optimizer_state, to_arrays, to_numpy, to_tensors
-from mpiddl.pytorch.state_dicts import KEY, STEPS_KEY, StateDicts
+from mpiddl.pytorch.state_dicts import STATE_KEY, STEPS_KEY, OptimizerStateHooks
 from mpiddl.pytorch.tensors import on_stream
 from mpiddl.pytorch.training_state import TrainingState
 from mpiddl.replica import Replica
@@ -99,12 +99,12 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
         self.model, self.optimizer = model, optimizer
         with self._raise_on_all_ranks():
             self._algorithm = algorithm = Algorithm(variant, outer)
-            self._named = named = named_parameters(model, optimizer)
+            self._named_params = named = named_parameters(model, optimizer)
             self._ignored = ignored = ignored_names(model)
             shared = {name: one for name, one in named.items() if name not in ignored}
             trainable = {name: one for name, one in shared.items() if one.requires_grad}
-            exact = algorithm.averages_gradients and str(algorithm.variant.channel) == "identity"
-            require_available(trainable, optimizer, exact)
+            is_exact = algorithm.averages_gradients and str(algorithm.variant.channel) == "identity"
+            require_available(trainable, optimizer, is_exact)
             require_process_group(model, self.size - algorithm.variant.architecture.servers)
             self._flat = flat = FlatParameters(trainable)
             if flat.device.type == "cuda" and self._comm.thread_level in ("SINGLE", "FUNNELED"):
@@ -115,17 +115,17 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
             steps = optimizer.param_groups[0].pop(STEPS_KEY, 0)
             with on_stream(flat.device):
                 vector = flat.zeros()
-        self.variant, self._stateless_buckets = algorithm.text, exact
+        self.variant, self._stateless_buckets = algorithm.text, is_exact
         self._base_lrs = initial_rates(optimizer)
         tensors = shared | (self._shared_buffers() if broadcast_buffers else {})
         self._require_same("the model", [_describe(*item) for item in tensors.items()])
         groups = self._describe_groups(options=algorithm.averages_gradients)
         self._require_same("the optimizer", groups)
         self._has_buffers = len(tensors) > len(shared)
-        self._managed = {id(parameter) for parameter in flat.parameters}
-        self._sync, self._in_backward, self._reduced = True, False, False
+        self._param_ids = {id(parameter) for parameter in flat.parameters}
+        self._sync, self._in_backward, self._grads_reduced = True, False, False
         self._ignored_ids = {id(named[name]) for name in ignored & named.keys()}
-        self._stepping = self._has_gradients = False
+        self._in_step = self._has_gradients = False
         self._backward_passes = 0  # before the first step
         self._probe: GradientProbe | None = None
         start_log = self._prepare_log(log, log_every)
@@ -134,7 +134,7 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
             initial = broadcast_tensors(tensors.values(), self._broadcast)
             self._driver.wait(initial, "the broadcast of the parameters")
             initial = broadcast_optimizer_state(
-                optimizer, self._managed, self._uncounted, algorithm.averages_gradients
+                optimizer, self._param_ids, self._uncounted_comm, algorithm.averages_gradients
             )
             self._driver.wait(initial, "the broadcast of the optimizer's state")
             steps = self._comm.allgather(steps)[0]
@@ -146,46 +146,46 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
             for layer, parameter in enumerate(flat.parameters)
         ]
         self._hooks += [
-            optimizer.register_step_pre_hook(self._require_stepping),
+            optimizer.register_step_pre_hook(self._require_in_step),
             *self._reducer.hooks(),
             *self._refuse_second_reducer(),
         ]
-        MANAGED.update(self._managed)
-        self._state_dicts = StateDicts(self, TrainingState(self._core, flat, algorithm))
+        MANAGED_PARAM_IDS.update(self._param_ids)
+        self._state_dicts = OptimizerStateHooks(self, TrainingState(self._core, flat, algorithm))
         self._state_dicts.attach(optimizer)
-        if self._views:
-            self._state_dicts.watch(model)
+        if self._x_views:
+            self._state_dicts.watch_loads(model)
         if steps:
-            self._state_dicts.take_from(optimizer, {KEY: {"steps": steps}})
+            self._state_dicts.load_from(optimizer, {STATE_KEY: {"steps": steps}})
         start_log()
 
     def _refuse_second_reducer(self) -> list[Any]:
-        return refuse_second_reducer(self._managed)
+        return refuse_second_reducer(self._param_ids)
 
     def _shared_buffers(self) -> dict[str, Any]:
         return {name: one for name, one in self.model.named_buffers() if name not in self._ignored}
 
     def _replica(self, vector: Array) -> Replica:
         """Return the core's vectors. Only if updates are sent do the parameters live in x."""
-        self._views: list[Any] = []
+        self._x_views: list[Any] = []
         if self._algorithm.averages_gradients:
             return Replica.of_gradient(vector)
         self._flat.move_into(self._flat.views(vector))
         shared = self._comm if self._algorithm.variant.architecture.shares_memory else None
         replica = Replica(vector, accumulate=False, inner_optimizer=True, shared_comm=shared)
-        self._views = self._flat.views(replica.x)
-        self._flat.move_into(self._views)
+        self._x_views = self._flat.views(replica.x)
+        self._flat.move_into(self._x_views)
         return replica
 
     def _describe_groups(self, options: bool) -> list[str]:
         """Describe the optimizer and its parameter groups, optionally with their options."""
-        names = {id(parameter): name for name, parameter in self._named.items()}
-        found = [type(self.optimizer).__name__]
+        names = {id(parameter): name for name, parameter in self._named_params.items()}
+        lines = [type(self.optimizer).__name__]
         for index, group in enumerate(self.param_groups):
-            found += [f"{names.get(id(one))} in group {index}" for one in group["params"]]
+            lines += [f"{names.get(id(one))} in group {index}" for one in group["params"]]
             numbers = (item for item in group.items() if isinstance(item[1], int | float | tuple))
-            found += [f"{name}={value} in group {index}" for name, value in numbers if options]
-        return found
+            lines += [f"{name}={value} in group {index}" for name, value in numbers if options]
+        return lines
 
     def __getattr__(self, name: str) -> Any:
         """Share `param_groups`, `state`, `defaults` and the hooks with the wrapped optimizer."""
@@ -219,7 +219,7 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
 
     def _checkpoint(self, call: str, extra: Any, start: Callable[[], Task[None]]) -> None:
         if call == "save":
-            self._state_dicts.apply(call)
+            self._state_dicts.apply_loads(call)
         super()._checkpoint(call, extra, start)
 
     def add_param_group(self, param_group: dict[str, Any]) -> None:
@@ -229,7 +229,7 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
     def zero_grad(self, set_to_none: bool = True) -> None:
         """Reset the gradients."""
         self.optimizer.zero_grad(set_to_none)
-        self._reduced = False
+        self._grads_reduced = False
 
     @contextmanager
     def no_sync(self) -> Iterator[None]:
@@ -242,7 +242,7 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
 
     @property
     def _averages_gradients(self) -> bool:
-        return self._algorithm.averages_gradients or self.steps < self._algorithm.warmup
+        return self._algorithm.averages_gradients or self.steps < self._algorithm.warmup_steps
 
     @property
     def _step_supports_amp_scaling(self) -> bool:
@@ -250,39 +250,39 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
         return not self._averages_gradients
 
     @contextmanager
-    def _active(self, call: str) -> Iterator[None]:
-        previous, self._state_dicts.busy = self._state_dicts.busy, True
+    def _public_call(self, call: str) -> Iterator[None]:
+        previous, self._state_dicts.suspended = self._state_dicts.suspended, True
         try:
-            with super()._active(call), on_stream(self._flat.device):
+            with super()._public_call(call), on_stream(self._flat.device):
                 yield
         finally:
-            self._state_dicts.busy = previous
+            self._state_dicts.suspended = previous
 
     def _on_gradient(self, layer: int, parameter: Any) -> None:
         self._has_gradients = True
-        self._state_dicts.apply("backward")
+        self._state_dicts.apply_loads("backward")
         if not self._averages_gradients or parameter.grad is None:
             if not (self.steps or layer):
                 self._backward_passes += 1
                 if self._backward_passes == CHECK_INTERVAL:
                     self._warn_if_never_stepped()
             return
-        self._reducer.accumulated(layer)
-        self._reduced = False
-        with self._active("backward"):
-            self._reducer.check_accumulation(layer, self._stepping)
+        self._reducer.mark_used(layer)
+        self._grads_reduced = False
+        with self._public_call("backward"):
+            self._reducer.check_accumulation(layer, self._in_step)
             if self._sync and getattr(self.model, "require_backward_grad_sync", True):
                 if not self._in_backward:
                     self._begin_reduction()
                     after_backward(self._end_reduction)
-                self._driver.call(self._reducer.ready, layer)
+                self._driver.call(self._reducer.mark_ready, layer)
 
     def _warn_if_never_stepped(self) -> None:
         if self.steps or not self._has_gradients or self._state_dicts.state.old_weights:
             return
-        anchors = self._flat.views(self._core.replica.anchor)
-        pairs = zip(self._flat.parameters, anchors, strict=True)
-        if not all(torch.equal(one, anchor.to(one.dtype)) for one, anchor in pairs):
+        synced = self._flat.views(self._core.replica.synced_x)
+        pairs = zip(self._flat.parameters, synced, strict=True)
+        if not all(torch.equal(now, before.to(now.dtype)) for now, before in pairs):
             warnings.warn(
                 f"the parameters have changed, but step() was never called, and {self.variant} "
                 "communicates only there: update them with an optimizer's step()",
@@ -292,26 +292,26 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
     def _begin_reduction(self, in_step: bool = False) -> None:
         self._in_backward = True
         self._reducer.begin(in_step)
-        if self._algorithm.warmup:
+        if self._algorithm.warmup_steps:
             for bucket in self._core.buckets:
                 bucket.inner, bucket.outer = None, CopyMean(bucket.g)
             self._advance_warmup()
 
     def _end_reduction(self) -> None:
-        with self._active("backward"):
+        with self._public_call("backward"):
             self._driver.wait(self._reducer.finish(self.steps), "backward()")
             if self._has_buffers:
                 self._driver.wait(self._broadcast_buffers(), "the broadcast of the buffers")
-        if self._algorithm.warmup:
+        if self._algorithm.warmup_steps:
             for bucket, optimizers in zip(self._core.buckets, self._bucket_optimizers, strict=True):
                 bucket.inner, bucket.outer = optimizers
-        self._in_backward, self._reduced = False, True
+        self._in_backward, self._grads_reduced = False, True
 
     def _advance_warmup(self) -> None:
-        """During the warm-up, make the model the anchor and count one round per step."""
+        """During the warm-up, mark the model as synchronized and count one round per step."""
         core = self._core
-        self._flat.move_into(self._views)
-        core.replica.anchor[...] = core.replica.x
+        self._flat.move_into(self._x_views)
+        core.replica.synced_x[...] = core.replica.x
         core.rounds_started = core.clock = self.steps
         for bucket in core.buckets:
             bucket.skip(self.steps - 1)
@@ -323,28 +323,24 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
     def step(self, closure: Callable[[], Any] | None = None) -> Any:
         """Take one step, and exchange updates if it ends a round; return the closure's value.
 
-        Raises
-        ------
-        ConfigurationError
-            If a worker that this one needs has closed, or a parameter became trainable later.
-        Diverged
-            If an update that is to be sent is not finite.
+        Raises ConfigurationError if a worker that this one needs has closed, or a parameter became
+        trainable later. Raises Diverged if an update that is to be sent is not finite.
         """
-        with self._active("step"):
+        with self._public_call("step"):
             self._require_worker()
             self._driver.call(self._require_managed)
-            self._state_dicts.apply("step")
+            self._state_dicts.apply_loads("step")
             averages = self._averages_gradients
             if self._probe:
-                self._probe.include_assigned()
+                self._probe.sketch_assigned_grads()
             loss = self._local_step(closure)
             if self._probe and self._log and self._log.row_due:
                 self._driver.call(self._log.send, self._probe.gradient(), self._learning_rate())
             if not averages:
                 self._driver.wait(self._exchange_update(), "step()")
             self.steps += 1
-            self._reduced = self._has_gradients = self._reducer.mean_awaits_step = False
-            if averages and self._algorithm.warmup:
+            self._grads_reduced = self._has_gradients = self._reducer.mean_awaits_step = False
+            if averages and self._algorithm.warmup_steps:
                 self._advance_warmup()
                 for parameter in self._flat.parameters:  # the gradient's buffer will hold updates
                     if parameter.grad is not None and not self._averages_gradients:
@@ -373,15 +369,16 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
     def _require_same_step(self) -> Task[None]:
         """Raise if ranks that averaged in `step` have missed what the others did to the mean."""
         check = self._replica_check
-        if not check.reported and (found := (yield from check.difference())):
+        if not check.reported and (difference := (yield from check.difference())):
             raise ConfigurationError(
                 f"in step {self.steps - 1}, some ranks had no gradient to average in backward(), "
-                f"so their clipping or unscaling did not apply to the mean, and now {found}: run "
-                "backward() through the model on all ranks, with the loss times 0 if need be"
+                f"so their clipping or unscaling did not apply to the mean, and now {difference}: "
+                "run backward() through the model on all ranks, with the loss times 0 if need be"
             )
 
     def _common_layers(self, final: bool) -> Iterable[Array]:
-        return super()._common_layers(final) if self._views and not final else self._flat.arrays()
+        in_core = self._x_views and not final
+        return super()._common_layers(final) if in_core else self._flat.parameter_bytes()
 
     def _local_step(self, closure: Callable[[], Any] | None) -> Any:
         """Step the wrapped optimizer, unless a GradScaler has found an overflow."""
@@ -389,9 +386,9 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
         def averaging_closure() -> Any:
             loss = None
             if closure is not None:
-                self._reduced = False
+                self._grads_reduced = False
                 loss = closure()
-            if self._averages_gradients and not self._reduced:
+            if self._averages_gradients and not self._grads_reduced:
                 self._reduce_now()
             return loss
 
@@ -401,15 +398,15 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
             for parameter in (one for group in self.param_groups for one in group["params"]):
                 if parameter.grad is not None:
                     parameter.grad.div_(scale)
-        self._stepping = True
+        self._in_step = True
         if closure is None:
             averaging_closure()
         loss = self.optimizer.step() if closure is None else self.optimizer.step(averaging_closure)
-        self._stepping = False
+        self._in_step = False
         return loss
 
-    def _require_stepping(self, *arguments: object) -> None:
-        if not self._stepping:
+    def _require_in_step(self, *arguments: object) -> None:
+        if not self._in_step:
             raise ConfigurationError(
                 "the wrapped optimizer was stepped directly, which bypasses the communication: "
                 "call step() on the DistributedOptimizer"
@@ -423,9 +420,9 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
             )
         for group in self.param_groups:
             for parameter in group["params"]:
-                known = id(parameter) in self._managed or id(parameter) in self._ignored_ids
+                known = id(parameter) in self._param_ids or id(parameter) in self._ignored_ids
                 if not known and parameter.grad is not None:
-                    names = (name for name, one in self._named.items() if one is parameter)
+                    names = (name for name, one in self._named_params.items() if one is parameter)
                     raise ConfigurationError(
                         f"parameter {next(names, tuple(parameter.shape))} was frozen or absent "
                         "when the DistributedOptimizer was constructed, so it is not averaged: "
@@ -436,7 +433,7 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
         """Average gradients that were assigned by hand or accumulated under `no_sync`."""
         for layer, parameter in enumerate(self._flat.parameters):
             if parameter.grad is not None:
-                self._reducer.accumulated(layer)
+                self._reducer.mark_used(layer)
         self._begin_reduction(in_step=True)
         self._end_reduction()
 
@@ -447,33 +444,33 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
             return
         self._read_parameters(sends=True)
         yield from core.take_step()
-        self._flat.update_from(self._views)
+        self._flat.update_from(self._x_views)
         if self._algorithm.blocking_allreduce:
             yield from self._broadcast_buffers()
 
     def _read_parameters(self, sends: bool) -> None:
         replica = self._core.replica
-        self._flat.move_into(self._views)
+        self._flat.move_into(self._x_views)
         if sends:
             name = getattr(self._core.variant.architecture, "name", "")
-            self._flat.undo_rounding(replica.x, replica.anchor, name in ("easgd", "dynamic"))
-        if not finite(replica.x):
+            self._flat.undo_rounding(replica.x, replica.synced_x, name in ("easgd", "dynamic"))
+        if not all_finite(replica.x):
             raise Diverged(
                 f"{self.variant}: rank {self.rank} has non-finite parameters in step {self.steps}; "
                 "a smaller learning rate may help"
             )
 
     def _flush(self) -> Task[None]:
-        if self._views:
+        if self._x_views:
             self._warn_if_never_stepped()
             self._state_dicts.state.swap_weights()  # until `_finish`
             self._read_parameters(sends=self._core.local_step > 0)
             yield from self._core.flush()
-            self._flat.update_from(self._views)
+            self._flat.update_from(self._x_views)
 
     def _finish(self) -> Task[None]:
-        if self._views:
-            self._flat.update_from(self._views)
+        if self._x_views:
+            self._flat.update_from(self._x_views)
         self._state_dicts.state.swap_weights()
         self._state_dicts.state.old_weights = []
         yield from self._broadcast_buffers()
@@ -491,7 +488,7 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
             self._probe.reset(False)
         self._state_dicts.detach()
         if self._hooks:
-            MANAGED.difference_update(self._managed)
+            MANAGED_PARAM_IDS.difference_update(self._param_ids)
         while self._hooks:
             self._hooks.pop().remove()
 
@@ -505,17 +502,17 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
         return {
             "interface": "DistributedOptimizer",
             "tensor": [
-                f"{name} {tuple(one.shape)} {one.dtype}" for name, one in self._named.items()
+                f"{name} {tuple(one.shape)} {one.dtype}" for name, one in self._named_params.items()
             ],
             "module": [name for name, module in self.model.named_modules() if own_buffers(module)],
             "optimizer": self._describe_groups(options=False),
         }
 
     def _tensors(self) -> dict[str, Any]:
-        entries = (self.model.state_dict() | self._named).items()
+        entries = (self.model.state_dict() | self._named_params).items()
         return {name: one for name, one in entries if isinstance(one, torch.Tensor)}
 
-    def _model(self) -> dict[str, Array]:
+    def _model_arrays(self) -> dict[str, Array]:
         return {name: to_numpy(tensor) for name, tensor in self._tensors().items()}
 
     def _extra_state(self) -> Any:
@@ -526,13 +523,13 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
         pending = self._has_gradients
         saved = self.model.state_dict().items()
         state = super()._get_state() | {
-            "parameters": self._named,
+            "parameters": self._named_params,
             "buffers": dict(self.model.named_buffers()),
             "module state": {name: one for name, one in saved if name.endswith("_extra_state")},
             "optimizer": self.optimizer.state_dict(),
             "learning rates": self._base_lrs,
             "gradients": [parameter.grad if pending else None for parameter in parameters],
-            "reduction": (self._reduced, pending, self._reducer.used),
+            "reduction": (self._grads_reduced, pending, self._reducer.usage),
             "torch random": torch.get_rng_state(),
             "cuda random": torch.cuda.get_rng_state(device) if device.type == "cuda" else None,
         }
@@ -551,7 +548,7 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
         rescale(state["optimizer"], state["extra"], state.get("learning rates", ()), self._base_lrs)
         super()._restore(state)
         self._state_dicts.state.discard()
-        for name, parameter in self._named.items():
+        for name, parameter in self._named_params.items():
             parameter.data.copy_(state["parameters"].pop(name))
         for name, saved in state["buffers"].items():
             _restore_buffer(self.model, name, saved, device)
@@ -560,17 +557,17 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
         self.optimizer.load_state_dict(state["optimizer"])
         for parameter, gradient in zip(self._flat.parameters, state["gradients"], strict=True):
             parameter.grad = None if gradient is None else gradient.to(device)
-        self._reduced, self._has_gradients, self._reducer.used[...] = state["reduction"]
-        if self._views:
-            self._flat.move_into(self._views)
+        self._grads_reduced, self._has_gradients, self._reducer.usage[...] = state["reduction"]
+        if self._x_views:
+            self._flat.move_into(self._x_views)
         if state["torch random"] is not None:
             torch.set_rng_state(state["torch random"])
         if state["cuda random"] is not None and device.type == "cuda":
             torch.cuda.set_rng_state(state["cuda random"], device)
 
-    def _resized(self) -> None:
-        if self._views:
-            self._flat.update_from(self._views)
+    def _after_resize(self) -> None:
+        if self._x_views:
+            self._flat.update_from(self._x_views)
 
 
 def _describe(name: str, tensor: Any) -> str:

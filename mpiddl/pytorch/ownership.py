@@ -10,7 +10,7 @@ from torch.nn.modules.module import register_module_module_registration_hook
 from mpiddl.errors import ConfigurationError
 from mpiddl.runtime.session import Session
 
-MANAGED: set[int] = set()  # ids of the parameters of all open optimizers
+MANAGED_PARAM_IDS: set[int] = set()  # of all open optimizers
 WRAPPERS = ("DistributedDataParallel", "FullyShardedDataParallel")
 WRAP_EACH_HINT = (
     "for several optimizers, wrap each with torch.nn.ParameterList(its parameters) as the model"
@@ -50,7 +50,7 @@ def require_available(trainable: Mapping[str, Any], optimizer: Any, exact: bool)
     """
     optimized = {id(one) for group in optimizer.param_groups for one in group["params"]}
     for name, parameter in trainable.items():
-        if id(parameter) in MANAGED:
+        if id(parameter) in MANAGED_PARAM_IDS:
             raise ConfigurationError(
                 f"parameter {name} belongs to another open DistributedOptimizer: close that one; "
                 f"{WRAP_EACH_HINT}"
@@ -64,7 +64,7 @@ def require_available(trainable: Mapping[str, Any], optimizer: Any, exact: bool)
 
 def refuse_loading(module: Any, *arguments: object) -> None:
     """Raise if an open optimizer manages `module`; kept for compatibility, and not used."""
-    if any(id(parameter) in MANAGED for parameter in module.parameters(recurse=False)):
+    if any(id(parameter) in MANAGED_PARAM_IDS for parameter in module.parameters(recurse=False)):
         raise ConfigurationError("this module is being trained: call close() before loading it")
 
 

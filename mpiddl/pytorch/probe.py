@@ -12,7 +12,7 @@ from typing import Any
 import numpy as np
 import torch
 
-from mpiddl.arrays import Array, finite
+from mpiddl.arrays import Array, all_finite
 from mpiddl.pytorch.flat import FlatParameters
 from mpiddl.pytorch.loss_scale import observers, watch_scalers
 from mpiddl.pytorch.tensors import as_array, on_stream
@@ -36,14 +36,14 @@ class GradientProbe:
     def __init__(self, flat: FlatParameters, sketch: Sketch) -> None:
         self.parameters, self._sketch = flat.parameters, partial(sketch_of, flat, sketch)
         self.scale: Any = None
-        self._parts: dict[int, list[Array]] = {}  # by layer, the sketches that sum to its gradient
+        self._by_layer: dict[int, list[Array]] = {}  # sketches that sum to the gradient
         self._hooks: list[tuple[Any, Any]] = []  # with their nodes, which would otherwise be freed
         watch_scalers()
         observers.add(self)
 
     def reset(self, probed: bool) -> None:
         """Begin a step, and watch its backward passes if it is `probed`."""
-        self.scale, self._parts = None, {}
+        self.scale, self._by_layer = None, {}
         while self._hooks:
             self._hooks.pop()[1].remove()
         if probed:
@@ -55,29 +55,29 @@ class GradientProbe:
 
     def _add(self, layer: int, gradients: tuple[Any]) -> None:
         before, added = self.parameters[layer].grad, gradients[0]
-        if before is None and layer in self._parts:  # the earlier passes were discarded
-            parts = self._parts.items()
-            self._parts = {k: v for k, v in parts if self.parameters[k].grad is not None}
+        if before is None and layer in self._by_layer:  # the earlier passes were discarded
+            parts = self._by_layer.items()
+            self._by_layer = {k: v for k, v in parts if self.parameters[k].grad is not None}
         if before is None or not before.to_dense().any():  # after zero_grad()
-            self._parts[layer] = []
-        elif layer not in self._parts:
-            self._parts[layer] = [self._sketch(layer, before)]
+            self._by_layer[layer] = []
+        elif layer not in self._by_layer:
+            self._by_layer[layer] = [self._sketch(layer, before)]
         if added is not None:
-            self._parts[layer].append(self._sketch(layer, added))
+            self._by_layer[layer].append(self._sketch(layer, added))
 
-    def include_assigned(self) -> None:
+    def sketch_assigned_grads(self) -> None:
         """If a probed step had no backward pass so far, take what was assigned to `.grad`."""
-        if self._hooks and not self._parts:
+        if self._hooks and not self._by_layer:
             for layer, one in enumerate(self.parameters):
                 if one.grad is not None:
-                    self._parts[layer] = [self._sketch(layer, one.grad)]
+                    self._by_layer[layer] = [self._sketch(layer, one.grad)]
 
     def gradient(self) -> Array | None:
         """Return the sketch without the loss scale; None after an overflow or without gradients."""
-        if not (parts := [*chain.from_iterable(self._parts.values())]):
+        if not (parts := [*chain.from_iterable(self._by_layer.values())]):
             return None
         with np.errstate(over="ignore", invalid="ignore"):
             total = sum(parts)
             if self.scale is None:
                 return total
-            return total / self.scale.item() if finite(total) else None
+            return total / self.scale.item() if all_finite(total) else None

@@ -24,26 +24,36 @@ import numpy as np
 import torch
 from torch import nn
 
-from mpiddl.arrays import Array, Purpose, block_slices, stream
+from mpiddl.arrays import Array, Purpose, block_slices, random_stream
 from mpiddl.errors import ConfigurationError
 from mpiddl.layout import Layout
-from mpiddl.problems import NEED, READY, Constants, Event
+from mpiddl.problems import GRAD_READY, PARAMS_NEEDED, Constants, Event
 from mpiddl.problems.base import require_integer
-from mpiddl.problems.sampling import Batch, Sampled
+from mpiddl.problems.sampling import Batch, SampledProblem
 from mpiddl.pytorch.accuracy import correct_predictions
-from mpiddl.pytorch.backward import ModuleCopy, differentiate, trainable, trainable_parameters
-from mpiddl.pytorch.batches import Epochs, check_loader, contents, fetch, leaves, pair, uniform_rows
+from mpiddl.pytorch.backward import ModuleCopy, all_trainable, differentiate, trainable_parameters
+from mpiddl.pytorch.batches import (
+    BatchStream,
+    as_pair,
+    check_loader,
+    fetch,
+    fingerprint,
+    leaves,
+    uniform_rows,
+)
 from mpiddl.pytorch.cloning import combine
 from mpiddl.pytorch.internals import BatchNorm, forward_pre_hooks, own_buffers
 from mpiddl.pytorch.module_state import State, changed_state, restore
 from mpiddl.pytorch.seeding import seeded
-from mpiddl.runtime.agreement import DATA, digest
+from mpiddl.runtime.agreement import DATA_KEY, digest
 
-TRAINING_MODES_ATTR = "_mpiddl_training"  # on a result of `holding`: submodules that were training
+TRAINING_MODES_ATTR = "_mpiddl_training"  # set by `to_module`: the submodules that were training
 
 
-class TorchProblem(Sampled):
+class TorchProblem(SampledProblem):
     """The mean loss of a module over the samples of a loader.
+
+    If each rank has its own data, set `local_data` to True. The curve then covers rank 0's.
 
     Parameters
     ----------
@@ -56,7 +66,7 @@ class TorchProblem(Sampled):
     loader : torch.utils.data.DataLoader
         Yields (input, target) pairs, unless `loss` is None. Its batch size is per worker.
     workers, seed, sharding, zeta2
-        As in `Sampled`.
+        As in `SampledProblem`.
     held_out : torch.utils.data.DataLoader or None
         Test batches for the classification accuracy.
     order : {"auto", "loader"}
@@ -66,11 +76,6 @@ class TorchProblem(Sampled):
         Whether evaluation recomputes batch norm statistics or uses the running ones.
     overlap : bool
         Whether layers may be sent during the backward pass.
-
-    Attributes
-    ----------
-    local_data : bool
-        Set it to True if each rank's loader has its own data. The curve then covers rank 0's.
 
     Raises
     ------
@@ -97,9 +102,9 @@ class TorchProblem(Sampled):
         check_loader(loader)
         _check_choice("order", order, "auto", "loader")
         _check_choice("batch_norm", batch_norm, "recompute", "running")
-        layers = trainable(module, loss)
+        layers = all_trainable(module, loss)
         layout = Layout(tuple(layers), tuple(tuple(one.shape) for one in layers.values()))
-        self._start = np.concatenate([one.detach().numpy().ravel() for one in layers.values()])
+        self._x0 = np.concatenate([one.detach().numpy().ravel() for one in layers.values()])
         uniform = uniform_rows(loader) if order == "auto" else None
         if uniform is None and sharding == "disjoint":
             raise ConfigurationError(
@@ -108,7 +113,8 @@ class TorchProblem(Sampled):
             )
         self._loader_batches: list[Array] = []  # one epoch, if workers follow the sampler
         if uniform is None:
-            self._loader_batches = Epochs(loader, require_integer("seed", seed, 0)).first()
+            batches = BatchStream(loader, require_integer("seed", seed, 0))
+            self._loader_batches = batches.first_epoch()
         self._indices = np.concatenate(self._loader_batches) if uniform is None else uniform
         if self._indices.size < require_integer("workers", workers, 1):
             raise ConfigurationError(
@@ -116,24 +122,26 @@ class TorchProblem(Sampled):
             )
         options: dict[str, Any] = {"sharding": sharding, "batch": loader.batch_size, "zeta2": zeta2}
         rows = np.empty((self._indices.size, 0))  # only the row indices are used
-        super().__init__("torch", workers, seed, layout, rows, dtype=self._start.dtype, **options)
+        super().__init__("torch", workers, seed, layout, rows, dtype=self._x0.dtype, **options)
         self._module, self._loss, self._loader = module, loss, loader
         self._held_out = [*held_out] if isinstance(held_out, Iterator) else held_out
-        self._recompute, self._overlap = batch_norm == "recompute", overlap
+        self._recomputes_norms, self._overlap = batch_norm == "recompute", overlap
         state = digest([*chain(module.parameters(), module.buffers())])
         self.options = options | {"start, alike after torch.manual_seed": state}
         self.local_data = False
         self._copies: dict[int, ModuleCopy] = {}  # by worker: the simulator runs them all
-        self._epochs: dict[int, Epochs] = {}
+        self._streams: dict[int, BatchStream] = {}
         self._final_states: dict[int, State] = {}  # by worker
         self._states_by_model: dict[str, dict[int, State]] = {}  # by hash of x, then worker
-        self._restored_state: State | None = None
+        self._snapshot_in_use: State | None = None
         self._thread, self._threaded = ThreadPoolExecutor(1, "backward"), overlap
 
     @property
     def constants(self) -> Constants:
         """The constants; only zeta2 is known, and only for replicated data."""
-        return Constants(None, None, None, self._zeta2 if self._shards.shared else None, None)
+        return Constants(
+            None, None, None, self._zeta2 if self._shards.is_replicated else None, None
+        )
 
     @property
     def optimum(self) -> None:
@@ -141,9 +149,9 @@ class TorchProblem(Sampled):
 
     def start(self) -> Array:
         """Return x0 (d,), the parameters of the module."""
-        return self._start.copy()
+        return self._x0.copy()
 
-    def agreed(self) -> dict[str, Any]:
+    def values_to_compare(self) -> dict[str, Any]:
         """Return what ranks must agree on besides the options; see `mpiddl.runtime.agreement`."""
         with self._seeded():
             self._fetch(self.batch(0, 0)[2].rows)  # so that servers too reject a wrong batch type
@@ -157,8 +165,8 @@ class TorchProblem(Sampled):
             "the order of batches": "loader" if self._loader_batches else "uniform",
         }
         if not self.local_data:
-            samples = contents(self._loader.dataset, self._indices.tolist())
-            values[DATA] = [self._loader_batches or self._indices, samples]
+            samples = fingerprint(self._loader.dataset, self._indices.tolist())
+            values[DATA_KEY] = [self._loader_batches or self._indices, samples]
             owner = combined["loss"]  # class weights, for instance, derive from the data
             values["the loss"] = [
                 getattr(self._loss, "__qualname__", None),
@@ -173,16 +181,17 @@ class TorchProblem(Sampled):
         if not self._loader_batches:
             rows, scale, shift = super().batch(worker, step)
             return worker, step, Batch(self._indices[rows], scale, shift)
-        self._wait()
-        if worker not in self._epochs:
-            self._epochs[worker] = Epochs(self._loader, self.seed, worker if self.local_data else 0)
-        rows = self._epochs[worker].at(step if self.local_data else step * self.workers + worker)
+        self._wait_for_backward()
+        if worker not in self._streams:
+            key = worker if self.local_data else 0
+            self._streams[worker] = BatchStream(self._loader, self.seed, key)
+        rows = self._streams[worker].at(step if self.local_data else step * self.workers + worker)
         return worker, step, Batch(rows, 1.0 / rows.size, float(self._shifts[worker]))
 
     def gradient(self, x: Array, batch: Any, out: Array) -> Iterator[tuple[Event, int]]:
         """Write g_i at `x` (d,) into `out` (d,), yielding the events of `Problem.gradient`."""
-        worker, step, drawn = batch
-        yield from ((NEED, layer) for layer in range(len(self._spans)))
+        worker, step, sampled = batch
+        yield from ((PARAMS_NEEDED, layer) for layer in range(len(self._spans)))
         with ExitStack() as seeds:  # closed when the backward pass ends
             seeds.enter_context(self._seeded(worker, step))
             with _autograd():
@@ -190,18 +199,18 @@ class TorchProblem(Sampled):
                     self._copies[worker] = self._copy({})
                 copy = self._copies[worker]
                 copy.bind(x, out)
-                samples = self._fetch(drawn.rows)
+                samples = self._fetch(sampled.rows)
                 loss = _forward(copy.module, copy.loss, samples)
-                if (weight := drawn.rows.size * drawn.scale) != 1:
+                if (weight := sampled.rows.size * sampled.scale) != 1:
                     loss = loss * weight
-                copy.inspect(loss, leaves(samples))
+                copy.check_graph(loss, leaves(samples))
                 layers = copy.backward(loss, self._thread if self._threaded else None, seeds.close)
                 last = next(layers)
             with closing(layers):
                 for layer in chain([last], layers):
-                    if drawn.shift:
-                        out[self._spans[layer]] += drawn.shift
-                    yield READY, layer
+                    if sampled.shift:
+                        out[self._spans[layer]] += sampled.shift
+                    yield GRAD_READY, layer
 
     def _copy(self, state: State) -> ModuleCopy:
         """Return a copy of the module and the loss with `state`, in the modes for training."""
@@ -220,19 +229,19 @@ class TorchProblem(Sampled):
         restore(copy.combined, state)
         return copy
 
-    def _wait(self) -> None:
+    def _wait_for_backward(self) -> None:
         """Wait for running backward passes: simulated workers share the global generators."""
         for copy in self._copies.values():
             copy.wait()
 
     def _seeded(self, *key: int) -> AbstractContextManager[None]:
-        self._wait()
+        self._wait_for_backward()
         return seeded(self.seed, *key)
 
     def _fetch(self, rows: Array) -> Any:
         """Return the samples `rows` (b,) as a batch of the loader."""
         batch = self._loader.collate_fn(fetch(self._loader.dataset, rows.tolist()))
-        return batch if self._loss is None else pair(batch)
+        return batch if self._loss is None else as_pair(batch)
 
     def _batch_loss(self, copy: ModuleCopy, rows: Array) -> Any:
         return _forward(copy.module, copy.loss, self._fetch(rows))
@@ -241,7 +250,7 @@ class TorchProblem(Sampled):
 
     def begin(self, worker: int, overlap: bool = True) -> None:
         """Reset `worker` for a new run; `overlap` is whether the run gains from early layers."""
-        self._wait()
+        self._wait_for_backward()
         self._copies.pop(worker, None)
         self._final_states.pop(worker, None)
         self._threaded = self._overlap and overlap
@@ -256,14 +265,14 @@ class TorchProblem(Sampled):
 
     def state_dict(self, worker: int) -> State:
         """Return the buffers and attributes that `worker` changed; with x, enough to resume."""
-        self._wait()
+        self._wait_for_backward()
         if worker not in self._copies:
             return self._final_states.get(worker, {})
         return changed_state(self._copies[worker].combined, combine(self._module, self._loss))
 
     def load_state_dict(self, worker: int, state: State) -> None:
         """Give `worker` the `state` that `state_dict` returned."""
-        self._wait()
+        self._wait_for_backward()
         with _autograd():
             self._copies[worker] = self._copy(state)
 
@@ -272,18 +281,18 @@ class TorchProblem(Sampled):
         return self.state_dict(worker)
 
     @contextmanager
-    def restored(self, snapshot: State) -> Iterator[None]:
+    def use_buffers(self, snapshot: State) -> Iterator[None]:
         """Evaluate with the buffers of `snapshot` inside this context."""
-        before, self._restored_state = self._restored_state, snapshot
+        before, self._snapshot_in_use = self._snapshot_in_use, snapshot
         try:
             yield
         finally:
-            self._restored_state = before
+            self._snapshot_in_use = before
 
     def _state_for(self, x: Array) -> State:
         """Return the state of the run that ended at `x` (d,), or else of the latest run."""
-        if self._restored_state is not None:
-            return self._restored_state
+        if self._snapshot_in_use is not None:
+            return self._snapshot_in_use
         if self._states_by_model and (states := self._states_by_model.get(digest(x))):
             return states[min(states)]
         return self.state_dict(min((*self._copies, *self._final_states), default=0))
@@ -293,7 +302,7 @@ class TorchProblem(Sampled):
     def _split_rows(self, worker: int | None = None) -> tuple[list[Array], Batch]:
         """Return all rows, or one worker's, both split into batches and as one `Batch`."""
         all_rows = Batch(np.arange(len(self._rows)), 1.0 / len(self._rows))
-        batch = all_rows if worker is None else self._whole_shard(worker)
+        batch = all_rows if worker is None else self._full_batch(worker)
         if self._loader_batches:
             return self._loader_batches, batch
         rows, size = self._indices[batch.rows], self._loader.batch_size
@@ -311,7 +320,7 @@ class TorchProblem(Sampled):
         if not getattr(self._loader, "drop_last", False):
             return False
         with _autograd(), self._seeded():
-            copy = self._copy_at(self._start, self.state_dict(0))
+            copy = self._copy_at(self._x0, self.state_dict(0))
             copy.combined.eval()
             try:
                 self._batch_loss(copy, self._indices[: self._loader.batch_size - 1])
@@ -324,23 +333,23 @@ class TorchProblem(Sampled):
     def _weight(self, rows: Array) -> int:
         """Return the weight of a batch in f; a summed loss is scaled to the loader's batch size."""
         summed = getattr(self._loss, "reduction", None) == "sum"
-        return int(self._batch if summed and self._batch else rows.size)
+        return int(self._batch_size if summed and self._batch_size else rows.size)
 
     def _eval_copy(self, x: Array, owned: bool = False) -> ModuleCopy:
         """Return a copy in evaluation mode, with views of `x` (d,) and the matching buffers."""
         x = x if owned else np.array(x, self.dtype)  # the module might write to it
-        if x.shape != self._start.shape:
+        if x.shape != self._x0.shape:
             raise ConfigurationError(
-                f"x must have shape {self._start.shape}, got {x.shape}: pass the x of a result"
+                f"x must have shape {self._x0.shape}, got {x.shape}: pass the x of a result"
             )
         state = self._state_for(x)
         copy = self._copy_at(x, state)
-        if self._recompute and (norms := _batch_norms(copy.module)):
+        if self._recomputes_norms and (norms := _batch_norms(copy.module)):
             for one in norms:
                 one.reset_running_stats()
                 one.momentum = None  # the mean over all batches
             with self._seeded():
-                self._losses(copy, self._mixed_batches())
+                self._losses(copy, self._shuffled_batches())
             copy.release()
             copy = self._copy_at(x, state)  # those passes also changed any other state
             for one, measured in zip(_batch_norms(copy.module), norms, strict=True):
@@ -363,7 +372,7 @@ class TorchProblem(Sampled):
             yield copy
             copy.release()
 
-    def holding(self, x: Array) -> Any:
+    def to_module(self, x: Array) -> Any:
         """Return a copy of the module with the parameters `x` (d,), in evaluation mode.
 
         It has the buffers of the run that ended at `x`, or else of the latest run. A new
@@ -371,8 +380,8 @@ class TorchProblem(Sampled):
         """
         return self._export(x).module
 
-    def trained_loss(self, x: Array) -> Any:
-        """Return the loss with its parameters from `x` (d,), like `holding` for the module."""
+    def to_loss_fn(self, x: Array) -> Any:
+        """Return the loss with its parameters from `x` (d,), like `to_module` for the module."""
         return self._export(x).loss
 
     def _export(self, x: Array) -> ModuleCopy:
@@ -382,12 +391,12 @@ class TorchProblem(Sampled):
                 one.data = one.data.clone()  # torch.save would write all of x for a view
         return copy
 
-    def _mixed_batches(self) -> list[Array]:
+    def _shuffled_batches(self) -> list[Array]:
         """Return all rows in batches like those of training: stored ones may hold one class."""
         batches = self._split_rows()[0]
         if self._loader_batches:
             return batches
-        rows = stream(0, Purpose.SAMPLES).permutation(np.concatenate(batches))
+        rows = random_stream(0, Purpose.SAMPLES).permutation(np.concatenate(batches))
         return np.split(rows, np.cumsum([one.size for one in batches[:-1]], dtype=int))
 
     def _losses(self, copy: ModuleCopy, batches: list[Array]) -> list[float]:
@@ -399,8 +408,8 @@ class TorchProblem(Sampled):
     def loss(self, x: Array) -> float:
         """Return f at `x` (d,)."""
         with self._evaluating(x) as copy:
-            batches, whole = self._split_rows()
-            return float(sum(self._losses(copy, batches))) * whole.scale
+            batches, all_rows = self._split_rows()
+            return float(sum(self._losses(copy, batches))) * all_rows.scale
 
     def full_gradient(self, x: Array, worker: int | None = None) -> Array:
         """Return grad f(x), or grad f_i(x) of one worker; float64 (d,), a new array."""
@@ -416,7 +425,7 @@ class TorchProblem(Sampled):
             for rows in batches:
                 loss = self._batch_loss(copy, rows)
                 differentiate(loss * (self._weight(rows) * batch.scale))
-            copy.collect()
+            copy.collect_gradients()
         for span in block_slices(out.size):  # in ascending order, no unread entry is overwritten
             out[span] = g[span].astype(np.float64) + batch.shift
         return out
@@ -430,15 +439,15 @@ class TorchProblem(Sampled):
         if self._held_out is None:
             return nan
         with self._evaluating(x) as copy:
-            found = _without_graph(lambda: [_correct(copy, batch) for batch in self._held_out])
-        if not found or any(one is None for one in found):
+            correct = _without_graph(lambda: [_correct_in_batch(copy, b) for b in self._held_out])
+        if not correct or any(part is None for part in correct):
             warnings.warn(
                 "the accuracy is NaN: held_out must yield class labels for the module's scores, "
                 "or binary labels with BCELoss or BCEWithLogitsLoss",
                 stacklevel=2,
             )
             return nan
-        return float(torch.cat(found).double().mean())
+        return float(torch.cat(correct).double().mean())
 
 
 @contextmanager
@@ -485,9 +494,9 @@ def _forward(module: Any, loss: Any, batch: Any) -> Any:
     return value
 
 
-def _correct(copy: ModuleCopy, batch: Any) -> Any:
+def _correct_in_batch(copy: ModuleCopy, batch: Any) -> Any:
     if copy.loss is not None:
-        inputs, targets = pair(batch, "held_out")
+        inputs, targets = as_pair(batch, "held_out")
         return correct_predictions(copy.module(inputs), targets, copy.loss)
     labels = batch.get("labels") if isinstance(batch, Mapping) else None
     if getattr(labels, "ndim", None) != 1:  # a model may shift the labels of a sequence
@@ -523,7 +532,7 @@ def _check_module(module: Any, loss: Any) -> None:
     combined = combine(module, loss)
     layers = [*trainable_parameters(combined).values()]
     tensors = [*combined.parameters(), *combined.buffers()]
-    kinds = {str(one.dtype).removeprefix("torch.") for one in layers}
+    dtypes = {str(one.dtype).removeprefix("torch.") for one in layers}
     for failed, message in (
         (not layers, "the module has no trainable parameters: set requires_grad on at least one"),
         (
@@ -535,9 +544,9 @@ def _check_module(module: Any, loss: Any) -> None:
             "the module must be on the CPU: use module.cpu()",
         ),
         (
-            kinds - {"float32"} and kinds - {"float64"},
+            dtypes - {"float32"} and dtypes - {"float64"},
             "trainable parameters must be all float32 or all float64, got "
-            f"{' and '.join(sorted(kinds))}: use module.float() or module.double()",
+            f"{' and '.join(sorted(dtypes))}: use module.float() or module.double()",
         ),
         (
             any(one.layout != torch.strided for one in layers),
@@ -566,18 +575,18 @@ def _check_aliases(module: Any) -> None:
     for path, part in module.named_modules():
         if not forward_pre_hooks(part):  # these recompute attributes, as for spectral_norm
             named += [(f"{path}.{name}", value) for name, value in vars(part).items()]
-    own = {*map(id, trainable_parameters(module).values())}
+    trainable_ids = {*map(id, trainable_parameters(module).values())}
     storages: dict[int, list[tuple[str, Any]]] = {}
     for name, one in named:
         dense = isinstance(one, torch.Tensor) and one.layout == torch.strided
         if dense and one.dtype in (torch.float32, torch.float64):
             earlier = storages.setdefault(one.untyped_storage().data_ptr(), [])
-            for known, other in earlier:
-                if one is not other and own & {id(one), id(other)}:
+            for other_name, other in earlier:
+                if one is not other and trainable_ids & {id(one), id(other)}:
                     if np.shares_memory(one.detach().numpy(), other.detach().numpy()):
                         raise ConfigurationError(
-                            f"{known} and {name} are different tensors that share memory, which "
-                            "copies would not: tie them by assigning the same Parameter, take the "
-                            "view in forward, or clone() one"
+                            f"{other_name} and {name} are different tensors that share memory, "
+                            "which copies would not: tie them by assigning the same Parameter, "
+                            "take the view in forward, or clone() one"
                         )
             earlier.append((name, one))

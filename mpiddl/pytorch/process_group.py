@@ -29,12 +29,12 @@ from mpiddl.comm.watchdog import WARN_AFTER, Watchdog
 from mpiddl.errors import BufferMismatch, ConfigurationError
 from mpiddl.launcher import require_own_launcher
 from mpiddl.pytorch import internals
-from mpiddl.runtime.shutdown import unclosed
+from mpiddl.runtime.shutdown import open_sessions
 
 Tensor: TypeAlias = Any
 BACKEND = "mpiddl"
 CALL_BYTES = 96  # of the description of a call
-CHUNK = 1 << 27  # entries per MPI call, whose counts may be 32-bit
+CHUNK_SIZE = 1 << 27  # entries per MPI call, whose counts may be 32-bit
 POLL_SECONDS = 0.01  # between polls of the open optimizers
 OPS = {
     "SUM": MPI.SUM,
@@ -61,7 +61,7 @@ _last_calls: list[MPI.Request] = []  # completed at exit
 _pending: list[MPI.Request] = []  # keeps buffers alive whose owner does not wait
 
 
-def _host(tensor: Tensor) -> Tensor:
+def _to_host(tensor: Tensor) -> Tensor:
     """Return `tensor` itself if MPI can use its memory, otherwise a contiguous copy on the host."""
     if tensor.layout != torch.strided:
         raise BufferMismatch(f"only all_reduce takes {tensor.layout} tensors: use to_dense()")
@@ -72,7 +72,7 @@ def _bytes(host: Tensor) -> Any:
     return host.as_strided((host.numel(),), (1,)).view(torch.uint8).numpy()
 
 
-def _store(tensor: Tensor, host: Tensor) -> None:
+def _copy_back(tensor: Tensor, host: Tensor) -> None:
     if tensor.is_sparse:
         tensor.copy_(host.to(tensor.device, tensor.dtype).to_sparse(tensor.sparse_dim()))
     elif tensor.data_ptr() != host.data_ptr():
@@ -98,7 +98,7 @@ class Transfer(internals.work_class()):  # type: ignore[misc]
 
     def __init__(self, group: ProcessGroup, start: Any, tensor: Tensor, receives: bool) -> None:
         super().__init__()
-        self.group, self.host, self.status = group, _host(tensor), MPI.Status()
+        self.group, self.host, self.status = group, _to_host(tensor), MPI.Status()
         self.target = tensor if receives else None
         self.request = start(_bytes(self.host))
         _keep_alive(self.request)
@@ -112,7 +112,7 @@ class Transfer(internals.work_class()):  # type: ignore[misc]
                     f"rank {self.source} sent {self.status.count} bytes to a tensor of "
                     f"{self.host.nbytes}: use the same size and dtype on both sides"
                 )
-            _store(self.target, self.host)
+            _copy_back(self.target, self.host)
         return not self.request
 
     Test = is_completed  # as for an MPI request
@@ -148,7 +148,7 @@ class ProcessGroup(dist.ProcessGroup):  # type: ignore[misc]
         watchdog.check(waiting, restart=True)
         while not wait_with_backoff(request, POLL_SECONDS):
             watchdog.check(waiting, restart=False)
-            for session in unclosed:
+            for session in open_sessions:
                 if on_main_thread() and not session._abandoned:
                     session.progress()
 
@@ -189,10 +189,10 @@ class ProcessGroup(dist.ProcessGroup):  # type: ignore[misc]
         self.match_call(f"{call} ({op}) of {tensor.numel()} {tensor.dtype}")
         if op not in OPS or (op.startswith("B") and tensor.is_floating_point()):
             self.refuse(f"ReduceOp.{op} on {tensor.dtype}")
-        total = _host(tensor.to_dense())
+        total = _to_host(tensor.to_dense())
         if total.element_size() < 4:  # MPI lacks these floats, and may saturate these integers
             total = total.float() if total.is_floating_point() else total.int()
-        for part in total.view(-1).split(CHUNK):
+        for part in total.view(-1).split(CHUNK_SIZE):
             self.comm.Allreduce(MPI.IN_PLACE, part.numpy(), OPS[op])
         if op == "AVG":
             total.div_(self.size(), rounding_mode=None if total.is_floating_point() else "trunc")
@@ -214,7 +214,7 @@ class ProcessGroup(dist.ProcessGroup):  # type: ignore[misc]
             yield_cpu()
         return internals.completed_work([one for one in outputs if one is not None])
 
-    def _parts(self, tensor: Tensor, sizes: Sequence[int] = ()) -> list[Tensor]:
+    def _split(self, tensor: Tensor, sizes: Sequence[int] = ()) -> list[Tensor]:
         """Split `tensor` among the ranks along its first dimension, by default equally."""
         sizes = sizes or [len(tensor) // self.size()] * self.size()
         if len(sizes) != self.size() or sum(sizes) != len(tensor):
@@ -226,7 +226,7 @@ class ProcessGroup(dist.ProcessGroup):  # type: ignore[misc]
 
     def allreduce(self, tensors: Any, opts: Any = None) -> Any:
         for tensor in tensors:
-            _store(tensor, self._host_reduce("all_reduce", tensor, opts))
+            _copy_back(tensor, self._host_reduce("all_reduce", tensor, opts))
         return internals.completed_work(tensors)
 
     allreduce_coalesced = allreduce
@@ -234,36 +234,36 @@ class ProcessGroup(dist.ProcessGroup):  # type: ignore[misc]
     def reduce(self, tensors: Any, opts: Any) -> Any:
         total = self._host_reduce(f"reduce to rank {opts.rootRank}", tensors[0].clone(), opts)
         if self.rank() == opts.rootRank:
-            _store(tensors[0], total)
+            _copy_back(tensors[0], total)
         return internals.completed_work(tensors)
 
     def reduce_scatter(self, outputs: Any, inputs: Any, opts: Any = None) -> Any:
         flat = torch.cat([*map(torch.flatten, inputs[0])])
         total = self._host_reduce("reduce_scatter", flat, opts)
         own = total.split([one.numel() for one in inputs[0]])[self.rank()]
-        _store(outputs[0], own.view(outputs[0].shape))
+        _copy_back(outputs[0], own.view(outputs[0].shape))
         return internals.completed_work(outputs)
 
     def reduce_scatter_single(self, output: Tensor, tensor: Tensor, opts: Any = None) -> Any:
-        return self.reduce_scatter([output], [self._parts(tensor.flatten())], opts)
+        return self.reduce_scatter([output], [self._split(tensor.flatten())], opts)
 
     def broadcast(self, tensors: Any, opts: Any) -> Any:
         for tensor in tensors:
             call = f"broadcast from rank {opts.rootRank} of {tensor.numel()} {tensor.dtype}"
             self.match_call(call)
-            host = _host(tensor)
-            for start in range(0, host.nbytes, CHUNK):
-                self.comm.Bcast(_bytes(host)[start : start + CHUNK], opts.rootRank)
+            host = _to_host(tensor)
+            for start in range(0, host.nbytes, CHUNK_SIZE):
+                self.comm.Bcast(_bytes(host)[start : start + CHUNK_SIZE], opts.rootRank)
             if self.rank() != opts.rootRank:
-                _store(tensor, host)
+                _copy_back(tensor, host)
         return internals.completed_work(tensors)
 
     def allgather(self, outputs: Any, inputs: Any, opts: Any = None) -> Any:
-        own = _host(inputs[0]).clone()  # it may be one of the outputs
+        own = _to_host(inputs[0]).clone()  # it may be one of the outputs
         return self._exchange(f"all_gather of {own.dtype}", outputs[0], [own] * self.size())
 
     def all_gather_single(self, output: Tensor, tensor: Tensor, opts: Any = None) -> Any:
-        parts = self._parts(output.view(-1) if output.is_contiguous() else output)
+        parts = self._split(output.view(-1) if output.is_contiguous() else output)
         self.allgather([parts], [tensor])
         return internals.completed_work([output])
 
@@ -276,13 +276,13 @@ class ProcessGroup(dist.ProcessGroup):  # type: ignore[misc]
         return self._exchange(call, [None] * opts.rootRank + outputs, inputs and inputs[0])
 
     def alltoall(self, outputs: Any, inputs: Any, opts: Any = None) -> Any:
-        copies = [_host(one).clone() for one in inputs]  # they may be the outputs
+        copies = [_to_host(one).clone() for one in inputs]  # they may be the outputs
         return self._exchange(f"all_to_all of {inputs[0].dtype}", outputs, copies)
 
     def all_to_all_single(
         self, output: Tensor, tensor: Tensor, output_sizes: Any, sizes: Any, opts: Any = None
     ) -> Any:
-        self.alltoall(self._parts(output, output_sizes), self._parts(tensor, sizes))
+        self.alltoall(self._split(output, output_sizes), self._split(tensor, sizes))
         return internals.completed_work([output])
 
     def barrier(self, opts: Any = None) -> Any:

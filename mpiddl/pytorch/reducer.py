@@ -17,18 +17,18 @@ import numpy as np
 import torch
 from torch.utils.hooks import unserializable_hook
 
-from mpiddl.arrays import finite
-from mpiddl.comm.collectives import collective
+from mpiddl.arrays import all_finite
+from mpiddl.comm.collectives import parse_allreduce
 from mpiddl.comm.engine import Task
 from mpiddl.compression.direct import MemorylessChannel
 from mpiddl.core import Core
 from mpiddl.errors import ConfigurationError
 from mpiddl.pytorch.flat import FlatParameters, can_alias
-from mpiddl.pytorch.internals import version
+from mpiddl.pytorch.internals import tensor_version
 from mpiddl.pytorch.loss_scale import loss_scale, watch_scalers
 
 TAG = 3  # on the uncounted communicator
-DENSE, SPARSE = 1, 1 << 32  # what a rank adds to a parameter's entry of `used`
+DENSE, SPARSE = 1, 1 << 32  # what a rank adds to a parameter's entry of `usage`
 
 
 class Reducer:
@@ -37,13 +37,13 @@ class Reducer:
     def __init__(self, flat: FlatParameters, core: Core) -> None:
         self.parameters, self.core, self.comm = flat.parameters, core, core.comm.uncounted()
         self.views = flat.views(core.replica.g)
-        self.counts = np.zeros(len(self.views) + 2, np.int64)  # `used`, `in_step` and the step
-        self.used = self.counts[:-2]  # since the last reduction
+        self.counts = np.zeros(len(self.views) + 2, np.int64)  # `usage`, `in_step` and the step
+        self.usage = self.counts[:-2]  # since the last reduction
         self.mixed_timing = False  # some ranks averaged in backward() and others in step()
         self.ready_layers: set[int] = set()  # in this pass
         self.next_layer = len(self.views) - 1  # to hand to the core
         auto = getattr(core.variant.architecture, "collective", "") == "auto"
-        self.allreduce = collective("auto" if auto else "recursive_doubling")
+        self.allreduce = parse_allreduce("auto" if auto else "recursive_doubling")
         self.compresses = str(core.variant.channel) != "identity"
         self.last_means: dict[int, tuple[Any, int]] = {}  # by layer: `.grad` and its version
         self.layers_with_mean: set[int] = set()  # still in their `.grad`
@@ -72,16 +72,17 @@ class Reducer:
         self.counts[-2] = in_step
         self.scale = loss_scale() if self.unscales and not in_step else 1.0
 
-    def accumulated(self, layer: int) -> None:
+    def mark_used(self, layer: int) -> None:
         """Note that `layer` has a local gradient."""
-        self.used[layer] = SPARSE if self.parameters[layer].grad.is_sparse else DENSE
+        self.usage[layer] = SPARSE if self.parameters[layer].grad.is_sparse else DENSE
 
     def _before_accumulation(self, layer: int, incoming: Any) -> None:
         gradient = self.parameters[layer].grad
         mean, before = self.last_means.get(layer, (None, 0))
         self.layers_with_mean.discard(layer)
-        if mean and gradient is not None and mean() is gradient and version(gradient) == before:
-            if gradient.any():  # zeroing does not always raise the version
+        if mean and gradient is not None and mean() is gradient:
+            # zeroing does not always raise the version
+            if tensor_version(gradient) == before and gradient.any():
                 self.layers_with_mean.add(layer)
 
     def check_accumulation(self, layer: int, in_closure: bool = False) -> None:
@@ -106,16 +107,16 @@ class Reducer:
             raise ConfigurationError(f"{cause}, corrupting its state: {remedy}")
         warnings.warn(f"{cause}, with more traffic and error: {remedy}", stacklevel=1)
 
-    def ready(self, layer: int) -> None:
+    def mark_ready(self, layer: int) -> None:
         """Take the gradient of `layer`, and start the buckets that are complete."""
         core = self.core
-        was_ready = layer > self.next_layer
-        if was_ready and any(one.last_pushed == core.clock for one in core.buckets.touching(layer)):
+        revisited = core.buckets.overlapping(layer) if layer > self.next_layer else ()
+        if any(bucket.last_pushed == core.clock for bucket in revisited):
             raise ConfigurationError(
                 f"parameter {core.layout.names[layer]} got a second gradient in one backward pass, "
                 "after its bucket was sent: use checkpoint(..., use_reentrant=False)"
             )
-        self._take(layer)
+        self._move_gradient(layer)
         self.ready_layers.add(layer)
         while self.next_layer in self.ready_layers:
             self._send(self.next_layer)
@@ -123,12 +124,12 @@ class Reducer:
         core.engine.poll()
 
     def _send(self, layer: int) -> None:
-        for bucket in self.core.buckets.touching(layer) if self.scale != 1 else ():
+        for bucket in self.core.buckets.overlapping(layer) if self.scale != 1 else ():
             if bucket.bucket.layers.start == layer:  # the last one to arrive
                 bucket.g /= self.scale
-        self.core.ready(layer)
+        self.core.mark_ready(layer)
 
-    def _take(self, layer: int) -> None:
+    def _move_gradient(self, layer: int) -> None:
         parameter, view = self.parameters[layer], self.views[layer]
         gradient = parameter.grad
         if gradient is None:
@@ -150,7 +151,7 @@ class Reducer:
         core = self.core
         for layer in range(self.next_layer, -1, -1):
             if layer not in self.ready_layers:
-                self._take(layer)
+                self._move_gradient(layer)
             self._send(layer)
         self.counts[-1] = step
         handle = core.engine.start(self.allreduce(self.comm, self.counts, TAG), "used parameters")
@@ -167,7 +168,7 @@ class Reducer:
         self.mixed_timing = 0 < self.counts[-2] < self.comm.size
         if self.scale != 1:
             core.replica.g *= self.scale
-        use_counts = self.used.tolist()
+        use_counts = self.usage.tolist()
         for parameter, view, used in zip(self.parameters, self.views, use_counts, strict=True):
             if used and not used % SPARSE:
                 parameter.grad = view.to(parameter.dtype).to_sparse(1)
@@ -177,16 +178,16 @@ class Reducer:
                 parameter.grad = view.detach()
         for layer, parameter in enumerate(self.parameters if self.compresses else ()):
             if parameter.grad is not None:
-                self.last_means[layer] = weakref.ref(parameter.grad), version(parameter.grad)
+                self.last_means[layer] = weakref.ref(parameter.grad), tensor_version(parameter.grad)
         self._recover_from_overflow()
-        self.used[...], self.next_layer = 0, len(self.views) - 1
+        self.usage[...], self.next_layer = 0, len(self.views) - 1
         self.ready_layers.clear()
 
     def _recover_from_overflow(self) -> None:
         """Reset the compressors after a non-finite mean, since a GradScaler drops all buckets."""
         core = self.core
-        core.finite = True
-        self.mean_awaits_step = self.compresses and finite(core.replica.g)
+        core.updates_finite = True
+        self.mean_awaits_step = self.compresses and all_finite(core.replica.g)
         if self.compresses and not self.mean_awaits_step:
             for bucket in core.buckets:
-                core.open(bucket)
+                core.open_exchange(bucket)

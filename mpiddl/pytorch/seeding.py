@@ -7,7 +7,7 @@ from contextlib import contextmanager
 import numpy as np
 import torch
 
-from mpiddl.arrays import Purpose, stream
+from mpiddl.arrays import Purpose, random_stream
 
 
 @contextmanager
@@ -18,7 +18,7 @@ def seeded(seed: int, *key: int) -> Iterator[None]:
     np_state = np_generator.get_state(False)
     if np_state["bit_generator"] == "MT19937":  # set_state reads a list much faster than an array
         np_state["state"]["key"] = np_state["state"]["key"].tolist()
-    value = int(stream(seed, Purpose.NOISE, *key).integers(2**63))
+    value = int(random_stream(seed, Purpose.NOISE, *key).integers(2**63))
     # torch.manual_seed would also queue a call, with its stack, for every absent device
     generator.manual_seed(value)
     np.random.seed(value >> 31)  # noqa: NPY002 - other bits, since both use the Mersenne Twister

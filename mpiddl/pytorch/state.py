@@ -13,7 +13,7 @@ from mpiddl.comm.collectives.broadcast import broadcast
 from mpiddl.comm.engine import Task
 from mpiddl.pytorch.internals import sparse_parts
 
-TENSOR, GENERATOR = "torch.Tensor", "torch.Generator"  # keys that mark a converted value
+TENSOR_KEY, GENERATOR_KEY = "torch.Tensor", "torch.Generator"  # mark a converted value
 
 
 def to_numpy(tensor: Any) -> Any:
@@ -27,29 +27,29 @@ def to_numpy(tensor: Any) -> Any:
 def to_arrays(value: Any) -> Any:
     """Replace the tensors and generators in nested containers; CPU tensors are not copied."""
     if isinstance(value, torch.Generator):
-        return {GENERATOR: to_numpy(value.get_state()), "device": value.device.type}
+        return {GENERATOR_KEY: to_numpy(value.get_state()), "device": value.device.type}
     if not isinstance(value, torch.Tensor):
         return _map(to_arrays, value)
     if value.is_sparse:  # not coalesced, which would change the order of later sums
         parts = to_arrays((*sparse_parts(value), tuple(value.shape)))
-        return {TENSOR: parts, "coalesced": value.is_coalesced()}
+        return {TENSOR_KEY: parts, "coalesced": value.is_coalesced()}
     dtype = str(value.dtype).removeprefix("torch.")
     strides = torch.empty_like(value.to_dense(), device="meta").stride()
-    return {TENSOR: to_numpy(value), "dtype": dtype, "strides": strides}
+    return {TENSOR_KEY: to_numpy(value), "dtype": dtype, "strides": strides}
 
 
 def to_tensors(value: Any) -> Any:
     """Undo `to_arrays`; the tensors are on the CPU."""
-    if isinstance(value, dict) and GENERATOR in value:
-        return torch.Generator(value["device"]).set_state(torch.from_numpy(value[GENERATOR]))
-    if not (isinstance(value, dict) and TENSOR in value):
+    if isinstance(value, dict) and GENERATOR_KEY in value:
+        return torch.Generator(value["device"]).set_state(torch.from_numpy(value[GENERATOR_KEY]))
+    if not (isinstance(value, dict) and TENSOR_KEY in value):
         return _map(to_tensors, value)
     if "coalesced" in value:
-        parts = to_tensors(value[TENSOR])
+        parts = to_tensors(value[TENSOR_KEY])
         return torch.sparse_coo_tensor(
             *parts, is_coalesced=value["coalesced"], check_invariants=True
         )
-    tensor = torch.from_numpy(value[TENSOR]).to(dtype=getattr(torch, value["dtype"]))
+    tensor = torch.from_numpy(value[TENSOR_KEY]).to(dtype=getattr(torch, value["dtype"]))
     if tensor.stride() == value["strides"]:
         return tensor
     return tensor.new_empty_strided(tensor.shape, value["strides"]).copy_(tensor)
@@ -75,10 +75,10 @@ def broadcast_optimizer_state(
     """
     parameters = [one for group in optimizer.param_groups for one in group["params"]]
     shared = {index: one for index, one in enumerate(parameters) if id(one) in managed}
-    state = {at: optimizer.state[one] for at, one in shared.items() if one in optimizer.state}
+    state = {i: optimizer.state[one] for i, one in shared.items() if one in optimizer.state}
     accepts, file = comm.rank > 0 and (replace or not state), io.BytesIO()
-    yield from naive_sum(comm, takers := np.array([int(accepts)]))
-    if comm.rank == 0 and state and takers[0]:
+    yield from naive_sum(comm, receivers := np.array([int(accepts)]))
+    if comm.rank == 0 and state and receivers[0]:
         torch.save(state, file)
     size = yield from broadcast(comm, np.array([file.tell()]))
     file.write(bytes(int(size[0]) - file.tell()))
@@ -88,5 +88,5 @@ def broadcast_optimizer_state(
         file.seek(0)
         received = torch.load(file, "cpu", weights_only=False) if size[0] else {}  # not from disk
         own = optimizer.state_dict()
-        kept = {key: one for key, one in own["state"].items() if key not in shared}
-        optimizer.load_state_dict(own | {"state": kept | received})
+        unshared = {key: one for key, one in own["state"].items() if key not in shared}
+        optimizer.load_state_dict(own | {"state": unshared | received})

@@ -13,24 +13,24 @@ from mpiddl.pytorch.training_state import TrainingState
 from mpiddl.runtime.coordinator import LOAD_STATE_DICT
 from mpiddl.runtime.session import Session
 
-KEY = "mpiddl"  # in the optimizer's state dict
+STATE_KEY = "mpiddl"  # in the optimizer's state dict
 STEPS_KEY = "mpiddl_steps"  # in its first parameter group, which a plain optimizer keeps on loading
 
 
-class StateDicts:
-    """The hooks of `session`. They do nothing while it is `busy` with a call such as `save`."""
+class OptimizerStateHooks:
+    """The hooks of `session`. They are `suspended` during its calls, such as `save`."""
 
     def __init__(self, session: Session, state: TrainingState) -> None:
-        self.session, self.state, self.busy = session, state, False
+        self.session, self.state, self.suspended = session, state, False
         self.handles: list[Any] = []
-        session._coordinator.tasks[LOAD_STATE_DICT] = state.apply
+        session._coordinator.tasks_by_action[LOAD_STATE_DICT] = state.apply_loads
 
     def attach(self, optimizer: Any) -> None:
         """Extend the state dicts of `optimizer` until `detach`."""
         self.handles.append(optimizer.register_state_dict_post_hook(self.add_to))
-        self.handles.append(optimizer.register_load_state_dict_pre_hook(self.take_from))
+        self.handles.append(optimizer.register_load_state_dict_pre_hook(self.load_from))
 
-    def watch(self, model: Any) -> None:
+    def watch_loads(self, model: Any) -> None:
         """Notice when trained parameters of `model` are loaded, until `detach`."""
         trained = {id(parameter) for parameter in self.state.flat.parameters}
         for module in model.modules():
@@ -45,27 +45,27 @@ class StateDicts:
     def add_to(self, optimizer: Any, state_dict: dict[str, Any]) -> None:
         """Add this rank's training state to `state_dict`."""
         session, state = self.session, self.state
-        if self.busy or session._abandoned or not session.is_worker:
+        if self.suspended or session._abandoned or not session.is_worker:
             return
         if session._closed:
-            state_dict[KEY] = state.collect(session.steps, closed=True)
+            state_dict[STATE_KEY] = state.to_state_dict(session.steps, closed=True)
         else:
-            with session._active("state_dict"):
+            with session._public_call("state_dict"):
                 session._driver.wait(state.drain(), "state_dict()")
-                state_dict[KEY] = session._driver.call(state.collect, session.steps)
+                state_dict[STATE_KEY] = session._driver.call(state.to_state_dict, session.steps)
         # torch.distributed.checkpoint requires a stored dict to have all keys of one after a step
         if session.steps > 1 and not state.stateless and "param_groups" in state_dict:
             state_dict["param_groups"][0][STEPS_KEY] = session.steps
 
-    def take_from(self, optimizer: Any, state_dict: dict[str, Any]) -> None:
+    def load_from(self, optimizer: Any, state_dict: dict[str, Any]) -> None:
         """Remove the training state from `state_dict`, a shallow copy, and load it."""
-        session, saved = self.session, state_dict.pop(KEY, None)
+        session, saved = self.session, state_dict.pop(STATE_KEY, None)
         first, *others = state_dict.get("param_groups") or [{}]
         if STEPS_KEY in first:
             state_dict["param_groups"] = [first := dict(first), *others]
             steps = first.pop(STEPS_KEY)
             saved = saved or {"steps": steps}
-        if session.is_worker and not self.busy:
+        if session.is_worker and not self.suspended:
             self.state.load(saved, session.steps, bool(state_dict.get("state", True)))
             if saved:
                 session.steps = saved["steps"]
@@ -78,12 +78,12 @@ class StateDicts:
                 "load_state_dict(assign=True) would replace the parameters that a "
                 "DistributedOptimizer trains: omit assign, or load before constructing it"
             )
-        if self.session.is_worker and not self.busy:
+        if self.session.is_worker and not self.suspended:
             self.state.before_loading(module)
 
-    def apply(self, call: str) -> None:
+    def apply_loads(self, call: str) -> None:
         """In the public method `call`, let any loads take effect; then it is collective."""
         session = self.session
         if self.state.has_pending_load():
-            with session._active(call):
+            with session._public_call(call):
                 session._driver.wait(session._coordinator.load_state_dict(), "load_state_dict()")

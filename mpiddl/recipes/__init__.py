@@ -16,11 +16,11 @@ from collections.abc import Callable
 from mpiddl.registry import Registry
 from mpiddl.variant import Variant
 
-__all__ = ["meaning", "recipes"]
+__all__ = ["recipe_summary", "recipes"]
 
 recipes: Registry[Callable[..., Variant]] = Registry("mpiddl.recipes", "recipe")
 
 
-def meaning(name: str) -> str:
+def recipe_summary(name: str) -> str:
     """Return the one-line summary of the recipe `name`."""
     return (recipes[name].__doc__ or "").partition("\n")[0]

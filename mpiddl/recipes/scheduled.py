@@ -40,8 +40,8 @@ def mg_wfbp(
 
     Shi, Chu & Li, "MG-WFBP", INFOCOM 2019.  arXiv:1811.11141
     """
-    plan = f"merged:{backward},alpha={alpha},beta={beta}"
-    return Variant.parse(f"bsp / allreduce / identity / {plan} / sgd:{rate}")
+    schedule = f"merged:{backward},alpha={alpha},beta={beta}"
+    return Variant.parse(f"bsp / allreduce / identity / {schedule} / sgd:{rate}")
 
 
 @recipes.register("p3")
@@ -70,8 +70,8 @@ def bytescheduler_a2a(rate: float | str = 0.1, size: str = "4MB", credit: str = 
     Peng et al., "A generic communication scheduler for distributed DNN training acceleration", SOSP
     2019
     """
-    plan = f"partitioned:{size},credit={credit}"
-    return Variant.parse(f"bsp / allreduce / identity / {plan} / sgd:{rate}")
+    schedule = f"partitioned:{size},credit={credit}"
+    return Variant.parse(f"bsp / allreduce / identity / {schedule} / sgd:{rate}")
 
 
 # With top-k sparsification
@@ -104,5 +104,5 @@ def omgs_sgd(
     Shi et al., "Communication-efficient distributed deep learning with merged gradient
     sparsification on GPUs", INFOCOM 2020
     """
-    plan = f"merged:{backward},alpha={alpha},beta={2 * ratio * beta:g}"
-    return Variant.parse(f"bsp / allreduce / ef+topk:{ratio} / {plan} / sgd:{rate}")
+    schedule = f"merged:{backward},alpha={alpha},beta={2 * ratio * beta:g}"
+    return Variant.parse(f"bsp / allreduce / ef+topk:{ratio} / {schedule} / sgd:{rate}")

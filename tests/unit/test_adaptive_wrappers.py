@@ -5,17 +5,17 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from mpiddl.compression import Key, compressors
+from mpiddl.compression import MessageKey, compressors
 from mpiddl.compression.accordion import HIGH_COMPRESSION, LOW_COMPRESSION
 from mpiddl.compression.channels import parse_channel
 from mpiddl.errors import ConfigurationError
 
-KEY, RECEIVER = (Key(seed=3, sender=sender, bucket=0) for sender in (0, 1))
+KEY, RECEIVER = (MessageKey(seed=3, sender=sender, bucket=0) for sender in (0, 1))
 
 
 def relative_error(state, v):
     """Send v and return |C(v) - v|^2 / |v|^2."""
-    state.send(v)
+    state.encode_message(v)
     return ((state.decompressed() - v) ** 2).sum() / (v**2).sum()
 
 
@@ -31,7 +31,7 @@ def test_budget_picks_the_strongest_compression_within_the_error_limit(compresso
         v = rng.standard_normal(400) ** power
         assert relative_error(state, v) <= budget
         payload = state.payload[: state.used].copy()
-        assert np.array_equal(receiver.receive(0, payload), state.decompressed())
+        assert np.array_equal(receiver.decode_message(0, payload), state.decompressed())
         candidates, choice = state.compressor.delegates, int(payload[-1])
         less = [parse_channel(str(one)).open(v, KEY.at(turn)) for one in candidates[:choice]]
         assert all(relative_error(one, v) > budget for one in less)
@@ -50,8 +50,8 @@ def test_accordion_compresses_less_while_norms_change():
     receiver = parse_channel("accordion:0.5,messages=2*topk:0.1").open(np.zeros(20), RECEIVER)
     choices = []
     for size in (*[1] * 8, *[3] * 4, *[0] * 4):
-        payload = state.send(np.full(20, float(size))).copy()
-        decoded = receiver.receive(0, payload)
+        payload = state.encode_message(np.full(20, float(size))).copy()
+        decoded = receiver.decode_message(0, payload)
         assert np.count_nonzero(decoded) == (0 if size == 0 else 20 if payload[-1] else 2)
         choices.append(int(payload[-1]))
     much, little = [LOW_COMPRESSION] * 2, [HIGH_COMPRESSION] * 2

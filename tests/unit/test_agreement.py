@@ -14,7 +14,7 @@ from mpiddl.layout import Layout
 from mpiddl.problems import problem
 from mpiddl.problems.placement import OnDevice
 from mpiddl.problems.tabular import RidgeRegression
-from mpiddl.runtime.agreement import check_problem, comparable
+from mpiddl.runtime.agreement import check_problem, comparable_form
 
 ROWS = np.random.default_rng(0).normal(size=(30_000, 3))
 
@@ -73,7 +73,7 @@ def edited():
         (ridge, {"local": True}, "local_data"),
         (custom, {"names": "ba"}, "the layer names"),
         (custom, {"start": 1e-9}, "the initial model"),
-        (custom, {"agreed": lambda: {"the vocabulary": ["a"]}}, "the vocabulary"),
+        (custom, {"values_to_compare": lambda: {"the vocabulary": ["a"]}}, "the vocabulary"),
     ],
 )
 def test_a_difference_is_named_on_all_ranks(make, change, named):
@@ -115,5 +115,9 @@ class Settings:
 )
 def test_options_are_compared_by_their_full_contents(wrap):
     assert repr(ROWS) == repr(edited())
-    assert comparable(wrap(ROWS)) == comparable(wrap(ROWS.copy())) != comparable(wrap(edited()))
-    assert len(comparable(wrap(ROWS))) < 100
+    assert (
+        comparable_form(wrap(ROWS))
+        == comparable_form(wrap(ROWS.copy()))
+        != comparable_form(wrap(edited()))
+    )
+    assert len(comparable_form(wrap(ROWS))) < 100

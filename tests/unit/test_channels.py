@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from mpiddl.compression import Key, compressors, memories
+from mpiddl.compression import MessageKey, channel_types, compressors
 from mpiddl.compression.diana import Diana, DianaState
 from mpiddl.compression.difference import Difference
 from mpiddl.compression.direct import MemorylessChannel
@@ -16,10 +16,10 @@ from mpiddl.compression.randk import RandK
 from mpiddl.compression.topk import TopK
 from tests.silent import SILENT
 
-KEY = Key(seed=3, sender=0, bucket=0)
+KEY = MessageKey(seed=3, sender=0, bucket=0)
 CASES = ["topk:0.3", "randk:0.3", "randk:0.3,mask=shared", "qsgd:1", "powersgd:1"]
 CASES += [name for name in compressors if name not in SILENT]
-CHANNELS = [MemorylessChannel, *(memories[name] for name in memories)]
+CHANNELS = [MemorylessChannel, *(channel_types[name] for name in channel_types)]
 
 
 @pytest.mark.sampled
@@ -31,7 +31,7 @@ def test_sent_plus_residual_equals_the_sum_of_inputs(name, dtype):
     inputs, decoded = np.zeros(37), np.zeros(37)
     for _ in range(50):
         v = rng.standard_normal(37).astype(dtype)
-        state.send(v)
+        state.encode_message(v)
         inputs += v
         decoded += state.decompressed()
         largest = max(1, np.abs(decoded).max(), np.abs(state.residual).max())
@@ -43,7 +43,7 @@ def test_without_error_feedback_small_entries_are_lost():
     state = MemorylessChannel(TopK(0.25)).open(np.zeros(4), KEY)
     decoded = np.zeros(4)
     for _ in range(20):
-        state.send(np.array([4.0, 3.0, 2.0, 1.0]))
+        state.encode_message(np.array([4.0, 3.0, 2.0, 1.0]))
         decoded += state.decompressed()
     assert decoded.tolist() == [80, 0, 0, 0]  # entries 2 to 4 are never sent
 
@@ -52,7 +52,7 @@ def test_with_error_feedback_every_entry_is_sent():
     state = ErrorFeedback(TopK(0.25)).open(np.zeros(4), KEY)
     decoded = np.zeros(4)
     for _ in range(20):
-        state.send(np.array([4.0, 3.0, 2.0, 1.0]))
+        state.encode_message(np.array([4.0, 3.0, 2.0, 1.0]))
         decoded += state.decompressed()
     assert (decoded > 0).all()
     assert np.array_equal(decoded + state.residual, [80, 60, 40, 20])
@@ -60,7 +60,7 @@ def test_with_error_feedback_every_entry_is_sent():
 
 def test_residual_of_a_lossless_compressor_stays_zero():
     state = ErrorFeedback(Identity()).open(np.zeros(5), KEY)
-    state.send(np.arange(5.0))
+    state.encode_message(np.arange(5.0))
     assert not state.residual.any()
 
 
@@ -69,11 +69,15 @@ def test_sender_and_receiver_decode_the_same_values(name):
     rng, start = np.random.default_rng(1), np.arange(20.0)
     for channel in (make(compressors.parse(name)) for make in CHANNELS):
         sender = channel.open(np.zeros(20), KEY, start)
-        receiver = channel.open(np.zeros(20), Key(seed=3, sender=1, bucket=0), start)
+        receiver = channel.open(np.zeros(20), MessageKey(seed=3, sender=1, bucket=0), start)
         for _ in range(3):
-            payload = sender.send(rng.standard_normal(20)).copy()
-            assert np.array_equal(receiver.receive(0, payload), sender.decompressed()), str(channel)
-            assert np.array_equal(sender.receive(0, payload), sender.decompressed()), str(channel)
+            payload = sender.encode_message(rng.standard_normal(20)).copy()
+            assert np.array_equal(receiver.decode_message(0, payload), sender.decompressed()), str(
+                channel
+            )
+            assert np.array_equal(sender.decode_message(0, payload), sender.decompressed()), str(
+                channel
+            )
 
 
 @pytest.mark.parametrize("make", CHANNELS)
@@ -82,7 +86,7 @@ def test_allreduce_matches_the_mean_of_decoded_messages(make, compressor):
     """`average` returns the mean of the senders' decompressed values."""
     rng, n, start = np.random.default_rng(4), 3, np.arange(8.0)
     by_sums, by_messages = (
-        [make(compressor).open(np.zeros(8), Key(3, i, 0), start) for i in range(n)]
+        [make(compressor).open(np.zeros(8), MessageKey(3, i, 0), start) for i in range(n)]
         for _ in range(2)
     )
     for _ in range(4):
@@ -90,7 +94,7 @@ def test_allreduce_matches_the_mean_of_decoded_messages(make, compressor):
         rounds = [state.average(v) for state, v in zip(by_sums, updates, strict=True)]
         mean = np.mean([next(each) for each in rounds], axis=0)
         for state, v in zip(by_messages, updates, strict=True):
-            state.send(v)
+            state.encode_message(v)
         expected = np.mean([state.decompressed() for state in by_messages], axis=0)
         for each in rounds:
             with pytest.raises(StopIteration) as stop:
@@ -121,9 +125,9 @@ def test_channel_reports_whether_it_keeps_a_residual_or_reference(make):
 def test_reference_converges_to_a_constant_input(compressor):
     v = np.random.default_rng(2).standard_normal(40)
     state = Difference(compressor).open(np.zeros(40), KEY)
-    delta, gaps = compressor.quality(40).delta, [float(v @ v)]
+    delta, gaps = compressor.error_bound(40).delta, [float(v @ v)]
     for _ in range(60):
-        state.send(v)
+        state.encode_message(v)
         gaps.append(float(((v - state.decompressed()) ** 2).sum()))
     assert gaps[-1] <= gaps[0] * (1 - delta) ** 60 * 30  # in expectation, if randomized
     if isinstance(compressor, TopK):
@@ -136,8 +140,8 @@ def test_diana_is_unbiased_and_diff_is_biased():
     decoded = {Diana: [], Difference: []}
     for seed in range(2000):
         for make, samples in decoded.items():
-            state = make(RandK(0.25)).open(np.zeros(8), Key(seed, 0, 0), h)
-            state.send(v)
+            state = make(RandK(0.25)).open(np.zeros(8), MessageKey(seed, 0, 0), h)
+            state.encode_message(v)
             samples.append(state.decompressed())
     tolerance = 4 * np.std(decoded[Diana], axis=0) / np.sqrt(2000) + 1e-12
     assert np.all(np.abs(np.mean(decoded[Diana], axis=0) - v) <= tolerance)
@@ -156,7 +160,7 @@ def test_diana_converges_to_a_constant_input(compressor):
     )
     for _ in range(300):
         for each in (state, whole):
-            each.send(v)
+            each.encode_message(v)
     assert np.abs(state.decompressed() - v).max() < 1e-6
     if compressor != TopK(0.25):
         assert np.abs(whole.decompressed() - v).max() > 1e6
@@ -166,7 +170,7 @@ def test_diana_with_a_contractive_compressor_equals_diff():
     rng, states = np.random.default_rng(5), [make(TopK(0.25)) for make in (Diana, Difference)]
     states = [channel.open(np.zeros(12), KEY) for channel in states]
     for v in rng.standard_normal((5, 12)):
-        assert np.array_equal(*(state.send(v) for state in states))
+        assert np.array_equal(*(state.encode_message(v) for state in states))
         assert np.array_equal(*(state.decompressed() for state in states))
 
 
@@ -174,11 +178,11 @@ def test_references_start_at_the_given_vector_and_are_created_on_first_receive()
     start = np.arange(6.0)
     state = Difference(Identity()).open(np.zeros(6), KEY, start)
     assert np.array_equal(state.decompressed(), start)
-    payload = state.send(start + 1)
+    payload = state.encode_message(start + 1)
     assert np.array_equal(payload.view(float), np.ones(6))  # the difference is sent
-    receiver = Difference(Identity()).open(np.zeros(6), Key(3, 1, 0), start)
+    receiver = Difference(Identity()).open(np.zeros(6), MessageKey(3, 1, 0), start)
     assert not receiver.references
-    assert np.array_equal(receiver.receive(0, payload), start + 1)
+    assert np.array_equal(receiver.decode_message(0, payload), start + 1)
     assert list(receiver.references) == [0]
     assert np.array_equal(start, np.arange(6.0))
 
@@ -189,11 +193,11 @@ def test_references_start_at_the_given_vector_and_are_created_on_first_receive()
 def test_stateful_channels_scale_unbiased_compressors_to_contractions(make, compressor):
     v, squares = np.ones(16), []
     for seed in range(400):
-        state = make(compressor).open(np.zeros(16), Key(seed, 0, 0))
-        state.send(v)
+        state = make(compressor).open(np.zeros(16), MessageKey(seed, 0, 0))
+        state.encode_message(v)
         squares.append(((state.decompressed() - v) ** 2).sum())
     tolerance = 4 * np.std(squares) / 20 + 1e-12
-    delta = compressor.quality(16).delta
+    delta = compressor.error_bound(16).delta
     assert abs(np.mean(squares) - (1 - delta) * 16) <= tolerance  # attained at equal magnitudes
     assert delta == pytest.approx(0.25)
 
@@ -208,24 +212,24 @@ def test_residual_of_a_noncontractive_compressor_diverges():
     }
     for state in states.values():
         for _ in range(200):
-            state.send(np.ones(50))
+            state.encode_message(np.ones(50))
     assert np.abs(states["scaled"].residual).max() < 200
     assert np.abs(states["as it is"].residual).max() > 1e10
 
 
 def test_nonfinite_values_can_bypass_the_residual():
     state = ErrorFeedback(TopK(0.5)).open(np.zeros(4), KEY)
-    state.send(np.array([1.0, 2.0, 3.0, 4.0]))
+    state.encode_message(np.array([1.0, 2.0, 3.0, 4.0]))
     before = state.residual.copy()
-    state.compressor_state.send(np.full(4, np.nan))
+    state.compressor_state.encode_message(np.full(4, np.nan))
     assert np.isnan(state.compressor_state.decompressed()).any()
     assert np.array_equal(state.residual, before)
 
 
 def test_nonfinite_values_can_bypass_the_references():
     state = Difference(TopK(0.5)).open(np.zeros(4), KEY)
-    state.send(np.array([1.0, 2.0, 3.0, 4.0]))
+    state.encode_message(np.array([1.0, 2.0, 3.0, 4.0]))
     before = state.decompressed().copy()
-    state.compressor_state.send(np.full(4, np.nan))
+    state.compressor_state.encode_message(np.full(4, np.nan))
     assert np.isnan(state.compressor_state.decompressed()).any()
     assert np.array_equal(state.decompressed(), before)

@@ -5,8 +5,8 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from mpiddl.arrays import BLOCK_ENTRIES, Purpose, block_slices, l2_norm, max_abs, stream
-from mpiddl.compression import Key, compressors
+from mpiddl.arrays import BLOCK_ENTRIES, Purpose, block_slices, l2_norm, max_abs, random_stream
+from mpiddl.compression import MessageKey, compressors
 from mpiddl.compression.coding import (
     DITHER_PERIOD,
     DITHERS,
@@ -86,7 +86,7 @@ def test_stochastic_rounding_is_unbiased_and_preserves_integers(dither, dtype, l
     v = np.linspace(-levels, levels, 2001).astype(dtype)
     v[1000] = 0
     turns = 4000
-    generator, total = stream(0, Purpose.COMPRESSION), np.zeros(v.size)
+    generator, total = random_stream(0, Purpose.COMPRESSION), np.zeros(v.size)
     for _ in range(turns):
         draws = DITHERS[dither](generator, v.size, dtype, levels)
         round_stochastically(v, dtype(1), levels, draws, numbers := np.empty(v.size, np.uint8))
@@ -100,12 +100,12 @@ def test_stochastic_rounding_is_unbiased_and_preserves_integers(dither, dtype, l
 
 def test_recycled_dither_is_equally_spaced_with_a_random_offset():
     drawn = np.concatenate(
-        [*DITHERS["recycled"](stream(0, Purpose.NOISE), DITHER_PERIOD, np.float32, 1)]
+        [*DITHERS["recycled"](random_stream(0, Purpose.NOISE), DITHER_PERIOD, np.float32, 1)]
     )
     assert np.array_equal(
         np.sort(drawn), 1 + np.arange(DITHER_PERIOD, dtype=np.float32) / DITHER_PERIOD
     )
-    again = next(DITHERS["recycled"](stream(1, Purpose.NOISE), 8, np.float32, 1))
+    again = next(DITHERS["recycled"](random_stream(1, Purpose.NOISE), 8, np.float32, 1))
     assert not np.array_equal(again, drawn[:8])
 
 
@@ -135,9 +135,12 @@ def test_topk_with_a_sampled_threshold_is_exact(k):
 
 def roundtrip(compressor, v):
     """Return `v` after compression and decompression."""
-    payload, out = np.zeros(compressor.wire(v.size, v.dtype).nbytes, np.uint8), np.empty_like(v)
-    used = compressor.encode(v, payload, Key(0, 0, 0))
-    compressor.decode(payload[:used], out, Key(0, 0, 0))
+    payload, out = (
+        np.zeros(compressor.wire_format(v.size, v.dtype).nbytes, np.uint8),
+        np.empty_like(v),
+    )
+    used = compressor.encode(v, payload, MessageKey(0, 0, 0))
+    compressor.decode(payload[:used], out, MessageKey(0, 0, 0))
     return out
 
 
@@ -168,15 +171,17 @@ def test_elias_matches_qsgd_in_fewer_bytes(options):
     compressor, same = compressors.parse(f"elias:{options}"), compressors.parse(f"qsgd:{options}")
     v = np.random.default_rng(0).standard_normal(5000) ** 3
     assert np.array_equal(roundtrip(compressor, v), roundtrip(same, v))
-    buffer = np.zeros(compressor.wire(v.size, v.dtype).nbytes, np.uint8)
-    assert compressor.encode(v, buffer, Key(0, 0, 0)) < same.encode(v, buffer, Key(0, 0, 0))
+    buffer = np.zeros(compressor.wire_format(v.size, v.dtype).nbytes, np.uint8)
+    assert compressor.encode(v, buffer, MessageKey(0, 0, 0)) < same.encode(
+        v, buffer, MessageKey(0, 0, 0)
+    )
 
 
 def test_each_bucket_has_its_own_norm():
     compressor, v = compressors.parse("qsgd:1,bucket=4"), np.zeros(10)
     v[[1, 6, 9]] = 1.0, -1e9, 1e-9
     assert np.array_equal(roundtrip(compressor, v), v)  # a lone entry equals the bucket norm
-    assert compressor.quality(10) == compressors.parse("qsgd:1").quality(4)
+    assert compressor.error_bound(10) == compressors.parse("qsgd:1").error_bound(4)
 
 
 @pytest.mark.parametrize("bucket", [-1, 2.5, "many"])

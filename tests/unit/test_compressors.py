@@ -9,7 +9,7 @@ import pytest
 
 from bench.harness.predict import formula_parameters, payload_size
 from mpiddl.arrays import l2_norms
-from mpiddl.compression import Contractive, Key, compressors
+from mpiddl.compression import Contractive, MessageKey, compressors
 from mpiddl.compression.channels import parse_channel
 from mpiddl.compression.randk import RandK
 from mpiddl.compression.sign import ScaledSign
@@ -19,13 +19,13 @@ from mpiddl.compression.wrappers import CompressorWrapper
 from mpiddl.errors import ConfigurationError
 from tests.sampling import sweep
 from tests.silent import SILENT
-from theory.wire import DATA_DEPENDENT, EXPECTED_ENTRIES, PAYLOAD
+from theory.wire import DATA_DEPENDENT, EXPECTED_ENTRIES, PAYLOAD_BYTES
 
 SIZES = (0, 1, 7, 8, 9, 1000)
 MESSAGES = sweep(quick=25, full=200)  # messages whose mean error is compared with the bound
 DTYPES = (np.float32, np.float64)
 SHAPES = [(b, dtype) for b in SIZES for dtype in DTYPES]
-KEY = Key(seed=7, sender=0, bucket=0)
+KEY = MessageKey(seed=7, sender=0, bucket=0)
 CASES = [
     *compressors,
     *(
@@ -53,14 +53,14 @@ every_bounded_compressor = pytest.mark.parametrize("name", BOUNDED)
 
 def roundtrip(compressor, v, key=KEY):
     """Return the decompressed v and the payload size in bytes."""
-    payload = np.full(compressor.wire(v.size, v.dtype).nbytes, 0xAB, np.uint8)
+    payload = np.full(compressor.wire_format(v.size, v.dtype).nbytes, 0xAB, np.uint8)
     used = compressor.encode(v, payload, key)
     out = np.full(v.shape, np.nan, v.dtype)
     compressor.decode(payload[:used].copy(), out, key)
     return out, used
 
 
-class RecordingKey(Key):
+class RecordingKey(MessageKey):
     """A key that records whether a random stream was requested."""
 
     drawn = False
@@ -89,10 +89,10 @@ def vectors(b, dtype, seed=0):
 @every_bounded_compressor
 def test_error_bound_holds_on_every_vector(name):
     compressor = compressors.parse(name)
-    assert 0 < compressor.quality(0).delta <= 1
+    assert 0 < compressor.error_bound(0).delta <= 1
     some = [*zip(SIZES, cycle(DTYPES), strict=False), (1000, np.float32)]  # sampling can be slow
     for v in (v for b, dtype in some for v in vectors(b, dtype) if v.any()):
-        decoded, quality = outcomes(compressor, v, MESSAGES), compressor.quality(v.size)
+        decoded, quality = outcomes(compressor, v, MESSAGES), compressor.error_bound(v.size)
         errors = np.array([((each - v.astype(float)) ** 2).sum() for each in decoded])
         lowest = errors.mean() - 4 * errors.std() / np.sqrt(len(errors))
         factor = 1 - quality.delta if isinstance(quality, Contractive) else quality.omega
@@ -102,7 +102,7 @@ def test_error_bound_holds_on_every_vector(name):
 
 
 def test_wrong_error_bound_is_detected(monkeypatch):
-    monkeypatch.setattr(TopK, "quality", lambda self, b: Contractive(0.9))
+    monkeypatch.setattr(TopK, "error_bound", lambda self, b: Contractive(0.9))
     with pytest.raises(AssertionError, match="<="):
         test_error_bound_holds_on_every_vector("topk")
 
@@ -192,7 +192,7 @@ def test_oversized_buffer_gives_the_same_payload(name):
     compressor = compressors.parse(name)
     for b in (1, 5, 73):
         v = np.random.default_rng(b).standard_normal(b)
-        narrow = np.full(compressor.wire(b, v.dtype).nbytes, 7, np.uint8)
+        narrow = np.full(compressor.wire_format(b, v.dtype).nbytes, 7, np.uint8)
         wide = np.full(narrow.size + 8, 7, np.uint8)
         used = compressor.encode(v, narrow, KEY)
         assert compressor.encode(v, wide, KEY) == used
@@ -206,13 +206,13 @@ def test_spec_round_trips(name):
 
 
 OF_THEORY = [
-    name for name in CASES if compressors.parse(name).name in {**PAYLOAD, **DATA_DEPENDENT}
+    name for name in CASES if compressors.parse(name).name in {**PAYLOAD_BYTES, **DATA_DEPENDENT}
 ]
 
 
 def formula(compressor, decoded, v):
     """Return the predicted payload size of `v` (b,), which decompresses to `decoded`."""
-    if compressor.name in PAYLOAD:
+    if compressor.name in PAYLOAD_BYTES:
         return payload_size(compressor, decoded.itemsize)(decoded.size)
     numbers = formula_parameters(compressor, decoded.itemsize)
     if compressor.name == "elias" and v.any():
@@ -237,7 +237,7 @@ def test_payload_size_matches_the_formula(name):
 @pytest.mark.parametrize("name", OF_THEORY)
 def test_size_formula_off_by_one_byte_is_detected(name, monkeypatch):
     kind = compressors.parse(name).name
-    table = PAYLOAD if kind in PAYLOAD else DATA_DEPENDENT
+    table = PAYLOAD_BYTES if kind in PAYLOAD_BYTES else DATA_DEPENDENT
     usual = table[kind]
     monkeypatch.setitem(table, kind, lambda *args, **numbers: usual(*args, **numbers) + 1)
     with pytest.raises(AssertionError):
@@ -259,10 +259,10 @@ def test_every_builtin_compressor_has_a_size_formula():
     here = {name: compressors[name] for name in compressors}
     ours = {name for name, one in here.items() if "examples" not in one.__module__}
     assert {name for name in ours if not issubclass(here[name], CompressorWrapper)} <= {
-        *PAYLOAD,
+        *PAYLOAD_BYTES,
         *DATA_DEPENDENT,
     }
-    assert not {*PAYLOAD} & {*DATA_DEPENDENT}
+    assert not {*PAYLOAD_BYTES} & {*DATA_DEPENDENT}
 
 
 @pytest.mark.parametrize("b", [2, 3, 1000])
@@ -325,7 +325,7 @@ def test_compressors_without_an_error_bound_are_rejected_where_one_is_required(t
 def test_worst_cases_attain_the_constants():
     b = 8
     error2 = ((roundtrip(TopK(0.25), np.ones(b))[0] - 1) ** 2).sum()
-    assert error2 == (1 - TopK(0.25).quality(b).delta) * b
+    assert error2 == (1 - TopK(0.25).error_bound(b).delta) * b
     spike = np.zeros(b)
     spike[0] = 1.0
     error2 = ((roundtrip(compressors.parse("sign"), spike)[0] - spike) ** 2).sum()
@@ -337,14 +337,14 @@ def test_zero_entries_stay_zero(name, bits):
     v = np.array([0.0, -0.0, 1.0, 0.0], np.float32)
     out = roundtrip(compressors.parse(name), v)[0]
     assert out[[0, 1, 3]].tolist() == [0, 0, 0]
-    assert compressors.parse(name).wire(8, v.dtype).fields["packed"][1] == bits
+    assert compressors.parse(name).wire_format(8, v.dtype).fields["packed"][1] == bits
 
 
 def test_equal_magnitudes_attain_the_dithering_bound():
     compressor, v = compressors.parse("dithering:4"), np.ones(400)  # x = 20 / 8
     draws = [roundtrip(compressor, v, KEY.at(turn))[0] for turn in range(400)]
     errors = ((np.array(draws) - 1) ** 2).sum(axis=1) / 400
-    omega = compressor.quality(400).omega
+    omega = compressor.error_bound(400).omega
     assert omega == 1.5
     assert abs(errors.mean() - omega) < 4 * errors.std() / 20
 
@@ -353,7 +353,7 @@ def test_opposite_extremes_and_zeros_attain_the_int8_bound():
     compressor, v = compressors.parse("int8:50"), np.zeros(50)
     v[:2] = 1, -1
     lost = ((roundtrip(compressor, v)[0] - v) ** 2).sum() / 2
-    assert lost == pytest.approx(1 - compressor.quality(50).delta, rel=1e-10)
+    assert lost == pytest.approx(1 - compressor.error_bound(50).delta, rel=1e-10)
 
 
 @pytest.mark.filterwarnings("error")
@@ -383,4 +383,4 @@ def test_topk_sign_worst_case_is_equal_magnitudes_or_one_hot(ratio):
         lost.append(((roundtrip(compressor, v)[0] - v) ** 2).sum() / (v**2).sum())
         one = np.sort(np.abs(v))[-k:].sum()
         assert lost[-1] == pytest.approx(1 - one**2 / k / (v**2).sum(), abs=1e-14)
-    assert max(lost[:2]) == pytest.approx(1 - compressor.quality(b).delta, abs=1e-14)
+    assert max(lost[:2]) == pytest.approx(1 - compressor.error_bound(b).delta, abs=1e-14)

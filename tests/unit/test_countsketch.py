@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from mpiddl.compression import Key
+from mpiddl.compression import MessageKey
 from mpiddl.compression.channels import parse_channel
 from mpiddl.compression.countsketch import _median
 from mpiddl.errors import ConfigurationError
@@ -14,7 +14,8 @@ from mpiddl.errors import ConfigurationError
 def aggregate(text, vectors, seed=0):
     """Return the averaged sketch and the recovered mean of `vectors` (n, b)."""
     states = [
-        parse_channel(text).open(v, Key(seed, i, 0)).average(v) for i, v in enumerate(vectors)
+        parse_channel(text).open(v, MessageKey(seed, i, 0)).average(v)
+        for i, v in enumerate(vectors)
     ]
     counters = np.mean([next(state) for state in states], axis=0)
     mean = np.mean([state.send(counters.copy()) for state in states], axis=0)
@@ -42,7 +43,7 @@ def test_estimates_are_unbiased_with_the_predicted_variance():
     v[3], v[4:] = 0.5, np.random.default_rng(0).standard_normal(36)
     errors = []
     for seed in range(1500):
-        state = parse_channel("countsketch:0.05,rows=1").open(v, Key(seed, 0, 0))
+        state = parse_channel("countsketch:0.05,rows=1").open(v, MessageKey(seed, 0, 0))
         row, place, sign = next(
             (row, places.start + 3 - entries.start, sign)
             for row, entries, places, sign in state._hash_slices(40)

@@ -9,7 +9,14 @@ import numpy as np
 import pytest
 
 from mpiddl.errors import BufferMismatch, ConfigurationError
-from mpiddl.problems.datasets import as_float64, load, signed_rows, signs, standardised, text
+from mpiddl.problems.datasets import (
+    as_float64,
+    label_signs,
+    load,
+    load_text,
+    signed_rows,
+    standardised,
+)
 
 RANDOM = np.random.default_rng(3)
 TABLE = RANDOM.integers(0, 100, (12, 4)).astype(np.float64)
@@ -56,7 +63,7 @@ def test_digits_matches_known_statistics():
 
 
 def test_hamlet_is_the_whole_play():
-    numbers, alphabet = text("hamlet")
+    numbers, alphabet = load_text("hamlet")
     play = "".join(alphabet[number] for number in numbers)
     assert play.startswith("HAMLET, PRINCE OF DENMARK\n\nby William Shakespeare")
     assert "To be, or not to be,--that is the question:" in play
@@ -65,7 +72,7 @@ def test_hamlet_is_the_whole_play():
     assert (len(play), len(alphabet)) == (173942, 65)
     assert -shares @ np.log(shares) == pytest.approx(3.228, abs=1e-3)
     with pytest.raises(ConfigurationError, match=r"'macbeth'.*hamlet"):
-        text("macbeth")
+        load_text("macbeth")
 
 
 def test_every_bundled_dataset_loads_and_has_a_licence():
@@ -117,7 +124,7 @@ def test_any_layout_and_real_dtype_is_copied_and_not_modified(layout):
     ],
 )
 def test_nonreal_input_raises_a_type_error_that_names_the_dtype(values, message):
-    for call in (standardised, lambda v: signs(v[:, 0])):
+    for call in (standardised, lambda v: label_signs(v[:, 0])):
         with pytest.raises(TypeError, match=message) as caught:
             call(values)
         assert isinstance(caught.value, BufferMismatch)
@@ -155,13 +162,13 @@ def test_infinite_or_underflowing_column_is_named():
 
 def test_larger_label_is_positive():
     for low, high in ((0, 1), (-1, 1), (3, 7), (False, True), (0.25, 0.5)):
-        assert signs(np.array([high, low, high])).tolist() == [1.0, -1.0, 1.0]
+        assert label_signs(np.array([high, low, high])).tolist() == [1.0, -1.0, 1.0]
 
 
 @pytest.mark.parametrize("labels", [[1, 1, 1], [0, 1, 2], [0.0, np.nan, 1.0], [0.0, np.nan]])
 def test_nonbinary_labels_are_rejected(labels):
     with pytest.raises(ConfigurationError, match="labels"):
-        signs(labels)
+        label_signs(labels)
 
 
 def test_mismatched_shapes_are_rejected():
@@ -170,7 +177,7 @@ def test_mismatched_shapes_are_rejected():
     with pytest.raises(ConfigurationError, match="none empty"):
         standardised(TABLE[:0])
     with pytest.raises(ConfigurationError, match="labels.*1 axes"):
-        signs(TABLE)
+        label_signs(TABLE)
     with pytest.raises(ConfigurationError, match="12 rows.*3 labels"):
         signed_rows(TABLE, [0, 1, 0])
 

@@ -135,7 +135,8 @@ def check_unbiased(text, messages=250):
     assert (abs(errors.mean(axis=0)) <= 4 * stats.sem(errors) + 1e-5).all(), "biased"
     relative = (errors**2).sum(axis=1) / (v @ v)
     assert (
-        relative.mean() <= compressors.parse(text).quality(8).omega + 4 * stats.sem(relative) + 1e-6
+        relative.mean()
+        <= compressors.parse(text).error_bound(8).omega + 4 * stats.sem(relative) + 1e-6
     )
 
 

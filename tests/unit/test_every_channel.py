@@ -8,7 +8,7 @@ from itertools import product
 import numpy as np
 import pytest
 
-from mpiddl.compression import Key, compressors, memories
+from mpiddl.compression import MessageKey, channel_types, compressors
 from mpiddl.compression.channels import parse_channel
 from mpiddl.errors import BufferMismatch
 from tests.silent import SILENT
@@ -30,12 +30,12 @@ def texts(compressor):
     """Return the specs of compressor `compressor` alone and in every channel that accepts it."""
     return [
         compressor,
-        *(f"{memory}+{compressor}" for memory in memories if compressor not in SILENT),
+        *(f"{memory}+{compressor}" for memory in channel_types if compressor not in SILENT),
     ]
 
 
 def open_channel(text, b, dtype=np.float64, sender=0):
-    return parse_channel(text).open(np.zeros(b, dtype), Key(3, sender, 0, senders=4))
+    return parse_channel(text).open(np.zeros(b, dtype), MessageKey(3, sender, 0, senders=4))
 
 
 def stored_vectors(text, state):
@@ -52,10 +52,10 @@ def test_zeros_decode_to_zeros_and_leave_the_channel_usable(compressor):
     for text, dtype, b in product(texts(compressor), DTYPES, SIZES):
         state, v = open_channel(text, b, dtype), np.linspace(-1, 2, b, dtype=dtype)
         for _ in range(3):
-            state.send(np.zeros(b, dtype))
+            state.encode_message(np.zeros(b, dtype))
             assert not state.decompressed().any()
         for _ in range(3):
-            state.send(v)
+            state.encode_message(v)
             assert np.isfinite(state.decompressed()).all()
         assert state.decompressed().dtype == dtype
         assert state.decompressed().shape == (b,)
@@ -70,7 +70,8 @@ def test_any_memory_layout_gives_the_same_payload_and_is_not_modified(compressor
         before, states = view.copy(), [open_channel(text, view.size) for _ in range(2)]
         for _ in range(2):
             payloads = [
-                state.send(v).copy() for state, v in zip(states, (view, before), strict=True)
+                state.encode_message(v).copy()
+                for state, v in zip(states, (view, before), strict=True)
             ]
             assert np.array_equal(*payloads)
         assert np.array_equal(view, before)
@@ -81,15 +82,15 @@ def test_nonfinite_values_are_received_but_not_stored(compressor):
     for text, bad in product(texts(compressor), (np.nan, np.inf)):
         v = np.random.default_rng(1).standard_normal(40)
         state, receiver = open_channel(text, 40), open_channel(text, 40, sender=1)
-        receiver.receive(0, state.send(v).copy())
+        receiver.decode_message(0, state.encode_message(v).copy())
         before, corrupted = stored_vectors(text, state), v.copy()
         corrupted[7] = bad
         with np.errstate(invalid="ignore"):
-            payload = state.compressor_state.send(corrupted).copy()
+            payload = state.compressor_state.encode_message(corrupted).copy()
             assert not np.isfinite(state.compressor_state.decompressed()).all()
-            assert not np.isfinite(receiver.compressor_state.receive(0, payload)).all()
+            assert not np.isfinite(receiver.compressor_state.decode_message(0, payload)).all()
         assert all(map(np.array_equal, stored_vectors(text, state), before))
-        state.send(v)
+        state.encode_message(v)
         assert np.isfinite(state.decompressed()).all()
 
 
@@ -100,4 +101,4 @@ def test_unsupported_dtype_is_named_in_the_error(compressor):
             with pytest.raises(BufferMismatch, match=re.escape(f"got {np.dtype(dtype)}")):
                 open_channel(text, 8, dtype)
         with pytest.raises(BufferMismatch, match="got list"):
-            parse_channel(text).open([0.0, 1.0], Key(3, 0, 0))
+            parse_channel(text).open([0.0, 1.0], MessageKey(3, 0, 0))

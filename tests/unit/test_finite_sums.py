@@ -12,7 +12,7 @@ import pytest
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import Constants, problems
 from mpiddl.problems.least_squares import LeastSquares
-from mpiddl.problems.network import Network
+from mpiddl.problems.network import NeuralNetwork
 from mpiddl.problems.parts.dense import perceptron
 from mpiddl.problems.sampling import Batch
 
@@ -38,7 +38,7 @@ def small(name: str, **options: Any) -> Any:
     if name == "least_squares":
         return LeastSquares(name, 3, 0, ROWS, **options)
     widths = (3, 3) if name == "softmax" else (3, 4, 2, 3)
-    return Network(name, 3, 0, ROWS, ROWS, perceptron(*widths), 0.1, **options)
+    return NeuralNetwork(name, 3, 0, ROWS, ROWS, perceptron(*widths), 0.1, **options)
 
 
 def gradient_of(problem: Any, x: Any, batch: Any) -> Any:
@@ -259,7 +259,9 @@ def test_digits_hessian_matches_finite_differences():
 def test_digits_variance_matches_the_per_sample_computation():
     problem = build("digits", 1)
     x, few = points(problem, 1, 0.3)[0], problem._rows[:40]
-    assert problem._variance(few, x) == pytest.approx(Network._variance(problem, few, x), rel=1e-11)
+    assert problem._variance(few, x) == pytest.approx(
+        NeuralNetwork._variance(problem, few, x), rel=1e-11
+    )
 
 
 def test_softmax_regression_matches_the_formula():
@@ -288,7 +290,7 @@ def test_network_matches_the_formula():
 
 def test_rows_that_do_not_fit_a_network_are_rejected():
     def network(rows: Any, held_out: Any = ROWS, **options: Any) -> Any:
-        return Network("ours", 2, 0, rows, held_out, perceptron(3, 3), 0.0, **options)
+        return NeuralNetwork("ours", 2, 0, rows, held_out, perceptron(3, 3), 0.0, **options)
 
     from_one, halves, signs = ROWS.copy(), ROWS.copy(), ROWS.copy()
     from_one[:, -1] += 1
@@ -300,7 +302,7 @@ def test_rows_that_do_not_fit_a_network_are_rejected():
                 network(*rows)
     for wrong, labels in ((ROWS[:, 1:], 1), (ROWS, 0), (ROWS, 4)):
         with pytest.raises(ConfigurationError, match="do not fit the model of ours"):
-            network(wrong, wrong, labels=labels)
+            network(wrong, wrong, labels_per_row=labels)
     no_test_set = network(ROWS, ROWS[:0])
     assert np.isnan(no_test_set.test_accuracy(no_test_set.start()))
 
@@ -314,7 +316,7 @@ def test_chunked_evaluation_gives_the_same_result(monkeypatch):
         return np.concatenate([*gradients, [problem.loss(x), problem.test_accuracy(x)]])
 
     at_once = measured()
-    monkeypatch.setattr("mpiddl.problems.network.CHUNK", 3)
+    monkeypatch.setattr("mpiddl.problems.network.CHUNK_ROWS", 3)
     assert np.allclose(measured(), at_once, rtol=1e-12, atol=1e-14)
 
 

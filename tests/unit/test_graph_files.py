@@ -12,7 +12,7 @@ import scipy.io
 import scipy.sparse
 
 from mpiddl.architecture.graphs.from_file import FromFile
-from mpiddl.architecture.topology import find, matrices_of
+from mpiddl.architecture.topology import find_topology, matrices_of
 from mpiddl.architecture.weights import check_mixing
 from mpiddl.errors import ConfigurationError
 
@@ -90,7 +90,7 @@ WEIGHTED_FORMS = {
 def read(tmp_path):
     def matrix(text, n):
         (tmp_path / "g.txt").write_text(text)
-        return find(str(tmp_path / "g.txt")).matrix(n)
+        return find_topology(str(tmp_path / "g.txt")).matrix(n)
 
     return matrix
 
@@ -99,7 +99,7 @@ def read(tmp_path):
 def test_a_saved_graph_gives_its_matrix(tmp_path, name):
     (UNWEIGHTED_FORMS | WEIGHTED_FORMS)[name](tmp_path / name)
     expected = W if name in WEIGHTED_FORMS else METROPOLIS
-    assert np.array_equal(find(str(tmp_path / name)).matrix(5), expected)
+    assert np.array_equal(find_topology(str(tmp_path / name)).matrix(5), expected)
 
 
 def test_edges_are_one_based_only_if_they_name_n_and_not_zero(read):
@@ -124,7 +124,7 @@ def test_three_rows_of_three_are_edges_or_a_matrix(read):
     expected = (1 + np.eye(3)) / 4
     assert np.array_equal(read("0 1 .25\n0 2 .25\n1 2 .25\n", 3), expected)
     assert np.array_equal(read(".5 .25 .25\n.25 .5 .25\n.25 .25 .5\n", 3), expected)
-    assert np.array_equal(read("0 1 0\n1 0 1\n0 1 0\n", 3), find("path").matrix(3))
+    assert np.array_equal(read("0 1 0\n1 0 1\n0 1 0\n", 3), find_topology("path").matrix(3))
 
 
 def test_directed_edges_go_from_column_to_row(read, tmp_path):
@@ -132,7 +132,9 @@ def test_directed_edges_go_from_column_to_row(read, tmp_path):
     assert np.array_equal(read("0 > 1\n1->2\n2>0\n", 3), (np.eye(3) + shift) / 2)
     assert np.array_equal(read("0>1 .25\n1>2 .25\n2>0 .25\n", 3), (3 * np.eye(3) + shift) / 4)
     nx.write_graphml(nx.cycle_graph(3, nx.DiGraph), tmp_path / "g.graphml")
-    assert np.array_equal(find(str(tmp_path / "g.graphml")).matrix(3), (np.eye(3) + shift) / 2)
+    assert np.array_equal(
+        find_topology(str(tmp_path / "g.graphml")).matrix(3), (np.eye(3) + shift) / 2
+    )
 
 
 @pytest.mark.parametrize(
@@ -142,10 +144,10 @@ def test_directed_edges_go_from_column_to_row(read, tmp_path):
     ("form", "error"), [("%.2f", 0.03), ("%.3g", 2e-3), ("%.8f", 1e-7), ("%.18e", 1e-7)]
 )
 def test_rounded_weights_are_repaired_with_one_notice(tmp_path, caplog, graph, n, form, error):
-    exact, path = find(graph).matrix(n), str(tmp_path / "w.txt")
+    exact, path = find_topology(graph).matrix(n), str(tmp_path / "w.txt")
     np.savetxt(path, exact.astype(np.float32), form)
-    check_mixing([find(path).matrix(n)], path)
-    w = find(path).matrix(n)
+    check_mixing([find_topology(path).matrix(n)], path)
+    w = find_topology(path).matrix(n)
     assert np.abs(w - exact).max() < error
     assert np.array_equal(w > 0, exact > 0)
     assert np.array_equal(w, w.T) == np.array_equal(exact, exact.T)

@@ -11,16 +11,16 @@ from mpiddl.architecture.push_sum import check_push_sum_weights
 from mpiddl.architecture.topology import (
     contraction,
     count_edges,
-    cycle,
-    find,
+    find_topology,
     matrices_of,
+    matrix_cycle,
     metropolis,
     topologies,
 )
 from mpiddl.architecture.weights import check_mixing, components
 from mpiddl.errors import ConfigurationError
 from tests.cost import lines_executed
-from theory.mixing import lam, matrix, one_peer
+from theory.mixing import lam, mixing_matrix, one_peer
 
 SIZES = (*range(1, 14), 16, 17, 25, 31, 32, 36, 48, 63, 64)
 CLOSED = ("complete", "exponential", "hypercube", "path", "ring", "star", "torus")
@@ -44,22 +44,24 @@ def test_every_graph_is_tested_here():
 
 def allowed(graph, n):
     if graph.startswith("random_regular"):
-        degree = find(graph).degree
+        degree = find_topology(graph).degree
         return n == 1 or (degree < n and n * degree % 2 == 0)
     return graph != "hypercube" or n & (n - 1) == 0
 
 
 def has_closed_form(graph, n):
     """Return whether a closed form exists for n ranks; two-level graphs need full nodes."""
-    return allowed(graph, n) and (graph not in OF_NODES or n % min(find(graph).group, n) == 0)
+    return allowed(graph, n) and (
+        graph not in OF_NODES or n % min(find_topology(graph).group, n) == 0
+    )
 
 
 @pytest.mark.parametrize("graph", [*CLOSED, *OF_NODES])
 def test_mixing_rate_matches_the_closed_form(graph):
     for n in filter(lambda n: has_closed_form(graph, n), SIZES):
-        w = find(graph).matrix(n)
+        w = find_topology(graph).matrix(n)
         check_mixing([w], graph)
-        assert np.allclose(w, matrix(graph, n), rtol=0, atol=1e-15), n
+        assert np.allclose(w, mixing_matrix(graph, n), rtol=0, atol=1e-15), n
         assert contraction(w) == pytest.approx(lam(graph, n), abs=1e-12), n
         assert (np.diagonal(w) > 0).all()
 
@@ -69,7 +71,7 @@ def test_fastest_weights_match_the_closed_form(graph):
     for n in filter(lambda n: has_closed_form(graph, n), SIZES):
         (w,) = matrices_of(graph, "fastest", n)
         text = f"{graph},weights=fastest"
-        assert np.allclose(w, matrix(text, n), rtol=0, atol=1e-14), n
+        assert np.allclose(w, mixing_matrix(text, n), rtol=0, atol=1e-14), n
         assert contraction(w) == pytest.approx(lam(text, n), abs=1e-12), n
 
 
@@ -79,15 +81,15 @@ def test_d2_takes_the_lazy_matrix_of_the_closed_form(graph):
         d2 = D2(graph)
         (w,) = d2.matrices(n)
         w = (1 - d2.gamma) * np.eye(n) + d2.gamma * w
-        assert np.allclose(w, matrix(f"{graph},gamma=0.5", n), rtol=0, atol=1e-15), n
+        assert np.allclose(w, mixing_matrix(f"{graph},gamma=0.5", n), rtol=0, atol=1e-15), n
         assert contraction(w) == pytest.approx(lam(f"{graph},gamma=0.5", n), abs=1e-12), n
 
 
 def test_one_peer_exponential_cycle_matches_the_closed_form():
     for n in SIZES:
         product, rounds = (
-            find("one_peer_exponential").matrix(n),
-            cycle(find("one_peer_exponential"), n),
+            find_topology("one_peer_exponential").matrix(n),
+            matrix_cycle(find_topology("one_peer_exponential"), n),
         )
         assert all(map(np.array_equal, rounds, one_peer(n)))
         assert contraction(product) == pytest.approx(lam("one_peer_exponential", n), abs=1e-12), n
@@ -97,7 +99,7 @@ def test_one_peer_exponential_cycle_matches_the_closed_form():
 @pytest.mark.parametrize("graph", [*(one for one in CLOSED if one != "complete"), *OF_NODES])
 def test_closed_form_with_wrong_size_or_weights_is_detected(graph):
     sizes = [n for n in SIZES if n > 4 and has_closed_form(graph, n)]
-    found = {n: contraction(find(graph).matrix(n)) for n in sizes}
+    found = {n: contraction(find_topology(graph).matrix(n)) for n in sizes}
 
     def misfits(predicted):
         return [n for n in sizes if abs(found[n] - predicted(n)) > 1e-12]
@@ -109,7 +111,7 @@ def test_closed_form_with_wrong_size_or_weights_is_detected(graph):
 
 @every_graph
 def test_consensus_error_contracts_by_lam(graph):
-    w = find(graph).matrix(8)
+    w = find_topology(graph).matrix(8)
     x = np.random.default_rng(0).standard_normal(8)
     x -= x.mean()
     away = [np.linalg.norm(np.linalg.matrix_power(w, t) @ x) for t in range(12)]
@@ -127,21 +129,21 @@ def test_messages_are_counted_by_edges(graph):
         "path": 14 / 8,
         "star": 14 / 8,
     }
-    assert count_edges(find(graph).matrix(8)) == per_rank[graph] * 8
-    assert count_edges(find(graph).matrix(1)) == 0
-    assert count_edges(find(graph).matrix(2)) == 2
+    assert count_edges(find_topology(graph).matrix(8)) == per_rank[graph] * 8
+    assert count_edges(find_topology(graph).matrix(1)) == 0
+    assert count_edges(find_topology(graph).matrix(2)) == 2
 
 
 @pytest.mark.parametrize("n", [3, 5, 6, 7, 12])
 def test_hypercube_names_the_nearest_numbers_of_ranks(n):
     with pytest.raises(ConfigurationError, match=f"got {n}: use [248] or (4|8|16) ranks"):
-        find("hypercube").matrix(n)
+        find_topology("hypercube").matrix(n)
 
 
 def test_two_ranks_of_any_graph_average():
     for graph in (*CLOSED, *OTHERS):
         if allowed(graph, 2):
-            assert np.allclose(find(graph).matrix(2), 0.5)
+            assert np.allclose(find_topology(graph).matrix(2), 0.5)
 
 
 def test_metropolis_weights_are_doubly_stochastic_on_any_graph():
@@ -202,11 +204,12 @@ def test_normal_matrix_may_be_directed():
 def test_other_graphs_have_valid_weights_for_any_number_of_ranks(graph):
     check = check_push_sum_weights if graph.startswith("directed") else check_mixing
     for n in filter(lambda n: allowed(graph, n), SIZES):
-        matrices = cycle(find(graph), n)
+        matrices = matrix_cycle(find_topology(graph), n)
         check(matrices, graph)
         assert all((np.diagonal(w) > 0).all() for w in matrices), n
         assert all(
-            np.array_equal(*pair) for pair in zip(matrices, cycle(find(graph), n), strict=True)
+            np.array_equal(*pair)
+            for pair in zip(matrices, matrix_cycle(find_topology(graph), n), strict=True)
         )
 
 
@@ -215,17 +218,17 @@ def test_other_graphs_have_valid_weights_for_any_number_of_ranks(graph):
 )
 def test_random_graph_depends_only_on_its_seed(graph):
     n = 12
-    first = find(graph).matrix(n)
-    find(graph).matrix(n + 2)
-    assert np.array_equal(find(graph).matrix(n), first)
-    other = find(f"{graph.partition(';')[0]};seed=5").matrix(n)
+    first = find_topology(graph).matrix(n)
+    find_topology(graph).matrix(n + 2)
+    assert np.array_equal(find_topology(graph).matrix(n), first)
+    other = find_topology(f"{graph.partition(';')[0]};seed=5").matrix(n)
     assert not np.array_equal(other, first)
 
 
 @pytest.mark.parametrize("degree", [2, 3, 4, 7, 15, 20, 28])
 def test_random_regular_graph_has_the_requested_degree(degree):
     for seed in range(3):
-        w = find(f"random_regular:{degree};seed={seed}").matrix(30)
+        w = find_topology(f"random_regular:{degree};seed={seed}").matrix(30)
         linked = (w > 0) & ~np.eye(30, dtype=bool)
         assert (linked.sum(axis=0) == degree).all()
         assert np.array_equal(w, w.T)
@@ -235,7 +238,9 @@ def test_random_regular_graph_has_the_requested_degree(degree):
 
 def test_random_regular_edges_are_uniformly_distributed():
     """Every pair of ranks is adjacent with probability 4 / 11."""
-    total = sum(find(f"random_regular:4;seed={seed}").matrix(12) > 0 for seed in range(300))
+    total = sum(
+        find_topology(f"random_regular:4;seed={seed}").matrix(12) > 0 for seed in range(300)
+    )
     apart = total[~np.eye(12, dtype=bool)] / 300
     assert abs(apart.mean() - 4 / 11) < 1e-12
     assert apart.min() > 4 / 11 - 0.12
@@ -244,9 +249,9 @@ def test_random_regular_edges_are_uniformly_distributed():
 
 def test_random_regular_graph_mixes_as_fast_as_its_degree_allows():
     for seed in range(3):
-        found = contraction(find(f"random_regular:4;seed={seed}").matrix(256))
+        found = contraction(find_topology(f"random_regular:4;seed={seed}").matrix(256))
         assert found == pytest.approx((1 + 2 * 3**0.5) / 5, abs=0.02)
-    assert contraction(find("ring").matrix(256)) > 0.999
+    assert contraction(find_topology("ring").matrix(256)) > 0.999
 
 
 @pytest.mark.parametrize(
@@ -262,25 +267,29 @@ def test_random_regular_graph_mixes_as_fast_as_its_degree_allows():
 )
 def test_infeasible_graph_error_suggests_alternatives(text, n, message):
     with pytest.raises(ConfigurationError, match=message):
-        find(text).matrix(n)
+        find_topology(text).matrix(n)
 
 
 def test_one_peer_exponential_averages_exactly_only_for_powers_of_two():
     for n in (2, 4, 8, 16, 64):
-        assert np.allclose(find("one_peer_exponential").matrix(n), 1 / n, rtol=0, atol=1e-15)
-        rounds = cycle(find("one_peer_exponential"), n)
+        assert np.allclose(
+            find_topology("one_peer_exponential").matrix(n), 1 / n, rtol=0, atol=1e-15
+        )
+        rounds = matrix_cycle(find_topology("one_peer_exponential"), n)
         assert len(rounds) == n.bit_length() - 1
         assert all(count_edges(w) == n for w in rounds)
         for t, w in enumerate(rounds):
             assert all(w[i, (i - 2**t) % n] == 0.5 for i in range(n))
     for n in (3, 5, 6, 7, 12):
-        assert 0 < contraction(find("one_peer_exponential").matrix(n)) < 0.5
-    assert contraction(cycle(find("one_peer_exponential"), 6)[1]) == pytest.approx(1)
+        assert 0 < contraction(find_topology("one_peer_exponential").matrix(n)) < 0.5
+    assert contraction(matrix_cycle(find_topology("one_peer_exponential"), 6)[1]) == pytest.approx(
+        1
+    )
 
 
 @pytest.mark.parametrize(("group", "n"), [(4, 16), (4, 14), (5, 11), (3, 7), (4, 5), (2, 4)])
 def test_two_level_is_complete_within_nodes_and_a_ring_between_them(group, n):
-    w = find(f"two_level:{group}").matrix(n)
+    w = find_topology(f"two_level:{group}").matrix(n)
     linked = (w > 0) & ~np.eye(n, dtype=bool)
     node, place = np.divmod(np.arange(n), group)
     within, nodes = node[:, None] == node, node[-1] + 1
@@ -294,18 +303,20 @@ def test_two_level_is_complete_within_nodes_and_a_ring_between_them(group, n):
 def test_two_level_mixing_rate_matches_the_formula():
     """|W - J| = (G + 2 cos(2 pi / N)) / (G + 2) on N whole nodes."""
     for group, nodes in ((4, 8), (8, 4), (2, 16)):
-        found = contraction(find(f"two_level:{group}").matrix(group * nodes))
+        found = contraction(find_topology(f"two_level:{group}").matrix(group * nodes))
         assert found == pytest.approx((group + 2 * np.cos(2 * np.pi / nodes)) / (group + 2))
 
 
 def test_two_level_reduces_to_ring_and_complete_graph():
     for n in (1, 2, 3, 7):
-        assert np.allclose(find("two_level:1").matrix(n), find("ring").matrix(n))
-        assert np.allclose(find(f"two_level:{n}").matrix(n), find("complete").matrix(n))
+        assert np.allclose(find_topology("two_level:1").matrix(n), find_topology("ring").matrix(n))
+        assert np.allclose(
+            find_topology(f"two_level:{n}").matrix(n), find_topology("complete").matrix(n)
+        )
 
 
 def test_directed_random_is_column_but_not_row_stochastic():
-    p = find("directed_random:0.3").matrix(9)
+    p = find_topology("directed_random:0.3").matrix(9)
     assert np.allclose(p.sum(axis=0), 1)
     assert not np.allclose(p.sum(axis=1), 1, atol=0.1)
     assert len({int(degree) for degree in (p > 0).sum(axis=0)}) > 2  # irregular
@@ -322,19 +333,19 @@ def test_directed_random_is_column_but_not_row_stochastic():
 def test_fastest_is_the_best_constant_edge_weight(graph, n):
     (w,) = matrices_of(graph, "fastest", n)
     check_mixing([w], graph)
-    linked = (find(graph).matrix(n) > 0) & ~np.eye(n, dtype=bool)
+    linked = (find_topology(graph).matrix(n) > 0) & ~np.eye(n, dtype=bool)
     laplacian = np.diag(linked.sum(axis=0)) - linked
     assert not w[~linked & ~np.eye(n, dtype=bool)].any()
     alphas = np.linspace(0, 1 / max(1, linked.sum(axis=0).max()), 2001)
     best = min(contraction(np.eye(n) - alpha * laplacian) for alpha in alphas[:: 1 + n // 8])
     assert contraction(w) <= best + 1e-12
-    assert contraction(w) <= contraction(find(graph).matrix(n)) + 1e-12
+    assert contraction(w) <= contraction(find_topology(graph).matrix(n)) + 1e-12
 
 
 @pytest.mark.parametrize("n", [5, 8, 31])
 def test_fastest_ring_weights_match_the_laplacian_spectrum(n):
     """lam = (l_max - l_1) / (l_max + l_1) of the Laplacian."""
-    ends = find("ring").spectrum(n)
+    ends = find_topology("ring").spectrum(n)
     (w,) = matrices_of("ring", "fastest", n)
     assert contraction(w) == pytest.approx((ends[1] - ends[0]) / (ends[1] + ends[0]), abs=1e-12)
     laplacian = np.eye(n) - w
@@ -346,7 +357,9 @@ def test_fastest_ring_weights_match_the_laplacian_spectrum(n):
 @pytest.mark.parametrize("graph", ["exponential", "directed_random:0.3", "one_peer_exponential"])
 def test_metropolis_weights_are_symmetric(graph):
     for n in (1, 2, 5, 8):
-        for w, own in zip(matrices_of(graph, "metropolis", n), cycle(find(graph), n), strict=True):
+        for w, own in zip(
+            matrices_of(graph, "metropolis", n), matrix_cycle(find_topology(graph), n), strict=True
+        ):
             assert np.array_equal(w, w.T)
             assert np.array_equal(w > 0, (own > 0) | (own.T > 0))
         check_mixing(matrices_of(graph, "metropolis", n), graph)
@@ -354,7 +367,9 @@ def test_metropolis_weights_are_symmetric(graph):
 
 def test_metropolis_option_preserves_default_metropolis_weights():
     for graph in ("path", "star", "ring", "two_level:3", "random_regular:4"):
-        assert np.allclose(*matrices_of(graph, "metropolis", 9), find(graph).matrix(9), atol=1e-15)
+        assert np.allclose(
+            *matrices_of(graph, "metropolis", 9), find_topology(graph).matrix(9), atol=1e-15
+        )
 
 
 @pytest.mark.parametrize("graph", ["torus", "exponential", "path", "two_level:2", "./mine.txt"])
@@ -369,8 +384,8 @@ def test_weights_without_a_closed_form_are_rejected(graph, tmp_path, monkeypatch
 
 @pytest.mark.parametrize("graph", [*CLOSED, *(one for one in OTHERS if "directed" not in one)])
 def test_large_matrices_are_cheap(graph):
-    find(graph).matrix(256)
-    assert lines_executed(lambda: cycle(find(graph), 256)) < 1_000_000
+    find_topology(graph).matrix(256)
+    assert lines_executed(lambda: matrix_cycle(find_topology(graph), 256)) < 1_000_000
 
 
 # files
@@ -384,20 +399,21 @@ def write_graph(tmp_path, text, name="graph.txt"):
 
 def test_list_of_edges_gets_metropolis_weights(tmp_path):
     path = write_graph(tmp_path, "# a path of four\n0 1\n\n2 1  # in any order\n2 3\n")
-    assert np.allclose(find(path).matrix(4), find("path").matrix(4))
-    assert str(find(path)) == path
+    assert np.allclose(find_topology(path).matrix(4), find_topology("path").matrix(4))
+    assert str(find_topology(path)) == path
 
 
 @pytest.mark.parametrize("name", ["w.npy", "w.txt"])
 def test_matrix_file_is_loaded_unchanged(tmp_path, name):
-    w, path = find("exponential").matrix(6), str(tmp_path / name)
+    w, path = find_topology("exponential").matrix(6), str(tmp_path / name)
     np.save(path, w) if name == "w.npy" else np.savetxt(path, w, fmt="%.17g")
-    assert np.array_equal(find(path).matrix(6), w)
+    assert np.array_equal(find_topology(path).matrix(6), w)
 
 
 def test_two_ranks_may_have_a_matrix_with_decimal_points(tmp_path):
     assert np.array_equal(
-        find(write_graph(tmp_path, "0.75 0.25\n.25 .75")).matrix(2), [[0.75, 0.25], [0.25, 0.75]]
+        find_topology(write_graph(tmp_path, "0.75 0.25\n.25 .75")).matrix(2),
+        [[0.75, 0.25], [0.25, 0.75]],
     )
 
 
@@ -421,30 +437,30 @@ def test_two_ranks_may_have_a_matrix_with_decimal_points(tmp_path):
 def test_invalid_graph_file_error_locates_the_fault(tmp_path, text, message):
     path = write_graph(tmp_path, text)
     with pytest.raises(ConfigurationError, match=message):
-        check_mixing([find(path).matrix(4)], path)
+        check_mixing([find_topology(path).matrix(4)], path)
 
 
 def test_file_that_cannot_be_read_is_named(tmp_path):
     for path in (str(tmp_path / "none.txt"), str(tmp_path / "none.npy"), str(tmp_path)):
         with pytest.raises(ConfigurationError, match=": the file cannot be read"):
-            find(path).matrix(4)
+            find_topology(path).matrix(4)
     for content in (b"", b"\xff\xfe no text", b"\x93NUMPY"):
         for name in ("broken.npy", "broken.txt"):
             (tmp_path / name).write_bytes(content)
             if content or name == "broken.npy":
                 with pytest.raises(ConfigurationError):
-                    find(str(tmp_path / name)).matrix(4)
+                    find_topology(str(tmp_path / name)).matrix(4)
 
 
 def test_matrix_of_wrong_shape_or_dtype_is_rejected(tmp_path):
     path = str(tmp_path / "w.npy")
     np.save(path, np.full((3, 3), 1 / 3))
     with pytest.raises(ConfigurationError, match=r"shape \(3, 3\), but 4 ranks need \(4, 4\)"):
-        find(path).matrix(4)
+        find_topology(path).matrix(4)
     for no_numbers in (np.array(["a", "b"]), np.full((2, 2), 0.5 + 0j)):
         np.save(path, no_numbers)
         with pytest.raises(ConfigurationError, match="expected real numbers"):
-            find(path).matrix(2)
+            find_topology(path).matrix(2)
 
 
 def test_different_graph_files_have_different_signatures(tmp_path):

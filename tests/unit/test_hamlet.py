@@ -7,7 +7,7 @@ import pytest
 
 from mpiddl.comm.simulated import Network
 from mpiddl.problems import problem
-from mpiddl.problems.datasets import text
+from mpiddl.problems.datasets import load_text
 from mpiddl.problems.hamlet import VOCAB_SIZE, masked_rows, next_character_rows
 from mpiddl.problems.parts import run_to_completion
 from mpiddl.problems.sampling import Batch
@@ -19,7 +19,7 @@ MODELS = ("hamlet_decoder", "hamlet_encoder", "hamlet_lstm")
 
 
 def test_labels_are_the_characters_that_follow():
-    numbers, alphabet = text("hamlet")
+    numbers, alphabet = load_text("hamlet")
     assert len(alphabet) == VOCAB_SIZE
     play, cut = "".join(alphabet[n] for n in numbers), len(numbers) * 9 // 10
     for rows, part in zip(next_character_rows(7, 40), (play[:cut], play[cut:]), strict=True):
@@ -34,7 +34,7 @@ def test_labels_are_the_characters_that_follow():
 
 
 def test_masked_characters_are_stored_as_labels():
-    numbers, (rows, _) = text("hamlet")[0], masked_rows(20, 4000)
+    numbers, (rows, _) = load_text("hamlet")[0], masked_rows(20, 4000)
     seen, positions, targets = rows[:, :20], rows[:, 20:23].astype(int), rows[:, 23:]
     assert rows.shape[1] == 26, "15 % of 20 positions"
     shown = np.take_along_axis(seen, positions, axis=1)
@@ -81,15 +81,15 @@ def test_sharded_training_matches_a_single_full_batch_worker(name):
 def test_communication_of_tied_weights_cannot_be_overlapped(order):
     task = problem("hamlet_decoder", 2, length=4, width=8, texts=4)
     line = Variant.parse(f"bsp / allreduce:ring / identity / {order} / sgd:0.1")
-    found = simulate(Run(line, task, 5, every=5, compute=0.1), Network(0.0, 1e-6))[0]
+    found = simulate(Run(line, task, 5, eval_every=5, compute_seconds=0.1), Network(0.0, 1e-6))[0]
     embedding = task.layout.views(task.start())[0]
-    assert found.exposed == pytest.approx(5 * 1e-6 * embedding.nbytes)  # the rest overlaps
+    assert found.exposed_seconds == pytest.approx(5 * 1e-6 * embedding.nbytes)  # the rest overlaps
 
 
 def test_bias_that_never_gets_a_gradient_stays_small():
     """Attention is invariant to a bias that is added to all keys."""
     task = problem("hamlet_decoder", 2, length=6, width=6, texts=16)
-    x = simulate(Run(recipes["one_bit_adam"](), task, 60, every=60))[0].x
+    x = simulate(Run(recipes["one_bit_adam"](), task, 60, eval_every=60))[0].x
     bias = task.layout.views(x)[task.layout.names.index("bias2")]
     assert abs(bias[6:12]).max() < 0.01 < 0.1 < abs(bias).max()
 
@@ -112,7 +112,9 @@ def test_short_run_beats_the_unigram_baseline(name):
         np.bincount(task._split_labels(task._rows)[1]) / task._split_labels(task._rows)[1].size
     )
     unigram_entropy = -frequencies @ np.log(np.maximum(frequencies, 1e-9))
-    run = Run(Variant.parse("bsp / allreduce / identity / whole / adam:0.02"), task, 40, every=40)
+    run = Run(
+        Variant.parse("bsp / allreduce / identity / whole / adam:0.02"), task, 40, eval_every=40
+    )
     before, after = simulate(run)[0].curve["loss"]
     assert before > unigram_entropy > 3.1
     assert after < unigram_entropy - 0.2

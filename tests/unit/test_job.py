@@ -13,23 +13,23 @@ from mpiddl.train import Run
 from mpiddl.variant import Variant
 
 JOB = Run(
-    Variant.parse("bsp / allreduce / identity / whole / sgd:0.1"), problem("iso", 2), clocks=2
+    Variant.parse("bsp / allreduce / identity / whole / sgd:0.1"), problem("iso", 2), rounds=2
 )
 
 
 @pytest.mark.parametrize(
     ("changed", "message"),
     [
-        ({"clocks": 0}, "clocks = 0"),
-        ({"clocks": 2.0}, "clocks = 2.0: must be an integer"),
-        ({"clocks": "2"}, "clocks = '2'"),
-        ({"every": 0}, "every = 0"),
-        ({"every": 1.5}, "every = 1.5"),
-        ({"compute": -1.0}, "compute = -1.0"),
-        ({"compute": float("nan")}, "compute = nan"),
-        ({"shares": (1.0, -1.0)}, "shares = -1.0"),
-        ({"shares": (1.0, 1.0, 1.0, 1.0, 1.0, 1.0, 1.0)}, "one number per layer"),
-        ({"shares": np.ones(1)}, "a tuple with one number per layer"),
+        ({"rounds": 0}, "clocks = 0"),
+        ({"rounds": 2.0}, "clocks = 2.0: must be an integer"),
+        ({"rounds": "2"}, "clocks = '2'"),
+        ({"eval_every": 0}, "every = 0"),
+        ({"eval_every": 1.5}, "every = 1.5"),
+        ({"compute_seconds": -1.0}, "compute = -1.0"),
+        ({"compute_seconds": float("nan")}, "compute = nan"),
+        ({"layer_costs": (1.0, -1.0)}, "shares = -1.0"),
+        ({"layer_costs": (1.0, 1.0, 1.0, 1.0, 1.0, 1.0, 1.0)}, "one number per layer"),
+        ({"layer_costs": np.ones(1)}, "a tuple with one number per layer"),
     ],
 )
 def test_invalid_number_is_named_in_the_error(changed, message):
@@ -54,7 +54,7 @@ def test_signature_covers_all_entries_of_an_array():
 def test_signature_stays_short_with_many_layers():
     line = Variant.parse("bsp / allreduce / identity / layerwise / sgd:0.1")
     few, many, other = (
-        Run(line, problem("nc", 2, d=d, layers=layers), clocks=2).signature
+        Run(line, problem("nc", 2, d=d, layers=layers), rounds=2).signature
         for d, layers in ((4, 2), (4000, 400), (4000, 200))
     )
     assert len(str(many)) < len(str(few)) + 20

@@ -5,11 +5,11 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from mpiddl.compression import Key
+from mpiddl.compression import MessageKey
 from mpiddl.compression.channels import parse_channel
 from mpiddl.errors import ConfigurationError
 
-KEY = Key(seed=3, sender=0, bucket=0)
+KEY = MessageKey(seed=3, sender=0, bucket=0)
 
 
 @pytest.mark.parametrize("beta", [1, 0.5, 0.1])
@@ -20,8 +20,8 @@ def test_residual_is_a_moving_average_of_compression_errors(beta):
         for memory in (f"lp:{beta}", "ef")
     )
     for v in rng.standard_normal((20, 8)):
-        state.send(v)
-        usual.send(v)
+        state.encode_message(v)
+        usual.encode_message(v)
         p = e + v
         lost = np.where(np.abs(p) >= np.sort(np.abs(p))[-2], 0, p)
         e = (1 - beta) * e + beta * lost

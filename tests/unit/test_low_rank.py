@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from mpiddl.compression import Key
+from mpiddl.compression import MessageKey
 from mpiddl.compression.channels import parse_channel
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import problem
@@ -29,7 +29,9 @@ def of_rank(r, seed=0, dtype=np.float64):
 
 def open_channels(text, ranks=3, dtype=np.float64, shapes=SHAPES, size=SIZE):
     like = np.zeros(size, dtype)
-    return [parse_channel(text).open(like, Key(1, i, 0, shapes=shapes)) for i in range(ranks)]
+    return [
+        parse_channel(text).open(like, MessageKey(1, i, 0, shapes=shapes)) for i in range(ranks)
+    ]
 
 
 def aggregate(states, vectors):
@@ -61,7 +63,7 @@ def test_powersgd_recovers_low_rank_matrices_with_orthonormal_factors(rank, dtyp
             assert np.allclose(
                 np.mean([state.decompressed() for state in states], axis=0), mean, atol=1e-5
             )
-            for _, p, _ in state.local.matrices:
+            for _, p, _ in state.own_factors.matrices:
                 assert np.abs(p.T @ p - np.eye(rank)).max() < 1e-6
 
 
@@ -72,7 +74,7 @@ def test_powersgd_handles_zero_and_rank_deficient_matrices(rank):
     states, later = open_channels(f"powersgd:{rank}"), of_rank(rank, seed=1)
     for v in (np.zeros(SIZE), of_rank(1), np.zeros(SIZE)):
         assert np.allclose(aggregate(states, [v] * 3)[0], v, atol=1e-12)
-        for _, p, _ in states[0].local.matrices:
+        for _, p, _ in states[0].own_factors.matrices:
             assert np.abs(p.T @ p - np.eye(rank)).max() < 1e-12
     aggregate(states, [later] * 3)
     assert np.allclose(aggregate(states, [later] * 3)[0], later, atol=1e-11)
@@ -132,10 +134,12 @@ def test_initial_factors_match_across_ranks_and_differ_across_layers():
 def test_point_to_point_powersgd_uses_local_factors():
     sender, receiver = open_channels("powersgd:2", 2)
     v = of_rank(2)
-    assert np.allclose(receiver.receive(0, sender.send(v)), v, atol=1e-11)
+    assert np.allclose(receiver.decode_message(0, sender.encode_message(v)), v, atol=1e-11)
     assert not any(
         np.array_equal(p, q)
-        for (_, p, _), (_, q, _) in zip(sender.local.matrices, receiver.local.matrices, strict=True)
+        for (_, p, _), (_, q, _) in zip(
+            sender.own_factors.matrices, receiver.own_factors.matrices, strict=True
+        )
     )
 
 
@@ -145,11 +149,14 @@ def test_equal_singular_values_attain_the_error_bound(b):
     v, lost = np.zeros(b), []
     v[: rows * (b // rows)] = np.eye(rows, b // rows).ravel()
     for turn in range(300):
-        payload, decoded = np.empty(compressor.wire(b, v.dtype).nbytes, np.uint8), np.empty(b)
-        compressor.encode(v, payload, Key(0, 0, 0, turn))
-        compressor.decode(payload, decoded, Key(0, 0, 0, turn))
+        payload, decoded = (
+            np.empty(compressor.wire_format(b, v.dtype).nbytes, np.uint8),
+            np.empty(b),
+        )
+        compressor.encode(v, payload, MessageKey(0, 0, 0, turn))
+        compressor.decode(payload, decoded, MessageKey(0, 0, 0, turn))
         lost.append(((decoded - v) ** 2).sum() / rows)
-    assert np.mean(lost) == pytest.approx(1 - compressor.quality(b).delta, rel=1e-10)
+    assert np.mean(lost) == pytest.approx(1 - compressor.error_bound(b).delta, rel=1e-10)
 
 
 @pytest.mark.parametrize(
@@ -169,9 +176,9 @@ def test_atomo_samples_with_variance_minimizing_probabilities(rank):
     v, compressor = (u * values @ w.T).ravel(), parse_channel(f"atomo:{rank}").compressor
     compressor, lost, decoded = compressor.for_shapes(((10, 12),)), [], np.empty(120)
     for turn in range(600):
-        payload = np.empty(compressor.wire(120, v.dtype).nbytes, np.uint8)
-        compressor.encode(v, payload, Key(0, 0, 0, turn))
-        compressor.decode(payload, decoded, Key(0, 0, 0, turn))
+        payload = np.empty(compressor.wire_format(120, v.dtype).nbytes, np.uint8)
+        compressor.encode(v, payload, MessageKey(0, 0, 0, turn))
+        compressor.decode(payload, decoded, MessageKey(0, 0, 0, turn))
         lost.append(((decoded - v) ** 2).sum())
         assert np.linalg.matrix_rank(decoded.reshape(10, 12), 1e-9) <= rank
     scales = np.geomspace(0.01, 10, 4000)[:, None]
@@ -212,7 +219,7 @@ def test_nan_does_not_corrupt_the_gradiveq_basis():
 def test_gradiveq_sends_coefficients_between_uncompressed_rounds():
     spec = "bsp / allreduce:ring / ef+gradiveq:2,every=3 / whole / sgd:1"
     task = problem("digits_mlp", 3)
-    job = Run(Variant.parse(spec), task, 7, every=1)
+    job = Run(Variant.parse(spec), task, 7, eval_every=1)
     first, _ = factor_entries(task.layout.size, 2, task.layout.shapes)
     sizes = [task.layout.size if clock % 3 == 0 else first for clock in range(7)]
     bytes_of = [ALLREDUCE["ring"].at(n=3, b=size, w=8).bytes for size in sizes]

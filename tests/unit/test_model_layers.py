@@ -7,16 +7,16 @@ from typing import Any
 import numpy as np
 import pytest
 
-from mpiddl.problems import NEED, READY
-from mpiddl.problems.parts import Chain, Layer, run_to_completion
+from mpiddl.problems import GRAD_READY, PARAMS_NEEDED
+from mpiddl.problems.parts import Layer, Sequential, run_to_completion
 from mpiddl.problems.parts.attention import Attention
 from mpiddl.problems.parts.convolution import Convolution
 from mpiddl.problems.parts.dense import Dense, perceptron
 from mpiddl.problems.parts.gelu import Gelu
 from mpiddl.problems.parts.lstm import LSTM
 from mpiddl.problems.parts.masked import MaskedPrediction
-from mpiddl.problems.parts.norm import Norm
-from mpiddl.problems.parts.pool import Pool, Reshape
+from mpiddl.problems.parts.norm import LayerNorm
+from mpiddl.problems.parts.pool import AvgPool, Reshape
 from mpiddl.problems.parts.positional import PositionalEmbedding
 from mpiddl.problems.parts.residual import Residual
 from mpiddl.problems.parts.tanh import Tanh
@@ -38,15 +38,15 @@ LAYERS: dict[str, tuple[Layer, Any]] = {
     "lstm": (LSTM(3), (2, 4, 12)),
     "convolution": (Convolution(2, 3), (2, 4, 6, 2)),
     "convolution of one channel": (Convolution(1, 3, 5), (2, 4, 6, 1)),
-    "pool": (Pool(), (2, 4, 6, 3)),
+    "pool": (AvgPool(), (2, 4, 6, 3)),
     "shaped": (Reshape(2, 3), (4, 6)),
-    "norm": (Norm(5), (2, 4, 5)),
+    "norm": (LayerNorm(5), (2, 4, 5)),
     "places": (PositionalEmbedding(4, 5), (2, 4, 5)),
-    "residual": (Residual(Chain(Norm(5), Dense(5, 5), Tanh())), (4, 5)),
+    "residual": (Residual(Sequential(LayerNorm(5), Dense(5, 5), Tanh())), (4, 5)),
     "tanh": (Tanh(), (4, 5)),
-    "tied": (TiedEmbedding(6, 4, Chain(Dense(4, 16), LSTM(4))), TEXT),
+    "tied": (TiedEmbedding(6, 4, Sequential(Dense(4, 16), LSTM(4))), TEXT),
     "transformer": (transformer(4, 6, heads=2, blocks=2, causal=True), (2, 4, 6)),
-    "chain": (Chain(Dense(5, 4), Tanh(), Chain(Tanh(), Dense(4, 3)), Tanh()), (4, 5)),
+    "chain": (Sequential(Dense(5, 4), Tanh(), Sequential(Tanh(), Dense(4, 3)), Tanh()), (4, 5)),
 }
 every = pytest.mark.parametrize("name", LAYERS)
 
@@ -107,7 +107,7 @@ def test_arrays_are_accessed_only_between_need_and_ready(name):
             except StopIteration as end:
                 return end.value
             events.append((event, i))
-            if event is NEED:
+            if event is PARAMS_NEEDED:
                 seen[i][...] = w[i]
             else:
                 got[i][...] = g[i]
@@ -116,7 +116,9 @@ def test_arrays_are_accessed_only_between_need_and_ready(name):
     _, kept = watched(layer(seen, a))
     back = watched(layer.backpropagate(seen, kept, e, g))
     numbers = range(len(w))
-    assert events == [(NEED, i) for i in numbers] + [(READY, i) for i in reversed(numbers)]
+    assert events == [(PARAMS_NEEDED, i) for i in numbers] + [
+        (GRAD_READY, i) for i in reversed(numbers)
+    ]
     assert all(map(np.array_equal, [*got, back], plain))
     assert all(np.isnan(each).all() for each in g)
     assert np.array_equal(a, given), "another layer may keep it"

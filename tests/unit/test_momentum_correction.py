@@ -6,16 +6,16 @@ import numpy as np
 import pytest
 
 import mpiddl
-from mpiddl.compression import Key
+from mpiddl.compression import MessageKey
 from mpiddl.compression.channels import parse_channel
 from mpiddl.errors import ConfigurationError
 
-KEY = Key(seed=3, sender=0, bucket=0)
+KEY = MessageKey(seed=3, sender=0, bucket=0)
 
 
 def model(spec, clocks=60):
     variant = mpiddl.Variant.parse(spec)
-    job = mpiddl.Run(variant, mpiddl.problem("breast_cancer", workers=3), clocks=clocks)
+    job = mpiddl.Run(variant, mpiddl.problem("breast_cancer", workers=3), rounds=clocks)
     return mpiddl.simulate(job)[0].x
 
 
@@ -44,11 +44,11 @@ def test_default_equals_error_feedback_with_local_momentum():
 
 def test_updates_match_the_published_recursion():
     rng = np.random.default_rng(0)
-    state = parse_channel("mc:0.7,mask=yes,clip=4+topk:0.25").open(np.zeros(8), Key(3, 0, 0))
+    state = parse_channel("mc:0.7,mask=yes,clip=4+topk:0.25").open(np.zeros(8), MessageKey(3, 0, 0))
     u, v = np.zeros(8), np.zeros(8)
     for _ in range(20):
         g = rng.standard_normal(8) * 2
-        state.send(g)
+        state.encode_message(g)
         u = 0.7 * u + g * min(1, 4 / np.linalg.norm(g))
         v += u
         chosen = np.argsort(-np.abs(v))[:2]
@@ -68,18 +68,20 @@ def test_sent_plus_residual_equals_the_sum_of_momentum_updates(compressor):
         g = rng.standard_normal(16)
         momentum = 0.9 * momentum + g
         inputs += momentum
-        state.send(g)
+        state.encode_message(g)
         decoded += state.decompressed()
     assert np.allclose(decoded + state.residual, inputs, rtol=0, atol=1e-10)
 
 
 def test_clipping_norm_scales_with_inverse_sqrt_of_workers():
     for v, n in [(np.array([3.0, 4.0]), 1), (np.array([3e200, 4e200]), 4), (np.zeros(2), 4)]:
-        state = parse_channel("mc:0,clip=2+identity").open(np.zeros(2), Key(3, 0, 0, senders=n))
-        state.send(v)
+        state = parse_channel("mc:0,clip=2+identity").open(
+            np.zeros(2), MessageKey(3, 0, 0, senders=n)
+        )
+        state.encode_message(v)
         assert np.allclose(state.decompressed(), np.array([1.2, 1.6]) / n**0.5 if v.any() else v)
     short = np.array([0.5, 0.5])
-    state.send(short)
+    state.encode_message(short)
     assert np.array_equal(state.decompressed(), short)
 
 

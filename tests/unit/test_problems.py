@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 
 from mpiddl.errors import ConfigurationError
-from mpiddl.problems import NEED, READY, Event, problems
+from mpiddl.problems import GRAD_READY, PARAMS_NEEDED, Event, problems
 from mpiddl.problems.quadratic import SPECTRUM, Quadratic
 
 WORKERS, SEED = 3, 5
@@ -94,12 +94,14 @@ def check_events(problem: Any) -> None:
     for event, layer in problem.gradient(seen, batch, out):
         events.append((event, layer))
         span = problem.layout.span(layer)
-        if event is NEED:
+        if event is PARAMS_NEEDED:
             seen[span] = x[span]
         else:
             got[span] = out[span]
             seen[span] = out[span] = np.nan
-    assert events == [(NEED, i) for i in layers] + [(READY, i) for i in reversed(layers)]
+    assert events == [(PARAMS_NEEDED, i) for i in layers] + [
+        (GRAD_READY, i) for i in reversed(layers)
+    ]
     assert np.array_equal(got, plain), "a gradient depends on what it must not read"
     assert np.isnan(out).all(), "a gradient was written after READY"
 
@@ -111,29 +113,29 @@ def test_need_precedes_reads_and_ready_follows_writes(name, options):
 
 def reads_early(self: Any, x: Any, batch: Any, out: Any) -> Iterator[tuple[Event, int]]:
     out[:] = self._spectrum * x
-    yield from ((NEED, 0), (NEED, 1), (READY, 1), (READY, 0))
+    yield from ((PARAMS_NEEDED, 0), (PARAMS_NEEDED, 1), (GRAD_READY, 1), (GRAD_READY, 0))
 
 
 def reads_late(self: Any, x: Any, batch: Any, out: Any) -> Iterator[tuple[Event, int]]:
-    yield from ((NEED, 0), (NEED, 1))
+    yield from ((PARAMS_NEEDED, 0), (PARAMS_NEEDED, 1))
     out[5:] = x[5:]
-    yield READY, 1
+    yield GRAD_READY, 1
     out[:5] = x[:5] + x[5:]
-    yield READY, 0
+    yield GRAD_READY, 0
 
 
 def writes_late(self: Any, x: Any, batch: Any, out: Any) -> Iterator[tuple[Event, int]]:
-    yield from ((NEED, 0), (NEED, 1))
+    yield from ((PARAMS_NEEDED, 0), (PARAMS_NEEDED, 1))
     out[:] = x
     kept = out.copy()
-    yield from ((READY, 1), (READY, 0))
+    yield from ((GRAD_READY, 1), (GRAD_READY, 0))
     out[:] = kept
 
 
 def wrong_order(self: Any, x: Any, batch: Any, out: Any) -> Iterator[tuple[Event, int]]:
-    yield from ((NEED, 0), (NEED, 1))
+    yield from ((PARAMS_NEEDED, 0), (PARAMS_NEEDED, 1))
     out[:] = x
-    yield from ((READY, 0), (READY, 1))
+    yield from ((GRAD_READY, 0), (GRAD_READY, 1))
 
 
 @pytest.mark.parametrize("broken", [reads_early, reads_late, writes_late, wrong_order])

@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 
 from mpiddl.errors import ConfigurationError
-from mpiddl.problems import NEED, READY, problem
+from mpiddl.problems import GRAD_READY, PARAMS_NEEDED, problem
 from mpiddl.problems.digits import digits_rows
 from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
@@ -66,7 +66,7 @@ def test_module_trains_like_the_builtin_network(sharding):
         "ssp:1 / ps / ef+topk:0.2 / fused:4KB / sgd:0.3",
     ):
         ours, other = (
-            simulate(Run(Variant.parse(line), each, 6, every=3)) for each in (own, theirs)
+            simulate(Run(Variant.parse(line), each, 6, eval_every=3)) for each in (own, theirs)
         )
         for a, b in zip(ours, other, strict=True):
             assert np.allclose(a.x, b.x, rtol=1e-9, atol=1e-12)
@@ -78,7 +78,9 @@ def test_parameters_share_memory_and_become_ready_in_reverse_order():
     one = make_problem(nn.Sequential(nn.Linear(64, 8), nn.Tanh(), nn.Linear(8, 10)))
     x = one.start()
     out, events = run_step(one, x=x)
-    assert events == [(NEED, k) for k in range(4)] + [(READY, k) for k in (3, 2, 1, 0)]
+    assert events == [(PARAMS_NEEDED, k) for k in range(4)] + [
+        (GRAD_READY, k) for k in (3, 2, 1, 0)
+    ]
     parameters = [*one._copies[0].module.parameters()]
     for k, parameter in enumerate(parameters):
         span = one.layout.span(k)
@@ -107,7 +109,7 @@ def test_layer_is_ready_while_the_backward_pass_continues():
     one = make_problem(nn.Sequential(nn.Linear(64, 8), Between(), nn.Linear(8, 10)))
     x = one.start()
     for event in one.gradient(x, one.batch(0, 0), np.empty_like(x)):
-        if event == (READY, 2):
+        if event == (GRAD_READY, 2):
             received.set()
     assert in_time == [True]
 
@@ -138,7 +140,7 @@ def test_shared_frozen_unused_and_sparse_parameters():
         f"{name}.{kind}" for name in ("unused", "first") for kind in ("weight", "bias")
     ) + ("words.weight", "last.weight", "last.bias")
     out, events = run_step(one, worker=1, step=3)
-    assert [layer for event, layer in events if event is READY] == [6, 5, 4, 3, 2, 1, 0]
+    assert [layer for event, layer in events if event is GRAD_READY] == [6, 5, 4, 3, 2, 1, 0]
     torch.manual_seed(99)
     assert np.array_equal(run_step(one, worker=1, step=3)[0], out)  # whatever torch drew before
     assert not np.array_equal(run_step(one, worker=1, step=4)[0], out)
@@ -168,7 +170,7 @@ def test_full_gradient_matches_finite_differences_with_batch_norm():
     past(torch.randn(9, 64, dtype=torch.float64) + 5)
     one = make_problem(past)
     x = one.start()
-    module = one.holding(x)
+    module = one.to_module(x)
     means = one._fetch(np.arange(208))[0] @ module[0].weight.T + module[0].bias
     assert torch.allclose(module[1].running_mean, means.mean(0))  # recomputed for this model
     run_step(one)
@@ -215,6 +217,6 @@ def test_batch_norm_statistics_are_right_for_rows_stored_by_class(shuffle, drop_
     batches = DataLoader(TensorDataset(inputs, labels), 32, shuffle, drop_last=drop_last)
     module = nn.Sequential(nn.BatchNorm1d(4), nn.Linear(4, 3))
     one = TorchProblem(module, nn.CrossEntropyLoss(), batches, 2)
-    norm = one.holding(one.start())[0]
+    norm = one.to_module(one.start())[0]
     torch.testing.assert_close(norm.running_var, inputs.var(0), rtol=0.1, atol=0)  # 7, not 1
     torch.testing.assert_close(norm.running_mean, inputs.mean(0), rtol=0.05, atol=0)

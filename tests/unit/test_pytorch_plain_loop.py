@@ -19,7 +19,7 @@ import pytest
 
 from mpiddl import Run, Variant, simulate
 from mpiddl.errors import ConfigurationError
-from mpiddl.runtime.agreement import DATA, digests
+from mpiddl.runtime.agreement import DATA_KEY, digests
 
 torch = pytest.importorskip("torch", reason="PyTorch is not installed: pip install mpiddl[torch]")
 
@@ -276,7 +276,7 @@ def plain_loop(replicas, loader=LOADER, context=nullcontext):
 
 
 def train(problem, line=BSP, steps=STEPS, every=STEPS):
-    return simulate(Run(Variant.parse(line), problem, steps, every=every))[0]
+    return simulate(Run(Variant.parse(line), problem, steps, eval_every=every))[0]
 
 
 def step_once(problem, x, step):
@@ -298,7 +298,7 @@ def test_training_equals_a_plain_loop(case, overlap):
     np.testing.assert_allclose(result.x, flat(module, loss), atol=1e-12, rtol=0)
     assert np.array_equal(flat(*given), problem.start())
     assert all(one.grad is None for one in parameters(*given))
-    held = problem.holding(result.x)
+    held = problem.to_module(result.x)
     torch.testing.assert_close(held.state_dict(), module.state_dict())
     torch.testing.assert_close(held(INPUTS), module.eval()(INPUTS))
     getattr(loss, "eval", list)()
@@ -365,18 +365,18 @@ def test_state_dict_resumes_bitwise(case):
     assert np.array_equal(step_once(resumed, x, 3), expected)
     assert not np.array_equal(step_once(reset, x, 3), expected)
     assert first.loss(x) != loss
-    with first.restored(state):
+    with first.use_buffers(state):
         assert first.loss(x) == loss
 
 
 def test_recomputing_batch_norm_changes_no_other_state():
     problem = TorchProblem(nn.Sequential(stateful(), nn.BatchNorm1d(3)), CE, LOADER, 2)
-    assert problem.holding(train(problem).x)[0][1].calls == 1 + STEPS
+    assert problem.to_module(train(problem).x)[0][1].calls == 1 + STEPS
 
 
 def test_training_continues_from_holding_in_the_former_modes():
     first = TorchProblem(*build("frozen batch norm"), LOADER, 2)
-    held = first.holding(first.start())
+    held = first.to_module(first.start())
     assert not any(one.training for one in held.modules())
     assert np.array_equal(train(TorchProblem(held, CE, LOADER, 2)).x, train(first).x)
 
@@ -384,13 +384,13 @@ def test_training_continues_from_holding_in_the_former_modes():
 def test_holding_returns_an_ordinary_module():
     problem = TorchProblem(net(), temperature(), LOADER, 2)
     x = train(problem).x
-    torch.save(held := problem.holding(x), file := io.BytesIO())
+    torch.save(held := problem.to_module(x), file := io.BytesIO())
     assert b"mpiddl.pytorch" not in file.getvalue()
     assert all(
         p.untyped_storage().nbytes() == p.nbytes and p.grad is None for p in held.parameters()
     )
     assert problem.layout.names[-1] == "loss.scale"
-    assert problem.trained_loss(x).scale.item() == x[-1] != 2
+    assert problem.to_loss_fn(x).scale.item() == x[-1] != 2
 
 
 class Curriculum(data.Sampler):
@@ -625,7 +625,7 @@ class Augmented(data.Dataset):
 
 def test_ranks_compare_samples_but_not_their_augmentation():
     def of(samples, **options):
-        return digests(TorchProblem(net(), CE, data.DataLoader(samples, 2, **options), 2))[DATA]
+        return digests(TorchProblem(net(), CE, data.DataLoader(samples, 2, **options), 2))[DATA_KEY]
 
     for noise in (random.random, np.random.default_rng().random):
         assert of(Augmented(noise)) == of(Augmented(noise)) != of(Augmented(noise, LABELS.flip(0)))
@@ -649,4 +649,4 @@ def test_each_run_and_curve_point_has_its_own_buffers():
     problem = TorchProblem(*build("stateful"), LOADER, 2)
     short, long = train(problem, steps=2, every=1), train(problem, every=1)
     assert np.array_equal(short.curve["loss"], long.curve["loss"][:3])
-    assert [problem.holding(one.x)[1].calls for one in (short, long)] == [3, 5]
+    assert [problem.to_module(one.x)[1].calls for one in (short, long)] == [3, 5]

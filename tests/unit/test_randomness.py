@@ -7,7 +7,7 @@ import sys
 import numpy as np
 import pytest
 
-from mpiddl.compression import Key, Unbiased, compressors
+from mpiddl.compression import MessageKey, Unbiased, compressors
 from mpiddl.compression.atomo import Atomo
 from mpiddl.compression.fp16 import Half
 from mpiddl.compression.qsgd import QSGD
@@ -22,15 +22,17 @@ COMPRESSORS = [
     *(compressors.parse(name) for name in compressors if name not in SILENT),
     *(RandK(0.3), RandK(0.3, "shared"), QSGD(1), QSGD(2), QSGD(3), QSGD(300), Atomo(1)),
 ]
-UNBIASED = [compressor for compressor in COMPRESSORS if isinstance(compressor.quality(B), Unbiased)]
+UNBIASED = [
+    compressor for compressor in COMPRESSORS if isinstance(compressor.error_bound(B), Unbiased)
+]
 unbiased = pytest.mark.parametrize("compressor", UNBIASED, ids=str)
 
 
 def roundtrip(compressor, v, sender=0, turn=0):
     """Return v after compression and decompression."""
     payload, key = (
-        np.empty(compressor.wire(v.size, v.dtype).nbytes, np.uint8),
-        Key(5, sender, 0, turn),
+        np.empty(compressor.wire_format(v.size, v.dtype).nbytes, np.uint8),
+        MessageKey(5, sender, 0, turn),
     )
     used = compressor.encode(v, payload, key)
     out = np.empty_like(v)
@@ -59,7 +61,7 @@ def test_compressor_is_unbiased(compressor, dtype):
 
 
 def test_every_key_field_changes_the_random_stream():
-    key = Key(5, 1, 1, sequence=1, shard=1, depth=1)
+    key = MessageKey(5, 1, 1, sequence=1, shard=1, depth=1)
     names = ("seed", "bucket", "sequence", "shard", "depth")
     others = [key, *(key._replace(**{name: 2}) for name in names)]
     neighbour = key._replace(sender=2)
@@ -93,7 +95,7 @@ def mean_error2(compressor, v, senders, draws=1000):
 @pytest.mark.sampled(most=3)
 @unbiased
 def test_errors_of_independent_senders_average_out(compressor):
-    quality, n = compressor.quality(B), 5
+    quality, n = compressor.error_bound(B), 5
     mean, se = mean_error2(compressor, vector(), n, draws=400)
     assert mean - 4 * se <= quality.omega / (n if quality.independent else 1) + 1e-12
 
@@ -102,15 +104,15 @@ def test_errors_of_independent_senders_average_out(compressor):
 @pytest.mark.parametrize("ratio", [0.1, 0.5])
 def test_shared_mask_errors_are_dependent_and_do_not_average_out(ratio):
     shared, private = RandK(ratio, "shared"), RandK(ratio)
-    assert private.quality(B).independent
-    assert not shared.quality(B).independent
+    assert private.error_bound(B).independent
+    assert not shared.error_bound(B).independent
     mean, se = mean_error2(shared, vector(), 5, draws=400)
-    assert mean - 4 * se > 2 * shared.quality(B).omega / 5  # the bound under independence
+    assert mean - 4 * se > 2 * shared.error_bound(B).omega / 5  # the bound under independence
 
 
 @pytest.mark.parametrize("compressor", [RandK(0.1), RandK(0.5), RandK(0.5, "shared")], ids=str)
 def test_randk_attains_its_variance_bound_on_every_vector(compressor):
-    omega = compressor.quality(B).omega
+    omega = compressor.error_bound(B).omega
     for v in (np.ones(B), -np.ones(B)):
         assert ((roundtrip(compressor, v) - v) ** 2).sum() == pytest.approx(omega * B, rel=1e-14)
     mean, se = mean_error2(compressor, vector(), 1)
@@ -122,8 +124,8 @@ def test_randk_attains_its_variance_bound_on_every_vector(compressor):
 def test_one_level_qsgd_attains_its_variance_bound_on_equal_magnitudes(b):
     v = np.where(np.arange(b) % 2, 1.0, -1.0)
     mean, se = mean_error2(QSGD(1), v, 1)
-    assert abs(mean - QSGD(1).quality(b).omega) <= 4.5 * se + 1e-12
-    assert QSGD(1).quality(b).omega == np.sqrt(b) - 1
+    assert abs(mean - QSGD(1).error_bound(b).omega) <= 4.5 * se + 1e-12
+    assert QSGD(1).error_bound(b).omega == np.sqrt(b) - 1
 
 
 @pytest.mark.parametrize("s", [1, 2, 4, 16])
@@ -136,7 +138,7 @@ def test_exact_variance_of_levels_stays_within_omega(s):
             ratio = s * np.abs(v) / np.linalg.norm(v)
             fraction = ratio - np.floor(ratio)
             variance = (fraction * (1 - fraction)).sum() / s**2
-            omega = QSGD(s).quality(b).omega
+            omega = QSGD(s).error_bound(b).omega
             assert variance <= omega + 1e-12
             worst = max(worst, variance / omega if omega else 0)
     assert worst > 0.7
@@ -163,7 +165,7 @@ def test_senders_share_a_mask_only_if_requested():
             np.array_equal(roundtrip(compressor, v, sender=0), roundtrip(compressor, v, sender=1))
             == same
         )
-        assert compressor.linear == same
+        assert compressor.allreducible == same
 
 
 @unbiased

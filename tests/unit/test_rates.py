@@ -16,9 +16,9 @@ from mpiddl.optim.rates import (
     Step,
     Warmup,
     as_rate,
-    decreasing,
-    factors,
+    decreasing_rate,
     rate_at,
+    rate_factors,
 )
 
 lengths = st.integers(1, 10**6)
@@ -61,7 +61,7 @@ def test_factors_are_multiplied(some, t):
 
 
 def test_every_factor_is_in_the_strategy():
-    assert set(factors) == {"sqrt", "decay", "step", "warmup", "cosine"}
+    assert set(rate_factors) == {"sqrt", "decay", "step", "warmup", "cosine"}
 
 
 @given(lengths)
@@ -94,7 +94,7 @@ def test_sqrt_and_decay():
 
 @given(st.floats(1e-3, 1e3), st.floats(1e-3, 1e3), st.integers(0, 10**6))
 def test_decreasing_matches_the_formula(mu, a, t):
-    assert decreasing(mu, a)(t) == pytest.approx(1 / (mu * (t + a)), rel=1e-12)
+    assert decreasing_rate(mu, a)(t) == pytest.approx(1 / (mu * (t + a)), rel=1e-12)
 
 
 def test_rate_without_factors_is_a_number():
@@ -134,4 +134,4 @@ def test_invalid_step_size_error_states_the_allowed_values(text, message):
 @pytest.mark.parametrize(("mu", "a"), [(0, 1), (1, 0), (-1, 2), (float("nan"), 1)])
 def test_decreasing_steps_need_a_strongly_convex_problem(mu, a):
     with pytest.raises(ConfigurationError, match="mu > 0"):
-        decreasing(mu, a)
+        decreasing_rate(mu, a)

@@ -7,7 +7,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from mpiddl.errors import ConfigurationError
-from mpiddl.layout import Bucket, Layout, Plan
+from mpiddl.layout import Bucket, BucketPlan, Layout
 from mpiddl.schedule import schedules
 from mpiddl.schedule.fused import Fused
 from mpiddl.schedule.sizes import in_bytes
@@ -56,14 +56,16 @@ def test_invalid_plans_are_detected():
 
     def plan(*cuts):
         pairs = enumerate(zip((0, *cuts), (*cuts, 3), strict=True))
-        return Plan(tuple(Bucket(i, slice(10 * a, 10 * b), range(a, b)) for i, (a, b) in pairs))
+        return BucketPlan(
+            tuple(Bucket(i, slice(10 * a, 10 * b), range(a, b)) for i, (a, b) in pairs)
+        )
 
     assert not faults(plan(1), of, 80, 4)
     assert "too large" in faults(plan(), of, 80, 4)
     assert "the layer before would have fitted" in faults(plan(2), of, 80, 4)
     assert "the layer before would have fitted" in faults(plan(1, 2), of, 80, 4)
-    assert "does not cover" in faults(Plan(plan(1, 2).buckets[:2]), of, 80, 4)
-    cut = Plan((Bucket(0, slice(0, 15), range(2)), Bucket(1, slice(15, 30), range(1, 3))))
+    assert "does not cover" in faults(BucketPlan(plan(1, 2).buckets[:2]), of, 80, 4)
+    cut = BucketPlan((Bucket(0, slice(0, 15), range(2)), Bucket(1, slice(15, 30), range(1, 3))))
     assert "cuts a layer" in faults(cut, of, 80, 4)
     assert "layers are not each in one bucket, in order" in faults(cut, of, 80, 4)
 
@@ -88,7 +90,7 @@ def test_every_schedule_partitions_the_vector(text, of, width):
     assert plan.buckets[-1].span.stop == of.size
     for layer in range(len(of.names)):
         span = of.span(layer)
-        parts = [bucket.span for bucket in plan.touching(layer)]
+        parts = [bucket.span for bucket in plan.overlapping(layer)]
         held = sum(min(p.stop, span.stop) - max(p.start, span.start) for p in parts)
         assert held == span.stop - span.start
 

@@ -52,13 +52,13 @@ def test_replicated_workers_share_all_rows():
     shards = replicated(7, 3)
     assert all(np.array_equal(rows, np.arange(7)) for rows in shards.rows)
     assert shards.weights == (1.0, 1.0, 1.0)
-    assert shards.shared
+    assert shards.is_replicated
     assert shards.distinct_workers == range(1)
 
 
 def test_disjoint_data_counts_as_shared_only_for_one_worker():
-    assert disjoint(7, 1, 0).shared
-    assert not disjoint(7, 2, 0).shared
+    assert disjoint(7, 1, 0).is_replicated
+    assert not disjoint(7, 2, 0).is_replicated
 
 
 @pytest.mark.parametrize(("samples", "workers", "message"), [(0, 2, "samples"), (5, 0, "workers")])

@@ -7,7 +7,7 @@ import pytest
 
 from mpiddl.comm import node
 from mpiddl.comm.collectives import halving_doubling
-from mpiddl.comm.simulated import World
+from mpiddl.comm.simulated import Simulator
 
 
 def nodes(n, sync=lambda: None):
@@ -30,7 +30,7 @@ def test_any_interleaving_gives_the_result_of_halving_doubling(n, monkeypatch):
     tables = [random.standard_normal((n, b), "f4") for b in (0, 1, 9, 9, 1000, 4096, 4097, 16_385)]
     expected = [table.copy() for table in tables]
     for table in expected:
-        world, total = World(n), np.empty_like(table[0])
+        world, total = Simulator(n), np.empty_like(table[0])
         ranks[0].sum(table, total)
         world.run(lambda comm, _, table=table: halving_doubling.allreduce(comm, table[comm.rank]))
         assert np.array_equal(total, table[0])

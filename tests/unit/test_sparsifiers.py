@@ -5,15 +5,18 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from mpiddl.compression import Key, compressors
+from mpiddl.compression import MessageKey, compressors
 from mpiddl.compression.channels import parse_channel
 from mpiddl.errors import ConfigurationError
 
 
 def roundtrip(text, v, turn=0):
     """Return the decompressed v and its payload."""
-    compressor, key, v = compressors.parse(text), Key(5, 0, 0, turn), np.asarray(v, float)
-    payload, out = np.zeros(compressor.wire(v.size, v.dtype).nbytes, np.uint8), np.empty_like(v)
+    compressor, key, v = compressors.parse(text), MessageKey(5, 0, 0, turn), np.asarray(v, float)
+    payload, out = (
+        np.zeros(compressor.wire_format(v.size, v.dtype).nbytes, np.uint8),
+        np.empty_like(v),
+    )
     sent = payload[: compressor.encode(v, payload, key)]
     compressor.decode(sent, out, key)
     return out, sent
@@ -54,7 +57,7 @@ def test_sampled_selects_about_k_entries_and_never_more(power, least, most):
 @pytest.mark.filterwarnings("error")
 def test_threshold_beyond_the_dtype_range_selects_only_the_largest():
     compressor, v = compressors.parse("threshold:1e300"), np.array([1, -3, 0, 3], np.float32)
-    assert compressor.select(v, Key(5, 0, 0)).tolist() == [1]
+    assert compressor.select(v, MessageKey(5, 0, 0)).tolist() == [1]
 
 
 def test_sampled_count_matches_order_statistics():
@@ -115,7 +118,7 @@ def test_binary_sends_the_sign_with_less_error():
 )
 def test_worst_case_vectors_attain_the_error_bound(text, worst):
     lost = ((roundtrip(text, worst)[0] - worst) ** 2).sum() / (np.array(worst) ** 2).sum()
-    assert lost == pytest.approx(1 - compressors.parse(text).quality(100).delta, abs=1e-6)
+    assert lost == pytest.approx(1 - compressors.parse(text).error_bound(100).delta, abs=1e-6)
 
 
 def test_optimal_keeps_large_entries_and_sends_the_rest_at_one_magnitude():
@@ -129,11 +132,11 @@ def test_optimal_keeps_large_entries_and_sends_the_rest_at_one_magnitude():
 def test_variance_delays_entries_until_they_exceed_the_noise():
     """With times=2.5 a constant entry is sent in every third message, and noise nearly never."""
     rng, b = np.random.default_rng(0), 400
-    state = parse_channel("ef+variance:2.5").open(np.zeros(b), Key(5, 0, 0))
+    state = parse_channel("ef+variance:2.5").open(np.zeros(b), MessageKey(5, 0, 0))
     counts, inputs, sent = np.zeros(b), np.zeros(b), np.zeros(b)
     for _ in range(300):
         v = np.where(np.arange(b) < b // 2, 0.1, rng.standard_normal(b))
-        state.send(v)
+        state.encode_message(v)
         counts += state.decompressed() != 0
         inputs += v
         sent += state.decompressed()

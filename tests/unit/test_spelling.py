@@ -10,12 +10,12 @@ from dataclasses import dataclass, fields, replace
 import pytest
 
 from mpiddl.architecture import architectures
-from mpiddl.compression import compressors, memories
+from mpiddl.compression import channel_types, compressors
 from mpiddl.compression.direct import MemorylessChannel
 from mpiddl.errors import ConfigurationError
-from mpiddl.optim import Optimizers, Pair, optimizers
+from mpiddl.optim import InnerOuterPair, Optimizers, optimizers
 from mpiddl.recipes import recipes
-from mpiddl.registry import Described, Registry
+from mpiddl.registry import ComponentSpec, Registry
 from mpiddl.schedule import schedules
 from mpiddl.spelling import normalized_parts
 from mpiddl.synchronization import synchronizations
@@ -91,7 +91,7 @@ def test_text_options_of_a_plugin_keep_their_spelling():
 
     @registry.register("MyPlan")
     @dataclass(frozen=True)
-    class Plugin(Described):
+    class Plugin(ComponentSpec):
         label: str
         K: int = 0
         k: int = 0
@@ -143,9 +143,11 @@ def test_random_variants_parse_back():
                 compressor = replace(compressor, inner=compressors["qsgd"](rng.randint(1, 9)))
         channel = MemorylessChannel(compressor)
         if rng.random() < 0.3:
-            channel = drawn(rng, memories, compressors["topk"](rng.random()))
+            channel = drawn(rng, channel_types, compressors["topk"](rng.random()))
         rules = [rng.choice([None, drawn(rng, optimizers)]), drawn(rng, optimizers)]
-        pair = Optimizers(*next(([rule] * 2 for rule in rules if isinstance(rule, Pair)), rules))
+        pair = Optimizers(
+            *next(([rule] * 2 for rule in rules if isinstance(rule, InnerOuterPair)), rules)
+        )
         sync, architecture = drawn(rng, synchronizations), drawn(rng, architectures)
         variant = Variant(sync, architecture, channel, drawn(rng, schedules), pair)
         assert parse(str(variant)) == variant

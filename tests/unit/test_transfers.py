@@ -141,18 +141,18 @@ def test_completions_are_found_in_any_order(transfers):
     in_flight, sends = [], []
     for _ in range(300):
         for _ in range(rng.randrange(4)):
-            sends.append(Outgoing(f"send {len(sends)}", None, parts=rng.randrange(1, 4)))
-            for _ in range(sends[-1].parts):
+            sends.append(Outgoing(f"send {len(sends)}", None, rng.randrange(1, 4)))
+            for _ in range(sends[-1].chunks_left):
                 in_flight.append((Posted(), sends[-1]))
                 transfers.watch(*in_flight[-1])
         rng.shuffle(in_flight)
         ended = [in_flight.pop() for _ in range(min(len(in_flight), rng.randrange(6)))]
-        before = {id(send): send.parts for _, send in ended}
+        before = {id(send): send.chunks_left for _, send in ended}
         for request, _ in ended:
             request.count = 0
         assert poll(transfers) == bool(ended)
         for _, send in ended:
-            assert send.parts == before[id(send)] - [s for _, s in ended].count(send)
+            assert send.chunks_left == before[id(send)] - [s for _, s in ended].count(send)
     assert {send for _, send in in_flight} == {send for send in sends if not send.done}
     assert any(send.done for send in sends)
 

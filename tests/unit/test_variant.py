@@ -11,7 +11,7 @@ from mpiddl.compression.direct import MemorylessChannel
 from mpiddl.compression.identity import Identity
 from mpiddl.errors import ConfigurationError
 from mpiddl.optim import Optimizers
-from mpiddl.optim.rates import decreasing
+from mpiddl.optim.rates import decreasing_rate
 from mpiddl.optim.sgd import SGD
 from mpiddl.schedule.whole import Whole
 from mpiddl.synchronization.bsp import BSP
@@ -104,7 +104,7 @@ def test_optimizer_is_outer_when_gradients_are_exchanged():
 
 
 def test_decreasing_step_size_appears_in_the_spec():
-    optimizers = Optimizers(None, SGD(decreasing(mu=0.5, a=2)))
+    optimizers = Optimizers(None, SGD(decreasing_rate(mu=0.5, a=2)))
     variant = Variant(BSP(), AllReduce(), MemorylessChannel(Identity()), Whole(), optimizers)
     assert str(variant) == "bsp / allreduce / identity / whole / sgd:1.0@decay:2"
     assert Variant.parse(str(variant)) == variant

@@ -6,8 +6,8 @@ import numpy as np
 import pytest
 
 import mpiddl
-from mpiddl.compression import Key, compressors
-from mpiddl.compression.after import After
+from mpiddl.compression import MessageKey, compressors
+from mpiddl.compression.after import DelayedCompression
 from mpiddl.compression.channels import parse_channel
 from mpiddl.compression.error_feedback import ErrorFeedback
 from mpiddl.compression.identity import Identity
@@ -17,7 +17,7 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.layout import Layout
 from tests.silent import SILENT
 
-KEY = Key(seed=3, sender=0, bucket=0)
+KEY = MessageKey(seed=3, sender=0, bucket=0)
 
 
 @pytest.mark.parametrize(
@@ -55,7 +55,7 @@ def test_invalid_specs_are_rejected(text, message):
 def test_topk_values_are_encoded_by_the_inner_compressor():
     v = np.array([0.1, -4.0, 2.0, 0.0])
     state = parse_channel("topk:0.5*sign").open(np.zeros(4), KEY)
-    state.send(v)
+    state.encode_message(v)
     assert state.decompressed().tolist() == [0, -3, 3, 0]
 
 
@@ -67,27 +67,31 @@ def test_buffer_fits_a_selection_of_all_but_one_entry(compressor):
     """Factors of 71 entries are longer than those of 72."""
     v = np.arange(72.0)
     state = parse_channel(f"threshold*{compressor}").open(v, KEY)
-    state.send(v)
+    state.encode_message(v)
     assert np.isfinite(state.decompressed()).all()
 
 
 def test_after_switches_compressor_at_the_given_message():
     v = np.array([1.0, -3.0, 5.0, 7.0])
-    state = ErrorFeedback(After(2, inner=TopK(0.25))).open(np.zeros(4), KEY)
-    receiver = ErrorFeedback(After(2, inner=TopK(0.25))).open(np.zeros(4), Key(3, 1, 0))
-    decoded = [receiver.receive(0, state.send(v).copy()).tolist() for _ in range(4)]
+    state = ErrorFeedback(DelayedCompression(2, inner=TopK(0.25))).open(np.zeros(4), KEY)
+    receiver = ErrorFeedback(DelayedCompression(2, inner=TopK(0.25))).open(
+        np.zeros(4), MessageKey(3, 1, 0)
+    )
+    decoded = [
+        receiver.decode_message(0, state.encode_message(v).copy()).tolist() for _ in range(4)
+    ]
     assert decoded == [v.tolist(), v.tolist(), [0, 0, 0, 7], [0, 0, 10, 0]]
 
 
 def test_uncompressed_stage_is_linear_even_if_the_next_is_not():
-    state = After(1, inner=ScaledSign()).open(np.zeros(4), KEY, contractive=False)
-    assert state.linear
+    state = DelayedCompression(1, inner=ScaledSign()).open(np.zeros(4), KEY, contractive=False)
+    assert state.allreducible
     rounds = state.average(np.arange(4.0))
     with pytest.raises(StopIteration) as stop:
         rounds.send(next(rounds) / 2)
     assert stop.value.value.tolist() == [0, 0.5, 1, 1.5]
-    assert not state.linear
-    state.send(np.arange(4.0))
+    assert not state.allreducible
+    state.encode_message(np.arange(4.0))
     assert state.decompressed().tolist() == [1.5] * 4
 
 
@@ -104,27 +108,27 @@ def test_uncompressed_stage_is_linear_even_if_the_next_is_not():
 def test_staged_compressor_matches_the_compressor_of_each_stage(text, stages):
     """The random draws match too."""
     rng, like = np.random.default_rng(0), np.zeros(50)
-    staged, receiver = (parse_channel(text).open(like, Key(3, i, 0)) for i in (0, 1))
+    staged, receiver = (parse_channel(text).open(like, MessageKey(3, i, 0)) for i in (0, 1))
     for turn in range(2 * len(stages) + 2):
         v = rng.standard_normal(50)
         name = stages[min(turn // 2, len(stages) - 1)]
         alone = parse_channel(name).open(like, KEY.at(turn))
-        payload = staged.send(v).copy()
-        assert np.array_equal(payload, alone.send(v)), (turn, name)
+        payload = staged.encode_message(v).copy()
+        assert np.array_equal(payload, alone.encode_message(v)), (turn, name)
         assert np.array_equal(staged.decompressed(), alone.decompressed())
-        assert np.array_equal(receiver.receive(0, payload), alone.decompressed())
+        assert np.array_equal(receiver.decode_message(0, payload), alone.decompressed())
 
 
 def test_state_of_unused_stages_is_released():
     state = parse_channel("warmup:1,steps=3*topk:0.01").open(np.zeros(50), KEY)
-    payloads = [state.send(np.ones(50)).copy() for _ in range(4)]
+    payloads = [state.encode_message(np.ones(50)).copy() for _ in range(4)]
     assert len(state.states) == 1
-    assert [np.count_nonzero(state.receive(1, sent)) for sent in payloads] == [32, 8, 2, 1]
+    assert [np.count_nonzero(state.decode_message(1, sent)) for sent in payloads] == [32, 8, 2, 1]
 
 
 def curve(channel: str):
     variant = mpiddl.Variant.parse(f"bsp / allreduce / {channel} / whole / sgd:0.3>sgd:1")
-    job = mpiddl.Run(variant, mpiddl.problem("breast_cancer", workers=3), clocks=6, every=1)
+    job = mpiddl.Run(variant, mpiddl.problem("breast_cancer", workers=3), rounds=6, eval_every=1)
     return mpiddl.simulate(job)[0].curve
 
 
@@ -140,7 +144,7 @@ def test_decay_shrinks_the_residual():
     v = np.array([4.0, 1.0])
     state = ErrorFeedback(TopK(0.5), decay=0.5).open(np.zeros(2), KEY)
     for _ in range(3):
-        state.send(v)
+        state.encode_message(v)
     assert state.residual.tolist() == [0, 1 + 0.5 * (1 + 0.5)]
 
 
@@ -157,5 +161,5 @@ def test_compressors_receive_the_shapes_of_whole_layers(architecture, whole, mon
     monkeypatch.setattr(Identity, "for_shapes", lambda self, shapes: seen.add(shapes) or self)
     task = mpiddl.problem("digits_mlp", workers=2)
     variant = mpiddl.Variant.parse(f"bsp / {architecture} / identity / layerwise / sgd:1")
-    mpiddl.simulate(mpiddl.Run(variant, task, clocks=1))
+    mpiddl.simulate(mpiddl.Run(variant, task, rounds=1))
     assert seen == ({(shape,) for shape in task.layout.shapes} if whole else set())
