@@ -19,12 +19,12 @@ SUPPORTED = {
         "mpiddl": "Trainer(*) rank size has_checkpoint load_model",
     },
     "Training a problem": {
-        "mpiddl": "Variant(parse,timing_dependent) Run(rounds,ranks) run simulate Result Network",
+        "mpiddl": "Variant(parse,timing_dependent) Run(ranks) run simulate Result Network",
         "mpiddl.job": "Progress(*)",
         "mpiddl.runtime.record": "Curve(*)",
         "mpiddl.event_log": "replay_order_of",
         "mpiddl.recipes": "recipes",
-        "mpiddl.stragglers": "parse Pace",
+        "mpiddl.stragglers": "parse ComputeTimes",
     },
     "Problems": {
         "mpiddl": "problem",
@@ -32,8 +32,8 @@ SUPPORTED = {
         "mpiddl.problems": "Problem(*) Constants Event to_device problems",
         "mpiddl.problems.logistic": "LogisticRegression(from_arrays)",
         "mpiddl.problems.tabular": "RidgeRegression SoftmaxRegression",
-        "mpiddl.problems.network": "Network",
-        "mpiddl.problems.parts": "Layer(initialize,forward,backward) Chain",
+        "mpiddl.problems.network": "NeuralNetwork",
+        "mpiddl.problems.parts": "Layer(initialize,forward,backward) Sequential",
         "mpiddl.problems.parts.dense": "Dense",
         "mpiddl.layout": "Layout(size,span)",
     },
@@ -47,17 +47,17 @@ SUPPORTED = {
         "PeerFailed Timeout Deadlock ProtocolError TrafficWarning",
     },
     "Your own compressor": {
-        "mpiddl.compression": "compressors BaseCompressor Compressor(*) Key(*) Unbiased "
-        "Contractive StatefulCompressor(*) memories Memory Channel(*) ChannelState(*)",
-        "mpiddl.compression.wire": "Wire(*)",
+        "mpiddl.compression": "compressors BaseCompressor Compressor(*) MessageKey(*) Unbiased "
+        "Contractive StatefulCompressor(*) channel_types BaseChannel Channel(*) ChannelState(*)",
+        "mpiddl.compression.wire": "WireFormat(*)",
         "mpiddl.compression.draws": "generator_for device_draws",
     },
     "Other components": {
-        "mpiddl.registry": "Registry(register,parse) Described",
+        "mpiddl.registry": "Registry(register,parse) ComponentSpec",
         "mpiddl.optim": "optimizers OptimizerConfig(*) Optimizer(*) Optimizers",
         "mpiddl.synchronization": "synchronizations Synchronization(*)",
         "mpiddl.schedule": "schedules Schedule(*)",
-        "mpiddl.layout": "Plan(of) Bucket",
+        "mpiddl.layout": "BucketPlan(from_groups) Bucket",
         "mpiddl.architecture": "architectures Architecture(*) ExchangeContext(*)",
         "mpiddl.replica": "Exchange(*) BucketState",
         "mpiddl.comm": "Communicator(*)",

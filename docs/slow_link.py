@@ -25,22 +25,22 @@ SCHEDULES = {
     "fused:4MB": "With overlap (fused:4MB)",
 }
 PHASES = {"forward": "#0a6ebd", "backward": "#00875f", "waiting": "#c8321e", "AdamW": "#8a9099"}
-TURNS = 7
+REPETITIONS = 7
 
 
-class Step(NamedTuple):
+class StepTimes(NamedTuple):
     """Seconds since the start of a step."""
 
     ends: list[float]  # of each phase
     buckets: list[tuple[float, float]]  # from the start of each all-reduce to its end
 
 
-def timed_step(loop: Any) -> Step:
+def timed_step(loop: Any) -> StepTimes:
     """Take one step of `loop`."""
     from mpiddl.architecture.means import CollectiveRunner
     from mpiddl.pytorch.reducer import Reducer
 
-    step, began = Step([], []), perf_counter()
+    step, began = StepTimes([], []), perf_counter()
     run, finish = CollectiveRunner.__call__, Reducer.finish
 
     def mark() -> None:
@@ -72,24 +72,25 @@ def timeline(comm: Any) -> Any:
     """Return the picture of rank 0's median step under each schedule; collective."""
     from matplotlib.figure import Figure
 
-    from bench.commands.peers.loops import Loop, distributed
+    from bench.commands.peers.loops import Loop, mpiddl_strategy
     from bench.commands.peers.memory import keep_freed_memory
     from bench.commands.peers.slow_link import BSP, WARM_UP, workload
     from bench.perfmodel.machine import barrier
 
     keep_freed_memory()
-    steps: dict[str, list[Step]] = {schedule: [] for schedule in SCHEDULES}
+    steps: dict[str, list[StepTimes]] = {schedule: [] for schedule in SCHEDULES}
     with ExitStack() as stack:
-        methods = [distributed(f"{BSP} / identity / {schedule}") for schedule in SCHEDULES]
-        loops = [stack.enter_context(Loop(workload(comm.rank), method)) for method in methods]
-        for _ in range(WARM_UP + TURNS):
+        strategies = [mpiddl_strategy(f"{BSP} / identity / {one}") for one in SCHEDULES]
+        loops = [stack.enter_context(Loop(workload(comm.rank), one)) for one in strategies]
+        for _ in range(WARM_UP + REPETITIONS):
             for schedule, loop in zip(SCHEDULES, loops, strict=True):
                 barrier(comm)
                 steps[schedule].append(timed_step(loop))
 
     figure = Figure(figsize=(9, 4.6), layout="constrained")
     for axes, schedule in zip(figure.subplots(len(SCHEDULES), sharex=True), SCHEDULES, strict=True):
-        ends, buckets = sorted(steps[schedule][WARM_UP:], key=lambda one: one.ends[-1])[TURNS // 2]
+        by_duration = sorted(steps[schedule][WARM_UP:], key=lambda one: one.ends[-1])
+        ends, buckets = by_duration[REPETITIONS // 2]
         for (phase, colour), start, end in zip(PHASES.items(), [0, *ends], ends, strict=False):
             axes.barh("core", end - start, left=start, color=colour, label=phase)
         starts, lengths = zip(*((start, end - start) for start, end in buckets), strict=True)
@@ -115,8 +116,8 @@ def loss(comm: Any) -> Any:
 
     curves, loss_curve = [], time_to_target.loss_curve
 
-    def recorded(comm: Any, task: Any, method: Any, rate: float, seed: int, steps: int) -> Any:
-        curve = loss_curve(comm, task, method, rate, seed, steps)
+    def recorded(comm: Any, task: Any, method: Any, lr: float, seed: int, steps: int) -> Any:
+        curve = loss_curve(comm, task, method, lr, seed, steps)
         if seed == 0:
             curves.append(curve)
         return curve

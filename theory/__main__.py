@@ -19,7 +19,7 @@ except ModuleNotFoundError as error:
     )
     sys.exit(2)
 from theory import verification
-from theory.compressors import CONSTANTS
+from theory.compressors import ERROR_BOUNDS
 from theory.questions import cli
 from theory.report import show
 
@@ -97,8 +97,8 @@ def _theorem_table() -> Table:
 
 def _compressor_table() -> Table:
     table = Table("compressor", "constant for vectors of b entries", "attained by")
-    for name, constant in CONSTANTS.items():
-        table.add_row(name, str(constant), constant.attained or "-")
+    for name, bound in ERROR_BOUNDS.items():
+        table.add_row(name, str(bound), bound.attained_by or "-")
     return table
 
 

@@ -1,7 +1,4 @@
-"""Read training logs: a column of steps, columns of logged quantities, and optionally seeds.
-
-`theory.logs` has the formats and the names of the columns.
-"""
+"""Read training logs: a column of steps, columns of logged quantities, and optionally seeds."""
 
 import re
 from collections.abc import Mapping, Sequence
@@ -13,15 +10,15 @@ import numpy as np
 from numpy.typing import NDArray
 
 from mpiddl.errors import ConfigurationError
-from mpiddl.inputs.errors import escaped, file_error, listed, quoted
+from mpiddl.inputs.errors import escaped, file_error, quoted, quoted_list
 from mpiddl.inputs.tables import Table, is_missing, read_text
-from theory.logs.formats import tables
-from theory.logs.names import COLUMNS, COSTS, PROBES, QUANTITIES, find_roles, is_held_out
-from theory.logs.order import in_order
+from theory.logs.formats import parse_tables
+from theory.logs.names import COLUMNS, COSTS, DIAGNOSTICS, QUANTITIES, find_roles, is_held_out
+from theory.logs.order import order_rows
 from theory.questions.constants import InputError
 from theory.testbed import Floats
 
-__all__ = ["COLUMNS", "Log", "Run", "escaped", "read_log"]
+__all__ = ["COLUMNS", "Log", "LoggedSeries", "escaped", "read_log"]
 
 MAX_BYTES, MAX_RUNS, MAX_STEP = 200_000_000, 1000, 1e15
 MIN_UNIX_TIME = 1e9  # a larger number of seconds is a date
@@ -29,7 +26,7 @@ NOT_FINITE = re.compile(r"[-+]?(nan|inf|infinity)", re.IGNORECASE)
 Column = tuple[Floats, NDArray[np.bool_]]  # the values, and the mask of cells that are not empty
 
 
-class Run(NamedTuple):
+class LoggedSeries(NamedTuple):
     """One quantity of one run, at increasing steps; `label` names the seed or file, if needed."""
 
     steps: Floats
@@ -46,12 +43,12 @@ class Log:
     `held_out` is whether the name of the loss marks it as that of validation or test data.
     """
 
-    columns: dict[str, list[Run]] = field(default_factory=dict)
+    columns: dict[str, list[LoggedSeries]] = field(default_factory=dict)
     notices: list[str] = field(default_factory=list)
     blank_from: int | None = None
     unit: str = "step"
     held_out: bool = False
-    costs: dict[str, list[Run]] = field(default_factory=dict)
+    costs: dict[str, list[LoggedSeries]] = field(default_factory=dict)
 
 
 def read_log(paths: Sequence[Path | str], columns: Mapping[str, str] | None = None) -> Log:
@@ -61,14 +58,14 @@ def read_log(paths: Sequence[Path | str], columns: Mapping[str, str] | None = No
     """
     log, columns, units = Log(), columns or {}, set()
     if unknown := sorted(set(columns) - set(COLUMNS)):
-        raise InputError(f"--column cannot set {listed(unknown)}. Use {', '.join(COLUMNS)}")
+        raise InputError(f"--column cannot set {quoted_list(unknown)}. Use {', '.join(COLUMNS)}")
     try:
         for path in map(Path, paths):
             file = quoted(path.name) if len(paths) > 1 else ""
-            for run, table, chosen in tables(path, read_text(path, MAX_BYTES), columns):
+            for run, table, overrides in parse_tables(path, read_text(path, MAX_BYTES), columns):
                 log.notices += table.notices
-                roles = find_roles(table, chosen, log.notices)
-                _add_runs(log, table, roles, f"{file} {run}".strip())
+                roles = find_roles(table, overrides, log.notices)
+                _add_table(log, table, roles, f"{file} {run}".strip())
                 units.add(log.unit)
                 if "loss" in roles and table.header:
                     log.held_out = is_held_out(table.header[roles["loss"]])
@@ -81,7 +78,7 @@ def read_log(paths: Sequence[Path | str], columns: Mapping[str, str] | None = No
     return log
 
 
-def _numbers(table: Table, column: int) -> Column:
+def _numeric_column(table: Table, column: int) -> Column:
     """Return a column that may hold NaN and infinity."""
     cells = table.cells[:, column].tolist()
     special = np.array([bool(NOT_FINITE.fullmatch(cell)) for cell in cells])
@@ -100,17 +97,17 @@ def _reject(table: Table, rows: NDArray[np.intp], cause: str, remedy: str) -> No
 
 def _columns(table: Table, roles: Mapping[str, int], notices: list[str]) -> dict[str, Column]:
     """Return the numeric columns, and correct the estimates of `log=` for heterogeneous shards."""
-    columns = {x: _numbers(table, roles[x]) for x in (*QUANTITIES, "lr") if x in roles}
-    for role in (x for x in ("epoch", *COSTS, *PROBES) if x in roles):
+    columns = {x: _numeric_column(table, roles[x]) for x in (*QUANTITIES, "lr") if x in roles}
+    for role in (x for x in ("epoch", *COSTS, *DIAGNOSTICS) if x in roles):
         try:
-            columns[role] = _numbers(table, roles[role])
+            columns[role] = _numeric_column(table, roles[role])
         except ConfigurationError:  # no verdict needs them
             notices.append(f"{table.describe(roles[role])} is not numeric, and is not used")
     signed = ("loss", "grad_norm2") if "grad_variance" in columns else ("loss",)  # an estimate
     for role in (x for x in (*QUANTITIES, "lr") if x in columns and x not in signed):
         if len(negative := np.flatnonzero(columns[role][0] < 0)):
             _reject(table, negative, f"{role} is negative", "Log the value, not its logarithm")
-    if {"grad_norm2", *PROBES} - {"consensus2"} <= set(columns):
+    if {"grad_norm2", *DIAGNOSTICS} - {"consensus2"} <= set(columns):
         workers = columns["workers"][0]
         with np.errstate(invalid="ignore"):
             correction = columns["heterogeneity"][0] / np.maximum(workers - 1, 1)
@@ -133,7 +130,7 @@ def _steps(log: Log, table: Table, roles: Mapping[str, int]) -> Floats:
     return steps
 
 
-def _add_runs(log: Log, table: Table, roles: Mapping[str, int], file: str) -> None:
+def _add_table(log: Log, table: Table, roles: Mapping[str, int], file: str) -> None:
     counter, columns = _steps(log, table, roles), _columns(table, roles, log.notices)
     epochs, has_epoch = columns.pop("epoch", (0 * counter, counter < 0))
     epochs = np.where(has_epoch, epochs, np.nan)
@@ -150,21 +147,21 @@ def _add_runs(log: Log, table: Table, roles: Mapping[str, int], file: str) -> No
         main, logged = max(quantities, key=lambda column: int(column[1][group].sum()))
         if not logged[group].any():
             _reject(table, group, "the run has steps but no values", "Check what is logged")
-        used, steps, notices = in_order(counter[group], epochs[group], main[group], logged[group])
+        used, steps, notices = order_rows(counter[group], epochs[group], main[group], logged[group])
         for text, row in {text: row for row, text in reversed(notices)}.items():
             log.notices.append(f"{label} line {table.lines[group[row]]}: {text}".strip())
         rows = group[used]
         last_losses = columns["loss"][0][rows[columns["loss"][1][rows]]] if "loss" in roles else []
         ends_finite = len(last_losses) > 0 and bool(np.isfinite(last_losses[-1]))
         for role, (values, logged) in columns.items():
-            run = Run(steps[logged[rows]], values[rows][logged[rows]], label)
+            run = LoggedSeries(steps[logged[rows]], values[rows][logged[rows]], label)
             if role in QUANTITIES and len(run.steps) < len(rows):
                 _note_blanks(log, role, run, steps[-1])
             if len(run.steps):
-                _add_run(log, role, _without_skipped(run, role, ends_finite, log.notices))
+                _add_series(log, role, _drop_overflows(run, role, ends_finite, log.notices))
 
 
-def _note_blanks(log: Log, role: str, run: Run, last: float) -> None:
+def _note_blanks(log: Log, role: str, run: LoggedSeries, last: float) -> None:
     if not len(run.steps):
         log.notices.append(f"{run.label or 'the file'} has no values of {role}")
         return
@@ -174,7 +171,9 @@ def _note_blanks(log: Log, role: str, run: Run, last: float) -> None:
         log.blank_from = int(run.steps[-1] + spacing)
 
 
-def _without_skipped(run: Run, role: str, ends_finite: bool, notices: list[str]) -> Run:
+def _drop_overflows(
+    run: LoggedSeries, role: str, ends_finite: bool, notices: list[str]
+) -> LoggedSeries:
     """Leave out overflows that the run recovers from, since mixed precision skips those updates.
 
     If the last loss is finite, the log may also end with as many in a row as before.
@@ -188,10 +187,10 @@ def _without_skipped(run: Run, role: str, ends_finite: bool, notices: list[str])
     if (count := len(run.steps) - len(rows)) and role in QUANTITIES:
         where = f"{count} of {len(run.steps)} values of {role} are not finite, and are left out"
         notices.append(f"{where} as skipped mixed-precision steps, since the run goes on")
-    return Run(run.steps[rows], run.values[rows], run.label)
+    return LoggedSeries(run.steps[rows], run.values[rows], run.label)
 
 
-def _add_run(log: Log, role: str, run: Run) -> None:
+def _add_series(log: Log, role: str, run: LoggedSeries) -> None:
     """Add a run with one value per step."""
     steps, first, counts = np.unique(run.steps, return_index=True, return_counts=True)
     values = run.values[first + counts - 1]
@@ -216,4 +215,4 @@ def _add_run(log: Log, role: str, run: Run) -> None:
         with np.errstate(over="ignore"):
             role, values = "grad_norm2", values**2
     runs = log.costs if role in COSTS else log.columns
-    runs.setdefault(role, []).append(Run(steps, values, run.label))
+    runs.setdefault(role, []).append(LoggedSeries(steps, values, run.label))

@@ -1,7 +1,4 @@
-"""A theorem and its proof as text: `python -m theory show`.
-
-Each section is a sequence of (label, text) lines.
-"""
+"""A theorem and its proof as text: `python -m theory show`."""
 
 import inspect
 import re
@@ -12,16 +9,16 @@ import sympy as sp
 from rich.console import Console
 
 from theory.axioms import AXIOMS
-from theory.proof.check import check, run
+from theory.proof.check import check, run_derivation
 from theory.proof.derivation import Proof
 from theory.proof.facts import Scope
-from theory.proof.forms import marking_stacks
+from theory.proof.forms import print_worker_index
 from theory.proof.notation import constants, definitions
 from theory.proof.soundness import setting_of, side_conditions
 from theory.symbols import MEANING, RANGE, symbol
-from theory.theorem import Theorem, Tuned
+from theory.theorem import Theorem, TunedStep
 
-Lines = Iterator[tuple[str, object]]
+Lines = Iterator[tuple[str, object]]  # label and text
 
 # Names for pretty-printing: sigma2 is sigma squared, not sigma with subscript 2.
 _PRETTY_SYMBOLS = {
@@ -47,7 +44,7 @@ CONVENTIONS = (
     "are tested on runs of the recursion. b1, b2, ... abbreviate bounds.",
 )
 # Printed if the pattern occurs in the statement, the measure or an assumption.
-_OBJECTS = (
+_NOTATION = (
     (r"\bf", "f", "the objective (1/n) sum_i f_i; worker i has f_i"),
     (r"\bf", "x*, f*", "a minimizer and the infimum of f"),
     (r"", "x, x_i", "the model, and that of worker i; x_t at step t; xbar their mean"),
@@ -70,7 +67,7 @@ _OBJECTS = (
 )
 
 
-@marking_stacks()
+@print_worker_index()
 def show(console: Console, theorem: Theorem) -> None:
     """Print the statement, notation and proof of `theorem`, and what the proof rests on."""
 
@@ -89,7 +86,8 @@ def show(console: Console, theorem: Theorem) -> None:
             console.out(wrapped, highlight=False)
 
     report, setting = check(theorem, mutants=False), setting_of(theorem)
-    proofs = [run(theorem, case)[0] for case in theorem.cases if report.derived]
+    proofs = [run_derivation(theorem, case)[0] for case in theorem.cases if report.is_derived]
+    used = report.dependencies
     section("", _statement(theorem))
     pretty = sp.pretty(theorem.bound.subs(_PRETTY_SYMBOLS, simultaneous=True), wrap_line=False)
     if max(map(len, pretty.splitlines())) <= console.width:  # the statement has the plain form
@@ -97,7 +95,7 @@ def show(console: Console, theorem: Theorem) -> None:
     section("", (("where", f"{name} = {meaning}") for name, meaning in theorem.where.items()))
     section("", _tuned_lines(theorem.tuned) if theorem.tuned else ())
     section("Symbols", _symbols(theorem, proofs))
-    section("Facts used", (("axiom", f"{x}: {AXIOMS[x].text}") for x in report.basis.axioms))
+    section("Facts used", (("axiom", f"{x}: {AXIOMS[x].text}") for x in used.axioms))
     notation = (("notation", x) for x in CONVENTIONS)
     section("Proof, with machine-checked algebra", [*_idea(theorem.derive), *notation])
     for case, proof in zip(theorem.cases, proofs, strict=False):
@@ -107,16 +105,17 @@ def show(console: Console, theorem: Theorem) -> None:
         console.line()
         section("", _steps(proof))
         section("", [("hence", f"{theorem.measure.value} is at most the stated bound. QED")])
-    section("What the proof rests on", [("assumed", text) for _, text in report.basis.assumed])
-    for status, items in (("sampled", report.basis.sampled), ("proved", report.basis.proved)):
-        texts = (x if x in report.basis.axioms else f"{x}: {text}" for x, text in items)
+    section("What the proof rests on", [("assumed", text) for _, text in used.assumed])
+    for status, items in (("sampled", used.sampled), ("proved", used.proved)):
+        texts = (x if x in used.axioms else f"{x}: {text}" for x, text in items)
         section("", ((status, text) for text in texts))
-    for number, (limit, proved) in enumerate(report.limits):
-        here, there = _format_values(limit.substitution, "at"), _format_values(limit.target, "with")
-        relation = f"{here} {limit.kind.value} {limit.to} {there}".strip()
+    for number, (reduction, proved) in enumerate(report.reductions):
+        here = _format_values(reduction.substitution, "at")
+        there = _format_values(reduction.target_values, "with")
+        relation = f"{here} {reduction.relation.value} {reduction.to} {there}".strip()
         line = "limit", f"{relation}; {'proved' if proved else 'FAILS'}"
         section("" if number else "Special cases", [line])
-    section("", (("FAILS", problem) for problem in report.problems))
+    section("", (("FAILS", failure) for failure in report.failures))
 
 
 def _statement(theorem: Theorem) -> Lines:
@@ -144,10 +143,10 @@ def _idea(derive: Callable[..., object]) -> Lines:
 
 def _symbols(theorem: Theorem, proofs: Sequence[Proof]) -> Lines:
     text = " ".join((theorem.statement, theorem.measure.value, *(x.value for x in theorem.assumes)))
-    for pattern, name, meaning in _OBJECTS:
+    for pattern, name, meaning in _NOTATION:
         if re.search(pattern, text):
             yield "symbol", f"{name:<6} {meaning}"
-    text += "".join(f"{x.substitution} {x.target}" for x in theorem.limits)
+    text += "".join(f"{x.substitution} {x.target_values}" for x in theorem.reductions)
     mentioned = set(re.findall(r"\b(?:\w\w+|L|H(?=:)|s(?= \+ 1))\b", text)) - {"be"}
     for name, meaning in legend(theorem, mentioned.union("nTt", *map(constants, proofs))):
         yield "symbol", f"{name:<6} {meaning}"
@@ -156,11 +155,11 @@ def _symbols(theorem: Theorem, proofs: Sequence[Proof]) -> Lines:
 def _steps(proof: Proof) -> Lines:
     conditions = side_conditions(proof)
     for number, step in enumerate(proof.steps, 1):
-        reason = step.reason or f"by the axiom [{step.because}; {step.status.value}]"
+        reason = step.reason or f"by the axiom [{step.rule}; {step.status.value}]"
         yield f"step {number}", reason[0].upper() + reason[1:] + ":" * bool(step.reason)
         yield "", f"    {step.claim}" + f",  {step.scope}" * (step.scope != Scope.ALWAYS.value)
         since = "; ".join(text for line, text in conditions if line == number)
-        if since and not step.because.startswith(("definition", "value")):
+        if since and not step.rule.startswith(("definition", "value")):
             yield "", f"since {since}."
 
 
@@ -171,7 +170,7 @@ def _condition(condition: sp.Rel) -> str:
     return str(condition)
 
 
-def _tuned_lines(tuned: Tuned) -> Lines:
+def _tuned_lines(tuned: TunedStep) -> Lines:
     names, (step, value) = abbreviated((tuned.step, tuned.value))
     yield "tuned gam", step
     yield "value", value

@@ -15,8 +15,8 @@ f_1 + .. + f_{l-1}. The bound is attained if messages can be split freely (no la
 layers have priority: this is single-machine scheduling with release times and tails (Horn, "Some
 simple scheduling algorithms", 1974). Hence the order of P3 is optimal.
 
->>> from theory.least_step import least_step
->>> least_step(forward=[1, 1], backward=[2, 2], transfer=[1, 6])  # 7 to send, 3 for layer 2
+>>> from theory.least_step import min_step_time
+>>> min_step_time(forward=[1, 1], backward=[2, 2], transfer=[1, 6])  # 7 to send, 3 for layer 2
 10
 """
 
@@ -24,7 +24,7 @@ from collections.abc import Sequence
 from itertools import accumulate
 
 
-def least_step(
+def min_step_time(
     forward: Sequence[float],
     backward: Sequence[float],
     transfer: Sequence[float],

@@ -9,47 +9,50 @@ import signal
 import sympy as sp
 
 from theory.catalogue import THEOREMS
-from theory.proof.algebra import evaluate_sums, same
+from theory.proof.algebra import are_equal, evaluate_sums
 from theory.proof.positivity import Domain
-from theory.statement import Kind
-from theory.theorem import Limit, Theorem
+from theory.statement import Relation
+from theory.theorem import Reduction, Theorem
 
 
-def limit_problem(theorem: Theorem, limit: Limit) -> str:
-    """Return why `limit` is not proved; empty if it is."""
-    target = THEOREMS[limit.to]
+def reduction_failure(theorem: Theorem, reduction: Reduction) -> str:
+    """Return why `reduction` is not proved; empty if it is."""
+    target = THEOREMS[reduction.to]
     if theorem.measure.quantity != target.measure.quantity:
         return f"{theorem.measure.name} is not {target.measure.name}"
-    source_values = dict(limit.substitution)
-    target_values = source_values if limit.target is None else dict(limit.target)
-    conditions = [c.subs(source_values) for c in (*theorem.conditions, *limit.assuming)]
+    source_values = dict(reduction.substitution)
+    target_values = source_values
+    if reduction.target_values is not None:
+        target_values = dict(reduction.target_values)
+    conditions = [c.subs(source_values) for c in (*theorem.conditions, *reduction.assuming)]
     if sp.false in conditions:
         return "the conditions exclude the limit"
     domain = Domain(c for c in conditions if c != sp.true)
     for condition in target.requirements:
         required = condition.subs(target_values)
         if required != sp.true and not domain.implies(required):
-            return f"{limit.to} needs {required}"
+            return f"{reduction.to} needs {required}"
     left, right = (
         domain.resolve(evaluate_sums(side.expand(side.bound).subs(values)))
         for side, values in ((theorem, source_values), (target, target_values))
     )
-    if limit.kind is Kind.EQUALS:
-        return "" if same(left, right) else f"{left} is not {right}"
+    if reduction.relation is Relation.EQUALS:
+        return "" if are_equal(left, right) else f"{left} is not {right}"
     return "" if domain.nonnegative(left - right) else f"{left} is not proved to exceed {right}"
 
 
-def format_limits() -> str:
+def format_reductions() -> str:
     """Return all reductions and their status as text, one per line."""
     lines = []
     for theorem in THEOREMS.values():
-        for limit in theorem.limits:
-            at = ", ".join(f"{x} = {v}" for x, v in limit.substitution.items())
-            verdict = limit_problem(theorem, limit) or "proved"
-            lines.append(f"{theorem.name} at {at} {limit.kind.value} {limit.to}: {verdict}")
+        for reduction in theorem.reductions:
+            at = ", ".join(f"{x} = {v}" for x, v in reduction.substitution.items())
+            verdict = reduction_failure(theorem, reduction) or "proved"
+            relation = f"{reduction.relation.value} {reduction.to}"
+            lines.append(f"{theorem.name} at {at} {relation}: {verdict}")
     return "\n".join(lines)
 
 
 if __name__ == "__main__":
     signal.signal(signal.SIGPIPE, signal.SIG_DFL)  # end quietly if the reader has exited
-    print(format_limits())
+    print(format_reductions())

@@ -181,7 +181,7 @@ def smallest_eigenvalue(topology: str, n: int) -> float:
     return float(1 + damping * (extremes(graph, n).eigenvalues[1] - 1)) if n > 1 else 1.0
 
 
-def matrix(topology: str, n: int) -> Floats:
+def mixing_matrix(topology: str, n: int) -> Floats:
     """Return the mixing matrix W (n, n).
 
     `topology` is a graph name with the options of the module docstring. Equal weights: complete,
@@ -280,7 +280,7 @@ def measured_lam(w: Floats) -> float:
 
 
 def distance_from_identity(w: Floats) -> float:
-    """Return |I - W|_2, the bW of compressed gossip."""
+    """Return |I - W|_2, the `laplacian_norm` of compressed gossip."""
     return float(np.linalg.norm(np.eye(len(w)) - w, 2))
 
 
@@ -296,7 +296,7 @@ NU_FORMULAS: dict[str, sp.Expr] = {
 
 def edges(topology: str, n: int) -> NDArray[np.int64]:
     """Return the undirected edges, (edges, 2)."""
-    return np.argwhere(np.triu(matrix(topology, n), 1) > 0)
+    return np.argwhere(np.triu(mixing_matrix(topology, n), 1) > 0)
 
 
 def nu(topology: str, n: int) -> float:
@@ -322,13 +322,13 @@ def average_pairs(x: Floats, pairs: NDArray[np.int64]) -> None:
     x[seeds, pairs] = x[seeds, pairs].mean(axis=1, keepdims=True)
 
 
-def cycle(topology: str, n: int) -> tuple[Floats, ...]:
+def period_matrices(topology: str, n: int) -> tuple[Floats, ...]:
     """Return one period of mixing matrices W (n, n); a static graph has a single matrix.
 
     one_peer_exponential has m = ceil(log2 n) matrices (see `one_peer`). For n = 2^m, any m
     consecutive rounds average exactly; `theory.proof.identities` checks this.
     """
-    return one_peer(n) if topology in TIME_VARYING else (matrix(topology, n),)
+    return one_peer(n) if topology in TIME_VARYING else (mixing_matrix(topology, n),)
 
 
 def mixing_constants(topology: str, n: int) -> dict[str, float]:

@@ -1,15 +1,10 @@
 """Verification of a theorem, and its display as a table row or JSON object.
 
 A theorem holds if its derivation, the axiom samplers and identities behind it, its trials, slopes
-and worst case all pass, and every negative control fails at its designated stage.
+and worst case all pass, and every negative control fails its designated check.
 
-derivation        the symbolic proof; a mutant is a copy with one deliberate mistake, to be detected
-axiom             an inequality that the proof uses; a sampler tests it, or an identity proves it
-trial             a simulation of the algorithm (its recursion) on a test problem
-stage             one inequality of the proof, measured on a trial
-negative control  a trial with an injected fault
-slope             the measured exponent of the error in the steps T or the workers n
-worst case        a problem on which the bound is attained
+A mutant is a derivation with one deliberate mistake, and a slope the measured exponent of the error
+in the steps T or the workers n.
 """
 
 import math
@@ -25,34 +20,31 @@ from rich.text import Text
 from theory._compat import stored_keys
 from theory.catalogue import THEOREMS
 from theory.dynamics.simulate import simulate
-from theory.empirical.measured import Stage
+from theory.empirical.measured import CheckResult
 from theory.empirical.slopes import Slope, slopes
 from theory.empirical.stages import evaluate
 from theory.empirical.suite import TRIALS
-from theory.empirical.trial import Control, Trial
+from theory.empirical.trial import NegativeControl, Trial
 from theory.exact.moments import has_exact_moments
 from theory.exact.worst_cases import ROUNDING, WorstCase, exact_ratios, worst_case
 from theory.exposition import abbreviated, legend, show
-from theory.proof.basis import foundation_problems
+from theory.proof.basis import dependency_failures
 from theory.proof.check import SymbolicReport, check
 
-__all__ = ["Report", "abbreviated", "as_json", "legend", "show", "table", "verify"]
+__all__ = ["TheoremReport", "abbreviated", "as_json", "legend", "show", "table", "verify"]
 
 
 @dataclass(frozen=True)
 class TrialResult:
-    """A trial and the results of its stages.
-
-    `exact_ratio` is the largest exact error / bound over T; None for controls or nonlinear updates.
-    """
+    """A trial and the results of its checks."""
 
     trial: Trial
-    stages: tuple[Stage, ...]
-    exact_ratio: float | None
+    stages: tuple[CheckResult, ...]
+    exact_ratio: float | None  # max over T of exact error / bound; None: a control, or nonlinear
 
     @property
     def ok(self) -> bool:
-        """Whether all stages passed, or the negative control failed as expected."""
+        """Whether all checks passed, or the negative control failed as expected."""
         exact = self.exact_ratio is None or self.exact_ratio <= 1 + ROUNDING
         return exact and self.trial.as_expected(self.stages)
 
@@ -61,17 +53,14 @@ class TrialResult:
         """Description of the failure, if `ok` is False."""
         if self.trial.control is not None:
             control = self.trial.control
-            return f"fault not detected at {control.failing_stage}: {control.description}"
-        broken = ", ".join(stage.name for stage in self.stages if not stage.ok)
+            return f"fault not detected at {control.failing_check}: {control.description}"
+        broken = ", ".join(outcome.name for outcome in self.stages if not outcome.ok)
         return f"{self.trial.problem}: {broken or 'exact moments'} failed"
 
 
 @dataclass(frozen=True)
-class Report:
-    """The results of all checks of one theorem; `slopes` is None if they were skipped.
-
-    `basis_problems` holds the failures of the axiom samplers and identities behind the proof.
-    """
+class TheoremReport:
+    """The results of all checks of one theorem; `slopes` is None if they were skipped."""
 
     name: str
     symbolic: SymbolicReport
@@ -79,54 +68,54 @@ class Report:
     controls: tuple[TrialResult, ...]
     slopes: tuple[Slope, ...] | None
     worst: WorstCase | None
-    basis_problems: tuple[str, ...] = ()
+    dependency_failures: tuple[str, ...] = ()  # of the proof's axiom samplers and identities
 
     @property
-    def problems(self) -> tuple[str, ...]:
+    def failures(self) -> tuple[str, ...]:
         """Descriptions of the failed checks."""
-        found = [*self.symbolic.problems, *self.basis_problems]
+        found = [*self.symbolic.failures, *self.dependency_failures]
         found += ["no trial was run"] * (not self.runs)
         found += ["no negative control"] * (not self.controls)
         found += [result.failure for result in (*self.runs, *self.controls) if not result.ok]
         found += [f"slope in {slope}" for slope in self.slopes or () if not slope.ok]
         if self.worst is not None and not self.worst.ok:
             found.append(f"worst case reaches {self.worst.ratio:.6g} of the bound")
-        if (self.worst is not None) != THEOREMS[self.name].attained:
+        if (self.worst is not None) != THEOREMS[self.name].is_tight:
             found.append("a bound must have a worst case if and only if it is marked as attained")
         return tuple(found)
 
     @property
     def ok(self) -> bool:
         """Whether all checks passed."""
-        return not self.problems
+        return not self.failures
 
 
 def run_trial(trial: Trial) -> TrialResult:
-    """Run a trial's recursion and check its stages against its claim."""
+    """Run a trial's recursion and check it against its claim."""
     run = simulate(trial)
-    stages = evaluate(trial.theorem, run, trial.oracle(), trial.claimed(run))
+    stages = evaluate(trial.theorem, run, trial.oracle(), trial.claimed_values(run))
     exact = None
     if trial.control is None and has_exact_moments(trial):
         exact = float(exact_ratios(trial).max())
     return TrialResult(trial, stages, exact)
 
 
-def verify(name: str, quick: bool = False) -> Report:
+def verify(name: str, quick: bool = False) -> TheoremReport:
     """Check the theorem called `name`; quick leaves out mutants and slopes."""
     result = [run_trial(trial) for trial in TRIALS if trial.theorem == name]
     symbolic = check(THEOREMS[name], mutants=not quick)
-    return Report(
+    return TheoremReport(
         name,
         symbolic,
         tuple(one for one in result if one.trial.control is None),
         tuple(one for one in result if one.trial.control is not None),
         None if quick else slopes(name),
         worst_case(name),
-        tuple(foundation_problems(symbolic.basis)),
+        tuple(dependency_failures(symbolic.dependencies)),
     )
 
 
-def table(reports: Iterable[Report]) -> Table:
+def table(reports: Iterable[TheoremReport]) -> Table:
     """Return a table with one row per theorem.
 
     The columns show the mutants detected (or proof steps, if mutants were skipped), stages passed,
@@ -140,41 +129,41 @@ def table(reports: Iterable[Report]) -> Table:
     return result
 
 
-def basis_table(report: Report) -> Table:
+def dependency_table(report: TheoremReport) -> Table:
     """Return what a theorem assumes, and which parts of its proof are sampled and proved."""
-    basis, grid = report.symbolic.basis, Table.grid(padding=(0, 2))
+    used, grid = report.symbolic.dependencies, Table.grid(padding=(0, 2))
     grid.add_column(min_width=9)
-    grid.add_row("  assumed", Text("; ".join(text for _, text in basis.assumed)))
-    for status, items in (("sampled", basis.sampled), ("proved", basis.proved)):
+    grid.add_row("  assumed", Text("; ".join(text for _, text in used.assumed)))
+    for status, items in (("sampled", used.sampled), ("proved", used.proved)):
         grid.add_row(f"  {status}", Text(", ".join(name for name, _ in items)))
     return grid
 
 
-def _cells(report: Report) -> list[str]:
+def _cells(report: TheoremReport) -> list[str]:
     symbolic = report.symbolic
-    detected = f"{symbolic.detected}/{symbolic.mutants}"
-    derivation = detected if symbolic.mutants else f"{len(symbolic.steps)} steps"
-    stages = [stage for result in report.runs for stage in result.stages]
+    detected = f"{symbolic.num_detected}/{symbolic.num_mutants}"
+    derivation = detected if symbolic.num_mutants else f"{len(symbolic.steps)} steps"
+    stages = [outcome for result in report.runs for outcome in result.stages]
     slopes = (f"{slope.measured.value:.2f}" for slope in report.slopes or ())
     return [
-        derivation if symbolic.derived else "fails",
-        f"{sum(stage.ok for stage in stages)}/{len(stages)}",
+        derivation if symbolic.is_derived else "fails",
+        f"{sum(outcome.ok for outcome in stages)}/{len(stages)}",
         " ".join(slopes) or "-",
         f"{report.worst.ratio:.4f}" if report.worst else "-",
         f"{sum(result.ok for result in report.controls)}/{len(report.controls)}",
     ]
 
 
-def as_json(report: Report) -> dict[str, Any]:
+def as_json(report: TheoremReport) -> dict[str, Any]:
     """Return the report as JSON types; numbers that are not finite become text."""
     plain: dict[str, Any] = json_types(report)
-    plain |= {"ok": report.ok, "problems": list(report.problems)}
+    plain |= {"ok": report.ok, "problems": list(report.failures)}
     plain["bound"] = str(THEOREMS[report.name].bound)
     for kind in ("runs", "controls"):
         for one, result in zip(plain[kind], getattr(report, kind), strict=True):
             one["ok"] = result.ok
-            for shown, stage in zip(one["stages"], result.stages, strict=True):
-                shown["ok"] = stage.ok
+            for shown, outcome in zip(one["stages"], result.stages, strict=True):
+                shown["ok"] = outcome.ok
     return plain
 
 
@@ -187,7 +176,7 @@ def json_types(value: Any) -> Any:
     """Return `value` in JSON types, with the stored keys of dataclasses."""
     if is_dataclass(value):
         entries = {field.name: getattr(value, field.name) for field in fields(value)}
-        if isinstance(value, Control):
+        if isinstance(value, NegativeControl):
             entries["overrides"] = _with_stored_keys(Trial, value.overrides)
         return _with_stored_keys(type(value), entries)
     if isinstance(value, dict):

@@ -21,17 +21,14 @@ class Status(Enum):
 
 
 @dataclass(frozen=True)
-class Step:
-    """One line of a derivation: a claim, the rule or axiom behind it, and its status.
-
-    `reason` explains the inference in words, and `scope` says at which steps the claim holds.
-    """
+class ProofStep:
+    """One line of a derivation: a claim, the rule or axiom behind it, and its status."""
 
     claim: str
-    because: str
+    rule: str
     status: Status
-    reason: str = ""
-    scope: str = ""
+    reason: str = ""  # in words
+    scope: str = ""  # the steps at which the claim holds
 
 
 @dataclass(frozen=True)
@@ -66,7 +63,7 @@ class Measure(Enum):
         return self.name.removesuffix("_X")
 
 
-class Kind(Enum):
+class Relation(Enum):
     """How a theorem relates to another in a special case."""
 
     EQUALS = "equals"  # the same formula

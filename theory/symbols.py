@@ -40,7 +40,7 @@ gam = _define("gam", "step size")
 eta = _define("eta", "effective step size, gam / (1 - mom)")
 L = _define("L", "smoothness of f (of every f_i where workers differ)")
 L1 = _define("L1", "sum_j L_j, where L_j is the smoothness along coordinate j")
-Ltil = _define("Ltil", "mean-square smoothness; Ltil^2 = (1/n) sum_i L_i^2 suffices")
+L_rms = _define("Ltil", "mean-square smoothness; Ltil^2 = (1/n) sum_i L_i^2 suffices")
 mu = _define("mu", "strong convexity")
 Lmax = _define("Lmax", "smoothness of every sample's loss")
 kappa = _define("kappa", "L / mu")
@@ -50,7 +50,9 @@ distance_bound = _define("Fd", "(1/2) E||x_t - x*||^2 <= Fd^2 for all t")
 sigma2 = _define(
     "sigma2", "bound on E||g_i - grad f_i||^2, per worker and step, summed over entries"
 )
-s1 = _define("s1", "bound on the sum over coordinates of a worker's noise standard deviations")
+sigma_l1 = _define(
+    "s1", "bound on the sum over coordinates of a worker's noise standard deviations"
+)
 sigma2_star = _define("ss", "(1/m) sum_j ||grad f_j(x*)||^2 over the m samples' losses f_j")
 zeta2 = _define("zeta2", "bound on (1/n) sum_i ||grad f_i - grad f||^2")
 zeta2_star = _define("zs", "(1/n) sum_i ||grad f_i(x*)||^2: heterogeneity at the minimum")
@@ -62,8 +64,8 @@ lam = _define("lam", "||W - J||_2, J = 11'/n; the spectral gap is 1 - lam")
 nu = _define("nu", "||E W'W - J||_2 where W is drawn at random")
 laplacian_norm = _define("bW", "||I - W||_2")
 consensus_step = _define("gc", "consensus step size of compressed gossip, or EASGD's moving rate")
-neg = _define("neg", "max(0, -smallest eigenvalue of W)")
-skew = _define("skew", "sqrt(max / min) of w_i^2 / phi_i; 1 if P is doubly stochastic")
+lam_negative = _define("neg", "max(0, -smallest eigenvalue of W)")
+weight_imbalance = _define("skew", "sqrt(max / min) of w_i^2 / phi_i; 1 if P is doubly stochastic")
 omega = _define("omega", "unbiased compressor: E||Q(x) - x||^2 <= omega ||x||^2")
 delta = _define("delta", "contraction: E||C(x) - x||^2 <= (1 - delta) ||x||^2")
 theta = _define("theta", "per-step decay rate of the EF21 error, 1 - sqrt(1 - delta)")
@@ -105,15 +107,17 @@ def _at_least(low: int, *symbols: sp.Symbol) -> dict[str, tuple[sp.Rel, ...]]:
 
 # The range of each symbol. Theorems add their own conditions.
 RANGE: dict[str, tuple[sp.Rel, ...]] = {
-    **_at_least(1, n, T, H, workers, skew),
-    **_at_least(0, Delta, R2, distance_bound, L1, sigma2, s1, sigma2_star, zeta2, zeta2_star, G2),
-    **_at_least(0, G0, omega, laplacian_norm, neg, m, C0, B0, s, tau, taumax, tauC),
-    **{x.name: (sp.Gt(x, 0, evaluate=False),) for x in (gam, L, Ltil)},
+    **_at_least(1, n, T, H, workers, weight_imbalance),
+    **_at_least(
+        0, Delta, R2, distance_bound, L1, sigma2, sigma_l1, sigma2_star, zeta2, zeta2_star, G2
+    ),
+    **_at_least(0, G0, omega, laplacian_norm, lam_negative, m, C0, B0, s, tau, taumax, tauC),
+    **{x.name: (sp.Gt(x, 0, evaluate=False),) for x in (gam, L, L_rms)},
     **{x.name: (sp.Gt(x, 0, evaluate=False), sp.Le(x, 1)) for x in (consensus_step, delta)},
     **{x.name: (sp.Ge(x, 0, evaluate=False), sp.Lt(x, 1)) for x in (lam, nu, mom)},
     "mu": (sp.Gt(mu, 0, evaluate=False), sp.Le(mu, L)),
     "Lmax": (sp.Ge(Lmax, L),),
-    "Tp": (sp.Ge(warmup_steps, 0, evaluate=False), sp.Le(warmup_steps, T)),
+    warmup_steps.name: (sp.Ge(warmup_steps, 0, evaluate=False), sp.Le(warmup_steps, T)),
     # The delays sum to the same total as the counts of gradients in flight.
     "tauavg": (sp.Ge(tauavg, 0, evaluate=False), sp.Le(tauavg, taumax), sp.Le(tauavg, tauC)),
 }

@@ -4,9 +4,7 @@ Each module of `theory.catalogue` holds one family of theorems. A bound is state
 `theory.symbols`. `derive` computes it from named axioms with `theory.proof.derivation`, and
 `theory.proof.check.check` compares the two. Assumptions and measures are in `theory.statement`.
 
-An axiom is an inequality that a proof uses without deriving it, and a mutant is a proof with one
-deliberate mistake. The recursion is the algorithm's update rule. Worker i of n takes its gradient
-at y_i, and v is the mean model less any pending updates.
+Worker i of n takes its gradient at y_i, and v is the mean model less any pending updates.
 """
 
 from __future__ import annotations
@@ -19,33 +17,29 @@ from typing import TYPE_CHECKING
 import sympy as sp
 
 from theory.evaluation import CompiledExpression, PreciseExpression, with_tolerance
-from theory.statement import Assumption, Kind, Measure, Source
+from theory.statement import Assumption, Measure, Relation, Source
 from theory.symbols import RANGE
 
 if TYPE_CHECKING:
     from theory.proof.derivation import Proof
-    from theory.proof.setting import Setting
+    from theory.proof.setting import ProofSetting
 
-__all__ = ["Case", "Kind", "Limit", "Measure", "Source", "Theorem", "Tuned"]
+__all__ = ["Case", "Relation", "Reduction", "Measure", "Source", "Theorem", "TunedStep"]
 
 
 @dataclass(frozen=True)
-class Limit:
-    """At `substitution` this theorem equals, or is implied by, the theorem called `to`.
-
-    `substitution` applies to this theorem, and `target`, by default the same, to the other.
-    `assuming` adds conditions.
-    """
+class Reduction:
+    """At `substitution` this theorem equals, or is implied by, the theorem called `to`."""
 
     to: str
     substitution: Mapping[sp.Symbol, sp.Expr]
-    kind: Kind = Kind.EQUALS
+    relation: Relation = Relation.EQUALS
     assuming: tuple[sp.Rel, ...] = ()
-    target: Mapping[sp.Symbol, sp.Expr] | None = None
+    target_values: Mapping[sp.Symbol, sp.Expr] | None = None  # for `to`; default: `substitution`
 
 
 @dataclass(frozen=True)
-class Tuned:
+class TunedStep:
     """The recommended step size, at which the bound is at most `value`, `assuming` more conditions.
 
     `rate_T` and `rate_n` are the exponents of T and n for large T, ignoring logarithmic factors.
@@ -71,16 +65,10 @@ class Case:
 
 @dataclass(frozen=True, eq=False)
 class Theorem:
-    """A bound with its conditions, derivation and limits.
+    """A `bound` on the `measure` of the algorithm that `statement` describes.
 
     Parameters
     ----------
-    name : str
-        Key in the catalogue.
-    measure : Measure
-        The bounded quantity.
-    statement : str
-        Description of the algorithm.
     assumes : frozenset of Assumption
         The hypotheses; the derivation uses these and no others.
     conditions : tuple of Relational
@@ -91,17 +79,13 @@ class Theorem:
         Definitions of the abbreviations in `bound`.
     perturbation : Expr, optional
         Bound on P = (1/T) sum_t (1/n) sum_i E||y_i^t - v_t||^2.
-    tuned : Tuned, optional
-        The recommended step size.
-    limits : tuple of Limit
-        Reductions to other theorems in special cases.
     cases : tuple of Case
         The derivation is run once per case; together they cover the domain.
-    attained : bool
+    is_tight : bool
         Whether some problem meets the bound with equality.
     equivalent_mutants : Mapping
         Proof mutants that are expected to leave the result unchanged, with the reason.
-    setting : Setting, optional
+    setting : ProofSetting, optional
         The recursion, and what the names in the proof mean on its runs. The default is that of
         the catalogue's theorem with the same statement.
     """
@@ -116,12 +100,12 @@ class Theorem:
     derive: Callable[[Proof], sp.Expr]
     where: Mapping[sp.Symbol, sp.Expr] = field(default_factory=dict)
     perturbation: sp.Expr | None = None
-    tuned: Tuned | None = None
-    limits: tuple[Limit, ...] = ()
+    tuned: TunedStep | None = None
+    reductions: tuple[Reduction, ...] = ()
     cases: tuple[Case, ...] = (Case(),)
-    attained: bool = False
+    is_tight: bool = False
     equivalent_mutants: Mapping[str, str] = field(default_factory=dict)
-    setting: Setting | None = field(default=None, repr=False)
+    setting: ProofSetting | None = field(default=None, repr=False)
 
     @cached_property
     def symbol_names(self) -> frozenset[str]:

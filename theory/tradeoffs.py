@@ -23,13 +23,13 @@ little error.
 Pipe-SGD. For an all-gather (`theory.cost`) of k values and their indices (`theory.wire`) on n
 ranks,
 
-    al ceil(log2 n) + be (n - 1) (k w + index_bytes(b, k) + 4)  <=  s
+    latency ceil(log2 n) + byte_time (n - 1) (k w + index_bytes(b, k) + 4)  <=  s
 
 On a fast network k = b, and compression gains nothing. With 25 million entries, 32 ranks, 10 Gbit/s
 Ethernet and 0.1 s per gradient, one entry in thirty can be hidden:
 
 >>> from theory.tradeoffs import hidden_density
->>> round(float(hidden_density(0.1, n=32, b=25_000_000, w=4, al=2e-5, be=8e-10)), 3)
+>>> round(float(hidden_density(0.1, n=32, b=25_000_000, w=4, latency=2e-5, byte_time=8e-10)), 3)
 0.033
 """
 
@@ -59,7 +59,7 @@ from theory.symbols import (
     zeta2,
 )
 from theory.theorem import Theorem
-from theory.wire import PAYLOAD
+from theory.wire import PAYLOAD_BYTES
 
 
 class Tradeoff(NamedTuple):
@@ -85,7 +85,7 @@ TRADEOFFS: Mapping[str, Tradeoff] = {
 }
 
 
-def seconds(parameter: str) -> sp.Expr:
+def time_to_target(parameter: str) -> sp.Expr:
     """Return the time to reach eps, up to a factor independent of `parameter`."""
     tradeoff = TRADEOFFS[parameter]
     family: Iterable[Theorem] = import_module(f"theory.catalogue.{tradeoff.family}").THEOREMS
@@ -98,14 +98,15 @@ def seconds(parameter: str) -> sp.Expr:
 def stationary_point(parameter: str) -> sp.Expr:
     """Return the value of "H", "delta" or "s" that minimizes the time to reach eps."""
     free = sp.Dummy("x")  # unrestricted in sign: the other root is negative
-    slope = sp.diff(seconds(parameter).subs(symbol(parameter), free), free)
+    slope = sp.diff(time_to_target(parameter).subs(symbol(parameter), free), free)
     roots = sp.solve(sp.numer(sp.together(slope)), free)
     return next(root for root in roots if _is_positive_root(root))
 
 
 def best_value(parameter: str, **numbers: float) -> float:
     """Return the best value of `parameter` within its range, given the other symbols."""
-    ranges = {"H": (1, inf), "delta": (0, 1), "s": (0, numbers["es"] / numbers["gs"])}
+    max_staleness = numbers[exchange_time.name] / numbers[gradient_time.name]
+    ranges = {"H": (1, inf), "delta": (0, 1), "s": (0, max_staleness)}
     known = {symbol(name): value for name, value in numbers.items()}
     low, high = ranges[parameter]
     return min(max(float(stationary_point(parameter).subs(known)), low), high)
@@ -117,16 +118,20 @@ def _is_positive_root(root: sp.Expr) -> bool:
 
 
 def hidden_density(
-    seconds: float, *, n: int, b: int, w: int, al: float, be: float, gather: str = "bruck"
+    seconds: float,
+    *,
+    n: int,
+    b: int,
+    w: int,
+    latency: float,
+    byte_time: float,
+    gather: str = "bruck",
 ) -> Fraction:
-    """Return the largest density k / b that can be all-gathered in `seconds`; 0 if there is none.
-
-    `seconds` is the computation that overlaps with communication, such as one gradient, and
-    `gather` an all-gather of `theory.cost`.
-    """
+    """Return the largest density k / b that can be all-gathered in `seconds`; 0 if none."""
 
     def too_slow(k: int) -> bool:
-        payload = int(PAYLOAD["topk"](b, w, Fraction(k, b)))
-        return ALLGATHER[gather].at(n=n, b=payload, al=al, be=be).time > seconds
+        payload = int(PAYLOAD_BYTES["topk"](b, w, Fraction(k, b)))
+        cost = ALLGATHER[gather].at(n=n, b=payload, latency=latency, byte_time=byte_time)
+        return cost.time > seconds
 
     return Fraction(bisect_left(range(1, b + 1), True, key=too_slow), b)

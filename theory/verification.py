@@ -1,7 +1,7 @@
 """The command `python -m theory verify`: all checks on all cores, with progress.
 
 There is one task per theorem (`theory.report` describes its checks), one for the compressors' error
-constants, and one for the axioms and identities. `quick` skips mutants and slopes.
+constants, and one for the axioms and identities.
 """
 
 import gc
@@ -18,11 +18,11 @@ from pathlib import Path
 from rich.console import Console
 
 from theory.catalogue import THEOREMS
-from theory.compressors.outcomes import all_constant_problems
-from theory.proof.basis import foundation_problems
-from theory.report import Report, as_json, basis_table, table, verify
+from theory.compressors.outcomes import all_bound_failures
+from theory.proof.basis import dependency_failures
+from theory.report import TheoremReport, as_json, dependency_table, table, verify
 
-Result = Report | list[str]  # of a theorem, or the failures of a check that belongs to none
+Result = TheoremReport | list[str]  # of a theorem, or the failures of a check that belongs to none
 
 
 def run(
@@ -36,8 +36,8 @@ def run(
     """Verify the theorems `names`, or everything; return 0 if all checks pass and else 1."""
     tasks: dict[str, Callable[[], Result]] = {}
     if not names:
-        tasks["compressor constants"] = all_constant_problems
-        tasks["axioms and identities"] = foundation_problems
+        tasks["compressor constants"] = all_bound_failures
+        tasks["axioms and identities"] = dependency_failures
     tasks |= {name: partial(verify, name, quick) for name in names or THEOREMS}
     results, start_time = {}, time.monotonic()
     write = partial(console.print, markup=False, highlight=False, soft_wrap=True)
@@ -45,29 +45,29 @@ def run(
     for name, result in _run_in_parallel(tasks):
         results[name] = result
         progress = f"{len(results)}/{len(tasks)}, {time.monotonic() - start_time:.0f} s"
-        write(f"{name}: {'FAILS' if _problems(result) else 'holds'}  [{progress}]")
-    reports = [result for name in tasks if isinstance(result := results[name], Report)]
+        write(f"{name}: {'FAILS' if _failures(result) else 'holds'}  [{progress}]")
+    reports = [result for name in tasks if isinstance(result := results[name], TheoremReport)]
     if not quiet:
         write("\nProofs with machine-checked algebra (in full: python -m theory show NAME)")
         for report in reports:
             write(report.name, style="bold")
-            console.print(basis_table(report))
+            console.print(dependency_table(report))
         console.print("", table(reports))
         if quick:
             write("not checked (--quick): mutants and slopes")
-    problems = [f"{name}: {problem}" for name in tasks for problem in _problems(results[name])]
-    for problem in problems:
-        write(problem)
+    failures = [f"{name}: {failure}" for name in tasks for failure in _failures(results[name])]
+    for failure in failures:
+        write(failure)
     if file:
         text = json.dumps([as_json(report) for report in reports], indent=1, allow_nan=False)
         temporary = file.with_name(file.name + ".tmp")
         temporary.write_text(text + "\n", "utf-8")
         temporary.replace(file)
-    return int(bool(problems))
+    return int(bool(failures))
 
 
-def _problems(result: Result) -> Sequence[str]:
-    return result.problems if isinstance(result, Report) else result
+def _failures(result: Result) -> Sequence[str]:
+    return result.failures if isinstance(result, TheoremReport) else result
 
 
 def _start_worker() -> None:

@@ -55,19 +55,19 @@ def steps_to_reach(theorem: str, epsilon: float, **values: float) -> float:
     `theorem` is a key of `TUNED_BOUNDS`. A symbol other than T that has no value raises NameError.
     """
     inverse_step, noise, drift = (eval(part, vars(math) | values) for part in TUNED_BOUNDS[theorem])
-    first = 2 * values["L"] * values["Delta"]
+    scale = 2 * values["L"] * values["Delta"]
 
-    def guaranteed(steps: float) -> bool:
-        fraction = first / steps
+    def is_guaranteed(steps: float) -> bool:
+        fraction = scale / steps
         value = fraction * inverse_step + 2 * sqrt(fraction * noise) + 2 * cbrt(fraction**2 * drift)
         return bool(value <= epsilon)
 
-    if not guaranteed(MAX_STEPS):
+    if not is_guaranteed(MAX_STEPS):
         return inf
     low, high = 1.0, MAX_STEPS
-    if guaranteed(low):
+    if is_guaranteed(low):
         return low
     while high / low > 1 + 1e-9 and ceil(high) - low > 1:
         middle = (low * high) ** 0.5
-        low, high = (low, middle) if guaranteed(middle) else (middle, high)
+        low, high = (low, middle) if is_guaranteed(middle) else (middle, high)
     return float(ceil(high))

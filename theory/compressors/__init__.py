@@ -16,7 +16,8 @@ Notation  k: entries kept; s: levels; l1 = sum |x_j|; norm2 = |x|^2; rest = b - 
 
 import sympy as sp
 
-from theory.compressors.base import Constant
+from theory import choices
+from theory.compressors.base import ErrorBound
 from theory.compressors.low_rank import LOW_RANK
 from theory.compressors.quantizers import QUANTIZERS
 from theory.compressors.sparsifiers import EQUAL_MAGNITUDES, SPARSIFIERS
@@ -24,7 +25,7 @@ from theory.proof.algebra import is_zero
 from theory.proof.positivity import Domain
 from theory.symbols import b, omega, s
 
-__all__ = ["CONSTANTS", "Constant"]
+__all__ = ["ERROR_BOUNDS", "ErrorBound"]
 
 k = sp.Symbol("k", positive=True)
 l1, norm2 = sp.symbols("l1 norm2", positive=True)
@@ -109,11 +110,11 @@ def _fp16() -> bool:
     """The maximum is in [2^14, 2^15), so norm2 >= 2^28; each entry meets one of the two bounds."""
     excess = norm2 - 2**28
     dropped = FP16_RELATIVE_ERROR**2 * norm2 + b * FP16_ABSOLUTE_ERROR**2
-    allowed = (1 - CONSTANTS["fp16"].value) * norm2
+    allowed = (1 - ERROR_BOUNDS["fp16"].value) * norm2
     return is_zero(allowed - dropped - excess * b / sp.Integer(2) ** 78)
 
 
-def _scaled() -> bool:
+def _rescaled() -> bool:
     """Expand E|Q/(1 + omega) - x|^2 with E|Q|^2 = (1 + omega) norm2 - p, p >= 0."""
     second_moment = (1 + omega) * norm2 - p
     error2 = second_moment / (1 + omega) ** 2 - 2 * norm2 / (1 + omega) + norm2
@@ -123,15 +124,15 @@ def _scaled() -> bool:
 EVERY_VECTOR = "every vector"
 QSGD_OMEGA = sp.Min(b / (4 * s**2), sp.sqrt(b) / s)
 
-CONSTANTS: dict[str, Constant] = {
-    "identity": Constant(True, sp.Integer(0), EVERY_VECTOR, _identity),
-    "topk": Constant(False, k / b, EQUAL_MAGNITUDES, _topk),
-    "sign": Constant(False, 1 / b, "one nonzero entry", _mean_magnitude),
-    "randk": Constant(True, b / k - 1, EVERY_VECTOR, _randk),
-    "randk, not scaled": Constant(False, k / b, EVERY_VECTOR, _unscaled_randk),
-    "qsgd, s = 1": Constant(True, sp.sqrt(b) - 1, EQUAL_MAGNITUDES, _qsgd_one_level),
-    "qsgd, s > 1": Constant(True, QSGD_OMEGA, "", _qsgd),
-    "fp16": Constant(
+ERROR_BOUNDS: dict[str, ErrorBound] = {
+    "identity": ErrorBound(True, sp.Integer(0), EVERY_VECTOR, _identity),
+    "topk": ErrorBound(False, k / b, EQUAL_MAGNITUDES, _topk),
+    choices.SCALED_SIGN: ErrorBound(False, 1 / b, "one nonzero entry", _mean_magnitude),
+    "randk": ErrorBound(True, b / k - 1, EVERY_VECTOR, _randk),
+    "randk, not scaled": ErrorBound(False, k / b, EVERY_VECTOR, _unscaled_randk),
+    "qsgd, s = 1": ErrorBound(True, sp.sqrt(b) - 1, EQUAL_MAGNITUDES, _qsgd_one_level),
+    "qsgd, s > 1": ErrorBound(True, QSGD_OMEGA, "", _qsgd),
+    "fp16": ErrorBound(
         False,
         1 - FP16_RELATIVE_ERROR**2 - b / sp.Integer(2) ** 78,
         "",
@@ -140,12 +141,8 @@ CONSTANTS: dict[str, Constant] = {
     ),
     **QUANTIZERS,
     **SPARSIFIERS,
-    "topk*sign": Constant(False, sp.Min(k / b, 1 / k), "", _topk_sign),
+    "topk*sign": ErrorBound(False, sp.Min(k / b, 1 / k), "", _topk_sign),
     **LOW_RANK,
-    "Q/(1 + omega)": Constant(False, 1 / (1 + omega), "every vector, if tight for Q", _scaled),
+    "Q/(1 + omega)": ErrorBound(False, 1 / (1 + omega), "every vector, if tight for Q", _rescaled),
 }
-"""Constants by compressor name.
-
-fp16 has delta > 0 only because of its common scale: otherwise all entries could underflow or
-overflow.
-"""
+"""By compressor name. Without its common scale, fp16 could underflow or overflow: delta = 0."""

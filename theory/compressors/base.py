@@ -7,17 +7,17 @@ import sympy as sp
 
 
 @dataclass(frozen=True)
-class Constant:
+class ErrorBound:
     """A bound on the compression error that holds for every vector.
 
     `value` is omega if `unbiased`, and else delta: an expression in b, k, s and, for wrappers, the
-    inner compressor's omega. `attained` names the vectors that give equality, if any are known.
+    inner compressor's omega. `attained_by` names the vectors that give equality, if any are known.
     `proof` returns whether SymPy confirms its docstring. `text` overrides the printed value.
     """
 
     unbiased: bool
     value: sp.Expr
-    attained: str
+    attained_by: str
     proof: Callable[[], bool]
     text: str = ""
 

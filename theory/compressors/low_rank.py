@@ -13,7 +13,7 @@ from math import isqrt
 import numpy as np
 import sympy as sp
 
-from theory.compressors.base import Constant
+from theory.compressors.base import ErrorBound
 from theory.proof.algebra import is_zero
 from theory.proof.positivity import Domain
 from theory.symbols import b
@@ -62,17 +62,17 @@ def _atomo() -> bool:
 FACTORS_ARE_SMALLER = k * (rows + columns) < rows * columns
 DELTA = sp.Piecewise((k / rows, FACTORS_ARE_SMALLER), (1, True))
 WORST_MATRIX = "orthogonal rows of equal norm"
-FACTORS = Constant(
+FACTORS = ErrorBound(
     False,
     DELTA,
     WORST_MATRIX,
     _random_projection,
     "r / min(m1, m2) of the worst matrix that is factored",
 )
-LOW_RANK: dict[str, Constant] = {
+LOW_RANK: dict[str, ErrorBound] = {
     "factors": FACTORS,
     "powersgd": FACTORS,
-    "atomo": Constant(
+    "atomo": ErrorBound(
         True,
         sp.Piecewise((rows / k - 1, FACTORS_ARE_SMALLER), (0, True)),
         WORST_MATRIX,

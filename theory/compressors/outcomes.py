@@ -1,6 +1,6 @@
 """Exact moments of the compressors, and tests of their constants on adversarial vectors.
 
-`MOMENTS` has a function for each key of `CONSTANTS`. It takes m row vectors x (m, b), for small b,
+`MOMENTS` has a function for each key of `ERROR_BOUNDS`. It takes rows x (m, b), for small b,
 and one parameter, such as the entries kept (k), the levels (s) or a block size. It returns E C(x)
 (m, b) and E|C(x) - x|^2 (m,), with exact expectations over all random outcomes.
 """
@@ -13,25 +13,26 @@ from typing import Any
 
 import numpy as np
 
+from theory import choices
 from theory.compression import fp16, scaled_sign, top_k_mask
-from theory.compressors import CONSTANTS, Constant
+from theory.compressors import ERROR_BOUNDS, ErrorBound
 from theory.compressors.low_rank import atomo_moments, factor_moments
 from theory.testbed import Floats
 
-Moments = tuple[Floats, Floats]
+MeanAndError = tuple[Floats, Floats]
 TOLERANCE = 1e-12
 
 
-def _deterministic(x: Floats, decoded: Floats) -> Moments:
+def _deterministic(x: Floats, decoded: Floats) -> MeanAndError:
     return decoded, ((decoded - x) ** 2).sum(axis=-1)
 
 
-def _equally_likely(x: Floats, outcomes: Floats) -> Moments:
+def _equally_likely(x: Floats, outcomes: Floats) -> MeanAndError:
     """Return the moments of a compressor that picks uniformly from `outcomes` (choices, m, b)."""
     return outcomes.mean(axis=0), ((outcomes - x) ** 2).sum(axis=-1).mean(axis=0)
 
 
-def _stochastic_round(x: Floats, low: Floats, high: Floats) -> Moments:
+def _stochastic_round(x: Floats, low: Floats, high: Floats) -> MeanAndError:
     """Unbiased stochastic rounding of |x| to `low` or `high`."""
     magnitude, gap = np.abs(x), high - low
     up = np.divide(magnitude - low, gap, out=np.zeros_like(x), where=gap > 0)
@@ -45,23 +46,23 @@ def _mean_over(members: Any, x: Floats) -> Any:
     return members * (members * x).sum(axis=-1, keepdims=True) / count
 
 
-def _ternary(x: Floats, parameter: int) -> Moments:
+def _ternary(x: Floats, parameter: int) -> MeanAndError:
     """Stochastic rounding to zero or the largest magnitude."""
     return _stochastic_round(x, np.zeros_like(x), np.abs(x).max(axis=-1, keepdims=True))
 
 
-def _natural(x: Floats, parameter: int) -> Moments:
+def _natural(x: Floats, parameter: int) -> MeanAndError:
     """Stochastic rounding to an adjacent power of two."""
     low = np.where(x == 0, 0.0, np.ldexp(0.5, np.frexp(x)[1]))
     return _stochastic_round(x, low, 2 * low)
 
 
-def _two_means(x: Floats, parameter: int) -> Moments:
+def _two_means(x: Floats, parameter: int) -> MeanAndError:
     """Replace each entry with the mean of the entries of the same sign."""
     return _deterministic(x, _mean_over(x < 0, x) + _mean_over(x >= 0, x))
 
 
-def _sketchml(x: Floats, s: int) -> Moments:
+def _sketchml(x: Floats, s: int) -> MeanAndError:
     """Replace magnitudes with group means, split at s quantiles; ties go to the upper group."""
     magnitude, b = np.abs(x), x.shape[-1]
     quantiles = np.sort(magnitude, axis=-1)[:, np.arange(1, s + 1) * b // (s + 1)]
@@ -70,13 +71,13 @@ def _sketchml(x: Floats, s: int) -> Moments:
     return _deterministic(x, means * np.where(x < 0, -1, 1))
 
 
-def _bf16(x: Floats, parameter: int) -> Moments:
+def _bf16(x: Floats, parameter: int) -> MeanAndError:
     """Round each entry to eight significant bits."""
     fraction, exponent = np.frexp(x)
     return _deterministic(x, np.ldexp(np.rint(fraction * 2**8), exponent - 8))
 
 
-def _dithering(x: Floats, s: int) -> Moments:
+def _dithering(x: Floats, s: int) -> MeanAndError:
     """Stochastic rounding of |x_j| / |x| to the levels 0, 2^(1-s), .., 1/2, 1."""
     norm = np.sqrt((x**2).sum(axis=-1, keepdims=True))
     ratio, threshold = np.minimum(np.abs(x) / norm, 1), 2.0 ** (1 - s)
@@ -85,7 +86,7 @@ def _dithering(x: Floats, s: int) -> Moments:
     return _stochastic_round(x, norm * low, norm * high)
 
 
-def _int8(x: Floats, block: int) -> Moments:
+def _int8(x: Floats, block: int) -> MeanAndError:
     """Round to 256 uniform levels between the minimum and maximum of each block."""
     decoded = x.copy()
     for start in range(0, x.shape[-1], block):
@@ -97,7 +98,7 @@ def _int8(x: Floats, block: int) -> Moments:
     return _deterministic(x, decoded)
 
 
-QUANTIZER_MOMENTS: dict[str, Callable[[Floats, int], Moments]] = {
+QUANTIZER_MOMENTS: dict[str, Callable[[Floats, int], MeanAndError]] = {
     "terngrad": _ternary,
     "natural": _natural,
     "onebit": _two_means,
@@ -121,11 +122,11 @@ def _count_above(x: Floats, threshold: Floats | float) -> Floats:
     return np.maximum(count, 1)
 
 
-def _threshold(x: Floats, threshold: int) -> Moments:
+def _threshold(x: Floats, threshold: int) -> MeanAndError:
     return _deterministic(x, _keep_largest(x, _count_above(x, threshold)))
 
 
-def _sampled_threshold(x: Floats, k: int) -> Moments:
+def _sampled_threshold(x: Floats, k: int) -> MeanAndError:
     """Use one uniformly sampled magnitude as the threshold, and keep at most k entries."""
     if k == x.shape[-1]:
         return _deterministic(x, x)
@@ -133,7 +134,7 @@ def _sampled_threshold(x: Floats, k: int) -> Moments:
     return _equally_likely(x, np.array([_keep_largest(x, count) for count in counts]))
 
 
-def _gaussiank(x: Floats, k: int) -> Moments:
+def _gaussiank(x: Floats, k: int) -> MeanAndError:
     """Choose the threshold from a normal distribution fitted to the entries."""
     if k == x.shape[-1]:
         return _deterministic(x, x)
@@ -146,7 +147,7 @@ def _gaussiank(x: Floats, k: int) -> Moments:
     return _deterministic(x, _keep_largest(x, _count_above(x, threshold)))
 
 
-def _bernoulli(x: Floats, k: int) -> Moments:
+def _bernoulli(x: Floats, k: int) -> MeanAndError:
     """Enumerate all Bernoulli masks; the empty mask is replaced by one uniformly random entry."""
     b = x.shape[-1]
     masks = (np.arange(2**b)[:, None] >> np.arange(b) & 1).astype(float)
@@ -159,7 +160,7 @@ def _bernoulli(x: Floats, k: int) -> Moments:
     return mean, weight @ ((decoded - x) ** 2).sum(axis=-1)
 
 
-def _optimal(x: Floats, k: int) -> Moments:
+def _optimal_sampling(x: Floats, k: int) -> MeanAndError:
     """Always keep the n largest, for the least n that leaves other probabilities at most 1."""
     error2 = np.zeros(len(x))
     for row, magnitudes in enumerate(np.sort(np.abs(x), axis=-1)[:, ::-1]):
@@ -171,7 +172,7 @@ def _optimal(x: Floats, k: int) -> Moments:
     return x, error2
 
 
-def _adacomp(x: Floats, size: int) -> Moments:
+def _adacomp(x: Floats, size: int) -> MeanAndError:
     """Keep the magnitudes that are at least half the maximum of their bin."""
     decoded = x.copy()
     for start in range(0, x.shape[-1], size):
@@ -180,13 +181,13 @@ def _adacomp(x: Floats, size: int) -> Moments:
     return _deterministic(x, decoded)
 
 
-def _threelc(x: Floats, quarters: int) -> Moments:
+def _threelc(x: Floats, quarters: int) -> MeanAndError:
     """Round to -1, 0 or 1 times a scale of `quarters` / 4 of the largest magnitude."""
     scale = quarters / 4 * np.abs(x).max(axis=-1, keepdims=True)
     return _deterministic(x, scale * np.rint(x / scale))
 
 
-def _one_sign(x: Floats, k: int) -> Moments:
+def _sparse_binary(x: Floats, k: int) -> MeanAndError:
     """Replace the top k entries of one sign by their mean, using the sign with less error."""
     sides = (np.maximum(x, 0), np.minimum(x, 0))
     decoded = (_mean_over(side * top_k_mask(side, k) != 0, side) for side in sides)
@@ -194,14 +195,14 @@ def _one_sign(x: Floats, k: int) -> Moments:
     return np.where(other[:, None] < error2[:, None], down, up), np.minimum(error2, other)
 
 
-def _randk_natural(x: Floats, k: int) -> Moments:
+def _randk_natural(x: Floats, k: int) -> MeanAndError:
     """Natural compression after random-k, which keeps entries with probability k/b, times b/k."""
     mean, error2 = _natural(x, 0)
     norm2 = (x**2).sum(axis=-1)
     return mean, x.shape[-1] / k * (error2 + norm2) - norm2
 
 
-def _topk_natural(x: Floats, k: int) -> Moments:
+def _topk_natural(x: Floats, k: int) -> MeanAndError:
     """Natural compression after top-k, scaled by 8/9 to make it contractive."""
     kept, factor = x * top_k_mask(x, k), 8 / 9
     mean, error2 = _natural(kept, 0)
@@ -209,39 +210,39 @@ def _topk_natural(x: Floats, k: int) -> Moments:
     return factor * mean, factor**2 * (error2 + kept_norm2) - 2 * factor * kept_norm2 + norm2
 
 
-SPARSIFIER_MOMENTS: dict[str, Callable[[Floats, int], Moments]] = {
+SPARSIFIER_MOMENTS: dict[str, Callable[[Floats, int], MeanAndError]] = {
     "threshold": _threshold,
     "sampled": _sampled_threshold,
     "gaussiank": _gaussiank,
     "bernoulli": _bernoulli,
-    "optimal": _optimal,
+    "optimal": _optimal_sampling,
     "variance": lambda x, _: _deterministic(x, x * top_k_mask(x, 1)),
     "adacomp": _adacomp,
     "threelc": _threelc,
-    "binary": _one_sign,
+    "binary": _sparse_binary,
     "randk*natural": _randk_natural,
     "topk*natural": _topk_natural,
 }
 
 
-def _sparse_ternary(x: Floats, k: int) -> Moments:
+def _sparse_ternary(x: Floats, k: int) -> MeanAndError:
     """Keep the signs of the top k entries and their mean magnitude; zero counts as positive."""
     mask = top_k_mask(x, k)
     mean = np.abs(x * mask).sum(axis=-1, keepdims=True) / k
     return _deterministic(x, mask * np.where(x < 0, -mean, mean))
 
 
-def _random_mask(x: Floats, k: int, scale: float) -> Moments:
+def _random_mask(x: Floats, k: int, scale: float) -> MeanAndError:
     b = x.shape[-1]
     masks = np.array([np.isin(np.arange(b), kept) for kept in itertools.combinations(range(b), k)])
     return _equally_likely(x, scale * masks[:, None] * x)
 
 
-def _randk(x: Floats, k: int) -> Moments:
+def _randk(x: Floats, k: int) -> MeanAndError:
     return _random_mask(x, k, x.shape[-1] / k)
 
 
-def _qsgd(x: Floats, s: int) -> Moments:
+def _qsgd(x: Floats, s: int) -> MeanAndError:
     """Round each r = s |x_j| / |x| independently, upward with probability r - floor(r)."""
     norm = np.sqrt((x**2).sum(axis=-1, keepdims=True))
     r = np.divide(s * np.abs(x), norm, out=np.zeros_like(x), where=norm > 0)
@@ -252,7 +253,7 @@ def _qsgd(x: Floats, s: int) -> Moments:
     return mean, error2.sum(axis=-1)
 
 
-def _rescaled_randk(x: Floats, k: int) -> Moments:
+def _rescaled_randk(x: Floats, k: int) -> MeanAndError:
     """Random-k scaled by 1/(1 + omega); the error follows from its second moment."""
     mean, error2 = _randk(x, k)
     omega, norm2 = x.shape[-1] / k - 1, (x**2).sum(axis=-1)
@@ -260,10 +261,10 @@ def _rescaled_randk(x: Floats, k: int) -> Moments:
     return mean / (1 + omega), second_moment / (1 + omega) ** 2 - 2 * norm2 / (1 + omega) + norm2
 
 
-MOMENTS: dict[str, Callable[[Floats, int], Moments]] = {
+MOMENTS: dict[str, Callable[[Floats, int], MeanAndError]] = {
     "identity": lambda x, _: _deterministic(x, x.copy()),
     "topk": lambda x, k: _deterministic(x, x * top_k_mask(x, k)),
-    "sign": lambda x, _: _deterministic(x, scaled_sign(x + 0.0)),
+    choices.SCALED_SIGN: lambda x, _: _deterministic(x, scaled_sign(x + 0.0)),
     "randk": _randk,
     "randk, not scaled": lambda x, k: _random_mask(x, k, 1.0),
     "qsgd, s = 1": _qsgd,
@@ -279,7 +280,7 @@ MOMENTS: dict[str, Callable[[Floats, int], Moments]] = {
 }
 
 
-def adversaries(b: int, s: int, rng: np.random.Generator) -> Floats:
+def adversarial_vectors(b: int, s: int, rng: np.random.Generator) -> Floats:
     """Return adversarial and random test vectors, (m, b).
 
     They include equal magnitudes, one nonzero entry, one large entry among small ones, midpoints of
@@ -311,13 +312,13 @@ def relative_errors(name: str, x: Floats, parameter: int) -> Floats:
     return fraction
 
 
-def guaranteed_error(constant: Constant, b: int, parameter: int) -> float:
+def guaranteed_error(bound: ErrorBound, b: int, parameter: int) -> float:
     """Return the bound on the relative squared error: omega or 1 - delta."""
-    value = constant.at(b=b, k=parameter, s=parameter, omega=b / parameter - 1)
-    return value if constant.unbiased else 1 - value
+    value = bound.at(b=b, k=parameter, s=parameter, omega=b / parameter - 1)
+    return value if bound.unbiased else 1 - value
 
 
-# Rows of `adversaries` that attain a constant, keyed by the first word of `Constant.attained`.
+# Rows of `adversarial_vectors` that attain a constant, keyed by the first word of `attained_by`.
 _ATTAINING_ROWS = {
     "every": slice(None),
     "all": slice(0, 1),
@@ -334,24 +335,24 @@ _PARAMETERS = {"qsgd, s = 1": (1,), "qsgd, s > 1": (2, 4), "dithering": (1, 2, 4
 _PARAMETERS |= {"threshold": (2, 3), "adacomp": (2, 4), "threelc": (4, 5, 7)}
 
 
-def constant_problems(name: str, constant: Constant) -> list[str]:
+def bound_failures(name: str, bound: ErrorBound) -> list[str]:
     """Return the failed checks of a constant: not proved, violated, not attained, or biased."""
-    problems = [] if constant.proof() else ["not proved"]
+    failures = [] if bound.proof() else ["not proved"]
     for b, parameter in ((b, p) for b in (2, 5, 8) for p in _PARAMETERS.get(name, (1, 2))):
-        x = adversaries(b, parameter, np.random.default_rng([b, parameter]))
+        x = adversarial_vectors(b, parameter, np.random.default_rng([b, parameter]))
         errors = relative_errors(name, x, parameter)
-        limit = guaranteed_error(constant, b, parameter)
+        limit = guaranteed_error(bound, b, parameter)
         setting = f"b = {b}, k or s = {parameter}"
         if not np.all(errors <= limit + TOLERANCE):
-            problems.append(f"violated for {setting}")
-        attaining = _ATTAINING_ROWS[constant.attained.partition(" ")[0]]
+            failures.append(f"violated for {setting}")
+        attaining = _ATTAINING_ROWS[bound.attained_by.partition(" ")[0]]
         if not np.allclose(errors[attaining], limit, atol=TOLERANCE):
-            problems.append(f"not attained for {setting}")
-        if constant.unbiased and not np.allclose(MOMENTS[name](x, parameter)[0], x, atol=TOLERANCE):
-            problems.append(f"biased for {setting}")
-    return problems
+            failures.append(f"not attained for {setting}")
+        if bound.unbiased and not np.allclose(MOMENTS[name](x, parameter)[0], x, atol=TOLERANCE):
+            failures.append(f"biased for {setting}")
+    return failures
 
 
-def all_constant_problems() -> list[str]:
+def all_bound_failures() -> list[str]:
     """Return the failed checks of all constants, prefixed with the compressor's name."""
-    return [f"{name}: {why}" for name, c in CONSTANTS.items() for why in constant_problems(name, c)]
+    return [f"{name}: {why}" for name, c in ERROR_BOUNDS.items() for why in bound_failures(name, c)]

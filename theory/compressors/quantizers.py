@@ -5,7 +5,7 @@ Notation  s: levels or block size; r: a magnitude, relative to the maximum or th
 
 import sympy as sp
 
-from theory.compressors.base import Constant
+from theory.compressors.base import ErrorBound
 from theory.proof.algebra import is_zero
 from theory.proof.positivity import Domain
 from theory.symbols import b, s
@@ -73,22 +73,22 @@ def _int8() -> bool:
     return is_zero(allowed - (step / 2) ** 2 - ((m + n) / (2 * INT8_INTERVALS)) ** 2)
 
 
-QUANTIZERS: dict[str, Constant] = {
-    "terngrad": Constant(
+QUANTIZERS: dict[str, ErrorBound] = {
+    "terngrad": ErrorBound(
         True, (sp.sqrt(b) - 1) / 2, "two magnitudes, 1 once and 1/(1 + sqrt(b))", _ternary
     ),
-    "natural": Constant(True, sp.Rational(1, 8), "4/3 times powers of two", _natural),
-    "onebit": Constant(False, 1 / b, "positive one-hot vector", _two_means),
-    "sketchml": Constant(False, 1 / b, "", _two_means),
-    "bf16": Constant(False, 1 - EPS**2, "", _bf16, "1 - 1/2^16"),
-    "dithering": Constant(
+    "natural": ErrorBound(True, sp.Rational(1, 8), "4/3 times powers of two", _natural),
+    "onebit": ErrorBound(False, 1 / b, "positive one-hot vector", _two_means),
+    "sketchml": ErrorBound(False, 1 / b, "", _two_means),
+    "bf16": ErrorBound(False, 1 - EPS**2, "", _bf16, "1 - 1/2^16"),
+    "dithering": ErrorBound(
         True,
         sp.Piecewise((x - 1, sp.Or(sp.Eq(s, 1), x >= BREAKPOINT)), (SMALL_OMEGA, True)),
         "",
         _dithering,
         "x - 1 if s = 1 or x >= 9/4, else 1/8 + 2 x^2/9, where x = sqrt(b) 2^(1-s)",
     ),
-    "int8": Constant(
+    "int8": ErrorBound(
         False,
         1 - sp.Max(0, sp.Min(b, s) - 2) / (2 * INT8_INTERVALS**2),
         "plus and minus c, other entries 0",

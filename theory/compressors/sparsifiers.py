@@ -7,7 +7,7 @@ Notation  k: entries kept, exactly or on average; s: bin size;
 import numpy as np
 import sympy as sp
 
-from theory.compressors.base import Constant
+from theory.compressors.base import ErrorBound
 from theory.proof.algebra import is_zero
 from theory.proof.positivity import Domain
 from theory.symbols import b, n, s
@@ -28,7 +28,7 @@ def _bernoulli() -> bool:
     return is_zero(c * (1 / c - 1) ** 2 + (1 - c) - (1 / c - 1))
 
 
-def _optimal() -> bool:
+def _optimal_sampling() -> bool:
     """The probabilities p = min(1, size/u) minimize the variance, so they do no worse than k/b.
 
     Let c be any probabilities with sum k. Where p = size/u, size^2 (1/c - 1/p) >= -u^2 (c - p). The
@@ -77,7 +77,7 @@ def _threelc() -> bool:
     return exact and is_zero(margin - m * u * (m**2 / 2 + t * p))
 
 
-def _one_of_two_signs() -> bool:
+def _sparse_binary() -> bool:
     """Scale the top k of n same-sign entries to sum 1, so that their mean retains 1/k.
 
     Let r/k be the smallest of them. The squared norm of all n is largest at r = 0 (one nonzero
@@ -96,24 +96,24 @@ EQUAL_MAGNITUDES = "all magnitudes equal"
 KEEP_PROBABILITY = k / b + (1 - k / b) ** b / b
 MULTIPLIER = s / 4  # sparsity multiplier of 3LC, with s in quarters
 
-SPARSIFIERS: dict[str, Constant] = {
-    "threshold": Constant(False, 1 / b, f"{EQUAL_MAGNITUDES}, below threshold", _keeps_largest),
-    "sampled": Constant(False, 1 / b, "", _keeps_largest),
-    "gaussiank": Constant(False, 1 / b, "", _keeps_largest),
-    "bernoulli": Constant(True, 1 / KEEP_PROBABILITY - 1, "every vector", _bernoulli),
-    "optimal": Constant(True, b / k - 1, EQUAL_MAGNITUDES, _optimal),
-    "variance": Constant(False, 1 / b, f"{EQUAL_MAGNITUDES}, first step", _keeps_largest),
-    "adacomp": Constant(False, 4 / (sp.Min(b, s) + 3), "", _adacomp),
-    "threelc": Constant(
+SPARSIFIERS: dict[str, ErrorBound] = {
+    "threshold": ErrorBound(False, 1 / b, f"{EQUAL_MAGNITUDES}, below threshold", _keeps_largest),
+    "sampled": ErrorBound(False, 1 / b, "", _keeps_largest),
+    "gaussiank": ErrorBound(False, 1 / b, "", _keeps_largest),
+    "bernoulli": ErrorBound(True, 1 / KEEP_PROBABILITY - 1, "every vector", _bernoulli),
+    "optimal": ErrorBound(True, b / k - 1, EQUAL_MAGNITUDES, _optimal_sampling),
+    "variance": ErrorBound(False, 1 / b, f"{EQUAL_MAGNITUDES}, first step", _keeps_largest),
+    "adacomp": ErrorBound(False, 4 / (sp.Min(b, s) + 3), "", _adacomp),
+    "threelc": ErrorBound(
         False,
         MULTIPLIER * (2 - MULTIPLIER) / (1 + (b - 1) * MULTIPLIER**2 / 4),
         "half the scale, all but the largest",
         _threelc,
         "m (2 - m)/(1 + (b - 1) m^2/4), m the factor",
     ),
-    "binary": Constant(False, 1 / sp.Max(sp.Min(b, 2 * k), k + (b - k) / k), "", _one_of_two_signs),
-    "randk*natural": Constant(True, NATURAL * b / k - 1, "4/3 in all entries", _randk_natural),
-    "topk*natural": Constant(False, k / b / NATURAL, "4/3 in all entries", _topk_natural),
+    "binary": ErrorBound(False, 1 / sp.Max(sp.Min(b, 2 * k), k + (b - k) / k), "", _sparse_binary),
+    "randk*natural": ErrorBound(True, NATURAL * b / k - 1, "4/3 in all entries", _randk_natural),
+    "topk*natural": ErrorBound(False, k / b / NATURAL, "4/3 in all entries", _topk_natural),
 }
 
 
@@ -123,7 +123,7 @@ def _cyclic_leader() -> bool:
     return Domain().nonnegative(kept / norm2 - k / (n * b))
 
 
-CYCLIC_LEADER = Constant(False, k / (n * b), "", _cyclic_leader)
+CYCLIC_LEADER = ErrorBound(False, k / (n * b), "", _cyclic_leader)
 """Top-k in which the ranks take turns choosing the indices that all send.
 
 Its delta is the retained fraction of `norm2`, averaged over n rounds.

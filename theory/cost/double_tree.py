@@ -8,8 +8,8 @@ Steps   Each edge carries one chunk every two steps, at even or odd steps accord
         broadcasting. A rank's two parent edges differ in colour, as do its two child edges. In each
         chain of such constraints, the first edge in (tree, rank) order is even.
 Time    ready[i] is the time at which rank i finishes the previous steps. In each step it sends
-        and receives at most one chunk. A transfer starts when both ranks are ready, and a chunk
-        from a child is reduced after both transfers of the step have finished.
+        and receives at most one chunk. A transfer of m bytes takes alpha + beta m once both ranks
+        are ready. A child's chunk is reduced, in gamma m, after both transfers of the step.
 Source  Sanders, Speck & Traff, "Two-tree algorithms for full bandwidth broadcast, reduction and
         scan", 2009.
 """
@@ -23,7 +23,7 @@ import sympy as sp
 Edge = tuple[int, int]  # tree, child rank
 
 
-class Plan(NamedTuple):
+class TreeSchedule(NamedTuple):
     """The parent of every edge in both trees, and its first upward and downward step."""
 
     parents: dict[Edge, int]
@@ -32,20 +32,20 @@ class Plan(NamedTuple):
 
 
 class pieces(sp.Function):  # type: ignore[misc]  # named as it prints
-    """P(b, w, piece) >= 1: the number of chunks of at most `piece` bytes in the longer half."""
+    """P(b, w, max_bytes) >= 1: the number of chunks of at most `max_bytes` in the longer half."""
 
     is_integer = True
 
     @classmethod
-    def eval(cls, b: Any, w: Any, piece: Any) -> Any:
+    def eval(cls, b: Any, w: Any, max_bytes: Any) -> Any:
         """Evaluate at integers; None leaves it symbolic."""
-        if not (b.is_Integer and w.is_Integer and piece.is_Integer):
+        if not (b.is_Integer and w.is_Integer and max_bytes.is_Integer):
             return None
-        return sp.Max(1, sp.ceiling(sp.ceiling(b / 2) * w / piece))
+        return sp.Max(1, sp.ceiling(sp.ceiling(b / 2) * w / max_bytes))
 
 
 class double_tree_time(sp.Function):  # type: ignore[misc]  # named as it prints
-    """Time in seconds as a function of (n, b, w, P, al, be, ga); symbolic until all are numbers."""
+    """Seconds as a function of (n, b, w, P, alpha, beta, gamma); symbolic until all are numbers."""
 
     nargs = 7
 
@@ -56,30 +56,30 @@ class double_tree_time(sp.Function):  # type: ignore[misc]  # named as it prints
             return None
         n, b, w, count = (int(each) for each in args[:4])
         ticks = lcm(*(int(each.q) for each in args[4:]))  # per second: all times are integers
-        al, be, ga = (int(each * ticks) for each in args[4:])
+        alpha, beta, gamma = (int(each * ticks) for each in args[4:])
         halves = _split_sizes(b, 2)
         sizes = [[w * size for size in _split_sizes(half, count)] for half in halves]
-        plan, ready = _plan(n), [0] * n
-        for first, down in ((plan.up, False), (plan.down, True)):
+        schedule, ready = _schedule(n), [0] * n
+        for first, down in ((schedule.up, False), (schedule.down, True)):
             steps = defaultdict(list)
             for (tree, child), step in first.items():
-                ends = (child, plan.parents[tree, child])
+                ends = (child, schedule.parents[tree, child])
                 for index, size in enumerate(sizes[tree]):
                     steps[step + 2 * index].append((*(ends[::-1] if down else ends), size))
             for step in sorted(steps):
-                ready = _finish_times(ready, steps[step], al, be, 0 if down else ga)
+                ready = _finish_times(ready, steps[step], alpha, beta, 0 if down else gamma)
         return sp.Rational(max(ready), ticks)
 
 
 def _finish_times(
-    ready: list[int], step: list[tuple[int, int, int]], al: int, be: int, ga: int
+    ready: list[int], step: list[tuple[int, int, int]], alpha: int, beta: int, gamma: int
 ) -> list[int]:
     """Return each rank's finish time after one step of (source, dest, bytes) transfers."""
     after, added = list(ready), [0] * len(ready)
     for source, dest, size in step:
-        until = max(ready[source], ready[dest]) + al + be * size
+        until = max(ready[source], ready[dest]) + alpha + beta * size
         after[source], after[dest] = max(after[source], until), max(after[dest], until)
-        added[dest] = ga * size
+        added[dest] = gamma * size
     return [end + addition for end, addition in zip(after, added, strict=True)]
 
 
@@ -88,7 +88,7 @@ def _split_sizes(size: int, parts: int) -> list[int]:
     return [size // parts + (index < size % parts) for index in range(parts)]
 
 
-def _plan(n: int) -> Plan:
+def _schedule(n: int) -> TreeSchedule:
     pairs = _parent_pairs(1, n, None)
     ranks = ((tree, (c - 1 - tree) % n, (p - 1 - tree) % n) for tree in (0, 1) for c, p in pairs)
     parents = {(tree, child): parent for tree, child, parent in sorted(ranks)}
@@ -108,7 +108,7 @@ def _plan(n: int) -> Plan:
         parent_edge = (edge[0], parents[edge])
         return next_step(edge, [descend(parent_edge)] if parent_edge in parents else [])
 
-    return Plan(parents, {edge: climb(edge) for edge in parents}, {e: descend(e) for e in parents})
+    return TreeSchedule(parents, {e: climb(e) for e in parents}, {e: descend(e) for e in parents})
 
 
 def _parent_pairs(low: int, high: int, parent: int | None) -> list[tuple[int, int]]:

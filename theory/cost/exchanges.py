@@ -1,14 +1,13 @@
 """Costs of collectives other than all-reduce, parameter servers, gossip and joint compressors.
 
 A joint compressor, such as PowerSGD, runs its own collectives. For compressed gossip, pass the size
-from `theory.wire.MESSAGE` as b, with w = 1.
+from `theory.wire.MESSAGE_BYTES` as b, with w = 1.
 
 The functions in `WITH_REFRESH` return the cost of a round that refreshes the compressor's state and
 of one that does not. They assume that all ranks send the same vector, and count the selected
 entries in its `decompressed` value (b,).
 
-Notation  al, be: seconds per message (alpha) and per byte (beta);
-          s: servers, each with a slice (shard) of at most e = ceil(b/s) entries
+Notation  s: servers, each with a slice (shard) of at most e = ceil(b/s) entries
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -43,7 +42,7 @@ ALLGATHER: dict[str, Cost] = {
 BARRIER = Cost(n * ceil_log2(n), sp.Integer(0), ceil_log2(n) * latency)
 """Dissemination barrier: in round j, rank i sends an empty message to rank i + 2^j."""
 
-SHARED = Cost(
+SHARED_MEMORY = Cost(
     2 * BARRIER.messages,
     sp.Integer(0),
     2 * BARRIER.time + reduce_time * (n - 1) * w * sp.ceiling(b / n),
@@ -51,18 +50,20 @@ SHARED = Cost(
 """Shared-memory all-reduce: between two barriers, each rank sums its block of the n vectors."""
 
 
-def allgatherv(name: str, sizes: Sequence[int], al: float = 0.0, be: float = 0.0) -> NumericCost:
+def allgatherv(
+    name: str, sizes: Sequence[int], latency: float = 0.0, byte_time: float = 0.0
+) -> NumericCost:
     """Return the exact cost of a "ring" or "bruck" all-gather of `sizes` bytes from each rank.
 
     Messages and bytes are the closed forms at the mean length. The time is a recurrence: a
     transfer starts when both ranks have finished the previous step.
     """
     steps = _ring_steps(sizes) if name == "ring" else _bruck_steps(sizes)
-    return cyclic_shifts(steps, len(sizes), al, be)
+    return cyclic_shifts(steps, len(sizes), latency, byte_time)
 
 
 def scatter_allgather(
-    name: str, n: int, sizes: Sequence[int], al: float = 0.0, be: float = 0.0
+    name: str, n: int, sizes: Sequence[int], latency: float = 0.0, byte_time: float = 0.0
 ) -> NumericCost:
     """Return the cost of a compressed reduce-scatter followed by the all-gather `name`.
 
@@ -71,26 +72,26 @@ def scatter_allgather(
     is that of n shards of the largest size.
     """
     largest = max(sizes, default=0)
-    full = ALLGATHER[name].at(n=n, b=largest, al=al, be=be)
+    full = ALLGATHER[name].at(n=n, b=largest, latency=latency, byte_time=byte_time)
     headers = full.bytes - n * (n - 1) * largest
     return NumericCost(
         (n - 1) * len(sizes) + full.messages,
         2 * (n - 1) * sum(sizes) + headers,
-        (n - 1) * (al + be * largest) + full.time,
+        (n - 1) * (latency + byte_time * largest) + full.time,
     )
 
 
 def cyclic_shifts(
-    steps: Iterable[tuple[int, Sequence[int]]], ranks: int, al: float, be: float
+    steps: Iterable[tuple[int, Sequence[int]]], ranks: int, latency: float, byte_time: float
 ) -> NumericCost:
     """Return the cost of a sequence of cyclic shifts, each given as (distance, bytes per rank)."""
-    ready, latency, per_byte = [Fraction(0)] * ranks, Fraction(al), Fraction(be)
+    ready, per_message, per_byte = [Fraction(0)] * ranks, Fraction(latency), Fraction(byte_time)
     messages = total = 0
     for distance, sent in steps:
         after = list(ready)
         for source in range(ranks):
             dest = (source + distance) % ranks
-            until = max(ready[source], ready[dest]) + latency + per_byte * sent[source]
+            until = max(ready[source], ready[dest]) + per_message + per_byte * sent[source]
             after[source], after[dest] = max(after[source], until), max(after[dest], until)
         ready, messages, total = after, messages + ranks, total + sum(sent)
     return NumericCost(messages, total, float(max(ready)))
@@ -118,7 +119,7 @@ def parameter_server(servers: int | sp.Expr | None = None) -> Cost:
     contacts the servers cyclically, starting at server i. All pushes arrive before the first reply.
     Reduction overlaps with receiving and is not counted.
 
-    The time is 2 n (al + be e w) with dedicated servers and 2 (n-1)(al + be e w) with colocated
+    The time is 2 (latency + byte_time e w) times n with dedicated servers, or n - 1 with colocated
     ones. It is exact if no port is idle: with one server, if s divides n and b, or, when colocated,
     if n divides b. Otherwise workers contend for servers, and it is the lower bound set by the
     longest shard.
@@ -162,27 +163,23 @@ def backup_workers(pushes: int | sp.Expr, servers: int | sp.Expr = 1) -> Cost:
     return Cost(2 * pushes * shards, pushes * (2 * m + REPLY_HEADER * shards), time)
 
 
-def eager(mean: Cost, pushes: int | sp.Expr, rounds: int | sp.Expr) -> Cost:
+def eager(allreduce: Cost, pushes: int | sp.Expr, rounds: int | sp.Expr) -> Cost:
     """Return the cost of eager all-reduce, in which rank 0 announces each round.
 
     A rank reports a push with an empty message. An announcement broadcasts n 8-byte counters
     along a tree. The number and start of rounds are timing-dependent, so the time is NaN.
 
-    `mean` is the cost of one round's collective, and `pushes` the total of the ranks other than 0.
+    `pushes` is the total of the ranks other than 0.
     """
-    round_bytes = mean.bytes + (n - 1) * n * COUNTER_BYTES
-    return Cost(pushes + rounds * (mean.messages + n - 1), rounds * round_bytes, sp.nan)
+    round_bytes = allreduce.bytes + (n - 1) * n * COUNTER_BYTES
+    return Cost(pushes + rounds * (allreduce.messages + n - 1), rounds * round_bytes, sp.nan)
 
 
-def dynamic(number: Cost, mean: Cost, rounds: int | sp.Expr, means: int | sp.Expr) -> Cost:
-    """Return the cost of dynamic averaging: an 8-byte all-reduce per round, plus the averages.
-
-    The scalar all-reduce `number` runs `rounds` times, and the vector collective `mean` `means`
-    times.
-    """
+def dynamic(scalar: Cost, vector: Cost, rounds: int | sp.Expr, averages: int | sp.Expr) -> Cost:
+    """Return the cost of dynamic averaging: an 8-byte all-reduce per round, plus the averages."""
     one = {b: sp.Integer(1), w: sp.Integer(8)}
-    parts = zip(vars(number).values(), vars(mean).values(), strict=True)  # messages, bytes, time
-    return Cost(*(rounds * scalar.subs(one) + means * vector for scalar, vector in parts))
+    parts = zip(vars(scalar).values(), vars(vector).values(), strict=True)  # messages, bytes, time
+    return Cost(*(rounds * check.subs(one) + averages * average for check, average in parts))
 
 
 BROADCAST = Cost(n - 1, (n - 1) * m, ceil_log2(n) * (latency + byte_time * m))
@@ -195,24 +192,26 @@ ALLTOALL = Cost(n * (n - 1), n * (n - 1) * m, (n - 1) * (latency + byte_time * m
 """All-to-all of b w bytes per pair of ranks."""
 
 
-def alltoall(sizes: Sequence[Sequence[int]], al: float = 0.0, be: float = 0.0) -> NumericCost:
+def alltoall(
+    sizes: Sequence[Sequence[int]], latency: float = 0.0, byte_time: float = 0.0
+) -> NumericCost:
     """Return the exact cost where rank i has `sizes[i][j]` bytes for rank j."""
     ranks = len(sizes)
     steps = [
         (step, [row[(rank + step) % ranks] for rank, row in enumerate(sizes)])
         for step in range(1, ranks)
     ]
-    return cyclic_shifts(steps, ranks, al, be)
+    return cyclic_shifts(steps, ranks, latency, byte_time)
 
 
-def scalecom(mean: Cost, gather: Cost, n: int, b: int, w: int, ratio: float) -> NumericCost:
+def scalecom(allreduce: Cost, allgather: Cost, n: int, b: int, w: int, ratio: float) -> NumericCost:
     """Return the cost of broadcasting the leader's top-k indices and averaging those entries."""
     k = int(entries_kept(b, ratio))
-    return total_cost(BROADCAST.at(n=n, b=int(index_bytes(b, k))), mean.at(n=n, b=k, w=w))
+    return total_cost(BROADCAST.at(n=n, b=int(index_bytes(b, k))), allreduce.at(n=n, b=k, w=w))
 
 
-def gtopk(mean: Cost, gather: Cost, n: int, b: int, w: int, ratio: float) -> NumericCost:
-    """Return the cost of merging top-k payloads along a tree; `mean` is unused."""
+def gtopk(allreduce: Cost, allgather: Cost, n: int, b: int, w: int, ratio: float) -> NumericCost:
+    """Return the cost of merging top-k payloads along a tree; `allreduce` is unused."""
     return MERGE.at(n=n, b=int(topk(b, w, ratio)))
 
 
@@ -238,16 +237,16 @@ def oktopk(
 
 
 def countsketch(
-    mean: Cost, gather: Cost, n: int, b: int, w: int, ratio: float, rows: int, columns: int
+    allreduce: Cost, allgather: Cost, n: int, b: int, w: int, ratio: float, rows: int, columns: int
 ) -> NumericCost:
     """Return the cost of averaging a `rows` x (`columns` k) sketch and then k selected entries."""
     k = int(entries_kept(b, ratio))
-    return total_cost(*(mean.at(n=n, b=part, w=w) for part in (rows * columns * k, k)))
+    return total_cost(*(allreduce.at(n=n, b=part, w=w) for part in (rows * columns * k, k)))
 
 
 def powersgd(
-    mean: Cost,
-    gather: Cost,
+    allreduce: Cost,
+    allgather: Cost,
     n: int,
     b: int,
     w: int,
@@ -257,13 +256,13 @@ def powersgd(
 ) -> NumericCost:
     """Return the cost of averaging the left factors and then the right factors, if any."""
     return total_cost(
-        *(mean.at(n=n, b=part, w=w) for part in factor_entries(b, rank, shapes) if part)
+        *(allreduce.at(n=n, b=part, w=w) for part in factor_entries(b, rank, shapes) if part)
     )
 
 
-def terngrad(mean: Cost, gather: Cost, n: int, b: int, w: int, scale: str) -> NumericCost:
+def terngrad(allreduce: Cost, allgather: Cost, n: int, b: int, w: int, scale: str) -> NumericCost:
     """Return the cost of all-gathering the scales and then the ternary digits."""
-    return total_cost(*(gather.at(n=n, b=part) for part in (w, int(terngrad_bytes(b, w)))))
+    return total_cost(*(allgather.at(n=n, b=part) for part in (w, int(terngrad_bytes(b, w)))))
 
 
 def total_cost(*costs: NumericCost) -> NumericCost:
@@ -271,17 +270,14 @@ def total_cost(*costs: NumericCost) -> NumericCost:
     return NumericCost(sum(cost.messages for cost in costs), sum(cost.bytes for cost in costs), 0.0)
 
 
-JOINT: dict[str, Callable[..., NumericCost]] = {
+JOINT_COMPRESSION: dict[str, Callable[..., NumericCost]] = {
     "countsketch": countsketch,
     "gtopk": gtopk,
     "powersgd": powersgd,
     "scalecom": scalecom,
     "terngrad": terngrad,
 }
-"""Messages and bytes to average n vectors, for compressors that run their own collectives.
-
-Each function takes the costs of an all-reduce (`mean`) and of an all-gather (`gather`).
-"""
+"""Messages and bytes to average n vectors, for compressors that run their own collectives."""
 
 
 def gossip(degree: int | sp.Expr) -> Cost:
@@ -315,7 +311,7 @@ def pairwise(exchanges: int | sp.Expr) -> Cost:
 
 
 def gradiveq(
-    mean: Cost,
+    allreduce: Cost,
     gather: str,
     n: int,
     decompressed: Any,
@@ -326,11 +322,11 @@ def gradiveq(
 ) -> tuple[NumericCost, NumericCost]:
     """Return the costs of a refresh (all entries) and of a regular round (left factors only)."""
     left_entries, _ = factor_entries(decompressed.size, rank, shapes)
-    return mean.at(n=n, b=decompressed.size, w=w), mean.at(n=n, b=left_entries, w=w)
+    return allreduce.at(n=n, b=decompressed.size, w=w), allreduce.at(n=n, b=left_entries, w=w)
 
 
 def oktopk_with_refresh(
-    mean: Cost, gather: str, n: int, decompressed: Any, w: int, ratio: float
+    allreduce: Cost, gather: str, n: int, decompressed: Any, w: int, ratio: float
 ) -> tuple[NumericCost, NumericCost]:
     """Return the costs of an Ok-Topk round with and without a refresh.
 
@@ -345,7 +341,7 @@ def oktopk_with_refresh(
     selected, sizes = np.diff(cuts).tolist(), np.diff(ends).tolist()
     regular = oktopk(gather, w, sizes, [selected] * n, selected)
     magnitudes = allgatherv(gather, [min(k, size) * w for size in sizes])
-    return total_cost(mean.at(n=n, b=n - 1, w=BOUNDARY_BYTES), magnitudes, regular), regular
+    return total_cost(allreduce.at(n=n, b=n - 1, w=BOUNDARY_BYTES), magnitudes, regular), regular
 
 
 WITH_REFRESH: dict[str, Callable[..., tuple[NumericCost, NumericCost]]] = {

@@ -79,17 +79,17 @@ class Cost:
         n: int,
         b: int,
         w: int = 1,
-        al: float = 0.0,
-        be: float = 0.0,
-        ga: float = 0.0,
+        latency: float = 0.0,
+        byte_time: float = 0.0,
+        reduce_time: float = 0.0,
     ) -> NumericCost:
         """Evaluate exactly: integers stay integers, seconds are rounded once, at the end."""
-        if n < 1 or b < 0 or w < 1 or min(al, be, ga) < 0:
+        if n < 1 or b < 0 or w < 1 or min(latency, byte_time, reduce_time) < 0:
             raise ValueError(
                 f"costs require n, w >= 1 and b, al, be, ga >= 0, got n={n}, b={b}, w={w}, "
-                f"al={al}, be={be}, ga={ga}"
+                f"al={latency}, be={byte_time}, ga={reduce_time}"
             )
-        numbers = {"n": n, "b": b, "w": w, "al": al, "be": be, "ga": ga}
+        numbers = {"n": n, "b": b, "w": w, "al": latency, "be": byte_time, "ga": reduce_time}
 
         def value(expression: sp.Expr) -> Any:
             exact = {s: sp.Rational(numbers[s.name]) for s in expression.free_symbols}

@@ -67,9 +67,9 @@ def _two_levels(name: str, g: Any) -> Cost:
     return Cost(messages, OPTIMAL_BYTES, _ring(g, b) + level)
 
 
-def double_tree(piece: int) -> Cost:
-    """Return the cost of a double tree with chunks of at most `piece` bytes."""
-    count = pieces(b, w, piece)
+def double_tree(max_bytes: int) -> Cost:
+    """Return the cost of a double tree with chunks of at most `max_bytes`."""
+    count = pieces(b, w, max_bytes)
     time = double_tree_time(n, b, w, count, latency, byte_time, reduce_time)
     return Cost(4 * (n - 1) * count, OPTIMAL_BYTES, time)
 

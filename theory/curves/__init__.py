@@ -2,7 +2,7 @@
 
 The recursions implement the documented update of every architecture on arrays of shape
 (n workers, S runs, d parameters), without messages. Batches, random draws and the arrival order
-are inputs, so one recursion can follow an MPI run exactly or sample hundreds of runs at once.
+are inputs, so one recursion can replay an MPI run exactly or sample hundreds of runs at once.
 
 | module                           | content                                               |
 |----------------------------------|-------------------------------------------------------|

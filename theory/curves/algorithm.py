@@ -15,6 +15,7 @@ from typing import Any, NamedTuple, TypeAlias
 
 import numpy as np
 
+from theory import choices
 from theory.shards import shards_of
 
 Array: TypeAlias = Any  # a NumPy array; docstrings give the shapes
@@ -25,10 +26,10 @@ SERVER_ARCHITECTURES = ("ps", "easgd", "dc_asgd", "staleness_aware")
 
 @dataclass(frozen=True)
 class Channel:
-    """A compressor and its memory ("", "ef", "efg", "lp", "mc", "diff" or "diana").
+    """A compressor and its memory, one of `theory.curves.channels.MEMORIES`.
 
     `external` stands in for a compressor that `theory.curves.channels` does not implement. It has
-    the methods `compress(v, link, sender, seq, run)` and `constants(size)`.
+    the methods `compress(v, stream, sender, seq, run)` and `constants(size)`.
     """
 
     compressor: str = "identity"
@@ -40,7 +41,7 @@ class Channel:
     @property
     def lossless(self) -> bool:
         """Whether the receiver gets exactly the vector that was sent."""
-        return self.compressor == "identity" and self.memory != "mc"
+        return self.compressor == "identity" and self.memory != choices.MOMENTUM_CORRECTION
 
     def entries_kept(self, size: int) -> int:
         """Return the number of entries that a sparsifier keeps."""
@@ -60,7 +61,7 @@ class Channel:
                 omega = sqrt(size) - 1 if s == 1 else min(size / (4 * s * s), sqrt(size) / s)
             case "topk":
                 return {"delta": self.entries_kept(size) / size}
-            case "sign":
+            case choices.SCALED_SIGN:
                 return {"delta": 1 / size}
             case "fp16":
                 return {"delta": 1 - 2.0**-22 - size * 2.0**-78}
@@ -71,17 +72,17 @@ class Channel:
 
 @dataclass(frozen=True)
 class Optimizer:
-    """An optimizer with step size `rate * schedule[t]`; `rate` is a number or has shape (S, 1)."""
+    """An optimizer with step size `lr * schedule[t]`; `lr` is a number or has shape (S, 1)."""
 
     name: str = "sgd"
-    rate: Any = 1.0
+    lr: Any = 1.0
     schedule: Array | None = None
     options: Mapping[str, Any] = field(default_factory=dict)
 
     @property
     def passthrough(self) -> bool:
         """Whether it applies its input unchanged."""
-        return self.name == "sgd" and self.schedule is None and bool(np.all(self.rate == 1))
+        return self.name == "sgd" and self.schedule is None and bool(np.all(self.lr == 1))
 
 
 class Block(NamedTuple):
@@ -111,12 +112,12 @@ class Algorithm:
     warmup: int = 0  # initial rounds of a single step
     doubling: int = 0  # if nonzero, the period starts at 1 and doubles after this many rounds
     staleness: float = 0  # the bound s of SSP; 0 for BSP, infinite for ASP
-    up: Channel = Channel()  # of the workers
-    down: Channel = Channel()  # of the servers
-    inner: Optimizer | None = None  # of local steps; None if gradients are averaged
-    outer: Optimizer = Optimizer()  # of the exchange
+    uplink: Channel = Channel()
+    downlink: Channel = Channel()
+    inner: Optimizer | None = None  # takes the local steps; None if gradients are averaged
+    outer: Optimizer = Optimizer()  # applies the result of an exchange
     matrices: tuple[Array, ...] = ()  # mixing matrices (n, n), used in turn
-    scattered: tuple[int, ...] = ()  # buckets averaged by shards, whose mean is compressed again
+    sharded_buckets: tuple[int, ...] = ()  # reduce-scattered; their mean is compressed again
 
     @property
     def has_servers(self) -> bool:
@@ -134,13 +135,18 @@ class Algorithm:
     def is_averaging(self) -> bool:
         """Whether every round moves one common model by the mean of all messages."""
         central = self.architecture in ("allreduce", "shared", "ps")
-        return central and not self.asynchronous and self.down.lossless
+        return central and not self.asynchronous and self.downlink.lossless
 
     @property
     def is_gossip(self) -> bool:
         """Whether it is synchronous gossip with doubly stochastic matrices."""
         gossip = self.architecture in ("gossip", "push_sum") and not self.asynchronous
         return gossip and all(np.allclose(w.sum(axis=1), 1) for w in self.matrices)
+
+    @property
+    def mixes_first(self) -> bool:
+        """Whether gossip mixes the models before it subtracts the updates."""
+        return self.options.get("order") == choices.MIX_THEN_STEP
 
     @property
     def mixing(self) -> list[Array]:
@@ -159,9 +165,9 @@ class Algorithm:
         alone = self.inner is None or self.outer.passthrough
         return alone and self.optimizer.name == "sgd" and self.optimizer.schedule is None
 
-    def with_step(self, rate: Any, schedule: Array | None = None) -> Algorithm:
+    def with_step_size(self, lr: Any, schedule: Array | None = None) -> Algorithm:
         """Return the algorithm with another step size for `optimizer`."""
-        new = replace(self.optimizer, rate=rate, schedule=schedule)
+        new = replace(self.optimizer, lr=lr, schedule=schedule)
         return replace(self, outer=new) if self.inner is None else replace(self, inner=new)
 
     def round_starts(self, rounds: int) -> Array:
@@ -197,9 +203,9 @@ class Algorithm:
         """Return the workers' omega and delta in the worst block, where guaranteed."""
         sizes: set[int] = set()
         for block in self.blocks:
-            parts = self.n if block.bucket in self.scattered else 1
+            parts = self.n if block.bucket in self.sharded_buckets else 1
             sizes.update(shard.size for shard in shards_of(block.size, parts))
-        each = [self.up.constants(size) for size in sizes]
+        each = [self.uplink.constants(size) for size in sizes]
         worst = {"omega": max, "delta": min}
         names = [name for name in worst if all(name in one for one in each)]
         return {name: worst[name](one[name] for one in each) for name in names}

@@ -10,37 +10,39 @@ from dataclasses import replace
 
 import numpy as np
 
+from theory import choices
 from theory.curves.algorithm import Array, Block
-from theory.curves.channels import Senders
-from theory.curves.draws import Link
-from theory.curves.workers import ALL, Rule, Workers
+from theory.curves.channels import BatchedChannel
+from theory.curves.draws import StreamId
+from theory.curves.workers import ALL, UpdateRule, Workers
 from theory.shards import shards_of
 
 
-def averaging(workers: Workers, block: Block) -> Callable[[Array], Array]:
+def make_averager(workers: Workers, block: Block) -> Callable[[Array], Array]:
     """Return the map from updates (n, S, size) to mean_i C(u_i), or C(mean_i C(u_i)) by shards."""
     algorithm, n, draws = workers.algorithm, workers.n, workers.draws
-    if block.bucket not in algorithm.scattered:
-        senders = workers.senders(block)
+    if block.bucket not in algorithm.sharded_buckets:
+        senders = workers.make_uplink(block)
         return lambda u: senders.send(u).mean(axis=0)
-    first = second = algorithm.up
-    if first.memory == "mc":  # momentum is applied once
-        second = replace(first, memory="ef", memory_options={})
+    first = second = algorithm.uplink
+    if first.memory == choices.MOMENTUM_CORRECTION:  # momentum is applied once
+        second = replace(first, memory=choices.EF, memory_options={})
     stages = []
     for k, (span, size, shapes) in enumerate(shards_of(block.size, n, block.shapes)):
         owner, zero = (block.span.start + k) % n, np.zeros(size)
-        up = Senders(first, Link(block.bucket, 2 * owner, shapes), np.arange(n), zero, draws)
-        down = Senders(second, Link(block.bucket, 1, shapes), np.array([owner]), zero, draws)
+        scatter, gather = (StreamId(block.bucket, number, shapes) for number in (2 * owner, 1))
+        up = BatchedChannel(first, scatter, np.arange(n), zero, draws)
+        down = BatchedChannel(second, gather, np.array([owner]), zero, draws)
         stages.append((span, up, down))
     return lambda u: np.hstack(
         [down.send_one(up.send(u[..., span]).mean(axis=0), 0) for span, up, down in stages]
     )
 
 
-def pipelined(workers: Workers, block: Block) -> Rule:
+def pipelined(workers: Workers, block: Block) -> UpdateRule:
     """S-SGD and Pipe-SGD: x <- outer(x, mean_i C(u_i)), s rounds late; the end applies all."""
-    x, mean = workers.initial_model(block), averaging(workers, block)
-    outer, pending = workers.outer(x), deque[tuple[Array, int]]()
+    x, mean = workers.initial_model(block), make_averager(workers, block)
+    outer, pending = workers.make_outer(x), deque[tuple[Array, int]]()
     for t in range(workers.rounds):
         u = yield from workers.pop_update(block, ALL, t)
         pending.append((mean(u), t))
@@ -49,13 +51,13 @@ def pipelined(workers: Workers, block: Block) -> Rule:
         workers.set_model(block, ALL, t + 1, x)
 
 
-def dynamic(workers: Workers, block: Block) -> Rule:
+def dynamic(workers: Workers, block: Block) -> UpdateRule:
     """Dynamic averaging: average only if mean_i |x_i - r|^2 exceeds the threshold.
 
     Runs average in different rounds, so this rule takes one run at a time.
     """
-    r, mean = workers.initial_model(block), averaging(workers, block)
-    x, outer = r, workers.outer(r)
+    r, mean = workers.initial_model(block), make_averager(workers, block)
+    x, outer = r, workers.make_outer(r)
     for t in range(workers.rounds):
         x = x - (yield from workers.pop_update(block, ALL, t))
         if ((x - r) ** 2).sum(axis=-1).mean(axis=0).item() > workers.algorithm.options["threshold"]:
@@ -63,10 +65,10 @@ def dynamic(workers: Workers, block: Block) -> Rule:
         workers.set_model(block, ALL, t + 1, x)
 
 
-def eager(workers: Workers, block: Block, rounds: Sequence[tuple[Array, Array]]) -> Rule:
+def eager(workers: Workers, block: Block, rounds: Sequence[tuple[Array, Array]]) -> UpdateRule:
     """Eager-SGD: x <- outer(x, mean_i C(u_i)), with u_i = 0 for workers that have nothing new."""
-    x, mean = workers.initial_model(block), averaging(workers, block)
-    outer, counts = workers.outer(x), np.zeros(workers.n, int)
+    x, mean = workers.initial_model(block), make_averager(workers, block)
+    outer, counts = workers.make_outer(x), np.zeros(workers.n, int)
     for contributors, readers in rounds:
         u = np.zeros((workers.n, *x.shape))
         u[contributors] = yield from workers.pop_update(block, contributors, counts[contributors])

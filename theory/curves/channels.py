@@ -1,13 +1,13 @@
 """Reference compressors and memories: the vector that a receiver decodes, without payloads.
 
-    no memory                 C(v)
-    error feedback (ef)       p = v + decay e;  C(p);  e <- p - C(p);  in efg, v is a gradient
-    low-pass filter (lp)      p = v + e;  C(p);  e <- (1 - beta) e + beta (p - C(p))
-    momentum correction (mc)  u <- beta u + v;  then error feedback on u
-    difference coding (diff)  h <- h + C(v - h);  h
-    DIANA (diana)             h + C(v - h);  h <- h + C(v - h) / (1 + omega)
+    no memory            C(v)
+    error feedback       p = v + decay e;  C(p);  e <- p - C(p);  v is an update or a gradient
+    low-pass filter      p = v + e;  C(p);  e <- (1 - beta) e + beta (p - C(p))
+    momentum correction  u <- beta u + v;  then error feedback on u
+    difference coding    h <- h + C(v - h);  h
+    DIANA                h + C(v - h);  h <- h + C(v - h) / (1 + omega)
 
-With ef, lp, mc and diff, an unbiased compressor is scaled by 1 / (1 + omega).
+With any memory but DIANA's, an unbiased compressor is scaled by 1 / (1 + omega).
 
 Notation  v: the vector to send; C: compressor; e: residual; u: momentum; h: reference vector;
           omega: relative variance of C
@@ -17,30 +17,29 @@ from math import isqrt, prod, sqrt
 
 import numpy as np
 
+from theory import choices
+from theory.choices import DIFFERENCE, LOW_PASS, MOMENTUM_CORRECTION, SCALED_SIGN, UNSCALED_SIGN
 from theory.compression import fp16, qsgd, random_k, scaled_sign, top_k_mask
 from theory.curves.algorithm import Array, Channel
-from theory.curves.draws import Draws, Link
+from theory.curves.draws import Draws, StreamId
 
-COMPRESSORS = ("identity", "fp16", "qsgd", "topk", "randk", "sign", "signs")
-COLLECTIVE = ("scalecom", "powersgd")  # computed by all workers together, in an all-reduce
-MEMORIES = ("", "ef", "efg", "lp", "mc", "diff", "diana")
+COMPRESSORS = ("identity", "fp16", "qsgd", "topk", "randk", SCALED_SIGN, UNSCALED_SIGN)
+JOINT_COMPRESSORS = ("scalecom", "powersgd")  # computed by all workers in an all-reduce
+MEMORIES = ("", *choices.FULL_FEEDBACK, LOW_PASS, MOMENTUM_CORRECTION, DIFFERENCE, "diana")
 TIE_TOLERANCE = 1e-12  # inputs closer than this, relative to max(1, |v|_inf), differ by rounding
 
 
-class Senders:
-    """The channel state of the k senders of one link.
-
-    `ranks` (k,) are their ranks, and `start` (size,) is the initial reference vector h.
-    """
+class BatchedChannel:
+    """The compression state of the senders `ranks` (k,); h starts at `reference` (size,)."""
 
     def __init__(
-        self, channel: Channel, link: Link, ranks: Array, start: Array, draws: Draws
+        self, channel: Channel, stream: StreamId, ranks: Array, reference: Array, draws: Draws
     ) -> None:
-        self.channel, self.link, self.ranks, self.draws = channel, link, ranks, draws
-        self.lossless, self.size = channel.lossless, start.size
+        self.channel, self.stream, self.ranks, self.draws = channel, stream, ranks, draws
+        self.lossless, self.size = channel.lossless, reference.size
         shape = (len(ranks), draws.runs, self.size)
         self.seqs = np.zeros(len(ranks), int)
-        self.e, self.u, self.h = np.zeros(shape), np.zeros(shape), np.zeros(shape) + start
+        self.e, self.u, self.h = np.zeros(shape), np.zeros(shape), np.zeros(shape) + reference
         self.scale = 1 / (1 + channel.constants(self.size).get("omega", 0.0))
         self.k = channel.entries_kept(self.size) if "ratio" in channel.options else 0
         self.factors: dict[int, Array] = {}
@@ -56,18 +55,18 @@ class Senders:
             return v
         if not memory:
             return self._message(v, index)
-        if memory in ("diff", "diana"):
+        if memory in (DIFFERENCE, "diana"):
             q = self._message(v - self.h[index], index)
             received = self.h[index] + (q if memory == "diana" else self.scale * q)
             self.h[index] += self.scale * q
             return received
-        if memory == "mc":
+        if memory == MOMENTUM_CORRECTION:
             limit = options["clip"] / sqrt(len(self.ranks))
             v = v / np.maximum(1, np.linalg.norm(v, axis=-1, keepdims=True) / limit)
             self.u[index] = v = options["beta"] * self.u[index] + v
         p = v + options.get("decay", 1.0) * self.e[index]
         received = self.scale * self._message(p, index)
-        if memory == "lp":
+        if memory == LOW_PASS:
             self.e[index] += options["beta"] * (v - received)
         else:
             self.e[index] = p - received
@@ -76,7 +75,7 @@ class Senders:
         return received
 
     def _message(self, v: Array, index: slice) -> Array:
-        """Return C(v), and resolve ties as the followed run did.
+        """Return C(v), and resolve ties as the replayed run did.
 
         A message is a tie if the run's input equals v up to rounding, and yet the reference
         compressor maps the two to different values. The run's output is never used.
@@ -86,7 +85,7 @@ class Senders:
         if self.channel.compressor == "powersgd":
             return self._low_rank(v, int(seqs[0]))
         result = self._compress(v, senders, seqs)
-        run_inputs = self.draws.inputs(self.link, senders, seqs, v)
+        run_inputs = self.draws.recorded_inputs(self.stream, senders, seqs, v)
         if run_inputs is None:
             return result
         other = self._compress(run_inputs, senders, seqs)
@@ -102,7 +101,7 @@ class Senders:
             result = np.empty_like(v)
             for i, run in np.ndindex(v.shape[:2]):
                 message = int(senders[i]), int(seqs[i]), self.draws.seeds[run]
-                result[i, run] = external.compress(v[i, run], self.link, *message)
+                result[i, run] = external.compress(v[i, run], self.stream, *message)
             return result
         match self.channel.compressor:
             case "topk":
@@ -111,14 +110,14 @@ class Senders:
                 return v * top_k_mask(v[seqs[0] % len(v)], self.k)
             case "randk":
                 private = senders if options["mask"] == "private" else None
-                mask = self.draws.mask(self.link, private, seqs, self.size, self.k)
+                mask = self.draws.mask(self.stream, private, seqs, self.size, self.k)
                 return random_k(v, self.k, mask)
             case "qsgd":
-                dither = self.draws.uniform(self.link, senders, seqs, self.size)
+                dither = self.draws.uniform(self.stream, senders, seqs, self.size)
                 return qsgd(v, options["levels"], dither)
-            case "sign":
+            case choices.SCALED_SIGN:
                 return scaled_sign(v)
-            case "signs":
+            case choices.UNSCALED_SIGN:
                 return np.where(v == 0, 1 - 2 * (seqs[:, None, None] % 2), np.sign(v))
             case "fp16":
                 return fp16(v)
@@ -129,9 +128,9 @@ class Senders:
         rank, side = self.channel.options["rank"], isqrt(self.size)
         if not self.channel.options["warm"]:
             self.factors.clear()
-        normal: Array = None if self.factors else self.draws.normal(self.link, seq, self.size)
+        normal: Array = None if self.factors else self.draws.normal(self.stream, seq, self.size)
         result, stop = v.copy(), 0
-        for shape in self.link.shapes or ((side, self.size // side),):
+        for shape in self.stream.shapes or ((side, self.size // side),):
             rows, columns = prod(shape[:1]), prod(shape[1:])
             start, stop = stop, stop + rows * columns
             if rank * (rows + columns) >= rows * columns:

@@ -11,8 +11,8 @@ import numpy as np
 from theory.curves.algorithm import Array, Shapes
 
 
-class Link(NamedTuple):
-    """Identifies a stream of messages: its bucket, its number there, and its layer shapes."""
+class StreamId(NamedTuple):
+    """A stream of messages: its bucket, its number within the bucket, and its layer shapes."""
 
     bucket: int
     number: int
@@ -22,10 +22,10 @@ class Link(NamedTuple):
 class Draws:
     """Independent random numbers for S runs.
 
-    To follow a particular run, override the methods to return that run's numbers. `senders` and
-    `seqs` (k,) identify k messages of a link; `senders` is None where all ranks share one draw.
+    To replay a particular run, override the methods to return that run's numbers. `senders` and
+    `seqs` (k,) identify k messages of a stream; `senders` is None where all ranks share one draw.
     `seeds` has one number per run, for gradient functions and compressors that draw for themselves.
-    `ties` counts the messages in which the recursion followed the run's choice at a tie.
+    `ties` counts the messages in which the recursion adopted the run's choice at a tie.
     """
 
     def __init__(self, runs: int, *seed: int) -> None:
@@ -38,19 +38,23 @@ class Draws:
         uniform = self.rng.random((len(workers), self.runs, batch))
         return (uniform * sizes[:, None, None]).astype(np.intp)
 
-    def uniform(self, link: Link, senders: Array, seqs: Array, size: int) -> Array:
+    def uniform(self, stream: StreamId, senders: Array, seqs: Array, size: int) -> Array:
         """Return numbers (k, S, size) in [0, 1)."""
         return self.rng.random((len(seqs), self.runs, size))
 
-    def mask(self, link: Link, senders: Array | None, seqs: Array, size: int, nnz: int) -> Array:
+    def mask(
+        self, stream: StreamId, senders: Array | None, seqs: Array, size: int, nnz: int
+    ) -> Array:
         """Return masks (k or 1, S, size), each with `nnz` nonzero entries."""
         order = self.rng.random((1 if senders is None else len(seqs), self.runs, size))
         return order <= np.sort(order)[..., nnz - 1, None]
 
-    def normal(self, link: Link, seq: int, size: int) -> Array:
+    def normal(self, stream: StreamId, seq: int, size: int) -> Array:
         """Return standard normal numbers (S, size) that all ranks share."""
         return self.rng.standard_normal((self.runs, size))
 
-    def inputs(self, link: Link, senders: Array, seqs: Array, v: Array) -> Array | None:
-        """Return what the followed run compressed in place of v (k, 1, size), if recorded."""
+    def recorded_inputs(
+        self, stream: StreamId, senders: Array, seqs: Array, v: Array
+    ) -> Array | None:
+        """Return what the replayed run compressed in place of v (k, 1, size), if recorded."""
         return None

@@ -15,8 +15,8 @@ from typing import NamedTuple
 import numpy as np
 
 from theory.curves.algorithm import Algorithm, Array
-from theory.curves.channels import Senders
-from theory.curves.draws import Draws, Link
+from theory.curves.channels import BatchedChannel
+from theory.curves.draws import Draws, StreamId
 from theory.curves.objective import LinearModel
 
 QUADRATURE_NODES = 12  # of the Gauss-Hermite rule
@@ -117,21 +117,21 @@ class Linearization:
         inner = self.algorithm.inner
         if inner is None:  # the mean of gradients at one point
             return self.gradient(m, c, workers, steps)
-        u = self.gradient(m, c, workers).scaled(inner.rate)
+        u = self.gradient(m, c, workers).scaled(inner.lr)
         for _ in range(steps - 1):
             x = u.subtracted_from(m)
-            step = self.gradient(x.mean, x.covariance(c), workers).scaled(inner.rate)
+            step = self.gradient(x.mean, x.covariance(c), workers).scaled(inner.lr)
             u = x.then(step.subtracted_from(x.mean)).subtracted_from(m)
         return u
 
     def _compress(self, inputs: Array) -> tuple[Array, Array, bool]:
         """Return C(inputs) (k, points, d), its factor (d,) under feedback, and if C is unbiased."""
-        up, (k, points, d) = self.algorithm.up, inputs.shape
+        up, (k, points, d) = self.algorithm.uplink, inputs.shape
         outputs, factor, unbiased = np.empty_like(inputs), np.ones(d), True
         draws = Draws(points, int(self.rng.integers(2**30)))
-        stateless = replace(up, memory="")
+        stateless, stream = replace(up, memory=""), StreamId(0, 0)
         for block in self.algorithm.blocks:
-            senders = Senders(stateless, Link(0, 0), np.arange(k), np.zeros(block.size), draws)
+            senders = BatchedChannel(stateless, stream, np.arange(k), np.zeros(block.size), draws)
             outputs[..., block.span] = senders.send(inputs[..., block.span])
             constants = up.constants(block.size)
             factor[block.span] /= 1 + (constants.get("omega", 0.0) if up.memory else 0.0)

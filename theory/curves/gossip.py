@@ -1,9 +1,8 @@
 """Reference update rules of decentralized architectures, run by `theory.curves.workers.Workers`.
 
 X (n, S, size) holds the models, U the updates and G the gradients; C is the compressor. With the
-consensus step size gamma, W below is (1 - gamma) I + gamma W, and mix(Y) = Y + (W - I) C(Y). The
-order cta (combine, then adapt) mixes first. `logs` holds each worker's part of the arrival order of
-an asynchronous run (`theory.curves.orders`).
+consensus step size gamma, W below is (1 - gamma) I + gamma W, and mix(Y) = Y + (W - I) C(Y). `logs`
+holds each worker's part of the arrival order of an asynchronous run (`theory.curves.orders`).
 """
 
 from collections import Counter
@@ -12,7 +11,7 @@ from collections.abc import Callable, Sequence
 import numpy as np
 
 from theory.curves.algorithm import Array, Block
-from theory.curves.workers import ALL, Rule, Workers
+from theory.curves.workers import ALL, UpdateRule, Workers
 
 
 def apply_mixing(w: Array, x: Array) -> Array:
@@ -26,29 +25,29 @@ def _initial_models(workers: Workers, block: Block) -> Array:
 
 def _mixer(workers: Workers, block: Block, start: Array) -> Callable[[Array, int], Array]:
     """Return mix(Y, t). Each matrix of a time-varying graph has its own compression state."""
-    links = [
-        (w - np.eye(workers.n), workers.senders(block, k, start[0, 0]))
+    streams = [
+        (w - np.eye(workers.n), workers.make_uplink(block, k, start[0, 0]))
         for k, w in enumerate(workers.algorithm.mixing)
     ]
 
     def mix(y: Array, t: int) -> Array:
-        difference, senders = links[t % len(links)]
+        difference, senders = streams[t % len(streams)]
         return y + apply_mixing(difference, senders.send(y))
 
     return mix
 
 
-def gossip(workers: Workers, block: Block) -> Rule:
-    """D-PSGD, CHOCO-SGD and DeepSqueeze: X <- mix(X - U), or mix(X) - U in the order cta."""
-    x, mix_first = _initial_models(workers, block), workers.algorithm.options.get("order") == "cta"
-    mix, outer = _mixer(workers, block, x), workers.outer(x)
+def gossip(workers: Workers, block: Block) -> UpdateRule:
+    """D-PSGD, CHOCO-SGD and DeepSqueeze: X <- mix(X - U), or mix(X) - U if it mixes first."""
+    x, mix_first = _initial_models(workers, block), workers.algorithm.mixes_first
+    mix, outer = _mixer(workers, block, x), workers.make_outer(x)
     for t in range(workers.rounds):
         u = yield from workers.pop_update(block, ALL, t)
         x = x - outer.step(x - (mix(x, t) - u if mix_first else mix(x - u, t)), t)
         workers.set_model(block, ALL, t + 1, x)
 
 
-def d2(workers: Workers, block: Block) -> Rule:
+def d2(workers: Workers, block: Block) -> UpdateRule:
     """D2: X_{t+1} = mix(2 X_t - X_{t-1} - U_t + U_{t-1})."""
     x = _initial_models(workers, block)
     mix, x_before, u_before = _mixer(workers, block, x), x, np.zeros_like(x)
@@ -58,30 +57,31 @@ def d2(workers: Workers, block: Block) -> Rule:
         workers.set_model(block, ALL, t + 1, x)
 
 
-def dcd(workers: Workers, block: Block) -> Rule:
+def dcd(workers: Workers, block: Block) -> UpdateRule:
     """DCD-PSGD: X <- X + C(W X - U - X)."""
-    x, up, (w,) = _initial_models(workers, block), workers.senders(block), workers.algorithm.mixing
+    x, up = _initial_models(workers, block), workers.make_uplink(block)
+    (w,) = workers.algorithm.mixing
     for t in range(workers.rounds):
         u = yield from workers.pop_update(block, ALL, t)
         x = x + up.send(apply_mixing(w, x) - u - x)
         workers.set_model(block, ALL, t + 1, x)
 
 
-def ecd(workers: Workers, block: Block) -> Rule:
+def ecd(workers: Workers, block: Block) -> UpdateRule:
     """ECD-PSGD: X' = W H - U;  H <- H + (2/t) (C(X + (t/2) (X' - X)) - H),  t = 1, 2, ..."""
-    x, up, (w,) = _initial_models(workers, block), workers.senders(block), workers.algorithm.mixing
-    h = x
+    x, up = _initial_models(workers, block), workers.make_uplink(block)
+    h, (w,) = x, workers.algorithm.mixing
     for t in range(1, workers.rounds + 1):
         new = apply_mixing(w, h) - (yield from workers.pop_update(block, ALL, t - 1))
         x, h = new, h + 2 / t * (up.send(x + t / 2 * (new - x)) - h)
         workers.set_model(block, ALL, t, x)
 
 
-def tracking(workers: Workers, block: Block) -> Rule:
+def tracking(workers: Workers, block: Block) -> UpdateRule:
     """Gradient tracking: Y <- Y + G_t - G_{t-1};  (X, Y) <- mix(outer(X, Y), Y)."""
     x = _initial_models(workers, block)
     y = before = np.zeros_like(x)
-    mix, outer = _mixer(workers, block, np.dstack((x, y))), workers.outer(x)
+    mix, outer = _mixer(workers, block, np.dstack((x, y))), workers.make_outer(x)
     for t in range(workers.rounds):
         g = yield from workers.pop_update(block, ALL, t)
         y, before = y + g - before, g
@@ -89,10 +89,11 @@ def tracking(workers: Workers, block: Block) -> Rule:
         workers.set_model(block, ALL, t + 1, x)
 
 
-def push_sum(workers: Workers, block: Block) -> Rule:
+def push_sum(workers: Workers, block: Block) -> UpdateRule:
     """Stochastic gradient push: X = mix(w Z - U);  w <- W w;  Z <- X / w."""
     z, weight = _initial_models(workers, block), np.ones((workers.n, 1, 1))
-    mix, outer, matrices = _mixer(workers, block, z), workers.outer(z), workers.algorithm.mixing
+    mix, outer = _mixer(workers, block, z), workers.make_outer(z)
+    matrices = workers.algorithm.mixing
     for t in range(workers.rounds):
         u = yield from workers.pop_update(block, ALL, t)
         x, weight = mix(weight * z - u, t), apply_mixing(matrices[t % len(matrices)], weight)
@@ -100,15 +101,17 @@ def push_sum(workers: Workers, block: Block) -> Rule:
         workers.set_model(block, ALL, t + 1, z)
 
 
-def stale(workers: Workers, block: Block, logs: Sequence[tuple[list[int], Array]]) -> list[Rule]:
+def stale(
+    workers: Workers, block: Block, logs: Sequence[tuple[list[int], Array]]
+) -> list[UpdateRule]:
     """Gossip with the logged version of each neighbour's model; version -1 is the start."""
-    x0, mix_first = workers.initial_model(block), workers.algorithm.options.get("order") == "cta"
-    up, w = workers.senders(block, 0, x0[0]), workers.algorithm.mixing[0] - np.eye(workers.n)
+    x0, mix_first = workers.initial_model(block), workers.algorithm.mixes_first
+    up, w = workers.make_uplink(block, 0, x0[0]), workers.algorithm.mixing[0] - np.eye(workers.n)
     sent: list[dict[int, Array]] = [{-1: x0} for _ in logs]
     readers: list[Counter[int]] = [Counter() for _ in logs]  # a version is kept while it has any
 
-    def worker(i: int, neighbours: list[int], versions: Array) -> Rule:
-        x, outer, weights = x0, workers.outer(x0), w[i, [i, *neighbours]]
+    def worker(i: int, neighbours: list[int], versions: Array) -> UpdateRule:
+        x, outer, weights = x0, workers.make_outer(x0), w[i, [i, *neighbours]]
         for t in range(workers.rounds):
             u = yield from workers.pop_update(block, i, t)
             y = x if mix_first else x - u
@@ -135,15 +138,15 @@ def stale(workers: Workers, block: Block, logs: Sequence[tuple[list[int], Array]
 
 def pairwise(
     workers: Workers, block: Block, logs: Sequence[tuple[list[int], list[int]]]
-) -> list[Rule]:
+) -> list[UpdateRule]:
     """AD-PSGD: x_i <- x_i - u_i;  a neighbour answers d = (x_j - x_i) / 2;  x_j -= d,  x_i += d."""
-    up, replies = workers.senders(block, 0), workers.senders(block, 1)
+    up, replies = workers.make_uplink(block, 0), workers.make_uplink(block, 1)
     requests: dict[tuple[int, int], Array] = {}
     answers: dict[int, Array] = {}
 
-    def worker(i: int, events: list[int], partners: list[int]) -> Rule:
-        x = read = workers.initial_model(block)
-        outer, t, awaiting_reply = workers.outer(x), 0, False
+    def worker(i: int, events: list[int], partners: list[int]) -> UpdateRule:
+        x = last_read = workers.initial_model(block)
+        outer, t, awaiting_reply = workers.make_outer(x), 0, False
         # An event j != i answers worker j. Events i alternately send a request and take its reply.
         for j in events * (workers.rounds // len(partners)):
             if j != i:
@@ -158,7 +161,7 @@ def pairwise(
             else:
                 while workers.n > 1 and i not in answers:
                     yield
-                x = read = read - outer.step(read - x - answers.pop(i, 0), t)
+                x = last_read = last_read - outer.step(last_read - x - answers.pop(i, 0), t)
                 t, awaiting_reply = t + 1, False
                 workers.set_model(block, i, t, x)
         workers.set_model(block, i, t, x)

@@ -1,7 +1,6 @@
 """Which theorem of the catalogue covers an algorithm on a data set, and with which constants.
 
-Constants are keyed as the theorems print them (`theory.symbols`). The less usual ones are
-Pw: workers; Tp: warm-up steps; gc: consensus step size; bW: |I - W|_2; zs: zeta2 at x*.
+Constants are keyed as the theorems print them (`theory.symbols`).
 """
 
 from __future__ import annotations
@@ -12,11 +11,12 @@ from math import isfinite
 
 import numpy as np
 
-from theory import catalogue
+from theory import catalogue, choices
+from theory.choices import CONSENSUS_STEP, LAPLACIAN_NORM, NUM_WORKERS, WARMUP_STEPS, ZETA2_STAR
 from theory.curves.algorithm import Algorithm, Array
 from theory.curves.measures import Experiment, constants_at
 from theory.curves.objective import LinearModel
-from theory.curves.orders import Order
+from theory.curves.orders import ArrivalOrder
 from theory.mixing import distance_from_identity, measured_lam
 from theory.statement import Assumption, Measure
 from theory.theorem import Theorem
@@ -44,6 +44,7 @@ STRONGLY_CONVEX_COUNTERPART = {
     "ssp-nonconvex": "asgd-sc",
     "asgd-nonconvex": "asgd-sc",
 }
+LazyOrder = Callable[[], ArrivalOrder]  # called only if the theorem depends on the delays
 UNCOVERED = "the catalogue has none for this algorithm"
 
 
@@ -55,33 +56,34 @@ class NoTheorem(Exception):
 class Guarantee:
     """A theorem with the constants of one algorithm and data set.
 
-    `experiment` has an admissible step size, and `initial` is the bounded quantity at x_0. The
-    theorem counts `updates` steps for each step of all workers: n if it counts single gradients.
+    `experiment` has an admissible step size, and `initial_error` is taken at x_0.
+    `updates_per_step` is n if the theorem counts single gradients, not steps of all workers.
     `strongly_convex` is a second theorem, which bounds the distance to the optimum.
     """
 
     theorem: Theorem
     values: Mapping[str, float]
     experiment: Experiment
-    initial: float
-    updates: int = 1
+    initial_error: float
+    updates_per_step: int = 1
     strongly_convex: Guarantee | None = None
 
     @property
     def exponent(self) -> float | None:
         """The exponent of T, if the theorem has one for step sizes 1/sqrt(T) or 1/t."""
         tuned, experiment = self.theorem.tuned, self.experiment
-        if tuned is None or ("distance" in experiment.quantity and not experiment.shift):
+        if tuned is None or ("distance" in experiment.quantity and not experiment.step_offset):
             return None
         return float(tuned.rate_T)
 
     def _values(self, step: float, steps: int) -> dict[str, float]:
-        return {**self.values, "gam": step / self.updates, "T": steps * self.updates}
+        updates = self.updates_per_step
+        return {**self.values, "gam": step / updates, "T": steps * updates}
 
     def admits(self, step: float, steps: int) -> bool:
         """Return whether a step size meets the theorem's conditions."""
-        if self.experiment.shift:
-            return step <= self.experiment.step
+        if self.experiment.step_offset:
+            return step <= self.experiment.step_size
         return not self.theorem.violated_conditions(**self._values(step, steps))
 
     def bound(self, step: float, steps: int, **constants: float) -> float:
@@ -94,11 +96,10 @@ class Guarantee:
 
 
 def guarantee(
-    algorithm: Algorithm, model: LinearModel, optimum: Array, steps: int, order: Callable[[], Order]
+    algorithm: Algorithm, model: LinearModel, optimum: Array, steps: int, order: LazyOrder
 ) -> Guarantee:
     """Return the theorem, with the admissible step size that gives its best bound after `steps`.
 
-    `order` returns the arrival order. It is called only if the theorem depends on the delays.
     Raises `NoTheorem` if no theorem covers the algorithm, or no step size meets its conditions.
     """
     name, specific = _select_theorem(algorithm, model, order)
@@ -110,31 +111,31 @@ def guarantee(
         "mu": model.ridge,
         "Delta": max(0.0, float(model.loss(x0)[0] - model.loss(optimum[None])[0])),
         "R2": float(((x0 - optimum) ** 2).sum()),
-        "zs": float((model.local_gradients(optimum[None, None])[0] ** 2).sum() / model.n),
+        ZETA2_STAR: float((model.local_gradients(optimum[None, None])[0] ** 2).sum() / model.n),
         **constants_at(model, x0[None]),
         **algorithm.omega_delta(),
         **specific,
     }
     distance = {Measure.DIST: "distance", Measure.DIST_X: "worker_distance"}.get(theorem.measure)
     quantity = distance or ("virtual" if name in VIRTUAL_THEOREMS else "gradient")
-    initial = values["R2"] if distance else float((model.gradient(x0) ** 2).sum())
-    by_arrival = "Pw" in specific
-    updates = algorithm.n if by_arrival else 1
-    found = Guarantee(theorem, values, Experiment(quantity), initial, updates)
+    initial_error = values["R2"] if distance else float((model.gradient(x0) ** 2).sum())
+    by_arrival = NUM_WORKERS in specific
+    updates_per_step = algorithm.n if by_arrival else 1
+    found = Guarantee(theorem, values, Experiment(quantity), initial_error, updates_per_step)
     if a := specific.get("a"):
         return replace(found, experiment=Experiment(quantity, 1 / (model.ridge * a), a, a))
     best = _best_step(found, steps)
     if best is None:
         raise NoTheorem(f"no step size meets the conditions of {name}")
     mixing_steps = algorithm.period / ((1 - specific.get("lam", 0)) * values.get("delta", 1))
-    gain = algorithm.n / (algorithm.n + (name == "easgd")) / (1 - specific.get("mom", 0))
-    experiment = Experiment(quantity, best, 0.0, 4 * mixing_steps, gain, by_arrival)
+    virtual_scale = algorithm.n / (algorithm.n + (name == "easgd")) / (1 - specific.get("mom", 0))
+    experiment = Experiment(quantity, best, 0.0, 4 * mixing_steps, virtual_scale, by_arrival)
     return replace(found, experiment=experiment, strongly_convex=_strongly_convex(found, steps))
 
 
 def _best_step(found: Guarantee, steps: int) -> float | None:
     """Return the admissible step size with the best bound after `steps`, if there is any."""
-    candidates = (found.updates * 0.7**k / found.values["L"] for k in range(60))
+    candidates = (found.updates_per_step * 0.7**k / found.values["L"] for k in range(60))
     admissible = (step for step in candidates if found.admits(step, steps))
     return min(admissible, key=lambda step: found.bound(step, steps), default=None)
 
@@ -144,19 +145,17 @@ def _strongly_convex(nonconvex: Guarantee, steps: int) -> Guarantee | None:
     name, values = STRONGLY_CONVEX_COUNTERPART.get(nonconvex.theorem.name), nonconvex.values
     if name is None or not values["mu"] or values.get("mom"):
         return None
-    found = replace(nonconvex, theorem=catalogue.THEOREMS[name], initial=values["R2"])
-    step, quantity = (
-        _best_step(found, steps),
-        "virtual_distance" if name in VIRTUAL_THEOREMS else "distance",
-    )
+    found = replace(nonconvex, theorem=catalogue.THEOREMS[name], initial_error=values["R2"])
+    step = _best_step(found, steps)
+    quantity = "virtual_distance" if name in VIRTUAL_THEOREMS else "distance"
     return None if step is None else replace(found, experiment=Experiment(quantity, step))
 
 
 def _select_theorem(
-    algorithm: Algorithm, model: LinearModel, order: Callable[[], Order]
+    algorithm: Algorithm, model: LinearModel, order: LazyOrder
 ) -> tuple[str, dict[str, float]]:
     """Return the theorem's name, and the values of the symbols that are particular to it."""
-    up = algorithm.up
+    up = algorithm.uplink
     if algorithm.optimizer.name == "momentum":
         return _select_momentum(algorithm)
     accumulates = algorithm.period > 1 and algorithm.inner is None
@@ -164,17 +163,17 @@ def _select_theorem(
         raise NoTheorem(UNCOVERED)
     if not up.memory and "omega" not in algorithm.omega_delta():
         raise NoTheorem("biased compression without error feedback has no guarantee")
-    if algorithm.scattered:
+    if algorithm.sharded_buckets:
         raise NoTheorem("the theorems compress once, and reduce=scatter compresses the mean again")
     if algorithm.asynchronous:
         return _select_async(algorithm, model, order)
     if algorithm.warmup:
         if algorithm.is_averaging and up.lossless:
-            return "post-local-sgd", {"Tp": algorithm.warmup}
+            return "post-local-sgd", {WARMUP_STEPS: algorithm.warmup}
         raise NoTheorem(UNCOVERED)
-    if algorithm.architecture == "easgd" and up.lossless and algorithm.down.lossless:
+    if algorithm.architecture == "easgd" and up.lossless and algorithm.downlink.lossless:
         beta = algorithm.options["beta"]
-        return "easgd", {"gc": beta, "lam": 1 - beta / algorithm.n}
+        return "easgd", {CONSENSUS_STEP: beta, "lam": 1 - beta / algorithm.n}
     if algorithm.is_averaging:
         return _select_averaging(algorithm, model)
     return _select_gossip(algorithm)
@@ -184,7 +183,7 @@ def _select_momentum(algorithm: Algorithm) -> tuple[str, dict[str, float]]:
     """Cover heavy-ball momentum on the mean gradient, or on each worker with plain averaging."""
     optimizer, constants = algorithm.optimizer, {"mom": algorithm.optimizer.options["beta"]}
     heavy_ball = optimizer.schedule is None and not optimizer.options["nesterov"]
-    if not heavy_ball or not algorithm.up.lossless or algorithm.staleness:
+    if not heavy_ball or not algorithm.uplink.lossless or algorithm.staleness:
         raise NoTheorem(UNCOVERED)
     if algorithm.inner is None:
         if algorithm.is_averaging and algorithm.period == 1:
@@ -193,24 +192,25 @@ def _select_momentum(algorithm: Algorithm) -> tuple[str, dict[str, float]]:
         if algorithm.is_averaging:
             return "local-momentum-G", constants
         static_graph = algorithm.is_gossip and len(algorithm.mixing) == 1
-        if static_graph and algorithm.options.get("order") != "cta":
+        if static_graph and not algorithm.mixes_first:
             return "composition-G", {"lam": measured_lam(*algorithm.mixing), "tau": 0, **constants}
     raise NoTheorem(UNCOVERED)
 
 
 def _has_independent_errors(algorithm: Algorithm) -> bool:
     """Return whether compression is unbiased, with errors that are independent between workers."""
-    return "omega" in algorithm.omega_delta() and algorithm.up.options.get("mask") != "shared"
+    return "omega" in algorithm.omega_delta() and algorithm.uplink.options.get("mask") != "shared"
 
 
 def _has_error_feedback(algorithm: Algorithm) -> bool:
-    """Return whether a contraction keeps its whole residual; ef equals efg at a constant step."""
-    up, contractive = algorithm.up, "delta" in algorithm.omega_delta()
-    return contractive and up.memory in ("ef", "efg") and up.memory_options.get("decay", 1) == 1
+    """Whether a contraction keeps its whole residual; both forms agree at a constant step."""
+    up, contractive = algorithm.uplink, "delta" in algorithm.omega_delta()
+    undamped = up.memory_options.get("decay", 1) == 1
+    return contractive and up.memory in choices.FULL_FEEDBACK and undamped
 
 
 def _select_averaging(algorithm: Algorithm, model: LinearModel) -> tuple[str, dict[str, float]]:
-    up, local = algorithm.up, algorithm.period > 1
+    up, local = algorithm.uplink, algorithm.period > 1
     feedback = _has_error_feedback(algorithm)
     if algorithm.staleness:
         if not local and (up.lossless or feedback):
@@ -228,45 +228,48 @@ def _select_averaging(algorithm: Algorithm, model: LinearModel) -> tuple[str, di
         return "qsgd-nonconvex-shared", {}
     elif up.memory == "diana" and _has_independent_errors(algorithm) and not local:
         return "diana", {}
-    elif up.memory == "diff":
+    elif up.memory == choices.DIFFERENCE:
         raise NoTheorem("ef21 assumes exact gradients")
     raise NoTheorem(UNCOVERED)
 
 
 def _select_gossip(algorithm: Algorithm) -> tuple[str, dict[str, float]]:
-    up, name, local = algorithm.up, algorithm.architecture, algorithm.period > 1
-    order, matrices = algorithm.options.get("order", "atc"), algorithm.mixing
+    up, name, local = algorithm.uplink, algorithm.architecture, algorithm.period > 1
+    order, matrices = algorithm.options.get("order", choices.STEP_THEN_MIX), algorithm.mixing
+    steps_first = order == choices.STEP_THEN_MIX
     if name == "tracking":
         raise NoTheorem("gradient-tracking assumes exact gradients")
     if len(matrices) != 1:
         exact = algorithm.is_gossip and measured_lam(np.linalg.multi_dot(matrices)) < 1e-12
-        if exact and up.lossless and not local and order == "atc":
+        if exact and up.lossless and not local and steps_first:
             return "one-peer-exp", {"m": len(matrices)}
         raise NoTheorem(UNCOVERED)
     (w,), (graph,) = matrices, algorithm.matrices
     lam = measured_lam(w)
     if algorithm.is_gossip and up.lossless and not local:
         return f"dpsgd-nonconvex-{order}", {"lam": lam}
-    if algorithm.is_gossip and up.lossless and order == "atc":
+    if algorithm.is_gossip and up.lossless and steps_first:
         return "composition-G", {"lam": lam, "tau": 0, "mom": 0}
-    if algorithm.is_gossip and up.memory == "diff" and order == "atc" and algorithm.omega_delta():
-        constants = {"lam": measured_lam(graph), "bW": distance_from_identity(graph)}
-        return "choco-sgd", {**constants, "gc": algorithm.options["gamma"]}
+    is_choco = algorithm.is_gossip and up.memory == choices.DIFFERENCE and steps_first
+    if is_choco and algorithm.omega_delta():
+        constants = {"lam": measured_lam(graph), LAPLACIAN_NORM: distance_from_identity(graph)}
+        return "choco-sgd", {**constants, CONSENSUS_STEP: algorithm.options["gamma"]}
     if name == "dcd" and _has_independent_errors(algorithm):
-        return "dcd-psgd", {"lam": lam, "bW": distance_from_identity(w)}
+        return "dcd-psgd", {"lam": lam, LAPLACIAN_NORM: distance_from_identity(w)}
     if name == "d2" and up.lossless:
-        return "d2", {"lam": lam, "neg": max(0.0, -round(np.linalg.eigvalsh(w)[0], 12))}
+        smallest = round(np.linalg.eigvalsh(w)[0], 12)
+        return "d2", {"lam": lam, choices.NEGATIVE_EIGENVALUE: max(0.0, -smallest)}
     raise NoTheorem(UNCOVERED)
 
 
 def _select_async(
-    algorithm: Algorithm, model: LinearModel, order: Callable[[], Order]
+    algorithm: Algorithm, model: LinearModel, order: LazyOrder
 ) -> tuple[str, dict[str, float]]:
-    up, n = algorithm.up, algorithm.n
+    up, n = algorithm.uplink, algorithm.n
     if algorithm.architecture == "pairwise":
         raise NoTheorem("adpsgd-sync assumes that one random worker steps at a time")
     plain = algorithm.period == 1 and algorithm.architecture in ("ps", "allreduce")
-    if not plain or not algorithm.down.lossless or algorithm.options.get("backup"):
+    if not plain or not algorithm.downlink.lossless or algorithm.options.get("backup"):
         raise NoTheorem(UNCOVERED)
     s, feedback = algorithm.staleness, _has_error_feedback(algorithm) and not up.lossless
     if up.memory and not feedback:
@@ -279,15 +282,15 @@ def _select_async(
             )
         return "ssp-shards", {"s": s if isfinite(s) else _largest_lead(algorithm, order())}
     if up.lossless and isfinite(s):
-        return "ssp-nonconvex", {"Pw": n, "s": s, "tau": (2 * s + 1) * (n - 1)}
+        return "ssp-nonconvex", {NUM_WORKERS: n, "s": s, "tau": (2 * s + 1) * (n - 1)}
     pushes = np.array(order().events[0] * 2)  # a long run repeats the order
     longest = float(max(np.diff(np.flatnonzero(pushes == i)).max() - 1 for i in range(n)))
-    delays = {"Pw": n, "tau": longest, "taumax": longest, "tauavg": n - 1, "tauC": n - 1}
+    delays = {NUM_WORKERS: n, "tau": longest, "taumax": longest, "tauavg": n - 1, "tauC": n - 1}
     name = "asgd-feedback" if feedback else "asgd-nonconvex" if up.lossless else "asgd-quant"
     return name, delays
 
 
-def _largest_lead(algorithm: Algorithm, order: Order) -> int:
+def _largest_lead(algorithm: Algorithm, order: ArrivalOrder) -> int:
     """Return the least s for which the read for round t has all rounds < t - s and none > t + s."""
     lead = 0
     for events in order.events:

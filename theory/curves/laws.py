@@ -22,8 +22,8 @@ from theory.symbols import H, T, delta, gam, lam, mu, n, sigma2, symbol, tau, ze
 
 
 @dataclass(frozen=True)
-class Law:
-    """`quantity` equals `value` as `variable` changes; if `one_sided`, it is at most that.
+class ScalingLaw:
+    """`quantity` equals `value` as `variable` changes, or is at most that if `is_upper_bound`.
 
     The law explains the terms of the bound of `theorem` that contain the symbol `parameter`.
     """
@@ -34,7 +34,7 @@ class Law:
     value: sp.Expr
     theorem: str
     parameter: str
-    one_sided: bool = False
+    is_upper_bound: bool = False
 
     @cached_property
     def term(self) -> sp.Expr:
@@ -51,7 +51,7 @@ class Law:
 
     def exponent(self, x: Array, y: Array) -> float:
         """Return the slope of log y in log x, or for a bound its limit as the variable grows."""
-        if not self.one_sided:
+        if not self.is_upper_bound:
             return float(np.polyfit(np.log(x), np.log(y), 1)[0])
         variable = sp.Dummy(positive=True)
         (solution,) = sp.solve(self.variable - variable, symbol(self.parameter))
@@ -60,7 +60,7 @@ class Law:
 
 
 # Along an eigenvector of the Hessian with curvature mu and noise variance sigma2.
-SPEEDUP = Law(
+SPEEDUP = ScalingLaw(
     "linear speed-up",
     "f - f*",
     n,
@@ -68,7 +68,7 @@ SPEEDUP = Law(
     "bsp-convex",
     "n",
 )
-PERIOD = Law(
+PERIOD = ScalingLaw(
     "period",
     "P",
     H - 1,
@@ -76,8 +76,8 @@ PERIOD = Law(
     "local-sgd-nonconvex",
     "H",
 )
-# Along an eigenvector of W with eigenvalue lam, which has the shares zeta2 and sigma2.
-SPECTRAL_GAP = Law(
+# Along an eigenvector of W with eigenvalue lam, which has the components zeta2 and sigma2.
+SPECTRAL_GAP = ScalingLaw(
     "spectral gap",
     "P",
     1 / (1 - lam),
@@ -86,21 +86,23 @@ SPECTRAL_GAP = Law(
     "lam",
 )
 # The delayed gradient is the mean of n, so the theorem's sigma2 is sigma2 / n here.
-DELAY = Law("delay", "P", tau, gam**2 * tau * sigma2 / n, "asgd-nonconvex", "tauavg")
+DELAY = ScalingLaw("delay", "P", tau, gam**2 * tau * sigma2 / n, "asgd-nonconvex", "tauavg")
 # No closed form is known for top-k with error feedback: this is the theorem's bound on P.
-DENSITY = Law(
+DENSITY = ScalingLaw(
     "top-k density",
     "P",
     (1 - delta) / delta,
     gam**2 * (1 - delta) * (2 * sigma2 / delta + 4 * zeta2 / delta**2),
     "ef-sgd-nonconvex",
     "delta",
-    one_sided=True,
+    is_upper_bound=True,
 )
 LAWS = {law.name: law for law in (SPEEDUP, PERIOD, SPECTRAL_GAP, DELAY, DENSITY)}
 
 
-def constants(law: Law, model: LinearModel, optimum: Array, w: Array = None) -> dict[str, Any]:
+def constants(
+    law: ScalingLaw, model: LinearModel, optimum: Array, w: Array = None
+) -> dict[str, Any]:
     """Return the law's constants at the optimum; `w` is the symmetric mixing matrix."""
     if law is SPEEDUP:
         linearization = Linearization(Algorithm(model.n, ()), model)
@@ -112,5 +114,5 @@ def constants(law: Law, model: LinearModel, optimum: Array, w: Array = None) -> 
     if law is not SPECTRAL_GAP:
         return {"n": model.n, "zeta2": (gradients**2).sum() / model.n, "sigma2": variances.mean()}
     eigenvalues, vectors = (part[..., :-1] for part in np.linalg.eigh(w))  # without the mean
-    shares = {"zeta2": ((vectors.T @ gradients) ** 2).sum(axis=1), "sigma2": variances @ vectors**2}
-    return {"lam": eigenvalues, **{name: share / model.n for name, share in shares.items()}}
+    parts = {"zeta2": ((vectors.T @ gradients) ** 2).sum(axis=1), "sigma2": variances @ vectors**2}
+    return {"lam": eigenvalues, **{name: part / model.n for name, part in parts.items()}}

@@ -12,7 +12,7 @@ import numpy as np
 from theory.curves.algorithm import Algorithm, Array
 from theory.curves.draws import Draws
 from theory.curves.objective import LinearModel
-from theory.curves.orders import Order
+from theory.curves.orders import ArrivalOrder
 from theory.curves.recursion import iterate, run_groups
 
 
@@ -26,14 +26,14 @@ class Experiment:
     """
 
     quantity: str = "gradient"
-    step: float = 0.0  # the first step size
-    shift: float = 0.0  # if positive, the step size at step t is step * shift / (shift + t)
-    transient: float = 0.0  # the steps below which the asymptotic rate cannot be expected
-    gain: float = 1.0  # the step size of v, as a multiple of gam
+    step_size: float = 0.0  # at t = 0
+    step_offset: float = 0.0  # if positive, the step size decays as 1 / (step_offset + t)
+    transient_steps: float = 0.0  # below which the asymptotic rate cannot be expected
+    virtual_scale: float = 1.0  # the step size of v, as a multiple of gam
     by_arrival: bool = False  # whether v takes asynchronous gradients as they arrive, not by round
 
 
-class Measurement(NamedTuple):
+class ErrorSamples(NamedTuple):
     """The quantity of each run after `steps` steps, the mean f(x_0) - f(x_T), and constants."""
 
     steps: int
@@ -81,7 +81,7 @@ class _RecordingObjective:
         return g
 
 
-def _steps_of_v(order: Order, rounds: int, n: int, by_arrival: bool) -> Array:
+def _steps_of_v(order: ArrivalOrder, rounds: int, n: int, by_arrival: bool) -> Array:
     """Return the step (rounds, n) at which v takes each gradient; a step has n of them."""
     senders = order.events[0] * (rounds // order.rounds) if by_arrival else [*range(n)] * rounds
     return np.argsort(senders, kind="stable").reshape(n, rounds).T // n
@@ -95,19 +95,19 @@ def measure(
     rounds: int,
     runs: int,
     seed: int,
-    order: Order | None = None,
+    order: ArrivalOrder | None = None,
     with_constants: bool = False,
-) -> Measurement:
+) -> ErrorSamples:
     """Measure `runs` independent runs of `rounds` rounds.
 
     Full gradients are evaluated at the first 32 steps and then at intervals of t / 16, and
     interpolated in between. Constants are the largest values at intervals of t / 4.
     """
-    starts, shift = algorithm.round_starts(rounds), experiment.shift
+    starts, offset = algorithm.round_starts(rounds), experiment.step_offset
     steps = int(starts[-1])
-    schedule = shift / (shift + np.arange(steps)) if shift else None
+    schedule = offset / (offset + np.arange(steps)) if offset else None
     algorithm = replace(algorithm, outer=replace(algorithm.outer, schedule=None))
-    algorithm = algorithm.with_step(experiment.step, schedule)
+    algorithm = algorithm.with_step_size(experiment.step_size, schedule)
     averaged = experiment.quantity in ("gradient", "virtual")
     gradients_due, constants_due = set(_sample_times(steps, 16)), set(_sample_times(steps, 4))
     constants: list[dict[str, float]] = []
@@ -121,7 +121,7 @@ def measure(
             if averaged and t in gradients_due:
                 visited[t] = virtual.copy() if experiment.quantity == "virtual" else x.mean(axis=0)
             if experiment.quantity.startswith("virtual"):
-                virtual[...] -= experiment.gain * experiment.step * g.mean(axis=0)
+                virtual[...] -= experiment.virtual_scale * experiment.step_size * g.mean(axis=0)
 
         if order is None:
             result = iterate(algorithm, model, draws, [rounds], observer=observe)
@@ -130,7 +130,7 @@ def measure(
             read_at = constants_due if with_constants else set()
             recorded = _RecordingObjective(model, steps_of_v, draws.runs, read_at)
             result = iterate(algorithm, recorded, draws, [rounds], replace(order, snapshots=None))
-            path = model.x0 - experiment.step / algorithm.n * recorded.sums.cumsum(axis=0)
+            path = model.x0 - experiment.step_size / algorithm.n * recorded.sums.cumsum(axis=0)
             visited = {t: path[t] for t in sorted(gradients_due)}
             constants.extend(constants_at(model, x) for x in recorded.reads.values())
         else:  # workers have no common step, so the model is observed between rounds
@@ -153,4 +153,4 @@ def measure(
     samples, losses = np.hstack(results)
     largest = {name: max(one[name] for one in constants) for name in (*constants, {})[0]}
     decrease = float(model.loss(model.x0[None])[0] - losses.mean())
-    return Measurement(steps, samples, decrease, largest)
+    return ErrorSamples(steps, samples, decrease, largest)

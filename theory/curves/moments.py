@@ -18,7 +18,7 @@ Term = tuple[Any, slice]
 MAX_ENTRIES = 4e7  # of one array
 
 
-class Moments:
+class JointMoments:
     """Gaussian vectors of d entries. `assignments` counts the calls of `assign`."""
 
     def __init__(self, d: int) -> None:

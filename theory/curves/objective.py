@@ -84,9 +84,9 @@ class LinearModel:
         """Return stochastic gradients at x (k, S, d) of k `workers` at their `steps`."""
         drawn = draws.batches(workers, steps, self.sizes[workers], self.batch)
         rows = self.rows.take(drawn + self.rows.shape[1] * workers[:, None, None])
-        return self.on_batches(x, workers, rows)
+        return self.batch_gradients(x, workers, rows)
 
-    def on_batches(self, x: Array, workers: Array, rows: Array) -> Array:
+    def batch_gradients(self, x: Array, workers: Array, rows: Array) -> Array:
         """Return the gradients at x (k, S, d) of k `workers` on the rows (k, S, batch)."""
         a = self.features.take(rows, axis=0)
         z = a @ x.reshape(*x.shape[:2], -1, self.outputs)

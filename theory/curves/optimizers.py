@@ -4,9 +4,10 @@ from typing import Any
 
 import numpy as np
 
+from theory import choices
 from theory.curves.algorithm import Array, Optimizer
 
-OPTIMIZERS = ("sgd", "momentum", "adam", "signs")
+OPTIMIZERS = ("sgd", "momentum", "adam", choices.SIGN_SGD)
 
 
 class OptimizerState:
@@ -32,8 +33,8 @@ class OptimizerState:
                 self.m[index] = m = beta1 * self.m[index] + (1 - beta1) * g
                 self.v[index] = v = beta2 * self.v[index] + (1 - beta2) * g * g
                 direction = m / (1 - beta1**k) / (np.sqrt(v / (1 - beta2**k)) + options["eps"])
-            case "signs":
+            case choices.SIGN_SGD:
                 direction = np.where(g == 0, 1 - 2 * (t % 2), np.sign(g))
         if optimizer.schedule is not None:
             direction = optimizer.schedule[t] * direction
-        return optimizer.rate * direction
+        return optimizer.lr * direction

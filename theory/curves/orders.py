@@ -4,12 +4,9 @@ Three kinds of rule are recomputed from the order, without trusting the run's ow
 staleness (no read is older than the bound), quorum (a round has enough contributions) and delivery
 (every update arrives exactly once, over an edge of the graph).
 
-The log has one row per event, with these columns:
+The log has one row per event. Its columns are `BUCKET`, `NODE`, `OUTCOME`, the worker, its round
+(clock), the delay of an update, and the staleness of a read in rounds.
 
-lane, place       the bucket, and the server or worker at which the event happened
-choice            the timing-dependent outcome: whose update arrived, or which version was read
-worker, clock     the worker concerned, and its round
-delay, staleness  how late an update was, and how many rounds a read lacked
 """
 
 from collections import Counter
@@ -21,6 +18,8 @@ import numpy as np
 
 from theory.curves.algorithm import Algorithm, Array, Block
 
+BUCKET, NODE = "lane", "place"  # the node is the server or worker at which the event happened
+OUTCOME = "choice"  # whose update arrived, or which version was read
 SNAPSHOTS = -1  # the bucket number of log rows that tell which snapshots a curve shows
 
 
@@ -35,7 +34,7 @@ def require(condition: Any, rule: str) -> None:
 
 
 @dataclass(frozen=True)
-class Order:
+class ArrivalOrder:
     """The timing-dependent choices of a run of `rounds` rounds. A longer recursion repeats them.
 
     `events` has one entry per block, in the form of the architecture's reader. `snapshots`
@@ -47,7 +46,7 @@ class Order:
     snapshots: Array | None
 
 
-def read_order(algorithm: Algorithm, log: Mapping[str, Array], rounds: int) -> Order:
+def read_order(algorithm: Algorithm, log: Mapping[str, Array], rounds: int) -> ArrivalOrder:
     """Return the order in an event log, given by columns; RuleViolation if it breaks a rule."""
     readers = {"allreduce": _partial_rounds, "gossip": _versions, "pairwise": _pairwise_events}
     reader: Any = _backup if algorithm.options.get("backup") else _pushes
@@ -56,19 +55,19 @@ def read_order(algorithm: Algorithm, log: Mapping[str, Array], rounds: int) -> O
     age = log["staleness"].max()
     require(age <= algorithm.staleness, f"staleness: the run logged a read {age} rounds old")
     if algorithm.has_servers:
-        return Order(rounds, events, None)
-    snapshots = [_rows_at(log, SNAPSHOTS, i)["choice"] for i in range(algorithm.n)]
-    return Order(rounds, events, np.array(snapshots).T)
+        return ArrivalOrder(rounds, events, None)
+    snapshots = [_rows_at(log, SNAPSHOTS, i)[OUTCOME] for i in range(algorithm.n)]
+    return ArrivalOrder(rounds, events, np.array(snapshots).T)
 
 
-def _rows_at(log: Mapping[str, Array], bucket: int, place: int) -> dict[str, list[int]]:
-    rows = np.flatnonzero((log["lane"] == bucket) & (log["place"] == place))
+def _rows_at(log: Mapping[str, Array], bucket: int, node: int) -> dict[str, list[int]]:
+    rows = np.flatnonzero((log[BUCKET] == bucket) & (log[NODE] == node))
     return {name: column[rows].tolist() for name, column in log.items()}
 
 
 def _pushes(algorithm: Algorithm, log: Mapping[str, Array], block: Block, rounds: int) -> list[int]:
     """Return the workers in the order in which a server applied their updates."""
-    order, counts = _rows_at(log, block.bucket, block.server)["choice"], [0] * algorithm.n
+    order, counts = _rows_at(log, block.bucket, block.server)[OUTCOME], [0] * algorithm.n
     expected = dict.fromkeys(range(algorithm.n), rounds)
     require(Counter(order) == expected, "delivery: a server lost or repeated an update")
     for i in order:
@@ -85,9 +84,9 @@ def _backup(algorithm: Algorithm, log: Mapping[str, Array], block: Block, rounds
     on_time = [t for t, delay in zip(rows["clock"], rows["delay"], strict=True) if not delay]
     expected = np.repeat(np.arange(rounds), quorum).tolist()
     require(on_time == expected, f"quorum: a round did not close with exactly {quorum} updates")
-    pushes = Counter(zip(rows["choice"], rows["clock"], strict=True))
+    pushes = Counter(zip(rows[OUTCOME], rows["clock"], strict=True))
     require(max(pushes.values()) == 1, "delivery: a server received an update twice")
-    return rows["choice"]
+    return rows[OUTCOME]
 
 
 def _partial_rounds(
@@ -96,7 +95,7 @@ def _partial_rounds(
     """Return for each all-reduce the workers that contribute, and those that read its result."""
     n, quorum = algorithm.n, algorithm.options["quorum"]
     quorum = {"majority": n // 2 + 1, "solo": 1}.get(quorum, quorum)
-    columns = [_rows_at(log, block.bucket, place)["choice"] for place in range(2 * n)]
+    columns = [_rows_at(log, block.bucket, node)[OUTCOME] for node in range(2 * n)]
     lengths = [len(columns[0])] * n + [rounds] * n
     require([*map(len, columns)] == lengths, "delivery: a rank missed an all-reduce or a read")
     counts, reads = np.array([[0, *column] for column in columns[:n]]).T, np.array(columns[n:]).T
@@ -127,7 +126,7 @@ def _versions(
         neighbours = [j for j, w in enumerate(weights) if w and j != i]
         complete = rows["worker"] == neighbours * rounds
         require(complete, f"delivery: worker {i} did not mix with every neighbour in every round")
-        versions = np.array(rows["choice"], int).reshape(rounds, len(neighbours))
+        versions = np.array(rows[OUTCOME], int).reshape(rounds, len(neighbours))
         age = (np.arange(rounds)[:, None] - versions).max(initial=0)
         require(age <= algorithm.staleness, f"staleness: worker {i} mixed a model {age} rounds old")
         ordered = (np.diff(versions, axis=0) >= 0).all() and (versions[-1] == rounds - 1).all()
@@ -144,14 +143,14 @@ def _pairwise_events(
     An event is the worker itself (a request and a read in turn) or the neighbour that it answers.
     """
     logs = [_rows_at(log, block.bucket, i) for i in range(algorithm.n)]
-    answered = Counter((i, j) for j, rows in enumerate(logs) for i in rows["choice"] if i != j)
+    answered = Counter((i, j) for j, rows in enumerate(logs) for i in rows[OUTCOME] if i != j)
     asked: Counter[tuple[int, int]] = Counter()
     result = []
     for i, rows in enumerate(logs):
-        partners = [j for who, j in zip(rows["choice"], rows["worker"], strict=True) if who == i]
+        partners = [j for actor, j in zip(rows[OUTCOME], rows["worker"], strict=True) if actor == i]
         require(len(partners) == 2 * rounds, f"delivery: worker {i} lost or repeated an update")
         asked.update((i, j) for j in partners[1::2] if algorithm.n > 1)
-        result.append((rows["choice"], partners[1::2]))
+        result.append((rows[OUTCOME], partners[1::2]))
     require(asked == answered, "delivery: a request was not answered exactly once")
     edges = [algorithm.matrices[0][pair] for pair in asked]
     require(edges, "delivery: two workers averaged that are not neighbours")

@@ -8,13 +8,13 @@ import numpy as np
 
 from theory.curves.algorithm import Algorithm, Array
 from theory.curves.gaussian import Affine, Linearization
-from theory.curves.moments import Moments, Term
+from theory.curves.moments import JointMoments, Term
 from theory.curves.objective import LinearModel
 
 ZERO = np.zeros((1, 1, 1))
 
 
-class Particles(Moments):
+class Particles(JointMoments):
     """S samples of every vector."""
 
     def __init__(self, d: int, samples: int) -> None:
@@ -33,7 +33,7 @@ class Particles(Moments):
         self._assign_mean(target, terms, span)
 
 
-class Sampling(Linearization):
+class SampledOperations(Linearization):
     """Gradients, compression and the loss of each sample, with new batches and draws."""
 
     def __init__(self, algorithm: Algorithm, model: LinearModel, seed: int) -> None:

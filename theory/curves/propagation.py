@@ -4,7 +4,7 @@ This states the update rules a second time, apart from the recursions that it is
 arrival order only decides the order of the assignments. Workers and servers of an asynchronous
 algorithm are generators that yield while they wait for a message.
 
-x is a model, u_i the update of worker i, and `rate` the step size of the server or all-reduce.
+x is a model, u_i the update of worker i, and `lr` the step size of the server or all-reduce.
 """
 
 from collections import Counter, defaultdict, deque
@@ -14,8 +14,8 @@ import numpy as np
 
 from theory.curves.algorithm import Array, Block
 from theory.curves.gaussian import Affine, Linearization
-from theory.curves.moments import Moments
-from theory.curves.orders import Order, require
+from theory.curves.moments import JointMoments
+from theory.curves.orders import ArrivalOrder, require
 
 
 class Propagation:
@@ -24,13 +24,13 @@ class Propagation:
     def __init__(
         self,
         linearization: Linearization,
-        moments: Moments,
+        moments: JointMoments,
         points: Sequence[int],
-        order: Order | None,
+        order: ArrivalOrder | None,
     ) -> None:
         self.algorithm = algorithm = linearization.algorithm
         self.points, self.order = list(points), order
-        self.n, self.x0, self.rate = algorithm.n, linearization.model.x0, algorithm.outer.rate
+        self.n, self.x0, self.lr = algorithm.n, linearization.model.x0, algorithm.outer.lr
         self.steps = np.diff(algorithm.round_starts(points[-1])).tolist()
         self.moments, self.linearization = moments, linearization
         self.assign, self.mean = self.moments.assign, np.full((1, self.n), 1 / self.n)
@@ -49,13 +49,13 @@ class Propagation:
         algorithm, order = self.algorithm, self.order
         if not algorithm.asynchronous:
             rule = self._averaging if algorithm.is_averaging else self._gossip
-            (self._elastic if algorithm.architecture == "easgd" else rule)()
+            (self._easgd if algorithm.architecture == "easgd" else rule)()
         else:
             assert order is not None
             self._asynchronous(order)
         return np.array([self._losses[t] for t in self.points])
 
-    def _asynchronous(self, order: Order) -> None:
+    def _asynchronous(self, order: ArrivalOrder) -> None:
         if self.algorithm.has_servers:
             self._interleave(self._server(order.events))
             return
@@ -106,8 +106,8 @@ class Propagation:
                 self._collect(point, 1 / self.n, x, self.n, slice(None))
 
     def _averaging(self) -> None:
-        """BSP, local SGD and Pipe-SGD: x <- x - rate mean_i C(u_i), applied s rounds late."""
-        algorithm, moments, up = self.algorithm, self.moments, self.algorithm.up
+        """BSP, local SGD and Pipe-SGD: x <- x - lr mean_i C(u_i), applied s rounds late."""
+        algorithm, moments, up = self.algorithm, self.moments, self.algorithm.uplink
         x, pending = moments.new(self.x0), deque[slice]()
         residuals = moments.new(count=self.n) if up.memory and not up.lossless else None
         self._record(0, x)
@@ -124,26 +124,26 @@ class Propagation:
                 self.assign(mean, (1, mean), (-self.mean, residuals))
             pending.append(mean)
             while len(pending) > (algorithm.staleness if t + 1 < len(self.steps) else 0):
-                self.assign(x, (1, x), (-self.rate, pending[0]))
+                self.assign(x, (1, x), (-self.lr, pending[0]))
                 moments.release(pending.popleft())
             self._record(t + 1, x)
 
     def _compressed(self, u: Affine, x: slice) -> Affine:
-        if self.algorithm.up.lossless:
+        if self.algorithm.uplink.lossless:
             return u
-        if self.algorithm.up.options.get("mask") == "shared":  # one mask compresses the mean
+        if self.algorithm.uplink.options.get("mask") == "shared":  # one mask compresses the mean
             u = u.averaged()
         covariance = u.covariance(self.moments.marginal(x)[1])
         return u.then(self.linearization.compression(u.mean, covariance))
 
     def _gossip(self) -> None:
-        """D-PSGD: X <- W (X - U), or W X - U in the order cta."""
+        """D-PSGD: X <- W (X - U), or W X - U if it mixes first."""
         x, mean = self.moments.new(self.x0, self.n), self.moments.new(self.x0)
         matrices = self.algorithm.mixing
         self._record(0, mean)
         for t in range(len(self.steps)):
             w = matrices[t % len(matrices)]
-            if self.algorithm.options.get("order") == "cta":
+            if self.algorithm.mixes_first:
                 self.assign(x, (self._update(x, t).scaled(-1), x), (w, x))
             else:
                 self._step(x, t)
@@ -151,7 +151,7 @@ class Propagation:
             self.assign(mean, (self.mean, x))
             self._record(t + 1, mean)
 
-    def _elastic(self) -> None:
+    def _easgd(self) -> None:
         """EASGD: after their steps, worker and centre move by beta / n of their difference."""
         state = self.moments.new(self.x0, self.n + 1)
         alpha = self.algorithm.options["beta"] / self.n
@@ -166,7 +166,7 @@ class Propagation:
             self._record(t + 1, centre)
 
     def _server(self, orders: Sequence[Sequence[int]]) -> Iterator[Iterator[None]]:
-        """SSP and ASP: x <- x - rate u_i / n on arrival; answer those at most s rounds ahead."""
+        """SSP and ASP: x <- x - lr u_i / n on arrival; answer those at most s rounds ahead."""
         n, x, blocks = self.n, self.moments.new(self.x0), self.algorithm.blocks
         messages = [self.moments.new(self.x0) for _ in range(n)]  # a model, then its update
         computed, answered = [0] * n, np.zeros((len(blocks), n), int)
@@ -180,7 +180,7 @@ class Propagation:
                 if computed[i] == counts[i]:
                     self.assign(messages[i], (self._update(messages[i], counts[i], i), messages[i]))
                     computed[i] += 1
-                self.assign(x, (1, x), (-self.rate / n, messages[i]), span=block.span)
+                self.assign(x, (1, x), (-self.lr / n, messages[i]), span=block.span)
                 counts[i] += 1
                 waiting.append(i)
                 limit = min(counts) + self.algorithm.staleness
@@ -197,13 +197,13 @@ class Propagation:
     def _eager(
         self, models: list[slice], rounds: Sequence[tuple[Array, Array]]
     ) -> list[Iterator[None]]:
-        """Eager-SGD: x <- x - rate sum_i u_i / n, over the workers that have a new update."""
+        """Eager-SGD: x <- x - lr sum_i u_i / n, over the workers that have a new update."""
         x, counts = self.moments.new(self.x0), [0] * self.n
         for contributors, readers in rounds:
             terms = []
             for i in contributors.tolist():
                 u = self._update(models[i], counts[i], i)
-                terms.append((u.scaled(-self.rate / self.n), models[i]))
+                terms.append((u.scaled(-self.lr / self.n), models[i]))
                 counts[i] += 1
             self.assign(x, (1, x), *terms)
             for i in readers.tolist():
@@ -245,7 +245,7 @@ class Propagation:
         """AD-PSGD: x_i -= u_i;  a neighbour answers d = (x_j - x_i) / 2;  x_j -= d,  x_i += d."""
         # A worker's update, then its request, then the answer.
         messages = [self.moments.new() for _ in range(self.n)]
-        asked: dict[int, int] = {}
+        requested: dict[int, int] = {}
 
         def worker(i: int) -> Iterator[None]:
             (events, partners), x, message = logs[i], models[i], messages[i]
@@ -253,17 +253,17 @@ class Propagation:
             self.assign(message, (self._update(x, t, i), x))
             for j in events:
                 if j != i:
-                    while asked.get(j) != i:
+                    while requested.get(j) != i:
                         yield
                     self.assign(messages[j], (0.5, x), (-0.5, messages[j]))
                     self.assign(x, (1, x), (-1, messages[j]))
-                    del asked[j]
+                    del requested[j]
                 elif not awaiting_reply:
                     self.assign(x, (1, x), (-1, message))
                     self.assign(message, (1 if self.n > 1 else 0, x))
-                    asked[i], awaiting_reply = partners[t], True
+                    requested[i], awaiting_reply = partners[t], True
                 else:
-                    while self.n > 1 and i in asked:
+                    while self.n > 1 and i in requested:
                         yield
                     self.assign(x, (1, x), (1, message))
                     t, awaiting_reply = t + 1, False

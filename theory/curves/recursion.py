@@ -13,10 +13,10 @@ from theory.curves import allreduce, gossip, servers
 from theory.curves.algorithm import SERVER_ARCHITECTURES, Algorithm, Array, Block
 from theory.curves.draws import Draws
 from theory.curves.objective import Objective
-from theory.curves.orders import Order, RuleViolation
-from theory.curves.workers import Observer, Rule, Workers
+from theory.curves.orders import ArrivalOrder, RuleViolation
+from theory.curves.workers import Observer, UpdateRule, Workers
 
-SYNCHRONOUS: dict[str, Callable[[Workers, Block], Rule]] = {
+SYNCHRONOUS: dict[str, Callable[[Workers, Block], UpdateRule]] = {
     "allreduce": allreduce.pipelined,
     "shared": allreduce.pipelined,
     "dynamic": allreduce.dynamic,
@@ -56,7 +56,7 @@ def iterate(
     objective: Objective,
     draws: Draws,
     points: Sequence[int],
-    order: Order | None = None,
+    order: ArrivalOrder | None = None,
     observer: Observer | None = None,
 ) -> Iterates:
     """Run `points[-1]` rounds and return the iterates after each number of rounds in `points`.
@@ -82,7 +82,7 @@ def iterate(
     return Iterates(model, np.vecdot(x, x).mean(axis=1))
 
 
-def _rules(workers: Workers, block: Block, order: Order | None) -> list[Rule]:
+def _rules(workers: Workers, block: Block, order: ArrivalOrder | None) -> list[UpdateRule]:
     algorithm = workers.algorithm
     if not algorithm.asynchronous:
         return [SYNCHRONOUS[algorithm.architecture](workers, block)]

@@ -11,28 +11,29 @@ from collections.abc import Sequence
 import numpy as np
 
 from theory.curves.algorithm import Array, Block
-from theory.curves.channels import Senders
-from theory.curves.draws import Link
-from theory.curves.workers import ALL, Rule, Workers
+from theory.curves.channels import BatchedChannel
+from theory.curves.draws import StreamId
+from theory.curves.workers import ALL, UpdateRule, Workers
 
 
-def _links(workers: Workers, block: Block) -> tuple[Senders, Senders]:
+def _channels(workers: Workers, block: Block) -> tuple[BatchedChannel, BatchedChannel]:
     """Return the channels to the server and, one for each worker, back."""
     algorithm, x0 = workers.algorithm, workers.objective.x0[block.span]
-    up = workers.senders(block, 2 * block.server, x0 if algorithm.architecture == "easgd" else None)
-    link = Link(block.bucket, 2 * block.server + 1, block.shapes)
+    reference = x0 if algorithm.architecture == "easgd" else None
+    up = workers.make_uplink(block, 2 * block.server, reference)
+    stream = StreamId(block.bucket, 2 * block.server + 1, block.shapes)
     ranks = np.full(workers.n, algorithm.server_rank(block))
-    return up, Senders(algorithm.down, link, ranks, x0, workers.draws)
+    return up, BatchedChannel(algorithm.downlink, stream, ranks, x0, workers.draws)
 
 
-def synchronous(workers: Workers, block: Block) -> Rule:
+def synchronous(workers: Workers, block: Block) -> UpdateRule:
     """Apply one round at a time.
 
     ps      x <- outer(x, mean_i C(u_i));  x_i <- C(x)
     easgd   y_i = x_i - u_i;  e_i = (beta/n) (C(y_i) - C(x));  x_i <- y_i - e_i;  x <- x + sum_i e_i
     """
     algorithm, x = workers.algorithm, workers.initial_model(block)
-    models, outer, (up, down) = x, workers.outer(x), _links(workers, block)
+    models, outer, (up, down) = x, workers.make_outer(x), _channels(workers, block)
     for t in range(workers.rounds):
         u = yield from workers.pop_update(block, ALL, t)
         if algorithm.architecture == "easgd":
@@ -42,10 +43,10 @@ def synchronous(workers: Workers, block: Block) -> Rule:
             x = x - outer.step(up.send(u).mean(axis=0), t)
             models = down.send_one(x, 0)
         workers.set_model(block, ALL, t + 1, models)
-        workers.record(block, t + 1, x)
+        workers.snapshot_server(block, t + 1, x)
 
 
-def asynchronous(workers: Workers, block: Block, order: Sequence[int]) -> Rule:
+def asynchronous(workers: Workers, block: Block, order: Sequence[int]) -> UpdateRule:
     """Apply updates as they arrive; answer a worker once it is at most s rounds ahead.
 
     ps               x <- outer(x, g / n),  g = C(u_i)
@@ -54,8 +55,8 @@ def asynchronous(workers: Workers, block: Block, order: Sequence[int]) -> Rule:
     easgd            the elastic step of `synchronous` for one worker, when it is answered
     """
     algorithm, n, x = workers.algorithm, workers.n, workers.initial_model(block)
-    name, options, (up, down) = algorithm.architecture, algorithm.options, _links(workers, block)
-    outer, square = workers.outer(x), np.zeros_like(x)
+    name, options, (up, down) = algorithm.architecture, algorithm.options, _channels(workers, block)
+    outer, square = workers.make_outer(x), np.zeros_like(x)
     models, counts, read_at, waiting = [x] * n, [0] * n, [0] * n, list[int]()
     for t, i in enumerate(order):
         u = yield from workers.pop_update(block, i, counts[i])
@@ -81,13 +82,13 @@ def asynchronous(workers: Workers, block: Block, order: Sequence[int]) -> Rule:
                 models[j], read_at[j] = down.send_one(x, j), t + 1
             workers.set_model(block, j, counts[j], models[j])
         if (t + 1) % n == 0:
-            workers.record(block, (t + 1) // n, x)
+            workers.snapshot_server(block, (t + 1) // n, x)
 
 
-def backup(workers: Workers, block: Block, order: Sequence[int]) -> Rule:
+def backup(workers: Workers, block: Block, order: Sequence[int]) -> UpdateRule:
     """Close a round with its first n - b updates; a late one is added to its worker's next."""
-    x, (up, down) = workers.initial_model(block), _links(workers, block)
-    outer, t, rounds = workers.outer(x), 0, [0] * workers.n
+    x, (up, down) = workers.initial_model(block), _channels(workers, block)
+    outer, t, rounds = workers.make_outer(x), 0, [0] * workers.n
     arrived: dict[int, Array] = {}
     for i in order:
         g = up.send_one((yield from workers.pop_update(block, i, rounds[i])), i)
@@ -100,7 +101,7 @@ def backup(workers: Workers, block: Block, order: Sequence[int]) -> Rule:
                 continue
             x = x - outer.step(np.mean([*arrived.values()], axis=0), t)
             answered, arrived, t = [*arrived], {}, t + 1
-            workers.record(block, t, x)
+            workers.snapshot_server(block, t, x)
         for j in answered:
             rounds[j] = t
             workers.set_model(block, j, t, down.send_one(x, j))

@@ -1,8 +1,4 @@
-"""The workers of the NumPy reference implementation: their models, local steps and snapshots.
-
-A round is a worker's steps between two exchanges. The inner optimizer takes these steps; the outer
-one applies the result of an exchange.
-"""
+"""The workers of the NumPy reference implementation: their models, local steps and snapshots."""
 
 from collections.abc import Callable, Generator, Sequence
 from typing import Any, TypeAlias
@@ -10,13 +6,13 @@ from typing import Any, TypeAlias
 import numpy as np
 
 from theory.curves.algorithm import Algorithm, Array, Block
-from theory.curves.channels import Senders
-from theory.curves.draws import Draws, Link
+from theory.curves.channels import BatchedChannel
+from theory.curves.draws import Draws, StreamId
 from theory.curves.objective import Objective
 from theory.curves.optimizers import OptimizerState
 
 ALL = slice(None)
-Rule: TypeAlias = Generator[None, None, None]
+UpdateRule: TypeAlias = Generator[None, None, None]
 """An update rule for one block. It yields while it needs something that is not yet computed."""
 Observer: TypeAlias = Callable[[int, Array, Array], None]
 """Called with the step, the models and the gradients (n, S, d) of a synchronous algorithm."""
@@ -31,7 +27,7 @@ class Workers:
     `x` (n, S, d) holds the models at the start of each worker's `round`. `updates` are not yet
     popped: the sum of the inner optimizer's steps, or without one the mean gradient. `snapshots`
     (points, n, S, d) and `server_snapshots` (points, S, d) hold the models at the rounds `points`.
-    `progress` counts events, to detect an order that cannot be followed.
+    `progress` counts events, to detect an order that cannot be replayed.
     """
 
     def __init__(
@@ -50,8 +46,9 @@ class Workers:
         self.snapshots = np.empty((len(points), *self.x.shape))
         self.server_snapshots = np.tile(objective.x0, (len(points), draws.runs, 1))
         self._index = {point: k for k, point in enumerate(points)}
-        self._points, self._saved = np.array([*points, self.rounds + 1]), np.zeros(self.n, int)
-        self._next = np.zeros((len(algorithm.blocks), self.n), int)
+        self._points = np.array([*points, self.rounds + 1])
+        self._num_snapshots = np.zeros(self.n, int)
+        self._next_round = np.zeros((len(algorithm.blocks), self.n), int)
         self._starts = algorithm.round_starts(self.rounds)
         self._inner = OptimizerState(algorithm.inner, self.x.shape) if algorithm.inner else None
 
@@ -59,15 +56,18 @@ class Workers:
         """Return the initial model (S, size) of a block."""
         return np.tile(self.objective.x0[block.span], (self.draws.runs, 1))
 
-    def outer(self, like: Array) -> OptimizerState:
+    def make_outer(self, like: Array) -> OptimizerState:
         """Return a new outer optimizer."""
         return OptimizerState(self.algorithm.outer, like.shape)
 
-    def senders(self, block: Block, number: int = 0, start: Array | None = None) -> Senders:
-        """Return the workers' senders on link `number` of a block; references begin at `start`."""
-        start = np.zeros(block.size) if start is None else start
-        link = Link(block.bucket, number, block.shapes * (start.size // block.size))
-        return Senders(self.algorithm.up, link, np.arange(self.n), start, self.draws)
+    def make_uplink(
+        self, block: Block, number: int = 0, reference: Array | None = None
+    ) -> BatchedChannel:
+        """Return the workers' channel for stream `number` of a block."""
+        reference = np.zeros(block.size) if reference is None else reference
+        stream = StreamId(block.bucket, number, block.shapes * (reference.size // block.size))
+        ranks = np.arange(self.n)
+        return BatchedChannel(self.algorithm.uplink, stream, ranks, reference, self.draws)
 
     def pop_update(self, block: Block, index: Any, t: Any) -> Generator[None, None, Array]:
         """Wait until the workers at `index` have computed round t, and return their updates."""
@@ -82,20 +82,20 @@ class Workers:
     def set_model(self, block: Block, index: Any, t: Any, x: Array) -> None:
         """Set the model with which the workers at `index` start round t."""
         self.x[index, :, block.span] = x
-        self._next[block.number, index] = t
+        self._next_round[block.number, index] = t
         self.progress += 1
 
-    def record(self, block: Block, t: int, x: Array) -> None:
+    def snapshot_server(self, block: Block, t: int, x: Array) -> None:
         """Record a server's model after t rounds."""
         if t in self._index:
             self.server_snapshots[self._index[t], :, block.span] = x
 
     def compute(self) -> None:
         """Compute the next round of all workers that have their model."""
-        rounds = self._next.min(axis=0)
-        while (due := (self._points[self._saved] <= rounds).nonzero()[0]).size:
-            self.snapshots[self._saved[due], due] = self.x[due]
-            self._saved[due] += 1
+        rounds = self._next_round.min(axis=0)
+        while (due := (self._points[self._num_snapshots] <= rounds).nonzero()[0]).size:
+            self.snapshots[self._num_snapshots[due], due] = self.x[due]
+            self._num_snapshots[due] += 1
         ready = ((rounds > self.round) & (rounds < self.rounds)).nonzero()[0]
         if not ready.size:
             return

@@ -47,7 +47,7 @@ def update_direction(
     optimizer: str, clip: float, mean: Floats, t: int | NDArray[np.int64]
 ) -> Floats:
     """Return the update direction at step `t` for the mean gradient `mean` (..., d)."""
-    if optimizer == "signs":
+    if optimizer == choices.SIGN_SGD:
         return np.where(mean == 0, 1.0 - 2 * (t % 2), np.sign(mean))
     if optimizer == "clipped":
         length = np.linalg.norm(mean, axis=-1, keepdims=True)
@@ -69,14 +69,14 @@ def compress(name: str, k: int, p: Floats, u: Floats | None = None) -> Floats:
     """Return C(p) of every row p (..., d).
 
     topk          the k largest magnitudes; damped and amplified top-k are 0.8 and 2.5 times that
-    sign, signs   the signs, scaled by the mean magnitude or not
+    signs         scaled by the mean magnitude, or unscaled
     randk, qsgd   k entries scaled by d/k, and k levels; both need uniform draws u (..., d)
     """
     if name == "identity":
         return p
-    if name == "signs":
+    if name == choices.UNSCALED_SIGN:
         return np.where(p < 0, -1.0, 1.0)
-    if name == "sign":
+    if name == choices.SCALED_SIGN:
         return scaled_sign(p + 0.0)  # -0.0 counts as positive
     if name == "qsgd" and u is not None:
         return qsgd(p, k, np.where(p < 0, u, 1 - u))  # a small u rounds away from zero
@@ -98,19 +98,19 @@ def compressor_draws(trial: Trial, d: int) -> Floats:
 def run(trial: Trial, oracle: Problem, xi: Floats) -> Trajectory:
     """Return the trajectories of all seeds, given the gradient noise xi (S, T, n, d)."""
     step_sizes, u = trial.step_sizes(), compressor_draws(trial, oracle.d)
-    y, g, decoded, inputs = (np.empty(xi.shape) for _ in range(4))
-    v = np.tile(oracle.x0, (trial.seeds, trial.T + 1, 1))
-    reference = np.zeros(xi[:, 0].shape)
+    queries, g, decoded, inputs = (np.empty(xi.shape) for _ in range(4))
+    iterates = np.tile(oracle.x0, (trial.seeds, trial.T + 1, 1))
+    shift = np.zeros(xi[:, 0].shape)
     for t in range(trial.T):
-        y[:, t] = v[:, t, None]
-        g[:, t] = oracle.stochastic(y[:, t], xi[:, t])
-        inputs[:, t] = g[:, t] - reference
+        queries[:, t] = iterates[:, t, None]
+        g[:, t] = oracle.stochastic_grads(queries[:, t], xi[:, t])
+        inputs[:, t] = g[:, t] - shift
         correction = compress(trial.compressor, trial.k, inputs[:, t], u[:, t])
-        decoded[:, t] = reference + correction
-        reference = reference + trial.reference_step * correction
+        decoded[:, t] = shift + correction
+        shift = shift + trial.shift_step_size * correction
         direction = update_direction(trial.optimizer, trial.clip, decoded[:, t].mean(axis=1), t)
-        v[:, t + 1] = v[:, t] - step_sizes[t] * direction
-    return Trajectory(y, g, v, decompressed=decoded, inputs=inputs)
+        iterates[:, t + 1] = iterates[:, t] - step_sizes[t] * direction
+    return Trajectory(queries, g, iterates, decompressed=decoded, inputs=inputs)
 
 
 def second_moments(trial: Trial, oracle: Quadratic) -> Floats:

@@ -1,12 +1,12 @@
 """NumPy simulations of CHOCO-SGD, DCD-PSGD, D2, gradient tracking and push-sum.
 
-Compressed gossip. Let X be the models after the local steps, Y the models after the previous
-exchange, H the public estimates of the models, and gc the consensus step size:
+Compressed gossip. Let X be the models after the local steps, X_prev those after the previous
+exchange, H the public estimates of the models, and eta the consensus step size:
 
-choco  H <- H + C(X - H);  X <- X + gc (W H - H)
-dcd    X <- Y + C(W Y - Y + X - Y)
+choco  H <- H + C(X - H);  X <- X + eta (W H - H)
+dcd    X <- X_prev + C(W X_prev - X_prev + X - X_prev)
 
-With `trial.reference_step` = 0, the estimate is C(X). In CHOCO-SGD the compression error stays in
+With `trial.shift_step_size` = 0, the estimate is C(X). In CHOCO-SGD the compression error stays in
 X - H until the next message; in DCD-PSGD it moves the mean model.
 
 D2 and gradient tracking correct for heterogeneous gradients:
@@ -48,46 +48,47 @@ from theory.dynamics.compressed import compress, compressor_draws
 from theory.dynamics.graph_constants import graph_and_consensus_step, push_sum_matrix
 from theory.empirical.measured import Trajectory
 from theory.empirical.trial import Trial
-from theory.mixing import matrix
+from theory.mixing import mixing_matrix
 from theory.testbed import Floats, Problem
 
 
 def run_compressed_gossip(trial: Trial, oracle: Problem, x: Floats, xi: NDArray[Any]) -> Trajectory:
-    """Run CHOCO-SGD or DCD-PSGD from models x (S, n, d), without gradients if those differ.
+    """Run CHOCO-SGD or DCD-PSGD from models x (S, n, d); from distinct starts, only average.
 
-    xi (S, T, n, ...) holds the gradients' random draws; trial.gossip is in `COMPRESSED_GOSSIP`.
+    xi (S, T, n, ...) holds the gradients' random draws.
     """
     graph, consensus_step = graph_and_consensus_step(trial.topology)
-    mixing = consensus_step * (matrix(graph, trial.n) - np.eye(trial.n))
+    mixing = consensus_step * (mixing_matrix(graph, trial.n) - np.eye(trial.n))
     step_sizes = trial.step_sizes()
     u = compressor_draws(trial, oracle.d)
-    no_gradients = trial.start == choices.DISTINCT_STARTS
+    only_averages = trial.initialization == choices.DISTINCT_STARTS
     shape = (len(x), trial.T, *x.shape[1:])
-    y, g, inputs, errors = np.empty(shape), np.zeros(shape), np.zeros(shape), np.zeros(shape)
-    v, before, m = np.empty((len(x), trial.T + 1, oracle.d)), x, np.zeros_like(x)
-    v[:, 0], e, h = x.mean(axis=1), m, x if trial.reference_step and not no_gradients else m
+    queries, g, inputs, errors = np.empty(shape), np.zeros(shape), np.zeros(shape), np.zeros(shape)
+    virtual, x_prev, m = np.empty((len(x), trial.T + 1, oracle.d)), x, np.zeros_like(x)
+    virtual[:, 0], e, h = x.mean(axis=1), m, x if trial.shift_step_size and not only_averages else m
     for t in range(trial.T):
-        y[:, t], e = x, e if trial.gossip == "choco" else m * 0
-        if not no_gradients:
-            g[:, t] = oracle.stochastic(x, xi[:, t])
-        m = trial.mom * m + g[:, t]
+        queries[:, t], e = x, e if trial.gossip == "choco" else m * 0
+        if not only_averages:
+            g[:, t] = oracle.stochastic_grads(x, xi[:, t])
+        m = trial.momentum * m + g[:, t]
         x = x - step_sizes[t] * m
         if (t + 1) % trial.H == 0:
-            difference = x - h if trial.gossip == "choco" else mixing @ before + x - before
+            difference = x - h if trial.gossip == "choco" else mixing @ x_prev + x - x_prev
             decoded = compress(trial.compressor, trial.k, difference, u[:, t])
             inputs[:, t], e = difference / step_sizes[t], difference - decoded
             if trial.gossip == "choco":
-                x, h = x + mixing @ (h + decoded), h + decoded if trial.reference_step else h
+                x, h = x + mixing @ (h + decoded), h + decoded if trial.shift_step_size else h
             else:
-                x = before + decoded
-            before = x
+                x = x_prev + decoded
+            x_prev = x
         errors[:, t] = e
-        v[:, t + 1] = (x - step_sizes[t] * trial.mom / (1 - trial.mom) * m).mean(axis=1)
+        pending = step_sizes[t] * trial.momentum / (1 - trial.momentum) * m
+        virtual[:, t + 1] = (x - pending).mean(axis=1)
     if trial.gossip == "dcd":
         decompressed = g + errors / step_sizes[:, None, None]
-        return Trajectory(y, g, v, decompressed=decompressed, inputs=inputs)
+        return Trajectory(queries, g, virtual, decompressed=decompressed, inputs=inputs)
     e = np.concatenate((np.zeros_like(errors[:, :1]), errors), axis=1)
-    return Trajectory(y, g, v, e, inputs=inputs)
+    return Trajectory(queries, g, virtual, e, inputs=inputs)
 
 
 def d2_spectral_radius(eigenvalue: float, step: float) -> float:
@@ -96,34 +97,31 @@ def d2_spectral_radius(eigenvalue: float, step: float) -> float:
 
 
 def run_tracking(trial: Trial, oracle: Problem, draws: NDArray[Any]) -> Trajectory:
-    """Return the trajectories of all seeds, given the gradients' random draws (S, T, n, ...).
-
-    trial.gossip is "d2" or "tracking".
-    """
-    w, gam = matrix(trial.topology, trial.n), trial.gam
-    y, g = np.empty((2, *draws.shape[:3], oracle.d))
-    x, v = (np.tile(oracle.x0, (len(draws), rows, 1)) for rows in (trial.n, trial.T + 1))
+    """Run D2 or gradient tracking, given the gradients' random draws (S, T, n, ...)."""
+    w, gam = mixing_matrix(trial.topology, trial.n), trial.lr
+    queries, g = np.empty((2, *draws.shape[:3], oracle.d))
+    x, virtual = (np.tile(oracle.x0, (len(draws), rows, 1)) for rows in (trial.n, trial.T + 1))
     tracker = g_previous = np.zeros_like(x)
     unmixed = x
     for t in range(trial.T):
-        y[:, t], g[:, t] = x, oracle.stochastic(x, draws[:, t])
+        queries[:, t], g[:, t] = x, oracle.stochastic_grads(x, draws[:, t])
         if trial.gossip == "tracking":
             tracker, g_previous = tracker + g[:, t] - g_previous, g[:, t]
             x, tracker = w @ (x - gam * tracker), w @ tracker
         else:
             mixed = 2 * x - unmixed - gam * g[:, t] if t else x - gam * g[:, t]
             unmixed, x = x - gam * g[:, t], w @ mixed
-        v[:, t + 1] = x.mean(axis=1)
-    return Trajectory(y, g, v)
+        virtual[:, t + 1] = x.mean(axis=1)
+    return Trajectory(queries, g, virtual)
 
 
 def run_push_sum(trial: Trial, x: Floats) -> Trajectory:
-    """Run push-sum from models x (S, n, d), recording y = x / w and v = mean x."""
+    """Run push-sum from models x (S, n, d), with query points x / w and virtual iterates mean x."""
     p, w = push_sum_matrix(trial.topology, trial.n), np.ones(trial.n)
     seeds, n, d = x.shape
-    y, v = np.empty((seeds, trial.T, n, d)), np.empty((seeds, trial.T + 1, d))
+    queries, virtual = np.empty((seeds, trial.T, n, d)), np.empty((seeds, trial.T + 1, d))
     for t in range(trial.T):
-        y[:, t], v[:, t] = x / w[:, None], x.mean(axis=1)
+        queries[:, t], virtual[:, t] = x / w[:, None], x.mean(axis=1)
         x, w = p @ x, p @ w
-    v[:, trial.T] = x.mean(axis=1)
-    return Trajectory(y, np.zeros_like(y), v)
+    virtual[:, trial.T] = x.mean(axis=1)
+    return Trajectory(queries, np.zeros_like(queries), virtual)

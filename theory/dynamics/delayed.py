@@ -17,7 +17,7 @@ import numpy as np
 import sympy as sp
 
 from theory.dynamics.compressed import compress, compressor_draws
-from theory.dynamics.events import SPEED_MODELS, Ints, Schedule, schedule
+from theory.dynamics.events import SPEED_MODELS, Arrivals, Ints, simulate_arrivals
 from theory.empirical.measured import Trajectory
 from theory.empirical.trial import Trial
 from theory.symbols import L, tau
@@ -31,12 +31,12 @@ to leave the unit circle is z = exp(i pi / (2 tau + 1)), where |z - 1| = gam L.
 """
 
 
-def arrival_schedules(trial: Trial) -> list[Schedule]:
+def arrival_schedules(trial: Trial) -> list[Arrivals]:
     """Return the arrival schedule for each seed of a parameter-server trial."""
     if trial.staleness is None:
         raise ValueError(f"{trial.theorem} has no server")
     durations = (SPEED_MODELS[trial.speeds](trial.n, seed) for seed in range(trial.seeds))
-    return [schedule(trial.n, trial.T, trial.staleness, speeds) for speeds in durations]
+    return [simulate_arrivals(trial.n, trial.T, trial.staleness, speeds) for speeds in durations]
 
 
 def run(trial: Trial, oracle: Problem, xi: Floats) -> Trajectory:
@@ -56,14 +56,14 @@ def run(trial: Trial, oracle: Problem, xi: Floats) -> Trajectory:
         g[:, t] = decoded[:, t] = oracle.gradients(y[:, t]) + xi[:, t]
         if trial.compressor != "identity":
             residual = e[seeds, worker[:, t]]
-            p = g[:, t, 0] + trial.feedback * residual / step_sizes[t]
+            p = g[:, t, 0] + trial.residual_weight * residual / step_sizes[t]
             decoded[:, t, 0] = compress(trial.compressor, trial.k, p, u[:, t, 0])
-            if trial.feedback:
+            if trial.residual_weight:
                 e[seeds, worker[:, t]] = step_sizes[t] * (p - decoded[:, t, 0])
                 residual_sum[:, t + 1] = e.sum(axis=1)
         x[:, t + 1] = x[:, t] - step_sizes[t] * decoded[:, t, 0]
     delays = np.stack([one.delays for one in schedules])
-    if trial.compressor != "identity" and trial.feedback:
+    if trial.compressor != "identity" and trial.residual_weight:
         return Trajectory(y, g, x - residual_sum, residual_sum[:, :, None], delays=delays)
     return Trajectory(y, g, x, decompressed=decoded, delays=delays)
 

@@ -27,7 +27,7 @@ Durations: TypeAlias = Callable[[int, int], float]  # (worker, clock) -> compute
 class Delays:
     """Delay statistics: maximum delay, maximum number of gradients in flight, and mean delay."""
 
-    longest: int
+    max_delay: int
     concurrency: int
     mean: float
 
@@ -41,14 +41,11 @@ class Delays:
 
 
 @dataclass(frozen=True)
-class Schedule:
-    """T pushes in the order in which the server applied them.
+class Arrivals:
+    """T pushes in the order in which the server applied them."""
 
-    `worker` (T,) sent each push, after reading the model when it held `read` (T,) updates.
-    """
-
-    worker: Ints
-    read: Ints
+    worker: Ints  # (T,)
+    read: Ints  # (T,), the number of updates in the model that the worker had read
 
     @cached_property
     def delays(self) -> Ints:
@@ -56,9 +53,9 @@ class Schedule:
         return np.arange(self.read.size) - self.read
 
 
-def schedule(
+def simulate_arrivals(
     n: int, steps: int, staleness: float, durations: Durations, clocks: float = np.inf
-) -> Schedule:
+) -> Arrivals:
     """Return the first `steps` pushes of n workers, breaking ties by worker index.
 
     `staleness` is infinite for ASP, `durations` are positive, and a worker pushes at most `clocks`
@@ -80,7 +77,7 @@ def schedule(
         if clock_of[worker] < clocks:
             waiting.add(worker)
     workers, reads = np.array(pushes, dtype=np.int64).T
-    return Schedule(workers, reads)
+    return Arrivals(workers, reads)
 
 
 def _equal_speeds(n: int, seed: int) -> Durations:
@@ -108,9 +105,9 @@ def _draw(distribution: str, parameters: tuple[float, ...], *key: int) -> float:
 
 
 SPEED_MODELS: dict[str, Callable[[int, int], Durations]] = {
-    "even": _equal_speeds,
+    choices.EQUAL_SPEEDS: _equal_speeds,
     "random": _exponential_times,
-    "slow": _one_straggler,
+    choices.ONE_STRAGGLER: _one_straggler,
 }
 """Worker speed models: each maps (number of workers, seed) to reproducible computation times."""
 

@@ -5,7 +5,8 @@ from math import sqrt
 import numpy as np
 
 from theory import choices
-from theory.mixing import distance_from_identity, lam, matrix, smallest_eigenvalue
+from theory.choices import CONSENSUS_STEP, LAPLACIAN_NORM
+from theory.mixing import distance_from_identity, lam, mixing_matrix, smallest_eigenvalue
 from theory.testbed import Floats
 
 COMPRESSED_GOSSIP = ("choco", "dcd")
@@ -20,16 +21,16 @@ def graph_and_consensus_step(topology: str) -> tuple[str, float]:
 
 
 def compressed_gossip_constants(topology: str, n: int) -> dict[str, float]:
-    """Return lam and bW = |I - W|_2 of the undamped graph, and the consensus step size gc."""
+    """Return lam and |I - W|_2 of the undamped graph, and the consensus step size."""
     graph, consensus_step = graph_and_consensus_step(topology)
-    laplacian_norm = distance_from_identity(matrix(graph, n))
-    return {"lam": lam(graph, n), "bW": laplacian_norm, "gc": consensus_step}
+    laplacian_norm = distance_from_identity(mixing_matrix(graph, n))
+    return {"lam": lam(graph, n), LAPLACIAN_NORM: laplacian_norm, CONSENSUS_STEP: consensus_step}
 
 
 def best_consensus_step(lam: float, laplacian_norm: float, delta: float) -> float:
-    """Return the consensus step size gc <= 1 that minimizes CHOCO's contraction factor r.
+    """Return the consensus step size, at most 1, that minimizes CHOCO's contraction factor r.
 
-    r is the larger eigenvalue of a symmetric matrix that is linear in gc. It is therefore convex: a
+    r is the larger eigenvalue of a symmetric matrix that is linear in the step. So it is convex: a
     linear term plus the square root of a quadratic.
     """
     error, gap = sqrt(1 - delta), 1 - lam
@@ -41,7 +42,7 @@ def best_consensus_step(lam: float, laplacian_norm: float, delta: float) -> floa
 
 
 def negative_eigenvalue(topology: str, n: int) -> float:
-    """Return neg = max(0, -smallest eigenvalue of W)."""
+    """Return max(0, -smallest eigenvalue of W)."""
     return max(0.0, -smallest_eigenvalue(topology, n))
 
 
@@ -56,12 +57,12 @@ def push_sum_matrix(topology: str, n: int) -> Floats:
     elif topology == choices.PUSH_SUM_STAR:
         adjacency[0] = 1
     else:
-        return matrix(topology, n)
+        return mixing_matrix(topology, n)
     p: Floats = adjacency / adjacency.sum(axis=0)
     return p
 
 
-def perron(p: Floats) -> Floats:
+def perron_vector(p: Floats) -> Floats:
     """Return the Perron vector phi (n,): P phi = phi and sum phi = 1."""
     values, vectors = np.linalg.eig(p)
     phi: Floats = vectors[:, np.argmin(abs(values - 1))].real
@@ -69,16 +70,16 @@ def perron(p: Floats) -> Floats:
     return phi
 
 
-def contraction(p: Floats) -> float:
+def push_sum_rate(p: Floats) -> float:
     """Return lam, the contraction factor of one push-sum round on zero-sum vectors."""
-    phi = perron(p)
+    phi = perron_vector(p)
     root = np.sqrt(phi)
     return float(np.linalg.norm((p - phi[:, None]) / root[:, None] * root, 2))
 
 
-def skew(p: Floats) -> float:
+def push_sum_imbalance(p: Floats) -> float:
     """Return sqrt(max / min) of w_i^2 / phi_i over all workers and rounds, for weights w."""
-    phi, w = perron(p), np.ones(len(p))
+    phi, w = perron_vector(p), np.ones(len(p))
     ratios = []
     for _ in range(WEIGHT_ROUNDS):
         ratios.append(w**2 / phi)
@@ -87,6 +88,6 @@ def skew(p: Floats) -> float:
 
 
 def push_sum_constants(topology: str, n: int) -> dict[str, float]:
-    """Return lam and skew of a push-sum topology."""
+    """Return lam and the weight imbalance of a push-sum topology."""
     p = push_sum_matrix(topology, n)
-    return {"lam": contraction(p), "skew": skew(p)}
+    return {"lam": push_sum_rate(p), choices.WEIGHT_IMBALANCE: push_sum_imbalance(p)}

@@ -23,7 +23,7 @@ def visible_updates(trial: Trial, seed: int, d: int) -> tuple[Ints, Ints]:
     """
     assert trial.ssp_staleness is not None
     order, first = server_views(trial.n, trial.T, trial.ssp_staleness, trial.speeds, seed)
-    second = stalest_views(trial.n, trial.T, trial.ssp_staleness).seen
+    second = stalest_views(trial.n, trial.T, trial.ssp_staleness).visible
     return order, np.where(np.arange(d) % 2, second[..., None], first[..., None])
 
 
@@ -37,10 +37,10 @@ def run_ssp(trial: Trial, oracle: Problem, draws: NDArray[Any]) -> Trajectory:
     for read in order.T:
         t, i = np.divmod(read, n)
         included = np.take_along_axis(sums, visible[seeds, read][:, None], axis=1)
-        y[seeds, t, i] = oracle.x0 - trial.gam * included[:, 0].mean(axis=1)
-        g[seeds, t, i] = oracle.stochastic(y[seeds, t, i][:, None], draws[seeds, t])[seeds, i]
+        y[seeds, t, i] = oracle.x0 - trial.lr * included[:, 0].mean(axis=1)
+        g[seeds, t, i] = oracle.stochastic_grads(y[seeds, t, i][:, None], draws[seeds, t])[seeds, i]
         sums[seeds, t + 1, i] = sums[seeds, t, i] + g[seeds, t, i]
-    return Trajectory(y, g, oracle.x0 - trial.gam * sums.mean(axis=2))
+    return Trajectory(y, g, oracle.x0 - trial.lr * sums.mean(axis=2))
 
 
 def run_easgd(trial: Trial, oracle: Problem, draws: NDArray[Any]) -> Trajectory:
@@ -49,8 +49,8 @@ def run_easgd(trial: Trial, oracle: Problem, draws: NDArray[Any]) -> Trajectory:
     v = np.tile(oracle.x0, (trial.seeds, trial.T + 1, 1))
     x, centre = np.tile(oracle.x0, (trial.seeds, trial.n, 1)), v[:, :1].copy()
     for t in range(trial.T):
-        y[:, t], g[:, t] = x, oracle.stochastic(x, draws[:, t])
-        x = x - trial.gam * g[:, t]
+        y[:, t], g[:, t] = x, oracle.stochastic_grads(x, draws[:, t])
+        x = x - trial.lr * g[:, t]
         if (t + 1) % trial.H == 0:
             elastic = trial.moving_rate / trial.n * (x - centre)
             x, centre = x - elastic, centre + elastic.sum(axis=1, keepdims=True)

@@ -4,9 +4,9 @@ X (S, n, d) holds the models, and G their gradients. Every recursion records the
 the stochastic gradients g, and the virtual sequence v (S, T + 1, d). The latter is the mean model
 minus any mean residual, and moves only by the mean gradient.
 
-mixed     X <- X - gam_t G(X);  every H steps X <- W X      BSP (W = J, H = 1), local SGD (W = J),
+step, mix X <- X - gam_t G(X);  every H steps X <- W X      BSP (W = J, H = 1), local SGD (W = J),
                                                             gossip (H = 1), pure gossip (gam = 0)
-cta       X <- W X - gam_t G(X)                             gossip that combines, then adapts
+mix, step X <- W X - gam_t G(X)                             gossip
 feedback  p_i = gam g_i(x) + e_i;  x <- x - mean C(p_i);  e_i <- p_i - C(p_i)
 
 `simulate` delegates parameter servers to `delayed` and `views`, compression without error feedback
@@ -45,19 +45,21 @@ from theory.dynamics.events import activation_probabilities
 from theory.dynamics.graph_constants import COMPRESSED_GOSSIP, CORRECTED_GOSSIP
 from theory.empirical.measured import Trajectory
 from theory.empirical.trial import Trial
-from theory.mixing import TIME_VARYING, average_pairs, cycle, edges
+from theory.mixing import TIME_VARYING, average_pairs, edges, period_matrices
 from theory.testbed import Floats, Problem, Synthetic
 
-__all__ = ["compress", "draw", "exchanges", "run_composed", "run_pairwise", "simulate"]
+__all__ = ["compress", "exchange_steps", "gradient_draws"]
+__all__ += ["run_composed", "run_pairwise", "simulate"]
 
 
 def needs_composed(trial: Trial) -> bool:
     """Whether the trial requires `run_composed`."""
     combined = trial.compressor != "identity" and (trial.H > 1 or trial.topology != "complete")
-    return any((trial.mom, trial.warmup, trial.delay, trial.topology in TIME_VARYING, combined))
+    time_varying = trial.topology in TIME_VARYING
+    return any((trial.momentum, trial.warmup, trial.delay, time_varying, combined))
 
 
-def exchanges(trial: Trial) -> list[int]:
+def exchange_steps(trial: Trial) -> list[int]:
     """Return the steps after which workers communicate; H must divide T - warmup."""
     if (trial.T - trial.warmup) % trial.H:
         raise ValueError(f"H={trial.H} does not divide T={trial.T} - {trial.warmup}")
@@ -68,8 +70,8 @@ def exchanges(trial: Trial) -> list[int]:
 def run_composed(trial: Trial, oracle: Problem, xi: Floats) -> Trajectory:
     """Run the general recursion for all seeds, given the random draws xi (S, T, n, ...)."""
     step_sizes, u = trial.step_sizes(), compressor_draws(trial, oracle.d)
-    period = cycle(trial.topology, trial.n)
-    round_of = {step: index for index, step in enumerate(exchanges(trial))}
+    period = period_matrices(trial.topology, trial.n)
+    round_of = {step: index for index, step in enumerate(exchange_steps(trial))}
     shape = (trial.seeds, trial.T, trial.n, oracle.d)
     y, g, v = np.empty(shape), np.empty(shape), np.empty((trial.seeds, trial.T + 1, oracle.d))
     history = np.empty((trial.T + 1, trial.seeds, trial.n, oracle.d))
@@ -80,25 +82,27 @@ def run_composed(trial: Trial, oracle: Problem, xi: Floats) -> Trajectory:
     synchronized, virtual = x, np.empty_like(history[1:])
     for t in range(trial.T):
         y[:, t] = history[max(t - trial.delay, 0)]
-        g[:, t] = oracle.stochastic(y[:, t], xi[:, t])
-        m = trial.mom * m + g[:, t]
+        g[:, t] = oracle.stochastic_grads(y[:, t], xi[:, t])
+        m = trial.momentum * m + g[:, t]
         x = x - step_sizes[t] * m
         decoded[:, t] = g[:, t]
         if t in round_of:
             if trial.compressor != "identity":
-                p = synchronized - x + trial.feedback * e
+                p = synchronized - x + trial.residual_weight * e
                 received = compress(trial.compressor, trial.k, p, u[:, t])
-                x, e = synchronized - received, p - received if trial.feedback else e
+                x, e = synchronized - received, p - received if trial.residual_weight else e
                 inputs[:, t] = p / step_sizes[t]
                 decoded[:, t] += (received - p) / step_sizes[t]
             synchronized = x = period[round_of[t] % len(period)] @ x
         residuals[:, t + 1] = e
         history[t + 1] = x
-        virtual[t] = x - e - step_sizes[t] * trial.mom / (1 - trial.mom) * m if trial.mom else x - e
+        virtual[t] = x - e
+        if trial.momentum:
+            virtual[t] -= step_sizes[t] * trial.momentum / (1 - trial.momentum) * m
     v[:, 1:] = virtual.mean(axis=2).swapaxes(0, 1)
     if trial.compressor == "identity":
         return Trajectory(y, g, v)
-    if trial.feedback:
+    if trial.residual_weight:
         return Trajectory(y, g, v, residuals, inputs=inputs)
     return Trajectory(y, g, v, decompressed=decoded, inputs=inputs)
 
@@ -117,8 +121,8 @@ def run_pairwise(trial: Trial, oracle: Problem, draws: NDArray[Any]) -> Trajecto
     for t in range(trial.T):
         y[:, t] = x
         active = active_workers[:, t]
-        g[seeds, t, active] = n * oracle.stochastic(x, draws[:, t])[seeds, active]
-        x = x - trial.gam / n * g[:, t]
+        g[seeds, t, active] = n * oracle.stochastic_grads(x, draws[:, t])[seeds, active]
+        x = x - trial.lr / n * g[:, t]
         if chosen_pairs is not None:
             average_pairs(x, chosen_pairs[:, t])
         v[:, t + 1] = x.mean(axis=1)
@@ -127,26 +131,26 @@ def run_pairwise(trial: Trial, oracle: Problem, draws: NDArray[Any]) -> Trajecto
 
 def simulate(trial: Trial) -> Trajectory:
     """Simulate all seeds of a trial, including the fault of a negative control."""
-    trial = trial.executed()
+    trial = trial.with_fault()
     oracle = trial.oracle()
     if trial.gossip not in COMPRESSED_GOSSIP and needs_composed(trial):
-        return run_composed(trial, oracle, draw(trial, oracle))
+        return run_composed(trial, oracle, gradient_draws(trial, oracle))
     if trial.T % trial.H:
         raise ValueError(f"H={trial.H} does not divide T={trial.T}")
     starts = np.tile(oracle.x0, (trial.seeds, trial.n, 1))
-    if trial.start == choices.DISTINCT_STARTS:
+    if trial.initialization == choices.DISTINCT_STARTS:
         starts = np.stack([distinct_starts(seed, trial.n, oracle.d) for seed in range(trial.seeds)])
     if trial.gossip in COMPRESSED_GOSSIP:
-        return run_compressed_gossip(trial, oracle, starts, draw(trial, oracle))
-    if trial.start == choices.DISTINCT_STARTS:
+        return run_compressed_gossip(trial, oracle, starts, gradient_draws(trial, oracle))
+    if trial.initialization == choices.DISTINCT_STARTS:
         if trial.gossip == choices.PUSH_SUM:
             return run_push_sum(trial, starts)
-        return _run_mixed(trial, None, starts, np.zeros((trial.seeds, trial.T, trial.n, oracle.d)))
+        return _run_plain(trial, None, starts, np.zeros((trial.seeds, trial.T, trial.n, oracle.d)))
     if trial.sqrt_schedule is not None:
-        return views.run(trial, oracle, draw(replace(trial, n=1), oracle))
+        return views.run(trial, oracle, gradient_draws(replace(trial, n=1), oracle))
     if trial.staleness is not None:
-        return delayed.run(trial, oracle, draw(replace(trial, n=1), oracle))
-    xi = draw(trial, oracle)
+        return delayed.run(trial, oracle, gradient_draws(replace(trial, n=1), oracle))
+    xi = gradient_draws(trial, oracle)
     if trial.ssp_staleness is not None:
         return servers.run_ssp(trial, oracle, xi)
     if trial.moving_rate:
@@ -156,9 +160,9 @@ def simulate(trial: Trial) -> Trajectory:
     if trial.gossip == choices.PAIRWISE:
         return run_pairwise(trial, oracle, xi)
     if trial.compressor != "identity" or trial.optimizer != "sgd":
-        feedback = trial.feedback and not trial.reference_step and trial.optimizer == "sgd"
+        feedback = trial.residual_weight and not trial.shift_step_size and trial.optimizer == "sgd"
         return _run_feedback(trial, oracle, xi) if feedback else compressed.run(trial, oracle, xi)
-    return _run_mixed(trial, oracle, starts, xi)
+    return _run_plain(trial, oracle, starts, xi)
 
 
 def distinct_starts(seed: int, n: int, d: int) -> Floats:
@@ -166,7 +170,7 @@ def distinct_starts(seed: int, n: int, d: int) -> Floats:
     return np.random.default_rng([seed, 1]).standard_normal((n, d))
 
 
-def draw(trial: Trial, oracle: Problem) -> NDArray[Any]:
+def gradient_draws(trial: Trial, oracle: Problem) -> NDArray[Any]:
     """Return the gradients' random draws, (S, T, n, ...): noise or sample indices."""
     steps = 1 if trial.noise == "frozen" else trial.T
     workers = 1 if trial.noise == "shared" else trial.n
@@ -177,7 +181,7 @@ def draw(trial: Trial, oracle: Problem) -> NDArray[Any]:
     return np.broadcast_to(draws, (trial.seeds, trial.T, trial.n, *draws.shape[3:]))
 
 
-def _run_mixed(trial: Trial, oracle: Problem | None, x: Floats, draws: NDArray[Any]) -> Trajectory:
+def _run_plain(trial: Trial, oracle: Problem | None, x: Floats, draws: NDArray[Any]) -> Trajectory:
     w, step_sizes = graph_constants.push_sum_matrix(trial.topology, trial.n), trial.step_sizes()
     seeds, n, d = x.shape
     y, g = np.empty((seeds, trial.T, n, d)), np.zeros((seeds, trial.T, n, d))
@@ -185,9 +189,9 @@ def _run_mixed(trial: Trial, oracle: Problem | None, x: Floats, draws: NDArray[A
     for t in range(trial.T):
         y[:, t] = x
         if oracle is not None:
-            g[:, t] = oracle.stochastic(x, draws[:, t])
+            g[:, t] = oracle.stochastic_grads(x, draws[:, t])
         mixes = (t + 1) % trial.H == 0
-        if mixes and trial.gossip == "cta":
+        if mixes and trial.gossip == choices.MIX_THEN_STEP:
             x = w @ x - step_sizes[t] * g[:, t]
         else:
             x = x - step_sizes[t] * g[:, t]
@@ -204,8 +208,8 @@ def _run_feedback(trial: Trial, oracle: Problem, xi: Floats) -> Trajectory:
     v = np.tile(oracle.x0, (trial.seeds, trial.T + 1, 1))
     for t in range(trial.T):
         y[:, t] = x[:, None]
-        g[:, t] = oracle.stochastic(y[:, t], xi[:, t])
-        p = step_sizes[t] * g[:, t] + trial.feedback * e[:, t]
+        g[:, t] = oracle.stochastic_grads(y[:, t], xi[:, t])
+        p = step_sizes[t] * g[:, t] + trial.residual_weight * e[:, t]
         inputs[:, t] = p / step_sizes[t]
         sent = compress(trial.compressor, trial.k, p)
         e[:, t + 1] = p - sent

@@ -9,7 +9,7 @@ from typing import Any
 
 import numpy as np
 
-from mpiddl.inputs.errors import file_error, listed, quoted
+from mpiddl.inputs.errors import file_error, quoted, quoted_list
 from mpiddl.inputs.tables import Table, parse_table, split_lines
 from theory.logs.names import COLUMNS, QUANTITIES, canonical, is_held_out, role_of
 
@@ -28,28 +28,30 @@ ANSI_ESCAPE = re.compile(r"\x1b\[[\d;]*[A-Za-z]")
 WANDB = re.compile(r"(?P<run>.+) - (?P<metric>.+?)(?P<range>__MIN|__MAX)?")
 
 
-def tables(path: Path, text: str, chosen: Mapping[str, str]) -> list[tuple[str, Table, Any]]:
-    """Return the log as tables, each with the name of its run, if any, and its chosen columns."""
+def parse_tables(
+    path: Path, text: str, overrides: Mapping[str, str]
+) -> list[tuple[str, Table, Any]]:
+    """Return the log as tables, each with the name of its run, if any, and column overrides."""
     notices: list[str] = []
     records = _json_records(path, text, notices)
     if not records and METRIC_LINE.search(text):
         records = list(_printed_records(path, text))
-        if sum(bool({"step", "epoch", chosen.get("step")} & set(x)) for _, x in records) < 2:
+        if sum(bool({"step", "epoch", overrides.get("step")} & set(x)) for _, x in records) < 2:
             records = []
     if records:
-        return [("", _table(path, records, chosen, notices), chosen)]
+        return [("", _table(path, records, overrides, notices), overrides)]
     table = parse_table(path, text, max_rows=MAX_ROWS, max_cells=MAX_CELLS, names=COLUMNS)
-    return _wandb_runs(table, chosen) or [("", _pivot(table, chosen), chosen)]
+    return _wandb_runs(table, overrides) or [("", _pivot(table, overrides), overrides)]
 
 
 def _table(
-    path: Path, records: list[Record], chosen: Mapping[str, str], notices: Iterable[str]
+    path: Path, records: list[Record], overrides: Mapping[str, str], notices: Iterable[str]
 ) -> Table:
     """Tabulate the records that have a step; failing that, an epoch; failing that, all."""
     header = list(dict.fromkeys(name for _, cells in records for name in cells))
     if len(records) > MAX_ROWS or len(records) * len(header) > MAX_CELLS:
         raise file_error(path, None, f"the file exceeds {MAX_CELLS:,} cells", "Use a subset")
-    steps = [x for x in header if x == chosen.get("step") or role_of(x) == "step"]
+    steps = [x for x in header if x == overrides.get("step") or role_of(x) == "step"]
     counters = steps or [x for x in header if role_of(x) == "epoch"]
     records = [one for one in records if any(one[1].get(x) for x in counters)] or records
     rows = [[cells.get(name, "") for name in header] for _, cells in records]
@@ -131,11 +133,11 @@ def _printed_records(path: Path, text: str) -> Iterator[Record]:
             yield number, epoch | cells
 
 
-def _pivot(table: Table, chosen: Mapping[str, str]) -> Table:
+def _pivot(table: Table, overrides: Mapping[str, str]) -> Table:
     """Give each metric a column, if the table has one row per metric, as MLflow writes it."""
     keys = [canonical(name) for name in table.header]
     tag = next((keys.index(x) for x in ("tag", "metric", "key") if x in keys), None)
-    if tag is None or "value" not in keys or "value" in map(canonical, chosen.values()):
+    if tag is None or "value" not in keys or "value" in map(canonical, overrides.values()):
         return table
     value = keys.index("value")
     others = [j for j in range(len(keys)) if j not in (tag, value)]
@@ -143,23 +145,23 @@ def _pivot(table: Table, chosen: Mapping[str, str]) -> Table:
         (line, {table.header[j]: row[j] for j in others} | {row[tag]: row[value]})
         for line, row in zip(table.lines, table.cells.tolist(), strict=True)
     ]
-    return _table(table.path, records, chosen, table.notices)
+    return _table(table.path, records, overrides, table.notices)
 
 
-def _wandb_runs(table: Table, chosen: Mapping[str, str]) -> list[tuple[str, Table, Any]]:
+def _wandb_runs(table: Table, overrides: Mapping[str, str]) -> list[tuple[str, Table, Any]]:
     """Split a Weights & Biases chart, whose columns are named RUN - METRIC, into its runs."""
     parts = {j: x for j, name in enumerate(table.header) if (x := WANDB.fullmatch(name))}
     if not any(x["range"] or role_of(x["metric"]) in QUANTITIES for x in parts.values()):
         return []
     names = [parts[j]["metric"] if j in parts else name for j, name in enumerate(table.header)]
-    picked = {role: table.column(x) for role, x in chosen.items() if x not in names}
+    picked = {role: table.column(x) for role, x in overrides.items() if x not in names}
     runs = [parts[j]["run"] for j in picked.values() if j in parts]
     runs = list(dict.fromkeys(runs or (part["run"] for part in parts.values())))
-    chosen = {**chosen, **{role: names[j] for role, j in picked.items()}}
+    overrides = {**overrides, **{role: names[j] for role, j in picked.items()}}
     notices = table.notices
     if len(runs) > 1:
-        seeds = f"the runs {listed(runs)} are read as seeds; choose one with --column loss=NUMBER"
-        notices = (*notices, seeds)
+        remedy = "choose one with --column loss=NUMBER"
+        notices = (*notices, f"the runs {quoted_list(runs)} are read as seeds; {remedy}")
     found = []
     for run in runs:
         own = [j for j, part in parts.items() if part["run"] == run and not part["range"]]
@@ -169,5 +171,5 @@ def _wandb_runs(table: Table, chosen: Mapping[str, str]) -> list[tuple[str, Tabl
         header, lines = tuple(names[j] for j in columns), [table.lines[row] for row in rows]
         one = Table(table.path, header, table.cells[rows][:, columns], lines, notices)
         if rows:
-            found.append((quoted(run) if len(runs) > 1 else "", one, chosen))
+            found.append((quoted(run) if len(runs) > 1 else "", one, overrides))
     return found

@@ -9,12 +9,12 @@ import re
 from collections.abc import Mapping
 from functools import lru_cache
 
-from mpiddl.inputs.errors import file_error, listed, quoted
+from mpiddl.inputs.errors import file_error, quoted, quoted_list
 from mpiddl.inputs.tables import Table, normalized
 
 QUANTITIES = ("loss", "grad_norm2", "grad_norm", "grad_norm1", "distance2", "consensus")
 COSTS = ("seconds", "bytes")
-PROBES = ("grad_variance", "heterogeneity", "consensus2", "workers")  # written by `log=`
+DIAGNOSTICS = ("grad_variance", "heterogeneity", "consensus2", "workers")  # written by `log=`
 COLUMNS = {  # other accepted names, without punctuation or a prefix such as train/
     "step": ("globalstep", "steps", "iteration", "iter"),
     "seed": ("run",),
@@ -28,7 +28,7 @@ COLUMNS = {  # other accepted names, without punctuation or a prefix such as tra
     "epoch": (),
     "seconds": ("walltime", "runtime", "elapsed", "time"),
     "bytes": (),
-    **dict.fromkeys(PROBES, ()),
+    **dict.fromkeys(DIAGNOSTICS, ()),
 }
 LOSS = re.compile(r"loss|objective|cross ?entropy|\b(nll|xent|mse|cost)\b")
 HELD_OUT = re.compile(r"(?<![a-z])(val|valid|validation|eval|evaluation|test|dev)(?![a-z])")
@@ -88,11 +88,11 @@ def _choose_column(table: Table, role: str, found: list[int]) -> int:
     return best
 
 
-def find_roles(table: Table, chosen: Mapping[str, str], notices: list[str]) -> dict[str, int]:
+def find_roles(table: Table, overrides: Mapping[str, str], notices: list[str]) -> dict[str, int]:
     """Return the index of the column for each key of COLUMNS that the table has."""
-    roles = {role: table.column(name) for role, name in chosen.items()}
+    roles = {role: table.column(name) for role, name in overrides.items()}
     keys = {j: canonical(name) for j, name in enumerate(table.header) if j not in roles.values()}
-    for role in (role for role in COLUMNS if role not in chosen):
+    for role in (role for role in COLUMNS if role not in overrides):
         found = [j for j, name in keys.items() if name == canonical(role)]
         if found := found or [j for j, name in keys.items() if name in COLUMNS[role]]:
             roles[role] = _choose_column(table, role, found)
@@ -111,7 +111,7 @@ def find_roles(table: Table, chosen: Mapping[str, str], notices: list[str]) -> d
         losses = [j for j in losses if keys[j] == "totalloss"] or losses
         roles["loss"], has_quantity = _choose_column(table, "loss", losses), True
         notices.append(f"{table.describe(roles['loss'])} is read as the loss")
-    present = f"the columns are {listed(table.header)}" if table.header else "it has no header"
+    present = f"the columns are {quoted_list(table.header)}" if table.header else "it has no header"
     if "step" not in roles:
         cause = f"the file has no column step ({present})"
         raise file_error(table.path, None, cause, "Add it, or choose one with --column step=NAME")
@@ -120,5 +120,5 @@ def find_roles(table: Table, chosen: Mapping[str, str], notices: list[str]) -> d
         raise file_error(table.path, None, cause, "Add one, or choose with --column loss=NAME")
     unused = [j for j in keys if j not in roles.values() and not table.is_index(j)]
     if unused:
-        notices.append(f"columns not used: {listed([table.header[j] for j in unused])}")
+        notices.append(f"columns not used: {quoted_list([table.header[j] for j in unused])}")
     return roles

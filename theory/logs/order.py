@@ -28,7 +28,7 @@ def _continues(before: Floats, after: Floats) -> bool:
         return bool(abs(then - last) < abs(then - first))
 
 
-def in_order(
+def order_rows(
     steps: Floats, epochs: Floats, values: Floats, logged: NDArray[np.bool_]
 ) -> tuple[NDArray[np.intp], Floats, list[tuple[int, str]]]:
     """Return the rows that count, their steps in increasing order, and notices with their rows.

@@ -69,13 +69,13 @@ class Problem:
         """Return the random draws for all gradients of a run, (steps, workers, ...)."""
         raise NotImplementedError
 
-    def stochastic(self, y: Floats, draws: NDArray[Any]) -> Floats:
+    def stochastic_grads(self, y: Floats, draws: NDArray[Any]) -> Floats:
         """Return the stochastic gradients at y_i, (..., n, d), given the draws of a step."""
         raise NotImplementedError
 
     @property
-    def values(self) -> dict[str, float]:
-        """The problem constants by symbol name."""
+    def constants(self) -> dict[str, float]:
+        """The constants by symbol name."""
         offset = self.x0 if self.optimum is None else self.x0 - self.optimum
         return {
             "n": self.n,

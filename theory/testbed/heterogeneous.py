@@ -1,8 +1,7 @@
 """Quadratics with a different Hessian per worker, on which local steps and gossip are biased.
 
 f_i(x) = (x - b_i)'A_i(x - b_i)/2 + <s_i, x>, A_i = Q_i diag(a) Q_i'. Rotations Q_i and centres b_i
-are generated from a fixed seed per worker; the s_i sum to 0, as in `synthetic`. The problem's name,
-"heta", stands for heterogeneous A.
+are generated from a fixed seed per worker; the s_i sum to 0, as in `synthetic`.
 """
 
 from dataclasses import dataclass
@@ -10,6 +9,7 @@ from functools import cached_property
 
 import numpy as np
 
+from theory import choices
 from theory.testbed.base import Floats
 from theory.testbed.synthetic import Synthetic
 
@@ -63,11 +63,11 @@ class HeterogeneousQuadratic(Synthetic):
         return gradients
 
     @property
-    def values(self) -> dict[str, float]:
-        """The problem constants by symbol name; no zeta2 bounds the heterogeneity for n > 1."""
+    def constants(self) -> dict[str, float]:
+        """The constants by symbol name; no zeta2 bounds the heterogeneity for n > 1."""
         at_optimum = self.gradients(np.broadcast_to(self.optimum, (self.n, self.d)))
-        found = super().values | {
+        found = super().constants | {
             "mu": float(np.linalg.eigvalsh(self.A).min()),
-            "zs": float((at_optimum**2).sum(axis=1).mean()),  # zeta2 at x*
+            choices.ZETA2_STAR: float((at_optimum**2).sum(axis=1).mean()),
         }
         return found if self.n == 1 else {x: v for x, v in found.items() if x != "zeta2"}

@@ -10,6 +10,7 @@ from functools import cached_property
 import numpy as np
 from numpy.typing import NDArray
 
+from theory import choices
 from theory.testbed.base import Floats, Problem
 
 
@@ -70,7 +71,7 @@ class LeastSquares(Problem):
         """Return the indices of the sampled rows, (steps, workers)."""
         return rng.integers(len(self.a), size=(steps, workers))
 
-    def stochastic(self, y: Floats, draws: NDArray[np.int64]) -> Floats:
+    def stochastic_grads(self, y: Floats, draws: NDArray[np.int64]) -> Floats:
         """Return the gradients of single rows: (..., n, d), (..., n) -> (..., n, d)."""
         rows = self.a[draws]
         error = (rows * y).sum(axis=-1) - self.y[draws]
@@ -78,12 +79,12 @@ class LeastSquares(Problem):
         return gradients
 
     @property
-    def values(self) -> dict[str, float]:
-        """The problem constants by symbol name; no sigma2 bounds the noise."""
+    def constants(self) -> dict[str, float]:
+        """The constants by symbol name; no sigma2 bounds the noise."""
         squares = (self.a**2).sum(axis=1)
-        return super().values | {
+        return super().constants | {
             "zeta2": 0.0,
             "mu": float(np.linalg.eigvalsh(self.hessian)[0]),
             "Lmax": float(squares.max()),
-            "ss": float((squares * self.residuals**2).mean()),  # sigma2 at x*
+            choices.SIGMA2_STAR: float((squares * self.residuals**2).mean()),
         }

@@ -12,10 +12,11 @@ from functools import cached_property
 
 import numpy as np
 
+from theory import choices
 from theory.testbed.base import Floats, Problem
 
 
-def shifts(n: int, d: int, zeta2: float) -> Floats:
+def linear_terms(n: int, d: int, zeta2: float) -> Floats:
     """Return the linear terms s_i (n, d) whose heterogeneity is exactly zeta2 (0 for n = 1)."""
     if n == 1:
         return np.zeros((1, d))
@@ -40,7 +41,7 @@ class Synthetic(Problem):
     @cached_property
     def s(self) -> Floats:
         """The linear terms, (n, d)."""
-        return shifts(self.n, self.d, self.zeta2)
+        return linear_terms(self.n, self.d, self.zeta2)
 
     def gradients(self, y: Floats) -> Floats:
         """Return grad f_i(y_i): (..., n, d) -> (..., n, d)."""
@@ -50,7 +51,7 @@ class Synthetic(Problem):
         """Return the noise, (steps, workers, d)."""
         return rng.standard_normal((steps, workers, self.d)) * float(np.sqrt(self.sigma2 / self.d))
 
-    def stochastic(self, y: Floats, draws: Floats) -> Floats:
+    def stochastic_grads(self, y: Floats, draws: Floats) -> Floats:
         """Return grad f_i(y_i) plus the noise in `draws`; all arrays are (..., n, d)."""
         return self.gradients(y) + draws
 
@@ -60,11 +61,11 @@ class Synthetic(Problem):
         return None
 
     @property
-    def values(self) -> dict[str, float]:
-        """The problem constants by symbol name, including G2 if gradients are bounded."""
+    def constants(self) -> dict[str, float]:
+        """The constants by symbol name, including G2 if gradients are bounded."""
         zeta2 = self.zeta2 if self.n > 1 else 0.0
-        found = super().values | {"sigma2": self.sigma2, "zeta2": zeta2}
-        found["zs"] = zeta2  # at x*
+        found = super().constants | {"sigma2": self.sigma2, "zeta2": zeta2}
+        found[choices.ZETA2_STAR] = zeta2
         found["s1"] = float(np.sqrt(self.d * self.sigma2))
         if self.gradient_bound is not None:
             found["G2"] = (self.gradient_bound + np.sqrt(zeta2)) ** 2 + self.sigma2
@@ -87,9 +88,9 @@ class Quadratic(Synthetic):
         return self.a * v
 
     @property
-    def values(self) -> dict[str, float]:
-        """The problem constants by symbol name, including mu."""
-        return super().values | {"mu": float(self.a.min())}
+    def constants(self) -> dict[str, float]:
+        """The constants by symbol name, including mu."""
+        return super().constants | {"mu": float(self.a.min())}
 
 
 @dataclass(frozen=True)

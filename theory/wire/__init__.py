@@ -1,7 +1,7 @@
 """Message sizes in bytes, by compressor and by gossip architecture.
 
-The functions in `PAYLOAD` take numbers or SymPy expressions and return an expression, which is an
-integer for integer arguments. Pass a size to `theory.cost` as b = bytes, w = 1.
+The functions in `PAYLOAD_BYTES` take numbers or SymPy expressions and return an expression, which
+is an integer for integer arguments. Pass a size to `theory.cost` as b = bytes, w = 1.
 
 `DATA_DEPENDENT` covers compressors whose size depends on the data, as functions of the decompressed
 vector. They count nonzeros, so an `inner` compressor must not produce zeros. If sender and receiver
@@ -19,7 +19,9 @@ from typing import Any, TypeAlias
 import numpy as np
 import sympy as sp
 
-__all__ = ["MESSAGE", "PAYLOAD", "SPARSE", "Shapes"]
+from theory import choices
+
+__all__ = ["MESSAGE_BYTES", "PAYLOAD_BYTES", "SPARSE", "Shapes"]
 
 TRITS_PER_BYTE = 5  # 3^5 is less than 2^8
 FLOAT16_BYTES = 2  # a float16 value, or the shared int16 exponent
@@ -30,12 +32,12 @@ def identity(b: Any, w: Any) -> sp.Expr:
     return sp.sympify(b) * w
 
 
-def sign(b: Any, w: Any) -> sp.Expr:
+def scaled_sign(b: Any, w: Any) -> sp.Expr:
     """One bit per entry, packed, and one scale."""
     return sp.ceiling(sp.sympify(b) / 8) + w
 
 
-def signs(b: Any, w: Any) -> sp.Expr:
+def unscaled_sign(b: Any, w: Any) -> sp.Expr:
     """One bit per entry, packed."""
     return sp.ceiling(sp.sympify(b) / 8)
 
@@ -89,8 +91,8 @@ def sketchml(b: Any, w: Any, levels: Any) -> sp.Expr:
 
 QUANTIZERS: dict[str, Callable[..., sp.Expr]] = {
     "identity": identity,
-    "sign": sign,
-    "signs": signs,
+    choices.SCALED_SIGN: scaled_sign,
+    choices.UNSCALED_SIGN: unscaled_sign,
     "fp16": fp16,
     "qsgd": qsgd,
     "terngrad": terngrad,
@@ -180,7 +182,7 @@ def bernoulli(decompressed: Any, w: int, **options: Any) -> int:
     return int(np.count_nonzero(decompressed)) * w
 
 
-def optimal(decompressed: Any, w: int, **options: Any) -> int:
+def optimal_sampling(decompressed: Any, w: int, **options: Any) -> int:
     """A count, the smallest magnitude, two bits per kept entry, larger values, and indices."""
     magnitudes = np.abs(decompressed[decompressed != 0])
     larger = int((magnitudes > magnitudes.min()).sum()) if magnitudes.size else 0
@@ -189,7 +191,7 @@ def optimal(decompressed: Any, w: int, **options: Any) -> int:
     return COUNT_BYTES + w + bits + larger * w + indices
 
 
-def binary(decompressed: Any, w: int, ratio: Any) -> int:
+def sparse_binary(decompressed: Any, w: int, ratio: Any) -> int:
     """A count, one mean, and the indices."""
     return COUNT_BYTES + w + int(index_bytes(decompressed.size, np.count_nonzero(decompressed)))
 
@@ -208,10 +210,10 @@ DATA_DEPENDENT: dict[str, Callable[..., int]] = {
     "gaussiank": sparse_entries,
     "elias": elias,
     "bernoulli": bernoulli,
-    "optimal": optimal,
+    "optimal": optimal_sampling,
     "variance": sparse_entries,
     "adacomp": sparse_entries,
-    "binary": binary,
+    "binary": sparse_binary,
     "threelc": threelc,
 }
 """Data-dependent payload sizes by compressor name, with its options as keywords."""
@@ -265,7 +267,7 @@ LOW_RANK: dict[str, Callable[..., sp.Expr]] = {
 }
 
 
-def each(b: int, w: int, inner: PayloadSize, shapes: Shapes = ()) -> sp.Expr:
+def per_layer(b: int, w: int, inner: PayloadSize, shapes: Shapes = ()) -> sp.Expr:
     """The total size of all layers, each compressed separately by `inner`."""
     return sp.Integer(sum(inner(prod(shape)) for shape in shapes or ((b,),)))
 
@@ -275,7 +277,7 @@ def clip(b: int, w: int, width: float, inner: PayloadSize) -> sp.Expr:
     return sp.Integer(inner(b))
 
 
-WRAPPERS: dict[str, Callable[..., sp.Expr]] = {"each": each, "clip": clip}
+WRAPPERS: dict[str, Callable[..., sp.Expr]] = {"each": per_layer, "clip": clip}
 
 
 def model(payload_size: PayloadSize, b: int, w: int) -> int:
@@ -293,7 +295,7 @@ def model_and_weight(payload_size: PayloadSize, b: int, w: int) -> int:
     return payload_size(b) + w
 
 
-MESSAGE: dict[str, Callable[[PayloadSize, int, int], int]] = {
+MESSAGE_BYTES: dict[str, Callable[[PayloadSize, int, int], int]] = {
     "d2": model,
     "dcd": model,
     "ecd": model,
@@ -305,7 +307,7 @@ MESSAGE: dict[str, Callable[[PayloadSize, int, int], int]] = {
 """Bytes sent to each neighbour per round, by architecture, with or without staleness."""
 
 
-PAYLOAD: dict[str, Callable[..., sp.Expr]] = {**QUANTIZERS, **SPARSE, **LOW_RANK, **WRAPPERS}
+PAYLOAD_BYTES: dict[str, Callable[..., sp.Expr]] = {**QUANTIZERS, **SPARSE, **LOW_RANK, **WRAPPERS}
 """Payload size for b entries of w bytes by compressor name, with its options as keywords.
 
 Wrappers take `inner`, the size function of the wrapped compressor. A staged compressor has the size
