@@ -58,7 +58,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     elif missing := launcher.import_error():
         _, processes = launcher.launcher_size() or ("", 1)
         if mode is Mode.MPI or processes > 1:
-            return launcher.refuse(missing)
+            return launcher.report_startup_error(missing)
         _execute_without_mpi(argv)
     else:
         from mpiddl.comm.guard import guard
@@ -66,7 +66,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         mpi = sys.modules["mpi4py.MPI"]
         library = launcher.library_name(mpi.Get_library_version())
         if message := launcher.mismatch_error(mpi.COMM_WORLD.size, library):
-            return launcher.refuse(message)  # once, whereas each separate job's guard would print
+            return launcher.report_startup_error(message)  # once, unlike each separate job's guard
         with guard():
             _execute(argv)
     return 0

@@ -2,7 +2,7 @@
 
 import argparse
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from enum import Enum, auto
 from functools import partial
 from itertools import pairwise
@@ -12,7 +12,7 @@ import mpiddl
 from bench.commands.sweep.options import SweepOptions
 from bench.harness.root import communicator, from_root
 from bench.options import Options
-from bench.parsers import ADD, add_links, add_machine, add_plugin, add_sweep
+from bench.parsers import ADD_OPTIONS, add_plugin
 from bench.perfmodel.cluster import MEASURED
 from mpiddl.errors import ConfigurationError
 from mpiddl.launcher import ArgumentParser
@@ -46,99 +46,77 @@ class Command(NamedTuple):
 
     entry_point: str  # MODULE:FUNCTION, which all ranks call
     description: str
-    add_options: Callable[[argparse.ArgumentParser], None] = lambda parser: None
     mode: Mode = Mode.MPI
     options: type[Options] = Options
 
 
 COMMANDS = {
-    "run": Command(
-        "bench.commands.run.command:run", "check loss curves against theory (default)", ADD["run"]
-    ),
+    "run": Command("bench.commands.run.command:run", "check loss curves against theory (default)"),
     "list": Command(
         "bench.commands.listing:listing",
         "list variants, recipes, problems, claims, networks, theorems",
-        mode=Mode.SERIAL,
+        Mode.SERIAL,
     ),
     "doctor": Command(
         "bench.commands.doctor.command:doctor",
         "check MPI, launcher, cores, shared memory and GPUs, alone or under the launcher",
-        mode=Mode.DIAGNOSTIC,
+        Mode.DIAGNOSTIC,
     ),
-    "verify": Command(
-        "bench.commands.verify:verify", "run the trials of every theorem under MPI", ADD["verify"]
-    ),
+    "verify": Command("bench.commands.verify:verify", "run the trials of every theorem under MPI"),
     "report": Command(
-        "bench.commands.report:report",
-        "rebuild report.html from a result folder",
-        ADD["report"],
-        Mode.SERIAL,
+        "bench.commands.report:report", "rebuild report.html from a result folder", Mode.SERIAL
     ),
     "replay": Command(
-        "bench.commands.replay:replay",
-        "replay recorded asynchronous runs",
-        ADD["replay"],
-        Mode.SERIAL,
+        "bench.commands.replay:replay", "replay recorded asynchronous runs", Mode.SERIAL
     ),
     "trace": Command(
-        "bench.commands.trace:trace",
-        "simulate a variant and write a trace file",
-        ADD["trace"],
-        Mode.SERIAL,
+        "bench.commands.trace:trace", "simulate a variant and write a trace file", Mode.SERIAL
     ),
     "cells": Command(
         "bench.commands.cells.command:cells",
         "compare bsp, local, ssp and asp on all-reduce, parameter servers and gossip",
-        ADD["cells"],
         Mode.SIMULATED,
     ),
     "sweep": Command(
         "bench.commands.sweep.command:sweep",
         "test accuracy, bytes and time of algorithms over workers and step sizes",
-        add_sweep,
         Mode.SIMULATED,
         SweepOptions,
     ),
     "compressors": Command(
         "bench.commands.compressors.command:compressors",
         "measure each compressor's error, cost and convergence",
-        ADD["compressors"],
         Mode.SIMULATED,
     ),
     "edges": Command(
         "bench.commands.edges:edges",
         "show what each compressor does to zeros, ties, outliers, NaN and infinity",
-        mode=Mode.SERIAL,
+        Mode.SERIAL,
     ),
     "advise": Command(
         "bench.commands.advise.command:advise",
         "recommend a method for a model and a cluster",
-        ADD["advise"],
         Mode.SERIAL,
     ),
     "peers": Command(
         "bench.commands.peers.command:peers",
         "train the same models with mpiddl and PyTorch DDP, and compare time and memory",
-        ADD["peers"],
     ),
     "survey": Command(
         "bench.commands.survey.command:survey",
         "predicted and published speed of 7 methods on up to 32 GPUs",
-        ADD["survey"],
         Mode.SERIAL,
     ),
     "speed": Command(
         "bench.commands.speed.command:speed",
         "time the library against plain NumPy and MPI baselines",
-        ADD["speed"],
     ),
     "machine": Command(
-        "bench.commands.machine:machine", "time messages and layers on this machine", add_machine
+        "bench.commands.machine:machine", "time messages and layers on this machine"
     ),
     "links": Command(
         "bench.commands.links.command:links",
         "measure all-reduce speed, bytes and the gain of compression between hosts",
-        add_links,
     ),
 }
 GROUPS = {
@@ -184,7 +162,9 @@ def _parser() -> ArgumentParser:
         dest="command", required=True, prog=_program(), metavar="COMMAND", help=argparse.SUPPRESS
     )
     for name, command in COMMANDS.items():
-        command.add_options(commands.add_parser(name, description=command.description))
+        subparser = commands.add_parser(name, description=command.description)
+        if name in ADD_OPTIONS:
+            ADD_OPTIONS[name](subparser)
     return parser
 
 
@@ -234,7 +214,7 @@ def parse(argv: Sequence[str]) -> Options:
         parser.error(unknown_message("command", argv[0], COMMANDS))
     values = vars(parser.parse_args(argv if has_command else ["run", *argv]))
     if values["command"] == "run":
-        for flag, field in (("problem", "problems"), ("variant", "entries")):
+        for flag, field in (("problem", "problems"), ("variant", "variant_specs")):
             values[field] = tuple(dict.fromkeys(values.pop(flag) or ()))
         values["seeds"] = values["seeds"] or (4 if values["quick"] else 8)
         values.setdefault("claims", None if values["full"] else ())

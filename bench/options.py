@@ -9,8 +9,8 @@ from math import isfinite, nan
 from pathlib import Path
 from typing import TypeVar
 
-from bench.harness.variants import Entry
-from bench.perfmodel.cluster import MEASURED, NETWORKS, bundled_clusters, is_file, preset
+from bench.harness.variants import VariantSpec
+from bench.perfmodel.cluster import MEASURED, NETWORKS, bundled_clusters, is_file, named_network
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import fold_name
 
@@ -28,7 +28,7 @@ class Options:
 
     command: str
     problems: tuple[str, ...] = ()  # names or data files, one table each
-    entries: tuple[Entry, ...] = ()  # the variants of every table
+    variant_specs: tuple[VariantSpec, ...] = ()
     steps: int | None = None  # gradients per worker; in `trace`, rounds
     grid: tuple[float, ...] | None = None  # step sizes to try
     seed: int = 0
@@ -132,5 +132,5 @@ def parse_network(text: str) -> str:
         names = (*NETWORKS, MEASURED, *bundled_clusters())
         text = next((name for name in names if fold_name(name) == fold_name(text)), text)
     if text != MEASURED and not is_file(text):
-        preset(text)
+        named_network(text)
     return text

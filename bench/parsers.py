@@ -8,7 +8,7 @@ from typing import Any
 
 from bench.commands.links import CHECKS, FORMER_CHECKS
 from bench.commands.sweep.options import PROBLEMS, SHARDINGS, VARIANTS, SweepOptions
-from bench.harness.variants import DEFAULT_PROBLEMS, STEPS, Entry, parse_entry
+from bench.harness.variants import DEFAULT_PROBLEMS, FULL_STEPS, VariantSpec, parse_spec
 from bench.options import (
     MAX_SEEDS,
     MAX_STEPS,
@@ -33,17 +33,17 @@ STRAGGLER_FORMS = (
 )
 
 
-def variant_or_plugin(text: str) -> Entry:
+def variant_or_plugin(text: str) -> VariantSpec:
     """Parse --variant for a command that also takes --plugin."""
     try:
-        return parse_entry(text)
+        return parse_spec(text)
     except ConfigurationError as error:
         if not str(error).startswith("unknown compressor"):
             raise
         raise ConfigurationError(f"{error}; load your own with --plugin FILE.py") from error
 
 
-def _single_variant(text: str) -> tuple[Entry, ...]:
+def _single_variant(text: str) -> tuple[VariantSpec, ...]:
     return (variant_or_plugin(text),)
 
 
@@ -194,7 +194,7 @@ def _add_run(parser: Parser) -> None:
     add("--device", default="cpu", metavar="cpu|cuda|cuda:N",
         help="where the variants train; cuda chooses a GPU by node-local rank; "
         "default: cpu")  # fmt: skip
-    defaults = f"128, for neural networks 32, with --full {STEPS[0]}"
+    defaults = f"128, for neural networks 32, with --full {FULL_STEPS[0]}"
     _add_steps(parser, "--steps", f"gradients per worker; default: {defaults}")
     _add_grid(parser, "train each row at the best of these step sizes; default: one step size "
         "per table, with --full a grid per problem")  # fmt: skip
@@ -238,7 +238,7 @@ def _add_replay(parser: Parser) -> None:
 def _add_trace(parser: Parser) -> None:
     add, problem = parser.add_argument, DEFAULT_PROBLEMS[0]
     add_plugin(parser)
-    add("entries", type=arg_type(_single_variant), metavar="VARIANT",
+    add("variant_specs", type=arg_type(_single_variant), metavar="VARIANT",
         help="a name from list, or a variant string")  # fmt: skip
     _add_problem(parser, (problem,), f"a problem from list; default: {problem}")
     _add_problem(parser, (problem,), argparse.SUPPRESS, "--p")  # not --plugin
@@ -339,8 +339,8 @@ def add_sweep(parser: Parser) -> None:
     add = parser.add_argument
     add("--problem", dest="problems", action="append", default=[], metavar="NAME",
         help=f"a classifier from list; repeatable; default: {' and '.join(PROBLEMS)}")  # fmt: skip
-    add("--variant", dest="entries", type=arg_type(variant_or_plugin), action="append", default=[],
-        metavar="TEXT", help="a name from list, or a variant string; repeatable; "
+    add("--variant", dest="variant_specs", type=arg_type(variant_or_plugin), action="append",
+        default=[], metavar="TEXT", help="a name from list, or a variant string; repeatable; "
         f"default: {', '.join(VARIANTS)}")  # fmt: skip
     add_plugin(parser)
     add("--workers", dest="worker_counts", type=_worker_counts, metavar="N,..",
@@ -368,7 +368,7 @@ def add_sweep(parser: Parser) -> None:
         help="folder for the runs, tables and plots; default: %(default)s")  # fmt: skip
 
 
-ADD = {  # command -> the function that adds its options
+ADD_OPTIONS = {  # by command
     "run": _add_run,
     "verify": _add_verify,
     "report": _add_result_folder,
@@ -380,4 +380,7 @@ ADD = {  # command -> the function that adds its options
     "survey": add_survey,
     "peers": _add_peers,
     "speed": add_json,
+    "sweep": add_sweep,
+    "machine": add_machine,
+    "links": add_links,
 }

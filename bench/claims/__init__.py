@@ -6,9 +6,8 @@ are set separately, so a test can make them disagree: every claim has such a neg
 The "Broken if" header of each module names the defects that make its claim fail.
 
 The headers use the symbols of `theory.symbols`: n workers, T steps, H local steps, staleness s,
-step size gam, gradient variance sigma2, heterogeneity zeta2. Most claims train on `iso`, which is
-f = |x|^2 / 2, and read a column of the curve (`mpiddl.Result`): "distance2" is |x - x*|^2, and
-"consensus2" the workers' mean squared distance from their average xbar.
+step size gam, gradient variance sigma2, heterogeneity zeta2. In a curve, "distance2" is
+|x - x*|^2, and "consensus2" the workers' mean squared distance from their average xbar.
 
 `python -m mpiddl.bench list` prints the statement of every claim.
 """
@@ -26,7 +25,7 @@ from bench.harness.judge import Subject, Verdict, check_bound
 from bench.perfmodel.cluster import NETWORKS
 from mpiddl.arrays import Array
 from mpiddl.comm.simulated import Network
-from mpiddl.event_log import FIELDS
+from mpiddl.event_log import EVENT_FIELDS
 from mpiddl.problems import Problem
 from mpiddl.registry import Registry
 from mpiddl.train import Run
@@ -39,7 +38,7 @@ DEFAULT_WORKERS = 8
 
 
 @dataclass(frozen=True)
-class Budget:
+class ClaimBudget:
     """The resources available to a claim."""
 
     ranks: int  # runs that need more are only simulated, and reported as such
@@ -67,21 +66,21 @@ class Budget:
         under_mpi = run.problem.seed == self.seed and run.ranks <= self.ranks
         return Job(key, run, traced, under_mpi)
 
-    def per_seed(
+    def seed_jobs(
         self,
         key: tuple[Hashable, ...],
         variant: str,
         problem: Callable[[int], Problem],
         rounds: int,
-        every: int | None = 1,
+        eval_every: int | None = 1,
         *,
         traced: bool = False,
     ) -> list[Job]:
         """Return a job `(*key, seed)` that trains on `problem(seed)`, for every seed."""
-        runs = {seed: make_run(variant, problem(seed), rounds, every) for seed in self.all_seeds}
+        runs = {s: make_run(variant, problem(s), rounds, eval_every) for s in self.all_seeds}
         return [self.job((*key, seed), run, traced=traced) for seed, run in runs.items()]
 
-    def by_seed(self, outcomes: Outcomes, *key: Hashable) -> list[Outcome]:
+    def seed_outcomes(self, outcomes: Outcomes, *key: Hashable) -> list[Outcome]:
         """Return the outcomes of the jobs `(*key, seed)`, for every seed."""
         return [outcomes[*key, seed] for seed in self.all_seeds]
 
@@ -98,11 +97,11 @@ class Claim(Protocol):
     def subject(self) -> Subject:
         """The statement and the theorem behind it."""
 
-    def jobs(self, budget: Budget) -> Sequence[Job]:
+    def jobs(self, budget: ClaimBudget) -> Sequence[Job]:
         """Return the required runs, identical on all ranks; none if it inspects other claims'."""
         return ()
 
-    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: ClaimBudget) -> Verdict:
         """Evaluate the claim on rank 0, given the outcomes of all jobs by key."""
 
 
@@ -120,18 +119,20 @@ def register(name: str) -> Callable[[type[C]], type[C]]:
     return add
 
 
-def make_run(text: str, problem: Problem, rounds: int, every: int | None = 1, **more: Any) -> Run:
+def make_run(
+    text: str, problem: Problem, rounds: int, eval_every: int | None = 1, **more: Any
+) -> Run:
     """Return a run of the variant string `text`, by default with a snapshot after every round."""
-    return Run(Variant.parse(text), problem, rounds, every, **more)
+    return Run(Variant.parse(text), problem, rounds, eval_every, **more)
 
 
-def events(outcome: Outcome, column: str) -> Array:
+def event_column(outcome: Outcome, column: str) -> Array:
     """Return a column of a run's event log, such as the delay of every push."""
     assert outcome.event_log is not None
-    return outcome.event_log[:, FIELDS.index(column)]
+    return outcome.event_log[:, EVENT_FIELDS.index(column)]
 
 
-def gaps(outcome: Outcome) -> Array:
+def loss_gaps(outcome: Outcome) -> Array:
     """Return f - f* at every snapshot."""
     return outcome.curve["loss"] - (outcome.job.run.problem.constants.f_star or 0.0)
 
@@ -143,7 +144,7 @@ def find_theorem(name: str) -> Theorem:
     return THEOREMS[name]
 
 
-def rate_in(theorem: Theorem, symbol: Literal["T", "n"]) -> float:
+def rate_exponent(theorem: Theorem, symbol: Literal["T", "n"]) -> float:
     """Return the exponent of `symbol` in the theorem's bound at its tuned step size."""
     assert theorem.tuned is not None
     return float(theorem.tuned.rate_T if symbol == "T" else theorem.tuned.rate_n)
@@ -178,7 +179,7 @@ def check_ratio(
     return replace(verdict, predicted=limit, measured=ratio, low=low, high=high)
 
 
-def verdicts(names: Iterable[str], outcomes: Outcomes, budget: Budget) -> Iterator[Verdict]:
+def verdicts(names: Iterable[str], outcomes: Outcomes, budget: ClaimBudget) -> Iterator[Verdict]:
     """Evaluate the named claims on rank 0."""
     for name in names:
         yield replace(claims[name].judge(outcomes, budget), name=name)

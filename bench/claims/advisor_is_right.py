@@ -13,21 +13,21 @@ from functools import cache
 
 import numpy as np
 
-from bench.claims import DEFAULT_WORKERS, Budget, Claim, make_run, register
+from bench.claims import DEFAULT_WORKERS, Claim, ClaimBudget, make_run, register
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict, check_equal
 from bench.output.series import prediction_plot
 from bench.perfmodel.cluster import Cluster
 from bench.perfmodel.collectives import allreduce_costs
-from bench.perfmodel.methods import Method, Setting, candidate_compressors
+from bench.perfmodel.methods import Method, Scenario, candidate_compressors
 from bench.perfmodel.ranking import MODEL_ERROR, best_per_family, rank_methods, recommend
 from bench.perfmodel.workload import Layer, Workload
 from mpiddl.comm.simulated import Network
 from mpiddl.problems import problem
 from mpiddl.stragglers import Constant
 
-SCENARIOS = (1, 5.0), (100, 2.0), (100, 0.2)  # link slowdown, compute / all-reduce time
-FAMILIES = 6  # method families run per scenario
+REGIMES = (1, 5.0), (100, 2.0), (100, 0.2)  # link slowdown, compute / all-reduce time
+FAMILIES = 6  # method families run per regime
 STEPS = 8
 
 
@@ -40,49 +40,49 @@ class AdvisorIsRight(Claim):
 
     subject = Subject("the recommended method is the fastest", "bench.perfmodel")
 
-    def jobs(self, budget: Budget) -> list[Job]:
-        """Return runs of the recommended method and the best of each family, per scenario."""
+    def jobs(self, budget: ClaimBudget) -> list[Job]:
+        """Return runs of the recommended method and the best of each family, per regime."""
         return [
-            job(scenario, method, setting)
-            for scenario in SCENARIOS
-            for setting in [_setting(scenario, budget.network, budget.seed)]
+            job(regime, method, setting)
+            for regime in REGIMES
+            for setting in [_setting(regime, budget.network, budget.seed)]
             for method in [*fastest_methods(setting), self.recommended(setting)]
         ]
 
-    def recommended(self, setting: Setting) -> Method:
+    def recommended(self, setting: Scenario) -> Method:
         """Return the recommended method."""
         link = setting.cluster.link
         assumed = replace(link, beta=link.beta / self.scale, alpha=link.alpha / self.scale)
         cluster = replace(setting.cluster, link=assumed)
         return recommend(rank_methods(replace(setting, cluster=cluster))).method
 
-    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
-        """Count the scenarios in which no method beats the recommendation by more than 5%."""
+    def judge(self, outcomes: Outcomes, budget: ClaimBudget) -> Verdict:
+        """Count the regimes in which no method beats the recommendation by more than 5%."""
         ratios, misses, points = [], [], list[tuple[float, float]]()
-        for scenario in SCENARIOS:
-            setting = _setting(scenario, budget.network, budget.seed)
+        for regime in REGIMES:
+            setting = _setting(regime, budget.network, budget.seed)
             recommended, rivals = self.recommended(setting), fastest_methods(setting)
-            times = [_step_seconds(outcomes, scenario, one) for one in rivals]
-            ratios.append(_step_seconds(outcomes, scenario, recommended) / min(times))
+            times = [_step_seconds(outcomes, regime, one) for one in rivals]
+            ratios.append(_step_seconds(outcomes, regime, recommended) / min(times))
             points += zip((one.seconds for one in rivals), times, strict=True)
             if ratios[-1] > 1 + MODEL_ERROR:
                 winner = rivals[times.index(min(times))]
                 misses.append(f"{recommended.short_name}, not {winner.short_name}")
-        correct = len(SCENARIOS) - len(misses)
+        correct = len(REGIMES) - len(misses)
         missed = f"; missed: {'; '.join(misses)}" if misses else ""
         reason = (
-            f"scenarios (of {len(SCENARIOS)}) within {MODEL_ERROR:.0%} of the fastest method; time "
+            f"scenarios (of {len(REGIMES)}) within {MODEL_ERROR:.0%} of the fastest method; time "
             f"/ best time: {', '.join(f'{ratio:.3f}' for ratio in ratios)}; {len(points)} "
             f"methods, n = {DEFAULT_WORKERS}, simulated{missed}"
         )
-        return check_equal(self.subject, len(SCENARIOS), [correct], reason).with_plots(
+        return check_equal(self.subject, len(REGIMES), [correct], reason).with_plots(
             prediction_plot("Time per step (s)", "predicted", "methods", points)
         )
 
 
 @cache
-def _setting(scenario: tuple[int, float], network: Network, seed: int) -> Setting:
-    slowdown, compute_ratio = scenario
+def _setting(regime: tuple[int, float], network: Network, seed: int) -> Scenario:
+    slowdown, compute_ratio = regime
     link = replace(network, beta=slowdown * network.beta)
     cluster = Cluster("", link, nodes=DEFAULT_WORKERS)
     layout = problem("digits_mlp", DEFAULT_WORKERS, seed).layout
@@ -91,29 +91,29 @@ def _setting(scenario: tuple[int, float], network: Network, seed: int) -> Settin
     allreduce_seconds = float(allreduce(np.array(4.0 * layout.size)))
     workload = Workload("digits_mlp", 16, compute_ratio * allreduce_seconds, tuple(layers))
     costless = tuple(replace(one, encode=0.0, decode=0.0) for one in candidate_compressors(layout))
-    return Setting(workload, cluster, costless, Constant(workload.seconds))
+    return Scenario(workload, cluster, costless, Constant(workload.seconds))
 
 
 @cache
-def fastest_methods(setting: Setting) -> tuple[Method, ...]:
+def fastest_methods(setting: Scenario) -> tuple[Method, ...]:
     """Return the best method of each of the `FAMILIES` families predicted to be fastest."""
     return tuple(one.method for one in best_per_family(rank_methods(setting))[:FAMILIES])
 
 
-def job(scenario: tuple[int, float], method: Method, setting: Setting) -> Job:
+def job(regime: tuple[int, float], method: Method, setting: Scenario) -> Job:
     """Return the job for `method`, with the per-layer compute times that the advisor assumes."""
     text = f"{method.text} / sgd:0.01"
-    task = problem("digits_mlp", DEFAULT_WORKERS, 0, dtype="float32")
-    rounds, workload = _rounds(method), setting.workload
-    work = tuple(layer.work for layer in workload.layers)
-    run = make_run(text, task, rounds, every=rounds, compute=workload.seconds, shares=work)
-    return Job(("advisor_is_right", scenario, method.text), run, network=setting.cluster.link)
+    instance = problem("digits_mlp", DEFAULT_WORKERS, 0, dtype="float32")
+    rounds, workload, seconds = _rounds(method), setting.workload, setting.workload.seconds
+    costs = tuple(layer.work for layer in workload.layers)
+    run = make_run(text, instance, rounds, rounds, compute_seconds=seconds, layer_costs=costs)
+    return Job(("advisor_is_right", regime, method.text), run, network=setting.cluster.link)
 
 
 def _rounds(method: Method) -> int:
     return max(2, STEPS // method.period)
 
 
-def _step_seconds(outcomes: Outcomes, scenario: tuple[int, float], method: Method) -> float:
-    seconds = outcomes["advisor_is_right", scenario, method.text].curve["seconds"]
+def _step_seconds(outcomes: Outcomes, regime: tuple[int, float], method: Method) -> float:
+    seconds = outcomes["advisor_is_right", regime, method.text].curve["seconds"]
     return float(seconds[-1]) / (_rounds(method) * method.period)

@@ -15,24 +15,34 @@ from functools import partial
 
 import numpy as np
 
-from bench.claims import Budget, Claim, delayed_errors, events, find_theorem, make_run, register
+from bench.claims import (
+    Claim,
+    ClaimBudget,
+    delayed_errors,
+    event_column,
+    find_theorem,
+    make_run,
+    register,
+)
 from bench.claims.staleness import gradient_seconds
 from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.harness.judge import Subject, Verdict, check_attained, check_bound, require_control_fails
-from bench.output.series import Series, line, mean_line
+from bench.output.series import Plot, line, mean_line
 from mpiddl.arrays import Array
-from mpiddl.problems.quadratic import iso
+from mpiddl.problems.quadratic import isotropic_quadratic
+from theory.choices import EQUAL_SPEEDS
 from theory.dynamics.events import SPEED_MODELS, Delays, Ints
 
 ROUNDS, DIM, RADIUS, STEP_SIZE = 80, 40, 0.5, 0.2  # RADIUS is |x0|; the step size is the server's.
 
 
-def job(budget: Budget, stragglers: str, n: int, seed: int, step_size: float = STEP_SIZE) -> Job:
+def job(budget: ClaimBudget, speeds: str, n: int, seed: int, step_size: float = STEP_SIZE) -> Job:
     """Return a job with n workers of the named speed profile, and one asynchronous server."""
     text = f"asp / ps:servers=1 / identity / whole / sgd:{n * step_size!r}"
-    compute = partial(gradient_seconds, SPEED_MODELS[stragglers](n, seed))
-    run = make_run(text, iso(n, seed, d=DIM, radius=RADIUS), ROUNDS, every=ROUNDS, compute=compute)
-    return budget.job(("asynchronous", stragglers, n, seed), run, traced=True)
+    compute = partial(gradient_seconds, SPEED_MODELS[speeds](n, seed))
+    problem = isotropic_quadratic(n, seed, d=DIM, radius=RADIUS)
+    run = make_run(text, problem, ROUNDS, eval_every=ROUNDS, compute_seconds=compute)
+    return budget.job(("asynchronous", speeds, n, seed), run, traced=True)
 
 
 def squared_norms(run: Outcome) -> Array:
@@ -53,17 +63,17 @@ class DelayNoise(Claim):
 
     subject = Subject("ASP error matches the exact delay analysis", "theory.dynamics.delayed")
 
-    def jobs(self, budget: Budget) -> list[Job]:
+    def jobs(self, budget: ClaimBudget) -> list[Job]:
         """Return one run per seed, with random compute times."""
         return [job(budget, "random", self.workers, seed) for seed in budget.all_seeds]
 
-    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: ClaimBudget) -> Verdict:
         """Compare the mean of |x_t|^2 with its exact value for each seed."""
         n = self.workers
-        runs = budget.by_seed(outcomes, "asynchronous", "random", n)
-        expected = [self.exact(events(run, "delay")) for run in runs]
+        runs = budget.seed_outcomes(outcomes, "asynchronous", "random", n)
+        expected = [self.exact(event_column(run, "delay")) for run in runs]
         observed = [squared_norms(run) for run in runs]
-        longest = max(int(events(run, "delay").max()) for run in runs)
+        longest = max(int(event_column(run, "delay").max()) for run in runs)
         reason = (
             f"mean |x_t|^2 / exact value; delays up to {longest}; n = {n}, {budget.describe(n + 1)}"
         )
@@ -74,7 +84,7 @@ class DelayNoise(Claim):
             line("exact", steps, np.mean(expected, 0), "theory"),
         )
         return check_attained(self.subject, means, exact, reason).with_plots(
-            Series("Asynchronous steps", "pushes t", "|x_t|^2", lines, log_y=True)
+            Plot("Asynchronous steps", "pushes t", "|x_t|^2", lines, log_y=True)
         )
 
     def exact(self, recorded: Ints) -> Array:
@@ -94,32 +104,34 @@ class DelayBound(Claim):
 
     subject = Subject("ASP meets its delay bound but not the BSP bound", "asgd-nonconvex")
 
-    def jobs(self, budget: Budget) -> list[Job]:
+    def jobs(self, budget: ClaimBudget) -> list[Job]:
         """Return one simulated run per seed; under MPI, workers are never equally fast."""
-        jobs = [job(budget, "even", self.workers, s, self.step_size) for s in budget.all_seeds]
+        n, seeds = self.workers, budget.all_seeds
+        jobs = [job(budget, EQUAL_SPEEDS, n, seed, self.step_size) for seed in seeds]
         return [replace(one, mpi=False) for one in jobs]
 
-    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: ClaimBudget) -> Verdict:
         """Compare the mean of |grad f(x_t)|^2 with both bounds."""
         n = self.workers
-        runs = budget.by_seed(outcomes, "asynchronous", "even", n)
-        observed, stats = [squared_norms(run) for run in runs], Delays.of(events(runs[0], "delay"))
+        runs = budget.seed_outcomes(outcomes, "asynchronous", EQUAL_SPEEDS, n)
+        observed = [squared_norms(run) for run in runs]
+        stats = Delays.of(event_column(runs[0], "delay"))
         symbols = dict(T=ROUNDS * n, gam=STEP_SIZE, L=1.0, sigma2=1.0, Delta=RADIUS**2 / 2)
-        delay_terms = {"taumax": stats.longest, "tauC": stats.concurrency, "tauavg": stats.mean}
-        limit = find_theorem(self.subject.theorem).at(**symbols, **delay_terms)
+        delay_terms = {"taumax": stats.max_delay, "tauC": stats.concurrency, "tauavg": stats.mean}
+        bound = find_theorem(self.subject.theorem).at(**symbols, **delay_terms)
         delay_free = find_theorem("bsp-nonconvex").at(n=1, **symbols)
         means = [one.mean() for one in observed]
-        main, control = (check_bound(self.subject, means, value) for value in (limit, delay_free))
+        main, control = (check_bound(self.subject, means, value) for value in (bound, delay_free))
         reason = (
             f"mean |grad f|^2 / bound; ratio to the delay-free bound {control.measured:.2f}; "
-            f"n = {n}, delay {stats.longest}, {budget.seeds} seeds, simulated"
+            f"n = {n}, delay {stats.max_delay}, {budget.seeds} seeds, simulated"
         )
         steps = np.arange(ROUNDS * n)
         lines = (
             mean_line("measured", steps, observed),
-            line("bound on the mean", steps, limit, "bound"),
+            line("bound on the mean", steps, bound, "bound"),
             line("delay-free bound on the mean", steps, delay_free, "bound"),
         )
         return replace(require_control_fails(main, control), reason=reason).with_plots(
-            Series("Stale gradients", "pushes t", "|grad f(x_t)|^2", lines, log_y=True)
+            Plot("Stale gradients", "pushes t", "|grad f(x_t)|^2", lines, log_y=True)
         )

@@ -18,7 +18,7 @@ from dataclasses import dataclass, replace
 
 import numpy as np
 
-from bench.claims import Budget, Claim, delayed_errors, make_run, register
+from bench.claims import Claim, ClaimBudget, delayed_errors, make_run, register
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import (
     Subject,
@@ -28,10 +28,10 @@ from bench.harness.judge import (
     require_control_fails,
     worst,
 )
-from bench.output.series import Series, line, mean_line
+from bench.output.series import Plot, line, mean_line
 from mpiddl.arrays import Array
 from mpiddl.comm.simulated import Network
-from mpiddl.problems.quadratic import iso
+from mpiddl.problems.quadratic import isotropic_quadratic
 from mpiddl.runtime.record import Curve
 from mpiddl.stragglers import parse
 
@@ -53,19 +53,19 @@ class BackupWorkers(Claim):
         "critical path; theory.dynamics.delayed",
     )
 
-    def jobs(self, budget: Budget) -> list[Job]:
+    def jobs(self, budget: ClaimBudget) -> list[Job]:
         """Return one run per seed, simulated on the benchmark's network."""
         text = f"bsp / ps:servers=1,backup={self.backups} / identity / whole / sgd:{STEP_SIZE}"
         seconds = _gradient_seconds(budget.network)
         jobs = []
         for seed in budget.all_seeds:
             stragglers = parse(f"slow:{seconds!r},worker={WORKERS - 1},factor={SLOWDOWN}", seed)
-            problem = iso(WORKERS, seed, d=DIM, radius=0.0)
-            run = make_run(text, problem, ROUNDS, compute=stragglers)
+            problem = isotropic_quadratic(WORKERS, seed, d=DIM, radius=0.0)
+            run = make_run(text, problem, ROUNDS, compute_seconds=stragglers)
             jobs.append(Job(("backup_workers", self.backups, seed), run, network=budget.network))
         return jobs
 
-    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: ClaimBudget) -> Verdict:
         """Check time and error, and return the worse verdict."""
         runs = [outcomes["backup_workers", self.backups, seed].curve for seed in budget.all_seeds]
         round_times = [float(np.diff(run["seconds"])[1:].mean()) for run in runs]
@@ -85,7 +85,7 @@ class BackupWorkers(Claim):
         return replace(verdict, reason=reason).with_plots(*_plots(runs, budget.network))
 
 
-def _plots(runs: Sequence[Curve], network: Network) -> tuple[Series, Series]:
+def _plots(runs: Sequence[Curve], network: Network) -> tuple[Plot, Plot]:
     rounds, predicted = np.arange(ROUNDS + 1), _round_seconds(network)
     without_backup = predicted + (SLOWDOWN - 1) * _gradient_seconds(network)
     time = (
@@ -99,8 +99,8 @@ def _plots(runs: Sequence[Curve], network: Network) -> tuple[Series, Series]:
         line("n workers", rounds, exact_errors(WORKERS), "theory"),
     )
     return (
-        Series("Time with one slow worker", "round", "simulated seconds", time),
-        Series("Error without the slow worker", "round", "|x|^2", noise),
+        Plot("Time with one slow worker", "round", "simulated seconds", time),
+        Plot("Error without the slow worker", "round", "|x|^2", noise),
     )
 
 

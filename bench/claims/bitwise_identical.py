@@ -10,8 +10,8 @@ Broken if   one bit differs. If the ranks round differently, as on mixed CPUs, o
 
 from dataclasses import dataclass
 
-from bench.claims import Budget, Claim, register
-from bench.harness.arithmetic import CAUSE, REMEDY, TOLERANCE
+from bench.claims import Claim, ClaimBudget, register
+from bench.harness.arithmetic import ROUNDING_CAUSE, ROUNDING_REMEDY, TOLERANCE
 from bench.harness.jobs import Outcomes
 from bench.harness.judge import Subject, Verdict, check_equal, undecided
 
@@ -23,7 +23,7 @@ class BitwiseIdentical(Claim):
 
     subject = Subject("MPI and simulated runs are bitwise identical", "mpiddl.train")
 
-    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: ClaimBudget) -> Verdict:
         """Count the bitwise identical runs."""
         compared = [outcome for outcome in outcomes.values() if outcome.identical is not None]
         wrong = [outcome for outcome in compared if not outcome.identical]
@@ -34,7 +34,7 @@ class BitwiseIdentical(Claim):
             return undecided(
                 self.subject,
                 f"{len(rounded)} of {len(rounded) + len(compared)} runs differ, {far} by more than "
-                f"{TOLERANCE:g}; the ranks have {CAUSE}: {REMEDY}",
+                f"{TOLERANCE:g}; the ranks have {ROUNDING_CAUSE}: {ROUNDING_REMEDY}",
             )
         reason = f"runs (of {len(compared)}) identical under MPI and in the simulator"
         if wrong:

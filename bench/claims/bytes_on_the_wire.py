@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from fractions import Fraction
 from typing import TYPE_CHECKING
 
-from bench.claims import Budget, Claim, register
+from bench.claims import Claim, ClaimBudget, register
 from bench.harness.jobs import Outcome, Outcomes, traffic_may_lag
 from bench.harness.judge import Decision, Subject, Verdict, undecided
 from mpiddl.runtime.record import Curve
@@ -32,7 +32,7 @@ class BytesOnTheWire(Claim):
 
     subject = Subject("bytes sent = bytes received = the formula", "theory.cost, theory.wire")
 
-    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: ClaimBudget) -> Verdict:
         """Compare all snapshots of all runs."""
         from bench.harness.predict import cost_per_round
 

@@ -16,12 +16,12 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 
-from bench.claims import Budget, Claim, make_run, register
+from bench.claims import Claim, ClaimBudget, make_run, register
 from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.harness.judge import Subject, Verdict, check_equal
 from bench.output.series import prediction_plot
 from mpiddl.comm.collectives import allgathers, allreduces
-from mpiddl.problems.quadratic import iso
+from mpiddl.problems.quadratic import isotropic_quadratic
 from mpiddl.variant import Variant
 
 if TYPE_CHECKING:
@@ -52,17 +52,17 @@ class CollectiveCost(Claim):
 
     subject = Subject("messages, bytes and time of exchanges match the cost model", "theory.cost")
 
-    def jobs(self, budget: Budget) -> list[Job]:
+    def jobs(self, budget: ClaimBudget) -> list[Job]:
         """Return one run per exchange."""
         n = budget.workers(MIN_WORKERS)
-        problem = iso(n, budget.seed, d=_vector_length(n))
+        problem = isotropic_quadratic(n, budget.seed, d=_vector_length(n))
         jobs = []
         for text in exchanges():
             run = make_run(f"bsp / {text} / whole / sgd:0.1", problem, ROUNDS)
             jobs.append(replace(budget.job(("collective_cost", text), run), network=budget.network))
         return jobs
 
-    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: ClaimBudget) -> Verdict:
         """Count the exchanges whose cost matches the formula."""
         wrong, points = [], []
         for text in exchanges():
@@ -100,23 +100,25 @@ def _counts_match(outcome: Outcome, cost: NumericCost) -> bool:
     )
 
 
-def formula(text: str, budget: Budget) -> NumericCost | None:
+def formula(text: str, budget: ClaimBudget) -> NumericCost | None:
     """Return the cost of one round of an exchange, or None if there is no formula."""
     from theory.cost import ALLGATHER, ALLREDUCE, gossip_over, parameter_server
-    from theory.wire import PAYLOAD
+    from theory.wire import PAYLOAD_BYTES
 
     n = budget.workers(MIN_WORKERS)
     b, network = _vector_length(n), budget.network
 
     def at(cost: Cost, b: int, w: int = 1) -> NumericCost:
-        return cost.at(n=n, b=b, w=w, al=network.alpha, be=network.beta, ga=network.gamma)
+        return cost.at(
+            n=n, b=b, w=w, latency=network.alpha, byte_time=network.beta, reduce_time=network.gamma
+        )
 
     architecture: Any = Variant.parse(f"bsp / {text} / whole / sgd:1").architecture
     kind, _, name = text.partition(" / ")[0].rpartition(":")
     if kind == "gossip":
         return at(gossip_over(architecture.matrices(n)[0]), b, ITEMSIZE)
     if "gather=" in name:
-        payload = int(PAYLOAD["topk"](b, ITEMSIZE, DENSITY))
+        payload = int(PAYLOAD_BYTES["topk"](b, ITEMSIZE, DENSITY))
         return at(ALLGATHER[name.removeprefix("gather=")], payload)
     if architecture.has_servers:
         return at(parameter_server(architecture.servers or None), b, ITEMSIZE)

@@ -17,7 +17,7 @@ from dataclasses import dataclass, replace
 
 import numpy as np
 
-from bench.claims import Budget, Claim, find_theorem, register
+from bench.claims import Claim, ClaimBudget, find_theorem, register
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import (
     Decision,
@@ -29,9 +29,9 @@ from bench.harness.judge import (
     worst,
 )
 from bench.harness.wrappers import PureAveraging
-from bench.output.series import Series, line, mean_line
+from bench.output.series import Plot, line, mean_line
 from mpiddl.arrays import Array
-from mpiddl.problems.quadratic import iso
+from mpiddl.problems.quadratic import isotropic_quadratic
 
 WORKERS, GRAPH, GAMMA, LEVELS, ENTRIES, ROUNDS = 4, "ring", 0.28, 16, 100, 60
 TOLERANCE = 0.01  # relative, of the contraction per round
@@ -39,7 +39,7 @@ VARIANT = f"bsp / gossip:{GRAPH},gamma={GAMMA} / {{}} / whole / sgd:1"
 
 
 def _problem(seed: int) -> PureAveraging:
-    return PureAveraging(iso(WORKERS, seed, d=ENTRIES))
+    return PureAveraging(isotropic_quadratic(WORKERS, seed, d=ENTRIES))
 
 
 @register("few_words")  # its key in --claims and verdicts.json
@@ -52,30 +52,30 @@ class CompressedGossip(Claim):
 
     subject = Subject("gossip of compressed differences reaches consensus", "choco")
 
-    def jobs(self, budget: Budget) -> list[Job]:
+    def jobs(self, budget: ClaimBudget) -> list[Job]:
         """Return two runs per seed."""
         jobs = []
         for channel in dict.fromkeys((self.with_reference, self.without_reference)):
             text = VARIANT.format(channel)
-            jobs += budget.per_seed(("compressed_gossip", channel), text, _problem, ROUNDS)
+            jobs += budget.seed_jobs(("compressed_gossip", channel), text, _problem, ROUNDS)
         return jobs
 
-    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: ClaimBudget) -> Verdict:
         """Check that CHOCO meets the bound and plain compressed gossip violates it."""
         from theory.mixing import lam
 
         names = self.with_reference, self.without_reference
-        groups = [budget.by_seed(outcomes, "compressed_gossip", channel) for channel in names]
+        groups = [budget.seed_outcomes(outcomes, "compressed_gossip", channel) for channel in names]
         distances = [[np.sqrt(run.curve["consensus2"]) for run in runs] for runs in groups]
-        limits = np.array([consensus_bounds(seed) for seed in budget.all_seeds])
+        bounds = np.array([consensus_bounds(seed) for seed in budget.all_seeds])
         main, control = (
-            check_bound(self.subject, [run[-1] for run in runs], limits[:, -1])
+            check_bound(self.subject, [run[-1] for run in runs], bounds[:, -1])
             for runs in distances
         )
         half, exact = ROUNDS // 2, lam(f"{GRAPH},gamma={GAMMA}", WORKERS)
         rates = [(run[-1] / run[-1 - half]) ** (1 / half) for run in distances[0]]
         verdict = check_close(self.subject, rates, exact, "", TOLERANCE)
-        if (bounded := require_control_fails(main, control)).outcome is not Decision.HOLDS:
+        if (bounded := require_control_fails(main, control)).decision is not Decision.HOLDS:
             verdict = worst([verdict, bounded])
         reason = (
             f"contraction per round {np.mean(rates):.4f} / {exact:.4f} without compression, "
@@ -88,9 +88,9 @@ class CompressedGossip(Claim):
             mean_line(name, rounds, [run[1:] for run in runs])
             for name, runs in zip(names, distances, strict=True)
         ]
-        lines.append(line("bound", rounds, limits.mean(axis=0), "bound"))
+        lines.append(line("bound", rounds, bounds.mean(axis=0), "bound"))
         return replace(verdict, reason=reason).with_plots(
-            Series("Compressed gossip", "round", "|X - J X|", tuple(lines), log_y=True)
+            Plot("Compressed gossip", "round", "|X - J X|", tuple(lines), log_y=True)
         )
 
 

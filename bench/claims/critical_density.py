@@ -16,15 +16,15 @@ from dataclasses import dataclass
 from itertools import product
 from math import inf
 
-from bench.claims import Budget, Claim, find_theorem, make_run, register
+from bench.claims import Claim, ClaimBudget, find_theorem, make_run, register
 from bench.claims.critical_staleness import mean_error, problem, tuned_step_size
-from bench.harness.critical import SEEDS, Grid, Point
+from bench.harness.critical import MAX_SEEDS, GridPoint, WorkerNoiseGrid
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict
 
 RATIOS = (1, 2, 4, 8, 20)  # compression ratios d/k
 ROUNDS, BURN_IN = 64, 32
-GRIDS = Grid((2, 4), (0.1, 0.5)), Grid((2,), (0.1,))  # by default and in quick mode
+GRIDS = WorkerNoiseGrid((2, 4), (0.1, 0.5)), WorkerNoiseGrid((2,), (0.1,))  # full, quick
 VARIANT = "bsp / allreduce / ef+randk:{} / whole / sgd:{}>sgd:1"
 
 
@@ -40,32 +40,32 @@ class CriticalDensity(Claim):
         "ef-sgd-nonconvex",
     )
 
-    def jobs(self, budget: Budget) -> list[Job]:
+    def jobs(self, budget: ClaimBudget) -> list[Job]:
         """Return one simulated run per (n, sigma2), density and seed."""
         jobs = []
         for (n, sigma2), ratio in product(GRIDS[budget.quick].points, RATIOS):
             text = VARIANT.format(1 / ratio, tuned_step_size(n, sigma2))
-            for seed in budget.all_seeds[:SEEDS]:
+            for seed in budget.all_seeds[:MAX_SEEDS]:
                 run = make_run(text, problem(n, seed, sigma2), ROUNDS)
                 jobs.append(Job(("critical_density", n, sigma2, ratio, seed), run))
         return jobs
 
-    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: ClaimBudget) -> Verdict:
         """Check the critical density at every (n, sigma2)."""
         grid = GRIDS[budget.quick]
         points = {("", *at): self.point(outcomes, budget, *at) for at in grid.points}
         return grid.judge(self.subject, points, "Density", "1 / density")
 
-    def point(self, outcomes: Outcomes, budget: Budget, n: int, sigma2: float) -> Point:
+    def point(self, outcomes: Outcomes, budget: ClaimBudget, n: int, sigma2: float) -> GridPoint:
         """Return the measured and predicted errors at one (n, sigma2)."""
         key = "critical_density", n, sigma2
         errors = [
             [mean_error(outcomes[*key, ratio, seed], BURN_IN, ROUNDS) for ratio in RATIOS]
-            for seed in budget.all_seeds[:SEEDS]
+            for seed in budget.all_seeds[:MAX_SEEDS]
         ]
         assumed = [max(1.0, self.scale * ratio) for ratio in RATIOS]
         bounds, exact = zip(*(predicted(n, sigma2, 1 / ratio) for ratio in assumed), strict=True)
-        return Point(n, RATIOS, errors, bounds, exact)
+        return GridPoint(n, RATIOS, errors, bounds, exact)
 
 
 def predicted(n: int, sigma2: float, density: float) -> tuple[float, float]:
@@ -75,6 +75,6 @@ def predicted(n: int, sigma2: float, density: float) -> tuple[float, float]:
     theorem, step_size = find_theorem("ef-sgd-nonconvex"), tuned_step_size(n, sigma2)
     symbols = {"n": n, "T": ROUNDS, "gam": step_size, "L": 1.0, "sigma2": sigma2, "zeta2": 0.0}
     symbols |= {"Delta": 0.0, "delta": density}
-    limit = inf if theorem.violated_conditions(**symbols) else theorem.at(**symbols)
+    bound = inf if theorem.violated_conditions(**symbols) else theorem.at(**symbols)
     errors = random_mask_distances(n, density, step_size, sigma2, ROUNDS)
-    return limit, float(errors[BURN_IN:ROUNDS].mean())
+    return bound, float(errors[BURN_IN:ROUNDS].mean())

@@ -20,19 +20,20 @@ from typing import Any
 
 import numpy as np
 
-from bench.claims import Budget, Claim, find_theorem, make_run, register
-from bench.harness.critical import SEEDS, Grid, Point
+from bench.claims import Claim, ClaimBudget, find_theorem, make_run, register
+from bench.harness.critical import MAX_SEEDS, GridPoint, WorkerNoiseGrid
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict
 from bench.harness.wrappers import AtMinimum, UnequalCurvature
 from mpiddl.problems import Problem
-from mpiddl.problems.quadratic import iso
+from mpiddl.problems.quadratic import isotropic_quadratic
 from mpiddl.problems.softplus import Softplus
 
 STEP_SIZE, CURVATURE_SPREAD = 0.1, 1 / 3
 PERIODS = (1, 2, 4, 8, 16, 32)
 STEPS, SNAPSHOT_STEPS = 64, 32  # total steps, and steps between snapshots, for every H
-GRIDS = Grid((2, 6, 16), (0.5, 5.0, 50.0)), Grid((2, 8), (5.0,))  # by default and in quick mode
+# By default and in quick mode.
+GRIDS = WorkerNoiseGrid((2, 6, 16), (0.5, 5.0, 50.0)), WorkerNoiseGrid((2, 8), (5.0,))
 KINDS = IID, NON_IID = "alike", "unlike"
 _LABELS = {IID: "iid", NON_IID: "non-iid"}
 DIM = {IID: 10, NON_IID: 2000}  # small d: much noise per entry; large d: a precise mean
@@ -44,7 +45,7 @@ def problem(kind: str, n: int, seed: int, sigma2: float) -> Problem:
     """Return the problem, started at its minimum."""
     if kind == IID:
         return AtMinimum(Softplus(n, seed, sigma2=sigma2, d=DIM[kind]))
-    quadratic = iso(n, seed, sigma2=sigma2, d=DIM[kind], zeta2=1.0, radius=0.0)
+    quadratic = isotropic_quadratic(n, seed, sigma2=sigma2, d=DIM[kind], zeta2=1.0, radius=0.0)
     return UnequalCurvature(quadratic, CURVATURE_SPREAD)
 
 
@@ -61,17 +62,17 @@ class CriticalPeriod(Claim):
         "local-sgd, theory.exact.bias",
     )
 
-    def jobs(self, budget: Budget) -> list[Job]:
+    def jobs(self, budget: ClaimBudget) -> list[Job]:
         """Return one simulated run per problem, (n, sigma2), H and seed."""
         jobs, periods = [], dict.fromkeys(self.periods)
         for kind, (n, sigma2), H in product(KINDS, GRIDS[budget.quick].points, periods):
-            text, rounds, every = VARIANT.format(H, STEP_SIZE), STEPS // H, SNAPSHOT_STEPS // H
-            for seed in budget.all_seeds[:SEEDS]:
-                run = make_run(text, problem(kind, n, seed, sigma2), rounds, every)
+            text, rounds, eval_every = VARIANT.format(H, STEP_SIZE), STEPS // H, SNAPSHOT_STEPS // H
+            for seed in budget.all_seeds[:MAX_SEEDS]:
+                run = make_run(text, problem(kind, n, seed, sigma2), rounds, eval_every)
                 jobs.append(Job(("critical_period", kind, n, sigma2, H, seed), run))
         return jobs
 
-    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: ClaimBudget) -> Verdict:
         """Check the critical period at every (n, sigma2) of both problems."""
         grid = GRIDS[budget.quick]
         points = {
@@ -81,18 +82,20 @@ class CriticalPeriod(Claim):
         }
         return grid.judge(self.subject, points, "H", "H")
 
-    def point(self, outcomes: Outcomes, budget: Budget, kind: str, n: int, sigma2: float) -> Point:
+    def point(
+        self, outcomes: Outcomes, budget: ClaimBudget, kind: str, n: int, sigma2: float
+    ) -> GridPoint:
         """Return the measured and predicted errors at one (n, sigma2)."""
         key = "critical_period", kind, n, sigma2
         errors = [
             [error(kind, outcomes[*key, H, seed]) for H in self.periods]
-            for seed in budget.all_seeds[:SEEDS]
+            for seed in budget.all_seeds[:MAX_SEEDS]
         ]
         assumed = [max(1, round(self.scale * H)) for H in PERIODS]
         if kind == IID:
-            return Point(n, PERIODS, errors, [_iid_bound(n, sigma2, H) for H in assumed])
+            return GridPoint(n, PERIODS, errors, [_iid_bound(n, sigma2, H) for H in assumed])
         bounds, exact = zip(*(_non_iid_prediction(n, sigma2, H) for H in assumed), strict=True)
-        return Point(n, PERIODS, errors, bounds, exact)
+        return GridPoint(n, PERIODS, errors, bounds, exact)
 
 
 def error(kind: str, run: Any) -> float:

@@ -20,17 +20,18 @@ from math import inf, isfinite, sqrt
 
 import numpy as np
 
-from bench.claims import Budget, Claim, delayed_errors, find_theorem, make_run, register
-from bench.harness.critical import SEEDS, Grid, Point
+from bench.claims import Claim, ClaimBudget, delayed_errors, find_theorem, make_run, register
+from bench.harness.critical import MAX_SEEDS, GridPoint, WorkerNoiseGrid
 from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.harness.judge import Subject, Verdict
 from mpiddl.problems import Problem
-from mpiddl.problems.quadratic import iso
+from mpiddl.problems.quadratic import isotropic_quadratic
 
 STALENESS = (0, 1, 2, 4, 8, 16)
 UPDATES, BURN_IN, DIM = 48, 24, 1000
 HORIZON, DELTA = 2048, 0.5  # the rounds and the f(x0) - f* for which the step size is tuned
-GRIDS = Grid((2, 6, 16), (0.1, 1.0, 10.0)), Grid((2, 8), (1.0,))  # by default and in quick mode
+# By default and in quick mode.
+GRIDS = WorkerNoiseGrid((2, 6, 16), (0.1, 1.0, 10.0)), WorkerNoiseGrid((2, 8), (1.0,))
 VARIANT = "ssp:{} / allreduce:naive / identity / whole / sgd:{}"
 
 
@@ -42,8 +43,7 @@ def tuned_step_size(n: int, sigma2: float) -> float:
 @cache
 def problem(n: int, seed: int, sigma2: float) -> Problem:
     """Return the problem, started at its minimum."""
-    result: Problem = iso(n, seed, sigma2=sigma2, d=DIM, radius=0.0)
-    return result
+    return isotropic_quadratic(n, seed, sigma2=sigma2, d=DIM, radius=0.0)
 
 
 @register("critical_staleness")
@@ -57,33 +57,33 @@ class CriticalStaleness(Claim):
         "the bound's staleness adds at most 25% error; critical s as predicted", "asgd-nonconvex"
     )
 
-    def jobs(self, budget: Budget) -> list[Job]:
+    def jobs(self, budget: ClaimBudget) -> list[Job]:
         """Return one simulated run per (n, sigma2), s and seed."""
         jobs = []
         for (n, sigma2), s in product(GRIDS[budget.quick].points, STALENESS):
             text = VARIANT.format(s, tuned_step_size(n, sigma2))
-            for seed in budget.all_seeds[:SEEDS]:
+            for seed in budget.all_seeds[:MAX_SEEDS]:
                 run = make_run(text, problem(n, seed, sigma2), UPDATES + s)
                 jobs.append(Job(("critical_staleness", n, sigma2, s, seed), run))
         return jobs
 
-    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: ClaimBudget) -> Verdict:
         """Check the critical staleness at every (n, sigma2)."""
         grid = GRIDS[budget.quick]
         points = {("", *at): self.point(outcomes, budget, *at) for at in grid.points}
         return grid.judge(self.subject, points, "Delay", "s in rounds", log_y=False)
 
-    def point(self, outcomes: Outcomes, budget: Budget, n: int, sigma2: float) -> Point:
+    def point(self, outcomes: Outcomes, budget: ClaimBudget, n: int, sigma2: float) -> GridPoint:
         """Return the measured and predicted errors at one (n, sigma2)."""
         key = "critical_staleness", n, sigma2
         errors = [  # x_t is reached in round t + s
             [mean_error(outcomes[*key, s, seed], BURN_IN + s, UPDATES + s) for s in STALENESS]
-            for seed in budget.all_seeds[:SEEDS]
+            for seed in budget.all_seeds[:MAX_SEEDS]
         ]
         assumed = [round(self.scale * s) for s in STALENESS]
         step_size, noise = tuned_step_size(n, sigma2), sigma2 / n
         bounds = [error_bound(step_size, noise, s) for s in assumed]
-        return Point(
+        return GridPoint(
             n, STALENESS, errors, bounds, [exact_error(step_size, noise, s) for s in assumed]
         )
 

@@ -13,11 +13,11 @@ from dataclasses import dataclass, replace
 
 import numpy as np
 
-from bench.claims import Budget, Claim, find_theorem, make_run, register
+from bench.claims import Claim, ClaimBudget, find_theorem, make_run, register
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict, check_bound, require_control_fails
-from bench.output.series import Series, line
-from mpiddl.problems.heta import Quadratics, heta
+from bench.output.series import Plot, line
+from mpiddl.problems.heta import HeterogeneousQuadratics, rotated_quadratics
 
 WORKERS, ROUNDS, STEP_SIZE, DENSITY = 4, 300, 0.1, 0.2
 VARIANT = "bsp / allreduce / {} / whole / sgd:{}"
@@ -25,10 +25,9 @@ SPECTRUM = tuple(float(a) for a in np.geomspace(0.1, 1.0, 10))
 ERROR_FEEDBACK = f"ef+topk:{DENSITY}"
 
 
-def _problem(seed: int) -> Quadratics:
+def _problem(seed: int) -> HeterogeneousQuadratics:
     """Return the problem; it has no noise, so the seed does not matter."""
-    problem: Quadratics = heta(WORKERS, seed, spectrum=SPECTRUM, sigma2=0.0, radius=0.0)
-    return problem
+    return rotated_quadratics(WORKERS, seed, spectrum=SPECTRUM, sigma2=0.0, radius=0.0)
 
 
 @register("difference")
@@ -41,7 +40,7 @@ class Difference(Claim):
 
     subject = Subject("top-k of differences converges exactly", "ef21")
 
-    def jobs(self, budget: Budget) -> list[Job]:
+    def jobs(self, budget: ClaimBudget) -> list[Job]:
         """Return one run per compressor."""
         problem, jobs = _problem(budget.seed), []
         for channel in dict.fromkeys((self.with_reference, self.without_reference, ERROR_FEEDBACK)):
@@ -49,7 +48,7 @@ class Difference(Claim):
             jobs.append(budget.job(("difference", channel), run))
         return jobs
 
-    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: ClaimBudget) -> Verdict:
         """Check that EF21 meets the bound and plain top-k violates it."""
         problem = _problem(budget.seed)
         x, constants = problem.start(), problem.constants
@@ -60,13 +59,13 @@ class Difference(Claim):
         symbols["G0"] = (1 - DENSITY) * sum(initial_norms2) / WORKERS
         symbols["Delta"] = problem.loss(x) - (constants.f_star or 0.0)
         theorem = find_theorem(self.subject.theorem)
-        limit = theorem.at(T=ROUNDS, **symbols)
+        bound = theorem.at(T=ROUNDS, **symbols)
         runs = {
             channel: outcomes["difference", channel].curve["grad_norm2"]
             for channel in (self.with_reference, self.without_reference, ERROR_FEEDBACK)
         }
         main, control = (
-            check_bound(self.subject, [runs[channel][:-1].mean()], [limit], exact=True)
+            check_bound(self.subject, [runs[channel][:-1].mean()], [bound], exact=True)
             for channel in (self.with_reference, self.without_reference)
         )
         reason = (
@@ -79,5 +78,5 @@ class Difference(Claim):
         means = [theorem.at(T=T, **symbols) for T in rounds[5::5]]
         lines.append(line("bound on running mean", rounds[5::5], means, "bound"))
         return replace(require_control_fails(main, control), reason=reason).with_plots(
-            Series("Bias of top-k", "round", "|grad f|^2", tuple(lines), log_y=True)
+            Plot("Bias of top-k", "round", "|grad f|^2", tuple(lines), log_y=True)
         )

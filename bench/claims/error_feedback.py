@@ -22,26 +22,27 @@ from dataclasses import dataclass, replace
 
 import numpy as np
 
-from bench.claims import Budget, Claim, claims, find_theorem, register
+from bench.claims import Claim, ClaimBudget, claims, find_theorem, register
 from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.harness.judge import Subject, Verdict, check_bound, require_control_fails
-from bench.output.series import Series, line, mean_line
-from mpiddl.problems.heta import Quadratics, bez
+from bench.output.series import Plot, line, mean_line
+from mpiddl.problems.heta import HeterogeneousQuadratics, top1_counterexample
 
 ROUNDS, SIGMA2 = 200, 0.1
 THEOREM = "ef-sgd-nonconvex"
 VARIANT = "bsp / allreduce / {} / whole / sgd:{}>sgd:1"
 
 
-def _topk_counterexample(seed: int) -> Quadratics:
-    problem: Quadratics = bez(3, seed, sigma2=SIGMA2)
-    return problem
+def _topk_counterexample(seed: int) -> HeterogeneousQuadratics:
+    return top1_counterexample(3, seed, sigma2=SIGMA2)
 
 
-def _sign_counterexample(seed: int) -> Quadratics:
+def _sign_counterexample(seed: int) -> HeterogeneousQuadratics:
     a = np.array([(1.5, -0.5), (-0.5, 1.5)])
     matrices = 2 * a[:, :, np.newaxis] * a[:, np.newaxis, :]
-    return Quadratics("opposed", 2, seed, matrices, np.zeros((2, 2)), sigma2=SIGMA2, radius=2**0.5)
+    return HeterogeneousQuadratics(
+        "opposed", 2, seed, matrices, np.zeros((2, 2)), sigma2=SIGMA2, radius=2**0.5
+    )
 
 
 @register("error_feedback")
@@ -51,7 +52,7 @@ class ErrorFeedback(Claim):
 
     with_feedback: str = "ef+topk:0.3"
     without_feedback: str = "topk:0.3"
-    problem: Callable[[int], Quadratics] = _topk_counterexample
+    problem: Callable[[int], HeterogeneousQuadratics] = _topk_counterexample
     step_size: float = 0.006
     delta: float = 1 / 3
     subject: Subject = Subject("top-k meets its bound only with error feedback", THEOREM)
@@ -61,22 +62,22 @@ class ErrorFeedback(Claim):
         """The compressor strings with and without error feedback."""
         return self.with_feedback, self.without_feedback
 
-    def jobs(self, budget: Budget) -> list[Job]:
+    def jobs(self, budget: ClaimBudget) -> list[Job]:
         """Return two runs per seed."""
         jobs = []
         for channel in dict.fromkeys(self.channels):
             key, text = ("error_feedback", channel), VARIANT.format(channel, self.step_size)
-            jobs += budget.per_seed(key, text, self.problem, ROUNDS, traced=True)
+            jobs += budget.seed_jobs(key, text, self.problem, ROUNDS, traced=True)
         return jobs
 
-    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: ClaimBudget) -> Verdict:
         """Check that the bound holds with error feedback and is violated without."""
         runs, without_feedback = (
-            budget.by_seed(outcomes, "error_feedback", channel) for channel in self.channels
+            budget.seed_outcomes(outcomes, "error_feedback", channel) for channel in self.channels
         )
-        limits, workers = [self.limit(run) for run in runs], runs[0].job.run.problem.workers
+        bounds, workers = [self.bound(run) for run in runs], runs[0].job.run.problem.workers
         main, control = (
-            check_bound(self.subject, [r.curve["grad_norm2"][:-1].mean() for r in group], limits)
+            check_bound(self.subject, [r.curve["grad_norm2"][:-1].mean() for r in group], bounds)
             for group in (runs, without_feedback)
         )
         reason = (
@@ -87,13 +88,13 @@ class ErrorFeedback(Claim):
         lines = (
             mean_line("with error feedback", rounds, [run.curve["grad_norm2"] for run in runs]),
             mean_line("without", rounds, [run.curve["grad_norm2"] for run in without_feedback]),
-            line("bound on the mean", rounds, sum(limits) / len(limits), "bound"),
+            line("bound on the mean", rounds, sum(bounds) / len(bounds), "bound"),
         )
         title = f"{self.without_feedback} with and without error feedback"
-        plot = Series(title, "round", "|grad f|^2", lines, log_y=True)
+        plot = Plot(title, "round", "|grad f|^2", lines, log_y=True)
         return replace(require_control_fails(main, control), reason=reason).with_plots(plot)
 
-    def limit(self, run: Outcome) -> float:
+    def bound(self, run: Outcome) -> float:
         """Return the error-feedback bound, using the largest zeta2 along the trajectory."""
         problem = self.problem(0)
         curvatures = np.linalg.eigvalsh(problem.matrices.mean(axis=0))  # of f; smaller than of f_i
@@ -103,7 +104,7 @@ class ErrorFeedback(Claim):
             gam=self.step_size,
             L=float(curvatures[-1]),
             sigma2=SIGMA2,
-            zeta2=max(problem.heterogeneity2(x) for x in run.traces[0].y),
+            zeta2=max(problem.heterogeneity2(x) for x in run.traces[0].query_points),
             delta=self.delta,
             Delta=problem.loss(problem.start()),
         )

@@ -17,11 +17,11 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-from bench.claims import Budget, Claim, claims, find_theorem, rate_in, register
+from bench.claims import Claim, ClaimBudget, claims, find_theorem, rate_exponent, register
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict, check_exponent
-from bench.output.series import Series, line, mean_line
-from mpiddl.problems.quadratic import iso
+from bench.output.series import Plot, line, mean_line
+from mpiddl.problems.quadratic import isotropic_quadratic
 
 VARIANT = "bsp / allreduce / {} / whole / sgd:{}"
 MULTIPLES = 1, 2, 4, 8  # of `min_rounds`
@@ -58,21 +58,21 @@ class TunedStepRate(Claim):
         """Return the step size for a run of T rounds."""
         return self.first_step_size * float((T / self.min_rounds) ** self.power)
 
-    def jobs(self, budget: Budget) -> list[Job]:
+    def jobs(self, budget: ClaimBudget) -> list[Job]:
         """Return one run per T and seed."""
-        problem = partial(iso, self.workers, d=100, sigma2=self.sigma2)
+        problem = partial(isotropic_quadratic, self.workers, d=100, sigma2=self.sigma2)
         jobs = []
         for T in self.lengths:
             text = VARIANT.format(self.compressor, self.step_size_for(T))
-            jobs += budget.per_seed(("tuned", self.compressor, self.power, T), text, problem, T)
+            jobs += budget.seed_jobs(("tuned", self.compressor, self.power, T), text, problem, T)
         return jobs
 
-    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: ClaimBudget) -> Verdict:
         """Check the slope of the mean suboptimality against T."""
         theorem, n = find_theorem(self.subject.theorem), self.workers
         symbols = {"n": n, "L": 1.0, "R2": 1.0, "sigma2": self.sigma2}
         symbols |= {"zeta2": 0.0, "delta": DENSITY}
-        limits = [theorem.at(T=T, gam=self.step_size_for(T), **symbols) for T in self.lengths]
+        bounds = [theorem.at(T=T, gam=self.step_size_for(T), **symbols) for T in self.lengths]
         key = "tuned", self.compressor, self.power
         gaps = [
             [outcomes[*key, T, seed].curve["loss"][:-1].mean() for T in self.lengths]
@@ -81,45 +81,49 @@ class TunedStepRate(Claim):
         reason = (
             f"slope over T = {self.lengths[0]} .. {self.lengths[-1]}, n = {n}, {budget.describe(n)}"
         )
-        verdict = check_exponent(self.subject, self.lengths, gaps, rate_in(theorem, "T"), reason)
+        exponent = rate_exponent(theorem, "T")
+        verdict = check_exponent(self.subject, self.lengths, gaps, exponent, reason)
         lines = (
             mean_line("measured", self.lengths, gaps),
-            line(theorem.name, self.lengths, limits, "bound"),
+            line(theorem.name, self.lengths, bounds, "bound"),
         )
         return verdict.with_plots(
-            Series("Mean suboptimality", "rounds T", "f(x) - f*", lines, log_x=True, log_y=True)
+            Plot("Mean suboptimality", "rounds T", "f(x) - f*", lines, log_x=True, log_y=True)
         )
 
 
 @register("exponent_in_T_decreasing")
 @dataclass(frozen=True)
 class DecreasingStepRate(Claim):
-    """The rate within a single run; `rate` is its step-size schedule."""
+    """The rate within a single run."""
 
-    rate: str = "1@decay:1"
+    lr_schedule: str = "1@decay:1"
     workers: int = 4
 
     subject = Subject("with step size 1/t the error falls as 1/T", "bsp-sc-decreasing")
 
-    def jobs(self, budget: Budget) -> list[Job]:
+    def jobs(self, budget: ClaimBudget) -> list[Job]:
         """Return one run per seed."""
-        text, problem = VARIANT.format("identity", self.rate), partial(iso, self.workers, d=DIM)
-        return budget.per_seed(("decreasing", self.rate), text, problem, T_DECREASING[-1], every=4)
+        key, text = ("decreasing", self.lr_schedule), VARIANT.format("identity", self.lr_schedule)
+        problem = partial(isotropic_quadratic, self.workers, d=DIM)
+        return budget.seed_jobs(key, text, problem, T_DECREASING[-1], eval_every=4)
 
-    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: ClaimBudget) -> Verdict:
         """Check the slope of the error against T along each run."""
         theorem, n = find_theorem(self.subject.theorem), self.workers
-        errors = [self.errors(outcomes["decreasing", self.rate, s].curve) for s in budget.all_seeds]
-        limits = [theorem.at(n=n, T=T, L=1, mu=1, R2=1, sigma2=1, a=1) for T in T_DECREASING]
+        runs = budget.seed_outcomes(outcomes, "decreasing", self.lr_schedule)
+        errors = [self.errors(run.curve) for run in runs]
+        bounds = [theorem.at(n=n, T=T, L=1, mu=1, R2=1, sigma2=1, a=1) for T in T_DECREASING]
         where = f"T = {T_DECREASING[0]} .. {T_DECREASING[-1]}"
         reason = f"slope over {where}, n = {n}, {budget.describe(n)}"
-        verdict = check_exponent(self.subject, T_DECREASING, errors, rate_in(theorem, "T"), reason)
+        exponent = rate_exponent(theorem, "T")
+        verdict = check_exponent(self.subject, T_DECREASING, errors, exponent, reason)
         lines = (
             mean_line("measured", T_DECREASING, errors),
-            line(theorem.name, T_DECREASING, limits, "theory"),
+            line(theorem.name, T_DECREASING, bounds, "theory"),
         )
         return verdict.with_plots(
-            Series("Error", "rounds T", "|x - x*|^2", lines, log_x=True, log_y=True)
+            Plot("Error", "rounds T", "|x - x*|^2", lines, log_x=True, log_y=True)
         )
 
     def errors(self, curve: Any) -> list[float]:
@@ -129,7 +133,7 @@ class DecreasingStepRate(Claim):
 
 WITH_FEEDBACK = Subject("top-k with error feedback keeps the T^(-1/2) rate", "ef-sgd-convex")
 
-claims.register("exponent_in_T_remembered")(
+claims.register("exponent_in_T_remembered")(  # with error feedback
     TunedStepRate(
         compressor=f"ef+topk:{DENSITY}", first_step_size=0.05, min_rounds=256, subject=WITH_FEEDBACK
     )

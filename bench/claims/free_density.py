@@ -10,12 +10,12 @@ Broken if   communication is exposed where it is predicted to be hidden, or vice
 
 from dataclasses import dataclass
 
-from bench.claims import Budget, Claim, make_run, register
+from bench.claims import Claim, ClaimBudget, make_run, register
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict, check_equal
-from bench.output.series import Series, line
+from bench.output.series import Plot, line
 from mpiddl.arrays import Array
-from mpiddl.problems.quadratic import iso
+from mpiddl.problems.quadratic import isotropic_quadratic
 
 MIN_WORKERS = 2
 ENTRIES, ITEMSIZE, HIDDEN_FRACTION = 4000, 8, 0.2
@@ -33,25 +33,23 @@ class FreeDensity(Claim):
 
     subject = Subject("communication is hidden up to the predicted density", "theory.tradeoffs")
 
-    def jobs(self, budget: Budget) -> list[Job]:
+    def jobs(self, budget: ClaimBudget) -> list[Job]:
         """Return one run per density; simulated."""
         n = budget.workers(MIN_WORKERS)
-        problem, jobs = iso(n, budget.seed, d=ENTRIES), []
+        problem, jobs = isotropic_quadratic(n, budget.seed, d=ENTRIES), []
         for density in DENSITIES:
             text = f"ssp:1 / allreduce / ef+topk:{density} / whole / sgd:0.1"
-            run = make_run(text, problem, ROUNDS, compute=_gradient_seconds(budget))
+            run = make_run(text, problem, ROUNDS, compute_seconds=_gradient_seconds(budget))
             jobs.append(Job(("free_density", density), run, network=budget.network))
         return jobs
 
-    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: ClaimBudget) -> Verdict:
         """Count the densities at which communication is hidden or exposed as predicted."""
         from theory.tradeoffs import hidden_density
 
         n, compute = budget.workers(MIN_WORKERS), _gradient_seconds(budget)
-        al, be = budget.network.alpha, budget.network.beta  # seconds per message and per byte
-        cutoff = float(
-            hidden_density(self.scale * compute, n=n, b=ENTRIES, w=ITEMSIZE, al=al, be=be)
-        )
+        link = {"latency": budget.network.alpha, "byte_time": budget.network.beta}
+        cutoff = float(hidden_density(self.scale * compute, n=n, b=ENTRIES, w=ITEMSIZE, **link))
         times = [
             _steady_round_time(outcomes["free_density", one].curve["seconds"]) for one in DENSITIES
         ]
@@ -67,11 +65,11 @@ class FreeDensity(Claim):
             line("simulated", DENSITIES, [time / compute for time in times]),
             line("threshold", [cutoff, cutoff], [1, max(times) / compute], "theory"),
         )
-        plot = Series("Time per round", "density", "round time / gradient time", lines, log_x=True)
+        plot = Plot("Time per round", "density", "round time / gradient time", lines, log_x=True)
         return check_equal(self.subject, len(agrees), [sum(agrees)], reason).with_plots(plot)
 
 
-def _gradient_seconds(budget: Budget) -> float:
+def _gradient_seconds(budget: ClaimBudget) -> float:
     others, network = budget.workers(MIN_WORKERS) - 1, budget.network
     sent = HIDDEN_FRACTION * ENTRIES * ITEMSIZE * others
     return others.bit_length() * network.alpha + sent * network.beta

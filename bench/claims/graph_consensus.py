@@ -18,14 +18,14 @@ from functools import partial
 
 import numpy as np
 
-from bench.claims import Budget, Claim, find_theorem, make_run, register
+from bench.claims import Claim, ClaimBudget, find_theorem, make_run, register
 from bench.claims.spectral_gap import GRAPHS, SpectralGap, cycle, cycle_lam
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict, check_bound, worst
 from bench.harness.wrappers import ProblemWrapper
-from bench.output.series import Line, Series, line, mean_line
+from bench.output.series import LineData, Plot, line, mean_line
 from mpiddl.arrays import Array
-from mpiddl.problems.quadratic import iso
+from mpiddl.problems.quadratic import isotropic_quadratic
 
 WORKERS, ROUNDS, STEP_SIZE, SIGMA2, ZETA2 = 8, 60, 0.02, 0.01, 1.0
 ORDERS = ("atc", "cta")
@@ -36,7 +36,7 @@ class _ShiftedAlongMode(ProblemWrapper):
     """Noiseless gradients shifted by s_i = sqrt(n zeta2) mode_i; `mode` (n,) has unit norm."""
 
     def __init__(self, workers: int, seed: int, mode: Array) -> None:
-        super().__init__(iso(workers, seed, d=1, radius=0.0))
+        super().__init__(isotropic_quadratic(workers, seed, d=1, radius=0.0))
         self.shifts = np.sqrt(workers * ZETA2) * mode
 
     def batch(self, worker: int, step: int) -> Array:
@@ -66,31 +66,31 @@ class GraphConsensus(Claim):
         static = {graph: mode for graph, mode in modes.items() if len(cycle(graph, WORKERS)) == 1}
         return {graph: mode for graph, mode in static.items() if graph != "complete"}
 
-    def jobs(self, budget: Budget) -> list[Job]:
+    def jobs(self, budget: ClaimBudget) -> list[Job]:
         """Return one run per order and seed, and one per graph, simulated."""
-        noisy = partial(iso, WORKERS, sigma2=SIGMA2, zeta2=ZETA2)
+        noisy = partial(isotropic_quadratic, WORKERS, sigma2=SIGMA2, zeta2=ZETA2)
         jobs = []
         for order in ORDERS:
             text = VARIANT.format(f"{self.graph},order={order}", STEP_SIZE)
-            jobs += budget.per_seed(("graph_consensus", self.graph, order), text, noisy, ROUNDS)
+            jobs += budget.seed_jobs(("graph_consensus", self.graph, order), text, noisy, ROUNDS)
         for graph, mode in self.static_modes.items():
             problem = _ShiftedAlongMode(WORKERS, budget.seed, mode)
             run = make_run(VARIANT.format(graph, STEP_SIZE), problem, ROUNDS)
             jobs.append(Job(("graph_consensus", graph), run))
         return jobs
 
-    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: ClaimBudget) -> Verdict:
         """Compare the mean squared distances from the average model with their bounds."""
-        both, lines = [], list[Line]()
+        both, lines = [], list[LineData]()
         for order in ORDERS:
-            runs = budget.by_seed(outcomes, "graph_consensus", self.graph, order)
+            runs = budget.seed_outcomes(outcomes, "graph_consensus", self.graph, order)
             distances = [run.curve["consensus2"] for run in runs]
-            limit = _consensus_bound(order, cycle_lam(self.claimed, WORKERS))
-            limits = [limit] * len(distances)
-            both.append(check_bound(self.subject, [one[:-1].mean() for one in distances], limits))
+            bound = _consensus_bound(order, cycle_lam(self.claimed, WORKERS))
+            bounds = [bound] * len(distances)
+            both.append(check_bound(self.subject, [one[:-1].mean() for one in distances], bounds))
             rounds = range(ROUNDS + 1)
             lines.append(mean_line(order, rounds, distances))
-            lines.append(line(f"{order}, lemma", rounds, limit, "bound"))
+            lines.append(line(f"{order}, lemma", rounds, bound, "bound"))
         by_graph, plot = self.all_graphs(outcomes)
         tightest = worst(list(by_graph.values()))
         name = next(graph for graph, verdict in by_graph.items() if verdict is tightest)
@@ -99,26 +99,26 @@ class GraphConsensus(Claim):
             f"{both[1].measured:.2f} (cta), {budget.describe(WORKERS)}; of {len(by_graph)} graphs, "
             f"one run each, tightest on {name}, {tightest.measured:.2f}; n = {WORKERS}"
         )
-        noisy = Series("Consensus distance", "round", "|x_i - xbar|^2", tuple(lines))
+        noisy = Plot("Consensus distance", "round", "|x_i - xbar|^2", tuple(lines))
         return replace(worst([*both, tightest]), reason=reason).with_plots(noisy, plot)
 
-    def all_graphs(self, outcomes: Outcomes) -> tuple[dict[str, Verdict], Series]:
+    def all_graphs(self, outcomes: Outcomes) -> tuple[dict[str, Verdict], Plot]:
         """Return a verdict per graph, and a plot of consensus distance against spectral gap."""
         lams = {graph: cycle_lam(self.graphs[graph], WORKERS) for graph in self.static_modes}
         order = sorted(lams, key=lambda graph: -lams[graph])
         distances = [
             outcomes["graph_consensus", one].curve["consensus2"][:-1].mean() for one in order
         ]
-        limits = [_consensus_bound("atc", lams[graph], 0.0) for graph in order]
+        bounds = [_consensus_bound("atc", lams[graph], 0.0) for graph in order]
         verdicts = {
-            graph: check_bound(self.subject, [distance], [limit], exact=True)
-            for graph, distance, limit in zip(order, distances, limits, strict=True)
+            graph: check_bound(self.subject, [distance], [bound], exact=True)
+            for graph, distance, bound in zip(order, distances, bounds, strict=True)
         }
         x = [1 - lams[graph] for graph in order]
         names = " < ".join(graph.replace("weights=", "").replace(",", " ") for graph in order)
-        lines = line(f"measured: {names}", x, distances), line("lemma", x, limits, "bound")
+        lines = line(f"measured: {names}", x, distances), line("lemma", x, bounds, "bound")
         labels = "spectral gap 1 - lam", "|x_i - xbar|^2"
-        return verdicts, Series("All graphs", *labels, lines, log_x=True, log_y=True)
+        return verdicts, Plot("All graphs", *labels, lines, log_x=True, log_y=True)
 
 
 def _consensus_bound(order: str, lam: float, sigma2: float = SIGMA2) -> float:

@@ -15,12 +15,12 @@ from itertools import product
 
 import numpy as np
 
-from bench.claims import Budget, Claim, make_run, register
+from bench.claims import Claim, ClaimBudget, make_run, register
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Decision, Subject, Verdict, check_equal
-from bench.output.series import Series, line
+from bench.output.series import Plot, line
 from mpiddl.arrays import Array
-from mpiddl.problems.heta import Quadratics, heta
+from mpiddl.problems.heta import HeterogeneousQuadratics, rotated_quadratics
 
 WORKERS, ROUNDS, STEP_SIZE = 6, 140, 0.4
 GRAPH, SPECTRUM = "ring", tuple(float(a) for a in np.geomspace(0.25, 1.0, 6))
@@ -42,16 +42,16 @@ class Heterogeneity(Claim):
         "X = W (X - gam grad F(X))",
     )
 
-    def jobs(self, budget: Budget) -> list[Job]:
+    def jobs(self, budget: ClaimBudget) -> list[Job]:
         """Return one run per architecture and zeta2; without noise one seed is enough."""
         jobs = []
         for architecture, zeta2 in product((self.biased, *self.unbiased), ZETA2):
             text = f"bsp / {architecture} / identity / whole / sgd:{STEP_SIZE}"
-            run = make_run(text, _problem(budget.seed, zeta2), ROUNDS, every=4)
+            run = make_run(text, _problem(budget.seed, zeta2), ROUNDS, eval_every=4)
             jobs.append(Job(("heterogeneity", architecture, zeta2), run))
         return jobs
 
-    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: ClaimBudget) -> Verdict:
         """Check the final distances from the minimum."""
         names, errors = (self.biased, *self.unbiased), {}
         for name, zeta2 in product(names, ZETA2):
@@ -68,32 +68,29 @@ class Heterogeneity(Claim):
         ratios = [measured / value for measured, value in zip(stalled, exact, strict=True)]
         verdict = check_equal(self.subject, 1.0, ratios, reason, TOLERANCE)
         if not remaining < CONVERGED_DISTANCE:  # also catches NaN
-            verdict = replace(verdict, outcome=Decision.FAILS)
+            verdict = replace(verdict, decision=Decision.FAILS)
         rounds = outcomes["heterogeneity", self.biased, PLOTTED].curve["clock"]
         lines = [line(name, rounds, np.maximum(errors[name, PLOTTED], 1e-16)) for name in names]
         lines.append(line("fixed point of D-PSGD", rounds, exact[ZETA2.index(PLOTTED)], "theory"))
         final_lines = line(self.biased, ZETA2, stalled), line("fixed point", ZETA2, exact, "theory")
         label = "|x_i - x*|"
         return verdict.with_plots(
-            Series(f"Heterogeneity, zeta2 = {PLOTTED:g}", "round", label, tuple(lines), log_y=True),
-            Series("Bias of D-PSGD", "zeta2", label, final_lines),
+            Plot(f"Heterogeneity, zeta2 = {PLOTTED:g}", "round", label, tuple(lines), log_y=True),
+            Plot("Bias of D-PSGD", "zeta2", label, final_lines),
         )
 
 
-def _problem(seed: int, zeta2: float) -> Quadratics:
+def _problem(seed: int, zeta2: float) -> HeterogeneousQuadratics:
     """Return the problem; it has no noise, so the seed does not matter."""
-    problem: Quadratics = heta(
-        WORKERS, seed, zeta2=zeta2, spectrum=SPECTRUM, sigma2=0.0, radius=0.0
-    )
-    return problem
+    return rotated_quadratics(WORKERS, seed, zeta2=zeta2, spectrum=SPECTRUM, sigma2=0.0, radius=0.0)
 
 
-def _fixed_point_error(problem: Quadratics) -> float:
+def _fixed_point_error(problem: HeterogeneousQuadratics) -> float:
     """Return sqrt((1/n) sum |x_i - x*|^2) at the fixed point of D-PSGD."""
-    from theory.mixing import matrix
+    from theory.mixing import mixing_matrix
 
     n, d = WORKERS, problem.layout.size
-    w, zero = matrix(GRAPH, n), np.zeros(d)
+    w, zero = mixing_matrix(GRAPH, n), np.zeros(d)
     offset = -STEP_SIZE * np.stack([problem.full_gradient(zero, i) for i in range(n)])
     step = np.eye(d) - STEP_SIZE * problem.matrices
     iteration_matrix = np.einsum("ij,jkl->ikjl", w, step).reshape(n * d, n * d)

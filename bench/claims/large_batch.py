@@ -14,10 +14,10 @@ from functools import partial
 
 import numpy as np
 
-from bench.claims import Budget, Claim, register
+from bench.claims import Claim, ClaimBudget, register
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict, check_close
-from bench.output.series import Series, mean_line
+from bench.output.series import Plot, mean_line
 from mpiddl.problems import problem
 
 WORKERS, STEPS, SNAPSHOTS = 8, 256, 8
@@ -36,7 +36,7 @@ class LargeBatch(Claim):
     subject = Subject("n-fold batch and step size give the same loss", "linear scaling")
 
     @property
-    def kinds(self) -> dict[str, tuple[int, str]]:
+    def configurations(self) -> dict[str, tuple[int, str]]:
         """The number of workers and the step size of each configuration, by label."""
         scaled = f"{STEP_SIZE * self.scale!r}@warmup:{WARM_UP}"
         return {
@@ -45,20 +45,20 @@ class LargeBatch(Claim):
             f"{WORKERS} workers, the same step": (WORKERS, f"{STEP_SIZE}"),
         }
 
-    def jobs(self, budget: Budget) -> list[Job]:
+    def jobs(self, budget: ClaimBudget) -> list[Job]:
         """Return one run per configuration and seed."""
         jobs = []
-        for n, rate in self.kinds.values():
-            key, rounds = ("large_batch", n, rate), STEPS // n
+        for n, lr in self.configurations.values():
+            key, rounds = ("large_batch", n, lr), STEPS // n
             digits = partial(problem, "digits_mlp", n, batch=BATCH)
-            jobs += budget.per_seed(key, VARIANT.format(rate), digits, rounds, rounds // SNAPSHOTS)
+            jobs += budget.seed_jobs(key, VARIANT.format(lr), digits, rounds, rounds // SNAPSHOTS)
         return jobs
 
-    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: ClaimBudget) -> Verdict:
         """Compare the final loss under the scaled step size with that of one worker."""
         losses = {
-            kind: [run.curve["loss"] for run in budget.by_seed(outcomes, "large_batch", n, rate)]
-            for kind, (n, rate) in self.kinds.items()
+            label: [r.curve["loss"] for r in budget.seed_outcomes(outcomes, "large_batch", n, lr)]
+            for label, (n, lr) in self.configurations.items()
         }
         single, scaled, unscaled = ([curve[-1] for curve in curves] for curves in losses.values())
         reason = (
@@ -67,7 +67,7 @@ class LargeBatch(Claim):
             f"{budget.describe(WORKERS)}"
         )
         samples = np.arange(SNAPSHOTS + 1) * (STEPS // SNAPSHOTS) * BATCH
-        lines = tuple(mean_line(kind, samples, curves) for kind, curves in losses.items())
+        lines = tuple(mean_line(label, samples, curves) for label, curves in losses.items())
         return check_close(self.subject, scaled, single, reason, TOLERANCE).with_plots(
-            Series("Batches of n times 32 images", "samples", "loss", lines, log_y=True)
+            Plot("Batches of n times 32 images", "samples", "loss", lines, log_y=True)
         )

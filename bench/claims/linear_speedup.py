@@ -13,12 +13,12 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 
-from bench.claims import Budget, Claim, find_theorem, rate_in, register
+from bench.claims import Claim, ClaimBudget, find_theorem, rate_exponent, register
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict, check_exponent
-from bench.output.series import Series, line, mean_line
+from bench.output.series import Plot, line, mean_line
 from mpiddl.problems import Problem
-from mpiddl.problems.quadratic import iso
+from mpiddl.problems.quadratic import isotropic_quadratic
 
 VARIANT, STEP_SIZE = "bsp / allreduce / identity / whole / sgd:0.5", 0.5
 ROUNDS, BURN_IN = 24, 12
@@ -28,9 +28,9 @@ MIN_WORKERS = 8  # n goes at least this far: a slope through fewer points is unr
 @register("linear_speedup")
 @dataclass(frozen=True)
 class LinearSpeedup(Claim):
-    """The claim; `problem` builds the problem from a number of workers and a seed."""
+    """The claim on `problem(workers, seed)`."""
 
-    problem: Callable[[int, int], Problem] = partial(iso, d=400)
+    problem: Callable[[int, int], Problem] = partial(isotropic_quadratic, d=400)
 
     subject = Subject("n workers divide the variance by n", "bsp-sc-const")
 
@@ -38,29 +38,29 @@ class LinearSpeedup(Claim):
         """Return the powers of two up to the larger of `ranks` and `MIN_WORKERS`."""
         return [1 << k for k in range(max(ranks, MIN_WORKERS).bit_length())]
 
-    def jobs(self, budget: Budget) -> list[Job]:
+    def jobs(self, budget: ClaimBudget) -> list[Job]:
         """Return one run per size and seed."""
         jobs = []
         for n in self.sizes(budget.ranks):
             problem = partial(self.problem, n)
-            jobs += budget.per_seed(("linear_speedup", n), VARIANT, problem, ROUNDS)
+            jobs += budget.seed_jobs(("linear_speedup", n), VARIANT, problem, ROUNDS)
         return jobs
 
-    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: ClaimBudget) -> Verdict:
         """Compare the slope in n with the theorem's exponent."""
         theorem, sizes = find_theorem(self.subject.theorem), self.sizes(budget.ranks)
         errors = [
             [outcomes["linear_speedup", n, seed].curve["distance2"][BURN_IN:].mean() for n in sizes]
             for seed in budget.all_seeds
         ]
-        limits = [
+        bounds = [
             theorem.at(n=n, T=ROUNDS, gam=STEP_SIZE, L=1, mu=1, R2=1, sigma2=1) for n in sizes
         ]
         reason = (
             f"slope of the error over n = {sizes[0]} .. {sizes[-1]}, {budget.describe(MIN_WORKERS)}"
         )
-        verdict = check_exponent(self.subject, sizes, errors, rate_in(theorem, "n"), reason)
-        lines = mean_line("measured", sizes, errors), line(theorem.name, sizes, limits, "theory")
+        verdict = check_exponent(self.subject, sizes, errors, rate_exponent(theorem, "n"), reason)
+        lines = mean_line("measured", sizes, errors), line(theorem.name, sizes, bounds, "theory")
         return verdict.with_plots(
-            Series("Stationary error", "workers n", "|x - x*|^2", lines, log_x=True, log_y=True)
+            Plot("Stationary error", "workers n", "|x - x*|^2", lines, log_x=True, log_y=True)
         )

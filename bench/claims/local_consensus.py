@@ -1,9 +1,9 @@
 """The consensus distance of local SGD stays within its bound.
 
 Theorem     the consensus lemma of local-sgd-nonconvex: the mean over steps of (1/n) sum
-            |x_i - xbar|^2 is at most the mean over k < H of (drift_k + spread_k)^2. After k local
+            |x_i - xbar|^2 is at most the mean over k < H of (drift_k + noise_k)^2. After k local
             steps, drift_k bounds the distance due to heterogeneity, which accumulates linearly, and
-            spread_k that due to noise, which accumulates in quadrature
+            noise_k that due to noise, which accumulates in quadrature
 Problem     `NonConvex`, a synthetic function, with zeta2 = 1
 Measured    that mean at the points where gradients are evaluated, relative to the bound
 Broken if   workers average less often than claimed
@@ -14,10 +14,10 @@ from functools import partial
 
 import numpy as np
 
-from bench.claims import Budget, Claim, find_theorem, register
+from bench.claims import Claim, ClaimBudget, find_theorem, register
 from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.harness.judge import Subject, Verdict, check_bound
-from bench.output.series import Series, line, mean_line
+from bench.output.series import Plot, line, mean_line
 from mpiddl.arrays import Array
 from mpiddl.problems.nonconvex import NonConvex
 
@@ -35,21 +35,21 @@ class LocalConsensus(Claim):
 
     subject = Subject("local SGD meets its consensus bound", "local-sgd-nonconvex")
 
-    def jobs(self, budget: Budget) -> list[Job]:
+    def jobs(self, budget: ClaimBudget) -> list[Job]:
         """Return one run per seed."""
         text = f"local:{self.period} / allreduce / identity / whole / sgd:{STEP_SIZE}"
         key, rounds = ("local_consensus", self.period), STEPS // self.period
-        return budget.per_seed(key, text, PROBLEM, rounds, every=None, traced=True)
+        return budget.seed_jobs(key, text, PROBLEM, rounds, eval_every=None, traced=True)
 
-    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: ClaimBudget) -> Verdict:
         """Compare the mean squared distance from the average model with its bound."""
-        runs = budget.by_seed(outcomes, "local_consensus", self.period)
+        runs = budget.seed_outcomes(outcomes, "local_consensus", self.period)
         distances = [_consensus_distances(run) for run in runs]
         reason = (
             f"|x_i - xbar|^2 / bound, H = {self.claimed}, n = {WORKERS}, {budget.describe(WORKERS)}"
         )
-        limits = [_consensus_bound(self.claimed)] * len(runs)
-        verdict = check_bound(self.subject, [one.mean() for one in distances], limits, reason)
+        bounds = [_consensus_bound(self.claimed)] * len(runs)
+        verdict = check_bound(self.subject, [one.mean() for one in distances], bounds, reason)
         by_local_step = [by_step.reshape(-1, self.period).mean(axis=0) for by_step in distances]
         steps = range(1, self.claimed)
         per_step = [
@@ -61,7 +61,7 @@ class LocalConsensus(Claim):
             line("lemma", steps, per_step, "bound"),
         )
         return verdict.with_plots(
-            Series("Worker drift", "steps since the last average", "|x_i - xbar|^2", lines)
+            Plot("Worker drift", "steps since the last average", "|x_i - xbar|^2", lines)
         )
 
 
@@ -80,6 +80,6 @@ def _consensus_bound(period: int) -> float:
 
 
 def _consensus_distances(run: Outcome) -> Array:
-    """Return (1/n) sum |y_i - ybar|^2, (T,); worker i evaluates its gradient at y_i."""
-    models = np.stack([trace.y for trace in run.traces])
+    """Return (1/n) sum |x_i - xbar|^2 at the points where gradients are evaluated, (T,)."""
+    models = np.stack([trace.query_points for trace in run.traces])
     return ((models - models.mean(axis=0)) ** 2).sum(axis=2).mean(axis=0)

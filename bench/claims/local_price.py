@@ -13,10 +13,10 @@ from functools import partial
 
 import numpy as np
 
-from bench.claims import Budget, Claim, find_theorem, register
+from bench.claims import Claim, ClaimBudget, find_theorem, register
 from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.harness.judge import Subject, Verdict, check_bound, require_control_fails
-from bench.output.series import Series, line, mean_line
+from bench.output.series import Plot, line, mean_line
 from mpiddl.problems.softplus import Softplus
 
 WORKERS, STEPS, STEP_SIZE, SIGMA2, DIM = 4, 160, 0.4, 40.0, 40
@@ -34,23 +34,24 @@ class LocalPrice(Claim):
 
     subject = Subject("local steps raise the loss within the bound", "local-sgd-convex-iid")
 
-    def jobs(self, budget: Budget) -> list[Job]:
+    def jobs(self, budget: ClaimBudget) -> list[Job]:
         """Return one run per period and seed."""
         jobs = []
         for period in dict.fromkeys(self.periods):
             key, text = ("local_price", period), VARIANT.format(period, STEP_SIZE)
-            jobs += budget.per_seed(key, text, PROBLEM, STEPS // period, every=None, traced=True)
+            rounds = STEPS // period
+            jobs += budget.seed_jobs(key, text, PROBLEM, rounds, eval_every=None, traced=True)
         return jobs
 
-    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: ClaimBudget) -> Verdict:
         """Compare the loss at the longest period with the bound and with period 1."""
         gaps = [
             [mean_gap(outcomes["local_price", period, seed]) for period in self.periods]
             for seed in budget.all_seeds
         ]
-        limits = [gap_bound(period) for period in self.claimed]
+        bounds = [gap_bound(period) for period in self.claimed]
         longest = [row[-1] for row in gaps]
-        vs_bound = check_bound(self.subject, longest, limits[-1])
+        vs_bound = check_bound(self.subject, longest, bounds[-1])
         vs_bsp = check_bound(self.subject, longest, [row[0] for row in gaps])
         reason = (
             f"(f(xbar) - f*) / bound, H = {self.claimed[-1]}; it is {vs_bsp.measured:.3g} times "
@@ -58,17 +59,17 @@ class LocalPrice(Claim):
         )
         lines = (
             mean_line("measured", self.claimed, gaps),
-            line(self.subject.theorem, self.claimed, limits, "bound"),
+            line(self.subject.theorem, self.claimed, bounds, "bound"),
         )
         return replace(require_control_fails(vs_bound, vs_bsp), reason=reason).with_plots(
-            Series("Loss of local steps", "H", "f(xbar) - f*", lines, log_x=True, log_y=True)
+            Plot("Loss of local steps", "H", "f(xbar) - f*", lines, log_x=True, log_y=True)
         )
 
 
 def mean_gap(run: Outcome) -> float:
     """Return the mean over steps of f(xbar) - f*."""
     problem = run.job.run.problem
-    means = np.mean([trace.y for trace in run.traces], axis=0)
+    means = np.mean([trace.query_points for trace in run.traces], axis=0)
     losses = [problem.loss(x) for x in means]
     return float(np.mean(losses)) - (problem.constants.f_star or 0.0)
 

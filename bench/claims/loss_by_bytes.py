@@ -16,10 +16,10 @@ from functools import cache
 
 import numpy as np
 
-from bench.claims import Budget, Claim, gaps, register
+from bench.claims import Claim, ClaimBudget, loss_gaps, register
 from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.harness.judge import Subject, Verdict, check_bound, worst
-from bench.output.series import Series, mean_line
+from bench.output.series import Plot, mean_line
 from mpiddl.problems import Problem, problem
 
 WORKERS, BATCH, STEP_SIZE = 4, 128, 1.0
@@ -49,22 +49,23 @@ class LossByBytes(Claim):
         "at equal bytes, EF compression reaches a lower loss", "empirical, no theorem"
     )
 
-    def channels(self, budget: Budget) -> tuple[str, ...]:
+    def channels(self, budget: ClaimBudget) -> tuple[str, ...]:
         """Return the compressor strings, starting with the uncompressed baseline."""
         return UNCOMPRESSED, *self.plotted, *(() if budget.quick else self.others)
 
-    def jobs(self, budget: Budget) -> list[Job]:
+    def jobs(self, budget: ClaimBudget) -> list[Job]:
         """Return one run per compressor and seed."""
         jobs = []
         for channel in self.channels(budget):
             text = f"bsp / allreduce / {channel} / whole / sgd:{STEP_SIZE:g}"
-            jobs += budget.per_seed(("loss_by_bytes", channel), text, _problem, ROUNDS)
+            jobs += budget.seed_jobs(("loss_by_bytes", channel), text, _problem, ROUNDS)
         return jobs
 
-    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: ClaimBudget) -> Verdict:
         """Check that no compressor has a higher loss than the baseline."""
         uncompressed, *compressed = (
-            budget.by_seed(outcomes, "loss_by_bytes", channel) for channel in self.channels(budget)
+            budget.seed_outcomes(outcomes, "loss_by_bytes", channel)
+            for channel in self.channels(budget)
         )
         max_bytes = uncompressed[0].curve["bytes"][BUDGET]
         baseline = [gap_at(one, max_bytes) for one in uncompressed]
@@ -79,14 +80,14 @@ class LossByBytes(Claim):
         )
         names = "uncompressed", *self.plotted
         lines = (
-            mean_line(name, runs[0].curve["bytes"][1:], [gaps(one)[1:] for one in runs])
+            mean_line(name, runs[0].curve["bytes"][1:], [loss_gaps(one)[1:] for one in runs])
             for name, runs in zip(names, (uncompressed, *compressed), strict=False)
         )
         return replace(worst(verdicts), reason=reason).with_plots(
-            Series("Loss by bytes", "bytes", "f - f*", tuple(lines), log_x=True, log_y=True)
+            Plot("Loss by bytes", "bytes", "f - f*", tuple(lines), log_x=True, log_y=True)
         )
 
 
 def gap_at(run: Outcome, max_bytes: float) -> float:
     """Return f - f* at the last round within a budget of `max_bytes` bytes."""
-    return float(gaps(run)[np.searchsorted(run.curve["bytes"], max_bytes, side="right") - 1])
+    return float(loss_gaps(run)[np.searchsorted(run.curve["bytes"], max_bytes, side="right") - 1])

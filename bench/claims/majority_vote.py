@@ -17,14 +17,15 @@ from typing import Any
 
 import numpy as np
 
-from bench.claims import Budget, Claim, find_theorem, register
+from bench.claims import Claim, ClaimBudget, find_theorem, register
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict, check_exponent
-from bench.output.series import Series, line, mean_line
+from bench.output.series import Plot, line, mean_line
 from mpiddl.problems import Problem
 from mpiddl.problems.huber import PseudoHuber
 
 WORKERS, ROUNDS, STEP_SIZE = (7, 15, 31), 16, 1e-3
+# Workers send unscaled signs, and the server steps along the sign of their mean.
 VARIANT = f"bsp / ps:servers=1,down=diff+sign / signs / whole / signs:{STEP_SIZE}"
 DIM, TIP = 2000, 0.01  # dimension, and width of the cone's smoothed tip
 GRADIENT = np.geomspace(0.003, 3, DIM)  # the noise of each entry has standard deviation 1
@@ -34,21 +35,21 @@ CONE = partial(PseudoHuber, spectrum=GRADIENT / TIP, c=TIP, sigma2=DIM, radius=D
 @register("majority_vote")
 @dataclass(frozen=True)
 class MajorityVote(Claim):
-    """The claim; `problem` builds the problem from a number of workers and a seed."""
+    """The claim on `problem(workers, seed)`."""
 
     problem: Callable[[int, int], Problem] = CONE
 
     subject = Subject("majority-vote error falls as n^(-1/2)", "sign-majority")
 
-    def jobs(self, budget: Budget) -> list[Job]:
+    def jobs(self, budget: ClaimBudget) -> list[Job]:
         """Return one run per size and seed."""
         jobs = []
         for n in WORKERS:
-            problem = partial(self.problem, n)
-            jobs += budget.per_seed(("majority_vote", n), VARIANT, problem, ROUNDS, every=ROUNDS)
+            key, problem = ("majority_vote", n), partial(self.problem, n)
+            jobs += budget.seed_jobs(key, VARIANT, problem, ROUNDS, eval_every=ROUNDS)
         return jobs
 
-    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: ClaimBudget) -> Verdict:
         """Compare the slope in n with that of the bound's noise floor."""
         theorem = find_theorem(self.subject.theorem)
         costs = [
@@ -59,7 +60,7 @@ class MajorityVote(Claim):
         reason = f"slope of the cost of sign errors, n = 7 .. 31, {budget.describe(WORKERS[0] + 1)}"
         lines = mean_line("measured", WORKERS, costs), line(theorem.name, WORKERS, floors, "bound")
         return check_exponent(self.subject, WORKERS, costs, -0.5, reason).with_plots(
-            Series("Sign errors", "workers n", "cost of sign errors", lines, log_x=True, log_y=True)
+            Plot("Sign errors", "workers n", "cost of sign errors", lines, log_x=True, log_y=True)
         )
 
 

@@ -17,12 +17,12 @@ from dataclasses import dataclass, replace
 
 import numpy as np
 
-from bench.claims import Budget, Claim, make_run, register
+from bench.claims import Claim, ClaimBudget, make_run, register
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Decision, Subject, Verdict, check_equal
-from bench.output.series import Series, line
+from bench.output.series import Plot, line
 from mpiddl.arrays import Array
-from mpiddl.problems.quadratic import het
+from mpiddl.problems.quadratic import shifted_quadratics
 
 WORKERS, PERIOD, ROUNDS = 4, 4, 320
 SPECTRUM = np.geomspace(0.003, 1.0, 10)
@@ -44,18 +44,18 @@ class OuterMomentum(Claim):
         "outer momentum contracts by its spectral radius and saves rounds", "heavy-ball recursion"
     )
 
-    def jobs(self, budget: Budget) -> list[Job]:
+    def jobs(self, budget: ClaimBudget) -> list[Job]:
         """Return one noiseless run with momentum and one without."""
         jobs = []
         for beta in dict.fromkeys((self.beta, 0.0)):
             inner, outer = _best_step_sizes(beta)
             optimizers = f"sgd:{inner!r}>momentum:{outer!r},beta={beta}"
             text = f"local:{PERIOD} / allreduce / identity / whole / {optimizers}"
-            problem = het(WORKERS, budget.seed, spectrum=SPECTRUM, sigma2=0.0)
+            problem = shifted_quadratics(WORKERS, budget.seed, spectrum=SPECTRUM, sigma2=0.0)
             jobs.append(Job(("outer_momentum", beta), make_run(text, problem, ROUNDS)))
         return jobs
 
-    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: ClaimBudget) -> Verdict:
         """Check the contraction rate near the target, and that momentum reaches it first."""
         errors = np.sqrt(outcomes["outer_momentum", self.beta].curve["distance2"])
         baseline = np.sqrt(outcomes["outer_momentum", 0.0].curve["distance2"])
@@ -70,7 +70,7 @@ class OuterMomentum(Claim):
         rates = [float(rate) for rate in tail[1:] / tail[:-1]]
         verdict = check_equal(self.subject, predicted, rates, reason, TOLERANCE)
         if not with_momentum < without:
-            verdict = replace(verdict, outcome=Decision.FAILS)
+            verdict = replace(verdict, decision=Decision.FAILS)
         rounds = np.arange(with_momentum + 1)
         predicted_curve = tail[-1] * predicted ** (rounds - with_momentum)
         lines = (
@@ -79,7 +79,7 @@ class OuterMomentum(Claim):
             line("radius", rounds, predicted_curve, "theory"),
             line("target", np.arange(without + 1), TARGET * baseline[0], "theory"),
         )
-        return verdict.with_plots(Series("Outer momentum", "round", "|x - x*|", lines, log_y=True))
+        return verdict.with_plots(Plot("Outer momentum", "round", "|x - x*|", lines, log_y=True))
 
 
 def spectral_radius(beta: float, inner: float | Array, outer: float | Array) -> Array:

@@ -18,11 +18,11 @@ from itertools import product
 
 import numpy as np
 
-from bench.claims import Budget, Claim, check_ratio, register
+from bench.claims import Claim, ClaimBudget, check_ratio, register
 from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.harness.judge import Subject, Verdict, check_bound, worst
 from bench.harness.timelines.model import schedule_runs, two_worker_costs
-from bench.output.series import Series, line
+from bench.output.series import Plot, line
 from mpiddl.comm.simulated import Network
 from mpiddl.schedule import schedules
 
@@ -45,17 +45,17 @@ class Overlap(Claim):
         "theory.least_step",
     )
 
-    def jobs(self, budget: Budget) -> list[Job]:
+    def jobs(self, budget: ClaimBudget) -> list[Job]:
         """Return one run per setting and schedule; simulated."""
         network = _slow_network(budget)
         jobs = []
         for (length, transfer), work in product(TRANSFER_RATIOS.items(), WORK_RATIOS):
             for name, run in schedule_runs(network, transfer, work).items():
-                shorter = replace(run, clocks=ROUNDS, every=ROUNDS)
+                shorter = replace(run, rounds=ROUNDS, eval_every=ROUNDS)
                 jobs.append(Job(("overlap", length, work, name), shorter, network=network))
         return jobs
 
-    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: ClaimBudget) -> Verdict:
         """Compare every run with the lower bound, and the planned runs with `whole`."""
         vs_bound, vs_whole, plots = [], [], []
         for length in TRANSFER_RATIOS:
@@ -85,17 +85,17 @@ class Overlap(Claim):
         return check_bound(self.subject, [seconds], [limit], exact=True)
 
 
-def _slow_network(budget: Budget) -> Network:
+def _slow_network(budget: ClaimBudget) -> Network:
     network = budget.network
     return Network(network.alpha, SLOWDOWN * network.beta, SLOWDOWN * network.gamma)
 
 
 def _step_seconds(run: Outcome) -> float:
-    return float(run.curve["seconds"][-1]) / run.job.run.clocks
+    return float(run.curve["seconds"][-1]) / run.job.run.rounds
 
 
-def _min_step_time(budget: Budget, length: str, work: float) -> float:
-    from theory.least_step import least_step
+def _min_step_time(budget: ClaimBudget, length: str, work: float) -> float:
+    from theory.least_step import min_step_time
 
     network = _slow_network(budget)
     alpha, beta = two_worker_costs(network)
@@ -103,11 +103,11 @@ def _min_step_time(budget: Budget, length: str, work: float) -> float:
     forward, backward = run.layer_seconds(0, 0)
     itemsize = np.dtype(run.problem.dtype).itemsize
     transfer_times = [beta * itemsize * size for size in run.problem.layout.sizes]
-    return least_step(forward, backward, transfer_times, alpha)
+    return min_step_time(forward, backward, transfer_times, alpha)
 
 
-def _plot(length: str, ratios: Mapping[str, Sequence[float]]) -> Series:
+def _plot(length: str, ratios: Mapping[str, Sequence[float]]) -> Plot:
     lines = [line(name, WORK_RATIOS, steps) for name, steps in ratios.items()]
     lines.append(line("theory.least_step", WORK_RATIOS, 1.0, "bound"))
     labels = "gradient time / message time", "step time / lower bound"
-    return Series(f"Step time, {length} vectors", *labels, tuple(lines), log_x=True, log_y=True)
+    return Plot(f"Step time, {length} vectors", *labels, tuple(lines), log_x=True, log_y=True)

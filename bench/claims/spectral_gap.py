@@ -17,15 +17,15 @@ from typing import Any
 
 import numpy as np
 
-from bench.claims import Budget, Claim, find_theorem, make_run, register
+from bench.claims import Claim, ClaimBudget, find_theorem, make_run, register
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict, check_equal
 from bench.harness.wrappers import PureAveraging
-from bench.output.series import Series, line
+from bench.output.series import Plot, line
 from mpiddl.architecture import architectures
 from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
-from mpiddl.problems.quadratic import iso
+from mpiddl.problems.quadratic import isotropic_quadratic
 
 GRAPHS = (
     "complete",
@@ -79,7 +79,7 @@ class SlowestMode(PureAveraging):
     """Pure averaging along `mode` (n,): worker i starts at x0 - mode_i."""
 
     def __init__(self, workers: int, seed: int, mode: Array) -> None:
-        super().__init__(iso(workers, seed, d=1))
+        super().__init__(isotropic_quadratic(workers, seed, d=1))
         self.mode = mode
 
     def batch(self, worker: int, step: int) -> Array:
@@ -101,7 +101,7 @@ class SpectralGap(Claim):
         feasible = [graph for graph in self.graphs if cycle(graph, n)]
         return {graph: np.linalg.svd(cycle_product(graph, n) - 1 / n)[2][0] for graph in feasible}
 
-    def jobs(self, budget: Budget) -> list[Job]:
+    def jobs(self, budget: ClaimBudget) -> list[Job]:
         """Return one run of pure averaging per graph."""
         n = budget.workers(MIN_WORKERS)
         jobs = []
@@ -111,7 +111,7 @@ class SpectralGap(Claim):
             jobs.append(budget.job(("spectral_gap", graph), run))
         return jobs
 
-    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: ClaimBudget) -> Verdict:
         """Count the graphs on which every contraction is the predicted one."""
         theorem = find_theorem(self.subject.theorem)
         n, lines, matches = budget.workers(MIN_WORKERS), [], 0
@@ -128,5 +128,5 @@ class SpectralGap(Claim):
         count = len(self.modes(n))
         reason = f"graphs (of {count}) where every step matches lam within {TOLERANCE:g}; n = {n}"
         return check_equal(self.subject, count, [matches], reason).with_plots(
-            Series("Consensus distance", "round", "|X - J X|", tuple(lines), log_y=True)
+            Plot("Consensus distance", "round", "|X - J X|", tuple(lines), log_y=True)
         )

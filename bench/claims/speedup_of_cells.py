@@ -23,14 +23,22 @@ from typing import Any
 
 import numpy as np
 
-from bench.claims import Budget, Claim, check_ratio, delayed_errors, find_theorem, rate_in, register
+from bench.claims import (
+    Claim,
+    ClaimBudget,
+    check_ratio,
+    delayed_errors,
+    event_column,
+    find_theorem,
+    rate_exponent,
+    register,
+)
 from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.harness.judge import Decision, Subject, Verdict, check_exponent, decide, undecided, worst
-from bench.output.series import Series, line, mean_line
+from bench.output.series import Plot, line, mean_line
 from bench.perfmodel.cluster import NETWORKS
-from mpiddl.event_log import FIELDS
 from mpiddl.problems import Problem
-from mpiddl.problems.quadratic import iso
+from mpiddl.problems.quadratic import isotropic_quadratic
 from mpiddl.stragglers import parse
 from mpiddl.train import Run
 from mpiddl.variant import Variant
@@ -64,13 +72,13 @@ STATIONARY_ROUNDS = 100  # rounds needed to reach the stationary state
 @register("speedup_of_cells")
 @dataclass(frozen=True)
 class SpeedupOfCells(Claim):
-    """The claim; `problem` builds the problem from a number of workers and a seed."""
+    """The claim on `problem(workers, seed)`."""
 
-    problem: Callable[[int, int], Problem] = partial(iso, d=DIM, radius=0.0)
+    problem: Callable[[int, int], Problem] = partial(isotropic_quadratic, d=DIM, radius=0.0)
 
     subject = Subject("all twelve cells have linear speedup", "bsp-sc-const")
 
-    def jobs(self, budget: Budget) -> list[Job]:
+    def jobs(self, budget: ClaimBudget) -> list[Job]:
         """Return one run per cell, size and seed; simulated."""
         seeds, sizes = _seeds_and_sizes(budget)
         return [
@@ -84,10 +92,10 @@ class SpeedupOfCells(Claim):
         """Return one run of `STEPS` gradients per worker."""
         variant = Variant.parse(f"{cell} / identity / whole / sgd:{STEP_SIZE}")
         rounds = STEPS // variant.sync.period
-        every = max(1, SNAPSHOT_STEPS // variant.sync.period)
-        return Run(variant, self.problem(n, seed), rounds, every, parse(COMPUTE_TIMES, seed))
+        eval_every = max(1, SNAPSHOT_STEPS // variant.sync.period)
+        return Run(variant, self.problem(n, seed), rounds, eval_every, parse(COMPUTE_TIMES, seed))
 
-    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: ClaimBudget) -> Verdict:
         """Check the slope of every cell, and return the worst verdict."""
         seeds, sizes = _seeds_and_sizes(budget)
         runs = {
@@ -95,20 +103,20 @@ class SpeedupOfCells(Claim):
             for cell in CELLS
         }
         errors = {cell: [[error(one) for one in row] for row in runs[cell]] for cell in CELLS}
-        rate = rate_in(find_theorem(self.subject.theorem), "n")
+        rate = rate_exponent(find_theorem(self.subject.theorem), "n")
         slopes = {
             cell: _within_tolerance(check_exponent(self.subject, sizes, errors[cell], rate, ""))
             for cell in CELLS
         }
         verdict = worst([*slopes.values()])
         cell = next(cell for cell in CELLS if slopes[cell] is verdict)
-        held = sum(one.outcome is Decision.HOLDS for one in slopes.values())
+        held = sum(one.decision is Decision.HOLDS for one in slopes.values())
         mixing = {
             cell: worst([self._check_mixing(column) for column in zip(*runs[cell], strict=True)])
             for cell in CELLS
         }
         widest = worst([*mixing.values()])
-        if widest.outcome is not Decision.HOLDS:
+        if widest.decision is not Decision.HOLDS:
             verdict = worst([verdict, widest])
         reason = (
             f"slope over n = {sizes[0]} .. {sizes[-1]} in the worst cell, {cell}; "
@@ -129,14 +137,14 @@ class SpeedupOfCells(Claim):
         return check_ratio(self.subject, final, [isolated] * len(runs), MAX_CONSENSUS_RATIO)
 
 
-def _seeds_and_sizes(budget: Budget) -> tuple[Sequence[int], Sequence[int]]:
+def _seeds_and_sizes(budget: ClaimBudget) -> tuple[Sequence[int], Sequence[int]]:
     return (budget.all_seeds, QUICK_SIZES) if budget.quick else (budget.all_seeds[:SEEDS], SIZES)
 
 
 def _within_tolerance(slope: Verdict) -> Verdict:
     """Return `slope`, judged by whether its interval is within `TOLERANCE` of the prediction."""
     low, high = slope.predicted - TOLERANCE, slope.predicted + TOLERANCE
-    return replace(slope, outcome=decide(slope.low, slope.high, low, high))
+    return replace(slope, decision=decide(slope.low, slope.high, low, high))
 
 
 def error(run: Outcome) -> float:
@@ -147,9 +155,8 @@ def error(run: Outcome) -> float:
 
 def _step_size_admissible(run: Outcome) -> bool:
     """Return whether the step size satisfies asgd-nonconvex for the logged delays."""
-    assert run.event_log is not None
-    n, delays = run.job.run.problem.workers, Delays.of(run.event_log[:, FIELDS.index("delay")])
-    delay_terms = {"taumax": delays.longest, "tauC": delays.concurrency, "tauavg": delays.mean}
+    n, delays = run.job.run.problem.workers, Delays.of(event_column(run, "delay"))
+    delay_terms = {"taumax": delays.max_delay, "tauC": delays.concurrency, "tauavg": delays.mean}
     symbols = {"T": STEPS * n, "gam": STEP_SIZE / n, "L": 1.0, "sigma2": 1.0, "Delta": 0.0}
     return not find_theorem("asgd-nonconvex").violated_conditions(**symbols, **delay_terms)
 
@@ -160,7 +167,7 @@ def stationary_error(n: int, delay: int = 0) -> float:
     return float(delayed_errors(read_at, STEP_SIZE, 1, 1.0 / n)[-1])
 
 
-def _plots(sizes: Sequence[int], errors: Mapping[str, Any]) -> tuple[Series, Series]:
+def _plots(sizes: Sequence[int], errors: Mapping[str, Any]) -> tuple[Plot, Plot]:
     unit = stationary_error(1)
     scaled = {cell: np.array(errors[cell]) * np.array(sizes) / unit for cell in CELLS}
     ratios = {
@@ -173,6 +180,6 @@ def _plots(sizes: Sequence[int], errors: Mapping[str, Any]) -> tuple[Series, Ser
     scaled_lines += [line(label, sizes, value, "theory") for label, value in ratios.items()]
     relative = "n |x - x*|^2, relative to bsp"
     return (
-        Series("Twelve cells", "workers n", "|x - x*|^2", tuple(lines), log_x=True, log_y=True),
-        Series("Twelve cells, times n", "workers n", relative, tuple(scaled_lines), log_x=True),
+        Plot("Twelve cells", "workers n", "|x - x*|^2", tuple(lines), log_x=True, log_y=True),
+        Plot("Twelve cells, times n", "workers n", relative, tuple(scaled_lines), log_x=True),
     )

@@ -13,11 +13,11 @@ from functools import partial
 
 import numpy as np
 
-from bench.claims import Budget, Claim, events, make_run, register
+from bench.claims import Claim, ClaimBudget, event_column, make_run, register
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Decision, Subject, Verdict, check_equal
-from bench.output.series import Line, Series, line
-from mpiddl.problems.quadratic import iso
+from bench.output.series import LineData, Plot, line
+from mpiddl.problems.quadratic import isotropic_quadratic
 from mpiddl.runtime.record import COLUMNS
 from theory.dynamics.events import SPEED_MODELS, Durations, Ints
 
@@ -42,21 +42,22 @@ class Staleness(Claim):
 
     subject = Subject("under ssp:3 the maximum staleness is 3", "definition of SSP")
 
-    def jobs(self, budget: Budget) -> list[Job]:
+    def jobs(self, budget: ClaimBudget) -> list[Job]:
         """Return one run per seed."""
         text = f"{self.variant} / ps:servers=1 / identity / whole / sgd:0.1"
         jobs = []
         for seed in budget.all_seeds:
             compute = partial(gradient_seconds, SPEED_MODELS["random"](WORKERS, seed))
-            run = make_run(text, iso(WORKERS, seed), ROUNDS, every=None, compute=compute)
+            problem = isotropic_quadratic(WORKERS, seed)
+            run = make_run(text, problem, ROUNDS, eval_every=None, compute_seconds=compute)
             jobs.append(budget.job(("staleness", self.variant, seed), run))
         return jobs
 
-    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: ClaimBudget) -> Verdict:
         """Check the maximum staleness and the maximum delay."""
-        runs = budget.by_seed(outcomes, "staleness", self.variant)
-        staleness = np.concatenate([events(run, "staleness") for run in runs])
-        delay = np.concatenate([events(run, "delay") for run in runs])
+        runs = budget.seed_outcomes(outcomes, "staleness", self.variant)
+        staleness = np.concatenate([event_column(run, "staleness") for run in runs])
+        delay = np.concatenate([event_column(run, "delay") for run in runs])
         max_delay = (2 * self.claimed + 1) * (WORKERS - 1)
         reason = (
             f"maximum staleness in {staleness.size} pulls; maximum delay {delay.max()}, bound "
@@ -64,13 +65,13 @@ class Staleness(Claim):
         )
         verdict = check_equal(self.subject, self.claimed, [int(staleness.max())], reason)
         if delay.max() > max_delay:
-            verdict = replace(verdict, outcome=Decision.FAILS)
+            verdict = replace(verdict, decision=Decision.FAILS)
         lines = frequencies("staleness", staleness), frequencies("delay in pushes", delay)
         labels = "staleness in rounds, or delay in pushes", "relative frequency"
-        return verdict.with_plots(Series("Staleness and delay", *labels, lines))
+        return verdict.with_plots(Plot("Staleness and delay", *labels, lines))
 
 
-def frequencies(label: str, numbers: Ints) -> Line:
+def frequencies(label: str, numbers: Ints) -> LineData:
     """Return the relative frequency of each value as a plot line."""
     counts = np.bincount(numbers)
     return line(label, range(len(counts)), counts / numbers.size)
@@ -86,16 +87,16 @@ class ZeroStaleness(Claim):
 
     subject = Subject("ssp:0 is bitwise identical to bsp", "Ho et al. 2013")
 
-    def jobs(self, budget: Budget) -> list[Job]:
+    def jobs(self, budget: ClaimBudget) -> list[Job]:
         """Return two runs per seed."""
-        problem = partial(iso, BSP_WORKERS)
+        problem = partial(isotropic_quadratic, BSP_WORKERS)
         jobs = []
         for text in (self.one, self.other):
-            variant = f"{text} / identity / whole / sgd:0.1"
-            jobs += budget.per_seed(("zero_staleness", text), variant, problem, ROUNDS, every=4)
+            key, variant = ("zero_staleness", text), f"{text} / identity / whole / sgd:0.1"
+            jobs += budget.seed_jobs(key, variant, problem, ROUNDS, eval_every=4)
         return jobs
 
-    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: ClaimBudget) -> Verdict:
         """Count the seeds whose curves are equal in all columns but time and traffic."""
         matches = 0
         for seed in budget.all_seeds:

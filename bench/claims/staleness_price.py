@@ -14,12 +14,12 @@ from functools import partial
 
 import numpy as np
 
-from bench.claims import Budget, Claim, delayed_errors, register
+from bench.claims import Claim, ClaimBudget, delayed_errors, register
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict, check_attained, require_control_fails, worst
-from bench.output.series import Series, line, mean_line
+from bench.output.series import Plot, line, mean_line
 from mpiddl.arrays import Array
-from mpiddl.problems.quadratic import iso
+from mpiddl.problems.quadratic import isotropic_quadratic
 
 WORKERS, DIM, STEP_SIZE = 2, 200, 0.1
 ROUNDS, BURN_IN = 120, 40
@@ -38,18 +38,18 @@ class StalenessPrice(Claim):
         "the error at staleness s matches the exact analysis", "theory.dynamics.delayed"
     )
 
-    def jobs(self, budget: Budget) -> list[Job]:
+    def jobs(self, budget: ClaimBudget) -> list[Job]:
         """Return one run per staleness and seed."""
-        problem = partial(iso, WORKERS, d=DIM, radius=0.0)
+        problem = partial(isotropic_quadratic, WORKERS, d=DIM, radius=0.0)
         jobs = []
         for s in dict.fromkeys(self.actual):
             text = f"ssp:{s} / allreduce / identity / whole / sgd:{STEP_SIZE}"
-            jobs += budget.per_seed(("staleness_price", s), text, problem, ROUNDS)
+            jobs += budget.seed_jobs(("staleness_price", s), text, problem, ROUNDS)
         return jobs
 
-    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: ClaimBudget) -> Verdict:
         """Compare the error at every staleness with its exact value."""
-        groups = [budget.by_seed(outcomes, "staleness_price", s) for s in self.actual]
+        groups = [budget.seed_outcomes(outcomes, "staleness_price", s) for s in self.actual]
         errors = [[run.curve["distance2"][BURN_IN:-1].mean() for run in runs] for runs in groups]
         expected = [exact_errors(s)[BURN_IN:].mean() for s in self.claimed]
         verdicts = [
@@ -68,7 +68,7 @@ class StalenessPrice(Claim):
             line("exact", self.claimed, expected, "theory"),
         )
         return replace(require_control_fails(main, control), reason=reason).with_plots(
-            Series("Cost of staleness", "staleness s in rounds", "|x|^2", lines)
+            Plot("Cost of staleness", "staleness s in rounds", "|x|^2", lines)
         )
 
 

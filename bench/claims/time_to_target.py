@@ -21,14 +21,14 @@ from math import inf, nan
 
 import numpy as np
 
-from bench.claims import Budget, Claim, check_ratio, claims, gaps, register
+from bench.claims import Claim, ClaimBudget, check_ratio, claims, loss_gaps, register
 from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.harness.judge import Decision, Subject, Verdict, check_bound, worst
 from bench.harness.sweep import cached_problem
-from bench.output.series import Series, line, mean_line
+from bench.output.series import Plot, line, mean_line
 from mpiddl.architecture import architectures
 from mpiddl.arrays import Array
-from mpiddl.stragglers import Pace, completed_rounds, parse
+from mpiddl.stragglers import ComputeTimes, completed_rounds, parse
 from mpiddl.train import Run
 from mpiddl.variant import Variant
 
@@ -64,15 +64,17 @@ class TimeToTarget(Claim):
             if hasattr(architectures.parse(text.partition(" / ")[2]), "graph")
         }
 
-    def _mixing(self, outcomes: Outcomes, budget: Budget, stragglers: str, text: str) -> Verdict:
+    def _mixing(
+        self, outcomes: Outcomes, budget: ClaimBudget, stragglers: str, text: str
+    ) -> Verdict:
         key = "time_to_target", stragglers
         mixing, isolated = (
-            [run.curve["consensus2"][-1] for run in budget.by_seed(outcomes, *key, one)]
+            [run.curve["consensus2"][-1] for run in budget.seed_outcomes(outcomes, *key, one)]
             for one in (text, self._baselines[text])
         )
         return check_ratio(self.subject, mixing, isolated, MAX_CONSENSUS_RATIO)
 
-    def jobs(self, budget: Budget) -> list[Job]:
+    def jobs(self, budget: ClaimBudget) -> list[Job]:
         """Return one simulated run per straggler model, variant and seed."""
         texts = (*self.variants, *self._baselines.values())
         jobs = []
@@ -81,16 +83,16 @@ class TimeToTarget(Claim):
             jobs.append(Job(key, run(text, parse(stragglers, seed)), network=budget.network))
         return jobs
 
-    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: ClaimBudget) -> Verdict:
         """Compare the first variant with the last, and check the order of adjacent ones."""
         verdicts, summaries, plots = [], [], []
         for stragglers in self.straggler_models:
             key = "time_to_target", stragglers
-            runs = [budget.by_seed(outcomes, *key, text) for text in self.variants]
+            runs = [budget.seed_outcomes(outcomes, *key, text) for text in self.variants]
             times = [[_seconds_to_target(one) for one in group] for group in runs]
             first, middle = (check_bound(self.subject, times[i], times[-1]) for i in (0, 1))
             adjacent = (check_bound(self.subject, *pair, "") for pair in pairwise(times))
-            verdicts += [first, *(one for one in adjacent if one.outcome is Decision.FAILS)]
+            verdicts += [first, *(one for one in adjacent if one.decision is Decision.FAILS)]
             ratio = np.mean([time_ratio(parse(stragglers, seed)) for seed in budget.all_seeds])
             name = stragglers.partition(":")[0]
             summaries.append(f"{name} {first.measured:.2f} ({ratio:.2f}; {middle.measured:.2f})")
@@ -102,37 +104,36 @@ class TimeToTarget(Claim):
         )
         if pairs := [*product(self.straggler_models, self._baselines)]:
             widest = worst([self._mixing(outcomes, budget, *pair) for pair in pairs])
-            verdicts += [] if widest.outcome is Decision.HOLDS else [widest]
+            verdicts += [] if widest.decision is Decision.HOLDS else [widest]
             reason += (
                 f"; squared consensus distance / that of isolated workers {widest.measured:.2f}, "
                 f"limit {MAX_CONSENSUS_RATIO:g}"
             )
         return replace(worst(verdicts), reason=reason).with_plots(*plots)
 
-    def plot(self, name: str, runs: Sequence[Sequence[Outcome]]) -> Series:
+    def plot(self, name: str, runs: Sequence[Sequence[Outcome]]) -> Plot:
         """Return a plot of f - f* against time, up to the end of the second variant's runs."""
         grid = np.linspace(0, max(one.curve["seconds"][-1] for one in runs[1]), 40)
         lines = [
             mean_line(text, grid, [_gaps_at(one, grid) for one in group])
             for text, group in zip(self.variants, runs, strict=True)
         ]
-        lines.append(line("target", grid, TARGET * gaps(runs[-1][0])[0], "theory"))
-        return Series(
-            f"Stragglers: {name}", "simulated seconds", "f - f*", tuple(lines), log_y=True
-        )
+        lines.append(line("target", grid, TARGET * loss_gaps(runs[-1][0])[0], "theory"))
+        return Plot(f"Stragglers: {name}", "simulated seconds", "f - f*", tuple(lines), log_y=True)
 
 
-def run(text: str, stragglers: Pace) -> Run:
+def run(text: str, stragglers: ComputeTimes) -> Run:
     """Return a run; under ASP it ends when the fastest worker completes `ASP_ROUNDS` rounds."""
     variant = Variant.parse(f"{text} / identity / whole / sgd:{STEP_SIZE}")
-    task = cached_problem("breast_cancer", WORKERS, stragglers.seed)
+    instance = cached_problem("breast_cancer", WORKERS, stragglers.seed)
+    base = Run(variant, instance, ROUNDS, eval_every=1, compute_seconds=stragglers)
     if variant.sync.staleness < inf:
-        return Run(variant, task, ROUNDS, every=1, compute=stragglers)
+        return base
     last_rounds = completed_rounds(stragglers, WORKERS, [1] * ASP_ROUNDS)
-    return Run(variant, task, ASP_ROUNDS, every=1, compute=stragglers, ends=last_rounds)
+    return replace(base, rounds=ASP_ROUNDS, rounds_per_worker=last_rounds)
 
 
-def time_ratio(stragglers: Pace) -> float:
+def time_ratio(stragglers: ComputeTimes) -> float:
     """Return the ratio of ASP time to BSP time for n gradients."""
     times = np.array([[stragglers(i, step) for step in range(ROUNDS)] for i in range(WORKERS)])
     return float(1 / (times.max(axis=0).mean() * np.mean(1 / times.mean(axis=1))))
@@ -140,7 +141,7 @@ def time_ratio(stragglers: Pace) -> float:
 
 def _seconds_to_target(run: Outcome) -> float:
     """Return the simulated seconds to the target, or NaN if it is not reached."""
-    gap = gaps(run)
+    gap = loss_gaps(run)
     hits = np.flatnonzero(gap <= TARGET * gap[0])
     return float(run.curve["seconds"][hits[0]]) if len(hits) else nan
 
@@ -148,7 +149,7 @@ def _seconds_to_target(run: Outcome) -> float:
 def _gaps_at(run: Outcome, seconds: Array) -> Array:
     """Return the most recent f - f* at each time in `seconds` (m,)."""
     known = np.searchsorted(run.curve["seconds"], seconds, side="right") - 1
-    return gaps(run)[known]
+    return loss_gaps(run)[known]
 
 
 claims.register("time_to_target_gossip")(

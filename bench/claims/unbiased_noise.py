@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 
-from bench.claims import Budget, Claim, find_theorem, register
+from bench.claims import Claim, ClaimBudget, find_theorem, register
 from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.harness.judge import (
     Decision,
@@ -24,8 +24,8 @@ from bench.harness.judge import (
     check_bound,
     require_control_fails,
 )
-from bench.output.series import Line, Series, line, mean_line
-from mpiddl.problems.quadratic import iso
+from bench.output.series import LineData, Plot, line, mean_line
+from mpiddl.problems.quadratic import isotropic_quadratic
 
 WORKERS, ROUNDS, DIM, LEVELS = 4, 120, 160, 8
 INDEPENDENT, SHARED = "qsgd-nonconvex", "qsgd-nonconvex-shared"
@@ -40,17 +40,17 @@ class CompressedRuns:
     step_size: float
     zeta2: float = 0.0
 
-    def jobs(self, budget: Budget) -> list[Job]:
+    def jobs(self, budget: ClaimBudget) -> list[Job]:
         """Return one run per seed."""
         text = VARIANT.format(self.channel, self.step_size)
-        problem = partial(iso, WORKERS, d=DIM, zeta2=self.zeta2)
-        return budget.per_seed(("unbiased", self), text, problem, ROUNDS)
+        problem = partial(isotropic_quadratic, WORKERS, d=DIM, zeta2=self.zeta2)
+        return budget.seed_jobs(("unbiased", self), text, problem, ROUNDS)
 
-    def runs(self, outcomes: Outcomes, budget: Budget) -> list[Outcome]:
+    def runs(self, outcomes: Outcomes, budget: ClaimBudget) -> list[Outcome]:
         """Return the outcome for each seed."""
-        return budget.by_seed(outcomes, "unbiased", self)
+        return budget.seed_outcomes(outcomes, "unbiased", self)
 
-    def limit(self, theorem: str, omega: float, rounds: int = ROUNDS) -> float:
+    def bound(self, theorem: str, omega: float, rounds: int = ROUNDS) -> float:
         """Return the bound after `rounds` rounds, for f = |x|^2 / 2 and |x0| = 1."""
         symbols = {"n": WORKERS, "L": 1.0, "sigma2": 1.0, "zeta2": self.zeta2, "Delta": 0.5}
         return find_theorem(theorem).at(T=rounds, gam=self.step_size, omega=omega, **symbols)
@@ -69,12 +69,12 @@ def mean_square(run: Outcome) -> float:
 
 def omega_of(compressor: str, count: int) -> float:
     """Return the proven omega in dimension `DIM`, for k = `count` entries or s = `count` levels."""
-    from theory.compressors import CONSTANTS
+    from theory.compressors import ERROR_BOUNDS
 
-    return CONSTANTS[compressor].at(b=DIM, k=count, s=count)
+    return ERROR_BOUNDS[compressor].at(b=DIM, k=count, s=count)
 
 
-def _gradient_line(label: str, runs: Sequence[Outcome]) -> Line:
+def _gradient_line(label: str, runs: Sequence[Outcome]) -> LineData:
     return mean_line(label, range(ROUNDS), [run.curve["grad_norm2"][:-1] for run in runs])
 
 
@@ -89,37 +89,37 @@ class UnbiasedNoise(Claim):
 
     subject = Subject("compression scales the variance by 1 + omega", INDEPENDENT)
 
-    def jobs(self, budget: Budget) -> list[Job]:
+    def jobs(self, budget: ClaimBudget) -> list[Job]:
         """Return two runs per seed."""
         return [*self.randk.jobs(budget), *self.qsgd.jobs(budget)]
 
-    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: ClaimBudget) -> Verdict:
         """Check that random-k attains its bound and QSGD stays within its bound."""
         omega, qsgd_omega = omega_of("randk", self.claimed), omega_of("qsgd, s > 1", LEVELS)
         runs, qsgd_runs = self.randk.runs(outcomes, budget), self.qsgd.runs(outcomes, budget)
-        limit = self.randk.limit(INDEPENDENT, omega)
-        qsgd_limit = self.qsgd.limit(INDEPENDENT, qsgd_omega)
+        bound = self.randk.bound(INDEPENDENT, omega)
+        qsgd_bound = self.qsgd.bound(INDEPENDENT, qsgd_omega)
         with_dropped_term = [
             mean_square(run) + self.randk.dropped_term(INDEPENDENT, omega, run) for run in runs
         ]
         qsgd_verdict = check_bound(
-            self.subject, [mean_square(run) for run in qsgd_runs], qsgd_limit
+            self.subject, [mean_square(run) for run in qsgd_runs], qsgd_bound
         )
         reason = (
             f"randk: mean |grad f|^2 / bound; qsgd, at most 1: {qsgd_verdict.measured:.2g}; "
             f"n = {WORKERS}, {budget.describe(WORKERS)}"
         )
-        verdict = check_attained(self.subject, with_dropped_term, limit, reason)
-        if verdict.outcome is Decision.HOLDS:
-            verdict = replace(verdict, outcome=qsgd_verdict.outcome)
+        verdict = check_attained(self.subject, with_dropped_term, bound, reason)
+        if verdict.decision is Decision.HOLDS:
+            verdict = replace(verdict, decision=qsgd_verdict.decision)
         rounds = range(ROUNDS)
         lines = (
             _gradient_line("randk", runs),
             _gradient_line("qsgd", qsgd_runs),
-            line("randk, mean", rounds, limit, "theory"),
-            line("qsgd, mean", rounds, qsgd_limit, "bound"),
+            line("randk, mean", rounds, bound, "theory"),
+            line("qsgd, mean", rounds, qsgd_bound, "bound"),
         )
-        plot = Series("Compressed gradients", "round", "|grad f|^2", lines, log_y=True)
+        plot = Plot("Compressed gradients", "round", "|grad f|^2", lines, log_y=True)
         return verdict.with_plots(plot)
 
 
@@ -133,17 +133,17 @@ class SharedMask(Claim):
 
     subject = Subject("errors of a shared mask do not average out", SHARED)
 
-    def jobs(self, budget: Budget) -> list[Job]:
+    def jobs(self, budget: ClaimBudget) -> list[Job]:
         """Return one run per seed."""
         return self.shared_mask.jobs(budget)
 
-    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: ClaimBudget) -> Verdict:
         """Check that the shared-mask bound is attained and the independent-mask one violated."""
         omega, runs = omega_of("randk", self.claimed), self.shared_mask.runs(outcomes, budget)
-        limit = self.shared_mask.limit(SHARED, omega)
-        independent_limit = self.shared_mask.limit(INDEPENDENT, omega)
+        bound = self.shared_mask.bound(SHARED, omega)
+        independent_bound = self.shared_mask.bound(INDEPENDENT, omega)
         squares = [mean_square(run) for run in runs]
-        control = check_bound(self.subject, squares, independent_limit)
+        control = check_bound(self.subject, squares, independent_bound)
         reason = (
             "mean |grad f|^2 / bound; ratio to the independent-mask bound: "
             f"{control.measured:.2f}; n = {WORKERS}, {budget.describe(WORKERS)}"
@@ -151,12 +151,12 @@ class SharedMask(Claim):
         with_dropped_term = [
             mean_square(run) + self.shared_mask.dropped_term(SHARED, omega, run) for run in runs
         ]
-        attained = check_attained(self.subject, with_dropped_term, limit, reason)
+        attained = check_attained(self.subject, with_dropped_term, bound, reason)
         verdict = require_control_fails(attained, control)
         rounds = range(ROUNDS)
         lines = (
             _gradient_line("shared mask", runs),
-            line("shared mask, mean", rounds, limit, "theory"),
-            line("independent masks, mean", rounds, independent_limit, "bound"),
+            line("shared mask, mean", rounds, bound, "theory"),
+            line("independent masks, mean", rounds, independent_bound, "bound"),
         )
-        return verdict.with_plots(Series("Shared mask", "round", "|grad f|^2", lines, log_y=True))
+        return verdict.with_plots(Plot("Shared mask", "round", "|grad f|^2", lines, log_y=True))

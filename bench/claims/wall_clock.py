@@ -18,14 +18,14 @@ from math import ceil, inf, isfinite
 
 import numpy as np
 
-from bench.claims import Budget, Claim, check_ratio, delayed_errors, make_run, register
+from bench.claims import Claim, ClaimBudget, check_ratio, delayed_errors, make_run, register
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict, worst
 from bench.harness.wrappers import UnequalCurvature
-from bench.output.series import Series, line
+from bench.output.series import Plot, line
 from mpiddl.arrays import Array
 from mpiddl.comm.simulated import Network
-from mpiddl.problems.quadratic import iso
+from mpiddl.problems.quadratic import isotropic_quadratic
 from mpiddl.train import Run
 
 N, DIM, STEP_SIZE, SIGMA2, CURVATURE_SPREAD = 4, 200, 0.2, 1.0, 1 / 3
@@ -51,7 +51,7 @@ class WallClock(Claim):
 
     subject = Subject("theory predicts the fastest H, delta and s", "theory.tradeoffs, theory.cost")
 
-    def jobs(self, budget: Budget) -> list[Job]:
+    def jobs(self, budget: ClaimBudget) -> list[Job]:
         """Return one simulated run per value of each parameter."""
         return [
             Job(("wall_clock", name, value), run(name, value, budget.seed), network=NETWORK)
@@ -59,7 +59,7 @@ class WallClock(Claim):
             for value in values
         ]
 
-    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: ClaimBudget) -> Verdict:
         """Check the predicted best value of each parameter."""
         verdicts, summaries, plots = [], [], []
         for name, values in VALUES.items():
@@ -88,12 +88,14 @@ def run(parameter: str, value: int, seed: int) -> Run:
     """Return the run with the parameter of that name set to `value`."""
     argument = 1 / value if parameter == "1/delta" else value
     heterogeneous = parameter == "H"
-    quadratic = iso(N, seed, d=DIM, sigma2=SIGMA2, radius=RADIUS, zeta2=float(heterogeneous))
+    quadratic = isotropic_quadratic(
+        N, seed, d=DIM, sigma2=SIGMA2, radius=RADIUS, zeta2=float(heterogeneous)
+    )
     return make_run(
         VARIANTS[parameter].format(argument, STEP_SIZE),
         UnequalCurvature(quadratic, CURVATURE_SPREAD) if heterogeneous else quadratic,
         STEPS // _steps_per_round(parameter, value),
-        compute=GRADIENT_SECONDS[parameter],
+        compute_seconds=GRADIENT_SECONDS[parameter],
     )
 
 
@@ -123,7 +125,7 @@ def _predicted_seconds(parameter: str, value: int, scale: float) -> float:
 def _exchange_seconds(parameter: str, value: int) -> float:
     from theory.cost import ALLGATHER, ALLREDUCE
 
-    network = {"al": NETWORK.alpha, "be": NETWORK.beta}
+    network = {"latency": NETWORK.alpha, "byte_time": NETWORK.beta}
     if parameter == "1/delta":
         return ALLGATHER["bruck"].at(n=N, b=ceil(DIM / value), w=8, **network).time
     return ALLREDUCE["halving_doubling"].at(n=N, b=DIM, w=8, **network).time
@@ -157,11 +159,11 @@ def _choice_from_bounds(parameter: str, scale: float) -> int:
     return int(np.argmin(abs(values - (1 / optimum if parameter == "1/delta" else optimum))))
 
 
-def _plot(parameter: str, timings: Sequence[float], expected: Sequence[float]) -> Series:
+def _plot(parameter: str, timings: Sequence[float], expected: Sequence[float]) -> Plot:
     """Return a plot of time against the parameter, for the values that reach the target."""
     lines = []
     for name, seconds, kind in (("measured", timings, "measured"), ("exact", expected, "theory")):
         hits = [index for index, time in enumerate(seconds) if isfinite(time)]
         x, y = ([column[index] for index in hits] for column in (VALUES[parameter], seconds))
         lines.append(line(name, x, y, kind))
-    return Series(f"Time to target, by {parameter}", parameter, "simulated seconds", tuple(lines))
+    return Plot(f"Time to target, by {parameter}", parameter, "simulated seconds", tuple(lines))

@@ -12,10 +12,10 @@ from math import sqrt
 
 import numpy as np
 
-from bench.claims import Budget, Claim, find_theorem, make_run, register
+from bench.claims import Claim, ClaimBudget, find_theorem, make_run, register
 from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict, check_equal
-from bench.output.series import Series, line
+from bench.output.series import Plot, line
 from mpiddl.problems.huber import Huber
 
 WORKERS, ROUNDS, STEP_SIZE, DIM = 4, 40, 0.5, 10
@@ -31,26 +31,26 @@ class WorstCase(Claim):
 
     subject = Subject("gradient descent attains its worst-case bound", "gd-convex")
 
-    def jobs(self, budget: Budget) -> list[Job]:
+    def jobs(self, budget: ClaimBudget) -> list[Job]:
         """Return one run; the seed does not matter."""
         width = 1 / sqrt(DIM) / (2 * ROUNDS * STEP_SIZE + 1)
         problem = Huber(WORKERS, budget.seed, d=DIM, c=width, sigma2=0.0, zeta2=1.0)
         text = f"bsp / allreduce / identity / whole / sgd:{self.step_size}"
         return [budget.job(("worst_case", self.step_size), make_run(text, problem, ROUNDS))]
 
-    def judge(self, outcomes: Outcomes, budget: Budget) -> Verdict:
+    def judge(self, outcomes: Outcomes, budget: ClaimBudget) -> Verdict:
         """Compare the final f - f* with the bound."""
         theorem, rounds = find_theorem(self.subject.theorem), np.arange(ROUNDS + 1)
-        limits = [theorem.at(T=T, gam=STEP_SIZE, L=1, R2=1) for T in rounds[1:]]
+        bounds = [theorem.at(T=T, gam=STEP_SIZE, L=1, R2=1) for T in rounds[1:]]
         gaps = outcomes["worst_case", self.step_size].curve["loss"]
         reason = (
             f"f(x) - f* after {ROUNDS} rounds on the Huber function, relative tolerance "
             f"{TOLERANCE:g}; n = {WORKERS}"
         )
-        tolerance = TOLERANCE * limits[-1]
-        verdict = check_equal(self.subject, limits[-1], [float(gaps[-1])], reason, tolerance)
+        tolerance = TOLERANCE * bounds[-1]
+        verdict = check_equal(self.subject, bounds[-1], [float(gaps[-1])], reason, tolerance)
         lines = (
             line("measured", rounds, gaps),
-            line("bound for T steps", rounds[1:], limits, "bound"),
+            line("bound for T steps", rounds[1:], bounds, "bound"),
         )
-        return verdict.with_plots(Series("The worst case", "round", "f(x) - f*", lines, log_y=True))
+        return verdict.with_plots(Plot("The worst case", "round", "f(x) - f*", lines, log_y=True))

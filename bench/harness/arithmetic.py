@@ -13,9 +13,9 @@ import numpy as np
 
 TOLERANCE = 1e-6  # relative to the largest value of a curve's column
 ABSOLUTE_TOLERANCE = 1e-20  # the consensus error of identical replicas is pure rounding error
-GPU = "gpu"  # added to the fingerprints of a run on GPUs, whose sums have no fixed order
-CAUSE = "different CPUs, GPUs, BLAS kernels or thread counts"
-REMEDY = (
+GPU_FINGERPRINT = "gpu"  # added for a run on GPUs, whose sums have no fixed order
+ROUNDING_CAUSE = "different CPUs, GPUs, BLAS kernels or thread counts"
+ROUNDING_REMEDY = (
     "for bitwise checks use one node type (srun --constraint=...) and the same NumPy and BLAS "
     "settings on all ranks"
 )
@@ -41,7 +41,7 @@ def describe_mismatch(fingerprints: Sequence[str]) -> str:
         return ""
     ranks = ", ".join(others[:8]) + ", ..." * (len(others) > 8)
     subject = f"ranks {ranks} round" if len(others) > 1 else f"rank {ranks} rounds"
-    return f"{subject} differently from rank 0 ({CAUSE})"
+    return f"{subject} differently from rank 0 ({ROUNDING_CAUSE})"
 
 
 def columns_close(one: Any, other: Any) -> bool:

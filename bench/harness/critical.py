@@ -1,6 +1,6 @@
 """Critical parameter values: how far H, s or the compression ratio can grow for 25% more error.
 
-At each `Point` of a `Grid` of worker counts and noise levels, the error is measured and predicted
+At each point of a grid of worker counts and noise levels, the error is measured and predicted
 for increasing values of one parameter. The critical value is the largest one up to which the error
 stays within 1 + `EXTRA_ERROR` times its first value. The value that a bound allows must meet that
 limit when measured; an exact prediction must match to one grid step.
@@ -16,14 +16,14 @@ from typing import Any
 import numpy as np
 
 from bench.harness.judge import Decision, Subject, Verdict, check_equal, decide
-from bench.output.series import Line, Series
+from bench.output.series import LineData, Plot
 
 EXTRA_ERROR = 0.25
-SEEDS = 4  # maximum per configuration
+MAX_SEEDS = 4  # maximum per configuration
 
 
 @dataclass(frozen=True)
-class Point:
+class GridPoint:
     """The measured and predicted errors with n workers, for all values of the parameter."""
 
     n: int
@@ -72,41 +72,41 @@ class Point:
         return decide(low, high, predicted - 1, predicted + 1)
 
 
-def judge_points(subject: Subject, points: Sequence[Point], reason: str) -> Verdict:
+def judge_points(subject: Subject, points: Sequence[GridPoint], reason: str) -> Verdict:
     """Count the points that match the prediction.
 
     The verdict fails if any point fails. Otherwise it is undecided if any point is undecided or has
     only one seed, since confidence intervals need at least two.
     """
-    outcomes = [(point.bound_decision, point.exact_decision) for point in points]
-    matches = sum(set(pair) == {Decision.HOLDS} for pair in outcomes)
+    decisions = [(point.bound_decision, point.exact_decision) for point in points]
+    matches = sum(set(pair) == {Decision.HOLDS} for pair in decisions)
     verdict = check_equal(subject, len(points), [matches], reason)
-    if any(Decision.FAILS in pair for pair in outcomes):
+    if any(Decision.FAILS in pair for pair in decisions):
         return verdict
     too_few_seeds = any(len(point.errors) < 2 for point in points)
     conclusive = matches == len(points) and not too_few_seeds
-    return replace(verdict, outcome=Decision.HOLDS if conclusive else Decision.UNDECIDED)
+    return replace(verdict, decision=Decision.HOLDS if conclusive else Decision.UNDECIDED)
 
 
-def plot_critical(points: Sequence[Point], label: str = "") -> list[Line]:
+def plot_critical(points: Sequence[GridPoint], label: str = "") -> list[LineData]:
     """Return plot lines of the critical value against n: measured, exact if known, and bound."""
     x = tuple(float(point.n) for point in points)
     value, low, high = (
         tuple(float(p.values[p.measured_indices()[part]]) for p in points) for part in range(3)
     )
     label = f", {label}" if label else ""
-    plot_lines = [Line(f"measured{label}", x, value, "measured", low, high)]
+    plot_lines = [LineData(f"measured{label}", x, value, "measured", low, high)]
     for name, kind in (("exact", "theory"), ("bound", "bound")):
         predictions = [getattr(point, name) for point in points]
         if None not in predictions:
-            indices = map(Point.predicted_index, points, predictions)
+            indices = map(GridPoint.predicted_index, points, predictions)
             y = tuple(float(point.values[at]) for point, at in zip(points, indices, strict=True))
-            plot_lines.append(Line(f"{name}{label}", x, y, kind))
+            plot_lines.append(LineData(f"{name}{label}", x, y, kind))
     return plot_lines
 
 
 @dataclass(frozen=True)
-class Grid:
+class WorkerNoiseGrid:
     """A grid of worker counts n and gradient variances sigma2."""
 
     workers: tuple[int, ...]
@@ -120,7 +120,7 @@ class Grid:
     def judge(
         self,
         subject: Subject,
-        points: Mapping[tuple[str, int, float], Point],
+        points: Mapping[tuple[str, int, float], GridPoint],
         parameter: str,
         unit: str,
         *,
@@ -142,9 +142,9 @@ class Grid:
         labels = dict.fromkeys(label for label, _, _ in points)
         plots, y_label = [], f"{unit} (capped at {all_points[0].values[-1]})"
         for sigma2 in self.noise:
-            lines: list[Line] = []
+            lines: list[LineData] = []
             for label in labels:
                 lines += plot_critical([points[label, n, sigma2] for n in self.workers], label)
             title = f"{parameter} for {EXTRA_ERROR:.0%} more error, sigma2 = {sigma2:g}"
-            plots.append(Series(title, "workers n", y_label, tuple(lines), log_x=True, log_y=log_y))
+            plots.append(Plot(title, "workers n", y_label, tuple(lines), log_x=True, log_y=log_y))
         return judge_points(subject, all_points, reason).with_plots(*plots)

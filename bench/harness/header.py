@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 import numpy as np
 
 import mpiddl
-from bench.harness.arithmetic import REMEDY, TOLERANCE, describe_mismatch, fingerprint
+from bench.harness.arithmetic import ROUNDING_REMEDY, TOLERANCE, describe_mismatch, fingerprint
 from bench.harness.device import require_device
 from bench.output.console import open_console
 
@@ -117,7 +117,9 @@ def header_lines(header: dict[str, Any]) -> list[str]:
     if gpus := header.get("gpus"):
         text.append(f"ranks: {gpus}; references, ensembles and claims are computed on the CPU")
     if mixed := header.get("mixed_arithmetic"):
-        text.append(f"{mixed}: MPI and the simulator are compared to {TOLERANCE:g}; {REMEDY}")
+        text.append(
+            f"{mixed}: MPI and the simulator are compared to {TOLERANCE:g}; {ROUNDING_REMEDY}"
+        )
     return text
 
 

@@ -13,7 +13,13 @@ from hashlib import sha256
 
 import numpy as np
 
-from bench.harness.arithmetic import CAUSE, GPU, REMEDY, TOLERANCE, columns_close
+from bench.harness.arithmetic import (
+    GPU_FINGERPRINT,
+    ROUNDING_CAUSE,
+    ROUNDING_REMEDY,
+    TOLERANCE,
+    columns_close,
+)
 from bench.harness.wrappers import Trace
 from mpiddl.arrays import Array, on_host
 from mpiddl.comm.simulated import Network
@@ -45,7 +51,7 @@ class Job:
         return replace(self.run, problem=to_device(self.run.problem, self.device))
 
     @property
-    def size(self) -> int:
+    def ranks(self) -> int:
         """The number of ranks required."""
         return self.run.ranks
 
@@ -61,8 +67,8 @@ class Execution:
     digests: tuple[str, ...] = ()  # of each rank's final model and trace
     traces: tuple[Trace, ...] = ()  # by rank, if the job is traced and did not diverge
     event_log: Array | None = None  # if the run allows staleness
-    exposed: float = 0.0  # fraction of the time that workers waited for communication
-    fingerprints: frozenset[str] = frozenset()  # of how each process involved rounds
+    wait_fraction: float = 0.0  # of the time, for communication
+    fingerprints: frozenset[str] = frozenset()  # of each process's floating-point rounding
 
 
 @dataclass(frozen=True)
@@ -88,7 +94,7 @@ class Outcome:
     mpi_curve: Curve | None = None  # in wall-clock seconds
     identical: bool | None = None  # bitwise; None without an MPI run or with `rounding_only`
     difference: str = ""  # describes the first one
-    exposed: tuple[float, ...] = (0.0,)  # in the simulator, then under MPI
+    wait_fractions: tuple[float, ...] = (0.0,)  # in the simulator, then under MPI
     rounding_only: bool = False
     fingerprints: frozenset[str] = frozenset()
 
@@ -98,7 +104,9 @@ class Outcome:
     ) -> Outcome:
         """Combine the executions of `job`; `replay` simulates a timing-dependent MPI run."""
         preferred = under_mpi or simulated
-        fingerprints = preferred.fingerprints | (set() if job.device == "cpu" else {GPU})
+        fingerprints = preferred.fingerprints
+        if job.device != "cpu":
+            fingerprints |= {GPU_FINGERPRINT}
         expected, traffic_lags, rounded = replay or simulated, traffic_may_lag(job.run), False
         difference = first_difference(expected, under_mpi, traffic_lags) if under_mpi else ""
         if under_mpi and difference and len(expected.fingerprints | fingerprints) > 1:
@@ -111,7 +119,7 @@ class Outcome:
                     f"the curve by more than {TOLERANCE:g}, which rounding errors can reach"
                 )
             if difference:
-                difference += f"; the ranks have {CAUSE}: {REMEDY}"
+                difference += f"; the ranks have {ROUNDING_CAUSE}: {ROUNDING_REMEDY}"
         return cls(
             job,
             simulated.curve,
@@ -123,7 +131,7 @@ class Outcome:
             under_mpi.curve if under_mpi else None,
             not difference if under_mpi and not rounded else None,
             difference,
-            tuple(execution.exposed for execution in (simulated, under_mpi) if execution),
+            tuple(execution.wait_fraction for execution in (simulated, under_mpi) if execution),
             rounded,
             fingerprints,
         )
@@ -141,11 +149,11 @@ def stack_traces(outcomes: Iterable[Outcome], name: str, ranks: slice = slice(No
 def validate_jobs(jobs: Iterable[Job]) -> None:
     """Raise ConfigurationError if a job is invalid; deterministic, so all ranks agree."""
     for job in jobs:
-        job.run.check(job.size)
+        job.run.check(job.ranks)
 
 
 def timing_dependent(run: Run) -> bool:
-    """Return whether `run` is timing-dependent, so that only a replay reproduces an MPI run."""
+    """Return whether only a replay of its arrival order reproduces an MPI execution of `run`."""
     return run.variant.timing_dependent
 
 
@@ -163,9 +171,10 @@ def exposed_fraction(times: Iterable[tuple[float, float]]) -> float:
 def digest(x: Array, trace: Trace | None) -> str:
     """Return the SHA-256 hash of a model and its trace."""
     checksum = sha256(np.ascontiguousarray(on_host(x)).data)
-    for part in (trace.y, trace.g, trace.e, trace.server_models) if trace else ():
-        if part is not None:
-            checksum.update(np.ascontiguousarray(part).data)
+    if trace is not None:
+        for part in (trace.query_points, trace.gradients, trace.residuals, trace.server_models):
+            if part is not None:
+                checksum.update(np.ascontiguousarray(part).data)
     return checksum.hexdigest()
 
 

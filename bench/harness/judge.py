@@ -1,6 +1,6 @@
 """Statistical comparison of measurements with theoretical predictions.
 
-Each comparison returns a `Verdict` with one of three outcomes:
+Each comparison returns a `Verdict` with one of three decisions:
 
 HOLDS      the confidence interval is narrow and contains the prediction, or lies below the bound
 FAILS      the interval excludes the prediction
@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 
 if TYPE_CHECKING:
-    from bench.output.schema import Series
+    from bench.output.schema import Plot
 
 
 class Decision(Enum):
@@ -50,11 +50,7 @@ class Subject:
 
 @dataclass(frozen=True)
 class Verdict:
-    """A tested claim: prediction, measurement, interval [low, high], outcome and reason.
-
-    `relation` specifies how measurement and prediction are compared, `series` holds the data to
-    plot, and `name` is the claim's registry name.
-    """
+    """A tested claim; [low, high] is the interval of the measurement."""
 
     claim: str
     theorem: str
@@ -62,20 +58,20 @@ class Verdict:
     measured: float
     low: float
     high: float
-    outcome: Decision
+    decision: Decision
     reason: str
     relation: Relation = Relation.EQUAL
-    series: tuple[Series, ...] = ()
-    name: str = ""
+    series: tuple[Plot, ...] = ()
+    name: str = ""  # in the registry of claims
 
     def as_dict(self) -> dict[str, Any]:
         """Return the fields by name, ready for JSON."""
         from bench.output.schema import VerdictRecord  # rank 0 only
 
-        labels: dict[str, Any] = {"outcome": self.outcome.value, "relation": self.relation.value}
-        return asdict(VerdictRecord(**vars(self) | labels))
+        values: dict[str, Any] = vars(self) | {"relation": self.relation.value}
+        return asdict(VerdictRecord(outcome=values.pop("decision").value, **values))
 
-    def with_plots(self, *series: Series) -> Verdict:
+    def with_plots(self, *series: Plot) -> Verdict:
         """Return a copy with `series` attached for plotting."""
         return replace(self, series=series)
 
@@ -124,11 +120,11 @@ def _check_interval(
 ) -> Verdict:
     """Test that the interval of `estimate` contains the prediction and is narrow enough."""
     inside = estimate.low <= predicted <= estimate.high
-    outcome = Decision.HOLDS if inside else Decision.FAILS
+    decision = Decision.HOLDS if inside else Decision.FAILS
     if inside and estimate.high - estimate.low > 2 * MAX_HALF_WIDTH:
-        outcome, reason = Decision.UNDECIDED, f"{reason}: the interval is too wide"
+        decision, reason = Decision.UNDECIDED, f"{reason}: the interval is too wide"
     numbers = predicted, estimate.value, estimate.low, estimate.high
-    return Verdict(subject.claim, subject.theorem, *numbers, outcome, reason, relation)
+    return Verdict(subject.claim, subject.theorem, *numbers, decision, reason, relation)
 
 
 def _check_ratio(
@@ -151,9 +147,9 @@ def _check_ratio(
         return undecided(subject, f"{reason}: {why}", 1.0)
     if limits is None:
         return _check_interval(subject, 1.0, estimate, reason, Relation.EQUAL)
-    outcome = decide(estimate.low, estimate.high, *limits)
+    decision = decide(estimate.low, estimate.high, *limits)
     numbers = 1.0, estimate.value, estimate.low, estimate.high
-    return Verdict(subject.claim, subject.theorem, *numbers, outcome, reason)
+    return Verdict(subject.claim, subject.theorem, *numbers, decision, reason)
 
 
 def check_bound(
@@ -181,10 +177,10 @@ def check_close(
 
 def require_control_fails(verdict: Verdict, control: Verdict) -> Verdict:
     """Return `verdict`, downgraded unless the negative `control` fails."""
-    outcome = verdict.outcome
-    if outcome is Decision.HOLDS and control.outcome is not Decision.FAILS:
-        outcome = Decision.FAILS if control.outcome is Decision.HOLDS else control.outcome
-    return replace(verdict, outcome=outcome)
+    decision = verdict.decision
+    if decision is Decision.HOLDS and control.decision is not Decision.FAILS:
+        decision = Decision.FAILS if control.decision is Decision.HOLDS else control.decision
+    return replace(verdict, decision=decision)
 
 
 def worst(verdicts: Sequence[Verdict]) -> Verdict:
@@ -195,7 +191,7 @@ def worst(verdicts: Sequence[Verdict]) -> Verdict:
 
     def order(verdict: Verdict) -> tuple[int, float]:
         excess = float(np.nan_to_num(verdict.measured - verdict.predicted))
-        severity = (Decision.HOLDS, Decision.UNDECIDED, Decision.FAILS).index(verdict.outcome)
+        severity = (Decision.HOLDS, Decision.UNDECIDED, Decision.FAILS).index(verdict.decision)
         return severity, excess if verdict.relation is Relation.AT_MOST else abs(excess)
 
     return max(verdicts, key=order)
@@ -210,14 +206,14 @@ def check_equal(
 ) -> Verdict:
     """Test that every deterministic measurement is within `tolerance` of `predicted`.
 
-    The interval is the range of the measurements. Without measurements the outcome is UNDECIDED.
+    The interval is the range of the measurements. Without measurements the decision is UNDECIDED.
     """
     if not measured:
         return undecided(subject, f"{reason}: nothing was measured", predicted)
     low, high = min(measured), max(measured)
     worst = max(measured, key=lambda number: abs(number - predicted))
     agrees = all(abs(number - predicted) <= tolerance for number in measured)  # NaN fails
-    outcome = Decision.HOLDS if agrees else Decision.FAILS
+    decision = Decision.HOLDS if agrees else Decision.FAILS
     return Verdict(
-        subject.claim, subject.theorem, predicted, float(worst), low, high, outcome, reason
+        subject.claim, subject.theorem, predicted, float(worst), low, high, decision, reason
     )

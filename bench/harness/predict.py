@@ -14,10 +14,10 @@ from typing import Any
 import numpy as np
 
 from mpiddl.architecture.allreduce import AllReduce
-from mpiddl.architecture.neighbours import Neighbours
+from mpiddl.architecture.neighbours import GraphArchitecture
 from mpiddl.architecture.pairwise import Pairwise
 from mpiddl.architecture.parameter_server import ServerArchitecture
-from mpiddl.architecture.scatter import reduction, scatters
+from mpiddl.architecture.scatter import reduce_mode, uses_scatter
 from mpiddl.architecture.shared import Shared
 from mpiddl.compression import Shapes
 from mpiddl.compression.channels import parse_channel
@@ -26,8 +26,8 @@ from mpiddl.train import Run
 from theory.cost import (
     ALLGATHER,
     ALLREDUCE,
-    JOINT,
-    SHARED,
+    JOINT_COMPRESSION,
+    SHARED_MEMORY,
     NumericCost,
     allreduce,
     compressed_server,
@@ -36,7 +36,7 @@ from theory.cost import (
     scatter_allgather,
 )
 from theory.shards import shards_of
-from theory.wire import MESSAGE, PAYLOAD, PayloadSize
+from theory.wire import MESSAGE_BYTES, PAYLOAD_BYTES, PayloadSize
 
 Formula = Callable[[Run], NumericCost | None]
 
@@ -53,7 +53,7 @@ def cost_per_round(run: Run) -> NumericCost | None:
     - a time-varying graph whose number of edges changes;
     - workers that stop early, unless all send the same amount per round.
     """
-    if run.ends is not None and not _uniform_cost(run.variant.architecture):
+    if run.rounds_per_worker is not None and not _uniform_cost(run.variant.architecture):
         return None
     total, itemsize = NumericCost(0, 0, 0.0), np.dtype(run.problem.dtype).itemsize
     layout = run.problem.layout
@@ -91,7 +91,7 @@ def payload_size(compressor: Any, w: int) -> PayloadSize:
 
     Raises KeyError if there is no formula for `compressor`.
     """
-    formula, parameters = PAYLOAD[compressor.name], formula_parameters(compressor, w)
+    formula, parameters = PAYLOAD_BYTES[compressor.name], formula_parameters(compressor, w)
     return lambda b: int(formula(b, w, **parameters))
 
 
@@ -111,7 +111,7 @@ def _fixed_size(compressor: Any, w: int, b: int, shapes: Shapes) -> PayloadSize 
     """
     current = compressor
     while current is not None:  # check wrapped compressors too
-        if not current.fixed_size or current.name not in PAYLOAD:
+        if not current.fixed_size or current.name not in PAYLOAD_BYTES:
             return None
         current = getattr(current, "inner", None)
     return lambda size: payload_size(compressor.for_shapes(shapes * (size // b)), w)(size)
@@ -127,8 +127,8 @@ def _bucket_cost(
     if size_of is None:
         return None
     if isinstance(architecture, Shared):
-        return SHARED.at(n=n, b=b, w=w)
-    if isinstance(architecture, Neighbours | Pairwise):
+        return SHARED_MEMORY.at(n=n, b=b, w=w)
+    if isinstance(architecture, GraphArchitecture | Pairwise):
         return _gossip_cost(architecture, size_of, b, w, n)
     if isinstance(architecture, ServerArchitecture) and not getattr(architecture, "backup", 0):
         down = _fixed_size(parse_channel(architecture.down).compressor, w, b, shapes)
@@ -137,30 +137,30 @@ def _bucket_cost(
         return compressed_server(architecture.servers or None, n, b, size_of, down)
     if isinstance(architecture, AllReduce) and architecture.quorum == "all":
         gather = ALLGATHER[architecture.gather]
-        if not compressor.linear:
+        if not compressor.allreducible:
             gathered = gather.at(n=n, b=size_of(b), w=1)
-            form = reduction(architecture.reduce, architecture.collective)
-            if form == "gather" or not scatters("scatter", compressor, shapes, b, f"f{w}", n):
+            form = reduce_mode(architecture.reduce, architecture.collective)
+            if form == "gather" or not uses_scatter("scatter", compressor, shapes, b, f"f{w}", n):
                 return gathered
             shards = shards_of(b, n, shapes)
             sizes = [payload_size(compressor.for_shapes(one.shapes), w)(one.size) for one in shards]
             sharded = scatter_allgather(architecture.gather, n, sizes)
             return sharded if form == "scatter" or sharded.bytes < gathered.bytes else gathered
         cost = allreduce(architecture.collective)
-        if cost is not None and compressor.name in JOINT:  # workers compress together
+        if cost is not None and compressor.name in JOINT_COMPRESSION:  # workers compress together
             parameters = formula_parameters(compressor.for_shapes(shapes), w)
-            return JOINT[compressor.name](cost, gather, n, b, w, **parameters)
+            return JOINT_COMPRESSION[compressor.name](cost, gather, n, b, w, **parameters)
         return None if cost is None else cost.at(n=n, b=size_of(b) // w, w=w)
     return None
 
 
 def _gossip_cost(
-    architecture: Neighbours | Pairwise, size_of: PayloadSize, b: int, w: int, n: int
+    architecture: GraphArchitecture | Pairwise, size_of: PayloadSize, b: int, w: int, n: int
 ) -> NumericCost | None:
     """Return the cost of one gossip round, or None if the message count varies over a cycle."""
-    if architecture.name not in MESSAGE:
+    if architecture.name not in MESSAGE_BYTES:
         return None
-    message = MESSAGE[architecture.name](size_of, b, w)
+    message = MESSAGE_BYTES[architecture.name](size_of, b, w)
     if isinstance(architecture, Pairwise):
         exchanges = n if n > 1 else 0  # each worker contacts one peer
         return pairwise(exchanges).at(n=n, b=message)

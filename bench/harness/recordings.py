@@ -14,11 +14,11 @@ import numpy as np
 
 from bench.harness.arithmetic import fingerprint
 from bench.output.schema import Numbers, build
-from bench.perfmodel.cluster import Preset
+from bench.perfmodel.cluster import NamedNetwork
 from mpiddl import stragglers
 from mpiddl.comm.simulated import Network
 from mpiddl.errors import ConfigurationError, MpiddlError
-from mpiddl.event_log import FIELDS, replay_order_of
+from mpiddl.event_log import EVENT_FIELDS, replay_order_of
 from mpiddl.problems import Problem, problem
 from mpiddl.runtime.record import COLUMNS, Curve
 from mpiddl.train import Run
@@ -36,11 +36,11 @@ class Recording:
     run: Run  # with the arrival order of the event log
     event_log: np.ndarray[Any, np.dtype[np.int64]]  # (pushes, len(FIELDS))
     curve: Mapping[str, Numbers]  # by column; None replaces non-finite values
-    network: Preset  # the simulated network of the original benchmark
-    fingerprints: frozenset[str] = frozenset()  # of how the ranks round, if recorded
+    network: NamedNetwork  # the simulated network of the original benchmark
+    fingerprints: frozenset[str] = frozenset()  # of the ranks' floating-point rounding, if recorded
 
     @property
-    def bitwise(self) -> bool:
+    def same_arithmetic(self) -> bool:
         """Whether all recorded ranks are known to round as this process does."""
         return self.fingerprints == {fingerprint()}
 
@@ -51,7 +51,7 @@ class Recording:
 
     def column(self, name: str) -> np.ndarray[Any, np.dtype[np.int64]]:
         """Return a column of the event log, of shape (pushes,)."""
-        return self.event_log[:, FIELDS.index(name)]
+        return self.event_log[:, EVENT_FIELDS.index(name)]
 
 
 @dataclass(frozen=True)
@@ -68,26 +68,26 @@ class _RecordingSchema:
     network: Mapping[str, Any]
     format: int
     servers: int = 0
-    every: int | None = None
+    eval_every: int | None = None
     options: Mapping[str, Any] = field(default_factory=dict)
     gradient_seconds: float = 0.0
     stragglers: str = ""
     dataset: str = ""  # a file beside this one, with a user's data
-    arithmetic: list[str] = field(default_factory=list)
+    fingerprints: list[str] = field(default_factory=list)
 
 
 def to_json(
     run: Run,
     curve: Curve,
     event_log: Any,
-    network: Preset,
+    network: NamedNetwork,
     seconds: float,
-    arithmetic: Iterable[str] = (),
+    fingerprints: Iterable[str] = (),
 ) -> dict[str, Any]:
     """Return the recording of the MPI run `run` as a JSON object.
 
     `curve` and `event_log` are what `mpiddl.run` returned on rank 0, `seconds` is the simulated
-    time per gradient, and `arithmetic` holds the fingerprints of the other ranks.
+    time per gradient, and `fingerprints` are those of the other ranks.
     """
     instance = run.problem
     return {
@@ -98,13 +98,13 @@ def to_json(
         "n": instance.workers,
         "servers": run.variant.architecture.servers,
         "seed": instance.seed,
-        "clocks": run.clocks,
-        "every": run.every,
+        "clocks": run.rounds,
+        "every": run.eval_every,
         "gradient_seconds": seconds,
         "network": {"name": network.name, **asdict(network.network)},
-        "arithmetic": sorted({fingerprint(), *arithmetic}),
+        "arithmetic": sorted({fingerprint(), *fingerprints}),
         "curve": curve.as_dict(),
-        "services": dict(zip(FIELDS, np.asarray(event_log).T.tolist(), strict=True)),
+        "services": dict(zip(EVENT_FIELDS, np.asarray(event_log).T.tolist(), strict=True)),
     }
 
 
@@ -137,14 +137,14 @@ def load(path: Path) -> Recording:
             f"{path} has format {version!r}, but this mpiddl reads format {FORMAT}: {REMEDY}"
         )
     saved = build(_RecordingSchema, data, str(path))
-    event_log = _columns(saved.event_log, FIELDS, path, "services", (int,))
+    event_log = _columns(saved.event_log, EVENT_FIELDS, path, "services", (int,))
     curve = _columns(saved.curve, COLUMNS, path, "curve", (int, float, type(None)))
-    rows = np.array([event_log[name] for name in FIELDS], dtype=np.int64).T
+    rows = np.array([event_log[name] for name in EVENT_FIELDS], dtype=np.int64).T
     try:
         run = _run(saved, rows, path.parent)
         costs = (float(saved.network[cost]) for cost in ("alpha", "beta", "gamma"))
-        network = Preset(Network(*costs), str(saved.network["name"]))
-        return Recording(path.stem, run, rows, curve, network, frozenset(saved.arithmetic))
+        network = NamedNetwork(Network(*costs), str(saved.network["name"]))
+        return Recording(path.stem, run, rows, curve, network, frozenset(saved.fingerprints))
     except (MpiddlError, TypeError, KeyError) as error:
         raise ConfigurationError(f"{path} describes an invalid run: {error}") from error
 
@@ -163,7 +163,9 @@ def _run(saved: _RecordingSchema, event_log: Any, folder: Path) -> Run:
     compute: Any = saved.gradient_seconds
     if saved.stragglers:
         compute = stragglers.parse(saved.stragglers, saved.seed)
-    run = Run(variant, instance, saved.rounds, saved.every, compute, replay_order_of(event_log))
+    run = Run(
+        variant, instance, saved.rounds, saved.eval_every, compute, replay_order_of(event_log)
+    )
     if run.variant.architecture.servers != saved.servers:
         raise ConfigurationError(
             f"{run.variant.architecture} does not have {saved.servers} servers"

@@ -33,16 +33,16 @@ from bench.harness.jobs import (
     exposed_fraction,
     timing_dependent,
 )
-from bench.harness.wrappers import Log, Trace, with_tracing
+from bench.harness.wrappers import Trace, TraceLog, with_tracing
 from bench.output.console import Progress
 from mpiddl import Result
 from mpiddl.architecture.excess import TrafficWarning
 from mpiddl.arrays import Array
 from mpiddl.comm.engine import Engine
-from mpiddl.comm.simulated import Network, World
+from mpiddl.comm.simulated import Network, Simulator
 from mpiddl.event_log import ReplayOrder, replay_order_of
 from mpiddl.runtime.record import Curve
-from mpiddl.train import Run, program
+from mpiddl.train import Run, rank_program
 
 if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator
@@ -64,13 +64,13 @@ class RankResult:
 
 
 def rank_result(
-    run: Run, result: Result, log: Log | None, rank: int, sent: int, received: int
+    run: Run, result: Result, log: TraceLog | None, rank: int, sent: int, received: int
 ) -> RankResult:
     """Summarize a rank's `result`, for which it sent and received this many bytes."""
     diverged = result.diverged is not None
     trace = None if log is None or diverged else log.trace(rank, result.x)
     events = result.events if timing_dependent(run) else None  # large, and otherwise not needed
-    checksum, times = digest(result.x, trace), (result.exposed, result.train_seconds)
+    checksum, times = digest(result.x, trace), (result.exposed_seconds, result.train_seconds)
     return RankResult(result.curve, diverged, sent, received, checksum, trace, events, times)
 
 
@@ -119,12 +119,12 @@ def _suppress_warnings() -> Iterator[None]:
 
 def simulate_job(job: Job) -> Execution:
     """Run `job` in the simulator and return its result."""
-    task, log = with_tracing(job.run) if job.traced else (job.run_on_device, None)
-    world = World(job.size, job.network or Network(0.0, 0.0))
+    instrumented, log = with_tracing(job.run) if job.traced else (job.run_on_device, None)
+    simulator = Simulator(job.ranks, job.network or Network(0.0, 0.0))
     with _suppress_warnings():
-        results = world.run(partial(program, task))
-    traffic = [comm.traffic for comm in world.communicators]
-    del world
+        results = simulator.run(partial(rank_program, instrumented))
+    traffic = [comm.traffic for comm in simulator.communicators]
+    del simulator
     _release_memory()
     by_rank = [
         rank_result(job.run, result, log, rank, counts.sent.bytes, counts.received.bytes)
@@ -148,10 +148,10 @@ def estimated_cost(run: Run) -> float:
     exchange = float(MESSAGE_COST * TYPICAL_MESSAGES)
     if architecture.has_servers:
         exchange = SERVER_COST * (architecture.servers or size)
-    elif architecture.sends_gradients and not variant.channel.compressor.linear:
+    elif architecture.sends_gradients and not variant.channel.compressor.allreducible:
         exchange += DECODE_COST * size
     steps = variant.sync.period * (GRADIENT_COST + ENTRY_COST * run.problem.layout.size)
-    return run.clocks * size * (buckets * exchange + steps)
+    return run.rounds * size * (buckets * exchange + steps)
 
 
 def assign_to_ranks(jobs: Sequence[Job], ranks: int) -> list[list[int]]:
@@ -208,7 +208,7 @@ class JobRunner:
 
     def under_mpi(self, job: Job) -> Execution | None:
         """Run one job on all ranks without simulating it; return the result on rank 0."""
-        self.comm.agree("the run", hash_jobs([job]))
+        self.comm.require_equal("the run", hash_jobs([job]))
         rank_results = self.comm.gather(self._run_batch([job], self.comm, 0)[0][1])
         return None if rank_results is None else combine_ranks(rank_results)
 
@@ -241,7 +241,7 @@ class JobRunner:
         self._begin(title, len(jobs))
         by_size: defaultdict[int, list[Job]] = defaultdict(list)
         for job in jobs:
-            by_size[job.size].append(job)
+            by_size[job.ranks].append(job)
         rank_results: list[tuple[Job, RankResult]] = []
         for size, batch in sorted(by_size.items(), reverse=True):
             rank_results += self._run_in_groups(size, batch)
@@ -265,7 +265,7 @@ class JobRunner:
     def _run_in_groups(self, size: int, jobs: Sequence[Job]) -> list[tuple[Job, RankResult]]:
         """Run jobs of `size` ranks on concurrent groups; return this rank's results."""
         groups = self.comm.size // size
-        self.comm.agree(f"the runs on {size} ranks", hash_jobs(jobs))
+        self.comm.require_equal(f"the runs on {size} ranks", hash_jobs(jobs))
         if size == self.comm.size:
             return self._run_batch(jobs, self.comm, 1)
         group = min(self.comm.rank // size, groups)  # leftover ranks form an idle group
@@ -280,19 +280,19 @@ class JobRunner:
         With 32 ranks on two cores, these collective checks take as long as a short run.
         """
         done = [(job, self._run_job(job, comm, groups)) for job in jobs]
-        comm.reconcile()
+        comm.check_traffic()
         return done
 
     def _run_job(self, job: Job, comm: MPICommunicator, groups: int) -> RankResult:
         """Run one job on all ranks of `comm`; synchronous jobs skip the emulated compute time."""
         run = job.run_on_device
         if not timing_dependent(run):
-            run = replace(run, compute=0.0)
-        task, log = with_tracing(run) if job.traced else (run, None)
+            run = replace(run, compute_seconds=0.0)
+        instrumented, log = with_tracing(run) if job.traced else (run, None)
         sent, received = comm.traffic.sent.bytes, comm.traffic.received.bytes
         engine = Engine(comm)
         with _suppress_warnings():
-            result = engine.run(program(task, comm, engine))
+            result = engine.run(rank_program(instrumented, comm, engine))
         self.progress.advance(groups)
         sent, received = comm.traffic.sent.bytes - sent, comm.traffic.received.bytes - received
         return rank_result(job.run, result, log, comm.rank, sent, received)

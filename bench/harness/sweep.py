@@ -12,7 +12,7 @@ from math import inf, isfinite, lcm
 from typing import Generic, TypeVar
 
 from bench.harness.jobs import Job, Outcome, Outcomes
-from bench.harness.variants import Entry
+from bench.harness.variants import VariantSpec
 from mpiddl import stragglers
 from mpiddl.comm.simulated import Network
 from mpiddl.errors import ConfigurationError
@@ -23,7 +23,7 @@ from mpiddl.train import Run
 SNAPSHOTS = 16  # approximate maximum per run
 MAX_SNAPSHOT_VALUES = 3 << 18  # per run, approximately; one process holds them all
 
-StepSizes = Mapping[Entry, float | None]  # each variant's step size; None if it sets its own
+StepSizes = Mapping[VariantSpec, float | None]  # each variant's step size; None if it sets its own
 V = TypeVar("V")  # a variant to tune
 C = TypeVar("C")  # a candidate setting, usually a step size
 
@@ -44,9 +44,9 @@ def require_stragglers(text: str, workers: int) -> None:
         )
 
 
-def round_up(steps: int, entries: Sequence[Entry]) -> int:
+def round_up(steps: int, specs: Sequence[VariantSpec]) -> int:
     """Round `steps` up to a multiple of every variant's period."""
-    period = lcm(*(entry.parsed.sync.period for entry in entries))
+    period = lcm(*(spec.parsed.sync.period for spec in specs))
     return -(-steps // period) * period
 
 
@@ -60,7 +60,7 @@ def final_gap(outcome: Outcome) -> float:
 class Sweep(Generic[V, C]):
     """A grid search for the best candidate of each variant.
 
-    Execute `trials`, pass their outcomes to `choose`, execute `finals`, and read `outcomes`.
+    Run `tuning_jobs`, pass their outcomes to `choose`, run `final_jobs`, and read `outcomes`.
     """
 
     variants: Collection[V]
@@ -74,7 +74,7 @@ class Sweep(Generic[V, C]):
         key, run = self.key(variant, candidate, seed), self.run(variant, candidate, seed)
         return Job(key, run, mpi=mpi, network=self.network)
 
-    def trials(self) -> list[Job]:
+    def tuning_jobs(self) -> list[Job]:
         """Return the simulated tuning runs: every candidate with the first seed."""
         return [
             self._job(variant, candidate, self.seeds.start)
@@ -95,7 +95,7 @@ class Sweep(Generic[V, C]):
 
         return {one: min(self.candidates(one), key=partial(score_of, one)) for one in self.variants}
 
-    def finals(self, choice: Mapping[V, C], *, mpi: bool = False) -> list[Job]:
+    def final_jobs(self, choice: Mapping[V, C], *, mpi: bool = False) -> list[Job]:
         """Return the chosen runs with every seed; with `mpi`, the first also runs under MPI."""
         return [
             self._job(variant, candidate, seed, mpi and seed == self.seeds.start)
@@ -133,63 +133,62 @@ class TunedTable:
     def __init__(
         self,
         name: str,
-        entries: Sequence[Entry],
+        specs: Sequence[VariantSpec],
         steps: int,
         grid: tuple[float, ...],
         settings: TableSettings,
     ) -> None:
-        self.name, self.entries, self.steps = name, tuple(entries), steps
+        self.name, self.specs, self.steps = name, tuple(specs), steps
         self.grid, self.settings = grid, settings
 
-    def problem(self, entry: Entry | None = None, seed: int | None = None) -> Problem:
-        """Return the problem for the workers of `entry`; by default every rank is a worker."""
-        servers = entry.parsed.architecture.servers if entry else 0
+    def problem(self, spec: VariantSpec | None = None, seed: int | None = None) -> Problem:
+        """Return the problem for the workers of `spec`; by default every rank is a worker."""
+        servers = spec.parsed.architecture.servers if spec else 0
         seed = self.settings.seed if seed is None else seed
         return cached_problem(self.name, self.settings.ranks - servers, seed)
 
-    def run(self, entry: Entry, step_size: float | None, seed: int) -> Run:
+    def run(self, spec: VariantSpec, step_size: float | None, seed: int) -> Run:
         """Return one run."""
-        variant, instance = entry.variant(step_size), self.problem(entry, seed)
+        variant, instance = spec.variant(step_size), self.problem(spec, seed)
         rounds = rounds_in(variant.sync, self.steps)
         snapshots = max(
             2, min(SNAPSHOTS, MAX_SNAPSHOT_VALUES // (instance.layout.size * self.settings.ranks))
         )
         return Run(variant, instance, rounds, -(-rounds // snapshots), self.settings.compute)
 
-    def key(self, entry: Entry, step_size: float | None, seed: int) -> Hashable:
+    def key(self, spec: VariantSpec, step_size: float | None, seed: int) -> Hashable:
         """Return the job key of one run."""
-        return "table", self.name, entry, step_size, seed
+        return "table", self.name, spec, step_size, seed
 
     @property
-    def _sweep(self) -> Sweep[Entry, float | None]:
-        steps = partial(Entry.step_sizes, grid=self.grid)
-        return Sweep(self.entries, steps, self.seeds, self.key, self.run, self.settings.network)
+    def _sweep(self) -> Sweep[VariantSpec, float | None]:
+        steps = partial(VariantSpec.step_sizes, grid=self.grid)
+        return Sweep(self.specs, steps, self.seeds, self.key, self.run, self.settings.network)
 
-    def unsupported(self) -> Iterator[tuple[Entry, str]]:
+    def unsupported(self) -> Iterator[tuple[VariantSpec, str]]:
         """Yield each variant that cannot run on these ranks, with the reason; deterministic."""
-        for entry in self.entries:
+        for spec in self.specs:
             try:
-                servers = entry.parsed.architecture.servers
+                servers = spec.parsed.architecture.servers
                 if servers < self.settings.ranks:
-                    entry.parsed.check(self.problem(entry), self.settings.ranks)
+                    spec.parsed.check(self.problem(spec), self.settings.ranks)
                 else:
                     remedy = f"start more than {servers} ranks, or use 'ps' for colocated servers"
-                    yield entry, f"{servers} servers leave no rank for a worker: {remedy}"
+                    yield spec, f"{servers} servers leave no rank for a worker: {remedy}"
             except ConfigurationError as error:
-                yield entry, str(error)
+                yield spec, str(error)
 
-    def trials(self) -> list[Job]:
+    def tuning_jobs(self) -> list[Job]:
         """Return the simulated tuning runs: every variant with every step size."""
-        return self._sweep.trials()
+        return self._sweep.tuning_jobs()
 
     def choose(self, outcomes: Outcomes) -> StepSizes:
         """Return each variant's step size with the lowest mean loss in the run's last eighth."""
 
-        def late_loss(_: Entry, outcome: Outcome) -> float:
+        def late_loss(_: VariantSpec, outcome: Outcome) -> float:
             losses = outcome.curve["loss"]
-            return (
-                inf if final_gap(outcome) == inf else float(losses[7 * len(losses) // 8 :].mean())
-            )
+            late = losses[7 * len(losses) // 8 :]
+            return inf if final_gap(outcome) == inf else float(late.mean())
 
         return self._sweep.choose(outcomes, late_loss)
 
@@ -198,6 +197,6 @@ class TunedTable:
         """The seeds of the final runs."""
         return range(self.settings.seed, self.settings.seed + self.settings.seeds)
 
-    def finals(self, choice: StepSizes) -> list[Job]:
+    def final_jobs(self, choice: StepSizes) -> list[Job]:
         """Return the final runs: every seed is simulated, and the first also runs under MPI."""
-        return self._sweep.finals({entry: choice[entry] for entry in self.entries}, mpi=True)
+        return self._sweep.final_jobs({spec: choice[spec] for spec in self.specs}, mpi=True)

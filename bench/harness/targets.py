@@ -11,7 +11,7 @@ from math import isfinite
 import numpy as np
 
 from bench.harness.jobs import Outcome
-from bench.harness.variants import NAMED, Entry
+from bench.harness.variants import NAMED_VARIANTS, VariantSpec
 from mpiddl.arrays import Array
 
 
@@ -42,7 +42,9 @@ def _gaps(outcomes: Sequence[Outcome]) -> Array:
     return _mean(outcomes, "loss") - (outcomes[0].job.run.problem.constants.f_star or 0.0)
 
 
-def common_target(given: float | None, runs: Mapping[Entry, Sequence[Outcome]]) -> Target | None:
+def common_target(
+    given: float | None, runs: Mapping[VariantSpec, Sequence[Outcome]]
+) -> Target | None:
     """Return the target: `given`, or f - f* of plain BSP after half of its rounds.
 
     `runs` holds one outcome per seed. If BSP is absent or diverged, the variant with the lowest
@@ -50,16 +52,16 @@ def common_target(given: float | None, runs: Mapping[Entry, Sequence[Outcome]]) 
     """
     if given is not None:
         return Target(given, "given")
-    finite = {entry: _gaps(outcomes) for entry, outcomes in runs.items()}
-    finite = {entry: gaps for entry, gaps in finite.items() if isfinite(gaps[-1])}
+    finite = {spec: _gaps(outcomes) for spec, outcomes in runs.items()}
+    finite = {spec: gaps for spec, gaps in finite.items() if isfinite(gaps[-1])}
     if not finite:
         return None
-    baseline = Entry(NAMED["bsp"])
-    entry = baseline if baseline in finite else min(finite, key=lambda one: finite[one][-1])
-    rounds = runs[entry][0].curve["clock"]
+    baseline = VariantSpec(NAMED_VARIANTS["bsp"])
+    spec = baseline if baseline in finite else min(finite, key=lambda one: finite[one][-1])
+    rounds = runs[spec][0].curve["clock"]
     half = int(np.argmax(rounds >= rounds[-1] / 2))
-    description = f"the value of {entry.name} at round {rounds[half]:.0f} of {rounds[-1]:.0f}"
-    return Target(float(finite[entry][half]), description)
+    description = f"the value of {spec.name} at round {rounds[half]:.0f} of {rounds[-1]:.0f}"
+    return Target(float(finite[spec][half]), description)
 
 
 def cost_to_target(outcomes: Sequence[Outcome], target: Target | None) -> TargetCost | None:

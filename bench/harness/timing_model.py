@@ -11,11 +11,11 @@ from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
-from mpiddl.arrays import Array, Purpose, stream
+from mpiddl.arrays import Array, Purpose, random_stream
 from mpiddl.job import Run
 from mpiddl.layout import Layout
-from mpiddl.problems import NEED, READY, Constants, Event
-from mpiddl.problems.base import Base
+from mpiddl.problems import GRAD_READY, PARAMS_NEEDED, Constants, Event
+from mpiddl.problems.base import BaseProblem
 from mpiddl.train import run
 from mpiddl.variant import Variant
 
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 STEPS = 8  # per run, but at least one communication round
 
 
-class ConstantGradient(Base):
+class ConstantGradient(BaseProblem):
     """A float32 problem with a constant gradient and zero loss."""
 
     constants = Constants(L=None, mu=None, sigma2=None, zeta2=None, f_star=0.0)
@@ -34,7 +34,7 @@ class ConstantGradient(Base):
 
     def __init__(self, workers: int, layout: Layout) -> None:
         super().__init__("constant_gradient", workers, 0, layout, np.float32)
-        random = stream(0, Purpose.NOISE)
+        random = random_stream(0, Purpose.NOISE)
         self._fixed_gradient = random.standard_normal(layout.size, dtype=np.float32)
 
     def start(self) -> Array:
@@ -47,11 +47,11 @@ class ConstantGradient(Base):
     def gradient(self, x: Array, batch: Any, out: Array) -> Iterator[tuple[Event, int]]:
         """Copy the gradient into `out` (d,)."""
         layers = range(len(self.layout.names))
-        yield from ((NEED, layer) for layer in layers)
+        yield from ((PARAMS_NEEDED, layer) for layer in layers)
         for layer in reversed(layers):
             span = self._spans[layer]
             out[span] = self._fixed_gradient[span]
-            yield READY, layer
+            yield GRAD_READY, layer
 
     def loss(self, x: Array) -> float:
         """Return 0."""
@@ -70,7 +70,7 @@ def timing_run(model: ConstantGradient, text: str, seconds: float) -> Run:
     """Return a run of the variant `text` (without optimizer) whose gradients take `seconds`."""
     variant = Variant.parse(f"{text} / sgd:0.001")
     rounds = max(1, STEPS // variant.sync.period)
-    return Run(variant, model, rounds, every=rounds, compute=seconds)
+    return Run(variant, model, rounds, eval_every=rounds, compute_seconds=seconds)
 
 
 def time_runs(comm: MPICommunicator, jobs: Sequence[Run], repetitions: int) -> Any:
@@ -82,7 +82,7 @@ def time_runs(comm: MPICommunicator, jobs: Sequence[Run], repetitions: int) -> A
     for row in timings:
         for one, job in zip(row, jobs, strict=True):
             result = run(job, comm)
-            steps = job.clocks * job.variant.sync.period
-            one[:] = result.train_seconds / steps, result.exposed / steps
+            steps = job.rounds * job.variant.sync.period
+            one[:] = result.train_seconds / steps, result.exposed_seconds / steps
     per_rank = comm.gather(timings)
     return None if per_rank is None else np.max(per_rank, axis=0)

@@ -1,11 +1,10 @@
 """Named variants, parsing of --variant, and the default rows and step sizes of `run --full`.
 
-A variant string has four parts (synchronization / architecture / compressor / schedule), in which
-case the benchmark chooses the step size, or an optimizer as a fifth part, and is then run as given.
-Omitted parts have their defaults.
-The rows of the default run are selected in `bench.commands.run.curves.tables`.
+A variant string is synchronization / architecture / compressor / schedule / optimizer. Omitted
+parts have their defaults; without an optimizer, the benchmark chooses the step size. The rows of
+the default run are selected in `bench.commands.run.curves.tables`.
 
-`topk:free` selects the largest top-k density whose all-gather takes no longer than one gradient:
+The automatic density `topk:free` is the largest whose all-gather takes no longer than a gradient:
 
     ssp:1 / allreduce / ef+topk:free / whole
 
@@ -32,44 +31,44 @@ from mpiddl.runtime.shared_files import shared_files
 from mpiddl.spelling import DEFAULT_PARTS, normalized_parts, part_position, split
 from mpiddl.variant import Variant
 
-FREE_TOPK = "topk:free"
+AUTO_TOPK = "topk:free"  # free: its communication takes no extra time under ssp:1
 THREE_DIGITS = Context(prec=3, rounding=ROUND_DOWN)  # so that communication stays hidden
 
 
 def parsable_text(parts: Sequence[str]) -> str:
     """Join `parts` into a variant string that can be parsed, with `topk:1` for `topk:free`."""
-    spec = " / ".join(parts)
+    full_text = " / ".join(parts)
     components = parts[1], parts[2].rpartition("+")[2].strip(), parts[3]
-    if FREE_TOPK in spec and components != ("allreduce", FREE_TOPK, "whole"):
+    if AUTO_TOPK in full_text and components != ("allreduce", AUTO_TOPK, "whole"):
         raise ConfigurationError(
-            f"{FREE_TOPK} requires allreduce with the schedule whole, got {spec!r}: use "
-            f"SYNCHRONIZATION / allreduce / ef+{FREE_TOPK} / whole, or a number such as topk:0.01"
+            f"{AUTO_TOPK} requires allreduce with the schedule whole, got {full_text!r}: use "
+            f"SYNCHRONIZATION / allreduce / ef+{AUTO_TOPK} / whole, or a number such as topk:0.01"
         )
-    return spec.replace(FREE_TOPK, "topk:1")
+    return full_text.replace(AUTO_TOPK, "topk:1")
 
 
-def resolve_free_density(
-    entries: Sequence[Entry], problem: Problem, seconds: float, network: Network
-) -> tuple[Entry, ...]:
+def resolve_auto_density(
+    specs: Sequence[VariantSpec], problem: Problem, seconds: float, network: Network
+) -> tuple[VariantSpec, ...]:
     """Resolve `topk:free` for a gradient that takes `seconds`, and drop duplicates."""
-    if not any(FREE_TOPK in entry.text for entry in entries):
-        return tuple(entries)
+    if not any(AUTO_TOPK in spec.text for spec in specs):
+        return tuple(specs)
     from theory.tradeoffs import hidden_density  # deferred: rarely needed
 
     n, b, w = problem.workers, problem.layout.size, np.dtype(problem.dtype).itemsize
-    ratio = hidden_density(seconds, n=n, b=b, w=w, al=network.alpha, be=network.beta)
+    ratio = hidden_density(seconds, n=n, b=b, w=w, latency=network.alpha, byte_time=network.beta)
     if not ratio:
         raise ConfigurationError(
-            f"no density satisfies {FREE_TOPK}: {n} ranks cannot all-gather one entry during a "
+            f"no density satisfies {AUTO_TOPK}: {n} ranks cannot all-gather one entry during a "
             f"gradient of {problem.name} ({seconds:.1g} s): use a number, such as topk:0.01, or a "
             "longer --compute"
         )
     compressor = f"topk:{float(THREE_DIGITS.divide(ratio.numerator, ratio.denominator)):g}"
-    resolved = (replace(entry, text=entry.text.replace(FREE_TOPK, compressor)) for entry in entries)
+    resolved = (replace(spec, text=spec.text.replace(AUTO_TOPK, compressor)) for spec in specs)
     return tuple(dict.fromkeys(resolved))
 
 
-NAMED = {
+NAMED_VARIANTS = {
     # synchronous all-reduce
     "bsp": "bsp / allreduce / identity / whole",
     "layerwise": "bsp / allreduce / identity / layerwise",
@@ -143,7 +142,7 @@ FULL_ROWS = {  # rows of --full by problem: (with --quick, without)
         "local-4-ef-top-k-auto pipe-1 ps-2 ssp-3 asp asp-qsgd gossip-exponential ad-psgd choco",
     ),
 }
-GRIDS = {  # step sizes, chosen to bracket the optimum
+STEP_SIZE_GRIDS = {  # chosen to bracket the optimum
     "breast_cancer": (0.3, 1.0, 3.0, 10.0),
     "digits_cnn": (0.1, 0.3, 1.0, 3.0),
     "digits_mlp": (1.0, 3.0, 10.0, 30.0),
@@ -152,13 +151,13 @@ GRIDS = {  # step sizes, chosen to bracket the optimum
     "hamlet_lstm": (1.0, 3.0, 10.0, 30.0),
 }
 RELATIVE_GRID = (0.01, 0.03, 0.1, 0.3, 1.0)  # for other problems, in units of 1/L
-STEPS = 32, 12  # gradients per worker in --full: (default, --quick)
-SEEDS = 4, 3  # seeds per row in --full: (default, --quick)
+FULL_STEPS = 32, 12  # gradients per worker: (default, --quick)
+FULL_SEEDS = 4, 3  # per row: (default, --quick)
 
 
 @dataclass(frozen=True)
-class Entry:
-    """One row of a table: a variant string of four or five parts."""
+class VariantSpec:
+    """A variant string whose optimizer may be left for the benchmark to choose."""
 
     text: str
 
@@ -169,8 +168,8 @@ class Entry:
 
     @property
     def name(self) -> str:
-        """The name in `NAMED`, or the variant string without its default parts."""
-        names = {spec: name for name, spec in NAMED.items()}
+        """The name in `NAMED_VARIANTS`, or the variant string without its default parts."""
+        names = {full_text: name for name, full_text in NAMED_VARIANTS.items()}
         short = self.text.replace(" / identity / whole", "").replace(" / whole", "")
         return names.get(self.text, short)
 
@@ -195,18 +194,19 @@ class Entry:
         return (None,) if self.has_optimizer else grid
 
 
-def parse_entry(text: str) -> Entry:
-    """Parse a name in `NAMED`, a recipe or a variant string."""
-    spec = NAMED.get(text) or (text if "/" in text.partition(":")[0] else _resolve_name(text))
-    parts = normalized_parts(spec)
+def parse_spec(text: str) -> VariantSpec:
+    """Parse a name in `NAMED_VARIANTS`, a recipe or a variant string."""
+    has_parts = "/" in text.partition(":")[0]
+    full_text = NAMED_VARIANTS.get(text) or (text if has_parts else _resolve_name(text))
+    parts = normalized_parts(full_text)
     parts += DEFAULT_PARTS[len(parts) :]
     if len(parts) > 5:
         raise ConfigurationError(
             f"a variant string has four parts, or five with an optimizer; got {len(parts)} in "
-            f"{spec!r}: use one such as {NAMED['ef-top-k']!r}"
+            f"{full_text!r}: use one such as {NAMED_VARIANTS['ef-top-k']!r}"
         )
-    Entry(parsable_text(parts)).parsed  # noqa: B018  # raises if the variant is invalid
-    return Entry(" / ".join(parts))
+    VariantSpec(parsable_text(parts)).parsed  # noqa: B018  # raises if the variant is invalid
+    return VariantSpec(" / ".join(parts))
 
 
 def _resolve_name(text: str) -> str:
@@ -216,34 +216,35 @@ def _resolve_name(text: str) -> str:
     from mpiddl.recipes import recipes  # deferred: loads every recipe
 
     name = text.partition(":")[0].strip()
-    specs = {fold_name(known): spec for known, spec in NAMED.items()}
+    texts = {fold_name(known): full_text for known, full_text in NAMED_VARIANTS.items()}
     # The row power-sgd and the recipe power_sgd differ, so the exact spelling decides first.
-    if fold_name(text) in specs and (name.lower() in NAMED or name.lower() not in recipes):
-        return specs[fold_name(text)]
+    if fold_name(text) in texts and (name.lower() in NAMED_VARIANTS or name.lower() not in recipes):
+        return texts[fold_name(text)]
     if recipes.resolve(name):
         return str(recipes.parse(text))
     if part_position(text) is None and "/" not in text:
         raise ConfigurationError(
-            f"{unknown_message('variant', text, [*NAMED, *recipes])}; or use a variant string "
-            f"such as {NAMED['ef-top-k']!r}"
+            f"{unknown_message('variant', text, [*NAMED_VARIANTS, *recipes])}; or use a variant "
+            f"string such as {NAMED_VARIANTS['ef-top-k']!r}"
         )
     return text
 
 
-def shared_entry_files(comm: Any, entries: Sequence[Entry]) -> AbstractContextManager[None]:
+def shared_spec_files(comm: Any, specs: Sequence[VariantSpec]) -> AbstractContextManager[None]:
     """Return a context in which all ranks use rank 0's graphs and layer times; collective."""
-    return shared_files(comm, *(Entry(parsable_text(split(one.text))).parsed for one in entries))
+    variants = (VariantSpec(parsable_text(split(one.text))).parsed for one in specs)
+    return shared_files(comm, *variants)
 
 
-def full_entries(problem: str, quick: bool) -> tuple[Entry, ...]:
+def full_specs(problem: str, quick: bool) -> tuple[VariantSpec, ...]:
     """Return the default variants of `run --full` for `problem`."""
     names = FULL_ROWS.get(problem, FULL_ROWS[DEFAULT_PROBLEMS[0]])[0 if quick else 1].split()
-    return tuple(Entry(NAMED[name]) for name in names)
+    return tuple(VariantSpec(NAMED_VARIANTS[name]) for name in names)
 
 
 def step_size_grid(problem: Problem, quick: bool = False) -> tuple[float, ...]:
     """Return the default step-size grid for `problem`."""
     scale = problem.constants.L or 1.0
     relative = tuple(float(f"{step / scale:.2g}") for step in RELATIVE_GRID)
-    grid = GRIDS.get(problem.name, relative)
+    grid = STEP_SIZE_GRIDS.get(problem.name, relative)
     return grid[:-1] if quick else grid

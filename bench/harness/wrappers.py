@@ -1,6 +1,6 @@
 """Wrappers that record or alter one aspect of a problem, channel or optimizer.
 
-`with_tracing` records a run's iterates, gradients and messages in a `Log`. `SharedNoise` and
+`with_tracing` records a run's iterates, gradients and messages in a `TraceLog`. `SharedNoise` and
 `FrozenNoise` inject defects for negative controls. The other wrappers adapt problems for
 experiments on consensus, stationary error and heterogeneous curvature.
 """
@@ -13,52 +13,53 @@ from typing import Any, cast
 
 import numpy as np
 
-from mpiddl.arrays import Array, Purpose, stream
-from mpiddl.compression import Channel, ChannelState, Compressor, Key
+from mpiddl.arrays import Array, Purpose, random_stream
+from mpiddl.compression import Channel, ChannelState, Compressor, MessageKey
 from mpiddl.compression.identity import Identity
 from mpiddl.errors import ConfigurationError
 from mpiddl.optim import Optimizer, OptimizerConfig
-from mpiddl.problems import NEED, READY, Constants, Event, Problem
+from mpiddl.problems import GRAD_READY, PARAMS_NEEDED, Constants, Event, Problem
 from mpiddl.problems.quadratic import Quadratic
 from mpiddl.train import Run
 
 
 @dataclass(frozen=True)
 class Trace:
-    """The recorded history of one rank over T steps and M messages, in the theorems' symbols."""
+    """The recorded history of one rank over T steps and M messages."""
 
-    y: Array  # (T, d): the points at which gradients were evaluated
-    g: Array  # (T, d): the gradients
-    x: Array  # (d,): the final model
-    e: Array | None  # (M + 1, d): with error feedback, the residual before and after each message
+    query_points: Array  # (T, d): where the gradients were evaluated
+    gradients: Array  # (T, d)
+    final_model: Array  # (d,)
+    residuals: Array | None  # (M + 1, d): with error feedback, before and after each message
     decompressed: Array | None = None  # (M, d), as received; with compression but no residual
     inputs: Array | None = None  # (M, d), of the compressor
-    server_models: Array | None = None  # (pushes, d), of a dedicated server, which has no y, g or e
+    server_models: Array | None = None  # (pushes, d), of a dedicated server, which has no gradients
 
 
 @dataclass
-class Log:
+class TraceLog:
     """The values recorded during a run, by worker; see `Trace` for the fields."""
 
-    y: defaultdict[int, list[Array]] = field(default_factory=lambda: defaultdict(list))
-    g: defaultdict[int, list[Array]] = field(default_factory=lambda: defaultdict(list))
-    e: defaultdict[int, list[Array]] = field(default_factory=lambda: defaultdict(list))
+    query_points: defaultdict[int, list[Array]] = field(default_factory=lambda: defaultdict(list))
+    gradients: defaultdict[int, list[Array]] = field(default_factory=lambda: defaultdict(list))
+    residuals: defaultdict[int, list[Array]] = field(default_factory=lambda: defaultdict(list))
     decompressed: defaultdict[int, list[Array]] = field(default_factory=lambda: defaultdict(list))
     inputs: defaultdict[int, list[Array]] = field(default_factory=lambda: defaultdict(list))
     server_models: list[Array] = field(default_factory=list)
 
     def trace(self, worker: int, x: Array) -> Trace:
         """Return the trace of a worker or dedicated server whose final model is `x` (d,)."""
-        if worker not in self.y:
+        if worker not in self.query_points:
             empty = np.empty((0, x.size))
             return Trace(empty, empty, x, None, server_models=np.stack(self.server_models))
-        residuals = self.e.get(worker)
-        e = np.stack([np.zeros_like(x), *residuals]) if residuals else None
+        residuals = self.residuals.get(worker)
+        from_zero = np.stack([np.zeros_like(x), *residuals]) if residuals else None
         messages = (
             np.stack(log[worker]) if log[worker] else None
             for log in (self.decompressed, self.inputs)
         )
-        return Trace(np.stack(self.y[worker]), np.stack(self.g[worker]), x, e, *messages)
+        points, gradients = np.stack(self.query_points[worker]), np.stack(self.gradients[worker])
+        return Trace(points, gradients, x, from_zero, *messages)
 
 
 class ProblemWrapper:
@@ -115,7 +116,7 @@ class ScaledGradient(ProblemWrapper):
         """Compute the gradient of `inner` and scale it."""
         inner_batch, factor = batch
         for event, layer in self.inner.gradient(x, inner_batch, out):
-            if event is READY:
+            if event is GRAD_READY:
                 out[self.layout.span(layer)] *= factor
             yield event, layer
 
@@ -151,12 +152,13 @@ class PureAveraging(ProblemWrapper):
         """Return z_i at step 0, then zeros; (d,)."""
         if step:
             return np.zeros(self.layout.size)
-        return stream(self.seed, Purpose.START, worker).standard_normal(self.layout.size)
+        rng = random_stream(self.seed, Purpose.INITIALIZATION, worker)
+        return rng.standard_normal(self.layout.size)
 
     def gradient(self, x: Array, batch: Array, out: Array) -> Iterator[tuple[Event, int]]:
         """Write `batch` (d,) into `out` (d,)."""
         for event, layer in self.inner.gradient(x, np.zeros_like(batch), out):
-            if event is READY:
+            if event is GRAD_READY:
                 span = self.layout.span(layer)
                 out[span] = batch[span]
             yield event, layer
@@ -165,7 +167,7 @@ class PureAveraging(ProblemWrapper):
 class _TracedProblem(ProblemWrapper):
     """A problem that logs its gradients and the points at which they are evaluated."""
 
-    def __init__(self, inner: Problem, log: Log) -> None:
+    def __init__(self, inner: Problem, log: TraceLog) -> None:
         super().__init__(inner)
         self.log = log
 
@@ -176,16 +178,16 @@ class _TracedProblem(ProblemWrapper):
     def gradient(self, x: Array, batch: Any, out: Array) -> Iterator[tuple[Event, int]]:
         """Log the gradient, and `x` at the first READY event, before any layer is updated."""
         worker, inner_batch = batch
-        y, g = self.log.y[worker], self.log.g[worker]
+        points, gradients = self.log.query_points[worker], self.log.gradients[worker]
         first = True
         for event, layer in self.inner.gradient(x, inner_batch, out):
-            if event is READY:
+            if event is GRAD_READY:
                 if first:
-                    y.append(x.copy())
-                    g.append(np.empty_like(out))
+                    points.append(x.copy())
+                    gradients.append(np.empty_like(out))
                     first = False
                 span = self.layout.span(layer)
-                g[-1][span] = out[span]
+                gradients[-1][span] = out[span]
             yield event, layer
 
 
@@ -194,7 +196,7 @@ class _TracedChannel:
     """A channel that logs each message's input, and its residual or decompressed value."""
 
     inner: Channel
-    log: Log = field(compare=False)
+    log: TraceLog = field(compare=False)
 
     @property
     def compressor(self) -> Compressor:
@@ -211,22 +213,22 @@ class _TracedChannel:
     def has_reference(self) -> bool:
         return self.inner.has_reference
 
-    def open(self, like: Array, key: Key, start: Array | None = None) -> ChannelState:
-        """Return the channel state of `inner`, with logging added to `send`."""
+    def open(self, like: Array, key: MessageKey, start: Array | None = None) -> ChannelState:
+        """Return the channel state of `inner`, with logging added to `encode_message`."""
         state: Any = self.inner.open(like, key, start)
-        send, log, sender, has_residual = state.send, self.log, key.sender, self.has_residual
+        encode, log, sender = state.encode_message, self.log, key.sender
 
-        def traced_send(v: Array) -> Array:
-            payload: Array = send(v)
+        def traced_encode(v: Array) -> Array:
+            payload: Array = encode(v)
             log.inputs[sender].append(v.copy())
-            if has_residual:
-                log.e[sender].append(state.residual.copy())
+            if self.has_residual:
+                log.residuals[sender].append(state.residual.copy())
             else:
                 log.decompressed[sender].append(state.decompressed().copy())
             return payload
 
-        if has_residual or not isinstance(self.compressor, Identity):
-            state.send = traced_send
+        if self.has_residual or not isinstance(self.compressor, Identity):
+            state.encode_message = traced_encode
         return cast(ChannelState, state)
 
 
@@ -235,7 +237,7 @@ class _TracedOptimizer:
     """An optimizer that logs the model after every update."""
 
     inner: OptimizerConfig
-    log: Log = field(compare=False)
+    log: TraceLog = field(compare=False)
 
     @property
     def whole_layers(self) -> bool:
@@ -257,12 +259,12 @@ class _TracedOptimizer:
         return cast(Optimizer, optimizer)
 
 
-def with_tracing(run: Run) -> tuple[Run, Log]:
+def with_tracing(run: Run) -> tuple[Run, TraceLog]:
     """Return an instrumented copy of `run`, and the log that its workers and server write.
 
     Requires a single bucket and at most one server.
     """
-    log, optimizers = Log(), run.variant.optimizers
+    log, optimizers = TraceLog(), run.variant.optimizers
     variant = replace(run.variant, channel=_TracedChannel(run.variant.channel, log))
     if run.variant.architecture.servers == 1:
         outer: Any = _TracedOptimizer(optimizers.outer, log)
@@ -303,11 +305,11 @@ class UnequalCurvature(ProblemWrapper):
     def gradient(self, x: Array, batch: Any, out: Array) -> Iterator[tuple[Event, int]]:
         """Write g_i at `x` (d,) into `out` (d,)."""
         extra, worker = batch
-        yield NEED, 0
+        yield PARAMS_NEEDED, 0
         for _ in self.inner.gradient(x, extra, out):
             pass
         out += self.curvatures[worker] * x
-        yield READY, 0
+        yield GRAD_READY, 0
 
     def full_gradient(self, x: Array, worker: int | None = None) -> Array:
         """Return grad f(x) or grad f_i(x), (d,)."""

@@ -8,7 +8,7 @@ import numpy as np
 from bench.html.curves import MODE_COLOURS, positive_values
 from bench.html.markup import Markup, element, figure, intro, join
 from bench.html.pictures import Axes, PlotLine, legend, panel
-from bench.html.tables import scrolling
+from bench.html.tables import scrollable
 from bench.output.numbers import seconds, size
 from bench.output.schema import ARCHITECTURES, SYNCHRONIZATIONS, CellRecord
 
@@ -44,7 +44,7 @@ def _table(cells: Sequence[CellRecord]) -> Markup:
     titles = (element("th", architecture, scope="col") for architecture in ARCHITECTURES.values())
     head = element("thead", element("tr", element("td", ""), *titles))
     table = element("table", head, element("tbody", *rows), class_="cells")
-    return scrolling(table, "table of the twelve cells")
+    return scrollable(table, "table of the twelve cells")
 
 
 def _cell(record: CellRecord | None, fastest: float, fewest: float) -> Markup:

@@ -11,7 +11,7 @@ from bench.html.markup import Markup, element, join
 from bench.html.pictures import Axes, PlotLine, legend, panel
 from bench.html.results import ResultFolder
 from bench.html.tables import badge
-from bench.output.schema import CHECK_LABELS, CheckRecord, RowRecord, Series
+from bench.output.schema import CHECK_LABELS, CheckRecord, Plot, RowRecord
 
 LINE_STYLES = {"measured": ("blue", ""), "reference": ("orange", "5 2"), "theory": ("ink", "3 3")}
 # status -> (symbol, CSS class)
@@ -31,7 +31,7 @@ def sections(results: ResultFolder, with_plots: bool) -> Iterator[tuple[str, str
             yield f"checks-{number}", f"{problem}: each variant in detail", join(figures)
 
 
-def _figure(row: RowRecord, plots: Sequence[Series]) -> Markup:
+def _figure(row: RowRecord, plots: Sequence[Plot]) -> Markup:
     title = row.name, " ", badge(row.verdict, row.evidence), element("small", row.variant)
     names = [name for name in ALWAYS_SHOWN if name in row.checks]
     for name, check in row.checks.items():
@@ -54,7 +54,7 @@ def _check(name: str, check: CheckRecord) -> Markup:
     return element("li", label, " ", check.detail, meter)
 
 
-def _plot(row: RowRecord, series: Series) -> Markup:
+def _plot(row: RowRecord, series: Plot) -> Markup:
     lines = []
     for line in series.lines:
         y = np.array(line.y, dtype=float)

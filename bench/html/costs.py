@@ -4,7 +4,7 @@ import numpy as np
 
 from bench.html.markup import Markup, element
 from bench.html.pictures import Axes, PlotLine, legend, line_style, panel
-from bench.output.schema import Network
+from bench.output.schema import NetworkRecord
 from mpiddl.arrays import Array
 from theory.cost import ALLREDUCE
 
@@ -13,9 +13,9 @@ ITEMSIZE = 8  # bytes
 COLOURS = ("blue", "green", "orange", "purple", "red")
 
 
-def costs(ranks: int, network: Network) -> Markup:
+def costs(ranks: int, network: NetworkRecord) -> Markup:
     """Return the plot for `ranks` ranks; thick lines are fastest at some message size."""
-    link = {"al": network.alpha, "be": network.beta, "ga": network.gamma}
+    link = {"latency": network.alpha, "byte_time": network.beta, "reduce_time": network.gamma}
     times: dict[str, Array] = {
         name: np.array([cost.at(n=ranks, b=b, w=ITEMSIZE, **link).time for b in LENGTHS])
         for name, cost in ALLREDUCE.items()

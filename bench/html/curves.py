@@ -17,7 +17,7 @@ from bench.html.results import ResultFolder
 from bench.output.numbers import scientific
 from bench.output.schema import CurveRecord, RowRecord
 from mpiddl.architecture import architectures
-from mpiddl.architecture.neighbours import Neighbours
+from mpiddl.architecture.neighbours import GraphArchitecture
 from mpiddl.architecture.pairwise import Pairwise
 from mpiddl.arrays import Array
 from theory.empirical.statistics import mean
@@ -49,7 +49,7 @@ class MeanCurve:
     def family(self) -> str:
         """The one of `FAMILIES` that names the variant's main way to save communication."""
         name = self.row.architecture.partition(":")[0]
-        if name in architectures and issubclass(architectures[name], Neighbours | Pairwise):
+        if name in architectures and issubclass(architectures[name], GraphArchitecture | Pairwise):
             return FAMILIES[3]
         if self.row.compressor != "identity":
             return FAMILIES[2]

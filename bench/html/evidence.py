@@ -1,4 +1,4 @@
-"""The report's plots of laws and claims against theory, and its staleness histograms."""
+"""The report's plots of scaling laws and claims against theory, and its staleness histograms."""
 
 from collections import Counter
 from collections.abc import Sequence
@@ -9,8 +9,8 @@ import numpy as np
 from bench.html.markup import Markup, Piece, element, figure, join
 from bench.html.pictures import DASHES, Axes, PlotLine, histogram, legend, line_style, panel
 from bench.html.tables import badge
-from bench.output.numbers import interval, plain, typeset
-from bench.output.schema import LawRecord, Line, Replay, Series, VerdictRecord
+from bench.output.numbers import format_plain, interval, typeset
+from bench.output.schema import LawRecord, LineData, Plot, ReplayRecord, VerdictRecord
 
 MEASURED_COLOURS = ("blue", "green", "purple", "orange")
 MAX_NUMBERED = 8  # with more lines than this, only measurements are numbered
@@ -35,9 +35,9 @@ def laws(records: Sequence[LawRecord], with_plots: bool) -> Markup:
     """Return one figure per law, with its exponents, formula and theorem."""
     figures = []
     for law in records:
-        limits = interval(law.low, law.high, partial(plain, digits=3))
-        theory = f"theory {'≤ ' * (law.relation == '<=')}{plain(law.predicted, 3)}"
-        exponents = f"exponent {plain(law.measured, 3)} {limits}; {theory}"
+        limits = interval(law.low, law.high, partial(format_plain, digits=3))
+        theory = f"theory {'≤ ' * (law.relation == '<=')}{format_plain(law.predicted, 3)}"
+        exponents = f"exponent {format_plain(law.measured, 3)} {limits}; {theory}"
         formula = element(
             "details",
             element("summary", f"formula, and the term of {law.theorem}"),
@@ -53,7 +53,7 @@ def laws(records: Sequence[LawRecord], with_plots: bool) -> Markup:
 
 
 def _figure(
-    series: Series, outcome: str, subtitle: str, *notes: Piece, with_plot: bool = True
+    series: Plot, outcome: str, subtitle: str, *notes: Piece, with_plot: bool = True
 ) -> Markup:
     lines = _plot_lines(series.lines)
     axes = Axes(typeset(series.x_label), typeset(series.y_label), series.log_x, series.log_y)
@@ -64,7 +64,7 @@ def _figure(
     return figure(title, panel(lines, axes, alt), legend(lines), *notes)
 
 
-def _plot_lines(lines: Sequence[Line]) -> list[PlotLine]:
+def _plot_lines(lines: Sequence[LineData]) -> list[PlotLine]:
     seen: Counter[str] = Counter()
     plot_lines, many = list[PlotLine](), len(lines) > MAX_NUMBERED
     for line in lines:
@@ -91,19 +91,19 @@ def _style(kind: str, index: int) -> tuple[str, str]:
     return colour, DASHES[1 + (index + first) % (len(DASHES) - 1)]
 
 
-def staleness(replays: Sequence[Replay]) -> Markup:
+def staleness(replays: Sequence[ReplayRecord]) -> Markup:
     """Return two histograms per asynchronous run."""
     return element("div", *map(_histograms, replays), class_="pairs")
 
 
-def _histograms(replay: Replay) -> Markup:
+def _histograms(replay: ReplayRecord) -> Markup:
     plots, caption = [], []
     for column, label, colour in HISTOGRAMS:
         values = replay.column(column)
         if not values.size:
             continue
         mean, largest = float(values.mean()), float(values.max())
-        caption.append(f"{column}: mean {plain(mean, 3)}, max {plain(largest)}")
+        caption.append(f"{column}: mean {format_plain(mean, 3)}, max {format_plain(largest)}")
         alt = f"{replay.variant} on {replay.problem}, {caption[-1]}"
         axes = Axes(label, "frequency, %", integer_ticks=True)
         plots.append(histogram(values, axes, alt, colour))

@@ -11,8 +11,9 @@ from typing import TypeAlias
 import numpy as np
 
 from bench.html.markup import Markup, element, join
-from bench.output.numbers import plain
-from mpiddl.architecture.topology import Matrix, contraction, count_edges, cycle, find
+from bench.output.numbers import format_plain
+from mpiddl.architecture import topology
+from mpiddl.architecture.topology import Matrix, find_topology, matrix_cycle
 from mpiddl.errors import ConfigurationError
 
 Point: TypeAlias = tuple[float, float]
@@ -32,19 +33,20 @@ def spectral_gap(matrices: Sequence[Matrix]) -> float:
     """
     w = reduce(np.matmul, reversed(matrices))
     if np.allclose(w.sum(axis=1), 1):
-        return 1 - contraction(w)
+        return 1 - topology.contraction(w)
     return 1 - float(np.sort(np.abs(np.linalg.eigvals(w)))[-2])
 
 
 def _figure(name: str, ranks: int | None) -> Markup:
-    matrices = cycle(find(name), RANKS)
-    drawn_gap, w = plain(spectral_gap(matrices), 3), sum(matrices[1:], matrices[0])
+    matrices = matrix_cycle(find_topology(name), RANKS)
+    drawn_gap, w = format_plain(spectral_gap(matrices), 3), sum(matrices[1:], matrices[0])
     oneway = " one way" if (w != w.T).any() else ""
     rounds = f" in {len(matrices)} rounds" if len(matrices) > 1 else ""
-    notes = [f"1 - λ = {drawn_gap}{rounds}", f"{count_edges(matrices[0])} messages{oneway}"]
+    messages = topology.count_edges(matrices[0])
+    notes = [f"1 - λ = {drawn_gap}{rounds}", f"{messages} messages{oneway}"]
     if ranks is not None and ranks != RANKS:
         try:
-            run_gap = plain(spectral_gap(cycle(find(name), ranks)), 3)
+            run_gap = format_plain(spectral_gap(matrix_cycle(find_topology(name), ranks)), 3)
         except ConfigurationError:
             run_gap = "none"
         notes.append(f"on {ranks} ranks: {run_gap}")

@@ -8,8 +8,8 @@ from bench.html import cells, checks, costs, curves, evidence, graphs, tables, t
 from bench.html.markup import Markup, element, intro, join
 from bench.html.pictures import can_draw
 from bench.html.results import ResultFolder
-from bench.output.numbers import count, plain, scientific, seconds
-from bench.output.schema import Machine
+from bench.output.numbers import count, format_plain, scientific, seconds
+from bench.output.schema import MachineRecord
 
 NO_MATPLOTLIB = (
     "Plots are missing: matplotlib is not installed. Install it with "
@@ -96,7 +96,7 @@ def _summary(results: ResultFolder) -> Markup:
     return element("p", text, *badges, class_="summary")
 
 
-def _machine(machine: Machine) -> Markup:
+def _machine(machine: MachineRecord) -> Markup:
     """Return the hardware, software and settings, omitting those that were not recorded."""
     run, network, hosts = machine.run, machine.run.network, machine.hosts.values()
     versions = {"mpiddl": machine.mpiddl, "Python": machine.python}
@@ -110,7 +110,7 @@ def _machine(machine: Machine) -> Markup:
         "simulated network": network
         and f"{network.name}: {seconds(network.alpha)} per message, "
         f"{seconds(network.beta)} per byte sent, {seconds(network.gamma)} per byte reduced",
-        "seeds per claim": run.seeds and f"{run.seeds}, starting at {plain(run.seed)}",
+        "seeds per claim": run.seeds and f"{run.seeds}, starting at {format_plain(run.seed)}",
     }
     shared_cores = (
         "Ranks share cores, so wall-clock times are not comparable. Simulated times, bytes and "
@@ -141,12 +141,12 @@ def _describe_problem(results: ResultFolder, name: str, target: float | None) ->
     problem, gradient = results.settings(name), results.machine.run.gradient_seconds.get(name)
     f_star, meaning = problem.f_star, problem.target_meaning
     text = [
-        f"d = {plain(problem.d)}; {plain(problem.n)} workers",
-        f"{plain(problem.steps)} gradients each",
+        f"d = {format_plain(problem.d)}; {format_plain(problem.n)} workers",
+        f"{format_plain(problem.steps)} gradients each",
         None if gradient is None else f"{seconds(gradient)} per gradient",
         "f* unknown: the loss is shown" if f_star is None else f"f* = {f_star:.6g}",
         None if target is None else f"target: {scientific(target)}{meaning and f', {meaning}'}",
-        problem.grid and f"step sizes tuned among {', '.join(map(plain, problem.grid))}",
+        problem.grid and f"step sizes tuned among {', '.join(map(format_plain, problem.grid))}",
     ]
     return "; ".join(item for item in text if item) + "."
 

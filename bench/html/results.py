@@ -13,10 +13,10 @@ from bench.output.schema import (
     CellRecord,
     CurveRecord,
     LawRecord,
-    Machine,
+    MachineRecord,
     PlotRecord,
     ProblemSettings,
-    Replay,
+    ReplayRecord,
     RowRecord,
     VerdictRecord,
     build,
@@ -30,11 +30,11 @@ T = TypeVar("T")
 class ResultFolder:
     """The contents of a result folder."""
 
-    machine: Machine
+    machine: MachineRecord
     rows: list[RowRecord]
     curves: list[CurveRecord]
     verdicts: list[VerdictRecord]
-    replays: list[Replay]
+    replays: list[ReplayRecord]
     cells: list[CellRecord] = field(default_factory=list)
     timelines: list[Timeline] = field(default_factory=list)
     plots: list[PlotRecord] = field(default_factory=list)
@@ -54,11 +54,11 @@ def read(folder: Path) -> ResultFolder:
     """Read the results in `folder`."""
     replays = sorted((folder / "replays").glob("*.json"))
     return ResultFolder(
-        build(Machine, _load(folder / "machine.json"), str(folder / "machine.json")),
+        build(MachineRecord, _load(folder / "machine.json"), str(folder / "machine.json")),
         _records(RowRecord, folder / "table.json"),
         _records(CurveRecord, folder / "curves.json"),
         _records(VerdictRecord, folder / "verdicts.json"),
-        [build(Replay, _load(path), str(path)) for path in replays],
+        [build(ReplayRecord, _load(path), str(path)) for path in replays],
         _records(CellRecord, folder / "cells.json", optional=True),
         _records(Timeline, folder / "timelines.json", optional=True),
         _records(PlotRecord, folder / "plots.json", optional=True),

@@ -4,7 +4,16 @@ from collections.abc import Iterable, Sequence
 from itertools import compress
 
 from bench.html.markup import Markup, Piece, element
-from bench.output.numbers import DASH, interval, percent, plain, scientific, seconds, size, typeset
+from bench.output.numbers import (
+    DASH,
+    format_plain,
+    interval,
+    percent,
+    scientific,
+    seconds,
+    size,
+    typeset,
+)
 from bench.output.schema import RowRecord, VerdictRecord
 
 COLUMNS = (
@@ -27,7 +36,7 @@ COLUMNS = (
 OUTCOME_MARKS = {"HOLDS": "✓", "FAILS": "✗", "UNDECIDED": "?"}
 
 
-def scrolling(table: Markup, label: str) -> Markup:
+def scrollable(table: Markup, label: str) -> Markup:
     """Wrap `table` in a container that scrolls on narrow screens."""
     return element("div", table, class_="scroll", tabindex=0, role="region", aria_label=label)
 
@@ -69,12 +78,12 @@ def variants(rows: Sequence[RowRecord], problem: str, gap: str) -> Markup:
             "tr",
             _name(row),
             *(element("td", *cell) for cell in compress(row_cells, shown)),
-            class_="best" if row.best else None,
+            class_="best" if row.is_best else None,
         )
         for row, row_cells in zip(rows, cells, strict=True)
     )
     table = _table(f"Variants on {problem}", headers, body, "variants")
-    return scrolling(table, f"table of variants on {problem}")
+    return scrollable(table, f"table of variants on {problem}")
 
 
 def _name(row: RowRecord) -> Markup:
@@ -86,7 +95,7 @@ def _name(row: RowRecord) -> Markup:
     unnamed = row.name.count("/") > 0  # the name is already the variant string
     return element(
         "th",
-        star if row.best else None,
+        star if row.is_best else None,
         row.name,
         None if unnamed else element("small", components),
         scope="row",
@@ -96,29 +105,32 @@ def _name(row: RowRecord) -> Markup:
 
 def _cells(row: RowRecord) -> list[list[Piece]]:
     formula: Piece = "no formula"
-    if row.bytes_formula is not None and row.bytes_per_clock is not None:
-        ok = row.bytes_formula == row.bytes_per_clock
-        formula = _mark(ok, "= formula", f"formula: {plain(row.bytes_formula)}")
+    if row.bytes_formula is not None and row.bytes_per_round is not None:
+        ok = row.bytes_formula == row.bytes_per_round
+        formula = _mark(ok, "= formula", f"formula: {format_plain(row.bytes_formula)}")
     gap: list[Piece] = [element("span", "diverged", class_="wrong")]
     if row.gap is not None:
         gap = [scientific(row.gap), _small(interval(row.gap_low, row.gap_high, scientific))]
     stale = row.staleness or {}
-    waiting = {backend: percent(row.exposed.get(backend)) for backend in ("simulator", "mpi")}
+    staleness = f"{format_plain(stale.get('mean'), 2)}, {format_plain(stale.get('max'))}"
+    waiting = {name: percent(row.wait_fractions.get(name)) for name in ("simulator", "mpi")}
+    predicted = format_plain(row.predicted_gap_over_bsp, 3)
+    per_round = format_plain(row.bytes_per_round and round(row.bytes_per_round))
     return [
         [badge(row.verdict, row.evidence) if row.verdict else DASH],
         [f"{row.n} + {row.servers}" if row.servers else str(row.n)],
         _step(row),
         gap,
-        _with_note(plain(row.gap_over_bsp, 3), "predicted", plain(row.predicted_gap_over_bsp, 3)),
+        _with_note(format_plain(row.gap_over_bsp, 3), "predicted", predicted),
         _to_target(row, seconds(row.seconds_to_target), seconds(row.tuned_seconds_to_target)),
         _to_target(row, size(row.bytes_to_target), size(row.tuned_bytes_to_target)),
         [percent(row.accuracy, 1)],
-        [size(row.total_bytes), element("small", f"{plain(row.rounds)} rounds")],
-        [plain(row.bytes_per_clock and round(row.bytes_per_clock)), element("small", formula)],
-        [seconds(row.virtual_seconds)],
+        [size(row.total_bytes), element("small", f"{format_plain(row.rounds)} rounds")],
+        [per_round, element("small", formula)],
+        [seconds(row.simulated_seconds)],
         _with_note(waiting["simulator"], "under MPI", waiting["mpi"]),
-        [f"{plain(stale.get('mean'), 2)}, {plain(stale.get('max'))}" if stale else DASH],
-        [_mark(row.same, "same", "differs")],
+        [staleness if stale else DASH],
+        [_mark(row.identical, "same", "differs")],
     ]
 
 
@@ -131,10 +143,10 @@ def _to_target(row: RowRecord, cost: str, tuned: str) -> list[Piece]:
 
 
 def _step(row: RowRecord) -> list[Piece]:
-    edge = " !" if row.edge else ""
+    step, edge = format_plain(row.step_size, 3), " !" if row.at_grid_edge else ""
     if row.tuned_step_size is None:
-        return [plain(row.step_size, 3), edge]
-    return [plain(row.step_size, 3), _small(f"tuned {plain(row.tuned_step_size, 3)}{edge}")]
+        return [step, edge]
+    return [step, _small(f"tuned {format_plain(row.tuned_step_size, 3)}{edge}")]
 
 
 def verdicts(records: Sequence[VerdictRecord]) -> Markup:
@@ -147,20 +159,20 @@ def verdicts(records: Sequence[VerdictRecord]) -> Markup:
             element("td", badge(one.outcome)),
             element("th", typeset(one.claim), element("small", one.theorem), scope="row"),
             element("td", _predicted(one), class_="number"),
-            element("td", plain(one.measured), _small(_interval(one)), class_="number"),
+            element("td", format_plain(one.measured), _small(_interval(one)), class_="number"),
             element("td", typeset(one.reason)),
         )
         for one in records
     )
     table = _table("Claims and their verdicts", headers, body, "verdicts")
-    return scrolling(table, "table of verdicts")
+    return scrollable(table, "table of verdicts")
 
 
 def _predicted(verdict: VerdictRecord) -> str:
     relation = {"=": "", "<=": "≤ "}.get(verdict.relation, f"{verdict.relation} ")
-    return DASH if verdict.predicted is None else relation + plain(verdict.predicted)
+    return DASH if verdict.predicted is None else relation + format_plain(verdict.predicted)
 
 
 def _interval(verdict: VerdictRecord) -> str:
     exact = verdict.low is not None and verdict.low == verdict.high
-    return "exact" if exact else interval(verdict.low, verdict.high, plain)
+    return "exact" if exact else interval(verdict.low, verdict.high, format_plain)

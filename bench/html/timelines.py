@@ -30,7 +30,7 @@ def section(timelines: Sequence[Timeline]) -> Iterator[tuple[str, str, Markup]]:
     """Yield the section's id, title and content, if there are timelines."""
     if timelines:
         layers = len(timelines[0].sizes)
-        by_speed = sorted(timelines, key=lambda one: (one.backend != "simulator", one.step))
+        by_speed = sorted(timelines, key=lambda one: (one.backend != "simulator", one.step_seconds))
         order = [one.schedule for one in by_speed]
         ranked = sorted(timelines, key=lambda one: order.index(one.schedule))
         backends = (
@@ -60,9 +60,8 @@ def _backend_figures(timelines: Sequence[Timeline]) -> Iterator[Markup]:
     longest = max(_end(timeline) for timeline in timelines)
     tick = _round_tick_spacing(longest)
     for timeline in timelines:
-        summary = (
-            f"{seconds(timeline.step)} per step, {percent(timeline.exposed)} of the time waiting"
-        )
+        step, waiting = seconds(timeline.step_seconds), percent(timeline.wait_fraction)
+        summary = f"{step} per step, {waiting} of the time waiting"
         caption = element("figcaption", element("b", timeline.schedule), f" {summary}")
         rows = (
             element("span", f"{worker} computes", element("br"), "sends")
@@ -70,7 +69,7 @@ def _backend_figures(timelines: Sequence[Timeline]) -> Iterator[Markup]:
         )
         names = element("div", *rows, class_="rows", style=LABEL_STYLE, aria_hidden="true")
         drawing = _drawing(timeline, longest, tick, summary)
-        yield element("figure", caption, names, drawing, title=timeline.line)
+        yield element("figure", caption, names, drawing, title=timeline.schedule_text)
     marks = (
         element("span", seconds(mark * tick), style=f"left:{100 * mark * tick / longest:.1f}%")
         for mark in range(int(0.95 * longest / tick) + 1)  # the last label must fit

@@ -1,7 +1,7 @@
 """Formatting of numbers, units and formulas. Missing values become a dash.
 
-`significant` does the rounding. `plain`, `scientific` and `tick` typeset exponents for the report;
-`number`, `short` and `compact` write ASCII for terminal columns of decreasing width.
+`format_plain`, `scientific` and `tick` typeset exponents for the report; `number`, `format_short`
+and `compact` write ASCII for terminal columns of decreasing width.
 """
 
 from collections.abc import Callable
@@ -49,7 +49,7 @@ def number(value: float) -> str:
     return significant(value, 4, "-" if isnan(value) else str(value), integers=True)
 
 
-def short(value: float | None, unit: float = 1.0) -> str:
+def format_short(value: float | None, unit: float = 1.0) -> str:
     """Format `value / unit` with three digits, or as an integer from 100 to 1e9; None is a dash."""
     scaled = None if value is None else value / unit
     return number(round(scaled)) if scaled and 99.95 <= scaled < 1e9 else significant(scaled, 3)
@@ -67,7 +67,7 @@ def compact_size(value: float) -> str:
     return f"{value / unit:.{int(unit > 1 and value < 9.95 * unit)}f}{name[:-1]}"
 
 
-def plain(value: float | None, digits: int = 4) -> str:
+def format_plain(value: float | None, digits: int = 4) -> str:
     """Format `value` with `digits` significant digits, or in full if it is an integer."""
     if value is None or not isfinite(value) or (value == int(value) and abs(value) < 1e15):
         return significant(value, digits, DASH, integers=True)
@@ -98,7 +98,7 @@ def percent(value: float | None, digits: int = 0) -> str:
 
 def count(value: float | None, thing: str) -> str:
     """Format a count with its noun, which is plural unless the count is 1."""
-    return f"{plain(value)} {thing}{'' if value == 1 else 's'}"
+    return f"{format_plain(value)} {thing}{'' if value == 1 else 's'}"
 
 
 def size(value: float | None, digits: int = 3) -> str:

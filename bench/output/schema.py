@@ -18,7 +18,7 @@ from mpiddl.errors import ConfigurationError
 T = TypeVar("T")
 Numbers: TypeAlias = Sequence[float | None]
 
-# Fields with the keys under which released versions store them. `build` reads either.
+# Fields that are also stored under the key of released versions. `build` reads either.
 STORED_KEYS = {
     "synchronization": "when",
     "architecture": "with_whom",
@@ -26,6 +26,20 @@ STORED_KEYS = {
     "rounds": "clocks",
     "event_log": "services",
     "backend": "world",
+}
+# Fields that are stored only under another key.
+KEY_OF_FIELD = {
+    "at_grid_edge": "edge",
+    "identical": "same",
+    "is_best": "best",
+    "wait_fraction": "exposed",
+    "wait_fractions": "exposed",
+    "simulated_seconds": "virtual_seconds",
+    "bytes_per_round": "bytes_per_clock",
+    "schedule_text": "line",
+    "step_seconds": "step",
+    "eval_every": "every",
+    "fingerprints": "arithmetic",
 }
 # The labels in cells.json.
 SYNCHRONIZATIONS = {"bsp": "BSP", "local": "Local SGD", "ssp": "SSP", "asp": "ASP"}
@@ -46,15 +60,7 @@ class CheckRecord:
 
 @dataclass(frozen=True)
 class RowRecord:
-    """An entry of table.json: one variant on one problem.
-
-    `gap` is the final f - f*. `edge` marks a step size at the edge of the grid, `exposed` is the
-    fraction of time spent waiting, and `same` whether MPI and the simulator agree bitwise.
-    `virtual_seconds` is the simulated time, `best` marks the smallest gap, and `repeatable` a run
-    that does not depend on timing. `reference_error` is the difference from an independent NumPy
-    implementation. The rates are exponents of the number of steps; `bound_ratio` is the measured
-    value divided by the theorem's bound.
-    """
+    """An entry of table.json: one variant on one problem."""
 
     problem: str
     name: str
@@ -64,37 +70,37 @@ class RowRecord:
     compressor: str
     n: int
     rounds: int
-    gap: float | None = None
+    gap: float | None = None  # the final f - f*
     gap_low: float | None = None
     gap_high: float | None = None
     step_size: float | None = None
-    edge: bool = False
+    at_grid_edge: bool = False  # of the step sizes
     servers: int = 0
     accuracy: float | None = None
-    bytes_per_clock: float | None = None
+    bytes_per_round: float | None = None
     bytes_formula: float | None = None
     total_bytes: float | None = None
     messages: float | None = None
     wall_seconds: float | None = None
-    virtual_seconds: float | None = None
-    exposed: Mapping[str, float] = field(default_factory=dict)
+    simulated_seconds: float | None = None
+    wait_fractions: Mapping[str, float] = field(default_factory=dict)  # of the time, by backend
     target: float | None = None
     seconds_to_target: float | None = None
     bytes_to_target: float | None = None
     staleness: Mapping[str, float] | None = None
-    same: bool | None = None
-    best: bool = False
+    identical: bool | None = None  # bitwise, under MPI and in the simulator
+    is_best: bool = False  # by `gap`
     verdict: str = ""
     checks: Mapping[str, CheckRecord] = field(default_factory=dict)
     tuned_step_size: float | None = None
-    repeatable: bool | None = None
+    repeatable: bool | None = None  # whether it is independent of timing
     runs: int | None = None
-    reference_error: float | None = None
+    reference_error: float | None = None  # against an independent NumPy implementation
     predicted_gap: float | None = None
     theorem: str | None = None
-    rate_predicted: float | None = None
+    rate_predicted: float | None = None  # an exponent of the number of steps
     rate_measured: float | None = None
-    bound_ratio: float | None = None
+    bound_ratio: float | None = None  # measured value / the theorem's bound
     bytes_over_float32: float | None = None
     evidence: str = ""
     gap_over_bsp: float | None = None
@@ -131,7 +137,7 @@ class CurveRecord:
 
 
 @dataclass(frozen=True)
-class Line:
+class LineData:
     """A plotted line, with an optional confidence interval [low, high].
 
     `kind` is "measured", "bound" (must not be crossed) or "theory" (must be matched).
@@ -145,8 +151,8 @@ class Line:
     high: Numbers | None = None
 
 
-class IntervalFirstLine(Line):
-    """`Line` with the argument order of the former `bench.html.records.Line`."""
+class IntervalFirstLine(LineData):
+    """`LineData` with the argument order of the former `bench.html.records.Line`."""
 
     def __init__(
         self,
@@ -161,13 +167,13 @@ class IntervalFirstLine(Line):
 
 
 @dataclass(frozen=True)
-class Series:
+class Plot:
     """A plot of a claim or a row."""
 
     title: str
     x_label: str
     y_label: str
-    lines: Sequence[Line]
+    lines: Sequence[LineData]
     log_x: bool = False
     log_y: bool = False
 
@@ -178,7 +184,7 @@ class PlotRecord:
 
     problem: str
     name: str
-    series: list[Series]
+    series: list[Plot]
 
 
 @dataclass(frozen=True)
@@ -194,13 +200,13 @@ class VerdictRecord:
     low: float | None = None
     high: float | None = None
     relation: str = "="
-    series: Sequence[Series] = field(default_factory=list)
+    series: Sequence[Plot] = field(default_factory=list)
     name: str = ""
 
 
 @dataclass(frozen=True)
 class LawRecord:
-    """An entry of laws.json.
+    """An entry of laws.json: a scaling law, that is, a formula with a predicted exponent.
 
     `predicted` and `measured` are exponents, and [low, high] is the interval of the measured one.
     `ratios` has the measured value over the formula's at each point. `term` is the part of
@@ -220,7 +226,7 @@ class LawRecord:
     formula: str = ""
     theorem: str = ""
     term: str = ""
-    series: Sequence[Series] = field(default_factory=list)
+    series: Sequence[Plot] = field(default_factory=list)
 
 
 @dataclass(frozen=True)
@@ -251,7 +257,7 @@ class CellRecord:
 
 
 @dataclass(frozen=True)
-class Replay:
+class ReplayRecord:
     """The event log of an asynchronous run."""
 
     variant: str
@@ -265,7 +271,7 @@ class Replay:
 
 
 @dataclass(frozen=True)
-class Network:
+class NetworkRecord:
     """The simulated network, in seconds per message, per byte sent and per byte reduced."""
 
     name: str = ""
@@ -302,7 +308,7 @@ class RunSettings:
 
     problems: Mapping[str, ProblemSettings] = field(default_factory=dict)
     gradient_seconds: Mapping[str, float] = field(default_factory=dict)
-    network: Network | None = None
+    network: NetworkRecord | None = None
     seed: int | None = None
     seeds: int | None = None
     grid: Numbers | None = None
@@ -310,7 +316,7 @@ class RunSettings:
 
 
 @dataclass(frozen=True)
-class Machine:
+class MachineRecord:
     """The contents of machine.json; unknown values are None or empty."""
 
     ranks: int | None = None
@@ -374,7 +380,7 @@ class SweepRow:
     variant: str
     epochs: float
     step_size: float | None = None
-    edge: bool = False
+    edge: bool = False  # whether the step size is the smallest or largest one tried
     diverged: bool = False
     loss: float | None = None
     accuracy: float | None = None
@@ -395,16 +401,17 @@ class SweepRecord:
     epochs: float
     batch: int
     seeds: list[int]
-    network: Network
+    network: NetworkRecord
     stragglers: str
     left_out: list[str]
-    machine: Machine
+    machine: MachineRecord
     rows: list[SweepRow]
 
 
 def with_stored_keys(record: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the fields of a record, also under the keys that released versions read."""
-    return {**record, **{key: record[name] for name, key in STORED_KEYS.items() if name in record}}
+    """Return the fields of a record under all keys that its file has."""
+    stored = {KEY_OF_FIELD.get(name, name): value for name, value in record.items()}
+    return stored | {key: record[name] for name, key in STORED_KEYS.items() if name in record}
 
 
 def build(kind: type[T], entry: Any, where: str) -> T:
@@ -417,11 +424,12 @@ def build(kind: type[T], entry: Any, where: str) -> T:
         raise ConfigurationError(f"{where} is not a JSON object: run bench again")
     hints, given = get_type_hints(kind), {}
     for part in fields(kind):  # type: ignore[arg-type]
-        value = entry.get(part.name, entry.get(STORED_KEYS.get(part.name)))
+        key = part.name if part.name in entry else KEY_OF_FIELD.get(part.name, part.name)
+        value = entry.get(key, entry.get(STORED_KEYS.get(part.name)))
         if value is not None:
-            given[part.name] = _convert(value, hints[part.name], f"{where}, {part.name!r}")
+            given[part.name] = _convert(value, hints[part.name], f"{where}, {key!r}")
         elif part.default is MISSING and part.default_factory is MISSING:
-            raise ConfigurationError(f"{where} has no {part.name!r}: run bench again")
+            raise ConfigurationError(f"{where} has no {key!r}: run bench again")
     columns = [name for name in given if Numbers in (hints[name], *get_args(hints[name]))]
     if len({len(given[name]) for name in columns}) > 1:
         raise ConfigurationError(f"{where}: {', '.join(columns)} differ in length: run bench again")

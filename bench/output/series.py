@@ -5,33 +5,33 @@ from typing import Any
 
 import numpy as np
 
-from bench.output.schema import Line, Series
+from bench.output.schema import LineData, Plot
 
-__all__ = ["MAX_POINTS", "Line", "Series", "line", "mean_line", "prediction_plot"]
+__all__ = ["MAX_POINTS", "LineData", "Plot", "line", "mean_line", "prediction_plot"]
 
 MAX_POINTS = 60  # per line
 
 
-def line(label: str, x: Any, y: Any, kind: str = "measured") -> Line:
+def line(label: str, x: Any, y: Any, kind: str = "measured") -> LineData:
     """Return a subsampled line through x, y (m,); a scalar y is broadcast."""
     positions = np.asarray(x, dtype=np.float64)
     keep = _subsample(len(positions))
     values = np.broadcast_to(np.asarray(y, dtype=np.float64), positions.shape)
-    return Line(label, tuple(positions[keep].tolist()), tuple(values[keep].tolist()), kind)
+    return LineData(label, tuple(positions[keep].tolist()), tuple(values[keep].tolist()), kind)
 
 
 def prediction_plot(
     title: str, prediction: str, label: str, points: Iterable[tuple[float, float]]
-) -> Series:
+) -> Plot:
     """Plot (predicted, simulated) times with the diagonal; `prediction` labels the x-axis."""
     x, y = zip(*sorted(points), strict=True)
     lines = line(label, x, y), line("equal", x, x, "theory")
-    return Series(
+    return Plot(
         title, f"{prediction}, seconds", "simulated, seconds", lines, log_x=True, log_y=True
     )
 
 
-def mean_line(label: str, x: Any, samples: Sequence[Any]) -> Line:
+def mean_line(label: str, x: Any, samples: Sequence[Any]) -> LineData:
     """Return the subsampled mean and interval of samples (seeds, m) over x (m,)."""
     from theory.empirical.statistics import mean
 
@@ -41,7 +41,7 @@ def mean_line(label: str, x: Any, samples: Sequence[Any]) -> Line:
     values, lows, highs = (
         tuple(getattr(one, part) for one in estimates) for part in ("value", "low", "high")
     )
-    return Line(label, tuple(positions[keep].tolist()), values, "measured", lows, highs)
+    return LineData(label, tuple(positions[keep].tolist()), values, "measured", lows, highs)
 
 
 def _subsample(count: int) -> Any:

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from bench.output.files import write_text
-from mpiddl.architecture.server import PUSH
+from mpiddl.architecture.server import PUSH_TAG
 from mpiddl.errors import ConfigurationError
 from mpiddl.train import Run
 
@@ -97,7 +97,7 @@ def _send_and_receive_labels(span: Span, run: Run) -> tuple[str, str]:
     if not run.variant.architecture.has_servers:
         return f"message to {dest}", f"message from {source}"
     first = run.ranks - (run.variant.architecture.servers or run.ranks)  # rank of server 0
-    if span.label.partition(",")[0] == f"tag {PUSH}":
+    if span.label.partition(",")[0] == f"tag {PUSH_TAG}":
         return f"push to server {dest - first}", f"push from worker {source}"
     return f"reply to worker {dest}", f"pull from server {source - first}"
 

@@ -223,7 +223,7 @@ CPU_GAMMA = 1e-10  # seconds per byte added: 10 GB/s
 
 
 @dataclass(frozen=True)
-class Preset:
+class NamedNetwork:
     """A network with a name and a description."""
 
     network: Network
@@ -232,7 +232,7 @@ class Preset:
 
 
 NETWORKS = {
-    name: Preset(Network(alpha, beta, CPU_GAMMA), name, description)
+    name: NamedNetwork(Network(alpha, beta, CPU_GAMMA), name, description)
     for name, alpha, beta, description in (
         ("1gbe", 50e-6, 8e-9, "1 Gbit/s Ethernet, 50 us latency"),
         ("10gbe", 20e-6, 0.8e-9, "10 Gbit/s Ethernet, 20 us latency"),
@@ -247,7 +247,7 @@ def is_file(text: str) -> bool:
     return text.lower().endswith(".toml") or "/" in text
 
 
-def preset(text: str) -> Preset:
+def named_network(text: str) -> NamedNetwork:
     """Return the network named `text`, or parse ``ALPHA,BETA`` or ``ALPHA,BETA,GAMMA``."""
     if text in NETWORKS:
         return NETWORKS[text]
@@ -264,13 +264,13 @@ def preset(text: str) -> Preset:
             f"{unknown_message('network', text, known)}, or give ALPHA,BETA in seconds per message "
             "and seconds per byte, such as 2e-5,8e-10, or the path of a file FILE.toml"
         ) from None
-    return Preset(Network(alpha, beta, gamma), text)
+    return NamedNetwork(Network(alpha, beta, gamma), text)
 
 
-def read_network(path: Path) -> Preset:
+def read_network(path: Path) -> NamedNetwork:
     """Return the inter-node network of the cluster file `path`."""
     cluster = read(path)
-    return Preset(cluster.inter_node, cluster.name)
+    return NamedNetwork(cluster.inter_node, cluster.name)
 
 
 MAX_FILE_BYTES = 1_000_000
@@ -319,19 +319,19 @@ def read(path: Path) -> Cluster:
         elif KEYS.get(key) == (int,) and isinstance(value, float) and value.is_integer():
             value = int(value)
         config[key] = value
-    for key, problem in _config_errors(config):
-        raise _setting_error(path, text, key, problem)
+    for key, message in _config_errors(config):
+        raise _setting_error(path, text, key, message)
     try:
         return _cluster(path.stem, config)
     except ConfigurationError as error:
         raise ConfigurationError(f"--network {path}: {error}") from error
 
 
-def _setting_error(path: Path, text: str, key: str, problem: str) -> ConfigurationError:
+def _setting_error(path: Path, text: str, key: str, message: str) -> ConfigurationError:
     """Return an error that names the line of `key`, unless the key is empty."""
     names = (fold_name(line.partition("=")[0]).strip("\"'[]") for line in text.split("\n"))
     lines = (f", line {k}" for k, name in enumerate(names, 1) if key and name == fold_name(key))
-    return ConfigurationError(escaped(f"--network {path}{next(lines, '')}: {problem}"))
+    return ConfigurationError(escaped(f"--network {path}{next(lines, '')}: {message}"))
 
 
 def _config_errors(config: dict[str, Any]) -> Iterator[tuple[str, str]]:

@@ -12,17 +12,16 @@ double tree is accurate to one or two pipeline steps.
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from dataclasses import dataclass, replace
 from math import isqrt
 
 import numpy as np
 
 from bench.perfmodel.cluster import Cluster
+from bench.perfmodel.step import CostFunction
 from mpiddl.arrays import Array
 from mpiddl.comm.simulated import Network
 
-Seconds = Callable[[Array], Array]  # maps vector sizes in bytes to times
 MAX_CHUNK = 2**18  # bytes, in the double tree
 
 
@@ -83,7 +82,7 @@ def _torus(cluster: Cluster) -> AffineCost:
     return ring_cost(side, net) + AffineCost(column.latency, column.per_byte / side)
 
 
-def _double_tree(cluster: Cluster, ratio: float) -> Seconds:
+def _double_tree(cluster: Cluster, ratio: float) -> CostFunction:
     """Return the cost of a pipelined double binary tree; each tree carries half the vector."""
     n, net = cluster.nodes, cluster.inter_node
     steps = 4 * n.bit_length() - 9 if n > 2 else 2 * n - 4
@@ -97,7 +96,7 @@ def _double_tree(cluster: Cluster, ratio: float) -> Seconds:
     return seconds
 
 
-def allreduce_costs(cluster: Cluster, ratio: float = 1.0) -> dict[str, Seconds]:
+def allreduce_costs(cluster: Cluster, ratio: float = 1.0) -> dict[str, CostFunction]:
     """Return the costs of the candidate all-reduce algorithms, keyed by their variant names.
 
     Inter-node messages are compressed to the fraction `ratio`. A flat ring over all GPUs is limited
@@ -113,13 +112,13 @@ def allreduce_costs(cluster: Cluster, ratio: float = 1.0) -> dict[str, Seconds]:
         "torus": _torus(cluster),
     }
     if group == 1:
-        costs: dict[str, Seconds] = {
+        costs: dict[str, CostFunction] = {
             name: one.compressed(ratio) for name, one in inter_node.items()
         }
         return costs | {"double_tree": _double_tree(cluster, ratio)}
     slow = max(cluster.intra_node, cluster.inter_node, key=lambda link: link.beta)
     flat_ring = ring_cost(cluster.workers, replace(slow, gamma=cluster.link.gamma))
-    two_level: dict[str, Seconds] = {
+    two_level: dict[str, CostFunction] = {
         f"hierarchical:{group}": intra_node + inter_node["halving_doubling"].compressed(ratio),
         f"torus:{group}": intra_node + inter_node["ring"].compressed(ratio),
     }

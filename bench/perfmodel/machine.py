@@ -23,11 +23,11 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
-from bench.perfmodel.cluster import Preset, preset
+from bench.perfmodel.cluster import NamedNetwork, named_network
 from mpiddl.arrays import Array
 from mpiddl.comm.engine import Engine, Task
 from mpiddl.errors import ConfigurationError
-from mpiddl.problems import NEED, Problem
+from mpiddl.problems import PARAMS_NEEDED, Problem
 
 if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator
@@ -42,7 +42,7 @@ GRADIENT_REPETITIONS = 101
 
 
 @dataclass(frozen=True)
-class Reading:
+class Timing:
     """The median of repeated measurements, with its confidence interval."""
 
     value: float
@@ -53,35 +53,35 @@ class Reading:
         return f"{self.value:.2g} [{self.low:.2g}, {self.high:.2g}]"
 
 
-def reading(repetitions: Sequence[float]) -> Reading:
+def median_timing(repetitions: Sequence[float]) -> Timing:
     """Return the median of `repetitions`, with an interval from order statistics."""
     from scipy.stats import binom  # rank 0 only
 
     ranked = sorted(repetitions)
     # The number of values below the true median is binomial. Fewer than 6 cannot give 95% coverage.
     first = max(0, int(binom.ppf(0.025, len(ranked), 0.5)) - 1)
-    return Reading(median(ranked), ranked[first], ranked[-1 - first])
+    return Timing(median(ranked), ranked[first], ranked[-1 - first])
 
 
 @dataclass(frozen=True)
-class Machine:
+class MachineCosts:
     """The measured alpha, beta and gamma."""
 
-    alpha: Reading
-    beta: Reading
-    gamma: Reading
+    alpha: Timing
+    beta: Timing
+    gamma: Timing
     max_timed_bytes: int
 
     def __str__(self) -> str:
         return f"latency {self.alpha} s, transfer {self.beta} s/B, addition {self.gamma} s/B"
 
     @property
-    def preset(self) -> Preset:
+    def named_network(self) -> NamedNetwork:
         """The network rounded to two digits; its name starts with a valid `--network` value."""
-        readings = self.alpha, self.beta, self.gamma
-        option_value = ",".join(f"{one.value:.1e}" for one in readings)
-        errors = ", ".join(f"{50 * (one.high - one.low) / one.value:.0f}" for one in readings)
-        return replace(preset(option_value), name=f"{option_value} (measured, +-{errors} %)")
+        timings = self.alpha, self.beta, self.gamma
+        option_value = ",".join(f"{one.value:.1e}" for one in timings)
+        errors = ", ".join(f"{50 * (one.high - one.low) / one.value:.0f}" for one in timings)
+        return replace(named_network(option_value), name=f"{option_value} (measured, +-{errors} %)")
 
     def extrapolated(self, nbytes: float) -> bool:
         """Return whether `nbytes` exceeds the largest message timed."""
@@ -139,34 +139,34 @@ def addition_seconds() -> list[float]:
     return per_byte[1:]
 
 
-def fit_machine(seconds: Mapping[int, Sequence[float]], additions: Sequence[float]) -> Machine:
+def fit_machine(seconds: Mapping[int, Sequence[float]], additions: Sequence[float]) -> MachineCosts:
     """Fit the cost model to message times by size, and to addition times per byte."""
     short, medium, longest = sorted(seconds)
-    alpha = reading(seconds[short])
+    alpha = median_timing(seconds[short])
     pairs = zip(seconds[medium], seconds[longest], strict=True)
-    beta = reading([(slower - faster) / (longest - medium) for faster, slower in pairs])
+    beta = median_timing([(slower - faster) / (longest - medium) for faster, slower in pairs])
     if not beta.value > 0:
         raise ConfigurationError(
             f"the measured time per byte, {beta} s, is not positive: other load disturbed the "
             "timing; measure again when the machine is idle"
         )
-    return Machine(alpha, beta, reading(additions), longest)
+    return MachineCosts(alpha, beta, median_timing(additions), longest)
 
 
 @dataclass(frozen=True)
 class LayerTimes:
     """Forward and backward seconds per layer, and the total per gradient."""
 
-    forward: tuple[Reading, ...]
-    backward: tuple[Reading, ...]
-    gradient: Reading
+    forward: tuple[Timing, ...]
+    backward: tuple[Timing, ...]
+    gradient: Timing
 
 
 def time_layers(problem: Problem, repetitions: int = GRADIENT_REPETITIONS) -> LayerTimes:
     """Time stochastic gradients, including batch sampling, on this core."""
-    timings = _layer_times(problem, repetitions)
-    forward, backward = (tuple(map(reading, each.T.tolist())) for each in timings.swapaxes(0, 1))
-    return LayerTimes(forward, backward, reading(timings.sum(axis=(1, 2)).tolist()))
+    times = _layer_times(problem, repetitions)
+    forward, backward = (tuple(map(median_timing, one.T.tolist())) for one in times.swapaxes(0, 1))
+    return LayerTimes(forward, backward, median_timing(times.sum(axis=(1, 2)).tolist()))
 
 
 def _layer_times(problem: Problem, repetitions: int) -> Array:
@@ -177,7 +177,7 @@ def _layer_times(problem: Problem, repetitions: int) -> Array:
         began, current = time.perf_counter(), 0
         for event, layer in problem.gradient(x, problem.batch(0, step), out):
             now = time.perf_counter()
-            ready = event is not NEED
+            ready = event is not PARAMS_NEEDED
             row[int(ready), layer if ready else current] += now - began
             current = current if ready else layer
             began = time.perf_counter()

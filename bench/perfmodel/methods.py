@@ -40,22 +40,21 @@ import numpy as np
 from bench.perfmodel.cluster import Cluster
 from bench.perfmodel.collectives import (
     AffineCost,
-    Seconds,
     allgather_cost,
     allreduce_costs,
     gossip_cost,
     intra_node_cost,
     server_cost,
 )
-from bench.perfmodel.step import SerialTransfers, predict_step
+from bench.perfmodel.step import CostFunction, SerialTransfers, predict_step
 from bench.perfmodel.waiting import asp_step_time, bsp_step_time, gossip_step_time, ssp_step_time
 from bench.perfmodel.workload import ITEMSIZE, Workload
-from mpiddl.arrays import Purpose, stream
-from mpiddl.compression import Key, Unbiased
+from mpiddl.arrays import Purpose, random_stream
+from mpiddl.compression import MessageKey, Unbiased
 from mpiddl.compression.channels import parse_channel
-from mpiddl.layout import Layout, Plan
+from mpiddl.layout import BucketPlan, Layout
 from mpiddl.schedule.merged import merge
-from mpiddl.stragglers import Model
+from mpiddl.stragglers import StragglerModel
 
 CODEC_COSTS = {  # encoding and decoding time, in memory copies
     "ef+int8": (5.5, 4.3),
@@ -96,16 +95,16 @@ class CompressorCost:
         compressor: Any = parse_channel(self.text).compressor
         side = isqrt(ENTRIES)
         compressor = compressor.for_shapes(((side, side),))
-        x = stream(0, Purpose.COMPRESSION).standard_normal(ENTRIES, dtype=np.float32)
-        payload, out = np.zeros(compressor.wire(x.size, x.dtype).nbytes, np.uint8), np.empty_like(x)
-        key = Key(0, 0, 0)
+        x = random_stream(0, Purpose.COMPRESSION).standard_normal(ENTRIES, dtype=np.float32)
+        payload = np.zeros(compressor.wire_format(x.size, x.dtype).nbytes, np.uint8)
+        out, key = np.empty_like(x), MessageKey(0, 0, 0)
         compressor.decode(payload[: compressor.encode(x, payload, key)], out, key)
         return float(((out - x) ** 2).sum() / (x**2).sum())
 
     @property
     def unbiased(self) -> bool:
         """Whether the compressor is unbiased, and so needs no error feedback."""
-        return isinstance(parse_channel(self.text).compressor.quality(ENTRIES), Unbiased)
+        return isinstance(parse_channel(self.text).compressor.error_bound(ENTRIES), Unbiased)
 
 
 IDENTITY = CompressorCost("identity")
@@ -116,29 +115,27 @@ def candidate_compressors(layout: Layout) -> list[CompressorCost]:
     candidates = [IDENTITY]
     for text, copies in CODEC_COSTS.items():
         compressor: Any = parse_channel(text).compressor
-        nbytes = compressor.for_shapes(layout.shapes).wire(layout.size, np.dtype(np.float32)).nbytes
-        candidates.append(
-            CompressorCost(text, nbytes / (4 * layout.size), compressor.linear, *copies)
-        )
+        wire = compressor.for_shapes(layout.shapes).wire_format(layout.size, np.dtype(np.float32))
+        ratio = wire.nbytes / (4 * layout.size)
+        candidates.append(CompressorCost(text, ratio, compressor.allreducible, *copies))
     return candidates
 
 
 @dataclass(frozen=True)
-class Exchange:
-    """An architecture combined with a compressor."""
+class ExchangeCost:
+    """The costs of an architecture combined with a compressor."""
 
-    kind: str  # the architecture's name without parameters
+    architecture_name: str  # without parameters
     text: str  # the architecture in variant syntax
     channel: str
-    idle_cost: Seconds  # communication time by vector size, with idle GPUs
-    busy_cost: Seconds  # the same with computing GPUs
+    idle_cost: CostFunction  # communication time by vector size, with idle GPUs
+    busy_cost: CostFunction  # the same with computing GPUs
     payloads: int = 1  # that each worker decodes
     servers: int = 0  # dedicated machines
-    # The neighbours that a node waits for, as differences of ranks; () for all nodes.
-    offsets: tuple[int, ...] = ()
+    neighbour_offsets: tuple[int, ...] = ()  # of the ranks that a node waits for; () for all
 
 
-def exchanges(cluster: Cluster, compressor: CompressorCost, nbytes: int) -> Iterator[Exchange]:
+def exchanges(cluster: Cluster, compressor: CompressorCost, nbytes: int) -> Iterator[ExchangeCost]:
     """Yield each architecture that supports `compressor`, for vectors of `nbytes`."""
     nodes, idle = cluster.nodes, _architecture_costs(cluster, compressor)
     busy = (
@@ -148,20 +145,20 @@ def exchanges(cluster: Cluster, compressor: CompressorCost, nbytes: int) -> Iter
     allreduces = [text for text in idle if text.startswith("allreduce")]
     best = {min(allreduces, key=lambda text: float(one[text](size))) for one in (idle, busy)}
     for text, cost in idle.items():
-        kind = text.partition(":")[0]
-        if kind == "allreduce" and compressor.summable and text not in best:
+        name = text.partition(":")[0]
+        if name == "allreduce" and compressor.summable and text not in best:
             continue
         offsets = _gossip_offsets(nodes).get(text, ())
-        payloads = len(offsets) or (1 if compressor.summable or kind != "allreduce" else nodes)
+        payloads = len(offsets) or (1 if compressor.summable or name != "allreduce" else nodes)
         if text == SCATTER:
             payloads = 2  # one shard from every node, in each of the two phases
         channel = compressor.gossip_channel if offsets else compressor.text
         servers = nodes if "servers" in text else 0
         spec = f"{text},gamma=0.2" if offsets and compressor != IDENTITY else text
-        yield Exchange(kind, spec, channel, cost, busy[text], payloads, servers, offsets)
+        yield ExchangeCost(name, spec, channel, cost, busy[text], payloads, servers, offsets)
 
 
-def _architecture_costs(cluster: Cluster, compressor: CompressorCost) -> dict[str, Seconds]:
+def _architecture_costs(cluster: Cluster, compressor: CompressorCost) -> dict[str, CostFunction]:
     intra_node, ratio, nodes = intra_node_cost(cluster), compressor.ratio, cluster.nodes
     if compressor.summable:
         costs = {
@@ -197,7 +194,7 @@ def _scatter_cost(cluster: Cluster) -> AffineCost:
     )
 
 
-def _with_second_round(seconds: Seconds, compressor: CompressorCost) -> Seconds:
+def _with_second_round(seconds: CostFunction, compressor: CompressorCost) -> CostFunction:
     """Add the latency of a second round if the compressor is joint."""
     return (lambda size: seconds(size) + seconds(0 * size)) if compressor.joint else seconds
 
@@ -214,13 +211,13 @@ STALENESS = {"allreduce": 1, "ps": 3, "gossip": 3}
 
 
 @dataclass(frozen=True)
-class Setting:
+class Scenario:
     """A workload, a cluster, the candidate compressors and a straggler model."""
 
     workload: Workload
     cluster: Cluster
     compressors: tuple[CompressorCost, ...]
-    stragglers: Model
+    stragglers: StragglerModel
 
 
 @dataclass(frozen=True)
@@ -231,7 +228,7 @@ class Method:
     architecture: str
     channel: str
     schedule: str
-    kind: str  # the architecture's name without parameters
+    architecture_name: str  # without parameters
     compressor: CompressorCost
     seconds: float  # averaged over a communication round
     encoding: float  # this and the next two count whether or not they overlap computation
@@ -253,7 +250,7 @@ class Method:
         return " / ".join(parts).removesuffix(" / identity")
 
     @property
-    def scatters(self) -> bool:
+    def uses_scatter(self) -> bool:
         """Whether the mean is computed by shards and compressed a second time."""
         return self.architecture.startswith(SCATTER)
 
@@ -266,22 +263,21 @@ class Method:
     @property
     def matches_sgd(self) -> bool:
         """Whether the method produces the iterates of plain SGD."""
-        return (
-            self.sync == "bsp" and self.kind in ("allreduce", "ps") and self.compressor == IDENTITY
-        )
+        centralized = self.architecture_name in ("allreduce", "ps")
+        return self.sync == "bsp" and centralized and self.compressor == IDENTITY
 
 
-def methods(setting: Setting, only: Collection[Candidate] | None = None) -> Iterator[Method]:
+def methods(setting: Scenario, only: Collection[Candidate] | None = None) -> Iterator[Method]:
     """Yield all methods, or `only` those with the given architectures and compressors."""
     workload, cluster = setting.workload, setting.cluster
     for compressor in setting.compressors if cluster.workers > 1 else (IDENTITY,):
         for exchange in exchanges(cluster, compressor, workload.bytes):
-            if only is None or (exchange.kind, compressor.text) in only:
+            if only is None or (exchange.architecture_name, compressor.text) in only:
                 yield from _methods_of(exchange, compressor, setting)
 
 
 def _methods_of(
-    exchange: Exchange, compressor: CompressorCost, setting: Setting
+    exchange: ExchangeCost, compressor: CompressorCost, setting: Scenario
 ) -> Iterator[Method]:
     """Yield a method for each schedule and each synchronization mode that `exchange` supports."""
     workload, cluster = setting.workload, setting.cluster
@@ -296,19 +292,19 @@ def _methods_of(
     for schedule, plan in _plans(workload, exchange):
         step = predict_step(workload, plan, transport, overlap_forward=True)
         sending = sum(end - begin for _, (begin, end) in step.messages)
-        times = _step_times(setting, exchange, encoding + decoding, sending, step.exposed)
+        times = _step_times(setting, exchange, encoding + decoding, sending, step.exposed_seconds)
         for sync, period, seconds in times:
             if compressor.joint and sync.startswith(("ssp", "asp")):
                 break
             architecture = exchange.text
-            if sync == "asp" and exchange.kind == "allreduce":
+            if sync == "asp" and exchange.architecture_name == "allreduce":
                 architecture += f"{',' if ':' in architecture else ':'}quorum=solo"
             yield Method(
                 sync,
                 architecture,
                 exchange.channel,
                 schedule,
-                exchange.kind,
+                exchange.architecture_name,
                 compressor,
                 seconds,
                 encoding / period,
@@ -319,42 +315,42 @@ def _methods_of(
             )
 
 
-def _plans(workload: Workload, exchange: Exchange) -> Iterator[tuple[str, Plan]]:
+def _plans(workload: Workload, exchange: ExchangeCost) -> Iterator[tuple[str, BucketPlan]]:
     """Yield the schedules and their plans: a single message, and optimally merged layers."""
-    yield "whole", Plan.of(workload.layout, [range(len(workload.layers))])
+    yield "whole", BucketPlan.from_groups(workload.layout, [range(len(workload.layers))])
     empty, full = exchange.busy_cost(np.array([0.0, float(workload.bytes)])).tolist()
     alpha, beta = empty, (full - empty) / workload.bytes  # seconds per message and per byte
     if beta:
         text = f"merged:{workload.backward.sum():.2g},alpha={alpha:.1e},beta={beta:.1e}"
-        buckets = merge(ITEMSIZE * workload.entries, workload.ready, alpha, beta)
-        yield text, Plan.of(workload.layout, buckets)
+        buckets = merge(ITEMSIZE * workload.layer_sizes, workload.ready_times, alpha, beta)
+        yield text, BucketPlan.from_groups(workload.layout, buckets)
 
 
 def _step_times(
-    setting: Setting, exchange: Exchange, codec_time: float, sending: float, exposed: float
+    setting: Scenario, exchange: ExchangeCost, codec_time: float, sending: float, exposed: float
 ) -> Iterator[tuple[str, int, float]]:
     """Yield each mode, its period and its step time, given K, M and E; synchronous modes first."""
-    stragglers, workers, kind = setting.stragglers, setting.cluster.workers, exchange.kind
+    stragglers, workers = setting.stragglers, setting.cluster.workers
+    name = exchange.architecture_name
     no_waiting = asp_step_time(stragglers, workers) + codec_time
-    if kind == "pairwise":
+    if name == "pairwise":
         yield "asp", 1, no_waiting + exposed
         return
-    with_waiting = (
-        gossip_step_time(stragglers, workers, exchange.offsets)
-        if exchange.offsets
-        else bsp_step_time(stragglers, workers)
-    )
+    if exchange.neighbour_offsets:
+        with_waiting = gossip_step_time(stragglers, workers, exchange.neighbour_offsets)
+    else:
+        with_waiting = bsp_step_time(stragglers, workers)
     yield "bsp", 1, with_waiting + codec_time + exposed
     for period in PERIODS:
         seconds = bsp_step_time(stragglers, workers, period) + (codec_time + exposed) / period
         yield f"local:{period}", period, seconds
     if exchange.servers:
         exposed = max(0.0, exposed - sending / 2 * (1 - 1 / exchange.servers))
-    ssp = ssp_step_time(stragglers, workers, STALENESS[kind]) + codec_time
-    yield f"ssp:{STALENESS[kind]}", 1, ssp + exposed if kind == "ps" else max(ssp, sending)
+    ssp = ssp_step_time(stragglers, workers, STALENESS[name]) + codec_time
+    yield f"ssp:{STALENESS[name]}", 1, ssp + exposed if name == "ps" else max(ssp, sending)
     asp_seconds = {
         "allreduce": no_waiting + 2 * sending,
         "ps": no_waiting + exposed,
         "gossip": max(no_waiting, sending),
     }
-    yield "asp", 1, asp_seconds[kind]
+    yield "asp", 1, asp_seconds[name]

@@ -22,32 +22,32 @@ from mpiddl.registry import fold_name, unknown_message
 FLOP_PER_BYTE = 17.0  # FLOPs per byte of memory traffic on a V100: 15.7e12 / 0.9e12
 
 
-def weights(name: str, shape: tuple[int, ...], uses: float) -> Layer:
+def weight_layer(name: str, shape: tuple[int, ...], uses: float) -> Layer:
     """Return a layer with `uses` multiply-adds per parameter and sample."""
     flop = 2.0 * prod(shape) * uses
     return Layer(name, shape, flop, flop)
 
 
-def bias(name: str, size: int) -> Layer:
+def bias_layer(name: str, size: int) -> Layer:
     """Return a layer of `size` parameters with negligible cost."""
     return Layer(name, (size,), 0.0)
 
 
-def memory_bound(name: str, size: int, entries: float, flop: float = 0.0) -> Layer:
+def memory_bound_layer(name: str, size: int, entries: float, flop: float = 0.0) -> Layer:
     """Return a layer that costs `entries` memory accesses and `flop` operations per sample."""
     return Layer(name, (size,), flop + FLOP_PER_BYTE * ITEMSIZE * entries, flop)
 
 
 def _with_bias(name: str, shape: tuple[int, ...], uses: float) -> Iterator[Layer]:
-    yield weights(name, shape, uses)
-    yield bias(f"{name}.bias", shape[0])
+    yield weight_layer(name, shape, uses)
+    yield bias_layer(f"{name}.bias", shape[0])
 
 
 def _conv_batch_norm(name: str, shape: tuple[int, ...], side: int) -> Iterator[Layer]:
     """Yield a convolution with `side` x `side` outputs and its batch norm (5 memory passes)."""
-    yield weights(f"{name}.conv", shape, side * side)
-    yield memory_bound(f"{name}.scale", shape[0], 5 * shape[0] * side * side)
-    yield bias(f"{name}.shift", shape[0])
+    yield weight_layer(f"{name}.conv", shape, side * side)
+    yield memory_bound_layer(f"{name}.scale", shape[0], 5 * shape[0] * side * side)
+    yield bias_layer(f"{name}.shift", shape[0])
 
 
 def resnet(*blocks: int) -> Iterator[Layer]:
@@ -139,20 +139,20 @@ HEAD_DIM = 64  # of an attention head
 
 def _layer_norm(name: str, width: int, tokens: int) -> Iterator[Layer]:
     """Yield a layer norm, including the preceding dropout and residual sum (8 memory passes)."""
-    yield memory_bound(f"{name}.scale", width, 8 * width * tokens)
-    yield bias(f"{name}.shift", width)
+    yield memory_bound_layer(f"{name}.scale", width, 8 * width * tokens)
+    yield bias_layer(f"{name}.shift", width)
 
 
 def _block(name: str, width: int, tokens: int, fused_qkv: bool = False) -> Iterator[Layer]:
     """Yield a transformer block; `fused_qkv` fuses the query, key and value projections."""
     for part in ("attention",) if fused_qkv else ("query", "key", "value"):
         yield from _with_bias(f"{name}.{part}", (3 * width if fused_qkv else width, width), tokens)
-    yield weights(f"{name}.output", (width, width), tokens)
+    yield weight_layer(f"{name}.output", (width, width), tokens)
     scores = width // HEAD_DIM * tokens**2  # scaled, masked, softmax, dropout: 8 passes
-    yield memory_bound(f"{name}.output.bias", width, 8 * scores, 4.0 * tokens**2 * width)
+    yield memory_bound_layer(f"{name}.output.bias", width, 8 * scores, 4.0 * tokens**2 * width)
     yield from _layer_norm(f"{name}.attended", width, tokens)
-    yield weights(f"{name}.wide", (4 * width, width), tokens)
-    yield memory_bound(f"{name}.wide.bias", 4 * width, 4 * 4 * width * tokens)  # GELU: 4 passes
+    yield weight_layer(f"{name}.wide", (4 * width, width), tokens)
+    yield memory_bound_layer(f"{name}.wide.bias", 4 * width, 16 * width * tokens)  # GELU: 4 passes
     yield from _with_bias(f"{name}.narrow", (width, 4 * width), tokens)
     yield from _layer_norm(f"{name}.end", width, tokens)
 
@@ -169,7 +169,7 @@ def bert(blocks: int, width: int, tokens: int = 64, vocabulary: int = 30528) -> 
     yield from _with_bias("next", (2, width), 1)
     yield from _with_bias("guess", (width, width), tokens)
     yield from _layer_norm("guessed", width, tokens)
-    yield memory_bound(
+    yield memory_bound_layer(
         "decoder.bias", vocabulary, 4 * vocabulary * tokens, 2.0 * vocabulary * width * tokens
     )
 
@@ -181,13 +181,13 @@ def gpt2(blocks: int = 12, width: int = 768, tokens: int = 1024) -> Iterator[Lay
     yield Layer("positions", (tokens, width), 0.0)
     for block in range(blocks):
         yield from _block(f"block{block + 1}", width, tokens, fused_qkv=True)
-    yield memory_bound(
+    yield memory_bound_layer(
         "end.scale", width, 4 * vocabulary * tokens, 2.0 * vocabulary * width * tokens
     )
-    yield bias("end.shift", width)
+    yield bias_layer("end.shift", width)
 
 
-class Model(NamedTuple):
+class BuiltinModel(NamedTuple):
     """A built-in model, with the batch size and throughput of one device."""
 
     layers: Callable[[], Iterable[Layer]]
@@ -197,13 +197,13 @@ class Model(NamedTuple):
 
 
 MODELS = {
-    "resnet50": Model(lambda: resnet(3, 4, 6, 3), 64, 253.1, "161 tensors, 25.6 M params"),
-    "resnet101": Model(lambda: resnet(3, 4, 23, 3), 64, 132.7, "314 tensors, 44.5 M params"),
-    "inception3": Model(inception, 64, 164.0, "284 tensors, 23.8 M params"),
-    "vgg16": Model(vgg16, 64, 178.0, "32 tensors, 138.4 M params"),
-    "bert_base": Model(lambda: bert(12, 768), 64, 212.8, "206 tensors, 110.1 M params"),
-    "bert_large": Model(lambda: bert(24, 1024), 8, 49.0, "398 tensors, 336.2 M params"),
-    "gpt2": Model(gpt2, 4, 10.3, "148 tensors, 124.4 M params, 1024 tokens"),
+    "resnet50": BuiltinModel(lambda: resnet(3, 4, 6, 3), 64, 253.1, "161 tensors, 25.6 M params"),
+    "resnet101": BuiltinModel(lambda: resnet(3, 4, 23, 3), 64, 132.7, "314 tensors, 44.5 M params"),
+    "inception3": BuiltinModel(inception, 64, 164.0, "284 tensors, 23.8 M params"),
+    "vgg16": BuiltinModel(vgg16, 64, 178.0, "32 tensors, 138.4 M params"),
+    "bert_base": BuiltinModel(lambda: bert(12, 768), 64, 212.8, "206 tensors, 110.1 M params"),
+    "bert_large": BuiltinModel(lambda: bert(24, 1024), 8, 49.0, "398 tensors, 336.2 M params"),
+    "gpt2": BuiltinModel(gpt2, 4, 10.3, "148 tensors, 124.4 M params, 1024 tokens"),
 }
 
 

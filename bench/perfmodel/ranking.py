@@ -10,7 +10,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from math import isfinite, log
 
-from bench.perfmodel.methods import IDENTITY, Candidate, Method, Setting, methods
+from bench.perfmodel.methods import IDENTITY, Candidate, Method, Scenario, methods
 from bench.perfmodel.step_counts import guaranteed_steps
 from mpiddl.errors import ConfigurationError
 
@@ -50,12 +50,12 @@ class RankedMethod:
             method.servers > 0,
             sync,
             method.compressor != IDENTITY,
-            method.kind != "allreduce",
+            method.architecture_name != "allreduce",
         )
 
 
 def rank_methods(
-    setting: Setting, goal: Goal | None = None, only: Collection[Candidate] | None = None
+    setting: Scenario, goal: Goal | None = None, only: Collection[Candidate] | None = None
 ) -> list[RankedMethod]:
     """Return the methods, fastest first; with a `goal`, only those covered by a theorem."""
     candidates = methods(setting, only)
@@ -71,7 +71,7 @@ def rank_methods(
     return sorted(rows, key=lambda one: one.seconds)
 
 
-def _time_to_goal(setting: Setting, goal: Goal, method: Method) -> RankedMethod:
+def _time_to_goal(setting: Scenario, goal: Goal, method: Method) -> RankedMethod:
     cluster = setting.cluster
     theorem, steps = guaranteed_steps(
         method, cluster.workers, cluster.nodes, goal.epsilon, goal.noise
@@ -105,7 +105,7 @@ def best_per_family(rows: Sequence[RankedMethod]) -> list[RankedMethod]:
     fastest: dict[tuple[str, str, bool, bool], RankedMethod] = {}
     for row in rows:
         method, sync = row.method, row.method.sync.partition(":")[0]
-        family = sync, method.kind, method.servers > 0, method.compressor == IDENTITY
+        family = sync, method.architecture_name, method.servers > 0, method.compressor == IDENTITY
         fastest.setdefault(family, row)
 
     def worth_showing(family: tuple[str, str, bool, bool], row: RankedMethod) -> bool:

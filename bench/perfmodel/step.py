@@ -16,24 +16,26 @@ import numpy as np
 
 from bench.perfmodel.workload import ITEMSIZE, Workload
 from mpiddl.arrays import Array
-from mpiddl.layout import Plan
+from mpiddl.layout import BucketPlan
 
-Operation = Callable[[Array], Array]  # maps bucket sizes in bytes to times in seconds
-Span = tuple[float, float]
+CostFunction = Callable[[Array], Array]  # maps sizes in bytes to times in seconds
+Interval = tuple[float, float]
 
 
 class CommunicationModel(Protocol):
     """A communication model: when buckets are transferred, and the cost of compressing them."""
 
     @property
-    def encode(self) -> Operation | None:
+    def encode(self) -> CostFunction | None:
         """Encoding time as a function of bucket size, or None if there is no encoding."""
 
     @property
-    def decode(self) -> Operation | None:
+    def decode(self) -> CostFunction | None:
         """Decoding time as a function of bucket size, or None if there is no decoding."""
 
-    def spans(self, sizes: Array, ready: Array, backward_end: float, order: Array) -> list[Span]:
+    def spans(
+        self, sizes: Array, ready: Array, backward_end: float, order: Array
+    ) -> list[Interval]:
         """Return the start and end time of each bucket's transfer.
 
         The buckets have `sizes` in bytes and increasing `ready` times, (m,). Of those that wait,
@@ -45,17 +47,19 @@ class CommunicationModel(Protocol):
 class SerialTransfers:
     """A communication model that transfers one bucket at a time."""
 
-    idle_cost: Operation  # the transfer time
-    busy_cost: Operation | None = None  # the same during the backward pass; default: `idle_cost`
-    encode: Operation | None = None
-    decode: Operation | None = None
+    idle_cost: CostFunction  # the transfer time
+    busy_cost: CostFunction | None = None  # the same during the backward pass; default: `idle_cost`
+    encode: CostFunction | None = None
+    decode: CostFunction | None = None
 
-    def spans(self, sizes: Array, ready: Array, backward_end: float, order: Array) -> list[Span]:
+    def spans(
+        self, sizes: Array, ready: Array, backward_end: float, order: Array
+    ) -> list[Interval]:
         """Return the start and end time of each transfer."""
         idle = self.idle_cost(sizes)
         busy = idle if self.busy_cost is None else self.busy_cost(sizes)
         times = list(zip(*(one.tolist() for one in (ready, idle, busy, order)), strict=True))
-        spans: list[Span] = [(0.0, 0.0)] * len(times)
+        spans: list[Interval] = [(0.0, 0.0)] * len(times)
         waiting: list[tuple[int, int]] = []
         now, next_ready = 0.0, 0
         for _ in times:
@@ -76,7 +80,7 @@ class Step:
 
     workload: Workload
     compute_seconds: float  # including encoding and decoding
-    messages: Sequence[tuple[range, Span]]  # the layers, start and end of each
+    messages: Sequence[tuple[range, Interval]]  # the layers, start and end of each
     forward_starts: Sequence[float]  # of each layer
 
     @property
@@ -85,7 +89,7 @@ class Step:
         return self.forward_starts[-1] + float(self.workload.forward[-1])
 
     @property
-    def exposed(self) -> float:
+    def exposed_seconds(self) -> float:
         """Communication time that is not overlapped with computation."""
         return self.seconds - self.compute_seconds
 
@@ -101,7 +105,7 @@ def transfer_end(begin: float, idle: float, busy: float, backward_end: float) ->
 
 def predict_step(
     workload: Workload,
-    plan: Plan,
+    plan: BucketPlan,
     transport: CommunicationModel,
     *,
     priority: bool = False,
@@ -118,14 +122,13 @@ def predict_step(
     sizes = ITEMSIZE * np.array([float(bucket.size) for bucket in buckets])  # in bytes
     first_layers = np.array([bucket.layers.start for bucket in buckets])
     encoding, decoding = _seconds(transport.encode, sizes), _seconds(transport.decode, sizes)
-    backward_end = float(workload.ready[0] + encoding.sum())
-    ready = np.maximum(
-        workload.ready[first_layers] + encoding.cumsum(), backward_end if after_backward else 0.0
-    )
+    backward_end = float(workload.ready_times[0] + encoding.sum())
+    earliest = backward_end if after_backward else 0.0
+    ready = np.maximum(workload.ready_times[first_layers] + encoding.cumsum(), earliest)
     spans = transport.spans(
         sizes, ready, backward_end, first_layers if priority else np.arange(len(sizes))
     )
-    arrivals: list[list[Span]] = [[] for _ in workload.layers]
+    arrivals: list[list[Interval]] = [[] for _ in workload.layers]
     for layer, (_, end), seconds in zip(
         first_layers.tolist(), spans, decoding.tolist(), strict=True
     ):
@@ -138,12 +141,12 @@ def predict_step(
     )
 
 
-def _seconds(operation: Operation | None, sizes: Array) -> Array:
-    return np.zeros(len(sizes)) if operation is None else operation(sizes)
+def _seconds(cost: CostFunction | None, sizes: Array) -> Array:
+    return np.zeros(len(sizes)) if cost is None else cost(sizes)
 
 
 def _forward_starts(
-    forward: Sequence[float], arrivals: Sequence[Sequence[Span]], now: float
+    forward: Sequence[float], arrivals: Sequence[Sequence[Interval]], now: float
 ) -> list[float]:
     """Return each layer's start time, given the arrival and decoding times of its messages."""
     starts = []
@@ -165,10 +168,12 @@ class ServerPipeline:
     bus: float  # seconds per byte, in each direction
     wire: float  # the same on the network
     contention: float = 0.0  # relative bus slowdown during the backward pass; 1 halves the speed
-    encode: Operation | None = None
-    decode: Operation | None = None
+    encode: CostFunction | None = None
+    decode: CostFunction | None = None
 
-    def spans(self, sizes: Array, ready: Array, backward_end: float, order: Array) -> list[Span]:
+    def spans(
+        self, sizes: Array, ready: Array, backward_end: float, order: Array
+    ) -> list[Interval]:
         """Return the start and end time of each transfer, in FIFO order; `order` is ignored."""
 
         def cross_bus(bucket: int, begin: float) -> float:

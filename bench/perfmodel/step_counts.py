@@ -11,6 +11,7 @@ from functools import cache
 from math import cos, inf, pi
 
 from bench.perfmodel.methods import Method
+from theory.choices import NUM_WORKERS
 from theory.wall_clock import steps_to_reach
 
 StepCount = tuple[str, float]  # theorem name and step count; ("", inf) if no theorem applies
@@ -28,24 +29,24 @@ def guaranteed_steps(
     name, symbols = theorem
     units = {"L": 1.0, "Delta": 1.0, "sigma2": noise, "zeta2": 0.0, "G2": 2.0 + noise}
     steps = _steps(name, epsilon, **units, **symbols)
-    counts_single_updates = method.kind == "ps" and method.sync.startswith(("ssp", "asp"))
-    return name, max(1.0, steps / workers) if counts_single_updates else steps
+    counts_pushes = method.architecture_name == "ps" and method.sync.startswith(("ssp", "asp"))
+    return name, max(1.0, steps / workers) if counts_pushes else steps
 
 
 def _theorem_and_symbols(method: Method, n: int, nodes: int) -> tuple[str, dict[str, float]] | None:
-    if method.scatters:
+    if method.uses_scatter:
         return None  # the theorems compress once
     sync, _, number = method.sync.partition(":")
     symbols = {"n": float(n)}
     compressor, error = method.compressor, method.compressor.error
-    if method.kind in ("gossip", "pairwise"):
+    if method.architecture_name in ("gossip", "pairwise"):
         lam = _second_eigenvalue(method.architecture, nodes)
         if compressor.text != "identity" or sync not in ("bsp", "local") or lam == 1:
             return None  # lam == 1: the spectral gap of a very long ring rounds to zero
         if sync == "bsp":
             return "dpsgd-nonconvex-atc", symbols | {"lam": lam}
         return "composition-G", symbols | _composed(float(number), lam=lam)
-    if method.kind == "ps" and sync in ("ssp", "asp"):
+    if method.architecture_name == "ps" and sync in ("ssp", "asp"):
         return _server_theorem(method, n, int(number or 0))
     if sync == "asp":
         return None  # participation depends on timing
@@ -73,9 +74,9 @@ def _server_theorem(method: Method, n: int, s: int) -> tuple[str, dict[str, floa
     others, error = float(n - 1), method.compressor.error
     if method.compressor.text != "identity" and not method.compressor.unbiased:
         delay = others * (2 * s + 1) if s else others
-        return "asgd-feedback", {"Pw": float(n), "delta": 1 - error, "tau": delay}
+        return "asgd-feedback", {NUM_WORKERS: float(n), "delta": 1 - error, "tau": delay}
     if s and method.compressor.text == "identity":
-        return "ssp-nonconvex", {"Pw": float(n), "s": float(s)}
+        return "ssp-nonconvex", {NUM_WORKERS: float(n), "s": float(s)}
     symbols = {"taumax": others * (2 * s + 1), "tauC": others, "omega": error}
     return "asgd-quant" if error else "asgd-nonconvex", symbols
 

@@ -14,8 +14,8 @@ from functools import lru_cache
 
 import numpy as np
 
-from mpiddl.arrays import Array, Purpose, stream
-from mpiddl.stragglers import Constant, Model
+from mpiddl.arrays import Array, Purpose, random_stream
+from mpiddl.stragglers import Constant, StragglerModel
 
 STEPS = 32  # at least two rounds of the longest period
 SAMPLES = 2**14  # a target, so that rare delays occur
@@ -23,16 +23,17 @@ MAX_SAMPLED_WORKERS = 2**17
 
 
 @lru_cache(2)
-def _times(model: Model, workers: int) -> Array:
+def _times(model: StragglerModel, workers: int) -> Array:
     """Sample compute times, (steps, workers); constant times need only one column."""
     if isinstance(model, Constant):
         return np.full((STEPS, 1), model.mean)
     rounds = min(32, -(-SAMPLES // (STEPS * workers)))
-    return model.table(stream(0, Purpose.PACE), STEPS * rounds, min(workers, MAX_SAMPLED_WORKERS))
+    rng = random_stream(0, Purpose.COMPUTE_TIME)
+    return model.table(rng, STEPS * rounds, min(workers, MAX_SAMPLED_WORKERS))
 
 
 @lru_cache
-def bsp_step_time(model: Model, workers: int, period: int = 1) -> float:
+def bsp_step_time(model: StragglerModel, workers: int, period: int = 1) -> float:
     """Return the mean step time with a barrier every `period` steps."""
     times = _times(model, workers)
     rounds = times.reshape(len(times) // period, period, -1).sum(axis=1)
@@ -40,13 +41,13 @@ def bsp_step_time(model: Model, workers: int, period: int = 1) -> float:
 
 
 @lru_cache
-def asp_step_time(model: Model, workers: int) -> float:
+def asp_step_time(model: StragglerModel, workers: int) -> float:
     """Return the step time without waiting: the harmonic mean of the workers' mean times."""
     return float(1 / (1 / _times(model, workers).mean(axis=0)).mean())
 
 
 @lru_cache
-def ssp_step_time(model: Model, workers: int, staleness: int) -> float:
+def ssp_step_time(model: StragglerModel, workers: int, staleness: int) -> float:
     """Return the mean step time if no worker may lead by more than `staleness` steps."""
     times = _times(model, workers)
     ends = np.zeros((len(times) + 1, times.shape[1]))
@@ -57,7 +58,7 @@ def ssp_step_time(model: Model, workers: int, staleness: int) -> float:
 
 
 @lru_cache
-def gossip_step_time(model: Model, workers: int, distances: tuple[int, ...]) -> float:
+def gossip_step_time(model: StragglerModel, workers: int, distances: tuple[int, ...]) -> float:
     """Return the mean step time if workers wait for neighbours at the ring offsets `distances`."""
     times = _times(model, workers)
     ends = np.zeros((len(times) + 1, times.shape[1]))

@@ -73,14 +73,14 @@ class Workload:
         )
 
     @cached_property
-    def entries(self) -> Array:
+    def layer_sizes(self) -> Array:
         """Number of parameters in each layer."""
         return np.array([prod(one.shape) for one in self.layers], float)
 
     @property
     def bytes(self) -> int:
         """Gradient size in bytes."""
-        return ITEMSIZE * int(self.entries.sum())
+        return ITEMSIZE * int(self.layer_sizes.sum())
 
     @property
     def flop(self) -> float:
@@ -104,7 +104,7 @@ class Workload:
         return (1 - FORWARD_FRACTION) * self.seconds * self.time_fractions
 
     @cached_property
-    def ready(self) -> Array:
+    def ready_times(self) -> Array:
         """Seconds from the start of the backward pass until the gradient of each layer is ready."""
         return np.asarray(np.cumsum(self.backward[::-1])[::-1])
 

@@ -13,7 +13,7 @@ import numpy as np
 from bench.output.files import write
 from bench.perfmodel.cluster import NETWORKS
 from mpiddl import Run, Variant, simulate
-from mpiddl.event_log import FIELDS
+from mpiddl.event_log import EVENT_FIELDS
 from mpiddl.job import Result
 from mpiddl.problems import problem
 
@@ -55,7 +55,7 @@ def make(
             clocks = steps // variant.sync.period
             results = []
             for seed in range(SEEDS):
-                run = Run(variant, problem(name, n, seed), clocks, compute=paces)
+                run = Run(variant, problem(name, n, seed), clocks, compute_seconds=paces)
                 results.append(simulate(run, NETWORKS[NETWORK].network)[0])
             own.append(_row(name, text, variant, n, clocks, f_star, results, gam))
             for seed, result in enumerate(results):
@@ -95,7 +95,7 @@ def _row(
     events = results[0].services
     stale = None
     if events is not None and len(events) and mode[:3] in ("asp", "ssp"):
-        ages = events[:, FIELDS.index("staleness")]
+        ages = events[:, EVENT_FIELDS.index("staleness")]
         stale = {"mean": float(ages.mean()), "max": int(ages.max())}
     total = float(curve["bytes"][-1])
     accuracy = float(curve["accuracy"][-1])
@@ -148,7 +148,7 @@ def _curve(name: str, text: str, n: int, seed: int, gam: float, result: Result) 
 
 
 def _replay(folder: Path, name: str, text: str, result: Result, n: int, clocks: int) -> None:
-    events = dict(zip(FIELDS, result.services.T.tolist(), strict=True))
+    events = dict(zip(EVENT_FIELDS, result.services.T.tolist(), strict=True))
     entry = {"variant": text, "problem": name, "n": n, "clocks": clocks, "services": events}
     (folder / "replays").mkdir(exist_ok=True)
     file = "-".join(part.strip() for part in text.replace(":", "_").split("/"))

@@ -4,7 +4,7 @@ from functools import cache
 
 import numpy as np
 
-from bench.commands.run.curves.tables import Table, problem_options
+from bench.commands.run.curves.tables import ProblemTable, problem_options
 from bench.inputs.dataset import Dataset
 from mpiddl import stragglers
 from mpiddl.comm.simulated import Network
@@ -32,4 +32,4 @@ def table_of(name="breast_cancer", ranks=4, sharding=None, steps=32, quick=True)
     source = made_up(name) if synthetic else name
     pace = stragglers.parse("lognormal:1e-3,sigma=1", 0)
     options = problem_options(source, 4, sharding)
-    return Table(source, options, ranks, 0, Network(2e-5, 1e-9), pace, steps, quick)
+    return ProblemTable(source, options, ranks, 0, Network(2e-5, 1e-9), pace, steps, quick)

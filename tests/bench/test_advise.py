@@ -11,16 +11,16 @@ import numpy as np
 import pytest
 from rich.console import Console
 
-from bench.commands.advise.accuracy import describe, error_ranges, public_errors
+from bench.commands.advise.accuracy import describe, error_ranges, published_errors
 from bench.commands.advise.advice import Advice
 from bench.commands.advise.changes import upgrades
 from bench.commands.advise.table import show
 from bench.commands.survey.results import PublishedResult
-from bench.harness.variants import parse_entry
+from bench.harness.variants import parse_spec
 from bench.perfmodel import methods
 from bench.perfmodel.cluster import Cluster, FatTree, bundled_clusters, read
 from bench.perfmodel.collectives import AffineCost
-from bench.perfmodel.methods import Setting, candidate_compressors
+from bench.perfmodel.methods import Scenario, candidate_compressors
 from bench.perfmodel.models import workload
 from bench.perfmodel.ranking import MODEL_ERROR, Goal, rank_methods
 from bench.perfmodel.waiting import asp_step_time, bsp_step_time, gossip_step_time, ssp_step_time
@@ -48,7 +48,7 @@ def advice(
     compute_times = parse(stragglers or f"constant:{profile.seconds}", 0).model
     link = Network(alpha, 8e-9 / gbit, GPU)
     candidates = tuple(candidate_compressors(profile.layout))
-    setting = Setting(
+    setting = Scenario(
         profile.with_seconds(compute_times.mean),
         Cluster("", link, nodes=nodes),
         candidates,
@@ -167,9 +167,9 @@ def test_every_printed_variant_is_accepted_by_the_bench(options):
     text = printed(advice(**options))
     lines = re.findall(r"\S+ / .*", text)
     assert len(lines) > 10
-    assert {one.method.short_name for one in advice(**options).shown} <= set(lines)
+    assert {one.method.short_name for one in advice(**options).shortlist} <= set(lines)
     for line in lines:
-        variant = parse_entry(line).parsed
+        variant = parse_spec(line).parsed
         variant.check(problem("iso", 8, 0), 8 + variant.architecture.servers)
 
 
@@ -178,7 +178,7 @@ def test_shards_are_ranked_above_an_all_gather_and_cost_what_the_formula_gives()
     ending = "/ ef+int8 / whole"
     rows = (one.method for one in result.rows if one.method.text.startswith("bsp / allreduce"))
     best, other = (method for method in rows if method.text.endswith(ending))
-    assert (best.scatters, other.architecture) == (True, "allreduce:reduce=gather")
+    assert (best.uses_scatter, other.architecture) == (True, "allreduce:reduce=gather")
     shard, link = (
         round(best.compressor.ratio * result.setting.workload.bytes / 8),
         result.setting.cluster.link,
@@ -199,7 +199,7 @@ def test_the_stated_error_follows_from_the_figures():
 
 @pytest.mark.full
 def test_the_largest_public_error_is_that_of_byteps():
-    assert public_errors()["BytePS"][0] == pytest.approx(-0.46, abs=0.01)
+    assert published_errors()["BytePS"][0] == pytest.approx(-0.46, abs=0.01)
 
 
 def test_with_an_epsilon_methods_are_ranked_by_their_bounds():

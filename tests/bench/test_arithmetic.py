@@ -38,7 +38,7 @@ def test_only_rounding_errors_between_different_cpus_are_allowed(other_cpu, colu
     rows[-1, COLUMNS.index(column)] *= 1 + error
     under_mpi = replace(made, curve=Curve(tuple(map(tuple, rows))), fingerprints=cpus)
     found = BitwiseIdentical().judge({0: Outcome.of(job, made, under_mpi, None)}, None)
-    assert found.outcome.value == verdict
+    assert found.decision.value == verdict
     assert ("one node type" in found.reason) == (other_cpu and error > 0)
     assert ("1 by more than" in found.reason) == (error > 1e-6)
     recorded = Recording("", job.run, None, under_mpi.curve.as_dict(), None, cpus)

@@ -11,8 +11,8 @@ import pytest
 
 from bench.commands.cells import CELLS
 from bench.commands.cells.files import plot_svg, save
-from bench.commands.cells.results import Result, Results
-from bench.commands.cells.runs import Cells, Setting
+from bench.commands.cells.results import AlgorithmResult, CellResults
+from bench.commands.cells.runs import CellSettings, CellSweep
 from bench.harness.jobs import Outcome
 from bench.harness.runner import simulate_job
 from bench.harness.targets import Target
@@ -21,7 +21,7 @@ from bench.output.schema import ARCHITECTURES, SYNCHRONIZATIONS, CellRecord, bui
 from mpiddl.comm.simulated import Network
 from mpiddl.errors import ConfigurationError
 
-SMALL = Setting(Network(2e-5, 8e-10), workers=4, steps=16, grid=(0.3, 3.0), seeds=2)
+SMALL = CellSettings(Network(2e-5, 8e-10), workers=4, steps=16, grid=(0.3, 3.0), seeds=2)
 KEYS = {
     *("synchronization", "architecture", "algorithm", "seconds_to_target", "bytes_to_target"),
     *("final_loss", "outcome"),
@@ -30,25 +30,25 @@ KEYS = {
 
 @pytest.fixture(scope="module")
 def results():
-    made, found = Cells(SMALL), {}
-    for job in made.trials():
+    made, found = CellSweep(SMALL), {}
+    for job in made.tuning_jobs():
         found[job.key] = Outcome.of(job, simulate_job(job), None, None)
     choice = made.choose(found, None)
-    for job in made.finals(choice):
+    for job in made.final_jobs(choice):
         found[job.key] = Outcome.of(job, simulate_job(job), None, None)
-    return Results(made, choice, found, "10gbe")
+    return CellResults(made, choice, found, "10gbe")
 
 
 def test_all_twelve_cells_can_run():
     assert set(CELLS) == {
         (mode, architecture) for mode in SYNCHRONIZATIONS for architecture in ARCHITECTURES
     }
-    assert not Cells(Setting(Network(0.0, 0.0))).left_out
+    assert not CellSweep(CellSettings(Network(0.0, 0.0))).left_out
 
 
 def test_every_algorithm_belongs_to_its_cell():
-    for algorithm in Cells(SMALL).algorithms:
-        (mode, architecture), variant = algorithm.cell, algorithm.entry.parsed
+    for algorithm in CellSweep(SMALL).algorithms:
+        (mode, architecture), variant = algorithm.cell, algorithm.spec.parsed
         sync = variant.sync
         stale = "asp" if sync.staleness == inf else "ssp" if sync.staleness else ""
         assert mode == (stale or ("bsp" if sync.period == 1 else "local"))
@@ -57,27 +57,32 @@ def test_every_algorithm_belongs_to_its_cell():
 
 
 def test_under_asp_the_straggler_runs_fewer_rounds():
-    made = Cells(SMALL)
+    made = CellSweep(SMALL)
     for algorithm in made.algorithms:
         run = made.run(algorithm, 1.0, 0)
         if algorithm.cell[0] == "asp":
-            assert run.ends is not None
-            assert run.ends[0] == max(1, run.clocks // 4) < run.ends[1] == run.clocks
+            assert run.rounds_per_worker is not None
+            assert (
+                run.rounds_per_worker[0]
+                == max(1, run.rounds // 4)
+                < run.rounds_per_worker[1]
+                == run.rounds
+            )
         else:
-            assert run.ends is None
+            assert run.rounds_per_worker is None
 
 
 def test_periods_longer_than_the_run_are_left_out():
-    made = Cells(replace(SMALL, steps=3))
-    assert {one.name for one in made.algorithms} < {one.name for one in Cells(SMALL).algorithms}
-    assert {one.entry.parsed.sync.period for one in made.left_out} == {4}
+    made = CellSweep(replace(SMALL, steps=3))
+    assert {one.name for one in made.algorithms} < {one.name for one in CellSweep(SMALL).algorithms}
+    assert {one.spec.parsed.sync.period for one in made.left_out} == {4}
     assert all("clocks = 0" in why for why in made.left_out.values())
 
 
 def test_the_straggler_must_be_an_existing_worker():
-    assert Cells(replace(SMALL, stragglers="slow:1e-3,worker=3")).algorithms
+    assert CellSweep(replace(SMALL, stragglers="slow:1e-3,worker=3")).algorithms
     with pytest.raises(ConfigurationError, match="choose a worker from 0 to 3"):
-        Cells(replace(SMALL, stragglers="slow:1e-3,worker=4"))
+        CellSweep(replace(SMALL, stragglers="slow:1e-3,worker=4"))
 
 
 def test_the_best_of_a_cell_reaches_the_target_first(results):
@@ -113,7 +118,7 @@ def test_json_records_have_the_documented_fields(results):
 def test_divergence_is_reported(results):
     one = results.all[0]
     broken = [replace(run, diverged=True) for run in one.runs]
-    saved = Result(one.algorithm, one.step_size, broken, None).as_dict(False, "here")
+    saved = AlgorithmResult(one.algorithm, one.step_size, broken, None).as_dict(False, "here")
     assert (saved["outcome"], saved["final_loss"], saved["seconds_to_target"]) == (
         "diverged",
         None,
@@ -124,15 +129,15 @@ def test_divergence_is_reported(results):
 def test_a_run_that_ends_above_the_target_has_not_reached_it(results):
     made, choice = results.cells, results.choice
     found = {run.job.key: run for one in results.all for run in one.runs}
-    strict = Results(made, replace(choice, target=Target(-1.0, "no")), found, "10gbe")
+    strict = CellResults(made, replace(choice, target=Target(-1.0, "no")), found, "10gbe")
     assert {one.status for one in strict.all} == {"not reached"}
     assert strict.all[0].cost is None
 
 
 def test_a_target_needs_a_run_that_converges(results):
-    made = Cells(replace(SMALL, grid=(0.3,)))
+    made = CellSweep(replace(SMALL, grid=(0.3,)))
     found = {}
-    for job in made.trials()[:1]:
+    for job in made.tuning_jobs()[:1]:
         found[job.key] = replace(Outcome.of(job, simulate_job(job), None, None), diverged=True)
     with pytest.raises(ConfigurationError, match="diverges with every step size"):
         made.choose(found, None)

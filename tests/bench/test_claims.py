@@ -10,7 +10,7 @@ from hashlib import sha256
 
 import pytest
 
-from bench.claims import Budget, Claim, claims, compressed_gossip, speedup_of_cells, verdicts
+from bench.claims import Claim, ClaimBudget, claims, compressed_gossip, speedup_of_cells, verdicts
 from bench.claims.advisor_is_right import AdvisorIsRight
 from bench.claims.asynchronous import DelayBound, DelayNoise
 from bench.claims.backup_workers import BackupWorkers
@@ -55,7 +55,7 @@ from bench.perfmodel.cluster import NETWORKS
 from mpiddl.architecture.gossip_exchange import Mixer
 from mpiddl.architecture.topology import contraction, topologies
 from mpiddl.problems import problem
-from mpiddl.problems.quadratic import iso
+from mpiddl.problems.quadratic import isotropic_quadratic
 from mpiddl.train import Run
 from mpiddl.variant import Variant
 from tests.sampling import full_if, sweep
@@ -64,7 +64,7 @@ from theory.mixing import lam
 from theory.theorem import Theorem
 
 # These seeds differ from the bench's, 0 to 7, which give the same verdicts.
-BUDGET = Budget(ranks=8, seeds=4, seed=17, quick=True)
+BUDGET = ClaimBudget(ranks=8, seeds=4, seed=17, quick=True)
 OF_ALL_RUNS = ("bytes_on_the_wire", "same_in_both_worlds")
 OWN_RUNS = [name for name in claims if name not in OF_ALL_RUNS]
 
@@ -124,7 +124,7 @@ def test_a_claim_holds_and_its_plot_data_is_valid(judged, name, monkeypatch):
     evaluated = evaluated_theorems(monkeypatch)
     verdict = judged(claims[name])
     assert {*re.split("[,;] ", verdict.theorem)} & {*THEOREMS} <= evaluated
-    assert verdict.outcome is Decision.HOLDS, verdict
+    assert verdict.decision is Decision.HOLDS, verdict
     record = build(VerdictRecord, _for_json(verdict.as_dict()), name)
     for series in record.series:
         assert series.lines
@@ -132,7 +132,7 @@ def test_a_claim_holds_and_its_plot_data_is_valid(judged, name, monkeypatch):
 
 
 def same_noise(workers: int, seed: int) -> SharedNoise:
-    return SharedNoise(iso(workers, seed, d=400))
+    return SharedNoise(isotropic_quadratic(workers, seed, d=400))
 
 
 CONTROLS = {
@@ -143,7 +143,7 @@ CONTROLS = {
     "the top-k step does not depend on T": TunedStepRate(
         power=0.0, compressor="ef+topk:0.5", first_step_size=0.05
     ),
-    "the step does not decrease": DecreasingStepRate(rate="0.1"),
+    "the step does not decrease": DecreasingStepRate(lr_schedule="0.1"),
     "the step is a little shorter": WorstCase(step_size=0.49),
     "the step of n workers is that of one": LargeBatch(scale=1.0),
     "H = 16 runs, H = 2 is claimed": LocalConsensus(16, 2),
@@ -213,13 +213,13 @@ def test_a_negative_control_fails(judged, claim, monkeypatch):
         speedup_of_cells, "QUICK_SIZES", sweep(quick=(5, 10), full=speedup_of_cells.QUICK_SIZES)
     )
     verdict = judged(claim)
-    assert verdict.outcome is Decision.FAILS, verdict
+    assert verdict.decision is Decision.FAILS, verdict
 
 
 @pytest.mark.full
 def test_all_ef_compressors_reach_a_lower_loss_at_equal_bytes(judged):
     verdict = judged(LossByBytes(), replace(BUDGET, quick=False))
-    assert verdict.outcome is Decision.HOLDS, verdict
+    assert verdict.decision is Decision.HOLDS, verdict
 
 
 @pytest.mark.sampled(most=1)
@@ -228,7 +228,7 @@ def test_gossip_that_does_not_mix_fails(simulated, monkeypatch, name):
     monkeypatch.setattr(speedup_of_cells, "QUICK_SIZES", (5, 10))
     monkeypatch.setattr(Mixer, "combine", lambda self, state, model: model.copy())
     verdict = claims[name].judge(simulated(claims[name].jobs(BUDGET)), BUDGET)
-    assert verdict.outcome is Decision.FAILS, verdict
+    assert verdict.decision is Decision.FAILS, verdict
     assert (verdict.predicted, verdict.measured) == pytest.approx((0.5, 1), rel=0.1)
 
 
@@ -236,7 +236,7 @@ def test_compressed_gossip_with_a_slightly_wrong_gamma_fails(judged, monkeypatch
     monkeypatch.setattr(
         compressed_gossip, "VARIANT", compressed_gossip.VARIANT.replace("0.28", "0.26")
     )
-    assert judged(CompressedGossip()).outcome is Decision.FAILS
+    assert judged(CompressedGossip()).decision is Decision.FAILS
 
 
 def test_a_ratio_is_shown_beside_its_slack(judged):
@@ -254,9 +254,9 @@ def test_every_kind_of_claim_has_a_negative_control():
 @pytest.mark.parametrize("name", list(claims))
 @pytest.mark.parametrize("ranks", [1, 2, 3, 5, 8])
 def test_under_mpi_no_claim_needs_more_ranks_than_there_are(name, ranks):
-    for job in claims[name].jobs(Budget(ranks, 3, 0)):
-        assert not job.mpi or job.size <= ranks
-        job.run.check(job.size)
+    for job in claims[name].jobs(ClaimBudget(ranks, 3, 0)):
+        assert not job.mpi or job.ranks <= ranks
+        job.run.check(job.ranks)
 
 
 @pytest.mark.sampled
@@ -265,7 +265,7 @@ def test_under_mpi_no_claim_needs_more_ranks_than_there_are(name, ranks):
     "name", ["collective_cost", "free_density", "linear_speedup", "spectral_gap"]
 )
 def test_claims_about_n_hold_for_any_number_of_ranks(judged, name, ranks):
-    assert judged(claims[name], Budget(ranks, 4, 0)).outcome is Decision.HOLDS
+    assert judged(claims[name], ClaimBudget(ranks, 4, 0)).decision is Decision.HOLDS
 
 
 def test_the_spectral_gap_covers_all_graphs_in_closed_form_unless_random():
@@ -290,7 +290,7 @@ def test_with_too_few_ranks_a_claim_is_reported_as_simulated(judged):
 
 
 def test_one_seed_leaves_a_claim_about_noise_undecided(judged):
-    assert judged(ErrorFeedback(), replace(BUDGET, seeds=1)).outcome is Decision.UNDECIDED
+    assert judged(ErrorFeedback(), replace(BUDGET, seeds=1)).decision is Decision.UNDECIDED
 
 
 @pytest.mark.sampled(most=1)
@@ -298,7 +298,7 @@ def test_one_seed_leaves_a_claim_about_noise_undecided(judged):
 def test_costs_are_exact_on_every_network(judged, name):
     budget = replace(BUDGET, network=NETWORKS[name].network)
     verdict = judged(CollectiveCost(), budget)
-    assert verdict.outcome is Decision.HOLDS, verdict
+    assert verdict.decision is Decision.HOLDS, verdict
     assert verdict.measured == len(exchanges())
 
 
@@ -312,7 +312,7 @@ def some_runs(simulated):
 
 def test_all_bytes_are_as_predicted(some_runs):
     verdict = BytesOnTheWire().judge(some_runs, BUDGET)
-    assert verdict.outcome is Decision.HOLDS, verdict
+    assert verdict.decision is Decision.HOLDS, verdict
     assert verdict.predicted == verdict.measured > 0
 
 
@@ -320,15 +320,20 @@ def test_all_bytes_are_as_predicted(some_runs):
 @pytest.mark.parametrize(("wrong", "outcome"), [(0, Decision.HOLDS), (1, Decision.FAILS)])
 def test_workers_that_end_early_send_less(simulated, architecture, wrong, outcome):
     variant = Variant.parse(f"asp / {architecture} / identity / whole / sgd:0.1")
-    run = Run(variant, iso(3, 0), 6, compute=1e-3, ends=(6, 2, 3))
+    run = Run(
+        variant, isotropic_quadratic(3, 0), 6, compute_seconds=1e-3, rounds_per_worker=(6, 2, 3)
+    )
     found = simulated([Job("early", run)])
     claim = BytesOnTheWire(partial(off_by, nbytes=wrong))
-    assert claim.judge(found, BUDGET).outcome is outcome
+    assert claim.judge(found, BUDGET).decision is outcome
 
 
 def test_unequal_workers_that_end_early_have_no_byte_formula():
     variant = Variant.parse("asp / ps / identity / whole / sgd:0.1")
-    assert cost_per_round(Run(variant, iso(3, 0), 6, ends=(6, 2, 3))) is None
+    assert (
+        cost_per_round(Run(variant, isotropic_quadratic(3, 0), 6, rounds_per_worker=(6, 2, 3)))
+        is None
+    )
 
 
 def off_by(run, nbytes=0, messages=0):
@@ -339,30 +344,30 @@ def off_by(run, nbytes=0, messages=0):
 @pytest.mark.parametrize("wrong", [{"nbytes": 1}, {"nbytes": -1}, {"messages": 1}])
 def test_a_formula_that_is_off_by_one_fails(some_runs, wrong):
     claim = BytesOnTheWire(partial(off_by, **wrong))
-    assert claim.judge(some_runs, BUDGET).outcome is Decision.FAILS
+    assert claim.judge(some_runs, BUDGET).decision is Decision.FAILS
 
 
 @pytest.mark.parametrize("lost", ["sent", "received"])
 def test_a_lost_byte_fails(some_runs, lost):
     key, outcome = next(iter(some_runs.items()))
     broken = {**some_runs, key: replace(outcome, **{lost: getattr(outcome, lost) - 1})}
-    assert BytesOnTheWire().judge(broken, BUDGET).outcome is Decision.FAILS
+    assert BytesOnTheWire().judge(broken, BUDGET).decision is Decision.FAILS
 
 
 def test_mpi_matches_the_simulator_only_if_every_run_does(some_runs):
     equal = {key: replace(run, same=True) for key, run in some_runs.items()}
     verdict = BitwiseIdentical().judge(equal, BUDGET)
-    assert verdict.outcome is Decision.HOLDS
+    assert verdict.decision is Decision.HOLDS
     assert verdict.measured == len(equal)
     key = next(iter(equal))
     equal[key] = replace(equal[key], identical=False, difference="the column loss of the curve")
     verdict = BitwiseIdentical().judge(equal, BUDGET)
-    assert verdict.outcome is Decision.FAILS
+    assert verdict.decision is Decision.FAILS
     assert "loss" in verdict.reason
 
 
 def test_without_mpi_runs_the_comparison_is_undecided(some_runs):
-    assert BitwiseIdentical().judge(some_runs, BUDGET).outcome is Decision.UNDECIDED
+    assert BitwiseIdentical().judge(some_runs, BUDGET).decision is Decision.UNDECIDED
 
 
 def test_verdicts_are_named_after_their_claims(some_runs):

@@ -4,17 +4,17 @@ import pytest
 
 from bench.cli import COMMANDS, parse
 from bench.commands.run.curves.command import _sources
-from bench.commands.run.curves.tables import default_entries
+from bench.commands.run.curves.tables import default_specs
 from bench.harness.variants import (
     DEFAULT_PROBLEMS,
-    NAMED,
-    SEEDS,
-    STEPS,
-    full_entries,
-    parse_entry,
+    FULL_SEEDS,
+    FULL_STEPS,
+    NAMED_VARIANTS,
+    full_specs,
+    parse_spec,
     step_size_grid,
 )
-from bench.perfmodel.cluster import NETWORKS, is_file, preset, read_network
+from bench.perfmodel.cluster import NETWORKS, is_file, named_network, read_network
 from mpiddl.comm.simulated import Network
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import problem
@@ -24,14 +24,14 @@ def test_the_default_command_is_run_and_full_adds_all_claims():
     options = parse([])
     assert options == parse(["run"])
     assert options.command == "run"
-    assert options.problems == options.entries == ()
+    assert options.problems == options.variant_specs == ()
     assert options.claim_names == ()
     assert not options.full
     assert options.save
     assert options.out is None
     full = parse(["--full"])
     assert full.full
-    assert full.problems == full.entries == ()
+    assert full.problems == full.variant_specs == ()
     assert full.claims is None
     assert len(full.claim_names) >= 6
 
@@ -39,10 +39,10 @@ def test_the_default_command_is_run_and_full_adds_all_claims():
 def test_quick_has_smaller_defaults_that_flags_override():
     full, quick = parse([]), parse(["--quick"])
     assert quick.seeds < full.seeds
-    for values in (SEEDS, STEPS):
+    for values in (FULL_SEEDS, FULL_STEPS):
         assert values[False] > values[True] >= 3
     for name in DEFAULT_PROBLEMS:
-        few, all_ = (full_entries(name, quick) for quick in (True, False))
+        few, all_ = (full_specs(name, quick) for quick in (True, False))
         assert 4 <= len(few) < len(all_)
         assert set(few) < set(all_)
         objective = problem(name, 2, 0)
@@ -85,12 +85,14 @@ def test_links_accepts_the_former_names_of_its_checks():
 
 def test_the_full_tables_cover_modes_architectures_and_compressors():
     tables = {
-        name: [one.parsed for one in full_entries(name, quick=False)] for name in DEFAULT_PROBLEMS
+        name: [one.parsed for one in full_specs(name, quick=False)] for name in DEFAULT_PROBLEMS
     }
     every = {variant for variants in tables.values() for variant in variants}
     assert len(every) >= 24
-    default = {one.parsed for linear in (True, False) for one in default_entries(linear, False)}
-    assert len(every | default) == len(NAMED)  # every named variant is in one of the two runs
+    default = {one.parsed for linear in (True, False) for one in default_specs(linear, False)}
+    assert len(every | default) == len(
+        NAMED_VARIANTS
+    )  # every named variant is in one of the two runs
     assert all(len(variants) >= 12 for variants in tables.values())
     for architecture in ("AllReduce", "ParameterServer", "Gossip"):
         periods = {v.sync.period for v in every if type(v.architecture).__name__ == architecture}
@@ -101,15 +103,15 @@ def test_the_full_tables_cover_modes_architectures_and_compressors():
 
 def test_variants_are_names_recipes_or_strings_and_flags_repeat():
     line = "local:2 / allreduce:ring / identity / whole / sgd:0.5"
-    texts = ["sign", line, NAMED["sign"], "choco_sgd:0.05"]
+    texts = ["sign", line, NAMED_VARIANTS["sign"], "choco_sgd:0.05"]
     options = parse(
         ["--problem", "iso", "--problem", "nc", *(f"--variant={text}" for text in texts)]
     )
     assert options.problems == ("iso", "nc")
-    assert [each.text for each in options.entries[:2]] == [NAMED["sign"], line]
-    assert [each.has_optimizer for each in options.entries] == [False, True, True]
-    assert [each.name for each in options.entries][0] == "sign"
-    assert "diff+topk" in options.entries[2].text
+    assert [each.text for each in options.variant_specs[:2]] == [NAMED_VARIANTS["sign"], line]
+    assert [each.has_optimizer for each in options.variant_specs] == [False, True, True]
+    assert [each.name for each in options.variant_specs][0] == "sign"
+    assert "diff+topk" in options.variant_specs[2].text
 
 
 def test_claims_are_all_none_or_named():
@@ -189,8 +191,8 @@ def test_help_and_version_exit_with_0(argv, capsys):
 
 
 def test_networks_are_presets_or_two_numbers():
-    assert preset("10gbe") == NETWORKS["10gbe"]
-    given = preset("1e-3,2e-9")
+    assert named_network("10gbe") == NETWORKS["10gbe"]
+    given = named_network("1e-3,2e-9")
     assert (given.network.alpha, given.network.beta, given.name) == (1e-3, 2e-9, "1e-3,2e-9")
     assert isinstance(given.network, Network)
 
@@ -232,11 +234,11 @@ def test_an_invalid_network_file_is_named(text, tmp_path):
 
 
 def test_a_variant_string_round_trips_and_takes_a_step_size():
-    found = parse_entry("bsp /allreduce/ ef+topk:0.1 /whole")
+    found = parse_spec("bsp /allreduce/ ef+topk:0.1 /whole")
     assert str(found.variant(0.3)) == "bsp / allreduce / ef+topk:0.1 / whole / sgd:0.3"
     assert str(found.variant(3.0)) == "bsp / allreduce / ef+topk:0.1 / whole / sgd:3"
     assert found.steps((0.1, 0.2)) == (0.1, 0.2)
-    assert parse_entry(f"{found.text} / sgd:1").steps((0.1, 0.2)) == (None,)
+    assert parse_spec(f"{found.text} / sgd:1").steps((0.1, 0.2)) == (None,)
 
 
 @pytest.mark.parametrize(
@@ -244,13 +246,13 @@ def test_a_variant_string_round_trips_and_takes_a_step_size():
 )
 def test_an_invalid_variant_string_is_refused(line):
     with pytest.raises(ConfigurationError):
-        parse_entry(line)
+        parse_spec(line)
 
 
-@pytest.mark.parametrize("name", NAMED)
+@pytest.mark.parametrize("name", NAMED_VARIANTS)
 def test_named_variants_are_in_canonical_form(name):
-    assert str(parse_entry(name).parsed).startswith(NAMED[name])
-    assert parse_entry(name).name == name
+    assert str(parse_spec(name).parsed).startswith(NAMED_VARIANTS[name])
+    assert parse_spec(name).name == name
 
 
 @pytest.mark.parametrize(

@@ -5,10 +5,10 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from mpiddl.compression import Contractive, Key, Unbiased, compressors
+from mpiddl.compression import Contractive, MessageKey, Unbiased, compressors
 from mpiddl.compression.wrappers import CompressorWrapper
-from theory.compressors import CONSTANTS
-from theory.compressors.outcomes import MOMENTS, adversaries
+from theory.compressors import ERROR_BOUNDS
+from theory.compressors.outcomes import MOMENTS, adversarial_vectors
 
 K = 2
 CASES = {  # name in the theory: text of the compressor, {share} is K / b; its parameter
@@ -42,7 +42,7 @@ CASES = {  # name in the theory: text of the compressor, {share} is K / b; its p
     "randk*natural": ("randk:{share}*natural", K),
     "topk*natural": ("topk:{share}*natural", K),
 }
-RANDOM = {name for name in CASES if CONSTANTS[name].unbiased} - {"identity"} | {"sampled"}
+RANDOM = {name for name in CASES if ERROR_BOUNDS[name].unbiased} - {"identity"} | {"sampled"}
 DRAWS = {**dict.fromkeys(RANDOM, 400), "topk*natural": 400}
 DRAWS |= {"factors": 400, "powersgd": 400, "atomo": 300}  # else 1
 JOINT = {"countsketch", "gtopk", "oktopk", "scalecom"}  # equal to topk on one rank
@@ -55,8 +55,11 @@ def make_compressor(name, b):
 
 
 def round_trip(compressor, x, draw):
-    payload, out = np.zeros(compressor.wire(x.size, x.dtype).nbytes, np.uint8), np.empty_like(x)
-    key = Key(0, 0, 0, draw)
+    payload, out = (
+        np.zeros(compressor.wire_format(x.size, x.dtype).nbytes, np.uint8),
+        np.empty_like(x),
+    )
+    key = MessageKey(0, 0, 0, draw)
     used = compressor.encode(x, payload, key)
     compressor.decode(payload[:used], out, key)
     return out
@@ -76,7 +79,7 @@ def test_every_compressor_is_compared():
 @pytest.mark.parametrize("b", [2, 8, 100, 10_000])
 def test_the_stated_constant_is_the_proved_one(name, b):
     parameter = CASES[name][1]
-    stated, constant = make_compressor(name, b).quality(b), CONSTANTS[name]
+    stated, constant = make_compressor(name, b).error_bound(b), ERROR_BOUNDS[name]
     proved = constant.at(b=b, k=parameter, s=parameter)
     assert isinstance(stated, Unbiased if constant.unbiased else Contractive)
     value = stated.omega if constant.unbiased else stated.delta
@@ -90,8 +93,8 @@ def test_mean_and_compression_error_match_the_theory(name):
 
     With ties or signed zeros, only the error is determined.
     """
-    compressor, parameter, constant = make_compressor(name, 6), CASES[name][1], CONSTANTS[name]
-    rows = adversaries(6, 4, np.random.default_rng(0))[:9]
+    compressor, parameter, constant = make_compressor(name, 6), CASES[name][1], ERROR_BOUNDS[name]
+    rows = adversarial_vectors(6, 4, np.random.default_rng(0))[:9]
     means, losses = MOMENTS[name](rows, parameter)
     for x, mean, loss in zip(rows, means, losses, strict=True):
         draws, two = DRAWS.get(name, 1), (x**2).sum()

@@ -22,7 +22,7 @@ from bench.commands.compressors.guarantees import (
     stated_constant,
 )
 from bench.commands.compressors.output import advice, save
-from bench.commands.compressors.runs import Runs
+from bench.commands.compressors.runs import CompressorSweep
 from bench.commands.speed.compressors import typical_specs
 from bench.harness.jobs import Outcome
 from bench.harness.runner import simulate_job
@@ -42,15 +42,15 @@ KEYS = {
 
 @pytest.fixture(scope="module")
 def rows():
-    runs, found = Runs(TEXTS, 8, 2), {}
-    for job in runs.trials():
+    runs, found = CompressorSweep(TEXTS, 8, 2), {}
+    for job in runs.tuning_jobs():
         found[job.key] = Outcome.of(job, simulate_job(job), None, None)
     chosen = runs.choose(found)
-    for job in runs.finals(chosen):
+    for job in runs.final_jobs(chosen):
         found[job.key] = Outcome.of(job, simulate_job(job), None, None)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(rows_of, "ENTRIES", 2**12)
-        return [*rows_of.results(TEXTS, runs.curves(found, chosen), quick=True)]
+        return [*rows_of.measure_all(TEXTS, runs.curves(found, chosen), quick=True)]
 
 
 def test_a_row_has_the_documented_fields(rows):
@@ -87,8 +87,8 @@ def test_worst_case_vectors_attain_the_stated_constant(text):
 def test_a_wrong_constant_is_detected(monkeypatch):
     """Negative control."""
     compressor = compressors.parse("qsgd:1")
-    other = compressors.parse("qsgd:2").quality(ENTRIES)
-    monkeypatch.setattr(QSGD, "quality", lambda self, b: other)
+    other = compressors.parse("qsgd:2").error_bound(ENTRIES)
+    monkeypatch.setattr(QSGD, "error_bound", lambda self, b: other)
     assert measured_constant(compressor) > 1.2 * stated_constant(compressor)
 
 
@@ -109,7 +109,7 @@ def bytes_of(text):
         np.random.default_rng(0).standard_normal(1000, np.float32),
     )
     decoded, payload = round_trip(compressor, x)
-    counted = measure_average(compressor, x).bytes if compressor.linear else payload.size
+    counted = measure_average(compressor, x).bytes if compressor.allreducible else payload.size
     return predicted_bytes(compressor, decoded, payload), counted
 
 
@@ -176,12 +176,13 @@ def test_periodic_messages_are_amortized():
 
 def test_unscaled_signs_are_run_with_the_sign_optimizer():
     assert any(
-        " / signs:" in line for line in Runs(["signs"], 8, 1).variants[DEFAULT_PROBLEMS[0], "signs"]
+        " / signs:" in line
+        for line in CompressorSweep(["signs"], 8, 1).variants[DEFAULT_PROBLEMS[0], "signs"]
     )
 
 
 def test_unbiased_compressors_run_with_and_without_error_feedback():
-    lines = Runs(["randk"], 8, 1).variants[DEFAULT_PROBLEMS[0], "randk"]
+    lines = CompressorSweep(["randk"], 8, 1).variants[DEFAULT_PROBLEMS[0], "randk"]
     assert len([line for line in lines if "ef+" in line]) * 2 == len(lines)
 
 

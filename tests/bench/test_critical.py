@@ -8,10 +8,10 @@ import numpy as np
 import pytest
 
 from bench.claims.critical_staleness import DELTA, HORIZON, tuned_step_size
-from bench.harness.critical import Point, judge_points, plot_critical
+from bench.harness.critical import GridPoint, judge_points, plot_critical
 from bench.harness.judge import Decision, Subject
 from bench.harness.wrappers import AtMinimum, UnequalCurvature
-from mpiddl.problems.quadratic import iso
+from mpiddl.problems.quadratic import isotropic_quadratic
 from mpiddl.problems.softplus import Softplus
 from theory.catalogue import THEOREMS
 from theory.exact.bias import HeterogeneousCurvature as Exact
@@ -36,39 +36,39 @@ def seeds(*errors: float, noise: float = 1e-3) -> list[list[float]]:
     ],
 )
 def test_the_bound_must_hold_and_the_exact_value_match_within_a_grid_step(bound, exact, outcome):
-    point = Point(2, VALUES, seeds(*RISING), bound, exact)
-    assert judge_points(SUBJECT, [point], "").outcome is outcome
+    point = GridPoint(2, VALUES, seeds(*RISING), bound, exact)
+    assert judge_points(SUBJECT, [point], "").decision is outcome
 
 
 def test_the_worst_point_determines_the_verdict():
     right, wrong, unclear = (
-        Point(2, VALUES, seeds(*RISING, noise=noise), bound)
+        GridPoint(2, VALUES, seeds(*RISING, noise=noise), bound)
         for noise, bound in (
             (1e-3, (1.0, 1.2, 1.3, 1.4)),
             (1e-3, (1.0, 1.0, 1.0, 1.0)),
             (0.2, (1.0, 1.2, 1.3, 1.4)),
         )
     )
-    assert judge_points(SUBJECT, [right, right], "").outcome is Decision.HOLDS
-    assert judge_points(SUBJECT, [right, unclear], "").outcome is Decision.UNDECIDED
-    assert judge_points(SUBJECT, [right, unclear, wrong], "").outcome is Decision.FAILS
+    assert judge_points(SUBJECT, [right, right], "").decision is Decision.HOLDS
+    assert judge_points(SUBJECT, [right, unclear], "").decision is Decision.UNDECIDED
+    assert judge_points(SUBJECT, [right, unclear, wrong], "").decision is Decision.FAILS
 
 
 def test_one_seed_is_undecided():
-    point = Point(2, VALUES, [list(RISING)], (1.0, 1.2, 1.3, 1.4))
-    assert judge_points(SUBJECT, [point], "").outcome is Decision.UNDECIDED
+    point = GridPoint(2, VALUES, [list(RISING)], (1.0, 1.2, 1.3, 1.4))
+    assert judge_points(SUBJECT, [point], "").decision is Decision.UNDECIDED
 
 
 def test_a_diverged_run_exceeds_the_error_limit():
-    point = Point(2, VALUES, seeds(1.0, 1.1, inf, inf), (1.0, 1.1, 1.3, 1.4))
+    point = GridPoint(2, VALUES, seeds(1.0, 1.1, inf, inf), (1.0, 1.1, 1.3, 1.4))
     assert point.measured_indices() == (1, 1, 1)
 
 
 def test_plots_show_measured_exact_and_bound_values():
-    points = [Point(n, VALUES, seeds(*RISING), (1.0, 1.2, 1.3, 2.0), RISING) for n in (2, 4)]
+    points = [GridPoint(n, VALUES, seeds(*RISING), (1.0, 1.2, 1.3, 2.0), RISING) for n in (2, 4)]
     found = {one.kind: one.y for one in plot_critical(points)}
     assert found == {"measured": (4.0, 4.0), "theory": (4.0, 4.0), "bound": (2.0, 2.0)}
-    assert [one.kind for one in plot_critical([Point(2, VALUES, seeds(*RISING), RISING)])] == [
+    assert [one.kind for one in plot_critical([GridPoint(2, VALUES, seeds(*RISING), RISING)])] == [
         "measured",
         "bound",
     ]
@@ -76,7 +76,10 @@ def test_plots_show_measured_exact_and_bound_values():
 
 @pytest.mark.parametrize("n", [2, 3, 6])
 def test_heterogeneous_curvature_matches_the_theory(n):
-    problem, exact = UnequalCurvature(iso(n, 0, d=7, zeta2=4.0), 0.4), Exact(n, 0.4, 4.0, 1.0)
+    problem, exact = (
+        UnequalCurvature(isotropic_quadratic(n, 0, d=7, zeta2=4.0), 0.4),
+        Exact(n, 0.4, 4.0, 1.0),
+    )
     assert problem.curvatures == pytest.approx(0.4 * exact.c)
     x = np.linspace(-1, 1, 7)
     slopes = [problem.full_gradient(x, worker) for worker in range(n)]

@@ -10,12 +10,12 @@ from bench.commands.run.curves.checks import Status, reasons
 from bench.commands.run.curves.reference import check_run
 from bench.harness.jobs import Job, Outcome
 from bench.harness.runner import simulate_job
-from bench.harness.variants import NAMED, Entry
+from bench.harness.variants import NAMED_VARIANTS, VariantSpec
 from bench.inputs.dataset import Dataset
 from mpiddl import stragglers
 from mpiddl.architecture import architectures
 from mpiddl.comm.simulated import Network
-from mpiddl.event_log import FIELDS
+from mpiddl.event_log import EVENT_FIELDS
 from mpiddl.problems.logistic import LogisticRegression
 
 SORTED = {"sharding": "disjoint", "sort": True, "batch": 4}
@@ -51,7 +51,7 @@ MORE = [
 
 
 def outcome_of(text, problem="breast_cancer", n=5, rounds=12, step=0.2):
-    entry = Entry(NAMED.get(text, text))
+    entry = VariantSpec(NAMED_VARIANTS.get(text, text))
     if isinstance(problem, str):
         problem = mpiddl.problem(problem, n, 1, **SORTED)
     pace = stragglers.parse("lognormal:1e-3,sigma=1.5", 1)
@@ -69,7 +69,7 @@ def assert_holds(outcome):
     return checks
 
 
-@pytest.mark.parametrize("text", [*NAMED, *MORE])
+@pytest.mark.parametrize("text", [*NAMED_VARIANTS, *MORE])
 def test_recursion_equals_the_library_and_notices_a_slightly_different_run(text):
     outcome = outcome_of(text)
     checks = assert_holds(outcome)
@@ -90,7 +90,9 @@ def test_the_two_forms_of_a_compressed_all_reduce_are_told_apart():
 
 
 def test_every_registered_architecture_is_compared():
-    compared = {Entry(text).parsed.architecture.name for text in (*NAMED.values(), *MORE)}
+    compared = {
+        VariantSpec(text).parsed.architecture.name for text in (*NAMED_VARIANTS.values(), *MORE)
+    }
     assert compared == set(architectures)
 
 
@@ -175,7 +177,7 @@ def test_a_lost_event_fails(text):
 
 def test_a_model_that_is_read_before_it_was_sent_fails():
     outcome = outcome_of("async-gossip")
-    outcome.event_log[outcome.event_log[:, 0] == 0, FIELDS.index("choice")] = 11
+    outcome.event_log[outcome.event_log[:, 0] == 0, EVENT_FIELDS.index("choice")] = 11
     assert "before it was sent" in check_run(outcome)["rules"].detail
 
 

@@ -17,33 +17,33 @@ from bench.commands.run.curves.convergence import (
 )
 from bench.commands.run.curves.planning import _plan, plan_row
 from bench.commands.run.curves.rows import CheckedRow
-from bench.commands.run.curves.study import Sampler, study
-from bench.commands.run.curves.tables import default_entries
+from bench.commands.run.curves.study import Sampler, run_study
+from bench.commands.run.curves.tables import default_specs
 from bench.commands.run.rows import TunedRow, excess_warning
 from bench.harness.jobs import Outcome
 from bench.harness.predict import cost_per_round
 from bench.harness.runner import simulate_job
-from bench.harness.variants import full_entries, parse_entry
+from bench.harness.variants import full_specs, parse_spec
 from bench.html.pictures import Axes, PlotLine, panel
 from tests.bench.tables import table_of
 from theory.curves.algorithm import Algorithm, Channel, Optimizer
 from theory.curves.draws import Draws
 from theory.curves.measures import Experiment, constants_at, measure
 from theory.curves.objective import LinearModel
-from theory.curves.orders import Order
-from theory.curves.prediction import expected_loss, step_limit, unsupported_reason
+from theory.curves.orders import ArrivalOrder
+from theory.curves.prediction import expected_loss, stable_step_size, unsupported_reason
 from theory.curves.recursion import iterate
 
 
 def test_default_rows_cover_the_twelve_cells_with_one_step_size_and_all_are_predicted():
     table = table_of(ranks=32, steps=128)
-    plans = [_plan(table, one, None) for one in default_entries(True, False)]
+    plans = [_plan(table, one, None) for one in default_specs(True, False)]
     cells = {
-        (p.entry.parsed.sync.name, p.algorithm.has_servers, bool(p.algorithm.matrices))
+        (p.spec.parsed.sync.name, p.algorithm.has_servers, bool(p.algorithm.matrices))
         for p in plans
     }
-    order = Order(128, [], None)
-    reasons = {unsupported_reason(p.algorithm, table.objective(p.entry), order) for p in plans}
+    order = ArrivalOrder(128, [], None)
+    reasons = {unsupported_reason(p.algorithm, table.objective(p.spec), order) for p in plans}
     assert (len(plans), len(cells), reasons, {p.step_size for p in plans}) == (21, 12, {""}, {0.3})
     model = table.objective()
     assert sum(len(np.unique(model.targets[shard])) == 1 for shard in model.shards) == 31
@@ -82,7 +82,7 @@ def test_least_squares_prediction_is_the_exact_mean_over_all_batches(parts):
     rng = np.random.default_rng(0)
     data = rng.standard_normal((4, 3)), rng.standard_normal(4), np.arange(4).reshape(2, 2)
     model = LinearModel("least_squares", *data, 1, 0.1, np.zeros(3))
-    algorithm = Algorithm(2, ((slice(0, 3), ()),), inner=Optimizer(rate=0.3), **parts)
+    algorithm = Algorithm(2, ((slice(0, 3), ()),), inner=Optimizer(lr=0.3), **parts)
     points = range(1 + 4 // algorithm.period)
     exact = [model.loss(x).mean() for x in iterate(algorithm, model, AllBatches(256), points).model]
     assert expected_loss(algorithm, model, points) == pytest.approx(exact, rel=1e-12)
@@ -94,20 +94,22 @@ def test_least_squares_prediction_is_the_exact_mean_over_all_batches(parts):
 )
 def test_prediction_includes_the_noise_of_compression(name, compressor):
     table = table_of(name)
-    plan, _ = plan_row(table, parse_entry(f"bsp / allreduce / {compressor} / whole"), None)
-    step = step_limit(plan.algorithm, table.objective())
-    sampler, algorithm = Sampler(table, plan), plan.algorithm.with_step(step)
+    plan, _ = plan_row(table, parse_spec(f"bsp / allreduce / {compressor} / whole"), None)
+    step = stable_step_size(plan.algorithm, table.objective())
+    sampler, algorithm = Sampler(table, plan), plan.algorithm.with_step_size(step)
     measured = sampler.gaps([step] * 2000).mean(axis=0)
-    for channel, agrees in ((algorithm.up, True), (Channel(), False)):
-        losses = expected_loss(replace(algorithm, up=channel), table.objective(), sampler.points)
+    for channel, agrees in ((algorithm.uplink, True), (Channel(), False)):
+        losses = expected_loss(
+            replace(algorithm, uplink=channel), table.objective(), sampler.eval_rounds
+        )
         assert (losses - plan.f_star == pytest.approx(measured, rel=0.08)) is agrees
 
 
 def test_a_large_covariance_is_not_predicted():
     table = table_of("digits", ranks=32)
-    plan, _ = plan_row(table, parse_entry("gossip-ring"), None)
+    plan, _ = plan_row(table, parse_spec("gossip-ring"), None)
     assert "too large" in unsupported_reason(
-        plan.algorithm.with_step(plan.step_size), table.objective()
+        plan.algorithm.with_step_size(plan.step_size), table.objective()
     )
 
 
@@ -133,9 +135,9 @@ def test_a_large_covariance_is_not_predicted():
 )
 def test_the_theorem_of_a_row_holds(text, theorem, exponent):
     table = table_of("logistic", sharding="replicated" if "servers" in text else None)
-    plan, found = plan_row(table, parse_entry(text), None)
+    plan, found = plan_row(table, parse_spec(text), None)
     assert (found.theorem.name, found.exponent) == (theorem, exponent)
-    samples = study(table, plan)
+    samples = run_study(table, plan)
     assert check_bound(samples, found).value < 1
     judged = Status.NOT_APPLICABLE if exponent is None else Status.PASSED
     assert check_rate(samples, found).status is judged
@@ -146,28 +148,28 @@ def test_the_theorem_of_a_row_holds(text, theorem, exponent):
     [("top-k", "biased"), ("ad-psgd", "random"), ("choco", "conditions"), ("ef21", "exact")],
 )
 def test_no_theorem_is_applied_outside_its_assumptions(text, reason):
-    assert reason in plan_row(table_of(), parse_entry(text), None)[1]
+    assert reason in plan_row(table_of(), parse_spec(text), None)[1]
 
 
 def test_workers_that_never_mix_miss_prediction_rate_and_bound():
     table = table_of("logistic", steps=128, quick=False)
-    plan, found = plan_row(table, parse_entry("gossip-ring"), None)
-    right = study(table, plan)
+    plan, found = plan_row(table, parse_spec("gossip-ring"), None)
+    right = run_study(table, plan)
     alone = replace(plan, algorithm=replace(plan.algorithm, matrices=(np.eye(4),)))
-    wrong = replace(study(table, alone), prediction=right.prediction)
+    wrong = replace(run_study(table, alone), prediction=right.prediction)
     for samples, status in ((right, Status.PASSED), (wrong, Status.FAILED)):
         assert check_prediction(samples).status is status
         assert check_rate(samples, found).status is status
         assert check_bound(samples, found).status is status
-    vacuous = check_bound(right, replace(found, initial=1e-9))
+    vacuous = check_bound(right, replace(found, initial_error=1e-9))
     assert vacuous.status is Status.NOT_APPLICABLE
     assert "vacuous" in vacuous.detail
 
 
 def test_a_bound_that_isolated_workers_meet_is_no_evidence():
     table = table_of(ranks=32, steps=128)
-    plan, found = plan_row(table, parse_entry("local-4"), None)
-    check = check_bound(study(table, plan), found)
+    plan, found = plan_row(table, parse_spec("local-4"), None)
+    check = check_bound(run_study(table, plan), found)
     assert (check.status, check.value < 1) == (Status.NOT_APPLICABLE, True)
     assert "never communicate" in check.detail
 
@@ -188,26 +190,26 @@ def test_a_verdict_names_its_evidence(passed, expected):
 
 def test_top_k_without_feedback_misses_the_rate_that_it_has_with_feedback():
     table = table_of("logistic", steps=128, quick=False)
-    plan, found = plan_row(table, parse_entry("ef-top-k"), None)
-    assert check_rate(study(table, plan), found).status is Status.PASSED
-    forgetful = replace(plan.algorithm, up=replace(plan.algorithm.up, memory=""))
-    stalled = study(table, replace(plan, algorithm=forgetful))
+    plan, found = plan_row(table, parse_spec("ef-top-k"), None)
+    assert check_rate(run_study(table, plan), found).status is Status.PASSED
+    forgetful = replace(plan.algorithm, uplink=replace(plan.algorithm.uplink, memory=""))
+    stalled = run_study(table, replace(plan, algorithm=forgetful))
     assert check_rate(stalled, found).status is Status.FAILED
-    stalled.stall_experiment = replace(stalled.stall_experiment, transient=1000)
+    stalled.stall_experiment = replace(stalled.stall_experiment, transient_steps=1000)
     assert check_rate(stalled, found).status is Status.UNDECIDED
 
 
 def test_divergence_of_other_seeds_is_undecided_and_fails_at_an_admissible_step_size():
     table = table_of("logistic")
-    plan, found = plan_row(table, parse_entry("local-4"), None)
-    samples = study(table, plan)
-    outcome = Outcome.of(table.job(plan.entry, samples.step_size), samples.simulation, None, None)
+    plan, found = plan_row(table, parse_spec("local-4"), None)
+    samples = run_study(table, plan)
+    outcome = Outcome.of(table.job(plan.spec, samples.step_size), samples.simulation, None, None)
 
     def divergence(step):
         row = CheckedRow(table, plan, found, replace(samples, step_size=step), outcome, None)
         return row.checks["divergence"].status, row.checks["divergence"].detail
 
-    admissible = found.experiment.step
+    admissible = found.experiment.step_size
     assert divergence(admissible)[0] is Status.PASSED
     samples.gaps[-1, -1] = 1e120
     assert divergence(1e3) == (Status.UNDECIDED, "other seeds diverge: lower the step")
@@ -218,26 +220,26 @@ def test_divergence_of_other_seeds_is_undecided_and_fails_at_an_admissible_step_
 def test_no_default_row_sends_more_than_its_uncompressed_twin(ranks):
     def saves(name, row):
         parts, table = row.text.split(" / "), table_of(name, ranks)
-        twin = parse_entry(" / ".join([*parts[:2], "identity", *parts[3:]]))
+        twin = parse_spec(" / ".join([*parts[:2], "identity", *parts[3:]]))
         sent, dense = (cost_per_round(table.job(one, 1.0).run).bytes for one in (row, twin))
         return sent < dense
 
     for quick in (False, True):
-        network = [*default_entries(False, quick), *full_entries("digits_mlp", quick)]
+        network = [*default_specs(False, quick), *full_specs("digits_mlp", quick)]
         assert all(saves("digits_mlp", row) for row in network if row.compressed)
         assert all(
-            saves("breast_cancer", row) for row in default_entries(True, quick) if row.compressed
+            saves("breast_cancer", row) for row in default_specs(True, quick) if row.compressed
         )
-    assert saves("digits_mlp", parse_entry("fp16")) is (ranks == 4)
+    assert saves("digits_mlp", parse_spec("fp16")) is (ranks == 4)
 
 
 @pytest.mark.parametrize(
     ("name", "ratio"), [("bsp", 2), ("local-4", 0.5), ("fp16-auto", 0.5), ("fp16", 2.25)]
 )
 def test_rows_state_bytes_against_float32_and_warn_of_a_costly_all_gather(name, ratio):
-    job = table_of("digits_mlp", 9, steps=4).job(parse_entry(name), 0.1)
+    job = table_of("digits_mlp", 9, steps=4).job(parse_spec(name), 0.1)
     row = TunedRow(
-        parse_entry(name), 0.1, False, [Outcome.of(job, simulate_job(job), None, None)], None
+        parse_spec(name), 0.1, False, [Outcome.of(job, simulate_job(job), None, None)], None
     )
     assert row.as_dict()["bytes_over_float32"] == pytest.approx(ratio, rel=0.02)
     assert ("reduce=scatter" in excess_warning(row)) is (name == "fp16")
@@ -259,22 +261,22 @@ def test_rows_state_bytes_against_float32_and_warn_of_a_costly_all_gather(name, 
 @pytest.mark.sampled(most=3)
 def test_the_strongly_convex_bound_holds_and_fails_for_gradient_ascent(text, theorem):
     table = table_of("logistic", sharding="replicated" if "servers" in text else None)
-    plan, found = plan_row(table, parse_entry(text), None)
+    plan, found = plan_row(table, parse_spec(text), None)
     convex = found.strongly_convex
     assert convex.theorem.name == theorem
     plan = replace(plan, experiment=None, distance_experiment=convex.experiment)
-    assert check_distance(study(table, plan), convex).value < 1
-    ascent = replace(convex.experiment, step=-convex.experiment.step)
-    wrong = study(table, replace(plan, distance_experiment=ascent))
+    assert check_distance(run_study(table, plan), convex).value < 1
+    ascent = replace(convex.experiment, step_size=-convex.experiment.step_size)
+    wrong = run_study(table, replace(plan, distance_experiment=ascent))
     assert check_distance(wrong, convex).status is Status.FAILED
 
 
 def test_noisy_evidence_is_undecided():
     table = table_of("logistic")
-    plan, found = plan_row(table, parse_entry("local-4"), None)
-    samples, outlier = study(table, plan), np.array([1.0, 1, 1, 1, 1, 1, 1, 100])
+    plan, found = plan_row(table, parse_spec("local-4"), None)
+    samples, outlier = run_study(table, plan), np.array([1.0, 1, 1, 1, 1, 1, 1, 100])
     samples.stall_test[-1].samples[:] *= outlier
-    samples.bound.samples[:] *= outlier
+    samples.bound_samples.samples[:] *= outlier
     assert check_rate(samples, found).status is Status.UNDECIDED
     assert check_bound(samples, found).status is Status.UNDECIDED
 
@@ -294,7 +296,7 @@ def test_a_declared_guarantee_is_tested(draw, detail):
         constants=lambda size: {"omega": 1, "delta": 0.5},
         shares_errors=lambda size: False,
     )
-    algorithm = Algorithm(2, ((slice(0, 3), ()),), up=Channel("external", external=external))
+    algorithm = Algorithm(2, ((slice(0, 3), ()),), uplink=Channel("external", external=external))
     assert detail in check_compressor(algorithm).detail
 
 
@@ -304,14 +306,16 @@ def test_tick_labels_keep_their_digits():
 
 def test_interpolated_gradient_norms_equal_the_mean_over_all_steps():
     table = table_of()
-    plan, model = plan_row(table, parse_entry("local-4"), None)[0], table.objective()
-    sampled = measure(plan.algorithm, model, plan.optimum, Experiment(step=0.1), 128, 8, 0).samples
+    plan, model = plan_row(table, parse_spec("local-4"), None)[0], table.objective()
+    sampled = measure(
+        plan.algorithm, model, plan.optimum, Experiment(step_size=0.1), 128, 8, 0
+    ).samples
     norms = []
 
     def observe(t, x, g):
         norms.append((model.gradient(x.mean(axis=0)) ** 2).sum(axis=1))
 
-    iterate(plan.algorithm.with_step(0.1), model, Draws(8, 0, 128, 0), [128], observer=observe)
+    iterate(plan.algorithm.with_step_size(0.1), model, Draws(8, 0, 128, 0), [128], observer=observe)
     assert sampled == pytest.approx(np.mean(norms, axis=0), rel=0.01)
 
 

@@ -6,7 +6,7 @@ from bench.commands.run.curves.checks import Status
 from bench.commands.run.curves.definition import check_definitions
 from bench.commands.run.curves.reference import check_run
 from bench.harness.jobs import Job
-from mpiddl.compression import Key, compressors
+from mpiddl.compression import MessageKey, compressors
 from mpiddl.problems import problem
 from mpiddl.train import Run
 from mpiddl.variant import Variant
@@ -49,5 +49,5 @@ def test_a_compressor_without_a_formula_is_not_judged():
 def test_a_faulty_compressor_fails_its_row(simulated, monkeypatch, text):
     run = Run(Variant.parse(f"bsp / {text} / whole / sgd:0.1"), problem("het", 2, 0), 2)
     assert check_run(simulated([Job(0, run)])[0])["definition"].status is Status.PASSED
-    monkeypatch.setattr(Key, "sender_rng", Key.shared_rng)
+    monkeypatch.setattr(MessageKey, "sender_rng", MessageKey.shared_rng)
     assert check_run(simulated([Job(0, run)])[0])["definition"].status is Status.FAILED

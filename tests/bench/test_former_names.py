@@ -7,11 +7,11 @@ from importlib import import_module
 
 import pytest
 
-from bench.claims import Budget, claims
+from bench.claims import ClaimBudget, claims
 from bench.commands.run.rows import TunedRow
 from bench.commands.run.saved import curve_record
 from bench.harness.jobs import Job
-from bench.harness.variants import parse_entry
+from bench.harness.variants import parse_spec
 from bench.output.schema import STORED_KEYS, CurveRecord, RowRecord, build
 from mpiddl import Run, problem
 from mpiddl.errors import ConfigurationError
@@ -19,7 +19,7 @@ from mpiddl.errors import ConfigurationError
 
 def test_a_claim_runs_with_the_released_names(simulated):
     jobs, runner = import_module("bench.jobs"), import_module("bench.pool")
-    budget = Budget(ranks=1, seeds=1, seed=0)
+    budget = ClaimBudget(ranks=1, seeds=1, seed=0)
     claim = replace(claims["worst_case"], gam=0.5)
     (job,) = claim.jobs(budget)
     found = {job.key: jobs.Outcome.of(job, runner.simulated(job), real=None, replay=None)}
@@ -32,7 +32,7 @@ def test_a_claim_runs_with_the_released_names(simulated):
 
 
 def test_a_row_is_stored_under_both_keys_and_read_from_either(simulated):
-    entry = parse_entry("local-4-ef-top-k")
+    entry = parse_spec("local-4-ef-top-k")
     job = Job("row", Run(entry.variant(0.1), problem("iso", 2), 3))
     stored = TunedRow(entry, 0.1, False, [simulated([job])["row"]], None).as_dict()
     released = {"when": "local:4", "with_whom": "allreduce", "words": "ef+topk:0.1", "clocks": 3}
@@ -47,7 +47,7 @@ def test_a_row_is_stored_under_both_keys_and_read_from_either(simulated):
 
 
 def test_a_curve_is_stored_under_both_keys_and_read_from_either(simulated):
-    entry = parse_entry("bsp")
+    entry = parse_spec("bsp")
     job = Job(("table", "iso", entry, 0.1), Run(entry.variant(0.1), problem("iso", 2), 3))
     outcome = simulated([job])[job.key]
     row = TunedRow(entry, 0.1, False, [outcome], None)

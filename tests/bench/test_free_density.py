@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from bench.harness.variants import parse_entry, resolve_free_density
+from bench.harness.variants import parse_spec, resolve_auto_density
 from bench.perfmodel.cluster import NETWORKS
 from mpiddl.errors import ConfigurationError
-from mpiddl.problems.quadratic import iso
+from mpiddl.problems.quadratic import isotropic_quadratic
 from theory.tradeoffs import hidden_density
 
 NETWORK = NETWORKS["10gbe"].network
@@ -16,22 +16,22 @@ LINE = "ssp:1 / allreduce / ef+topk:free / whole"
 
 @pytest.mark.parametrize(("n", "seconds"), [(2, 3e-5), (5, 1e-4), (8, 7e-5)])
 def test_the_density_is_the_largest_that_computation_hides(n, seconds):
-    objective = iso(n, 0, d=4000)
-    (found,) = resolve_free_density([parse_entry(LINE)], objective, seconds, NETWORK)
+    objective = isotropic_quadratic(n, 0, d=4000)
+    (found,) = resolve_auto_density([parse_spec(LINE)], objective, seconds, NETWORK)
     compressor = found.parsed.channel.compressor
-    most = hidden_density(seconds, n=n, b=4000, w=8, al=NETWORK.alpha, be=NETWORK.beta)
+    most = hidden_density(seconds, n=n, b=4000, w=8, latency=NETWORK.alpha, byte_time=NETWORK.beta)
     assert compressor.count(4000) <= 4000 * most < min(4000, 1.01 * compressor.count(4000))
     assert found.text == LINE.replace("free", f"{compressor.ratio:g}")
 
 
 def test_a_slow_gradient_gives_density_1_and_duplicates_are_merged():
-    asked = [parse_entry(LINE), parse_entry(LINE.replace("free", "1")), parse_entry("bsp")]
-    assert resolve_free_density(asked, iso(4, 0), 1.0, NETWORK) == tuple(asked[1:])
+    asked = [parse_spec(LINE), parse_spec(LINE.replace("free", "1")), parse_spec("bsp")]
+    assert resolve_auto_density(asked, isotropic_quadratic(4, 0), 1.0, NETWORK) == tuple(asked[1:])
 
 
 def test_no_density_is_free_if_the_latency_is_too_high():
     with pytest.raises(ConfigurationError, match="no density satisfies topk:free: 4 ranks"):
-        resolve_free_density([parse_entry(LINE)], iso(4, 0), NETWORK.alpha, NETWORK)
+        resolve_auto_density([parse_spec(LINE)], isotropic_quadratic(4, 0), NETWORK.alpha, NETWORK)
 
 
 @pytest.mark.parametrize(
@@ -56,4 +56,4 @@ def test_no_density_is_free_if_the_latency_is_too_high():
 )
 def test_unsupported_variants_are_refused(line, message):
     with pytest.raises(ConfigurationError, match=message):
-        parse_entry(line)
+        parse_spec(line)

@@ -339,7 +339,7 @@ def test_the_command_prints_the_path_of_the_page(folder):
 
 
 def test_every_cell_of_the_table_stands_under_its_heading():
-    values = {"gap_over_bsp": 1.5, "accuracy": 0.25, "total_bytes": 7e6, "virtual_seconds": 9.0}
+    values = {"gap_over_bsp": 1.5, "accuracy": 0.25, "total_bytes": 7e6, "simulated_seconds": 9.0}
     values |= {"seconds_to_target": 0.002, "bytes_to_target": 3e3, "exposed": {"simulator": 0.5}}
     row = RowRecord("p", "bsp", "bsp", "bsp", "allreduce", "identity", 4, 8, 0.5, **values)
     page = variants([row], "p", "f - f*")

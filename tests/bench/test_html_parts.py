@@ -12,7 +12,7 @@ from bench.html import evidence, graphs, pictures
 from bench.html.curves import MODE_COLOURS
 from bench.html.markup import Markup, element, join
 from bench.output import numbers, schema
-from mpiddl.architecture.topology import contraction, cycle, find, topologies
+from mpiddl.architecture.topology import contraction, find_topology, matrix_cycle, topologies
 
 
 def test_text_is_escaped_once_and_markup_never():
@@ -30,7 +30,7 @@ def test_attributes_are_quoted_and_unset_ones_omitted():
 @pytest.mark.parametrize("value", [1e-12, 3.96e-4, 0.02, 1.0, 17.5, 999.6, 1234.0, 4.2e9, -5e-3])
 def test_formatted_numbers_round_trip(value):
     raised = str.maketrans("⁻⁰¹²³⁴⁵⁶⁷⁸⁹", "-0123456789")
-    for show in (numbers.plain, numbers.scientific):
+    for show in (numbers.format_plain, numbers.scientific):
         text = show(value).replace(",", "").replace("·10", "e").translate(raised)
         assert float(text) == pytest.approx(value, rel=5e-3)
 
@@ -46,7 +46,9 @@ def test_formatted_units_round_trip(value):
     assert float(text) * size == pytest.approx(value * 1e9, rel=5e-3)
 
 
-@pytest.mark.parametrize("show", [numbers.plain, numbers.scientific, numbers.size, numbers.seconds])
+@pytest.mark.parametrize(
+    "show", [numbers.format_plain, numbers.scientific, numbers.size, numbers.seconds]
+)
 def test_a_non_finite_value_is_a_dash(show):
     assert show(None) == show(float("nan")) == show(float("inf")) == numbers.DASH
     assert show(0.0).startswith("0")
@@ -58,14 +60,14 @@ def test_every_graph_is_drawn_with_all_its_edges():
     assert len(figures) == len(graphs.LAYOUTS)
     assert {text.partition(":")[0] for text in graphs.LAYOUTS} == set(topologies)
     for name, figure in zip(graphs.LAYOUTS, figures, strict=True):
-        turn = cycle(find(name), graphs.RANKS)
+        turn = matrix_cycle(find_topology(name), graphs.RANKS)
         w = sum(turn)
         linked = np.triu((w + w.T) != 0, 1)
         assert name in figure
         assert figure.count("<circle") == graphs.RANKS
         assert figure.count("M") == linked.sum()
         if len(turn) == 1 and "directed" not in name:
-            assert numbers.plain(1 - contraction(w), 3) in figure
+            assert numbers.format_plain(1 - contraction(w), 3) in figure
     assert "1 - λ = 1 in 4 rounds" in drawn
     assert "on 6 ranks: none" in drawn  # a hypercube
 
@@ -177,8 +179,8 @@ def test_an_interval_below_zero_reaches_the_bottom_of_a_logarithmic_axis():
 @pytest.mark.parametrize(("many", "numbered"), [(3, 6), (6, 6)])
 def test_every_line_of_a_claim_is_named_however_many_there_are(many, numbered):
     kinds = [(f"{kind}-{k}", kind) for k in range(many) for kind in ("measured", "theory")]
-    lines = [schema.Line(name, [1.0, 2.0], [1.0, 3.0], kind=kind) for name, kind in kinds]
-    series = schema.Series("t", "x", "y", lines)
+    lines = [schema.LineData(name, [1.0, 2.0], [1.0, 3.0], kind=kind) for name, kind in kinds]
+    series = schema.Plot("t", "x", "y", lines)
     page = evidence.claims([schema.VerdictRecord("c", "t", "HOLDS", "r", series=[series])])
     assert all(f">{name}" in page or f", {name}" in page for name, _ in kinds)
     assert page.count("<b ") == numbered

@@ -17,14 +17,14 @@ from bench.perfmodel.cluster import (
     FatTree,
     Torus,
     bundled_clusters,
-    preset,
+    named_network,
     read,
 )
 from bench.perfmodel.collectives import allgather_cost, allreduce_costs, server_cost
 from bench.perfmodel.models import workload
 from bench.perfmodel.step import SerialTransfers, predict_step
-from mpiddl.comm.collectives import allgathers, collective
-from mpiddl.comm.simulated import Network, World
+from mpiddl.comm.collectives import allgathers, parse_allreduce
+from mpiddl.comm.simulated import Network, Simulator
 from mpiddl.errors import ConfigurationError
 from mpiddl.schedule import schedules
 from theory.cost import parameter_server
@@ -35,13 +35,13 @@ A_STEP = 1.2 * (NET.alpha + NET.beta * 2 * ENTRIES)  # time to send and add half
 
 
 def simulated(name: str, ranks: int, net: Network = NET, entries: int = ENTRIES) -> float:
-    world = World(ranks, net)
+    world = Simulator(ranks, net)
     if name == "gathered":
         ways = [np.zeros((ranks, 4 * entries), np.uint8) for _ in range(ranks)]
         world.run(lambda comm, _: allgathers["ring"](comm, ways[comm.rank][0], ways[comm.rank]))
     else:
         vectors = [np.zeros(entries, np.float32) for _ in range(ranks)]
-        world.run(lambda comm, _: collective(name)(comm, vectors[comm.rank]))
+        world.run(lambda comm, _: parse_allreduce(name)(comm, vectors[comm.rank]))
     return world.now
 
 
@@ -71,7 +71,9 @@ def test_hierarchical_times_match_the_simulator():
 
 def test_server_times_match_the_theory():
     for servers in (0, 4):
-        cost = parameter_server(servers or None).at(n=8, b=ENTRIES, w=4, al=NET.alpha, be=NET.beta)
+        cost = parameter_server(servers or None).at(
+            n=8, b=ENTRIES, w=4, latency=NET.alpha, byte_time=NET.beta
+        )
         predicted = server_cost(Cluster("", NET), servers)(np.array(4.0 * ENTRIES))
         assert float(predicted) == pytest.approx(cost.time)
 
@@ -121,7 +123,7 @@ def test_shipped_clusters_are_valid_network_presets():
         assert path.read_text().startswith("# "), "the first line is what list prints"
         cluster = read(path)
         assert cluster.name == name
-        assert preset(name).network == cluster.inter_node
+        assert named_network(name).network == cluster.inter_node
         assert cluster.workers == cluster.nodes * cluster.gpus
 
 

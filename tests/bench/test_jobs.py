@@ -10,7 +10,7 @@ import pytest
 from bench.harness.jobs import Job, Outcome, first_difference
 from bench.harness.runner import assign_to_ranks, estimated_cost, simulate_job
 from bench.harness.sweep import TableSettings, TunedTable
-from bench.harness.variants import NAMED, full_entries
+from bench.harness.variants import NAMED_VARIANTS, full_specs
 from bench.perfmodel.cluster import NETWORKS
 from mpiddl.event_log import replay_order_of
 from mpiddl.problems import problem
@@ -22,9 +22,9 @@ NETWORK = NETWORKS["10gbe"].network
 
 
 def job(name="ef-top-k", seed=0, **more) -> Job:
-    variant = Variant.parse(f"{NAMED[name]} / sgd:0.5")
+    variant = Variant.parse(f"{NAMED_VARIANTS[name]} / sgd:0.5")
     objective = problem("breast_cancer", 4 - variant.architecture.servers, seed)
-    return Job(name, Run(variant, objective, 8, every=2), **more)
+    return Job(name, Run(variant, objective, 8, eval_every=2), **more)
 
 
 @pytest.fixture(scope="module")
@@ -98,7 +98,7 @@ def test_a_timing_dependent_run_is_compared_with_its_replay():
         (lambda worker, step: 1e-3 * (3 - worker)),
     )
     first, second = (
-        simulate_job(replace(job("asp"), run=replace(job("asp").run, compute=compute)))
+        simulate_job(replace(job("asp"), run=replace(job("asp").run, compute_seconds=compute)))
         for compute in computes
     )
     assert first_difference(first, second, traffic_lags=True)
@@ -113,12 +113,12 @@ def test_a_timing_dependent_run_is_compared_with_its_replay():
 def test_jobs_are_assigned_once_and_balanced_over_ranks():
     table = TunedTable(
         "breast_cancer",
-        full_entries("breast_cancer", False),
+        full_specs("breast_cancer", False),
         64,
         (0.3, 1.0),
         TableSettings(8, 0, 3, NETWORK, 0.0),
     )
-    jobs = table.trials()
+    jobs = table.tuning_jobs()
     for ranks in (1, 3, 8, 100):
         assignments = assign_to_ranks(jobs, ranks)
         assert sorted(index for assigned in assignments for index in assigned) == list(

@@ -40,7 +40,7 @@ def power_law(slope: float, noise: float, seeds: int = 8) -> np.ndarray:
 )
 def test_a_slope_is_judged_by_its_interval(slope, noise, predicted, outcome):
     verdict = check_exponent(SUBJECT, X, power_law(slope, noise), predicted, "")
-    assert verdict.outcome is outcome
+    assert verdict.decision is outcome
     assert verdict.low <= verdict.measured <= verdict.high
 
 
@@ -48,13 +48,13 @@ def test_an_interval_of_eight_seeds_covers_the_true_slope():
     rng, missed = np.random.default_rng(0), 0
     for _ in range(300):
         rows = rng.chisquare(20, (8, 3)) / np.array([1.0, 2.0, 4.0])
-        missed += check_exponent(SUBJECT, X[:3], rows, -1.0, "").outcome is Decision.FAILS
+        missed += check_exponent(SUBJECT, X[:3], rows, -1.0, "").decision is Decision.FAILS
     assert missed <= 3  # of 300, at a coverage of 0.9973
 
 
 @pytest.mark.parametrize("rows", [power_law(-1, 0.1, 2), -power_law(-1, 0.1), [[nan] * 4] * 5])
 def test_too_few_seeds_or_non_positive_values_give_no_slope(rows):
-    assert check_exponent(SUBJECT, X, rows, -1.0, "").outcome is Decision.UNDECIDED
+    assert check_exponent(SUBJECT, X, rows, -1.0, "").decision is Decision.UNDECIDED
 
 
 @pytest.mark.parametrize(
@@ -68,7 +68,7 @@ def test_too_few_seeds_or_non_positive_values_give_no_slope(rows):
     ],
 )
 def test_a_bound_fails_only_when_the_whole_interval_is_above_it(measured, outcome):
-    assert check_bound(SUBJECT, measured, [1.0] * len(measured), "").outcome is outcome
+    assert check_bound(SUBJECT, measured, [1.0] * len(measured), "").decision is outcome
 
 
 @pytest.mark.parametrize(
@@ -81,12 +81,12 @@ def test_a_bound_fails_only_when_the_whole_interval_is_above_it(measured, outcom
     ],
 )
 def test_an_equation_holds_for_all_numbers_or_fails(measured, outcome):
-    assert check_equal(SUBJECT, 2.0, measured, "").outcome is outcome
+    assert check_equal(SUBJECT, 2.0, measured, "").decision is outcome
 
 
 def test_a_tolerance_is_inclusive():
-    assert check_equal(SUBJECT, 1.0, [1.5], "", tolerance=0.5).outcome is Decision.HOLDS
-    assert check_equal(SUBJECT, 1.0, [1.51], "", tolerance=0.5).outcome is Decision.FAILS
+    assert check_equal(SUBJECT, 1.0, [1.5], "", tolerance=0.5).decision is Decision.HOLDS
+    assert check_equal(SUBJECT, 1.0, [1.51], "", tolerance=0.5).decision is Decision.FAILS
 
 
 def test_an_undecided_verdict_has_its_claim_and_reason():
@@ -106,7 +106,7 @@ def test_an_undecided_verdict_has_its_claim_and_reason():
     ],
 )
 def test_an_equation_of_means_is_judged_by_its_interval(measured, outcome):
-    assert check_attained(SUBJECT, measured, [1.0] * len(measured), "").outcome is outcome
+    assert check_attained(SUBJECT, measured, [1.0] * len(measured), "").decision is outcome
 
 
 @pytest.mark.parametrize(
@@ -118,13 +118,13 @@ def test_an_equation_of_means_is_judged_by_its_interval(measured, outcome):
     ],
 )
 def test_equivalence_needs_the_whole_interval_within_the_tolerance(measured, outcome):
-    assert check_close(SUBJECT, measured, [1.0] * 4, "", tolerance=0.1).outcome is outcome
+    assert check_close(SUBJECT, measured, [1.0] * 4, "", tolerance=0.1).decision is outcome
 
 
 def test_without_noise_one_run_decides():
-    assert check_bound(SUBJECT, [0.5], [1.0], "").outcome is Decision.UNDECIDED
-    assert check_bound(SUBJECT, [0.5], [1.0], "", exact=True).outcome is Decision.HOLDS
-    assert check_bound(SUBJECT, [1.5], [1.0], "", exact=True).outcome is Decision.FAILS
+    assert check_bound(SUBJECT, [0.5], [1.0], "").decision is Decision.UNDECIDED
+    assert check_bound(SUBJECT, [0.5], [1.0], "", exact=True).decision is Decision.HOLDS
+    assert check_bound(SUBJECT, [1.5], [1.0], "", exact=True).decision is Decision.FAILS
 
 
 @pytest.mark.parametrize(
@@ -139,7 +139,7 @@ def test_a_claim_fails_if_its_control_also_meets_the_bound(without, outcome):
     kept, other = (
         check_bound(SUBJECT, some, [1.0] * 3, "") for some in ([0.5, 0.51, 0.5], without)
     )
-    assert require_control_fails(kept, other).outcome is outcome
+    assert require_control_fails(kept, other).decision is outcome
 
 
 def test_the_worst_verdict_is_selected():

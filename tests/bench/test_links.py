@@ -12,8 +12,8 @@ from bench.commands.links.advised import _candidates
 from bench.commands.links.allreduce import CASES, lower_bound, rank_groups
 from bench.commands.links.counters import parse_counters
 from bench.commands.links.hosts import Placement, find_placement
-from bench.commands.links.overlap import LAYERS, SECONDS, layer_width, schedules
-from bench.perfmodel.machine import Machine, reading
+from bench.commands.links.overlap import LAYERS, PHASE_SECONDS, layer_width, schedules
+from bench.perfmodel.machine import MachineCosts, median_timing
 from bench.perfmodel.workload import Layer, Workload
 from mpiddl.errors import ConfigurationError
 from mpiddl.variant import Variant
@@ -32,7 +32,7 @@ def ranks_on(*hosts):
 
 
 def test_hosts_with_equal_rank_counts_are_accepted():
-    assert find_placement(ranks_on("a", "a", "b", "b", "c", "c")) == Placement(hosts=3, ranks=2)
+    assert find_placement(ranks_on("a", "a", "b", "b", "c", "c")) == Placement(hosts=3, per_host=2)
 
 
 @pytest.mark.parametrize("hosts", ["aa", "aab", "abab", "aaabbc"])
@@ -71,7 +71,9 @@ def test_groups_are_one_rank_per_host_then_two_hosts_then_all():
 
 def judged(monkeypatch, group, case, **times):
     """Return whether each row holds if all-reduces take `times` the lower bound."""
-    machine = Machine(reading([2e-5]), reading([8e-9]), reading([1e-10]), 1 << 20)
+    machine = MachineCosts(
+        median_timing([2e-5]), median_timing([8e-9]), median_timing([1e-10]), 1 << 20
+    )
 
     def seconds(comm, case, names):
         floor = lower_bound(case.nbytes, group.placement, machine) * case.calls
@@ -80,7 +82,7 @@ def judged(monkeypatch, group, case, **times):
 
     monkeypatch.setattr(allreduce, "time_allreduces", seconds)
     rows = allreduce.time_group(None, group, case, machine)
-    return {f"{one.what.partition(',')[0]} {one.unit}": one.holds for one in rows}
+    return {f"{one.label.partition(',')[0]} {one.unit}": one.holds for one in rows}
 
 
 def test_an_allreduce_is_compared_with_the_lower_bound(monkeypatch):
@@ -99,11 +101,13 @@ def test_an_allreduce_below_the_lower_bound_fails(monkeypatch):
 
 
 def test_the_model_is_sized_for_the_links_and_has_valid_schedules():
-    machine = Machine(reading([2e-5]), reading([8e-9]), reading([1e-10]), 1 << 20)
+    machine = MachineCosts(
+        median_timing([2e-5]), median_timing([8e-9]), median_timing([1e-10]), 1 << 20
+    )
     edge = layer_width(4, machine)
-    assert 1.5 * 4 * LAYERS * edge**2 * 8e-9 == pytest.approx(SECONDS, rel=0.01)
+    assert 1.5 * 4 * LAYERS * edge**2 * 8e-9 == pytest.approx(PHASE_SECONDS, rel=0.01)
     layers = [Layer(f"{number}", (edge, edge), 1.0) for number in range(LAYERS)]
-    lines = _candidates(Workload("still", 1, SECONDS, layers), 4, machine)
+    lines = _candidates(Workload("still", 1, PHASE_SECONDS, layers), 4, machine)
     assert len(set(lines)) == len(lines) > 2
     assert not any(Variant.parse(f"{line} / sgd:1").architecture.servers for line in lines)
     for text in schedules(4, machine):
@@ -112,11 +116,13 @@ def test_the_model_is_sized_for_the_links_and_has_valid_schedules():
 
 @pytest.mark.parametrize(("step", "holds"), [(1.04, True), (1.1, False)])
 def test_a_planned_schedule_slower_than_whole_fails(monkeypatch, step, holds):
-    machine = Machine(reading([2e-5]), reading([8e-9]), reading([1e-10]), 1 << 20)
+    machine = MachineCosts(
+        median_timing([2e-5]), median_timing([8e-9]), median_timing([1e-10]), 1 << 20
+    )
     timings = np.ones((3, 5, 2))
     timings[:, -1, 0] = step
-    monkeypatch.setattr(overlap, "SECONDS", 1e-3)
+    monkeypatch.setattr(overlap, "PHASE_SECONDS", 1e-3)
     monkeypatch.setattr(overlap, "with_loop_overhead", lambda *_: machine)
     monkeypatch.setattr(overlap, "time_runs", lambda *_: timings)
-    planned, *_ = overlap.overlap(SimpleNamespace(size=4), Placement(4, 1), machine)
+    planned, *_ = overlap.time_overlap(SimpleNamespace(size=4), Placement(4, 1), machine)
     assert planned.holds == holds

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from bench.perfmodel.cluster import preset
+from bench.perfmodel.cluster import named_network
 from bench.perfmodel.machine import (
     SIZES,
     addition_seconds,
     fit_machine,
     gradient_seconds,
-    reading,
+    median_timing,
     time_layers,
 )
 from mpiddl.errors import ConfigurationError
@@ -28,9 +28,9 @@ def timings(al, be, many=3):
 @pytest.mark.parametrize(("al", "be"), [(5e-5, 8e-9), (1.5e-6, 8e-11)])
 def test_linear_timings_give_exact_parameters_and_a_parsable_name(al, be):
     machine = fit_machine(timings(al, be), ADDED)
-    found = machine.preset
+    found = machine.named_network
     assert (found.network.alpha, found.network.beta, found.network.gamma) == (al, be, 1e-10)
-    assert found.network == preset(found.name.partition(" ")[0]).network
+    assert found.network == named_network(found.name.partition(" ")[0]).network
     assert found.name.endswith("(measured, +-0, 0, 0 %)")
     assert machine.alpha.low == pytest.approx(machine.alpha.high)
     assert not machine.extrapolated(max(SIZES))
@@ -59,10 +59,10 @@ def test_a_negative_time_per_byte_is_refused_with_a_remedy():
 
 
 def test_an_interval_of_many_samples_excludes_outliers():
-    found = reading([*range(100), 10_000])
+    found = median_timing([*range(100), 10_000])
     assert found.value == 50
     assert 35 <= found.low < 50 < found.high <= 65
-    assert (reading([3, 1, 2]).low, reading([3, 1, 2]).high) == (1, 3)
+    assert (median_timing([3, 1, 2]).low, median_timing([3, 1, 2]).high) == (1, 3)
 
 
 def test_layers_and_additions_are_timed(monkeypatch):

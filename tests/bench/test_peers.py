@@ -14,7 +14,7 @@ from bench.commands.peers import command, memory
 def judged(monkeypatch, ours, ddp, name="MLP", ranks=2):
     """Return the row that compares the given step times."""
     monkeypatch.setattr(command, "step_seconds", lambda *_: ours)
-    pairs = command.Pairs.__new__(command.Pairs)
+    pairs = command.PairedTimer.__new__(command.PairedTimer)
     peer = SimpleNamespace(seconds=lambda _: ddp)
     comm = SimpleNamespace(size=ranks, library="MPICH")
     pairs.__dict__.update(
@@ -26,7 +26,7 @@ def judged(monkeypatch, ours, ddp, name="MLP", ranks=2):
         default_ddp=peer,
         fastest=peer,
     )
-    return next(one for one in pairs.measures() if one.what == f"{name} vs DDP")
+    return next(one for one in pairs.measure() if one.label == f"{name} vs DDP")
 
 
 @pytest.mark.parametrize("ranks", [2, 4])

@@ -5,17 +5,19 @@ import pytest
 
 from bench.harness.jobs import traffic_may_lag
 from bench.harness.predict import cost_per_round
-from bench.harness.variants import NAMED, parse_entry
+from bench.harness.variants import NAMED_VARIANTS, parse_spec
 from mpiddl.problems import problem
 from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
 from tests.sampling import sweep
 
-TIMING_DEPENDENT = [line for line in NAMED.values() if "quorum=" in line or "backup=" in line]
+TIMING_DEPENDENT = [
+    line for line in NAMED_VARIANTS.values() if "quorum=" in line or "backup=" in line
+]
 LINES = [
     *(
-        line if parse_entry(line).has_optimizer else f"{line} / sgd:0.1"
-        for line in NAMED.values()
+        line if parse_spec(line).has_optimizer else f"{line} / sgd:0.1"
+        for line in NAMED_VARIANTS.values()
         if line not in TIMING_DEPENDENT
     ),
     "bsp / allreduce:naive / identity / whole / sgd:0.1",
@@ -59,7 +61,7 @@ HYPERCUBE = "bsp / gossip:hypercube / identity / whole / sgd:0.1"
 
 
 def job(line: str, n: int, **options: object) -> Run:
-    return Run(Variant.parse(line), problem("breast_cancer", n, 0, **options), 3, every=1)
+    return Run(Variant.parse(line), problem("breast_cancer", n, 0, **options), 3, eval_every=1)
 
 
 @pytest.mark.parametrize("line", LINES)
@@ -104,7 +106,7 @@ def test_a_staged_compressor_costs_as_much_as_its_current_stage(where, staged, c
 )
 def test_bytes_of_layer_aware_compressors(where, compression):
     line = f"bsp / {where.format(compression)} / sgd:1"
-    run = Run(Variant.parse(line), problem("digits_mlp", 3), 2, every=1)
+    run = Run(Variant.parse(line), problem("digits_mlp", 3), 2, eval_every=1)
     clock, curve = cost_per_round(run), simulate(run)[0].curve
     assert (curve["bytes"] == clock.bytes * curve["clock"]).all()
     assert (curve["messages"] == clock.messages * curve["clock"]).all()
@@ -124,9 +126,11 @@ def test_worked_examples_for_three_ranks():
         == 2 * 2 * 248
     )
     # top-k: 4 of 31 doubles, 2 low bits of each index, 11 bits for the rest, and the length of all
-    assert cost_per_round(job(f"{NAMED['top-k']} / sgd:1", 3)).bytes == 3 * 2 * (4 * 8 + 1 + 2 + 4)
+    assert cost_per_round(job(f"{NAMED_VARIANTS['top-k']} / sgd:1", 3)).bytes == 3 * 2 * (
+        4 * 8 + 1 + 2 + 4
+    )
     # sign: 4 bytes of signs and a scale, and their length
-    assert cost_per_round(job(f"{NAMED['sign']} / sgd:1", 3)).bytes == 3 * 2 * (4 + 8 + 4)
+    assert cost_per_round(job(f"{NAMED_VARIANTS['sign']} / sgd:1", 3)).bytes == 3 * 2 * (4 + 8 + 4)
     # two servers of 16 and 15 entries: 2 and 2 bytes of signs and a scale up, 31 doubles down
     line = "bsp / ps:servers=2 / sign / whole / sgd:1"
     assert cost_per_round(job(line, 3)).bytes == 3 * (2 + 8 + 2 + 8 + 31 * 8)

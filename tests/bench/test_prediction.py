@@ -10,10 +10,10 @@ from bench.commands.run.curves.adapters import order_of
 from bench.commands.run.curves.checks import Status
 from bench.commands.run.curves.convergence import check_prediction
 from bench.commands.run.curves.planning import baseline, plan_row, table_step_size
-from bench.commands.run.curves.study import Sampler, Study, add_prediction, study
-from bench.commands.run.curves.tables import LINEAR_ROWS, default_entries
+from bench.commands.run.curves.study import Sampler, Study, add_prediction, run_study
+from bench.commands.run.curves.tables import LINEAR_ROWS, default_specs
 from bench.harness.runner import simulate_job
-from bench.harness.variants import parse_entry
+from bench.harness.variants import parse_spec
 from tests.bench.tables import table_of
 from theory.curves.algorithm import Channel
 from theory.curves.draws import Draws
@@ -21,15 +21,15 @@ from theory.curves.objective import LinearModel
 from theory.curves.prediction import expected_loss, sampled_loss, unsupported_reason
 from theory.curves.recursion import iterate
 
-TRUE_GRADIENT = LinearModel.stochastic
+TRUE_GRADIENT = LinearModel.stochastic_grads
 
 
 def sampler_of(table, text):
-    plan = plan_row(table, parse_entry(text), None)[0]
+    plan = plan_row(table, parse_spec(text), None)[0]
     if not plan.algorithm.asynchronous:
         return Sampler(table, plan)
-    job = table.job(plan.entry, plan.step_size)
-    order = order_of(plan.algorithm, simulate_job(job).event_log, job.run.clocks)
+    job = table.job(plan.spec, plan.step_size)
+    order = order_of(plan.algorithm, simulate_job(job).event_log, job.run.rounds)
     return Sampler(table, plan, order)
 
 
@@ -37,7 +37,7 @@ def sampler_of(table, text):
 def default_row(name):
     sampler = sampler_of(table_of(ranks=32, steps=128), name)
     prediction = sampler.predict(sampler.plan.step_size)[0]
-    return sampler, dict(zip(sampler.points, prediction, strict=True))
+    return sampler, dict(zip(sampler.eval_rounds, prediction, strict=True))
 
 
 def weighted(weights):
@@ -79,14 +79,14 @@ ALTERED = {  # the row, and another gradient function or other fields of its alg
     "delay 16": ("pipe-1", {"staleness": 16}),
     "ring never mixes": ("gossip-ring", ALONE),
     "local gossip never mixes": ("local-4-gossip", ALONE),
-    "top-k without feedback": ("ps-2-ef-top-k", {"up": Channel("topk", TOP_K)}),
-    "leaky feedback": ("ps-2-ef-top-k", {"up": Channel("topk", TOP_K, "ef", {"decay": 0.9})}),
-    "sign without feedback": ("ps-2-ef-sign", {"up": Channel("sign")}),
+    "top-k without feedback": ("ps-2-ef-top-k", {"uplink": Channel("topk", TOP_K)}),
+    "leaky feedback": ("ps-2-ef-top-k", {"uplink": Channel("topk", TOP_K, "ef", {"decay": 0.9})}),
+    "sign without feedback": ("ps-2-ef-sign", {"uplink": Channel("sign")}),
     "bsp, even workers": ("bsp", only(range(0, 32, 2))),
     "bsp, variance times 32": ("bsp", noisier),
     "H = 8": ("local-4", {"period": 8}),
     "no delay": ("pipe-1", {"staleness": 0}),
-    "no compression": ("rand-k", {"up": Channel()}),
+    "no compression": ("rand-k", {"uplink": Channel()}),
     "half the elastic force": ("easgd-4", {"options": {"servers": 2, "beta": 0.45}}),
     "gradients overflow": ("bsp", weighted(np.full(32, 1e200))),
 }
@@ -97,13 +97,13 @@ def judge(monkeypatch, right, prediction, change):
     plan, period = right.plan, right.plan.algorithm.period
     monkeypatch.setattr(f"{Study.__module__}.MAX_RUNS", 128)  # fewer runs only reject less
     if callable(change):
-        monkeypatch.setattr(LinearModel, "stochastic", change)
+        monkeypatch.setattr(LinearModel, "stochastic_grads", change)
     else:
         plan = replace(plan, algorithm=replace(plan.algorithm, **change))
     altered, theory = (Sampler(right.table, one, right.order) for one in (plan, right.plan))
-    theory.points = [t for t in right.points if t * period % plan.algorithm.period == 0]
-    altered.points = [t * period // plan.algorithm.period for t in theory.points]
-    theory.predict = lambda step: (np.array([prediction[t] for t in theory.points]), "")
+    theory.eval_rounds = [t for t in right.eval_rounds if t * period % plan.algorithm.period == 0]
+    altered.eval_rounds = [t * period // plan.algorithm.period for t in theory.eval_rounds]
+    theory.predict = lambda step_size: (np.array([prediction[t] for t in theory.eval_rounds]), "")
     with np.errstate(all="ignore"):
         result = Study(plan.step_size, None, altered.ensemble(plan.step_size), 0, None, None)
         add_prediction(result, theory)
@@ -117,7 +117,7 @@ def test_theory_alone_rejects_an_altered_recursion(monkeypatch, case):
     assert judge(monkeypatch, *default_row(name), change).status is Status.FAILED
 
 
-UNCOMPRESSED = [one.name for one in default_entries(True, False) if not one.compressed]
+UNCOMPRESSED = [one.name for one in default_specs(True, False) if not one.compressed]
 OTHERS = [
     "post-local-4",
     "eager-3",
@@ -132,17 +132,20 @@ OTHERS = [
 @pytest.mark.parametrize("text", [*UNCOMPRESSED, *OTHERS])
 def test_without_noise_prediction_and_particles_equal_the_recursion(text):
     sampler = sampler_of(table_of("logistic", 6), text)
-    full, algorithm = sampler.objective, sampler.plan.algorithm.with_step(sampler.plan.step_size)
+    full, algorithm = (
+        sampler.objective,
+        sampler.plan.algorithm.with_step_size(sampler.plan.step_size),
+    )
     rows = [shard[0] for shard in full.shards]  # one row for each worker
     data = full.features[rows], full.targets[rows, 0], np.arange(full.n)[:, None]
     model = LinearModel("logistic", *data, 1, full.ridge, full.x0 + np.linspace(0, 1, full.d))
-    problem = model, sampler.points, sampler.order
+    problem = model, sampler.eval_rounds, sampler.order
     exact = model.loss(iterate(algorithm, model, Draws(1, 0), *problem[1:]).model[:, 0])
     assert not unsupported_reason(algorithm, model, sampler.order)
     assert sampled_loss(algorithm, *problem, 1)[0] == pytest.approx(exact, rel=1e-9)
-    if algorithm.up.lossless:
+    if algorithm.uplink.lossless:
         assert expected_loss(algorithm, *problem) == pytest.approx(exact, rel=1e-9)
-    assert expected_loss(algorithm.with_step(0.1), *problem) != pytest.approx(exact, rel=1e-2)
+    assert expected_loss(algorithm.with_step_size(0.1), *problem) != pytest.approx(exact, rel=1e-2)
 
 
 @pytest.mark.parametrize("text", LINEAR_ROWS.split())
@@ -160,11 +163,13 @@ def test_every_row_is_predicted_for_every_loss(loss, text):
 @pytest.mark.parametrize(("data", "text"), [("skewed", "ps-2-top-k"), ("rare", "top-k")])
 def test_far_from_gaussian_a_right_row_is_not_judged_and_a_wrong_one_fails(monkeypatch, data, text):
     sampler = sampler_of(table_of(data, 5, steps=128), text)
-    prediction = dict(zip(sampler.points, sampler.predict(sampler.plan.step_size)[0], strict=True))
+    prediction = dict(
+        zip(sampler.eval_rounds, sampler.predict(sampler.plan.step_size)[0], strict=True)
+    )
     right = judge(monkeypatch, sampler, prediction, {})
     assert (right.status, right.value > 0.2) == (Status.NOT_APPLICABLE, True)
     assert "trustworthy" in right.detail
-    assert judge(monkeypatch, sampler, prediction, {"up": Channel()}).status is Status.FAILED
+    assert judge(monkeypatch, sampler, prediction, {"uplink": Channel()}).status is Status.FAILED
 
 
 def test_one_huge_run_does_not_widen_the_band_enough_to_pass():
@@ -180,7 +185,7 @@ def test_one_huge_run_does_not_widen_the_band_enough_to_pass():
 def test_the_step_size_is_one_over_l_unless_the_data_needs_less():
     def relative(name, *texts):
         table = table_of(name, 5)
-        step = table_step_size(table, map(parse_entry, texts))
+        step = table_step_size(table, map(parse_spec, texts))
         return step * table.objective().global_smoothness
 
     assert 0.9 < relative("logistic", "bsp", "rand-k") <= 1
@@ -190,7 +195,7 @@ def test_the_step_size_is_one_over_l_unless_the_data_needs_less():
 
 def test_the_baseline_is_the_row_of_bsp():
     table = table_of()
-    row, bsp = study(table, plan_row(table, parse_entry("bsp"), None)[0]), baseline(table, None)
+    row, bsp = run_study(table, plan_row(table, parse_spec("bsp"), None)[0]), baseline(table, None)
     assert (bsp.gap, bsp.predicted_gap) == (row.gaps.mean(axis=0)[-1], row.prediction[-1])
     assert (bsp.target.value, bsp.target.description) == (
         row.gaps.mean(axis=0)[8],
@@ -205,8 +210,8 @@ def test_the_target_lies_above_the_noise_floor():
 
 @pytest.mark.parametrize(("scale", "step"), [(1.0, 0.3), (1.5, 0.075)])
 def test_the_step_size_is_halved_while_the_closure_is_far_off(monkeypatch, scale, step):
-    def predict(self, step, right=Sampler.predict):
-        return scale * right(self, step)[0], ""
+    def predict(self, step_size, right=Sampler.predict):
+        return scale * right(self, step_size)[0], ""
 
     monkeypatch.setattr(Sampler, "predict", predict)
     assert table_step_size(table_of(), []) == step

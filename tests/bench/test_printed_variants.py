@@ -8,8 +8,8 @@ from dataclasses import replace
 import pytest
 
 from bench.cli import parse
-from bench.commands.advise.command import setting_of
-from bench.harness.variants import NAMED, Entry, parse_entry
+from bench.commands.advise.command import scenario_of
+from bench.harness.variants import NAMED_VARIANTS, VariantSpec, parse_spec
 from bench.options import Options
 from bench.perfmodel.cluster import bundled_clusters, read
 from bench.perfmodel.methods import methods
@@ -17,21 +17,23 @@ from mpiddl.recipes import recipes
 
 
 def test_row_names_parse_back():
-    lines = [*NAMED.values(), *(str(recipes.parse(name)) for name in recipes)]
+    lines = [*NAMED_VARIANTS.values(), *(str(recipes.parse(name)) for name in recipes)]
     for line in [*lines, "bsp / gossip:graphs/Ours.txt / identity / whole"]:
-        assert parse_entry(line) == parse_entry(Entry(line).name) == Entry(line)
-    for name in (*NAMED, *recipes):
-        assert parse_entry(f" {name.upper()} ") == parse_entry(name)
+        assert parse_spec(line) == parse_spec(VariantSpec(line).name) == VariantSpec(line)
+    for name in (*NAMED_VARIANTS, *recipes):
+        assert parse_spec(f" {name.upper()} ") == parse_spec(name)
 
 
 @pytest.mark.parametrize("seed", range(4))
 def test_advised_methods_parse_back(seed):
     rng = random.Random(seed)
     options = Options("advise", model="vgg16", nodes=rng.randint(2, 64))
-    for method in methods(setting_of(options, read(rng.choice([*bundled_clusters().values()])))):
-        full, short = parse_entry(method.text).parsed, parse_entry(method.short_name).parsed
+    for method in methods(scenario_of(options, read(rng.choice([*bundled_clusters().values()])))):
+        full, short = parse_spec(method.text).parsed, parse_spec(method.short_name).parsed
         architecture = full.architecture
-        if method.kind == "allreduce":  # the short name leaves out the collective and the schedule
+        if (
+            method.architecture_name == "allreduce"
+        ):  # the short name leaves out the collective and the schedule
             architecture = replace(architecture, collective=short.architecture.collective)
         assert short == replace(full, architecture=architecture, schedule=short.schedule)
 

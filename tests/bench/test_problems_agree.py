@@ -25,7 +25,7 @@ def test_library_and_theory_define_the_same_problem(name, options):
     ours, theirs = problem(name, 3, **options), testbed.problem(name, 3, **options)
     np.testing.assert_array_equal(ours.start(), theirs.x0)
     np.testing.assert_allclose(ours.optimum, theirs.optimum, atol=1e-12)
-    values, constants = theirs.values, ours.constants
+    values, constants = theirs.constants, ours.constants
     for symbol in ("L", "sigma2", "zeta2"):
         assert getattr(constants, symbol) == pytest.approx(values.get(symbol))
     assert (constants.mu or 0.0) == pytest.approx(values.get("mu", 0.0), rel=1e-12)
@@ -45,7 +45,7 @@ def test_least_squares_has_the_per_sample_constants_of_its_theorem():
     options = {"samples": 30, "spectrum": (0.2, 1.0), "batch": 1}
     ours, values = (
         problem("least_squares", 2, **options),
-        testbed.problem("least_squares", 2, **options).values,
+        testbed.problem("least_squares", 2, **options).constants,
     )
     assert ours.sample_smoothness == pytest.approx(values["Lmax"])
     assert ours.noise2(ours.optimum) == pytest.approx(values["ss"])

@@ -9,17 +9,17 @@ import pytest
 from bench.commands.run.curves.adapters import order_of
 from bench.commands.run.curves.planning import plan_row
 from bench.harness.runner import simulated
-from bench.harness.variants import entry
+from bench.harness.variants import parse_spec
 from tests.bench.test_curves_theory import table_of
 from theory.catalogue import THEOREMS
 from theory.curves.algorithm import Algorithm
 from theory.curves.guarantees import _largest_lead
 from theory.curves.measures import _steps_of_v, measure
-from theory.curves.orders import Order
-from theory.summary.table import Setting, rows
+from theory.curves.orders import ArrivalOrder
+from theory.summary.table import Combination, rows
 
 ENTRIES = {
-    (row.setting, result.objective): result
+    (row.combination, result.objective): result
     for row in rows()
     for result in (*row.convex, *row.nonconvex)
 }
@@ -29,7 +29,7 @@ OFF = {"H": 1, "tau": 0, "mom": 0, "lam": 0, "delta": 1, "omega": 0}
 
 def variants(setting, result):
     """Yield the variants that an entry describes, with the mechanisms that its theorem names."""
-    fields = THEOREMS[result.theorem].setting.fields
+    fields = THEOREMS[result.theorem].setting.trial_fields
     synchronization = {"BSP": "bsp", "SSP": "ssp:2", "ASP": "asp", "local SGD": "local:2"}
     graph = "ring,gamma=0.05" if fields.get("gossip") == "choco" else "ring"
     asynchronous = setting.synchronization == "ASP"
@@ -60,12 +60,12 @@ def variants(setting, result):
 @cache
 def planned(text, iid=False):
     table = table_of("logistic", ranks=5, sharding="replicated" if iid else None)
-    return table, *plan_row(table, entry(text), None)
+    return table, *plan_row(table, parse_spec(text), None)
 
 
 def mechanisms(theorem, off):
     """Return what distinguishes a theorem's recursion from synchronous SGD, but for those `off`."""
-    fields, found = theorem.setting.fields, set(theorem.setting.parameters) - {"sigma2", "a"}
+    fields, found = theorem.setting.trial_fields, set(theorem.setting.parameters) - {"sigma2", "a"}
     compressor = {"topk": "delta", "qsgd": "unbiased"}.get(fields.get("compressor"))
     return found - off | {
         compressor,
@@ -80,7 +80,7 @@ def mismatch(setting, result):
         _, plan, found = planned(text, "IID data" in result.remarks)
         if isinstance(found, str):
             return f"{text}: {found}"
-        if plan.algorithm.up.lossless != (setting.compression == "none"):
+        if plan.algorithm.uplink.lossless != (setting.compression == "none"):
             return f"{text}: the bytes are those of another channel"
         listed = {name for name, value in OFF.items() if f"{name}={value}" in result.remarks}
         selected = {name for name, value in OFF.items() if found.values.get(name) == value}
@@ -110,16 +110,18 @@ def test_the_bench_selects_a_theorem_about_the_recursion_of_each_entry(setting, 
 )
 def test_a_misplaced_entry_is_detected(setting, theorem, remarks, why):
     result = replace(next(iter(ENTRIES.values())), theorem=theorem, remarks=remarks)
-    assert why in mismatch(Setting(*setting), result)
+    assert why in mismatch(Combination(*setting), result)
 
 
 def measured(text, step_factor=1.0, **changes):
     """Return the guarantee of a variant, and a measurement of the quantity that it bounds."""
     table, plan, found = planned(text, "servers=1" in text)
-    job = table.job(plan.entry, plan.step_size or plan.grid[0])
-    order = order_of(plan.algorithm, simulated(job).services, job.run.clocks)
-    experiment = replace(found.experiment, step=step_factor * found.experiment.step, **changes)
-    rounds, model = plan.algorithm.rounds_for(256), table.objective(plan.entry)
+    job = table.job(plan.spec, plan.step_size or plan.grid[0])
+    order = order_of(plan.algorithm, simulated(job).services, job.run.rounds)
+    experiment = replace(
+        found.experiment, step_size=step_factor * found.experiment.step_size, **changes
+    )
+    rounds, model = plan.algorithm.rounds_for(256), table.objective(plan.spec)
     return found, measure(
         plan.algorithm, model, plan.optimum, experiment, rounds, 4, 0, order, True
     )
@@ -142,8 +144,8 @@ def test_the_bound_holds_and_fails_for_gradient_ascent(text, theorem):
     for sign in (1, -1):
         found, (steps, samples, _, constants) = measured(text, sign)
         initial_constants = constants if sign > 0 else {}
-        bound = found.bound(found.experiment.step, steps, **initial_constants)
-        assert (found.theorem.name, samples.mean() < min(bound, found.initial)) == (
+        bound = found.bound(found.experiment.step_size, steps, **initial_constants)
+        assert (found.theorem.name, samples.mean() < min(bound, found.initial_error)) == (
             theorem,
             sign > 0,
         )
@@ -161,7 +163,7 @@ def test_the_virtual_sequence_stays_near_the_model_at_the_right_speed_only(text)
 
 
 def test_the_virtual_sequence_takes_gradients_by_round_or_by_arrival():
-    order = Order(2, [[0, 0, 1, 1]], None)
+    order = ArrivalOrder(2, [[0, 0, 1, 1]], None)
     assert _steps_of_v(order, 2, 2, by_arrival=False).tolist() == [[0, 0], [1, 1]]
     assert _steps_of_v(order, 2, 2, by_arrival=True).tolist() == [[0, 1], [0, 1]]
 
@@ -177,7 +179,7 @@ def test_compression_enlarges_the_bound_on_shards():
 )
 def test_the_lead_of_an_order(pushes, lead):
     served = Algorithm(2, (), "ps", staleness=np.inf)
-    assert _largest_lead(served, Order(len(pushes) // 2, [pushes], None)) == lead
+    assert _largest_lead(served, ArrivalOrder(len(pushes) // 2, [pushes], None)) == lead
     rounds = [(np.array([i]), np.array([i])) for i in pushes]
     eager = replace(served, architecture="allreduce")
-    assert _largest_lead(eager, Order(len(pushes) // 2, [rounds], None)) == lead
+    assert _largest_lead(eager, ArrivalOrder(len(pushes) // 2, [rounds], None)) == lead

@@ -12,7 +12,7 @@ from bench.harness.recordings import load, load_all, to_json
 from bench.output.files import write
 from bench.perfmodel.cluster import NETWORKS
 from mpiddl.errors import ConfigurationError, Diverged
-from mpiddl.event_log import FIELDS
+from mpiddl.event_log import EVENT_FIELDS
 from mpiddl.problems import problem
 from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
@@ -28,7 +28,7 @@ NETWORK = NETWORKS["1gbe"]
 def record(folder, name, problem_name="breast_cancer", **options):
     """Record a variant on a network that shuffles messages; return the file."""
     run = Run(
-        Variant.parse(LINES[name]), problem(problem_name, 3, 5, **options), clocks=12, every=3
+        Variant.parse(LINES[name]), problem(problem_name, 3, 5, **options), rounds=12, eval_every=3
     )
     result = simulate(run, NETWORK.network, shuffle=8)[0]
     path = folder / "replays" / f"{name}--{problem_name}.json"
@@ -78,14 +78,16 @@ def test_a_changed_arrival_order_is_detected(path, cpu):
         """Swap two events of different workers on one server."""
         content.update(cpu)
         events = content["services"]
-        rows = list(zip(*(events[name] for name in FIELDS), strict=True))
+        rows = list(zip(*(events[name] for name in EVENT_FIELDS), strict=True))
         at = next(
             i
             for i in range(9, len(rows))
             if rows[i][:2] == rows[i + 1][:2] and rows[i][2] != rows[i + 1][2]
         )
         rows[at], rows[at + 1] = rows[at + 1], rows[at]
-        content["services"] = dict(zip(FIELDS, map(list, zip(*rows, strict=True)), strict=True))
+        content["services"] = dict(
+            zip(EVENT_FIELDS, map(list, zip(*rows, strict=True)), strict=True)
+        )
 
     assert replay_recording(load(changed(path, swap))).mismatches
 
@@ -158,7 +160,7 @@ BROKEN = {
     "a short column": lambda content: content["curve"]["loss"].pop(),
     "a text for a worker": lambda content: content["services"]["worker"].__setitem__(0, "x"),
     "a fractional worker": lambda content: content["services"]["worker"].__setitem__(0, 0.5),
-    "no events": lambda content: content.update(services={name: [] for name in FIELDS}),
+    "no events": lambda content: content.update(services={name: [] for name in EVENT_FIELDS}),
     "no network": lambda content: content.update(network={}),
     "a negative latency": lambda content: content["network"].update(alpha=-1),
     "a text for a number": lambda content: content.update(n="3"),

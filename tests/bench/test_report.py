@@ -6,20 +6,20 @@ from dataclasses import replace
 import pytest
 from rich.console import Console
 
-from bench.claims import Budget, claims
+from bench.claims import ClaimBudget, claims
 from bench.cli import parse
 from bench.commands.run import rows as bench_rows
 from bench.commands.run.report import FullRun, Report
 from bench.harness.jobs import Outcome, timing_dependent
 from bench.harness.judge import Decision
 from bench.harness.sweep import TableSettings, TunedTable
-from bench.harness.variants import parse_entry
+from bench.harness.variants import parse_spec
 from bench.perfmodel.cluster import NETWORKS
 from mpiddl.runtime.record import COLUMNS
 
 NETWORK = NETWORKS["10gbe"]
 NAMES = ("bsp", "ef-sign", "asp", "top-k")
-LEFT = [(parse_entry("bsp / gossip:hypercube / identity / whole"), "it needs 2^m ranks")]
+LEFT = [(parse_spec("bsp / gossip:hypercube / identity / whole"), "it needs 2^m ranks")]
 CHEAP = ["linear_speedup", "bytes_on_the_wire", "same_in_both_worlds"]
 
 
@@ -28,15 +28,15 @@ def material(simulated):
     """Options and results of a small --full run on four ranks, with MPI simulated."""
     options = parse(["--full", f"--claims={','.join(CHEAP)}", "--seeds", "6", "--compute", "1e-5"])
     settings = TableSettings(4, 0, 5, NETWORK.network, 1e-5)
-    entries = [parse_entry(name) for name in NAMES]
+    entries = [parse_spec(name) for name in NAMES]
     tables = [
         TunedTable("breast_cancer", entries, 8, (0.3, 1.0, 3.0), settings),
         TunedTable("digits_mlp", entries[:3], 8, (0.3,), settings),
     ]
-    budget = Budget(4, options.seeds, 0)
-    found = dict(simulated([job for table in tables for job in table.trials()]))
+    budget = ClaimBudget(4, options.seeds, 0)
+    found = dict(simulated([job for table in tables for job in table.tuning_jobs()]))
     choices = [table.choose(found) for table in tables]
-    jobs = [job for t, c in zip(tables, choices, strict=True) for job in t.finals(c)]
+    jobs = [job for t, c in zip(tables, choices, strict=True) for job in t.final_jobs(c)]
     jobs += [job for name in options.claim_names for job in claims[name].jobs(budget)]
     for key, outcome in simulated(jobs).items():
         mpi_curve = outcome.curve if outcome.job.mpi else None
@@ -45,7 +45,7 @@ def material(simulated):
             outcome,
             mpi_curve=mpi_curve,
             identical=True if mpi_curve else None,
-            exposed=outcome.exposed * backends,
+            wait_fractions=outcome.wait_fractions * backends,
         )
     return options, FullRun(tables, choices, LEFT, budget, found, {"variants": 1.5})
 
@@ -83,28 +83,28 @@ def test_tables_fit_and_mark_the_best(material, width):
     lines = shown(this, width).splitlines()
     assert max(map(len, lines)) <= width
     for _, own in this.tables.values():
-        best = [row for row in own if row.best]
+        best = [row for row in own if row.is_best]
         assert best
         assert best[0].gap.value == min(row.gap.value for row in own)
-        assert any(line.startswith(f"* {best[0].entry.name}") for line in lines)
+        assert any(line.startswith(f"* {best[0].spec.name}") for line in lines)
 
 
 def test_every_row_prints_its_variant_string(material):
     this = make(material)
     text = shown(this)
     for row in this.rows:
-        line = str(row.first.job.run.variant)
+        line = str(row.mpi_outcome.job.run.variant)
         assert line in text
-        assert parse_entry(line).parsed == row.first.job.run.variant
+        assert parse_spec(line).parsed == row.mpi_outcome.job.run.variant
 
 
 def test_rows_have_intervals_accuracy_staleness_and_grid_edges(material):
     this = make(material)
     for row in this.rows:
         assert row.gap.low < row.gap.value < row.gap.high
-        assert (row.staleness is not None) is (row.entry.name == "asp")
+        assert (row.staleness is not None) is (row.spec.name == "asp")
         assert row.at_grid_edge is (
-            row.step_size in (0.3, 3.0) and row.first.job.run.problem.name != "digits_mlp"
+            row.step_size in (0.3, 3.0) and row.mpi_outcome.job.run.problem.name != "digits_mlp"
         )
     accuracies = {name: [row.accuracy for row in own] for name, (_, own) in this.tables.items()}
     assert all(0.1 < accuracy < 1 for accuracy in accuracies["digits_mlp"])
@@ -113,7 +113,9 @@ def test_rows_have_intervals_accuracy_staleness_and_grid_edges(material):
 
 def test_waiting_time_is_reported(material):
     this = make(material)
-    lost = {row.entry.name: row.first.exposed for row in this.tables["breast_cancer"][1]}
+    lost = {
+        row.spec.name: row.mpi_outcome.wait_fractions for row in this.tables["breast_cancer"][1]
+    }
     assert all(0 < simulated == mpi < 1 for simulated, mpi in lost.values())
     assert f" {lost['bsp'][0]:.0%} " in shown(this)
     assert "under MPI" in shown(this)
@@ -130,21 +132,21 @@ def test_a_byte_mismatch_is_shown_and_exits_with_1(material, monkeypatch):
 
 def test_an_mpi_mismatch_is_shown_and_exits_with_1(material):
     def change(outcome: Outcome) -> Outcome:
-        wrong = outcome.identical and outcome.job.key[2] == parse_entry("asp")
+        wrong = outcome.identical and outcome.job.key[2] == parse_spec("asp")
         return replace(outcome, identical=False, difference="the column loss") if wrong else outcome
 
     this = make(material, change)
     assert this.exit_code == 1
     assert shown(this).count("MPI and simulator differ in the column loss") == 2
     verdict = next(one for one in this.verdicts if one.name == "same_in_both_worlds")
-    assert verdict.outcome is Decision.FAILS
+    assert verdict.decision is Decision.FAILS
 
 
 def test_a_failed_claim_exits_with_1(material):
     this = make(material)
-    this.verdicts[0] = replace(this.verdicts[0], outcome=Decision.FAILS)
+    this.verdicts[0] = replace(this.verdicts[0], decision=Decision.FAILS)
     assert this.exit_code == 1
-    this.verdicts[0] = replace(this.verdicts[0], outcome=Decision.UNDECIDED)
+    this.verdicts[0] = replace(this.verdicts[0], decision=Decision.UNDECIDED)
     assert this.exit_code == 0
 
 
@@ -166,7 +168,7 @@ def test_curves_hold_every_run_with_predictions_beside_measurements(material, fo
     simulated = [curve for curve in curves if curve["world"] == "simulator"]
     keys = {key for key in full_run.outcomes if key[0] == "table"}
     assert len(simulated) == len(keys)
-    assert len(curves) == len(keys) + sum(map(len, (t.entries for t in full_run.tables)))
+    assert len(curves) == len(keys) + sum(map(len, (t.specs for t in full_run.tables)))
     for curve in curves:
         assert len({len(curve[name]) for name in (*COLUMNS, "bytes_predicted")}) == 1
         if not curve["variant"].startswith("asp"):
@@ -200,7 +202,7 @@ def test_tables_verdicts_and_machine_are_written(folder):
 def test_asynchronous_runs_can_be_replayed_from_their_files(material, folder):
     names = {path.name for path in (folder / "replays").iterdir()}
     assert names == {"asp--breast_cancer.json", "asp--digits_mlp.json"}
-    rows = [row for row in make(material).rows if timing_dependent(row.first.job.run)]
+    rows = [row for row in make(material).rows if timing_dependent(row.mpi_outcome.job.run)]
     assert len(names) == len(rows)
     assert (folder / "report.html").exists()
 

@@ -9,7 +9,7 @@ from importlib import import_module
 import pytest
 
 from bench.html.results import read
-from bench.output.schema import Line
+from bench.output.schema import KEY_OF_FIELD, LineData
 from tests.launcher import launch
 
 
@@ -30,11 +30,14 @@ def test_the_schema_declares_every_key_that_is_written(tmp_path, flag):
     written["rows"] = written.pop("table")
     written["rows"][0]["checks"]["bytes"]["control"] = 1
     released = {"when", "with_whom", "words", "clocks", "world"}  # beside their clear keys
-    assert undeclared(written, asdict(read(tmp_path))) == {"control", *released}
+    parsed = asdict(read(tmp_path))
+    for name in ("rows", "timelines"):
+        parsed[name] = [{KEY_OF_FIELD.get(k, k): v for k, v in one.items()} for one in parsed[name]]
+    assert undeclared(written, parsed) == {"control", *released}
 
 
 def test_both_released_argument_orders_make_the_same_line():
     written = import_module("bench.series").Line("a", [1], [2], "bound", [0], [3])
     parsed = import_module("bench.html.records").Line("a", [1], [2], [0], [3], "bound")
-    assert isinstance(parsed, Line)
+    assert isinstance(parsed, LineData)
     assert asdict(written) == asdict(parsed)

@@ -10,14 +10,14 @@ from dataclasses import replace
 import pytest
 
 from bench.cli import parse
-from bench.commands.run.curves.tables import default_entries
-from bench.harness.variants import full_entries
+from bench.commands.run.curves.tables import default_specs
+from bench.harness.variants import full_specs
 from bench.mutants import launch
 from bench.mutants.__main__ import main
 from bench.mutants.catalogue import MUTANTS
 from bench.mutants.results import Observation, Result, passed, read, summary
 from mpiddl.architecture import architectures
-from mpiddl.compression import compressors, memories
+from mpiddl.compression import channel_types, compressors
 from mpiddl.errors import ConfigurationError
 from mpiddl.synchronization import synchronizations
 from tests.launcher import HANG, environment, mpirun
@@ -42,7 +42,7 @@ def shipped(registry):
 def test_every_architecture_synchronization_and_memory_has_a_bug():
     assert mutated("architecture") == shipped(architectures)
     assert mutated("synchronization") == shipped(synchronizations)
-    assert mutated("memory") == shipped(memories)
+    assert mutated("memory") == shipped(channel_types)
 
 
 def test_every_compressor_family_has_a_bug():
@@ -70,10 +70,10 @@ def test_every_command_belongs_to_the_suite_that_it_names():
         if command.suite == "verify-theory":
             assert options.only[0] in THEOREMS
         elif command.suite == "--full":
-            assert options.entries[0] in full_entries(options.problems[0], quick=False), command
+            assert options.variant_specs[0] in full_specs(options.problems[0], quick=False), command
         elif command.suite == "default bench":
             linear = options.problems[0] == "breast_cancer"
-            assert options.entries[0] in default_entries(linear, quick=False), command
+            assert options.variant_specs[0] in default_specs(linear, quick=False), command
 
 
 @pytest.mark.parametrize(

@@ -56,7 +56,7 @@ def test_every_compressor_is_measured_and_some_have_limits(monkeypatch):
         ("VECTORS", 2),
     ):
         monkeypatch.setattr(compressors, name, size)
-    rows = {row.what: row for row in compressors.time_compressors()}
+    rows = {row.label: row for row in compressors.time_compressors()}
     assert len(compressors.typical_specs()) > 12
     assert {
         f"{text} {way}" for text in compressors.typical_specs() for way in ("enc", "dec")

@@ -48,21 +48,21 @@ def test_models_have_their_published_shapes():
         assert (len(model.layers), model.layout.size) == (arrays, entries), name
         assert model.flop / 1e9 == pytest.approx(gflop, rel=1e-3), name
         assert model.forward.sum() + model.backward.sum() == pytest.approx(model.seconds)
-        assert all(later <= earlier for earlier, later in pairwise(model.ready)), name
+        assert all(later <= earlier for earlier, later in pairwise(model.ready_times)), name
     base = workload("bert_base")  # the embedding that decodes is a fifth of it and ready last
-    assert base.entries[0] / base.entries.sum() == pytest.approx(0.21, abs=0.01)
+    assert base.layer_sizes[0] / base.layer_sizes.sum() == pytest.approx(0.21, abs=0.01)
 
 
 def test_messages_overlap_the_backward_pass_and_the_rest_is_exposed():
     free = timed_step(SMALL, "layerwise", lambda size: 0 * size)
-    assert (free.seconds, free.exposed) == (6.0, 0.0)
+    assert (free.seconds, free.exposed_seconds) == (6.0, 0.0)
     whole = timed_step(SMALL, "whole", lambda size: size)
-    assert (whole.seconds, whole.exposed) == (6.0 + 12, 12.0)
+    assert (whole.seconds, whole.exposed_seconds) == (6.0 + 12, 12.0)
     layers = timed_step(SMALL, "layerwise", lambda size: size)  # c from 1 to 5, b, a from 5 to 13
     assert [span for _, span in layers.messages] == [(1.0, 5.0), (5.0, 5.0), (5.0, 13.0)]
-    assert layers.exposed == 13 - 4
+    assert layers.exposed_seconds == 13 - 4
     start = timed_step(SMALL, "layerwise", lambda size: 0 * size + 3)  # only starts: 1, 4, 7, 10
-    assert start.exposed == 10 - 4
+    assert start.exposed_seconds == 10 - 4
 
 
 def test_a_layer_of_no_bytes_and_no_time_changes_nothing():
@@ -80,7 +80,10 @@ def test_bus_contention_lasts_until_the_backward_pass_ends():
     slow = timed_step(SMALL, "layerwise", lambda size: size, busy_cost=lambda size: 2 * size)
     assert slow.messages[0][1] == (1.0, 4 + (1 - 3 / 8) * 4)
     assert (
-        timed_step(SMALL, "whole", lambda size: size, busy_cost=lambda size: 9 * size).exposed == 12
+        timed_step(
+            SMALL, "whole", lambda size: size, busy_cost=lambda size: 9 * size
+        ).exposed_seconds
+        == 12
     )
 
 
@@ -92,10 +95,12 @@ def test_priority_and_crossing_let_the_first_layers_begin_earlier():
     assert [span[0].start for span in sorted(overlap_forward.messages, key=lambda one: one[1])] == [
         *(3, 1, 0, 2)
     ]
-    assert plain.exposed == 2 + 16 - 8
-    assert overlap_forward.exposed == 18 - 8 - 2  # the last to come is c: a and b are read before
+    assert plain.exposed_seconds == 2 + 16 - 8
     assert (
-        timed_step(model, **slow, overlap_forward=True).exposed == 10
+        overlap_forward.exposed_seconds == 18 - 8 - 2
+    )  # the last to come is c: a and b are read before
+    assert (
+        timed_step(model, **slow, overlap_forward=True).exposed_seconds == 10
     )  # first in, first out: a is last
 
 
@@ -103,7 +108,7 @@ def test_encoding_delays_the_following_layers():
     coded = {"encode": lambda size: 0 * size + 1, "decode": lambda size: 0 * size + 0.5}
     found = timed_step(SMALL, "layerwise", lambda size: 0 * size, **coded)
     assert found.compute_seconds == 6 + 3 + 1.5
-    assert found.exposed == 0
+    assert found.exposed_seconds == 0
     assert [begin for _, (begin, _) in found.messages] == [2, 4, 7]
 
 

@@ -18,8 +18,8 @@ from bench.commands.survey.methods import (
     ClusterCosts,
     Negotiation,
     mg_wfbp_plan,
-    seconds,
     simulate,
+    step_seconds,
 )
 from bench.commands.survey.results import (
     findings,
@@ -36,8 +36,8 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.schedule import schedules
 
 PLAIN = ClusterCosts(
-    gpus=4, startup=0.0, local_hop=0.0, hop=0.0, bus=0.0, host_bus=0.0, wire=0.0,
-    kernel_copy=0.0, connection=0.0, framing=1.0, contention=0.0,
+    gpus=4, startup=0.0, local_latency=0.0, hop_latency=0.0, bus_beta=0.0, host_bus_beta=0.0,
+    link_beta=0.0, copy_beta=0.0, connection_beta=0.0, server_overhead=1.0, contention=0.0,
 )  # fmt: skip
 FREE = Negotiation(0.0, 0.0)
 INITIAL = Fit(
@@ -49,7 +49,7 @@ BERT = workload("bert_base")
 
 
 def exposed(method: str, cluster: ClusterCosts, workers: int, model: Workload = BERT) -> float:
-    return simulate(model, method, cluster, workers).exposed
+    return simulate(model, method, cluster, workers).exposed_seconds
 
 
 def test_the_vendored_table_is_complete_and_mislabelled_networks_are_found():
@@ -68,18 +68,18 @@ def test_the_vendored_table_is_complete_and_mislabelled_networks_are_found():
 def test_ring_and_server_times_match_their_formulas(workers: int):
     start, hop, byte = 1e-3, 1e-4, 1e-9
     size, passes, far = BERT.bytes, 2 * (workers - 1), workers > 4
-    latency = replace(PLAIN, startup=start, local_hop=hop, hop=3 * hop)
+    latency = replace(PLAIN, startup=start, local_latency=hop, hop_latency=3 * hop)
     started = start + passes * hop * (3 if far else 1) if passes else 0.0
     assert exposed("BSP-A2A", latency, workers) == pytest.approx(started, abs=1e-12)
     moved = passes / workers * size * byte
-    assert exposed("BSP-A2A", replace(PLAIN, bus=byte), workers) == pytest.approx(moved)
-    copied = exposed("BSP-A2A", replace(PLAIN, kernel_copy=byte), workers)
+    assert exposed("BSP-A2A", replace(PLAIN, bus_beta=byte), workers) == pytest.approx(moved)
+    copied = exposed("BSP-A2A", replace(PLAIN, copy_beta=byte), workers)
     assert copied == pytest.approx(moved * far)
     for method in METHODS:
         assert exposed(method, PLAIN, workers) < (0.1 if far else 1e-9)  # the interface is left
     interface = 2 * NIC_BYTE_SECONDS * size * far  # of a host: its bytes cross the bus once more
     assert exposed("BSP-PS", PLAIN, workers) == pytest.approx(interface, abs=1e-9)
-    served = exposed("BSP-PS", replace(PLAIN, host_bus=100 * byte), workers)
+    served = exposed("BSP-PS", replace(PLAIN, host_bus_beta=100 * byte), workers)
     assert served == pytest.approx(200 * size * byte * (workers > 1), rel=1e-3)
 
 
@@ -87,7 +87,7 @@ def test_bus_and_both_link_directions_are_pipelined():
     model = Workload("one", 1, 3.0, (Layer("a", (100,), 1.0),))
     plan = schedules.parse("partitioned:4B,credit=1GB").plan(model.layout, ITEMSIZE)
     waits = [
-        predict_step(model, plan, ServerPipeline(*way), after_backward=True).exposed
+        predict_step(model, plan, ServerPipeline(*way), after_backward=True).exposed_seconds
         for way in ((1, 0), (0, 1), (1, 9))
     ]
     assert waits[0] == 2 * 400  # push and pull
@@ -96,22 +96,22 @@ def test_bus_and_both_link_directions_are_pipelined():
 
 
 def test_each_mechanism_affects_the_step_time():
-    ring = replace(PLAIN, bus=2e-10)
+    ring = replace(PLAIN, bus_beta=2e-10)
     busy = replace(ring, contention=1.0)
     assert exposed("WFBP-A2A", busy, 8) > 1.2 * exposed("WFBP-A2A", ring, 8)
     assert exposed("BSP-A2A", busy, 8) == exposed("BSP-A2A", ring, 8)
-    kernel = replace(PLAIN, kernel_copy=1e-9)  # contention does not slow the network
+    kernel = replace(PLAIN, copy_beta=1e-9)  # contention does not slow the network
     assert exposed("WFBP-A2A", replace(kernel, contention=1.0), 8) == exposed("WFBP-A2A", kernel, 8)
-    starts = [exposed("WFBP-A2A", replace(PLAIN, hop=1e-4), workers) for workers in (8, 32)]
+    starts = [exposed("WFBP-A2A", replace(PLAIN, hop_latency=1e-4), workers) for workers in (8, 32)]
     assert starts[1] > 4 * starts[0]
-    crowded = replace(PLAIN, connection=2e-9)
+    crowded = replace(PLAIN, connection_beta=2e-9)
     assert exposed("BSP-PS", crowded, 8) > 3.5 * exposed("BSP-PS", crowded, 32)
     least = Negotiation(1.0, 1e-3)
     floor = 1.0 + len(BERT.layers) * (1e-3 + 2 * 1e-5 * 3)
-    slow = seconds(BERT, "ByteScheduler-A2A", replace(PLAIN, hop=1e-5), 8, least)
+    slow = step_seconds(BERT, "ByteScheduler-A2A", replace(PLAIN, hop_latency=1e-5), 8, least)
     assert slow == pytest.approx(floor, rel=1e-3)
-    assert seconds(BERT, "WFBP-A2A", PLAIN, 8, least) == pytest.approx(BERT.seconds)
-    assert seconds(BERT, "ByteScheduler-A2A", PLAIN, 8, FREE) == pytest.approx(BERT.seconds)
+    assert step_seconds(BERT, "WFBP-A2A", PLAIN, 8, least) == pytest.approx(BERT.seconds)
+    assert step_seconds(BERT, "ByteScheduler-A2A", PLAIN, 8, FREE) == pytest.approx(BERT.seconds)
     ran = [INITIAL.seconds("BERT-Large", network, "WFBP-PS", 8) for network in NETWORKS[:2]]
     assert ran[0] == ran[1]
     assert ran[0] > 1.5 * replace(INITIAL, mislabelled=()).seconds(
@@ -122,15 +122,15 @@ def test_each_mechanism_affects_the_step_time():
 def test_the_latency_of_32_gpus_merges_nearly_all_layers():
     for name in MODELS.values():
         model = workload(name)
-        sizes, ready = (ITEMSIZE * model.entries).tolist(), model.ready.tolist()
+        sizes, ready = (ITEMSIZE * model.layer_sizes).tolist(), model.ready_times.tolist()
         groups = {gpus: mg_wfbp_plan(sizes, ready, *ETHERNET[gpus]) for gpus in ETHERNET}
         assert len(groups[32]) == 1 < len(groups[8]) < len(sizes)
         assert [layer for group in groups[8] for layer in group] == list(range(len(sizes)))
     model = workload("resnet50")  # even if its layers take a fifth longer
-    ready = (1.2 * model.ready).tolist()
-    groups = mg_wfbp_plan((ITEMSIZE * model.entries).tolist(), ready, *ETHERNET[32])
-    most = max(model.entries[group.start : group.stop].sum() for group in groups)
-    assert most > 0.99 * model.entries.sum()
+    ready = (1.2 * model.ready_times).tolist()
+    groups = mg_wfbp_plan((ITEMSIZE * model.layer_sizes).tolist(), ready, *ETHERNET[32])
+    most = max(model.layer_sizes[group.start : group.stop].sum() for group in groups)
+    assert most > 0.99 * model.layer_sizes.sum()
 
 
 def test_robust_least_squares_ignores_an_outlier():
@@ -146,7 +146,7 @@ def test_the_fit_improves_on_its_initial_values_and_is_deterministic():
     some = {key: row for key, row in rows.items() if key[2] in ("BSP-A2A", "BSP-PS", "MG-WFBP")}
     found = fit(some)
     assert found == fit(some)
-    scores = [score(some, {key: one.rate(key) for key in some}) for one in (found, INITIAL)]
+    scores = [score(some, {key: one.throughput(key) for key in some}) for one in (found, INITIAL)]
     assert scores[0].mean < scores[1].mean < 0.03
 
 
@@ -170,7 +170,9 @@ def test_scores_match_a_worked_example(tmp_path: Path):
     assert held_out({**calibration_table(), **rows}, calibration_table()) == rows
     assert {key[3] for key in held_out(calibration_table(), calibration_table())} == {4, 8}
     key = next(iter(rows))
-    assert linear_scaling(calibration_table(), key) == 2 * calibration_table()[*key[:3], 8].rate
+    assert (
+        linear_scaling(calibration_table(), key) == 2 * calibration_table()[*key[:3], 8].throughput
+    )
 
 
 HEAD = "model,batch_size,network,method,gpus,samples_per_s\n"
@@ -198,7 +200,7 @@ def test_an_invalid_table_is_refused(tmp_path: Path, text: str, message: str):
 
 def test_predictions_have_the_documented_csv_format(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(results, "fit", lambda rows: INITIAL)
-    made = results.Results({})
+    made = results.SurveyResults({})
     head, *lines = made.lines()
     assert head == "model,network,method,gpus,predicted,anchored"
     cells = [line.split(",") for line in lines]
@@ -208,7 +210,9 @@ def test_predictions_have_the_documented_csv_format(monkeypatch: pytest.MonkeyPa
     for *names, gpus, predicted, anchored in cells:
         assert float(predicted) > 0
         if gpus == "8":
-            assert float(anchored) == pytest.approx(calibration_table()[*names, 8].rate, abs=0.01)
+            assert float(anchored) == pytest.approx(
+                calibration_table()[*names, 8].throughput, abs=0.01
+            )
     assert made.scores["fitted to them"].mean < 0.03
     assert all(finding.holds for finding in findings(INITIAL))
     assert len(list(published_results(INITIAL))) == 14

@@ -7,7 +7,7 @@ from rich.console import Console
 
 from bench.commands.run.tables import verdicts_table
 from bench.harness.judge import Decision, Verdict
-from bench.output.numbers import number, short
+from bench.output.numbers import format_short, number
 
 
 def test_numbers_are_short_and_nan_is_a_dash():
@@ -29,11 +29,11 @@ def test_numbers_are_short_and_nan_is_a_dash():
     ],
 )
 def test_three_digits_are_shown_and_no_exponents_of_large_numbers(value, text):
-    assert short(value) == text
+    assert format_short(value) == text
 
 
 def test_values_are_scaled_by_their_unit():
-    assert short(0.0123, 1e-3) == "12.3"
+    assert format_short(0.0123, 1e-3) == "12.3"
 
 
 @pytest.mark.parametrize("width", [60, 80, 100])

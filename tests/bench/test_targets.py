@@ -7,12 +7,12 @@ import pytest
 
 from bench.harness.jobs import Job, Outcome
 from bench.harness.targets import common_target, cost_to_target
-from bench.harness.variants import parse_entry
+from bench.harness.variants import parse_spec
 from mpiddl.problems import problem
 from mpiddl.runtime.record import COLUMNS, Curve
 from mpiddl.train import Run
 
-BSP, OTHER = parse_entry("bsp"), parse_entry("sign")
+BSP, OTHER = parse_spec("bsp"), parse_spec("sign")
 
 
 def outcome(losses, seconds=1.0, nbytes=10.0, name="iso") -> Outcome:
@@ -37,7 +37,7 @@ def test_the_target_is_what_bsp_reaches_after_half_of_its_rounds():
 
 def test_without_bsp_the_best_variant_sets_the_target():
     worse, better = outcome([9, 8, 7]), outcome([9, 4, 3])
-    assert common_target(None, {OTHER: [worse], parse_entry("top-k"): [better]}).value == 4.0
+    assert common_target(None, {OTHER: [worse], parse_spec("top-k"): [better]}).value == 4.0
 
 
 def test_an_explicit_target_is_used():

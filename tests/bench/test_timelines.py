@@ -8,7 +8,7 @@ from itertools import pairwise
 
 import pytest
 
-from bench.harness.timelines import simulated
+from bench.harness.timelines import simulated_timeline
 from bench.harness.timelines.bars import STEPS, Timeline
 from bench.harness.timelines.model import schedule_runs
 from bench.html.timelines import section
@@ -21,7 +21,9 @@ NETWORK = NETWORKS["10gbe"].network
 
 @pytest.fixture(scope="module")
 def found():
-    return {name: simulated(name, run, NETWORK) for name, run in schedule_runs(NETWORK).items()}
+    return {
+        name: simulated_timeline(name, run, NETWORK) for name, run in schedule_runs(NETWORK).items()
+    }
 
 
 def faults(one: Timeline) -> set[str]:
@@ -49,9 +51,11 @@ def test_every_schedule_has_a_consistent_timeline(found):
     run = schedule_runs(NETWORK)["whole"]
     for one in found.values():
         assert not faults(one), one.schedule
-        assert one.step >= run.compute
-        assert one.exposed == pytest.approx(1 - run.compute / one.step, abs=0.06)  # a cold start
-    assert max(found.values(), key=lambda one: one.step).schedule == "whole"
+        assert one.step_seconds >= run.compute_seconds
+        assert one.wait_fraction == pytest.approx(
+            1 - run.compute_seconds / one.step_seconds, abs=0.06
+        )  # a cold start
+    assert max(found.values(), key=lambda one: one.step_seconds).schedule == "whole"
 
 
 def test_an_inconsistent_timeline_is_detected(found):
@@ -68,5 +72,7 @@ def test_timelines_are_drawn_from_their_file(found):
     assert read == list(found.values())
     ((_, _, drawn),) = section([*read, *(replace(one, backend="mpi") for one in read)])
     assert drawn.count("<figure") == 2 * len(found)
-    places = [drawn.index(f"<b>{name}</b>") for name in sorted(found, key=lambda n: found[n].step)]
+    places = [
+        drawn.index(f"<b>{name}</b>") for name in sorted(found, key=lambda n: found[n].step_seconds)
+    ]
     assert places == sorted(places)  # the quickest first

@@ -27,7 +27,7 @@ PASSES = {"forward 0", "backward 0"}  # of a layer
 
 
 def traced(line, **options):
-    run = Run(Variant.parse(LINES[line]), problem("spec", 4), clocks=3, **options)
+    run = Run(Variant.parse(LINES[line]), problem("spec", 4), rounds=3, **options)
     spans = []
     simulate_curve(run, NETWORK, spans)
     return run, spans
@@ -57,7 +57,7 @@ def faults(trace) -> list[str]:
 
 @pytest.mark.parametrize("line", LINES)
 def test_a_trace_has_the_documented_format(tmp_path, line):
-    run, spans = traced(line, compute=1e-4)
+    run, spans = traced(line, compute_seconds=1e-4)
     path = tmp_path / "trace.json"
     write_trace(path, spans, run)
     trace = json.loads(path.read_text("utf-8"), parse_constant=pytest.fail)
@@ -71,7 +71,7 @@ def test_a_trace_has_the_documented_format(tmp_path, line):
 
 
 def test_an_invalid_trace_is_detected():
-    run, spans = traced("both", compute=1e-4)
+    run, spans = traced("both", compute_seconds=1e-4)
     good = list(events(spans, run))
     assert not faults({"traceEvents": good})
     complete = next(event for event in good if event["ph"] == "X")
@@ -81,7 +81,7 @@ def test_an_invalid_trace_is_detected():
 
 
 def names(line, pid):
-    run, spans = traced(line, compute=1e-4)
+    run, spans = traced(line, compute_seconds=1e-4)
     return {
         event["name"] for event in events(spans, run) if event["ph"] == "X" and event["pid"] == pid
     }

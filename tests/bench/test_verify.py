@@ -12,9 +12,9 @@ from rich.console import Console
 
 from bench.commands.verify import _comparison_lines, _jobs, _judge, _read, _specs, execution
 from bench.commands.verify.caching import with_cached_decoding
-from bench.commands.verify.report import Entry, report, table
+from bench.commands.verify.report import TheoremRow, report, table
 from bench.commands.verify.runs import build, to_trajectory
-from bench.commands.verify.spec import Spec
+from bench.commands.verify.spec import TrialSpec
 from bench.commands.verify.stacking import separable
 from bench.harness.jobs import Job, timing_dependent
 from mpiddl.compression.direct import CompressorState
@@ -27,7 +27,7 @@ from mpiddl.problems import problem
 from mpiddl.problems.nonconvex import NonConvex
 from mpiddl.train import Run
 from mpiddl.variant import Variant
-from theory.empirical.measured import Stage
+from theory.empirical.measured import CheckResult
 from theory.empirical.suite import TRIALS
 from theory.report import TrialResult
 
@@ -44,7 +44,7 @@ def covering_trials(specs):
     """Yield the shortest trials that cover all settings; `make verify-theory` runs all."""
     known = set()
     for index, spec in sorted(specs.items(), key=lambda item: item[1].n * item[1].T):
-        values = {field.name: getattr(spec, field.name) for field in fields(Spec)}
+        values = {field.name: getattr(spec, field.name) for field in fields(TrialSpec)}
         values |= {"options": None, "topology": spec.topology.partition(",")[0]}
         parts = {
             (name, value if isinstance(value, str) or value in (None, 0, 1, 2) else "more")
@@ -109,7 +109,7 @@ def test_every_theorem_has_trials_and_every_trial_can_be_built():
         run = build(spec, 0)
         run.check(spec.ranks)
         one_by_one = run.variant.architecture.has_servers or spec.gossip == "pairs"
-        assert (sum(run.worker_rounds) if one_by_one else run.clocks) * spec.H >= spec.T
+        assert (sum(run.worker_rounds) if one_by_one else run.rounds) * spec.H >= spec.T
 
 
 def test_trials_run_the_components_of_the_library():
@@ -139,7 +139,7 @@ def test_a_pairwise_trial_detects_a_partner_that_does_not_average(simulated, mon
 
 
 def test_a_diverged_trial_fails(simulated):
-    specs = {RUN: (replace(SPECS[RUN][0], problem="iso", options={}, gam=1e200, T=4), 2)}
+    specs = {RUN: (replace(SPECS[RUN][0], problem="iso", options={}, lr=1e200, T=4), 2)}
     (tried,) = _judge(specs, simulated(_jobs(specs, 0)))
     assert not tried.ok
     assert [stage.name for stage in tried.stages] == ["divergence"]
@@ -147,8 +147,8 @@ def test_a_diverged_trial_fails(simulated):
 
 def same_alone_and_stacked(simulated, indices):
     specs = {index: (SPECS[index][0], 2) for index in indices}
-    jobs = [replace(job, run=replace(job.run, clocks=4)) for job in _jobs(specs, 0)]
-    plan = execution.Plan(specs, jobs)
+    jobs = [replace(job, run=replace(job.run, rounds=4)) for job in _jobs(specs, 0)]
+    plan = execution.MergedJobs(specs, jobs)
     assert len(plan.jobs) < len(jobs)
     alone, together = simulated(jobs), plan.outcomes(simulated(plan.jobs))
     return all(
@@ -171,7 +171,7 @@ def test_stacking_leaves_every_trace_bitwise_unchanged(simulated, theorem):
 @pytest.mark.parametrize("compressor", ["topk", "randk", "qsgd"])
 def test_caching_leaves_a_run_bitwise_unchanged(simulated, compressor):
     spec = next(spec for spec, _ in SPECS.values() if spec.compressor == compressor)
-    run = replace(build(replace(spec, start="common"), 1), clocks=4)
+    run = replace(build(replace(spec, initialization="common"), 1), rounds=4)
     plain = replace(run, problem=problem(spec.problem, spec.n, 1, **spec.options))
     found = simulated([Job(0, plain), Job(1, run), Job(2, with_cached_decoding(run))])
     assert len({outcome.curve["loss"].tobytes() for outcome in found.values()}) == 1
@@ -195,14 +195,14 @@ def test_every_trial_runs_under_mpi_with_all_seeds_if_timing_dependent():
 
 def test_the_report_keeps_the_stored_keys_of_a_trial():
     trial = next(one for one in TRIALS if one.control)
-    (stored,) = Entry("", None, [TrialResult(trial, (), None)]).as_dict()["mpi"]["controls"]
+    (stored,) = TheoremRow("", None, [TrialResult(trial, (), None)]).as_dict()["mpi"]["controls"]
     assert {"after", "late", "order", "pace"} <= stored["trial"].keys()
     assert stored["trial"]["control"].keys() == {"what", "fails", "run"}
 
 
 def test_a_spec_holds_only_plain_values():
     for spec, _ in SPECS.values():
-        for field in fields(Spec):
+        for field in fields(TrialSpec):
             value = getattr(spec, field.name)
             assert isinstance(value, int | float | str | dict | type(None)), field.name
 
@@ -225,10 +225,10 @@ def test_a_decaying_step_size_must_be_applied_before_error_feedback(simulated):
     for variant in (inside, outside):
         run = Run(variant, problem("nc", 4, 0), 20)
         (outcome,) = simulated([Job(0, run, traced=True)]).values()
-        x = np.vstack((outcome.traces[0].y, outcome.traces[0].x))
-        g = np.mean([trace.g for trace in outcome.traces], axis=0)
+        x = np.vstack((outcome.traces[0].query_points, outcome.traces[0].final_model))
+        g = np.mean([trace.gradients for trace in outcome.traces], axis=0)
         if variant is inside:
-            e = np.mean([trace.e for trace in outcome.traces], axis=0)
+            e = np.mean([trace.residuals for trace in outcome.traces], axis=0)
         else:
             decoded = np.mean([trace.decompressed for trace in outcome.traces], axis=0)
             e = steps[:, None] * np.vstack((0 * x[0], np.cumsum(g - decoded, axis=0)))
@@ -240,9 +240,9 @@ def test_a_decaying_step_size_must_be_applied_before_error_feedback(simulated):
 def test_unknown_components_are_refused():
     spec, _ = SPECS[CHOSEN[0]]
     for change in ({"compressor": "morse"}, {"topology": "knot"}, {"problem": "none"}):
-        values = {field.name: getattr(spec, field.name) for field in fields(Spec)} | change
+        values = {field.name: getattr(spec, field.name) for field in fields(TrialSpec)} | change
         with pytest.raises(ConfigurationError):
-            build(Spec(**values), 0).check(spec.ranks)
+            build(TrialSpec(**values), 0).check(spec.ranks)
 
 
 def test_arrays_have_the_shapes_of_the_theory_and_start_without_consensus(simulated):
@@ -250,10 +250,10 @@ def test_arrays_have_the_shapes_of_the_theory_and_start_without_consensus(simula
     spec, _ = SPECS[index]
     found = simulated([Job(seed, build(spec, seed), traced=True) for seed in range(2)])
     recorded = to_trajectory(spec, list(found.values()))
-    assert recorded.y.shape == recorded.g.shape == (2, spec.T, spec.n, 10)
-    assert recorded.v.shape == (2, spec.T + 1, 10)
-    assert not recorded.g.any()
-    assert np.ptp(recorded.y[:, 0], axis=1).min() > 0
+    assert recorded.query_points.shape == recorded.gradients.shape == (2, spec.T, spec.n, 10)
+    assert recorded.virtual_iterates.shape == (2, spec.T + 1, 10)
+    assert not recorded.gradients.any()
+    assert np.ptp(recorded.query_points[:, 0], axis=1).min() > 0
 
 
 def test_an_invalid_theory_file_is_named(tmp_path):
@@ -279,7 +279,7 @@ def theory(ok: bool = True) -> dict:
 
 
 def tried(index: int, high: float) -> TrialResult:
-    stages = (Stage("conditions", 0, 0, 0, 0.0), Stage("noise", high, high, high, 1.0))
+    stages = (CheckResult("conditions", 0, 0, 0, 0.0), CheckResult("noise", high, high, high, 1.0))
     return TrialResult(TRIALS[index], stages, None)
 
 
@@ -298,7 +298,7 @@ CONTROL = next(index for (name, what), index in KINDS.items() if name == "bsp-no
     ],
 )
 def test_an_entry_lists_its_failures(on_paper, run, control, problems):
-    entry = Entry("bsp-nonconvex", on_paper, [tried(RUN, run), tried(CONTROL, control)])
+    entry = TheoremRow("bsp-nonconvex", on_paper, [tried(RUN, run), tried(CONTROL, control)])
     assert len(entry.failures) == problems
     assert entry.as_dict()["ok"] is not bool(problems)
     console = Console(width=110, file=open("/dev/null", "w"), record=True)

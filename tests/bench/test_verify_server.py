@@ -12,7 +12,7 @@ from bench.commands.verify import _judge, _specs
 from bench.commands.verify.runs import build, to_trajectory
 from bench.harness.jobs import Job
 from mpiddl.errors import ConfigurationError
-from mpiddl.event_log import FIELDS
+from mpiddl.event_log import EVENT_FIELDS
 from tests.bench.test_verify import covering_trials
 from theory.dynamics.delayed import arrival_schedules
 from theory.empirical.suite import TRIALS
@@ -45,10 +45,14 @@ def test_a_trial_passes_all_stages_and_a_control_fails_its_own(simulated, index)
 @pytest.mark.parametrize("pace", ["random", "slow"])
 def test_the_arrival_order_matches_the_theory(simulated, staleness, pace):
     """Compared until the first worker finishes, since in the theory it would continue."""
-    trial = replace(TRIALS[next(iter(SPECS))].executed(), staleness=staleness, speeds=pace, seeds=1)
+    trial = replace(
+        TRIALS[next(iter(SPECS))].with_fault(), staleness=staleness, speeds=pace, seeds=1
+    )
     spec = replace(SPECS[next(iter(SPECS))], n=trial.n, staleness=staleness, speeds=pace)
     (run,), (plan,) = make(simulated, spec, seeds=1), arrival_schedules(trial)
-    worker, clock, delay = (run.event_log[:, FIELDS.index(x)] for x in ("worker", "clock", "delay"))
+    worker, clock, delay = (
+        run.event_log[:, EVENT_FIELDS.index(x)] for x in ("worker", "clock", "delay")
+    )
     known = int(np.argmax(clock == clock.max()))
     assert known > spec.T / 10
     np.testing.assert_array_equal(worker[:known], plan.worker[:known])
@@ -58,12 +62,14 @@ def test_the_arrival_order_matches_the_theory(simulated, staleness, pace):
 def test_workers_read_delayed_server_models(simulated):
     index, spec = next(iter(SPECS.items()))
     recorded = to_trajectory(spec, make(simulated, spec, seeds=2))
-    assert recorded.y.shape == recorded.g.shape == (2, spec.T, 1, 10)
-    assert recorded.v.shape == (2, spec.T + 1, 10)
+    assert recorded.query_points.shape == recorded.gradients.shape == (2, spec.T, 1, 10)
+    assert recorded.virtual_iterates.shape == (2, spec.T + 1, 10)
     read = np.arange(spec.T) - recorded.delays
-    then = np.take_along_axis(recorded.v, read[:, :, None], axis=1)
-    np.testing.assert_array_equal(recorded.y[:, :, 0], then)
-    assert not np.array_equal(recorded.y[:, :, 0], recorded.v[:, :-1]), "delays are not all 0"
+    then = np.take_along_axis(recorded.virtual_iterates, read[:, :, None], axis=1)
+    np.testing.assert_array_equal(recorded.query_points[:, :, 0], then)
+    assert not np.array_equal(recorded.query_points[:, :, 0], recorded.virtual_iterates[:, :-1]), (
+        "delays are not all 0"
+    )
 
 
 def test_steps_must_divide_evenly_among_workers():

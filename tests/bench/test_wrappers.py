@@ -19,7 +19,7 @@ LINES = [
 
 @pytest.mark.parametrize("line", LINES)
 def test_tracing_does_not_change_a_run(simulated, line):
-    run = Run(Variant.parse(line), problem("nc", 4, 5, zeta2=1.0), 6, every=2)
+    run = Run(Variant.parse(line), problem("nc", 4, 5, zeta2=1.0), 6, eval_every=2)
     found = simulated([Job("plain", run), Job("watched", run, traced=True)])
     assert found["plain"].curve == found["watched"].curve
     assert found["plain"].sent == found["watched"].sent
@@ -29,12 +29,15 @@ def test_tracing_does_not_change_a_run(simulated, line):
 def test_traced_gradients_reproduce_the_mean_model(simulated, line):
     run = Run(Variant.parse(line), problem("nc", 4, 5, zeta2=1.0), 6)
     traces = simulated([Job("it", run, traced=True)])["it"].traces
-    y, g = (np.mean([getattr(t, name) for t in traces], axis=0) for name in ("y", "g"))
-    v = np.vstack((y, np.mean([t.x for t in traces], axis=0)))
+    y, g = (
+        np.mean([getattr(t, name) for t in traces], axis=0)
+        for name in ("query_points", "gradients")
+    )
+    v = np.vstack((y, np.mean([t.final_model for t in traces], axis=0)))
     if "ef+" in line:
-        v -= np.mean([t.e for t in traces], axis=0)
+        v -= np.mean([t.residuals for t in traces], axis=0)
     assert np.allclose(np.diff(v, axis=0), -0.1 * g, atol=1e-14)
-    assert all((t.e is None) is ("ef+" not in line) for t in traces)
+    assert all((t.residuals is None) is ("ef+" not in line) for t in traces)
 
 
 @pytest.mark.parametrize(
@@ -46,11 +49,11 @@ def test_decompressed_messages_reproduce_the_model(simulated, compressor):
     found = simulated([Job("plain", run), Job("watched", run, traced=True)])
     assert found["plain"].curve == found["watched"].curve
     traces = found["watched"].traces
-    x = np.vstack((traces[0].y, traces[0].x))
+    x = np.vstack((traces[0].query_points, traces[0].final_model))
     decoded = np.mean([t.decompressed for t in traces], axis=0)
     assert np.allclose(np.diff(x, axis=0), -0.1 * decoded, atol=1e-14)
-    assert not np.allclose(decoded, np.mean([t.g for t in traces], axis=0))
-    assert all(t.e is None for t in traces)
+    assert not np.allclose(decoded, np.mean([t.gradients for t in traces], axis=0))
+    assert all(t.residuals is None for t in traces)
 
 
 def test_a_wrapper_delegates_to_its_problem():
@@ -66,7 +69,7 @@ def test_a_wrapper_delegates_to_its_problem():
 def test_scattered_workers_keep_their_mean_and_approach_consensus():
     objective = PureAveraging(problem("iso", 5, 2))
     variant = Variant.parse("bsp / gossip:ring / identity / whole / sgd:1")
-    results = simulate(Run(variant, objective, 30, every=1))
+    results = simulate(Run(variant, objective, 30, eval_every=1))
     start = objective.start() - np.mean([objective.batch(i, 0) for i in range(5)], axis=0)
     assert np.mean([result.x for result in results], axis=0) == pytest.approx(start)
     apart = results[0].curve["consensus2"][1:]

@@ -14,8 +14,8 @@ from bench.harness.jobs import exposed_fraction
 from bench.harness.timelines.bars import Timeline, TracingCommunicator, timeline
 from bench.harness.timelines.model import WORKERS, schedule_runs
 from mpiddl.comm.engine import Engine
-from mpiddl.comm.simulated import Network, Span, World
-from mpiddl.train import Run, program
+from mpiddl.comm.simulated import Network, Simulator, Span
+from mpiddl.train import Run, rank_program
 
 if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator
@@ -33,7 +33,9 @@ def timelines(comm: MPICommunicator, network: Network) -> list[Timeline]:
     """
     results: list[Timeline] = []
     if comm.rank == 0:
-        results += (simulated(name, run, network) for name, run in schedule_runs(network).items())
+        results += (
+            simulated_timeline(name, run, network) for name, run in schedule_runs(network).items()
+        )
     if comm.size < WORKERS:
         return results
     comm.rendezvous()
@@ -45,11 +47,11 @@ def timelines(comm: MPICommunicator, network: Network) -> list[Timeline]:
     return results
 
 
-def simulated(name: str, run: Run, network: Network) -> Timeline:
+def simulated_timeline(name: str, run: Run, network: Network) -> Timeline:
     """Return the simulated timeline of `run`."""
     spans: list[Span] = []
-    results = World(run.ranks, network, trace=spans).run(partial(program, run))
-    exposed = exposed_fraction((one.exposed, one.train_seconds) for one in results)
+    results = Simulator(run.ranks, network, trace=spans).run(partial(rank_program, run))
+    exposed = exposed_fraction((one.exposed_seconds, one.train_seconds) for one in results)
     return timeline(name, run, "simulator", spans, exposed)
 
 
@@ -57,8 +59,8 @@ def _timeline_under_mpi(name: str, run: Run, comm: MPICommunicator) -> Iterator[
     """Run under MPI; yield the timeline on rank 0."""
     traced = TracingCommunicator(comm)
     engine = Engine(traced)
-    result = engine.run(program(run, traced, engine))
-    gathered = comm.gather((traced.spans, (result.exposed, result.train_seconds)))
+    result = engine.run(rank_program(run, traced, engine))
+    gathered = comm.gather((traced.spans, (result.exposed_seconds, result.train_seconds)))
     if gathered is not None:
         spans = [span for rank_spans, _ in gathered for span in rank_spans]
         yield timeline(name, run, "mpi", spans, exposed_fraction(times for _, times in gathered))

@@ -18,7 +18,7 @@ from typing import Any
 from mpiddl.arrays import Array
 from mpiddl.comm import Request
 from mpiddl.comm.simulated import Span
-from mpiddl.layout import Plan
+from mpiddl.layout import BucketPlan
 from mpiddl.train import Run
 
 STEPS = 2  # number of steps shown
@@ -41,15 +41,17 @@ class Timeline:
     """The activity of all workers under one schedule; an entry of timelines.json."""
 
     schedule: str  # its name
-    line: str  # the schedule in variant syntax, with its parameters
+    schedule_text: str  # in variant syntax, with its parameters
     backend: str  # "simulator" or "mpi"
-    step: float  # seconds
-    exposed: float  # fraction of the time that workers waited for communication
+    step_seconds: float
+    wait_fraction: float  # of the time, for communication
     sizes: list[int]  # entries per layer
     workers: list[list[Bar]]  # in seconds from the start of each worker's first step shown
 
 
-def timeline(name: str, run: Run, backend: str, spans: Sequence[Span], exposed: float) -> Timeline:
+def timeline(
+    name: str, run: Run, backend: str, spans: Sequence[Span], wait_fraction: float
+) -> Timeline:
     """Return the timeline of `run`, given all its `spans`."""
     plan = run.variant.plan(run.problem)
     ordered = sorted(spans, key=lambda span: span.start)
@@ -62,7 +64,7 @@ def timeline(name: str, run: Run, backend: str, spans: Sequence[Span], exposed: 
         bars = [*_compute_bars(row), *_message_bars(row, plan, seconds * MERGE_GAP)]
         shown.append(list(_clip_bars(bars, step_starts[first], seconds)))
     sizes = [*run.problem.layout.sizes]
-    return Timeline(name, str(run.variant.schedule), backend, seconds, exposed, sizes, shown)
+    return Timeline(name, str(run.variant.schedule), backend, seconds, wait_fraction, sizes, shown)
 
 
 def _typical_step(starts: Sequence[float]) -> int:
@@ -74,12 +76,12 @@ def _typical_step(starts: Sequence[float]) -> int:
 
 def _compute_bars(row: Sequence[Span]) -> Iterator[Bar]:
     for span in row:
-        what, _, layer = span.label.partition(" ")
-        if what in ("forward", "backward"):
-            yield Bar(what, int(layer), int(layer), span.start, span.end)
+        phase, _, layer = span.label.partition(" ")
+        if phase in ("forward", "backward"):
+            yield Bar(phase, int(layer), int(layer), span.start, span.end)
 
 
-def _message_bars(row: Sequence[Span], plan: Plan, merge_gap: float) -> Iterator[Bar]:
+def _message_bars(row: Sequence[Span], plan: BucketPlan, merge_gap: float) -> Iterator[Bar]:
     """Yield one worker's messages, merging a bucket's that are under `merge_gap` seconds apart."""
     current, previous = None, -1
     for span in sorted((s for s in row if s.kind == "transfer"), key=lambda span: span.end):

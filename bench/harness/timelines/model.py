@@ -28,20 +28,19 @@ def two_worker_costs(network: Network) -> tuple[float, float]:
 
 
 def schedule_runs(
-    network: Network, latencies: float = TRANSFER_RATIO, work: float = 1.0
+    network: Network, transfer_ratio: float = TRANSFER_RATIO, compute_ratio: float = 1.0
 ) -> Mapping[str, Run]:
     """Return a two-worker run for each schedule name, sized for `network`.
 
-    The transfer time is `latencies` times the total latency of all layers. A gradient takes `work`
-    times as long as one all-reduce of the whole vector.
+    `compute_ratio` is the time of a gradient divided by that of one all-reduce of the whole vector.
     """
     alpha, beta = two_worker_costs(network)
-    entries = latencies * len(SIZES) * alpha / (4 * beta) if beta else MIN_ENTRIES
+    entries = transfer_ratio * len(SIZES) * alpha / (4 * beta) if beta else MIN_ENTRIES
     unit = int(np.clip(entries, MIN_ENTRIES, MAX_ENTRIES)) // sum(SIZES)
     names = tuple(f"layer {number}" for number in range(1, len(SIZES) + 1))
     problem = ConstantGradient(WORKERS, Layout(names, tuple((unit * size,) for size in SIZES)))
     nbytes = 4 * problem.layout.size
-    seconds = work * (nbytes * beta + alpha)
+    seconds = compute_ratio * (nbytes * beta + alpha)
     times = f"{2 * seconds / 3:.3g},alpha={alpha:.3g},beta={beta:.3g}"
     parameters = {
         "fused": f":{nbytes // 4}B",
@@ -52,5 +51,7 @@ def schedule_runs(
     runs = {}
     for name in schedules:
         text = f"bsp / allreduce / identity / {name}{parameters.get(name, '')} / sgd:0.1"
-        runs[name] = Run(Variant.parse(text), problem, ROUNDS, every=ROUNDS, compute=seconds)
+        runs[name] = Run(
+            Variant.parse(text), problem, ROUNDS, eval_every=ROUNDS, compute_seconds=seconds
+        )
     return runs
