@@ -44,10 +44,10 @@ from mpiddl.architecture.replay import require_choices
 from mpiddl.arrays import Array
 from mpiddl.comm import Communicator
 from mpiddl.comm.engine import Engine
-from mpiddl.compression import Channel, ChannelState, Key, open_state
+from mpiddl.compression import Channel, ChannelState, MessageKey, open_state
 from mpiddl.event_log import RecorderProtocol, ReplayOrder
 from mpiddl.optim import Optimizers
-from mpiddl.registry import Described, Registry
+from mpiddl.registry import ComponentSpec, Registry
 from mpiddl.replica import BucketState, Exchange
 from mpiddl.synchronization import Synchronization
 
@@ -60,14 +60,8 @@ class ExchangeContext:
 
     Parameters
     ----------
-    bucket : BucketState
-        The bucket's vectors (b,) and optimizers.
-    channel : Channel
-        The compression applied to workers' messages.
     key : Key
         Seed, rank, bucket and layer shapes of the messages sent here.
-    sync : Synchronization
-        The communication period and the staleness bound.
     recorder : RecorderProtocol
         Records server shards and events.
     round_limits : sequence of int
@@ -79,7 +73,7 @@ class ExchangeContext:
     engine: Engine
     bucket: BucketState
     channel: Channel
-    key: Key
+    key: MessageKey
     sync: Synchronization
     recorder: RecorderProtocol
     round_limits: Sequence[int] = ()
@@ -150,7 +144,7 @@ class Architecture(Protocol):
         """Return the exchange of one bucket on one rank."""
 
 
-class ServerlessArchitecture(Described):
+class ServerlessArchitecture(ComponentSpec):
     """Base class for architectures without servers."""
 
     servers: ClassVar[int] = 0

@@ -4,8 +4,8 @@ Source  Patarasuk & Yuan, "Bandwidth optimal all-reduce algorithms for clusters 
         J. Parallel Distrib. Comput., 2009 (as the architecture of S-SGD)
 Paper   D_i = update of worker i in round t;   mean = (1/n) sum_j D_j;   x <- outer(x, mean)
 Notation
-        D_i: `bucket.delta`, compressed: a gradient, or anchor - x with an inner optimizer
-        x: `bucket.anchor`, then copied to `bucket.x`
+        D_i: `bucket.delta`, compressed: a gradient, or synced_x - x with an inner optimizer
+        x: `bucket.synced_x`, then copied to `bucket.x`
 Cost    one all-reduce for summable payloads; otherwise one all-gather, decoded on every rank, or
         a reduce-scatter and an all-gather of shards (scatter.py)
 Differs from the paper: gathered payloads are summed in rank order, so replicas are bitwise
@@ -31,19 +31,19 @@ from math import isfinite
 from typing import ClassVar, NamedTuple
 
 from mpiddl.architecture import ExchangeContext, ServerlessArchitecture, architectures
-from mpiddl.architecture.eager import EagerExchange, require_rounds
+from mpiddl.architecture.eager import EagerExchange, require_eager_replay
 from mpiddl.architecture.means import Averager, PendingMean
-from mpiddl.architecture.scatter import reduction, require_scatter
+from mpiddl.architecture.scatter import reduce_mode, require_scatter
 from mpiddl.arrays import Array
 from mpiddl.comm import Request
-from mpiddl.comm.collectives import allgathers, collective, prepare
+from mpiddl.comm.collectives import allgathers, parse_allreduce, prepare
 from mpiddl.comm.collectives.auto import PersistentMean
 from mpiddl.comm.collectives.native import require_tags
 from mpiddl.comm.engine import Wait
 from mpiddl.compression import Channel
 from mpiddl.errors import ConfigurationError
 from mpiddl.event_log import ReplayOrder
-from mpiddl.optim import Optimizers, Pair
+from mpiddl.optim import InnerOuterPair, Optimizers
 from mpiddl.replica import Exchange
 from mpiddl.synchronization import Synchronization
 
@@ -70,27 +70,27 @@ class AllReduceExchange(Exchange):
         # earlier rounds, completed by `drain`: the round, its mean and the reference after it
         self.drained: deque[tuple[int, Array, Array]] = deque()
 
-    def push(self, clock: int, finite: bool) -> None:
+    def push(self, clock: int, is_finite: bool, /) -> None:
         """Start the mean of this round: an all-reduce, or an all-gather if not summable."""
-        pending, request = self.averager.start(self.bucket.delta, finite, self.engine, clock)
+        pending, request = self.averager.start(self.bucket.delta, is_finite, self.engine, clock)
         self.in_flight.append(_Round(clock, pending, request))
 
     def wait_for_push(self) -> Generator[Wait, None, None]:
         """Wait for the collective of the last mean."""
         yield self.in_flight[-1].request
 
-    def pull(self, at_least: int) -> Generator[Wait, None, None]:
-        """Wait for and apply exactly the means of rounds <= `at_least`."""
-        while self.drained and self.drained[0][0] <= at_least:
+    def pull(self, through_round: int, /) -> Generator[Wait, None, None]:
+        """Wait for and apply exactly the means of rounds <= `through_round`."""
+        while self.drained and self.drained[0][0] <= through_round:
             clock, direction, reference = self.drained.popleft()
             self._reference()[...] = reference
-            self.bucket.outer.apply(self.bucket.anchor, direction, clock)
-        while self.in_flight and self.in_flight[0].clock <= at_least:
+            self.bucket.outer.apply(self.bucket.synced_x, direction, clock)
+        while self.in_flight and self.in_flight[0].clock <= through_round:
             clock, pending, request = self.in_flight.popleft()
             yield request
             direction = yield from pending.decode()
-            self.bucket.outer.apply(self.bucket.anchor, direction, clock)
-        self.bucket.x[...] = self.bucket.anchor
+            self.bucket.outer.apply(self.bucket.synced_x, direction, clock)
+        self.bucket.x[...] = self.bucket.synced_x
 
     def flush(self) -> Generator[Wait, None, None]:
         """Drain the pipeline."""
@@ -157,7 +157,7 @@ def require_eager(
             f"{size}"
         )
     require_tags(getattr(architecture, "collective", ""))
-    if isinstance(optimizers.outer, Pair):
+    if isinstance(optimizers.outer, InnerOuterPair):
         raise ConfigurationError(
             f"{optimizers.outer} requires local steps and synchronizations to alternate, but with "
             "a partial quorum rounds complete at any time: use quorum=all"
@@ -200,16 +200,16 @@ class AllReduce(ServerlessArchitecture):
     global_mean: ClassVar[bool] = True
 
     def __post_init__(self) -> None:
-        collective(str(self.collective))  # raises for an unknown name
+        parse_allreduce(str(self.collective))  # raises if unknown
         allgathers[str(self.gather)]
         quorum_size(self.quorum, 1)
-        reduction(self.reduce, self.collective)
+        reduce_mode(self.reduce, self.collective)
 
     def check(
         self, channel: Channel, optimizers: Optimizers, sync: Synchronization, size: int
     ) -> None:
         """Validate the group size, and the quorum and compressor against `sync`."""
-        collective(self.collective, size)
+        parse_allreduce(self.collective, size)
         if self.reduce == "scatter":
             require_scatter(channel.compressor)
         if self.quorum != "all":
@@ -243,17 +243,17 @@ class AllReduce(ServerlessArchitecture):
         sync: Synchronization,
     ) -> None:
         """Check that the rounds and pulls of the replay order are feasible."""
-        require_rounds(replay_order, len(spans), clocks, sync.required_round)
+        require_eager_replay(replay_order, len(spans), clocks, sync.required_round)
 
     def open(self, context: ExchangeContext) -> Exchange:
         """Return the exchange of one bucket."""
         depth = 1 + int(context.sync.staleness) if self.quorum == "all" else 1
         prepare(self.collective, context.comm)
-        collectives = collective(self.collective), allgathers[self.gather]
-        form = reduction(self.reduce, self.collective)
+        collectives = parse_allreduce(self.collective), allgathers[self.gather]
+        mode = reduce_mode(self.reduce, self.collective)
         # Without staleness, the update is not needed between its encoding and the next step.
         out = None if context.sync.staleness else context.bucket.delta
-        averager = Averager(context, *collectives, depth, form, warn=not self.reduce, out=out)
+        averager = Averager(context, *collectives, depth, mode, warn=not self.reduce, out=out)
         if self.quorum == "all":
             if self.collective == "auto":
                 averager.persist(context.channel)

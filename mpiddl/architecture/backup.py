@@ -25,7 +25,7 @@ from mpiddl.architecture import ExchangeContext
 from mpiddl.architecture.replay import REMEDY
 from mpiddl.architecture.server import SequentialServer, Server, Shard
 from mpiddl.architecture.worker import ShardClient
-from mpiddl.arrays import Array, finite, namespace, on_host
+from mpiddl.arrays import Array, all_finite, namespace, on_host
 from mpiddl.comm import Request
 from mpiddl.compression import Channel
 from mpiddl.errors import ConfigurationError
@@ -54,7 +54,7 @@ class BackupClient(ShardClient):
         if self.awaits_reply:
             self.send(self.late_update, finite)
 
-    def closed(self, clock: int) -> bool:
+    def is_round_closed(self, clock: int) -> bool:
         """Return whether round `clock` is known to have closed."""
         return self.round >= clock
 
@@ -64,7 +64,7 @@ class BackupClient(ShardClient):
         self.late_update[...] = 0
 
     def receive(self) -> None:
-        """Set the anchor to the reply, if any, and keep the update if it was rejected."""
+        """Set `synced_x` to the reply, if any, and keep the update if it was rejected."""
         if not self.awaits_reply:
             return
         self.awaits_reply = False
@@ -103,7 +103,7 @@ class BackupServer(SequentialServer):
         clock = self.replied_round[worker] + 1
         row = self.record_push(worker, clock, self.round - clock, push.nbytes)
         if clock < self.round:
-            if not finite(self.decode_push(worker, push.nbytes)):
+            if not all_finite(self.decode_push(worker, push.nbytes)):
                 self.x[...] = nan
             self._reply(worker, row, push, False)
             return
@@ -112,7 +112,7 @@ class BackupServer(SequentialServer):
 
     def limits_changed(self) -> None:
         """Close the round if enough of the active workers have joined it."""
-        active = sum(self.round < end for end in self.context.round_limits)
+        active = sum(self.round < total for total in self.context.round_limits)
         if len(self.round_pushes) >= max(1, active - self.backups):
             self._close()
 
@@ -126,7 +126,7 @@ class BackupServer(SequentialServer):
         pushes, self.round_pushes = self.round_pushes, {}
         for worker, (row, push) in pushes.items():
             self._reply(worker, row, push, True)
-        self.record_shard(sum(min(self.round, end) for end in self.clocks))
+        self.record_shard(sum(min(self.round, total) for total in self.clocks))
 
     def _reply(self, worker: int, row: list[int], push: Request, accepted: bool) -> None:
         self.replied_round[worker] = self.round - 1
@@ -144,7 +144,7 @@ class BackupServer(SequentialServer):
         push.finish(push.nbytes)
 
 
-def require_rounds(
+def require_backup_replay(
     replay_order: ReplayOrder,
     locations: Iterable[tuple[int, int]],
     clocks: Sequence[int],
@@ -155,7 +155,7 @@ def require_rounds(
     `locations` are the (bucket, server) pairs with a nonempty shard.
     """
     orders = [replay_order.get(location, ()) for location in locations]
-    if not can_be_followed(orders, clocks, backups):
+    if not is_replayable(orders, clocks, backups):
         raise ConfigurationError(
             f"the replay order is not valid for {backups} backup workers and round counts "
             f"{tuple(clocks)}: {REMEDY}"
@@ -184,7 +184,7 @@ class _DryRunServer:
         answered = {worker}
         if self.replied_round[worker] + 1 == self.round:
             self.round_pushes.add(worker)
-            active = sum(self.round < end for end in self.clocks)
+            active = sum(self.round < total for total in self.clocks)
             if len(self.round_pushes) < max(1, active - self.backups):
                 return
             answered, self.round_pushes = self.round_pushes, set()
@@ -193,7 +193,7 @@ class _DryRunServer:
             self.replied_round[each] = self.round - 1
 
 
-def can_be_followed(orders: Sequence[Sequence[int]], clocks: Sequence[int], backups: int) -> bool:
+def is_replayable(orders: Sequence[Sequence[int]], clocks: Sequence[int], backups: int) -> bool:
     """Return whether every worker finishes if each server processes pushes in its own order."""
     servers = [_DryRunServer(order, clocks, backups) for order in orders]
     current = [0] * len(clocks)  # the round each worker is pushing
@@ -208,5 +208,5 @@ def can_be_followed(orders: Sequence[Sequence[int]], clocks: Sequence[int], back
             replied_round = min(server.replied_round[worker] for server in servers)
             if clock < clocks[worker] and replied_round >= clock:
                 current[worker], progressed = replied_round + 1, True
-    all_finished = all(clock >= end for clock, end in zip(current, clocks, strict=True))
+    all_finished = all(clock >= total for clock, total in zip(current, clocks, strict=True))
     return all_finished and not any(server.remaining for server in servers)

@@ -10,14 +10,14 @@ from mpiddl.synchronization import Synchronization
 LOSSLESS_TOLERANCE = 2.0 ** (-20)
 
 
-def require_models(
+def require_model_exchange(
     architecture: object, channel: Channel, optimizers: Optimizers, *, feedback: bool = False
 ) -> None:
     """Raise ConfigurationError unless the optimizers and the channel support exchanging models.
 
     `feedback` sets whether error feedback on models is allowed.
     """
-    channel.compressor.quality(1)  # rejects compressors without an error bound
+    channel.compressor.error_bound(1)  # raises if there is none
     if optimizers.inner is None:
         raise ConfigurationError(
             f"{architecture} exchanges models, so it requires an inner optimizer: use "
@@ -41,11 +41,11 @@ def require_downlink(down: str) -> None:
             f"differences instead, as in down=diff+{channel.compressor}"
         )
     compressor = channel.compressor
-    compressor.quality(1)  # rejects compressors without an error bound
-    if compressor != compressor.standalone:
+    compressor.error_bound(1)  # raises if there is none
+    if compressor != compressor.without_collectives:
         raise ConfigurationError(
             f"a server compresses independently, but {compressor} requires all ranks: use "
-            f"{compressor.standalone}"
+            f"{compressor.without_collectives}"
         )
 
 
@@ -58,15 +58,15 @@ def require_identity_outer(architecture: object, optimizers: Optimizers) -> None
         )
 
 
-def require_exact(architecture: object, channel: Channel) -> None:
+def require_lossless(architecture: object, channel: Channel) -> None:
     """Raise ConfigurationError unless `channel` is stateless, deterministic and nearly lossless.
 
     The compression error is proportional to the model, so it does not vanish at consensus.
     """
-    quality = channel.compressor.quality(1 << 20)
+    bound = channel.compressor.error_bound(1 << 20)
     exact = str(channel.compressor) == "identity"
     if channel.has_reference or not (
-        exact or isinstance(quality, Contractive) and 1 - quality.delta < LOSSLESS_TOLERANCE
+        exact or isinstance(bound, Contractive) and 1 - bound.delta < LOSSLESS_TOLERANCE
     ):
         raise ConfigurationError(
             f"{architecture} sends each model once to a single neighbour, but {channel} is lossy "
@@ -77,7 +77,7 @@ def require_exact(architecture: object, channel: Channel) -> None:
 REFERENCE_LENGTH = 1 << 20  # vector length at which compressor constants are evaluated
 
 
-def require_stale(architecture: object, sync: Synchronization) -> None:
+def require_staleness(architecture: object, sync: Synchronization) -> None:
     """Raise ConfigurationError if `sync` allows no staleness."""
     if not sync.staleness:
         raise ConfigurationError(
@@ -92,8 +92,8 @@ def require_gradients(architecture: object, channel: Channel, optimizers: Optimi
             f"{architecture} corrects gradients, but with an inner optimizer workers send model "
             f"updates: use none>{optimizers.inner}, or ps"
         )
-    quality = channel.compressor.quality(REFERENCE_LENGTH)
-    if isinstance(quality, Unbiased) and quality.omega and not channel.has_reference:
+    bound = channel.compressor.error_bound(REFERENCE_LENGTH)
+    if isinstance(bound, Unbiased) and bound.omega and not channel.has_reference:
         raise ConfigurationError(
             f"{architecture} squares the received gradients, and the variance of {channel} "
             f"inflates the squares: use identity or diff+{channel}"

@@ -5,16 +5,16 @@ Source  Tang, Lian, Yan, Zhang & Liu, "D2: decentralized training over decentral
 Paper   X_1 = W (X_0 - gam G_0);   X_{t+1} = W (2 X_t - X_{t-1} - gam (G_t - G_{t-1}))
 Notation
         gam G_t: the update `bucket.delta` of round t
-        X_t: `bucket.anchor`, the model at the start of the round
+        X_t: `bucket.synced_x`
         X_t - gam G_t: `bucket.x`
-        X_{t-1} - gam G_{t-1}: `previous` (b,)
+        X_{t-1} - gam G_{t-1}: `previous_x` (b,)
         W: the graph's mixing matrix, damped to (1 - gamma) I + gamma W
 Cost    as gossip, plus one vector (b,)
 Quality data heterogeneity (zeta) does not prevent consensus; requires lambda_min(W) > -1/3
 Differs from the paper: the default gamma gives (I + W) / 2, which is valid for any W. The mixed
-vector is X_t - gam G_t + (X_t - previous), equal to the paper's. Updates are stored instead of
+vector is X_t - gam G_t + (X_t - previous_x), equal to the paper's. Updates are stored instead of
 gradients, so the step size may vary slowly. Rounding errors accumulate in the mean of
-`X_t - previous`, so float32 runs stall where gradient tracking (tracking.py) does not.
+`X_t - previous_x`, so float32 runs stall where gradient tracking (tracking.py) does not.
 """
 
 from dataclasses import dataclass
@@ -22,9 +22,9 @@ from dataclasses import dataclass
 import numpy as np
 
 from mpiddl.architecture import ExchangeContext, architectures
-from mpiddl.architecture.checks import require_identity_outer, require_models
+from mpiddl.architecture.checks import require_identity_outer, require_model_exchange
 from mpiddl.architecture.gossip_exchange import GossipExchange
-from mpiddl.architecture.neighbours import Neighbours
+from mpiddl.architecture.neighbours import GraphArchitecture
 from mpiddl.architecture.weights import check_mixing
 from mpiddl.arrays import Array, namespace
 from mpiddl.compression import Channel
@@ -38,7 +38,7 @@ MIN_EIGENVALUE = -1 / 3 + 0.02  # of W; -1/3 is only marginally stable
 
 @architectures.register("d2")
 @dataclass(frozen=True)
-class D2(Neighbours):
+class D2(GraphArchitecture):
     """Gossip with a correction from the previous step; `gamma` = 1 uses W unchanged."""
 
     gamma: float = 0.5
@@ -53,7 +53,7 @@ class D2(Neighbours):
                 f"{self} corrects for the heterogeneity of a single step, so it does not support "
                 f"local steps: use bsp, or gossip:{self.graph} with {sync}"
             )
-        require_models(self, channel, optimizers)
+        require_model_exchange(self, channel, optimizers)
         require_identity_outer(self, optimizers)
         w = self.matrix(size)
         check_mixing([w], self.graph)
@@ -72,26 +72,26 @@ class D2(Neighbours):
 
     def open(self, context: ExchangeContext) -> Exchange:
         """Return the exchange of one bucket."""
-        return _Exchange(context, [self.matrix(context.comm.size)], self.gamma, adapt_later=False)
+        return _Exchange(context, [self.matrix(context.comm.size)], self.gamma, mix_first=False)
 
 
 class _Exchange(GossipExchange):
-    previous: Array | None = None  # None before the first round
+    previous_x: Array | None = None  # None before the first round
 
     def vector_to_mix(self, finite: bool) -> Array:
         """Return the corrected model (b,) to mix, or the NaN update after divergence."""
         bucket, xp = self.bucket, namespace(self.bucket.x)
         if not finite:
             return bucket.delta
-        if self.previous is None:
-            self.previous, self.corrected = bucket.x.copy(), bucket.x.copy()
+        if self.previous_x is None:
+            self.previous_x, self.corrected = bucket.x.copy(), bucket.x.copy()
             return self.corrected
-        xp.subtract(bucket.anchor, self.previous, out=self.corrected)
+        xp.subtract(bucket.synced_x, self.previous_x, out=self.corrected)
         self.corrected += bucket.x
-        self.previous[...] = bucket.x
+        self.previous_x[...] = bucket.x
         return self.corrected
 
     def restart(self) -> None:
         """Continue as in the first round."""
         super().restart()
-        self.previous = None
+        self.previous_x = None

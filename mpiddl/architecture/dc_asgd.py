@@ -19,7 +19,7 @@ from dataclasses import dataclass, field
 from math import isfinite
 
 from mpiddl.architecture import ExchangeContext, architectures
-from mpiddl.architecture.checks import require_gradients, require_stale
+from mpiddl.architecture.checks import require_gradients, require_staleness
 from mpiddl.architecture.parameter_server import ServerArchitecture
 from mpiddl.architecture.server import AsyncServer, Server, Shard
 from mpiddl.arrays import Array, namespace
@@ -59,7 +59,7 @@ class DelayCompensated(ServerArchitecture):
     ) -> None:
         """Run the checks of `ServerArchitecture`, and require stale gradients."""
         super().check(channel, optimizers, sync, size)
-        require_stale(self, sync)
+        require_staleness(self, sync)
         require_gradients(self, channel, optimizers)
 
     def make_server(self, context: ExchangeContext, shard: Shard, down: Channel) -> Server:
@@ -101,8 +101,8 @@ class _Server(AsyncServer):
         self.mean /= self.scratch
 
     def send_reply(
-        self, worker: int, row: list[int], missing: int, state: ChannelState, payload: Array
+        self, worker: int, row: list[int], staleness: int, state: ChannelState, payload: Array
     ) -> Request:
         """Send the reply, and keep the model that `worker` will decode from it."""
         self.sent_models[worker][...] = state.decompressed()
-        return super().send_reply(worker, row, missing, state, payload)
+        return super().send_reply(worker, row, staleness, state, payload)

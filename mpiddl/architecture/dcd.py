@@ -5,7 +5,7 @@ Source  Tang, Gan, Zhang, Zhang & Liu, "Communication compression for decentrali
 Paper   Z_t = W X_t - gam G_t - X_t;   send C(Z_t);   X_{t+1} = X_t + C(Z_t)
 Notation
         gam G_t: the update `bucket.delta` of round t
-        X_t: `bucket.anchor`, the model at the start of the round
+        X_t: `bucket.synced_x`
         C(Z_t): `state.decompressed`
         W X_t - X_t: `difference` (b,), initially 0
         W: the graph's mixing matrix, damped to (1 - gamma) I + gamma W
@@ -20,9 +20,9 @@ C(Z_t) - C(Z_t). Local steps and any inner optimizer are supported.
 from dataclasses import dataclass
 
 from mpiddl.architecture import ExchangeContext, architectures
-from mpiddl.architecture.checks import require_identity_outer, require_models
+from mpiddl.architecture.checks import require_identity_outer, require_model_exchange
 from mpiddl.architecture.gossip_exchange import GossipExchange
-from mpiddl.architecture.neighbours import Neighbours
+from mpiddl.architecture.neighbours import GraphArchitecture
 from mpiddl.architecture.weights import check_mixing
 from mpiddl.arrays import Array, namespace
 from mpiddl.compression import Channel
@@ -34,7 +34,7 @@ from mpiddl.synchronization import Synchronization
 
 @architectures.register("dcd")
 @dataclass(frozen=True)
-class DCD(Neighbours):
+class DCD(GraphArchitecture):
     """Compress the change due to mixing and the local step, then send and apply it."""
 
     def check(
@@ -42,7 +42,7 @@ class DCD(Neighbours):
     ) -> None:
         """Require synchronous rounds, plain model averaging, a static graph and no memory."""
         self.require_synchronous(sync)
-        require_models(self, channel, optimizers)
+        require_model_exchange(self, channel, optimizers)
         require_identity_outer(self, optimizers)
         check_mixing([self.matrix(size)], self.graph)
         if channel.has_reference:
@@ -53,7 +53,7 @@ class DCD(Neighbours):
 
     def open(self, context: ExchangeContext) -> Exchange:
         """Return the exchange of one bucket."""
-        return _Exchange(context, [self.matrix(context.comm.size)], self.gamma, adapt_later=False)
+        return _Exchange(context, [self.matrix(context.comm.size)], self.gamma, mix_first=False)
 
 
 class _Exchange(GossipExchange):
@@ -71,8 +71,8 @@ class _Exchange(GossipExchange):
         bucket, xp = self.bucket, namespace(self.bucket.x)
         xp.add(mixed, bucket.delta, out=self.difference)
         xp.multiply(self.mixer.state.decompressed(), -1, out=self.scratch)
-        bucket.outer.apply(bucket.anchor, self.scratch, self.clock)
-        bucket.x[...] = bucket.anchor
+        bucket.outer.apply(bucket.synced_x, self.scratch, self.clock)
+        bucket.x[...] = bucket.synced_x
 
     def restart(self) -> None:
         """Continue as in the first round."""

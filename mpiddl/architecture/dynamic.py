@@ -6,7 +6,7 @@ Source  Kamp et al., "Communication-efficient distributed online prediction by d
 Paper   if (1/n) sum_j |x_j - r|^2 > Delta:   r, x_1 .. x_n <- (1/n) sum_j x_j
 Notation
         x_j: `bucket.x`
-        r: `bucket.anchor`, the last average
+        r: `bucket.synced_x`, the last average
         r - x_j: `bucket.delta`, averaged
 Cost    one scalar all-reduce per round; one all-reduce or all-gather of updates per synchronization
 Quality the variance of the models is at most Delta after every pull; Delta = 0 is local SGD
@@ -23,9 +23,9 @@ import numpy as np
 
 from mpiddl.architecture import ExchangeContext, ServerlessArchitecture, architectures
 from mpiddl.architecture.means import Averager
-from mpiddl.architecture.scatter import reduction, require_scatter
+from mpiddl.architecture.scatter import reduce_mode, require_scatter
 from mpiddl.arrays import Array, on_host
-from mpiddl.comm.collectives import allgathers, collective, prepare
+from mpiddl.comm.collectives import allgathers, parse_allreduce, prepare
 from mpiddl.comm.collectives.native import require_tags
 from mpiddl.comm.engine import Handle, Task, Wait
 from mpiddl.compression import Channel
@@ -62,15 +62,15 @@ class Dynamic(ServerlessArchitecture):
                 "dynamic averaging requires a threshold (squared distance) of at least 0, got "
                 f"{self.threshold!r}: use dynamic:0.1"
             )
-        collective(str(self.collective))  # raises for an unknown name
+        parse_allreduce(str(self.collective))  # raises if unknown
         allgathers[str(self.gather)]
-        reduction(self.reduce, self.collective)
+        reduce_mode(self.reduce, self.collective)
 
     def check(
         self, channel: Channel, optimizers: Optimizers, sync: Synchronization, size: int
     ) -> None:
         """Require a valid group size, zero staleness and an inner optimizer."""
-        collective(self.collective, size)
+        parse_allreduce(self.collective, size)
         if self.reduce == "scatter":
             require_scatter(channel.compressor)
         if sync.staleness:
@@ -87,9 +87,9 @@ class Dynamic(ServerlessArchitecture):
     def open(self, context: ExchangeContext) -> Exchange:
         """Return the exchange of one bucket."""
         prepare(self.collective, context.comm)
-        collectives = collective(self.collective), allgathers[self.gather]
-        form = reduction(self.reduce, self.collective)
-        averager = Averager(context, *collectives, reduce=form, warn=not self.reduce)
+        collectives = parse_allreduce(self.collective), allgathers[self.gather]
+        mode = reduce_mode(self.reduce, self.collective)
+        averager = Averager(context, *collectives, reduce=mode, warn=not self.reduce)
         return _Exchange(context, averager, self.threshold)
 
 
@@ -99,8 +99,8 @@ class _Exchange(Exchange):
         self.averager, self.threshold = averager, threshold
         self.handle: Handle[Array | None]
 
-    def push(self, clock: int, finite: bool) -> None:
-        self.handle = self.engine.start(self._synchronize(finite), f"variance of round {clock}")
+    def push(self, clock: int, is_finite: bool, /) -> None:
+        self.handle = self.engine.start(self._synchronize(is_finite), f"variance of round {clock}")
 
     def _synchronize(self, finite: bool) -> Task[Array | None]:
         """Return the mean update if the drift exceeds the threshold, else None."""
@@ -116,8 +116,8 @@ class _Exchange(Exchange):
     def wait_for_push(self) -> Generator[Wait, None, None]:
         yield self.handle
 
-    def pull(self, at_least: int) -> Generator[Wait, None, None]:
+    def pull(self, through_round: int, /) -> Generator[Wait, None, None]:
         yield self.handle
         if self.handle.value is not None:
-            self.bucket.outer.apply(self.bucket.anchor, self.handle.value, at_least)
-            self.bucket.x[...] = self.bucket.anchor
+            self.bucket.outer.apply(self.bucket.synced_x, self.handle.value, through_round)
+            self.bucket.x[...] = self.bucket.synced_x

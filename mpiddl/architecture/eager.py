@@ -28,17 +28,16 @@ x) // n. Ranks participate when they poll for messages, between layers.
 """
 
 from collections import deque
-from collections.abc import Callable, Generator, Iterator, Sequence
+from collections.abc import Generator, Iterator, Sequence
 from functools import partial
 from itertools import pairwise
-from math import inf
 from typing import ClassVar
 
 import numpy as np
 
 from mpiddl.architecture import ExchangeContext
 from mpiddl.architecture.means import Averager
-from mpiddl.architecture.replay import REMEDY, require_choices
+from mpiddl.architecture.replay import REMEDY, RoundBound, require_choices, slowest_count
 from mpiddl.arrays import Array, namespace
 from mpiddl.comm import Communicator, Request
 from mpiddl.comm.engine import Engine, Task, Wait
@@ -46,12 +45,6 @@ from mpiddl.errors import ConfigurationError, ProtocolError
 from mpiddl.event_log import ReplayOrder
 from mpiddl.optim.weight_decay import apply_fraction
 from mpiddl.replica import BucketState, Exchange
-
-
-def slowest(counts: Sequence[int], clocks: Sequence[int]) -> float:
-    """Return the smallest count among unfinished workers, or inf if all have finished."""
-    unfinished = (count for count, end in zip(counts, clocks, strict=True) if count < end)
-    return min(unfinished, default=inf)
 
 
 class GlobalModel:
@@ -63,10 +56,10 @@ class GlobalModel:
     transient: ClassVar[tuple[str, ...]] = ("clocks",)
 
     def __init__(self, bucket: BucketState, clocks: Sequence[int], max_rounds: int | None) -> None:
-        self.x, self.outer = bucket.anchor.copy(), bucket.outer
+        self.x, self.outer = bucket.synced_x.copy(), bucket.outer
         self.clocks, self.max_rounds = clocks, max_rounds
         self.counts: Sequence[int] = [0] * len(clocks)
-        self.slowest: float = 0  # updates in x of the slowest unfinished worker; inf if none
+        self.slowest_count: float = 0  # among unfinished workers; inf if none
         self.rounds = 0
         self.queued: deque[tuple[Array, Sequence[int]]] = deque()  # (mean, counts)
 
@@ -87,7 +80,7 @@ class GlobalModel:
         n, applied = len(self.clocks), sum(self.counts)
         apply_fraction(self.outer, self.x, mean, applied // n, (sum(counts) - applied) / n)
         self.counts, self.rounds = counts, self.rounds + 1
-        self.slowest = slowest(counts, self.clocks)
+        self.slowest_count = slowest_count(counts, self.clocks)
 
 
 PUSH_TAG, START_TAG = 1, 2  # tags of push notifications and start messages; updates use tag 0
@@ -113,7 +106,7 @@ class RoundStarter:
     ) -> None:
         self.comm, self.clocks, self.quorum, self.replay_order = comm, clocks, quorum, replay_order
         # per rank: updates announced to rank 0, and updates included in rounds so far
-        self.pushed, self.counts, self.rounds = [0] * comm.size, [0] * comm.size, 0
+        self.pushes, self.counts, self.rounds = [0] * comm.size, [0] * comm.size, 0
         self.quorum_request = Request(done=True)  # used by rank 0
         others = range(1, comm.size) if comm.rank == 0 else ()
         self.listeners = [engine.start(self._listen(each), "pushes of others") for each in others]
@@ -131,7 +124,7 @@ class RoundStarter:
             self._count_push(worker)
 
     def _count_push(self, worker: int) -> None:
-        self.pushed[worker] += 1
+        self.pushes[worker] += 1
         self.start_if_ready()
 
     def start_if_ready(self) -> None:
@@ -147,7 +140,7 @@ class RoundStarter:
         else:
             self.quorum_request = Request("a quorum", done=self._has_quorum())
             yield self.quorum_request
-            counts[:] = self.pushed if self.replay_order is None else self.replay_order[self.rounds]
+            counts[:] = self.pushes if self.replay_order is None else self.replay_order[self.rounds]
         for child in _children(rank, self.comm.size):
             self.comm.isend(counts, child, START_TAG)
         self.counts, self.rounds = [int(count) for count in counts], self.rounds + 1
@@ -157,12 +150,12 @@ class RoundStarter:
         """Return whether enough ranks have a pending update to start a round."""
         if self.replay_order is not None:
             needed = self.replay_order[self.rounds]
-            return all(pushed >= count for pushed, count in zip(self.pushed, needed, strict=True))
-        pending = [p for p, count in zip(self.pushed, self.counts, strict=True) if p > count]
+            return all(pushes >= count for pushes, count in zip(self.pushes, needed, strict=True))
+        pending = [p for p, count in zip(self.pushes, self.counts, strict=True) if p > count]
         if not pending or len(pending) >= self.quorum:
             return bool(pending)
-        fewest, ends = min(pending), zip(self.pushed, self.clocks, strict=True)
-        return len(pending) + sum(p < fewest and p < end for p, end in ends) < self.quorum
+        fewest, totals = min(pending), zip(self.pushes, self.clocks, strict=True)
+        return len(pending) + sum(p < fewest and p < total for p, total in totals) < self.quorum
 
 
 def _children(rank: int, size: int) -> Iterator[int]:
@@ -207,34 +200,35 @@ class EagerExchange(Exchange):
         self.starter = RoundStarter(comm, context.engine, limits, quorum, replay_order)
         self.task = context.engine.start(self._participate(), "rounds of the all-reduce")
 
-    def push(self, clock: int, finite: bool) -> None:
+    def push(self, clock: int, is_finite: bool, /) -> None:
         """Store the update for the next round and notify rank 0."""
-        self.pending[...], self.pending_finite, self.pushed = self.bucket.delta, finite, clock + 1
+        self.pending[...], self.pending_finite = self.bucket.delta, is_finite
+        self.pushed = clock + 1
         self.starter.push()
 
     def _participate(self) -> Task[None]:
         while self.starter.counts != list(self.clocks):
             counts = yield from self.starter.next()
-            count, new = counts[self.me], counts[self.me] > self.contributed
-            update, finite = (self.pending, self.pending_finite) if new else (self.zeros, True)
+            count, is_new = counts[self.me], counts[self.me] > self.contributed
+            update, finite = (self.pending, self.pending_finite) if is_new else (self.zeros, True)
             mean = self.averager.encode(update, finite)
-            delay = self.starter.rounds - 1 - self.rounds_at_pull if new else -1
+            delay = self.starter.rounds - 1 - self.rounds_at_pull if is_new else -1
             event = count, self.me, count - 1, delay, mean.nbytes
             self.event_log.record(*self.push_location, *event)
             yield from mean.communicate()
             self.contributed = count
             self.global_model.put((yield from mean.decode()), counts)
 
-    def _pull_ready(self, at_least: int) -> bool:
+    def _pull_ready(self, through_round: int) -> bool:
         if self.replay_rounds is not None:
             return self.global_model.rounds == self.replay_rounds[self.pushed - 1]
         own = self.global_model.counts[self.me]
-        return own == self.pushed and self.global_model.slowest > at_least
+        return own == self.pushed and self.global_model.slowest_count > through_round
 
-    def pull(self, at_least: int) -> Generator[Wait, None, None]:
-        """Update x once it includes this rank's push and all active workers' up to `at_least`."""
-        yield partial(self._pull_ready, at_least)
-        staleness = int(max(0, self.pushed - self.global_model.slowest))
+    def pull(self, through_round: int, /) -> Generator[Wait, None, None]:
+        """Update x once it has this rank's push and all active workers' up to `through_round`."""
+        yield partial(self._pull_ready, through_round)
+        staleness = int(max(0, self.pushed - self.global_model.slowest_count))
         if staleness > self.staleness:
             raise ProtocolError(f"staleness {staleness} exceeds the bound {self.staleness}")
         self.rounds_at_pull = rounds = self.global_model.rounds
@@ -245,12 +239,12 @@ class EagerExchange(Exchange):
             self.global_model.advance_to(self.replay_rounds[self.pushed])
 
     def _apply(self) -> None:
-        self.bucket.anchor[...] = self.global_model.x
+        self.bucket.synced_x[...] = self.global_model.x
         self.bucket.x[...] = self.global_model.x
 
     def limits_changed(self) -> None:
         """Exclude stopped workers from the staleness bound and the quorum."""
-        self.global_model.slowest = slowest(self.global_model.counts, self.round_limits)
+        self.global_model.slowest_count = slowest_count(self.global_model.counts, self.round_limits)
         self.starter.start_if_ready()
 
     def drain(self) -> Generator[Wait, None, None]:
@@ -258,8 +252,8 @@ class EagerExchange(Exchange):
         yield lambda: list(self.global_model.counts) == list(self.round_limits)
 
     def restart(self) -> None:
-        """Set the global model to the anchor."""
-        self.global_model.x[...] = self.bucket.anchor
+        """Set the global model to `synced_x`."""
+        self.global_model.x[...] = self.bucket.synced_x
 
     def close(self) -> Generator[Wait, None, None]:
         """Participate in the remaining rounds, then set x to the final global model."""
@@ -268,41 +262,40 @@ class EagerExchange(Exchange):
         self._apply()
 
 
-def require_rounds(
-    replay_order: ReplayOrder, buckets: int, clocks: Sequence[int], at_least: Callable[[int], int]
+def require_eager_replay(
+    replay_order: ReplayOrder, buckets: int, clocks: Sequence[int], required_round: RoundBound
 ) -> None:
     """Raise ConfigurationError unless the rounds and pulls of `replay_order` are feasible.
 
     `replay_order` gives, by (bucket, rank), the rank's cumulative updates in each round; by
-    (bucket, n + rank), the number of rounds in x at each pull. `at_least` maps a clock to the clock
-    all workers must have pushed before its pull completes.
+    (bucket, n + rank), the number of rounds in x at each pull.
     """
     n = len(clocks)
     rounds = [len(replay_order.get((bucket, 0), ())) for bucket in range(buckets)]
     expected = {(bucket, rank): rounds[bucket] for bucket in range(buckets) for rank in range(n)}
     expected |= {
-        (bucket, n + rank): end for bucket in range(buckets) for rank, end in enumerate(clocks)
+        (bucket, n + rank): total for bucket in range(buckets) for rank, total in enumerate(clocks)
     }
     require_choices(replay_order, expected)
     for bucket in range(buckets):
-        sent = [[int(number) for number in replay_order[bucket, rank]] for rank in range(n)]
-        read = [[int(number) for number in replay_order[bucket, n + rank]] for rank in range(n)]
-        _require_nondecreasing(bucket, "update counts", sent, clocks)
-        _require_nondecreasing(bucket, "round counts", read, [rounds[bucket]] * n)
-        _require_totals(bucket, list(zip(*sent, strict=True)), tuple(clocks))
-        _require_staleness_bound(bucket, sent, read, clocks, at_least)
-        if not _is_replayable(sent, read, clocks):
+        updates = [list(map(int, replay_order[bucket, rank])) for rank in range(n)]
+        rounds_read = [list(map(int, replay_order[bucket, n + rank])) for rank in range(n)]
+        _require_nondecreasing(bucket, "update counts", updates, clocks)
+        _require_nondecreasing(bucket, "round counts", rounds_read, [rounds[bucket]] * n)
+        _require_totals(bucket, list(zip(*updates, strict=True)), tuple(clocks))
+        _require_staleness_bound(bucket, updates, rounds_read, clocks, required_round)
+        if not _is_replayable(updates, rounds_read, clocks):
             raise ConfigurationError(
                 f"the replay order of bucket {bucket} would deadlock: {REMEDY}"
             )
 
 
 def _require_nondecreasing(
-    bucket: int, what: str, choices: Sequence[Sequence[int]], ends: Sequence[int]
+    bucket: int, what: str, choices: Sequence[Sequence[int]], totals: Sequence[int]
 ) -> None:
     """Require each sequence of choices to be nondecreasing and within [0, end]."""
-    for each, end in zip(choices, ends, strict=True):
-        if any(one > other for one, other in pairwise([0, *each, end])):
+    for each, total in zip(choices, totals, strict=True):
+        if any(one > other for one, other in pairwise([0, *each, total])):
             raise ConfigurationError(
                 f"the replay order of bucket {bucket} has {what} that decrease or are out of "
                 f"range: {REMEDY}"
@@ -320,17 +313,18 @@ def _require_totals(bucket: int, rounds: list[tuple[int, ...]], clocks: tuple[in
 
 def _require_staleness_bound(
     bucket: int,
-    sent: Sequence[Sequence[int]],
-    read: Sequence[Sequence[int]],
+    updates: Sequence[Sequence[int]],
+    rounds_read: Sequence[Sequence[int]],
     clocks: Sequence[int],
-    at_least: Callable[[int], int],
+    required_round: RoundBound,
 ) -> None:
     """Require every pull to respect the staleness bound; the last one waits for all updates."""
-    after = [slowest(counts, clocks) for counts in [[0] * len(clocks), *zip(*sent, strict=True)]]
-    for rank, (pulls, end) in enumerate(zip(read, clocks, strict=True)):
-        required, own = [*map(at_least, range(end - 1)), end - 1], [0, *sent[rank]]
+    by_round = [[0] * len(clocks), *zip(*updates, strict=True)]
+    slowest = [slowest_count(counts, clocks) for counts in by_round]
+    for rank, (pulls, total) in enumerate(zip(rounds_read, clocks, strict=True)):
+        required, own = [*map(required_round, range(total - 1)), total - 1], [0, *updates[rank]]
         fresh = all(own[rounds] > clock for clock, rounds in enumerate(pulls))
-        if not fresh or any(c >= after[k] for c, k in zip(required, pulls, strict=True)):
+        if not fresh or any(c >= slowest[k] for c, k in zip(required, pulls, strict=True)):
             raise ConfigurationError(
                 f"the replay order of bucket {bucket} makes rank {rank} read a model that is too "
                 f"stale: {REMEDY}"
@@ -338,12 +332,12 @@ def _require_staleness_bound(
 
 
 def _is_replayable(
-    sent: Sequence[Sequence[int]], read: Sequence[Sequence[int]], clocks: Sequence[int]
+    updates: Sequence[Sequence[int]], rounds_read: Sequence[Sequence[int]], clocks: Sequence[int]
 ) -> bool:
     """Return whether every round can start, i.e. its updates have been pushed by then."""
-    for rounds, counts in enumerate(zip(*sent, strict=True)):
-        for number, pulls, end in zip(counts, read, clocks, strict=True):
+    for rounds, counts in enumerate(zip(*updates, strict=True)):
+        for number, pulls, total in zip(counts, rounds_read, clocks, strict=True):
             pulled = sum(1 for each in pulls if each <= rounds)  # `pulls` is nondecreasing
-            if number > min(pulled + 1, end):
+            if number > min(pulled + 1, total):
                 return False
     return True

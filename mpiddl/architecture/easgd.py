@@ -6,7 +6,7 @@ Paper   e_i = alpha (x_i - c);   x_i <- x_i - gam g_i - e_i;   c <- c + e_i, wit
         at once:  c <- (1 - beta) c + beta mean_i x_i
 Notation
         x_i: `bucket.x`
-        c: `Server.x`, on a worker `bucket.anchor`
+        c: `Server.x`, on a worker `bucket.synced_x`
         alpha = beta / n
 Cost    as ps
 Differs from the paper: the elastic term is applied after the steps of a round, not with the first,
@@ -20,7 +20,7 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from mpiddl.architecture import ExchangeContext, architectures
-from mpiddl.architecture.checks import require_models
+from mpiddl.architecture.checks import require_model_exchange
 from mpiddl.architecture.parameter_server import ServerArchitecture
 from mpiddl.architecture.server import AsyncServer, Server, Shard, SyncServer
 from mpiddl.architecture.worker import ShardClient
@@ -82,14 +82,14 @@ class ElasticAsyncServer(AsyncServer):
         """Store the model of `worker` until the reply."""
         self.worker_models[worker][...] = self.decode_push(worker, nbytes)
 
-    def reply(self, worker: int, row: list[int], missing: int) -> None:
+    def reply(self, worker: int, row: list[int], staleness: int, /) -> None:
         """Send the current centre to `worker`, then add its elastic term."""
         state, payload = self.encode_model(self.states[worker])
         self.mean[...] = 0
         self.mean -= self.elastic_term.between(self.worker_models[worker], state.decompressed())
         n = len(self.clocks)
         apply_fraction(self.outer, self.x, self.mean, (self.pushes - 1) // n, 1 / n)
-        self.send_reply(worker, row, missing, state, payload)
+        self.send_reply(worker, row, staleness, state, payload)
 
 
 class ElasticClient(ShardClient):
@@ -115,7 +115,7 @@ class ElasticClient(ShardClient):
     def pull(self) -> None:
         """Move x toward the centre received from the server."""
         self.receive()
-        self.x -= self.elastic_term.between(self.last_state.decompressed(), self.anchor)
+        self.x -= self.elastic_term.between(self.last_state.decompressed(), self.synced_x)
 
 
 @architectures.register("easgd")
@@ -136,7 +136,7 @@ class ElasticAveraging(ServerArchitecture):
     ) -> None:
         """Run the checks of `ServerArchitecture`, and require support for exchanging models."""
         super().check(channel, optimizers, sync, size)
-        require_models(self, channel, optimizers)
+        require_model_exchange(self, channel, optimizers)
 
     def make_server(self, context: ExchangeContext, shard: Shard, down: Channel) -> Server:
         """Return the server of a shard."""

@@ -6,7 +6,7 @@ Paper   X_{t+1} = W H_t - gam G_t;   Z = X_t + (t/2) (X_{t+1} - X_t);   send C(Z
         H_{t+1} = H_t + (2/t) (C(Z) - H_t);   t = 1, 2, ..;   H_1 = X_1
 Notation
         gam G_t: the update `bucket.delta` of round t - 1
-        X_t: `bucket.anchor`, the model at the start of the round
+        X_t: `bucket.synced_x`
         X_{t+1}: `next_model`
         W H_t: `estimate` (b,)
         C(Z): `state.decompressed`
@@ -34,7 +34,7 @@ class ECD(DCD):
 
     def open(self, context: ExchangeContext) -> Exchange:
         """Return the exchange of one bucket."""
-        return _Exchange(context, [self.matrix(context.comm.size)], self.gamma, adapt_later=False)
+        return _Exchange(context, [self.matrix(context.comm.size)], self.gamma, mix_first=False)
 
 
 class _Exchange(GossipExchange):
@@ -44,12 +44,12 @@ class _Exchange(GossipExchange):
         """Return Z (b,), the model extrapolated by t/2 times the current step."""
         bucket, xp = self.bucket, namespace(self.bucket.x)
         if self.estimate is None:
-            self.estimate = bucket.anchor.copy()
+            self.estimate = bucket.synced_x.copy()
             self.next_model, self.z = xp.empty_like(bucket.x), xp.empty_like(bucket.x)
         xp.subtract(self.estimate, bucket.delta, out=self.next_model)
-        xp.subtract(self.next_model, bucket.anchor, out=self.z)
+        xp.subtract(self.next_model, bucket.synced_x, out=self.z)
         self.z *= (self.clock + 1) / 2
-        self.z += bucket.anchor
+        self.z += bucket.synced_x
         return self.z
 
     def apply_mixed(self, mixed: Array) -> None:
@@ -61,9 +61,9 @@ class _Exchange(GossipExchange):
         self.scratch -= estimate
         self.scratch *= 2 / (self.clock + 1)
         estimate += self.scratch
-        xp.subtract(bucket.anchor, self.next_model, out=self.scratch)
-        bucket.outer.apply(bucket.anchor, self.scratch, self.clock)
-        bucket.x[...] = bucket.anchor
+        xp.subtract(bucket.synced_x, self.next_model, out=self.scratch)
+        bucket.outer.apply(bucket.synced_x, self.scratch, self.clock)
+        bucket.x[...] = bucket.synced_x
 
     def restart(self) -> None:
         """Continue as in the first round."""

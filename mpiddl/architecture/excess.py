@@ -9,7 +9,7 @@ import warnings
 from weakref import WeakKeyDictionary
 
 from mpiddl.architecture import ExchangeContext
-from mpiddl.architecture.scatter import scatters
+from mpiddl.architecture.scatter import uses_scatter
 from mpiddl.comm.engine import Engine
 
 
@@ -22,19 +22,20 @@ class TrafficMonitor:
 
     def __init__(self, subject: str) -> None:
         self.subject, self.remedy = subject, "compress more, or use identity"
-        self.buckets = self.means = self.sent = self.dense = 0
+        self.buckets = self.means = self.sent_bytes = self.dense_bytes = 0
         self.warned = False
 
     def count(self, payloads: int, vector: int) -> None:
         """Record one mean: the bytes of all ranks' payloads, and of one uncompressed vector."""
         self.means += 1
-        self.sent += payloads
-        self.dense += 2 * vector
-        if not self.warned and not self.means % self.buckets and self.sent > self.dense > 0:
+        self.sent_bytes += payloads
+        self.dense_bytes += 2 * vector
+        sent, dense = self.sent_bytes, self.dense_bytes
+        if not self.warned and not self.means % self.buckets and sent > dense > 0:
             self.warned = True
             warnings.warn(
                 f"{self.subject} sends more bytes than a dense all-reduce "
-                f"({self.sent / self.dense:.1f} times as many), because every rank receives every "
+                f"({sent / dense:.1f} times as many), because every rank receives every "
                 f"payload: {self.remedy}; reduce=gather keeps this form without a warning",
                 TrafficWarning,
                 stacklevel=1,
@@ -52,8 +53,7 @@ def monitor_of(context: ExchangeContext) -> TrafficMonitor | None:
     new = TrafficMonitor(f"{context.channel} on {n} ranks")
     monitor = _monitors.setdefault(context.engine, new)
     monitor.buckets += 1
-    # Would sharding send less? `standalone` is the compressor's form without joint collectives.
-    if scatters("auto", compressor.standalone, context.key.shapes, x.size, x.dtype, n):
-        change = f" with {compressor.standalone}" if compressor.linear else ""
+    if uses_scatter("auto", compressor.without_collectives, context.key.shapes, x.size, x.dtype, n):
+        change = f" with {compressor.without_collectives}" if compressor.allreducible else ""
         monitor.remedy = f"use allreduce:auto or allreduce:reduce=scatter{change}"
     return monitor

@@ -10,7 +10,7 @@ Paper   mix(X)_i = x_i + gamma sum_j W_ij (h_j - h_i);   h_j = x_j after decompr
         atc:  x_i <- mix(X - gam G(X))_i;    cta:  x_i <- mix(X)_i - gam g_i(X)
 Notation
         gam g_i: the update `bucket.delta` of a round
-        h_j: `state.receive`
+        h_j: `state.decode_message`
         h_i: `state.decompressed`, of this rank's message
         atc, cta: adapt (step) then combine (mix), or the reverse
 Cost    per rank and round, one payload to each neighbour, in cyclic order
@@ -24,10 +24,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from mpiddl.architecture import ExchangeContext, architectures
-from mpiddl.architecture.checks import require_models
+from mpiddl.architecture.checks import require_model_exchange
 from mpiddl.architecture.gossip_exchange import GossipExchange
-from mpiddl.architecture.neighbours import Neighbours
-from mpiddl.architecture.stale_gossip import StaleGossipExchange, require_versions
+from mpiddl.architecture.neighbours import GraphArchitecture
+from mpiddl.architecture.stale_gossip import StaleGossipExchange, require_gossip_replay
 from mpiddl.architecture.weights import check_mixing
 from mpiddl.compression import Channel
 from mpiddl.errors import ConfigurationError
@@ -39,8 +39,8 @@ from mpiddl.synchronization import Synchronization
 
 @architectures.register("gossip")
 @dataclass(frozen=True)
-class Gossip(Neighbours):
-    """Gossip averaging; see `Neighbours` for `graph`, `gamma` and `weights`.
+class Gossip(GraphArchitecture):
+    """Gossip averaging; see `GraphArchitecture` for `graph`, `gamma` and `weights`.
 
     `order` is "atc" (adapt, then combine) or "cta" (combine, then adapt), as Lian et al.
     """
@@ -66,7 +66,7 @@ class Gossip(Neighbours):
                 f"{self.graph} is time-varying, but {sync} mixes models from different rounds: use "
                 "a static graph such as exponential, or bsp"
             )
-        require_models(self, channel, optimizers, feedback=not sync.staleness)
+        require_model_exchange(self, channel, optimizers, feedback=not sync.staleness)
 
     def check_replay(
         self,
@@ -78,11 +78,11 @@ class Gossip(Neighbours):
     ) -> None:
         """Check that every model version in the replay order is available when it is mixed."""
         w = self.matrices(size)[0]
-        require_versions(replay_order, len(spans), w, clocks, sync.required_round)
+        require_gossip_replay(replay_order, len(spans), w, clocks, sync.required_round)
 
     def open(self, context: ExchangeContext) -> Exchange:
         """Return the exchange of one bucket."""
-        matrices, adapt_later = self.matrices(context.comm.size), self.order == "cta"
+        matrices, mix_first = self.matrices(context.comm.size), self.order == "cta"
         if context.sync.staleness:
-            return StaleGossipExchange(context, matrices[0], self.gamma, adapt_later)
-        return GossipExchange(context, matrices, self.gamma, adapt_later)
+            return StaleGossipExchange(context, matrices[0], self.gamma, mix_first)
+        return GossipExchange(context, matrices, self.gamma, mix_first)

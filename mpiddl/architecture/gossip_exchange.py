@@ -65,7 +65,7 @@ class Mixer:
         index = clock % len(self.neighbourhoods)
         state = self.states[index] if finite else self.states[index].compressor_state
         neighbours = self.neighbourhoods[index]
-        payload = state.send(model)
+        payload = state.encode_message(model)
         sends = [self.comm.isend(payload, dest) for dest in neighbours.dests]
         receives = {
             source: self.comm.irecv(self.recv_buffers[source], source)
@@ -78,7 +78,7 @@ class Mixer:
                 decoded = state.decompressed()
             else:
                 received = self.recv_buffers[source][: receives[source].nbytes]
-                decoded = state.receive(source, received)
+                decoded = state.decode_message(source, received)
             self.accumulate(neighbours.weights[source], decoded)
         return self.combine(state, model)
 
@@ -104,48 +104,47 @@ class Mixer:
 class GossipExchange(Exchange):
     """Synchronous gossip of one bucket on one rank.
 
-    `matrices` (n, n) are used cyclically. `adapt_later` sets whether to mix the models from before
-    the step and apply the step afterwards (cta).
+    `matrices` (n, n) are used cyclically. With `mix_first`, the step is applied after mixing.
     """
 
     transient: ClassVar[tuple[str, ...]] = ("scratch",)
 
     def __init__(
-        self, context: ExchangeContext, matrices: Sequence[Matrix], gamma: float, adapt_later: bool
+        self, context: ExchangeContext, matrices: Sequence[Matrix], gamma: float, mix_first: bool
     ) -> None:
-        self.engine, self.bucket, self.adapt_later = context.engine, context.bucket, adapt_later
+        self.engine, self.bucket, self.mix_first = context.engine, context.bucket, mix_first
         self.mixer = Mixer(context, context.bucket.x, matrices, gamma)
         self.scratch = self.mixer.scratch
         self.clock = -1  # the last round sent
         self.handle: Handle[Array]
 
-    def push(self, clock: int, finite: bool) -> None:
+    def push(self, clock: int, is_finite: bool, /) -> None:
         """Send the model, or the NaN update after divergence."""
         self.clock = clock
-        task = self.mixer.mix(clock, self.vector_to_mix(finite), finite)
+        task = self.mixer.mix(clock, self.vector_to_mix(is_finite), is_finite)
         self.handle = self.engine.start(task, f"gossip of round {clock}")
 
-    def pull(self, at_least: int) -> Generator[Wait, None, None]:
+    def pull(self, through_round: int, /) -> Generator[Wait, None, None]:
         """Wait for the neighbours' models of this round and apply the mixed model."""
         yield self.handle
         self.apply_mixed(self.handle.value)
 
     def restart(self) -> None:
-        """Set the reference vectors to the anchor."""
+        """Set the reference vectors to `synced_x`."""
         for state in self.mixer.states:
-            restart_state(state, self.bucket.anchor)
+            restart_state(state, self.bucket.synced_x)
 
     def vector_to_mix(self, finite: bool) -> Array:
         """Return the vector (b,) to mix."""
         if not finite:
             return self.bucket.delta
-        return self.bucket.anchor if self.adapt_later else self.bucket.x
+        return self.bucket.synced_x if self.mix_first else self.bucket.x
 
     def apply_mixed(self, mixed: Array) -> None:
         """Apply the model `mixed` (b,) through the outer optimizer."""
         bucket = self.bucket
-        namespace(bucket.x).subtract(bucket.anchor, mixed, out=self.scratch)
-        if self.adapt_later:
+        namespace(bucket.x).subtract(bucket.synced_x, mixed, out=self.scratch)
+        if self.mix_first:
             self.scratch += bucket.delta
-        bucket.outer.apply(bucket.anchor, self.scratch, self.clock)
-        bucket.x[...] = bucket.anchor
+        bucket.outer.apply(bucket.synced_x, self.scratch, self.clock)
+        bucket.x[...] = bucket.synced_x

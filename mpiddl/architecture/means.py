@@ -8,11 +8,11 @@ flight has its own buffers.
 
 from __future__ import annotations
 
-from typing import Any, ClassVar, Protocol, cast
+from typing import Any, Protocol, cast
 
 from mpiddl.architecture import ExchangeContext
 from mpiddl.architecture.excess import monitor_of
-from mpiddl.architecture.scatter import ScatteredMean, ShardedChannel, scatters
+from mpiddl.architecture.scatter import ScatteredMean, ShardedChannel, uses_scatter
 from mpiddl.arrays import Array, namespace
 from mpiddl.comm import Communicator, Request
 from mpiddl.comm.collectives import Allgather, Allreduce, allreduces
@@ -22,7 +22,7 @@ from mpiddl.comm.collectives.broadcast import broadcast
 from mpiddl.comm.collectives.merge import merge
 from mpiddl.comm.engine import Engine, Task
 from mpiddl.compression import Channel, ChannelState
-from mpiddl.compression.base import AllToAll, Broadcast, Gather, Merge
+from mpiddl.compression.base import AllGather, AllToAll, Broadcast, Merge
 
 
 class CollectiveRunner:
@@ -30,7 +30,7 @@ class CollectiveRunner:
 
     def __init__(self, comm: Communicator, allreduce: Allreduce, allgather: Allgather) -> None:
         self.comm, self.allreduce, self.allgather = comm, allreduce, allgather
-        self.allreduce_averages = "auto" in getattr(allreduce, "args", ())  # bound by `collective`
+        self.allreduce_averages = "auto" in getattr(allreduce, "args", ())  # see parse_allreduce
 
     def __call__(self, request: Any, tag: int) -> Task[Any]:
         """Run `request` and return its result; collective."""
@@ -39,10 +39,10 @@ class CollectiveRunner:
             return (yield from broadcast(comm, request.payload, request.root, tag))
         if isinstance(request, Merge):
             return (yield from merge(comm, request.payload, request.capacity, request.join, tag))
-        if isinstance(request, Gather | AllToAll):
+        if isinstance(request, AllGather | AllToAll):
             aligned = -(-request.capacity // 8) * 8  # align rows to 8 bytes
             rows = namespace(request.payload).empty((comm.size, aligned), "uint8")
-            if isinstance(request, Gather):
+            if isinstance(request, AllGather):
                 sizes = yield from self.allgather(comm, request.payload, rows, tag)
             else:
                 sizes = yield from alltoall(comm, request.payload, request.sizes, rows, tag)
@@ -64,7 +64,7 @@ class Averager:
     `out` (b,), which saves a buffer and a copy; it may be the update itself.
     """
 
-    transient: ClassVar[tuple[str, ...]] = ("like", "out", "parts", "rows", "monitor", "persistent")
+    transient = ("like", "out", "send_buffers", "gather_buffers", "monitor", "persistent")
 
     def __init__(
         self,
@@ -81,7 +81,7 @@ class Averager:
         self.run_collective = CollectiveRunner(self.comm, allreduce, allgather)
         shape = context.key.shapes, self.like.size, self.like.dtype
         self.sharded = None
-        if scatters(reduce, context.channel.compressor, *shape, self.comm.size):
+        if uses_scatter(reduce, context.channel.compressor, *shape, self.comm.size):
             self.sharded = ShardedChannel(context)
         else:
             self.state = context.open_channel(self.like)
@@ -91,8 +91,8 @@ class Averager:
         self.monitor = monitor_of(context) if warn and reduce == "gather" else None
         self.persistent: PersistentMean | None = None
         self.means_started = 0
-        self.parts: dict[int, Array] = {}  # send copies by tag, allocated on first use
-        self.rows: dict[int, tuple[Array, Array]] = {}  # all-gather buffers, likewise
+        self.send_buffers: dict[int, Array] = {}  # by tag, allocated on first use
+        self.gather_buffers: dict[int, tuple[Array, Array]] = {}  # likewise
 
     def persist(self, channel: Channel) -> None:
         """Reuse one all-reduce for uncompressed, synchronous means in shared memory; collective."""
@@ -127,7 +127,7 @@ class Averager:
                 out=self.out,
             )
         state = self.state if finite else self.state.compressor_state
-        return (_AllReducedMean if state.linear else _AllGatheredMean)(self, state, v, tag)
+        return (_AllReducedMean if state.allreducible else _AllGatheredMean)(self, state, v, tag)
 
     def report_gathered(self, gathered: int) -> None:
         """Report the total size of the payloads that one mean has all-gathered."""
@@ -138,18 +138,18 @@ class Averager:
         """Return `part`, or a copy if the channel may overwrite it while it is in flight."""
         if self.depth == 1:
             return part
-        if tag not in self.parts:
-            self.parts[tag] = namespace(part).empty_like(part)
-        self.parts[tag][...] = part
-        return self.parts[tag]
+        if tag not in self.send_buffers:
+            self.send_buffers[tag] = namespace(part).empty_like(part)
+        self.send_buffers[tag][...] = part
+        return self.send_buffers[tag]
 
     def buffers(self, tag: int, capacity: int) -> tuple[Array, Array]:
         """Return buffers for all payloads (n, capacity) and this rank's decoded update (b,)."""
-        if tag not in self.rows:
+        if tag not in self.gather_buffers:
             xp, aligned = namespace(self.like), -(-capacity // 8) * 8  # align rows to 8 bytes
             rows = xp.empty((self.comm.size, aligned), xp.uint8)
-            self.rows[tag] = rows, xp.empty_like(self.like)
-        return self.rows[tag]
+            self.gather_buffers[tag] = rows, xp.empty_like(self.like)
+        return self.gather_buffers[tag]
 
 
 class PendingMean(Protocol):
@@ -175,7 +175,7 @@ class _AllReducedMean(PendingMean):
         self.nbytes, self.gathered_bytes = self.data.nbytes, 0
 
     def communicate(self) -> Task[None]:
-        is_gather = isinstance(self.data, Gather)
+        is_gather = isinstance(self.data, AllGather)
         self.data = yield from self.averager.run_collective(self.data, self.tag)
         if is_gather:
             self.gathered_bytes += sum(payload.size for payload in self.data)
@@ -196,7 +196,7 @@ class _AllGatheredMean(PendingMean):
 
     def __init__(self, averager: Averager, state: ChannelState, v: Array, tag: int) -> None:
         self.averager, self.tag, self.state = averager, tag, state
-        payload, me = state.send(v), averager.comm.rank
+        payload, me = state.encode_message(v), averager.comm.rank
         self.rows, self.decoded = averager.buffers(tag, state.capacity)
         self.payload = self.rows[me, : payload.size]
         self.payload[...] = payload
@@ -214,7 +214,8 @@ class _AllGatheredMean(PendingMean):
             mean = namespace(self.decoded).empty_like(self.decoded)
         for source in range(comm.size):
             payload = self.rows[source, : self.sizes[source]]
-            term = self.decoded if source == comm.rank else self.state.receive(source, payload)
+            is_own = source == comm.rank
+            term = self.decoded if is_own else self.state.decode_message(source, payload)
             namespace(mean).add(mean if source else 0, term, out=mean)
         mean /= comm.size
         self.averager.report_gathered(sum(self.sizes))

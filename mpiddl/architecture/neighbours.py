@@ -4,7 +4,7 @@ from dataclasses import dataclass, field
 from typing import ClassVar
 
 from mpiddl.architecture import ServerlessArchitecture
-from mpiddl.architecture.topology import Matrix, find, matrices_of, require_weights
+from mpiddl.architecture.topology import Matrix, find_topology, matrices_of, require_weights
 from mpiddl.architecture.weights import digest
 from mpiddl.errors import ConfigurationError
 from mpiddl.synchronization import Synchronization
@@ -12,13 +12,12 @@ from mpiddl.validation import check_interval
 
 
 @dataclass(frozen=True)
-class Neighbours(ServerlessArchitecture):
+class GraphArchitecture(ServerlessArchitecture):
     """A communication graph and its mixing weights.
 
-    `graph` is the name of a topology from `architecture/graphs`, or a path; see `topology.find`.
+    `graph` is the name of a topology from `architecture/graphs`, or a path; see `find_topology`.
     `gamma` is the consensus step size in (0, 1]: the mixing matrix is (1 - gamma) I + gamma W.
-    `weights` is "graph" (the topology's own), "metropolis" or "fastest"; see
-    `topology.matrices_of`.
+    `weights` is "graph" (the topology's own), "metropolis" or "fastest"; see `matrices_of`.
     """
 
     graph: str
@@ -28,7 +27,7 @@ class Neighbours(ServerlessArchitecture):
     sends_gradients: ClassVar[bool] = False
 
     def __post_init__(self) -> None:
-        find(str(self.graph))  # raises for an unknown name
+        find_topology(str(self.graph))  # raises if unknown
         example = f"{self.name}:{self.graph},gamma=0.2"
         check_interval(self.gamma, "(0, 1]", f"{self.name} requires gamma", example)
         require_weights(self.weights)

@@ -44,11 +44,11 @@ from typing import Any, ClassVar
 import numpy as np
 
 from mpiddl.architecture import ExchangeContext, ServerlessArchitecture, architectures
-from mpiddl.architecture.checks import require_exact, require_models
+from mpiddl.architecture.checks import require_lossless, require_model_exchange
 from mpiddl.architecture.replay import REMEDY
-from mpiddl.architecture.topology import Matrix, cycle, find
+from mpiddl.architecture.topology import Matrix, find_topology, matrix_cycle
 from mpiddl.architecture.weights import check_mixing, digest
-from mpiddl.arrays import Array, Purpose, namespace, stream
+from mpiddl.arrays import Array, Purpose, namespace, random_stream
 from mpiddl.comm import Request
 from mpiddl.comm.engine import Task, Wait
 from mpiddl.compression import Channel
@@ -59,19 +59,19 @@ from mpiddl.replica import Exchange
 from mpiddl.synchronization import Synchronization
 
 
-def partners(links: Any, seed: int, clocks: Sequence[int]) -> list[Any]:
+def partners(adjacency: Any, seed: int, clocks: Sequence[int]) -> list[Any]:
     """Return each worker's partner in each round, int (clocks,), or (0,) without neighbours."""
-    adjacency = np.asarray(links, dtype=bool)
-    return _sample_partners(adjacency.tobytes(), seed, tuple(clocks))
+    return _sample_partners(np.asarray(adjacency, dtype=bool).tobytes(), seed, tuple(clocks))
 
 
 @lru_cache(maxsize=4)  # called by every simulated rank
-def _sample_partners(links: bytes, seed: int, clocks: tuple[int, ...]) -> list[Any]:
-    adjacency = np.frombuffer(links, dtype=bool).reshape(len(clocks), -1)
+def _sample_partners(packed: bytes, seed: int, clocks: tuple[int, ...]) -> list[Any]:
+    adjacency = np.frombuffer(packed, dtype=bool).reshape(len(clocks), -1)
     chosen = []
-    for worker, end in enumerate(clocks):
+    for worker, total in enumerate(clocks):
         neighbours = np.flatnonzero(adjacency[worker])
-        draws = stream(seed, Purpose.PARTNERS, worker).integers(max(neighbours.size, 1), size=end)
+        rng = random_stream(seed, Purpose.PARTNERS, worker)
+        draws = rng.integers(max(neighbours.size, 1), size=total)
         chosen.append(neighbours[draws] if neighbours.size else neighbours)
     return chosen
 
@@ -94,7 +94,7 @@ class _Partners:
             return int(self.first[clock])
         index, offset = divmod(clock, PARTNER_BLOCK)
         if not 0 <= self.index <= index:
-            self.index, self.rng = -1, stream(self.seed, Purpose.PARTNERS, self.worker)
+            self.index, self.rng = -1, random_stream(self.seed, Purpose.PARTNERS, self.worker)
         while self.index < index:
             draws = self.rng.integers(self.neighbours.size, size=PARTNER_BLOCK)
             self.block = self.neighbours[draws]
@@ -113,9 +113,9 @@ def require_replayable(replay_order: ReplayOrder, all_partners: Sequence[Any]) -
     """
     # SNAPSHOT_LOG marks the log of model snapshots, which is not a bucket's
     remaining = {
-        at: [*map(int, reversed(order))]
-        for at, order in replay_order.items()
-        if at[0] != SNAPSHOT_LOG
+        key: [*map(int, reversed(order))]
+        for key, order in replay_order.items()
+        if key[0] != SNAPSHOT_LOG
     }
     own = dict.fromkeys(remaining, 0)  # requests and reads so far
     replies = dict.fromkeys(remaining, 0)  # replies received so far
@@ -181,14 +181,7 @@ REQUEST_TAG, REPLY_TAG = 0, 1
 class PairwiseExchange(Exchange):
     """Pairwise averaging of one bucket on one rank; see `partners` for `all_partners`."""
 
-    transient: ClassVar[tuple[str, ...]] = (
-        "event_log",
-        "partners",
-        "own_partners",
-        "clocks",
-        "scratch",
-        "recv_buffer",
-    )
+    transient = ("event_log", "partners", "own_partners", "clocks", "scratch", "recv_buffer")
 
     def __init__(self, context: ExchangeContext, all_partners: Sequence[Array]) -> None:
         bucket, self.comm, self.me = context.bucket, context.comm, context.comm.rank
@@ -212,7 +205,7 @@ class PairwiseExchange(Exchange):
             if self.me in partner
         ]
 
-    def push(self, clock: int, finite: bool) -> None:
+    def push(self, clock: int, is_finite: bool, /) -> None:
         """Apply the update, even a non-finite one, and send the model to this round's partner."""
         self.handle = self.engine.start(self._request(clock), f"averaging of round {clock}")
 
@@ -225,17 +218,18 @@ class PairwiseExchange(Exchange):
         if not self.own_partners.size:
             self.gate.advance()
             return 0
-        reply = self.comm.irecv(self.recv_buffer, self.own_partners[clock], REPLY_TAG)
-        self.comm.isend(self.request_state.send(self.model), self.own_partners[clock], REQUEST_TAG)
+        partner = self.own_partners[clock]
+        reply = self.comm.irecv(self.recv_buffer, partner, REPLY_TAG)
+        self.comm.isend(self.request_state.encode_message(self.model), partner, REQUEST_TAG)
         self.gate.advance()
         yield reply
         return reply.nbytes
 
     def _next_request(self, requester: int) -> int:
         """Return the next round in which `requester` chooses this rank, or its number of rounds."""
-        chosen, end = self.partners[requester], self.clocks[requester]
+        chosen, total = self.partners[requester], self.clocks[requester]
         answered = self.answered_until
-        while answered[requester] < end and chosen[answered[requester]] != self.me:
+        while answered[requester] < total and chosen[answered[requester]] != self.me:
             answered[requester] += 1
         return answered[requester]
 
@@ -247,10 +241,10 @@ class PairwiseExchange(Exchange):
             yield self.gate.turn(requester)
             clock = self._next_request(requester)
             self.answered_until[requester] += 1
-            their_model = self.request_state.receive(requester, buffer[: request.nbytes])
+            their_model = self.request_state.decode_message(requester, buffer[: request.nbytes])
             self.xp.subtract(self.model, their_model, out=self.scratch)
             self.scratch *= 0.5
-            payload = self.reply_state.send(self.scratch)
+            payload = self.reply_state.encode_message(self.scratch)
             self.model -= self.reply_state.decompressed()
             self.replies_sent += 1
             row = self._log(requester, requester, clock, -1, request.nbytes)
@@ -262,17 +256,17 @@ class PairwiseExchange(Exchange):
             self.gate.advance()
             yield sent
 
-    def pull(self, at_least: int) -> Generator[Wait, None, None]:
+    def pull(self, through_round: int, /) -> Generator[Wait, None, None]:
         """Wait for the reply and apply the averaged model through the outer optimizer."""
         yield self.handle
         yield self.gate.turn(self.me)
         bucket, partner = self.bucket, self.me
         if self.own_partners.size:
-            partner = self.own_partners[self.clock]
-            self.model += self.reply_state.receive(partner, self.recv_buffer[: self.handle.value])
-        self.xp.subtract(bucket.anchor, self.model, out=self.scratch)
-        bucket.outer.apply(bucket.anchor, self.scratch, self.clock)
-        bucket.x[...] = self.model[...] = bucket.anchor
+            partner, reply = self.own_partners[self.clock], self.recv_buffer[: self.handle.value]
+            self.model += self.reply_state.decode_message(partner, reply)
+        self.xp.subtract(bucket.synced_x, self.model, out=self.scratch)
+        bucket.outer.apply(bucket.synced_x, self.scratch, self.clock)
+        bucket.x[...] = self.model[...] = bucket.synced_x
         self.replies_at_read = self.replies_sent
         self._log(self.me, partner, self.clock, -1)
         self.gate.advance()
@@ -281,13 +275,13 @@ class PairwiseExchange(Exchange):
         return self.event_log.record(*self.location, choice, worker, clock, delay, nbytes)
 
     def restart(self) -> None:
-        """Set the model that partners average with to the anchor."""
-        self.model[...] = self.bucket.anchor
+        """Set the model that partners average with to `synced_x`."""
+        self.model[...] = self.bucket.synced_x
 
     def close(self) -> Generator[Wait, None, None]:
         """Reply to all remaining requests, then set x to the final model."""
         yield self.reply_tasks
-        self.bucket.x[...] = self.bucket.anchor[...] = self.model
+        self.bucket.x[...] = self.bucket.synced_x[...] = self.model
 
 
 @architectures.register("pairwise")
@@ -300,11 +294,11 @@ class Pairwise(ServerlessArchitecture):
     sends_gradients: ClassVar[bool] = False
 
     def __post_init__(self) -> None:
-        find(str(self.graph))  # raises for an unknown name
+        find_topology(str(self.graph))  # raises if unknown
 
-    def links(self, n: int) -> Any:
+    def adjacency(self, n: int) -> Any:
         """Return the symmetric adjacency matrix, bool (n, n), or raise ConfigurationError."""
-        matrices = cycle(find(str(self.graph)), n)
+        matrices = matrix_cycle(find_topology(str(self.graph)), n)
         adjacent = (matrices[0] != 0) & ~np.eye(n, dtype=bool)
         if len(matrices) > 1 or (adjacent != adjacent.T).any():
             what = "time-varying" if len(matrices) > 1 else "directed"
@@ -317,7 +311,7 @@ class Pairwise(ServerlessArchitecture):
 
     def matrices(self, n: int) -> tuple[Matrix]:
         """Return E W (n, n), the expected mixing matrix of one exchange."""
-        adjacent = self.links(n)
+        adjacent = self.adjacency(n)
         requests = adjacent / (n * np.maximum(adjacent.sum(axis=1, keepdims=True), 1))
         probability = requests + requests.T
         return (np.eye(n) - (np.diag(probability.sum(axis=1)) - probability) / 2,)
@@ -332,8 +326,8 @@ class Pairwise(ServerlessArchitecture):
                 f"or gossip:{self.graph} with {sync}"
             )
         check_mixing(self.matrices(size), self.graph)
-        require_models(self, channel, optimizers)
-        require_exact(self, channel)
+        require_model_exchange(self, channel, optimizers)
+        require_lossless(self, channel)
 
     def check_replay(
         self,
@@ -345,8 +339,8 @@ class Pairwise(ServerlessArchitecture):
     ) -> None:
         """Check the order's workers and round counts; `open` checks it against the seed."""
         buckets = range(len(spans))
-        own = {(bucket, rank): 2 * end for bucket in buckets for rank, end in enumerate(clocks)}
-        found = {at: Counter(choices)[at[1]] for at, choices in replay_order.items()}
+        own = {(bucket, rank): 2 * total for bucket in buckets for rank, total in enumerate(clocks)}
+        found = {key: Counter(choices)[key[1]] for key, choices in replay_order.items()}
         if found != own:
             raise ConfigurationError(
                 f"the replay order does not match the round counts {tuple(clocks)}: {REMEDY}"
@@ -359,13 +353,13 @@ class Pairwise(ServerlessArchitecture):
     def open(self, context: ExchangeContext) -> Exchange:
         """Return the exchange of one bucket; ConfigurationError if a replay is infeasible."""
         clocks, replay_order = context.recorder.worker_rounds, context.recorder.replay_order
-        links, seed = self.links(len(clocks)), context.key.seed
+        adjacency, seed = self.adjacency(len(clocks)), context.key.seed
         if replay_order is not None and context.bucket.index == 0:
-            require_replayable(replay_order, partners(links, seed, clocks))
-        chosen = partners(links, seed, [min(end, PARTNER_BLOCK) for end in clocks])
+            require_replayable(replay_order, partners(adjacency, seed, clocks))
+        chosen = partners(adjacency, seed, [min(total, PARTNER_BLOCK) for total in clocks])
         if max(clocks) > PARTNER_BLOCK:
             chosen = [
-                _Partners(first, np.flatnonzero(links[worker]), seed, worker)
+                _Partners(first, np.flatnonzero(adjacency[worker]), seed, worker)
                 for worker, first in enumerate(chosen)
             ]
         return PairwiseExchange(context, chosen)

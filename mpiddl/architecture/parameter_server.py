@@ -20,9 +20,9 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from mpiddl.architecture import ExchangeContext, architectures
-from mpiddl.architecture.backup import BackupClient, BackupServer, require_rounds
+from mpiddl.architecture.backup import BackupClient, BackupServer, require_backup_replay
 from mpiddl.architecture.checks import require_downlink
-from mpiddl.architecture.replay import require_orders
+from mpiddl.architecture.replay import require_server_replay
 from mpiddl.architecture.server import AsyncServer, Server, Shard, SyncServer, shards
 from mpiddl.architecture.worker import ServerExchange, ShardClient
 from mpiddl.compression import Channel
@@ -30,14 +30,14 @@ from mpiddl.compression.channels import parse_channel
 from mpiddl.errors import ConfigurationError
 from mpiddl.event_log import ReplayOrder
 from mpiddl.optim import Optimizers
-from mpiddl.registry import Described
+from mpiddl.registry import ComponentSpec
 from mpiddl.replica import Exchange
 from mpiddl.synchronization import Synchronization
 from mpiddl.validation import check_integer
 
 
 @dataclass(frozen=True, kw_only=True)
-class ServerArchitecture(Described):
+class ServerArchitecture(ComponentSpec):
     """Base class for parameter-server architectures; subclasses choose the server and client.
 
     `servers` is the number of dedicated servers (the last ranks); with 0, every rank is worker and
@@ -85,7 +85,8 @@ class ServerArchitecture(Described):
         sync: Synchronization,
     ) -> None:
         """Check that the servers can process pushes in the replay order."""
-        require_orders(replay_order, self.locations(spans, size), clocks, sync.required_round)
+        servers = self.locations(spans, size)
+        require_server_replay(replay_order, servers, clocks, sync.required_round)
 
     def locations(self, spans: Sequence[slice], size: int) -> dict[tuple[int, int], int]:
         """Return the rank of each server with a nonempty shard, by (bucket, server)."""
@@ -175,7 +176,7 @@ class ParameterServer(ServerArchitecture):
     ) -> None:
         """Check that the servers can process pushes in the replay order."""
         if self.backup:
-            require_rounds(replay_order, self.locations(spans, size), clocks, self.backup)
+            require_backup_replay(replay_order, self.locations(spans, size), clocks, self.backup)
         else:
             super().check_replay(replay_order, spans, size, clocks, sync)
 

@@ -6,7 +6,7 @@ Source  Assran, Loizou, Ballas & Rabbat, "Stochastic gradient push for distribut
 Paper   X' = X - gam G(Z);   X <- P X';   w <- P w;   Z = X / w            w_0 = 1, Z_0 = X_0
 Notation
         gam G: the update `bucket.delta` of a round
-        Z: `bucket.anchor`, after a step `bucket.x`
+        Z: `bucket.synced_x`, after a step `bucket.x`
         w: `weight` (1,)
         X = w Z, not stored
         P: the graph's mixing matrix, damped to (1 - gamma) I + gamma P
@@ -33,14 +33,21 @@ from typing import cast
 import numpy as np
 
 from mpiddl.architecture import ExchangeContext, architectures
-from mpiddl.architecture.checks import require_models
+from mpiddl.architecture.checks import require_model_exchange
 from mpiddl.architecture.gossip_exchange import Mixer
-from mpiddl.architecture.neighbours import Neighbours
+from mpiddl.architecture.neighbours import GraphArchitecture
 from mpiddl.architecture.topology import Matrix
 from mpiddl.architecture.weights import require_nonnegative
 from mpiddl.arrays import Array, namespace
 from mpiddl.comm.engine import Handle, Wait
-from mpiddl.compression import Channel, ChannelState, Compressor, Key, open_state, restart_state
+from mpiddl.compression import (
+    Channel,
+    ChannelState,
+    Compressor,
+    MessageKey,
+    open_state,
+    restart_state,
+)
 from mpiddl.errors import ConfigurationError, ProtocolError
 from mpiddl.optim import Optimizers
 from mpiddl.replica import Exchange
@@ -90,7 +97,7 @@ def _check_weights(p: Matrix, where: str) -> None:
 
 
 @dataclass(frozen=True)
-class Weighted:
+class WeightedChannel:
     """Channel that sends the last entry exactly and the others through the channel `inner`."""
 
     inner: Channel
@@ -110,7 +117,7 @@ class Weighted:
         """Whether the wrapped channel keeps reference vectors."""
         return self.inner.has_reference
 
-    def open(self, like: Array, key: Key, start: Array | None = None) -> WeightedState:
+    def open(self, like: Array, key: MessageKey, start: Array | None = None) -> WeightedState:
         """Return channel state for vectors like `like` (b + 1,), with reference `start` or 0."""
         inner_start = None if start is None else start[:-1]
         inner_key = key._replace(shapes=key.shapes[:-1])
@@ -118,9 +125,9 @@ class Weighted:
 
 
 class WeightedState:
-    """State of a `Weighted` channel: the wrapped channel's state, and buffers."""
+    """State of a `WeightedChannel`: the wrapped channel's state, and buffers."""
 
-    linear, single_phase = False, True
+    allreducible, single_phase = False, True
 
     def __init__(self, inner: ChannelState, like: Array) -> None:
         xp = namespace(like)
@@ -132,9 +139,9 @@ class WeightedState:
         if inner.compressor_state is not inner:
             self.compressor_state = WeightedState(inner.compressor_state, like)
 
-    def send(self, v: Array) -> Array:
+    def encode_message(self, v: Array) -> Array:
         """Encode `v` (b + 1,); return the payload, uint8 (used,)."""
-        body = self.inner.send(v[:-1])
+        body = self.inner.encode_message(v[:-1])
         payload = self.payload[: body.size + self.weight_bytes]
         payload[: body.size] = body
         payload[body.size :] = v[-1:].view("uint8")  # as bytes: the offset may be unaligned
@@ -146,10 +153,10 @@ class WeightedState:
         self.sent_vector[:-1] = self.inner.decompressed()
         return self.sent_vector
 
-    def receive(self, source: int, payload: Array) -> Array:
+    def decode_message(self, source: int, payload: Array) -> Array:
         """Decode the next payload from `source`; return a vector (b + 1,)."""
         body = payload.size - self.weight_bytes
-        self.received_vector[:-1] = self.inner.receive(source, payload[:body])
+        self.received_vector[:-1] = self.inner.decode_message(source, payload[:body])
         self.received_vector[-1:].view("uint8")[...] = payload[body:]
         return self.received_vector
 
@@ -160,7 +167,7 @@ class WeightedState:
 
 @architectures.register("push_sum")
 @dataclass(frozen=True)
-class PushSum(Neighbours):
+class PushSum(GraphArchitecture):
     """Distribute the model and the push-sum weight among the out-neighbours."""
 
     def check(
@@ -169,7 +176,7 @@ class PushSum(Neighbours):
         """Require synchronous rounds, valid push-sum weights and an exchange of models."""
         self.require_synchronous(sync)
         check_push_sum_weights(self.matrices(size), self.graph)
-        require_models(self, channel, optimizers)
+        require_model_exchange(self, channel, optimizers)
 
     def open(self, context: ExchangeContext) -> Exchange:
         """Return the exchange of one bucket."""
@@ -183,30 +190,30 @@ class _Exchange(Exchange):
         self.message = namespace(x).ones(x.size + 1, x.dtype)  # message layout: X', then w
         self.message[:-1] = x
         self.numerator, self.weight = self.message[:-1], self.message[-1:]  # views of X' and w
-        weighted_context = replace(context, channel=Weighted(context.channel))
+        weighted_context = replace(context, channel=WeightedChannel(context.channel))
         self.mixer = Mixer(weighted_context, self.message, matrices, gamma)
         self.clock = -1  # the last round sent
         self.handle: Handle[Array]
 
-    def push(self, clock: int, finite: bool) -> None:
+    def push(self, clock: int, is_finite: bool, /) -> None:
         bucket = self.bucket
-        namespace(bucket.x).multiply(bucket.anchor, self.weight, out=self.numerator)
+        namespace(bucket.x).multiply(bucket.synced_x, self.weight, out=self.numerator)
         self.numerator -= bucket.delta
         self.clock = clock
-        task = self.mixer.mix(clock, self.message, finite)
+        task = self.mixer.mix(clock, self.message, is_finite)
         self.handle = self.engine.start(task, f"push-sum of round {clock}")
 
-    def pull(self, at_least: int) -> Generator[Wait, None, None]:
+    def pull(self, through_round: int, /) -> Generator[Wait, None, None]:
         yield self.handle
         bucket, update = self.bucket, self.numerator
         self.weight[...] = self.handle.value[-1:]
         namespace(bucket.x).divide(self.handle.value[:-1], self.weight, out=update)
-        update -= bucket.anchor
+        update -= bucket.synced_x
         update *= -1
-        bucket.outer.apply(bucket.anchor, update, self.clock)
-        bucket.x[...] = bucket.anchor
+        bucket.outer.apply(bucket.synced_x, update, self.clock)
+        bucket.x[...] = bucket.synced_x
 
     def restart(self) -> None:
         self.weight[...] = 1
         for state in self.mixer.states:
-            restart_state(cast(WeightedState, state).inner, self.bucket.anchor)
+            restart_state(cast(WeightedState, state).inner, self.bucket.synced_x)

@@ -8,6 +8,13 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.event_log import ReplayOrder
 
 REMEDY = "record it from a run with the same variant, workers and number of rounds"
+RoundBound = Callable[[int], int]  # a round -> the round all must have pushed before its pull ends
+
+
+def slowest_count(counts: Sequence[int], clocks: Sequence[int]) -> float:
+    """Return the smallest count among unfinished workers, or inf if all have finished."""
+    unfinished = (count for count, total in zip(counts, clocks, strict=True) if count < total)
+    return min(unfinished, default=inf)
 
 
 def require_choices(replay_order: ReplayOrder, expected: Mapping[tuple[int, int], int]) -> None:
@@ -22,15 +29,15 @@ def require_choices(replay_order: ReplayOrder, expected: Mapping[tuple[int, int]
             )
 
 
-def require_orders(
+def require_server_replay(
     replay_order: ReplayOrder,
     servers: Mapping[tuple[int, int], int],
     clocks: Sequence[int],
-    at_least: Callable[[int], int],
+    required_round: RoundBound,
 ) -> None:
     """Raise ConfigurationError unless the servers can process pushes in `replay_order`.
 
-    `servers` holds the rank of each (bucket, server); see `can_be_followed` for `at_least`.
+    `servers` holds the rank of each (bucket, server).
     """
     orders = [replay_order.get(location, ()) for location in servers]
     for ((bucket, server), rank), order in zip(servers.items(), orders, strict=True):
@@ -39,34 +46,32 @@ def require_orders(
                 f"the replay order of bucket {bucket} on server {server} (rank {rank}) does "
                 f"not match the round counts {tuple(clocks)}: {REMEDY}"
             )
-    if not can_be_followed(orders, clocks, at_least):
+    if not is_replayable(orders, clocks, required_round):
         raise ConfigurationError(f"the replay order would deadlock workers and servers: {REMEDY}")
 
 
-def can_be_followed(
-    orders: Sequence[Sequence[int]], clocks: Sequence[int], at_least: Callable[[int], int]
+def is_replayable(
+    orders: Sequence[Sequence[int]], clocks: Sequence[int], required_round: RoundBound
 ) -> bool:
     """Return whether every worker finishes if the servers process pushes in these `orders`.
 
     `orders` holds the order of the workers for each bucket and server; each appears once per round.
-    `at_least` maps a round to the round all workers must have pushed before the server replies.
     """
     sent = [1] * len(clocks)  # pushes per worker; the first never waits
     received = [[0] * len(clocks) for _ in orders]
     remaining = [list(reversed(order)) for order in orders]
     progressed = True
     while progressed:
-        progressed, slowest = False, []
+        progressed = False
         for order, counts in zip(remaining, received, strict=True):
             while order and counts[order[-1]] < sent[order[-1]]:
                 counts[order.pop()] += 1
                 progressed = True
-            unfinished = (count for count, end in zip(counts, clocks, strict=True) if count < end)
-            slowest.append(min(unfinished, default=inf))
-        for worker, end in enumerate(clocks):
-            required = at_least(sent[worker] - 1)
+        slowest = min((slowest_count(counts, clocks) for counts in received), default=inf)
+        for worker, total in enumerate(clocks):
+            required = required_round(sent[worker] - 1)
             processed = (counts[worker] == sent[worker] for counts in received)
-            if sent[worker] < end and all(processed) and required < min(slowest, default=inf):
+            if sent[worker] < total and all(processed) and required < slowest:
                 sent[worker] += 1
                 progressed = True
     return not any(remaining)

@@ -22,20 +22,20 @@ from typing import Any, ClassVar
 
 from mpiddl.architecture import ExchangeContext
 from mpiddl.architecture.server import shards
-from mpiddl.arrays import Array, finite, namespace
+from mpiddl.arrays import Array, all_finite, namespace
 from mpiddl.comm import Communicator
 from mpiddl.comm.collectives import Allgather
 from mpiddl.comm.engine import Task
-from mpiddl.compression import Channel, ChannelState, Compressor, Shapes, memories, open_state
+from mpiddl.compression import Channel, ChannelState, Compressor, Shapes, channel_types, open_state
 from mpiddl.errors import ConfigurationError
 
-REDUCTIONS = ("gather", "scatter", "auto")
+REDUCE_MODES = ("gather", "scatter", "auto")
 OWNER_STREAM = 1  # the owners' message stream; messages to owner j use stream 2 j, as with servers
 
 
-def reduction(reduce: str, collective: str) -> str:
-    """Return the form in `REDUCTIONS` that an architecture's options select."""
-    if reduce not in ("", *REDUCTIONS):
+def reduce_mode(reduce: str, collective: str) -> str:
+    """Return the one of `REDUCE_MODES` that an architecture's options select."""
+    if reduce not in ("", *REDUCE_MODES):
         raise ConfigurationError(
             f"reduce must be gather, scatter or auto, got {reduce!r}: use reduce=auto for the "
             "form that sends fewer bytes"
@@ -49,13 +49,15 @@ def require_scatter(compressor: Compressor) -> None:
         raise ConfigurationError(f"reduce=scatter compresses each shard separately, but {reason}")
 
 
-def scatters(form: str, compressor: Compressor, shapes: Shapes, b: int, dtype: Any, n: int) -> bool:
+def uses_scatter(
+    form: str, compressor: Compressor, shapes: Shapes, b: int, dtype: Any, n: int
+) -> bool:
     """Return whether `n` ranks average a bucket of `b` entries by shards.
 
     Summable payloads are always all-reduced. The form ``auto`` compares the payload sizes after any
     warm-up, or their upper bounds if they depend on the data.
     """
-    if form == "gather" or compressor.linear or _unsupported_reason(compressor):
+    if form == "gather" or compressor.allreducible or _unsupported_reason(compressor):
         return False
     if form == "scatter":
         return True
@@ -66,7 +68,7 @@ def scatters(form: str, compressor: Compressor, shapes: Shapes, b: int, dtype: A
     def nbytes(part: slice) -> int:
         shard_shapes = _shard_shapes(final, shapes, part)
         specialized = final.for_shapes(shard_shapes) if shard_shapes else final
-        return int(specialized.wire(part.stop - part.start, dtype).nbytes)
+        return int(specialized.wire_format(part.stop - part.start, dtype).nbytes)
 
     whole = slice(0, b)
     return 2 * sum(nbytes(shard.part) for shard in shards(whole, n, n)) < n * nbytes(whole)
@@ -81,9 +83,9 @@ def _nested(compressor: Any) -> Iterator[Any]:
 def _unsupported_reason(compressor: Compressor) -> str:
     """Return why `compressor` cannot be sharded, with the remedy; empty if it can or is summed."""
     for one in _nested(compressor):
-        if one.linear and getattr(one, "name", "") == "terngrad":
-            return f"{one} shares one scale between all ranks: use {one.standalone}"
-        if hasattr(one, "layers") and not compressor.linear:  # a low-rank compressor
+        if one.allreducible and getattr(one, "name", "") == "terngrad":
+            return f"{one} shares one scale between all ranks: use {one.without_collectives}"
+        if hasattr(one, "layers") and not compressor.allreducible:  # a low-rank compressor
             return f"{one} factors whole layers: use ef+powersgd, whose factors are summed"
     return ""
 
@@ -111,7 +113,7 @@ class ShardedChannel:
         channel, key, n = context.channel, context.key, context.comm.size
         owner_channel: Channel = channel
         if getattr(channel, "momentum", False):
-            owner_channel = memories["ef"](channel.compressor)
+            owner_channel = channel_types["ef"](channel.compressor)
         self.bounds: dict[int, tuple[int, int]] = {}
         self.up: dict[int, ChannelState] = {}
         self.down: list[ChannelState] = []
@@ -157,10 +159,10 @@ class ScatteredMean:
         self.nbytes = 0
         for owner, (start, stop) in channel.bounds.items():
             state = channel.up[owner] if is_finite else channel.up[owner].compressor_state
-            payload = state.send(v[start:stop])
+            payload = state.encode_message(v[start:stop])
             self.nbytes += payload.nbytes
             if owner == comm.rank:
-                self.own = state.decompressed().copy()  # later replaced by the shard's mean
+                self.own_shard = state.decompressed().copy()  # later replaced by the shard's mean
             else:
                 self.payloads[owner] = payload.copy() if overlaps else payload
 
@@ -172,10 +174,10 @@ class ScatteredMean:
         capacity = max((state.capacity for state in channel.down), default=0)
         aligned = -(-capacity // 8) * 8  # align rows to 8 bytes
         self.rows = namespace(self.like).empty((n, aligned), "uint8")  # used by both phases
-        used = (yield from self._reduce()) if me in channel.bounds else 0
+        nbytes = (yield from self._reduce()) if me in channel.bounds else 0
         yield sends
         self.payloads.clear()
-        self.used = yield from self.allgather(comm, self.rows[me, :used], self.rows, self.tag)
+        self.sizes = yield from self.allgather(comm, self.rows[me, :nbytes], self.rows, self.tag)
 
     def _reduce(self) -> Task[int]:
         """Write the compressed mean of this rank's shard to its row; return the bytes used."""
@@ -185,18 +187,18 @@ class ScatteredMean:
         receives = {source: comm.irecv(rows[source], source, self.tag) for source in sources}
         yield list(receives.values())
         yield lambda: channel.means_reduced == self.number
-        mean = namespace(self.own).zeros_like(self.own)
+        mean = namespace(self.own_shard).zeros_like(self.own_shard)
         for source in range(n):
             if source == me:
-                mean += self.own
+                mean += self.own_shard
             else:
-                mean += up.receive(source, rows[source, : receives[source].nbytes])
+                mean += up.decode_message(source, rows[source, : receives[source].nbytes])
         mean /= n
-        if not finite(mean):
+        if not all_finite(mean):
             mean[...], down = nan, down.compressor_state
-        payload = down.send(mean)
+        payload = down.encode_message(mean)
         rows[me, : payload.size] = payload
-        self.own[...] = down.decompressed()
+        self.own_shard[...] = down.decompressed()
         channel.means_reduced += 1
         return int(payload.size)
 
@@ -207,8 +209,9 @@ class ScatteredMean:
         mean = namespace(self.like).empty_like(self.like) if self.out is None else self.out
         for owner, (start, stop) in channel.bounds.items():
             if owner == self.comm.rank:
-                mean[start:stop] = self.own
+                mean[start:stop] = self.own_shard
             else:
-                payload = self.rows[owner, : self.used[owner]]
-                mean[start:stop] = channel.down[channel.down_index[owner]].receive(owner, payload)
+                payload = self.rows[owner, : self.sizes[owner]]
+                down = channel.down[channel.down_index[owner]]
+                mean[start:stop] = down.decode_message(owner, payload)
         return mean

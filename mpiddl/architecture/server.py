@@ -29,11 +29,12 @@ step size of Lian et al. is gam/n here. The step size schedule is evaluated at r
 """
 
 from dataclasses import dataclass, replace
-from math import inf, nan
+from math import nan
 from typing import ClassVar
 
 from mpiddl.architecture import ExchangeContext
-from mpiddl.arrays import Array, finite, namespace
+from mpiddl.architecture.replay import slowest_count
+from mpiddl.arrays import Array, all_finite, namespace
 from mpiddl.comm import Request
 from mpiddl.comm.engine import Handle, Task
 from mpiddl.compression import Channel, ChannelState, restart_state
@@ -68,7 +69,7 @@ def shards(span: slice, servers: int, size: int) -> tuple[Shard, ...]:
     return tuple(found)
 
 
-PUSH, PULL = 0, 1  # tags
+PUSH_TAG, PULL_TAG = 0, 1
 
 
 def open_uplink(context: ExchangeContext, shard: Shard, like: Array, models: bool) -> ChannelState:
@@ -105,7 +106,7 @@ class Server:
         bucket, part = context.bucket, shard.part
         self.recorder, self.clocks = context.recorder, context.recorder.worker_rounds
         self.location = bucket.index, shard.server
-        self.x, start = bucket.anchor[part].copy(), bucket.span.start
+        self.x, start = bucket.synced_x[part].copy(), bucket.span.start
         self.span = slice(start + part.start, start + part.stop)
         xp = namespace(self.x)
         self.mean, self.local_reply = xp.empty_like(self.x), xp.empty_like(self.x)
@@ -137,8 +138,8 @@ class Server:
         """Stop waiting for the workers that have reached their limit of rounds."""
 
     def restart(self) -> None:
-        """Set the shard, and the references of the channels that carry models, to the anchor."""
-        self.x[...] = self.context.bucket.anchor[self.shard.part]
+        """Set the shard, and the references of the channels that carry models, to `synced_x`."""
+        self.x[...] = self.context.bucket.synced_x[self.shard.part]
         for state in self.downlinks() + [self.up] * self.exchanges_models:
             restart_state(state, self.x)
 
@@ -150,7 +151,7 @@ class Server:
         """Decode the last push of `worker`; the result (b,) must not be modified."""
         if worker == self.comm.rank:
             return self.local_state.decompressed()
-        return self.up.receive(worker, self.recv_buffers[worker][:nbytes])
+        return self.up.decode_message(worker, self.recv_buffers[worker][:nbytes])
 
     def record_push(self, worker: int, clock: int, delay: int, nbytes: int) -> list[int]:
         """Count and log a push; return its row in the event log."""
@@ -159,23 +160,23 @@ class Server:
 
     def encode_model(self, state: ChannelState) -> tuple[ChannelState, Array]:
         """Encode x, or a stateless NaN if non-finite; return the state used and the payload."""
-        if finite(self.x):
-            return state, state.send(self.x)
+        if all_finite(self.x):
+            return state, state.encode_message(self.x)
         self.mean[...] = nan
-        return state.compressor_state, state.compressor_state.send(self.mean)
+        return state.compressor_state, state.compressor_state.encode_message(self.mean)
 
     def send_reply(
-        self, worker: int, row: list[int], missing: int, state: ChannelState, payload: Array
+        self, worker: int, row: list[int], staleness: int, state: ChannelState, payload: Array
     ) -> Request:
-        """Send `worker` the `payload` encoded on `state`; x is `missing` rounds stale."""
-        if missing > self.context.sync.staleness:
+        """Send `worker` the `payload` encoded on `state`; `staleness` is in rounds."""
+        if staleness > self.context.sync.staleness:
             raise ProtocolError(
-                f"staleness {missing} of worker {worker} violates {self.context.sync}"
+                f"staleness {staleness} of worker {worker} violates {self.context.sync}"
             )
         is_local = worker == self.comm.rank
-        self.recorder.event_log.record_reply(row, missing, 0 if is_local else payload.nbytes)
+        self.recorder.event_log.record_reply(row, staleness, 0 if is_local else payload.nbytes)
         if not is_local:
-            return self.comm.isend(payload, worker, PULL)
+            return self.comm.isend(payload, worker, PULL_TAG)
         self.local_reply[...] = state.decompressed()
         self.local_replied.finish()
         return self.local_replied
@@ -218,7 +219,7 @@ class SequentialServer(Server):
 
     def _listen(self, worker: int) -> Task[None]:
         while self.expects(worker):
-            push = self.comm.irecv(self.recv_buffers[worker], worker, PUSH)
+            push = self.comm.irecv(self.recv_buffers[worker], worker, PUSH_TAG)
             yield push
             yield self._arrive(worker, push.nbytes)
 
@@ -243,8 +244,8 @@ class AsyncServer(SequentialServer):
     def __init__(self, context: ExchangeContext, shard: Shard, down: Channel) -> None:
         super().__init__(context, shard, down)
         n = len(self.clocks)
-        self.push_counts = [0] * n  # pushes of each worker so far
-        self.slowest: float = 0  # pushes of the slowest unfinished worker; inf if none
+        self.push_counts = [0] * n  # by worker
+        self.slowest_count: float = 0  # among unfinished workers; inf if none
         self.pushes_at_reply = [0] * n  # at the last reply to each worker
         self.waiting: dict[int, list[int]] = {}  # workers awaiting a reply, and their log rows
         self.divide = namespace(self.x).divide
@@ -261,7 +262,7 @@ class AsyncServer(SequentialServer):
         self.apply_push(worker, delay, nbytes)
         self.waiting[worker] = self.record_push(worker, clock, delay, nbytes)
         self.push_counts[worker] += 1
-        if clock == self.slowest:
+        if clock == self.slowest_count:
             self._find_slowest()
         push.finish(nbytes)
         self._release_workers()
@@ -273,8 +274,7 @@ class AsyncServer(SequentialServer):
         self._release_workers()
 
     def _find_slowest(self) -> None:
-        counts = zip(self.push_counts, self.context.round_limits, strict=True)
-        self.slowest = min((received for received, end in counts if received < end), default=inf)
+        self.slowest_count = slowest_count(self.push_counts, self.context.round_limits)
 
     def apply_push(self, worker: int, delay: int, nbytes: int) -> None:
         """Apply the push (`nbytes` bytes) of `worker`, whose model was `delay` updates old."""
@@ -286,14 +286,14 @@ class AsyncServer(SequentialServer):
         required_round = self.context.sync.required_round
         for worker, row in list(self.waiting.items()):
             received = self.push_counts[worker]
-            if required_round(received - 1) < self.slowest:
+            if required_round(received - 1) < self.slowest_count:
                 del self.waiting[worker]
-                self.reply(worker, row, int(max(0, received - self.slowest)))
+                self.reply(worker, row, int(max(0, received - self.slowest_count)))
                 self.pushes_at_reply[worker] = self.pushes
 
-    def reply(self, worker: int, row: list[int], missing: int) -> None:
-        """Reply to the last push of `worker` with a model that is `missing` rounds stale."""
-        self.send_reply(worker, row, missing, *self.encode_model(self.states[worker]))
+    def reply(self, worker: int, row: list[int], staleness: int, /) -> None:
+        """Reply to the last push of `worker` with the model; `staleness` is in rounds."""
+        self.send_reply(worker, row, staleness, *self.encode_model(self.states[worker]))
 
 
 class SyncServer(Server):
@@ -318,11 +318,12 @@ class SyncServer(Server):
         return [self.reply_state]
 
     def _active(self) -> list[int]:
-        return [worker for worker, end in enumerate(self.context.round_limits) if self.round < end]
+        limits = self.context.round_limits
+        return [worker for worker, limit in enumerate(limits) if self.round < limit]
 
     def _expect(self, worker: int) -> Request:
         if worker != self.comm.rank:
-            return self.comm.irecv(self.recv_buffers[worker], worker, PUSH)
+            return self.comm.irecv(self.recv_buffers[worker], worker, PUSH_TAG)
         self.local_push = Request("the co-located worker")
         return self.local_push
 

@@ -6,7 +6,7 @@ Source  Graham & Shipman, "MPI support for multi-core architectures: optimized s
 Paper   rank r, on its shard S_r:   x[S_r] <- outer(x[S_r], (1/n) sum_j D_j[S_r])
 Notation
         D_j: `bucket.updates[j]`, the same memory as `bucket.delta` of rank j
-        x: `bucket.anchor`, shared
+        x: `bucket.synced_x`, shared
 Cost    two barriers of empty messages; each rank sums n slices of b/n entries
 Quality Bitwise identical to allreduce:naive, since updates are summed in rank order.
 Safety  x changes only between the barriers, after all gradients are ready and before the next ones
@@ -28,7 +28,7 @@ from mpiddl.comm.engine import Wait
 from mpiddl.compression import Channel
 from mpiddl.errors import ConfigurationError
 from mpiddl.layout import intersect
-from mpiddl.optim import Optimizers, Pair
+from mpiddl.optim import InnerOuterPair, Optimizers
 from mpiddl.replica import Exchange
 from mpiddl.synchronization import Synchronization
 
@@ -56,10 +56,11 @@ class Shared(ServerlessArchitecture):
                 f"{self} memory holds a single model, but {sync} allows staleness: use bsp or "
                 "local:4, or ssp:2 with allreduce"
             )
-        if isinstance(optimizers.outer, Pair) or getattr(optimizers.outer, "whole_layers", False):
+        outer = optimizers.outer
+        if isinstance(outer, InnerOuterPair) or getattr(outer, "whole_layers", False):
             raise ConfigurationError(
-                f"each rank updates one shard of the {self} model, but {optimizers.outer} cannot "
-                "be sharded: use allreduce"
+                f"each rank updates one shard of the {self} model, but {outer} cannot be sharded: "
+                "use allreduce"
             )
 
     def open(self, context: ExchangeContext) -> Exchange:
@@ -73,27 +74,27 @@ class _Exchange(Exchange):
     def __init__(self, context: ExchangeContext) -> None:
         self.bucket, self.comm = context.bucket, context.comm
         bucket, rank, n = context.bucket, context.comm.rank, context.comm.size
-        mine = (one.part for one in shards(bucket.span, n, n) if one.rank == rank)
-        shard = next(mine, slice(0, 0))  # in a small bucket, some ranks have no shard
+        owned = (one.part for one in shards(bucket.span, n, n) if one.rank == rank)
+        shard = next(owned, slice(0, 0))  # in a small bucket, some ranks have no shard
         self.blocks = []
         for one in block_slices(shard.stop - shard.start):
             block = slice(shard.start + one.start, shard.start + one.stop)
-            x, updates = bucket.anchor[block], [delta[block] for delta in bucket.updates]
+            x, updates = bucket.synced_x[block], [delta[block] for delta in bucket.updates]
             outer = bucket.optimizers.outer.open(x, intersect(bucket.layers, block))
             self.blocks.append((x, updates, outer))
 
-    def push(self, clock: int, finite: bool) -> None:
+    def push(self, clock: int, is_finite: bool, /) -> None:
         """Do nothing: the update is already in shared memory."""
 
-    def pull(self, at_least: int) -> Generator[Wait, None, None]:
+    def pull(self, through_round: int, /) -> Generator[Wait, None, None]:
         yield from self._barrier()
         for x, (mean, *others), outer in self.blocks:  # blockwise, for cache locality
             for other in others:
                 yield self.comm.add(mean, other)  # accumulate in rank 0's update buffer
             mean /= self.comm.size
-            outer.apply(x, mean, at_least)
+            outer.apply(x, mean, through_round)
         yield from self._barrier()
-        self.bucket.x[...] = self.bucket.anchor
+        self.bucket.x[...] = self.bucket.synced_x
 
     def _barrier(self) -> Generator[Wait, None, None]:
         sync = getattr(self.comm, "sync_memory", lambda: None)  # simulated ranks share a thread

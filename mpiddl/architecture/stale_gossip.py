@@ -20,14 +20,14 @@ model stays in use.
 """
 
 from collections import Counter, deque
-from collections.abc import Callable, Generator, Sequence
+from collections.abc import Generator, Sequence
 from itertools import pairwise
 from math import isfinite
 from typing import ClassVar
 
 from mpiddl.architecture import ExchangeContext
 from mpiddl.architecture.gossip_exchange import GossipExchange, Neighbourhood
-from mpiddl.architecture.replay import REMEDY, require_choices
+from mpiddl.architecture.replay import REMEDY, RoundBound, require_choices
 from mpiddl.architecture.topology import Matrix
 from mpiddl.arrays import Array, namespace
 from mpiddl.comm import Request
@@ -49,7 +49,7 @@ class ReceivedModels:
     transient: ClassVar[tuple[str, ...]] = ("spare",)
 
     def __init__(self, source: int, start: Array, choices: Sequence[int] | None) -> None:
-        self.source, self.newest = source, -1
+        self.source, self.newest_round = source, -1
         self.models = {-1: (start.copy(), 0)}  # (model, message size) by round
         self.spare: list[Array] = []  # buffers to reuse
         self.order = None if choices is None else deque(map(int, choices))
@@ -59,8 +59,8 @@ class ReceivedModels:
     def put(self, clock: int, model: Array, nbytes: int) -> None:
         """Store a copy of the `model` (b,) of round `clock`, received in `nbytes` bytes."""
         if self.order is None:
-            self._drop(self.newest)
-        self.newest = clock
+            self._drop(self.newest_round)
+        self.newest_round = clock
         if self.order is None or self.uses_left[clock]:
             copy = self.spare.pop() if self.spare else namespace(model).empty_like(model)
             copy[...] = model
@@ -70,19 +70,19 @@ class ReceivedModels:
     def expect_at_most(self, clock: int) -> None:
         """Wait for no model after round `clock`."""
         self.awaited_round = min(self.awaited_round, clock)
-        if not self.request.done and self.newest >= self.awaited_round:
+        if not self.request.done and self.newest_round >= self.awaited_round:
             self.request.finish()
 
-    def request_model(self, at_least: int) -> Request:
-        """Return a request that completes when a model of round >= `at_least` can be taken."""
-        self.awaited_round = self.order[0] if self.order else at_least
+    def request_model(self, min_round: int) -> Request:
+        """Return a request that completes when a model of round >= `min_round` can be taken."""
+        self.awaited_round = self.order[0] if self.order else min_round
         label = f"the model of rank {self.source} after round {self.awaited_round}"
-        self.request = Request(label, done=self.newest >= self.awaited_round)
+        self.request = Request(label, done=self.newest_round >= self.awaited_round)
         return self.request
 
     def take(self) -> tuple[int, Array, int]:
         """Return the round, the model (b,) to mix (valid until `put`) and its message size."""
-        clock = self.order.popleft() if self.order else self.newest
+        clock = self.order.popleft() if self.order else self.newest_round
         model, nbytes = self.models[clock]
         if self.order is not None:
             self.uses_left[clock] -= 1
@@ -105,10 +105,8 @@ class StaleGossipExchange(GossipExchange):
 
     transient: ClassVar[tuple[str, ...]] = ("recorder", "round_limits", "sends", "last_model")
 
-    def __init__(
-        self, context: ExchangeContext, w: Matrix, gamma: float, adapt_later: bool
-    ) -> None:
-        super().__init__(context, [w], gamma, adapt_later)
+    def __init__(self, context: ExchangeContext, w: Matrix, gamma: float, mix_first: bool) -> None:
+        super().__init__(context, [w], gamma, mix_first)
         self.comm, self.recorder = context.comm, context.recorder
         self.round_limits = context.round_limits
         self.location = context.bucket.index, context.comm.rank
@@ -117,8 +115,8 @@ class StaleGossipExchange(GossipExchange):
         sources, replay_order = sorted(self.neighbours.sources), context.recorder.replay_order
         choices = None if replay_order is None else list(replay_order.get(self.location, ()))
         self.received = {
-            source: ReceivedModels(source, self.bucket.x, choices and choices[at :: len(sources)])
-            for at, source in enumerate(sources)
+            source: ReceivedModels(source, self.bucket.x, choices and choices[i :: len(sources)])
+            for i, source in enumerate(sources)
         }
         self.sends: list[tuple[Array, list[Request]]] = []  # send buffers and their requests
         self.state: ChannelState  # of the last send
@@ -128,23 +126,23 @@ class StaleGossipExchange(GossipExchange):
             for source in sources
         ]
 
-    def push(self, clock: int, finite: bool) -> None:
+    def push(self, clock: int, is_finite: bool, /) -> None:
         """Send the model, or the NaN update after divergence."""
         self.clock = clock
-        self.state = self.mixer.state if finite else self.mixer.state.compressor_state
-        self.last_model = self.vector_to_mix(finite)
-        payload = self._send_buffer(self.state.send(self.last_model))
+        self.state = self.mixer.state if is_finite else self.mixer.state.compressor_state
+        self.last_model = self.vector_to_mix(is_finite)
+        payload = self._send_buffer(self.state.encode_message(self.last_model))
         self.sends[-1][1][:] = [self.comm.isend(payload, dest) for dest in self.neighbours.dests]
 
     def _send_buffer(self, payload: Array) -> Array:
         """Copy `payload` into a free send buffer, which becomes the last entry of `sends`."""
-        free = (at for at, (_, sends) in enumerate(self.sends) if all(one.done for one in sends))
-        at = next(free, None)
-        if at is None:
+        free = (i for i, (_, sends) in enumerate(self.sends) if all(one.done for one in sends))
+        i = next(free, None)
+        if i is None:
             buffer = namespace(payload).empty(self.mixer.state.capacity, payload.dtype)
             self.sends.append((buffer, []))
         else:
-            self.sends.append(self.sends.pop(at))
+            self.sends.append(self.sends.pop(i))
         copy = self.sends[-1][0][: payload.size]
         copy[...] = payload
         return copy
@@ -152,19 +150,19 @@ class StaleGossipExchange(GossipExchange):
     def _listen(self, source: int) -> Task[None]:
         buffer = self.mixer.recv_buffers[source]
         received = self.received[source]
-        while received.newest + 1 < self.recorder.worker_rounds[source]:
+        while received.newest_round + 1 < self.recorder.worker_rounds[source]:
             message = self.comm.irecv(buffer, source)
             yield message
-            model = self.mixer.state.receive(source, buffer[: message.nbytes])
-            received.put(received.newest + 1, model, message.nbytes)
+            model = self.mixer.state.decode_message(source, buffer[: message.nbytes])
+            received.put(received.newest_round + 1, model, message.nbytes)
 
-    def pull(self, at_least: int) -> Generator[Wait, None, None]:
-        """Wait for every neighbour's model of round `at_least` or later, then mix."""
+    def pull(self, through_round: int, /) -> Generator[Wait, None, None]:
+        """Wait for every neighbour's model of at least `through_round`, then mix."""
         mixer, me = self.mixer, self.comm.rank
         limit = min(max(SEND_BYTES // mixer.state.capacity, MIN_SENDS), MAX_SENDS)
         if len(self.sends) >= limit and not isfinite(self.staleness):
             yield self.sends[0][1]  # the oldest buffer, for the next push
-        yield self._model_requests(at_least)
+        yield self._model_requests(through_round)
         mixer.reset()
         for source in sorted([me, *self.received]):
             if source == me:
@@ -194,7 +192,7 @@ class StaleGossipExchange(GossipExchange):
         """Replace the neighbours' last models too."""
         super().restart()
         for received in self.received.values():
-            received.take()[1][...] = self.bucket.anchor
+            received.take()[1][...] = self.bucket.synced_x
 
     def _take(self, source: int, last: int) -> Array:
         """Return and log the model (b,) of `source` to mix now."""
@@ -211,28 +209,28 @@ class StaleGossipExchange(GossipExchange):
         yield self.listeners
 
 
-def require_versions(
+def require_gossip_replay(
     replay_order: ReplayOrder,
     buckets: int,
     w: Matrix,
     clocks: Sequence[int],
-    at_least: Callable[[int], int],
+    required_round: RoundBound,
 ) -> None:
     """Raise ConfigurationError unless every pull can mix the model versions in `replay_order`.
 
     `replay_order` gives, by (bucket, rank), for each pull and each neighbour in rank order, the
-    round of its model. `at_least` maps a round to the oldest round that its pull may mix.
+    round of its model.
     """
     sources = [sorted(Neighbourhood.of(w, rank).sources) for rank in range(len(clocks))]
-    counts = [end * len(peers) for end, peers in zip(clocks, sources, strict=True)]
+    counts = [total * len(peers) for total, peers in zip(clocks, sources, strict=True)]
     expected = {(bucket, rank): n for bucket in range(buckets) for rank, n in enumerate(counts)}
     require_choices(replay_order, expected)
     needed: list[dict[int, list[list[int]]]] = [{} for _ in clocks]  # by source, then bucket
     for bucket, rank in expected:
         choices = list(replay_order.get((bucket, rank), ()))
-        for at, source in enumerate(sources[rank]):
-            versions = [int(version) for version in choices[at :: len(sources[rank])]]
-            _check_versions(bucket, rank, source, versions, clocks, at_least)
+        for i, source in enumerate(sources[rank]):
+            versions = [int(version) for version in choices[i :: len(sources[rank])]]
+            _check_versions(bucket, rank, source, versions, clocks, required_round)
             needed[rank].setdefault(source, []).append(versions)
     if not _is_replayable(needed, clocks):
         raise ConfigurationError(f"the replay order would deadlock: {REMEDY}")
@@ -244,10 +242,10 @@ def _check_versions(
     source: int,
     versions: Sequence[int],
     clocks: Sequence[int],
-    at_least: Callable[[int], int],
+    required_round: RoundBound,
 ) -> None:
-    last, end = clocks[source] - 1, clocks[rank]
-    required = [*map(at_least, range(end - 1)), end - 1]  # the last pull waits for everything
+    last, total = clocks[source] - 1, clocks[rank]
+    required = [*map(required_round, range(total - 1)), total - 1]  # the last pull waits for all
     in_range = all(
         min(oldest, last) <= version <= last and version >= -1
         for oldest, version in zip(required, versions, strict=True)
@@ -277,4 +275,4 @@ def _is_replayable(needed: Sequence[dict[int, list[list[int]]]], clocks: Sequenc
             ):
                 sent[rank] += 1
                 progressed = True
-    return all(count > end for count, end in zip(sent, clocks, strict=True))
+    return all(count > total for count, total in zip(sent, clocks, strict=True))

@@ -15,7 +15,7 @@ several local steps are weighted the same way.
 from dataclasses import dataclass
 
 from mpiddl.architecture import ExchangeContext, architectures
-from mpiddl.architecture.checks import require_stale
+from mpiddl.architecture.checks import require_staleness
 from mpiddl.architecture.parameter_server import ServerArchitecture
 from mpiddl.architecture.server import AsyncServer, Server, Shard
 from mpiddl.compression import Channel
@@ -34,7 +34,7 @@ class StalenessAware(ServerArchitecture):
     ) -> None:
         """Run the checks of `ServerArchitecture`, and require nonzero staleness."""
         super().check(channel, optimizers, sync, size)
-        require_stale(self, sync)
+        require_staleness(self, sync)
 
     def make_server(self, context: ExchangeContext, shard: Shard, down: Channel) -> Server:
         """Return the server of a shard."""

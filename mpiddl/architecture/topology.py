@@ -27,11 +27,11 @@ __all__ = [
     "Topology",
     "contraction",
     "count_edges",
-    "cycle",
     "equal_weights",
-    "find",
+    "find_topology",
     "is_path",
     "matrices_of",
+    "matrix_cycle",
     "metropolis",
     "require_weights",
     "topologies",
@@ -58,7 +58,7 @@ class Topology(Protocol):
 topologies: Registry[Any] = Registry("mpiddl.architecture.graphs", "topology")
 
 
-def cycle(topology: Topology, n: int) -> tuple[Matrix, ...]:
+def matrix_cycle(topology: Topology, n: int) -> tuple[Matrix, ...]:
     """Return one cycle of mixing matrices W (n, n); a static graph has a single matrix."""
     require_at_most(n, MAX_GRAPH_RANKS, "ranks in a graph", "use fewer, or allreduce or ps")
     matrices: Callable[[int], tuple[Matrix, ...]] | None = getattr(topology, "matrices", None)
@@ -70,7 +70,7 @@ def is_path(graph: str) -> bool:
     return ("." in graph or "/" in graph) and not topologies.resolve(graph.partition(":")[0])
 
 
-def find(graph: str) -> Topology:
+def find_topology(graph: str) -> Topology:
     """Return the topology with the registered name `graph`, else the one in the file `graph`.
 
     A path must contain a dot or a slash, as in ``./graph``. Unknown names raise ConfigurationError.
@@ -98,8 +98,8 @@ def matrices_of(graph: str, weights: str, n: int) -> tuple[Matrix, ...]:
     weights to its edges, treated as undirected.
     """
     require_weights(weights)
-    topology = find(graph)
-    matrices = cycle(topology, n)
+    topology = find_topology(graph)
+    matrices = matrix_cycle(topology, n)
     if weights == "graph":
         return matrices
     if weights == "metropolis":

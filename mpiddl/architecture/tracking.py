@@ -8,7 +8,7 @@ Source  Di Lorenzo & Scutari, "NEXT: in-network nonconvex optimization", IEEE Tr
 Paper   Y_0 = G_0;   X_{t+1} = W (X_t - gam Y_t);   Y_{t+1} = W Y_t + G_{t+1} - G_t
 Notation
         G_t: the mean gradient `bucket.delta` of round t
-        X_t: `bucket.anchor`, the model at the start of the round
+        X_t: `bucket.synced_x`
         W: the graph's mixing matrix, damped to (1 - gamma) I + gamma W
         gam: the outer optimizer
 Cost    one payload of 2 b entries per neighbour, in cyclic order; six vectors (b,) more than gossip
@@ -24,7 +24,7 @@ from typing import ClassVar
 
 from mpiddl.architecture import ExchangeContext, architectures
 from mpiddl.architecture.gossip_exchange import Mixer
-from mpiddl.architecture.neighbours import Neighbours
+from mpiddl.architecture.neighbours import GraphArchitecture
 from mpiddl.architecture.weights import check_mixing
 from mpiddl.arrays import Array, namespace
 from mpiddl.comm.engine import Handle, Wait
@@ -37,7 +37,7 @@ from mpiddl.synchronization import Synchronization
 
 @architectures.register("tracking")
 @dataclass(frozen=True)
-class Tracking(Neighbours):
+class Tracking(GraphArchitecture):
     """Step along the gradient tracker with the outer optimizer, then mix model and tracker."""
 
     sends_gradients: ClassVar[bool] = True
@@ -48,7 +48,7 @@ class Tracking(Neighbours):
         """Require synchronous rounds, a graph that mixes, no residual and no inner optimizer."""
         self.require_synchronous(sync)
         check_mixing(self.matrices(size), self.graph)
-        channel.compressor.quality(1)  # rejects compressors without an error bound
+        channel.compressor.error_bound(1)  # raises if there is none
         if channel.has_residual:
             raise ConfigurationError(
                 f"{self} exchanges models, but {channel} keeps a residual of updates: use "
@@ -74,22 +74,22 @@ class _Exchange(Exchange):
         self.message[:b] = x
         self.model, self.tracker = self.message[:b], self.message[b:]
         self.mixer = Mixer(context, self.message, matrices, gamma)
-        self.previous = namespace(x).zeros_like(x)  # the gradient of the previous round
+        self.previous_gradient = namespace(x).zeros_like(x)
         self.handle: Handle[Array]
 
-    def push(self, clock: int, finite: bool) -> None:
+    def push(self, clock: int, is_finite: bool, /) -> None:
         bucket = self.bucket
         self.tracker += bucket.delta
-        self.tracker -= self.previous
-        self.previous[...] = bucket.delta
-        self.model[...] = bucket.anchor
+        self.tracker -= self.previous_gradient
+        self.previous_gradient[...] = bucket.delta
+        self.model[...] = bucket.synced_x
         bucket.outer.apply(self.model, self.tracker, clock)
-        task = self.mixer.mix(clock, self.message, finite)
+        task = self.mixer.mix(clock, self.message, is_finite)
         self.handle = self.engine.start(task, f"tracking of round {clock}")
 
-    def pull(self, at_least: int) -> Generator[Wait, None, None]:
+    def pull(self, through_round: int, /) -> Generator[Wait, None, None]:
         yield self.handle
         bucket, b = self.bucket, self.bucket.x.size
         self.tracker[...] = self.handle.value[b:]
-        bucket.anchor[...] = self.handle.value[:b]
-        bucket.x[...] = bucket.anchor
+        bucket.synced_x[...] = self.handle.value[:b]
+        bucket.x[...] = bucket.synced_x

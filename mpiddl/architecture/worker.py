@@ -4,7 +4,7 @@ from collections.abc import Generator
 from typing import ClassVar
 
 from mpiddl.architecture import ExchangeContext
-from mpiddl.architecture.server import PULL, PUSH, Server, Shard, open_downlink, open_uplink
+from mpiddl.architecture.server import PULL_TAG, PUSH_TAG, Server, Shard, open_downlink, open_uplink
 from mpiddl.arrays import Array, namespace
 from mpiddl.comm import Request
 from mpiddl.comm.engine import Wait
@@ -18,14 +18,7 @@ class ShardClient:
     may_be_late: ClassVar[bool] = False  # whether a round can close without this worker
     exchanges_models: ClassVar[bool] = False
     header_bytes: ClassVar[int] = 0  # of a reply
-    transient: ClassVar[tuple[str, ...]] = (
-        "x",
-        "anchor",
-        "delta",
-        "recv_buffer",
-        "local_server",
-        "last_state",
-    )
+    transient = ("x", "synced_x", "delta", "recv_buffer", "local_server", "last_state")
 
     def __init__(
         self,
@@ -36,11 +29,12 @@ class ShardClient:
     ) -> None:
         bucket, part = context.bucket, shard.part
         self.comm, self.rank, self.local_server = context.comm, shard.rank, local_server
-        self.x, self.anchor, self.delta = bucket.x[part], bucket.anchor[part], bucket.delta[part]
+        self.x, self.synced_x = bucket.x[part], bucket.synced_x[part]
+        self.delta = bucket.delta[part]
         self.up = open_uplink(context, shard, self.x, self.exchanges_models)
-        self.down = open_downlink(context, shard, down, self.anchor)
+        self.down = open_downlink(context, shard, down, self.synced_x)
         self.last_state: ChannelState = self.up
-        xp = namespace(self.anchor)
+        xp = namespace(self.synced_x)
         self.recv_buffer = xp.empty(self.header_bytes + self.down.capacity, xp.uint8)
         self.reply = Request(done=True)
 
@@ -51,34 +45,34 @@ class ShardClient:
     def send(self, v: Array, finite: bool) -> None:
         """Send `v` (b,); a non-finite vector bypasses the channel's state."""
         self.last_state = self.up if finite else self.up.compressor_state
-        payload = self.last_state.send(v)
+        payload = self.last_state.encode_message(v)
         if self.local_server is not None:
             self.reply = self.local_server.push_local(self.last_state)
         else:
-            self.reply = self.comm.irecv(self.recv_buffer, self.rank, PULL)
-            self.comm.isend(payload, self.rank, PUSH)
+            self.reply = self.comm.irecv(self.recv_buffer, self.rank, PULL_TAG)
+            self.comm.isend(payload, self.rank, PUSH_TAG)
 
-    def closed(self, clock: int) -> bool:
+    def is_round_closed(self, clock: int) -> bool:
         """Return whether the server has closed round `clock` without this worker."""
         return False
 
     def pull(self) -> None:
-        """Set the anchor and x to the server's reply."""
+        """Set `synced_x` and x to the server's reply."""
         self.receive()
-        self.x[...] = self.anchor
+        self.x[...] = self.synced_x
 
     def restart(self) -> None:
-        """Set the references of the channels that carry models to the anchor."""
+        """Set the references of the channels that carry models to `synced_x`."""
         for state in [self.down] + [self.up] * self.exchanges_models:
-            restart_state(state, self.anchor)
+            restart_state(state, self.synced_x)
 
     def receive(self) -> None:
-        """Decode the server's reply into the anchor."""
+        """Decode the server's reply into `synced_x`."""
         if self.local_server is not None:
-            self.anchor[...] = self.local_server.local_reply
+            self.synced_x[...] = self.local_server.local_reply
         else:
             payload = self.recv_buffer[self.header_bytes : self.reply.nbytes]
-            self.anchor[...] = self.down.receive(self.rank, payload)
+            self.synced_x[...] = self.down.decode_message(self.rank, payload)
 
 
 class ServerExchange(Exchange):
@@ -88,20 +82,20 @@ class ServerExchange(Exchange):
         self.clients, self.servers = clients, servers
         self.pulls_early = any(client.may_be_late for client in clients)
 
-    def push(self, clock: int, finite: bool) -> None:
+    def push(self, clock: int, is_finite: bool, /) -> None:
         """Push to every server."""
         for client in self.clients:
-            client.push(clock, finite)
+            client.push(clock, is_finite)
 
-    def closed(self, clock: int) -> bool:
+    def is_round_closed(self, clock: int) -> bool:
         """Return whether every server has closed round `clock` without this rank."""
-        return all(client.closed(clock) for client in self.clients)
+        return all(client.is_round_closed(clock) for client in self.clients)
 
     def wait_for_push(self) -> Generator[Wait, None, None]:
         """Wait for all replies."""
         yield [client.reply for client in self.clients]
 
-    def pull(self, at_least: int) -> Generator[Wait, None, None]:
+    def pull(self, through_round: int, /) -> Generator[Wait, None, None]:
         """Wait for and apply the replies; the servers enforce the staleness bound."""
         yield from self.wait_for_push()
         for client in self.clients:

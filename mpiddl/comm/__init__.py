@@ -34,12 +34,10 @@ class Count:
 class Traffic:
     """The traffic of one rank, counted at the transport interface.
 
-    The counts per peer serve to reconcile senders with receivers. `staged_bytes` counts copies
-    between device and host, and `computed` the seconds of `Communicator.emulate_compute`.
-
-    `shared_bytes` is the part of `sent` that went through shared memory instead of messages.
-    `native_bytes` is the size of the vectors given to MPI's own all-reduce, whose messages are not
-    visible and so are missing from `sent`.
+    `staged_bytes` counts copies between device and host, and `compute_seconds` only emulated
+    computation. `shared_bytes` is the part of `sent` that went through shared memory instead of
+    messages. `native_bytes` is the size of the vectors given to MPI's own all-reduce, whose
+    messages are not visible and so are missing from `sent`.
     """
 
     sent: Count = field(default_factory=Count)
@@ -47,7 +45,7 @@ class Traffic:
     sent_to: defaultdict[int, Count] = field(default_factory=lambda: defaultdict(Count))
     received_from: defaultdict[int, Count] = field(default_factory=lambda: defaultdict(Count))
     staged_bytes: int = 0
-    computed: float = 0.0
+    compute_seconds: float = 0.0
     shared_bytes: int = 0
     native_bytes: int = 0
 
@@ -67,13 +65,13 @@ class Traffic:
             count.messages += all_messages
             count.bytes += all_bytes
 
-    def send(self, dest: int, nbytes: int) -> None:
+    def count_sent(self, dest: int, nbytes: int) -> None:
         """Count one message sent to `dest`."""
         for count in (self.sent, self.sent_to[dest]):
             count.messages += 1
             count.bytes += nbytes
 
-    def receive(self, source: int, nbytes: int) -> None:
+    def count_received(self, source: int, nbytes: int) -> None:
         """Count one message of `nbytes` that arrived from `source`."""
         for count in (self.received, self.received_from[source]):
             count.messages += 1
@@ -83,7 +81,7 @@ class Traffic:
 class Waiter(Protocol):
     """An object that is notified when a request completes."""
 
-    def arrived(self) -> None:
+    def on_request_done(self) -> None:
         """Handle the completion of one awaited request."""
 
 
@@ -109,7 +107,7 @@ class Request:
         self.done, self.nbytes = True, nbytes
         if self.waiter is not None:
             waiter, self.waiter = self.waiter, None
-            waiter.arrived()
+            waiter.on_request_done()
 
 
 class Communicator(Protocol):
@@ -142,7 +140,7 @@ class Communicator(Protocol):
     def for_bucket(self, index: int) -> Communicator:
         """Return the communicator of bucket `index`: separate tags, shared traffic counters."""
 
-    def shared(self, like: Any) -> Any:
+    def shared_zeros(self, like: Any) -> Any:
         """Allocate shared zeros (n + 1, b) with the dtype of `like` (b,); collective."""
 
     def uncounted(self) -> Communicator:

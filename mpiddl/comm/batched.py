@@ -37,22 +37,22 @@ class BatchedCollectives:
         self._pending: dict[tuple[str, str, int], list[dict[int, Contribution]]] = defaultdict(list)
         self._memory: list[tuple[set[int], Array]] = []  # (ranks yet to attach, shared array)
 
-    def memory(self, rank: int, like: Array) -> Array:
+    def shared_zeros(self, rank: int, like: Array) -> Array:
         """Return the next shared array (n + 1, b) for `rank`, initially zeros like `like` (b,)."""
-        found = next((entry for entry in self._memory if rank in entry[0]), None)
-        if found is None:
+        entry = next((one for one in self._memory if rank in one[0]), None)
+        if entry is None:
             table = namespace(like).zeros((self._size + 1, like.size), like.dtype)
-            found = {*range(self._size)}, table
-            self._memory.append(found)
-        found[0].remove(rank)
-        self._memory = [entry for entry in self._memory if entry[0]]
-        return found[1]
+            entry = {*range(self._size)}, table
+            self._memory.append(entry)
+        entry[0].remove(rank)
+        self._memory = [one for one in self._memory if one[0]]
+        return entry[1]
 
     def join(
-        self, name: str, where: str, tag: int, x: Array, operation: Operation, network: Network
+        self, name: str, bucket: str, /, tag: int, x: Array, operation: Operation, network: Network
     ) -> None:
         """Add the rank of `operation` to the oldest matching collective it has not joined."""
-        rounds, rank = self._pending[name, where, tag], operation.rank
+        rounds, rank = self._pending[name, bucket, tag], operation.rank
         joined = next((pending for pending in rounds if rank not in pending), None)
         if joined is None:
             rounds.append(joined := {})
@@ -66,7 +66,7 @@ class BatchedCollectives:
                 self._fabric.schedule(float(end), each.operation)
 
 
-class _Clock:
+class _Timeline:
     """Tracks when each rank is ready for its next step, (n,), and counts its traffic."""
 
     def __init__(self, inputs: list[Contribution], network: Network) -> None:
@@ -80,8 +80,8 @@ class _Clock:
         messages = zip(sources.tolist(), dests.tolist(), nbytes.tolist(), strict=True)
         for source, dest, size in messages:
             _count_message(self.inputs[source].operation, self.inputs[dest].operation, size)
-        arrived: Times = start + (self.network.alpha + self.network.beta * nbytes)
-        return arrived
+        arrivals: Times = start + (self.network.alpha + self.network.beta * nbytes)
+        return arrivals
 
     def add(self, ranks: Sizes, sizes: Sizes) -> None:
         """Charge `ranks` the time to add `sizes` entries."""
@@ -97,29 +97,29 @@ def _naive(inputs: list[Contribution], network: Network) -> list[float]:
         now = max(now, other.time) + seconds
         now += network.gamma * x.nbytes
         x += other.x
-    ends = [now]
+    end_times = [now]
     for other in others:
         _count_message(root, other.operation, x.nbytes)
-        ends.append(ends[-1] + seconds)
+        end_times.append(end_times[-1] + seconds)
         other.x[...] = x
-    return [ends[-1], *ends[1:]]
+    return [end_times[-1], *end_times[1:]]
 
 
 def _count_message(sender: Operation, receiver: Operation, nbytes: int) -> None:
-    sender.traffic.send(receiver.rank, nbytes)
-    receiver.traffic.receive(sender.rank, nbytes)
+    sender.traffic.count_sent(receiver.rank, nbytes)
+    receiver.traffic.count_received(sender.rank, nbytes)
 
 
 def _halving_doubling(inputs: list[Contribution], network: Network) -> Times:
     """Evaluate collectives/halving_doubling.py: nearest peers first, then in reverse order."""
     n, b = len(inputs), inputs[0].x.size
     k = n.bit_length() - 1
-    extra, clock = n - (1 << k), _Clock(inputs, network)
+    extra, timeline = n - (1 << k), _Timeline(inputs, network)
     even, full_sizes = 2 * np.arange(extra), np.full(extra, b)
     vectors = np.array([each.x for each in inputs])
     vectors[even] += vectors[even + 1]
-    clock.now[even] = clock.now[even + 1] = clock.send(even + 1, even, full_sizes)
-    clock.add(even, full_sizes)
+    timeline.now[even] = timeline.now[even + 1] = timeline.send(even + 1, even, full_sizes)
+    timeline.add(even, full_sizes)
     member = np.arange(1 << k)
     ranks = np.where(member < extra, 2 * member, member + extra)
     sums = vectors[ranks]
@@ -127,24 +127,24 @@ def _halving_doubling(inputs: list[Contribution], network: Network) -> Times:
     for level in range(k):
         sums = sums[0::2] + sums[1::2]
         peers = ranks[member ^ (1 << level)]
-        kept = np.where(member >> level & 1, sizes // 2, (sizes + 1) // 2)
-        _swap(clock, ranks, peers, sizes - kept)
-        clock.add(ranks, kept)
-        history.append((peers, kept))
-        sizes = kept
-    for peers, kept in reversed(history):
-        _swap(clock, ranks, peers, kept)
-    clock.now[even] = clock.now[even + 1] = clock.send(even, even + 1, full_sizes)
+        kept_sizes = np.where(member >> level & 1, sizes // 2, (sizes + 1) // 2)
+        _sendrecv(timeline, ranks, peers, sizes - kept_sizes)
+        timeline.add(ranks, kept_sizes)
+        history.append((peers, kept_sizes))
+        sizes = kept_sizes
+    for peers, kept_sizes in reversed(history):
+        _sendrecv(timeline, ranks, peers, kept_sizes)
+    timeline.now[even] = timeline.now[even + 1] = timeline.send(even, even + 1, full_sizes)
     for each in inputs:
         each.x[...] = sums[0]
-    return clock.now
+    return timeline.now
 
 
-def _swap(clock: _Clock, ranks: Sizes, peers: Sizes, sizes: Sizes) -> None:
+def _sendrecv(timeline: _Timeline, ranks: Sizes, peers: Sizes, sizes: Sizes) -> None:
     """Exchange `sizes` entries between `ranks` and `peers`, waiting for both directions."""
-    arrived = np.empty_like(clock.now)
-    arrived[peers] = clock.send(ranks, peers, sizes)
-    clock.now[ranks] = np.maximum(arrived[ranks], arrived[peers])
+    arrivals = np.empty_like(timeline.now)
+    arrivals[peers] = timeline.send(ranks, peers, sizes)
+    timeline.now[ranks] = np.maximum(arrivals[ranks], arrivals[peers])
 
 
 ALGORITHMS: dict[str, Callable[[list[Contribution], Network], Iterable[float]]] = {

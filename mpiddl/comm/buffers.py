@@ -16,7 +16,7 @@ def require_flat(buf: Array) -> None:
         )
 
 
-def require_target(buf: Array) -> None:
+def require_writable(buf: Array) -> None:
     """Raise BufferMismatch unless `buf` is writable, one-dimensional and C-contiguous."""
     flags = buf.flags
     if buf.ndim != 1 or not flags.c_contiguous:

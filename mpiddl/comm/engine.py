@@ -5,9 +5,9 @@ or None to let other runnable tasks go first. Each rank has one engine. Under MP
 polls and releases the CPU when idle; in the simulator, the event queue drives the engine. The same
 task code runs in both.
 
-    def exchange(comm, mine, theirs, peer):
-        yield [comm.isend(mine, peer), comm.irecv(theirs, peer)]
-        yield comm.add(mine, theirs)
+    def exchange(comm, x, scratch, peer):
+        yield [comm.isend(x, peer), comm.irecv(scratch, peer)]
+        yield comm.add(x, scratch)
 
 A handle is itself a request, so a task waits for another by `yield handle`.
 """
@@ -69,7 +69,7 @@ class Handle(Request, Generic[T]):
             labels = ["task " * isinstance(each, Handle) + each.label for each in incomplete]
         return f"{self.label} waits for {' and '.join(labels) or 'its turn'}"
 
-    def arrived(self) -> None:
+    def on_request_done(self) -> None:
         """Count one completed request; the last one makes the task runnable."""
         self._incomplete -= 1
         if not self._incomplete:
@@ -85,7 +85,7 @@ class Handle(Request, Generic[T]):
         """End a task that waits for requests, without resuming it."""
         self._detach()
         self.task.close()
-        self._engine.alive.discard(self)
+        self._engine.unfinished.discard(self)
         self.finish()
 
     def _detach(self) -> None:
@@ -101,7 +101,7 @@ class Handle(Request, Generic[T]):
                 wait = next(self.task)
             except StopIteration as stop:
                 self.waits_for, self._value = None, stop.value
-                self._engine.alive.discard(self)
+                self._engine.unfinished.discard(self)
                 self.finish()
                 return
             if self._must_wait(wait):
@@ -142,12 +142,12 @@ class Engine:
         self.ready: deque[Handle[Any]] = deque()
         self.yielded: list[Handle[Any]] = []  # yielded None; resumed when nothing else can run
         self.conditional: list[tuple[Callable[[], bool], Handle[Any]]] = []
-        self.alive: set[Handle[Any]] = set()
+        self.unfinished: set[Handle[Any]] = set()
 
     def start(self, task: Task[T], name: str = "task") -> Handle[T]:
         """Start a task and run it until it first blocks."""
         handle = Handle(self, task, name)
-        self.alive.add(handle)
+        self.unfinished.add(handle)
         handle.advance()
         return handle
 
@@ -177,7 +177,7 @@ class Engine:
 
     def cancel_others(self) -> None:
         """End all tasks but the calling one."""
-        for handle in [one for one in self.alive if not cast(Any, one.task).gi_running]:
+        for handle in [one for one in self.unfinished if not cast(Any, one.task).gi_running]:
             handle.cancel()
         self.ready.clear()
         self.yielded.clear()
@@ -199,7 +199,7 @@ class Engine:
         return self._drive(task, name, all_tasks=True)
 
     def wait(self, task: Task[T], name: str = "main") -> T:
-        """Run until `task` completes and return its value; other tasks stay alive."""
+        """Run until `task` completes and return its value; other tasks stay unfinished."""
         return self._drive(task, name, all_tasks=False)
 
     def _transport(self) -> Transport:
@@ -212,7 +212,7 @@ class Engine:
         handle = self.start(task, name)
         if self.watchdog:
             self.watchdog.progressed()
-        while self.alive if all_tasks else self.ready or not handle.done:
+        while self.unfinished if all_tasks else self.ready or not handle.done:
             if self.yielded and not self.ready:  # poll before resuming computation
                 transport.progress()
             if (self.ready or self.conditional or self.yielded) and self.step():
@@ -223,5 +223,5 @@ class Engine:
             transport.idle()
             idle_polls += 1
             if not idle_polls % POLLS_PER_CHECK and self.watchdog and not self.ready:
-                self.watchdog.check(self.alive, restart=idle_polls == POLLS_PER_CHECK)
+                self.watchdog.check(self.unfinished, restart=idle_polls == POLLS_PER_CHECK)
         return handle.value

@@ -54,14 +54,7 @@ Envelope: TypeAlias = tuple[int, int, int, str]  # source, dest, tag, bucket
 class Network:
     """The alpha-beta-gamma cost model; negative or non-finite costs raise ConfigurationError.
 
-    Parameters
-    ----------
-    alpha : float
-        Seconds per message.
-    beta : float
-        Seconds per byte sent.
-    gamma : float
-        Seconds per byte added.
+    In seconds: `alpha` per message, `beta` per byte sent and `gamma` per byte added.
     """
 
     alpha: float
@@ -73,8 +66,9 @@ class Network:
             raise ConfigurationError(f"network costs must be finite and >= 0, got {self}")
 
 
-DEFAULT = Network(2.0**-16, 2.0**-30, 2.0**-33)  # 15 us, 1 GB/s, 9 GB/s: powers of two add exactly
-FREE = Network(0.0, 0.0)  # for measurements, which bypass the ports
+# 15 us, 1 GB/s, 9 GB/s: powers of two add exactly
+DEFAULT_NETWORK = Network(2.0**-16, 2.0**-30, 2.0**-33)
+ZERO_COST_NETWORK = Network(0.0, 0.0)  # for measurements, which bypass the ports
 
 
 class Span(NamedTuple):
@@ -95,13 +89,13 @@ class Span(NamedTuple):
 class Operation(Request):
     """A send or receive of `buf`, or a computation (no buffer), on one rank."""
 
-    __slots__ = ("buf", "order", "rank", "sends", "traffic")
+    __slots__ = ("buf", "is_send", "order", "rank", "traffic")
 
     def __init__(
-        self, rank: int, label: str, traffic: Traffic, buf: Array = None, sends: bool = False
+        self, rank: int, label: str, traffic: Traffic, buf: Array = None, is_send: bool = False, /
     ) -> None:
         super().__init__(label)
-        self.rank, self.traffic, self.buf, self.sends = rank, traffic, buf, sends
+        self.rank, self.traffic, self.buf, self.is_send = rank, traffic, buf, is_send
         self.order = (0.0, 0)  # for a send: its posting time and its index among simultaneous ones
 
 
@@ -133,19 +127,19 @@ class Fabric:
 
     def post(self, envelope: Envelope, /, operation: Operation, network: Network) -> None:
         """Match sends and receives that have the same `envelope`, in FIFO order."""
-        if operation.sends:
+        if operation.is_send:
             time, count = self._last_order[envelope[0]]
             operation.order = (self.now, count + 1 if time == self.now else 0)
             self._last_order[envelope[0]] = operation.order
         queue = self._posted[envelope]  # holds only sends or only receives
-        if not queue or queue[0].sends is operation.sends:
+        if not queue or queue[0].is_send is operation.is_send:
             queue.append(operation)
             return
         other = queue.popleft()
-        sent, received = (operation, other) if operation.sends else (other, operation)
+        sent, received = (operation, other) if operation.is_send else (other, operation)
         if sent.buf.dtype != received.buf.dtype or sent.buf.size > received.buf.size:
             raise _mismatch(sent, received)
-        if network is FREE:
+        if network is ZERO_COST_NETWORK:
             self.schedule(self.now, received, sent)
         else:
             entry = (sent.order, len(self._matched), envelope, sent, received, network)
@@ -163,8 +157,8 @@ class Fabric:
                 self._last_arrival[envelope] = until
             self.schedule(until, received, sent)
             if self.trace is not None:
-                where = f"tag {tag}{bucket}"
-                row = Span("transfer", source, dest, sent.buf.nbytes, where, start, until)
+                label = f"tag {tag}{bucket}"
+                row = Span("transfer", source, dest, sent.buf.nbytes, label, start, until)
                 self.trace.append(row)
         self._matched.clear()
 
@@ -193,7 +187,7 @@ class Fabric:
             return (operation.rank,)
         nbytes = sent.buf.nbytes
         operation.buf[: sent.buf.size] = sent.buf
-        operation.traffic.receive(sent.rank, nbytes)
+        operation.traffic.count_received(sent.rank, nbytes)
         operation.finish(nbytes)
         sent.finish()
         return (operation.rank, sent.rank)

@@ -77,14 +77,8 @@ class guard(ContextDecorator):
     """Context manager or decorator that terminates all ranks if one fails.
 
     Collective on entry and on normal exit; `python -m mpi4py` is not needed. After a failure on any
-    rank, all ranks raise SystemExit or the job is aborted.
-
-    Parameters
-    ----------
-    comm : MPI.Intracomm, optional
-        The communicator, which is duplicated; defaults to COMM_WORLD.
-    reraise : bool
-        If every rank raised, propagate the exceptions so that the caller can catch them.
+    rank, all ranks raise SystemExit or the job is aborted. With `reraise`, the exceptions propagate
+    instead if every rank raised. `comm`, by default COMM_WORLD, is duplicated.
     """
 
     def __init__(self, comm: MPI.Intracomm | None = None, *, reraise: bool = False) -> None:
@@ -112,8 +106,8 @@ class guard(ContextDecorator):
         rank, size = self._guard_comm.rank, self._guard_comm.size
         outcome, code = _outcome(error)
         outcomes = np.empty((size, 3), dtype=np.int64)
-        mine = np.array([outcome, code, -rank], dtype=np.int64)
-        request = self._guard_comm.Iallgather(mine, outcomes)
+        local = np.array([outcome, code, -rank], dtype=np.int64)
+        request = self._guard_comm.Iallgather(local, outcomes)
         if not wait_with_backoff(request, inf if outcome is Outcome.SUCCESS else GRACE_PERIOD):
             if isinstance(error, SystemExit):
                 error = SystemExit(f"mpiddl: rank {rank} of {size} exited early: {error.code or 0}")

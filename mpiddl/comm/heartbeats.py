@@ -15,7 +15,7 @@ import numpy as np
 from mpi4py import MPI
 
 from mpiddl.comm.out_of_band import wait_with_backoff
-from mpiddl.comm.tags import HEARTBEAT
+from mpiddl.comm.tags import HEARTBEAT_TAG
 
 REQUEST = -1.0  # any other message is a reply: the seconds since its sender last progressed
 
@@ -46,9 +46,9 @@ class Heartbeats:
         """Read the replies, and answer requests with the seconds since this rank progressed."""
         status, value = MPI.Status(), np.empty(1)
         # A probe that finds nothing makes MPI progress, so the next one may succeed.
-        while any(self._raw.Iprobe(MPI.ANY_SOURCE, HEARTBEAT, status) for _ in range(2)):
+        while any(self._raw.Iprobe(MPI.ANY_SOURCE, HEARTBEAT_TAG, status) for _ in range(2)):
             rank = status.source
-            self._raw.Recv(value, rank, HEARTBEAT)
+            self._raw.Recv(value, rank, HEARTBEAT_TAG)
             self._received += 1
             if value[0] == REQUEST:
                 self._send(idle, rank)
@@ -59,7 +59,7 @@ class Heartbeats:
         self._sends = [send for send in self._sends if not send.Test()]
 
     def _send(self, value: float, rank: int) -> None:
-        self._sends.append(self._raw.Isend(np.array([value]), rank, HEARTBEAT))
+        self._sends.append(self._raw.Isend(np.array([value]), rank, HEARTBEAT_TAG))
         self._sent[rank] += 1
 
     def close(self) -> None:
@@ -67,5 +67,5 @@ class Heartbeats:
         expected = np.empty_like(self._sent)
         wait_with_backoff(self._raw.Ialltoall(self._sent, expected))
         for _ in range(expected.sum() - self._received):
-            self._raw.Recv(np.empty(1), MPI.ANY_SOURCE, HEARTBEAT)
+            self._raw.Recv(np.empty(1), MPI.ANY_SOURCE, HEARTBEAT_TAG)
         MPI.Request.Waitall(self._sends)

@@ -34,13 +34,13 @@ def map_shared(allgather: Callable[[Any], list[Any]], rank: int, rows: int, like
     """Allocate shared zeros (rows, b) like `like` (b,); collective, also in its errors."""
     require_host(like)
     nbytes = rows * (-(-max(like.nbytes, 1) // CACHE_LINE) * CACHE_LINE)
-    on_all = partial(_run_and_gather, allgather, nbytes)
+    gather = partial(_run_and_gather, allgather, nbytes)
     with ExitStack() as stack:
         with ExitStack() as until_unlink:
             create = partial(NamedTemporaryFile, prefix="mpiddl-", dir=FOLDER)
-            path = on_all(lambda: until_unlink.enter_context(create()).name if rank == 0 else "")[0]
-            file = on_all(lambda: stack.enter_context(open(path, "r+b")).fileno())[rank]
-        on_all(lambda: os.posix_fallocate(file, 0, nbytes) if rank == 0 else None)
+            path = gather(lambda: until_unlink.enter_context(create()).name if rank == 0 else "")[0]
+            file = gather(lambda: stack.enter_context(open(path, "r+b")).fileno())[rank]
+        gather(lambda: os.posix_fallocate(file, 0, nbytes) if rank == 0 else None)
         memory = mmap(file, nbytes)
     return np.frombuffer(memory, like.dtype).reshape(rows, -1)[:, : like.size]
 

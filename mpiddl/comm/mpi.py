@@ -20,7 +20,7 @@ from mpi4py import MPI
 
 from mpiddl.arrays import Array
 from mpiddl.comm import Request, Traffic
-from mpiddl.comm.buffers import require_flat, require_peer, require_target
+from mpiddl.comm.buffers import require_flat, require_peer, require_writable
 from mpiddl.comm.cuda import CUDA_AWARE_ENV, cuda_aware
 from mpiddl.comm.guard import _abort, check_launcher, duplicate, guard
 from mpiddl.comm.heartbeats import Heartbeats
@@ -28,7 +28,7 @@ from mpiddl.comm.memory import require_host
 from mpiddl.comm.node import Node
 from mpiddl.comm.out_of_band import OutOfBand, format_ranks, ranks_per_core
 from mpiddl.comm.slots import Steps
-from mpiddl.comm.tags import STREAMS, TAGS, Multiplexer, address, direct_tag
+from mpiddl.comm.tags import STREAMS, TAGS_PER_BUCKET, Multiplexer, address, direct_tag
 from mpiddl.comm.transfers import (
     Envelope,
     Incoming,
@@ -36,10 +36,10 @@ from mpiddl.comm.transfers import (
     Staging,
     Transfers,
     chunks,
+    recv_buffer,
     require_chunk,
     require_staging,
-    to_receive,
-    to_send,
+    send_buffer,
 )
 from mpiddl.comm.windows import Windows
 from mpiddl.devices import common_device, device_of
@@ -48,7 +48,7 @@ from mpiddl.launcher import require_own_launcher
 
 DONE = Request("nothing", done=True)
 
-TYPES = {
+DTYPES = {
     np.dtype(np.float16): MPI.BYTE,  # MPI has no float16; it is sent but never reduced
     np.dtype(np.float32): MPI.FLOAT,
     np.dtype(np.float64): MPI.DOUBLE,
@@ -56,13 +56,11 @@ TYPES = {
     np.dtype(np.int64): MPI.INT64_T,
     np.dtype(np.uint8): MPI.BYTE,
 }
-LEVELS = ("SINGLE", "FUNNELED", "SERIALIZED", "MULTIPLE")
+THREAD_LEVELS = ("SINGLE", "FUNNELED", "SERIALIZED", "MULTIPLE")
 
 
 class MPICommunicator(OutOfBand):
-    """MPI implementation of `mpiddl.comm.Communicator` and `engine.Transport`.
-
-    Construction is collective.
+    """MPI's `mpiddl.comm.Communicator` and `engine.Transport`; construction is collective.
 
     Parameters
     ----------
@@ -96,7 +94,7 @@ class MPICommunicator(OutOfBand):
             require_own_launcher(base.size)
         self._raw = duplicate(base)
         super().__init__(duplicate(base))
-        self._chunk_bytes, self.staging = chunk_bytes, self._agree_on(chunk_bytes, staging)
+        self._chunk_bytes, self.staging = chunk_bytes, self._choose_staging(chunk_bytes, staging)
         self._bucket: int | None = None
         self._stream = 0
         self._envelopes: dict[tuple[int, int, object], Envelope] = {}
@@ -109,13 +107,13 @@ class MPICommunicator(OutOfBand):
         self.heartbeats = Heartbeats(self._out_of_band, self._transfers.computing)
         self._start = time.perf_counter()
 
-    def _agree_on(self, chunk_bytes: int, staging: Staging) -> Staging:
+    def _choose_staging(self, chunk_bytes: int, staging: Staging) -> Staging:
         """Check the options across ranks and return the staging mode of all."""
-        mine = chunk_bytes, staging, staging != "staged" and cuda_aware()
-        everyone = [mine] * self.size
-        if not self._same_repr(mine):
-            self.agree("chunk_bytes", chunk_bytes)
-            everyone = self.allgather(mine)
+        local = chunk_bytes, staging, staging != "staged" and cuda_aware()
+        everyone = [local] * self.size
+        if not self._same_repr(local):
+            self.require_equal("chunk_bytes", chunk_bytes)
+            everyone = self.allgather(local)
         unaware = [
             r for r, (_, mode, aware) in enumerate(everyone) if mode == "direct" and not aware
         ]
@@ -135,14 +133,15 @@ class MPICommunicator(OutOfBand):
     @property
     def thread_level(self) -> str:
         """MPI's thread support level: SINGLE, FUNNELED, SERIALIZED or MULTIPLE."""
-        return next(name for name in LEVELS if getattr(MPI, f"THREAD_{name}") == MPI.Query_thread())
+        level = MPI.Query_thread()
+        return next(name for name in THREAD_LEVELS if getattr(MPI, f"THREAD_{name}") == level)
 
     def isend(self, buf: Array, dest: int, tag: int = 0) -> Request:
         """Start sending `buf` (b,); raise BufferMismatch for an unsupported dtype."""
         device, envelope = device_of(buf), self._envelope(buf, dest, tag)
         require_flat(buf)
         if device is not None:
-            buf = to_send(buf, device, self.staging, self.traffic)
+            buf = send_buffer(buf, device, self.staging, self.traffic)
         pieces = chunks(buf, self._chunk_bytes)
         outgoing = Outgoing(
             envelope.send_label, self._raw, len(pieces) * (2 if envelope.multiplexer else 1)
@@ -155,32 +154,32 @@ class MPICommunicator(OutOfBand):
                 self._transfers.send(header, outgoing)
             else:
                 request = self._raw.Isend([piece, envelope.datatype], dest, envelope.tag)
-            self.traffic.send(dest, piece.nbytes)
+            self.traffic.count_sent(dest, piece.nbytes)
             self._transfers.send(request, outgoing)
         return outgoing
 
     def irecv(self, buf: Array, source: int, tag: int = 0) -> Request:
         """Start receiving into `buf` (b,), which must be writable and have the sender's dtype."""
         device, envelope = device_of(buf), self._envelope(buf, source, tag)
-        require_target(buf)
-        deliver = None
+        require_writable(buf)
+        on_received = None
         if device is not None:
-            buf, deliver = to_receive(buf, device, self.staging, self.traffic)
-        return self._transfers.receive(Incoming(envelope, buf, self._chunk_bytes, deliver))
+            buf, on_received = recv_buffer(buf, device, self.staging, self.traffic)
+        return self._transfers.receive(Incoming(envelope, buf, self._chunk_bytes, on_received))
 
     def _envelope(self, buf: Array, peer: int, tag: int) -> Envelope:
         """Return the cached envelope for this peer, tag and dtype, validating it on first use."""
         key = peer, tag, buf.dtype
         if key not in self._envelopes:
-            if buf.dtype not in TYPES:
-                raise BufferMismatch(f"MPI supports {', '.join(map(str, TYPES))}; got {buf.dtype}")
-            require_peer(self, peer, tag, TAGS)
+            if buf.dtype not in DTYPES:
+                raise BufferMismatch(f"MPI supports {', '.join(map(str, DTYPES))}; got {buf.dtype}")
+            require_peer(self, peer, tag, TAGS_PER_BUCKET)
             mpi_tag, multiplexer = direct_tag(self._bucket, tag, self._stream), None
             if mpi_tag is None:
                 mpi_tag = address(self._bucket, tag, self._stream)
                 multiplexer = self._multiplexers[self._raw is self._out_of_band]
                 self._transfers.multiplexers.add(multiplexer)
-            datatype, name = TYPES[buf.dtype], self._name(tag)
+            datatype, name = DTYPES[buf.dtype], self._name(tag)
             self._envelopes[key] = Envelope(
                 self._raw, datatype, peer, mpi_tag, self.traffic, name, multiplexer
             )
@@ -189,7 +188,7 @@ class MPICommunicator(OutOfBand):
     def _name(self, tag: int) -> str:
         return f"tag {tag}" if self._bucket is None else f"tag {tag}, bucket {self._bucket}"
 
-    def uncount(self, peer: int, sent: int, received: int) -> None:
+    def uncount_segments(self, peer: int, sent: int, received: int) -> None:
         """Remove messages from the counts, but not their bytes: they were segments of others."""
         traffic = self.traffic
         traffic.sent.messages -= sent
@@ -237,20 +236,17 @@ class MPICommunicator(OutOfBand):
             return None
         return node.run(digest, node.slots.allreduce(x, out, divisor), self._transfers.idle)
 
-    def on_node(self, x: Array, tag: int, steps: Callable[[], Steps]) -> Request:
+    def start_on_node(self, x: Array, tag: int, steps: Callable[[], Steps]) -> Request:
         """Start an operation of `node()` on `x`; like a message, it is matched by its tag."""
-        if not 0 <= tag < TAGS:
-            raise ProtocolError(f"tags must be in [0, {TAGS}), got {tag}")
+        if not 0 <= tag < TAGS_PER_BUCKET:
+            raise ProtocolError(f"tags must be in [0, {TAGS_PER_BUCKET}), got {tag}")
         key = 2 * address(self._bucket, tag, self._stream) + (self._raw is self._out_of_band)
         return self._nodes[False].start(key, self._name(tag), x, steps)
 
-    def shared(self, like: Array) -> Array:
+    def shared_zeros(self, like: Array) -> Array:
         """Allocate shared zeros (n + 1, b) like `like` (b,); collective. See `sync_memory`.
 
-        Raises
-        ------
-        ConfigurationError
-            On all ranks, if they span several machines or shared memory is insufficient.
+        All ranks raise ConfigurationError if they span several machines or memory is insufficient.
         """
         require_host(like)
         if self.windows.machine.size < self.size:
@@ -265,34 +261,34 @@ class MPICommunicator(OutOfBand):
         """Order accesses to shared memory; call before and after synchronizing with other ranks."""
         self.windows.sync()
 
-    def reconcile(self) -> None:
+    def check_traffic(self) -> None:
         """Check that sent and received counts match, and free unused shared memory; collective."""
-        super().reconcile()
-        self.windows.collect()
+        super().check_traffic()
+        self.windows.free_unused()
 
     @contextmanager
     def staged(self, x: Array, out: Array) -> Iterator[Array]:
         """Yield a pinned host copy of the device array `x` (b,), then copy it to `out` (b,)."""
         device = common_device(x, out)
         assert device is not None
-        host = to_send(x, device, "staged", self.traffic)
+        host = send_buffer(x, device, "staged", self.traffic)
         yield host
         device.to_device(out, host)
         self.traffic.staged_bytes += host.nbytes
 
     def iallreduce(self, x: Array) -> Request:
         """Start an uncounted in-place MPI_Iallreduce of `x` (b,); matched by call order."""
-        require_target(x)
+        require_writable(x)
         if (device := device_of(x)) is not None:
             raise BufferMismatch(
                 f"the native all-reduce takes only NumPy arrays, but this one is on {device!r}: "
                 "use the collective auto, as in allreduce:auto"
             )
-        if TYPES.get(x.dtype, MPI.BYTE) == MPI.BYTE:
+        if DTYPES.get(x.dtype, MPI.BYTE) == MPI.BYTE:
             raise BufferMismatch(f"MPI sums NumPy float32/64 and int32/64, got {x.dtype}")
         total = Outgoing("MPI's all-reduce with all ranks", self._raw)
         self.traffic.native_bytes += x.nbytes
-        self._transfers.watch(self._raw.Iallreduce(MPI.IN_PLACE, [x, TYPES[x.dtype]]), total)
+        self._transfers.watch(self._raw.Iallreduce(MPI.IN_PLACE, [x, DTYPES[x.dtype]]), total)
         return total
 
     def native_sum(self, x: Array, out: Array | None = None) -> None:
@@ -311,7 +307,7 @@ class MPICommunicator(OutOfBand):
 
     def emulate_compute(self, seconds: float, what: str = "computation") -> Request:
         """Return a request that completes after `seconds`, or immediately if not positive."""
-        self.traffic.computed += max(0.0, seconds)  # NaN counts as 0
+        self.traffic.compute_seconds += max(0.0, seconds)  # NaN counts as 0
         return self._transfers.timer(seconds, what) if seconds > 0 else DONE
 
     def now(self) -> float:
@@ -400,7 +396,9 @@ def _machine(comm: MPI.Intracomm) -> MPI.Intracomm:
 
 
 @contextmanager
-def opened(comm: MPICommunicator | MPI.Intracomm | None = None) -> Iterator[MPICommunicator]:
+def open_communicator(
+    comm: MPICommunicator | MPI.Intracomm | None = None,
+) -> Iterator[MPICommunicator]:
     """Yield `comm` as an MPICommunicator; a failure on only some ranks terminates the job."""
     given = comm if isinstance(comm, MPICommunicator) else None
     raw = given._raw if given else cast("MPI.Intracomm | None", comm)
@@ -408,8 +406,8 @@ def opened(comm: MPICommunicator | MPI.Intracomm | None = None) -> Iterator[MPIC
         if given:
             yield given
         else:
-            with MPICommunicator(raw) as ours:
-                yield ours
+            with MPICommunicator(raw) as created:
+                yield created
 
 
 class _CacheEntry:

@@ -50,7 +50,8 @@ class _Operation(Request):
 
     @property
     def label(self) -> str:
-        return f"shared-memory all-reduce with {format_ranks(self.node.awaited())}, {self.name}"
+        ranks = format_ranks(self.node.awaited_ranks())
+        return f"shared-memory all-reduce with {ranks}, {self.name}"
 
     @label.setter
     def label(self, name: str) -> None:
@@ -169,7 +170,7 @@ class Node:
         self._sync()
         self._current_flags[self.index] = number
 
-    def awaited(self) -> list[int]:
+    def awaited_ranks(self) -> list[int]:
         """Return the ranks that have not reached this rank's barrier, or else all its peers."""
         flags = zip(self.ranks, self._current_flags, strict=True) if self.has_buffer else ()
         late = [rank for rank, flag in flags if flag != self._barriers]

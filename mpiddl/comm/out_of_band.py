@@ -76,11 +76,11 @@ class OutOfBand:
         objects: list[Any] = self._out_of_band.allgather(obj)
         return objects
 
-    def shared(self, like: Array) -> Array:
+    def shared_zeros(self, like: Array) -> Array:
         """Allocate shared zeros (n + 1, b) like `like` (b,); collective, on one machine only."""
         return map_shared(self.allgather, self.rank, self.size + 1, like)
 
-    def agree(self, what: str, value: object) -> None:
+    def require_equal(self, what: str, value: object) -> None:
         """Raise ConfigurationError on all ranks unless they have an equal `value`; collective.
 
         A dict must have the same keys on all ranks; its first differing entry is reported.
@@ -89,17 +89,17 @@ class OutOfBand:
             return
         if isinstance(value, dict):
             for key, entry in value.items():
-                self.agree(key, entry)
+                self.require_equal(key, entry)
             return
         groups: list[tuple[object, list[int]]] = []
-        for rank, theirs in enumerate(self.allgather(value)):
-            ranks = next((ranks for known, ranks in groups if known == theirs), None)
+        for rank, other in enumerate(self.allgather(value)):
+            ranks = next((ranks for known, ranks in groups if known == other), None)
             if ranks is None:
-                groups.append((theirs, [rank]))
+                groups.append((other, [rank]))
             else:
                 ranks.append(rank)
         if len(groups) > 1:
-            found = "; ".join(f"{theirs!r} on {format_ranks(ranks)}" for theirs, ranks in groups)
+            found = "; ".join(f"{other!r} on {format_ranks(ranks)}" for other, ranks in groups)
             raise ConfigurationError(f"ranks disagree on {what}: {found}")
 
     def all_equal(self, digest: bytes) -> bool:
@@ -119,14 +119,14 @@ class OutOfBand:
     def _same_repr(self, value: object) -> bool:
         """Return whether `value` has the same short repr on all ranks; a fast equality test."""
         text = np.frombuffer(repr(value).encode(), np.uint8)
-        mine = np.zeros(REPR_BYTES, np.uint8)
+        local = np.zeros(REPR_BYTES, np.uint8)
         everyone = np.empty((self.size, REPR_BYTES), np.uint8)
         if text.size < REPR_BYTES:
-            mine[0], mine[1 : 1 + text.size] = 1, text
-        wait_with_backoff(self._out_of_band.Iallgather(mine, everyone))
+            local[0], local[1 : 1 + text.size] = 1, text
+        wait_with_backoff(self._out_of_band.Iallgather(local, everyone))
         return bool(everyone[:, 0].all() and (everyone == everyone[0]).all())
 
-    def reconcile(self) -> None:
+    def check_traffic(self) -> None:
         """Raise ProtocolError unless sent and received counts match; collective, none in flight."""
         sent, received = np.zeros((2, self.size, 2), dtype=np.int64)
         for table, counts in ((sent, self.traffic.sent_to), (received, self.traffic.received_from)):

@@ -14,28 +14,28 @@ from typing import TypeVar
 from mpiddl.arrays import Array
 from mpiddl.comm import Request, Traffic
 from mpiddl.comm.batched import ALGORITHMS, BatchedCollectives
-from mpiddl.comm.buffers import require_flat, require_peer, require_target
+from mpiddl.comm.buffers import require_flat, require_peer, require_writable
 from mpiddl.comm.engine import Engine, Handle, Task
-from mpiddl.comm.fabric import DEFAULT, FREE, Fabric, Network, Operation, Span
+from mpiddl.comm.fabric import DEFAULT_NETWORK, ZERO_COST_NETWORK, Fabric, Network, Operation, Span
 from mpiddl.errors import ConfigurationError, Deadlock, ProtocolError
 
-__all__ = ["Network", "SimulatedCommunicator", "Span", "World"]
+__all__ = ["Network", "SimulatedCommunicator", "Simulator", "Span"]
 
 DONE = Request("nothing", done=True)
 
 
 class SimulatedCommunicator:
-    """One rank of a simulated `World`; see `mpiddl.comm.Communicator`.
+    """One rank of a `Simulator`; see `mpiddl.comm.Communicator`.
 
-    `network` is the cost model of this rank's messages and additions. `where` names its bucket, and
-    separates its messages from those of others. Uncounted communicators are always `batched`.
+    `network` is the cost model of this rank's messages and additions. Messages match only if their
+    `bucket_label` is equal. Uncounted communicators are always `batched`.
     """
 
     __slots__ = (
         "_batched",
-        "_fabric",
+        "_bucket_label",
         "_collectives",
-        "_suffix",
+        "_fabric",
         "network",
         "rank",
         "size",
@@ -51,29 +51,29 @@ class SimulatedCommunicator:
         traffic: Traffic,
         collectives: BatchedCollectives,
         batched: bool,
-        where: str = "",
+        bucket_label: str = "",
     ) -> None:
         self._fabric, self.rank, self.size = fabric, rank, size
         self._collectives, self._batched = collectives, batched
-        self.network, self.traffic, self._suffix = network, traffic, where
+        self.network, self.traffic, self._bucket_label = network, traffic, bucket_label
 
     def isend(self, buf: Array, dest: int, tag: int = 0) -> Request:
         """Start sending `buf` (b,) of any dtype; see the protocol and `Fabric.post` for errors."""
         require_flat(buf)
         require_peer(self, dest, tag)
-        label = f"send to {dest}, tag {tag}{self._suffix}"
-        send = Operation(self.rank, label, self.traffic, buf, sends=True)
-        self.traffic.send(dest, buf.nbytes)
-        self._fabric.post((self.rank, dest, tag, self._suffix), send, self.network)
+        label = f"send to {dest}, tag {tag}{self._bucket_label}"
+        send = Operation(self.rank, label, self.traffic, buf, True)
+        self.traffic.count_sent(dest, buf.nbytes)
+        self._fabric.post((self.rank, dest, tag, self._bucket_label), send, self.network)
         return send
 
     def irecv(self, buf: Array, source: int, tag: int = 0) -> Request:
         """Start receiving into `buf` (b,), of the sender's dtype and at least its size."""
-        require_target(buf)
+        require_writable(buf)
         require_peer(self, source, tag)
-        label = f"recv from {source}, tag {tag}{self._suffix}"
+        label = f"recv from {source}, tag {tag}{self._bucket_label}"
         receive = Operation(self.rank, label, self.traffic, buf)
-        self._fabric.post((source, self.rank, tag, self._suffix), receive, self.network)
+        self._fabric.post((source, self.rank, tag, self._bucket_label), receive, self.network)
         return receive
 
     def iallreduce(self, x: Array) -> Request:
@@ -86,15 +86,15 @@ class SimulatedCommunicator:
         """Join the batched collective `name` with x (b,); return None if it is not batched."""
         if not self._batched or name not in ALGORITHMS:
             return None
-        require_target(x)
-        label = f"{name} of all ranks, tag {tag}{self._suffix}"
+        require_writable(x)
+        label = f"{name} of all ranks, tag {tag}{self._bucket_label}"
         operation = Operation(self.rank, label, self.traffic)
-        self._collectives.join(name, self._suffix, tag, x, operation, self.network)
+        self._collectives.join(name, self._bucket_label, tag, x, operation, self.network)
         return operation
 
     def add(self, target: Array, other: Array) -> Request:
         """Add `other` to `target` now; the request completes after gamma seconds per byte."""
-        require_target(target)
+        require_writable(target)
         target += other
         return self._elapse(self.network.gamma * target.nbytes, "addition")
 
@@ -102,7 +102,7 @@ class SimulatedCommunicator:
         """Emulate `seconds` of computation; ProtocolError unless finite and nonnegative."""
         if not 0 <= seconds < float("inf"):
             raise ProtocolError(f"compute time must be finite and at least 0, got {seconds}")
-        self.traffic.computed += seconds
+        self.traffic.compute_seconds += seconds
         return self._elapse(seconds, what)
 
     def _elapse(self, seconds: float, label: str) -> Request:
@@ -118,23 +118,23 @@ class SimulatedCommunicator:
 
     def for_bucket(self, index: int) -> SimulatedCommunicator:
         """Return the communicator of bucket `index`: separate tags, shared traffic counters."""
-        where = f"{self._suffix}, lane {index}"
-        return self._clone(self.network, self.traffic, self._batched, where)
+        bucket_label = f"{self._bucket_label}, lane {index}"
+        return self._clone(self.network, self.traffic, self._batched, bucket_label)
 
-    def shared(self, like: Array) -> Array:
+    def shared_zeros(self, like: Array) -> Array:
         """Return shared zeros (n + 1, b) like `like` (b,); ranks' calls are matched by order."""
-        return self._collectives.memory(self.rank, like)
+        return self._collectives.shared_zeros(self.rank, like)
 
     def uncounted(self) -> SimulatedCommunicator:
         """Return a communicator with separate tags and counters whose messages take no time."""
-        return self._clone(FREE, Traffic(), True, f"{self._suffix}, uncounted")
+        return self._clone(ZERO_COST_NETWORK, Traffic(), True, f"{self._bucket_label}, uncounted")
 
     def _clone(
-        self, network: Network, traffic: Traffic, batched: bool, where: str
+        self, network: Network, traffic: Traffic, batched: bool, bucket_label: str
     ) -> SimulatedCommunicator:
         rank, size = self.rank, self.size
         return SimulatedCommunicator(
-            self._fabric, rank, size, network, traffic, self._collectives, batched, where
+            self._fabric, rank, size, network, traffic, self._collectives, batched, bucket_label
         )
 
 
@@ -143,7 +143,7 @@ MAX_UNBATCHED_RANKS = 32  # above this number of ranks, collectives are batched 
 MAX_STEPS_PER_INSTANT = 100_000  # more indicate an endless polling loop
 
 
-class World:
+class Simulator:
     """The `size` ranks of a simulated run; see `Fabric` for `shuffle` and `trace`.
 
     `batched` sets whether to batch collectives (batched.py). If None, they are batched when there
@@ -153,7 +153,7 @@ class World:
     def __init__(
         self,
         size: int,
-        network: Network = DEFAULT,
+        network: Network = DEFAULT_NETWORK,
         *,
         shuffle: int | None = None,
         trace: list[Span] | None = None,
@@ -183,8 +183,8 @@ class World:
         """Run the task that `program` returns on every rank; return the tasks' values, by rank.
 
         Raises Deadlock if tasks are blocked with no pending event, and ProtocolError if a message
-        remains unmatched. Time and traffic accumulate across runs. A `World` cannot be reused after
-        a failed run.
+        remains unmatched. Time and traffic accumulate across runs. It cannot be reused after a
+        failed run.
         """
         self._engines = [Engine() for _ in self.communicators]
         handles: list[Handle[T]] = []
@@ -216,9 +216,9 @@ class World:
         unmatched = [f"  rank {each.rank}: {each.label}" for each in self._fabric.unmatched()]
         waits = []
         for rank, engine in enumerate(self._engines):
-            tasks = sorted(str(task) for task in engine.alive) or ["all tasks have finished"]
+            tasks = sorted(str(task) for task in engine.unfinished) or ["all tasks have finished"]
             waits += [f"  rank {rank}: {task}" for task in tasks]
-        if any(engine.alive for engine in self._engines):
+        if any(engine.unfinished for engine in self._engines):
             lines = [f"all ranks are blocked at {self.now} s", *waits, "unmatched:", *unmatched]
             raise Deadlock("\n".join(lines))
         if unmatched:

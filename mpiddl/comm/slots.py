@@ -20,7 +20,7 @@ import numpy as np
 
 from mpiddl.arrays import Array
 from mpiddl.comm.memory import CACHE_LINE
-from mpiddl.comm.summation import BLOCK, RowSum, divide
+from mpiddl.comm.summation import BLOCK_BYTES, RowSum, divide
 
 MEDIUM_BYTES = 64 << 10  # bytes of a vector, up to which every rank has its own slot
 MAX_CACHED_VIEWS = 512
@@ -110,8 +110,8 @@ class Slots:
 
     def _sharded_views(self, x: Array) -> Any:
         slots, result = self._slots.view(x.dtype), self._result.view(x.dtype)[: x.size]
-        owners = min(self.size, -(-2 * self.size * x.nbytes // BLOCK))  # as few as fit the cache
-        shard = _shard(x, self.index, owners)
+        owners = -(-2 * self.size * x.nbytes // BLOCK_BYTES)  # as few as fit the cache
+        shard = _shard(x, self.index, min(self.size, owners))
         slot = slots[self.index, : x.size]
         return slot, result[shard], result, *self._sum.levels(slots[:, shard])
 

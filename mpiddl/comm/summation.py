@@ -10,7 +10,7 @@ import numpy as np
 
 from mpiddl.arrays import Array
 
-BLOCK = 256 << 10  # bytes per row summed at a time, so that partial sums stay in the cache
+BLOCK_BYTES = 256 << 10  # per row, summed at a time, so that partial sums stay in the cache
 MAX_BLAS_ENTRIES = 1 << 18  # entries per BLAS call; larger calls may start threads
 
 
@@ -48,7 +48,7 @@ class RowSum:
     def __init__(self, rows: int) -> None:
         self._rows, levels = rows, rows.bit_length() - 1
         self._extra = rows - (1 << levels)
-        self._scratch = np.empty((levels + 1, BLOCK), np.uint8)
+        self._scratch = np.empty((levels + 1, BLOCK_BYTES), np.uint8)
         self._additions: list[tuple[int, int, int]] = []  # indices into rows + scratch buffers
         self._plan(0, 1 << levels, rows)
 
@@ -69,7 +69,7 @@ class RowSum:
         if self._rows == 1:
             np.divide(table[0], divisor, out=out)
             return
-        scratch, step, add = self._scratch.view(out.dtype), BLOCK // out.itemsize, np.add
+        scratch, step, add = self._scratch.view(out.dtype), BLOCK_BYTES // out.itemsize, np.add
         rows, (*inner, last) = list(table), self._additions
         for start in range(0, out.size, step):
             part = slice(start, start + step)
@@ -82,7 +82,7 @@ class RowSum:
             divide(block, divisor)
 
     def levels(self, table: Array, bit_reversed: bool = False) -> tuple[list[Any], Array, Array]:
-        """Plan the sum of `table` (n > 1, b), of at most `BLOCK` bytes, with one call per level.
+        """Plan the sum of `table` (n > 1, b), of at most `BLOCK_BYTES`, with one call per level.
 
         Returns the (left, right, target) of each addition, and the two rows that remain to add.
         If 2^k rows are in `bit_reversed` order, each level adds contiguous halves, which is faster.

@@ -14,23 +14,23 @@ import numpy as np
 from mpi4py import MPI
 
 MAX_MPI_TAG = 32_767
-HEARTBEAT, HEADER, PAYLOAD = MAX_MPI_TAG - 2, MAX_MPI_TAG - 1, MAX_MPI_TAG
-TAGS = 1 << 12  # tags per bucket
+HEARTBEAT_TAG, HEADER_TAG, PAYLOAD_TAG = MAX_MPI_TAG - 2, MAX_MPI_TAG - 1, MAX_MPI_TAG
+TAGS_PER_BUCKET = 1 << 12
 DIRECT_TAGS = 8
 STREAMS = 3  # independent message sequences within one tag
 
 
 def address(bucket: int | None, tag: int, stream: int = 0) -> int:
     """Return a number that identifies `tag` of `bucket`; None is the communicator itself."""
-    return (tag if bucket is None else (bucket + 1) * TAGS + tag) * STREAMS + stream
+    return (tag if bucket is None else (bucket + 1) * TAGS_PER_BUCKET + tag) * STREAMS + stream
 
 
 def direct_tag(bucket: int | None, tag: int, stream: int = 0) -> int | None:
     """Return the MPI tag reserved for `tag` of `bucket`, or None if it is multiplexed."""
     if bucket is None and not stream:
         return tag
-    first = TAGS + (0 if bucket is None else bucket + 1) * DIRECT_TAGS * STREAMS
-    fits = tag < DIRECT_TAGS and first + DIRECT_TAGS * STREAMS <= HEARTBEAT
+    first = TAGS_PER_BUCKET + (0 if bucket is None else bucket + 1) * DIRECT_TAGS * STREAMS
+    fits = tag < DIRECT_TAGS and first + DIRECT_TAGS * STREAMS <= HEARTBEAT_TAG
     return first + stream * DIRECT_TAGS + tag if fits else None
 
 
@@ -47,8 +47,8 @@ class Multiplexer:
 
     def send(self, buffer: Any, dest: int, address: int) -> tuple[MPI.Request, MPI.Request]:
         """Start sending a header and `buffer`; return both requests."""
-        header = self._raw.Isend(np.array([address], np.int64), dest, HEADER)
-        return header, self._raw.Isend(buffer, dest, PAYLOAD)
+        header = self._raw.Isend(np.array([address], np.int64), dest, HEADER_TAG)
+        return header, self._raw.Isend(buffer, dest, PAYLOAD_TAG)
 
     def receive(self, buffer: Any, source: int, address: int, owner: object) -> Any:
         """Return the request of a receive, or `unmatched` if `match` will yield it later."""
@@ -60,8 +60,8 @@ class Multiplexer:
     def match(self) -> Iterator[tuple[Any, MPI.Request]]:
         """Start the waiting receives whose messages have arrived; yield owners and requests."""
         status, header = MPI.Status(), np.empty(1, np.int64)
-        while self.waiting and (message := self._raw.Improbe(MPI.ANY_SOURCE, PAYLOAD, status)):
-            self._raw.Recv(header, status.source, HEADER)  # sent before the payload
+        while self.waiting and (message := self._raw.Improbe(MPI.ANY_SOURCE, PAYLOAD_TAG, status)):
+            self._raw.Recv(header, status.source, HEADER_TAG)  # sent before the payload
             key = status.source, int(header[0])
             if key in self.waiting:
                 owner, buffer = _pop(self.waiting, key)

@@ -41,27 +41,27 @@ def require_chunk(chunk_bytes: int) -> None:
         )
 
 
-def chunks(wire: Array, chunk_bytes: int) -> list[Array]:
-    """Split `wire` (b,) into full chunks followed by a shorter, possibly empty one."""
-    if wire.nbytes < chunk_bytes:
-        return [wire]
-    full = chunk_bytes // wire.itemsize
-    return [wire[start : start + full] for start in range(0, wire.size + 1, full)]
+def chunks(buf: Array, chunk_bytes: int, /) -> list[Array]:
+    """Split `buf` (b,) into full chunks followed by a shorter, possibly empty one."""
+    if buf.nbytes < chunk_bytes:
+        return [buf]
+    full = chunk_bytes // buf.itemsize
+    return [buf[start : start + full] for start in range(0, buf.size + 1, full)]
 
 
 class Outgoing(Request):
-    """A send of `parts` chunks, or another operation whose MPI status is not needed."""
+    """A send of one or more chunks, or another operation whose MPI status is not needed."""
 
-    __slots__ = ("parts", "raw")
+    __slots__ = ("chunks_left", "raw")
 
-    def __init__(self, label: str, raw: Any, parts: int = 1) -> None:
+    def __init__(self, label: str, raw: Any, chunks_left: int = 1, /) -> None:
         super().__init__(label)
-        self.raw, self.parts = raw, parts
+        self.raw, self.chunks_left = raw, chunks_left
 
     def advance(self, status: Any) -> None:
         """Record the completion of one chunk."""
-        self.parts -= 1
-        if not self.parts:
+        self.chunks_left -= 1
+        if not self.chunks_left:
             self.finish()
 
 
@@ -90,22 +90,22 @@ class Envelope:
 
 
 class Incoming(Request):
-    """A receive into `wire` (b,); `deliver` is called with the byte count before it completes."""
+    """A receive into `buf` (b,); `on_received` gets the byte count before it completes."""
 
-    __slots__ = ("_received", "_chunk_bytes", "_on_received", "_buffer", "envelope", "long")
+    __slots__ = ("_buffer", "_chunk_bytes", "_on_received", "_received", "envelope", "is_chunked")
 
     def __init__(
         self,
         envelope: Envelope,
-        /,
-        wire: Array,
+        buf: Array,
         chunk_bytes: int,
-        deliver: Callable[[int], None] | None = None,
+        on_received: Callable[[int], None] | None = None,
+        /,
     ) -> None:
         super().__init__(envelope.recv_label)
-        self.envelope, self._buffer = envelope, wire
-        self._chunk_bytes, self._on_received = chunk_bytes, deliver
-        self.long = bool(wire.nbytes >= chunk_bytes)  # the message may have several chunks
+        self.envelope, self._buffer = envelope, buf
+        self._chunk_bytes, self._on_received = chunk_bytes, on_received
+        self.is_chunked = bool(buf.nbytes >= chunk_bytes)  # as far as the buffer tells
         self._received = 0
 
     @property
@@ -116,7 +116,7 @@ class Incoming(Request):
     def post(self) -> Any:
         """Post the receive of the next chunk and return its MPI request."""
         piece, envelope = self._buffer, self.envelope
-        if self.long:
+        if self.is_chunked:
             start = self._received // piece.itemsize
             piece = piece[start : start + self._chunk_bytes // piece.itemsize]
         if envelope.multiplexer:
@@ -128,7 +128,7 @@ class Incoming(Request):
     def advance(self, status: Any) -> Any:
         """Record a received chunk; return the MPI request for the next, or None after the last."""
         nbytes = status.Get_count()  # in bytes
-        self.envelope.traffic.receive(self.envelope.peer, nbytes)
+        self.envelope.traffic.count_received(self.envelope.peer, nbytes)
         self._received += nbytes
         if nbytes == self._chunk_bytes:
             return self.post()
@@ -186,12 +186,12 @@ class Transfers:
 
     def receive(self, incoming: Incoming) -> Incoming:
         """Start and return a receive, queuing it behind a long one with the same envelope."""
-        if self._queued or incoming.long:
+        if self._queued or incoming.is_chunked:
             key = incoming.envelope.key
             if key in self._queued:
                 self._queued[key].append(incoming)
                 return incoming
-            if incoming.long:
+            if incoming.is_chunked:
                 self._queued[key] = deque()
         self.watch(incoming.post(), incoming)
         return incoming
@@ -311,7 +311,7 @@ class Transfers:
         request, last = self._requests.pop(), self._operations.pop()
         if index < len(self._requests):
             self._requests[index], self._operations[index] = request, last
-        if self._queued and isinstance(operation, Incoming) and operation.long:
+        if self._queued and isinstance(operation, Incoming) and operation.is_chunked:
             self._start_queued(operation.envelope.key)
 
     def _start_queued(self, key: tuple[int, int, int]) -> None:
@@ -320,7 +320,7 @@ class Transfers:
         while queued:
             incoming = queued.popleft()
             self.watch(incoming.post(), incoming)
-            if incoming.long:
+            if incoming.is_chunked:
                 return
         del self._queued[key]
 
@@ -334,7 +334,7 @@ def require_staging(staging: str) -> None:
         raise ConfigurationError(f"staging must be 'auto', 'staged' or 'direct', got {staging!r}")
 
 
-def to_send(buf: Array, device: Device, staging: Staging, traffic: Traffic) -> Array:
+def send_buffer(buf: Array, device: Device, staging: Staging, traffic: Traffic) -> Array:
     """Return the MPI send buffer for the device array `buf`."""
     mpi_buf = buf
     if staging == "staged":
@@ -345,7 +345,7 @@ def to_send(buf: Array, device: Device, staging: Staging, traffic: Traffic) -> A
     return mpi_buf
 
 
-def to_receive(
+def recv_buffer(
     buf: Array, device: Device, staging: Staging, traffic: Traffic
 ) -> tuple[Array, Callable[[int], None] | None]:
     """Return the MPI receive buffer for `buf`, and any callback that copies it to the device."""

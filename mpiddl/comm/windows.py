@@ -4,9 +4,9 @@ Order   A window stays in one passive-target epoch. A store is visible to anothe
         MPI_Win_sync on the writer, a synchronization of the two, and MPI_Win_sync on the reader.
 Space   MPI may map more than /dev/shm holds, and the job then dies of SIGBUS. A trial allocation
         (memory.py) comes first, and turns that into an error on all ranks.
-Release Freeing is collective, and would leave arrays dangling. `collect` therefore frees only the
-        windows to which no rank has an array left. Those that outlive their communicator are freed
-        when the same ranks close another.
+Release Freeing is collective, and would leave arrays dangling. A window is therefore freed only
+        once no rank has an array in it. Those that outlive their communicator are freed when the
+        same ranks close another.
 """
 
 import gc
@@ -39,7 +39,7 @@ class Windows:
 
     def zeros(self, rows: int, entries: int, dtype: Any) -> Array:
         """Allocate shared zeros (rows, entries) with aligned rows; collective."""
-        self.collect()
+        self.free_unused()
         machine = self.machine
         width = -(-max(entries * np.dtype(dtype).itemsize, 1) // CACHE_LINE) * CACHE_LINE
         nbytes = rows * width
@@ -78,7 +78,7 @@ class Windows:
         for window, _ in self._open:
             window.Sync()
 
-    def collect(self) -> None:
+    def free_unused(self) -> None:
         """Free the windows that no rank uses any more; collective."""
         if not self._open:
             return
@@ -96,9 +96,9 @@ class Windows:
         ours.Free()
         world.Free()
         self._open += _left_open.pop(ranks, [])
-        self.collect()
+        self.free_unused()
         if self._open:
             gc.collect()  # reference cycles may be all that holds an array
-            self.collect()
+            self.free_unused()
         _left_open[ranks] = self._open
         self.machine.Free()

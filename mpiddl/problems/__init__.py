@@ -1,13 +1,14 @@
 """Training problems, with the constants that convergence theorems need.
 
 A problem consists of n objectives f_1 .. f_n, one per worker, and f = (1/n) sum f_i. It computes
-stochastic gradients layer by layer, yielding NEED before it reads a layer of x and READY once that
-layer's gradient is final. Its constants are computed rather than assumed; None means unknown.
+stochastic gradients layer by layer (`Problem.gradient`). Its constants are computed rather than
+assumed; None means unknown.
 
-    synthetic   iso spec het heta bez       quadratics: every constant exact, many bounds attained
+    synthetic   iso spec                    isotropic and diagonal quadratics: many bounds attained
+                het heta bez                quadratics whose minimisers or Hessians differ by worker
                 huber pseudo_huber          convex, asymptotically linear
                 softplus                    strongly convex and skewed
-                nc                          not convex
+                nc                          nonconvex, with one minimum
                 least_squares               random data with sampling noise
     real data   diabetes                    least squares, badly conditioned
                 breast_cancer               logistic regression; logistic_nonconvex: not convex
@@ -42,17 +43,17 @@ from mpiddl.layout import Layout
 from mpiddl.problems.placement import to_device
 from mpiddl.registry import Registry
 
-__all__ = ["NEED", "READY", "Constants", "Event", "Problem", "problem", "problems", "to_device"]
+__all__ = ["Constants", "Event", "Problem", "problem", "problems", "to_device"]
 
 
 class Event(Enum):
     """A layer event: its parameters are needed, or its gradient is ready."""
 
-    NEED = "need"
-    READY = "ready"
+    PARAMS_NEEDED = "need"
+    GRAD_READY = "ready"
 
 
-NEED, READY = Event.NEED, Event.READY
+PARAMS_NEEDED, GRAD_READY = Event.PARAMS_NEEDED, Event.GRAD_READY
 
 
 @dataclass(frozen=True)
@@ -107,9 +108,9 @@ class Problem(Protocol):
     def gradient(self, x: Array, batch: Any, out: Array) -> Iterator[tuple[Event, int]]:
         """Write the stochastic gradient at `x` into `out` (d,), yielding layer events.
 
-        Yields (NEED, layer), first layer to last, before x[layer] is read, then (READY, layer),
-        last to first, once out[layer] is final. After READY it neither reads x[layer] nor writes
-        out[layer].
+        Yields (PARAMS_NEEDED, layer), first layer to last, before x[layer] is read, then
+        (GRAD_READY, layer), last to first, once out[layer] is final. After that it neither reads
+        x[layer] nor writes out[layer].
         """
 
     def loss(self, x: Array) -> float:
@@ -131,16 +132,10 @@ problems: Registry[Any] = Registry("mpiddl.problems", "problem")
 def problem(
     name: str, workers: int, seed: int = 0, *, device: str | Device | None = None, **options: Any
 ) -> Problem:
-    """Build a registered problem.
+    """Build the registered problem `name`, e.g. "breast_cancer", for n `workers`.
 
     Parameters
     ----------
-    name : str
-        Its registered name, e.g. "breast_cancer".
-    workers : int
-        Number n of workers.
-    seed : int
-        Random seed of the run.
     device : str
         Where the model, the data and the gradients live: "cpu" (default), "cuda" (a GPU chosen by
         the node-local rank) or "cuda:N".

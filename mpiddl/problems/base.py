@@ -63,7 +63,7 @@ def _cosines(n: int) -> Array:
     return c / np.sqrt(np.mean(c * c)) if n > 1 else c
 
 
-class Base:
+class BaseProblem:
     """Base class for n objectives over one parameter vector.
 
     `name` appears in results. `dtype` is that of x, the batches and the stochastic gradients. The

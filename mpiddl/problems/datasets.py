@@ -36,7 +36,7 @@ def load(name: str) -> Dataset:
     return Dataset(table["features"].copy(), table["labels"].copy())
 
 
-def text(name: str) -> tuple[Array, str]:
+def load_text(name: str) -> tuple[Array, str]:
     """Return the text `name` as character indices, uint8 (m,), and its alphabet."""
     import lzma  # deferred: most runs use no text
 
@@ -83,7 +83,7 @@ def standardised(features: Any) -> Array:
     return table
 
 
-def signs(labels: Any) -> Array:
+def label_signs(labels: Any) -> Array:
     """Return -1 for the smaller and +1 for the larger label; `labels` (m,) has two values."""
     values = as_float64("labels", labels, 1)
     classes, indices = np.unique(values, return_inverse=True)
@@ -95,7 +95,7 @@ def signs(labels: Any) -> Array:
 
 def signed_rows(features: Any, labels: Any) -> Array:
     """Return y_k (a_k, 1): standardised features and a column of ones, times the label's sign."""
-    table, y = standardised(features), signs(labels)
+    table, y = standardised(features), label_signs(labels)
     if len(table) != len(y):
         raise ConfigurationError(f"{len(table)} rows of features but {len(y)} labels")
     return np.column_stack((table, np.ones(len(y)))) * y[:, np.newaxis]

@@ -34,16 +34,16 @@ from typing import Any
 
 import numpy as np
 
-from mpiddl.arrays import Array, Purpose, stream
+from mpiddl.arrays import Array, Purpose, random_stream
 from mpiddl.problems import problems
 from mpiddl.problems.base import require_integer, require_number
 from mpiddl.problems.datasets import load
-from mpiddl.problems.network import Network
-from mpiddl.problems.parts import Chain
+from mpiddl.problems.network import NeuralNetwork
+from mpiddl.problems.parts import Sequential
 from mpiddl.problems.parts.convolution import Convolution
 from mpiddl.problems.parts.dense import Dense, perceptron
-from mpiddl.problems.parts.norm import Norm
-from mpiddl.problems.parts.pool import Pool, Reshape
+from mpiddl.problems.parts.norm import LayerNorm
+from mpiddl.problems.parts.pool import AvgPool, Reshape
 from mpiddl.problems.parts.residual import Residual
 from mpiddl.problems.parts.tanh import Tanh
 from mpiddl.problems.tabular import SoftmaxRegression
@@ -59,7 +59,7 @@ def digits_rows() -> tuple[Array, Array]:
     """
     features, digits = load("digits")
     rows = np.column_stack((features, digits)).astype(np.float64)
-    rows = rows[stream(0, Purpose.PROBLEM).permutation(len(rows))]
+    rows = rows[random_stream(0, Purpose.PROBLEM).permutation(len(rows))]
     training = rows[:TRAINING_ROWS, :-1]
     rows[:, :-1] -= training.mean(axis=0)
     rows[:, :-1] /= np.sqrt(np.mean(training * training))
@@ -72,23 +72,23 @@ class Softmax(SoftmaxRegression):
     """Softmax regression on 1437 real images of digits: strongly convex, tested on 360 others.
 
     `lam` is the weight of the penalty, above 0: without it the minimiser is not unique. `options`
-    are sharding, batch (16 by default), sort, zeta2 and dtype, see `Sampled`.
+    are sharding, batch (16 by default), sort, zeta2 and dtype, see `SampledProblem`.
     """
 
     def __init__(self, workers: int, seed: int, *, lam: float = 1e-2, **options: Any) -> None:
         super().__init__("digits", workers, seed, *digits_rows(), lam=lam, **options)
 
 
-def cnn(side: int, filters: int, classes: int) -> Chain:
+def cnn(side: int, filters: int, classes: int) -> Sequential:
     """Return the `digits_cnn` model for one-channel square images; `side` is a multiple of 4."""
     features = (side // 4) ** 2 * 2 * filters
-    return Chain(
+    return Sequential(
         Reshape(side, side, 1),
         Convolution(1, filters, first=True),
-        Pool(),
+        AvgPool(),
         Tanh(),
         Convolution(filters, 2 * filters),
-        Pool(),
+        AvgPool(),
         Tanh(),
         Reshape(features),
         Dense(features, classes),
@@ -98,59 +98,58 @@ def cnn(side: int, filters: int, classes: int) -> Chain:
 @problems.register("digits_cnn")
 def digits_cnn(
     workers: int, seed: int, *, filters: int = 4, lam: float = 0.0, **options: Any
-) -> Network:
+) -> NeuralNetwork:
     """A small convolutional network on the images of digits, in six layers.
 
-    Uses `filters` filters in the first convolution and the penalty (lam/2) |x|^2. See `Network` for
-    `options`; the default batch size is 16.
+    Uses `filters` filters in the first convolution and the penalty (lam/2) |x|^2. `options` as in
+    `NeuralNetwork`.
     """
     rows, held_out = digits_rows()
     model = cnn(8, require_integer("filters", filters, 1), CLASSES)
     lam = require_number("lam", lam)
-    return Network("digits_cnn", workers, seed, rows, held_out, model, lam, **options)
+    return NeuralNetwork("digits_cnn", workers, seed, rows, held_out, model, lam, **options)
 
 
 @problems.register("digits_mlp")
 def digits_mlp(
     workers: int, seed: int, *, hidden: int = 32, lam: float = 0.0, **options: Any
-) -> Network:
+) -> NeuralNetwork:
     """A small network on the images of digits, in four layers: not convex, tested on 360 others.
 
-    Uses `hidden` hidden units and the penalty (lam/2) |x|^2. See `Network` for `options`; the
-    default batch size is 16.
+    Uses `hidden` hidden units and the penalty (lam/2) |x|^2. `options` as in `NeuralNetwork`.
     """
     rows, held_out = digits_rows()
     model = perceptron(rows.shape[1] - 1, require_integer("hidden", hidden, 1), CLASSES)
     lam = require_number("lam", lam)
-    return Network("digits_mlp", workers, seed, rows, held_out, model, lam, **options)
+    return NeuralNetwork("digits_mlp", workers, seed, rows, held_out, model, lam, **options)
 
 
 def _block(width: int) -> Residual:
     return Residual(
-        Chain(Norm(width), Convolution(width, width), Tanh(), Convolution(width, width))
+        Sequential(LayerNorm(width), Convolution(width, width), Tanh(), Convolution(width, width))
     )
 
 
 @problems.register("digits_resnet")
 def digits_resnet(
     workers: int, seed: int, *, filters: int = 4, blocks: int = 2, lam: float = 0.0, **options: Any
-) -> Network:
+) -> NeuralNetwork:
     """A small residual network on the images of digits, in eighteen layers.
 
     Uses `blocks` residual blocks, `filters` filters per convolution and the penalty (lam/2) |x|^2.
-    See `Network` for `options`; the default batch size is 16.
+    `options` as in `NeuralNetwork`.
     """
     rows, held_out = digits_rows()
     width = require_integer("filters", filters, 1)
-    model = Chain(
+    model = Sequential(
         Reshape(8, 8, 1),
         Convolution(1, width, first=True),
-        Pool(),
+        AvgPool(),
         *(_block(width) for _ in range(require_integer("blocks", blocks, 1))),
-        Pool(),
-        Norm(width),
+        AvgPool(),
+        LayerNorm(width),
         Reshape(4 * width),
         Dense(4 * width, CLASSES),
     )
     lam = require_number("lam", lam)
-    return Network("digits_resnet", workers, seed, rows, held_out, model, lam, **options)
+    return NeuralNetwork("digits_resnet", workers, seed, rows, held_out, model, lam, **options)

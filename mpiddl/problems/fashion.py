@@ -27,7 +27,7 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.problems import problems
 from mpiddl.problems.base import require_integer, require_number
 from mpiddl.problems.digits import cnn
-from mpiddl.problems.network import Network
+from mpiddl.problems.network import NeuralNetwork
 from mpiddl.problems.parts.dense import perceptron
 
 CLASSES, SIDE = 10, 28
@@ -84,17 +84,16 @@ def fashion_cnn(
     filters: int = 4,
     lam: float = 0.0,
     **options: Any,
-) -> Network:
+) -> NeuralNetwork:
     """A convolutional network on Fashion-MNIST, which must be installed separately.
 
     Uses up to `images` of the 60,000 training and of the 10,000 test images, `filters` filters in
-    the first convolution and the penalty (lam/2) |x|^2. See `Network` for `options`; the default
-    batch size is 16.
+    the first convolution and the penalty (lam/2) |x|^2. `options` as in `NeuralNetwork`.
     """
     model = cnn(SIDE, require_integer("filters", filters, 1), CLASSES)
     lam = require_number("lam", lam)
     rows, held_out = fashion_rows(require_integer("images", images, 1))
-    return Network("fashion_cnn", workers, seed, rows, held_out, model, lam, **options)
+    return NeuralNetwork("fashion_cnn", workers, seed, rows, held_out, model, lam, **options)
 
 
 @problems.register("fashion_mlp")
@@ -107,14 +106,13 @@ def fashion_mlp(
     depth: int = 1,
     lam: float = 0.0,
     **options: Any,
-) -> Network:
+) -> NeuralNetwork:
     """A multilayer perceptron on Fashion-MNIST, which must be installed separately.
 
     Uses up to `images` of the 60,000 training and of the 10,000 test images, `depth` hidden layers
-    of `hidden` units and the penalty (lam/2) |x|^2. See `Network` for `options`; the default batch
-    size is 16.
+    of `hidden` units and the penalty (lam/2) |x|^2. `options` as in `NeuralNetwork`.
     """
     widths = [require_integer("hidden", hidden, 1)] * require_integer("depth", depth, 1)
     model, lam = perceptron(SIDE * SIDE, *widths, CLASSES), require_number("lam", lam)
     rows, held_out = fashion_rows(require_integer("images", images, 1))
-    return Network("fashion_mlp", workers, seed, rows, held_out, model, lam, **options)
+    return NeuralNetwork("fashion_mlp", workers, seed, rows, held_out, model, lam, **options)

@@ -24,16 +24,16 @@ import numpy as np
 from mpiddl._compat import accept_former_names
 from mpiddl.arrays import Array, namespace
 from mpiddl.layout import Layout
-from mpiddl.problems import NEED, READY, Constants, Event
+from mpiddl.problems import GRAD_READY, PARAMS_NEEDED, Constants, Event
 from mpiddl.problems.base import IGNORE_OVERFLOW
 from mpiddl.problems.penalty import Penalty, Ridge
-from mpiddl.problems.sampling import Batch, Sampled
+from mpiddl.problems.sampling import Batch, SampledProblem
 
 
-class FiniteSum(Sampled):
+class FiniteSum(SampledProblem):
     """The mean loss over rows plus a penalty. Subclasses define the loss.
 
-    `options` are sharding, batch, sort, zeta2 and dtype, see `Sampled`.
+    `options` are sharding, batch, sort, zeta2 and dtype, see `SampledProblem`.
     """
 
     def __init__(
@@ -97,9 +97,9 @@ class FiniteSum(Sampled):
     ) -> Iterator[tuple[Event, int]]:
         """Like `gradient`, given the `rows` of `batch`; computes all layers at once."""
         layers = range(len(self._spans))
-        yield from ((NEED, layer) for layer in layers)
+        yield from ((PARAMS_NEEDED, layer) for layer in layers)
         self._differentiate(rows, batch, x, out)
-        yield from ((READY, layer) for layer in reversed(layers))
+        yield from ((GRAD_READY, layer) for layer in reversed(layers))
 
     @IGNORE_OVERFLOW
     def _differentiate(self, rows: Array, batch: Batch, x: Array, out: Array) -> None:
@@ -122,7 +122,7 @@ class FiniteSum(Sampled):
         x, rows = np.asarray(x, dtype=np.float64), self._rows64
         batch = Batch(np.arange(len(rows)), 1.0 / len(rows))
         if worker is not None:
-            batch = self._whole_shard(worker)
+            batch = self._full_batch(worker)
             rows = rows[batch.rows]
         return self._complete_gradient(rows, batch, x)
 
@@ -142,7 +142,7 @@ class FiniteSum(Sampled):
             total += self._variance_factor(weight) * self._variance(rows, x)
         return total / len(workers)
 
-    def _largest(
+    def _max_over_shards(
         self, bound: Callable[[Array], float | None], factor: Callable[[float], float]
     ) -> float | None:
         """Return the largest factor(n w_i) bound(V_i), or None if one is not known."""
@@ -158,9 +158,9 @@ class FiniteSum(Sampled):
     @cached_property
     def constants(self) -> Constants:
         """The constants of all f_i, computed on first access."""
-        curvature = self._largest(self._curvature, float)
+        curvature = self._max_over_shards(self._curvature, float)
         L = None if curvature is None else curvature + self._penalty.L
-        sigma2 = self._largest(self._variance_bound, self._variance_factor)
-        zeta2 = self._zeta2 if self._shards.shared else None
+        sigma2 = self._max_over_shards(self._variance_bound, self._variance_factor)
+        zeta2 = self._zeta2 if self._shards.is_replicated else None
         f_star = None if self.optimum is None else self.loss(self.optimum)
         return Constants(L, self._convexity, sigma2, zeta2, f_star)

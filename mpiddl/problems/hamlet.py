@@ -28,13 +28,13 @@ from typing import Any
 
 import numpy as np
 
-from mpiddl.arrays import Array, Purpose, stream
+from mpiddl.arrays import Array, Purpose, random_stream
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import problems
 from mpiddl.problems.base import require_integer, require_number
-from mpiddl.problems.datasets import text
-from mpiddl.problems.network import Network
-from mpiddl.problems.parts import Chain
+from mpiddl.problems.datasets import load_text
+from mpiddl.problems.network import NeuralNetwork
+from mpiddl.problems.parts import Sequential
 from mpiddl.problems.parts.dense import Dense
 from mpiddl.problems.parts.lstm import LSTM
 from mpiddl.problems.parts.masked import MaskedPrediction
@@ -48,7 +48,7 @@ MASKED_FRACTION, P_MASK_TOKEN, P_RANDOM_TOKEN = 0.15, 0.8, 0.1
 @cache
 def _split_text() -> tuple[Array, Array]:
     """Return the training text and the test text."""
-    tokens, _ = text("hamlet")
+    tokens, _ = load_text("hamlet")
     cut = len(tokens) * 9 // 10
     return tokens[:cut], tokens[cut:]
 
@@ -89,7 +89,7 @@ def masked_rows(length: int, texts: int) -> tuple[Array, Array]:
 
 def _mask(sequences: Array, key: int) -> Array:
     """Return the masked `sequences`, the masked positions and the original characters."""
-    rng, (count, length) = stream(0, Purpose.PROBLEM, key), sequences.shape
+    rng, (count, length) = random_stream(0, Purpose.PROBLEM, key), sequences.shape
     positions = rng.permuted(np.tile(np.arange(length), (count, 1)), axis=1)
     positions = positions[:, : masked_count(length)]
     original = np.take_along_axis(sequences, positions, axis=1)
@@ -113,18 +113,17 @@ def hamlet_decoder(
     texts: int = 256,
     lam: float = 0.0,
     **options: Any,
-) -> Network:
+) -> NeuralNetwork:
     """A small Transformer that predicts the next character of Hamlet.
 
     Uses `texts` sequences of `length` characters, `blocks` blocks with `heads` heads and embedding
-    size `width`, and the penalty (lam/2) |x|^2. See `Network` for `options`; the default batch size
-    is 16.
+    size `width`, and the penalty (lam/2) |x|^2. `options` as in `NeuralNetwork`.
     """
-    rows, held_out = next_character_rows(length, texts)
+    splits = next_character_rows(length, texts)
     model = TiedEmbedding(VOCAB_SIZE, width, transformer(length, width, heads, blocks, causal=True))
     lam = require_number("lam", lam)
-    return Network(
-        "hamlet_decoder", workers, seed, rows, held_out, model, lam, labels=length, **options
+    return NeuralNetwork(
+        "hamlet_decoder", workers, seed, *splits, model, lam, labels_per_row=length, **options
     )
 
 
@@ -140,17 +139,17 @@ def hamlet_encoder(
     texts: int = 1024,
     lam: float = 0.0,
     **options: Any,
-) -> Network:
+) -> NeuralNetwork:
     """A small BERT-style Transformer that predicts masked characters of Hamlet.
 
     It has the options of `hamlet_decoder`.
     """
-    rows, held_out = masked_rows(length, texts)
+    splits = masked_rows(length, texts)
     inner = transformer(length, width, heads, blocks, causal=False)
     model = MaskedPrediction(length, TiedEmbedding(VOCAB_SIZE + 1, width, inner))
-    lam, n_masked = require_number("lam", lam), masked_count(length)
-    return Network(
-        "hamlet_encoder", workers, seed, rows, held_out, model, lam, labels=n_masked, **options
+    lam, masked = require_number("lam", lam), masked_count(length)
+    return NeuralNetwork(
+        "hamlet_encoder", workers, seed, *splits, model, lam, labels_per_row=masked, **options
     )
 
 
@@ -164,16 +163,16 @@ def hamlet_lstm(
     texts: int = 256,
     lam: float = 0.0,
     **options: Any,
-) -> Network:
+) -> NeuralNetwork:
     """An LSTM that predicts the next character of Hamlet; tested on the last scenes.
 
     Uses `texts` sequences of `length` characters, hidden size `width` and the penalty (lam/2)
-    |x|^2. See `Network` for `options`; the default batch size is 16.
+    |x|^2. `options` as in `NeuralNetwork`.
     """
-    rows, held_out = next_character_rows(length, texts)
+    splits = next_character_rows(length, texts)
     width = require_integer("width", width, 1)
-    model = TiedEmbedding(VOCAB_SIZE, width, Chain(Dense(width, 4 * width), LSTM(width)))
+    model = TiedEmbedding(VOCAB_SIZE, width, Sequential(Dense(width, 4 * width), LSTM(width)))
     lam = require_number("lam", lam)
-    return Network(
-        "hamlet_lstm", workers, seed, rows, held_out, model, lam, labels=length, **options
+    return NeuralNetwork(
+        "hamlet_lstm", workers, seed, *splits, model, lam, labels_per_row=length, **options
     )

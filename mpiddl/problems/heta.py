@@ -25,13 +25,13 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from mpiddl.arrays import Array, Purpose, namespace, stream
+from mpiddl.arrays import Array, Purpose, namespace, random_stream
 from mpiddl.errors import ConfigurationError
 from mpiddl.limits import MAX_WORKERS, require_at_most
-from mpiddl.problems import NEED, READY, Event, problems
+from mpiddl.problems import GRAD_READY, PARAMS_NEEDED, Event, problems
 from mpiddl.problems.base import IGNORE_OVERFLOW, require_integer, require_number
 from mpiddl.problems.quadratic import SPECTRUM, spectrum_of
-from mpiddl.problems.synthetic import Synthetic
+from mpiddl.problems.synthetic import SyntheticProblem
 
 
 class NoiseBatch(NamedTuple):
@@ -41,12 +41,12 @@ class NoiseBatch(NamedTuple):
     worker: int
 
 
-class Quadratics(Synthetic):
+class HeterogeneousQuadratics(SyntheticProblem):
     """f_i(x) = 1/2 (x - b_i)'A_i(x - b_i) with noise and shifts.
 
     The `matrices` A_i (n, d, d) are symmetric positive semidefinite, with a positive definite sum.
     `centres` (n, d) are the b_i. `options` are sigma2, zeta2, radius, layers and dtype, see
-    `Synthetic`.
+    `SyntheticProblem`.
     """
 
     optimum: Array
@@ -83,9 +83,9 @@ class Quadratics(Synthetic):
     def gradient(self, x: Array, batch: Any, out: Array) -> Iterator[tuple[Event, int]]:
         """Write g_i at `x` (d,) into `out` (d,): one product gives all layers."""
         layers = range(len(self._spans))
-        yield from ((NEED, layer) for layer in layers)
+        yield from ((PARAMS_NEEDED, layer) for layer in layers)
         self._worker_gradient(x, batch, out)
-        yield from ((READY, layer) for layer in reversed(layers))
+        yield from ((GRAD_READY, layer) for layer in reversed(layers))
 
     @IGNORE_OVERFLOW
     def _worker_gradient(self, x: Array, batch: NoiseBatch, out: Array) -> None:
@@ -111,32 +111,32 @@ class Quadratics(Synthetic):
 
 
 @problems.register("heta")
-def heta(
+def rotated_quadratics(
     workers: int, seed: int, *, spectrum: Any = SPECTRUM, spread: float = 1.0, **options: Any
-) -> Quadratics:
+) -> HeterogeneousQuadratics:
     """Quadratics with a different Hessian on each worker: local steps are biased.
 
     Rotations of one `spectrum`, each a_j above 0, around centres with |b_i| about `spread`;
-    `options` as in `Synthetic`.
+    `options` as in `SyntheticProblem`.
     """
     a = np.array(spectrum_of(spectrum, strict=True))
     n, d = require_integer("workers", workers, 1), len(a)
     require_at_most(n, MAX_WORKERS, "workers")
     matrices, centres = np.empty((n, d, d)), np.empty((n, d))
     for i in range(n):
-        draws = stream(0, Purpose.PROBLEM, i)
+        draws = random_stream(0, Purpose.PROBLEM, i)
         q = np.linalg.qr(draws.standard_normal((d, d)))[0]
         matrices[i] = (q * a) @ q.T
         centres[i] = require_number("spread", spread) / np.sqrt(d) * draws.standard_normal(d)
     matrices = (matrices + matrices.transpose(0, 2, 1)) / 2.0
-    return Quadratics("heta", workers, seed, matrices, centres, **options)
+    return HeterogeneousQuadratics("heta", workers, seed, matrices, centres, **options)
 
 
 @problems.register("bez")
-def bez(workers: int, seed: int, **options: Any) -> Quadratics:
+def top1_counterexample(workers: int, seed: int, **options: Any) -> HeterogeneousQuadratics:
     """A three-worker example on which top-1 diverges without error feedback.
 
-    `options` as in `Synthetic`, x0 = (1, 1, 1); ConfigurationError unless there are 3 workers.
+    `options` as in `SyntheticProblem`, x0 = (1, 1, 1); ConfigurationError unless n = 3.
     """
     if require_integer("workers", workers, 1) != 3:
         raise ConfigurationError(
@@ -145,4 +145,4 @@ def bez(workers: int, seed: int, **options: Any) -> Quadratics:
     a = 2.0 - 5.0 * np.eye(3)
     matrices = 2.0 * a[:, :, np.newaxis] * a[:, np.newaxis, :] + 0.5 * np.eye(3)
     options = {"radius": float(np.sqrt(3.0)), **options}
-    return Quadratics("bez", workers, seed, matrices, np.zeros((3, 3)), **options)
+    return HeterogeneousQuadratics("bez", workers, seed, matrices, np.zeros((3, 3)), **options)

@@ -32,15 +32,15 @@ from mpiddl.arrays import Array, namespace
 from mpiddl.problems import problems
 from mpiddl.problems.base import require_integer, require_number
 from mpiddl.problems.quadratic import SPECTRUM, spectrum_of
-from mpiddl.problems.synthetic import Synthetic
+from mpiddl.problems.synthetic import SyntheticProblem
 
 
 @problems.register("huber")
-class Huber(Synthetic):
+class Huber(SyntheticProblem):
     """The Huber function: convex, the worst case of gradient descent.
 
     It has `d` parameters. The smoothness `L` and the half-width `c` of the quadratic region are
-    above 0. `options` are sigma2, zeta2, radius, layers and dtype, see `Synthetic`.
+    above 0. `options` are sigma2, zeta2, radius, layers and dtype, see `SyntheticProblem`.
     """
 
     def __init__(
@@ -70,11 +70,12 @@ class Huber(Synthetic):
 
 
 @problems.register("pseudo_huber")
-class PseudoHuber(Synthetic):
+class PseudoHuber(SyntheticProblem):
     """A smooth Huber function: convex, with bounded gradients.
 
     `spectrum` (d,) holds the a_j, each above 0. `c` is the scale of the transition from quadratic
-    to linear, above 0. `options` are sigma2, zeta2, radius, layers and dtype, see `Synthetic`.
+    to linear, above 0. `options` are sigma2, zeta2, radius, layers and dtype, see
+    `SyntheticProblem`.
     """
 
     def __init__(

@@ -28,7 +28,7 @@ from typing import Any
 
 import numpy as np
 
-from mpiddl.arrays import Array, Purpose, namespace, stream
+from mpiddl.arrays import Array, Purpose, namespace, random_stream
 from mpiddl.layout import Layout
 from mpiddl.problems import problems
 from mpiddl.problems.base import require_integer
@@ -42,7 +42,7 @@ class LeastSquares(FiniteSum):
     """Half the mean square of residuals.
 
     `rows` (m, d + 1) holds a_k with y_k in the last column. `options` are sharding, batch, sort,
-    zeta2 and dtype, see `Sampled`.
+    zeta2 and dtype, see `SampledProblem`.
     """
 
     def __init__(self, name: str, workers: int, seed: int, rows: Array, **options: Any) -> None:
@@ -106,7 +106,7 @@ def least_squares(
     """
     s = np.array(spectrum_of(spectrum))
     shape = require_integer("samples", samples, 1), len(s) + 1
-    draws = stream(0, Purpose.PROBLEM).standard_normal(shape)
+    draws = random_stream(0, Purpose.PROBLEM).standard_normal(shape)
     draws[:, :-1] *= np.sqrt(s)
     draws[:, -1] += draws[:, :-1].sum(axis=1)
     return LeastSquares("least_squares", workers, seed, draws, **options)

@@ -53,7 +53,7 @@ def error_probabilities(margins: Array) -> Array:
     return 0.5 - 0.5 * xp.tanh(0.5 * margins)
 
 
-def value(v: Array, x: Array) -> float:
+def mean_loss(v: Array, x: Array) -> float:
     """Return the mean logistic loss at x."""
     return float(np.logaddexp(0.0, -(v @ x)).sum()) / max(len(v), 1)
 
@@ -98,7 +98,7 @@ class Logistic(FiniteSum):
     """The mean logistic loss with any penalty; `from_arrays` takes features and labels.
 
     `rows` (m, d) are the v_k: features with a last column of 1, times the label +-1. `options` are
-    sharding, batch, sort, zeta2 and dtype, see `Sampled`.
+    sharding, batch, sort, zeta2 and dtype, see `SampledProblem`.
     """
 
     def __init__(
@@ -131,7 +131,7 @@ class Logistic(FiniteSum):
         instance.options = options | given  # ranks must agree on them
         return instance
 
-    _value = staticmethod(value)
+    _value = staticmethod(mean_loss)
     _gradient_sum = staticmethod(gradient_sum)
     _variance = staticmethod(variance)
     _curvature = staticmethod(curvature_bound)

@@ -23,35 +23,33 @@ from typing import Any
 
 import numpy as np
 
-from mpiddl.arrays import Array, Purpose, stream
+from mpiddl.arrays import Array, Purpose, random_stream
 from mpiddl.errors import ConfigurationError
 from mpiddl.layout import Layout
-from mpiddl.problems import READY, Event
+from mpiddl.problems import GRAD_READY, Event
 from mpiddl.problems.base import IGNORE_OVERFLOW
 from mpiddl.problems.finite_sum import FiniteSum
-from mpiddl.problems.parts import Layer, Steps, run_to_completion
+from mpiddl.problems.parts import Events, Layer, run_to_completion
 from mpiddl.problems.parts.entropy import cross_entropy, cross_entropy_gradient
 from mpiddl.problems.penalty import Ridge
 from mpiddl.problems.sampling import Batch
 
-CHUNK = 2048  # rows per evaluation chunk; limits the memory for activations
+CHUNK_ROWS = 2048  # evaluated at a time, which limits the memory for activations
 
 
-class Network(FiniteSum):
+class NeuralNetwork(FiniteSum):
     """The mean cross-entropy of a model, plus (lam/2) |x|^2.
 
     Parameters
     ----------
-    rows, held_out : float64 (m, p + labels)
+    rows, held_out : float64 (m, p + labels_per_row)
         Training and test rows: the inputs, followed by class labels in 0 .. C-1.
     model : Layer
         From (b, p) to (b, C), or to (b, .., C) with one output per label.
     lam : float
         Weight of the penalty, at least 0.
-    labels : int
-        Labels per row.
     **options
-        sharding, batch, sort, zeta2 and dtype, see `Sampled`.
+        sharding, batch (16 by default), sort, zeta2 and dtype, see `SampledProblem`.
 
     Raises
     ------
@@ -69,12 +67,12 @@ class Network(FiniteSum):
         model: Layer,
         lam: float,
         *,
-        labels: int = 1,
+        labels_per_row: int = 1,
         **options: Any,
     ) -> None:
         layout = Layout(_unique_names(model.names), model.shapes)
         super().__init__(name, workers, seed, layout, rows, Ridge(lam), **options)
-        self._held_out, self._model, self._labels = held_out, model, labels
+        self._held_out, self._model, self._labels_per_row = held_out, model, labels_per_row
         self._check(rows)
         self._check(held_out)
 
@@ -84,10 +82,10 @@ class Network(FiniteSum):
             logits, _ = self._logits(rows[:1] * 0, np.zeros(self.layout.size))
         except (ValueError, IndexError) as error:
             raise ConfigurationError(
-                f"rows of {rows.shape[1]} columns, of which {self._labels} are labels, do not fit "
-                f"the model of {self.name}: {error}"
+                f"rows of {rows.shape[1]} columns, of which {self._labels_per_row} are labels, "
+                f"do not fit the model of {self.name}: {error}"
             ) from error
-        y, classes = rows[:, -self._labels :], logits.shape[-1]
+        y, classes = rows[:, -self._labels_per_row :], logits.shape[-1]
         wrong = y[(y < 0) | (y >= classes) | (y != np.floor(y))]
         if len(wrong):
             raise ConfigurationError(
@@ -98,29 +96,30 @@ class Network(FiniteSum):
     def start(self) -> Array:
         """Return x0 (d,); each layer is initialized from its own random stream."""
         x = np.zeros(self.layout.size)
-        streams = (stream(self.seed, Purpose.START, k) for k in count())
+        streams = (random_stream(self.seed, Purpose.INITIALIZATION, k) for k in count())
         self._model.initialize(self.layout.views(x), streams)
         return x.astype(self.dtype)
 
     def _split_labels(self, rows: Array) -> tuple[Array, Array]:
         """Split rows into inputs and flattened class labels."""
-        return rows[:, : -self._labels], rows[:, -self._labels :].astype(np.intp).reshape(-1)
+        k = self._labels_per_row
+        return rows[:, :-k], rows[:, -k:].astype(np.intp).reshape(-1)
 
     def _logits(self, rows: Array, x: Array) -> tuple[Array, Array]:
         """Return the logits (k, C) of `rows`, and their classes (k,)."""
         (inputs, y), w = self._split_labels(rows), self.layout.views(x)
-        chunks = (inputs[k : k + CHUNK] for k in range(0, max(len(inputs), 1), CHUNK))
+        chunks = (inputs[k : k + CHUNK_ROWS] for k in range(0, max(len(inputs), 1), CHUNK_ROWS))
         logits = np.concatenate([run_to_completion(self._model(w, chunk))[0] for chunk in chunks])
         return logits.reshape(len(y), logits.shape[-1]), y
 
     def _forward_backward(
         self, rows: Array, scale: float, w: list[Array], g: list[Array]
-    ) -> Steps[None]:
+    ) -> Events[None]:
         """Run forward and backward; write `scale` times the summed row gradients into `g`."""
         inputs, y = self._split_labels(rows)
         logits, saved = yield from self._model(w, inputs)
         grad_logits = cross_entropy_gradient(logits.reshape(len(y), logits.shape[-1]), y)
-        grad_logits *= scale / self._labels
+        grad_logits *= scale / self._labels_per_row
         yield from self._model.backpropagate(w, saved, grad_logits.reshape(logits.shape), g)
 
     def _gradient_events(
@@ -131,13 +130,13 @@ class Network(FiniteSum):
         while (event := context.run(next, steps, None)) is not None:
             yield event
 
-    def _steps(self, rows: Array, batch: Batch, x: Array, out: Array) -> Steps[None]:
+    def _steps(self, rows: Array, batch: Batch, x: Array, out: Array) -> Events[None]:
         """Backpropagate and add the penalty and the worker's shift; NumPy warnings stay on."""
         penalised = self._penalty.L > 0
         for event, layer in self._forward_backward(
             rows, batch.scale, self.layout.views(x), self.layout.views(out)
         ):
-            if event is READY and (penalised or batch.shift):
+            if event is GRAD_READY and (penalised or batch.shift):
                 g = out[self._spans[layer]]
                 if penalised:
                     g += self._penalty.gradient(x[self._spans[layer]])
@@ -145,12 +144,11 @@ class Network(FiniteSum):
             yield event, layer
 
     def _complete_gradient(self, rows: Array, batch: Batch, x: Array) -> Array:
-        out = super()._complete_gradient(rows[:CHUNK], batch, x)
+        out = super()._complete_gradient(rows[:CHUNK_ROWS], batch, x)
         g, w = np.empty_like(out), self.layout.views(x)
-        for k in range(CHUNK, len(rows), CHUNK):
-            run_to_completion(
-                self._forward_backward(rows[k : k + CHUNK], batch.scale, w, self.layout.views(g))
-            )
+        for k in range(CHUNK_ROWS, len(rows), CHUNK_ROWS):
+            chunk = rows[k : k + CHUNK_ROWS]
+            run_to_completion(self._forward_backward(chunk, batch.scale, w, self.layout.views(g)))
             out += g
         return out
 

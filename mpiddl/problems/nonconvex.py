@@ -14,7 +14,7 @@ import numpy as np
 from mpiddl.arrays import Array, namespace
 from mpiddl.problems import problems
 from mpiddl.problems.base import require_integer, require_number
-from mpiddl.problems.synthetic import Synthetic
+from mpiddl.problems.synthetic import SyntheticProblem
 
 
 def nonconvex_value(L: float, x: Array) -> float:
@@ -35,11 +35,11 @@ def nonconvex_gradient(L: float, x: Array, out: Array) -> Array:
 
 
 @problems.register("nc")
-class NonConvex(Synthetic):
+class NonConvex(SyntheticProblem):
     """A smooth nonconvex function with one minimum and exact constants.
 
     `d` is the number of parameters, at least 1. `L` is the smoothness, above 0. `options` are
-    sigma2, zeta2, radius, layers and dtype, see `Synthetic`.
+    sigma2, zeta2, radius, layers and dtype, see `SyntheticProblem`.
     """
 
     def __init__(

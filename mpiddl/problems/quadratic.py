@@ -16,7 +16,7 @@ from mpiddl.arrays import Array, namespace
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import problems
 from mpiddl.problems.base import require_integer, require_number
-from mpiddl.problems.synthetic import Synthetic
+from mpiddl.problems.synthetic import SyntheticProblem
 
 SPECTRUM = tuple(float(a) for a in np.geomspace(0.01, 1.0, 10))
 
@@ -32,11 +32,11 @@ def spectrum_of(values: Any, *, strict: bool = False) -> list[float]:
     return found
 
 
-class Quadratic(Synthetic):
+class Quadratic(SyntheticProblem):
     """f(x) = 1/2 sum_j a_j x_j^2 with noise and shifts.
 
     `name` is the name of the problem in results. `spectrum` (d,) holds the a_j, each at least 0.
-    `options` are sigma2, zeta2, radius, layers and dtype, see `Synthetic`.
+    `options` are sigma2, zeta2, radius, layers and dtype, see `SyntheticProblem`.
     """
 
     def __init__(self, name: str, workers: int, seed: int, spectrum: Any, **options: Any) -> None:
@@ -53,30 +53,34 @@ class Quadratic(Synthetic):
 
 
 @problems.register("iso")
-def iso(workers: int, seed: int, *, d: int = 10, L: float = 1.0, **options: Any) -> Quadratic:
+def isotropic_quadratic(
+    workers: int, seed: int, *, d: int = 10, L: float = 1.0, **options: Any
+) -> Quadratic:
     """An isotropic quadratic, on which many bounds are attained.
 
-    f(x) = (L/2) |x|^2 over `d` parameters, L > 0; `options` as in `Synthetic`.
+    f(x) = (L/2) |x|^2 over `d` parameters, L > 0; `options` as in `SyntheticProblem`.
     """
     spectrum = (require_number("L", L, strict=True),) * require_integer("d", d, 1)
     return Quadratic("iso", workers, seed, spectrum, **options)
 
 
 @problems.register("spec")
-def spec(workers: int, seed: int, *, spectrum: Any = SPECTRUM, **options: Any) -> Quadratic:
+def diagonal_quadratic(
+    workers: int, seed: int, *, spectrum: Any = SPECTRUM, **options: Any
+) -> Quadratic:
     """A quadratic with a given spectrum, by default 0.01 .. 1.
 
-    f(x) = 1/2 sum_j a_j x_j^2, the a_j >= 0 in `spectrum`; `options` as in `Synthetic`.
+    f(x) = 1/2 sum_j a_j x_j^2, the a_j >= 0 in `spectrum`; `options` as in `SyntheticProblem`.
     """
     return Quadratic("spec", workers, seed, spectrum, **options)
 
 
 @problems.register("het")
-def het(
+def shifted_quadratics(
     workers: int, seed: int, *, spectrum: Any = SPECTRUM, zeta2: float = 1.0, **options: Any
 ) -> Quadratic:
     """A quadratic with a different minimiser on each worker.
 
-    It is `spec` with zeta2 = 1 by default; `options` as in `Synthetic`.
+    It is `diagonal_quadratic` with zeta2 = 1 by default; `options` as in `SyntheticProblem`.
     """
     return Quadratic("het", workers, seed, spectrum, zeta2=zeta2, **options)

@@ -18,10 +18,10 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from mpiddl.arrays import Array, Purpose, stream
+from mpiddl.arrays import Array, Purpose, random_stream
 from mpiddl.errors import ConfigurationError
 from mpiddl.layout import Layout
-from mpiddl.problems.base import Base, require_integer
+from mpiddl.problems.base import BaseProblem, require_integer
 from mpiddl.problems.sharding import disjoint, replicated
 
 
@@ -37,7 +37,7 @@ class Batch(NamedTuple):
     shift: float = 0.0
 
 
-class Sampled(Base):
+class SampledProblem(BaseProblem):
     """Objectives over the rows of a table, split over workers.
 
     Parameters
@@ -68,7 +68,7 @@ class Sampled(Base):
     ) -> None:
         super().__init__(name, workers, seed, layout, dtype, zeta2)
         self._rows = rows.astype(self.dtype, order="C", copy=False)
-        self._batch = None if batch is None else require_integer("batch", batch, 1)
+        self._batch_size = None if batch is None else require_integer("batch", batch, 1)
         if sharding == "disjoint":
             labels = rows[:, -1] if sort else None
             self._shards = disjoint(len(rows), workers, seed, labels)
@@ -85,19 +85,19 @@ class Sampled(Base):
         """The rows in float64, for measurements."""
         return self._rows.astype(np.float64, copy=False)
 
-    def _whole_shard(self, worker: int) -> Batch:
+    def _full_batch(self, worker: int) -> Batch:
         rows = self._shards.rows[worker]
         scale = self._shards.weights[worker] / max(rows.size, 1)
         return Batch(rows, scale, float(self._shifts[worker]))
 
     def batch(self, worker: int, step: int) -> Batch:
         """Return the rows that `worker` draws at `step`."""
-        rows, scale, shift = self._whole_shard(worker)
-        if self._batch is None or not rows.size:
+        rows, scale, shift = self._full_batch(worker)
+        if self._batch_size is None or not rows.size:
             return Batch(rows, scale, shift)
-        samples = stream(self.seed, Purpose.SAMPLES, worker, step)
-        drawn = rows[samples.integers(rows.size, size=self._batch)]
-        return Batch(drawn, self._shards.weights[worker] / self._batch, shift)
+        samples = random_stream(self.seed, Purpose.SAMPLES, worker, step)
+        drawn = rows[samples.integers(rows.size, size=self._batch_size)]
+        return Batch(drawn, self._shards.weights[worker] / self._batch_size, shift)
 
     def _shard(self, worker: int) -> tuple[float, Array]:
         """Return n w_i and the rows of one worker, float64 (m_i, p)."""
@@ -105,4 +105,4 @@ class Sampled(Base):
 
     def _variance_factor(self, weight: float) -> float:
         """Return the variance factor (n w_i)^2/b of shard i, or 0 for full batches."""
-        return 0.0 if self._batch is None else weight**2 / self._batch
+        return 0.0 if self._batch_size is None else weight**2 / self._batch_size

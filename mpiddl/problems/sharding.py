@@ -13,7 +13,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from mpiddl.arrays import Array, Purpose, stream
+from mpiddl.arrays import Array, Purpose, random_stream
 from mpiddl.problems.base import require_integer
 
 
@@ -22,25 +22,24 @@ class Shards:
     """The rows of every worker.
 
     `rows` (m_i,) holds the row numbers, one array per worker. `weights` holds n w_i, by which the
-    mean loss over shard i enters f_i; they add up to n. `shared` tells whether all workers have the
-    same rows, hence the same objective.
+    mean loss over shard i enters f_i; they add up to n.
     """
 
     rows: tuple[Array, ...]
     weights: tuple[float, ...]
-    shared: bool
+    is_replicated: bool
 
     @property
     def distinct_workers(self) -> range:
-        """The workers with distinct data: only the first if the rows are shared, else all."""
-        return range(1 if self.shared else len(self.rows))
+        """The workers with distinct data: only the first if replicated, else all."""
+        return range(1 if self.is_replicated else len(self.rows))
 
 
 def replicated(samples: int, workers: int) -> Shards:
     """Return all `samples` rows for each of `workers`; ConfigurationError below 1."""
     rows = np.arange(require_integer("samples", samples, 1))
     workers = require_integer("workers", workers, 1)
-    return Shards((rows,) * workers, (1.0,) * workers, shared=True)
+    return Shards((rows,) * workers, (1.0,) * workers, is_replicated=True)
 
 
 def disjoint(samples: int, workers: int, seed: int, labels: Array | None = None) -> Shards:
@@ -51,9 +50,9 @@ def disjoint(samples: int, workers: int, seed: int, labels: Array | None = None)
     """
     samples = require_integer("samples", samples, 1)
     workers = require_integer("workers", workers, 1)
-    order = stream(seed, Purpose.SHARDS).permutation(samples)
+    order = random_stream(seed, Purpose.SHARDS).permutation(samples)
     if labels is not None:
         order = order[np.argsort(labels[order], kind="stable")]
     rows = tuple(np.array_split(order, workers))
     weights = tuple(workers * len(shard) / samples for shard in rows)
-    return Shards(rows, weights, shared=workers == 1)
+    return Shards(rows, weights, is_replicated=workers == 1)

@@ -19,16 +19,16 @@ from mpiddl.problems import problems
 from mpiddl.problems.base import require_integer, require_number
 from mpiddl.problems.logistic import error_probabilities
 from mpiddl.problems.minimum import newton
-from mpiddl.problems.synthetic import Synthetic
+from mpiddl.problems.synthetic import SyntheticProblem
 
 
 @problems.register("softplus")
-class Softplus(Synthetic):
+class Softplus(SyntheticProblem):
     """An asymmetric function on which noise biases local steps.
 
     `d` is the number of parameters, at least 1. The steepness `a` and the strong convexity `mu` are
     above 0, and `c` is the tilt. `options` are sigma2, zeta2, radius, layers and dtype, see
-    `Synthetic`.
+    `SyntheticProblem`.
     """
 
     def __init__(

@@ -13,11 +13,11 @@ from typing import Any
 
 import numpy as np
 
-from mpiddl.arrays import Array, Purpose, namespace, stream
+from mpiddl.arrays import Array, Purpose, namespace, random_stream
 from mpiddl.errors import ConfigurationError
 from mpiddl.layout import Layout
-from mpiddl.problems import NEED, READY, Constants, Event
-from mpiddl.problems.base import IGNORE_OVERFLOW, Base, require_integer, require_number
+from mpiddl.problems import GRAD_READY, PARAMS_NEEDED, Constants, Event
+from mpiddl.problems.base import IGNORE_OVERFLOW, BaseProblem, require_integer, require_number
 
 
 def _equal_layers(d: int, layers: int) -> Layout:
@@ -30,19 +30,11 @@ def _equal_layers(d: int, layers: int) -> Layout:
     )
 
 
-class Synthetic(Base):
+class SyntheticProblem(BaseProblem):
     """An objective f with noise and shifts. Subclasses define f, and its minimum if not 0.
 
-    Parameters
-    ----------
-    curvature : tuple of (float, float or None)
-        L and mu of f.
-    sigma2 : float
-        E|noise|^2, total over coordinates.
-    radius : float
-        The norm |x0|; all entries of x0 are equal.
-    layers : int
-        Number of nearly equal layers into which x is split, 1 to d.
+    `curvature` holds L and mu of f, and `sigma2` is E|noise|^2, total over coordinates. x0 has
+    equal entries and the norm `radius`. x is split into 1 to d nearly equal `layers`.
     """
 
     optimum: Array | None
@@ -64,7 +56,7 @@ class Synthetic(Base):
         layout = _equal_layers(d, require_integer("layers", layers, 1))
         super().__init__(name, workers, seed, layout, dtype, zeta2)
         self._sigma2 = require_number("sigma2", sigma2)
-        self._deviation = sqrt(self._sigma2 / d)
+        self._noise_std = sqrt(self._sigma2 / d)
         self._start = np.full(d, require_number("radius", radius) / sqrt(d), dtype=self.dtype)
         self.constants = Constants(*curvature, self._sigma2, self._zeta2, f_star=0.0)
 
@@ -82,12 +74,13 @@ class Synthetic(Base):
 
     def normal(self, worker: int, step: int) -> Array:
         """Return the standard normal vector (d,) behind the noise of `worker` at `step`."""
-        return stream(self.seed, Purpose.NOISE, worker, step).standard_normal(self.layout.size)
+        rng = random_stream(self.seed, Purpose.NOISE, worker, step)
+        return rng.standard_normal(self.layout.size)
 
     def batch(self, worker: int, step: int) -> Array:
         """Return the noise plus shift for this worker and step, as a new array (d,)."""
         noise = self.normal(worker, step)
-        noise *= self._deviation
+        noise *= self._noise_std
         noise += self._shifts[worker]
         return noise.astype(self.dtype, copy=False)
 
@@ -95,12 +88,12 @@ class Synthetic(Base):
         """Write g_i at `x` (d,) into `out` (d,), yielding the events of `Problem.gradient`."""
         layers, batch = range(len(self._spans)), namespace(x).asarray(batch)
         for layer in layers:
-            yield NEED, layer
+            yield PARAMS_NEEDED, layer
         for layer in reversed(layers):
             span = self._spans[layer]
             self._differentiate(x[span], out[span], span)
             out[span] += batch[span]
-            yield READY, layer
+            yield GRAD_READY, layer
 
     @IGNORE_OVERFLOW
     def _differentiate(self, x: Array, out: Array, span: slice) -> None:

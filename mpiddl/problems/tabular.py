@@ -22,7 +22,7 @@ from mpiddl.arrays import Array
 from mpiddl.problems.base import require_number
 from mpiddl.problems.least_squares import LeastSquares
 from mpiddl.problems.minimum import newton
-from mpiddl.problems.network import CHUNK, Network
+from mpiddl.problems.network import CHUNK_ROWS, NeuralNetwork
 from mpiddl.problems.parts.dense import perceptron
 from mpiddl.problems.parts.entropy import cross_entropy_gradient, softmax
 from mpiddl.problems.penalty import Ridge
@@ -59,19 +59,12 @@ class RidgeRegression(LeastSquares):
         return x
 
 
-class SoftmaxRegression(Network):
+class SoftmaxRegression(NeuralNetwork):
     """Multinomial logistic regression; x is X (p + 1, C) row by row, with the biases last.
 
-    Parameters
-    ----------
-    rows : float64 (m, p + 1)
-        The features, with the class 0 .. C-1 in the last column.
-    held_out : float64 (k, p + 1), optional
-        Rows for `test_accuracy`.
-    lam : float
-        Weight of the penalty, above 0: without it the minimiser is not unique.
-    **options
-        sharding, batch, sort, zeta2 and dtype, see `Sampled`.
+    `rows` (m, p + 1), float64, holds the features with the class 0 .. C-1 in the last column, and
+    `held_out` such rows for `test_accuracy`. The penalty's weight `lam` is above 0: without it the
+    minimiser is not unique. `options` as in `NeuralNetwork`.
     """
 
     def __init__(
@@ -122,8 +115,8 @@ class SoftmaxRegression(Network):
         """Return the Hessian of f at x, (d, d)."""
         a, p = self._design(self._rows64), softmax(self._logits(self._rows64, x)[0])
         hessian = np.zeros((x.size, x.size))
-        for k in range(0, len(a), CHUNK):  # in chunks: all rows at once would take m d numbers
-            outer = a[k : k + CHUNK, :, np.newaxis] * p[k : k + CHUNK, np.newaxis, :]
+        for k in range(0, len(a), CHUNK_ROWS):  # in chunks: all rows at once would take m d numbers
+            outer = a[k : k + CHUNK_ROWS, :, np.newaxis] * p[k : k + CHUNK_ROWS, np.newaxis, :]
             outer = outer.reshape(-1, x.size)
             hessian -= outer.T @ outer / len(a)
         for c in range(self.classes):

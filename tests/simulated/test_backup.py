@@ -18,7 +18,7 @@ from mpiddl.architecture.backup import BackupClient, BackupServer
 from mpiddl.comm.simulated import Network
 from mpiddl.compression.draws import device_draws
 from mpiddl.errors import ConfigurationError, Deadlock, Diverged
-from mpiddl.event_log import FIELDS, replay_order_of
+from mpiddl.event_log import EVENT_FIELDS, replay_order_of
 from mpiddl.problems import problem
 from mpiddl.problems.placement import OnDevice
 from mpiddl.train import Run, simulate
@@ -29,14 +29,14 @@ from theory.cost import backup_workers
 
 NETWORK = Network(alpha=1e-5, beta=1e-9)
 GAM, D, LAYERS = 0.125, 6, 2
-BUCKET, SERVER, CHOICE, WORKER, CLOCK, DELAY, STALENESS, UP, DOWN = range(len(FIELDS))
+BUCKET, SERVER, CHOICE, WORKER, CLOCK, DELAY, STALENESS, UP, DOWN = range(len(EVENT_FIELDS))
 
 
 def job(line, n, clocks=8, seed=1, d=D, pace="intermittent:1e-3,chance=0.2,factor=8", **options):
     made = problem("nc", n, seed=1, d=d, layers=LAYERS, zeta2=0.5)
-    options.setdefault("compute", stragglers.parse(pace, seed))
+    options.setdefault("compute_seconds", stragglers.parse(pace, seed))
     variant = Variant.parse(line if line.count(" / ") == 4 else f"{line} / sgd:{GAM}")
-    return Run(variant, made, clocks, every=1, **options)
+    return Run(variant, made, clocks, eval_every=1, **options)
 
 
 def quorum(run, clock):
@@ -109,7 +109,7 @@ def test_server_matches_the_recursion_from_the_event_log(line, n, ends):
     late = 0
     for spare in range(1, n):
         last = (*[8] * (n - 1), 5) if ends else None
-        run = job(line.format(spare), n, ends=last)
+        run = job(line.format(spare), n, rounds_per_worker=last)
         results = simulate(run, NETWORK, shuffle=n)
         event_log = results[0].events
         x = from_event_log(run, event_log, LINES[line])
@@ -213,7 +213,7 @@ def check_events(event_log, run):
                 came.append(worker)
             if len(came) == quorum(run, clock):
                 came, clock = [], clock + 1
-        assert clock == run.clocks
+        assert clock == run.rounds
         assert not came
     return np.count_nonzero(event_log[:, DELAY])
 
@@ -225,7 +225,7 @@ def test_rounds_complete_in_any_delivery_order(line):
         n, seed = 2 + index % 4, index // 4
         spare = 1 + seed % (n - 1)
         ends = (*[5] * (n - 1), 3) if seed % 3 == 0 else None
-        run = job(line.format(spare), n, 5, seed, ends=ends)
+        run = job(line.format(spare), n, 5, seed, rounds_per_worker=ends)
         with note_order(n, spare, seed):
             result = simulate(run, NETWORK, shuffle=seed)[0]
             event_log, curve = result.events, result.curve
@@ -257,14 +257,16 @@ def by_place(event_log):
 @pytest.mark.parametrize("line", ANY)
 @pytest.mark.parametrize("ends", [None, (8, 3, 8, 8)])
 def test_replay_reproduces_a_run_on_another_network(line, ends):
-    run = job(line.format(2), 4, ends=ends)
+    run = job(line.format(2), 4, rounds_per_worker=ends)
     differs = False
     for seed in range(sweep(quick=2, full=6)):
         once = simulate(run, NETWORK, shuffle=seed)
         replay_order = replay_order_of(once[0].events)
         slow = stragglers.parse("slow:1e-3,worker=1,factor=3", 0)
         again = simulate(
-            replace(run, replay_order=replay_order, compute=slow), Network(1e-3, 1e-6), shuffle=9
+            replace(run, replay_order=replay_order, compute_seconds=slow),
+            Network(1e-3, 1e-6),
+            shuffle=9,
         )
         assert np.array_equal(by_place(once[0].events), by_place(again[0].events))
         assert all(np.array_equal(a.x, b.x) for a, b in zip(once, again, strict=True))
@@ -305,10 +307,10 @@ def test_always_late_worker_is_excluded(servers):
     """Worker 3 is always late, so the others run BSP at their own speed."""
     slow = stragglers.parse("slow:0.0009765625,worker=3,factor=1000", 0)
     line = f"bsp / ps:servers={servers},backup=1 / identity / whole"
-    run = job(line, 4, compute=slow)
+    run = job(line, 4, compute_seconds=slow)
     result = simulate(run, NETWORK)[0]
     x = run.problem.start()
-    for clock in range(run.clocks):
+    for clock in range(run.rounds):
         x = x - GAM * (sum(gradient(run, x, worker, clock) for worker in range(3)) / 3)
     assert np.array_equal(result.x, x)
     rows = result.events
@@ -321,7 +323,9 @@ def test_intermittent_straggler_costs_little_time():
 
     seconds = {
         spare: simulate(
-            job(f"bsp / ps:servers=1,backup={spare} / identity / whole", 4, 24, compute=pace),
+            job(
+                f"bsp / ps:servers=1,backup={spare} / identity / whole", 4, 24, compute_seconds=pace
+            ),
             Network(0, 0),
         )[0].curve["seconds"][-1]
         for spare in (0, 1, 2)
@@ -333,10 +337,10 @@ def test_intermittent_straggler_costs_little_time():
 def test_round_time_excludes_the_straggler():
     slow = stragglers.parse("slow:1e-3,worker=0,factor=50", 0)
     for servers in ("servers=1,", "", "servers=2,"):
-        run = job(f"bsp / ps:{servers}backup=1 / identity / layerwise", 4, 40, compute=slow)
+        run = job(f"bsp / ps:{servers}backup=1 / identity / layerwise", 4, 40, compute_seconds=slow)
         seconds = simulate(run, Network(0, 0))[0].curve["seconds"]
         assert np.allclose(np.diff(seconds), 1e-3)
-        run = job(f"bsp / ps:{servers}backup=0 / identity / layerwise", 4, 40, compute=slow)
+        run = job(f"bsp / ps:{servers}backup=0 / identity / layerwise", 4, 40, compute_seconds=slow)
         assert np.allclose(np.diff(simulate(run, Network(0, 0))[0].curve["seconds"]), 0.05)
 
 
@@ -351,8 +355,10 @@ def test_round_time_matches_the_cost_model(n, servers):
     def pace(worker, step):
         return unit if worker < n - spare else 1.0
 
-    simulate(job(line, n, 1, d=12, compute=pace), network, trace=trace)
-    cost = backup_workers(n - spare, servers).at(n=n, b=12, w=8, al=2.0**-16, be=2.0**-30)
+    simulate(job(line, n, 1, d=12, compute_seconds=pace), network, trace=trace)
+    cost = backup_workers(n - spare, servers).at(
+        n=n, b=12, w=8, latency=2.0**-16, byte_time=2.0**-30
+    )
     spans = [span for span in trace if span.end < 0.1]
     assert max(span.end for span in spans) == unit + cost.time
     assert sum(span.kind == "transfer" for span in spans) == cost.messages
@@ -369,7 +375,7 @@ def test_traffic_matches_the_cost_model(n, servers, spare):
     def pace(worker, step):
         return 1e-3 if worker < n - spare else 1e3
 
-    result = simulate(job(line, n, 8, d=d, compute=pace), NETWORK)[0]
+    result = simulate(job(line, n, 8, d=d, compute_seconds=pace), NETWORK)[0]
     curve, event_log, units = result.curve, result.events, {"b": d, "w": 8}
     cost = backup_workers(n - spare, servers).at(n=n, **units)
     late = (
@@ -402,7 +408,7 @@ def test_non_finite_value_stops_all_ranks(line, spare, monkeypatch):
             line.format(spare),
             3,
             24,
-            compute=lambda worker, step, f=factor: 1e-3 * (f if worker == 1 else 1),
+            compute_seconds=lambda worker, step, f=factor: 1e-3 * (f if worker == 1 else 1),
         )
         step = run.variant.sync.start(2)
 
@@ -438,7 +444,7 @@ def test_replay_scripts_are_rejected_iff_they_deadlock(data):
     ends = data.draw(st.sampled_from([(1, 1), (2, 2), (2, 1), (2, 2, 2), (1, 2, 3)]))
     spare = data.draw(st.integers(1, len(ends) - 1))
     line = f"bsp / ps:servers={servers},backup={spare} / identity / whole"
-    run = job(line, len(ends), max(ends), ends=ends, compute=1e-3)
+    run = job(line, len(ends), max(ends), rounds_per_worker=ends, compute_seconds=1e-3)
     if data.draw(st.booleans()):
         run = replace(run, replay_order=scripts(data.draw, len(ends), servers))
     else:  # a valid script with two adjacent entries swapped
@@ -449,7 +455,7 @@ def test_replay_scripts_are_rejected_iff_they_deadlock(data):
         order[at - 1], order[at] = order[at], order[at - 1]
         run = replace(run, replay_order={**found, (0, 0): order})
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("mpiddl.architecture.backup.can_be_followed", lambda *_: True)
+        patch.setattr("mpiddl.architecture.backup.is_replayable", lambda *_: True)
         try:
             event_log = simulate(run)[0].events
             followed = {place: list(order) for place, order in replay_order_of(event_log).items()}
@@ -473,7 +479,7 @@ def test_device_run_is_bitwise_identical_to_host_run(line, dtype):
     pace = stragglers.parse("intermittent:1e-3,chance=0.3,factor=8", 0)
     variant = Variant.parse(f"{line.format(1)} / sgd:0.25")
     on_host, on_device = (
-        simulate(Run(variant, each, 12, every=3, compute=pace), NETWORK)
+        simulate(Run(variant, each, 12, eval_every=3, compute_seconds=pace), NETWORK)
         for each in (host, OnDevice(host, FakeDevice()))
     )
     assert np.count_nonzero(on_host[0].events[:, DELAY])

@@ -5,32 +5,32 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from mpiddl.arrays import Purpose, stream
+from mpiddl.arrays import Purpose, random_stream
 from mpiddl.comm.batched import ALGORITHMS
-from mpiddl.comm.collectives import collective
-from mpiddl.comm.simulated import MAX_UNBATCHED_RANKS, Network, World
+from mpiddl.comm.collectives import parse_allreduce
+from mpiddl.comm.simulated import MAX_UNBATCHED_RANKS, Network, Simulator
 from mpiddl.errors import Deadlock, ProtocolError
 from mpiddl.problems import problem
-from mpiddl.train import Run, program, simulate
+from mpiddl.train import Run, rank_program, simulate
 from mpiddl.variant import Variant
 
 NETWORK = Network(2e-5, 8e-10, 1e-10)
 
 
 def worlds(size):
-    return [World(size, NETWORK, batched=at_once) for at_once in (False, True)]
+    return [Simulator(size, NETWORK, batched=at_once) for at_once in (False, True)]
 
 
 def summed(world, name, b, dtype, late):
     """All-reduce three times after rank-dependent compute times; return times and results."""
 
     def task(comm, engine):
-        random = stream(7, Purpose.NOISE, comm.rank)
+        random = random_stream(7, Purpose.NOISE, comm.rank)
         ends = []
         for turn in range(3):
             x = random.standard_normal(b).astype(dtype)
             yield comm.emulate_compute(float(random.uniform(0, 1e-3)) * late)
-            yield from collective(name)(comm.for_bucket(1), x, turn)
+            yield from parse_allreduce(name)(comm.for_bucket(1), x, turn)
             ends.append((comm.now(), x))
         return ends
 
@@ -65,10 +65,12 @@ def test_batched_sums_times_and_traffic_match_point_to_point(name, size, b, dtyp
     ],
 )
 def test_batched_runs_match_point_to_point(line, n):
-    run = Run(Variant.parse(f"{line} / sgd:0.1"), problem("nc", n, 1, d=6, layers=2), 4, every=1)
+    run = Run(
+        Variant.parse(f"{line} / sgd:0.1"), problem("nc", n, 1, d=6, layers=2), 4, eval_every=1
+    )
     curves = []
     for world in worlds(n):
-        results = world.run(lambda comm, engine: program(run, comm, engine))
+        results = world.run(lambda comm, engine: rank_program(run, comm, engine))
         curves.append(results[0].curve)
     one, other = curves
     for column in ("loss", "bytes", "messages"):
@@ -79,31 +81,31 @@ def test_batched_runs_match_point_to_point(line, n):
 
 def test_only_large_worlds_without_shuffle_or_trace_are_batched():
     def at_once(*args, **options):
-        comm = World(*args, **options).communicators[0]
+        comm = Simulator(*args, **options).communicators[0]
         return comm.join_batched("halving_doubling", np.zeros(1), 0) is not None
 
     assert not at_once(MAX_UNBATCHED_RANKS)
     assert at_once(MAX_UNBATCHED_RANKS + 1)
     assert not at_once(MAX_UNBATCHED_RANKS + 1, shuffle=1)
     assert not at_once(MAX_UNBATCHED_RANKS + 1, trace=[])
-    assert World(9, batched=True).communicators[0].join_batched("ring", np.zeros(1), 0) is None
+    assert Simulator(9, batched=True).communicators[0].join_batched("ring", np.zeros(1), 0) is None
 
 
 def test_deadlock_names_the_incomplete_collective():
     def task(comm, engine):
         if comm.rank:
-            yield from collective("halving_doubling")(comm, np.zeros(2))
+            yield from parse_allreduce("halving_doubling")(comm, np.zeros(2))
 
     with pytest.raises(Deadlock, match="halving_doubling of all ranks, tag 0"):
-        World(3, NETWORK, batched=True).run(task)
+        Simulator(3, NETWORK, batched=True).run(task)
 
 
 def test_mismatched_vectors_are_rejected():
     def task(comm, engine):
-        yield from collective("halving_doubling")(comm, np.zeros(2 + comm.rank))
+        yield from parse_allreduce("halving_doubling")(comm, np.zeros(2 + comm.rank))
 
     with pytest.raises(ProtocolError, match="the vectors differ"):
-        World(2, NETWORK, batched=True).run(task)
+        Simulator(2, NETWORK, batched=True).run(task)
 
 
 def test_large_runs_are_repeatable():
@@ -111,7 +113,7 @@ def test_large_runs_are_repeatable():
         Variant.parse("bsp / allreduce / identity / whole / sgd:0.1"),
         problem("iso", 64, 1, d=5),
         5,
-        compute=lambda worker, step: 1e-4 * (1 + worker % 3),
+        compute_seconds=lambda worker, step: 1e-4 * (1 + worker % 3),
     )
     one, other = (simulate(run, NETWORK)[0] for _ in range(2))
     assert one.x.tobytes() == other.x.tobytes()

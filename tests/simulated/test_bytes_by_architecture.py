@@ -10,7 +10,7 @@ import pytest
 
 from mpiddl.architecture import architectures
 from mpiddl.comm.simulated import Network
-from mpiddl.event_log import FIELDS
+from mpiddl.event_log import EVENT_FIELDS
 from mpiddl.problems import problem
 from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
@@ -18,7 +18,7 @@ from theory.cost import (
     ALLGATHER,
     ALLREDUCE,
     BARRIER,
-    SHARED,
+    SHARED_MEMORY,
     backup_workers,
     dynamic,
     eager,
@@ -28,23 +28,23 @@ from theory.cost import (
     parameter_server,
     served,
 )
-from theory.mixing import matrix
-from theory.wire import MESSAGE, PAYLOAD
+from theory.mixing import mixing_matrix
+from theory.wire import MESSAGE_BYTES, PAYLOAD_BYTES
 
 CLOCKS, D, W = 4, 21, 8
 NETWORK = Network(alpha=1e-5, beta=1e-9)
-BUCKET, PLACE, UP = (FIELDS.index(name) for name in ("lane", "place", "up_bytes"))
+BUCKET, PLACE, UP = (EVENT_FIELDS.index(name) for name in ("lane", "place", "up_bytes"))
 MEAN = ALLREDUCE["halving_doubling"]
 
 
 def wire_size(name, *levels):
     """Return the payload size in bytes as a function of the number of entries."""
-    return lambda b: int(PAYLOAD[name](b, W, *levels))
+    return lambda b: int(PAYLOAD_BYTES[name](b, W, *levels))
 
 
 def topk(b):
     """Return the payload size of topk:0.3 in bytes."""
-    return int(PAYLOAD["topk"](b, W, 0.3))
+    return int(PAYLOAD_BYTES["topk"](b, W, 0.3))
 
 
 def clocks(cost, n, b=D, w=W):
@@ -55,7 +55,9 @@ def clocks(cost, n, b=D, w=W):
 
 def to_neighbours(kind, graph, encoding):
     """Return the cost formula for encoded messages of `kind` between neighbours in `graph`."""
-    return lambda n, _: clocks(gossip_over(matrix(graph, n)), n, MESSAGE[kind](encoding, D, W), 1)
+    return lambda n, _: clocks(
+        gossip_over(mixing_matrix(graph, n)), n, MESSAGE_BYTES[kind](encoding, D, W), 1
+    )
 
 
 def pairwise_cost(encoding):
@@ -64,7 +66,7 @@ def pairwise_cost(encoding):
     def total(n, event_log):
         meetings = int((event_log[:, UP] > 0).sum())
         assert meetings == CLOCKS * n
-        cost = pairwise(meetings).at(n=n, b=MESSAGE["pairwise"](encoding, D, W))
+        cost = pairwise(meetings).at(n=n, b=MESSAGE_BYTES["pairwise"](encoding, D, W))
         return cost.messages, cost.bytes
 
     return total
@@ -114,7 +116,7 @@ TOTALS = {
     "bsp / allreduce / ef+topk:0.3": lambda n, _: clocks(ALLGATHER["bruck"], n, topk(D), 1),
     "asp / allreduce:quorum=solo / identity": eager_cost(MEAN),
     "ssp:2 / allreduce:quorum=majority / ef+topk:0.3": eager_cost(ALLGATHER["bruck"], topk(D), 1),
-    "local:2 / shared / identity": lambda n, _: clocks(SHARED, n),
+    "local:2 / shared / identity": lambda n, _: clocks(SHARED_MEMORY, n),
     "bsp / dynamic:0 / identity": dynamic_cost(CLOCKS),
     "local:2 / dynamic:inf / identity": dynamic_cost(0),
     "bsp / ps / identity": lambda n, _: clocks(parameter_server(), n),
@@ -143,7 +145,13 @@ def run(line, n):
     pace = np.random.default_rng(n).exponential(1e-3, n)
     made = problem("nc", n, seed=1, d=D, zeta2=0.5)
     variant = Variant.parse(f"{line} / whole / sgd:0.1")
-    job = Run(variant, made, CLOCKS, every=CLOCKS, compute=lambda worker, _: float(pace[worker]))
+    job = Run(
+        variant,
+        made,
+        CLOCKS,
+        eval_every=CLOCKS,
+        compute_seconds=lambda worker, _: float(pace[worker]),
+    )
     result = simulate(job, NETWORK)[0]
     return (result.curve["messages"][-1], result.curve["bytes"][-1]), result.events
 
@@ -165,7 +173,7 @@ WRONG = {
     "asp / pairwise:complete / identity": pairwise_cost(SIGN),
     "asp / gossip:exponential / topk:0.3": to_neighbours("push_sum", "exponential", topk),
     "bsp / tracking:path / fp16": lambda n, _: clocks(
-        gossip_over(matrix("path", n)), n, 2 * FP16(D), 1
+        gossip_over(mixing_matrix("path", n)), n, 2 * FP16(D), 1
     ),
     "bsp / push_sum:exponential / sign": to_neighbours("gossip", "exponential", SIGN),
     "asp / allreduce:quorum=solo / identity": lambda n, _: clocks(MEAN, n),

@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 
 from mpiddl.comm.simulated import Network
-from mpiddl.event_log import FIELDS, replay_order_of
+from mpiddl.event_log import EVENT_FIELDS, replay_order_of
 from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
 from tests.sampling import sweep
@@ -20,7 +20,7 @@ NETWORK = Network(alpha=1e-5, beta=1e-9)
 WORKERS, CLOCKS, D, GAM = (2, 3, 4, 5), 3, 4, 0.1
 ORDERS = sweep(quick=12, full=250)  # for each n
 STEPS = 2 * CLOCKS
-STALENESS = FIELDS.index("staleness")
+STALENESS = EVENT_FIELDS.index("staleness")
 SYNCHRONOUS = [
     f"{sync} / {architecture}"
     for sync in ("bsp", "local:2")
@@ -54,7 +54,9 @@ parse = cache(Variant.parse)
 
 def job(line, n, compute=0.0, **more):
     variant = parse(f"{line} / identity / whole / sgd:{GAM}")
-    return Run(variant, with_cached_noise(n, D), CLOCKS, every=CLOCKS, compute=compute, **more)
+    return Run(
+        variant, with_cached_noise(n, D), CLOCKS, eval_every=CLOCKS, compute_seconds=compute, **more
+    )
 
 
 def pace(seed):

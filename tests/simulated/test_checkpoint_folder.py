@@ -13,7 +13,7 @@ import pytest
 
 import mpiddl
 from mpiddl.checkpoint import lock
-from mpiddl.checkpoint.folder import MANIFEST, Folder
+from mpiddl.checkpoint.folder import MANIFEST, CheckpointFolder
 from mpiddl.errors import CheckpointError, ConfigurationError
 from mpiddl.runtime.coordinator import Coordinator
 from mpiddl.runtime.resume import Checkpoints
@@ -24,7 +24,7 @@ from tests.simulated.test_resize import START, Loop, train
 @pytest.fixture(autouse=True)
 def in_one_process(monkeypatch):
     """Simulated ranks share signal handlers, and leave receives posted that MPI would cancel."""
-    monkeypatch.setattr("mpiddl.comm.simulated.World._require_finished", lambda world: None)
+    monkeypatch.setattr("mpiddl.comm.simulated.Simulator._require_finished", lambda world: None)
     monkeypatch.setattr("mpiddl.checkpoint.signals.Signals.install", lambda self: None)
     monkeypatch.setattr("os.fsync", lambda descriptor: None)
     monkeypatch.setattr(Loop, "model", lambda self: {"x": self.x})
@@ -50,7 +50,7 @@ def keep_three(monkeypatch):
 @pytest.mark.parametrize("workers", [2, 3])
 def test_damaged_checkpoints_fall_back_on_the_kept_ones(workers, tmp_path, capsys):
     steps_after([1, "save"] * 5, tmp_path)
-    assert Folder(tmp_path).serials() == [3, 4, 5]
+    assert CheckpointFolder(tmp_path).serials() == [3, 4, 5]
     assert (steps_after(["load"], tmp_path, workers), steps_in_model(tmp_path)) == (5, 5)
     assert "earlier" not in capsys.readouterr().err
     flip(tmp_path / "mpiddl-state-5/rank-1.npz")
@@ -102,12 +102,12 @@ def test_a_crash_in_the_first_save_leaves_an_empty_folder_or_a_checkpoint(tmp_pa
         steps_after([3, "save"], live)
     plans = (["load"] * mpiddl.has_checkpoint(copy) + [1, "save"] for copy in copies)
     assert {*map(steps_after, plans, copies)} == {1, 4}
-    assert all(len(Folder(copy).serials()) == 1 for copy in copies)
+    assert all(len(CheckpointFolder(copy).serials()) == 1 for copy in copies)
 
 
 @pytest.mark.parametrize("workers", [0, 2, 3], ids=["load_model", "load", "load on another size"])
 def test_reading_survives_a_save_that_removes_the_files(workers, tmp_path, monkeypatch):
-    live, later, manifest = tmp_path / "live", tmp_path / "later", Folder.manifest
+    live, later, manifest = tmp_path / "live", tmp_path / "later", CheckpointFolder.manifest
     steps_after([1, "save"], live)
     steps_after([1, "save"] * 2, later)
 
@@ -118,7 +118,7 @@ def test_reading_survives_a_save_that_removes_the_files(workers, tmp_path, monke
             later.rename(live)
         return found
 
-    monkeypatch.setattr(Folder, "manifest", replaced_once_read)
+    monkeypatch.setattr(CheckpointFolder, "manifest", replaced_once_read)
     assert (steps_after(["load"], live, workers) if workers else steps_in_model(live)) == 2
 
 
@@ -131,7 +131,7 @@ def test_a_directory_that_nfs_cached_as_absent_is_found(tmp_path, monkeypatch):
             raise FileNotFoundError(errno.ENOENT, "cached")
         return stat(path, **options)
 
-    def begin(self, reused, begin=Folder.begin):
+    def begin(self, reused, begin=CheckpointFolder.begin):
         serial = begin(self, reused)
         absent.add(folder)
         return serial
@@ -140,7 +140,7 @@ def test_a_directory_that_nfs_cached_as_absent_is_found(tmp_path, monkeypatch):
         absent.difference_update({one for one in absent if one.parent == Path(path)})
         return listdir(path)
 
-    monkeypatch.setattr(Folder, "begin", begin)
+    monkeypatch.setattr(CheckpointFolder, "begin", begin)
     monkeypatch.setattr(os, "stat", cached_stat)
     with pytest.raises(CheckpointError, match="not visible"):  # the control: no listing helps
         steps_after([2, "save"], folder)

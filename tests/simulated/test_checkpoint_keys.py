@@ -21,8 +21,8 @@ import pytest
 from mpiddl.checkpoint import keys, state
 from mpiddl.checkpoint.signals import Signals
 from mpiddl.checkpoint.state import Decoder, Encoder
-from mpiddl.comm.simulated import Network, World
-from mpiddl.compression import Key, compressors, memories
+from mpiddl.comm.simulated import Network, Simulator
+from mpiddl.compression import MessageKey, channel_types, compressors
 from mpiddl.compression.direct import CompressorState
 from mpiddl.compression.identity import Identity
 from mpiddl.core import Core, replica_for
@@ -76,7 +76,7 @@ VARIANTS = [
 @pytest.fixture(autouse=True)
 def in_one_process(monkeypatch):
     """Simulated ranks share signal handlers, and leave receives posted that MPI would cancel."""
-    monkeypatch.setattr(World, "_require_finished", lambda world: None)
+    monkeypatch.setattr(Simulator, "_require_finished", lambda world: None)
     monkeypatch.setattr(Signals, "install", lambda self: None)
     monkeypatch.setattr("os.fsync", lambda descriptor: None)
 
@@ -123,7 +123,7 @@ def train(text: str, folder: Path, plan: list[int | str]):
         yield from core.close()
         return x
 
-    return np.array(World(size, Network(2.0**-12, 2.0**-30)).run(rank)[:WORKERS])
+    return np.array(Simulator(size, Network(2.0**-12, 2.0**-30)).run(rank)[:WORKERS])
 
 
 @pytest.fixture(scope="module")
@@ -159,11 +159,11 @@ def classes_in_checkpoints(monkeypatch, folder: Path) -> set[type]:
     monkeypatch.setattr(state, "_attributes", lambda one: found.add(type(one)) or attributes(one))
     for index, text in enumerate(VARIANTS):
         train(text, folder / str(index), [SAVED, "save"])
-    like, key = np.zeros(8), Key(0, 0, 0)
+    like, key = np.zeros(8), MessageKey(0, 0, 0)
     for name in compressors:
         Encoder().encode(Variant.parse(f"bsp / allreduce / {name}").channel.open(like, key), "")
-    for name in memories:
-        Encoder().encode(memories[name](Identity()).open(like, key), "")
+    for name in channel_types:
+        Encoder().encode(channel_types[name](Identity()).open(like, key), "")
     for name in optimizers:
         Encoder().encode(optimizers[name](0.1).open(like, (slice(0, 8),)), "")
     return {cls for cls in found if cls.__module__.startswith("mpiddl.")}
@@ -194,7 +194,7 @@ def test_every_attribute_has_a_key_or_is_transient(path: str):
 
 
 def channel_state(compressor=None):
-    return CompressorState(compressor or Identity(), np.zeros(4), Key(0, 0, 0))
+    return CompressorState(compressor or Identity(), np.zeros(4), MessageKey(0, 0, 0))
 
 
 def encoded(value):
@@ -212,7 +212,7 @@ def test_a_new_attribute_of_a_built_in_class_is_not_silently_left_out():
 @pytest.mark.parametrize(("removed", "added"), [("turns", ""), ("", "other"), ("turns", "other")])
 def test_a_missing_or_unknown_key_is_refused_before_anything_changes(removed: str, added: str):
     source, target = channel_state(), channel_state()
-    source.send(np.ones(4))
+    source.encode_message(np.ones(4))
     tree, decoder = encoded({"buckets": [source]})
     nodes = tree[1][0][1][1][0][1][1]
     nodes.pop(removed, None)
@@ -237,11 +237,11 @@ def test_plugins_are_saved_by_reflection():
         transient = ("buffer",)
 
         def __init__(self):
-            super().__init__(Identity(), np.zeros(4), Key(0, 0, 0))
+            super().__init__(Identity(), np.zeros(4), MessageKey(0, 0, 0))
             self.calls, self.buffer = 0, 0
 
     source, target = Counting(), Counting()
-    source.send(np.ones(4))
+    source.encode_message(np.ones(4))
     source.calls = source.buffer = 1
     tree, decoder = encoded(source)
     decoder.decode(tree, target)

@@ -13,7 +13,7 @@ import mpiddl.runtime.snapshots
 from mpiddl.architecture import pairwise
 from mpiddl.checkpoint.keys import keys_of
 from mpiddl.checkpoint.signals import Signals
-from mpiddl.comm.simulated import Network, World
+from mpiddl.comm.simulated import Network, Simulator
 from mpiddl.compression import compressors
 from mpiddl.compression.error_feedback import ErrorFeedbackState
 from mpiddl.core import Core, replica_for
@@ -26,7 +26,7 @@ from mpiddl.recipes import recipes
 from mpiddl.runtime.coordinator import Coordinator
 from mpiddl.runtime.record import COLUMNS
 from mpiddl.runtime.resume import Checkpoints
-from mpiddl.train import Run, program, simulate
+from mpiddl.train import Run, rank_program, simulate
 from mpiddl.variant import Variant
 from tests.sampling import sweep
 
@@ -36,10 +36,10 @@ def in_one_process(monkeypatch):
     """Simulated ranks share signal handlers, and leave receives posted that MPI would cancel."""
 
     def require_end(world):
-        assert not [str(task) for engine in world._engines for task in engine.alive]
+        assert not [str(task) for engine in world._engines for task in engine.unfinished]
         assert not [one.label for one in world._fabric.unmatched() if "send" in one.label]
 
-    monkeypatch.setattr(World, "_require_finished", require_end)
+    monkeypatch.setattr(Simulator, "_require_finished", require_end)
     monkeypatch.setattr(Signals, "install", lambda self: None)
     monkeypatch.setattr("os.fsync", lambda descriptor: None)
 
@@ -58,11 +58,11 @@ def checkpointed(job, folder, every=5, kill_at=None, shuffle=None):
             raise Killed
 
     def rank(comm, engine):
-        return program(job, comm, engine, callback, Checkpoints(job, folder, every))
+        return rank_program(job, comm, engine, callback, Checkpoints(job, folder, every))
 
     job.check(job.ranks)
     with np.errstate(all="ignore"):
-        return World(job.ranks, Network(1e-4, 1e-9), shuffle=shuffle).run(rank), rounds
+        return Simulator(job.ranks, Network(1e-4, 1e-9), shuffle=shuffle).run(rank), rounds
 
 
 def job_of(variant, clocks=9, **options):
@@ -144,8 +144,8 @@ def test_a_forgotten_residual_is_noticed(tmp_path, monkeypatch):
 
 @pytest.mark.parametrize("variant", ["ssp:2", "bsp / ps:servers=1"])
 def test_a_finished_run_continues_with_more_rounds(variant, tmp_path):
-    job = job_of(variant, every=1)
-    short = replace(job, clocks=4)
+    job = job_of(variant, eval_every=1)
+    short = replace(job, rounds=4)
     for trained in (4, 0):
         results, rounds = checkpointed(short, tmp_path)
         assert_same(results, simulate(short))
@@ -156,7 +156,7 @@ def test_a_finished_run_continues_with_more_rounds(variant, tmp_path):
 
 
 def test_workers_that_finished_early_stay_finished(tmp_path):
-    job = job_of("bsp / ps / ef+sign", ends=(3, 9, 5, 7))
+    job = job_of("bsp / ps / ef+sign", rounds_per_worker=(3, 9, 5, 7))
     results = resumed(job, tmp_path, shuffle=1)
     assert_same(results, simulate(job))
     events, curve = results[0].events, results[0].curve
@@ -181,7 +181,9 @@ ASYNCHRONOUS = [
 @pytest.mark.parametrize("cell", ASYNCHRONOUS)
 def test_the_log_of_a_resumed_asynchronous_run_replays(cell, tmp_path):
     """A replay applies every logged update exactly once, so nothing was lost or repeated."""
-    job = job_of(f"{cell} / identity / layerwise / momentum:0.02", compute=lambda w, t: 1e-3 * w)
+    job = job_of(
+        f"{cell} / identity / layerwise / momentum:0.02", compute_seconds=lambda w, t: 1e-3 * w
+    )
     results = resumed(job, tmp_path, shuffle=3)
     replayed = simulate(
         replace(job, replay_order=mpiddl.event_log.replay_order_of(results[0].events))
@@ -232,7 +234,7 @@ def open_ended(cell, plans, folder, shuffle):
             yield from core.read_servers(replica.x)
         return replica.x
 
-    world = World(n + variant.architecture.servers, Network(1e-4, 1e-9), shuffle=shuffle)
+    world = Simulator(n + variant.architecture.servers, Network(1e-4, 1e-9), shuffle=shuffle)
     return np.mean(world.run(rank), axis=0)
 
 
@@ -290,7 +292,7 @@ def test_partners_drawn_in_blocks_equal_those_drawn_at_once(monkeypatch):
     job = job_of("asp / pairwise:complete", clocks=40)
     expected = simulate(job)[0].events
     monkeypatch.setattr(pairwise, "PARTNER_BLOCK", 7)
-    monkeypatch.setattr(World, "_require_finished", lambda world: None)
+    monkeypatch.setattr(Simulator, "_require_finished", lambda world: None)
     np.testing.assert_array_equal(simulate(job)[0].events, expected)
 
 
@@ -338,14 +340,18 @@ def test_another_run_is_refused_with_what_differs(tmp_path):
 
 def test_a_crash_at_any_stage_of_a_save_leaves_a_checkpoint(tmp_path, monkeypatch):
     monkeypatch.setattr(mpiddl.runtime.snapshots, "MAX_MEMORY_BYTES", 0)
-    job, live, copies = job_of("ssp:1 / allreduce / ef+sign", 3, every=1), tmp_path / "live", []
-    checkpointed(replace(job, clocks=1), live)
+    job, live, copies = (
+        job_of("ssp:1 / allreduce / ef+sign", 3, eval_every=1),
+        tmp_path / "live",
+        [],
+    )
+    checkpointed(replace(job, rounds=1), live)
     (live / "notes.txt").write_text("mine")
     with monkeypatch.context() as patch:
         patch.setattr(
             "os.fsync", lambda _: copies.append(shutil.copytree(live, tmp_path / str(len(copies))))
         )
-        checkpointed(replace(job, clocks=2), live)
+        checkpointed(replace(job, rounds=2), live)
     starts, expected = set(), simulate(job)
     for copy in copies:
         results, rounds = checkpointed(job, copy)
@@ -392,7 +398,7 @@ def test_an_impossible_folder_is_refused(folder):
 
 
 @pytest.mark.parametrize("variant", ["bsp / ps", "asp / gossip:ring"])
-@pytest.mark.parametrize("options", [{"curve": False}, {"every": 1}])
+@pytest.mark.parametrize("options", [{"curve": False}, {"eval_every": 1}])
 def test_a_save_writes_no_more_late_in_a_run_than_early(variant, options, tmp_path):
     def sizes(rounds):
         folder = tmp_path / str(rounds)
@@ -406,11 +412,13 @@ def test_a_save_writes_no_more_late_in_a_run_than_early(variant, options, tmp_pa
 
 
 def test_records_of_an_interrupted_save_are_ignored(tmp_path, monkeypatch):
-    job = job_of("bsp / ps", 12, every=1)
+    job = job_of("bsp / ps", 12, eval_every=1)
     with pytest.raises(Killed):
         checkpointed(job, tmp_path, kill_at=7)
     with monkeypatch.context() as patch:
-        patch.setattr("mpiddl.checkpoint.folder.Folder.commit", lambda *_, **__: open(tmp_path))
+        patch.setattr(
+            "mpiddl.checkpoint.folder.CheckpointFolder.commit", lambda *_, **__: open(tmp_path)
+        )
         with pytest.raises(CheckpointError, match="cannot access"):
             checkpointed(job, tmp_path)
     (found, rounds), expected = checkpointed(job, tmp_path), simulate(job)

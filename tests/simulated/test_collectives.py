@@ -10,13 +10,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from mpiddl.comm.collectives import allgathers, allreduces, collective
+from mpiddl.comm.collectives import allgathers, allreduces, parse_allreduce
 from mpiddl.comm.collectives.alltoall import alltoall
 from mpiddl.comm.collectives.barrier import barrier
 from mpiddl.comm.collectives.broadcast import broadcast
 from mpiddl.comm.collectives.merge import merge
 from mpiddl.comm.collectives.trees import edges
-from mpiddl.comm.simulated import Network, World
+from mpiddl.comm.simulated import Network, Simulator
 from mpiddl.errors import BufferMismatch, ConfigurationError
 from theory import cost as theory
 from theory.cost import ALLGATHER, ALLREDUCE, ALLTOALL, BARRIER, BROADCAST, MERGE
@@ -44,7 +44,7 @@ def floats(n, b, dtype=np.float32, seed=0):
 def allreduce(algorithm, vectors, network=DYADIC):
     """Sum one vector per rank; return what every rank has in the end, and the world."""
     results = [vector.copy() for vector in vectors]
-    world = World(len(results), network)
+    world = Simulator(len(results), network)
     world.run(lambda comm, _: algorithm(comm, results[comm.rank]))
     return results, world
 
@@ -56,7 +56,9 @@ def cost(world):
 
 
 def predicted(formula, n, b, w, network=DYADIC):
-    at = formula.at(n=n, b=b, w=w, al=network.alpha, be=network.beta, ga=network.gamma)
+    at = formula.at(
+        n=n, b=b, w=w, latency=network.alpha, byte_time=network.beta, reduce_time=network.gamma
+    )
     return at.messages, at.bytes, at.time
 
 
@@ -186,13 +188,13 @@ def test_invalid_buffers_are_rejected_and_unmodified(name, b, n):
         wrong["column"] = np.ones((b, 3), np.float64)[:, 1]
     for kind, x in wrong.items():
         with pytest.raises(BufferMismatch):
-            World(n).run(lambda comm, _, x=x: allreduces[name](comm, x))
+            Simulator(n).run(lambda comm, _, x=x: allreduces[name](comm, x))
         assert (x == 1).all(), kind
 
 
 def test_native_allreduce_requires_mpi():
     with pytest.raises(ConfigurationError, match="only under MPI"):
-        World(2).run(lambda comm, _: allreduces["native"](comm, np.ones(3, np.float32)))
+        Simulator(2).run(lambda comm, _: allreduces["native"](comm, np.ones(3, np.float32)))
 
 
 # ------------------------------------------------------------------------ groups, chunks, trees
@@ -206,7 +208,7 @@ def test_groups_of_any_divisor(name, n):
         text = f"{name}:{group}"
         for b in (0, 5, 64):
             vectors = integers(n, b, np.float32)
-            results, world = allreduce(collective(text, n), vectors)
+            results, world = allreduce(parse_allreduce(text, n), vectors)
             np.testing.assert_array_equal(results, [vectors.sum(0)] * n)
             assert cost(world) == predicted(theory.allreduce(text), n, b, 4), f"{text}, b = {b}"
 
@@ -215,21 +217,21 @@ def test_groups_of_any_divisor(name, n):
 def test_groups_that_do_not_divide_are_rejected_before_any_message(name):
     for text, n, remedy in [(f"{name}:4", 7, "on 4 or 8 ranks"), (f"{name}:5", 3, "on 5 ranks")]:
         with pytest.raises(ConfigurationError, match=remedy):
-            collective(text, n)
-        world = World(n)
+            parse_allreduce(text, n)
+        world = Simulator(n)
         with pytest.raises(ConfigurationError, match=remedy):
-            world.run(lambda comm, _, t=text: collective(t)(comm, np.ones(3, np.float32)))
+            world.run(lambda comm, _, t=text: parse_allreduce(t)(comm, np.ones(3, np.float32)))
         assert cost(world) == (0, 0, 0.0)
 
 
 def test_invalid_collective_specs_are_rejected():
     for text in ("hierarchical:0", "hierarchical:-2", "hierarchical:2.5", "torus:", "torus:x"):
         with pytest.raises(ConfigurationError, match="at least 1 rank"):
-            collective(text)
+            parse_allreduce(text)
     with pytest.raises(ConfigurationError, match="ring takes no group size"):
-        collective("ring:4")
+        parse_allreduce("ring:4")
     with pytest.raises(ConfigurationError, match="unknown all-reduce 'rings'"):
-        collective("rings:4")
+        parse_allreduce("rings:4")
 
 
 @pytest.mark.sampled
@@ -253,7 +255,7 @@ def test_chunked_double_tree(n, piece):
 def overfull(found, n):
     """List ranks that send or receive two chunks in one step, or are internal in both trees."""
     wrong = []
-    for way in ("up", "down"):
+    for way in ("reduce_step", "broadcast_step"):
         ends = [(getattr(edge, way) % 2, edge) for edge in found]
         for role in ("child", "parent"):
             used = [(colour, getattr(edge, role)) for colour, edge in ends]
@@ -274,11 +276,13 @@ def test_edges_of_two_trees(n):
             while rank in above:
                 rank, depth = above[rank], depth + 1
             assert depth <= n.bit_length() - 1
-    assert n == 1 or max(max(e.up, e.down) for e in found) < 2 * (n.bit_length() - 1)
+    assert n == 1 or max(max(e.reduce_step, e.broadcast_step) for e in found) < 2 * (
+        n.bit_length() - 1
+    )
 
 
 def test_conflicting_tree_edges_are_detected():
-    assert overfull([edge._replace(up=0) for edge in edges(5)], 5)
+    assert overfull([edge._replace(reduce_step=0) for edge in edges(5)], 5)
     assert overfull([edge._replace(tree=1 - edge.tree) for edge in edges(4)] + list(edges(4)), 4)
 
 
@@ -347,7 +351,7 @@ def traced(text, vectors):
     and 1 s to add, a message 1 s more."""
     notes: list[tuple] = []
     _, world = allreduce(
-        lambda comm, x: collective(text)(Spy(comm, notes), x),
+        lambda comm, x: parse_allreduce(text)(Spy(comm, notes), x),
         np.array(vectors, np.float32),
         Network(1.0, 0.25, 0.25),
     )
@@ -447,7 +451,7 @@ GATHERS = sorted(ALLGATHER)
 
 def gathered(name, payloads, capacity, network=DYADIC, notes=None):
     """Gather one payload per rank into rows that hold 255 before."""
-    world = World(len(payloads), network)
+    world = Simulator(len(payloads), network)
     rows = [np.full((len(payloads), capacity), 255, np.uint8) for _ in payloads]
     used = world.run(
         lambda comm, _: allgathers[name](
@@ -518,7 +522,7 @@ def test_padding_is_detected():
 def test_allgather_rejects_rows_that_do_not_fit(name):
     for payload, shape in [(3, (2, 2)), (1, (3, 1)), (1, (2,))]:
         with pytest.raises(BufferMismatch, match="rows"):
-            World(2).run(
+            Simulator(2).run(
                 lambda comm, _, p=payload, s=shape: allgathers[name](
                     comm, np.zeros(p, np.uint8), np.zeros(s, np.uint8)
                 )
@@ -527,7 +531,7 @@ def test_allgather_rejects_rows_that_do_not_fit(name):
 
 @pytest.mark.parametrize("n", RANKS)
 def test_cost_of_barrier(n):
-    world = World(n, DYADIC)
+    world = Simulator(n, DYADIC)
     world.run(lambda comm, _: barrier(comm))
     assert cost(world) == predicted(BARRIER, n, 0, 1)
 
@@ -541,7 +545,7 @@ def test_barrier_waits_for_all_ranks(n):
             yield from barrier(comm)
             return comm.now()
 
-        assert min(World(n, DYADIC).run(program)) >= 1.0
+        assert min(Simulator(n, DYADIC).run(program)) >= 1.0
 
 
 # ------------------------------------------------------------------ broadcast, merge, all-to-all
@@ -550,7 +554,7 @@ def test_barrier_waits_for_all_ranks(n):
 @pytest.mark.parametrize("n", RANKS)
 def test_broadcast_from_any_root(n):
     for root, b in [(0, 7), (n - 1, 0), (n // 2, 5)]:
-        outgoing, world = np.arange(b, dtype=np.float32), World(n, DYADIC)
+        outgoing, world = np.arange(b, dtype=np.float32), Simulator(n, DYADIC)
         buffers = [
             outgoing.copy() if rank == root else np.ones(b + 2, np.float32) for rank in range(n)
         ]
@@ -574,7 +578,7 @@ def test_merge_is_pairwise_in_rank_order(n):
             largest_half(*left[i : i + 2]) if i + 1 < len(left) else left[i]
             for i in range(0, len(left), 2)
         ]
-    found = World(n).run(lambda comm, _: merge(comm, payloads[comm.rank], 9, largest_half))
+    found = Simulator(n).run(lambda comm, _: merge(comm, payloads[comm.rank], 9, largest_half))
     np.testing.assert_array_equal(found, [left[0]] * n)
 
 
@@ -582,10 +586,10 @@ def test_merge_is_pairwise_in_rank_order(n):
 @pytest.mark.parametrize("n", RANKS)
 @pytest.mark.parametrize("size", [0, 1, 64])
 def test_cost_of_merges_and_alltoalls(n, size):
-    world, mine = World(n, DYADIC), np.zeros(size, np.uint8)
+    world, mine = Simulator(n, DYADIC), np.zeros(size, np.uint8)
     world.run(lambda comm, _: merge(comm, mine, size, lambda one, other: one))
     assert cost(world) == predicted(MERGE, n, size, 1)
-    world, mine = World(n, DYADIC), np.zeros(n * size, np.uint8)
+    world, mine = Simulator(n, DYADIC), np.zeros(n * size, np.uint8)
     world.run(
         lambda comm, _: alltoall(comm, mine, [size] * n, np.zeros((n, size), np.uint8)),
     )
@@ -596,7 +600,7 @@ def test_cost_of_merges_and_alltoalls(n, size):
 def test_alltoall_delivers_each_payload_to_its_destination(data):
     n = data.draw(st.integers(1, 7))
     sizes = [[data.draw(st.integers(0, 5)) for _ in range(n)] for _ in range(n)]
-    world, rows = World(n, DYADIC), [np.full((n, 6), 255, np.uint8) for _ in range(n)]
+    world, rows = Simulator(n, DYADIC), [np.full((n, 6), 255, np.uint8) for _ in range(n)]
 
     def program(comm, _):
         mine = np.repeat(np.arange(n) + 10 * comm.rank, sizes[comm.rank]).astype(np.uint8)
@@ -627,7 +631,7 @@ def test_collectives_of_different_buckets_run_concurrently(name, n):
             for i in order
         ]
 
-    world = World(n, DYADIC)
+    world = Simulator(n, DYADIC)
     world.run(program)
     for before, after in zip(vectors, results, strict=True):
         for row in after:

@@ -7,7 +7,7 @@ import pytest
 
 from mpiddl.comm.simulated import Network
 from mpiddl.errors import ConfigurationError, Diverged
-from mpiddl.problems import NEED, READY, problem, problems
+from mpiddl.problems import GRAD_READY, PARAMS_NEEDED, problem, problems
 from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
 from tests.simulated.test_variants import Poisoned
@@ -36,7 +36,7 @@ class ZeroGradient:
 
 def job(channel, objective, clocks=8):
     line = f"bsp / allreduce / {channel} / layerwise / sgd:0.1"
-    return Run(Variant.parse(line), objective, clocks, every=1)
+    return Run(Variant.parse(line), objective, clocks, eval_every=1)
 
 
 @pytest.mark.sampled(most=6)
@@ -67,9 +67,9 @@ def test_fp16_mean_neither_overflows_nor_underflows(size):
     """Decoded values are accumulated in the model's dtype."""
 
     def gradient(x, batch, out):
-        yield NEED, 0
+        yield PARAMS_NEEDED, 0
         out[...] = size
-        yield READY, 0
+        yield GRAD_READY, 0
 
     objective = problems["iso"](8, seed=0, radius=0.0, dtype=np.float32)
     objective.gradient = gradient
@@ -107,6 +107,8 @@ def test_receiver_tracks_the_compressor_stage(cell):
     """Payload sizes differ between stages, and senders run at different speeds."""
     line = f"{cell} / diff+warmup:3,steps=2,by=1.5*topk:0.4 / layerwise / sgd:0.05"
     objective = problem("breast_cancer", 4)
-    run = Run(Variant.parse(line), objective, 30, compute=lambda worker, step: 1e-3 * (1 + worker))
+    run = Run(
+        Variant.parse(line), objective, 30, compute_seconds=lambda worker, step: 1e-3 * (1 + worker)
+    )
     result = simulate(run, Network(1e-4, 1e-8), shuffle=1)[0]
     assert objective.loss(result.x) < 0.6 * objective.loss(objective.start())

@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from mpiddl.architecture.topology import find, matrices_of
+from mpiddl.architecture.topology import find_topology, matrices_of
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import problems
 from mpiddl.variant import Variant
@@ -46,7 +46,7 @@ CASES = [
 @pytest.mark.parametrize("n", SIZES)
 def test_d2_matches_the_recursion(graph, more, plan, gamma, n):
     problem, line = problems["nc"](n, seed=5, layers=2, zeta2=0.5), case(graph, more, plan)
-    expected = d2(problem, find(graph).matrix(n), 40, gamma)
+    expected = d2(problem, find_topology(graph).matrix(n), 40, gamma)
     assert np.allclose(models(line, problem, 40), expected, rtol=0, atol=1e-13)
     assert str(Variant.parse(line)) == line
 
@@ -55,7 +55,7 @@ def test_d2_matches_the_recursion(graph, more, plan, gamma, n):
 def test_recursion_matches_on_other_problems(name):
     made = {"het": {"zeta2": 2.0, "sigma2": 1.0}}.get(name, {"sharding": "disjoint", "sort": True})
     problem = problems[name](5, seed=2, **made)
-    expected = d2(problem, find("ring").matrix(5), 25)
+    expected = d2(problem, find_topology("ring").matrix(5), 25)
     assert np.allclose(models(case(), problem, 25), expected, rtol=1e-13, atol=1e-13)
 
 
@@ -65,11 +65,13 @@ def test_requested_mixing_weights_are_used(weights, graph):
     (w,) = matrices_of(graph, weights, 7)
     found = models(case(graph, f",weights={weights}"), problem, 30)
     assert np.allclose(found, d2(problem, w, 30), rtol=0, atol=1e-13)
-    assert not np.allclose(found, d2(problem, find("ring").matrix(7), 30), rtol=0, atol=1e-4)
+    assert not np.allclose(
+        found, d2(problem, find_topology("ring").matrix(7), 30), rtol=0, atol=1e-4
+    )
 
 
 def test_comparison_detects_wrong_gamma_and_first_step():
-    problem, w = problems["nc"](5, seed=5, zeta2=0.5), find("ring").matrix(5)
+    problem, w = problems["nc"](5, seed=5, zeta2=0.5), find_topology("ring").matrix(5)
     found = models(case(), problem, 40)
     assert not np.allclose(found, d2(problem, w, 40, gamma=0.6), rtol=0, atol=1e-5)
     assert not np.allclose(found, d2(problem, w, 40, first=w), rtol=0, atol=1e-5)
@@ -105,7 +107,7 @@ def test_heterogeneity_does_not_prevent_consensus():
 def test_eigenvalue_bound_is_the_stability_threshold(tmp_path, monkeypatch):
     """Two ranks, W' = [[a, 1-a], [1-a, a]]: lambda = 2 a - 1; unstable below about -1/3."""
     problem = problems["het"](2, seed=0, sigma2=0.0, zeta2=1.0)
-    monkeypatch.setattr("mpiddl.architecture.d2.LEAST", -1.0)
+    monkeypatch.setattr("mpiddl.architecture.d2.MIN_EIGENVALUE", -1.0)
     apart = {}
     for least in (-0.31, -0.325, -0.345):
         path, a = tmp_path / "w.txt", (1 + least) / 2
@@ -134,7 +136,7 @@ def test_difference_compression_converges_to_the_minimum():
 
 def test_difference_compression_matches_the_recursion():
     problem, n, gamma = problems["nc"](5, seed=5, zeta2=0.5), 5, 0.2
-    w, x = find("ring").matrix(5), np.tile(problem.start(), (5, 1))
+    w, x = find_topology("ring").matrix(5), np.tile(problem.start(), (5, 1))
     h, alone = x.copy(), x.copy()
     for t in range(30):
         y = x - GAM * gradients(problem, x, t)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from mpiddl.architecture.topology import find
+from mpiddl.architecture.topology import find_topology
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import problems
 from mpiddl.variant import Variant
@@ -51,7 +51,7 @@ CASES = [
 def test_dcd_matches_the_recursion(options, n):
     problem, line = problems["nc"](n, seed=5, layers=2, zeta2=0.5), case(**options)
     variant = Variant.parse(line)
-    w, period = find(variant.architecture.graph).matrix(n), variant.sync.period
+    w, period = find_topology(variant.architecture.graph).matrix(n), variant.sync.period
     code = (lambda v: topk(v, 0.3)) if "topk" in line else (lambda v: v)
     expected = dcd(problem, w, 40, code, variant.architecture.gamma, period)
     assert np.allclose(models(line, problem, 40 // period), expected, rtol=0, atol=1e-13)
@@ -59,7 +59,7 @@ def test_dcd_matches_the_recursion(options, n):
 
 
 def test_comparison_detects_an_uncompressed_local_update():
-    problem, w = problems["nc"](5, seed=5, zeta2=0.5), find("ring").matrix(5)
+    problem, w = problems["nc"](5, seed=5, zeta2=0.5), find_topology("ring").matrix(5)
     found = models(case(channel="topk:0.3"), problem, 40)
     expected, other = (dcd(problem, w, 40, lambda v: topk(v, 0.3), forgetful=f) for f in (0, 1))
     assert np.allclose(found, expected, rtol=0, atol=1e-13)

@@ -11,7 +11,7 @@ import numpy as np
 import pytest
 
 from mpiddl.comm.collectives import allreduces
-from mpiddl.comm.simulated import Network, World
+from mpiddl.comm.simulated import Network, Simulator
 from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
 from tests.sampling import sweep
@@ -49,7 +49,9 @@ parse = cache(Variant.parse)
 
 def job(line, n, ends=None):
     variant = parse(f"{line} / sgd:0.1")
-    return Run(variant, with_cached_noise(n, D, LAYERS), CLOCKS, every=2, ends=ends)
+    return Run(
+        variant, with_cached_noise(n, D, LAYERS), CLOCKS, eval_every=2, rounds_per_worker=ends
+    )
 
 
 @contextmanager
@@ -175,7 +177,7 @@ def test_only_messages_with_the_same_peer_and_tag_stay_ordered():
 
     ends = set()
     for seed in range(5):
-        world = World(2, NETWORK, shuffle=seed)
+        world = Simulator(2, NETWORK, shuffle=seed)
         values, _ = world.run(lambda comm, _: (sender, receiver)[comm.rank](comm))[1]
         assert values == list(range(20))
         ends.add(world.now)
@@ -185,7 +187,7 @@ def test_only_messages_with_the_same_peer_and_tag_stay_ordered():
 @pytest.mark.parametrize("shuffle", [None, 3])
 def test_trace_has_a_row_for_every_transfer_and_computation(shuffle):
     run, trace = job("bsp / ps / identity / layerwise", 3), []
-    run = Run(run.variant, run.problem, CLOCKS, every=2, compute=2e-3)
+    run = Run(run.variant, run.problem, CLOCKS, eval_every=2, compute_seconds=2e-3)
     result = simulate(run, NETWORK, shuffle=shuffle, trace=trace)[0]
     moved = [span for span in trace if span.kind == "transfer"]
     assert len(moved) == result.curve["messages"][-1]

@@ -6,11 +6,11 @@ import numpy as np
 import pytest
 
 from mpiddl.comm.collectives import allgathers, allreduces
-from mpiddl.comm.simulated import World
-from mpiddl.compression import Key, compressors
+from mpiddl.comm.simulated import Simulator
+from mpiddl.compression import MessageKey, compressors
 from mpiddl.compression.draws import device_draws
 from mpiddl.compression.sign import ScaledSign
-from mpiddl.compression.wire import Wire
+from mpiddl.compression.wire import WireFormat
 from tests.fake_device import FakeDevice
 
 NAMES = sorted(set(allreduces) - {"native"})
@@ -21,7 +21,7 @@ NAMES = sorted(set(allreduces) - {"native"})
 def test_all_reduce_stays_on_the_device(name, n):
     device = FakeDevice()
     vectors = [device.array(np.arange(10.0) * (rank + 1), np.float64) for rank in range(n)]
-    World(n).run(lambda comm, _: allreduces[name](comm, vectors[comm.rank]))
+    Simulator(n).run(lambda comm, _: allreduces[name](comm, vectors[comm.rank]))
     for vector in vectors:
         np.testing.assert_array_equal(vector.get(), np.arange(10.0) * (n * (n + 1) // 2))
 
@@ -31,7 +31,7 @@ def test_allgather_stays_on_the_device(name):
     device = FakeDevice()
     mine = [device.array([7] * rank, np.uint8) for rank in range(3)]
     tables = [device.array(np.zeros((3, 4)), np.uint8) for _ in range(3)]
-    World(3).run(lambda comm, _: allgathers[name](comm, mine[comm.rank], tables[comm.rank]))
+    Simulator(3).run(lambda comm, _: allgathers[name](comm, mine[comm.rank], tables[comm.rank]))
     for table in tables:
         assert table.get().tolist() == [[0, 0, 0, 0], [7, 0, 0, 0], [7, 7, 0, 0]]
 
@@ -49,9 +49,16 @@ SHAPES = (5, 5), (12,)
 @pytest.mark.parametrize("dtype", [np.float32, np.float64])
 @device_draws()
 def test_compressors_stay_on_the_device_and_match_the_host(name, dtype):
-    method, key, device = compressors.parse(name).for_shapes(SHAPES), Key(0, 0, 0), FakeDevice()
+    method, key, device = (
+        compressors.parse(name).for_shapes(SHAPES),
+        MessageKey(0, 0, 0),
+        FakeDevice(),
+    )
     v = np.random.default_rng(0).standard_normal(37).astype(dtype)
-    payload, received = np.zeros(method.wire(v.size, v.dtype).nbytes, np.uint8), np.zeros_like(v)
+    payload, received = (
+        np.zeros(method.wire_format(v.size, v.dtype).nbytes, np.uint8),
+        np.zeros_like(v),
+    )
     there, out = device.array(payload, np.uint8), device.array(received, dtype)
     used = method.encode(v, payload, key)
     assert method.encode(device.array(v, dtype), there, key) == used
@@ -62,10 +69,10 @@ def test_compressors_stay_on_the_device_and_match_the_host(name, dtype):
 
 
 def test_misaligned_read_is_detected(monkeypatch):
-    def wire(self, b, dtype):
-        return Wire(bits=("uint8", -(-b // 8)), scale=(dtype, 1))
+    def wire_format(self, b, dtype):
+        return WireFormat(bits=("uint8", -(-b // 8)), scale=(dtype, 1))
 
-    monkeypatch.setattr(ScaledSign, "wire", wire)
+    monkeypatch.setattr(ScaledSign, "wire_format", wire_format)
     with pytest.raises(ValueError, match="misaligned address: a device reads float64"):
         test_compressors_stay_on_the_device_and_match_the_host("sign", np.float64)
 
@@ -85,7 +92,7 @@ def received(line, v):
 @pytest.mark.parametrize("dtype", [np.float32, np.float64])
 @device_draws()
 def test_compressor_reductions_stay_on_the_device(name, dtype):
-    method, key, device = compressors.parse(name), Key(0, 0, 0), FakeDevice()
+    method, key, device = compressors.parse(name), MessageKey(0, 0, 0), FakeDevice()
     v = np.random.default_rng(0).standard_normal((3, 37)).astype(dtype)
     there = method.open(device.array(v[0], dtype), key, contractive=False)
     here = method.open(v[0], key, contractive=False)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from mpiddl.compression import memories
+from mpiddl.compression import channel_types
 from mpiddl.compression.draws import device_draws
 from mpiddl.problems import problem
 from mpiddl.problems.placement import OnDevice
@@ -32,7 +32,7 @@ LINES = [
 ]
 CHANNELS = [
     *(f"ef+{method}" for method in COMPRESSORS if method not in SILENT),
-    *(f"{memory}+each*sign" for memory in memories),
+    *(f"{memory}+each*sign" for memory in channel_types),
 ]
 
 
@@ -53,7 +53,7 @@ def compare(line, dtype, clocks):
     """Check that `line` gives bitwise identical results on the host and on a device."""
     host = problem("nc", 3, seed=1, layers=2, dtype=dtype, zeta2=0.5)
     on_host, on_device = (
-        simulate(Run(Variant.parse(line), each, clocks, every=3))
+        simulate(Run(Variant.parse(line), each, clocks, eval_every=3))
         for each in (host, OnDevice(host, FakeDevice()))
     )
     for here, there in zip(on_host, on_device, strict=True):

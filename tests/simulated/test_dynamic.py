@@ -18,7 +18,7 @@ from tests.fake_device import FakeArray, FakeDevice
 from tests.sampling import sweep
 from tests.simulated.test_variants import Poisoned, gradients, sign, topk
 from theory.cost import ALLGATHER, ALLREDUCE, dynamic
-from theory.wire import PAYLOAD
+from theory.wire import PAYLOAD_BYTES
 
 GAM, D, W = 0.125, 6, 8
 NETWORK = Network(2.0**-16, 2.0**-30, 2.0**-33)
@@ -27,7 +27,7 @@ NETWORK = Network(2.0**-16, 2.0**-30, 2.0**-33)
 def job(line, n, clocks=20, plan="whole", compression="identity", every=1):
     made = problem("nc", n, seed=1, d=D, layers=2, zeta2=0.5)
     variant = Variant.parse(f"{line} / {compression} / {plan} / sgd:{GAM}")
-    return Run(variant, made, clocks, every=every, compute=2.0**-12)
+    return Run(variant, made, clocks, eval_every=every, compute_seconds=2.0**-12)
 
 
 def models(results):
@@ -40,7 +40,7 @@ def recursion(run, code=lambda v: v, memory=0):
     spans = [bucket.span for bucket in run.variant.schedule.plan(objective.layout, W).buckets]
     x, e, agreed = np.tile(objective.start(), (n, 1)), np.zeros((n, D)), [0] * len(spans)
     last, after = x[0].copy(), [x]
-    for clock in range(run.clocks):
+    for clock in range(run.rounds):
         for step in range(sync.start(clock), sync.start(clock + 1)):
             x = x - GAM * gradients(objective, x, step)
         for index, span in enumerate(spans):
@@ -74,7 +74,7 @@ def test_dynamic_averaging_matches_the_recursion(compression, plan, sync, n):
     after, agreed = recursion(run, *COMPRESSORS[compression])
     found = simulate(run, NETWORK, shuffle=3)
     assert np.allclose(models(found), after[-1], rtol=0, atol=1e-14)
-    assert any(0 < times < run.clocks for times in agreed)  # sometimes, not always
+    assert any(0 < times < run.rounds for times in agreed)  # sometimes, not always
     if n > 1:
         never, _ = recursion(job(f"{sync} / dynamic:inf", n, plan=plan))
         assert not np.allclose(models(found), never[-1], rtol=0, atol=1e-6)
@@ -110,14 +110,14 @@ def test_cost_matches_the_number_of_synchronizations(compression, collective, n)
     if compression == "identity":
         mean, b, w = ALLREDUCE[collective], D, W
     else:
-        mean, b, w = ALLGATHER["bruck"], int(PAYLOAD["topk"](D, W, 0.4)), 1
-    units = {"al": NETWORK.alpha, "be": NETWORK.beta, "ga": NETWORK.gamma}
-    cost = dynamic(ALLREDUCE[collective], mean, run.clocks, agreed).at(n=n, b=b, w=w, **units)
+        mean, b, w = ALLGATHER["bruck"], int(PAYLOAD_BYTES["topk"](D, W, 0.4)), 1
+    units = {"latency": NETWORK.alpha, "byte_time": NETWORK.beta, "reduce_time": NETWORK.gamma}
+    cost = dynamic(ALLREDUCE[collective], mean, run.rounds, agreed).at(n=n, b=b, w=w, **units)
     curve = simulate(run, NETWORK)[0].curve
     assert (curve["messages"][-1], curve["bytes"][-1]) == (cost.messages, cost.bytes)
     if collective == "ring":  # blocks are equal or empty, so no rank waits for a longer one
         return
-    assert curve["seconds"][-1] == pytest.approx(run.clocks * 2.0**-12 + cost.time, rel=1e-12)
+    assert curve["seconds"][-1] == pytest.approx(run.rounds * 2.0**-12 + cost.time, rel=1e-12)
 
 
 @pytest.mark.parametrize(("sync", "threshold"), [("bsp", 0.05), ("local:3", 0.3)])
@@ -147,7 +147,7 @@ def test_non_finite_value_stops_all_ranks(threshold, value):
     objective = Poisoned(problems["iso"](3, seed=0, layers=2), value)
     line = f"bsp / dynamic:{threshold} / identity / layerwise / sgd:{GAM}"
     with pytest.raises(Diverged, match="rank 1 .* round 5") as error:
-        simulate(Run(Variant.parse(line), objective, 12, every=1))
+        simulate(Run(Variant.parse(line), objective, 12, eval_every=1))
     assert not np.isfinite(error.value.result.x).any()
 
 

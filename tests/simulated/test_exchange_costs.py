@@ -8,11 +8,11 @@ from mpiddl.comm.simulated import Network
 from mpiddl.problems import problem
 from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
-from theory.cost import ALLGATHER, ALLREDUCE, SHARED, gossip
-from theory.wire import PAYLOAD
+from theory.cost import ALLGATHER, ALLREDUCE, SHARED_MEMORY, gossip
+from theory.wire import PAYLOAD_BYTES
 
 NETWORK = Network(2.0**-16, 2.0**-30, 2.0**-33)  # powers of two add exactly
-UNITS = {"al": NETWORK.alpha, "be": NETWORK.beta, "ga": NETWORK.gamma}
+UNITS = {"latency": NETWORK.alpha, "byte_time": NETWORK.beta, "reduce_time": NETWORK.gamma}
 COMPUTE, CLOCKS, D, W = 2.0**-14, 6, 720, 8  # every n divides d: all ring blocks are alike
 COSTS = {
     "bsp / allreduce / identity / whole / sgd:0.1": lambda n: ALLREDUCE["halving_doubling"].at(
@@ -22,13 +22,13 @@ COSTS = {
         n=n, b=D, w=W, **UNITS
     ),
     "bsp / allreduce / ef+topk:0.3 / whole / sgd:0.1": lambda n: ALLGATHER["bruck"].at(
-        n=n, b=int(PAYLOAD["topk"](D, W, 0.3)), **UNITS
+        n=n, b=int(PAYLOAD_BYTES["topk"](D, W, 0.3)), **UNITS
     ),
     "bsp / allreduce / sign / whole / sgd:0.1": lambda n: ALLGATHER["bruck"].at(
-        n=n, b=int(PAYLOAD["sign"](D, W)), **UNITS
+        n=n, b=int(PAYLOAD_BYTES["sign"](D, W)), **UNITS
     ),
     "bsp / allreduce:gather=ring / sign / whole / sgd:0.1": lambda n: ALLGATHER["ring"].at(
-        n=n, b=int(PAYLOAD["sign"](D, W)), **UNITS
+        n=n, b=int(PAYLOAD_BYTES["sign"](D, W)), **UNITS
     ),
     "bsp / allreduce:torus / identity / whole / sgd:0.1": lambda n: ALLREDUCE["torus"].at(
         n=n, b=D, w=W, **UNITS
@@ -36,7 +36,7 @@ COSTS = {
     "bsp / allreduce:hierarchical / identity / whole / sgd:0.1": lambda n: ALLREDUCE[
         "hierarchical"
     ].at(n=n, b=D, w=W, **UNITS),
-    "bsp / shared / identity / whole / sgd:0.1": lambda n: SHARED.at(n=n, b=D, w=W, **UNITS),
+    "bsp / shared / identity / whole / sgd:0.1": lambda n: SHARED_MEMORY.at(n=n, b=D, w=W, **UNITS),
     "bsp / gossip:ring / identity / whole / sgd:0.1": lambda n: gossip(2).at(
         n=n, b=D, w=W, **UNITS
     ),
@@ -51,7 +51,7 @@ COSTS = {
 @pytest.mark.parametrize("n", [1, 2, 3, 4, 5, 8, 9, 16])
 def test_run_cost_is_the_sum_of_round_costs(line, n):
     variant = Variant.parse(line)
-    job = Run(variant, problem("nc", n, d=D), CLOCKS, every=1, compute=COMPUTE)
+    job = Run(variant, problem("nc", n, d=D), CLOCKS, eval_every=1, compute_seconds=COMPUTE)
     curve = simulate(job, NETWORK)[0].curve
     cost = COSTS[line](n)
     clocks = range(CLOCKS + 1)
@@ -63,6 +63,6 @@ def test_run_cost_is_the_sum_of_round_costs(line, n):
 
 def test_comparison_detects_one_message_too_many():
     line = "bsp / gossip:ring / identity / whole / sgd:0.1"
-    job = Run(Variant.parse(line), problem("nc", 5, d=D), CLOCKS, every=1)
+    job = Run(Variant.parse(line), problem("nc", 5, d=D), CLOCKS, eval_every=1)
     curve = simulate(job, NETWORK)[0].curve
     assert curve["messages"][-1] != CLOCKS * gossip(3).at(n=5, b=D, w=W, **UNITS).messages

@@ -24,8 +24,8 @@ def test_run_time_is_compute_plus_exposed_communication():
     exposed = {}
     for order in ("whole", "layerwise", "fused:10KB"):
         first = results(f"bsp / allreduce:ring / identity / {order}")[0]
-        exposed[order] = first.exposed
-        assert first.exposed + CLOCKS * GRADIENT == pytest.approx(first.train_seconds)
+        exposed[order] = first.exposed_seconds
+        assert first.exposed_seconds + CLOCKS * GRADIENT == pytest.approx(first.train_seconds)
         assert first.train_seconds == first.curve["seconds"][-1]
     assert 0 < exposed["layerwise"] < exposed["whole"]  # overlap hides communication
 
@@ -33,7 +33,7 @@ def test_run_time_is_compute_plus_exposed_communication():
 @pytest.mark.parametrize(("n", "network"), [(1, SLOW), (3, Network(0.0, 0.0))])
 def test_zero_cost_network_exposes_no_communication(n, network):
     found = results("bsp / allreduce / identity / whole", n, network=network)
-    assert [one.exposed for one in found] == pytest.approx([0.0] * n)
+    assert [one.exposed_seconds for one in found] == pytest.approx([0.0] * n)
 
 
 def test_fast_workers_wait_for_stragglers_except_under_asp():
@@ -42,6 +42,6 @@ def test_fast_workers_wait_for_stragglers_except_under_asp():
 
     free, lost = Network(0.0, 0.0), 3 * CLOCKS * GRADIENT
     waited = results("bsp / allreduce / identity / whole", compute=pace, network=free)
-    assert [one.exposed for one in waited] == pytest.approx([0.0, lost, lost])
+    assert [one.exposed_seconds for one in waited] == pytest.approx([0.0, lost, lost])
     eager = results("asp / ps:servers=1 / identity / whole", compute=pace, network=free)
-    assert eager[1].exposed < lost / 2
+    assert eager[1].exposed_seconds < lost / 2

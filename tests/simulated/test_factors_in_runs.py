@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from mpiddl.compression import Key
+from mpiddl.compression import MessageKey
 from mpiddl.problems import problem
 from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
@@ -22,7 +22,7 @@ def run(compression, objective):
 def paper(objective, clocks, rank, remember=True):
     """Return the model after the given rounds of Algorithms 1 and 2 of PowerSGD."""
     shapes, n = objective.layout.shapes, objective.workers
-    draws = Key(objective.seed, 0, 0).shared_rng()
+    draws = MessageKey(objective.seed, 0, 0).shared_rng()
     q = {k: draws.standard_normal((rank, s[1])).T for k, s in enumerate(shapes) if len(s) == 2}
     x, memory = objective.start(), np.zeros((n, objective.layout.size))
     for clock in range(clocks):

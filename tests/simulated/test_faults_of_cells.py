@@ -16,8 +16,8 @@ from mpiddl.compression import compressors
 from mpiddl.errors import ConfigurationError, Diverged
 from mpiddl.event_log import SNAPSHOT_LOG
 from mpiddl.optim import optimizers
-from mpiddl.optim.rates import factors
-from mpiddl.problems import NEED, READY, problem
+from mpiddl.optim.rates import rate_factors
+from mpiddl.problems import GRAD_READY, PARAMS_NEEDED, problem
 from mpiddl.problems.logistic import LogisticRegression
 from mpiddl.problems.sampling import Batch
 from mpiddl.schedule import schedules
@@ -107,7 +107,7 @@ def shards(workers, rows, batch=2, **options):
 def test_uneven_shards_do_not_block_workers(cell, rows):
     """A worker with a nearly empty shard may also be the straggler."""
     for n in (3, 4):
-        this = job(cell, n, made=shards(n, UNEVEN[rows](n)), compute=irregular_time)
+        this = job(cell, n, made=shards(n, UNEVEN[rows](n)), compute_seconds=irregular_time)
         results = simulate(this, NETWORK, shuffle=n)
         assert all(np.isfinite(result.x).all() for result in results)
         event_log = results[0].events
@@ -206,7 +206,7 @@ class Watched:
     def gradient(self, x, batch, out):
         worker, step, batch = batch
         for event in self._made.gradient(x, batch, out):
-            if event[0] is READY:
+            if event[0] is GRAD_READY:
                 self.seen.setdefault((worker, step), x.copy())
             yield event
 
@@ -231,7 +231,7 @@ AVERAGED = [
 @pytest.mark.parametrize("cell", AVERAGED)
 def test_models_are_equal_after_every_average(cell, plan):
     watched = Watched(problem("nc", 4, seed=1, d=6, layers=2, zeta2=0.5))
-    this = job(cell, 4, 9, watched, plan=plan, compute=irregular_time)
+    this = job(cell, 4, 9, watched, plan=plan, compute_seconds=irregular_time)
     results, sync = simulate(this, NETWORK, shuffle=1), this.variant.sync
     exact = "allreduce" in cell or "ps" in cell.split()[2] or "dynamic" in cell
     for clock in range(9):
@@ -249,7 +249,7 @@ def test_models_are_equal_after_every_average(cell, plan):
 @pytest.mark.parametrize("cell", [cell for cell in LATE if "quorum" in cell])
 def test_after_the_last_eager_round_all_models_are_equal(cell):
     for seed in range(5):
-        results = simulate(job(cell, 4, compute=irregular_time), NETWORK, shuffle=seed)
+        results = simulate(job(cell, 4, compute_seconds=irregular_time), NETWORK, shuffle=seed)
         assert all(np.array_equal(result.x, results[0].x) for result in results)
 
 
@@ -270,7 +270,7 @@ def test_period_one_equals_the_default(when):
     for architecture in ONE_STEP[when]:
         for other in SAME[when]:
             one, same = (
-                simulate(job(each.format(architecture), 4, compute=irregular_time), NETWORK)
+                simulate(job(each.format(architecture), 4, compute_seconds=irregular_time), NETWORK)
                 for each in (when, other)
             )
             for a, b in zip(one, same, strict=True):
@@ -296,12 +296,12 @@ class Counting:
         return worker, step
 
     def gradient(self, x, batch, out):
-        yield NEED, 0
+        yield PARAMS_NEEDED, 0
         worker, step = batch
         self.seen.append((worker, step, np.rint(-x * x.size).astype(int)))
         out[...] = 0
         out[worker] = 1
-        yield READY, 0
+        yield GRAD_READY, 0
 
 
 COUNTED = ["allreduce", "allreduce:quorum=solo", "allreduce:quorum=majority", "allreduce:quorum=3"]
@@ -325,7 +325,7 @@ def test_observed_staleness_attains_but_never_exceeds_the_bound(architecture, s,
         pytest.skip("a full all-reduce waits for all ranks")
     counting = Counting(n)
     variant = line_of(f"ssp:{s} / {architecture}", "none>sgd:1")
-    this = Run(variant, counting, clocks, compute=slow_one, ends=ends)
+    this = Run(variant, counting, clocks, compute_seconds=slow_one, rounds_per_worker=ends)
     results = simulate(this, NETWORK)
     most = 0
     for worker, clock, counts in counting.seen:
@@ -374,7 +374,7 @@ def test_fast_worker_resumes_exactly_at_the_staleness_bound(architecture, s):
     if s == 0 and architecture.startswith(("allreduce:quorum", "staleness_aware", "dc_asgd")):
         pytest.skip("requires staleness above 0")
     trace, made = [], problem("nc", 3, seed=1, d=6)  # one layer: forward, backward
-    this = Run(line_of(f"ssp:{s} / {architecture}"), made, 12, compute=slow_one)
+    this = Run(line_of(f"ssp:{s} / {architecture}"), made, 12, compute_seconds=slow_one)
     simulate(this, NETWORK, trace=trace)
     slow = computations(trace, 2)
     assert len(slow) == 12
@@ -387,7 +387,7 @@ def test_fast_worker_resumes_exactly_at_the_staleness_bound(architecture, s):
 @pytest.mark.parametrize("cell", [cell for cell in LATE if cell.startswith("asp")])
 def test_asynchronous_worker_is_not_delayed_by_a_straggler(cell):
     trace, made = [], problem("nc", 3, seed=1, d=6)
-    this = Run(line_of(cell), made, 12, compute=slow_one)
+    this = Run(line_of(cell), made, 12, compute_seconds=slow_one)
     simulate(this, NETWORK, trace=trace)
     steps = this.variant.sync.start(12)
     for rank in (0, 1):
@@ -403,7 +403,7 @@ def test_finished_worker_does_not_block_others(cell):
     if cell.endswith("allreduce:ring"):
         pytest.skip("a full all-reduce waits for all ranks")
     trace, made = [], problem("nc", 3, seed=1, d=6)
-    this = Run(line_of(cell), made, 12, compute=slow_one, ends=(12, 12, 1))
+    this = Run(line_of(cell), made, 12, compute_seconds=slow_one, rounds_per_worker=(12, 12, 1))
     simulate(this, NETWORK, trace=trace)
     steps = this.variant.sync.start(12)
     begin = 0.1 * this.variant.sync.period
@@ -413,7 +413,7 @@ def test_finished_worker_does_not_block_others(cell):
 
 def test_staleness_count_detects_an_off_by_one_bound():
     counting = Counting(3)
-    this = Run(line_of("ssp:2 / ps", "none>sgd:1"), counting, 12, compute=slow_one)
+    this = Run(line_of("ssp:2 / ps", "none>sgd:1"), counting, 12, compute_seconds=slow_one)
     simulate(this, NETWORK)
     assert max(clock - counts.min() for _, clock, counts in counting.seen[:-3]) > 1
 
@@ -586,7 +586,16 @@ def test_divergence_reports_the_originating_rank(cell, worker, plan):
         for step in (0, variant.sync.start(own) - 1):
             made = problem("iso", 4, seed=1, d=6, layers=2)
             bad = Poisoned(made, worker, step, (np.nan, np.inf)[step > 0])
-            this = job(cell, 4, clocks, bad, plan=plan, every=1, compute=irregular_time, ends=ends)
+            this = job(
+                cell,
+                4,
+                clocks,
+                bad,
+                plan=plan,
+                eval_every=1,
+                compute_seconds=irregular_time,
+                rounds_per_worker=ends,
+            )
             clock = next(c for c in range(clocks) if variant.sync.start(c + 1) > step)
             found = diverged(this, step)
             assert found == ((worker, clock) if bad.met else None)
@@ -605,7 +614,7 @@ REGISTRIES = {
     "schedule": schedules,
     "optimizer": optimizers,
     "stragglers": stragglers,
-    "factor": factors,
+    "factor": rate_factors,
 }
 TOKENS = [
     "",
@@ -739,12 +748,12 @@ def test_invalid_configuration_is_rejected_with_a_remedy(cell, n, message):
     ("options", "message"),
     [
         ({"variant": "bsp / ps / identity / whole / sgd:0.1"}, "Variant.parse"),
-        ({"ends": 3}, "a tuple with one number per worker"),
-        ({"ends": np.array([3, 3, 3])}, "a tuple with one number per worker"),
-        ({"ends": (3, 3)}, "got (3, 3)"),
-        ({"ends": (3, 3, 4)}, "got (3, 3, 4)"),
-        ({"ends": (3, 0, 3)}, "at least 1"),
-        ({"ends": (3, 1.0, 3)}, "an integer"),
+        ({"rounds_per_worker": 3}, "a tuple with one number per worker"),
+        ({"rounds_per_worker": np.array([3, 3, 3])}, "a tuple with one number per worker"),
+        ({"rounds_per_worker": (3, 3)}, "got (3, 3)"),
+        ({"rounds_per_worker": (3, 3, 4)}, "got (3, 3, 4)"),
+        ({"rounds_per_worker": (3, 0, 3)}, "at least 1"),
+        ({"rounds_per_worker": (3, 1.0, 3)}, "an integer"),
         ({"replay_order": [1, 2]}, "replay_order_of"),
         ({"replay_order": {}}, "replay"),
         ({"replay_order": {(0, 7): [1]}}, "replay"),
@@ -755,7 +764,7 @@ def test_invalid_configuration_is_rejected_with_a_remedy(cell, n, message):
     ["asp / ps", "asp / gossip:ring", "asp / pairwise:ring", "ssp:1 / allreduce:quorum=solo"],
 )
 def test_run_options_of_wrong_type_or_length_are_rejected(cell, options, message):
-    right = {"variant": line_of(cell), "problem": problem("iso", 3), "clocks": 3}
+    right = {"variant": line_of(cell), "problem": problem("iso", 3), "rounds": 3}
     simulate(Run(**right))
     why = rejection(lambda: simulate(Run(**right | options)))
     assert why is not None

@@ -58,8 +58,10 @@ def test_a_channel_state_may_override_and_call_super(former: bool):
         def open(self, like, key, contracts):
             return state(self, like, key)
 
-    channel = ErrorFeedback(Compressor(0.5)).open(np.zeros(2), mpiddl.compression.Key(0, 0, 0))
-    channel.send(np.array([4.0, 1.0]))
+    channel = ErrorFeedback(Compressor(0.5)).open(
+        np.zeros(2), mpiddl.compression.MessageKey(0, 0, 0)
+    )
+    channel.encode_message(np.array([4.0, 1.0]))
     assert list(channel.residual) == list(channel.memory) == [2.0, 1.0]
 
 
@@ -80,8 +82,8 @@ def test_a_server_may_override_and_call_super(former: bool):
 
 @SPELLINGS
 def test_a_duck_typed_compressor_trains(former: bool):
-    compressor = duck(TopK(0.2), _compat._COMPRESSOR, former, "linear wire quality encode decode")
-    setattr(compressor, "alone" if former else "standalone", compressor)
+    compressor = duck(TopK(0.2), _compat._COMPRESSOR, former, "encode decode")
+    setattr(compressor, "alone" if former else "without_collectives", compressor)
     setattr(compressor, "fitted" if former else "for_shapes", lambda shapes: compressor)
     assert trained(replace(BASE, channel=ErrorFeedback(compressor))) == trained(BASE)
 
@@ -93,7 +95,7 @@ def test_a_duck_typed_channel_and_its_state_train(text: str, former: bool):
 
     def open_state(like, key, start=None):
         state = variant.channel.open(like, key, start)
-        return duck(state, _compat._STATE, former, "capacity linear send receive")
+        return duck(state, _compat._STATE, former, "capacity")
 
     channel = duck(variant.channel, _compat._CHANNEL, former, "compressor", open=open_state)
     assert trained(replace(variant, channel=channel)) == trained(variant)
@@ -103,7 +105,7 @@ def test_a_duck_typed_channel_and_its_state_train(text: str, former: bool):
 def test_a_duck_typed_architecture_and_its_exchange_train(former: bool):
     def open_exchange(context):
         names = _compat.RENAMED["mpiddl.replica:Exchange"]
-        return duck(AllReduce().open(context), names, former, "push pull closed flush close")
+        return duck(AllReduce().open(context), names, former, "push pull flush close")
 
     names = _compat._ARCHITECTURE
     architecture = duck(AllReduce(), names, former, "servers check", open=open_exchange)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from mpiddl.architecture.topology import contraction, find
+from mpiddl.architecture.topology import contraction, find_topology
 from mpiddl.compression.draws import device_draws
 from mpiddl.errors import ConfigurationError, Diverged
 from mpiddl.problems import problems
@@ -81,7 +81,7 @@ def test_gossip_matches_the_recursion(options, n):
     channel = options.get("channel", "identity")
     expected = recursion(
         problem,
-        find(options.get("graph", "ring")).matrix(n),
+        find_topology(options.get("graph", "ring")).matrix(n),
         40,
         code=CODES[channel.rpartition("+")[2]],
         gamma=options.get("gamma", 1.0),
@@ -96,7 +96,7 @@ def test_gossip_matches_the_recursion(options, n):
 
 
 def test_comparison_detects_wrong_order_gamma_and_references():
-    problem, w = problems["nc"](5, seed=5, zeta2=0.5), find("ring").matrix(5)
+    problem, w = problems["nc"](5, seed=5, zeta2=0.5), find_topology("ring").matrix(5)
     options = {"code": CODES["topk:0.2"], "gamma": 0.2, "refer": True}
     found = models(case(channel="diff+topk:0.2", gamma=0.2), problem, 40)
     assert np.allclose(found, recursion(problem, w, 40, **options), rtol=0, atol=1e-13)
@@ -158,7 +158,7 @@ def test_gamma_too_large_for_the_compressor_breaks_consensus():
 
 @pytest.mark.parametrize("graph", ["star", "torus", "exponential", "hypercube", "path"])
 def test_gossip_contracts_at_the_rate_of_the_mixing_matrix(graph):
-    w = find(graph).matrix(8)
+    w = find_topology(graph).matrix(8)
     problem = problems["het"](8, seed=0, sigma2=0.0)
     first, last = (models(case(graph).replace("0.125", "1e-9"), problem, t) for t in (1, 6))
     away = [np.linalg.norm(x - x.mean(axis=0)) for x in (first, last)]
@@ -184,7 +184,9 @@ def test_graph_file_matches_the_builtin_graph(tmp_path):
 def test_non_finite_value_stops_the_run_with_any_compressor(channel, order, value):
     problem = Poisoned(problems["iso"](3, seed=0, layers=2), value)
     with pytest.raises(Diverged, match="rank 1 .* round") as error:
-        simulate(Run(Variant.parse(case("complete", channel, 0.5, order)), problem, 12, every=1))
+        simulate(
+            Run(Variant.parse(case("complete", channel, 0.5, order)), problem, 12, eval_every=1)
+        )
     assert error.value.result.diverged == (1, 5)
     assert np.isfinite(error.value.result.curve["loss"][:6]).all()
     assert not np.isfinite(error.value.result.curve["loss"][6:]).any()

@@ -7,8 +7,8 @@ import pytest
 
 from mpiddl.architecture.means import CollectiveRunner
 from mpiddl.comm.collectives import allgathers, allreduces
-from mpiddl.comm.simulated import World
-from mpiddl.compression import Key
+from mpiddl.comm.simulated import Simulator
+from mpiddl.compression import MessageKey
 from mpiddl.compression.channels import parse_channel
 from mpiddl.compression.gtopk import _State as GTopKLine
 from mpiddl.compression.joint import pack_sparse, unpack_sparse
@@ -34,7 +34,9 @@ def compress_jointly(text, inputs, lost=None, seed=0):
     vector of rank `lost` bypasses its residual.
     """
     turns, n, b = inputs.shape
-    lines = [parse_channel(text).open(inputs[0, 0], Key(seed, i, 0, senders=n)) for i in range(n)]
+    lines = [
+        parse_channel(text).open(inputs[0, 0], MessageKey(seed, i, 0, senders=n)) for i in range(n)
+    ]
 
     def program(comm, _):
         answers = CollectiveRunner(comm, allreduces["tree"], allgathers["bruck"])
@@ -54,7 +56,7 @@ def compress_jointly(text, inputs, lost=None, seed=0):
                     break
         return np.array(received)
 
-    world = World(n)
+    world = Simulator(n)
     received = np.array(world.run(program)).reshape(n, turns, b)
     sent = [comm.traffic.sent for comm in world.communicators]
     return received, lines, np.array([[each.messages, each.bytes] for each in sent]).sum(axis=0)
@@ -128,7 +130,7 @@ def test_single_leader_selection_is_best_on_heterogeneous_data():
     objective, loss = problem("het", 2, 0, sigma2=0.0, zeta2=10.0), {}
     for method in ("topk", "gtopk", "oktopk", "scalecom"):
         variant = Variant.parse(f"bsp / allreduce / ef+{method}:0.1 / whole / sgd:0.1")
-        loss[method] = simulate(Run(variant, objective, 100, every=100))[0].curve["loss"][-1]
+        loss[method] = simulate(Run(variant, objective, 100, eval_every=100))[0].curve["loss"][-1]
     assert loss.pop("scalecom") < 0.1 * min(loss.values())
 
 
@@ -184,7 +186,7 @@ def test_per_rank_wrappers_reject_joint_compressors(method, wrapper):
 @every_compressor
 def test_joint_compressors_work_with_infrequent_averaging(method):
     variant = Variant.parse(f"local:2 / dynamic:0.001 / diff+{method}:0.3 / layerwise / sgd:0.1")
-    results = simulate(Run(variant, problem("breast_cancer", 3, 0), 20, every=10))
+    results = simulate(Run(variant, problem("breast_cancer", 3, 0), 20, eval_every=10))
     assert results[0].curve["loss"][-1] < 0.5 * results[0].curve["loss"][0]
 
 
@@ -252,7 +254,7 @@ def test_shared_scale_has_the_variance_of_the_concatenated_vector():
                 ((line.decompressed() - row) ** 2).sum() for line, row in zip(lines, x, strict=True)
             )
         )
-    omega = parse_channel("terngrad").compressor.quality(36).omega
+    omega = parse_channel("terngrad").compressor.error_bound(36).omega
     assert abs(np.mean(lost) - omega * (x**2).sum()) < 4 * np.std(lost) / np.sqrt(200)
 
 
@@ -262,7 +264,7 @@ def test_shared_scale_with_error_feedback_is_jointly_contractive():
     x[1, 5] = 1
     _, lines, _ = compress_jointly("ef+terngrad:shared", x[None])
     lost = sum((line.residual**2).sum() for line in lines)
-    delta = parse_channel("terngrad").compressor.quality(36).delta
+    delta = parse_channel("terngrad").compressor.error_bound(36).delta
     assert lost == pytest.approx((1 - delta) * (x**2).sum())
 
 

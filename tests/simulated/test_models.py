@@ -17,7 +17,7 @@ CLOCKS, WORKERS = 4, 3
 
 def trained(objective, schedule="layerwise"):
     line = f"bsp / allreduce:naive / identity / {schedule} / sgd:0.5"
-    return simulate(Run(Variant.parse(line), objective, CLOCKS, every=CLOCKS))[0].x
+    return simulate(Run(Variant.parse(line), objective, CLOCKS, eval_every=CLOCKS))[0].x
 
 
 @pytest.mark.parametrize(

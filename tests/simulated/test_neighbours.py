@@ -64,7 +64,7 @@ def test_non_finite_value_stops_all_ranks(line, value):
     problem = Poisoned(problems["iso"](4, seed=0, layers=2), value)
     variant = Variant.parse(f"{line} / sgd:0.125")
     with pytest.raises(Diverged, match="rank 1 .* round") as error:
-        simulate(Run(variant, problem, 12, every=1))
+        simulate(Run(variant, problem, 12, eval_every=1))
     clock = 5 // variant.sync.period
     assert error.value.result.diverged == (1, clock)
     loss = error.value.result.curve["loss"]
@@ -92,7 +92,7 @@ def test_device_run_is_bitwise_identical_to_host_run(line, dtype):
 @pytest.mark.parametrize("n", [1, 2, 3, 5, 8])
 def test_traffic_matches_the_cost_model(line, n):
     problem = problems["breast_cancer"](n, seed=0)
-    run = Run(Variant.parse(f"{line} / sgd:0.1"), problem, 6, every=1)
+    run = Run(Variant.parse(f"{line} / sgd:0.1"), problem, 6, eval_every=1)
     clock, curve = cost_per_round(run), simulate(run)[0].curve
     assert (curve["bytes"] == clock.bytes * curve["clock"]).all()
     assert (curve["messages"] == clock.messages * curve["clock"]).all()

@@ -12,7 +12,7 @@ from mpiddl.architecture.topology import contraction
 from mpiddl.comm.simulated import Network
 from mpiddl.compression.draws import device_draws
 from mpiddl.errors import ConfigurationError, Diverged
-from mpiddl.event_log import FIELDS, replay_order_of
+from mpiddl.event_log import EVENT_FIELDS, replay_order_of
 from mpiddl.optim import Optimizers
 from mpiddl.optim.sgd import SGD
 from mpiddl.problems import problems
@@ -48,7 +48,7 @@ every_line = pytest.mark.parametrize("line", LINES)
 
 def chosen_peers(run):
     """Return the peer that each worker chooses after each round."""
-    links = run.variant.architecture.links(run.ranks)
+    links = run.variant.architecture.adjacency(run.ranks)
     return [one.tolist() for one in partners(links, run.problem.seed, run.worker_rounds)]
 
 
@@ -148,7 +148,7 @@ def check_events(event_log, run):
 @pytest.mark.parametrize("n", [1, 2, 4, 8])
 @pytest.mark.parametrize("ends", [False, True])
 def test_pairwise_averaging_matches_the_recursion_and_keeps_the_sum(line, n, ends):
-    run = job(line, n, 20, seed=n, ends=early(n, 20) if ends else None)
+    run = job(line, n, 20, seed=n, rounds_per_worker=early(n, 20) if ends else None)
     results = simulate(run, NETWORK, shuffle=n)
     check_events(results[0].events, run)
     live, total = recursion(run, results[0].events)
@@ -176,7 +176,7 @@ def test_any_delivery_order_completes_and_can_be_replayed(line):
     for index in range(-(-ORDERS // len(LINES))):
         n, seed = 2 + index % 4, index // 4
         n = {3: 4, 5: 2}.get(n, n) if "hypercube" in line else n
-        run = job(line, n, 4, seed, ends=early(n, 4) if index % 3 == 2 else None)
+        run = job(line, n, 4, seed, rounds_per_worker=early(n, 4) if index % 3 == 2 else None)
         with note_order(n, seed):
             results = simulate(run, NETWORK, shuffle=seed)
             event_log, curve = results[0].events, results[0].curve
@@ -185,7 +185,9 @@ def test_any_delivery_order_completes_and_can_be_replayed(line):
             assert curve["messages"][-1] == 2 * sum(run.worker_rounds) * buckets
             assert curve["bytes"][-1] == rows(event_log)[:, 7:].sum()
             if index % 10 == 0:
-                again = simulate(replace(run, replay_order=replay_order_of(event_log), compute=0.0))
+                again = simulate(
+                    replace(run, replay_order=replay_order_of(event_log), compute_seconds=0.0)
+                )
                 assert np.array_equal(models(again), models(results))
                 assert np.array_equal(again[0].curve["loss"], curve["loss"])
     assert late >= 2
@@ -198,7 +200,7 @@ def test_checks_detect_a_corrupt_event_record():
     changes = [event_log[1:], event_log[::-1]]
     for field, value in (("delay", 7), ("staleness", 7), ("clock", 5), ("choice", 2)):
         changes.append(event_log.copy())
-        changes[-1][0, FIELDS.index(field)] = value
+        changes[-1][0, EVENT_FIELDS.index(field)] = value
     for change in changes:
         with pytest.raises(AssertionError):
             check_events(change, run)
@@ -215,11 +217,11 @@ def test_one_worker_is_serial_sgd_without_messages(line):
 
 @every_line
 def test_replay_reproduces_a_run_on_another_network(line):
-    run = job(line, 4, 12, ends=early(4, 12))
+    run = job(line, 4, 12, rounds_per_worker=early(4, 12))
     once = simulate(run, NETWORK, shuffle=3)
     replay_order = replay_order_of(once[0].events)
     other = replace(
-        run, replay_order=replay_order, compute=lambda worker, step: 1e-3 * (worker + 1)
+        run, replay_order=replay_order, compute_seconds=lambda worker, step: 1e-3 * (worker + 1)
     )
     again = simulate(other, Network(1e-2, 1e-6), shuffle=8)
     for one, two in zip(once, again, strict=True):
@@ -265,7 +267,7 @@ def test_replay_order_of_another_seed_is_rejected():
 def test_non_finite_value_stops_all_ranks(channel, graph, value):
     objective = Poisoned(problems["iso"](3, seed=0, layers=2), value)
     variant = Variant.parse(f"asp / pairwise:{graph} / {channel} / layerwise / sgd:{GAM}")
-    run = Run(variant, objective, 20, every=1, compute=compute_times(1))
+    run = Run(variant, objective, 20, eval_every=1, compute_seconds=compute_times(1))
     with pytest.raises(Diverged, match="round") as error:
         simulate(run, NETWORK, shuffle=2)
     assert error.value.result.diverged == (1, 5)
@@ -289,7 +291,7 @@ def test_device_run_is_bitwise_identical_to_host_run(line, dtype):
     host = problems["nc"](4, seed=1, layers=2, dtype=dtype, zeta2=0.5)
     variant = Variant.parse(f"{line} / sgd:{GAM}")
     here, there = (
-        simulate(Run(variant, each, 8, compute=compute_times(2)), NETWORK, shuffle=2)
+        simulate(Run(variant, each, 8, compute_seconds=compute_times(2)), NETWORK, shuffle=2)
         for each in (host, OnDevice(host, FakeDevice()))
     )
     for one, other in zip(here, there, strict=True):
@@ -314,7 +316,7 @@ def test_outer_optimizer_scales_the_pairwise_update():
 @pytest.mark.parametrize(("graph", "n"), [("ring", 8), ("complete", 5), ("star", 6), ("path", 2)])
 def test_mean_pairing_matches_the_mixing_matrix(graph, n):
     (mean,) = Pairwise(graph).matrices(n)
-    links = Pairwise(graph).links(n)
+    links = Pairwise(graph).adjacency(n)
     found, count = np.zeros((n, n)), 0
     for i, whom in enumerate(partners(links, 3, [4000] * n)):
         for j in whom:
@@ -329,14 +331,14 @@ def test_mean_pairing_matches_the_mixing_matrix(graph, n):
 
 @pytest.mark.parametrize(("graph", "n"), [("ring", 8), ("complete", 5), ("hypercube", 8)])
 def test_where_degrees_are_equal_rho_is_that_of_a_random_edge(graph, n):
-    links = Pairwise(graph).links(n)
+    links = Pairwise(graph).adjacency(n)
     laplacian = np.diag(links.sum(axis=1)) - links
     rho = 1 - np.linalg.eigvalsh(laplacian)[1] / links.sum()  # each edge is there twice
     assert np.isclose(contraction(Pairwise(graph).matrices(n)[0]), rho, rtol=0, atol=1e-12)
 
 
 def test_peers_of_a_short_run_are_a_prefix_of_a_longer_run():
-    links = Pairwise("complete").links(7)
+    links = Pairwise("complete").adjacency(7)
     long, short = partners(links, 5, [40] * 7), partners(links, 5, [12] * 7)
     assert all(np.array_equal(one[:12], two) for one, two in zip(long, short, strict=True))
     assert len({tuple(one) for one in long}) == 7  # workers sample independently
@@ -348,11 +350,11 @@ def test_peers_of_a_short_run_are_a_prefix_of_a_longer_run():
 def test_heterogeneous_workers_are_unbiased_only_at_equal_speed(graph):
     objective = problems["het"](8, seed=0, sigma2=0.0, zeta2=1.0, spectrum=(0.5, 0.6, 0.8, 1.0))
     variant = Variant.parse(f"asp / pairwise:{graph} / identity / whole / sgd:0.02")
-    run = Run(variant, objective, 250, compute=1.0)
+    run = Run(variant, objective, 250, compute_seconds=1.0)
     slow = replace(
         run,
-        compute=lambda worker, step: 1.0 + 9 * (worker < 2),
-        ends=(25, 25, *[250] * 6),
+        compute_seconds=lambda worker, step: 1.0 + 9 * (worker < 2),
+        rounds_per_worker=(25, 25, *[250] * 6),
     )
     even, uneven = (simulate(one, NETWORK, shuffle=1)[0].curve for one in (run, slow))
     start = even["distance2"][0]

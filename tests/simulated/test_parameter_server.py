@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from mpiddl.architecture.server import shards
 from mpiddl.comm.simulated import Network
 from mpiddl.errors import ConfigurationError, Deadlock, Diverged, ProtocolError
-from mpiddl.event_log import FIELDS, replay_order_of
+from mpiddl.event_log import EVENT_FIELDS, replay_order_of
 from mpiddl.layout import intersect
 from mpiddl.problems import problem, problems
 from mpiddl.synchronization.ssp import SSP
@@ -26,12 +26,12 @@ from theory.cost import parameter_server
 NETWORK = Network(alpha=1e-5, beta=1e-9)
 GAM = 0.125
 MODEL = ("loss", "grad_norm2", "consensus2", "distance2", "accuracy")
-BUCKET, SERVER, CHOICE, WORKER, CLOCK, DELAY, STALENESS, UP, DOWN = range(len(FIELDS))
+BUCKET, SERVER, CHOICE, WORKER, CLOCK, DELAY, STALENESS, UP, DOWN = range(len(EVENT_FIELDS))
 
 
 def job(line, workers=4, clocks=12, **options):
     made = problem("nc", workers, seed=3, d=12, layers=3, zeta2=0.5)
-    return Run(Variant.parse(f"{line} / sgd:{GAM}"), made, clocks, every=1, **options)
+    return Run(Variant.parse(f"{line} / sgd:{GAM}"), made, clocks, eval_every=1, **options)
 
 
 def models(line, workers=4, clocks=12, **options):
@@ -153,7 +153,7 @@ def test_one_server_matches_compressed_allreduce(compression):
 def test_one_worker_is_bitwise_identical_to_serial_sgd(servers, sync):
     run = job(f"{sync} / {servers} / identity / layerwise", 1)
     x, g = run.problem.start(), run.problem.start()
-    for step in range(run.clocks):
+    for step in range(run.rounds):
         for _ in run.problem.gradient(x, run.problem.batch(0, step), g):
             pass
         x -= GAM * g
@@ -163,7 +163,7 @@ def test_one_worker_is_bitwise_identical_to_serial_sgd(servers, sync):
 @pytest.mark.parametrize("servers", ["ps:servers=1", "ps", "ps:servers=2"])
 def test_mean_excludes_finished_workers(servers):
     ends = (12, 6, 9, 12)
-    run = job(f"bsp / {servers} / identity / whole", ends=ends)
+    run = job(f"bsp / {servers} / identity / whole", rounds_per_worker=ends)
     x, g = run.problem.start(), run.problem.start()
     for clock in range(12):
         total, active = np.zeros_like(x), [w for w in range(4) if clock < ends[w]]
@@ -208,11 +208,11 @@ def test_gradient_delays_match_the_event_log(sync, n):
     run = job(f"{sync} / ps:servers=1 / identity / whole", n)
     results = simulate(run, NETWORK, shuffle=5)
     event_log = results[0].events
-    assert len(event_log) == n * run.clocks
+    assert len(event_log) == n * run.rounds
     assert event_log[:, DELAY].any()
     x = from_event_log(run, event_log)
     curve = results[0].curve
-    expected = [run.problem.loss(x[n * clock]) for clock in range(run.clocks + 1)]
+    expected = [run.problem.loss(x[n * clock]) for clock in range(run.rounds + 1)]
     assert np.allclose(curve["loss"], expected, rtol=0, atol=1e-14)
     event_log[3, DELAY] += 1 if event_log[3, DELAY] < 3 else -1  # negative control: a wrong delay
     assert not np.allclose(from_event_log(run, event_log)[-1], x[-1], rtol=0, atol=1e-10)
@@ -236,8 +236,8 @@ def test_lead_over_a_straggler_respects_the_staleness_bound(s, ends, servers):
     slow = 0.05
     run = job(
         f"ssp:{s} / {servers} / identity / layerwise",
-        compute=lambda worker, step: slow if worker == 2 else 1e-3,
-        ends=ends,
+        compute_seconds=lambda worker, step: slow if worker == 2 else 1e-3,
+        rounds_per_worker=ends,
     )
     result = simulate(run, NETWORK)[0]
     event_log, clocks = result.events, run.worker_rounds
@@ -252,7 +252,7 @@ def test_lead_over_a_straggler_respects_the_staleness_bound(s, ends, servers):
 def test_fast_workers_finish_early_under_asp():
     run = job(
         "asp / ps:servers=1 / identity / whole",
-        compute=lambda worker, step: 0.05 if worker == 2 else 1e-3,
+        compute_seconds=lambda worker, step: 0.05 if worker == 2 else 1e-3,
     )
     result = simulate(run, NETWORK)[0]
     assert result.events[-11:, WORKER].tolist() == [2] * 11
@@ -261,7 +261,7 @@ def test_fast_workers_finish_early_under_asp():
 
 
 def test_staleness_violation_is_detected(monkeypatch):
-    run = job("ssp:1 / ps / identity / whole", compute=lambda worker, step: float(worker))
+    run = job("ssp:1 / ps / identity / whole", compute_seconds=lambda worker, step: float(worker))
     simulate(run, NETWORK)
     monkeypatch.setattr(SSP, "required_round", lambda self, clock: -1)
     with pytest.raises(ProtocolError, match=r"staleness \d+ of worker \d+ violates ssp:1"):
@@ -344,7 +344,7 @@ def by_server(event_log):
 @pytest.mark.parametrize("line", AGAIN)
 @pytest.mark.parametrize("ends", [None, (12, 5, 12)])
 def test_replay_reproduces_a_run_on_another_network(line, ends):
-    first = job(line, 3, ends=ends)
+    first = job(line, 3, rounds_per_worker=ends)
     once = simulate(first, NETWORK, shuffle=1)
     replay_order = replay_order_of(once[0].events)
     again = simulate(replace(first, replay_order=replay_order), Network(1e-3, 1e-6), shuffle=9)
@@ -367,10 +367,15 @@ def test_replay_scripts_are_rejected_iff_they_deadlock(data):
     sync = data.draw(st.sampled_from(["asp", "ssp:1", "ssp:2"]))
     servers = data.draw(st.integers(1, 2))
     ends = data.draw(st.sampled_from([(3, 3), (3, 1), (2, 2, 2), (1, 2, 3)]))
-    run = job(f"{sync} / ps:servers={servers} / identity / whole", len(ends), max(ends), ends=ends)
+    run = job(
+        f"{sync} / ps:servers={servers} / identity / whole",
+        len(ends),
+        max(ends),
+        rounds_per_worker=ends,
+    )
     run = replace(run, replay_order=orders(data.draw, ends, servers))
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("mpiddl.architecture.replay.can_be_followed", lambda *_: True)
+        patch.setattr("mpiddl.architecture.replay.is_replayable", lambda *_: True)
         try:
             simulate(run)
             deadlock = False
@@ -403,9 +408,11 @@ def test_traffic_matches_the_cost_model(n, servers, sync):
 def test_round_time_matches_the_cost_model(n, servers):
     network, trace = Network(2.0**-16, 2.0**-30), []
     text = "ps" if servers is None else f"ps:servers={servers}"
-    run = job(f"bsp / {text} / identity / whole", n, clocks=1, compute=2.0**-10)
+    run = job(f"bsp / {text} / identity / whole", n, clocks=1, compute_seconds=2.0**-10)
     simulate(run, network, trace=trace)
-    cost = parameter_server(servers).at(n=n, b=12, w=8, al=network.alpha, be=network.beta)
+    cost = parameter_server(servers).at(
+        n=n, b=12, w=8, latency=network.alpha, byte_time=network.beta
+    )
     assert max(span.end for span in trace) == 2.0**-10 + cost.time
     assert sum(span.kind == "transfer" for span in trace) == cost.messages
 
@@ -444,11 +451,11 @@ def test_invalid_scripts_and_ends_are_rejected():
         (replace(run, replay_order={(0, 0): [0, 1, 0]}), "does not match the round counts"),
         (replace(run, replay_order={(1, 0): [0, 1, 0, 1]}), "bucket 0 on server 0"),
         (replace(run, replay_order={(0, 0): [0, 1, 0.0, 1]}), "must be integers, got 0.0"),
-        (replace(run, ends=(2, 3)), "workers 1 to 2 rounds"),
-        (replace(run, ends=(2,)), "2 workers"),
-        (replace(run, ends=(2, 1.0)), "an integer"),
+        (replace(run, rounds_per_worker=(2, 3)), "workers 1 to 2 rounds"),
+        (replace(run, rounds_per_worker=(2,)), "2 workers"),
+        (replace(run, rounds_per_worker=(2, 1.0)), "an integer"),
         (replace(elsewhere, replay_order={}), "is deterministic"),
-        (replace(elsewhere, ends=(2, 1)), "use ps"),
+        (replace(elsewhere, rounds_per_worker=(2, 1)), "use ps"),
     ]:
         with pytest.raises(ConfigurationError, match=message):
             simulate(wrong)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from mpiddl.architecture.topology import find
+from mpiddl.architecture.topology import find_topology
 from mpiddl.errors import Diverged
 from mpiddl.problems import problems
 from mpiddl.train import Run, simulate
@@ -50,7 +50,11 @@ def test_run_matches_the_recursion(sync, n, architecture, plan):
     problem = problems["nc"](n, seed=5, layers=2, zeta2=0.5)
     variant = Variant.parse(f"{sync} / {architecture} / identity / {plan} / sgd:{GAM}")
     graph = architecture.partition(":")[2]
-    w = find(graph).matrix(n) if graph in ("ring", "exponential") else np.full((n, n), 1 / n)
+    w = (
+        find_topology(graph).matrix(n)
+        if graph in ("ring", "exponential")
+        else np.full((n, n), 1 / n)
+    )
     steps = variant.sync.start(CLOCKS)
     expected = recursion(problem, w, steps, WHEN[sync])
     assert np.allclose(models(variant, problem, CLOCKS), expected, rtol=0, atol=1e-13)
@@ -92,7 +96,7 @@ def test_round_gradient_is_the_mean_over_its_steps(sync):
 @pytest.mark.parametrize("sync", WHEN)
 def test_curves_count_local_steps(sync):
     variant = Variant.parse(f"{sync} / allreduce / identity / whole / sgd:{GAM}")
-    run = Run(variant, problems["nc"](3, seed=1), 9, every=2, compute=1.0)
+    run = Run(variant, problems["nc"](3, seed=1), 9, eval_every=2, compute_seconds=1.0)
     curve = simulate(run)[0].curve
     assert curve["step"].tolist() == [variant.sync.start(int(clock)) for clock in curve["clock"]]
     assert np.allclose(curve["seconds"], curve["step"])
@@ -103,6 +107,6 @@ def test_divergence_reports_the_round_of_the_step(sync):
     problem = Poisoned(problems["iso"](3, seed=0, layers=2), np.nan)  # at step 5
     variant = Variant.parse(f"{sync} / allreduce / identity / layerwise / sgd:{GAM}")
     with pytest.raises(Diverged) as error:
-        simulate(Run(variant, problem, 12, every=1))
+        simulate(Run(variant, problem, 12, eval_every=1))
     clock = next(c for c in range(12) if variant.sync.start(c + 1) > 5)
     assert error.value.result.diverged == (1, clock)

@@ -11,7 +11,7 @@ from mpiddl.comm.simulated import Network
 from mpiddl.errors import ConfigurationError, Deadlock
 from mpiddl.layout import Layout
 from mpiddl.problems import problem, synthetic
-from mpiddl.replica import Credit
+from mpiddl.replica import CreditScheduler
 from mpiddl.schedule import schedules
 from mpiddl.schedule.planned import Planned
 from mpiddl.schedule.whole import Whole
@@ -79,7 +79,7 @@ CREDITED = [
 def orders(line):
     """Run with a small credit under varying delivery orders and compute times."""
     for seed in range(6):
-        run = job(f"{line} / partitioned:16B,credit=32B", 2 + seed % 3, compute=late(seed))
+        run = job(f"{line} / partitioned:16B,credit=32B", 2 + seed % 3, compute_seconds=late(seed))
         yield run, simulate(run, SLOW, shuffle=seed)
 
 
@@ -100,7 +100,7 @@ def test_strict_credit_limit_would_deadlock(line, monkeypatch):
             self.spent += nbytes
             turn.finish()
 
-    monkeypatch.setattr(Credit, "_start_waiting", let)
+    monkeypatch.setattr(CreditScheduler, "_start_waiting", let)
     with pytest.raises(Deadlock, match="credit for bucket"):
         list(orders(line))
 
@@ -128,7 +128,14 @@ def timed(seed, tmp_path, clocks=4):
 
     def seconds(plan, clocks=clocks):
         line = f"bsp / allreduce:recursive_doubling / identity / {plan} / sgd:0.1"
-        run = Run(Variant.parse(line), made, clocks, every=clocks, compute=compute, shares=shares)
+        run = Run(
+            Variant.parse(line),
+            made,
+            clocks,
+            eval_every=clocks,
+            compute_seconds=compute,
+            layer_costs=shares,
+        )
         return simulate(run, Network(alpha, beta))[0].curve["seconds"][-1]
 
     return seconds, made.layout, f"{tmp_path / 'times'},alpha={alpha},beta={beta}"
@@ -188,7 +195,9 @@ def test_next_forward_pass_overlaps_communication():
 
     def seconds(plan):
         line = f"bsp / allreduce:recursive_doubling / identity / {plan} / sgd:0.1"
-        run = Run(Variant.parse(line), made, 4, every=4, compute=3.2e-3)  # a snapshot waits
+        run = Run(
+            Variant.parse(line), made, 4, eval_every=4, compute_seconds=3.2e-3
+        )  # a snapshot waits
         return simulate(run, Network(1e-7, 1e-6))[0].curve["seconds"][-1]
 
     # the last layer is needed after all others; the last of 4 rounds has no successor

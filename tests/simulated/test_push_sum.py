@@ -7,7 +7,7 @@ import pytest
 
 from mpiddl.architecture import push_sum
 from mpiddl.architecture.push_sum import check_push_sum_weights
-from mpiddl.architecture.topology import cycle, find
+from mpiddl.architecture.topology import find_topology, matrix_cycle
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import problems
 from mpiddl.variant import Variant
@@ -63,12 +63,15 @@ def test_push_sum_matches_the_recursion(graph, options, n):
 def test_recursion_matches_on_other_problems(name):
     made = {"het": {"zeta2": 2.0, "sigma2": 1.0}}.get(name, {"sharding": "disjoint", "sort": True})
     problem = problems[name](5, seed=2, **made)
-    expected, _ = pushed(problem, [find("directed_random:0.3").matrix(5)], 25)
+    expected, _ = pushed(problem, [find_topology("directed_random:0.3").matrix(5)], 25)
     assert np.allclose(models(case(), problem, 25), expected, rtol=1e-13, atol=1e-13)
 
 
 def test_difference_compression_matches_the_recursion():
-    problem, p = problems["nc"](5, seed=5, zeta2=0.5), find("directed_random:0.3").matrix(5)
+    problem, p = (
+        problems["nc"](5, seed=5, zeta2=0.5),
+        find_topology("directed_random:0.3").matrix(5),
+    )
     expected, _ = pushed(problem, [p], 30, 0.2, code=lambda v: topk(v, 0.2))
     line = case(more=",gamma=0.2", channel="diff+topk:0.2")
     assert np.allclose(models(line, problem, 30), expected, rtol=0, atol=1e-13)
@@ -89,8 +92,8 @@ def watched(monkeypatch):
     seen = []
 
     class Watched(push_sum._Exchange):
-        def push(self, clock, finite):
-            super().push(clock, finite)
+        def push(self, clock, is_finite):
+            super().push(clock, is_finite)
             row = self.numerator.copy(), float(self.weight[0]), self.bucket.delta.copy()
             seen.append((self.mixer.comm.rank, clock, *row))
 
@@ -118,7 +121,7 @@ def test_mass_is_conserved_with_any_compressor(channel, graph, monkeypatch):
 
 def test_weights_remove_the_bias_of_directed_graphs():
     """Pure averaging: Z converges to the mean at the rate of P's second eigenvalue; X does not."""
-    n, p = 8, find("directed_random:0.2").matrix(8)
+    n, p = 8, find_topology("directed_random:0.2").matrix(8)
     start = np.random.default_rng(0).standard_normal(n)
     x, w = start.copy(), np.ones(n)
     gaps = []
@@ -150,7 +153,7 @@ def test_directed_edges_of_a_file_get_equal_weights(tmp_path):
     path = tmp_path / "oneway.txt"
     path.write_text("0 > 1\n1 > 2\n2 > 0\n0 > 2  # rank 0 sends to both\n", "utf-8")
     expected = [[1 / 3, 0, 1 / 2], [1 / 3, 1 / 2, 0], [1 / 3, 1 / 2, 1 / 2]]
-    assert np.allclose(find(str(path)).matrix(3), expected, rtol=0, atol=1e-15)
+    assert np.allclose(find_topology(str(path)).matrix(3), expected, rtol=0, atol=1e-15)
     problem = problems["nc"](3, seed=5, zeta2=0.5)
     found = models(case(str(path)), problem, 20)
     assert np.allclose(found, pushed(problem, [np.array(expected)], 20)[0], rtol=0, atol=1e-13)
@@ -162,11 +165,12 @@ def test_directed_and_undirected_edges_can_be_mixed(tmp_path):
     path = tmp_path / "mixed.txt"
     path.write_text("0 1\n1 > 2\n2 > 0\n", "utf-8")
     assert np.allclose(
-        find(str(path)).matrix(3), [[1 / 2, 1 / 3, 1 / 2], [1 / 2, 1 / 3, 0], [0, 1 / 3, 1 / 2]]
+        find_topology(str(path)).matrix(3),
+        [[1 / 2, 1 / 3, 1 / 2], [1 / 2, 1 / 3, 0], [0, 1 / 3, 1 / 2]],
     )
     path.write_text("0 > 1\n1 > 2\n0 1\n", "utf-8")
     with pytest.raises(ConfigurationError, match="line 3: the edge 0 1 duplicates line 1"):
-        find(str(path)).matrix(3)
+        find_topology(str(path)).matrix(3)
 
 
 ROWS = np.array([[0.5, 0.5, 0.0], [0.0, 0.5, 0.5], [0.25, 0.25, 0.5]])
@@ -197,7 +201,7 @@ def test_transpose_and_jointly_connected_graphs_are_accepted():
     check_push_sum_weights([one, other], "mine")
     for n in (1, 2, 3, 5, 8, 13):
         for graph in ("directed_random:0", "directed_random:0.3", "one_peer_exponential"):
-            check_push_sum_weights(cycle(find(graph), n), graph)
+            check_push_sum_weights(matrix_cycle(find_topology(graph), n), graph)
 
 
 @pytest.mark.parametrize(

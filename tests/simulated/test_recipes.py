@@ -7,7 +7,7 @@ import pytest
 
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import problem
-from mpiddl.recipes import meaning, recipes
+from mpiddl.recipes import recipe_summary, recipes
 from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
 
@@ -33,7 +33,7 @@ def test_recipe_expands_to_its_variant(name):
 
 @every_recipe
 def test_recipe_has_a_description_and_a_source(name):
-    assert meaning(name).endswith(".")
+    assert recipe_summary(name).endswith(".")
     assert any(year in recipes[name].__doc__ for year in map(str, range(2012, 2024)))
 
 

@@ -16,8 +16,8 @@ import pytest
 from mpiddl.architecture.allreduce import AllReduce, AllReduceExchange
 from mpiddl.arrays import namespace, on_host
 from mpiddl.checkpoint import channels, resize
-from mpiddl.comm.simulated import Network, World
-from mpiddl.compression import Memory
+from mpiddl.comm.simulated import Network, Simulator
+from mpiddl.compression import BaseChannel
 from mpiddl.compression.direct import open_compressor
 from mpiddl.compression.draws import device_draws
 from mpiddl.compression.error_feedback import ErrorFeedbackState
@@ -40,14 +40,14 @@ START = np.linspace(-1, 1, LAYOUT.size)
 @pytest.fixture(autouse=True)
 def in_one_process(monkeypatch):
     """Simulated ranks leave receives posted that MPI would cancel."""
-    monkeypatch.setattr(World, "_require_finished", lambda world: None)
+    monkeypatch.setattr(Simulator, "_require_finished", lambda world: None)
     monkeypatch.setattr("os.fsync", lambda descriptor: None)
 
 
 class Loop:
     """The owner of a checkpoint, with the part of a `Session`'s state that resizing reads."""
 
-    settings = model = resized = dict
+    settings = model = after_resize = dict
 
     def __init__(self, x):
         self.x, self.steps, self.closed = x, 0, False
@@ -93,7 +93,7 @@ def train(variant, workers, plan, folder, gradient, shuffle=None, layout=LAYOUT,
             yield from core.read_servers(replica.x)
         return on_host(replica.x).copy()
 
-    world = World(workers + variant.architecture.servers, Network(1e-4, 1e-9), shuffle=shuffle)
+    world = Simulator(workers + variant.architecture.servers, Network(1e-4, 1e-9), shuffle=shuffle)
     with np.errstate(all="ignore"):
         return np.array(world.run(rank)[:workers])
 
@@ -354,7 +354,7 @@ class OwnState(ErrorFeedbackState):
 
 
 @dataclass(frozen=True)
-class OwnMemory(Memory):
+class OwnMemory(BaseChannel):
     name, has_residual = "own", True
 
     def open(self, like, key, start=None):

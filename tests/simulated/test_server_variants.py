@@ -17,7 +17,7 @@ from mpiddl.architecture.server import Server
 from mpiddl.comm.simulated import Network
 from mpiddl.compression.draws import device_draws
 from mpiddl.errors import ConfigurationError, Diverged
-from mpiddl.event_log import FIELDS, replay_order_of
+from mpiddl.event_log import EVENT_FIELDS, replay_order_of
 from mpiddl.problems import problem
 from mpiddl.problems.placement import OnDevice
 from mpiddl.train import Run, simulate
@@ -29,14 +29,14 @@ from theory.cost import parameter_server
 
 NETWORK = Network(alpha=1e-5, beta=1e-9)
 GAM, D, LAYERS = 0.125, 6, 2
-BUCKET, SERVER, CHOICE, WORKER, CLOCK, DELAY, STALENESS, UP, DOWN = range(len(FIELDS))
+BUCKET, SERVER, CHOICE, WORKER, CLOCK, DELAY, STALENESS, UP, DOWN = range(len(EVENT_FIELDS))
 
 
 def job(line, n, clocks=8, seed=1, rate=GAM, pace="lognormal:1e-3,sigma=1", **options):
     made = problem("nc", n, seed=1, d=D, layers=LAYERS, zeta2=0.5)
-    options.setdefault("compute", stragglers.parse(pace, seed))
+    options.setdefault("compute_seconds", stragglers.parse(pace, seed))
     variant = Variant.parse(line if line.count(" / ") == 4 else f"{line} / sgd:{rate}")
-    return Run(variant, made, clocks, every=1, **options)
+    return Run(variant, made, clocks, eval_every=1, **options)
 
 
 def gradient(run, x, worker, step):
@@ -122,7 +122,7 @@ PUSHED = {
 @pytest.mark.parametrize("ends", [False, True])
 def test_server_matches_the_recursion_from_the_event_log(line, n, ends):
     last = (*[8] * (n - 1), 5) if ends else None
-    run = job(f"{line} / identity / whole", n, ends=last)
+    run = job(f"{line} / identity / whole", n, rounds_per_worker=last)
     result = simulate(run, NETWORK, shuffle=n)[0]
     event_log = result.events
     assert event_log[:, DELAY].any()
@@ -167,7 +167,7 @@ def test_delay_compensation_uses_the_decompressed_model():
 def elastic_rounds(run, n, beta):
     """Return models (n, d) and centres by equations 2 and 3, elastic force after the steps."""
     x, c = np.tile(run.problem.start(), (n, 1)), [run.problem.start()]
-    for clock in range(run.clocks):
+    for clock in range(run.rounds):
         x = np.array([moved(run, x[i], i, clock) for i in range(n)])
         e = beta / n * (x - c[-1])
         x, total = x - e, np.zeros(D)
@@ -219,7 +219,7 @@ def elastic_arrivals(run, event_log, n, beta):
 @pytest.mark.parametrize("ends", [False, True])
 def test_asynchronous_easgd_matches_the_recursion(sync, n, ends):
     last = (*[8] * (n - 1), 5) if ends and n > 1 else None
-    run = job(f"{sync} / easgd:0.7,servers=1 / identity / whole", n, ends=last)
+    run = job(f"{sync} / easgd:0.7,servers=1 / identity / whole", n, rounds_per_worker=last)
     results = simulate(run, NETWORK, shuffle=n)
     x, c = elastic_arrivals(run, results[0].events, n, 0.7)
     assert np.allclose([result.x for result in results[:n]], x, rtol=0, atol=1e-13)
@@ -310,7 +310,7 @@ def test_server_invariants_hold_in_any_delivery_order(line):
     for index in range(ORDERS):
         n, seed = 2 + index % 4, index // 4
         ends = (*[4] * (n - 1), 2) if seed % 3 == 0 else None
-        run = job(line, n, 4, seed, ends=ends)
+        run = job(line, n, 4, seed, rounds_per_worker=ends)
         with note_order(n, seed):
             results = simulate(run, NETWORK, shuffle=seed)
             event_log, curve = results[0].events, results[0].curve
@@ -358,7 +358,7 @@ def test_one_worker_is_bitwise_identical_to_serial_sgd(name, sync, servers):
     line = f"{sync} / {name}{servers}".rstrip(",:")
     run = job(f"{line} / identity / whole", 1)
     x = run.problem.start()
-    for step in range(run.clocks):
+    for step in range(run.rounds):
         x -= GAM * gradient(run, x, 0, step)
     assert np.array_equal(simulate(run, NETWORK)[0].x, x)
 
@@ -370,8 +370,10 @@ def test_dc_asgd_without_correction_is_bitwise_identical_to_ps():
 
 def test_stale_gradients_take_smaller_steps():
     """Only the pushes of a worker that is ten times slower are scaled by a tenth."""
-    run = job("asp / staleness_aware:servers=1 / identity / whole", 2, 40, ends=(40, 4))
-    run = replace(run, compute=stragglers.parse("slow:1e-3,worker=1,factor=10", 0))
+    run = job(
+        "asp / staleness_aware:servers=1 / identity / whole", 2, 40, rounds_per_worker=(40, 4)
+    )
+    run = replace(run, compute_seconds=stragglers.parse("slow:1e-3,worker=1,factor=10", 0))
     event_log = simulate(run, Network(0, 0))[0].events
     tau = {worker: event_log[event_log[:, WORKER] == worker][:, DELAY] for worker in range(2)}
     assert tau[0].max() <= 1
@@ -436,7 +438,7 @@ def test_device_run_is_bitwise_identical_to_host_run(line, dtype):
     host = problem("nc", 3, seed=1, d=D, layers=LAYERS, dtype=dtype, zeta2=0.5)
     variant, pace = Variant.parse(f"{line} / sgd:0.25"), stragglers.parse("lognormal:1e-3", 0)
     on_host, on_device = (
-        simulate(Run(variant, each, 12, every=3, compute=pace), NETWORK)
+        simulate(Run(variant, each, 12, eval_every=3, compute_seconds=pace), NETWORK)
         for each in (host, OnDevice(host, FakeDevice()))
     )
     for here, there in zip(on_host, on_device, strict=True):

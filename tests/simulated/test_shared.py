@@ -29,7 +29,7 @@ def models(architecture, n, parts, d=22, **options):
     variant = Variant.parse(f"{sync} / {architecture} / identity / {schedule} / {optimizer_spec}")
     made = problem("nc", n, seed=1, d=d, layers=3, zeta2=0.5)
     pace = np.random.default_rng(n).exponential(1e-3, n)
-    job = Run(variant, made, CLOCKS, compute=lambda worker, _: float(pace[worker]))
+    job = Run(variant, made, CLOCKS, compute_seconds=lambda worker, _: float(pace[worker]))
     return [result.x for result in simulate(job, NETWORK, **options)]
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from mpiddl.compression import Key
+from mpiddl.compression import MessageKey
 from mpiddl.compression.channels import parse_channel
 from mpiddl.errors import ConfigurationError, Diverged
 from mpiddl.optim import optimizers
@@ -86,7 +86,9 @@ def test_entry_with_zero_gradient_does_not_drift(n, objective, monkeypatch):
 def test_entry_costs_a_bit_each_way(n, d):
     """One push and one reply per worker; the reply also carries a scale."""
     line = VOTE.replace("ps:", "ps:servers=1,") + f"signs:{GAM}"
-    curve = simulate(Run(Variant.parse(line), problem("iso", n, 0, d=d), 10, every=10))[0].curve
+    curve = simulate(Run(Variant.parse(line), problem("iso", n, 0, d=d), 10, eval_every=10))[
+        0
+    ].curve
     bits = -(-d // 8)
     assert curve["bytes"][-1] == 10 * n * (bits + (bits + 8))
 
@@ -96,11 +98,11 @@ def test_entry_costs_a_bit_each_way(n, d):
 @pytest.mark.parametrize("dtype", [np.float32, np.float64])
 def test_one_bit_replies_are_exact_up_to_rounding(rule, dtype):
     rng, x = np.random.default_rng(0), np.ones(64, dtype)
-    line = parse_channel("diff+sign").open(x, Key(0, 0, 0), x)
+    line = parse_channel("diff+sign").open(x, MessageKey(0, 0, 0), x)
     live, furthest = optimizers.parse(rule).open(x, (slice(0, 64),)), 0.0
     for t in range(2000):
         live.apply(x, rng.integers(-1, 2, 64).astype(dtype), t)  # a third of the votes are ties
-        line.send(x)
+        line.encode_message(x)
         furthest = max(furthest, float(abs(line.decompressed() - x).max()))
     assert 0 < furthest < 50 * np.finfo(dtype).eps
 

@@ -12,7 +12,7 @@ from mpiddl.architecture.eager import RoundStarter
 from mpiddl.comm.simulated import Network
 from mpiddl.compression.draws import device_draws
 from mpiddl.errors import ConfigurationError, Deadlock, Diverged
-from mpiddl.event_log import FIELDS, SNAPSHOT_LOG, replay_order_of
+from mpiddl.event_log import EVENT_FIELDS, SNAPSHOT_LOG, replay_order_of
 from mpiddl.problems import problem, problems
 from mpiddl.problems.placement import OnDevice
 from mpiddl.train import Run, simulate
@@ -21,7 +21,7 @@ from tests.fake_device import FakeArray, FakeDevice
 from tests.sampling import sweep
 from tests.simulated.test_variants import Poisoned, bsp, sign, topk
 from theory.cost import ALLGATHER, ALLREDUCE, eager
-from theory.wire import PAYLOAD
+from theory.wire import PAYLOAD_BYTES
 
 GAM, D, LAYERS, W = 0.125, 6, 2, 8
 NETWORK = Network(alpha=1e-5, beta=1e-9)
@@ -46,7 +46,9 @@ def compute_times(seed):
 def job(line, n, clocks=6, seed=0, rate=GAM, **options):
     made = problem("nc", n, seed=1, d=D, layers=LAYERS, zeta2=0.5)
     variant = Variant.parse(f"{line} / sgd:{rate}")
-    return Run(variant, made, clocks, every=2, **{"compute": compute_times(seed), **options})
+    return Run(
+        variant, made, clocks, eval_every=2, **{"compute_seconds": compute_times(seed), **options}
+    )
 
 
 def early(n, clocks):
@@ -104,7 +106,7 @@ def pipelined(run, s, code=lambda v: v, memory=0, refers=0):
     objective, n, period = run.problem, run.problem.workers, run.variant.sync.period
     x, e, h = objective.start(), np.zeros((n, D)), np.zeros((n, D))
     means = []
-    for clock in range(run.clocks):
+    for clock in range(run.rounds):
         for worker in range(n):
             v = local_update(objective, x, worker, clock * period, period)
             for span in spans_of(run):
@@ -115,7 +117,7 @@ def pipelined(run, s, code=lambda v: v, memory=0, refers=0):
         means.append(h.mean(axis=0))
         if clock >= s:
             x = x - means[clock - s]
-    for mean in means[max(0, run.clocks - s) :]:
+    for mean in means[max(0, run.rounds - s) :]:
         x = x - mean
     return x
 
@@ -223,12 +225,12 @@ def test_result_is_independent_of_delivery_order(line):
 
 
 def test_allreduce_overlaps_gradient_computation():
-    cost = ALLREDUCE["ring"].at(n=4, b=8, w=W, al=NETWORK.alpha, be=NETWORK.beta)
+    cost = ALLREDUCE["ring"].at(n=4, b=8, w=W, latency=NETWORK.alpha, byte_time=NETWORK.beta)
     made = problem("nc", 4, seed=1, d=8)
     taken = {}
     for s in (0, 1, 2):
         line = f"ssp:{s} / allreduce:ring / identity / whole / sgd:0.1"
-        run = Run(Variant.parse(line), made, 10, every=10, compute=cost.time * 1.5)
+        run = Run(Variant.parse(line), made, 10, eval_every=10, compute_seconds=cost.time * 1.5)
         taken[s] = simulate(run, NETWORK)[0].curve["seconds"][-1]
     assert taken[0] == pytest.approx(10 * 2.5 * cost.time)
     assert taken[1] == pytest.approx(taken[2]) == pytest.approx((10 * 1.5 + 1) * cost.time)
@@ -241,12 +243,12 @@ def rows(event_log, **fixed):
     """Return the exchange records whose fields equal `fixed`."""
     chosen = event_log[event_log[:, 0] != SNAPSHOT_LOG]
     for field, value in fixed.items():
-        chosen = chosen[chosen[:, FIELDS.index(field)] == value]
+        chosen = chosen[chosen[:, EVENT_FIELDS.index(field)] == value]
     return chosen
 
 
 def column(event_log, field):
-    return event_log[:, FIELDS.index(field)]
+    return event_log[:, EVENT_FIELDS.index(field)]
 
 
 def choices(event_log, run):
@@ -292,7 +294,7 @@ def recursion(run, event_log, code=lambda v: v, memory=0):
                 e[i, spans[bucket]] = memory * (p - compressed)
                 total += compressed
             if run.variant.optimizers.inner is None:
-                rate = outer.at(int(sent[r].sum()) // n) / GAM
+                rate = outer.rate_at(int(sent[r].sum()) // n) / GAM
             x[bucket].append(x[bucket][r] - rate * total / n)
             moved = True
     assert [len(line) for line in x] == [len(sent) for sent, _ in made]
@@ -323,7 +325,9 @@ def known(made, x, counts):
 @pytest.mark.parametrize("ends", [False, True])
 def test_eager_sgd_matches_the_recursion_from_the_event_log(line, code, memory, plan, ends):
     n, clocks = 4, 12
-    run = job(f"{line} / {plan}", n, clocks, 3, ends=early(n, clocks) if ends else None)
+    run = job(
+        f"{line} / {plan}", n, clocks, 3, rounds_per_worker=early(n, clocks) if ends else None
+    )
     results = simulate(run, NETWORK, shuffle=5)
     event_log, x = results[0].events, models(results)
     assert (x == x[0]).all()
@@ -393,10 +397,10 @@ def priced(run, event_log):
     messages = total = 0
     for span, (sent, _) in zip(spans_of(run), choices(event_log, run), strict=True):
         b = span.stop - span.start
-        if compression.linear:
+        if compression.allreducible:
             mean, b, w = ALLREDUCE[run.variant.architecture.collective], b, W
         else:
-            mean, b, w = ALLGATHER["bruck"], int(PAYLOAD["topk"](b, W, compression.ratio)), 1
+            mean, b, w = ALLGATHER["bruck"], int(PAYLOAD_BYTES["topk"](b, W, compression.ratio)), 1
         cost = eager(mean, sum(run.worker_rounds[1:]), len(sent) - 1).at(n=n, b=b, w=w)
         messages, total = messages + cost.messages, total + cost.bytes
     return messages, total
@@ -407,7 +411,7 @@ def priced(run, event_log):
 def test_eager_sgd_invariants_hold_in_any_delivery_order(line):
     attained = 0
     for n, seed in orders():
-        run = job(line, n, 4, seed, ends=early(n, 4) if seed % 2 else None)
+        run = job(line, n, 4, seed, rounds_per_worker=early(n, 4) if seed % 2 else None)
         with note_order(n, seed):
             results = simulate(run, NETWORK, shuffle=seed)
             x, event_log, curve = models(results), results[0].events, results[0].curve
@@ -421,7 +425,7 @@ def test_eager_sgd_invariants_hold_in_any_delivery_order(line):
 def wide(quorum, seed):
     made = problem("nc", 5, seed=1, d=10, layers=5, zeta2=0.5)
     line = f"asp / allreduce:quorum={quorum} / identity / layerwise / sgd:0.1"
-    return Run(Variant.parse(line), made, 4, every=4, compute=compute_times(seed))
+    return Run(Variant.parse(line), made, 4, eval_every=4, compute_seconds=compute_times(seed))
 
 
 @pytest.mark.parametrize("quorum", [3, 4])
@@ -434,10 +438,10 @@ def test_multiple_buckets_do_not_deadlock(quorum):
 
 def test_quorum_that_needs_a_rank_blocked_on_another_bucket_deadlocks(monkeypatch):
     def ignore_blocked(self):
-        news = [p for p, count in zip(self.pushed, self.counts, strict=True) if p > count]
+        news = [p for p, count in zip(self.pushes, self.counts, strict=True) if p > count]
         if not news or len(news) >= self.quorum:
             return bool(news)
-        all_ = zip(self.pushed, self.counts, self.clocks, strict=True)
+        all_ = zip(self.pushes, self.counts, self.clocks, strict=True)
         return len(news) + sum(p <= count and p < end for p, count, end in all_) < self.quorum
 
     monkeypatch.setattr(RoundStarter, "_has_quorum", ignore_blocked)
@@ -455,11 +459,11 @@ def test_checks_detect_a_corrupt_event_record():
             if (field, place) in (("staleness", 1), ("delay", 4)):
                 continue  # the field is unused there
             at = np.flatnonzero((wrong[:, 0] == 0) & (wrong[:, 1] == place))[2]
-            wrong[at, FIELDS.index(field)] += by
+            wrong[at, EVENT_FIELDS.index(field)] += by
             with pytest.raises((AssertionError, IndexError)):
                 check_events(wrong, run)
     curve = simulate(run, NETWORK, shuffle=1)[0].curve
-    assert curve["messages"][-1] != priced(replace(run, clocks=7), event_log)[0]
+    assert curve["messages"][-1] != priced(replace(run, rounds=7), event_log)[0]
 
 
 def test_majority_quorum_waits_and_solo_does_not():
@@ -479,7 +483,7 @@ def test_straggler_does_not_block_other_workers():
             f"{line} / identity / whole",
             8,
             20,
-            compute=lambda worker, step: 10.0 if worker == 3 else 1.0,
+            compute_seconds=lambda worker, step: 10.0 if worker == 3 else 1.0,
         )
         curve = simulate(run, NETWORK)[0].curve
         taken[line] = curve["seconds"][curve["clock"] == 10][0]
@@ -509,7 +513,7 @@ def same(one, other):
 @pytest.mark.parametrize("n", [2, 3, 5])
 @pytest.mark.parametrize("ended", [False, True])
 def test_replay_reproduces_a_run_on_another_network(line, n, ended):
-    run = job(line, n, 9, n, ends=early(n, 9) if ended else None)
+    run = job(line, n, 9, n, rounds_per_worker=early(n, 9) if ended else None)
     once = simulate(run, NETWORK, shuffle=3)
     again = replace(run, replay_order=replay_order_of(once[0].events))
     for network, shuffle, compute in (
@@ -517,7 +521,7 @@ def test_replay_reproduces_a_run_on_another_network(line, n, ended):
         (Network(1e-2, 1e-4), None, compute_times(8)),
         (NETWORK, 9, lambda worker, step: 5.0 * (worker == 0)),
     ):
-        same(once, simulate(replace(again, compute=compute), network, shuffle=shuffle))
+        same(once, simulate(replace(again, compute_seconds=compute), network, shuffle=shuffle))
     if need(run) < n:  # otherwise every round waits for all ranks
         other = simulate(run, Network(0.0, 0.0))
         assert not np.array_equal(models(once), models(other))
@@ -603,7 +607,11 @@ def test_specs_round_trip():
 def test_non_finite_value_stops_all_ranks(line, value):
     objective = Poisoned(problems["iso"](3, seed=0, layers=2), value)
     run = Run(
-        Variant.parse(f"{line} / sgd:{GAM}"), objective, 12, every=1, compute=compute_times(1)
+        Variant.parse(f"{line} / sgd:{GAM}"),
+        objective,
+        12,
+        eval_every=1,
+        compute_seconds=compute_times(1),
     )
     with pytest.raises(Diverged, match="rank . encountered a non-finite value") as error:
         simulate(run, NETWORK, shuffle=1)
@@ -628,7 +636,13 @@ def test_device_run_is_bitwise_identical_to_host_run(line, dtype):
     host = problem("nc", 3, seed=1, layers=2, dtype=dtype, zeta2=0.5)
     here, there = (
         simulate(
-            Run(Variant.parse(f"{line} / sgd:0.25"), each, 8, every=4, compute=compute_times(2)),
+            Run(
+                Variant.parse(f"{line} / sgd:0.25"),
+                each,
+                8,
+                eval_every=4,
+                compute_seconds=compute_times(2),
+            ),
             NETWORK,
         )
         for each in (host, OnDevice(host, FakeDevice()))
@@ -649,7 +663,7 @@ def test_device_run_is_bitwise_identical_to_host_run(line, dtype):
 @pytest.mark.parametrize("shuffle", [None, 1, 2])
 def test_a_pipelined_curve_counts_the_traffic_of_whole_rounds(line, shuffle):
     def curve(sync):
-        job = Run(Variant.parse(f"{sync} / {line}"), problem("nc", 3, layers=2), 8, every=1)
+        job = Run(Variant.parse(f"{sync} / {line}"), problem("nc", 3, layers=2), 8, eval_every=1)
         return simulate(job, Network(1e-3, 1e-9), shuffle=shuffle)[0].curve
 
     pipelined, synchronous = curve("ssp:2"), curve("bsp")

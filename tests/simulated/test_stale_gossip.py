@@ -8,11 +8,11 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from mpiddl.architecture.topology import find
+from mpiddl.architecture.topology import find_topology
 from mpiddl.comm.simulated import Network
 from mpiddl.compression.draws import device_draws
 from mpiddl.errors import ConfigurationError, Diverged
-from mpiddl.event_log import FIELDS, SNAPSHOT_LOG, replay_order_of
+from mpiddl.event_log import EVENT_FIELDS, SNAPSHOT_LOG, replay_order_of
 from mpiddl.problems import problem, problems
 from mpiddl.problems.placement import OnDevice
 from mpiddl.train import Run, simulate
@@ -36,7 +36,9 @@ def compute_times(seed):
 def job(line, n, clocks=6, seed=0, **options):
     made = problem("nc", n, seed=1, d=D, layers=LAYERS, zeta2=0.5)
     variant = Variant.parse(f"{line} / sgd:{GAM}")
-    return Run(variant, made, clocks, every=2, **{"compute": compute_times(seed), **options})
+    return Run(
+        variant, made, clocks, eval_every=2, **{"compute_seconds": compute_times(seed), **options}
+    )
 
 
 def early(n, clocks):
@@ -52,12 +54,12 @@ def rows(event_log, **fixed):
     """Return the exchange records whose fields equal `fixed`."""
     chosen = event_log[event_log[:, 0] != SNAPSHOT_LOG]
     for field, value in fixed.items():
-        chosen = chosen[chosen[:, FIELDS.index(field)] == value]
+        chosen = chosen[chosen[:, EVENT_FIELDS.index(field)] == value]
     return chosen
 
 
 def column(event_log, field):
-    return event_log[:, FIELDS.index(field)]
+    return event_log[:, EVENT_FIELDS.index(field)]
 
 
 @contextmanager
@@ -89,7 +91,7 @@ def local_update(objective, x, worker, clock, period):
 def recursion(run, event_log, code=lambda v: v, refer=False):
     """Return the models (n, d), mixing at every pull the rounds given in the event log."""
     objective, of, n = run.problem, run.variant.architecture, run.ranks
-    w, period = find(of.graph).matrix(n), run.variant.sync.period
+    w, period = find_topology(of.graph).matrix(n), run.variant.sync.period
     spans = [b.span for b in run.variant.schedule.plan(objective.layout, 8).buckets]
     sources, x = neighbours(run), np.tile(objective.start(), (n, 1))
     received = [{-1: row.copy()} for row in x]  # by rank and round
@@ -178,7 +180,7 @@ every_line = pytest.mark.parametrize("line", LINES)
 @pytest.mark.parametrize("n", [1, 2, 3, 5, 8])
 @pytest.mark.parametrize("ends", [False, True])
 def test_stale_gossip_matches_the_recursion(line, code, refer, n, ends):
-    run = job(line, n, 20, seed=n, ends=early(n, 20) if ends else None)
+    run = job(line, n, 20, seed=n, rounds_per_worker=early(n, 20) if ends else None)
     results = simulate(run, NETWORK, shuffle=n)
     check_events(results[0].events, run)
     expected = recursion(run, results[0].events, code, refer)
@@ -191,7 +193,7 @@ def test_comparison_detects_wrong_round_and_order():
     events = results[0].events
     late = np.flatnonzero((column(events, "staleness") > 0) & (column(events, "clock") < 18))
     changed = events.copy()
-    changed[late[0], FIELDS.index("choice")] += 1
+    changed[late[0], EVENT_FIELDS.index("choice")] += 1
     other = replace(run, variant=Variant.parse(str(run.variant).replace("ring", "ring,order=cta")))
     for one, event_log in ((run, changed), (other, events)):
         assert not np.allclose(models(results), recursion(one, event_log), rtol=0, atol=1e-5)
@@ -202,7 +204,7 @@ def test_any_delivery_order_respects_staleness_and_can_be_replayed(line):
     attained, s = 0, Variant.parse(f"{line} / sgd:1").sync.staleness
     for index in range(-(-ORDERS // len(LINES))):
         n, seed = 2 + index % 4, index // 4
-        run = job(line, n, 4, seed, ends=early(n, 4) if index % 3 == 2 else None)
+        run = job(line, n, 4, seed, rounds_per_worker=early(n, 4) if index % 3 == 2 else None)
         with note_order(n, seed):
             results = simulate(run, NETWORK, shuffle=seed)
             event_log, curve = results[0].events, results[0].curve
@@ -211,7 +213,9 @@ def test_any_delivery_order_respects_staleness_and_can_be_replayed(line):
             buckets = len(run.variant.schedule.plan(run.problem.layout, 8).buckets)
             assert curve["messages"][-1] == sum(sent) * buckets
             if index % 10 == 0:
-                again = simulate(replace(run, replay_order=replay_order_of(event_log), compute=0.0))
+                again = simulate(
+                    replace(run, replay_order=replay_order_of(event_log), compute_seconds=0.0)
+                )
                 assert np.array_equal(models(again), models(results))
                 assert np.array_equal(again[0].curve["loss"], curve["loss"])
     assert attained == min(s, 3)  # the last pull waits for all
@@ -222,8 +226,8 @@ def test_checks_detect_a_corrupt_event_record():
     event_log = simulate(run, NETWORK, shuffle=1)[0].events
     assert check_events(event_log, run) > 0
     newer, fresh = event_log.copy(), event_log.copy()
-    newer[0, FIELDS.index("choice")] = 9
-    fresh[:, FIELDS.index("staleness")] = 0
+    newer[0, EVENT_FIELDS.index("choice")] = 9
+    fresh[:, EVENT_FIELDS.index("staleness")] = 0
     for change in (event_log[1:], event_log[::-1], newer, fresh):
         with pytest.raises(AssertionError):
             check_events(change, run)
@@ -252,7 +256,7 @@ def test_zero_staleness_is_bitwise_identical_to_gossip(line, n):
     event_log = simulate(run)[0].events
     own = event_log.copy()
     mixed = own[:, 0] != SNAPSHOT_LOG
-    own[mixed, FIELDS.index("choice")] = own[mixed, FIELDS.index("clock")]
+    own[mixed, EVENT_FIELDS.index("choice")] = own[mixed, EVENT_FIELDS.index("clock")]
     again = simulate(replace(run, replay_order=replay_order_of(own)), NETWORK, shuffle=2)
     assert np.array_equal(models(again), expected)
 
@@ -268,11 +272,11 @@ def test_one_worker_is_serial_sgd(line):
 
 @every_line
 def test_replay_reproduces_a_run_on_another_network(line):
-    run = job(line, 5, 12, ends=early(5, 12))
+    run = job(line, 5, 12, rounds_per_worker=early(5, 12))
     once = simulate(run, NETWORK, shuffle=3)
     replay_order = replay_order_of(once[0].events)
     other = replace(
-        run, replay_order=replay_order, compute=lambda worker, step: 1e-3 * (worker + 1)
+        run, replay_order=replay_order, compute_seconds=lambda worker, step: 1e-3 * (worker + 1)
     )
     again = simulate(other, Network(1e-2, 1e-6), shuffle=8)
     assert np.array_equal(models(once), models(again))
@@ -317,7 +321,7 @@ def test_invalid_replay_order_is_rejected(change, message):
 def test_non_finite_value_stops_all_ranks(channel, where, value):
     objective = Poisoned(problems["iso"](3, seed=0, layers=2), value)
     variant = Variant.parse(f"{where} / {channel} / layerwise / sgd:{GAM}")
-    run = Run(variant, objective, 12, every=1, compute=compute_times(1))
+    run = Run(variant, objective, 12, eval_every=1, compute_seconds=compute_times(1))
     with pytest.raises(Diverged, match="rank 1 .* round 5") as error:
         simulate(run, NETWORK, shuffle=2)
     assert not np.isfinite(error.value.result.x).any()
@@ -340,7 +344,7 @@ def test_device_run_is_bitwise_identical_to_host_run(line, dtype):
     host = problems["nc"](3, seed=1, layers=2, dtype=dtype, zeta2=0.5)
     variant = Variant.parse(f"{line} / sgd:{GAM}")
     here, there = (
-        simulate(Run(variant, each, 8, compute=compute_times(2)), NETWORK, shuffle=2)
+        simulate(Run(variant, each, 8, compute_seconds=compute_times(2)), NETWORK, shuffle=2)
         for each in (host, OnDevice(host, FakeDevice()))
     )
     for one, other in zip(here, there, strict=True):
@@ -351,7 +355,7 @@ def test_device_run_is_bitwise_identical_to_host_run(line, dtype):
 @pytest.mark.parametrize("whom", ["gossip:ring", "pairwise:ring"])
 @pytest.mark.parametrize("n", [1, 4])
 def test_curve_advances_by_round_with_zero_compute_time(whom, n):
-    run = job(f"asp / {whom} / identity / whole", n, 6, compute=0.0)
+    run = job(f"asp / {whom} / identity / whole", n, 6, compute_seconds=0.0)
     results = simulate(run)
     curve = results[0].curve
     assert curve["messages"].tolist() == (2 * n * (n > 1) * curve["clock"]).tolist()
@@ -365,9 +369,9 @@ def test_straggler_blocks_only_workers_at_the_staleness_bound():
     seconds = {}
     for sync in ("bsp", "ssp:3", "asp"):
         slow = job(f"{sync} / gossip:ring / identity / whole", 4, 20)
-        slow = replace(slow, compute=lambda worker, step: 5.0 if worker == 2 else 1.0)
+        slow = replace(slow, compute_seconds=lambda worker, step: 5.0 if worker == 2 else 1.0)
         if sync == "asp":
-            slow = replace(slow, ends=(20, 20, 4, 20))
+            slow = replace(slow, rounds_per_worker=(20, 20, 4, 20))
         seconds[sync] = simulate(slow, NETWORK)[0].curve["seconds"][-1]
     assert 96 <= seconds["bsp"] < 96.1  # rank 0 waits for it through a neighbour
     assert 100 <= seconds["ssp:3"] < 100.1  # the slowest is waited for in the end
@@ -381,8 +385,10 @@ def test_stale_and_synchronous_gossip_share_a_fixed_point():
     ends, found = {"asp": (250, 84, *[250] * 4)}, {}
     for sync in ("bsp", "ssp:2", "asp"):
         variant = Variant.parse(f"{sync} / gossip:ring / identity / whole / sgd:0.1")
-        run = Run(variant, objective, 250, compute=lambda worker, step: 1.0 + 2 * (worker == 1))
-        run = replace(run, ends=ends.get(sync))
+        run = Run(
+            variant, objective, 250, compute_seconds=lambda worker, step: 1.0 + 2 * (worker == 1)
+        )
+        run = replace(run, rounds_per_worker=ends.get(sync))
         found[sync] = models(simulate(run, NETWORK, shuffle=1))
     assert np.abs(found["bsp"] - found["bsp"].mean(axis=0)).max() > 1e-2  # they do differ
     assert np.allclose(found["bsp"].mean(axis=0), objective.optimum, rtol=0, atol=1e-4)

@@ -49,7 +49,7 @@ def test_outer_step_size_follows_the_round(line, optimizer_spec, monkeypatch):
     made = problem("nc", WORKERS, seed=1, d=4, zeta2=0.5)
     variant = Variant.parse(f"{line} / identity / whole / {optimizer_spec}")
     pace = stragglers.parse("slow:1e-3,factor=10", 1)  # the straggler misses rounds
-    simulate(Run(variant, made, CLOCKS, compute=pace), Network(1e-5, 1e-9))
+    simulate(Run(variant, made, CLOCKS, compute_seconds=pace), Network(1e-5, 1e-9))
     assert sorted(taken) == list(LINES[line, optimizer_spec])
     if variant.architecture.has_servers:  # one server: steps count in arrival order
         assert taken == sorted(taken)

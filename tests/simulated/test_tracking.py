@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from mpiddl.architecture import tracking
-from mpiddl.architecture.topology import cycle, find
+from mpiddl.architecture.topology import find_topology, matrix_cycle
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import problems
 from mpiddl.variant import Variant
@@ -64,20 +64,23 @@ def test_tracking_matches_the_recursion(graph, options, n):
 def test_recursion_matches_on_other_problems(name):
     made = {"het": {"zeta2": 2.0, "sigma2": 1.0}}.get(name, {"sharding": "disjoint", "sort": True})
     problem = problems[name](5, seed=2, **made)
-    expected, _ = tracked(problem, [find("ring").matrix(5)], 25)
+    expected, _ = tracked(problem, [find_topology("ring").matrix(5)], 25)
     assert np.allclose(models(case(), problem, 25), expected, rtol=1e-13, atol=1e-13)
 
 
 def test_difference_compression_matches_the_recursion():
     problem = problems["nc"](5, seed=5, zeta2=0.5)
-    matrices = [find("ring").matrix(5)]
+    matrices = [find_topology("ring").matrix(5)]
     expected, _ = tracked(problem, matrices, 30, 0.2, code=lambda v: topk(v, 0.2))
     line = case(more=",gamma=0.2", channel="diff+topk:0.2")
     assert np.allclose(models(line, problem, 30), expected, rtol=0, atol=1e-13)
 
 
 def test_comparison_detects_a_wrong_order_of_matrices():
-    problem, found = problems["nc"](5, seed=5, zeta2=0.5), cycle(find("one_peer_exponential"), 5)
+    problem, found = (
+        problems["nc"](5, seed=5, zeta2=0.5),
+        matrix_cycle(find_topology("one_peer_exponential"), 5),
+    )
     x = models(case("one_peer_exponential"), problem, 30)
     assert np.allclose(x, tracked(problem, found, 30)[0], rtol=0, atol=1e-13)
     assert not np.allclose(x, tracked(problem, found[::-1], 30)[0], rtol=0, atol=1e-5)
@@ -91,8 +94,8 @@ def test_mean_tracker_equals_mean_gradient(channel, graph, monkeypatch):
     seen = []
 
     class Watched(tracking._Exchange):
-        def push(self, clock, finite):
-            super().push(clock, finite)
+        def push(self, clock, is_finite):
+            super().push(clock, is_finite)
             seen.append((clock, self.tracker.copy(), self.bucket.delta.copy()))
 
     monkeypatch.setattr(tracking, "_Exchange", Watched)

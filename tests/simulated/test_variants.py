@@ -16,9 +16,9 @@ from mpiddl.architecture.topology import contraction, topologies
 from mpiddl.comm.simulated import Network
 from mpiddl.errors import Diverged, ProtocolError
 from mpiddl.optim import Optimizers
-from mpiddl.optim.rates import decreasing
+from mpiddl.optim.rates import decreasing_rate
 from mpiddl.optim.sgd import SGD
-from mpiddl.problems import READY, problems
+from mpiddl.problems import GRAD_READY, problems
 from mpiddl.replica import Replica
 from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
@@ -245,7 +245,7 @@ def test_uneven_shards_average_to_the_full_gradient(n):
 def test_decreasing_steps_make_a_running_mean():
     problem = problems["iso"](2, seed=0, radius=3.0)
     base = Variant.parse("bsp / allreduce / identity / whole / sgd:1")
-    rule = SGD(decreasing(mu=1.0, a=1.0))
+    rule = SGD(decreasing_rate(mu=1.0, a=1.0))
     variant = Variant(
         base.sync, base.architecture, base.channel, base.schedule, Optimizers(None, rule)
     )
@@ -276,7 +276,7 @@ def test_non_finite_value_stops_all_ranks(line, value):
     problem = Poisoned(problems["iso"](3, seed=0, layers=2), value)
     variant = Variant.parse(line)
     with pytest.raises(Diverged, match="rank 1 .* round") as error:
-        simulate(Run(variant, problem, 12, every=1))
+        simulate(Run(variant, problem, 12, eval_every=1))
     clock = 5 // variant.sync.period
     assert error.value.result.diverged == (1, clock)
     loss = error.value.result.curve["loss"]
@@ -296,7 +296,7 @@ def test_divergence_propagates_to_all_buckets(line):
 def test_overflow_in_the_last_round_is_reported(line):
     variant = Variant.parse(f"{line} / identity / whole / sgd:1e308")
     with pytest.raises(Diverged, match="round"):
-        simulate(Run(variant, problems["iso"](2, seed=0, L=1e3), clocks=1))
+        simulate(Run(variant, problems["iso"](2, seed=0, L=1e3), rounds=1))
 
 
 @pytest.mark.parametrize("schedule", ["whole", "layerwise"])
@@ -304,7 +304,7 @@ def test_overflow_in_the_last_round_is_reported(line):
 def test_gradient_that_omits_a_layer_is_an_error(line, schedule):
     problem = problems["iso"](2, seed=0, layers=2)
     gradient = problem.gradient
-    problem.gradient = lambda *args: (each for each in gradient(*args) if each != (READY, 1))
+    problem.gradient = lambda *args: (each for each in gradient(*args) if each != (GRAD_READY, 1))
     variant = Variant.parse(f"{line} / identity / {schedule} / sgd:0.25")
     with pytest.raises(ProtocolError, match="READY for all of layers"):
         simulate(Run(variant, problem, 3))
@@ -345,7 +345,10 @@ def test_gossip_contracts_at_the_rate_of_the_mixing_matrix(graph, n):
 )
 def test_aliasing_model_and_anchor_preserves_the_result(line, monkeypatch):
     job = Run(
-        Variant.parse(line), problems["het"](3, seed=0), 9, compute=lambda i, t: 1e-4 * (i + 1)
+        Variant.parse(line),
+        problems["het"](3, seed=0),
+        9,
+        compute_seconds=lambda i, t: 1e-4 * (i + 1),
     )
     assert job.variant.optimizers.inner is None
     shared, made = simulate(job, NETWORK), []

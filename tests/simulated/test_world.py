@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from mpiddl.comm.simulated import Network, World
+from mpiddl.comm.simulated import Network, Simulator
 from mpiddl.errors import BufferMismatch, ConfigurationError, Deadlock, ProtocolError
 
 UNIT = Network(alpha=1.0, beta=0.25, gamma=0.125)  # a float32 entry: 1 s to send, 1/2 s to add
@@ -21,7 +21,7 @@ def entries(count: int, value: float = 0.0) -> np.ndarray:
 
 def run(programs, network=UNIT):
     """Run one generator function (comm, engine) per rank; return the results and the world."""
-    world = World(len(programs), network)
+    world = Simulator(len(programs), network)
     return world.run(lambda comm, engine: programs[comm.rank](comm, engine)), world
 
 
@@ -128,7 +128,7 @@ def test_zero_duration_request_completes_immediately():
 
 
 def test_time_and_traffic_accumulate_across_runs():
-    world = World(2, UNIT)
+    world = Simulator(2, UNIT)
     for turn in (1, 2):
         world.run(lambda comm, _: (receiver(0, 3) if comm.rank else sender(1, 3))(comm, None))
         assert world.now == 4.0 * turn
@@ -215,7 +215,7 @@ def test_read_only_array_may_be_sent():
     ids=["strided", "reversed", "matrix", "column", "fortran", "scalar"],
 )
 def test_buffers_must_be_flat(buf):
-    comm = World(2).communicators[0]
+    comm = Simulator(2).communicators[0]
     for post in (comm.isend, comm.irecv):
         with pytest.raises(BufferMismatch, match="one-dimensional"):
             post(buf, 1)
@@ -225,7 +225,7 @@ def test_buffers_must_be_flat(buf):
 
 
 def test_read_only_receive_buffer_is_rejected():
-    comm = World(2).communicators[0]
+    comm = Simulator(2).communicators[0]
     buf = entries(2)
     buf.flags.writeable = False
     with pytest.raises(BufferMismatch, match="read-only"):
@@ -251,7 +251,7 @@ def test_messages_are_typed():
 
 @pytest.mark.parametrize(("peer", "tag"), [(0, 0), (2, 0), (-1, 0), (1, -1)])
 def test_invalid_peer_or_tag_is_rejected(peer, tag):
-    comm = World(2).communicators[0]
+    comm = Simulator(2).communicators[0]
     for post in (comm.isend, comm.irecv):
         with pytest.raises(ProtocolError, match="cannot exchange"):
             post(entries(1), peer, tag)
@@ -260,17 +260,17 @@ def test_invalid_peer_or_tag_is_rejected(peer, tag):
 @pytest.mark.parametrize("seconds", [-1.0, float("nan"), float("inf")])
 def test_negative_or_non_finite_duration_is_rejected(seconds):
     with pytest.raises(ProtocolError, match="finite"):
-        World(1).communicators[0].emulate_compute(seconds)
+        Simulator(1).communicators[0].emulate_compute(seconds)
 
 
 def test_invalid_worlds_are_rejected():
     with pytest.raises(ConfigurationError, match="rank"):
-        World(0)
+        Simulator(0)
     for costs in [(-1.0, 0.0), (0.0, -1.0), (0.0, 0.0, -1.0), (float("nan"), 0.0)]:
         with pytest.raises(ConfigurationError, match="network"):
             Network(*costs)
     with pytest.raises(ConfigurationError, match="only under MPI"):
-        World(1).communicators[0].iallreduce(entries(1))
+        Simulator(1).communicators[0].iallreduce(entries(1))
 
 
 # ------------------------------------------------------------------------------------ traffic

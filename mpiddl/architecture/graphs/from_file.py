@@ -100,7 +100,7 @@ def _without_header(graph: GraphFile, n: int) -> GraphFile:
 
 def _edge(graph: GraphFile, row: int) -> str:
     i, j = graph.values[row, :2]
-    return f"the edge {i:g} {'> ' if row in graph.directed else ''}{j:g}"
+    return f"the edge {i:g} {'> ' if row in graph.directed_rows else ''}{j:g}"
 
 
 def _edge_rows(graph: GraphFile, n: int) -> dict[tuple[int, int], int]:
@@ -115,10 +115,10 @@ def _edge_rows(graph: GraphFile, n: int) -> dict[tuple[int, int], int]:
     if first:
         notify(graph.path, f"the nodes 1 .. {n} are read as ranks 0 .. {n - 1}")
     pairs = [(i, j) for i, j in (endpoints - first).astype(int).tolist()]
-    both_ways = not graph.directed and {(j, i) for i, j in pairs} == {*pairs}
+    both_ways = not graph.directed_rows and {(j, i) for i, j in pairs} == {*pairs}
     rows: dict[tuple[int, int], int] = {}
     for row, (i, j) in enumerate(pairs):
-        for pair in {(i, j)} if both_ways or row in graph.directed else {(i, j), (j, i)}:
+        for pair in {(i, j)} if both_ways or row in graph.directed_rows else {(i, j), (j, i)}:
             if rows.setdefault(pair, row) != row:
                 other = f"line {graph.lines[rows[pair]]}" if graph.lines else "an earlier one"
                 remedy = "Remove one, or write directed edges as i > j"
@@ -147,8 +147,8 @@ def _from_edges(graph: GraphFile, n: int) -> Matrix:
             remedy = "Remove it; self-weights are added automatically"
             raise graph.error(row, f"{_edge(graph, row)} is a self-loop", remedy)
         np.fill_diagonal(w, 0)
-        return column_stochastic(w > 0) if graph.directed else metropolis(w > 0)
-    if not graph.directed:
+        return column_stochastic(w > 0) if graph.directed_rows else metropolis(w > 0)
+    if not graph.directed_rows:
         for i, j in np.argwhere(np.abs(w - w.T) > TOLERANCE).tolist():
             cause = f"{_edge(graph, rows[i, j])} has another weight in the opposite direction"
             raise graph.error(rows[i, j], cause, "Write directed edges as i > j WEIGHT")

@@ -33,14 +33,14 @@ import numpy as np
 
 from mpiddl.architecture.topology import Matrix, metropolis, topologies
 from mpiddl.architecture.weights import column_stochastic, components
-from mpiddl.arrays import Array, Purpose, stream
+from mpiddl.arrays import Array, Purpose, random_stream
 from mpiddl.errors import ConfigurationError
-from mpiddl.registry import Described, is_number
+from mpiddl.registry import ComponentSpec, is_number
 
 
 @topologies.register("directed_random")
 @dataclass(frozen=True)
-class DirectedRandom(Described):
+class DirectedRandom(ComponentSpec):
     """A directed ring plus each other edge with probability `chance`; for `push_sum` only."""
 
     chance: float
@@ -56,7 +56,7 @@ class DirectedRandom(Described):
 
     def matrix(self, n: int) -> Matrix:
         """Return the column-stochastic matrix (n, n)."""
-        rng = stream(self.seed, Purpose.GRAPH, n)
+        rng = random_stream(self.seed, Purpose.GRAPH, n)
         adjacent = rng.random((n, n)) < self.chance
         adjacent[(np.arange(n) + 1) % n, np.arange(n)] = True
         np.fill_diagonal(adjacent, False)
@@ -68,7 +68,7 @@ MAX_DRAWS = 50
 
 @topologies.register("erdos_renyi")
 @dataclass(frozen=True)
-class ErdosRenyi(Described):
+class ErdosRenyi(ComponentSpec):
     """Erdos-Renyi graph with edge probability `chance` and Metropolis weights."""
 
     chance: float
@@ -85,7 +85,7 @@ class ErdosRenyi(Described):
     def matrix(self, n: int) -> Matrix:
         """Return W (n, n) of the first connected sample."""
         for attempt in range(MAX_DRAWS):
-            rng = stream(self.seed, Purpose.GRAPH, n, attempt)
+            rng = random_stream(self.seed, Purpose.GRAPH, n, attempt)
             upper = np.triu(rng.random((n, n)) < self.chance, 1)
             adjacent = upper | upper.T
             if len(components(adjacent)) == 1:
@@ -98,7 +98,7 @@ class ErdosRenyi(Described):
 
 @topologies.register("random_regular")
 @dataclass(frozen=True)
-class RandomRegular(Described):
+class RandomRegular(ComponentSpec):
     """Random graph with `degree` neighbours per rank and weights 1/(degree + 1)."""
 
     degree: int
@@ -131,7 +131,7 @@ class RandomRegular(Described):
 def _connected_regular(n: int, degree: int, seed: int) -> Array:
     sampled_degree = min(degree, n - 1 - degree)
     for attempt in count():
-        rng = stream(seed, Purpose.GRAPH, n, degree, attempt)
+        rng = random_stream(seed, Purpose.GRAPH, n, degree, attempt)
         adjacent = _sample_regular(rng, n, sampled_degree)
         if adjacent is None:
             continue

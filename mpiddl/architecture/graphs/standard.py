@@ -16,13 +16,13 @@ import numpy as np
 
 from mpiddl.architecture.topology import Matrix, equal_weights, metropolis, topologies
 from mpiddl.errors import ConfigurationError
-from mpiddl.registry import Described
+from mpiddl.registry import ComponentSpec
 from mpiddl.validation import check_integer
 
 
 @topologies.register("ring")
 @dataclass(frozen=True)
-class Ring(Described):
+class Ring(ComponentSpec):
     """Ring: rank i has neighbours i - 1 and i + 1.
 
     Weights are 1/3 (1/2 on two ranks); 1 - lam is about 4 pi^2 / (3 n^2).
@@ -40,7 +40,7 @@ class Ring(Described):
 
 @topologies.register("complete")
 @dataclass(frozen=True)
-class Complete(Described):
+class Complete(ComponentSpec):
     """Complete graph with weights 1/n: one gossip step gives the exact average, lam = 0."""
 
     def matrix(self, n: int) -> Matrix:
@@ -54,7 +54,7 @@ class Complete(Described):
 
 @topologies.register("exponential")
 @dataclass(frozen=True)
-class Exponential(Described):
+class Exponential(ComponentSpec):
     """Static exponential graph: rank i receives from i - 1, i - 2, i - 4, and so on.
 
     There are m = ceil(log2 n) in-neighbours with weights 1/(m + 1); lam = (m - 1) / (m + 1), or
@@ -69,7 +69,7 @@ class Exponential(Described):
 
 @topologies.register("hypercube")
 @dataclass(frozen=True)
-class Hypercube(Described):
+class Hypercube(ComponentSpec):
     """Hypercube: ranks that differ in one bit are neighbours.
 
     There are m = log2 n neighbours with weights 1/(m + 1); lam = (m - 1) / (m + 1).
@@ -93,7 +93,7 @@ class Hypercube(Described):
 
 @topologies.register("one_peer_exponential")
 @dataclass(frozen=True)
-class OnePeerExponential(Described):
+class OnePeerExponential(ComponentSpec):
     """One-peer exponential graph: in round t, rank i receives from i - 2^(t mod m).
 
     Weights are 1/2, and each rank sends one message per round. A single round's graph may be
@@ -113,7 +113,7 @@ class OnePeerExponential(Described):
 
 @topologies.register("path")
 @dataclass(frozen=True)
-class Path(Described):
+class Path(ComponentSpec):
     """Path: rank i has neighbours i - 1 and i + 1 where they exist.
 
     For n >= 3, edges have Metropolis weight 1/3, the end ranks have self-weight 2/3, and
@@ -128,7 +128,7 @@ class Path(Described):
 
 @topologies.register("star")
 @dataclass(frozen=True)
-class Star(Described):
+class Star(ComponentSpec):
     """Star centred on rank 0, with Metropolis edge weights 1/n; lam = 1 - 1/n for n >= 3."""
 
     def matrix(self, n: int) -> Matrix:
@@ -144,7 +144,7 @@ class Star(Described):
 
 @topologies.register("torus")
 @dataclass(frozen=True)
-class Torus(Described):
+class Torus(ComponentSpec):
     """Periodic a x b grid with weights 1/5; rank i b + j is at position (i, j).
 
     a is the largest divisor of n up to sqrt(n). A side of length 2 contributes one neighbour
@@ -163,7 +163,7 @@ class Torus(Described):
 
 @topologies.register("two_level")
 @dataclass(frozen=True)
-class TwoLevel(Described):
+class TwoLevel(ComponentSpec):
     """Complete graphs within nodes and rings between them, with Metropolis weights.
 
     A node is G = `group` consecutive ranks, as MPI places them on hosts. Each rank is linked to the

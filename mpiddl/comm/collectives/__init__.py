@@ -49,7 +49,7 @@ from mpiddl.comm.engine import Task
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import Registry
 
-__all__ = ["Allgather", "Allreduce", "allgathers", "allreduces", "collective", "prepare"]
+__all__ = ["Allgather", "Allreduce", "allgathers", "allreduces", "parse_allreduce", "prepare"]
 
 
 class Allreduce(Protocol):
@@ -66,14 +66,14 @@ class Allgather(Protocol):
     """An all-gather of variable-size payloads."""
 
     def __call__(
-        self, comm: Communicator, mine: Array, out: Array, tag: int = 0
+        self, comm: Communicator, payload: Array, /, out: Array, tag: int = 0
     ) -> Task[list[int]]:
         """Fill `out` with all ranks' payloads, sending only the used bytes; collective.
 
-        `mine` (used,) is this rank's payload; `used` may differ between ranks and may be 0. Row i
-        of `out` (n, capacity) receives the payload of rank i; the rest of the row is unchanged. All
-        ranks must use the same capacity. The result holds the bytes in use per row. Raises
-        BufferMismatch if `out` does not have n rows, or a payload exceeds the capacity.
+        The size of `payload` (used,) may differ between ranks, and may be 0. Row i of `out`
+        (n, capacity) receives the payload of rank i; the rest of the row is unchanged. All ranks
+        must use the same capacity. The result holds the bytes in use per row. Raises BufferMismatch
+        if `out` does not have n rows, or a payload exceeds the capacity.
         """
 
 
@@ -81,7 +81,7 @@ allreduces: Registry[Allreduce] = Registry("mpiddl.comm.collectives", "all-reduc
 allgathers: Registry[Allgather] = Registry("mpiddl.comm.collectives", "all-gather")
 
 
-def collective(text: str, size: int | None = None) -> Allreduce:
+def parse_allreduce(text: str, size: int | None = None) -> Allreduce:
     """Return the all-reduce NAME, or NAME:G for groups of G ranks.
 
     `text` is as in a variant, e.g. ``hierarchical:4``. Raises ConfigurationError if the name is

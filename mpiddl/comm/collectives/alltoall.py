@@ -18,24 +18,23 @@ from mpiddl.comm.engine import Task
 
 
 def alltoall(
-    comm: Communicator, mine: Array, sizes: Sequence[int], out: Array, tag: int = 0
+    comm: Communicator, payloads: Array, /, sizes: Sequence[int], out: Array, tag: int = 0
 ) -> Task[list[int]]:
     """Fill `out` with the payloads addressed to this rank; collective.
 
-    `mine` (at least the sum of sizes,) holds the concatenated payloads for ranks 0 to n - 1.
-    `sizes` holds the size of each payload in bytes; this rank's own is copied locally. Row i of
-    `out` (n, capacity) receives the payload of rank i; the rest of the row is unchanged. The result
-    holds the bytes in use per row.
+    `payloads` (at least the sum of `sizes`, in bytes) are concatenated for ranks 0 to n - 1; this
+    rank's own is copied locally. Row i of `out` (n, capacity) receives the payload of rank i; the
+    rest of the row is unchanged. The result holds the bytes in use per row.
     """
     n, rank, ends = comm.size, comm.rank, [0, *accumulate(sizes)]
-    parts = [mine[start:end] for start, end in zip(ends, ends[1:], strict=False)]
+    parts = [payloads[start:end] for start, end in zip(ends, ends[1:], strict=False)]
     require_rows(n, max(parts, key=len), out)
-    used = [sizes[rank]] * n
+    recv_sizes = [sizes[rank]] * n
     out[rank, : sizes[rank]] = parts[rank]
     for step in range(1, n):
         source, dest = (rank - step) % n, (rank + step) % n
         send = comm.isend(parts[dest], dest, tag)
         receive = comm.irecv(out[source], source, tag)
         yield [send, receive]
-        used[source] = receive.nbytes
-    return used
+        recv_sizes[source] = receive.nbytes
+    return recv_sizes

@@ -22,8 +22,8 @@ import numpy as np
 
 from mpiddl.arrays import Array
 from mpiddl.comm import Communicator, Request
-from mpiddl.comm.buffers import require_target
-from mpiddl.comm.collectives import allreduces, collective, halving_doubling
+from mpiddl.comm.buffers import require_writable
+from mpiddl.comm.collectives import allreduces, halving_doubling, parse_allreduce
 from mpiddl.comm.collectives.blocks import blocks
 from mpiddl.comm.collectives.subgroup import subgroup
 from mpiddl.comm.engine import Engine, Task
@@ -41,13 +41,13 @@ def allreduce(
     The first call on a communicator blocks until all ranks make it, unless `prepare` came first.
     """
     out = x if out is None else out
-    require_target(out)
+    require_writable(out)
     mpi: Any = comm
     node = mpi.node() if comm.size > 1 and hasattr(comm, "node") else None
     divisor, on_device = comm.size if mean else 1, not isinstance(x, np.ndarray)
     nodes = len(node.groups) if node else 1
     if node and node.has_buffer and nodes == 1 and not on_device:
-        yield mpi.on_node(x, tag, partial(node.slots.allreduce, x, out, divisor))
+        yield mpi.start_on_node(x, tag, partial(node.slots.allreduce, x, out, divisor))
         transfers = halving_doubling.transfers(comm.rank, comm.size, x.size, x.itemsize)
         comm.traffic.count_shared(transfers)
     elif node and on_device and mpi.staging == "staged":
@@ -93,7 +93,7 @@ class PersistentMean:
         x[...] = v
         if self._request is None:
             steps = partial(comm.node().slots.allreduce, x, x, comm.size)
-            self._request = comm.on_node(x, 0, steps)
+            self._request = comm.start_on_node(x, 0, steps)
         else:
             self._request.restart()
         request: Request = self._request
@@ -116,10 +116,11 @@ def _across_nodes(
             continue
         shards = blocks(out, node.num_shards)
         own = shards[node.index] if node.index < len(shards) else None
-        yield comm.on_node(x, tag, partial(node.slots.reduce_scatter, blocks(x, len(shards)), own))
+        reduce_scatter = partial(node.slots.reduce_scatter, blocks(x, len(shards)), own)
+        yield comm.start_on_node(x, tag, reduce_scatter)
         if own is not None:
             yield from between_nodes(comm, node, own, tag, divisor)
-        yield comm.on_node(x, tag, partial(node.slots.allgather, shards))
+        yield comm.start_on_node(x, tag, partial(node.slots.allgather, shards))
         count_shards(comm, node, shards)
 
 
@@ -132,8 +133,8 @@ def _concurrently(tasks: Iterable[Task[None]]) -> Task[None]:
     def runnable() -> bool:
         return bool(engine.ready)
 
-    while engine.alive:
-        runnable.__qualname__ = f"({'; '.join(map(str, engine.alive))})"  # shown in stall reports
+    while engine.unfinished:
+        runnable.__qualname__ = f"({'; '.join(map(str, engine.unfinished))})"  # for stall reports
         yield runnable
         engine.step()
 
@@ -160,6 +161,6 @@ def _by_messages(
     if out is not x:
         out[...] = x
     ring = nodes > 1 and comm.size.bit_count() > 1 and x.nbytes >= RING_MIN_BYTES * comm.size
-    yield from collective("ring" if ring else "halving_doubling")(comm, out, tag)
+    yield from parse_allreduce("ring" if ring else "halving_doubling")(comm, out, tag)
     if divisor != 1:
         out /= divisor

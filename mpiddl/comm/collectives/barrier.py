@@ -14,9 +14,9 @@ from mpiddl.comm.engine import Task
 
 def barrier(comm: Communicator, tag: int = 0) -> Task[None]:
     """Wait until every rank has entered the barrier."""
-    nothing = np.empty(0, np.uint8)
+    empty = np.empty(0, np.uint8)
     distance = 1
     while distance < comm.size:
         source, dest = (comm.rank - distance) % comm.size, (comm.rank + distance) % comm.size
-        yield [comm.irecv(nothing, source, tag), comm.isend(nothing, dest, tag)]
+        yield [comm.irecv(empty, source, tag), comm.isend(empty, dest, tag)]
         distance *= 2

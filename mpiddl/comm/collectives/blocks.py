@@ -45,40 +45,40 @@ def require_groups(size: int, group: int) -> None:
         )
 
 
-def require_rows(size: int, mine: Array, out: Array) -> None:
-    """Raise BufferMismatch unless `out` (n, capacity) takes `size` payloads like `mine` (used,)."""
-    if out.ndim != 2 or out.shape[0] != size or mine.size > out.shape[1]:
+def require_rows(size: int, payload: Array, out: Array) -> None:
+    """Raise BufferMismatch unless `out` (n, capacity) has `size` rows that fit `payload`."""
+    if out.ndim != 2 or out.shape[0] != size or payload.size > out.shape[1]:
         raise BufferMismatch(
-            f"{size} rows of at least {mine.size} bytes are needed, got shape {tuple(out.shape)}"
+            f"{size} rows of at least {payload.size} bytes are needed, got shape {tuple(out.shape)}"
         )
 
 
-def levels(size: int) -> int:
+def floor_log2(size: int) -> int:
     """Return k = floor(log2 size)."""
     return size.bit_length() - 1
 
 
 def rank_of(member: int, size: int) -> int:
     """Return the rank of one of the 2^k members."""
-    extra = size - (1 << levels(size))
+    extra = size - (1 << floor_log2(size))
     return 2 * member if member < extra else member + extra
 
 
 def send_and_add(
-    comm: Communicator, sent: Array | None, kept: Array | None, peer: int, tag: int
+    comm: Communicator, outgoing: Array | None, target: Array | None, peer: int, tag: int
 ) -> Task[None]:
-    """Send `sent` to `peer` and add the array that it sends to `kept`; either may be None.
+    """Send `outgoing` to `peer` and add the array that it sends to `target`; either may be None.
 
     Within a node, a long array travels in segments through two small scratch buffers, and still
     counts as one message. Between nodes, the segments' handshakes would leave the link idle.
     """
     split = peer in getattr(comm, "local_ranks", ())
-    sends = [comm.isend(part, peer, tag) for part in _segments(sent, split)]
-    parts = _segments(kept, split)
+    sends = [comm.isend(part, peer, tag) for part in _segments(outgoing, split)]
+    parts = _segments(target, split)
     if len(parts) == 1:
-        buffer = namespace(kept).empty(parts[0].size, parts[0].dtype)
+        buffer = namespace(target).empty(parts[0].size, parts[0].dtype)
         yield [*sends, comm.irecv(buffer, peer, tag)]
-        yield comm.add(kept, buffer)
+        yield comm.add(target, buffer)
     else:
         scratch = [namespace(part).empty(part.size, part.dtype) for part in parts[:2]]
         receives = [comm.irecv(buffer, peer, tag) for buffer in scratch]
@@ -89,7 +89,7 @@ def send_and_add(
                 receives.append(comm.irecv(scratch[index % 2], peer, tag))
         yield sends
     if len(sends) > 1 or len(parts) > 1:
-        cast(Any, comm).uncount(peer, len(sends[1:]), len(parts[1:]))
+        cast(Any, comm).uncount_segments(peer, len(sends[1:]), len(parts[1:]))
 
 
 def _segments(x: Array | None, split: bool) -> list[Array]:
@@ -106,7 +106,7 @@ def fold_in(comm: Communicator, x: Array, scratch: Array | None, tag: int) -> Ta
 
     The result is this rank's index among the 2^k members, or None if it is inactive.
     """
-    extra = comm.size - (1 << levels(comm.size))
+    extra = comm.size - (1 << floor_log2(comm.size))
     if comm.rank >= 2 * extra:
         return comm.rank - extra
     if comm.rank % 2:
@@ -118,7 +118,7 @@ def fold_in(comm: Communicator, x: Array, scratch: Array | None, tag: int) -> Ta
 
 def fold_out(comm: Communicator, x: Array, tag: int) -> Task[None]:
     """Send the sum x (b,) to the inactive ranks."""
-    if comm.rank < 2 * (comm.size - (1 << levels(comm.size))):
+    if comm.rank < 2 * (comm.size - (1 << floor_log2(comm.size))):
         if comm.rank % 2:
             yield comm.irecv(x, comm.rank - 1, tag)
         else:

@@ -9,13 +9,13 @@ Source  Thakur, Rabenseifner & Gropp, "Optimization of collective communication 
 
 from mpiddl.arrays import Array
 from mpiddl.comm import Communicator
-from mpiddl.comm.buffers import require_target
+from mpiddl.comm.buffers import require_writable
 from mpiddl.comm.engine import Task
 
 
 def broadcast(comm: Communicator, x: Array, root: int = 0, tag: int = 0) -> Task[Array]:
     """Broadcast x (used,) from `root` into buffers at least that long; return the used part."""
-    require_target(x)
+    require_writable(x)
     relative_rank, distance = (comm.rank - root) % comm.size, 1
     while distance < comm.size and not relative_rank & distance:
         distance *= 2

@@ -21,21 +21,21 @@ from mpiddl.comm.collectives.blocks import require_rows
 from mpiddl.comm.engine import Task
 from mpiddl.errors import BufferMismatch
 
-HEADER = 4  # bytes of the little-endian length prefix
+HEADER_BYTES = 4  # of the little-endian length prefix
 
 
 @allgathers.register("bruck")
-def allgather(comm: Communicator, mine: Array, out: Array, tag: int = 0) -> Task[list[int]]:
-    """Gather each rank's payload `mine` (used,) into `out` (n, capacity) on all ranks."""
+def allgather(comm: Communicator, payload: Array, /, out: Array, tag: int = 0) -> Task[list[int]]:
+    """Gather each rank's `payload` (used,) into `out` (n, capacity) on all ranks."""
     n, rank, xp = comm.size, comm.rank, namespace(out)
-    require_rows(n, mine, out)
-    if mine.size >> 8 * HEADER:
-        raise BufferMismatch(f"a payload of {mine.size} bytes is too large: use gather=ring")
-    max_record = HEADER + out.shape[1]
+    require_rows(n, payload, out)
+    if payload.size >> 8 * HEADER_BYTES:
+        raise BufferMismatch(f"a payload of {payload.size} bytes is too large: use gather=ring")
+    max_record = HEADER_BYTES + out.shape[1]
     records = xp.empty(n * max_record, xp.uint8)
-    records[:HEADER] = xp.array(list(mine.size.to_bytes(HEADER, "little")), xp.uint8)
-    records[HEADER : HEADER + mine.size] = mine
-    ends = [0, HEADER + mine.size]  # record k, of rank + k, lies between ends[k] and ends[k + 1]
+    records[:HEADER_BYTES] = xp.array(list(payload.size.to_bytes(HEADER_BYTES, "little")), xp.uint8)
+    records[HEADER_BYTES : HEADER_BYTES + payload.size] = payload
+    ends = [0, HEADER_BYTES + payload.size]  # the record of rank + k spans ends[k] to ends[k + 1]
     distance = 1
     while distance < n:
         count = min(distance, n - distance)
@@ -43,16 +43,16 @@ def allgather(comm: Communicator, mine: Array, out: Array, tag: int = 0) -> Task
         send = comm.isend(records[: ends[count]], (rank - distance) % n, tag)
         yield [send, comm.irecv(buffer, (rank + distance) % n, tag)]
         for _ in range(count):
-            ends.append(ends[-1] + HEADER + _size(records, ends[-1]))
+            ends.append(ends[-1] + HEADER_BYTES + _size(records, ends[-1]))
         distance *= 2
-    used = [0] * n
+    sizes = [0] * n
     for k in range(n):
-        row, start = (rank + k) % n, ends[k] + HEADER
-        used[row] = ends[k + 1] - start
-        out[row, : used[row]] = records[start : ends[k + 1]]
-    return used
+        row, start = (rank + k) % n, ends[k] + HEADER_BYTES
+        sizes[row] = ends[k + 1] - start
+        out[row, : sizes[row]] = records[start : ends[k + 1]]
+    return sizes
 
 
 def _size(records: Array, at: int) -> int:
     """Return the payload size in bytes of the record at offset `at`."""
-    return int.from_bytes(on_host(records[at : at + HEADER]).tobytes(), "little")
+    return int.from_bytes(on_host(records[at : at + HEADER_BYTES]).tobytes(), "little")

@@ -20,46 +20,46 @@ from itertools import groupby
 
 from mpiddl.arrays import Array, namespace
 from mpiddl.comm import Communicator
-from mpiddl.comm.buffers import require_target
+from mpiddl.comm.buffers import require_writable
 from mpiddl.comm.collectives import allreduces
 from mpiddl.comm.collectives.blocks import block
 from mpiddl.comm.collectives.trees import Edge, edges
 from mpiddl.comm.engine import Task
 
-PIECE = 1 << 18  # maximum chunk size in bytes; its transfer time is a few latencies
+PIECE_BYTES = 1 << 18  # maximum chunk size; its transfer time is a few latencies
 
 
 @allreduces.register("double_tree")
-def allreduce(comm: Communicator, x: Array, tag: int = 0, piece: int = PIECE) -> Task[None]:
+def allreduce(comm: Communicator, x: Array, tag: int = 0, piece: int = PIECE_BYTES) -> Task[None]:
     """Sum x (b,) over all ranks, in place; chunks of at most `piece` bytes."""
-    require_target(x)
+    require_writable(x)
     halves = block(x, 0, 2), block(x, 1, 2)
     count = max(1, -(-halves[0].nbytes // max(piece, x.itemsize)))
     parts = [[block(half, index, count) for index in range(count)] for half in halves]
     scratch = namespace(x).empty(parts[0][0].size, x.dtype)
     my_edges = [edge for edge in edges(comm.size) if comm.rank in (edge.child, edge.parent)]
-    for down in (False, True):
-        for _, transfers in groupby(_timetable(my_edges, count, down), key=lambda row: row[0]):
-            requests, added = [], None
+    for broadcasting in (False, True):
+        for _, transfers in groupby(_schedule(my_edges, count, broadcasting), lambda row: row[0]):
+            requests, target = [], None
             for _, edge, index in transfers:
                 part, is_child = parts[edge.tree][index], comm.rank == edge.child
                 peer = edge.parent if is_child else edge.child
-                if is_child != down:
+                if is_child != broadcasting:
                     requests.append(comm.isend(part, peer, tag))
-                elif down:
+                elif broadcasting:
                     requests.append(comm.irecv(part, peer, tag))
                 else:
-                    added, buffer = part, scratch[: part.size]
+                    target, buffer = part, scratch[: part.size]
                     requests.append(comm.irecv(buffer, peer, tag))
             yield requests
-            if added is not None:
-                yield comm.add(added, buffer)
+            if target is not None:
+                yield comm.add(target, buffer)
 
 
-def _timetable(my_edges: list[Edge], count: int, down: bool) -> list[tuple[int, Edge, int]]:
+def _schedule(my_edges: list[Edge], count: int, broadcasting: bool) -> list[tuple[int, Edge, int]]:
     """Return a rank's transfers as (step, edge, chunk), ordered by step."""
     return sorted(
-        ((edge.down if down else edge.up) + 2 * index, edge, index)
+        ((edge.broadcast_step if broadcasting else edge.reduce_step) + 2 * index, edge, index)
         for edge in my_edges
         for index in range(count)
     )

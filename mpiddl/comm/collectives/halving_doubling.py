@@ -20,16 +20,16 @@ from functools import lru_cache
 
 from mpiddl.arrays import Array
 from mpiddl.comm import Communicator
-from mpiddl.comm.buffers import require_target
+from mpiddl.comm.buffers import require_writable
 from mpiddl.comm.collectives import allreduces
-from mpiddl.comm.collectives.blocks import fold_in, fold_out, levels, rank_of, send_and_add
+from mpiddl.comm.collectives.blocks import floor_log2, fold_in, fold_out, rank_of, send_and_add
 from mpiddl.comm.engine import Task
 
 
 @allreduces.register("halving_doubling")
 def allreduce(comm: Communicator, x: Array, tag: int = 0) -> Task[None]:
     """Sum x (b,) over all ranks, in place."""
-    require_target(x)
+    require_writable(x)
     member = yield from fold_in(comm, x, None, tag)
     if member is not None:
         yield from _halve_and_double(comm, x, member, tag)
@@ -39,29 +39,29 @@ def allreduce(comm: Communicator, x: Array, tag: int = 0) -> Task[None]:
 @lru_cache(maxsize=4096)
 def transfers(rank: int, size: int, entries: int, itemsize: int) -> list[tuple[int, int, int]]:
     """Return the (peer, messages, bytes) that `rank` sends, and also receives, in an all-reduce."""
-    extra, found = size - (1 << levels(size)), []
+    extra, result = size - (1 << floor_log2(size)), []
     member = rank - extra
     if rank < 2 * extra:
-        found.append((rank ^ 1, 1, entries * itemsize))
+        result.append((rank ^ 1, 1, entries * itemsize))
         if rank % 2:
-            return found
+            return result
         member = rank // 2
-    for level in range(levels(size)):
-        found.append((rank_of(member ^ (1 << level), size), 2, entries * itemsize))
+    for level in range(floor_log2(size)):
+        result.append((rank_of(member ^ (1 << level), size), 2, entries * itemsize))
         entries = (entries + 1 - (member >> level & 1)) // 2
-    return found
+    return result
 
 
 def _halve_and_double(comm: Communicator, x: Array, member: int, tag: int) -> Task[None]:
     window, history = x, []
-    for level in range(levels(comm.size)):
+    for level in range(floor_log2(comm.size)):
         peer = rank_of(member ^ (1 << level), comm.size)
         middle = (window.size + 1) // 2
-        kept, sent = window[:middle], window[middle:]
+        own_half, peer_half = window[:middle], window[middle:]
         if member >> level & 1:
-            kept, sent = sent, kept
-        yield from send_and_add(comm, sent, kept, peer, tag)
-        history.append((peer, kept, sent))
-        window = kept
-    for peer, kept, sent in reversed(history):
-        yield [comm.isend(kept, peer, tag), comm.irecv(sent, peer, tag)]
+            own_half, peer_half = peer_half, own_half
+        yield from send_and_add(comm, peer_half, own_half, peer, tag)
+        history.append((peer, own_half, peer_half))
+        window = own_half
+    for peer, own_half, peer_half in reversed(history):
+        yield [comm.isend(own_half, peer, tag), comm.irecv(peer_half, peer, tag)]

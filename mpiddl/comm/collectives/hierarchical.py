@@ -20,7 +20,7 @@ Differs from the paper: all ranks of a node communicate across nodes, not just o
 
 from mpiddl.arrays import Array
 from mpiddl.comm import Communicator
-from mpiddl.comm.buffers import require_target
+from mpiddl.comm.buffers import require_writable
 from mpiddl.comm.collectives import allreduces, halving_doubling, ring
 from mpiddl.comm.collectives.blocks import require_groups, square_side
 from mpiddl.comm.collectives.subgroup import subgroup
@@ -30,7 +30,7 @@ from mpiddl.comm.engine import Task
 @allreduces.register("hierarchical")
 def allreduce(comm: Communicator, x: Array, tag: int = 0, group: int = 0) -> Task[None]:
     """Sum x (b,) over all ranks, in place; `group` is the ranks per node, 0 for the default."""
-    require_target(x)
+    require_writable(x)
     group = group or square_side(comm.size)
     require_groups(comm.size, group)
     node, local_rank = divmod(comm.rank, group)

@@ -19,24 +19,24 @@ from mpiddl.comm.engine import Task
 
 def merge(
     comm: Communicator,
-    mine: Array,
+    payload: Array,
+    /,
     capacity: int,
     join: Callable[[Array, Array], Array],
     tag: int = 0,
 ) -> Task[Array]:
-    """Return the merged payload, identical on all ranks.
+    """Merge each rank's `payload` (used,); the result is identical on all ranks.
 
-    `mine` (used,) is this rank's payload. `capacity` is the maximum payload size in bytes,
-    identical on all ranks. `join` merges the payloads of two adjacent ranges of ranks, the lower
-    first, into one (used,).
+    `capacity` is the maximum payload size in bytes, identical on all ranks. `join` merges the
+    payloads of two adjacent ranges of ranks, the lower first, into one (used,).
     """
-    buffer, distance = namespace(mine).empty(capacity, mine.dtype), 1
+    buffer, distance = namespace(payload).empty(capacity, payload.dtype), 1
     while distance < comm.size and not comm.rank & distance:
         if comm.rank + distance < comm.size:
             receive = comm.irecv(buffer, comm.rank + distance, tag)
             yield receive
-            mine = join(mine, buffer[: receive.nbytes])
+            payload = join(payload, buffer[: receive.nbytes])
         distance *= 2
     if comm.rank:
-        yield comm.isend(mine, comm.rank - distance, tag)
-    return (yield from broadcast(comm, buffer if comm.rank else mine, 0, tag))
+        yield comm.isend(payload, comm.rank - distance, tag)
+    return (yield from broadcast(comm, buffer if comm.rank else payload, 0, tag))

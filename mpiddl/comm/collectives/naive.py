@@ -9,7 +9,7 @@ Source  The plain definition; the baseline that the others are measured against.
 
 from mpiddl.arrays import Array, namespace
 from mpiddl.comm import Communicator
-from mpiddl.comm.buffers import require_target
+from mpiddl.comm.buffers import require_writable
 from mpiddl.comm.collectives import allreduces
 from mpiddl.comm.engine import Task
 
@@ -17,7 +17,7 @@ from mpiddl.comm.engine import Task
 @allreduces.register("naive")
 def allreduce(comm: Communicator, x: Array, tag: int = 0) -> Task[None]:
     """Sum x (b,) over all ranks, in place."""
-    require_target(x)
+    require_writable(x)
     if comm.rank:
         yield comm.isend(x, 0, tag)
         yield comm.irecv(x, 0, tag)

@@ -15,7 +15,7 @@ from mpiddl.comm.engine import Task
 from mpiddl.errors import ConfigurationError
 
 
-class Native(Communicator, Protocol):
+class NativeCommunicator(Communicator, Protocol):
     """A communicator with a native all-reduce."""
 
     def iallreduce(self, x: Array) -> Request:
@@ -25,7 +25,7 @@ class Native(Communicator, Protocol):
 @allreduces.register("native")
 def allreduce(comm: Communicator, x: Array, tag: int = 0) -> Task[None]:
     """Sum x (b,) over all ranks, in place; `tag` is unused, as MPI matches calls by order."""
-    yield cast(Native, comm).iallreduce(x)
+    yield cast(NativeCommunicator, comm).iallreduce(x)
 
 
 def require_tags(collective: str) -> None:

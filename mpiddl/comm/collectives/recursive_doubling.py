@@ -13,20 +13,20 @@ Source  Thakur, Rabenseifner & Gropp, "Optimization of collective communication 
 
 from mpiddl.arrays import Array, namespace
 from mpiddl.comm import Communicator
-from mpiddl.comm.buffers import require_target
+from mpiddl.comm.buffers import require_writable
 from mpiddl.comm.collectives import allreduces
-from mpiddl.comm.collectives.blocks import fold_in, fold_out, levels, rank_of
+from mpiddl.comm.collectives.blocks import floor_log2, fold_in, fold_out, rank_of
 from mpiddl.comm.engine import Task
 
 
 @allreduces.register("recursive_doubling")
 def allreduce(comm: Communicator, x: Array, tag: int = 0) -> Task[None]:
     """Sum x (b,) over all ranks, in place."""
-    require_target(x)
+    require_writable(x)
     scratch = namespace(x).empty(x.size, x.dtype)
     member = yield from fold_in(comm, x, scratch, tag)
     if member is not None:
-        for level in range(levels(comm.size)):
+        for level in range(floor_log2(comm.size)):
             peer = rank_of(member ^ (1 << level), comm.size)
             yield [comm.isend(x, peer, tag), comm.irecv(scratch, peer, tag)]
             yield comm.add(x, scratch)

@@ -19,7 +19,7 @@ Source  Patarasuk & Yuan, "Bandwidth optimal all-reduce algorithms for clusters 
 
 from mpiddl.arrays import Array, namespace
 from mpiddl.comm import Communicator
-from mpiddl.comm.buffers import require_target
+from mpiddl.comm.buffers import require_writable
 from mpiddl.comm.collectives import allgathers, allreduces
 from mpiddl.comm.collectives.blocks import blocks, require_rows
 from mpiddl.comm.engine import Task
@@ -28,7 +28,7 @@ from mpiddl.comm.engine import Task
 @allreduces.register("ring")
 def allreduce(comm: Communicator, x: Array, tag: int = 0) -> Task[None]:
     """Sum x (b,) over all ranks, in place."""
-    require_target(x)
+    require_writable(x)
     yield from reduce_scatter(comm, x, tag)
     yield from allgather_blocks(comm, x, tag)
 
@@ -62,17 +62,17 @@ def allgather_blocks(comm: Communicator, x: Array, tag: int = 0) -> Task[None]:
 
 
 @allgathers.register("ring")
-def allgather(comm: Communicator, mine: Array, out: Array, tag: int = 0) -> Task[list[int]]:
-    """Gather each rank's payload `mine` (used,) into `out` (n, capacity) on all ranks."""
+def allgather(comm: Communicator, payload: Array, /, out: Array, tag: int = 0) -> Task[list[int]]:
+    """Gather each rank's `payload` (used,) into `out` (n, capacity) on all ranks."""
     n, rank = comm.size, comm.rank
-    require_rows(n, mine, out)
-    used = [0] * n
-    used[rank] = mine.size
-    out[rank, : mine.size] = mine
+    require_rows(n, payload, out)
+    sizes = [0] * n
+    sizes[rank] = payload.size
+    out[rank, : payload.size] = payload
     for step in range(n - 1):
         known, new = (rank - step) % n, (rank - step - 1) % n
-        send = comm.isend(out[known, : used[known]], (rank + 1) % n, tag)
+        send = comm.isend(out[known, : sizes[known]], (rank + 1) % n, tag)
         receive = comm.irecv(out[new], (rank - 1) % n, tag)
         yield [send, receive]
-        used[new] = receive.nbytes
-    return used
+        sizes[new] = receive.nbytes
+    return sizes

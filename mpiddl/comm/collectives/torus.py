@@ -15,7 +15,7 @@ Source  Mikami et al., "Massively distributed SGD: ImageNet/ResNet-50 training i
 
 from mpiddl.arrays import Array
 from mpiddl.comm import Communicator
-from mpiddl.comm.buffers import require_target
+from mpiddl.comm.buffers import require_writable
 from mpiddl.comm.collectives import allreduces, ring
 from mpiddl.comm.collectives.blocks import require_groups, square_side
 from mpiddl.comm.collectives.subgroup import subgroup
@@ -25,7 +25,7 @@ from mpiddl.comm.engine import Task
 @allreduces.register("torus")
 def allreduce(comm: Communicator, x: Array, tag: int = 0, group: int = 0) -> Task[None]:
     """Sum x (b,) over all ranks, in place; rows of `group` ranks, 0 for a square."""
-    require_target(x)
+    require_writable(x)
     group = group or square_side(comm.size)
     require_groups(comm.size, group)
     row, column = divmod(comm.rank, group)

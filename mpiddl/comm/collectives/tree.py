@@ -12,7 +12,7 @@ Source  Thakur, Rabenseifner & Gropp, "Optimization of collective communication 
 
 from mpiddl.arrays import Array, namespace
 from mpiddl.comm import Communicator
-from mpiddl.comm.buffers import require_target
+from mpiddl.comm.buffers import require_writable
 from mpiddl.comm.collectives import allreduces
 from mpiddl.comm.collectives.broadcast import broadcast
 from mpiddl.comm.engine import Task
@@ -21,7 +21,7 @@ from mpiddl.comm.engine import Task
 @allreduces.register("tree")
 def allreduce(comm: Communicator, x: Array, tag: int = 0) -> Task[None]:
     """Sum x (b,) over all ranks, in place."""
-    require_target(x)
+    require_writable(x)
     scratch = namespace(x).empty(x.size, x.dtype)
     distance = 1
     while distance < comm.size and not comm.rank & distance:

@@ -15,20 +15,17 @@ Source  Sanders, Speck & Traff, "Two-tree algorithms for full bandwidth broadcas
 from functools import cache
 from typing import NamedTuple
 
-from mpiddl.comm.collectives.blocks import levels
+from mpiddl.comm.collectives.blocks import floor_log2
 
 
 class Edge(NamedTuple):
-    """An edge between `child` and `parent` in `tree` 0 or 1.
-
-    `up` and `down` are its first steps in the reduction and in the broadcast.
-    """
+    """An edge of `tree` 0 or 1, with the first step in which each phase uses it."""
 
     tree: int
     child: int
     parent: int
-    up: int
-    down: int
+    reduce_step: int
+    broadcast_step: int
 
 
 @cache
@@ -39,14 +36,14 @@ def edges(size: int) -> tuple[Edge, ...]:
     for tree, (parents, colour) in enumerate(zip(trees, _colours(trees), strict=True)):
         children = _children(parents)
         for child, parent in parents.items():
-            up, down = (_up_step(child, children, colour), _down_step(child, parents, colour))
-            found.append(Edge(tree, child, parent, up, down))
+            steps = _reduce_step(child, children, colour), _broadcast_step(child, parents, colour)
+            found.append(Edge(tree, child, parent, *steps))
     return tuple(found)
 
 
 def _tree(size: int, tree: int) -> dict[int, int]:
     """Return the parent of every rank but the root."""
-    found, root = {}, 1 << levels(size)
+    found, root = {}, 1 << floor_log2(size)
     for rank in range(size):
         number = parent = (rank + tree) % size + 1
         while number != root and (parent == number or parent > size):
@@ -83,16 +80,16 @@ def _colours(trees: list[dict[int, int]]) -> list[dict[int, int]]:
     return colours
 
 
-def _up_step(child: int, children: dict[int, list[int]], colour: dict[int, int]) -> int:
+def _reduce_step(child: int, children: dict[int, list[int]], colour: dict[int, int]) -> int:
     """Return the first step of its colour in which `child` can send its sum to its parent."""
     earliest = max(
-        (_up_step(each, children, colour) + 1 for each in children.get(child, [])), default=0
+        (_reduce_step(each, children, colour) + 1 for each in children.get(child, [])), default=0
     )
     return earliest + (earliest + colour[child]) % 2
 
 
-def _down_step(child: int, parents: dict[int, int], colour: dict[int, int]) -> int:
+def _broadcast_step(child: int, parents: dict[int, int], colour: dict[int, int]) -> int:
     """Return the first step of its colour in which `child` can receive the result."""
     parent = parents[child]
-    earliest = _down_step(parent, parents, colour) + 1 if parent in parents else 0
+    earliest = _broadcast_step(parent, parents, colour) + 1 if parent in parents else 0
     return earliest + (earliest + colour[child]) % 2

@@ -1,14 +1,14 @@
 """Neural network layers whose forward and backward passes yield per-parameter events.
 
-    forward(w, inputs)                   yields (NEED, i) just before it reads the array w[i]
-    backward(w, saved, grad_output, g)   yields (READY, i) once g[i] is final, last to first
+    forward(w, inputs)                   yields (PARAMS_NEEDED, i) just before it reads w[i]
+    backward(w, saved, grad_output, g)   yields (GRAD_READY, i) once g[i] is final, last to first
 
 `w` and `g` are the layer's parameter and gradient arrays, as shaped views of the flat vectors. Both
 methods are generators, so communication can overlap with them. A container forwards the events of
-its children with `shifted` indices. A shared parameter is READY only after its last use.
+its children with shifted indices. A shared parameter is GRAD_READY only after its last use.
 
-After (READY, i), neither w[i] nor g[i] may be accessed, so compute any input gradient that needs
-w[i] first. Do not modify `inputs` or `grad_output`: another layer may have saved them. Layers
+After (GRAD_READY, i), neither w[i] nor g[i] may be accessed, so compute any input gradient that
+needs w[i] first. Do not modify `inputs` or `grad_output`: another layer may have saved them. Layers
 compute on the device and in the dtype of their arrays. Formulas call the input a and the output z.
 
 Reading order: dense.py, tanh.py, entropy.py; convolution.py, pool.py, norm.py, residual.py; for
@@ -26,11 +26,11 @@ import numpy as np
 from mpiddl.arrays import Array
 from mpiddl.problems import Event
 
-__all__ = ["Chain", "Layer", "Steps", "shifted"]
+__all__ = ["Events", "Layer", "Sequential", "shift_indices"]
 
 T = TypeVar("T")
 Arrays: TypeAlias = Sequence[Array]
-Steps: TypeAlias = Generator[tuple[Event, int], None, T]  # yields events, then returns T
+Events: TypeAlias = Generator[tuple[Event, int], None, T]  # yields events, then returns T
 
 
 class Layer:
@@ -45,11 +45,11 @@ class Layer:
     def initialize(self, w: Arrays, streams: Iterator[np.random.Generator]) -> None:
         """Initialize the zero-filled parameters `w`, drawing from the next of `streams`."""
 
-    def forward(self, w: Arrays, inputs: Array, /) -> Steps[tuple[Array, Any]]:
+    def forward(self, w: Arrays, inputs: Array, /) -> Events[tuple[Array, Any]]:
         """Return the output for `inputs` (b, ..) and the values to save for `backward`."""
         raise NotImplementedError
 
-    def backward(self, w: Arrays, saved: Any, grad_output: Array, g: Arrays, /) -> Steps[Array]:
+    def backward(self, w: Arrays, saved: Any, grad_output: Array, g: Arrays, /) -> Events[Array]:
         """Return the input gradient and write the parameter gradients to `g`.
 
         `saved` comes from `forward`. Parameter gradients are summed over the batch; `grad_output`
@@ -57,16 +57,16 @@ class Layer:
         """
         raise NotImplementedError
 
-    def __call__(self, w: Arrays, inputs: Array) -> Steps[tuple[Array, Any]]:
+    def __call__(self, w: Arrays, inputs: Array) -> Events[tuple[Array, Any]]:
         """Run `forward`, as a container does for each of its layers."""
         return self.forward(w, inputs)
 
-    def backpropagate(self, w: Arrays, saved: Any, grad_output: Array, g: Arrays) -> Steps[Array]:
+    def backpropagate(self, w: Arrays, saved: Any, grad_output: Array, g: Arrays) -> Events[Array]:
         """Run `backward`, as a container does for each of its layers."""
         return self.backward(w, saved, grad_output, g)
 
 
-def shifted(steps: Steps[T], by: int) -> Steps[T]:
+def shift_indices(steps: Events[T], by: int) -> Events[T]:
     """Run `steps`, adding `by` to the parameter index of each event."""
     while True:
         try:
@@ -76,7 +76,7 @@ def shifted(steps: Steps[T], by: int) -> Steps[T]:
         yield event, by + i
 
 
-def run_to_completion(steps: Steps[T]) -> T:
+def run_to_completion(steps: Events[T]) -> T:
     """Run `steps` to completion, ignoring the events, and return the result."""
     while True:
         try:
@@ -85,8 +85,10 @@ def run_to_completion(steps: Steps[T]) -> T:
             return cast(T, end.value)
 
 
-class Chain(Layer):
-    """Like `torch.nn.Sequential`: each layer's output is the next layer's input."""
+class Sequential(Layer):
+    """A container in which each layer's output is the next layer's input."""
+
+    stored_name = "Chain"  # in the hashes of checkpoints
 
     def __init__(self, *layers: Layer) -> None:
         self.names = tuple(name for layer in layers for name in layer.names)
@@ -102,19 +104,19 @@ class Chain(Layer):
         for layer, span in self._layers:
             layer.initialize(w[span], streams)
 
-    def forward(self, w: Arrays, inputs: Array, /) -> Steps[tuple[Array, Any]]:
+    def forward(self, w: Arrays, inputs: Array, /) -> Events[tuple[Array, Any]]:
         """Return the output of the last layer."""
         output, saved = inputs, []
         for layer, span in self._layers:
-            output, layer_saved = yield from shifted(layer(w[span], output), span.start)
+            output, layer_saved = yield from shift_indices(layer(w[span], output), span.start)
             saved.append(layer_saved)
         return output, saved
 
-    def backward(self, w: Arrays, saved: Any, grad_output: Array, g: Arrays, /) -> Steps[Array]:
+    def backward(self, w: Arrays, saved: Any, grad_output: Array, g: Arrays, /) -> Events[Array]:
         """Return the input gradient of the first layer."""
         grad = grad_output
         for (layer, span), layer_saved in zip(reversed(self._layers), reversed(saved), strict=True):
             steps = layer.backpropagate(w[span], layer_saved, grad, g[span])
-            if (grad := (yield from shifted(steps, span.start))) is None:
+            if (grad := (yield from shift_indices(steps, span.start))) is None:
                 break  # earlier layers need no gradient
         return grad

@@ -15,7 +15,7 @@ which is a stress test for adaptive optimizers.
 from math import inf, sqrt
 
 from mpiddl.arrays import Array, namespace
-from mpiddl.problems.parts import Arrays, Layer, Steps
+from mpiddl.problems.parts import Arrays, Events, Layer
 from mpiddl.problems.parts.entropy import softmax
 
 
@@ -33,7 +33,7 @@ class Attention(Layer):
         by_head = a.reshape(*a.shape[:2], count, self._heads, -1)
         return [namespace(a).swapaxes(by_head[:, :, index], 1, 2) for index in range(count)]
 
-    def forward(self, w: Arrays, inputs: Array, /) -> Steps[tuple[Array, tuple[Array, Array]]]:
+    def forward(self, w: Arrays, inputs: Array, /) -> Events[tuple[Array, tuple[Array, Array]]]:
         """Return Z with the heads concatenated."""
         yield from ()  # a generator without events, since there are no parameters
         xp, (b, length, columns) = namespace(inputs), inputs.shape
@@ -48,7 +48,7 @@ class Attention(Layer):
 
     def backward(
         self, w: Arrays, saved: tuple[Array, Array], grad_output: Array, g: Arrays, /
-    ) -> Steps[Array]:
+    ) -> Events[Array]:
         """Return the concatenated gradients of Q, K and V."""
         yield from ()
         (inputs, weights), xp = saved, namespace(grad_output)

@@ -11,7 +11,7 @@ Cost    the patches take k^2 times the memory of the input and are kept until th
 """
 
 from mpiddl.arrays import Array, namespace
-from mpiddl.problems.parts import Arrays, Steps
+from mpiddl.problems.parts import Arrays, Events
 from mpiddl.problems.parts.dense import Dense
 
 
@@ -44,15 +44,15 @@ class Convolution(Dense):
         super().__init__(size * size * channels, filters, first=True)  # skip the patch gradient
         self._size, self._is_first = size, first
 
-    def forward(self, w: Arrays, inputs: Array, /) -> Steps[tuple[Array, Array]]:
+    def forward(self, w: Arrays, inputs: Array, /) -> Events[tuple[Array, Array]]:
         """Return z (b, height, width, filters)."""
         return (yield from super().forward(w, _patches(inputs, self._size)))
 
     def backward(
         self, w: Arrays, saved: Array, grad_output: Array, g: Arrays, /
-    ) -> Steps[Array | None]:
+    ) -> Events[Array | None]:
         """Return the input gradient, or None for the first layer."""
-        # This reads w[0], so it must precede READY.
+        # This reads w[0], so it must precede GRAD_READY.
         grad_input = None if self._is_first else self._input_gradient(w[0], grad_output)
         yield from super().backward(w, saved, grad_output, g)
         return grad_input

@@ -14,22 +14,16 @@ from itertools import pairwise
 import numpy as np
 
 from mpiddl.arrays import Array, namespace
-from mpiddl.problems import NEED, READY
-from mpiddl.problems.parts import Arrays, Chain, Layer, Steps
+from mpiddl.problems import GRAD_READY, PARAMS_NEEDED
+from mpiddl.problems.parts import Arrays, Events, Layer, Sequential
 from mpiddl.problems.parts.tanh import Tanh
 
 
 class Dense(Layer):
-    """A fully connected layer with a bias.
+    """A fully connected layer from `inputs` to `outputs` features, with a bias.
 
-    Parameters
-    ----------
-    inputs, outputs : int
-        Input and output widths.
-    gain : float
-        W is initialized from N(0, gain^2/inputs) and c to 0. A gain of 1 preserves the mean square.
-    first : bool
-        Whether the input depends only on the data, so that its gradient is not needed.
+    W is initialized from N(0, gain^2/inputs) and c to 0; a `gain` of 1 preserves the mean square.
+    The input of a `first` layer depends only on the data, so its gradient is not computed.
     """
 
     names = ("weights", "bias")
@@ -45,25 +39,25 @@ class Dense(Layer):
         draws = next(streams).standard_normal(self.shapes[0])
         w[0][...] = self._gain * draws / np.sqrt(self.shapes[0][0])
 
-    def forward(self, w: Arrays, inputs: Array, /) -> Steps[tuple[Array, Array]]:
+    def forward(self, w: Arrays, inputs: Array, /) -> Events[tuple[Array, Array]]:
         """Return z (.., outputs)."""
-        yield NEED, 0  # w[0] is about to be read: the caller may first wait for its update
+        yield PARAMS_NEEDED, 0
         z = inputs.reshape(-1, inputs.shape[-1]) @ w[0]
-        yield NEED, 1
+        yield PARAMS_NEEDED, 1
         z += w[1]
         return z.reshape(*inputs.shape[:-1], z.shape[-1]), inputs
 
     def backward(
         self, w: Arrays, saved: Array, grad_output: Array, g: Arrays, /
-    ) -> Steps[Array | None]:
+    ) -> Events[Array | None]:
         """Return the input gradient, or None for the first layer."""
         rows = saved.reshape(-1, saved.shape[-1])
         grad_output = grad_output.reshape(-1, grad_output.shape[-1])
         self._sum_rows(grad_output, g[1])
-        yield READY, 1  # the gradient g[1] is final and may be sent
+        yield GRAD_READY, 1
         namespace(grad_output).matmul(rows.T, grad_output, out=g[0])
         grad_input = None if self._first else (grad_output @ w[0].T).reshape(saved.shape)
-        yield READY, 0
+        yield GRAD_READY, 0
         return grad_input
 
     def _sum_rows(self, grad_output: Array, out: Array) -> None:
@@ -71,10 +65,10 @@ class Dense(Layer):
         grad_output.sum(axis=0, out=out)
 
 
-def perceptron(*widths: int) -> Chain:
+def perceptron(*widths: int) -> Sequential:
     """Return dense layers from widths[0] inputs to widths[-1] outputs, with tanh between them."""
     layers: list[Layer] = []
     for j, (inputs, outputs) in enumerate(pairwise(widths)):
         layers += [Tanh()] * (j > 0)
         layers.append(Dense(inputs, outputs, first=j == 0))
-    return Chain(*layers)
+    return Sequential(*layers)

@@ -11,7 +11,7 @@ Differs from the paper: the tanh approximation is used as the definition, so the
 from math import pi, sqrt
 
 from mpiddl.arrays import Array, namespace
-from mpiddl.problems.parts import Arrays, Layer, Steps
+from mpiddl.problems.parts import Arrays, Events, Layer
 
 C, K = sqrt(2 / pi), 0.044715
 
@@ -19,7 +19,7 @@ C, K = sqrt(2 / pi), 0.044715
 class Gelu(Layer):
     """GELU of every entry; no parameters."""
 
-    def forward(self, w: Arrays, inputs: Array, /) -> Steps[tuple[Array, tuple[Array, Array]]]:
+    def forward(self, w: Arrays, inputs: Array, /) -> Events[tuple[Array, tuple[Array, Array]]]:
         """Return z."""
         yield from ()  # a generator without events, since there are no parameters
         t = inputs * inputs
@@ -34,7 +34,7 @@ class Gelu(Layer):
 
     def backward(
         self, w: Arrays, saved: tuple[Array, Array], grad_output: Array, g: Arrays, /
-    ) -> Steps[Array]:
+    ) -> Events[Array]:
         """Return `grad_output` times dz/da."""
         yield from ()
         inputs, t = saved

@@ -27,8 +27,8 @@ from typing import NamedTuple
 import numpy as np
 
 from mpiddl.arrays import Array, namespace
-from mpiddl.problems import NEED, READY
-from mpiddl.problems.parts import Arrays, Layer, Steps
+from mpiddl.problems import GRAD_READY, PARAMS_NEEDED
+from mpiddl.problems.parts import Arrays, Events, Layer
 
 
 class _Activations(NamedTuple):
@@ -61,9 +61,9 @@ class LSTM(Layer):
         """Initialize U."""
         w[0][...] = next(streams).standard_normal(self.shapes[0]) / np.sqrt(self.shapes[0][0])
 
-    def forward(self, w: Arrays, inputs: Array, /) -> Steps[tuple[Array, _Activations]]:
+    def forward(self, w: Arrays, inputs: Array, /) -> Events[tuple[Array, _Activations]]:
         """Return h_1 .. h_T."""
-        yield NEED, 0  # w[0] is about to be read: the caller may first wait for its update
+        yield PARAMS_NEEDED, 0
         xp, (b, length, _), p = namespace(inputs), inputs.shape, self.shapes[0][0]
         gates = xp.swapaxes(inputs, 0, 1).copy()
         tanh_c = xp.empty((length, b, p), dtype=inputs.dtype)
@@ -84,7 +84,7 @@ class LSTM(Layer):
 
     def backward(
         self, w: Arrays, saved: _Activations, grad_output: Array, g: Arrays, /
-    ) -> Steps[Array]:
+    ) -> Events[Array]:
         """Return the input gradient s_1 .. s_T."""
         (gates, tanh_c, c, h), xp = saved, namespace(grad_output)
         i, f, o, m = _split_gates(gates)
@@ -104,5 +104,5 @@ class LSTM(Layer):
             grad_next = s[t] @ w[0].T
             grad_c *= f[t]
         xp.matmul(h[:-1].reshape(-1, h.shape[2]).T, s.reshape(-1, s.shape[2]), out=g[0])
-        yield READY, 0  # the gradient g[0] is final and may be sent
+        yield GRAD_READY, 0
         return xp.swapaxes(s, 0, 1)

@@ -11,7 +11,7 @@ from typing import Any
 import numpy as np
 
 from mpiddl.arrays import Array, namespace
-from mpiddl.problems.parts import Arrays, Layer, Steps
+from mpiddl.problems.parts import Arrays, Events, Layer
 
 
 class MaskedPrediction(Layer):
@@ -27,14 +27,14 @@ class MaskedPrediction(Layer):
         """Initialize F."""
         self._inner.initialize(w, streams)
 
-    def forward(self, w: Arrays, inputs: Array, /) -> Steps[tuple[Array, Any]]:
+    def forward(self, w: Arrays, inputs: Array, /) -> Events[tuple[Array, Any]]:
         """Return z (b, positions, C)."""
         z, inner_saved = yield from self._inner(w, inputs[:, : self._length])
         positions = inputs[:, self._length :].astype(np.intp)
         index = namespace(inputs).arange(len(inputs))[:, None], positions
         return z[index], (z.shape, index, inner_saved)
 
-    def backward(self, w: Arrays, saved: Any, grad_output: Array, g: Arrays, /) -> Steps[Array]:
+    def backward(self, w: Arrays, saved: Any, grad_output: Array, g: Arrays, /) -> Events[Array]:
         """Scatter `grad_output` to the selected positions and backpropagate through F."""
         shape, index, inner_saved = saved
         scattered = namespace(grad_output).zeros(shape, dtype=grad_output.dtype)

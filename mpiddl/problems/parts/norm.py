@@ -17,8 +17,8 @@ from collections.abc import Iterator
 import numpy as np
 
 from mpiddl.arrays import Array, namespace
-from mpiddl.problems import NEED, READY
-from mpiddl.problems.parts import Arrays, Layer, Steps
+from mpiddl.problems import GRAD_READY, PARAMS_NEEDED
+from mpiddl.problems.parts import Arrays, Events, Layer
 
 EPSILON = 1e-5
 
@@ -29,10 +29,11 @@ def _mean(a: Array) -> Array:
     return a @ namespace(a).full((c, 1), 1.0 / c, dtype=a.dtype)
 
 
-class Norm(Layer):
+class LayerNorm(Layer):
     """Layer normalisation of vectors of `width` features, the last axis of any input."""
 
     names = ("gain", "bias")
+    stored_name = "Norm"  # in the hashes of checkpoints
 
     def __init__(self, width: int) -> None:
         self.shapes = ((width,), (width,))
@@ -41,30 +42,30 @@ class Norm(Layer):
         """Initialize the gain to 1 and the bias to 0."""
         w[0][...] = 1.0
 
-    def forward(self, w: Arrays, inputs: Array, /) -> Steps[tuple[Array, tuple[Array, Array]]]:
+    def forward(self, w: Arrays, inputs: Array, /) -> Events[tuple[Array, tuple[Array, Array]]]:
         """Return z, of the shape of `inputs`."""
         u = inputs.reshape(-1, inputs.shape[-1])
         u = u - _mean(u)
         inverse_std = (_mean(u * u) + EPSILON) ** -0.5
         u *= inverse_std
-        yield NEED, 0  # w[0] is about to be read: the caller may first wait for its update
+        yield PARAMS_NEEDED, 0
         z = u * w[0]
-        yield NEED, 1
+        yield PARAMS_NEEDED, 1
         z += w[1]
         return z.reshape(inputs.shape), (u, inverse_std)
 
     def backward(
         self, w: Arrays, saved: tuple[Array, Array], grad_output: Array, g: Arrays, /
-    ) -> Steps[Array]:
+    ) -> Events[Array]:
         """Return the input gradient."""
         (u, inverse_std), xp, shape = saved, namespace(grad_output), grad_output.shape
         grad_output = grad_output.reshape(u.shape)
         ones = xp.ones(len(grad_output), dtype=grad_output.dtype)
         xp.matmul(ones, grad_output, out=g[1])
-        yield READY, 1  # the gradient g[1] is final and may be sent
+        yield GRAD_READY, 1
         xp.matmul(ones, grad_output * u, out=g[0])
         s = grad_output * w[0]
         s -= _mean(s) + u * _mean(s * u)
         s *= inverse_std
-        yield READY, 0
+        yield GRAD_READY, 0
         return s.reshape(shape)

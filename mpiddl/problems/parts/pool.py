@@ -5,15 +5,17 @@ Source  Y. LeCun, L. Bottou, Y. Bengio, P. Haffner, "Gradient-based learning app
 """
 
 from mpiddl.arrays import Array, namespace
-from mpiddl.problems.parts import Arrays, Layer, Steps
+from mpiddl.problems.parts import Arrays, Events, Layer
 
 Shape = tuple[int, ...]
 
 
-class Pool(Layer):
+class AvgPool(Layer):
     """2 x 2 average pooling of (b, height, width, channels); height and width must be even."""
 
-    def forward(self, w: Arrays, inputs: Array, /) -> Steps[tuple[Array, Shape]]:
+    stored_name = "Pool"  # in the hashes of checkpoints
+
+    def forward(self, w: Arrays, inputs: Array, /) -> Events[tuple[Array, Shape]]:
         """Return (b, height/2, width/2, channels)."""
         yield from ()  # a generator without events, since there are no parameters
         z = inputs[:, ::2] + inputs[:, 1::2]
@@ -21,7 +23,7 @@ class Pool(Layer):
         z *= 0.25
         return z, inputs.shape
 
-    def backward(self, w: Arrays, saved: Shape, grad_output: Array, g: Arrays, /) -> Steps[Array]:
+    def backward(self, w: Arrays, saved: Shape, grad_output: Array, g: Arrays, /) -> Events[Array]:
         """Distribute each output gradient equally over its four input pixels."""
         yield from ()
         grad_input = namespace(grad_output).empty(saved, dtype=grad_output.dtype)
@@ -38,12 +40,12 @@ class Reshape(Layer):
     def __init__(self, *shape: int) -> None:
         self._shape = shape
 
-    def forward(self, w: Arrays, inputs: Array, /) -> Steps[tuple[Array, Shape]]:
+    def forward(self, w: Arrays, inputs: Array, /) -> Events[tuple[Array, Shape]]:
         """Return `inputs` as (b, *shape)."""
         yield from ()
         return inputs.reshape(len(inputs), *self._shape), inputs.shape
 
-    def backward(self, w: Arrays, saved: Shape, grad_output: Array, g: Arrays, /) -> Steps[Array]:
+    def backward(self, w: Arrays, saved: Shape, grad_output: Array, g: Arrays, /) -> Events[Array]:
         """Return `grad_output` in the shape of `inputs`."""
         yield from ()
         return grad_output.reshape(saved)

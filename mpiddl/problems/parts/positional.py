@@ -16,8 +16,8 @@ from collections.abc import Iterator
 import numpy as np
 
 from mpiddl.arrays import Array
-from mpiddl.problems import NEED, READY
-from mpiddl.problems.parts import Arrays, Layer, Steps
+from mpiddl.problems import GRAD_READY, PARAMS_NEEDED
+from mpiddl.problems.parts import Arrays, Events, Layer
 
 
 class PositionalEmbedding(Layer):
@@ -32,13 +32,13 @@ class PositionalEmbedding(Layer):
         """Initialize P."""
         w[0][...] = next(streams).standard_normal(self.shapes[0]) / np.sqrt(self.shapes[0][1])
 
-    def forward(self, w: Arrays, inputs: Array, /) -> Steps[tuple[Array, None]]:
+    def forward(self, w: Arrays, inputs: Array, /) -> Events[tuple[Array, None]]:
         """Return a + P."""
-        yield NEED, 0  # w[0] is about to be read: the caller may first wait for its update
+        yield PARAMS_NEEDED, 0
         return inputs + w[0], None
 
-    def backward(self, w: Arrays, saved: None, grad_output: Array, g: Arrays, /) -> Steps[Array]:
+    def backward(self, w: Arrays, saved: None, grad_output: Array, g: Arrays, /) -> Events[Array]:
         """Return `grad_output` unchanged."""
         grad_output.sum(axis=0, out=g[0])
-        yield READY, 0  # the gradient g[0] is final and may be sent
+        yield GRAD_READY, 0
         return grad_output

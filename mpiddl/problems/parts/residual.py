@@ -12,7 +12,7 @@ from typing import Any
 import numpy as np
 
 from mpiddl.arrays import Array
-from mpiddl.problems.parts import Arrays, Layer, Steps
+from mpiddl.problems.parts import Arrays, Events, Layer
 
 
 class Residual(Layer):
@@ -25,12 +25,12 @@ class Residual(Layer):
         """Initialize `inner`."""
         self._inner.initialize(w, streams)
 
-    def forward(self, w: Arrays, inputs: Array, /) -> Steps[tuple[Array, Any]]:
+    def forward(self, w: Arrays, inputs: Array, /) -> Events[tuple[Array, Any]]:
         """Return a + F(a)."""
         z, saved = yield from self._inner(w, inputs)
         return inputs + z, saved
 
-    def backward(self, w: Arrays, saved: Any, grad_output: Array, g: Arrays, /) -> Steps[Array]:
+    def backward(self, w: Arrays, saved: Any, grad_output: Array, g: Arrays, /) -> Events[Array]:
         """Return `grad_output` plus the input gradient of F."""
         grad_input = yield from self._inner.backpropagate(w, saved, grad_output, g)
         return grad_output + grad_input

@@ -18,8 +18,8 @@ from typing import Any
 import numpy as np
 
 from mpiddl.arrays import Array, namespace
-from mpiddl.problems import NEED, READY
-from mpiddl.problems.parts import Arrays, Layer, Steps, shifted
+from mpiddl.problems import GRAD_READY, PARAMS_NEEDED
+from mpiddl.problems.parts import Arrays, Events, Layer, shift_indices
 
 
 class TiedEmbedding(Layer):
@@ -37,20 +37,20 @@ class TiedEmbedding(Layer):
         w[0][...] = next(streams).standard_normal(self.shapes[0]) / np.sqrt(self.shapes[0][1])
         self._inner.initialize(w[1:], streams)
 
-    def forward(self, w: Arrays, inputs: Array, /) -> Steps[tuple[Array, Any]]:
+    def forward(self, w: Arrays, inputs: Array, /) -> Events[tuple[Array, Any]]:
         """Return z (b, T, C) for character indices `inputs` (b, T) of any dtype."""
-        yield NEED, 0  # w[0] is about to be read: the caller may first wait for its update
+        yield PARAMS_NEEDED, 0
         tokens = inputs.astype(np.intp)
-        h, inner_saved = yield from shifted(self._inner(w[1:], w[0][tokens]), 1)
+        h, inner_saved = yield from shift_indices(self._inner(w[1:], w[0][tokens]), 1)
         return h @ w[0].T, (tokens, h, inner_saved)
 
-    def backward(self, w: Arrays, saved: Any, grad_output: Array, g: Arrays, /) -> Steps[None]:
+    def backward(self, w: Arrays, saved: Any, grad_output: Array, g: Arrays, /) -> Events[None]:
         """Compute the parameter gradients; character indices have no gradient."""
         (tokens, h, inner_saved), xp = saved, namespace(grad_output)
         vocab_size, width = self.shapes[0]
         xp.matmul(grad_output.reshape(-1, vocab_size).T, h.reshape(-1, width), out=g[0])
         steps = self._inner.backpropagate(w[1:], inner_saved, grad_output @ w[0], g[1:])
-        grad_input = yield from shifted(steps, 1)
+        grad_input = yield from shift_indices(steps, 1)
         one_hot = xp.arange(vocab_size)[:, None] == tokens.reshape(-1)  # matmul: fixed sum order
         g[0][...] += one_hot.astype(grad_output.dtype) @ grad_input.reshape(-1, width)
-        yield READY, 0  # the gradient g[0] is final and may be sent
+        yield GRAD_READY, 0

@@ -12,16 +12,16 @@ deterministic.
 
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems.base import require_integer
-from mpiddl.problems.parts import Chain, Layer
+from mpiddl.problems.parts import Layer, Sequential
 from mpiddl.problems.parts.attention import Attention
 from mpiddl.problems.parts.dense import Dense
 from mpiddl.problems.parts.gelu import Gelu
-from mpiddl.problems.parts.norm import Norm
+from mpiddl.problems.parts.norm import LayerNorm
 from mpiddl.problems.parts.positional import PositionalEmbedding
 from mpiddl.problems.parts.residual import Residual
 
 
-def transformer(length: int, width: int, heads: int, blocks: int, causal: bool) -> Chain:
+def transformer(length: int, width: int, heads: int, blocks: int, causal: bool) -> Sequential:
     """Return a Transformer on (b, length, width); `causal` masks later positions.
 
     Raises ConfigurationError if a size is below 1, `blocks` is negative, or `heads` does not divide
@@ -33,5 +33,5 @@ def transformer(length: int, width: int, heads: int, blocks: int, causal: bool) 
     for _ in range(require_integer("blocks", blocks, 0)):
         attention = (Dense(width, 3 * width), Attention(heads, causal), Dense(width, width))
         mlp = (Dense(width, 4 * width), Gelu(), Dense(4 * width, width))
-        layers += [Residual(Chain(Norm(width), *attention)), Residual(Chain(Norm(width), *mlp))]
-    return Chain(*layers, Norm(width))
+        layers += [Residual(Sequential(LayerNorm(width), *branch)) for branch in (attention, mlp)]
+    return Sequential(*layers, LayerNorm(width))
