@@ -27,13 +27,13 @@ Array: TypeAlias = Any  # np.ndarray or cupy.ndarray: 1-D and C-contiguous unles
 class Purpose(IntEnum):
     """Purpose of a random stream; streams with different purposes are independent."""
 
-    START = 0
+    INITIALIZATION = 0
     SHARDS = 1
     SAMPLES = 2
     NOISE = 3
     COMPRESSION = 4
     PROBLEM = 5
-    PACE = 6
+    COMPUTE_TIME = 6
     PARTNERS = 7
     GRAPH = 8
     NESTED_COMPRESSION = 9
@@ -56,7 +56,7 @@ def on_host(x: Array) -> Any:
     return host
 
 
-def finite(v: Array) -> bool:
+def all_finite(v: Array) -> bool:
     """Return whether all entries of `v` (b,) are finite, using |v|^2 as a fast first test."""
     if type(v) is np.ndarray and isfinite(v.dot(v)):
         return True
@@ -66,12 +66,8 @@ def finite(v: Array) -> bool:
     )
 
 
-def stream(seed: int, purpose: Purpose, *key: int) -> np.random.Generator:
-    """Return the random stream of (seed, purpose, key).
-
-    `seed` is the seed of the run, nonnegative. `key` holds nonnegative integers that identify the
-    stream, such as worker, step and bucket.
-    """
+def random_stream(seed: int, purpose: Purpose, *key: int) -> np.random.Generator:
+    """Return the stream of the run's `seed` and a `key` such as (worker, step); all are >= 0."""
     sequence = np.random.SeedSequence(seed, spawn_key=(int(purpose), *key))
     return np.random.Generator(np.random.SFC64(sequence))
 
@@ -92,7 +88,7 @@ def block_slices_of(v: Array, of: int = 1) -> Iterator[slice]:
     return iter((slice(0, v.size),) if v.size else ())
 
 
-def blocks(v: Array, dtype: Any = None) -> Iterator[tuple[slice, Array, Array]]:
+def blocks_with_scratch(v: Array, dtype: Any = None) -> Iterator[tuple[slice, Array, Array]]:
     """Yield the slice, the view and an equally long scratch buffer for each block of `v` (b,).
 
     The scratch buffer has type `dtype` and is reused for all blocks.
@@ -159,15 +155,15 @@ def _root(xp: Any, total: Array, limit: Any, largest: Array, scaled: Array) -> A
 def l2_norms(v: Array, size: int) -> Array:
     """Return the 2-norm of each chunk of `size` entries of `v` (b,), b > 0; see `l2_norm`."""
     xp, norms = namespace(v), []
-    whole = v.size // size * size if size < v.size else 0
-    for part in block_slices_of(v[:whole], size):
+    full_end = v.size // size * size if size < v.size else 0
+    for part in block_slices_of(v[:full_end], size):
         table = v[part].reshape(-1, size)
         largest = xp.abs(table).max(axis=1, keepdims=True)
         with np.errstate(invalid="ignore"):  # a chunk may contain inf
             normalized = _normalized(xp, table, largest)
             norms.append(largest[:, 0] * xp.sqrt((normalized * normalized).sum(axis=1)))
-    if whole < v.size:
-        norms.append(l2_norm(v[whole:]).reshape(1))
+    if full_end < v.size:
+        norms.append(l2_norm(v[full_end:]).reshape(1))
     return norms[0] if len(norms) == 1 else xp.concatenate(norms)
 
 
@@ -175,6 +171,6 @@ def indices_at_least(v: Array, least: Array) -> Array:
     """Return the ascending indices of the entries of `v` (b,) with |v_j| >= least or NaN."""
     xp = namespace(v)
     below = xp.empty(v.size, bool)
-    for part, block, magnitudes in blocks(v):
+    for part, block, magnitudes in blocks_with_scratch(v):
         xp.less(xp.abs(block, out=magnitudes), least, out=below[part])
     return xp.flatnonzero(~below)

@@ -15,9 +15,9 @@ from contextlib import suppress
 from importlib.util import find_spec
 from pathlib import Path
 
-from mpiddl.launcher import import_error, refuse
+from mpiddl.launcher import import_error, report_startup_error
 
-__all__ = ["keep_memory", "main", "refuse"]
+__all__ = ["main", "report_startup_error", "retain_freed_memory"]
 
 INSTALL_ROOT = Path(__file__).resolve().parents[1]
 QUEUE_CELLS_VARIABLE = "MPIR_CVAR_CH4_SHM_POSIX_IQUEUE_NUM_CELLS"  # MPICH: 64 KB per mapped cell
@@ -26,7 +26,7 @@ THREAD_VARIABLES = ("OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS", "MKL_NUM_THREADS"
 MALLOPT_BYTES = {-1: 64 << 20, -3: 32 << 20}  # M_TRIM_THRESHOLD, M_MMAP_THRESHOLD
 
 
-def keep_memory() -> None:
+def retain_freed_memory() -> None:
     """Make malloc retain freed memory: page faults can cost as much as a step's arithmetic."""
     with suppress(AttributeError, OSError):  # glibc only
         for parameter, size in MALLOPT_BYTES.items():
@@ -61,18 +61,18 @@ def package_error(name: str) -> str | None:
 def main(argv: Sequence[str] | None = None) -> int:
     """Run bench with the options `argv` (default: the command line); return the exit code."""
     if __name__ == "__main__" and not __package__:
-        return refuse("start it as a module: python -m mpiddl.bench")
+        return report_startup_error("start it as a module: python -m mpiddl.bench")
     argv = sys.argv[1:] if argv is None else argv
     if "doctor" not in argv[:1]:  # it reports what the user's own programs get
         for name in THREAD_VARIABLES:
             os.environ.setdefault(name, "1")
     os.environ.setdefault(QUEUE_CELLS_VARIABLE, "8")  # 64, the default: 10 MB on each of 32 ranks
     os.environ.setdefault(SINGLE_COPY_VARIABLE, str(int(can_read_peer_memory())))
-    keep_memory()
+    retain_freed_memory()
     gc.set_threshold(20_000)  # imports and simulations allocate many objects but few cycles
     error = package_error("bench") or package_error("theory") or import_error(("numpy",))
     if error is not None:
-        return refuse(error)
+        return report_startup_error(error)
     from bench.__main__ import main as bench
 
     return bench(argv)

@@ -4,12 +4,12 @@
 Each takes a step like this:
 
     yield from core.pull()       apply the last round to x; or layer by layer, just before use
-    core.ready(layer)            for each layer, once its gradient is in `replica.g`
+    core.mark_ready(layer)       for each layer, once its gradient is in `replica.g`
     core.end_step()
 
-`ready` applies or accumulates a bucket's gradient and, in the last step of a round, starts sending
+`mark_ready` applies or accumulates a bucket's gradient and, in a round's last step, starts sending
 the update: the mean gradient or, if the optimizer runs locally (local steps, gossip, and `ef` even
-under BSP), anchor - x. Methods that wait are generators, so they run under MPI and in simulation.
+under BSP), synced_x - x. Methods that wait are generators, so they run under MPI and in simulation.
 
 `clock` is the index of the current communication round, as in SSP. A round of all-reduce continues
 in replica.py, architecture/allreduce.py and means.py, compression/ and comm/collectives/.
@@ -23,11 +23,13 @@ from mpiddl.arrays import Array
 from mpiddl.comm import Communicator
 from mpiddl.comm.collectives import naive_sum
 from mpiddl.comm.engine import Engine, Task
-from mpiddl.compression import Key
+from mpiddl.compression import MessageKey
 from mpiddl.event_log import RecorderProtocol
-from mpiddl.layout import Layout, Plan
-from mpiddl.replica import BucketState, BucketStates, Credit, Exchange, Replica
+from mpiddl.layout import BucketPlan, Layout
+from mpiddl.replica import BucketState, BucketStates, CreditScheduler, Exchange, Replica
 from mpiddl.variant import Variant
+
+SYNCED_X_KEY = "anchor"  # in checkpoints
 
 
 def replica_for(variant: Variant, x0: Array, comm: Communicator) -> Replica:
@@ -47,7 +49,7 @@ class Core:
         self,
         variant: Variant,
         layout: Layout,
-        plan: Plan,
+        plan: BucketPlan,
         replica: Replica,
         comm: Communicator,
         engine: Engine,
@@ -60,7 +62,7 @@ class Core:
         self.is_worker = comm.rank < self.workers
         self.clock = self.local_step = 0  # the current round, and the steps completed in it
         self.rounds_started = 0  # a round starts with its first push
-        self.finite = True  # whether all updates so far were finite
+        self.updates_finite = True
         accumulate, slices = replica.g is not replica.delta, layout.layer_slices
         self.buckets = BucketStates(
             plan,
@@ -77,24 +79,24 @@ class Core:
         self._ready_layers: set[int] = set()
         self._next_layer = len(layout.names) - 1
         if plan.credit is not None:
-            self._credit = Credit(engine, plan.credit, len(plan.buckets))
+            self._credit = CreditScheduler(engine, plan.credit, len(plan.buckets))
         accept_former_names(comm, Communicator)
         self._comms = [comm.for_bucket(bucket.index) for bucket in plan.buckets]
         for bucket in self.buckets:
-            self.open(bucket)
+            self.open_exchange(bucket)
 
-    def context(self, bucket: BucketState) -> ExchangeContext:
+    def exchange_context(self, bucket: BucketState) -> ExchangeContext:
         """Return what the exchange of `bucket` is built from."""
         index, shapes = bucket.index, self.layout.layer_shapes(bucket.span)
-        key = Key(self.seed, self.comm.rank, index, senders=self.workers, shapes=shapes)
+        key = MessageKey(self.seed, self.comm.rank, index, senders=self.workers, shapes=shapes)
         comm, channel = self._comms[index], self.variant.channel
         return ExchangeContext(
             comm, self.engine, bucket, channel, key, self.sync, self.recorder, self.round_limits
         )
 
-    def open(self, bucket: BucketState) -> None:
+    def open_exchange(self, bucket: BucketState) -> None:
         """Give `bucket` a new exchange, with initial compressor state."""
-        context = self.context(bucket)
+        context = self.exchange_context(bucket)
         bucket.exchange = accept_former_names(self.variant.architecture.open(context), Exchange)
         if self._credit:
             bucket.exchange = self._credit.wrap(bucket)
@@ -109,22 +111,22 @@ class Core:
         """Whether the current step is the last of its round."""
         return self.local_step == self.sync.steps(self.clock) - 1
 
-    def pull(self, layer: int | None = None, at_least: int | None = None) -> Task[None]:
-        """Apply the last round to `layer` of x, or to all of x, unless already done.
+    def pull(self, layer: int | None = None, through_round: int | None = None, /) -> Task[None]:
+        """Apply the last round to `layer` of x, or to all of x if None, unless already done.
 
-        Waits for all peers' updates of rounds <= `at_least`, by default as the staleness requires.
+        Waits for all peers' updates up to `through_round`, by default as the staleness requires.
         """
         last = self.clock - 1
-        if at_least is None:
-            at_least = self.sync.required_round(last)
-        buckets = self.buckets.all if layer is None else self.buckets.touching(layer)
+        if through_round is None:
+            through_round = self.sync.required_round(last)
+        buckets = self.buckets.all if layer is None else self.buckets.overlapping(layer)
         if self._fixed_order and buckets and (first := buckets[0].index):
             if self.buckets.all[first - 1].last_pulled < last:
                 buckets = self.buckets.all
         for bucket in buckets:
-            yield from bucket.pull(last, at_least)
+            yield from bucket.pull(last, through_round)
 
-    def ready(self, layer: int) -> None:
+    def mark_ready(self, layer: int) -> None:
         """Process the buckets that the gradient of `layer` completes."""
         if not self._fixed_order:
             return self._process(layer)
@@ -137,11 +139,11 @@ class Core:
     def _process(self, layer: int) -> None:
         for bucket in self.buckets.completed_by(layer):
             steps = self.sync.steps(self.clock)
-            bucket.take_gradient(self.step, self.local_step, steps)
+            bucket.apply_or_accumulate(self.step, self.local_step, steps)
             self._send_order[bucket.index] = bucket
             if self.local_step == steps - 1:
                 self.rounds_started = self.clock + 1
-                self.finite &= bucket.push(self.clock)
+                self.updates_finite &= bucket.push(self.clock)
 
     def end_step(self) -> bool:
         """Count a step and return whether it completed a round."""
@@ -153,14 +155,14 @@ class Core:
     def end_round(self, diverged: bool = False) -> None:
         """Send the update of the steps taken so far in this round, or NaN if `diverged`."""
         for bucket in self._send_order.values() or reversed(self.buckets.all):
-            self.finite &= bucket.push(self.clock, diverged)
+            self.updates_finite &= bucket.push(self.clock, diverged)
         self.rounds_started = self.clock = self.clock + 1
         self.local_step = 0
 
     def skip_if_closed(self) -> bool:
         """Skip the current round if it closed without this worker; return whether it did."""
         for bucket in self.buckets.all:
-            if not bucket.exchange.closed(self.clock):
+            if not bucket.exchange.is_round_closed(self.clock):
                 return False
         for bucket in self.buckets:
             bucket.skip(self.clock)
@@ -170,7 +172,7 @@ class Core:
     def take_step(self) -> Task[None]:
         """Take a step with the whole gradient, and leave x up to date."""
         for layer in reversed(range(len(self.layout.names))):
-            self.ready(layer)
+            self.mark_ready(layer)
         yield from self.finish_step()
 
     def finish_step(self) -> Task[None]:
@@ -208,15 +210,15 @@ class Core:
             del bucket.exchange, bucket.inner, bucket.outer
         if self.variant.architecture.shares_memory:
             for bucket in self.buckets:
-                del bucket.x, bucket.anchor, bucket.g, bucket.delta, bucket.updates
+                del bucket.x, bucket.synced_x, bucket.g, bucket.delta, bucket.updates
             self.replica.unshare()
 
     def state(self) -> dict[str, Any]:
         """Return the objects that a checkpoint saves and restores in place, except the model x."""
         replica = self.replica
         state: dict[str, Any] = {"position": (self.clock, self.local_step)}
-        if replica.anchor is not replica.x:
-            state["anchor"] = replica.anchor
+        if replica.synced_x is not replica.x:
+            state[SYNCED_X_KEY] = replica.synced_x
         elif replica.delta is not replica.g:
             state["accumulated"] = replica.delta
         return state | {"buckets": self.buckets.all}

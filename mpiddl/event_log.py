@@ -17,7 +17,7 @@ from mpiddl.comm.collectives import naive_sum
 from mpiddl.comm.engine import Task
 
 SNAPSHOT_LOG = -1  # special bucket index: logs which snapshots of a worker are used in the curve
-UNBOUNDED = 1 << 60  # the number of rounds of a worker that does not know it in advance
+UNBOUNDED_ROUNDS = 1 << 60  # the number of rounds of a worker that does not know it in advance
 
 ReplayOrder: TypeAlias = Mapping[tuple[int, int], Sequence[int]]
 
@@ -53,7 +53,7 @@ class EventRecord(NamedTuple):
     down_bytes: int
 
 
-FIELDS = ("lane", "place", *EventRecord._fields[2:])  # the columns as stored results name them
+EVENT_FIELDS = ("lane", "place", *EventRecord._fields[2:])  # stored keys of bucket, location, ...
 
 
 class EventLog:
@@ -80,8 +80,8 @@ class EventLog:
         """Record the staleness and size of the reply."""
         row[6], row[8] = staleness, down_bytes
 
-    def collect(self, comm: Communicator) -> Task[np.ndarray[Any, np.dtype[np.int64]] | None]:
-        """Gather all rows on rank 0, in rank order, as int64 (events, len(FIELDS))."""
+    def gather(self, comm: Communicator) -> Task[np.ndarray[Any, np.dtype[np.int64]] | None]:
+        """Gather all rows on rank 0, in rank order, as int64 (events, len(EVENT_FIELDS))."""
         sizes = np.zeros(comm.size)
         sizes[comm.rank] = len(self.rows)
         yield from naive_sum(comm, sizes)
@@ -93,9 +93,9 @@ class EventLog:
         parts = [local]
         for source in range(1, comm.size):
             if sizes[source]:
-                parts.append(np.empty(int(sizes[source]) * len(FIELDS), np.int64))
+                parts.append(np.empty(int(sizes[source]) * len(EVENT_FIELDS), np.int64))
                 yield comm.irecv(parts[-1], source)
-        return np.concatenate(parts).reshape(-1, len(FIELDS))
+        return np.concatenate(parts).reshape(-1, len(EVENT_FIELDS))
 
 
 class RecorderProtocol(Protocol):
@@ -111,14 +111,14 @@ class RecorderProtocol(Protocol):
 
 class _DiscardingLog(EventLog):
     def record(self, *fields: int, **named: int) -> list[int]:
-        return [0] * len(FIELDS)
+        return [0] * len(EVENT_FIELDS)
 
 
 class NoRecorder:
     """The recorder of a user's own loop: `workers` workers without a known end, and no records."""
 
     def __init__(self, workers: int) -> None:
-        self.worker_rounds = (UNBOUNDED,) * workers
+        self.worker_rounds = (UNBOUNDED_ROUNDS,) * workers
         self.replay_order: ReplayOrder | None = None
         self.event_log: EventLog = _DiscardingLog()
 

@@ -27,8 +27,7 @@ from mpiddl.devices import device_of
 
 F = TypeVar("F", bound=Callable[..., Any])
 
-FUSED: list[str] = []
-"""The kernel names of all fused functions imported so far."""
+KERNEL_NAMES: list[str] = []  # of all fused functions imported so far
 
 C_TYPES = {
     "bool": "bool",
@@ -67,7 +66,7 @@ _EXPRESSIONS = {
 }
 
 
-class Source(NamedTuple):
+class KernelSource(NamedTuple):
     """The arguments of ``cupy.ElementwiseKernel``."""
 
     inputs: str
@@ -78,7 +77,7 @@ class Source(NamedTuple):
 
 def fused(function: F) -> F:
     """Make an element-wise function a single kernel on a GPU; see the module docstring."""
-    FUSED.append(_kernel_name(function))
+    KERNEL_NAMES.append(_kernel_name(function))
 
     @wraps(function)
     def call(xp: Any, *args: Any, **constants: Any) -> Any:
@@ -120,7 +119,9 @@ def _launch(function: Any, xp: Any, args: list[Any], constants: dict[str, Any]) 
 
 
 @cache
-def _translate(function: Any, *dtypes: Any, **constants: Any) -> tuple[Source, list[int], Any]:
+def _translate(
+    function: Any, *dtypes: Any, **constants: Any
+) -> tuple[KernelSource, list[int], Any]:
     """Return the source, the positions of its operands, and the dtype of the result, if any."""
     trace = _Trace()
     values = [_Value(trace, f"a{k}", dtype) for k, dtype in enumerate(dtypes)]
@@ -131,7 +132,7 @@ def _translate(function: Any, *dtypes: Any, **constants: Any) -> tuple[Source, l
     stores = {f"a{k}": values[k] for k in written}
     if result is not None:
         stores["result"] = result.astype(result.dtype)
-    source = Source(
+    source = KernelSource(
         ", ".join(f"{dtypes[k]} a{k}" for k in read),
         ", ".join(f"{value.dtype} {name}" for name, value in stores.items()),
         "\n".join([*trace.lines, *(f"{name} = {value.name};" for name, value in stores.items())]),

@@ -18,8 +18,8 @@ RANK_VARIABLES = ("OMPI_COMM_WORLD_RANK", "PMI_RANK", "PMIX_RANK", "PALS_RANKID"
 SIZE_VARIABLES = ("OMPI_COMM_WORLD_SIZE", "PMI_SIZE")
 SLURM_SIZE_VARIABLES = ("SLURM_STEP_NUM_TASKS", "SLURM_NTASKS")
 MPIRUN_VARIABLES = ("OMPI_COMM_WORLD_SIZE", "MPI_LOCALNRANKS")  # set by Open MPI's and by MPICH's
-RUN_ID = "TORCHELASTIC_RUN_ID"  # set by torchrun, and to "mpiddl" by `mpiddl launch`
-SPAWN = "torch.multiprocessing.spawn"
+RUN_ID_VARIABLE = "TORCHELASTIC_RUN_ID"  # set by torchrun, and to "mpiddl" by `mpiddl launch`
+SPAWN_MODULE = "torch.multiprocessing.spawn"
 MAX_SLURM_STEP_ID = 0xFFFFFFF0  # Slurm's larger step ids denote batch scripts and salloc's shell
 VERSION_SCRIPT = """
 try:
@@ -66,7 +66,8 @@ def size() -> int:
     Under `mpiddl launch` that excludes dedicated servers. Like `rank`, it reads the launcher's
     variables; only if they lack the number is MPI initialized.
     """
-    found = _env_int(("WORLD_SIZE",)) if os.environ.get(RUN_ID) == "mpiddl" else launcher_size()
+    under_launch = os.environ.get(RUN_ID_VARIABLE) == "mpiddl"
+    found = _env_int(("WORLD_SIZE",)) if under_launch else launcher_size()
     if found is None and in_job():
         return int(import_module("mpi4py.MPI").COMM_WORLD.size)
     count = found[1] if found else 1
@@ -77,7 +78,7 @@ def size() -> int:
 def require_own_launcher(size: int) -> None:
     """Raise ConfigurationError if PyTorch's tools started processes that are not MPI's `size`."""
     found, cause = _env_int(("WORLD_SIZE",)), ""
-    if found and found[1] < size and os.environ.get(RUN_ID) == "mpiddl":
+    if found and found[1] < size and os.environ.get(RUN_ID_VARIABLE) == "mpiddl":
         raise ConfigurationError(
             "COMM_WORLD includes the dedicated servers of mpiddl launch, which do not run the "
             "script: use torch.distributed, or start the script with plain mpirun"
@@ -86,7 +87,7 @@ def require_own_launcher(size: int) -> None:
         cause = (
             f"torchrun, accelerate launch or Lightning started {found[1]} processes (WORLD_SIZE)"
         )
-    elif size == 1 and SPAWN in (frame.f_globals.get("__name__") for frame, _ in walk_stack(None)):
+    elif size == 1 and SPAWN_MODULE in (f.f_globals.get("__name__") for f, _ in walk_stack(None)):
         cause = "torch.multiprocessing.spawn started this process"
     if cause:
         raise ConfigurationError(
@@ -170,7 +171,7 @@ def import_error(modules: tuple[str, ...] = ("numpy", "mpi4py.MPI")) -> str | No
     return None
 
 
-def refuse(message: str) -> int:
+def report_startup_error(message: str) -> int:
     """Print the benchmarks' startup error on rank 0 and return the exit code on every rank."""
     if rank():
         time.sleep(1.0)  # once a rank has failed, the launcher may kill rank 0 before it prints

@@ -1,8 +1,8 @@
 """Layers and communication buckets of the flat parameter vector.
 
-A model with d parameters is one flat vector. A `Layout` locates its layers, and a `Plan` partitions
-it into buckets that are exchanged independently. The plan is fixed before step 0, so residuals and
-optimizer state can be kept per bucket.
+A model with d parameters is one flat vector. A `Layout` locates its layers, and a `BucketPlan`
+partitions it into buckets that are exchanged independently. The plan is fixed before step 0, so
+residuals and optimizer state can be kept per bucket.
 """
 
 from __future__ import annotations
@@ -87,7 +87,7 @@ class Bucket:
 
 
 @dataclass(frozen=True)
-class Plan:
+class BucketPlan:
     """Buckets whose spans partition [0, d) in order; a gap or overlap raises ConfigurationError.
 
     `credit`, if not None, limits the uncompressed bytes in flight; lower indices are sent first.
@@ -107,7 +107,7 @@ class Plan:
             end = bucket.span.stop
 
     @classmethod
-    def of(cls, layout: Layout, groups: Iterable[range]) -> Plan:
+    def from_groups(cls, layout: Layout, groups: Iterable[range]) -> BucketPlan:
         """Return the plan with one bucket for each group of consecutive layers, in order."""
         buckets = []
         for index, layers in enumerate(groups):
@@ -115,7 +115,7 @@ class Plan:
             buckets.append(Bucket(index, span, layers))
         return cls(tuple(buckets))
 
-    def touching(self, layer: int) -> Iterable[Bucket]:
+    def overlapping(self, layer: int) -> Iterable[Bucket]:
         """Return the buckets that overlap `layer`."""
         return iter(self._by_layer.get(layer, ()))
 

@@ -14,8 +14,7 @@ from typing import Any
 import numpy as np
 
 from mpiddl.arrays import Array, namespace
-from mpiddl.comm.collectives import auto, halving_doubling
-from mpiddl.comm.collectives import collective as select_collective
+from mpiddl.comm.collectives import auto, halving_doubling, parse_allreduce
 from mpiddl.comm.collectives.blocks import blocks
 from mpiddl.comm.engine import Engine
 from mpiddl.comm.node import PROPOSAL
@@ -38,7 +37,7 @@ def allreduce(
     *,
     out: Array | None = None,
 ) -> Array:
-    """Return the mean or the sum of `x` over all ranks; collective.
+    """Return the "mean" or the "sum" (`op`) of `x` over all ranks; collective.
 
     Parameters
     ----------
@@ -48,8 +47,6 @@ def allreduce(
     comm : MPICommunicator or mpi4py.MPI.Intracomm or None
         Defaults to COMM_WORLD. The duplicates made for an mpi4py communicator are reused until it
         is freed.
-    op : str
-        "mean" or "sum".
     collective : str
         ``auto`` (recommended), or another algorithm from `comm/collectives`, such as ``ring``.
     out : array or CPU tensor, optional
@@ -105,7 +102,7 @@ def _allreduce(x: Array, comm: Any, op: str, collective: str, out: Array | None)
     else:
         where = () if on_host or collective not in ("auto", "native") else ("on a device",)
         _require_same_arguments(comm, source.shape, source.dtype, op, collective, *where)
-        mean, algorithm = _is_mean(op), select_collective(collective, comm.size)
+        mean, algorithm = _is_mean(op), parse_allreduce(collective, comm.size)
         total[...] = source
         Engine(comm).run(algorithm(comm, total.reshape(-1)))
         if mean:
@@ -143,7 +140,7 @@ def _allreduce_auto(comm: Any, x: Array, out: Array, op: str) -> None:
         transfers = halving_doubling.transfers(comm.rank, comm.size, x.size, x.itemsize)
         comm.traffic.count_shared(transfers)
     elif done is False or not comm.all_equal(digest):
-        comm.agree(ARGUMENTS, text)  # raises
+        comm.require_equal(ARGUMENTS, text)  # raises
     elif comm.node(blocking=True).has_buffer:  # the first call has just allocated it
         _allreduce_auto(comm, x, out, op)
     elif x.nbytes <= MAX_NATIVE_BYTES:
@@ -237,7 +234,7 @@ def _require_same_arguments(comm: Any, *arguments: object) -> None:
     """Wait for all ranks; raise ConfigurationError on all unless their `arguments` are equal."""
     text, digest = _signature(*arguments)
     if not comm.all_equal(digest):
-        comm.agree(ARGUMENTS, text)
+        comm.require_equal(ARGUMENTS, text)
 
 
 class SharedGradient:
@@ -246,19 +243,9 @@ class SharedGradient:
     Compute the gradient in `array` and call `allreduce`. Each rank sums one shard of its peers'
     arrays into a result of which the node has one copy. The arrays are valid until MPI_Finalize.
 
-    Parameters
-    ----------
-    shape : int or tuple of int
-        The same on every rank.
-    dtype : float32 or float64
-        The same on every rank.
-    comm : MPICommunicator or mpi4py.MPI.Intracomm or None
-        Defaults to COMM_WORLD.
-
-    Attributes
-    ----------
-    zero_copy : bool
-        False if shared memory is short. The arrays are then private, and reduced by ``auto``.
+    `shape` and `dtype` (float32 or float64) are the same on every rank; `comm` is as in
+    `mpiddl.allreduce`. If shared memory is short, the attribute `zero_copy` is False: the arrays
+    are then private, and reduced by ``auto``.
     """
 
     def __init__(self, shape: Any, dtype: Any = np.float32, comm: Any = None) -> None:
@@ -310,14 +297,14 @@ class SharedGradient:
             return self._result
         shards, divisor = blocks(table[-1], node.num_shards), comm.size if mean else 1
         if node.index < node.num_shards:
-            mine, start = shards[node.index], sum(shard.size for shard in shards[: node.index])
-            rows = table[:-1, start : start + mine.size]
+            own_shard, start = shards[node.index], sum(shard.size for shard in shards[: node.index])
+            rows = table[:-1, start : start + own_shard.size]
             add = sum_in_one_pass if node.size >= 4 else node.sum
             if len(node.groups) == 1:
-                add(rows, mine, divisor)
+                add(rows, own_shard, divisor)
             else:
-                add(rows, mine, 1)
-                Engine(comm).run(auto.between_nodes(comm, node, mine, 0, divisor))
+                add(rows, own_shard, 1)
+                Engine(comm).run(auto.between_nodes(comm, node, own_shard, 0, divisor))
         auto.count_shards(comm, node, shards)
         self._barrier(op)
         return self._result

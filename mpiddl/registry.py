@@ -32,7 +32,7 @@ BOOLEANS = {"yes": "yes", "true": "yes", "on": "yes", "no": "no", "false": "no",
 QUOTED = r'"(?:[^"]|"")*"'
 
 
-class Described:
+class ComponentSpec:
     """Base class for frozen dataclasses that print as ``name:value,field=value``.
 
     The first positional field prints without its name, keyword-only fields come last, and default
@@ -48,16 +48,16 @@ class Described:
         return format_spec(self, own) + ("" if inner is None else f"*{inner}")
 
 
-def format_spec(described: Described, own: Iterable[Field[Any]]) -> str:
-    """Format `described` as its name followed by the non-default fields among `own`."""
+def format_spec(component: ComponentSpec, own: Iterable[Field[Any]]) -> str:
+    """Format `component` as its name followed by the non-default fields among `own`."""
     options = []
     known = sorted(own, key=lambda field: bool(field.kw_only))
     for position, field in enumerate(known):
-        value = getattr(described, field.name)
+        value = getattr(component, field.name)
         if value != field.default:
             bare = position == 0 and not field.kw_only
             options.append(_format(value) if bare else f"{field.name}={_format(value)}")
-    return ":".join([described.name, ",".join(options)] if options else [described.name])
+    return ":".join([component.name, ",".join(options)] if options else [component.name])
 
 
 def fold_name(name: str) -> str:
@@ -144,16 +144,10 @@ def _parameters(factory: Callable[..., Any]) -> Mapping[str, Parameter]:
 
 
 class Registry(Generic[T]):
-    """The components of one subpackage, by name.
+    """The components that the modules of `package`, an import path, register by name.
 
-    Parameters
-    ----------
-    package : str
-        Import path of the package whose modules register here.
-    kind : str
-        The kind of component, for error messages: "compressor", "topology".
-    nests : bool
-        Whether components can be nested with an asterisk: ``topk:0.01*qsgd:4``.
+    Error messages call them `kind`, such as "compressor". With `nests`, components can be nested
+    with an asterisk: ``topk:0.01*qsgd:4``.
     """
 
     def __init__(self, package: str, kind: str, *, nests: bool = False) -> None:
@@ -167,7 +161,7 @@ class Registry(Generic[T]):
         def decorator(component: T) -> T:
             if name in self._components:
                 raise ConfigurationError(f"{self.kind} {name!r} is already registered")
-            if isinstance(component, type) and issubclass(component, Described):
+            if isinstance(component, type) and issubclass(component, ComponentSpec):
                 component.name = name
             self._components[name] = component
             return component
@@ -218,12 +212,8 @@ class Registry(Generic[T]):
     def parse(self, text: str, *given: Any) -> Any:
         """Build a component from a string such as ``topk:0.01`` or ``allreduce:ring``.
 
-        The arguments `given` precede those parsed from the string.
-
-        Raises
-        ------
-        ConfigurationError
-            If the name is unknown or the arguments are invalid.
+        The arguments `given` precede those parsed from the string. An unknown name or invalid
+        arguments raise ConfigurationError.
         """
         text = self.normalized(text, given=len(given))
         outer, *inner = split_unquoted(text, r"\*") if self.nests else [text]

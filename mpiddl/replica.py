@@ -1,16 +1,15 @@
 """A worker's model replica, its per-bucket state, and credit-based scheduling of buckets.
 
-    x       (d,) the model at which gradients are computed
-    anchor  (d,) the model at the last synchronization; x itself without an inner optimizer
-    g       (d,) the gradient of the current step, written by the problem
-    delta   (d,) the update of the current round, which is exchanged
+    x         (d,) the model at which gradients are computed
+    synced_x  (d,) the model at the last synchronization; x itself without an inner optimizer
+    g         (d,) the gradient of the current step, written by the problem
+    delta     (d,) the update of the current round, which is exchanged
 
-With an inner optimizer, the worker updates x locally and delta = anchor - x. Otherwise delta is the
-mean gradient of the round, and with one step per round it is the same array as g. A `BucketState`
-holds one bucket of each vector and all related state, so every algorithm is written for a single
-flat vector.
+With an inner optimizer, the worker updates x locally and delta = synced_x - x. Otherwise delta is
+the round's mean gradient, and with one step per round it is the same array as g. A `BucketState`
+holds one bucket of each vector and its state, so every algorithm is written for one flat vector.
 
-`Credit` limits the bytes in flight and sends buckets in priority order:
+`CreditScheduler` limits the bytes in flight and sends buckets in priority order:
 
 Source  Peng et al., "A generic communication scheduler for distributed DNN training acceleration"
         (ByteScheduler), SOSP 2019;  Jayarajan et al., "Priority-based parameter propagation for
@@ -32,11 +31,11 @@ from collections.abc import Generator, Iterable, Iterator
 from heapq import heappop, heappush
 from typing import ClassVar, Protocol
 
-from mpiddl.arrays import Array, finite, namespace
+from mpiddl.arrays import Array, all_finite, namespace
 from mpiddl.comm import Communicator, Request
 from mpiddl.comm.engine import Engine, Task, Wait
 from mpiddl.errors import ProtocolError
-from mpiddl.layout import Bucket, Plan
+from mpiddl.layout import Bucket, BucketPlan
 from mpiddl.optim import Optimizers
 
 
@@ -52,10 +51,10 @@ class Exchange(Protocol):
 
     pulls_early: bool = False
 
-    def push(self, clock: int, finite: bool) -> None:
+    def push(self, clock: int, is_finite: bool, /) -> None:
         """Start sending this round's update; a non-finite one bypasses the channel's state."""
 
-    def closed(self, clock: int) -> bool:
+    def is_round_closed(self, clock: int) -> bool:
         """Return whether round `clock` has closed without this rank, which may then skip it."""
         return False
 
@@ -63,10 +62,10 @@ class Exchange(Protocol):
         """Wait for the last push to complete; only called if the plan has a credit limit."""
         yield from ()
 
-    def pull(self, at_least: int) -> Generator[Wait, None, None]:
-        """Wait for all peers' updates of rounds <= `at_least` and apply them to x.
+    def pull(self, through_round: int, /) -> Generator[Wait, None, None]:
+        """Wait for all peers' updates up to `through_round` and apply them to x.
 
-        Called once per round. Between steps, only this method writes x and anchor, through the
+        Called once per round. Between steps, only this method writes x and synced_x, through the
         outer optimizer.
         """
 
@@ -83,7 +82,7 @@ class Exchange(Protocol):
         yield from ()
 
     def restart(self) -> None:
-        """Set all copies of the model to the anchor, which all ranks now share; follows `drain`."""
+        """Set all copies of the model to synced_x, which all ranks now share; follows `drain`."""
         return
 
     def close(self) -> Generator[Wait, None, None]:
@@ -98,7 +97,7 @@ class Replica:
     """The four vectors of one worker, with the dtype and device of the initial model `x0` (d,).
 
     With `accumulate`, delta is separate from the gradient. Without an `inner_optimizer`, x and
-    anchor are one array, which saves a copy. The ranks of `shared_comm`, if given, share the anchor
+    synced_x are one array, which saves a copy. The ranks of `shared_comm`, if given, share synced_x
     and each other's `updates` in memory, and delta is this rank's row.
     """
 
@@ -113,11 +112,11 @@ class Replica:
         rows, rank = (
             ([zeros(x0), zeros(x0)], 0)
             if shared_comm is None
-            else (shared_comm.shared(x0), shared_comm.rank)
+            else (shared_comm.shared_zeros(x0), shared_comm.rank)
         )
-        self.updates, self.anchor = rows[:-1], rows[-1]
-        self.anchor[...] = x0  # in shared memory, all ranks write the same values
-        self.x = x0.copy() if inner_optimizer else self.anchor
+        self.updates, self.synced_x = rows[:-1], rows[-1]
+        self.synced_x[...] = x0  # in shared memory, all ranks write the same values
+        self.x = x0.copy() if inner_optimizer else self.synced_x
         self.delta = self.updates[rank]
         self.g = zeros(x0) if accumulate else self.delta
         self._in_shared_memory = shared_comm is not None
@@ -126,13 +125,13 @@ class Replica:
     def of_gradient(cls, g: Array) -> Replica:
         """Return a replica whose four vectors are all `g` (d,), for averaging it in place."""
         replica = cls(g[:0], accumulate=False, inner_optimizer=False)
-        replica.x = replica.anchor = replica.g = replica.delta = g
+        replica.x = replica.synced_x = replica.g = replica.delta = g
         replica.updates = [g]
         return replica
 
     def unshare(self) -> None:
         """After training, keep only x and drop all views of shared memory."""
-        self.x = self.anchor = self.model() if self.x is self.anchor else self.x
+        self.x = self.synced_x = self.model() if self.x is self.synced_x else self.x
         self.g = self.delta = self.x[:0]
         self.updates, self._in_shared_memory = [], False
 
@@ -148,8 +147,8 @@ class BucketState:
     `updates` those of all ranks that share memory.
     """
 
-    # the attributes that checkpoints omit
-    transient = ("index", "span", "x", "anchor", "g", "delta", "updates", "layers", "checks_finite")
+    transient: tuple[str, ...] = ("index", "span", "layers", "checks_finite")  # never saved
+    transient += ("x", "synced_x", "g", "delta", "updates")  # views of the replica
     checks_finite = True  # False where the caller handles a non-finite mean
 
     def __init__(
@@ -164,14 +163,14 @@ class BucketState:
         self.index = bucket.index
         self.bucket, self.layers, self.optimizers = bucket, layers, optimizers
         self.accumulates = accumulates
-        self.x, self.anchor = replica.x[span], replica.anchor[span]
+        self.x, self.synced_x = replica.x[span], replica.synced_x[span]
         self.g, self.delta = replica.g[span], replica.delta[span]
         self.updates = [delta[span] for delta in replica.updates]
         self.inner, self.outer = optimizers.open(self.x, layers)
         self.exchange: Exchange  # set later, since the exchange is built from this object
         self.last_pushed = self.last_pulled = -1  # rounds
 
-    def take_gradient(self, step: int, h: int, steps: int) -> None:
+    def apply_or_accumulate(self, step: int, h: int, steps: int) -> None:
         """Apply or accumulate the gradient of `step`, local step `h` of `steps` in its round."""
         if self.inner is not None:
             self.inner.apply(self.x, self.g, step)
@@ -184,8 +183,8 @@ class BucketState:
     def push(self, clock: int, diverged: bool = False, /) -> bool:
         """Send this round's update (NaN if `diverged`); return whether it is finite."""
         if self.inner is not None:
-            namespace(self.x).subtract(self.anchor, self.x, out=self.delta)
-        is_finite = not diverged and (not self.checks_finite or finite(self.delta))
+            namespace(self.x).subtract(self.synced_x, self.x, out=self.delta)
+        is_finite = not diverged and (not self.checks_finite or all_finite(self.delta))
         if not is_finite:
             self.delta[...] = float("nan")  # so that any compressor propagates the divergence
         self.last_pushed = clock
@@ -196,24 +195,24 @@ class BucketState:
         """Skip round `clock`, which closed without this rank."""
         self.last_pushed = self.last_pulled = clock
 
-    def pull(self, clock: int, at_least: int) -> Generator[Wait, None, None]:
+    def pull(self, clock: int, through_round: int, /) -> Generator[Wait, None, None]:
         """Apply the exchange of round `clock` once; raise ProtocolError if it was not pushed."""
         if self.last_pushed < clock:
             layers = ", ".join(map(str, self.bucket.layers))
             raise ProtocolError(f"the gradient did not yield READY for all of layers {layers}")
         if self.last_pulled < clock:
             self.last_pulled = clock
-            yield from self.exchange.pull(at_least)
+            yield from self.exchange.pull(through_round)
 
 
 class BucketStates:
     """The bucket states of a plan, indexed by layer."""
 
-    def __init__(self, plan: Plan, buckets: Iterable[BucketState]) -> None:
+    def __init__(self, plan: BucketPlan, buckets: Iterable[BucketState]) -> None:
         self.all, self.credit = tuple(buckets), plan.credit
         layers = range(max(bucket.layers.stop for bucket in plan.buckets))
-        self._touching = tuple(
-            tuple(self.all[bucket.index] for bucket in plan.touching(layer)) for layer in layers
+        self._overlapping = tuple(
+            tuple(self.all[bucket.index] for bucket in plan.overlapping(layer)) for layer in layers
         )
         self._layer_counts = [len(bucket.layers) for bucket in plan.buckets]
         self._pending = [0] * len(self.all)
@@ -221,20 +220,20 @@ class BucketStates:
     def __iter__(self) -> Iterator[BucketState]:
         return iter(self.all)
 
-    def touching(self, layer: int) -> tuple[BucketState, ...]:
+    def overlapping(self, layer: int) -> tuple[BucketState, ...]:
         """Return the buckets that overlap `layer`."""
-        return self._touching[layer]
+        return self._overlapping[layer]
 
     def completed_by(self, layer: int) -> Iterator[BucketState]:
         """Mark `layer` as ready and yield the buckets that this completes."""
-        for bucket in self._touching[layer]:
+        for bucket in self._overlapping[layer]:
             index = bucket.index  # a count of 0 means a new step, with all layers pending
             self._pending[index] = (self._pending[index] or self._layer_counts[index]) - 1
             if self._pending[index] == 0:
                 yield bucket
 
 
-class Credit:
+class CreditScheduler:
     """Priority scheduler that limits the bytes one rank has in flight.
 
     `count` is the number of buckets; each is sent once per round and completes before the next
@@ -284,28 +283,28 @@ class Credit:
 class _CreditLimited(Exchange):
     transient: ClassVar[tuple[str, ...]] = ("credit",)
 
-    def __init__(self, credit: Credit, bucket: BucketState) -> None:
+    def __init__(self, credit: CreditScheduler, bucket: BucketState) -> None:
         self.credit, self.exchange = credit, bucket.exchange
         self.index, self.nbytes = bucket.index, int(bucket.x.nbytes)
         self.pulls_early = bucket.exchange.pulls_early
         self.transfer: Request = Request(done=True)
 
-    def push(self, clock: int, finite: bool) -> None:
+    def push(self, clock: int, is_finite: bool, /) -> None:
         name = f"bucket {self.index} of round {clock}"
-        self.transfer = self.credit.engine.start(self._transfer(clock, finite), name)
+        self.transfer = self.credit.engine.start(self._transfer(clock, is_finite), name)
 
-    def _transfer(self, clock: int, finite: bool) -> Task[None]:
+    def _transfer(self, clock: int, is_finite: bool) -> Task[None]:
         yield self.credit.acquire(self.index, self.nbytes)
-        self.exchange.push(clock, finite)
+        self.exchange.push(clock, is_finite)
         yield from self.exchange.wait_for_push()
         self.credit.release(self.index, self.nbytes)
 
-    def closed(self, clock: int) -> bool:
-        return self.exchange.closed(clock)
+    def is_round_closed(self, clock: int) -> bool:
+        return self.exchange.is_round_closed(clock)
 
-    def pull(self, at_least: int) -> Generator[Wait, None, None]:
+    def pull(self, through_round: int, /) -> Generator[Wait, None, None]:
         yield self.transfer
-        yield from self.exchange.pull(at_least)
+        yield from self.exchange.pull(through_round)
 
     def flush(self) -> Generator[Wait, None, None]:
         yield from self.exchange.flush()

@@ -12,10 +12,10 @@ import re
 from mpiddl.architecture import architectures
 from mpiddl.architecture.topology import is_path, topologies
 from mpiddl.comm.collectives import allreduces
-from mpiddl.compression import compressors, memories
+from mpiddl.compression import channel_types, compressors
 from mpiddl.compression.channels import split_channel
 from mpiddl.optim import optimizers
-from mpiddl.optim.rates import factors
+from mpiddl.optim.rates import rate_factors
 from mpiddl.registry import split_unquoted
 from mpiddl.schedule import schedules
 from mpiddl.schedule.sizes import normalized_size
@@ -92,8 +92,8 @@ def part_position(part: str, first: int = 0) -> int | None:
         return OPTIMIZER
     for position in range(first, len(REGISTRIES)):
         # A failed lookup imports a whole package, so ask only the registry that can have the name.
-        has_memory = position == CHANNEL and split_channel(part)[1]
-        if (memories if has_memory else REGISTRIES[position]).resolve(name):
+        is_stateful = position == CHANNEL and split_channel(part)[1]
+        if (channel_types if is_stateful else REGISTRIES[position]).resolve(name):
             return position
     return None
 
@@ -110,9 +110,9 @@ def _part(text: str, position: int) -> str:
 
 
 def _channel(text: str) -> str:
-    memory, plus, compressor = split_channel(text)
-    memory = memories.normalized(memory, _option, given=1) if plus else ""
-    return memory + plus + compressors.normalized(compressor, _option)
+    channel_type, plus, compressor = split_channel(text)
+    channel_type = channel_types.normalized(channel_type, _option, given=1) if plus else ""
+    return channel_type + plus + compressors.normalized(compressor, _option)
 
 
 def _option(name: str, value: str) -> str:
@@ -129,5 +129,5 @@ def _option(name: str, value: str) -> str:
         return normalized_size(value)
     if name == "rate":
         base, *rest = value.split("@")
-        return "@".join([base.strip(), *map(factors.normalized, rest)])
+        return "@".join([base.strip(), *map(rate_factors.normalized, rest)])
     return value.lower()

@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import numpy as np
 
-from mpiddl.arrays import finite
+from mpiddl.arrays import all_finite
 from mpiddl.comm import Communicator
 from mpiddl.comm.collectives import naive_sum
 from mpiddl.comm.engine import Engine, Task
@@ -33,7 +33,7 @@ from mpiddl.core import Core, replica_for
 from mpiddl.errors import ConfigurationError, Diverged
 from mpiddl.job import Progress, Result, Run
 from mpiddl.limits import MAX_SIMULATED_RANKS, require_at_most
-from mpiddl.problems import NEED
+from mpiddl.problems import PARAMS_NEEDED
 from mpiddl.runtime.agreement import check_problem
 from mpiddl.runtime.record import Recorder
 from mpiddl.runtime.shared_files import shared_files
@@ -42,7 +42,15 @@ if TYPE_CHECKING:
     from mpiddl.comm.simulated import Network, Span
     from mpiddl.runtime.resume import Checkpoints
 
-__all__ = ["Result", "Run", "first_divergence", "raise_if_diverged", "run", "simulate", "timed"]
+__all__ = [
+    "Result",
+    "Run",
+    "first_divergence",
+    "measure_waiting",
+    "raise_if_diverged",
+    "run",
+    "simulate",
+]
 
 
 def first_divergence(
@@ -78,21 +86,21 @@ def raise_if_diverged(job: Any, result: Any) -> None:
 T = TypeVar("T")
 
 
-def timed(task: Task[T], comm: Communicator) -> Task[tuple[T, float, float]]:
+def measure_waiting(task: Task[T], comm: Communicator) -> Task[tuple[T, float, float]]:
     """Run `task`; return its value, the seconds it spent waiting, and the total seconds."""
-    waited, computed, start = 0.0, comm.traffic.computed, comm.now()
+    waited, computed, start = 0.0, comm.traffic.compute_seconds, comm.now()
     while True:
         try:
             wait = next(task)
         except StopIteration as stop:
-            waited -= comm.traffic.computed - computed
+            waited -= comm.traffic.compute_seconds - computed
             return stop.value, max(waited, 0.0), comm.now() - start
         wait_start = comm.now()
         yield wait
         waited += comm.now() - wait_start
 
 
-def program(
+def rank_program(
     job: Run,
     comm: Communicator,
     engine: Engine,
@@ -122,7 +130,7 @@ def program(
     diverged_at, from_peer, exposed, seconds = None, False, 0.0, 0.0
     if core.is_worker:
         loop = worker_loop(job, core, recorder, callback, checkpoints)
-        (diverged_at, from_peer), exposed, seconds = yield from timed(loop, comm)
+        (diverged_at, from_peer), exposed, seconds = yield from measure_waiting(loop, comm)
     if checkpoints:
         yield from checkpoints.close()
     yield from core.close()
@@ -138,7 +146,7 @@ def program(
     if job.curve:
         curve = yield from recorder.evaluate(problem, uncounted, variant.sync.start, asynchronous)
     logged = has_servers or timing_dependent
-    events = (yield from recorder.event_log.collect(uncounted)) if logged else None
+    events = (yield from recorder.event_log.gather(uncounted)) if logged else None
     return Result(x, curve, diverged, events, exposed, seconds)
 
 
@@ -164,10 +172,10 @@ def worker_loop(
         if checkpoints:
             yield from checkpoints.after_round(save=clock > first_round)
         if clock == rounds:
-            yield from core.pull(at_least=clock - 1)
-        elif pull_first or not core.finite or recorder.due(clock):
+            yield from core.pull(None, clock - 1)  # all layers, without staleness
+        elif pull_first or not core.updates_finite or recorder.is_snapshot_due(clock):
             yield from core.pull()
-        if recorder.due(clock):
+        if recorder.is_snapshot_due(clock):
             recorder.record_model(clock, x, comm)
             if core.sync.staleness and not job.variant.timing_dependent:
                 recorder.count_in_flight(clock, core.engine, comm)
@@ -178,14 +186,14 @@ def worker_loop(
             callback(Progress(comm.rank, clock, core.step, x, comm.now() - start_time, sent))
         if clock == rounds:
             break
-        if not core.finite:
+        if not core.updates_finite:
             core.end_round(diverged=True)
         elif not core.skip_if_closed():
             while core.clock == clock:
                 yield from _step(job, core)
-            if not core.finite:
-                diverged_at, from_peer = clock, not finite(core.replica.anchor)
-    if diverged_at is None and not finite(x):
+            if not core.updates_finite:
+                diverged_at, from_peer = clock, not all_finite(core.replica.synced_x)
+    if diverged_at is None and not all_finite(x):
         return rounds, True
     return diverged_at, from_peer
 
@@ -194,21 +202,21 @@ def _step(job: Run, core: Core) -> Task[None]:
     """Compute one gradient, pulling each layer of x when it is needed."""
     comm, problem, replica, step = core.comm, job.problem, core.replica, core.step
     batch = problem.batch(comm.rank, step)
-    forward, backward = job.layer_seconds(comm.rank, step) if job.compute else ([], [])
+    forward, backward = job.layer_seconds(comm.rank, step) if job.compute_seconds else ([], [])
     for event, layer in problem.gradient(replica.x, batch, replica.g):
-        if event is NEED:
+        if event is PARAMS_NEEDED:
             yield from core.pull(layer)
             if forward and forward[layer]:
                 yield comm.emulate_compute(forward[layer], f"forward {layer}")
-                forward[layer] = 0.0  # NEED may be yielded again for this layer
+                forward[layer] = 0.0  # PARAMS_NEEDED may be yielded again for this layer
             if core.buckets.all[-1].last_pulled < core.clock - 1:
                 yield None  # progress the transfers of later layers
             continue
         if backward and backward[layer]:
             yield comm.emulate_compute(backward[layer], f"backward {layer}")
-        core.ready(layer)
+        core.mark_ready(layer)
         pull_follows = core.rounds_started > core.clock and len(core.buckets.all) == 1
-        if not pull_follows or core.sync.staleness or len(core.engine.alive) > 1:
+        if not pull_follows or core.sync.staleness or len(core.engine.unfinished) > 1:
             yield None  # progress pending communication
     core.end_step()
 
@@ -232,35 +240,28 @@ def simulate(
     trace: list[Span] | None = None,
     callback: Callable[[Progress], object] | None = None,
 ) -> list[Result]:
-    """Run in one process with simulated time; return one result per rank.
+    """Run in one process with simulated time; return the results of the `job.ranks` ranks.
+
+    `callback` and the exceptions are as in `run`.
 
     Parameters
     ----------
-    job : Run
-        The run, on `job.ranks` ranks.
     network : Network or None
         Latency and bandwidth; None makes communication instantaneous.
     shuffle : int or None
         Seed for random message delays; None disables them.
     trace : list or None
         If given, a `Span` is appended for every transfer and computation.
-    callback : callable or None
-        As in `run`.
-
-    Raises
-    ------
-    ConfigurationError, Diverged
-        As `run`.
     """
-    from mpiddl.comm.simulated import Network, World  # lazy import: not needed under MPI
+    from mpiddl.comm.simulated import Network, Simulator  # lazy import: not needed under MPI
 
     size = job.ranks
     require_at_most(size, MAX_SIMULATED_RANKS, "simulated ranks")
     job.check(size)
     _require_callable(callback)
     with np.errstate(over="ignore", invalid="ignore"):  # divergence is reported by Diverged
-        world = World(size, network or Network(0.0, 0.0), shuffle=shuffle, trace=trace)
-        results = world.run(partial(program, job, callback=callback))
+        simulator = Simulator(size, network or Network(0.0, 0.0), shuffle=shuffle, trace=trace)
+        results = simulator.run(partial(rank_program, job, callback=callback))
     raise_if_diverged(job, results[0])
     return results
 
@@ -276,12 +277,10 @@ def run(
     warn_after: float | None = WARN_AFTER,
     timeout: float | None = None,
 ) -> Result:
-    """Run under MPI, on every rank of `comm`; collective.
+    """Run `job`, identical on all ranks, under MPI; return this rank's result; collective.
 
     Parameters
     ----------
-    job : Run
-        The run, identical on all ranks.
     comm : MPICommunicator or mpi4py.MPI.Intracomm or None
         The communicator; defaults to COMM_WORLD.
     callback : callable or None
@@ -297,11 +296,6 @@ def run(
         Seconds without progress on any rank after which a waiting rank reports who holds it up, and
         after which it ends the job.
 
-    Returns
-    -------
-    Result
-        This rank's model; the curve on rank 0.
-
     Raises
     ------
     ConfigurationError
@@ -313,14 +307,15 @@ def run(
     SystemExit
         On all ranks, with code 128 + the signal's number, after saving on a termination signal.
     """
-    from mpiddl.comm.mpi import opened  # lazy import: the simulator needs no MPI
+    from mpiddl.comm.mpi import open_communicator  # lazy import: the simulator needs no MPI
 
-    with opened(comm) as mpi, shared_files(mpi, job.variant):
-        mpi.agree("the run", job.signature)
+    with open_communicator(comm) as mpi, shared_files(mpi, job.variant):
+        mpi.require_equal("the run", job.signature)
         job.check(mpi.size)
         check_problem(mpi, job.problem)
         _require_callable(callback)
-        mpi.agree("checkpoint and checkpoint_every", (checkpoint is not None, checkpoint_every))
+        checkpointing = checkpoint is not None, checkpoint_every
+        mpi.require_equal("checkpoint and checkpoint_every", checkpointing)
         if any(mpi.allgather(callback is not None)) and callback is None:
             callback = _ignore  # a callback changes the order of pulls, which ranks must share
         with ExitStack() as stack, np.errstate(over="ignore", invalid="ignore"):
@@ -333,7 +328,7 @@ def run(
                 # closing a private communicator cancels the receives that stay posted
                 mpi = stack.enter_context(mpi.duplicate())
             engine = Engine(mpi, Watchdog(mpi.rank, warn_after, timeout, mpi.heartbeats))
-            result = engine.run(program(job, mpi, engine, callback, checkpoints))
-            mpi.reconcile()
+            result = engine.run(rank_program(job, mpi, engine, callback, checkpoints))
+            mpi.check_traffic()
     raise_if_diverged(job, result)
     return result

@@ -5,7 +5,7 @@ from typing import Any
 
 import numpy as np
 
-from mpiddl.arrays import Array, finite, namespace
+from mpiddl.arrays import Array, all_finite, namespace
 from mpiddl.comm.watchdog import WARN_AFTER
 from mpiddl.core import replica_for
 from mpiddl.devices import common_device
@@ -31,8 +31,6 @@ class Trainer(Session):
     params : array or dict of arrays
         The initial parameters, all float32 or all float64. Those of rank 0 are copied to every
         rank's `params`; the argument is not modified.
-    variant : str or Variant
-        The algorithm.
     comm : mpi4py.MPI.Intracomm or MPICommunicator or None
         Defaults to COMM_WORLD.
     seed : int
@@ -82,7 +80,7 @@ class Trainer(Session):
         self._params = dict(zip(named, layout.views(replica.x), strict=True))
         self._gradients = dict(zip(named, layout.views(replica.g), strict=True))
         pull_overwrites = self.variant.architecture.has_servers or self.variant.timing_dependent
-        if pull_overwrites and replica.x is replica.anchor and isinstance(x0, np.ndarray):
+        if pull_overwrites and replica.x is replica.synced_x and isinstance(x0, np.ndarray):
             for array in self._params.values():
                 array.flags.writeable = False
         self._user_params = dict(self._params)
@@ -105,15 +103,15 @@ class Trainer(Session):
         Diverged
             If a worker's gradient or update is not finite.
         """
-        with self._active("step"):
+        with self._public_call("step"):
             self._require_worker()
             self._copy(gradient)
             core = self._core
             if self._log and self._log.row_due:
                 self._driver.call(self._send_record, self._log)
-            if is_finite := finite(core.replica.g):
+            if is_finite := all_finite(core.replica.g):
                 self._driver.wait(core.take_step(), "step()")
-            if not (is_finite and core.finite):
+            if not (is_finite and core.updates_finite):
                 raise Diverged(
                     f"{self.variant}: rank {self.rank} has a non-finite gradient or update in step "
                     f"{self.steps}; a smaller step size may help"
@@ -128,7 +126,7 @@ class Trainer(Session):
         core, optimizers = self._core, self.variant.optimizers
         config = optimizers.inner or optimizers.outer
         t = core.step if optimizers.inner else core.clock
-        lr = config.at(t) if isinstance(config, BaseOptimizerConfig) else None
+        lr = config.rate_at(t) if isinstance(config, BaseOptimizerConfig) else None
         log.send(log.sketch(core.replica.g) if log.probe_due else None, lr)
 
     def _copy(self, gradient: Any) -> None:
@@ -164,7 +162,7 @@ class Trainer(Session):
     def _settings(self) -> dict[str, Any]:
         return {"interface": "Trainer"}
 
-    def _model(self) -> dict[str, Array]:
+    def _model_arrays(self) -> dict[str, Array]:
         return {str(name): array for name, array in self._params.items()}
 
     def _get_state(self) -> dict[str, Any]:

@@ -21,12 +21,12 @@ from mpiddl._compat import accept_former_names, apply_patches
 from mpiddl.architecture import Architecture, architectures
 from mpiddl.comm.collectives.native import require_tags
 from mpiddl.compression import Channel, accept_former_compressor_names
-from mpiddl.compression.after import After
+from mpiddl.compression.after import DelayedCompression
 from mpiddl.compression.channels import parse_channel
 from mpiddl.compression.identity import Identity
 from mpiddl.errors import ConfigurationError
-from mpiddl.layout import Plan
-from mpiddl.optim import OptimizerConfig, Optimizers, Pair, optimizers
+from mpiddl.layout import BucketPlan
+from mpiddl.optim import InnerOuterPair, OptimizerConfig, Optimizers, optimizers
 from mpiddl.optim.options import BaseOptimizerConfig
 from mpiddl.optim.sgd import SGD
 from mpiddl.schedule import Schedule, schedules
@@ -55,10 +55,13 @@ def check_warmup(
             f"several steps per round: use post_local:{sync.period},after={clocks}"
         )
     compressor = channel.compressor
-    uncompressed_first = isinstance(compressor, After) and compressor.messages == clocks
-    if isinstance(compressor, Identity) or uncompressed_first:
+    if isinstance(compressor, Identity):
         return
-    later = compressor.inner if isinstance(compressor, After) else compressor
+    later = compressor
+    if isinstance(compressor, DelayedCompression):
+        if compressor.messages == clocks:
+            return
+        later = compressor.inner
     wanted = str(channel).replace(str(compressor), f"after:{clocks}*{later}")
     raise ConfigurationError(
         f"{optimizer} requires exactly {clocks} uncompressed warm-up messages, which {channel} "
@@ -88,13 +91,7 @@ class Variant:
 
     @classmethod
     def parse(cls, text: str) -> Variant:
-        """Parse a variant string.
-
-        Raises
-        ------
-        ConfigurationError
-            If the string has more than five parts or a part is unknown.
-        """
+        """Parse a variant string; ConfigurationError for an unknown part or more than five."""
         parts = normalized_parts(text)
         if len(parts) > 5:
             raise ConfigurationError(
@@ -173,17 +170,17 @@ class Variant:
     def _check_compressor(self) -> None:
         compressor, synchronous = self.channel.compressor, not self.sync.staleness
         if getattr(self.optimizers.outer, "outer_is_identity", False):
-            compressor.quality(1)  # rejects compressors without an error bound
+            compressor.error_bound(1)  # rejects compressors without an error bound
         jointly = self.architecture.global_mean and synchronous and not compressor.single_phase
-        if compressor != compressor.standalone and not jointly:
+        if compressor != (independent := compressor.without_collectives) and not jointly:
             raise ConfigurationError(
                 f"{compressor} requires all ranks to compress jointly, but with {self.sync} / "
-                f"{self.architecture} each compresses independently: use {compressor.standalone}, "
-                "or bsp / allreduce with no wrapper other than error feedback, clip or after"
+                f"{self.architecture} each compresses independently: use {independent}, or bsp / "
+                "allreduce with no wrapper other than error feedback, clip or after"
             )
 
     def _check_optimizers(self, problem: Any) -> None:
-        if isinstance(self.optimizers.outer, Pair) and self.architecture.has_servers:
+        if isinstance(self.optimizers.outer, InnerOuterPair) and self.architecture.has_servers:
             raise ConfigurationError(
                 f"{self.optimizers.outer} needs both a worker's local steps and the aggregated "
                 f"updates, but {self.architecture} aggregates on its servers: use allreduce or "
@@ -222,7 +219,7 @@ class Variant:
         ends = {layout.span(layer).stop for layer in range(len(layout.names))}
         return any(bucket.span.stop not in ends for bucket in self.plan(problem).buckets)
 
-    def plan(self, problem: Any) -> Plan:
+    def plan(self, problem: Any) -> BucketPlan:
         """Return the partition of the model of `problem` into buckets."""
         return self.schedule.plan(problem.layout, np.dtype(problem.dtype).itemsize)
 
@@ -242,12 +239,9 @@ def _accumulates_updates(channel: Channel) -> bool:
 def default_optimizers(
     sync: Synchronization, architecture: Architecture, channel: Channel, optimizer: OptimizerConfig
 ) -> Optimizers:
-    """Make `optimizer` the outer one if gradients are exchanged, otherwise the inner one.
-
-    A `Pair` is used as both.
-    """
+    """Make `optimizer` the outer one if gradients are exchanged, else the inner; a pair is both."""
     _accept_former_names(architecture, channel)
-    if isinstance(optimizer, Pair):
+    if isinstance(optimizer, InnerOuterPair):
         return Optimizers(optimizer, optimizer)
     gradients = (
         sync.period == 1 and architecture.sends_gradients and not _accumulates_updates(channel)

@@ -11,7 +11,7 @@ import numpy as np
 
 import mpiddl
 from mpiddl.arrays import device_of, on_host
-from mpiddl.compression import Key, compressors
+from mpiddl.compression import MessageKey, compressors
 from mpiddl.compression.draws import device_draws
 from mpiddl.optim import optimizers
 from mpiddl.problems import problems, to_device
@@ -55,8 +55,11 @@ def vector(dtype, size=301, seed=0):
 
 
 def round_trip(xp, text, v, turn=0):
-    compressor, key, v = compressors.parse(text), Key(0, 0, 0, turn), xp.asarray(v)
-    payload, out = xp.zeros(compressor.wire(v.size, v.dtype).nbytes, "uint8"), xp.empty_like(v)
+    compressor, key, v = compressors.parse(text), MessageKey(0, 0, 0, turn), xp.asarray(v)
+    payload, out = (
+        xp.zeros(compressor.wire_format(v.size, v.dtype).nbytes, "uint8"),
+        xp.empty_like(v),
+    )
     compressor.decode(payload[: compressor.encode(v, payload, key)], out, key)
     return out
 
@@ -95,7 +98,7 @@ def check_problem(device, name, dtype, exact=True):
 def check_training(device, text, exact=True, run=lambda job: mpiddl.simulate(job)[0]):
     def trained(where):
         problem = mpiddl.problem("digits_mlp", 2, hidden=4, device=where)
-        return run(mpiddl.Run(mpiddl.Variant.parse(text), problem, 4, every=4)).x
+        return run(mpiddl.Run(mpiddl.Variant.parse(text), problem, 4, eval_every=4)).x
 
     with device_draws():
         expected = trained("cpu")

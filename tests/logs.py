@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import numpy as np
 
-from mpiddl.runtime.log_file import LogFile, Record
+from mpiddl.runtime.log_file import LogFile, WorkerRecord
 from mpiddl.runtime.sketch import Sketch
 
 
@@ -28,7 +28,7 @@ class SimulatedLog:
     def add(self, step, gradients, loss=None, lr=0.1):
         losses, model = (0.0, 0) if loss is None else (loss, 1), np.zeros(1)
         probes = (
-            Record(step, float(step), 0, lr, losses, (model, self.sketch(g).astype(float)))
+            WorkerRecord(step, float(step), 0, lr, losses, (model, self.sketch(g).astype(float)))
             for g in gradients
         )
         self.file.add(dict(enumerate(probes)))

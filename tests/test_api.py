@@ -104,7 +104,7 @@ def test_every_exception_is_exported():
     assert {("mpiddl", name) for name in mpiddl.__all__ if name != "__version__"} <= SUPPORTED
 
 
-def test_rounds_is_another_name_for_clocks():
+def test_clocks_is_a_former_name_of_rounds():
     variant, problem, seen = mpiddl.Variant.parse("bsp"), mpiddl.problem("iso", 1, 0), []
     job = mpiddl.Run(variant, problem, rounds=3)
     assert job == mpiddl.Run(variant, problem, clocks=3) == mpiddl.Run(variant, problem, 3)

@@ -38,7 +38,7 @@ from mpiddl.architecture import architectures
 from mpiddl.compression import compressors
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems.logistic import Logistic
-from mpiddl.problems.parts import Chain, run_to_completion
+from mpiddl.problems.parts import Sequential, run_to_completion
 from mpiddl.problems.parts.masked import MaskedPrediction
 from mpiddl.problems.parts.tanh import Tanh
 from mpiddl.problems.penalty import NonconvexPenalty
@@ -260,7 +260,7 @@ def test_former_paths_work_as_the_first_imports_of_a_program():
     ("former", "current"),
     [
         ("mpiddl.architecture.arrivals:Arrivals", "mpiddl.architecture.server:AsyncServer"),
-        ("mpiddl.compression.word:Memory", "mpiddl.compression:Memory"),
+        ("mpiddl.compression.word:Memory", "mpiddl.compression:BaseChannel"),
         ("theory.sharing:run", "theory.dynamics.decentralized:run_push_sum"),
         ("theory.trials.bsp:trials", "theory.catalogue.bsp:trials"),
         ("bench.step.lane:step", "bench.perfmodel.step:predict_step"),
@@ -302,7 +302,7 @@ def test_a_layer_may_override_either_pair_of_methods(names: tuple[str, str]):
     def backward(self, w, kept, e, g):
         return getattr(Tanh, names[1])(self, w, kept, 2 * e, g)
 
-    model = Chain(type("Steeper", (Tanh,), {names[0]: forward, names[1]: backward})())
+    model = Sequential(type("Steeper", (Tanh,), {names[0]: forward, names[1]: backward})())
     x = np.array([[0.3]])
     y, kept = run_to_completion(model.ahead([], x))
     assert y == pytest.approx(np.tanh(2 * x))

@@ -31,9 +31,9 @@ from bench.commands.speed.compressors import CompressorTimer, builtin_names, typ
 from bench.commands.survey.fit import NETWORKS, PARAMETERS, Fit
 from bench.commands.survey.methods import METHODS
 from bench.commands.survey.table import calibration_table, find_mislabelled
-from bench.harness.variants import parse_entry
+from bench.harness.variants import parse_spec
 from bench.html.curves import MeanCurve
-from bench.output.numbers import short
+from bench.output.numbers import format_short
 from mpiddl.compression import compressors
 from mpiddl.problems import problems
 from mpiddl.recipes import recipes
@@ -182,7 +182,7 @@ def test_bench_commands_and_variants_parse(page: Path):
         if "--plugin" not in arguments:  # test_the_plugin_command_holds runs those
             assert cli.parse(arguments).command in cli.COMMANDS
     for variant in re.findall(r"`((?:[^`\s]+ / ){3,4}[^`\s]+)`", read(page)):
-        parse_entry(variant)
+        parse_spec(variant)
 
 
 @pytest.mark.parametrize(
@@ -277,7 +277,7 @@ def test_the_survey_excerpt_follows_from_its_parameters():
     units = {"us": 1e-6, "ms": 1e-3, "GB/s": 1e9, "": 1.0}
     values = {}
     for name, one in PARAMETERS.items():
-        (value,) = re.findall(rf"^{re.escape(one.meaning)} +([\d.]+)", text, re.M)
+        (value,) = re.findall(rf"^{re.escape(one.description)} +([\d.]+)", text, re.M)
         values[name] = float(value) * units[one.unit]
     fit = Fit(values, {}, find_mislabelled(measured, *NETWORKS[:2]))
     rows = re.findall(r"^(ResNet-50|BERT-\w+)? +(\w+)? +(4|8|16|32) +(.*)", text, re.M)
@@ -287,8 +287,8 @@ def test_the_survey_excerpt_follows_from_its_parameters():
         model, network = first or model, second or network
         full = next(one for one in NETWORKS if one.startswith(f"{network}-"))
         for method, cell in zip(METHODS, cells.split(), strict=True):
-            linear = measured[model, full, method, 1].rate * int(gpus)
-            percent = 100 * fit.rate((model, full, method, int(gpus))) / linear
+            linear = measured[model, full, method, 1].throughput * int(gpus)
+            percent = 100 * fit.throughput((model, full, method, int(gpus))) / linear
             assert float(cell.partition("/")[0]) == pytest.approx(percent, abs=1)
 
 
@@ -325,8 +325,8 @@ def test_the_table_of_compressors_has_their_constants_and_sizes():
         bits = 8 * predicted_bytes(compressor, *round_trip(compressor, like)) / ENTRIES
         assert cells == [
             guarantee_kind(compressor),
-            short(stated_constant(compressor)),
-            short(bits),
+            format_short(stated_constant(compressor)),
+            format_short(bits),
         ], name
 
 

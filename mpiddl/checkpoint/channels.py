@@ -14,7 +14,7 @@ from mpiddl.architecture.scatter import ShardedChannel
 from mpiddl.architecture.server import shards
 from mpiddl.arrays import namespace
 from mpiddl.checkpoint.keys import keys_of
-from mpiddl.checkpoint.saved import Saved, Shards, copy_into, mean, refuse_resize, reshard
+from mpiddl.checkpoint.saved import SavedObject, Shards, copy_into, mean, refuse_resize, reshard
 from mpiddl.compression.wrappers import StagedState
 
 NO_ENTRIES = slice(0, 0)
@@ -55,7 +55,9 @@ def _inner_state(state: Any) -> Any:
     return None if inner is state else inner
 
 
-def restart_averager(averager: Averager, context: ExchangeContext, saved: list[Saved]) -> None:
+def restart_averager(
+    averager: Averager, context: ExchangeContext, saved: list[SavedObject]
+) -> None:
     """Continue the `saved` averagers of an all-reduce, which may have been sharded or not.
 
     The residual of a shard's owner is missing from the mean as a whole, so every worker adds it.
@@ -97,12 +99,12 @@ def restart_averager(averager: Averager, context: ExchangeContext, saved: list[S
 def _copy_adaptive(state: Any, saved: list[Any]) -> None:
     """Copy a compressor's adaptive state: low-rank factors Q, variances, or Accordion's choice."""
     while state is not None and saved[0] is not None:
-        if "averaged" in vars(state) and hasattr(saved[0], "averaged"):
-            for name in ("local", "averaged"):
+        if "mean_factors" in vars(state) and hasattr(saved[0], "mean_factors"):
+            for name in ("own_factors", "mean_factors"):
                 ours, theirs = getattr(state, name).all_q, getattr(saved[0], name).all_q.read()
                 if ours.shape == theirs.shape:  # else a new stage begins
                     copy_into(ours, theirs)
-        for name in ("squares", "unsent", "index", "count", "norm_sum", "last_norm_sum"):
+        for name in ("square_sums", "unsent", "index", "count", "norm_sum", "last_norm_sum"):
             if name in vars(state) and hasattr(saved[0], name):
                 value = mean([getattr(one, name) for one in saved])
                 if np.ndim(value):

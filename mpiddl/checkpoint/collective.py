@@ -11,7 +11,7 @@ import numpy as np
 from mpiddl._compat import accept_former_names
 from mpiddl.arrays import Array
 from mpiddl.checkpoint import settings
-from mpiddl.checkpoint.folder import MODEL, Damaged, Folder
+from mpiddl.checkpoint.folder import MODEL_FILE, CheckpointFolder, DamagedCheckpoint
 from mpiddl.checkpoint.lock import lock
 from mpiddl.checkpoint.state import Encoder
 from mpiddl.comm import Communicator
@@ -19,6 +19,8 @@ from mpiddl.comm.collectives import naive_sum
 from mpiddl.comm.engine import Task
 from mpiddl.core import Core
 from mpiddl.errors import CheckpointError
+
+LOOP_KEY = "owner"  # of the training loop's state in a rank's file
 
 
 class TrainingLoop(Protocol):
@@ -28,7 +30,7 @@ class TrainingLoop(Protocol):
     which continues after a failed load and on any number of ranks, has three more members:
 
     - `snapshot()` returns a function that undoes a later `restore`.
-    - `resized()` is called once `restore` and resize.py have set the state.
+    - `after_resize()` is called once `restore` and resize.py have set the state.
     - `stateless_buckets` is whether the buckets hold nothing that must be restored.
     """
 
@@ -48,12 +50,12 @@ class TrainingLoop(Protocol):
         """Restore what `get_state` returned."""
 
 
-def on_all(comm: Communicator, stage: Callable[[], Any]) -> Task[list[Any]]:
+def run_on_all_ranks(comm: Communicator, stage: Callable[[], Any]) -> Task[list[Any]]:
     """Run `stage` on every rank and return all JSON results, or raise the first error on all."""
     try:
         outcome = {"value": stage()}
     except CheckpointError as error:
-        outcome = {"error": str(error), "damaged": isinstance(error, Damaged)}
+        outcome = {"error": str(error), "damaged": isinstance(error, DamagedCheckpoint)}
     except OSError as error:
         outcome = {
             "error": f"rank {comm.rank} cannot access the checkpoint ({error}): check the folder's "
@@ -70,7 +72,7 @@ def on_all(comm: Communicator, stage: Callable[[], Any]) -> Task[list[Any]]:
     outcomes = [json.loads(part.tobytes()) for part in parts]
     for one in outcomes:
         if "error" in one:
-            raise (Damaged if one.get("damaged") else CheckpointError)(one["error"])
+            raise (DamagedCheckpoint if one.get("damaged") else CheckpointError)(one["error"])
     return [one["value"] for one in outcomes]
 
 
@@ -81,37 +83,37 @@ def save(
 
     The newest `keep` checkpoints stay. `reused` is whether this job has used the folder before.
     """
-    comm, folder = core.comm.uncounted(), Folder(path)
+    comm, folder, is_root = core.comm.uncounted(), CheckpointFolder(path), core.comm.rank == 0
     accept_former_names(loop, TrainingLoop)
 
     def begin() -> int:
         lock(path)
         return folder.begin(reused)
 
-    serial, *_ = yield from on_all(comm, lambda: begin() if comm.rank == 0 else None)
+    serial, *_ = yield from run_on_all_ranks(comm, lambda: begin() if is_root else None)
 
     def write() -> dict[str, Any]:
         encoder = Encoder()
         tree = {
-            "owner": encoder.encode(loop.get_state(), "state", objects=False),
+            LOOP_KEY: encoder.encode(loop.get_state(), "state", objects=False),
             "core": encoder.encode(core.state(), "state"),
         }
         arrays = [("tree", np.frombuffer(json.dumps(tree).encode(), np.uint8))]
         arrays += [(str(index), array) for index, array in enumerate(encoder.arrays)]
         files = folder.write(serial, f"rank-{comm.rank}.npz", arrays)
-        if comm.rank == 0:
-            files |= folder.write(serial, MODEL, loop.model().items())
+        if is_root:
+            files |= folder.write(serial, MODEL_FILE, loop.model().items())
         return files
 
     try:
-        written = yield from on_all(comm, write)
+        written = yield from run_on_all_ranks(comm, write)
     except CheckpointError:
-        yield from on_all(comm, lambda: folder.discard(serial) if comm.rank == 0 else None)
+        yield from run_on_all_ranks(comm, lambda: folder.discard(serial) if is_root else None)
         raise
 
     def commit() -> None:
-        if comm.rank == 0:
+        if is_root:
             files = {name: entry for some in written for name, entry in some.items()}
             folder.commit(serial, settings.settings_of(core) | loop.settings(), files, keep)
 
-    yield from on_all(comm, commit)
+    yield from run_on_all_ranks(comm, commit)

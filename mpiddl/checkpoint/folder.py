@@ -29,12 +29,12 @@ from mpiddl.arrays import Array, on_host
 from mpiddl.errors import CheckpointError, ConfigurationError
 
 VERSION = 1
-MANIFEST, MODEL, PREFIX = "mpiddl-checkpoint.json", "model.npz", "mpiddl-state-"
+MANIFEST, MODEL_FILE, PREFIX = "mpiddl-checkpoint.json", "model.npz", "mpiddl-state-"
 UNFINISHED = "unfinished"
 REMEDY = "restore it from a copy; mpiddl.load_model(folder) reads the model alone"
 
 
-class Damaged(CheckpointError):
+class DamagedCheckpoint(CheckpointError):
     """A file is missing or damaged, so an earlier checkpoint may be tried."""
 
 
@@ -49,7 +49,7 @@ def folder_name(folder: object) -> str:
     )
 
 
-class Folder:
+class CheckpointFolder:
     """A checkpoint folder. Files in it that mpiddl did not write are left alone."""
 
     def __init__(self, path: str | os.PathLike[str]) -> None:
@@ -106,7 +106,7 @@ class Folder:
     def commit(self, serial: int, settings: dict[str, Any], files: Any, keep: int = 1) -> None:
         """Make save number `serial` the checkpoint, then remove all but the newest `keep`."""
         if keep > 1:
-            with suppress(Damaged):
+            with suppress(DamagedCheckpoint):
                 previous = self.manifest()
                 if (directory := self.directory(previous["serial"])).is_dir():
                     _write_json(directory / MANIFEST, previous)
@@ -131,7 +131,7 @@ class Folder:
         for serial in reversed(self.completed()):
             with suppress(CheckpointError):
                 if serial < before and MANIFEST in _listdir(self.directory(serial)):
-                    manifests.append(Folder(self.directory(serial)).manifest())
+                    manifests.append(CheckpointFolder(self.directory(serial)).manifest())
         return manifests
 
     def _without_manifest(self) -> str:
@@ -144,12 +144,12 @@ class Folder:
         """Return the manifest; raise CheckpointError if it is missing, damaged or too new."""
         path = self.path / MANIFEST
         if not has_checkpoint(self.path):
-            raise Damaged(
+            raise DamagedCheckpoint(
                 f"{self.path} holds no mpiddl checkpoint ({MANIFEST} is missing): check the path, "
                 "or test for one with mpiddl.has_checkpoint(folder)"
             )
         if not _visible(path):
-            raise Damaged(self._without_manifest())
+            raise DamagedCheckpoint(self._without_manifest())
         try:
             manifest: dict[str, Any] = json.loads(path.read_bytes())
             if manifest["version"] != VERSION:
@@ -161,7 +161,7 @@ class Folder:
                 if not isinstance(manifest[key], kind):
                     raise KeyError(key)
         except (ValueError, KeyError, TypeError) as error:
-            raise Damaged(f"{path} is truncated or damaged ({error}): {REMEDY}") from None
+            raise DamagedCheckpoint(f"{path} is truncated or damaged ({error}): {REMEDY}") from None
         return manifest
 
     def open(self, manifest: dict[str, Any], name: str) -> BinaryIO:
@@ -170,9 +170,9 @@ class Folder:
         with suppress(FileNotFoundError, IsADirectoryError):
             if _visible(path) and isinstance(manifest["files"].get(name), dict):
                 return open(path, "rb")
-        raise Damaged(f"{path} is missing: {REMEDY}")
+        raise DamagedCheckpoint(f"{path} is missing: {REMEDY}")
 
-    def verified(self, manifest: dict[str, Any], name: str) -> Path:
+    def verified_path(self, manifest: dict[str, Any], name: str) -> Path:
         """Return the path of the file `name`, after checking its size and checksum."""
         with self.open(manifest, name) as file:
             verify(manifest, file)
@@ -183,17 +183,17 @@ def verify(manifest: dict[str, Any], file: BinaryIO) -> None:
     """Raise CheckpointError unless `file` has the size and checksum that `manifest` lists."""
     found, expected = _size_and_hash(file), manifest["files"][Path(file.name).name]
     if found["bytes"] != expected.get("bytes"):
-        raise Damaged(
+        raise DamagedCheckpoint(
             f"{file.name} is truncated or damaged, with {found['bytes']} bytes instead of "
             f"{expected.get('bytes')}: {REMEDY}"
         )
     if found != expected:
-        raise Damaged(f"{file.name} is damaged, as its checksum differs: {REMEDY}")
+        raise DamagedCheckpoint(f"{file.name} is damaged, as its checksum differs: {REMEDY}")
 
 
 def has_checkpoint(folder: str | os.PathLike[str]) -> bool:
     """Return whether a save to `folder` has completed, even if its files were damaged since."""
-    store = Folder(folder)
+    store = CheckpointFolder(folder)
     return _visible(store.path / MANIFEST) or bool(store.completed())
 
 
@@ -201,13 +201,9 @@ def load_model(folder: str | os.PathLike[str]) -> dict[str, Array]:
     """Return rank 0's model in a checkpoint, as NumPy arrays by name.
 
     This needs neither MPI nor the other files of the checkpoint, and works while a job saves.
-
-    Raises
-    ------
-    CheckpointError
-        If `folder` holds no intact model file.
+    Raises CheckpointError if `folder` holds no intact model file.
     """
-    store = Folder(folder)
+    store = CheckpointFolder(folder)
 
     def candidates() -> list[int]:
         try:
@@ -222,7 +218,7 @@ def load_model(folder: str | os.PathLike[str]) -> dict[str, Array]:
     while (serials := candidates()) != tried:  # else no save has replaced them meanwhile
         tried, cause = serials, ""
         for serial in serials:
-            path = store.directory(serial) / MODEL
+            path = store.directory(serial) / MODEL_FILE
             try:
                 with open(path, "rb") as file, np.load(file, allow_pickle=False) as archive:
                     model = dict(archive)  # verifies the CRC of each array

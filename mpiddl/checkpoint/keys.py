@@ -19,13 +19,15 @@ KEYS = {
         "joined=round_pushes news=local_header reached=replied_round round spare=backups"
     ),
     "architecture.backup:BackupClient": "asks=awaits_reply late=late_update round",
-    "architecture.d2:_Exchange": "corrected? previous?",
+    "architecture.d2:_Exchange": "corrected? previous=previous_x?",
     "architecture.dc_asgd:_Server": "config sent_to=sent_models square=mean_square",
     "architecture.dcd:_Exchange": "difference?",
     "architecture.dynamic:_Exchange": "engine handle? lane=bucket means=averager threshold",
-    "architecture.eager:GlobalModel": "counts early=queued outer rounds slowest until=max_rounds x",
+    "architecture.eager:GlobalModel": (
+        "counts early=queued outer rounds slowest=slowest_count until=max_rounds x"
+    ),
     "architecture.eager:RoundStarter": (
-        "begin=quorum_request counts listeners pushed quorum rounds script=replay_order"
+        "begin=quorum_request counts listeners pushed=pushes quorum rounds script=replay_order"
     ),
     "architecture.eager:EagerExchange": (
         "agreed=global_model calls=starter due=replay_rounds known=pending_finite lane=bucket me "
@@ -38,7 +40,7 @@ KEYS = {
     "architecture.easgd:_ElasticTerm": "alpha e subtract",
     "architecture.ecd:_Exchange": "estimate? next=next_model? z?",
     "architecture.gossip_exchange:GossipExchange": (
-        "adapt_later clock engine handle? lane=bucket mixer"
+        "adapt_later=mix_first clock engine handle? lane=bucket mixer"
     ),
     "architecture.gossip_exchange:Mixer": (
         "gamma line=state lines=states multiply rounds=neighbourhoods"
@@ -62,7 +64,7 @@ KEYS = {
     ),
     "architecture.scatter:ShardedChannel": "down reduced=means_reduced up",
     "architecture.server:AsyncServer": (
-        "divide heard_of=push_counts read=pushes_at_reply slowest waiting"
+        "divide heard_of=push_counts read=pushes_at_reply slowest=slowest_count waiting"
     ),
     "architecture.server:Server": (
         "answered=local_replied? down outer place=location shard span station=context taken=pushes "
@@ -72,14 +74,14 @@ KEYS = {
     "architecture.server:SequentialServer": "come=pending lines=states order",
     "architecture.shared:_Exchange": "blocks lane=bucket",
     "architecture.stale_gossip:ReceivedModels": (
-        "due=awaited_round kept=models left=uses_left newest order request source"
+        "due=awaited_round kept=models left=uses_left newest=newest_round order request source"
     ),
     "architecture.stale_gossip:StaleGossipExchange": (
         "heard=received line=state? listeners place=location staleness turn=neighbours"
     ),
     "architecture.staleness_aware:_Server": "",
     "architecture.tracking:_Exchange": (
-        "engine handle? heading=tracker lane=bucket message mixer model previous"
+        "engine handle? heading=tracker lane=bucket message mixer model previous=previous_gradient"
     ),
     "architecture.worker:ServerExchange": "early=pulls_early ends=clients servers",
     "architecture.worker:ShardClient": "answer=reply down rank up",
@@ -92,13 +94,13 @@ KEYS = {
         "mine=own_reference speaker=sender spoken=estimate start theirs=references"
     ),
     "compression.direct:CompressorState": (
-        "capacity compressor direct=compressor_state factor=decode_scale key linear "
-        "turns=message_counts used"
+        "capacity compressor direct=compressor_state factor=decode_scale key "
+        "linear=allreducible turns=message_counts used"
     ),
     "compression.error_feedback:ErrorFeedbackState": (
         "at_once=single_phase capacity decay direct=compressor_state memory=residual"
     ),
-    "compression.gradiveq:_State": "all=was_dense every mine=local ours=averaged",
+    "compression.gradiveq:_State": "all=was_dense every mine=own_factors ours=mean_factors",
     "compression.gtopk:_State": "rest=dropped?",
     "compression.identity:_State": "",
     "compression.joint:GlobalSparsifierState": "k",
@@ -110,10 +112,10 @@ KEYS = {
         "most=clip_norm pull=velocity rule=config"
     ),
     "compression.oktopk:_State": "least=threshold? regions?",
-    "compression.powersgd:_State": "fresh=random_q mine=local ours=averaged warm",
+    "compression.powersgd:_State": "fresh=random_q mine=own_factors ours=mean_factors warm",
     "compression.scalecom:_State": "",
     "compression.terngrad:SharedScaleState": "word=quantizer",
-    "compression.variance:_State": "left=unsent sparsifier squares",
+    "compression.variance:_State": "left=unsent sparsifier squares=square_sums",
     "compression.wrappers:StagedState": (
         "begin=open_stage begins=stage_starts capacity direct=compressor_state last=last_state "
         "lines=states speaker=sender sums=summed_count turns=message_counts"
@@ -144,7 +146,7 @@ KEYS = {
 }
 
 
-class Keys(NamedTuple):
+class ClassKeys(NamedTuple):
     """How the attributes of one class are saved."""
 
     by_attribute: dict[str, str]
@@ -161,7 +163,7 @@ def keys_for(attribute: str) -> tuple[str, ...]:
 
 
 @cache
-def keys_of(cls: type) -> Keys:
+def keys_of(cls: type) -> ClassKeys:
     """Return the keys of `cls`, including those that a plugin inherits from built-in classes."""
     paths = [f"{base.__module__}:{base.__qualname__}".partition("mpiddl.") for base in cls.__mro__]
     rows = [None if prefix else KEYS.get(path) for prefix, _, path in paths]
@@ -176,4 +178,4 @@ def keys_of(cls: type) -> Keys:
             transient.add(attribute)
         if entry.endswith("?"):
             optional.add(attribute)
-    return Keys(by_attribute, frozenset(optional), frozenset(transient), rows[0] is not None)
+    return ClassKeys(by_attribute, frozenset(optional), frozenset(transient), rows[0] is not None)

@@ -11,8 +11,14 @@ from typing import Any
 
 import numpy as np
 
-from mpiddl.checkpoint.collective import TrainingLoop, on_all
-from mpiddl.checkpoint.folder import MODEL, Damaged, Folder, report_fallback, verify
+from mpiddl.checkpoint.collective import LOOP_KEY, TrainingLoop, run_on_all_ranks
+from mpiddl.checkpoint.folder import (
+    MODEL_FILE,
+    CheckpointFolder,
+    DamagedCheckpoint,
+    report_fallback,
+    verify,
+)
 from mpiddl.checkpoint.settings import require_settings, saved_architecture, settings_of
 from mpiddl.checkpoint.state import Decoder, snapshot
 from mpiddl.comm.engine import Task
@@ -25,18 +31,18 @@ def load(core: Core, loop: TrainingLoop, path: str) -> Task[None]:
 
     If it is damaged, the kept ones are tried. If another job replaces it, the new one is.
     """
-    comm, folder = core.comm.uncounted(), Folder(path)
+    comm, folder, is_root = core.comm.uncounted(), CheckpointFolder(path), core.comm.rank == 0
 
     def candidates() -> tuple[str, list[dict[str, Any]]]:
         try:
             manifest = folder.manifest()
-        except Damaged as error:
+        except DamagedCheckpoint as error:
             return str(error), folder.fallbacks(inf)
         return "", [manifest, *folder.fallbacks(manifest["serial"])]
 
     tried, cause = None, ""
     while True:
-        found, *_ = yield from on_all(comm, lambda: candidates() if comm.rank == 0 else None)
+        found, *_ = yield from run_on_all_ranks(comm, lambda: candidates() if is_root else None)
         if found == tried:
             raise CheckpointError(cause)
         cause, manifests = tried = found
@@ -44,11 +50,11 @@ def load(core: Core, loop: TrainingLoop, path: str) -> Task[None]:
             with ExitStack() as files:
                 checkpoint = _Checkpoint(core, loop, folder, manifest, files)
                 try:
-                    yield from on_all(comm, checkpoint.open)
-                except Damaged as error:
+                    yield from run_on_all_ranks(comm, checkpoint.open)
+                except DamagedCheckpoint as error:
                     cause = cause or str(error)
                     continue
-                if cause and comm.rank == 0:
+                if cause and is_root:
                     report_fallback(cause, folder.directory(manifest["serial"]))
                 yield from checkpoint.restore()
                 return
@@ -58,7 +64,12 @@ class _Checkpoint:
     """One save, as one rank reads it. `files` closes what is opened."""
 
     def __init__(
-        self, core: Core, loop: Any, folder: Folder, manifest: dict[str, Any], files: ExitStack
+        self,
+        core: Core,
+        loop: Any,
+        folder: CheckpointFolder,
+        manifest: dict[str, Any],
+        files: ExitStack,
     ) -> None:
         self.core, self.loop, self.folder = core, loop, folder
         self.manifest, self.stored, self.files = manifest, manifest["settings"], files
@@ -67,7 +78,7 @@ class _Checkpoint:
         self.architecture = saved_architecture(self.stored, core.variant)
         servers = core.variant.architecture.servers
         same = self.size == core.comm.size and self.architecture.servers == servers
-        self.resizes = not same and hasattr(loop, "resized") and isinstance(self.size, int)
+        self.resizes = not same and hasattr(loop, "after_resize") and isinstance(self.size, int)
         self.skip_buckets = getattr(loop, "stateless_buckets", False)
         self.saved_job: Any = None  # only if this job resizes it
 
@@ -83,7 +94,7 @@ class _Checkpoint:
             for rank in ranks
         }
         if comm.rank == 0:
-            self.folder.verified(manifest, MODEL)
+            self.folder.verified_path(manifest, MODEL_FILE)
         for rank, file in self.rank_files.items():
             if rank % comm.size == comm.rank:
                 verify(manifest, file)
@@ -99,11 +110,11 @@ class _Checkpoint:
                 undo.extend([loop.snapshot(), lambda: self._resume(restore_core(core.state()))])
             self._restore()
 
-        yield from on_all(comm, _with_checkpoint_errors(self._prepare, comm.rank))
+        yield from run_on_all_ranks(comm, _with_checkpoint_errors(self._prepare, comm.rank))
         try:
-            yield from on_all(comm, _with_checkpoint_errors(apply, comm.rank))
+            yield from run_on_all_ranks(comm, _with_checkpoint_errors(apply, comm.rank))
         except CheckpointError:
-            yield from on_all(comm, lambda: [step() for step in undo] and None)
+            yield from run_on_all_ranks(comm, lambda: [step() for step in undo] and None)
             raise
         if self.resizes and comm.rank == 0:
             before = _describe_ranks(self.workers, self.architecture.servers)
@@ -133,7 +144,7 @@ class _Checkpoint:
             self.decoder = Decoder(read, core.replica.x)
             if self.stored["buckets"] == self.ours["buckets"]:
                 self.decoder.check(self.tree["core"], core.state())
-            self.state = self.decoder.decode(self.tree["owner"])
+            self.state = self.decoder.decode(self.tree[LOOP_KEY])
         if self.state is not None:
             self.state |= {"saved workers": self.workers, "saved variant": self.stored["variant"]}
             self.loop.validate(self.state)
@@ -144,7 +155,7 @@ class _Checkpoint:
             self.loop.restore(self.state)
         if self.saved_job is not None:
             self.saved_job.resize(core, same_buckets)
-            self.loop.resized()
+            self.loop.after_resize()
             self._resume({"position": (core.clock, core.local_step)})
         elif same_buckets:
             self._resume(self.decoder.decode(self.tree["core"], core.state()))

@@ -25,14 +25,15 @@ from typing import Any
 import numpy as np
 
 from mpiddl.architecture import ExchangeContext
-from mpiddl.architecture.push_sum import Weighted
+from mpiddl.architecture.push_sum import WeightedChannel
 from mpiddl.architecture.server import open_downlink, open_uplink, shards
 from mpiddl.arrays import Array, block_slices, namespace
 from mpiddl.checkpoint.channels import restart, restart_averager
+from mpiddl.checkpoint.collective import LOOP_KEY
 from mpiddl.checkpoint.keys import keys_of
 from mpiddl.checkpoint.saved import (
     LazyDecoder,
-    Saved,
+    SavedObject,
     Shards,
     copy_into,
     mean,
@@ -40,7 +41,7 @@ from mpiddl.checkpoint.saved import (
     reshard,
 )
 from mpiddl.compression.channels import parse_channel
-from mpiddl.core import Core
+from mpiddl.core import SYNCED_X_KEY, Core
 
 
 class SavedJob:
@@ -55,7 +56,7 @@ class SavedJob:
         self.loops, self.cores = [], []
         for tree, read in trees:
             decoder = LazyDecoder(read, np.zeros(0))
-            self.loops.append(decoder.decode(tree["owner"]))
+            self.loops.append(decoder.decode(tree[LOOP_KEY]))
             self.cores.append(decoder.decode(tree["core"]))
         self.active = [rank for rank in range(self.workers) if not self.loops[rank]["closed"]]
         self.furthest = max(self.active, key=lambda rank: self.loops[rank]["steps"])
@@ -86,8 +87,8 @@ class SavedJob:
             local_step = local_step or min(1, core.sync.steps(clock) - 1)
         if core.is_worker:
             core.resume({"position": (clock, local_step)})
-            if "anchor" in workers[0]:
-                copy_into(core.replica.anchor, mean([one["anchor"] for one in workers]))
+            if SYNCED_X_KEY in workers[0]:
+                copy_into(core.replica.synced_x, mean([one[SYNCED_X_KEY] for one in workers]))
             elif "accumulated" in workers[0] and local_step:
                 sums = [one["accumulated"] if one["position"][1] else None for one in workers]
                 copy_into(core.replica.delta, scale * mean(sums))
@@ -95,7 +96,7 @@ class SavedJob:
             if core.is_worker:
                 bucket.skip(clock - 1)
             if with_buckets:
-                _BucketResizer(core.context(bucket), self, clock, scale).resize(core)
+                _BucketResizer(core.exchange_context(bucket), self, clock, scale).resize(core)
 
     def _scale(self, core: Core) -> float:
         """Return the factor for what workers have yet to send; 1 if updates have the weight 1/n.
@@ -117,17 +118,17 @@ def load_optimizer(optimizer: Any, saved: Any) -> None:
         optimizer.load_state_dict(saved)
     elif keys.is_builtin:
         for name, key in keys.by_attribute.items():
-            if isinstance(value := saved.get(key), Saved):
+            if isinstance(value := saved.get(key), SavedObject):
                 load_optimizer(getattr(optimizer, name), value)
             elif isinstance(value, np.ndarray):
                 copy_into(getattr(optimizer, name), value)
             elif isinstance(value, int | float):
                 setattr(optimizer, name, value)
-    elif saved and (not isinstance(saved, Saved) or not _is_constant(optimizer, saved)):
+    elif saved and (not isinstance(saved, SavedObject) or not _is_constant(optimizer, saved)):
         refuse_resize(optimizer)
 
 
-def _is_constant(optimizer: Any, saved: Saved) -> bool:
+def _is_constant(optimizer: Any, saved: SavedObject) -> bool:
     """Return whether `saved` has only plain values, which `optimizer` has too."""
     plain = all(isinstance(one, int | float | str | None) for one in saved.values())
     return plain and all(getattr(optimizer, key, None) == one for key, one in saved.items())
@@ -161,12 +162,12 @@ class _BucketResizer:
         """Return the workers' mean of the exchange's vector `name`, on the host."""
         return mean([getattr(one, name) for one in self.old_workers])
 
-    def move_anchor(self, anchor: Array, scale: float = 1.0) -> None:
-        """Replace the anchor by the host array `anchor`, and keep the progress within the round."""
+    def set_synced_x(self, model: Array, scale: float = 1.0) -> None:
+        """Replace synced_x by the host array `model`, and keep the progress within the round."""
         bucket = self.bucket
-        progress = bucket.x - bucket.anchor
-        copy_into(bucket.anchor, anchor)
-        bucket.x[...] = bucket.anchor + scale * progress
+        progress = bucket.x - bucket.synced_x
+        copy_into(bucket.synced_x, model)
+        bucket.x[...] = bucket.synced_x + scale * progress
 
     def allreduce(self, exchange: Any, architecture: Any) -> None:
         """Means that a pipeline has completed stay pending, and are applied when due."""
@@ -183,10 +184,10 @@ class _BucketResizer:
         self.allreduce(exchange, architecture)
         model, starter = exchange.global_model, exchange.starter
         saved = self.old_workers[0].global_model
-        self.move_anchor(saved.x.read())
-        model.x[...] = self.bucket.anchor
+        self.set_synced_x(saved.x.read())
+        model.x[...] = self.bucket.synced_x
         counts = [self.clock] * len(starter.counts)
-        model.counts, starter.counts, starter.pushed = counts, counts.copy(), counts.copy()
+        model.counts, starter.counts, starter.pushes = counts, counts.copy(), counts.copy()
         exchange.pushed = exchange.contributed = self.clock
         exchange.rounds_at_pull = model.rounds = starter.rounds = saved.rounds
 
@@ -225,7 +226,7 @@ class _BucketResizer:
                 refuse_resize(client)
             up = open_uplink(context, shard, client.x, client.exchanges_models)
             client.up = client.last_state = restart(up, clock, uplinks, shard.part, self.scale)
-            client.down = restart(open_downlink(context, shard, down, client.anchor), clock)
+            client.down = restart(open_downlink(context, shard, down, client.synced_x), clock)
             if client.may_be_late:
                 late_update = reshard(clients, shard.part, "late_update")
                 copy_into(client.late_update, self.scale * late_update)
@@ -235,12 +236,12 @@ class _BucketResizer:
 
     def _start_from(self, model: Array, sends_gradients: bool) -> None:
         if sends_gradients:
-            self.move_anchor(model, self.scale)
+            self.set_synced_x(model, self.scale)
             return
         # Under EASGD, n workers and the centre c agree on c + n / (n + 1) (mean x - c) in the end.
         n, m, bucket = len(self.old_workers), len(self.context.round_limits), self.bucket
-        copy_into(bucket.anchor, model)
-        bucket.x[...] = bucket.anchor + n * (m + 1) / ((n + 1) * m) * (bucket.x - bucket.anchor)
+        copy_into(bucket.synced_x, model)
+        bucket.x[...] = bucket.synced_x + n * (m + 1) / ((n + 1) * m) * (bucket.x - bucket.synced_x)
 
     def _server(self, server: Any, old_servers: Shards, uplinks: Shards) -> None:
         if not keys_of(server.__class__).is_builtin:
@@ -278,30 +279,30 @@ class _BucketResizer:
 
     def gossip(self, exchange: Any, architecture: Any) -> None:
         """All models are equal, so the corrections of D2, DCD and ECD start again from none."""
-        self._mixer(exchange.mixer, self.bucket.anchor, self.context)
+        self._mixer(exchange.mixer, self.bucket.synced_x, self.context)
         exchange.clock = self.clock - 1
-        for name in ("previous", "difference", "estimate"):
+        for name in ("previous_x", "difference", "estimate"):
             vars(exchange).pop(name, None)
         for received in getattr(exchange, "received", {}).values():
-            received.newest = self.clock - 1
-            received.models = {received.newest: (self.bucket.anchor.copy(), 0)}
+            received.newest_round = self.clock - 1
+            received.models = {received.newest_round: (self.bucket.synced_x.copy(), 0)}
 
     def push_sum(self, exchange: Any, architecture: Any) -> None:
         """The weights w are folded in: the model is sum(w x) / sum(w), and w is 1."""
         cores = self.saved_job.cores
         weights = [float(one.weight.read()[0]) for one in self.old_workers]
-        anchors = (one["anchor"].read()[self.bucket.span] for one in cores)
-        self.move_anchor(sum(w * x for w, x in zip(weights, anchors, strict=True)) / sum(weights))
-        exchange.numerator[...], exchange.weight[...] = self.bucket.anchor, 1
+        models = (one[SYNCED_X_KEY].read()[self.bucket.span] for one in cores)
+        self.set_synced_x(sum(w * x for w, x in zip(weights, models, strict=True)) / sum(weights))
+        exchange.numerator[...], exchange.weight[...] = self.bucket.synced_x, 1
         exchange.clock = self.clock - 1
-        context = replace(self.context, channel=Weighted(self.context.channel))
+        context = replace(self.context, channel=WeightedChannel(self.context.channel))
         self._mixer(exchange.mixer, exchange.message, context)
 
     def tracking(self, exchange: Any, architecture: Any) -> None:
         """The mean tracker stays the mean of the previous gradients."""
-        copy_into(exchange.previous, self.mean("previous"))
+        copy_into(exchange.previous_gradient, self.mean("previous_gradient"))
         copy_into(exchange.tracker, self.mean("tracker"))
-        exchange.model[...] = self.bucket.anchor
+        exchange.model[...] = self.bucket.synced_x
         self._mixer(exchange.mixer, exchange.message, self.context)
 
     def pairwise(self, exchange: Any, architecture: Any) -> None:

@@ -27,7 +27,7 @@ class LazyArray:
     read: Callable[[], Array]
 
 
-class Saved(dict[str, Any]):
+class SavedObject(dict[str, Any]):
     """A saved object by key. Its entries can also be read as the attributes that they were."""
 
     def __getattr__(self, name: str) -> Any:
@@ -42,7 +42,7 @@ Shards = Sequence[tuple[slice, Sequence[Any]]]
 
 
 class LazyDecoder(Decoder):
-    """Decodes a tree without live objects, into `Saved` objects and `LazyArray`s."""
+    """Decodes a tree without live objects, into `SavedObject` objects and `LazyArray`s."""
 
     def decode(self, node: Any, current: Any = None, owner: Any = None) -> Any:
         """Return the value of `node`."""
@@ -52,7 +52,7 @@ class LazyDecoder(Decoder):
         number, content = node[1]
         value: Any
         if kind == "object":
-            value = self._restored[number] = Saved()  # its attributes may refer back to it
+            value = self._restored[number] = SavedObject()  # its attributes may refer back to it
             value.update({key: self.decode(child) for key, child in content.items()})
         elif kind in GENERATORS:
             value = restore_generator(kind, mean([self.decode(content)]), None)

@@ -15,7 +15,7 @@ import torch
 import transformers
 
 import mpiddl
-from mpiddl.problems.datasets import text
+from mpiddl.problems.datasets import load_text
 from mpiddl.pytorch import DistributedOptimizer
 
 __all__ = ["METHODS", "MODEL", "RATE", "batch", "held_out_loss", "load", "main"]
@@ -31,7 +31,7 @@ RATE, BATCH, LENGTH, HELD_OUT = 1e-4, 2, 64, 8
 
 def load(name: str) -> tuple[Any, Any]:
     """Return the model `name` and the text as rows of tokens; "tiny" needs no download."""
-    indices, alphabet = text("hamlet")
+    indices, alphabet = load_text("hamlet")
     transformers.logging.set_verbosity_error()
     transformers.logging.disable_progress_bar()
     if name == "tiny":

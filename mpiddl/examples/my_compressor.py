@@ -4,8 +4,8 @@ Copy this file to FILE.py, edit it, and benchmark it as a plugin:
 
     python -m mpiddl.bench --plugin FILE.py --variant "bsp / allreduce / my_random_k:8 / whole"
 
-A compressor defines `wire`, `quality`, `encode` and `decode`. The optional `reference` returns C(v)
-in plain NumPy. The bench checks the MPI run against it; without it, the verdict is UNDECIDED.
+A compressor defines `wire_format`, `error_bound`, `encode` and `decode`. The optional `reference`
+returns C(v) in plain NumPy. The bench checks the MPI run against it, or else reports UNDECIDED.
 
 A file placed in ``mpiddl/compression/`` is found automatically by the command line and the generic
 tests. To train with this example in the simulator:
@@ -26,8 +26,8 @@ import numpy as np
 
 import mpiddl
 from mpiddl.arrays import Array
-from mpiddl.compression import BaseCompressor, Key, Unbiased, compressors
-from mpiddl.compression.wire import Wire
+from mpiddl.compression import BaseCompressor, MessageKey, Unbiased, compressors
+from mpiddl.compression.wire import WireFormat
 
 
 @compressors.register("my_random_k")
@@ -37,42 +37,42 @@ class MyRandomK(BaseCompressor):
 
     count: int = 4
 
-    def wire(self, b: int, dtype: Any) -> Wire:
+    def wire_format(self, b: int, dtype: Any) -> WireFormat:
         """Return the wire format: k values."""
-        return Wire(values=(dtype, min(self.count, b)))
+        return WireFormat(values=(dtype, min(self.count, b)))
 
-    def quality(self, b: int) -> Unbiased:
+    def error_bound(self, b: int) -> Unbiased:
         """Return omega = b / k - 1."""
         return Unbiased(max(b / self.count - 1, 0.0))
 
-    def encode(self, v: Array, payload: Array, key: Key) -> int:
+    def encode(self, v: Array, payload: Array, key: MessageKey) -> int:
         """Write the drawn entries of `v` (b,), scaled."""
-        wire = self.wire(v.size, v.dtype)
+        wire = self.wire_format(v.size, v.dtype)
         scale = max(v.size / self.count, 1.0)
         wire.views(payload).values[...] = v[self._indices(v.size, key)] * scale
         return wire.nbytes
 
-    def decode(self, payload: Array, out: Array, key: Key) -> None:
+    def decode(self, payload: Array, out: Array, key: MessageKey) -> None:
         """Scatter the values into `out` (b,)."""
         out[...] = 0
-        values = self.wire(out.size, out.dtype).views(payload).values
+        values = self.wire_format(out.size, out.dtype).views(payload).values
         out[self._indices(out.size, key)] = values
 
-    def reference(self, v: Array, key: Key) -> Array:
+    def reference(self, v: Array, key: MessageKey) -> Array:
         """Return C(v), (b,), in plain NumPy without a payload. Optional; used by the bench."""
         indices = self._indices(v.size, key)
         compressed = np.zeros_like(v)
         compressed[indices] = v[indices] * max(v.size / self.count, 1.0)
         return compressed
 
-    def _indices(self, b: int, key: Key) -> Array:
+    def _indices(self, b: int, key: MessageKey) -> Array:
         return key.sender_rng().choice(b, size=min(self.count, b), replace=False)
 
 
 def main() -> None:
     """Train with the compressor in the simulator."""
     variant = mpiddl.Variant.parse("bsp / allreduce / my_random_k:8 / whole / sgd:0.2")
-    job = mpiddl.Run(variant, mpiddl.problem("breast_cancer", workers=8), rounds=200, every=50)
+    job = mpiddl.Run(variant, mpiddl.problem("breast_cancer", workers=8), rounds=200, eval_every=50)
     curve = mpiddl.simulate(job)[0].curve
     assert curve is not None  # rank 0 records the curve
     for clock, loss, nbytes in zip(curve["clock"], curve["loss"], curve["bytes"], strict=True):

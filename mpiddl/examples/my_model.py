@@ -9,22 +9,22 @@ import numpy as np
 
 import mpiddl
 from mpiddl.arrays import Array, namespace
-from mpiddl.problems.network import Network
-from mpiddl.problems.parts import Chain, Layer, Steps
+from mpiddl.problems.network import NeuralNetwork
+from mpiddl.problems.parts import Events, Layer, Sequential
 from mpiddl.problems.parts.dense import Dense
 
 
 class Relu(Layer):
     """Elementwise max(inputs, 0). For a layer with parameters, see problems/parts/dense.py."""
 
-    def forward(self, w: Sequence[Array], inputs: Array, /) -> Steps[tuple[Array, Array]]:
+    def forward(self, w: Sequence[Array], inputs: Array, /) -> Events[tuple[Array, Array]]:
         """Return the output, and `inputs` for `backward`."""
-        yield from ()  # no parameters, so no NEED events
+        yield from ()  # no parameters, so no PARAMS_NEEDED events
         return namespace(inputs).maximum(inputs, 0.0), inputs
 
     def backward(
         self, w: Sequence[Array], saved: Array, grad_output: Array, g: Sequence[Array], /
-    ) -> Steps[Array]:
+    ) -> Events[Array]:
         """Pass the gradient through where the inputs were positive."""
         yield from ()
         return grad_output * (saved > 0)
@@ -41,10 +41,10 @@ def spirals(rows: int, seed: int) -> Array:
 
 def main() -> None:
     """Train on four workers that send each layer's gradient as soon as it is ready."""
-    model = Chain(Dense(2, 32, first=True), Relu(), Dense(32, 32), Relu(), Dense(32, 2))
-    problem = Network("spirals", 4, 0, spirals(400, 1), spirals(200, 2), model, lam=0.0)
+    model = Sequential(Dense(2, 32, first=True), Relu(), Dense(32, 32), Relu(), Dense(32, 2))
+    problem = NeuralNetwork("spirals", 4, 0, spirals(400, 1), spirals(200, 2), model, lam=0.0)
     variant = mpiddl.Variant.parse("bsp / allreduce / identity / layerwise / sgd:0.3")
-    curve = mpiddl.simulate(mpiddl.Run(variant, problem, rounds=160, every=40))[0].curve
+    curve = mpiddl.simulate(mpiddl.Run(variant, problem, rounds=160, eval_every=40))[0].curve
     assert curve is not None  # rank 0 records the curve
     for clock, loss, score in zip(curve["clock"], curve["loss"], curve["accuracy"], strict=True):
         print(f"round {clock:4.0f}   loss {loss:.4f}   accuracy {score:.0%}")

@@ -36,7 +36,7 @@ def main() -> None:
         variant = mpiddl.Variant.parse(text)
         problem = TorchProblem(module, nn.CrossEntropyLoss(), training, 4, held_out=held_out)
         rounds = 40 // variant.sync.period
-        curve = mpiddl.simulate(mpiddl.Run(variant, problem, rounds, every=rounds))[0].curve
+        curve = mpiddl.simulate(mpiddl.Run(variant, problem, rounds, eval_every=rounds))[0].curve
         assert curve is not None  # rank 0 records the curve
         loss, accuracy, nbytes = (curve[name][-1] for name in ("loss", "accuracy", "bytes"))
         print(f"{loss:8.4f} {accuracy:8.1%} {nbytes:9.0f}   {text}")

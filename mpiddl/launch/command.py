@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from mpiddl.errors import ConfigurationError
-from mpiddl.launcher import RUN_ID, ArgumentParser, require_own_launcher
+from mpiddl.launcher import RUN_ID_VARIABLE, ArgumentParser, require_own_launcher
 
 DEFAULT = "bsp / allreduce:auto"
 ABOUT = """\
@@ -72,7 +72,7 @@ def main(argv: Sequence[str]) -> int:
             os.environ.setdefault("OMP_NUM_THREADS", "1")
         from mpiddl.launch import ddp, patches, servers
 
-        settings = ddp.Settings(options.variant or DEFAULT, options.outer, options.seed)
+        settings = ddp.LaunchSettings(options.variant or DEFAULT, options.outer, options.seed)
         if options.log is not None:  # the script may change the directory
             every = options.log_every or settings.log_every
             settings = settings._replace(log=os.path.abspath(options.log), log_every=every)
@@ -81,12 +81,12 @@ def main(argv: Sequence[str]) -> int:
             cluster.serve(node.rank)
             return 0
         _set_environment(cluster.workers)
-        training = ddp.Training(settings, cluster.open)
-        patches.install(cluster.workers, training)
-        with training:
+        manager = ddp.SessionManager(settings, cluster.open)
+        patches.install(cluster.workers, manager)
+        with manager:
             _run(options.command, options.module)
         cluster.dismiss_servers()
-        training.report_unused(required=bool(options.variant or options.outer))
+        manager.report_unused(required=bool(options.variant or options.outer))
     return 0
 
 
@@ -110,7 +110,7 @@ def _set_environment(workers: Any) -> None:
         "ROLE_WORLD_SIZE": workers.size,
         "MASTER_ADDR": os.environ.get("MASTER_ADDR", address),
         "MASTER_PORT": os.environ.get("MASTER_PORT", 29500),
-        RUN_ID: "mpiddl",
+        RUN_ID_VARIABLE: "mpiddl",
         "TORCHELASTIC_RESTART_COUNT": 0,
         "TORCHELASTIC_MAX_RESTARTS": 0,
         "TORCH_DIST_INIT_BARRIER": 0,  # it would wait in a store that the ranks do not share

@@ -18,18 +18,18 @@ from weakref import WeakKeyDictionary, WeakSet, ref
 import torch
 
 from mpiddl.errors import ConfigurationError
-from mpiddl.launch.state_dicts import StateCarrier
+from mpiddl.launch.state_dicts import StateDictHooks
 from mpiddl.launcher import rank, size
 from mpiddl.pytorch import internals, process_group
 from mpiddl.pytorch.algorithm import Algorithm
 from mpiddl.pytorch.optimizer import DistributedOptimizer
-from mpiddl.pytorch.ownership import MANAGED
+from mpiddl.pytorch.ownership import MANAGED_PARAM_IDS
 from mpiddl.runtime.training_log import LOG_EVERY
 
 _log_numbers = count(1)
 
 
-class Settings(NamedTuple):
+class LaunchSettings(NamedTuple):
     """The options of the command that every session shares."""
 
     variant: str
@@ -62,7 +62,7 @@ def _log_file(name: str, comm: Any) -> Path:
     return path.parent / f"{path.stem}{suffix}{path.suffix}"
 
 
-class NoOptimizer(torch.optim.Optimizer):  # type: ignore[misc]
+class NoOpOptimizer(torch.optim.Optimizer):  # type: ignore[misc]
     """Takes the place of the script's optimizers, which may be several or not exist yet."""
 
     def step(self, closure: None = None) -> None:
@@ -72,10 +72,12 @@ class NoOptimizer(torch.optim.Optimizer):  # type: ignore[misc]
 class DDPSession(DistributedOptimizer):
     """The training of one DDP object's module."""
 
-    def __init__(self, module: Any, settings: Settings, comm: Any, broadcast_buffers: bool) -> None:
+    def __init__(
+        self, module: Any, settings: LaunchSettings, comm: Any, broadcast_buffers: bool
+    ) -> None:
         ignored = internals.ignored_names(module)
         shared = (one for name, one in module.named_parameters() if name not in ignored)
-        optimizer = NoOptimizer([one for one in shared if one.requires_grad], {})
+        optimizer = NoOpOptimizer([one for one in shared if one.requires_grad], {})
         super().__init__(
             module,
             optimizer,
@@ -93,7 +95,7 @@ class DDPSession(DistributedOptimizer):
         self._sync = self._expects_pass = False
         self.stepped_ids: set[int] = set()  # the parameters updated in the current step
         self.new_steps = self.synced_passes = 0  # since construction
-        self.started, self._driver.waited = time.perf_counter(), 0.0
+        self.started, self._driver.wait_seconds = time.perf_counter(), 0.0
 
     def expect_backward(self) -> None:
         """Average the next backward pass, if the variant averages gradients."""
@@ -144,7 +146,8 @@ class DDPSession(DistributedOptimizer):
         ring_factor, traffic = 2 * (self.workers - 1) / self.workers, self._comm.traffic
         sent = traffic.sent.bytes + ring_factor * traffic.native_bytes
         dense = ring_factor * self.synced_passes * sum(one.nbytes for one in self._flat.parameters)
-        own = self.new_steps, sent, dense, self._driver.waited, time.perf_counter() - self.started
+        elapsed = time.perf_counter() - self.started
+        own = self.new_steps, sent, dense, self._driver.wait_seconds, elapsed
         steps, sent, dense, waited, seconds = map(fmean, zip(*workers.allgather(own), strict=True))
         percentage = f" ({100 * sent / dense:.3g} % of dense all-reduce)" if dense else ""
         return (
@@ -153,7 +156,7 @@ class DDPSession(DistributedOptimizer):
         )
 
 
-class Reducer(internals.IdleReducer):
+class ReducerStub(internals.NoOpReducer):
     """Stands in for the reducer of `ddp`. A copy of a DDP object has no `session`."""
 
     def __init__(self, ddp: Any) -> None:
@@ -179,15 +182,17 @@ class Reducer(internals.IdleReducer):
         )
 
 
-class Training:
+class SessionManager:
     """The sessions of this worker's DDP objects. Leaving the context closes them."""
 
-    def __init__(self, settings: Settings, open_session: Callable[[Any, bool], DDPSession]) -> None:
+    def __init__(
+        self, settings: LaunchSettings, open_session: Callable[[Any, bool], DDPSession]
+    ) -> None:
         self.settings, self.open_session = settings, open_session
         self.sends_updates = not Algorithm(settings.variant, settings.outer).averages_gradients
-        self.reducers: WeakSet[Reducer] = WeakSet()
-        self.sessions: dict[Reducer, DDPSession] = {}
-        self.optimizers: WeakKeyDictionary[Any, StateCarrier] = WeakKeyDictionary()
+        self.reducers: WeakSet[ReducerStub] = WeakSet()
+        self.sessions: dict[ReducerStub, DDPSession] = {}
+        self.optimizers: WeakKeyDictionary[Any, StateDictHooks] = WeakKeyDictionary()
         self.built_ddp = self.stepped_without_ddp = False
         self.optimizer_steps = 0
         self.in_step = False  # between an optimizer's pre-hook and the next post-hook
@@ -210,9 +215,9 @@ class Training:
         while self.sessions:
             self.sessions.popitem()[1].__exit__(type(error), error, None)
 
-    def reducer_for(self, ddp: Any) -> Reducer:
+    def reducer_for(self, ddp: Any) -> ReducerStub:
         """Return the stand-in for the reducer of a DDP object that is being built or copied."""
-        self.reducers.add(reducer := Reducer(ddp))
+        self.reducers.add(reducer := ReducerStub(ddp))
         return reducer
 
     def attach(self, ddp: Any) -> None:
@@ -230,10 +235,10 @@ class Training:
             ddp.broadcast_buffers = False
         self.sessions[new] = new.session = self.open_session(ddp, after_rounds)
         self.built_ddp = True
-        for optimizer, carrier in self.optimizers.items():
-            carrier.deliver(optimizer, new.session)
+        for optimizer, hooks in self.optimizers.items():
+            hooks.deliver(optimizer, new.session)
 
-    def pause(self, reducers: Iterable[Reducer]) -> None:
+    def pause(self, reducers: Iterable[ReducerStub]) -> None:
         """Wait for the other workers, who may need more rounds than this one to get here."""
         sessions = [self.sessions[one] for one in reducers]
         sessions = [one for one in sessions if one._core.variant.timing_dependent]
@@ -241,7 +246,7 @@ class Training:
         for session, pause in zip(sessions, pauses, strict=True):
             session._driver.wait(pause, "a call of torch.distributed")
 
-    def close(self, reducers: Iterable[Reducer]) -> None:
+    def close(self, reducers: Iterable[ReducerStub]) -> None:
         """Close the sessions of `reducers` and print a line about each; collective."""
         reducers = list(reducers)
         self.pause(reducers if len(reducers) > 1 else ())  # peers may still need any of them
@@ -257,14 +262,14 @@ class Training:
 
     def sessions_of(self, optimizer: Any) -> list[DDPSession]:
         """Return the open sessions that have parameters in `optimizer`, oldest first."""
-        own = () if isinstance(optimizer, NoOptimizer) else parameter_ids(optimizer)
-        return [one for one in self.sessions.values() if not one._managed.isdisjoint(own)]
+        own = () if isinstance(optimizer, NoOpOptimizer) else parameter_ids(optimizer)
+        return [one for one in self.sessions.values() if not one._param_ids.isdisjoint(own)]
 
     def watch(self, optimizer: Any) -> None:
         """Take note of a new optimizer of the script."""
         if self.sends_updates and type(optimizer).__name__ == "ZeroRedundancyOptimizer":
             refuse("ZeroRedundancyOptimizer with local updates", "use bsp / allreduce")
-        self.optimizers[optimizer] = StateCarrier(optimizer, self.sessions_of)
+        self.optimizers[optimizer] = StateDictHooks(optimizer, self.sessions_of)
 
     def before_step(self, optimizer: Any, *arguments: object) -> None:
         """End a step in which some optimizer took no part, if `optimizer` begins the next."""
@@ -279,18 +284,18 @@ class Training:
 
     def after_step(self, optimizer: Any, *arguments: object) -> None:
         """End the step of each session once all its optimizers have stepped."""
-        if not self.in_step or isinstance(optimizer, NoOptimizer):
+        if not self.in_step or isinstance(optimizer, NoOpOptimizer):
             self.in_step = False
             return  # around another optimizer, whose step has been counted
         self.in_step, own = False, parameter_ids(optimizer)
         for session in self.sessions_of(optimizer):
-            session.stepped_ids |= own & session._managed
+            session.stepped_ids |= own & session._param_ids
             others = (one for one in self.optimizers if one is not optimizer)
-            if (session._managed - session.stepped_ids).isdisjoint(
+            if (session._param_ids - session.stepped_ids).isdisjoint(
                 each for one in others for each in parameter_ids(one)
             ):
                 session.end_step()
-        if local := own - MANAGED:
+        if local := own - MANAGED_PARAM_IDS:
             self._check_local(local)
 
     def skip_step(self, optimizer: Any) -> None:
@@ -307,7 +312,7 @@ class Training:
                 "group was destroyed",
                 "wrap its module in a new one",
             )
-        if not (self.built_ddp or self.stepped_without_ddp or MANAGED):
+        if not (self.built_ddp or self.stepped_without_ddp or MANAGED_PARAM_IDS):
             self.stepped_without_ddp = True
             notify("an optimizer steps, but no DistributedDataParallel exists to average it")
 

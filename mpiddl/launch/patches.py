@@ -19,7 +19,7 @@ from torch.optim.optimizer import (
 )
 
 from mpiddl.errors import ConfigurationError
-from mpiddl.launch.ddp import NoOptimizer, Training, refuse
+from mpiddl.launch.ddp import NoOpOptimizer, SessionManager, refuse
 from mpiddl.pytorch import internals, process_group
 
 NO_SPAWN = (
@@ -28,13 +28,13 @@ NO_SPAWN = (
 )
 
 
-def install(workers: Any, training: Training) -> None:
-    """Give the script the ranks of `workers`, and hand its DDP objects to `training`."""
-    _patch_process_groups(workers, training)
-    _patch_ddp(training)
-    _patch_optimizers(training)
-    if training.settings.log:
-        _patch_backward(training)
+def install(workers: Any, manager: SessionManager) -> None:
+    """Give the script the ranks of `workers`, and hand its DDP objects to `manager`."""
+    _patch_process_groups(workers, manager)
+    _patch_ddp(manager)
+    _patch_optimizers(manager)
+    if manager.settings.log:
+        _patch_backward(manager)
     for name in ("spawn", "start_processes"):
         _forbid(torch.multiprocessing, name, f"torch.multiprocessing.{name}", NO_SPAWN)
     for owner, name in ((fsdp.FullyShardedDataParallel, "__init__"), (fsdp, "fully_shard")):
@@ -62,16 +62,16 @@ def _replace(name: str, function: Callable[[dict[str, Any]], Any]) -> None:
             setattr(module, name, replacement)
 
 
-def _patch_process_groups(workers: Any, training: Training) -> None:
+def _patch_process_groups(workers: Any, manager: SessionManager) -> None:
     class ProcessGroup(process_group.ProcessGroup):
         def match_call(self, call: str) -> None:
             if process_group.on_main_thread():
-                training.pause(one for one in training.sessions if one.group.ranks == self.ranks)
+                manager.pause(one for one in manager.sessions if one.group.ranks == self.ranks)
             super().match_call(call)
 
         def shutdown(self) -> None:
             super().shutdown()
-            training.close(one for one in training.sessions if one.group is self)
+            manager.close(one for one in manager.sessions if one.group is self)
 
     process, ranks = os.getpid(), {"rank": workers.rank, "world_size": workers.size}
 
@@ -92,7 +92,7 @@ def _patch_process_groups(workers: Any, training: Training) -> None:
     _replace("monitored_barrier", lambda given: dist.barrier(given.get("group")))
 
 
-def _patch_ddp(training: Training) -> None:
+def _patch_ddp(manager: SessionManager) -> None:
     def refuse_hook(ddp: Any, *arguments: Any, **options: Any) -> NoReturn:
         hook = options.get("hook") or arguments[-1]
         refuse(
@@ -107,36 +107,36 @@ def _patch_ddp(training: Training) -> None:
         if options.get("mixed_precision") is not None:
             refuse("mixed_precision of DistributedDataParallel", "use torch.autocast")
         construct(ddp, *arguments, **options)
-        training.attach(ddp)
+        manager.attach(ddp)
 
-    internals.replace_reducer(training.reducer_for, refuse_hook)
+    internals.replace_reducer(manager.reducer_for, refuse_hook)
     DistributedDataParallel.__init__ = construct_and_attach
     DistributedDataParallel.register_comm_hook = refuse_hook
 
 
-def _patch_optimizers(training: Training) -> None:
+def _patch_optimizers(manager: SessionManager) -> None:
     construct, scaled_step = torch.optim.Optimizer.__init__, torch.amp.GradScaler.step
 
     @wraps(construct)
     def construct_and_watch(optimizer: Any, *arguments: Any, **options: Any) -> None:
         construct(optimizer, *arguments, **options)
-        if not isinstance(optimizer, NoOptimizer):
-            training.watch(optimizer)
+        if not isinstance(optimizer, NoOpOptimizer):
+            manager.watch(optimizer)
 
     @wraps(scaled_step)
     def step_or_skip(scaler: Any, optimizer: Any, *arguments: Any, **options: Any) -> Any:
-        before = training.optimizer_steps
+        before = manager.optimizer_steps
         result = scaled_step(scaler, optimizer, *arguments, **options)
-        if training.optimizer_steps == before:
-            training.skip_step(optimizer)
+        if manager.optimizer_steps == before:
+            manager.skip_step(optimizer)
         return result
 
     torch.optim.Optimizer.__init__, torch.amp.GradScaler.step = construct_and_watch, step_or_skip
-    register_optimizer_step_pre_hook(torch.compiler.disable(training.before_step))
-    register_optimizer_step_post_hook(torch.compiler.disable(training.after_step))
+    register_optimizer_step_pre_hook(torch.compiler.disable(manager.before_step))
+    register_optimizer_step_post_hook(torch.compiler.disable(manager.after_step))
 
 
-def _patch_backward(training: Training) -> None:
+def _patch_backward(manager: SessionManager) -> None:
     """Give the scalar of each backward pass to the sessions that it reaches, as the loss to log.
 
     A step's loss is the sum over the passes that make up its gradient, without a GradScaler's
@@ -147,7 +147,7 @@ def _patch_backward(training: Training) -> None:
     @wraps(original)
     def backward(tensors: Any, grad_tensors: Any = None, *arguments: Any, **options: Any) -> None:
         is_loss = grad_tensors is None and isinstance(tensors, torch.Tensor)
-        sessions = list(training.sessions.values()) if is_loss else []
+        sessions = list(manager.sessions.values()) if is_loss else []
         for session in sessions:
             session.begin_pass()
         original(tensors, grad_tensors, *arguments, **options)

@@ -14,14 +14,14 @@ from mpi4py import MPI
 
 from mpiddl.comm.guard import duplicate
 from mpiddl.errors import ConfigurationError
-from mpiddl.launch.ddp import DDPSession, Settings
+from mpiddl.launch.ddp import DDPSession, LaunchSettings
 from mpiddl.pytorch.algorithm import Algorithm
 
 POLL_INTERVAL = 0.02  # seconds between a server's checks for a new model
 MAX_MODELS = 256  # that a server can serve at once
 
 
-class Placeholder(torch.nn.Module):  # type: ignore[misc]
+class PlaceholderModel(torch.nn.Module):  # type: ignore[misc]
     """A server's model: tensors like those of a module whose class only the script defines."""
 
     def __init__(self, parameters: dict[str, Any], buffers: dict[str, Any], device: Any) -> None:
@@ -46,7 +46,7 @@ class Placeholder(torch.nn.Module):  # type: ignore[misc]
 class Cluster:
     """The roles of the ranks of `world`; `workers` is their communicator, None on a server."""
 
-    def __init__(self, world: Any, settings: Settings) -> None:
+    def __init__(self, world: Any, settings: LaunchSettings) -> None:
         self.world, self.settings = duplicate(world), settings
         if len({*self.world.allgather(settings)}) > 1:
             raise ConfigurationError(
@@ -108,7 +108,7 @@ class Cluster:
             tensors, device, broadcast_buffers = message
             if device == "cuda":
                 device = torch.device(device, local_rank % max(torch.cuda.device_count(), 1))
-            model = Placeholder(tensors[0], tensors[1], device)
+            model = PlaceholderModel(tensors[0], tensors[1], device)
             session = DDPSession(model, self.settings, self.world, broadcast_buffers)
             serving.append(threads.submit(session.serve))
         for future in serving:

@@ -3,32 +3,36 @@
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from mpiddl.pytorch.state_dicts import KEY
+from mpiddl.pytorch.state_dicts import STATE_KEY
 
 
-class StateCarrier:
+def _session_keys(state_dict: dict[str, Any]) -> list[str]:
+    return [key for key in state_dict if key.startswith(STATE_KEY)]
+
+
+class StateDictHooks:
     """The hooks of one `optimizer`; `sessions_of(optimizer)` lists the sessions that it trains."""
 
     def __init__(self, optimizer: Any, sessions_of: Callable[[Any], list[Any]]) -> None:
         self.sessions_of = sessions_of
         self.pending: dict[str, Any] = {}  # what was loaded before the model was wrapped
         optimizer.register_state_dict_post_hook(self.add_to)
-        optimizer.register_load_state_dict_pre_hook(self.take_from)
+        optimizer.register_load_state_dict_pre_hook(self.load_from)
 
     def _sessions_by_key(self, optimizer: Any) -> Iterator[tuple[str, Any]]:
         for index, session in enumerate(self.sessions_of(optimizer)):
-            yield f"{KEY}{index or ''}", session
+            yield f"{STATE_KEY}{index or ''}", session
 
     def add_to(self, optimizer: Any, state_dict: dict[str, Any]) -> None:
         """Add each session's state under a key of its own."""
-        state_dict.update((key, one) for key, one in self.pending.items() if key.startswith(KEY))
+        state_dict.update((key, self.pending[key]) for key in _session_keys(self.pending))
         for key, session in self._sessions_by_key(optimizer):
             session._state_dicts.add_to(optimizer, part := dict(state_dict))
-            state_dict[key] = part.get(KEY)
+            state_dict[key] = part.get(STATE_KEY)
 
-    def take_from(self, optimizer: Any, state_dict: dict[str, Any]) -> None:
+    def load_from(self, optimizer: Any, state_dict: dict[str, Any]) -> None:
         """Hand the state to the sessions, or keep it until they exist."""
-        self.pending = {key: state_dict.pop(key) for key in [*state_dict] if key.startswith(KEY)}
+        self.pending = {key: state_dict.pop(key) for key in _session_keys(state_dict)}
         if self.pending or state_dict.get("state"):
             self.pending |= {"state": bool(state_dict.get("state"))}
             self.pending |= {"param_groups": state_dict.get("param_groups")}
@@ -40,8 +44,6 @@ class StateCarrier:
         for key, one in self._sessions_by_key(optimizer) if self.pending else ():
             if one is session:
                 saved = self.pending.pop(key, None)
-                session._state_dicts.take_from(optimizer, self.pending | {KEY: saved})
-        if self.sessions_of(optimizer)[-1:] == [session] and not any(
-            key.startswith(KEY) for key in self.pending
-        ):
+                session._state_dicts.load_from(optimizer, self.pending | {STATE_KEY: saved})
+        if self.sessions_of(optimizer)[-1:] == [session] and not _session_keys(self.pending):
             self.pending = {}

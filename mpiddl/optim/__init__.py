@@ -24,7 +24,7 @@ under BSP) send model updates: the given optimizer is the inner one, and an oute
 average unchanged. The outer optimizer gets a mean over the workers and steps of a round, so their
 numbers do not scale it. `quasi_global` and `one_bit_adam` act as both, with shared state.
 
-In formulas, g is the gradient `direction` and gam_t the step size `rate` at time t. Invalid options
+In formulas, g is the gradient `direction` and lr_t the step size `rate` at time t. Invalid options
 raise ConfigurationError.
 
 Reading order: options.py (the base class), sgd.py, rates.py, momentum.py, signs.py, clipped.py,
@@ -39,7 +39,7 @@ from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import Registry
 
-__all__ = ["Optimizer", "OptimizerConfig", "Optimizers", "Pair", "optimizers"]
+__all__ = ["Optimizer", "OptimizerConfig", "Optimizers", "InnerOuterPair", "optimizers"]
 
 
 class Optimizer(Protocol):
@@ -62,8 +62,8 @@ class OptimizerConfig(Protocol):
 
 
 @runtime_checkable
-class Pair(OptimizerConfig, Protocol):
-    """A configuration that provides both the inner and the outer optimizer, with shared state."""
+class InnerOuterPair(OptimizerConfig, Protocol):
+    """A configuration whose inner and outer optimizer share state."""
 
     def pair(self, like: Array) -> tuple[Optimizer, Optimizer]:
         """Return the inner and the outer optimizer for vectors like `like`."""
@@ -73,10 +73,7 @@ class Pair(OptimizerConfig, Protocol):
 class Optimizers:
     """The optional `inner` optimizer for local steps and the `outer` one for each round.
 
-    Raises
-    ------
-    ConfigurationError
-        If a `Pair` is given as only one of the two.
+    An `InnerOuterPair` that is given as only one of the two raises ConfigurationError.
     """
 
     inner: OptimizerConfig | None
@@ -84,16 +81,16 @@ class Optimizers:
 
     def __post_init__(self) -> None:
         for config in (self.inner, self.outer):
-            if isinstance(config, Pair) and self.inner != self.outer:
+            if isinstance(config, InnerOuterPair) and self.inner != self.outer:
                 raise ConfigurationError(
                     f"{config} is both the inner and the outer optimizer, got {self}: specify it "
                     "alone, without >"
                 )
 
     @cached_property
-    def _pair(self) -> Pair | None:
-        """The `Pair`, or None; cached because isinstance on a protocol is slow."""
-        return self.outer if isinstance(self.outer, Pair) else None
+    def _pair(self) -> InnerOuterPair | None:
+        """The `InnerOuterPair`, or None; cached because isinstance on a protocol is slow."""
+        return self.outer if isinstance(self.outer, InnerOuterPair) else None
 
     def open(self, like: Array, layers: tuple[slice, ...]) -> tuple[Optimizer | None, Optimizer]:
         """Return the inner and the outer optimizer; see `OptimizerConfig.open`."""

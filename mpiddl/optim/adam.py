@@ -4,14 +4,13 @@ Source  Kingma & Ba, "Adam: a method for stochastic optimization", ICLR 2015, Al
         arXiv:1412.6980;  adamw: Loshchilov & Hutter, "Decoupled weight decay regularization",
         ICLR 2019.  arXiv:1711.05101
 Paper   m <- beta1 m + (1 - beta1) g;   v <- beta2 v + (1 - beta2) g^2
-        x <- x - gam_k (m / (1 - beta1^k)) / (sqrt(v / (1 - beta2^k)) + eps)      k = 1, 2, ..
-Notation m, v: the first and second moments, of b entries
+        x <- x - lr_k (m / (1 - beta1^k)) / (sqrt(v / (1 - beta2^k)) + eps)      k = 1, 2, ..
 Cost    m, v and one scratch vector (b,)
 Quality invariant to the scale of the gradients, apart from eps
 Differs from the paper: the bias correction uses k, the number of updates by this optimizer; the
 step or round t only selects the step size. Since eps > 0, entries whose gradients were always zero
 do not change. As in PyTorch, `adam` adds weight_decay x to g, and `adamw` multiplies x by
-1 - gam_k weight_decay before the step.
+1 - lr_k weight_decay before the step.
 """
 
 from dataclasses import dataclass, field
@@ -22,7 +21,7 @@ from mpiddl.arrays import Array, namespace
 from mpiddl.kernels import fused, specialized
 from mpiddl.optim import Optimizer, optimizers
 from mpiddl.optim.options import MIN_POSITIVE, BaseOptimizerConfig
-from mpiddl.optim.weight_decay import WeightDecay
+from mpiddl.optim.weight_decay import WeightDecayConfig
 
 
 @dataclass(frozen=True)
@@ -39,14 +38,14 @@ class AdamConfig(BaseOptimizerConfig):
 
     def __post_init__(self) -> None:
         super().__post_init__()
-        self.require("beta1", 0, 1)
-        self.require("beta2", 0, 1)
-        self.require("eps", MIN_POSITIVE)
+        self.require_in_range("beta1", 0, 1)
+        self.require_in_range("beta2", 0, 1)
+        self.require_in_range("eps", MIN_POSITIVE)
 
 
 @optimizers.register("adam")
 @dataclass(frozen=True)
-class Adam(AdamConfig, WeightDecay):
+class Adam(AdamConfig, WeightDecayConfig):
     """Adam with bias correction."""
 
     def open(self, like: Array, layers: tuple[slice, ...]) -> Optimizer:
@@ -56,7 +55,7 @@ class Adam(AdamConfig, WeightDecay):
 
 @optimizers.register("adamw")
 @dataclass(frozen=True)
-class AdamW(AdamConfig, WeightDecay):
+class AdamW(AdamConfig, WeightDecayConfig):
     """Adam with decoupled weight decay, 0.01 by default as in ``torch.optim.AdamW``."""
 
     weight_decay: float = field(default=0.01, kw_only=True)
@@ -96,7 +95,7 @@ class _Adam:
         self.scratch = namespace(like).empty_like(like)
 
     def apply(self, x: Array, direction: Array, t: int) -> None:
-        moments, rate = self.moments, self.config.at(t)
+        moments, rate = self.moments, self.config.rate_at(t)
         scalars = rate, 1 - rate * self.decay, *moments.advance()
         arrays = x, moments.m, moments.v, direction, self.scratch
         self.step(moments.xp, *arrays, *scalars, decays=self.decay > 0)

@@ -2,10 +2,10 @@
 
 Source  Pascanu, Mikolov & Bengio, "On the difficulty of training recurrent neural networks", ICML
         2013, Algorithm 1.  arXiv:1211.5063
-Paper   if |g| > c:  g <- c g / |g|;         x <- x - gam_t g
+Paper   if |g| > c:  g <- c g / |g|;         x <- x - lr_t g
 Notation |g|: over all entries of the model
 Cost    one scratch vector (b,)
-Quality the step norm is at most gam_t c; for |g| <= c the step is bitwise identical to SGD
+Quality the step norm is at most lr_t c; for |g| <= c the step is bitwise identical to SGD
 Differs from the paper: as the outer optimizer it clips the aggregated gradient, so n workers match
 one worker with the combined batch. ``clipped:RATE>sgd:1`` clips each worker's gradient instead,
 which is biased under skewed noise. The model must be in one bucket: use `whole` and servers=1.
@@ -19,12 +19,12 @@ from typing import ClassVar
 from mpiddl.arrays import Array, namespace
 from mpiddl.optim import optimizers
 from mpiddl.optim.options import MIN_POSITIVE
-from mpiddl.optim.weight_decay import WeightDecay
+from mpiddl.optim.weight_decay import WeightDecayConfig
 
 
 @optimizers.register("clipped")
 @dataclass(frozen=True)
-class Clipped(WeightDecay):
+class Clipped(WeightDecayConfig):
     """SGD with the gradient's norm clipped to c = `norm`."""
 
     norm: float = 1.0
@@ -34,7 +34,7 @@ class Clipped(WeightDecay):
 
     def __post_init__(self) -> None:
         super().__post_init__()
-        self.require("norm", MIN_POSITIVE)
+        self.require_in_range("norm", MIN_POSITIVE)
 
     def open(self, like: Array, layers: tuple[slice, ...]) -> _Clipped:
         """Return an optimizer for vectors like `like` (b,) that hold the whole model."""
@@ -53,8 +53,8 @@ class _Clipped:
         step *= step
         scale = norm / peak
         scale /= xp.maximum(xp.sqrt(step.sum(keepdims=True)), scale)  # min(1, c / |g|)
-        scale *= self.config.at(t)
+        scale *= self.config.rate_at(t)
         xp.multiply(direction, scale, out=step)
         if self.config.weight_decay:  # not clipped, as with clip_grad_norm_ before torch.optim.SGD
-            x *= 1 - self.config.at(t) * self.config.weight_decay
+            x *= 1 - self.config.rate_at(t) * self.config.weight_decay
         x -= step

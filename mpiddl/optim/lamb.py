@@ -2,12 +2,8 @@
 
 Source  You et al., "Large batch optimization for deep learning: training BERT in 76 minutes", ICLR
         2020, Algorithm 2.  arXiv:1904.00962
-Paper   r = (m / (1 - beta1^k)) / (sqrt(v / (1 - beta2^k)) + eps)      m, v as in Adam
-        for each layer w:   w <- w - gam_t |w| / |r + decay w| (r + decay w)
-Notation
-        w: a layer of `x`
-        m, v, k: Adam's first and second moments, and the number of updates
-        |w| / |r + decay w|: the trust ratio, as in lars.py
+Paper   r = (m / (1 - beta1^k)) / (sqrt(v / (1 - beta2^k)) + eps)      m, v, k as in adam.py
+        for each layer w of x:   trust = |w| / |r + decay w|;   w <- w - lr_t trust (r + decay w)
 Cost    m, v and two scratch vectors (b,); two numbers a layer
 Quality the step of a layer is proportional to its norm (apart from eps, with decay 0)
 Differs from the paper: phi, which may bound |w|, is the identity, as in its experiments. The ratio
@@ -23,12 +19,12 @@ from mpiddl.arrays import Array, namespace
 from mpiddl.optim import optimizers
 from mpiddl.optim.adam import AdamConfig, Moments
 from mpiddl.optim.lars import TrustRatios
-from mpiddl.optim.weight_decay import WeightDecay
+from mpiddl.optim.weight_decay import WeightDecayConfig
 
 
 @optimizers.register("lamb")
 @dataclass(frozen=True)
-class LAMB(AdamConfig, WeightDecay):
+class LAMB(AdamConfig, WeightDecayConfig):
     """Adam with a step size for each layer; the weight `decay` precedes the trust ratio."""
 
     eps: float = 1e-6
@@ -38,7 +34,7 @@ class LAMB(AdamConfig, WeightDecay):
 
     def __post_init__(self) -> None:
         super().__post_init__()
-        self.require("decay", 0)
+        self.require_in_range("decay", 0)
         self.store_weight_decay_as("decay")
 
     def open(self, like: Array, layers: tuple[slice, ...]) -> _LAMB:
@@ -60,5 +56,5 @@ class _LAMB:
         self.step += trust.scratch
         trust.norms(x, out=trust.weight_norms)
         trust.norms(self.step, out=trust.update_norms)
-        trust.scale(self.step, config.at(t))
+        trust.scale(self.step, config.rate_at(t))
         x -= self.step

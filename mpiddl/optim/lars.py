@@ -2,12 +2,8 @@
 
 Source  You, Gitman & Ginsburg, "Large batch training of convolutional networks", 2017,
         Algorithm 1.  arXiv:1708.03888
-Paper   for each layer w:   lam = |w| / (|g| + decay |w|)
-        v <- beta v + gam_t lam (g + decay w);   w <- w - v
-Notation
-        w: a layer of `x`
-        v: the momentum buffer, of b entries
-        lam: the trust ratio
+Paper   for each layer w of x:   trust = |w| / (|g| + decay |w|)
+        momentum v <- beta v + lr_t trust (g + decay w);   w <- w - v
 Cost    v and two scratch vectors (b,); two numbers a layer
 Quality invariant to the scale of g (with decay 0)
 Differs from the paper: the trust coefficient eta (0.001 in the paper) is folded into the step size,
@@ -22,7 +18,7 @@ from typing import ClassVar
 
 from mpiddl.arrays import Array, namespace
 from mpiddl.optim import optimizers
-from mpiddl.optim.weight_decay import WeightDecay
+from mpiddl.optim.weight_decay import WeightDecayConfig
 
 
 class TrustRatios:
@@ -57,7 +53,7 @@ class TrustRatios:
 
 @optimizers.register("lars")
 @dataclass(frozen=True)
-class LARS(WeightDecay):
+class LARS(WeightDecayConfig):
     """Momentum with a step size for each layer; the weight `decay` precedes the trust ratio."""
 
     beta: float = 0.9
@@ -67,8 +63,8 @@ class LARS(WeightDecay):
 
     def __post_init__(self) -> None:
         super().__post_init__()
-        self.require("beta", 0, 1)
-        self.require("decay", 0)
+        self.require_in_range("beta", 0, 1)
+        self.require_in_range("decay", 0)
         self.store_weight_decay_as("decay")
 
     def open(self, like: Array, layers: tuple[slice, ...]) -> _LARS:
@@ -91,7 +87,7 @@ class _LARS:
         trust.update_norms += self.decay_term  # |g| + decay |w|
         self.multiply(x, config.decay, out=self.step)
         self.step += direction
-        trust.scale(self.step, config.at(t))
+        trust.scale(self.step, config.rate_at(t))
         self.v *= config.beta
         self.v += self.step
         x -= self.v

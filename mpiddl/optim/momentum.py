@@ -3,11 +3,10 @@
 Source  Polyak, "Some methods of speeding up the convergence of iteration methods", USSR Comput.
         Math. Math. Phys., 1964;  nesterov=yes: Sutskever et al., "On the importance of
         initialization and momentum in deep learning", ICML 2013
-Paper   m <- beta m + g;   x <- x - gam_t m        nesterov:  x <- x - gam_t (g + beta m)
-Notation m: the momentum buffer, of b entries
+Paper   m <- beta m + g;   x <- x - lr_t m        nesterov:  x <- x - lr_t (g + beta m)
 Cost    m and one scratch vector (b,)
-Quality the effective step size is gam / (1 - beta)
-Differs from the paper: Polyak's momentum x_t - x_{t-1} includes gam; the two forms agree for a
+Quality the effective step size is lr / (1 - beta)
+Differs from the paper: Polyak's momentum x_t - x_{t-1} includes lr; the two forms agree for a
 constant step size. As the inner optimizer, each worker keeps its own m, which is not synchronized.
 Momentum is applied twice only if both optimizers specify it, as in momentum:0.1>momentum:1, which
 is SlowMo (Wang et al. 2020, arXiv:1910.00643).
@@ -20,12 +19,12 @@ from mpiddl.arrays import Array, namespace
 from mpiddl.errors import ConfigurationError
 from mpiddl.kernels import fused, specialized
 from mpiddl.optim import Optimizer, optimizers
-from mpiddl.optim.weight_decay import WeightDecay
+from mpiddl.optim.weight_decay import WeightDecayConfig
 
 
 @optimizers.register("momentum")
 @dataclass(frozen=True)
-class Momentum(WeightDecay):
+class Momentum(WeightDecayConfig):
     """SGD with the momentum factor `beta`; with `nesterov`, it steps along g + beta m."""
 
     beta: float = 0.9
@@ -33,7 +32,7 @@ class Momentum(WeightDecay):
 
     def __post_init__(self) -> None:
         super().__post_init__()
-        self.require("beta", 0, 1)
+        self.require_in_range("beta", 0, 1)
         if not isinstance(self.nesterov, bool):
             raise ConfigurationError(
                 f"momentum requires nesterov=yes or nesterov=no, got {self.nesterov!r}"
@@ -51,7 +50,7 @@ class _Momentum:
         self.m, self.scratch = xp.zeros_like(like), xp.empty_like(like)
 
     def apply(self, x: Array, direction: Array, t: int) -> None:
-        rate, beta, nesterov = self.config.at(t), self.config.beta, self.config.nesterov
+        rate, beta, nesterov = self.config.rate_at(t), self.config.beta, self.config.nesterov
         self.step(self.xp, x, self.m, direction, self.scratch, rate, beta, nesterov=nesterov)
 
 

@@ -5,13 +5,10 @@ Source  Tang et al., "1-bit Adam: communication efficient large-scale training w
         Lu et al., "Maximizing communication efficiency for large-scale training via 0/1 Adam",
         ICLR 2023, Algorithm 1.  arXiv:2202.06009
 Paper   T_w rounds of Adam on the uncompressed mean gradient.  Then v is frozen, and
-        each step:        m <- beta1 m + (1 - beta1) g;   x <- x - gam m / (sqrt(v) + eps)
-        each round:       u <- mean of C(sum gam m + e);  x <- x_old - u / (sqrt(v) + eps)
-                          m <- u / sum gam
-Notation
-        m, v: Adam's first and second moments, in `moments`
-        sum gam: `rate_sum`
-        C, e: the channel's compressor and residual
+        each step:        m <- beta1 m + (1 - beta1) g;   x <- x - lr m / (sqrt(v) + eps)
+        each round:       u <- mean of C(sum(lr m) + e);  x <- x_old - u / (sqrt(v) + eps)
+                          m <- u / sum(lr)
+Notation m, v as in adam.py; C, e: the channel's compressor and residual
 Cost    m, v, the denominator, its reciprocal and a scratch vector (b,)
 Quality equal to Adam during the warm-up; then one bit per entry suffices, as in ef+after:100*sign
 Differs from the paper: updates are divided by sqrt(v) + eps before compression rather than after,
@@ -28,12 +25,12 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.optim import Optimizer, optimizers
 from mpiddl.optim.adam import AdamConfig, Moments
 from mpiddl.optim.single_worker import SingleWorker
-from mpiddl.optim.weight_decay import WeightDecay
+from mpiddl.optim.weight_decay import WeightDecayConfig
 
 
 @optimizers.register("one_bit_adam")
 @dataclass(frozen=True)
-class OneBitAdam(AdamConfig, WeightDecay):
+class OneBitAdam(AdamConfig, WeightDecayConfig):
     """Adam with v frozen after T_w = `warmup` rounds. Acts as both inner and outer optimizer."""
 
     warmup: int = 100
@@ -86,7 +83,7 @@ class _Inner:
             x -= direction  # makes the communicated update equal to the gradient
             return
         moments.update_first(direction, out=shared.scratch)
-        rate = shared.config.at(t) / (1 - shared.config.beta1**moments.count)
+        rate = shared.config.rate_at(t) / (1 - shared.config.beta1**moments.count)
         namespace(x).multiply(moments.m, shared.inverse, out=shared.scratch)
         shared.scratch *= rate
         x -= shared.scratch
@@ -101,7 +98,7 @@ class _Outer:
         shared, moments = self.shared, self.shared.moments
         if not shared.warmed_up:
             moments.direction(direction, out=shared.scratch)
-            shared.scratch *= shared.config.at(t)
+            shared.scratch *= shared.config.rate_at(t)
             x -= shared.scratch
             if shared.warmed_up:
                 shared.freeze()

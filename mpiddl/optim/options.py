@@ -6,17 +6,16 @@ from typing import ClassVar
 
 from mpiddl.errors import ConfigurationError
 from mpiddl.optim.rates import Rate, as_rate, rate_at
-from mpiddl.registry import Described, is_number
+from mpiddl.registry import ComponentSpec, is_number
 
 MIN_POSITIVE = 1e-30  # representable in float32
 
 
 @dataclass(frozen=True)
-class BaseOptimizerConfig(Described):
-    """An optimizer configuration whose first field is the step size.
+class BaseOptimizerConfig(ComponentSpec):
+    """An optimizer configuration with the step size `rate`; a string like "0.1@sqrt" is parsed.
 
-    `rate` is the step size gam; a string such as ``"0.1@sqrt"`` is parsed. A subclass sets
-    `outer_is_identity` if, as the outer optimizer, it applies the update unchanged.
+    A subclass sets `outer_is_identity` if, as the outer optimizer, it applies the update unchanged.
     """
 
     rate: float | Rate
@@ -34,11 +33,11 @@ class BaseOptimizerConfig(Described):
         """The momentum factor: `beta` or `beta1` if defined, else 0."""
         return float(getattr(self, "beta", getattr(self, "beta1", 0)))
 
-    def at(self, t: int) -> float:
+    def rate_at(self, t: int) -> float:
         """Return the step size at time `t`."""
         return rate_at(self.rate, t)
 
-    def require(self, field: str, low: float, below: float = inf) -> None:
+    def require_in_range(self, field: str, low: float, below: float = inf) -> None:
         """Raise ConfigurationError unless `field` is a number in [low, below)."""
         value = getattr(self, field)
         if not is_number(value) or not low <= value < below:

@@ -2,12 +2,8 @@
 
 Source  Lin, Karimireddy, Stich & Jaggi, "Quasi-global momentum: accelerating decentralized deep
         learning on heterogeneous data", ICML 2021, Algorithm 1 (QG-DSGDm).  arXiv:2102.04761
-Paper   each step:       x <- x - gam (g + beta m)
-        each round:      m <- beta m + (1 - beta) (x_old - x) / (gam H)
-Notation
-        g, x_old - x: `direction`
-        m: the momentum buffer (b,), shared by the inner and the outer optimizer
-        gam H: `rate_sum`, the sum of the step sizes since the last synchronization
+Paper   each step:       x <- x - lr (g + beta m)
+        each round:      m <- beta m + (1 - beta) (x_old - x) / (lr H)      after H steps
 Cost    m and one scratch vector (b,)
 Quality the workers' momenta stay close under heterogeneous data; on a single worker this is
         quasi-hyperbolic momentum
@@ -21,12 +17,12 @@ from typing import ClassVar
 from mpiddl.arrays import Array, namespace
 from mpiddl.optim import Optimizer, optimizers
 from mpiddl.optim.single_worker import SingleWorker
-from mpiddl.optim.weight_decay import WeightDecay
+from mpiddl.optim.weight_decay import WeightDecayConfig
 
 
 @optimizers.register("quasi_global")
 @dataclass(frozen=True)
-class QuasiGlobal(WeightDecay):
+class QuasiGlobal(WeightDecayConfig):
     """SGD with quasi-global momentum. Acts as both inner and outer optimizer."""
 
     beta: float = 0.9
@@ -35,7 +31,7 @@ class QuasiGlobal(WeightDecay):
 
     def __post_init__(self) -> None:
         super().__post_init__()
-        self.require("beta", 0, 1)
+        self.require_in_range("beta", 0, 1)
 
     def pair(self, like: Array) -> tuple[Optimizer, Optimizer]:
         """Return the inner and the outer optimizer for vectors like `like` (b,), with m = 0."""
@@ -58,7 +54,7 @@ class _Inner:
         self.shared = shared
 
     def apply(self, x: Array, direction: Array, t: int) -> None:
-        shared, rate = self.shared, self.shared.config.at(t)
+        shared, rate = self.shared, self.shared.config.rate_at(t)
         namespace(x).multiply(shared.m, shared.config.beta, out=shared.scratch)
         shared.scratch += direction
         shared.scratch *= rate

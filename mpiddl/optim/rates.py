@@ -5,8 +5,8 @@ A rate is a base step size multiplied by optional time-dependent factors:
     0.1                        constant
     0.1@warmup:20@cosine:200   warms up for 20 steps, reaches 0 at step 200
 
-`decreasing` builds 1 / (mu (t + a)), that is, `1/(mu a)@decay:a`. Optimizers do not know the number
-of workers n, so linear scaling (gam proportional to n; Goyal et al. 2017) is up to the caller.
+`decreasing_rate` builds 1 / (mu (t + a)), that is, `1/(mu a)@decay:a`. Optimizers do not know the
+number of workers n, so scaling the rate with n (Goyal et al. 2017) is up to the caller.
 
 | spec       | factor at time t = 0, 1, ..     | source                                     |
 |------------|---------------------------------|--------------------------------------------|
@@ -27,7 +27,7 @@ from math import cos, isfinite, pi, prod, sqrt
 from typing import Any, Protocol
 
 from mpiddl.errors import ConfigurationError
-from mpiddl.registry import Described, Registry, is_number
+from mpiddl.registry import ComponentSpec, Registry, is_number
 from mpiddl.validation import check_integer
 
 
@@ -38,11 +38,11 @@ class Factor(Protocol):
         """Return the factor at time `t`, from 0 to 1."""
 
 
-factors: Registry[Any] = Registry("mpiddl.optim", "step-size factor")
+rate_factors: Registry[Any] = Registry("mpiddl.optim", "step-size factor")
 
 
 @dataclass(frozen=True)
-class _FactorWithLength(Described):
+class _FactorWithLength(ComponentSpec):
     length: int  # in steps
 
     def __post_init__(self) -> None:
@@ -50,9 +50,9 @@ class _FactorWithLength(Described):
         check_integer(self.length, 1, what, f"{self.name}:20")
 
 
-@factors.register("sqrt")
+@rate_factors.register("sqrt")
 @dataclass(frozen=True)
-class Sqrt(Described):
+class Sqrt(ComponentSpec):
     """1 / sqrt(t + 1), for convex problems with an unknown number of steps."""
 
     def at(self, t: int) -> float:
@@ -60,9 +60,9 @@ class Sqrt(Described):
         return 1 / sqrt(t + 1)
 
 
-@factors.register("decay")
+@rate_factors.register("decay")
 @dataclass(frozen=True)
-class Decay(Described):
+class Decay(ComponentSpec):
     """a / (t + a): half at t = a, then like 1 / t; `a` is above 0."""
 
     a: float
@@ -78,7 +78,7 @@ class Decay(Described):
         return self.a / (t + self.a)
 
 
-@factors.register("step")
+@rate_factors.register("step")
 @dataclass(frozen=True)
 class Step(_FactorWithLength):
     """Divide the step size by 10 every `length` steps."""
@@ -88,7 +88,7 @@ class Step(_FactorWithLength):
         return float(0.1 ** (t // self.length))
 
 
-@factors.register("warmup")
+@rate_factors.register("warmup")
 @dataclass(frozen=True)
 class Warmup(_FactorWithLength):
     """Increase linearly from 1 / length to 1, which is reached at t = length - 1."""
@@ -98,7 +98,7 @@ class Warmup(_FactorWithLength):
         return min(1.0, (t + 1) / self.length)
 
 
-@factors.register("cosine")
+@rate_factors.register("cosine")
 @dataclass(frozen=True)
 class Cosine(_FactorWithLength):
     """Half a cosine from 1 at t = 0 to 0 at t = length, and 0 from then on."""
@@ -110,7 +110,7 @@ class Cosine(_FactorWithLength):
 
 @dataclass(frozen=True)
 class Rate:
-    """gam_t = base * product of the factors at t. `str` returns a string that `parse` accepts."""
+    """lr_t = base * product of the factors at t. `str` returns a string that `parse` accepts."""
 
     base: float
     factors: tuple[Factor, ...] = ()
@@ -119,7 +119,7 @@ class Rate:
         if not is_number(self.base) or not (isfinite(self.base) and self.base > 0):
             raise ConfigurationError(
                 "a step size must be a finite, positive number with optional factors "
-                f"({', '.join(factors)}), got {self.base!r}: use 0.1 or 0.1@warmup:20"
+                f"({', '.join(rate_factors)}), got {self.base!r}: use 0.1 or 0.1@warmup:20"
             )
 
     @classmethod
@@ -132,7 +132,7 @@ class Rate:
                 number = kind(base)
             except ValueError:
                 continue
-        return cls(number, tuple(map(factors.parse, rest)))  # type: ignore[arg-type]
+        return cls(number, tuple(map(rate_factors.parse, rest)))  # type: ignore[arg-type]
 
     def __call__(self, t: int) -> float:
         """Return the step size at time `t`."""
@@ -156,8 +156,8 @@ def rate_at(rate: float | Rate, t: int) -> float:
     return rate(t) if isinstance(rate, Rate) else rate
 
 
-def decreasing(mu: float, a: float) -> Rate:
-    """Return gam_t = 1 / (mu (t + a)), which averages the noise on mu-strongly convex problems.
+def decreasing_rate(mu: float, a: float) -> Rate:
+    """Return lr_t = 1 / (mu (t + a)), which averages the noise on mu-strongly convex problems.
 
     The theorem `bsp-sc-decreasing` requires a >= (L/mu + 1) / 2.
     """

@@ -1,7 +1,7 @@
-"""Stochastic gradient descent: x <- x - gam_t direction.
+"""Stochastic gradient descent: x <- x - lr_t direction.
 
 Source  Robbins & Monro, "A stochastic approximation method", Ann. Math. Stat., 1951.
-Paper   x <- x - gam_t g
+Paper   x <- x - lr_t g
 Cost    one scratch block
 """
 
@@ -11,12 +11,12 @@ from typing import Any
 from mpiddl.arrays import BLOCK_ENTRIES, Array, block_slices_of, namespace
 from mpiddl.kernels import fused, specialized
 from mpiddl.optim import Optimizer, optimizers
-from mpiddl.optim.weight_decay import WeightDecay
+from mpiddl.optim.weight_decay import WeightDecayConfig
 
 
 @optimizers.register("sgd")
 @dataclass(frozen=True)
-class SGD(WeightDecay):
+class SGD(WeightDecayConfig):
     """Plain SGD, with optional weight decay."""
 
     @property
@@ -36,7 +36,7 @@ class _SGD:
         self.scratch = namespace(like).empty(min(like.size, BLOCK_ENTRIES), like.dtype)
 
     def apply(self, x: Array, direction: Array, t: int) -> None:
-        rate = self.config.at(t)
+        rate = self.config.rate_at(t)
         if rate == 1:  # an outer SGD(1) applies the average unchanged
             x -= direction
             return

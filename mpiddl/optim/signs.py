@@ -4,10 +4,10 @@ Source  Bernstein, Wang, Azizzadenesheli & Anandkumar, "signSGD: compressed opti
         non-convex problems", ICML 2018.  arXiv:1802.04434;  the vote: Bernstein, Zhao,
         Azizzadenesheli & Anandkumar, "signSGD with majority vote is communication efficient and
         fault tolerant", ICLR 2019.  arXiv:1810.05291
-Paper   x <- x - gam_t sign(g);        the vote: x <- x - gam_t sign(sum_i sign(g_i))
+Paper   x <- x - lr_t sign(g);        the vote: x <- x - lr_t sign(sum_i sign(g_i))
 Notation `direction`: the gradient g, or the mean of the workers' signs
 Cost    one scratch vector (b,)
-Quality invariant to the scale of the gradient. All entries move by gam_t, so `down=diff+sign`
+Quality invariant to the scale of the gradient. All entries move by lr_t, so `down=diff+sign`
         encodes the server's reply in one bit per entry
 Differs from the paper: on a zero or a tied vote, an entry decreases at even t and increases at odd
 t, so ties cause no drift. Signum is momentum:1>signs:RATE: workers send the signs of their momenta,
@@ -18,12 +18,12 @@ from dataclasses import dataclass
 
 from mpiddl.arrays import Array, namespace
 from mpiddl.optim import Optimizer, optimizers
-from mpiddl.optim.weight_decay import WeightDecay
+from mpiddl.optim.weight_decay import WeightDecayConfig
 
 
 @optimizers.register("signs")
 @dataclass(frozen=True)
-class Signs(WeightDecay):
+class Signs(WeightDecayConfig):
     """Sign descent, with optional weight decay."""
 
     def open(self, like: Array, layers: tuple[slice, ...]) -> Optimizer:
@@ -41,6 +41,6 @@ class _Signs:
         xp.multiply(direction, 0, out=step)
         x += step  # propagate non-finite entries, which the sign would hide
         (xp.subtract if odd else xp.add)(0, direction, out=step)  # zeros of either sign become +0
-        xp.copysign(self.config.at(t), step, out=step)
+        xp.copysign(self.config.rate_at(t), step, out=step)
         step *= -1 if odd else 1
         x -= step

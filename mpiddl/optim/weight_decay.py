@@ -13,14 +13,14 @@ from mpiddl.optim.options import BaseOptimizerConfig
 
 
 @dataclass(frozen=True)
-class WeightDecay(BaseOptimizerConfig):
+class WeightDecayConfig(BaseOptimizerConfig):
     """Base class for optimizer configurations with the keyword option `weight_decay` >= 0."""
 
     weight_decay: float = field(default=0.0, kw_only=True)
 
     def __post_init__(self) -> None:
         super().__post_init__()
-        self.require("weight_decay", 0)
+        self.require_in_range("weight_decay", 0)
 
     def with_weight_decay(self, optimizer: Optimizer, like: Array) -> Optimizer:
         """Return `optimizer` with the penalty added to its gradients, like `like` (b,)."""

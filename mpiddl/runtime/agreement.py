@@ -3,9 +3,9 @@
 Ranks exchange updates, not models or data, so a different initial model or train/test split on one
 rank would go unnoticed. Before a run they compare hashes of
 
-    any problem         the number of workers, the layer names and the initial model
-    subclasses of Base  also the data, shards, batch size and the objective's coefficients
-    `problem.agreed()`  optional: further values, by name
+    any problem                    the number of workers, the layer names and the initial model
+    subclasses of BaseProblem      also the data, shards, batch size and objective's coefficients
+    `problem.values_to_compare()`  optional: further values, by name
 
 Other attributes are not compared, since a user's class may hold per-rank values. Set
 `problem.local_data = True` if each rank holds its own data on purpose.
@@ -30,23 +30,23 @@ import numpy as np
 from mpiddl.arrays import Array, on_host
 from mpiddl.devices import is_array
 from mpiddl.errors import ConfigurationError
-from mpiddl.problems.base import Base
+from mpiddl.problems.base import BaseProblem
 from mpiddl.problems.placement import OnDevice
 
 if TYPE_CHECKING:
     from mpiddl.comm.out_of_band import OutOfBand
 
 
-INITIAL_MODEL, DATA, SHARDS = "the initial model", "the training data", "the sharding"
+INITIAL_MODEL_KEY, DATA_KEY, SHARDS_KEY = "the initial model", "the training data", "the sharding"
 REMEDIES = {
-    INITIAL_MODEL: "seed its initialization identically on every rank",
-    DATA: "load the same samples in the same order on every rank and seed any random split, or "
+    INITIAL_MODEL_KEY: "seed its initialization identically on every rank",
+    DATA_KEY: "load the same samples in the same order on every rank and seed any random split, or "
     "set problem.local_data = True if each rank has its own data",
 }
 ATTRIBUTES = {  # of the built-in problem classes
-    DATA: ("_rows", "_matrices", "_centres"),
-    "the batch size": ("_batch",),
-    "the model": ("_model", "_labels"),
+    DATA_KEY: ("_rows", "_matrices", "_centres"),
+    "the batch size": ("_batch_size",),
+    "the model": ("_model", "_labels_per_row"),
     "the penalty": ("_penalty",),
     "the heterogeneity zeta2": ("_zeta2",),
     "the objective": ("_spectrum", "_L", "_c", "_steepness", "_mu", "_tilt", "_sigma2"),
@@ -71,7 +71,8 @@ def check_problem(comm: OutOfBand, problem: Any) -> None:
         if len({theirs.get(name) for theirs in everyone}) == 1:
             continue
         value = values.get(name)
-        texts, sketches = zip(*comm.allgather((comparable(value), _sketch(value))), strict=True)
+        summaries = comm.allgather((comparable_form(value), _sketch(value)))
+        texts, sketches = zip(*summaries, strict=True)
         for rank, sketch in enumerate(sketches):
             if not _sketches_match(sketches[0], sketch):
                 remedy = REMEDIES.get(name, "build the problem identically on every rank")
@@ -93,32 +94,33 @@ def _values(problem: Any) -> dict[str, Any]:
         "the number of workers": problem.workers,
         "the layer names": problem.layout.names,
         "local_data": local,
-        INITIAL_MODEL: problem.start(),
+        INITIAL_MODEL_KEY: problem.start(),
     }
-    if isinstance(problem, Base) and _extends_builtin(problem):
+    if isinstance(problem, BaseProblem) and _extends_builtin(problem):
         for name, attributes in ATTRIBUTES.items():
             if found := [vars(problem)[one] for one in attributes if one in vars(problem)]:
                 values[name] = found[0] if len(found) == 1 else found
         if shards := getattr(problem, "_shards", None):
-            values[SHARDS] = "replicated" if shards.shared else shards.rows
-    values |= getattr(problem, "agreed", dict)()
+            values[SHARDS_KEY] = "replicated" if shards.is_replicated else shards.rows
+    former_hook = getattr(problem, "agreed", dict)
+    values |= getattr(problem, "values_to_compare", former_hook)()
     if local:
-        if values.get(SHARDS, "replicated") != "replicated":
+        if values.get(SHARDS_KEY, "replicated") != "replicated":
             raise ConfigurationError(
                 "with local_data, disjoint shards would leave out most of each rank's samples: "
                 "use sharding='replicated'"
             )
-        values.pop(DATA, None)
+        values.pop(DATA_KEY, None)
     return values
 
 
-def _extends_builtin(problem: Base) -> bool:
-    """Return whether ATTRIBUTES applies; a direct subclass of Base may use these names freely."""
+def _extends_builtin(problem: BaseProblem) -> bool:
+    """Return whether ATTRIBUTES applies; a direct subclass of BaseProblem may reuse its names."""
     classes = type(problem).__mro__
-    return any(one is not Base and one.__module__.startswith("mpiddl.") for one in classes)
+    return any(one is not BaseProblem and one.__module__.startswith("mpiddl.") for one in classes)
 
 
-def comparable(value: Any) -> Any:
+def comparable_form(value: Any) -> Any:
     """Return `value` if it is short and its repr is complete, or else its type and a hash."""
     if _is_plain(value) and len(repr(value)) <= 200:
         return value

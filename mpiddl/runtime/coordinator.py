@@ -23,7 +23,7 @@ from typing import Any, NamedTuple, NoReturn
 import numpy as np
 
 from mpiddl import errors
-from mpiddl.checkpoint.collective import TrainingLoop, on_all, save
+from mpiddl.checkpoint.collective import TrainingLoop, run_on_all_ranks, save
 from mpiddl.checkpoint.loading import load
 from mpiddl.checkpoint.lock import lock, unlock
 from mpiddl.checkpoint.signals import Signals
@@ -40,7 +40,7 @@ CLOSE, SAVE, LOAD, WAIT = "close", "save", "load", "barrier"
 LOAD_STATE_DICT = "load_state_dict"
 
 
-class Stop(NamedTuple):
+class StopAnnouncement(NamedTuple):
     """A worker's announcement that it has stopped after sending `rounds` rounds."""
 
     action: str
@@ -77,43 +77,44 @@ class Coordinator:
         self.core, self.loop, self.comm = core, loop, core.comm.uncounted()
         self.signals = Signals()
         self.failure: MpiddlError | None = None  # the failure that all ranks know of
-        self.stopped_by = 0  # the signal that ended training
+        self.exit_signal = 0  # 0 unless a signal ended training
         self.saved_folder = ""  # of the last save
         self.folders: set[str] = set()  # loaded or saved by this job
         self._locked: set[str] = set()
         self.finished = False
         self.position = 0  # the last position at which `stop_signal` decided to continue
         self.rounds: list[int] = []  # of each worker, when all last stopped
-        self.stops: dict[int, Stop] = {}
+        self.stops: dict[int, StopAnnouncement] = {}
         self._stop_steps: dict[int, int] = {}
         self._signal = 0
         self._defers_signals = False
-        self.tasks: dict[str, Callable[[], Task[Any]]] = {}  # by action; run if no worker closed
+        self.tasks_by_action: dict[str, Callable[[], Task[Any]]] = {}  # run if no worker closed
         for source in range(self.comm.size):
             if source != self.comm.rank:
                 core.engine.start(self._listen(source), BACKGROUND)
 
     def save(self, folder: str, finite: bool = True, signal: int = 0, keep: int = 1) -> Task[None]:
         """Save a checkpoint, unless a worker's state is not `finite`; collective."""
-        yield from self._stop(Stop(SAVE, self.core.clock, folder, signal, finite, int(keep)))
+        stop = StopAnnouncement(SAVE, self.core.clock, folder, signal, finite, int(keep))
+        yield from self._stop(stop)
 
     def load(self, folder: str) -> Task[None]:
         """Load a checkpoint; collective."""
-        yield from self._stop(Stop(LOAD, self.core.clock, folder))
+        yield from self._stop(StopAnnouncement(LOAD, self.core.clock, folder))
 
     def pause(self) -> Task[None]:
         """Let the other workers proceed without this one; the task waits until all have paused."""
-        self._announce("stop", Stop(WAIT, self.core.clock))
+        self._announce("stop", StopAnnouncement(WAIT, self.core.clock))
         return self._rendezvous()
 
     def load_state_dict(self) -> Task[None]:
         """Stop until all ranks have run the task for loaded state dicts; collective."""
-        yield from self._stop(Stop(LOAD_STATE_DICT, self.core.clock))
+        yield from self._stop(StopAnnouncement(LOAD_STATE_DICT, self.core.clock))
 
     def close(self, on_error: Callable[[CheckpointError], None]) -> Task[None]:
         """Serve the other ranks until all have closed; `on_error` gets their failed checkpoints."""
         if self.core.is_worker and not self.finished:
-            self._announce("stop", Stop(CLOSE, self.core.clock))
+            self._announce("stop", StopAnnouncement(CLOSE, self.core.clock))
         while not self.finished:
             try:
                 yield from self._rendezvous()
@@ -152,14 +153,14 @@ class Coordinator:
 
     def exit_if_stopped(self) -> None:
         """Raise SystemExit if a signal ended training."""
-        if self.stopped_by:
+        if self.exit_signal:
             if self.comm.rank == 0:
-                name, folder = signal.Signals(self.stopped_by).name, self.saved_folder
+                name, folder = signal.Signals(self.exit_signal).name, self.saved_folder
                 saved = f"saved a checkpoint in {folder}" if folder else "saved nothing"
                 print(f"mpiddl: stopped by {name}; {saved}", file=sys.stderr, flush=True)
-            raise SystemExit(128 + self.stopped_by)
+            raise SystemExit(128 + self.exit_signal)
 
-    def report(self, error: BaseException) -> None:
+    def report_failure(self, error: BaseException) -> None:
         """Make the other ranks raise `error`, unless they know of a failure."""
         if self.failure is None and not self.finished:
             if isinstance(error, MpiddlError) and hasattr(errors, type(error).__name__):
@@ -169,7 +170,7 @@ class Coordinator:
             self._send("failure", (type(self.failure).__name__, str(self.failure)[:2000]))
 
     def _fail(self, error: MpiddlError) -> NoReturn:
-        self.report(error)
+        self.report_failure(error)
         raise error
 
     def _send(self, kind: str, content: Any) -> None:
@@ -200,7 +201,7 @@ class Coordinator:
             if first and self.comm.rank in self._without_stop_step():
                 self._announce("signal", (self._signal, self.position + 1))
         else:
-            stop = self.stops[source] = Stop(*content)
+            stop = self.stops[source] = StopAnnouncement(*content)
             if self._may_outrun(stop):
                 self._set_limits({source: stop.rounds})
             else:
@@ -229,7 +230,7 @@ class Coordinator:
             changed.__qualname__ = f"{what} on rank {', '.join(map(str, ranks))}"  # stall reports
             yield changed
 
-    def _may_outrun(self, stop: Stop) -> bool:
+    def _may_outrun(self, stop: StopAnnouncement) -> bool:
         """Return whether other workers can complete more rounds than the one that stopped."""
         variant = self.core.variant
         return variant.timing_dependent or (
@@ -242,7 +243,7 @@ class Coordinator:
         for bucket in self.core.buckets:
             bucket.exchange.limits_changed()
 
-    def _watch(self, source: int, stop: Stop) -> Task[None]:
+    def _watch(self, source: int, stop: StopAnnouncement) -> Task[None]:
         yield lambda: self.stops.get(source) is not stop or self.core.rounds_started > stop.rounds
         if self.stops.get(source) is stop:
             self._fail(self._unequal_rounds(source, self.comm.rank))
@@ -256,7 +257,7 @@ class Coordinator:
             "use ssp or asp with ps, gossip or a quorum"
         )
 
-    def _stop(self, stop: Stop) -> Task[None]:
+    def _stop(self, stop: StopAnnouncement) -> Task[None]:
         if self.core.is_worker:
             self._announce("stop", stop)
         yield from self._rendezvous()
@@ -279,10 +280,10 @@ class Coordinator:
         self.rounds = [stop.rounds for stop in stops.values()]
         self._set_limits({worker: core.recorder.worker_rounds[worker] for worker in paused})
         if paused:
-            yield from on_all(self.comm, lambda: _require_agreement(stops, paused))
+            yield from run_on_all_ranks(self.comm, lambda: _require_agreement(stops, paused))
             first = next(iter(paused.values()))
-            if first.action in self.tasks and paused == stops:
-                yield from self.tasks[first.action]()
+            if first.action in self.tasks_by_action and paused == stops:
+                yield from self.tasks_by_action[first.action]()
             if first.action == LOAD:
                 yield from load(core, self.loop, first.folder)
                 self.folders.add(first.folder)
@@ -294,15 +295,17 @@ class Coordinator:
                 self.folders.add(first.folder)
             elif first.action == SAVE:
                 self.saved_folder = ""
-            self.stopped_by = max(stop.signal for stop in paused.values())
-        if not paused or self.stopped_by:
-            yield from on_all(self.comm, self.unlock)
+            self.exit_signal = max(stop.signal for stop in paused.values())
+        if not paused or self.exit_signal:
+            yield from run_on_all_ranks(self.comm, self.unlock)
             yield None  # let the engine finish its pass over the other tasks
             self.finished = True
             core.engine.cancel_others()
 
 
-def _require_agreement(stops: dict[int, Stop], paused: dict[int, Stop]) -> None:
+def _require_agreement(
+    stops: dict[int, StopAnnouncement], paused: dict[int, StopAnnouncement]
+) -> None:
     """Raise CheckpointError unless the paused workers made the same call; all must load."""
     worker, first = next(iter(paused.items()))
     for other, stop in (paused if first.action == SAVE else stops).items():

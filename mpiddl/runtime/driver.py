@@ -27,7 +27,7 @@ class Driver:
     def __init__(self, engine: Engine) -> None:
         self.engine = engine
         self.error: BaseException | None = None
-        self.waited = 0.0  # seconds in `wait`
+        self.wait_seconds = 0.0
         self.lock = threading.RLock()
         self._thread: threading.Thread | None = None
         self._stopping = False
@@ -38,7 +38,7 @@ class Driver:
         """Run the engine until `task` completes and return its value."""
         began = time.perf_counter()
         value = self.call(lambda: self.engine.wait(task, name))
-        self.waited += time.perf_counter() - began
+        self.wait_seconds += time.perf_counter() - began
         return value
 
     def call(self, function: Callable[..., T], *arguments: Any) -> T:
@@ -82,7 +82,8 @@ class Driver:
 
     def _progress(self, pause: float, longest: float) -> float:
         """Poll, and return the next pause."""
-        if self.advance_transfers and any(one.label != BACKGROUND for one in self.engine.alive):
+        tasks = self.engine.unfinished
+        if self.advance_transfers and any(one.label != BACKGROUND for one in tasks):
             self.advance_transfers()
         elif self.advance_transfers:
             longest = IDLE_INTERVAL

@@ -32,7 +32,7 @@ COLUMNS = (
 HEADER = (",".join(COLUMNS) + "\n").encode()
 
 
-class Record(NamedTuple):
+class WorkerRecord(NamedTuple):
     """A worker's measurements after `step` steps; None where there is none.
 
     `losses` are the sum and the number of the losses since its last record. `probe` holds the
@@ -52,7 +52,7 @@ class LogFile:
 
     def __init__(self, path: Path) -> None:
         self.path = path.resolve()
-        self._latest: dict[int, Record] = {}
+        self._latest: dict[int, WorkerRecord] = {}
         self._probes: dict[int, tuple[Array, Array]] = {}  # not yet in a row
         self._deviations: dict[int, Array] = {}  # u_i of the last probe
         self._steps: list[int] = []
@@ -83,7 +83,7 @@ class LogFile:
                 self._steps.append(int(step))
                 self._sizes.append(self._sizes[-1] + len(line))
 
-    def add(self, records: Mapping[int, Record], mean_step: bool = False) -> None:
+    def add(self, records: Mapping[int, WorkerRecord], mean_step: bool = False) -> None:
         """Write the row of `records`, by worker; its step is the workers' largest or their mean."""
         self._latest.update(records)
         self._probes.update({worker: one.probe for worker, one in records.items() if one.probe})

@@ -32,6 +32,7 @@ from mpiddl.runtime.snapshots import Journal, Snapshots, Tables, release_free_me
 
 BATCH_ENTRIES = 1 << 19  # entries of the snapshots that are averaged in one collective
 
+SCHEDULE_KEY, SHARDS_KEY, COUNTERS_KEY, SHARD_TIMES_KEY = "due", "pieces", "marks", "held"  # stored
 COLUMNS = (
     "clock",  # communication rounds so far
     "step",  # gradients per worker so far
@@ -70,7 +71,7 @@ class Curve:
         }
 
 
-def measure(problem: Problem, x: Array) -> tuple[float, float, float, float]:
+def evaluate_model(problem: Problem, x: Array) -> tuple[float, float, float, float]:
     """Return loss, |grad f|^2, |x - x*|^2 and accuracy on held-out samples at x (d,)."""
     gradient = problem.full_gradient(x)
     norm2 = float(gradient @ gradient)
@@ -104,12 +105,12 @@ def snapshot_rounds(every: int, clocks: int) -> tuple[int, ...]:
     return tuple(sorted({*range(0, clocks, every), clocks}))
 
 
-def latest(clock: int, kept: Mapping[int, Any], nothing: Any) -> Any:
-    """Return the latest entry of `kept` at or before round `clock`, or the default `nothing`."""
-    if clock in kept:
-        return kept[clock]
-    known = [one for one in kept if one <= clock]
-    return kept[max(known)] if known else nothing
+def latest(clock: int, by_round: Mapping[int, Any], default: Any) -> Any:
+    """Return the latest entry of `by_round` at or before round `clock`, or `default`."""
+    if clock in by_round:
+        return by_round[clock]
+    known = [one for one in by_round if one <= clock]
+    return by_round[max(known)] if known else default
 
 
 def max_over_ranks(comm: Communicator, own: Sequence[float] | Array) -> Task[Array]:
@@ -158,7 +159,7 @@ class Recorder:
         counts = Counter(self.worker_rounds).items()
         self._round_at = {sum(workers * min(c, own) for own, workers in counts): c for c in due}
 
-    def due(self, clock: int) -> bool:
+    def is_snapshot_due(self, clock: int) -> bool:
         """Return whether this worker takes a snapshot at the start of round `clock`."""
         return self._is_scheduled(clock) or (clock == self.own_rounds and self.enabled)
 
@@ -175,7 +176,7 @@ class Recorder:
 
         It then counts whole rounds, however far a pipeline has got.
         """
-        for handle in engine.alive:
+        for handle in engine.unfinished:
             if handle.label != BACKGROUND and not getattr(handle.task, "gi_running", False):
                 handle.task = self._count_traffic(handle.task, clock, comm)
 
@@ -226,13 +227,13 @@ class Recorder:
     def _tables(self) -> Tables:
         origin = self._origin
         return {
-            "due": {0: self.snapshot_rounds},
-            "snapshots": self.snapshots.collect(),
+            SCHEDULE_KEY: {0: self.snapshot_rounds},
+            "snapshots": self.snapshots.spill_to_file(),
             "models": self._models,
-            "pieces": {clock: tuple(pieces) for clock, pieces in self._shards.items()},
+            SHARDS_KEY: {clock: tuple(shards) for clock, shards in self._shards.items()},
             "buffers": self._buffers,
-            "marks": {at: tuple(map(sub, one, origin)) for at, one in self._counters.items()},
-            "held": {at: seconds - origin.seconds for at, seconds in self._shard_times.items()},
+            COUNTERS_KEY: {at: tuple(map(sub, one, origin)) for at, one in self._counters.items()},
+            SHARD_TIMES_KEY: {at: t - origin.seconds for at, t in self._shard_times.items()},
             "events": self.event_log.rows,
         }
 
@@ -240,7 +241,7 @@ class Recorder:
         if "journal" in state:
             return self._journal.read(state["journal"])
         # Checkpoints of version 0.2 hold the tables themselves.
-        return state | {"due": {0: state["due"]}, "events": state["events"].tolist()}
+        return state | {SCHEDULE_KEY: {0: state[SCHEDULE_KEY]}, "events": state["events"].tolist()}
 
     def validate(self, state: dict[str, Any]) -> None:
         """Raise CheckpointError unless the records to which `state` refers are intact."""
@@ -250,18 +251,18 @@ class Recorder:
         """Continue from `get_state`; the stored snapshot rounds apply up to round `clock`."""
         saved = self._saved_tables(state)
         origin = self._origin = Counters(*map(sub, _now(comm), state.get("now", ZERO_COUNTERS)))
-        past = [due for due in saved["due"][0] if due <= clock]
+        past = [due for due in saved[SCHEDULE_KEY][0] if due <= clock]
         self._schedule(past + [due for due in self.snapshot_rounds if due > clock])
         self.snapshots.restore(saved["snapshots"])
         self._models, self._buffers = saved["models"], saved["buffers"]
-        self._shards = defaultdict(list, saved["pieces"])
+        self._shards = defaultdict(list, saved[SHARDS_KEY])
         self._counters = {
-            at: Counters(*map(add, one, origin)) for at, one in saved["marks"].items()
+            at: Counters(*map(add, one, origin)) for at, one in saved[COUNTERS_KEY].items()
         }
-        self._shard_times = {at: seconds + origin.seconds for at, seconds in saved["held"].items()}
+        self._shard_times = {at: t + origin.seconds for at, t in saved[SHARD_TIMES_KEY].items()}
         self.event_log.rows = saved["events"]
         if "journal" in state:  # the next record replaces the schedule
-            self._journal.resume(state["journal"], self._tables() | {"due": {}})
+            self._journal.resume(state["journal"], self._tables() | {SCHEDULE_KEY: {}})
 
     def evaluate(
         self, problem: Problem, comm: Communicator, start: Callable[[int], int], asynchronous: bool
@@ -324,21 +325,22 @@ class Recorder:
         for row, own in enumerate(selected if comm.rank == 0 else ()):
             if models.size > BATCH_ENTRIES:
                 release_free_memory()
-            with self._restored(problem, own):
-                loss, gradient, distance, accuracy = measure(problem, models[row])
+            with self._use_buffers(problem, own):
+                loss, gradient, distance, accuracy = evaluate_model(problem, models[row])
             metrics.append((loss, gradient, consensus2[row], distance, accuracy))
         return metrics
 
     def _own_model(self, clock: int) -> Array:
         return self.snapshots.get(latest(clock, self._models, None))
 
-    def _restored(self, problem: Any, clock: int) -> Any:
+    def _use_buffers(self, problem: Any, clock: int) -> Any:
         """Return a context in which `problem` has its buffers of round `clock`."""
         if not self._buffers:
             return nullcontext()
         tree, indices = latest(clock, self._buffers, None)
         decoder = Decoder(lambda index: self.snapshots.get(indices[index]), np.empty(0))
-        return problem.restored(decoder.decode(tree))
+        use_buffers = getattr(problem, "use_buffers", None) or problem.restored  # its former name
+        return use_buffers(decoder.decode(tree))
 
     def _select_rounds(self, comm: Communicator) -> Task[tuple[int, ...]]:
         """Return the round of this worker's latest snapshot at each point of the curve.

@@ -9,8 +9,8 @@ import sys
 from pathlib import Path
 from typing import Any, NoReturn, Self
 
-from mpiddl.arrays import Array, finite, namespace
-from mpiddl.checkpoint.collective import on_all
+from mpiddl.arrays import Array, all_finite, namespace
+from mpiddl.checkpoint.collective import run_on_all_ranks
 from mpiddl.checkpoint.folder import folder_name, has_checkpoint
 from mpiddl.comm.engine import Task
 from mpiddl.core import Core
@@ -31,7 +31,7 @@ class Checkpoints:
         if job.replay_order is not None:
             raise ConfigurationError("a replayed run cannot take checkpoints: omit one of the two")
         self.job, self.folder, self.keep = job, folder_name(folder), keep
-        self.every = every or max(1, job.clocks // 10)
+        self.every = every or max(1, job.rounds // 10)
         self._settings = {
             "problem": job.problem.name,
             "options": str(job.signature["the options"]),
@@ -62,18 +62,18 @@ class Checkpoints:
             self.coordinator.lock(self.folder)
             return has_checkpoint(self.folder)
 
-        if any((yield from on_all(core.comm.uncounted(), prepare_folder))):
+        if any((yield from run_on_all_ranks(core.comm.uncounted(), prepare_folder))):
             yield from self.coordinator.load(self.folder)
 
     def after_round(self, save: bool) -> Task[None]:
         """Save if that is due and `save` allows it, or if a signal ends the run."""
         core, clock = self.core, self.core.clock
         if clock == self.recorder.own_rounds and core.variant.timing_dependent:
-            yield from core.pull(at_least=clock - 1)  # the last pull, as without checkpoints
+            yield from core.pull(None, clock - 1)  # the last pull, as without checkpoints
         signal = yield from self.coordinator.stop_signal(clock, not core.variant.timing_dependent)
-        if signal or (save and (clock % self.every == 0 or clock == self.job.clocks)):
+        if signal or (save and (clock % self.every == 0 or clock == self.job.rounds)):
             yield from core.pull()
-            is_finite = core.finite and finite(core.replica.x)
+            is_finite = core.updates_finite and all_finite(core.replica.x)
             yield from self.coordinator.save(self.folder, is_finite, signal, self.keep)
             self.coordinator.exit_if_stopped()
         if clock == self.recorder.own_rounds:
@@ -114,9 +114,9 @@ class Checkpoints:
 
     def validate(self, state: dict[str, Any]) -> None:
         """Accept other numbers of rounds only if all workers continue from the same round."""
-        rounds, (every, *clocks) = state["rounds"], state["planned"]
+        rounds, (every, *planned_rounds) = state["rounds"], state["planned"]
         saved = state["saved variant"]
-        if saved != str(self.job.variant) and min(rounds) >= self.job.clocks:
+        if saved != str(self.job.variant) and min(rounds) >= self.job.rounds:
             raise CheckpointError(
                 f"{self.folder} holds the finished run of {saved!r}, so the step size of "
                 f"'{self.job.variant}' would never be used: use another folder, or more rounds"
@@ -125,8 +125,8 @@ class Checkpoints:
         if state["planned"] != self._planned() and not extends:
             raise CheckpointError(
                 f"the checkpoint in {self.folder} is after round {max(rounds)} of a run with "
-                f"clocks={max(clocks)} and every={every}, and cannot be continued with "
-                f"clocks={self.job.clocks} and every={self.job.snapshot_every}: use the original "
+                f"clocks={max(planned_rounds)} and every={every}, and cannot be continued with "
+                f"clocks={self.job.rounds} and every={self.job.snapshot_every}: use the original "
                 "clocks, ends and every, or another folder"
             )
         self.recorder.validate(state["records"])

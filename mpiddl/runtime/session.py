@@ -11,7 +11,7 @@ from typing import Any, Self, cast
 
 import numpy as np
 
-from mpiddl.arrays import Array, finite
+from mpiddl.arrays import Array, all_finite
 from mpiddl.checkpoint import extra as extras
 from mpiddl.checkpoint.collective import TrainingLoop
 from mpiddl.checkpoint.folder import folder_name
@@ -23,7 +23,7 @@ from mpiddl.core import Core
 from mpiddl.devices import device_of
 from mpiddl.errors import CheckpointError, ConfigurationError, MpiddlError
 from mpiddl.event_log import NoRecorder
-from mpiddl.layout import Layout, Plan
+from mpiddl.layout import BucketPlan, Layout
 from mpiddl.problems.base import require_integer
 from mpiddl.replica import Replica
 from mpiddl.runtime import shutdown
@@ -65,7 +65,7 @@ class Session:
         self._comm = (
             comm.duplicate() if isinstance(comm, MPICommunicator) else MPICommunicator(comm)
         )
-        self._uncounted = self._comm.uncounted()
+        self._uncounted_comm = self._comm.uncounted()
         self.rank, self.size, self.steps = self._comm.rank, self._comm.size, 0
         self._closed = self._closing = self._abandoned = self._closed_when_saved = False
         self._autosave_step = self._sent_before = 0
@@ -102,7 +102,7 @@ class Session:
                         f"{other}; pass the same on every rank"
                     )
 
-    def _plan(self, variant: Variant, layout: Layout, x: Array, seed: int) -> Plan:
+    def _plan(self, variant: Variant, layout: Layout, x: Array, seed: int) -> BucketPlan:
         """Validate the configuration for a model like `x` and return its buckets; collective."""
         self._require_same("the variant and the seed", [str(variant), f"seed={seed!r}"])
         self._require_same("the device", ["cpu" if device_of(x) is None else "cuda"])
@@ -124,7 +124,7 @@ class Session:
     def _prepare_log(self, path: StrPath | None, every: int) -> Callable[[], None]:
         """Validate the log's options, collectively; return what starts it after `_start`."""
         with self._raise_on_all_ranks():
-            others = [one._log for one in shutdown.unclosed if one._log and not one._abandoned]
+            others = [one._log for one in shutdown.open_sessions if one._log and not one._abandoned]
             file = open_log(path, every, self.rank, others)
         self._require_same("the log", ["no log" if path is None else f"log_every={every}"])
 
@@ -143,27 +143,27 @@ class Session:
 
     def _broadcast(self, x: Array) -> Task[Array]:
         """Overwrite `x` (b,) with that of rank 0."""
-        return broadcast(self._uncounted, x, 0, BROADCAST_TAG)
+        return broadcast(self._uncounted_comm, x, 0, BROADCAST_TAG)
 
     def _start(
-        self, variant: Variant, layout: Layout, plan: Plan, replica: Replica, seed: int
+        self, variant: Variant, layout: Layout, plan: BucketPlan, replica: Replica, seed: int
     ) -> None:
         """Open the exchanges and start serving peers."""
         engine, recorder = self._driver.engine, NoRecorder(self.workers)
         self._core = Core(variant, layout, plan, replica, self._comm, engine, recorder, seed)
         loop = SimpleNamespace(
             settings=self._settings,
-            model=self._model,
+            model=self._model_arrays,
             get_state=self._get_state,
             validate=self._validate,
             restore=self._restore,
             snapshot=self._snapshot,
-            resized=self._resized,
+            after_resize=self._after_resize,
             stateless_buckets=self._stateless_buckets,
         )
         self._coordinator = Coordinator(self._core, cast(TrainingLoop, loop))
         self._replica_check = ReplicaCheck(self._core, self._common_layers, self._causes_of_drift)
-        self._coordinator.tasks[SAVE] = self._replica_check.before_save
+        self._coordinator.tasks_by_action[SAVE] = self._replica_check.before_save
         self._driver.order_streams = getattr(device_of(replica.x), "order_streams", None)
         self._comm.sync_memory()
         self._comm.rendezvous()  # in shared memory, every rank has now written the initial model
@@ -189,7 +189,7 @@ class Session:
         return self._sent_before + self._comm.traffic.sent.bytes
 
     @contextmanager
-    def _active(self, call: str) -> Iterator[None]:
+    def _public_call(self, call: str) -> Iterator[None]:
         """Run part of the public method `call`; an exception ends training on all ranks."""
         if self._closed:
             raise ConfigurationError(f"{call}() was called after close(): call it before closing")
@@ -203,7 +203,7 @@ class Session:
         self._abandoned = True
         with self._driver.lock:
             self._driver.error = self._driver.error or error
-            self._coordinator.report(error)
+            self._coordinator.report_failure(error)
         self._detach()
 
     def _require_worker(self) -> None:
@@ -220,27 +220,25 @@ class Session:
 
     def progress(self) -> None:
         """Answer peers now. Only needed if MPI was initialized without THREAD_MULTIPLE."""
-        with self._active("progress"):
+        with self._public_call("progress"):
             self._driver.call(self._driver.engine.poll)
 
     def serve(self) -> None:
         """On a dedicated server, serve the workers and their checkpoints until all have closed."""
         if self.is_worker:
-            with self._active("serve"):
+            with self._public_call("serve"):
                 raise ConfigurationError(
                     f"rank {self.rank} is a worker: call serve() only where is_worker is false"
                 )
         self.close()
 
     def save(self, folder: StrPath, extra: Mapping[str, Any] | None = None, keep: int = 1) -> None:
-        """Write all training state to `folder`, replacing its checkpoint atomically.
+        """Write all training state to the shared `folder`, replacing its checkpoint atomically.
 
-        Every worker that has not closed must call this, between two steps.
+        Every worker that has not closed must call this between two steps, with the same `folder`.
 
         Parameters
         ----------
-        folder : path
-            A folder that all ranks share.
         extra : mapping or None
             This rank's own state by name: plain data, arrays, random generators, or objects with
             `state_dict` and `load_state_dict`, such as a learning rate scheduler.
@@ -268,7 +266,7 @@ class Session:
         From the first call on, SIGTERM, SIGINT, SIGUSR1 and SIGUSR2 make all workers save after the
         same step, close, and raise SystemExit with code 128 + the signal's number.
         """
-        with self._active("autosave"):
+        with self._public_call("autosave"):
             self._require_worker()
             require_interval("every", every)
             require_keep("keep", keep)
@@ -287,10 +285,11 @@ class Session:
         self, folder: StrPath, extra: Mapping[str, Any] | None, keep: int, signal: int
     ) -> None:
         coordinator = self._coordinator
-        with self._active("save"):
+        with self._public_call("save"):
             require_keep("keep", keep)
-            others = (one for one in shutdown.unclosed if one is not self and not one._abandoned)
-            if folder_name(folder) in [one._coordinator.saved_folder for one in others]:
+            others = (one for one in shutdown.open_sessions if one is not self)
+            in_use = [one._coordinator.saved_folder for one in others if not one._abandoned]
+            if folder_name(folder) in in_use:
                 raise CheckpointError(
                     f"{folder} holds the checkpoint of another open optimizer or trainer: give "
                     "each its own folder"
@@ -332,7 +331,7 @@ class Session:
                 return error
             return None
 
-        with self._active(call):
+        with self._public_call(call):
             self._extra = extras.validate_extra(extra)
             error = self._driver.wait(attempt(), f"{call}()")
         if error is not None:
@@ -347,14 +346,14 @@ class Session:
         """
         if self._closed or self._abandoned:
             return
-        with self._active("close"):
+        with self._public_call("close"):
             self._driver.stop_thread()
             self._driver.wait(self._close(), "close()")
             self._release()  # first: only shared memory without arrays can be freed
-            self._comm.reconcile()
+            self._comm.check_traffic()
             self._comm.close()
         self._closed = True
-        shutdown.unclosed.remove(self)
+        shutdown.open_sessions.remove(self)
         self._detach()
         self._coordinator.exit_if_stopped()
         self._coordinator.signals.deliver()
@@ -369,7 +368,7 @@ class Session:
         yield from coordinator.close(lambda error: None)  # the workers that save report errors
         if self._log:
             yield from self._log.finish()
-        if coordinator.stopped_by:
+        if coordinator.exit_signal:
             return
         yield from core.close()
         architecture = core.variant.architecture
@@ -404,7 +403,7 @@ class Session:
     def _common_layers(self, final: bool) -> Iterable[Array]:
         """Return the layers of the model that ranks have in common, during training or after it."""
         core = self._core
-        model = core.replica.x if final else core.replica.anchor
+        model = core.replica.x if final else core.replica.synced_x
         return (model[core.layout.span(layer)] for layer in range(len(core.layout.names)))
 
     def _flush(self) -> Task[None]:
@@ -425,12 +424,12 @@ class Session:
         self._files.close()
 
     def _is_finite(self) -> bool:
-        return finite(self._core.replica.x)
+        return all_finite(self._core.replica.x)
 
     def _settings(self) -> dict[str, Any]:
         raise NotImplementedError
 
-    def _model(self) -> Mapping[str, Array]:
+    def _model_arrays(self) -> Mapping[str, Array]:
         raise NotImplementedError
 
     def _get_state(self) -> dict[str, Any]:
@@ -482,5 +481,5 @@ class Session:
 
         return undo
 
-    def _resized(self) -> None:
+    def _after_resize(self) -> None:
         """React to the change of x after loading on another number of ranks."""

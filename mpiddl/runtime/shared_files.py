@@ -18,14 +18,14 @@ def shared_files(comm: Any, *variants: Any) -> AbstractContextManager[None]:
 
 
 def _files(variant: Any) -> Iterator[tuple[Reader[Any], str]]:
-    from mpiddl.schedule.timed import Timed
+    from mpiddl.schedule.timed import TimedSchedule
 
     graph = getattr(variant.architecture, "graph", None)
     if graph is not None and is_path(str(graph)):
         from mpiddl.inputs.graphs import read_graph
 
         yield read_graph, str(graph)
-    if isinstance(variant.schedule, Timed) and isinstance(variant.schedule.backward, str):
+    if isinstance(variant.schedule, TimedSchedule) and isinstance(variant.schedule.backward, str):
         from mpiddl.inputs.times import read_times
 
         yield read_times, variant.schedule.backward

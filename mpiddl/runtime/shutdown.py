@@ -19,13 +19,13 @@ from mpiddl.errors import ConfigurationError, MpiddlError
 
 ABORT_DELAY = 1.0  # seconds for the other ranks to print their errors before the job is aborted
 
-# Open and failed sessions. A failed one stays here, since MPI may still use its buffers.
-unclosed: list[Any] = []
+# A failed session stays here, since MPI may still use its buffers.
+open_sessions: list[Any] = []
 
 
 def register(session: Any) -> None:
-    """Add `session` to `unclosed`."""
-    unclosed.append(session)
+    """Add `session` to `open_sessions`."""
+    open_sessions.append(session)
     _install_handlers()
     atexit.unregister(_close_all)  # run before the exit handlers registered so far
     atexit.register(_close_all)
@@ -36,7 +36,7 @@ def _install_handlers() -> None:
     from mpiddl.comm.mpi import before_finalize  # lazy import: it initializes MPI
 
     before_finalize(_close_all)
-    os.register_at_fork(after_in_child=unclosed.clear)  # a child's exit does not end training
+    os.register_at_fork(after_in_child=open_sessions.clear)  # a child's exit does not end training
     with suppress(RuntimeError):  # the main thread has already ended
         import concurrent.futures.thread  # noqa: F401 (its handler joins threads, so must be older)
 
@@ -45,7 +45,7 @@ def _install_handlers() -> None:
 
 def _abort_after_exception() -> None:
     error = None if hasattr(sys, "ps1") else getattr(sys, "last_value", None)
-    for session in unclosed:
+    for session in open_sessions:
         if error is None and isinstance(session._driver.error, SystemExit):
             error = session._driver.error
     if error is not None:
@@ -55,7 +55,7 @@ def _abort_after_exception() -> None:
 def _close_all() -> None:
     _abort_after_exception()
     handled = sys.exception()  # as in `finally: MPI.Finalize()`
-    for session in [one for one in unclosed if one._comm.running]:
+    for session in [one for one in open_sessions if one._comm.running]:
         try:
             with suppress(SystemExit):  # stopped by a signal, with the checkpoint saved
                 session.close()
@@ -68,7 +68,7 @@ def _close_all() -> None:
 
 def _abort(error: BaseException) -> None:
     """End the job, so that no rank hangs; a single rank is left to exit by itself."""
-    for session in [one for one in unclosed if one._comm.running]:
+    for session in [one for one in open_sessions if one._comm.running]:
         session._abandon(error)
         if session.size > 1:
             sys.stdout.flush()

@@ -9,7 +9,7 @@ Cost    two passes over the vector, in blocks
 
 from typing import Any
 
-from mpiddl.arrays import Array, Purpose, namespace, stream
+from mpiddl.arrays import Array, Purpose, namespace, random_stream
 
 SIZE = 4093  # a prime, so that the entries that are added do not lie in one column of a matrix
 BLOCK = 32 * SIZE
@@ -22,7 +22,7 @@ class Sketch:
         self.xp: Any = namespace(like)
         self.size, self.dtype, self.exact = min(like.size, SIZE), like.dtype, like.size <= SIZE
         if not self.exact:
-            signs = stream(0, Purpose.COMPRESSION).choice([-1, 1], 2 * BLOCK)
+            signs = random_stream(0, Purpose.COMPRESSION).choice([-1, 1], 2 * BLOCK)
             self._signs = self.xp.asarray(signs.astype(like.dtype))
             self._scratch = self.xp.empty(BLOCK + SIZE, like.dtype)
 

@@ -109,7 +109,7 @@ class Snapshots:
             _temporary[os.getpid()] = self._file
         return self._file
 
-    def collect(self) -> list[Any]:
+    def spill_to_file(self) -> list[Any]:
         """Move the arrays in memory to the file, and return the entries for a checkpoint."""
         for index, entry in enumerate(self._entries):
             if not isinstance(entry, dict):

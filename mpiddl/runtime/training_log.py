@@ -28,7 +28,7 @@ from mpiddl.comm.watchdog import BACKGROUND
 from mpiddl.core import Core
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems.base import require_integer
-from mpiddl.runtime.log_file import LogFile, Record
+from mpiddl.runtime.log_file import LogFile, WorkerRecord
 from mpiddl.runtime.sketch import Sketch
 
 LOG_EVERY = 50  # the default steps between probes
@@ -161,7 +161,7 @@ class _Collector:
     def __init__(self, core: Core, file: LogFile, size: int) -> None:
         self.file, self.size, self.comm = file, size, core.comm.uncounted()
         self.latest_only = core.variant.timing_dependent
-        self.queues: list[deque[Record]] = [deque() for _ in range(core.workers)]
+        self.queues: list[deque[WorkerRecord]] = [deque() for _ in range(core.workers)]
         self.running = set(range(core.workers))
         self.receives: dict[int, tuple[Request, Array]] = {}  # they outlive a cancelled task
         for worker in range(1, core.workers):
@@ -176,9 +176,8 @@ class _Collector:
             self.add(worker, self.receives.pop(worker)[1])
 
     def add(self, worker: int, message: Array) -> None:
-        step, seconds, sent, lr, total, count, x_size, g_size, status = message[
-            :HEADER_SIZE
-        ].tolist()
+        header = message[:HEADER_SIZE].tolist()
+        step, seconds, sent, lr, total, count, x_size, g_size, status = header
         queue, end = self.queues[worker], HEADER_SIZE + int(x_size)
         probe = (message[HEADER_SIZE:end], message[end : end + int(g_size)]) if x_size else None
         if self.latest_only and queue and status == RUNNING:
@@ -186,7 +185,8 @@ class _Collector:
             total, count, probe = total + old.losses[0], count + old.losses[1], probe or old.probe
         bytes_and_lr = None if math.isnan(sent) else int(sent), None if math.isnan(lr) else lr
         if status != IDLE:
-            queue.append(Record(int(step), seconds, *bytes_and_lr, (total, int(count)), probe))
+            losses = total, int(count)
+            queue.append(WorkerRecord(int(step), seconds, *bytes_and_lr, losses, probe))
         if status != RUNNING:
             self.running.remove(worker)
         while any(self.queues) and all(self.queues[one] for one in self.running):

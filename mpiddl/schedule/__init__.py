@@ -10,15 +10,15 @@
 | `planned:SECONDS,..`  | Planned     | merged or partitioned, by predicted step time          |
 
 A bucket is a slice of the flat model that is sent as a unit, and a plan is the list of buckets.
-A problem yields NEED before it reads a layer, and READY once that layer's gradient is final.
+A problem yields PARAMS_NEEDED before it reads a layer, and GRAD_READY once its gradient is final.
 
 A schedule is a pure function from a layout and an item size to a plan. Without compression, the
 plan affects only rounding, and not even that if the summation order is independent of position. For
 compressors that work per bucket, the plan is part of the algorithm.
 
-During computation, communication progresses only when the problem yields a NEED or READY event.
-Under MPI this should happen every few milliseconds; a slower layer may repeat its NEED. A snapshot
-waits for all layers, so the forward pass after it overlaps no communication.
+During computation, communication progresses only when the problem yields an event. Under MPI this
+should happen every few milliseconds; a slower layer may repeat its PARAMS_NEEDED. A snapshot waits
+for all layers, so the forward pass after it overlaps no communication.
 
 Reading order: whole.py, layerwise.py, fused.py; sizes.py, partitioned.py; timed.py,
 merged.py, planned.py.
@@ -26,7 +26,7 @@ merged.py, planned.py.
 
 from typing import Any, Protocol
 
-from mpiddl.layout import Layout, Plan
+from mpiddl.layout import BucketPlan, Layout
 from mpiddl.registry import Registry
 
 __all__ = ["Schedule", "schedules"]
@@ -35,7 +35,7 @@ __all__ = ["Schedule", "schedules"]
 class Schedule(Protocol):
     """Partitions the parameter vector into buckets."""
 
-    def plan(self, layout: Layout, itemsize: int) -> Plan:
+    def plan(self, layout: Layout, itemsize: int) -> BucketPlan:
         """Return the buckets; their spans partition [0, d) exactly.
 
         `itemsize` is the number of bytes per entry, 4 or 8.

@@ -16,15 +16,15 @@ the capacity and uses a smaller first bucket. As in both, MB is 1024 * 1024 byte
 from dataclasses import dataclass
 from itertools import pairwise, starmap
 
-from mpiddl.layout import Layout, Plan
-from mpiddl.registry import Described
+from mpiddl.layout import BucketPlan, Layout
+from mpiddl.registry import ComponentSpec
 from mpiddl.schedule import schedules
 from mpiddl.schedule.sizes import in_bytes
 
 
 @schedules.register("fused")
 @dataclass(frozen=True)
-class Fused(Described):
+class Fused(ComponentSpec):
     """Buckets of whole layers, of at most `size`, such as "25MB", unless one layer is larger."""
 
     size: str
@@ -32,7 +32,7 @@ class Fused(Described):
     def __post_init__(self) -> None:
         in_bytes(self.size, "fused:25MB")
 
-    def plan(self, layout: Layout, itemsize: int) -> Plan:
+    def plan(self, layout: Layout, itemsize: int) -> BucketPlan:
         """Return the buckets; only a single-layer bucket can exceed `size`."""
         limit, filled = in_bytes(self.size, "fused:25MB") // itemsize, 0
         sizes = layout.sizes
@@ -42,4 +42,4 @@ class Fused(Described):
                 bounds.append(layer + 1)
                 filled = 0
             filled += size
-        return Plan.of(layout, starmap(range, pairwise([0, *reversed(bounds)])))
+        return BucketPlan.from_groups(layout, starmap(range, pairwise([0, *reversed(bounds)])))

@@ -8,16 +8,16 @@ Cost    one exchange per layer and round, overlapped with the backward pass of e
 
 from dataclasses import dataclass
 
-from mpiddl.layout import Layout, Plan
-from mpiddl.registry import Described
+from mpiddl.layout import BucketPlan, Layout
+from mpiddl.registry import ComponentSpec
 from mpiddl.schedule import schedules
 
 
 @schedules.register("layerwise")
 @dataclass(frozen=True)
-class Layerwise(Described):
+class Layerwise(ComponentSpec):
     """One bucket per layer."""
 
-    def plan(self, layout: Layout, itemsize: int) -> Plan:
+    def plan(self, layout: Layout, itemsize: int) -> BucketPlan:
         """Return one bucket for each layer, in the layers' order."""
-        return Plan.of(layout, (range(layer, layer + 1) for layer in range(len(layout.names))))
+        return BucketPlan.from_groups(layout, (range(k, k + 1) for k in range(len(layout.names))))

@@ -24,9 +24,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import accumulate
 
-from mpiddl.layout import Layout, Plan
+from mpiddl.layout import BucketPlan, Layout
 from mpiddl.schedule import schedules
-from mpiddl.schedule.timed import Timed
+from mpiddl.schedule.timed import TimedSchedule
 
 RTOL = 1e-9  # relative tolerance for times summed in a different order
 
@@ -69,10 +69,11 @@ def merge(
 
 @schedules.register("merged")
 @dataclass(frozen=True)
-class Merged(Timed):
+class Merged(TimedSchedule):
     """Buckets of whole layers that minimize the completion time of the last message."""
 
-    def plan(self, layout: Layout, itemsize: int) -> Plan:
+    def plan(self, layout: Layout, itemsize: int) -> BucketPlan:
         """Return the best buckets for these times."""
         nbytes = [size * itemsize for size in layout.sizes]
-        return Plan.of(layout, merge(nbytes, self.ready_times(layout), self.alpha, self.beta))
+        groups = merge(nbytes, self.ready_times(layout), self.alpha, self.beta)
+        return BucketPlan.from_groups(layout, groups)

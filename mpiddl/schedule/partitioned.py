@@ -14,9 +14,9 @@ mpiddl/replica.py for deadlock avoidance.
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from mpiddl.layout import Bucket, Layout, Plan
+from mpiddl.layout import Bucket, BucketPlan, Layout
 from mpiddl.limits import MAX_BUCKETS, require_at_most
-from mpiddl.registry import Described
+from mpiddl.registry import ComponentSpec
 from mpiddl.schedule import schedules
 from mpiddl.schedule.sizes import in_bytes
 
@@ -25,7 +25,7 @@ EXAMPLE = "partitioned:4MB,credit=16MB"
 
 @schedules.register("partitioned")
 @dataclass(frozen=True)
-class Partitioned(Described):
+class Partitioned(ComponentSpec):
     """Chunks of layers, with priority for earlier layers.
 
     `size` is the maximum chunk size, in the format of `Fused`. `credit` is the maximum number of
@@ -39,7 +39,7 @@ class Partitioned(Described):
         for size in (self.size, self.credit):
             in_bytes(size, EXAMPLE)
 
-    def plan(self, layout: Layout, itemsize: int) -> Plan:
+    def plan(self, layout: Layout, itemsize: int) -> BucketPlan:
         """Return the chunks of every layer; the chunk size is at least one entry."""
         longest = max(1, in_bytes(self.size, EXAMPLE) // itemsize)
         chunks = sum(-(-size // longest) or 1 for size in layout.sizes)
@@ -49,7 +49,7 @@ class Partitioned(Described):
         buckets = (
             Bucket(i, piece, range(layer, layer + 1)) for i, (layer, piece) in enumerate(cut)
         )
-        return Plan(tuple(buckets), in_bytes(self.credit, EXAMPLE))
+        return BucketPlan(tuple(buckets), in_bytes(self.credit, EXAMPLE))
 
 
 def _split(span: slice, longest: int) -> Iterator[slice]:

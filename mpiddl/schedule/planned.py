@@ -20,12 +20,12 @@ from functools import lru_cache
 from heapq import heappop, heappush
 from math import inf
 
-from mpiddl.layout import Layout, Plan
+from mpiddl.layout import BucketPlan, Layout
 from mpiddl.limits import MAX_BUCKETS
 from mpiddl.schedule import schedules
 from mpiddl.schedule.merged import Merged
 from mpiddl.schedule.partitioned import Partitioned
-from mpiddl.schedule.timed import Timed
+from mpiddl.schedule.timed import TimedSchedule
 
 CREDIT_CHUNKS = 4  # chunks in flight
 MAX_HALVINGS = 7  # candidate chunk sizes range from the largest layer down to 1/128 of it
@@ -33,14 +33,14 @@ MAX_HALVINGS = 7  # candidate chunk sizes range from the largest layer down to 1
 
 @schedules.register("planned")
 @dataclass(frozen=True)
-class Planned(Timed):
+class Planned(TimedSchedule):
     """The plan with the shortest predicted step time."""
 
-    def plan(self, layout: Layout, itemsize: int) -> Plan:
+    def plan(self, layout: Layout, itemsize: int) -> BucketPlan:
         """Return the best candidate plan."""
         return _best(self, layout, itemsize, tuple(self.backward_times(layout).tolist()))
 
-    def candidates(self, layout: Layout, itemsize: int) -> Iterator[Plan]:
+    def candidates(self, layout: Layout, itemsize: int) -> Iterator[BucketPlan]:
         """Yield the candidates: the merged plan and one partitioned plan per chunk size."""
         yield Merged(self.backward, self.alpha, self.beta).plan(layout, itemsize)
         for halvings in range(MAX_HALVINGS + 1):
@@ -50,7 +50,7 @@ class Planned(Timed):
                 return
             yield Partitioned(f"{size}B", f"{CREDIT_CHUNKS * size}B").plan(layout, itemsize)
 
-    def step_time(self, plan: Plan, layout: Layout, itemsize: int) -> float:
+    def step_time(self, plan: BucketPlan, layout: Layout, itemsize: int) -> float:
         """Return the seconds from the start of a backward pass to the end of the next forward pass.
 
         Buckets are transferred sequentially. Among those waiting for credit, the lowest index goes
@@ -88,7 +88,7 @@ class Planned(Timed):
 
 
 @lru_cache(maxsize=8)
-def _best(schedule: Planned, layout: Layout, itemsize: int, _: tuple[float, ...]) -> Plan:
+def _best(schedule: Planned, layout: Layout, itemsize: int, _: tuple[float, ...]) -> BucketPlan:
     """Return the best plan; the layer times are in the cache key because their file may change."""
     candidates = schedule.candidates(layout, itemsize)
     return min(candidates, key=lambda plan: schedule.step_time(plan, layout, itemsize))

@@ -13,11 +13,11 @@ import numpy as np
 from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
 from mpiddl.layout import Layout
-from mpiddl.registry import Described, is_number
+from mpiddl.registry import ComponentSpec, is_number
 
 
 @dataclass(frozen=True)
-class Timed(Described):
+class TimedSchedule(ComponentSpec):
     """A schedule parameterized by backward and communication times.
 
     `backward` is the duration of the backward pass in seconds, split equally among the layers; or a

@@ -2,16 +2,16 @@
 
 from dataclasses import dataclass
 
-from mpiddl.layout import Layout, Plan
-from mpiddl.registry import Described
+from mpiddl.layout import BucketPlan, Layout
+from mpiddl.registry import ComponentSpec
 from mpiddl.schedule import schedules
 
 
 @schedules.register("whole")
 @dataclass(frozen=True)
-class Whole(Described):
+class Whole(ComponentSpec):
     """One bucket."""
 
-    def plan(self, layout: Layout, itemsize: int) -> Plan:
+    def plan(self, layout: Layout, itemsize: int) -> BucketPlan:
         """Return a single bucket with all layers."""
-        return Plan.of(layout, [range(len(layout.names))])
+        return BucketPlan.from_groups(layout, [range(len(layout.names))])

@@ -7,10 +7,9 @@
 | `lognormal:S,sigma=0.5`             | S on average, log-normal, drawn per gradient          |
 | `intermittent:S,chance=0.1,factor=10` | S, or `factor` S with probability `chance`           |
 
-A `Pace` is a seeded model: a function of worker and step to pass as `Run.compute`. Random times are
-keyed by (seed, worker, step), so all variants see the same stragglers, under MPI and in the
-simulator. There the times only advance the clock; under MPI the worker waits for them while
-communication progresses.
+Random times are keyed by (seed, worker, step), so all variants see the same stragglers, under MPI
+and in the simulator. There the times only advance the clock; under MPI the worker waits for them
+while communication progresses.
 """
 
 from __future__ import annotations
@@ -22,25 +21,25 @@ from typing import Any, Protocol
 
 import numpy as np
 
-from mpiddl.arrays import Array, Purpose, stream
+from mpiddl.arrays import Array, Purpose, random_stream
 from mpiddl.errors import ConfigurationError
-from mpiddl.registry import Described, Registry, is_number
+from mpiddl.registry import ComponentSpec, Registry, is_number
 
 __all__ = [
+    "ComputeTimes",
     "Constant",
     "Intermittent",
     "LogNormal",
-    "Model",
-    "Pace",
     "Slow",
+    "StragglerModel",
     "completed_rounds",
     "parse",
-    "require",
+    "require_in_range",
     "stragglers",
 ]
 
 
-class Model(Protocol):
+class StragglerModel(Protocol):
     """An immutable straggler model, e.g. ``Slow(1e-3, factor=4)``."""
 
     def __hash__(self) -> int: ...
@@ -60,10 +59,10 @@ stragglers: Registry[Any] = Registry("mpiddl.stragglers", "straggler model")
 
 
 @dataclass(frozen=True)
-class Pace:
-    """A seeded straggler model, to pass as `Run.compute`."""
+class ComputeTimes:
+    """A seeded straggler model, to pass as `Run.compute_seconds`."""
 
-    model: Model
+    model: StragglerModel
     seed: int
 
     def __call__(self, worker: int, step: int) -> float:
@@ -74,12 +73,14 @@ class Pace:
         return str(self.model)
 
 
-def parse(text: str, seed: int) -> Pace:
+def parse(text: str, seed: int) -> ComputeTimes:
     """Parse a straggler model and seed it; raise ConfigurationError if `text` is invalid."""
-    return Pace(stragglers.parse(text), seed)
+    return ComputeTimes(stragglers.parse(text), seed)
 
 
-def require(model: Described, what: str, value: object, least: float, most: float) -> None:
+def require_in_range(
+    model: ComponentSpec, what: str, value: object, least: float, most: float
+) -> None:
     """Raise ConfigurationError unless the field `what` of `model` is finite, in [least, most]."""
     number = float(value) if is_number(value) else inf  # type: ignore[arg-type]
     if not (least <= number <= most and isfinite(number)):
@@ -97,30 +98,30 @@ EXAMPLES = {
 }
 
 
-def completed_rounds(pace: Pace, workers: int, steps: Sequence[int]) -> tuple[int, ...]:
+def completed_rounds(times: ComputeTimes, workers: int, steps: Sequence[int]) -> tuple[int, ...]:
     """Return the number of rounds each worker has completed when the fastest finishes.
 
     An asynchronous run should stop at a common time. With equal round counts, the slowest worker
     would run its last rounds alone.
 
-    `pace` gives the gradient times; communication time is ignored. `steps` holds the number of
-    steps in each round. Each count is at least 1, for `Run.ends`.
+    Communication time is ignored. `steps` holds the number of steps in each round. Each count is at
+    least 1, for `Run.rounds_per_worker`.
     """
-    times = np.array([[pace(w, step) for step in range(sum(steps))] for w in range(workers)])
-    finish = np.cumsum(times, axis=1)[:, np.cumsum(steps) - 1]  # completion time of each round
+    seconds = np.array([[times(w, step) for step in range(sum(steps))] for w in range(workers)])
+    finish = np.cumsum(seconds, axis=1)[:, np.cumsum(steps) - 1]  # completion time of each round
     completed = (finish <= finish[:, -1].min()).sum(axis=1)
-    return tuple(int(clocks) for clocks in np.maximum(completed, 1))
+    return tuple(int(count) for count in np.maximum(completed, 1))
 
 
 @stragglers.register("constant")
 @dataclass(frozen=True)
-class Constant(Described):
+class Constant(ComponentSpec):
     """All gradients take `mean` seconds."""
 
     mean: float
 
     def __post_init__(self) -> None:
-        require(self, "seconds", self.mean, 0, inf)
+        require_in_range(self, "seconds", self.mean, 0, inf)
 
     def seconds(self, seed: int, worker: int, step: int) -> float:
         """Return how long a gradient takes, in seconds."""
@@ -133,7 +134,7 @@ class Constant(Described):
 
 @stragglers.register("intermittent")
 @dataclass(frozen=True)
-class Intermittent(Described):
+class Intermittent(ComponentSpec):
     """A gradient takes `mean` seconds or, with probability `chance`, `factor` times as long."""
 
     mean: float
@@ -141,13 +142,13 @@ class Intermittent(Described):
     factor: float = 10.0
 
     def __post_init__(self) -> None:
-        require(self, "seconds", self.mean, 0, inf)
-        require(self, "chance", self.chance, 0, 1)
-        require(self, "factor", self.factor, 1, inf)
+        require_in_range(self, "seconds", self.mean, 0, inf)
+        require_in_range(self, "chance", self.chance, 0, 1)
+        require_in_range(self, "factor", self.factor, 1, inf)
 
     def seconds(self, seed: int, worker: int, step: int) -> float:
         """Return how long a gradient takes, in seconds."""
-        delayed = stream(seed, Purpose.PACE, worker, step).random() < self.chance
+        delayed = random_stream(seed, Purpose.COMPUTE_TIME, worker, step).random() < self.chance
         return self.mean * (self.factor if delayed else 1.0)
 
     def table(self, random: np.random.Generator, steps: int, workers: int) -> Array:
@@ -158,19 +159,19 @@ class Intermittent(Described):
 
 @stragglers.register("lognormal")
 @dataclass(frozen=True)
-class LogNormal(Described):
+class LogNormal(ComponentSpec):
     """Times are log-normal: exp(N(log `mean` - sigma^2 / 2, sigma^2)) seconds."""
 
     mean: float
     sigma: float = 0.5
 
     def __post_init__(self) -> None:
-        require(self, "seconds", self.mean, 0, inf)
-        require(self, "sigma", self.sigma, 0, 10)
+        require_in_range(self, "seconds", self.mean, 0, inf)
+        require_in_range(self, "sigma", self.sigma, 0, 10)
 
     def seconds(self, seed: int, worker: int, step: int) -> float:
         """Return how long a gradient takes, in seconds."""
-        normal = stream(seed, Purpose.PACE, worker, step).standard_normal()
+        normal = random_stream(seed, Purpose.COMPUTE_TIME, worker, step).standard_normal()
         return self.mean * float(exp(self.sigma * normal - self.sigma**2 / 2))
 
     def table(self, random: np.random.Generator, steps: int, workers: int) -> Array:
@@ -181,7 +182,7 @@ class LogNormal(Described):
 
 @stragglers.register("slow")
 @dataclass(frozen=True)
-class Slow(Described):
+class Slow(ComponentSpec):
     """Gradients take `mean` seconds, but those of `worker` take `factor` times as long."""
 
     mean: float
@@ -189,9 +190,9 @@ class Slow(Described):
     factor: float = 4.0
 
     def __post_init__(self) -> None:
-        require(self, "seconds", self.mean, 0, inf)
-        require(self, "worker", self.worker, 0, inf)
-        require(self, "factor", self.factor, 1, inf)
+        require_in_range(self, "seconds", self.mean, 0, inf)
+        require_in_range(self, "worker", self.worker, 0, inf)
+        require_in_range(self, "factor", self.factor, 1, inf)
         if type(self.worker) is not int:
             raise ConfigurationError(
                 f"the index of the slow worker must be an integer, got {self.worker!r}: write for "

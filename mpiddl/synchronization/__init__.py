@@ -19,7 +19,7 @@ Reading order: bsp.py, local.py, post_local.py, growing.py, ssp.py, asp.py.
 
 from typing import Any, Protocol
 
-from mpiddl.registry import Described, Registry
+from mpiddl.registry import ComponentSpec, Registry
 from mpiddl.validation import check_integer
 
 __all__ = ["FixedPeriod", "Synchronization", "require_steps", "rounds_in", "synchronizations"]
@@ -54,7 +54,7 @@ class _Periodic(Protocol):
     def period(self) -> int: ...
 
 
-class FixedPeriod(Described):
+class FixedPeriod(ComponentSpec):
     """Base class for schemes with a constant `period`."""
 
     def steps(self: _Periodic, clock: int) -> int:

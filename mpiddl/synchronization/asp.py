@@ -2,7 +2,7 @@
 
 Source  Recht, Re, Wright & Niu, "Hogwild!", NeurIPS 2011.  arXiv:1106.5730;  Dean et al., "Large
         scale distributed deep networks", NeurIPS 2012 (Downpour SGD)
-Paper   x_{t+1} = x_t - gam g(x_{t - tau_t})
+Paper   x_{t+1} = x_t - lr g(x_{t - tau_t})
 Notation t counts the updates of all workers, and tau_t those between a read and its write
 Cost    one exchange every H steps, H `period`
 Differs from the paper: follows Downpour SGD, with equal fetch and push intervals.

@@ -13,14 +13,14 @@ from dataclasses import dataclass, field
 from typing import ClassVar
 
 from mpiddl.errors import ConfigurationError
-from mpiddl.registry import Described
+from mpiddl.registry import ComponentSpec
 from mpiddl.synchronization import require_steps, synchronizations
 from mpiddl.validation import check_integer
 
 
 @synchronizations.register("growing")
 @dataclass(frozen=True)
-class Growing(Described):
+class Growing(ComponentSpec):
     """Synchronous rounds of 1, 2, 4, ... steps, doubling after `every` rounds up to `period`."""
 
     period: int

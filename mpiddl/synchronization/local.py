@@ -1,7 +1,7 @@
 """Local SGD: workers synchronize after every H local steps.
 
 Source  Stich, "Local SGD converges fast and communicates little", ICLR 2019.  arXiv:1805.09767
-Paper   x_i <- x_i - gam g_i(x_i);   if H divides t + 1:  x_i <- mean_j x_j
+Paper   x_i <- x_i - lr g_i(x_i);   if H divides t + 1:  x_i <- mean_j x_j
 Notation t = `clock` H + h, for local step h of round `clock` and H = `period`
 Cost    one exchange every H steps
 Differs from the paper: workers send the update since the last synchronization instead of the model,

@@ -9,14 +9,14 @@ Cost    one exchange per step for `after` steps, then one every H steps
 from dataclasses import dataclass, field
 from typing import ClassVar
 
-from mpiddl.registry import Described
+from mpiddl.registry import ComponentSpec
 from mpiddl.synchronization import require_steps, synchronizations
 from mpiddl.validation import check_integer
 
 
 @synchronizations.register("post_local")
 @dataclass(frozen=True)
-class PostLocal(Described):
+class PostLocal(ComponentSpec):
     """Synchronous rounds: `after` rounds of one step, then rounds of `period` steps."""
 
     period: int

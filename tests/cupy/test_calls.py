@@ -6,9 +6,9 @@ import cupy
 import numpy as np
 import pytest
 
-from mpiddl.compression import memories
+from mpiddl.compression import channel_types
 from mpiddl.devices import cuda
-from mpiddl.kernels import FUSED, Source
+from mpiddl.kernels import KERNEL_NAMES, KernelSource
 from tests import device_checks as checks
 from tests.cupy import mock_runtime
 from tests.cupy.mirror import MirroredDevice
@@ -49,7 +49,7 @@ CELLS = (
     "bsp / dynamic:0.01",
 )
 CHANNELS = (
-    *(f"{memory}+sign" for memory in memories),
+    *(f"{memory}+sign" for memory in channel_types),
     *("ef+countsketch:0.1", "ef+scalecom:0.1", "ef+variance", "terngrad:shared", "ef+accordion"),
 )
 
@@ -82,13 +82,15 @@ def test_every_fused_kernel_is_value_checked_and_compiles_with_nvrtc(device):
             checks.check_compressor(device, text, checks.vector(dtype), exact=text not in NORMAL)
         for text in checks.OPTIMIZERS:
             checks.check_optimizer(device, text, dtype)
-    assert {source.name for source in device.built} == set(FUSED)
+    assert {source.name for source in device.built} == set(KERNEL_NAMES)
     for source in device.built:
         nvrtc(next(text for text in mock_runtime.sources if source.body in text))
 
 
 def test_nvrtc_rejects_invalid_source():
-    cuda(0).kernel(Source("", "float32 a0", "a0 = undeclared;", "invalid"))(cupy.empty(1, "f"))
+    cuda(0).kernel(KernelSource("", "float32 a0", "a0 = undeclared;", "invalid"))(
+        cupy.empty(1, "f")
+    )
     with pytest.raises(cupy.cuda.compiler.CompileException, match="undeclared"):
         nvrtc(next(reversed(mock_runtime.sources)))
 

@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 
 from mpiddl.arrays import block_slices
-from mpiddl.compression import Key, compressors
+from mpiddl.compression import MessageKey, compressors
 from mpiddl.optim import optimizers, sgd
 from tests.cupy.mock_runtime import MAX_LIVE_BYTES, counted
 
@@ -22,8 +22,8 @@ def check_limits(text, size=SIZE, dtype="float32"):
         with counted() as found:
             optimizer.apply(x, v, 0)
     else:
-        compressor, key = compressors.parse(text), Key(0, 0, 0)
-        payload = cupy.empty(compressor.wire(size, dtype).nbytes, "uint8")
+        compressor, key = compressors.parse(text), MessageKey(0, 0, 0)
+        payload = cupy.empty(compressor.wire_format(size, dtype).nbytes, "uint8")
         with counted() as found:
             compressor.decode(payload[: compressor.encode(v, payload, key)], x, key)
     print(text, size, dtype, {name: found[name] for name in ("launch", "synchronize", "uploaded")})
