@@ -7,9 +7,9 @@ import pytest
 import sympy as sp
 
 from theory.catalogue import THEOREMS
-from theory.catalogue.gd import extremal
+from theory.catalogue.gd import worst_case_trial
 from theory.dynamics.simulate import simulate
-from theory.proof.check import derives_bound, run
+from theory.proof.check import derives_bound, run_derivation
 from theory.proof.derivation import Mutation, Proof, ProofError
 from theory.proof.forms import Scalar, Vector, inner
 from theory.proof.lyapunov import certificate
@@ -61,8 +61,8 @@ def test_an_equality_may_have_any_multiplier():
 
 def test_every_multiplier_of_gd_is_needed():
     (case,) = GD.cases
-    proof, _ = run(GD, case)
-    sites = [site for site in proof.sites if site.startswith("certificate#1.")]
+    proof, _ = run_derivation(GD, case)
+    sites = [site for site in proof.mutation_sites if site.startswith("certificate#1.")]
     assert len(sites) == 4
     for site in sites:
         for kind in ("doubled", "dropped", "negated"):
@@ -77,9 +77,11 @@ def test_gd_certificate_extends_beyond_step_size_one_over_l():
 
 def gap(T: int, step: float) -> tuple[float, float]:
     """Return f(x_T) - f* on the Huber function made for T and step, and the bound."""
-    trial = extremal(T, step)
+    trial = worst_case_trial(T, step)
     assert not GD.violated_conditions(**trial.values())
-    return float(trial.oracle().value(simulate(trial).v[0, -1])), GD.at(**trial.values())
+    return float(trial.oracle().value(simulate(trial).virtual_iterates[0, -1])), GD.at(
+        **trial.values()
+    )
 
 
 @pytest.mark.parametrize("step", [0.25, 0.5, 1.0])
@@ -92,9 +94,9 @@ def test_gd_bound_is_attained(T, step):
 
 def test_the_potential_is_constant_on_the_worst_case():
     """Every inequality of the certificate is an equality there: no multiplier can be smaller."""
-    trial = extremal(40, 0.5)
-    oracle, x = trial.oracle(), simulate(trial).v[0]
-    s = trial.gam * np.arange(trial.T + 1)
+    trial = worst_case_trial(40, 0.5)
+    oracle, x = trial.oracle(), simulate(trial).virtual_iterates[0]
+    s = trial.lr * np.arange(trial.T + 1)
     squares = (x**2).sum(axis=-1), (oracle.gradient(x) ** 2).sum(axis=-1)
     v = squares[0] + 2 * s * oracle.value(x) + s * (s + 1) * squares[1]
     np.testing.assert_allclose(v, v[0], rtol=1e-12)

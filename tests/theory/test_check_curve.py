@@ -12,7 +12,7 @@ import pytest
 from tests.theory.test_ask import constants
 from theory.__main__ import main
 from theory.catalogue import THEOREMS
-from theory.curve_file import Log, Run
+from theory.curve_file import Log, LoggedSeries
 from theory.questions.check import check
 from theory.questions.output import check_lines
 from theory.questions.quantities import running_mean
@@ -27,7 +27,9 @@ TIGHT = {"L": 1, "mu": 1, "sigma2": 1, "n": 1, "gam": 0.1, "f_star": 0, "R2": 9,
 def logged(every: int = 1, **columns) -> Log:
     return Log(
         {
-            name: [Run(np.arange(0.0, len(y), every), y[::every]) for y in np.atleast_2d(runs)]
+            name: [
+                LoggedSeries(np.arange(0.0, len(y), every), y[::every]) for y in np.atleast_2d(runs)
+            ]
             for name, runs in columns.items()
         }
     )

@@ -66,11 +66,24 @@ def test_published_bound_is_looser():
 @pytest.mark.parametrize(("refers", "agree"), [(True, True), (False, False)])
 def test_consensus_requires_compressing_differences(refers, agree):
     trial = Trial(
-        "choco", "iso", 4, 400, 1.0, topology="ring,gamma=0.1", start="apart", gossip="choco"
+        "choco",
+        "iso",
+        4,
+        400,
+        1.0,
+        topology="ring,gamma=0.1",
+        initialization="apart",
+        gossip="choco",
     )
-    run = simulate(replace(trial, compressor="topk", k=3, reference_step=refers, seeds=3))
-    consensus_error = np.linalg.norm(run.y - run.v[:, :-1, None], axis=(2, 3))
-    np.testing.assert_allclose(run.v, np.broadcast_to(run.v[:, :1], run.v.shape), atol=1e-12)
+    run = simulate(replace(trial, compressor="topk", k=3, shift_step_size=refers, seeds=3))
+    consensus_error = np.linalg.norm(
+        run.query_points - run.virtual_iterates[:, :-1, None], axis=(2, 3)
+    )
+    np.testing.assert_allclose(
+        run.virtual_iterates,
+        np.broadcast_to(run.virtual_iterates[:, :1], run.virtual_iterates.shape),
+        atol=1e-12,
+    )
     assert ((consensus_error[:, -1] < 1e-6 * consensus_error[:, 0]) == agree).all()
 
 
@@ -78,4 +91,4 @@ def test_bound_with_a_wrong_delta_is_not_derived():
     """Negative control: delta is halved, or the compression error is ignored."""
     delta = symbol("delta")
     for bound in (CHOCO.bound.subs(delta, delta / 2), CHOCO.bound.subs(delta, 1)):
-        assert not check(replace(CHOCO, bound=bound, limits=()), mutants=False).derived
+        assert not check(replace(CHOCO, bound=bound, reductions=()), mutants=False).is_derived

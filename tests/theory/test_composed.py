@@ -11,15 +11,15 @@ import sympy as sp
 
 from theory.catalogue import THEOREMS
 from theory.dynamics import simulate as composed
-from theory.dynamics.simulate import draw, simulate
-from theory.empirical.measured import Stage, measure
+from theory.dynamics.simulate import gradient_draws, simulate
+from theory.empirical.measured import CheckResult, measure
 from theory.empirical.stages import evaluate
 from theory.empirical.trial import Trial
 from theory.exact.moments import has_exact_moments
-from theory.mixing import cycle, mixing_constants
-from theory.proof.algebra import same
+from theory.mixing import mixing_constants, period_matrices
+from theory.proof.algebra import are_equal
 from theory.proof.bounds import (
-    ETA,
+    EFFECTIVE_STEP,
     GOSSIP_FACTOR,
     RESIDUAL_FACTOR,
     Mechanisms,
@@ -28,13 +28,13 @@ from theory.proof.bounds import (
     virtual_step,
 )
 from theory.proof.derivation import Proof, ProofError
-from theory.proof.forms import ONE, Claim, Form, Norm, Scalar, Vector
+from theory.proof.forms import ONE, Form, Inequality, Norm, Scalar, Vector
 from theory.proof.lemmas import sq
 from theory.proof.positivity import Domain
 from theory.proof.rules import (
     add_over_round,
+    amortize_round_cost,
     average_after_warmup,
-    once_a_round,
     round_average_linear,
     round_average_square,
 )
@@ -46,13 +46,13 @@ mom, lam, delta, tau, G2 = (symbol(x) for x in ("mom", "lam", "delta", "tau", "G
 
 HETEROGENEOUS = {"d": 2, "zeta2": 25.0, "sigma2": 0.5}
 ALL = Trial(
-    "composition-G", "nc", 8, 200, 0.005, HETEROGENEOUS, H=4, topology="ring", mom=0.5, delay=2
+    "composition-G", "nc", 8, 200, 0.005, HETEROGENEOUS, H=4, topology="ring", momentum=0.5, delay=2
 )
 ALL = replace(ALL, compressor="topk", k=1)
 LOCAL = Trial("pr-sgd", "nc", 8, 120, 0.02, HETEROGENEOUS, H=4)
 
 
-def stages(trial: Trial, **values: float) -> dict[str, Stage]:
+def stages(trial: Trial, **values: float) -> dict[str, CheckResult]:
     found = evaluate(trial.theorem, simulate(trial), trial.oracle(), trial.values() | values)
     return {stage.name: stage for stage in found}
 
@@ -75,9 +75,9 @@ def test_five_combined_mechanisms_pass_every_stage() -> None:
 @pytest.mark.parametrize(
     ("change", "stage"),
     [
-        ({"feedback": 0}, "identity"),
-        ({"mom": 0.0}, "identity"),
-        ({"mom": 0.9}, "identity"),
+        ({"residual_weight": 0}, "identity"),
+        ({"momentum": 0.0}, "identity"),
+        ({"momentum": 0.9}, "identity"),
         ({"topology": "lopsided"}, "identity"),
         ({"noise": "shared"}, "noise"),
     ],
@@ -103,7 +103,7 @@ def test_understated_period_or_mixing_rate_fails_the_perturbation_stage(
 
 def test_momentum_bound_needs_the_effective_step_size() -> None:
     """When noise dominates, a bound with gam instead of gam / (1 - mom) is violated."""
-    trial = Trial("local-momentum-G", "nc", 8, 20000, 0.002, {"d": 2, "radius": 0.0}, mom=0.9)
+    trial = Trial("local-momentum-G", "nc", 8, 20000, 0.002, {"d": 2, "radius": 0.0}, momentum=0.9)
     trial = replace(trial, seeds=4)
     found = stages(trial)
     assert all(stage.ok for stage in found.values())
@@ -116,14 +116,17 @@ def test_composed_recursion_reduces_to_the_plain_one() -> None:
     for plain in (LOCAL, replace(LOCAL, topology="ring"), replace(LOCAL, H=1)):
         assert not composed.needs_composed(plain)
         oracle = plain.oracle()
-        found, expected = composed.run_composed(plain, oracle, draw(plain, oracle)), simulate(plain)
-        for name in ("y", "g", "v"):
+        found, expected = (
+            composed.run_composed(plain, oracle, gradient_draws(plain, oracle)),
+            simulate(plain),
+        )
+        for name in ("query_points", "gradients", "virtual_iterates"):
             np.testing.assert_allclose(getattr(found, name), getattr(expected, name), atol=1e-13)
 
 
 def test_post_local_sgd_drifts_only_after_the_synchronous_phase() -> None:
     trial = replace(LOCAL, theorem="post-local-sgd", warmup=20)
-    assert composed.exchanges(trial)[:22] == [*range(20), 23, 27]
+    assert composed.exchange_steps(trial)[:22] == [*range(20), 23, 27]
     spread = measure(simulate(trial), trial.step_sizes(), trial.oracle()).perturbation
     assert spread[:, :21].max() < 1e-30
     assert spread[:, 21:24].min() > 1e-4
@@ -134,15 +137,15 @@ def test_post_local_sgd_drifts_only_after_the_synchronous_phase() -> None:
 def test_delayed_gradients_are_evaluated_at_stale_models() -> None:
     trial = replace(LOCAL, H=1, delay=3)
     run = simulate(trial)
-    np.testing.assert_allclose(run.y[:, 3:, 0], run.v[:, :-4], rtol=1e-14)
-    assert (run.y[:, :3] == trial.oracle().x0).all()
+    np.testing.assert_allclose(run.query_points[:, 3:, 0], run.virtual_iterates[:, :-4], rtol=1e-14)
+    assert (run.query_points[:, :3] == trial.oracle().x0).all()
 
 
 def test_composed_mechanisms_have_no_exact_moments() -> None:
     plain = replace(LOCAL, problem="iso", options={})
     assert has_exact_moments(plain)
     for change in (
-        {"mom": 0.5},
+        {"momentum": 0.5},
         {"warmup": 20},
         {"delay": 1},
         {"topology": "one_peer_exponential"},
@@ -155,7 +158,7 @@ def test_composed_mechanisms_have_no_exact_moments() -> None:
 
 @pytest.mark.parametrize("n", [2, 4, 8, 16])
 def test_any_m_consecutive_mixing_steps_average_exactly(n: int) -> None:
-    one_cycle = cycle("one_peer_exponential", n)
+    one_cycle = period_matrices("one_peer_exponential", n)
     assert len(one_cycle) == mixing_constants("one_peer_exponential", n)["m"]
     for first in range(len(one_cycle)):
         matrices = one_cycle[first:] + one_cycle[:first]
@@ -166,7 +169,7 @@ def test_any_m_consecutive_mixing_steps_average_exactly(n: int) -> None:
 
 def test_six_workers_do_not_reach_exact_consensus() -> None:
     """Negative control: after one cycle an entry is still 1/12 away from the average."""
-    one_cycle = reduce(np.matmul, cycle("one_peer_exponential", 6))
+    one_cycle = reduce(np.matmul, period_matrices("one_peer_exponential", 6))
     assert np.abs(one_cycle - 1 / 6).max() == pytest.approx(1 / 12)
     six = Trial("one-peer-exp", "nc", 6, 120, 0.02, HETEROGENEOUS, topology="one_peer_exponential")
     assert broken(six) == {"conditions"}
@@ -183,7 +186,7 @@ def test_G2_is_a_tight_gradient_bound(name: str, zeta2: float) -> None:
     points = np.multiply.outer(line, np.ones(oracle.d))
     slopes = np.linalg.norm(oracle.gradient(points), axis=-1)
     assert slopes.max() == pytest.approx(oracle.gradient_bound, rel=1e-6)
-    bound = oracle.values["G2"]
+    bound = oracle.constants["G2"]
     assert bound == pytest.approx((oracle.gradient_bound + np.sqrt(zeta2)) ** 2)
     own = oracle.gradients(np.random.default_rng(0).normal(size=(2000, 4, oracle.d)))
     assert (own**2).sum(axis=-1).mean(axis=-1).max() <= bound
@@ -217,27 +220,27 @@ def test_quadratics_are_rejected_for_unbounded_gradients() -> None:
 )
 def test_perturbation_radius_of_each_mechanism(mechanisms: Mechanisms, start: sp.Expr) -> None:
     proof = Proof(Domain((gam * L <= 1 - mom if mechanisms.momentum else gam * L <= 1,)))
-    step = mechanisms.step(proof)
+    step = mechanisms.step_size(proof)
     _, far = perturbation_radius(proof, mechanisms, step)
-    assert same(far, step * sp.sqrt(G2) * (start + k))
+    assert are_equal(far, step * sp.sqrt(G2) * (start + k))
 
 
 def test_too_large_step_size_is_rejected() -> None:
     for momentum, condition in ((True, gam * L <= 1), (False, gam * L <= 2)):
         with pytest.raises(ProofError, match="is not proved"):
-            Mechanisms(momentum=momentum).step(Proof(Domain((condition,))))
+            Mechanisms(momentum=momentum).step_size(Proof(Domain((condition,))))
 
 
 def test_virtual_iterate_uses_the_effective_step_size() -> None:
     g, proof = Vector.mean("g"), Proof(Domain())
     moved = virtual_step(proof, Mechanisms(momentum=True), eta, g)
     assert {str(base): c for base, c in moved.terms.items()} == {"g": -eta}
-    assert same(ETA * (1 - mom), gam)
+    assert are_equal(EFFECTIVE_STEP * (1 - mom), gam)
 
 
 def test_inference_rules_over_rounds() -> None:
     x, after, last = Scalar("X"), Scalar("X'"), Scalar("X_H")
-    claim = Claim(Form({x: sp.Integer(1), ONE: G2, after: sp.Integer(-1)}))
+    claim = Inequality(Form({x: sp.Integer(1), ONE: G2, after: sp.Integer(-1)}))
     whole_round = add_over_round(Proof(Domain()), claim, x, after, last).form
     assert dict(whole_round.terms) == {x: 1, ONE: H * G2, last: -1}
     line, square = H * eta + k * gam, (H * eta + k * gam) ** 2
@@ -248,10 +251,10 @@ def test_inference_rules_over_rounds() -> None:
             total = sum(term.subs({H: H_value, k: i}) for i in range(H_value))
             assert sp.expand(found.subs(H, H_value) - total / H_value) == 0
     _, shared = average_after_warmup(Proof(Domain()), x, G2, Tp)
-    assert same(shared, (T - Tp) / T * G2)
-    step = Claim(Form({x: sp.Integer(1), after: sp.Integer(-1)}))
-    exchange = Claim(Form({after: sp.Integer(1), ONE: G2, last: sp.Integer(-1)}))
-    whole_round = once_a_round(Proof(Domain()), step, exchange, after, last).form
+    assert are_equal(shared, (T - Tp) / T * G2)
+    step = Inequality(Form({x: sp.Integer(1), after: sp.Integer(-1)}))
+    exchange = Inequality(Form({after: sp.Integer(1), ONE: G2, last: sp.Integer(-1)}))
+    whole_round = amortize_round_cost(Proof(Domain()), step, exchange, after, last).form
     assert dict(whole_round.terms) == {x: 1, ONE: G2 / H, after: -1}
 
 
@@ -260,12 +263,14 @@ def test_inference_rules_over_rounds_reject_invalid_claims() -> None:
     proof = Proof(Domain())
     for terms in ({x: lam, ONE: G2}, {x: sp.Integer(1), ONE: -G2}, {ONE: G2}):
         with pytest.raises(ProofError, match="not of the form"):
-            add_over_round(proof, Claim(Form({**terms, after: sp.Integer(-1)})), x, after, last)
+            add_over_round(
+                proof, Inequality(Form({**terms, after: sp.Integer(-1)})), x, after, last
+            )
     last = Scalar("X_H")
     for terms in ({after: lam, ONE: G2}, {after: sp.Integer(1), ONE: -G2}, {x: sp.Integer(1)}):
-        exchange = Claim(Form({**terms, last: sp.Integer(-1)}))
+        exchange = Inequality(Form({**terms, last: sp.Integer(-1)}))
         with pytest.raises(ProofError, match="not of the form|negative"):
-            once_a_round(proof, Claim(Form.of(x)), exchange, after, last)
+            amortize_round_cost(proof, Inequality(Form.of(x)), exchange, after, last)
     for bound in (k**2, eta * k, 1 + gam * k):
         with pytest.raises(ProofError, match="is not"):
             round_average_linear(proof, x, bound, sp.Integer(0), gam)

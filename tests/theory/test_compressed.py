@@ -14,12 +14,12 @@ from theory.dynamics.compressor_constants import error_constants
 from theory.dynamics.simulate import simulate
 from theory.empirical.measured import measure
 from theory.empirical.stages import evaluate
-from theory.empirical.trial import Control, Trial
+from theory.empirical.trial import NegativeControl, Trial
 from theory.exact.moments import has_exact_moments, moments
 from theory.proof.derivation import Proof, ProofError
-from theory.proof.forms import Claim, Scalar, Vector, inner
+from theory.proof.forms import Inequality, Scalar, Vector, inner
 from theory.proof.lemmas import COMPRESSION_ERROR, NOISE, drop_noise
-from theory.proof.lyapunov import potential
+from theory.proof.lyapunov import define_lyapunov
 from theory.proof.positivity import Domain
 from theory.symbols import symbol
 from theory.theorem import Theorem
@@ -28,9 +28,9 @@ n, T, gam, L, mu, delta = (symbol(x) for x in ("n", "T", "gam", "L", "mu", "delt
 R2, sigma2, omega, Delta = (symbol(x) for x in ("R2", "sigma2", "omega", "Delta"))
 
 RANDK = Trial("qsgd-nonconvex", "spec", 4, 60, 0.2, {"zeta2": 1.0}, compressor="randk", k=3)
-RANDK = replace(RANDK, feedback=0)
+RANDK = replace(RANDK, residual_weight=0)
 EF21 = Trial("ef21", "nc", 4, 100, 0.25, {"sigma2": 0.0, "zeta2": 1.0}, compressor="topk", k=5)
-EF21 = replace(EF21, reference_step=1.0, seeds=2)
+EF21 = replace(EF21, shift_step_size=1.0, seeds=2)
 
 
 def broken(trial: Trial, **values: float) -> set[str]:
@@ -69,7 +69,7 @@ def test_qsgd_outputs_levels_and_randk_keeps_k_entries() -> None:
 def test_exact_randk_moments_match_simulation(masks: str) -> None:
     trial = replace(RANDK, masks=masks, seeds=400)
     assert has_exact_moments(trial)
-    squares = simulate(trial).v ** 2
+    squares = simulate(trial).virtual_iterates ** 2
     exact = second_moments(trial, trial.oracle())
     error = squares.std(axis=0) / np.sqrt(trial.seeds)
     assert np.all(np.abs(squares.mean(axis=0) - exact) <= 5 * error + 1e-12)
@@ -80,7 +80,7 @@ def test_exact_randk_moments_require_the_plain_recursion() -> None:
     for change in (
         {"noise": "shared"},
         {"compressor": "qsgd"},
-        {"feedback": 1},
+        {"residual_weight": 1},
         {"staleness": 1},
         {"problem": "nc"},
     ):
@@ -100,7 +100,7 @@ def test_biased_compression_is_detected() -> None:
     """Messages are scaled down, restricted to fixed coordinates, or shifted."""
     run, oracle, values = simulate(RANDK), RANDK.oracle(), RANDK.values()
     assert run.decompressed is not None
-    same = np.where(np.arange(10) < 3, 10 / 3 * run.g, 0.0)
+    same = np.where(np.arange(10) < 3, 10 / 3 * run.gradients, 0.0)
     for decoded in (0.5 * run.decompressed, same, run.decompressed + 0.7):
         found = evaluate(RANDK.theorem, replace(run, decompressed=decoded), oracle, values)
         assert "faithful" in {stage.name for stage in found if not stage.ok}
@@ -113,7 +113,7 @@ def test_understated_omega_fails_the_compression_stage() -> None:
 def test_ef21_faults_fail_the_contraction_stage() -> None:
     assert broken(EF21) == set()
     assert broken(EF21, delta=0.9) >= {"contraction"}
-    control = Control("", "", {"reference_step": 0.0, "feedback": 0})
+    control = NegativeControl("", "", {"shift_step_size": 0.0, "residual_weight": 0})
     assert broken(replace(EF21, control=control)) >= {"contraction", "perturbation"}
 
 
@@ -137,8 +137,8 @@ def test_decompressed_messages_must_be_recorded() -> None:
 def test_measured_delta_exceeds_the_worst_case() -> None:
     """The tighter bound that results still holds."""
     trial = Trial("ef-sgd-nonconvex", "nc", 4, 100, 0.1, compressor="topk", k=3)
-    run, seen = simulate(trial), replace(trial, empirical_delta=True)
-    stated, found = (one.claimed(run) for one in (trial, seen))
+    run, seen = simulate(trial), replace(trial, use_empirical_delta=True)
+    stated, found = (one.claimed_values(run) for one in (trial, seen))
     assert stated["delta"] == 0.3 < found["delta"] < 1
     bounds = [THEOREMS[trial.theorem].at(**claim) for claim in (stated, found)]
     assert bounds[1] < 0.6 * bounds[0]
@@ -181,16 +181,16 @@ def test_more_workers_reduce_only_independent_compression_error() -> None:
 
 def test_compression_error_is_not_orthogonal_to_gradient_noise() -> None:
     """Negative control: noise is orthogonal to the past, but compression error depends on it."""
-    product = Claim(inner(COMPRESSION_ERROR, NOISE.part("mean")))
+    product = Inequality(inner(COMPRESSION_ERROR, NOISE.part("mean")))
     assert drop_noise(Proof(Domain()), product).form.terms
-    assert not drop_noise(Proof(Domain()), Claim(inner(Vector.mean("h"), NOISE))).form.terms
+    assert not drop_noise(Proof(Domain()), Inequality(inner(Vector.mean("h"), NOISE))).form.terms
 
 
 def test_lyapunov_weights_must_be_nonnegative() -> None:
     parts = {Scalar("A"): sp.Integer(1), Scalar("B"): gam - 1 / L}
-    assert potential(Proof(Domain([gam * L >= 1])), Scalar("V"), parts).equality
+    assert define_lyapunov(Proof(Domain([gam * L >= 1])), Scalar("V"), parts).equality
     with pytest.raises(ProofError, match="weight"):
-        potential(Proof(Domain([gam * L <= 1])), Scalar("V"), parts)
+        define_lyapunov(Proof(Domain([gam * L <= 1])), Scalar("V"), parts)
 
 
 def test_square_root_of_a_fraction_is_at_most_one() -> None:

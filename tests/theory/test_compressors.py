@@ -7,11 +7,11 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from theory.compressors import CONSTANTS, FP16_ABSOLUTE_ERROR, FP16_RELATIVE_ERROR, Constant
+from theory.compressors import ERROR_BOUNDS, FP16_ABSOLUTE_ERROR, FP16_RELATIVE_ERROR, ErrorBound
 from theory.compressors.outcomes import (
     MOMENTS,
-    adversaries,
-    constant_problems,
+    adversarial_vectors,
+    bound_failures,
     guaranteed_error,
     relative_errors,
 )
@@ -20,31 +20,31 @@ from theory.dynamics.compressor_constants import error_constants
 
 
 def error_bound(name: str, b: int, parameter: int) -> float:
-    return guaranteed_error(CONSTANTS[name], b, parameter)
+    return guaranteed_error(ERROR_BOUNDS[name], b, parameter)
 
 
-@pytest.mark.parametrize("name", CONSTANTS)
+@pytest.mark.parametrize("name", ERROR_BOUNDS)
 def test_constant_is_proved_and_attained_where_claimed(name: str) -> None:
-    assert constant_problems(name, CONSTANTS[name]) == []
-    assert CONSTANTS[name].proof.__doc__
-    assert set(MOMENTS) == set(CONSTANTS)
+    assert bound_failures(name, ERROR_BOUNDS[name]) == []
+    assert ERROR_BOUNDS[name].proof.__doc__
+    assert set(MOMENTS) == set(ERROR_BOUNDS)
 
 
-@pytest.mark.parametrize("name", [x for x in CONSTANTS if x not in ("identity", "fp16", "bf16")])
+@pytest.mark.parametrize("name", [x for x in ERROR_BOUNDS if x not in ("identity", "fp16", "bf16")])
 def test_a_wrong_constant_is_rejected(name: str) -> None:
     """Negative control: an error bound that is halved, too loose or unproved."""
-    right = CONSTANTS[name]
+    right = ERROR_BOUNDS[name]
     half = right.value / 2 if right.unbiased else (1 + right.value) / 2
-    assert any("violated" in why for why in constant_problems(name, replace(right, value=half)))
+    assert any("violated" in why for why in bound_failures(name, replace(right, value=half)))
     loose = 2 * right.value if right.unbiased else right.value / 2
-    wrong = constant_problems(name, replace(right, value=loose))
-    assert any("not attained" in why for why in wrong) is bool(right.attained)
-    assert "not proved" in constant_problems(name, replace(right, proof=lambda: False))
+    wrong = bound_failures(name, replace(right, value=loose))
+    assert any("not attained" in why for why in wrong) is bool(right.attained_by)
+    assert "not proved" in bound_failures(name, replace(right, proof=lambda: False))
 
 
 def test_a_biased_compressor_is_rejected() -> None:
-    wrong = Constant(True, CONSTANTS["topk"].value, "", lambda: True)
-    assert any("biased" in why for why in constant_problems("topk", wrong))
+    wrong = ErrorBound(True, ERROR_BOUNDS["topk"].value, "", lambda: True)
+    assert any("biased" in why for why in bound_failures("topk", wrong))
 
 
 def test_random_search_stays_below_the_qsgd_bound() -> None:
@@ -68,8 +68,8 @@ def test_random_search_stays_below_the_qsgd_bound() -> None:
 )
 def test_trials_use_the_proved_constants(name: str, run: str, k: int) -> None:
     for b in (3, 10, 100):
-        claimed = error_constants(run, k, b)["omega" if CONSTANTS[name].unbiased else "delta"]
-        assert claimed == pytest.approx(CONSTANTS[name].at(b=b, k=k, s=k), rel=1e-14)
+        claimed = error_constants(run, k, b)["omega" if ERROR_BOUNDS[name].unbiased else "delta"]
+        assert claimed == pytest.approx(ERROR_BOUNDS[name].at(b=b, k=k, s=k), rel=1e-14)
 
 
 def test_one_level_qsgd_bound_is_at_most_the_general_bound() -> None:
@@ -78,7 +78,7 @@ def test_one_level_qsgd_bound_is_at_most_the_general_bound() -> None:
 
 
 def test_sign_error_is_determined_by_the_l1_and_l2_norms() -> None:
-    x = adversaries(8, 2, np.random.default_rng(4))
+    x = adversarial_vectors(8, 2, np.random.default_rng(4))
     kept = np.abs(x).sum(axis=1) ** 2 / (8 * (x**2).sum(axis=1))
     np.testing.assert_allclose(relative_errors("sign", x, 0), 1 - kept, atol=1e-12)
     assert kept.min() == pytest.approx(1 / 8)

@@ -14,7 +14,7 @@ from theory.dynamics.events import (
     SPEED_MODELS,
     Delays,
     largest_delay,
-    schedule,
+    simulate_arrivals,
     worst_case_durations,
 )
 from theory.dynamics.simulate import simulate
@@ -26,8 +26,8 @@ from theory.exact.moments import moments
 from theory.exact.worst_cases import exact_ratios
 from theory.symbols import symbol
 
-SSP = Trial("ssp-nonconvex", "iso", n=4, T=300, gam=0.1, staleness=1)
-ASP = Trial("asgd-nonconvex", "iso", n=7, T=300, gam=0.05, staleness=inf, speeds="even")
+SSP = Trial("ssp-nonconvex", "iso", n=4, T=300, lr=0.1, staleness=1)
+ASP = Trial("asgd-nonconvex", "iso", n=7, T=300, lr=0.05, staleness=inf, speeds="even")
 
 
 def broken(trial: Trial, run: Trajectory, **values: float) -> dict[str, float]:
@@ -46,7 +46,10 @@ def test_ssp_delay_bound_is_tight_over_all_schedules(n: int, staleness: int) -> 
         pytest.skip("too many states")
     allowed = (2 * staleness + 1) * (n - 1)
     assert largest_delay(n, staleness) == allowed
-    assert schedule(n, 200, staleness, worst_case_durations(staleness)).delays.max() == allowed
+    assert (
+        simulate_arrivals(n, 200, staleness, worst_case_durations(staleness)).delays.max()
+        == allowed
+    )
 
 
 @pytest.mark.sampled
@@ -54,8 +57,10 @@ def test_ssp_delay_bound_is_tight_over_all_schedules(n: int, staleness: int) -> 
 @pytest.mark.parametrize(("n", "staleness"), [(2, 0), (2, 3), (4, 0), (4, 1), (4, 3), (8, 3)])
 def test_random_schedules_respect_the_delay_bound(n: int, staleness: int, speeds: str) -> None:
     for seed in range(5):
-        found = Delays.of(schedule(n, 1000, staleness, SPEED_MODELS[speeds](n, seed)).delays)
-        assert found.longest <= (2 * staleness + 1) * (n - 1)
+        found = Delays.of(
+            simulate_arrivals(n, 1000, staleness, SPEED_MODELS[speeds](n, seed)).delays
+        )
+        assert found.max_delay <= (2 * staleness + 1) * (n - 1)
         assert found.concurrency <= n - 1
         assert found.mean <= found.concurrency
 
@@ -63,21 +68,21 @@ def test_random_schedules_respect_the_delay_bound(n: int, staleness: int, speeds
 @pytest.mark.parametrize("n", [4, 8])
 def test_asp_straggler_exceeds_the_ssp_delay_bound(n: int) -> None:
     """Negative control; the mean delay still equals that of n equally fast workers."""
-    found = Delays.of(schedule(n, 4000, inf, SPEED_MODELS["slow"](n, 0)).delays)
-    assert found.longest > 5 * (2 * 1 + 1) * (n - 1)
+    found = Delays.of(simulate_arrivals(n, 4000, inf, SPEED_MODELS["slow"](n, 0)).delays)
+    assert found.max_delay > 5 * (2 * 1 + 1) * (n - 1)
     assert found.concurrency == n - 1
     assert found.mean == pytest.approx(n - 1, rel=0.02)
 
 
 def test_equal_workers_push_round_robin() -> None:
     """The delay is n - 1, not n."""
-    plan = schedule(5, 100, inf, SPEED_MODELS["even"](5, 0))
+    plan = simulate_arrivals(5, 100, inf, SPEED_MODELS["even"](5, 0))
     np.testing.assert_array_equal(plan.worker, np.arange(100) % 5)
     assert set(plan.delays[4:]) == {4}
 
 
 def test_fast_worker_blocks_at_the_staleness_bound() -> None:
-    plan = schedule(2, 50, 2, lambda worker, clock: 1.0 if worker == 0 else 10.0)
+    plan = simulate_arrivals(2, 50, 2, lambda worker, clock: 1.0 if worker == 0 else 10.0)
     pushed = np.stack([np.cumsum(plan.worker == worker) for worker in (0, 1)])
     assert (pushed[0] - pushed[1]).max() == 3
 
@@ -108,7 +113,7 @@ def test_runs_converge_only_below_the_stability_threshold(delay: int) -> None:
     limit = float(STABILITY_LIMIT.subs({symbol("tau"): delay, symbol("L"): 1}))
     trial = replace(ASP, n=delay + 1, T=3000, options={"sigma2": 0.0, "d": 1})
     for fraction, converges in ((0.98, True), (1.02, False)):
-        dist = moments(replace(trial, gam=fraction * limit)).dist
+        dist = moments(replace(trial, lr=fraction * limit)).distance2
         assert bool(dist[-1] < dist[0]) is converges
 
 
@@ -117,7 +122,7 @@ def test_exact_moments_match_simulation(trial: Trial) -> None:
     """Uses the "even" pace, whose schedule does not depend on the seed."""
     trial = replace(trial, T=60, seeds=400, speeds="even", options={"radius": 2.0})
     exact, many = moments(trial), measure(simulate(trial), trial.step_sizes(), trial.oracle())
-    np.testing.assert_allclose(many.distance2.mean(axis=0)[1:], exact.dist[1:], rtol=0.2)
+    np.testing.assert_allclose(many.distance2.mean(axis=0)[1:], exact.distance2[1:], rtol=0.2)
     np.testing.assert_allclose(many.perturbation.mean(axis=0)[5:], exact.perturbation[5:], rtol=0.3)
     assert many.perturbation.mean() == pytest.approx(exact.perturbation.mean(), rel=0.03)
 
@@ -128,26 +133,30 @@ def test_exact_moments_match_simulation(trial: Trial) -> None:
 def test_bound_and_lemma_hold_exactly(delay: int, sigma2: float) -> None:
     """At the largest step that the theorem allows, for every T."""
     gam = (np.sqrt(1 + 8 * delay**2) - 1) / (4 * delay**2)
-    trial = replace(ASP, n=delay + 1, gam=gam, options={"sigma2": sigma2})
+    trial = replace(ASP, n=delay + 1, lr=gam, options={"sigma2": sigma2})
     ratios = exact_ratios(trial)
     assert ratios.max() <= 1
     assert ratios.max() > 0.3, "the bound is not vacuous"
     found, (plan,) = moments(trial), arrival_schedules(replace(trial, seeds=1))
-    missed, slope = found.perturbation[:-1].mean(), found.gradsq[plan.read].mean()
+    missed, slope = found.perturbation[:-1].mean(), found.gradient2[plan.read].mean()
     assert missed <= 2 * gam**2 * delay * (delay * slope + sigma2)
 
 
 def test_model_is_the_virtual_iterate_plus_all_residuals() -> None:
     """Gradients are evaluated at past server models; only gradients update v."""
-    trial = Trial("asgd-feedback", "nc", n=3, T=60, gam=0.1, staleness=1, compressor="topk", k=2)
+    trial = Trial("asgd-feedback", "nc", n=3, T=60, lr=0.1, staleness=1, compressor="topk", k=2)
     run = simulate(trial)
-    assert run.e is not None
+    assert run.residuals is not None
     assert run.delays is not None
-    model = run.v + run.e[:, :, 0]
+    model = run.virtual_iterates + run.residuals[:, :, 0]
     read = (np.arange(trial.T) - run.delays)[:, :, None]
-    np.testing.assert_allclose(run.y[:, :, 0], np.take_along_axis(model, read, axis=1), atol=1e-15)
-    np.testing.assert_allclose(np.diff(run.v, axis=1), -trial.gam * run.g[:, :, 0], atol=1e-15)
-    assert np.abs(run.e).max() > 0.1
+    np.testing.assert_allclose(
+        run.query_points[:, :, 0], np.take_along_axis(model, read, axis=1), atol=1e-15
+    )
+    np.testing.assert_allclose(
+        np.diff(run.virtual_iterates, axis=1), -trial.lr * run.gradients[:, :, 0], atol=1e-15
+    )
+    assert np.abs(run.residuals).max() > 0.1
 
 
 # --- negative controls ----------------------------------------------------------------------------
@@ -155,7 +164,7 @@ def test_model_is_the_virtual_iterate_plus_all_residuals() -> None:
 
 def test_understated_delays_diverge_and_are_detected() -> None:
     """gam L = 0.5 is stable for a delay of 1 and diverges for a delay of 20."""
-    claimed = replace(ASP, n=2, gam=0.5)
+    claimed = replace(ASP, n=2, lr=0.5)
     assert not broken(claimed, simulate(claimed))
     real = replace(claimed, n=21)
     found = broken(claimed, simulate(real))
@@ -179,9 +188,9 @@ def test_a_torn_read_is_detected() -> None:
     run = simulate(SSP)
     assert not broken(SSP, run)
     assert run.delays is not None
-    y = run.y.copy()
-    y[:, 1:, 0, :5] = run.v[:, :-2, :5]
-    assert set(broken(SSP, replace(run, y=y))) >= {"reads"}
+    y = run.query_points.copy()
+    y[:, 1:, 0, :5] = run.virtual_iterates[:, :-2, :5]
+    assert set(broken(SSP, replace(run, query_points=y))) >= {"reads"}
 
 
 def test_unrecorded_delays_fail() -> None:
@@ -210,4 +219,4 @@ def test_single_worker_has_no_delay(name: str) -> None:
     assert not run.delays.any()
     values = trial.values()
     assert THEOREMS[name].at(**values) >= THEOREMS["bsp-nonconvex"].at(**values)
-    assert "delays" in STEP_INEQUALITIES[name].stages
+    assert "delays" in STEP_INEQUALITIES[name].by_name

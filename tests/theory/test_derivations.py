@@ -11,15 +11,15 @@ import sympy as sp
 from theory.axioms import AXIOMS
 from theory.catalogue import THEOREMS
 from theory.proof import lemmas
-from theory.proof.algebra import same
-from theory.proof.basis import axiom_problems
+from theory.proof.algebra import are_equal
+from theory.proof.basis import axiom_failures
 from theory.proof.check import check
 from theory.proof.derivation import Proof, ProofError
-from theory.proof.forms import ONE, Claim, Form, Inner, Scalar, Vector, inner
+from theory.proof.forms import ONE, Form, Inequality, Inner, Scalar, Vector, inner
 from theory.proof.identities import IDENTITIES
 from theory.proof.lemmas import NOISE, sq
 from theory.proof.positivity import Domain
-from theory.proof.rules import geometric, round_average, telescope, unroll, unroll_weighted
+from theory.proof.rules import geometric_series, round_average, telescope, unroll, unroll_weighted
 from theory.samplers import SAMPLERS
 from theory.statement import Assumption, Status
 from theory.symbols import LOCALS, MEANING, RANGE, symbol
@@ -150,10 +150,10 @@ def test_the_catalogue_is_complete():
 @pytest.mark.parametrize("name", sorted(NAMES))
 def test_derived_bound_equals_the_stated_bound(name):
     report = check(THEOREMS[name], mutants=False)
-    assert report.ok, report.problems
-    assert report.derived
-    assert report.tuned is not False
-    assert report.rate is not False
+    assert report.ok, report.failures
+    assert report.is_derived
+    assert report.tuning_ok is not False
+    assert report.rate_ok is not False
     assert {step.status for step in report.steps} >= {Status.PROVED, Status.SAMPLED}
 
 
@@ -164,7 +164,7 @@ def test_theorem_uses_only_declared_symbols(name):
     symbols = theorem.expand(theorem.bound).free_symbols - {k}
     assert symbols <= set(LOCALS.values())
     again = sp.sympify(str(theorem.bound), locals=LOCALS)
-    assert same(theorem.expand(again), theorem.expand(theorem.bound))
+    assert are_equal(theorem.expand(again), theorem.expand(theorem.bound))
 
 
 def test_easgd_is_at_least_as_good_as_gossip_on_the_workers_and_the_centre():
@@ -197,7 +197,7 @@ def test_ranges_refer_to_declared_symbols():
 def test_a_wrong_statement_is_rejected(change, complaint):
     report = check(replace(THEOREMS["bsp-convex"], **change), mutants=False)
     assert report.ok == (complaint is None)
-    assert complaint is None or complaint in " ".join(report.problems)
+    assert complaint is None or complaint in " ".join(report.failures)
 
 
 def test_cases_must_cover_the_domain_and_resolve_the_symbols():
@@ -323,13 +323,13 @@ def test_identity(name):
 @pytest.mark.parametrize("name", sorted(AXIOMS))
 def test_axioms_hold_and_are_sharp(name):
     assert (name in SAMPLERS) == (AXIOMS[name].status is not Status.ASSUMED)
-    assert axiom_problems(name) == []
+    assert axiom_failures(name) == []
 
 
 def test_biased_noise_is_not_orthogonal():
     instance = SAMPLERS["martingale_orthogonal"](np.random.default_rng(0))
-    instance.stacks = {**instance.stacks, "y": instance.stacks["y"][:5]}
-    instance.stacks["x"] = instance.stacks["x"][:5]
+    instance.vectors = {**instance.vectors, "y": instance.vectors["y"][:5]}
+    instance.vectors["x"] = instance.vectors["x"][:5]
     (form,) = AXIOMS["martingale_orthogonal"].terms(*instance.arguments).values()
     assert abs(instance.value(form)) > 1e-6
 
@@ -343,26 +343,26 @@ z, g = Vector.deviation("z"), Vector.deviation("g")
 
 def test_noise_variance_of_mean_and_deviation():
     mean, rest = NOISE.part("mean"), NOISE.part("deviation")
-    claim = lemmas.mean_noise(proof_under(), Claim(inner(mean, mean)))
-    assert same(claim.form[ONE], sigma2 / n)
-    claim = lemmas.deviation_noise(proof_under(), Claim(inner(rest, rest)))
-    assert same(claim.form[ONE], sigma2 * (1 - 1 / n))
-    claim = lemmas.stack_noise(proof_under(), Claim(inner(NOISE, NOISE)))
-    assert same(claim.form[ONE], sigma2)
+    claim = lemmas.mean_noise(proof_under(), Inequality(inner(mean, mean)))
+    assert are_equal(claim.form[ONE], sigma2 / n)
+    claim = lemmas.deviation_noise(proof_under(), Inequality(inner(rest, rest)))
+    assert are_equal(claim.form[ONE], sigma2 * (1 - 1 / n))
+    claim = lemmas.worker_noise(proof_under(), Inequality(inner(NOISE, NOISE)))
+    assert are_equal(claim.form[ONE], sigma2)
 
 
 @pytest.mark.parametrize("short", [True, False])
 def test_a_gradient_step_contracts(short):
     side = gam * (mu + L) <= 2 if short else gam * (mu + L) >= 2
     proof = proof_under(gam * L < 2, side)
-    claim = Claim(inner(u - gam * v, u - gam * v))
+    claim = Inequality(inner(u - gam * v, u - gam * v))
     claim = lemmas.gradient_step(proof, claim, u, v)
     assert set(claim.form.terms) == {sq(u)}
-    assert same(claim.form[sq(u)], (1 - gam * (mu if short else L)) ** 2)
+    assert are_equal(claim.form[sq(u)], (1 - gam * (mu if short else L)) ** 2)
 
 
 def test_iid_gradient_step_is_nonexpansive():
-    claim = Claim(inner(z - gam * g, z - gam * g))
+    claim = Inequality(inner(z - gam * g, z - gam * g))
     assert lemmas.nonexpansive(proof_under(gam * L <= 2), claim, z, g).form.terms == {sq(z): 1}
     with pytest.raises(ProofError):
         lemmas.nonexpansive(proof_under(gam * L <= 3), claim, z, g)
@@ -372,7 +372,7 @@ def test_drift_is_linear_in_the_norms():
     claim = lemmas.drift(proof_under(), Vector.deviation("y"), z, iid=False)
     expected = {"|y~|": -1, "|z~|": 1 + gam * L, "1": gam * sp.sqrt(symbol("zeta2"))}
     assert {str(atom) for atom in claim.form.terms} == set(expected)
-    assert all(same(c, sp.sympify(expected[str(a)])) for a, c in claim.form.terms.items())
+    assert all(are_equal(c, sp.sympify(expected[str(a)])) for a, c in claim.form.terms.items())
 
 
 def test_error_feedback_residual_lemma():
@@ -380,10 +380,10 @@ def test_error_feedback_residual_lemma():
     proof = proof_under()
     claim = lemmas.average_residual(proof, h, e, memory)
     factor = 2 * gam**2 * (1 - delta) / delta
-    assert same(claim.form[memory], -delta / 2)
-    assert same(claim.form[sq(h)], factor)
+    assert are_equal(claim.form[memory], -delta / 2)
+    assert are_equal(claim.form[sq(h)], factor)
     rest = factor * symbol("zeta2") + gam**2 * (1 - delta) * sigma2
-    assert same(claim.form[ONE], rest)
+    assert are_equal(claim.form[ONE], rest)
 
 
 def test_gossip_and_local_steps_have_the_same_drift():
@@ -391,16 +391,16 @@ def test_gossip_and_local_steps_have_the_same_drift():
     with pytest.raises(ProofError, match="below 1"):
         lemmas.consensus(proof_under(), gossip=True)
     (_, local), (_, gossip) = (lemmas.consensus(proof_under(r < 1), gossip=x) for x in (0, 1))
-    assert same(gossip.drift, lam * gam * sp.sqrt(symbol("zeta2")) / (1 - r))
-    assert same(local.drift.subs(k, 1), gam * sp.sqrt(symbol("zeta2")))
-    assert same(local.noise.subs(k, 1) ** 2, gam**2 * sigma2 * (1 - 1 / n))
+    assert are_equal(gossip.drift, lam * gam * sp.sqrt(symbol("zeta2")) / (1 - r))
+    assert are_equal(local.drift.subs(k, 1), gam * sp.sqrt(symbol("zeta2")))
+    assert are_equal(local.noise.subs(k, 1) ** 2, gam**2 * sigma2 * (1 - 1 / n))
 
 
 # --- side conditions of inference rules -----------------------------------------------------------
 
 
 def test_unroll_matches_the_recursion():
-    claim = Claim(Form({X: lam, ONE: sigma2, X_NEXT: sp.Integer(-1)}))
+    claim = Inequality(Form({X: lam, ONE: sigma2, X_NEXT: sp.Integer(-1)}))
     bound = unroll(proof_under(), claim, X, X_NEXT, Delta)
     value, r, c = 2.0, 0.7, 0.3
     for steps in range(5):
@@ -420,42 +420,42 @@ def test_unroll_matches_the_recursion():
     ],
 )
 def test_unroll_rejects_invalid_recursions(terms):
-    claim = Claim(Form({a: sp.sympify(c) for a, c in terms.items()}))
+    claim = Inequality(Form({a: sp.sympify(c) for a, c in terms.items()}))
     with pytest.raises(ProofError):
         unroll(proof_under(), claim, X, X_NEXT, Delta)
 
 
 def test_telescope_keeps_the_contraction_term():
-    claim = Claim(Form({X: 1 - delta / 2, ONE: sigma2, X_NEXT: sp.Integer(-1)}))
+    claim = Inequality(Form({X: 1 - delta / 2, ONE: sigma2, X_NEXT: sp.Integer(-1)}))
     proof = proof_under()
     bound = proof.isolate(telescope(proof, claim, X, X_NEXT, Delta), X)
-    assert same(bound, 2 * (Delta / T + sigma2) / delta)
+    assert are_equal(bound, 2 * (Delta / T + sigma2) / delta)
 
 
 def test_weights_must_telescope():
     a = symbol("a")
-    claim = Claim(Form({X: (1 - 1 / (t + a)) ** 2, ONE: sigma2, X_NEXT: sp.Integer(-1)}))
+    claim = Inequality(Form({X: (1 - 1 / (t + a)) ** 2, ONE: sigma2, X_NEXT: sp.Integer(-1)}))
     with pytest.raises(ProofError, match="telescope"):
         unroll_weighted(proof_under(a >= 1), claim, X, X_NEXT, Delta, weight=t + a)
 
 
 def test_an_average_needs_its_closed_form():
-    right = (geometric(1 + gam * L, H) - H) / (gam * L * H)
-    bound = geometric(1 + gam * L, k)
-    assert same(round_average(proof_under(), X, bound, right)[1], right)
+    right = (geometric_series(1 + gam * L, H) - H) / (gam * L * H)
+    bound = geometric_series(1 + gam * L, k)
+    assert are_equal(round_average(proof_under(), X, bound, right)[1], right)
     with pytest.raises(ProofError, match="not the average"):
         round_average(proof_under(), X, bound, right + 1)
 
 
 def test_a_multiplier_of_the_wrong_sign_is_rejected():
-    claim = Claim(Form({X: sp.Integer(-1), ONE: sigma2}))
-    lower = Claim(Form({X: sp.Integer(-1), ONE: Delta}))
+    claim = Inequality(Form({X: sp.Integer(-1), ONE: sigma2}))
+    lower = Inequality(Form({X: sp.Integer(-1), ONE: Delta}))
     with pytest.raises(ProofError, match="multiplier"):
         proof_under().substitute(claim, lower, X)
 
 
 def test_absorb_requires_the_exact_step_size_condition():
-    claim = Claim(Form({X: gam**2 - 2 * gam / L, ONE: sigma2}))
+    claim = Inequality(Form({X: gam**2 - 2 * gam / L, ONE: sigma2}))
     assert proof_under(gam * L <= 2).absorb(claim, X, at={gam: 2 / L}).form[X] == 0
     with pytest.raises(ProofError, match="positive"):
         proof_under(gam * L <= 3).absorb(claim, X)
@@ -464,29 +464,29 @@ def test_absorb_requires_the_exact_step_size_condition():
 
 
 def test_inner_products_may_be_negative():
-    claim = Claim(inner(u, v))
+    claim = Inequality(inner(u, v))
     (cross,) = claim.form.terms
     with pytest.raises(ProofError, match="may be negative"):
         proof_under().absorb(claim, cross)
     with pytest.raises(ProofError, match="cannot take the square root of .* may be negative"):
-        proof_under().root(claim)
+        proof_under().sqrt(claim)
 
 
 def test_relax_only_enlarges():
-    claim = Claim(Form({X: delta}))
+    claim = Inequality(Form({X: delta}))
     larger = proof_under().relax(claim, X, 2 / (2 - delta))
-    assert same(larger.form[X], 2 * delta / (2 - delta))
+    assert are_equal(larger.form[X], 2 * delta / (2 - delta))
     with pytest.raises(ProofError, match="larger"):
         proof_under().relax(claim, X, delta)
 
 
 def test_isolate_needs_a_positive_coefficient():
-    claim = Claim(Form({X: -(1 - gam * L), ONE: sigma2}))
-    assert same(proof_under(gam * L < 1).isolate(claim, X), sigma2 / (1 - gam * L))
+    claim = Inequality(Form({X: -(1 - gam * L), ONE: sigma2}))
+    assert are_equal(proof_under(gam * L < 1).isolate(claim, X), sigma2 / (1 - gam * L))
     with pytest.raises(ProofError, match="vanish"):
         proof_under(gam * L <= 1).isolate(claim, X)
     with pytest.raises(ProofError, match="not solved"):
-        proof_under(gam * L < 1).isolate(Claim(claim.form + Form.of(X_NEXT)), X)
+        proof_under(gam * L < 1).isolate(Inequality(claim.form + Form.of(X_NEXT)), X)
 
 
 def test_mean_and_deviation_are_orthogonal():
@@ -570,4 +570,4 @@ def test_proved_signs_hold_at_random_points():
     ],
 )
 def test_symbolic_equality(left, right, equal):
-    assert same(left, right) is equal
+    assert are_equal(left, right) is equal

@@ -15,27 +15,27 @@ import pytest
 from theory.compression import top_k_mask
 from theory.curves.algorithm import Algorithm, Channel, Optimizer
 from theory.curves.draws import Draws
-from theory.curves.orders import Order
+from theory.curves.orders import ArrivalOrder
 from theory.curves.recursion import iterate
 from theory.dynamics.compressed import compressor_draws
 from theory.dynamics.delayed import arrival_schedules
 from theory.dynamics.graph_constants import push_sum_matrix
-from theory.dynamics.simulate import distinct_starts, draw, simulate
+from theory.dynamics.simulate import distinct_starts, gradient_draws, simulate
 from theory.dynamics.views import server_views
 from theory.empirical.trial import Trial
-from theory.mixing import cycle
+from theory.mixing import period_matrices
 
 N, D, T, GAM, K = 4, 6, 24, 0.1, 3
 OPTIONS = {"spectrum": tuple(np.geomspace(0.2, 1, D)), "zeta2": 1.0}
 TRIAL = Trial("", "heta", N, T, GAM, OPTIONS, seeds=1)
-SGD = Optimizer(rate=GAM)
+SGD = Optimizer(lr=GAM)
 MOMENTUM = Optimizer("momentum", GAM, options={"beta": 0.5, "nesterov": False})
 SIGNS = Optimizer("signs", GAM)
 DECREASING = Optimizer(schedule=replace(TRIAL, step_offset=30.0).step_sizes())
 
 TOPK = {"compressor": "topk", "k": K}
-QSGD = {"compressor": "qsgd", "k": 4, "feedback": 0}
-RANDK = {"compressor": "randk", "k": K, "feedback": 0}
+QSGD = {"compressor": "qsgd", "k": 4, "residual_weight": 0}
+RANDK = {"compressor": "randk", "k": K, "residual_weight": 0}
 QUANTIZER = Channel("qsgd", {"levels": 4})
 
 
@@ -48,12 +48,16 @@ def randk(mask: str = "private", memory: str = "") -> Channel:
 
 
 def gossip(architecture: str = "gossip", graph: str = "ring", **fields) -> dict:
-    return {"architecture": architecture, "matrices": cycle(graph, N), "inner": SGD} | fields
+    return {
+        "architecture": architecture,
+        "matrices": period_matrices(graph, N),
+        "inner": SGD,
+    } | fields
 
 
 def server(staleness: float, **fields) -> dict:
     """The server of `theory.curves` divides each gradient by n."""
-    outer, options = Optimizer(rate=N * GAM), {"servers": 1}
+    outer, options = Optimizer(lr=N * GAM), {"servers": 1}
     return dict(architecture="ps", options=options, staleness=staleness, outer=outer) | fields
 
 
@@ -63,35 +67,35 @@ CASES = {
     "bsp": ({}, {"outer": SGD}),
     "bsp by server": ({}, {"outer": SGD, "architecture": "ps"}),
     "decreasing step": ({"step_offset": 30.0}, {"outer": DECREASING}),
-    "momentum": ({"mom": 0.5}, {"outer": MOMENTUM}),
+    "momentum": ({"momentum": 0.5}, {"outer": MOMENTUM}),
     "constant delay": ({"delay": 2}, {"outer": SGD, "staleness": 2}),
     "local": ({"H": 4}, {"inner": SGD, "period": 4}),
     "post-local": ({"H": 4, "warmup": 8}, {"inner": SGD, "period": 4, "warmup": 8}),
-    "local momentum": ({"H": 4, "mom": 0.5}, {"inner": MOMENTUM, "period": 4}),
-    "qsgd": (QSGD, {"outer": SGD, "up": QUANTIZER}),
-    "random-k": (RANDK, {"outer": SGD, "up": randk()}),
-    "shared mask": (RANDK | {"masks": "shared"}, {"outer": SGD, "up": randk("shared")}),
-    "fedpaq": (QSGD | {"H": 4}, {"inner": SGD, "period": 4, "up": QUANTIZER}),
-    "ef top-k": (TOPK, {"inner": SGD, "up": topk("ef")}),
-    "ef sign": ({"compressor": "sign"}, {"inner": SGD, "up": Channel("sign", memory="ef")}),
-    "ef with delay": (TOPK | {"delay": 2}, {"inner": SGD, "up": topk("ef"), "staleness": 2}),
-    "qsparse": (TOPK | {"H": 4}, {"inner": SGD, "period": 4, "up": topk("ef")}),
-    "ef21": (TOPK | {"reference_step": 1.0}, {"outer": SGD, "up": topk("diff")}),
-    "diana": (RANDK | {"reference_step": K / D}, {"outer": SGD, "up": randk(memory="diana")}),
+    "local momentum": ({"H": 4, "momentum": 0.5}, {"inner": MOMENTUM, "period": 4}),
+    "qsgd": (QSGD, {"outer": SGD, "uplink": QUANTIZER}),
+    "random-k": (RANDK, {"outer": SGD, "uplink": randk()}),
+    "shared mask": (RANDK | {"masks": "shared"}, {"outer": SGD, "uplink": randk("shared")}),
+    "fedpaq": (QSGD | {"H": 4}, {"inner": SGD, "period": 4, "uplink": QUANTIZER}),
+    "ef top-k": (TOPK, {"inner": SGD, "uplink": topk("ef")}),
+    "ef sign": ({"compressor": "sign"}, {"inner": SGD, "uplink": Channel("sign", memory="ef")}),
+    "ef with delay": (TOPK | {"delay": 2}, {"inner": SGD, "uplink": topk("ef"), "staleness": 2}),
+    "qsparse": (TOPK | {"H": 4}, {"inner": SGD, "period": 4, "uplink": topk("ef")}),
+    "ef21": (TOPK | {"shift_step_size": 1.0}, {"outer": SGD, "uplink": topk("diff")}),
+    "diana": (RANDK | {"shift_step_size": K / D}, {"outer": SGD, "uplink": randk(memory="diana")}),
     "sign-sgd": ({"optimizer": "signs"}, {"outer": SIGNS}),
     "majority vote": (
-        {"optimizer": "signs", "compressor": "signs", "feedback": 0},
-        {"outer": SIGNS, "up": Channel("signs")},
+        {"optimizer": "signs", "compressor": "signs", "residual_weight": 0},
+        {"outer": SIGNS, "uplink": Channel("signs")},
     ),
     "d-psgd atc": (RING, gossip()),
     "d-psgd cta": (RING | {"gossip": "cta"}, gossip(options={"order": "cta"})),
     "cooperative": (RING | {"H": 4}, gossip(period=4)),
     "one peer": ({"topology": "one_peer_exponential"}, gossip(graph="one_peer_exponential")),
     "choco": (
-        TOPK | {"topology": "ring,gamma=0.3", "gossip": "choco", "reference_step": 1.0, "H": 2},
-        gossip(options={"gamma": 0.3}, up=topk("diff"), period=2),
+        TOPK | {"topology": "ring,gamma=0.3", "gossip": "choco", "shift_step_size": 1.0, "H": 2},
+        gossip(options={"gamma": 0.3}, uplink=topk("diff"), period=2),
     ),
-    "dcd": (RING | QSGD | {"gossip": "dcd"}, gossip("dcd", up=QUANTIZER)),
+    "dcd": (RING | QSGD | {"gossip": "dcd"}, gossip("dcd", uplink=QUANTIZER)),
     "d2": ({"topology": "ring,gamma=0.5", "gossip": "d2"}, gossip("d2", options={"gamma": 0.5})),
     "tracking": (RING | {"gossip": "tracking"}, gossip("tracking", inner=None, outer=SGD)),
     "easgd": (
@@ -104,8 +108,8 @@ CASES = {
     ),
     "asp": ({"staleness": inf}, server(inf)),
     "ssp": ({"staleness": 1, "speeds": "slow"}, server(1)),
-    "asp qsgd": (QSGD | {"staleness": inf}, server(inf, up=QUANTIZER)),
-    "ssp ef": (TOPK | {"staleness": 2}, server(2, up=topk("ef"))),
+    "asp qsgd": (QSGD | {"staleness": inf}, server(inf, uplink=QUANTIZER)),
+    "ssp ef": (TOPK | {"staleness": 2}, server(2, uplink=topk("ef"))),
 }
 
 
@@ -115,9 +119,12 @@ class Replay(Draws):
     def __init__(self, trial: Trial) -> None:
         super().__init__(1, 0)
         self.trial, self.oracle, self.run = trial, trial.oracle(), simulate(trial)
-        self.x0, self.points = self.oracle.x0, np.full_like(self.run.y[0], np.nan)
+        self.x0, self.points = self.oracle.x0, np.full_like(self.run.query_points[0], np.nan)
         senders = replace(trial, n=self.oracle.n)
-        self.noise, self.u = draw(senders, self.oracle)[0], compressor_draws(senders, D)[0]
+        self.noise, self.u = (
+            gradient_draws(senders, self.oracle)[0],
+            compressor_draws(senders, D)[0],
+        )
         self.pushes = None if trial.staleness is None else arrival_schedules(trial)[0].worker
 
     def index(self, worker: int, step: int) -> tuple[int, int] | None:
@@ -141,26 +148,26 @@ class Replay(Draws):
         indices = [self.index(*one) or (0, 0) for one in zip(senders, steps, strict=True)]
         return np.array([values[at] for at in indices])[:, None]
 
-    def uniform(self, link, senders, seqs, size):
-        inputs = self.run.g if self.run.inputs is None else self.run.inputs
+    def uniform(self, stream, senders, seqs, size):
+        inputs = self.run.gradients if self.run.inputs is None else self.run.inputs
         return self._of_messages(np.where(inputs[0] < 0, self.u, 1 - self.u), senders, seqs)
 
-    def mask(self, link, senders, seqs, size, nnz):
+    def mask(self, stream, senders, seqs, size, nnz):
         if senders is None:  # one mask for all workers
             senders, seqs = [0], seqs[:1]
         return top_k_mask(self._of_messages(self.u, senders, seqs), nnz)
 
-    def order(self) -> Order | None:
+    def order(self) -> ArrivalOrder | None:
         """Return the trial's arrivals, followed by those that give all workers T rounds."""
         if self.trial.ssp_staleness is not None:
             reads = server_views(N, T, self.trial.ssp_staleness, self.trial.speeds, 0).order
-            return Order(T, [(reads % N).tolist()], None)
+            return ArrivalOrder(T, [(reads % N).tolist()], None)
         if self.pushes is None:
             return None
         pushes = self.pushes.tolist()
         while len(pushes) < N * T:
             pushes.append(min(range(N), key=pushes.count))
-        return Order(T, [pushes], None)
+        return ArrivalOrder(T, [pushes], None)
 
 
 def algorithm_of(fields: dict) -> Algorithm:
@@ -171,10 +178,9 @@ def difference(trial: Trial, algorithm: Algorithm) -> float:
     """Return the largest difference between the points at which the two take gradients."""
     replay = Replay(trial)
     iterate(algorithm, replay, replay, [0, algorithm.rounds_for(T)], replay.order())
-    served = slice(
-        None, None, 1 if trial.ssp_staleness is None else 2
-    )  # see `servers.visible_updates`
-    return float(np.abs(replay.points - replay.run.y[0])[..., served].max())
+    # See `servers.visible_updates`.
+    served = slice(None, None, 1 if trial.ssp_staleness is None else 2)
+    return float(np.abs(replay.points - replay.run.query_points[0])[..., served].max())
 
 
 @pytest.mark.parametrize("name", CASES)
@@ -187,7 +193,9 @@ def test_same_trajectory(name: str) -> None:
 def test_a_slightly_different_step_size_is_detected(name: str) -> None:
     trial, algorithm = replace(TRIAL, **CASES[name][0]), algorithm_of(CASES[name][1])
     optimizer = algorithm.optimizer
-    assert difference(trial, algorithm.with_step(1.001 * optimizer.rate, optimizer.schedule)) > 1e-5
+    assert (
+        difference(trial, algorithm.with_step_size(1.001 * optimizer.lr, optimizer.schedule)) > 1e-5
+    )
 
 
 @pytest.mark.parametrize(
@@ -210,7 +218,7 @@ def test_related_algorithms_differ(one: str, other: str) -> None:
 @pytest.mark.parametrize(("architecture", "agrees"), [("push_sum", True), ("gossip", False)])
 def test_push_sum_averages_alike(architecture: str, agrees: bool) -> None:
     """Dynamics starts from distinct models. In curves, a first gradient step leads to them."""
-    trial = replace(TRIAL, topology="one_way", gossip="share", start="apart")
+    trial = replace(TRIAL, topology="one_way", gossip="share", initialization="apart")
     starts, points = distinct_starts(0, N, D), []
 
     class Jump:
@@ -222,4 +230,6 @@ def test_push_sum_averages_alike(architecture: str, agrees: bool) -> None:
 
     fields = gossip(architecture, inner=Optimizer(), matrices=(push_sum_matrix("one_way", N),))
     iterate(algorithm_of(fields), Jump(), Draws(1, 0), [0, T])
-    assert np.allclose(points[1:], simulate(trial).y[0, 1:], rtol=0, atol=1e-12) == agrees
+    assert (
+        np.allclose(points[1:], simulate(trial).query_points[0, 1:], rtol=0, atol=1e-12) == agrees
+    )

@@ -10,11 +10,11 @@ import pytest
 from theory.dynamics.simulate import simulate
 from theory.empirical.trial import NOISELESS_SPECTRUM, Trial
 from theory.exact import bias as fixed_points
-from theory.mixing import matrix
+from theory.mixing import mixing_matrix
 from theory.testbed import Floats, problem
 from theory.testbed.heterogeneous import HeterogeneousQuadratic
 
-LOCAL = Trial("local-gd-bias", "heta", n=4, T=1600, gam=0.05, options=NOISELESS_SPECTRUM, seeds=1)
+LOCAL = Trial("local-gd-bias", "heta", n=4, T=1600, lr=0.05, options=NOISELESS_SPECTRUM, seeds=1)
 
 
 def heta(n: int = 4, **options: float) -> HeterogeneousQuadratic:
@@ -36,7 +36,7 @@ def bias(gam: float, H: int) -> float:
 
 def final_models(trial: Trial) -> Floats:
     """The models after an exchange at the end of a run, (n, d)."""
-    return simulate(replace(trial, T=trial.T + trial.H)).y[0, trial.T]
+    return simulate(replace(trial, T=trial.T + trial.H)).query_points[0, trial.T]
 
 
 @pytest.mark.sampled
@@ -48,12 +48,12 @@ def test_local_gd_converges_to_its_fixed_point(H: int, zeta2: float) -> None:
         replace(LOCAL, H=H, options={**NOISELESS_SPECTRUM, "zeta2": zeta2}),
     )
     end, found = (
-        fixed_points.fixed_point(f, trial.gam, H, matrix("complete", 4)),
+        fixed_points.fixed_point(f, trial.lr, H, mixing_matrix("complete", 4)),
         final_models(trial),
     )
     np.testing.assert_allclose(found, end, atol=1e-14)
     if not zeta2:
-        np.testing.assert_allclose(end, np.tile(local(f, trial.gam, H), (4, 1)), atol=1e-14)
+        np.testing.assert_allclose(end, np.tile(local(f, trial.lr, H), (4, 1)), atol=1e-14)
     error = np.linalg.norm(found[0] - f.optimum)
     assert (error < 1e-13) == (H == 1), "only for H = 1 that is the minimum"
 
@@ -70,7 +70,7 @@ def test_bias_is_linear_in_step_size_and_period() -> None:
 @pytest.mark.parametrize("topology", ["ring", "star", "ring,gamma=0.5", "exponential"])
 def test_gossip_converges_to_its_fixed_point(topology: str, H: int) -> None:
     trial, f = replace(LOCAL, topology=topology, n=5, H=H), heta(5)
-    end = fixed_points.fixed_point(f, trial.gam, H, matrix(topology, 5))
+    end = fixed_points.fixed_point(f, trial.lr, H, mixing_matrix(topology, 5))
     np.testing.assert_allclose(final_models(trial), end, atol=1e-13)
     assert np.linalg.norm(end.mean(axis=0) - f.optimum) > 1e-4
     assert np.linalg.norm(end - end.mean(axis=0)) > 1e-3

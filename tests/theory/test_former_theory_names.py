@@ -10,7 +10,7 @@ import pytest
 from theory import choices
 from theory.axioms import AXIOMS
 from theory.catalogue import THEOREMS
-from theory.empirical.trial import Control, Trial
+from theory.empirical.trial import NegativeControl, Trial
 from theory.proof.check import check
 from theory.proof.derivation import Proof
 from theory.proof.setting import SGD
@@ -27,7 +27,7 @@ def test_holds_still_returns_the_violated_conditions() -> None:
 
 
 def test_a_trial_and_its_control_take_former_fields() -> None:
-    control = Control(what="a longer delay", fails="bound", run={"late": 20})
+    control = NegativeControl(what="a longer delay", fails="bound", run={"late": 20})
     trial = Trial("delay-stability", "iso", 2, 4, 0.1, late=1, control=control)
     assert (trial.delay, trial.real().delay, replace(trial, late=3).late) == (1, 20, 3)
     assert trial.steps().tolist() == [0.1] * 4
@@ -67,7 +67,7 @@ def test_a_report_keeps_its_stored_keys() -> None:
 
 @pytest.mark.parametrize(("name", "detected"), [("steepness", True), ("descent", False)])
 def test_a_control_may_name_a_stage_by_its_former_name(name, detected):
-    trial = SimpleNamespace(control=Control("more noise", name))
+    trial = SimpleNamespace(control=NegativeControl("more noise", name))
     stages = [SimpleNamespace(name="second_moment", ok=False)]
     assert Trial.as_expected(trial, stages) is detected
 

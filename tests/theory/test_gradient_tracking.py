@@ -27,7 +27,7 @@ D2 = Trial(
 
 def final_error(trial: Trial) -> float:
     """Return the largest final distance of a model from the minimum."""
-    away = simulate(trial).y[0, -1] - trial.oracle().optimum
+    away = simulate(trial).query_points[0, -1] - trial.oracle().optimum
     return float(np.linalg.norm(away, axis=1).max())
 
 
@@ -44,10 +44,12 @@ def test_plain_gossip_is_biased() -> None:
 
 @pytest.mark.parametrize("order", graph_constants.CORRECTED_GOSSIP)
 def test_consensus_error_is_independent_of_heterogeneity(order: str) -> None:
-    trial = replace(D2, problem="het", T=1500, gam=0.02, gossip=order)
+    trial = replace(D2, problem="het", T=1500, lr=0.02, gossip=order)
 
     def spread(trial: Trial, zeta2: float) -> float:
-        models = simulate(replace(trial, options={"zeta2": zeta2, "sigma2": 0.1})).y[0, -100:]
+        models = simulate(replace(trial, options={"zeta2": zeta2, "sigma2": 0.1})).query_points[
+            0, -100:
+        ]
         return float(models.var(axis=1).mean())
 
     assert spread(trial, 5.0) == pytest.approx(spread(trial, 0.0), rel=1e-6)
@@ -78,7 +80,7 @@ def test_d2_diverges_where_its_condition_is_violated(topology: str, n: int, grow
     trial = replace(D2, problem="het", n=n, T=150, options={"sigma2": 0.0}, topology=topology)
     theorem = THEOREMS["d2-stability"]
     assert bool(theorem.violated_conditions(**trial.values())) is grows
-    size = np.linalg.norm(simulate(trial).y[0], axis=-1).max(axis=1)
+    size = np.linalg.norm(simulate(trial).query_points[0], axis=-1).max(axis=1)
     assert (size[-1] > 1e6 * size[0]) == grows
 
 
@@ -93,7 +95,7 @@ def test_d2_diverges_where_its_condition_is_violated(topology: str, n: int, grow
 )
 def test_other_stability_conditions_are_rejected(conditions: tuple[sp.Rel, ...]) -> None:
     """Weaker conditions are not sufficient, and stronger ones are not necessary."""
-    other = replace(THEOREMS["d2-stability"], conditions=conditions, limits=())
+    other = replace(THEOREMS["d2-stability"], conditions=conditions, reductions=())
     assert not check(other, mutants=False).ok
 
 
@@ -110,5 +112,5 @@ def test_bounds_need_the_heterogeneity_term() -> None:
     """Negative control: the bound without zs is not derived."""
     for name in ("d2", "gradient-tracking", "local-gd-bias", "gossip-gd-bias"):
         theorem = THEOREMS[name]
-        wrong = replace(theorem, bound=theorem.bound.subs(symbol("zs"), 0), limits=())
-        assert not check(wrong, mutants=False).derived
+        wrong = replace(theorem, bound=theorem.bound.subs(symbol("zs"), 0), reductions=())
+        assert not check(wrong, mutants=False).is_derived

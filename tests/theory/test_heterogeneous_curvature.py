@@ -47,7 +47,7 @@ def test_equal_curvature_matches_the_homogeneous_moments():
         8, 24, 0.2
     )
     assert mean == pytest.approx(np.zeros(25), abs=1e-15)
-    assert variance == pytest.approx(known.dist)
+    assert variance == pytest.approx(known.distance2)
 
 
 def test_local_steps_bias_the_mean_model():

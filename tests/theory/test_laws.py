@@ -39,4 +39,4 @@ def test_exponents_come_from_the_expressions():
     assert exponent(PERIOD, "H", (4, 32), **large, zeta2=0.0) == pytest.approx(1)
     assert exponent(PERIOD, "H", (1e4, 1e5), **large, zeta2=1.0) == pytest.approx(2, abs=0.01)
     assert exponent(DENSITY, "delta", (0.5, 0.1), **large, zeta2=0.0) == 2
-    assert [law.one_sided for law in LAWS.values()] == [False] * 4 + [True]
+    assert [law.is_upper_bound for law in LAWS.values()] == [False] * 4 + [True]

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from theory.least_step import least_step
+from theory.least_step import min_step_time
 
 layer_times = st.lists(st.tuples(*[st.integers(0, 6)] * 3), min_size=1, max_size=4)
 
@@ -44,14 +44,14 @@ def forward_end(forward, arrivals) -> int:
 @given(layer_times)
 def test_preemptive_priority_schedule_attains_the_bound(layers):
     forward, backward, sent = zip(*layers, strict=True)
-    assert prioritized(forward, backward, sent) == least_step(forward, backward, sent)
+    assert prioritized(forward, backward, sent) == min_step_time(forward, backward, sent)
 
 
 @given(layer_times, st.integers(0, 3))
 def test_no_order_of_whole_layers_beats_the_bound(layers, latency):
     forward, backward, sent = zip(*layers, strict=True)
-    least = least_step(forward, backward, sent, latency)
-    with_barrier = least_step(forward, backward, sent, latency, barrier=True)
+    least = min_step_time(forward, backward, sent, latency)
+    with_barrier = min_step_time(forward, backward, sent, latency, barrier=True)
     assert least <= with_barrier
     for order in permutations(range(len(sent))):
         assert in_order(forward, backward, sent, latency, order) >= least
@@ -60,9 +60,9 @@ def test_no_order_of_whole_layers_beats_the_bound(layers, latency):
 
 
 def test_compute_bound_and_communication_bound_cases():
-    assert least_step([1, 1], [2, 2], [0, 0]) == 6
+    assert min_step_time([1, 1], [2, 2], [0, 0]) == 6
     assert (
-        least_step([1, 1], [2, 2], [3, 0]) == 6 + 3
+        min_step_time([1, 1], [2, 2], [3, 0]) == 6 + 3
     )  # the first layer is ready last, needed first
-    assert least_step([1, 1], [2, 2], [0, 60]) == 60 + 3
-    assert least_step([1, 1], [2, 2], [0, 60], barrier=True) == pytest.approx(60 + 3 + 1)
+    assert min_step_time([1, 1], [2, 2], [0, 60]) == 60 + 3
+    assert min_step_time([1, 1], [2, 2], [0, 60], barrier=True) == pytest.approx(60 + 3 + 1)

@@ -7,10 +7,10 @@ from dataclasses import replace
 import pytest
 
 from theory.catalogue import THEOREMS
-from theory.limits import format_limits, limit_problem
-from theory.statement import Kind
+from theory.limits import format_reductions, reduction_failure
+from theory.statement import Relation
 from theory.symbols import symbol
-from theory.theorem import Limit
+from theory.theorem import Reduction
 
 T, H, n, gam, L, lam, delta, zeta2 = (
     symbol(x) for x in ("T", "H", "n", "gam", "L", "lam", "delta", "zeta2")
@@ -19,7 +19,7 @@ T, H, n, gam, L, lam, delta, zeta2 = (
 LIMITS = [
     pytest.param(theorem, limit, id=f"{theorem.name}-{i}-{limit.to}")
     for theorem in THEOREMS.values()
-    for i, limit in enumerate(theorem.limits)
+    for i, limit in enumerate(theorem.reductions)
 ]
 
 SHORT = (gam * L <= 1,)
@@ -44,10 +44,10 @@ def number(theorem, substitution):
 @pytest.mark.sampled(most=10)
 @pytest.mark.parametrize(("theorem", "limit"), LIMITS)
 def test_reduction_is_proved_and_holds_numerically(theorem, limit):
-    assert limit_problem(theorem, limit) == ""
-    target = limit.substitution if limit.target is None else limit.target
+    assert reduction_failure(theorem, limit) == ""
+    target = limit.substitution if limit.target_values is None else limit.target_values
     left, right = number(theorem, limit.substitution), number(THEOREMS[limit.to], target)
-    if limit.kind is Kind.EQUALS:
+    if limit.relation is Relation.EQUALS:
         assert left == pytest.approx(right, rel=1e-12)
     else:
         assert left >= right * (1 - 1e-12)
@@ -57,33 +57,41 @@ def test_reduction_is_proved_and_holds_numerically(theorem, limit):
 @pytest.mark.parametrize(("theorem", "limit"), LIMITS)
 def test_scaled_bound_fails_the_reduction(theorem, limit):
     wrong = replace(theorem, bound=2 * theorem.bound)
-    if limit.kind is Kind.EQUALS:
-        assert limit_problem(wrong, limit)
+    if limit.relation is Relation.EQUALS:
+        assert reduction_failure(wrong, limit)
     else:
-        assert limit_problem(replace(theorem, bound=theorem.bound / 4), limit)
+        assert reduction_failure(replace(theorem, bound=theorem.bound / 4), limit)
 
 
 @pytest.mark.parametrize(
     ("name", "limit", "why"),
     [
-        ("local-sgd-nonconvex", Limit("bsp-nonconvex", {H: 1}), "is not"),
-        ("local-sgd-nonconvex", Limit("bsp-nonconvex", {H: 2}), "is not"),
-        ("bsp-nonconvex", Limit("local-sgd-nonconvex", {H: 1}, Kind.IMPLIED_BY, SHORT), "exceed"),
-        ("bsp-nonconvex", Limit("bsp-convex", {}), "GRADSQ_X is not GAP"),
-        ("bsp-nonconvex", Limit("local-sgd-nonconvex-iid", {}, target={H: 1}), "needs"),
-        ("dpsgd-nonconvex-atc", Limit("local-sgd-nonconvex", {lam: 0}, target={H: 2}), "needs"),
-        ("ef-sgd-nonconvex", Limit("bsp-nonconvex", {delta: 1}), "is not"),
-        ("dpsgd-nonconvex-atc", Limit("bsp-nonconvex", {gam: 2 / L}), "exclude"),
+        ("local-sgd-nonconvex", Reduction("bsp-nonconvex", {H: 1}), "is not"),
+        ("local-sgd-nonconvex", Reduction("bsp-nonconvex", {H: 2}), "is not"),
+        (
+            "bsp-nonconvex",
+            Reduction("local-sgd-nonconvex", {H: 1}, Relation.IMPLIED_BY, SHORT),
+            "exceed",
+        ),
+        ("bsp-nonconvex", Reduction("bsp-convex", {}), "GRADSQ_X is not GAP"),
+        ("bsp-nonconvex", Reduction("local-sgd-nonconvex-iid", {}, target_values={H: 1}), "needs"),
+        (
+            "dpsgd-nonconvex-atc",
+            Reduction("local-sgd-nonconvex", {lam: 0}, target_values={H: 2}),
+            "needs",
+        ),
+        ("ef-sgd-nonconvex", Reduction("bsp-nonconvex", {delta: 1}), "is not"),
+        ("dpsgd-nonconvex-atc", Reduction("bsp-nonconvex", {gam: 2 / L}), "exclude"),
     ],
 )
 def test_wrong_reduction_is_rejected(name, limit, why):
-    assert why in limit_problem(THEOREMS[name], limit)
+    assert why in reduction_failure(THEOREMS[name], limit)
 
 
 @pytest.mark.full
 def test_every_theorem_is_part_of_a_reduction():
-    text = format_limits()
+    text = format_reductions()
     assert "not proved" not in text
-    named = {limit.to for theorem in THEOREMS.values() for limit in theorem.limits}
-    assert all(theorem.limits or theorem.name in named for theorem in THEOREMS.values())
+    named = {limit.to for theorem in THEOREMS.values() for limit in theorem.reductions}
+    assert all(theorem.reductions or theorem.name in named for theorem in THEOREMS.values())
     assert text.count("\n") + 1 == len(LIMITS)

@@ -10,14 +10,14 @@ import pytest
 from tests.sampling import sweep
 from theory.mixing import (
     EXTREMES,
-    cycle,
     distance_from_identity,
     extremes,
     fastest_weight,
     lam,
-    matrix,
     measured_lam,
+    mixing_matrix,
     one_peer,
+    period_matrices,
     smallest_eigenvalue,
     torus_sides,
 )
@@ -34,7 +34,7 @@ def constructible(topology: str, n: int) -> bool:
     """Whether n workers can form the graph; if not, check that an error is raised."""
     group = int(topology.split(",")[0].partition(":")[2] or 1)
     if (topology.startswith("hypercube") and n & (n - 1)) or n % min(group, n):
-        for function in (matrix, lam):
+        for function in (mixing_matrix, lam):
             with pytest.raises(ValueError, match=r"needs 2\^m workers|cannot be split into nodes"):
                 function(topology, n)
         return False
@@ -46,7 +46,7 @@ def test_closed_forms(topology: str) -> None:
     for n in sweep(quick=(1, 2, 3, 4, 8, 9, 12), full=(*range(1, 33), 48, 49, 63, 64)):
         if not constructible(topology, n):
             continue
-        w = matrix(topology, n)
+        w = mixing_matrix(topology, n)
         assert lam(topology, n) == pytest.approx(measured_lam(w), abs=1e-12), n
         np.testing.assert_allclose(w.sum(axis=0), 1)
         np.testing.assert_allclose(w.sum(axis=1), 1)
@@ -64,7 +64,7 @@ def test_closed_forms(topology: str) -> None:
 def test_extreme_laplacian_eigenvalues_match_the_spectrum(graph: str) -> None:
     """lam depends on only one of the two extreme eigenvalues, so check both."""
     for n in filter(lambda n: constructible(graph, n), range(2, 34)):
-        linked = (matrix(graph, n) > 0) & ~np.eye(n, dtype=bool)
+        linked = (mixing_matrix(graph, n) > 0) & ~np.eye(n, dtype=bool)
         degrees = linked.sum(axis=1)
         found = np.linalg.eigvalsh(np.diag(degrees) - linked.astype(float))[[1, -1]]
         slow, top, degree = map(float, extremes(graph, n))
@@ -89,9 +89,9 @@ def test_one_peer_cycle_is_exact_only_for_powers_of_two() -> None:
         assert (lam(ONE_PEER, n) == 0) == (n == 2**m)
         assert lam(ONE_PEER, n) <= 1 / 3 + 1e-15  # the maximum, attained at n = 3
     for n in range(1, 65):
-        assert cycle(ONE_PEER, n) is not None
+        assert period_matrices(ONE_PEER, n) is not None
         product = reduce(np.matmul, one_peer(n))
-        np.testing.assert_array_equal(product, matrix(ONE_PEER, n))
+        np.testing.assert_array_equal(product, mixing_matrix(ONE_PEER, n))
         values = np.abs(np.linalg.eigvals(product))
         assert np.sort(values)[:-1].max(initial=0) == pytest.approx(lam(ONE_PEER, n), abs=1e-9)
 
@@ -99,7 +99,7 @@ def test_one_peer_cycle_is_exact_only_for_powers_of_two() -> None:
 def test_lazy_mixing_shifts_the_spectrum_to_nonnegative_values() -> None:
     for n in (3, 4, 8, 9, 32):
         for graph in ("ring", "star", "torus", "path"):
-            assert np.linalg.eigvalsh(matrix(f"{graph},gamma=0.5", n)).min() > -1e-15
+            assert np.linalg.eigvalsh(mixing_matrix(f"{graph},gamma=0.5", n)).min() > -1e-15
             second = float(extremes(graph, n).eigenvalues[0])
             assert lam(f"{graph},gamma=0.5", n) == pytest.approx((1 + second) / 2)
     assert lam("ring,gamma=0.5", 2) == 0.5
@@ -121,7 +121,7 @@ def test_degenerate_two_level_graphs_are_ring_or_complete() -> None:
 def test_closed_form_fails_for_another_size_or_a_perturbed_matrix(topology: str) -> None:
     """Negative control: one worker more, or one weight moved, is detected."""
     n, other = (24, 48) if ":" in topology else (16, 32 if "cube" in topology else 17)
-    w = matrix(topology, n)
+    w = mixing_matrix(topology, n)
     left, _, right = np.linalg.svd(w - 1 / n)
     for size in (1e-8, 1e-2):
         perturbed = w + size * np.outer(left[:, 0], right[0])
@@ -135,7 +135,7 @@ def test_a_torus_is_as_square_as_possible_and_a_ring_where_n_is_prime() -> None:
         (1, 1), (1, 2), (3, 3), (3, 4), (1, 13), (4, 4)
     ]  # fmt: skip
     assert lam("torus", 13) == pytest.approx(lam("ring", 13), abs=1e-14)
-    assert (matrix("torus", 12)[matrix("torus", 12) > 0] == 1 / 5).all()
+    assert (mixing_matrix("torus", 12)[mixing_matrix("torus", 12) > 0] == 1 / 5).all()
 
 
 def test_odd_exponential_graphs_mix_faster_than_even_ones() -> None:
@@ -163,16 +163,16 @@ def test_a_bipartite_ring_needs_absolute_values() -> None:
 
 
 def test_faulty_matrices_and_unsupported_topologies() -> None:
-    lopsided = matrix("lopsided", 8)
+    lopsided = mixing_matrix("lopsided", 8)
     np.testing.assert_allclose(lopsided.sum(axis=1), 1)
     assert not np.allclose(lopsided.sum(axis=0), 1)
-    assert measured_lam(matrix("alone", 8)) == pytest.approx(1)
+    assert measured_lam(mixing_matrix("alone", 8)) == pytest.approx(1)
     unknown = ("lopsided", "ring:3", "ring,weights=metropolis", f"{ONE_PEER},gamma=0.5")
     for text in (*unknown, "exponential,weights=fastest"):
         for n in (1, 2, 8):
             with pytest.raises(ValueError, match="no closed form"):
                 lam(text, n)
     with pytest.raises(ValueError, match="no closed form"):
-        matrix(f"{ONE_PEER},gamma=0.5", 8)
+        mixing_matrix(f"{ONE_PEER},gamma=0.5", 8)
     with pytest.raises(ValueError, match="unknown topology"):
-        matrix("star of rings", 8)
+        mixing_matrix("star of rings", 8)

@@ -14,7 +14,7 @@ from theory.empirical.suite import TRIALS
 from theory.empirical.trial import Trial
 from theory.exact.moments import has_exact_moments, moments
 from theory.exact.worst_cases import exact_ratios
-from theory.mixing import matrix
+from theory.mixing import mixing_matrix
 from theory.testbed import Quadratic
 
 LINEAR = [trial for trial in TRIALS if trial.control is None and has_exact_moments(trial)]
@@ -33,7 +33,7 @@ def test_bounds_hold_for_every_T(trial: Trial) -> None:
 
 @pytest.mark.parametrize(
     "trial",
-    [t for t in LINEAR if t.theorem.startswith("bsp") and THEOREMS[t.theorem].attained],
+    [t for t in LINEAR if t.theorem.startswith("bsp") and THEOREMS[t.theorem].is_tight],
     ids=label,
 )
 def test_shared_noise_violates_the_bounds(trial: Trial) -> None:
@@ -49,12 +49,12 @@ def test_exact_moments_match_simulation(topology: str, noise: str, H: int) -> No
     trial = replace(HET, topology=topology, noise=noise, H=H)
     exact, run, oracle = moments(trial), simulate(trial), trial.oracle()
     for t in (1, H, 29, 59):
-        xbar = run.v[:, t]
-        spread = ((run.y[:, t] - xbar[:, None]) ** 2).sum(axis=-1).mean(axis=-1)
+        xbar = run.virtual_iterates[:, t]
+        spread = ((run.query_points[:, t] - xbar[:, None]) ** 2).sum(axis=-1).mean(axis=-1)
         seen = {
-            "gradsq": (oracle.gradient(xbar) ** 2).sum(axis=-1),
+            "gradient2": (oracle.gradient(xbar) ** 2).sum(axis=-1),
             "gap": oracle.value(xbar),
-            "dist": (xbar**2).sum(axis=-1),
+            "distance2": (xbar**2).sum(axis=-1),
             "perturbation": spread,
         }
         for name, samples in seen.items():
@@ -67,18 +67,18 @@ def test_exact_moments_match_simulation(topology: str, noise: str, H: int) -> No
 def test_exact_moments_match_the_full_covariance_recursion() -> None:
     """The same moments from means (n,) and covariances (n, n), with nothing diagonalised."""
     trial = replace(HET, H=3)
-    oracle, w, exact = trial.oracle(), matrix("ring", 8), moments(trial)
+    oracle, w, exact = trial.oracle(), mixing_matrix("ring", 8), moments(trial)
     assert isinstance(oracle, Quadratic)
     mean_, covariance = np.repeat(oracle.x0[:, None], 8, axis=1), np.zeros((10, 8, 8))
     for t in range(trial.T):
-        shrink = 1 - trial.gam * oracle.a
+        shrink = 1 - trial.lr * oracle.a
         mixing = w if (t + 1) % trial.H == 0 else np.eye(8)
-        mean_ = (shrink[:, None] * mean_ - trial.gam * oracle.s.T) @ mixing.T
-        fresh = trial.gam**2 * oracle.sigma2 / oracle.d * np.eye(8)
+        mean_ = (shrink[:, None] * mean_ - trial.lr * oracle.s.T) @ mixing.T
+        fresh = trial.lr**2 * oracle.sigma2 / oracle.d * np.eye(8)
         covariance = mixing @ (shrink[:, None, None] ** 2 * covariance + fresh) @ mixing.T
     second = covariance + mean_[:, :, None] * mean_[:, None, :]
     centre = np.eye(8) - 1 / 8
-    assert exact.dist[-1] == pytest.approx(second.mean(axis=(1, 2)).sum())
+    assert exact.distance2[-1] == pytest.approx(second.mean(axis=(1, 2)).sum())
     consensus_error = np.trace(centre @ second @ centre, axis1=1, axis2=2).sum() / 8
     assert exact.perturbation[-1] == pytest.approx(consensus_error)
 
@@ -86,7 +86,7 @@ def test_exact_moments_match_the_full_covariance_recursion() -> None:
 def test_stationary_consensus_error_of_adapt_then_combine() -> None:
     """D_inf = (gam^2 sigma2 / n) sum over modes of l^2 / (1 - l^2 (1 - gam a)^2), all a equal."""
     trial = Trial("dpsgd-nonconvex-atc", "iso", 8, 2000, 0.1, topology="ring")
-    modes = np.sort(np.linalg.eigvalsh(matrix("ring", 8)))[:-1]
+    modes = np.sort(np.linalg.eigvalsh(mixing_matrix("ring", 8)))[:-1]
     expected = 0.1**2 / 8 * np.sum(modes**2 / (1 - modes**2 * 0.9**2))
     assert moments(trial).perturbation[-1] == pytest.approx(expected, rel=1e-12)
 
@@ -94,7 +94,7 @@ def test_stationary_consensus_error_of_adapt_then_combine() -> None:
 def test_stationary_consensus_error_of_combine_then_adapt() -> None:
     """D_inf = (gam^2 sigma2 / n) sum over modes of 1 / (1 - (l - gam a)^2), all a equal."""
     cta = Trial("dpsgd-nonconvex-cta", "iso", 8, 2000, 0.1, topology="ring", gossip="cta")
-    modes = np.sort(np.linalg.eigvalsh(matrix("ring", 8)))[:-1]
+    modes = np.sort(np.linalg.eigvalsh(mixing_matrix("ring", 8)))[:-1]
     expected = 0.1**2 / 8 * np.sum(1 / (1 - (modes - 0.1) ** 2))
     assert moments(cta).perturbation[-1] == pytest.approx(expected, rel=1e-12)
 
@@ -103,7 +103,11 @@ def test_combine_then_adapt_moments_match_simulation() -> None:
     trial = replace(HET, theorem="dpsgd-nonconvex-cta", gossip="cta", seeds=200)
     exact, run = moments(trial), simulate(trial)
     for t in (1, 30, 59):
-        consensus_error = ((run.y[:, t] - run.v[:, t, None]) ** 2).sum(axis=-1).mean(axis=-1)
+        consensus_error = (
+            ((run.query_points[:, t] - run.virtual_iterates[:, t, None]) ** 2)
+            .sum(axis=-1)
+            .mean(axis=-1)
+        )
         estimate = mean(consensus_error, coverage=0.9999)
         assert estimate.low * (1 - 1e-12) <= exact.perturbation[t] <= estimate.high * (1 + 1e-12)
 
@@ -115,9 +119,9 @@ def test_least_squares_moments_match_simulation(n: int) -> None:
     exact, run, oracle = moments(trial), simulate(trial), trial.oracle()
     for t in (0, 1, 20, 40):
         seen = {
-            "dist": ((run.v[:, t] - oracle.optimum) ** 2).sum(axis=-1),
-            "gap": oracle.value(run.v[:, t]) - oracle.f_star,
-            "gradsq": (oracle.gradient(run.v[:, t]) ** 2).sum(axis=-1),
+            "distance2": ((run.virtual_iterates[:, t] - oracle.optimum) ** 2).sum(axis=-1),
+            "gap": oracle.value(run.virtual_iterates[:, t]) - oracle.f_star,
+            "gradient2": (oracle.gradient(run.virtual_iterates[:, t]) ** 2).sum(axis=-1),
         }
         for name, samples in seen.items():
             estimate = mean(samples, coverage=0.9999)
@@ -128,11 +132,11 @@ def test_least_squares_moments_match_simulation(n: int) -> None:
 def test_perturbation_lemmas_hold_and_are_not_vacuous() -> None:
     """Heterogeneity lies along the slowest mode; the lemmas are tighter for small step sizes."""
     for gam, least in ((0.002, 0.8), (0.05, 0.3)):
-        trial = replace(HET, T=4000, gam=gam, options={"sigma2": 0.0})
+        trial = replace(HET, T=4000, lr=gam, options={"sigma2": 0.0})
         bound = THEOREMS[trial.theorem].perturbation_at(**trial.values())
         assert least < moments(trial).perturbation.max() / bound <= 1 + 1e-9
     for gam, least in ((0.002, 0.8), (0.05, 0.25)):
-        cta = replace(HET, theorem="dpsgd-nonconvex-cta", gossip="cta", T=4000, gam=gam)
+        cta = replace(HET, theorem="dpsgd-nonconvex-cta", gossip="cta", T=4000, lr=gam)
         cta = replace(cta, options={"sigma2": 0.0})
         bound = THEOREMS[cta.theorem].perturbation_at(**cta.values())
         assert least < moments(cta).perturbation.max() / bound <= 1 + 1e-9

@@ -16,7 +16,7 @@ from theory.exact.moments import has_exact_moments, moments
 from theory.exact.worst_cases import exact_ratios
 
 NAME = "momentum-nonconvex"
-HALF = Trial(NAME, "iso", n=8, T=100, gam=0.05, mom=0.5)
+HALF = Trial(NAME, "iso", n=8, T=100, lr=0.05, momentum=0.5)
 
 
 def step_size(mom: float, fraction: float) -> float:
@@ -30,10 +30,10 @@ def step_size(mom: float, fraction: float) -> float:
 def test_exact_moments_match_simulation(problem: str) -> None:
     trial = replace(HALF, problem=problem, seeds=400, n=4)
     exact, run = moments(trial), simulate(trial)
-    many = measure(run, np.full(trial.T, trial.gam), trial.oracle())
-    x = run.y[:, :, 0]
-    np.testing.assert_allclose((x**2).sum(axis=-1).mean(axis=0), exact.dist[:-1], rtol=0.3)
-    assert many.mean_gradient2.mean() == pytest.approx(exact.gradsq[:-1].mean(), rel=0.03)
+    many = measure(run, np.full(trial.T, trial.lr), trial.oracle())
+    x = run.query_points[:, :, 0]
+    np.testing.assert_allclose((x**2).sum(axis=-1).mean(axis=0), exact.distance2[:-1], rtol=0.3)
+    assert many.mean_gradient2.mean() == pytest.approx(exact.gradient2[:-1].mean(), rel=0.03)
     assert many.perturbation.mean() == pytest.approx(exact.perturbation[:-1].mean(), rel=0.03)
 
 
@@ -44,18 +44,18 @@ def test_exact_moments_match_simulation(problem: str) -> None:
 def test_bound_and_lemma_hold_exactly(mom: float, fraction: float, sigma2: float) -> None:
     """For every T; the slack comes from using only |g|^2 in the descent inequality."""
     options = {"sigma2": sigma2}
-    trial = replace(HALF, T=800, gam=step_size(mom, fraction), mom=mom, options=options)
+    trial = replace(HALF, T=800, lr=step_size(mom, fraction), momentum=mom, options=options)
     ratios, found = exact_ratios(trial), moments(trial)
     assert 0.25 < ratios.max() < 0.6
-    eta = trial.gam / (1 - mom)
-    drift, noise = found.gradsq[:-1].mean() / (1 - mom) ** 2, sigma2 / (trial.n * (1 - mom**2))
+    eta = trial.lr / (1 - mom)
+    drift, noise = found.gradient2[:-1].mean() / (1 - mom) ** 2, sigma2 / (trial.n * (1 - mom**2))
     assert found.perturbation[:-1].mean() <= 2 * (eta * mom) ** 2 * (drift + noise) + 1e-15
 
 
 def test_momentum_violates_the_bound_of_plain_sgd() -> None:
     """Negative control, noise alone: the step is gam / (1 - mom), ten times what is claimed."""
-    run = replace(HALF, T=20000, gam=0.001, mom=0.9, options={"radius": 0.0})
-    exact = moments(run).gradsq[:-1].mean()
+    run = replace(HALF, T=20000, lr=0.001, momentum=0.9, options={"radius": 0.0})
+    exact = moments(run).gradient2[:-1].mean()
     claims = run.values()
     assert 9 < exact / THEOREMS["bsp-nonconvex"].at(**claims) < 10
     assert 0.3 < exact / THEOREMS[NAME].at(**claims) < 0.6

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from theory.catalogue import THEOREMS
-from theory.proof.check import check, derives_bound, run, statement_mutants
+from theory.proof.check import check, derives_bound, run_derivation, statement_mutants
 from theory.proof.derivation import Mutation
 from theory.proof.forms import Vector
 
@@ -19,19 +19,19 @@ def test_all_mutants_are_detected(name):
     """Short proofs; `make verify-theory` tries the mutants of all theorems."""
     theorem = THEOREMS[name]
     report = check(theorem)
-    assert report.ok, report.problems
-    assert report.detected == report.mutants > 10
-    assert all(reason for _, reason in report.excluded)
+    assert report.ok, report.failures
+    assert report.num_detected == report.num_mutants > 10
+    assert all(reason for _, reason in report.equivalent_mutants)
 
 
 def test_proof_coefficients_are_mutation_sites():
     theorem = THEOREMS["bsp-nonconvex"]
-    proof, _ = run(theorem, theorem.cases[0])
-    axioms = {site.split("#")[0] for site in proof.sites}
+    proof, _ = run_derivation(theorem, theorem.cases[0])
+    axioms = {site.split("#")[0] for site in proof.mutation_sites}
     assert {"descent", "martingale_orthogonal", "independent", "bounded_variance"} <= axioms
-    assert "telescope#1.|g|^2" in proof.sites
-    assert "telescope#1.start" in proof.sites
-    assert "substitute |xi|^2#1" in proof.sites
+    assert "telescope#1.|g|^2" in proof.mutation_sites
+    assert "telescope#1.start" in proof.mutation_sites
+    assert "substitute |xi|^2#1" in proof.mutation_sites
 
 
 def test_equivalent_mutation_is_not_detected():
@@ -52,12 +52,12 @@ def test_equivalent_mutants_must_be_declared_and_must_survive():
 
     unused = {f"square#1.square {kind}": "not used" for kind in ("dropped", "negated")}
     undeclared = check(replace(theorem, derive=with_unused_axiom))
-    assert {f"mutant not detected: {name}" for name in unused} == set(undeclared.problems)
+    assert {f"mutant not detected: {name}" for name in unused} == set(undeclared.failures)
     declared = check(replace(theorem, derive=with_unused_axiom, equivalent_mutants=unused))
     assert declared.ok
-    assert declared.detected == declared.mutants
+    assert declared.num_detected == declared.num_mutants
     stale = check(replace(theorem, equivalent_mutants={"unroll#1.start doubled": "no reason"}))
-    assert any("listed as equivalent but detected" in problem for problem in stale.problems)
+    assert any("listed as equivalent but detected" in problem for problem in stale.failures)
 
 
 def test_statement_mutants_cover_roots_and_sums():

@@ -8,22 +8,22 @@ import pytest
 
 from theory.cost import ALLGATHER
 from theory.tradeoffs import hidden_density
-from theory.wire import PAYLOAD
+from theory.wire import PAYLOAD_BYTES
 
 SIZES = {"b": 1000, "w": 4}
 
 
 def seconds(k: int, n: int, al: float, be: float, gather: str) -> float:
     """Return the time of an all-gather of k entries from each of n ranks."""
-    payload = int(PAYLOAD["topk"](*SIZES.values(), Fraction(k, SIZES["b"])))
-    return ALLGATHER[gather].at(n=n, b=payload, al=al, be=be).time
+    payload = int(PAYLOAD_BYTES["topk"](*SIZES.values(), Fraction(k, SIZES["b"])))
+    return ALLGATHER[gather].at(n=n, b=payload, latency=al, byte_time=be).time
 
 
 @pytest.mark.sampled
 @pytest.mark.parametrize("gather", ["bruck", "ring"])
 @pytest.mark.parametrize(("n", "k"), [(2, 1), (5, 70), (32, 999), (8, 1000)])
 def test_density_is_the_largest_that_fits_the_time_budget(n: int, k: int, gather: str) -> None:
-    network = {"al": 1e-5, "be": 1e-9}
+    network = {"latency": 1e-5, "byte_time": 1e-9}
     time = seconds(k, n, **network, gather=gather)
     assert hidden_density(time, n=n, **SIZES, **network, gather=gather) == Fraction(k, 1000)
     below = hidden_density(time * (1 - 1e-9), n=n, **SIZES, **network, gather=gather)
@@ -31,6 +31,6 @@ def test_density_is_the_largest_that_fits_the_time_budget(n: int, k: int, gather
 
 
 def test_density_for_one_rank_and_latency_bound_networks() -> None:
-    assert hidden_density(0.0, n=1, **SIZES, al=1.0, be=1.0) == 1
-    assert hidden_density(0.5, n=2, **SIZES, al=1.0, be=0.0) == 0
-    assert hidden_density(1.0, n=2, **SIZES, al=1.0, be=0.0) == 1
+    assert hidden_density(0.0, n=1, **SIZES, latency=1.0, byte_time=1.0) == 1
+    assert hidden_density(0.5, n=2, **SIZES, latency=1.0, byte_time=0.0) == 0
+    assert hidden_density(1.0, n=2, **SIZES, latency=1.0, byte_time=0.0) == 1

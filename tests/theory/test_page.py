@@ -11,7 +11,7 @@ from rich.console import Console
 
 from theory.axioms import AXIOMS
 from theory.catalogue import THEOREMS
-from theory.proof.forms import Claim, Form, Scalar
+from theory.proof.forms import Form, Inequality, Scalar
 from theory.report import abbreviated, legend, show
 from theory.symbols import MEANING, symbol
 
@@ -66,7 +66,7 @@ def test_long_repeated_subexpressions_are_abbreviated() -> None:
 
 def test_claims_print_without_negative_coefficients() -> None:
     X, Y = Scalar("X"), Scalar("f(y) - f*")
-    claim = Claim(Form({X: (-4 * gam - 2) / L, Y: gam}))
+    claim = Inequality(Form({X: (-4 * gam - 2) / L, Y: gam}))
     assert str(claim) == "2*(2*gam + 1)/L X <= gam (f(y) - f*)"
     assert not re.search(r"\(-", str(claim))
 

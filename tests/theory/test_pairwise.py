@@ -15,7 +15,7 @@ from theory.empirical.trial import Trial
 from theory.mixing import NU_FORMULAS, edges, measured_nu, nu
 
 NAME = "adpsgd-sync"
-RING = Trial(NAME, "nc", n=8, T=200, gam=0.1, topology="ring", gossip="pairs")
+RING = Trial(NAME, "nc", n=8, T=200, lr=0.1, topology="ring", gossip="pairs")
 HETEROGENEOUS = replace(RING, options={"d": 2, "zeta2": 25.0, "sigma2": 0.5})
 
 
@@ -68,17 +68,24 @@ def test_ring_violates_the_bound_of_the_complete_graph() -> None:
 
 def test_each_step_updates_one_worker_and_averages_one_pair() -> None:
     run = simulate(replace(RING, seeds=1))
-    assert np.all((np.abs(run.g[0]).sum(axis=-1) > 0).sum(axis=-1) == 1)
-    moved = np.abs(np.diff(run.y[0], axis=0)).sum(axis=-1) > 0
+    assert np.all((np.abs(run.gradients[0]).sum(axis=-1) > 0).sum(axis=-1) == 1)
+    moved = np.abs(np.diff(run.query_points[0], axis=0)).sum(axis=-1) > 0
     assert moved.sum(axis=-1).max() <= 3
-    np.testing.assert_allclose(run.v[0, :-1], run.y[0].mean(axis=1), atol=1e-14)
+    np.testing.assert_allclose(
+        run.virtual_iterates[0, :-1], run.query_points[0].mean(axis=1), atol=1e-14
+    )
 
 
 def test_wrongly_scaled_update_is_detected() -> None:
     """Dividing the step by n, as if the server's model moved, breaks the identity alone."""
     run = simulate(HETEROGENEOUS)
-    v = HETEROGENEOUS.oracle().x0 + (run.v - HETEROGENEOUS.oracle().x0) / HETEROGENEOUS.n
-    stages = evaluate(NAME, replace(run, v=v), HETEROGENEOUS.oracle(), HETEROGENEOUS.values())
+    v = (
+        HETEROGENEOUS.oracle().x0
+        + (run.virtual_iterates - HETEROGENEOUS.oracle().x0) / HETEROGENEOUS.n
+    )
+    stages = evaluate(
+        NAME, replace(run, virtual_iterates=v), HETEROGENEOUS.oracle(), HETEROGENEOUS.values()
+    )
     assert {stage.name for stage in stages if not stage.ok} >= {"identity"}
 
 
@@ -87,4 +94,4 @@ def test_two_workers_stay_in_consensus() -> None:
     pair = replace(RING, n=2, topology="complete")
     run = simulate(pair)
     assert pair.values()["nu"] == 0
-    np.testing.assert_allclose(run.y[:, :, 0], run.y[:, :, 1], atol=1e-14)
+    np.testing.assert_allclose(run.query_points[:, :, 0], run.query_points[:, :, 1], atol=1e-14)

@@ -7,12 +7,19 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from theory.dynamics.graph_constants import contraction, perron, push_sum_constants, push_sum_matrix
+from theory.dynamics.graph_constants import (
+    perron_vector,
+    push_sum_constants,
+    push_sum_matrix,
+    push_sum_rate,
+)
 from theory.dynamics.simulate import simulate
 from theory.empirical.trial import Trial
 
 GRAPHS = ["one_way", "leaves", "ring", "exponential", "complete"]
-ONE_WAY = Trial("push-sum", "iso", 8, 60, topology="one_way", start="apart", gossip="share")
+ONE_WAY = Trial(
+    "push-sum", "iso", 8, 60, topology="one_way", initialization="apart", gossip="share"
+)
 
 
 @pytest.mark.parametrize("topology", GRAPHS)
@@ -20,14 +27,14 @@ ONE_WAY = Trial("push-sum", "iso", 8, 60, topology="one_way", start="apart", gos
 def test_mixing_is_column_stochastic_and_contracts(topology: str, n: int) -> None:
     p = push_sum_matrix(topology, n)
     np.testing.assert_allclose(p.sum(axis=0), 1)
-    phi = perron(p)
+    phi = perron_vector(p)
     np.testing.assert_allclose(p @ phi, phi, atol=1e-14)
     assert phi.min() > 0
     slow = np.sort(np.abs(np.linalg.eigvals(p)))[::-1][1:].max(initial=0.0)
-    assert slow - 1e-12 <= contraction(p) < 1
+    assert slow - 1e-12 <= push_sum_rate(p) < 1
     flows = p * phi
     if np.allclose(flows, flows.T):
-        assert contraction(p) == pytest.approx(slow, abs=1e-7), "the chain is reversible"
+        assert push_sum_rate(p) == pytest.approx(slow, abs=1e-7), "the chain is reversible"
 
 
 def test_directed_mixing_is_not_doubly_stochastic() -> None:
@@ -41,18 +48,20 @@ def test_directed_mixing_is_not_doubly_stochastic() -> None:
 
 def test_only_debiased_models_converge_to_the_mean() -> None:
     run = simulate(ONE_WAY)
-    mean = run.y[:, 0].mean(axis=1)
-    np.testing.assert_allclose(run.v, np.broadcast_to(mean[:, None], run.v.shape), atol=1e-13)
-    error = np.linalg.norm(run.y - mean[:, None, None], axis=(2, 3))
+    mean = run.query_points[:, 0].mean(axis=1)
+    np.testing.assert_allclose(
+        run.virtual_iterates, np.broadcast_to(mean[:, None], run.virtual_iterates.shape), atol=1e-13
+    )
+    error = np.linalg.norm(run.query_points - mean[:, None, None], axis=(2, 3))
     assert (error[:, -1] < 1e-4 * error[:, 0]).all()
     p = push_sum_matrix("one_way", 8)
     rate = np.sort(np.abs(np.linalg.eigvals(p)))[-2]
     late = (error[:, -1] / error[:, 29]) ** (1 / 30)
     np.testing.assert_allclose(late, rate, rtol=0.05)
-    biased = simulate(replace(ONE_WAY, gossip="atc")).y[:, -1]
-    np.testing.assert_allclose(biased, 8 * perron(p)[:, None] * mean[:, None], atol=0.01)
+    biased = simulate(replace(ONE_WAY, gossip="atc")).query_points[:, -1]
+    np.testing.assert_allclose(biased, 8 * perron_vector(p)[:, None] * mean[:, None], atol=0.01)
 
 
 def test_row_stochastic_mixing_does_not_preserve_the_mean() -> None:
     run = simulate(replace(ONE_WAY, topology="rows"))
-    assert np.abs(run.v[:, -1] - run.v[:, 0]).max() > 0.1
+    assert np.abs(run.virtual_iterates[:, -1] - run.virtual_iterates[:, 0]).max() > 0.1

@@ -15,14 +15,14 @@ from theory.axioms import AXIOMS
 from theory.catalogue import THEOREMS
 from theory.empirical.suite import TRIALS
 from theory.proof import bounds, lemmas
-from theory.proof.check import check, run
+from theory.proof.check import check, run_derivation
 from theory.proof.derivation import ProofError
 from theory.proof.facts import at_most
-from theory.proof.forms import ONE, Atom, Claim, Form, Norm, Scalar, Vector
+from theory.proof.forms import ONE, Atom, Form, Inequality, Norm, Scalar, Vector
 from theory.proof.lemmas import F_NEXT, NOISE, F, sq
-from theory.proof.obligations import CONDITIONS
-from theory.proof.rules import round_average, telescope, transfer, unroll
-from theory.proof.witness import Witness, runs
+from theory.proof.obligations import SIDE_CONDITIONS
+from theory.proof.rules import round_average, telescope, transfer_bound, unroll
+from theory.proof.witness import Evaluator, generic_runs
 from theory.statement import Assumption, Measure, Status
 from theory.symbols import symbol
 
@@ -35,9 +35,11 @@ TINY = sp.Rational(1, 10**20)
 def problems(name, derive=None, **changes):
     """Check a theorem whose bound and assumptions are copied from its derivation."""
     theorem = THEOREMS[name]
-    theorem = replace(theorem, derive=derive or theorem.derive, tuned=None, limits=(), **changes)
+    theorem = replace(
+        theorem, derive=derive or theorem.derive, tuned=None, reductions=(), **changes
+    )
     try:
-        proof, bound = run(theorem, theorem.cases[0])
+        proof, bound = run_derivation(theorem, theorem.cases[0])
     except ProofError:
         pass
     else:
@@ -47,7 +49,7 @@ def problems(name, derive=None, **changes):
             assumes=frozenset(proof.assumptions_used),
             perturbation=proof.perturbation,
         )
-    return " ".join(check(theorem, mutants=False).problems)
+    return " ".join(check(theorem, mutants=False).failures)
 
 
 def descend(proof, step=-gam * (g + xi), start=Delta):
@@ -76,12 +78,14 @@ CLAIMS = {
     "recorded": (lambda p: p.record(FORGED, "clearly", Status.PROVED), "not derived"),
     "one step": (lambda p: p.mutate_claim("step", FORGED), "not derived"),
     "edited": (lambda p: replace(p.axiom("square", g), form=FORGED.form), "not derived"),
-    "reversed": (lambda p: Claim(-1 * p.axiom("square", g).form), "not derived"),
+    "reversed": (lambda p: Inequality(-1 * p.axiom("square", g).form), "not derived"),
     "averaged": (lambda p: round_average(p, sq(g), FAST)[0], "not derived"),
     "restated": (lambda p: p.restate(p.axiom("square", g), FORGED.form), "differs"),
     "known": (lambda p: p.known_value(sq(g), Delta / T), "side condition"),
     "transferred": (
-        lambda p: transfer(p, sq(xi), p.isolate(lemmas.mean_noise(p, p.define(X, xi)), X), sq(g)),
+        lambda p: transfer_bound(
+            p, sq(xi), p.isolate(lemmas.mean_noise(p, p.define(X, xi)), X), sq(g)
+        ),
         "side condition",
     ),
     "Young, negative": (lambda p: p.axiom("young", g, 0 * g, -1), "s > 0"),
@@ -101,7 +105,7 @@ CLAIMS = {
         lambda p: p.substitute(p.define(X, 0 * g), p.define(X, g), X),
         "side condition",
     ),
-    "root of a gap": (lambda p: p.root(p.axiom("smooth_gap_on_average", F, g)), "not a square"),
+    "root of a gap": (lambda p: p.sqrt(p.axiom("smooth_gap_on_average", F, g)), "not a square"),
     "no such axiom": (lambda p: p.axiom("obvious"), "no axiom"),
 }
 
@@ -224,7 +228,7 @@ def test_a_server_with_one_objective_must_assume_it(name):
     theorem = replace(
         THEOREMS[name], assumes=THEOREMS[name].assumes - {Assumption.IDENTICAL_OBJECTIVES}
     )
-    assert "IDENTICAL_OBJECTIVES" in " ".join(check(theorem, mutants=False).problems)
+    assert "IDENTICAL_OBJECTIVES" in " ".join(check(theorem, mutants=False).failures)
 
 
 def test_statement_must_match_the_proof():
@@ -248,14 +252,14 @@ def test_stability_needs_its_condition(name, axiom):
 def test_false_tuned_value_is_rejected():
     step, value = BSP.tuned.step, BSP.tuned.value / 10
     tuned = replace(BSP.tuned, value=value, compute=lambda theorem: (step, value))
-    (problem,) = check(replace(BSP, tuned=tuned), mutants=False).problems
+    (problem,) = check(replace(BSP, tuned=tuned), mutants=False).failures
     assert "exceeds the value" in problem
 
 
 def test_new_axiom_needs_a_side_condition(monkeypatch):
     monkeypatch.setitem(AXIOMS, "wish", replace(AXIOMS["square"], terms=lambda: {"": FORGED.form}))
     assert "has an entry" in problems(BSP.name, lambda p: p.isolate(p.axiom("wish"), sq(g)))
-    assert AXIOMS.keys() - CONDITIONS.keys() == {"wish"}
+    assert AXIOMS.keys() - SIDE_CONDITIONS.keys() == {"wish"}
 
 
 def test_only_the_kernel_touches_its_private_state():
@@ -271,19 +275,19 @@ def test_only_the_kernel_touches_its_private_state():
 
 def test_trials_run_the_recursion_of_their_proof():
     for trial in (one for one in TRIALS if one.control is None):
-        proved = runs(THEOREMS[trial.theorem].setting, False)[0].trial
-        for field in ("gossip", "optimizer", "start", "masks"):
+        proved = generic_runs(THEOREMS[trial.theorem].setting, False)[0].trial
+        for field in ("gossip", "optimizer", "initialization", "masks"):
             assert getattr(trial, field) == getattr(proved, field), (trial, field)
         for field in (
             "H",
-            "mom",
+            "momentum",
             "warmup",
             "delay",
             "step_offset",
             "sqrt_schedule",
             "topology",
             "compressor",
-            "reference_step",
+            "shift_step_size",
             "ssp_staleness",
             "moving_rate",
         ):
@@ -306,13 +310,15 @@ def wrong(argument):
 @pytest.mark.parametrize("name", THEOREMS)
 def test_side_conditions_fail_for_a_wrong_last_argument(name):
     theorem = THEOREMS[name]
-    facts = run(theorem, theorem.cases[0])[0]._facts
-    recorded = runs(theorem.setting, Assumption.IDENTICAL_OBJECTIVES in theorem.assumes)[0]
-    setting = replace(theorem.setting, names={**BSP.setting.names, **theorem.setting.names})
-    witness = Witness(setting, facts, recorded)
+    facts = run_derivation(theorem, theorem.cases[0])[0]._facts
+    recorded = generic_runs(theorem.setting, Assumption.IDENTICAL_OBJECTIVES in theorem.assumes)[0]
+    setting = replace(
+        theorem.setting, notation={**BSP.setting.notation, **theorem.setting.notation}
+    )
+    witness = Evaluator(setting, facts, recorded)
     for line, kind, (*others, last) in facts.obligations:
         witness.line = line
-        if CONDITIONS[kind].text and kind != "whole_rounds":  # that is about the theorem
-            assert CONDITIONS[kind].holds(witness, *others, last)
+        if SIDE_CONDITIONS[kind].text and kind != "whole_rounds":  # that is about the theorem
+            assert SIDE_CONDITIONS[kind].holds(witness, *others, last)
             with suppress(ProofError):  # an argument that cannot be tested is rejected too
-                assert not CONDITIONS[kind].holds(witness, *others, wrong(last)), (line, kind)
+                assert not SIDE_CONDITIONS[kind].holds(witness, *others, wrong(last)), (line, kind)

@@ -47,9 +47,9 @@ def all_views(n: int, clocks: int, s: int) -> list[Views]:
 
 def brute(views: Views) -> int:
     """Compute `max_mismatches` by checking every update in every view."""
-    steps, n = views.seen.shape
+    steps, n = views.visible.shape
     clock, worker = np.divmod(np.arange(steps), n)
-    inside = clock < views.seen[:, worker]
+    inside = clock < views.visible[:, worker]
     before = np.arange(steps)[:, None] > np.arange(steps)
     return int((inside != before).sum(axis=0).max())
 
@@ -60,16 +60,16 @@ def test_views_satisfy_the_ssp_guarantee(n: int, s: int) -> None:
     clocks = 40
     clock, worker = np.divmod(np.arange(n * clocks), n)
     for views in all_views(n, clocks, s):
-        assert np.all(views.seen >= clock[:, None] - s)
-        assert np.all(views.seen <= np.minimum(clock[:, None] + s + 1, clocks))
-        assert np.all(views.seen[np.arange(n * clocks), worker] == clock)
-        assert max_mismatches(views.seen) == brute(views) <= allowed(s, n)
+        assert np.all(views.visible >= clock[:, None] - s)
+        assert np.all(views.visible <= np.minimum(clock[:, None] + s + 1, clocks))
+        assert np.all(views.visible[np.arange(n * clocks), worker] == clock)
+        assert max_mismatches(views.visible) == brute(views) <= allowed(s, n)
 
 
 def test_unbounded_staleness_exceeds_the_misplacement_bound() -> None:
     """Negative control."""
     for views in (server_views(4, 100, np.inf, "slow", 0), stalest_views(4, 100, 900)):
-        assert max_mismatches(views.seen) == brute(views) > 10 * allowed(1, 4)
+        assert max_mismatches(views.visible) == brute(views) > 10 * allowed(1, 4)
 
 
 @pytest.mark.parametrize("speeds", [*SPEED_MODELS, "oldest"])
@@ -79,14 +79,14 @@ def test_updates_are_computed_before_they_are_visible(speeds: str) -> None:
         when[views.order] = np.arange(SSP.T)
         assert sorted(views.order) == list(range(SSP.T))
         for t in range(0, SSP.T, 17):
-            last = [(k - 1) * SSP.n + q for q, k in enumerate(views.seen[t]) if k]
+            last = [(k - 1) * SSP.n + q for q, k in enumerate(views.visible[t]) if k]
             assert all(when[u] < when[t] for u in last)
 
 
 def test_one_worker_is_sgd_with_decreasing_step_sizes() -> None:
     trial = replace(SSP, n=1)
     run = simulate(trial)
-    np.testing.assert_allclose(run.y[:, :, 0], run.v[:, :-1], atol=1e-12)
+    np.testing.assert_allclose(run.query_points[:, :, 0], run.virtual_iterates[:, :-1], atol=1e-12)
     steps = STEP_INEQUALITIES[NAME].step_sizes(trial.values())
     np.testing.assert_allclose(steps, 0.2 / np.sqrt(np.arange(400) + 1), rtol=1e-12)
 

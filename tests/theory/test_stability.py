@@ -9,7 +9,7 @@ import pytest
 import sympy as sp
 
 from theory.catalogue import THEOREMS
-from theory.catalogue.stability import stable
+from theory.catalogue.stability import root_stability
 from theory.dynamics.delayed import STABILITY_LIMIT
 from theory.dynamics.simulate import simulate
 from theory.empirical.stages import evaluate
@@ -48,7 +48,7 @@ def test_threshold_is_derived() -> None:
 def test_other_stability_conditions_are_rejected(conditions: tuple[sp.Rel, ...]) -> None:
     """The condition is necessary and sufficient; at equality a root lies on the unit circle."""
     with pytest.raises(ProofError, match="is not"):
-        stable(Proof(Domain(conditions)))
+        root_stability(Proof(Domain(conditions)))
     assert not check(replace(THEOREMS[NAME], conditions=conditions), mutants=False).ok
 
 
@@ -78,9 +78,9 @@ def test_roots_and_matrix_powers_confirm_the_threshold(delay: int) -> None:
 @pytest.mark.parametrize("delay", [0, 1, 3, 10])
 def test_runs_converge_below_the_threshold_and_diverge_above(delay: int) -> None:
     for fraction, converges in ((0.98, True), (1.02, False)):
-        trial = Trial(NAME, "iso", n=2, T=3000, gam=fraction * threshold(delay), delay=delay)
+        trial = Trial(NAME, "iso", n=2, T=3000, lr=fraction * threshold(delay), delay=delay)
         run = simulate(replace(trial, options={"sigma2": 0.0}, seeds=1))
-        size = np.linalg.norm(run.v[0], axis=-1)
+        size = np.linalg.norm(run.virtual_iterates[0], axis=-1)
         assert bool(size[-100:].max() < 0.1 * size[0]) is converges
         assert bool(size[-100:].max() > 10 * size[0]) is not converges
 
@@ -92,11 +92,11 @@ def test_larger_step_sizes_remain_unstable(delay: int, fraction: float) -> None:
 
 
 def test_understated_delay_is_detected() -> None:
-    trial = Trial(NAME, "iso", n=2, T=400, gam=0.5, options={"sigma2": 0.0}, seeds=2, delay=1)
+    trial = Trial(NAME, "iso", n=2, T=400, lr=0.5, options={"sigma2": 0.0}, seeds=2, delay=1)
     claim, oracle = trial.values(), trial.oracle()
     assert all(stage.ok for stage in evaluate(NAME, simulate(trial), oracle, claim))
     found = evaluate(NAME, simulate(replace(trial, delay=20)), oracle, claim)
     broken = {stage.name for stage in found if not stage.ok}
     assert broken == {"perturbation", "bound"}
-    size = np.linalg.norm(simulate(replace(trial, delay=20)).v[0, -1])
+    size = np.linalg.norm(simulate(replace(trial, delay=20)).virtual_iterates[0, -1])
     assert size > 1e8

@@ -9,8 +9,8 @@ import numpy as np
 import pytest
 
 from theory.catalogue import THEOREMS
-from theory.dynamics.simulate import compress, distinct_starts, draw, simulate
-from theory.empirical.measured import Stage
+from theory.dynamics.simulate import compress, distinct_starts, gradient_draws, simulate
+from theory.empirical.measured import CheckResult
 from theory.empirical.stages import Trajectory, evaluate
 from theory.empirical.suite import STEP_INEQUALITIES
 from theory.empirical.trial import Trial
@@ -18,12 +18,12 @@ from theory.empirical.trial import Trial
 LOCAL = Trial("local-sgd-nonconvex", "nc", 8, 120, 0.05, {"zeta2": 0.5}, H=4)
 
 
-def stages(trial: Trial, run: Trajectory, **values: float) -> Mapping[str, Stage]:
+def stages(trial: Trial, run: Trajectory, **values: float) -> Mapping[str, CheckResult]:
     claim = trial.values() | values
     return {s.name: s for s in evaluate(trial.theorem, run, trial.oracle(), claim)}
 
 
-def broken(found: Mapping[str, Stage]) -> set[str]:
+def broken(found: Mapping[str, CheckResult]) -> set[str]:
     return {name for name, stage in found.items() if not stage.ok}
 
 
@@ -44,9 +44,9 @@ def test_all_stages_hold_on_a_correct_run() -> None:
 
 def test_wrong_virtual_sequence_fails_only_the_identity_stage() -> None:
     run = simulate(LOCAL)
-    v = run.v.copy()
+    v = run.virtual_iterates.copy()
     v[3, 50] += 1e-9
-    assert broken(stages(LOCAL, replace(run, v=v))) == {"identity"}
+    assert broken(stages(LOCAL, replace(run, virtual_iterates=v))) == {"identity"}
 
 
 def test_understated_variance_fails_the_noise_stage() -> None:
@@ -80,19 +80,22 @@ def test_a_violated_condition_stops_the_check() -> None:
 @pytest.mark.parametrize("bad", [np.nan, np.inf])
 def test_a_diverged_run_does_not_pass(bad: float) -> None:
     run = simulate(LOCAL)
-    run.g[0, 60:] = bad
-    run.v[0, 61:] = bad
-    run.y[0, 61:] = bad
+    run.gradients[0, 60:] = bad
+    run.virtual_iterates[0, 61:] = bad
+    run.query_points[0, 61:] = bad
     with np.errstate(invalid="ignore"):
         found = stages(LOCAL, run)
     assert {"identity", "noise", "descent", "bound"} <= broken(found)
 
 
 def test_single_precision_needs_its_own_tolerance() -> None:
-    trial = Trial("gossip-consensus", "iso", 8, 60, topology="ring", start="apart")
+    trial = Trial("gossip-consensus", "iso", 8, 60, topology="ring", initialization="apart")
     run = simulate(trial)
     rounded = Trajectory(
-        *(array.astype(np.float32).astype(float) for array in (run.y, run.g, run.v))
+        *(
+            array.astype(np.float32).astype(float)
+            for array in (run.query_points, run.gradients, run.virtual_iterates)
+        )
     )
     strict = evaluate(trial.theorem, rounded, trial.oracle(), trial.values())
     assert not all(stage.ok for stage in strict)
@@ -101,7 +104,7 @@ def test_single_precision_needs_its_own_tolerance() -> None:
 
 
 def test_complete_graph_reaches_consensus_in_one_step() -> None:
-    trial = Trial("gossip-consensus", "iso", n=8, T=10, start="apart")
+    trial = Trial("gossip-consensus", "iso", n=8, T=10, initialization="apart")
     assert not broken(stages(trial, simulate(trial)))
     assert broken(stages(trial, simulate(replace(trial, topology="ring")))) >= {"perturbation"}
 
@@ -109,19 +112,19 @@ def test_complete_graph_reaches_consensus_in_one_step() -> None:
 def test_shapes_are_checked() -> None:
     run = simulate(LOCAL)
     with pytest.raises(ValueError, match="disagree"):
-        stages(LOCAL, replace(run, v=run.v[:, :-1]))
+        stages(LOCAL, replace(run, virtual_iterates=run.virtual_iterates[:, :-1]))
     with pytest.raises(ValueError, match="claimed"):
         stages(LOCAL, run, n=4)
 
 
 def test_replica_drift_is_detected_under_bsp() -> None:
-    trial = Trial("bsp-nonconvex", "iso", n=4, T=50, gam=0.1)
+    trial = Trial("bsp-nonconvex", "iso", n=4, T=50, lr=0.1)
     run = simulate(trial)
     assert not broken(stages(trial, run))
-    y = run.y.copy()
+    y = run.query_points.copy()
     y[:, 10, 0] += 1e-3
     y[:, 10, 1] -= 1e-3
-    found = stages(trial, replace(run, y=y))
+    found = stages(trial, replace(run, query_points=y))
     assert found["perturbation"].ratio == np.inf
 
 
@@ -139,8 +142,8 @@ def test_compressors_contract(name: str, k: int) -> None:
 def test_noise_and_initial_models_depend_only_on_the_seed() -> None:
     few, many = replace(LOCAL, seeds=2), replace(LOCAL, seeds=5)
     oracle = LOCAL.oracle()
-    np.testing.assert_array_equal(draw(few, oracle), draw(many, oracle)[:2])
-    shared = draw(replace(few, noise="shared"), oracle)
+    np.testing.assert_array_equal(gradient_draws(few, oracle), gradient_draws(many, oracle)[:2])
+    shared = gradient_draws(replace(few, noise="shared"), oracle)
     assert np.all(shared == shared[:, :, :1])
     assert not np.array_equal(distinct_starts(0, 4, 3), distinct_starts(1, 4, 3))
 

@@ -12,19 +12,19 @@ import sympy as sp
 
 from theory.__main__ import main
 from theory.catalogue import THEOREMS
-from theory.questions.bound import evaluate, names
+from theory.questions.bound import evaluate, symbol_names
 from theory.report import as_json, verify
 from theory.summary.formats import FORMATS, read_exponents
 from theory.summary.latex import latex
 from theory.summary.orders import order, rescale
 from theory.summary.page import page
-from theory.summary.table import CENTRAL, Setting, rows
+from theory.summary.table import CENTRAL, Combination, rows
 from theory.symbols import symbol
 
 
 @pytest.fixture(scope="module")
 def table():
-    return {row.setting: row for row in rows()}
+    return {row.combination: row for row in rows()}
 
 
 def test_the_page_is_current():
@@ -52,7 +52,7 @@ def test_formulas_use_the_usual_notation():
     ],
 )
 def test_iterations_before_linear_speedup(table, setting, theorem, after):
-    (result,) = table[Setting(*setting)].nonconvex
+    (result,) = table[Combination(*setting)].nonconvex
     assert (result.theorem, str(sum(result.speedup_after))) == (theorem, after)
 
 
@@ -68,7 +68,7 @@ def test_only_stale_gossip_is_open(table):
 
 
 def test_bytes_per_round(table):
-    traffic = table[Setting(CENTRAL, "BSP", "sparsification")].traffic
+    traffic = table[Combination(CENTRAL, "BSP", "sparsification")].traffic
     found = {name: evaluate(x, {"n": 8, "B": 1000, "C": 10}) for name, x in traffic.items()}
     assert found == {"PS": 8 * 1010, "all-reduce": 8 * 7 * 10}
 
@@ -76,11 +76,14 @@ def test_bytes_per_round(table):
 def test_a_new_theorem_fills_its_cell_and_no_other():
     new = replace(THEOREMS["dpsgd-nonconvex-atc"], name="new")
     (row,) = (row for row in rows([new]) if row.convex or row.nonconvex)
-    assert (row.setting, row.nonconvex[0].theorem) == (Setting("gossip", "BSP", "none"), "new")
+    assert (row.combination, row.nonconvex[0].theorem) == (
+        Combination("gossip", "BSP", "none"),
+        "new",
+    )
 
 
 def largest_ratio(value, terms) -> float:
-    variables = sorted(names(value) - {"T"})
+    variables = sorted(symbol_names(value) - {"T"})
     ranges = [(1e-6, 1e6) if x in ("sigma", "zeta", "G") else (2, 1e8) for x in variables]
     points = (dict(zip(["T", *variables], x, strict=True)) for x in product((10, 1e40), *ranges))
     return max(evaluate(value, point) / evaluate(sp.Add(*terms), point) for point in points)
@@ -105,7 +108,7 @@ def test_every_format_has_the_rates_and_the_measured_exponents(table, tmp_path):
     report.write_text(json.dumps([as_json(verify("bsp-convex"))]))
     exponents = read_exponents(report)
     assert [one.value for one in exponents] == pytest.approx([-0.5, -0.5], abs=0.15)
-    some = [table[Setting(CENTRAL, "BSP", "none")], table[Setting("gossip", "SSP", "none")]]
+    some = [table[Combination(CENTRAL, "BSP", "none")], table[Combination("gossip", "SSP", "none")]]
     texts = {name: write(some, exponents) for name, write in FORMATS.items()}
     first, second = json.loads(texts.pop("json"))["rows"]
     assert first["nonconvex"][0]["rate"] == "O(sigma/sqrt(T*n) + 1/T)"

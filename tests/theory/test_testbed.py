@@ -7,7 +7,7 @@ from typing import Any
 import numpy as np
 import pytest
 
-from theory.testbed import LeastSquares, problem, shifts
+from theory.testbed import LeastSquares, linear_terms, problem
 from theory.testbed.heterogeneous import HeterogeneousQuadratic
 
 PROBLEMS: list[tuple[str, dict[str, Any]]] = [
@@ -24,7 +24,7 @@ PROBLEMS: list[tuple[str, dict[str, Any]]] = [
 @pytest.mark.parametrize("n", [1, 2, 3, 8])
 def test_constants(name: str, options: dict[str, Any], n: int) -> None:
     f = problem(name, n, **options)
-    rng, e, constants = np.random.default_rng(0), 1e-6 * np.eye(f.d), f.values
+    rng, e, constants = np.random.default_rng(0), 1e-6 * np.eye(f.d), f.constants
     x, y = rng.normal(size=(2, 200, f.d))
     differences = (f.value(x[:, None] + e) - f.value(x[:, None] - e)) / 2e-6
     np.testing.assert_allclose(differences, f.gradient(x), atol=1e-8)
@@ -47,7 +47,7 @@ def test_constants(name: str, options: dict[str, Any], n: int) -> None:
 
 
 def test_heterogeneity_is_the_slow_mode_of_the_ring() -> None:
-    s = shifts(8, 3, 2.0)
+    s = linear_terms(8, 3, 2.0)
     ring = (np.eye(8) + np.roll(np.eye(8), 1, axis=0) + np.roll(np.eye(8), -1, axis=0)) / 3
     np.testing.assert_allclose(ring @ s, (1 + 2 * np.cos(np.pi / 4)) / 3 * s, atol=1e-14)
 
@@ -56,7 +56,7 @@ def test_heterogeneity_is_the_slow_mode_of_the_ring() -> None:
 def test_constants_with_heterogeneous_curvature(n: int) -> None:
     f = problem("heta", n, spectrum=(0.2, 0.5, 1.0), zeta2=0.7)
     assert isinstance(f, HeterogeneousQuadratic)
-    values, rng = f.values, np.random.default_rng(0)
+    values, rng = f.constants, np.random.default_rng(0)
     x, e = rng.normal(size=(20, 3)), 1e-6 * np.eye(3)
     differences = (f.value(x[:, None] + e) - f.value(x[:, None] - e)) / 2e-6
     np.testing.assert_allclose(differences, f.gradient(x), atol=1e-8)
@@ -74,7 +74,7 @@ def test_constants_with_heterogeneous_curvature(n: int) -> None:
 def test_constants_of_least_squares(options: dict[str, Any]) -> None:
     f = problem("least_squares", 3, **options)
     assert isinstance(f, LeastSquares)
-    values, rng = f.values, np.random.default_rng(0)
+    values, rng = f.constants, np.random.default_rng(0)
     np.testing.assert_allclose(f.gradient(f.optimum), 0, atol=1e-12)
     assert f.value(f.optimum) == pytest.approx(f.f_star)
     assert "sigma2" not in values, "the noise grows with the distance"
@@ -84,9 +84,9 @@ def test_constants_of_least_squares(options: dict[str, Any]) -> None:
     np.testing.assert_allclose(slopes, f.gradient(x), atol=1e-6)
     every = np.arange(len(f.a))
     at = np.broadcast_to(x[:, None], (50, every.size, f.d))
-    drawn = f.stochastic(at, np.broadcast_to(every, (50, every.size)))
+    drawn = f.stochastic_grads(at, np.broadcast_to(every, (50, every.size)))
     np.testing.assert_allclose(drawn.mean(axis=1), f.gradient(x), atol=1e-12)
-    still = f.stochastic(np.broadcast_to(f.optimum, (every.size, f.d)), every)
+    still = f.stochastic_grads(np.broadcast_to(f.optimum, (every.size, f.d)), every)
     assert values["ss"] == pytest.approx((still**2).sum(axis=1).mean())
     moved = ((drawn - still) ** 2).sum(axis=-1).mean(axis=-1)
     assert np.all(moved <= 2 * values["Lmax"] * (f.value(x) - f.f_star) * (1 + 1e-9))

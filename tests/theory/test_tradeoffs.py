@@ -7,7 +7,7 @@ import pytest
 import sympy as sp
 
 from theory.symbols import symbol
-from theory.tradeoffs import TRADEOFFS, best_value, seconds
+from theory.tradeoffs import TRADEOFFS, best_value, time_to_target
 
 GRID = {"H": np.linspace(1, 200, 1991), "delta": np.linspace(1e-3, 1, 1000)}
 KNOWN = {"L": 1.0, "n": 8, "sigma2": 4.0, "gam": 0.04, "eps": 0.1, "gs": 1.0}
@@ -18,7 +18,7 @@ KNOWN = {"L": 1.0, "n": 8, "sigma2": 4.0, "gam": 0.04, "eps": 0.1, "gs": 1.0}
 @pytest.mark.parametrize("es", [0.5, 3.0, 40.0])
 def test_closed_form_optimum_matches_grid_search(name, es):
     numbers = {**KNOWN, "es": es}
-    times = sp.lambdify([symbol(name), *map(symbol, numbers)], seconds(name))
+    times = sp.lambdify([symbol(name), *map(symbol, numbers)], time_to_target(name))
     grid = GRID.get(name, np.linspace(0, es, 1000))
     taken = times(grid, *numbers.values())
     found = grid[np.argmin(np.where(taken > 0, taken, np.inf))]  # below 0: eps is never reached

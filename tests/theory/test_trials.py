@@ -42,7 +42,7 @@ def test_every_theorem_has_a_trial_and_a_negative_control() -> None:
 
 
 def test_negative_controls_cover_the_stages() -> None:
-    broken = {t.control.failing_stage for t in TRIALS if t.control is not None}
+    broken = {t.control.failing_check for t in TRIALS if t.control is not None}
     assert broken == {
         "conditions",
         "identity",
@@ -65,7 +65,7 @@ def test_negative_controls_cover_the_stages() -> None:
 def test_trials_are_small_enough_for_real_processes() -> None:
     for trial in TRIALS:
         assert trial.n <= 8
-        for one in (trial, trial.executed()):
+        for one in (trial, trial.with_fault()):
             assert (one.T - one.warmup) % one.H == 0
         assert trial.seeds * trial.T / trial.H <= 5000, "rounds, a millisecond each"
 

@@ -12,16 +12,16 @@ from theory import report as reporting
 from theory.__main__ import main
 from theory.axioms import AXIOMS
 from theory.catalogue import THEOREMS
-from theory.compressors import CONSTANTS
+from theory.compressors import ERROR_BOUNDS
 from theory.empirical.suite import TRIALS
-from theory.empirical.trial import Control, Trial
+from theory.empirical.trial import NegativeControl, Trial
 from theory.proof.identities import IDENTITIES
-from theory.report import Report, as_json, verify
+from theory.report import TheoremReport, as_json, verify
 
 NAME = "bsp-sc-const"
 
 
-def quick(name: str = NAME) -> Report:
+def quick(name: str = NAME) -> TheoremReport:
     return verify(name, quick=True)
 
 
@@ -50,7 +50,7 @@ def test_verify_writes_a_json_report(tmp_path: Path, capsys: pytest.CaptureFixtu
 def test_list_and_show(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["list"]) == 0
     listed = capsys.readouterr().out
-    assert all(name in listed for name in (*THEOREMS, *CONSTANTS))
+    assert all(name in listed for name in (*THEOREMS, *ERROR_BOUNDS))
     assert main(["show", "dpsgd-nonconvex-atc"]) == 0
     output = capsys.readouterr().out
     for text in ("source", "assumes", "condition", "where", "tuned gam", "step 1 ", "limit"):
@@ -73,29 +73,29 @@ def trials(monkeypatch: pytest.MonkeyPatch) -> list[Trial]:
 
 
 def test_a_control_that_passes_is_a_failure(trials: list[Trial]) -> None:
-    harmless = Control("nothing at all", "noise", {})
+    harmless = NegativeControl("nothing at all", "noise", {})
     trials.append(replace(trials[0], control=harmless))
     report = quick()
     assert not report.ok
-    assert report.problems == ("fault not detected at noise: nothing at all",)
+    assert report.failures == ("fault not detected at noise: nothing at all",)
     assert main(["verify", NAME, "--quick"]) == 1
 
 
 def test_a_control_must_fail_at_its_own_stage(trials: list[Trial]) -> None:
-    elsewhere = Control("the noise is shared", "identity", {"noise": "shared"})
+    elsewhere = NegativeControl("the noise is shared", "identity", {"noise": "shared"})
     trials.append(replace(trials[0], control=elsewhere))
     assert not quick().ok
 
 
 def test_faulty_run_is_a_failure(trials: list[Trial]) -> None:
     trials.append(replace(trials[0], noise="shared"))
-    (problem,) = quick().problems
+    (problem,) = quick().failures
     assert "noise, descent, bound failed" in problem
 
 
 def test_theorem_without_trials_is_a_failure(trials: list[Trial]) -> None:
     trials.clear()
-    assert set(quick().problems) == {"no trial was run", "no negative control"}
+    assert set(quick().failures) == {"no trial was run", "no negative control"}
 
 
 def test_a_loose_bound_is_not_attained(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -104,8 +104,8 @@ def test_a_loose_bound_is_not_attained(monkeypatch: pytest.MonkeyPatch) -> None:
     report = quick()
     assert report.worst is not None
     assert report.worst.ratio == pytest.approx(0.5)
-    assert any("worst case" in problem for problem in report.problems)
-    assert any("derived bound differs" in problem for problem in report.problems)
+    assert any("worst case" in problem for problem in report.failures)
+    assert any("derived bound differs" in problem for problem in report.failures)
 
 
 def test_a_wrong_constant_of_a_compressor_is_a_failure(
@@ -115,8 +115,8 @@ def test_a_wrong_constant_of_a_compressor_is_a_failure(
     for name in [name for name in THEOREMS if name != NAME]:
         monkeypatch.delitem(THEOREMS, name)
     assert main(["verify", "--quick"]) == 0
-    wrong = replace(CONSTANTS["topk"], value=2 * CONSTANTS["topk"].value)
-    monkeypatch.setitem(CONSTANTS, "topk", wrong)
+    wrong = replace(ERROR_BOUNDS["topk"], value=2 * ERROR_BOUNDS["topk"].value)
+    monkeypatch.setitem(ERROR_BOUNDS, "topk", wrong)
     assert main(["verify", "--quick"]) == 1
     assert "topk: violated" in capsys.readouterr().out
 
@@ -133,7 +133,7 @@ def test_nonfinite_numbers_produce_valid_json() -> None:
 
 def test_a_failed_identity_fails_the_theorems_that_use_it(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(IDENTITIES, "geometric_sum", lambda: False)
-    assert quick().problems == ("identity geometric_sum is not proved",)
+    assert quick().failures == ("identity geometric_sum is not proved",)
     assert quick("clipped-gd").ok
 
 
@@ -141,4 +141,4 @@ def test_a_false_axiom_fails_the_theorems_that_use_it(monkeypatch: pytest.Monkey
     true = AXIOMS["exponential"]
     false = replace(true, terms=lambda x: {**true.terms(x), "exp": true.terms(x / 2)["exp"]})
     monkeypatch.setitem(AXIOMS, "exponential", false)
-    assert "axiom exponential is violated by a random instance" in quick().problems
+    assert "axiom exponential is violated by a random instance" in quick().failures

@@ -12,11 +12,11 @@ import pytest
 
 from theory.catalogue import THEOREMS
 from theory.proof import soundness
-from theory.proof.check import check, run
+from theory.proof.check import check, run_derivation
 from theory.proof.forms import Vector
 from theory.proof.lemmas import F_NEXT, F, descent, sq
 from theory.proof.rules import telescope
-from theory.proof.witness import fingerprint, runs
+from theory.proof.witness import fingerprint, generic_runs
 from theory.symbols import symbol
 
 n, gam, Delta, L, T, sigma2 = map(symbol, ("n", "gam", "Delta", "L", "T", "sigma2"))
@@ -32,12 +32,12 @@ def problems(factor, start=Delta):
         return proof.isolate(telescope(proof, claim, F, F_NEXT, start), sq(g))
 
     bound = (2 * start / (gam * T) + factor**2 * gam * L * sigma2 / n) / (2 - gam * L)
-    theorem = replace(BSP, derive=derive, bound=bound, tuned=None, limits=())
-    return " ".join(check(theorem, mutants=False).problems)
+    theorem = replace(BSP, derive=derive, bound=bound, tuned=None, reductions=())
+    return " ".join(check(theorem, mutants=False).failures)
 
 
 def hash_of(theorem):
-    return fingerprint(run(theorem, theorem.cases[0])[0]._facts)
+    return fingerprint(run_derivation(theorem, theorem.cases[0])[0]._facts)
 
 
 def test_the_true_factor_is_accepted():
@@ -54,16 +54,16 @@ def test_a_proof_fitted_to_every_sampled_number_of_workers_is_refused():
 
 
 def test_a_proof_fitted_to_the_runs_of_another_passes_only_on_those(monkeypatch):
-    known = runs(BSP.setting, False, hash_of(BSP))[0]
+    known = generic_runs(BSP.setting, False, hash_of(BSP))[0]
     factor = n * T / (known.values["n"] * known.values["T"])
     assert "side condition fails" in problems(factor)
-    monkeypatch.setattr(soundness, "runs", lambda *_: (known,))
+    monkeypatch.setattr(soundness, "generic_runs", lambda *_: (known,))
     assert problems(factor) == ""
 
 
 @pytest.mark.parametrize("name", ["composition-G", "ssp-nonconvex", "bsp-sc-decreasing"])
 def test_no_value_is_fixed(name):
-    drawn = [x.values for seed in "abcd" for x in runs(THEOREMS[name].setting, False, seed)]
+    drawn = [x.values for seed in "abcd" for x in generic_runs(THEOREMS[name].setting, False, seed)]
     fixed = {key for key in drawn[0] if len({values[key] for values in drawn}) == 1}
     # These are 0 by the recursion's definition, and a server applies one gradient per step.
     assert fixed <= {"C0", "B0", "G0", "zs"} | ({"n"} if "ssp" in name else set())

@@ -30,7 +30,7 @@ def test_worst_case_attains_the_bound(theorem: str) -> None:
 
 
 def test_exactly_the_attained_bounds_have_worst_cases() -> None:
-    assert set(WORST_CASES) == {name for name, t in THEOREMS.items() if t.attained}
+    assert set(WORST_CASES) == {name for name, t in THEOREMS.items() if t.is_tight}
     assert worst_case("ef-sgd-nonconvex") is None
 
 
@@ -42,14 +42,14 @@ def test_loose_or_violated_bound_is_not_attained() -> None:
 
 @pytest.mark.parametrize("gam", [0.01, 0.1, 0.5, 1.0, 1.5])
 def test_equality_for_every_step_and_T(gam: float) -> None:
-    trial = Trial("bsp-sc-const", "iso", n=8, T=300, gam=gam)
+    trial = Trial("bsp-sc-const", "iso", n=8, T=300, lr=gam)
     np.testing.assert_allclose(exact_ratios(trial), 1, rtol=1e-9)
 
 
 @pytest.mark.sampled(most=1)
 @pytest.mark.parametrize("gam", [0.1, 0.5, 1.0, 1.5])
 def test_nonconvex_ratio_tends_to_one(gam: float) -> None:
-    ratios = exact_ratios(Trial("bsp-nonconvex", "iso", n=4, T=10_000, gam=gam))
+    ratios = exact_ratios(Trial("bsp-nonconvex", "iso", n=4, T=10_000, lr=gam))
     assert 0.999 < ratios[-1] <= 1 + 1e-9
 
 
@@ -71,7 +71,7 @@ def test_a_wrong_rate_is_rejected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(THEOREMS, "bsp-nonconvex", wrong)
     for found in slopes("bsp-nonconvex"):
         assert not found.ok
-        assert found.expected == pytest.approx(-1)
+        assert found.bound_slope == pytest.approx(-1)
 
 
 def test_a_clipped_step_is_rejected(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
 from theory._compat import RENAMED_AXIOMS, FormerKeys
-from theory.proof.forms import Claim, Form
+from theory.proof.forms import Form, Inequality
 from theory.statement import Assumption, Status
 
 Terms = Mapping[str, Form]  # the labelled terms of a sum that an axiom asserts to be >= 0 or = 0
@@ -18,22 +18,21 @@ class Axiom:
     """A named inequality (or equality) that the proof kernel uses without deriving it.
 
     `terms` builds the labelled terms of the claim from vectors, scalars and numbers, and `text`
-    states it. It holds under the assumptions `needs`. `source` is an author and year, or why none
-    is needed.
+    states it. `source` is an author and year, or why none is needed.
     """
 
     name: str
     text: str
     source: str
     status: Status
-    needs: frozenset[Assumption]
+    assumptions: frozenset[Assumption]
     terms: Callable[..., Terms]
     equality: bool = False
     averaged: bool = False
 
-    def claim(self, *arguments: object) -> Claim:
+    def claim(self, *arguments: object) -> Inequality:
         """Return the claim for `arguments`."""
-        return Claim(Form.total(self.terms(*arguments).values()), self.equality)
+        return Inequality(Form.total(self.terms(*arguments).values()), self.equality)
 
 
 AXIOMS: dict[str, Axiom] = FormerKeys(RENAMED_AXIOMS)

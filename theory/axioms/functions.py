@@ -7,7 +7,7 @@ own point and, unless stated otherwise, its own f_i.
 from theory.axioms.base import Terms, axiom
 from theory.proof.forms import Form, Scalar, Vector, inner, norm2
 from theory.statement import Assumption, Status
-from theory.symbols import L, Ltil, mu
+from theory.symbols import L, L_rms, mu
 
 NESTEROV = "Nesterov 2004, Introductory Lectures on Convex Optimization, chapters 1.2 and 2.1"
 
@@ -117,7 +117,7 @@ def smooth(gradients: Vector, points: Vector) -> Terms:
 @axiom(Status.SAMPLED, "assumption on Ltil", Assumption.SMOOTH_ON_AVERAGE)
 def smooth_on_average(gradients: Vector, points: Vector) -> Terms:
     """On average over workers |grad f_i(x) - grad f_i(y)|^2 <= Ltil^2 |x - y|^2."""
-    return {"points": Ltil**2 * norm2(points), "gradients": -norm2(gradients)}
+    return {"points": L_rms**2 * norm2(points), "gradients": -norm2(gradients)}
 
 
 @axiom(Status.SAMPLED, NESTEROV, Assumption.STRONGLY_CONVEX)

@@ -8,13 +8,13 @@ weights w and the de-biased models z = x / w. `zeta2_star` prints as zs, `laplac
 from theory.axioms.base import Terms, axiom
 from theory.proof.forms import ONE, Form, Scalar, Vector, inner, norm2
 from theory.statement import Assumption, Status
-from theory.symbols import lam, laplacian_norm, skew, zeta2_star
+from theory.symbols import lam, laplacian_norm, weight_imbalance, zeta2_star
 
 
 @axiom(Status.ASSUMED, "assumption on zs", Assumption.HETEROGENEITY_AT_MINIMUM)
 def heterogeneity_at_minimum(gradients: Vector) -> Terms:
     """Heterogeneity at the minimizer is bounded: (1/n) sum_i |grad f_i(x*)|^2 <= zs."""
-    return {"zs": Form.of(ONE, zeta2_star), "gradients": -norm2(gradients)}
+    return {zeta2_star.name: Form.of(ONE, zeta2_star), "gradients": -norm2(gradients)}
 
 
 @axiom(Status.SAMPLED, "Birkhoff-von Neumann theorem", Assumption.MIXING)
@@ -79,4 +79,4 @@ def min_weight(scaled: Vector, deviation: Vector) -> Terms:
 @axiom(Status.SAMPLED, "maximum of w_i^2 / phi_i", Assumption.PUSH_SUM_WEIGHTS)
 def max_weight(scaled: Vector, deviation: Vector) -> Terms:
     """sum_i w_i^2/phi_i |z_i - xbar|^2 <= skew^2 sum_i |z_i - xbar|^2."""
-    return {"scaled": -norm2(scaled), "deviation": skew**2 * norm2(deviation)}
+    return {"scaled": -norm2(scaled), "deviation": weight_imbalance**2 * norm2(deviation)}

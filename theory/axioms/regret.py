@@ -24,7 +24,7 @@ def convex_gap(gap: Scalar, gradient: Vector, offset: Vector) -> Terms:
 @axiom(Status.ASSUMED, "assumption on Fd", Assumption.BOUNDED_DISTANCE)
 def bounded_distance(offset: Vector) -> Terms:
     """The iterates stay near x*: (1/2) E|x_t - x*|^2 <= Fd^2."""
-    return {"Fd": Form.of(ONE, 2 * distance_bound**2), "distance": -norm2(offset)}
+    return {distance_bound.name: Form.of(ONE, 2 * distance_bound**2), "distance": -norm2(offset)}
 
 
 @axiom(Status.SAMPLED, "Cauchy-Schwarz for every update", Assumption.SECOND_MOMENT)

@@ -28,4 +28,4 @@ def expected_smoothness(gap: Scalar, gradient_change: Vector) -> Terms:
 @axiom(Status.ASSUMED, "definition of ss", Assumption.NOISE_AT_MINIMUM)
 def noise_at_minimum(gradients: Vector) -> Terms:
     """(1/m) sum_j |grad f_j(x*)|^2 <= ss."""
-    return {"ss": Form.of(ONE, sigma2_star), "gradients": -norm2(gradients)}
+    return {sigma2_star.name: Form.of(ONE, sigma2_star), "gradients": -norm2(gradients)}

@@ -5,7 +5,7 @@ import sympy as sp
 from theory.axioms.base import Terms, axiom
 from theory.proof.forms import ONE, Form, Scalar, Vector, inner, norm2
 from theory.statement import Assumption, Status
-from theory.symbols import L1, gam, n, s1
+from theory.symbols import L1, gam, n, sigma_l1
 
 
 @axiom(Status.SAMPLED, "coordinate-wise quadratic upper bound", Assumption.SMOOTH_BY_ENTRY)
@@ -38,7 +38,7 @@ def sign_decomposition(l1_norm: Scalar, gradient: Vector, signs: Vector, wrong: 
 )
 def sign_of_mean(wrong: Scalar) -> Terms:
     """For signs s of the mean gradient, E sum_j |g_j| [s_j is wrong] <= s1 / (2 sqrt(n))."""
-    return {"noise": Form.of(ONE, s1 / (2 * sp.sqrt(n))), "wrong": Form.of(wrong, -1)}
+    return {"noise": Form.of(ONE, sigma_l1 / (2 * sp.sqrt(n))), "wrong": Form.of(wrong, -1)}
 
 
 @axiom(
@@ -51,7 +51,8 @@ def sign_of_mean(wrong: Scalar) -> Terms:
 )
 def vote(wrong: Scalar) -> Terms:
     """For majority vote, E w <= sqrt(3) s1 / (2 sqrt(n)), even if all ties count as wrong."""
-    return {"noise": Form.of(ONE, sp.sqrt(3) * s1 / (2 * sp.sqrt(n))), "wrong": Form.of(wrong, -1)}
+    bound = sp.sqrt(3) * sigma_l1 / (2 * sp.sqrt(n))
+    return {"noise": Form.of(ONE, bound), "wrong": Form.of(wrong, -1)}
 
 
 @axiom(Status.SAMPLED, "a clipped gradient k is c g with 0 <= c <= 1")

@@ -1,10 +1,10 @@
 """Per-step inequalities and measures shared by several theorem families.
 
-A stage is one inequality left <= right of a proof. Its check is a function (measured, values) ->
-(left, right) of the runs' statistics and the claimed constants; left is (S,), and right is (S,) or
-a number. Averages run over t = 0 .. T-1. v, y_i, g_i and m are as in `theory.empirical.measured`.
+A `Check` evaluates one inequality left <= right of a proof, from the runs' statistics and the
+claimed constants. It returns left, (S,), and right, (S,) or a number.
+Averages run over t = 0 .. T-1. v, y_i, g_i and m are as in `theory.empirical.measured`.
 
-The descent stage of every nonconvex theorem is `summed_descent`. With A, B, Q the averages of
+The descent check of every nonconvex theorem is `summed_descent`. With A, B, Q the averages of
 |grad f(v)|^2, |m|^2 and |grad f(v) - m|^2:
     A + (1 - gam L) B <= 2 (f(v_0) - f(v_T)) / (gam T) + gam L sigma2 / n + Q
 
@@ -25,12 +25,12 @@ from theory.empirical.measured import NO_MESSAGES, RunStats, Trajectory
 from theory.testbed import Floats
 
 Values: TypeAlias = Mapping[str, float]
-StageCheck: TypeAlias = Callable[[RunStats, Values], tuple[Floats, Floats | float]]
+Check: TypeAlias = Callable[[RunStats, Values], tuple[Floats, Floats | float]]
 
 
 def mean_gradients(run: Trajectory, values: Values) -> Floats:
     """Return the mean gradient of every step, (S, T, d)."""
-    mean: Floats = run.g.mean(axis=2)
+    mean: Floats = run.gradients.mean(axis=2)
     return mean
 
 
@@ -48,21 +48,21 @@ def constant_steps(values: Values) -> Floats:
 
 
 @dataclass(frozen=True)
-class Entry:
-    """A theorem's entry in `STEP_INEQUALITIES`: its stages, and the quantity that it bounds.
+class TheoremChecks:
+    """The checks of one theorem, and the quantity that it bounds.
 
     The theorem is evaluated at `bound_values`. `directions` gives (v_t - v_{t+1}) / step size.
     """
 
-    stages: Mapping[str, StageCheck]
+    by_name: Mapping[str, Check]
     quantity: Callable[[RunStats], Floats]
     step_sizes: Callable[[Values], Floats] = constant_steps
     bound_values: Callable[[Values], Values] = dict
     directions: Callable[[Trajectory, Values], Floats] = mean_gradients
 
-    def with_stages(self, **stages: StageCheck) -> Entry:
-        """Return this entry with `stages` added or replaced."""
-        return replace(self, stages={**self.stages, **stages})
+    def with_checks(self, **checks: Check) -> TheoremChecks:
+        """Return a copy with `checks` added or replaced."""
+        return replace(self, by_name={**self.by_name, **checks})
 
 
 def time_average(per_step: Floats) -> Floats:
@@ -107,8 +107,8 @@ def summed_descent(measured: RunStats, values: Values) -> tuple[Floats, Floats]:
     return left, right
 
 
-def perturbation_bound(theorem: str) -> StageCheck:
-    """Return the stage that compares P with the theorem's perturbation bound (0 if it has none)."""
+def perturbation_bound(theorem: str) -> Check:
+    """Return the check that compares P with the theorem's perturbation bound (0 if it has none)."""
 
     def sides(measured: RunStats, values: Values) -> tuple[Floats, float]:
         bound = catalogue.THEOREMS[theorem].perturbation_at(**values)
@@ -154,24 +154,24 @@ def relative_consensus_distance(measured: RunStats) -> Floats:
     return np.divide(remaining, start, out=np.zeros_like(remaining), where=start > 0)
 
 
-def from_unit_distance(values: Values) -> Values:
+def unit_distance_values(values: Values) -> Values:
     """Return values that evaluate the bound at the last recorded step, with C0 = 1."""
     return {**values, "T": values["T"] - 1, "C0": 1.0}
 
 
-def standard_entry(
+def standard_checks(
     theorem: str,
-    descent: StageCheck = summed_descent,
+    descent: Check = summed_descent,
     quantity: Callable[[RunStats], Floats] = average_gradient2,
-    perturbation: StageCheck | None = None,
+    perturbation: Check | None = None,
     step_sizes: Callable[[Values], Floats] = constant_steps,
-) -> Entry:
-    """Return the standard stages; the defaults are those of a nonconvex theorem."""
-    stages = {
+) -> TheoremChecks:
+    """Return the standard checks; the defaults are those of a nonconvex theorem."""
+    checks = {
         "noise": noise_variance,
         "unbiased": uncorrelated_noise,
         "descent": descent,
         "smoothness": smoothness,
         "perturbation": perturbation or perturbation_bound(theorem),
     }
-    return Entry(stages, quantity, step_sizes)
+    return TheoremChecks(checks, quantity, step_sizes)

@@ -1,4 +1,4 @@
-"""Recorded runs, and the statistics needed to test each inequality (stage) of a proof on them.
+"""Recorded runs, and the statistics needed to test each inequality of a proof on them.
 
 v is the virtual sequence: the mean model less any updates still held in residuals or momentum. y_i
 is the point at which the stochastic gradient g_i is evaluated, and m the mean of the exact
@@ -16,8 +16,8 @@ from theory.testbed import Floats, Oracle
 
 
 @dataclass(frozen=True)
-class Messages:
-    """Compression statistics (S, T), where q_i = c_i - g_i is the compression error.
+class CompressionStats:
+    """Arrays (S, T), where q_i = c_i - g_i is the compression error.
 
     `bias` (S,) is small only if q has zero mean for every input. An unknown x* counts as 0.
     """
@@ -32,17 +32,17 @@ class Messages:
     direction_error2: Floats  # |mean c - m|^2
     gradient_change2: Floats  # (1/n) sum |grad f_i(x_{t+1}) - grad f_i(x_t)|^2; 0 at the last t
     gradient_offset2: Floats  # (1/n) sum |grad f_i(x_t) - grad f_i(x*)|^2
-    reference_error2: Floats  # (1/n) sum |h_i - grad f_i(x*)|^2, where h_i = g_i - p_i
+    shift_error2: Floats  # (1/n) sum |h_i - grad f_i(x*)|^2, where h_i = g_i - p_i
 
 
-def messages(
+def compression_stats(
     decompressed: Floats, g: Floats, exact: Floats, inputs: Floats, at_optimum: Floats
-) -> Messages:
+) -> CompressionStats:
     """Return the statistics of arrays (S, T, n, d); `at_optimum` (n, d) is grad f_i(x*)."""
     error, mean = decompressed - g, decompressed.mean(axis=2)
     before = np.concatenate((np.zeros_like(decompressed[:, :1]), decompressed[:, :-1]), axis=1)
     aligned = (np.sign(inputs) * error).sum(axis=1)
-    return Messages(
+    return CompressionStats(
         mean_error2=sq_norm(error.mean(axis=2)),
         input2=sq_norm(inputs).mean(axis=-1),
         mean_input2=sq_norm(inputs.mean(axis=2)),
@@ -53,12 +53,15 @@ def messages(
         direction_error2=sq_norm(mean - exact.mean(axis=2)),
         gradient_change2=sq_norm(np.diff(exact, axis=1, append=exact[:, -1:])).mean(axis=-1),
         gradient_offset2=sq_norm(exact - at_optimum).mean(axis=-1),
-        reference_error2=sq_norm(g - inputs - at_optimum).mean(axis=-1),
+        shift_error2=sq_norm(g - inputs - at_optimum).mean(axis=-1),
     )
 
 
 TOLERANCE = 1e-12  # for identities in float64; float32 runs need about 1e-5
 NO_MESSAGES = "this theorem needs the decompressed messages, which were not recorded"
+# Names of checks in reports; `theory.empirical.stages` states all checks.
+UPDATE_CHECK, COMPRESSION_BIAS_CHECK = "identity", "faithful"
+DISTANCE_CHECK, FIXED_POINT_CHECK = "reach", "end"
 
 
 @dataclass(frozen=True)
@@ -69,10 +72,10 @@ class Trajectory:
     `inputs` is 0 at steps without a message, and None if the gradients themselves are compressed.
     """
 
-    y: Floats  # where the stochastic gradients were evaluated
-    g: Floats  # these gradients
-    v: Floats  # the virtual sequence, (S, T + 1, d)
-    e: Floats | None = None  # the residuals of error feedback, (S, T + 1, n, d)
+    query_points: Floats
+    gradients: Floats  # stochastic
+    virtual_iterates: Floats  # (S, T + 1, d)
+    residuals: Floats | None = None  # of error feedback, (S, T + 1, n, d)
     decompressed: Floats | None = None  # the gradients as received, if there is no error feedback
     delays: NDArray[np.int64] | None = None  # y_t = v_{t - delays_t} if asynchronous, (S, T)
     view_mismatches: NDArray[np.int64] | None = None
@@ -94,10 +97,10 @@ class RunStats:
     summed_noise2: Floats  # (1/n) sum_i |sum_t noise_i|^2 / T, (S,); small only if uncorrelated
     loss: Floats  # f(v) - f*, (S, T + 1)
     loss_at_x: Floats  # f - f* at the mean of the y_i
-    distance: Floats | None  # |v - x*|^2, (S, T + 1)
+    known_distance2: Floats | None  # |v - x*|^2, (S, T + 1)
     residual2: Floats | None  # (1/n) sum |e_i|^2 of the residuals, (S, T + 1)
     input2: Floats | None  # (1/n) sum |gam p_i|^2
-    messages: Messages | None
+    messages: CompressionStats | None
     delays: NDArray[np.int64] | None
     view_mismatches: NDArray[np.int64] | None
     tolerance: float = TOLERANCE
@@ -105,14 +108,14 @@ class RunStats:
     @property
     def distance2(self) -> Floats:
         """|v - x*|^2, (S, T + 1)."""
-        if self.distance is None:
+        if self.known_distance2 is None:
             raise ValueError(
                 "this theorem needs the minimiser x*, which is unknown for this problem"
             )
-        return self.distance
+        return self.known_distance2
 
     @property
-    def compression(self) -> Messages:
+    def compression(self) -> CompressionStats:
         """The compression statistics."""
         if self.messages is None:
             raise ValueError(NO_MESSAGES)
@@ -122,29 +125,30 @@ class RunStats:
 def measure(
     run: Trajectory, step_sizes: Floats, oracle: Oracle, tolerance: float = TOLERANCE
 ) -> RunStats:
-    """Compute the statistics that the stages need; rounding errors count as 0."""
-    before, exact = run.v[:, :-1], oracle.gradients(run.y)
+    """Compute the statistics that the checks need; rounding errors count as 0."""
+    y, g, v = run.query_points, run.gradients, run.virtual_iterates
+    before, exact = v[:, :-1], oracle.gradients(y)
     gradient, m = oracle.gradient(before), exact.mean(axis=2)
-    summed_noise2 = sq_norm((run.g - exact).sum(axis=1)).mean(axis=-1) / run.g.shape[1]
-    distance2 = sq_norm(run.y - before[:, :, None]).mean(axis=-1)
-    progress = -(gradient * np.diff(run.v, axis=1)).sum(axis=-1)
+    summed_noise2 = sq_norm((g - exact).sum(axis=1)).mean(axis=-1) / g.shape[1]
+    distance2 = sq_norm(y - before[:, :, None]).mean(axis=-1)
+    progress = -(gradient * np.diff(v, axis=1)).sum(axis=-1)
     residual2 = input2 = None
-    if run.e is not None and run.inputs is not None:
-        residual2 = sq_norm(run.e).mean(axis=-1)
+    if run.residuals is not None and run.inputs is not None:
+        residual2 = sq_norm(run.residuals).mean(axis=-1)
         input2 = sq_norm(step_sizes[:, None, None] * run.inputs).mean(axis=-1)
     return RunStats(
-        noise2=_zero_if_rounding(sq_norm(run.g.mean(axis=2) - m), sq_norm(run.g), tolerance),
+        noise2=_zero_if_rounding(sq_norm(g.mean(axis=2) - m), sq_norm(g), tolerance),
         gradient2=sq_norm(gradient),
         mean_gradient2=sq_norm(m),
         gradient_error2=_zero_if_rounding(sq_norm(gradient - m), sq_norm(gradient), tolerance),
-        summed_noise2=_zero_if_rounding(summed_noise2, sq_norm(run.g), tolerance),
-        perturbation=_zero_if_rounding(distance2, sq_norm(run.v), tolerance),
-        second_moment=sq_norm(run.g).mean(axis=-1),
+        summed_noise2=_zero_if_rounding(summed_noise2, sq_norm(g), tolerance),
+        perturbation=_zero_if_rounding(distance2, sq_norm(v), tolerance),
+        second_moment=sq_norm(g).mean(axis=-1),
         gradient_l1=np.abs(gradient).sum(axis=-1),
         alignment=np.divide(progress, step_sizes, np.zeros_like(progress), where=step_sizes > 0),
-        loss=oracle.value(run.v) - oracle.f_star,
-        loss_at_x=oracle.value(run.y.mean(axis=2)) - oracle.f_star,
-        distance=None if oracle.optimum is None else sq_norm(run.v - oracle.optimum),
+        loss=oracle.value(v) - oracle.f_star,
+        loss_at_x=oracle.value(y.mean(axis=2)) - oracle.f_star,
+        known_distance2=None if oracle.optimum is None else sq_norm(v - oracle.optimum),
         residual2=residual2,
         input2=input2,
         messages=_message_statistics(run, exact, oracle),
@@ -154,13 +158,13 @@ def measure(
     )
 
 
-def _message_statistics(run: Trajectory, exact: Floats, oracle: Oracle) -> Messages | None:
+def _message_statistics(run: Trajectory, exact: Floats, oracle: Oracle) -> CompressionStats | None:
     if run.decompressed is None:
         return None
     optimum = np.zeros(exact.shape[-1]) if oracle.optimum is None else oracle.optimum
     at_optimum = oracle.gradients(np.broadcast_to(optimum, exact.shape[2:]))
-    inputs = run.g if run.inputs is None else run.inputs
-    return messages(run.decompressed, run.g, exact, inputs, at_optimum)
+    inputs = run.gradients if run.inputs is None else run.inputs
+    return compression_stats(run.decompressed, run.gradients, exact, inputs, at_optimum)
 
 
 def sq_norm(x: Floats) -> Floats:
@@ -175,7 +179,7 @@ def _zero_if_rounding(small: Floats, large: Floats, tolerance: float) -> Floats:
 
 
 @dataclass(frozen=True)
-class Stage:
+class CheckResult:
     """One checked inequality: measured / bound, its confidence interval, and the allowed limit."""
 
     name: str

@@ -18,7 +18,7 @@ import numpy as np
 
 from theory.catalogue import THEOREMS, families
 from theory.dynamics.simulate import simulate
-from theory.empirical.grids import Rates
+from theory.empirical.grids import RateGrids
 from theory.empirical.measured import measure
 from theory.empirical.statistics import Estimate, exact_slope, slope
 from theory.empirical.suite import STEP_INEQUALITIES
@@ -35,32 +35,29 @@ MAX_REMAINING = 0.01  # largest remaining fraction of the initial error
 
 @dataclass(frozen=True)
 class Slope:
-    """A measured exponent and the theorem's prediction.
+    """A measured exponent and the theorem's prediction."""
 
-    `axis` is "T" or "n". `rate` is the exponent for large T, and `expected` that of the bound on
-    the grid `points`.
-    """
-
-    axis: str
-    points: tuple[int, ...]
-    rate: float
-    expected: float
+    axis: str  # "T" or "n"
+    grid: tuple[int, ...]
+    rate: float  # the exponent for large T
+    bound_slope: float  # on the grid
     measured: Estimate
     noise_dominated: bool
 
     @property
     def ok(self) -> bool:
         """Whether noise dominates and the interval is within TOLERANCE of the bound's slope."""
-        agrees = self.measured.low - TOLERANCE <= self.expected <= self.measured.high + TOLERANCE
-        return self.noise_dominated and agrees and abs(self.expected - self.rate) <= RATE_TOLERANCE
+        agrees = self.measured.low - TOLERANCE <= self.bound_slope <= self.measured.high + TOLERANCE
+        is_asymptotic = abs(self.bound_slope - self.rate) <= RATE_TOLERANCE
+        return self.noise_dominated and agrees and is_asymptotic
 
     def __str__(self) -> str:
         measured, where = self.measured, "" if self.noise_dominated else " outside the noise regime"
         limits = f"[{measured.low:.3f}, {measured.high:.3f}]"
-        return f"{self.axis}: {measured.value:.3f} {limits}, bound {self.expected:.3f}{where}"
+        return f"{self.axis}: {measured.value:.3f} {limits}, bound {self.bound_slope:.3f}{where}"
 
 
-RATES: Rates = {
+RATES: RateGrids = {
     name: row
     for family in families().values()
     for name, row in getattr(family, "RATES", {}).items()
@@ -84,7 +81,7 @@ def slopes(theorem: str) -> tuple[Slope, ...]:
 
 def _slope(
     axis: str,
-    points: tuple[int, ...],
+    grid: tuple[int, ...],
     trials: Sequence[Trial],
     rate: float,
     errors: dict[tuple[int, int], Floats],
@@ -92,9 +89,9 @@ def _slope(
     bounds = [THEOREMS[trial.theorem].at(**trial.values()) for trial in trials]
     samples = np.stack([errors[trial.T, trial.n] for trial in trials], axis=1)
     exact = len(samples) == 1
-    measured = exact_slope(points, samples[0]) if exact else slope(points, samples)
-    expected = exact_slope(points, bounds).value
-    return Slope(axis, points, rate, expected, measured, all(map(_noise_dominates, trials)))
+    measured = exact_slope(grid, samples[0]) if exact else slope(grid, samples)
+    bound_slope = exact_slope(grid, bounds).value
+    return Slope(axis, grid, rate, bound_slope, measured, all(map(_noise_dominates, trials)))
 
 
 def _with_tuned_step(trial: Trial) -> Trial:
@@ -105,7 +102,7 @@ def _with_tuned_step(trial: Trial) -> Trial:
     values = {name: np.float64(value) for name, value in trial.values().items()}
     with np.errstate(divide="ignore"):  # a term that is zero does not limit the step
         step = CompiledExpression(trial.theorem, tuned.step)(values)
-    return replace(trial, gam=float(step))
+    return replace(trial, lr=float(step))
 
 
 def _noise_dominates(trial: Trial) -> bool:

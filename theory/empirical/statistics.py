@@ -42,14 +42,14 @@ def mean(samples: Any, coverage: float = COVERAGE) -> Estimate:
     return Estimate(value, value - half_width, value + half_width)
 
 
-def ratio(above: Any, below: Any, coverage: float = COVERAGE) -> Estimate:
-    """Estimate E above / E below from paired samples (S,).
+def ratio(numerator: Any, denominator: Any, coverage: float = COVERAGE) -> Estimate:
+    """Estimate E numerator / E denominator from paired samples (S,).
 
-    The interval is that of the mean of above - value * below (delta method). Only zero satisfies
-    a bound of zero, so 0 / 0 is 0 and any other x / 0 is infinite.
+    The interval is that of the mean of numerator - value * denominator (delta method). Only zero
+    satisfies a bound of zero, so 0 / 0 is 0 and any other x / 0 is infinite.
     """
-    num = np.asarray(above, dtype=np.float64)
-    den = np.broadcast_to(np.asarray(below, dtype=np.float64), num.shape)
+    num = np.asarray(numerator, dtype=np.float64)
+    den = np.broadcast_to(np.asarray(denominator, dtype=np.float64), num.shape)
     scale = float(den.mean())
     if scale == 0:
         value = 0.0 if not np.any(num) else float("inf")

@@ -1,7 +1,7 @@
 """The trials and per-step inequalities of all theorems, collected from the catalogue."""
 
 from theory.catalogue import families
-from theory.empirical.inequalities import Entry
+from theory.empirical.inequalities import TheoremChecks
 from theory.empirical.trial import Trial
 
 # The order in which families are run and reported; those not listed follow alphabetically.
@@ -40,6 +40,6 @@ TRIALS: tuple[Trial, ...] = tuple(
 """All trials, each followed by its negative controls."""
 
 
-STEP_INEQUALITIES: dict[str, Entry] = {
-    name: entry for family in _FAMILIES.values() for name, entry in family.STEP_INEQUALITIES.items()
+STEP_INEQUALITIES: dict[str, TheoremChecks] = {
+    name: one for family in _FAMILIES.values() for name, one in family.STEP_INEQUALITIES.items()
 }

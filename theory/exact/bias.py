@@ -28,8 +28,10 @@ from math import sqrt
 
 import numpy as np
 
-from theory.testbed import Floats, shifts
+from theory.testbed import Floats, linear_terms
 from theory.testbed.heterogeneous import HeterogeneousQuadratic
+
+BIAS_KEY, INITIAL_DISTANCE_KEY = "end", "way"  # among the claimed values of a trial
 
 
 @dataclass(frozen=True)
@@ -47,7 +49,7 @@ class HeterogeneousCurvature:
     @property
     def c(self) -> Floats:
         """The c_i (n,), with mean 0 and mean square 1."""
-        return shifts(self.n, 1, 1.0)[:, 0]
+        return linear_terms(self.n, 1, 1.0)[:, 0]
 
     @property
     def L(self) -> float:
@@ -93,10 +95,7 @@ def fixed_point(problem: HeterogeneousQuadratic, gam: float, H: int, w: Floats) 
 
 
 def fixed_point_distances(problem: HeterogeneousQuadratic, models: Floats) -> dict[str, float]:
-    """Return the bias |mean `models` - x*| ("end") and the RMS of |x0 - `models`| ("way").
-
-    `models` (n, d) is the result of `fixed_point`.
-    """
+    """Return the bias |mean x_i - x*| and the RMS of |x0 - x_i| at the `fixed_point` (n, d)."""
     initial = ((problem.x0 - models) ** 2).sum(axis=1).mean()
     bias = np.linalg.norm(models.mean(axis=0) - problem.optimum)
-    return {"end": float(bias), "way": float(np.sqrt(initial))}
+    return {BIAS_KEY: float(bias), INITIAL_DISTANCE_KEY: float(np.sqrt(initial))}

@@ -11,7 +11,7 @@ so the scalar mean m and variance c of each mode follow
 
     m <- l ((1 - gam a) m - gam s),     c <- l^2 ((1 - gam a)^2 c + gam^2 sigma2 / d)
 
-For combine-then-adapt, m <- (l - gam a) m - gam s and c <- (l - gam a)^2 c + gam^2 sigma2 / d.
+If mixing comes first, m <- (l - gam a) m - gam s and c <- (l - gam a)^2 c + gam^2 sigma2 / d.
 Noise shared by all workers has n times the variance in u_0 and none elsewhere. The mean model is
 the mode u_0 = (1, .., 1) / sqrt(n), l_0 = 1. The consensus distance is summed over the other modes,
 which avoids cancellation.
@@ -38,7 +38,7 @@ from theory.dynamics.affine import affine_scan
 from theory.dynamics.graph_constants import COMPRESSED_GOSSIP, CORRECTED_GOSSIP
 from theory.empirical.trial import Trial
 from theory.exact.noise import second_moments
-from theory.mixing import TIME_VARYING, cycle, matrix
+from theory.mixing import TIME_VARYING, mixing_matrix, period_matrices
 from theory.statement import Measure
 from theory.testbed import Floats, LeastSquares, Quadratic
 
@@ -46,7 +46,7 @@ from theory.testbed import Floats, LeastSquares, Quadratic
 class MomentumMoments(NamedTuple):
     """E x_t^2 by coordinate, and E |x_t - v_t|^2: (T + 1, d) and (T + 1,)."""
 
-    model: Floats
+    model2: Floats
     momentum_offset2: Floats
 
 
@@ -54,12 +54,12 @@ def is_heavy_ball(trial: Trial) -> bool:
     """Whether the trial is synchronous, uncompressed SGD with heavy-ball momentum."""
     exact_average = trial.H == 1 and (trial.topology, trial.compressor) == ("complete", "identity")
     undelayed = trial.noise == choices.INDEPENDENT and trial.staleness is None and not trial.delay
-    return bool(trial.mom and exact_average and undelayed)
+    return bool(trial.momentum and exact_average and undelayed)
 
 
 def momentum_second_moments(trial: Trial, oracle: Quadratic) -> MomentumMoments:
     """Return the moments of momentum SGD. The workers' linear terms cancel in the mean."""
-    gam, mom, a = trial.gam, trial.mom, oracle.a
+    gam, mom, a = trial.lr, trial.momentum, oracle.a
     transition = np.empty((oracle.d, 2, 2))
     transition[:, 0, 0], transition[:, 0, 1] = 1 - gam * a, -gam * mom
     transition[:, 1, 0], transition[:, 1, 1] = a, mom
@@ -75,40 +75,40 @@ def momentum_second_moments(trial: Trial, oracle: Quadratic) -> MomentumMoments:
 
 
 @dataclass(frozen=True)
-class Moments:
+class ExactMoments:
     """Expectations at t = 0 .. T, (T + 1,) each, with xbar the mean model.
 
     They are E|grad f(xbar)|^2 (also E|m|^2, since all f_i have one Hessian), E f(xbar) - f*,
     E|xbar - x*|^2 and (1/n) sum E|x_i - xbar|^2.
     """
 
-    gradsq: Floats
+    gradient2: Floats
     gap: Floats
-    dist: Floats
+    distance2: Floats
     perturbation: Floats
 
     def bounded_quantity(self, measure: Measure) -> Floats:
         """Return the left side of a bound at T = 1, 2, .., (T,)."""
-        counts = np.arange(1, self.dist.size)
-        left: dict[str, Floats] = {
+        counts = np.arange(1, self.distance2.size)
+        by_quantity: dict[str, Floats] = {
             "LAST_GAP": self.gap[1:],
-            "GRADSQ": np.cumsum(self.gradsq[:-1]) / counts,
+            "GRADSQ": np.cumsum(self.gradient2[:-1]) / counts,
             "GAP": np.cumsum(self.gap[:-1]) / counts,
-            "DIST": self.dist[1:],
+            "DIST": self.distance2[1:],
         }
-        return left[measure.quantity]
+        return by_quantity[measure.quantity]
 
 
 def has_exact_moments(trial: Trial) -> bool:
-    """Whether exact moments are available for `trial.executed()`."""
-    trial = trial.executed()
+    """Whether exact moments are available for `trial.with_fault()`."""
+    trial = trial.with_fault()
     if trial.gossip in (*CORRECTED_GOSSIP, *COMPRESSED_GOSSIP) or trial.moving_rate:
         return False
-    if trial.start == choices.DISTINCT_STARTS or trial.ssp_staleness is not None:
+    if trial.initialization == choices.DISTINCT_STARTS or trial.ssp_staleness is not None:
         return False
-    w = cycle(trial.topology, trial.n)[0]
+    w = period_matrices(trial.topology, trial.n)[0]
     linear = trial.topology not in TIME_VARYING and not (trial.warmup or trial.delay)
-    linear = linear and trial.optimizer == "sgd" and (not trial.mom or is_heavy_ball(trial))
+    linear = linear and trial.optimizer == "sgd" and (not trial.momentum or is_heavy_ball(trial))
     linear = linear and (trial.compressor == "identity" or _is_sync_stateless_randk(trial))
     if isinstance(trial.oracle(), LeastSquares):
         uniform = trial.H == 1 and trial.topology == "complete" and trial.staleness is None
@@ -116,35 +116,35 @@ def has_exact_moments(trial: Trial) -> bool:
     return linear and isinstance(trial.oracle(), Quadratic) and bool(np.all(w == w.T))
 
 
-def moments(trial: Trial) -> Moments:
+def moments(trial: Trial) -> ExactMoments:
     """Return the exact moments of a trial whose recursion is linear, with a symmetric W."""
-    trial = trial.executed()
+    trial = trial.with_fault()
     oracle = trial.oracle()
     if not has_exact_moments(trial):
         raise ValueError(f"no exact moments are available for {trial}")
     if isinstance(oracle, LeastSquares):
         exact = second_moments(oracle, trial.step_sizes(), trial.n)
-        return Moments(*exact, perturbation=np.zeros_like(exact.dist))
+        return ExactMoments(*exact, perturbation=np.zeros_like(exact.distance2))
     assert isinstance(oracle, Quadratic)
     if trial.staleness is not None:
         return _server_moments(trial, oracle)
     if _is_sync_stateless_randk(trial):
         squares = compressed.second_moments(trial, oracle)
         return _from_squares(squares, np.zeros(trial.T + 1), oracle)
-    if trial.mom:
+    if trial.momentum:
         return _from_squares(*momentum_second_moments(trial, oracle), oracle)
     return _periodic_mixing_moments(trial, oracle)
 
 
-def _periodic_mixing_moments(trial: Trial, oracle: Quadratic) -> Moments:
+def _periodic_mixing_moments(trial: Trial, oracle: Quadratic) -> ExactMoments:
     n, a, step_sizes = trial.n, oracle.a[:, None], trial.step_sizes()[:, None, None]
-    spectrum, basis = _eigenbasis(matrix(trial.topology, n))
+    spectrum, basis = _eigenbasis(mixing_matrix(trial.topology, n))
     noise = np.full(n, oracle.sigma2 / oracle.d)
     if trial.noise == "shared":
         noise = noise * n * (np.arange(n) == 0)
     start, s = np.outer(oracle.x0, basis.sum(axis=0)), oracle.s.T @ basis
     mixed = np.where(np.arange(1, trial.T + 1)[:, None, None] % trial.H == 0, spectrum, 1.0)
-    before, after = (mixed, 1.0) if trial.gossip == "cta" else (1.0, mixed)
+    before, after = (mixed, 1.0) if trial.gossip == choices.MIX_THEN_STEP else (1.0, mixed)
     rho = after * (before - step_sizes * a)
     mean = affine_scan(start, rho, -after * step_sizes * s)
     squares = mean**2 + affine_scan(np.zeros_like(start), rho**2, (after * step_sizes) ** 2 * noise)
@@ -152,21 +152,21 @@ def _periodic_mixing_moments(trial: Trial, oracle: Quadratic) -> Moments:
     return _from_squares(average, perturbation, oracle)
 
 
-def _server_moments(trial: Trial, oracle: Quadratic) -> Moments:
+def _server_moments(trial: Trial, oracle: Quadratic) -> ExactMoments:
     """Moments of a server's model under the first seed's schedule, with E|x_t - y_t|^2."""
     arrivals = delayed.arrival_schedules(replace(trial, seeds=1))[0]
     squares, delay_error2 = delayed.second_moments(arrivals.read, trial.step_sizes(), oracle)
     return _from_squares(squares, delay_error2.sum(axis=1), oracle)
 
 
-def _from_squares(squares: Floats, perturbation: Floats, oracle: Quadratic) -> Moments:
+def _from_squares(squares: Floats, perturbation: Floats, oracle: Quadratic) -> ExactMoments:
     """Moments of one model from E x_t^2 by coordinate, (T + 1, d)."""
-    gradsq, gap = squares @ oracle.a**2, squares @ oracle.a / 2
-    return Moments(gradsq, gap, squares.sum(axis=1), perturbation)
+    gradient2, gap = squares @ oracle.a**2, squares @ oracle.a / 2
+    return ExactMoments(gradient2, gap, squares.sum(axis=1), perturbation)
 
 
 def _is_sync_stateless_randk(trial: Trial) -> bool:
-    stateless = trial.compressor == "randk" and not (trial.feedback or trial.reference_step)
+    stateless = trial.compressor == "randk" and not (trial.residual_weight or trial.shift_step_size)
     synchronous = trial.topology == "complete" and trial.H == 1 and trial.staleness is None
     return stateless and synchronous and trial.noise == choices.INDEPENDENT
 

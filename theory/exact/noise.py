@@ -47,9 +47,9 @@ def random_mask_distances(
 class LeastSquaresMoments(NamedTuple):
     """E |grad f(x)|^2, E f(x) - f* and E |x - x*|^2 at t = 0 .. T, (T + 1,) each."""
 
-    gradsq: Floats
+    gradient2: Floats
     gap: Floats
-    dist: Floats
+    distance2: Floats
 
 
 def second_moments(oracle: LeastSquares, step_sizes: Floats, workers: int) -> LeastSquaresMoments:

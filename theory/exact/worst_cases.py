@@ -1,13 +1,13 @@
 """Worst-case problems on which the bounds are tight: measured / bound reaches 1.
 
 0.9 times a tight bound must be violated here, which also shows that the comparison can fail. The
-ratios are exact up to rounding. iso is the isotropic quadratic of `theory.testbed`.
+ratios are exact up to rounding. Unless stated, the problem is the isotropic quadratic.
 
-bsp-nonconvex      iso; ratio 1 - O(1/T)           bsp-sc-const       iso; 1 at every T
-bsp-convex         iso, gam = 1/L; ratio 1 - O(1/T)  bsp-sc-decreasing  iso, a = 1; 1 at every T
+bsp-nonconvex      ratio 1 - O(1/T)                bsp-sc-const       1 at every T
+bsp-convex         gam = 1/L; ratio 1 - O(1/T)     bsp-sc-decreasing  a = 1; 1 at every T
 gd-convex          a Huber function chosen for T and gam; 1 at every T
-qsgd-nonconvex     iso, random entries, independent or shared masks; ratio 1 - O(1/T)
-clipped-gd         iso, clipping inactive; ratio 1 - O(1/T)
+qsgd-nonconvex     random entries, independent or shared masks; ratio 1 - O(1/T)
+clipped-gd         clipping inactive; ratio 1 - O(1/T)
 sign-sgd           a gradient just below the noise of +1 or -1; ratio 1 - O(1/sqrt(T))
 delay-stability    iso, a step size just below the stability threshold; 1 in the limit
 d2-stability       smallest eigenvalue -1/3, a small step size; 1 in the limit
@@ -19,9 +19,9 @@ from dataclasses import dataclass, replace
 
 import numpy as np
 
-from theory import choices
 from theory.catalogue import THEOREMS
-from theory.catalogue.gd import extremal
+from theory.catalogue.gd import worst_case_trial
+from theory.choices import INDEPENDENT, ISOTROPIC
 from theory.dynamics.decentralized import d2_spectral_radius
 from theory.dynamics.delayed import STABILITY_LIMIT
 from theory.dynamics.simulate import simulate
@@ -29,7 +29,7 @@ from theory.empirical.measured import measure
 from theory.empirical.trial import Trial
 from theory.evaluation import CompiledExpression
 from theory.exact.moments import moments
-from theory.mixing import lam, matrix
+from theory.mixing import lam, mixing_matrix
 from theory.proof.lyapunov import root_moduli
 from theory.testbed import Floats
 
@@ -62,14 +62,14 @@ def exact_ratios(trial: Trial) -> Floats:
 
 
 def _bsp(theorem: str, gam: float = 0.0, step_offset: float | None = None) -> WorstCase:
-    trial = Trial(theorem, "iso", n=8, T=400, gam=gam, step_offset=step_offset)
+    trial = Trial(theorem, ISOTROPIC, n=8, T=400, lr=gam, step_offset=step_offset)
     step = f"gam = {gam}" if step_offset is None else f"a = {step_offset}"
     return WorstCase(theorem, f"iso, n = 8, {step}", float(exact_ratios(trial).max()))
 
 
 def _gossip() -> WorstCase:
     name, n = "gossip-consensus", 8
-    w = matrix("ring", n)
+    w = mixing_matrix("ring", n)
     x = np.linalg.svd(w - 1 / n)[2][0]
     ratios = []
     for steps in range(1, 51):
@@ -82,14 +82,14 @@ def _gossip() -> WorstCase:
 def _huber() -> WorstCase:
     ratios = []
     for steps in (1, 2, 5, 20, 200):
-        trial = extremal(steps, gam=0.5)
-        gap = trial.oracle().value(simulate(trial).v[0, -1])
+        trial = worst_case_trial(steps, gam=0.5)
+        gap = trial.oracle().value(simulate(trial).virtual_iterates[0, -1])
         ratios.append(float(gap) / THEOREMS[trial.theorem].at(**trial.values()))
     return WorstCase("gd-convex", "huber, gam = 0.5", max(ratios))
 
 
 def _clipped() -> WorstCase:
-    trial = Trial("clipped-gd", "iso", n=1, T=400, gam=0.5, options={"sigma2": 0.0}, seeds=1)
+    trial = Trial("clipped-gd", ISOTROPIC, n=1, T=400, lr=0.5, options={"sigma2": 0.0}, seeds=1)
     trial = replace(trial, optimizer="clipped", clip=1.0)
     run = measure(simulate(trial), trial.step_sizes(), trial.oracle())
     ratio = run.alignment.mean() / THEOREMS[trial.theorem].at(**trial.values())
@@ -112,8 +112,8 @@ def _sign_walk() -> WorstCase:
 
 
 def _random_k(theorem: str, masks: str) -> WorstCase:
-    trial = Trial(theorem, "iso", n=8, T=400, gam=0.5, options={"zeta2": 1.0}, masks=masks)
-    trial = replace(trial, compressor="randk", k=5, feedback=0)
+    trial = Trial(theorem, ISOTROPIC, n=8, T=400, lr=0.5, options={"zeta2": 1.0}, masks=masks)
+    trial = replace(trial, compressor="randk", k=5, residual_weight=0)
     setting = f"iso, n = 8, gam = 0.5, 5 of 10 entries, masks: {masks}"
     return WorstCase(theorem, setting, float(exact_ratios(trial).max()))
 
@@ -141,7 +141,7 @@ WORST_CASES: dict[str, Callable[[], WorstCase]] = {
     "gossip-consensus": _gossip,
     "delay-stability": _delay,
     "d2-stability": _d2,
-    "qsgd-nonconvex": lambda: _random_k("qsgd-nonconvex", choices.INDEPENDENT),
+    "qsgd-nonconvex": lambda: _random_k("qsgd-nonconvex", INDEPENDENT),
     "qsgd-nonconvex-shared": lambda: _random_k("qsgd-nonconvex-shared", "shared"),
 }
 

@@ -5,7 +5,7 @@ SymPy's `simplify` is slow and heuristic. Instead, an expression is rewritten in
 ``(1-gam*mu)**(2*T+1) -> (1-gam*mu) * Y**2``, and one per sixth root of an irreducible polynomial
 (square and cube roots occur). The expression is zero if the numerator over these generators is the
 zero polynomial. A root of a product becomes a product of roots, which determines each root only up
-to sign, so `same` also compares values at random points.
+to sign, so `are_equal` also compares values at random points.
 """
 
 import random
@@ -15,7 +15,8 @@ from typing import Any
 import mpmath
 import sympy as sp
 
-from theory.proof.fractions import Fractions, variables
+from theory import choices
+from theory.proof.fractions import RationalFunction, variables
 
 _MP = mpmath.mp.clone()
 _MP.dps = 80
@@ -36,7 +37,7 @@ _REFERENCE = {
     "a": 40,
     "gam": "1/64",
     "mu": "1/4",
-    "Pw": 4,  # workers of a parameter server
+    choices.NUM_WORKERS: 4,
 }
 
 
@@ -57,7 +58,7 @@ def at_reference(expression: sp.Expr) -> sp.Expr:
 
 @cache
 def _factor_list(expression: sp.Expr) -> tuple[sp.Rational, list[tuple[sp.Expr, int]]]:
-    return Fractions(expression).factor_list()
+    return RationalFunction(expression).factor_list()
 
 
 @cache
@@ -149,7 +150,7 @@ def is_zero(expression: sp.Expr) -> bool:
         return False
 
 
-def over_generators(expression: sp.Expr) -> Fractions:
+def over_generators(expression: sp.Expr) -> RationalFunction:
     """Return a `canonical` expression as a fraction in which g^6 is the radicand of a root g."""
     roots, pending = {}, list(variables(expression))
     for g in pending:
@@ -157,7 +158,7 @@ def over_generators(expression: sp.Expr) -> Fractions:
             base, exponent = GENERATORS[g]
             roots[g] = base, exponent.q
             pending += variables(base)
-    return Fractions(expression, roots)
+    return RationalFunction(expression, roots)
 
 
 @cache
@@ -233,7 +234,7 @@ def at_point(expression: sp.Expr, seed: int) -> sp.Expr:
     return expression.subs(point).doit()
 
 
-def same(left: sp.Expr, right: sp.Expr) -> bool:
+def are_equal(left: sp.Expr, right: sp.Expr) -> bool:
     """Return whether two bounds are equal, both at random points and symbolically."""
     left, right = sp.sympify(left), sp.sympify(right)
     for seed in range(2):

@@ -15,6 +15,7 @@ import sympy as sp
 
 from theory.axioms import AXIOMS
 from theory.proof.derivation import Proof
+from theory.proof.facts import Identity
 from theory.proof.identities import IDENTITIES
 from theory.proof.positivity import Domain
 from theory.proof.soundness import side_conditions
@@ -31,16 +32,16 @@ _IDENTITIES_OF_AXIOM = {
     "young": ("young",),
     "minkowski": ("young", "minkowski"),
     "pythagoras": ("pythagoras",),
-    "mean_sqrt_schedule": ("root_sum",),
+    "mean_sqrt_schedule": (Identity.INVERSE_SQRT_SUM,),
     "finite_time_consensus": ("one_peer_exponential",),
-    "ssp_max_delay": ("gate_delays",),
+    "ssp_max_delay": (Identity.SSP_MAX_DELAY,),
     "sign_of_mean": ("wrong_sign",),
     "vote": ("vote",),
 }
 
 
 @dataclass(frozen=True)
-class Basis:
+class ProofDependencies:
     """The parts of a proof by status, each as (name, text), and its axioms and identities."""
 
     assumed: Items = ()
@@ -50,7 +51,7 @@ class Basis:
     identities: tuple[str, ...] = ()
 
 
-def basis(theorem: Theorem, proofs: Sequence[Proof] | None = None) -> Basis:
+def dependencies(theorem: Theorem, proofs: Sequence[Proof] | None = None) -> ProofDependencies:
     """Return what `theorem` rests on. `proofs` are its derivations, if they have been run."""
     if proofs is None:
         proofs = [Proof(Domain((*theorem.conditions, *case.conditions))) for case in theorem.cases]
@@ -60,7 +61,7 @@ def basis(theorem: Theorem, proofs: Sequence[Proof] | None = None) -> Basis:
     identities = [name for proof in proofs for name in proof._facts.identities]
     if theorem.tuned is not None:  # see `tune_log_step` and `short_rounds`
         axioms += ["exponential"] * theorem.tuned.value.has(sp.log, sp.exp)
-        identities += ["growth"] * theorem.tuned.value.has(sp.exp)
+        identities += [Identity.POWER_GROWTH] * theorem.tuned.value.has(sp.exp)
     identities += [identity for name in axioms for identity in _IDENTITIES_OF_AXIOM.get(name, ())]
 
     def axioms_with(status: Status) -> dict[str, str]:
@@ -75,7 +76,7 @@ def basis(theorem: Theorem, proofs: Sequence[Proof] | None = None) -> Basis:
     for name in identities:
         proved.setdefault(name, (inspect.getdoc(IDENTITIES[name]) or name).partition("\n")[0])
     proved["algebra"] = "Every combination of inequalities, and the sign of every multiplier."
-    return Basis(
+    return ProofDependencies(
         tuple(sorted((one.name.lower(), one.value) for one in theorem.assumes)),
         tuple(sampled.items()),
         tuple(proved.items()),
@@ -84,19 +85,19 @@ def basis(theorem: Theorem, proofs: Sequence[Proof] | None = None) -> Basis:
     )
 
 
-def axiom_problems(name: str) -> list[str]:
+def axiom_failures(name: str) -> list[str]:
     """Test an axiom on random instances. It must hold, and fail if any one term is changed."""
     axiom = AXIOMS[name]
     name = axiom.name
     if axiom.status is Status.ASSUMED:
-        return [] if axiom.needs else [f"axiom {name} is assumed but names no assumption"]
+        return [] if axiom.assumptions else [f"axiom {name} is assumed but names no assumption"]
     if name not in SAMPLERS or (axiom.status is Status.PROVED and name not in _IDENTITIES_OF_AXIOM):
         return [f"axiom {name} is labelled {axiom.status.value}, but has no sampler or identity"]
-    return list(_sampling_problems(name, axiom, SAMPLERS[name]))
+    return list(_sampling_failures(name, axiom, SAMPLERS[name]))
 
 
 @cache
-def _sampling_problems(name: str, *definitions: object) -> tuple[str, ...]:
+def _sampling_failures(name: str, *definitions: object) -> tuple[str, ...]:
     """Sample once per process for the same axiom and sampler, the `definitions`."""
     rng = np.random.default_rng(7)
     instances = [sample(name, rng) for _ in range(INSTANCES_PER_AXIOM)]
@@ -116,8 +117,8 @@ def _sampling_problems(name: str, *definitions: object) -> tuple[str, ...]:
     )
 
 
-def foundation_problems(found: Basis | None = None) -> list[str]:
+def dependency_failures(found: ProofDependencies | None = None) -> list[str]:
     """Run the axiom samplers and identities of `found`, or all; return the failures."""
     axioms, identities = (found.axioms, found.identities) if found else (AXIOMS, IDENTITIES)
-    problems = [problem for name in axioms for problem in axiom_problems(name)]
-    return problems + [f"identity {x} is not proved" for x in identities if not IDENTITIES[x]()]
+    failures = [failure for name in axioms for failure in axiom_failures(name)]
+    return failures + [f"identity {x} is not proved" for x in identities if not IDENTITIES[x]()]

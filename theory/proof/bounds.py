@@ -50,18 +50,28 @@ import sympy as sp
 from theory.proof import lemmas
 from theory.proof.algebra import is_zero
 from theory.proof.derivation import Proof
-from theory.proof.forms import ONE, Atom, Base, Claim, Form, Norm, Scalar, Vector, cancel_factors
-from theory.proof.lemmas import COMPRESSION_ERROR, NOISE, Q_VARIANCE, F, cross, sq
+from theory.proof.forms import (
+    ONE,
+    Atom,
+    Base,
+    Form,
+    Inequality,
+    Norm,
+    Scalar,
+    Vector,
+    cancel_factors,
+)
+from theory.proof.lemmas import COMPRESSION_ERROR, NOISE, Q_VARIANCE, F, cross_term, sq
 from theory.proof.rules import (
     add_over_round,
     average_after_warmup,
     round_average_square,
     sum_over_delay,
     telescope,
-    transfer,
+    transfer_bound,
     unroll,
 )
-from theory.proof.tuning import Relaxation, as_stated, nonconvex_tuning, tune_power_step
+from theory.proof.tuning import Relaxation, no_relaxation, nonconvex_tuning, tune_power_step
 from theory.statement import Assumption
 from theory.symbols import (
     G2,
@@ -81,9 +91,9 @@ from theory.symbols import (
     rho,
     sigma2,
 )
-from theory.theorem import Tuned
+from theory.theorem import TunedStep
 
-ETA = gam / (1 - mom)
+EFFECTIVE_STEP = gam / (1 - mom)
 RESIDUAL_FACTOR = sp.sqrt(1 - delta) / (1 - sp.sqrt(1 - delta))
 GOSSIP_FACTOR = lam / (1 - lam)
 # The part of |y - v| that error feedback and gossip cause, in units of eta sqrt(G2).
@@ -103,58 +113,57 @@ def norm(vector: Vector) -> Norm:
     return Norm(base)
 
 
-def gradient_bound(proof: Proof) -> tuple[Vector, Claim]:
+def _transfer_to(proof: Proof, claim: Inequality, atom: Atom, to: Vector) -> Inequality:
+    return transfer_bound(proof, atom, proof.isolate(claim, atom), norm(to))
+
+
+def gradient_bound(proof: Proof) -> tuple[Vector, Inequality]:
     """Return the gradients g and the bound |g| <= sqrt(G2)."""
     g = stacked_vector("g")
-    return g, proof.root(proof.axiom("second_moment", g))
+    return g, proof.sqrt(proof.axiom("second_moment", g))
 
 
-def project(proof: Proof, stack: Vector, part: Vector, stack_bound: Claim) -> Claim:
+def project(proof: Proof, stack: Vector, part: Vector, stack_bound: Inequality) -> Inequality:
     """Apply a bound on the norm of `stack` to `part`, its mean or deviation."""
-    projection = proof.root(proof.axiom("projection", stack, part))
+    projection = proof.sqrt(proof.axiom("projection", stack, part))
     return proof.substitute(projection, stack_bound, norm(stack))
 
 
 def substitute_projection(
-    proof: Proof, claim: Claim, of: Vector, stack: Vector, stack_bound: Claim
-) -> Claim:
-    """Bound the norm of `of`, the mean or deviation of `stack`, in `claim` using `stack_bound`.
+    proof: Proof, claim: Inequality, part: Vector, stack: Vector, stack_bound: Inequality
+) -> Inequality:
+    """Bound the norm of `part`, the mean or deviation of `stack`, in `claim` using `stack_bound`.
 
     `stack_bound` must hold for all t, so that it also applies to `stack`.
     """
-    claim = proof.substitute(claim, proof.root(proof.axiom("projection", stack, of)), norm(of))
+    claim = proof.substitute(claim, proof.sqrt(proof.axiom("projection", stack, part)), norm(part))
     bounded_atom = next((atom for atom in stack_bound.form.terms if atom != ONE), norm(stack))
     if bounded_atom != norm(stack):
-        upper = proof.isolate(stack_bound, bounded_atom)
-        stack_bound = transfer(proof, bounded_atom, upper, norm(stack))
+        stack_bound = _transfer_to(proof, stack_bound, bounded_atom, stack)
     return proof.substitute(claim, stack_bound, norm(stack))
 
 
 @dataclass(frozen=True)
 class Mechanisms:
-    """The mechanisms that an algorithm adds to local SGD.
-
-    `consensus_distance` bounds that distance at the start of a round, for communication other than
-    averaging or plain gossip.
-    """
+    """The mechanisms that an algorithm adds to local SGD."""
 
     momentum: bool = False
     gossip: bool = False
     feedback: bool = False
     delay: bool = False
-    consensus_distance: sp.Expr = ZERO
+    consensus_distance: sp.Expr = ZERO  # at a round's start, if not by averaging or plain gossip
 
-    def step(self, proof: Proof) -> sp.Expr:
+    def step_size(self, proof: Proof) -> sp.Expr:
         """Return the symbol for the step size of v, after proving that it is at most 1/L."""
         step = eta if self.momentum else gam
-        if not proof.domain.nonnegative(1 - (ETA if self.momentum else gam) * L):
+        if not proof.domain.nonnegative(1 - (EFFECTIVE_STEP if self.momentum else gam) * L):
             proof.refuse(f"{step} L <= 1 is not proved")
         if self.momentum:
-            proof.abbreviate(eta, ETA, eta * L <= 1)
+            proof.abbreviate(eta, EFFECTIVE_STEP, eta * L <= 1)
         return step
 
 
-def _momentum_bound(proof: Proof, g: Vector, g_bound: Claim) -> tuple[Vector, Claim]:
+def _momentum_bound(proof: Proof, g: Vector, g_bound: Inequality) -> tuple[Vector, Inequality]:
     """Return the updated momentum m' and the bound |m'| <= sqrt(G2) / (1 - mom)."""
     m, after = stacked_vector("m"), stacked_vector("m'")
     claim = proof.axiom("minkowski", after, mom * m + g)
@@ -164,8 +173,8 @@ def _momentum_bound(proof: Proof, g: Vector, g_bound: Claim) -> tuple[Vector, Cl
 
 
 def _step_bound(
-    proof: Proof, after: Vector, start: Vector, update: Vector, per_step: Claim
-) -> Claim:
+    proof: Proof, after: Vector, start: Vector, update: Vector, per_step: Inequality
+) -> Inequality:
     """Return |after| <= |start| + |update|, with the last term bounded using `per_step`."""
     claim = proof.axiom("minkowski", after, start + update)
     (base,) = update.terms
@@ -174,35 +183,35 @@ def _step_bound(
     return substitute_projection(proof, claim, Vector.of(base), stacked_vector(base.name), per_step)
 
 
-def round_update(proof: Proof, update: Vector, per_step: Claim) -> tuple[Vector, sp.Expr]:
+def round_update(proof: Proof, update: Vector, per_step: Inequality) -> tuple[Vector, sp.Expr]:
     """Return the update d_H = s - x_H of one round and a bound on its norm."""
     d, after, d_H = stacked_vector("d"), stacked_vector("d'"), stacked_vector("d_H")
     one_step = _step_bound(proof, after, d, update, per_step)
     bound = unroll(proof, one_step, norm(d), norm(after), ZERO, steps=H)
-    transfer(proof, norm(after), bound, norm(d_H))
+    transfer_bound(proof, norm(after), bound, norm(d_H))
     return d_H, bound
 
 
-def _residual_bound(proof: Proof, update: Vector, per_step: Claim) -> Claim:
+def _residual_bound(proof: Proof, update: Vector, per_step: Inequality) -> Inequality:
     """Bound the residual |e| by phi times the largest update |d| of a round."""
     p, e, error = (stacked_vector(name) for name in ("p", "e", "e'"))
     d, d_bound = round_update(proof, update, per_step)
-    claim = proof.root(proof.axiom("contraction", p, error))
+    claim = proof.sqrt(proof.axiom("contraction", p, error))
     claim = proof.substitute(claim, proof.axiom("minkowski", p, d + e), norm(p))
     claim = proof.substitute(claim, proof.use_bound(norm(d), d_bound, "within a round"), norm(d))
     e_bound = unroll(proof, claim, norm(e), norm(error), ZERO, forever=True)
     return proof.use_bound(norm(e), e_bound, "for all t")
 
 
-def _consensus_bound(proof: Proof, step: Claim, e_bound: Claim | None) -> sp.Expr:
+def _consensus_bound(proof: Proof, step: Inequality, e_bound: Inequality | None) -> sp.Expr:
     """Bound the consensus distance |s~| after gossip, uniformly over rounds."""
     z, after, first, last, mixed = map(Vector.deviation, ("z", "z'", "s", "x_H", "s'"))
     round_bound = add_over_round(proof, step, norm(z), norm(after), norm(last), norm(first))
     if e_bound is None:
-        claim = proof.root(proof.axiom("mixing", last, mixed))
+        claim = proof.sqrt(proof.axiom("mixing", last, mixed))
     else:
         message, e, error = (Vector.deviation(one) for one in ("sent", "e", "e'"))
-        claim = proof.root(proof.axiom("mixing", message, mixed))
+        claim = proof.sqrt(proof.axiom("mixing", message, mixed))
         parts = proof.axiom("minkowski", message, last - e + error)
         parts = substitute_projection(proof, parts, e, stacked_vector("e"), e_bound)
         parts = substitute_projection(proof, parts, error, stacked_vector("e'"), e_bound)
@@ -211,20 +220,22 @@ def _consensus_bound(proof: Proof, step: Claim, e_bound: Claim | None) -> sp.Exp
     return unroll(proof, claim, norm(first), norm(mixed), ZERO, forever=True)
 
 
-def delay_drift(proof: Proof, step: sp.Expr, g_bound: Claim) -> Claim:
+def delay_drift(proof: Proof, step: sp.Expr, g_bound: Inequality) -> Inequality:
     """Bound |v_t - v_{t - tau}|, where each step changes v by -step times the mean gradient."""
     g, delay = stacked_vector("g"), Scalar("max tau")
-    each = transfer(proof, norm(g), proof.isolate(g_bound, norm(g)), norm(stacked_vector("g_j")))
+    each = _transfer_to(proof, g_bound, norm(g), stacked_vector("g_j"))
     steps = proof.isolate(proof.axiom("bounded_delay", delay), delay)
     return sum_of_terms(proof, "w", -step * Vector.mean("g_j"), each, steps)
 
 
-def sum_of_terms(proof: Proof, name: str, term: Vector, each: Claim, count: sp.Expr) -> Claim:
+def sum_of_terms(
+    proof: Proof, name: str, term: Vector, each: Inequality, count: sp.Expr
+) -> Inequality:
     """Bound the sum `name` of `count` terms by induction on its partial sums, `name`_j."""
     total, partial, after = (Vector.mean(name + suffix) for suffix in ("", "_j", "_j'"))
     claim = _step_bound(proof, after, partial, term, each)
     bound = unroll(proof, claim, norm(partial), norm(after), ZERO, steps=count)
-    return transfer(proof, norm(after), bound, norm(total))
+    return transfer_bound(proof, norm(after), bound, norm(total))
 
 
 def perturbation_radius(
@@ -258,7 +269,7 @@ def perturbation_radius(
         claim = substitute_projection(proof, claim, m, stacked_vector("m"), per_step)
     if mechanisms.delay:
         read = stacked_vector("o_read")
-        read_bound = transfer(proof, norm(offset), proof.isolate(claim, norm(offset)), norm(read))
+        read_bound = _transfer_to(proof, claim, norm(offset), read)
         claim = proof.substitute(proof.axiom("minkowski", r, read - w), read_bound, norm(read))
         claim = proof.substitute(claim, delay_drift(proof, step, g_bound), norm(w))
     return r, proof.isolate(claim, norm(r))
@@ -304,9 +315,9 @@ def leading_terms(step: sp.Expr, noise: sp.Expr = sigma2) -> sp.Expr:
 def tuned_step(
     radius2: sp.Expr,
     scale: sp.Expr = UNIT,
-    relax: Relaxation = as_stated,
+    relax: Relaxation = no_relaxation,
     noise: sp.Expr = sigma2,
-) -> Tuned:
+) -> TunedStep:
     """Return the tuned step size, times `scale`, for a given `mean_square_radius`."""
     tuned = nonconvex_tuning(1 / L, L**2 * G2 * radius2, noise=noise)
     step = sp.Min(*(scale * candidate for candidate in tuned.step.args), evaluate=False)
@@ -318,7 +329,7 @@ def descent_with_bounded_gradients(
     mechanisms: Mechanisms,
     start: sp.Expr = ZERO,
     warmup: sp.Expr = ZERO,
-    exchange: Claim | None = None,
+    exchange: Inequality | None = None,
 ) -> sp.Expr:
     """Apply the descent lemma at v, with a gradient error of at most L |r|, r = y - v.
 
@@ -326,7 +337,7 @@ def descent_with_bounded_gradients(
     round, in units of the step size times sqrt(G2). `exchange`, if given, bounds the increase of
     f(v) caused by communication.
     """
-    step = mechanisms.step(proof)
+    step = mechanisms.step_size(proof)
     r, r_bound = perturbation_radius(proof, mechanisms, step)
     per_step = step * sp.sqrt(G2)
     claim, mean = round_average_square(proof, sq(r), r_bound, per_step * start, per_step)
@@ -341,15 +352,15 @@ def descent_with_bounded_gradients(
     return proof.expand(bound)
 
 
-def gradient_contraction(proof: Proof, z: Vector, g: Vector, p: Vector) -> Claim:
+def gradient_contraction(proof: Proof, z: Vector, g: Vector, p: Vector) -> Inequality:
     """Return |p| <= rho |z| for gam (mu + L) <= 2, and add rho < 1 to the domain."""
-    claim = lemmas.gradient_step(proof, proof.identify(p, z - gam * g), z, g)
+    claim = lemmas.gradient_step(proof, proof.define_vector(p, z - gam * g), z, g)
     proof.abbreviate(rho, 1 - gam * mu, rho < 1)
-    return proof.root(proof.restate(claim, Form({sq(z): rho**2, sq(p): sp.Integer(-1)})))
+    return proof.sqrt(proof.restate(claim, Form({sq(z): rho**2, sq(p): sp.Integer(-1)})))
 
 
 def lyapunov_component(
-    proof: Proof, definition: Claim, total: Scalar, bound: sp.Expr, atom: Atom
+    proof: Proof, definition: Inequality, total: Scalar, bound: sp.Expr, atom: Atom
 ) -> sp.Expr:
     """Bound the term `atom` of a Lyapunov function, given its `definition` and total <= bound."""
     claim = proof.substitute(proof.use_bound(total, bound, "after T steps"), definition, total)
@@ -358,7 +369,9 @@ def lyapunov_component(
     return proof.isolate(claim, atom)
 
 
-def triangle_inequality(proof: Proof, after: Vector, parts: Vector, *bounds: Claim) -> Claim:
+def triangle_inequality(
+    proof: Proof, after: Vector, parts: Vector, *bounds: Inequality
+) -> Inequality:
     """Apply the triangle inequality to `after` = `parts`, then substitute `bounds`."""
     claim = proof.axiom("minkowski", after, parts)
     for bound in bounds:
@@ -369,35 +382,37 @@ def triangle_inequality(proof: Proof, after: Vector, parts: Vector, *bounds: Cla
     return claim
 
 
-def lipschitz_gradient(proof: Proof, u: Vector, z: Vector, of: Vector | None = None) -> Claim:
-    """Return |u| <= L |z| for a gradient difference u, or for its mean or deviation `of`."""
-    claim = proof.root(proof.axiom("smooth", u, z))
-    return claim if of is None else project(proof, u, of, claim)
+def lipschitz_gradient(
+    proof: Proof, u: Vector, z: Vector, part: Vector | None = None
+) -> Inequality:
+    """Return |u| <= L |z| for a gradient difference u, or for its mean or deviation `part`."""
+    claim = proof.sqrt(proof.axiom("smooth", u, z))
+    return claim if part is None else project(proof, u, part, claim)
 
 
-def expect_form(proof: Proof, claim: Claim, form: Mapping[Atom, sp.Expr]) -> Claim:
+def expect_form(proof: Proof, claim: Inequality, form: Mapping[Atom, sp.Expr]) -> Inequality:
     """Return `claim` after checking that it equals ``form >= 0`` in every coefficient."""
     rest = (claim.form - Form(form)).terms
     if not all(is_zero(c) for c in rest.values()):
-        proof.refuse(f"{claim} differs from the expected inequality {Claim(Form(form))}")
+        proof.refuse(f"{claim} differs from the expected inequality {Inequality(Form(form))}")
     return claim
 
 
-def gradients_at_minimum(proof: Proof, star: Vector) -> Claim:
-    """Return |star| <= sqrt(zeta2_star), for the stack `star` of the grad f_i(x*)."""
-    return proof.root(proof.axiom("heterogeneity_at_minimum", star))
+def gradients_at_minimum(proof: Proof, star: Vector) -> Inequality:
+    """Return |grad f_i(x*)| <= sqrt(zeta2_star), given the stack of these gradients."""
+    return proof.sqrt(proof.axiom("heterogeneity_at_minimum", star))
 
 
-def known_norm(proof: Proof, vector: Vector, length: sp.Expr) -> Claim:
+def known_norm(proof: Proof, vector: Vector, length: sp.Expr) -> Inequality:
     """Return |vector| = `length`, which holds by the definition of `length`."""
     return proof.known_value(norm(vector), length)
 
 
-MeanDelayBound = Callable[[], Claim]
+MeanDelayBound = Callable[[], Inequality]
 DELAY = Scalar("tau_t")
 
 
-def _bound_noise(proof: Proof, claim: Claim, g: Vector, compressed: bool) -> Claim:
+def _bound_noise(proof: Proof, claim: Inequality, g: Vector, compressed: bool) -> Inequality:
     """Bound the noise |xi|^2 of a message g + xi and, if `compressed`, its error |q|^2."""
     xi, noise = NOISE.part("mean"), Scalar("noise")
     if compressed:
@@ -410,13 +425,13 @@ def _bound_noise(proof: Proof, claim: Claim, g: Vector, compressed: bool) -> Cla
 
 
 def _bound_window(
-    proof: Proof, claim: Claim, max_delay: sp.Expr, squares_sum: Scalar, compressed: bool
-) -> Claim:
+    proof: Proof, claim: Inequality, max_delay: sp.Expr, squares_sum: Scalar, compressed: bool
+) -> Inequality:
     """Bound |sum g + sum e|^2, e = xi + q, by Young's inequality; `squares_sum` is sum |g|^2."""
     gradients, noise, noise_squares = Vector.mean("sum g"), Vector.mean("sum e"), Scalar("sum|e|^2")
     g, e = Vector.mean("g"), NOISE.part("mean") + (COMPRESSION_ERROR if compressed else Vector({}))
     young = proof.axiom("young", gradients, noise, UNIT)
-    claim = proof.substitute(claim, young, cross(gradients, noise))
+    claim = proof.substitute(claim, young, cross_term(gradients, noise))
     cauchy_schwarz = proof.axiom("cauchy_schwarz", gradients, squares_sum, max_delay)
     claim = proof.substitute(claim, cauchy_schwarz, sq(gradients))
     claim = proof.substitute(claim, proof.axiom("orthogonal_sum", noise, noise_squares), sq(noise))
@@ -431,7 +446,7 @@ def descent_with_delays(
     proof: Proof,
     max_delay: sp.Expr,
     concurrency: sp.Expr,
-    mean: MeanDelayBound,
+    mean_delay: MeanDelayBound,
     *,
     compressed: bool = False,
 ) -> sp.Expr:
@@ -441,13 +456,13 @@ def descent_with_delays(
     message = g + xi + (COMPRESSION_ERROR if compressed else Vector({}))
     claim = proof.axiom("descent", F, lemmas.F_NEXT, h, -gam * message)
     claim = _bound_noise(proof, lemmas.drop_random_terms(proof, claim), g, compressed)
-    since_read = Vector.mean("sum g") + Vector.mean("sum e")
-    claim = proof.substitute(claim, proof.axiom("smooth", h - g, gam * since_read), cross(h, g))
+    drift = gam * (Vector.mean("sum g") + Vector.mean("sum e"))  # since the read
+    claim = proof.substitute(claim, proof.axiom("smooth", h - g, drift), cross_term(h, g))
     claim = _bound_window(proof, claim, max_delay, squares_sum, compressed)
     claim = telescope(proof, claim, F, lemmas.F_NEXT, Delta)
     reordered = proof.axiom("exchange_window_sums", squares_sum, g, concurrency)
     claim = proof.substitute(claim, reordered, squares_sum)
-    claim = proof.substitute(claim, mean(), DELAY)
+    claim = proof.substitute(claim, mean_delay(), DELAY)
     variance = omega if compressed else ZERO
     linear, quadratic = 1 + variance, concurrency * (max_delay + variance)
     # At this L, the condition gam L linear + 2 gam^2 L^2 quadratic <= 1 holds with equality.

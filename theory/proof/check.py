@@ -13,15 +13,15 @@ from dataclasses import dataclass
 
 import sympy as sp
 
-from theory.limits import limit_problem
-from theory.proof.algebra import same
-from theory.proof.basis import Basis, basis
+from theory.limits import reduction_failure
+from theory.proof.algebra import are_equal
+from theory.proof.basis import ProofDependencies, dependencies
 from theory.proof.derivation import Mutation, Proof, ProofError
 from theory.proof.positivity import Domain
-from theory.proof.soundness import setting_of, soundness_problems
-from theory.proof.tuning import counterexample, rates
-from theory.statement import Step
-from theory.theorem import Case, Limit, Theorem
+from theory.proof.soundness import setting_of, soundness_failures
+from theory.proof.tuning import counterexample, rate_exponents
+from theory.statement import ProofStep
+from theory.theorem import Case, Reduction, Theorem
 
 
 @dataclass(frozen=True)
@@ -32,7 +32,7 @@ class Mutant:
     detected: bool
 
 
-def run(
+def run_derivation(
     theorem: Theorem, case: Case, mutation: Mutation | None = None, domain: Domain | None = None
 ) -> tuple[Proof, sp.Expr]:
     """Derive `theorem` in `case`; return the proof and the bound, or raise `ProofError`."""
@@ -55,13 +55,13 @@ def derives_bound(
 ) -> bool:
     """Return whether the engine derives the stated bound under `mutation`."""
     try:
-        proof, bound = run(theorem, case, mutation, domain)
+        proof, bound = run_derivation(theorem, case, mutation, domain)
     except ProofError:
         return False
-    if proof._facts.gaps or not matches_statement(theorem, case, proof, bound):
+    if proof._facts.unproved or not matches_statement(theorem, case, proof, bound):
         return False
     # A mutant must be detected by algebra alone.
-    return mutation is not None or not soundness_problems(theorem, proof, bound)
+    return mutation is not None or not soundness_failures(theorem, proof, bound)
 
 
 def matches_statement(theorem: Theorem, case: Case, proof: Proof, bound: sp.Expr) -> bool:
@@ -69,22 +69,22 @@ def matches_statement(theorem: Theorem, case: Case, proof: Proof, bound: sp.Expr
     if (proof.perturbation is None) != (theorem.perturbation is None):
         return False
     pairs = (bound, theorem.bound), (proof.perturbation, theorem.perturbation)
-    return all(same(x, _expand(theorem, case, stated)) for x, stated in pairs if x is not None)
+    return all(are_equal(x, _expand(theorem, case, stated)) for x, stated in pairs if x is not None)
 
 
 def all_mutants(theorem: Theorem) -> Iterator[Mutant]:
     """Try every mutant of the proofs, the conditions and the bound of `theorem`."""
     for case in theorem.cases:
         domain = Domain((*theorem.conditions, *case.conditions))
-        proof, computed = run(theorem, case, domain=domain)
+        proof, computed = run_derivation(theorem, case, domain=domain)
         prefix = f"[{case.name}] " if case.name else ""
-        for site, kinds in proof.sites.items():
+        for site, kinds in proof.mutation_sites.items():
             for kind in kinds:
                 mutation = Mutation(site, kind)
                 detected = not derives_bound(theorem, case, mutation, domain)
                 yield Mutant(f"{prefix}{mutation}", detected)
         for text, bound in statement_mutants(theorem.bound):
-            detected = not same(computed, _expand(theorem, case, bound))
+            detected = not are_equal(computed, _expand(theorem, case, bound))
             yield Mutant(f"{prefix}bound: {text}", detected)
     yield from _relaxed_condition_mutants(theorem)
 
@@ -129,61 +129,59 @@ def _summand_mutants(expression: sp.Expr) -> Iterator[tuple[str, sp.Expr]]:
 class SymbolicReport:
     """The result of the symbolic check of one theorem.
 
-    `derived` says that every case gives the stated bound and perturbation. `limits`, `tuned` and
-    `rate` say which limiting cases, the tuned value and its exponents were verified; None if the
-    theorem has none. Of `mutants` tried, `detected` were rejected; `excluded` lists the equivalent
-    ones with the reason. `verify` runs the samplers and identities of `basis`.
+    `is_derived` covers the bound and perturbation of every case. `tuning_ok` and `rate_ok` are None
+    without a tuned step size. `verify` runs the samplers and identities of `dependencies`.
     """
 
     name: str
-    derived: bool
-    steps: tuple[Step, ...]
-    limits: tuple[tuple[Limit, bool], ...]
-    tuned: bool | None
-    rate: bool | None
-    mutants: int
-    detected: int
-    excluded: tuple[tuple[str, str], ...]
-    problems: tuple[str, ...]
-    basis: Basis = Basis()
+    is_derived: bool
+    steps: tuple[ProofStep, ...]
+    reductions: tuple[tuple[Reduction, bool], ...]
+    tuning_ok: bool | None
+    rate_ok: bool | None
+    num_mutants: int
+    num_detected: int
+    equivalent_mutants: tuple[tuple[str, str], ...]  # each with the reason
+    failures: tuple[str, ...]
+    dependencies: ProofDependencies = ProofDependencies()
 
     @property
     def ok(self) -> bool:
         """Whether everything that the theorem claims was verified."""
-        return not self.problems
+        return not self.failures
 
 
 def check(theorem: Theorem, *, mutants: bool = True) -> SymbolicReport:
     """Verify `theorem` symbolically; with ``mutants=False`` skip mutation testing."""
-    problems: list[str] = []
-    proofs, equal = _derive(theorem, problems)
-    problems += _case_problems(theorem)
-    limits = tuple((limit, _check_limit(theorem, limit, problems)) for limit in theorem.limits)
-    tuned, rate = _check_tuning(theorem, problems)
-    tried = list(all_mutants(theorem)) if mutants and equal else []
+    failures: list[str] = []
+    proofs, equal = _derive(theorem, failures)
+    failures += _case_failures(theorem)
+    reductions = tuple((x, _check_reduction(theorem, x, failures)) for x in theorem.reductions)
+    tuning_ok, rate_ok = _check_tuning(theorem, failures)
+    results = list(all_mutants(theorem)) if mutants and equal else []
     excluded = dict(theorem.equivalent_mutants)
-    survivors = [x.name for x in tried if not x.detected]
-    problems += [f"mutant not detected: {x}" for x in survivors if x not in excluded]
-    if tried:
-        problems += [
+    survivors = [x.name for x in results if not x.detected]
+    failures += [f"mutant not detected: {x}" for x in survivors if x not in excluded]
+    if results:
+        failures += [
             f"mutant listed as equivalent but detected: {x}" for x in excluded if x not in survivors
         ]
     return SymbolicReport(
         name=theorem.name,
-        derived=equal,
+        is_derived=equal,
         steps=tuple(step for proof in proofs for step in proof.steps),
-        limits=limits,
-        tuned=tuned,
-        rate=rate,
-        mutants=len(tried) - len(excluded) if tried else 0,
-        detected=sum(x.detected for x in tried),
-        excluded=tuple(excluded.items()),
-        problems=tuple(problems),
-        basis=basis(theorem, proofs),
+        reductions=reductions,
+        tuning_ok=tuning_ok,
+        rate_ok=rate_ok,
+        num_mutants=len(results) - len(excluded) if results else 0,
+        num_detected=sum(x.detected for x in results),
+        equivalent_mutants=tuple(excluded.items()),
+        failures=tuple(failures),
+        dependencies=dependencies(theorem, proofs),
     )
 
 
-def _derive(theorem: Theorem, problems: list[str]) -> tuple[list[Proof], bool]:
+def _derive(theorem: Theorem, failures: list[str]) -> tuple[list[Proof], bool]:
     """Return the proofs of all cases, and whether every case proves the stated bound.
 
     Each derivation must use exactly the assumptions of the theorem.
@@ -192,71 +190,71 @@ def _derive(theorem: Theorem, problems: list[str]) -> tuple[list[Proof], bool]:
     equal = sound = True
     for case in theorem.cases:
         try:
-            proof, bound = run(theorem, case)
-        except ProofError as refusal:
-            problems.append(f"{case.name or 'derivation'} refused: {refusal}")
+            proof, bound = run_derivation(theorem, case)
+        except ProofError as error:
+            failures.append(f"{case.name or 'derivation'} refused: {error}")
             equal = False
             continue
         equal = equal and matches_statement(theorem, case, proof, bound)
         proofs.append(proof)
-        unsound = soundness_problems(theorem, proof, bound)
-        problems += unsound
+        unsound = soundness_failures(theorem, proof, bound)
+        failures += unsound
         sound = sound and not unsound
         setting = setting_of(theorem)
         used = proof.assumptions_used | (setting.assumes if setting else set())
         if mismatched := ", ".join(sorted(x.name for x in used ^ theorem.assumes)):
-            problems.append(f"used but not assumed, or assumed but not used: {mismatched}")
+            failures.append(f"used but not assumed, or assumed but not used: {mismatched}")
     if not equal:
-        problems.append("the derived bound differs from the stated bound")
+        failures.append("the derived bound differs from the stated bound")
     return proofs, equal and sound
 
 
-def _check_limit(theorem: Theorem, limit: Limit, problems: list[str]) -> bool:
-    why = limit_problem(theorem, limit)
+def _check_reduction(theorem: Theorem, reduction: Reduction, failures: list[str]) -> bool:
+    why = reduction_failure(theorem, reduction)
     if why:
-        problems.append(f"limit {limit.to}: {why}")
+        failures.append(f"limit {reduction.to}: {why}")
     return not why
 
 
-def _case_problems(theorem: Theorem) -> list[str]:
+def _case_failures(theorem: Theorem) -> list[str]:
     """Report gaps between the cases and symbols that a case resolves incorrectly."""
-    problems = []
+    failures = []
     if sp.Or(*(sp.And(*case.conditions) for case in theorem.cases)) != sp.true:
-        problems.append("the cases do not cover the domain")
+        failures.append("the cases do not cover the domain")
     for case in theorem.cases:
         domain = Domain((*theorem.conditions, *case.conditions))
         for variable, value in case.where.items():
-            if not same(domain.resolve(theorem.where[variable]), value):
-                problems.append(f"{variable} is not {value} where {case.name}")
-    return problems
+            if not are_equal(domain.resolve(theorem.where[variable]), value):
+                failures.append(f"{variable} is not {value} where {case.name}")
+    return failures
 
 
-def _check_tuning(theorem: Theorem, problems: list[str]) -> tuple[bool | None, bool | None]:
+def _check_tuning(theorem: Theorem, failures: list[str]) -> tuple[bool | None, bool | None]:
     """Compute the tuned step, its value and the exponents; compare with the stated ones."""
     tuned = theorem.tuned
     if tuned is None:
         return None, None
     try:
         step, value = tuned.compute(theorem)
-    except ProofError as refusal:
-        problems.append(f"tuning refused: {refusal}")
+    except ProofError as error:
+        failures.append(f"tuning refused: {error}")
         return False, False
-    verified = same(value, tuned.value) and _same_step(step, tuned.step)
+    verified = are_equal(value, tuned.value) and _same_step(step, tuned.step)
     if not verified:
-        problems.append(f"tuned: computed {value} at gam = {step}")
+        failures.append(f"tuned: computed {value} at gam = {step}")
     elif why := counterexample(theorem, tuned):
-        problems.append(f"tuned: {why}")
+        failures.append(f"tuned: {why}")
         verified = False
-    exponents = rates(tuned)
-    rate = exponents == (tuned.rate_T, tuned.rate_n)
-    if not rate:
-        problems.append(f"rates: computed {exponents}")
-    return verified, rate
+    exponents = rate_exponents(tuned)
+    rate_ok = exponents == (tuned.rate_T, tuned.rate_n)
+    if not rate_ok:
+        failures.append(f"rates: computed {exponents}")
+    return verified, rate_ok
 
 
 def _same_step(computed: sp.Expr, stated: sp.Expr) -> bool:
     """Compare step sizes; a minimum is compared argument by argument, in any order."""
     if not isinstance(computed, sp.Min):
-        return same(computed, stated)
+        return are_equal(computed, stated)
     left, right = list(computed.args), list(sp.Min.make_args(stated))
-    return len(left) == len(right) and all(any(same(x, y) for y in right) for x in left)
+    return len(left) == len(right) and all(any(are_equal(x, y) for y in right) for x in left)

@@ -6,7 +6,7 @@ over, and the step size condition suffices. Rules that sum over time are in `the
 proof run with a `Mutation` must fail or yield a different bound (`theory.proof.check`).
 
 A rule also accepts a claim that the kernel has not derived, so that it can be tried alone. The
-claim is then listed in `Proof.gaps`, and the derivation proves no theorem.
+claim is then listed in `Proof.unproved_steps`, and the derivation proves no theorem.
 """
 
 from collections.abc import Iterable, Mapping
@@ -19,13 +19,13 @@ import sympy as sp
 from theory.axioms import AXIOMS
 from theory.axioms.base import Axiom, Terms
 from theory.proof.algebra import is_zero
-from theory.proof.facts import Facts, Line, ProofError, Scope, at_most, depends_on_step
+from theory.proof.facts import Facts, ProofError, ProofLine, Scope, at_most, depends_on_step
 from theory.proof.forms import (
     ONE,
     Atom,
-    Bound,
-    Claim,
+    BoundSymbol,
     Form,
+    Inequality,
     Inner,
     Norm,
     Scalar,
@@ -34,7 +34,7 @@ from theory.proof.forms import (
     inner,
 )
 from theory.proof.positivity import Domain
-from theory.statement import Assumption, Status, Step
+from theory.statement import Assumption, ProofStep, Status
 from theory.symbols import R0, eta, kappa, r, rho, theta
 
 __all__ = ["Mutation", "Proof", "ProofError"]
@@ -59,16 +59,15 @@ class Mutation:
 class Proof:
     """A derivation in progress.
 
-    `sites` says where the derivation can be mutated, and how. `perturbation` is its bound, if any,
-    on the mean squared distance between the gradients' points and the virtual model.
-    `substitutions` only affect `expand`; the kernel ignores them (see `abbreviate`).
+    `perturbation` is its bound, if any, on the mean squared distance between the gradients' points
+    and the virtual model. `substitutions` affect only `expand`, not the kernel (see `abbreviate`).
     """
 
     def __init__(self, domain: Domain, mutation: Mutation | None = None) -> None:
         self._facts = Facts(domain)
         self._mutation = mutation
         self._label_counts: dict[str, int] = {}
-        self.sites: dict[str, tuple[str, ...]] = {}
+        self.mutation_sites: dict[str, tuple[str, ...]] = {}  # the kinds of mutation at each
         self.perturbation: sp.Expr | None = None
         self.substitutions: dict[sp.Dummy, sp.Expr] = {}
 
@@ -79,30 +78,30 @@ class Proof:
 
     @property
     def domain(self) -> Domain:
-        """The parameter values covered. Adding a condition that does not follow leaves a gap."""
+        """The parameter values covered. An added condition must follow, or counts as unproved."""
         return self._facts.domain
 
     @domain.setter
     def domain(self, domain: Domain) -> None:
         for condition in domain.conditions:
             if not self.domain.implies(condition):
-                self._facts.gap(str(condition))
+                self._facts.add_unproved(str(condition))
         self._facts.domain = self.domain.restrict(*domain.conditions)
 
     @property
     def assumptions_used(self) -> set[Assumption]:
         """The assumptions of the axioms used so far."""
-        return {need for name in self._facts.axioms for need in AXIOMS[name].needs}
+        return {one for name in self._facts.axioms for one in AXIOMS[name].assumptions}
 
     @property
-    def steps(self) -> list[Step]:
+    def steps(self) -> list[ProofStep]:
         """The steps so far."""
         return [_as_step(line) for line in self._facts.lines]
 
     @property
-    def gaps(self) -> list[Step]:
+    def unproved_steps(self) -> list[ProofStep]:
         """The steps that were used without being derived."""
-        return [_as_step(line) for line in self._facts.gaps]
+        return [_as_step(line) for line in self._facts.unproved]
 
     def refuse(self, why: str) -> NoReturn:
         """Raise `ProofError`."""
@@ -123,7 +122,7 @@ class Proof:
 
     def should_skip(self, label: str) -> bool:
         """Register the rule application `label` and return whether the mutation skips it."""
-        self.sites[label] = ("skipped",)
+        self.mutation_sites[label] = ("skipped",)
         return self._mutation == Mutation(label, "skipped")
 
     def mutate_terms(
@@ -133,7 +132,7 @@ class Proof:
         forms = []
         for name, form in terms.items():
             site = f"{label}.{name}"
-            self.sites[site] = tuple(kinds)
+            self.mutation_sites[site] = tuple(kinds)
             if self.mutation is not None and self.mutation.site == site:
                 form = Mutation.FACTORS[self.mutation.kind] * form
             forms.append(form)
@@ -144,22 +143,22 @@ class Proof:
         terms = {name: Form.of(ONE, value) for name, value in values.items()}
         return [form[ONE] for form in self.mutate_terms(label, terms)]
 
-    def mutate_claim(self, label: str, claim: Claim) -> Claim:
+    def mutate_claim(self, label: str, claim: Inequality) -> Inequality:
         """Register the coefficients of a one-step inequality as mutation sites."""
         terms = {str(atom): Form.of(atom, c) for atom, c in claim.form.terms.items()}
-        changed = Claim(Form.total(self.mutate_terms(label, terms)))
+        changed = Inequality(Form.total(self.mutate_terms(label, terms)))
         return self._facts.alias(changed, self._facts.line(claim))
 
-    def record(self, claim: Claim, because: str, status: Status = Status.PROVED) -> Claim:
-        """Repeat a derived `claim` as a step. Any other claim leaves a gap, whatever `status`."""
+    def record(self, claim: Inequality, because: str, status: Status = Status.PROVED) -> Inequality:
+        """Repeat a derived `claim` as a step. Any other claim is unproved, whatever `status`."""
         line = self._facts.line(claim)
-        if line not in self._facts.gaps:
+        if line not in self._facts.unproved:
             self._facts.add(claim, because, "by {}", [line], line.scope, status)
         return claim
 
     # --- claims -----------------------------------------------------------------------------------
 
-    def axiom(self, name: str, *arguments: object) -> Claim:
+    def axiom(self, name: str, *arguments: object) -> Inequality:
         """Return an instance of the axiom `name`, and note its side condition for the check."""
         if name not in AXIOMS:
             self.refuse(f"there is no axiom {name!r}")
@@ -172,7 +171,7 @@ class Proof:
         single_term = ("dropped",) if axiom.equality else ("dropped", "negated")
         kinds = single_term if len(terms) == 1 else Mutation.FACTORS
         forms = self.mutate_terms(self.new_label(name), terms, kinds)
-        claim = Claim(_total(*forms), axiom.equality)
+        claim = Inequality(_total(*forms), axiom.equality)
         scope = Scope.AVERAGE if axiom.averaged else Scope.ALWAYS
         facts.add(claim, name, scope=scope, status=axiom.status)
         facts.axioms.append(axiom.name)
@@ -196,10 +195,10 @@ class Proof:
         """Refuse coefficients that may be complex, since their squares may be negative."""
         for argument in arguments:
             for c in argument.terms.values() if isinstance(argument, Vector) else (argument,):
-                if not isinstance(c, Atom) and not self.domain.real(c):
+                if not isinstance(c, Atom) and not self.domain.is_real(c):
                     self.refuse(f"{c} is not proved to be a real number")
 
-    def use_bound(self, atom: Atom, bound: sp.Expr, because: str) -> Claim:
+    def use_bound(self, atom: Atom, bound: sp.Expr, because: str) -> Inequality:
         """Return ``atom <= bound``, which a rule has derived, with a new symbol for `bound`.
 
         The symbol keeps later coefficients short. It is non-negative because the atom is.
@@ -243,7 +242,9 @@ class Proof:
         if conditions:
             facts.domain = self.domain.restrict(*conditions)
 
-    def abbreviate_bound(self, name: sp.Symbol, atom: Atom, bound: sp.Expr, unit: sp.Expr) -> Claim:
+    def abbreviate_bound(
+        self, name: sp.Symbol, atom: Atom, bound: sp.Expr, unit: sp.Expr
+    ) -> Inequality:
         """Return the derived ``atom <= bound``, with `bound` written as `name` times `unit`."""
         line = self._facts.line_of_bound(atom, bound)
         if not (atom.nonnegative and self._is_positive(unit)):
@@ -254,7 +255,7 @@ class Proof:
 
     # --- inference rules --------------------------------------------------------------------------
 
-    def substitute(self, claim: Claim, by: Claim, atom: Atom) -> Claim:
+    def substitute(self, claim: Inequality, by: Inequality, atom: Atom) -> Inequality:
         """Add the multiple of `by` that removes `atom` from `claim`."""
         label = self.new_label(f"substitute {atom}")
         if self.should_skip(label):
@@ -264,12 +265,12 @@ class Proof:
         factor = _multiplier(claim.form[atom], by.form[atom])
         if not by.equality and not self.domain.nonnegative(factor):
             self.refuse(f"{atom} cannot be replaced: the multiplier {factor} may be negative")
-        result = Claim(_eliminate(claim.form, by.form, atom), claim.equality and by.equality)
+        result = Inequality(_eliminate(claim.form, by.form, atom), claim.equality and by.equality)
         return self._facts.infer(result, label, f"eliminate {atom} from {{}}", claim, by)
 
     def absorb(
-        self, claim: Claim, atom: Atom, at: Mapping[sp.Symbol, sp.Expr] | None = None
-    ) -> Claim:
+        self, claim: Inequality, atom: Atom, at: Mapping[sp.Symbol, sp.Expr] | None = None
+    ) -> Inequality:
         """Drop `atom` after proving that its coefficient is <= 0.
 
         If `at` is given, the coefficient must vanish there, so the step size condition has no
@@ -286,9 +287,9 @@ class Proof:
         if at is not None and not is_zero(coefficient.xreplace(at)):
             self.refuse(f"the coefficient {coefficient} of {atom} does not vanish at {at}")
         reason = f"drop {atom} from {{}}: its coefficient has the right sign"
-        return self._facts.infer(Claim(claim.form.without(atom)), label, reason, claim)
+        return self._facts.infer(Inequality(claim.form.without(atom)), label, reason, claim)
 
-    def relax(self, claim: Claim, atom: Atom, factor: sp.Expr) -> Claim:
+    def relax(self, claim: Inequality, atom: Atom, factor: sp.Expr) -> Inequality:
         """Multiply the coefficient of `atom` by `factor` >= 1, to make it simpler."""
         label = self.new_label(f"relax {atom}")
         if self.should_skip(label):
@@ -297,43 +298,44 @@ class Proof:
         signs = self.domain.nonnegative(coefficient), self.domain.nonnegative(factor - 1)
         if not (atom.nonnegative and all(signs)):
             self.refuse(f"{factor} times {coefficient} {atom} is not proved to be larger")
-        larger = Form.of(atom, cancel_factors(factor * coefficient))
+        form = claim.form.without(atom) + Form.of(atom, cancel_factors(factor * coefficient))
         reason = f"enlarge the coefficient of {atom} in {{}}"
-        return self._facts.infer(Claim(claim.form.without(atom) + larger), label, reason, claim)
+        return self._facts.infer(Inequality(form), label, reason, claim)
 
-    def restate(self, claim: Claim, form: Form) -> Claim:
+    def restate(self, claim: Inequality, form: Form) -> Inequality:
         """Return ``form >= 0``, which must be `claim` up to abbreviations."""
         if not all(is_zero(self._facts.expanded(c)) for c in (claim.form - form).terms.values()):
             self.refuse(f"{claim.form} differs from the expected {form}")
-        return self._facts.infer(Claim(form), "restate", "rewrite {}", claim)
+        return self._facts.infer(Inequality(form), "restate", "rewrite {}", claim)
 
-    def define(self, scalar: Scalar, *vectors: Vector) -> Claim:
+    def define(self, scalar: Scalar, *vectors: Vector) -> Inequality:
         """Define `scalar` as the sum of the squared norms of `vectors`."""
         self._require_real(*vectors)
         value = _total(*(inner(u, u) for u in vectors))
-        claim = Claim(_total(value, Form.of(scalar, -1)), equality=True)
+        claim = Inequality(_total(value, Form.of(scalar, -1)), equality=True)
         squares = " + ".join(f"|{u}|^2" for u in vectors)
         self._facts.add(claim, f"definition of {scalar}", f"expand {scalar} = {squares}")
         self._facts.define(scalar, value)
         return claim
 
-    def identify(self, name: Vector, value: Vector) -> Claim:
+    def define_vector(self, name: Vector, value: Vector) -> Inequality:
         """Define the base vector `name` as `value`, and return ``|value|^2 = |name|^2``."""
         self._require_real(value)
         (base,) = name.terms
-        claim = Claim(_total(inner(value, value), Form.of(Inner(base, base), -1)), equality=True)
+        form = _total(inner(value, value), Form.of(Inner(base, base), -1))
+        claim = Inequality(form, equality=True)
         self._facts.add(claim, f"definition of {base}", f"expand {base} = {value}")
         self._facts.define(base, value)
         return claim
 
-    def known_value(self, atom: Atom, value: sp.Expr) -> Claim:
+    def known_value(self, atom: Atom, value: sp.Expr) -> Inequality:
         """Return ``atom = value``, which holds by the definitions of both, as in |z0|^2 = R2."""
-        claim = Claim(at_most(atom, value).form, equality=True)
+        claim = Inequality(at_most(atom, value).form, equality=True)
         self._facts.add(claim, f"value of {atom}", "by definition", status=Status.SAMPLED)
         self._facts.require("value", atom, value)
         return claim
 
-    def root(self, claim: Claim) -> Claim:
+    def sqrt(self, claim: Inequality) -> Inequality:
         """Take square roots: |v|^2 <= c |u|^2 gives |v| <= sqrt(c) |u|; likewise |v|^2 <= c."""
         roots: dict[Atom, sp.Expr] = {}
         signs: list[bool] = []
@@ -350,31 +352,31 @@ class Proof:
             signs.append(positive)
         if sorted(signs) != [False, True] or self._facts.line(claim).scope.averaged:
             self.refuse(f"cannot take the square root of {claim}")
-        return self._facts.infer(Claim(Form(roots)), "root", "take square roots in {}", claim)
+        return self._facts.infer(Inequality(Form(roots)), "root", "take square roots in {}", claim)
 
-    def isolate(self, claim: Claim, atom: Atom) -> sp.Expr:
+    def isolate(self, claim: Inequality, atom: Atom) -> sp.Expr:
         """Solve `claim` for `atom`, which must be its only non-constant term."""
         if set(claim.form.terms) - {ONE} != {atom}:
             self.refuse(f"not solved for {atom}: {claim}")
         coefficient = -claim.form[atom]
         if not self.domain.nonnegative(coefficient, strict=True):
             self.refuse(f"the coefficient {coefficient} of {atom} may vanish or be negative")
-        line = self._facts.line(claim)
-        bound = self._facts.expand_bounds(claim.form[ONE] / coefficient)
-        return self._facts.bound(atom, bound, f"solve for {atom}", "solve {}", [line], line.scope)
+        facts, line = self._facts, self._facts.line(claim)
+        bound = facts.expand_bounds(claim.form[ONE] / coefficient)
+        return facts.add_bound(atom, bound, f"solve for {atom}", "solve {}", [line], line.scope)
 
 
-def _as_step(line: Line) -> Step:
+def _as_step(line: ProofLine) -> ProofStep:
     reason = line.reason.replace("{}", " and ".join(f"({number})" for number in line.uses))
-    return Step(str(line.claim), line.label, line.status, reason, line.scope.value)
+    return ProofStep(str(line.claim), line.label, line.status, reason, line.scope.value)
 
 
 # A mutant repeats most steps of the original derivation, so their algebra is memoized.
 
 
 @cache
-def _bound_symbol(number: int) -> Bound:
-    return Bound(f"b{number}", positive=True)
+def _bound_symbol(number: int) -> BoundSymbol:
+    return BoundSymbol(f"b{number}", positive=True)
 
 
 @cache

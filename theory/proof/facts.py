@@ -2,7 +2,7 @@
 
 This is the private state of a `Proof`. Only the kernel writes to it: `derivation`, `rules`,
 `lyapunov` and `roots`. Claims are looked up by value, so one that was built or edited elsewhere
-is not found. Using it leaves a gap, and `theory.proof.check` rejects a proof with gaps.
+is not found. Using it adds an unproved line, and `theory.proof.check` rejects the proof.
 
 A side condition ties the proof's names to the algorithm, such as "z' is z after one step".
 """
@@ -15,7 +15,7 @@ from typing import NamedTuple
 import sympy as sp
 
 from theory.proof.algebra import is_zero
-from theory.proof.forms import ONE, Atom, Base, Claim, Form, Inner, Norm, Scalar, Vector
+from theory.proof.forms import ONE, Atom, Base, Form, Inequality, Inner, Norm, Scalar, Vector
 from theory.proof.positivity import Domain
 from theory.statement import Status
 from theory.symbols import k, t
@@ -23,6 +23,15 @@ from theory.symbols import k, t
 
 class ProofError(Exception):
     """An inference rule does not apply: its side condition is false or not proved."""
+
+
+class Identity:
+    """The keys of `theory.proof.identities.IDENTITIES` that differ from the function's name."""
+
+    DRIFT_NOISE_BOUND, DRIFT_NOISE_LIMIT = "pq_lemma", "pq_limit"
+    DRIFT_NOISE_CLOSED_FORM = "pq_closed_form"
+    COUPLED_NORMS, PLANE_TRIANGLE_INEQUALITY = "coupled_lengths", "lengths_in_a_plane"
+    POWER_GROWTH, INVERSE_SQRT_SUM, SSP_MAX_DELAY = "growth", "root_sum", "gate_delays"
 
 
 class Scope(Enum):
@@ -41,11 +50,11 @@ class Scope(Enum):
         return self in (Scope.ROUND_AVERAGE, Scope.AVERAGE)
 
 
-class Line(NamedTuple):
+class ProofLine(NamedTuple):
     """A numbered line of a derivation. `{}` in `reason` stands for the lines that it `uses`."""
 
     number: int
-    claim: Claim | str
+    claim: Inequality | str
     label: str
     status: Status
     scope: Scope
@@ -54,14 +63,14 @@ class Line(NamedTuple):
 
 
 class Obligation(NamedTuple):
-    """A side condition of a line; `name` is a key of `theory.proof.obligations.CONDITIONS`."""
+    """A side condition of a line; `name` is a key of `theory.proof.obligations.SIDE_CONDITIONS`."""
 
     line: int
     name: str
     arguments: tuple[object, ...]
 
 
-class Root(NamedTuple):
+class SquareRoot(NamedTuple):
     """The square root of a form."""
 
     form: Form
@@ -70,9 +79,9 @@ class Root(NamedTuple):
         return f"sqrt({self.form})"
 
 
-def at_most(atom: Atom, bound: sp.Expr) -> Claim:
+def at_most(atom: Atom, bound: sp.Expr) -> Inequality:
     """Return the statement ``atom <= bound``, without proving it."""
-    return Claim(Form({ONE: bound, atom: sp.Integer(-1)}))
+    return Inequality(Form({ONE: bound, atom: sp.Integer(-1)}))
 
 
 @cache
@@ -82,21 +91,21 @@ def depends_on_step(expression: sp.Expr) -> bool:
 
 
 class Facts:
-    """The lines of a derivation, with its definitions, open side conditions and gaps."""
+    """The lines of a derivation, with its definitions, side conditions and unproved lines."""
 
     def __init__(self, domain: Domain) -> None:
         self.domain = domain
-        self.lines: list[Line] = []
-        self.gaps: list[Line] = []
+        self.lines: list[ProofLine] = []
+        self.unproved: list[ProofLine] = []
         self.obligations: list[Obligation] = []
-        self.definitions: dict[Base | Scalar, Vector | Form | Root] = {}
-        self.bounds: dict[Atom, list[tuple[sp.Expr, Line]]] = {}
+        self.definitions: dict[Base | Scalar, Vector | Form | SquareRoot] = {}
+        self.bounds: dict[Atom, list[tuple[sp.Expr, ProofLine]]] = {}
         self.bound_symbols: dict[sp.Symbol, sp.Expr] = {}
         self.abbreviations: dict[sp.Symbol, sp.Expr] = {}
         self.axioms: list[str] = []
         self.identities: list[str] = []
-        self.stable_if: dict[str, tuple[sp.Rel, ...]] = {}  # stability conditions by algorithm
-        self._claims: dict[tuple[Form, bool], Line] = {}
+        self.stability_conditions: dict[str, tuple[sp.Rel, ...]] = {}  # by algorithm
+        self._claims: dict[tuple[Form, bool], ProofLine] = {}
 
     def expand_bounds(self, expression: sp.Expr) -> sp.Expr:
         """Write out the symbols for derived bounds."""
@@ -108,27 +117,29 @@ class Facts:
 
     def add(
         self,
-        claim: Claim | str,
+        claim: Inequality | str,
         label: str,
         reason: str = "",
-        uses: Iterable[Line] = (),
+        uses: Iterable[ProofLine] = (),
         scope: Scope = Scope.ALWAYS,
         status: Status = Status.PROVED,
-    ) -> Line:
+    ) -> ProofLine:
         """Append a line. A line of text explains a rule and cannot be used by another."""
         numbers = tuple(line.number for line in uses)
-        line = Line(len(self.lines) + 1, claim, label, status, scope, reason, numbers)
+        line = ProofLine(len(self.lines) + 1, claim, label, status, scope, reason, numbers)
         self.lines.append(line)
-        if isinstance(claim, Claim):
+        if isinstance(claim, Inequality):
             self.alias(claim, line)
         return line
 
-    def alias(self, claim: Claim, line: Line) -> Claim:
+    def alias(self, claim: Inequality, line: ProofLine) -> Inequality:
         """Accept `claim` as another way to write `line`."""
         self._claims[claim.form, claim.equality] = line
         return claim
 
-    def infer(self, claim: Claim, label: str, reason: str, *premises: Claim) -> Claim:
+    def infer(
+        self, claim: Inequality, label: str, reason: str, *premises: Inequality
+    ) -> Inequality:
         """Add a linear consequence of `premises`, which holds where all of them do."""
         uses = [self.line(premise) for premise in premises]
         scopes = {line.scope for line in uses} - {Scope.ALWAYS}
@@ -143,41 +154,41 @@ class Facts:
         self.add(claim, label, reason, uses, scope)
         return claim
 
-    def require_constant(self, *claims: Claim) -> None:
+    def require_constant(self, *claims: Inequality) -> None:
         """Refuse claims whose coefficients change from step to step."""
         for claim in claims:
             if any(map(depends_on_step, claim.form.terms.values())):
                 raise ProofError(f"a coefficient of {claim.form} depends on the step")
 
-    def gap(self, claim: Claim | str, label: str = "not derived") -> Line:
+    def add_unproved(self, claim: Inequality | str, label: str = "not derived") -> ProofLine:
         """Add a line that nothing justifies."""
-        self.gaps.append(self.add(claim, label, "without proof", status=Status.ASSUMED))
-        return self.gaps[-1]
+        self.unproved.append(self.add(claim, label, "without proof", status=Status.ASSUMED))
+        return self.unproved[-1]
 
-    def line(self, claim: Claim, *scopes: Scope) -> Line:
+    def line(self, claim: Inequality, *scopes: Scope) -> ProofLine:
         """Return the line that establishes `claim`, in one of `scopes` if any are given."""
         line = (
             self._claims.get((claim.form, claim.equality))
             or self._claims.get((claim.form, True))
             or self._claims.get((-1 * claim.form, True))
-            or self.gap(claim)
+            or self.add_unproved(claim)
         )
         return _require_scope(line, scopes)
 
-    def bound(
+    def add_bound(
         self,
         atom: Atom,
         bound: sp.Expr,
         label: str,
         reason: str,
-        uses: Iterable[Line],
+        uses: Iterable[ProofLine],
         scope: Scope,
     ) -> sp.Expr:
         """Add ``atom <= bound`` and return the bound, written out."""
         line = self.add(at_most(atom, bound), label, reason, uses, scope)
         return self.index_bound(atom, bound, line)
 
-    def index_bound(self, atom: Atom, bound: sp.Expr, line: Line) -> sp.Expr:
+    def index_bound(self, atom: Atom, bound: sp.Expr, line: ProofLine) -> sp.Expr:
         """Note that `line` gives ``atom <= bound``, and return the bound, written out."""
         bound = self.expand_bounds(bound)
         self.bounds.setdefault(atom, []).append((bound, line))
@@ -185,7 +196,7 @@ class Facts:
             self.bounds.setdefault(Inner(atom.base, atom.base), []).append((bound**2, line))
         return bound
 
-    def find(self, atom: Atom, bound: sp.Expr) -> Line | None:
+    def find(self, atom: Atom, bound: sp.Expr) -> ProofLine | None:
         """Return the latest line that gives ``atom <= bound``, if there is one."""
         bounds = self.bounds.get(atom, [])[::-1]
         for value, line in bounds:
@@ -194,7 +205,7 @@ class Facts:
         bound = self.expanded(bound)
         return next((line for value, line in bounds if is_zero(self.expanded(value) - bound)), None)
 
-    def line_of_bound(self, atom: Atom, bound: sp.Expr, *scopes: Scope) -> Line:
+    def line_of_bound(self, atom: Atom, bound: sp.Expr, *scopes: Scope) -> ProofLine:
         """Return the line that gives ``atom <= bound``, in one of `scopes` if any are given."""
         return _require_scope(self.find(atom, bound) or self.line(at_most(atom, bound)), scopes)
 
@@ -202,13 +213,13 @@ class Facts:
         """Attach a side condition to the latest line."""
         self.obligations.append(Obligation(len(self.lines), name, arguments))
 
-    def define(self, name: Base | Scalar, value: Vector | Form | Root) -> None:
+    def define(self, name: Base | Scalar, value: Vector | Form | SquareRoot) -> None:
         """Define `name`. If it already has a meaning, the two must agree."""
         self.definitions.setdefault(name, value)
         self.require("definition", name, value)
 
 
-def _require_scope(line: Line, scopes: tuple[Scope, ...]) -> Line:
+def _require_scope(line: ProofLine, scopes: tuple[Scope, ...]) -> ProofLine:
     if scopes and line.scope not in scopes:
         raise ProofError(f"step {line.number} holds {line.scope.value}, not {scopes[0].value}")
     return line

@@ -22,13 +22,13 @@ import sympy as sp
 from sympy.printing.str import StrPrinter
 
 from theory.proof.algebra import at_reference, factor_positive
-from theory.proof.fractions import Fractions, variables
+from theory.proof.fractions import RationalFunction, variables
 
 _STACK_MARK = ContextVar("stack mark", default="")
 
 
 @contextmanager
-def marking_stacks() -> Iterator[None]:
+def print_worker_index() -> Iterator[None]:
     """Print a whole stack as u[i], to tell it from its mean u."""
     token = _STACK_MARK.set("[i]")
     try:
@@ -223,8 +223,8 @@ def cancel_factors(coefficient: sp.Expr) -> sp.Expr:
     halves = [x for x in variables(coefficient) if x.is_Pow and (2 * x.exp).is_Integer]
     in_roots = coefficient.xreplace({x: _root(x.base) ** (2 * x.exp) for x in halves})
     bases = {_root(x.base): x.base for x in halves}
-    fractions = Fractions(in_roots, {g: (x, 2) for g, x in bases.items() if in_roots.has(g)})
-    num, den = map(fractions.as_expr, fractions.cancelled())
+    rational = RationalFunction(in_roots, {g: (x, 2) for g, x in bases.items() if in_roots.has(g)})
+    num, den = map(rational.as_expr, rational.cancelled())
     return (num / den).xreplace({g: sp.sqrt(base) for g, base in bases.items()})
 
 
@@ -233,7 +233,7 @@ def _root(base: sp.Expr) -> sp.Dummy:
     return sp.Dummy(f"sqrt({base})", positive=True)
 
 
-class Bound(sp.Dummy):  # type: ignore[misc]
+class BoundSymbol(sp.Dummy):  # type: ignore[misc]
     """A symbol for a previously derived bound, printed as its name."""
 
     def _sympystr(self, printer: object) -> str:
@@ -262,7 +262,7 @@ def _text(expression: sp.Expr) -> str:
 
 
 @dataclass(frozen=True)
-class Claim:
+class Inequality:
     """`form` >= 0, or `form` = 0 if `equality`. Building a claim does not prove it."""
 
     form: Form

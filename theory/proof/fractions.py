@@ -60,7 +60,7 @@ def _factorize(p: PolyElement) -> tuple[int, Counter[PolyElement]]:
     return 1 if constant > 0 else -1, found
 
 
-class Fractions:
+class RationalFunction:
     """An expression as a quotient of polynomials in its `variables`.
 
     `roots` maps a variable g to (base, q) with g^q = base. Numerators are reduced with it.

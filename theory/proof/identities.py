@@ -4,8 +4,7 @@ Each entry of `IDENTITIES` returns True if SymPy confirms it, typically by induc
 completing a square. Symbols are local to this module.
 
 In `wrong_sign` and `vote`, h is the magnitude of a gradient coordinate, d the standard deviation of
-the noise, and p any positive number. In the pq identities, p is the part of a bound that comes from
-drift and q the part from noise.
+the noise, and p any positive number. In `drift_noise_bound`, p is due to drift and q to noise.
 """
 
 from collections.abc import Callable
@@ -16,9 +15,10 @@ from theory.axioms import AXIOMS
 from theory.dynamics.delayed import STABILITY_LIMIT
 from theory.dynamics.events import largest_delay
 from theory.proof.algebra import is_zero
+from theory.proof.facts import Identity
 from theory.proof.forms import Form, Vector, inner
 from theory.proof.positivity import Domain
-from theory.proof.rules import geometric
+from theory.proof.rules import geometric_series
 from theory.symbols import H, L, gam, k, lam, tau
 
 a, b, d, h, p, q, r, s = sp.symbols("a b d h p q r s", positive=True)
@@ -27,25 +27,24 @@ UNCONSTRAINED = Domain()
 IDENTITIES: dict[str, Callable[[], bool]] = {}
 
 
-def _identity(check: Callable[[], bool]) -> Callable[[], bool]:
-    IDENTITIES[check.__name__] = check
-    return check
+def _identity(key: str = "") -> Callable[[Callable[[], bool]], Callable[[], bool]]:
+    return lambda check: IDENTITIES.setdefault(key or check.__name__, check)
 
 
 def _vanishes(form: Form) -> bool:
     return all(is_zero(c) for c in form.terms.values())
 
 
-@_identity
+@_identity()
 def geometric_sum() -> bool:
     """From x_0 = a, x' = r x + b gives x_k = r^k a + b (1 + r + ... + r^(k-1))."""
-    x_k = r**k * a + b * geometric(r, k)
+    x_k = r**k * a + b * geometric_series(r, k)
     step = is_zero(x_k.subs(k, k + 1) - r * x_k - b)
     return step and is_zero(x_k.subs(k, 0) - a)
 
 
-@_identity
-def pq_lemma() -> bool:
+@_identity(Identity.DRIFT_NOISE_BOUND)
+def drift_noise_bound() -> bool:
     """If X'^2 <= (r X + a)^2 + b^2 then X <= p + q, p' = r p + a, q'^2 = r^2 q^2 + b^2.
 
     Insert X <= p + q: (p' + q')^2 - (r (p + q) + a)^2 - b^2 = 2 p' (q' - r q), and q' >= r q.
@@ -56,31 +55,32 @@ def pq_lemma() -> bool:
     return margin_holds and UNCONSTRAINED.nonnegative(q_next**2 - (r * q) ** 2)
 
 
-@_identity
-def pq_closed_form() -> bool:
+@_identity(Identity.DRIFT_NOISE_CLOSED_FORM)
+def drift_noise_closed_form() -> bool:
     """The closed forms of p_k and q_k^2 satisfy their recursions."""
-    drift, noise = a * geometric(r, k), b**2 * geometric(r**2, k)
+    drift, noise = a * geometric_series(r, k), b**2 * geometric_series(r**2, k)
     start = is_zero(drift.subs(k, 0)) and is_zero(noise.subs(k, 0))
     drift_step = is_zero(drift.subs(k, k + 1) - r * drift - a)
     return start and drift_step and is_zero(noise.subs(k, k + 1) - r**2 * noise - b**2)
 
 
-@_identity
-def pq_limit() -> bool:
+@_identity(Identity.DRIFT_NOISE_LIMIT)
+def drift_noise_limit() -> bool:
     """For r < 1 the closed forms stay below a/(1 - r) and b^2/(1 - r^2)."""
     domain = Domain([lam < 1])
-    return all(domain.nonnegative((1 - geometric(x, k) * (1 - x)) / (1 - x)) for x in (lam, lam**2))
+    margins = ((1 - geometric_series(x, k) * (1 - x)) / (1 - x) for x in (lam, lam**2))
+    return all(map(domain.nonnegative, margins))
 
 
-@_identity
+@_identity()
 def weighted_unroll() -> bool:
     """If x' = r x + c and w' r = w, then w' x' = w x + w' c, which telescopes."""
     w, w_next, c, x = sp.symbols("w w_next c x", positive=True)
     return is_zero((w_next * (r * x + c) - w * x - w_next * c).subs(r, w / w_next))
 
 
-@_identity
-def coupled_lengths() -> bool:
+@_identity(Identity.COUPLED_NORMS)
+def coupled_norms() -> bool:
     """The norm of a symmetric non-negative 2 x 2 matrix m is its larger eigenvalue r.
 
     Since det(r - m) = 0, its diagonal is r - p^2, r - q^2 and its off-diagonal entry is p q.
@@ -90,14 +90,14 @@ def coupled_lengths() -> bool:
     return is_zero(r**2 * (a**2 + b**2) - first**2 - second**2 - square)
 
 
-@_identity
-def lengths_in_a_plane() -> bool:
+@_identity(Identity.PLANE_TRIANGLE_INEQUALITY)
+def plane_triangle_inequality() -> bool:
     """The triangle inequality in the plane, from (a^2 + b^2)(p^2 + q^2) >= (a p + b q)^2."""
     return is_zero((a**2 + b**2) * (p**2 + q**2) - (a * p + b * q) ** 2 - (a * q - b * p) ** 2)
 
 
-@_identity
-def growth() -> bool:
+@_identity(Identity.POWER_GROWTH)
+def power_growth() -> bool:
     """r^k - 1 <= k (r - 1) r^(k-1) for r >= 1: it holds at k = 1, and C(k+1) >= r C(k)."""
     factor = 1 + gam * L
     claim = k * (factor - 1) * factor ** (k - 1) - factor**k + 1
@@ -105,7 +105,7 @@ def growth() -> bool:
     return is_zero(claim.subs(k, 1)) and UNCONSTRAINED.nonnegative(step)
 
 
-@_identity
+@_identity()
 def sums_in_a_round() -> bool:
     """The sums of k and k^2 over k < H are H(H-1)/2 and H(H-1)(2H-1)/6."""
     sums = {k: H * (H - 1) / 2, k**2: H * (H - 1) * (2 * H - 1) / 6}
@@ -115,18 +115,18 @@ def sums_in_a_round() -> bool:
     )
 
 
-@_identity
+@_identity()
 def one_peer_exponential() -> bool:
     """Averaging with the peers at distances 1, 2, .., 2^(m-1) gives the exact mean for n = 2^m.
 
     Step j is (1 + z^(2^j))/2, where z is the cyclic shift. The steps commute, and their product is
     (1 + z + .. + z^(n-1))/n, because (1 + z^K)(1 + .. + z^(K-1)) = 1 + .. + z^(2K-1) for K = 2^j.
     """
-    return is_zero((1 + r**k) * geometric(r, k) - geometric(r, 2 * k))
+    return is_zero((1 + r**k) * geometric_series(r, k) - geometric_series(r, 2 * k))
 
 
-@_identity
-def root_sum() -> bool:
+@_identity(Identity.INVERSE_SQRT_SUM)
+def inverse_sqrt_sum() -> bool:
     """1 + 1/sqrt(2) + .. + 1/sqrt(T) <= 2 sqrt(T): 2 (b - a) - 1/b = (b - a)^2 / b.
 
     By induction: with a = sqrt(T) and b = sqrt(T + 1), so b^2 - a^2 = 1, the right side grows by
@@ -135,8 +135,8 @@ def root_sum() -> bool:
     return is_zero(2 * (b - a) * b - (b**2 - a**2) - (b - a) ** 2)
 
 
-@_identity
-def gate_delays() -> bool:
+@_identity(Identity.SSP_MAX_DELAY)
+def ssp_max_delay() -> bool:
     """The maximum delay over all SSP schedules is (2 s + 1)(n - 1), for n <= 3 and s <= 3."""
     return all(
         largest_delay(workers, s) == (2 * s + 1) * (workers - 1)
@@ -145,7 +145,7 @@ def gate_delays() -> bool:
     )
 
 
-@_identity
+@_identity()
 def delay_threshold() -> bool:
     """At the stability limit, z = exp(2 i v) with v = pi/(2 (2 tau + 1)) is a characteristic root.
 
@@ -158,7 +158,7 @@ def delay_threshold() -> bool:
     return chord and is_zero(2 * sp.I * sp.sin(v) * rotation + STABILITY_LIMIT * L)
 
 
-@_identity
+@_identity()
 def polarization() -> bool:
     """2 <u, v> = |u|^2 + |v|^2 - |u - v|^2."""
     u, v = Vector.stack("u"), Vector.stack("v")
@@ -166,7 +166,7 @@ def polarization() -> bool:
     return _vanishes(sides)
 
 
-@_identity
+@_identity()
 def young() -> bool:
     """Young's inequality is |sqrt(s) u - v / sqrt(s)|^2 >= 0."""
     u, v = Vector.stack("u"), Vector.stack("v")
@@ -174,7 +174,7 @@ def young() -> bool:
     return _vanishes(AXIOMS["young"].claim(u, v, s).form - inner(root, root))
 
 
-@_identity
+@_identity()
 def minkowski() -> bool:
     """Young's inequality at s = |v|/|u| gives (|u| + |v|)^2; longer sums follow by induction."""
     u, v = Vector.mean("u"), Vector.mean("v")
@@ -184,7 +184,7 @@ def minkowski() -> bool:
     return set(right.terms) == {uu, vv} and is_zero(difference)
 
 
-@_identity
+@_identity()
 def pythagoras() -> bool:
     """The mean and the deviation of a stack are orthogonal, so their squared norms add."""
     u = Vector.stack("u")
@@ -193,7 +193,7 @@ def pythagoras() -> bool:
     return _vanishes(form) and not inner(mean, deviation).terms
 
 
-@_identity
+@_identity()
 def wrong_sign() -> bool:
     """Zero-mean noise x flips the sign of h at an expected cost of h P(x <= -h) <= d/2.
 
@@ -207,7 +207,7 @@ def wrong_sign() -> bool:
     return is_zero(mean - d / 2) and UNCONSTRAINED.nonnegative(excess)
 
 
-@_identity
+@_identity()
 def vote() -> bool:
     """For d = 1, a majority of n signs is wrong with a probability P with h P <= sqrt(3/n)/2.
 

@@ -13,8 +13,13 @@ from collections.abc import Callable
 import sympy as sp
 
 from theory.proof.derivation import Proof
-from theory.proof.forms import Claim, Inner, Norm, Scalar, Vector
-from theory.proof.rules import ConsensusBound, once_a_round, telescope, unroll_drift_and_noise
+from theory.proof.forms import Inequality, Inner, Norm, Scalar, Vector
+from theory.proof.rules import (
+    ConsensusBound,
+    amortize_round_cost,
+    telescope,
+    unroll_drift_and_noise,
+)
 from theory.statement import INDEPENDENT_NOISE, Assumption
 from theory.symbols import Delta, L, delta, gam
 
@@ -39,19 +44,19 @@ def sq(vector: Vector) -> Inner:
     return Inner(base, base)
 
 
-def cross(u: Vector, v: Vector) -> Inner:
+def cross_term(u: Vector, v: Vector) -> Inner:
     """Return the first atom of <u, v>, by which that product is eliminated from a claim."""
     pairs = ((a, b) for a in u.terms for b in v.terms if {a.part, b.part} != {"mean", "deviation"})
     return Inner(*sorted(next(pairs)))
 
 
-def name_square(proof: Proof, claim: Claim, name: Scalar, stack: Vector) -> Claim:
+def define_mean_square(proof: Proof, claim: Inequality, name: Scalar, stack: Vector) -> Inequality:
     """Define `name` as (1/n) sum_i |u_i|^2 for the stack u, and eliminate |ubar|^2 from `claim`."""
     definition = proof.define(name, stack.part("mean"), stack.part("deviation"))
     return proof.substitute(claim, definition, sq(stack.part("mean")))
 
 
-def drop_noise(proof: Proof, claim: Claim) -> Claim:
+def drop_noise(proof: Proof, claim: Inequality) -> Inequality:
     """Remove the inner products of the noise with vectors fixed before it is drawn."""
     for atom in claim.form.terms:
         if not isinstance(atom, Inner):
@@ -64,7 +69,7 @@ def drop_noise(proof: Proof, claim: Claim) -> Claim:
     return claim
 
 
-def drop_compression_error(proof: Proof, claim: Claim) -> Claim:
+def drop_compression_error(proof: Proof, claim: Inequality) -> Inequality:
     """Remove the inner products of the compression error with vectors fixed before compression."""
     for atom in claim.form.terms:
         if not isinstance(atom, Inner) or atom.nonnegative:
@@ -76,39 +81,39 @@ def drop_compression_error(proof: Proof, claim: Claim) -> Claim:
     return claim
 
 
-def drop_random_terms(proof: Proof, claim: Claim) -> Claim:
+def drop_random_terms(proof: Proof, claim: Inequality) -> Inequality:
     """Remove the inner products with the compression error, then those with the noise."""
     return drop_noise(proof, drop_compression_error(proof, claim))
 
 
-def mean_compression_error(proof: Proof, claim: Claim) -> Claim:
+def mean_compression_error(proof: Proof, claim: Inequality) -> Inequality:
     """E|mean_i q_i|^2 = Var q / n for independent compression errors."""
     averaged = proof.axiom("independent_compression", COMPRESSION_ERROR, Q_VARIANCE)
     return proof.substitute(claim, averaged, sq(COMPRESSION_ERROR))
 
 
-def mean_noise(proof: Proof, claim: Claim) -> Claim:
+def mean_noise(proof: Proof, claim: Inequality) -> Inequality:
     """E|mean_i xi_i|^2 <= sigma2 / n."""
     atom = sq(NOISE.part("mean"))
     claim = proof.substitute(claim, proof.axiom("independent", NOISE, _VARIANCE), atom)
     return proof.substitute(claim, proof.axiom("bounded_variance", _VARIANCE), _VARIANCE)
 
 
-def stack_noise(proof: Proof, claim: Claim) -> Claim:
+def worker_noise(proof: Proof, claim: Inequality) -> Inequality:
     """(1/n) sum_i E|xi_i|^2 <= sigma2."""
     split = proof.axiom("pythagoras", NOISE, _VARIANCE)
     claim = proof.substitute(claim, split, sq(NOISE.part("mean")))
     return proof.substitute(claim, proof.axiom("bounded_variance", _VARIANCE), _VARIANCE)
 
 
-def deviation_noise(proof: Proof, claim: Claim) -> Claim:
+def deviation_noise(proof: Proof, claim: Inequality) -> Inequality:
     """(1/n) sum_i E|xi_i - mean xi|^2 <= sigma2 (1 - 1/n)."""
     split = proof.axiom("pythagoras", NOISE, _VARIANCE)
     claim = proof.substitute(claim, split, sq(NOISE.part("deviation")))
     return mean_noise(proof, claim)
 
 
-def descent(proof: Proof, gradient: Vector, step: Vector, after: Scalar = F_NEXT) -> Claim:
+def descent(proof: Proof, gradient: Vector, step: Vector, after: Scalar = F_NEXT) -> Inequality:
     """Return the descent lemma F' <= F + <gradient, s> + (L/2)|s|^2 + gam^2 (L/2) sigma2/n.
 
     `gradient` is the gradient at the current point, `step` is -gam times the mean stochastic
@@ -118,13 +123,15 @@ def descent(proof: Proof, gradient: Vector, step: Vector, after: Scalar = F_NEXT
     return mean_noise(proof, drop_noise(proof, claim))
 
 
-def distance_step(proof: Proof, after: Scalar, z: Vector, g: Vector, step: sp.Expr = gam) -> Claim:
+def distance_step(
+    proof: Proof, after: Scalar, z: Vector, g: Vector, step: sp.Expr = gam
+) -> Inequality:
     """E|z - step (g + mean xi)|^2 <= |z - step g|^2 + step^2 sigma2/n; the left side is `after`."""
     claim = proof.define(after, z - step * (g + NOISE.part("mean")))
     return mean_noise(proof, drop_noise(proof, claim))
 
 
-def gradient_step(proof: Proof, claim: Claim, z: Vector, g: Vector) -> Claim:
+def gradient_step(proof: Proof, claim: Inequality, z: Vector, g: Vector) -> Inequality:
     """|z - gam g|^2 <= rho^2 |z|^2, rho = max(|1 - gam mu|, |1 - gam L|).
 
     `claim` contains the expanded left side; gam may vary. Co-coercivity eliminates <g, z>. The
@@ -132,20 +139,22 @@ def gradient_step(proof: Proof, claim: Claim, z: Vector, g: Vector) -> Claim:
     from above otherwise.
     """
     cocoercive = proof.axiom("strongly_cocoercive", g, z)
-    claim = proof.substitute(claim, cocoercive, cross(g, z))
+    claim = proof.substitute(claim, cocoercive, cross_term(g, z))
     is_small = proof.domain.nonnegative(-claim.form[sq(g)])
     bound = proof.axiom("expansive_gradient" if is_small else "smooth", g, z)
     return proof.substitute(claim, bound, sq(g))
 
 
-def nonexpansive(proof: Proof, claim: Claim, z: Vector, g: Vector) -> Claim:
+def nonexpansive(proof: Proof, claim: Inequality, z: Vector, g: Vector) -> Inequality:
     """|z - gam g|^2 <= |z|^2 over deviations, for gam <= 2/L and identical convex functions."""
     cocoercive = proof.axiom("cocoercive_pairs", g, z)
-    claim = proof.substitute(claim, cocoercive, cross(g, z))
+    claim = proof.substitute(claim, cocoercive, cross_term(g, z))
     return proof.absorb(claim, sq(g), at={gam: 2 / L})
 
 
-def drift(proof: Proof, y: Vector, z: Vector, *, iid: bool, mixed: Vector | None = None) -> Claim:
+def drift(
+    proof: Proof, y: Vector, z: Vector, *, iid: bool, mixed: Vector | None = None
+) -> Inequality:
     """|y| <= (1 + gam L)|z| + gam sqrt(zeta2), y = z - gam (u + w) over deviations.
 
     u_i = grad f_i(x_i) - grad f_i(xbar), w_i = grad f_i(xbar) - grad f(xbar); w = 0 for identical
@@ -155,12 +164,12 @@ def drift(proof: Proof, y: Vector, z: Vector, *, iid: bool, mixed: Vector | None
     lipschitz = proof.absorb(proof.axiom("smooth", u, z), sq(u.part("mean")))
     claim = proof.axiom("minkowski", y, (mixed or z) - gam * (u.part("deviation") + w))
     if mixed is not None:
-        contraction = proof.root(proof.axiom("mixing", z, mixed))
+        contraction = proof.sqrt(proof.axiom("mixing", z, mixed))
         claim = proof.substitute(claim, contraction, Norm(*mixed.terms))
-    claim = proof.substitute(claim, proof.root(lipschitz), Norm(*u.part("deviation").terms))
+    claim = proof.substitute(claim, proof.sqrt(lipschitz), Norm(*u.part("deviation").terms))
     if iid:
         return proof.substitute(claim, proof.axiom("identical_objectives", w), Norm(*w.terms))
-    return proof.substitute(claim, proof.root(proof.axiom("heterogeneity", w)), Norm(*w.terms))
+    return proof.substitute(claim, proof.sqrt(proof.axiom("heterogeneity", w)), Norm(*w.terms))
 
 
 def consensus(
@@ -186,10 +195,10 @@ def consensus(
 
 def perturbed_descent(
     proof: Proof,
-    bound: Claim,
+    bound: Inequality,
     distance2: Inner,
     step: Callable[[Vector], Vector] | None = None,
-    exchange: Claim | None = None,
+    exchange: Inequality | None = None,
 ) -> sp.Expr:
     """Bound the average of |grad f(xbar)|^2 when workers take gradients at x_i != xbar.
 
@@ -202,16 +211,20 @@ def perturbed_descent(
     gradient = h + ubar + NOISE.part("mean")
     update = step(gradient) if step else -gam * gradient
     claim = descent(proof, h, update, F_NEXT if exchange is None else F_LOCAL)
-    claim = proof.substitute(claim, proof.axiom("square", h + ubar), cross(h, ubar))
+    claim = proof.substitute(claim, proof.axiom("square", h + ubar), cross_term(h, ubar))
     lipschitz = proof.absorb(proof.axiom("smooth", u, z), sq(u.part("deviation")))
     claim = proof.substitute(claim, lipschitz, sq(ubar))
     if exchange is not None:
-        claim = once_a_round(proof, claim, exchange, F_BEFORE_SYNC, F_AFTER_SYNC, (F_LOCAL, F_NEXT))
+        claim = amortize_round_cost(
+            proof, claim, exchange, F_BEFORE_SYNC, F_AFTER_SYNC, (F_LOCAL, F_NEXT)
+        )
     claim = telescope(proof, claim, F, F_NEXT, Delta)
     return proof.isolate(proof.substitute(claim, bound, distance2), sq(h))
 
 
-def residual_step(proof: Proof, h: Vector, e: Vector, residual: Scalar, after: Scalar) -> Claim:
+def residual_step(
+    proof: Proof, h: Vector, e: Vector, residual: Scalar, after: Scalar
+) -> Inequality:
     """E' <= (1-delta/2) E + 2 gam^2 (1-delta)/delta (|h|^2 + zeta2) + gam^2 (1-delta) sigma2.
 
     E = (1/n) sum_i E|e_i|^2, e' = p - C(p), p = e + gam (g + xi), g_i = grad f_i(x), h their mean.
@@ -219,16 +232,16 @@ def residual_step(proof: Proof, h: Vector, e: Vector, residual: Scalar, after: S
     w, error = Vector.deviation("w"), Vector.stack("e'")
     g, s = h + w, delta / (2 * (1 - delta))
     claim = proof.axiom("contraction", e + gam * (g + NOISE), error)
-    claim = name_square(proof, claim, after, error)
-    claim = stack_noise(proof, drop_noise(proof, claim))
-    claim = proof.substitute(claim, proof.axiom("young", e, gam * g, s), cross(e, h))
+    claim = define_mean_square(proof, claim, after, error)
+    claim = worker_noise(proof, drop_noise(proof, claim))
+    claim = proof.substitute(claim, proof.axiom("young", e, gam * g, s), cross_term(e, h))
     for atom in (sq(h), sq(w)):
         claim = proof.relax(claim, atom, 2 / (2 - delta))
     claim = proof.substitute(claim, proof.axiom("heterogeneity", w), sq(w))
-    return name_square(proof, claim, residual, e)
+    return define_mean_square(proof, claim, residual, e)
 
 
-def average_residual(proof: Proof, h: Vector, e: Vector, residual: Scalar) -> Claim:
+def average_residual(proof: Proof, h: Vector, e: Vector, residual: Scalar) -> Inequality:
     """(delta/2) avg E <= 2 gam^2 (1-delta)/delta (avg |h|^2 + zeta2) + gam^2 (1-delta) sigma2."""
     after = Scalar("E'")
     claim = residual_step(proof, h, e, residual, after)

@@ -10,7 +10,7 @@ symmetric matrix whose norm is its larger eigenvalue r. So V' <= r V for V^2 = a
 r - m11 = x^2 and r - m22 = y^2, we have m12 m21 = x^2 y^2 and
 
     r^2 (a^2 + s b^2) - (m11 a + x y sqrt(s) b)^2 - (x y a + m22 sqrt(s) b)^2
-        = (m11 + m22) (x a - y sqrt(s) b)^2  >=  0                     (identity `coupled_lengths`).
+        = (m11 + m22) (x a - y sqrt(s) b)^2  >=  0                     (identity `coupled_norms`).
 
 If a constant is added to both norms before each step, both stay below the fixed point.
 
@@ -36,12 +36,12 @@ import sympy as sp
 
 from theory.proof.algebra import is_zero
 from theory.proof.derivation import Proof
-from theory.proof.facts import Line, Root, Scope, depends_on_step
+from theory.proof.facts import Identity, ProofLine, Scope, SquareRoot, depends_on_step
 from theory.proof.forms import (
     ONE,
     Atom,
-    Claim,
     Form,
+    Inequality,
     Inner,
     Norm,
     Scalar,
@@ -52,10 +52,10 @@ from theory.proof.positivity import Domain
 from theory.symbols import L, gam, r, tau
 from theory.testbed import Floats
 
-Parts = Mapping[str, tuple[sp.Expr, Claim]]
+WeightedClaims = Mapping[str, tuple[sp.Expr, Inequality]]
 
 
-def certificate(proof: Proof, goal: Form, parts: Parts) -> Claim:
+def certificate(proof: Proof, goal: Form, parts: WeightedClaims) -> Inequality:
     """Prove ``goal >= 0`` as the sum of non-negative multiplier times inequality over `parts`."""
     label = proof.new_label("certificate")
     multipliers = proof.mutate_numbers(label, {name: m for name, (m, _) in parts.items()})
@@ -67,12 +67,12 @@ def certificate(proof: Proof, goal: Form, parts: Parts) -> Claim:
     rest = Form({a: c for a, c in (goal - total).terms.items() if not is_zero(c)})
     if rest.terms:
         proof.refuse(f"{label} leaves {rest}")
-    because = ", ".join(f"{shortest_form(m)} times {name}" for name, (m, _) in parts.items())
+    text = ", ".join(f"{shortest_form(m)} times {name}" for name, (m, _) in parts.items())
     premises = (claim for _, claim in parts.values())
     if any(depends_on_step(m) for m, _ in parts.values()):
         for _, claim in parts.values():
             proof._facts.line(claim, Scope.ALWAYS)
-    return proof._facts.infer(Claim(goal), f"{label}: {because}", f"add {{}}: {because}", *premises)
+    return proof._facts.infer(Inequality(goal), f"{label}: {text}", f"add {{}}: {text}", *premises)
 
 
 class CoupledNorms(NamedTuple):
@@ -80,7 +80,7 @@ class CoupledNorms(NamedTuple):
 
     before: tuple[Norm, Norm]
     after: tuple[Norm, Norm]
-    claims: tuple[Claim, Claim]
+    claims: tuple[Inequality, Inequality]
 
     def matrix(self, proof: Proof, label: str) -> sp.Matrix:
         """Return the non-negative (2, 2) matrix m of the recursion, after proving it contractive.
@@ -107,7 +107,7 @@ class CoupledNorms(NamedTuple):
         return m
 
 
-def _lines(proof: Proof, *claims: Claim) -> list[Line]:
+def _lines(proof: Proof, *claims: Inequality) -> list[ProofLine]:
     """Return the lines of claims that hold at every step, with constant coefficients."""
     proof._facts.require_constant(*claims)
     return [proof._facts.line(claim, Scope.ALWAYS) for claim in claims]
@@ -115,7 +115,7 @@ def _lines(proof: Proof, *claims: Claim) -> list[Line]:
 
 def coupled_contraction(
     proof: Proof, pair: CoupledNorms, total: Scalar, after: Scalar
-) -> tuple[Claim, sp.Expr]:
+) -> tuple[Inequality, sp.Expr]:
     """Return ``V' <= r V`` and the weight s in V^2 = a^2 + s b^2; add r < 1 to the domain.
 
     Also derive ``a' <= V'``.
@@ -124,13 +124,14 @@ def coupled_contraction(
     half_trace, half_gap = (m[0, 0] + m[1, 1]) / 2, (m[0, 0] - m[1, 1]) / 2
     facts, weight = proof._facts, cancel_factors(m[0, 1] / m[1, 0])
     proof._abbreviate(r, half_trace + sp.sqrt(half_gap**2 + m[0, 1] * m[1, 0]), r < 1)
-    claim, label = Claim(Form.of(total, r) - Form.of(after)), "the symmetrized matrix has norm r"
+    claim = Inequality(Form.of(total, r) - Form.of(after))
+    label = "the symmetrized matrix has norm r"
     facts.add(claim, label, f"by {{}}: {label}", _lines(proof, *pair.claims))
-    facts.identities.append("coupled_lengths")
+    facts.identities.append(Identity.COUPLED_NORMS)
     for name, norms in ((total, pair.before), (after, pair.after)):
         a, b = (Inner(norm.base, norm.base) for norm in norms)
-        facts.define(name, Root(Form.of(a) + Form.of(b, weight)))
-    part = Claim(Form.of(after) - Form.of(pair.after[0]))
+        facts.define(name, SquareRoot(Form.of(a) + Form.of(b, weight)))
+    part = Inequality(Form.of(after) - Form.of(pair.after[0]))
     facts.add(part, f"definition of {after}", "by definition")
     return claim, weight
 
@@ -145,19 +146,20 @@ def coupled_fixed_point(
     (a, b), (c, d) = m.tolist()
     determinant = (1 - a) * (1 - d) - b * c
     upper = tuple(cancel_factors(added * (x / determinant - 1)) for x in (1 - d + b, 1 - a + c))
+    lines = _lines(proof, *pair.claims)
     for before, after, bound in zip(pair.before, pair.after, upper, strict=True):
-        facts.bound(after, bound, label, f"{label} {{}}", _lines(proof, *pair.claims), Scope.ALWAYS)
+        facts.add_bound(after, bound, label, f"{label} {{}}", lines, Scope.ALWAYS)
         facts.require("between_rounds", before, after, added)
     return upper
 
 
 def add_in_quadrature(
-    proof: Proof, squares: Claim, total: Norm, start: Norm, *components: Claim
-) -> Claim:
+    proof: Proof, squares: Inequality, total: Norm, start: Norm, *components: Inequality
+) -> Inequality:
     """Return |z| <= sqrt(w1 a1^2 + w2 a2^2) |x| + sqrt(w1 c1^2 + w2 c2^2), z `total`, x `start`.
 
     This follows from |z|^2 <= w1 |u|^2 + w2 |v|^2, |u| <= a1 |x| + c1 and |v| <= a2 |x| + c2 by the
-    triangle inequality in the plane (identity `lengths_in_a_plane`).
+    triangle inequality in the plane (identity `plane_triangle_inequality`).
     """
     label, slope, rest, seen = proof.new_label("quadrature"), sp.Integer(0), sp.Integer(0), set()
     uses = _lines(proof, squares, *components)
@@ -176,16 +178,16 @@ def add_in_quadrature(
     square = Inner(total.base, total.base)
     if set(squares.form.terms) != {square, *seen} or squares.form[square] != -1:
         proof.refuse(f"{squares} does not bound {total} by the given components")
-    result = Claim(Form({start: sp.sqrt(slope), ONE: sp.sqrt(rest)}) - Form.of(total))
+    result = Inequality(Form({start: sp.sqrt(slope), ONE: sp.sqrt(rest)}) - Form.of(total))
     proof._facts.add(result, label, "the triangle inequality in the plane, on {}", uses)
-    proof._facts.identities.append("lengths_in_a_plane")
+    proof._facts.identities.append(Identity.PLANE_TRIANGLE_INEQUALITY)
     return result
 
 
 Weights = Mapping[Atom, sp.Expr]
 
 
-def potential(proof: Proof, name: Scalar, weights: Weights) -> Claim:
+def define_lyapunov(proof: Proof, name: Scalar, weights: Weights) -> Inequality:
     """Define the Lyapunov function V = `name` as sum_j c_j q_j; c_j >= 0, so V bounds its parts."""
     label = proof.new_label(f"potential {name}")
     terms = {str(atom): Form.of(atom, c) for atom, c in weights.items()}
@@ -193,15 +195,19 @@ def potential(proof: Proof, name: Scalar, weights: Weights) -> Claim:
     for atom, c in total.terms.items():
         if not (atom.nonnegative and proof.domain.nonnegative(c)):
             proof.refuse(f"the weight {c} of {atom} may be negative")
-    claim = Claim(total - Form.of(name), equality=True)
+    claim = Inequality(total - Form.of(name), equality=True)
     proof._facts.add(claim, f"definition of {name}", "the Lyapunov function")
     proof._facts.define(name, total)
     return claim
 
 
 def lyapunov_step(
-    proof: Proof, before: Claim, after: Claim, first: Atom, *steps: tuple[Claim, Atom]
-) -> Claim:
+    proof: Proof,
+    before: Inequality,
+    after: Inequality,
+    first: Atom,
+    *steps: tuple[Inequality, Atom],
+) -> Inequality:
     """Combine one-step inequalities for the terms of V into one for V itself.
 
     `before` and `after` define V and V'. Each of `steps` bounds one term of V' and names it. The
@@ -229,7 +235,7 @@ def stability_limit(proof: Proof) -> sp.Expr:
     reason = f"the first root on the unit circle is z = exp(i {angle})"
     proof._facts.add(f"no root is on the unit circle for gam < {limit}", label, reason)
     proof._facts.identities.append("delay_threshold")
-    proof._facts.stable_if["delay"] = (sp.Lt(gam * L, limit * L, evaluate=False),)
+    proof._facts.stability_conditions["delay"] = (sp.Lt(gam * L, limit * L, evaluate=False),)
     return limit
 
 

@@ -1,12 +1,12 @@
-"""The legend of a printed proof: each name, as the theorem's `Setting` or a step defines it."""
+"""The legend of a printed proof: each name, as the theorem's setting or a step defines it."""
 
 from collections.abc import Iterator
 
 import sympy as sp
 
 from theory.proof.derivation import Proof
-from theory.proof.forms import ONE, Base, Claim, Form, Inner, Norm, Scalar, Vector
-from theory.proof.setting import Setting
+from theory.proof.forms import ONE, Base, Form, Inequality, Inner, Norm, Scalar, Vector
+from theory.proof.setting import ProofSetting
 
 
 def _names(item: object) -> Iterator[Base | Scalar | sp.Symbol]:
@@ -18,7 +18,7 @@ def _names(item: object) -> Iterator[Base | Scalar | sp.Symbol]:
             yield from item.free_symbols
         case Vector() | Form():
             parts = tuple(term for term in item.terms.items() if term[1] != 0)
-        case Claim() | Inner() | Norm():
+        case Inequality() | Inner() | Norm():
             parts = tuple(vars(item).values())
         case tuple():
             parts = item
@@ -35,14 +35,14 @@ def constants(proof: Proof) -> set[str]:
     return {x.name for x in _names_in_proof(proof) if isinstance(x, sp.Symbol)}
 
 
-def definitions(proof: Proof, setting: Setting) -> dict[str, str]:
+def definitions(proof: Proof, setting: ProofSetting) -> dict[str, str]:
     """Return the meaning of each vector, scalar and abbreviation, in the order of first use."""
     facts, legend = proof._facts, {}
     for x in _names_in_proof(proof):
         if isinstance(x, sp.Symbol) or x == ONE:
             continue
-        if x.name in setting.names:
-            legend[x.name] = setting.names[x.name].text
+        if x.name in setting.notation:
+            legend[x.name] = setting.notation[x.name].text
         elif x in facts.definitions:
             defining = (one for one in facts.obligations if one.name == "definition")
             step = next(one.line for one in defining if one.arguments[0] == x)

@@ -15,18 +15,22 @@ from collections.abc import Iterable, Sequence
 
 import sympy as sp
 
+from theory import choices
 from theory.proof.algebra import GENERATORS, canonical, over_generators
-from theory.proof.fractions import Fractions
+from theory.proof.fractions import RationalFunction
 from theory.symbols import LOCALS, RANGE
 
-# Keys of `theory.symbols.MEANING`. An expression that vanishes with one is not strictly positive.
-_MAY_VANISH = set(
-    "t k Delta R2 Fd sigma2 s1 L1 ss zeta2 G2 lam nu mom tau Tp C0 G0 omega s taumax tauC tauavg "
-    "zs neg bW B0".split()
-)
+# An expression that vanishes with one of these symbols is not strictly positive.
+_MAY_VANISH = {
+    *"t k Delta R2 sigma2 s1 L1 zeta2 G2 lam nu mom tau C0 G0 B0 omega s taumax tauC".split(),
+    *(choices.DISTANCE_BOUND, choices.SIGMA2_STAR, choices.ZETA2_STAR, choices.WARMUP_STEPS),
+    *("tauavg", choices.NEGATIVE_EIGENVALUE, choices.LAPLACIAN_NORM),
+}
 # A condition is solved for the first of these symbols that can be isolated.
 _SOLVE_FOR = (
-    "gam lam nu delta mom mu Lmax a n H T k Delta Pw taumax tauC tau G2 neg skew gc".split()
+    *("gam", "lam", "nu", "delta", "mom", "mu", "Lmax", "a", "n", "H", "T", "k", "Delta"),
+    *(choices.NUM_WORKERS, "taumax", "tauC", "tau", "G2"),
+    *(choices.NEGATIVE_EIGENVALUE, choices.WEIGHT_IMBALANCE, choices.CONSENSUS_STEP),
 )
 
 
@@ -88,23 +92,23 @@ class Domain:
 
     def _solve(self, slack: sp.Expr, strict: bool) -> bool:
         """Eliminate one symbol so that `slack` >= 0 holds by construction."""
-        fractions = Fractions(self._substitute(slack))
-        if not all(map(_nonnegative, fractions.variables)):
+        rational = RationalFunction(self._substitute(slack))
+        if not all(map(_nonnegative, rational.variables)):
             return False
-        num, den = fractions.cancelled()
+        num, den = rational.cancelled()
         if len({c > 0 for c in den.values()}) > 1:
             return False
         num = num if den.LC > 0 else -num
         s = sp.Dummy("s", positive=True)
         for x in (*(LOCALS[name] for name in _SOLVE_FOR), *self._slacks):
-            if x in self._solved or [y for y in fractions.variables if y.has(x)] != [x]:
+            if x in self._solved or [y for y in rational.variables if y.has(x)] != [x]:
                 continue
-            i = fractions.variables.index(x)
+            i = rational.variables.index(x)
             if num.degree(i) != 1:
                 continue
             # num = (p1 x + p0) - (m1 x + m0), with positive coefficients
             p1, p0, m1, m0 = (
-                fractions.as_expr(
+                rational.as_expr(
                     num.new({m: c for m, c in part.coeff_wrt(i, power).items() if c > 0})
                 )
                 for part in (num, -num)
@@ -147,15 +151,15 @@ class Domain:
         roots = (g for g in expression.free_symbols & GENERATORS.keys())
         if not any(GENERATORS[g][1].is_Rational for g in roots):
             return expression
-        fractions = over_generators(expression)
-        num, den = map(fractions.as_expr, fractions.cancelled())
+        rational = over_generators(expression)
+        num, den = map(rational.as_expr, rational.cancelled())
         return num / den
 
     def _sign(self, expression: sp.Expr) -> int:
         """Return 1 if `expression` is provably > 0, 0 if provably >= 0, and -1 otherwise."""
-        fractions = Fractions(expression)
+        rational = RationalFunction(expression)
         try:
-            num, den = fractions.cancelled()
+            num, den = rational.cancelled()
         except ZeroDivisionError:
             return -1
         if not num:
@@ -163,7 +167,7 @@ class Domain:
         if len({c > 0 for c in (*num.values(), *den.values())}) > 1:
             return -1
         may_vanish = []
-        for i, x in enumerate(fractions.variables):
+        for i, x in enumerate(rational.variables):
             if (num.degree(i) or den.degree(i)) and not _nonnegative(x):
                 return -1
             if x.free_symbols & self._may_vanish or not x.is_positive:
@@ -194,13 +198,13 @@ class Domain:
             self._signs[key] = self._provable(key[0], strict)
         return self._signs[key]
 
-    def real(self, expression: sp.Expr) -> bool:
+    def is_real(self, expression: sp.Expr) -> bool:
         """Return whether `expression` is proved to be real wherever it is defined."""
         if expression not in self._is_real:
             e = sp.sympify(expression)
             if e.is_Add or e.is_Mul or e.is_Pow:
                 root = e.is_Pow and not e.exp.is_integer
-                is_real = all(map(self.real, e.args)) and (not root or self.nonnegative(e.base))
+                is_real = all(map(self.is_real, e.args)) and (not root or self.nonnegative(e.base))
             else:
                 is_real = bool(e.is_real)
             self._is_real[expression] = is_real

@@ -9,7 +9,7 @@ import sympy as sp
 from theory.proof.algebra import is_zero
 from theory.proof.derivation import Proof
 from theory.proof.forms import cancel_factors
-from theory.symbols import L, gam, neg
+from theory.symbols import L, gam, lam_negative
 
 z, eigenvalue, b, c0, w = sp.symbols("z l b c0 w")
 
@@ -50,5 +50,5 @@ def stability_margins(proof: Proof) -> tuple[sp.Expr, sp.Expr]:
             proof.refuse(f"{form} may be negative at l = 1")
     claim = f"the roots z of {polynomial} are stable for eigenvalues l >= {lowest} of W"
     proof._facts.add(claim, label, "the signs of the polynomial at z = 1, -1 and 0")
-    proof._facts.stable_if["d2"] = (neg <= -lowest,)
-    return small_step_margin.subs(eigenvalue, -neg), 1 + at[0].subs(eigenvalue, 1)
+    proof._facts.stability_conditions["d2"] = (lam_negative <= -lowest,)
+    return small_step_margin.subs(eigenvalue, -lam_negative), 1 + at[0].subs(eigenvalue, 1)

@@ -15,18 +15,18 @@ import sympy as sp
 
 from theory.proof.algebra import is_zero
 from theory.proof.derivation import Proof
-from theory.proof.facts import Line, Scope, depends_on_step
-from theory.proof.forms import ONE, Atom, Claim, Form, Inner, Norm, Scalar, cancel_factors
+from theory.proof.facts import Identity, ProofLine, Scope, depends_on_step
+from theory.proof.forms import ONE, Atom, Form, Inequality, Inner, Norm, Scalar, cancel_factors
 from theory.symbols import H, T, k, rho, t
 
 
-def geometric(r: sp.Expr, steps: sp.Expr) -> sp.Expr:
+def geometric_series(r: sp.Expr, steps: sp.Expr) -> sp.Expr:
     """Return 1 + r + ... + r**(steps - 1)."""
     return steps if r == 1 else (1 - r**steps) / (1 - r)
 
 
 def _parse_recursion(
-    proof: Proof, label: str, claim: Claim, before: Atom, after: Atom
+    proof: Proof, label: str, claim: Inequality, before: Atom, after: Atom
 ) -> tuple[sp.Expr, sp.Expr]:
     """Return r and c from a claim of the form ``after <= r before + c``."""
     claim = proof.mutate_claim(label, claim)
@@ -35,7 +35,7 @@ def _parse_recursion(
     return claim.form[before], claim.form[ONE]
 
 
-def _premise(proof: Proof, claim: Claim, *scopes: Scope) -> Line:
+def _premise(proof: Proof, claim: Inequality, *scopes: Scope) -> ProofLine:
     """Return the line of a claim with constant coefficients that holds always or in `scopes`."""
     proof._facts.require_constant(claim)
     return proof._facts.line(claim, Scope.ALWAYS, *scopes)
@@ -49,7 +49,9 @@ def _register_start(proof: Proof, label: str, start: sp.Expr) -> sp.Expr:
     return first[ONE]
 
 
-def telescope(proof: Proof, claim: Claim, before: Atom, after: Atom, start: sp.Expr) -> Claim:
+def telescope(
+    proof: Proof, claim: Inequality, before: Atom, after: Atom, start: sp.Expr
+) -> Inequality:
     """Average ``after <= before + ...`` over t < T; other atoms become their averages.
 
     ``before`` at t = 0 is at most `start`; ``after`` at t = T - 1 is dropped, being non-negative.
@@ -62,7 +64,7 @@ def telescope(proof: Proof, claim: Claim, before: Atom, after: Atom, start: sp.E
     if claim.form[after] != -1 or not after.nonnegative:
         proof.refuse(f"not of the form {after} <= {before} + ...: {claim}")
     rest = claim.form.without(after) - Form.of(before)
-    result = Claim(rest + Form.of(ONE, first / T))
+    result = Inequality(rest + Form.of(ONE, first / T))
     reason = f"sum {{}} over t < T and divide by T; {before} telescopes"
     proof._facts.add(result, label, reason, [line], Scope.AVERAGE)
     proof._facts.require("next_step", before, after)
@@ -72,7 +74,7 @@ def telescope(proof: Proof, claim: Claim, before: Atom, after: Atom, start: sp.E
 
 def unroll(
     proof: Proof,
-    claim: Claim,
+    claim: Inequality,
     before: Atom,
     after: Atom,
     start: sp.Expr,
@@ -95,7 +97,7 @@ def unroll(
     if is_zero(r - 1):
         bound, forever = first + steps * c, False
     elif any(proof.domain.nonnegative(1 - x, strict=True) for x in (r, r**2)):  # r >= 0
-        bound = r**steps * first + c * (1 / (1 - r) if forever else geometric(r, steps))
+        bound = r**steps * first + c * (1 / (1 - r) if forever else geometric_series(r, steps))
     else:
         proof.refuse(f"the factor {r} is not proved to be below 1")
     proof._facts.identities.append("geometric_sum")
@@ -106,12 +108,12 @@ def unroll(
 def _conclude(
     proof: Proof,
     label: str,
-    line: Line,
+    line: ProofLine,
     atoms: tuple[Atom, Atom],
     start: sp.Expr,
     bound: sp.Expr,
     steps: sp.Expr | None,
-    *other_lines: Line,
+    *other_lines: ProofLine,
 ) -> sp.Expr:
     """Record the solution of a recursion after `steps` steps, or after any number from 0."""
     facts, (before, after) = proof._facts, atoms
@@ -135,7 +137,7 @@ def _conclude(
         atom, scope = after, Scope.ALWAYS
         conditions = [("next_in_window", before, after), ("window_length", before, steps)]
     reason = "induction on {} from 0" if steps is None else f"apply {{}} {steps} times"
-    bound = facts.bound(atom, bound, label, reason, [line, *other_lines], scope)
+    bound = facts.add_bound(atom, bound, label, reason, [line, *other_lines], scope)
     if steps is None:
         facts.index_bound(before, bound, facts.lines[-1])
     for condition in conditions:
@@ -144,7 +146,7 @@ def _conclude(
 
 
 def unroll_weighted(
-    proof: Proof, claim: Claim, before: Atom, after: Atom, start: sp.Expr, weight: sp.Expr
+    proof: Proof, claim: Inequality, before: Atom, after: Atom, start: sp.Expr, weight: sp.Expr
 ) -> sp.Expr:
     """Unroll ``after <= r_t before + c_t`` where weight_{t+1} r_t = weight_t: it telescopes.
 
@@ -169,7 +171,7 @@ def unroll_weighted(
 
 
 class ConsensusBound(NamedTuple):
-    """The bound sqrt(D_k) <= drift + noise on the consensus distance (identity `pq_lemma`)."""
+    """The consensus distance obeys sqrt(D_k) <= drift + noise (identity `drift_noise_bound`)."""
 
     drift: sp.Expr
     noise: sp.Expr
@@ -182,8 +184,8 @@ class ConsensusBound(NamedTuple):
 
 def unroll_drift_and_noise(
     proof: Proof,
-    roots: Claim,
-    squares: Claim,
+    roots: Inequality,
+    squares: Inequality,
     before: Inner,
     after: Atom,
     *,
@@ -216,52 +218,56 @@ def unroll_drift_and_noise(
             proof.refuse(f"the factor {q} is not proved to be below 1")
         bound = ConsensusBound(a / (1 - q), sp.sqrt(b2 / (1 - q**2)))
     else:
-        bound = ConsensusBound(a * geometric(q, steps), sp.sqrt(b2 * geometric(q**2, steps)))
-    proof._facts.identities += ["pq_lemma", "pq_closed_form", *["pq_limit"] * forever]
+        drift, noise2 = a * geometric_series(q, steps), b2 * geometric_series(q**2, steps)
+        bound = ConsensusBound(drift, sp.sqrt(noise2))
+    proof._facts.identities += [Identity.DRIFT_NOISE_BOUND, Identity.DRIFT_NOISE_CLOSED_FORM]
+    proof._facts.identities += [Identity.DRIFT_NOISE_LIMIT] * forever
     count = None if forever else steps
     _conclude(proof, label, lines[0], (before, after), sp.S.Zero, bound.squared, count, lines[1])
     return bound
 
 
 def round_average(
-    proof: Proof, atom: Atom, bound: sp.Expr, closed: sp.Expr | None = None
-) -> tuple[Claim, sp.Expr]:
+    proof: Proof, atom: Atom, bound: sp.Expr, closed_form: sp.Expr | None = None
+) -> tuple[Inequality, sp.Expr]:
     """Average a bound that depends on the step k of a round over k < H; H divides T.
 
-    `closed`, if given, is proposed for the average and proved by induction on H.
+    `closed_form`, if given, is proposed for the average and proved by induction on H.
     """
     mean = sp.Sum(bound, (k, 0, H - 1)) / H
-    if closed is not None:
-        total = H * closed
+    if closed_form is not None:
+        total = H * closed_form
         step = total.subs(H, H + 1) - total - bound.subs(k, H)
         if bound.has(H) or not is_zero(step) or not is_zero(sp.together(total).subs(H, 0)):
-            proof.refuse(f"{closed} is not the average of {bound}")
-        mean = closed
+            proof.refuse(f"{closed_form} is not the average of {bound}")
+        mean = closed_form
     return _add_average(proof, atom, bound, mean)
 
 
-def _bound_in_round(proof: Proof, atom: Atom, bound: sp.Expr) -> Line:
+def _bound_in_round(proof: Proof, atom: Atom, bound: sp.Expr) -> ProofLine:
     """Return the line that bounds `atom` by an expression in which only k varies."""
     if bound.has(t) or proof._facts.expand_bounds(bound) != bound:
         proof.refuse(f"{bound} may vary other than through k")
     return proof._facts.line_of_bound(atom, bound, Scope.ROUND, Scope.READ, Scope.ALWAYS)
 
 
-def _add_average(proof: Proof, atom: Atom, bound: sp.Expr, mean: sp.Expr) -> tuple[Claim, sp.Expr]:
+def _add_average(
+    proof: Proof, atom: Atom, bound: sp.Expr, mean: sp.Expr
+) -> tuple[Inequality, sp.Expr]:
     label, line = "average over a round", _bound_in_round(proof, atom, bound)
-    proof._facts.bound(atom, mean, label, "average {} over k < H", [line], Scope.ROUND_AVERAGE)
+    proof._facts.add_bound(atom, mean, label, "average {} over k < H", [line], Scope.ROUND_AVERAGE)
     proof._facts.require("whole_rounds", atom)
     return proof.use_bound(atom, mean, label), mean
 
 
 def abel_sum(
     proof: Proof,
-    claim: Claim,
+    claim: Inequality,
     before: Atom,
     after: Atom,
     maximum: sp.Expr,
     step: tuple[Scalar, sp.Expr],
-) -> Claim:
+) -> Inequality:
     """Average ``0 <= w_t (before - after) + k gam_t + ...`` over t < T, for increasing weights w_t.
 
     sum_t w_t (D_t - D_{t+1}) = w_0 D_0 + sum_t (w_t - w_{t-1}) D_t - w_{T-1} D_T is at most
@@ -287,7 +293,7 @@ def abel_sum(
         if not is_zero(c - c.subs(t, 0)):
             proof.refuse(f"the coefficient {c} of {atom} depends on t")
     boundary_term = Form.of(ONE, weight.subs(t, T - 1) * maximum / T)
-    result = Claim(Form({a: c.subs(t, 0) for a, c in rest.terms.items()}) + boundary_term)
+    result = Inequality(Form({a: c.subs(t, 0) for a, c in rest.terms.items()}) + boundary_term)
     facts.add(result, label, "Abel summation of {}", uses, Scope.AVERAGE)
     facts.require("next_step", before, after)
     facts.require("value", name, gam_t)
@@ -295,8 +301,13 @@ def abel_sum(
 
 
 def add_over_round(
-    proof: Proof, claim: Claim, before: Atom, after: Atom, last: Atom, first: Atom | None = None
-) -> Claim:
+    proof: Proof,
+    claim: Inequality,
+    before: Atom,
+    after: Atom,
+    last: Atom,
+    first: Atom | None = None,
+) -> Inequality:
     """Return ``last <= first + H c``, the result of H steps of ``after <= before + c``.
 
     `first` is `before` at the start of a round, and `last` is `after` at its end.
@@ -312,8 +323,8 @@ def add_over_round(
 
 
 def contract_over_round(
-    proof: Proof, claim: Claim, before: Atom, after: Atom, last: Atom, first: Atom
-) -> Claim:
+    proof: Proof, claim: Inequality, before: Atom, after: Atom, last: Atom, first: Atom
+) -> Inequality:
     """Return ``last <= r^H first``, the result of H steps of ``after <= r before``."""
     label, line = proof.new_label("contract"), _premise(proof, claim)
     r, c = _parse_recursion(proof, label, claim, before, after)
@@ -323,11 +334,11 @@ def contract_over_round(
     return _add_round(proof, label, line, form, before, after, first, last)
 
 
-def _add_round(proof: Proof, label: str, line: Line, form: Form, *atoms: Atom) -> Claim:
-    proof._facts.add(Claim(form), label, "apply {} to the H steps of a round", [line])
+def _add_round(proof: Proof, label: str, line: ProofLine, form: Form, *atoms: Atom) -> Inequality:
+    proof._facts.add(Inequality(form), label, "apply {} to the H steps of a round", [line])
     proof._facts.require("next_local_step", *atoms[:2])
     proof._facts.require("round_ends", *atoms)
-    return Claim(form)
+    return Inequality(form)
 
 
 def round_contraction(proof: Proof) -> sp.Expr:
@@ -338,14 +349,14 @@ def round_contraction(proof: Proof) -> sp.Expr:
     return rho**H
 
 
-def once_a_round(
+def amortize_round_cost(
     proof: Proof,
-    claim: Claim,
-    exchange: Claim,
+    claim: Inequality,
+    exchange: Inequality,
     after: Atom,
     last: Atom,
     step: tuple[Atom, Atom] | None = None,
-) -> Claim:
+) -> Inequality:
     """Add the per-round cost ``last <= after + c`` to a one-step inequality, as c / H per step.
 
     `step` names the quantity after any step, before and after communication if there is any. The
@@ -359,7 +370,7 @@ def once_a_round(
         proof.refuse(f"not of the form {last} <= {after} + c: {exchange}")
     proof.require_nonnegative(cost)
     local, final = step or (after, after)
-    result = Claim(claim.form + Form.of(local) - Form.of(final) + Form.of(ONE, cost / H))
+    result = Inequality(claim.form + Form.of(local) - Form.of(final) + Form.of(ONE, cost / H))
     proof._facts.add(result, label, "add {}, the latter once in H steps", uses, Scope.AVERAGE)
     proof._facts.require("communication", local, final, after, last)
     return result
@@ -372,7 +383,7 @@ def _require_linear_in_k(proof: Proof, bound: sp.Expr, start: sp.Expr, slope: sp
 
 def round_average_linear(
     proof: Proof, atom: Atom, bound: sp.Expr, start: sp.Expr, slope: sp.Expr
-) -> tuple[Claim, sp.Expr]:
+) -> tuple[Inequality, sp.Expr]:
     """Average `bound` over k < H; it is proved to be start + k slope."""
     _require_linear_in_k(proof, bound, start, slope)
     mean = start + slope * (H - 1) / 2
@@ -382,7 +393,7 @@ def round_average_linear(
 
 def round_average_square(
     proof: Proof, atom: Atom, bound: sp.Expr, start: sp.Expr, slope: sp.Expr
-) -> tuple[Claim, sp.Expr]:
+) -> tuple[Inequality, sp.Expr]:
     """Average the square of `bound` over k < H; `bound` is proved to be start + k slope."""
     _require_linear_in_k(proof, bound, start, slope)
     mean = start**2 + start * slope * (H - 1) + slope**2 * (H - 1) * (2 * H - 1) / 6
@@ -392,7 +403,7 @@ def round_average_square(
 
 def average_after_warmup(
     proof: Proof, atom: Atom, bound: sp.Expr, warmup: sp.Expr
-) -> tuple[Claim, sp.Expr]:
+) -> tuple[Inequality, sp.Expr]:
     """Average over T steps a term that is 0 for `warmup` steps and averages `bound` afterwards."""
     fraction = (T - warmup) / T
     if not proof.domain.nonnegative(fraction) or not proof.domain.nonnegative(bound):
@@ -402,7 +413,7 @@ def average_after_warmup(
     if depends_on_step(bound):
         proof.refuse(f"{bound} depends on the step")
     reason = f"{{}} applies after {warmup} steps; before, the term is 0"
-    facts.bound(atom, fraction * bound, label, reason, [line], Scope.AVERAGE)
+    facts.add_bound(atom, fraction * bound, label, reason, [line], Scope.AVERAGE)
     facts.require("warm_up", atom, warmup)
     return proof.use_bound(atom, fraction * bound, label), fraction * bound
 
@@ -414,10 +425,10 @@ def round_maximum(
     _require_linear_in_k(proof, bound, start, slope)
     proof.require_nonnegative(slope)
     line, maximum = _bound_in_round(proof, atom, bound), start + (H - 1) * slope
-    return proof._facts.bound(atom, maximum, "largest", "k < H in {}", [line], Scope.ALWAYS)
+    return proof._facts.add_bound(atom, maximum, "largest", "k < H in {}", [line], Scope.ALWAYS)
 
 
-def transfer(proof: Proof, atom: Atom, bound: sp.Expr, to: Atom) -> Claim:
+def transfer_bound(proof: Proof, atom: Atom, bound: sp.Expr, to: Atom) -> Inequality:
     """Apply ``atom <= bound`` to the atom `to`, which is 0 or `atom` at some other step.
 
     If the bound depends on the step k of a round, `to` must be `atom` at the time of a read.
@@ -428,26 +439,26 @@ def transfer(proof: Proof, atom: Atom, bound: sp.Expr, to: Atom) -> Claim:
     if not atom.nonnegative or facts.expand_bounds(bound).has(t):
         proof.refuse(f"{atom} may be negative, or its bound depends on t")
     scope, reason = Scope.ALWAYS if always else Scope.READ, "by {}"
-    facts.bound(to, bound, "transfer", reason, [line], scope)
+    facts.add_bound(to, bound, "transfer", reason, [line], scope)
     facts.require("other_step" if always else "read_step", atom, to)
     return proof.use_bound(to, bound, "transfer")
 
 
-def sum_over_delay(proof: Proof, claim: Claim, sums: Mapping[Atom, Scalar]) -> Claim:
+def sum_over_delay(proof: Proof, claim: Inequality, sums: Mapping[Atom, Scalar]) -> Inequality:
     """Sum `claim` over the steps between a read and its push; `sums` names each atom's sum."""
     line = _premise(proof, claim)
     if not claim.form.terms.keys() <= sums.keys():
         proof.refuse(f"not every term of {claim} has a named sum")
-    result = Claim(Form.total(Form.of(sums[atom], c) for atom, c in claim.form.terms.items()))
+    result = Inequality(Form.total(Form.of(sums[atom], c) for atom, c in claim.form.terms.items()))
     proof._facts.add(result, "sum over the window", "sum {} over the delay", [line])
     for atom in claim.form.terms:
         proof._facts.require("window_sum", atom, sums[atom])
     return result
 
 
-def at_last_step(proof: Proof, claim: Claim) -> Claim:
+def at_last_step(proof: Proof, claim: Inequality) -> Inequality:
     """Set t = T - 1 in a claim that holds at every step."""
     line = proof._facts.line(claim, Scope.ALWAYS)
     form = Form({atom: c.subs(t, T - 1) for atom, c in claim.form.terms.items()})
-    proof._facts.add(Claim(form, claim.equality), "last step", "by {}", [line], Scope.LAST)
-    return Claim(form, claim.equality)
+    proof._facts.add(Inequality(form, claim.equality), "last step", "by {}", [line], Scope.LAST)
+    return Inequality(form, claim.equality)

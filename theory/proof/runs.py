@@ -20,14 +20,14 @@ from theory.dynamics.events import Delays
 from theory.dynamics.graph_constants import (
     COMPRESSED_GOSSIP,
     graph_and_consensus_step,
-    perron,
+    perron_vector,
     push_sum_matrix,
 )
 from theory.dynamics.servers import visible_updates
 from theory.dynamics.views import views_of
 from theory.empirical.measured import Trajectory
 from theory.empirical.trial import Trial
-from theory.mixing import TIME_VARYING, cycle
+from theory.mixing import TIME_VARYING, period_matrices
 from theory.proof.facts import ProofError
 from theory.testbed import Problem
 
@@ -67,7 +67,7 @@ def earlier(u: Array, steps: int = 1) -> Array:
 
 
 @dataclass(frozen=True)
-class Run:
+class SimulatedRun:
     """The first seed of a trial, with the gradients' random `draws` and the symbols' `values`."""
 
     trial: Trial
@@ -122,29 +122,29 @@ class Run:
 
     def momentum(self, u: Array) -> Array:
         """Return m before each step of m <- mom m + u, from 0."""
-        return self.iterate(np.zeros_like(u[0]), lambda m, t: self.trial.mom * m + u[t])
+        return self.iterate(np.zeros_like(u[0]), lambda m, t: self.trial.momentum * m + u[t])
 
     # --- models and gradients ---
 
     @property
     def gam(self) -> float:
         """The step size."""
-        return self.trial.gam
+        return self.trial.lr
 
     @cached_property
     def y(self) -> Array:
         """The points at which the gradients are computed."""
-        return self._recorded("y")
+        return self._recorded("query_points")
 
     @cached_property
     def v(self) -> Array:
         """The mean or virtual model."""
-        return self._recorded("v")[:-1, None]
+        return self._recorded("virtual_iterates")[:-1, None]
 
     @cached_property
     def e(self) -> Array:
         """The residuals before each step; on a server, their sum."""
-        return self._recorded("e", np.zeros((self.trial.T + 1, *self.y.shape[1:])))[:-1]
+        return self._recorded("residuals", np.zeros((self.trial.T + 1, *self.y.shape[1:])))[:-1]
 
     @cached_property
     def x(self) -> Array:
@@ -176,7 +176,7 @@ class Run:
 
     def sample_grads(self, point: Array) -> Array:
         """Return the stochastic gradients at `point`, with each step's random draws."""
-        return self.oracle.stochastic(np.broadcast_to(point, self.y.shape), self.draws)
+        return self.oracle.stochastic_grads(np.broadcast_to(point, self.y.shape), self.draws)
 
     @cached_property
     def g_exact(self) -> Array:
@@ -186,7 +186,7 @@ class Run:
     @cached_property
     def g_applied(self) -> Array:
         """The recorded gradients; in pairwise gossip, n g_i for the active worker and else 0."""
-        return self._recorded("g")
+        return self._recorded("gradients")
 
     @cached_property
     def g_sampled(self) -> Array:
@@ -226,7 +226,7 @@ class Run:
         name, n = self.trial.topology, self.y.shape[1]
         if self.trial.gossip in COMPRESSED_GOSSIP:
             name, _ = graph_and_consensus_step(name)
-        return cycle(name, n) if name in TIME_VARYING else (push_sum_matrix(name, n),)
+        return period_matrices(name, n) if name in TIME_VARYING else (push_sum_matrix(name, n),)
 
     def mix(self, u: Array, ago: int = 0) -> Array:
         """Return W u, with the matrix of `ago` steps earlier."""
@@ -242,7 +242,7 @@ class Run:
     @cached_property
     def phi(self) -> Array:
         """The Perron vector of the push-sum matrix, (n, 1)."""
-        return perron(self.matrices[0])[:, None]
+        return perron_vector(self.matrices[0])[:, None]
 
     @cached_property
     def weights(self) -> Array:
@@ -308,5 +308,5 @@ class Run:
     def view_difference(self) -> Array:
         """Entry (t, u) is 1 if update u is only in x_t, and -1 if it is only in the view y_t."""
         clock, worker = np.divmod(self.t, self.trial.n)
-        visible = clock < views_of(self.trial)[0].seen[:, worker]
+        visible = clock < views_of(self.trial)[0].visible[:, worker]
         return np.asarray((self.t < self.t[:, None]).astype(float) - visible)

@@ -4,8 +4,7 @@ A setting is part of a theorem's statement. `theory.proof.witness` runs its recu
 the side conditions of the proof with these values. `python -m theory show` prints the texts. A
 name that the proof defines itself needs no entry.
 
-`NAMES` is the default notation, and the other tables extend or override it.
-
+`NOTATION` is the default, and the other tables extend or override it.
 Worker i has the model x_i and takes its gradient at y_i; v is the mean model less pending updates.
 """
 
@@ -16,10 +15,11 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from theory._compat import RENAMED
-from theory.proof.runs import Array, Run, deviation, later, mean, sq_norm
+from theory.choices import DISTANCE_BOUND, NUM_WORKERS
+from theory.proof.runs import Array, SimulatedRun, deviation, later, mean, sq_norm
 from theory.statement import Assumption
 
-Value = Callable[[Run], Array]
+Value = Callable[[SimulatedRun], Array]
 
 
 class Binding(NamedTuple):
@@ -36,41 +36,40 @@ def gap_at(text: str, point: Value) -> Binding:
 
 
 @dataclass(frozen=True, eq=False)
-class Setting:
+class ProofSetting:
     """A recursion of `theory.dynamics` and the notation of a proof about it.
 
-    `fields` of `Trial` select the recursion; synchronous SGD needs none. `parameters` are the
-    symbols besides n and gam that it depends on: sigma2 (gradient noise), H, Tp (warm-up steps),
-    mom, tau, a, omega (DIANA), gc (consensus step size), m, s (SSP), Pw (a server's workers) and Fd
-    (distance bound of stale views). The proof may also take gradients at `points`.
+    `trial_fields` select the recursion; synchronous SGD needs none. `parameters` name the symbols
+    besides n and gam that it depends on, such as H, omega for DIANA and the distance bound for
+    stale views. The proof may also take gradients at `points`.
     """
 
-    names: Mapping[str, Binding]
-    fields: Mapping[str, Any] = field(default_factory=dict)
+    notation: Mapping[str, Binding]
+    trial_fields: Mapping[str, Any] = field(default_factory=dict)
     parameters: tuple[str, ...] = ()
     points: tuple[Value, ...] = ()
 
     def __post_init__(self) -> None:
         current = RENAMED["theory.empirical.trial:Trial"]
-        vars(self)["fields"] = {current.get(name, name): x for name, x in self.fields.items()}
+        vars(self)["trial_fields"] = {current.get(k, k): x for k, x in self.trial_fields.items()}
 
     @property
     def recursion(self) -> tuple[object, ...]:
         """What identifies the recursion, with or without noise."""
-        return dict(self.fields), set(self.parameters) - {"sigma2"}
+        return dict(self.trial_fields), set(self.parameters) - {"sigma2"}
 
     @property
     def assumes(self) -> set[Assumption]:
         """What the recursion presupposes: a server that counts single gradients has one f."""
-        one_objective = "Pw" in self.parameters and "Fd" not in self.parameters
+        one_objective = NUM_WORKERS in self.parameters and DISTANCE_BOUND not in self.parameters
         return {Assumption.IDENTICAL_OBJECTIVES} if one_objective else set()
 
     def extended(
-        self, *parameters: str, names: Mapping[str, Binding] | None = None, **fields: Any
-    ) -> Setting:
-        """Return this setting with more parameters, and more or other names and fields."""
-        names, fields = {**self.names, **(names or {})}, {**self.fields, **fields}
-        return Setting(names, fields, (*self.parameters, *parameters), self.points)
+        self, *parameters: str, notation: Mapping[str, Binding] | None = None, **fields: Any
+    ) -> ProofSetting:
+        """Return this setting with more parameters, and more or other notation and trial fields."""
+        notation, fields = {**self.notation, **(notation or {})}, {**self.trial_fields, **fields}
+        return ProofSetting(notation, fields, (*self.parameters, *parameters), self.points)
 
 
 def partial_sums(name: str, text: str, terms: Value) -> dict[str, Binding]:
@@ -83,7 +82,8 @@ def partial_sums(name: str, text: str, terms: Value) -> dict[str, Binding]:
     }
 
 
-NAMES = {
+V_ERROR = "zv"
+NOTATION = {
     "F": gap_at("f(v) - f*", lambda r: r.v),
     "F'": gap_at("f(v) - f* after the step", lambda r: later(r.v)),
     "f(y) - f*": gap_at(
@@ -92,7 +92,7 @@ NAMES = {
     "mean_i f(x_i) - f*": gap_at("the mean gap of the workers' models", lambda r: r.y),
     "z": Binding("x_i - x*", lambda r: r.x - r.x_star),
     "z0": Binding("x_0 - x*", lambda r: r.initial(r.v) - r.x_star),
-    "zv": Binding("v - x*", lambda r: r.v - r.x_star),
+    V_ERROR: Binding("v - x*", lambda r: r.v - r.x_star),
     "x": Binding("the models x_i", lambda r: r.x),
     "x'": Binding("the models after the step", lambda r: later(r.x)),
     "r": Binding("y_i - v", lambda r: r.y - r.v),
@@ -118,12 +118,12 @@ NAMES = {
         "the asymptotic growth factor per step", lambda r: r.scalar(r.values["growth"])
     ),
 }
-NAMES_AT_X = {
+NOTATION_AT_X = {
     "h": Binding("grad f(x)", lambda r: r.gradient(r.x)),
     "w": Binding("grad f_i(x) - grad f(x)", lambda r: deviation(r.worker_grads(r.x))),
 }
-STOCHASTIC_NAMES = {"g": Binding("the stochastic gradients at y_i", lambda r: r.g_sampled)}
-LOCAL_UPDATE_NAMES = STOCHASTIC_NAMES | {
+STOCHASTIC_NOTATION = {"g": Binding("the stochastic gradients at y_i", lambda r: r.g_sampled)}
+LOCAL_UPDATE_NOTATION = STOCHASTIC_NOTATION | {
     "m": Binding("the momentum buffers", lambda r: r.momentum(r.g_sampled)),
     "d": Binding(
         "the local update since the start of the round", lambda r: r.round_start(r.x) - r.x
@@ -141,13 +141,13 @@ LOCAL_UPDATE_NAMES = STOCHASTIC_NAMES | {
         lambda r: r.gradient(r.round_end(mean(r.x_local))),
     ),
 }
-DELAY_NAMES = {
+DELAY_NOTATION = {
     "tau_t": Binding("the delay of this step's gradient", lambda r: r.scalar(r.delays)),
     "max tau": Binding("the largest delay", lambda r: r.scalar(r.delays.max())),
 }
-DELAY_DRIFT_NAMES = {
-    **DELAY_NAMES,
-    **STOCHASTIC_NAMES,
+DELAY_DRIFT_NOTATION = {
+    **DELAY_NOTATION,
+    **STOCHASTIC_NOTATION,
     **partial_sums(
         "w",
         "the change of v since the read",
@@ -161,6 +161,6 @@ DELAY_DRIFT_NAMES = {
 }
 
 TOP_K: dict[str, Any] = {"compressor": "topk", "k": 2}
-QSGD: dict[str, Any] = {"compressor": "qsgd", "k": 2, "feedback": 0}
-SGD = Setting(NAMES, parameters=("sigma2",))
+QSGD: dict[str, Any] = {"compressor": "qsgd", "k": 2, "residual_weight": 0}
+SGD = ProofSetting(NOTATION, parameters=("sigma2",))
 GOSSIP = SGD.extended(topology="ring")

@@ -10,13 +10,13 @@ import numpy as np
 import sympy as sp
 
 from theory import catalogue
-from theory.proof.algebra import same
+from theory.proof.algebra import are_equal
 from theory.proof.derivation import Proof
 from theory.proof.facts import Obligation, ProofError, Scope, depends_on_step
-from theory.proof.obligations import CONDITIONS, ends_with_full_round
-from theory.proof.runs import Array, Run, dot, later, sq_norm
-from theory.proof.setting import Setting
-from theory.proof.witness import Witness, fingerprint, runs
+from theory.proof.obligations import SIDE_CONDITIONS, ends_with_full_round
+from theory.proof.runs import Array, SimulatedRun, dot, later, sq_norm
+from theory.proof.setting import ProofSetting
+from theory.proof.witness import Evaluator, fingerprint, generic_runs
 from theory.statement import Assumption, Measure
 from theory.symbols import n
 from theory.theorem import Theorem
@@ -25,13 +25,13 @@ _AVERAGE = (Scope.AVERAGE, Scope.ROUND_AVERAGE, Scope.ALWAYS)
 _LAST = (Scope.LAST, Scope.ALWAYS)
 
 
-def _clipped_measure(r: Run) -> Array:
+def _clipped_measure(r: SimulatedRun) -> Array:
     norm = np.sqrt(sq_norm(r.gradient(r.v)))
     return np.asarray(np.minimum(norm, r.trial.clip or np.nan) * norm)
 
 
 # For each measure: the steps for which its bound must have been derived, and its value on a run.
-_MEASURES: dict[Measure, tuple[tuple[Scope, ...], Callable[[Run], Array]]] = {
+_MEASURES: dict[Measure, tuple[tuple[Scope, ...], Callable[[SimulatedRun], Array]]] = {
     Measure.GRADSQ: (_AVERAGE, lambda r: sq_norm(r.gradient(r.v))),
     Measure.GRADSQ_X: (_AVERAGE, lambda r: sq_norm(r.gradient(r.x))),
     Measure.GRAD1: (_AVERAGE, lambda r: dot(r.gradient(r.v), np.sign(r.gradient(r.v)))),
@@ -47,7 +47,7 @@ _MEASURES: dict[Measure, tuple[tuple[Scope, ...], Callable[[Run], Array]]] = {
 }
 
 
-def setting_of(theorem: Theorem) -> Setting | None:
+def setting_of(theorem: Theorem) -> ProofSetting | None:
     """Return the theorem's setting, or that of a theorem with the same statement."""
     matching = (
         known
@@ -59,7 +59,7 @@ def setting_of(theorem: Theorem) -> Setting | None:
 
 
 def _text(obligation: Obligation) -> str:
-    condition = CONDITIONS.get(obligation.name)
+    condition = SIDE_CONDITIONS.get(obligation.name)
     if condition is None:
         return f"the axiom {obligation.name} has an entry in theory.proof.obligations"
     return condition.text.format(*obligation.arguments)
@@ -70,57 +70,60 @@ def side_conditions(proof: Proof) -> list[tuple[int, str]]:
     return [(one.line, text) for one in proof._facts.obligations if (text := _text(one))]
 
 
-def soundness_problems(theorem: Theorem, proof: Proof, bound: sp.Expr) -> list[str]:
+def soundness_failures(theorem: Theorem, proof: Proof, bound: sp.Expr) -> list[str]:
     """Return why `proof`, which returned `bound`, does not prove it; empty if it does."""
-    problems = [f"step {line.number} is not derived: {line.claim}" for line in proof._facts.gaps]
+    failures = [f"step {one.number} is not derived: {one.claim}" for one in proof._facts.unproved]
     setting = setting_of(theorem)
     if setting is None:
         why = "the theorem names no recursion: set Theorem.setting (theory.proof.setting)"
-        return [*problems, why]
+        return [*failures, why]
     stated = [x.setting for x in catalogue.THEOREMS.values() if x.statement == theorem.statement]
     if stated and not any(x and x.recursion == setting.recursion for x in stated):
-        problems.append("the setting's recursion is not the one that the statement describes")
+        failures.append("the setting's recursion is not the one that the statement describes")
     if any(map(depends_on_step, (bound, *proof.domain.conditions))):
-        problems.append("the bound or a condition depends on the step index t or k")
+        failures.append("the bound or a condition depends on the step index t or k")
     identical = Assumption.IDENTICAL_OBJECTIVES in theorem.assumes
-    for run in runs(setting, identical, fingerprint(proof._facts)):
-        problems += _problems_on_run(theorem, proof, bound, Witness(setting, proof._facts, run))
-    return list(dict.fromkeys(problems))
+    for run in generic_runs(setting, identical, fingerprint(proof._facts)):
+        failures += _failures_on_run(theorem, proof, bound, Evaluator(setting, proof._facts, run))
+    return list(dict.fromkeys(failures))
 
 
-def _problems_on_run(theorem: Theorem, proof: Proof, bound: sp.Expr, w: Witness) -> Iterator[str]:
-    for one in w.facts.obligations:
-        where = f"step {one.line} ({w.facts.lines[one.line - 1].label})"
-        w.line = one.line
+def _failures_on_run(
+    theorem: Theorem, proof: Proof, bound: sp.Expr, ev: Evaluator
+) -> Iterator[str]:
+    for one in ev.facts.obligations:
+        where = f"step {one.line} ({ev.facts.lines[one.line - 1].label})"
+        ev.line = one.line
         try:
-            if one.name not in CONDITIONS or not CONDITIONS[one.name].holds(w, *one.arguments):
+            condition = SIDE_CONDITIONS[one.name] if one.name in SIDE_CONDITIONS else None
+            if condition is None or not condition.holds(ev, *one.arguments):
                 yield f"{where}: side condition fails on the recursion: {_text(one)}"
-        except ProofError as refusal:
-            yield f"{where}: {refusal}"
-    r, (scopes, measure) = w.run, _MEASURES[theorem.measure]
-    if not _is_derived(w, measure(r), bound, scopes):
+        except ProofError as error:
+            yield f"{where}: {error}"
+    r, (scopes, measure) = ev.run, _MEASURES[theorem.measure]
+    if not _is_derived(ev, measure(r), bound, scopes):
         yield f"no step derives the returned bound for {theorem.measure.value}"
     if proof.perturbation is not None:
         # With plain error feedback y - v is the mean residual, so the residuals bound it too.
-        candidates = [sq_norm(r.y - r.v)] + [sq_norm(r.e)] * w.part_of(r.y - r.v, r.e)
-        if not any(_is_derived(w, value, proof.perturbation, _AVERAGE) for value in candidates):
+        candidates = [sq_norm(r.y - r.v)] + [sq_norm(r.e)] * ev.is_part_of(r.y - r.v, r.e)
+        if not any(_is_derived(ev, value, proof.perturbation, _AVERAGE) for value in candidates):
             yield "no step derives the returned bound for the perturbation"
 
 
-def _is_derived(w: Witness, value: Array, bound: sp.Expr, scopes: tuple[Scope, ...]) -> bool:
+def _is_derived(ev: Evaluator, value: Array, bound: sp.Expr, scopes: tuple[Scope, ...]) -> bool:
     """Return whether the kernel derived `bound` for an atom that equals `value` on the run."""
-    r = w.run
-    steps = r.t == r.last_step if scopes is _LAST and ends_with_full_round(w) else True
+    r = ev.run
+    steps = r.t == r.last_step if scopes is _LAST and ends_with_full_round(ev) else True
     one_per_step = {n: 1} if r.trial.staleness is not None else {}  # a server applies one gradient
-    for atom, bounds in reversed(w.facts.bounds.items()):
+    for atom, bounds in reversed(ev.facts.bounds.items()):
         try:
-            if not w.equal(atom, value, steps):
+            if not ev.equal(atom, value, steps):
                 continue
         except ProofError:
             continue
         for derived, line in reversed(bounds):
-            expanded = w.facts.expanded(derived).subs(one_per_step)
+            expanded = ev.facts.expanded(derived).subs(one_per_step)
             applies = line.scope in scopes and not depends_on_step(expanded)
-            if applies and (expanded == bound or same(expanded, bound)):
+            if applies and (expanded == bound or are_equal(expanded, bound)):
                 return True
     return False

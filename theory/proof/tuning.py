@@ -15,13 +15,14 @@ from functools import cache
 import numpy as np
 import sympy as sp
 
+from theory.choices import CONSENSUS_STEP, NUM_WORKERS, WARMUP_STEPS
 from theory.evaluation import CompiledExpression
 from theory.proof.algebra import is_zero
 from theory.proof.derivation import ProofError
 from theory.proof.forms import cancel_factors
 from theory.proof.positivity import Domain
 from theory.symbols import MEANING, R2, Delta, L, T, gam, mu, n, sigma2
-from theory.theorem import Theorem, Tuned
+from theory.theorem import Theorem, TunedStep
 
 
 def error_reduction(noise: sp.Expr) -> sp.Expr:
@@ -31,10 +32,8 @@ def error_reduction(noise: sp.Expr) -> sp.Expr:
 
 ERROR_REDUCTION = error_reduction(sigma2)
 
-# Maps a theorem to its tuned step size and the bound at that step size.
-Tuner = Callable[[Theorem], tuple[sp.Expr, sp.Expr]]
-# Relaxes a bound to one of the two forms.
-Relaxation = Callable[[sp.Expr, Domain], sp.Expr]
+Tuner = Callable[[Theorem], tuple[sp.Expr, sp.Expr]]  # returns the step size and the bound there
+Relaxation = Callable[[sp.Expr, Domain], sp.Expr]  # to one of the two forms
 
 
 def enlarge(*pairs: tuple[sp.Expr, sp.Expr]) -> Relaxation:
@@ -54,7 +53,7 @@ def enlarge(*pairs: tuple[sp.Expr, sp.Expr]) -> Relaxation:
     return relax
 
 
-def as_stated(bound: sp.Expr, domain: Domain) -> sp.Expr:
+def no_relaxation(bound: sp.Expr, domain: Domain) -> sp.Expr:
     """Return the bound unchanged."""
     return bound
 
@@ -80,7 +79,7 @@ def _relaxed_bound(theorem: Theorem, limit: sp.Expr, relax: Relaxation) -> sp.Ex
     return relax(domain.resolve(theorem.expand(theorem.bound)), domain)
 
 
-def tune_power_step(limit: sp.Expr, relax: Relaxation = as_stated) -> Tuner:
+def tune_power_step(limit: sp.Expr, relax: Relaxation = no_relaxation) -> Tuner:
     """Tune b/(gam T) + c gam + e gam^2 for gam <= limit."""
 
     def compute(theorem: Theorem) -> tuple[sp.Expr, sp.Expr]:
@@ -110,10 +109,10 @@ def tune_power_step(limit: sp.Expr, relax: Relaxation = as_stated) -> Tuner:
 def nonconvex_tuning(
     limit: sp.Expr,
     drift: sp.Expr,
-    relax: Relaxation = as_stated,
+    relax: Relaxation = no_relaxation,
     factor: int = 1,
     noise: sp.Expr = sigma2,
-) -> Tuned:
+) -> TunedStep:
     """State the tuning of `factor` (2 Delta/(gam T) + gam L noise/n + gam^2 drift)."""
     steps = [limit, sp.sqrt(2 * Delta * n / (L * T * noise))]
     if drift != 0:
@@ -122,10 +121,10 @@ def nonconvex_tuning(
     drift_term = 2 * sp.cbrt(drift) * sp.cbrt(2 * Delta / T) ** 2
     value = factor * (2 * Delta / (limit * T) + noise_term + drift_term)
     step = sp.Min(*steps, evaluate=False)
-    return Tuned(step, value, -sp.S.Half, -sp.S.Half, tune_power_step(limit, relax))
+    return TunedStep(step, value, -sp.S.Half, -sp.S.Half, tune_power_step(limit, relax))
 
 
-def convex_tuning(limit: sp.Expr, drift: sp.Expr) -> Tuned:
+def convex_tuning(limit: sp.Expr, drift: sp.Expr) -> TunedStep:
     """State the tuning of R2/(2 gam T) + gam sigma2/(2 n) + gam^2 drift, for gam <= limit."""
     steps = [limit, sp.sqrt(R2 * n / (T * sigma2))]
     if drift != 0:
@@ -133,22 +132,22 @@ def convex_tuning(limit: sp.Expr, drift: sp.Expr) -> Tuned:
     drift_term = 2 * sp.cbrt(drift) * sp.cbrt(R2 / (2 * T)) ** 2
     value = R2 / (2 * limit * T) + sp.sqrt(R2 * sigma2 / (n * T)) + drift_term
     step = sp.Min(*steps, evaluate=False)
-    return Tuned(step, value, -sp.S.Half, -sp.S.Half, tune_power_step(limit))
+    return TunedStep(step, value, -sp.S.Half, -sp.S.Half, tune_power_step(limit))
 
 
 def strongly_convex_tuning(
     curvature: sp.Expr,
     drift: sp.Expr,
-    relax: Relaxation = as_stated,
+    relax: Relaxation = no_relaxation,
     noise: sp.Expr = sigma2,
     scale: sp.Expr = sp.S.One,
-) -> Tuned:
+) -> TunedStep:
     """State the tuning of (1 - gam mu)^T R2 + gam noise/(n mu) + gam^2 drift.
 
     The step size condition is gam `curvature` <= `scale`.
     """
     log = sp.log(error_reduction(noise))
-    return Tuned(
+    return TunedStep(
         step=log / (mu * T),
         value=noise * (1 + log) / (n * mu**2 * T) + drift * log**2 / (mu**2 * T**2),
         rate_T=sp.Integer(-1),
@@ -177,7 +176,9 @@ def tune_largest_step(limit: sp.Expr, substitution: Mapping[sp.Symbol, sp.Expr])
     return compute
 
 
-def tune_log_step(limit: sp.Expr, relax: Relaxation = as_stated, noise: sp.Expr = sigma2) -> Tuner:
+def tune_log_step(
+    limit: sp.Expr, relax: Relaxation = no_relaxation, noise: sp.Expr = sigma2
+) -> Tuner:
     """Tune (1 - gam mu)^T R2 + terms in gam, for gam = log(K)/(mu T) <= limit.
 
     K = mu^2 R2 n T / noise makes the first term noise/(n mu^2 T); (1 - x)^T <= exp(-x T) because
@@ -196,19 +197,19 @@ def tune_log_step(limit: sp.Expr, relax: Relaxation = as_stated, noise: sp.Expr 
     return compute
 
 
-def counterexample(theorem: Theorem, tuned: Tuned) -> str:
+def counterexample(theorem: Theorem, tuned: TunedStep) -> str:
     """Evaluate the bound at the tuned step size; return where it exceeds the tuned value, if so.
 
-    This tests `Tuned.compute` and its relaxations, which are outside the kernel.
+    This tests `TunedStep.compute` and its relaxations, which are outside the kernel.
     """
     fixed = [c for c in theorem.requirements if not c.has(gam)] + list(tuned.assuming)
     evaluate = CompiledExpression(theorem.name, sp.Tuple(tuned.step, tuned.value, *fixed))
     rng, tested = random.Random(str(tuned.value)), 0
     for _ in range(300):
         at = {name: rng.uniform(0.05, 1) for name in MEANING}
-        at |= {name: rng.randint(2, 6) for name in ("H", "m", "Pw")}  # Pw: a server's workers
-        at |= {"n": 2 ** at["m"], "T": at["H"] * 10 ** rng.randint(1, 8), "Tp": at["H"]}
-        at |= {"a": 20 * at["a"], "gc": at["gc"] ** 3}  # gc: the consensus step size
+        at |= {name: rng.randint(2, 6) for name in ("H", "m", NUM_WORKERS)}
+        at |= {"n": 2 ** at["m"], "T": at["H"] * 10 ** rng.randint(1, 8), WARMUP_STEPS: at["H"]}
+        at |= {"a": 20 * at["a"], CONSENSUS_STEP: at[CONSENSUS_STEP] ** 3}
         with np.errstate(all="ignore"):
             at["gam"], value, *admissible = evaluate(at)
         if all(admissible):
@@ -234,7 +235,7 @@ def _exponent(term: sp.Expr, variable: sp.Symbol) -> sp.Expr:
     return sp.cancel(total)
 
 
-def rates(tuned: Tuned) -> tuple[sp.Expr, sp.Expr]:
+def rate_exponents(tuned: TunedStep) -> tuple[sp.Expr, sp.Expr]:
     """Return the exponents of T and n in the tuned value for large T."""
     terms = [(_exponent(term, T), term) for term in sp.Add.make_args(tuned.value)]
     leading = max(exponent for exponent, _ in terms)

@@ -19,12 +19,12 @@ import numpy as np
 import sympy as sp
 
 from theory import choices
-from theory.dynamics.simulate import draw, simulate
+from theory.dynamics.simulate import gradient_draws, simulate
 from theory.empirical.trial import Trial
-from theory.proof.facts import Facts, ProofError, Root, Scope, depends_on_step
+from theory.proof.facts import Facts, ProofError, Scope, SquareRoot, depends_on_step
 from theory.proof.forms import ONE, Atom, Base, Form, Inner, Norm, Scalar, Vector
-from theory.proof.runs import Array, Run, deviation, dot, later, mean, sq_norm
-from theory.proof.setting import Setting
+from theory.proof.runs import Array, SimulatedRun, deviation, dot, later, mean, sq_norm
+from theory.proof.setting import ProofSetting
 from theory.symbols import LOCALS, MEANING, consensus_step, distance_bound, workers, zeta2_star
 from theory.testbed import Floats, Problem, Synthetic
 
@@ -42,7 +42,7 @@ _RUNS = 3
 _INTEGER_RANGES = {
     "n": range(5, 18),
     "H": range(2, 9),
-    "Tp": range(2, 12),  # warm-up steps
+    choices.WARMUP_STEPS: range(2, 12),
     "tau": range(2, 8),
     "m": range(2, 6),  # the period of a time-varying graph
     "s": range(1, 5),
@@ -94,7 +94,7 @@ def fingerprint(facts: Facts) -> str:
 
     def text(term: object) -> str:
         match term:
-            case Root():
+            case SquareRoot():
                 return f"sqrt({text(term.form)})"
             case Vector() | Form():
                 return str(sorted(f"{text(sp.sympify(c))} {x!r}" for x, c in term.terms.items()))
@@ -107,7 +107,9 @@ def fingerprint(facts: Facts) -> str:
 
 
 @lru_cache(maxsize=16)
-def runs(setting: Setting, identical: bool, seed: str = "") -> tuple[Run, ...]:
+def generic_runs(
+    setting: ProofSetting, identical: bool, seed: str = ""
+) -> tuple[SimulatedRun, ...]:
     """Run the recursion with parameters drawn from `seed`; with `identical`, all f_i = f."""
     rng = random.Random(seed)
     counts = {name: rng.sample(allowed, _RUNS) for name, allowed in _INTEGER_RANGES.items()}
@@ -118,8 +120,12 @@ def runs(setting: Setting, identical: bool, seed: str = "") -> tuple[Run, ...]:
 
 
 def _run(
-    setting: Setting, identical: bool, chosen: dict[str, Any], rng: random.Random, asymmetric: bool
-) -> Run:
+    setting: ProofSetting,
+    identical: bool,
+    chosen: dict[str, Any],
+    rng: random.Random,
+    asymmetric: bool,
+) -> SimulatedRun:
     # A symbol that does not affect the run gets an arbitrary value, never a neutral one like H = 1.
     values: dict[str, Any] = {name: rng.uniform(0.3, 0.8) for name in (*MEANING, "growth")}
     chosen = chosen | {"a": rng.uniform(9, 14), "gam": rng.uniform(0.06, 0.12)}
@@ -129,14 +135,14 @@ def _run(
         values["n"] = 2 ** values["m"]
     field_of_symbol = {
         "H": "H",
-        "Tp": "warmup",
+        choices.WARMUP_STEPS: "warmup",
         "tau": "delay",
-        "mom": "mom",
+        "mom": "momentum",
         "a": "step_offset",
         "s": "ssp_staleness",
     }
     fields = {field_of_symbol[name]: values[name] for name in parameters if name in field_of_symbol}
-    fields.update(setting.fields)
+    fields.update(setting.trial_fields)
     if asymmetric:  # nothing may rely on a symmetric W or an orthogonal residual
         if fields.get("topology") == "ring" and fields.get("gossip") != choices.PAIRWISE:
             fields["topology"] = "exponential"
@@ -145,8 +151,8 @@ def _run(
     n, period = values["n"], chosen["H"]
     values["T"] = fields.get("warmup", 0) + chosen["rounds"] * period
     steps = values["T"] + (3 + chosen["tau"] // period) * period
-    if "omega" in parameters:  # DIANA: the step size of its reference vectors
-        fields["reference_step"] = 1 / (1 + values["omega"])
+    if "omega" in parameters:  # DIANA
+        fields["shift_step_size"] = 1 / (1 + values["omega"])
     if "moving_rate" in fields:
         fields["moving_rate"] = values[consensus_step.name]
     elif consensus_step.name in parameters:  # compressed gossip
@@ -159,14 +165,14 @@ def _run(
         scale = math.sqrt(2 * values["G2"] * (values["s"] + 1) * n)
         fields["sqrt_schedule"] = values[distance_bound.name] / scale
     if "problem" in fields:
-        trial = Trial("", n=n, T=steps, gam=values["gam"], seeds=1, **fields)
+        trial = Trial("", n=n, T=steps, lr=values["gam"], seeds=1, **fields)
     else:
         sigma2 = values["sigma2"] * ("sigma2" in parameters)
         options = values | {"identical": identical, "sigma2": sigma2, "seed": rng.getrandbits(32)}
         trial = _GenericTrial("", "generic", n, steps, values["gam"], options, seeds=1, **fields)
     oracle = trial.oracle()
-    draws = draw(replace(trial, n=oracle.n), oracle)[0]
-    run = Run(trial, oracle, simulate(trial), draws, values)
+    draws = gradient_draws(replace(trial, n=oracle.n), oracle)[0]
+    run = SimulatedRun(trial, oracle, simulate(trial), draws, values)
     initial = {
         "Delta": run.gap(run.v),
         "R2": sq_norm(run.v - run.x_star),
@@ -178,16 +184,16 @@ def _run(
     return replace(run, values=values | {x: u[0].item() for x, u in initial.items()})
 
 
-class Witness:
+class Evaluator:
     """The values of a derivation's names on one run; an undefined name raises `ProofError`."""
 
-    def __init__(self, setting: Setting, facts: Facts, run: Run) -> None:
+    def __init__(self, setting: ProofSetting, facts: Facts, run: SimulatedRun) -> None:
         self.setting, self.facts, self.run = setting, facts, run
         self.line = 0  # the step under test, which may rely only on those before it
         self.steps = int(run.values["T"])
         self._values: dict[Base | Scalar, Array | None] = {ONE: run.scalar(1)}
 
-    def __call__(self, term: Vector | Form | Root | Base | Atom | sp.Expr | Array) -> Array:
+    def __call__(self, term: Vector | Form | SquareRoot | Base | Atom | sp.Expr | Array) -> Array:
         """Return the value of `term` at every step."""
         match term:
             case np.ndarray():
@@ -197,7 +203,7 @@ class Witness:
             case Vector() | Form():
                 terms = (self(sp.sympify(c)) * self(x) for x, c in term.terms.items() if c != 0)
                 return sum(terms, self.run.scalar(0))
-            case Root():
+            case SquareRoot():
                 return np.asarray(np.sqrt(self(term.form)))
             case Inner():
                 return dot(self(term.left), self(term.right))
@@ -235,8 +241,8 @@ class Witness:
 
     def _look_up(self, name: Base | Scalar) -> Array:
         definitions = self.facts.definitions
-        if name.name in self.setting.names:
-            value = self.setting.names[name.name].value(self.run)
+        if name.name in self.setting.notation:
+            value = self.setting.notation[name.name].value(self.run)
         elif name in definitions:
             value = self(definitions[name])
             if TOLERANCE / 100 < np.abs(value).max() < 1 / _MAX_MAGNITUDE:
@@ -258,14 +264,14 @@ class Witness:
         difference = (self(left) - self(right))[..., (self.run.t < self.steps) & where, :, :]
         return bool((np.abs(difference) <= TOLERANCE).all())
 
-    def part_of(self, part: Any, stack: Any) -> bool:
+    def is_part_of(self, part: Any, stack: Any) -> bool:
         """Return whether `part` is `stack`, its mean or its deviation."""
         u = self(stack)
         return any(self.equal(part, one) for one in (u, mean(u), deviation(u)))
 
     def point(self, gap: Scalar) -> Array:
         """Return the point at which `gap` evaluates f - f*."""
-        binding = self.setting.names.get(getattr(gap, "name", ""))
+        binding = self.setting.notation.get(getattr(gap, "name", ""))
         if binding is None or binding.point is None:
             raise ProofError(f"{gap} is not a value of f - f*")
         return binding.point(self.run)
@@ -290,7 +296,7 @@ class Witness:
             )
         ]
 
-    def predictable(self, vector: Vector, event: str) -> bool:
+    def is_predictable(self, vector: Vector, event: str) -> bool:
         """Return whether `vector` is fixed before `event`: "noise", "worker" or "compression".
 
         Everything recorded from the event onwards is replaced by NaN, which must not reach it.
@@ -301,13 +307,14 @@ class Witness:
             at = int(r.last_step[t]) if event == "compression" else int(t)
             at -= r.trial.ssp_staleness or 0  # a read of s rounds earlier may come later in time
             # How many steps after the event each recorded array depends on it.
-            lags = {"y": int(not r.trial.ssp_staleness), "v": 1, "e": 1, "decompressed": 0}
-            lags |= dict.fromkeys(("g", "inputs"), int(event == "compression"))
+            lags = {"query_points": int(not r.trial.ssp_staleness), "decompressed": 0}
+            lags |= {"virtual_iterates": 1, "residuals": 1}
+            lags |= dict.fromkeys(("gradients", "inputs"), int(event == "compression"))
             masked = {x: _nan_from(getattr(r.trajectory, x), at + lag) for x, lag in lags.items()}
             past = replace(r, trajectory=replace(r.trajectory, **masked))
             if event == "noise":  # the draws may be indices, so change them instead
                 past = replace(past, draws=np.concatenate((r.draws[:at], r.draws[at - 1 : -1])))
-            if not self.equal(vector, Witness(self.setting, self.facts, past)(vector), r.t == t):
+            if not self.equal(vector, Evaluator(self.setting, self.facts, past)(vector), r.t == t):
                 return False
         return True
 

@@ -20,13 +20,13 @@ from theory.samplers.instances import (
     Floats,
     Instance,
     Sampler,
-    deviations,
-    differences,
-    from_minimum,
-    interpolated,
+    deviation_sampler,
+    difference_sampler,
+    gap_sampler,
+    interpolation_sampler,
     mean_square,
-    points,
-    two_points,
+    random_vectors,
+    two_point_sampler,
 )
 
 __all__ = ["SAMPLERS", "sample"]
@@ -54,7 +54,7 @@ def _enumerated_noise(rng: np.random.Generator) -> Floats:
 
 def _fixed_and_noise(rng: np.random.Generator) -> Instance:
     noise = _enumerated_noise(rng)
-    fixed = np.broadcast_to(points(rng), noise.shape)
+    fixed = np.broadcast_to(random_vectors(rng), noise.shape)
     return Instance((x, y), {"x": fixed, "y": noise})
 
 
@@ -65,7 +65,7 @@ def _mean_of_noise(rng: np.random.Generator) -> Instance:
 
 def _top1_error(rng: np.random.Generator) -> Instance:
     """Top-1 of each worker's vector; delta = 1/d, attained by equal magnitudes."""
-    vector = points(rng) if rng.random() < 0.5 else np.sign(points(rng))
+    vector = random_vectors(rng) if rng.random() < 0.5 else np.sign(random_vectors(rng))
     error = vector.copy()
     np.put_along_axis(error, np.abs(vector).argmax(axis=2)[:, :, None], 0.0, axis=2)
     return Instance((x, y), {"x": vector, "y": error}, {}, {"delta": 1 / DIM})
@@ -75,16 +75,16 @@ def _top1_error(rng: np.random.Generator) -> Instance:
 
 
 def _stack_pair(rng: np.random.Generator) -> tuple[Floats, Floats]:
-    first = points(rng)
-    return first, first * rng.choice([1.0, 2.0]) if rng.random() < 0.5 else points(rng)
+    first = random_vectors(rng)
+    return first, first * rng.choice([1.0, 2.0]) if rng.random() < 0.5 else random_vectors(rng)
 
 
 def _squares(rng: np.random.Generator) -> Instance:
-    return Instance((x,), {"x": points(rng)})
+    return Instance((x,), {"x": random_vectors(rng)})
 
 
 def _pythagoras(rng: np.random.Generator) -> Instance:
-    stack = points(rng)
+    stack = random_vectors(rng)
     return Instance((x, TOTAL), {"x": stack}, {TOTAL: mean_square(stack)})
 
 
@@ -97,12 +97,12 @@ def _minkowski(rng: np.random.Generator) -> Instance:
     first, second = _stack_pair(rng)
     first, second = (stack - stack.mean(axis=1, keepdims=True) for stack in (first, second))
     parts = Vector.deviation("x") - sp.Integer(2) * Vector.deviation("y")
-    stacks = {"x": first, "y": -second, "z": first + 2 * second}
-    return Instance((Vector.deviation("z"), parts), stacks)
+    vectors = {"x": first, "y": -second, "z": first + 2 * second}
+    return Instance((Vector.deviation("z"), parts), vectors)
 
 
 def _quadratic_growth(rng: np.random.Generator) -> Instance:
-    instance = from_minimum(STRONG_CONVEXITY)(rng)
+    instance = gap_sampler(STRONG_CONVEXITY)(rng)
     gap, _, offset = instance.arguments
     return replace(instance, arguments=(gap, offset))
 
@@ -116,16 +116,16 @@ NEGATIVE_CURVATURE = -SMOOTHNESS / 4
 
 SAMPLERS: dict[str, Sampler] = FormerKeys(RENAMED_AXIOMS)  # by axiom
 SAMPLERS |= {
-    "descent": two_points(NEGATIVE_CURVATURE),
-    "convex_lower": two_points(0.0),
-    "strong_convex_gap": from_minimum(STRONG_CONVEXITY),
-    "convex_smooth_gap": from_minimum(0.0),
-    "interpolation": interpolated(0.0),
+    "descent": two_point_sampler(NEGATIVE_CURVATURE),
+    "convex_lower": two_point_sampler(0.0),
+    "strong_convex_gap": gap_sampler(STRONG_CONVEXITY),
+    "convex_smooth_gap": gap_sampler(0.0),
+    "interpolation": interpolation_sampler(0.0),
     "quadratic_growth": _quadratic_growth,
-    "cocoercive_pairs": deviations(0.0),
-    "strongly_cocoercive": differences(STRONG_CONVEXITY),
-    "smooth": differences(NEGATIVE_CURVATURE),
-    "expansive_gradient": differences(STRONG_CONVEXITY),
+    "cocoercive_pairs": deviation_sampler(0.0),
+    "strongly_cocoercive": difference_sampler(STRONG_CONVEXITY),
+    "smooth": difference_sampler(NEGATIVE_CURVATURE),
+    "expansive_gradient": difference_sampler(STRONG_CONVEXITY),
     "martingale_orthogonal": _fixed_and_noise,
     "independent": _mean_of_noise,
     "contraction": _top1_error,

@@ -22,7 +22,7 @@ from theory.samplers.instances import (
     Instance,
     Sampler,
     mean_square,
-    points,
+    random_vectors,
 )
 
 x, y = Vector.stack("x"), Vector.stack("y")
@@ -32,7 +32,7 @@ VARIANCE, GAP = Scalar("variance"), Scalar("gap")
 
 def _inputs(rng: np.random.Generator) -> Floats:
     """Return compressor inputs (1, WORKERS, DIM), sometimes identical across workers."""
-    vectors = points(rng)
+    vectors = random_vectors(rng)
     return np.broadcast_to(vectors[:, :1], vectors.shape) if rng.random() < 0.3 else vectors
 
 
@@ -49,7 +49,7 @@ def _masks(*, shared: bool) -> Floats:
 def _fixed_and_error(rng: np.random.Generator) -> Instance:
     inputs = _inputs(rng)
     error = (_masks(shared=False) - 1) * inputs
-    fixed = inputs if rng.random() < 0.5 else points(rng)
+    fixed = inputs if rng.random() < 0.5 else random_vectors(rng)
     return Instance((x, y), {"x": np.broadcast_to(fixed, error.shape), "y": error})
 
 
@@ -74,15 +74,15 @@ def _shared_mask(rng: np.random.Generator) -> Instance:
 def _smooth_on_average(rng: np.random.Generator) -> Instance:
     """A different quadratic per worker, all evaluated at the same two points."""
     curvatures = SMOOTHNESS * rng.random((1, WORKERS, 1))
-    offset = np.broadcast_to(points(rng)[:, :1], (1, WORKERS, DIM))
-    l_tilde = float(np.sqrt((curvatures**2).mean()))
-    return Instance((y, x_mean), {"x": offset, "y": curvatures * offset}, {}, {"Ltil": l_tilde})
+    offset = np.broadcast_to(random_vectors(rng)[:, :1], (1, WORKERS, DIM))
+    l_rms = float(np.sqrt((curvatures**2).mean()))
+    return Instance((y, x_mean), {"x": offset, "y": curvatures * offset}, {}, {"Ltil": l_rms})
 
 
 def _smooth_gap_on_average(rng: np.random.Generator) -> Instance:
     """Like `_smooth_on_average`, sometimes with maximal curvatures; x* = 0."""
     curvatures = SMOOTHNESS * rng.choice([rng.random((1, WORKERS, 1)), np.ones((1, WORKERS, 1))])
-    offset = np.broadcast_to(points(rng)[:, :1], (1, WORKERS, DIM))
+    offset = np.broadcast_to(random_vectors(rng)[:, :1], (1, WORKERS, DIM))
     gap = float((curvatures / 2 * offset**2).sum(axis=2).mean())
     return Instance((GAP, y), {"y": curvatures * offset}, {GAP: gap}, {"L": SMOOTHNESS})
 
@@ -104,13 +104,13 @@ def _sample_gradients(rng: np.random.Generator) -> Instance:
     """Per-sample gradients, shared by all workers, and their variance."""
     gradients = rng.normal(size=(NUM_SAMPLES, 1, DIM)) + rng.normal(size=DIM)
     mean = gradients.mean(axis=0, keepdims=True)
-    stacks = {"x": gradients, "y": np.broadcast_to(mean, gradients.shape)}
-    return Instance((x_mean, y_mean, VARIANCE), stacks, {VARIANCE: mean_square(gradients - mean)})
+    vectors = {"x": gradients, "y": np.broadcast_to(mean, gradients.shape)}
+    return Instance((x_mean, y_mean, VARIANCE), vectors, {VARIANCE: mean_square(gradients - mean)})
 
 
 def _expected_smoothness(rng: np.random.Generator) -> Instance:
     """f_j = 1/2 sum_k a_jk x_k^2 + b_jk x_k, a_jk in [0, Lmax], sum_j b_jk = 0, so x* = 0."""
-    point = points(rng)[:, :1]
+    point = random_vectors(rng)[:, :1]
     curvatures = rng.choice([0.0, 0.5, 1.0], size=(NUM_SAMPLES, 1, DIM)) * SMOOTHNESS
     if rng.random() < 0.5:
         curvatures = np.round(curvatures / SMOOTHNESS) * SMOOTHNESS  # only extreme curvatures
@@ -126,23 +126,23 @@ FINITE_SUM_SAMPLERS: dict[str, Sampler] = {
 
 g, s = Vector.stack("g"), Vector.stack("s")
 F_X, F_Y = Scalar("f(x)"), Scalar("f(y)")
-L1_NORM, WRONG_SIGNS = Scalar("length"), Scalar("wrong")
+L1_NORM, WRONG_SIGNS = Scalar("1-norm"), Scalar("wrong")
 
 
 def _descent_by_entry(rng: np.random.Generator) -> Instance:
     """A separable quadratic with the largest curvature that L1 allows, or a random lower one."""
-    x, gam = points(rng), float(rng.choice([0.01, 1.0]))
+    x, gam = random_vectors(rng), float(rng.choice([0.01, 1.0]))
     signs = rng.choice([-1.0, 1.0], size=x.shape)
     spectrum = SMOOTHNESS * rng.choice([1.0, rng.uniform(-1, 1)], size=DIM)
     before, after = (float((spectrum * y**2 / 2).sum(axis=2).mean()) for y in (x, x - gam * signs))
     symbols = {"gam": gam, "L1": SMOOTHNESS * DIM}
-    stacks = {"g": spectrum * x, "s": signs}
-    return Instance((F_X, F_Y, g, s), stacks, {F_X: before, F_Y: after}, symbols)
+    vectors = {"g": spectrum * x, "s": signs}
+    return Instance((F_X, F_Y, g, s), vectors, {F_X: before, F_Y: after}, symbols)
 
 
 def _sign_decomposition(rng: np.random.Generator) -> Instance:
     """Random signs, some of which disagree with the gradient."""
-    gradient = points(rng)
+    gradient = random_vectors(rng)
     signs = rng.choice([-1.0, 1.0], size=gradient.shape)
     wrong = np.where(signs * gradient < 0, np.abs(gradient), 0.0)
     scalars = {
@@ -177,7 +177,7 @@ def _vote(rng: np.random.Generator) -> Instance:
 
 
 def _clipping(rng: np.random.Generator) -> Instance:
-    gradient = points(rng)
+    gradient = random_vectors(rng)
     clipped = update_direction("clipped", float(rng.choice([0.1, 1e3])), gradient, 0)
     return Instance((g, s), {"g": gradient, "s": clipped})
 

@@ -1,9 +1,9 @@
 """Random instances of the axioms on delays, stability of delayed recursions, and stale views.
 
-Stacks have one worker where the server applies one gradient per step. For axioms about averages
+Vectors have one worker where the server applies one gradient per step. For axioms about averages
 over t, the outcomes are the steps.
 
-A window is the steps between a read and its push. A view is the model that one of the Pw workers
+A window is the steps between a read and its push. A view is the model that one of the workers
 sees. The delayed recursion is x_{t+1} = x_t - gam a x_{t-delay}, for curvature a.
 """
 
@@ -13,12 +13,13 @@ from math import inf
 import numpy as np
 import sympy as sp
 
+from theory import choices
 from theory.dynamics.events import (
     SPEED_MODELS,
     Delays,
     Durations,
     Ints,
-    schedule,
+    simulate_arrivals,
     worst_case_durations,
 )
 from theory.proof.forms import Scalar, Vector
@@ -30,8 +31,8 @@ from theory.samplers.instances import (
     Floats,
     Instance,
     Sampler,
-    from_minimum,
-    points,
+    gap_sampler,
+    random_vectors,
 )
 
 x = Vector.mean("x")
@@ -42,7 +43,7 @@ STEPS = 40
 def _delays(rng: np.random.Generator) -> Ints:
     """Return the delays of STEPS pushes by one to four fully asynchronous workers."""
     n, speeds = int(rng.integers(1, 5)), str(rng.choice(list(SPEED_MODELS)))
-    return schedule(n, STEPS, inf, SPEED_MODELS[speeds](n, int(rng.integers(100)))).delays
+    return simulate_arrivals(n, STEPS, inf, SPEED_MODELS[speeds](n, int(rng.integers(100)))).delays
 
 
 def _cauchy_schwarz(rng: np.random.Generator) -> Instance:
@@ -90,13 +91,13 @@ def _ssp_delays(rng: np.random.Generator) -> tuple[Delays, dict[str, float]]:
     speeds: Durations = worst_case_durations(staleness)
     if rng.random() < 0.5:
         speeds = SPEED_MODELS[str(rng.choice(list(SPEED_MODELS)))](n, int(rng.integers(100)))
-    stats = Delays.of(schedule(n, 100, staleness, speeds).delays)
-    return stats, {"Pw": n, "s": staleness}
+    stats = Delays.of(simulate_arrivals(n, 100, staleness, speeds).delays)
+    return stats, {choices.NUM_WORKERS: n, "s": staleness}
 
 
 def _ssp_largest_delay(rng: np.random.Generator) -> Instance:
     stats, symbols = _ssp_delays(rng)
-    return Instance((COUNT,), {}, {COUNT: stats.longest}, symbols)
+    return Instance((COUNT,), {}, {COUNT: stats.max_delay}, symbols)
 
 
 def _ssp_concurrency(rng: np.random.Generator) -> Instance:
@@ -175,8 +176,8 @@ def _view_error(rng: np.random.Generator) -> Instance:
     steps = rng.uniform(0.1, 1.0, size=3)
     error: Floats = np.tensordot(steps * signs, gradients[1:], axes=1)
     max_norm2 = float((gradients**2).sum(axis=(1, 2, 3)).max())
-    stacks = {"g": gradients[0], "w": error}
-    return Instance((g, w, STEP_SUM), stacks, {STEP_SUM: float(steps.sum())}, {"G2": max_norm2})
+    vectors = {"g": gradients[0], "w": error}
+    return Instance((g, w, STEP_SUM), vectors, {STEP_SUM: float(steps.sum())}, {"G2": max_norm2})
 
 
 def max_view_mismatches(
@@ -201,7 +202,7 @@ def max_view_mismatches(
 def _view_mismatches(rng: np.random.Generator) -> Instance:
     workers, s = int(rng.integers(1, 4)), int(rng.integers(0, 3))
     count = max_view_mismatches(workers, 8, s, rng if rng.random() < 0.5 else None)
-    return Instance((COUNT,), {}, {COUNT: float(count)}, {"Pw": workers, "s": s})
+    return Instance((COUNT,), {}, {COUNT: float(count)}, {choices.NUM_WORKERS: workers, "s": s})
 
 
 def _view_sums(rng: np.random.Generator) -> Instance:
@@ -224,24 +225,24 @@ def _sqrt_steps(rng: np.random.Generator) -> Instance:
 def _three_points(rng: np.random.Generator) -> Instance:
     """f_i = <a_i, phi(x)> + <b_i, x> with phi = x^2 / 2 or log cosh x; the b_i sum to 0."""
     a = SMOOTHNESS * rng.choice([0, 0.3, 1], size=(WORKERS, DIM)) ** rng.integers(2)
-    v, y, b = points(rng)[:, :1], points(rng), points(rng)
+    v, y, b = random_vectors(rng)[:, :1], random_vectors(rng), random_vectors(rng)
     phi, slope = (v**2 / 2, y) if rng.random() < 0.5 else (np.log(np.cosh(v)), np.tanh(y))
-    gap, stacks = Scalar("gap"), {"g": a * slope + b - b.mean(axis=1), "z": v + 0 * y, "r": y - v}
+    gap, vectors = Scalar("gap"), {"g": a * slope + b - b.mean(axis=1), "z": v + 0 * y, "r": y - v}
     arguments = (gap, Vector.mean("g"), Vector.mean("z"), Vector.stack("r"))
-    return Instance(arguments, stacks, {gap: float((a * phi).sum()) / WORKERS}, {"L": SMOOTHNESS})
+    return Instance(arguments, vectors, {gap: float((a * phi).sum()) / WORKERS}, {"L": SMOOTHNESS})
 
 
 def _masked_mean(rng: np.random.Generator) -> Instance:
     """Random masks; sometimes full ones on equal vectors."""
-    u, masks = points(rng), rng.integers(-1, 2, size=(WORKERS, WORKERS, DIM))
+    u, masks = random_vectors(rng), rng.integers(-1, 2, size=(WORKERS, WORKERS, DIM))
     if rng.random() < 0.5:
         u[:], masks[:] = u[:, :1], 1
-    stacks = {"u": u, "m": (masks * u).mean(axis=1)[None]}
-    return Instance((Vector.stack("u"), Vector.stack("m")), stacks)
+    vectors = {"u": u, "m": (masks * u).mean(axis=1)[None]}
+    return Instance((Vector.stack("u"), Vector.stack("m")), vectors)
 
 
 VIEW_SAMPLERS: dict[str, Sampler] = {
-    "convex_gap": from_minimum(0.0),
+    "convex_gap": gap_sampler(0.0),
     "view_error": _view_error,
     "misplaced_views": _view_mismatches,
     "exchange_view_sums": _view_sums,

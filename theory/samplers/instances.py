@@ -1,6 +1,6 @@
 """Numerical instances of axioms, and the random functions that generate them.
 
-A stack is an array (outcomes, workers, entries). All outcomes are enumerated, so their mean is an
+Vectors are arrays (outcomes, workers, entries). All outcomes are enumerated, so their mean is an
 exact expectation. The functions are quadratics, log-cosh and x^2/(1 + x^2). They include the
 extreme curvatures, so every constant in an axiom is attained.
 """
@@ -30,7 +30,7 @@ class Instance:
     """The arguments of an axiom and values for its vectors, scalars and symbols."""
 
     arguments: tuple[Any, ...]
-    stacks: Mapping[str, Floats] = field(default_factory=dict)
+    vectors: Mapping[str, Floats] = field(default_factory=dict)
     scalars: Mapping[Scalar, float] = field(default_factory=dict)
     symbols: Mapping[str, float] = field(default_factory=dict)
 
@@ -51,7 +51,7 @@ class Instance:
         return float(product.sum(axis=2).mean())
 
     def _base(self, base: Base) -> Floats:
-        stack = self.stacks[base.name]
+        stack = self.vectors[base.name]
         if base.part == "whole":
             return stack
         mean = stack.mean(axis=1, keepdims=True)
@@ -74,11 +74,11 @@ def _separable_function(
         spectrum[:] = L
 
     def quadratic(points: Floats) -> tuple[float, Floats]:
-        return float((spectrum * points**2 / 2).sum(axis=2).mean()), spectrum * points
+        return float((spectrum * points**2 / 2).sum(axis=2).mean()), spectrum * random_vectors
 
     def log_cosh(points: Floats) -> tuple[float, Floats]:
         values = (L - min_curvature) * np.log(np.cosh(points)) + min_curvature * points**2 / 2
-        gradients = (L - min_curvature) * np.tanh(points) + min_curvature * points
+        gradients = (L - min_curvature) * np.tanh(points) + min_curvature * random_vectors
         return float(values.sum(axis=2).mean()), gradients
 
     def nonconvex(points: Floats) -> tuple[float, Floats]:
@@ -95,56 +95,59 @@ def mean_square(stack: Floats) -> float:
     return float((stack**2).sum(axis=2).mean())
 
 
-def points(rng: np.random.Generator) -> Floats:
+def random_vectors(rng: np.random.Generator) -> Floats:
     """Return a random point per worker, (1, WORKERS, DIM), at one of three scales."""
     return rng.normal(size=(1, WORKERS, DIM)) * float(rng.choice([0.01, 1.0, 3.0]))
 
 
-def two_points(min_curvature: float) -> Sampler:
+def two_point_sampler(min_curvature: float) -> Sampler:
     """Instances (f(x), f(y), grad f(x), y - x)."""
-    return lambda rng: replace(interpolated(min_curvature)(rng), arguments=(F_X, F_Y, g, z))
+    draw = interpolation_sampler(min_curvature)
+    return lambda rng: replace(draw(rng), arguments=(F_X, F_Y, g, z))
 
 
-def interpolated(min_curvature: float) -> Sampler:
+def interpolation_sampler(min_curvature: float) -> Sampler:
     """Instances (f(x), f(y), grad f(x), grad f(y), y - x)."""
 
     def draw(rng: np.random.Generator) -> Instance:
-        function, x, y = _separable_function(rng, min_curvature), points(rng), points(rng)
+        function = _separable_function(rng, min_curvature)
+        x, y = random_vectors(rng), random_vectors(rng)
         (f_x, gradient), (f_y, gradient_y) = function(x), function(y)
-        stacks, values = {"g": gradient, "h": gradient_y, "z": y - x}, {F_X: f_x, F_Y: f_y}
-        return Instance((F_X, F_Y, g, Vector.stack("h"), z), stacks, values, SYMBOL_VALUES)
+        vectors, values = {"g": gradient, "h": gradient_y, "z": y - x}, {F_X: f_x, F_Y: f_y}
+        return Instance((F_X, F_Y, g, Vector.stack("h"), z), vectors, values, SYMBOL_VALUES)
 
     return draw
 
 
-def from_minimum(min_curvature: float) -> Sampler:
+def gap_sampler(min_curvature: float) -> Sampler:
     """Instances (f(x) - f*, grad f(x), x - x*); all our functions have their minimum at 0."""
 
     def draw(rng: np.random.Generator) -> Instance:
-        x = points(rng)
+        x = random_vectors(rng)
         gap, gradient = _separable_function(rng, min_curvature)(x)
         return Instance((F_X, g, z), {"g": gradient, "z": x}, {F_X: gap}, SYMBOL_VALUES)
 
     return draw
 
 
-def differences(min_curvature: float) -> Sampler:
+def difference_sampler(min_curvature: float) -> Sampler:
     """Instances (grad f(x) - grad f(y), x - y)."""
 
     def draw(rng: np.random.Generator) -> Instance:
-        function, x, y = _separable_function(rng, min_curvature), points(rng), points(rng)
-        stacks = {"g": function(x)[1] - function(y)[1], "z": x - y}
-        return Instance((g, z), stacks, {}, SYMBOL_VALUES)
+        function = _separable_function(rng, min_curvature)
+        x, y = random_vectors(rng), random_vectors(rng)
+        vectors = {"g": function(x)[1] - function(y)[1], "z": x - y}
+        return Instance((g, z), vectors, {}, SYMBOL_VALUES)
 
     return draw
 
 
-def deviations(min_curvature: float) -> Sampler:
+def deviation_sampler(min_curvature: float) -> Sampler:
     """Instances (grad f(x_i) - their mean, x_i - mean) for one f and several points."""
 
     def draw(rng: np.random.Generator) -> Instance:
-        x = points(rng)
-        stacks = {"g": _separable_function(rng, min_curvature)(x)[1], "z": x}
-        return Instance((Vector.deviation("g"), Vector.deviation("z")), stacks, {}, SYMBOL_VALUES)
+        x = random_vectors(rng)
+        vectors = {"g": _separable_function(rng, min_curvature)(x)[1], "z": x}
+        return Instance((Vector.deviation("g"), Vector.deviation("z")), vectors, {}, SYMBOL_VALUES)
 
     return draw

@@ -12,7 +12,7 @@ from rich.table import Table
 
 from theory.questions.constants import InputError
 from theory.summary.latex import escape, latex
-from theory.summary.table import Result, Row
+from theory.summary.table import RateResult, RateRow
 
 TITLE = "Convergence rates by architecture, synchronization and compression"
 LEGEND = (
@@ -33,7 +33,7 @@ LEGEND = (
     "for a compressed one, k neighbours. A server replies uncompressed; all-reduce gathers "
     "compressed messages.",
 )
-SETTING_HEADER = ("architecture", "synchronization", "compression", "bytes per round")
+COMBINATION_HEADER = ("architecture", "synchronization", "compression", "bytes per round")
 RESULT_HEADER = ("objective", "rate", "linear speed-up after", "theorem")
 EXPONENTS_TITLE = "Measured exponents at the tuned step size"
 EXPONENT_HEADER = ("theorem", "in", "predicted", "bound on the grid", "measured", "verified")
@@ -111,7 +111,7 @@ def _sum(terms: Sequence[sp.Expr], tex: bool) -> str:
     return " + ".join(_monomial(term, tex) for term in terms)
 
 
-def _rate(result: Result, tex: bool) -> str:
+def _rate(result: RateResult, tex: bool) -> str:
     terms = _sum(result.rate, tex)
     if not result.tuned:
         return terms
@@ -120,20 +120,20 @@ def _rate(result: Result, tex: bool) -> str:
     return f"{'O~' if result.logarithmic else 'O'}({terms})"
 
 
-def _lines(row: Row, tex: bool, text: Callable[[str], str] = str) -> Iterator[list[str]]:
+def _lines(row: RateRow, tex: bool, text: Callable[[str], str] = str) -> Iterator[list[str]]:
     """Yield the cells under SETTING_HEADER and RESULT_HEADER for each result of a row."""
     formula = "${}$".format if tex else "{}".format
-    architecture, synchronization, compression, momentum = row.setting
+    architecture, synchronization, compression, momentum = row.combination
     traffic = " / ".join(formula(_sum([x], tex)) for x in row.traffic.values())
-    setting = [architecture, synchronization + " + momentum" * momentum, compression, traffic]
+    combination = [architecture, synchronization + " + momentum" * momentum, compression, traffic]
     for objective, cell in (("convex", row.convex), ("non-convex", row.nonconvex)):
         if not cell:
-            yield [*setting, objective, "open", "", ""]
+            yield [*combination, objective, "open", "", ""]
         for result in cell:
             after = formula(_sum(result.speedup_after, tex)) if result.speedup_after else "none"
             name = result.theorem + (f" ({', '.join(result.remarks)})" if result.remarks else "")
-            name += f"; also {', '.join(result.others)}" if result.others else ""
-            yield [*setting, result.objective, formula(_rate(result, tex)), after, text(name)]
+            name += f"; also {', '.join(result.other_theorems)}" if result.other_theorems else ""
+            yield [*combination, result.objective, formula(_rate(result, tex)), after, text(name)]
 
 
 def _grid(lines: Sequence[Sequence[str]]) -> Table:
@@ -147,8 +147,8 @@ def _grid(lines: Sequence[Sequence[str]]) -> Table:
     return grid
 
 
-def terminal(rows: Sequence[Row], exponents: Exponents) -> str:
-    """Fit the table to the terminal, with each setting as a heading above its results."""
+def terminal(rows: Sequence[RateRow], exponents: Exponents) -> str:
+    """Fit the table to the terminal, with each combination as a heading above its results."""
     console = Console(markup=False, emoji=False, highlight=False)
     if not console.is_terminal:
         console.width = PIPE_WIDTH
@@ -157,7 +157,7 @@ def terminal(rows: Sequence[Row], exponents: Exponents) -> str:
         for row in rows:
             lines = list(_lines(row, tex=False))
             console.print("\n{}, {}, compression: {}; bytes: {}".format(*lines[0]), style="bold")
-            console.print(_grid([line[len(SETTING_HEADER) :] for line in lines]))
+            console.print(_grid([line[len(COMBINATION_HEADER) :] for line in lines]))
         console.print("", *LEGEND, sep="\n")
         if exponents is not None:
             measured = Table(*EXPONENT_HEADER, title=EXPONENTS_TITLE, box=HORIZONTALS, padding=0)
@@ -168,21 +168,21 @@ def terminal(rows: Sequence[Row], exponents: Exponents) -> str:
     return "\n".join(line.rstrip() for line in captured.get().splitlines())
 
 
-def markdown(rows: Sequence[Row], exponents: Exponents) -> str:
+def markdown(rows: Sequence[RateRow], exponents: Exponents) -> str:
     """Return pipe tables with formulas between dollar signs."""
 
     def table(heads: Sequence[str], body: list[list[str]]) -> str:
         return "\n".join(f"| {' | '.join(x)} |" for x in (heads, ["---"] * len(heads), *body))
 
     body = [line for row in rows for line in _lines(row, True, lambda x: x.replace("*", r"\*"))]
-    parts = [table(SETTING_HEADER + RESULT_HEADER, body), "\n".join(f"- {text}" for text in LEGEND)]
+    parts = [table(COMBINATION_HEADER + RESULT_HEADER, body), "\n".join(f"- {x}" for x in LEGEND)]
     if exponents is not None:
         measured = table(EXPONENT_HEADER, [exponent.cells() for exponent in exponents])
         parts += [f"{EXPONENTS_TITLE}:", measured if exponents else NO_EXPONENTS]
     return "\n\n".join(parts)
 
 
-def as_latex(rows: Sequence[Row], exponents: Exponents) -> str:
+def as_latex(rows: Sequence[RateRow], exponents: Exponents) -> str:
     """Return longtable environments for a landscape page."""
 
     def table(columns: str, heads: Sequence[str], body: list[list[str]]) -> str:
@@ -193,7 +193,7 @@ def as_latex(rows: Sequence[Row], exponents: Exponents) -> str:
     widths = (0.07, 0.08, 0.07, 0.1, 0.06, 0.23, 0.1, 0.14)
     columns = "".join(rf"p{{{width}\linewidth}}" for width in widths)
     body = [line for row in rows for line in _lines(row, True, escape)]
-    parts = [table(columns, SETTING_HEADER + RESULT_HEADER, body), *map(escape, LEGEND)]
+    parts = [table(columns, COMBINATION_HEADER + RESULT_HEADER, body), *map(escape, LEGEND)]
     if exponents is not None:
         measured = table("llrrrl", EXPONENT_HEADER, [[*map(escape, x.cells())] for x in exponents])
         parts += [f"{EXPONENTS_TITLE}:", measured if exponents else NO_EXPONENTS]
@@ -201,10 +201,10 @@ def as_latex(rows: Sequence[Row], exponents: Exponents) -> str:
     return "\n\n".join([header, r"{\scriptsize", *parts, "}"])
 
 
-def as_json(rows: Sequence[Row], exponents: Exponents) -> str:
+def as_json(rows: Sequence[RateRow], exponents: Exponents) -> str:
     """Return the rows, the legend and any exponents; a cell is a list of results, or "open"."""
 
-    def cell(results: list[Result]) -> list[dict[str, Any]] | str:
+    def cell(results: list[RateResult]) -> list[dict[str, Any]] | str:
         return [
             {
                 "theorem": result.theorem,
@@ -213,14 +213,14 @@ def as_json(rows: Sequence[Row], exponents: Exponents) -> str:
                 "terms": list(map(str, result.rate)),
                 "linear_speedup_after": result.speedup_after and _sum(result.speedup_after, False),
                 "remarks": result.remarks,
-                "other_theorems": result.others,
+                "other_theorems": result.other_theorems,
             }
             for result in results
         ] or "open"
 
     records = [
         {
-            **row.setting._asdict(),
+            **row.combination._asdict(),
             "bytes_per_round": {name: str(value) for name, value in row.traffic.items()},
             "convex": cell(row.convex),
             "nonconvex": cell(row.nonconvex),

@@ -8,31 +8,32 @@ import re
 import sympy as sp
 from sympy.printing.latex import LatexPrinter
 
+from theory import choices
 from theory.statement import Assumption, Measure
 from theory.symbols import symbol
 
 SYMBOLS = {  # keyed like `theory.symbols.MEANING`
     "gam": r"\gamma",
-    "gc": r"\gamma_c",
+    choices.CONSENSUS_STEP: r"\gamma_c",
     "lam": r"\lambda",
-    "neg": r"\lambda_{-}",
+    choices.NEGATIVE_EIGENVALUE: r"\lambda_{-}",
     "mom": r"\beta",
-    "bW": r"\beta_W",
-    "Pw": "P",
-    "Tp": "T_p",
-    "Fd": "F",
+    choices.LAPLACIAN_NORM: r"\beta_W",
+    choices.NUM_WORKERS: "P",
+    choices.WARMUP_STEPS: "T_p",
+    choices.DISTANCE_BOUND: "F",
     "Lmax": r"L_{\max}",
     "Ltil": r"\tilde{L}",
     "taumax": r"\tau_{\max}",
     "tauavg": r"\bar{\tau}",
     "tauC": r"\tau_C",
-    "skew": r"\chi",
+    choices.WEIGHT_IMBALANCE: r"\chi",
 }
 SQUARED_SYMBOLS = {
     "sigma2": r"\sigma",
     "zeta2": r"\zeta",
-    "ss": r"\sigma_{\star}",
-    "zs": r"\zeta_{\star}",
+    choices.SIGMA2_STAR: r"\sigma_{\star}",
+    choices.ZETA2_STAR: r"\zeta_{\star}",
     "R2": "R",
     "G2": "G",
 }
@@ -59,8 +60,8 @@ MEASURES = {
     "GROWTH_X": r"\limsup_{t \to \infty} \max_i |x_{i,t} - x*|^{1/t}",
 }
 ASSUMPTIONS = {
-    "LEAD": r"the model read for round $t$ has all updates of rounds before $t - s$ and none after "
-    "$t + s$; the arrival order is independent of the noise",
+    "ROUND_STALENESS": r"the model read for round $t$ has all updates of rounds before $t - s$ "
+    "and none after $t + s$; the arrival order is independent of the noise",
     "SMOOTH": "$f$ is $L$-smooth, and so is every $f_i$ where workers hold different models",
     "SMOOTH_BY_ENTRY": r"$f(x + z) \le f(x) + \langle \nabla f(x), z \rangle + \frac{1}{2} \sum_j "
     r"\ell_j z_j^2$, and $L_1 = \sum_j \ell_j$",

@@ -18,7 +18,7 @@ from theory.symbols import T, distance_bound, laplacian_norm, n, sigma2_star, sy
 INVERSE_GAP, COMPRESSION_RATIO, VARIANCE_FACTOR, MOMENTUM_HORIZON = sp.symbols(
     "GAP RATIO VARIANCE MEMORY", positive=True
 )
-NOISE = sigma, zeta, G = sp.symbols("sigma zeta G", positive=True)  # of the gradients; any size
+GRADIENT_SCALES = sigma, zeta, G = sp.symbols("sigma zeta G", positive=True)  # of any size
 # The symbols of `theory.symbols` in these variables.
 RESCALING = {
     **dict.fromkeys(("L", "Lmax", "Ltil", "mu", "a", "Delta", "R2", "G0"), sp.Integer(1)),
@@ -53,20 +53,20 @@ def exponent(monomial: sp.Expr, variable: sp.Symbol) -> sp.Rational:
 
 def _prune(monomials: Iterable[sp.Expr]) -> tuple[sp.Expr, ...]:
     """Drop each monomial that is at most another, or the geometric mean of two others."""
-    kept = sorted(set(monomials), key=lambda x: (-exponent(x, T), sp.default_sort_key(x)))
-    powers = {x: Counter({} if x == 1 else x.as_powers_dict()) for x in kept}
-    bases = {base for x in kept for base in powers[x]}
+    remaining = sorted(set(monomials), key=lambda x: (-exponent(x, T), sp.default_sort_key(x)))
+    powers = {x: Counter({} if x == 1 else x.as_powers_dict()) for x in remaining}
+    bases = {base for x in remaining for base in powers[x]}
 
     def dominated(x: sp.Expr, y: sp.Expr, z: sp.Expr) -> bool:
         gaps = ((base, powers[y][base] + powers[z][base] - 2 * powers[x][base]) for base in bases)
-        return all(k == 0 or (k > 0 and base.is_Symbol and base not in NOISE) for base, k in gaps)
+        return all(k == 0 or (k > 0 and b.is_Symbol and b not in GRADIENT_SCALES) for b, k in gaps)
 
     for x in powers:
-        others = [y for y in kept if y != x]
+        others = [y for y in remaining if y != x]
         pairs = combinations([y for y in others if powers[y][T] == powers[x][T]], 2)
         if any(dominated(x, y, y) for y in others) or any(dominated(x, *pair) for pair in pairs):
-            kept = others
-    return tuple(kept)
+            remaining = others
+    return tuple(remaining)
 
 
 def _monomial(total: sp.Expr) -> sp.Expr | None:
@@ -105,7 +105,7 @@ def order(expression: sp.Expr) -> tuple[sp.Expr, ...]:
     """
     if expression.is_number:
         return (sp.Integer(1),) if expression else ()
-    if isinstance(expression, sp.Add | sp.Abs) and not expression.has(*NOISE):
+    if isinstance(expression, sp.Add | sp.Abs) and not expression.has(*GRADIENT_SCALES):
         if (monomial := _monomial(expression)) is not None:
             return (monomial,)
     if expression.is_Add or isinstance(expression, sp.Max | sp.Abs):
@@ -118,18 +118,19 @@ def order(expression: sp.Expr) -> tuple[sp.Expr, ...]:
             return _prune(sp.powdenest(x**power, force=True) for x in order(base))
         if isinstance(base, sp.Min):
             return _prune(x for term in base.args for x in order(term**power))
-        if not base.has(*NOISE) and (monomial := _monomial(base)) is not None:
+        if not base.has(*GRADIENT_SCALES) and (monomial := _monomial(base)) is not None:
             return (monomial**power,)
     return (expression,)
 
 
-def transient(rate: Iterable[sp.Expr], also: Iterable[sp.Expr] = ()) -> tuple[sp.Expr, ...] | None:
+def transient_time(
+    rate: Iterable[sp.Expr], lower_limits: Iterable[sp.Expr] = ()
+) -> tuple[sp.Expr, ...] | None:
     """Return the order of T from which the leading term dominates, for noise of order 1.
 
-    `also` are other lower limits on T. The result is None if there is no linear speed-up, that is,
-    if the leading term is not a function of n T.
+    It is None if there is no linear speed-up: if the leading term is not a function of n T.
     """
-    terms = _prune(x.xreplace(dict.fromkeys(NOISE, sp.Integer(1))) for x in rate)
+    terms = _prune(x.xreplace(dict.fromkeys(GRADIENT_SCALES, sp.Integer(1))) for x in rate)
     slowest = exponent(terms[0], T)
     leading = [x for x in terms if exponent(x, T) == slowest]
     if any(exponent(x, n) != slowest for x in leading):
@@ -139,4 +140,4 @@ def transient(rate: Iterable[sp.Expr], also: Iterable[sp.Expr] = ()) -> tuple[sp
         for x in terms
         if x not in leading
     ]
-    return _prune([*limits, *also]) or (sp.Integer(1),)
+    return _prune([*limits, *lower_limits]) or (sp.Integer(1),)

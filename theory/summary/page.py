@@ -6,7 +6,7 @@ from collections.abc import Iterator
 import sympy as sp
 
 from theory.catalogue import families
-from theory.proof.basis import basis
+from theory.proof.basis import dependencies
 from theory.statement import Assumption
 from theory.summary.formats import markdown
 from theory.summary.latex import assumption, latex, measure
@@ -54,7 +54,7 @@ def _statement(theorem: Theorem, family: str) -> Iterator[str]:
         yield _display(rf"\gamma = {latex(_abbreviated(tuned.step, theorem))}")
         yield "makes this at most"
         yield _display(latex(_abbreviated(tuned.value, theorem)))
-    parts = basis(theorem)
+    parts = dependencies(theorem)
     yield " ".join(
         f"{status}: {', '.join(f'`{name}`' for name, _ in items)}."
         for status, items in (("Sampled", parts.sampled), ("Proved", parts.proved))

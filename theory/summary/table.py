@@ -1,7 +1,7 @@
 """Convergence rates by architecture, synchronization and compression.
 
-No theorem is listed by name. Its assumptions and symbols say which setting it is about, and which
-others it covers as a special case, such as H = 1. A cell shows the most direct result.
+No theorem is listed by name. Its assumptions and symbols say which combination it is about, and
+which others it covers as a special case, such as H = 1. A cell shows the most direct result.
 """
 
 from collections.abc import Iterable, Iterator
@@ -11,9 +11,9 @@ from typing import NamedTuple
 
 import sympy as sp
 
-from theory import catalogue, cost
+from theory import catalogue, choices, cost
 from theory.statement import Assumption
-from theory.summary.orders import DISPLAY_FORMS, order, rescale, transient
+from theory.summary.orders import DISPLAY_FORMS, order, rescale, transient_time
 from theory.symbols import G2, H, T, b, delta, gam, lam, mom, n, omega, s, sigma2, symbol, tau, w
 from theory.theorem import Theorem
 
@@ -43,7 +43,7 @@ RESTRICTIONS = {
 Substitution = dict[sp.Symbol, sp.Expr]
 
 
-class Setting(NamedTuple):
+class Combination(NamedTuple):
     """The combination that a row of the table describes."""
 
     architecture: str
@@ -53,12 +53,12 @@ class Setting(NamedTuple):
 
 
 @dataclass(frozen=True)
-class Result:
-    """One theorem in one setting.
+class RateResult:
+    """One theorem in one combination.
 
     `rate` and `speedup_after` (the iterations before linear speed-up, if any) are sums of
     monomials; a rate that is not `tuned` is the bound itself. `remarks` are restrictions and the
-    values of the special case, and `others` further theorems about exactly this setting.
+    values of the special case.
     """
 
     theorem: str
@@ -68,16 +68,16 @@ class Result:
     logarithmic: bool
     speedup_after: tuple[sp.Expr, ...] | None
     remarks: tuple[str, ...]
-    others: tuple[str, ...]
+    other_theorems: tuple[str, ...]  # about exactly this combination
 
 
-class Row(NamedTuple):
-    """A setting, its bytes per round by architecture, and its two cells; an empty one is open."""
+class RateRow(NamedTuple):
+    """A combination, its bytes per round by architecture, and two cells; an empty one is open."""
 
-    setting: Setting
+    combination: Combination
     traffic: dict[str, sp.Expr]
-    convex: list[Result]
-    nonconvex: list[Result]
+    convex: list[RateResult]
+    nonconvex: list[RateResult]
 
 
 def _objective(theorem: Theorem) -> str:
@@ -100,9 +100,9 @@ def _on_server(theorem: Theorem) -> bool:
 def _systems(theorem: Theorem) -> Iterator[tuple[str, str, Substitution]]:
     """Yield the architectures and synchronizations that a theorem covers."""
     assumes, symbols = theorem.assumes, theorem.symbol_names
-    if theorem.setting and "moving_rate" in theorem.setting.fields:
+    if theorem.setting and "moving_rate" in theorem.setting.trial_fields:
         return  # EASGD has no row in this taxonomy
-    if Assumption.LEAD in assumes:
+    if Assumption.ROUND_STALENESS in assumes:
         yield from ((SERVER, SSP, {}), (SERVER, ASP, {}), (ALLREDUCE, ASP, {}))
     elif assumes & {Assumption.BOUNDED_STALENESS, Assumption.STALE_VIEWS}:
         yield SERVER, SSP, {}
@@ -135,7 +135,7 @@ def _systems(theorem: Theorem) -> Iterator[tuple[str, str, Substitution]]:
 
 def _compressions(theorem: Theorem, architecture: str) -> dict[str, Substitution]:
     # An unbiased message is just a noisier stochastic gradient.
-    if Assumption.LEAD in theorem.assumes:
+    if Assumption.ROUND_STALENESS in theorem.assumes:
         variances = {UNBIASED: omega, SPARSE: 1 / delta - 1}
         noisier = {x: {sigma2: sigma2 + v * G2, G2: (1 + v) * G2} for x, v in variances.items()}
         return {NONE: {}, **noisier}
@@ -153,15 +153,15 @@ def _compressions(theorem: Theorem, architecture: str) -> dict[str, Substitution
     return {BIASED if Assumption.SMOOTH_BY_ENTRY in theorem.assumes else NONE: {}}
 
 
-def _coverage(theorem: Theorem) -> Iterator[tuple[Setting, Substitution]]:
+def _coverage(theorem: Theorem) -> Iterator[tuple[Combination, Substitution]]:
     momenta: dict[bool, Substitution] = {False: {}}
     if "mom" in theorem.symbol_names:
         momenta = {True: {}, False: {mom: 0}}
     for architecture, synchronization, case in _systems(theorem):
         compressions = _compressions(theorem, architecture)
         for kind, momentum in product(compressions, momenta):
-            setting = Setting(architecture, synchronization, kind, momentum)
-            yield setting, case | compressions[kind] | momenta[momentum]
+            combination = Combination(architecture, synchronization, kind, momentum)
+            yield combination, case | compressions[kind] | momenta[momentum]
 
 
 def _rate(theorem: Theorem) -> sp.Expr:
@@ -180,18 +180,18 @@ def _preference(theorem: Theorem, case: Substitution) -> tuple[int | str, ...]:
 
 
 def _result(
-    setting: Setting, theorem: Theorem, case: Substitution, others: Iterable[str]
-) -> Result:
+    combination: Combination, theorem: Theorem, case: Substitution, others: Iterable[str]
+) -> RateResult:
     remarks = [text for assumption, text in RESTRICTIONS.items() if assumption in theorem.assumes]
     remarks += ["exact gradients"] * (Assumption.UNBIASED not in theorem.assumes)
     if Assumption.BOUNDED_DELAY in theorem.assumes and not _on_server(theorem) and tau not in case:
         remarks.append("fixed delay")
-    if Assumption.LEAD in theorem.assumes:
-        remarks += ["no worker is over s rounds ahead"] * (setting.synchronization == ASP)
-        remarks += ["random-k without error feedback"] * (setting.compression == SPARSE)
+    if Assumption.ROUND_STALENESS in theorem.assumes:
+        remarks += ["no worker is over s rounds ahead"] * (combination.synchronization == ASP)
+        remarks += ["random-k without error feedback"] * (combination.compression == SPARSE)
     remarks += [f"{name}={value}".replace(" ", "") for name, value in case.items()]
-    # Pw is the number of workers, tauC the concurrency and gc the consensus step size.
-    common = {"Pw": n, "tauC": n - 1, "tauavg": n - 1, "taumax": tau, "gc": (1 - lam) * delta / 16}
+    common = {choices.NUM_WORKERS: n, "tauC": n - 1, "tauavg": n - 1, "taumax": tau}
+    common[choices.CONSENSUS_STEP] = (1 - lam) * delta / 16
     # In these theorems, T counts single gradients.
     if _on_server(theorem) or Assumption.UNIFORM_WORKER in theorem.assumes:
         common["T"] = n * T
@@ -208,18 +208,18 @@ def _result(
         # The conditions of the tuning have the form c log(...) <= c' T.
         assumed = [c for c in theorem.tuned.assuming if c.has(sp.log)] if theorem.tuned else []
         limits = [x for c in assumed for x in order(rescale(T * specialized(c.lts / c.gts)))]
-        after = transient(terms, limits)
+        after = transient_time(terms, limits)
         after = after and tuple(x.xreplace(DISPLAY_FORMS) for x in after)
         rate = tuple(x.xreplace(DISPLAY_FORMS) for x in terms)
     name, objective, logarithmic = theorem.name, _objective(theorem), value.has(sp.log)
-    return Result(name, objective, rate, tuned, logarithmic, after, (*remarks,), (*others,))
+    return RateResult(name, objective, rate, tuned, logarithmic, after, (*remarks,), (*others,))
 
 
-def _traffic(setting: Setting) -> dict[str, sp.Expr]:
+def _traffic(combination: Combination) -> dict[str, sp.Expr]:
     """Return the bytes of all workers in one round, from the formulas of `theory.cost`."""
-    compressed = setting.compression != NONE
+    compressed = combination.compression != NONE
     size = COMPRESSED_BYTES if compressed else FULL_BYTES
-    neighbours = cost.pairwise(n) if setting.synchronization == ASP else cost.gossip(DEGREE)
+    neighbours = cost.pairwise(n) if combination.synchronization == ASP else cost.gossip(DEGREE)
     exchanges = {
         SERVER: (cost.parameter_server(1), (size + FULL_BYTES) / 2),  # replies are not compressed
         ALLREDUCE: ((cost.ALLGATHER if compressed else cost.ALLREDUCE)["ring"], size),
@@ -228,34 +228,34 @@ def _traffic(setting: Setting) -> dict[str, sp.Expr]:
     return {
         name: sp.factor(exchange.bytes.xreplace({sp.Min(DEGREE, n - 1): DEGREE, b: message, w: 1}))
         for name, (exchange, message) in exchanges.items()
-        if name in setting.architecture
+        if name in combination.architecture
     }
 
 
-def _settings() -> Iterator[Setting]:
+def _combinations() -> Iterator[Combination]:
     for system in SYSTEMS:
         for compression in (NONE, UNBIASED, BIASED, SPARSE):
             if compression != BIASED or system == (CENTRAL, BSP):
-                yield Setting(*system, compression)
+                yield Combination(*system, compression)
     for system in product((CENTRAL, GOSSIP), (BSP, LOCAL)):
-        yield Setting(*system, NONE, momentum=True)
+        yield Combination(*system, NONE, momentum=True)
 
 
-def rows(theorems: Iterable[Theorem] | None = None) -> list[Row]:
+def rows(theorems: Iterable[Theorem] | None = None) -> list[RateRow]:
     """Return the table for `theorems`, by default the whole catalogue."""
-    covering: dict[tuple[Setting, str], list[tuple[Theorem, Substitution]]] = {}
+    covering: dict[tuple[Combination, str], list[tuple[Theorem, Substitution]]] = {}
     for theorem in catalogue.THEOREMS.values() if theorems is None else theorems:
         if theorem.measure.quantity not in MEASURES_WITHOUT_RATE:
-            for setting, case in _coverage(theorem):
-                covering.setdefault((setting, _objective(theorem)), []).append((theorem, case))
+            for combination, case in _coverage(theorem):
+                covering.setdefault((combination, _objective(theorem)), []).append((theorem, case))
     table = []
-    for setting in _settings():
-        row = Row(setting, _traffic(setting), [], [])
+    for combination in _combinations():
+        row = RateRow(combination, _traffic(combination), [], [])
         for objective in OBJECTIVES:
-            if candidates := covering.get((setting, objective)):
+            if candidates := covering.get((combination, objective)):
                 best, *rest = sorted(candidates, key=lambda pair: _preference(*pair))
                 cell = row.nonconvex if objective == NONCONVEX else row.convex
                 others = (other.name for other, case in rest if not case)
-                cell.append(_result(setting, *best, others))
+                cell.append(_result(combination, *best, others))
         table.append(row)
     return table
