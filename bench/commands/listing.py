@@ -21,16 +21,16 @@ def listing(options: Options) -> None:
 
 def _print() -> None:
     from bench.claims import claims
-    from bench.harness.variants import NAMED
+    from bench.harness.variants import NAMED_VARIANTS
     from bench.output.console import open_console
     from bench.output.tables import name_tables
     from bench.perfmodel.cluster import MEASURED, NETWORKS, bundled_clusters
-    from mpiddl.recipes import meaning, recipes
+    from mpiddl.recipes import recipe_summary, recipes
     from theory.catalogue import THEOREMS
 
     sections: dict[str, Iterable[tuple[str, str]]] = {
-        "variants": NAMED.items(),
-        "recipes": [(name, meaning(name)) for name in recipes],
+        "variants": NAMED_VARIANTS.items(),
+        "recipes": [(name, recipe_summary(name)) for name in recipes],
         "problems": [(name, _describe_problem(name)) for name in problems],
         "claims": [(name, claims[name].subject.claim) for name in claims],
         "networks": [
@@ -48,11 +48,11 @@ def _first_line(path: Path) -> str:
 
 
 def _describe_problem(name: str) -> str:
-    meaning = (problems[name].__doc__ or "").partition("\n")[0]
+    summary = (problems[name].__doc__ or "").partition("\n")[0]
     try:
         instance = problem(name, WORKERS)
     except ConfigurationError:  # the problem requires a different number of workers
-        return meaning
+        return summary
     known = {"d": instance.layout.size} | asdict(instance.constants)
     numbers = (f"{key} = {value:.4g}" for key, value in known.items() if value is not None)
-    return f"{meaning} {', '.join(numbers)}"
+    return f"{summary} {', '.join(numbers)}"

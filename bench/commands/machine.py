@@ -10,7 +10,14 @@ from bench.harness.root import from_root, require_writable
 from bench.harness.timing_model import ConstantGradient, time_runs, timing_run
 from bench.options import Options
 from bench.output.files import write_text
-from bench.perfmodel.machine import REPETITIONS, LayerTimes, Machine, Reading, reading, time_layers
+from bench.perfmodel.machine import (
+    REPETITIONS,
+    LayerTimes,
+    MachineCosts,
+    Timing,
+    median_timing,
+    time_layers,
+)
 from mpiddl.comm.mpi import MPICommunicator
 from mpiddl.layout import Layout
 from mpiddl.problems import Problem, problem
@@ -39,7 +46,7 @@ def machine(options: Options) -> None:
         console.print(f"written to {options.out}; schedule: merged:{times}", markup=False)
 
 
-def with_loop_overhead(comm: MPICommunicator, measured: Machine) -> Machine:
+def with_loop_overhead(comm: MPICommunicator, measured: MachineCosts) -> MachineCosts:
     """Remeasure alpha to include the overhead of the training loop; collective.
 
     alpha is the extra step time per ring message when small layers are all-reduced separately.
@@ -49,15 +56,15 @@ def with_loop_overhead(comm: MPICommunicator, measured: Machine) -> Machine:
     lines = [f"bsp / allreduce:ring / identity / {plan}" for plan in ("whole", "layerwise")]
     timings = time_runs(comm, [timing_run(model, line, 0.0) for line in lines], REPETITIONS)
 
-    def alpha() -> Reading:
+    def alpha() -> Timing:
         fused, separate = timings[:, :, 0].T
         per_message = (separate - fused) / (LAYERS - 1) / (2 * comm.size - 2)
-        return reading(np.maximum(per_message, measured.alpha.value).tolist())
+        return median_timing(np.maximum(per_message, measured.alpha.value).tolist())
 
     return replace(measured, alpha=from_root(comm, alpha))
 
 
-def schedule_arguments(backward: str, ranks: int, measured: Machine) -> str:
+def schedule_arguments(backward: str, ranks: int, measured: MachineCosts) -> str:
     """Return the arguments of `merged` and `planned`: `backward` and the ring's alpha and beta."""
     alpha = 2 * (ranks - 1) * measured.alpha.value
     beta = 2 * (ranks - 1) / ranks * measured.beta.value

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from bench.commands.trace import simulate_curve
-from bench.harness.arithmetic import CAUSE, GPU, TOLERANCE, columns_close, fingerprint
+from bench.harness import arithmetic
 from bench.harness.jobs import METRICS, TIME_COLUMNS, TRAFFIC_COLUMNS
 from bench.harness.network import resolve_network
 from bench.harness.recordings import Recording, load_all
@@ -20,7 +20,7 @@ from bench.options import Options
 from bench.output.console import open_console
 from bench.output.numbers import significant
 from bench.output.traces import write_trace
-from bench.perfmodel.cluster import Preset
+from bench.perfmodel.cluster import NamedNetwork
 from mpiddl.comm.simulated import Span
 from mpiddl.compression.draws import device_draws
 from mpiddl.runtime.record import COLUMNS, Curve
@@ -36,7 +36,7 @@ class Replayed:
     """A recorded MPI run and its two simulations."""
 
     recording: Recording
-    network: Preset
+    network: NamedNetwork
     replayed_curve: Curve  # with the recorded arrival order
     simulated_curve: Curve  # with the order that the network gives
     spans: list[Span]  # the transfers and computations with the recorded order
@@ -51,14 +51,14 @@ class Replayed:
         """The entry of the table's column "equal"."""
         if self.mismatches:
             return "DIFFERS"
-        local = replace(self.recording, fingerprints=frozenset([fingerprint()]))
+        local = replace(self.recording, fingerprints=frozenset([arithmetic.fingerprint()]))
         return "up to rounding" if differences(local, self.replayed_curve) else "yes"
 
 
-def replay_recording(recording: Recording, network: Preset | None = None) -> Replayed:
+def replay_recording(recording: Recording, network: NamedNetwork | None = None) -> Replayed:
     """Replay `recording` on `network` (default: the recorded network)."""
     preset, spans = network or recording.network, list[Any]()
-    with device_draws(GPU in recording.fingerprints):
+    with device_draws(arithmetic.GPU_FINGERPRINT in recording.fingerprints):
         replayed = simulate_curve(recording.run, preset.network, spans)
         simulated_curve = simulate_curve(recording.without_order, preset.network)
         return Replayed(recording, preset, replayed, simulated_curve, spans)
@@ -78,7 +78,8 @@ def differences(recording: Recording, curve: Curve) -> list[str]:
             continue
         if len(original) != len(replayed):
             return [f"{len(original)} rows were recorded, {len(replayed)} were replayed"]
-        if name in METRICS and not recording.bitwise and columns_close(original, replayed):
+        tolerant = name in METRICS and not recording.same_arithmetic
+        if tolerant and arithmetic.columns_close(original, replayed):
             continue
         rows = range(len(original))[-1 if name in TRAFFIC_COLUMNS else 0 :]
         for row in rows:
@@ -104,7 +105,7 @@ def replay(options: Options) -> None:
         raise SystemExit(1)
 
 
-def _replay(options: Options, network: Preset | None) -> bool:
+def _replay(options: Options, network: NamedNetwork | None) -> bool:
     """Replay, print the results and write traces; return whether all replays match."""
     assert options.out is not None
     recordings = load_all(options.out, options.name)
@@ -127,10 +128,11 @@ def _replay(options: Options, network: Preset | None) -> bool:
     for replayed in replays:
         if mismatches := replayed.mismatches:
             console.print(f"{replayed.recording.name} differs: {mismatches[0]}", markup=False)
+    cause, tolerance = arithmetic.ROUNDING_CAUSE, arithmetic.TOLERANCE
     if any(replayed.verdict == "up to rounding" for replayed in replays):
-        console.print(f"equal up to rounding: within {TOLERANCE:g}, as expected of {CAUSE}")
-    if any(replayed.mismatches and not replayed.recording.bitwise for replayed in replays):
-        console.print(f"{CAUSE} change the rounding: replay on the recording machine")
+        console.print(f"equal up to rounding: within {tolerance:g}, as expected of {cause}")
+    if any(replayed.mismatches and not replayed.recording.same_arithmetic for replayed in replays):
+        console.print(f"{cause} change the rounding: replay on the recording machine")
     return not any(replayed.mismatches for replayed in replays)
 
 
@@ -146,7 +148,7 @@ def _table(replays: Sequence[Replayed]) -> Any:
         curves = replayed.replayed_curve, replayed.simulated_curve
         table.add_row(
             Text(recording.name),
-            str(recording.run.clocks),
+            str(recording.run.rounds),
             f"{len(staleness):,}",
             f"{staleness.mean():.2f}, {staleness.max()}" if staleness.size else "-",
             Text(replayed.verdict, "bold red" if replayed.mismatches else "green"),

@@ -2,7 +2,7 @@
 
 from bench.harness.network import resolve_network
 from bench.harness.root import communicator
-from bench.harness.variants import resolve_free_density
+from bench.harness.variants import resolve_auto_density
 from bench.options import Options
 from bench.output.traces import write_trace
 from mpiddl.comm.simulated import Network, Span
@@ -31,9 +31,9 @@ def trace(options: Options) -> None:
     assert options.out is not None
     (name,), compute = options.problems, options.compute or 0.0
     instance = problem(name, options.workers, options.seed)
-    (entry,) = resolve_free_density(options.entries, instance, compute, network.network)
-    variant = entry.variant(None if entry.has_optimizer else 0.1)
-    run = Run(variant, instance, options.steps or 1, compute=compute)
+    (spec,) = resolve_auto_density(options.variant_specs, instance, compute, network.network)
+    variant = spec.variant(None if spec.has_optimizer else 0.1)
+    run = Run(variant, instance, options.steps or 1, compute_seconds=compute)
     spans: list[Span] = []
     curve = simulate_curve(run, network.network, spans)
     write_trace(options.out, spans, run)

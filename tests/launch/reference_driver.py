@@ -18,7 +18,7 @@ from types import ModuleType, SimpleNamespace
 import numpy as np
 
 import mpiddl
-from mpiddl.compression import Key
+from mpiddl.compression import MessageKey
 from mpiddl.errors import ConfigurationError
 from mpiddl.event_log import SNAPSHOT_LOG
 from mpiddl.layout import Layout
@@ -101,7 +101,7 @@ def run_program(comm, signals, program, problem, options, buggy):
         return problem._rows[rows, :-1], np.eye(10)[problem._rows[rows, -1].astype(int)]
 
     def draw(t):
-        return Key(SEED, comm.rank, 0, t).sender_rng().random(x.size)
+        return MessageKey(SEED, comm.rank, 0, t).sender_rng().random(x.size)
 
     if "staleness" in options:
         lead = min(options["staleness"] + buggy, 8)
@@ -126,7 +126,7 @@ def run_program(comm, signals, program, problem, options, buggy):
     elif name == "wait_free_backprop":
         program.train(comm, batch, problem.layout.views(x), STEPS, LR)
     elif name == "powersgd":
-        q = Key(SEED, 0, 0).shared().standard_normal((2, 8)).T
+        q = MessageKey(SEED, 0, 0).shared_rng().standard_normal((2, 8)).T
         program.train(comm, gradient, x.reshape(12, 8), STEPS, LR, q)
     elif name == "qsgd":
         program.train(comm, gradient, x, STEPS, LR, draw=draw, **options)
@@ -144,10 +144,10 @@ def difference(comm, signals, case, buggy):
     x, replay_order = run_program(comm, signals, program, problem, options, buggy)
     documented, rest = re.search(r"^Variant +(\S+)(.*)", program.__doc__, re.M).groups()
     variant = mpiddl.Variant.parse(f"{synchronization or documented}{rest} / sgd:{LR}")
-    clocks = STEPS // options.get("period", 1)
+    rounds = STEPS // options.get("period", 1)
     try:
         expected = mpiddl.run(
-            mpiddl.Run(variant, problem, clocks, every=clocks, replay_order=replay_order)
+            mpiddl.Run(variant, problem, rounds, eval_every=rounds, replay_order=replay_order)
         ).x
     except ConfigurationError as error:
         return str(error)

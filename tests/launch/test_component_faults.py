@@ -24,17 +24,17 @@ import mpiddl
 from mpi4py import MPI
 from mpiddl.architecture.server import Server
 from mpiddl.errors import ConfigurationError
-from mpiddl.problems.base import Base
+from mpiddl.problems.base import BaseProblem
 
 size, rank = MPI.COMM_WORLD.size, MPI.COMM_WORLD.rank
 
 def started():
     open(os.environ["STARTED"], "w").close()
 
-def train(line, clocks=200, name="breast_cancer", **options):
+def train(line, rounds=200, name="breast_cancer", **options):
     variant = mpiddl.Variant.parse(line)
     problem = mpiddl.problem(name, size - variant.architecture.servers, 5)
-    return mpiddl.run(mpiddl.Run(variant, problem, clocks, **options))
+    return mpiddl.run(mpiddl.Run(variant, problem, rounds, **options))
 
 def print_error(refused):
     """Check that all ranks raise the same error, and print it on rank 0."""
@@ -107,7 +107,7 @@ def test_ctrl_c_at_the_launcher_ends_all_ranks(tmp_path, line):
     program.write_text(
         HEAD
         + "open(os.environ['STARTED'] + str(os.getpid()), 'w').close()\n"
-        + f"train('{line} / identity / whole / sgd:0.01', clocks=1000000, every=100000)\n"
+        + f"train('{line} / identity / whole / sgd:0.01', rounds=1000000, eval_every=100000)\n"
     )
     command = [str(mpirun()), "-np", "3", sys.executable, str(program)]
     env = environment() | {"STARTED": str(tmp_path / "pid-")}
@@ -202,8 +202,8 @@ def test_low_thread_levels_are_supported(run_program, level):
     """Neither overlap nor parameter servers need threads."""
     job = run_program(
         """
-        train("bsp / allreduce / identity / layerwise / sgd:0.1", clocks=20)
-        train("asp / ps / ef+topk:0.1 / layerwise / sgd:0.1", clocks=20)
+        train("bsp / allreduce / identity / layerwise / sgd:0.1", rounds=20)
+        train("asp / ps / ef+topk:0.1 / layerwise / sgd:0.1", rounds=20)
         if rank == 0:
             print("done", MPI.Query_thread())
         """,
@@ -228,7 +228,7 @@ def test_deterministic_variants_are_reproducible_on_all_ranks(run_program):
     body = f"""
         from hashlib import sha256
         for line in {REPEATABLE!r}:
-            sums = sha256(train(line, clocks=12).x.tobytes()).hexdigest()
+            sums = sha256(train(line, rounds=12).x.tobytes()).hexdigest()
             everyone = MPI.COMM_WORLD.gather(sums)
             if rank == 0:
                 print(line, *everyone)

@@ -34,17 +34,17 @@ sys.exit(main(sys.argv[1:]))
 PLUGIN = """
 from dataclasses import dataclass
 from mpiddl.compression import BaseCompressor, Contractive, compressors
-from mpiddl.compression.wire import Wire
+from mpiddl.compression.wire import WireFormat
 
 @compressors.register("single")
 @dataclass(frozen=True)
 class Single(BaseCompressor):
     factor: float = 1.0
 
-    def wire(self, b, dtype):
-        return Wire(values=("float32", b))
+    def wire_format(self, b, dtype):
+        return WireFormat(values=("float32", b))
 
-    def quality(self, b):
+    def error_bound(self, b):
         return Contractive(0.99)
 
     def encode(self, v, payload, key):

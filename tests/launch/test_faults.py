@@ -128,7 +128,7 @@ def faulty(self, worker, step):
 
 kind.batch = faulty
 mpiddl.run(mpiddl.Run(mpiddl.Variant.parse(
-    "bsp / allreduce / identity / whole / sgd:0.1"), problem, clocks=100))
+    "bsp / allreduce / identity / whole / sgd:0.1"), problem, rounds=100))
 """
 
 
@@ -152,7 +152,7 @@ def test_a_mismatched_launcher_is_detected(run_program):
 
 
 def test_one_process_needs_no_launcher(tmp_path):
-    program = main("comm.agree('it', 1)\ncomm.close()\nprint(comm.size)")
+    program = main("comm.require_equal('it', 1)\ncomm.close()\nprint(comm.size)")
     job = subprocess.run(
         [sys.executable, "-c", program],
         env=environment() | {"STARTED": str(tmp_path / "started")},

@@ -30,7 +30,7 @@ import mpiddl
 from mpi4py import MPI
 from mpiddl.comm.simulated import Network
 from mpiddl.errors import ConfigurationError, Diverged
-from mpiddl.event_log import FIELDS, SNAPSHOT_LOG, replay_order_of
+from mpiddl.event_log import EVENT_FIELDS, SNAPSHOT_LOG, replay_order_of
 from mpiddl.train import Run, run, simulate
 from tests.simulated.test_faults_of_cells import LATE, TOGETHER, UNEVEN, Poisoned, line_of, shards
 
@@ -40,11 +40,11 @@ CELLS = [*LATE, *TOGETHER]
 def started():
     open(os.environ["STARTED"], "w").close()
 
-def job(cell, clocks=6, problem=None, rule="sgd:0.1", **options):
+def job(cell, rounds=6, problem=None, rule="sgd:0.1", **options):
     variant = line_of(cell, rule)
     workers = size - variant.architecture.servers
     problem = problem or mpiddl.problem("nc", workers, seed=1, d=6, layers=2, zeta2=0.5)
-    return Run(variant, problem, clocks, **options)
+    return Run(variant, problem, rounds, **options)
 
 def equal_on_all(value):
     everyone = MPI.COMM_WORLD.allgather(value)
@@ -79,7 +79,7 @@ def test_an_exception_on_one_rank_ends_the_job_with_one_message(run_program, wha
     job = run_program(
         f"""
         from mpiddl.architecture.server import Server
-        this = job({cell!r}, clocks=10**6, every=10**6)
+        this = job({cell!r}, rounds=10**6, eval_every=10**6)
         kind = type(this.problem) if {method!r} == "gradient" else Server
         usual, calls = getattr(kind, {method!r}), []
 
@@ -110,7 +110,7 @@ def test_a_killed_rank_ends_the_job(run_program, cell):
                 os.kill(os.getpid(), signal.SIGKILL)
             return 0.0
 
-        run(job({cell!r}, clocks=10**6, every=10**6, compute=compute))
+        run(job({cell!r}, rounds=10**6, eval_every=10**6, compute_seconds=compute))
         """
     )
     assert job.code not in (0, 2), job.all
@@ -122,7 +122,7 @@ def test_ctrl_c_ends_all_ranks(tmp_path, cell):
     program, started = tmp_path / "program.py", tmp_path / "pid-"
     program.write_text(
         f"{HEAD}\nopen(os.environ['STARTED'] + str(os.getpid()), 'w').close()\n"
-        f"run(job({cell!r}, clocks=10**6, every=10**6))\n"
+        f"run(job({cell!r}, rounds=10**6, eval_every=10**6))\n"
     )
     command = [str(mpirun()), "-np", "3", sys.executable, str(program)]
     pipes = {"text": True, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
@@ -154,18 +154,18 @@ def test_nan_is_reported_on_all_ranks_in_every_cell(run_program):
         """
         comm = mpiddl.MPICommunicator()  # reused, to detect state left by the previous run
         for at, cell in enumerate(CELLS):
-            variant, clocks = line_of(cell), 6
+            variant, rounds = line_of(cell), 6
             worker = at % (size - variant.architecture.servers)
-            step = variant.sync.start(clocks) - 1 if at % 3 == 0 else at % 3
+            step = variant.sync.start(rounds) - 1 if at % 3 == 0 else at % 3
             problem = mpiddl.problem("iso", size - variant.architecture.servers, 1, d=6, layers=2)
             bad = Poisoned(problem, worker, step, np.nan)
-            this, found = job(cell, clocks, bad, every=1), None
+            this, found = job(cell, rounds, bad, eval_every=1), None
             try:
                 run(this, comm)
             except Diverged as error:
                 found = error.result.diverged
             equal_on_all(found)
-            clock = next(c for c in range(clocks) if variant.sync.start(c + 1) > step)
+            clock = next(c for c in range(rounds) if variant.sync.start(c + 1) > step)
             late = "backup" in cell and not MPI.COMM_WORLD.allreduce(bad.met)
             assert found == (worker, clock) or late and found is None, (cell, found, worker, clock)
         if rank == 0:
@@ -186,7 +186,7 @@ def test_mismatched_or_invalid_runs_are_rejected_before_any_message(run_program)
             return job("asp / gossip:ring", **options)
 
         once = replay_order_of(simulate(asp())[0].events)
-        other = replay_order_of(simulate(asp(clocks=5))[0].events)
+        other = replay_order_of(simulate(asp(rounds=5))[0].events)
         lost = {at: order for at, order in once.items() if at != (0, 1)}
         changed = {**once, (0, 2): [*once[0, 2][:-1], once[0, 2][-1] - 3]}
         different = "asp / pairwise:ring" if rank == 2 else "asp / gossip:ring"
@@ -195,8 +195,8 @@ def test_mismatched_or_invalid_runs_are_rejected_before_any_message(run_program)
             "other texts": lambda: job(different),
             "other graphs": lambda: job(f"bsp / d2:random_regular:2;seed={rank // 3}"),
             "other seeds": lambda: asp(problem=two),
-            "other clocks": lambda: asp(clocks=6 + (rank == 3)),
-            "other ends": lambda: asp(ends=(6, 6, 6, 6 - rank % 2)),
+            "other clocks": lambda: asp(rounds=6 + (rank == 3)),
+            "other ends": lambda: asp(rounds_per_worker=(6, 6, 6, 6 - rank % 2)),
             "an order here only": lambda: asp(replay_order=once if rank else None),
             "an order of another run": lambda: asp(replay_order=other),
             "an order with a gap": lambda: asp(replay_order=lost),
@@ -205,8 +205,8 @@ def test_mismatched_or_invalid_runs_are_rejected_before_any_message(run_program)
             "an order of nothing": lambda: job("bsp / d2:ring", replay_order=once),
             "more backups than workers": lambda: job("bsp / ps:servers=1,backup=3"),
             "more than all": lambda: job("asp / allreduce:quorum=5"),
-            "ends of others": lambda: asp(ends=(6, 6)),
-            "ends where all wait": lambda: job("bsp / dynamic:1", ends=(6, 6, 6, 2)),
+            "ends of others": lambda: asp(rounds_per_worker=(6, 6)),
+            "ends where all wait": lambda: job("bsp / dynamic:1", rounds_per_worker=(6, 6, 6, 2)),
             "no worker": lambda: Run(
                 line_of("asp / dc_asgd:servers=4"), mpiddl.problem("iso", 1, 0), 6
             ),
@@ -291,10 +291,11 @@ def test_every_cell_matches_the_simulator_with_uneven_shards(run_program):
             assert np.array_equal(simulate(this)[rank].x, result.x), cell
             if this.variant.timing_dependent and rank == 0:
                 rows = result.events[result.events[:, 0] != SNAPSHOT_LOG]
-                missing = rows[:, FIELDS.index("staleness")]
+                missing = rows[:, EVENT_FIELDS.index("staleness")]
                 assert missing.max() <= this.variant.sync.staleness, cell
                 if "backup" not in cell:
-                    assert {*rows[:, FIELDS.index("worker")].tolist()} == set(range(workers)), cell
+                    pushers = rows[:, EVENT_FIELDS.index("worker")].tolist()
+                    assert {*pushers} == set(range(workers)), cell
         if rank == 0:
             print("all", len(CELLS))
         """
@@ -354,14 +355,14 @@ def test_a_paused_rank_increases_staleness(run_program):
             "asp / allreduce:quorum=solo",
             "ssp:2 / gossip:complete",
         ):
-            this = job(cell, clocks=12, compute=0.002)
+            this = job(cell, rounds=12, compute_seconds=0.002)
             began = time.monotonic()
             run(this)
             pause = 10 * min(MPI.COMM_WORLD.allgather(time.monotonic() - began))
             result = run(replace(this, problem=Sleepy(this.problem)))
             if rank == 0:
                 rows = result.events[result.events[:, 0] != SNAPSHOT_LOG]
-                late, delays = rows[:, FIELDS.index("staleness")], rows[:, FIELDS.index("delay")]
+                late, delays = (rows[:, EVENT_FIELDS.index(k)] for k in ("staleness", "delay"))
                 print(cell, "|", late.max(), delays.max())
         """
     )
@@ -383,7 +384,7 @@ def test_low_thread_levels_are_supported(run_program, level):
     job = run_program(
         """
         for cell in CELLS[::2]:
-            run(job(cell, clocks=3))
+            run(job(cell, rounds=3))
         if rank == 0:
             print("done", MPI.Query_thread())
         """,
@@ -400,7 +401,7 @@ def test_deterministic_variants_are_reproducible(run_program):
     job = run_program(
         """
         for cell in CELLS:
-            this = job(cell, clocks=8)
+            this = job(cell, rounds=8)
             if not this.variant.timing_dependent:
                 everyone = MPI.COMM_WORLD.gather(sha256(run(this).x.tobytes()).hexdigest())
                 if rank == 0:

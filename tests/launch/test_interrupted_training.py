@@ -211,7 +211,8 @@ def pause(step):
 
 if interface == "run":
     ends = None if frozen else ends
-    job = mpiddl.Run(variant, mpiddl.problem("nc", workers), 100, ends=ends, curve=False)
+    problem = mpiddl.problem("nc", workers)
+    job = mpiddl.Run(variant, problem, 100, rounds_per_worker=ends, curve=False)
     mpiddl.run(job, callback=lambda progress: pause(progress.round), **limits)
 else:
     with mpiddl.Trainer(np.ones(8), variant, **limits) as t:

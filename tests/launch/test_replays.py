@@ -31,7 +31,7 @@ with mpiddl.guard(), MPICommunicator() as comm:
     for name, line in VARIANTS.items():
         variant = mpiddl.Variant.parse(line)
         problem = mpiddl.problem("breast_cancer", comm.size - variant.architecture.servers, 3)
-        job = mpiddl.Run(variant, problem, clocks=30, every=5)
+        job = mpiddl.Run(variant, problem, rounds=30, eval_every=5)
         result = mpiddl.run(job, comm)
         if comm.rank == 0:
             folder = Path(sys.argv[1]) / "replays"

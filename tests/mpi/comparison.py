@@ -21,7 +21,7 @@ def duration(comm, this):
     """Return the seconds that a run takes here without delays: the unit of a straggler's delay."""
     comm.rendezvous()
     began = comm.now()
-    run(replace(this, compute=0.0), comm)
+    run(replace(this, compute_seconds=0.0), comm)
     return max(comm.allgather(comm.now() - began))
 
 

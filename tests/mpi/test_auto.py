@@ -69,7 +69,7 @@ def test_buckets_in_any_order_give_exact_sums_and_counts(placed):
     engine.run(program())
     for i, x in enumerate(xs):
         assert np.array_equal(x, ramp(x.size, sum(range(n)) + n * i))
-    comm.reconcile()
+    comm.check_traffic()
     sent, shared = np.sum(comm.allgather((comm.traffic.sent.bytes, comm.traffic.shared_bytes)), 0)
     m = sum(x.nbytes for x in xs)
     assert sent == 2 * (n - 1) * m
@@ -87,7 +87,7 @@ def test_the_zero_copy_form_equals_the_copying_one_on_all_ranks(placed):
         assert np.allclose(result, mpiddl.allreduce(gradient.array, placed, op, "auto"), atol=1e-5)
         assert len(set(placed.allgather(result.tobytes()))) == 1
         assert not result.flags.writeable
-    placed.reconcile()
+    placed.check_traffic()
 
 
 @pytest.mark.enough(3)
@@ -138,7 +138,9 @@ def test_labels_name_the_late_rank_and_mismatches_raise(comm):
 )
 def test_training_matches_the_simulator(comm, line):
     problem = mpiddl.problem("nc", comm.size, seed=11, d=12, layers=4, zeta2=0.5)
-    compare(comm, mpiddl.Run(mpiddl.Variant.parse(f"{line} / sgd:0.01"), problem, 70, every=70))
+    compare(
+        comm, mpiddl.Run(mpiddl.Variant.parse(f"{line} / sgd:0.01"), problem, 70, eval_every=70)
+    )
     assert comm.traffic.shared_bytes > 0
 
 

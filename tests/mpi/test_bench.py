@@ -16,12 +16,12 @@ from bench.harness.root import from_root, require_writable
 from bench.harness.runner import JobRunner
 from bench.harness.wrappers import PureAveraging
 from bench.output.console import Progress
-from bench.perfmodel.cluster import preset
+from bench.perfmodel.cluster import named_network
 from bench.perfmodel.machine import REPETITIONS, SIZES, message_seconds
 from mpiddl.architecture.gossip import Gossip
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import problem
-from mpiddl.problems.quadratic import iso
+from mpiddl.problems.quadratic import isotropic_quadratic
 from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
 
@@ -33,7 +33,7 @@ def jobs(most, traced=False):
     return [
         Job(
             (n, seed),
-            Run(Variant.parse(VARIANT), problem("nc", n, seed), 5, every=1),
+            Run(Variant.parse(VARIANT), problem("nc", n, seed), 5, eval_every=1),
             traced,
             mpi=True,
         )
@@ -54,9 +54,9 @@ def test_jobs_of_every_size_match_the_simulator(comm, traced):
         assert outcome.identical is True, outcome.difference
         assert np.array_equal(outcome.mpi_curve["loss"], alone[0].curve["loss"])
         assert outcome.sent == outcome.received == alone[0].curve["bytes"][-1]
-        assert len(outcome.traces) == (job.size if traced else 0)
+        assert len(outcome.traces) == (job.ranks if traced else 0)
         for trace, result in zip(outcome.traces, alone, strict=False):
-            assert np.array_equal(trace.x, result.x)
+            assert np.array_equal(trace.final_model, result.x)
 
 
 def test_a_job_that_diverges_does_not_stop_the_others(comm):
@@ -135,7 +135,7 @@ def test_all_ranks_use_the_network_measured_by_rank_0(comm, monkeypatch):
     timings = {size: [1e-5 + 1e-9 * size * (1 + comm.rank)] for size in SIZES}
     monkeypatch.setattr("bench.harness.network.message_seconds", lambda _: timings)
     monkeypatch.setattr("bench.harness.network.addition_seconds", lambda: [2e-10])
-    assert resolve_network(comm, "measured").network == preset("1e-5,1e-9,2e-10").network
+    assert resolve_network(comm, "measured").network == named_network("1e-5,1e-9,2e-10").network
 
 
 def test_links_need_several_hosts(comm):
@@ -171,11 +171,16 @@ def test_a_matrix_that_is_not_doubly_stochastic_moves_the_mean(comm):
     ):
         variant = replace(ring, architecture=architecture)
         job = Job(
-            topology, Run(variant, PureAveraging(iso(comm.size, 0)), 5), traced=True, mpi=True
+            topology,
+            Run(variant, PureAveraging(isotropic_quadratic(comm.size, 0)), 5),
+            traced=True,
+            mpi=True,
         )
         found = JobRunner(comm, Progress(None)).run("test", [job])
         if comm.rank == 0:
-            means[topology] = np.mean([trace.y for trace in found[topology].traces], axis=0)[1:]
+            means[topology] = np.mean(
+                [trace.query_points for trace in found[topology].traces], axis=0
+            )[1:]
     if comm.rank == 0:
         assert np.allclose(means["ring"], means["ring"][0])
         assert not np.allclose(means["lopsided"], means["lopsided"][0])

@@ -9,13 +9,13 @@ from hashlib import sha256
 import numpy as np
 import pytest
 
-from mpiddl.comm.collectives import allgathers, allreduces, collective, double_tree
+from mpiddl.comm.collectives import allgathers, allreduces, double_tree, parse_allreduce
 from mpiddl.comm.collectives.alltoall import alltoall
 from mpiddl.comm.collectives.barrier import barrier
 from mpiddl.comm.collectives.broadcast import broadcast
 from mpiddl.comm.collectives.merge import merge
 from mpiddl.comm.engine import Engine
-from mpiddl.comm.simulated import World
+from mpiddl.comm.simulated import Simulator
 from mpiddl.errors import BufferMismatch
 
 pytestmark = pytest.mark.mpi
@@ -49,7 +49,7 @@ def compare(comm, algorithm, vectors, index):
     Engine(comm).run(algorithm(isolated, x))
     everyone = comm.gather((sha256(x).digest(), counts(isolated.traffic)))
     if comm.rank == 0:
-        world = World(comm.size)
+        world = Simulator(comm.size)
         world.run(lambda one, _: algorithm(one, vectors[one.rank]))
         for real, row, one in zip(everyone, vectors, world.communicators, strict=True):
             assert real == (sha256(row).digest(), counts(one.traffic)), f"b = {row.size}"
@@ -74,7 +74,9 @@ def test_a_segmented_double_tree_matches_the_simulator(comm, piece):
 def test_groups_of_every_size(comm, name):
     sizes = [group for group in range(1, comm.size + 1) if comm.size % group == 0]
     for index, group in enumerate(sizes):
-        compare(comm, collective(f"{name}:{group}"), floats(comm.size, 1000, np.float32), index)
+        compare(
+            comm, parse_allreduce(f"{name}:{group}"), floats(comm.size, 1000, np.float32), index
+        )
 
 
 @pytest.mark.parametrize("dtype", [np.float32, np.float64])

@@ -10,7 +10,7 @@ import pytest
 from mpi4py import MPI
 
 from mpiddl.comm.engine import Engine
-from mpiddl.comm.mpi import TAGS, TYPES, MPICommunicator, opened
+from mpiddl.comm.mpi import DTYPES, TAGS_PER_BUCKET, MPICommunicator, open_communicator
 from mpiddl.errors import BufferMismatch, ConfigurationError, ProtocolError
 
 pytestmark = pytest.mark.mpi
@@ -36,7 +36,7 @@ def numbers(rank, size, dtype=np.float32):
 @pytest.mark.sampled
 @pytest.mark.enough(3)
 @several
-@pytest.mark.parametrize("dtype", TYPES)
+@pytest.mark.parametrize("dtype", DTYPES)
 @pytest.mark.parametrize("size", [0, 1, 1000, 300_000])
 def test_every_dtype_is_transferred_and_counted(comm, run, dtype, size):
     before, after = neighbours(comm)
@@ -52,7 +52,7 @@ def test_every_dtype_is_transferred_and_counted(comm, run, dtype, size):
         comm.traffic.sent,
     ):
         assert (count.messages, count.bytes) == (1, nbytes)
-    comm.reconcile()
+    comm.check_traffic()
 
 
 @pytest.mark.sampled
@@ -79,7 +79,7 @@ def test_chunks_of_long_messages_match_only_their_receive(size, spare):
             assert np.array_equal(each[:size], numbers(before, size))
             assert not each[size:].any()
         assert comm.traffic.received.messages == 2 * (size // 16 + 1) + 1
-        comm.reconcile()
+        comm.check_traffic()
 
 
 class Spy(MPI.Intracomm):
@@ -107,14 +107,14 @@ def test_counted_bytes_equal_those_passed_to_mpi(comm, run):
 @several
 def test_a_lost_message_is_reported_on_all_ranks(comm, run):
     run(ring_shift(comm, np.ones(5), np.zeros(5)))
-    comm.reconcile()
+    comm.check_traffic()
     if comm.rank == 0:
         comm.isend(np.ones(2), 1)
     with pytest.raises(ProtocolError, match=r"rank 1 received .* bytes from rank 0"):
-        comm.reconcile()
+        comm.check_traffic()
     if comm.rank == 1:
         run(wait(comm.irecv(np.ones(2), 0)))
-    comm.reconcile()
+    comm.check_traffic()
 
 
 def wait(request):
@@ -206,7 +206,7 @@ def test_invalid_peers_and_tags_are_rejected(comm):
         with pytest.raises(ProtocolError):
             comm.isend(np.zeros(1), peer, tag)
     if comm.size > 1:
-        for tag in (-1, TAGS):
+        for tag in (-1, TAGS_PER_BUCKET):
             with pytest.raises(ProtocolError):
                 comm.irecv(np.zeros(1), (comm.rank + 1) % comm.size, tag)
 
@@ -220,20 +220,20 @@ def test_a_truncation_error_names_the_receive(comm, run):
 
 
 def test_disagreement_is_reported_on_all_ranks(comm):
-    comm.agree("the seed", 5)
-    comm.agree("shapes", (np.float32, (3, 4)))
+    comm.require_equal("the seed", 5)
+    comm.require_equal("shapes", (np.float32, (3, 4)))
     if comm.size > 1:
         with pytest.raises(ConfigurationError, match=r"seed.*on rank 0;.*on rank") as caught:
-            comm.agree("the seed", 0 if comm.rank == 0 else 1)
+            comm.require_equal("the seed", 0 if comm.rank == 0 else 1)
         assert len(set(MPI.COMM_WORLD.allgather(str(caught.value)))) == 1
 
 
 @several
 def test_only_the_first_mismatch_is_reported(comm):
     known = {"the seed": 1, "shapes": [7] * 1000}
-    comm.agree("the run", known)
+    comm.require_equal("the run", known)
     with pytest.raises(ConfigurationError, match=r"^ranks disagree on the clocks: 0 on rank 0;"):
-        comm.agree("the run", known | {"the clocks": comm.rank, "the end": comm.rank})
+        comm.require_equal("the run", known | {"the clocks": comm.rank, "the end": comm.rank})
 
 
 @several
@@ -356,10 +356,10 @@ def test_close_does_not_block_an_exception():
 
 
 def test_opened_closes_only_communicators_that_it_created(comm):
-    with opened(comm) as same:
+    with open_communicator(comm) as same:
         assert same is comm
     comm.rendezvous()
-    with opened(MPI.COMM_WORLD) as ours:
+    with open_communicator(MPI.COMM_WORLD) as ours:
         ours.rendezvous()
     assert ours._raw == MPI.COMM_NULL
 
@@ -368,7 +368,7 @@ def test_null_and_closed_communicators_are_rejected():
     with MPICommunicator() as closed:
         pass
     for nothing in (closed, MPI.COMM_NULL):
-        with pytest.raises(ConfigurationError, match="COMM_NULL"), opened(nothing):
+        with pytest.raises(ConfigurationError, match="COMM_NULL"), open_communicator(nothing):
             pass
 
 

@@ -37,7 +37,7 @@ def test_device_arrays_are_transferred(comm, size):
     expected = 2 * (np.arange(size) + (comm.rank - 1) % comm.size)
     assert y.get().tolist() == [*expected, 0, 0]
     assert comm.traffic.staged_bytes == (8 * size if comm.staging == "staged" else 0)
-    comm.reconcile()
+    comm.check_traffic()
 
 
 def test_the_stream_is_synchronized_before_mpi_reads(comm):

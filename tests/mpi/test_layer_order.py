@@ -7,7 +7,7 @@ import pytest
 
 import mpiddl
 from mpiddl.layout import Layout
-from mpiddl.problems import NEED, READY, Constants
+from mpiddl.problems import GRAD_READY, PARAMS_NEEDED, Constants
 
 pytestmark = [pytest.mark.mpi(min_size=2), pytest.mark.enough(3)]
 
@@ -30,11 +30,11 @@ class Shuffled:
     def gradient(self, x, batch, out):
         target, read = batch.normal(size=64), np.empty(64)
         for layer in batch.permutation(4).tolist() if self.shuffle else range(4):
-            yield NEED, layer
+            yield PARAMS_NEEDED, layer
             read[self.layout.span(layer)] = x[self.layout.span(layer)]
         for layer in batch.permutation(4).tolist() if self.shuffle else range(3, -1, -1):
             out[self.layout.span(layer)] = (read - target)[self.layout.span(layer)]
-            yield READY, layer
+            yield GRAD_READY, layer
 
 
 @pytest.mark.parametrize(

@@ -8,13 +8,13 @@ import pytest
 from bench.commands.links import CHECKS, advised, allreduce, compression, counters, overlap
 from bench.commands.links.command import RUNNERS
 from bench.commands.links.hosts import Placement
-from bench.commands.speed.collectives import Case
+from bench.commands.speed.collectives import AllreduceCase
 from bench.harness.timing_model import ConstantGradient, time_runs, timing_run
-from bench.perfmodel.machine import Machine, reading
+from bench.perfmodel.machine import MachineCosts, median_timing
 from mpiddl.layout import Layout
 
 pytestmark = pytest.mark.mpi
-FAST = Machine(reading([1e-5]), reading([1e-8]), reading([1e-10]), 1 << 20)
+FAST = MachineCosts(median_timing([1e-5]), median_timing([1e-8]), median_timing([1e-10]), 1 << 20)
 
 
 @pytest.fixture(autouse=True)
@@ -24,16 +24,16 @@ def three_ranks(comm):
 
 
 def test_all_measurements_are_returned_on_rank_0(comm, monkeypatch):
-    monkeypatch.setattr(allreduce, "CASES", (Case(1 << 10, np.float32, 1, 2),))
+    monkeypatch.setattr(allreduce, "CASES", (AllreduceCase(1 << 10, np.float32, 1, 2),))
     monkeypatch.setattr(allreduce, "_predicted", lambda *_: 1.0)  # sympy takes a second
     for module in (allreduce, compression):
         monkeypatch.setattr(module, "measure_machine", lambda _: FAST)
     monkeypatch.setattr(counters, "ENTRIES", 1 << 12)
     for module in (overlap, advised):
-        monkeypatch.setattr(module, "SECONDS", 1e-3)
+        monkeypatch.setattr(module, "PHASE_SECONDS", 1e-3)
         monkeypatch.setattr(module, "REPETITIONS", 1)
     monkeypatch.setattr(advised, "GRADIENT_SECONDS", (1e-3,))
-    monkeypatch.setattr(advised, "KINDS", 1)
+    monkeypatch.setattr(advised, "ALTERNATIVES", 1)
     monkeypatch.setattr(compression, "COMPRESSORS", ("sign",))
     monkeypatch.setattr(compression, "REPETITIONS", 1)
     monkeypatch.setattr(counters, "EXCHANGES", counters.EXCHANGES[:2])
@@ -45,7 +45,7 @@ def test_all_measurements_are_returned_on_rank_0(comm, monkeypatch):
     # no traffic leaves this machine, so the interface counter checks must fail
     assert len(found["bytes"]) == len(counters.EXCHANGES)
     assert all(one.median > 90 and not one.holds for one in found["bytes"])
-    assert {one.what.partition(",")[0] for one in found["fixed"]} == {
+    assert {one.label.partition(",")[0] for one in found["fixed"]} == {
         "the fastest",
         "ring",
         "halving_doubling",
@@ -54,7 +54,7 @@ def test_all_measurements_are_returned_on_rank_0(comm, monkeypatch):
     if len(found["overlap"]) > 2:  # else the machine is so busy that nothing can be hidden
         assert [one.limit for one in found["overlap"]][-2:] == [None, overlap.MIN_OVERLAP]
     assert [one.median >= 1 for one in found["advice"]] == [True]
-    assert [one.what.partition(",")[2] for one in found["compression"]] == [" between hosts"]
+    assert [one.label.partition(",")[2] for one in found["compression"]] == [" between hosts"]
 
 
 def test_step_time_is_compute_plus_exposed_communication(comm):

@@ -9,7 +9,7 @@ import pytest
 
 from mpiddl.comm.simulated import Network
 from mpiddl.errors import Diverged
-from mpiddl.event_log import FIELDS, replay_order_of
+from mpiddl.event_log import EVENT_FIELDS, replay_order_of
 from mpiddl.problems import problem
 from mpiddl.train import Run, run, simulate
 from mpiddl.variant import Variant
@@ -28,9 +28,9 @@ every_variant = pytest.mark.parametrize("line", VARIANTS)
 NOT_MODEL = ("seconds", "bytes", "messages")
 
 
-def job(line, ranks, clocks=12, **options):
+def job(line, ranks, rounds=12, **options):
     made = problem("nc", ranks, seed=11, d=31, layers=4, zeta2=0.5)
-    return Run(Variant.parse(f"{line} / sgd:0.25"), made, clocks, every=4, **options)
+    return Run(Variant.parse(f"{line} / sgd:0.25"), made, rounds, eval_every=4, **options)
 
 
 @pytest.mark.sampled
@@ -38,7 +38,7 @@ def job(line, ranks, clocks=12, **options):
 @pytest.mark.parametrize("early", [False, True])
 def test_the_simulator_replays_an_mpi_run(comm, line, early):
     ends = (*[12] * (comm.size - 1), 5) if early and comm.size > 1 else None
-    this = job(line, comm.size, ends=ends)
+    this = job(line, comm.size, rounds_per_worker=ends)
     real = run(this, comm)
     everyone = comm.gather(real.x)
     if comm.rank == 0:
@@ -60,12 +60,12 @@ def test_mpi_replays_a_simulated_run(comm, line):
 @pytest.mark.sampled(most=2)
 @pytest.mark.parametrize("s", [0, 1, 3])
 def test_staleness_is_bounded_with_a_straggler(comm, s):
-    this = job(f"ssp:{s} / gossip:complete / identity / whole", comm.size, clocks=8)
+    this = job(f"ssp:{s} / gossip:complete / identity / whole", comm.size, rounds=8)
     delay = max(0.05, duration(comm, this))
-    this = replace(this, compute=lambda worker, step: delay if worker == 1 else 1e-3)
+    this = replace(this, compute_seconds=lambda worker, step: delay if worker == 1 else 1e-3)
     result = run(this, comm)
     if comm.rank == 0 and s:
-        ages = result.events[:, FIELDS.index("staleness")]
+        ages = result.events[:, EVENT_FIELDS.index("staleness")]
         assert ages.max(initial=0) <= s
         assert comm.size == 1 or ages.max() == s
 

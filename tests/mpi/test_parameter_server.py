@@ -21,14 +21,14 @@ SERVERS = ["ps", "ps:servers=1", "ps:servers=2", "ps:servers=3", "ps:servers=5"]
 NOT_MODEL = ("seconds", "bytes", "messages")
 
 
-def job(line, ranks, clocks=12, d=31, **options):
+def job(line, ranks, rounds=12, d=31, **options):
     """Return a run on all ranks; skip if no rank is left for a worker."""
     variant = Variant.parse(f"{line} / sgd:0.25")
     workers = ranks - variant.architecture.servers
     if workers < 1:
         pytest.skip("no rank is left to work")
     made = problem("nc", workers, seed=11, d=d, layers=4, zeta2=0.5)
-    return Run(variant, made, clocks, every=4, **options)
+    return Run(variant, made, rounds, eval_every=4, **options)
 
 
 @pytest.mark.sampled
@@ -72,12 +72,12 @@ def test_ssp_waits_for_stragglers_but_not_for_finished_workers(comm, s, servers)
     this = job(
         f"ssp:{s} / {servers} / identity / whole",
         comm.size,
-        clocks=8,
-        compute=lambda worker, step: 0.05 if worker == 2 else 1e-3,
+        rounds=8,
+        compute_seconds=lambda worker, step: 0.05 if worker == 2 else 1e-3,
     )
     n = this.problem.workers
     if n > 1:
-        this = replace(this, ends=(8, 4, *[8] * (n - 2)))
+        this = replace(this, rounds_per_worker=(8, 4, *[8] * (n - 2)))
     result = run(this, comm)
     if comm.rank == 0:
         event_log, received = result.events, {}

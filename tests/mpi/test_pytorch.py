@@ -29,7 +29,7 @@ def job(comm, line, seed=3):
     inputs = torch.randn(64, 6)
     loader = DataLoader(TensorDataset(inputs, (inputs[:, 0] > 0).long()), 8)
     problem = TorchProblem(module, torch.nn.CrossEntropyLoss(), loader, comm.size)
-    return Run(Variant.parse(line), problem, 6, every=3)
+    return Run(Variant.parse(line), problem, 6, eval_every=3)
 
 
 @pytest.mark.parametrize(

@@ -16,4 +16,4 @@ pytestmark = pytest.mark.mpi
 def test_scatter_equals_the_simulator(comm, form, sync, channel, d):
     text = f"{sync} / allreduce:{form} / {channel} / layerwise / sgd:0.1"
     problem = mpiddl.problem("iso", comm.size, 0, d=d, layers=2)
-    compare(comm, mpiddl.Run(mpiddl.Variant.parse(text), problem, 5, every=5))
+    compare(comm, mpiddl.Run(mpiddl.Variant.parse(text), problem, 5, eval_every=5))

@@ -10,7 +10,7 @@ import pytest
 from mpiddl import stragglers
 from mpiddl.comm.simulated import Network
 from mpiddl.errors import Diverged
-from mpiddl.event_log import FIELDS, replay_order_of
+from mpiddl.event_log import EVENT_FIELDS, replay_order_of
 from mpiddl.problems import problem
 from mpiddl.train import run, simulate
 from mpiddl.variant import Variant
@@ -19,7 +19,7 @@ from tests.mpi.test_parameter_server import NOT_MODEL, job
 
 pytestmark = pytest.mark.mpi
 
-DELAY = FIELDS.index("delay")
+DELAY = EVENT_FIELDS.index("delay")
 TIMING_DEPENDENT = [
     "bsp / ps:backup=1 / identity / layerwise",
     "local:2 / ps:servers=1,backup=1,down=diff+topk:0.3 / ef+sign / whole",
@@ -36,7 +36,9 @@ def with_stragglers(line, ranks, **options):
     this = job(line, ranks, **options)
     if getattr(this.variant.architecture, "backup", 0) >= this.problem.workers:
         pytest.skip("a round needs a worker")
-    return replace(this, compute=stragglers.parse("intermittent:5e-4,chance=0.3,factor=8", 1))
+    return replace(
+        this, compute_seconds=stragglers.parse("intermittent:5e-4,chance=0.3,factor=8", 1)
+    )
 
 
 @pytest.mark.sampled
@@ -74,14 +76,14 @@ def test_mpi_replays_a_simulated_run(comm, line):
 @pytest.mark.sampled(most=1)
 @pytest.mark.parametrize("servers", ["servers=1,", ""])
 def test_a_round_does_not_wait_for_a_slow_worker(comm, servers):
-    this = with_stragglers(f"bsp / ps:{servers}backup=1 / identity / whole", comm.size, clocks=8)
+    this = with_stragglers(f"bsp / ps:{servers}backup=1 / identity / whole", comm.size, rounds=8)
     slow = this.problem.workers - 1
     delay = max(1.0, 10 * duration(comm, this))
-    this = replace(this, compute=lambda worker, step: delay if worker == slow else 1e-3)
+    this = replace(this, compute_seconds=lambda worker, step: delay if worker == slow else 1e-3)
     result = run(this, comm)
     if comm.rank == 0:
         late = result.events[result.events[:, DELAY] > 0]
-        assert late[:, FIELDS.index("worker")].tolist() == [slow] * len(late)
+        assert late[:, EVENT_FIELDS.index("worker")].tolist() == [slow] * len(late)
         assert len(late)
         assert result.curve["seconds"][-1] < 0.9 * delay
 

@@ -21,7 +21,7 @@ pytestmark = pytest.mark.mpi
 
 def job(line, n):
     made = problem("nc", n, seed=11, d=12, layers=4, zeta2=0.5)
-    return Run(Variant.parse(f"{line} / sgd:0.125"), made, 12, every=3)
+    return Run(Variant.parse(f"{line} / sgd:0.125"), made, 12, eval_every=3)
 
 
 @pytest.mark.parametrize(
@@ -51,7 +51,7 @@ def test_memory_is_released_after_a_run(comm):
 
 
 def test_writes_are_visible_to_all_ranks_and_no_file_is_left(comm):
-    table = comm.shared(np.empty(5, np.float32))
+    table = comm.shared_zeros(np.empty(5, np.float32))
     assert table.shape == (comm.size + 1, 5)
     assert not table.any()
     comm.rendezvous()
@@ -68,7 +68,7 @@ def test_a_mapping_failure_on_one_rank_raises_on_all(comm, monkeypatch, odd):
         monkeypatch.setattr(memory, "FOLDER", "/none")
         monkeypatch.setattr(memory, "open", _missing, raising=False)
     with pytest.raises(ConfigurationError, match=r"No such file.*use allreduce"):
-        comm.shared(np.empty(5))
+        comm.shared_zeros(np.empty(5))
 
 
 def _missing(path, mode):
@@ -78,12 +78,12 @@ def _missing(path, mode):
 def test_an_oversized_allocation_is_rejected(comm):
     much = np.broadcast_to(np.zeros(1), 1 << 47)  # a petabyte view of one number
     with pytest.raises(ConfigurationError, match="shm-size"):
-        comm.shared(much)
+        comm.shared_zeros(much)
 
 
 def test_an_array_outlives_its_communicator(comm):
     with comm.split(0) as other:
-        view = other.shared(np.empty(5))[1, 2:]
+        view = other.shared_zeros(np.empty(5))[1, 2:]
         if comm.rank:
             view = np.zeros(3)
     assert other.windows._open

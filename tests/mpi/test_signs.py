@@ -16,8 +16,8 @@ pytestmark = pytest.mark.mpi
 def test_majority_vote_costs_one_bit_per_entry_each_way(comm, d):
     if comm.size == 1:
         pytest.skip("a server of its own takes two ranks")
-    workers, clocks, bits, length = comm.size - 1, 10, -(-d // 8), 8
+    workers, rounds, bits, length = comm.size - 1, 10, -(-d // 8), 8
     line = "bsp / ps:servers=1,down=diff+sign / signs / whole / signs:0.01"
-    this = Run(Variant.parse(line), problem("iso", workers, 0, d=d), clocks, every=clocks)
+    this = Run(Variant.parse(line), problem("iso", workers, 0, d=d), rounds, eval_every=rounds)
     if pair := compare(comm, this):
-        assert pair[0].curve["bytes"][-1] == clocks * workers * (bits + bits + length)
+        assert pair[0].curve["bytes"][-1] == rounds * workers * (bits + bits + length)

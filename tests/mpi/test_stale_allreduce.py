@@ -24,9 +24,9 @@ EAGER = [
 ]
 
 
-def job(line, n, clocks=12, **options):
+def job(line, n, rounds=12, **options):
     made = problem("nc", n, seed=11, d=12, layers=4, zeta2=0.5)
-    return Run(Variant.parse(f"{line} / sgd:0.125"), made, clocks, every=3, **options)
+    return Run(Variant.parse(f"{line} / sgd:0.125"), made, rounds, eval_every=3, **options)
 
 
 def same_traffic(one, other):
@@ -61,7 +61,12 @@ def test_native_allreduces_may_overlap(comm):
 @pytest.mark.parametrize("ended", [False, True])
 def test_the_simulator_replays_an_mpi_run(comm, line, ended):
     ends = (*[12] * (comm.size - 1), 5) if ended and comm.size > 1 else None
-    this = job(line, comm.size, ends=ends, compute=lambda worker, step: 2e-3 * (worker == 1))
+    this = job(
+        line,
+        comm.size,
+        rounds_per_worker=ends,
+        compute_seconds=lambda worker, step: 2e-3 * (worker == 1),
+    )
     real = run(this, comm)
     everyone = comm.gather(real.x)
     if comm.rank == 0:

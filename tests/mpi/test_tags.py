@@ -10,7 +10,7 @@ from mpi4py import MPI
 
 from mpiddl.comm import mpi
 from mpiddl.comm.engine import Engine
-from mpiddl.comm.tags import TAGS, direct_tag
+from mpiddl.comm.tags import TAGS_PER_BUCKET, direct_tag
 from mpiddl.errors import ProtocolError
 
 pytestmark = [pytest.mark.mpi(min_size=2), pytest.mark.enough(3)]
@@ -21,7 +21,10 @@ def wait(requests):
 
 
 def test_direct_tags_are_distinct():
-    pairs = [*product([None], range(TAGS), range(3)), *product(range(1200), range(9), range(3))]
+    pairs = [
+        *product([None], range(TAGS_PER_BUCKET), range(3)),
+        *product(range(1200), range(9), range(3)),
+    ]
     tags = [tag for pair in pairs if (tag := direct_tag(*pair)) is not None]
     assert len(set(tags)) == len(tags)
     assert max(tags) < 32_766
@@ -38,7 +41,7 @@ def test_messages_reach_their_bucket_and_tag_in_order(monkeypatch, entries, one_
             return super().Isend(buffer, dest, tag)
 
     monkeypatch.setattr(mpi, "duplicate", lambda comm: Recording(comm.Dup()))
-    places = list(enumerate(product([0, 7, 1192, 1193, 10**9], [0, 7, 8, TAGS - 1])))
+    places = list(enumerate(product([0, 7, 1192, 1193, 10**9], [0, 7, 8, TAGS_PER_BUCKET - 1])))
     with mpi.MPICommunicator(chunk_bytes=1 << 16) as comm:
         before, after = (comm.rank - 1) % comm.size, (comm.rank + 1) % comm.size
         found, receives = np.zeros((len(places), 2, entries)), []
@@ -51,7 +54,7 @@ def test_messages_reach_their_bucket_and_tag_in_order(monkeypatch, entries, one_
         Engine(comm).run(wait(receives))
         assert (found == np.arange(2 * len(places)).reshape(-1, 2, 1)).all()
         assert comm.traffic.sent.bytes == found.nbytes
-        comm.reconcile()
+        comm.check_traffic()
     assert max(used) == 32_767
 
 

@@ -10,7 +10,7 @@ if MPI.COMM_WORLD.size != 2:
 torch = pytest.importorskip("torch")
 
 from bench.commands.peers import slow_link, time_to_target  # noqa: E402
-from bench.commands.peers.loops import Workload, distributed  # noqa: E402
+from bench.commands.peers.loops import TorchWorkload, mpiddl_strategy  # noqa: E402
 from bench.commands.peers.theirs import gloo  # noqa: E402
 from bench.commands.peers.transformer import measure_link  # noqa: E402
 
@@ -23,7 +23,9 @@ def regression(random, rate):
     def loss(module, step=0):
         return (module(inputs) - 3).square().mean()
 
-    return Workload(partial(torch.nn.Linear, 2, 1), partial(torch.optim.SGD, lr=rate), loss), loss
+    return TorchWorkload(
+        partial(torch.nn.Linear, 2, 1), partial(torch.optim.SGD, lr=rate), loss
+    ), loss
 
 
 def compared(comm, monkeypatch, variant):
@@ -31,17 +33,17 @@ def compared(comm, monkeypatch, variant):
     hooks = {"fp16": time_to_target.FP16}
     task = time_to_target.Task(regression, 0.01, (1e-4, 0.3), hooks, {"ours": variant})
     with gloo(comm):
-        return {row.what: row for row in time_to_target._compared(comm, task, (0.0, 0.0))}
+        return {row.label: row for row in time_to_target._compare(comm, task, (0.0, 0.0))}
 
 
 def test_each_method_gets_the_rate_that_reaches_the_target(comm, monkeypatch):
-    rows = compared(comm, monkeypatch, distributed("local:8"))
+    rows = compared(comm, monkeypatch, mpiddl_strategy("local:8"))
     assert {rows[f"{name}: steps"].unit for name in ("DDP", "DDP, fp16", "ours")} == {"at rate 0.3"}
     assert all(row.holds for row in rows.values())
 
 
 def test_a_variant_that_does_not_train_meets_no_limit(comm, monkeypatch):
-    rows = compared(comm, monkeypatch, distributed("local:8", "sgd:1e-9"))
+    rows = compared(comm, monkeypatch, mpiddl_strategy("local:8", "sgd:1e-9"))
     assert rows["ours"].unit in {"seeds missed at rate 0.0001", "seeds missed at rate 0.3"}
     assert rows["ours"].median == 3
     assert rows["best variant vs DDP"].median == rows["best variant vs best hook"].median == 0
@@ -56,16 +58,16 @@ def own_weight(rank):
         return (module(torch.eye(2)[rank]) - 3).square().sum()
 
     module = partial(torch.nn.Linear, 2, 1, bias=False)
-    return Workload(module, partial(torch.optim.SGD, lr=0.1), loss)
+    return TorchWorkload(module, partial(torch.optim.SGD, lr=0.1), loss)
 
 
 def test_every_method_is_timed_beside_the_floor_and_must_learn_from_its_peer(comm, monkeypatch):
     monkeypatch.setattr(slow_link, "workload", own_weight)
     monkeypatch.setattr(slow_link, "keep_freed_memory", lambda: None)
     methods = {
-        "ours": distributed("ssp:1,period=2"),
+        "ours": mpiddl_strategy("ssp:1,period=2"),
         "silent": lambda module, optimizer: (module, optimizer),
-        "frozen": distributed("local:2", "sgd:1e-9"),
+        "frozen": mpiddl_strategy("local:2", "sgd:1e-9"),
     }
     timings, progress = slow_link._measure(comm, methods, turns=3, steps=2)
     assert {name: one.shape for name, one in timings.items()} == dict.fromkeys(

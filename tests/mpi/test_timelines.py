@@ -6,8 +6,8 @@ import pytest
 
 from bench.harness.timelines.bars import TracingCommunicator
 from mpiddl.comm.engine import Engine
-from mpiddl.problems.quadratic import iso
-from mpiddl.train import Run, program
+from mpiddl.problems.quadratic import isotropic_quadratic
+from mpiddl.train import Run, rank_program
 from mpiddl.variant import Variant
 from tests.mpi.comparison import duration
 
@@ -15,16 +15,16 @@ pytestmark = pytest.mark.mpi
 
 
 def test_all_messages_and_layers_are_recorded_with_their_times(comm):
-    problem, clocks, seconds = iso(comm.size, 0, d=60, layers=3), 3, 3e-3
+    problem, rounds, seconds = isotropic_quadratic(comm.size, 0, d=60, layers=3), 3, 3e-3
     variant = Variant.parse("bsp / allreduce / identity / layerwise / sgd:0.1")
-    run = Run(variant, problem, clocks, every=clocks, compute=seconds)
+    run = Run(variant, problem, rounds, eval_every=rounds, compute_seconds=seconds)
     recorder, sent, began = TracingCommunicator(comm), comm.traffic.sent.bytes, comm.now()
     engine = Engine(recorder)
-    result = engine.run(program(run, recorder, engine))
+    result = engine.run(rank_program(run, recorder, engine))
     recorder.progress()
     layers = [span for span in recorder.spans if span.kind == "computation"]
     order = [f"forward {k}" for k in range(3)] + [f"backward {k}" for k in reversed(range(3))]
-    assert [span.label for span in layers] == order * clocks
+    assert [span.label for span in layers] == order * rounds
     took = [span.end - span.start for span in layers]
     assert min(took[:3]) >= seconds / 9
     assert min(took[3:6]) >= 2 * seconds / 9
@@ -35,15 +35,15 @@ def test_all_messages_and_layers_are_recorded_with_their_times(comm):
 
 def overlapped_messages(comm, schedule):
     """Count the messages of all ranks that start and finish within one backward pass."""
-    problem, clocks = iso(comm.size, 0, d=60, layers=3), 4
+    problem, rounds = isotropic_quadratic(comm.size, 0, d=60, layers=3), 4
     variant = Variant.parse(f"bsp / allreduce / identity / {schedule} / sgd:0.1")
-    seconds = max(0.03, duration(comm, Run(variant, problem, clocks)))
-    run = Run(variant, problem, clocks, every=clocks, compute=seconds)
+    seconds = max(0.03, duration(comm, Run(variant, problem, rounds)))
+    run = Run(variant, problem, rounds, eval_every=rounds, compute_seconds=seconds)
     recorder = TracingCommunicator(comm)
     engine = Engine(recorder)
-    engine.run(program(run, recorder, engine))
+    engine.run(rank_program(run, recorder, engine))
     backward = [s for s in recorder.spans if s.label.startswith("backward")]
-    passes = [(backward[i].start, backward[i + 2].end) for i in range(0, 3 * clocks, 3)]
+    passes = [(backward[i].start, backward[i + 2].end) for i in range(0, 3 * rounds, 3)]
     sent = [span for span in recorder.spans if span.kind == "transfer"]
     ended = sum(a <= s.start and s.end < b for s in sent for a, b in passes)
     return sum(comm.allgather(ended))

@@ -45,8 +45,10 @@ VARIANTS = [
 ]
 
 
-def job(line, n, seed=11, clocks=10, **options):
-    return Run(Variant.parse(line), problem("breast_cancer", n, seed, **options), clocks, every=5)
+def job(line, n, seed=11, rounds=10, **options):
+    return Run(
+        Variant.parse(line), problem("breast_cancer", n, seed, **options), rounds, eval_every=5
+    )
 
 
 @pytest.mark.sampled(most=12)
@@ -61,7 +63,7 @@ def test_models_curves_and_traffic_match_the_simulator(comm, line):
 @pytest.mark.parametrize("compressor", [*compressors])
 def test_every_compressor_matches_the_simulator(comm, compressor):
     line = f"bsp / allreduce / {compressor} / layerwise / sgd:0.02"
-    compare(comm, job(line, comm.size, clocks=6))
+    compare(comm, job(line, comm.size, rounds=6))
 
 
 def test_the_comparison_detects_a_different_seed(comm):
@@ -149,16 +151,16 @@ def test_a_wrong_number_of_workers_is_rejected_on_all_ranks(comm):
 
 
 def test_exposed_time_includes_waiting_but_not_computation(comm):
-    clocks = 4
-    this = job(VARIANTS[0], comm.size, clocks=clocks)
+    rounds = 4
+    this = job(VARIANTS[0], comm.size, rounds=rounds)
     slow = max(0.05, 3 * duration(comm, this))
-    this = replace(this, compute=lambda w, _: slow * (w == 0))
+    this = replace(this, compute_seconds=lambda w, _: slow * (w == 0))
     comm.rendezvous()
     began = comm.now()
-    exposed = run(this, comm).exposed
+    exposed = run(this, comm).exposed_seconds
     took = comm.now() - began
     assert 0 <= exposed < took
     if comm.rank == 0:
-        assert exposed <= took - clocks * slow
+        assert exposed <= took - rounds * slow
     else:
-        assert exposed >= (clocks - 1) * slow  # ranks start the first round at different times
+        assert exposed >= (rounds - 1) * slow  # ranks start the first round at different times

@@ -39,12 +39,12 @@ def shards(workers, rows, batch=2):
     return LogisticRegression.from_arrays(features, labels, workers, 7, **options)
 
 
-def job(line, ranks, rows_of, batch=2, clocks=9):
+def job(line, ranks, rows_of, batch=2, rounds=9):
     variant = Variant.parse(line)
     workers = ranks - variant.architecture.servers
     if workers < 1:
         pytest.skip("no rank is left to work")
-    return Run(variant, shards(workers, rows_of(workers), batch), clocks, every=3)
+    return Run(variant, shards(workers, rows_of(workers), batch), rounds, eval_every=3)
 
 
 UNEVEN = {
@@ -98,14 +98,14 @@ def test_data_parallel_sgd_equals_large_batch_sgd(comm, line):
     many, one = (
         LogisticRegression.from_arrays(features, labels, n, 7, batch=4) for n in (comm.size, 1)
     )
-    clocks, x = 12, one.start()
+    rounds, x = 12, one.start()
     g = np.empty_like(x)
-    for step in range(clocks):
+    for step in range(rounds):
         rows = np.concatenate([many.batch(worker, step).rows for worker in range(comm.size)])
         assert rows.size == 4 * comm.size
         for _ in one.gradient(x, Batch(rows, 1 / rows.size), g):
             pass
         x -= 0.5 * g
-    result = run(Run(variant, many, clocks), comm)
+    result = run(Run(variant, many, rounds), comm)
     assert np.allclose(result.x, x, rtol=1e-12, atol=1e-14)
     assert not np.allclose(result.x, x - 0.5 * g / (comm.size + 1), rtol=1e-6)

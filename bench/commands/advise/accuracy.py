@@ -16,8 +16,8 @@ def error_ranges(published: Iterable[PublishedResult]) -> dict[str, tuple[float,
     return {system: (min(values), max(values)) for system, values in errors.items()}
 
 
-def public_errors() -> dict[str, tuple[float, float]]:
-    """Fit the model to the calibration table and return its errors on the public figures."""
+def published_errors() -> dict[str, tuple[float, float]]:
+    """Fit the model to the calibration table and return its errors on published figures."""
     return error_ranges(published_results(fit(calibration_table())))
 
 

@@ -8,7 +8,7 @@ import numpy as np
 
 from bench.commands.advise.changes import Change, breakeven, changes, sensitivity, upgrades
 from bench.perfmodel.collectives import allreduce_costs
-from bench.perfmodel.methods import IDENTITY, Candidate, Setting
+from bench.perfmodel.methods import IDENTITY, Candidate, Scenario
 from bench.perfmodel.ranking import (
     Goal,
     RankedMethod,
@@ -26,7 +26,7 @@ FINALISTS = 4  # kinds of methods re-evaluated in the what-if analysis
 class Advice:
     """The recommended method and the reasons for it; without a goal, by time per step."""
 
-    setting: Setting
+    setting: Scenario
     goal: Goal | None = None
 
     @cached_property
@@ -35,7 +35,7 @@ class Advice:
         return rank_methods(self.setting, self.goal)
 
     @cached_property
-    def shown(self) -> list[RankedMethod]:
+    def shortlist(self) -> list[RankedMethod]:
         """The recommendation and the best of each kind; compressed methods only if faster."""
         others, name = best_per_family(self.rows), self.best.method.short_name
         return [self.best, *(one for one in others if one.method.short_name != name)]
@@ -56,22 +56,22 @@ class Advice:
         """The best method that only adds compression to plain SGD, or else `best_plain`."""
         for row in self.rows:
             method = row.method
-            same_architecture = method.kind in ("allreduce", "ps") and not method.servers
-            if same_architecture and method.sync == "bsp" and method.compressor != IDENTITY:
+            centralized = method.architecture_name in ("allreduce", "ps") and not method.servers
+            if centralized and method.sync == "bsp" and method.compressor != IDENTITY:
                 return row
         return self.best_plain
 
     @property
     def ties(self) -> list[RankedMethod]:
-        """The shown methods that are within the model's error of the fastest."""
-        return [one for one in self.shown if is_tied(one, self.rows[0])]
+        """The shortlisted methods that are within the model's error of the fastest."""
+        return [one for one in self.shortlist if is_tied(one, self.rows[0])]
 
     @property
     def finalists(self) -> set[Candidate]:
         """The architecture and compressor pairs re-evaluated in the what-if analysis."""
         finalists = best_per_family(self.rows)[:FINALISTS]
         finalists += self.best, self.best_plain, self.best_compressed
-        return {(row.method.kind, row.method.compressor.text) for row in finalists}
+        return {(row.method.architecture_name, row.method.compressor.text) for row in finalists}
 
     @cached_property
     def changes(self) -> list[Change]:

@@ -6,7 +6,7 @@ from itertools import pairwise
 from math import log
 
 from bench.perfmodel.cluster import BUSES, FatTree, link_costs
-from bench.perfmodel.methods import Candidate, Setting
+from bench.perfmodel.methods import Candidate, Scenario
 from bench.perfmodel.ranking import (
     MODEL_ERROR,
     Goal,
@@ -23,32 +23,32 @@ BISECTIONS = 14  # bisection steps for the break-even bandwidth
 SENSITIVITY_FACTOR = 1.1
 
 
-def _with_link(setting: Setting, **costs: float) -> Setting:
+def _with_link(setting: Scenario, **costs: float) -> Scenario:
     link = replace(setting.cluster.link, **costs)
     return replace(setting, cluster=replace(setting.cluster, link=link))
 
 
-def _scale_bandwidth(setting: Setting, factor: float) -> Setting:
+def _scale_bandwidth(setting: Scenario, factor: float) -> Scenario:
     return _with_link(setting, beta=setting.cluster.link.beta / factor)
 
 
-def _scale_latency(setting: Setting, factor: float) -> Setting:
+def _scale_latency(setting: Scenario, factor: float) -> Scenario:
     return _with_link(setting, alpha=setting.cluster.link.alpha * factor)
 
 
-def _scale_worker_speed(setting: Setting, factor: float) -> Setting:
+def _scale_worker_speed(setting: Scenario, factor: float) -> Scenario:
     workload = setting.workload.with_seconds(setting.workload.seconds / factor)
     stragglers = replace(setting.stragglers, mean=setting.stragglers.mean / factor)  # type: ignore[type-var]
     faster = _with_link(setting, gamma=setting.cluster.link.gamma / factor)
     return replace(faster, workload=workload, stragglers=stragglers)
 
 
-def _scale_nodes(setting: Setting, factor: float) -> Setting:
+def _scale_nodes(setting: Scenario, factor: float) -> Scenario:
     nodes = max(1, round(setting.cluster.nodes * factor))
     return replace(setting, cluster=replace(setting.cluster, nodes=nodes))
 
 
-Scaling = Callable[[Setting, float], Setting]
+Scaling = Callable[[Scenario, float], Scenario]
 # parameter -> (its scaling function, the text for an increase, the text for a decrease)
 SCALINGS: dict[str, tuple[Scaling, str, str]] = {
     "the speed of links": (_scale_bandwidth, "links {} times as fast", "links {} times slower"),
@@ -62,20 +62,20 @@ SCALINGS: dict[str, tuple[Scaling, str, str]] = {
 }
 
 
-def coarsen(setting: Setting) -> Setting:
+def coarsen(setting: Scenario) -> Scenario:
     """Merge adjacent layers so that the setting is cheaper to evaluate repeatedly."""
     workload = setting.workload
     count = len(workload.layers)
     if count <= COARSE_LAYERS:
         return setting
-    ends = [count * part // COARSE_LAYERS for part in range(COARSE_LAYERS + 1)]
+    bounds = [count * part // COARSE_LAYERS for part in range(COARSE_LAYERS + 1)]
     layers = [
         Layer(
             workload.layers[first].name,
-            (int(workload.entries[first:end].sum()),),
+            (int(workload.layer_sizes[first:end].sum()),),
             sum(one.work for one in workload.layers[first:end]),
         )
-        for first, end in pairwise(ends)
+        for first, end in pairwise(bounds)
     ]
     return replace(setting, workload=replace(workload, layers=tuple(layers)))
 
@@ -89,7 +89,7 @@ class Change:
 
 
 def changes(
-    setting: Setting, goal: Goal | None, current: RankedMethod, finalists: Collection[Candidate]
+    setting: Scenario, goal: Goal | None, current: RankedMethod, finalists: Collection[Candidate]
 ) -> Iterator[Change]:
     """Yield, per parameter and direction, the smallest of `FACTORS` that changes the advice."""
     setting = coarsen(setting)
@@ -100,27 +100,27 @@ def changes(
 
     for scale, more, less in SCALINGS.values():
         for text, sign in ((more, 1), (less, -1)):
-            if at_largest := changed_advice(scale, FACTORS[-1] ** sign):  # else no factor matters
-                tried = ((step, changed_advice(scale, step**sign)) for step in FACTORS[:-1])
-                step, best = next(((s, one) for s, one in tried if one), (FACTORS[-1], at_largest))
-                yield Change(text.format(step), best)
+            if at_max := changed_advice(scale, FACTORS[-1] ** sign):  # else no factor matters
+                tried = ((k, changed_advice(scale, k**sign)) for k in FACTORS[:-1])
+                factor, best = next(((k, one) for k, one in tried if one), (FACTORS[-1], at_max))
+                yield Change(text.format(factor), best)
 
 
-def _kind(one: RankedMethod) -> tuple[str, str, str]:
-    return one.method.sync, one.method.kind, one.method.compressor.text
+def _family(one: RankedMethod) -> tuple[str, str, str]:
+    return one.method.sync, one.method.architecture_name, one.method.compressor.text
 
 
 def _ties_with_fastest(rows: list[RankedMethod], current: RankedMethod) -> bool:
-    return any(_kind(one) == _kind(current) and is_tied(one, rows[0]) for one in rows)
+    return any(_family(one) == _family(current) and is_tied(one, rows[0]) for one in rows)
 
 
-def sensitivity(setting: Setting, goal: Goal | None, current: RankedMethod) -> tuple[str, float]:
+def sensitivity(setting: Scenario, goal: Goal | None, current: RankedMethod) -> tuple[str, float]:
     """Return the parameter with the largest |d log(time) / d log(parameter)|, and that value."""
-    setting, candidates = coarsen(setting), {(current.method.kind, current.method.compressor.text)}
+    setting, candidates = coarsen(setting), {_family(current)[1:]}
 
-    def seconds(altered: Setting) -> float:
+    def seconds(altered: Scenario) -> float:
         rows = rank_methods(altered, goal, candidates)
-        return min(one.seconds for one in rows if _kind(one) == _kind(current))
+        return min(one.seconds for one in rows if _family(one) == _family(current))
 
     before = seconds(setting)
     exponents = {
@@ -130,18 +130,18 @@ def sensitivity(setting: Setting, goal: Goal | None, current: RankedMethod) -> t
     return max(exponents.items(), key=lambda item: abs(item[1]))
 
 
-def breakeven(setting: Setting, goal: Goal | None, compressed: RankedMethod) -> float | None:
+def breakeven(setting: Scenario, goal: Goal | None, compressed: RankedMethod) -> float | None:
     """Return the link Gbit/s below which the method `compressed` beats plain SGD.
 
     The gain must exceed the model's error. Return inf if it always does and None if it never does.
     """
-    setting, kind = coarsen(setting), (compressed.method.kind, compressed.method.compressor.text)
+    setting, candidate = coarsen(setting), _family(compressed)[1:]
 
     def saves_time(factor: float) -> bool:
         scaled = _scale_bandwidth(setting, factor)
-        rows = rank_methods(scaled, goal, {kind, ("allreduce", "identity")})
+        rows = rank_methods(scaled, goal, {candidate, ("allreduce", "identity")})
         plain = next(one.seconds for one in rows if one.method.matches_sgd)
-        seconds = next(one.seconds for one in rows if _kind(one) == _kind(compressed))
+        seconds = next(one.seconds for one in rows if _family(one) == _family(compressed))
         return (1 + MODEL_ERROR) * seconds < plain
 
     if setting.cluster.workers == 1:
@@ -157,22 +157,22 @@ def breakeven(setting: Setting, goal: Goal | None, compressed: RankedMethod) -> 
     return 8e-9 * low / setting.cluster.link.beta
 
 
-def upgrades(setting: Setting) -> Iterator[tuple[str, Setting]]:
+def upgrades(setting: Scenario) -> Iterator[tuple[str, Scenario]]:
     """Yield a description and the resulting setting for each applicable hardware upgrade."""
     old = setting.cluster
     link = replace(old.link, beta=old.link.beta / 4)
     if old.protocol:
         link = link_costs(old.protocol, 4 * old.gbit, old.link.gamma)
-    better = {"links 4 times as fast": replace(old, link=link, gbit=4 * old.gbit)}
+    options = {"links 4 times as fast": replace(old, link=link, gbit=4 * old.gbit)}
     if old.protocol == "tcp":
         rdma = link_costs("roce", old.gbit, old.link.gamma)
-        better["RDMA in place of TCP"] = replace(old, link=rdma, protocol="roce")
+        options["RDMA in place of TCP"] = replace(old, link=rdma, protocol="roce")
     if old.bus and not old.gpudirect:
-        better["GPUDirect"] = replace(old, gpudirect=True)
-    better["a second NIC" if old.nics == 1 else "twice the NICs"] = replace(old, nics=2 * old.nics)
+        options["GPUDirect"] = replace(old, gpudirect=True)
+    options["a second NIC" if old.nics == 1 else "twice the NICs"] = replace(old, nics=2 * old.nics)
     if old.gpus > 1 and not BUSES[old.bus].nvlink:
-        better["NVLink between GPUs"] = replace(old, bus="nvlink2")
+        options["NVLink between GPUs"] = replace(old, bus="nvlink2")
     if isinstance(old.fabric, FatTree) and old.fabric.oversubscription > 1:
-        better["no oversubscription"] = replace(old, fabric=FatTree())
-    for text, cluster in better.items():
+        options["no oversubscription"] = replace(old, fabric=FatTree())
+    for text, cluster in options.items():
         yield text, replace(setting, cluster=cluster)

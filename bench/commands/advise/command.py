@@ -13,7 +13,7 @@ from bench.harness.root import communicator, from_root, require_writable
 from bench.options import Options
 from bench.perfmodel.cluster import CPU_GAMMA, GPU_GAMMA, MEASURED, Cluster, bundled_clusters, read
 from bench.perfmodel.cluster import is_file as is_network
-from bench.perfmodel.methods import Setting, candidate_compressors
+from bench.perfmodel.methods import Scenario, candidate_compressors
 from bench.perfmodel.models import is_file, workload
 from bench.perfmodel.ranking import Goal
 from mpiddl.stragglers import parse
@@ -27,18 +27,18 @@ def advise(options: Options) -> None:
     with communicator() as comm:
         require_writable(comm, options.out)
         cluster = _cluster(comm, options.network)
-        setting = from_root(comm, lambda: setting_of(options, cluster))
+        setting = from_root(comm, lambda: scenario_of(options, cluster))
         console, _ = print_header(comm)
     if console is None:
         return
-    from bench.commands.advise.accuracy import describe, public_errors
+    from bench.commands.advise.accuracy import describe, published_errors
     from bench.commands.advise.table import show  # rank 0 only
     from bench.output.files import write
 
     goal = None if options.epsilon is None else Goal(options.epsilon, options.noise)
     advice = Advice(setting, goal)
     show(console, advice)
-    errors = public_errors()
+    errors = published_errors()
     console.print(f"\n{describe(errors)}", markup=False)
     if options.out is not None:
         write(options.out / "advice.json", advice.as_dict() | {"model_error": errors})
@@ -55,7 +55,7 @@ def _cluster(comm: MPICommunicator, text: str) -> Cluster:
     return Cluster(network.name, network.network, nodes=nodes)
 
 
-def setting_of(options: Options, cluster: Cluster) -> Setting:
+def scenario_of(options: Options, cluster: Cluster) -> Scenario:
     """Build the setting; built-in models run on GPUs and default to their reduction speed."""
     model, link = workload(options.model), cluster.link
     if link.gamma == CPU_GAMMA and not is_file(options.model):
@@ -63,4 +63,4 @@ def setting_of(options: Options, cluster: Cluster) -> Setting:
     cluster = replace(cluster, link=link, nodes=options.nodes or cluster.nodes)
     compute_times = parse(options.stragglers or f"constant:{model.seconds!r}", 0).model
     compressors = tuple(candidate_compressors(model.layout))
-    return Setting(model.with_seconds(compute_times.mean), cluster, compressors, compute_times)
+    return Scenario(model.with_seconds(compute_times.mean), cluster, compressors, compute_times)

@@ -10,8 +10,8 @@ from rich.table import Table
 from rich.text import Text
 
 from bench.commands.advise.advice import Advice
+from bench.output.numbers import format_short
 from bench.output.numbers import seconds as duration
-from bench.output.numbers import short
 from bench.output.tables import plain_table
 from bench.perfmodel.ranking import MODEL_ERROR
 
@@ -73,8 +73,8 @@ def _print_variant_table(console: Console, table: Table, title: str, variants: l
 
 
 def _marked_names(advice: Advice) -> list[Text]:
-    """Return the names of the shown methods, marked as recommended or tied."""
-    best, *others = advice.shown
+    """Return the names of the shortlisted methods, marked as recommended or tied."""
+    best, *others = advice.shortlist
     names = (f"{'=' if one in advice.ties else ' '} {one.method.short_name}" for one in others)
     return [Text(f"* {best.method.short_name}", "bold"), *map(Text, names)]
 
@@ -93,13 +93,13 @@ def _methods(advice: Advice) -> Table:
     table.padding = (0, 0, 0, 0)
     for title in titles:
         table.add_column(title, justify="right", no_wrap=True)
-    for one in advice.shown:
+    for one in advice.shortlist:
         method = one.method
         parts = (method.encoding, method.sending, method.decoding, method.waiting)
         rate = f"{setting.cluster.workers * setting.workload.batch / method.seconds:,.0f}"
         table.add_row(
             _tenths(method.seconds / unit),
-            *((short(one.steps), short(one.seconds, 3600)) if goal else (rate,)),
+            *((format_short(one.steps), format_short(one.seconds, 3600)) if goal else (rate,)),
             f"{setting.workload.seconds / method.seconds:.0%}",
             *(_tenths(part / unit) for part in parts),
             f"{setting.cluster.nodes + method.servers:,}",
@@ -117,7 +117,7 @@ def reasons(advice: Advice) -> Iterator[tuple[str, str]]:
     best, plain = advice.best, advice.best_plain
     yield "do", best.method.text
     if not best.method.matches_sgd:
-        gain = short(plain.seconds / best.seconds)
+        gain = format_short(plain.seconds / best.seconds)
         condition = "" if advice.goal else f"; a net gain if it needs under {gain} times the steps"
         yield "but", f"its iterates differ from plain SGD's: {gain} times as fast{condition}"
         yield "plain", plain.method.text
@@ -148,9 +148,9 @@ def _overlap_reasons(advice: Advice) -> Iterator[tuple[str, str]]:
 def _compression_reasons(advice: Advice) -> Iterator[tuple[str, str]]:
     compressed, plain, breakeven_gbps = advice.best_compressed, advice.best_plain, advice.breakeven
     gain = plain.seconds / compressed.seconds
-    benefit = f"{short(gain)} times as fast" if gain > 1 + MODEL_ERROR else "no gain here"
+    benefit = f"{format_short(gain)} times as fast" if gain > 1 + MODEL_ERROR else "no gain here"
     after, before = (
-        f"{short(one.seconds, 3600)} h" if advice.goal else duration(one.seconds)
+        f"{format_short(one.seconds, 3600)} h" if advice.goal else duration(one.seconds)
         for one in (compressed, plain)
     )
     yield "compression", f"{benefit}: {after} with {compressed.method.channel}, {before} without"

@@ -1,6 +1,6 @@
-"""The `cells` command: compare the twelve cells in simulated time."""
+"""The `cells` command: compare each cell (synchronization x architecture) in simulated time."""
 
-from bench.commands.cells.runs import Cells, Setting
+from bench.commands.cells.runs import CellSettings, CellSweep
 from bench.harness.header import print_header
 from bench.harness.jobs import validate_jobs
 from bench.harness.network import resolve_network
@@ -21,35 +21,35 @@ def cells(options: Options) -> None:
         require_writable(comm, options.out)
         network = resolve_network(comm, options.network)
         setting = _setting(options, network.network)
-        runs = Cells(setting)
-        validate_jobs(runs.trials())
+        runs = CellSweep(setting)
+        validate_jobs(runs.tuning_jobs())
         console, _ = print_header(comm)
         with Progress(console) as progress:
             runner = JobRunner(comm, progress)
-            outcomes = runner.run("step sizes of cells", runs.trials())
+            outcomes = runner.run("step sizes of cells", runs.tuning_jobs())
             choice = from_root(comm, lambda: runs.choose(outcomes, options.target))
-            outcomes = runner.run("cells", runs.finals(choice))
+            outcomes = runner.run("cells", runs.final_jobs(choice))
         if console is None:
             return
         from bench.commands.cells.files import save  # rank 0 only
-        from bench.commands.cells.results import Results
+        from bench.commands.cells.results import CellResults
         from bench.commands.cells.table import show
 
-        results = Results(runs, choice, outcomes, network.name)
+        results = CellResults(runs, choice, outcomes, network.name)
         show(console, results)
         if options.out is not None:
             names = ", ".join(save(options.out, results.contents()))
             console.print(f"\nwritten to {options.out}: {names}", markup=False)
 
 
-def _setting(options: Options, network: Network) -> Setting:
-    problem = (options.problems or (Setting.problem,))[0]
+def _setting(options: Options, network: Network) -> CellSettings:
+    problem = (options.problems or (CellSettings.problem,))[0]
     grid = options.grid or step_size_grid(cached_problem(problem, options.workers, options.seed))
-    return Setting(
+    return CellSettings(
         network,
         problem=problem,
         workers=options.workers,
-        steps=options.steps or Setting.steps,
+        steps=options.steps or CellSettings.steps,
         grid=grid,
         seed=options.seed,
         seeds=options.seeds,

@@ -1,4 +1,4 @@
-"""The result of each algorithm, and the best algorithm of each cell; used on rank 0 only."""
+"""The result of each algorithm, and the best of each cell (synchronization x architecture)."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass
@@ -8,17 +8,17 @@ from typing import Any
 import numpy as np
 
 from bench.commands.cells import Cell
-from bench.commands.cells.runs import Algorithm, Cells, Choice
+from bench.commands.cells.runs import CellAlgorithm, CellSweep, CellTuning
 from bench.harness.jobs import Outcome, Outcomes
 from bench.harness.targets import Target, TargetCost, cost_to_target
 from bench.output.schema import ARCHITECTURES, SYNCHRONIZATIONS, CellCurve, CellRecord
 
 
 @dataclass(frozen=True)
-class Result:
+class AlgorithmResult:
     """One algorithm with its best step size."""
 
-    algorithm: Algorithm
+    algorithm: CellAlgorithm
     step_size: float
     runs: Sequence[Outcome]  # one per seed
     cost: TargetCost | None  # None if the mean curve does not reach the target
@@ -57,7 +57,7 @@ class Result:
             synchronization=SYNCHRONIZATIONS[sync],
             architecture=ARCHITECTURES[architecture],
             algorithm=self.algorithm.name,
-            variant=str(self.algorithm.entry.variant(self.step_size)),
+            variant=str(self.algorithm.spec.variant(self.step_size)),
             seconds_to_target=self.cost.seconds if self.cost else None,
             bytes_to_target=self.cost.bytes if self.cost else None,
             final_loss=None if diverged else self.loss,
@@ -75,27 +75,29 @@ class Result:
         return [float(value) if isfinite(value) else None for value in mean]
 
 
-class Results:
+class CellResults:
     """The results of all cells, on the network named `network`."""
 
-    def __init__(self, cells: Cells, choice: Choice, outcomes: Outcomes, network: str) -> None:
+    def __init__(
+        self, cells: CellSweep, choice: CellTuning, outcomes: Outcomes, network: str
+    ) -> None:
         self.cells, self.choice, self.network = cells, choice, network
         self.all = [
-            Result(one, choice.step_sizes[one], runs, _cost_to_target(runs, choice.target))
+            AlgorithmResult(one, choice.step_sizes[one], runs, _cost_to_target(runs, choice.target))
             for one, runs in cells.outcomes(choice, outcomes).items()
         ]
 
     @property
-    def best(self) -> Mapping[Cell, Result]:
+    def best(self) -> Mapping[Cell, AlgorithmResult]:
         """The fastest result of each cell, or its lowest loss if none reaches the target."""
-        best: dict[Cell, Result] = {}
+        best: dict[Cell, AlgorithmResult] = {}
         for result in sorted(self.all, key=lambda result: result.sort_key):
             best.setdefault(result.algorithm.cell, result)
         return best
 
     @property
-    def setting(self) -> str:
-        """A description of the common configuration."""
+    def description(self) -> str:
+        """The common settings and the target, in words."""
         setting, target = self.cells.setting, self.choice.target
         return (
             f"{setting.problem}: {setting.workers} workers, {setting.steps} gradients each; "
@@ -106,7 +108,7 @@ class Results:
     def contents(self) -> list[dict[str, Any]]:
         """Return the records for cells.json."""
         best = {id(result) for result in self.best.values()}
-        return [result.as_dict(id(result) in best, self.setting) for result in self.all]
+        return [result.as_dict(id(result) in best, self.description) for result in self.all]
 
 
 def _cost_to_target(runs: Sequence[Outcome], target: Target) -> TargetCost | None:

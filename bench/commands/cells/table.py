@@ -1,17 +1,17 @@
-"""Terminal tables of the twelve cells; imported on rank 0 only."""
+"""Terminal tables of the synchronization x architecture cells; imported on rank 0 only."""
 
 from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
-from bench.commands.cells.results import Result, Results
+from bench.commands.cells.results import AlgorithmResult, CellResults
 from bench.output.numbers import seconds, size
 from bench.output.schema import ARCHITECTURES, SYNCHRONIZATIONS
 
 
-def show(console: Console, results: Results) -> None:
+def show(console: Console, results: CellResults) -> None:
     """Print the table of cells and the table of all algorithms."""
-    console.print(f"\n{results.setting}\n", markup=False)
+    console.print(f"\n{results.description}\n", markup=False)
     console.print(_cells(results))
     console.print("* best in the table; time is simulated, bytes are summed over ranks\n")
     console.print(_algorithms(results))
@@ -23,7 +23,7 @@ def show(console: Console, results: Results) -> None:
         console.print(f"left out: {one.name}: {reason}", markup=False)
 
 
-def _cells(results: Results) -> Table:
+def _cells(results: CellResults) -> Table:
     """Return a row per synchronization and a column per architecture, with the best algorithms."""
     best = results.best
     reached = [result.cost for result in best.values() if result.cost]
@@ -36,7 +36,7 @@ def _cells(results: Results) -> Table:
     return table
 
 
-def _cell_text(result: Result | None, fastest: float, fewest: float) -> Text:
+def _cell_text(result: AlgorithmResult | None, fastest: float, fewest: float) -> Text:
     if result is None:
         return Text("left out", style="dim")
     text, cost = Text(result.algorithm.name), result.cost
@@ -50,7 +50,7 @@ def _cell_text(result: Result | None, fastest: float, fewest: float) -> Text:
     return text
 
 
-def _algorithms(results: Results) -> Table:
+def _algorithms(results: CellResults) -> Table:
     """Return a row per algorithm, ordered by cell, with its step size and final f - f*."""
     best = {id(result) for result in results.best.values()}
     table = Table("", "algorithm", "variant", box=None, pad_edge=False, padding=(0, 3, 0, 0))
@@ -58,7 +58,7 @@ def _algorithms(results: Results) -> Table:
         table.add_column(name, justify="right")
     for result in results.all:
         cost = result.cost
-        variant = str(result.algorithm.entry.variant(result.step_size))
+        variant = str(result.algorithm.spec.variant(result.step_size))
         table.add_row(
             "*" if id(result) in best else "",
             result.algorithm.name,

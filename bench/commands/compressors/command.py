@@ -1,6 +1,6 @@
 """The `compressors` command: train on all ranks, then measure and report on rank 0."""
 
-from bench.commands.compressors.runs import Runs
+from bench.commands.compressors.runs import CompressorSweep
 from bench.commands.speed.compressors import typical_specs
 from bench.harness.header import print_header
 from bench.harness.jobs import validate_jobs
@@ -17,21 +17,21 @@ def compressors(options: Options) -> None:
     with communicator() as comm:
         require_writable(comm, options.out)
         specs, quick = typical_specs(), options.quick
-        runs = Runs(specs, STEPS[quick], SEEDS[quick])
-        validate_jobs(runs.trials())
+        runs = CompressorSweep(specs, STEPS[quick], SEEDS[quick])
+        validate_jobs(runs.tuning_jobs())
         console, _ = print_header(comm)
         with Progress(console) as progress:
             runner = JobRunner(comm, progress)
-            runner.run("step sizes", runs.trials())
+            runner.run("step sizes", runs.tuning_jobs())
             chosen = from_root(comm, lambda: runs.choose(runner.outcomes))
-            runner.run("losses", runs.finals(chosen))
+            runner.run("losses", runs.final_jobs(chosen))
             if console is None:
                 return
-            from bench.commands.compressors.output import results, save, show  # rank 0 only
+            from bench.commands.compressors.output import measure_all, save, show  # rank 0 only
 
             progress.stage("compressors", len(specs))
             rows = []
-            for row in results(specs, runs.curves(runner.outcomes, chosen), quick):
+            for row in measure_all(specs, runs.curves(runner.outcomes, chosen), quick):
                 rows.append(row)
                 progress.advance(1)
         show(console, rows)

@@ -17,9 +17,9 @@ from typing import Any
 from mpiddl.architecture.means import CollectiveRunner
 from mpiddl.comm.collectives import allgathers, allreduces
 from mpiddl.comm.engine import Engine, Task
-from mpiddl.comm.simulated import SimulatedCommunicator, World
-from mpiddl.compression import Compressor, Key
-from mpiddl.compression.base import AllToAll, Broadcast, Gather, Merge
+from mpiddl.comm.simulated import SimulatedCommunicator, Simulator
+from mpiddl.compression import Compressor, MessageKey
+from mpiddl.compression.base import AllGather, AllToAll, Broadcast, Merge
 from mpiddl.compression.direct import open_compressor
 from mpiddl.compression.oktopk import REFRESH_INTERVAL
 
@@ -79,7 +79,7 @@ class AveragingCost:
 
 SIMULATED_RANKS, MESSAGES = 4, 4
 # The pattern of each collective that a compressor can request; any other is an all-reduce.
-REQUEST_PATTERNS = {Merge: TREE_REDUCE, Gather: ALLTOALL, Broadcast: BROADCAST, AllToAll: ALLTOALL}
+_PATTERN_OF = {Merge: TREE_REDUCE, AllGather: ALLTOALL, Broadcast: BROADCAST, AllToAll: ALLTOALL}
 
 
 @dataclass(frozen=True)
@@ -114,7 +114,7 @@ def measure_average(compressor: Compressor, like: Any) -> MeasuredAverage:
 
     def program(comm: SimulatedCommunicator, _: Engine) -> Task[None]:
         execute = CollectiveRunner(comm, allreduces["halving_doubling"], allgathers["bruck"])
-        state = open_compressor(compressor, like, Key(0, comm.rank, 0, senders=SIMULATED_RANKS))
+        state = open_compressor(compressor, like, MessageKey(0, comm.rank, 0, senders=comm.size))
         for message in range(MESSAGES):
             # The generator yields the collectives of one average, and is sent their results.
             before, phases, reply = comm.traffic.sent.bytes, state.average(like), None
@@ -125,13 +125,13 @@ def measure_average(compressor: Compressor, like: Any) -> MeasuredAverage:
                 phase_seconds[message][phase] = max(phase_seconds[message][phase], elapsed)
                 if request is None:
                     break
-                parts = 1 if isinstance(request, Gather) else SIMULATED_RANKS  # gathers add up
-                pattern = REQUEST_PATTERNS.get(type(request), ALLREDUCE)
+                parts = 1 if isinstance(request, AllGather) else SIMULATED_RANKS  # gathers add up
+                pattern = _PATTERN_OF.get(type(request), ALLREDUCE)
                 pattern_bytes[message][pattern] += request.nbytes / parts
                 reply = yield from execute(request, 0)
             sent[message] += comm.traffic.sent.bytes - before
 
-    World(SIMULATED_RANKS).run(program)
+    Simulator(SIMULATED_RANKS).run(program)
     seconds = [sum(phases.values()) for phases in phase_seconds]
     first, later = pattern_bytes[:2]
     return MeasuredAverage(

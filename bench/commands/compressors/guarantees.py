@@ -12,12 +12,12 @@ import numpy as np
 
 from bench.commands.compressors.costs import SIMULATED_RANKS, amortized, as_allreduce_size
 from bench.harness.predict import averaging_cost, formula_parameters, payload_size
-from mpiddl.compression import Compressor, Contractive, Key, Unbiased
+from mpiddl.compression import Compressor, Contractive, MessageKey, Unbiased
 from mpiddl.compression.wrappers import AdaptiveWrapper, StagedWrapper
 from mpiddl.errors import ConfigurationError
-from theory.compressors.outcomes import adversaries
+from theory.compressors.outcomes import adversarial_vectors
 from theory.cost import ALLREDUCE, WITH_REFRESH
-from theory.wire import DATA_DEPENDENT, PAYLOAD
+from theory.wire import DATA_DEPENDENT, PAYLOAD_BYTES
 
 ENTRIES = 100  # length of the test vectors
 # The largest relative standard error that is accepted, and the sample sizes tried to reach it.
@@ -26,31 +26,31 @@ AFTER_WARM_UP = 10**6  # a message index beyond any compressor's warm-up
 KINDS = {Unbiased: "unbiased", Contractive: "contraction"}
 
 
-def _quality(compressor: Compressor) -> Unbiased | Contractive | None:
+def _error_bound(compressor: Compressor) -> Unbiased | Contractive | None:
     try:
-        return compressor.quality(ENTRIES)
+        return compressor.error_bound(ENTRIES)
     except ConfigurationError:  # it has no guarantee
         return None
 
 
 def guarantee_kind(compressor: Compressor) -> str:
     """Return "unbiased", "contraction" or "neither"."""
-    return KINDS.get(type(_quality(compressor)), "neither")
+    return KINDS.get(type(_error_bound(compressor)), "neither")
 
 
 def stated_constant(compressor: Compressor) -> float | None:
     """Return omega for an unbiased compressor, delta for a contraction, and otherwise None."""
-    quality = _quality(compressor)
-    return quality.omega if isinstance(quality, Unbiased) else getattr(quality, "delta", None)
+    bound = _error_bound(compressor)
+    return bound.omega if isinstance(bound, Unbiased) else getattr(bound, "delta", None)
 
 
 def round_trip(compressor: Compressor, x: Any, draw: int = 0) -> tuple[Any, Any]:
-    """Round-trip `x` (b,); return the decoded vector and the payload, uint8 (used,)."""
-    payload, out = np.zeros(compressor.wire(x.size, x.dtype).nbytes, np.uint8), np.empty_like(x)
-    key = Key(0, 0, 0, AFTER_WARM_UP + draw)
-    used = compressor.encode(x, payload, key)
-    compressor.decode(payload[:used], out, key)
-    return out, payload[:used]
+    """Round-trip `x` (b,); return the decoded vector and the payload, uint8 (nbytes,)."""
+    payload = np.zeros(compressor.wire_format(x.size, x.dtype).nbytes, np.uint8)
+    key, out = MessageKey(0, 0, 0, AFTER_WARM_UP + draw), np.empty_like(x)
+    nbytes = compressor.encode(x, payload, key)
+    compressor.decode(payload[:nbytes], out, key)
+    return out, payload[:nbytes]
 
 
 def measured_constant(compressor: Compressor) -> float:
@@ -59,7 +59,7 @@ def measured_constant(compressor: Compressor) -> float:
     The relative squared error is averaged over messages. A vector counts only if the standard error
     of that mean is at most 5%.
     """
-    rows, relative_errors = adversaries(ENTRIES, 4, np.random.default_rng(0)), []
+    rows, relative_errors = adversarial_vectors(ENTRIES, 4, np.random.default_rng(0)), []
     for x in np.concatenate((rows[:10], rows[-4:])):
         errors: list[float] = []
         for draws in DRAWS:
@@ -80,7 +80,7 @@ def predicted_bytes(compressor: Any, decoded: Any, payload: Any) -> float | None
     """Return the predicted bytes for the vector `decoded` (b,), or None without a formula.
 
     For a linear compressor this is the traffic of one average, as in `MeasuredAverage`. An adaptive
-    compressor records its choice in the last byte of `payload` (used,).
+    compressor records its choice in the last byte of `payload`.
     """
     while isinstance(compressor, StagedWrapper):  # use its final stage
         compressor = compressor.inner
@@ -93,10 +93,10 @@ def predicted_bytes(compressor: Any, decoded: Any, payload: Any) -> float | None
             *COLLECTIVES, SIMULATED_RANKS, decoded, decoded.itemsize, **parameters
         )
         return as_allreduce_size(amortized(compressor, *(mean.bytes for mean in means)))
-    if compressor.linear:
+    if compressor.allreducible:
         cost = averaging_cost(compressor, decoded.size, decoded.itemsize, SIMULATED_RANKS)
         return None if cost is None else as_allreduce_size(cost.bytes)
-    if compressor.name in PAYLOAD:  # the size depends only on the length
+    if compressor.name in PAYLOAD_BYTES:  # the size depends only on the length
         return payload_size(compressor, decoded.itemsize)(decoded.size)
     if compressor.name not in DATA_DEPENDENT:
         return None
@@ -107,11 +107,11 @@ def predicted_bytes(compressor: Any, decoded: Any, payload: Any) -> float | None
     return DATA_DEPENDENT[compressor.name](decoded, decoded.itemsize, **parameters)
 
 
-def entropy(decoded: Any, used: float) -> float | None:
+def entropy(decoded: Any, nbytes: float) -> float | None:
     """Return a lower bound on the bits per entry needed to encode the vector `decoded` (b,).
 
     The positions of k nonzero entries take log2 C(b, k) bits. Their values take their empirical
-    entropy, or their full width if few repeat. Returns None if the actual size, `used` bytes, is
+    entropy, or their full width if few repeat. Returns None if the actual size `nbytes` is
     smaller, which means that the receiver has side information.
     """
     b, nonzero = decoded.size, decoded[decoded != 0]
@@ -122,4 +122,4 @@ def entropy(decoded: Any, used: float) -> float | None:
     else:
         values = float((counts * np.log2(nonzero.size / counts)).sum())
     bits = indices + values
-    return bits / b if bits <= 8 * used else None
+    return bits / b if bits <= 8 * nbytes else None

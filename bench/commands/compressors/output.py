@@ -1,7 +1,7 @@
 """Results of the `compressors` command, one row per compressor; imported on rank 0 only.
 
-`results` measures the rows, `show` prints two tables and a recommendation, and `save` writes
-compressors.json and a plot of loss against bytes. `LEGENDS` defines the measured quantities.
+`show` prints two tables and a recommendation, and `save` writes compressors.json and a plot of loss
+against bytes. `LEGENDS` defines the measured quantities.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -28,9 +28,9 @@ from bench.harness.variants import DEFAULT_PROBLEMS
 from bench.html.markup import Markup
 from bench.html.pictures import Axes, PlotLine, can_draw, panel, standalone_svg
 from bench.output.files import write, write_text
-from bench.output.numbers import short
+from bench.output.numbers import format_short
 from bench.output.tables import plain_table
-from mpiddl.architecture.scatter import scatters
+from mpiddl.architecture.scatter import uses_scatter
 from mpiddl.arrays import Array
 from mpiddl.compression import Compressor, compressors
 
@@ -39,17 +39,17 @@ REPETITIONS = 9, 5  # by default and in quick mode
 
 
 @dataclass(frozen=True)
-class Result:
+class CompressorResult:
     """The measurements of one compressor; bits are per entry, and curves by problem."""
 
-    text: str
-    kind: str
+    text: str  # as written in a variant string
+    kind: str  # see `guarantee_kind`
     constant_stated: float | None
     constant_measured: float
     bits_stated: float | None
     bits_measured: float
     entropy_bits: float | None
-    encode_copies: float
+    encode_copies: float  # time, relative to a memory copy of the vector
     decode_copies: float
     cost: AveragingCost
     curves: Mapping[str, TrainingCurve | None]
@@ -72,9 +72,9 @@ class Result:
         }
 
 
-def results(
+def measure_all(
     texts: Sequence[str], curves: Mapping[tuple[str, str], TrainingCurve], quick: bool
-) -> Iterator[Result]:
+) -> Iterator[CompressorResult]:
     """Measure each compressor in turn, on this rank only."""
     timer = CompressorTimer(ENTRIES, VECTORS)
     copy_seconds = timer.copy_seconds(5 * VECTORS)
@@ -88,11 +88,11 @@ def results(
         coding = encode * copy_seconds, decode * copy_seconds
         sharded = _sharded_bytes(compressor, vector)
         cost = AveragingCost(vector.nbytes, {ALLGATHER: payload_bytes}, *coding, sharded)
-        if compressor.linear:
+        if compressor.allreducible:
             averaging = measure_average(compressor, vector)
             sent = averaging.bytes
             cost = AveragingCost(vector.nbytes, averaging.pattern_bytes, averaging.seconds, 0)
-        yield Result(
+        yield CompressorResult(
             text,
             guarantee_kind(compressor),
             stated_constant(compressor),
@@ -112,7 +112,7 @@ def _sharded_bytes(compressor: Compressor, vector: Array) -> dict[int, float]:
     return {
         n: n * round_trip(compressor, vector[: vector.size // n])[1].size
         for n in RANKS
-        if scatters("auto", compressor, (), vector.size, vector.dtype, n)
+        if uses_scatter("auto", compressor, (), vector.size, vector.dtype, n)
     }
 
 
@@ -120,7 +120,7 @@ COLOURS = ("blue", "green", "orange", "purple", "red")
 LABELLED_CURVES = len(COLOURS)  # besides the uncompressed one
 
 
-def save(folder: Path, rows: Sequence[Result]) -> list[str]:
+def save(folder: Path, rows: Sequence[CompressorResult]) -> list[str]:
     """Write and plot the results; return the file names."""
     write(folder / "compressors.json", [row.as_dict() for row in rows])
     names = ["compressors.json"]
@@ -130,13 +130,13 @@ def save(folder: Path, rows: Sequence[Result]) -> list[str]:
     return names
 
 
-def plot_svg(rows: Sequence[Result]) -> str:
+def plot_svg(rows: Sequence[CompressorResult]) -> str:
     """Return an SVG document with one panel per problem."""
     caption = f"{WORKERS} workers; numbered: uncompressed and the best compressors"
     return standalone_svg(_panels(rows), caption)
 
 
-def _panels(rows: Sequence[Result]) -> Iterator[tuple[str, Markup, list[PlotLine]]]:
+def _panels(rows: Sequence[CompressorResult]) -> Iterator[tuple[str, Markup, list[PlotLine]]]:
     for problem in DEFAULT_PROBLEMS:
         curves = {row.text: one for row in rows if (one := row.curves[problem])}
         ranked = sorted(curves, key=lambda name: curves[name].loss[-1])
@@ -174,7 +174,7 @@ breast_cancer: f - f*, digits_mlp: f, both at equal bytes on 4 workers; * marks 
 )
 
 
-def show(console: Console, rows: Sequence[Result]) -> None:
+def show(console: Console, rows: Sequence[CompressorResult]) -> None:
     """Print constants, sizes and coding times, then break-even bandwidths and losses."""
     table = plain_table(
         *("compressor", "kind", "constant", "measured", "bits", "counted", "at least"),
@@ -184,7 +184,7 @@ def show(console: Console, rows: Sequence[Result]) -> None:
         constants = row.constant_stated, row.constant_measured
         bits = row.bits_stated, row.bits_measured, row.entropy_bits
         times = row.encode_copies, row.decode_copies
-        table.add_row(Text(row.text), row.kind, *map(short, (*constants, *bits, *times)))
+        table.add_row(Text(row.text), row.kind, *map(format_short, (*constants, *bits, *times)))
     console.print()
     console.print(table)
     console.print(LEGENDS[0])
@@ -193,12 +193,13 @@ def show(console: Console, rows: Sequence[Result]) -> None:
     )
     best = {name: min(_loss(row, name) for row in rows) for name in DEFAULT_PROBLEMS}
     for row in rows:
+        breakevens = map(row.cost.breakeven, RANKS)
         form = "sharded" if 32 in row.cost.sharded_bytes else "gathered"
         cost_table.add_row(
             Text(row.text),
             "summed" if row.cost.summable else form,
-            short(row.cost.ratio(32)),
-            *("never" if gbps is None else short(gbps) for gbps in map(row.cost.breakeven, RANKS)),
+            format_short(row.cost.ratio(32)),
+            *("never" if gbps is None else format_short(gbps) for gbps in breakevens),
             *(_loss_cell(_loss(row, name), best[name]) for name in DEFAULT_PROBLEMS),
         )
     console.print(cost_table)
@@ -211,12 +212,12 @@ def _loss_cell(loss: float, best: float) -> str:
     return "-" if loss == float("inf") else f"{'* ' if loss == best else ''}{loss:.2e}"
 
 
-def _loss(row: Result, problem: str) -> float:
+def _loss(row: CompressorResult, problem: str) -> float:
     curve = row.curves[problem]
     return curve.loss[-1] if curve else float("inf")
 
 
-def advice(rows: Sequence[Result]) -> Iterator[str]:
+def advice(rows: Sequence[CompressorResult]) -> Iterator[str]:
     """Yield, for each number of ranks, which compressors save time and which never do."""
     for n in RANKS:
         breakeven = {row.text: row.cost.breakeven(n) or 0.0 for row in rows if row.text != IDENTITY}

@@ -15,7 +15,7 @@ import numpy as np
 from bench.commands.compressors.guarantees import guarantee_kind
 from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.harness.sweep import Sweep, cached_problem
-from bench.harness.variants import DEFAULT_PROBLEMS, GRIDS
+from bench.harness.variants import DEFAULT_PROBLEMS, STEP_SIZE_GRIDS
 from mpiddl.compression import compressors
 from mpiddl.errors import ConfigurationError
 from mpiddl.train import Run
@@ -49,7 +49,7 @@ def candidate_variants(text: str, step_size: float) -> Iterator[str]:
         yield f"bsp / allreduce:reduce=auto / {text} / whole / signs:{SIGN_STEP * step_size:g}"
 
 
-class Runs:
+class CompressorSweep:
     """The training runs of the compressors `texts`, with at most `steps` rounds each."""
 
     def __init__(self, texts: Sequence[str], steps: int, seeds: int) -> None:
@@ -58,7 +58,7 @@ class Runs:
         self.variants = {case: usable for case in cases if (usable := [*self._runnable(*case)])}
 
     def _runnable(self, problem: str, text: str) -> Iterator[str]:
-        for step_size in GRIDS[problem]:
+        for step_size in STEP_SIZE_GRIDS[problem]:
             for variant in candidate_variants(text, step_size):
                 try:
                     self._run((problem, text), variant, 0).check(WORKERS)
@@ -80,9 +80,9 @@ class Runs:
             self.variants, self.variants.__getitem__, range(self.seeds), self._key, self._run
         )
 
-    def trials(self) -> list[Job]:
+    def tuning_jobs(self) -> list[Job]:
         """Return the tuning runs: every candidate variant with the first seed."""
-        return self._sweep.trials()
+        return self._sweep.tuning_jobs()
 
     def choose(self, finished: Outcomes) -> Chosen:
         """Return the variant with the lowest loss, by problem and compressor."""
@@ -93,9 +93,9 @@ class Runs:
 
         return self._sweep.choose(finished, final_loss)
 
-    def finals(self, chosen: Chosen) -> list[Job]:
+    def final_jobs(self, chosen: Chosen) -> list[Job]:
         """Return the final runs: the best variants with every seed."""
-        return self._sweep.finals(chosen)
+        return self._sweep.final_jobs(chosen)
 
     def curves(self, finished: Outcomes, chosen: Chosen) -> dict[tuple[str, str], TrainingCurve]:
         """Return the mean training curves, by problem and compressor."""

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 from typing import Literal, NamedTuple
 
 from bench.commands.doctor.probe import RankInfo
-from bench.harness.arithmetic import REMEDY, describe_mismatch
+from bench.harness.arithmetic import ROUNDING_REMEDY, describe_mismatch
 from bench.output.numbers import count, size
 from mpiddl.comm.out_of_band import format_ranks
 
@@ -38,8 +38,8 @@ def findings(ranks: Sequence[RankInfo]) -> Iterator[Finding]:
     for check in (_cores, _blas_threads, _shared_memory):
         yield from map(check, nodes.values())
     if len(ranks) > 1:
-        mismatch = describe_mismatch([rank.arithmetic for rank in ranks])
-        yield _check("arithmetic", mismatch or "all ranks round alike", mismatch, REMEDY)
+        mismatch = describe_mismatch([rank.rounding_hash for rank in ranks])
+        yield _check("arithmetic", mismatch or "all ranks round alike", mismatch, ROUNDING_REMEDY)
     yield from _gpus(ranks)
     yield _cuda_aware(ranks)
 

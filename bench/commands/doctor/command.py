@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from bench.commands.doctor.checks import Finding, findings
-from bench.commands.doctor.probe import RankInfo, all_ranks, in_child, this_process
+from bench.commands.doctor.probe import RankInfo, probe_in_child, probe_process, probe_ranks
 from bench.options import Options
 from bench.output.console import open_console
 from bench.output.numbers import count
@@ -27,7 +27,7 @@ def doctor(options: Options) -> None:
     try:
         library = launcher.library_name(launcher.library_version())
     except ConfigurationError as error:
-        report, ranks = [Finding("MPI library", "error", str(error), REMEDY)], [this_process()]
+        report, ranks = [Finding("MPI library", "error", str(error), REMEDY)], [probe_process()]
     else:
         launch, ranks = _check_job(library) if launcher.in_job() else _check_trial_job(library)
         report = [Finding("MPI library", "ok", library), launch]
@@ -44,13 +44,13 @@ def doctor(options: Options) -> None:
 def _failure(name: str, message: str) -> tuple[Finding, list[RankInfo]]:
     cause, _, remedy = message.rpartition(": ")
     text, remedy = (cause, remedy) if cause else (message, "")
-    return Finding("launcher", "error", f"{name}: {text}", remedy), [this_process()]
+    return Finding("launcher", "error", f"{name}: {text}", remedy), [probe_process()]
 
 
 def _check_job(library: str) -> tuple[Finding, list[RankInfo]]:
     """Check the job that this process belongs to."""
     name = "srun" if launcher.under_srun() else "mpirun"
-    ranks = all_ranks() if "mpi4py.MPI" in sys.modules else in_child(library)
+    ranks = probe_ranks() if "mpi4py.MPI" in sys.modules else probe_in_child(library)
     if isinstance(ranks, str):
         return _failure(name, ranks)
     return Finding("launcher", "ok", f"{name} started a job of {count(len(ranks), 'rank')}"), ranks
@@ -60,17 +60,17 @@ def _check_trial_job(library: str) -> tuple[Finding, list[RankInfo]]:
     """Check this machine, and the mpirun on the PATH with a job of two ranks."""
     mpirun = shutil.which("mpirun") or shutil.which("mpiexec")
     if mpirun:
-        ranks = in_child(library, mpirun, "-n", "2")
+        ranks = probe_in_child(library, mpirun, "-n", "2")
         launch = Finding("launcher", "ok", f"{mpirun} started a trial job of 2 ranks")
         if not isinstance(ranks, str) and len(ranks) != 2:
             ranks = f"2 processes did not form one job: {launcher.launch_hint(library)}"
     else:
-        ranks = in_child(library)
+        ranks = probe_in_child(library)
         remedy = f"{launcher.launch_hint(library)}; or run doctor under srun"
         launch = Finding("launcher", "warning", "the library's mpirun is not on the PATH", remedy)
     if isinstance(ranks, str):
         return _failure(mpirun or "none", ranks)
-    local = replace(this_process(), shm_error=ranks[0].shm_error, cuda_aware=ranks[0].cuda_aware)
+    local = replace(probe_process(), shm_error=ranks[0].shm_error, cuda_aware=ranks[0].cuda_aware)
     return launch, [local]
 
 

@@ -37,7 +37,7 @@ class RankInfo:
     host: str
     cores: Sequence[int]
     blas_threads: int | None
-    arithmetic: str
+    rounding_hash: str  # equal on ranks whose floating-point results are equal
     shm_free: int | None  # bytes
     gpu: str = ""  # its number or UUID on the node, and its model
     gpu_error: str = ""
@@ -48,7 +48,7 @@ class RankInfo:
     cuda_aware: bool | None = None
 
 
-def this_process() -> RankInfo:
+def probe_process() -> RankInfo:
     """Return the facts that need no MPI."""
     free = shutil.disk_usage("/dev/shm").free if os.path.isdir("/dev/shm") else None
     facts = RankInfo(*host_and_cores(), blas_threads(), fingerprint(), free)
@@ -61,7 +61,7 @@ def this_process() -> RankInfo:
         return replace(facts, gpu_error=str(error).removeprefix("a GPU was requested, but "))
 
 
-def all_ranks() -> list[RankInfo]:
+def probe_ranks() -> list[RankInfo]:
     """Initialize MPI and return the facts of all ranks; collective."""
     from mpiddl.comm.cuda import cuda_aware
     from mpiddl.comm.mpi import MPICommunicator
@@ -69,7 +69,7 @@ def all_ranks() -> list[RankInfo]:
     with MPICommunicator() as comm:
         node = comm.node()
         facts = replace(
-            this_process(),
+            probe_process(),
             node=node.ranks[0],
             local_rank=node.index,
             shm_error=node.shm_error,
@@ -82,15 +82,15 @@ def main() -> None:
     """Print the facts of all ranks, or an error message, on the first; runs in the child."""
     answer: object
     try:
-        answer = [asdict(rank) for rank in all_ranks()]
+        answer = [asdict(rank) for rank in probe_ranks()]
     except ConfigurationError as error:
         answer = str(error)
     if launcher.rank() == 0:
         print(f"\n{PREFIX}{json.dumps(answer)}", flush=True)
 
 
-def in_child(library: str, *mpirun: str) -> list[RankInfo] | str:
-    """Return `all_ranks` of a child process, or why it failed and the remedy; valid on rank 0.
+def probe_in_child(library: str, *mpirun: str) -> list[RankInfo] | str:
+    """Return `probe_ranks` of a child process, or why it failed and the remedy; valid on rank 0.
 
     The child is started by the command `mpirun`, or else takes this process's place in its job.
     """

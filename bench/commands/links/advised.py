@@ -13,25 +13,24 @@ import numpy as np
 
 from bench.commands.advise.advice import Advice
 from bench.commands.links.hosts import Placement
-from bench.commands.links.overlap import LAYERS, SECONDS, layer_width
+from bench.commands.links.overlap import LAYERS, PHASE_SECONDS, layer_width
 from bench.commands.speed.measure import Measurement, summarize
 from bench.harness.root import from_root
 from bench.harness.timing_model import ConstantGradient, time_runs, timing_run
 from bench.perfmodel.cluster import Cluster
-from bench.perfmodel.machine import Machine
-from bench.perfmodel.methods import Setting, candidate_compressors
+from bench.perfmodel.machine import MachineCosts
+from bench.perfmodel.methods import Scenario, candidate_compressors
 from bench.perfmodel.workload import Layer, Workload
 from mpiddl.comm.mpi import MPICommunicator
 from mpiddl.stragglers import Constant
 
 MAX_OVER_FASTEST = 1.05  # limit on the ratio of step times
-# Compute times; an all-reduce of the model takes SECONDS.
-GRADIENT_SECONDS = (2 * SECONDS, SECONDS / 4)
-KINDS, REPETITIONS = 3, 3
+GRADIENT_SECONDS = (2 * PHASE_SECONDS, PHASE_SECONDS / 4)
+ALTERNATIVES, REPETITIONS = 3, 3
 
 
 def time_advice(
-    group: MPICommunicator, placement: Placement, machine: Machine
+    group: MPICommunicator, placement: Placement, machine: MachineCosts
 ) -> Iterator[Measurement]:
     """Yield, on rank 0, the recommended method's step time relative to the fastest; collective."""
     width = layer_width(group.size, machine)
@@ -52,10 +51,10 @@ def time_advice(
         yield summarize(label, "x the fastest", steps[:, 0] / steps[:, best], MAX_OVER_FASTEST)
 
 
-def _candidates(workload: Workload, nodes: int, machine: Machine) -> list[str]:
+def _candidates(workload: Workload, nodes: int, machine: MachineCosts) -> list[str]:
     """Return the variant strings of the recommendation, then of the best of other kinds."""
-    cluster = Cluster("links", machine.preset.network, nodes=nodes)
+    cluster = Cluster("links", machine.named_network.network, nodes=nodes)
     compressors = tuple(candidate_compressors(workload.layout))
-    advice = Advice(Setting(workload, cluster, compressors, Constant(workload.seconds)))
-    variants = [one.method.text for one in advice.shown if not one.method.servers]
-    return [advice.best.method.text, *variants[1 : 1 + KINDS]]
+    advice = Advice(Scenario(workload, cluster, compressors, Constant(workload.seconds)))
+    variants = [one.method.text for one in advice.shortlist if not one.method.servers]
+    return [advice.best.method.text, *variants[1 : 1 + ALTERNATIVES]]

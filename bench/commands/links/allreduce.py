@@ -17,16 +17,16 @@ from typing import TYPE_CHECKING, NamedTuple
 import numpy as np
 
 from bench.commands.links.hosts import Placement
-from bench.commands.speed.collectives import MPI_ALLREDUCE, Case, time_allreduces
+from bench.commands.speed.collectives import MPI_ALLREDUCE, AllreduceCase, time_allreduces
 from bench.commands.speed.measure import Measurement, summarize
 from bench.harness.network import measure_machine
-from bench.perfmodel.machine import Machine
+from bench.perfmodel.machine import MachineCosts
 
 if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator
 
 
-CASES = (Case(1 << 20, np.float32, 5, 9), Case(16 << 20, np.float32, 1, 5))
+CASES = (AllreduceCase(1 << 20, np.float32, 5, 9), AllreduceCase(16 << 20, np.float32, 1, 5))
 LONG_BYTES = 8 << 20  # from which links, rather than shared cores, are the bottleneck
 UPPER_LIMIT, LOWER_LIMIT = 1.25, 0.95  # relative to the lower bound
 AUTO_LIMITS = {Placement(2, 2): 1.15}  # tighter limits for `auto` on long vectors
@@ -54,12 +54,14 @@ def rank_groups(placement: Placement) -> Iterator[RankGroup]:
             yield RankGroup(placement, range(hosts * ranks), algorithms, LONG_BYTES)
 
 
-def lower_bound(nbytes: int, placement: Placement, machine: Machine) -> float:
+def lower_bound(nbytes: int, placement: Placement, machine: MachineCosts) -> float:
     """Return the lower bound on the time of an all-reduce of `nbytes`."""
     return 2 * (placement.hosts - 1) / placement.hosts * nbytes * machine.beta.value
 
 
-def time_fixed(comm: MPICommunicator, placement: Placement, _: Machine) -> Iterator[Measurement]:
+def time_fixed(
+    comm: MPICommunicator, placement: Placement, _: MachineCosts
+) -> Iterator[Measurement]:
     """Time all-reduces in every group and yield the results on rank 0; collective."""
     for rank_group in rank_groups(placement):
         member = comm.rank in rank_group.ranks
@@ -72,7 +74,7 @@ def time_fixed(comm: MPICommunicator, placement: Placement, _: Machine) -> Itera
 
 
 def time_auto(
-    comm: MPICommunicator, placement: Placement, machine: Machine
+    comm: MPICommunicator, placement: Placement, machine: MachineCosts
 ) -> Iterator[Measurement]:
     """Time `auto` on all ranks and yield the results on rank 0; collective."""
     for case in CASES:
@@ -87,7 +89,7 @@ def time_auto(
 
 
 def time_group(
-    comm: MPICommunicator, rank_group: RankGroup, case: Case, machine: Machine
+    comm: MPICommunicator, rank_group: RankGroup, case: AllreduceCase, machine: MachineCosts
 ) -> Iterator[Measurement]:
     """Time all-reduces in one group and yield the results on rank 0; collective."""
     timings = time_allreduces(comm, case, rank_group.algorithms)
@@ -95,15 +97,13 @@ def time_group(
         return
     bound = lower_bound(case.nbytes, rank_group.placement, machine) * case.calls
     pieces = 2 * rank_group.placement.hosts
-    # seconds per message (al), per byte sent (be) and per byte added (ga)
-    symbols = {"al": machine.alpha.value, "be": machine.beta.value, "ga": machine.gamma.value}
     where = f"{case.nbytes >> 20} MB, {rank_group.placement}"
     for name in rank_group.algorithms:
         label = f"{name}, {where}"
         max_ratio = UPPER_LIMIT if case.nbytes >= rank_group.min_judged_bytes else None
         yield summarize(label, "x lower bound", timings[name] / bound, max_ratio)
         formula = "ring" if name == "ring" else "halving_doubling"
-        predicted = _predicted(formula, rank_group, case, symbols)
+        predicted = _predicted(formula, rank_group, case, machine)
         unit = "x predicted" + EXTRAPOLATED * machine.extrapolated(case.nbytes / pieces)
         yield summarize(label, unit, timings[name] / case.calls / predicted)
         yield summarize(label, "x as fast as MPI", timings[MPI_ALLREDUCE] / timings[name])
@@ -111,7 +111,9 @@ def time_group(
     yield summarize(f"the fastest, {where}", "x lower bound", fastest, LOWER_LIMIT, at_least=True)
 
 
-def _predicted(name: str, rank_group: RankGroup, case: Case, symbols: dict[str, float]) -> float:
+def _predicted(name: str, group: RankGroup, case: AllreduceCase, machine: MachineCosts) -> float:
     from theory.cost import ALLREDUCE
 
-    return ALLREDUCE[name].at(n=rank_group.placement.hosts, b=case.nbytes // 4, w=4, **symbols).time
+    size = {"n": group.placement.hosts, "b": case.nbytes // 4, "w": 4}
+    alpha, beta, gamma = machine.alpha.value, machine.beta.value, machine.gamma.value
+    return ALLREDUCE[name].at(**size, latency=alpha, byte_time=beta, reduce_time=gamma).time

@@ -8,25 +8,28 @@ from bench.commands.links.allreduce import EXTRAPOLATED, time_auto, time_fixed
 from bench.commands.links.compression import time_compression
 from bench.commands.links.counters import compare_byte_counts
 from bench.commands.links.hosts import Placement, find_placement
-from bench.commands.links.overlap import overlap
+from bench.commands.links.overlap import time_overlap
 from bench.commands.speed.command import report_measurements
 from bench.commands.speed.measure import Measurement
 from bench.harness.header import print_header
 from bench.harness.network import measure_machine
 from bench.harness.root import require_writable
 from bench.options import Options
-from bench.perfmodel.machine import Machine
+from bench.output.numbers import count
+from bench.perfmodel.machine import MachineCosts
 from mpiddl.comm.mpi import MPICommunicator
 
-Check = Callable[[MPICommunicator, Placement, Machine], Iterator[Measurement]]
+Check = Callable[[MPICommunicator, Placement, MachineCosts], Iterator[Measurement]]
 
 
 def _one_rank_per_host(check: Check) -> Check:
     """Wrap `check` to run on one rank per host after remeasuring the network; the others sleep."""
 
-    def measure(comm: MPICommunicator, placement: Placement, _: Machine) -> Iterator[Measurement]:
-        with comm.split(comm.rank % placement.ranks) as group:
-            if comm.rank % placement.ranks == 0:
+    def measure(
+        comm: MPICommunicator, placement: Placement, _: MachineCosts
+    ) -> Iterator[Measurement]:
+        with comm.split(comm.rank % placement.per_host) as group:
+            if comm.rank % placement.per_host == 0:
                 yield from check(group, placement, measure_machine(group))
         comm.rendezvous()
 
@@ -37,7 +40,7 @@ RUNNERS: dict[str, Check] = {
     "bytes": lambda comm, placement, _: compare_byte_counts(comm, placement),
     "fixed": time_fixed,
     "auto": time_auto,
-    "overlap": _one_rank_per_host(overlap),
+    "overlap": _one_rank_per_host(time_overlap),
     "advice": _one_rank_per_host(time_advice),
     "compression": lambda comm, placement, _: time_compression(comm, placement),
 }
@@ -53,7 +56,7 @@ def links(options: Options) -> None:
         measurements = [one for name in checks for one in RUNNERS[name](comm, placement, machine)]
     if console is None:
         return
-    hosts = f"{placement.hosts} hosts with {placement.ranks} rank{'s' * (placement.ranks > 1)} each"
+    hosts = f"{placement.hosts} hosts with {count(placement.per_host, 'rank')} each"
     console.print(f"\n{hosts}; {machine}", markup=False)
     if any(one.unit.endswith(EXTRAPOLATED) for one in measurements):
         console.print("~ extrapolated beyond the largest message timed", markup=False)

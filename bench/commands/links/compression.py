@@ -7,8 +7,8 @@ measured bandwidth is within a factor `MARGIN` of it.
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator
+from functools import partial
 from typing import TYPE_CHECKING
 
 import numpy as np
@@ -17,7 +17,7 @@ from bench.commands.compressors.costs import ALLGATHER, AveragingCost
 from bench.commands.links.hosts import Placement
 from bench.commands.speed.bucket import BucketExchange
 from bench.commands.speed.compressors import CompressorTimer
-from bench.commands.speed.measure import Measurement, summarize
+from bench.commands.speed.measure import Measurement, summarize, time_in_turn
 from bench.harness.network import measure_machine
 from bench.harness.root import from_root
 from mpiddl.compression import compressors
@@ -34,7 +34,7 @@ MARGIN = 2.0
 
 def time_compression(comm: MPICommunicator, placement: Placement) -> Iterator[Measurement]:
     """Yield, on rank 0, the ratio of compressed to uncompressed averaging time; collective."""
-    host, index = divmod(comm.rank, placement.ranks)
+    host, index = divmod(comm.rank, placement.per_host)
     costs = from_root(comm, lambda: {text: gather_cost(text) for text in COMPRESSORS})
     for where, colour in (("between hosts", index), ("inside a host", host)):
         with comm.split(colour) as group:
@@ -48,7 +48,7 @@ def gather_cost(text: str) -> AveragingCost:
     timer = CompressorTimer(ENTRIES, VECTORS)
     like, copy = timer.vectors[0], timer.copy_seconds(5 * VECTORS)
     encode, decode = np.median(timer.time_compressor(text, REPETITIONS), axis=0).tolist()
-    nbytes = compressors.parse(text).wire(like.size, like.dtype).nbytes
+    nbytes = compressors.parse(text).wire_format(like.size, like.dtype).nbytes
     return AveragingCost(like.nbytes, {ALLGATHER: nbytes}, encode * copy, decode * copy)
 
 
@@ -56,24 +56,17 @@ def _measure_group(
     group: MPICommunicator, where: str, costs: dict[str, AveragingCost]
 ) -> Iterator[Measurement]:
     bandwidth = 8e-9 / measure_machine(group).beta.value  # Gbit/s
-    step = np.random.default_rng(group.rank).standard_normal(ENTRIES, np.float32)
-    texts = (IDENTITY, *COMPRESSORS)
-    total = REPETITIONS + 1
-    exchanges = [BucketExchange(group, f"allreduce / {text}", step, total) for text in texts]
-    timings = np.empty((total, len(texts)))
-    for row in timings:
-        for column, exchange in enumerate(exchanges):
-            group.rendezvous()
-            began = time.perf_counter()
-            exchange.run_rounds(1)
-            row[column] = time.perf_counter() - began
-    per_rank = group.gather(timings[1:])  # drop the warm-up
-    if per_rank is None:
+    update = np.random.default_rng(group.rank).standard_normal(ENTRIES, np.float32)
+    contenders = {}
+    for text in (IDENTITY, *COMPRESSORS):
+        exchange = BucketExchange(group, f"allreduce / {text}", update, REPETITIONS + 1)
+        contenders[text] = partial(exchange.run_rounds, 1)
+    timings = time_in_turn(group, contenders, REPETITIONS, rendezvous=True)
+    if timings is None:
         return
-    slowest = np.max(per_rank, axis=0)
-    for column, text in enumerate(COMPRESSORS, 1):
+    for text in COMPRESSORS:
         breakeven = costs[text].breakeven(group.size) or 0.0
         decisive = not 1 / MARGIN < bandwidth / (breakeven or MARGIN * bandwidth) < MARGIN
-        ratios, limit = slowest[:, column] / slowest[:, 0], 1.0 if decisive else None
+        ratios, limit = timings[text] / timings[IDENTITY], 1.0 if decisive else None
         slower = bandwidth > breakeven
         yield summarize(f"{text}, {where}", "x uncompressed", ratios, limit, at_least=slower)

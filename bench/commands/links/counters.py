@@ -52,10 +52,10 @@ def _read_counters() -> TxCounters:
 
 def compare_byte_counts(comm: MPICommunicator, placement: Placement) -> Iterator[Measurement]:
     """Yield, on rank 0, the deviation between kernel and library byte counts; collective."""
-    step = np.random.default_rng(comm.rank).standard_normal(ENTRIES, np.float32)
-    host = comm.rank // placement.ranks
+    update = np.random.default_rng(comm.rank).standard_normal(ENTRIES, np.float32)
+    host = comm.rank // placement.per_host
     for text in EXCHANGES:
-        exchange = BucketExchange(comm, text, step, ROUNDS)
+        exchange = BucketExchange(comm, text, update, ROUNDS)
         comm.rendezvous()
         before, counted = _read_counters(), -_off_host_bytes(comm, host, placement)
         comm.rendezvous()
@@ -66,11 +66,11 @@ def compare_byte_counts(comm: MPICommunicator, placement: Placement) -> Iterator
         payload = after.bytes - before.bytes - HEADER_BYTES * (after.packets - before.packets)
         per_rank = comm.gather((payload, counted))
         if per_rank is not None:
-            payloads, ours = np.array(per_rank).reshape(placement.hosts, placement.ranks, 2).T
-            deviation = 100 * np.abs(payloads[0] / ours.sum(axis=0) - 1)
+            payloads, recorded = np.reshape(per_rank, (*placement, 2)).T
+            deviation = 100 * np.abs(payloads[0] / recorded.sum(axis=0) - 1)
             yield summarize(f"bytes: {text}", "% off counters", [deviation.max()], MAX_DEVIATION)
 
 
 def _off_host_bytes(comm: MPICommunicator, host: int, placement: Placement) -> int:
     peers = comm.traffic.sent_to.items()
-    return sum(count.bytes for peer, count in peers if peer // placement.ranks != host)
+    return sum(count.bytes for peer, count in peers if peer // placement.per_host != host)

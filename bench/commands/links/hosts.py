@@ -15,10 +15,10 @@ class Placement(NamedTuple):
     """The number of hosts and of consecutive ranks per host."""
 
     hosts: int
-    ranks: int
+    per_host: int
 
     def __str__(self) -> str:
-        return f"{self.hosts} x {self.ranks}"
+        return f"{self.hosts} x {self.per_host}"
 
 
 def find_placement(comm: MPICommunicator) -> Placement:

@@ -8,10 +8,10 @@ import numpy as np
 
 from bench.commands.peers.language_model import language_model
 from bench.commands.peers.memory import memory
-from bench.commands.peers.models import MODELS, Model
+from bench.commands.peers.models import MODELS, ModelPair
 from bench.commands.peers.ours import ALLREDUCE, final_loss, step_seconds, torch_problem
 from bench.commands.peers.own_loop import setup_time, step_time
-from bench.commands.peers.slow_link import diloco, synchronous
+from bench.commands.peers.slow_link import time_bsp, time_diloco
 from bench.commands.peers.theirs import DDPTrainer, gloo
 from bench.commands.peers.time_to_target import time_on_text, time_to_target
 from bench.commands.speed.command import report_measurements
@@ -24,9 +24,9 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.registry import unknown
 
 RANKS = 2, 4  # numbers of ranks at which the limit applies
-LIMIT = {"MLP": 1.8}  # minimum speedup over DistributedDataParallel with default options
+MIN_SPEEDUP = {"MLP": 1.8}  # over DistributedDataParallel with default options
 MAX_LOSS_DIFFERENCE = 1e-3  # relative loss difference allowed for rounding after `STEPS` steps
-STEPS, PAIRS = 10, 9
+STEPS, REPETITIONS = 10, 9
 UNIT = "x as fast"
 
 
@@ -47,8 +47,8 @@ def peers(options: Options) -> None:
 
 
 def _numpy_models(comm: MPICommunicator) -> Iterator[Measurement]:
-    for pairs in [Pairs(comm, model) for model in MODELS]:
-        yield from pairs.measures()
+    for pairs in [PairedTimer(comm, model) for model in MODELS]:
+        yield from pairs.measure()
 
 
 PARTS = {
@@ -59,8 +59,8 @@ PARTS = {
     "gpt2": language_model,
     "target": time_to_target,
     "text": time_on_text,
-    "link": synchronous,
-    "diloco": diloco,
+    "link": time_bsp,
+    "diloco": time_diloco,
 }
 
 
@@ -73,10 +73,10 @@ def _parts(comm: MPICommunicator, chosen: tuple[str, ...]) -> tuple[str, ...]:
     return chosen or (("numpy", "step", "setup", "memory") if one_host else ("target",))
 
 
-class Pairs:
+class PairedTimer:
     """Paired timings of one model in mpiddl and PyTorch."""
 
-    def __init__(self, comm: MPICommunicator, model: Model) -> None:
+    def __init__(self, comm: MPICommunicator, model: ModelPair) -> None:
         self.comm, self.name = comm, model.name
         self.problem = model.problem(comm.size)
         self.torch_problem = torch_problem(model, self.problem)
@@ -86,25 +86,25 @@ class Pairs:
         self.default_ddp.steps(STEPS)
         self.loss_difference = abs(self.default_ddp.current_loss() / ours - 1)
 
-    def measures(self) -> Iterator[Measurement]:
+    def measure(self) -> Iterator[Measurement]:
         """Yield the results, which are valid on rank 0 only; collective."""
-        timings: Any = np.empty((PAIRS, 5))
+        timings: Any = np.empty((REPETITIONS, 5))
         for row in timings:
             row[0] = step_seconds(self.comm, self.problem, STEPS)
             row[1] = self.default_ddp.seconds(STEPS)
             row[2] = self.fastest.seconds(STEPS)
             row[3] = step_seconds(self.comm, self.torch_problem, STEPS)
             row[4] = step_seconds(self.comm, self.problem, STEPS, ALLREDUCE)
-        ours, default_ddp, fastest, module, sent = timings.T
-        limited = any(limits_apply(self.comm, ranks) for ranks in RANKS)
-        limit = LIMIT.get(self.name) if limited else None
+        ours, default_ddp, fastest, wrapped, messages = timings.T
+        has_limits = any(limits_apply(self.comm, ranks) for ranks in RANKS)
+        limit = MIN_SPEEDUP.get(self.name) if has_limits else None
         name = self.name
         yield summarize(
             f"{name}: loss difference", "relative", [self.loss_difference], MAX_LOSS_DIFFERENCE
         )
         yield summarize(f"{name} vs DDP", UNIT, default_ddp / ours, limit, at_least=True)
-        yield summarize(f"{name} allreduce vs DDP", UNIT, default_ddp / sent, at_least=True)
+        yield summarize(f"{name} allreduce vs DDP", UNIT, default_ddp / messages, at_least=True)
         yield summarize(f"{name} vs tuned DDP", UNIT, fastest / ours, at_least=True)
-        yield summarize(f"{name} TorchProblem vs DDP", UNIT, default_ddp / module, at_least=True)
+        yield summarize(f"{name} TorchProblem vs DDP", UNIT, default_ddp / wrapped, at_least=True)
         yield summarize(f"{name}, mpiddl step", "ms", ours * 1e3)
         yield summarize(f"{name}, DDP step", "ms", default_ddp * 1e3)

@@ -7,13 +7,13 @@ from typing import Any
 
 import torch
 
-from bench.commands.peers.loops import Loop, Method, Workload, ddp, distributed
+from bench.commands.peers.loops import Loop, Strategy, TorchWorkload, ddp, mpiddl_strategy
 from bench.commands.peers.memory import MAX_OVER_DDP, peak_memory
 from bench.commands.peers.transformer import import_transformers
-from bench.commands.speed.measure import Measurement, alternate, summarize
+from bench.commands.speed.measure import Measurement, summarize, time_in_turn
 from mpiddl.comm.mpi import MPICommunicator
 
-BLOCKS, BLOCK, PAIRS = 3, 4, 7  # a block of steps is one round of DiLoCo
+BLOCKS, PERIOD, REPETITIONS = 3, 4, 7  # a block of PERIOD steps is one round of DiLoCo
 MAX_POWERSGD_TIME, MAX_POWERSGD_MEMORY = 1.15, 1.3  # relative to BSP
 
 
@@ -25,30 +25,30 @@ def language_model(comm: MPICommunicator) -> Iterator[Measurement]:
     pretrained, rows = example.load(example.MODEL)
     initial = example.held_out_loss(pretrained, rows)
     yield summarize("distilgpt2, pretrained", "held-out loss", [initial])
-    workload = Workload(
+    workload = TorchWorkload(
         partial(deepcopy, pretrained),
         partial(torch.optim.AdamW, lr=example.RATE),
         lambda module, step: module(**example.batch(rows, comm.rank, step)).loss,
     )
     last: dict[str, Any] = {}
 
-    def train(method: Method) -> None:
+    def train(method: Strategy) -> None:
         torch.manual_seed(comm.rank)
         with Loop(workload, method) as loop:
-            last["seconds"] = [loop.train(BLOCK) / BLOCK for _ in range(BLOCKS)]
+            last["seconds"] = [loop.train(PERIOD) / PERIOD for _ in range(BLOCKS)]
         last["module"], last["bytes"] = loop.module, getattr(loop.optimizer, "bytes_sent", None)
 
-    methods: dict[str, Method] = {"DDP": ddp}
-    methods |= {name: distributed(**options) for name, options in example.METHODS.items()}
+    methods: dict[str, Strategy] = {"DDP": ddp}
+    methods |= {name: mpiddl_strategy(**options) for name, options in example.METHODS.items()}
     peaks = {}
     for name, method in methods.items():
-        what, peaks[name] = f"distilgpt2, {name}", peak_memory(comm, partial(train, method))
+        label, peaks[name] = f"distilgpt2, {name}", peak_memory(comm, partial(train, method))
         loss = example.held_out_loss(last.pop("module"), rows)
-        yield summarize(f"{what}: loss", "held-out loss", [loss])
-        yield summarize(f"{what}: step", "s", last["seconds"])
-        yield summarize(f"{what}: memory", "MB", [peaks[name] / 1e6])
-        if last["bytes"] is not None:
-            yield summarize(f"{what}: sent", "MB per step", [last["bytes"] / BLOCKS / BLOCK / 1e6])
+        yield summarize(f"{label}: loss", "held-out loss", [loss])
+        yield summarize(f"{label}: step", "s", last["seconds"])
+        yield summarize(f"{label}: memory", "MB", [peaks[name] / 1e6])
+        if (sent := last["bytes"]) is not None:
+            yield summarize(f"{label}: sent", "MB per step", [sent / BLOCKS / PERIOD / 1e6])
     yield summarize("distilgpt2: memory", "x DDP", [peaks["bsp"] / peaks["DDP"]], MAX_OVER_DDP)
     ratios = [peaks["powersgd"] / peaks["bsp"]]
     yield summarize("distilgpt2, powersgd: memory", "x bsp", ratios, MAX_POWERSGD_MEMORY)
@@ -57,7 +57,7 @@ def language_model(comm: MPICommunicator) -> Iterator[Measurement]:
         with Loop(workload, methods[first]) as one, Loop(workload, methods[second]) as other:
             one.train(1)  # DDP rebuilds its buckets in the second step
             contenders = {first: partial(one.train, 1), second: partial(other.train, 1)}
-            timings = comm.allgather(alternate(comm, contenders, PAIRS))[0]
+            timings = comm.allgather(time_in_turn(comm, contenders, REPETITIONS))[0]
         return timings[first] / timings[second]
 
     faster, slower = (1.0, MAX_POWERSGD_TIME) if comm.size == 2 else (None, None)

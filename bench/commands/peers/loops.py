@@ -15,14 +15,14 @@ from torch.nn.parallel import DistributedDataParallel
 
 from mpiddl.pytorch import DistributedOptimizer
 
-Method = Callable[[Any, Any], tuple[Any, Any]]  # wraps a module and its optimizer
+Strategy = Callable[[Any, Any], tuple[Any, Any]]  # wraps a module and its optimizer
 
 
-class Workload(NamedTuple):
-    """Builds a module and the optimizer of its parameters; `loss` takes the module and the step."""
+class TorchWorkload(NamedTuple):
+    """What is trained; `make_optimizer` takes the parameters, and `loss` the module and step."""
 
-    module: Callable[[], Any]
-    optimizer: Callable[[Any], Any]
+    make_module: Callable[[], Any]
+    make_optimizer: Callable[[Any], Any]
     loss: Callable[[Any, int], Any]
 
 
@@ -31,7 +31,7 @@ def ddp(module: Any, optimizer: Any, **options: Any) -> tuple[Any, Any]:
     return DistributedDataParallel(module, **options), optimizer
 
 
-def hooked(
+def ddp_hook(
     name: str, module: Any, optimizer: Any, rank: int = 1, period: int = 1, bucket_cap_mb: int = 100
 ) -> tuple[Any, Any]:
     """Wrap the module in DDP with a built-in hook.
@@ -52,18 +52,18 @@ def hooked(
     return wrapped, optimizer
 
 
-def distributed(variant: str, outer: str | None = None) -> Method:
-    """Return the method that wraps the optimizer in a `DistributedOptimizer`."""
+def mpiddl_strategy(variant: str, outer: str | None = None) -> Strategy:
+    """Return the strategy that wraps the optimizer in a `DistributedOptimizer`."""
     return lambda module, inner: (module, DistributedOptimizer(module, inner, variant, outer=outer))
 
 
 class Loop:
-    """One rank's training of `workload` by `method`; all calls are collective."""
+    """One rank's training of `workload` by `strategy`; all calls are collective."""
 
-    def __init__(self, workload: Workload, method: Method) -> None:
-        self.module, self.loss, self.step = workload.module(), workload.loss, 0
-        inner = workload.optimizer(self.module.parameters())
-        self.wrapped, self.optimizer = method(self.module, inner)
+    def __init__(self, workload: TorchWorkload, strategy: Strategy) -> None:
+        self.module, self.loss, self.step = workload.make_module(), workload.loss, 0
+        inner = workload.make_optimizer(self.module.parameters())
+        self.wrapped, self.optimizer = strategy(self.module, inner)
 
     def __enter__(self) -> Self:
         return self

@@ -16,7 +16,7 @@ import torch
 from torch import nn
 from torch.utils.data import DataLoader, TensorDataset
 
-from bench.commands.peers.loops import Loop, Method, Workload, ddp, distributed
+from bench.commands.peers.loops import Loop, Strategy, TorchWorkload, ddp, mpiddl_strategy
 from bench.commands.speed.measure import Measurement, summarize
 from mpiddl.comm.mpi import MPICommunicator
 from mpiddl.pytorch import TorchProblem
@@ -84,9 +84,11 @@ def memory(comm: MPICommunicator) -> Iterator[Measurement]:
     torch.manual_seed(0)
     inputs, targets = torch.randn(2, SAMPLES, WIDTH)
     loss = nn.MSELoss()
-    workload = Workload(_module, torch.optim.Adam, lambda module, _: loss(module(inputs), targets))
+    workload = TorchWorkload(
+        _module, torch.optim.Adam, lambda module, _: loss(module(inputs), targets)
+    )
 
-    def own_loop(method: Method, steps: int, callback: Any = None) -> None:
+    def own_loop(method: Strategy, steps: int, callback: Any = None) -> None:
         with Loop(workload, method) as loop:
             for step in range(steps):
                 loop.train(1)
@@ -107,7 +109,7 @@ def memory(comm: MPICommunicator) -> Iterator[Measurement]:
     theirs = peak_copies(partial(own_loop, ddp), 10)
     yield summarize("memory, DDP", "models", theirs)
     for architecture in ("allreduce", "allreduce:auto"):
-        work = partial(own_loop, distributed(f"bsp / {architecture}"))
+        work = partial(own_loop, mpiddl_strategy(f"bsp / {architecture}"))
         ours = peak_copies(work, 10)
         yield summarize(f"memory, {architecture}", "x DDP", ours / theirs, MAX_OVER_DDP)
     yield summarize("memory, 10x the steps", "x", peak_copies(work, 100) / ours, MAX_GROWTH)

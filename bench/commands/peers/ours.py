@@ -9,11 +9,11 @@ import numpy as np
 from torch.nn import CrossEntropyLoss
 from torch.utils.data import DataLoader, TensorDataset
 
-from bench.commands.peers.models import BATCH, Model
-from bench.commands.peers.theirs import RATE, initialized_module, tensors
+from bench.commands.peers.models import BATCH, ModelPair
+from bench.commands.peers.theirs import LR, initialized_module, tensors
 from mpiddl.arrays import Array
 from mpiddl.problems import Problem
-from mpiddl.problems.network import Network
+from mpiddl.problems.network import NeuralNetwork
 from mpiddl.pytorch import TorchProblem
 from mpiddl.train import Run, run
 from mpiddl.variant import Variant
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 
 SHARED, ALLREDUCE = (
-    Variant.parse(f"bsp / {architecture} / identity / whole / sgd:{RATE}")
+    Variant.parse(f"bsp / {architecture} / identity / whole / sgd:{LR}")
     for architecture in ("shared", "allreduce")
 )
 
@@ -35,7 +35,7 @@ class Images(TensorDataset):  # type: ignore[misc]
         return self[rows]
 
 
-def torch_problem(model: Model, problem: Network) -> TorchProblem:
+def torch_problem(model: ModelPair, problem: NeuralNetwork) -> TorchProblem:
     """Wrap the PyTorch module of `model` as an mpiddl problem."""
     loader = DataLoader(Images(*tensors()), BATCH, collate_fn=lambda batch: batch)
     module = initialized_module(model, problem)
@@ -62,7 +62,7 @@ class WithoutEvaluation:
 
 def final_loss(comm: MPICommunicator, problem: Problem, steps: int) -> float:
     """Return the loss after `steps` steps on rank 0, and NaN elsewhere; collective."""
-    curve = run(Run(SHARED, problem, steps, every=steps), comm).curve
+    curve = run(Run(SHARED, problem, steps, eval_every=steps), comm).curve
     return nan if curve is None else float(curve["loss"][-1])
 
 
@@ -70,6 +70,6 @@ def step_seconds(
     comm: MPICommunicator, problem: Any, steps: int, variant: Variant = SHARED
 ) -> float:
     """Return, on rank 0, the mean time of `steps` steps after an equal warm-up; collective."""
-    job = Run(variant, WithoutEvaluation(problem), 2 * steps, every=steps)
+    job = Run(variant, WithoutEvaluation(problem), 2 * steps, eval_every=steps)
     curve = run(job, comm).curve
     return nan if curve is None else float(curve["seconds"][2] - curve["seconds"][1]) / steps

@@ -6,16 +6,16 @@ from functools import partial
 import numpy as np
 import torch
 
-from bench.commands.peers.loops import Loop, Workload, ddp, distributed
+from bench.commands.peers.loops import Loop, TorchWorkload, ddp, mpiddl_strategy
 from bench.commands.peers.models import MODELS
-from bench.commands.peers.theirs import RATE, initialized_module, tensors
-from bench.commands.speed.measure import Measurement, alternate, summarize
+from bench.commands.peers.theirs import LR, initialized_module, tensors
+from bench.commands.speed.measure import Measurement, summarize, time_in_turn
 from mpiddl.comm.mpi import MPICommunicator
 from mpiddl.trainer import Trainer
 
 RANKS = 2, 4  # numbers of ranks at which the limits apply
-LIMITS = {"allreduce": 1.0, "allreduce:auto": 1.3}  # minimum speedups over DDP
-STEPS, PAIRS = 20, 11
+MIN_SPEEDUPS = {"allreduce": 1.0, "allreduce:auto": 1.3}  # over DDP
+STEPS, REPETITIONS = 20, 11
 LAYERS, MAX_SETUP_GROWTH = 200, 1.5  # ten times the layers may take this factor longer per layer
 
 
@@ -28,15 +28,15 @@ def step_time(comm: MPICommunicator) -> Iterator[Measurement]:
         return torch.nn.functional.cross_entropy(module(inputs[rows]), targets[rows])
 
     build = partial(initialized_module, MODELS[0], problem)
-    mlp = Workload(build, partial(torch.optim.SGD, lr=RATE), loss)
-    for architecture, limit in LIMITS.items():
-        with Loop(mlp, ddp) as theirs, Loop(mlp, distributed(f"bsp / {architecture}")) as ours:
+    mlp = TorchWorkload(build, partial(torch.optim.SGD, lr=LR), loss)
+    for architecture, limit in MIN_SPEEDUPS.items():
+        with Loop(mlp, ddp) as theirs, Loop(mlp, mpiddl_strategy(f"bsp / {architecture}")) as ours:
             contenders = {"DDP": partial(theirs.train, STEPS), "ours": partial(ours.train, STEPS)}
-            timings = alternate(comm, contenders, PAIRS)
+            timings = time_in_turn(comm, contenders, REPETITIONS)
         if timings is not None:
-            what, ratios = f"PyTorch MLP, {architecture} vs DDP", timings["DDP"] / timings["ours"]
+            label, ratios = f"PyTorch MLP, {architecture} vs DDP", timings["DDP"] / timings["ours"]
             applied = limit if comm.size in RANKS else None
-            yield summarize(what, "x as fast", ratios, applied, at_least=True)
+            yield summarize(label, "x as fast", ratios, applied, at_least=True)
 
 
 def setup_time(comm: MPICommunicator) -> Iterator[Measurement]:
@@ -47,6 +47,6 @@ def setup_time(comm: MPICommunicator) -> Iterator[Measurement]:
         Trainer(params, "bsp / allreduce / identity / layerwise", comm).close()
 
     contenders = {"few": partial(set_up, LAYERS), "many": partial(set_up, 10 * LAYERS)}
-    if timings := alternate(comm, contenders, 5):
+    if timings := time_in_turn(comm, contenders, 5):
         ratios = timings["many"] / timings["few"] / 10
         yield summarize("set-up, 10x the layers", "x per layer", ratios, MAX_SETUP_GROWTH)

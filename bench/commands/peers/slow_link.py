@@ -12,7 +12,7 @@ from typing import Any
 import numpy as np
 import torch
 
-from bench.commands.peers.loops import Loop, Method, Workload, ddp, distributed, hooked
+from bench.commands.peers.loops import Loop, Strategy, TorchWorkload, ddp, ddp_hook, mpiddl_strategy
 from bench.commands.peers.memory import keep_freed_memory
 from bench.commands.peers.transformer import gpt2, measure_link
 from bench.commands.speed.measure import Measurement, summarize
@@ -21,29 +21,29 @@ from mpiddl.comm.mpi import MPICommunicator
 
 VOCABULARY, BATCH, LENGTH = 8192, 4, 128
 WARM_UP = 3  # steps: DDP rebuilds its buckets in the second, and starts PowerSGD in the third
-TURNS, ROUND_TURNS, PERIOD = 15, 7, 4
-OVER_DDP, OVER_HOOK = 1.2, 1.15  # minimum speedups
-COMPRESSED, OVERLAPPED = 1.12, 1.10  # maximum times, relative to the floor
+REPETITIONS, DILOCO_REPETITIONS, PERIOD = 15, 7, 4
+MIN_VS_DDP, MIN_VS_HOOK = 1.2, 1.15  # speedups
+MAX_COMPRESSED, MAX_OVERLAPPED = 1.12, 1.10  # step times, relative to the floor
 MIN_PROGRESS = 0.1  # a method that does not communicate makes none
 BSP = "bsp / allreduce:auto"
 DENSE = BSP, f"{BSP} / identity / fused:4MB"
 FP16 = f"{BSP} / fp16", f"{BSP} / fp16 / fused:4MB"
 POWERSGD = f"{BSP} / ef+powersgd:4"
-OTHERS = f"{BSP} / int8", f"{BSP} / ef+sign", f"{BSP} / ef+topk:0.01"
-THEIRS: dict[str, Method] = {
+NO_HOOK = f"{BSP} / int8", f"{BSP} / ef+sign", f"{BSP} / ef+topk:0.01"  # DDP lacks these
+DDP_STRATEGIES: dict[str, Strategy] = {
     "DDP": partial(ddp, gradient_as_bucket_view=True),
     "DDP, 4 MB": partial(ddp, gradient_as_bucket_view=True, bucket_cap_mb=4),
-    "DDP, fp16": partial(hooked, "fp16_compress", bucket_cap_mb=25),
-    "DDP, fp16, 4 MB": partial(hooked, "fp16_compress", bucket_cap_mb=4),
-    "DDP, PowerSGD": partial(hooked, "powerSGD", rank=4),
+    "DDP, fp16": partial(ddp_hook, "fp16_compress", bucket_cap_mb=25),
+    "DDP, fp16, 4 MB": partial(ddp_hook, "fp16_compress", bucket_cap_mb=4),
+    "DDP, PowerSGD": partial(ddp_hook, "powerSGD", rank=4),
 }
 
 
-def workload(rank: int) -> Workload:
+def workload(rank: int) -> TorchWorkload:
     """Return the transformer with AdamW, on a fixed batch of random tokens."""
     generator = torch.Generator().manual_seed(rank)
     tokens = torch.randint(VOCABULARY, (BATCH, LENGTH), generator=generator)
-    return Workload(
+    return TorchWorkload(
         partial(gpt2, vocab_size=VOCABULARY, n_positions=LENGTH, n_embd=384, n_layer=6, n_head=6),
         partial(torch.optim.AdamW, lr=1e-4),
         lambda module, step: module(input_ids=tokens, labels=tokens).loss,
@@ -51,9 +51,9 @@ def workload(rank: int) -> Workload:
 
 
 def _measure(
-    comm: MPICommunicator, methods: Mapping[str, Method], turns: int, steps: int
+    comm: MPICommunicator, methods: Mapping[str, Strategy], repetitions: int, steps: int
 ) -> tuple[dict[str, Any], list[Measurement]]:
-    """Return the slowest rank's seconds per step (turns,) and each method's progress.
+    """Return the slowest rank's seconds per step (repetitions,) and each method's progress.
 
     Several `steps` are a round. It follows an untimed one, so that an exchange is in flight at its
     start and none of another method is. Progress is the fall of the loss on the next rank's batch,
@@ -81,23 +81,22 @@ def _measure(
         initial = losses()
         for loop in loops:
             loop.train(max(steps, WARM_UP))
-        timings = [[timed(loop) for loop in loops] for _ in range(turns)]
-        falls = initial - losses()
+        timings = [[timed(loop) for loop in loops] for _ in range(repetitions)]
+        loss_drops = initial - losses()
+    worst = np.min(comm.allgather(loss_drops[1:] / loss_drops[0]), 0)
     progress = [
-        summarize(f"{name}: progress", "x floor", [least], MIN_PROGRESS, at_least=True)
-        for name, least in zip(
-            methods, np.min(comm.allgather(falls[1:] / falls[0]), 0), strict=True
-        )
+        summarize(f"{name}: progress", "x floor", [value], MIN_PROGRESS, at_least=True)
+        for name, value in zip(methods, worst, strict=True)
     ]
     seconds = np.max(comm.allgather(timings), axis=0).T
     return dict(zip(("floor", *methods), seconds, strict=True)), progress
 
 
-def synchronous(comm: MPICommunicator) -> Iterator[Measurement]:
+def time_bsp(comm: MPICommunicator) -> Iterator[Measurement]:
     """Yield the step times of dense and compressed BSP, for 1 Gbit/s; collective."""
-    bandwidth, limited = measure_link(comm, 1000)
-    ours = {variant: distributed(variant) for variant in (*DENSE, *FP16, POWERSGD, *OTHERS)}
-    timings, progress = _measure(comm, THEIRS | ours, TURNS, 1)
+    bandwidth, has_limits = measure_link(comm, 1000)
+    ours = {variant: mpiddl_strategy(variant) for variant in (*DENSE, *FP16, POWERSGD, *NO_HOOK)}
+    timings, progress = _measure(comm, DDP_STRATEGIES | ours, REPETITIONS, 1)
     floor = timings.pop("floor")
     yield from (bandwidth, *progress, summarize("floor", "s per step", floor))
     yield from (summarize(name, "x floor", seconds / floor) for name, seconds in timings.items())
@@ -105,23 +104,26 @@ def synchronous(comm: MPICommunicator) -> Iterator[Measurement]:
     def best(*names: str) -> Any:
         return min((timings[name] for name in names), key=np.median)
 
-    for what, ratios, limit in (
-        ("dense vs the better DDP", best("DDP", "DDP, 4 MB") / best(*DENSE), OVER_DDP),
-        ("fp16 vs DDP's hook", best("DDP, fp16", "DDP, fp16, 4 MB") / best(*FP16), OVER_HOOK),
-        ("PowerSGD vs DDP's hook", best("DDP, PowerSGD") / best(POWERSGD), OVER_HOOK),
+    for label, ratios, limit in (
+        ("dense vs the better DDP", best("DDP", "DDP, 4 MB") / best(*DENSE), MIN_VS_DDP),
+        ("fp16 vs DDP's hook", best("DDP, fp16", "DDP, fp16, 4 MB") / best(*FP16), MIN_VS_HOOK),
+        ("PowerSGD vs DDP's hook", best("DDP, PowerSGD") / best(POWERSGD), MIN_VS_HOOK),
     ):
-        yield summarize(what, "x as fast", ratios, limit if limited else None, at_least=True)
-    ratios = best(*FP16, POWERSGD, *OTHERS) / floor
-    yield summarize("best compressed BSP", "x floor", ratios, COMPRESSED if limited else None)
+        yield summarize(label, "x as fast", ratios, limit if has_limits else None, at_least=True)
+    ratios = best(*FP16, POWERSGD, *NO_HOOK) / floor
+    yield summarize(
+        "best compressed BSP", "x floor", ratios, MAX_COMPRESSED if has_limits else None
+    )
 
 
-def diloco(comm: MPICommunicator) -> Iterator[Measurement]:
+def time_diloco(comm: MPICommunicator) -> Iterator[Measurement]:
     """Yield the step times of DiLoCo with and without overlap, for 100 Mbit/s; collective."""
-    bandwidth, limited = measure_link(comm, 100)
-    limits = {f"local:{PERIOD}": None, f"ssp:1,period={PERIOD}": OVERLAPPED if limited else None}
+    bandwidth, has_limits = measure_link(comm, 100)
+    limits = {f"local:{PERIOD}": None, f"ssp:1,period={PERIOD}": MAX_OVERLAPPED}
     outer = "momentum:0.7,nesterov=yes"
-    methods = {sync: distributed(f"{sync} / allreduce:auto / int8", outer) for sync in limits}
-    timings, progress = _measure(comm, methods, ROUND_TURNS, PERIOD)
+    methods = {sync: mpiddl_strategy(f"{sync} / allreduce:auto / int8", outer) for sync in limits}
+    timings, progress = _measure(comm, methods, DILOCO_REPETITIONS, PERIOD)
     yield from (bandwidth, *progress, summarize("floor", "s per step", timings["floor"]))
     for sync, limit in limits.items():
-        yield summarize(f"DiLoCo, {sync}, int8", "x floor", timings[sync] / timings["floor"], limit)
+        ratios = timings[sync] / timings["floor"]
+        yield summarize(f"DiLoCo, {sync}, int8", "x floor", ratios, limit if has_limits else None)

@@ -15,15 +15,15 @@ import torch
 from torch import distributed
 from torch.nn.parallel import DistributedDataParallel
 
-from bench.commands.peers.models import Model, images, to_torch_layout
+from bench.commands.peers.models import ModelPair, images, to_torch_layout
 from mpiddl.errors import ConfigurationError
-from mpiddl.problems.network import Network
+from mpiddl.problems.network import NeuralNetwork
 
 if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator
 
 
-RATE = 0.1  # step size
+LR = 0.1
 DEFAULTS: dict[str, Any] = {}
 FASTEST = {"gradient_as_bucket_view": True, "static_graph": True}
 
@@ -50,10 +50,10 @@ def gloo(comm: MPICommunicator) -> Iterator[None]:
             comm.rendezvous()  # rank 0 must keep its folder until all ranks are done
 
 
-def initialized_module(model: Model, problem: Network) -> Any:
+def initialized_module(model: ModelPair, problem: NeuralNetwork) -> Any:
     """Return the PyTorch module of `model` with the initial parameters of `problem`."""
-    module = model.module()
-    layers = to_torch_layout(problem, problem.start(), model.sides)
+    module = model.make_torch()
+    layers = to_torch_layout(problem, problem.start(), model.patch_sizes)
     with torch.no_grad():
         for one, layer in zip(module.parameters(), layers, strict=True):
             one.copy_(torch.from_numpy(layer).view_as(one))
@@ -73,12 +73,12 @@ class DDPTrainer:
     """
 
     def __init__(
-        self, model: Model, problem: Network, worker: int, *, fastest: bool = False
+        self, model: ModelPair, problem: NeuralNetwork, worker: int, *, fastest: bool = False
     ) -> None:
         module, self.problem, self.worker = initialized_module(model, problem), problem, worker
         self.inputs, self.targets = tensors()
         self.module = DistributedDataParallel(module, **(FASTEST if fastest else DEFAULTS))
-        self.optimizer = torch.optim.SGD(module.parameters(), lr=RATE, fused=fastest)
+        self.optimizer = torch.optim.SGD(module.parameters(), lr=LR, fused=fastest)
         self.loss = torch.nn.CrossEntropyLoss()
         self.step = 0
 

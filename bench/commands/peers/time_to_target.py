@@ -14,55 +14,56 @@ import numpy as np
 import torch
 from torch.nn.functional import cross_entropy, interpolate
 
-from bench.commands.peers.loops import Loop, Method, Workload, ddp, distributed, hooked
+from bench.commands.peers.loops import Loop, Strategy, TorchWorkload, ddp, ddp_hook, mpiddl_strategy
 from bench.commands.peers.memory import keep_freed_memory
-from bench.commands.peers.models import BATCH, MODELS, SIDE
+from bench.commands.peers.models import BATCH, IMAGE_SIDE, MODELS
 from bench.commands.peers.transformer import gpt2, measure_link
 from bench.commands.speed.measure import Measurement, summarize
 from bench.perfmodel.machine import barrier
 from mpiddl.comm.mpi import MPICommunicator
-from mpiddl.problems.datasets import load, text
+from mpiddl.problems.datasets import load, load_text
 
 PERIOD, MAX_STEPS, SEEDS = 8, 400, 3
 LENGTH, SEQUENCES, HELD_OUT = 32, 16, 128  # characters per sequence; sequences per batch, held out
 LOCAL = f"local:{PERIOD} / allreduce:auto"
-FP16 = partial(hooked, "fp16_compress")  # bf16 sends as much
-POST_LOCAL = partial(hooked, "post_localSGD", period=PERIOD)
+FP16 = partial(ddp_hook, "fp16_compress")  # bf16 sends as much
+POWERSGD = partial(ddp_hook, "powerSGD")
+POST_LOCAL = partial(ddp_hook, "post_localSGD", period=PERIOD)
 # batched_powerSGD_hook is left out: it fails an assertion of its own in PyTorch 2.13.
 
 
 class Task(NamedTuple):
     """What is trained, to which loss, and by which methods."""
 
-    build: Callable[[Any, float], tuple[Workload, Callable[[Any], Any]]]  # see `_digits`
+    build: Callable[[Any, float], tuple[TorchWorkload, Callable[[Any], Any]]]  # see `_digits`
     target: float
-    rates: tuple[float, ...]
-    hooks: Mapping[str, Method]
-    variants: Mapping[str, Method]
+    lrs: tuple[float, ...]
+    hooks: Mapping[str, Strategy]
+    variants: Mapping[str, Strategy]
 
-    def methods(self) -> dict[str, Method]:
+    def methods(self) -> dict[str, Strategy]:
         """Return DDP, its hooks and the variants, by the names of their rows."""
         hooks = {f"DDP, {name}": method for name, method in self.hooks.items()}
         return {"DDP": ddp, **hooks, **self.variants}
 
 
-def _digits(random: Any, rate: float) -> tuple[Workload, Callable[[Any], Any]]:
+def _digits(random: Any, lr: float) -> tuple[TorchWorkload, Callable[[Any], Any]]:
     """Return the MLP on the digits, enlarged to 28 x 28 pixels, and its loss on all of them."""
     features, labels = map(torch.from_numpy, load("digits")[:2])
-    images = interpolate(features.float().view(-1, 1, 8, 8), SIDE, mode="bilinear").flatten(1)
+    images = interpolate(features.float().view(-1, 1, 8, 8), IMAGE_SIDE, mode="bilinear").flatten(1)
     images, labels = (images - images.mean(0)) / images.std(), labels.long()
     rows = random.integers(len(images), size=(MAX_STEPS, BATCH))
-    workload = Workload(
-        MODELS[0].module,
-        partial(torch.optim.SGD, lr=rate, momentum=0.9),
+    workload = TorchWorkload(
+        MODELS[0].make_torch,
+        partial(torch.optim.SGD, lr=lr, momentum=0.9),
         lambda module, step: cross_entropy(module(images[rows[step]]), labels[rows[step]]),
     )
     return workload, lambda module: cross_entropy(module(images), labels)
 
 
-def _hamlet(random: Any, rate: float) -> tuple[Workload, Callable[[Any], Any]]:
+def _hamlet(random: Any, lr: float) -> tuple[TorchWorkload, Callable[[Any], Any]]:
     """Return a small transformer on the characters of Hamlet, and its loss on the play's end."""
-    indices, alphabet = text("hamlet")
+    indices, alphabet = load_text("hamlet")
     sequences = torch.tensor(indices.tolist()).unfold(0, LENGTH, LENGTH)
     rows = random.integers(len(sequences) - HELD_OUT, size=(MAX_STEPS, SEQUENCES))
     size = {"vocab_size": len(alphabet), "n_positions": LENGTH, "n_embd": 128, "n_layer": 2}
@@ -70,9 +71,9 @@ def _hamlet(random: Any, rate: float) -> tuple[Workload, Callable[[Any], Any]]:
     def loss(module: Any, chosen: Any) -> Any:
         return module(input_ids=sequences[chosen], labels=sequences[chosen]).loss
 
-    workload = Workload(
+    workload = TorchWorkload(
         partial(gpt2, **size, n_head=4, resid_pdrop=0, embd_pdrop=0, attn_pdrop=0),
-        partial(torch.optim.AdamW, lr=rate),
+        partial(torch.optim.AdamW, lr=lr),
         lambda module, step: loss(module, rows[step]),
     )
     return workload, partial(loss, chosen=slice(-HELD_OUT, None))
@@ -81,10 +82,10 @@ def _hamlet(random: Any, rate: float) -> tuple[Workload, Callable[[Any], Any]]:
 DIGITS = Task(
     _digits,
     target=0.1,
-    rates=(0.02,),
-    hooks={"fp16": FP16, "PowerSGD": partial(hooked, "powerSGD", rank=2), "post-local": POST_LOCAL},
+    lrs=(0.02,),
+    hooks={"fp16": FP16, "PowerSGD": partial(POWERSGD, rank=2), "post-local": POST_LOCAL},
     variants={
-        variant: distributed(variant)
+        variant: mpiddl_strategy(variant)
         for variant in (
             "bsp / allreduce:auto / ef+powersgd:2",
             "bsp / allreduce:auto / ef+sign",
@@ -99,13 +100,13 @@ DIGITS = Task(
 HAMLET = Task(
     _hamlet,
     target=2.4,
-    rates=(1e-3, 2e-3, 5e-4),
-    hooks={"fp16": FP16, "PowerSGD": partial(hooked, "powerSGD", rank=4), "post-local": POST_LOCAL},
+    lrs=(1e-3, 2e-3, 5e-4),
+    hooks={"fp16": FP16, "PowerSGD": partial(POWERSGD, rank=4), "post-local": POST_LOCAL},
     variants={
-        "PowerSGD": distributed("bsp / allreduce:auto / ef+powersgd:4"),
-        "PowerSGD, 2 dense steps": distributed("bsp / allreduce:auto / ef+after:2*powersgd:4"),
-        "DiLoCo, int8": distributed(f"{LOCAL} / int8", "momentum:0.7,beta=0.5,nesterov=yes"),
-        "overlapped DiLoCo, int8": distributed(
+        "PowerSGD": mpiddl_strategy("bsp / allreduce:auto / ef+powersgd:4"),
+        "PowerSGD, 2 dense steps": mpiddl_strategy("bsp / allreduce:auto / ef+after:2*powersgd:4"),
+        "DiLoCo, int8": mpiddl_strategy(f"{LOCAL} / int8", "momentum:0.7,beta=0.5,nesterov=yes"),
+        "overlapped DiLoCo, int8": mpiddl_strategy(
             f"ssp:1,period={PERIOD} / allreduce:auto / int8",
             "sgd:0.5",  # a mean that is one round late oscillates with momentum or a full step
         ),
@@ -114,10 +115,10 @@ HAMLET = Task(
 
 
 def loss_curve(
-    comm: MPICommunicator, task: Task, method: Method, rate: float, seed: int, steps: int
+    comm: MPICommunicator, task: Task, method: Strategy, lr: float, seed: int, steps: int
 ) -> Any:
     """Return rows of steps, the slowest rank's seconds and the loss, to the target or `steps`."""
-    workload, evaluate = task.build(np.random.default_rng([seed, comm.rank]), rate)
+    workload, evaluate = task.build(np.random.default_rng([seed, comm.rank]), lr)
     torch.manual_seed(seed)
     seconds, loss, curve = 0.0, np.inf, []
     with Loop(workload, method) as loop:
@@ -130,32 +131,32 @@ def loss_curve(
     return np.array(curve)
 
 
-def tuned_rate(comm: MPICommunicator, task: Task, method: Method) -> float:
+def tuned_lr(comm: MPICommunicator, task: Task, method: Strategy) -> float:
     """Return the rate with the fewest steps to the target, or else with the lowest loss."""
-    best = MAX_STEPS, np.inf, task.rates[0]
-    for rate in task.rates if len(task.rates) > 1 else ():
-        steps, _, loss = loss_curve(comm, task, method, rate, SEEDS, best[0])[-1]
-        best = min(best, (int(steps), np.nan_to_num(loss, nan=np.inf), rate))
+    best = MAX_STEPS, np.inf, task.lrs[0]
+    for lr in task.lrs if len(task.lrs) > 1 else ():
+        steps, _, loss = loss_curve(comm, task, method, lr, SEEDS, best[0])[-1]
+        best = min(best, (int(steps), np.nan_to_num(loss, nan=np.inf), lr))
     return best[2]
 
 
-def _compared(comm: MPICommunicator, task: Task, limits: Any) -> Iterator[Measurement]:
+def _compare(comm: MPICommunicator, task: Task, limits: Any) -> Iterator[Measurement]:
     """Yield each method's results, and the best variant's speedups over DDP and the best hook."""
     methods = task.methods()
     hooks = [name for name in methods if name.startswith("DDP, ")]
-    rates = {name: tuned_rate(comm, task, method) for name, method in methods.items()}
-    ends = [
-        [loss_curve(comm, task, methods[name], rates[name], seed, MAX_STEPS)[-1] for name in rates]
+    lrs = {name: tuned_lr(comm, task, method) for name, method in methods.items()}
+    finals = [
+        [loss_curve(comm, task, methods[name], lrs[name], seed, MAX_STEPS)[-1] for name in lrs]
         for seed in range(SEEDS)
     ]
     timings: dict[str, Any] = {}
-    for name, (steps, seconds, losses) in zip(methods, np.transpose(ends, (1, 2, 0)), strict=True):
+    for name, (steps, seconds, losses) in zip(lrs, np.transpose(finals, (1, 2, 0)), strict=True):
         timings[name] = np.where(losses <= task.target, seconds, np.inf)
         if missed := int(np.isinf(timings[name]).sum()):
-            yield summarize(name, f"seeds missed at rate {rates[name]}", [missed])
+            yield summarize(name, f"seeds missed at rate {lrs[name]}", [missed])
         else:
             yield summarize(name, f"s to loss {task.target}", seconds)
-            yield summarize(f"{name}: steps", f"at rate {rates[name]}", steps)
+            yield summarize(f"{name}: steps", f"at rate {lrs[name]}", steps)
     ours, hook = (
         min((timings[name] for name in side), key=np.median) for side in (task.variants, hooks)
     )
@@ -167,12 +168,12 @@ def _compared(comm: MPICommunicator, task: Task, limits: Any) -> Iterator[Measur
 
 def time_to_target(comm: MPICommunicator) -> Iterator[Measurement]:
     """Compare on the digits; collective."""
-    return _compared(comm, DIGITS, (3.0, 1.2))
+    return _compare(comm, DIGITS, (3.0, 1.2))
 
 
 def time_on_text(comm: MPICommunicator) -> Iterator[Measurement]:
     """Compare on text, for 100 Mbit/s; collective."""
-    bandwidth, limited = measure_link(comm, 100)
+    bandwidth, has_limits = measure_link(comm, 100)
     yield bandwidth
     keep_freed_memory()
-    yield from _compared(comm, HAMLET, (4.0, 1.3) if limited else (None, None))
+    yield from _compare(comm, HAMLET, (4.0, 1.3) if has_limits else (None, None))

@@ -6,7 +6,7 @@ from typing import Any
 
 import numpy as np
 
-from bench.commands.speed.measure import Measurement, alternate, summarize
+from bench.commands.speed.measure import Measurement, summarize, time_in_turn
 from mpiddl.comm.mpi import MPICommunicator
 from mpiddl.errors import ConfigurationError
 from mpiddl.reduction import allreduce
@@ -33,6 +33,6 @@ def gpt2(**config: Any) -> Any:
 def measure_link(comm: MPICommunicator, mbit: int) -> tuple[Measurement, bool]:
     """Return the measured bandwidth, and whether these are two ranks joined by `mbit` Mbit/s."""
     probe = partial(allreduce, np.zeros(PROBE_BYTES // 8), comm, collective="auto")
-    timings = comm.allgather(alternate(comm, {"probe": probe}, 3))[0]
-    found = summarize("all-reduce of 4 MB", "Mbit/s", PROBE_BYTES * 8e-6 / timings["probe"])
-    return found, comm.size == 2 and mbit / 2 < found.median < mbit * 1.1
+    timings = comm.allgather(time_in_turn(comm, {"probe": probe}, 3))[0]
+    bandwidth = summarize("all-reduce of 4 MB", "Mbit/s", PROBE_BYTES * 8e-6 / timings["probe"])
+    return bandwidth, comm.size == 2 and mbit / 2 < bandwidth.median < mbit * 1.1

@@ -8,7 +8,7 @@ from pathlib import Path
 from time import perf_counter
 from typing import TYPE_CHECKING, Any
 
-from bench.claims import Budget, claims, verdicts
+from bench.claims import ClaimBudget, claims, verdicts
 from bench.commands.run.curves.command import measure_laws, select_rows, train_rows
 from bench.harness.device import require_device
 from bench.harness.header import peak_memory_mb, print_header
@@ -20,32 +20,32 @@ from bench.harness.sweep import StepSizes, TableSettings, TunedTable, cached_pro
 from bench.harness.timelines import timelines
 from bench.harness.variants import (
     DEFAULT_PROBLEMS,
-    SEEDS,
-    STEPS,
-    Entry,
-    full_entries,
-    resolve_free_density,
-    shared_entry_files,
+    FULL_SEEDS,
+    FULL_STEPS,
+    VariantSpec,
+    full_specs,
+    resolve_auto_density,
+    shared_spec_files,
     step_size_grid,
 )
 from bench.options import Options
 from bench.output.console import Progress
 from bench.output.files import new_folder
-from bench.perfmodel.cluster import Preset
+from bench.perfmodel.cluster import NamedNetwork
 from bench.perfmodel.machine import gradient_seconds
 from mpiddl.errors import ConfigurationError
 
 if TYPE_CHECKING:
-    from bench.commands.cells.runs import Cells
+    from bench.commands.cells.runs import CellSweep
     from bench.commands.run.report import Report
     from mpiddl.comm.mpi import MPICommunicator
 
 
 def _tables(
-    comm: MPICommunicator, options: Options, network: Preset
-) -> tuple[list[TunedTable], list[tuple[Entry, str]]]:
+    comm: MPICommunicator, options: Options, network: NamedNetwork
+) -> tuple[list[TunedTable], list[tuple[VariantSpec, str]]]:
     """Return the tables, and the default variants that cannot be run here; collective."""
-    tables, left_out = list[TunedTable](), dict[Entry, str]()
+    tables, left_out = list[TunedTable](), dict[VariantSpec, str]()
     for name in options.problems or DEFAULT_PROBLEMS:
         instance = cached_problem(name, comm.size, options.seed)
         require_device(comm, options.device, instance)
@@ -53,21 +53,20 @@ def _tables(
         if compute is None:
             compute = from_root(comm, partial(gradient_seconds, instance))
         settings = TableSettings(
-            comm.size, options.seed, SEEDS[options.quick], network.network, compute
+            comm.size, options.seed, FULL_SEEDS[options.quick], network.network, compute
         )
         grid = options.grid or step_size_grid(instance, options.quick)
-        requested = from_root(
-            comm, partial(resolve_free_density, options.entries, instance, compute, network.network)
-        )
-        candidates = requested or full_entries(name, options.quick)
+        resolve = partial(resolve_auto_density, options.variant_specs, instance, compute)
+        requested = from_root(comm, partial(resolve, network.network))
+        candidates = requested or full_specs(name, options.quick)
         reasons = dict(TunedTable(name, candidates, 1, grid, settings).unsupported())
-        for entry, reason in reasons.items():
-            if entry in requested:
+        for spec, reason in reasons.items():
+            if spec in requested:
                 raise ConfigurationError(reason)
         left_out |= reasons
-        entries = [entry for entry in candidates if entry not in reasons]
-        steps = round_up(options.steps or STEPS[options.quick], entries)
-        tables.append(TunedTable(name, entries, steps, grid, settings))
+        specs = [spec for spec in candidates if spec not in reasons]
+        steps = round_up(options.steps or FULL_STEPS[options.quick], specs)
+        tables.append(TunedTable(name, specs, steps, grid, settings))
     return tables, list(left_out.items())
 
 
@@ -79,13 +78,13 @@ def _memory(comm: MPICommunicator) -> dict[str, Any]:
     return {"peak_mb": {"rank 0": peaks[0], "others": max(peaks[1:], default=0.0)}}
 
 
-def _cells(options: Options, network: Preset) -> Cells | None:
-    """Return the twelve cells; None with --quick, --variant or --problem."""
-    if options.quick or options.entries or options.problems:
+def _cells(options: Options, network: NamedNetwork) -> CellSweep | None:
+    """Return the synchronization x architecture sweep; None with --quick, --variant, --problem."""
+    if options.quick or options.variant_specs or options.problems:
         return None
-    from bench.commands.cells.runs import Cells, Setting  # deferred: only --full needs them
+    from bench.commands.cells.runs import CellSettings, CellSweep  # only --full needs them
 
-    return Cells(Setting(network.network, seed=options.seed))
+    return CellSweep(CellSettings(network.network, seed=options.seed))
 
 
 def _with_folder(comm: MPICommunicator, options: Options, console: Any) -> Options:
@@ -105,16 +104,20 @@ def _with_folder(comm: MPICommunicator, options: Options, console: Any) -> Optio
 
 
 def _curves(
-    comm: MPICommunicator, options: Options, network: Preset, budget: Budget, claim_jobs: list[Job]
+    comm: MPICommunicator,
+    options: Options,
+    network: NamedNetwork,
+    budget: ClaimBudget,
+    claim_jobs: list[Job],
 ) -> int:
     """Check every row's curve against theory; return the exit code on rank 0."""
     rows, notices = select_rows(comm, options, network)
     console, machine = print_header(comm, options.device)
     options, results, began = _with_folder(comm, options, console), None, perf_counter()
     if console is not None:
-        from bench.commands.run.curves.results import Results
+        from bench.commands.run.curves.results import ResultCollector
 
-        results = Results(options, console, machine, network)
+        results = ResultCollector(options, console, machine, network)
         if options.out is not None:
             notices.append(f"rows are saved in {options.out} as they finish")
         for notice in notices:
@@ -123,8 +126,8 @@ def _curves(
         runner = JobRunner(comm, progress)
         train_rows(runner, rows, results)
         runner.seconds["rows"] = perf_counter() - began
-        if not options.entries:
-            for table in dict.fromkeys(table for table, _ in rows if table.linear):
+        if not options.variant_specs:
+            for table in dict.fromkeys(table for table, _ in rows if table.is_linear):
                 measure_laws(runner, table, results)
             runner.seconds["laws"] = perf_counter() - began - runner.seconds["rows"]
         runner.run("claims", claim_jobs)
@@ -136,15 +139,19 @@ def _curves(
 
 
 def _full(
-    comm: MPICommunicator, options: Options, network: Preset, budget: Budget, claim_jobs: list[Job]
+    comm: MPICommunicator,
+    options: Options,
+    network: NamedNetwork,
+    budget: ClaimBudget,
+    claim_jobs: list[Job],
 ) -> int:
-    """Compare variants at tuned step sizes, and the twelve cells; return rank 0's exit code.
+    """Compare variants at tuned step sizes, and the `cells` table; return rank 0's exit code.
 
     Each table is saved when it is finished, so an interrupted run keeps it.
     """
     tables, left_out = _tables(comm, options, network)
     cell_runs = _cells(options, network)
-    validate_jobs(job for sweep in (*tables, cell_runs) if sweep for job in sweep.trials())
+    validate_jobs(job for sweep in (*tables, cell_runs) if sweep for job in sweep.tuning_jobs())
     console, machine = print_header(comm, options.device)
     options = _with_folder(comm, options, console)
     choices, cells = list[StepSizes](), None
@@ -162,15 +169,15 @@ def _full(
     with Progress(console) as progress:
         runner = JobRunner(comm, progress)
         for table in tables:
-            trials = train(f"step sizes of {table.name}", table.trials())
+            trials = train(f"step sizes of {table.name}", table.tuning_jobs())
             choices.append(from_root(comm, partial(table.choose, trials)))
-            train(table.name, table.finals(choices[-1]))
+            train(table.name, table.final_jobs(choices[-1]))
             if console is not None:
                 report(replace(options, claims=())).save(machine | {"finished": False})
         if cell_runs is not None:
-            trials = train("step sizes of cells", cell_runs.trials())
+            trials = train("step sizes of cells", cell_runs.tuning_jobs())
             cells = cell_runs, from_root(comm, partial(cell_runs.choose, trials, None))
-            train("cells", cell_runs.finals(cells[1]))
+            train("cells", cell_runs.final_jobs(cells[1]))
         runner.run("claims", claim_jobs)
         progress.stage("report", 1)
         schedules = timelines(comm, network.network) if options.out else []
@@ -189,11 +196,11 @@ def run(options: Options) -> None:
     Invalid input raises on all ranks before training. Rank 0 exits with code 1 if a row or a claim
     fails.
     """
-    with communicator() as comm, shared_entry_files(comm, options.entries):
+    with communicator() as comm, shared_spec_files(comm, options.variant_specs):
         require_device(comm, options.device)
         require_writable(comm, options.out)
         network = resolve_network(comm, options.network)
-        budget = Budget(comm.size, options.seeds, options.seed, network.network, options.quick)
+        budget = ClaimBudget(comm.size, options.seeds, options.seed, network.network, options.quick)
         claim_jobs = [job for name in options.claim_names for job in claims[name].jobs(budget)]
         validate_jobs(claim_jobs)
         code = (_full if options.full else _curves)(comm, options, network, budget, claim_jobs)

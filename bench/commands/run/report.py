@@ -8,26 +8,26 @@ from typing import Any
 
 from rich.console import Console
 
-from bench.claims import Budget, verdicts
+from bench.claims import ClaimBudget, verdicts
 from bench.commands.cells.files import save as save_cells
-from bench.commands.cells.results import Results
-from bench.commands.cells.runs import Cells, Choice
+from bench.commands.cells.results import CellResults
+from bench.commands.cells.runs import CellSweep, CellTuning
 from bench.commands.cells.table import show
 from bench.commands.run.curves import checks
 from bench.commands.run.rows import TunedRow, build_rows
-from bench.commands.run.saved import contents
+from bench.commands.run.saved import result_files
 from bench.commands.run.tables import variants_table, verdicts_table
 from bench.harness.jobs import Outcomes
 from bench.harness.judge import Decision
 from bench.harness.sweep import StepSizes, TunedTable
 from bench.harness.timelines.bars import Timeline
-from bench.harness.variants import SEEDS, Entry
+from bench.harness.variants import FULL_SEEDS, VariantSpec
 from bench.html import NAME, write_report
 from bench.html.checks import unfinished_page
 from bench.options import Options
 from bench.output.files import write, write_text
 from bench.output.schema import with_stored_keys
-from bench.perfmodel.cluster import Preset
+from bench.perfmodel.cluster import NamedNetwork
 
 
 @dataclass(frozen=True)
@@ -36,23 +36,24 @@ class FullRun:
 
     tables: Sequence[TunedTable]
     choices: Sequence[StepSizes]  # one per table
-    left_out: Sequence[tuple[Entry, str]]  # skipped variants, each with the reason
-    budget: Budget
+    left_out: Sequence[tuple[VariantSpec, str]]  # skipped variants, each with the reason
+    budget: ClaimBudget
     outcomes: Outcomes  # claims included
     seconds: Mapping[str, float]  # wall-clock time per stage
-    cells: tuple[Cells, Choice] | None = None  # None if they were not run
+    cells: tuple[CellSweep, CellTuning] | None = None  # None if they were not run
 
 
 class Report:
     """Evaluates, prints and saves the results of a `--full` run."""
 
-    def __init__(self, options: Options, full_run: FullRun, network: Preset) -> None:
+    def __init__(self, options: Options, full_run: FullRun, network: NamedNetwork) -> None:
         self.options, self.full_run, self.network = options, full_run, network
         self.tables: dict[str, tuple[TunedTable, list[TunedRow]]] = {
             table.name: (table, build_rows(table, choice, full_run.outcomes, options.target))
             for table, choice in zip(full_run.tables, full_run.choices, strict=True)
         }
-        self.cells = full_run.cells and Results(*full_run.cells, full_run.outcomes, network.name)
+        cells = full_run.cells
+        self.cells = cells and CellResults(*cells, full_run.outcomes, network.name)
         self.verdicts = list(verdicts(options.claim_names, full_run.outcomes, full_run.budget))
 
     @cached_property
@@ -63,7 +64,7 @@ class Report:
     @property
     def exit_code(self) -> int:
         """1 if a claim or check fails or MPI and the simulator differ, else 0."""
-        failed = any(verdict.outcome is Decision.FAILS for verdict in self.verdicts)
+        failed = any(verdict.decision is Decision.FAILS for verdict in self.verdicts)
         failed |= any(checks.verdict(row.checks.values()) is Decision.FAILS for row in self.rows)
         differ = any(outcome.identical is False for outcome in self.full_run.outcomes.values())
         return int(failed or differ or not all(row.traffic_matches for row in self.rows))
@@ -90,13 +91,13 @@ class Report:
         """Yield the lines above a table: problem, step sizes, target and gradient time."""
         problem, requested = table.problem(), self.options.steps
         f_star = problem.constants.f_star
-        known = "" if f_star is None else f", f* = {f_star:.6g}"
+        optimum = "" if f_star is None else f", f* = {f_star:.6g}"
         rounded = f" (asked for {requested})" if requested not in (None, table.steps) else ""
         yield (
-            f"{table.name}: d = {problem.layout.size}, n = {problem.workers}{known}, "
+            f"{table.name}: d = {problem.layout.size}, n = {problem.workers}{optimum}, "
             f"{table.steps} gradients per worker{rounded}"
         )
-        if not all(entry.has_optimizer for entry in table.entries):
+        if not all(spec.has_optimizer for spec in table.specs):
             grid = ", ".join(f"{step_size:g}" for step_size in table.grid)
             yield f"step sizes tried with seed {table.settings.seed}: {grid}"
         target = table_rows[0].target if table_rows else None
@@ -108,7 +109,7 @@ class Report:
     def _notes(self) -> Iterator[str]:
         """Yield the legend, the results of the checks and the skipped variants."""
         cost, first = self.network.network, self.options.seed
-        last = first + SEEDS[self.options.quick] - 1
+        last = first + FULL_SEEDS[self.options.quick] - 1
         yield "* lowest mean loss over seeds, evaluated at the averaged or server model"
         yield f"95 %: interval over seeds {first} to {last}; seed {first} ran under MPI too"
         yield "= the bytes at every snapshot match theory.cost and theory.wire"
@@ -127,22 +128,22 @@ class Report:
             yield "stale: rounds of the slowest worker that a pull missed under MPI, mean/max"
             yield "       these runs are timing-dependent; replay DIR reproduces them"
         yield "wait time: fraction of simulated time that workers wait for communication"
-        exposed = [row.first.exposed[1] for row in self.rows if row.first.mpi_curve]
-        if exposed:
-            yield f"           ({mean(exposed):.0%} under MPI, where ranks may wait for a core too)"
+        runs = [row.mpi_outcome for row in self.rows]
+        if waits := [one.wait_fractions[1] for one in runs if one.mpi_curve]:
+            yield f"           ({mean(waits):.0%} under MPI, where ranks may wait for a core too)"
         yield (
             f"ms: simulated on {self.network.name}: {cost.alpha:.3g} s per message, "
             f"{cost.beta:.3g} s per byte"
         )
-        held = sum(not checks.reasons(row.checks) for row in self.rows)
-        yield f"{held} of {len(self.rows)} rows hold against their reference recursion and formulas"
+        good = sum(not checks.reasons(row.checks) for row in self.rows)
+        yield f"{good} of {len(self.rows)} rows hold against their reference recursion and formulas"
         yield "predictions, rates and bounds of rows are checked only without --full"
         for row in self.rows:
             if why := checks.reasons(row.checks):
-                where = f"{row.entry.name} on {row.first.job.run.problem.name}"
+                where = f"{row.spec.name} on {row.mpi_outcome.job.run.problem.name}"
                 yield f"{checks.verdict(row.checks.values()).value}  {where}: {why}"
         for reason in dict.fromkeys(reason for _, reason in self.full_run.left_out):
-            names = ", ".join(entry.name for entry, why in self.full_run.left_out if why == reason)
+            names = ", ".join(spec.name for spec, why in self.full_run.left_out if why == reason)
             yield f"left out: {names}: {reason}"
 
     def save(self, machine: Mapping[str, Any], timelines: Sequence[Timeline] = ()) -> None:
@@ -154,7 +155,7 @@ class Report:
         for old in (out / "replays").glob("*.json"):
             old.unlink()
         header = {**machine, "stages": dict(full_run.seconds)}
-        for name, content in contents(
+        for name, content in result_files(
             self.options, header, self.network, self.tables, self.verdicts, full_run.outcomes
         ):
             write(out / name, content)

@@ -15,11 +15,11 @@ from bench.harness.jobs import Outcome, Outcomes, timing_dependent
 from bench.harness.predict import cost_per_round, dense_bytes
 from bench.harness.sweep import StepSizes, TunedTable, final_gap
 from bench.harness.targets import Target, TargetCost, common_target, cost_to_target
-from bench.harness.variants import Entry
+from bench.harness.variants import VariantSpec
 from bench.output import schema
 from mpiddl.architecture.allreduce import AllReduce
-from mpiddl.architecture.scatter import scatters
-from mpiddl.event_log import FIELDS
+from mpiddl.architecture.scatter import uses_scatter
+from mpiddl.event_log import EVENT_FIELDS
 from theory.cost import NumericCost
 from theory.empirical.statistics import Estimate, mean
 
@@ -30,15 +30,15 @@ COVERAGE = 0.95
 class TunedRow:
     """One variant at its chosen step size."""
 
-    entry: Entry
+    spec: VariantSpec
     step_size: float | None  # None if the variant string specifies one
     at_grid_edge: bool  # whether the step size is the first or last tried
     outcomes: Sequence[Outcome]  # one per seed; the first was run under MPI too
     target: Target | None
-    best: bool = False  # whether no other row of the table has a lower mean f - f*
+    is_best: bool = False  # whether no other row of the table has a lower mean f - f*
 
     @property
-    def first(self) -> Outcome:
+    def mpi_outcome(self) -> Outcome:
         """The outcome of the first seed, which also ran under MPI."""
         return self.outcomes[0]
 
@@ -56,7 +56,7 @@ class TunedRow:
     @cached_property
     def predicted_cost(self) -> NumericCost | None:
         """The predicted messages and bytes per round, or None if there is no formula."""
-        return cost_per_round(self.first.job.run)
+        return cost_per_round(self.mpi_outcome.job.run)
 
     @property
     def traffic_matches(self) -> bool:
@@ -69,17 +69,17 @@ class TunedRow:
     @property
     def exceeds_dense(self) -> bool:
         """Whether the variant compresses but sends more than an uncompressed all-reduce."""
-        run = self.first.job.run
-        per_worker = self.first.sent / (run.problem.workers * run.clocks)
-        return self.entry.compressed and per_worker > dense_bytes(run)
+        run = self.mpi_outcome.job.run
+        per_worker = self.mpi_outcome.sent / (run.problem.workers * run.rounds)
+        return self.spec.compressed and per_worker > dense_bytes(run)
 
     @property
     def bytes_over_float32(self) -> float | None:
         """Bytes sent / those of a float32 all-reduce at every step; None for one worker."""
-        run = self.first.job.run
+        run = self.mpi_outcome.job.run
         per_step = 2 * (run.problem.workers - 1) * 4 * run.problem.layout.size
-        steps = run.variant.sync.start(run.clocks)
-        return self.first.sent / (per_step * steps) if per_step else None
+        steps = run.variant.sync.start(run.rounds)
+        return self.mpi_outcome.sent / (per_step * steps) if per_step else None
 
     @cached_property
     def target_cost(self) -> TargetCost | None:
@@ -89,67 +89,67 @@ class TunedRow:
     @property
     def staleness(self) -> Mapping[str, float] | None:
         """The mean and maximum staleness of reads under MPI, in rounds; None if synchronous."""
-        event_log = self.first.event_log
-        if event_log is None or not timing_dependent(self.first.job.run):
+        event_log = self.mpi_outcome.event_log
+        if event_log is None or not timing_dependent(self.mpi_outcome.job.run):
             return None
-        values = event_log[:, FIELDS.index("staleness")]
+        values = event_log[:, EVENT_FIELDS.index("staleness")]
         values = values[values >= 0]  # -1 marks events without a read
         return {"mean": float(values.mean()), "max": int(values.max())} if values.size else None
 
     @cached_property
     def checks(self) -> dict[str, Check]:
         """The checks of the MPI run against its NumPy reference, event log and cost formulas."""
-        return check_run(self.first)
+        return check_run(self.mpi_outcome)
 
     def as_dict(self) -> dict[str, Any]:
         """Return the row of table.json."""
-        run, first = self.first.job.run, self.first
-        variant, curve = run.variant, first.mpi_curve or first.curve  # under MPI, or else simulated
+        run, outcome = self.mpi_outcome.job.run, self.mpi_outcome
+        variant, curve = run.variant, outcome.mpi_curve or outcome.curve
         to_target = self.target_cost or TargetCost(nan, nan)
         record = schema.RowRecord(
             problem=run.problem.name,
-            name=self.entry.name,
+            name=self.spec.name,
             variant=str(variant),
             synchronization=str(variant.sync),
             architecture=str(variant.architecture),
             compressor=str(variant.channel),
             step_size=self.step_size,
-            edge=self.at_grid_edge,
+            at_grid_edge=self.at_grid_edge,
             n=run.problem.workers,
             servers=variant.architecture.servers,
-            rounds=run.clocks,
+            rounds=run.rounds,
             gap=self.gap.value,
             gap_low=self.gap.low,
             gap_high=self.gap.high,
             accuracy=self.accuracy,
-            bytes_per_clock=first.sent / run.clocks,
+            bytes_per_round=outcome.sent / run.rounds,
             bytes_formula=None if self.predicted_cost is None else self.predicted_cost.bytes,
-            total_bytes=first.sent,
+            total_bytes=outcome.sent,
             bytes_over_float32=self.bytes_over_float32,
             messages=int(curve["messages"][-1]),
             wall_seconds=float(curve["seconds"][-1]),
-            virtual_seconds=float(first.curve["seconds"][-1]),
-            exposed=dict(zip(("simulator", "mpi"), first.exposed, strict=False)),
+            simulated_seconds=float(outcome.curve["seconds"][-1]),
+            wait_fractions=dict(zip(("simulator", "mpi"), outcome.wait_fractions, strict=False)),
             target=self.target.value if self.target else None,
             seconds_to_target=to_target.seconds,
             bytes_to_target=to_target.bytes,
             repeatable=not timing_dependent(run),
             staleness=self.staleness,
-            same=first.identical,
-            best=self.best,
+            identical=outcome.identical,
+            is_best=self.is_best,
         )
         return schema.with_stored_keys(asdict(record)) | summary(self.checks)
 
 
 def excess_warning(row: TunedRow) -> str:
     """Return the warning for an all-gather that sends more than no compression, or ""."""
-    run, architecture = row.first.job.run, row.first.job.run.variant.architecture
-    compressor, problem = run.variant.channel.compressor, run.problem
+    run, architecture = row.mpi_outcome.job.run, row.mpi_outcome.job.run.variant.architecture
+    compressor, problem, n = run.variant.channel.compressor, run.problem, run.problem.workers
     by_default = isinstance(architecture, AllReduce) and not architecture.reduce
-    if not (by_default and row.exceeds_dense) or compressor.linear:
+    if not (by_default and row.exceeds_dense) or compressor.allreducible:
         return ""
     remedy = "compress more, or use identity"
-    shards = scatters("auto", compressor, (), problem.layout.size, problem.dtype, problem.workers)
+    shards = uses_scatter("auto", compressor, (), problem.layout.size, problem.dtype, n)
     if shards and getattr(architecture, "collective", "") != "auto":
         remedy = "use allreduce:auto or allreduce:reduce=scatter"
     return f"sends more than a dense all-reduce: {remedy}"
@@ -160,14 +160,14 @@ def build_rows(
 ) -> list[TunedRow]:
     """Return the rows of `table`; the target is derived from them unless it is given."""
     runs = {
-        entry: [finished[table.key(entry, choice[entry], seed)] for seed in table.seeds]
-        for entry in table.entries
+        spec: [finished[table.key(spec, choice[spec], seed)] for seed in table.seeds]
+        for spec in table.specs
     }
     target = common_target(given_target, runs)
     unranked = []
-    for entry, outcomes in runs.items():
-        tried, step_size = entry.step_sizes(table.grid), choice[entry]
+    for spec, outcomes in runs.items():
+        tried, step_size = spec.step_sizes(table.grid), choice[spec]
         at_grid_edge = len(tried) > 1 and step_size in (tried[0], tried[-1])
-        unranked.append(TunedRow(entry, step_size, at_grid_edge, outcomes, target))
+        unranked.append(TunedRow(spec, step_size, at_grid_edge, outcomes, target))
     best = min((row.gap.value for row in unranked), default=inf)
-    return [replace(row, best=row.gap.value == best < inf) for row in unranked]
+    return [replace(row, is_best=row.gap.value == best < inf) for row in unranked]

@@ -22,17 +22,17 @@ from bench.harness.jobs import Outcome, Outcomes, timing_dependent
 from bench.harness.judge import Verdict
 from bench.harness.predict import cost_per_round
 from bench.harness.sweep import TunedTable
-from bench.harness.variants import Entry
+from bench.harness.variants import VariantSpec
 from bench.options import Options
 from bench.output.schema import CurveRecord, ProblemSettings, with_stored_keys
-from bench.perfmodel.cluster import Preset
+from bench.perfmodel.cluster import NamedNetwork
 from mpiddl.runtime.record import Curve
 
 
-def contents(
+def result_files(
     options: Options,
     machine: Mapping[str, Any],
-    network: Preset,
+    network: NamedNetwork,
     tables: Mapping[str, tuple[TunedTable, Sequence[TunedRow]]],
     verdicts: Sequence[Verdict],
     finished: Outcomes,
@@ -52,14 +52,14 @@ def contents(
     yield "verdicts.json", [verdict.as_dict() for verdict in verdicts]
     for table, row in all_rows:
         # The first seed ran under MPI, and its result depends on timing.
-        if row.first.mpi_curve is not None and timing_dependent(row.first.job.run):
-            replay = replay_record(row.first, network, table.settings.compute)
-            yield f"replays/{replay_name(row.entry, table.name)}", replay
+        if row.mpi_outcome.mpi_curve is not None and timing_dependent(row.mpi_outcome.job.run):
+            replay = replay_record(row.mpi_outcome, network, table.settings.compute)
+            yield f"replays/{replay_name(row.spec, table.name)}", replay
 
 
-def replay_name(entry: Entry, problem: str) -> str:
-    """Return the name of the file that holds the asynchronous run of `entry`."""
-    return re.sub(r"[^\w.,=+-]+", "-", f"{entry.name}--{problem}.json")
+def replay_name(spec: VariantSpec, problem: str) -> str:
+    """Return the name of the file that holds the asynchronous run of `spec`."""
+    return re.sub(r"[^\w.,=+-]+", "-", f"{spec.name}--{problem}.json")
 
 
 def _problem(table: TunedTable, rows: Sequence[TunedRow]) -> dict[str, Any]:
@@ -78,8 +78,8 @@ def _problem(table: TunedTable, rows: Sequence[TunedRow]) -> dict[str, Any]:
 
 def _curves(table: TunedTable, row: TunedRow, finished: Outcomes) -> Iterator[dict[str, Any]]:
     """Yield all runs of one variant: every step size, further seeds, and the one under MPI."""
-    step_sizes = row.entry.step_sizes(table.grid)
-    trials = [finished[table.key(row.entry, one, table.settings.seed)] for one in step_sizes]
+    step_sizes = row.spec.step_sizes(table.grid)
+    trials = [finished[table.key(row.spec, one, table.settings.seed)] for one in step_sizes]
     for outcome in (*trials, *row.outcomes[1:]):
         yield curve_record(row, outcome, outcome.curve, "simulator")
         if outcome.mpi_curve is not None:
@@ -93,14 +93,14 @@ def curve_record(row: TunedRow, outcome: Outcome, curve: Curve, backend: str) ->
     _, _, _, step_size, *_ = cast(tuple[Any, ...], outcome.job.key)
     record = CurveRecord(
         variant=str(run.variant),
-        name=row.entry.name,
+        name=row.spec.name,
         problem=run.problem.name,
         n=run.problem.workers,
         servers=run.variant.architecture.servers,
         seed=run.problem.seed,
         backend=backend,
         step_size=None if row.step_size is None else step_size,
-        chosen=str(run.variant) == str(row.first.job.run.variant),
+        chosen=str(run.variant) == str(row.mpi_outcome.job.run.variant),
         diverged=outcome.diverged,
         **columns,
         bytes_predicted=(cost.bytes * curve["clock"]).tolist() if cost else None,
@@ -108,7 +108,7 @@ def curve_record(row: TunedRow, outcome: Outcome, curve: Curve, backend: str) ->
     return with_stored_keys(vars(record))  # asdict would copy every number
 
 
-def replay_record(outcome: Outcome, network: Preset, seconds: float) -> dict[str, Any]:
+def replay_record(outcome: Outcome, network: NamedNetwork, seconds: float) -> dict[str, Any]:
     """Return the recording of an asynchronous MPI run whose gradients take `seconds`."""
     run, curve, event_log = outcome.job.run, outcome.mpi_curve, outcome.event_log
     assert curve is not None

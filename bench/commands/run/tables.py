@@ -13,7 +13,7 @@ from rich.text import Text
 
 from bench.commands.run.rows import TunedRow
 from bench.harness.judge import Decision, Verdict, format_prediction
-from bench.output.numbers import number, short
+from bench.output.numbers import format_short, number
 
 STYLES = {Decision.HOLDS: "green", Decision.FAILS: "bold red", Decision.UNDECIDED: "yellow"}
 WIDE_TERMINAL = 92  # terminal width from which columns are two spaces apart
@@ -29,7 +29,8 @@ def variants_table(rows: Sequence[TunedRow], measure: str, width: int) -> Text:
 
     In a terminal narrower than `WIDE_TERMINAL`, the table fits in 80 columns.
     """
-    unit, unit_name = (1e6, "MB") if max(row.first.sent for row in rows) >= 1e6 else (1e3, "kB")
+    most_bytes = max(row.mpi_outcome.sent for row in rows)
+    unit, unit_name = (1e6, "MB") if most_bytes >= 1e6 else (1e3, "kB")
     head = [title.format(f=measure, B=unit_name) for title in HEADERS]
     all_cells = [_cells(row, unit) for row in rows]
     shown = [i for i in range(len(head)) if any(line[i] for line in all_cells)]
@@ -45,12 +46,12 @@ def variants_table(rows: Sequence[TunedRow], measure: str, width: int) -> Text:
         text.append(f"{_format_line([title[level] for title in heads], widths, gap)}\n", "bold")
     text.append("─" * (sum(widths) + gap * (len(widths) - 1)) + "\n")
     for row, line in zip(rows, lines, strict=True):
-        text.append(f"{_format_line(line, widths, gap)}\n", "bold" if row.best else "")
+        text.append(f"{_format_line(line, widths, gap)}\n", "bold" if row.is_best else "")
         text.append(f"    {_variant_string(row)}\n", "dim")
         if not row.traffic_matches:
             text.append("    the bytes differ from their formula\n", "bold red")
-        if row.first.difference:
-            text.append(f"    MPI and simulator differ in {row.first.difference}\n", "bold red")
+        if difference := row.mpi_outcome.difference:
+            text.append(f"    MPI and simulator differ in {difference}\n", "bold red")
     text.rstrip()
     return text
 
@@ -62,7 +63,7 @@ def _format_line(cells: Sequence[str], widths: Sequence[int], gap: int) -> str:
 
 
 def _variant_string(row: TunedRow) -> str:
-    run = row.first.job.run
+    run = row.mpi_outcome.job.run
     servers = run.variant.architecture.servers
     return f"{run.variant}" + (f"   (n = {run.problem.workers})" if servers else "")
 
@@ -70,20 +71,20 @@ def _variant_string(row: TunedRow) -> str:
 def _cells(row: TunedRow, byte_unit: float) -> list[str]:
     gap, to_target = row.gap, row.target_cost
     half_width = (gap.high - gap.low) / 2 / gap.value if gap.value else 0.0
-    staleness, name = row.staleness, row.entry.name
+    staleness, name = row.staleness, row.spec.name
     name = name if len(name) <= NAME_WIDTH else f"{name[: NAME_WIDTH - 2]}.."
     step_size = "own" if row.step_size is None else f"{row.step_size:g}"
     return [
-        f"{'*' if row.best else ' '} {name}",
+        f"{'*' if row.is_best else ' '} {name}",
         step_size + ("!" if row.at_grid_edge else " "),
         _gap(row),
         f"±{half_width:.0%}" if isfinite(gap.value) and len(row.outcomes) > 1 else "",
         f"{row.accuracy:.1%}" if isfinite(row.accuracy) else "",
-        short(row.first.sent, byte_unit) + ("^" if row.exceeds_dense else " "),
+        format_short(row.mpi_outcome.sent, byte_unit) + ("^" if row.exceeds_dense else " "),
         "-" if row.predicted_cost is None else "=" if row.traffic_matches else "DIFFERS",
-        f"{row.first.exposed[0]:.0%}",
-        short(to_target.seconds if to_target else None, 1e-3),
-        short(to_target.bytes if to_target else None, byte_unit),
+        f"{row.mpi_outcome.wait_fractions[0]:.0%}",
+        format_short(to_target.seconds if to_target else None, 1e-3),
+        format_short(to_target.bytes if to_target else None, byte_unit),
         f"{staleness['mean']:.1f}/{staleness['max']}" if staleness else "",
     ]
 
@@ -92,7 +93,7 @@ def _gap(row: TunedRow) -> str:
     value = row.gap.value
     if not isfinite(value):
         return "diverged"
-    known = row.first.job.run.problem.constants.f_star is not None
+    known = row.mpi_outcome.job.run.problem.constants.f_star is not None
     return f"{value:.2e}" if known else f"{value:.4f}"
 
 
@@ -106,6 +107,6 @@ def verdicts_table(verdicts: Sequence[Verdict]) -> Table:
         predicted = format_prediction(verdict, number)
         numbers = f"predicted {predicted}, measured {number(verdict.measured)}{interval}"
         below = Text(f"{verdict.theorem}: {verdict.reason}", "dim")
-        outcome = Text(verdict.outcome.value, STYLES[verdict.outcome])
+        outcome = Text(verdict.decision.value, STYLES[verdict.decision])
         table.add_row(outcome, Group(Text(verdict.claim, "bold"), Text(numbers), below))
     return table

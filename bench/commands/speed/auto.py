@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
-from bench.commands.speed.collectives import MPI_ALLREDUCE, Case
-from bench.commands.speed.measure import Measurement, alternate, summarize
+from bench.commands.speed.collectives import MPI_ALLREDUCE, AllreduceCase
+from bench.commands.speed.measure import Measurement, summarize, time_in_turn
 from mpiddl.comm.collectives import allreduces
 from mpiddl.errors import ProtocolError
 from mpiddl.reduction import SharedGradient, allreduce
@@ -25,11 +25,11 @@ if TYPE_CHECKING:
 
 RANKS = (4, 8)  # numbers of ranks at which the limits apply, with any MPI
 CASES = {  # the least speed-up over MPI_Allreduce
-    Case(4 << 10, np.float32, 20, 11): 0.7,
-    Case(64 << 10, np.float32, 10, 11): None,
-    Case(1 << 20, np.float32, 5, 11): 1.0,
-    Case(16 << 20, np.float32, 1, 9): 1.2,
-    Case(64 << 20, np.float32, 1, 5): 1.5,
+    AllreduceCase(4 << 10, np.float32, 20, 11): 0.7,
+    AllreduceCase(64 << 10, np.float32, 10, 11): None,
+    AllreduceCase(1 << 20, np.float32, 5, 11): 1.0,
+    AllreduceCase(16 << 20, np.float32, 1, 9): 1.2,
+    AllreduceCase(64 << 20, np.float32, 1, 5): 1.5,
 }
 LONG_BYTES, ZERO_COPY_SPEEDUP = 16 << 20, 4.0  # from this size, the least that is required
 MAX_OVER_FIXED = 1.15  # limit on the time relative to the fastest fixed algorithm
@@ -43,7 +43,7 @@ def time_auto(comm: MPICommunicator) -> list[Measurement]:
     return [measure for case in cases for measure in _measure_case(comm, case)]
 
 
-def _measure_case(comm: MPICommunicator, case: Case) -> Iterator[Measurement]:
+def _measure_case(comm: MPICommunicator, case: AllreduceCase) -> Iterator[Measurement]:
     from mpi4py.MPI import COMM_WORLD
 
     x = np.full(case.nbytes // np.dtype(case.dtype).itemsize, comm.rank, case.dtype)
@@ -58,7 +58,7 @@ def _measure_case(comm: MPICommunicator, case: Case) -> Iterator[Measurement]:
     for name in ("auto", "zero-copy"):
         if not np.all(contenders[name]() == (comm.size - 1) / 2):
             raise ProtocolError(f"{name} computed a wrong mean of {case}")
-    timings = alternate(comm, contenders, case.repetitions, case.calls)
+    timings = time_in_turn(comm, contenders, case.repetitions, case.calls)
     if timings is None:
         return
     has_limits = comm.size in RANKS

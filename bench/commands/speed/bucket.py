@@ -9,7 +9,7 @@ import numpy as np
 from mpiddl.architecture import ExchangeContext
 from mpiddl.arrays import Array
 from mpiddl.comm.engine import Engine, Task
-from mpiddl.compression import Key
+from mpiddl.compression import MessageKey
 from mpiddl.layout import Layout
 from mpiddl.replica import BucketState, Replica
 from mpiddl.runtime.record import Recorder
@@ -36,7 +36,7 @@ class BucketExchange:
         recorder = Recorder(
             max_rounds, (max_rounds,) * comm.size, comm.rank, variant.architecture.has_servers
         )
-        self.engine, key = Engine(comm), Key(0, comm.rank, 0, senders=comm.size)
+        self.engine, key = Engine(comm), MessageKey(0, comm.rank, 0, senders=comm.size)
         self.state.exchange = variant.architecture.open(
             ExchangeContext(
                 comm.for_bucket(0),

@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
-from bench.commands.speed.measure import Measurement, alternate, summarize
-from mpiddl.comm.collectives import Allreduce, collective
+from bench.commands.speed.measure import Measurement, summarize, time_in_turn
+from mpiddl.comm.collectives import Allreduce, parse_allreduce
 from mpiddl.comm.engine import Engine
 
 if TYPE_CHECKING:
@@ -28,7 +28,7 @@ MPI_ALLREDUCE = "blocking"
 
 
 @dataclass(frozen=True)
-class Case:
+class AllreduceCase:
     """A vector size and type; each repetition calls each collective `calls` times."""
 
     nbytes: int
@@ -44,10 +44,10 @@ class Case:
 
 
 CASES = (
-    Case(4 << 20, np.float32, 3, 11),
-    Case(4 << 20, np.float64, 3, 11),
-    Case(64 << 10, np.float32, 10, 11),
-    Case(4 << 10, np.float32, 10, 11),
+    AllreduceCase(4 << 20, np.float32, 3, 11),
+    AllreduceCase(4 << 20, np.float64, 3, 11),
+    AllreduceCase(64 << 10, np.float32, 10, 11),
+    AllreduceCase(4 << 10, np.float32, 10, 11),
 )
 
 
@@ -56,7 +56,7 @@ def time_fixed(comm: MPICommunicator) -> list[Measurement]:
     return [measure for case in CASES for measure in _measure_case(comm, case)]
 
 
-def _measure_case(comm: MPICommunicator, case: Case) -> Iterator[Measurement]:
+def _measure_case(comm: MPICommunicator, case: AllreduceCase) -> Iterator[Measurement]:
     timings = time_allreduces(comm, case, (*ALGORITHMS, "native"))
     if timings is None:
         return
@@ -66,7 +66,7 @@ def _measure_case(comm: MPICommunicator, case: Case) -> Iterator[Measurement]:
 
 
 def time_allreduces(
-    comm: MPICommunicator, case: Case, names: Sequence[str]
+    comm: MPICommunicator, case: AllreduceCase, names: Sequence[str]
 ) -> dict[str, Any] | None:
     """Return the slowest rank's time in each repetition, by algorithm; collective.
 
@@ -78,7 +78,7 @@ def time_allreduces(
     def run(algorithm: Allreduce) -> None:
         engine.run(algorithm(comm, x))
 
-    contenders = {name: partial(run, collective(name, comm.size)) for name in names}
+    contenders = {name: partial(run, parse_allreduce(name, comm.size)) for name in names}
     contenders[MPI_ALLREDUCE] = partial(comm.native_sum, x)
     reset = partial(x.fill, 1)  # repeated sums would overflow
-    return alternate(comm, contenders, case.repetitions, case.calls, reset)
+    return time_in_turn(comm, contenders, case.repetitions, case.calls, reset)

@@ -55,6 +55,7 @@ def report_measurements(
         from bench.output.files import write
 
         rows = [asdict(one) | {"holds": one.holds} for one in measurements]
+        rows = [{"what": row.pop("label"), **row} for row in rows]  # the released key
         write(out, machine | {"attempts": attempts, "measures": rows})
         console.print(f"written to {out}", markup=False)
     if not all(one.holds for one in measurements):
@@ -88,7 +89,7 @@ def table(measurements: Sequence[Measurement]) -> Any:
         verdict = Text("HOLDS", "green") if one.holds else Text("FAILS", "bold red")
         limited = one.limit is not None
         rows.add_row(
-            Text(one.what),
+            Text(one.label),
             number(one.median),
             Text(f"[{number(one.low)}, {number(one.high)}]"),
             one.unit,

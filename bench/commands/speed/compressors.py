@@ -12,14 +12,14 @@ from typing import Any
 import numpy as np
 
 from bench.commands.speed.measure import Measurement, summarize
-from mpiddl.arrays import blocks
-from mpiddl.compression import Key, compressors
+from mpiddl.arrays import blocks_with_scratch
+from mpiddl.compression import MessageKey, compressors
 from mpiddl.compression.coding import write_signs
 from mpiddl.compression.direct import open_compressor
 
 ENTRIES, VECTORS, REPETITIONS = 2**20, 12, 11
 LONG_ENTRIES, LONG_REPETITIONS = 25 * 2**20, 3  # entries of a vector far larger than the cache
-LATE_KEY = Key(0, 0, 0, sequence=10**6)  # a round after any compressor's warm-up phase
+AFTER_WARM_UP = MessageKey(0, 0, 0, sequence=10**6)  # of any compressor
 Limits = dict[str, tuple[float | None, float | None]]  # encode, decode; in memory copies
 LIMITS: Limits = {
     "sign": (None, 1.2),
@@ -32,8 +32,8 @@ LONG_LIMITS = LIMITS | {"qsgd:127": (11, None), "qsgd:127,dither=recycled": (2.5
 UNIT = "x memory copy"
 PACK_LIMIT = 1.2  # for packing the sign bits alone
 TIME_BUDGET = 0.2  # seconds: slow compressors get fewer repetitions
-LINEAR_COMPRESSOR = "powersgd:4"  # timed on one rank: both projections and the reconstruction
-LONG_LINEAR_LIMIT = 5  # two reads and a write of a long vector take almost 3 copies
+LOW_RANK = "powersgd:4"  # timed on one rank: both projections and the reconstruction
+LONG_LOW_RANK_LIMIT = 5  # two reads and a write of a long vector take almost 3 copies
 TYPICAL = {  # settings for compressors whose defaults do not compress
     "after": "after:10*sign",
     "clip": "clip*terngrad",
@@ -87,15 +87,15 @@ class CompressorTimer:
     def time_compressor(self, text: str, repetitions: int) -> Any:
         """Time the compressor `text` in memory copies: (<= repetitions, 2), encode and decode."""
         compressor, first = compressors.parse(text), self.vectors[0]
-        payload = np.empty(compressor.wire(first.size, first.dtype).nbytes, np.uint8)
+        payload = np.empty(compressor.wire_format(first.size, first.dtype).nbytes, np.uint8)
         began = time.thread_time()
-        used = compressor.encode(first, payload, LATE_KEY)
+        used = compressor.encode(first, payload, AFTER_WARM_UP)
         elapsed, message = time.thread_time() - began, payload[:used].copy()
         repetitions = min(repetitions, max(2, int(TIME_BUDGET / elapsed)))
         return self.time_in_copies(
             repetitions,
-            lambda v, out: compressor.encode(v, payload, LATE_KEY),
-            lambda v, out: compressor.decode(message, out, LATE_KEY),
+            lambda v, out: compressor.encode(v, payload, AFTER_WARM_UP),
+            lambda v, out: compressor.decode(message, out, AFTER_WARM_UP),
         )
 
 
@@ -105,7 +105,7 @@ def _copy(v: Any, out: Any) -> None:
 
 def _local_averager(text: str, like: Any) -> Callable[[Any, Any], object]:
     """Return a function that runs the all-reduce rounds of compressor `text` on a single rank."""
-    channel = open_compressor(compressors.parse(text), like, LATE_KEY)
+    channel = open_compressor(compressors.parse(text), like, AFTER_WARM_UP)
 
     def compress(v: Any, out: Any) -> None:
         rounds = channel.average(v)
@@ -117,9 +117,9 @@ def _local_averager(text: str, like: Any) -> Callable[[Any, Any], object]:
     return compress
 
 
-def _pack(v: Any, out: Any) -> None:
+def _pack_signs(v: Any, out: Any) -> None:
     packed = out.view(np.uint8)[: v.size // 8]
-    for part, block, _ in blocks(v):
+    for part, block, _ in blocks_with_scratch(v):
         write_signs(np.signbit(block), part, packed)
 
 
@@ -128,24 +128,24 @@ def time_compressors() -> list[Measurement]:
     timer = CompressorTimer(ENTRIES, VECTORS)
     unlimited = {text: (None, None) for text in typical_specs() if text not in LIMITS}
     rows = [
-        summarize("signs packed", UNIT, timer.time_in_copies(REPETITIONS, _pack), PACK_LIMIT),
-        _linear_row(timer, REPETITIONS, "", None),
+        summarize("signs packed", UNIT, timer.time_in_copies(REPETITIONS, _pack_signs), PACK_LIMIT),
+        _low_rank_row(timer, REPETITIONS, "", None),
         *_rows(timer, LIMITS | unlimited, REPETITIONS, ""),
     ]
     del timer
     long_timer = CompressorTimer(LONG_ENTRIES, 1)
     return [
         *rows,
-        _linear_row(long_timer, LONG_REPETITIONS, ", 25M", LONG_LINEAR_LIMIT),
+        _low_rank_row(long_timer, LONG_REPETITIONS, ", 25M", LONG_LOW_RANK_LIMIT),
         *_rows(long_timer, LONG_LIMITS, LONG_REPETITIONS, ", 25M"),
     ]
 
 
-def _linear_row(
+def _low_rank_row(
     timer: CompressorTimer, repetitions: int, suffix: str, limit: float | None
 ) -> Measurement:
-    ratios = timer.time_in_copies(repetitions, _local_averager(LINEAR_COMPRESSOR, timer.vectors[0]))
-    return summarize(f"{LINEAR_COMPRESSOR} summed{suffix}", UNIT, ratios, limit)
+    ratios = timer.time_in_copies(repetitions, _local_averager(LOW_RANK, timer.vectors[0]))
+    return summarize(f"{LOW_RANK} summed{suffix}", UNIT, ratios, limit)
 
 
 def _rows(

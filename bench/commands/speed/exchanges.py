@@ -8,15 +8,15 @@ a gradient.
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Iterator
+from functools import partial
 from itertools import product
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
 from bench.commands.speed.bucket import BucketExchange
-from bench.commands.speed.measure import Measurement, limits_apply, summarize
+from bench.commands.speed.measure import Measurement, limits_apply, summarize, time_in_turn
 
 if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator
@@ -40,20 +40,18 @@ def _measure_exchange(
     total = ROUNDS * (REPETITIONS + 1)
     ours = BucketExchange(comm, f"{architecture} / identity", np.full(entries, UPDATE), total)
     bare = BASELINES[architecture](comm, entries)
-    timings = np.empty((REPETITIONS + 1, 2))
-    for row in timings:
-        for column, run_rounds in enumerate((ours.run_rounds, bare.run_rounds)):
-            comm.rendezvous()
-            began = time.perf_counter()
-            run_rounds(ROUNDS)
-            row[column] = time.perf_counter() - began
+
+    def bare_rounds() -> None:
+        for _ in range(ROUNDS):
+            bare.run_round()
+
+    contenders = {"ours": partial(ours.run_rounds, ROUNDS), "bare": bare_rounds}
+    timings = time_in_turn(comm, contenders, REPETITIONS, rendezvous=True)
     ours.close()
-    per_rank = comm.gather(timings[1:])  # drop the warm-up
-    if per_rank is not None:
-        slowest = np.max(per_rank, axis=0)
+    if timings is not None:
         label = f"{LABELS[architecture]}, {entries * 4 >> 10} KB"
         limit = LIMITS.get((architecture, entries)) if limits_apply(comm, WORKERS) else None
-        yield summarize(label, "x bare loop", slowest[:, 0] / slowest[:, 1], limit)
+        yield summarize(label, "x bare loop", timings["ours"] / timings["bare"], limit)
 
 
 UPDATE = np.float32(1e-3)
@@ -68,22 +66,19 @@ class BareGossip:
         self.wait, self.world = MPI.Request.Waitall, MPI.COMM_WORLD
         n, rank = comm.size, comm.rank
         self.neighbours = sorted({(rank + 1) % n, (rank - 1) % n} - {rank})
-        self.x, self.anchor, self.delta, self.payload, self.mixed, self.part, self.decoded = (
+        self.x, self.synced, self.delta, self.payload, self.mixed, self.scratch, self.decoded = (
             np.zeros(entries, np.float32) for _ in range(7)
         )
         self.buffers = {source: np.empty(entries, np.float32) for source in self.neighbours}
         self.weight = np.float32(1 / (len(self.neighbours) + 1))
         self.rank = rank
 
-    def run_rounds(self, count: int) -> None:
-        """Run `count` communication rounds."""
-        for _ in range(count):
-            self._round()
-
-    def _round(self) -> None:
-        x, anchor, mixed, part, decoded = self.x, self.anchor, self.mixed, self.part, self.decoded
+    def run_round(self) -> None:
+        """Run one communication round."""
+        x, synced, mixed = self.x, self.synced, self.mixed
+        scratch, decoded = self.scratch, self.decoded
         x -= UPDATE
-        np.subtract(anchor, x, out=self.delta)
+        np.subtract(synced, x, out=self.delta)
         np.isfinite(self.delta.sum())
         self.payload[...] = x
         requests = [self.world.Irecv(buffer, source, 1) for source, buffer in self.buffers.items()]
@@ -92,16 +87,16 @@ class BareGossip:
         mixed[...] = 0
         for source in sorted([self.rank, *self.neighbours]):
             decoded[...] = self.payload if source == self.rank else self.buffers[source]
-            np.multiply(decoded, self.weight, out=part)
-            mixed += part
+            np.multiply(decoded, self.weight, out=scratch)
+            mixed += scratch
         decoded[...] = self.payload
-        np.multiply(decoded, -1.0, out=part)
-        part += x
+        np.multiply(decoded, -1.0, out=scratch)
+        scratch += x
         mixed *= 1.0
-        mixed += part
-        np.subtract(anchor, mixed, out=part)
-        anchor -= part
-        x[...] = anchor
+        mixed += scratch
+        np.subtract(synced, mixed, out=scratch)
+        synced -= scratch
+        x[...] = synced
 
 
 class BareServers:
@@ -115,7 +110,7 @@ class BareServers:
         self.others = [(self.rank + k) % n for k in range(1, n)]
         bounds = [entries * k // n for k in range(n + 1)]
         self.shards = [slice(*bounds[k : k + 2]) for k in range(n)]
-        self.x, self.anchor, self.delta, self.payload = (
+        self.x, self.synced, self.delta, self.payload = (
             np.zeros(entries, np.float32) for _ in range(4)
         )
         own = self.shards[self.rank]
@@ -125,15 +120,11 @@ class BareServers:
         self.pushed = {source: np.empty_like(self.server_shard) for source in self.others}
         self.replies = np.empty(entries, np.float32)
 
-    def run_rounds(self, count: int) -> None:
-        """Run `count` communication rounds."""
-        for _ in range(count):
-            self._round()
-
-    def _round(self) -> None:
+    def run_round(self) -> None:
+        """Run one communication round."""
         world, mean, shards = self.world, self.mean, self.shards
         self.x -= UPDATE
-        np.subtract(self.anchor, self.x, out=self.delta)
+        np.subtract(self.synced, self.x, out=self.delta)
         np.isfinite(self.delta.sum())
         self.payload[...] = self.delta
         pushes = [world.Irecv(buffer, source, 1) for source, buffer in self.pushed.items()]
@@ -155,8 +146,8 @@ class BareServers:
         self.decoded[...] = self.reply
         for shard in shards:
             self.payload[shard] = self.replies[shard]  # stands in for decoding
-            self.anchor[shard] = self.payload[shard]
-        self.x[...] = self.anchor
+            self.synced[shard] = self.payload[shard]
+        self.x[...] = self.synced
 
 
 BASELINES: dict[str, Callable[[Any, int], Any]] = {

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 class Measurement:
     """One benchmark result: the median and the quartiles of its repetitions."""
 
-    what: str
+    label: str
     unit: str  # or the baseline, printed after the value
     median: float
     low: float
@@ -36,7 +36,7 @@ class Measurement:
 
 
 def summarize(
-    what: str,
+    label: str,
     unit: str,
     values: Sequence[float],
     limit: float | None = None,
@@ -45,25 +45,28 @@ def summarize(
 ) -> Measurement:
     """Summarize `values`, one per repetition, by their median and quartiles."""
     low, median, high = (float(one) for one in np.quantile(values, (0.25, 0.5, 0.75)))
-    return Measurement(what, unit, median, low, high, limit, at_least)
+    return Measurement(label, unit, median, low, high, limit, at_least)
 
 
-def alternate(
+def time_in_turn(
     comm: MPICommunicator,
     contenders: Mapping[str, Callable[[], object]],
     repetitions: int,
     calls: int = 1,
     reset: Callable[[], object] = lambda: None,
+    rendezvous: bool = False,
 ) -> dict[str, Any] | None:
     """Time `calls` calls of each contender in turn, after an untimed `reset`; collective.
 
-    Rank 0 returns the slowest rank's seconds (repetitions,) by name, and the others None.
+    Ranks start together after a barrier, or after `comm.rendezvous` if `rendezvous` is set. Rank 0
+    returns the slowest rank's seconds (repetitions,) by name, and the others None.
     """
+    synchronize = comm.rendezvous if rendezvous else lambda: barrier(comm)
     timings = np.empty((repetitions + 1, len(contenders)))
     for row in timings:
         for column, contender in enumerate(contenders.values()):
             reset()
-            barrier(comm)
+            synchronize()
             began = time.perf_counter()
             for _ in range(calls):
                 contender()

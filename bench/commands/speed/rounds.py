@@ -33,7 +33,7 @@ def time_rounds(comm: MPICommunicator) -> Iterator[Measurement]:
     variant = mpiddl.Variant.parse(f"bsp / allreduce:auto / identity / whole / sgd:{STEP_SIZE}")
     for name in PROBLEMS:
         problem = mpiddl.problem(name, workers=comm.size, seed=0)
-        job, timings = mpiddl.Run(variant, problem, ROUNDS, every=ROUNDS), []
+        job, timings = mpiddl.Run(variant, problem, ROUNDS, eval_every=ROUNDS), []
         for _ in range(REPETITIONS + 1):
             result = mpiddl.run(job, comm)
             barrier(comm)

@@ -7,7 +7,7 @@ import numpy as np
 from bench.commands.speed.measure import Measurement, summarize
 from mpiddl.comm.collectives import ring
 from mpiddl.comm.engine import Engine, Task
-from mpiddl.comm.simulated import SimulatedCommunicator, World
+from mpiddl.comm.simulated import SimulatedCommunicator, Simulator
 
 RANKS, ENTRIES, REPETITIONS = 64, 1024, 5
 MIN_RATE = 20_000  # messages per second
@@ -17,7 +17,7 @@ def message_rate() -> Measurement:
     """Return the messages per CPU second in a simulated ring all-reduce."""
     rates = []
     for _ in range(REPETITIONS):
-        world = World(RANKS)
+        world = Simulator(RANKS)
         began = time.process_time()
         world.run(_reduce)
         elapsed = time.process_time() - began

@@ -1,6 +1,6 @@
 """The `survey` command: fit, predict, score and report, all on rank 0."""
 
-from bench.commands.survey.results import Results, read_measurements
+from bench.commands.survey.results import SurveyResults, read_measurements
 from bench.harness.header import print_header
 from bench.harness.root import communicator, from_root, require_writable
 from bench.options import Options
@@ -16,7 +16,7 @@ def survey(options: Options) -> None:
         return
     from bench.commands.survey import files, show  # rank 0 only
 
-    results = Results(table)
+    results = SurveyResults(table)
     show.show(console, results)
     if options.out is not None:
         console.print(f"written to {options.out}: {', '.join(files.save(options.out, results))}")

@@ -17,8 +17,8 @@ from typing import NamedTuple
 
 import numpy as np
 
-from bench.commands.survey.methods import ClusterCosts, Negotiation, seconds
-from bench.commands.survey.table import Key, Throughput, find_mislabelled
+from bench.commands.survey.methods import ClusterCosts, Negotiation, step_seconds
+from bench.commands.survey.table import RowKey, Throughput, find_mislabelled
 from bench.perfmodel.models import workload
 from bench.perfmodel.workload import Workload
 from mpiddl.arrays import Array
@@ -54,23 +54,24 @@ class Parameter(NamedTuple):
     initial: float
     log_std: float
     unit: str
-    meaning: str
+    description: str
 
 
+STARTUP, HOST_BUS, SERVER_OVERHEAD, NEGOTIATION = "start", "served_bus", "framing", "agreement"
 # The initial values are the rounded result of an earlier fit, which saves time. Changing them by up
 # to a third changes the predictions for 32 GPUs by less than 2%.
 PARAMETERS = {
-    "start": Parameter(6e-5, 1.0, "us", "all-reduce startup time"),
+    STARTUP: Parameter(6e-5, 1.0, "us", "all-reduce startup time"),
     "hop_rdma": Parameter(3e-6, 0.5, "us", "ring hop latency, intra-host or RDMA"),
     "hop_tcp": Parameter(8e-6, 0.5, "us", "ring hop latency, TCP"),
     "bus": Parameter(4.8e9, 1.0, "GB/s", "bus bandwidth in a ring"),
-    "served_bus": Parameter(5.9e9, 1.0, "GB/s", "bus bandwidth to host memory"),
+    HOST_BUS: Parameter(5.9e9, 1.0, "GB/s", "bus bandwidth to host memory"),
     "copying_10g": Parameter(1.15e9, 1.0, "GB/s", "kernel TCP throughput, 10GbE"),
     "copying_100g": Parameter(2.4e9, 1.0, "GB/s", "kernel TCP throughput, 100GbE"),
     "connection": Parameter(1.1e9, 1.0, "GB/s", "throughput of one TCP connection to a server"),
-    "framing": Parameter(0.85, 1.0, "", "server transfer time relative to wire time"),
+    SERVER_OVERHEAD: Parameter(0.85, 1.0, "", "server transfer time relative to wire time"),
     "contention": Parameter(1.5, 1.0, "", "relative extra bus and startup time during backward"),
-    "agreement": Parameter(0.2, 1.0, "ms", "negotiation time per step, ByteScheduler-A2A"),
+    NEGOTIATION: Parameter(0.2, 1.0, "ms", "negotiation time per step, ByteScheduler-A2A"),
     "per_layer": Parameter(1e-3, 1.0, "ms", "negotiation time per layer, ByteScheduler-A2A"),
 }
 LOG_PRIOR_MEAN = np.log([one.initial for one in PARAMETERS.values()])
@@ -92,15 +93,15 @@ class Fit:
         speed = "10g" if network == TCP_10G else "100g"
         return ClusterCosts(
             gpus=GPUS_PER_HOST,
-            startup=values["start"],
-            local_hop=values["hop_rdma"],
-            hop=values["hop_tcp" if tcp else "hop_rdma"],
-            bus=1 / values["bus"],
-            host_bus=1 / values["served_bus"],
-            wire=8e-10 if speed == "10g" else 8e-11,
-            kernel_copy=1 / values[f"copying_{speed}"] if tcp else 0.0,
-            connection=1 / values["connection"] if tcp else 0.0,
-            framing=values["framing"],
+            startup=values[STARTUP],
+            local_latency=values["hop_rdma"],
+            hop_latency=values["hop_tcp" if tcp else "hop_rdma"],
+            bus_beta=1 / values["bus"],
+            host_bus_beta=1 / values[HOST_BUS],
+            link_beta=8e-10 if speed == "10g" else 8e-11,
+            copy_beta=1 / values[f"copying_{speed}"] if tcp else 0.0,
+            connection_beta=1 / values["connection"] if tcp else 0.0,
+            server_overhead=values[SERVER_OVERHEAD],
             contention=values["contention"],
         )
 
@@ -108,10 +109,10 @@ class Fit:
         """Return the predicted step time; the arguments use the table's names."""
         ran_on_10gbe = network == TCP_100G and (model, method) in self.mislabelled
         cluster = self.cluster_costs(TCP_10G if ran_on_10gbe else network)
-        negotiation = Negotiation(self.values["agreement"], self.values["per_layer"])
-        return seconds(_workload(model), method, cluster, gpus, negotiation)
+        negotiation = Negotiation(self.values[NEGOTIATION], self.values["per_layer"])
+        return step_seconds(_workload(model), method, cluster, gpus, negotiation)
 
-    def rate(self, key: Key) -> float:
+    def throughput(self, key: RowKey) -> float:
         """Return the predicted samples per second."""
         model, _, _, gpus = key
         return _workload(model).batch * gpus / self.seconds(*key)
@@ -126,7 +127,7 @@ def _by_name(values: Array) -> dict[str, float]:
     return dict(zip(PARAMETERS, values.tolist(), strict=True))
 
 
-def fit(rows: Mapping[Key, Throughput]) -> Fit:
+def fit(rows: Mapping[RowKey, Throughput]) -> Fit:
     """Fit the parameters to `rows`; the result is deterministic."""
     mislabelled = find_mislabelled(rows, TCP_10G, TCP_100G)
     keys, measured, weights = _fit_targets(rows.values())
@@ -141,12 +142,12 @@ def fit(rows: Mapping[Key, Throughput]) -> Fit:
     return Fit(_by_name(np.exp(log_values)), _by_name(standard_errors), mislabelled)
 
 
-def _fit_targets(rows: Iterable[Throughput]) -> tuple[list[Key], Array, Array]:
+def _fit_targets(rows: Iterable[Throughput]) -> tuple[list[RowKey], Array, Array]:
     """Return the keys, log step times and weights; noisy measurements get less weight.
 
     Single-host rows do not depend on the network and are averaged over networks.
     """
-    groups: dict[Key, list[Throughput]] = {}
+    groups: dict[RowKey, list[Throughput]] = {}
     for row in rows:
         if row.gpus > 1:
             network = row.network if row.gpus > GPUS_PER_HOST else TCP_10G

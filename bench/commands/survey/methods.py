@@ -46,7 +46,7 @@ from bench.perfmodel.collectives import ring_cost
 from bench.perfmodel.step import SerialTransfers, ServerPipeline, Step, predict_step
 from bench.perfmodel.workload import ITEMSIZE, Workload
 from mpiddl.comm.simulated import Network
-from mpiddl.layout import Plan
+from mpiddl.layout import BucketPlan
 from mpiddl.schedule import schedules
 
 AllreduceCosts = Mapping[int, tuple[float, float]]  # GPU count -> seconds per message and per byte
@@ -87,7 +87,7 @@ def mg_wfbp_plan(
 NIC_BYTE_SECONDS = 0.5 / 12.5e9  # seconds per byte at 100 Gbit/s, full duplex
 
 
-class Ring(NamedTuple):
+class RingCosts(NamedTuple):
     """All-reduce latency and time per byte, when idle and during the backward pass (`busy_`)."""
 
     latency: float
@@ -106,18 +106,18 @@ class Ring(NamedTuple):
 
 @dataclass(frozen=True)
 class ClusterCosts:
-    """The communication costs of identical hosts on one network, in seconds."""
+    """The costs of identical hosts on one network, in seconds; betas are per byte."""
 
     gpus: int  # per host
     startup: float  # of an all-reduce
-    local_hop: float  # latency within a host
-    hop: float  # mean latency in a ring of several hosts
-    bus: float  # per byte, in a ring of GPUs
-    host_bus: float  # per byte, to or from host memory
-    wire: float  # per byte on the link
-    kernel_copy: float  # per byte; 0 with RDMA
-    connection: float  # per byte on a single TCP connection; 0 with RDMA
-    framing: float  # server transfer time, with headers and waiting / the payload's link time
+    local_latency: float  # of a ring hop within a host
+    hop_latency: float  # the mean in a ring of several hosts
+    bus_beta: float  # in a ring of GPUs
+    host_bus_beta: float  # to or from host memory
+    link_beta: float
+    copy_beta: float  # of the kernel; 0 with RDMA
+    connection_beta: float  # of a single TCP connection; 0 with RDMA
+    server_overhead: float  # transfer time, with headers and waiting / the payload's link time
     contention: float  # relative slowdown of buses and startup during the backward pass
 
     def hosts(self, workers: int) -> int:
@@ -126,27 +126,28 @@ class ClusterCosts:
 
     def latency(self, workers: int) -> float:
         """Return the mean latency of a hop."""
-        return self.hop if self.hosts(workers) > 1 else self.local_hop
+        return self.hop_latency if self.hosts(workers) > 1 else self.local_latency
 
-    def ring(self, workers: int) -> Ring:
+    def ring(self, workers: int) -> RingCosts:
         """Return the cost of a ring all-reduce."""
         multi_host = self.hosts(workers) > 1
         latency, slowdown = self.latency(workers), 1 + self.contention
-        network = max(self.wire, self.kernel_copy) if multi_host else 0.0
+        network = max(self.link_beta, self.copy_beta) if multi_host else 0.0
         idle, busy = (
-            ring_cost(workers, Network(latency, max(network, bus), 0.0))
-            for bus in (self.bus, slowdown * self.bus)
+            ring_cost(workers, Network(latency, max(network, bus_beta), 0.0))
+            for bus_beta in (self.bus_beta, slowdown * self.bus_beta)
         )
         start = self.startup + idle.latency if workers > 1 else 0.0
-        return Ring(start, idle.per_byte, slowdown * start, busy.per_byte)
+        return RingCosts(start, idle.per_byte, slowdown * start, busy.per_byte)
 
     def servers(self, workers: int) -> ServerPipeline:
         """Return the parameter-server costs, with one server per worker host."""
         hosts = self.hosts(workers)
         if hosts == 1:  # a single host needs no server
-            return ServerPipeline(self.host_bus if workers > 1 else 0.0, 0.0, self.contention)
-        wire = max(self.framing * self.wire, self.connection / hosts) + self.kernel_copy
-        return ServerPipeline(self.host_bus + NIC_BYTE_SECONDS, wire, self.contention)
+            return ServerPipeline(self.host_bus_beta if workers > 1 else 0.0, 0.0, self.contention)
+        beta = max(self.server_overhead * self.link_beta, self.connection_beta / hosts)
+        beta += self.copy_beta
+        return ServerPipeline(self.host_bus_beta + NIC_BYTE_SECONDS, beta, self.contention)
 
 
 SMOOTH_MAX_P = 6  # order of the p-norm used as a smooth maximum of two bottlenecks
@@ -156,7 +157,7 @@ RING_PARTITIONS = f"partitioned:{ITEMSIZE * 4_000_000}B,credit={ITEMSIZE * 16_00
 SERVER_PARTITIONS = "partitioned:4096000B,credit=1GB"
 
 
-class Method(NamedTuple):
+class SurveyMethod(NamedTuple):
     """A schedule (None for MG-WFBP), whether servers are used, and options for `predict_step`."""
 
     schedule: str | None
@@ -165,63 +166,66 @@ class Method(NamedTuple):
 
 
 METHODS = {
-    "BSP-A2A": Method("whole"),
-    "WFBP-A2A": Method("layerwise"),
-    "MG-WFBP": Method(None),
-    "ByteScheduler-A2A": Method(
+    "BSP-A2A": SurveyMethod("whole"),
+    "WFBP-A2A": SurveyMethod("layerwise"),
+    "MG-WFBP": SurveyMethod(None),
+    "ByteScheduler-A2A": SurveyMethod(
         RING_PARTITIONS, options={"priority": True, "overlap_forward": True}
     ),
-    "BSP-PS": Method(SERVER_PARTITIONS, True, {"after_backward": True}),
-    "WFBP-PS": Method(SERVER_PARTITIONS, True),
-    "ByteScheduler-PS": Method(SERVER_PARTITIONS, True),
+    "BSP-PS": SurveyMethod(SERVER_PARTITIONS, True, {"after_backward": True}),
+    "WFBP-PS": SurveyMethod(SERVER_PARTITIONS, True),
+    "ByteScheduler-PS": SurveyMethod(SERVER_PARTITIONS, True),
 }
 
 
 class Negotiation(NamedTuple):
-    """Minimum negotiation time between hosts, in seconds per step and per layer."""
+    """Minimum negotiation time between hosts, in seconds."""
 
-    step: float
-    layer: float
+    per_step: float
+    per_layer: float
 
 
 @lru_cache(maxsize=256)
-def _plan(workload: Workload, method: str, times: tuple[float, float]) -> Plan:
+def _plan(workload: Workload, method: str, times: tuple[float, float]) -> BucketPlan:
     schedule, layout = METHODS[method].schedule, workload.layout
     if schedule is not None:
-        plan: Plan = schedules.parse(schedule).plan(layout, ITEMSIZE)
+        plan: BucketPlan = schedules.parse(schedule).plan(layout, ITEMSIZE)
         return plan
-    sizes = (ITEMSIZE * workload.entries).tolist()
-    return Plan.of(layout, mg_wfbp_plan(sizes, workload.ready.tolist(), *times))
+    sizes, ready = (ITEMSIZE * workload.layer_sizes).tolist(), workload.ready_times.tolist()
+    return BucketPlan.from_groups(layout, mg_wfbp_plan(sizes, ready, *times))
 
 
 @lru_cache(maxsize=4096)
 def _cached_step(
-    workload: Workload, method: str, times: tuple[float, float], transport: Ring | ServerPipeline
+    workload: Workload,
+    method: str,
+    times: tuple[float, float],
+    transport: RingCosts | ServerPipeline,
 ) -> Step:
     """Predict a step; cached because the fit repeats most evaluations."""
     plan, options = _plan(workload, method, times), METHODS[method].options
-    model = transport.costs if isinstance(transport, Ring) else transport
+    model = transport.costs if isinstance(transport, RingCosts) else transport
     return predict_step(workload, plan, model, **options)
 
 
 def simulate(workload: Workload, method: str, cluster: ClusterCosts, workers: int) -> Step:
     """Predict a step of one of `METHODS` on `workers` GPUs, excluding negotiation."""
-    assumed_costs = ETHERNET if cluster.wire > 1e-10 else INFINIBAND
+    assumed_costs = ETHERNET if cluster.link_beta > 1e-10 else INFINIBAND
     count = min(assumed_costs, key=lambda known: abs(known - workers))
     times = assumed_costs[count] if METHODS[method].schedule is None else (0.0, 0.0)
     transport = cluster.servers(workers) if METHODS[method].has_servers else cluster.ring(workers)
     return _cached_step(workload, method, times, transport)
 
 
-def seconds(
+def step_seconds(
     workload: Workload, method: str, cluster: ClusterCosts, workers: int, overhead: Negotiation
 ) -> float:
     """Return the step time, including negotiation."""
     step_time = simulate(workload, method, cluster, workers).seconds
     if method != "ByteScheduler-A2A" or workers == 1:
         return step_time
-    per_layer = overhead.layer + 2 * cluster.latency(workers) * log2(workers)
-    negotiation = overhead.step + per_layer * len(workload.layers)
+    per_layer = overhead.per_layer + 2 * cluster.latency(workers) * log2(workers)
+    negotiation = overhead.per_step + per_layer * len(workload.layers)
     larger = max(step_time, negotiation)
     powers = (step_time / larger) ** SMOOTH_MAX_P + (negotiation / larger) ** SMOOTH_MAX_P
     return float(larger * powers ** (1 / SMOOTH_MAX_P))

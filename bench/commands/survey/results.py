@@ -23,8 +23,14 @@ import numpy as np
 
 from bench.commands.survey.fit import INFINIBAND, MODELS, NETWORKS, TCP_100G, Fit, fit
 from bench.commands.survey.methods import METHODS, ClusterCosts, simulate
-from bench.commands.survey.table import BASELINE_GPUS, Key, Throughput, calibration_table, read
-from bench.perfmodel.models import bias, memory_bound, weights, workload
+from bench.commands.survey.table import (
+    BASELINE_GPUS,
+    RowKey,
+    Throughput,
+    calibration_table,
+    read,
+)
+from bench.perfmodel.models import bias_layer, memory_bound_layer, weight_layer, workload
 from bench.perfmodel.step import predict_step
 from bench.perfmodel.workload import ITEMSIZE, Layer, Workload
 from mpiddl.arrays import Array
@@ -51,15 +57,15 @@ class Score:
     rank_correlation: float  # Spearman's, of predicted and measured throughput; mean over settings
 
 
-def score(measured: Mapping[Key, Throughput], predicted: Mapping[Key, float]) -> Score:
+def score(measured: Mapping[RowKey, Throughput], predicted: Mapping[RowKey, float]) -> Score:
     """Score the `predicted` throughputs against all `measured` rows."""
-    errors = np.array([abs(predicted[key] / row.rate - 1) for key, row in measured.items()])
-    settings: dict[tuple[str, str, int], list[Key]] = {}
+    errors = np.array([abs(predicted[key] / row.throughput - 1) for key, row in measured.items()])
+    settings: dict[tuple[str, str, int], list[RowKey]] = {}
     for key, row in measured.items():
         settings.setdefault((row.model, row.network, row.gpus), []).append(key)
     correct, correlations = 0, []
     for keys in settings.values():
-        rates = np.array([measured[key].rate for key in keys])
+        rates = np.array([measured[key].throughput for key in keys])
         predictions = np.array([predicted[key] for key in keys])
         correct += bool(rates[predictions.argmax()] >= NEAR_BEST_FRACTION * rates.max())
         correlations.append(_spearman(rates, predictions))
@@ -81,15 +87,15 @@ def _spearman(x: Array, y: Array) -> float:
     return float(spearmanr(x, y).statistic) if np.ptp(x) and np.ptp(y) else 0.0
 
 
-def linear_scaling(rows: Mapping[Key, Throughput], key: Key) -> float:
+def linear_scaling(rows: Mapping[RowKey, Throughput], key: RowKey) -> float:
     """Return the baseline prediction: throughput scaled linearly from 8 GPUs."""
     model, network, method, gpus = key
-    return rows[model, network, method, BASELINE_GPUS].rate * gpus / BASELINE_GPUS
+    return rows[model, network, method, BASELINE_GPUS].throughput * gpus / BASELINE_GPUS
 
 
 def held_out(
-    rows: Mapping[Key, Throughput], fitted: Mapping[Key, Throughput]
-) -> dict[Key, Throughput]:
+    rows: Mapping[RowKey, Throughput], fitted: Mapping[RowKey, Throughput]
+) -> dict[RowKey, Throughput]:
     """Return the `rows` not in `fitted` or, if there are none, all multi-GPU rows."""
     new = {key: row for key, row in rows.items() if key not in fitted}
     return new or {key: row for key, row in rows.items() if row.gpus > 1}
@@ -98,7 +104,7 @@ def held_out(
 GPUS = (4, 8, 16, 32)
 
 
-def read_measurements(path: Path | None) -> Mapping[Key, Throughput]:
+def read_measurements(path: Path | None) -> Mapping[RowKey, Throughput]:
     """Read the measurements to score against from `path`; None gives an empty table."""
     if path is None:
         return {}
@@ -115,24 +121,24 @@ def read_measurements(path: Path | None) -> Mapping[Key, Throughput]:
     return rows
 
 
-class Results:
+class SurveyResults:
     """The fit, its predictions and their scores against `table`, or else the calibration table."""
 
-    def __init__(self, table: Mapping[Key, Throughput]) -> None:
+    def __init__(self, table: Mapping[RowKey, Throughput]) -> None:
         self.calibration = calibration_table()
         self.measured = {**self.calibration, **table}
         self.scored = held_out(table or self.calibration, self.calibration)
         self.fit: Fit = fit(self.calibration)
 
     @property
-    def keys(self) -> Iterator[Key]:
+    def keys(self) -> Iterator[RowKey]:
         """Yield the keys of all predictions in the survey's order."""
         yield from product(MODELS, NETWORKS, METHODS, GPUS)
 
     @cached_property
     def scores(self) -> Mapping[str, Score]:
         """Scores of the predictions and their baselines, by label."""
-        rows, rate = self.scored, self.fit.rate
+        rows, rate = self.scored, self.fit.throughput
         if rows.keys() <= self.calibration.keys():  # no held-out rows: cross-validate as well
             others = self._cross_validated()
             return {
@@ -146,27 +152,27 @@ class Results:
         }
         return {name: score(rows, predicted) for name, predicted in predictions.items()}
 
-    def _cross_validated(self) -> Mapping[Key, float]:
+    def _cross_validated(self) -> Mapping[RowKey, float]:
         """Predict each model from a fit to the other two."""
-        predictions: dict[Key, float] = {}
+        predictions: dict[RowKey, float] = {}
         for model in MODELS:
             others = fit({key: row for key, row in self.calibration.items() if row.model != model})
             others = replace(others, mislabelled=self.fit.mislabelled)  # a property of the data
             left_out = [key for key, row in self.calibration.items() if row.model == model]
-            predictions |= {key: others.rate(key) for key in left_out}
+            predictions |= {key: others.throughput(key) for key in left_out}
         return predictions
 
-    def anchored(self, key: Key) -> float:
+    def anchored(self, key: RowKey) -> float:
         """Return the measured 8-GPU throughput times the predicted speedup over 8 GPUs."""
         model, network, method, _ = key
-        known = (model, network, method, BASELINE_GPUS)
-        return self.calibration[known].rate * self.fit.rate(key) / self.fit.rate(known)
+        known, predicted = (model, network, method, BASELINE_GPUS), self.fit.throughput
+        return self.calibration[known].throughput * predicted(key) / predicted(known)
 
     def lines(self) -> Iterator[str]:
         """Yield the lines of predictions.csv."""
         yield "model,network,method,gpus,predicted,anchored"
         for key in self.keys:
-            rates = self.fit.rate(key), self.anchored(key)
+            rates = self.fit.throughput(key), self.anchored(key)
             yield ",".join([*map(str, key), *(f"{rate:.2f}" for rate in rates)])
 
 
@@ -192,7 +198,7 @@ def intensity(fit: Fit, model: str) -> float:
     model_workload = workload(MODELS[model])
     ring = fit.cluster_costs(INFINIBAND).ring(MAX_GPUS)
     allreduce_seconds = ring.busy_latency + ring.busy_per_byte * model_workload.bytes
-    return float(model_workload.ready[0]) / allreduce_seconds
+    return float(model_workload.ready_times[0]) / allreduce_seconds
 
 
 def findings(fit: Fit) -> Iterator[Finding]:
@@ -253,15 +259,15 @@ class PublishedResult:
 def published_results(fit: Fit) -> Iterator[PublishedResult]:
     """Yield the published Horovod and BytePS results with their predictions."""
     rdma, tcp = fit.cluster_costs(INFINIBAND), fit.cluster_costs(TCP_100G)
-    yield from _horovod(replace(rdma, wire=GBIT / 25))
-    slow_tcp = replace(_with_nvlink(tcp), wire=GBIT / 20)
+    yield from _horovod(replace(rdma, link_beta=GBIT / 25))
+    slow_tcp = replace(_with_nvlink(tcp), link_beta=GBIT / 20)
     yield from _byteps_against_horovod(slow_tcp, "20 Gbit/s TCP", (144.0, 200.0))
     yield from _byteps_against_horovod(replace(rdma, gpus=8), "100 Gbit/s RoCE", (107.0, 117.0))
-    yield from _byteps_compression(replace(_with_nvlink(tcp), wire=GBIT / 25))
+    yield from _byteps_compression(replace(_with_nvlink(tcp), link_beta=GBIT / 25))
 
 
 def _with_nvlink(cluster: ClusterCosts) -> ClusterCosts:
-    return replace(cluster, gpus=8, bus=0.0)
+    return replace(cluster, gpus=8, bus_beta=0.0)
 
 
 def _horovod_step_time(model: Workload, cluster: ClusterCosts, workers: int) -> float:
@@ -291,17 +297,17 @@ def _byteps_against_horovod(
 
 def _resnet18() -> Iterator[Layer]:
     """Yield the layers of ResNet-18 for 32 x 32 images."""
-    yield weights("stem", (64, 3, 3, 3), 32 * 32)
+    yield weight_layer("stem", (64, 3, 3, 3), 32 * 32)
     channels = 64
     for stage in range(4):
         width, side = 64 << stage, 32 >> stage
         for number in range(4):
             name = f"stage{stage + 1}.{number + 1}"
-            yield memory_bound(f"{name}.scale", channels, 5 * channels * side * side)
-            yield bias(f"{name}.shift", channels)
-            yield weights(f"{name}.conv", (width, channels, 3, 3), side * side)
+            yield memory_bound_layer(f"{name}.scale", channels, 5 * channels * side * side)
+            yield bias_layer(f"{name}.shift", channels)
+            yield weight_layer(f"{name}.conv", (width, channels, 3, 3), side * side)
             channels = width
-    yield weights("classes", (100, channels), 1)
+    yield weight_layer("classes", (100, channels), 1)
 
 
 def _byteps_compression(cluster: ClusterCosts) -> Iterator[PublishedResult]:
@@ -309,7 +315,7 @@ def _byteps_compression(cluster: ClusterCosts) -> Iterator[PublishedResult]:
     steps, layers = 200 * 50_000 / (32 * 32), tuple(_resnet18())
     rate = 6.2e12 / sum(3 * one.work for one in layers)  # as ResNet-50
     model = Workload("resnet18", 32, 32 / rate, layers)
-    exposed = steps * simulate(model, "WFBP-PS", cluster, 32).exposed
+    exposed = steps * simulate(model, "WFBP-PS", cluster, 32).exposed_seconds
     label, baseline = "BytePS, 25 Gbit/s, ResNet-18, 200 epochs", 703.2
     yield PublishedResult(label, "s", baseline, steps * model.seconds + exposed)
     for compressor, seconds in (("one-bit", 629.4), ("random-k", 502.0), ("top-k", 507.9)):

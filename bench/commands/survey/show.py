@@ -9,20 +9,20 @@ from rich.text import Text
 
 from bench.commands.survey.fit import MODELS, NETWORKS, PARAMETERS
 from bench.commands.survey.methods import METHODS
-from bench.commands.survey.results import GPUS, Results, findings, published_results
+from bench.commands.survey.results import GPUS, SurveyResults, findings, published_results
 from bench.output.tables import plain_table
 
 UNITS = {"us": 1e6, "ms": 1e3, "GB/s": 1e-9, "": 1.0}
 
 
-def show(console: Console, results: Results) -> None:
+def show(console: Console, results: SurveyResults) -> None:
     """Print all tables and findings."""
     for part in _parts(results):
         console.print(part)
         console.print()
 
 
-def _parts(results: Results) -> Iterator[Table | Text]:
+def _parts(results: SurveyResults) -> Iterator[Table | Text]:
     fitted = len(results.calibration)
     yield Text.assemble(
         ("percent of linear speedup: predicted/measured\n", "bold"),
@@ -46,23 +46,23 @@ def _percent(fraction: float) -> str:
     return f"{100 * fraction:.{0 if fraction >= 0.0995 else 1}f}"
 
 
-def _rates(results: Results) -> Table:
+def _rates(results: SurveyResults) -> Table:
     headers = (method.replace("ByteScheduler", "ByteS.").replace("-", "\n") for method in METHODS)
     table = plain_table("model", "\nnetwork", "\nGPUs", *headers, narrow=True)
     for model, network, gpus in product(MODELS, NETWORKS, GPUS):
         cells = []
         for method in METHODS:
             key = (model, network, method, gpus)
-            linear_rate = results.calibration[model, network, method, 1].rate * gpus
+            linear_rate = results.calibration[model, network, method, 1].throughput * gpus
             row = results.measured.get(key)
-            measured = "" if row is None else f"/{_percent(row.rate / linear_rate)}"
-            cells.append(_percent(results.fit.rate(key) / linear_rate) + measured)
+            measured = "" if row is None else f"/{_percent(row.throughput / linear_rate)}"
+            cells.append(_percent(results.fit.throughput(key) / linear_rate) + measured)
         names = (model, network.partition("-")[0]) if gpus == GPUS[0] else ("", "")
         table.add_row(*names, str(gpus), *cells)
     return table
 
 
-def _scores(results: Results) -> Table:
+def _scores(results: SurveyResults) -> Table:
     gpus = " and ".join(map(str, sorted({row.gpus for row in results.scored.values()})))
     table = plain_table(
         f"errors in percent, {len(results.scored)} results of {gpus} GPUs",
@@ -74,16 +74,16 @@ def _scores(results: Results) -> Table:
     return table
 
 
-def _parameters(results: Results) -> Table:
+def _parameters(results: SurveyResults) -> Table:
     table = plain_table(f"{len(PARAMETERS)} fitted parameters", "", "error")
     for name, one in PARAMETERS.items():
         value = results.fit.values[name] * UNITS[one.unit]
         error = f"{results.fit.errors[name]:.0%}"
-        table.add_row(one.meaning, f"{value:.3g} {one.unit}".strip(), error)
+        table.add_row(one.description, f"{value:.3g} {one.unit}".strip(), error)
     return table
 
 
-def _findings(results: Results) -> Table:
+def _findings(results: SurveyResults) -> Table:
     table = Table.grid(padding=(0, 2, 0, 0))
     for one in findings(results.fit):
         holds = Text("HOLDS", "green") if one.holds else Text("FAILS", "bold red")
@@ -91,7 +91,7 @@ def _findings(results: Results) -> Table:
     return table
 
 
-def _published_results(results: Results) -> Table:
+def _published_results(results: SurveyResults) -> Table:
     table = plain_table("other published results", "", "published", "predicted", "error")
     for one in published_results(results.fit):
         error = one.predicted / one.published - 1

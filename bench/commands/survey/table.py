@@ -31,7 +31,7 @@ MAX_ROWS, MAX_BYTES = 100_000, 50_000_000
 BASELINE_GPUS = 8  # two hosts
 # Relative difference below which two rows count as measured on the same network.
 SAME_NETWORK_TOLERANCE = 0.03
-Key = tuple[str, str, str, int]  # model, network, method, GPUs
+RowKey = tuple[str, str, str, int]  # model, network, method, GPUs
 
 
 @dataclass(frozen=True)
@@ -43,21 +43,23 @@ class Throughput:
     method: str
     gpus: int
     batch: int  # per GPU
-    rate: float  # total samples per second
+    throughput: float  # total samples per second
     relative_std: float = 0.0  # of the repetitions; 0 if not given
 
     @property
-    def key(self) -> Key:
+    def key(self) -> RowKey:
         """The model, network, method and GPU count."""
         return self.model, self.network, self.method, self.gpus
 
     @property
     def seconds(self) -> float:
         """Step time."""
-        return self.batch * self.gpus / self.rate
+        return self.batch * self.gpus / self.throughput
 
 
-def read(path: Path, known: Mapping[str, Collection[str]] | None = None) -> dict[Key, Throughput]:
+def read(
+    path: Path, known: Mapping[str, Collection[str]] | None = None
+) -> dict[RowKey, Throughput]:
     """Return the rows of the CSV file `path`, in file order.
 
     `known` restricts the columns model, network and method to given names, in any letter case.
@@ -82,7 +84,7 @@ def read(path: Path, known: Mapping[str, Collection[str]] | None = None) -> dict
         _names(table, columns[kind], kind, (known or {}).get(kind))
         for kind in ("model", "network", "method")
     )
-    rows: dict[Key, Throughput] = {}
+    rows: dict[RowKey, Throughput] = {}
     for k, line in enumerate(table.lines):
         rel_std = abs(float(deviations[k])) / rates[k]
         row = Throughput(
@@ -118,12 +120,14 @@ def _names(table: tables.Table, column: int, kind: str, known: Collection[str] |
 
 
 @cache
-def calibration_table() -> Mapping[Key, Throughput]:
+def calibration_table() -> Mapping[RowKey, Throughput]:
     """Return the bundled calibration table."""
     return read(CALIBRATION)
 
 
-def find_mislabelled(rows: Mapping[Key, Throughput], slow: str, fast: str) -> set[tuple[str, str]]:
+def find_mislabelled(
+    rows: Mapping[RowKey, Throughput], slow: str, fast: str
+) -> set[tuple[str, str]]:
     """Return the (model, PS method) pairs whose `fast` rows appear to be measured on `slow`.
 
     Communication adds more than 10% to their step time, yet that time is the same on both networks.

@@ -15,15 +15,15 @@ from time import monotonic
 from typing import TYPE_CHECKING
 
 from bench.commands.sweep.options import SweepOptions
-from bench.commands.sweep.runs import Experiment
-from bench.commands.sweep.store import Store
+from bench.commands.sweep.runs import SweepExperiment
+from bench.commands.sweep.store import RunStore
 from bench.harness.header import print_header
 from bench.harness.jobs import Execution, Job, Outcome
 from bench.harness.network import resolve_network
 from bench.harness.root import communicator, from_root, require_writable
 from bench.harness.runner import estimated_cost, simulate_job
 from bench.harness.sweep import final_gap
-from bench.harness.variants import shared_entry_files
+from bench.harness.variants import shared_spec_files
 from bench.output.console import Progress
 from bench.output.numbers import count
 from mpiddl.errors import ConfigurationError
@@ -50,7 +50,7 @@ class _ResumableRunner:
     """Simulates the jobs that `store` lacks, one per rank at a time; rank 0 has the outcomes."""
 
     def __init__(
-        self, comm: MPICommunicator, store: Store, progress: Progress, seconds: float
+        self, comm: MPICommunicator, store: RunStore, progress: Progress, seconds: float
     ) -> None:
         self.comm, self.store, self.progress = comm, store, progress
         self.deadline = monotonic() + seconds
@@ -98,18 +98,18 @@ def sweep(options: SweepOptions) -> None:
     """
     out = options.out
     assert out is not None
-    with communicator() as comm, shared_entry_files(comm, options.entries):
-        experiment = Experiment(options, resolve_network(comm, options.network).network)
+    with communicator() as comm, shared_spec_files(comm, options.variant_specs):
+        experiment = SweepExperiment(options, resolve_network(comm, options.network).network)
         search = experiment.sweep
         require_writable(comm, out / "runs")
-        store = from_root(comm, lambda: Store(out / "runs", options.plugin or ()))
+        store = from_root(comm, lambda: RunStore(out / "runs", options.plugin or ()))
         console, machine = print_header(comm)
         with Progress(console) as progress:
             runner = _ResumableRunner(comm, store, progress, options.time_limit or inf)
-            if finished := runner.complete("step sizes", search.trials()):
+            if finished := runner.complete("step sizes", search.tuning_jobs()):
                 choose = partial(search.choose, runner.outcomes, lambda _, run: final_gap(run))
                 choice = from_root(comm, choose)
-                finished = runner.complete("seeds", search.finals(choice))
+                finished = runner.complete("seeds", search.final_jobs(choice))
     if console is None:
         return
     if not finished:

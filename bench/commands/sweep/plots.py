@@ -35,16 +35,17 @@ def _by_workers(
 
 
 def _accuracy(ax: Any, title: str, rows: Sequence[SweepRow], styles: Styles) -> None:
-    for own, style in _by_workers(ax, rows, styles):
-        x, y = [row.workers for row in own], _percent([row.accuracy for row in own])
-        ax.errorbar(x, y, _percent([row.accuracy_std or 0 for row in own]), elinewidth=0.6, **style)
+    for line, style in _by_workers(ax, rows, styles):
+        x, y = [row.workers for row in line], _percent([row.accuracy for row in line])
+        errors = _percent([row.accuracy_std or 0 for row in line])
+        ax.errorbar(x, y, errors, elinewidth=0.6, **style)
     _mark_target(ax, title, rows)
 
 
 def _cost(cost: str, ax: Any, title: str, rows: Sequence[SweepRow], styles: Styles) -> None:
     column = f"{cost}_to_target"
-    for own, style in _by_workers(ax, rows, styles):
-        ax.plot([r.workers for r in own], [getattr(r, column) or np.nan for r in own], **style)
+    for line, style in _by_workers(ax, rows, styles):
+        ax.plot([r.workers for r in line], [getattr(r, column) or np.nan for r in line], **style)
     ax.set(title=title, ylabel=f"{COSTS[cost]} to target")
     if any(getattr(row, column) for row in rows):
         ax.set_yscale("log")

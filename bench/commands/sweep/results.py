@@ -7,25 +7,18 @@ from typing import Any
 
 import numpy as np
 
-from bench.commands.sweep.runs import Case, Experiment
+from bench.commands.sweep.runs import SweepCase, SweepExperiment
 from bench.harness.jobs import Outcome, Outcomes
 from bench.harness.sweep import final_gap
-from bench.output.schema import (
-    Machine,
-    Network,
-    SweepCurve,
-    SweepRecord,
-    SweepRow,
-    SweepTrial,
-    build,
-)
+from bench.output import schema
+from bench.output.schema import SweepCurve, SweepRecord, SweepRow, SweepTrial
 
 TARGET_FRACTION = 0.85  # the default target, relative to the first variant's best final accuracy
 
 
 def summarize(
-    experiment: Experiment,
-    choice: Mapping[Case, float | None],
+    experiment: SweepExperiment,
+    choice: Mapping[SweepCase, float | None],
     finished: Outcomes,
     machine: Mapping[str, Any],
 ) -> SweepRecord:
@@ -35,16 +28,16 @@ def summarize(
         _row(experiment, case, choice[case], outcomes, finished)
         for case, outcomes in experiment.sweep.outcomes(choice, finished).items()
     ]
-    targets = {name: options.target or _target(rows, name) for name in experiment.samples}
+    targets = {name: options.target or _target(rows, name) for name in experiment.train_sizes}
     return SweepRecord(
         rows=[_with_target(row, targets[row.problem]) for row in rows],
         epochs=experiment.epochs,
         batch=options.batch,
         seeds=seeds,
-        network=Network(options.network, **asdict(experiment.network)),
+        network=schema.NetworkRecord(options.network, **asdict(experiment.network)),
         stragglers=options.stragglers,
         left_out=experiment.left_out,
-        machine=build(Machine, machine, "the header"),
+        machine=schema.build(schema.MachineRecord, machine, "the header"),
     )
 
 
@@ -55,15 +48,15 @@ def _trial(step_size: float | None, outcome: Outcome) -> SweepTrial:
 
 
 def _row(
-    experiment: Experiment,
-    case: Case,
+    experiment: SweepExperiment,
+    case: SweepCase,
     step_size: float | None,
     outcomes: Sequence[Outcome],
     finished: Outcomes,
 ) -> SweepRow:
     search, run = experiment.sweep, outcomes[0].job.run
     grid = search.candidates(case)
-    per_step = case.workers * experiment.options.batch / experiment.samples[case.problem]
+    per_step = case.workers * experiment.options.batch / experiment.train_sizes[case.problem]
     epochs = (per_step * outcomes[0].curve["step"]).tolist()
     row = SweepRow(
         problem=case.problem,

@@ -15,10 +15,10 @@ import numpy as np
 from bench.commands.sweep.options import PROBLEMS, VARIANTS, SweepOptions
 from bench.harness.sweep import Sweep, require_stragglers, round_up
 from bench.harness.variants import (
-    Entry,
+    VariantSpec,
     parsable_text,
-    parse_entry,
-    resolve_free_density,
+    parse_spec,
+    resolve_auto_density,
     step_size_grid,
 )
 from bench.options import MAX_STEPS
@@ -32,19 +32,19 @@ from mpiddl.train import Run
 from mpiddl.variant import split
 
 SNAPSHOTS = 8  # per run, after the initial model
-SIZES: dict[str, dict[str, Any]] = {"hamlet_lstm": {"texts": 1536, "length": 8}}
+SIZE_OPTIONS: dict[str, dict[str, Any]] = {"hamlet_lstm": {"texts": 1536, "length": 8}}
 GRIDS = {"digits_cnn": (0.6, 2.0, 6.0), "hamlet_lstm": (2.5, 8.0, 25.0)}
 
 
 @dataclass(frozen=True)
-class Case:
+class SweepCase:
     """One algorithm in one setting; each worker computes `steps` gradients."""
 
     problem: str
     sharding: str
     workers: int
     name: str
-    entry: Entry
+    spec: VariantSpec
     steps: int
 
 
@@ -64,11 +64,11 @@ class _WithoutGradientNorm:
 @cache
 def _problem(name: str, sharding: str, workers: int, batch: int | None, seed: int) -> Problem:
     shards: dict[str, Any] = {"sharding": "disjoint", "sort": sharding == "sorted", "batch": batch}
-    instance = problem(name, workers, seed, dtype="float32", **shards, **SIZES.get(name, {}))
+    instance = problem(name, workers, seed, dtype="float32", **shards, **SIZE_OPTIONS.get(name, {}))
     return cast(Problem, _WithoutGradientNorm(instance))
 
 
-def _samples(name: str) -> int:
+def _train_size(name: str) -> int:
     """Return the size of the training set; raise ConfigurationError if there is no test set."""
     plain = problem(name, 1)
     if not hasattr(plain, "test_accuracy") or not isfinite(plain.test_accuracy(plain.start())):
@@ -79,7 +79,7 @@ def _samples(name: str) -> int:
     return len(_problem(name, "iid", 1, None, 0).batch(0, 0).rows)
 
 
-class Experiment:
+class SweepExperiment:
     """The cases that `options` ask for, and their step-size search `sweep`.
 
     `left_out` says why others cannot run. A requested variant that can never run is an error.
@@ -88,35 +88,35 @@ class Experiment:
     def __init__(self, options: SweepOptions, network: Network) -> None:
         self.options, self.network, quick = options, network, options.quick
         self.epochs = options.epochs or (1 if quick else 5)
-        self.samples = {name: _samples(name) for name in options.problems or PROBLEMS}
+        self.train_sizes = {name: _train_size(name) for name in options.problems or PROBLEMS}
         self.grids = {
             name: options.grid or GRIDS.get(name) or step_size_grid(problem(name, 1))
-            for name in self.samples
+            for name in self.train_sizes
         }
-        defaults = {parse_entry(text): name for name, text in VARIANTS.items()}
-        self.names = {one: one.name for one in options.entries} or defaults
+        defaults = {parse_spec(text): name for name, text in VARIANTS.items()}
+        self.names = {one: one.name for one in options.variant_specs} or defaults
         counts = options.worker_counts or ((4, 8) if quick else (4, 8, 16, 32))
         require_stragglers(options.stragglers, min(counts))
-        cases, reasons = list[Case](), dict[tuple[str, int], str]()
-        settings = product(self.samples, options.shardings, self.names, counts)
+        cases, reasons = list[SweepCase](), dict[tuple[str, int], str]()
+        settings = product(self.train_sizes, options.shardings, self.names, counts)
         for name, sharding, one, workers in settings:
             try:
                 cases.append(self._case(name, sharding, workers, one))
             except ConfigurationError as error:
                 reasons[self.names[one], workers] = str(error)
         for (name, _), reason in reasons.items():
-            if not cases or (options.entries and all(case.name != name for case in cases)):
+            if not cases or (options.variant_specs and all(case.name != name for case in cases)):
                 raise ConfigurationError(reason)
         self.left_out = [f"{name} with {n} workers: {why}" for (name, n), why in reasons.items()]
         seeds = range(options.seed, options.seed + (options.repetitions or (1 if quick else 2)))
         self.sweep = Sweep(cases, self._step_sizes, seeds, lambda *key: key, self._run, network)
 
-    def _step_sizes(self, case: Case) -> tuple[float | None, ...]:
-        return case.entry.step_sizes(self.grids[case.problem])
+    def _step_sizes(self, case: SweepCase) -> tuple[float | None, ...]:
+        return case.spec.step_sizes(self.grids[case.problem])
 
-    def _case(self, name: str, sharding: str, workers: int, requested: Entry) -> Case:
+    def _case(self, name: str, sharding: str, workers: int, requested: VariantSpec) -> SweepCase:
         """Return a validated case."""
-        options, samples = self.options, self.samples[name]
+        options, samples = self.options, self.train_sizes[name]
         if max(workers, options.batch) > samples:
             raise ConfigurationError(
                 f"{name} has only {samples} samples: --workers and --batch must not exceed that"
@@ -128,16 +128,16 @@ class Experiment:
             )
         instance = _problem(name, sharding, workers, options.batch, options.seed)
         seconds = stragglers.parse(options.stragglers, options.seed).model.mean
-        (resolved,) = resolve_free_density([requested], instance, seconds, self.network)
-        periodic = [Entry(parsable_text(split(one.text))) for one in self.names]
+        (resolved,) = resolve_auto_density([requested], instance, seconds, self.network)
+        periodic = [VariantSpec(parsable_text(split(one.text))) for one in self.names]
         steps = round_up(ceil(gradients), periodic)
-        case = Case(name, sharding, workers, self.names[requested], resolved, steps)
+        case = SweepCase(name, sharding, workers, self.names[requested], resolved, steps)
         run = self._run(case, self._step_sizes(case)[0], options.seed)
         run.check(run.ranks)
         return case
 
-    def _run(self, case: Case, step_size: float | None, seed: int) -> Run:
-        variant = case.entry.variant(step_size)
+    def _run(self, case: SweepCase, step_size: float | None, seed: int) -> Run:
+        variant = case.spec.variant(step_size)
         instance = _problem(case.problem, case.sharding, case.workers, self.options.batch, seed)
         rounds = rounds_in(variant.sync, case.steps)
         compute_times = stragglers.parse(self.options.stragglers, seed)

@@ -21,7 +21,7 @@ from mpiddl.runtime.record import COLUMNS, Curve
 CURVES_SINCE = "0.1.0"  # the last version that changed simulated curves; older runs are not reused
 
 
-class Store:
+class RunStore:
     """The runs in `folder`. Runs made with other `plugins` are not reused."""
 
     def __init__(self, folder: Path, plugins: Sequence[Path] = ()) -> None:
@@ -39,9 +39,9 @@ class Store:
             "options": sorted(problem.options.items()),
             "workers": problem.workers,
             "seed": problem.seed,
-            "rounds": run.clocks,
-            "every": run.every,
-            "stragglers": run.compute,
+            "rounds": run.rounds,
+            "every": run.eval_every,
+            "stragglers": run.compute_seconds,
             "network": job.network,
         }
         return {name: str(value) for name, value in settings.items()}
@@ -59,7 +59,7 @@ class Store:
         except (OSError, ValueError, KeyError, ConfigurationError):
             return None
         curve = Curve(tuple(map(tuple, rows.tolist())))
-        if saved.settings != self._settings(job) or job.run.clocks not in curve["clock"]:
+        if saved.settings != self._settings(job) or job.run.rounds not in curve["clock"]:
             return None
         return Outcome(job, curve, saved.diverged, saved.sent, saved.received)
 

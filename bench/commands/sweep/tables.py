@@ -11,7 +11,7 @@ from rich.text import Text
 
 from bench.commands.sweep.options import SHARDINGS
 from bench.output.files import write, write_text
-from bench.output.numbers import count, percent, plain, seconds, size
+from bench.output.numbers import count, format_plain, percent, seconds, size
 from bench.output.schema import SweepRecord, SweepRow
 from bench.output.tables import plain_table
 from mpiddl.inputs.errors import csv_text
@@ -32,7 +32,8 @@ def _cells(row: SweepRow) -> list[str]:
     accuracy = "diverged" if row.accuracy is None else f"{100 * row.accuracy:.1f}"
     if row.accuracy_std is not None:
         accuracy += f" ± {100 * row.accuracy_std:4.1f}"
-    step = ("own" if row.step_size is None else plain(row.step_size)) + ("!" if row.edge else " ")
+    step = "own" if row.step_size is None else format_plain(row.step_size)
+    step += "!" if row.edge else " "
     costs = size(row.bytes), seconds(row.seconds_to_target), size(row.bytes_to_target)
     return [row.name, str(row.workers), step, accuracy, *costs]
 

@@ -1,13 +1,13 @@
 """The `verify` command: run every theorem's trials with the library and check the results.
 
 The checks that `theory` applies to its NumPy recursions are applied here to mpiddl runs. Each
-negative control injects a fault into the run and must fail at its designated stage. One seed per
+negative control injects a fault into the run and must fail at its designated check. One seed per
 trial runs under MPI and must be bitwise identical to the simulator; the other seeds are simulated.
 All seeds run under MPI if the arrival order depends on timing, or if they fit into one run
 (stacking.py).
 
-A trial is a short run on a synthetic problem for which a theorem is claimed; a `Spec` holds its
-settings. A stage is one inequality of the theorem's proof, measured along the run.
+A trial is a short run on a synthetic problem for which a theorem is claimed. A check is one
+inequality of the theorem's proof, measured along the run.
 """
 
 from __future__ import annotations
@@ -18,14 +18,15 @@ from dataclasses import fields
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from bench.commands.verify.execution import LoggedProgress, Plan, TrialRunner
+from bench.commands.verify.execution import LoggedProgress, MergedJobs, TrialRunner
 from bench.commands.verify.runs import build, to_trajectory
-from bench.commands.verify.spec import Spec
+from bench.commands.verify.spec import TrialSpec
 from bench.harness.header import print_header
 from bench.harness.jobs import Job, Outcomes, timing_dependent, validate_jobs
 from bench.harness.root import communicator, from_root, require_writable
 from bench.options import Options
 from mpiddl.errors import ConfigurationError
+from theory import choices
 
 if TYPE_CHECKING:
     from theory.report import TrialResult
@@ -48,17 +49,17 @@ def verify(options: Options) -> None:
         from_root(comm, lambda: theory.extend(_read(path)))
         specs = from_root(comm, lambda: _specs(options.only, options.quick))
         _validate(specs, options.only, comm.size)
-        plan = Plan(specs, _jobs(specs, options.seed))
-        validate_jobs(plan.jobs)
+        merged = MergedJobs(specs, _jobs(specs, options.seed))
+        validate_jobs(merged.jobs)
         console, machine = print_header(comm)  # console is None except on rank 0
         with LoggedProgress(console) as progress:
             runner = TrialRunner(comm, progress)
-            outcomes = runner.run("trials", plan.jobs)
+            outcomes = runner.run("trials", merged.jobs)
         if console is not None:
             from bench.commands.verify.report import report
 
             console.print(f"evaluating {len(specs)} trials and negative controls")
-            outcomes = plan.outcomes(outcomes)
+            outcomes = merged.outcomes(outcomes)
             results, machine = _judge(specs, outcomes), machine | {"stages": runner.seconds}
             skipped = len(_specs(options.only)) - len(specs)
             code = report(console, options.out, machine, theory, results, options.only, skipped)
@@ -68,7 +69,7 @@ def verify(options: Options) -> None:
         raise SystemExit(code)
 
 
-def _validate(specs: dict[int, tuple[Spec, int]], only: Sequence[str], size: int) -> None:
+def _validate(specs: dict[int, tuple[TrialSpec, int]], only: Sequence[str], size: int) -> None:
     """Raise ConfigurationError if there is nothing to run, or there are too few ranks for it."""
     if not specs:
         unknown = ", ".join(only)
@@ -88,7 +89,7 @@ def _read(path: Path) -> list[dict[str, Any]]:
         raise ConfigurationError(f"--theory {path} cannot be read ({error}): {hint}") from None
 
 
-def _specs(names: Sequence[str] = (), quick: bool = False) -> dict[int, tuple[Spec, int]]:
+def _specs(names: Sequence[str] = (), quick: bool = False) -> dict[int, tuple[TrialSpec, int]]:
     """Return the spec and number of seeds of each trial, by trial index. Call on rank 0.
 
     If given, `names` selects the theorems. `quick` keeps only the shortest trial and
@@ -100,11 +101,11 @@ def _specs(names: Sequence[str] = (), quick: bool = False) -> dict[int, tuple[Sp
     for index, trial in enumerate(TRIALS):
         if names and trial.theorem not in names:
             continue
-        executed = trial.executed()  # with the fault of a negative control applied
-        cached = executed.speeds == "oldest"  # cached views, which the library never produces
-        if not cached and (trial.control is None or trial.control.failing_stage != "conditions"):
-            values = {field.name: getattr(executed, field.name) for field in fields(Spec)}
-            specs[index] = Spec(**values), min(executed.seeds, SEEDS)
+        executed = trial.with_fault()
+        stalest = executed.speeds == choices.STALEST_VIEWS  # the library never produces these
+        if not stalest and (trial.control is None or trial.control.failing_check != "conditions"):
+            values = {field.name: getattr(executed, field.name) for field in fields(TrialSpec)}
+            specs[index] = TrialSpec(**values), min(executed.seeds, SEEDS)
     if not quick:
         return specs
     shortest: dict[tuple[str, bool], int] = {}
@@ -113,7 +114,7 @@ def _specs(names: Sequence[str] = (), quick: bool = False) -> dict[int, tuple[Sp
     return {index: specs[index] for index in sorted(shortest.values())}
 
 
-def _jobs(specs: Mapping[int, tuple[Spec, int]], first_seed: int) -> list[Job]:
+def _jobs(specs: Mapping[int, tuple[TrialSpec, int]], first_seed: int) -> list[Job]:
     """Return one job per trial and seed."""
     jobs = []
     for index, (spec, seeds) in specs.items():
@@ -137,9 +138,9 @@ def _comparison_lines(outcomes: Outcomes) -> list[str]:
     return lines + [f"{one.job.run.variant}: MPI differs: {one.difference}" for one in differing]
 
 
-def _judge(specs: dict[int, tuple[Spec, int]], outcomes: Outcomes) -> list[TrialResult]:
-    """Evaluate the stages of each theorem on the recorded runs. Call on rank 0."""
-    from theory.empirical.measured import Stage
+def _judge(specs: dict[int, tuple[TrialSpec, int]], outcomes: Outcomes) -> list[TrialResult]:
+    """Evaluate the checks of each theorem on the recorded runs. Call on rank 0."""
+    from theory.empirical.measured import CheckResult
     from theory.empirical.stages import evaluate
     from theory.empirical.suite import TRIALS
     from theory.report import TrialResult
@@ -149,10 +150,10 @@ def _judge(specs: dict[int, tuple[Spec, int]], outcomes: Outcomes) -> list[Trial
         trial = TRIALS[index]
         runs = [outcomes[index, seed] for seed in range(seeds)]
         if diverged := sum(outcome.diverged for outcome in runs):
-            stage = Stage("divergence", diverged, diverged, diverged, limit=0.0)
-            results.append(TrialResult(trial, (stage,), exact_ratio=None))
+            check = CheckResult("divergence", diverged, diverged, diverged, limit=0.0)
+            results.append(TrialResult(trial, (check,), exact_ratio=None))
             continue
         run = to_trajectory(spec, runs)
-        stages = evaluate(trial.theorem, run, trial.oracle(), trial.claimed(run))
-        results.append(TrialResult(trial, stages, exact_ratio=None))
+        checks = evaluate(trial.theorem, run, trial.oracle(), trial.claimed_values(run))
+        results.append(TrialResult(trial, checks, exact_ratio=None))
     return results

@@ -9,20 +9,20 @@ from functools import partial
 from typing import Any
 
 from mpiddl.arrays import Array
-from mpiddl.compression import Key
+from mpiddl.compression import MessageKey
 from mpiddl.compression.identity import Identity
 from mpiddl.compression.randk import RandK
 from mpiddl.problems import Problem
-from mpiddl.problems.synthetic import Synthetic
+from mpiddl.problems.synthetic import SyntheticProblem
 from mpiddl.train import Run
 
 _NORMALS: dict[tuple[int, int, int], Array] = {}  # by (seed, worker, step)
-_MASKS: dict[tuple[RandK, int, Key], Array] = {}
+_MASKS: dict[tuple[RandK, int, MessageKey], Array] = {}
 
 
 def with_cached_noise(problem: Problem) -> Problem:
     """Let `problem` share its normal vectors with others; a short one is a prefix of a long one."""
-    if isinstance(problem, Synthetic):
+    if isinstance(problem, SyntheticProblem):
         draw, seed, size = problem.normal, problem.seed, problem.layout.size
 
         def normal(worker: int, step: int) -> Array:
@@ -35,7 +35,7 @@ def with_cached_noise(problem: Problem) -> Problem:
     return problem
 
 
-def _mask(compressor: RandK, v: Array, key: Key) -> Array:
+def _mask(compressor: RandK, v: Array, key: MessageKey) -> Array:
     if (mask := _MASKS.get((compressor, v.size, key))) is None:
         mask = _MASKS[compressor, v.size, key] = compressor.sample_indices(v, key)
     return mask
@@ -51,7 +51,7 @@ def with_cached_decoding(run: Run) -> Run:
         vars(compressor)["sample_indices"] = partial(_mask, channel.compressor)
     original = compressor.decode
 
-    def decode(payload: Array, out: Array, key: Key) -> None:
+    def decode(payload: Array, out: Array, key: MessageKey) -> None:
         message = key, payload.tobytes()
         cached, decoded = latest.get(key.sender, (None, None))
         if cached == message:

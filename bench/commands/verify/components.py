@@ -6,10 +6,10 @@ from typing import Any
 
 import numpy as np
 
-from bench.commands.verify.spec import Spec
+from bench.commands.verify.spec import TrialSpec
 from bench.harness.wrappers import ProblemWrapper
 from mpiddl.arrays import Array
-from mpiddl.compression import Channel, Compressor, Key
+from mpiddl.compression import Channel, Compressor, MessageKey
 from mpiddl.compression.diana import Diana, DianaState
 from mpiddl.compression.difference import Difference
 from mpiddl.compression.direct import MemorylessChannel
@@ -18,7 +18,7 @@ from mpiddl.compression.identity import Identity
 from mpiddl.compression.qsgd import QSGD
 from mpiddl.compression.randk import RandK
 from mpiddl.compression.sign import ScaledSign
-from mpiddl.compression.signs import Signs
+from mpiddl.compression.signs import UnscaledSign
 from mpiddl.compression.topk import TopK
 from mpiddl.errors import ConfigurationError
 from mpiddl.optim import OptimizerConfig
@@ -31,13 +31,13 @@ from theory import choices
 from theory.dynamics.compressed import OVERSCALE, skew_noise
 
 
-def optimizer(spec: Spec, rate: float | Rate) -> OptimizerConfig:
-    """Return the trial's optimizer with step size `rate`; `spec.mom` is the momentum."""
-    if spec.optimizer == "signs":
+def optimizer(spec: TrialSpec, rate: float | Rate) -> OptimizerConfig:
+    """Return the trial's optimizer with step size `rate`."""
+    if spec.optimizer == choices.SIGN_SGD:
         return SignSGD(rate)
     if spec.optimizer == "clipped":
         return Clipped(rate, spec.clip)
-    return Momentum(rate, beta=spec.mom) if spec.mom else SGD(rate)
+    return Momentum(rate, beta=spec.momentum) if spec.momentum else SGD(rate)
 
 
 class SkewedNoise(ProblemWrapper):
@@ -53,11 +53,11 @@ class SkewedNoise(ProblemWrapper):
 class DoubledResidual(ErrorFeedback):
     """Negative control: error feedback that adds the residual twice."""
 
-    def open(self, like: Array, key: Key, start: Array | None = None) -> ErrorFeedbackState:
+    def open(self, like: Array, key: MessageKey, start: Array | None = None) -> ErrorFeedbackState:
         """Return a channel state that adds its residual to every input an extra time."""
         state = super().open(like, key, start)
-        send = state.send
-        state.send = lambda v: send(v + state.residual)  # type: ignore[method-assign]
+        encode = state.encode_message
+        state.encode_message = lambda v: encode(v + state.residual)  # type: ignore[method-assign]
         return state
 
 
@@ -65,12 +65,12 @@ class DoubledResidual(ErrorFeedback):
 class WrongStepDiana(Diana):
     """Negative control: DIANA with the wrong step size for its reference vectors."""
 
-    reference_step: float = 1.0
+    shift_step_size: float = 1.0
 
-    def open(self, like: Array, key: Key, start: Array | None = None) -> DianaState:
-        """Return a channel state that updates its reference vectors by `reference_step`."""
+    def open(self, like: Array, key: MessageKey, start: Array | None = None) -> DianaState:
+        """Return a channel state that updates its reference vectors by `shift_step_size`."""
         state = super().open(like, key, start)
-        state.step_size = self.reference_step
+        state.step_size = self.shift_step_size
         return state
 
 
@@ -78,32 +78,32 @@ class WrongStepDiana(Diana):
 class AmplifiedTopK(TopK):
     """Negative control: top-k scaled up so that it is not contractive."""
 
-    def decode(self, payload: Array, out: Array, key: Key) -> None:
+    def decode(self, payload: Array, out: Array, key: MessageKey) -> None:
         """Decode into `out` (b,) and multiply by `OVERSCALE`."""
         super().decode(payload, out, key)
         out *= OVERSCALE
 
 
-def channel(spec: Spec, d: int) -> Channel:
+def channel(spec: TrialSpec, d: int) -> Channel:
     """Return the channel of a trial whose vectors have `d` entries."""
     compressor = _compressor(spec, d)
-    if spec.reference_step:
+    if spec.shift_step_size:
         # 1 / (1 + omega) for an unbiased compressor of relative variance omega, and otherwise 1.
-        correct_step = compressor.quality(d).contraction_scale
-        if not isclose(correct_step, spec.reference_step):
-            return WrongStepDiana(compressor, spec.reference_step)
+        correct_step = compressor.error_bound(d).contraction_scale
+        if not isclose(correct_step, spec.shift_step_size):
+            return WrongStepDiana(compressor, spec.shift_step_size)
         return Difference(compressor) if correct_step == 1 else Diana(compressor)
     if not sends_updates(spec):
         return MemorylessChannel(compressor)
-    return {1: ErrorFeedback, 2: DoubledResidual}[spec.feedback](compressor)
+    return {1: ErrorFeedback, 2: DoubledResidual}[spec.residual_weight](compressor)
 
 
-def sends_updates(spec: Spec) -> bool:
+def sends_updates(spec: TrialSpec) -> bool:
     """Whether workers send model updates instead of gradients, as error feedback requires."""
-    return spec.compressor != "identity" and spec.feedback > 0 and not spec.reference_step
+    return spec.compressor != "identity" and spec.residual_weight > 0 and not spec.shift_step_size
 
 
-def innovations(spec: Spec, g: Array, decompressed: Array) -> Array:
+def innovations(spec: TrialSpec, g: Array, decompressed: Array) -> Array:
     """Return what was compressed: the gradients `g` minus the previous reference vectors.
 
     All arrays have the shape (seeds, steps, workers, parameters).
@@ -111,11 +111,11 @@ def innovations(spec: Spec, g: Array, decompressed: Array) -> Array:
     differences, reference = np.empty_like(g), np.zeros_like(g[:, 0])
     for t in range(spec.T):
         differences[:, t] = g[:, t] - reference
-        reference += spec.reference_step * (decompressed[:, t] - reference)
+        reference += spec.shift_step_size * (decompressed[:, t] - reference)
     return differences
 
 
-def _compressor(spec: Spec, d: int) -> Compressor:
+def _compressor(spec: TrialSpec, d: int) -> Compressor:
     fraction = (spec.k - 0.5) / d  # rounded up: exactly k entries
     if spec.compressor == "topk":
         return TopK(fraction)
@@ -125,7 +125,10 @@ def _compressor(spec: Spec, d: int) -> Compressor:
         return RandK(fraction, "shared" if spec.masks == "shared" else "private")
     if spec.compressor == "qsgd":
         return QSGD(spec.k)
-    plain: dict[str, Compressor] = {"identity": Identity(), "sign": ScaledSign(), "signs": Signs()}
-    if spec.compressor not in plain:
+    if spec.compressor == choices.SCALED_SIGN:
+        return ScaledSign()
+    if spec.compressor == choices.UNSCALED_SIGN:
+        return UnscaledSign()
+    if spec.compressor != "identity":
         raise ConfigurationError(f"trials do not support the compressor {spec.compressor!r}")
-    return plain[spec.compressor]
+    return Identity()

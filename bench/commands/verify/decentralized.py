@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from bench.commands.verify.spec import Spec
+from bench.commands.verify.spec import TrialSpec
 from bench.harness.jobs import Outcome, stack_traces
 from bench.harness.wrappers import ScaledGradient
 from mpiddl.architecture import Architecture
@@ -23,7 +23,7 @@ from mpiddl.architecture.dcd import DCD
 from mpiddl.architecture.easgd import ElasticAveraging
 from mpiddl.architecture.gossip import Gossip
 from mpiddl.architecture.push_sum import PushSum
-from mpiddl.architecture.topology import Matrix, cycle, find, matrices_of
+from mpiddl.architecture.topology import Matrix, find_topology, matrices_of, matrix_cycle
 from mpiddl.architecture.tracking import Tracking
 from mpiddl.architecture.weights import column_stochastic
 from mpiddl.arrays import Array
@@ -57,7 +57,7 @@ class RandomEdgeGossip(Gossip):
 
     def matrices(self, n: int) -> tuple[Matrix, ...]:
         """Return the mixing matrix W (n, n) of every round."""
-        (links,) = cycle(find(self.graph), n)  # a static graph has one mixing matrix
+        (links,) = matrix_cycle(find_topology(self.graph), n)  # one matrix if the graph is static
         pairs = np.argwhere(np.triu(links, 1) > 0)
         drawn = np.random.default_rng([self.seed, 3]).integers(len(pairs), size=self.rounds)
         matrices = [np.eye(n) for _ in drawn]
@@ -72,7 +72,7 @@ class RandomEdgeGossip(Gossip):
         """Skip validation, since a single edge is not a connected graph."""
 
 
-def active_workers(spec: Spec, problem: Problem, seed: int) -> ActiveWorkers:
+def active_workers(spec: TrialSpec, problem: Problem, seed: int) -> ActiveWorkers:
     """Wrap `problem` so that one random worker is active per step."""
     stream = np.random.default_rng([seed, 4])
     return ActiveWorkers(
@@ -80,7 +80,7 @@ def active_workers(spec: Spec, problem: Problem, seed: int) -> ActiveWorkers:
     )
 
 
-def random_edge_gossip(spec: Spec, seed: int) -> RandomEdgeGossip:
+def random_edge_gossip(spec: TrialSpec, seed: int) -> RandomEdgeGossip:
     """Return the trial's pairwise gossip."""
     isolated = spec.topology == choices.DISCONNECTED
     graph = "ring" if isolated else spec.topology
@@ -109,7 +109,7 @@ def _star(n: int) -> Matrix:
     return column_stochastic(adjacency)
 
 
-UNCHECKED_MATRICES: dict[str, Callable[[int], Matrix]] = {  # by `Spec.topology`
+UNCHECKED_MATRICES: dict[str, Callable[[int], Matrix]] = {  # by `TrialSpec.topology`
     choices.ROW_STOCHASTIC_RING: _row_stochastic_ring,
     choices.DISCONNECTED: np.eye,
     "hypercube": lambda n: matrices_of("hypercube", "graph", n)[0],
@@ -155,13 +155,13 @@ class UncheckedPushSum(UncheckedGraph, PushSum):
     """Push-sum on an unchecked graph."""
 
 
-def architecture(spec: Spec, seed: int = 0) -> Architecture:
+def architecture(spec: TrialSpec, seed: int = 0) -> Architecture:
     """Return the architecture of a synchronous trial. `seed` determines random pairs."""
     if spec.moving_rate:
         return ElasticAveraging(servers=1, beta=spec.moving_rate)
     if spec.gossip == choices.PAIRWISE:
         return random_edge_gossip(spec, seed)
-    if spec.topology == "complete" and spec.gossip == "atc":
+    if spec.topology == "complete" and spec.gossip == choices.STEP_THEN_MIX:
         return AllReduce()
     graph, _, gamma_text = spec.topology.partition(",gamma=")
     gamma = float(gamma_text or 1)
@@ -182,7 +182,7 @@ def architecture(spec: Spec, seed: int = 0) -> Architecture:
     return (UncheckedGossip if unchecked else Gossip)(graph, gamma, order=spec.gossip, **options)
 
 
-def push_sum_weights(spec: Spec, rounds: int) -> Array:
+def push_sum_weights(spec: TrialSpec, rounds: int) -> Array:
     """Return the push-sum weights at each round boundary, (rounds + 1, n); 1 for other methods."""
     history = np.ones((rounds + 1, spec.n))
     method = architecture(spec)
@@ -193,7 +193,7 @@ def push_sum_weights(spec: Spec, rounds: int) -> Array:
     return history
 
 
-def compresses_models(spec: Spec) -> bool:
+def compresses_models(spec: TrialSpec) -> bool:
     """Whether the trial compresses model differences (CHOCO-SGD or DCD-PSGD)."""
     return spec.gossip in ("choco", "dcd")
 
@@ -201,34 +201,35 @@ def compresses_models(spec: Spec) -> bool:
 class GossipTrajectory(NamedTuple):
     """The fields of `theory.empirical.measured.Trajectory` that compressed gossip has."""
 
-    y: Array
-    g: Array
-    v: Array
-    e: Array | None
+    query_points: Array
+    gradients: Array
+    virtual_iterates: Array
+    residuals: Array | None
     decompressed: Array | None
     inputs: Array
 
 
-def trajectories(spec: Spec, outcomes: Sequence[Outcome]) -> GossipTrajectory:
+def trajectories(spec: TrialSpec, outcomes: Sequence[Outcome]) -> GossipTrajectory:
     """Return the trajectories of compressed gossip.
 
     For CHOCO-SGD, e is the model minus its public estimate after a message. For DCD-PSGD, the
     compression error moves v and is attributed to the last gradient of the round.
     """
-    y, g = stack_traces(outcomes, "y"), stack_traces(outcomes, "g")
+    y, g = stack_traces(outcomes, "query_points"), stack_traces(outcomes, "gradients")
     decoded, inputs = stack_traces(outcomes, "decompressed"), stack_traces(outcomes, "inputs")
-    final_models = np.stack([[trace.x for trace in run.traces] for run in outcomes])
+    final_models = np.stack([[trace.final_model for trace in run.traces] for run in outcomes])
     v = np.concatenate((y, final_models[:, None]), axis=1).mean(axis=2)
-    v[:, 1:] += spec.mom / (1 - spec.mom) * np.diff(v, axis=1)
+    v[:, 1:] += spec.momentum / (1 - spec.momentum) * np.diff(v, axis=1)
     # With distinct starts, step 0 only scatters the workers and is left out.
-    first, round_ends = int(spec.start == choices.DISTINCT_STARTS), slice(spec.H - 1, None, spec.H)
+    first = int(spec.initialization == choices.DISTINCT_STARTS)
+    round_ends = slice(spec.H - 1, None, spec.H)
     scaled_inputs, error = np.zeros_like(g), inputs - decoded
     if spec.gossip == "dcd":
-        scaled_inputs[:, round_ends], received = -inputs / spec.gam, g.copy()
-        received[:, round_ends] += error / spec.gam
-        return GossipTrajectory(y, g, v, e=None, decompressed=received, inputs=scaled_inputs)
-    estimates = np.concatenate((y[:, :1], decoded[:, :-1]), axis=1) if spec.reference_step else 0
-    scaled_inputs[:, round_ends] = (inputs - estimates) / spec.gam
+        scaled_inputs[:, round_ends], received = -inputs / spec.lr, g.copy()
+        received[:, round_ends] += error / spec.lr
+        return GossipTrajectory(y, g, v, None, decompressed=received, inputs=scaled_inputs)
+    estimates = np.concatenate((y[:, :1], decoded[:, :-1]), axis=1) if spec.shift_step_size else 0
+    scaled_inputs[:, round_ends] = (inputs - estimates) / spec.lr
     e = np.concatenate((np.zeros_like(error[:, :1]), error), axis=1)
     e = e[:, np.arange(y.shape[1] + 1) // spec.H]  # constant within a round
     y, g, v, e, inputs = (array[:, first:] for array in (y, g, v, e, scaled_inputs))

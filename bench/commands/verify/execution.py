@@ -12,7 +12,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, cast
 
 from bench.commands.verify.caching import with_cached_decoding
-from bench.commands.verify.spec import Spec
+from bench.commands.verify.spec import TrialSpec
 from bench.commands.verify.stacking import separable, stack_jobs, unstack_outcome
 from bench.harness.jobs import Execution, Job, Outcome, Outcomes
 from bench.harness.runner import (
@@ -27,7 +27,7 @@ from bench.harness.wrappers import with_tracing
 from bench.output.console import Progress
 from mpiddl.comm import Traffic
 from mpiddl.comm.engine import Engine, Task
-from mpiddl.train import program
+from mpiddl.train import rank_program
 
 if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator
@@ -36,20 +36,20 @@ if TYPE_CHECKING:
 # Runs in flight on a communicator, without and with emulated compute time.
 MAX_RUNS, MAX_TIMED_RUNS = 32, 12
 ROUND_SECONDS = 1e-3  # without emulated compute time, for load balancing
-RUNS_PER_COMPUTE_TIME = 3  # With more runs than this, the emulated compute time is stretched.
+RUNS_PER_COMPUTE_TIME = 3  # with more runs, the emulated compute time is slowed down
 
 
-class Plan:
+class MergedJobs:
     """The fewest jobs that give the outcomes of `jobs`, whose keys are (trial index, seed)."""
 
-    def __init__(self, specs: Mapping[int, tuple[Spec, int]], jobs: Sequence[Job]) -> None:
+    def __init__(self, specs: Mapping[int, tuple[TrialSpec, int]], jobs: Sequence[Job]) -> None:
         stacks: dict[Hashable, dict[Hashable, list[Job]]] = defaultdict(lambda: defaultdict(list))
         for job in jobs:
             index, seed = cast(tuple[int, int], job.key)
             spec, run = specs[index][0], job.run
-            identity = repr(spec), seed
-            stack = (run.variant, run.ranks, run.clocks) if separable(spec) else identity
-            stacks[stack][identity].append(job)
+            run_key = repr(spec), seed
+            stack = (run.variant, run.ranks, run.rounds) if separable(spec) else run_key
+            stacks[stack][run_key].append(job)
         self._stacks = [[*stack.values()] for stack in stacks.values()]
         self.jobs = [stack_jobs([equal[0] for equal in stack]) for stack in self._stacks]
 
@@ -73,7 +73,7 @@ class TrialRunner(JobRunner):
         ordered = []
         for job in jobs:
             order = arrival_orders.get(job.key, job.run.replay_order)
-            run = replace(job.run, replay_order=order, compute=0.0)
+            run = replace(job.run, replay_order=order, compute_seconds=0.0)
             ordered.append(replace(job, run=with_cached_decoding(run)))
         simulations = self._simulate(f"{title}, simulated", ordered)
         return {
@@ -97,7 +97,7 @@ class TrialRunner(JobRunner):
         self, jobs: Sequence[Job], comm: MPICommunicator, groups: int
     ) -> list[tuple[Job, RankResult]]:
         """Run `jobs` in up to `MAX_RUNS` queues, each with its own tags and traffic counters."""
-        timed = any(callable(job.run.compute) for job in jobs)
+        timed = any(callable(job.run.compute_seconds) for job in jobs)
         queues = [list[Job]() for _ in jobs[: MAX_TIMED_RUNS if timed else MAX_RUNS]]
         lengths = [0.0] * len(queues)
         for job in sorted(jobs, key=_seconds, reverse=True):
@@ -106,12 +106,12 @@ class TrialRunner(JobRunner):
             lengths[shortest] += _seconds(job)
         views = [_view(comm, index) for index in range(len(queues))]
         engine, done = Engine(comm), []
-        timed_queues = sum(callable(queue[0].run.compute) for queue in queues)
-        stretch = max(1.0, timed_queues / RUNS_PER_COMPUTE_TIME)
+        timed_queues = sum(callable(queue[0].run.compute_seconds) for queue in queues)
+        slowdown = max(1.0, timed_queues / RUNS_PER_COMPUTE_TIME)
 
         def work(queue: list[Job], view: MPICommunicator) -> Task[None]:
             for job in queue:
-                done.append((job, (yield from _run_job(job, view, engine, stretch))))
+                done.append((job, (yield from _run_job(job, view, engine, slowdown))))
                 self.progress.advance(groups)
 
         def work_all() -> Task[None]:
@@ -120,7 +120,7 @@ class TrialRunner(JobRunner):
         with _suppress_warnings():
             engine.run(work_all())
         for view in views:
-            view.reconcile()
+            view.check_traffic()
         return done
 
 
@@ -128,7 +128,7 @@ def _seconds(job: Job) -> float:
     """Estimate the duration of `job`; the last worker is the slowest."""
     run = job.run
     forward, backward = run.layer_seconds(run.problem.workers - 1, 0)
-    return run.clocks * (ROUND_SECONDS + sum(forward + backward))
+    return run.rounds * (ROUND_SECONDS + sum(forward + backward))
 
 
 def _view(comm: MPICommunicator, index: int) -> MPICommunicator:
@@ -139,13 +139,13 @@ def _view(comm: MPICommunicator, index: int) -> MPICommunicator:
     return view
 
 
-def _run_job(job: Job, comm: MPICommunicator, engine: Engine, stretch: float) -> Task[RankResult]:
-    """Run `job` on this rank, with its compute times multiplied by `stretch`."""
-    (run, log), durations, traffic = with_tracing(job.run), job.run.compute, comm.traffic
+def _run_job(job: Job, comm: MPICommunicator, engine: Engine, slowdown: float) -> Task[RankResult]:
+    """Run `job` on this rank, with its compute times multiplied by `slowdown`."""
+    (run, log), durations, traffic = with_tracing(job.run), job.run.compute_seconds, comm.traffic
     if callable(durations):
-        run = replace(run, compute=lambda worker, step: stretch * durations(worker, step))
+        run = replace(run, compute_seconds=lambda worker, step: slowdown * durations(worker, step))
     sent, received = traffic.sent.bytes, traffic.received.bytes
-    result = yield from program(run, comm, engine)
+    result = yield from rank_program(run, comm, engine)
     sent, received = traffic.sent.bytes - sent, traffic.received.bytes - received
     return rank_result(run, result, log, comm.rank, sent, received)
 

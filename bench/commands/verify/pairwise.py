@@ -13,7 +13,7 @@ from typing import Any
 import numpy as np
 
 from bench.commands.verify.decentralized import UncheckedGraph, active_workers
-from bench.commands.verify.spec import Spec
+from bench.commands.verify.spec import TrialSpec
 from bench.harness.jobs import Outcome
 from mpiddl.architecture.pairwise import Pairwise, partners
 from mpiddl.arrays import Array
@@ -34,26 +34,27 @@ from theory import choices
 class IsolatedPairwise(UncheckedGraph, Pairwise):  # type: ignore[misc]
     """Negative control: no worker has a neighbour."""
 
-    def links(self, n: int) -> Any:
+    def adjacency(self, n: int) -> Any:
         """Return an empty adjacency matrix."""
         return np.zeros((n, n), bool)
 
 
-def _architecture(spec: Spec) -> Pairwise:
+def _architecture(spec: TrialSpec) -> Pairwise:
     if spec.topology == choices.DISCONNECTED:
         return IsolatedPairwise("ring", matrix_name=choices.DISCONNECTED)
     return Pairwise(spec.topology)
 
 
-def _exchanges(spec: Spec, problem: Problem) -> list[tuple[int, int]]:
+def _exchanges(spec: TrialSpec, problem: Problem) -> list[tuple[int, int]]:
     """Return the active worker and its partner in every step; an isolated worker is its own."""
     active = [*active_workers(spec, problem, problem.seed).active.tolist(), *range(spec.n)]
-    draws = partners(_architecture(spec).links(spec.n), problem.seed, np.bincount(active).tolist())
+    adjacency = _architecture(spec).adjacency(spec.n)
+    draws = partners(adjacency, problem.seed, np.bincount(active).tolist())
     remaining = [iter(sequence.tolist()) for sequence in draws]
     return [(worker, next(remaining[worker], worker)) for worker in active]
 
 
-def build(spec: Spec, problem: Problem) -> Run:
+def build(spec: TrialSpec, problem: Problem) -> Run:
     """Return the run of a pairwise trial."""
     # (bucket, rank) -> the workers whose events that rank handles, in order
     order: dict[tuple[int, int], list[int]] = {(0, worker): [] for worker in range(spec.n)}
@@ -63,34 +64,34 @@ def build(spec: Spec, problem: Problem) -> Run:
         order[0, worker] += [worker, worker]  # its request, then its read
         if partner != worker:
             order[0, partner].append(worker)  # the reply
-    most_rounds, optimizers = max(rounds), Optimizers(SGD(spec.gam), SGD(1))
-    order |= {(SNAPSHOT_LOG, worker): [0, most_rounds] for worker in range(spec.n)}
+    last, optimizers = max(rounds), Optimizers(SGD(spec.lr), SGD(1))
+    order |= {(SNAPSHOT_LOG, worker): [0, last] for worker in range(spec.n)}
     channel = MemorylessChannel(Identity())
     variant = Variant(ASP(), _architecture(spec), channel, Whole(), optimizers)
     return Run(
-        variant, problem, most_rounds, every=most_rounds, replay_order=order, ends=tuple(rounds)
+        variant, problem, last, eval_every=last, replay_order=order, rounds_per_worker=tuple(rounds)
     )
 
 
-def trajectories(spec: Spec, outcomes: Sequence[Outcome]) -> tuple[Array, ...]:
+def trajectories(spec: TrialSpec, outcomes: Sequence[Outcome]) -> tuple[Array, ...]:
     """Return y, g (S, T, n, d) and the mean model v (S, T + 1, d).
 
     y is each worker's last read, and g is n times the gradient on the active worker and else 0.
     After an exchange both partners must hold what the active one reads. If they do not, v violates
-    the stage "identity" when the partner is next involved.
+    the check of the update rule when the partner is next involved.
     """
     runs = [_trajectory(spec, outcome) for outcome in outcomes]
     return tuple(np.stack(arrays) for arrays in zip(*runs, strict=True))
 
 
-def _trajectory(spec: Spec, outcome: Outcome) -> tuple[Array, Array, Array]:
-    read, rounds = np.stack([trace.y[0] for trace in outcome.traces]), [0] * spec.n
+def _trajectory(spec: TrialSpec, outcome: Outcome) -> tuple[Array, Array, Array]:
+    read, rounds = np.stack([trace.query_points[0] for trace in outcome.traces]), [0] * spec.n
     y, g = np.zeros((2, spec.T, *read.shape))
     models, v = read.copy(), [read.mean(axis=0)]
     for t, (worker, partner) in enumerate(_exchanges(spec, outcome.job.run.problem)[: spec.T]):
         trace = outcome.traces[worker]
-        y[t], g[t, worker] = read, spec.n * trace.g[rounds[worker]]
+        y[t], g[t, worker] = read, spec.n * trace.gradients[rounds[worker]]
         rounds[worker] += 1
-        read[worker] = models[worker] = models[partner] = trace.y[rounds[worker]]
+        read[worker] = models[worker] = models[partner] = trace.query_points[rounds[worker]]
         v.append(models.mean(axis=0))
     return y, g, np.stack(v)

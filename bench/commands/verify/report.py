@@ -1,7 +1,7 @@
 """The verification report: proofs, NumPy recursions, MPI runs and negative controls.
 
 For each theorem, the table shows the largest lower confidence limit of measured / bound over all
-stages, which must be at most 1, and how many negative controls failed as expected. Only rank 0
+checks, which must be at most 1, and how many negative controls failed as expected. Only rank 0
 imports this module.
 """
 
@@ -30,7 +30,7 @@ slopes: exponents of T and n at the tuned step size; caught: negative controls t
 
 
 @dataclass(frozen=True)
-class Entry:
+class TheoremRow:
     """One theorem's entry in the theory file, if any, and its MPI trials."""
 
     name: str
@@ -87,15 +87,15 @@ def report(
     """
     by_name = {entry["name"]: entry for entry in theory}
     entries = [
-        Entry(name, by_name.get(name), [one for one in results if one.trial.theorem == name])
+        TheoremRow(name, by_name.get(name), [one for one in results if one.trial.theorem == name])
         for name in only or THEOREMS
     ]
     console.print()
     console.print(table(entries))
     console.print(LEGEND, markup=False, highlight=False)
     for entry in entries:
-        for problem in entry.failures:
-            console.print(f"{entry.name}: {problem}", markup=False)
+        for failure in entry.failures:
+            console.print(f"{entry.name}: {failure}", markup=False)
     omitted = _not_checked(entries, skipped)
     for text in omitted:
         console.print(f"not checked (--quick): {text}", markup=False)
@@ -108,7 +108,7 @@ def report(
     return int(any(entry.failures for entry in entries))
 
 
-def _not_checked(entries: Sequence[Entry], skipped: int) -> list[str]:
+def _not_checked(entries: Sequence[TheoremRow], skipped: int) -> list[str]:
     """Return the checks that a quick run left out, here or in the theory's file."""
     omitted = []
     if quick := sum(one.theory is not None and one.theory["slopes"] is None for one in entries):
@@ -119,7 +119,7 @@ def _not_checked(entries: Sequence[Entry], skipped: int) -> list[str]:
     return omitted
 
 
-def table(entries: Sequence[Entry]) -> Table:
+def table(entries: Sequence[TheoremRow]) -> Table:
     """Return one row per theorem."""
     result = plain_table(
         "\ntheorem",
@@ -167,7 +167,7 @@ def _theory_cells(theory: Mapping[str, Any] | None) -> tuple[str, str, str, str,
 
 
 def worst_ratio(runs: Sequence[Sequence[Mapping[str, Any]]]) -> tuple[float, str]:
-    """Return the largest lower confidence limit of all stages that are ratios, and its stage."""
+    """Return the largest lower confidence limit of all checks that are ratios, and its name."""
     ratios = [stage for stages in runs for stage in stages if stage["limit"] >= 1]
     if not ratios:
         return nan, "no stage"

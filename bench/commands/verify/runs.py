@@ -1,10 +1,10 @@
 """Conversion of trials to mpiddl runs, and of the recorded runs to trajectories.
 
-Only rank 0 reads the trials, because `theory.empirical.suite` imports SymPy; the other ranks
-receive a `Spec` per trial. Negative controls inject actual faults, such as shared noise, a W that
-is not doubly stochastic, or a discarded residual.
+Only rank 0 reads the trials, because `theory.empirical.suite` imports SymPy. Negative controls
+inject actual faults, such as shared noise, a W that is not doubly stochastic, or a lost residual.
 
-Shapes are given for S seeds of T steps, with n workers and d parameters.
+Gradients g are taken at the points y; v is the virtual sequence and e the residual. Shapes are
+given for S seeds of T steps, with n workers and d parameters.
 """
 
 from collections.abc import Sequence
@@ -15,14 +15,14 @@ import numpy as np
 from bench.commands.verify import components, decentralized, pairwise, server
 from bench.commands.verify.caching import with_cached_noise
 from bench.commands.verify.server import view_trajectories
-from bench.commands.verify.spec import Spec
+from bench.commands.verify.spec import TrialSpec
 from bench.harness.jobs import Outcome, stack_traces
 from bench.harness.wrappers import FrozenNoise, PureAveraging, SharedNoise
 from mpiddl.architecture.allreduce import AllReduce
 from mpiddl.architecture.tracking import Tracking
 from mpiddl.arrays import Array
 from mpiddl.optim import Optimizers
-from mpiddl.optim.rates import Rate, decreasing
+from mpiddl.optim.rates import Rate, decreasing_rate
 from mpiddl.optim.sgd import SGD
 from mpiddl.problems import Problem, problem
 from mpiddl.schedule.whole import Whole
@@ -37,10 +37,10 @@ from theory import choices
 from theory.empirical.measured import Trajectory
 
 
-def build(spec: Spec, seed: int) -> Run:
+def build(spec: TrialSpec, seed: int) -> Run:
     """Return the run for a trial and seed. The result is identical on all ranks."""
     objective = with_cached_noise(problem(spec.problem, spec.n, seed, **spec.options))
-    pure_averaging = spec.start == choices.DISTINCT_STARTS
+    pure_averaging = spec.initialization == choices.DISTINCT_STARTS
     if pure_averaging:
         objective = PureAveraging(objective)
     elif spec.noise == "shared":
@@ -51,11 +51,11 @@ def build(spec: Spec, seed: int) -> Run:
         objective = components.SkewedNoise(objective)
     if spec.sqrt_schedule is not None:
         objective = server.SqrtSchedule(objective, spec.sqrt_schedule, spec.n)
-        spec = replace(spec, gam=1.0)
+        spec = replace(spec, lr=1.0)
     if spec.staleness is not None:
         return server.build(spec, objective, spec.staleness, seed)
     if spec.ssp_staleness is not None:  # T counts the gradients of one worker
-        per_gradient = replace(spec, T=spec.n * spec.T, gam=spec.gam / spec.n)
+        per_gradient = replace(spec, T=spec.n * spec.T, lr=spec.lr / spec.n)
         return server.build(per_gradient, objective, spec.ssp_staleness, seed)
     if spec.gossip == choices.PAIRWISE:
         return pairwise.build(spec, objective)
@@ -72,10 +72,10 @@ def build(spec: Spec, seed: int) -> Run:
     rounds += pure_averaging  # the first round moves the workers to distinct starting points
     rounds += spec.delay + 1 if spec.delay else 0  # until a gradient is evaluated at v_T
     variant = Variant(_synchronization(spec), architecture, channel, Whole(), optimizers)
-    return Run(variant, objective, rounds, every=rounds)
+    return Run(variant, objective, rounds, eval_every=rounds)
 
 
-def _synchronization(spec: Spec) -> Synchronization:
+def _synchronization(spec: TrialSpec) -> Synchronization:
     if spec.delay:
         return SSP(spec.delay)
     if spec.warmup:
@@ -83,13 +83,13 @@ def _synchronization(spec: Spec) -> Synchronization:
     return BSP() if spec.H == 1 else Local(spec.H)
 
 
-def _rate(spec: Spec, objective: Problem) -> float | Rate:
+def _rate(spec: TrialSpec, objective: Problem) -> float | Rate:
     if spec.step_offset is None:
-        return spec.gam
-    return decreasing(objective.constants.mu or 0.0, spec.step_offset)
+        return spec.lr
+    return decreasing_rate(objective.constants.mu or 0.0, spec.step_offset)
 
 
-def to_trajectory(spec: Spec, outcomes: Sequence[Outcome]) -> Trajectory:
+def to_trajectory(spec: TrialSpec, outcomes: Sequence[Outcome]) -> Trajectory:
     """Return iterates, gradients, virtual sequence and residuals of runs with different seeds.
 
     The virtual sequence is the mean model (weighted, in push-sum) minus the mean residual, plus the
@@ -110,43 +110,43 @@ def to_trajectory(spec: Spec, outcomes: Sequence[Outcome]) -> Trajectory:
         return Trajectory(*pairwise.trajectories(spec, outcomes))
     if decentralized.compresses_models(spec):
         return Trajectory(**decentralized.trajectories(spec, outcomes)._asdict())
-    first = 1 if spec.start == choices.DISTINCT_STARTS else 0
+    first = 1 if spec.initialization == choices.DISTINCT_STARTS else 0
     last = -1 - spec.delay if spec.delay else None
-    y = stack_traces(outcomes, "y")
-    g = stack_traces(outcomes, "g")
-    final_models = np.stack([[trace.x for trace in run.traces] for run in outcomes])
+    y = stack_traces(outcomes, "query_points")
+    g = stack_traces(outcomes, "gradients")
+    final_models = np.stack([[trace.final_model for trace in run.traces] for run in outcomes])
     models = np.concatenate((y, final_models[:, None]), axis=1)
     v = (models * decentralized.push_sum_weights(spec, y.shape[1])[:, :, None]).mean(axis=2)
     if spec.compressor != "identity":
         return _compressed_trajectory(spec, outcomes, y, g, v)
-    if spec.mom:
-        v[:, 1:] += spec.mom / (1 - spec.mom) * np.diff(v, axis=1)
+    if spec.momentum:
+        v[:, 1:] += spec.momentum / (1 - spec.momentum) * np.diff(v, axis=1)
     v = v[:, first + spec.delay :][:, : spec.T + 1]
     return Trajectory(y[:, first:last], g[:, first:last], v)
 
 
 def _compressed_trajectory(
-    spec: Spec, outcomes: Sequence[Outcome], y: Array, g: Array, v: Array
+    spec: TrialSpec, outcomes: Sequence[Outcome], y: Array, g: Array, v: Array
 ) -> Trajectory:
     """Return the trajectory of a compressed run, with or without error feedback."""
     last = slice(spec.H - 1, None, spec.H)  # steps that end with a message
     inputs, compression_error = _round_sums(g, spec.H), np.zeros_like(g)
     if components.sends_updates(spec):
-        e = stack_traces(outcomes, "e")
-        inputs[:, last] += spec.feedback * e[:, :-1] / spec.gam
+        e = stack_traces(outcomes, "residuals")
+        inputs[:, last] += spec.residual_weight * e[:, :-1] / spec.lr
         e = e[:, np.arange(spec.T + 1) // spec.H]  # the residual is constant within a round
         return Trajectory(y, g, v - e.mean(axis=2), e, inputs=inputs)
     decoded = stack_traces(outcomes, "decompressed")
     if spec.H == 1:
         inputs = components.innovations(spec, g, decoded)
         return Trajectory(y, g, v, decompressed=decoded, inputs=inputs)
-    compression_error[:, last] = decoded / spec.gam - inputs[:, last]
+    compression_error[:, last] = decoded / spec.lr - inputs[:, last]
     return Trajectory(y, g, v, decompressed=g + compression_error, inputs=inputs)
 
 
-def _round_sums(g: Array, every: int) -> Array:
+def _round_sums(g: Array, period: int) -> Array:
     """Return the sum of the gradients of each round at its last step, 0 elsewhere, (S, T, n, d)."""
     seeds, steps, *rest = g.shape
     sums = np.zeros_like(g)
-    sums[:, every - 1 :: every] = g.reshape(seeds, steps // every, every, *rest).sum(axis=2)
+    sums[:, period - 1 :: period] = g.reshape(seeds, steps // period, period, *rest).sum(axis=2)
     return sums

@@ -6,7 +6,7 @@ T/n rounds per worker. The server's event log gives the arrival order.
 In SSP regret trials the step size decays with a gradient's index t = round n + worker, regardless
 of when it arrives. Workers therefore push gam_t g_t, which the server applies unscaled.
 
-Shapes are given for S seeds and d parameters.
+runs.py defines y, g, v and e. Shapes are given for S seeds and d parameters.
 """
 
 from collections.abc import Sequence
@@ -15,9 +15,9 @@ from typing import Any
 
 import numpy as np
 
-from bench.claims import events
+from bench.claims import event_column
 from bench.commands.verify import components
-from bench.commands.verify.spec import Spec
+from bench.commands.verify.spec import TrialSpec
 from bench.harness.jobs import Outcome, stack_traces
 from bench.harness.wrappers import ScaledGradient
 from mpiddl.architecture.parameter_server import ParameterServer
@@ -34,10 +34,11 @@ from mpiddl.variant import Variant
 from theory.dynamics.events import SPEED_MODELS
 from theory.dynamics.views import max_mismatches
 
-UNIT = 5e-4  # seconds per unit of gradient computation time
+TRACED = "query_points", "gradients"  # y and g in a worker's trace
+TIME_UNIT = 5e-4  # seconds per unit of gradient computation time
 
 
-def build(spec: Spec, problem: Problem, staleness: float, seed: int) -> Run:
+def build(spec: TrialSpec, problem: Problem, staleness: float, seed: int) -> Run:
     """Return the run of a trial with a server."""
     if not staleness:
         raise ConfigurationError(
@@ -48,7 +49,7 @@ def build(spec: Spec, problem: Problem, staleness: float, seed: int) -> Run:
         raise ConfigurationError(f"{spec.T} steps cannot be divided evenly among {spec.n} workers")
     sync = SSP(int(staleness)) if isfinite(staleness) else ASP()
     durations, rounds = SPEED_MODELS[spec.speeds](spec.n, seed), spec.T // spec.n
-    optimizer = SGD(spec.n * spec.gam)
+    optimizer = SGD(spec.n * spec.lr)
     if components.sends_updates(spec):
         optimizers = Optimizers(optimizer, SGD(1))
     else:
@@ -59,8 +60,8 @@ def build(spec: Spec, problem: Problem, staleness: float, seed: int) -> Run:
         variant,
         problem,
         rounds,
-        every=rounds,
-        compute=lambda worker, step: UNIT * durations(worker, step),
+        eval_every=rounds,
+        compute_seconds=lambda worker, step: TIME_UNIT * durations(worker, step),
     )
 
 
@@ -77,56 +78,60 @@ def trajectories(outcomes: Sequence[Outcome]) -> tuple[Array, ...]:
 
 def _in_arrival_order(run: Outcome) -> tuple[Array, ...]:
     *workers, server = run.traces
-    worker, clock, delay = (events(run, column) for column in ("worker", "clock", "delay"))
-    y, g = (np.stack([getattr(trace, name) for trace in workers]) for name in ("y", "g"))
+    worker, clock, delay = (event_column(run, column) for column in ("worker", "clock", "delay"))
+    y, g = (np.stack([getattr(trace, name) for trace in workers]) for name in TRACED)
     decoded = np.stack(
-        [trace.g if trace.decompressed is None else trace.decompressed for trace in workers]
+        [trace.gradients if trace.decompressed is None else trace.decompressed for trace in workers]
     )
     assert server.server_models is not None
     x = np.vstack((y[0, :1], server.server_models))
     residual_changes = [
-        np.zeros_like(y[0]) if trace.e is None else np.diff(trace.e, axis=0) for trace in workers
+        np.zeros_like(y[0]) if trace.residuals is None else np.diff(trace.residuals, axis=0)
+        for trace in workers
     ]
     total_residual = np.cumsum(np.stack(residual_changes)[worker, clock], axis=0)
     e = np.vstack((0 * x[:1], total_residual)) / len(workers)  # the server scales each push by 1/n
     return y[worker, clock], g[worker, clock], decoded[worker, clock], e, x, delay
 
 
-def round_trajectories(spec: Spec, outcomes: Sequence[Outcome]) -> tuple[Array, ...]:
+def round_trajectories(spec: TrialSpec, outcomes: Sequence[Outcome]) -> tuple[Array, ...]:
     """Return y, g (S, T, n, d) and v (S, T + 1, d) of SSP by rounds, or of EASGD."""
     runs = [_round_trajectory(spec, outcome) for outcome in outcomes]
     return tuple(np.stack(arrays) for arrays in zip(*runs, strict=True))
 
 
-def _round_trajectory(spec: Spec, run: Outcome) -> tuple[Array, Array, Array]:
+def _round_trajectory(spec: TrialSpec, run: Outcome) -> tuple[Array, Array, Array]:
     *workers, server = run.traces
-    y, g = (np.stack([getattr(trace, name) for trace in workers], axis=1) for name in ("y", "g"))
+    y, g = (np.stack([getattr(trace, name) for trace in workers], axis=1) for name in TRACED)
     assert server.server_models is not None
     if not spec.moving_rate:  # the server holds v only at the end, when every gradient has arrived
-        v = y[0, 0] - spec.gam * np.cumsum(g.mean(axis=1), axis=0)
+        v = y[0, 0] - spec.lr * np.cumsum(g.mean(axis=1), axis=0)
         return y, g, np.vstack((y[0, 0], v[:-1], server.server_models[-1]))
     centres = np.vstack((y[0, 0], server.server_models))[np.arange(spec.T + 1) // spec.H]
-    totals = np.vstack((y.sum(axis=1), sum(trace.x for trace in workers)))
+    totals = np.vstack((y.sum(axis=1), sum(trace.final_model for trace in workers)))
     return y, g, (totals + centres) / (spec.n + 1)
 
 
 class SqrtSchedule(ScaledGradient):
-    """A problem whose gradients are multiplied by first / sqrt(t + 1)."""
+    """A problem whose gradients are multiplied by base_lr / sqrt(t + 1)."""
 
-    def __init__(self, inner: Problem, first: float, workers: int) -> None:
+    def __init__(self, inner: Problem, base_lr: float, workers: int) -> None:
         super().__init__(inner)
-        self.first, self.senders = first, workers
+        self.base_lr, self.num_workers = base_lr, workers
 
     def batch(self, worker: int, step: int) -> Any:
         """Return the inner batch and the step size of this gradient."""
-        return self.inner.batch(worker, step), _step_size(self.first, step * self.senders + worker)
+        t = step * self.num_workers + worker
+        return self.inner.batch(worker, step), _step_size(self.base_lr, t)
 
 
-def _step_size(first: float, t: Any) -> Any:
-    return first / np.sqrt(t + 1)
+def _step_size(base_lr: float, t: Any) -> Any:
+    return base_lr / np.sqrt(t + 1)
 
 
-def view_trajectories(spec: Spec, outcomes: Sequence[Outcome]) -> tuple[Array, Array, Array, Array]:
+def view_trajectories(
+    spec: TrialSpec, outcomes: Sequence[Outcome]
+) -> tuple[Array, Array, Array, Array]:
     """Return y, g (S, T, 1, d), v (S, T + 1, d) in the fixed order, and the mismatches (S,).
 
     v applies the updates in the order of t. A mismatch is the largest number of steps for which
@@ -134,7 +139,7 @@ def view_trajectories(spec: Spec, outcomes: Sequence[Outcome]) -> tuple[Array, A
     """
     assert spec.sqrt_schedule is not None
     step_sizes = _step_size(spec.sqrt_schedule, np.arange(spec.T))[:, None]
-    y, updates = (stack_traces(outcomes, name, slice(spec.n)) for name in ("y", "g"))
+    y, updates = (stack_traces(outcomes, name, slice(spec.n)) for name in TRACED)
     shape = (len(outcomes), spec.T, -1)
     y, updates = y.reshape(shape), updates.reshape(shape)
     v = np.concatenate((y[:, :1], y[:, :1] - np.cumsum(updates, axis=1)), axis=1)
@@ -142,9 +147,9 @@ def view_trajectories(spec: Spec, outcomes: Sequence[Outcome]) -> tuple[Array, A
     return y[:, :, None], (updates / step_sizes)[:, :, None], v, mismatches
 
 
-def _visible_updates(spec: Spec, run: Outcome) -> Array:
+def _visible_updates(spec: TrialSpec, run: Outcome) -> Array:
     """Return how many updates of each worker every view includes, (T, n)."""
-    worker, clock, delay = (events(run, column) for column in ("worker", "clock", "delay"))
+    worker, clock, delay = (event_column(run, column) for column in ("worker", "clock", "delay"))
     pushed = np.cumsum(np.eye(spec.n, dtype=np.int64)[worker], axis=0)
     before = np.vstack((np.zeros((1, spec.n), dtype=np.int64), pushed))
     seen = np.empty_like(pushed)

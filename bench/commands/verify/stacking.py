@@ -11,22 +11,23 @@ from typing import Any
 
 import numpy as np
 
-from bench.commands.verify.spec import Spec
+from bench.commands.verify.spec import TrialSpec
 from bench.harness.jobs import Job, Outcome
 from bench.harness.wrappers import ProblemWrapper, Trace
 from mpiddl.arrays import Array
 from mpiddl.layout import Layout
-from mpiddl.problems import NEED, READY, Event, Problem
+from mpiddl.problems import GRAD_READY, PARAMS_NEEDED, Event, Problem
 from theory import choices
 
 
-def separable(spec: Spec) -> bool:
+def separable(spec: TrialSpec) -> bool:
     """Whether no norm or selection couples the coordinates, and all seeds have the same order."""
-    elementwise = spec.compressor in ("identity", "signs") and spec.optimizer in ("sgd", "signs")
+    elementwise = spec.compressor in ("identity", choices.UNSCALED_SIGN)
+    elementwise &= spec.optimizer in ("sgd", choices.SIGN_SGD)
     return elementwise and spec.ranks == spec.n and spec.gossip != choices.PAIRWISE
 
 
-class Stacked(ProblemWrapper):
+class StackedProblem(ProblemWrapper):
     """The problem f(x_1, .., x_m) = f_1(x_1) + .. + f_m(x_m), as a single layer."""
 
     def __init__(self, parts: Sequence[Problem]) -> None:
@@ -45,11 +46,11 @@ class Stacked(ProblemWrapper):
 
     def gradient(self, x: Array, batch: Any, out: Array) -> Iterator[tuple[Event, int]]:
         """Let each part write its slice of `out`."""
-        yield NEED, 0
+        yield PARAMS_NEEDED, 0
         for (part, span), part_batch in zip(self.parts, batch, strict=True):
             for _ in part.gradient(x[span], part_batch, out[span]):
                 pass
-        yield READY, 0
+        yield GRAD_READY, 0
 
     def loss(self, x: Array) -> float:
         """Return the sum of the losses."""
@@ -64,14 +65,14 @@ def stack_jobs(jobs: Sequence[Job]) -> Job:
     """Return one job for `jobs`, which differ only in their problems."""
     if len(jobs) == 1:
         return jobs[0]
-    run = replace(jobs[0].run, problem=Stacked([job.run.problem for job in jobs]))
+    run = replace(jobs[0].run, problem=StackedProblem([job.run.problem for job in jobs]))
     return replace(jobs[0], run=run, mpi=any(job.mpi for job in jobs))
 
 
 def unstack_outcome(outcome: Outcome) -> list[Outcome]:
     """Return `outcome` once per part, with that part's slice of the traces."""
     problem = outcome.job.run.problem
-    if not isinstance(problem, Stacked):
+    if not isinstance(problem, StackedProblem):
         return [outcome]
     return [
         replace(outcome, traces=tuple(_sliced(trace, span) for trace in outcome.traces))

@@ -10,7 +10,7 @@
 | `reference`, `traffic`  | 0     | checks of the MPI run: recursion, event log, bytes        |
 | `convergence`           | 0     | checks of the reference runs: prediction, stalls, bounds  |
 | `checks`, `rows`        | 0     | one verdict per row                                       |
-| `law_runs`, `laws`      | all,0 | the runs that measure the laws; their plan and verdict    |
+| `law_runs`, `laws`      | all,0 | runs that measure scaling laws; their plan and verdict    |
 | `terminal`, `folder`    | 0     | output                                                    |
 
 A table is one problem, and a row is one variant (algorithm) trained on it. The reference recursion

@@ -11,19 +11,19 @@ from typing import Any
 
 import numpy as np
 
-from mpiddl.arrays import Array, Purpose, stream
-from mpiddl.compression import Key, Unbiased, compressors
+from mpiddl.arrays import Array, Purpose, random_stream
+from mpiddl.compression import MessageKey, Unbiased, compressors
 from mpiddl.compression.draws import generator_for
 from mpiddl.errors import ConfigurationError
-from mpiddl.event_log import FIELDS
+from mpiddl.event_log import EVENT_FIELDS
 from mpiddl.problems import Problem
 from mpiddl.problems.least_squares import LeastSquares
 from mpiddl.problems.logistic import LogisticRegression
 from mpiddl.problems.tabular import SoftmaxRegression
 from theory.curves.algorithm import Algorithm
-from theory.curves.draws import Draws, Link
+from theory.curves.draws import Draws, StreamId
 from theory.curves.objective import LinearModel, Objective
-from theory.curves.orders import Order, read_order
+from theory.curves.orders import ArrivalOrder, read_order
 
 LINEAR_MODELS: dict[str, Any] = {
     "logistic": LogisticRegression,
@@ -41,7 +41,7 @@ def linear_loss(problem: Any) -> str | None:
             getattr(type(problem), name, None) is getattr(base, name) for name in DEFINING_METHODS
         )
         # They cover sampled batches, without added synthetic heterogeneity (`_zeta2`).
-        if same and isinstance(problem, base) and problem._batch and not problem._zeta2:
+        if same and isinstance(problem, base) and problem._batch_size and not problem._zeta2:
             return kind
     return None
 
@@ -57,15 +57,15 @@ def objective_of(problem: Any) -> Objective:
         features = features * targets[:, None]  # stored multiplied by the label
     if kind != "least_squares":
         features = np.column_stack((features, np.ones(len(targets))))
-    sampling, x0 = (problem._shards.rows, problem._batch), problem.start().astype(float)
+    sampling, x0 = (problem._shards.rows, problem._batch_size), problem.start().astype(float)
     return LinearModel(kind, features, targets, *sampling, problem._penalty.L, x0)
 
 
-def order_of(algorithm: Algorithm, event_log: Array, rounds: int) -> Order | None:
+def order_of(algorithm: Algorithm, event_log: Array, rounds: int) -> ArrivalOrder | None:
     """Return the checked arrival order in `event_log`; None if synchronous."""
     if not algorithm.asynchronous:
         return None
-    return read_order(algorithm, dict(zip(FIELDS, event_log.T.copy(), strict=True)), rounds)
+    return read_order(algorithm, dict(zip(EVENT_FIELDS, event_log.T.copy(), strict=True)), rounds)
 
 
 class GradientFunction:
@@ -92,13 +92,13 @@ class GradientFunction:
 
 @lru_cache(maxsize=1 << 14)
 def _batch(seed: int, worker: int, step: int, size: int, batch: int) -> Array:
-    return stream(seed, Purpose.SAMPLES, worker, step).integers(size, size=batch)
+    return random_stream(seed, Purpose.SAMPLES, worker, step).integers(size, size=batch)
 
 
 class RunDraws(Draws):
     """The random numbers of the library's run with a given seed.
 
-    `recorded` has the run's compressor inputs by (bucket, link, sender), for resolving ties.
+    `recorded` has the run's compressor inputs by (bucket, stream, sender), for resolving ties.
     """
 
     def __init__(
@@ -108,39 +108,44 @@ class RunDraws(Draws):
         self.seed, self.seeds, self.recorded = seed, [seed], recorded or {}
         self.reference_inputs: dict[tuple[int, int, int], list[Array]] = {}
 
-    def _stream(self, link: Link, seq: int, *sender: int) -> Any:
-        key = link.bucket, link.number, seq, *sender
-        return generator_for(np, stream(self.seed, Purpose.COMPRESSION, *key))
+    def _generator(self, stream: StreamId, seq: int, *sender: int) -> Any:
+        key = stream.bucket, stream.number, seq, *sender
+        return generator_for(np, random_stream(self.seed, Purpose.COMPRESSION, *key))
 
     def batches(self, workers: Array, steps: Array, sizes: Array, batch: int) -> Array:
         """Return the run's batches."""
         keys = zip(workers.tolist(), steps.tolist(), sizes.tolist(), strict=True)
         return np.array([[_batch(self.seed, *key, batch)] for key in keys])
 
-    def uniform(self, link: Link, senders: Array, seqs: Array, size: int) -> Array:
+    def uniform(self, stream: StreamId, senders: Array, seqs: Array, size: int) -> Array:
         """Return the run's uniform random numbers for stochastic rounding."""
         keys = zip(seqs, senders, strict=True)
-        return np.array([[self._stream(link, *key).random(size)] for key in keys])
+        return np.array([[self._generator(stream, *key).random(size)] for key in keys])
 
-    def mask(self, link: Link, senders: Array | None, seqs: Array, size: int, nnz: int) -> Array:
+    def mask(
+        self, stream: StreamId, senders: Array | None, seqs: Array, size: int, nnz: int
+    ) -> Array:
         """Return the run's random masks."""
         masks = np.zeros((len(seqs), 1, size), bool)
         for k, seq in enumerate(seqs):
-            generator = self._stream(link, seq, *(() if senders is None else (senders[k],)))
+            generator = self._generator(stream, seq, *(() if senders is None else (senders[k],)))
             masks[k, 0, generator.choice(size, nnz, replace=False, shuffle=False)] = True
         return masks
 
-    def normal(self, link: Link, seq: int, size: int) -> Array:
+    def normal(self, stream: StreamId, seq: int, size: int) -> Array:
         """Return the run's random initial factors."""
-        return self._stream(link, seq).standard_normal((1, size))
+        return self._generator(stream, seq).standard_normal((1, size))
 
-    def inputs(self, link: Link, senders: Array, seqs: Array, v: Array) -> Array | None:
+    def recorded_inputs(
+        self, stream: StreamId, senders: Array, seqs: Array, v: Array
+    ) -> Array | None:
         """Return what the run passed to its compressor, if it was recorded."""
         for sender, one in zip(senders.tolist(), v, strict=True):
-            self.reference_inputs.setdefault((link.bucket, link.number, sender), []).append(one[0])
+            key = stream.bucket, stream.number, sender
+            self.reference_inputs.setdefault(key, []).append(one[0])
         keys = zip(senders, seqs, strict=True)
         try:
-            return np.array([[self.recorded[link.bucket, link.number, i][t]] for i, t in keys])
+            return np.array([[self.recorded[stream.bucket, stream.number, i][t]] for i, t in keys])
         except LookupError:
             return None
 
@@ -166,26 +171,27 @@ class ExternalCompressor:
         """Whether it has a reference implementation."""
         return hasattr(_compressor(self.text), "reference")
 
-    def compress(self, v: Array, link: Link, sender: int, seq: int, seed: int) -> Array:
+    def compress(self, v: Array, stream: StreamId, sender: int, seq: int, seed: int) -> Array:
         """Return C(v) for one message."""
-        compressor = _compressor(self.text, link.shapes)
-        key = Key(seed, sender, link.bucket, seq, link.number, self.workers, link.shapes)
+        compressor, shapes = _compressor(self.text, stream.shapes), stream.shapes
+        key = MessageKey(seed, sender, stream.bucket, seq, stream.number, self.workers, shapes)
         if self.has_reference:
             return compressor.reference(v.copy(), key)
-        payload, out = np.empty(compressor.wire(v.size, v.dtype).nbytes, np.uint8), np.empty(v.size)
+        payload = np.empty(compressor.wire_format(v.size, v.dtype).nbytes, np.uint8)
+        out = np.empty(v.size)
         compressor.decode(payload[: compressor.encode(v.copy(), payload, key)], out, key)
         return out
 
     def constants(self, size: int) -> dict[str, float]:
         """Return the omega or delta that the compressor declares."""
         try:
-            quality = _compressor(self.text).quality(size)
+            bound = _compressor(self.text).error_bound(size)
         except (ConfigurationError, NotImplementedError):
             return {}
-        omega = {"omega": quality.omega} if isinstance(quality, Unbiased) else {}
-        return {**omega, "delta": quality.delta}
+        omega = {"omega": bound.omega} if isinstance(bound, Unbiased) else {}
+        return {**omega, "delta": bound.delta}
 
     def shares_errors(self, size: int) -> bool:
         """Return whether it is unbiased, but declares errors that depend between workers."""
         unbiased = "omega" in self.constants(size)
-        return unbiased and not _compressor(self.text).quality(size).independent
+        return unbiased and not _compressor(self.text).error_bound(size).independent

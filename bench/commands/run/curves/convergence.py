@@ -11,9 +11,9 @@ from bench.commands.run.curves.checks import Check, Status, passed_if
 from bench.commands.run.curves.study import Study, allowed_error
 from mpiddl.arrays import Array
 from theory.curves.algorithm import Algorithm
-from theory.curves.draws import Link
+from theory.curves.draws import StreamId
 from theory.curves.guarantees import Guarantee
-from theory.curves.measures import Measurement
+from theory.curves.measures import ErrorSamples
 from theory.empirical.statistics import exact_slope, mean, slope
 
 SIGNIFICANCE = 1e-5  # of the rank test between reference runs and `sampled_gaps`, at each point
@@ -68,7 +68,7 @@ def _samples_differ(runs: Array, sampled: Array) -> bool:
 
 def horizons(study: Study) -> Array:
     """Return the abscissae of the stall test: T, or T + a for step sizes 1 / (mu (t + a))."""
-    return np.array([one.steps + study.stall_experiment.shift for one in study.stall_test])
+    return np.array([one.steps + study.stall_experiment.step_offset for one in study.stall_test])
 
 
 def check_rate(study: Study, guarantee: Guarantee | str) -> Check:
@@ -85,9 +85,9 @@ def check_rate(study: Study, guarantee: Guarantee | str) -> Check:
         status = Status.NOT_APPLICABLE if exponent is None else Status.UNDECIDED
         return Check(status, "no exponent: reference runs diverged, or started at the optimum")
     fit, shortest = slope(horizons(study), samples), measurements[0].steps
-    schedule = f"{experiment.step:.2g} sqrt({shortest} / T)"
-    if experiment.shift:
-        schedule = f"1 / (mu (t + {experiment.shift:.0f}))"
+    schedule = f"{experiment.step_size:.2g} sqrt({shortest} / T)"
+    if experiment.step_offset:
+        schedule = f"1 / (mu (t + {experiment.step_offset:.0f}))"
     detail = (
         f"{QUANTITIES[experiment.quantity]} has exponent {fit.value:.2f} [{fit.low:.2f}, "
         f"{fit.high:.2f}] for T = {shortest} to {measurements[-1].steps} with steps {schedule}"
@@ -95,13 +95,13 @@ def check_rate(study: Study, guarantee: Guarantee | str) -> Check:
     if exponent is None or isinstance(guarantee, str):
         return Check(Status.NOT_APPLICABLE, f"{detail}; not judged", *astuple(fit))
     detail += f"; {guarantee.theorem.name} has {exponent:g}"
-    if not guarantee.admits(experiment.step, shortest):
+    if not guarantee.admits(experiment.step_size, shortest):
         detail += " (for smaller steps than these)"
     excess = fit.low - exponent - RATE_TOLERANCE
     # The leading term is (f(x_0) - f(x_T)) / (step T): it falls more slowly while f still falls.
     decreases = [measurement.decrease for measurement in measurements]
-    too_short = shortest < experiment.transient
-    if not experiment.shift and min(decreases) > 0:
+    too_short = shortest < experiment.transient_steps
+    if not experiment.step_offset and min(decreases) > 0:
         too_short |= excess <= exact_slope(horizons(study), decreases).value
     if too_short if excess > 0 else fit.high >= 0:  # a slow transient, or perhaps a stall
         detail += "; the runs are too short to tell: raise --steps"
@@ -116,32 +116,32 @@ def check_bound(study: Study, guarantee: Guarantee | str) -> Check:
     """
     if isinstance(guarantee, str):
         return Check(Status.NOT_APPLICABLE, f"no theorem applies: {guarantee}")
-    return _within_bound(study.bound, study.isolated_bound, guarantee)
+    return _within_bound(study.bound_samples, study.isolated_bound, guarantee)
 
 
 def check_distance(study: Study, strongly_convex: Guarantee) -> Check:
     """Like `check_bound`, for the strongly convex theorem's bound on the distance to x*."""
-    if study.distance is None:
+    if study.distance_samples is None:
         detail = f"{strongly_convex.theorem.name} is vacuous: it promises almost no progress yet"
         return Check(Status.NOT_APPLICABLE, detail)
-    return _within_bound(study.distance, study.isolated_distance, strongly_convex)
+    return _within_bound(study.distance_samples, study.isolated_distance, strongly_convex)
 
 
 def _within_bound(
-    measured: Measurement | None, isolated: Measurement | None, guarantee: Guarantee
+    measured: ErrorSamples | None, isolated: ErrorSamples | None, guarantee: Guarantee
 ) -> Check:
     assert measured is not None
     experiment, (steps, samples, _, constants) = guarantee.experiment, measured
-    where = f"{guarantee.theorem.name} at step size {experiment.step:.2g}, T = {steps}"
+    where = f"{guarantee.theorem.name} at step size {experiment.step_size:.2g}, T = {steps}"
     if not np.isfinite([*samples, *constants.values()]).all():
         return Check(Status.FAILED, f"{where}: reference runs diverged")
-    bound = guarantee.bound(experiment.step, steps, **constants)
+    bound = guarantee.bound(experiment.step_size, steps, **constants)
     ratio = mean(samples / bound)
     detail = (
         f"{where}: {QUANTITIES[experiment.quantity]} is {ratio.value:.2g} of the bound {bound:.3g}"
     )
-    if ratio.low <= 1 and bound >= guarantee.initial:
-        detail += f", which is vacuous (initial value {guarantee.initial:.3g})"
+    if ratio.low <= 1 and bound >= guarantee.initial_error:
+        detail += f", which is vacuous (initial value {guarantee.initial_error:.3g})"
         return Check(Status.NOT_APPLICABLE, detail, *astuple(ratio))
     if ratio.low <= 1 < ratio.value:
         return Check(Status.UNDECIDED, f"{detail}, but not significantly above it", *astuple(ratio))
@@ -156,13 +156,14 @@ def check_compressor(algorithm: Algorithm, messages: int = 1000) -> Check:
 
     These bound E|C(v) - v|^2 / |v|^2: by omega if C is unbiased, and otherwise by 1 - delta.
     """
-    external, size = algorithm.up.external, algorithm.blocks[0].size
+    external, size = algorithm.uplink.external, algorithm.blocks[0].size
     declared = external.constants(size)
     if not declared:
         return Check(Status.NOT_APPLICABLE, "the compressor declares no guarantee")
     allowed = declared.get("omega", 1 - declared["delta"])
+    stream = StreamId(0, 0)
     for v in (np.random.default_rng(0).standard_normal(size), np.ones(size)):
-        errors = np.array([external.compress(v, Link(0, 0), 0, t, 0) - v for t in range(messages)])
+        errors = np.array([external.compress(v, stream, 0, t, 0) - v for t in range(messages)])
         error = mean((errors**2).sum(axis=1) / (v @ v), coverage=1 - 1e-6)
         if not error.low <= allowed + 1e-12:
             detail = f"E|C(v) - v|^2 is {error.value:.3g} |v|^2; quality() declares {allowed:.3g}"
@@ -171,7 +172,7 @@ def check_compressor(algorithm: Algorithm, messages: int = 1000) -> Check:
         if "omega" in declared and bias2 > 25 * error.value / messages + 1e-12:
             return Check(Status.FAILED, "E C(v) differs from v, but quality() declares Unbiased")
         if "omega" in declared and not external.shares_errors(size):
-            others = np.array([external.compress(v, Link(0, 0), 1, t, 0) for t in range(messages)])
+            others = np.array([external.compress(v, stream, 1, t, 0) for t in range(messages)])
             if mean(np.vecdot(errors, others - v), coverage=1 - 1e-6).low > 1e-12:
                 detail = "workers' errors are correlated: declare Unbiased(independent=False)"
                 return Check(Status.FAILED, detail)

@@ -14,12 +14,12 @@ import numpy as np
 
 from bench.commands.run.curves.checks import Check, Status
 from mpiddl.architecture.means import CollectiveRunner
-from mpiddl.arrays import Array, Purpose, stream
-from mpiddl.comm.collectives import allgathers, collective
+from mpiddl.arrays import Array, Purpose, random_stream
+from mpiddl.comm.collectives import allgathers, parse_allreduce
 from mpiddl.comm.engine import Engine, Task
-from mpiddl.comm.simulated import SimulatedCommunicator, World
-from mpiddl.compression import ChannelState, Key
-from mpiddl.compression.base import Gather
+from mpiddl.comm.simulated import SimulatedCommunicator, Simulator
+from mpiddl.compression import ChannelState, MessageKey
+from mpiddl.compression.base import AllGather
 from mpiddl.compression.direct import average_and_update, open_compressor
 from mpiddl.compression.randk import RandK
 from mpiddl.compression.topk import TopK
@@ -49,9 +49,9 @@ def check_lossless(compressor: Any) -> Check:
     """Check a bitwise round trip: float32 rounding can stay within the reference's tolerance."""
     v = np.random.default_rng(0).standard_normal(SIDE**2)
     sender, receiver = (
-        open_compressor(compressor, v, Key(0, rank, 0, senders=2)) for rank in (0, 1)
+        open_compressor(compressor, v, MessageKey(0, rank, 0, senders=2)) for rank in (0, 1)
     )
-    if error := abs(receiver.receive(0, sender.send(v)) - v).max():
+    if error := abs(receiver.decode_message(0, sender.encode_message(v)) - v).max():
         return Check(Status.FAILED, f"{compressor} changes a test vector by up to {error:.1e}")
     return Check(Status.PASSED, f"{compressor} returns a test vector unchanged")
 
@@ -79,21 +79,21 @@ def _parts(compressor: Any) -> Iterator[Any]:
 
 def _stream(message: int, worker: int | None, layer: int) -> np.random.Generator:
     sender = () if worker is None else (worker,)
-    return stream(0, Purpose.COMPRESSION, 0, layer << 32, message, *sender)
+    return random_stream(0, Purpose.COMPRESSION, 0, layer << 32, message, *sender)
 
 
 def _errors(compressor: Any) -> Array:
     """Return the largest relative error of each round, (MESSAGES,)."""
-    from theory.compressors.definitions import DEFINITIONS, Setting
+    from theory.compressors.definitions import DEFINITIONS, DefinitionContext
 
     random = np.random.default_rng(0)
     v = random.standard_t(4, (MESSAGES, WORKERS, SIDE**2))  # with outliers
     v *= np.exp(random.standard_normal((MESSAGES, 1, 1)))
     if compressor.name == "bf16":  # it rounds to float32 first
         v = v.astype(np.float32).astype(float)
-    results = World(WORKERS).run(partial(_exchange, compressor, v))
+    results = Simulator(WORKERS).run(partial(_exchange, compressor, v))
     sent, received = np.stack(results, axis=2)
-    expected = DEFINITIONS[compressor.name](v, Setting(_options(compressor), _stream))
+    expected = DEFINITIONS[compressor.name](v, DefinitionContext(_options(compressor), _stream))
     errors = np.maximum(abs(sent - expected), abs(received - expected.mean(axis=1, keepdims=True)))
     return errors.max(axis=(1, 2)) / abs(v).max(axis=(1, 2))
 
@@ -101,15 +101,16 @@ def _errors(compressor: Any) -> Array:
 def _exchange(compressor: Any, v: Array, comm: SimulatedCommunicator, _: Engine) -> Task[Array]:
     """Return this worker's decompressed messages and the means, (2, MESSAGES, b)."""
     layers = ((SIDE,),) * SIDE if compressor.name == "each" else ((SIDE, SIDE),)
-    key = Key(0, comm.rank, 0, senders=comm.size, shapes=layers)
+    key = MessageKey(0, comm.rank, 0, senders=comm.size, shapes=layers)
     state = open_compressor(compressor, v[0, 0], key)
-    communicate = CollectiveRunner(comm, collective("ring"), allgathers["ring"])
+    communicate = CollectiveRunner(comm, parse_allreduce("ring"), allgathers["ring"])
     sent, received = result = np.empty((2, *v[:, 0].shape))
     for t, vector in enumerate(v[:, comm.rank].copy()):
-        if not state.linear:  # payloads that cannot be summed are all-gathered
-            payloads = yield from communicate(Gather(state.send(vector), state.capacity), 0)
+        if not state.allreducible:  # payloads that cannot be summed are all-gathered
+            gather = AllGather(state.encode_message(vector), state.capacity)
+            payloads = yield from communicate(gather, 0)
             sent[t] = state.decompressed()
-            received[t] = sum(state.receive(*one) for one in enumerate(payloads)) / comm.size
+            received[t] = sum(state.decode_message(*one) for one in enumerate(payloads)) / comm.size
             continue
         # `_record` is called once this worker's own message is known.
         collectives = average_and_update(state, vector, partial(_record, state, sent[t]))

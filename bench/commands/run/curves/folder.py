@@ -14,16 +14,18 @@ from bench.html import NAME, write_report
 from bench.html.checks import unfinished_page
 from bench.output.files import write, write_text
 from bench.output.schema import LawRecord, with_stored_keys
-from bench.perfmodel.cluster import Preset
+from bench.perfmodel.cluster import NamedNetwork
 
 
-class Folder:
+class ResultWriter:
     """Writes rows as they finish, so that an interrupted or killed run loses none of them.
 
     An earlier run's results in the folder are replaced when the first row is written.
     """
 
-    def __init__(self, path: Path, machine: Mapping[str, Any], network: Preset, **run: Any) -> None:
+    def __init__(
+        self, path: Path, machine: Mapping[str, Any], network: NamedNetwork, **run: Any
+    ) -> None:
         self.path, self.network = path, network
         run |= {"problems": {}, "gradient_seconds": {}}
         run["network"] = {"name": network.name, **asdict(network.network)}
@@ -50,7 +52,7 @@ class Folder:
                 replay["dataset"] = f"data-{table.source.digest}.npz"
                 table.source.save(path / "replays" / replay["dataset"])
             replay["stragglers"] = str(table.compute_times)
-            write(path / "replays" / replay_name(row.plan.entry, table.name), replay, indent=None)
+            write(path / "replays" / replay_name(row.plan.spec, table.name), replay, indent=None)
         for curve, backend in ((outcome.curve, "simulator"), (outcome.mpi_curve, "mpi")):
             self.curves.append(curve_record(row.tuned_row, outcome, curve, backend))
         series = [asdict(one) for one in plots(row)]

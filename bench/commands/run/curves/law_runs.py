@@ -1,4 +1,4 @@
-"""The MPI runs on which the laws of `theory.curves.laws` are measured; all ranks.
+"""The MPI runs on which the scaling laws of `theory.curves.laws` are measured; all ranks.
 
 A run starts at the optimum and trains many independent models, so that one sequence of messages
 gives many samples.
@@ -14,16 +14,16 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 
 from bench.commands.run.curves.adapters import objective_of
-from bench.commands.run.curves.tables import Table
+from bench.commands.run.curves.tables import ProblemTable
 from bench.harness.wrappers import ProblemWrapper
 from mpiddl.architecture.excess import TrafficWarning
 from mpiddl.arrays import Array
 from mpiddl.comm.collectives import naive_sum
 from mpiddl.comm.engine import Engine
 from mpiddl.layout import Layout
-from mpiddl.problems import NEED, READY, Event
+from mpiddl.problems import GRAD_READY, PARAMS_NEEDED, Event
 from mpiddl.synchronization import rounds_in
-from mpiddl.train import Run, program
+from mpiddl.train import Run, rank_program
 from mpiddl.variant import Variant
 
 if TYPE_CHECKING:
@@ -59,7 +59,7 @@ class IndependentModels(ProblemWrapper):
         super().__init__(inner)
         self.model: Any = objective_of(inner)
         self.run, self.points, self.gradients = run, list[Array](), list[Array]()
-        inner._batch *= run.num_models
+        inner._batch_size *= run.num_models
         layers = run.num_models if run.variant.endswith("layerwise") else 1
         shape = (run.x0.size * run.num_models // layers,)
         self.layout = Layout(tuple(f"copy {k}" for k in range(layers)), (shape,) * layers)
@@ -76,17 +76,17 @@ class IndependentModels(ProblemWrapper):
     def gradient(self, x: Array, batch: Any, out: Array) -> Iterator[tuple[Event, int]]:
         """Write the gradients of all models."""
         layers = range(len(self.layout.names))
-        yield from ((NEED, layer) for layer in layers)
+        yield from ((PARAMS_NEEDED, layer) for layer in layers)
         points = x.reshape(1, self.run.num_models, -1)
-        gradients = self.model.on_batches(points, *batch)
+        gradients = self.model.batch_gradients(points, *batch)
         out[...] = gradients.ravel()
         if self.run.burn_in is not None:
             self.points.append(points[0] - self.run.x0)
             self.gradients.append(gradients[0])
-        yield from ((READY, layer) for layer in reversed(layers))
+        yield from ((GRAD_READY, layer) for layer in reversed(layers))
 
 
-def execute(comm: MPICommunicator, table: Table, run: LawRun) -> Array:
+def run_law(comm: MPICommunicator, table: ProblemTable, run: LawRun) -> Array:
     """Train on the first `run.workers` ranks; return each model's value on rank 0; collective."""
     if run.workers == comm.size:
         return _train(comm, table, run)
@@ -97,14 +97,14 @@ def execute(comm: MPICommunicator, table: Table, run: LawRun) -> Array:
 
 
 @np.errstate(all="ignore")  # a faulty library may diverge
-def _train(comm: MPICommunicator, table: Table, run: LawRun) -> Array:
+def _train(comm: MPICommunicator, table: ProblemTable, run: LawRun) -> Array:
     variant = Variant.parse(f"{run.variant} / sgd:{run.step_size!r}")
     problem, engine = IndependentModels(table.new_problem(run.workers), run), Engine(comm)
     job = Run(variant, problem, rounds_in(variant.sync, run.steps), curve=False)
     with warnings.catch_warnings():
         warnings.simplefilter("ignore", TrafficWarning)
-        final = engine.run(program(job, comm, engine)).x.reshape(run.num_models, -1)
-    comm.reconcile()
+        final = engine.run(rank_program(job, comm, engine)).x.reshape(run.num_models, -1)
+    comm.check_traffic()
     if run.burn_in is None:
         loss = problem.model.loss
         return None if comm.rank else loss(final) - loss(run.x0[None])

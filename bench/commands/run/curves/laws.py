@@ -1,4 +1,4 @@
-"""Plan the runs of each law, and judge what they measure; rank 0."""
+"""Plan the runs of each scaling law, and judge what they measure; rank 0."""
 
 from collections.abc import Iterator, Sequence
 from functools import cache
@@ -9,13 +9,14 @@ import numpy as np
 
 from bench.commands.run.curves.adapters import objective_of
 from bench.commands.run.curves.law_runs import LawRun
-from bench.commands.run.curves.tables import Table
+from bench.commands.run.curves.tables import ProblemTable
 from bench.output.schema import LawRecord
-from bench.output.series import Series, line, mean_line
+from bench.output.series import Plot, line, mean_line
 from mpiddl.arrays import Array
 from theory import mixing
+from theory.curves import laws
 from theory.curves.algorithm import Algorithm
-from theory.curves.laws import DELAY, DENSITY, LAWS, PERIOD, SPECTRAL_GAP, SPEEDUP, Law, constants
+from theory.curves.laws import DELAY, DENSITY, LAWS, PERIOD, SPECTRAL_GAP, SPEEDUP, ScalingLaw
 from theory.curves.prediction import default_step_size, unsupported_reason
 from theory.empirical.statistics import COVERAGE, Estimate, mean, slope
 
@@ -23,10 +24,10 @@ EXPONENT_TOLERANCE, VALUE_TOLERANCE = 0.15, 0.2  # each beside the sampling erro
 MIN_RANKS = {SPEEDUP: 4, PERIOD: 2, SPECTRAL_GAP: 6, DELAY: 1, DENSITY: 2}
 MAX_RING_WORKERS = 16  # a ring takes time n^2 to become stationary
 SPEEDUP_STEP_FRACTION = 0.25  # of the table's step size: small enough for the quadratic model of f
-STEP_SIZE_SCALE = 0.01  # gam L T, so small that the leading order in gam is exact to 1 %
+STEP_SIZE_SCALE = 0.01  # gam L T for the step size gam: the leading order in gam is exact to 1 %
 
 
-def plan_laws(table: Table) -> tuple[dict[str, list[LawRun]], dict[str, str]]:
+def plan_laws(table: ProblemTable) -> tuple[dict[str, list[LawRun]], dict[str, str]]:
     """Return the runs of each law, and for the laws that are left out the reason."""
     model: Any = table.objective()
     optimum, planned, left_out = table.problem().optimum, {}, {}
@@ -50,7 +51,7 @@ def _log_spaced(low: int, high: int, count: int) -> list[int]:
     return sorted({round(size) for size in np.geomspace(low, high, count)})
 
 
-def _runs(law: Law, table: Table, optimum: Array) -> Iterator[LawRun]:
+def _runs(law: ScalingLaw, table: ProblemTable, optimum: Array) -> Iterator[LawRun]:
     model_of = cache(lambda workers: objective_of(table.new_problem(workers)))
     ranks, d = table.ranks, optimum.size
 
@@ -61,7 +62,7 @@ def _runs(law: Law, table: Table, optimum: Array) -> Iterator[LawRun]:
         gam = STEP_SIZE_SCALE / (steps * (model.smoothness + model.row_smoothness / model.batch))
         if burn_in is None:
             gam = SPEEDUP_STEP_FRACTION * default_step_size(model, optimum)
-        values |= constants(law, model, optimum, values.get("w"))
+        values |= laws.constants(law, model, optimum, values.get("w"))
         x, predicted = law.at(gam=gam, T=steps, **values)
         return LawRun(variant, workers, steps, models, gam, burn_in, optimum, x, predicted)
 
@@ -75,7 +76,7 @@ def _runs(law: Law, table: Table, optimum: Array) -> Iterator[LawRun]:
             yield run(f"local:{period} / {tree}", ranks, steps, models, burn_in=0, H=period)
     elif law is SPECTRAL_GAP:
         for n in _log_spaced(4, min(ranks, MAX_RING_WORKERS), 4):
-            w = mixing.matrix("ring", n)
+            w = mixing.mixing_matrix("ring", n)
             burn_in = ceil(5 / (1 - mixing.measured_lam(w)))
             yield run(ring, n, burn_in + 48, models=128, burn_in=burn_in, w=w)
     elif law is DELAY:
@@ -83,14 +84,14 @@ def _runs(law: Law, table: Table, optimum: Array) -> Iterator[LawRun]:
             steps = 4 + 6 * tau
             yield run(f"ssp:{tau} / {tree}", ranks, steps, models=256, burn_in=tau, tau=tau)
     else:
-        for kept in sorted({ceil(d / 2**k) for k in range(2, 6)} - {d}, reverse=True):
-            variant = f"bsp / allreduce / ef+topk:{(kept - 0.5) / d!r} / layerwise"
-            yield run(variant, workers=2, steps=192, models=8, burn_in=96, delta=kept / d)
+        for nnz in sorted({ceil(d / 2**k) for k in range(2, 6)} - {d}, reverse=True):
+            variant = f"bsp / allreduce / ef+topk:{(nnz - 0.5) / d!r} / layerwise"
+            yield run(variant, workers=2, steps=192, models=8, burn_in=96, delta=nnz / d)
 
 
 @np.errstate(all="ignore")
 def judge_law(
-    table: Table, name: str, runs: Sequence[LawRun], samples: Sequence[Array]
+    table: ProblemTable, name: str, runs: Sequence[LawRun], samples: Sequence[Array]
 ) -> LawRecord:
     """Compare the exponent and the values that `runs` measured with those of the law."""
     # P is proportional to gam^2, which differs between the runs.
@@ -103,7 +104,7 @@ def judge_law(
     if np.isfinite(values).all() and (values.mean(axis=0) > 0).all():
         fit = slope(x, values, coverage=COVERAGE)
     verdict, reason = _verdict(law, exponent, fit, ratios)
-    kind, label = ("bound", "bound") if law.one_sided else ("theory", "law")
+    kind, label = ("bound", "bound") if law.is_upper_bound else ("theory", "law")
     lines = mean_line("MPI runs", x, values), line(label, x, formula, kind)
     quantity = law.quantity if runs[0].burn_in is None else f"{law.quantity} / gam^2"
     return LawRecord(
@@ -113,22 +114,22 @@ def judge_law(
         fit.value,
         fit.low,
         fit.high,
-        "<=" if law.one_sided else "=",
+        "<=" if law.is_upper_bound else "=",
         [ratio.value for ratio in ratios],
         reason,
         table.name,
-        f"{law.quantity} {'<=' if law.one_sided else '='} {law.value}",
+        f"{law.quantity} {'<=' if law.is_upper_bound else '='} {law.value}",
         law.theorem,
         str(law.term),
-        [Series(name, str(law.variable), quantity, lines, log_x=True, log_y=True)],
+        [Plot(name, str(law.variable), quantity, lines, log_x=True, log_y=True)],
     )
 
 
 def _verdict(
-    law: Law, exponent: float, fit: Estimate, ratios: Sequence[Estimate]
+    law: ScalingLaw, exponent: float, fit: Estimate, ratios: Sequence[Estimate]
 ) -> tuple[str, str]:
     def misses(estimate: Estimate, target: float, tolerance: float) -> bool:
-        too_low = not law.one_sided and estimate.high < target - tolerance
+        too_low = not law.is_upper_bound and estimate.high < target - tolerance
         return too_low or not estimate.low <= target + tolerance
 
     if np.isnan(fit.value):
@@ -138,6 +139,6 @@ def _verdict(
     if any(misses(ratio, 1, VALUE_TOLERANCE) for ratio in ratios):
         return "FAILS", f"a value is off by more than {VALUE_TOLERANCE:.0%}"
     half_width = max(ratio.high - ratio.value for ratio in ratios)
-    if not law.one_sided and half_width > VALUE_TOLERANCE:
+    if not law.is_upper_bound and half_width > VALUE_TOLERANCE:
         return "UNDECIDED", f"the runs vary too much to tell: a value is known to {half_width:.0%}"
     return "HOLDS", ""

@@ -10,10 +10,10 @@ import numpy as np
 
 from bench.commands.run.curves.convergence import QUANTITIES, horizons, tolerance_band
 from bench.commands.run.curves.rows import CheckedRow
-from bench.output.series import Series, line
+from bench.output.series import Plot, line
 
 
-def plots(row: CheckedRow) -> Iterator[Series]:
+def plots(row: CheckedRow) -> Iterator[Plot]:
     """Yield the loss curve and, where it was measured, the stall test."""
     study, curve = row.study, row.outcome.mpi_curve or row.outcome.curve
     steps = curve["step"]
@@ -27,7 +27,7 @@ def plots(row: CheckedRow) -> Iterator[Series]:
         predicted = line("prediction, with tolerance", steps, row.prediction, "theory")
         lines.append(replace(predicted, low=low, high=high))
     quantity = "f" if row.table.problem().constants.f_star is None else "f - f*"
-    yield Series("loss", "gradients per worker", quantity, tuple(lines), log_y=True)
+    yield Plot("loss", "gradients per worker", quantity, tuple(lines), log_y=True)
     if (measured := row.checks["rate"].value) is None:
         return
     t, means = horizons(study), np.array([one.samples.mean() for one in study.stall_test])
@@ -36,5 +36,5 @@ def plots(row: CheckedRow) -> Iterator[Series]:
         label = f"{row.record['theorem']}: exponent {exponent:g}"
         lines.append(line(label, t, means[0] * (t / t[0]) ** exponent, "theory"))
     experiment = study.stall_experiment
-    axes = "T + a" if experiment.shift else "horizon T", QUANTITIES[experiment.quantity]
-    yield Series("stall test", *axes, tuple(lines), log_x=True, log_y=True)
+    axes = "T + a" if experiment.step_offset else "horizon T", QUANTITIES[experiment.quantity]
+    yield Plot("stall test", *axes, tuple(lines), log_x=True, log_y=True)

@@ -17,14 +17,15 @@ from bench.harness.jobs import Outcome
 from mpiddl.arrays import Array
 from mpiddl.compression import compressors
 from mpiddl.compression.draws import device_draws
+from theory import choices
 from theory.curves.algorithm import Algorithm
 from theory.curves.draws import Draws
 from theory.curves.objective import Objective
-from theory.curves.orders import Order, RuleViolation, require
+from theory.curves.orders import ArrivalOrder, RuleViolation, require
 from theory.curves.recursion import iterate
 
 TOLERANCE = 1e-8  # relative, for the loss and the consensus distance
-FLOOR = 1e-12  # absolute, times max(1, |x|)
+ABS_TOLERANCE = 1e-12  # times max(1, |x|)
 DIVERGENCE_FACTOR = 10.0  # a run whose loss rises by this many times the initial loss has diverged
 PERTURBATION = 1e-14  # relative, of gradients, to find where rounding errors take over
 
@@ -36,8 +37,8 @@ def check_run(outcome: Outcome) -> dict[str, Check]:
     algorithm, missing, expected = algorithm_of(run), missing_reference(run), None
     rules = Check(Status.NOT_APPLICABLE, "the result does not depend on the arrival order")
     try:
-        _require_placement(algorithm)
-        order = order_of(algorithm, outcome.event_log, run.clocks)
+        _require_feedback_input(algorithm)
+        order = order_of(algorithm, outcome.event_log, run.rounds)
         if order is not None:
             rules = Check(
                 Status.PASSED, "the log keeps the rules of staleness, quorum and delivery"
@@ -69,19 +70,21 @@ def check_run(outcome: Outcome) -> dict[str, Check]:
         "bytes": check_bytes(outcome, algorithm),
         "simulator": simulator,
     }
-    if external := [one.external.text for one in (algorithm.up, algorithm.down) if one.external]:
+    channels = algorithm.uplink, algorithm.downlink
+    if external := [one.external.text for one in channels if one.external]:
         checks["definition"] = check_definitions(*map(compressors.parse, external))
-    elif algorithm.up.compressor == "identity":
+    elif algorithm.uplink.compressor == "identity":
         checks["definition"] = check_lossless(run.variant.channel.compressor)
     return checks
 
 
-def _require_placement(algorithm: Algorithm) -> None:
+def _require_feedback_input(algorithm: Algorithm) -> None:
     """Check where the optimizer acts, because the recursion takes this from the library."""
-    memory, local = algorithm.up.memory, algorithm.inner is not None
-    if memory in ("ef", "efg", "lp", "mc"):  # the kinds of error feedback
+    memory, local = algorithm.uplink.memory, algorithm.inner is not None
+    if memory in (*choices.FULL_FEEDBACK, choices.LOW_PASS, choices.MOMENTUM_CORRECTION):
         contents = "model updates" if local else "gradients"
-        require(local != (memory == "efg"), f"feedback: the residual of {memory} holds {contents}")
+        wants_gradients = memory == choices.EF_GRADIENT
+        require(local != wants_gradients, f"feedback: the residual of {memory} holds {contents}")
 
 
 def _diverged(losses: Array, f_star: float | None) -> bool:
@@ -105,7 +108,9 @@ class _Perturbed:
         return self.exact.loss(x)
 
 
-def _compare(outcome: Outcome, algorithm: Algorithm, order: Order | None) -> tuple[Check, Array]:
+def _compare(
+    outcome: Outcome, algorithm: Algorithm, order: ArrivalOrder | None
+) -> tuple[Check, Array]:
     """Return the reference check, and the recursion's losses."""
     run, curve = outcome.job.run, outcome.mpi_curve or outcome.curve
     objective, points = objective_of(run.problem), curve["clock"].astype(int).tolist()
@@ -115,7 +120,7 @@ def _compare(outcome: Outcome, algorithm: Algorithm, order: Order | None) -> tup
         result = iterate(algorithm, objective, draws, points, order)
         x = result.model[:, 0]
         values = np.array([objective.loss(x), np.sqrt(result.consensus2[:, 0])])
-        floor = FLOOR / TOLERANCE * np.maximum(1, np.linalg.norm(x, axis=1))
+        floor = ABS_TOLERANCE / TOLERANCE * np.maximum(1, np.linalg.norm(x, axis=1))
         return values, np.maximum(np.abs(values), floor)
 
     def errors(values: Array, expected: Array, scale: Array) -> Array:
@@ -125,7 +130,7 @@ def _compare(outcome: Outcome, algorithm: Algorithm, order: Order | None) -> tup
     measured = np.array([curve["loss"], np.sqrt(curve["consensus2"])])
     draws = unguided_draws = RunDraws(run.problem.seed)
     expected, scale = unguided = run_recursion(objective, draws)
-    if errors(measured, *unguided).max() > TOLERANCE and not algorithm.up.lossless:
+    if errors(measured, *unguided).max() > TOLERANCE and not algorithm.uplink.lossless:
         # Rounding may have broken a tie in the compressor differently. Repeat, guided by the run's
         # own compressor inputs.
         inputs = compressor_inputs(outcome.job.run_on_device, outcome.event_log)
@@ -142,7 +147,7 @@ def _compare(outcome: Outcome, algorithm: Algorithm, order: Order | None) -> tup
             detail += ", where rounding errors have grown as large: use smaller or fewer steps"
             return Check(Status.UNDECIDED, detail, error), expected[0]
         return Check(Status.FAILED, f"{detail}, by up to {error:.1e}", error), expected[0]
-    for external in (algorithm.up.external, algorithm.down.external):
+    for external in (algorithm.uplink.external, algorithm.downlink.external):
         if external is not None and not external.has_reference:
             detail = (
                 f"all but the compressor agrees; {external.text} has no reference(v, key) method"

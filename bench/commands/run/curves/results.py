@@ -7,13 +7,13 @@ from typing import Any
 from rich.console import Console
 from rich.text import Text
 
-from bench.commands.run.curves.folder import Folder
+from bench.commands.run.curves.folder import ResultWriter
 from bench.commands.run.curves.law_runs import LawRun
 from bench.commands.run.curves.laws import judge_law, plan_laws
 from bench.commands.run.curves.planning import Baseline, baseline, plan_row
 from bench.commands.run.curves.rows import CheckedRow
-from bench.commands.run.curves.study import Plan, Study
-from bench.commands.run.curves.tables import Table
+from bench.commands.run.curves.study import RowPlan, Study
+from bench.commands.run.curves.tables import ProblemTable
 from bench.commands.run.curves.terminal import Printer
 from bench.commands.run.tables import verdicts_table
 from bench.harness.jobs import Execution, Job, Outcome
@@ -21,11 +21,11 @@ from bench.harness.judge import Verdict
 from bench.harness.runner import simulate_job
 from bench.harness.targets import Target
 from bench.harness.timelines.bars import Timeline
-from bench.harness.variants import Entry
+from bench.harness.variants import VariantSpec
 from bench.html import NAME
 from bench.options import Options
 from bench.output.schema import LawRecord
-from bench.perfmodel.cluster import Preset
+from bench.perfmodel.cluster import NamedNetwork
 from mpiddl.arrays import Array
 from mpiddl.errors import MpiddlError
 from mpiddl.event_log import replay_order_of
@@ -48,35 +48,35 @@ def _outcome(job: Job, simulation: Execution, under_mpi: Execution, replayed: bo
     return replace(Outcome.of(job, simulation, under_mpi, replay), diverged=under_mpi.diverged)
 
 
-class Results:
-    """The rows so far."""
+class ResultCollector:
+    """Collects the rows and scaling laws as they finish."""
 
     def __init__(
-        self, options: Options, console: Console, machine: Mapping[str, Any], network: Preset
+        self, options: Options, console: Console, machine: Mapping[str, Any], network: NamedNetwork
     ) -> None:
         self.options, self.network, self.printer = options, network, Printer(console)
-        run_options = {"seed": options.seed, "seeds": options.seeds, "grid": options.grid}
-        self.folder = Folder(options.out, machine, network, **run_options) if options.out else None
+        run = {"seed": options.seed, "seeds": options.seeds, "grid": options.grid}
+        self.folder = ResultWriter(options.out, machine, network, **run) if options.out else None
         self.rows: list[CheckedRow] = []
-        self._guarantees: dict[tuple[Table, Entry], Guarantee | str] = {}
+        self._guarantees: dict[tuple[ProblemTable, VariantSpec], Guarantee | str] = {}
         self.laws: list[LawRecord] = []
-        self._baselines: dict[Table, Baseline] = {}
+        self._baselines: dict[ProblemTable, Baseline] = {}
 
-    def plan(self, rows: Sequence[tuple[Table, Entry]]) -> list[Plan]:
+    def plan(self, rows: Sequence[tuple[ProblemTable, VariantSpec]]) -> list[RowPlan]:
         """Return the plans of some rows."""
         plans, given_target, grid = [], self.options.target, self.options.grid
-        for table, entry in rows:
+        for table, spec in rows:
             if table not in self._baselines:
                 bsp = baseline(table, grid)
                 target = bsp.target if given_target is None else Target(given_target, "given")
                 self._baselines[table] = bsp._replace(target=target)
-            plan, self._guarantees[table, entry] = plan_row(table, entry, grid)
+            plan, self._guarantees[table, spec] = plan_row(table, spec, grid)
             target = self._baselines[table].target
             plans.append(plan if target is None else replace(plan, target=target.value))
         return plans
 
     def add(
-        self, table: Table, plan: Plan, study: Study, job: Job, under_mpi: Execution
+        self, table: ProblemTable, plan: RowPlan, study: Study, job: Job, under_mpi: Execution
     ) -> Outcome:
         """Judge, save and print a row whose MPI run has ended."""
         bsp = self._baselines[table]
@@ -84,27 +84,27 @@ class Results:
             self.printer.heading(table, bsp.target)
         replayed = "same_in_both_worlds" in self.options.claim_names  # the claim BitwiseIdentical
         outcome = _outcome(job, study.simulation, under_mpi, replayed)
-        guarantee = self._guarantees[table, plan.entry]
+        guarantee = self._guarantees[table, plan.spec]
         self.rows.append(CheckedRow(table, plan, guarantee, study, outcome, bsp.target, bsp))
         self._save(lambda folder: folder.add(self.rows[-1]))
         self.printer.row(self.rows[-1])
         return outcome
 
-    def plan_laws(self, table: Table) -> dict[str, list[LawRun]]:
+    def plan_laws(self, table: ProblemTable) -> dict[str, list[LawRun]]:
         """Return the runs of each law that can be measured, and print why others cannot."""
         planned, left_out = plan_laws(table)
         self.printer.laws_heading(table, left_out, bool(planned))
         return planned
 
     def add_law(
-        self, table: Table, name: str, runs: Sequence[LawRun], samples: Sequence[Array]
+        self, table: ProblemTable, name: str, runs: Sequence[LawRun], samples: Sequence[Array]
     ) -> None:
         """Judge, save and print a law whose runs have ended."""
         self.laws.append(judge_law(table, name, runs, samples))
         self._save(lambda folder: folder.write_laws(self.laws))
         self.printer.law(self.laws[-1])
 
-    def _save(self, write: Callable[[Folder], None]) -> None:
+    def _save(self, write: Callable[[ResultWriter], None]) -> None:
         try:
             if self.folder is not None:
                 write(self.folder)
@@ -117,7 +117,7 @@ class Results:
     ) -> int:
         """Write the report, print the summary, and return the exit code."""
         printer, row_verdicts = self.printer, [row.verdict for row in self.rows]
-        claim_verdicts = [claim.outcome.value for claim in claims]
+        claim_verdicts = [claim.decision.value for claim in claims]
         printer.legend(self.rows, self.network)
         if claims:
             printer.console.print("", verdicts_table(claims))

@@ -16,8 +16,8 @@ from bench.commands.run.curves.convergence import (
     check_rate,
 )
 from bench.commands.run.curves.planning import Baseline
-from bench.commands.run.curves.study import Plan, Study
-from bench.commands.run.curves.tables import Table
+from bench.commands.run.curves.study import RowPlan, Study
+from bench.commands.run.curves.tables import ProblemTable
 from bench.commands.run.rows import TunedRow
 from bench.harness.jobs import Outcome
 from bench.harness.targets import Target, TargetCost
@@ -31,8 +31,8 @@ from theory.empirical.statistics import Estimate, mean
 class CheckedRow:
     """One variant on one problem."""
 
-    table: Table
-    plan: Plan
+    table: ProblemTable
+    plan: RowPlan
     guarantee: Guarantee | str  # its theorem, or the reason why it has none
     study: Study  # the reference runs
     outcome: Outcome  # the library's runs, under MPI and simulated
@@ -42,7 +42,7 @@ class CheckedRow:
     @property
     def name(self) -> str:
         """The variant's name."""
-        return self.plan.entry.name
+        return self.plan.spec.name
 
     @cached_property
     def checks(self) -> dict[str, Check]:
@@ -50,13 +50,13 @@ class CheckedRow:
         study, guarantee, checks = self.study, self.guarantee, dict(self.tuned_row.checks)
         if study.rule_violation and checks["rules"].status is not Status.FAILED:
             checks["rules"] = Check(Status.FAILED, f"{study.rule_violation} (in the simulator)")
-        if not self.plan.missing_reference and self.plan.algorithm.up.external is not None:
+        if not self.plan.missing_reference and self.plan.algorithm.uplink.external is not None:
             checks["compressor"] = check_compressor(self.plan.algorithm)
         if checks["divergence"].status is Status.PASSED and not (study.gaps < 1e100).all():
             checks["divergence"] = Check(Status.UNDECIDED, "other seeds diverge: lower the step")
-        if not self.table.linear or self.plan.missing_reference or study.rule_violation:
+        if not self.table.is_linear or self.plan.missing_reference or study.rule_violation:
             skipped = Check(Status.NOT_APPLICABLE, "computed for linear models only")
-            if self.table.linear:
+            if self.table.is_linear:
                 reason = self.plan.missing_reference or "the log cannot be followed"
                 skipped = Check(Status.UNDECIDED, reason)
             return checks | dict.fromkeys(("prediction", "rate", "bound"), skipped)
@@ -112,10 +112,10 @@ class CheckedRow:
     @cached_property
     def tuned_row(self) -> TunedRow:
         """The run's bytes, times, staleness and own checks, as in the tables of --full."""
-        entry, grid, study = self.plan.entry, self.plan.grid, self.study
+        spec, grid, study = self.plan.spec, self.plan.grid, self.study
         at_grid_edge = len(grid) > 1 and study.tuned_step_size in (grid[0], grid[-1])
-        step_size = None if entry.has_optimizer else study.step_size
-        return TunedRow(entry, step_size, at_grid_edge, [self.outcome], self.target)
+        step_size = None if spec.has_optimizer else study.step_size
+        return TunedRow(spec, step_size, at_grid_edge, [self.outcome], self.target)
 
     @cached_property
     def record(self) -> dict[str, Any]:
@@ -131,7 +131,7 @@ class CheckedRow:
             "gap_high": self.gap.high,
             "runs": len(study.gaps),
             "accuracy": float((self.outcome.mpi_curve or self.outcome.curve)["accuracy"][-1]),
-            "tuned_step_size": None if self.plan.entry.has_optimizer else study.tuned_step_size,
+            "tuned_step_size": None if self.plan.spec.has_optimizer else study.tuned_step_size,
             "seconds_to_target": self.target_cost.seconds,
             "bytes_to_target": self.target_cost.bytes,
             "tuned_seconds_to_target": tuned.seconds,

@@ -2,7 +2,7 @@
 
 One rank studies one row, and returns raw samples for rank 0 to judge. The message-level simulator
 runs once, for simulated time and for the arrival order of the reference runs. A gap is f - f*, and
-`points` are the rounds at which a curve is evaluated.
+a curve has one point per evaluated round.
 """
 
 from collections.abc import Sequence
@@ -14,16 +14,16 @@ from math import ceil, sqrt
 import numpy as np
 
 from bench.commands.run.curves.adapters import order_of
-from bench.commands.run.curves.tables import Table
+from bench.commands.run.curves.tables import ProblemTable
 from bench.harness.jobs import Execution
 from bench.harness.runner import simulate_job
-from bench.harness.variants import Entry
+from bench.harness.variants import VariantSpec
 from mpiddl.arrays import Array
 from mpiddl.runtime.record import Curve, snapshot_rounds
 from theory.curves.algorithm import Algorithm
-from theory.curves.measures import Experiment, Measurement, measure
+from theory.curves.measures import ErrorSamples, Experiment, measure
 from theory.curves.objective import LinearModel
-from theory.curves.orders import Order, RuleViolation
+from theory.curves.orders import ArrivalOrder, RuleViolation
 from theory.curves.prediction import TOO_LARGE, expected_loss, sampled_loss, unsupported_reason
 from theory.curves.recursion import iterate, run_groups
 
@@ -38,10 +38,10 @@ MIN_SAMPLED_RUNS = 256
 
 
 @dataclass(frozen=True)
-class Plan:
+class RowPlan:
     """What rank 0 has decided about a row before anything runs."""
 
-    entry: Entry
+    spec: VariantSpec
     algorithm: Algorithm
     missing_reference: str  # why the algorithm has no reference recursion; empty if it has one
     step_size: float | None  # of the MPI run; None takes the best of `grid`
@@ -75,13 +75,13 @@ class Study:
     prediction: Array | None = None
     no_prediction_reason: str = ""
     stall_experiment: Experiment = Experiment()
-    stall_test: list[Measurement] = field(default_factory=list)
-    bound: Measurement | None = None
-    distance: Measurement | None = None
+    stall_test: list[ErrorSamples] = field(default_factory=list)
+    bound_samples: ErrorSamples | None = None
+    distance_samples: ErrorSamples | None = None
     tolerance: float = TOLERANCE
     sampled_gaps: Array | None = None  # of the process that an unconfirmed prediction approximates
-    isolated_bound: Measurement | None = None  # as `bound`, with workers that never communicate
-    isolated_distance: Measurement | None = None
+    isolated_bound: ErrorSamples | None = None  # the same, with workers that never communicate
+    isolated_distance: ErrorSamples | None = None
 
     def outside_tolerance(self, gaps: Array) -> Array:
         """Return at which points the mean of `gaps` is too far from the prediction."""
@@ -99,12 +99,14 @@ class Study:
 class Sampler:
     """Independent runs of a row: by its recursion or, where it has none, in the simulator."""
 
-    def __init__(self, table: Table, plan: Plan, order: Order | None = None) -> None:
+    def __init__(
+        self, table: ProblemTable, plan: RowPlan, order: ArrivalOrder | None = None
+    ) -> None:
         self.table, self.plan, self.order = table, plan, order
-        self.objective, run = table.objective(plan.entry), table.job(plan.entry, 1.0).run
-        self.points = snapshot_rounds(run.snapshot_every, run.clocks)
-        external = plan.algorithm.up.external or plan.algorithm.down.external
-        self.vectorised = table.linear and not plan.missing_reference and not external
+        self.objective, run = table.objective(plan.spec), table.job(plan.spec, 1.0).run
+        self.eval_rounds = snapshot_rounds(run.snapshot_every, run.rounds)
+        external = plan.algorithm.uplink.external or plan.algorithm.downlink.external
+        self.vectorised = table.is_linear and not plan.missing_reference and not external
         self._calls = 0
         self._curves: dict[tuple[float, ...], Array] = {}
 
@@ -112,15 +114,15 @@ class Sampler:
         """Return f - f* (runs, points) of one new run per step size; inf where it diverged."""
         table, plan, algorithm = self.table, self.plan, self.plan.algorithm
         self._calls += 1
-        losses = np.empty((len(step_sizes), len(self.points)))
+        losses = np.empty((len(step_sizes), len(self.eval_rounds)))
         for group, draws in run_groups(algorithm, len(step_sizes), table.seed, self._calls):
             if plan.missing_reference:
-                jobs = map(partial(table.job, plan.entry), step_sizes[group], draws.seeds)
+                jobs = map(partial(table.job, plan.spec), step_sizes[group], draws.seeds)
                 losses[group] = [simulate_job(job).curve["loss"] for job in jobs]
                 continue
             column = np.array(step_sizes[group])[:, None]
-            batched = algorithm.with_step(column, algorithm.optimizer.schedule)
-            models = iterate(batched, self.objective, draws, self.points, self.order).model
+            batched = algorithm.with_step_size(column, algorithm.optimizer.schedule)
+            models = iterate(batched, self.objective, draws, self.eval_rounds, self.order).model
             losses[group] = np.transpose([self.objective.loss(x) for x in models])
         return np.where(np.isfinite(losses), losses - plan.f_star, np.inf)
 
@@ -135,30 +137,30 @@ class Sampler:
             self._curves[grid] = gaps.reshape(len(grid), runs, -1).mean(axis=1)
         curves = self._curves[grid]
         final_points_below = np.cumprod(curves[:, ::-1] <= target, axis=1).sum(axis=1)
-        final_loss = curves[:, 7 * len(self.points) // 8 :].mean(axis=1)
+        final_loss = curves[:, 7 * len(self.eval_rounds) // 8 :].mean(axis=1)
         best = int(np.lexsort((final_loss, -final_points_below))[0])
         return grid[best], curves[best]
 
-    def ensemble(self, step: float) -> Array:
+    def ensemble(self, step_size: float) -> Array:
         """Return the gaps of as many runs as a pilot sample shows that `PRECISION` needs."""
         if not self.vectorised:
-            cheap = self.table.linear and not self.plan.missing_reference
-            return self.gaps([step] * (8 if cheap else 3))
-        pilot = self.gaps([step] * PILOT_RUNS)
+            cheap = self.table.is_linear and not self.plan.missing_reference
+            return self.gaps([step_size] * (8 if cheap else 3))
+        pilot = self.gaps([step_size] * PILOT_RUNS)
         relative_std = (pilot.std(axis=0) / pilot.mean(axis=0)).max()
         needed = min(MAX_RUNS, np.nan_to_num(2 * relative_std / PRECISION, posinf=0) ** 2)
-        return np.vstack((pilot, self.gaps([step] * (ceil(needed) - PILOT_RUNS))))
+        return np.vstack((pilot, self.gaps([step_size] * (ceil(needed) - PILOT_RUNS))))
 
-    def predict(self, step: float) -> tuple[Array | None, str]:
+    def predict(self, step_size: float) -> tuple[Array | None, str]:
         """Return the expected gaps, or the reason why there are none."""
         plan, model = self.plan, self.objective
         if plan.missing_reference or not isinstance(model, LinearModel):
             return None, plan.missing_reference or "computed for linear models only"
-        algorithm = plan.algorithm.with_step(step, plan.algorithm.optimizer.schedule)
+        algorithm = plan.algorithm.with_step_size(step_size, plan.algorithm.optimizer.schedule)
         if reason := unsupported_reason(algorithm, model, self.order):
             return None, reason
         try:
-            return expected_loss(algorithm, model, self.points, self.order) - plan.f_star, ""
+            return expected_loss(algorithm, model, self.eval_rounds, self.order) - plan.f_star, ""
         except MemoryError:
             return None, TOO_LARGE
         except np.linalg.LinAlgError:
@@ -166,38 +168,37 @@ class Sampler:
 
 
 @np.errstate(all="ignore")  # a step size of the grid may diverge
-def study(table: Table, plan: Plan) -> Study:
+def run_study(table: ProblemTable, plan: RowPlan) -> Study:
     """Return the samples of a row."""
-    step = plan.step_size or plan.grid[0]
-    job = table.job(plan.entry, step)
+    step_size = plan.step_size or plan.grid[0]
+    job = table.job(plan.spec, step_size)
     simulation = plan.simulation or simulate_job(job)
     try:
-        order = order_of(plan.algorithm, simulation.event_log, job.run.clocks)
-        return _study(Sampler(table, plan, order), {step: simulation})
+        order = order_of(plan.algorithm, simulation.event_log, job.run.rounds)
+        return _study(Sampler(table, plan, order), {step_size: simulation})
     except RuleViolation as violation:
-        gaps = simulation.curve["loss"] - plan.f_star
-        return Study(step, simulation, gaps[None], step, gaps, simulation.curve, str(violation))
+        gaps, curve = simulation.curve["loss"] - plan.f_star, simulation.curve
+        return Study(step_size, simulation, gaps[None], step_size, gaps, curve, str(violation))
 
 
 def _study(sampler: Sampler, runs: dict[float, Execution]) -> Study:
     table, plan, model = sampler.table, sampler.plan, sampler.objective
-    step = plan.step_size or sampler.tune(plan.grid)[0]
-    gaps = sampler.ensemble(step)
+    step_size = plan.step_size or sampler.tune(plan.grid)[0]
+    gaps = sampler.ensemble(step_size)
     tuned, tuned_gaps = sampler.tune(plan.grid, plan.target)
     # Simulated time and bytes depend on the step size only if the traffic depends on the values.
-    fixed_size = plan.entry.parsed.channel.compressor.fixed_size
-    timed_step = step if fixed_size and plan.algorithm.architecture != "dynamic" else tuned
-    for step_size in {step, timed_step} - runs.keys():
-        runs[step_size] = simulate_job(table.job(plan.entry, step_size))
-    result = Study(step, runs[step], gaps, tuned, tuned_gaps, runs[timed_step].curve)
+    fixed_size = plan.spec.parsed.channel.compressor.fixed_size
+    timed = step_size if fixed_size and plan.algorithm.architecture != "dynamic" else tuned
+    for one in {step_size, timed} - runs.keys():
+        runs[one] = simulate_job(table.job(plan.spec, one))
+    result = Study(step_size, runs[step_size], gaps, tuned, tuned_gaps, runs[timed].curve)
     add_prediction(result, sampler)
     if plan.experiment is not None and isinstance(model, LinearModel):
         _stall_test(result, sampler, model, plan.experiment)
-        result.bound, result.isolated_bound = _measure_bound(sampler, plan.experiment)
+        result.bound_samples, result.isolated_bound = _measure_bound(sampler, plan.experiment)
     if plan.distance_experiment is not None:
-        result.distance, result.isolated_distance = _measure_bound(
-            sampler, plan.distance_experiment
-        )
+        measured = _measure_bound(sampler, plan.distance_experiment)
+        result.distance_samples, result.isolated_distance = measured
     return result
 
 
@@ -205,13 +206,13 @@ def add_prediction(result: Study, sampler: Sampler) -> None:
     """Predict the curve and, unless the runs confirm it, sample the process it approximates."""
     plan, model = sampler.plan, sampler.objective
     result.prediction, result.no_prediction_reason = sampler.predict(result.step_size)
-    result.tolerance = TOP_K_TOLERANCE if plan.algorithm.up.compressor == "topk" else TOLERANCE
+    result.tolerance = TOP_K_TOLERANCE if plan.algorithm.uplink.compressor == "topk" else TOLERANCE
     predicted = result.prediction is not None
     if predicted and isinstance(model, LinearModel) and result.unconfirmed_points.any():
-        algorithm = plan.algorithm.with_step(result.step_size)
+        algorithm = plan.algorithm.with_step_size(result.step_size)
         runs = max(MIN_SAMPLED_RUNS, len(result.gaps))
-        result.sampled_gaps = sampled_loss(algorithm, model, sampler.points, sampler.order, runs)
-        result.sampled_gaps -= plan.f_star
+        losses = sampled_loss(algorithm, model, sampler.eval_rounds, sampler.order, runs)
+        result.sampled_gaps = losses - plan.f_star
 
 
 def _measure(
@@ -220,7 +221,7 @@ def _measure(
     experiment: Experiment,
     steps: int,
     constants: bool = False,
-) -> Measurement:
+) -> ErrorSamples:
     plan, order = sampler.plan, sampler.order
     multiple = 1 if order is None else order.rounds
     rounds = multiple * ceil(plan.algorithm.rounds_for(steps) / multiple)
@@ -236,19 +237,21 @@ def _stall_test(result: Study, sampler: Sampler, model: LinearModel, theorem: Ex
     halfway.x0 = (model.x0 + plan.optimum) / 2
     # An asynchronous recursion takes one update at a time, so its long runs are slow.
     fast = sampler.vectorised and sampler.order is None and not table.quick
-    min_steps = 2 * STALL_STEPS if theorem.transient > STALL_STEPS else STALL_STEPS
+    min_steps = 2 * STALL_STEPS if theorem.transient_steps > STALL_STEPS else STALL_STEPS
     shortest = table.steps * ceil(min_steps / table.steps)
     result.stall_experiment = base = theorem
-    if not theorem.shift:  # constant step sizes, scaled by 1 / sqrt(T); otherwise decreasing ones
+    if not theorem.step_offset:  # constant step sizes, scaled by 1 / sqrt(T), not decreasing ones
         quantity = "virtual" if theorem.quantity == "virtual" else "gradient"
-        step = STALL_FRACTION * sampler.tune(plan.default_grid)[0] * sqrt(table.steps / shortest)
-        result.stall_experiment = base = replace(theorem, quantity=quantity, step=step)
+        tuned = sampler.tune(plan.default_grid)[0]
+        step_size = STALL_FRACTION * tuned * sqrt(table.steps / shortest)
+        result.stall_experiment = base = replace(theorem, quantity=quantity, step_size=step_size)
     for factor in (1, 4, 16) if fast else (1, 2, 4):
-        scaled = base if base.shift else replace(base, step=base.step / sqrt(factor))
+        step_size = base.step_size / (1 if base.step_offset else sqrt(factor))
+        scaled = replace(base, step_size=step_size)
         result.stall_test.append(_measure(sampler, halfway, scaled, shortest * factor))
 
 
-def _measure_bound(sampler: Sampler, experiment: Experiment) -> tuple[Measurement, Measurement]:
+def _measure_bound(sampler: Sampler, experiment: Experiment) -> tuple[ErrorSamples, ErrorSamples]:
     """Measure what a theorem bounds: for the algorithm, and for workers that train alone."""
     plan, model, n = sampler.plan, sampler.objective, sampler.plan.algorithm.n
     assert isinstance(model, LinearModel)

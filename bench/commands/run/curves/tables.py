@@ -6,12 +6,12 @@ from typing import Any
 
 from bench.commands.run.curves.adapters import linear_loss, objective_of
 from bench.harness.jobs import Job
-from bench.harness.variants import NAMED, Entry
+from bench.harness.variants import NAMED_VARIANTS, VariantSpec
 from bench.inputs.dataset import Dataset
 from mpiddl.comm.simulated import Network
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import Problem, problem
-from mpiddl.stragglers import Pace
+from mpiddl.stragglers import ComputeTimes
 from mpiddl.synchronization import rounds_in
 from mpiddl.train import Run
 from theory.curves.objective import Objective
@@ -37,10 +37,10 @@ CACHED_DRAWS = 1 << 12  # batches and gradient times that a rank keeps for the n
 SNAPSHOT_ENTRIES = 3 << 19  # in all snapshots of a run, approximately
 
 
-def default_entries(linear: bool, quick: bool) -> tuple[Entry, ...]:
+def default_specs(linear: bool, quick: bool) -> tuple[VariantSpec, ...]:
     """Return the default variants for a linear model, or for any other problem."""
     names = ((NEURAL_ROWS, QUICK_NEURAL_ROWS), (LINEAR_ROWS, QUICK_LINEAR_ROWS))[linear][quick]
-    return tuple(Entry(NAMED[name]) for name in names.split())
+    return tuple(VariantSpec(NAMED_VARIANTS[name]) for name in names.split())
 
 
 def default_steps(linear: bool, quick: bool) -> int:
@@ -71,7 +71,7 @@ def problem_options(source: str | Dataset, workers: int, sharding: str | None) -
 
 
 @dataclass(eq=False)
-class Table:
+class ProblemTable:
     """What the rows of one table share, including their batches. Every rank has an equal copy."""
 
     source: str | Dataset
@@ -79,7 +79,7 @@ class Table:
     ranks: int  # workers and servers
     seed: int
     network: Network
-    compute_times: Pace
+    compute_times: ComputeTimes
     steps: int = 0  # gradients per worker
     quick: bool = False
     _problems: dict[int, Problem] = field(default_factory=dict, repr=False)
@@ -102,7 +102,7 @@ class Table:
         return next((name for name, options in SHARDINGS.items() if options == in_effect), None)
 
     @property
-    def linear(self) -> bool:
+    def is_linear(self) -> bool:
         """Whether the problem is a linear model, to which all checks apply."""
         return linear_loss(self.problem()) is not None
 
@@ -110,9 +110,9 @@ class Table:
         """Return a new instance of the problem, divided among `workers`."""
         return _build(self.source, workers, self.seed, **self.options)
 
-    def problem(self, entry: Entry | None = None) -> Problem:
+    def problem(self, spec: VariantSpec | None = None) -> Problem:
         """Return the problem divided among the workers of a row, or among all ranks."""
-        workers = self.ranks - (entry.parsed.architecture.servers if entry else 0)
+        workers = self.ranks - (spec.parsed.architecture.servers if spec else 0)
         if workers < 1:
             raise ConfigurationError(
                 f"{self.ranks - workers} servers leave no rank for a worker: start more ranks, or "
@@ -125,21 +125,21 @@ class Table:
             self._problems[workers] = instance
         return self._problems[workers]
 
-    def objective(self, entry: Entry | None = None) -> Objective:
+    def objective(self, spec: VariantSpec | None = None) -> Objective:
         """Return the problem for the NumPy references of `theory.curves`; copies the data."""
-        instance = self.problem(entry)
+        instance = self.problem(spec)
         if instance.workers not in self._objectives:
             self._objectives[instance.workers] = objective_of(instance)
         return self._objectives[instance.workers]
 
-    def job(self, entry: Entry, step_size: float, seed: int | None = None) -> Job:
+    def job(self, spec: VariantSpec, step_size: float, seed: int | None = None) -> Job:
         """Return a row's run at `step_size`, which a variant with an optimizer ignores."""
-        variant = entry.variant(None if entry.has_optimizer else step_size)
-        instance = self.problem(entry)
+        variant = spec.variant(None if spec.has_optimizer else step_size)
+        instance = self.problem(spec)
         if seed is not None:
             instance = _build(self.source, instance.workers, seed, **self.options)
         rounds = max(1, rounds_in(variant.sync, self.steps))
         points = max(2, min(MAX_POINTS, SNAPSHOT_ENTRIES // (instance.layout.size * self.ranks)))
         run = Run(variant, instance, rounds, -(-rounds // points), self._seconds)
-        key, device = ("curve", self.name, entry, step_size), self.device if seed is None else "cpu"
+        key, device = ("curve", self.name, spec, step_size), self.device if seed is None else "cpu"
         return Job(key, run, mpi=True, network=self.network, device=device)

@@ -10,12 +10,12 @@ from rich.text import Text
 
 from bench.commands.run.curves.checks import Status, reasons
 from bench.commands.run.curves.rows import CheckedRow
-from bench.commands.run.curves.tables import Table
+from bench.commands.run.curves.tables import ProblemTable
 from bench.commands.run.rows import excess_warning
 from bench.harness.targets import Target
 from bench.output.numbers import compact, compact_size, exponential
 from bench.output.schema import LawRecord
-from bench.perfmodel.cluster import Preset
+from bench.perfmodel.cluster import NamedNetwork
 
 WIDTH, NAME_WIDTH = 100, 18
 STYLES = {"HOLDS": "green", "FAILS": "bold red", "UNDECIDED": "yellow"}
@@ -56,7 +56,7 @@ class Printer:
         """Print plain text."""
         self.console.print(Text("\n".join(lines)), width=min(WIDTH, self.console.width))
 
-    def heading(self, table: Table, target: Target | None) -> None:
+    def heading(self, table: ProblemTable, target: Target | None) -> None:
         """Start a table."""
         problem = table.problem()
         f_star = problem.constants.f_star
@@ -67,7 +67,7 @@ class Printer:
         if target is not None:
             quantity = "loss" if f_star is None else "gap"
             self.text(f"target: {quantity} {target.value:.3g} ({target.description})")
-        if table.linear:
+        if table.is_linear:
             columns = *LINEAR_COLUMNS, ("curve", "error", 5), BYTES_COLUMN
         else:
             columns = *OTHER_COLUMNS, BYTES_COLUMN, ("bytes/", "fp32", 6)
@@ -96,7 +96,7 @@ class Printer:
         gap = exponential(row.gap.value, 1) if isfinite(row.gap.value) else "diverged"
         step_size, sent = compact(row.study.step_size), compact_size(row.outcome.sent)
         cells = [str(record["n"]), step_size, gap, _ratio(record["gap_over_bsp"])]
-        if not row.table.linear:
+        if not row.table.is_linear:
             accuracy, ratio = record["accuracy"], record["bytes_over_float32"]
             cells += [f"{accuracy:.1%}" if isfinite(accuracy) else "-", sent, _ratio(ratio)]
         elif prediction.status is Status.NOT_APPLICABLE:
@@ -115,7 +115,9 @@ class Printer:
         if warning := excess_warning(row.tuned_row):
             self.text(f"  warning: {warning}")
 
-    def laws_heading(self, table: Table, left_out: Mapping[str, str], any_planned: bool) -> None:
+    def laws_heading(
+        self, table: ProblemTable, left_out: Mapping[str, str], any_planned: bool
+    ) -> None:
         """Start the laws of a table, with a notice for those that are left out."""
         self.text("", f"{table.name}: laws, measured on MPI runs that start at the optimum")
         for reason in dict.fromkeys(left_out.values()):
@@ -146,10 +148,10 @@ class Printer:
             self._notes.append(text)
         return f"({ascii_lowercase[self._notes.index(text)]})"
 
-    def legend(self, rows: Sequence[CheckedRow], network: Preset) -> None:
+    def legend(self, rows: Sequence[CheckedRow], network: NamedNetwork) -> None:
         """Explain the columns and footnotes."""
         shown = {"n", "ms", "recursion", *(row.record["evidence"] for row in rows)}
-        shown |= {"gap", "curve error"} if any(row.table.linear for row in rows) else set()
+        shown |= {"gap", "curve error"} if any(row.table.is_linear for row in rows) else set()
         shown |= {"P", "H, lam, ..."} if self._has_laws else set()
         times = f"simulated on {network.name}, with gradient times {rows[0].table.compute_times}"
         legend = LEGEND | {"ms": times}

@@ -13,13 +13,12 @@ from typing import Any, TypeAlias
 from bench.harness.jobs import Job
 from bench.harness.runner import simulate_job
 from mpiddl.arrays import Array, on_host
-from mpiddl.compression import Key
+from mpiddl.compression import MessageKey
 from mpiddl.compression.direct import open_compressor
 from mpiddl.event_log import replay_order_of
 from mpiddl.train import Run
 
-# (bucket, link, sender) -> the vectors compressed, in order. A link numbers the message streams of
-# a bucket, such as those to different servers.
+# (bucket, shard, sender) -> the vectors compressed, in order
 Inputs: TypeAlias = dict[tuple[int, int, int], list[Array]]
 
 
@@ -48,16 +47,16 @@ class _RecordingCompressor(_Proxy):
     def for_shapes(self, shapes: Any) -> _RecordingCompressor:
         return _RecordingCompressor(self._wrapped.for_shapes(shapes), self._inputs)
 
-    def open(self, like: Array, key: Key, contracts: bool) -> _RecordingState:
+    def open(self, like: Array, key: MessageKey, contracts: bool) -> _RecordingState:
         """Create one sender's state; `contracts` scales it as error feedback requires."""
         inputs = self._inputs.setdefault((key.bucket, key.shard, key.sender), [])
         return _RecordingState(open_compressor(self._wrapped, like, key, contracts), inputs)
 
 
 class _RecordingState(_Proxy):
-    def send(self, v: Array) -> Any:
+    def encode_message(self, v: Array) -> Any:
         self._inputs.append(on_host(v).copy())
-        return self._wrapped.send(v)
+        return self._wrapped.encode_message(v)
 
     def average(self, v: Array) -> Any:
         self._inputs.append(on_host(v).copy())

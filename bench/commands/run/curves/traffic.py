@@ -16,7 +16,7 @@ def check_bytes(outcome: Outcome, algorithm: Algorithm) -> Check:
     if sent != outcome.received:
         return Check(Status.FAILED, f"{sent:,} bytes were sent and {outcome.received:,} received")
     cost = cost_per_round(run)
-    expected = _bytes_from_log(outcome, algorithm) if cost is None else cost.bytes * run.clocks
+    expected = _bytes_from_log(outcome, algorithm) if cost is None else cost.bytes * run.rounds
     if expected is None or outcome.diverged:
         return Check(Status.NOT_APPLICABLE, f"no formula; {sent:,} bytes sent and received")
     if sent == expected and cost and not traffic_matches(outcome, cost.messages, cost.bytes):
@@ -38,7 +38,8 @@ def _bytes_from_log(outcome: Outcome, algorithm: Algorithm) -> int | None:
         announcement = (n - 1) * 8 * n  # n counters, broadcast before each all-reduce
         rounds = int(((bucket == 0) & (location == 0)).sum())
         return None if cost is None else rounds * (cost.bytes + announcement)
-    if algorithm.options.get("backup") and algorithm.up.lossless and algorithm.down.lossless:
+    lossless = algorithm.uplink.lossless and algorithm.downlink.lossless
+    if algorithm.options.get("backup") and lossless:
         itemsize, total = run.problem.start().itemsize, 0
         for block in algorithm.blocks:
             pushes = sender[(bucket == block.bucket) & (location == block.server)]

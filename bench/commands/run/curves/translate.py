@@ -6,14 +6,14 @@ from typing import Any
 import numpy as np
 
 from bench.commands.run.curves.adapters import ExternalCompressor
-from mpiddl.architecture.scatter import reduction, scatters
+from mpiddl.architecture.scatter import reduce_mode, uses_scatter
 from mpiddl.arrays import Array
 from mpiddl.compression.channels import parse_channel
 from mpiddl.optim.rates import Rate
 from mpiddl.train import Run
 from theory import mixing
 from theory.curves.algorithm import Algorithm, Channel, Optimizer
-from theory.curves.channels import COLLECTIVE, COMPRESSORS, MEMORIES
+from theory.curves.channels import COMPRESSORS, JOINT_COMPRESSORS, MEMORIES
 from theory.curves.optimizers import OPTIMIZERS
 from theory.curves.recursion import ARCHITECTURES
 
@@ -30,7 +30,7 @@ def missing_reference(run: Run) -> str:
     for channel in _channels(run):
         parts.append((channel, MEMORIES))
         if hasattr(channel.compressor, "open") and channel.compressor.name not in COMPRESSORS:
-            supported = COLLECTIVE if variant.architecture.global_mean else ()
+            supported = JOINT_COMPRESSORS if variant.architecture.global_mean else ()
             parts.append((channel.compressor, supported))
     missing = [str(part) for part, supported in parts if part.name not in supported]
     missing += [
@@ -46,7 +46,7 @@ def algorithm_of(run: Run) -> Algorithm:
     variant: Any = run.variant
     sync, layout, n = variant.sync, run.problem.layout, run.problem.workers
     up, down = (_channel(channel, n, layout.size) for channel in _channels(run))
-    steps = sync.start(run.clocks)  # gradients per worker in all rounds
+    steps = sync.start(run.rounds)  # gradients per worker in all rounds
     return Algorithm(
         n,
         tuple((bucket.span, layout.layer_shapes(bucket.span)) for bucket in run.plan.buckets),
@@ -56,27 +56,27 @@ def algorithm_of(run: Run) -> Algorithm:
         warmup=getattr(sync, "after", 0),
         doubling=getattr(sync, "every", 0),
         staleness=sync.staleness,
-        up=up,
-        down=down,
+        uplink=up,
+        downlink=down,
         inner=variant.optimizers.inner and _optimizer(variant.optimizers.inner, steps),
         outer=_optimizer(variant.optimizers.outer, steps),
         matrices=_matrices(variant.architecture, n),
-        scattered=_scattered_buckets(run),
+        sharded_buckets=_sharded_buckets(run),
     )
 
 
-def _scattered_buckets(run: Run) -> tuple[int, ...]:
+def _sharded_buckets(run: Run) -> tuple[int, ...]:
     """Return the buckets that are averaged by shards; the check of bytes verifies the choice."""
     variant: Any = run.variant
     if not hasattr(variant.architecture, "reduce"):
         return ()
-    form = reduction(variant.architecture.reduce, variant.architecture.collective)
+    form = reduce_mode(variant.architecture.reduce, variant.architecture.collective)
     compressor, problem = variant.channel.compressor, run.problem
     shapes_of, dtype, n = problem.layout.layer_shapes, problem.dtype, problem.workers
     return tuple(
         bucket.index
         for bucket in run.plan.buckets
-        if scatters(form, compressor, shapes_of(bucket.span), bucket.size, dtype, n)
+        if uses_scatter(form, compressor, shapes_of(bucket.span), bucket.size, dtype, n)
     )
 
 
@@ -93,7 +93,7 @@ def _channel(channel: Any, n: int, size: int) -> Channel:
     compressor, options = channel.compressor, _options(channel.compressor)
     modified = getattr(compressor, "inner", None) or options.get("bucket")
     modified = modified or options.get("dither", "exact") != "exact"
-    if compressor.name in (*COMPRESSORS, *COLLECTIVE) and not modified:
+    if compressor.name in (*COMPRESSORS, *JOINT_COMPRESSORS) and not modified:
         return Channel(compressor.name, options, channel.name, _options(channel))
     external = ExternalCompressor(str(compressor), n)
     options = {"mask": "shared"} if external.shares_errors(size) else {}
@@ -116,5 +116,5 @@ def _matrices(architecture: Any, n: int) -> tuple[Array, ...]:
         if architecture.graph == "one_peer_exponential":
             return mixing.one_peer(n)
         if architecture.graph in GRAPHS:
-            return (mixing.matrix(architecture.graph, n),)
+            return (mixing.mixing_matrix(architecture.graph, n),)
     return tuple(architecture.matrices(n))
