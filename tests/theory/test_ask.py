@@ -9,7 +9,7 @@ import pytest
 from theory.__main__ import main
 from theory.catalogue import THEOREMS
 from theory.questions.ask import ask
-from theory.questions.bound import GROWTH_MEASURES, Bound
+from theory.questions.bound import STABILITY_MEASURES, Bound
 from theory.questions.constants import parse_constants
 
 VALUES = parse_constants(
@@ -39,7 +39,7 @@ def test_the_convex_bound_has_its_closed_form():
     [
         pytest.param(name, marks=() if name.startswith(("bsp", "post")) else pytest.mark.full)
         for name, theorem in THEOREMS.items()
-        if theorem.measure not in GROWTH_MEASURES
+        if theorem.measure not in STABILITY_MEASURES
     ],
 )
 def test_the_answer_reaches_the_target_and_fewer_iterations_do_not(name):

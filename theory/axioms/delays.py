@@ -87,7 +87,7 @@ def ssp_concurrency(concurrency: Scalar) -> Terms:
     return {"workers": Form.of(ONE, workers - 1), "concurrency": Form.of(concurrency, -1)}
 
 
-@axiom(Status.ASSUMED, "assumption on s", Assumption.ROUND_STALENESS)
+@axiom(Status.ASSUMED, "assumption on s", Assumption.LEAD)
 def largest_lead(rounds: Scalar) -> Terms:
     """At most s earlier rounds are incomplete in the model that a worker reads."""
     return {"s": Form.of(ONE, s), "rounds": Form.of(rounds, -1)}

@@ -60,7 +60,7 @@ MEASURES = {
     "GROWTH_X": r"\limsup_{t \to \infty} \max_i |x_{i,t} - x*|^{1/t}",
 }
 ASSUMPTIONS = {
-    "ROUND_STALENESS": r"the model read for round $t$ has all updates of rounds before $t - s$ "
+    "LEAD": r"the model read for round $t$ has all updates of rounds before $t - s$ "
     "and none after $t + s$; the arrival order is independent of the noise",
     "SMOOTH": "$f$ is $L$-smooth, and so is every $f_i$ where workers hold different models",
     "SMOOTH_BY_ENTRY": r"$f(x + z) \le f(x) + \langle \nabla f(x), z \rangle + \frac{1}{2} \sum_j "

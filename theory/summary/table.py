@@ -102,7 +102,7 @@ def _systems(theorem: Theorem) -> Iterator[tuple[str, str, Substitution]]:
     assumes, symbols = theorem.assumes, theorem.symbol_names
     if theorem.setting and "moving_rate" in theorem.setting.trial_fields:
         return  # EASGD has no row in this taxonomy
-    if Assumption.ROUND_STALENESS in assumes:
+    if Assumption.LEAD in assumes:
         yield from ((SERVER, SSP, {}), (SERVER, ASP, {}), (ALLREDUCE, ASP, {}))
     elif assumes & {Assumption.BOUNDED_STALENESS, Assumption.STALE_VIEWS}:
         yield SERVER, SSP, {}
@@ -135,7 +135,7 @@ def _systems(theorem: Theorem) -> Iterator[tuple[str, str, Substitution]]:
 
 def _compressions(theorem: Theorem, architecture: str) -> dict[str, Substitution]:
     # An unbiased message is just a noisier stochastic gradient.
-    if Assumption.ROUND_STALENESS in theorem.assumes:
+    if Assumption.LEAD in theorem.assumes:
         variances = {UNBIASED: omega, SPARSE: 1 / delta - 1}
         noisier = {x: {sigma2: sigma2 + v * G2, G2: (1 + v) * G2} for x, v in variances.items()}
         return {NONE: {}, **noisier}
@@ -186,7 +186,7 @@ def _result(
     remarks += ["exact gradients"] * (Assumption.UNBIASED not in theorem.assumes)
     if Assumption.BOUNDED_DELAY in theorem.assumes and not _on_server(theorem) and tau not in case:
         remarks.append("fixed delay")
-    if Assumption.ROUND_STALENESS in theorem.assumes:
+    if Assumption.LEAD in theorem.assumes:
         remarks += ["no worker is over s rounds ahead"] * (combination.synchronization == ASP)
         remarks += ["random-k without error feedback"] * (combination.compression == SPARSE)
     remarks += [f"{name}={value}".replace(" ", "") for name, value in case.items()]
