@@ -47,10 +47,10 @@ def build(hosts: int) -> None:
     os.environ["TMPDIR"] = "/run"
     AGENT.write_text(AGENT_SCRIPT, "utf-8")
     AGENT.chmod(0o755)
-    known = [
+    host_lines = [
         f"{ADDRESS.format(*divmod(i, 250))} {name}" for i, name in enumerate(hostnames(hosts), 1)
     ]
-    Path("/run/hosts").write_text("\n".join(["127.0.0.1 localhost", *known, ""]), "utf-8")
+    Path("/run/hosts").write_text("\n".join(["127.0.0.1 localhost", *host_lines, ""]), "utf-8")
     for line in (
         "mount --bind /run/hosts /etc/hosts",
         "ip netns add switch",

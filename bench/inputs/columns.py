@@ -9,13 +9,13 @@ from pathlib import Path
 import numpy as np
 
 from mpiddl.arrays import Array
-from mpiddl.inputs.errors import file_error, listed, quoted
+from mpiddl.inputs.errors import file_error, quoted, quoted_list
 from mpiddl.inputs.tables import Table, is_missing, is_numeric, normalized
 
 MISSING_MODES = ("drop", "fill")
 ARFF_HEADER = re.compile(r"(\s*%[^\n]*\n)*+\s*@relation\b", re.IGNORECASE)
 MAX_CATEGORIES = 20  # distinct texts, above which a column with few repeats is not categorical
-QUANTITY = re.compile(  # an amount, a date, or a number with a unit
+NUMBER_LIKE = re.compile(  # an amount, a date, or a number with a unit
     r"[-+(\u2212]?[$\u00a3\u20ac]?\s*\d[\d\s.,:/T-]*([%)$\u00a3\u20ac]|(\s|[.,]\d+)[^\W\d]{1,3})?"
 )
 RANGE = re.compile(r"\d+-\d+")  # an age group, unlike a date
@@ -69,7 +69,7 @@ def is_text(table: Table, column: int) -> bool:
         return False
     present = {cell for cell in set(cells) if not is_missing(cell)}
     numbers = {
-        x for x in present if is_numeric(x) or QUANTITY.fullmatch(x) and not RANGE.fullmatch(x)
+        x for x in present if is_numeric(x) or NUMBER_LIKE.fullmatch(x) and not RANGE.fullmatch(x)
     }
     texts = sum(cell in present and cell not in numbers for cell in cells)
     # Categories that are partly numbers, as in 2, 3, 4, 5more.
@@ -107,7 +107,7 @@ def categories(table: Table, column: int, notices: list[str]) -> Array:
         "" if is_missing(x) else unicodedata.normalize("NFC", " ".join(x.split())) for x in cells
     ]
     names, indices = np.unique(texts, return_inverse=True)
-    found = f"{len(names):,} categories ({listed(names.tolist())})"
+    found = f"{len(names):,} categories ({quoted_list(names.tolist())})"
     notices.append(f"{table.describe(column)} has {found} and is one-hot encoded")
     if len({*map(normalized, names.tolist())}) < len(names):
         notices.append(f"{table.describe(column)}: spellings that differ are separate categories")

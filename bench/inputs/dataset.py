@@ -52,7 +52,7 @@ class Dataset:
         return rows
 
     def problem(self, workers: int, seed: int, **options: Any) -> Problem:
-        """Return the training problem; `options` are sharding, sort and batch, see `Sampled`."""
+        """Return the problem; `options` are sharding, sort and batch, see `SampledProblem`."""
         problem: Problem
         if self.loss == "logistic":
             problem = LogisticRegression(self._rows, workers, seed, name=self.name, **options)

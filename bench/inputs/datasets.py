@@ -20,7 +20,7 @@ from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
 from mpiddl.inputs import tables
 from mpiddl.inputs.arrays import array_header
-from mpiddl.inputs.errors import escaped, file_error, listed, quoted
+from mpiddl.inputs.errors import escaped, file_error, quoted, quoted_list
 from mpiddl.registry import unknown_message
 
 __all__ = ["MAX_BYTES", "MAX_ENTRIES", "MAX_PARAMETERS", "MAX_ROWS", "Dataset", "read"]
@@ -146,7 +146,7 @@ def _encode_labels(samples: _Samples, loss: str) -> Array:
         raise samples.error(
             labels.index(rarest),
             f"logistic regression needs 2 label values, but {source} has {len(classes):,} "
-            f"({listed(classes)}); this row has the rarest, {quoted(rarest)}",
+            f"({quoted_list(classes)}); this row has the rarest, {quoted(rarest)}",
             f"The label is the last column; {samples.label_hint}. Or pass {remedy}"
             if samples.label_hint
             else f"Pass {remedy}, or check --label",
@@ -325,7 +325,9 @@ def _read_npz(path: Path, data: bytes, label: str | None) -> _Samples:
             if len(x_names) > 1:
                 x_names = [n for n in x_names if tables.normalized(n) in FEATURE_NAMES]
             if len(x_names) != 1 or len(y_names) != 1:
-                cause = f"cannot identify features and labels among the arrays [{listed(names)}]"
+                cause = (
+                    f"cannot identify features and labels among the arrays [{quoted_list(names)}]"
+                )
                 raise file_error(path, None, cause, remedy)
             x = _npz_array(path, archive, x_names[0], "fiub")
             y = _npz_array(path, archive, y_names[0], "fiubUS")
@@ -335,7 +337,7 @@ def _read_npz(path: Path, data: bytes, label: str | None) -> _Samples:
         cause = f"features of shape {x.shape} do not match labels of shape {y.shape}"
         raise file_error(path, None, cause, "Save features as (m, p) and labels as (m,)")
     if unused := [n for n in names if n not in x_names + y_names]:
-        notices.append(f"arrays that are not used: {listed(unused)}")
+        notices.append(f"arrays that are not used: {quoted_list(unused)}")
     if y.dtype.kind == "S":
         y = np.strings.decode(y, "utf-8", "backslashreplace")
     features = np.array(x.reshape(len(x), -1), dtype=np.float64, order="C")

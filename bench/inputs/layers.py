@@ -66,7 +66,7 @@ class LayerList:
 class _Row:
     path: Path
     line: int | None
-    where: str
+    location: str
     values: dict[str, tuple[str, Any]]  # by field: its name in the file, and the value
 
     def get(self, name: str) -> Any:
@@ -74,7 +74,7 @@ class _Row:
         return None if value == "" else value
 
     def error(self, cause: str, remedy: str) -> ConfigurationError:
-        return file_error(self.path, self.line, f"{self.where} {cause}", remedy)
+        return file_error(self.path, self.line, f"{self.location} {cause}", remedy)
 
     def number(self, name: str) -> float | None:
         """Return a field in FLOPs or seconds, or None if it is absent."""
@@ -111,7 +111,7 @@ def read(path: Path) -> LayerList:
     for row in rows:
         if row.get("name") is None or row.get("shape") is None:
             raise row.error("has no name or no shape", FORMAT_HELP)
-        row.where += f", {quoted(row.get('name'))}"
+        row.location += f", {quoted(row.get('name'))}"
         shape, work = _shape(row), row.number(used)
         if (row.get("seconds") is not None) != parsed.has_times and (
             parsed.has_times or not all_have_flop
@@ -121,7 +121,7 @@ def read(path: Path) -> LayerList:
         if row.get(unused) is not None:
             notices.append(f"{quoted(row.values[unused][0])} is not used: the layers give {used}")
         if field_key(str(row.get("name"))) in ("total", "sum"):
-            notices.append(f"{row.where}, counts as a layer")
+            notices.append(f"{row.location}, counts as a layer")
         if work is None:
             work = 2.0 * prod(shape)
         parsed.layers.append((str(row.get("name")), shape, work))
@@ -129,7 +129,7 @@ def read(path: Path) -> LayerList:
     if estimated and any(used in row.values for row in rows):
         notices.append(
             f"2 operations per parameter are assumed for {len(estimated)} layer(s) without flop, "
-            f"from {estimated[0].where}"
+            f"from {estimated[0].location}"
         )
     if sum(prod(shape) for _, shape, _ in parsed.layers) > MAX_PARAMETERS:
         raise model.error(
@@ -139,7 +139,7 @@ def read(path: Path) -> LayerList:
     return parsed
 
 
-def _match(
+def _match_fields(
     path: Path, line: int | None, names: Sequence[str], fields: Mapping[str, Collection[str]]
 ) -> dict[str, int]:
     """Match the fields, and refuse an unknown name that resembles one left at its default."""
@@ -150,11 +150,11 @@ def _match(
         return positions
     for name in (name for j, name in enumerate(names) if j not in positions.values()):
         key = field_key(name)
-        for meant in absent:
-            if re.search(SIMILAR_NAMES[meant], key) or get_close_matches(key, [meant], cutoff=0.75):
-                units = ", ms or us according to its unit" if meant == "seconds" else ""
-                cause = f"{quoted(name)} is unknown, but may be meant to give {meant}"
-                raise file_error(path, line, cause, f"Rename it to {meant}{units}, or remove it")
+        for guess in absent:
+            if re.search(SIMILAR_NAMES[guess], key) or get_close_matches(key, [guess], cutoff=0.75):
+                units = ", ms or us according to its unit" if guess == "seconds" else ""
+                cause = f"{quoted(name)} is unknown, but may be meant to give {guess}"
+                raise file_error(path, line, cause, f"Rename it to {guess}{units}, or remove it")
     return positions
 
 
@@ -162,7 +162,7 @@ def _table_rows(path: Path, text: str, notices: list[str]) -> list[_Row]:
     keys = {key for name, synonyms in LAYER_FIELDS.items() for key in (name, *synonyms)}
     limits = {"max_rows": MAX_LAYERS, "max_cells": 50 * MAX_LAYERS}
     table = tables.parse_named_table(path, text, keys, FORMAT_HELP, **limits)
-    columns = _match(path, table.header_line, table.header, LAYER_FIELDS)
+    columns = _match_fields(path, table.header_line, table.header, LAYER_FIELDS)
     if "name" not in columns and table.is_index(0):  # a data frame indexed by name
         columns["name"] = 0
     notices += [*table.notices, *table.unused_notices(columns.values())]
@@ -184,14 +184,14 @@ def _table_rows(path: Path, text: str, notices: list[str]) -> list[_Row]:
 def _json_rows(path: Path, document: Any, notices: list[str]) -> tuple[_Row, list[_Row]]:
     @cache
     def fields_of(keys: tuple[str, ...], is_model: bool) -> dict[str, str]:
-        positions = _match(path, None, keys, MODEL_FIELDS if is_model else LAYER_FIELDS)
+        positions = _match_fields(path, None, keys, MODEL_FIELDS if is_model else LAYER_FIELDS)
         others = (key for j, key in enumerate(keys) if j not in positions.values())
         notices.extend(f"the key {quoted(key)} is not used" for key in others)
         return {name: keys[j] for name, j in positions.items()}
 
-    def row(where: str, given: Any, is_model: bool = False) -> _Row:
+    def row(location: str, given: Any, is_model: bool = False) -> _Row:
         fields = fields_of(tuple(given), is_model) if isinstance(given, dict) else {}
-        return _Row(path, None, where, {name: (key, given[key]) for name, key in fields.items()})
+        return _Row(path, None, location, {name: (key, given[key]) for name, key in fields.items()})
 
     if isinstance(document, dict) and "shape" in map(field_key, document):
         columns = document.values()

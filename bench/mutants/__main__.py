@@ -78,7 +78,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         else:
             return _run_and_report(mutants, options.timeout, options.out)
     except (ConfigurationError, OSError) as error:
-        return launcher.refuse(str(error))
+        return launcher.report_startup_error(str(error))
     except KeyboardInterrupt:
         return 130
     return 0

@@ -30,7 +30,7 @@ MUTANTS = (
     _mutant(
         "architecture/allreduce/pipelined",
         "pipelined means are applied without delay",
-        "self.in_flight and self.in_flight[0].clock <= at_least",
+        "self.in_flight and self.in_flight[0].clock <= through_round",
         "self.in_flight",
         default_row("pipe-1"),
     ),
@@ -53,8 +53,8 @@ MUTANTS = (
     _mutant(
         "architecture/allreduce/scatter",
         "a shard's owner keeps the uncompressed mean",
-        "self.own[...] = down.decompressed()",
-        "self.own[...] = mean",
+        "self.own_shard[...] = down.decompressed()",
+        "self.own_shard[...] = mean",
         default_row("ef-sign-auto", "digits_mlp"),
         file="architecture/scatter.py",
     ),
@@ -159,8 +159,8 @@ MUTANTS = (
     _mutant(
         "architecture/d2",
         "the correction stores the model before the step",
-        "self.previous[...] = bucket.x",
-        "self.previous[...] = bucket.anchor",
+        "self.previous_x[...] = bucket.x",
+        "self.previous_x[...] = bucket.synced_x",
         full_row("d2"),
     ),
     _mutant(
@@ -398,8 +398,8 @@ MUTANTS = (
     _mutant(
         "compressor/onebit",
         "the counts of the two signs are swapped",
-        "(above, v.size - count), (below, count)",
-        "(above, count), (below, v.size - count)",
+        "(positive_sum, v.size - negatives), (negative_sum, negatives)",
+        "(positive_sum, negatives), (negative_sum, v.size - negatives)",
         variant(channel="ef+onebit"),
     ),
     _mutant(
@@ -455,7 +455,7 @@ MUTANTS = (
     _mutant(
         "compressor/variance",
         "the variance of a sent entry is not reset",
-        "self.squares[indices] = 0",
+        "self.square_sums[indices] = 0",
         "pass",
         variant(channel="ef+variance"),
     ),
@@ -469,7 +469,7 @@ MUTANTS = (
     _mutant(
         "compressor/binary",
         "the negative side loses its sign",
-        "(-mean if down > up else mean)",
+        "(-mean if sends_negative else mean)",
         "mean",
         variant(channel="binary:0.2"),
     ),
@@ -497,8 +497,8 @@ MUTANTS = (
     _mutant(
         "compressor/gtopk",
         "a merge overwrites entries instead of adding",
-        "theirs)] += others",
-        "theirs)] = others",
+        "second_indices)] += second_values",
+        "second_indices)] = second_values",
         variant(channel="ef+gtopk:0.3"),
     ),
     _mutant(
@@ -539,8 +539,8 @@ MUTANTS = (
     _mutant(
         "compressor/atomo",
         "sampled components are not reweighted",
-        "others / (r - certain))",
-        "values[drawn])",
+        "tail_sum / (r - n_certain))",
+        "s[drawn])",
         variant(channel="atomo:1"),
     ),
     _mutant(

@@ -61,11 +61,15 @@ class Result:
     @property
     def reason(self) -> str:
         """The checks that failed, or why the mutant counts as missed."""
-        shown = self.mutated if self.control_passed else self.control
-        text = "; ".join(f"{name}: {detail}" for name, detail in shown.failed.items())
+        observation = self.mutated if self.control_passed else self.control
+        text = "; ".join(f"{name}: {detail}" for name, detail in observation.failed.items())
         if not self.control_passed:
-            return f"the control run fails: {text or shown.crash}"
-        return f"a crash is not a catch: {shown.crash}" if shown.crash else text or "no check fails"
+            return f"the control run fails: {text or observation.crash}"
+        return (
+            f"a crash is not a catch: {observation.crash}"
+            if observation.crash
+            else text or "no check fails"
+        )
 
     def __str__(self) -> str:
         mutant = self.mutant

@@ -4,9 +4,9 @@ Without noise, both converge to a fixed point at distance O(gam) from the minimi
 bound this distance for strongly convex functions. The trials use quadratics with different
 Hessians, for which `theory.exact.bias` computes the fixed point.
 
-Each step contracts towards the fixed point X by rho = 1 - gam mu, so runs must satisfy:
+Each step contracts towards the fixed point X by rho = 1 - gam mu, so runs must satisfy
 
-end  | |v_T - x*| - |mean X - x*| | <= rho^T |x_0 - X|
+    | |v_T - x*| - |mean X - x*| | <= rho^T |x_0 - X|
 """
 
 from dataclasses import replace
@@ -15,43 +15,31 @@ import numpy as np
 import sympy as sp
 
 from theory import choices
-from theory.empirical import faults
-from theory.empirical.inequalities import (
-    Entry,
-    StageCheck,
-    Values,
-    final_distance2,
-    no_noise,
-    smoothness,
-)
-from theory.empirical.measured import RunStats
-from theory.empirical.trial import NOISELESS_SPECTRUM, Control, Trial, controls_of, with_controls
-from theory.proof import bounds
+from theory.empirical import faults, inequalities, trial
+from theory.empirical.inequalities import Check, TheoremChecks, Values, final_distance2, smoothness
+from theory.empirical.measured import FIXED_POINT_CHECK, UPDATE_CHECK, RunStats
+from theory.empirical.trial import NegativeControl, Trial, controls_only, with_controls
+from theory.exact.bias import BIAS_KEY, INITIAL_DISTANCE_KEY
+from theory.proof import bounds, rules
 from theory.proof.bounds import ZERO, norm, stacked_vector
 from theory.proof.derivation import Proof
 from theory.proof.forms import Vector
-from theory.proof.rules import (
-    add_over_round,
-    contract_over_round,
-    round_average,
-    round_contraction,
-    unroll,
-)
-from theory.proof.runs import Array, Run, later
-from theory.proof.setting import NAMES, Binding, Setting
+from theory.proof.rules import contract_over_round, round_average, round_contraction, unroll
+from theory.proof.runs import Array, SimulatedRun, later
+from theory.proof.setting import NOTATION, Binding, ProofSetting
 from theory.statement import Assumption, Measure, Source
 from theory.symbols import R2, H, L, T, gam, k, lam, mu, rho, sigma2, zeta2_star
 from theory.testbed import Floats
-from theory.theorem import Limit, Theorem
+from theory.theorem import Reduction, Theorem
 
 # --- Notation of the proofs ---
 
 
-def _gd_step(run: Run, point: Array) -> Array:
+def _gd_step(run: SimulatedRun, point: Array) -> Array:
     return np.asarray(point - run.gam * run.worker_grads(point))
 
 
-def _local_models(run: Run) -> Array:
+def _local_models(run: SimulatedRun) -> Array:
     """Return the local models of a round that starts at x*."""
     point = run.x_star
     for step in range(run.trial.H):
@@ -59,15 +47,15 @@ def _local_models(run: Run) -> Array:
     return point
 
 
-def _gossip_fixed_point(run: Run) -> Array:
+def _gossip_fixed_point(run: SimulatedRun) -> Array:
     """Return x* + c, where c = W (c - gam g*) has mean 0."""
     inverse = np.linalg.pinv(np.eye(run.trial.n) - run.matrices[0], 1e-9)
     return np.asarray(run.x_star - run.gam * inverse @ run.mix(run.worker_grads(run.x_star)))
 
 
-LOCAL_GD = Setting(NAMES, points=(_local_models,)).extended(
+LOCAL_GD = ProofSetting(NOTATION, points=(_local_models,)).extended(
     "H",
-    names={
+    notation={
         "y": Binding(
             "a_i - x*, where a_i takes local steps from x* in each round",
             lambda r: _local_models(r) - r.x_star,
@@ -94,8 +82,8 @@ LOCAL_GD = Setting(NAMES, points=(_local_models,)).extended(
         "s'": Binding("v - x* after the round", lambda r: r.round_end(later(r.v)) - r.x_star),
     },
 )
-GOSSIP_GD = Setting(NAMES, points=(_gossip_fixed_point,)).extended(
-    names={
+GOSSIP_GD = ProofSetting(NOTATION, points=(_gossip_fixed_point,)).extended(
+    notation={
         "c": Binding(
             "the solution of c = W (c - gam g*) with mean 0",
             lambda r: _gossip_fixed_point(r) - r.x_star,
@@ -116,9 +104,9 @@ GOSSIP_GD = Setting(NAMES, points=(_gossip_fixed_point,)).extended(
 
 # --- Theorems and proofs ---
 
-HETEROGENEITY = sp.sqrt(zeta2_star)  # norm of the workers' gradients at x*; printed as sqrt(zs)
+ZETA_STAR = sp.sqrt(zeta2_star)  # the norm of the workers' gradients at x*
 # The average of |y_k - x*| over k < H, for local steps y_k that start from x*.
-MEAN_DRIFT = gam * HETEROGENEITY / (1 - rho) * (1 - (1 - rho**H) / (H * (1 - rho)))
+MEAN_DRIFT = gam * ZETA_STAR / (1 - rho) * (1 - (1 - rho**H) / (H * (1 - rho)))
 
 
 def local_gd_bias(proof: Proof) -> sp.Expr:
@@ -139,7 +127,7 @@ def local_gd_bias(proof: Proof) -> sp.Expr:
     drift = bounds.triangle_inequality(proof, after, q - gam * ubar, u_bound)
     drift = proof.substitute(drift, mean, norm(y))
     first, last = Vector.mean("q_0"), Vector.mean("q_H")
-    drift = add_over_round(proof, drift, norm(q), norm(after), norm(last), norm(first))
+    drift = rules.add_over_round(proof, drift, norm(q), norm(after), norm(last), norm(first))
     drift = proof.substitute(drift, bounds.known_norm(proof, first, ZERO), norm(first))
     drift_bound = proof.use_bound(norm(last), proof.isolate(drift, norm(last)), "a round from x*")
 
@@ -160,9 +148,9 @@ def gossip_gd_bias(proof: Proof) -> sp.Expr:
     x* + c. The stack z = X - x* - c contracts by rho, and its mean is xbar - x*.
     """
     c, unmixed, g_star = map(Vector.deviation, ("c", "a", "g*"))
-    claim = proof.root(proof.axiom("mixing", unmixed, c))
+    claim = proof.sqrt(proof.axiom("mixing", unmixed, c))
     stack = stacked_vector("g*")
-    projection = proof.root(proof.axiom("projection", stack, g_star))
+    projection = proof.sqrt(proof.axiom("projection", stack, g_star))
     het_bound = proof.substitute(projection, bounds.gradients_at_minimum(proof, stack), norm(stack))
     step = bounds.triangle_inequality(proof, unmixed, c - gam * g_star, het_bound)
     claim = proof.substitute(claim, step, norm(unmixed))
@@ -173,7 +161,7 @@ def gossip_gd_bias(proof: Proof) -> sp.Expr:
     u_bound = proof.substitute(bounds.lipschitz_gradient(proof, u, c), c_claim, norm(c))
     contracted = bounds.gradient_contraction(proof, z, g, p)
     step = bounds.triangle_inequality(proof, before, p - gam * u, contracted, u_bound)
-    mixing = proof.root(proof.axiom("nonexpansive_mixing", before, after))
+    mixing = proof.sqrt(proof.axiom("nonexpansive_mixing", before, after))
     claim = proof.substitute(mixing, step, norm(before))
     first, z0, mean = stacked_vector("z_start"), stacked_vector("z0"), Vector.mean("z'")
     z0_norm = bounds.known_norm(proof, z0, sp.sqrt(R2))
@@ -185,8 +173,8 @@ def gossip_gd_bias(proof: Proof) -> sp.Expr:
 
 
 # The asymptotic bias of local GD, and the bound on |c| for gossip.
-LOCAL_BIAS = L / mu * HETEROGENEITY * (gam * H / (1 - rho**H) - 1 / mu)
-GOSSIP_OFFSET = lam * gam * HETEROGENEITY / (1 - lam)
+LOCAL_BIAS = L / mu * ZETA_STAR * (gam * H / (1 - rho**H) - 1 / mu)
+GOSSIP_OFFSET = lam * gam * ZETA_STAR / (1 - lam)
 
 KHALED = Source(
     "Khaled, Mishchenko, Richtarik",
@@ -214,7 +202,7 @@ THEOREMS = (
         where={rho: 1 - gam * mu},
         derive=local_gd_bias,
         setting=LOCAL_GD,
-        limits=(Limit("bsp-sc-const", {H: sp.Integer(1)}, target={sigma2: ZERO}),),
+        reductions=(Reduction("bsp-sc-const", {H: sp.Integer(1)}, target_values={sigma2: ZERO}),),
     ),
     Theorem(
         name="gossip-gd-bias",
@@ -228,7 +216,7 @@ THEOREMS = (
         where={rho: 1 - gam * mu},
         derive=gossip_gd_bias,
         setting=GOSSIP_GD,
-        limits=(Limit("bsp-sc-const", {lam: ZERO}, target={sigma2: ZERO}),),
+        reductions=(Reduction("bsp-sc-const", {lam: ZERO}, target_values={sigma2: ZERO}),),
     ),
 )
 
@@ -238,44 +226,45 @@ THEOREMS = (
 
 def _fixed_point_error(measured: RunStats, values: Values) -> tuple[Floats, float]:
     decay = (1 - values["gam"] * values["mu"]) ** values["T"]
-    bias, initial_distance = values["end"], values["way"]
+    bias, initial_distance = values[BIAS_KEY], values[INITIAL_DISTANCE_KEY]
     return np.abs(np.sqrt(final_distance2(measured)) - bias), decay * initial_distance
 
 
-_STAGES: dict[str, StageCheck] = {
-    "noise": no_noise,
+_CHECKS: dict[str, Check] = {
+    "noise": inequalities.no_noise,
     "smoothness": smoothness,
-    "end": _fixed_point_error,
+    FIXED_POINT_CHECK: _fixed_point_error,
 }
 
 STEP_INEQUALITIES = {
-    "local-gd-bias": Entry(_STAGES, final_distance2),
-    "gossip-gd-bias": Entry(_STAGES, final_distance2),
+    "local-gd-bias": TheoremChecks(_CHECKS, final_distance2),
+    "gossip-gd-bias": TheoremChecks(_CHECKS, final_distance2),
 }
 
 
-# --- Trials (heta = unequal Hessians) ---
+# --- Trials ---
 
-NO_AVERAGING = Control("workers never average", "end", {"H": 192})
-RARE_AVERAGING = Control("H = 64 instead of 4", "end", {"H": 64})
-DOUBLE_PERIOD = Control("H = 8 instead of 4", "end", {"H": 8})
-ROW_STOCHASTIC = Control(
-    "W is row- but not column-stochastic", "identity", {"topology": choices.ROW_STOCHASTIC_RING}
+NO_AVERAGING = NegativeControl("workers never average", FIXED_POINT_CHECK, {"H": 192})
+RARE_AVERAGING = NegativeControl("H = 64 instead of 4", FIXED_POINT_CHECK, {"H": 64})
+DOUBLE_PERIOD = NegativeControl("H = 8 instead of 4", FIXED_POINT_CHECK, {"H": 8})
+ROW_STOCHASTIC = NegativeControl(
+    "W is row- but not column-stochastic", UPDATE_CHECK, {"topology": choices.ROW_STOCHASTIC_RING}
 )
-DISCONNECTED = Control("workers never communicate", "end", {"topology": choices.DISCONNECTED})
-RING = Control("a ring instead of a torus", "end", {"topology": "ring"})
+DISCONNECTED = NegativeControl(
+    "workers never communicate", FIXED_POINT_CHECK, {"topology": choices.DISCONNECTED}
+)
+RING = NegativeControl("a ring instead of a torus", FIXED_POINT_CHECK, {"topology": "ring"})
 
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
-    local = Trial(
-        "local-gd-bias", "heta", n=4, T=192, gam=0.1, options=NOISELESS_SPECTRUM, H=4, seeds=2
-    )
+    local = Trial("local-gd-bias", choices.UNEQUAL_HESSIANS, n=4, T=192, lr=0.1, H=4, seeds=2)
+    local = replace(local, options=trial.NOISELESS_SPECTRUM)
     ring = replace(local, theorem="gossip-gd-bias", H=1, topology="ring")
     return [
         *with_controls(local, NO_AVERAGING, RARE_AVERAGING, DOUBLE_PERIOD, faults.NOISY_GRADIENTS),
-        *controls_of(local, faults.STEP_TOO_LARGE, gam=1.5),
-        replace(local, options={**NOISELESS_SPECTRUM, "zeta2": 1.0}, H=16),
+        *controls_only(local, faults.STEP_TOO_LARGE, lr=1.5),
+        replace(local, options={**trial.NOISELESS_SPECTRUM, "zeta2": 1.0}, H=16),
         *with_controls(ring, ROW_STOCHASTIC, DISCONNECTED, faults.NOISY_GRADIENTS),
         *with_controls(replace(ring, topology="torus", n=8), RING),
     ]

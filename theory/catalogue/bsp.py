@@ -6,9 +6,7 @@ bsp-sc-const       e_{t+1} <= rho^2 e_t + gam^2 sigma2 / n
 bsp-sc-decreasing  e_{t+1} <= (1 - gam_t mu)^2 e_t + gam_t^2 sigma2 / n
 bsp-convex         e_{t+1} <= e_t - 2 gam (f(v_t) - f*) + gam^2 sigma2 / n
 
-Notation:
-    z, g: x - x*, and grad f(x)
-    X':   |z|^2 after the step
+In the proofs, z = x - x*, g = grad f(x), and X_NEXT is |z|^2 after the step.
 """
 
 from dataclasses import replace
@@ -16,28 +14,23 @@ from dataclasses import replace
 import numpy as np
 import sympy as sp
 
-from theory.empirical import faults
-from theory.empirical.grids import N_GRID, RATE_FAR_START, RATE_ISO, T_GRID, Rates
-from theory.empirical.inequalities import (
-    Values,
-    average_gap,
-    final_distance2,
-    standard_entry,
-    time_average,
-)
+from theory.choices import ANISOTROPIC, ISOTROPIC, NONCONVEX
+from theory.empirical import faults, inequalities
+from theory.empirical.grids import N_GRID, RATE_FAR_START, RATE_ISOTROPIC, T_GRID, RateGrids
+from theory.empirical.inequalities import Values, final_distance2, standard_checks, time_average
 from theory.empirical.measured import RunStats
-from theory.empirical.trial import SPECTRUM_KAPPA_10, Trial, controls_of, with_controls
+from theory.empirical.trial import SPECTRUM_KAPPA_10, Trial, controls_only, with_controls
 from theory.proof import lemmas, tuning
 from theory.proof.bounds import UNIT, ZERO
 from theory.proof.derivation import Proof
 from theory.proof.forms import Vector
-from theory.proof.lemmas import NOISE, X_NEXT, F, cross, sq
+from theory.proof.lemmas import NOISE, X_NEXT, F, cross_term, sq
 from theory.proof.rules import telescope, unroll, unroll_weighted
 from theory.proof.setting import SGD
 from theory.statement import Assumption, Measure, Source
 from theory.symbols import R2, Delta, L, T, a, gam, mu, n, rho, sigma2, t
 from theory.testbed import Floats
-from theory.theorem import Case, Limit, Theorem, Tuned
+from theory.theorem import Case, Reduction, Theorem, TunedStep
 
 # --- Theorems and proofs ---
 
@@ -69,7 +62,7 @@ def decreasing_step(proof: Proof) -> sp.Expr:
 def convex(proof: Proof) -> sp.Expr:
     """Telescope the squared distance to the minimizer; <g, z> bounds the optimality gap."""
     claim = lemmas.distance_step(proof, X_NEXT, z, g)
-    claim = proof.substitute(claim, proof.axiom("convex_smooth_gap", F, g, z), cross(z, g))
+    claim = proof.substitute(claim, proof.axiom("convex_smooth_gap", F, g, z), cross_term(z, g))
     claim = proof.absorb(claim, sq(g), at={gam: 1 / L})
     return proof.isolate(telescope(proof, claim, sq(z), X_NEXT, R2), F)
 
@@ -112,8 +105,8 @@ THEOREMS = (
         derive=nonconvex,
         setting=SGD,
         tuned=tuning.nonconvex_tuning(1 / L, ZERO, tuning.enlarge((1 / (2 - gam * L), UNIT))),
-        limits=(Limit("bsp-nonconvex", SPEED_UP, target={n: 1}),),
-        attained=True,
+        reductions=(Reduction("bsp-nonconvex", SPEED_UP, target_values={n: 1}),),
+        is_tight=True,
     ),
     Theorem(
         name="bsp-sc-const",
@@ -127,9 +120,9 @@ THEOREMS = (
         derive=strongly_convex,
         setting=SGD,
         tuned=tuning.strongly_convex_tuning(L, ZERO, tuning.relax_to(TEXTBOOK_BOUND)),
-        limits=(Limit("bsp-sc-const", SPEED_UP, target={n: 1}),),
+        reductions=(Reduction("bsp-sc-const", SPEED_UP, target_values={n: 1}),),
         cases=(SMALL_STEP, LARGE_STEP),
-        attained=True,
+        is_tight=True,
     ),
     Theorem(
         name="bsp-sc-decreasing",
@@ -141,18 +134,18 @@ THEOREMS = (
         bound=((a - 1) ** 2 * R2 + T * sigma2 / (n * mu**2)) / (T + a - 1) ** 2,
         derive=decreasing_step,
         setting=SGD.extended("a"),
-        tuned=Tuned(
+        tuned=TunedStep(
             step=1 / (mu * (t + a)),
             value=((a - 1) ** 2 * R2 + T * sigma2 / (n * mu**2)) / (T + a - 1) ** 2,
             rate_T=sp.Integer(-1),
             rate_n=sp.Integer(-1),
             compute=lambda theorem: (1 / (mu * (t + a)), theorem.bound),
         ),
-        limits=(
-            Limit("bsp-sc-decreasing", SPEED_UP, target={n: 1}),
-            Limit("bsp-sc-const", {T: 1}, target={T: 1, gam: 1 / (mu * a)}),
+        reductions=(
+            Reduction("bsp-sc-decreasing", SPEED_UP, target_values={n: 1}),
+            Reduction("bsp-sc-const", {T: 1}, target_values={T: 1, gam: 1 / (mu * a)}),
         ),
-        attained=True,
+        is_tight=True,
     ),
     Theorem(
         name="bsp-convex",
@@ -165,8 +158,8 @@ THEOREMS = (
         derive=convex,
         setting=SGD,
         tuned=tuning.convex_tuning(1 / L, ZERO),
-        limits=(Limit("bsp-convex", SPEED_UP, target={n: 1}),),
-        attained=True,
+        reductions=(Reduction("bsp-convex", SPEED_UP, target_values={n: 1}),),
+        is_tight=True,
     ),
 )
 
@@ -197,50 +190,52 @@ def _convex_descent(measured: RunStats, values: Values) -> tuple[Floats, float]:
 
 
 STEP_INEQUALITIES = {
-    "bsp-nonconvex": standard_entry("bsp-nonconvex"),
-    "bsp-sc-const": standard_entry("bsp-sc-const", _constant_descent, final_distance2),
-    "bsp-sc-decreasing": standard_entry(
+    "bsp-nonconvex": standard_checks("bsp-nonconvex"),
+    "bsp-sc-const": standard_checks("bsp-sc-const", _constant_descent, final_distance2),
+    "bsp-sc-decreasing": standard_checks(
         "bsp-sc-decreasing", _decreasing_descent, final_distance2, step_sizes=_decreasing_steps
     ),
-    "bsp-convex": standard_entry("bsp-convex", _convex_descent, average_gap),
+    "bsp-convex": standard_checks("bsp-convex", _convex_descent, inequalities.average_gap),
 }
 
 
-# --- Trials and rates (iso = isotropic, spec = anisotropic, nc = nonconvex) ---
+# --- Trials and rates ---
 
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
-    isotropic = Trial("bsp-nonconvex", "iso", n=8, T=200, gam=0.2)
-    non_convex = Trial("bsp-nonconvex", "nc", n=4, T=200, gam=0.2)
+    isotropic = Trial("bsp-nonconvex", ISOTROPIC, n=8, T=200, lr=0.2)
+    non_convex = Trial("bsp-nonconvex", NONCONVEX, n=4, T=200, lr=0.2)
     noiseless = replace(non_convex, options={"sigma2": 0.0}, seeds=2)  # exact up to rounding
-    const = Trial("bsp-sc-const", "iso", n=8, T=200, gam=0.3)
-    anisotropic = replace(const, problem="spec", options={"spectrum": SPECTRUM_KAPPA_10}, gam=0.5)
-    decaying = Trial("bsp-sc-decreasing", "iso", n=8, T=200, step_offset=1.0)
-    decaying_anisotropic = replace(
-        decaying, problem="spec", options={"spectrum": SPECTRUM_KAPPA_10}, step_offset=5.5
+    const = Trial("bsp-sc-const", ISOTROPIC, n=8, T=200, lr=0.3)
+    anisotropic = replace(
+        const, problem=ANISOTROPIC, options={"spectrum": SPECTRUM_KAPPA_10}, lr=0.5
     )
-    convex = Trial("bsp-convex", "spec", n=8, T=200, gam=0.5)
+    decaying = Trial("bsp-sc-decreasing", ISOTROPIC, n=8, T=200, step_offset=1.0)
+    decaying_anisotropic = replace(
+        decaying, problem=ANISOTROPIC, options={"spectrum": SPECTRUM_KAPPA_10}, step_offset=5.5
+    )
+    convex = Trial("bsp-convex", ANISOTROPIC, n=8, T=200, lr=0.5)
     return [
         *with_controls(isotropic, faults.SHARED_NOISE),
-        *controls_of(replace(isotropic, options={"d": 100}), faults.FROZEN_NOISE),
-        *controls_of(isotropic, faults.STEP_TOO_LARGE, gam=2.5),
+        *controls_only(replace(isotropic, options={"d": 100}), faults.FROZEN_NOISE),
+        *controls_only(isotropic, faults.STEP_TOO_LARGE, lr=2.5),
         non_convex,
         *with_controls(noiseless, faults.SCALED_GRADIENTS),
         *with_controls(const, faults.SHARED_NOISE),
-        *controls_of(const, faults.STEP_TOO_LARGE, gam=2.5),
+        *controls_only(const, faults.STEP_TOO_LARGE, lr=2.5),
         anisotropic,
         *with_controls(decaying, faults.SHARED_NOISE, faults.CONSTANT_STEP),
         decaying_anisotropic,
         *with_controls(convex, faults.SHARED_NOISE),
-        *controls_of(convex, faults.STEP_TOO_LARGE, gam=1.5),
-        replace(convex, problem="iso", options={}, gam=0.9),
+        *controls_only(convex, faults.STEP_TOO_LARGE, lr=1.5),
+        replace(convex, problem=ISOTROPIC, options={}, lr=0.9),
     ]
 
 
-RATES: Rates = {
-    "bsp-nonconvex": (RATE_ISO, T_GRID, N_GRID),
+RATES: RateGrids = {
+    "bsp-nonconvex": (RATE_ISOTROPIC, T_GRID, N_GRID),
     "bsp-sc-const": (RATE_FAR_START, T_GRID, N_GRID),
-    "bsp-sc-decreasing": (replace(RATE_ISO, step_offset=1.0), T_GRID, N_GRID),
-    "bsp-convex": (RATE_ISO, T_GRID, N_GRID),
+    "bsp-sc-decreasing": (replace(RATE_ISOTROPIC, step_offset=1.0), T_GRID, N_GRID),
+    "bsp-convex": (RATE_ISOTROPIC, T_GRID, N_GRID),
 }

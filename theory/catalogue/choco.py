@@ -10,8 +10,7 @@ perturbation  choco: V contracts by r per step, V^2 = |X - J X|^2 + sqrt(1 - del
 bound         choco: the last recorded |X - J X|, divided by the initial value of
               sqrt(|X - J X|^2 + |X - H|^2) >= V
 
-Notation:
-    H: in X - H, the public estimates; as a number, the local steps per round
+As a number, H is the count of local steps per round.
 """
 
 from dataclasses import replace
@@ -19,50 +18,35 @@ from dataclasses import replace
 import numpy as np
 import sympy as sp
 
-from theory import catalogue, choices
+from theory import catalogue, symbols
 from theory.catalogue.error_feedback import contraction
-from theory.catalogue.second_moment import bounded_gradient_entry
+from theory.catalogue.second_moment import bounded_gradient_checks
+from theory.choices import DISTINCT_STARTS, ISOTROPIC, NONCONVEX
 from theory.dynamics.graph_constants import best_consensus_step, compressed_gossip_constants
-from theory.empirical import faults
-from theory.empirical.grids import N_GRID, RATE_LOCAL_TOPK, T_GRID, Rates
-from theory.empirical.inequalities import Entry, Values
+from theory.empirical import faults, trial
+from theory.empirical.grids import N_GRID, RATE_LOCAL_TOPK, T_GRID, RateGrids
+from theory.empirical.inequalities import TheoremChecks, Values
 from theory.empirical.measured import RunStats
-from theory.empirical.trial import HIGH_HETEROGENEITY, Control, Trial, controls_of, with_controls
+from theory.empirical.trial import NegativeControl, Trial, controls_only, with_controls
 from theory.proof import bounds
 from theory.proof.bounds import UNIT, ZERO, Mechanisms, norm, stacked_vector
 from theory.proof.derivation import Proof
-from theory.proof.forms import Claim, Form, Vector
+from theory.proof.forms import Form, Inequality, Vector
 from theory.proof.lemmas import V_NEXT, V
 from theory.proof.lyapunov import CoupledNorms, coupled_contraction, coupled_fixed_point
-from theory.proof.rules import transfer, unroll
+from theory.proof.rules import transfer_bound, unroll
 from theory.proof.runs import later
-from theory.proof.setting import GOSSIP, LOCAL_UPDATE_NAMES, TOP_K, Binding
-from theory.statement import Assumption, Kind, Measure, Source
-from theory.symbols import (
-    B0,
-    C0,
-    G2,
-    R0,
-    H,
-    L,
-    T,
-    consensus_step,
-    delta,
-    gam,
-    lam,
-    laplacian_norm,
-    mom,
-    r,
-    tau,
-)
+from theory.proof.setting import GOSSIP, LOCAL_UPDATE_NOTATION, TOP_K, Binding
+from theory.statement import Assumption, Measure, Relation, Source
+from theory.symbols import B0, C0, G2, R0, H, L, T, delta, gam, lam, laplacian_norm, mom, r, tau
 from theory.testbed import Floats
-from theory.theorem import Limit, Theorem
+from theory.theorem import Reduction, Theorem
 
 # --- Notation of the proofs ---
 
 EXCHANGE = GOSSIP.extended(
-    consensus_step.name,
-    names=LOCAL_UPDATE_NAMES
+    symbols.consensus_step.name,
+    notation=LOCAL_UPDATE_NOTATION
     | {
         "x": Binding("the models X before the exchange", lambda run: run.round_end(run.x_local)),
         "x'": Binding("the models after the exchange", lambda run: run.round_end(later(run.x))),
@@ -82,8 +66,8 @@ EXCHANGE = GOSSIP.extended(
         ),
     },
     gossip="choco",
-    reference_step=1.0,
-    feedback=0,
+    shift_step_size=1.0,
+    residual_weight=0,
     **TOP_K,
 )
 
@@ -98,19 +82,19 @@ def exchange(proof: Proof) -> CoupledNorms:
     x, x_next, mixed, e_dev = map(Vector.deviation, ("x", "x'", "W x", "e"))
     p, p_next, e = map(stacked_vector, ("p", "p'", "e"))
     x_update, e_update = stacked_vector("(W - I) x"), stacked_vector("(W - I) e")
-    e_claim = proof.root(proof.axiom("contraction", p, e))
+    e_claim = proof.sqrt(proof.axiom("contraction", p, e))
 
-    parts = (1 - consensus_step) * x + consensus_step * (mixed - e_update)
+    parts = (1 - symbols.consensus_step) * x + symbols.consensus_step * (mixed - e_update)
     x_bound = proof.axiom("minkowski", x_next, parts)
-    x_bound = proof.substitute(x_bound, proof.root(proof.axiom("mixing", x, mixed)), norm(mixed))
-    p_claim = proof.axiom("minkowski", p_next, e + consensus_step * (x_update - e_update))
-    x_update_bound = proof.root(proof.axiom("gossip_update", x, x_update))
+    x_bound = proof.substitute(x_bound, proof.sqrt(proof.axiom("mixing", x, mixed)), norm(mixed))
+    p_claim = proof.axiom("minkowski", p_next, e + symbols.consensus_step * (x_update - e_update))
+    x_update_bound = proof.sqrt(proof.axiom("gossip_update", x, x_update))
     p_claim = proof.substitute(p_claim, x_update_bound, norm(x_update))
     claims = []
     for claim in (x_bound, p_claim):
-        e_update_bound = proof.root(proof.axiom("gossip_update", e_dev, e_update))
+        e_update_bound = proof.sqrt(proof.axiom("gossip_update", e_dev, e_update))
         claim = proof.substitute(claim, e_update_bound, norm(e_update))
-        projection = proof.root(proof.axiom("projection", e, e_dev))
+        projection = proof.sqrt(proof.axiom("projection", e, e_dev))
         claim = proof.substitute(claim, projection, norm(e_dev))
         claims.append(proof.substitute(claim, e_claim, norm(e)))
     first, second = claims
@@ -122,7 +106,7 @@ def consensus(proof: Proof) -> sp.Expr:
     claim, weight = coupled_contraction(proof, exchange(proof), V, V_NEXT)
     final = unroll(proof, claim, V, V_NEXT, sp.sqrt(C0**2 + weight * B0**2))
     x_bound = norm(Vector.deviation("x'"))
-    part = Claim(Form.of(V_NEXT) - Form.of(x_bound))  # derived by `coupled_contraction`
+    part = Inequality(Form.of(V_NEXT) - Form.of(x_bound))  # derived by `coupled_contraction`
     claim = proof.substitute(part, proof.use_bound(V_NEXT, final, "after T steps"), V_NEXT)
     return proof.expand(proof.isolate(claim, x_bound))
 
@@ -135,7 +119,7 @@ def sgd_mechanisms(proof: Proof) -> Mechanisms:
     per_step = gam * sp.sqrt(G2)
     after, start = norm(Vector.deviation("x'")), norm(Vector.deviation("s"))
     proof.abbreviate_bound(R0, after, x_bound, per_step)
-    transfer(proof, after, R0 * per_step, start)
+    transfer_bound(proof, after, R0 * per_step, start)
     return Mechanisms(consensus_distance=R0 * per_step)
 
 
@@ -145,10 +129,10 @@ def nonconvex(proof: Proof) -> sp.Expr:
 
 
 RELATIVE_ERROR = sp.sqrt(1 - delta)
-UPDATE_NORM = consensus_step * laplacian_norm  # of gc (W - I)
+UPDATE_NORM = symbols.consensus_step * laplacian_norm  # of gc (W - I)
 # The two inequalities of `exchange` form a 2x2 matrix: its diagonal, the product of its other two
 # entries, and its largest eigenvalue.
-CONSENSUS_FACTOR = 1 - consensus_step * (1 - lam)
+CONSENSUS_FACTOR = 1 - symbols.consensus_step * (1 - lam)
 ESTIMATE_FACTOR = RELATIVE_ERROR * (1 + UPDATE_NORM)
 COUPLING = UPDATE_NORM**2 * RELATIVE_ERROR
 SPECTRAL_RADIUS = (CONSENSUS_FACTOR + ESTIMATE_FACTOR) / 2 + sp.sqrt(
@@ -179,7 +163,7 @@ KOLOSKOVA_2020 = Source(
     "arXiv:1907.09356; here with local steps, by Minkowski's inequality",
 )
 ASSUMPTIONS = frozenset({Assumption.MIXING, Assumption.GOSSIP_UPDATE_NORM, Assumption.CONTRACTION})
-PLAIN_GOSSIP = {delta: UNIT, consensus_step: UNIT}
+PLAIN_GOSSIP = {delta: UNIT, symbols.consensus_step: UNIT}
 
 THEOREMS = (
     Theorem(
@@ -192,8 +176,8 @@ THEOREMS = (
         bound=r**T * sp.sqrt(C0**2 + RELATIVE_ERROR * B0**2),
         where={r: SPECTRAL_RADIUS},
         derive=consensus,
-        setting=EXCHANGE.extended(start=choices.DISTINCT_STARTS),
-        limits=(Limit("gossip-consensus", PLAIN_GOSSIP),),
+        setting=EXCHANGE.extended(initialization=DISTINCT_STARTS),
+        reductions=(Reduction("gossip-consensus", PLAIN_GOSSIP),),
     ),
     Theorem(
         name="choco-sgd",
@@ -210,9 +194,11 @@ THEOREMS = (
         setting=EXCHANGE.extended("H"),
         perturbation=gam**2 * G2 * bounds.mean_square_radius(R0),
         tuned=bounds.tuned_step(bounds.mean_square_radius(H * DRIFT_PER_STEP)),
-        limits=(
-            Limit("composition-G", PLAIN_GOSSIP, target={delta: UNIT, mom: ZERO, tau: ZERO}),
-            Limit("bsp-nonconvex", {**PLAIN_GOSSIP, lam: ZERO, H: UNIT}, Kind.IMPLIED_BY),
+        reductions=(
+            Reduction(
+                "composition-G", PLAIN_GOSSIP, target_values={delta: UNIT, mom: ZERO, tau: ZERO}
+            ),
+            Reduction("bsp-nonconvex", {**PLAIN_GOSSIP, lam: ZERO, H: UNIT}, Relation.IMPLIED_BY),
         ),
     ),
 )
@@ -253,24 +239,30 @@ def _at_last_recorded_step(values: Values) -> Values:
 
 
 STEP_INEQUALITIES = {
-    "choco": Entry(
+    "choco": TheoremChecks(
         {"contraction": contraction, "perturbation": _lyapunov_factor},
         _relative_distance,
         bound_values=_at_last_recorded_step,
     ),
-    "choco-sgd": bounded_gradient_entry("choco-sgd").with_stages(contraction=contraction),
+    "choco-sgd": bounded_gradient_checks("choco-sgd").with_checks(contraction=contraction),
 }
 
 
-# --- Trials and rates (iso = isotropic, nc = nonconvex) ---
+# --- Trials and rates ---
 
-NO_ESTIMATES = Control(
-    "models are sent instead of differences", "perturbation", {"reference_step": False}
+NO_ESTIMATES = NegativeControl(
+    "models are sent instead of differences", "perturbation", {"shift_step_size": False}
 )
-TOP_1 = Control("top-1 instead of top-9", "contraction", {"k": 1})
-RING = Control("the graph is replaced by a ring", "perturbation", {"topology": "ring,gamma=0.4"})
-LARGE_CONSENSUS_STEP = Control("the consensus step size violates the condition", "conditions")
-FULL_MIXING = Control("consensus step size 1, which diverges", "perturbation", {"topology": "ring"})
+TOP_1 = NegativeControl("top-1 instead of top-9", "contraction", {"k": 1})
+RING = NegativeControl(
+    "the graph is replaced by a ring", "perturbation", {"topology": "ring,gamma=0.4"}
+)
+LARGE_CONSENSUS_STEP = NegativeControl(
+    "the consensus step size violates the condition", "conditions"
+)
+FULL_MIXING = NegativeControl(
+    "consensus step size 1, which diverges", "perturbation", {"topology": "ring"}
+)
 
 
 def tuned_topology(graph: str, k: int) -> str:
@@ -282,38 +274,34 @@ def tuned_topology(graph: str, k: int) -> str:
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
-    top9 = Trial(
-        "choco",
-        "iso",
-        n=8,
-        T=60,
-        gam=1.0,
-        topology=tuned_topology("complete", 9),
-        start=choices.DISTINCT_STARTS,
-        seeds=4,
-    )
-    top9 = replace(top9, gossip="choco", compressor="topk", k=9, feedback=0, reference_step=True)
+    top9 = Trial("choco", ISOTROPIC, n=8, T=60, lr=1.0, initialization=DISTINCT_STARTS, seeds=4)
+    top9 = replace(top9, gossip="choco", topology=tuned_topology("complete", 9))
+    top9 = replace(top9, compressor="topk", k=9, residual_weight=0, shift_step_size=True)
     top1 = replace(top9, topology=tuned_topology("ring", 1), k=1)
     return [
         *with_controls(top9, NO_ESTIMATES, TOP_1, RING),
-        *controls_of(top9, LARGE_CONSENSUS_STEP, topology="ring,gamma=0.4"),
+        *controls_only(top9, LARGE_CONSENSUS_STEP, topology="ring,gamma=0.4"),
         replace(top9, topology=tuned_topology("hypercube", 8), k=8),
         *with_controls(top1, FULL_MIXING),
-        *_sgd_trials(replace(top9, theorem="choco-sgd", start="common", n=4, T=128, gam=0.01)),
+        *_sgd_trials(
+            replace(top9, theorem="choco-sgd", initialization="common", n=4, T=128, lr=0.01)
+        ),
     ]
 
 
 def _sgd_trials(base: Trial) -> list[Trial]:
-    local = replace(base, problem="nc", options=HIGH_HETEROGENEITY, H=4)
-    far = replace(local, n=8, options={"sigma2": 5.0, "radius": 100.0})
+    local = replace(base, problem=NONCONVEX, options=trial.HIGH_HETEROGENEITY, H=4)
+    distant = replace(local, n=8, options={"sigma2": 5.0, "radius": 100.0})
     cube = replace(local, n=8, topology=tuned_topology("hypercube", 8), k=8)
     return [
         *with_controls(local, faults.SHARED_NOISE, faults.LONGER_ROUNDS),
-        *controls_of(local, faults.STEP_TOO_LARGE, gam=1.5),
+        *controls_only(local, faults.STEP_TOO_LARGE, lr=1.5),
         *with_controls(replace(local, options={"sigma2": 5.0}, H=1), TOP_1),
-        *with_controls(replace(far, topology=tuned_topology("complete", 5), k=5), NO_ESTIMATES),
+        *with_controls(replace(distant, topology=tuned_topology("complete", 5), k=5), NO_ESTIMATES),
         replace(cube, H=1),
-        replace(cube, problem="pseudo_huber", options={"zeta2": 4.0}, H=8, empirical_delta=True),
+        replace(
+            cube, problem="pseudo_huber", options={"zeta2": 4.0}, H=8, use_empirical_delta=True
+        ),
     ]
 
 
@@ -322,10 +310,10 @@ RATE_CHOCO = replace(
     H=1,
     topology="complete,gamma=0.3",
     gossip="choco",
-    reference_step=True,
-    feedback=0,
+    shift_step_size=True,
+    residual_weight=0,
 )
 RATE_CHOCO = replace(RATE_CHOCO, options={"d": 10, "radius": 0.3, "sigma2": 10.0}, k=9)
-RATES: Rates = {
+RATES: RateGrids = {
     "choco-sgd": (RATE_CHOCO, T_GRID, N_GRID[:4]),
 }

@@ -17,39 +17,40 @@ import sympy as sp
 
 from theory.catalogue import choco, delayed, second_moment
 from theory.empirical import faults
-from theory.empirical.grids import Rates
-from theory.empirical.inequalities import Entry, Values, average_gap, time_average
+from theory.empirical.grids import RateGrids
+from theory.empirical.inequalities import TheoremChecks, Values, average_gap, time_average
 from theory.empirical.measured import RunStats
-from theory.empirical.trial import Trial, controls_of, with_controls
+from theory.empirical.trial import Trial, controls_only, with_controls
 from theory.proof import lemmas
 from theory.proof.bounds import UNIT, ZERO, Mechanisms, perturbation_radius, stacked_vector
 from theory.proof.derivation import Proof
-from theory.proof.forms import Claim, Vector
-from theory.proof.lemmas import X_NEXT, F, cross, sq
+from theory.proof.forms import Inequality, Vector
+from theory.proof.lemmas import X_NEXT, F, cross_term, sq
 from theory.proof.rules import round_average_square, telescope
-from theory.proof.setting import SGD
+from theory.proof.setting import SGD, V_ERROR
 from theory.statement import Assumption, Measure
 from theory.symbols import G2, R0, R2, Delta, H, L, consensus_step, delta, gam, lam, mom, n, tau
 from theory.testbed import Floats
-from theory.theorem import Limit, Theorem
+from theory.theorem import Reduction, Theorem
 
-NAMES = {"gy": SGD.names["g"]}
+EXACT_GRADIENT = "gy"  # at the points y_i
+NOTATION = {EXACT_GRADIENT: SGD.notation["g"]}
 
 # --- Theorems and proofs ---
 
 
-def _perturbed_gap_bound(proof: Proof, step: sp.Expr, perturbation: Claim) -> sp.Expr:
+def _perturbed_gap_bound(proof: Proof, step: sp.Expr, perturbation: Inequality) -> sp.Expr:
     """Bound the average gap at v, given a bound on the average of |r|^2, r = y - v."""
-    z, g, r = Vector.mean("zv"), Vector.mean("gy"), stacked_vector("r")
+    z, g, r = Vector.mean(V_ERROR), Vector.mean(EXACT_GRADIENT), stacked_vector("r")
     claim = lemmas.distance_step(proof, X_NEXT, z, g, step)
-    claim = proof.substitute(claim, proof.axiom("three_point", F, g, z, r), cross(g, z))
+    claim = proof.substitute(claim, proof.axiom("three_point", F, g, z, r), cross_term(g, z))
     claim = telescope(proof, proof.absorb(claim, sq(g), at={step: 1 / L}), sq(z), X_NEXT, R2)
     return proof.expand(proof.isolate(proof.substitute(claim, perturbation, sq(r)), F))
 
 
 def _gap_bound_in_rounds(proof: Proof, mechanisms: Mechanisms, start_radius: sp.Expr) -> sp.Expr:
     """Apply the lemma; a round starts with |r| at most `start_radius` times the norm of a step."""
-    step = mechanisms.step(proof)
+    step = mechanisms.step_size(proof)
     (r, bound), step_norm = perturbation_radius(proof, mechanisms, step), step * sp.sqrt(G2)
     claim, mean = round_average_square(proof, sq(r), bound, step_norm * start_radius, step_norm)
     proof.perturbation = proof.expand(mean)
@@ -72,8 +73,8 @@ def async_feedback(proof: Proof) -> sp.Expr:
     return _perturbed_gap_bound(proof, gam, delayed.feedback_perturbation(proof)).subs(n, UNIT)
 
 
-def counterpart(
-    nonconvex: Theorem, name: str, derive: Callable[[Proof], sp.Expr], limit: Limit
+def convex_version(
+    nonconvex: Theorem, name: str, derive: Callable[[Proof], sp.Expr], reduction: Reduction
 ) -> Theorem:
     """Return the statement for convex f_i that corresponds to a nonconvex theorem."""
     tuned, setting, initial_gap = nonconvex.tuned, nonconvex.setting, {Delta: L * R2 / 2}
@@ -88,13 +89,13 @@ def counterpart(
         assumes=nonconvex.assumes - {Assumption.SMOOTH} | {Assumption.EACH_CONVEX},
         bound=_convex_bound(nonconvex.bound),
         derive=derive,
-        setting=setting.extended(names=NAMES),
+        setting=setting.extended(notation=NOTATION),
         tuned=replace(
             tuned,
             step=sp.Min(*(x.xreplace(initial_gap) for x in tuned.step.args), evaluate=False),
             value=_convex_bound(tuned.value),
         ),
-        limits=(limit,),
+        reductions=(reduction,),
     )
 
 
@@ -105,8 +106,10 @@ def _convex_bound(bound: sp.Expr) -> sp.Expr:
 _SYNCHRONOUS = {H: UNIT, lam: ZERO, delta: UNIT, tau: ZERO, mom: ZERO, consensus_step: UNIT}
 _BY_NAME = {x.name: x for family in (choco, delayed, second_moment) for x in family.THEOREMS}
 THEOREMS = tuple(
-    counterpart(_BY_NAME[nonconvex], name, derive, Limit("bsp-convex", _SYNCHRONOUS, target=target))
-    for nonconvex, name, derive, target in (
+    convex_version(
+        _BY_NAME[base], name, derive, Reduction("bsp-convex", _SYNCHRONOUS, target_values=at)
+    )
+    for base, name, derive, at in (
         ("composition-G", "composition-convex", composition, {}),
         ("choco-sgd", "choco-convex", compressed_gossip, {}),
         ("asgd-feedback", "asgd-feedback-convex", async_feedback, {n: UNIT}),
@@ -116,8 +119,10 @@ THEOREMS = tuple(
 # --- Per-step inequalities ---
 
 
-def entry(nonconvex: Entry, adjust_values: Callable[[Values], Values] = dict) -> Entry:
-    """Return the checks of the nonconvex theorem, with the lemma in place of its descent stage."""
+def convex_checks(
+    nonconvex: TheoremChecks, adjust_values: Callable[[Values], Values] = dict
+) -> TheoremChecks:
+    """Return the checks of the nonconvex theorem, with the lemma in place of its descent check."""
 
     def lemma(measured: RunStats, values: Values) -> tuple[Floats, Floats]:
         step, error = nonconvex.step_sizes(values)[0], measured.distance2
@@ -126,34 +131,32 @@ def entry(nonconvex: Entry, adjust_values: Callable[[Values], Values] = dict) ->
         drift = values["L"] * time_average(measured.perturbation)
         return 2 * average_gap(measured), progress + noise + drift
 
-    return replace(nonconvex, stages={**nonconvex.stages, "descent": lemma}, quantity=average_gap)
+    return replace(nonconvex, by_name={**nonconvex.by_name, "descent": lemma}, quantity=average_gap)
 
 
 STEP_INEQUALITIES = {
-    "composition-convex": entry(second_moment.STEP_INEQUALITIES["composition-G"]),
-    "choco-convex": entry(choco.STEP_INEQUALITIES["choco-sgd"]),
-    "asgd-feedback-convex": entry(delayed.STEP_INEQUALITIES["asgd-feedback"]),
+    "composition-convex": convex_checks(second_moment.STEP_INEQUALITIES["composition-G"]),
+    "choco-convex": convex_checks(choco.STEP_INEQUALITIES["choco-sgd"]),
+    "asgd-feedback-convex": convex_checks(delayed.STEP_INEQUALITIES["asgd-feedback"]),
 }
 
-# --- Trials and rates (nc = nonconvex) ---
+# --- Trials and rates ---
 
-FLAT = {"zeta2": 25.0, "sigma2": 0.5, "spectrum": (0.1, 0.5)}  # heterogeneity dominates |g|
+LOW_CURVATURE = {"zeta2": 25.0, "sigma2": 0.5, "spectrum": (0.1, 0.5)}  # zeta2 dominates |g|^2
 
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
-    local = Trial("composition-convex", "pseudo_huber", 4, 200, 0.01, FLAT, H=4, seeds=8)
+    local = Trial("composition-convex", "pseudo_huber", 4, 200, 0.01, LOW_CURVATURE, H=4, seeds=8)
     sparse = replace(local, compressor="topk", k=1)
-    gossip = replace(
-        sparse, theorem="choco-convex", T=128, gossip="choco", reference_step=1.0, feedback=0
-    )
-    gossip = replace(gossip, options={**FLAT, "spectrum": (0.1,) * 10}, k=9)
-    gossip = replace(gossip, topology=choco.tuned_topology("complete", 9))
+    gossip = replace(sparse, theorem="choco-convex", T=128, gossip="choco", shift_step_size=1.0)
+    gossip = replace(gossip, options={**LOW_CURVATURE, "spectrum": (0.1,) * 10}, k=9)
+    gossip = replace(gossip, topology=choco.tuned_topology("complete", 9), residual_weight=0)
     server_trial = replace(sparse, theorem="asgd-feedback-convex", options={}, H=1, staleness=1)
     return [
-        *with_controls(replace(local, mom=0.5), faults.NO_AVERAGING, faults.SHARED_NOISE),
-        *controls_of(replace(local, mom=0.5), faults.STEP_TOO_LARGE, gam=1.5),
-        replace(local, topology="ring", mom=0.5),
+        *with_controls(replace(local, momentum=0.5), faults.NO_AVERAGING, faults.SHARED_NOISE),
+        *controls_only(replace(local, momentum=0.5), faults.STEP_TOO_LARGE, lr=1.5),
+        replace(local, topology="ring", momentum=0.5),
         replace(local, H=1, delay=2),
         *with_controls(sparse, faults.RESIDUAL_DROPPED),
         *with_controls(gossip, faults.LONGER_ROUNDS, faults.SHARED_NOISE),
@@ -161,15 +164,15 @@ def trials() -> list[Trial]:
     ]
 
 
-def convex_rates(nonconvex: Rates, name: str) -> Any:
-    """Return the grids of `name`, moved from "nc" to a convex problem with no larger gradients."""
+def convex_rates(nonconvex: RateGrids, name: str) -> Any:
+    """Return the grids of `name`, moved to a convex problem whose gradients are no larger."""
     trial, *grids = nonconvex[name]
     options = {**trial.options, "spectrum": (1.0,) * trial.options["d"], "c": 0.3}
     del options["d"]
     return replace(trial, problem="pseudo_huber", options=options), *grids
 
 
-RATES: Rates = {
+RATES: RateGrids = {
     "composition-convex": convex_rates(second_moment.RATES, "composition-G"),
     "choco-convex": convex_rates(choco.RATES, "choco-sgd"),
     "asgd-feedback-convex": convex_rates(delayed.RATES, "asgd-feedback"),

@@ -1,10 +1,7 @@
 """Convergence of cooperative SGD: local steps followed by gossip, for identical convex objectives.
 
 The per-step inequalities are those of local SGD, with the consensus bound of this theorem.
-
-Notation:
-    s, s': the models at the start of this round and of the next
-    x_H:   the models after H local steps, before gossip
+The models are s at the start of a round, x_H after its H local steps, and s' after gossip.
 """
 
 from dataclasses import replace
@@ -13,10 +10,11 @@ import sympy as sp
 
 from theory.catalogue import local_sgd
 from theory.catalogue.local_sgd import consensus_error_step, mean_gap, z_dev
+from theory.choices import ISOTROPIC
 from theory.empirical import faults
-from theory.empirical.grids import N_GRID, RATE_ISO, T_GRID, Rates
+from theory.empirical.grids import N_GRID, RATE_ISOTROPIC, T_GRID, RateGrids
 from theory.empirical.inequalities import perturbation_bound
-from theory.empirical.trial import Trial, controls_of, with_controls
+from theory.empirical.trial import Trial, controls_only, with_controls
 from theory.proof.derivation import Proof
 from theory.proof.forms import Vector
 from theory.proof.lemmas import D_NEXT, sq
@@ -25,7 +23,7 @@ from theory.proof.setting import GOSSIP
 from theory.proof.tuning import convex_tuning
 from theory.statement import Assumption, Measure
 from theory.symbols import R2, H, L, T, gam, k, lam, n, sigma2
-from theory.theorem import Limit, Theorem
+from theory.theorem import Reduction, Theorem
 
 # --- Theorems and proofs ---
 
@@ -68,10 +66,10 @@ THEOREMS = (
         setting=GOSSIP.extended("H"),
         perturbation=CONSENSUS_ERROR,
         tuned=convex_tuning(1 / L, DRIFT),
-        limits=(
-            Limit("local-sgd-convex-iid", {lam: sp.Integer(0)}),
-            Limit("bsp-convex", {lam: sp.Integer(0), H: sp.Integer(1)}),
-            Limit("bsp-convex", {n: sp.Integer(1)}),
+        reductions=(
+            Reduction("local-sgd-convex-iid", {lam: sp.Integer(0)}),
+            Reduction("bsp-convex", {lam: sp.Integer(0), H: sp.Integer(1)}),
+            Reduction("bsp-convex", {n: sp.Integer(1)}),
         ),
     ),
 )
@@ -82,11 +80,11 @@ THEOREMS = (
 _LOCAL_SGD = local_sgd.STEP_INEQUALITIES["local-sgd-convex-iid"]
 
 STEP_INEQUALITIES = {
-    "cooperative-sgd": _LOCAL_SGD.with_stages(perturbation=perturbation_bound("cooperative-sgd"))
+    "cooperative-sgd": _LOCAL_SGD.with_checks(perturbation=perturbation_bound("cooperative-sgd"))
 }
 
 
-# --- Trials and rates (iso = isotropic) ---
+# --- Trials and rates ---
 
 
 def trials() -> list[Trial]:
@@ -98,12 +96,12 @@ def trials() -> list[Trial]:
     return [
         *with_controls(ring, faults.NO_AVERAGING, faults.SHARED_NOISE),
         *with_controls(low_curvature, faults.RING_FOR_HYPERCUBE),
-        *controls_of(replace(cube, problem="iso", options={"d": 100}), faults.FROZEN_NOISE),
-        *controls_of(ring, faults.STEP_TOO_LARGE, gam=15.0),
-        replace(cube, problem="iso", options={"radius": 0.3}, gam=0.05, H=1),
+        *controls_only(replace(cube, problem=ISOTROPIC, options={"d": 100}), faults.FROZEN_NOISE),
+        *controls_only(ring, faults.STEP_TOO_LARGE, lr=15.0),
+        replace(cube, problem=ISOTROPIC, options={"radius": 0.3}, lr=0.05, H=1),
     ]
 
 
-RATES: Rates = {
-    "cooperative-sgd": (replace(RATE_ISO, topology="hypercube", H=2), T_GRID, N_GRID[:4]),
+RATES: RateGrids = {
+    "cooperative-sgd": (replace(RATE_ISOTROPIC, topology="hypercube", H=2), T_GRID, N_GRID[:4]),
 }

@@ -1,6 +1,6 @@
 """Convergence of D2: decentralized SGD with a correction for the bias from heterogeneous data.
 
-The Lyapunov function is E|x_i - x*|^2 plus the squared norm of the correction. The heterogeneity zs
+The Lyapunov function is E|x_i - x*|^2 plus the squared norm of the correction. The heterogeneity
 at x* enters only its initial value, so its effect vanishes for large T, with or without noise. The
 theorem d2 requires a positive semidefinite mixing matrix, such as (I + W)/2; d2-stability gives the
 lower limit on the eigenvalues.
@@ -10,9 +10,7 @@ Per-step inequalities:
 perturbation  the consensus error P is at most E|x_i - x*|^2, which is bounded at every step
 bound         d2: the last recorded E|x_i - x*|^2; d2-stability: the growth of its square root
 
-Notation:
-    X, G: the workers' models and gradients
-    g*:   the gradients at x*
+X and G hold the workers' models and gradients, and g* their gradients at x*.
 """
 
 from dataclasses import replace
@@ -21,62 +19,48 @@ import numpy as np
 import sympy as sp
 
 from theory import catalogue
-from theory.empirical import faults
-from theory.empirical.inequalities import (
-    Entry,
-    Values,
-    growth_factor,
-    no_noise,
-    smoothness,
-    time_average,
-    uncorrelated_noise,
-)
+from theory.choices import ISOTROPIC, NON_IID, STEP_THEN_MIX, UNEQUAL_HESSIANS
+from theory.empirical import faults, inequalities, trial
+from theory.empirical.inequalities import TheoremChecks, Values, no_noise, smoothness, time_average
 from theory.empirical.measured import RunStats
-from theory.empirical.trial import (
-    NOISELESS_SPECTRUM,
-    SPECTRUM_KAPPA_10,
-    Control,
-    Trial,
-    controls_of,
-    with_controls,
-)
+from theory.empirical.trial import NegativeControl, Trial, controls_only, with_controls
 from theory.proof import bounds, lemmas
 from theory.proof.algebra import is_zero
 from theory.proof.bounds import UNIT, ZERO, stacked_vector
 from theory.proof.derivation import Proof
-from theory.proof.forms import ONE, Atom, Claim, Scalar, Vector
-from theory.proof.lemmas import NOISE, V_NEXT, V, cross, sq
+from theory.proof.forms import ONE, Atom, Inequality, Scalar, Vector
+from theory.proof.lemmas import NOISE, V_NEXT, V, cross_term, sq
 from theory.proof.roots import stability_margins
 from theory.proof.rules import unroll
-from theory.proof.runs import Array, Run, later
-from theory.proof.setting import NAMES, Binding, Setting
-from theory.statement import Assumption, Kind, Measure, Source
-from theory.symbols import R2, L, T, gam, lam, mu, n, neg, r, sigma2, tau, zeta2_star
+from theory.proof.runs import Array, SimulatedRun, later
+from theory.proof.setting import NOTATION, Binding, ProofSetting
+from theory.statement import Assumption, Measure, Relation, Source
+from theory.symbols import R2, L, T, gam, lam, lam_negative, mu, n, r, sigma2, tau, zeta2_star
 from theory.testbed import Floats
-from theory.theorem import Case, Limit, Theorem
+from theory.theorem import Case, Reduction, Theorem
 
 # --- Notation of the proofs ---
 
 
-def _sgd_step(run: Run) -> Array:
+def _sgd_step(run: SimulatedRun) -> Array:
     return np.asarray(run.x - run.x_star - run.gam * (run.g_sampled - run.worker_grads(run.x_star)))
 
 
-def _dual(run: Run) -> Array:
+def _dual(run: SimulatedRun) -> Array:
     """Return y, where S y_0 = gam g* and y' = y + S q."""
     S, step = run.sqrt_laplacian, _sgd_step(run)
     first = np.linalg.pinv(S, 1e-9) @ run.worker_grads(run.x_star)[0]
     return run.iterate(run.gam * first, lambda y, t: y + S @ (step[t] - S @ y))
 
 
-def _d2_step(run: Run) -> Array:
+def _d2_step(run: SimulatedRun) -> Array:
     return np.asarray(_sgd_step(run) - run.sqrt_laplacian @ _dual(run))
 
 
-NOISELESS = Setting(NAMES, {"topology": "ring,gamma=0.5", "gossip": "d2"})
+NOISELESS = ProofSetting(NOTATION, {"topology": "ring,gamma=0.5", "gossip": "d2"})
 SETTING = NOISELESS.extended(
     "sigma2",
-    names={
+    notation={
         "g": Binding(
             "grad f_i(x_i) - grad f_i(x*)", lambda run: run.g_exact - run.worker_grads(run.x_star)
         ),
@@ -112,14 +96,16 @@ def d2(proof: Proof) -> sp.Expr:
     q = z - gam * (g + NOISE) - s_y
     z_next = q - ss_q
     after = proof.define(V_NEXT, z_next.part("mean"), z_next.part("deviation"), y + s_q)
-    claim = proof.substitute(after, proof.axiom("symmetric", s_q, ss_q, q, s_q), cross(z, ss_q))
+    claim = proof.substitute(
+        after, proof.axiom("symmetric", s_q, ss_q, q, s_q), cross_term(z, ss_q)
+    )
     claim = proof.substitute(claim, proof.axiom("root_upper_bound", s_q, ss_q), sq(ss_q))
-    claim = proof.substitute(claim, proof.axiom("symmetric", y, s_y, q, s_q), cross(y, s_q))
-    claim = lemmas.stack_noise(proof, lemmas.drop_noise(proof, claim))
+    claim = proof.substitute(claim, proof.axiom("symmetric", y, s_y, q, s_q), cross_term(y, s_q))
+    claim = lemmas.worker_noise(proof, lemmas.drop_noise(proof, claim))
     claim = proof.substitute(claim, proof.axiom("root_lower_bound", y, s_y), sq(s_y))
 
     cocoercive = proof.axiom("strongly_cocoercive", g, z)
-    claim = proof.substitute(claim, cocoercive, cross(z, g))
+    claim = proof.substitute(claim, cocoercive, cross_term(z, g))
     claim = proof.substitute(claim, proof.axiom("expansive_gradient", g, z), sq(g.part("mean")))
     expected: dict[Atom, sp.Expr] = {sq(y): lam, ONE: gam**2 * sigma2, V_NEXT: -UNIT}
     expected |= {sq(z.part(part)): (1 - gam * mu) ** 2 for part in ("mean", "deviation")}
@@ -127,7 +113,7 @@ def d2(proof: Proof) -> sp.Expr:
     return _unroll_lyapunov(proof, claim, z, y)
 
 
-def _unroll_lyapunov(proof: Proof, claim: Claim, z: Vector, y: Vector) -> sp.Expr:
+def _unroll_lyapunov(proof: Proof, claim: Inequality, z: Vector, y: Vector) -> sp.Expr:
     """Unroll V' <= max(rho^2, lam) V + noise from |y_0| <= gam |g*| / sqrt(1 - lam)."""
     v_definition = proof.define(V, z.part("mean"), z.part("deviation"), y)
     fast_mixing = proof.domain.nonnegative((1 - gam * mu) ** 2 - lam)
@@ -169,7 +155,7 @@ TANG_STABILITY = replace(
     reference="arXiv:1803.07068, which assumes this condition on W; here shown to be necessary and "
     "sufficient",
 )
-EXACT_CONSENSUS = {lam: ZERO, neg: ZERO, zeta2_star: ZERO}
+EXACT_CONSENSUS = {lam: ZERO, lam_negative: ZERO, zeta2_star: ZERO}
 FAST_MIXING = Case("lam <= (1 - gam mu)^2", (lam <= (1 - gam * mu) ** 2,), {r: (1 - gam * mu) ** 2})
 SLOW_MIXING = Case("lam > (1 - gam mu)^2", (lam > (1 - gam * mu) ** 2,), {r: lam})
 
@@ -182,15 +168,15 @@ THEOREMS = (
         "Common initial model. The f_i may differ; the effect of zs vanishes as T grows.",
         assumes=bounds.FIXED_POINT_ASSUMPTIONS
         | {Assumption.MIXING, Assumption.PSD_MIXING, Assumption.UNBIASED, Assumption.VARIANCE},
-        conditions=(gam * (mu + L) <= 2, sp.Eq(neg, 0, evaluate=False)),
+        conditions=(gam * (mu + L) <= 2, sp.Eq(lam_negative, 0, evaluate=False)),
         bound=r**T * (R2 + gam**2 * zeta2_star / (1 - lam))
         + gam**2 * sigma2 * (1 - r**T) / (1 - r),
         where={r: sp.Max((1 - gam * mu) ** 2, lam)},
         derive=d2,
         setting=SETTING,
-        limits=(
-            Limit("bsp-sc-const", EXACT_CONSENSUS, target={n: sp.Integer(1)}),
-            Limit("bsp-sc-const", EXACT_CONSENSUS, Kind.IMPLIED_BY),
+        reductions=(
+            Reduction("bsp-sc-const", EXACT_CONSENSUS, target_values={n: sp.Integer(1)}),
+            Reduction("bsp-sc-const", EXACT_CONSENSUS, Relation.IMPLIED_BY),
         ),
         cases=(FAST_MIXING, SLOW_MIXING),
     ),
@@ -203,12 +189,12 @@ THEOREMS = (
         assumes=frozenset(
             {Assumption.QUADRATIC, Assumption.LINEAR_HETEROGENEITY, Assumption.SYMMETRIC_MIXING}
         ),
-        conditions=(3 * neg <= 1, gam * L < 2),
+        conditions=(3 * lam_negative <= 1, gam * L < 2),
         bound=sp.Integer(1),
         derive=stability,
         setting=NOISELESS,
-        limits=(Limit("delay-stability", {neg: ZERO}, target={tau: ZERO}),),
-        attained=True,
+        reductions=(Reduction("delay-stability", {lam_negative: ZERO}, target_values={tau: ZERO}),),
+        is_tight=True,
     ),
 )
 
@@ -236,46 +222,52 @@ def _at_last_recorded_step(values: Values) -> Values:
 
 
 def _growth_rate(measured: RunStats) -> Floats:
-    return growth_factor(_mean_distance2(measured))
+    return inequalities.growth_factor(_mean_distance2(measured))
 
 
 STEP_INEQUALITIES = {
-    "d2": Entry(
-        {"unbiased": uncorrelated_noise, "smoothness": smoothness, "perturbation": _consensus},
+    "d2": TheoremChecks(
+        {
+            "unbiased": inequalities.uncorrelated_noise,
+            "smoothness": smoothness,
+            "perturbation": _consensus,
+        },
         _final_distance2,
         bound_values=_at_last_recorded_step,
     ),
-    "d2-stability": Entry({"noise": no_noise, "smoothness": smoothness}, _growth_rate),
+    "d2-stability": TheoremChecks({"noise": no_noise, "smoothness": smoothness}, _growth_rate),
 }
 
 
-# --- Trials (iso = isotropic, het = non-IID, heta = unequal Hessians) ---
+# --- Trials ---
 
-NO_CORRECTION = Control("plain gossip without the correction", "bound", {"gossip": "atc"})
-FULL_MIXING = Control("W instead of (I + W)/2", "bound", {"topology": "hypercube"})
-UNSTABLE_EIGENVALUE = Control("an eigenvalue of W is below -1/3", "conditions")
-NEGATIVE_EIGENVALUE = Control("an eigenvalue of W is below 0", "conditions")
+NO_CORRECTION = NegativeControl(
+    "plain gossip without the correction", "bound", {"gossip": STEP_THEN_MIX}
+)
+FULL_MIXING = NegativeControl("W instead of (I + W)/2", "bound", {"topology": "hypercube"})
+UNSTABLE_EIGENVALUE = NegativeControl("an eigenvalue of W is below -1/3", "conditions")
+NEGATIVE_EIGENVALUE = NegativeControl("an eigenvalue of W is below 0", "conditions")
 
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
-    options = {"spectrum": SPECTRUM_KAPPA_10, "zeta2": 1.0, "sigma2": 0.1}
-    ring = Trial("d2", "het", n=4, T=200, gam=0.1, options=options)
+    options = {"spectrum": trial.SPECTRUM_KAPPA_10, "zeta2": 1.0, "sigma2": 0.1}
+    ring = Trial("d2", NON_IID, n=4, T=200, lr=0.1, options=options)
     ring = replace(ring, topology="ring,gamma=0.5", gossip="d2")
-    high_dimensional = replace(ring, problem="iso", options={"d": 100, "zeta2": 1.0})
+    high_dimensional = replace(ring, problem=ISOTROPIC, options={"d": 100, "zeta2": 1.0})
     heterogeneous = replace(
-        ring, problem="heta", T=60, gam=0.5, options=NOISELESS_SPECTRUM, n=8, seeds=2
+        ring, problem=UNEQUAL_HESSIANS, T=60, lr=0.5, options=trial.NOISELESS_SPECTRUM, n=8, seeds=2
     )
-    cube = Trial("d2-stability", "het", 8, 100, 0.1, {"sigma2": 0.0}, gossip="d2", seeds=2)
+    cube = Trial("d2-stability", NON_IID, 8, 100, 0.1, {"sigma2": 0.0}, gossip="d2", seeds=2)
     cube = replace(cube, topology="hypercube,gamma=0.5")
-    noisy = Control("gradients are noisy", "noise", {"options": {"sigma2": 1e-6}})
+    noisy = NegativeControl("gradients are noisy", "noise", {"options": {"sigma2": 1e-6}})
     four_workers = replace(cube, n=4, topology="hypercube")  # its smallest eigenvalue is -1/3
     return [
         *with_controls(ring, faults.NOT_COLUMN_STOCHASTIC),
-        *controls_of(high_dimensional, faults.FROZEN_NOISE),
-        *controls_of(ring, NEGATIVE_EIGENVALUE, topology="ring"),
+        *controls_only(high_dimensional, faults.FROZEN_NOISE),
+        *controls_only(ring, NEGATIVE_EIGENVALUE, topology="ring"),
         *with_controls(heterogeneous, faults.DISCONNECTED, NO_CORRECTION),
         *with_controls(cube, FULL_MIXING, noisy),
-        *controls_of(cube, UNSTABLE_EIGENVALUE, topology="hypercube"),
-        *with_controls(four_workers, faults.STEP_TOO_LARGE, gam=2.1),
+        *controls_only(cube, UNSTABLE_EIGENVALUE, topology="hypercube"),
+        *with_controls(four_workers, faults.STEP_TOO_LARGE, lr=2.1),
     ]

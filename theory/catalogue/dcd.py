@@ -1,35 +1,35 @@
 """Convergence of DCD-PSGD: decentralized SGD with unbiased compression of model differences.
 
-Notation:
-    s, s': the models at the start of this round and of the next
-    bW:    |I - W|, the norm of the graph Laplacian
+In the proof, s and s' are the models at the start of this round and of the next.
 """
 
 from dataclasses import replace
 
 import sympy as sp
 
-from theory.catalogue.fedpaq import COMMUNICATION_MUTANTS, communication_cost, compressed_entry
-from theory.empirical import faults
-from theory.empirical.grids import N_GRID, RATE_LOCAL_QSGD, SHORT_T_GRID, Rates
-from theory.empirical.trial import HIGH_HETEROGENEITY, Control, Trial, controls_of, with_controls
+from theory.catalogue import fedpaq
+from theory.catalogue.fedpaq import compressed_round_checks, exchange_loss_increase
+from theory.choices import NONCONVEX
+from theory.empirical import faults, trial
+from theory.empirical.grids import N_GRID, RATE_LOCAL_QSGD, SHORT_T_GRID, RateGrids
+from theory.empirical.trial import NegativeControl, Trial, controls_only, with_controls
 from theory.proof import bounds, lemmas
 from theory.proof.bounds import UNIT, ZERO, Mechanisms, norm, stacked_vector
 from theory.proof.derivation import Proof
-from theory.proof.forms import Claim, Vector
-from theory.proof.lemmas import D_NEXT, Q_VARIANCE, cross, sq
+from theory.proof.forms import Inequality, Vector
+from theory.proof.lemmas import D_NEXT, Q_VARIANCE, cross_term, sq
 from theory.proof.lyapunov import add_in_quadrature
 from theory.proof.rules import unroll
-from theory.proof.setting import GOSSIP, LOCAL_UPDATE_NAMES, QSGD, Binding
-from theory.statement import Assumption, Kind, Measure, Source
+from theory.proof.setting import GOSSIP, LOCAL_UPDATE_NOTATION, QSGD, Binding
+from theory.statement import Assumption, Measure, Relation, Source
 from theory.symbols import G2, R0, H, L, delta, gam, lam, laplacian_norm, mom, omega, sigma2, tau
-from theory.theorem import Limit, Theorem
+from theory.theorem import Reduction, Theorem
 
 # --- Notation of the proofs ---
 
 SETTING = GOSSIP.extended(
     "H",
-    names=LOCAL_UPDATE_NAMES
+    notation=LOCAL_UPDATE_NOTATION
     | {
         "W s": Binding("s after plain gossip", lambda run: run.mix(run.round_start(run.x))),
         "(W - I) s": Binding(
@@ -45,7 +45,7 @@ SETTING = GOSSIP.extended(
 STEP_NORM = gam * sp.sqrt(G2)  # bound on the norm of one step
 
 
-def exchange(proof: Proof, d_bound: Claim) -> tuple[Claim, Claim]:
+def exchange(proof: Proof, d_bound: Inequality) -> tuple[Inequality, Inequality]:
     """Bound the new consensus error s'~ and the compressor input p by the previous error s~.
 
     With the local update d and the compression error q, p = W s - s - d and s' = W s - d + q.
@@ -53,10 +53,10 @@ def exchange(proof: Proof, d_bound: Claim) -> tuple[Claim, Claim]:
     x, after, mixed, y, d_dev = map(Vector.deviation, ("s", "s'", "W s", "y", "d_H"))
     p, d, x_update = map(stacked_vector, ("p", "d_H", "(W - I) s"))
     y_bound = proof.axiom("minkowski", y, mixed - d_dev)
-    y_bound = proof.substitute(y_bound, proof.root(proof.axiom("mixing", x, mixed)), norm(mixed))
+    y_bound = proof.substitute(y_bound, proof.sqrt(proof.axiom("mixing", x, mixed)), norm(mixed))
     y_bound = bounds.substitute_projection(proof, y_bound, d_dev, d, d_bound)
     p_bound = proof.axiom("minkowski", p, x_update - d)
-    update_bound = proof.root(proof.axiom("gossip_update", x, x_update))
+    update_bound = proof.sqrt(proof.axiom("gossip_update", x, x_update))
     p_bound = proof.substitute(p_bound, update_bound, norm(x_update))
     p_bound = proof.substitute(p_bound, d_bound, norm(d))
 
@@ -64,7 +64,7 @@ def exchange(proof: Proof, d_bound: Claim) -> tuple[Claim, Claim]:
     claim = proof.define(D_NEXT, y + q_dev)
     claim = proof.substitute(claim, proof.define(D_NEXT, after), D_NEXT)
     orthogonal = proof.axiom("compression_orthogonal", y, q_dev)
-    claim = proof.substitute(claim, orthogonal, cross(y, q_dev))
+    claim = proof.substitute(claim, orthogonal, cross_term(y, q_dev))
     claim = proof.substitute(claim, proof.axiom("pythagoras", q, Q_VARIANCE), sq(q_dev))
     claim = proof.absorb(claim, sq(q.part("mean")))
     claim = proof.substitute(claim, proof.axiom("compression_variance", p, Q_VARIANCE), Q_VARIANCE)
@@ -79,7 +79,7 @@ def nonconvex(proof: Proof) -> sp.Expr:
     x, after = Vector.deviation("s"), Vector.deviation("s'")
     x_bound = unroll(proof, claim, norm(x), norm(after), ZERO, forever=True)
 
-    p, cost = stacked_vector("p"), communication_cost(proof)
+    p, cost = stacked_vector("p"), exchange_loss_increase(proof)
     cost = proof.substitute(cost, proof.axiom("compression_variance", p, Q_VARIANCE), Q_VARIANCE)
     radius = proof.abbreviate_bound(R0, norm(x), x_bound, STEP_NORM)
     p_norm2 = proof.isolate(proof.substitute(p_bound, radius, norm(x)), norm(p)) ** 2
@@ -126,16 +126,16 @@ THEOREMS = (
         tuned=bounds.tuned_step(
             bounds.mean_square_radius(START_RADIUS), noise=variance(START_RADIUS)
         ),
-        limits=(
-            Limit(
+        reductions=(
+            Reduction(
                 "composition-G",
                 {omega: ZERO},
-                Kind.IMPLIED_BY,
-                target={delta: UNIT, mom: ZERO, tau: ZERO},
+                Relation.IMPLIED_BY,
+                target_values={delta: UNIT, mom: ZERO, tau: ZERO},
             ),
-            Limit("bsp-nonconvex", {omega: ZERO, lam: ZERO, H: UNIT}, Kind.IMPLIED_BY),
+            Reduction("bsp-nonconvex", {omega: ZERO, lam: ZERO, H: UNIT}, Relation.IMPLIED_BY),
         ),
-        equivalent_mutants=COMMUNICATION_MUTANTS
+        equivalent_mutants=fedpaq.EXCHANGE_EQUIVALENT_MUTANTS
         | {
             f"pythagoras#1.mean {kind}": "the term is dropped regardless of its coefficient"
             for kind in ("doubled", "dropped")
@@ -146,25 +146,27 @@ THEOREMS = (
 
 # --- Per-step inequalities ---
 
-STEP_INEQUALITIES = {"dcd-psgd": compressed_entry("dcd-psgd")}
+STEP_INEQUALITIES = {"dcd-psgd": compressed_round_checks("dcd-psgd")}
 
 
-# --- Trials and rates (nc = nonconvex) ---
+# --- Trials and rates ---
 
-TOO_FEW_LEVELS = Control("one quantization level is too few for a ring", "conditions")
-ONE_LEVEL = Control("1 quantization level instead of 16", "compression", {"k": 1})
-FEWER_ENTRIES = Control("5 entries are sent instead of 8", "compression", {"k": 5})
+TOO_FEW_LEVELS = NegativeControl("one quantization level is too few for a ring", "conditions")
+ONE_LEVEL = NegativeControl("1 quantization level instead of 16", "compression", {"k": 1})
+FEWER_ENTRIES = NegativeControl("5 entries are sent instead of 8", "compression", {"k": 5})
 
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
-    ring = Trial("dcd-psgd", "nc", 8, 128, 0.01, HIGH_HETEROGENEITY, topology="ring", gossip="dcd")
-    ring = replace(ring, compressor="qsgd", k=16, feedback=0)
+    ring = Trial(
+        "dcd-psgd", NONCONVEX, 8, 128, 0.01, trial.HIGH_HETEROGENEITY, topology="ring", gossip="dcd"
+    )
+    ring = replace(ring, compressor="qsgd", k=16, residual_weight=0)
     randk = replace(ring, options={}, n=4, topology="complete", compressor="randk", k=8)
     return [
         *with_controls(ring, faults.SHARED_NOISE, ONE_LEVEL),
-        *controls_of(ring, faults.STEP_TOO_LARGE, gam=1.5),
-        *controls_of(ring, TOO_FEW_LEVELS, k=1),
+        *controls_only(ring, faults.STEP_TOO_LARGE, lr=1.5),
+        *controls_only(ring, TOO_FEW_LEVELS, k=1),
         *with_controls(replace(ring, H=4), faults.LONGER_ROUNDS),
         *with_controls(randk, FEWER_ENTRIES),
         replace(ring, problem="pseudo_huber", options={"zeta2": 4.0}, topology="hypercube", H=8),
@@ -172,6 +174,6 @@ def trials() -> list[Trial]:
 
 
 RATE_DCD = replace(RATE_LOCAL_QSGD, H=1, topology="complete", gossip="dcd", k=16)
-RATES: Rates = {
+RATES: RateGrids = {
     "dcd-psgd": (RATE_DCD, SHORT_T_GRID, N_GRID[:4]),
 }

@@ -29,69 +29,43 @@ from math import inf
 import numpy as np
 import sympy as sp
 
+from theory import symbols
 from theory.catalogue import error_feedback, unbiased
-from theory.catalogue.second_moment import bounded_gradient_entry, max_delay
+from theory.catalogue.second_moment import bounded_gradient_checks, max_delay
 from theory.catalogue.unbiased import quantized_descent, with_compression
+from theory.choices import EQUAL_SPEEDS, ISOTROPIC, NONCONVEX, ONE_STRAGGLER
 from theory.dynamics.events import Delays
 from theory.empirical import faults
-from theory.empirical.grids import N_GRID, RATE_ISO, SHORT_T_GRID, T_GRID, Rates
-from theory.empirical.inequalities import Entry, Values, standard_entry, time_average
+from theory.empirical.grids import N_GRID, RATE_ISOTROPIC, SHORT_T_GRID, T_GRID, RateGrids
+from theory.empirical.inequalities import TheoremChecks, Values, standard_checks, time_average
 from theory.empirical.measured import RunStats
-from theory.empirical.trial import Control, Trial, controls_of, with_controls
-from theory.proof import bounds, lemmas
+from theory.empirical.trial import NegativeControl, Trial, controls_only, with_controls
+from theory.proof import bounds, lemmas, setting
 from theory.proof.bounds import UNIT, ZERO, norm, stacked_vector
 from theory.proof.derivation import Proof, ProofError
-from theory.proof.forms import Claim, Scalar, Vector
+from theory.proof.forms import Inequality, Scalar, Vector
 from theory.proof.lemmas import sq
 from theory.proof.positivity import Domain
-from theory.proof.rules import transfer, unroll
-from theory.proof.runs import Array, Run, earlier, later, sq_norm
-from theory.proof.setting import (
-    DELAY_DRIFT_NAMES,
-    DELAY_NAMES,
-    QSGD,
-    SGD,
-    TOP_K,
-    Binding,
-    partial_sums,
-)
+from theory.proof.rules import transfer_bound, unroll
+from theory.proof.runs import Array, SimulatedRun, earlier, later, sq_norm
+from theory.proof.setting import DELAY_NOTATION, QSGD, SGD, TOP_K, Binding, partial_sums
 from theory.proof.tuning import Relaxation, relax_to, tune_power_step
-from theory.statement import Assumption, Kind, Measure, Source
-from theory.symbols import (
-    G2,
-    Delta,
-    H,
-    L,
-    T,
-    delta,
-    gam,
-    lam,
-    mom,
-    n,
-    omega,
-    s,
-    sigma2,
-    tau,
-    tauavg,
-    tauC,
-    taumax,
-    workers,
-    zeta2,
-)
+from theory.statement import Assumption, Measure, Relation, Source
+from theory.symbols import G2, Delta, H, L, T, gam, n, omega, s, sigma2, tau, tauC, taumax, workers
 from theory.testbed import Floats
-from theory.theorem import Limit, Theorem, Tuned
+from theory.theorem import Reduction, Theorem, TunedStep
 
 # --- Notation of the proofs ---
 
 
-def _residuals(run: Run) -> Array:
+def _residuals(run: SimulatedRun) -> Array:
     """Return the residual of each worker j, from the changes of their sum."""
     return earlier((run.senders * (later(run.e) - run.e)).cumsum(axis=1))
 
 
 SERVER = SGD.extended(
     workers.name,
-    names=DELAY_NAMES
+    notation=DELAY_NOTATION
     | {
         "concurrency": Binding(
             "the largest number of other gradients in flight",
@@ -117,8 +91,8 @@ SERVER = SGD.extended(
 )
 SERVER_FEEDBACK = SGD.extended(
     workers.name,
-    names={
-        **DELAY_DRIFT_NAMES,
+    notation={
+        **setting.DELAY_DRIFT_NOTATION,
         **partial_sums(
             "E", "the sum of all residuals at the read", lambda run: run.at_read(_residuals(run))
         ),
@@ -164,7 +138,7 @@ def bounded_staleness(proof: Proof) -> sp.Expr:
     concurrency_bound = proof.axiom("ssp_concurrency", CONCURRENCY)
     concurrency = proof.isolate(concurrency_bound, CONCURRENCY)
 
-    def mean() -> Claim:
+    def mean() -> Inequality:
         by_concurrency = proof.axiom("delay_by_concurrency", bounds.DELAY, CONCURRENCY)
         return proof.substitute(by_concurrency, concurrency_bound, CONCURRENCY)
 
@@ -207,15 +181,15 @@ HO = Source(
 EFFECTIVE_DELAY = sp.sqrt(taumax * tauC)
 COMPRESSED_DELAY = sp.sqrt((taumax + omega) * tauC)
 EFFECTIVE_SSP_DELAY = (workers - 1) * sp.sqrt(2 * s + 1)
-NO_DELAY = {taumax: ZERO, tauC: ZERO, tauavg: ZERO}
-SSP_DELAYS = {taumax: (2 * s + 1) * (workers - 1), tauC: workers - 1, tauavg: workers - 1}
+NO_DELAY = {taumax: ZERO, tauC: ZERO, symbols.tauavg: ZERO}
+SSP_DELAYS = {taumax: (2 * s + 1) * (workers - 1), tauC: workers - 1, symbols.tauavg: workers - 1}
 INITIAL_TERM = 2 * Delta / (gam * T)
 
 
-def _tuned_step(mean: sp.Expr, delay: sp.Expr, factor: sp.Expr = UNIT) -> Tuned:
+def _tuned_step(mean: sp.Expr, delay: sp.Expr, factor: sp.Expr = UNIT) -> TunedStep:
     """Tune the step size so that the noise, of variance `factor` sigma2, dominates the delays."""
     limit, noise = 1 / (L * (factor + 2 * delay)), factor * sigma2
-    return Tuned(
+    return TunedStep(
         step=sp.Min(limit, sp.sqrt(Delta / (L * T * noise))),
         value=2 * L * Delta * (factor + 2 * delay) / T + 4 * sp.sqrt(L * Delta * noise / T),
         rate_T=-sp.Rational(1, 2),
@@ -236,11 +210,13 @@ DELAY_THEOREMS = (
         statement=f"{ASYNC_STEP}.",
         assumes=ASSUMPTIONS | {Assumption.DELAYS},
         conditions=(gam * L + 2 * gam**2 * L**2 * taumax * tauC <= 1,),
-        bound=INITIAL_TERM + gam * L * sigma2 + 2 * gam**2 * L**2 * sigma2 * tauavg,
+        bound=INITIAL_TERM + gam * L * sigma2 + 2 * gam**2 * L**2 * sigma2 * symbols.tauavg,
         derive=asynchronous,
         setting=SERVER,
-        tuned=_tuned_step(tauavg, EFFECTIVE_DELAY),
-        limits=(Limit("bsp-nonconvex", NO_DELAY, Kind.IMPLIED_BY, target={n: UNIT}),),
+        tuned=_tuned_step(symbols.tauavg, EFFECTIVE_DELAY),
+        reductions=(
+            Reduction("bsp-nonconvex", NO_DELAY, Relation.IMPLIED_BY, target_values={n: UNIT}),
+        ),
     ),
     Theorem(
         name="asgd-quant",
@@ -250,13 +226,18 @@ DELAY_THEOREMS = (
         "arrival; C is unbiased.",
         assumes=ASSUMPTIONS | {Assumption.DELAYS, Assumption.UNBIASED_COMPRESSION},
         conditions=(gam * L * (1 + omega) + 2 * gam**2 * L**2 * (taumax + omega) * tauC <= 1,),
-        bound=INITIAL_TERM + gam * L * (1 + 2 * gam * L * tauavg) * (1 + omega) * sigma2,
+        bound=INITIAL_TERM + gam * L * (1 + 2 * gam * L * symbols.tauavg) * (1 + omega) * sigma2,
         derive=compressed_async,
         setting=SERVER.extended(**QSGD),
-        tuned=_tuned_step(tauavg, COMPRESSED_DELAY, 1 + omega),
-        limits=(
-            Limit("asgd-nonconvex", {omega: ZERO}),
-            Limit("qsgd-nonconvex", NO_DELAY, Kind.IMPLIED_BY, target={n: UNIT, zeta2: ZERO}),
+        tuned=_tuned_step(symbols.tauavg, COMPRESSED_DELAY, 1 + omega),
+        reductions=(
+            Reduction("asgd-nonconvex", {omega: ZERO}),
+            Reduction(
+                "qsgd-nonconvex",
+                NO_DELAY,
+                Relation.IMPLIED_BY,
+                target_values={n: UNIT, symbols.zeta2: ZERO},
+            ),
         ),
     ),
     Theorem(
@@ -271,28 +252,30 @@ DELAY_THEOREMS = (
         derive=bounded_staleness,
         setting=SERVER,
         tuned=_tuned_step(workers - 1, EFFECTIVE_SSP_DELAY),
-        limits=(
-            Limit("asgd-nonconvex", {}, target=SSP_DELAYS),
-            Limit("bsp-nonconvex", {workers: UNIT}, Kind.IMPLIED_BY, target={n: UNIT}),
+        reductions=(
+            Reduction("asgd-nonconvex", {}, target_values=SSP_DELAYS),
+            Reduction(
+                "bsp-nonconvex", {workers: UNIT}, Relation.IMPLIED_BY, target_values={n: UNIT}
+            ),
         ),
     ),
 )
 
 
-def feedback_perturbation(proof: Proof) -> Claim:
-    """Bound |y - v| by the Pw residuals plus the change of v during the delay; n = 1.
+def feedback_perturbation(proof: Proof) -> Inequality:
+    """Bound |y - v| by the workers' residuals plus the change of v during the delay; n = 1.
 
-    Each residual satisfies |e| <= phi gam sqrt(G2).
+    Each residual satisfies |e| <= RESIDUAL_FACTOR gam sqrt(G2).
     """
     g, g_bound = bounds.gradient_bound(proof)
     p, e, error, r = (stacked_vector(name) for name in ("p", "e", "e'", "r"))
-    claim = proof.root(proof.axiom("contraction", p, error))
+    claim = proof.sqrt(proof.axiom("contraction", p, error))
     claim = proof.substitute(claim, proof.axiom("minkowski", p, gam * g + e), norm(p))
     claim = proof.substitute(claim, g_bound, norm(g))
     e_bound = unroll(proof, claim, norm(e), norm(error), ZERO, forever=True)
 
     w, total, e_j = Vector.mean("w"), Vector.mean("E"), stacked_vector("e_j")
-    e_j_bound = transfer(proof, norm(error), e_bound, norm(e_j))
+    e_j_bound = transfer_bound(proof, norm(error), e_bound, norm(e_j))
     residuals = bounds.sum_of_terms(proof, "E", e_j, e_j_bound, workers)
     claim = proof.substitute(proof.axiom("minkowski", r, total - w), residuals, norm(total))
     claim = proof.substitute(claim, bounds.delay_drift(proof, gam, g_bound), norm(w))
@@ -314,6 +297,8 @@ STICH = replace(
 
 RADIUS = workers * bounds.RESIDUAL_FACTOR + tau  # bound on |y - v|, in units of gam sqrt(G2)
 UNAVERAGED_VARIANCE = n * sigma2  # cancels the factor 1/n, since gradients are not averaged
+FEEDBACK_AND_DELAY = {symbols.lam: ZERO, symbols.mom: ZERO, H: UNIT, n: UNIT}
+PLAIN_SGD = {symbols.delta: UNIT, tau: ZERO}
 
 FEEDBACK_THEOREMS = (
     Theorem(
@@ -331,11 +316,9 @@ FEEDBACK_THEOREMS = (
         setting=SERVER_FEEDBACK,
         perturbation=gam**2 * G2 * RADIUS**2,
         tuned=replace(bounds.tuned_step(RADIUS**2, noise=UNAVERAGED_VARIANCE), rate_n=ZERO),
-        limits=(
-            Limit(
-                "composition-G", {workers: UNIT}, target={lam: ZERO, mom: ZERO, H: UNIT, n: UNIT}
-            ),
-            Limit("bsp-nonconvex", {delta: UNIT, tau: ZERO}, Kind.IMPLIED_BY, target={n: UNIT}),
+        reductions=(
+            Reduction("composition-G", {workers: UNIT}, target_values=FEEDBACK_AND_DELAY),
+            Reduction("bsp-nonconvex", PLAIN_SGD, Relation.IMPLIED_BY, target_values={n: UNIT}),
         ),
     ),
 )
@@ -346,10 +329,10 @@ THEOREMS = (*DELAY_THEOREMS, *FEEDBACK_THEOREMS)
 
 # --- Per-step inequalities ---
 
-_EF_ENTRY = bounded_gradient_entry("asgd-feedback")
+_EF_CHECKS = bounded_gradient_checks("asgd-feedback")
 
 FEEDBACK_INEQUALITIES = {
-    "asgd-feedback": replace(_EF_ENTRY, stages={"delays": max_delay, **_EF_ENTRY.stages})
+    "asgd-feedback": replace(_EF_CHECKS, by_name={"delays": max_delay, **_EF_CHECKS.by_name})
 }
 
 
@@ -372,7 +355,7 @@ def _delay_ratio(measured: RunStats, values: Values) -> tuple[Floats, float]:
     stats = [Delays.of(delays) for delays in measured.delays]
     worst = max(
         max(
-            _ratio(delays.longest, values["taumax"]),
+            _ratio(delays.max_delay, values["taumax"]),
             _ratio(delays.concurrency, values["tauC"]),
             _ratio(delays.mean, values["tauavg"]),
         )
@@ -387,92 +370,102 @@ def _ratio(measured: float, claimed: float) -> float:
     return measured / claimed if claimed else np.inf
 
 
-def _delayed_entry(theorem: str) -> Entry:
-    entry = standard_entry(theorem, perturbation=_delay_error)
-    return replace(entry, stages={"delays": _delay_ratio, **entry.stages})
+def _delay_checks(theorem: str) -> TheoremChecks:
+    checks = standard_checks(theorem, perturbation=_delay_error)
+    return replace(checks, by_name={"delays": _delay_ratio, **checks.by_name})
 
 
-_ASYNC = _delayed_entry("asgd-nonconvex")
-_COMPRESSED = _ASYNC.with_stages(perturbation=_compressed_delay_error, descent=quantized_descent)
+_ASYNC = _delay_checks("asgd-nonconvex")
+_QUANTIZED = _ASYNC.with_checks(perturbation=_compressed_delay_error, descent=quantized_descent)
 
 DELAY_INEQUALITIES = {
     "asgd-nonconvex": _ASYNC,
-    "ssp-nonconvex": _delayed_entry("ssp-nonconvex"),
-    "asgd-quant": with_compression(_COMPRESSED),
+    "ssp-nonconvex": _delay_checks("ssp-nonconvex"),
+    "asgd-quant": with_compression(_QUANTIZED),
 }
 
 
 STEP_INEQUALITIES = DELAY_INEQUALITIES | FEEDBACK_INEQUALITIES
 
 
-# --- Trials and rates (iso = isotropic, nc = nonconvex) ---
+# --- Trials and rates ---
 
-MORE_WORKERS = Control("6 workers instead of 2", "delays", {"n": 6})
-ASYNCHRONOUS = Control("6 asynchronous workers instead of 1", "perturbation", {"n": 6})
+MORE_WORKERS = NegativeControl("6 workers instead of 2", "delays", {"n": 6})
+ASYNCHRONOUS = NegativeControl("6 asynchronous workers instead of 1", "perturbation", {"n": 6})
 
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
-    asp = Trial("asgd-nonconvex", "iso", n=4, T=600, gam=0.015, staleness=inf, seeds=8)
-    straggler = replace(asp, problem="nc", T=400, gam=0.018, speeds="slow")
-    ssp = Trial("ssp-nonconvex", "iso", n=4, T=400, gam=0.1, staleness=1)
-    very_stale = replace(ssp, problem="nc", n=2, T=200, gam=0.15, staleness=3, speeds="slow")
+    asp = Trial("asgd-nonconvex", ISOTROPIC, n=4, T=600, lr=0.015, staleness=inf, seeds=8)
+    straggler = replace(asp, problem=NONCONVEX, T=400, lr=0.018, speeds=ONE_STRAGGLER)
+    ssp = Trial("ssp-nonconvex", ISOTROPIC, n=4, T=400, lr=0.1, staleness=1)
+    very_stale = replace(
+        ssp, problem=NONCONVEX, n=2, T=200, lr=0.15, staleness=3, speeds=ONE_STRAGGLER
+    )
     noiseless = replace(ssp, options={"sigma2": 0.0}, seeds=2)
     single_worker = Trial(
-        "bsp-nonconvex", "iso", 1, 600, 0.2, {"radius": 0.3}, staleness=inf, seeds=8
+        "bsp-nonconvex", ISOTROPIC, 1, 600, 0.2, {"radius": 0.3}, staleness=inf, seeds=8
     )
     return [
         asp,
-        *controls_of(replace(asp, n=2), MORE_WORKERS),
-        *controls_of(replace(asp, options={"d": 100}), faults.FROZEN_NOISE),
-        *controls_of(asp, faults.STEP_TOO_LARGE, gam=0.02),
+        *controls_only(replace(asp, n=2), MORE_WORKERS),
+        *controls_only(replace(asp, options={"d": 100}), faults.FROZEN_NOISE),
+        *controls_only(asp, faults.STEP_TOO_LARGE, lr=0.02),
         straggler,
         ssp,
-        *controls_of(replace(ssp, T=200, staleness=0, speeds="slow"), faults.UNBOUNDED_STALENESS),
-        *controls_of(ssp, faults.STEP_TOO_LARGE, gam=0.15),
+        *controls_only(
+            replace(ssp, T=200, staleness=0, speeds=ONE_STRAGGLER), faults.UNBOUNDED_STALENESS
+        ),
+        *controls_only(ssp, faults.STEP_TOO_LARGE, lr=0.15),
         very_stale,
         *with_controls(noiseless, faults.SCALED_GRADIENTS),
-        *controls_of(single_worker, ASYNCHRONOUS),
+        *controls_only(single_worker, ASYNCHRONOUS),
         *_compressed_trials(),
         *_feedback_trials(),
     ]
 
 
 def _compressed_trials() -> list[Trial]:
-    randk = Trial("asgd-quant", "iso", n=4, T=400, gam=0.08, staleness=1, seeds=8)
-    randk = replace(randk, compressor="randk", k=5, feedback=0)
-    asp_qsgd = replace(randk, problem="nc", staleness=inf, gam=0.015, compressor="qsgd", k=1)
+    randk = Trial("asgd-quant", ISOTROPIC, n=4, T=400, lr=0.08, staleness=1, seeds=8)
+    randk = replace(randk, compressor="randk", k=5, residual_weight=0)
+    asp_qsgd = replace(randk, problem=NONCONVEX, staleness=inf, lr=0.015, compressor="qsgd", k=1)
     return [
         *with_controls(randk, faults.FEWER_ENTRIES),
-        *controls_of(replace(randk, k=2, gam=0.06), faults.BIASED_COMPRESSOR),
-        *controls_of(replace(randk, n=2, T=240), MORE_WORKERS),
-        *controls_of(replace(randk, staleness=0, T=200, speeds="slow"), faults.UNBOUNDED_STALENESS),
-        *controls_of(randk, faults.STEP_TOO_LARGE, gam=0.12),
+        *controls_only(replace(randk, k=2, lr=0.06), faults.BIASED_COMPRESSOR),
+        *controls_only(replace(randk, n=2, T=240), MORE_WORKERS),
+        *controls_only(
+            replace(randk, staleness=0, T=200, speeds=ONE_STRAGGLER), faults.UNBOUNDED_STALENESS
+        ),
+        *controls_only(randk, faults.STEP_TOO_LARGE, lr=0.12),
         asp_qsgd,
     ]
 
 
 def _feedback_trials() -> list[Trial]:
-    topk = Trial("asgd-feedback", "nc", n=4, T=200, gam=0.02, staleness=1, compressor="topk", k=5)
+    topk = Trial(
+        "asgd-feedback", NONCONVEX, n=4, T=200, lr=0.02, staleness=1, compressor="topk", k=5
+    )
     return [
         *with_controls(topk, faults.RESIDUAL_DROPPED, faults.RESIDUAL_ADDED_TWICE),
-        *controls_of(replace(topk, staleness=0, speeds="slow"), faults.UNBOUNDED_STALENESS),
-        *controls_of(topk, faults.STEP_TOO_LARGE, gam=1.5),
+        *controls_only(
+            replace(topk, staleness=0, speeds=ONE_STRAGGLER), faults.UNBOUNDED_STALENESS
+        ),
+        *controls_only(topk, faults.STEP_TOO_LARGE, lr=1.5),
         replace(topk, n=2, options={"d": 2, "sigma2": 0.1}, k=1),
     ]
 
 
 # Round robin: exact moments.
-RATE_ASYNC = replace(RATE_ISO, staleness=np.inf, speeds="even", seeds=1)
+RATE_ASYNC = replace(RATE_ISOTROPIC, staleness=np.inf, speeds=EQUAL_SPEEDS, seeds=1)
 RATE_ASYNC_RANDK = replace(
     RATE_ASYNC, options={"d": 2, "radius": 0.3, "sigma2": 0.2}, T=2000, seeds=12
 )
-RATE_ASYNC_RANDK = replace(RATE_ASYNC_RANDK, compressor="randk", k=1, feedback=0)
+RATE_ASYNC_RANDK = replace(RATE_ASYNC_RANDK, compressor="randk", k=1, residual_weight=0)
 RATE_ASYNC_TOPK = replace(
-    RATE_ASYNC_RANDK, problem="nc", T=4000, feedback=1, compressor="topk", k=3, seeds=8
+    RATE_ASYNC_RANDK, problem=NONCONVEX, T=4000, residual_weight=1, compressor="topk", k=3, seeds=8
 )
 RATE_ASYNC_TOPK = replace(RATE_ASYNC_TOPK, options={"d": 4, "radius": 0.3, "sigma2": 1.5})
-RATES: Rates = {
+RATES: RateGrids = {
     "asgd-nonconvex": (RATE_ASYNC, T_GRID, N_GRID),
     "asgd-quant": (RATE_ASYNC_RANDK, SHORT_T_GRID, N_GRID[:3]),
     "asgd-feedback": (RATE_ASYNC_TOPK, T_GRID[:3], N_GRID[:3]),

@@ -14,40 +14,41 @@ import numpy as np
 import sympy as sp
 
 from theory.catalogue.unbiased import with_compression
-from theory.empirical import faults
-from theory.empirical.grids import N_GRID, RATE_RANDK, SHORT_T_GRID, Rates
-from theory.empirical.inequalities import Values, final_distance2, standard_entry, time_average
+from theory.choices import ISOTROPIC, UNEQUAL_HESSIANS
+from theory.empirical import faults, trial
+from theory.empirical.grids import N_GRID, RATE_RANDK, SHORT_T_GRID, RateGrids
+from theory.empirical.inequalities import Values, final_distance2, standard_checks, time_average
 from theory.empirical.measured import RunStats
-from theory.empirical.trial import NOISELESS_SPECTRUM, Control, Trial, controls_of, with_controls
+from theory.empirical.trial import NegativeControl, Trial, controls_only, with_controls
 from theory.proof import bounds, lemmas
 from theory.proof.bounds import UNIT, stacked_vector
 from theory.proof.derivation import Proof
-from theory.proof.forms import Claim, Scalar, Vector
-from theory.proof.lemmas import NOISE, Q_VARIANCE, V_NEXT, X_NEXT, F, V, cross, sq
-from theory.proof.lyapunov import potential
+from theory.proof.forms import Inequality, Scalar, Vector
+from theory.proof.lemmas import NOISE, Q_VARIANCE, V_NEXT, X_NEXT, F, V, cross_term, sq
+from theory.proof.lyapunov import define_lyapunov
 from theory.proof.rules import unroll
-from theory.proof.runs import Array, Run
+from theory.proof.runs import Array, SimulatedRun
 from theory.proof.setting import QSGD, SGD, Binding
 from theory.proof.tuning import relax_to, strongly_convex_tuning
-from theory.statement import INDEPENDENT_NOISE, Assumption, Kind, Measure, Source
+from theory.statement import INDEPENDENT_NOISE, Assumption, Measure, Relation, Source
 from theory.symbols import R2, L, T, gam, mu, n, omega, sigma2, zeta2_star
 from theory.testbed import Floats
-from theory.theorem import Limit, Theorem
+from theory.theorem import Reduction, Theorem
 
 # --- Notation of the proofs ---
 
 
-def _shifts(run: Run) -> Array:
+def _shifts(run: SimulatedRun) -> Array:
     """Return the shifts h_i, from the messages of earlier steps."""
     return run.iterate(
         np.zeros(run.y.shape[1:]),
-        lambda h, t: h + run.trial.reference_step * (run.decompressed[t] - h),
+        lambda h, t: h + run.trial.shift_step_size * (run.decompressed[t] - h),
     )
 
 
 SETTING = SGD.extended(
     "omega",
-    names={
+    notation={
         "u": Binding(
             "grad f_i(x) - grad f_i(x*)", lambda run: run.g_exact - run.worker_grads(run.x_star)
         ),
@@ -67,34 +68,36 @@ q = lemmas.COMPRESSION_ERRORS
 SHIFT_STEP = 1 / (1 + omega)
 
 
-def _compression_error(proof: Proof, claim: Claim) -> Claim:
+def _compression_error(proof: Proof, claim: Inequality) -> Inequality:
     """Bound the compression variance by omega |g_i - h_i|^2, g_i - h_i = u_i - d_i + xi_i."""
     upper = lemmas.drop_noise(proof, proof.axiom("compression_variance", u - d + NOISE, Q_VARIANCE))
-    return proof.substitute(claim, lemmas.stack_noise(proof, upper), Q_VARIANCE)
+    return proof.substitute(claim, lemmas.worker_noise(proof, upper), Q_VARIANCE)
 
 
-def _model_step(proof: Proof) -> Claim:
+def _model_step(proof: Proof) -> Inequality:
     """Bound |z|^2 after a step along the mean gradient plus noise and compression error."""
     claim = proof.define(X_NEXT, z - gam * (u + NOISE + q).part("mean"))
     claim = lemmas.mean_noise(proof, lemmas.drop_random_terms(proof, claim))
     claim = _compression_error(proof, lemmas.mean_compression_error(proof, claim))
-    claim = proof.substitute(claim, proof.axiom("young", u, -d, UNIT), cross(u, d))
-    return lemmas.name_square(proof, claim, SHIFT_ERROR, d)
+    claim = proof.substitute(claim, proof.axiom("young", u, -d, UNIT), cross_term(u, d))
+    return lemmas.define_mean_square(proof, claim, SHIFT_ERROR, d)
 
 
-def _shift_step(proof: Proof) -> Claim:
+def _shift_step(proof: Proof) -> Inequality:
     """Bound the shift update: D' <= (1 - a) D + a (|u|^2 + sigma2), a = 1 / (1 + omega)."""
     error = d + SHIFT_STEP * (u - d + NOISE + q)
     claim = proof.define(SHIFT_ERROR_NEXT, error.part("mean"), error.part("deviation"))
-    claim = lemmas.stack_noise(proof, lemmas.drop_random_terms(proof, claim))
+    claim = lemmas.worker_noise(proof, lemmas.drop_random_terms(proof, claim))
     claim = proof.substitute(claim, proof.axiom("pythagoras", q, Q_VARIANCE), sq(q.part("mean")))
-    return lemmas.name_square(proof, _compression_error(proof, claim), SHIFT_ERROR, d)
+    return lemmas.define_mean_square(proof, _compression_error(proof, claim), SHIFT_ERROR, d)
 
 
-def _absorb_gradients(proof: Proof, claim: Claim) -> Claim:
+def _absorb_gradients(proof: Proof, claim: Inequality) -> Inequality:
     """Contract |z|^2 by strong convexity, and absorb the |u_i|^2 into the gap f(x) - f*."""
     ubar, u_dev2 = u.part("mean"), sq(u.part("deviation"))
-    claim = proof.substitute(claim, proof.axiom("strong_convex_gap", F, ubar, z), cross(ubar, z))
+    claim = proof.substitute(
+        claim, proof.axiom("strong_convex_gap", F, ubar, z), cross_term(ubar, z)
+    )
     gap = proof.axiom("smooth_gap_on_average", F, u)
     claim = proof.substitute(claim, gap, u_dev2)
     claim = proof.substitute(claim, proof.absorb(gap, u_dev2), sq(ubar))
@@ -107,8 +110,8 @@ def strongly_convex(proof: Proof) -> sp.Expr:
     z = x - x*, u_i = grad f_i(x) - grad f_i(x*); the mean of all grad f_i(x*) is 0.
     """
     weight = 4 * gam**2 * omega * (1 + omega) / n
-    before = potential(proof, V, {sq(z): UNIT, SHIFT_ERROR: weight})
-    after = potential(proof, V_NEXT, {X_NEXT: UNIT, SHIFT_ERROR_NEXT: weight})
+    before = define_lyapunov(proof, V, {sq(z): UNIT, SHIFT_ERROR: weight})
+    after = define_lyapunov(proof, V_NEXT, {X_NEXT: UNIT, SHIFT_ERROR_NEXT: weight})
     claim = proof.substitute(after, _model_step(proof), X_NEXT)
     claim = _absorb_gradients(proof, proof.substitute(claim, _shift_step(proof), SHIFT_ERROR_NEXT))
     claim = proof.substitute(claim, before, sq(z))
@@ -149,7 +152,7 @@ THEOREMS = (
         tuned=strongly_convex_tuning(
             UNIT, INITIAL_SHIFT_TERM / gam**2, relax_to(RELAXED_BOUND), VARIANCE, scale=MAX_STEP
         ),
-        limits=(Limit("bsp-sc-const", {omega: sp.Integer(0)}, Kind.IMPLIED_BY),),
+        reductions=(Reduction("bsp-sc-const", {omega: sp.Integer(0)}, Relation.IMPLIED_BY),),
     ),
 )
 
@@ -168,47 +171,48 @@ def _shift_bound(measured: RunStats, values: Values) -> tuple[Floats, Floats]:
     """The shifts approach the gradients at x*, up to noise and the gradient change from x* to x."""
     messages, shift_step = measured.compression, 1 / (1 + values["omega"])
     forcing = time_average(messages.gradient_offset2) + values["sigma2"]
-    left = shift_step * time_average(messages.reference_error2)
+    left = shift_step * time_average(messages.shift_error2)
     return left, values[zeta2_star.name] / values["T"] + shift_step * forcing
 
 
 STEP_INEQUALITIES = {
-    "diana": with_compression(standard_entry("diana", _descent, final_distance2, _shift_bound))
+    "diana": with_compression(standard_checks("diana", _descent, final_distance2, _shift_bound))
 }
 
 
-# --- Trials and rates (iso = isotropic, heta = unequal Hessians) ---
+# --- Trials and rates ---
 
 NOISELESS = {"zeta2": 1.0, "sigma2": 0.0}
 
-NO_SHIFTS = Control(
-    "gradients are compressed without shifts", "perturbation", {"reference_step": 0.0}
+NO_SHIFTS = NegativeControl(
+    "gradients are compressed without shifts", "perturbation", {"shift_step_size": 0.0}
 )
-FULL_SHIFT_STEP = Control("the shifts use step size 1", "perturbation", {"reference_step": 1.0})
+FULL_SHIFT_STEP = NegativeControl(
+    "the shifts use step size 1", "perturbation", {"shift_step_size": 1.0}
+)
 
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
-    randk = Trial("diana", "iso", 4, 100, 0.1, {"zeta2": 1.0}, compressor="randk", k=6)
-    randk = replace(randk, feedback=0, reference_step=0.6)
-    rand2 = replace(randk, k=2, gam=0.05, reference_step=0.2)
+    randk = Trial("diana", ISOTROPIC, 4, 100, 0.1, {"zeta2": 1.0}, compressor="randk", k=6)
+    randk = replace(randk, residual_weight=0, shift_step_size=0.6)
+    rand2 = replace(randk, k=2, lr=0.05, shift_step_size=0.2)
     qsgd = replace(
-        randk, options={"zeta2": 1.0, "d": 4}, compressor="qsgd", k=1, reference_step=0.5
+        randk, options={"zeta2": 1.0, "d": 4}, compressor="qsgd", k=1, shift_step_size=0.5
     )
+    unequal = replace(randk, problem=UNEQUAL_HESSIANS, options=trial.NOISELESS_SPECTRUM)
     return [
         *with_controls(randk, faults.SHARED_NOISE, FULL_SHIFT_STEP),
         *with_controls(replace(randk, options=NOISELESS), NO_SHIFTS),
-        *controls_of(rand2, faults.BIASED_COMPRESSOR),
-        *controls_of(randk, faults.STEP_TOO_LARGE, gam=0.4),
+        *controls_only(rand2, faults.BIASED_COMPRESSOR),
+        *controls_only(randk, faults.STEP_TOO_LARGE, lr=0.4),
         qsgd,
-        replace(
-            randk, problem="heta", options=NOISELESS_SPECTRUM, gam=0.05, k=3, reference_step=0.5
-        ),
+        replace(unequal, lr=0.05, k=3, shift_step_size=0.5),
     ]
 
 
-RATE_SHIFTS = replace(RATE_RANDK, T=1000, reference_step=0.5, seeds=100)
+RATE_SHIFTS = replace(RATE_RANDK, T=1000, shift_step_size=0.5, seeds=100)
 RATE_SHIFTS = replace(RATE_SHIFTS, options={"d": 2, "radius": 3.0, "sigma2": 0.1, "zeta2": 0.1})
-RATES: Rates = {
+RATES: RateGrids = {
     "diana": (RATE_SHIFTS, SHORT_T_GRID, N_GRID[:4]),
 }

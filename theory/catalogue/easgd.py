@@ -10,31 +10,32 @@ from dataclasses import replace
 
 import sympy as sp
 
-from theory.catalogue.second_moment import HETEROGENEOUS, bounded_gradient_entry
+from theory.catalogue.second_moment import HETEROGENEOUS, bounded_gradient_checks
+from theory.choices import NONCONVEX
 from theory.empirical import faults
-from theory.empirical.grids import RATE_NONCONVEX, Rates
+from theory.empirical.grids import RATE_NONCONVEX, RateGrids
 from theory.empirical.inequalities import Values, constant_steps, summed_descent
-from theory.empirical.trial import Control, Trial, controls_of, with_controls
+from theory.empirical.trial import NegativeControl, Trial, controls_only, with_controls
 from theory.proof import bounds, lemmas
 from theory.proof.bounds import mean_square_radius, norm, stacked_vector
 from theory.proof.derivation import Proof
-from theory.proof.forms import Claim, Form, Vector
+from theory.proof.forms import Form, Inequality, Vector
 from theory.proof.lemmas import sq
 from theory.proof.rules import add_over_round, round_average_square, unroll
-from theory.proof.runs import Array, Run, later, mean
-from theory.proof.setting import SGD, STOCHASTIC_NAMES, Binding
-from theory.statement import Kind, Measure, Source
+from theory.proof.runs import Array, SimulatedRun, later, mean
+from theory.proof.setting import SGD, STOCHASTIC_NOTATION, Binding
+from theory.statement import Measure, Relation, Source
 from theory.symbols import G2, H, L, gam, k, n, rho
 from theory.symbols import consensus_step as moving_rate
-from theory.theorem import Limit, Theorem
+from theory.theorem import Reduction, Theorem
 
 
-def _centre(run: Run) -> Array:
+def _centre(run: SimulatedRun) -> Array:
     centre: Array = run.v + run.trial.n * (run.v - mean(run.x))
     return centre
 
 
-NAMES = STOCHASTIC_NAMES | {
+NOTATION = STOCHASTIC_NOTATION | {
     "z": Binding("x_i - c", lambda r: r.x - _centre(r)),
     "z_0": Binding("z at the start of the round", lambda r: r.round_start(r.x - _centre(r))),
     "z_H": Binding("z before the exchange", lambda r: r.round_end(r.x_local - _centre(r))),
@@ -47,11 +48,15 @@ STEP = gam * n / (n + 1)
 START_RADIUS = H * (n / moving_rate - 1)
 
 
-def _scaled(proof: Proof, name: str, of: str, deviations: sp.Expr, mean_factor: sp.Expr) -> Claim:
-    """Return |name|^2 <= deviations^2 |of|^2, where `name` scales the two parts of `of`."""
-    deviation, average = Vector.deviation(of), Vector.mean(of)
-    claim = proof.identify(stacked_vector(name), deviations * deviation + mean_factor * average)
-    split = proof.identify(stacked_vector(of), deviation + average)
+def _scale_parts(
+    proof: Proof, name: str, source: str, deviations: sp.Expr, mean_factor: sp.Expr
+) -> Inequality:
+    """Return |name|^2 <= deviations^2 |source|^2, where `name` scales the two parts of `source`."""
+    deviation, average = Vector.deviation(source), Vector.mean(source)
+    claim = proof.define_vector(
+        stacked_vector(name), deviations * deviation + mean_factor * average
+    )
+    split = proof.define_vector(stacked_vector(source), deviation + average)
     claim = proof.substitute(claim, split, sq(deviation))
     return proof.absorb(claim, sq(average))
 
@@ -61,14 +66,16 @@ def nonconvex(proof: Proof) -> sp.Expr:
     (g, g_bound), step_norm = bounds.gradient_bound(proof), gam * sp.sqrt(G2)
     z, after, first, last, mixed, r = map(stacked_vector, ("z", "z'", "z_0", "z_H", "z_1", "r"))
     one_step = bounds.triangle_inequality(proof, after, z - gam * g, g_bound)
-    exchange = _scaled(proof, "z_1", "z_H", 1 - moving_rate / n, 1 - moving_rate / n - moving_rate)
+    exchange = _scale_parts(
+        proof, "z_1", "z_H", 1 - moving_rate / n, 1 - moving_rate / n - moving_rate
+    )
     proof.abbreviate(rho, 1 - moving_rate / n, rho < 1)
     exchange = proof.restate(exchange, Form({sq(last): rho**2, sq(mixed): sp.S.NegativeOne}))
     one_round = add_over_round(proof, one_step, norm(z), norm(after), norm(last), norm(first))
-    claim = proof.substitute(proof.root(exchange), one_round, norm(last))
+    claim = proof.substitute(proof.sqrt(exchange), one_round, norm(last))
     start = unroll(proof, claim, norm(first), norm(mixed), sp.S.Zero, forever=True)
     distance = unroll(proof, one_step, norm(z), norm(after), start, steps=k)
-    claim = proof.root(_scaled(proof, "r", "z", sp.S.One, 1 / (n + 1)))
+    claim = proof.sqrt(_scale_parts(proof, "r", "z", sp.S.One, 1 / (n + 1)))
     claim = proof.substitute(claim, proof.use_bound(norm(z), distance, "in a round"), norm(z))
     radius = proof.isolate(claim, norm(r))
     start_radius = step_norm * H * rho / (1 - rho)
@@ -95,10 +102,14 @@ THEOREMS = (
         conditions=(gam * L * n <= n + 1, moving_rate * (n + 2) <= 2 * n, bounds.H_DIVIDES_T),
         bound=bounds.leading_terms(STEP) + gam**2 * L**2 * G2 * mean_square_radius(START_RADIUS),
         derive=nonconvex,
-        setting=SGD.extended("H", moving_rate.name, names=NAMES, moving_rate=True),
+        setting=SGD.extended("H", moving_rate.name, notation=NOTATION, moving_rate=True),
         perturbation=gam**2 * G2 * mean_square_radius(START_RADIUS),
         tuned=bounds.tuned_step((gam / STEP) ** 2 * mean_square_radius(START_RADIUS), gam / STEP),
-        limits=(Limit("bsp-nonconvex", {H: sp.S.One}, Kind.IMPLIED_BY, target={gam: STEP}),),
+        reductions=(
+            Reduction(
+                "bsp-nonconvex", {H: sp.S.One}, Relation.IMPLIED_BY, target_values={gam: STEP}
+            ),
+        ),
     ),
 )
 
@@ -109,26 +120,28 @@ def _with_step_of_v(values: Values) -> Values:
     return {**values, "gam": values["gam"] * values["n"] / (values["n"] + 1)}
 
 
-_ENTRY = bounded_gradient_entry("easgd").with_stages(
+_CHECKS = bounded_gradient_checks("easgd").with_checks(
     descent=lambda measured, values: summed_descent(measured, _with_step_of_v(values))
 )
 STEP_INEQUALITIES = {
-    "easgd": replace(_ENTRY, step_sizes=lambda values: constant_steps(_with_step_of_v(values)))
+    "easgd": replace(_CHECKS, step_sizes=lambda values: constant_steps(_with_step_of_v(values)))
 }
 
-# --- Trials and rates (nc = nonconvex) ---
+# --- Trials and rates ---
 
-WEAK_COUPLING = Control(
+WEAK_COUPLING = NegativeControl(
     "the moving rate is 0.05 instead of 0.6", "perturbation", {"moving_rate": 0.05}
 )
 
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
-    base = Trial("easgd", "nc", n=4, T=200, gam=0.01, options=HETEROGENEOUS, H=2, moving_rate=0.6)
+    base = Trial(
+        "easgd", NONCONVEX, n=4, T=200, lr=0.01, options=HETEROGENEOUS, H=2, moving_rate=0.6
+    )
     return [
         *with_controls(base, faults.NO_AVERAGING, faults.SHARED_NOISE, WEAK_COUPLING),
-        *controls_of(base, faults.STEP_TOO_LARGE, gam=1.5),
+        *controls_only(base, faults.STEP_TOO_LARGE, lr=1.5),
         replace(base, n=2, H=1),
     ]
 
@@ -136,4 +149,4 @@ def trials() -> list[Trial]:
 # Noise dominates the perturbation only for few workers and long runs.
 _RATE_TRIAL = replace(RATE_NONCONVEX, n=3, T=16000, H=1, moving_rate=0.9)
 _RATE_TRIAL = replace(_RATE_TRIAL, options={**_RATE_TRIAL.options, "sigma2": 20.0})
-RATES: Rates = {"easgd": (_RATE_TRIAL, (4000, 8000, 16000), (2, 3, 4))}
+RATES: RateGrids = {"easgd": (_RATE_TRIAL, (4000, 8000, 16000), (2, 3, 4))}

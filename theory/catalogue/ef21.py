@@ -3,10 +3,10 @@
 Per-step inequalities, with G_t = (1/n) sum |h_i - g_i|^2:
 
 contraction   avg G_t <= (1 - delta) avg (1/n) sum |g_i - h_i|^2, with the previous h_i
-smoothness    avg (1/n) sum |grad f_i(x_{t+1}) - grad f_i(x_t)|^2 <= Ltil^2 avg |x_{t+1} - x_t|^2
+smoothness    avg (1/n) sum |grad f_i(x_{t+1}) - grad f_i(x_t)|^2 <= L_rms^2 avg |x_{t+1} - x_t|^2
 descent       avg |grad f(x_t)|^2 + (1 - gam L) avg |mean h|^2
                   <= 2 (f(x_0) - f(x_T)) / (gam T) + avg |mean h - grad f(x_t)|^2
-perturbation  theta avg G_t <= G_0 / T + (1 - delta)/theta Ltil^2 avg |x_{t+1} - x_t|^2
+perturbation  theta avg G_t <= G_0 / T + (1 - delta)/theta L_rms^2 avg |x_{t+1} - x_t|^2
 
 The trials have no noise, so all seeds give the same run.
 """
@@ -16,30 +16,30 @@ from dataclasses import replace
 import numpy as np
 import sympy as sp
 
-from theory import choices
-from theory.empirical import faults
-from theory.empirical.grids import N_GRID, RATE_FEEDBACK, SHORT_T_GRID, Rates
-from theory.empirical.inequalities import Values, mean_decompressed, standard_entry, time_average
+from theory.choices import AMPLIFIED_TOP_K, ANISOTROPIC, NON_IID, NONCONVEX, SCALED_SIGN
+from theory.empirical import faults, trial
+from theory.empirical.grids import N_GRID, RATE_FEEDBACK, SHORT_T_GRID, RateGrids
+from theory.empirical.inequalities import Values, mean_decompressed, standard_checks, time_average
 from theory.empirical.measured import RunStats
-from theory.empirical.trial import SPECTRUM_KAPPA_10, Control, Trial, controls_of, with_controls
+from theory.empirical.trial import NegativeControl, Trial, controls_only, with_controls
 from theory.proof import lemmas
 from theory.proof.derivation import Proof
 from theory.proof.forms import Scalar, Vector
-from theory.proof.lemmas import F_NEXT, V_NEXT, F, V, cross, sq
-from theory.proof.lyapunov import lyapunov_step, potential
+from theory.proof.lemmas import F_NEXT, V_NEXT, F, V, cross_term, sq
+from theory.proof.lyapunov import define_lyapunov, lyapunov_step
 from theory.proof.rules import telescope
 from theory.proof.runs import later
-from theory.proof.setting import NAMES, TOP_K, Binding, Setting
+from theory.proof.setting import NOTATION, TOP_K, Binding, ProofSetting
 from theory.proof.tuning import tune_largest_step
-from theory.statement import Assumption, Kind, Measure, Source
-from theory.symbols import G0, Delta, L, Ltil, T, delta, gam, sigma2, theta
+from theory.statement import Assumption, Measure, Relation, Source
+from theory.symbols import G0, Delta, L, L_rms, T, delta, gam, sigma2, theta
 from theory.testbed import Floats
-from theory.theorem import Limit, Theorem, Tuned
+from theory.theorem import Reduction, Theorem, TunedStep
 
 # --- Notation of the proofs ---
 
-SETTING = Setting(NAMES).extended(
-    names={
+SETTING = ProofSetting(NOTATION).extended(
+    notation={
         "s": Binding("the gradient estimates h_i", lambda run: run.decompressed),
         "d": Binding(
             "h_i - grad f_i(x), the error of the estimates", lambda run: run.compression_errors
@@ -49,7 +49,7 @@ SETTING = Setting(NAMES).extended(
             "the change of grad f_i(x) in the step", lambda run: later(run.g_exact) - run.g_exact
         ),
     },
-    reference_step=1.0,
+    shift_step_size=1.0,
     **TOP_K,
 )
 
@@ -70,7 +70,7 @@ def nonconvex(proof: Proof) -> sp.Expr:
     mean_error, G, G_next = Scalar("|s-h|^2"), Scalar("G"), Scalar("G'")
 
     f_claim = proof.axiom("descent", F, F_NEXT, h, -gam * s)
-    f_claim = proof.substitute(f_claim, proof.define(mean_error, s - h), cross(h, s))
+    f_claim = proof.substitute(f_claim, proof.define(mean_error, s - h), cross_term(h, s))
     f_claim = proof.substitute(f_claim, proof.define(mean_error, d.part("mean")), mean_error)
     total = proof.define(G, d.part("mean"), d.part("deviation"))
     f_claim = proof.substitute(f_claim, total, sq(d.part("mean")))
@@ -78,17 +78,19 @@ def nonconvex(proof: Proof) -> sp.Expr:
 
     error = Vector.stack("d'")
     g_claim = proof.axiom("contraction", d - u, error)
-    g_claim = lemmas.name_square(proof, g_claim, G_next, error)
-    g_claim = proof.substitute(g_claim, proof.axiom("young", d, -u, 1 / DECAY - 1), cross(d, u))
+    g_claim = lemmas.define_mean_square(proof, g_claim, G_next, error)
+    g_claim = proof.substitute(
+        g_claim, proof.axiom("young", d, -u, 1 / DECAY - 1), cross_term(d, u)
+    )
     g_claim = proof.substitute(g_claim, total, sq(d.part("mean")))
     change = proof.axiom("smooth_on_average", u, gam * s)
     g_claim = proof.substitute(g_claim, change, sq(u.part("mean")))
 
     weight = gam / (2 * (1 - DECAY))
-    before = potential(proof, V, {F: sp.Integer(1), G: weight})
-    after = potential(proof, V_NEXT, {F_NEXT: sp.Integer(1), G_next: weight})
+    before = define_lyapunov(proof, V, {F: sp.Integer(1), G: weight})
+    after = define_lyapunov(proof, V_NEXT, {F_NEXT: sp.Integer(1), G_next: weight})
     claim = lyapunov_step(proof, before, after, F, (f_claim, F_NEXT), (g_claim, G_next))
-    claim = proof.absorb(claim, sq(s), at={L: (1 - (gam * Ltil * DECAY_SUM) ** 2) / gam})
+    claim = proof.absorb(claim, sq(s), at={L: (1 - (gam * L_rms * DECAY_SUM) ** 2) / gam})
     claim = telescope(proof, claim, V, V_NEXT, Delta + weight * G0)
     return proof.isolate(claim, sq(h))
 
@@ -111,19 +113,23 @@ THEOREMS = (
         assumes=frozenset(
             {Assumption.SMOOTH, Assumption.SMOOTH_ON_AVERAGE, Assumption.CONTRACTION}
         ),
-        conditions=(gam * L + (gam * Ltil * DECAY_SUM) ** 2 <= 1,),
+        conditions=(gam * L + (gam * L_rms * DECAY_SUM) ** 2 <= 1,),
         bound=2 * Delta / (gam * T) + G0 / (theta * T),
         where={theta: 1 - DECAY},
         derive=nonconvex,
         setting=SETTING,
-        tuned=Tuned(
-            step=1 / (L + Ltil * DECAY_SUM),
-            value=2 * Delta * (L + Ltil * DECAY_SUM) / T + G0 / ((1 - DECAY) * T),
+        tuned=TunedStep(
+            step=1 / (L + L_rms * DECAY_SUM),
+            value=2 * Delta * (L + L_rms * DECAY_SUM) / T + G0 / ((1 - DECAY) * T),
             rate_T=sp.Integer(-1),
             rate_n=sp.Integer(0),
-            compute=tune_largest_step(1 / (L + Ltil * DECAY_SUM), {delta: 1 - 1 / (1 + c) ** 2}),
+            compute=tune_largest_step(1 / (L + L_rms * DECAY_SUM), {delta: 1 - 1 / (1 + c) ** 2}),
         ),
-        limits=(Limit("bsp-nonconvex", {delta: 1, G0: 0}, Kind.IMPLIED_BY, target={sigma2: 0}),),
+        reductions=(
+            Reduction(
+                "bsp-nonconvex", {delta: 1, G0: 0}, Relation.IMPLIED_BY, target_values={sigma2: 0}
+            ),
+        ),
     ),
 )
 
@@ -145,9 +151,9 @@ def _squared_step(measured: RunStats, values: Values) -> Floats:
 
 
 def _smoothness(measured: RunStats, values: Values) -> tuple[Floats, Floats]:
-    """The gradients are Ltil-Lipschitz on average over workers."""
+    """The gradients are L_rms-Lipschitz on average over workers."""
     change = time_average(measured.compression.gradient_change2)
-    return change, values["Ltil"] ** 2 * _squared_step(measured, values)
+    return change, values[L_rms.name] ** 2 * _squared_step(measured, values)
 
 
 def _descent(measured: RunStats, values: Values) -> tuple[Floats, Floats]:
@@ -162,44 +168,47 @@ def _descent(measured: RunStats, values: Values) -> tuple[Floats, Floats]:
 def _estimate_error(measured: RunStats, values: Values) -> tuple[Floats, Floats]:
     """G contracts by 1 - theta, plus a term for the change of the gradients."""
     theta = 1 - np.sqrt(1 - values["delta"])
-    drift = (1 - values["delta"]) / theta * values["Ltil"] ** 2 * _squared_step(measured, values)
+    weight = (1 - values["delta"]) / theta * values[L_rms.name] ** 2
+    drift = weight * _squared_step(measured, values)
     return theta * time_average(measured.compression.error2), values["G0"] / values["T"] + drift
 
 
-_ENTRY = standard_entry("ef21", _descent, perturbation=_estimate_error)
-_ENTRY = _ENTRY.with_stages(smoothness=_smoothness, contraction=_contraction)
+_CHECKS = standard_checks("ef21", _descent, perturbation=_estimate_error)
+_CHECKS = _CHECKS.with_checks(smoothness=_smoothness, contraction=_contraction)
 
-STEP_INEQUALITIES = {"ef21": replace(_ENTRY, directions=mean_decompressed)}
+STEP_INEQUALITIES = {"ef21": replace(_CHECKS, directions=mean_decompressed)}
 
 
-# --- Trials and rates (spec = anisotropic, het = non-IID, nc = nonconvex) ---
+# --- Trials and rates ---
 
-OVERSCALED = Control(
-    "top-5 is scaled by 2.5", "contraction", {"compressor": choices.AMPLIFIED_TOP_K}
+OVERSCALED = NegativeControl(
+    "top-5 is scaled by 2.5", "contraction", {"compressor": AMPLIFIED_TOP_K}
 )
-NO_ESTIMATES = Control(
-    "the gradient estimates are discarded", "contraction", {"reference_step": 0.0, "feedback": 0}
+NO_ESTIMATES = NegativeControl(
+    "the gradient estimates are discarded",
+    "contraction",
+    {"shift_step_size": 0.0, "residual_weight": 0},
 )
 
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
-    topk = Trial("ef21", "nc", n=4, T=200, gam=0.25, compressor="topk", k=5, seeds=2)
-    topk = replace(topk, options={"sigma2": 0.0, "zeta2": 1.0}, reference_step=1.0)
-    options = {"sigma2": 0.0, "zeta2": 1.0, "spectrum": SPECTRUM_KAPPA_10}
-    sign = replace(topk, problem="spec", options=options, compressor="sign", k=0, gam=0.05)
-    non_iid = replace(topk, problem="het", options={"sigma2": 0.0, "zeta2": 0.5}, k=2, gam=0.1)
+    topk = Trial("ef21", NONCONVEX, n=4, T=200, lr=0.25, compressor="topk", k=5, seeds=2)
+    topk = replace(topk, options={"sigma2": 0.0, "zeta2": 1.0}, shift_step_size=1.0)
+    options = {"sigma2": 0.0, "zeta2": 1.0, "spectrum": trial.SPECTRUM_KAPPA_10}
+    sign = replace(topk, problem=ANISOTROPIC, options=options, compressor=SCALED_SIGN, k=0, lr=0.05)
+    non_iid = replace(topk, problem=NON_IID, options={"sigma2": 0.0, "zeta2": 0.5}, k=2, lr=0.1)
     return [
         *with_controls(topk, NO_ESTIMATES),
-        *controls_of(replace(topk, T=20), OVERSCALED),
-        *controls_of(topk, faults.STEP_TOO_LARGE, gam=10.0),
+        *controls_only(replace(topk, T=20), OVERSCALED),
+        *controls_only(topk, faults.STEP_TOO_LARGE, lr=10.0),
         sign,
         non_iid,
     ]
 
 
 NOISELESS = {"d": 4, "sigma2": 0.0, "zeta2": 0.1}
-RATE_EF21 = replace(RATE_FEEDBACK, options=NOISELESS, reference_step=1.0, seeds=1)
-RATES: Rates = {
+RATE_EF21 = replace(RATE_FEEDBACK, options=NOISELESS, shift_step_size=1.0, seeds=1)
+RATES: RateGrids = {
     "ef21": (RATE_EF21, SHORT_T_GRID, N_GRID[1:4]),
 }

@@ -10,10 +10,7 @@ ef-sgd-convex  e_{t+1} <= e_t - 2 gam (f(x_t) - f*) - (gam/(2 L) - gam^2) |grad 
 ef-sgd-sc      e_{t+1} <= (1 - gam mu) e_t - (gam/L - gam^2) |grad f(x_t)|^2
                           + gam L |mean e|^2 + gam^2 sigma2 / n
 
-Notation:
-    h:    grad f(x)
-    p:    the compressor input
-    ebar: the mean residual
+In the proofs, h = grad f(x), p is the compressor input, and ebar = mean e.
 """
 
 from collections.abc import Callable
@@ -22,39 +19,31 @@ from dataclasses import replace
 import numpy as np
 import sympy as sp
 
-from theory.empirical import faults
-from theory.empirical.grids import N_GRID, RATE_FEEDBACK, SHORT_T_GRID, Rates
-from theory.empirical.inequalities import (
-    Entry,
-    StageCheck,
-    Values,
-    average_gradient2_at_x,
-    final_distance2,
-    standard_entry,
-    summed_descent,
-    time_average,
-)
+from theory.choices import ANISOTROPIC, ISOTROPIC, NON_IID, NONCONVEX, SCALED_SIGN
+from theory.empirical import faults, inequalities
+from theory.empirical.grids import N_GRID, RATE_FEEDBACK, SHORT_T_GRID, RateGrids
+from theory.empirical.inequalities import Check, TheoremChecks, Values, summed_descent, time_average
 from theory.empirical.measured import RunStats
-from theory.empirical.trial import SPECTRUM_KAPPA_10, Trial, controls_of, with_controls
+from theory.empirical.trial import SPECTRUM_KAPPA_10, Trial, controls_only, with_controls
 from theory.proof import bounds, lemmas
 from theory.proof.derivation import Proof
-from theory.proof.forms import Claim, Scalar, Vector
-from theory.proof.lemmas import NOISE, V_NEXT, X_NEXT, F, V, cross, sq
-from theory.proof.lyapunov import lyapunov_step, potential
+from theory.proof.forms import Inequality, Scalar, Vector
+from theory.proof.lemmas import NOISE, V_NEXT, X_NEXT, F, V, cross_term, sq
+from theory.proof.lyapunov import define_lyapunov, lyapunov_step
 from theory.proof.rules import telescope, unroll
-from theory.proof.setting import NAMES, NAMES_AT_X, SGD, TOP_K, Binding, gap_at
+from theory.proof.setting import NOTATION, NOTATION_AT_X, SGD, TOP_K, V_ERROR, Binding, gap_at
 from theory.proof.tuning import convex_tuning, enlarge, nonconvex_tuning, strongly_convex_tuning
-from theory.statement import Assumption, Kind, Measure, Source
+from theory.statement import Assumption, Measure, Relation, Source
 from theory.symbols import R2, Delta, L, T, delta, gam, mu, n, sigma2, zeta2
 from theory.testbed import Floats
-from theory.theorem import Limit, Theorem
+from theory.theorem import Reduction, Theorem
 
 # --- Notation of the proofs ---
 
 FEEDBACK = SGD.extended(
-    names=NAMES_AT_X
+    notation=NOTATION_AT_X
     | {
-        "z": NAMES["zv"],
+        "z": NOTATION[V_ERROR],
         "u": Binding(
             "grad f(x) - grad f(v)", lambda run: run.gradient(run.x) - run.gradient(run.v)
         ),
@@ -62,7 +51,7 @@ FEEDBACK = SGD.extended(
     **TOP_K,
 )
 CONVEX_FEEDBACK = FEEDBACK.extended(
-    names={"F": gap_at("f(x) - f*", lambda run: run.x), "F(v)": NAMES["F"]}
+    notation={"F": gap_at("f(x) - f*", lambda run: run.x), "F(v)": NOTATION["F"]}
 )
 
 # --- Theorems and proofs ---
@@ -79,7 +68,7 @@ def nonconvex(proof: Proof) -> sp.Expr:
     p = ebar + gam * (h + NOISE.part("mean"))
     x_step, ebar_step = -sent, p - sent - ebar
     claim = lemmas.descent(proof, gradient=h - u, step=x_step - ebar_step)
-    claim = proof.substitute(claim, proof.axiom("square", h - u), cross(h, u))
+    claim = proof.substitute(claim, proof.axiom("square", h - u), cross_term(h, u))
     claim = proof.substitute(claim, proof.axiom("smooth", u, ebar), sq(u))
     claim = _mean_residual(proof, claim)
     claim = telescope(proof, claim, F, lemmas.F_NEXT, Delta)
@@ -125,30 +114,34 @@ NONCONVEX_THEOREMS = (
         setting=FEEDBACK,
         perturbation=gam**2 * (1 - delta) * (4 * (BOUND + zeta2) / delta**2 + 2 * sigma2 / delta),
         tuned=nonconvex_tuning(delta / (4 * L), L**2 * RESIDUAL_TERM, RELAX_BY_FACTOR_2, factor=2),
-        limits=(Limit("bsp-nonconvex", {delta: 1}, Kind.IMPLIED_BY),),
+        reductions=(Reduction("bsp-nonconvex", {delta: 1}, Relation.IMPLIED_BY),),
     ),
 )
 
 
-def _virtual_step(proof: Proof) -> Claim:
+def _virtual_step(proof: Proof) -> Inequality:
     """Bound |z|^2, z = v - x*, after one step of the virtual iterate.
 
     Convexity is applied at x, where x - x* = z + ebar.
     """
     claim = lemmas.distance_step(proof, X_NEXT, z, h)
-    return proof.substitute(claim, proof.axiom("convex_smooth_gap", F, h, z + ebar), cross(z, h))
+    return proof.substitute(
+        claim, proof.axiom("convex_smooth_gap", F, h, z + ebar), cross_term(z, h)
+    )
 
 
-def _mean_residual(proof: Proof, claim: Claim) -> Claim:
+def _mean_residual(proof: Proof, claim: Inequality) -> Inequality:
     """|mean e|^2 is at most E = (1/n) sum_i |e_i|^2."""
-    return proof.absorb(lemmas.name_square(proof, claim, RESIDUAL, e), sq(e.part("deviation")))
+    return proof.absorb(
+        lemmas.define_mean_square(proof, claim, RESIDUAL, e), sq(e.part("deviation"))
+    )
 
 
 def convex(proof: Proof) -> sp.Expr:
     """Telescope the squared distance; |grad f(x)|^2 absorbs the residual term."""
     residuals = lemmas.average_residual(proof, h, e, RESIDUAL)
     claim = _virtual_step(proof)
-    claim = proof.substitute(claim, proof.axiom("square", h - 2 * L * ebar), cross(h, ebar))
+    claim = proof.substitute(claim, proof.axiom("square", h - 2 * L * ebar), cross_term(h, ebar))
     claim = telescope(proof, _mean_residual(proof, claim), sq(z), X_NEXT, R2)
     claim = proof.substitute(claim, residuals, RESIDUAL)
     # The condition holds with equality at this step size.
@@ -168,8 +161,8 @@ def strongly_convex(proof: Proof) -> sp.Expr:
     residuals = lemmas.residual_step(proof, h, e, RESIDUAL, RESIDUAL_NEXT)
 
     c = 4 * gam * L / delta
-    before = potential(proof, V, {sq(z): sp.Integer(1), RESIDUAL: c})
-    after = potential(proof, V_NEXT, {X_NEXT: sp.Integer(1), RESIDUAL_NEXT: c})
+    before = define_lyapunov(proof, V, {sq(z): sp.Integer(1), RESIDUAL: c})
+    after = define_lyapunov(proof, V_NEXT, {X_NEXT: sp.Integer(1), RESIDUAL_NEXT: c})
     claim = lyapunov_step(proof, before, after, sq(z), (claim, X_NEXT), (residuals, RESIDUAL_NEXT))
     claim = proof.absorb(claim, RESIDUAL, at={mu: delta / (4 * gam)})
     max_step = (sp.sqrt(1 + 32 * (1 - delta) / delta**2) - 1) * delta**2 / (16 * L * (1 - delta))
@@ -202,7 +195,7 @@ CONVEX_THEOREMS = (
         derive=convex,
         setting=CONVEX_FEEDBACK,
         tuned=convex_tuning(delta / (4 * L), L * RESIDUAL_TERM),
-        limits=(Limit("bsp-convex", {delta: 1}),),
+        reductions=(Reduction("bsp-convex", {delta: 1}),),
     ),
     Theorem(
         name="ef-sgd-sc",
@@ -215,7 +208,7 @@ CONVEX_THEOREMS = (
         derive=strongly_convex,
         setting=CONVEX_FEEDBACK,
         tuned=strongly_convex_tuning(4 * L, DRIFT_STRONGLY_CONVEX, scale=delta),
-        limits=(Limit("bsp-sc-const", {delta: 1}, Kind.IMPLIED_BY),),
+        reductions=(Reduction("bsp-sc-const", {delta: 1}, Relation.IMPLIED_BY),),
     ),
 )
 
@@ -237,7 +230,7 @@ def contraction(measured: RunStats, values: Values) -> tuple[Floats, Floats]:
     return time_average(left), (1 - values["delta"]) * time_average(measured.input2)
 
 
-def _residual_sides(measured: RunStats, values: Values) -> tuple[Floats, Floats]:
+def _residual_bound(measured: RunStats, values: Values) -> tuple[Floats, Floats]:
     """|mean e|^2 <= E, E_{t+1} <= (1 - delta/2) E_t + gradient terms, summed over t."""
     delta, gam = values["delta"], values["gam"]
     gradient_term = (2 - delta) / delta * (time_average(measured.mean_gradient2) + values["zeta2"])
@@ -264,26 +257,28 @@ def _gap_at_x(measured: RunStats) -> Floats:
     return time_average(measured.loss_at_x)
 
 
-def _ef_entry(theorem: str, descent: StageCheck, quantity: Callable[[RunStats], Floats]) -> Entry:
-    entry = standard_entry(theorem, descent, quantity, perturbation=_residual_sides)
-    return entry.with_stages(contraction=contraction)
+def _checks(theorem: str, descent: Check, quantity: Callable[[RunStats], Floats]) -> TheoremChecks:
+    checks = inequalities.standard_checks(theorem, descent, quantity, perturbation=_residual_bound)
+    return checks.with_checks(contraction=contraction)
 
 
 STEP_INEQUALITIES = {
-    "ef-sgd-nonconvex": _ef_entry("ef-sgd-nonconvex", summed_descent, average_gradient2_at_x),
-    "ef-sgd-convex": _ef_entry("ef-sgd-convex", _convex_descent, _gap_at_x),
-    "ef-sgd-sc": _ef_entry("ef-sgd-sc", _strongly_convex_descent, final_distance2),
+    "ef-sgd-nonconvex": _checks(
+        "ef-sgd-nonconvex", summed_descent, inequalities.average_gradient2_at_x
+    ),
+    "ef-sgd-convex": _checks("ef-sgd-convex", _convex_descent, _gap_at_x),
+    "ef-sgd-sc": _checks("ef-sgd-sc", _strongly_convex_descent, inequalities.final_distance2),
 }
 
 
-# --- Trials and rates (iso = isotropic, spec = anisotropic, het = non-IID, nc = nonconvex) ---
+# --- Trials and rates ---
 
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
-    topk = Trial("ef-sgd-nonconvex", "nc", n=4, T=200, gam=0.1, compressor="topk", k=5)
-    non_iid = replace(topk, options={"zeta2": 0.5}, gam=0.05)
-    sign = replace(topk, problem="iso", compressor="sign", k=0, gam=0.02)
+    topk = Trial("ef-sgd-nonconvex", NONCONVEX, n=4, T=200, lr=0.1, compressor="topk", k=5)
+    non_iid = replace(topk, options={"zeta2": 0.5}, lr=0.05)
+    sign = replace(topk, problem=ISOTROPIC, compressor=SCALED_SIGN, k=0, lr=0.02)
     high_dimensional = replace(topk, options={"d": 100}, k=50)
     return [
         *with_controls(
@@ -293,30 +288,30 @@ def trials() -> list[Trial]:
             faults.TOP_1,
             faults.SHARED_NOISE,
         ),
-        replace(topk, empirical_delta=True),
+        replace(topk, use_empirical_delta=True),
         non_iid,
-        *controls_of(high_dimensional, faults.FROZEN_NOISE),
+        *controls_only(high_dimensional, faults.FROZEN_NOISE),
         *with_controls(sign, faults.RESIDUAL_DROPPED),
         *_convex_trials(),
     ]
 
 
 def _convex_trials() -> list[Trial]:
-    base = Trial("ef-sgd-convex", "spec", n=4, T=200, gam=0.1, compressor="topk", k=5)
+    base = Trial("ef-sgd-convex", ANISOTROPIC, n=4, T=200, lr=0.1, compressor="topk", k=5)
     heterogeneous = replace(
         base, theorem="ef-sgd-sc", options={"spectrum": SPECTRUM_KAPPA_10, "zeta2": 0.5}
     )
     return [
         *with_controls(base, faults.RESIDUAL_DROPPED, faults.TOP_1, faults.SHARED_NOISE),
-        *controls_of(base, faults.STEP_TOO_LARGE, gam=0.25),
-        replace(base, problem="het", gam=0.05, options={"zeta2": 0.5}),
+        *controls_only(base, faults.STEP_TOO_LARGE, lr=0.25),
+        replace(base, problem=NON_IID, lr=0.05, options={"zeta2": 0.5}),
         *with_controls(heterogeneous, faults.RESIDUAL_DROPPED, faults.TOP_1, faults.SHARED_NOISE),
-        *controls_of(heterogeneous, faults.STEP_TOO_LARGE, gam=0.3),
-        replace(heterogeneous, problem="iso", options={}, compressor="sign", k=0, gam=0.02),
+        *controls_only(heterogeneous, faults.STEP_TOO_LARGE, lr=0.3),
+        replace(heterogeneous, problem=ISOTROPIC, options={}, compressor=SCALED_SIGN, k=0, lr=0.02),
     ]
 
 
-RATES: Rates = {
+RATES: RateGrids = {
     "ef-sgd-nonconvex": (RATE_FEEDBACK, SHORT_T_GRID, N_GRID[:4]),
     "ef-sgd-convex": (replace(RATE_FEEDBACK, k=3), SHORT_T_GRID, N_GRID[:4]),
     "ef-sgd-sc": (replace(RATE_FEEDBACK, options={"d": 4}, k=3), SHORT_T_GRID, N_GRID[:4]),

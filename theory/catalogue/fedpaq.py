@@ -8,26 +8,27 @@ from dataclasses import replace
 
 import sympy as sp
 
-from theory.catalogue.second_moment import bounded_gradient_entry
+from theory.catalogue.second_moment import bounded_gradient_checks
 from theory.catalogue.unbiased import quantized_descent, with_compression
+from theory.choices import NONCONVEX
 from theory.empirical import faults
-from theory.empirical.grids import N_GRID, RATE_LOCAL_QSGD, SHORT_T_GRID, Rates
-from theory.empirical.inequalities import Entry
-from theory.empirical.trial import HIGH_HETEROGENEITY, Trial, controls_of, with_controls
+from theory.empirical.grids import N_GRID, RATE_LOCAL_QSGD, SHORT_T_GRID, RateGrids
+from theory.empirical.inequalities import TheoremChecks
+from theory.empirical.trial import HIGH_HETEROGENEITY, Trial, controls_only, with_controls
 from theory.proof import bounds, lemmas
 from theory.proof.bounds import Mechanisms
 from theory.proof.derivation import Proof
-from theory.proof.forms import Claim, Vector
+from theory.proof.forms import Inequality, Vector
 from theory.proof.lemmas import COMPRESSION_ERROR, Q_VARIANCE, sq
-from theory.proof.setting import LOCAL_UPDATE_NAMES, QSGD, SGD
-from theory.statement import Kind, Measure, Source
+from theory.proof.setting import LOCAL_UPDATE_NOTATION, QSGD, SGD
+from theory.statement import Measure, Relation, Source
 from theory.symbols import G2, H, L, gam, n, omega, sigma2, zeta2
-from theory.theorem import Limit, Theorem
+from theory.theorem import Reduction, Theorem
 
 # --- Theorems and proofs ---
 
 
-def communication_cost(proof: Proof) -> Claim:
+def exchange_loss_increase(proof: Proof) -> Inequality:
     """Bound the increase of f(v) in a round's communication by (L/2) Var q / n.
 
     The linear term vanishes: q has zero mean given h, the gradient at v before communication.
@@ -37,7 +38,7 @@ def communication_cost(proof: Proof) -> Claim:
     return lemmas.mean_compression_error(proof, lemmas.drop_compression_error(proof, claim))
 
 
-COMMUNICATION_MUTANTS = {
+EXCHANGE_EQUIVALENT_MUTANTS = {
     f"descent#1.slope {kind}": "the compression error is orthogonal to the gradient"
     for kind in ("doubled", "dropped", "negated")
 }
@@ -45,7 +46,7 @@ COMMUNICATION_MUTANTS = {
 
 def nonconvex(proof: Proof) -> sp.Expr:
     """Follow the local SGD proof, adding compression noise to the mean model once per round."""
-    claim = communication_cost(proof)
+    claim = exchange_loss_increase(proof)
     g, g_bound = bounds.gradient_bound(proof)
     d, d_bound = bounds.round_update(proof, gam * g, g_bound)
     claim = proof.substitute(claim, proof.axiom("compression_variance", d, Q_VARIANCE), Q_VARIANCE)
@@ -76,19 +77,19 @@ THEOREMS = (
         conditions=(gam * L <= 1, bounds.H_DIVIDES_T),
         bound=bounds.leading_terms(gam, VARIANCE) + L**2 * CONSENSUS_ERROR,
         derive=nonconvex,
-        setting=SGD.extended("H", names=LOCAL_UPDATE_NAMES, **QSGD),
+        setting=SGD.extended("H", notation=LOCAL_UPDATE_NOTATION, **QSGD),
         perturbation=CONSENSUS_ERROR,
         tuned=bounds.tuned_step(bounds.mean_square_radius(sp.Integer(0)), noise=VARIANCE),
-        limits=(
-            Limit("pr-sgd", {omega: sp.Integer(0)}),
-            Limit(
+        reductions=(
+            Reduction("pr-sgd", {omega: sp.Integer(0)}),
+            Reduction(
                 "qsgd-nonconvex",
                 {H: sp.Integer(1)},
-                Kind.IMPLIED_BY,
+                Relation.IMPLIED_BY,
                 (gam * L * (1 + omega / n) <= 1, G2 >= sigma2 + zeta2),
             ),
         ),
-        equivalent_mutants=COMMUNICATION_MUTANTS,
+        equivalent_mutants=EXCHANGE_EQUIVALENT_MUTANTS,
     ),
 )
 
@@ -96,33 +97,33 @@ THEOREMS = (
 # --- Per-step inequalities ---
 
 
-def compressed_entry(theorem: str) -> Entry:
+def compressed_round_checks(theorem: str) -> TheoremChecks:
     """Return the inequalities for bounded gradients and unbiased compression of each exchange."""
-    return with_compression(bounded_gradient_entry(theorem).with_stages(descent=quantized_descent))
+    return with_compression(bounded_gradient_checks(theorem).with_checks(descent=quantized_descent))
 
 
-STEP_INEQUALITIES = {"fedpaq-nonconvex": compressed_entry("fedpaq-nonconvex")}
+STEP_INEQUALITIES = {"fedpaq-nonconvex": compressed_round_checks("fedpaq-nonconvex")}
 
 
-# --- Trials and rates (nc = nonconvex) ---
+# --- Trials and rates ---
 
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
     qsgd = Trial(
-        "fedpaq-nonconvex", "nc", 4, 128, 0.02, HIGH_HETEROGENEITY, H=4, compressor="qsgd", k=1
+        "fedpaq-nonconvex", NONCONVEX, 4, 128, 0.02, HIGH_HETEROGENEITY, H=4, compressor="qsgd", k=1
     )
-    qsgd = replace(qsgd, feedback=0)
+    qsgd = replace(qsgd, residual_weight=0)
     randk = replace(qsgd, options={}, H=2, compressor="randk", k=5)
     return [
         *with_controls(qsgd, faults.SHARED_NOISE, faults.LONGER_ROUNDS),
-        *controls_of(qsgd, faults.STEP_TOO_LARGE, gam=1.5),
+        *controls_only(qsgd, faults.STEP_TOO_LARGE, lr=1.5),
         *with_controls(randk, faults.FEWER_ENTRIES, faults.SHARED_MASK),
-        *controls_of(replace(randk, k=2), faults.BIASED_COMPRESSOR),
+        *controls_only(replace(randk, k=2), faults.BIASED_COMPRESSOR),
         replace(qsgd, problem="pseudo_huber", options={"zeta2": 4.0}, k=4, H=8),
     ]
 
 
-RATES: Rates = {
+RATES: RateGrids = {
     "fedpaq-nonconvex": (RATE_LOCAL_QSGD, SHORT_T_GRID, N_GRID[:4]),
 }

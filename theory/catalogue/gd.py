@@ -5,9 +5,7 @@ Per-step inequalities:
 gd-convex   V_{t+1} <= V_t,  V_t = |z|^2 + 2 s (f(x_t) - f*) + s (s + 1/L)|g|^2,  s = t gam
 clipped-gd  f(x_{t+1}) <= f(x_t) - gam (1 - gam L/2) <grad f(x_t), k_t>,  k_t the clipped gradient
 
-Notation:
-    z:    x - x*
-    g, h: grad f(x)
+Here z = x - x*, and g and h are grad f(x).
 """
 
 from dataclasses import replace
@@ -15,33 +13,28 @@ from dataclasses import replace
 import numpy as np
 import sympy as sp
 
+from theory.choices import ISOTROPIC, NON_IID, NONCONVEX
 from theory.dynamics.compressed import update_direction
-from theory.empirical import faults
-from theory.empirical.inequalities import (
-    Values,
-    mean_gradients,
-    no_noise,
-    standard_entry,
-    time_average,
-)
-from theory.empirical.measured import RunStats, Trajectory
-from theory.empirical.trial import Control, Trial, controls_of, with_controls
+from theory.empirical import faults, inequalities
+from theory.empirical.inequalities import Values, mean_gradients, no_noise, time_average
+from theory.empirical.measured import UPDATE_CHECK, RunStats, Trajectory
+from theory.empirical.trial import NegativeControl, Trial, controls_only, with_controls
 from theory.proof.derivation import Proof
-from theory.proof.forms import Claim, Scalar, Vector
-from theory.proof.lemmas import F_NEXT, V_NEXT, F, V, cross, sq
-from theory.proof.lyapunov import certificate, potential
+from theory.proof.forms import Inequality, Scalar, Vector
+from theory.proof.lemmas import F_NEXT, V_NEXT, F, V, cross_term, sq
+from theory.proof.lyapunov import certificate, define_lyapunov
 from theory.proof.rules import at_last_step, telescope, unroll
 from theory.proof.runs import later
-from theory.proof.setting import NAMES, Binding, Setting
-from theory.statement import Assumption, Kind, Measure, Source
+from theory.proof.setting import NOTATION, Binding, ProofSetting
+from theory.statement import Assumption, Measure, Relation, Source
 from theory.symbols import R2, Delta, L, T, gam, t
 from theory.testbed import Floats
-from theory.theorem import Limit, Theorem
+from theory.theorem import Reduction, Theorem
 
 # --- Notation of the proofs ---
 
-NOISELESS = Setting(NAMES).extended(
-    names={
+NOISELESS = ProofSetting(NOTATION).extended(
+    notation={
         "g'": Binding("the gradient after the step", lambda run: later(run.g_exact)),
         "k": Binding("the clipped gradient", lambda run: (run.v - later(run.v)) / run.gam),
     }
@@ -50,19 +43,21 @@ NOISELESS = Setting(NAMES).extended(
 # --- Theorems and proofs ---
 
 
-def _potential(proof: Proof, name: Scalar, s: sp.Expr, z: Vector, gap: Scalar, g: Vector) -> Claim:
+def _lyapunov(
+    proof: Proof, name: Scalar, s: sp.Expr, z: Vector, gap: Scalar, g: Vector
+) -> Inequality:
     """|x - x*|^2 + 2 s (f(x) - f*) + s (s + 1/L)|grad f(x)|^2 after s / gam steps."""
-    return potential(proof, name, {sq(z): sp.Integer(1), gap: 2 * s, sq(g): s * (s + 1 / L)})
+    return define_lyapunov(proof, name, {sq(z): sp.Integer(1), gap: 2 * s, sq(g): s * (s + 1 / L)})
 
 
-def convex_last(proof: Proof) -> sp.Expr:
+def last_iterate_gap(proof: Proof) -> sp.Expr:
     """Certify that a Lyapunov function decreases; at T it bounds (4 T gam + 2/L) times the gap."""
     z, g, g_next = Vector.mean("z"), Vector.mean("g"), Vector.mean("g'")
     s = gam * (t + 1)
     z_next = Vector.mean("z'")
-    before = _potential(proof, V, gam * t, z, F, g)
-    after = _potential(proof, V_NEXT, s, z_next, F_NEXT, g_next)
-    stepped = proof.substitute(after, proof.identify(z_next, z - gam * g), sq(z_next))
+    before = _lyapunov(proof, V, gam * t, z, F, g)
+    after = _lyapunov(proof, V_NEXT, s, z_next, F_NEXT, g_next)
+    stepped = proof.substitute(after, proof.define_vector(z_next, z - gam * g), sq(z_next))
     multiplier = 2 * s * (s + 1 / L - gam) / gam
     parts = {
         "(x_t, x*)": (2 * gam, proof.axiom("convex_smooth_gap", F, g, z)),
@@ -83,7 +78,7 @@ def convex_last(proof: Proof) -> sp.Expr:
     completed_square = proof.axiom("square", z_next - (gam * T + 1 / L) * g_next)
     claim = proof.substitute(claim, completed_square, sq(z_next))
     claim = proof.substitute(
-        claim, proof.axiom("convex_smooth_gap", F_NEXT, g_next, z_next), cross(z_next, g_next)
+        claim, proof.axiom("convex_smooth_gap", F_NEXT, g_next, z_next), cross_term(z_next, g_next)
     )
     return proof.isolate(claim, F_NEXT)
 
@@ -93,7 +88,7 @@ def clipped_gd(proof: Proof) -> sp.Expr:
     h, k = Vector.mean("h"), Vector.mean("k")
     claim = proof.axiom("descent", F, F_NEXT, h, -gam * k)
     claim = proof.substitute(claim, proof.axiom("clipping", h, k), sq(k))
-    return proof.isolate(telescope(proof, claim, F, F_NEXT, Delta), cross(h, k))
+    return proof.isolate(telescope(proof, claim, F, F_NEXT, Delta), cross_term(h, k))
 
 
 KOLOSKOVA = Source(
@@ -109,6 +104,7 @@ DRORI_TEBOULLE = Source(
     "arXiv:1206.3209; here by a Lyapunov function, so one certificate covers every T; it holds up "
     "to gam L = 7/5",
 )
+HALF_STEP = {T: 2 * T, gam: gam / 2}
 
 THEOREMS = (
     Theorem(
@@ -119,18 +115,13 @@ THEOREMS = (
         assumes=frozenset({Assumption.SMOOTH, Assumption.CONVEX}),
         conditions=(gam * L <= 1,),
         bound=L * R2 / (4 * T * gam * L + 2),
-        derive=convex_last,
+        derive=last_iterate_gap,
         setting=NOISELESS,
         # The bound depends on T and gam only through their product.
-        limits=(
-            Limit(
-                "gd-convex",
-                {T: 2 * T, gam: gam / 2},
-                assuming=(2 * gam * L <= 1,),
-                target={},
-            ),
+        reductions=(
+            Reduction("gd-convex", HALF_STEP, assuming=(2 * gam * L <= 1,), target_values={}),
         ),
-        attained=True,
+        is_tight=True,
     ),
     Theorem(
         name="clipped-gd",
@@ -143,8 +134,8 @@ THEOREMS = (
         derive=clipped_gd,
         setting=NOISELESS.extended(optimizer="clipped", clip=0.6),
         # Halving the step size and doubling T does not increase the bound.
-        limits=(Limit("clipped-gd", {}, Kind.IMPLIED_BY, target={T: 2 * T, gam: gam / 2}),),
-        attained=True,
+        reductions=(Reduction("clipped-gd", {}, Relation.IMPLIED_BY, target_values=HALF_STEP),),
+        is_tight=True,
     ),
 )
 
@@ -165,7 +156,7 @@ def _final_gap(measured: RunStats) -> Floats:
     return measured.loss[:, -1]
 
 
-_CONVEX_ENTRY = standard_entry("gd-convex", _lyapunov_factor, _final_gap)
+_CONVEX_GD = inequalities.standard_checks("gd-convex", _lyapunov_factor, _final_gap)
 
 
 def _clipped_descent(measured: RunStats, values: Values) -> tuple[Floats, Floats]:
@@ -180,41 +171,43 @@ def _clipped_gradients(run: Trajectory, values: Values) -> Floats:
     return update_direction("clipped", values["clip"], mean_gradients(run, values), steps)
 
 
-_CLIPPED = standard_entry(
+_CLIPPED_GD = inequalities.standard_checks(
     "clipped-gd", _clipped_descent, lambda measured: time_average(measured.alignment)
 )
 
 STEP_INEQUALITIES = {
-    "gd-convex": _CONVEX_ENTRY.with_stages(noise=no_noise),
-    "clipped-gd": replace(_CLIPPED.with_stages(noise=no_noise), directions=_clipped_gradients),
+    "gd-convex": _CONVEX_GD.with_checks(noise=no_noise),
+    "clipped-gd": replace(_CLIPPED_GD.with_checks(noise=no_noise), directions=_clipped_gradients),
 }
 
 
-# --- Trials (iso = isotropic, het = non-IID, nc = nonconvex) ---
+# --- Trials ---
 
 
-def extremal(T: int, gam: float) -> Trial:
+def worst_case_trial(T: int, gam: float) -> Trial:
     """Return the run on which gd-convex is attained: a Huber function chosen for T and gam."""
     options = {"sigma2": 0.0, "d": 1, "c": 1 / (2 * T * gam + 1)}
-    return Trial("gd-convex", "huber", n=2, T=T, gam=gam, options=options, seeds=2)
+    return Trial("gd-convex", "huber", n=2, T=T, lr=gam, options=options, seeds=2)
 
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
-    worst = extremal(100, 0.5)
-    noisy = Control("gradients are noisy", "noise", {"options": {**worst.options, "sigma2": 1e-6}})
-    isotropic = Trial("gd-convex", "iso", n=4, T=100, gam=0.05, options={"sigma2": 0.0}, seeds=2)
-    non_iid = replace(isotropic, problem="het")
-    clipping = replace(isotropic, theorem="clipped-gd", optimizer="clipped", clip=0.2, gam=0.5)
-    biased = Control(
+    worst = worst_case_trial(100, 0.5)
+    noisy = NegativeControl(
+        "gradients are noisy", "noise", {"options": {**worst.options, "sigma2": 1e-6}}
+    )
+    isotropic = Trial("gd-convex", ISOTROPIC, n=4, T=100, lr=0.05, options={"sigma2": 0.0}, seeds=2)
+    non_iid = replace(isotropic, problem=NON_IID)
+    clipping = replace(isotropic, theorem="clipped-gd", optimizer="clipped", clip=0.2, lr=0.5)
+    biased = NegativeControl(
         "clipping skewed noise causes bias", "noise", {"noise": "skewed", "options": {}}
     )
-    unclipped = Control("gradients are not clipped", "identity", {"clip": 1.0})
+    unclipped = NegativeControl("gradients are not clipped", UPDATE_CHECK, {"clip": 1.0})
     return [
         *with_controls(worst, noisy),
         *with_controls(isotropic, faults.SCALED_GRADIENTS),
-        *with_controls(non_iid, faults.STEP_TOO_LARGE, gam=1.5),
+        *with_controls(non_iid, faults.STEP_TOO_LARGE, lr=1.5),
         *with_controls(clipping, unclipped, faults.SCALED_GRADIENTS, biased),
-        *controls_of(clipping, faults.STEP_TOO_LARGE, gam=2.5),
-        replace(clipping, problem="nc", gam=1.0),
+        *controls_only(clipping, faults.STEP_TOO_LARGE, lr=2.5),
+        replace(clipping, problem=NONCONVEX, lr=1.0),
     ]

@@ -10,18 +10,12 @@ from dataclasses import replace
 import numpy as np
 import sympy as sp
 
-from theory import choices
-from theory.empirical import faults
-from theory.empirical.grids import N_GRID, RATE_ISO, T_GRID, Rates
-from theory.empirical.inequalities import (
-    Entry,
-    Values,
-    from_unit_distance,
-    relative_consensus_distance,
-    standard_entry,
-)
+from theory.choices import DISTINCT_STARTS, ISOTROPIC, MIX_THEN_STEP, NON_IID, NONCONVEX
+from theory.empirical import faults, inequalities
+from theory.empirical.grids import N_GRID, RATE_ISOTROPIC, T_GRID, RateGrids
+from theory.empirical.inequalities import TheoremChecks, Values, standard_checks
 from theory.empirical.measured import RunStats
-from theory.empirical.trial import Control, Trial, controls_of, with_controls
+from theory.empirical.trial import NegativeControl, Trial, controls_only, with_controls
 from theory.proof import lemmas
 from theory.proof.bounds import leading_terms, norm
 from theory.proof.derivation import Proof
@@ -29,36 +23,38 @@ from theory.proof.forms import Vector
 from theory.proof.rules import unroll
 from theory.proof.setting import GOSSIP
 from theory.proof.tuning import enlarge, nonconvex_tuning
-from theory.statement import Assumption, Kind, Measure, Source
+from theory.statement import Assumption, Measure, Relation, Source
 from theory.symbols import C0, H, L, T, gam, lam, n, r, sigma2, zeta2
 from theory.testbed import Floats
-from theory.theorem import Limit, Theorem, Tuned
+from theory.theorem import Reduction, Theorem, TunedStep
 
 # --- Theorems and proofs ---
 
 
-def contraction(proof: Proof) -> sp.Expr:
+def consensus_contraction(proof: Proof) -> sp.Expr:
     """Unroll the norm of the deviation."""
     x, mixed = Vector.deviation("x"), Vector.deviation("x'")
-    claim = proof.root(proof.axiom("mixing", x, mixed))
+    claim = proof.sqrt(proof.axiom("mixing", x, mixed))
     return unroll(proof, claim, norm(x), norm(mixed), C0)
 
 
 def nonconvex_atc(proof: Proof) -> sp.Expr:
     """Apply the descent lemma at xbar; gossip after each step bounds the consensus error."""
-    atom, growth = lemmas.consensus(proof, gossip=True)
-    proof.perturbation = growth.squared
-    return lemmas.perturbed_descent(proof, proof.use_bound(atom, growth.squared, "for all t"), atom)
+    error2, bound = lemmas.consensus(proof, gossip=True)
+    proof.perturbation = bound.squared
+    claim = proof.use_bound(error2, bound.squared, "for all t")
+    return lemmas.perturbed_descent(proof, claim, error2)
 
 
 def nonconvex_cta(proof: Proof) -> sp.Expr:
     """Follow `nonconvex_atc`, except that the drift and noise of the latest step are not mixed."""
-    atom, growth = lemmas.consensus(proof, gossip=True, mix_first=True)
-    proof.perturbation = growth.squared
-    return lemmas.perturbed_descent(proof, proof.use_bound(atom, growth.squared, "for all t"), atom)
+    error2, bound = lemmas.consensus(proof, gossip=True, mix_first=True)
+    proof.perturbation = bound.squared
+    claim = proof.use_bound(error2, bound.squared, "for all t")
+    return lemmas.perturbed_descent(proof, claim, error2)
 
 
-def _tuned_step(factor: sp.Expr, drift: sp.Expr) -> Tuned:
+def _tuned_step(factor: sp.Expr, drift: sp.Expr) -> TunedStep:
     """Tune for step sizes at which the contraction `factor` is at most (1 + lam) / 2."""
     relax = enlarge((1 / (1 - factor), 2 / (1 - lam)), (1 / (1 - factor**2), 2 / (1 - lam)))
     return nonconvex_tuning((1 - lam) / (2 * L), drift, relax)
@@ -101,10 +97,10 @@ THEOREMS = (
         assumes=frozenset({Assumption.MIXING}),
         conditions=(),
         bound=lam**T * C0,
-        derive=contraction,
-        setting=GOSSIP.extended(start=choices.DISTINCT_STARTS),
-        limits=(Limit("gossip-consensus", {T: 2 * T}, target={C0: lam**T * C0}),),
-        attained=True,
+        derive=consensus_contraction,
+        setting=GOSSIP.extended(initialization=DISTINCT_STARTS),
+        reductions=(Reduction("gossip-consensus", {T: 2 * T}, target_values={C0: lam**T * C0}),),
+        is_tight=True,
     ),
     Theorem(
         name="dpsgd-nonconvex-atc",
@@ -119,10 +115,10 @@ THEOREMS = (
         setting=GOSSIP,
         perturbation=CONSENSUS_ERROR,
         tuned=_tuned_step(CONTRACTION_ATC, DRIFT),
-        limits=(
-            Limit("bsp-nonconvex", {lam: 0}, Kind.IMPLIED_BY),
-            Limit("bsp-nonconvex", {n: 1, zeta2: 0}, Kind.IMPLIED_BY),
-            Limit("local-sgd-nonconvex", {lam: 0}, target={H: 1}),
+        reductions=(
+            Reduction("bsp-nonconvex", {lam: 0}, Relation.IMPLIED_BY),
+            Reduction("bsp-nonconvex", {n: 1, zeta2: 0}, Relation.IMPLIED_BY),
+            Reduction("local-sgd-nonconvex", {lam: 0}, target_values={H: 1}),
         ),
     ),
     Theorem(
@@ -136,12 +132,12 @@ THEOREMS = (
         bound=leading_terms(gam) + L**2 * CONSENSUS_ERROR_CTA,
         where={r: CONTRACTION_CTA},
         derive=nonconvex_cta,
-        setting=GOSSIP.extended(gossip="cta"),
+        setting=GOSSIP.extended(gossip=MIX_THEN_STEP),
         perturbation=CONSENSUS_ERROR_CTA,
         tuned=_tuned_step(CONTRACTION_CTA, DRIFT_CTA),
-        limits=(
-            Limit("bsp-nonconvex", {lam: 0}, Kind.IMPLIED_BY),
-            Limit("bsp-nonconvex", {n: 1, zeta2: 0}, Kind.IMPLIED_BY),
+        reductions=(
+            Reduction("bsp-nonconvex", {lam: 0}, Relation.IMPLIED_BY),
+            Reduction("bsp-nonconvex", {n: 1, zeta2: 0}, Relation.IMPLIED_BY),
         ),
     ),
 )
@@ -161,52 +157,49 @@ def _mixing(measured: RunStats, values: Values) -> tuple[Floats, float]:
 
 
 STEP_INEQUALITIES = {
-    "gossip-consensus": Entry(
-        {"perturbation": _mixing}, relative_consensus_distance, bound_values=from_unit_distance
+    "gossip-consensus": TheoremChecks(
+        {"perturbation": _mixing},
+        inequalities.relative_consensus_distance,
+        bound_values=inequalities.unit_distance_values,
     ),
-    "dpsgd-nonconvex-atc": standard_entry("dpsgd-nonconvex-atc"),
-    "dpsgd-nonconvex-cta": standard_entry("dpsgd-nonconvex-cta"),
+    "dpsgd-nonconvex-atc": standard_checks("dpsgd-nonconvex-atc"),
+    "dpsgd-nonconvex-cta": standard_checks("dpsgd-nonconvex-cta"),
 }
 
 
-# --- Trials and rates (iso = isotropic, het = non-IID, nc = nonconvex) ---
+# --- Trials and rates ---
 
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
-    gossip_only = Trial(
-        "gossip-consensus",
-        "iso",
-        n=8,
-        T=24,
-        topology="ring",
-        start=choices.DISTINCT_STARTS,
-        seeds=8,
-    )
+    gossip_only = Trial("gossip-consensus", ISOTROPIC, n=8, T=24, topology="ring", seeds=8)
+    gossip_only = replace(gossip_only, initialization=DISTINCT_STARTS)
     cube = replace(gossip_only, topology="hypercube")
-    ring = Trial("dpsgd-nonconvex-atc", "het", n=8, T=200, gam=0.05, topology="ring")
+    ring = Trial("dpsgd-nonconvex-atc", NON_IID, n=8, T=200, lr=0.05, topology="ring")
     ring = replace(ring, options={"zeta2": 0.1})
     sgd_cube = replace(ring, topology="hypercube")
-    non_convex = replace(ring, problem="nc", options={"zeta2": 1.0}, n=4, gam=0.1)
-    wrong_order = Control("workers combine before they adapt", "perturbation", {"gossip": "cta"})
-    cta = replace(ring, theorem="dpsgd-nonconvex-cta", gossip="cta")
+    non_convex = replace(ring, problem=NONCONVEX, options={"zeta2": 1.0}, n=4, lr=0.1)
+    wrong_order = NegativeControl(
+        "workers combine before they adapt", "perturbation", {"gossip": MIX_THEN_STEP}
+    )
+    cta = replace(ring, theorem="dpsgd-nonconvex-cta", gossip=MIX_THEN_STEP)
     return [
         *with_controls(gossip_only, faults.NOT_COLUMN_STOCHASTIC),
-        *controls_of(cube, faults.RING_FOR_HYPERCUBE),
+        *controls_only(cube, faults.RING_FOR_HYPERCUBE),
         *with_controls(ring, faults.NOT_COLUMN_STOCHASTIC, faults.SHARED_NOISE),
-        *controls_of(sgd_cube, faults.RING_FOR_HYPERCUBE, wrong_order),
+        *controls_only(sgd_cube, faults.RING_FOR_HYPERCUBE, wrong_order),
         non_convex,
         replace(ring, options={"zeta2": 0.1, "sigma2": 0.0}, seeds=2),
         *with_controls(cta, faults.NOT_COLUMN_STOCHASTIC, faults.SHARED_NOISE),
         *with_controls(replace(cta, topology="hypercube", options={}), faults.RING_FOR_HYPERCUBE),
-        replace(non_convex, theorem="dpsgd-nonconvex-cta", gossip="cta"),
+        replace(non_convex, theorem="dpsgd-nonconvex-cta", gossip=MIX_THEN_STEP),
     ]
 
 
-RATES: Rates = {
-    "dpsgd-nonconvex-atc": (replace(RATE_ISO, topology="ring"), T_GRID, N_GRID[:4]),
+RATES: RateGrids = {
+    "dpsgd-nonconvex-atc": (replace(RATE_ISOTROPIC, topology="ring"), T_GRID, N_GRID[:4]),
     "dpsgd-nonconvex-cta": (
-        replace(RATE_ISO, topology="ring", gossip="cta"),
+        replace(RATE_ISOTROPIC, topology="ring", gossip=MIX_THEN_STEP),
         T_GRID,
         N_GRID[:4],
     ),

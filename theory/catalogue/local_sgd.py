@@ -9,49 +9,42 @@ Per-step inequalities, with e_t = |v_t - x*|^2:
 local-sgd-convex-iid  e_{t+1} <= e_t - 2 gam (f(v_t) - f*) + gam L D_t + gam^2 sigma2 / n
 local-sgd-sc-iid      e_{t+1} <= (1 - gam mu) e_t + gam L (1 + gam L) D_t + gam^2 sigma2 / n
 
-Notation:
-    z, g:   x_i - x*, and grad f_i(x_i); zbar is the mean of z, and z_dev = z - zbar
-    X', D': |zbar|^2 and D after the step
+In the proofs, z = x_i - x*, with mean zbar and deviation z_dev, and g = grad f_i(x_i).
 """
 
 from dataclasses import replace
 
 import sympy as sp
 
-from theory.empirical import faults
-from theory.empirical.grids import N_GRID, RATE_FAR_START, RATE_ISO, T_GRID, Rates
-from theory.empirical.inequalities import (
-    Values,
-    average_gap,
-    final_distance2,
-    standard_entry,
-    time_average,
-)
+from theory.choices import ANISOTROPIC, ISOTROPIC, NONCONVEX
+from theory.empirical import faults, inequalities
+from theory.empirical.grids import N_GRID, RATE_FAR_START, RATE_ISOTROPIC, T_GRID, RateGrids
+from theory.empirical.inequalities import Values, final_distance2, standard_checks, time_average
 from theory.empirical.measured import RunStats
-from theory.empirical.trial import SPECTRUM_KAPPA_10, Trial, controls_of, with_controls
+from theory.empirical.trial import SPECTRUM_KAPPA_10, Trial, controls_only, with_controls
 from theory.proof import lemmas
 from theory.proof.bounds import H_DIVIDES_T, leading_terms
 from theory.proof.derivation import Proof, ProofError
-from theory.proof.forms import Claim, Scalar, Vector
-from theory.proof.lemmas import NOISE, X_NEXT, F, cross, sq
+from theory.proof.forms import Inequality, Scalar, Vector
+from theory.proof.lemmas import NOISE, X_NEXT, F, cross_term, sq
 from theory.proof.positivity import Domain
 from theory.proof.rules import round_average, telescope, unroll
 from theory.proof.setting import SGD
 from theory.proof.tuning import convex_tuning, enlarge, nonconvex_tuning, strongly_convex_tuning
-from theory.statement import Assumption, Kind, Measure, Source
+from theory.statement import Assumption, Measure, Relation, Source
 from theory.symbols import R2, H, L, T, gam, k, mu, n, sigma2, zeta2
 from theory.testbed import Floats
-from theory.theorem import Limit, Theorem
+from theory.theorem import Reduction, Theorem
 
 # --- Theorems and proofs ---
 
 HALF = sp.Rational(1, 2)
 
-# Step k of a round: sqrt(D_k) <= DRIFT + DIFFUSION, due to heterogeneity and to noise.
+# Step k of a round: sqrt(D_k) is at most the sum of the two drifts.
 GROWTH = 1 + gam * L
-DRIFT = sp.sqrt(zeta2) * (GROWTH**k - 1) / L
-DIFFUSION = gam * sp.sqrt(sigma2 * (1 - 1 / n) * (GROWTH ** (2 * k) - 1) / (GROWTH**2 - 1))
-CONSENSUS_ERROR = sp.Sum((DRIFT + DIFFUSION) ** 2, (k, 0, H - 1)) / H
+HETEROGENEITY_DRIFT = sp.sqrt(zeta2) * (GROWTH**k - 1) / L
+NOISE_DRIFT = gam * sp.sqrt(sigma2 * (1 - 1 / n) * (GROWTH ** (2 * k) - 1) / (GROWTH**2 - 1))
+CONSENSUS_ERROR = sp.Sum((HETEROGENEITY_DRIFT + NOISE_DRIFT) ** 2, (k, 0, H - 1)) / H
 # The same average for zeta2 = 0; (H - 1)/2 times gam^2 sigma2 (1 - 1/n) as gam L -> 0.
 CONSENSUS_ERROR_IID = (
     gam**2
@@ -64,30 +57,30 @@ CONSENSUS_ERROR_IID = (
 
 def nonconvex(proof: Proof) -> sp.Expr:
     """Apply the descent lemma at xbar; the mean gradient is within L sqrt(D) of grad f(xbar)."""
-    atom, growth = lemmas.consensus(proof)
-    consensus, proof.perturbation = round_average(proof, atom, growth.squared)
-    return lemmas.perturbed_descent(proof, consensus, atom)
+    error2, bound = lemmas.consensus(proof)
+    consensus, proof.perturbation = round_average(proof, error2, bound.squared)
+    return lemmas.perturbed_descent(proof, consensus, error2)
 
 
 def nonconvex_iid(proof: Proof) -> sp.Expr:
     """Follow `nonconvex` for identical objectives, where the round average has a closed form."""
-    atom, growth = lemmas.consensus(proof, iid=True)
-    consensus, proof.perturbation = round_average(proof, atom, growth.squared, CONSENSUS_ERROR_IID)
-    return lemmas.perturbed_descent(proof, consensus, atom)
+    error2, bound = lemmas.consensus(proof, iid=True)
+    consensus, proof.perturbation = round_average(proof, error2, bound.squared, CONSENSUS_ERROR_IID)
+    return lemmas.perturbed_descent(proof, consensus, error2)
 
 
 def relax_for_short_rounds(bound: sp.Expr, domain: Domain) -> sp.Expr:
     """Replace the average over a round by a polynomial in H, for gam L (H - 1) <= 1/4.
 
-    (DRIFT + DIFFUSION)^2 <= 2 DRIFT^2 + 2 DIFFUSION^2, and r^k - 1 <= k (r - 1) r^(k-1) (identity
-    `growth`) for r = GROWTH and r^2, where r^k <= exp(gam L (H - 1)) <= exp(1/4).
+    The two drifts obey (a + b)^2 <= 2 a^2 + 2 b^2, and r^k - 1 <= k (r - 1) r^(k-1) (identity
+    `power_growth`) for r = GROWTH and r^2, where r^k <= exp(gam L (H - 1)) <= exp(1/4).
     """
     if not domain.nonnegative(sp.Rational(1, 4) - gam * L * (H - 1)):
         raise ProofError("gam L (H - 1) <= 1/4 is not proved")
     max_growth = sp.exp(HALF)
-    drift2 = (DRIFT.subs(GROWTH**k, 1 + k * gam * L)) ** 2 * max_growth
-    diffusion2 = (DIFFUSION**2).subs(GROWTH ** (2 * k), 1 + k * (GROWTH**2 - 1) * max_growth)
-    total = sp.summation(sp.expand(sp.cancel(2 * drift2 + 2 * diffusion2)), (k, 0, H - 1))
+    heterogeneity2 = (HETEROGENEITY_DRIFT.subs(GROWTH**k, 1 + k * gam * L)) ** 2 * max_growth
+    noise2 = (NOISE_DRIFT**2).subs(GROWTH ** (2 * k), 1 + k * (GROWTH**2 - 1) * max_growth)
+    total = sp.summation(sp.expand(sp.cancel(2 * heterogeneity2 + 2 * noise2)), (k, 0, H - 1))
     return bound.subs(CONSENSUS_ERROR, sp.factor(total) / H)
 
 
@@ -127,10 +120,10 @@ NONCONVEX_THEOREMS = (
         setting=SGD.extended("H"),
         perturbation=CONSENSUS_ERROR,
         tuned=nonconvex_tuning(1 / (4 * L * H), DRIFT_COEFFICIENT, relax_for_short_rounds),
-        limits=(
-            Limit("bsp-nonconvex", {H: 1}, Kind.IMPLIED_BY),
-            Limit("bsp-nonconvex", {n: 1, zeta2: 0}, Kind.IMPLIED_BY),
-            Limit("local-sgd-nonconvex-iid", {zeta2: 0}),
+        reductions=(
+            Reduction("bsp-nonconvex", {H: 1}, Relation.IMPLIED_BY),
+            Reduction("bsp-nonconvex", {n: 1, zeta2: 0}, Relation.IMPLIED_BY),
+            Reduction("local-sgd-nonconvex-iid", {zeta2: 0}),
         ),
     ),
     Theorem(
@@ -144,9 +137,9 @@ NONCONVEX_THEOREMS = (
         derive=nonconvex_iid,
         setting=SGD.extended("H"),
         perturbation=CONSENSUS_ERROR_IID,
-        limits=(
-            Limit("bsp-nonconvex", {H: 1}, Kind.IMPLIED_BY),
-            Limit("bsp-nonconvex", {n: 1}, Kind.IMPLIED_BY),
+        reductions=(
+            Reduction("bsp-nonconvex", {H: 1}, Relation.IMPLIED_BY),
+            Reduction("bsp-nonconvex", {n: 1}, Relation.IMPLIED_BY),
         ),
         equivalent_mutants={
             f"minkowski#1.w~ {kind}": "w = 0 for identical objectives"
@@ -161,7 +154,7 @@ zbar, z_dev = z.part("mean"), z.part("deviation")
 gbar, g_dev = g.part("mean"), g.part("deviation")
 
 
-def consensus_error_step(proof: Proof) -> Claim:
+def consensus_error_step(proof: Proof) -> Inequality:
     """Bound the consensus error D after one local step; only the noise increases it."""
     consensus = proof.define(lemmas.D_NEXT, z_dev - gam * (g_dev + NOISE.part("deviation")))
     consensus = lemmas.deviation_noise(proof, lemmas.drop_noise(proof, consensus))
@@ -182,11 +175,13 @@ def convex_iid(proof: Proof) -> sp.Expr:
     return mean_gap(proof, consensus)
 
 
-def mean_gap(proof: Proof, consensus: Claim) -> sp.Expr:
+def mean_gap(proof: Proof, consensus: Inequality) -> sp.Expr:
     """Bound the average of f(xbar) - f*; computing gradients at the x_i adds (L/2) D."""
     claim = lemmas.distance_step(proof, X_NEXT, zbar, gbar)
     gaps = Scalar("mean_i f(x_i) - f*")
-    claim = proof.substitute(claim, proof.axiom("convex_smooth_gap", gaps, g, z), cross(zbar, gbar))
+    claim = proof.substitute(
+        claim, proof.axiom("convex_smooth_gap", gaps, g, z), cross_term(zbar, gbar)
+    )
     claim = proof.substitute(claim, proof.axiom("descent", gaps, F, g, -z_dev), gaps)
     claim = proof.absorb(claim, sq(gbar), at={gam: 1 / L})
     claim = proof.absorb(claim, sq(g_dev))
@@ -201,7 +196,7 @@ def strongly_convex_iid(proof: Proof) -> sp.Expr:
     gaps, gap_at_y = Scalar("mean_i f(x_i) - f*"), Scalar("f(y) - f*")
     claim = lemmas.distance_step(proof, X_NEXT, zbar, gbar)
     convexity = proof.absorb(proof.axiom("strong_convex_gap", gaps, g, z), sq(z_dev))
-    claim = proof.substitute(claim, convexity, cross(zbar, gbar))
+    claim = proof.substitute(claim, convexity, cross_term(zbar, gbar))
     claim = proof.substitute(claim, proof.axiom("descent", gaps, F, g, -z_dev), gaps)
     # f* <= f(y), y = xbar - gbar / L, gives |gbar|^2 <= 2 L (f(xbar) - f*) + L^2 D.
     gbar_bound = proof.axiom("descent", gaps, gap_at_y, g, -z_dev - 1 / L * gbar)
@@ -239,9 +234,9 @@ CONVEX_THEOREMS = (
         setting=SGD.extended("H"),
         perturbation=CONSENSUS_ERROR_CONVEX,
         tuned=convex_tuning(1 / L, DRIFT_CONVEX),
-        limits=(
-            Limit("bsp-convex", {H: 1}),
-            Limit("bsp-convex", {n: 1}, target={n: 1}),
+        reductions=(
+            Reduction("bsp-convex", {H: 1}),
+            Reduction("bsp-convex", {n: 1}, target_values={n: 1}),
         ),
     ),
     Theorem(
@@ -259,9 +254,9 @@ CONVEX_THEOREMS = (
         tuned=strongly_convex_tuning(
             L, 2 * DRIFT_STRONGLY_CONVEX, enlarge((GROWTH, sp.Integer(2)))
         ),
-        limits=(
-            Limit("bsp-sc-const", {H: 1}, Kind.IMPLIED_BY),
-            Limit("bsp-sc-const", {n: 1}, Kind.IMPLIED_BY),
+        reductions=(
+            Reduction("bsp-sc-const", {H: 1}, Relation.IMPLIED_BY),
+            Reduction("bsp-sc-const", {n: 1}, Relation.IMPLIED_BY),
         ),
         equivalent_mutants={
             f"descent#2.f(y) {kind}": "only f(y) >= f* is used, so the coefficient is irrelevant"
@@ -291,48 +286,52 @@ def _strongly_convex_descent(measured: RunStats, values: Values) -> tuple[Floats
     return time_average(left) / gam**2, drift + values["sigma2"] / values["n"]
 
 
-def _consensus_sides(measured: RunStats, values: Values) -> tuple[Floats, float]:
+def _consensus_bound(measured: RunStats, values: Values) -> tuple[Floats, float]:
     """For identical convex f_i, D_k <= k gam^2 sigma2 (1 - 1/n) at step k, averaged over k."""
     per_step = values["gam"] ** 2 * values["sigma2"] * (1 - 1 / values["n"])
     return time_average(measured.perturbation), per_step * (values["H"] - 1) / 2
 
 
 STEP_INEQUALITIES = {
-    "local-sgd-nonconvex": standard_entry("local-sgd-nonconvex"),
-    "local-sgd-nonconvex-iid": standard_entry("local-sgd-nonconvex-iid"),
-    "local-sgd-convex-iid": standard_entry("local-sgd-convex-iid", _convex_descent, average_gap),
-    "local-sgd-sc-iid": standard_entry(
-        "local-sgd-sc-iid", _strongly_convex_descent, final_distance2, perturbation=_consensus_sides
+    "local-sgd-nonconvex": standard_checks("local-sgd-nonconvex"),
+    "local-sgd-nonconvex-iid": standard_checks("local-sgd-nonconvex-iid"),
+    "local-sgd-convex-iid": standard_checks(
+        "local-sgd-convex-iid", _convex_descent, inequalities.average_gap
+    ),
+    "local-sgd-sc-iid": standard_checks(
+        "local-sgd-sc-iid", _strongly_convex_descent, final_distance2, perturbation=_consensus_bound
     ),
 }
 
 
-# --- Trials and rates (iso = isotropic, spec = anisotropic, nc = nonconvex) ---
+# --- Trials and rates ---
 
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
-    base = Trial("local-sgd-sc-iid", "iso", 8, 200, 0.1, {"radius": 0.2}, H=4)
-    flat = replace(base, problem="spec", options={"spectrum": SPECTRUM_KAPPA_10, "radius": 0.3})
-    iid = Trial("local-sgd-nonconvex-iid", "nc", n=8, T=200, gam=0.05, H=4)
+    base = Trial("local-sgd-sc-iid", ISOTROPIC, 8, 200, 0.1, {"radius": 0.2}, H=4)
+    flat = replace(
+        base, problem=ANISOTROPIC, options={"spectrum": SPECTRUM_KAPPA_10, "radius": 0.3}
+    )
+    iid = Trial("local-sgd-nonconvex-iid", NONCONVEX, n=8, T=200, lr=0.05, H=4)
     convex = Trial("local-sgd-convex-iid", "pseudo_huber", 8, 200, 0.2, {"radius": 5.0}, H=4)
     non_iid = replace(iid, theorem="local-sgd-nonconvex", options={"zeta2": 1.0})
     return [
         *with_controls(base, faults.NO_AVERAGING, faults.SHARED_NOISE),
         flat,
         *with_controls(convex, faults.NO_AVERAGING, faults.SHARED_NOISE),
-        *controls_of(replace(convex, problem="iso", options={"d": 100}), faults.FROZEN_NOISE),
-        *controls_of(convex, faults.STEP_TOO_LARGE, gam=1.5),
-        replace(convex, problem="iso", options={"radius": 0.3}, H=8),
+        *controls_only(replace(convex, problem=ISOTROPIC, options={"d": 100}), faults.FROZEN_NOISE),
+        *controls_only(convex, faults.STEP_TOO_LARGE, lr=1.5),
+        replace(convex, problem=ISOTROPIC, options={"radius": 0.3}, H=8),
         *with_controls(iid, faults.NO_AVERAGING, faults.SHARED_NOISE),
-        *controls_of(replace(iid, options={"d": 100}), faults.FROZEN_NOISE),
+        *controls_only(replace(iid, options={"d": 100}), faults.FROZEN_NOISE),
         *with_controls(non_iid, faults.NO_AVERAGING, faults.SHARED_NOISE),
-        replace(non_iid, options={"zeta2": 0.1}, H=10, gam=0.02),
+        replace(non_iid, options={"zeta2": 0.1}, H=10, lr=0.02),
     ]
 
 
-RATES: Rates = {
+RATES: RateGrids = {
     "local-sgd-sc-iid": (replace(RATE_FAR_START, H=4), T_GRID, N_GRID),
-    "local-sgd-convex-iid": (replace(RATE_ISO, H=4), T_GRID, N_GRID),
-    "local-sgd-nonconvex": (replace(RATE_ISO, H=4), T_GRID, N_GRID),
+    "local-sgd-convex-iid": (replace(RATE_ISOTROPIC, H=4), T_GRID, N_GRID),
+    "local-sgd-nonconvex": (replace(RATE_ISOTROPIC, H=4), T_GRID, N_GRID),
 }

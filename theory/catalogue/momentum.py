@@ -15,36 +15,30 @@ from dataclasses import replace
 import numpy as np
 import sympy as sp
 
-from theory.empirical import faults
-from theory.empirical.grids import N_GRID, RATE_ISO, T_GRID, Rates
-from theory.empirical.inequalities import (
-    Entry,
-    Values,
-    average_gradient2_at_x,
-    standard_entry,
-    summed_descent,
-    time_average,
-)
-from theory.empirical.measured import RunStats
-from theory.empirical.trial import Control, Trial, controls_of, with_controls
+from theory.choices import ISOTROPIC, NONCONVEX
+from theory.empirical import faults, inequalities
+from theory.empirical.grids import N_GRID, RATE_ISOTROPIC, T_GRID, RateGrids
+from theory.empirical.inequalities import TheoremChecks, Values, summed_descent, time_average
+from theory.empirical.measured import UPDATE_CHECK, RunStats
+from theory.empirical.trial import NegativeControl, Trial, controls_only, with_controls
 from theory.proof import lemmas
-from theory.proof.bounds import ETA, ZERO, Mechanisms, virtual_step
+from theory.proof.bounds import EFFECTIVE_STEP, ZERO, Mechanisms, virtual_step
 from theory.proof.derivation import Proof
-from theory.proof.forms import Claim, Scalar, Vector
-from theory.proof.lemmas import NOISE, F, cross, sq
+from theory.proof.forms import Inequality, Scalar, Vector
+from theory.proof.lemmas import NOISE, F, cross_term, sq
 from theory.proof.rules import telescope, unroll
 from theory.proof.setting import SGD, Binding
 from theory.proof.tuning import relax_to, tune_power_step
-from theory.statement import Kind, Measure, Source
+from theory.statement import Measure, Relation, Source
 from theory.symbols import Delta, L, T, eta, mom, n, sigma2
 from theory.testbed import Floats
-from theory.theorem import Limit, Theorem, Tuned
+from theory.theorem import Reduction, Theorem, TunedStep
 
 # --- Notation of the proofs ---
 
 SETTING = SGD.extended(
     "mom",
-    names={
+    notation={
         "p": Binding(
             "the part of the momentum due to exact gradients", lambda run: run.momentum(run.g_exact)
         ),
@@ -54,18 +48,19 @@ SETTING = SGD.extended(
 
 # --- Theorems and proofs ---
 
-# In the descent inequality, |g|^2 keeps the weight 1 - STEP_COST.
-STEP_COST = eta * L + 2 * eta**2 * L**2 * mom**2 / (1 - mom) ** 2
+ERROR_WEIGHT = eta * L + 2 * eta**2 * L**2 * mom**2 / (1 - mom) ** 2  # of |g|^2
 
 g, p, r = Vector.mean("g"), Vector.mean("p"), Vector.mean("r")
 XI = NOISE.part("mean")
 
 
-def _gradient_part_bound(proof: Proof) -> Claim:
+def _gradient_part_bound(proof: Proof) -> Inequality:
     """On average |p|^2 <= |g|^2 / (1 - mom)^2, p' = mom p + g."""
     after = Scalar("|p'|^2")
     claim = proof.define(after, mom * p + g)
-    claim = proof.substitute(claim, proof.axiom("young", mom * p, g, (1 - mom) / mom), cross(p, g))
+    claim = proof.substitute(
+        claim, proof.axiom("young", mom * p, g, (1 - mom) / mom), cross_term(p, g)
+    )
     return telescope(proof, claim, sq(p), after, ZERO)
 
 
@@ -79,12 +74,14 @@ def _noise_part_bound(proof: Proof) -> sp.Expr:
 
 def nonconvex(proof: Proof) -> sp.Expr:
     """Apply the descent lemma at v; the term -(1 - eta L)|g|^2 absorbs the distance to x."""
-    proof.abbreviate(eta, ETA, STEP_COST < 1)
+    proof.abbreviate(eta, EFFECTIVE_STEP, ERROR_WEIGHT < 1)
     h = Vector.mean("h")
     claim = lemmas.descent(proof, h, virtual_step(proof, Mechanisms(momentum=True), eta, g + XI))
-    claim = proof.substitute(claim, proof.axiom("smooth", h - g, eta * mom * (p + r)), cross(h, g))
+    claim = proof.substitute(
+        claim, proof.axiom("smooth", h - g, eta * mom * (p + r)), cross_term(h, g)
+    )
     claim = proof.absorb(claim, sq(h))
-    claim = proof.substitute(claim, proof.axiom("young", p, r, sp.Integer(1)), cross(p, r))
+    claim = proof.substitute(claim, proof.axiom("young", p, r, sp.Integer(1)), cross_term(p, r))
     claim = telescope(proof, claim, F, lemmas.F_NEXT, Delta)
     r_bound = proof.use_bound(sq(r), _noise_part_bound(proof), "for all t")
     claim = proof.substitute(claim, r_bound, sq(r))
@@ -95,7 +92,8 @@ def nonconvex(proof: Proof) -> sp.Expr:
 
 MOMENTUM_NOISE = 2 * eta**2 * L**2 * mom**2 * sigma2 / (n * (1 - mom**2))
 MAX_STEP = (1 - mom) ** 2 / (2 * L)
-RELAXED_BOUND = 4 * Delta / (ETA * T) + 3 * ETA * L * sigma2 / n  # for gam <= MAX_STEP
+# The bound for gam <= MAX_STEP.
+RELAXED_BOUND = 4 * Delta / (EFFECTIVE_STEP * T) + 3 * EFFECTIVE_STEP * L * sigma2 / n
 
 YAN = Source(
     "Yan, Yang, Li, Lin, Yang",
@@ -112,19 +110,19 @@ THEOREMS = (
         statement="m <- mom m + (1/n) sum_i g_i(x); x <- x - gam m; m = 0 at the start. v = x - "
         "eta mom m. The f_i may differ.",
         assumes=lemmas.SMOOTH_SGD,
-        conditions=(STEP_COST.subs(eta, ETA) < 1,),
-        bound=(2 * Delta / (eta * T) + eta * L * sigma2 / n + MOMENTUM_NOISE) / (1 - STEP_COST),
-        where={eta: ETA},
+        conditions=(ERROR_WEIGHT.subs(eta, EFFECTIVE_STEP) < 1,),
+        bound=(2 * Delta / (eta * T) + eta * L * sigma2 / n + MOMENTUM_NOISE) / (1 - ERROR_WEIGHT),
+        where={eta: EFFECTIVE_STEP},
         derive=nonconvex,
         setting=SETTING,
-        tuned=Tuned(
+        tuned=TunedStep(
             step=sp.Min(MAX_STEP, (1 - mom) * sp.sqrt(4 * Delta * n / (3 * L * T * sigma2))),
             value=8 * L * Delta / ((1 - mom) * T) + 4 * sp.sqrt(3 * L * Delta * sigma2 / (n * T)),
             rate_T=-sp.S.Half,
             rate_n=-sp.S.Half,
             compute=tune_power_step(MAX_STEP, relax_to(RELAXED_BOUND)),
         ),
-        limits=(Limit("bsp-nonconvex", {mom: ZERO}, Kind.IMPLIED_BY),),
+        reductions=(Reduction("bsp-nonconvex", {mom: ZERO}, Relation.IMPLIED_BY),),
     ),
 )
 
@@ -152,38 +150,40 @@ def _momentum_offset(measured: RunStats, values: Values) -> tuple[Floats, Floats
     return time_average(measured.perturbation), 2 * (_eta(values) * mom) ** 2 * (drift + noise)
 
 
-def with_momentum(entry: Entry) -> Entry:
-    """Return the entry for a virtual iterate whose step size is eta, not gam."""
-    return replace(entry.with_stages(descent=_descent), step_sizes=_step_sizes)
+def with_momentum(checks: TheoremChecks) -> TheoremChecks:
+    """Return the checks for a virtual iterate whose step size is eta, not gam."""
+    return replace(checks.with_checks(descent=_descent), step_sizes=_step_sizes)
 
 
-_ENTRY = standard_entry("momentum-nonconvex", _descent, average_gradient2_at_x, _momentum_offset)
+_CHECKS = inequalities.standard_checks(
+    "momentum-nonconvex", _descent, inequalities.average_gradient2_at_x, _momentum_offset
+)
 
-STEP_INEQUALITIES = {"momentum-nonconvex": with_momentum(_ENTRY)}
+STEP_INEQUALITIES = {"momentum-nonconvex": with_momentum(_CHECKS)}
 
 
-# --- Trials and rates (iso = isotropic, nc = nonconvex) ---
+# --- Trials and rates ---
 
-MORE_MOMENTUM = Control("momentum 0.9 instead of 0.5", "identity", {"mom": 0.9})
+MORE_MOMENTUM = NegativeControl("momentum 0.9 instead of 0.5", UPDATE_CHECK, {"momentum": 0.9})
 
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
-    plain = Trial("momentum-nonconvex", "iso", n=8, T=200, gam=0.1)
-    mom_05 = replace(plain, mom=0.5)
-    mom_09 = replace(plain, mom=0.9, gam=0.005)
-    non_convex = replace(mom_09, problem="nc", options={"zeta2": 1.0}, n=4)
+    plain = Trial("momentum-nonconvex", ISOTROPIC, n=8, T=200, lr=0.1)
+    mom_05 = replace(plain, momentum=0.5)
+    mom_09 = replace(plain, momentum=0.9, lr=0.005)
+    non_convex = replace(mom_09, problem=NONCONVEX, options={"zeta2": 1.0}, n=4)
     return [
         *with_controls(replace(plain, T=400, options={"radius": 0.0}), faults.UNEXPECTED_MOMENTUM),
         *with_controls(mom_05, MORE_MOMENTUM, faults.SHARED_NOISE),
-        *controls_of(mom_05, faults.STEP_TOO_LARGE, gam=0.4),
+        *controls_only(mom_05, faults.STEP_TOO_LARGE, lr=0.4),
         mom_09,
-        *controls_of(replace(mom_09, options={"d": 100}), faults.FROZEN_NOISE),
+        *controls_only(replace(mom_09, options={"d": 100}), faults.FROZEN_NOISE),
         *with_controls(non_convex, faults.NO_AVERAGING),
-        replace(mom_09, mom=0.99, gam=0.00005, T=400),
+        replace(mom_09, momentum=0.99, lr=0.00005, T=400),
     ]
 
 
-RATES: Rates = {
-    "momentum-nonconvex": (replace(RATE_ISO, mom=0.5), T_GRID, N_GRID),
+RATES: RateGrids = {
+    "momentum-nonconvex": (replace(RATE_ISOTROPIC, momentum=0.5), T_GRID, N_GRID),
 }

@@ -10,9 +10,8 @@ unbiased       uniform sampling: (1/n) sum_i |sum_t (g_i - grad f_i(x_i))|^2 / T
 descent        A + B <= 2 n (f(v_0) - f(v_T)) / (gam T) + gam L G2 / n + Q
 
 Notation:
-    g:       the stochastic gradients of all workers
+    g, h:    the stochastic gradients of all workers, and grad f(v)
     u_i:     n g_i for the active worker, else 0
-    h:       grad f(v)
     d_i:     grad f_i(x_i) - grad f_i(v)
     z:       the deviations from the mean model
     y:       z - (gam/n) g, the deviations after a step, averaged over the choice of worker
@@ -24,41 +23,34 @@ from dataclasses import replace
 import numpy as np
 import sympy as sp
 
-from theory import choices
-from theory.empirical import faults
-from theory.empirical.grids import N_GRID, RATE_NONCONVEX, T_GRID, Rates
-from theory.empirical.inequalities import (
-    Entry,
-    StageCheck,
-    Values,
-    average_gradient2,
-    perturbation_bound,
-    smoothness,
-    time_average,
-)
-from theory.empirical.measured import RunStats
-from theory.empirical.trial import Control, Trial, controls_of, with_controls
+from theory.catalogue.second_moment import HETEROGENEOUS, LOW_CURVATURE
+from theory.choices import NONCONVEX, ONLY_WORKER_0, PAIRWISE, STEP_THEN_MIX
+from theory.empirical import faults, inequalities
+from theory.empirical.grids import N_GRID, RATE_NONCONVEX, T_GRID, RateGrids
+from theory.empirical.inequalities import Check, TheoremChecks, Values, smoothness, time_average
+from theory.empirical.measured import UPDATE_CHECK, RunStats
+from theory.empirical.trial import NegativeControl, Trial, controls_only, with_controls
 from theory.proof.bounds import norm, stacked_vector
 from theory.proof.derivation import Proof
 from theory.proof.forms import Vector
-from theory.proof.lemmas import D_NEXT, F_NEXT, NOISE, F, cross, drop_noise, sq
+from theory.proof.lemmas import D_NEXT, F_NEXT, NOISE, F, cross_term, drop_noise, sq
 from theory.proof.rules import ConsensusBound, telescope, unroll_drift_and_noise
-from theory.proof.setting import GOSSIP, NAMES, STOCHASTIC_NAMES, Binding
+from theory.proof.setting import GOSSIP, NOTATION, STOCHASTIC_NOTATION, Binding
 from theory.proof.tuning import tune_power_step
-from theory.statement import Assumption, Kind, Measure, Source
+from theory.statement import Assumption, Measure, Relation, Source
 from theory.symbols import G2, Delta, L, T, gam, n, nu, sigma2
 from theory.testbed import Floats
-from theory.theorem import Limit, Theorem, Tuned
+from theory.theorem import Reduction, Theorem, TunedStep
 
 # --- Notation of the proofs ---
 
 SETTING = GOSSIP.extended(
-    names=STOCHASTIC_NAMES
+    notation=STOCHASTIC_NOTATION
     | {
         "u": Binding("n g_i for the active worker, 0 for the others", lambda run: run.g_applied),
-        "d": NAMES["u"],
+        "d": NOTATION["u"],
     },
-    gossip=choices.PAIRWISE,
+    gossip=PAIRWISE,
 )
 
 # --- Theorems and proofs ---
@@ -73,14 +65,14 @@ def _consensus_bound(proof: Proof) -> ConsensusBound:
     y, g, u, after = (Vector.deviation(name) for name in ("y", "g", "u", "x'"))
     g_bound = proof.axiom("second_moment", GRADIENTS)
     y_bound = proof.axiom("minkowski", y, z - STEP * g)
-    projection = proof.root(proof.axiom("projection", GRADIENTS, g))
+    projection = proof.sqrt(proof.axiom("projection", GRADIENTS, g))
     y_bound = proof.substitute(y_bound, projection, norm(g))
-    y_bound = proof.substitute(y_bound, proof.root(g_bound), norm(GRADIENTS))
+    y_bound = proof.substitute(y_bound, proof.sqrt(g_bound), norm(GRADIENTS))
 
     claim = proof.axiom("random_mixing", z - STEP * u, after)
     claim = proof.substitute(claim, proof.define(D_NEXT, after), sq(after))
-    claim = proof.substitute(claim, proof.axiom("active_unbiased", z, u, g), cross(z, u))
-    claim = proof.substitute(claim, proof.identify(y, z - STEP * g), cross(z, g))
+    claim = proof.substitute(claim, proof.axiom("active_unbiased", z, u, g), cross_term(z, u))
+    claim = proof.substitute(claim, proof.define_vector(y, z - STEP * g), cross_term(z, g))
     claim = proof.substitute(claim, proof.axiom("active_deviation", u, GRADIENTS), sq(u))
     claim = proof.absorb(claim, sq(g))
     claim = proof.substitute(claim, g_bound, sq(GRADIENTS))
@@ -89,17 +81,17 @@ def _consensus_bound(proof: Proof) -> ConsensusBound:
 
 def nonconvex(proof: Proof) -> sp.Expr:
     """Apply the descent lemma at the mean model with the local gradient of one worker."""
-    growth = _consensus_bound(proof)
-    proof.perturbation = growth.squared
-    bound = proof.use_bound(sq(z), growth.squared, "for all t")
+    consensus = _consensus_bound(proof)
+    proof.perturbation = consensus.squared
+    bound = proof.use_bound(sq(z), consensus.squared, "for all t")
     h, d, u = Vector.mean("h"), Vector.stack("d"), Vector.mean("u")
     dbar = d.part("mean")
     claim = proof.axiom("descent", F, F_NEXT, h, -STEP * u)
     unbiased = proof.axiom("active_unbiased", h, u, h + dbar + NOISE.part("mean"))
-    claim = drop_noise(proof, proof.substitute(claim, unbiased, cross(h, u)))
+    claim = drop_noise(proof, proof.substitute(claim, unbiased, cross_term(h, u)))
     claim = proof.substitute(claim, proof.axiom("active_mean", u, GRADIENTS), sq(u))
     claim = proof.substitute(claim, proof.axiom("second_moment", GRADIENTS), sq(GRADIENTS))
-    claim = proof.substitute(claim, proof.axiom("square", h + dbar), cross(h, dbar))
+    claim = proof.substitute(claim, proof.axiom("square", h + dbar), cross_term(h, dbar))
     lipschitz = proof.absorb(proof.axiom("smooth", d, z), sq(d.part("deviation")))
     claim = proof.substitute(claim, lipschitz, sq(dbar))
     claim = telescope(proof, claim, F, F_NEXT, Delta)
@@ -138,7 +130,7 @@ THEOREMS = (
         derive=nonconvex,
         setting=SETTING,
         perturbation=(gam / n) ** 2 * G2 * RADIUS**2,
-        tuned=Tuned(
+        tuned=TunedStep(
             step=sp.Min(
                 n / L,
                 n * sp.sqrt(2 * Delta / (L * G2 * T)),
@@ -151,13 +143,13 @@ THEOREMS = (
             rate_n=sp.Integer(0),
             compute=tune_power_step(n / L),
         ),
-        limits=(
-            Limit(
+        reductions=(
+            Reduction(
                 "bsp-nonconvex",
                 {nu: sp.Integer(0), gam: n * gam},
-                Kind.IMPLIED_BY,
+                Relation.IMPLIED_BY,
                 (gam * L <= 1, G2 >= sigma2),
-                target={n: sp.Integer(1)},
+                target_values={n: sp.Integer(1)},
             ),
         ),
     ),
@@ -187,44 +179,46 @@ def _descent(measured: RunStats, values: Values) -> tuple[Floats, Floats]:
     return left, right + time_average(measured.gradient_error2)
 
 
-_STAGES: dict[str, StageCheck] = {
+_CHECKS: dict[str, Check] = {
     "second_moment": _second_moment,
     "unbiased": _uniform_sampling,
     "descent": _descent,
     "smoothness": smoothness,
-    "perturbation": perturbation_bound("adpsgd-sync"),
+    "perturbation": inequalities.perturbation_bound("adpsgd-sync"),
 }
 
-STEP_INEQUALITIES = {"adpsgd-sync": Entry(_STAGES, average_gradient2, _step_sizes)}
+STEP_INEQUALITIES = {
+    "adpsgd-sync": TheoremChecks(_CHECKS, inequalities.average_gradient2, _step_sizes)
+}
 
 
-# --- Trials and rates (nc = nonconvex) ---
+# --- Trials and rates ---
 
-SAME_WORKER = Control(
-    "the same worker is always active", "unbiased", {"speeds": choices.ONLY_WORKER_0}
+SAME_WORKER = NegativeControl(
+    "the same worker is always active", "unbiased", {"speeds": ONLY_WORKER_0}
 )
-MORE_NOISE = Control("the noise is scaled by 3", "second_moment", {"options": {"sigma2": 9.0}})
-SYNCHRONOUS = Control("all workers step at once", "identity", {"gossip": "atc"})
+MORE_NOISE = NegativeControl(
+    "the noise is scaled by 3", "second_moment", {"options": {"sigma2": 9.0}}
+)
+SYNCHRONOUS = NegativeControl("all workers step at once", UPDATE_CHECK, {"gossip": STEP_THEN_MIX})
 
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
-    ring = Trial("adpsgd-sync", "nc", n=8, T=400, gam=0.1, topology="ring", gossip=choices.PAIRWISE)
-    heterogeneous = {"d": 2, "zeta2": 25.0, "sigma2": 0.5}
-    low_curvature = {"zeta2": 25.0, "sigma2": 0.1, "spectrum": (0.1,) * 10}
-    complete = replace(ring, topology="complete", options=heterogeneous)
+    ring = Trial("adpsgd-sync", NONCONVEX, n=8, T=400, lr=0.1, topology="ring", gossip=PAIRWISE)
+    complete = replace(ring, topology="complete", options=HETEROGENEOUS)
     return [
         *with_controls(ring, MORE_NOISE),
         *with_controls(complete, SAME_WORKER, faults.DISCONNECTED, SYNCHRONOUS),
-        *controls_of(replace(complete, options={"d": 100}), faults.FROZEN_NOISE),
-        replace(complete, problem="pseudo_huber", options=low_curvature, n=4),
-        replace(ring, topology="hypercube", options=heterogeneous),
+        *controls_only(replace(complete, options={"d": 100}), faults.FROZEN_NOISE),
+        replace(complete, problem="pseudo_huber", options=LOW_CURVATURE, n=4),
+        replace(ring, topology="hypercube", options=HETEROGENEOUS),
     ]
 
 
-RATES: Rates = {
+RATES: RateGrids = {
     "adpsgd-sync": (
-        replace(RATE_NONCONVEX, H=1, gossip=choices.PAIRWISE, topology="complete"),
+        replace(RATE_NONCONVEX, H=1, gossip=PAIRWISE, topology="complete"),
         T_GRID,
         N_GRID[:4],
     ),

@@ -2,7 +2,7 @@
 
 There are no gradients. The per-step inequality is the bound of the theorem at every t:
 
-perturbation  |z_t - xbar| <= skew lam^t |z_0 - xbar|
+perturbation  |z_t - xbar| <= weight_imbalance lam^t |z_0 - xbar|
 
 Notation:
     lam:    contraction factor of P in the norm weighted by 1 / phi
@@ -16,29 +16,24 @@ import numpy as np
 import sympy as sp
 
 from theory import choices
-from theory.empirical import faults
-from theory.empirical.inequalities import (
-    Entry,
-    Values,
-    from_unit_distance,
-    relative_consensus_distance,
-)
-from theory.empirical.measured import RunStats
-from theory.empirical.trial import Control, Trial, with_controls
+from theory.empirical import faults, inequalities
+from theory.empirical.inequalities import TheoremChecks, Values, unit_distance_values
+from theory.empirical.measured import UPDATE_CHECK, RunStats
+from theory.empirical.trial import NegativeControl, Trial, with_controls
 from theory.proof import bounds
 from theory.proof.bounds import norm, stacked_vector
 from theory.proof.derivation import Proof
 from theory.proof.rules import unroll
 from theory.proof.runs import later
-from theory.proof.setting import Binding, Setting
+from theory.proof.setting import Binding, ProofSetting
 from theory.statement import Assumption, Measure, Source
-from theory.symbols import C0, T, lam, skew
+from theory.symbols import C0, T, lam, weight_imbalance
 from theory.testbed import Floats
-from theory.theorem import Limit, Theorem
+from theory.theorem import Reduction, Theorem
 
 # --- Notation of the proofs ---
 
-SETTING = Setting(
+SETTING = ProofSetting(
     {
         "z0": Binding("x_i - xbar at the start", lambda run: run.initial(run.y - run.v)),
         "z'": Binding("x_i / w_i - xbar after the step", lambda run: later(run.y - run.v)),
@@ -52,7 +47,7 @@ SETTING = Setting(
     {
         "topology": choices.PUSH_SUM_RING,
         "gossip": choices.PUSH_SUM,
-        "start": choices.DISTINCT_STARTS,
+        "initialization": choices.DISTINCT_STARTS,
     },
 )
 
@@ -62,12 +57,12 @@ SETTING = Setting(
 def consensus(proof: Proof) -> sp.Expr:
     """Show that s = (x - w xbar)/sqrt(phi) contracts, then use z - xbar = s sqrt(phi)/w."""
     s, mixed, s0, z, z0 = map(stacked_vector, ("s", "s'", "s0", "z'", "z0"))
-    claim = proof.root(proof.axiom("push_sum_contraction", s, mixed))
-    max_weight = proof.root(proof.axiom("max_weight", s0, z0))
+    claim = proof.sqrt(proof.axiom("push_sum_contraction", s, mixed))
+    max_weight = proof.sqrt(proof.axiom("max_weight", s0, z0))
     s0_bound = proof.substitute(max_weight, bounds.known_norm(proof, z0, C0), norm(z0))
     distance = unroll(proof, claim, norm(s), norm(mixed), proof.isolate(s0_bound, norm(s0)))
     s_bound = proof.use_bound(norm(mixed), distance, "after T steps")
-    min_weight = proof.root(proof.axiom("min_weight", mixed, z))
+    min_weight = proof.sqrt(proof.axiom("min_weight", mixed, z))
     return proof.isolate(proof.substitute(min_weight, s_bound, norm(mixed)), norm(z))
 
 
@@ -88,11 +83,11 @@ THEOREMS = (
         "X/w. The sums of X and w are preserved; X alone tends to n phi xbar, not to xbar.",
         assumes=frozenset({Assumption.COLUMN_STOCHASTIC, Assumption.PUSH_SUM_WEIGHTS}),
         conditions=(),
-        bound=skew * lam**T * C0,
+        bound=weight_imbalance * lam**T * C0,
         derive=consensus,
         setting=SETTING,
         # If P is doubly stochastic, w stays 1 and push-sum reduces to gossip.
-        limits=(Limit("gossip-consensus", {skew: sp.Integer(1)}),),
+        reductions=(Reduction("gossip-consensus", {weight_imbalance: sp.Integer(1)}),),
     ),
 )
 
@@ -103,37 +98,38 @@ THEOREMS = (
 def _consensus_ratio(measured: RunStats, values: Values) -> tuple[Floats, float]:
     """Return the largest measured / bound per seed, with the bound floored at rounding level."""
     distance, start = np.sqrt(measured.perturbation), np.sqrt(measured.perturbation[:, :1])
-    bound = values["skew"] * values["lam"] ** np.arange(distance.shape[1])
+    bound = values[weight_imbalance.name] * values["lam"] ** np.arange(distance.shape[1])
     bound = np.maximum(bound, measured.tolerance) * start
     ratios = np.divide(distance, bound, out=np.zeros_like(distance), where=distance > 0)
     return ratios.max(axis=1), 1.0
 
 
 STEP_INEQUALITIES = {
-    "push-sum": Entry(
+    "push-sum": TheoremChecks(
         {"perturbation": _consensus_ratio},
-        relative_consensus_distance,
-        bound_values=from_unit_distance,
+        inequalities.relative_consensus_distance,
+        bound_values=unit_distance_values,
     )
 }
 
 
-# --- Trials (iso = isotropic) ---
+# --- Trials ---
 
-NO_DEBIASING = Control("models are not divided by their weights", "perturbation", {"gossip": "atc"})
-ROW_STOCHASTIC = Control(
+NO_DEBIASING = NegativeControl(
+    "models are not divided by their weights", "perturbation", {"gossip": choices.STEP_THEN_MIX}
+)
+ROW_STOCHASTIC = NegativeControl(
     "P is row- but not column-stochastic",
-    "identity",
+    UPDATE_CHECK,
     {"topology": choices.PUSH_SUM_RING_TRANSPOSED},
 )
 
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
-    directed = Trial(
-        "push-sum", "iso", n=8, T=80, options={"d": 100}, topology=choices.PUSH_SUM_RING, seeds=4
-    )
-    directed = replace(directed, start=choices.DISTINCT_STARTS, gossip=choices.PUSH_SUM)
+    directed = Trial("push-sum", choices.ISOTROPIC, n=8, T=80, options={"d": 100}, seeds=4)
+    directed = replace(directed, topology=choices.PUSH_SUM_RING)
+    directed = replace(directed, initialization=choices.DISTINCT_STARTS, gossip=choices.PUSH_SUM)
     return [
         *with_controls(directed, NO_DEBIASING, ROW_STOCHASTIC, faults.DISCONNECTED),
         replace(directed, topology=choices.PUSH_SUM_STAR),

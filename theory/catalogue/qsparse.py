@@ -9,17 +9,18 @@ from dataclasses import replace
 import sympy as sp
 
 from theory.catalogue.error_feedback import contraction
-from theory.catalogue.second_moment import bounded_gradient_entry
+from theory.catalogue.second_moment import bounded_gradient_checks
+from theory.choices import NONCONVEX, SCALED_SIGN
 from theory.empirical import faults
-from theory.empirical.grids import N_GRID, RATE_LOCAL_TOPK, T_GRID, Rates
-from theory.empirical.trial import HIGH_HETEROGENEITY, Trial, controls_of, with_controls
+from theory.empirical.grids import N_GRID, RATE_LOCAL_TOPK, T_GRID, RateGrids
+from theory.empirical.trial import HIGH_HETEROGENEITY, Trial, controls_only, with_controls
 from theory.proof import bounds
 from theory.proof.bounds import UNIT, ZERO, Mechanisms
 from theory.proof.derivation import Proof
-from theory.proof.setting import LOCAL_UPDATE_NAMES, SGD, TOP_K
-from theory.statement import Assumption, Kind, Measure, Source
+from theory.proof.setting import LOCAL_UPDATE_NOTATION, SGD, TOP_K
+from theory.statement import Assumption, Measure, Relation, Source
 from theory.symbols import G2, H, L, delta, gam, lam, mom, tau
-from theory.theorem import Limit, Theorem
+from theory.theorem import Reduction, Theorem
 
 # --- Theorems and proofs ---
 
@@ -53,13 +54,13 @@ THEOREMS = (
         conditions=(gam * L <= 1, bounds.H_DIVIDES_T),
         bound=bounds.leading_terms(gam) + L**2 * PERTURBATION,
         derive=nonconvex,
-        setting=SGD.extended("H", names=LOCAL_UPDATE_NAMES, **TOP_K),
+        setting=SGD.extended("H", notation=LOCAL_UPDATE_NOTATION, **TOP_K),
         perturbation=PERTURBATION,
         tuned=bounds.tuned_step(bounds.mean_square_radius(RESIDUAL_BOUND)),
-        limits=(
-            Limit("pr-sgd", {delta: UNIT}),
-            Limit("composition-G", {}, target={lam: ZERO, mom: ZERO, tau: ZERO}),
-            Limit("bsp-nonconvex", {delta: UNIT, H: UNIT}, Kind.IMPLIED_BY),
+        reductions=(
+            Reduction("pr-sgd", {delta: UNIT}),
+            Reduction("composition-G", {}, target_values={lam: ZERO, mom: ZERO, tau: ZERO}),
+            Reduction("bsp-nonconvex", {delta: UNIT, H: UNIT}, Relation.IMPLIED_BY),
         ),
     ),
 )
@@ -68,19 +69,18 @@ THEOREMS = (
 # --- Per-step inequalities ---
 
 
-_ENTRY = bounded_gradient_entry("qsparse-local-sgd").with_stages(contraction=contraction)
+_CHECKS = bounded_gradient_checks("qsparse-local-sgd").with_checks(contraction=contraction)
 
-STEP_INEQUALITIES = {"qsparse-local-sgd": _ENTRY}
+STEP_INEQUALITIES = {"qsparse-local-sgd": _CHECKS}
 
 
-# --- Trials and rates (nc = nonconvex) ---
+# --- Trials and rates ---
 
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
-    topk = Trial(
-        "qsparse-local-sgd", "nc", 4, 128, 0.01, HIGH_HETEROGENEITY, H=4, compressor="topk", k=5
-    )
+    topk = Trial("qsparse-local-sgd", NONCONVEX, n=4, T=128, lr=0.01, H=4, compressor="topk", k=5)
+    topk = replace(topk, options=HIGH_HETEROGENEITY)
     noisy = replace(topk, options={"sigma2": 5.0})
     return [
         *with_controls(
@@ -90,13 +90,15 @@ def trials() -> list[Trial]:
             faults.SHARED_NOISE,
             faults.LONGER_ROUNDS,
         ),
-        *controls_of(topk, faults.STEP_TOO_LARGE, gam=1.5),
+        *controls_only(topk, faults.STEP_TOO_LARGE, lr=1.5),
         *with_controls(noisy, faults.TOP_1),
-        replace(noisy, empirical_delta=True),
-        replace(topk, problem="pseudo_huber", options={"zeta2": 4.0}, compressor="sign", k=0, H=8),
+        replace(noisy, use_empirical_delta=True),
+        replace(
+            topk, problem="pseudo_huber", options={"zeta2": 4.0}, compressor=SCALED_SIGN, k=0, H=8
+        ),
     ]
 
 
-RATES: Rates = {
+RATES: RateGrids = {
     "qsparse-local-sgd": (RATE_LOCAL_TOPK, (500, *T_GRID[:3]), N_GRID[:4]),
 }

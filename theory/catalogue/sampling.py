@@ -2,10 +2,10 @@
 
 Per-step inequalities, with a variance that depends on x and e_t = |x_t - x*|^2:
 
-bsp-sc-sampling  E|xi_i|^2 <= 4 Lmax (f(x) - f*) + 2 ss - |grad f(x)|^2,  S = L (1 - 1/n) + 2 Lmax/n
-                 e_{t+1} <= (1 - gam mu) e_t - 2 gam (1 - gam S)(f(x_t) - f*) + 2 gam^2 ss / n
+noise    E|xi_i|^2 <= 4 Lmax (f(x) - f*) + 2 sigma2_star - |grad f(x)|^2
+descent  e_{t+1} <= (1 - gam mu) e_t - 2 gam (1 - gam S)(f(x_t) - f*) + 2 gam^2 sigma2_star / n
 
-Here ss is the variance at x* (`sigma2_star`), z = x - x* and g = grad f(x).
+Here sigma2_star is the variance at x*, S = L (1 - 1/n) + 2 Lmax / n, z = x - x* and g = grad f(x).
 """
 
 from dataclasses import replace
@@ -13,27 +13,27 @@ from dataclasses import replace
 import sympy as sp
 
 from theory.empirical import faults
-from theory.empirical.grids import N_GRID, T_GRID, Rates
-from theory.empirical.inequalities import Values, final_distance2, standard_entry, time_average
+from theory.empirical.grids import N_GRID, T_GRID, RateGrids
+from theory.empirical.inequalities import Values, final_distance2, standard_checks, time_average
 from theory.empirical.measured import RunStats
-from theory.empirical.trial import Trial, controls_of, with_controls
+from theory.empirical.trial import Trial, controls_only, with_controls
 from theory.proof import lemmas
 from theory.proof.bounds import UNIT, ZERO, stacked_vector
 from theory.proof.derivation import Proof
-from theory.proof.forms import Claim, Scalar, Vector
-from theory.proof.lemmas import NOISE, X_NEXT, F, cross, sq
+from theory.proof.forms import Inequality, Scalar, Vector
+from theory.proof.lemmas import NOISE, X_NEXT, F, cross_term, sq
 from theory.proof.rules import unroll
 from theory.proof.setting import SGD, Binding
 from theory.proof.tuning import strongly_convex_tuning
-from theory.statement import Assumption, Kind, Measure, Source
+from theory.statement import Assumption, Measure, Relation, Source
 from theory.symbols import R2, L, Lmax, T, gam, mu, n, sigma2, sigma2_star
 from theory.testbed import Floats
-from theory.theorem import Limit, Theorem
+from theory.theorem import Reduction, Theorem
 
 # --- Notation of the proofs ---
 
 SETTING = SGD.extended(
-    names={
+    notation={
         "change": Binding(
             "grad f_j(x) - grad f_j(x*) for the sampled j",
             lambda run: run.g_sampled - run.sample_grads(run.x_star),
@@ -51,17 +51,19 @@ SETTING = SGD.extended(
 BATCH_SMOOTHNESS = L * (1 - 1 / n) + 2 * Lmax / n
 
 
-def contract_by_gap(proof: Proof, claim: Claim, z: Vector, g: Vector, limit: sp.Expr) -> sp.Expr:
-    """Absorb |g|^2 in `claim` into the gap f(x) - f*, for gam <= `limit`, and unroll |z|^2."""
+def contract_by_gap(
+    proof: Proof, claim: Inequality, z: Vector, g: Vector, gam_max: sp.Expr
+) -> sp.Expr:
+    """Absorb |g|^2 in `claim` into the gap f(x) - f*, for gam <= `gam_max`, and unroll |z|^2."""
     # f* <= f(y), y = x - g / L, gives |g|^2 <= 2 L (f(x) - f*).
     gap_at_y = Scalar("f(y) - f*")
     g_bound = proof.absorb(proof.axiom("descent", F, gap_at_y, g, -1 / L * g), gap_at_y)
     claim = proof.substitute(claim, g_bound, sq(g))
-    claim = proof.substitute(claim, proof.axiom("strong_convex_gap", F, g, z), cross(z, g))
-    return unroll(proof, proof.absorb(claim, F, at={gam: limit}), sq(z), X_NEXT, R2, forever=True)
+    claim = proof.substitute(claim, proof.axiom("strong_convex_gap", F, g, z), cross_term(z, g))
+    return unroll(proof, proof.absorb(claim, F, at={gam: gam_max}), sq(z), X_NEXT, R2, forever=True)
 
 
-GAP_MUTANTS = {
+GAP_EQUIVALENT_MUTANTS = {
     f"descent#1.f(y) {kind}": "only f(y) >= f* is used, so the coefficient is irrelevant"
     for kind in ("doubled", "dropped")
 }
@@ -78,7 +80,7 @@ def strongly_convex(proof: Proof) -> sp.Expr:
     variance = proof.axiom("sampling_variance", change + at_minimum, g, total)
     claim = proof.substitute(claim, variance, total)
     young = proof.axiom("young", change, at_minimum, UNIT)
-    claim = proof.substitute(claim, young, cross(change, at_minimum))
+    claim = proof.substitute(claim, young, cross_term(change, at_minimum))
     claim = proof.substitute(claim, proof.axiom("expected_smoothness", F, change), sq(change))
     claim = proof.substitute(claim, proof.axiom("noise_at_minimum", at_minimum), sq(at_minimum))
     return contract_by_gap(proof, claim, z, g, 1 / BATCH_SMOOTHNESS)
@@ -114,8 +116,12 @@ THEOREMS = (
         derive=strongly_convex,
         setting=SETTING,
         tuned=strongly_convex_tuning(BATCH_SMOOTHNESS, ZERO, noise=2 * sigma2_star),
-        limits=(Limit("bsp-sc-const", {}, Kind.IMPLIED_BY, target={sigma2: 2 * sigma2_star}),),
-        equivalent_mutants=GAP_MUTANTS,
+        reductions=(
+            Reduction(
+                "bsp-sc-const", {}, Relation.IMPLIED_BY, target_values={sigma2: 2 * sigma2_star}
+            ),
+        ),
+        equivalent_mutants=GAP_EQUIVALENT_MUTANTS,
     ),
 )
 
@@ -145,9 +151,9 @@ def _descent(measured: RunStats, values: Values) -> tuple[Floats, float]:
     return time_average(left) / gam**2, 2 * values[sigma2_star.name] / n
 
 
-_ENTRY = standard_entry("bsp-sc-sampling", _descent, final_distance2)
+_CHECKS = standard_checks("bsp-sc-sampling", _descent, final_distance2)
 
-STEP_INEQUALITIES = {"bsp-sc-sampling": _ENTRY.with_stages(noise=_noise, unbiased=_unbiased)}
+STEP_INEQUALITIES = {"bsp-sc-sampling": _CHECKS.with_checks(noise=_noise, unbiased=_unbiased)}
 
 
 # --- Trials and rates ---
@@ -160,14 +166,14 @@ def trials() -> list[Trial]:
     more_curved = {**options, "spectrum": (0.3, 0.5, 0.7, 1.0)}
     return [
         *with_controls(base, faults.SHARED_NOISE),
-        *controls_of(base, faults.STEP_TOO_LARGE, gam=10.0),
-        replace(base, options=more_curved, n=4, T=200, gam=0.02),
+        *controls_only(base, faults.STEP_TOO_LARGE, lr=10.0),
+        replace(base, options=more_curved, n=4, T=200, lr=0.02),
     ]
 
 
 RATE_LEAST_SQUARES = Trial(
     "", "least_squares", 4, 4000, options={"samples": 50, "spectrum": (1.0, 1.0)}
 )
-RATES: Rates = {
+RATES: RateGrids = {
     "bsp-sc-sampling": (RATE_LEAST_SQUARES, (500, *T_GRID[:3]), N_GRID),
 }

@@ -20,63 +20,39 @@ from dataclasses import replace
 import numpy as np
 import sympy as sp
 
+from theory import symbols
 from theory.catalogue import local_sgd
 from theory.catalogue.error_feedback import contraction
 from theory.catalogue.momentum import with_momentum
-from theory.empirical import faults
-from theory.empirical.grids import N_GRID, RATE_NONCONVEX, T_GRID, Rates
-from theory.empirical.inequalities import Entry, Values, bounded_second_moment, standard_entry
+from theory.choices import NONCONVEX, ONE_STRAGGLER
+from theory.empirical import faults, inequalities
+from theory.empirical.grids import N_GRID, RATE_NONCONVEX, T_GRID, RateGrids
+from theory.empirical.inequalities import TheoremChecks, Values, bounded_second_moment
 from theory.empirical.measured import RunStats
-from theory.empirical.trial import Control, Trial, controls_of, with_controls
-from theory.proof import bounds, lemmas
+from theory.empirical.trial import NegativeControl, Trial, controls_only, with_controls
+from theory.proof import bounds, lemmas, setting
 from theory.proof.bounds import UNIT, ZERO, Mechanisms, norm, stacked_vector
 from theory.proof.derivation import Proof
 from theory.proof.forms import Vector
 from theory.proof.lemmas import sq
-from theory.proof.rules import transfer, unroll
-from theory.proof.runs import Array, Run, earlier
-from theory.proof.setting import (
-    DELAY_DRIFT_NAMES,
-    LOCAL_UPDATE_NAMES,
-    SGD,
-    STOCHASTIC_NAMES,
-    TOP_K,
-    Binding,
-)
+from theory.proof.rules import transfer_bound, unroll
+from theory.proof.runs import Array, SimulatedRun, earlier
+from theory.proof.setting import LOCAL_UPDATE_NOTATION, SGD, STOCHASTIC_NOTATION, TOP_K, Binding
 from theory.proof.tuning import enlarge
-from theory.statement import Assumption, Kind, Measure, Source
-from theory.symbols import (
-    G2,
-    R0,
-    H,
-    L,
-    T,
-    delta,
-    eta,
-    gam,
-    lam,
-    m,
-    mom,
-    n,
-    sigma2,
-    tau,
-    tauavg,
-    tauC,
-    taumax,
-    warmup_steps,
-)
+from theory.statement import Assumption, Measure, Relation, Source
+from theory.symbols import G2, R0, H, L, T, delta, eta, gam, lam, m, mom, n, tau, tauC, warmup_steps
 from theory.testbed import Floats
-from theory.theorem import Limit, Theorem
+from theory.theorem import Reduction, Theorem
 
 # --- Notation of the proofs ---
 
 
-def _recent_gradients(run: Run) -> Array:
+def _recent_gradients(run: SimulatedRun) -> Array:
     """Return the gradients of the last m - 1 steps."""
     return np.stack([earlier(run.g_sampled, ago) for ago in range(len(run.matrices) - 1, 0, -1)])
 
 
-def _recent_sums(run: Run) -> Array:
+def _recent_sums(run: SimulatedRun) -> Array:
     """Return the effect of the first j of these gradients on the models, for j = 0 .. m - 1."""
     updates = [np.zeros(run.y.shape)]
     for j, g in enumerate(_recent_gradients(run), 1):
@@ -84,11 +60,12 @@ def _recent_sums(run: Run) -> Array:
     return np.stack(updates)
 
 
-PERIODIC = SGD.extended("H", names=LOCAL_UPDATE_NAMES)
-COMPOSED = PERIODIC.extended("tau", names=DELAY_DRIFT_NAMES, topology="ring", **TOP_K)
+OLDER = "left"
+PERIODIC = SGD.extended("H", notation=LOCAL_UPDATE_NOTATION)
+COMPOSED = PERIODIC.extended("tau", notation=setting.DELAY_DRIFT_NOTATION, topology="ring", **TOP_K)
 ONE_PEER = SGD.extended(
     "m",
-    names=STOCHASTIC_NAMES
+    notation=STOCHASTIC_NOTATION
     | {
         "g_j": Binding("the gradients of the j-th of the last m - 1 steps", _recent_gradients),
         "a_j": Binding(
@@ -99,7 +76,7 @@ ONE_PEER = SGD.extended(
         "a": Binding(
             "the part of the models due to the last m - 1 steps", lambda run: _recent_sums(run)[-1]
         ),
-        "left": Binding("the older part of the models", lambda run: run.x - _recent_sums(run)[-1]),
+        OLDER: Binding("the older part of the models", lambda run: run.x - _recent_sums(run)[-1]),
     },
     topology="one_peer_exponential",
 )
@@ -113,7 +90,7 @@ def local(proof: Proof) -> sp.Expr:
 
 
 def post_local(proof: Proof) -> sp.Expr:
-    """Follow `local`, after Tp synchronous steps."""
+    """Follow `local`, after a synchronous warm-up."""
     return bounds.descent_with_bounded_gradients(proof, Mechanisms(), warmup=warmup_steps)
 
 
@@ -175,7 +152,7 @@ COMPOSED_THEOREMS = (
         setting=PERIODIC,
         perturbation=CONSENSUS_ERROR,
         tuned=bounds.tuned_step(bounds.mean_square_radius(ZERO)),
-        limits=(Limit("bsp-nonconvex", {H: UNIT}, Kind.IMPLIED_BY),),
+        reductions=(Reduction("bsp-nonconvex", {H: UNIT}, Relation.IMPLIED_BY),),
     ),
     Theorem(
         name="post-local-sgd",
@@ -191,10 +168,10 @@ COMPOSED_THEOREMS = (
         tuned=bounds.tuned_step(
             bounds.mean_square_radius(ZERO), relax=enlarge((LOCAL_FRACTION, UNIT))
         ),
-        limits=(
-            Limit("pr-sgd", {warmup_steps: ZERO}),
-            Limit("bsp-nonconvex", {warmup_steps: T}, Kind.IMPLIED_BY),
-            Limit("bsp-nonconvex", {H: UNIT}, Kind.IMPLIED_BY),
+        reductions=(
+            Reduction("pr-sgd", {warmup_steps: ZERO}),
+            Reduction("bsp-nonconvex", {warmup_steps: T}, Relation.IMPLIED_BY),
+            Reduction("bsp-nonconvex", {H: UNIT}, Relation.IMPLIED_BY),
         ),
     ),
     Theorem(
@@ -207,14 +184,14 @@ COMPOSED_THEOREMS = (
         conditions=(gam * L <= 1 - mom, bounds.H_DIVIDES_T),
         bound=bounds.leading_terms(eta)
         + eta**2 * L**2 * G2 * bounds.mean_square_radius(MOMENTUM_OFFSET),
-        where={eta: bounds.ETA},
+        where={eta: bounds.EFFECTIVE_STEP},
         derive=momentum,
         setting=PERIODIC.extended("mom"),
         perturbation=eta**2 * G2 * bounds.mean_square_radius(MOMENTUM_OFFSET),
         tuned=bounds.tuned_step(bounds.mean_square_radius(MOMENTUM_OFFSET), 1 - mom),
-        limits=(
-            Limit("pr-sgd", {mom: ZERO}),
-            Limit("bsp-nonconvex", {mom: ZERO, H: UNIT}, Kind.IMPLIED_BY),
+        reductions=(
+            Reduction("pr-sgd", {mom: ZERO}),
+            Reduction("bsp-nonconvex", {mom: ZERO, H: UNIT}, Relation.IMPLIED_BY),
         ),
     ),
     Theorem(
@@ -229,21 +206,23 @@ COMPOSED_THEOREMS = (
         | {Assumption.MIXING, Assumption.CONTRACTION, Assumption.BOUNDED_DELAY},
         conditions=(gam * L <= 1 - mom, bounds.H_DIVIDES_T),
         bound=bounds.leading_terms(eta) + eta**2 * L**2 * G2 * bounds.mean_square_radius(R0),
-        where={eta: bounds.ETA, R0: START_RADIUS},
+        where={eta: bounds.EFFECTIVE_STEP, R0: START_RADIUS},
         derive=composition,
         setting=COMPOSED.extended("mom"),
         perturbation=eta**2 * G2 * bounds.mean_square_radius(R0),
         tuned=bounds.tuned_step(bounds.mean_square_radius(START_RADIUS), 1 - mom),
-        limits=(
-            Limit("pr-sgd", {**PLAIN_AVERAGING, mom: ZERO}),
-            Limit("local-momentum-G", PLAIN_AVERAGING),
-            Limit("bsp-nonconvex", {**PLAIN_AVERAGING, mom: ZERO, H: UNIT}, Kind.IMPLIED_BY),
-            Limit(
+        reductions=(
+            Reduction("pr-sgd", {**PLAIN_AVERAGING, mom: ZERO}),
+            Reduction("local-momentum-G", PLAIN_AVERAGING),
+            Reduction(
+                "bsp-nonconvex", {**PLAIN_AVERAGING, mom: ZERO, H: UNIT}, Relation.IMPLIED_BY
+            ),
+            Reduction(
                 "asgd-nonconvex",
                 {lam: ZERO, delta: UNIT, mom: ZERO, H: UNIT, n: UNIT},
-                Kind.IMPLIED_BY,
-                (gam * L + 2 * gam**2 * L**2 * tau**2 <= 1, tau >= 2, G2 >= sigma2),
-                target={taumax: tau, tauC: tau, tauavg: tau},
+                Relation.IMPLIED_BY,
+                (gam * L + 2 * gam**2 * L**2 * tau**2 <= 1, tau >= 2, G2 >= symbols.sigma2),
+                target_values={symbols.taumax: tau, tauC: tau, symbols.tauavg: tau},
             ),
         ),
     ),
@@ -253,21 +232,21 @@ COMPOSED_THEOREMS = (
 def one_peer_radius(proof: Proof) -> sp.Expr:
     """Bound the consensus error on the one-peer exponential graph by the last m - 1 steps.
 
-    In x~ = left~ + a~, the older part left~ has been averaged to zero, and a~ comes from these
+    The older part of the deviation x~ has been averaged to zero, and the rest a~ comes from these
     steps, each mixed at least once. For a single worker (m = 0) the bound holds trivially.
     """
     _, g_bound = bounds.gradient_bound(proof)
     z, y, mixed, g_dev = (Vector.deviation(name) for name in ("a_j", "y", "a_j'", "g_j"))
-    claim = proof.root(proof.axiom("nonexpansive_deviation", y, mixed))
+    claim = proof.sqrt(proof.axiom("nonexpansive_deviation", y, mixed))
     y_bound = proof.axiom("minkowski", y, z - gam * g_dev)
     y_bound = bounds.substitute_projection(proof, y_bound, g_dev, stacked_vector("g_j"), g_bound)
     claim = proof.substitute(claim, y_bound, norm(y))
     a_bound = unroll(proof, claim, norm(z), norm(mixed), sp.Integer(0), steps=m - 1)
 
-    x, older, a = map(Vector.deviation, ("x", "left", "a"))
+    x, older, a = map(Vector.deviation, ("x", OLDER, "a"))
     claim = proof.axiom("minkowski", x, older + a)
     claim = proof.substitute(claim, proof.axiom("finite_time_consensus", older), norm(older))
-    claim = proof.substitute(claim, transfer(proof, norm(mixed), a_bound, norm(a)), norm(a))
+    claim = proof.substitute(claim, transfer_bound(proof, norm(mixed), a_bound, norm(a)), norm(a))
     return proof.isolate(claim, norm(x))
 
 
@@ -279,6 +258,7 @@ def nonconvex(proof: Proof) -> sp.Expr:
 
 
 CONSENSUS_ERROR_ONE_PEER = gam**2 * G2 * (m - 1) ** 2
+TWO_WORKERS = {n: sp.Integer(2), m: UNIT}
 
 ASSRAN = Source(
     "Assran, Loizou, Ballas, Rabbat",
@@ -301,12 +281,12 @@ ONE_PEER_THEOREMS = (
         setting=ONE_PEER,
         perturbation=CONSENSUS_ERROR_ONE_PEER,
         tuned=bounds.tuned_step((m - 1) ** 2),
-        limits=(
-            Limit("pr-sgd", {n: sp.Integer(2), m: sp.Integer(1)}, target={n: 2, H: sp.Integer(1)}),
-            Limit("bsp-nonconvex", {n: sp.Integer(2), m: sp.Integer(1)}, Kind.IMPLIED_BY),
+        reductions=(
+            Reduction("pr-sgd", TWO_WORKERS, target_values={n: 2, H: UNIT}),
+            Reduction("bsp-nonconvex", TWO_WORKERS, Relation.IMPLIED_BY),
         ),
         equivalent_mutants={
-            f"minkowski#2.left~ {kind}": "the term is zero regardless of its coefficient"
+            f"minkowski#2.{OLDER}~ {kind}": "the term is zero regardless of its coefficient"
             for kind in ("doubled", "negated")
         },
     ),
@@ -319,10 +299,10 @@ THEOREMS = (*COMPOSED_THEOREMS, *ONE_PEER_THEOREMS)
 # --- Per-step inequalities ---
 
 
-def bounded_gradient_entry(theorem: str) -> Entry:
+def bounded_gradient_checks(theorem: str) -> TheoremChecks:
     """Return the per-step inequalities for bounded gradients and step size gam."""
-    plain = standard_entry(theorem)
-    return replace(plain, stages={"second_moment": bounded_second_moment, **plain.stages})
+    plain = inequalities.standard_checks(theorem)
+    return replace(plain, by_name={"second_moment": bounded_second_moment, **plain.by_name})
 
 
 def max_delay(measured: RunStats, values: Values) -> tuple[Floats, float]:
@@ -332,90 +312,95 @@ def max_delay(measured: RunStats, values: Values) -> tuple[Floats, float]:
     return np.full(len(measured.delays), float(measured.delays.max())), values["tau"]
 
 
-_ALL = with_momentum(bounded_gradient_entry("composition-G"))
-_COMPRESSION = {"contraction": contraction}
+_CHECKS = with_momentum(bounded_gradient_checks("composition-G"))
 
 STEP_INEQUALITIES = {
-    "pr-sgd": bounded_gradient_entry("pr-sgd"),
-    "post-local-sgd": bounded_gradient_entry("post-local-sgd"),
-    "one-peer-exp": bounded_gradient_entry("one-peer-exp"),
-    "local-momentum-G": with_momentum(bounded_gradient_entry("local-momentum-G")),
-    "composition-G": replace(_ALL, stages={"delays": max_delay, **_ALL.stages, **_COMPRESSION}),
+    "pr-sgd": bounded_gradient_checks("pr-sgd"),
+    "post-local-sgd": bounded_gradient_checks("post-local-sgd"),
+    "one-peer-exp": bounded_gradient_checks("one-peer-exp"),
+    "local-momentum-G": with_momentum(bounded_gradient_checks("local-momentum-G")),
+    "composition-G": replace(
+        _CHECKS, by_name={"delays": max_delay, **_CHECKS.by_name, "contraction": contraction}
+    ),
 }
 
 
-# --- Trials and rates (nc = nonconvex) ---
+# --- Trials and rates ---
 
 HETEROGENEOUS = {"d": 2, "zeta2": 25.0, "sigma2": 0.5}
 LOW_CURVATURE = {"zeta2": 25.0, "sigma2": 0.1, "spectrum": (0.1,) * 10}
 
-MORE_NOISE = Control(
+MORE_NOISE = NegativeControl(
     "the noise is scaled by 3", "second_moment", {"options": {"d": 2, "sigma2": 9.0}}
 )
-NO_SYNCHRONOUS_PHASE = Control("the synchronous phase is skipped", "perturbation", {"warmup": 0})
-RING = Control("the graph is replaced by a ring", "perturbation", {"topology": "ring"})
-SIX_WORKERS = Control("n = 6 is not a power of two", "conditions")
-LONGER_DELAY = Control("a delay of 60 steps instead of 2", "perturbation", {"delay": 60})
+NO_SYNCHRONOUS_PHASE = NegativeControl(
+    "the synchronous phase is skipped", "perturbation", {"warmup": 0}
+)
+RING = NegativeControl("the graph is replaced by a ring", "perturbation", {"topology": "ring"})
+SIX_WORKERS = NegativeControl("n = 6 is not a power of two", "conditions")
+LONGER_DELAY = NegativeControl("a delay of 60 steps instead of 2", "perturbation", {"delay": 60})
 
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
-    local = Trial("pr-sgd", "nc", n=8, T=192, gam=0.02, options=HETEROGENEOUS, H=4)
+    local = Trial("pr-sgd", NONCONVEX, n=8, T=192, lr=0.02, options=HETEROGENEOUS, H=4)
     homogeneous = replace(local, options={"d": 2})
     low_curvature = replace(local, problem="pseudo_huber", T=200, options=LOW_CURVATURE, H=10)
-    post = replace(low_curvature, theorem="post-local-sgd", warmup=100)
-    peer = replace(local, theorem="one-peer-exp", H=1, topology="one_peer_exponential")
+    post_local_sgd = replace(low_curvature, theorem="post-local-sgd", warmup=100)
+    one_peer = replace(local, theorem="one-peer-exp", H=1, topology="one_peer_exponential")
     return [
         *with_controls(local, faults.LONGER_ROUNDS, faults.SHARED_NOISE),
-        *controls_of(homogeneous, MORE_NOISE),
-        *controls_of(local, faults.STEP_TOO_LARGE, gam=1.5),
+        *controls_only(homogeneous, MORE_NOISE),
+        *controls_only(local, faults.STEP_TOO_LARGE, lr=1.5),
         *with_controls(low_curvature, faults.NO_AVERAGING),
-        *with_controls(post, NO_SYNCHRONOUS_PHASE, faults.SHARED_NOISE),
-        replace(post, problem="nc", options=HETEROGENEOUS, H=20, warmup=40),
-        *with_controls(peer, RING, faults.SHARED_NOISE),
-        *controls_of(peer, SIX_WORKERS, n=6),
-        replace(peer, problem="pseudo_huber", options=LOW_CURVATURE, n=4),
+        *with_controls(post_local_sgd, NO_SYNCHRONOUS_PHASE, faults.SHARED_NOISE),
+        replace(post_local_sgd, problem=NONCONVEX, options=HETEROGENEOUS, H=20, warmup=40),
+        *with_controls(one_peer, RING, faults.SHARED_NOISE),
+        *controls_only(one_peer, SIX_WORKERS, n=6),
+        replace(one_peer, problem="pseudo_huber", options=LOW_CURVATURE, n=4),
         *_momentum_trials(),
         *_composed_trials(),
     ]
 
 
 def _momentum_trials() -> list[Trial]:
-    base = Trial("local-momentum-G", "nc", 8, 200, 0.01, HETEROGENEOUS, H=4, mom=0.5)
-    no_momentum = replace(base, options={"d": 2}, mom=0.0)
+    base = Trial("local-momentum-G", NONCONVEX, 8, 200, 0.01, HETEROGENEOUS, H=4, momentum=0.5)
+    no_momentum = replace(base, options={"d": 2}, momentum=0.0)
     return [
         *with_controls(base, faults.NO_AVERAGING, faults.SHARED_NOISE),
-        *controls_of(no_momentum, faults.UNEXPECTED_MOMENTUM),
-        *controls_of(base, faults.STEP_TOO_LARGE, gam=0.6),
-        replace(base, problem="pseudo_huber", options=LOW_CURVATURE, H=10, mom=0.9, gam=0.002),
+        *controls_only(no_momentum, faults.UNEXPECTED_MOMENTUM),
+        *controls_only(base, faults.STEP_TOO_LARGE, lr=0.6),
+        replace(base, problem="pseudo_huber", options=LOW_CURVATURE, H=10, momentum=0.9, lr=0.002),
     ]
 
 
 def _composed_trials() -> list[Trial]:
     """Return the trials that combine two or three mechanisms; the tests combine all five."""
-    gossip = Trial("composition-G", "nc", 8, 200, 0.01, HETEROGENEOUS, H=4, topology="ring")
+    gossip = Trial("composition-G", NONCONVEX, 8, 200, 0.01, HETEROGENEOUS, H=4, topology="ring")
     cube = replace(gossip, topology="hypercube")
-    heavy_ball = replace(gossip, mom=0.5, gam=0.005)
+    heavy_ball = replace(gossip, momentum=0.5, lr=0.005)
     sparse = replace(gossip, topology="complete", n=4, compressor="topk", k=1)
-    server = Trial("composition-G", "nc", n=4, T=200, gam=0.02, staleness=1)
+    server = Trial("composition-G", NONCONVEX, n=4, T=200, lr=0.02, staleness=1)
     pipelined = replace(gossip, topology="complete", n=4, H=1, delay=2)
     return [
         *with_controls(gossip, faults.NO_AVERAGING, faults.SHARED_NOISE),
         *with_controls(cube, faults.RING_FOR_HYPERCUBE),
         heavy_ball,
         *with_controls(sparse, faults.RESIDUAL_DROPPED),
-        *with_controls(server, faults.STEP_TOO_LARGE, gam=1.5),
-        *controls_of(replace(server, staleness=0, speeds="slow"), faults.UNBOUNDED_STALENESS),
+        *with_controls(server, faults.STEP_TOO_LARGE, lr=1.5),
+        *controls_only(
+            replace(server, staleness=0, speeds=ONE_STRAGGLER), faults.UNBOUNDED_STALENESS
+        ),
         *with_controls(pipelined, LONGER_DELAY),
     ]
 
 
-RATE_PEERS = replace(RATE_NONCONVEX, T=8000, H=1, topology="one_peer_exponential")
-RATE_PEERS = replace(RATE_PEERS, options={"d": 1, "radius": 0.3, "sigma2": 20.0})
-RATES: Rates = {
+RATE_ONE_PEER = replace(RATE_NONCONVEX, T=8000, H=1, topology="one_peer_exponential")
+RATE_ONE_PEER = replace(RATE_ONE_PEER, options={"d": 1, "radius": 0.3, "sigma2": 20.0})
+RATES: RateGrids = {
     "pr-sgd": (RATE_NONCONVEX, T_GRID, N_GRID[:4]),
     "post-local-sgd": (replace(RATE_NONCONVEX, warmup=100), T_GRID, N_GRID[:4]),
-    "local-momentum-G": (replace(RATE_NONCONVEX, mom=0.3), T_GRID, N_GRID[:4]),
+    "local-momentum-G": (replace(RATE_NONCONVEX, momentum=0.3), T_GRID, N_GRID[:4]),
     "composition-G": (replace(RATE_NONCONVEX, topology="hypercube", H=1), T_GRID, N_GRID[:3]),
-    "one-peer-exp": (RATE_PEERS, T_GRID[1:], N_GRID[1:4]),
+    "one-peer-exp": (RATE_ONE_PEER, T_GRID[1:], N_GRID[1:4]),
 }

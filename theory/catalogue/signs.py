@@ -17,33 +17,27 @@ from math import sqrt
 import numpy as np
 import sympy as sp
 
+from theory import choices
 from theory.dynamics.compressed import update_direction
-from theory.empirical import faults
-from theory.empirical.inequalities import (
-    Entry,
-    Values,
-    mean_decompressed,
-    mean_gradients,
-    standard_entry,
-    time_average,
-)
+from theory.empirical import faults, inequalities
+from theory.empirical.inequalities import TheoremChecks, Values, standard_checks, time_average
 from theory.empirical.measured import RunStats, Trajectory
-from theory.empirical.trial import Control, Trial, controls_of, with_controls
+from theory.empirical.trial import NegativeControl, Trial, controls_only, with_controls
 from theory.proof.derivation import Proof
 from theory.proof.forms import Scalar, Vector
-from theory.proof.lemmas import F_NEXT, F, cross
+from theory.proof.lemmas import F_NEXT, F, cross_term
 from theory.proof.rules import telescope
 from theory.proof.runs import dot, later
 from theory.proof.setting import SGD, Binding
 from theory.statement import Assumption, Measure, Source
-from theory.symbols import L1, Delta, T, gam, n, s1
+from theory.symbols import L1, Delta, T, gam, n, sigma_l1
 from theory.testbed import Floats
-from theory.theorem import Limit, Theorem
+from theory.theorem import Reduction, Theorem
 
 # --- Notation of the proofs ---
 
 SETTING = SGD.extended(
-    names={
+    notation={
         "s": Binding("the signs that the step follows", lambda run: np.sign(run.v - later(run.v))),
         "|h|_1": Binding(
             "the 1-norm of h", lambda run: dot(run.gradient(run.v), np.sign(run.gradient(run.v)))
@@ -55,7 +49,7 @@ SETTING = SGD.extended(
             ),
         ),
     },
-    optimizer="signs",
+    optimizer=choices.SIGN_SGD,
 )
 
 # --- Theorems and proofs ---
@@ -68,7 +62,7 @@ def _sign_descent(proof: Proof, cost_axiom: str) -> sp.Expr:
     """Telescope f, which decreases by gam |h|_1 minus the cost of wrong signs."""
     claim = proof.axiom("descent_by_entry", F, F_NEXT, h, s)
     split = proof.axiom("sign_decomposition", L1_NORM, h, s, WRONG_SIGNS)
-    claim = proof.substitute(claim, split, cross(h, s))
+    claim = proof.substitute(claim, split, cross_term(h, s))
     claim = proof.substitute(claim, proof.axiom(cost_axiom, WRONG_SIGNS), WRONG_SIGNS)
     return proof.isolate(telescope(proof, claim, F, F_NEXT, Delta), L1_NORM)
 
@@ -109,11 +103,13 @@ THEOREMS = (
         statement="x <- x - gam sign((1/n) sum_i g_i(x)), coordinate-wise.",
         assumes=ASSUMPTIONS | {Assumption.UNBIASED},
         conditions=(),
-        bound=NOISELESS_BOUND + s1 / sp.sqrt(n),
+        bound=NOISELESS_BOUND + sigma_l1 / sp.sqrt(n),
         derive=sign_of_mean,
         setting=SETTING,
-        limits=(Limit("sign-sgd", {s1: sp.sqrt(n) * s1}, target={n: 1}),),
-        attained=True,
+        reductions=(
+            Reduction("sign-sgd", {sigma_l1: sp.sqrt(n) * sigma_l1}, target_values={n: 1}),
+        ),
+        is_tight=True,
     ),
     Theorem(
         name="sign-majority",
@@ -123,11 +119,11 @@ THEOREMS = (
         "in each direction.",
         assumes=ASSUMPTIONS | {Assumption.IDENTICAL_OBJECTIVES, Assumption.SYMMETRIC_NOISE},
         conditions=(),
-        bound=NOISELESS_BOUND + sp.sqrt(3) * s1 / sp.sqrt(n),
+        bound=NOISELESS_BOUND + sp.sqrt(3) * sigma_l1 / sp.sqrt(n),
         derive=majority_vote,
-        setting=SETTING.extended(compressor="signs", feedback=0),
+        setting=SETTING.extended(compressor=choices.UNSCALED_SIGN, residual_weight=0),
         # Equal to the bound of sign-sgd with the noise scaled by sqrt(3).
-        limits=(Limit("sign-sgd", {s1: s1 / sp.sqrt(3)}, target={}),),
+        reductions=(Reduction("sign-sgd", {sigma_l1: sigma_l1 / sp.sqrt(3)}, target_values={}),),
     ),
 )
 
@@ -147,44 +143,48 @@ def _l1_norm(measured: RunStats) -> Floats:
 
 
 def _sign_directions(
-    mean_of: Callable[[Trajectory, Values], Floats], run: Trajectory, values: Values
+    mean_direction: Callable[[Trajectory, Values], Floats], run: Trajectory, values: Values
 ) -> Floats:
     return update_direction(
-        "signs", 0.0, mean_of(run, values), np.arange(int(values["T"]))[:, None]
+        choices.SIGN_SGD, 0.0, mean_direction(run, values), np.arange(int(values["T"]))[:, None]
     )
 
 
-def _entry(theorem: str, floor: float, mean_of: Callable[[Trajectory, Values], Floats]) -> Entry:
-    """Return the per-step inequalities for an error floor of `floor` s1 / sqrt(n)."""
+def _sign_checks(
+    theorem: str, floor: float, mean_direction: Callable[[Trajectory, Values], Floats]
+) -> TheoremChecks:
+    """Return the per-step inequalities for an error floor of `floor` sigma_l1 / sqrt(n)."""
 
     def wrong_signs(measured: RunStats, values: Values) -> tuple[Floats, float]:
         cost = time_average(measured.gradient_l1 - measured.alignment)
-        return cost, floor * values["s1"] / sqrt(values["n"])
+        return cost, floor * values[sigma_l1.name] / sqrt(values["n"])
 
-    entry = standard_entry(theorem, _descent, _l1_norm).with_stages(signs=wrong_signs)
-    return replace(entry, directions=partial(_sign_directions, mean_of))
+    checks = standard_checks(theorem, _descent, _l1_norm).with_checks(signs=wrong_signs)
+    return replace(checks, directions=partial(_sign_directions, mean_direction))
 
 
 STEP_INEQUALITIES = {
-    "sign-sgd": _entry("sign-sgd", 1.0, mean_gradients),
-    "sign-majority": _entry("sign-majority", sqrt(3), mean_decompressed),
+    "sign-sgd": _sign_checks("sign-sgd", 1.0, inequalities.mean_gradients),
+    "sign-majority": _sign_checks("sign-majority", sqrt(3), inequalities.mean_decompressed),
 }
 
 
-# --- Trials (iso = isotropic, nc = nonconvex) ---
+# --- Trials ---
 
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
-    mean = Trial("sign-sgd", "iso", n=4, T=200, gam=0.02, optimizer="signs")
+    mean = Trial("sign-sgd", choices.ISOTROPIC, n=4, T=200, lr=0.02, optimizer=choices.SIGN_SGD)
     skewed_mean = replace(mean, n=1, noise="skewed")
-    vote = replace(mean, theorem="sign-majority", n=8, compressor="signs", feedback=0)
-    skewed = Control("the noise is skewed", "signs", {"noise": "skewed"})
+    vote = replace(
+        mean, theorem="sign-majority", n=8, compressor=choices.UNSCALED_SIGN, residual_weight=0
+    )
+    skewed = NegativeControl("the noise is skewed", "signs", {"noise": "skewed"})
     return [
         *with_controls(mean, faults.SHARED_NOISE),
-        *controls_of(replace(mean, options={"d": 100}), faults.FROZEN_NOISE),
+        *controls_only(replace(mean, options={"d": 100}), faults.FROZEN_NOISE),
         skewed_mean,
-        replace(mean, problem="nc"),
+        replace(mean, problem=choices.NONCONVEX),
         *with_controls(vote, faults.SHARED_NOISE, skewed),
-        replace(vote, problem="nc", n=3),
+        replace(vote, problem=choices.NONCONVEX, n=3),
     ]

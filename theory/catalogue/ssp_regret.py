@@ -1,22 +1,22 @@
 """The regret bound of SSP for convex functions and decreasing step sizes, after Ho et al.
 
-At clock c, worker p of Pw computes its gradient at a view of the model with its own updates, all
+At clock c, worker p of P computes its gradient at a view of the model with its own updates, all
 other updates of clocks < c - s, and possibly later ones. f may change from step to step. With
-t = c Pw + p, update t has step size gam_t = Fd / sqrt(2 G2 (s + 1) Pw (t + 1)). Multiplied by T,
+t = c P + p, update t has step size gam_t = D / sqrt(2 G2 (s + 1) P (t + 1)). Multiplied by T,
 the result bounds the regret sum_t f_t(y_t) - f_t(x*), for every x* with
-(1/2) E|x_t - x*|^2 <= Fd^2.
+(1/2) E|x_t - x*|^2 <= D^2. Printed formulas write Pw for P and Fd for D.
 
-With N = (s + 1) Pw and M = (2 s + 1)(Pw - 1) < 2 N the bound is
-Fd sqrt(G2) (2 N + 1 + 2 M) / sqrt(2 N T). Ho et al. have 4 Fd sqrt(G2) sqrt(2 N / T), which is
-larger for all T, s and Pw; the constant 3 would suffice.
+With N = (s + 1) P and M = (2 s + 1)(P - 1) < 2 N the bound is
+D sqrt(G2) (2 N + 1 + 2 M) / sqrt(2 N T). Ho et al. have 4 D sqrt(G2) sqrt(2 N / T), which is
+larger for all T, s and P; the constant 3 would suffice.
 
 Per-step inequalities, with v = x_t and n = 1:
 
-views         each update occurs in at most (2 s + 1)(Pw - 1) of the differences y_t - x_t
-reach         max_t avg (1/2)|x_t - x*|^2 <= Fd^2, over seeds
+views         each update occurs in at most (2 s + 1)(P - 1) of the differences y_t - x_t
+distance      max_t avg (1/2)|x_t - x*|^2 <= D^2, over seeds
 descent       avg (f(y_t) - f*) <= avg ((e_t - e_{t+1}) / (2 gam_t) + (gam_t / 2)|g_t|^2
                                         + |g_t||y_t - x_t|)
-perturbation  avg |y_t - x_t| <= (2 s + 1)(Pw - 1) sqrt(G2) avg gam_t
+perturbation  avg |y_t - x_t| <= (2 s + 1)(P - 1) sqrt(G2) avg gam_t
 
 The trials use a steep function with a sharp minimum, so |g|^2 is close to G2 almost everywhere.
 
@@ -31,34 +31,28 @@ from dataclasses import replace
 import numpy as np
 import sympy as sp
 
-from theory.empirical import faults
-from theory.empirical.inequalities import (
-    Entry,
-    StageCheck,
-    Values,
-    bounded_second_moment,
-    time_average,
-    uncorrelated_noise,
-)
-from theory.empirical.measured import RunStats
-from theory.empirical.trial import Control, Trial, controls_of, with_controls
+from theory.choices import ONE_STRAGGLER, STALEST_VIEWS
+from theory.empirical import faults, inequalities
+from theory.empirical.inequalities import Check, TheoremChecks, Values, time_average
+from theory.empirical.measured import DISTANCE_CHECK, UPDATE_CHECK, RunStats
+from theory.empirical.trial import NegativeControl, Trial, controls_only, with_controls
 from theory.proof.bounds import UNIT, ZERO
 from theory.proof.derivation import Proof
-from theory.proof.forms import ONE, Claim, Form, Scalar, Vector
-from theory.proof.lemmas import NOISE, X_NEXT, F, cross, sq
+from theory.proof.forms import ONE, Form, Inequality, Scalar, Vector
+from theory.proof.lemmas import NOISE, X_NEXT, F, cross_term, sq
 from theory.proof.rules import abel_sum
-from theory.proof.setting import SGD, STOCHASTIC_NAMES, Binding, gap_at
-from theory.statement import Assumption, Kind, Measure, Source
+from theory.proof.setting import SGD, STOCHASTIC_NOTATION, Binding, gap_at
+from theory.statement import Assumption, Measure, Relation, Source
 from theory.symbols import G2, R2, L, T, distance_bound, gam, n, s, sigma2, t, workers
 from theory.testbed import Floats
-from theory.theorem import Limit, Theorem
+from theory.theorem import Reduction, Theorem
 
 # --- Notation of the proofs ---
 
 SETTING = SGD.extended(
     workers.name,
     distance_bound.name,
-    names=STOCHASTIC_NAMES
+    notation=STOCHASTIC_NOTATION
     | {
         "F": gap_at("f(y_t) - f* at the view y_t", lambda run: run.y),
         "z": Binding(
@@ -91,10 +85,12 @@ def regret(proof: Proof) -> sp.Expr:
     z, w, g = (Vector.mean(x) for x in "zwg")
     xi = NOISE.part("mean")
     claim = proof.axiom("convex_gap", F, g - xi, z + w)
-    claim = proof.substitute(claim, proof.axiom("martingale_orthogonal", z + w, xi), cross(w, xi))
-    claim = proof.substitute(claim, proof.define(X_NEXT, z - STEP * g), cross(z, g))
+    claim = proof.substitute(
+        claim, proof.axiom("martingale_orthogonal", z + w, xi), cross_term(w, xi)
+    )
+    claim = proof.substitute(claim, proof.define(X_NEXT, z - STEP * g), cross_term(z, g))
     claim = proof.substitute(claim, proof.axiom("second_moment", g), sq(g))
-    claim = proof.substitute(claim, proof.axiom("view_error", g, w, STEP_SUM), cross(w, g))
+    claim = proof.substitute(claim, proof.axiom("view_error", g, w, STEP_SUM), cross_term(w, g))
     upper = proof.isolate(proof.axiom("bounded_distance", z), sq(z))
     claim = abel_sum(proof, claim, sq(z), X_NEXT, upper, (STEP_SIZE, STEP))
     max_views = proof.isolate(proof.axiom("misplaced_views", VIEW_COUNT), VIEW_COUNT)
@@ -106,7 +102,7 @@ def regret(proof: Proof) -> sp.Expr:
 
 def published_regret(proof: Proof) -> sp.Expr:
     """Relax `regret` to the published constant, using 2 N + 1 + 2 M <= 8 N."""
-    claim = Claim(Form({ONE: regret(proof), F: sp.Integer(-1)}))
+    claim = Inequality(Form({ONE: regret(proof), F: sp.Integer(-1)}))
     return proof.isolate(proof.relax(claim, ONE, 8 * N / (2 * N + 1 + 2 * M)), F)
 
 
@@ -142,14 +138,14 @@ THEOREMS = (
         bound=distance_bound * sp.sqrt(G2) * (2 * N + 1 + 2 * M) / sp.sqrt(2 * N * T),
         derive=regret,
         setting=SETTING,
-        # For one worker and R2 = 2 Fd^2, a constant step size equal to the last one does better.
-        limits=(
-            Limit(
+        # For one worker and R2 = 2 D^2, a constant step size equal to the last one does better.
+        reductions=(
+            Reduction(
                 "bsp-convex",
                 {s: ZERO, workers: UNIT, distance_bound: gam * sp.sqrt(2 * G2 * T)},
-                Kind.IMPLIED_BY,
+                Relation.IMPLIED_BY,
                 (gam * L <= 1,),
-                target={n: UNIT, R2: 4 * gam**2 * G2 * T, sigma2: G2},
+                target_values={n: UNIT, R2: 4 * gam**2 * G2 * T, sigma2: G2},
             ),
         ),
     ),
@@ -163,7 +159,7 @@ THEOREMS = (
         bound=4 * distance_bound * sp.sqrt(2 * G2 * N / T),
         derive=published_regret,
         setting=SETTING,
-        limits=(Limit("ssp-regret", {}, Kind.IMPLIED_BY),),
+        reductions=(Reduction("ssp-regret", {}, Relation.IMPLIED_BY),),
     ),
 )
 
@@ -210,17 +206,18 @@ def _regret(measured: RunStats) -> Floats:
     return time_average(measured.loss_at_x)
 
 
-_STAGES: dict[str, StageCheck] = {
+_CHECKS: dict[str, Check] = {
     "views": _affected_views,
-    "reach": _max_distance,
-    "second_moment": bounded_second_moment,
-    "unbiased": uncorrelated_noise,
+    DISTANCE_CHECK: _max_distance,
+    "second_moment": inequalities.bounded_second_moment,
+    "unbiased": inequalities.uncorrelated_noise,
     "descent": _descent,
     "perturbation": _view_error,
 }
 
 STEP_INEQUALITIES = {
-    name: Entry(_STAGES, _regret, _step_sizes) for name in ("ssp-regret", "ssp-regret-published")
+    name: TheoremChecks(_CHECKS, _regret, _step_sizes)
+    for name in ("ssp-regret", "ssp-regret-published")
 }
 
 
@@ -229,18 +226,20 @@ STEP_INEQUALITIES = {
 STEEP = {"d": 1, "L": 20.0, "c": 0.05, "radius": 0.75}
 HIGH_DIMENSIONAL = {"d": 400, "L": 1.0, "c": 0.05, "radius": 0.5}
 
-UNBOUNDED_STALENESS = Control("the staleness bound is not enforced", "views", {"staleness": 900})
-LARGE_STALENESS = Control("staleness 900 instead of 0", "perturbation", {"staleness": 900})
-DISTANT_START = Control(
-    "the initial model is too far from x*", "reach", {"options": {**STEEP, "radius": 9.0}}
+UNBOUNDED_STALENESS = NegativeControl(
+    "the staleness bound is not enforced", "views", {"staleness": 900}
 )
-MORE_NOISE = Control(
+LARGE_STALENESS = NegativeControl("staleness 900 instead of 0", "perturbation", {"staleness": 900})
+DISTANT_START = NegativeControl(
+    "the initial model is too far from x*", DISTANCE_CHECK, {"options": {**STEEP, "radius": 9.0}}
+)
+MORE_NOISE = NegativeControl(
     "the noise is scaled by 3", "second_moment", {"options": {**HIGH_DIMENSIONAL, "sigma2": 9.0}}
 )
-CONSTANT_STEP = Control(
+CONSTANT_STEP = NegativeControl(
     "a constant step size instead of a decreasing one",
-    "identity",
-    {"sqrt_schedule": None, "gam": 0.1},
+    UPDATE_CHECK,
+    {"sqrt_schedule": None, "lr": 0.1},
 )
 
 
@@ -254,10 +253,12 @@ def trials() -> list[Trial]:
     return [
         *with_controls(base, CONSTANT_STEP),
         *with_controls(high_dimensional, MORE_NOISE, faults.FROZEN_NOISE),
-        *with_controls(replace(base, staleness=3, speeds="slow"), UNBOUNDED_STALENESS),
-        *with_controls(replace(no_staleness, speeds="oldest"), LARGE_STALENESS),
+        *with_controls(replace(base, staleness=3, speeds=ONE_STRAGGLER), UNBOUNDED_STALENESS),
+        *with_controls(replace(no_staleness, speeds=STALEST_VIEWS), LARGE_STALENESS),
         smooth,
         *with_controls(as_published, DISTANT_START),
-        *controls_of(replace(as_published, staleness=0, speeds="slow"), UNBOUNDED_STALENESS),
-        replace(as_published, speeds="oldest"),
+        *controls_only(
+            replace(as_published, staleness=0, speeds=ONE_STRAGGLER), UNBOUNDED_STALENESS
+        ),
+        replace(as_published, speeds=STALEST_VIEWS),
     ]

@@ -16,39 +16,41 @@ import numpy as np
 import sympy as sp
 
 from theory.catalogue import convex
+from theory.catalogue.convex import EXACT_GRADIENT
 from theory.catalogue.delayed import HO
-from theory.catalogue.second_moment import bounded_gradient_entry
+from theory.catalogue.second_moment import HETEROGENEOUS, bounded_gradient_checks
+from theory.choices import EQUAL_SPEEDS, NONCONVEX, ONE_STRAGGLER
 from theory.empirical import faults
-from theory.empirical.grids import N_GRID, RATE_NONCONVEX, Rates
+from theory.empirical.grids import N_GRID, RATE_NONCONVEX, RateGrids
 from theory.empirical.inequalities import Values, time_average
 from theory.empirical.measured import RunStats
-from theory.empirical.trial import Control, Trial, controls_of, with_controls
-from theory.proof import bounds, lemmas
+from theory.empirical.trial import NegativeControl, Trial, controls_only, with_controls
+from theory.proof import bounds, lemmas, setting
 from theory.proof.bounds import DELAY, norm, stacked_vector
 from theory.proof.derivation import Proof
-from theory.proof.forms import ONE, Claim, Scalar, Vector
-from theory.proof.lemmas import F_NEXT, NOISE, X_NEXT, F, cross, sq
-from theory.proof.rules import sum_over_delay, telescope, transfer, unroll
-from theory.proof.runs import Array, Run, mean, sq_norm
-from theory.proof.setting import DELAY_NAMES, SGD, STOCHASTIC_NAMES, Binding, partial_sums
+from theory.proof.forms import ONE, Inequality, Scalar, Vector
+from theory.proof.lemmas import F_NEXT, NOISE, X_NEXT, F, cross_term, sq
+from theory.proof.rules import sum_over_delay, telescope, transfer_bound, unroll
+from theory.proof.runs import Array, SimulatedRun, mean, sq_norm
+from theory.proof.setting import SGD, STOCHASTIC_NOTATION, V_ERROR, Binding, partial_sums
 from theory.proof.tuning import nonconvex_tuning
-from theory.statement import Assumption, Kind, Measure
+from theory.statement import Assumption, Measure, Relation
 from theory.symbols import G2, R2, Delta, L, gam, n, s, sigma2
 from theory.testbed import Floats
-from theory.theorem import Limit, Theorem
+from theory.theorem import Reduction, Theorem
 
 # --- Notation of the proofs ---
 
 
-def _v_old(run: Run) -> Array:
+def _v_old(run: SimulatedRun) -> Array:
     return run.at_read(run.v)
 
 
-def _v_mid(run: Run) -> Array:
+def _v_mid(run: SimulatedRun) -> Array:
     return _v_old(run) - run.gam * run.window_sum(mean(run.noise))
 
 
-def _window_sum_names(name: str, terms: Callable[[Run], Array]) -> dict[str, Binding]:
+def _window_sum_notation(name: str, terms: Callable[[SimulatedRun], Array]) -> dict[str, Binding]:
     text = "summed over the last s rounds"
     return {
         f"sum {name}": Binding(f"mean {name}, {text}", lambda r: r.window_sum(mean(terms(r)))),
@@ -58,62 +60,68 @@ def _window_sum_names(name: str, terms: Callable[[Run], Array]) -> dict[str, Bin
     }
 
 
-NAMES = {
-    **STOCHASTIC_NAMES,
-    **DELAY_NAMES,
-    **convex.NAMES,
-    **_window_sum_names("gy", lambda r: r.g_exact),
-    **_window_sum_names("xi", lambda r: r.noise),
+NOTATION = {
+    **STOCHASTIC_NOTATION,
+    **setting.DELAY_NOTATION,
+    **convex.NOTATION,
+    **_window_sum_notation(EXACT_GRADIENT, lambda r: r.g_exact),
+    **_window_sum_notation("xi", lambda r: r.noise),
     **partial_sums("r", "y_i - v", lambda r: -r.gam * r.read_errors),
-    "r": SGD.names["r"],
+    "r": SGD.notation["r"],
     "g_j": Binding("the stochastic gradients of round t - s + j", lambda r: r.nearby_gradients),
     "d_j": Binding("the part of mean g_j in y_i, less that in v", lambda r: r.read_errors),
-    "zv_old": Binding("v_{t-s} - x*", lambda r: _v_old(r) - r.x_star),
-    "zv_mid": Binding("v_{t-s} - gam sum xi - x*", lambda r: _v_mid(r) - r.x_star),
+    f"{V_ERROR}_old": Binding("v_{t-s} - x*", lambda r: _v_old(r) - r.x_star),
+    f"{V_ERROR}_mid": Binding("v_{t-s} - gam sum xi - x*", lambda r: _v_mid(r) - r.x_star),
     "h_old": Binding("grad f(v_{t-s})", lambda r: r.gradient(_v_old(r))),
     "h_mid": Binding("grad f(v_{t-s} - gam sum xi)", lambda r: r.gradient(_v_mid(r))),
 }
-SETTING = replace(SGD.extended("s", names=NAMES), points=(_v_old, _v_mid))
+SETTING = replace(SGD.extended("s", notation=NOTATION), points=(_v_old, _v_mid))
 
 # --- Theorems and proofs ---
 
-g, xi, r = Vector.mean("gy"), NOISE.part("mean"), stacked_vector("r")
+g, xi, r = Vector.mean(EXACT_GRADIENT), NOISE.part("mean"), stacked_vector("r")
 MAX_LEAD = Scalar("max tau")
 
 
-def _perturbation(proof: Proof, lead: sp.Expr) -> Claim:
+def _perturbation(proof: Proof, lead: sp.Expr) -> Inequality:
     """Bound |y - v|^2 by adding up the 2 s + 1 rounds in which the two can differ."""
     stack, stack_bound = bounds.gradient_bound(proof)
     g_j, d_j = stacked_vector("g_j"), stacked_vector("d_j")
-    g_j_bound = transfer(proof, norm(stack), proof.isolate(stack_bound, norm(stack)), norm(g_j))
-    masked = proof.root(proof.axiom("masked_mean", g_j, d_j))
+    g_j_bound = transfer_bound(
+        proof, norm(stack), proof.isolate(stack_bound, norm(stack)), norm(g_j)
+    )
+    masked = proof.sqrt(proof.axiom("masked_mean", g_j, d_j))
     partial, after = stacked_vector("r_j"), stacked_vector("r_j'")
     claim = bounds.triangle_inequality(proof, after, partial - gam * d_j, masked, g_j_bound)
     radius = unroll(proof, claim, norm(partial), norm(after), sp.S.Zero, steps=2 * lead + 1)
-    transfer(proof, norm(after), radius, norm(r))
+    transfer_bound(proof, norm(after), radius, norm(r))
     proof.perturbation = radius**2
     return proof.use_bound(sq(r), radius**2, "for all t")
 
 
 def _bound_noise(
-    proof: Proof, claim: Claim, name: str, scale: sp.Expr, change: Callable[[Vector, Vector], Claim]
-) -> Claim:
+    proof: Proof,
+    claim: Inequality,
+    name: str,
+    scale: sp.Expr,
+    change: Callable[[Vector, Vector], Inequality],
+) -> Inequality:
     """Remove the noise from `claim`, where it multiplies the function `name` of v; bound |y - v|^2.
 
     `change(a, b)` gives |a| <= `scale` gam |b| for the change a of that function along -gam b.
     """
     now, middle, old = (Vector.mean(name + suffix) for suffix in ("", "_mid", "_old"))
-    gradients, noise = Vector.mean("sum gy"), Vector.mean("sum xi")
-    gradient_squares, noise_squares = Scalar("sum|gy|^2"), Scalar("sum|xi|^2")
+    gradients, noise = Vector.mean(f"sum {EXACT_GRADIENT}"), Vector.mean("sum xi")
+    gradient_squares, noise_squares = Scalar(f"sum|{EXACT_GRADIENT}|^2"), Scalar("sum|xi|^2")
     lead = proof.isolate(proof.axiom("largest_lead", MAX_LEAD), MAX_LEAD)
-    claim = proof.substitute(claim, proof.axiom("young", g, xi, sp.S.One), cross(g, xi))
+    claim = proof.substitute(claim, proof.axiom("young", g, xi, sp.S.One), cross_term(g, xi))
     for end, start, total, weight in (
         (now, middle, gradients, 1 / (2 * L * scale * gam**2 * s**2)),
         (middle, old, noise, 1 / (scale * gam * sp.sqrt(s))),
     ):
         young = proof.axiom("young", start - end, xi, weight)
-        claim = proof.substitute(claim, young, cross(end, xi))
-        claim = proof.substitute(claim, change(start - end, total), cross(start, end))
+        claim = proof.substitute(claim, young, cross_term(end, xi))
+        claim = proof.substitute(claim, change(start - end, total), cross_term(start, end))
     claim = lemmas.drop_noise(proof, claim)
     xi_bound = lemmas.mean_noise(proof, proof.define(Scalar("Var"), xi))
     for fact, atom in (
@@ -135,7 +143,7 @@ def nonconvex(proof: Proof) -> sp.Expr:
     """Apply the descent lemma at v."""
     h, u = Vector.mean("h"), stacked_vector("u")
     claim = proof.axiom("descent", F, F_NEXT, h, -gam * (g + xi))
-    claim = proof.substitute(claim, proof.axiom("projection", u, g - h), cross(g, h))
+    claim = proof.substitute(claim, proof.axiom("projection", u, g - h), cross_term(g, h))
     claim = proof.substitute(claim, proof.axiom("smooth", u, r), sq(u))
     claim = _bound_noise(proof, claim, "h", L, lambda a, b: proof.axiom("smooth", a, gam * b))
     return proof.isolate(telescope(proof, claim, F, F_NEXT, Delta), sq(h))
@@ -143,17 +151,19 @@ def nonconvex(proof: Proof) -> sp.Expr:
 
 def convex_gap(proof: Proof) -> sp.Expr:
     """Expand |v - x*|^2, and bound the gap by the three-point inequality."""
-    z = Vector.mean("zv")
+    z = Vector.mean(V_ERROR)
     claim = proof.define(X_NEXT, z - gam * (g + xi))
-    claim = proof.substitute(claim, proof.axiom("three_point", F, g, z, r), cross(g, z))
-    claim = _bound_noise(proof, claim, "zv", sp.S.One, lambda a, b: proof.identify(b, 1 / gam * a))
+    claim = proof.substitute(claim, proof.axiom("three_point", F, g, z, r), cross_term(g, z))
+    claim = _bound_noise(
+        proof, claim, V_ERROR, sp.S.One, lambda a, b: proof.define_vector(b, 1 / gam * a)
+    )
     return proof.isolate(telescope(proof, claim, sq(z), X_NEXT, R2), F)
 
 
 VARIANCE = 2 * (1 + sp.sqrt(s)) * sigma2
 DRIFT = L**2 * ((2 * s + 1) ** 2 * G2 + 2 * s**2 * sigma2 / n)
 
-NONCONVEX = Theorem(
+THEOREM = Theorem(
     name="ssp-shards",
     source=replace(HO, reference="the algorithm; the bound is derived here"),
     measure=Measure.GRADSQ,
@@ -167,10 +177,11 @@ NONCONVEX = Theorem(
     setting=SETTING,
     perturbation=gam**2 * G2 * (2 * s + 1) ** 2,
     tuned=nonconvex_tuning(1 / (4 * L), DRIFT, noise=VARIANCE),
-    limits=(Limit("bsp-nonconvex", {s: sp.S.Zero}, Kind.IMPLIED_BY),),
+    reductions=(Reduction("bsp-nonconvex", {s: sp.S.Zero}, Relation.IMPLIED_BY),),
 )
-_SYNCHRONOUS = Limit("bsp-convex", {s: sp.S.Zero}, Kind.IMPLIED_BY)
-THEOREMS = (NONCONVEX, convex.counterpart(NONCONVEX, "ssp-shards-convex", convex_gap, _SYNCHRONOUS))
+_SYNCHRONOUS = Reduction("bsp-convex", {s: sp.S.Zero}, Relation.IMPLIED_BY)
+CONVEX_THEOREM = convex.convex_version(THEOREM, "ssp-shards-convex", convex_gap, _SYNCHRONOUS)
+THEOREMS = (THEOREM, CONVEX_THEOREM)
 
 # --- Per-step inequalities ---
 
@@ -189,31 +200,36 @@ def _descent(measured: RunStats, values: Values) -> tuple[Floats, Floats]:
 
 
 STEP_INEQUALITIES = {
-    "ssp-shards": bounded_gradient_entry("ssp-shards").with_stages(descent=_descent),
-    "ssp-shards-convex": convex.entry(bounded_gradient_entry("ssp-shards-convex"), _stale_variance),
+    "ssp-shards": bounded_gradient_checks("ssp-shards").with_checks(descent=_descent),
+    "ssp-shards-convex": convex.convex_checks(
+        bounded_gradient_checks("ssp-shards-convex"), _stale_variance
+    ),
 }
 
-# --- Trials and rates (nc = nonconvex) ---
+# --- Trials and rates ---
 
-UNBOUNDED_LEAD = Control(
+UNBOUNDED_LEAD = NegativeControl(
     "the staleness bound is not enforced", "perturbation", {"ssp_staleness": 900}
 )
 
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
-    options = {"d": 2, "zeta2": 25.0, "sigma2": 0.5}
-    base = Trial("ssp-shards", "nc", n=4, T=64, gam=0.02, options=options, ssp_staleness=1, seeds=8)
-    flat = replace(base, theorem="ssp-shards-convex", problem="pseudo_huber", options=convex.FLAT)
+    base = Trial(
+        "ssp-shards", NONCONVEX, n=4, T=64, lr=0.02, options=HETEROGENEOUS, ssp_staleness=1, seeds=8
+    )
+    flat = replace(
+        base, theorem="ssp-shards-convex", problem="pseudo_huber", options=convex.LOW_CURVATURE
+    )
     return [
         *with_controls(replace(base, ssp_staleness=3), faults.SHARED_NOISE),
-        *controls_of(base, faults.STEP_TOO_LARGE, gam=0.3),
-        *with_controls(replace(base, n=2, speeds="slow"), UNBOUNDED_LEAD),
+        *controls_only(base, faults.STEP_TOO_LARGE, lr=0.3),
+        *with_controls(replace(base, n=2, speeds=ONE_STRAGGLER), UNBOUNDED_LEAD),
         *with_controls(replace(flat, ssp_staleness=3), faults.SHARED_NOISE),
-        *with_controls(replace(flat, n=2, speeds="slow"), UNBOUNDED_LEAD),
+        *with_controls(replace(flat, n=2, speeds=ONE_STRAGGLER), UNBOUNDED_LEAD),
     ]
 
 
-_RATE_TRIAL = replace(RATE_NONCONVEX, n=2, T=8000, H=1, ssp_staleness=1, speeds="even")
-RATES: Rates = {"ssp-shards": (_RATE_TRIAL, (4000, 8000, 16000), N_GRID[:3])}
+_RATE_TRIAL = replace(RATE_NONCONVEX, n=2, T=8000, H=1, ssp_staleness=1, speeds=EQUAL_SPEEDS)
+RATES: RateGrids = {"ssp-shards": (_RATE_TRIAL, (4000, 8000, 16000), N_GRID[:3])}
 RATES["ssp-shards-convex"] = convex.convex_rates(RATES, "ssp-shards")

@@ -17,41 +17,34 @@ from dataclasses import replace
 import numpy as np
 import sympy as sp
 
+from theory.choices import ISOTROPIC, NON_IID
 from theory.dynamics.delayed import STABILITY_LIMIT
-from theory.empirical import faults
-from theory.empirical.inequalities import (
-    Entry,
-    StageCheck,
-    Values,
-    growth_factor,
-    no_noise,
-    smoothness,
-    time_average,
-)
+from theory.empirical import faults, inequalities
+from theory.empirical.inequalities import Check, TheoremChecks, Values, smoothness, time_average
 from theory.empirical.measured import RunStats
-from theory.empirical.trial import Control, Trial, controls_of, with_controls
+from theory.empirical.trial import NegativeControl, Trial, controls_only, with_controls
 from theory.proof.algebra import is_zero
 from theory.proof.bounds import ZERO
 from theory.proof.derivation import Proof
 from theory.proof.forms import Scalar
 from theory.proof.lyapunov import root_moduli, stability_limit
-from theory.proof.runs import Array, Run
-from theory.proof.setting import NAMES, Binding, Setting
+from theory.proof.runs import Array, SimulatedRun
+from theory.proof.setting import NOTATION, Binding, ProofSetting
 from theory.statement import Assumption, Measure, Source
 from theory.symbols import L, gam, tau
 from theory.testbed import Floats
-from theory.theorem import Limit, Theorem
+from theory.theorem import Reduction, Theorem
 
 # --- Notation of the proofs ---
 
 
-def _count_stable_roots(run: Run, step: float) -> Array:
+def _count_stable_roots(run: SimulatedRun, step: float) -> Array:
     return run.scalar(np.sum(root_moduli(run.trial.delay, step * run.values["L"]) < 1).item())
 
 
-SETTING = Setting(NAMES).extended(
+SETTING = ProofSetting(NOTATION).extended(
     "tau",
-    names={
+    notation={
         "inside": Binding(
             "the number of characteristic roots inside the unit circle",
             lambda run: _count_stable_roots(run, run.gam),
@@ -69,13 +62,13 @@ STABLE_ROOTS = Scalar("inside")
 GROWTH_RATE = Scalar("growth")
 
 
-def stable(proof: Proof) -> sp.Expr:
+def root_stability(proof: Proof) -> sp.Expr:
     """Show that all tau + 1 roots stay inside the unit circle from small gam up to the limit."""
     limit = stability_limit(proof)
-    (stated,) = proof.domain.conditions
-    slack = stated.gts - stated.lts
-    if not isinstance(stated, sp.Lt) or not is_zero(slack - (limit - gam) * L):
-        proof.refuse(f"{stated} is not gam < {limit}")
+    (condition,) = proof.domain.conditions
+    slack = condition.gts - condition.lts
+    if not isinstance(condition, sp.Lt) or not is_zero(slack - (limit - gam) * L):
+        proof.refuse(f"{condition} is not gam < {limit}")
     all_stable = proof.known_value(STABLE_ROOTS_AT_0, tau + 1)
     constant = proof.axiom("constant_root_count", STABLE_ROOTS_AT_0, STABLE_ROOTS)
     claim = proof.substitute(constant, all_stable, STABLE_ROOTS_AT_0)
@@ -102,11 +95,15 @@ THEOREMS = (
         assumes=frozenset({Assumption.QUADRATIC}),
         conditions=(gam * L < STABILITY_LIMIT * L,),
         bound=sp.Integer(1),
-        derive=stable,
+        derive=root_stability,
         setting=SETTING,
         # Without delay the condition is gam L < 2, which depends only on the product gam L.
-        limits=(Limit("delay-stability", {tau: ZERO, gam: gam / 2, L: 2 * L}, target={tau: ZERO}),),
-        attained=True,
+        reductions=(
+            Reduction(
+                "delay-stability", {tau: ZERO, gam: gam / 2, L: 2 * L}, target_values={tau: ZERO}
+            ),
+        ),
+        is_tight=True,
     ),
 )
 
@@ -120,31 +117,31 @@ def _delay_error(measured: RunStats, values: Values) -> tuple[Floats, Floats]:
 
 
 def _growth_rate(measured: RunStats) -> Floats:
-    return growth_factor(measured.distance2)
+    return inequalities.growth_factor(measured.distance2)
 
 
-_STAGES: dict[str, StageCheck] = {
-    "noise": no_noise,
+_CHECKS: dict[str, Check] = {
+    "noise": inequalities.no_noise,
     "smoothness": smoothness,
     "perturbation": _delay_error,
 }
 
-STEP_INEQUALITIES = {"delay-stability": Entry(_STAGES, _growth_rate)}
+STEP_INEQUALITIES = {"delay-stability": TheoremChecks(_CHECKS, _growth_rate)}
 
 
-# --- Trials (iso = isotropic, het = non-IID) ---
+# --- Trials ---
 
-LONGER_DELAY = Control("a delay of 20 steps instead of 1", "bound", {"delay": 20})
+LONGER_DELAY = NegativeControl("a delay of 20 steps instead of 1", "bound", {"delay": 20})
 
 
 def _max_step(delay: int) -> float:
     return float(2 * np.sin(np.pi / (2 * (2 * delay + 1))))
 
 
-def _trial_at(delay: int, fraction: float, problem: str = "iso") -> Trial:
+def _trial_at(delay: int, fraction: float, problem: str = ISOTROPIC) -> Trial:
     """Return a trial at `fraction` of the largest stable step size."""
     trial = Trial(
-        "delay-stability", problem, n=2, T=400, gam=fraction * _max_step(delay), delay=delay
+        "delay-stability", problem, n=2, T=400, lr=fraction * _max_step(delay), delay=delay
     )
     return replace(trial, options={"sigma2": 0.0}, seeds=2)
 
@@ -152,10 +149,10 @@ def _trial_at(delay: int, fraction: float, problem: str = "iso") -> Trial:
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
     delay1, delay10 = _trial_at(1, 0.98), _trial_at(10, 0.98)
-    noisy = Control("gradients are noisy", "noise", {"options": {"sigma2": 1e-6}})
+    noisy = NegativeControl("gradients are noisy", "noise", {"options": {"sigma2": 1e-6}})
     return [
         *with_controls(delay1, LONGER_DELAY, faults.SCALED_GRADIENTS, noisy),
-        *controls_of(delay1, faults.STEP_TOO_LARGE, gam=1.02 * _max_step(1)),
-        replace(_trial_at(3, 0.98, "het"), options={"sigma2": 0.0, "zeta2": 1.0}),
-        *with_controls(delay10, faults.STEP_TOO_LARGE, gam=1.02 * _max_step(10)),
+        *controls_only(delay1, faults.STEP_TOO_LARGE, lr=1.02 * _max_step(1)),
+        replace(_trial_at(3, 0.98, NON_IID), options={"sigma2": 0.0, "zeta2": 1.0}),
+        *with_controls(delay10, faults.STEP_TOO_LARGE, lr=1.02 * _max_step(10)),
     ]

@@ -9,13 +9,12 @@ Each algorithm contributes its bound on P. Unbiased compression has P = 0 and a 
 Runs are checked for this inequality with the measured P and compression error.
 
 A strongly convex function has no bounded gradient on the whole space, so G2 is an assumption about
-the run. The trials claim a value, and their stage `second_moment` checks it.
+the run. The trials claim a value, and the check `second_moment` tests it.
 
 Notation:
-    y_i:    the point at which worker i computes its gradient
-    z, h:   v - x*, and grad f(v)
-    u:      grad f_i(y_i) - grad f_i(v)
-    X', D': |z|^2 and the consensus error after the step
+    y_i:  the point at which worker i computes its gradient
+    z, h: v - x*, and grad f(v)
+    u:    grad f_i(y_i) - grad f_i(v)
 """
 
 from collections.abc import Callable
@@ -25,54 +24,38 @@ from typing import Any
 
 import sympy as sp
 
+from theory import symbols
 from theory.catalogue import local_sgd, sampling, second_moment, unbiased
 from theory.catalogue.error_feedback import STICH, contraction
+from theory.choices import EQUAL_SPEEDS, ISOTROPIC, ONE_STRAGGLER
 from theory.empirical import faults
-from theory.empirical.grids import N_GRID, RATE_FAR_START, RATE_RANDK, T_GRID, Rates
+from theory.empirical.grids import N_GRID, RATE_FAR_START, RATE_RANDK, T_GRID, RateGrids
 from theory.empirical.inequalities import (
-    Entry,
-    StageCheck,
+    Check,
+    TheoremChecks,
     Values,
     final_distance2,
-    standard_entry,
+    standard_checks,
     time_average,
 )
 from theory.empirical.measured import RunStats
-from theory.empirical.trial import Trial, controls_of, with_controls
+from theory.empirical.trial import Trial, controls_only, with_controls
 from theory.proof import bounds, lemmas
 from theory.proof.bounds import UNIT, ZERO, Mechanisms, norm, stacked_vector
 from theory.proof.derivation import Proof
-from theory.proof.forms import Claim, Vector
-from theory.proof.lemmas import COMPRESSION_ERROR, D_NEXT, NOISE, X_NEXT, cross, sq
+from theory.proof.forms import Inequality, Vector
+from theory.proof.lemmas import COMPRESSION_ERROR, D_NEXT, NOISE, X_NEXT, cross_term, sq
 from theory.proof.rules import round_maximum, unroll, unroll_drift_and_noise
-from theory.proof.setting import DELAY_DRIFT_NAMES, GOSSIP, SGD
+from theory.proof.setting import DELAY_DRIFT_NOTATION, GOSSIP, SGD, V_ERROR
 from theory.proof.tuning import strongly_convex_tuning
-from theory.statement import Assumption, Kind, Measure, Source
-from theory.symbols import (
-    G2,
-    R2,
-    H,
-    L,
-    T,
-    delta,
-    gam,
-    lam,
-    m,
-    mu,
-    n,
-    omega,
-    rho,
-    sigma2,
-    tau,
-    workers,
-    zeta2,
-)
+from theory.statement import Assumption, Measure, Relation, Source
+from theory.symbols import G2, R2, H, L, T, gam, lam, m, mu, n, omega, sigma2, tau, workers, zeta2
 from theory.testbed import Floats
-from theory.theorem import Limit, Theorem
+from theory.theorem import Reduction, Theorem
 
 # --- Theorems and proofs ---
 
-z, h, u = Vector.mean("zv"), Vector.mean("h"), stacked_vector("u")
+z, h, u = Vector.mean(V_ERROR), Vector.mean("h"), stacked_vector("u")
 # |y - v| at the start of a round / (gam sqrt(G2)).
 START_RADIUS = bounds.EXCHANGE_RADIUS + tau
 
@@ -82,7 +65,7 @@ def _distance_bound(proof: Proof, offset: Vector, bound: sp.Expr) -> sp.Expr:
     ubar, proof.perturbation = Vector.mean("u"), bound
     claim = lemmas.distance_step(proof, X_NEXT, z, h + ubar)
     young = proof.axiom("young", z - gam * h, -gam * ubar, gam * mu / (1 - gam * mu))
-    claim = lemmas.gradient_step(proof, proof.substitute(claim, young, cross(z, ubar)), z, h)
+    claim = lemmas.gradient_step(proof, proof.substitute(claim, young, cross_term(z, ubar)), z, h)
     claim = proof.substitute(claim, proof.axiom("projection", u, ubar), sq(ubar))
     claim = proof.substitute(claim, proof.axiom("smooth", u, offset), sq(u))
     claim = proof.substitute(claim, proof.use_bound(sq(offset), bound, "for all t"), sq(offset))
@@ -93,18 +76,18 @@ def _heterogeneous_bound(proof: Proof, *, gossip: bool) -> sp.Expr:
     """Bound the consensus error, which a gradient step on a convex f_i does not increase."""
     x, mixed, y, w, p = map(Vector.deviation, ("x", "x'", "y", "w", "p"))
     contracted = bounds.gradient_contraction(proof, x, u, stacked_vector("p"))
-    contracted = proof.relax(contracted, norm(x), 1 / rho)
-    part = proof.root(proof.axiom("projection", stacked_vector("p"), p))
-    w_bound = proof.root(proof.axiom("heterogeneity", w))
+    contracted = proof.relax(contracted, norm(x), 1 / symbols.rho)
+    part = proof.sqrt(proof.axiom("projection", stacked_vector("p"), p))
+    w_bound = proof.sqrt(proof.axiom("heterogeneity", w))
     y_bound = bounds.triangle_inequality(proof, y, p - gam * w, part, contracted, w_bound)
     noisy = y - gam * NOISE.part("deviation")
     claim = proof.axiom("mixing", noisy, mixed) if gossip else proof.define(D_NEXT, noisy)
     claim = lemmas.deviation_noise(proof, lemmas.drop_noise(proof, claim))
     after = sq(mixed) if gossip else D_NEXT
-    growth = unroll_drift_and_noise(
+    consensus = unroll_drift_and_noise(
         proof, y_bound, claim, sq(x), after, forever=gossip, steps=H - 1
     )
-    return _distance_bound(proof, x, growth.squared)
+    return _distance_bound(proof, x, consensus.squared)
 
 
 def local(proof: Proof) -> sp.Expr:
@@ -138,20 +121,22 @@ def asynchronous(proof: Proof) -> sp.Expr:
     return _distance_bound(proof, w, drift**2).subs(n, 1)
 
 
-def _compressed(proof: Proof, variance: Callable[[Proof, Claim], Claim], limit: sp.Expr) -> sp.Expr:
+def _compressed_bound(
+    proof: Proof, variance: Callable[[Proof, Inequality], Inequality], gam_max: sp.Expr
+) -> sp.Expr:
     claim = proof.define(X_NEXT, z - gam * (h + NOISE.part("mean") + COMPRESSION_ERROR))
     claim = lemmas.mean_noise(proof, lemmas.drop_random_terms(proof, claim))
-    return sampling.contract_by_gap(proof, variance(proof, claim), z, h, limit)
+    return sampling.contract_by_gap(proof, variance(proof, claim), z, h, gam_max)
 
 
 def independent_masks(proof: Proof) -> sp.Expr:
     """Treat compression errors as noise; the gap absorbs the part that grows with the gradient."""
-    return _compressed(proof, unbiased.independent_errors, 1 / (L * (1 + omega / n)))
+    return _compressed_bound(proof, unbiased.independent_errors, 1 / (L * (1 + omega / n)))
 
 
 def shared_mask(proof: Proof) -> sp.Expr:
     """Treat the error of the compressed mean gradient as noise, and absorb it into the gap."""
-    return _compressed(proof, unbiased.shared_errors, 1 / (L * (1 + omega)))
+    return _compressed_bound(proof, unbiased.shared_errors, 1 / (L * (1 + omega)))
 
 
 def _theorem(
@@ -183,10 +168,10 @@ def _theorem(
     )
 
 
-def _bsp_limit(
+def _reduces_to_bsp(
     at: dict[sp.Symbol, sp.Expr], target: dict[sp.Symbol, sp.Expr] | None = None
-) -> tuple[Limit]:
-    return (Limit("bsp-sc-const", at, Kind.IMPLIED_BY, target=target),)
+) -> tuple[Reduction]:
+    return (Reduction("bsp-sc-const", at, Relation.IMPLIED_BY, target_values=target),)
 
 
 _QSGD, _QSGD_SHARED = unbiased.THEOREMS
@@ -201,7 +186,7 @@ THEOREMS = (
         radius2=((H - 1) * sp.sqrt(zeta2) + sp.sqrt((H - 1) * sigma2 * (1 - 1 / n))) ** 2,
         derive=local,
         setting=SGD.extended("H"),
-        limits=_bsp_limit({H: UNIT}),
+        reductions=_reduces_to_bsp({H: UNIT}),
     ),
     _theorem(
         "dpsgd-sc-atc",
@@ -213,7 +198,7 @@ THEOREMS = (
         * (sp.sqrt(zeta2) / (1 - lam) + sp.sqrt(sigma2 * (1 - 1 / n) / (1 - lam**2))) ** 2,
         derive=decentralized,
         setting=GOSSIP,
-        limits=_bsp_limit({lam: ZERO}),
+        reductions=_reduces_to_bsp({lam: ZERO}),
     ),
     _theorem(
         "composition-sc",
@@ -228,7 +213,7 @@ THEOREMS = (
         radius2=G2 * (START_RADIUS + H - 1) ** 2,
         derive=composition,
         setting=second_moment.COMPOSED,
-        limits=_bsp_limit({H: UNIT, lam: ZERO, delta: UNIT, tau: ZERO}),
+        reductions=_reduces_to_bsp({H: UNIT, lam: ZERO, symbols.delta: UNIT, tau: ZERO}),
     ),
     _theorem(
         "one-peer-sc",
@@ -240,7 +225,7 @@ THEOREMS = (
         conditions=(sp.Eq(n, 2**m),),
         derive=one_peer,
         setting=second_moment.ONE_PEER,
-        limits=_bsp_limit({n: sp.Integer(2), m: UNIT}),
+        reductions=_reduces_to_bsp(second_moment.TWO_WORKERS),
         equivalent_mutants=_ONE_PEER.equivalent_mutants,
     ),
     _theorem(
@@ -254,8 +239,8 @@ THEOREMS = (
         radius2=G2 * tau**2,
         noise=n * sigma2,
         derive=asynchronous,
-        setting=SGD.extended(workers.name, names=DELAY_DRIFT_NAMES),
-        limits=_bsp_limit({tau: ZERO}, {n: UNIT}),
+        setting=SGD.extended(workers.name, notation=DELAY_DRIFT_NOTATION),
+        reductions=_reduces_to_bsp({tau: ZERO}, {n: UNIT}),
     ),
     _theorem(
         "qsgd-sc",
@@ -266,8 +251,8 @@ THEOREMS = (
         curvature=L * (1 + omega / n),
         derive=independent_masks,
         setting=unbiased.INDEPENDENT_MASKS,
-        limits=_bsp_limit({omega: ZERO}),
-        equivalent_mutants=sampling.GAP_MUTANTS,
+        reductions=_reduces_to_bsp({omega: ZERO}),
+        equivalent_mutants=sampling.GAP_EQUIVALENT_MUTANTS,
     ),
     _theorem(
         "qsgd-sc-shared",
@@ -278,8 +263,8 @@ THEOREMS = (
         curvature=L * (1 + omega),
         derive=shared_mask,
         setting=unbiased.SHARED_MASK,
-        limits=_bsp_limit({omega: ZERO}),
-        equivalent_mutants=sampling.GAP_MUTANTS,
+        reductions=_reduces_to_bsp({omega: ZERO}),
+        equivalent_mutants=sampling.GAP_EQUIVALENT_MUTANTS,
     ),
 )
 
@@ -295,45 +280,45 @@ def _descent(measured: RunStats, values: Values) -> tuple[Floats, Floats]:
     return left, added + values["sigma2"] / values["n"]
 
 
-def _from_nonconvex(nonconvex: Entry, **stages: StageCheck) -> Entry:
-    return replace(nonconvex.with_stages(descent=_descent, **stages), quantity=final_distance2)
+def _from_nonconvex(nonconvex: TheoremChecks, **checks: Check) -> TheoremChecks:
+    return replace(nonconvex.with_checks(descent=_descent, **checks), quantity=final_distance2)
 
 
 STEP_INEQUALITIES = {
-    "local-sgd-sc": standard_entry("local-sgd-sc", _descent, final_distance2),
-    "dpsgd-sc-atc": standard_entry("dpsgd-sc-atc", _descent, final_distance2),
+    "local-sgd-sc": standard_checks("local-sgd-sc", _descent, final_distance2),
+    "dpsgd-sc-atc": standard_checks("dpsgd-sc-atc", _descent, final_distance2),
     "composition-sc": _from_nonconvex(
-        second_moment.bounded_gradient_entry("composition-sc"), contraction=contraction
+        second_moment.bounded_gradient_checks("composition-sc"), contraction=contraction
     ),
-    "one-peer-sc": _from_nonconvex(second_moment.bounded_gradient_entry("one-peer-sc")),
+    "one-peer-sc": _from_nonconvex(second_moment.bounded_gradient_checks("one-peer-sc")),
     "asgd-sc": _from_nonconvex(
-        second_moment.bounded_gradient_entry("asgd-sc"), delays=second_moment.max_delay
+        second_moment.bounded_gradient_checks("asgd-sc"), delays=second_moment.max_delay
     ),
     "qsgd-sc": _from_nonconvex(unbiased.STEP_INEQUALITIES["qsgd-nonconvex"]),
     "qsgd-sc-shared": _from_nonconvex(unbiased.STEP_INEQUALITIES["qsgd-nonconvex-shared"]),
 }
 
-# --- Trials and rates (iso = isotropic) ---
+# --- Trials and rates ---
 
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
-    base = Trial("", "iso", n=4, T=64, gam=0.05, options={"zeta2": 4.0}, seeds=6)
+    base = Trial("", ISOTROPIC, n=4, T=64, lr=0.05, options={"zeta2": 4.0}, seeds=6)
     periodic = replace(base, theorem="local-sgd-sc", H=4)
     ring = replace(base, theorem="dpsgd-sc-atc", topology="ring")
     bounded = replace(base, theorem="composition-sc", second_moment=6.5)
     peers = replace(bounded, theorem="one-peer-sc", n=8, topology="one_peer_exponential")
     server = replace(bounded, theorem="asgd-sc", options={}, staleness=1, second_moment=2.5)
-    randk = replace(base, theorem="qsgd-sc", compressor="randk", k=5, feedback=0)
+    randk = replace(base, theorem="qsgd-sc", compressor="randk", k=5, residual_weight=0)
     return [
         *with_controls(periodic, faults.LONGER_ROUNDS),
-        *controls_of(periodic, faults.STEP_TOO_LARGE, gam=1.5),
+        *controls_only(periodic, faults.STEP_TOO_LARGE, lr=1.5),
         *with_controls(ring, faults.NOT_COLUMN_STOCHASTIC),
         *with_controls(replace(bounded, H=4, compressor="topk", k=5), faults.RESIDUAL_DROPPED),
         replace(bounded, H=4, topology="ring"),
         replace(bounded, delay=1),
         *with_controls(peers, second_moment.RING),
-        *with_controls(replace(server, T=200, speeds="slow"), faults.UNBOUNDED_STALENESS),
+        *with_controls(replace(server, T=200, speeds=ONE_STRAGGLER), faults.UNBOUNDED_STALENESS),
         *with_controls(randk, faults.FEWER_ENTRIES),
         *with_controls(
             replace(randk, theorem="qsgd-sc-shared", masks="shared"), faults.FEWER_ENTRIES
@@ -342,15 +327,15 @@ def trials() -> list[Trial]:
 
 
 RATE_BOUNDED = replace(RATE_FAR_START, second_moment=2.5)
-RATE_PEERS = replace(RATE_BOUNDED, topology="one_peer_exponential", options={"d": 16}, seeds=6)
+RATE_ONE_PEER = replace(RATE_BOUNDED, topology="one_peer_exponential", options={"d": 16}, seeds=6)
 RATE_SPARSE = replace(RATE_RANDK, options={"d": 2})
-RATES: Rates = {
+RATES: RateGrids = {
     "local-sgd-sc": (replace(RATE_FAR_START, H=4), T_GRID, N_GRID),
     "dpsgd-sc-atc": (replace(RATE_FAR_START, topology="ring"), T_GRID, N_GRID[:4]),
     "composition-sc": (replace(RATE_BOUNDED, topology="hypercube"), T_GRID, N_GRID[:3]),
-    "one-peer-sc": (RATE_PEERS, T_GRID[:3], N_GRID[1:4]),
+    "one-peer-sc": (RATE_ONE_PEER, T_GRID[:3], N_GRID[1:4]),
     "asgd-sc": (
-        replace(RATE_BOUNDED, staleness=inf, speeds="even", seeds=1),
+        replace(RATE_BOUNDED, staleness=inf, speeds=EQUAL_SPEEDS, seeds=1),
         T_GRID,
         N_GRID[:3],
     ),

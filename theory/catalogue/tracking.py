@@ -1,12 +1,11 @@
 """Convergence of gradient tracking: workers estimate the mean gradient and step along it.
 
-The heterogeneity zs at x* enters only the initial value of the Lyapunov function V, so its effect
+The heterogeneity at x* enters only the initial value of the Lyapunov function V, so its effect
 vanishes for large T. The per-step inequality, without noise:
 
 perturbation  |x~| is at most V divided by its weight in V; V contracts by 1 - gam mu/2 per step
 
-Notation:
-    X, G, Y: the workers' models, gradients and estimates of the mean gradient
+X, G and Y hold the workers' models, gradients and estimates of the mean gradient.
 """
 
 from dataclasses import replace
@@ -14,42 +13,36 @@ from dataclasses import replace
 import sympy as sp
 
 from theory import catalogue
-from theory.empirical import faults
-from theory.empirical.inequalities import (
-    Entry,
-    Values,
-    final_distance2,
-    no_noise,
-    smoothness,
-    time_average,
-)
+from theory.choices import NON_IID, STEP_THEN_MIX, UNEQUAL_HESSIANS
+from theory.empirical import faults, inequalities, trial
+from theory.empirical.inequalities import TheoremChecks, Values, no_noise, smoothness, time_average
 from theory.empirical.measured import RunStats
-from theory.empirical.trial import NOISELESS_SPECTRUM, Control, Trial, controls_of, with_controls
+from theory.empirical.trial import NegativeControl, Trial, controls_only, with_controls
 from theory.evaluation import CompiledExpression
 from theory.proof import bounds
 from theory.proof.bounds import UNIT, norm, stacked_vector
 from theory.proof.derivation import Proof
-from theory.proof.forms import Atom, Claim, Form, Scalar, Vector
+from theory.proof.forms import Atom, Form, Inequality, Scalar, Vector
 from theory.proof.lemmas import V_NEXT, V
-from theory.proof.lyapunov import lyapunov_step, potential
+from theory.proof.lyapunov import define_lyapunov, lyapunov_step
 from theory.proof.rules import unroll
-from theory.proof.runs import Array, Run, later
-from theory.proof.setting import NAMES, Binding, Setting
+from theory.proof.runs import Array, SimulatedRun, later
+from theory.proof.setting import NOTATION, Binding, ProofSetting
 from theory.statement import Assumption, Measure, Source
 from theory.symbols import R2, L, T, gam, lam, mu, rho, zeta2_star
 from theory.testbed import Floats
-from theory.theorem import Limit, Theorem
+from theory.theorem import Reduction, Theorem
 
 # --- Notation of the proofs ---
 
 
-def _tracker(run: Run) -> Array:
+def _tracker(run: SimulatedRun) -> Array:
     g = run.g_sampled
     return run.iterate(g[0], lambda y, t: run.matrices[0] @ y + g[t + 1] - g[t])
 
 
-SETTING = Setting(NAMES).extended(
-    names={
+SETTING = ProofSetting(NOTATION).extended(
+    notation={
         "y": Binding("the gradient trackers Y", _tracker),
         "W y": Binding("y after gossip", lambda run: run.mix(_tracker(run))),
         "j": Binding(
@@ -77,19 +70,15 @@ def tracking(proof: Proof) -> sp.Expr:
     the change j of the gradients is at most L times the change of x.
     """
     z, h, p, after = (Vector.mean(name) for name in ("z", "h", "p", "z'"))
-    x, y, u, ubar = (
-        Vector.deviation("x"),
-        Vector.deviation("y"),
-        stacked_vector("u"),
-        Vector.mean("u"),
-    )
+    x, y = Vector.deviation("x"), Vector.deviation("y")
+    u, ubar = stacked_vector("u"), Vector.mean("u")
     u_bound = bounds.lipschitz_gradient(proof, u, x, ubar)
     contracted = bounds.gradient_contraction(proof, z, h, p)
     z_bound = bounds.triangle_inequality(proof, after, p - gam * ubar, contracted, u_bound)
     bounds.expect_form(proof, z_bound, {norm(z): rho, norm(x): gam * L, norm(after): -UNIT})
 
     unmixed, x_next = Vector.deviation("a"), Vector.deviation("x'")
-    x_bound = proof.root(proof.axiom("mixing", unmixed, x_next))
+    x_bound = proof.sqrt(proof.axiom("mixing", unmixed, x_next))
     unmixed_bound = bounds.triangle_inequality(proof, unmixed, x - gam * y)
     x_bound = proof.substitute(x_bound, unmixed_bound, norm(unmixed))
     bounds.expect_form(proof, x_bound, {norm(x): lam, norm(y): lam * gam, norm(x_next): -UNIT})
@@ -98,11 +87,11 @@ def tracking(proof: Proof) -> sp.Expr:
     update_bound = bounds.triangle_inequality(
         proof, update, x_next - x - gam * h - gam * ubar, x_bound, u_bound
     )
-    update_bound = proof.substitute(update_bound, proof.root(proof.axiom("smooth", h, z)), norm(h))
+    update_bound = proof.substitute(update_bound, proof.sqrt(proof.axiom("smooth", h, z)), norm(h))
     j_bound = bounds.lipschitz_gradient(proof, j, update, j_dev)
     j_bound = proof.substitute(j_bound, update_bound, norm(update))
     mixed, y_next = Vector.deviation("W y"), Vector.deviation("y'")
-    y_bound = proof.root(proof.axiom("mixing", y, mixed))
+    y_bound = proof.sqrt(proof.axiom("mixing", y, mixed))
     y_bound = bounds.triangle_inequality(proof, y_next, mixed + j_dev, y_bound, j_bound)
     expected: dict[Atom, sp.Expr] = {
         norm(z): gam * L**2,
@@ -116,14 +105,14 @@ def tracking(proof: Proof) -> sp.Expr:
 
 def _unroll_lyapunov(
     proof: Proof,
-    claims: tuple[Claim, ...],
+    claims: tuple[Inequality, ...],
     vectors: tuple[Vector, ...],
     next_vectors: tuple[Vector, ...],
 ) -> sp.Expr:
     """Combine the three recursions with the weights of V, and unroll the result."""
     weights = (sp.Integer(1), CONSENSUS_WEIGHT, TRACKING_WEIGHT)
-    before = potential(proof, V, dict(zip(map(norm, vectors), weights, strict=True)))
-    after = potential(proof, V_NEXT, dict(zip(map(norm, next_vectors), weights, strict=True)))
+    before = define_lyapunov(proof, V, dict(zip(map(norm, vectors), weights, strict=True)))
+    after = define_lyapunov(proof, V_NEXT, dict(zip(map(norm, next_vectors), weights, strict=True)))
     for vector, next_vector, weight in zip(vectors, next_vectors, weights, strict=True):
         if before.form[norm(vector)] != weight or after.form[norm(next_vector)] != weight:
             proof.refuse("V and V' do not have the expected weights")
@@ -143,7 +132,9 @@ def _initial_value(proof: Proof) -> sp.Expr:
     parts = bounds.lipschitz_gradient(proof, w, z0), bounds.gradients_at_minimum(proof, g_star)
     first = bounds.project(proof, g, dev, bounds.triangle_inequality(proof, g, w + g_star, *parts))
     initial = Scalar("V0")
-    v_definition = potential(proof, initial, {norm(z0): sp.Integer(1), norm(dev): TRACKING_WEIGHT})
+    v_definition = define_lyapunov(
+        proof, initial, {norm(z0): sp.Integer(1), norm(dev): TRACKING_WEIGHT}
+    )
     first = proof.substitute(v_definition, first, norm(dev))
     first = proof.substitute(first, bounds.known_norm(proof, z0, sp.sqrt(R2)), norm(z0))
     return proof.isolate(first, initial)
@@ -172,7 +163,7 @@ THEOREMS = (
         * (sp.sqrt(R2) + TRACKING_WEIGHT * (L * sp.sqrt(R2) + sp.sqrt(zeta2_star))) ** 2,
         derive=tracking,
         setting=SETTING,
-        limits=(Limit("gradient-tracking", RESCALING, target={}),),
+        reductions=(Reduction("gradient-tracking", RESCALING, target_values={}),),
     ),
 )
 
@@ -190,23 +181,26 @@ def _consensus(measured: RunStats, values: Values) -> tuple[Floats, float]:
 
 
 STEP_INEQUALITIES = {
-    NAME: Entry(
-        {"noise": no_noise, "smoothness": smoothness, "perturbation": _consensus}, final_distance2
+    NAME: TheoremChecks(
+        {"noise": no_noise, "smoothness": smoothness, "perturbation": _consensus},
+        inequalities.final_distance2,
     )
 }
 
 
-# --- Trials (het = non-IID, heta = unequal Hessians) ---
+# --- Trials ---
 
-NO_TRACKING = Control("local gradients instead of tracked ones", "bound", {"gossip": "atc"})
+NO_TRACKING = NegativeControl(
+    "local gradients instead of tracked ones", "bound", {"gossip": STEP_THEN_MIX}
+)
 
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
     ring = Trial(
-        "gradient-tracking", "heta", 4, 600, 0.05, NOISELESS_SPECTRUM, topology="ring", seeds=2
+        NAME, UNEQUAL_HESSIANS, n=4, T=600, lr=0.05, options=trial.NOISELESS_SPECTRUM, seeds=2
     )
-    ring = replace(ring, gossip="tracking")
+    ring = replace(ring, topology="ring", gossip="tracking")
     return [
         *with_controls(
             ring,
@@ -215,6 +209,6 @@ def trials() -> list[Trial]:
             NO_TRACKING,
             faults.NOISY_GRADIENTS,
         ),
-        *controls_of(ring, faults.STEP_TOO_LARGE, gam=0.06),
-        replace(ring, problem="het", options={"sigma2": 0.0, "spectrum": (0.5, 1.0)}),
+        *controls_only(ring, faults.STEP_TOO_LARGE, lr=0.06),
+        replace(ring, problem=NON_IID, options={"sigma2": 0.0, "spectrum": (0.5, 1.0)}),
     ]

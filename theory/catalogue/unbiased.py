@@ -1,15 +1,13 @@
 """Convergence with unbiased compression and no error feedback: x <- x - gam (1/n) sum_i C(g_i).
 
-The compression error q_i = C(g_i) - g_i acts as additional noise. Per-step inequalities
-(`faithful` tests unbiasedness):
+The compression error q_i = C(g_i) - g_i acts as additional noise. Per-step inequalities:
 
 compression  avg |mean q|^2 <= (omega/n) avg (1/n) sum |g_i|^2, or omega avg |mean g|^2 with one
              mask shared by all workers
-faithful     (1/n) sum_i (|sum_t q_i|^2 + |sum_t sign(g_i) q_i|^2) / (2 T) <= omega avg |g_i|^2
+unbiasedness (1/n) sum_i (|sum_t q_i|^2 + |sum_t sign(g_i) q_i|^2) / (2 T) <= omega avg |g_i|^2
 descent      the perturbed descent lemma with the additional noise term gam L avg |mean q|^2
 
-Notation:
-    h, w: grad f(x), and grad f_i(x) - grad f(x)
+In the proofs, h = grad f(x) and w = grad f_i(x) - grad f(x).
 """
 
 from dataclasses import replace
@@ -17,22 +15,14 @@ from dataclasses import replace
 import sympy as sp
 
 from theory import choices
-from theory.empirical import faults
-from theory.empirical.grids import N_GRID, RATE_RANDK, T_GRID, Rates
-from theory.empirical.inequalities import (
-    Entry,
-    StageCheck,
-    Values,
-    mean_decompressed,
-    standard_entry,
-    summed_descent,
-    time_average,
-)
-from theory.empirical.measured import RunStats
-from theory.empirical.trial import SPECTRUM_KAPPA_10, Control, Trial, controls_of, with_controls
+from theory.empirical import faults, inequalities, trial
+from theory.empirical.grids import N_GRID, RATE_RANDK, T_GRID, RateGrids
+from theory.empirical.inequalities import Check, TheoremChecks, Values, summed_descent, time_average
+from theory.empirical.measured import COMPRESSION_BIAS_CHECK, RunStats
+from theory.empirical.trial import NegativeControl, Trial, controls_only, with_controls
 from theory.proof import lemmas
 from theory.proof.derivation import Proof
-from theory.proof.forms import Claim, Vector
+from theory.proof.forms import Inequality, Vector
 from theory.proof.lemmas import COMPRESSION_ERROR, NOISE, Q_VARIANCE, F, sq
 from theory.proof.rules import telescope
 from theory.proof.runs import mean, sq_norm
@@ -41,13 +31,13 @@ from theory.proof.tuning import enlarge, nonconvex_tuning
 from theory.statement import Assumption, Measure, Source
 from theory.symbols import Delta, L, T, gam, n, omega, sigma2, zeta2
 from theory.testbed import Floats
-from theory.theorem import Limit, Theorem, Tuned
+from theory.theorem import Reduction, Theorem, TunedStep
 
 # --- Notation of the proofs ---
 
 INDEPENDENT_MASKS = SGD.extended(**QSGD)
 SHARED_MASK = INDEPENDENT_MASKS.extended(
-    names={
+    notation={
         "Var q": Binding(
             "the variance of compressing the mean gradient",
             lambda run: sq_norm(mean(run.compression_errors)),
@@ -62,22 +52,22 @@ SHARED_MASK = INDEPENDENT_MASKS.extended(
 h, w = Vector.mean("h"), Vector.deviation("w")
 
 
-def _descent(proof: Proof) -> Claim:
+def _descent(proof: Proof) -> Inequality:
     """Apply the descent lemma to the compressed gradients; the error has zero conditional mean."""
     step = -gam * (h + NOISE.part("mean") + COMPRESSION_ERROR)
     claim = proof.axiom("descent", F, lemmas.F_NEXT, h, step)
     return lemmas.mean_noise(proof, lemmas.drop_random_terms(proof, claim))
 
 
-def _telescoped_bound(proof: Proof, claim: Claim) -> sp.Expr:
+def _telescoped_bound(proof: Proof, claim: Inequality) -> sp.Expr:
     return proof.isolate(telescope(proof, claim, F, lemmas.F_NEXT, Delta), sq(h))
 
 
-def independent_errors(proof: Proof, claim: Claim) -> Claim:
+def independent_errors(proof: Proof, claim: Inequality) -> Inequality:
     """Bound each compression variance by omega |g_i|^2; averaging divides it by n."""
     claim = lemmas.mean_compression_error(proof, claim)
     upper = proof.axiom("compression_variance", h + w + NOISE, Q_VARIANCE)
-    upper = lemmas.stack_noise(proof, lemmas.drop_noise(proof, upper))
+    upper = lemmas.worker_noise(proof, lemmas.drop_noise(proof, upper))
     upper = proof.substitute(upper, proof.axiom("heterogeneity", w), sq(w))
     return proof.substitute(claim, upper, Q_VARIANCE)
 
@@ -87,7 +77,7 @@ def independent_masks(proof: Proof) -> sp.Expr:
     return _telescoped_bound(proof, independent_errors(proof, _descent(proof)))
 
 
-def shared_errors(proof: Proof, claim: Claim) -> Claim:
+def shared_errors(proof: Proof, claim: Inequality) -> Inequality:
     """With a shared mask, the mean of the messages equals the compressed mean gradient."""
     commutes = proof.axiom("shared_mask", COMPRESSION_ERROR, Q_VARIANCE)
     claim = proof.substitute(claim, commutes, sq(COMPRESSION_ERROR))
@@ -118,7 +108,7 @@ INDEPENDENT_VARIANCE = (1 + omega) * sigma2 + omega * zeta2
 SHARED_VARIANCE = (1 + omega) * sigma2
 
 
-def _tuned_step(curvature: sp.Expr, noise: sp.Expr) -> Tuned:
+def _tuned_step(curvature: sp.Expr, noise: sp.Expr) -> TunedStep:
     """Return the tuned step size for (2 Delta/(gam T) + gam L noise/n)/(2 - gam curvature)."""
     relax = enlarge((1 / (2 - gam * curvature), sp.S.One))
     return nonconvex_tuning(1 / curvature, sp.S.Zero, relax, noise=noise)
@@ -138,11 +128,11 @@ THEOREMS = (
         derive=independent_masks,
         setting=INDEPENDENT_MASKS,
         tuned=_tuned_step(L * (1 + omega / n), INDEPENDENT_VARIANCE),
-        limits=(
-            Limit("bsp-nonconvex", {omega: 0}),
-            Limit("qsgd-nonconvex-shared", {n: 1, zeta2: 0}, target={n: 1}),
+        reductions=(
+            Reduction("bsp-nonconvex", {omega: 0}),
+            Reduction("qsgd-nonconvex-shared", {n: 1, zeta2: 0}, target_values={n: 1}),
         ),
-        attained=True,
+        is_tight=True,
     ),
     Theorem(
         name="qsgd-nonconvex-shared",
@@ -156,11 +146,11 @@ THEOREMS = (
         derive=shared_mask_bound,
         setting=SHARED_MASK,
         tuned=_tuned_step(L * (1 + omega), SHARED_VARIANCE),
-        limits=(
-            Limit("bsp-nonconvex", {omega: 0}),
-            Limit("qsgd-nonconvex-shared", {sigma2: n * sigma2}, target={n: 1}),
+        reductions=(
+            Reduction("bsp-nonconvex", {omega: 0}),
+            Reduction("qsgd-nonconvex-shared", {sigma2: n * sigma2}, target_values={n: 1}),
         ),
-        attained=True,
+        is_tight=True,
     ),
 )
 
@@ -192,50 +182,61 @@ def quantized_descent(measured: RunStats, values: Values) -> tuple[Floats, Float
     return left, right + values["gam"] * values["L"] * error
 
 
-def with_compression(entry: Entry, variance: StageCheck = independent_compression) -> Entry:
-    """Return the entry with the stages of an unbiased compressor; v follows the messages."""
-    entry = entry.with_stages(compression=variance, faithful=unbiased_compression)
-    return replace(entry, directions=mean_decompressed)
+def with_compression(
+    checks: TheoremChecks, variance: Check = independent_compression
+) -> TheoremChecks:
+    """Add the checks of an unbiased compressor; v follows the messages."""
+    checks = checks.with_checks(
+        compression=variance, **{COMPRESSION_BIAS_CHECK: unbiased_compression}
+    )
+    return replace(checks, directions=inequalities.mean_decompressed)
 
 
 STEP_INEQUALITIES = {
-    "qsgd-nonconvex": with_compression(standard_entry("qsgd-nonconvex", quantized_descent)),
+    "qsgd-nonconvex": with_compression(
+        inequalities.standard_checks("qsgd-nonconvex", quantized_descent)
+    ),
     "qsgd-nonconvex-shared": with_compression(
-        standard_entry("qsgd-nonconvex-shared", quantized_descent), _shared_mask
+        inequalities.standard_checks("qsgd-nonconvex-shared", quantized_descent), _shared_mask
     ),
 }
 
 
-# --- Trials and rates (iso = isotropic, spec = anisotropic, nc = nonconvex) ---
+# --- Trials and rates ---
 
-NO_SHARED_MASK = Control(
+NO_SHARED_MASK = NegativeControl(
     "independent masks instead of a shared one", "compression", {"masks": choices.INDEPENDENT}
 )
 
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
-    randk = Trial("qsgd-nonconvex", "iso", n=4, T=200, gam=0.2, compressor="randk", k=5)
-    randk = replace(randk, options={"zeta2": 1.0}, feedback=0)
+    randk = Trial("qsgd-nonconvex", choices.ISOTROPIC, n=4, T=200, lr=0.2, compressor="randk", k=5)
+    randk = replace(randk, options={"zeta2": 1.0}, residual_weight=0)
     noiseless = replace(randk, options={"sigma2": 0.0})
-    qsgd = replace(randk, problem="nc", compressor="qsgd", k=1, gam=0.1)
+    qsgd = replace(randk, problem=choices.NONCONVEX, compressor="qsgd", k=1, lr=0.1)
     shared_mask = replace(randk, theorem="qsgd-nonconvex-shared", masks="shared")
     return [
         *with_controls(randk, faults.FEWER_ENTRIES, faults.SHARED_NOISE),
-        *controls_of(replace(randk, k=2), faults.BIASED_COMPRESSOR),
-        *controls_of(randk, faults.STEP_TOO_LARGE, gam=1.7),
+        *controls_only(replace(randk, k=2), faults.BIASED_COMPRESSOR),
+        *controls_only(randk, faults.STEP_TOO_LARGE, lr=1.7),
         *with_controls(noiseless, faults.SHARED_MASK),
-        replace(randk, problem="spec", options={"spectrum": SPECTRUM_KAPPA_10}, gam=0.5),
+        replace(
+            randk,
+            problem=choices.ANISOTROPIC,
+            options={"spectrum": trial.SPECTRUM_KAPPA_10},
+            lr=0.5,
+        ),
         qsgd,
         replace(qsgd, k=4),
         *with_controls(shared_mask, faults.FEWER_ENTRIES),
-        *controls_of(replace(shared_mask, options={"zeta2": 4.0}), NO_SHARED_MASK),
-        *controls_of(shared_mask, faults.STEP_TOO_LARGE, gam=1.2),
-        replace(shared_mask, problem="nc", gam=0.1),
+        *controls_only(replace(shared_mask, options={"zeta2": 4.0}), NO_SHARED_MASK),
+        *controls_only(shared_mask, faults.STEP_TOO_LARGE, lr=1.2),
+        replace(shared_mask, problem=choices.NONCONVEX, lr=0.1),
     ]
 
 
-RATES: Rates = {
+RATES: RateGrids = {
     "qsgd-nonconvex": (RATE_RANDK, T_GRID, N_GRID),
     "qsgd-nonconvex-shared": (replace(RATE_RANDK, masks="shared"), T_GRID, N_GRID),
 }

@@ -9,13 +9,20 @@ from dataclasses import dataclass, field
 import sympy as sp
 from scipy.optimize import minimize_scalar
 
-from theory.questions.bound import INITIAL_ERRORS, MAX_STEPS, STABILITY, Bound, evaluate, names
+from theory.questions.bound import (
+    INITIAL_ERRORS,
+    MAX_STEPS,
+    STABILITY_MEASURES,
+    Bound,
+    evaluate,
+    symbol_names,
+)
 from theory.questions.constants import InputError, describe, find_theorem, validate
 from theory.statement import Assumption
-from theory.symbols import sigma2_star, workers, zeta2_star
+from theory.symbols import sigma2_star, sigma_l1, workers, zeta2_star
 
 SYMBOLS_BY_CAUSE = {
-    "gradient noise": {"sigma2", sigma2_star.name, "s1"},
+    "gradient noise": {"sigma2", sigma2_star.name, sigma_l1.name},
     "gradient size": {"G2"},
     "heterogeneity": {"zeta2", zeta2_star.name},
     "local steps": {"H"},
@@ -96,46 +103,46 @@ def ask(theorem: str, epsilon: float | None = None, **constants: float) -> Answe
     InputError
         If constants are missing or violate a condition; the message names all of them.
     """
-    found, values = find_theorem(theorem), validate(constants)
+    chosen, values = find_theorem(theorem), validate(constants)
     if epsilon is None:
         epsilon = values.pop("eps", None)
     if epsilon is not None and not 0 < epsilon < math.inf:
         raise InputError(f"--epsilon must be a positive number, got {epsilon:g}")
     notes = []
-    for condition in found.conditions:
+    for condition in chosen.conditions:
         if isinstance(condition, sp.Ge) and str(condition.lhs) == "a" and "a" not in values:
-            if names(condition.rhs) <= set(values):
+            if symbol_names(condition.rhs) <= set(values):
                 values["a"] = evaluate(condition.rhs, values)
                 notes.append(f"a = {values['a']:g} gives the largest admissible steps: {condition}")
-    bound = Bound(found, values)
+    bound = Bound(chosen, values)
     _require_applicable(bound)
-    answer = Answer(found.name, found.measure.value, bound.admissible or None, bound.largest_step)
+    answer = Answer(chosen.name, chosen.measure.value, bound.step_range or None, bound.largest_step)
     answer.notes += notes
     if unused := sorted(set(bound.values) - bound.symbols - {"L"}):
-        answer.notes.append(f"{found.name} does not use {', '.join(unused)}")
+        answer.notes.append(f"{chosen.name} does not use {', '.join(unused)}")
     if "gam" in bound.symbols:
         answer.step, answer.tuned = values.get("gam"), "gam" not in values
     else:
-        answer.schedule = found.statement
-    if found.measure in STABILITY:
+        answer.schedule = chosen.statement
+    if chosen.measure in STABILITY_MEASURES:
         answer.notes.append("this theorem states which step sizes are stable; it gives no rate")
         return answer
     # One gradient per step: on an asynchronous server, or from one random worker.
     on_server = bound.symbols & {workers.name, "tauC", "tau"} and "n" not in bound.symbols
-    if on_server or Assumption.UNIFORM_WORKER in found.assumes:
+    if on_server or Assumption.UNIFORM_WORKER in chosen.assumes:
         answer.notes.append("T counts the gradients of all workers together")
 
-    def best(steps: int) -> dict[str, float]:
+    def tuned_at(steps: int) -> dict[str, float]:
         return {"T": steps, "gam": _best_step(bound, steps)} if answer.tuned else {"T": steps}
 
     if epsilon is not None:
         answer.epsilon = epsilon
-        answer.iterations = bound.min_steps(lambda T: bound(**best(T)) <= epsilon * (1 + 1e-12))
+        answer.iterations = bound.min_steps(lambda T: bound(**tuned_at(T)) <= epsilon * (1 + 1e-12))
         if answer.iterations:
             answer.notes.append(WORST_CASE_NOTE)
     answer.T = int(values["T"]) if "T" in values else answer.iterations
     if answer.unreachable:
-        limit = best(bound.round_up(MAX_STEPS))
+        limit = tuned_at(bound.round_up(MAX_STEPS))
         answer.terms = _terms(bound.expression, bound.values | limit)
         remedy = "; leave out gam to have it tuned" if answer.step else ""
         note = f"after {MAX_STEPS:.0e} steps the bound is still {bound(**limit):.4g}"
@@ -145,8 +152,8 @@ def ask(theorem: str, epsilon: float | None = None, **constants: float) -> Answe
     if answer.T is None:
         answer.floor = bound.floor
         return answer
-    point = bound.values | best(answer.T)
-    answer.bound, answer.floor = bound(**point), Bound(found, point).floor
+    point = bound.values | tuned_at(answer.T)
+    answer.bound, answer.floor = bound(**point), Bound(chosen, point).floor
     answer.terms = _terms(bound.expression, point)
     if answer.tuned:
         answer.step = point["gam"]
@@ -165,20 +172,20 @@ def add_measured_constants(
 
 
 def _require_applicable(bound: Bound) -> None:
-    problems = bound.violated()
+    errors = bound.violated_conditions()
     if missing := [name for name in bound.missing if name != "gam"]:
         example = " ".join(f"{name}=..." for name in missing)
-        problems.append(f"missing constants: {describe(missing)}. Add --set {example}")
-    if problems:
-        if bound.admissible:
-            problems.append(f"admissible step sizes: {bound.admissible}")
-        raise InputError("\n  ".join([f"{bound.theorem.name} cannot be evaluated:", *problems]))
+        errors.append(f"missing constants: {describe(missing)}. Add --set {example}")
+    if errors:
+        if bound.step_range:
+            errors.append(f"admissible step sizes: {bound.step_range}")
+        raise InputError("\n  ".join([f"{bound.theorem.name} cannot be evaluated:", *errors]))
 
 
 def _best_step(bound: Bound, steps: int) -> float:
     """Minimize the bound over admissible step sizes: by decades, then by Brent's method."""
     largest = min(bound.largest_step or math.inf, 1e12 / bound.values.get("L", 1))
-    if "<=" not in bound.admissible:
+    if "<=" not in bound.step_range:
         largest *= 1 - 1e-5
 
     def objective(decades: float) -> float:
@@ -197,7 +204,7 @@ def _add_closed_form(answer: Answer, bound: Bound) -> None:
     Its terms show the regime. Those of the bound do not, since tuning balances them.
     """
     tuned, expand, epsilon = bound.theorem.tuned, bound.theorem.expand, answer.epsilon
-    if tuned is None or names(expand(tuned.value), *tuned.assuming) - {"T", *bound.values}:
+    if tuned is None or symbol_names(expand(tuned.value), *tuned.assuming) - {"T", *bound.values}:
         return
     rate = expand(tuned.value)
 
@@ -221,7 +228,7 @@ def _terms(expression: sp.Expr, values: dict[str, float]) -> list[Term]:
     parts = {part: evaluate(part / bottom, values) for part in sp.Add.make_args(top)}
     total, terms = sum(parts.values()), []
     for part, value in parts.items():
-        present = {name for name in names(part) if values[name]}
+        present = {name for name in symbol_names(part) if values[name]}
         causes = [cause for cause, symbols in SYMBOLS_BY_CAUSE.items() if symbols & present]
         if present & INITIAL_ERRORS and not present & {"sigma2", sigma2_star.name, "G2", "zeta2"}:
             causes.insert(0, "initial error")

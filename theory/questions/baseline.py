@@ -30,7 +30,7 @@ HELD_OUT_ADVICE = "compare a held-out loss with --column loss=NAME"
 
 
 @dataclass
-class Costs:
+class BaselineCosts:
     """The steps, seconds and bytes that the run and the baseline need to reach `level`."""
 
     slowdown: float
@@ -43,14 +43,16 @@ class Costs:
     ratios: dict[str, Estimate] = field(default_factory=dict)  # the run's over the baseline's
 
 
-def against_baseline(run: Log, base: Log, slowdown: float = MAX_SLOWDOWN) -> tuple[Finding, Costs]:
+def against_baseline(
+    run: Log, base: Log, slowdown: float = MAX_SLOWDOWN
+) -> tuple[Finding, BaselineCosts]:
     """Return whether `run` needs at most `slowdown` times the steps of `base`, and the costs."""
     if not 1 <= slowdown < math.inf:
         raise InputError(f"--slowdown must be at least 1, got {slowdown:g}")
     if run.unit != base.unit:
         raise InputError(f"the run counts {run.unit}s, but the baseline {base.unit}s. Log steps")
     notes = [*run.notices, *(f"baseline: {x}" for x in base.notices if x not in run.notices)]
-    costs = Costs(slowdown, run.unit, list(dict.fromkeys(notes)))
+    costs = BaselineCosts(slowdown, run.unit, list(dict.fromkeys(notes)))
     for name, log in (("baseline", base), ("run", run)):
         if "loss" not in log.columns:
             raise InputError(f"the {name} has no loss. Choose one with --column loss=NAME")
@@ -66,8 +68,8 @@ def against_baseline(run: Log, base: Log, slowdown: float = MAX_SLOWDOWN) -> tup
     origin = max(0.0, min(2 * loss.t[0] - loss.t[1] for loss in losses))
     if origin:
         costs.notes.append(f"{run.unit}s are counted from {origin:.0f}, where the logs begin")
-    own, other = costs.curves = tuple(smooth(loss.t - origin, loss.runs) for loss in losses)
-    pair = _CurvePair(own, other, losses)
+    ours, theirs = costs.curves = tuple(smooth(loss.t - origin, loss.runs) for loss in losses)
+    pair = _CurvePair(ours, theirs, losses)
     finding = _judge(costs, pair)
     for name in (x for x in COSTS if costs.ratios and x in run.costs and x in base.costs):
         _add_cost(costs, name, (run, base), origin)
@@ -130,7 +132,7 @@ class _CurvePair:
         return bool(y[-1] - slope * np.clip(math.log(steps / t[-1]), 0, math.log(2)) <= self.target)
 
 
-def _judge(costs: Costs, pair: _CurvePair) -> Finding:
+def _judge(costs: BaselineCosts, pair: _CurvePair) -> Finding:
     limit, units, end = costs.slowdown, f"{costs.unit}s", float(pair.run.y[-1])
     if pair.uncertainty[-1] > MAX_NOISE_SHARE * np.ptp(pair.base.y):
         reason = "the baseline's loss does not fall clearly, given its noise"
@@ -159,7 +161,7 @@ def _judge(costs: Costs, pair: _CurvePair) -> Finding:
     return Finding(Verdict.HOLDS, reason)
 
 
-def _add_cost(costs: Costs, name: str, logs: tuple[Log, Log], origin: float) -> None:
+def _add_cost(costs: BaselineCosts, name: str, logs: tuple[Log, Log], origin: float) -> None:
     """Convert the steps to seconds or bytes; the interval is that of the steps."""
     spent = []
     for log, steps in zip(logs, costs.amounts["steps"], strict=True):
@@ -176,8 +178,9 @@ def _find_too_low_loss(pair: _CurvePair, run: Log, base: Log) -> Finding | None:
     """Flag a training loss that ends lower at the same step sizes, as it does on less data."""
     if not all("lr" in log.columns for log in (run, base)) or run.held_out:
         return None
-    own, other = (curve("lr", log.columns["lr"], None) for log in (run, base))
-    same = abs(np.interp(other.t, own.t, own.mean) - other.mean).mean() < 0.1 * other.mean.mean()
+    ours, theirs = (curve("lr", log.columns["lr"], None) for log in (run, base))
+    difference = abs(np.interp(theirs.t, ours.t, ours.mean) - theirs.mean).mean()
+    same = difference < 0.1 * theirs.mean.mean()
     if same and pair.run.y[-1] < pair.base.y[-1] - pair.uncertainty[-1]:
         reason = "the loss ends lower at the same step sizes, as it does when data are left out"
         return Finding(Verdict.UNDECIDED, reason, HELD_OUT_ADVICE)

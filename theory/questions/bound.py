@@ -13,12 +13,12 @@ from theory.symbols import MEANING, T, consensus_step, gam, symbol, warmup_steps
 from theory.theorem import Theorem
 
 INITIAL_ERRORS = frozenset({"Delta", "R2", "C0", "B0", "G0"})
-STABILITY = (Measure.GROWTH, Measure.GROWTH_X)  # these theorems have conditions but no rate
+STABILITY_MEASURES = (Measure.GROWTH, Measure.GROWTH_X)  # conditions, but no rate
 MAX_STEPS = 10**24
 INFINITE_T = 10**200
 
 
-def names(*expressions: sp.Basic) -> set[str]:
+def symbol_names(*expressions: sp.Basic) -> set[str]:
     """Return the names of the symbols in `expressions`."""
     return {str(x) for expression in expressions for x in expression.free_symbols}
 
@@ -66,7 +66,7 @@ class Bound:
         self.theorem, self.values = theorem, dict(values)
         self.expression = theorem.expand(theorem.bound)
         self.conditions = [theorem.expand(condition) for condition in theorem.conditions]
-        self.symbols = names(self.expression, *self.conditions)
+        self.symbols = symbol_names(self.expression, *self.conditions)
         if workers.name in self.symbols and "n" not in self.symbols and "n" in values:
             self.values.setdefault(workers.name, self.values.pop("n"))
 
@@ -79,7 +79,7 @@ class Bound:
         """The constants that have no value, other than T."""
         return [x for x in MEANING if x in self.symbols - {"T", *self.values}]
 
-    def violated(self, **more: float) -> list[str]:
+    def violated_conditions(self, **more: float) -> list[str]:
         """Describe the violated conditions, among those whose symbols all have values."""
         values, violations = self.values | more, []
         for condition in self.conditions:
@@ -100,7 +100,7 @@ class Bound:
     @cached_property
     def largest_step(self) -> float | None:
         """The supremum of admissible step sizes; None if unknown or fixed by the theorem."""
-        if "gam" not in self.symbols or names(*self.step_conditions) - {"gam", *self.values}:
+        if "gam" not in self.symbols or symbol_names(*self.step_conditions) - {"gam", *self.values}:
             return None
         if not self.step_conditions:
             return math.inf
@@ -113,7 +113,7 @@ class Bound:
         return float(f"{low:.14g}")
 
     @property
-    def admissible(self) -> str:
+    def step_range(self) -> str:
         """The admissible step sizes, as text."""
         largest = self.largest_step
         if largest is None:
@@ -149,7 +149,7 @@ class Bound:
         return self.round_up(high)
 
     @cached_property
-    def _stand_ins(self) -> dict[str, float]:
+    def _placeholders(self) -> dict[str, float]:
         """Admissible stand-in constants, zero only where the user's are, to find the rate."""
         special = {"gam": 1e-4, consensus_step.name: 1e-3, "omega": 0.01, "L": 1, "a": 2}
         values = {x: special.get(x, 2 if symbol(x).is_integer else 0.5) for x in self.symbols}
@@ -158,9 +158,12 @@ class Bound:
     @cached_property
     def floor(self) -> float | None:
         """The limit of the bound as T grows; None if it is positive but cannot be evaluated."""
-        if self.theorem.measure in STABILITY or self(**self._stand_ins | {"T": INFINITE_T}) < 1e-60:
+        if (
+            self.theorem.measure in STABILITY_MEASURES
+            or self(**self._placeholders | {"T": INFINITE_T}) < 1e-60
+        ):
             return 0.0
-        if set(self.missing) - INITIAL_ERRORS or self.violated():
+        if set(self.missing) - INITIAL_ERRORS or self.violated_conditions():
             return None
         limit = self(**dict.fromkeys(INITIAL_ERRORS, 1.0), T=INFINITE_T)
         return limit if limit > 1e-100 else 0.0
@@ -175,7 +178,7 @@ class Bound:
         if self.theorem.tuned and self.values.get("sigma2") != 0:
             return float(self.theorem.tuned.rate_T)
         geometric = any(power.exp.has(T) for power in self.expression.atoms(sp.Pow))
-        if geometric or self.theorem.measure in STABILITY:
+        if geometric or self.theorem.measure in STABILITY_MEASURES:
             return -math.inf
-        first, second, third = (self(**self._stand_ins | {"T": 10**k}) for k in (8, 9, 10))
+        first, second, third = (self(**self._placeholders | {"T": 10**k}) for k in (8, 9, 10))
         return round(math.log10((second - third) / (first - second)), 2) if second > third else -1

@@ -177,10 +177,10 @@ def _plot(
         path.parent.mkdir(parents=True, exist_ok=True)
         figure.savefig(path, format=path.suffix[1:] or "png", dpi=130)
     except (OSError, ValueError) as error:
-        problem = f"cannot write the plot {str(path)!r} ({error}). Choose another with --plot"
+        message = f"cannot write the plot {str(path)!r} ({error}). Choose another with --plot"
         if options.plot:
-            raise InputError(problem) from error
-        notes.append(problem)
+            raise InputError(message) from error
+        notes.append(message)
         return {}
     return {"plot": str(path)}
 

@@ -13,12 +13,12 @@ from scipy.signal import detrend
 
 from theory.empirical.statistics import mean
 from theory.questions.bound import Bound
-from theory.questions.quantities import Conversion, Curve, factor, running_mean
-from theory.symbols import sigma2_star
+from theory.questions.quantities import Conversion, Curve, factor_value, running_mean
+from theory.symbols import sigma2_star, sigma_l1
 from theory.testbed import Floats
 
 # If all of these are absent or 0, runs are deterministic.
-NOISE_CONSTANTS = ("sigma2", sigma2_star.name, "s1", "G2", "omega", "delta")
+NOISE_CONSTANTS = ("sigma2", sigma2_star.name, sigma_l1.name, "G2", "omega", "delta")
 ONE_RUN_SLACK = 1.5  # for a deviation of one run that lasts through a whole window
 MAX_NOISE_RATIO = 30.0  # a squared Gaussian exceeds this times its mean with probability 4e-8
 
@@ -35,7 +35,7 @@ class Comparison:
     vacuous: bool  # a run that never left its start would meet the bound too
 
 
-def bound_along(bound: Bound, t: Floats, averaged: bool) -> Floats:
+def bound_at_steps(bound: Bound, t: Floats, averaged: bool) -> Floats:
     """Return the bound at steps `t`, counted from 1; infinite before the theorem applies."""
     steps = t if averaged else t - 1
     grid = sorted({bound.round_up(x) for x in np.geomspace(1, max(steps[-1], 1), 200)})
@@ -68,10 +68,10 @@ def _lower_limit(ratios: Floats, logged: Floats, allowance: float) -> float:
 def compare(curve: Curve, conversion: Conversion, bound: Bound) -> Comparison | None:
     """Compare, given all constants; None if the run ends before the theorem applies."""
     t, logged = curve.t, curve.mean
-    bounds = bound_along(bound, t, conversion.averaged)
+    bounds = bound_at_steps(bound, t, conversion.averaged)
     if not np.isfinite(bounds[-1]):
         return None
-    lower, upper = factor(conversion.lower, bound.values), factor(conversion.upper, bound.values)
+    lower, upper = (factor_value(x, bound.values) for x in (conversion.lower, conversion.upper))
     measured = running_mean(t, curve.runs, interpolate=False) if conversion.averaged else curve.runs
     ratios = (measured - curve.resolution) / bounds
     stochastic = any(bound.values[x] for x in NOISE_CONSTANTS if x in bound.symbols)

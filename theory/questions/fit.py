@@ -163,7 +163,7 @@ def fit(curve: Curve, shift: float = 0.0) -> Fit:
     tail = _slope(bins, bins.t >= bins.t[-1] / 4)
     steady = _is_steady(bins)
     positive = bins._replace(error=0 * bins.error) if y.min() >= 0 else bins  # however noisy
-    raw, overall = (_exponent(positive, ZERO, resolution, span) for span in (10, 100))
+    decade, two_decades = (_exponent(positive, ZERO, resolution, span) for span in (10, 100))
     plateau = bool(curve.min_is_zero and not converged and tail and tail.low > -2 * PLATEAU_SLOPE)
     plateau = plateau and tail is not None and abs(tail.value) < PLATEAU_SLOPE
 
@@ -171,7 +171,7 @@ def fit(curve: Curve, shift: float = 0.0) -> Fit:
     if not converged:
         lowest = 0.0 if curve.min_is_zero or y.min() >= 0 else float(y.min() - np.ptp(y))
         limit = _asymptote(bins, lowest, resolution)
-        if tail and tail.high >= 0 and raw and raw.value > -3 * PLATEAU_SLOPE:
+        if tail and tail.high >= 0 and decade and decade.value > -3 * PLATEAU_SLOPE:
             floor = level
         elif not curve.min_is_zero or limit.low > 0.3 * bins.y[-1]:
             floor = limit
@@ -181,9 +181,8 @@ def fit(curve: Curve, shift: float = 0.0) -> Fit:
         margin = max(margin, floor.value / 2, 2 * (floor.high - floor.value))
     elif floor:
         margin = max(margin, min(4 * (floor.high - floor.value), np.ptp(bins.y) / 20))
-    exponent = _exponent(bins, base, margin) if floor else raw
+    exponent = _exponent(bins, base, margin) if floor else decade
     average = _exponent(log_bins(t, running_mean(curve.t, curve.runs)), base, margin)
     power_law = steady and _is_power_law(bins)
-    return Fit(
-        floor, plateau, converged, exponent, average, tail, raw, overall, steady, power_law, shift
-    )
+    exponents = exponent, average, tail, decade, two_decades
+    return Fit(floor, plateau, converged, *exponents, steady, power_law, shift)

@@ -6,7 +6,7 @@ from dataclasses import asdict
 from typing import Any
 
 from theory.questions.ask import Answer
-from theory.questions.baseline import Costs
+from theory.questions.baseline import BaselineCosts
 from theory.questions.check import Evidence
 from theory.questions.comparison import Comparison
 from theory.questions.verdict import Finding, Verdict
@@ -63,34 +63,35 @@ def _format_comparison(comparison: Comparison) -> str:
 
 def check_lines(finding: Finding, evidence: Evidence) -> Lines:
     """Yield the label and text of each line of a check; the verdict comes last."""
-    bound, chosen, curve, fit = evidence.bound, evidence.conversion, evidence.curve, evidence.fit
+    bound, conversion = evidence.bound, evidence.conversion
+    curve, fit = evidence.curve, evidence.fit
     yield "theorem", f"{bound.theorem.name} bounds {bound.theorem.measure.value}"
     if curve:
         runs = f"{len(curve.runs)} runs" if len(curve.runs) > 1 else "1 run"
         yield "curve", f"{curve.column}: {runs}, {len(curve.t)} points in {curve.t[-1]:.0f} steps"
-    if chosen.column != chosen.target:
-        yield "conversion", str(chosen)
+    if conversion.column != conversion.target:
+        yield "conversion", str(conversion)
     geometric = bound.exponent == -math.inf
     rate = "geometric decay" if geometric else f"exponent {bound.exponent:g} or steeper"
-    yield "predicted", f"{rate}, in {chosen.target}"
+    yield "predicted", f"{rate}, in {conversion.target}"
     if fit and curve:
-        above = ", above the floor" if fit.floor else ""
+        above, decade = ", above the floor" if fit.floor else "", fit.raw
         if fit.exponent:
             yield "fitted exponent", f"{fit.exponent}{above}"
-        if fit.raw and (not fit.exponent or (fit.floor and curve.min_is_zero and bound.floor == 0)):
-            yield "fitted exponent", f"{fit.raw}, including the floor"
+        if decade and (not fit.exponent or (fit.floor and curve.min_is_zero and bound.floor == 0)):
+            yield "fitted exponent", f"{decade}, including the floor"
         elif not fit.exponent:
             yield "fitted exponent", "too few points during the descent; log early steps more often"
-        if fit.raw and fit.tail and not fit.floor and fit.tail.high < min(fit.raw.value, 0) - 0.005:
+        if decade and fit.tail and not fit.floor and fit.tail.high < min(decade.value, 0) - 0.005:
             yield "steepening to", str(fit.tail)
-        if chosen.averaged and fit.average:
+        if conversion.averaged and fit.average:
             yield "of the average", f"{fit.average}{above}"
         floor = "none visible"
         if fit.floor:
             floor = f"{fit.floor.value:.4g} [{fit.floor.low:.4g}, {fit.floor.high:.4g}]"
             floor += "" if curve.min_is_zero else ", including the unknown f*"
         if bound.floor is not None:
-            floor += f"; the theorem permits {bound.floor:.4g} in {chosen.target}"
+            floor += f"; the theorem permits {bound.floor:.4g} in {conversion.target}"
         yield "noise floor", floor
     yield from (("condition", text) for text in evidence.violated)
     if evidence.comparison:
@@ -127,20 +128,20 @@ def check_json(finding: Finding, evidence: Evidence) -> dict[str, Any]:
     }
 
 
-def baseline_lines(finding: Finding, costs: Costs) -> Lines:
+def baseline_lines(finding: Finding, costs: BaselineCosts) -> Lines:
     """Yield the label and text of each line of a comparison with a baseline."""
     if costs.level is not None:
         run, base = (one.y[-1] for one in costs.curves)
         yield "final loss", f"{run:.4g} against the baseline's {base:.4g}"
         yield "compared at", f"the loss {costs.level:.4g}"
     for name, ratio in costs.ratios.items():
-        own, other = (f"{x:,.0f}" if x >= 100 else f"{x:.3g}" for x in costs.amounts[name])
+        ours, theirs = (f"{x:,.0f}" if x >= 100 else f"{x:.3g}" for x in costs.amounts[name])
         times = f"{ratio.value:.3g} [{ratio.low:.3g}, {ratio.high:.3g}] times the baseline's"
-        yield f"{costs.unit}s" if name == "steps" else name, f"{times}: {own} against {other}"
+        yield (f"{costs.unit}s" if name == "steps" else name, f"{times}: {ours} against {theirs}")
     yield from _verdict_lines(finding, costs.notes)
 
 
-def baseline_json(finding: Finding, costs: Costs) -> dict[str, Any]:
+def baseline_json(finding: Finding, costs: BaselineCosts) -> dict[str, Any]:
     """Return a comparison with a baseline as a dictionary."""
     measured = {name: value for name, value in asdict(costs).items() if name != "curves"}
     return {**finding._asdict(), "verdict": finding.verdict.name, **measured}

@@ -5,11 +5,11 @@ from typing import Any
 
 import numpy as np
 
-from theory.questions.baseline import SIGMAS, Costs
+from theory.questions.baseline import SIGMAS, BaselineCosts
 from theory.questions.check import Evidence
-from theory.questions.comparison import bound_along
+from theory.questions.comparison import bound_at_steps
 from theory.questions.fit import log_bins
-from theory.questions.quantities import Curve, factor, running_mean
+from theory.questions.quantities import Curve, factor_value, running_mean
 from theory.questions.verdict import Finding
 
 MAX_POINTS = 4000
@@ -45,10 +45,12 @@ def figure(curve: Curve, finding: Finding, evidence: Evidence) -> Any:
                 y = floor + start * (x / x[0]) ** power
                 axes.plot(x - fit.shift, y, style, label=f"{name} exponent {power:.2f}")
     values = evidence.bound.values
-    scale = factor(conversion.lower, values) or factor(conversion.upper, values)
+    scale = factor_value(conversion.lower, values) or factor_value(conversion.upper, values)
     if evidence.comparison and scale:
         label = "bound" if conversion.column == conversion.target else "bound, converted"
-        axes.plot(t, bound_along(evidence.bound, t, conversion.averaged) / scale, "C3", label=label)
+        axes.plot(
+            t, bound_at_steps(evidence.bound, t, conversion.averaged) / scale, "C3", label=label
+        )
         if axes.get_yscale() == "log":
             axes.set_ylim(bottom=max(axes.get_ylim()[0], lowest / 1e3))
     name = "loss - f*" if curve.column == "loss" and curve.min_is_zero else curve.column
@@ -61,7 +63,7 @@ def figure(curve: Curve, finding: Finding, evidence: Evidence) -> Any:
     return fig
 
 
-def baseline_figure(finding: Finding, costs: Costs) -> Any:
+def baseline_figure(finding: Finding, costs: BaselineCosts) -> Any:
     """Return a Matplotlib figure of both losses, and of where they reach the same level."""
     from matplotlib.figure import Figure  # an optional dependency
 

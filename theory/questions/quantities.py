@@ -13,8 +13,8 @@ from dataclasses import dataclass
 import numpy as np
 import sympy as sp
 
-from theory.curve_file import Run
-from theory.questions.bound import evaluate, names
+from theory.curve_file import LoggedSeries
+from theory.questions.bound import evaluate, symbol_names
 from theory.questions.constants import InputError
 from theory.statement import Assumption
 from theory.symbols import L, d, mu
@@ -60,14 +60,16 @@ class Conversion:
         return f"{below}{target}{above}" if below or above else f"none from {column} to {target}"
 
 
-def factor(expression: sp.Expr | None, values: Mapping[str, float]) -> float | None:
+def factor_value(expression: sp.Expr | None, values: Mapping[str, float]) -> float | None:
     """Return the value of a conversion factor, if it exists and its constants are given."""
-    if expression is None or names(expression) - set(values):
+    if expression is None or symbol_names(expression) - set(values):
         return None
     return evaluate(expression, values)
 
 
-def conversion(theorem: Theorem, logged: Collection[str], given: Collection[str]) -> Conversion:
+def choose_conversion(
+    theorem: Theorem, logged: Collection[str], given: Collection[str]
+) -> Conversion:
     """Choose the most informative column. Giving mu declares that f is strongly convex."""
     target, averaged = TARGETS[theorem.measure.quantity]
     has_mu = "mu" in given or theorem.assumes & {Assumption.STRONGLY_CONVEX, Assumption.QUADRATIC}
@@ -113,7 +115,9 @@ def _last_digit(values: Floats) -> float:
     return 0.0
 
 
-def curve(column: str, runs: Sequence[Run], f_star: float | None, power: float = 1.0) -> Curve:
+def curve(
+    column: str, runs: Sequence[LoggedSeries], f_star: float | None, power: float = 1.0
+) -> Curve:
     """Interpolate the runs at the steps of the sparsest one, in the range that all cover."""
     first, last = max(run.steps[0] for run in runs), min(run.steps[-1] for run in runs)
     steps = min((run.steps[(run.steps >= first) & (run.steps <= last)] for run in runs), key=len)

@@ -5,7 +5,7 @@ import math
 import numpy as np
 from scipy.integrate import cumulative_trapezoid
 
-from theory.curve_file import Log, Run
+from theory.curve_file import Log, LoggedSeries
 from theory.logs.names import QUANTITIES
 from theory.questions.quantities import curve
 from theory.questions.trend import RECENT_CHANGES, frozen_from
@@ -17,13 +17,13 @@ MIN_LATE_LR_FRACTION = 0.01  # of the summed step sizes, in the second half; cos
 MIN_DESCENT = 0.25  # of sum gam |grad f|^2; the descent lemma gives 0.5 without noise
 
 
-def finite_prefix(run: Run) -> Run:
+def finite_prefix(run: LoggedSeries) -> LoggedSeries:
     """Return a run up to its first overflow."""
     keep = np.logical_and.accumulate(np.abs(run.values) < OVERFLOW_LIMIT)
-    return Run(run.steps[keep], run.values[keep], run.label)
+    return LoggedSeries(run.steps[keep], run.values[keep], run.label)
 
 
-def _display_name(column: str, run: Run) -> str:
+def _display_name(column: str, run: LoggedSeries) -> str:
     return f"{column} of {run.label}" if run.label else column
 
 
@@ -37,7 +37,7 @@ def find_overflow(log: Log) -> Finding | None:
     return None
 
 
-def find_blowup(column: str, run: Run) -> Finding | None:
+def find_blowup(column: str, run: LoggedSeries) -> Finding | None:
     """Find a last value far above the first ones, which an average could hide."""
     y = run.values
     early = np.abs(y[: max(2, len(y) // 10)]).max()
@@ -48,7 +48,7 @@ def find_blowup(column: str, run: Run) -> Finding | None:
     return None
 
 
-def find_freeze(column: str, run: Run, f_star: float | None = None) -> Finding | None:
+def find_freeze(column: str, run: LoggedSeries, f_star: float | None = None) -> Finding | None:
     """Find a quantity that stops changing abruptly, where a converging one would slow down."""
     series = curve(column, [run], f_star)
     if len(series.t) < 10 or (index := frozen_from(series)) is None:

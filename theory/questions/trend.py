@@ -19,7 +19,7 @@ class Trend:
 
     start: float  # the first value
     end: float  # the mean of the last tenth
-    best: float  # the lowest mean of any tenth
+    lowest: float  # the lowest mean of any tenth
     noise: float  # the standard deviation of one value near the end
     fall: float  # the largest significant decrease from an earlier level to the end
     rise: float  # the largest such increase
@@ -28,7 +28,7 @@ class Trend:
     growing: bool  # throughout the second half
 
 
-def trend(curve: Curve) -> Trend:
+def measure_trend(curve: Curve) -> Trend:
     """Describe a curve of at least 10 points."""
     y = curve.mean
     tenths = np.array([part.mean() for part in np.array_split(y, 10)])
@@ -60,7 +60,7 @@ def trend(curve: Curve) -> Trend:
     return Trend(
         start=float(y[0]),
         end=end,
-        best=float(tenths.min()),
+        lowest=float(tenths.min()),
         noise=noise,
         fall=max(falls, default=0.0),
         rise=rise if significant else 0.0,

@@ -21,7 +21,7 @@ from theory.empirical.statistics import mean
 from theory.questions.constants import InputError
 from theory.testbed import Floats
 
-MIN_PROBES = 5  # per phase
+MIN_ESTIMATES = 5  # per phase
 MAX_PHASES = 4
 
 
@@ -79,7 +79,7 @@ def _useful_workers(signal: Floats, total: Floats, n: float) -> Interval:
     return Interval(*(float(max(n / x - n, 0)) if x > 0 else math.inf for x in (p, high, low)))
 
 
-def _probes(log: Log) -> tuple[Floats, dict[str, Floats]]:
+def _gradient_estimates(log: Log) -> tuple[Floats, dict[str, Floats]]:
     """Return the steps with finite estimates, and the columns there; 0 where one has no value."""
     runs = log.columns
     if not {"grad_norm2", "grad_variance", "workers"} <= set(runs):
@@ -94,9 +94,9 @@ def _probes(log: Log) -> tuple[Floats, dict[str, Floats]]:
         known = {t: x for run in runs.get(name, ()) for t, x in zip(*run[:2], strict=True)}
         columns[name] = np.array([known.get(step, 0.0) for step in steps])
     usable = np.isfinite([*columns.values()]).all(axis=0) & (columns["workers"] > 1)
-    if usable.sum() < MIN_PROBES:
+    if usable.sum() < MIN_ESTIMATES:
         raise InputError(
-            f"the log has {usable.sum()} finite estimates of the gradient, but {MIN_PROBES} are "
+            f"the log has {usable.sum()} finite estimates of the gradient, but {MIN_ESTIMATES} are "
             "needed. Train for longer, or lower log_every (launch --log-every)"
         )
     return steps[usable], {name: values[usable] for name, values in columns.items()}
@@ -104,14 +104,14 @@ def _probes(log: Log) -> tuple[Floats, dict[str, Floats]]:
 
 def scaling(log: Log, f_star: float | None = None) -> Scaling:
     """Return the useful number of workers and the constants; `f_star` is the least loss."""
-    steps, columns = _probes(log)
+    steps, columns = _gradient_estimates(log)
     norm2, sigma2, zeta2 = (columns[x] for x in ("grad_norm2", "grad_variance", "heterogeneity"))
     n = int(np.median(columns["workers"]))
     total = norm2 + sigma2 / n
     # Both fall by orders of magnitude in training, but every step should count the same.
-    scale = np.maximum(uniform_filter1d(np.abs(total), MIN_PROBES), np.finfo(float).tiny)
+    scale = np.maximum(uniform_filter1d(np.abs(total), MIN_ESTIMATES), np.finfo(float).tiny)
     signal, total = norm2 / scale, total / scale
-    parts = np.array_split(np.arange(len(steps)), min(MAX_PHASES, len(steps) // MIN_PROBES))
+    parts = np.array_split(np.arange(len(steps)), min(MAX_PHASES, len(steps) // MIN_ESTIMATES))
     phases = [
         Phase(
             int(steps[part[0]]),
