@@ -107,14 +107,14 @@ class Run:
     def __post_init__(self) -> None:
         """Check types early, since ranks compare these fields before `check` runs."""
         if self.rounds is None:
-            raise ConfigurationError("a run needs its number of rounds (clocks): add rounds=100")
+            raise ConfigurationError("a run needs its number of rounds: add rounds=100")
         sequence, one_per = tuple | list | None, "write a tuple with one number per"
         replay_remedy = "use mpiddl.event_log.replay_order_of(...)"
         for name, value, kind, remedy in (
             ("variant", self.variant, Variant, "use Variant.parse(...)"),
             ("replay_order", self.replay_order, Mapping | None, replay_remedy),
-            ("ends", self.rounds_per_worker, sequence, f"{one_per} worker"),
-            ("shares", self.layer_costs, sequence, f"{one_per} layer"),
+            ("rounds_per_worker", self.rounds_per_worker, sequence, f"{one_per} worker"),
+            ("layer_costs", self.layer_costs, sequence, f"{one_per} layer"),
             ("curve", self.curve, bool, "write True or False"),
         ):
             if not isinstance(value, kind):
@@ -142,9 +142,9 @@ class Run:
 
     def check(self, size: int) -> None:
         """Raise ConfigurationError if the run is invalid on `size` ranks; no side effects."""
-        require_at_most(require_integer("clocks", self.rounds, 1), MAX_ROUNDS, "rounds")
+        require_at_most(require_integer("rounds", self.rounds, 1), MAX_ROUNDS, "rounds")
         if not callable(self.compute_seconds):
-            require_number("compute", self.compute_seconds)
+            require_number("compute_seconds", self.compute_seconds)
         if self.layer_costs is not None:
             self._check_layer_costs(self.layer_costs)
         if self.rounds_per_worker is not None:
@@ -152,7 +152,7 @@ class Run:
         if self.replay_order is not None:
             self._check_replay(self.replay_order)
         if self.eval_every is not None:
-            require_integer("every", self.eval_every, 1)
+            require_integer("eval_every", self.eval_every, 1)
         if (dtype := np.dtype(self.problem.dtype)) not in (np.dtype("f4"), np.dtype("f8")):
             raise ConfigurationError(
                 f"problem {self.problem.name} has unsupported dtype {dtype}: use float32 or float64"
@@ -188,11 +188,11 @@ class Run:
 
     def _check_layer_costs(self, costs: tuple[float, ...]) -> None:
         layers = len(self.problem.layout.names)
-        found = [require_number("shares", cost) for cost in costs]
+        found = [require_number("layer_costs", cost) for cost in costs]
         if len(found) != layers or not 0 < sum(found) < inf:
             raise ConfigurationError(
-                f"shares must give the relative compute time of each of the {layers} layers, got "
-                f"{costs}: pass a tuple with one number per layer, not all 0"
+                f"layer_costs must give the relative compute time of each of the {layers} layers, "
+                f"got {costs}: pass a tuple with one number per layer, not all 0"
             )
 
     def _check_rounds_per_worker(self, counts: tuple[int, ...]) -> None:
@@ -202,11 +202,11 @@ class Run:
                 f"{variant.sync} / {variant.architecture} waits for all workers, so none can "
                 "finish early: use ps or asp"
             )
-        found = [require_integer("ends", count, 1) for count in counts]
+        found = [require_integer("rounds_per_worker", count, 1) for count in counts]
         if len(found) != self.problem.workers or max(found) != self.rounds:
             raise ConfigurationError(
-                f"ends must give each of the {self.problem.workers} workers 1 to {self.rounds} "
-                f"rounds, with a maximum of {self.rounds}, got {counts}"
+                f"rounds_per_worker must give each of the {self.problem.workers} workers 1 to "
+                f"{self.rounds} rounds, with a maximum of {self.rounds}, got {counts}"
             )
 
     def layer_seconds(self, worker: int, step: int) -> tuple[list[float], list[float]]:
