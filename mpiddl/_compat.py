@@ -1101,6 +1101,7 @@ RENAMED: Renames = {
         "Described": "ComponentSpec",
     },
     "mpiddl.recipes": {"meaning": "recipe_summary"},
+    "mpiddl.registry:format_spec": {"described": "component"},
     "mpiddl.registry:Registry": {"room": "package"},
     "mpiddl.registry:Registry.__init__": {"room": "package"},
     "mpiddl.replica": {"Lane": "BucketState", "Lanes": "BucketStates", "Credit": "CreditScheduler"},

@@ -13,11 +13,12 @@ from dataclasses import Field, fields
 from functools import cache
 from inspect import Parameter, signature
 from os import PathLike
-from typing import Any, Generic, TypeVar
+from typing import Any, Generic, TypeVar, cast
 
 from mpiddl.errors import ConfigurationError
 
 T = TypeVar("T")
+C = TypeVar("C")
 
 SYNONYMS = {  # of folded names; each applies where one of its meanings exists
     "none": ("identity", "whole"),
@@ -155,15 +156,15 @@ class Registry(Generic[T]):
         self._components: dict[str, T] = {}
         self._scanned = False
 
-    def register(self, name: str) -> Callable[[T], T]:
+    def register(self, name: str) -> Callable[[C], C]:
         """Return a decorator that registers its argument under `name`."""
 
-        def decorator(component: T) -> T:
+        def decorator(component: C) -> C:
             if name in self._components:
                 raise ConfigurationError(f"{self.kind} {name!r} is already registered")
             if isinstance(component, type) and issubclass(component, ComponentSpec):
                 component.name = name
-            self._components[name] = component
+            self._components[name] = cast(T, component)
             return component
 
         return decorator

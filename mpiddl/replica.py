@@ -199,7 +199,7 @@ class BucketState:
         """Apply the exchange of round `clock` once; raise ProtocolError if it was not pushed."""
         if self.last_pushed < clock:
             layers = ", ".join(map(str, self.bucket.layers))
-            raise ProtocolError(f"the gradient did not yield READY for all of layers {layers}")
+            raise ProtocolError(f"the gradient did not yield GRAD_READY for all of layers {layers}")
         if self.last_pulled < clock:
             self.last_pulled = clock
             yield from self.exchange.pull(through_round)

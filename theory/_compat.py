@@ -270,8 +270,8 @@ RENAMED: Renames = {
         "DELAY_ENTRIES": "DELAY_INEQUALITIES",
         "FEEDBACK_ENTRIES": "FEEDBACK_INEQUALITIES",
     },
-    "theory.catalogue.fedpaq": {"compressed_entry": "compressed_round_checks"},
-    "theory.catalogue.gd": {"extremal": "worst_case_trial"},
+    "theory.catalogue.fedpaq": {**_INEQUALITIES, "compressed_entry": "compressed_round_checks"},
+    "theory.catalogue.gd": {**_INEQUALITIES, "extremal": "worst_case_trial"},
     "theory.catalogue.local_sgd": {
         **_INEQUALITIES,
         "parting": "consensus_error_step",
@@ -316,6 +316,8 @@ RENAMED: Renames = {
         "shares": "relative_errors",
         "adversaries": "adversarial_vectors",
     },
+    "theory.compressors.outcomes:bound_failures": {"constant": "bound"},
+    "theory.compressors.outcomes:guaranteed_error": {"constant": "bound"},
     "theory.compressors.sparsifiers": {
         "LED": "CYCLIC_LEADER",
         "kept_by_turns": "cyclic_leader_fraction",
@@ -836,6 +838,7 @@ RENAMED: Renames = {
         "Condition": "SideCondition",
         "CONDITIONS": "SIDE_CONDITIONS",
     },
+    "theory.proof.obligations:ends_with_full_round": {"w": "ev"},
     "theory.proof.positivity:Domain": {"also": "restrict", "real": "is_real"},
     "theory.proof.roots": {"inside": "jury_criterion", "modes": "stability_margins"},
     "theory.proof.rules": {

@@ -9,6 +9,7 @@ Broken if   communication is exposed where it is predicted to be hidden, or vice
 """
 
 from dataclasses import dataclass
+from functools import partial
 
 from bench.claims import Claim, ClaimBudget, make_run, register
 from bench.harness.jobs import Job, Outcomes
@@ -48,8 +49,8 @@ class FreeDensity(Claim):
         from theory.tradeoffs import hidden_density
 
         n, compute = budget.workers(MIN_WORKERS), _gradient_seconds(budget)
-        link = {"latency": budget.network.alpha, "byte_time": budget.network.beta}
-        cutoff = float(hidden_density(self.scale * compute, n=n, b=ENTRIES, w=ITEMSIZE, **link))
+        hidden = partial(hidden_density, n=n, b=ENTRIES, w=ITEMSIZE, latency=budget.network.alpha)
+        cutoff = float(hidden(self.scale * compute, byte_time=budget.network.beta))
         times = [
             _steady_round_time(outcomes["free_density", one].curve["seconds"]) for one in DENSITIES
         ]

@@ -51,23 +51,23 @@ class FiniteSum(SampledProblem):
 
     # Defined by subclasses. `rows` (b, p), with the label last, may be empty.
 
-    def _value(self, rows: Array, x: Array) -> float:
+    def _value(self, rows: Array, x: Array, /) -> float:
         """Return the mean loss in float64, or 0 if there are no rows."""
         raise NotImplementedError
 
-    def _gradient_sum(self, rows: Array, x: Array, scale: float, out: Array) -> None:
+    def _gradient_sum(self, rows: Array, x: Array, scale: float, out: Array, /) -> None:
         """Write `scale` times the sum of the rows' gradients at x (d,) into `out` (d,)."""
         raise NotImplementedError
 
-    def _variance(self, rows: Array, x: Array) -> float:
+    def _variance(self, rows: Array, x: Array, /) -> float:
         """Return the gradient variance of a uniformly drawn row, summed over coordinates."""
         raise NotImplementedError
 
-    def _curvature(self, rows: Array) -> float | None:
+    def _curvature(self, rows: Array, /) -> float | None:
         """Return a bound on the eigenvalues of the mean's Hessian at any x."""
         return None
 
-    def _variance_bound(self, rows: Array) -> float | None:
+    def _variance_bound(self, rows: Array, /) -> float | None:
         """Return a bound on `_variance` at any x."""
         return None
 

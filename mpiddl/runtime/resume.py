@@ -125,9 +125,9 @@ class Checkpoints:
         if state["planned"] != self._planned() and not extends:
             raise CheckpointError(
                 f"the checkpoint in {self.folder} is after round {max(rounds)} of a run with "
-                f"clocks={max(planned_rounds)} and every={every}, and cannot be continued with "
-                f"clocks={self.job.rounds} and every={self.job.snapshot_every}: use the original "
-                "clocks, ends and every, or another folder"
+                f"rounds={max(planned_rounds)} and eval_every={every}, and cannot be continued "
+                f"with rounds={self.job.rounds} and eval_every={self.job.snapshot_every}: use the "
+                "original rounds, rounds_per_worker and eval_every, or another folder"
             )
         self.recorder.validate(state["records"])
 

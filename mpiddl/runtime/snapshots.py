@@ -79,7 +79,7 @@ class Snapshots:
             where = self.path or "the temporary directory (TMPDIR)"
             raise ConfigurationError(
                 f"cannot write a snapshot of {x.nbytes} bytes to {where} ({error}): free some "
-                "space, or take fewer snapshots with Run(every=...) or Run(curve=False)"
+                "space, or take fewer snapshots with Run(eval_every=...) or Run(curve=False)"
             ) from None
         return len(self._entries) - 1
 

@@ -32,16 +32,16 @@ class TreeSchedule(NamedTuple):
 
 
 class pieces(sp.Function):  # type: ignore[misc]  # named as it prints
-    """P(b, w, max_bytes) >= 1: the number of chunks of at most `max_bytes` in the longer half."""
+    """P(b, w, piece) >= 1: the number of chunks of at most `piece` in the longer half."""
 
     is_integer = True
 
     @classmethod
-    def eval(cls, b: Any, w: Any, max_bytes: Any) -> Any:
+    def eval(cls, b: Any, w: Any, piece: Any) -> Any:
         """Evaluate at integers; None leaves it symbolic."""
-        if not (b.is_Integer and w.is_Integer and max_bytes.is_Integer):
+        if not (b.is_Integer and w.is_Integer and piece.is_Integer):
             return None
-        return sp.Max(1, sp.ceiling(sp.ceiling(b / 2) * w / max_bytes))
+        return sp.Max(1, sp.ceiling(sp.ceiling(b / 2) * w / piece))
 
 
 class double_tree_time(sp.Function):  # type: ignore[misc]  # named as it prints

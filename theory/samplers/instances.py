@@ -74,11 +74,11 @@ def _separable_function(
         spectrum[:] = L
 
     def quadratic(points: Floats) -> tuple[float, Floats]:
-        return float((spectrum * points**2 / 2).sum(axis=2).mean()), spectrum * random_vectors
+        return float((spectrum * points**2 / 2).sum(axis=2).mean()), spectrum * points
 
     def log_cosh(points: Floats) -> tuple[float, Floats]:
         values = (L - min_curvature) * np.log(np.cosh(points)) + min_curvature * points**2 / 2
-        gradients = (L - min_curvature) * np.tanh(points) + min_curvature * random_vectors
+        gradients = (L - min_curvature) * np.tanh(points) + min_curvature * points
         return float(values.sum(axis=2).mean()), gradients
 
     def nonconvex(points: Floats) -> tuple[float, Floats]:

@@ -21,7 +21,7 @@ from bench.harness.root import require_writable
 from bench.options import Options
 from mpiddl.comm.mpi import MPICommunicator
 from mpiddl.errors import ConfigurationError
-from mpiddl.registry import unknown
+from mpiddl.registry import unknown_message
 
 RANKS = 2, 4  # numbers of ranks at which the limit applies
 MIN_SPEEDUP = {"MLP": 1.8}  # over DistributedDataParallel with default options
@@ -68,7 +68,7 @@ def _parts(comm: MPICommunicator, chosen: tuple[str, ...]) -> tuple[str, ...]:
     """Return the `chosen` parts, by default those that suit the hosts and download nothing."""
     for name in chosen:
         if name not in PARTS:
-            raise ConfigurationError(unknown("part", name, PARTS))
+            raise ConfigurationError(unknown_message("part", name, PARTS))
     one_host = len(set(comm.allgather(platform.node()))) == 1
     return chosen or (("numpy", "step", "setup", "memory") if one_host else ("target",))
 

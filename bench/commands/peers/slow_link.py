@@ -69,10 +69,10 @@ def _measure(
         barrier(comm)
         return loop.train(steps) / steps
 
-    @torch.no_grad()
     def losses() -> Any:
-        others = [remote.loss(loop.module, 0) for loop in loops[1:]]
-        return np.array([own.loss(loops[0].module, 0), *others])
+        with torch.no_grad():
+            others = [remote.loss(loop.module, 0) for loop in loops[1:]]
+            return np.array([own.loss(loops[0].module, 0), *others])
 
     keep_freed_memory()
     own, remote = workload(comm.rank), workload((comm.rank + 1) % comm.size)

@@ -9,7 +9,6 @@ a gradient.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from functools import partial
 from itertools import product
 from typing import TYPE_CHECKING, Any
 
@@ -45,7 +44,7 @@ def _measure_exchange(
         for _ in range(ROUNDS):
             bare.run_round()
 
-    contenders = {"ours": partial(ours.run_rounds, ROUNDS), "bare": bare_rounds}
+    contenders = {"ours": lambda: ours.run_rounds(ROUNDS), "bare": bare_rounds}
     timings = time_in_turn(comm, contenders, REPETITIONS, rendezvous=True)
     ours.close()
     if timings is not None:

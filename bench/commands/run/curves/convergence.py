@@ -166,11 +166,13 @@ def check_compressor(algorithm: Algorithm, messages: int = 1000) -> Check:
         errors = np.array([external.compress(v, stream, 0, t, 0) - v for t in range(messages)])
         error = mean((errors**2).sum(axis=1) / (v @ v), coverage=1 - 1e-6)
         if not error.low <= allowed + 1e-12:
-            detail = f"E|C(v) - v|^2 is {error.value:.3g} |v|^2; quality() declares {allowed:.3g}"
+            detail = f"E|C(v) - v|^2 is {error.value:.3g} |v|^2; C declares {allowed:.3g}"
             return Check(Status.FAILED, detail)
         bias2 = (errors.mean(axis=0) ** 2).sum() / (v @ v)
         if "omega" in declared and bias2 > 25 * error.value / messages + 1e-12:
-            return Check(Status.FAILED, "E C(v) differs from v, but quality() declares Unbiased")
+            return Check(
+                Status.FAILED, "E C(v) differs from v, but error_bound() declares Unbiased"
+            )
         if "omega" in declared and not external.shares_errors(size):
             others = np.array([external.compress(v, stream, 1, t, 0) for t in range(messages)])
             if mean(np.vecdot(errors, others - v), coverage=1 - 1e-6).low > 1e-12:
