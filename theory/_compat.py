@@ -383,7 +383,7 @@ RENAMED: Renames = {
     "theory.curves.channels:BatchedChannel.send": {"who": "index"},
     "theory.curves.channels": {"Senders": "BatchedChannel", "COLLECTIVE": "JOINT_COMPRESSORS"},
     "theory.curves.channels:BatchedChannel.__init__": {"link": "stream", "start": "reference"},
-    "theory.curves.channels:BatchedChannel": {"link": "stream"},
+    "theory.curves.channels:BatchedChannel": {"link": "stream", "turns": "seqs"},
     "theory.curves.draws:Draws.recorded_inputs": {"turns": "seqs", "link": "stream"},
     "theory.curves.draws": {"Link": "StreamId"},
     "theory.curves.draws:Draws": {"inputs": "recorded_inputs"},
