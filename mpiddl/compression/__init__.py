@@ -4,8 +4,10 @@ A *compressor* C encodes a vector into a byte payload and decodes it again. A *c
 compressor and holds the state of the sender and the receivers. Neither uses a communicator. A
 compressor is unbiased with variance parameter omega, or contractive with parameter delta (base.py):
 E|C(v) - v|^2 is at most omega |v|^2 or (1 - delta) |v|^2, respectively. In formulas, v is the
-vector to compress, of b entries of w bytes each. Each compressor is in the file named like its
-spec. Invalid options raise ConfigurationError.
+vector to compress, of b entries of w bytes each, and v_i is that of rank i. A sparsifier with a
+`ratio` sends k = ceil(ratio b) entries, at least 1. Low-rank compressors factor each layer M
+(m1, m2) with r = `rank`. Each compressor is in the file named like its spec. Invalid options raise
+ConfigurationError.
 
 | spec          | guarantee                  | bytes for b entries of w bytes        |
 |---------------|----------------------------|---------------------------------------|
@@ -211,10 +213,12 @@ class Channel(Protocol):
         """
 
 
-def accept_former_compressor_names(compressor: Any) -> None:
-    """Let `compressor` and the ones nested in it be duck-typed with former method names."""
-    while compressor is not None:
-        compressor = getattr(accept_former_names(compressor, Compressor), "inner", None)
+def accept_former_compressor_names(compressor: Any) -> Compressor:
+    """Return `compressor`; it and the ones nested in it may be duck-typed with former names."""
+    nested: Any = compressor
+    while nested is not None:
+        nested = getattr(accept_former_names(nested, Compressor), "inner", None)
+    return compressor
 
 
 def open_state(

@@ -81,7 +81,6 @@ class _State(CompressorState):
         self.last_norm_sum = 0.0
 
     def encode_message(self, v: Array) -> Array:
-        """Encode `v` (b,) with this window's compressor; return the payload, uint8 (used,)."""
         key = self._next_key(self.key.sender)
         self.used = self.accordion.encode_with(self.index, v, self.payload, key)
         self.count += 1

@@ -5,8 +5,6 @@ Source  Wang, Sievert, Charles, Liu, Wright & Papailiopoulos, "ATOMO: communicat
 Paper   M = sum of s_i u_i v_i';   C(M) = sum of (s_i / p_i) u_i v_i' over those that are drawn;
         p_i = 1 for the a largest, else (r - a) s_i / (sum of the other s): a is least with p_i <= 1
 Notation
-        M (m1, m2): a layer
-        r: `rank`
         s: the singular values, descending
         p: `probability`
         a: `n_certain`

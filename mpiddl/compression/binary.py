@@ -4,7 +4,6 @@ Source  Sattler, Wiedemann, Mueller & Samek, "Sparse binary compression: towards
         learning with minimal communication", IJCNN 2019, Algorithm 2.  arXiv:1805.08768
 Paper   m = mean of the k largest v_j;   n = mean of the k largest -v_j;
         C(v)_j = m on the first set if m >= n, else -n on the second set;   0 elsewhere
-Notation k = ceil(ratio b), at least 1
 Cost    a 4-byte count, w bytes for the mean, and the indices (coding.py)
 Quality contractive, delta = 1 / max(min(b, 2 k), k + (b - k) / k), approached when one sign has
         equal magnitudes and the other has one large entry among tiny ones
@@ -17,15 +16,8 @@ from dataclasses import dataclass
 from typing import Any, ClassVar
 
 from mpiddl.arrays import Array, namespace, on_host
-from mpiddl.compression import Contractive, MessageKey, coding, compressors
-from mpiddl.compression.sparse import (
-    COUNT_BYTES,
-    Sparsifier,
-    append_count,
-    nan_unless_finite,
-    read_count,
-    topk_indices,
-)
+from mpiddl.compression import Contractive, MessageKey, coding, compressors, sparse
+from mpiddl.compression.sparse import COUNT_BYTES, Sparsifier
 from mpiddl.compression.wire import WireFormat
 
 
@@ -53,22 +45,21 @@ class SparseBinary(Sparsifier):
         norms = on_host(xp.stack([mean * indices.size**0.5 for indices, mean in sides]))  # of C(v)
         sends_negative = norms[1] > norms[0]
         indices, mean = sides[int(sends_negative)]
-        fields.mean[...] = (-mean if sends_negative else mean) + nan_unless_finite(v)
+        fields.mean[...] = (-mean if sends_negative else mean) + sparse.nan_unless_finite(v)
         used = coding.write_indices(indices, v.size, fields.positions)
-        return append_count(payload, v.itemsize + used, indices.size)
+        return sparse.append_count(payload, v.itemsize + used, indices.size)
 
     def decode(self, payload: Array, out: Array, key: MessageKey) -> None:
         """Set `out` (b,) to the mean at the selected indices and to zero elsewhere."""
         mean = payload[: out.itemsize].view(out.dtype)
         out[...] = 0 * mean
-        indices = coding.read_indices(
-            payload[out.itemsize : -COUNT_BYTES], out.size, read_count(payload)
-        )
+        positions = payload[out.itemsize : -COUNT_BYTES]
+        indices = coding.read_indices(positions, out.size, sparse.read_count(payload))
         out[indices] = mean
 
     def _largest_positive(self, v: Array) -> tuple[Array, Array]:
         """Return the indices and the mean of the k largest positive entries of `v` (b,)."""
         xp = namespace(v)
-        indices = topk_indices(xp.maximum(v, 0), self.count(v.size))
+        indices = sparse.topk_indices(xp.maximum(v, 0), self.count(v.size))
         indices = indices[~(v[indices] <= 0)]
         return indices, v[indices].sum() / max(indices.size, 1)

@@ -19,8 +19,6 @@ Cost    ceil(k l / 8) + ceil((k + floor((b - 1) / 2^l)) / 8) bytes, or ceil(b / 
         above the entropy log2 C(b, k)
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import cache
 from math import gcd
@@ -234,9 +232,8 @@ def _exact_dither(generator: Any, b: int, dtype: Any, levels: int) -> Iterator[A
     """Yield `b` uniform numbers in [levels, levels + 1), block by block."""
     if isinstance(generator, CounterGenerator):
         for part in block_slices(b) if generator.xp is np else [slice(0, b)]:
-            yield generator.random(
-                part.stop - part.start, dtype, _fraction_bits(dtype, levels), levels
-            )
+            size = part.stop - part.start
+            yield generator.random(size, dtype, _fraction_bits(dtype, levels), levels)
         return
     bits, scratch = _fraction_bits(dtype, levels), np.empty(min(b, BLOCK_ENTRIES), dtype)
     for part in block_slices(b):

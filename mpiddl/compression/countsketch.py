@@ -7,11 +7,9 @@ Paper   S_rc = sum of s_r(j) v_j over all j with h_r(j) = c;   v_j is about the 
         s_r(j) S_r,h_r(j) over r;   I = the k largest of these, of mean_i S(v_i);
         C(v_i)_j = v_ij if j is in I, else 0
 Notation
-        v_i: `v`, the vector of rank i, of b entries
         S: `counters` (rows, c), c = columns k
         h_r, s_r: the counter index and the sign in row r, from `_hash_slices`
         I: `chosen`
-        k = ceil(ratio b), at least 1
 Cost    two all-reduces, of rows columns k entries and of k: less than b where ratio is small
 Quality each row estimates an entry of the mean with RMS error at most |mean| / sqrt(c), so heavy
         hitters are found; there is no bound for vectors without heavy hitters

@@ -46,7 +46,6 @@ class DianaState(DifferenceState):
         self.step_size = step_size
 
     def _apply_change(self, h: Array, change: Array) -> Array:
-        """Return the estimate h + `change`, and move the reference `h` by `step_size` times it."""
         decoded: Array = h + change
         h += self.step_size * change
         return decoded

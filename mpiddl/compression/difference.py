@@ -22,6 +22,7 @@ from collections.abc import Generator
 from dataclasses import dataclass
 from typing import ClassVar
 
+from mpiddl._compat import accept_former_names
 from mpiddl.arrays import Array, namespace
 from mpiddl.compression import BaseChannel, ChannelState, MessageKey, channel_types
 from mpiddl.compression.direct import average_and_update, open_compressor
@@ -47,7 +48,7 @@ class DifferenceState:
 
     def __init__(self, inner: ChannelState, like: Array, start: Array | None, sender: int) -> None:
         xp = namespace(like)
-        self.compressor_state, self.sender = inner, sender
+        self.compressor_state, self.sender = accept_former_names(inner, ChannelState), sender
         self.capacity, self.single_phase = inner.capacity, inner.single_phase
         self.start = xp.zeros_like(like) if start is None else start.copy()
         self.own_reference = self.estimate = self.start.copy()
@@ -82,9 +83,8 @@ class DifferenceState:
             return self.estimate
         if source not in self.references:
             self.references[source] = self.start.copy()
-        return self._apply_change(
-            self.references[source], self.compressor_state.decode_message(source, payload)
-        )
+        change = self.compressor_state.decode_message(source, payload)
+        return self._apply_change(self.references[source], change)
 
     def average(self, v: Array) -> Generator[Array, Array, Array]:
         """Average C(v - h) over the ranks and update the mean reference."""
@@ -92,9 +92,8 @@ class DifferenceState:
         if self.mean is self.start:
             self.mean = self.start.copy()
         namespace(v).subtract(v, self.own_reference, out=self.difference)
-        mean = yield from average_and_update(
-            self.compressor_state, self.difference, self._update_own_reference
-        )
+        state = self.compressor_state
+        mean = yield from average_and_update(state, self.difference, self._update_own_reference)
         return self._apply_change(self.mean, mean)
 
     def restart(self, start: Array) -> None:

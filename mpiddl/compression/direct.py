@@ -55,6 +55,8 @@ def average_and_update(
     state: ChannelState, v: Array, update: Callable[[], None], /
 ) -> Generator[Array, Array, Array]:
     """Run `state.average` on `v` (b,), and call `update` as soon as this rank's C(v) is known."""
+    if not hasattr(state, "average"):  # spares every other message the call
+        accept_former_names(state, ChannelState)
     steps = state.average(v)
     part = next(steps)
     if state.single_phase:
@@ -79,7 +81,7 @@ class CompressorState:
     ) -> None:
         xp = namespace(like)
         self.compressor, self.key, self.decode_scale = compressor, key, scale
-        self.allreducible = compressor.allreducible
+        self.allreducible = accept_former_compressor_names(compressor).allreducible
         self.compressor_state: ChannelState = self
         self.capacity = compressor.wire_format(like.size, like.dtype).nbytes
         self.payload = xp.empty(self.capacity, xp.uint8)

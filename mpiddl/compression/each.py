@@ -21,7 +21,7 @@ from math import prod
 from typing import Any, ClassVar
 
 from mpiddl.arrays import Array, namespace
-from mpiddl.compression import Compressor, accept_former_compressor_names, compressors
+from mpiddl.compression import Compressor, compressors
 from mpiddl.compression.base import Contractive, MessageKey, Shapes, Unbiased
 from mpiddl.compression.wire import WireFormat
 from mpiddl.compression.wrappers import PAYLOAD_FIELD, CompressorWrapper
@@ -38,8 +38,7 @@ class PerLayer(CompressorWrapper):
     fixed_size: ClassVar[bool] = True
 
     def __post_init__(self) -> None:
-        accept_former_compressor_names(self.inner)
-        if not self.inner.fixed_size:
+        if not self._accepted_inner.fixed_size:
             raise ConfigurationError(
                 f"each requires a compressor with a fixed payload size, but that of {self.inner} "
                 "varies: use, for example, each*sign"
@@ -62,13 +61,13 @@ class PerLayer(CompressorWrapper):
 
     def wire_format(self, b: int, dtype: Any) -> WireFormat:
         """Return the wire format: the concatenated payloads of the layers."""
-        (compressor,) = self.delegates
+        (compressor,) = self._accepted_delegates
         nbytes = sum(compressor.wire_format(size, dtype).nbytes for size in self.sizes(b))
         return WireFormat(**{PAYLOAD_FIELD: ("uint8", nbytes)})
 
     def error_bound(self, b: int) -> Unbiased | Contractive:
         """Return the error bound of the worst layer."""
-        bounds = map(self.delegates[0].error_bound, self.sizes(b))
+        bounds = map(self._accepted_delegates[0].error_bound, self.sizes(b))
         return min(bounds, key=lambda bound: bound.delta)
 
     def encode(self, v: Array, payload: Array, key: MessageKey) -> int:
@@ -88,9 +87,10 @@ class PerLayer(CompressorWrapper):
         self, v: Array, payload: Array, key: MessageKey
     ) -> Iterator[tuple[Array, Array, MessageKey]]:
         """Yield every layer of `v` (b,), its part of `payload`, and a key of its own."""
+        (compressor,) = self._accepted_delegates
         start = first_byte = 0
         for index, size in enumerate(self.sizes(v.size)):
-            end_byte = first_byte + self.delegates[0].wire_format(size, v.dtype).nbytes
+            end_byte = first_byte + compressor.wire_format(size, v.dtype).nbytes
             shard = key.shard + (index << 32)
             layer_key = type(key)._make((*key[:4], shard, key.senders, (), key.depth))
             yield v[start : start + size], payload[first_byte:end_byte], layer_key

@@ -5,10 +5,7 @@ Source  Xie, Kim, Zhou, Ho, Kumar, Yu & Xing, "Lighter-communication distributed
         Tropp, "Finding structure with randomness", SIAM Review 2011.  arXiv:0909.4061
 Paper   the gradient of a dense layer is A' E, with one row of A and E per sample:
         P = orthonormal basis of M Q0, Q0 random;   Q = P' M;   C(M) = P Q
-Notation
-        M (m1, m2): a layer
-        r: `rank`
-        P (m1, r), Q (r, m2): the factors; ' is the transpose
+Notation P (m1, r), Q (r, m2): the factors; ' is the transpose
 Cost    min(r (m1 + m2), m1 m2) w bytes per matrix; biases are uncompressed
 Quality a matrix of rank r or less is sent exactly; contractive, delta = r / min(m1, m2) of the
         worst layer, on average over Q0, attained by matrices whose singular values are equal

@@ -5,9 +5,7 @@ Source  Shi, Chu, Cheung & See, "Understanding top-k sparsification in distribut
 Paper   t = the 1 - k / b quantile of a normal distribution with the mean and variance of v;
         C(v)_j = v_j if |v_j| >= t, else 0;   up to three times: t <- t / 2 if fewer than 2 k / 3
         entries are selected, t <- 3 t / 2 if more than 4 k / 3
-Notation
-        k = ceil(ratio b), at least 1
-        t: `threshold`
+Notation t: `threshold`
 Cost    a 4-byte count, the values (w bytes each, or encoded by `inner`) and their indices; about k
         entries for normally distributed input, otherwise up to b
 Quality contractive, delta >= 1 / b, times that of one value in `inner`: attained where all

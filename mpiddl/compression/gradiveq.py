@@ -4,10 +4,7 @@ Source  Yu et al., "GradiVeQ: vector quantization for bandwidth-efficient gradie
         distributed CNN training", NeurIPS 2018.  arXiv:1811.03617
 Paper   periodically, average M uncompressed and set Q to r principal components of its rows;
         otherwise rank i sends P_i = M_i Q', and all ranks decode (mean_i P_i) Q
-Notation
-        M (m1, m2): a layer
-        r: `rank`
-        P (m1, r), Q (r, m2): the factors; Q has orthonormal rows, and Q' is its transpose
+Notation P (m1, r), Q (r, m2): the factors; Q has orthonormal rows, and Q' is its transpose
 Cost    an all-reduce of r m1 w bytes per matrix, or m1 m2 w once in `every` messages; biases are
         uncompressed
 Quality no bound: components outside the span of Q are dropped until the next fit. Exact for a layer
@@ -68,7 +65,6 @@ class _State(CompressorState):
         self.mean_factors = LowRankFactors(compressor, like, mean_payload)
 
     def decompressed(self) -> Array:
-        """Return the decompressed value of this rank's last message, (b,)."""
         return self.sent_vector if self.was_dense else self.own_factors.expand(self.sent_vector)
 
     def average(self, v: Array) -> Generator[Array, Array, Array]:

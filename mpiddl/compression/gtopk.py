@@ -4,10 +4,7 @@ Source  Shi, Wang, Zhao, Tang, Wang, Huang & Chu, "A distributed synchronous SGD
         global top-k sparsification for low bandwidth networks", ICDCS 2019.  arXiv:1901.04359
 Paper   G_i = the k largest entries of v_i;   merge(G, H) = the k largest entries of G + H;
         along a tree of ranks: G = merge(merge(G_0, G_1), merge(G_2, G_3)) ..;   the result is G / n
-Notation
-        v_i: `v`, the vector of rank i, of b entries
-        G: `merged`, at `chosen`
-        k = ceil(ratio b), at least 1
+Notation G: `merged`, at `chosen`
 Cost    2 (n-1) top-k payloads in total, compared with n (n-1) for an all-gather
 Quality the result is the mean of the ranks' contributions. No delta holds for all vectors: large
         entries that cancel between ranks are never applied, and their residuals grow. This is
@@ -22,14 +19,9 @@ from dataclasses import dataclass
 from typing import Any
 
 from mpiddl.arrays import Array, namespace
-from mpiddl.compression import ChannelState, MessageKey, compressors
+from mpiddl.compression import ChannelState, MessageKey, compressors, joint
 from mpiddl.compression.base import Merge
-from mpiddl.compression.joint import (
-    GlobalSparsifier,
-    GlobalSparsifierState,
-    pack_sparse,
-    unpack_sparse,
-)
+from mpiddl.compression.joint import GlobalSparsifier, GlobalSparsifierState
 from mpiddl.compression.sparse import topk_indices
 
 
@@ -50,22 +42,22 @@ class _State(GlobalSparsifierState):
         self.dropped = namespace(v).zeros_like(v)
         payload = self.encode_message(v).copy()
         merged = yield Merge(payload, self.capacity, self._join)
-        indices, values = unpack_sparse(payload, b, dtype)
-        chosen, sums = unpack_sparse(merged, b, dtype)
+        indices, values = joint.unpack_sparse(payload, b, dtype)
+        chosen, sums = joint.unpack_sparse(merged, b, dtype)
         self.record_sent(chosen, self.scatter(indices, values)[chosen] - self.dropped[chosen])
         return self.scatter(chosen, sums / self.key.senders)
 
     def _join(self, first: Array, second: Array) -> Array:
         """Return the top-k payload of the sum of two payloads; the rest goes to `dropped`."""
         b, dtype, xp = self.dropped.size, self.dropped.dtype, namespace(first)
-        first_indices, values = unpack_sparse(first, b, dtype)
-        second_indices, second_values = unpack_sparse(second, b, dtype)
+        first_indices, values = joint.unpack_sparse(first, b, dtype)
+        second_indices, second_values = joint.unpack_sparse(second, b, dtype)
         indices = xp.unique(xp.concatenate((first_indices, second_indices)))
         sums = xp.zeros(indices.size, dtype)
         sums[xp.searchsorted(indices, first_indices)] = values
         sums[xp.searchsorted(indices, second_indices)] += second_values
         largest = topk_indices(sums, self.k)
-        payload = pack_sparse(indices[largest], sums[largest], b)
+        payload = joint.pack_sparse(indices[largest], sums[largest], b)
         sums[largest] = 0
         self.dropped[indices] += sums
         return payload

@@ -47,5 +47,4 @@ class _State(CompressorState):
     """Channel state that skips decoding after an all-reduce."""
 
     def average(self, v: Array) -> Generator[Array, Array, Array]:
-        """Return the mean of `v` (b,) over the ranks."""
         return (yield self.encode_message(v).view(v.dtype))

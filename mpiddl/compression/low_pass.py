@@ -52,7 +52,6 @@ class LowPassState(ErrorFeedbackState):
         super()._add(v)
 
     def _update_residual(self) -> None:
-        """After a send, blend the new compression error with the previous residual."""
         super()._update_residual()
         self.residual -= self.previous_residual
         self.residual *= self.beta

@@ -35,7 +35,6 @@ class LayerMatrix(NamedTuple):
 
 @cache
 def _layers(b: int, shapes: Shapes, rank: int) -> tuple[LayerMatrix, ...]:
-    """Return the layers of a vector of `b` entries."""
     if b and not shapes:
         rows = isqrt(b)
         shapes = (rows, b // rows), (b % rows,)

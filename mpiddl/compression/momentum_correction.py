@@ -89,7 +89,6 @@ class MomentumCorrectionState(ErrorFeedbackState):
         super()._add(self.velocity)
 
     def _update_residual(self) -> None:
-        """Subtract what was sent from the residual, and mask the momentum if configured."""
         decoded = self.compressor_state.decompressed()
         self.residual -= decoded
         if self.config.mask:

@@ -5,7 +5,6 @@ Source  Li & Hoefler, "Near-optimal sparse allreduce for distributed deep learni
 Paper   G_i = the k largest entries of v_i;   rank j sums those in region j to S_j;
         entries of S_j of magnitude >= theta are all-gathered and divided by n
 Notation
-        v_i: `v`, the vector of rank i, of b entries
         G_i: `values` at `indices`
         S_j: `sums`
         theta: `threshold`, the k-th largest sum
@@ -24,14 +23,9 @@ from itertools import pairwise
 from typing import Any, ClassVar
 
 from mpiddl.arrays import Array, namespace, on_host
-from mpiddl.compression import ChannelState, MessageKey, compressors
+from mpiddl.compression import ChannelState, MessageKey, compressors, joint
 from mpiddl.compression.base import AllGather, AllToAll
-from mpiddl.compression.joint import (
-    GlobalSparsifier,
-    GlobalSparsifierState,
-    pack_sparse,
-    unpack_sparse,
-)
+from mpiddl.compression.joint import GlobalSparsifier, GlobalSparsifierState
 from mpiddl.compression.sparse import topk_indices
 
 REFRESH_INTERVAL = 32  # messages between updates of the regions and theta
@@ -55,7 +49,7 @@ class _State(GlobalSparsifierState):
         xp, n, rank = namespace(v), self.key.senders, self.key.sender
         refresh = (self.message_counts[rank] - self.key.sequence) % REFRESH_INTERVAL == 0
         capacity = min(n * self.k, v.size) * v.itemsize + -(-v.size // 8)  # maximum payload size
-        indices, values = unpack_sparse(self.encode_message(v).copy(), v.size, v.dtype)
+        indices, values = joint.unpack_sparse(self.encode_message(v).copy(), v.size, v.dtype)
         if refresh:
             ends = on_host((yield self._region_boundaries(indices))).astype(int).tolist()
             self.regions = list(pairwise([0, *ends, v.size]))
@@ -67,10 +61,10 @@ class _State(GlobalSparsifierState):
             gathered = yield AllGather(candidates, self.k * v.itemsize)
             self.threshold = xp.sort(xp.concatenate(gathered).view(v.dtype))[-self.k :][:1]
         large = xp.flatnonzero(~(abs(sums) < self.threshold) & (sums != 0))  # NaN is selected too
-        gathered = yield AllGather(pack_sparse(large, sums[large], sums.size), capacity)
+        gathered = yield AllGather(joint.pack_sparse(large, sums[large], sums.size), capacity)
         self.received_vector[...] = 0
         for (start, end), payload in zip(self.regions, gathered, strict=True):
-            large, received = unpack_sparse(payload, end - start, v.dtype)
+            large, received = joint.unpack_sparse(payload, end - start, v.dtype)
             self.received_vector[start + large] = received / n
         self.record_sent(indices, xp.where(self.received_vector[indices] != 0, values, 0))
         return self.received_vector
@@ -82,12 +76,11 @@ class _State(GlobalSparsifierState):
         return ends[xp.arange(1, n) * self.k // n].astype("float64")
 
     def _split_by_region(self, indices: Array, values: Array) -> list[Array]:
-        """Split this rank's entries into one payload per region."""
         starts = namespace(indices).asarray([start for start, _ in self.regions])
         cuts = on_host(namespace(indices).searchsorted(indices, starts)).tolist()
         spans = pairwise([*cuts, indices.size])
         return [
-            pack_sparse(indices[i:j] - start, values[i:j], end - start)
+            joint.pack_sparse(indices[i:j] - start, values[i:j], end - start)
             for (i, j), (start, end) in zip(spans, self.regions, strict=True)
         ]
 
@@ -96,6 +89,6 @@ class _State(GlobalSparsifierState):
         start, end = self.regions[self.key.sender]
         sums = namespace(self.sent_vector).zeros(end - start, self.sent_vector.dtype)
         for payload in payloads:
-            indices, values = unpack_sparse(payload, sums.size, sums.dtype)
+            indices, values = joint.unpack_sparse(payload, sums.size, sums.dtype)
             sums[indices] += values
         return sums

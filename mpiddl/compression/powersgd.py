@@ -4,10 +4,7 @@ Source  Vogels, Karimireddy & Jaggi, "PowerSGD: practical low-rank gradient comp
         distributed optimization", NeurIPS 2019.  arXiv:1905.13727
 Paper   P <- mean_i M_i Q';   orthonormalize P;   Q <- mean_i P' M_i;   the result is P Q.
         Rank i contributes P P' M_i. The next message is warm-started from this Q
-Notation
-        M (m1, m2): a layer
-        r: `rank`
-        P (m1, r), Q (r, m2): the factors; Q starts random, the same on all ranks
+Notation P (m1, r), Q (r, m2): the factors; Q starts random, the same on all ranks
 Cost    as factors.py, in two all-reduces: all P with the uncompressed layers, then all Q
 Quality with warm=no, and for the first message, the bound of factors.py holds for the mean. A warm
         start has no bound, because the previous Q may be orthogonal to the new input
@@ -64,7 +61,6 @@ class _State(CompressorState):
         self.random_q = shared_normals(self.own_factors.all_q, key)
 
     def encode_message(self, v: Array) -> Array:
-        """Factor `v` (b,) locally; return the payload, uint8 (used,)."""
         self._compute_p(self.own_factors, v)
         self.own_factors.orthonormalize()
         self.own_factors.compute_q(v)  # Q = P' M

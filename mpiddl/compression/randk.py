@@ -3,7 +3,6 @@
 Source  Wangni, Wang, Liu & Zhang, "Gradient sparsification for communication-efficient distributed
         optimization", NeurIPS 2018.  arXiv:1710.09854 (with equal probabilities)
 Paper   C(v)_j = (b / k) v_j for k distinct entries j drawn at random, else 0
-Notation k = ceil(ratio b), at least 1
 Cost    k values (w bytes each, or encoded by `inner`); receivers derive the indices from the key
 Quality unbiased, omega = b / k - 1 for every v. With an unbiased `inner`, the factors 1 + omega
         multiply. With a contractive `inner`, values are not rescaled and its delta is multiplied by

@@ -4,7 +4,6 @@ Source  Lin, Han, Mao, Wang & Dally, "Deep gradient compression", ICLR 2018.  ar
 Paper   t = the (ratio m)-th largest |v_j| of m random entries j;   C(v)_j = v_j if |v_j| >= t, else
         0;   if more than k entries pass, keep the k largest
 Notation
-        k = ceil(ratio b), at least 1
         m = ceil(sample b)
         t: `threshold`
 Cost    a 4-byte count, at most k values (w bytes each, or encoded by `inner`) and their indices

@@ -4,11 +4,9 @@ Source  Chen et al., "ScaleCom: scalable sparsified gradient compression for com
         distributed training", NeurIPS 2020, Algorithm 1 (CLT-k).  arXiv:2104.11125
 Paper   I = the top-k indices of v_l, l = t mod n;   C(v_i)_j = v_ij if j is in I, else 0
 Notation
-        v_i: `v`, the vector of rank i, of b entries
         t: `key.sequence`
         l: `leader`
         I: `indices`
-        k = ceil(ratio b) >= 1
 Cost    a broadcast of k indices (coding.py) and an all-reduce of k values, so the payload of a rank
         is independent of n
 Quality for fixed v_i and on average over the n leaders, sum_i |C(v_i) - v_i|^2 is at most

@@ -6,19 +6,19 @@ indices, and `VariableSparsifier` appends a count, for methods that select a var
 
 from dataclasses import dataclass, field, replace
 from fractions import Fraction
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from math import ceil, sqrt
 from typing import Any, ClassVar
 
 import numpy as np
 
 from mpiddl.arrays import Array, indices_at_least, max_abs, namespace, on_host
-from mpiddl.compression import BaseCompressor, Compressor, Contractive, MessageKey, coding
+from mpiddl.compression import Compressor, accept_former_compressor_names, coding
+from mpiddl.compression.base import BaseCompressor, Contractive, MessageKey
 from mpiddl.compression.identity import Identity
 from mpiddl.compression.wire import WireFormat
-from mpiddl.errors import ConfigurationError
 from mpiddl.kernels import fused
-from mpiddl.registry import is_number
+from mpiddl.validation import check_interval
 
 MAX_SORTED = 256  # entries up to which sorting is faster than the calls that avoid it
 SAMPLE_SIZE = 2**14  # approximate sample size for estimating the top-k threshold
@@ -31,11 +31,8 @@ class Sparsifier(BaseCompressor):
     ratio: float = 0.01
 
     def __post_init__(self) -> None:
-        if not is_number(self.ratio) or not 0 < self.ratio <= 1:
-            raise ConfigurationError(
-                f"{self.name} requires a ratio in (0, 1], got {self.ratio!r}: use {self.name}:0.01 "
-                "to send 1% of the entries"
-            )
+        example = f"{self.name}:0.01 to send 1% of the entries"
+        check_interval(self.ratio, "(0, 1]", f"{self.name} requires a ratio", example)
 
     def count(self, b: int) -> int:
         """Return the number of entries to send: k = ceil(ratio b), at least 1 if b > 0."""
@@ -126,12 +123,12 @@ class WithValueCompressor(BaseCompressor):
     @property
     def without_collectives(self) -> Any:
         """The compressor to use outside a synchronous all-reduce."""
-        return replace(self, inner=self.inner and self.inner.without_collectives)
+        return replace(self, inner=self.inner and self.value_compressor.without_collectives)
 
-    @property
+    @cached_property
     def value_compressor(self) -> Compressor:
         """The compressor for the values: `inner`, or identity."""
-        return self.inner or Identity()
+        return accept_former_compressor_names(self.inner) if self.inner else Identity()
 
 
 @dataclass(frozen=True)
@@ -176,9 +173,8 @@ class VariableSparsifier(IndexedSparsifier):
         """Return the wire format: up to b values, an index bitmap and the count."""
         dense_bytes = b * np.dtype(dtype).itemsize  # low-rank payload sizes are not monotone in b
         values = max(self.value_compressor.wire_format(b, dtype).nbytes, dense_bytes)
-        return WireFormat(
-            values=("uint8", values), positions=("uint8", -(-b // 8)), count=("uint8", COUNT_BYTES)
-        )
+        bitmap = "uint8", -(-b // 8)
+        return WireFormat(values=("uint8", values), positions=bitmap, count=("uint8", COUNT_BYTES))
 
     def error_bound(self, b: int) -> Contractive:
         """Return the worst-case delta, 1 / b, where only the largest entry is sent.

@@ -7,7 +7,6 @@ Source  Aji & Heafield, "Sparse communication for distributed gradient descent",
         Mueller & Samek, "Robust and communication-efficient federated learning from non-iid data",
         IEEE TNNLS 2020, Algorithm 1.  arXiv:1903.02891
 Paper   C(v)_j = v_j if |v_j| is among the k largest, else 0
-Notation k = ceil(ratio b), at least 1
 Cost    k values (w bytes each, or encoded by `inner`) and their indices (coding.py)
 Quality contractive, delta = k / b (attained when all magnitudes are equal), times that of `inner`;
         topk:r*sign has min(k / b, 1 / k)

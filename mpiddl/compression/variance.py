@@ -71,7 +71,6 @@ class _State(CompressorState):
         self.square_sums, self.unsent = (namespace(like).zeros_like(like) for _ in range(2))
 
     def encode_message(self, v: Array) -> Array:
-        """Encode the significant entries of `v` (b,); return the payload, uint8 (used,)."""
         xp, key = namespace(v), self._next_key(self.key.sender)
         with np.errstate(over="ignore", invalid="ignore"):
             square = (v - self.unsent) ** 2

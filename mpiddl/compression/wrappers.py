@@ -10,10 +10,12 @@ from collections import defaultdict
 from collections.abc import Callable, Generator, Sequence
 from dataclasses import dataclass, field, fields, replace
 from fractions import Fraction
+from functools import cached_property
 from typing import Any, ClassVar
 
+from mpiddl._compat import accept_former_names
 from mpiddl.arrays import Array, on_host
-from mpiddl.compression import ChannelState, Compressor
+from mpiddl.compression import ChannelState, Compressor, accept_former_compressor_names
 from mpiddl.compression.base import BaseCompressor, Contractive, MessageKey, Shapes, Unbiased
 from mpiddl.compression.direct import open_compressor
 from mpiddl.compression.identity import Identity
@@ -39,23 +41,31 @@ class CompressorWrapper(BaseCompressor):
         """The compressors that this wrapper delegates to."""
         raise NotImplementedError
 
+    @cached_property
+    def _accepted_inner(self) -> Compressor:
+        return accept_former_compressor_names(self.inner)
+
+    @cached_property
+    def _accepted_delegates(self) -> tuple[Compressor, ...]:
+        return tuple(map(accept_former_compressor_names, self.delegates))
+
     @property
     def without_collectives(self) -> Any:
         """The compressor to use outside a synchronous all-reduce."""
-        return replace(self, inner=self.inner.without_collectives)
+        return replace(self, inner=self._accepted_inner.without_collectives)
 
     def for_shapes(self, shapes: Shapes) -> Any:
         """Return the compressor specialized to the given layer shapes."""
-        return replace(self, inner=self.inner.for_shapes(shapes))
+        return replace(self, inner=self._accepted_inner.for_shapes(shapes))
 
     def wire_format(self, b: int, dtype: Any) -> WireFormat:
         """Return a wire format large enough for any of the compressors."""
-        nbytes = max(compressor.wire_format(b, dtype).nbytes for compressor in self.delegates)
+        nbytes = max(one.wire_format(b, dtype).nbytes for one in self._accepted_delegates)
         return WireFormat(**{PAYLOAD_FIELD: ("uint8", nbytes)})
 
     def error_bound(self, b: int) -> Unbiased | Contractive:
         """Return the error bound of `inner`; the derived compressors are at least as accurate."""
-        return self.inner.error_bound(b)
+        return self._accepted_inner.error_bound(b)
 
 
 @dataclass(frozen=True)
@@ -163,7 +173,7 @@ class StagedState:
 
     def create_state(self, index: int) -> ChannelState:
         """Return fresh state for stage `index`, for a checkpoint to fill."""
-        return self.open_stage(index)
+        return accept_former_names(self.open_stage(index), ChannelState)
 
     def _stage(self, messages: int) -> int:
         return bisect_right(self.stage_starts, self.summed_count + messages) - 1
@@ -173,7 +183,7 @@ class StagedState:
         if index not in self.states:
             oldest = self._stage(min(self.message_counts.values()))
             self.states = {at: state for at, state in self.states.items() if at >= oldest}
-            self.states[index] = self.open_stage(index)
+            self.states[index] = self.create_state(index)
         return self.states[index]
 
 
@@ -189,12 +199,12 @@ class StagedWrapper(CompressorWrapper):
     @property
     def allreducible(self) -> bool:  # type: ignore[override]
         """Whether all stages are allreducible."""
-        return all(compressor.allreducible for compressor in self.delegates)
+        return all(compressor.allreducible for compressor in self._accepted_delegates)
 
     @property
     def single_phase(self) -> bool:  # type: ignore[override]
         """Whether averaging the messages takes a single exchange."""
-        return all(compressor.single_phase for compressor in self.delegates)
+        return all(compressor.single_phase for compressor in self._accepted_delegates)
 
     def open(self, like: Array, key: MessageKey, contractive: bool) -> ChannelState:
         """Return the state that runs the stages in turn, for vectors like `like` (b,)."""

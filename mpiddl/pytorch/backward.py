@@ -123,7 +123,6 @@ class ModuleCopy:
         return [*map(bytes if self._x.nbytes <= CHECKSUM_ALWAYS_BYTES else crc32, self._bytes)]
 
     def _check_unchanged(self) -> None:
-        """Raise ConfigurationError if the module changed a parameter since `bind`."""
         changed = []
         if self._current_versions() != self._versions:
             for name, one, value in zip(self.names, self.layers, self._values, strict=True):

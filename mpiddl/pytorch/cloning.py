@@ -28,9 +28,8 @@ MAX_DEPTH, MAX_CONTAINER_SIZE = 5, 4096  # of the search for references
 def combine(module: Any, loss: Any) -> Any:
     """Return one module that contains `module` and, if it is a module or its method, `loss`."""
     owner = getattr(loss, "__self__", loss)
-    return nn.ModuleDict(
-        {"module": module, "loss": owner if isinstance(owner, nn.Module) else None}
-    )
+    loss_module = owner if isinstance(owner, nn.Module) else None
+    return nn.ModuleDict({"module": module, "loss": loss_module})
 
 
 def clone(module: Any, loss: Any) -> tuple[Any, Any]:

@@ -178,7 +178,6 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
         return replica
 
     def _describe_groups(self, options: bool) -> list[str]:
-        """Describe the optimizer and its parameter groups, optionally with their options."""
         names = {id(parameter): name for name, parameter in self._named_params.items()}
         lines = [type(self.optimizer).__name__]
         for index, group in enumerate(self.param_groups):

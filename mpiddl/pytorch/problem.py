@@ -139,9 +139,8 @@ class TorchProblem(SampledProblem):
     @property
     def constants(self) -> Constants:
         """The constants; only zeta2 is known, and only for replicated data."""
-        return Constants(
-            None, None, None, self._zeta2 if self._shards.is_replicated else None, None
-        )
+        zeta2 = self._zeta2 if self._shards.is_replicated else None
+        return Constants(None, None, None, zeta2, None)
 
     @property
     def optimum(self) -> None:
@@ -480,7 +479,6 @@ def _call(module: Any, batch: Any) -> Any:
 
 
 def _forward(module: Any, loss: Any, batch: Any) -> Any:
-    """Return the loss of `batch`."""
     if loss is not None:
         value = loss(module(batch[0]), batch[1])
     else:
@@ -522,7 +520,6 @@ def _check_choice(name: str, value: str, *choices: str) -> None:
 
 
 def _check_module(module: Any, loss: Any) -> None:
-    """Raise ConfigurationError if the module or the loss is unsupported."""
     if not isinstance(module, nn.Module):
         raise ConfigurationError(f"module = {module!r}: must be an instance of torch.nn.Module")
     if isinstance(loss, type) or not (loss is None or callable(loss)):

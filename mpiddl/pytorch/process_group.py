@@ -326,9 +326,8 @@ def initialize(comm: Any, timeout: timedelta | None, kind: type = ProcessGroup) 
         return kind(own, options.group_id, options.timeout)
 
     dist.Backend.register_backend(BACKEND, create, extended_api=True, devices=["cpu", "cuda"])
-    _init_process_group(
-        BACKEND, timeout=timeout, world_size=comm.size, rank=comm.rank, store=dist.HashStore()
-    )
+    store = dist.HashStore()
+    _init_process_group(BACKEND, timeout=timeout, world_size=comm.size, rank=comm.rank, store=store)
     atexit.unregister(_at_exit)
     atexit.register(_at_exit)
 

@@ -46,9 +46,8 @@ def to_tensors(value: Any) -> Any:
         return _map(to_tensors, value)
     if "coalesced" in value:
         parts = to_tensors(value[TENSOR_KEY])
-        return torch.sparse_coo_tensor(
-            *parts, is_coalesced=value["coalesced"], check_invariants=True
-        )
+        coalesced = value["coalesced"]
+        return torch.sparse_coo_tensor(*parts, is_coalesced=coalesced, check_invariants=True)
     tensor = torch.from_numpy(value[TENSOR_KEY]).to(dtype=getattr(torch, value["dtype"]))
     if tensor.stride() == value["strides"]:
         return tensor

@@ -3,6 +3,10 @@
     recipes["choco_sgd"](rate=0.05)     or     recipes.parse("choco_sgd:0.05,graph=complete")
 
 Variant strings read: synchronization / architecture / compression / schedule / optimizer.
+`ef+` adds error feedback, `mc` momentum correction, and `diff+` compresses the difference from a
+reference vector. `down=` compresses server replies. `A*B` wraps B in A, or encodes the values that
+A selects with B. In the optimizer `A>B`, A takes the local steps and B applies their mean.
+
 A recipe returns a `Variant` and has a default for every argument. Its docstring gives a one-line
 summary and the source. `rate` is a step size, either a number or a string such as "0.1@warmup:20".
 Differences from the paper are documented in the modules of the variant's components.

@@ -1,7 +1,4 @@
-"""Algorithms with quantized or sparsified messages.
-
-`ef+` adds error feedback, and `diff+` compresses the difference from a reference vector.
-"""
+"""Algorithms with quantized or sparsified messages."""
 
 from mpiddl.recipes import recipes
 from mpiddl.variant import Variant

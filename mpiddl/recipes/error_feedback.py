@@ -1,8 +1,4 @@
-"""Extensions of error feedback: momentum, decay, adaptive and bidirectional compression.
-
-`ef+` adds error feedback, `mc` momentum correction, and `diff+` a reference vector whose difference
-is compressed. `down=` is the compression of server replies, and `A*B` wraps B in A.
-"""
+"""Extensions of error feedback: momentum, decay, adaptive and bidirectional compression."""
 
 from mpiddl.recipes import recipes
 from mpiddl.variant import Variant

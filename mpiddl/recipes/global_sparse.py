@@ -1,7 +1,4 @@
-"""Global sparsification: the workers select the entries jointly.
-
-`ef+` adds error feedback.
-"""
+"""Global sparsification: the workers select the entries jointly."""
 
 from mpiddl.recipes import recipes
 from mpiddl.variant import Variant

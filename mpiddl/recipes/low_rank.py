@@ -1,7 +1,4 @@
-"""Algorithms with low-rank compression of each layer.
-
-`ef+` adds error feedback. In `A>B`, A takes the local steps and B applies their mean.
-"""
+"""Algorithms with low-rank compression of each layer."""
 
 from mpiddl.recipes import recipes
 from mpiddl.variant import Variant

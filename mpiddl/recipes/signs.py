@@ -1,6 +1,6 @@
 """Sign-based and 1-bit algorithms.
 
-The compressor `sign` also sends a scale; `signs` does not. `down=` compresses server replies.
+The compressor `sign` also sends a scale; `signs` does not.
 """
 
 from mpiddl.recipes import recipes

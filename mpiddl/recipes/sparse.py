@@ -1,7 +1,4 @@
-"""Algorithms that sparsify by thresholds, sampling or sketches.
-
-`ef+` adds error feedback, and `A*B` encodes the values that A selects with B.
-"""
+"""Algorithms that sparsify by thresholds, sampling or sketches."""
 
 from mpiddl.recipes import recipes
 from mpiddl.variant import Variant

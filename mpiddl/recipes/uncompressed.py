@@ -1,7 +1,4 @@
-"""Synchronous algorithms without compression: S-SGD, local SGD and their optimizers.
-
-In the optimizer `A>B`, A takes the local steps and B applies their mean.
-"""
+"""Synchronous algorithms without compression: S-SGD, local SGD and their optimizers."""
 
 from mpiddl.recipes import recipes
 from mpiddl.variant import Variant
