@@ -325,9 +325,8 @@ def _read_npz(path: Path, data: bytes, label: str | None) -> _Samples:
             if len(x_names) > 1:
                 x_names = [n for n in x_names if tables.normalized(n) in FEATURE_NAMES]
             if len(x_names) != 1 or len(y_names) != 1:
-                cause = (
-                    f"cannot identify features and labels among the arrays [{quoted_list(names)}]"
-                )
+                arrays = quoted_list(names)
+                cause = f"cannot identify features and labels among the arrays [{arrays}]"
                 raise file_error(path, None, cause, remedy)
             x = _npz_array(path, archive, x_names[0], "fiub")
             y = _npz_array(path, archive, y_names[0], "fiubUS")

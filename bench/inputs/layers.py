@@ -113,9 +113,8 @@ def read(path: Path) -> LayerList:
             raise row.error("has no name or no shape", FORMAT_HELP)
         row.location += f", {quoted(row.get('name'))}"
         shape, work = _shape(row), row.number(used)
-        if (row.get("seconds") is not None) != parsed.has_times and (
-            parsed.has_times or not all_have_flop
-        ):
+        is_timed = row.get("seconds") is not None
+        if is_timed != parsed.has_times and (parsed.has_times or not all_have_flop):
             cause = f"has {'no ' * parsed.has_times}seconds, unlike layer 1"
             raise row.error(cause, "Give the time of every layer or of none")
         if row.get(unused) is not None:

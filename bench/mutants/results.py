@@ -65,11 +65,9 @@ class Result:
         text = "; ".join(f"{name}: {detail}" for name, detail in observation.failed.items())
         if not self.control_passed:
             return f"the control run fails: {text or observation.crash}"
-        return (
-            f"a crash is not a catch: {observation.crash}"
-            if observation.crash
-            else text or "no check fails"
-        )
+        if observation.crash:
+            return f"a crash is not a catch: {observation.crash}"
+        return text or "no check fails"
 
     def __str__(self) -> str:
         mutant = self.mutant

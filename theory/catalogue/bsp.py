@@ -208,13 +208,10 @@ def trials() -> list[Trial]:
     non_convex = Trial("bsp-nonconvex", NONCONVEX, n=4, T=200, lr=0.2)
     noiseless = replace(non_convex, options={"sigma2": 0.0}, seeds=2)  # exact up to rounding
     const = Trial("bsp-sc-const", ISOTROPIC, n=8, T=200, lr=0.3)
-    anisotropic = replace(
-        const, problem=ANISOTROPIC, options={"spectrum": SPECTRUM_KAPPA_10}, lr=0.5
-    )
+    spectrum = {"spectrum": SPECTRUM_KAPPA_10}
+    anisotropic = replace(const, problem=ANISOTROPIC, options=spectrum, lr=0.5)
     decaying = Trial("bsp-sc-decreasing", ISOTROPIC, n=8, T=200, step_offset=1.0)
-    decaying_anisotropic = replace(
-        decaying, problem=ANISOTROPIC, options={"spectrum": SPECTRUM_KAPPA_10}, step_offset=5.5
-    )
+    decaying_anisotropic = replace(decaying, problem=ANISOTROPIC, options=spectrum, step_offset=5.5)
     convex = Trial("bsp-convex", ANISOTROPIC, n=8, T=200, lr=0.5)
     return [
         *with_controls(isotropic, faults.SHARED_NOISE),

@@ -164,6 +164,7 @@ KOLOSKOVA_2020 = Source(
 )
 ASSUMPTIONS = frozenset({Assumption.MIXING, Assumption.GOSSIP_UPDATE_NORM, Assumption.CONTRACTION})
 PLAIN_GOSSIP = {delta: UNIT, symbols.consensus_step: UNIT}
+GOSSIP_ONLY = {delta: UNIT, mom: ZERO, tau: ZERO}
 
 THEOREMS = (
     Theorem(
@@ -195,9 +196,7 @@ THEOREMS = (
         perturbation=gam**2 * G2 * bounds.mean_square_radius(R0),
         tuned=bounds.tuned_step(bounds.mean_square_radius(H * DRIFT_PER_STEP)),
         reductions=(
-            Reduction(
-                "composition-G", PLAIN_GOSSIP, target_values={delta: UNIT, mom: ZERO, tau: ZERO}
-            ),
+            Reduction("composition-G", PLAIN_GOSSIP, target_values=GOSSIP_ONLY),
             Reduction("bsp-nonconvex", {**PLAIN_GOSSIP, lam: ZERO, H: UNIT}, Relation.IMPLIED_BY),
         ),
     ),
@@ -278,14 +277,13 @@ def trials() -> list[Trial]:
     top9 = replace(top9, gossip="choco", topology=tuned_topology("complete", 9))
     top9 = replace(top9, compressor="topk", k=9, residual_weight=0, shift_step_size=True)
     top1 = replace(top9, topology=tuned_topology("ring", 1), k=1)
+    sgd = replace(top9, theorem="choco-sgd", initialization="common", n=4, T=128, lr=0.01)
     return [
         *with_controls(top9, NO_ESTIMATES, TOP_1, RING),
         *controls_only(top9, LARGE_CONSENSUS_STEP, topology="ring,gamma=0.4"),
         replace(top9, topology=tuned_topology("hypercube", 8), k=8),
         *with_controls(top1, FULL_MIXING),
-        *_sgd_trials(
-            replace(top9, theorem="choco-sgd", initialization="common", n=4, T=128, lr=0.01)
-        ),
+        *_sgd_trials(sgd),
     ]
 
 
@@ -293,15 +291,14 @@ def _sgd_trials(base: Trial) -> list[Trial]:
     local = replace(base, problem=NONCONVEX, options=trial.HIGH_HETEROGENEITY, H=4)
     distant = replace(local, n=8, options={"sigma2": 5.0, "radius": 100.0})
     cube = replace(local, n=8, topology=tuned_topology("hypercube", 8), k=8)
+    convex = replace(cube, problem="pseudo_huber", options={"zeta2": 4.0})
     return [
         *with_controls(local, faults.SHARED_NOISE, faults.LONGER_ROUNDS),
         *controls_only(local, faults.STEP_TOO_LARGE, lr=1.5),
         *with_controls(replace(local, options={"sigma2": 5.0}, H=1), TOP_1),
         *with_controls(replace(distant, topology=tuned_topology("complete", 5), k=5), NO_ESTIMATES),
         replace(cube, H=1),
-        replace(
-            cube, problem="pseudo_huber", options={"zeta2": 4.0}, H=8, use_empirical_delta=True
-        ),
+        replace(convex, H=8, use_empirical_delta=True),
     ]
 
 

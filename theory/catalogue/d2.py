@@ -96,9 +96,8 @@ def d2(proof: Proof) -> sp.Expr:
     q = z - gam * (g + NOISE) - s_y
     z_next = q - ss_q
     after = proof.define(V_NEXT, z_next.part("mean"), z_next.part("deviation"), y + s_q)
-    claim = proof.substitute(
-        after, proof.axiom("symmetric", s_q, ss_q, q, s_q), cross_term(z, ss_q)
-    )
+    symmetry = proof.axiom("symmetric", s_q, ss_q, q, s_q)
+    claim = proof.substitute(after, symmetry, cross_term(z, ss_q))
     claim = proof.substitute(claim, proof.axiom("root_upper_bound", s_q, ss_q), sq(ss_q))
     claim = proof.substitute(claim, proof.axiom("symmetric", y, s_y, q, s_q), cross_term(y, s_q))
     claim = lemmas.worker_noise(proof, lemmas.drop_noise(proof, claim))

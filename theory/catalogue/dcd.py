@@ -105,6 +105,7 @@ def variance(start: sp.Expr) -> sp.Expr:
     return sigma2 + omega * G2 * (laplacian_norm * start + H) ** 2 / H
 
 
+GOSSIP_ONLY = {delta: UNIT, mom: ZERO, tau: ZERO}
 THEOREMS = (
     Theorem(
         name="dcd-psgd",
@@ -128,10 +129,7 @@ THEOREMS = (
         ),
         reductions=(
             Reduction(
-                "composition-G",
-                {omega: ZERO},
-                Relation.IMPLIED_BY,
-                target_values={delta: UNIT, mom: ZERO, tau: ZERO},
+                "composition-G", {omega: ZERO}, Relation.IMPLIED_BY, target_values=GOSSIP_ONLY
             ),
             Reduction("bsp-nonconvex", {omega: ZERO, lam: ZERO, H: UNIT}, Relation.IMPLIED_BY),
         ),

@@ -202,6 +202,7 @@ ASYNC_STEP = "x_{t+1} = x_t - gam g(x_{t - tau_t}): the server applies each grad
 ASSUMPTIONS = frozenset(
     {Assumption.SMOOTH, Assumption.UNBIASED, Assumption.VARIANCE, Assumption.IDENTICAL_OBJECTIVES}
 )
+SINGLE_WORKER = {n: UNIT, symbols.zeta2: ZERO}
 DELAY_THEOREMS = (
     Theorem(
         name="asgd-nonconvex",
@@ -232,12 +233,7 @@ DELAY_THEOREMS = (
         tuned=_tuned_step(symbols.tauavg, COMPRESSED_DELAY, 1 + omega),
         reductions=(
             Reduction("asgd-nonconvex", {omega: ZERO}),
-            Reduction(
-                "qsgd-nonconvex",
-                NO_DELAY,
-                Relation.IMPLIED_BY,
-                target_values={n: UNIT, symbols.zeta2: ZERO},
-            ),
+            Reduction("qsgd-nonconvex", NO_DELAY, Relation.IMPLIED_BY, target_values=SINGLE_WORKER),
         ),
     ),
     Theorem(
@@ -353,15 +349,10 @@ def _delay_ratio(measured: RunStats, values: Values) -> tuple[Floats, float]:
     if measured.delays is None:
         return np.full(len(measured.noise2), np.inf), 1.0
     stats = [Delays.of(delays) for delays in measured.delays]
-    worst = max(
-        max(
-            _ratio(delays.max_delay, values["taumax"]),
-            _ratio(delays.concurrency, values["tauC"]),
-            _ratio(delays.mean, values["tauavg"]),
-        )
-        for delays in stats
-    )
-    return np.full(len(stats), worst), 1.0
+    longest = max(_ratio(delays.max_delay, values["taumax"]) for delays in stats)
+    concurrency = max(_ratio(delays.concurrency, values["tauC"]) for delays in stats)
+    mean = max(_ratio(delays.mean, values["tauavg"]) for delays in stats)
+    return np.full(len(stats), max(longest, concurrency, mean)), 1.0
 
 
 def _ratio(measured: float, claimed: float) -> float:
@@ -406,6 +397,7 @@ def trials() -> list[Trial]:
     single_worker = Trial(
         "bsp-nonconvex", ISOTROPIC, 1, 600, 0.2, {"radius": 0.3}, staleness=inf, seeds=8
     )
+    lockstep = replace(ssp, T=200, staleness=0, speeds=ONE_STRAGGLER)
     return [
         asp,
         *controls_only(replace(asp, n=2), MORE_WORKERS),
@@ -413,9 +405,7 @@ def trials() -> list[Trial]:
         *controls_only(asp, faults.STEP_TOO_LARGE, lr=0.02),
         straggler,
         ssp,
-        *controls_only(
-            replace(ssp, T=200, staleness=0, speeds=ONE_STRAGGLER), faults.UNBOUNDED_STALENESS
-        ),
+        *controls_only(lockstep, faults.UNBOUNDED_STALENESS),
         *controls_only(ssp, faults.STEP_TOO_LARGE, lr=0.15),
         very_stale,
         *with_controls(noiseless, faults.SCALED_GRADIENTS),
@@ -429,13 +419,12 @@ def _compressed_trials() -> list[Trial]:
     randk = Trial("asgd-quant", ISOTROPIC, n=4, T=400, lr=0.08, staleness=1, seeds=8)
     randk = replace(randk, compressor="randk", k=5, residual_weight=0)
     asp_qsgd = replace(randk, problem=NONCONVEX, staleness=inf, lr=0.015, compressor="qsgd", k=1)
+    lockstep = replace(randk, staleness=0, T=200, speeds=ONE_STRAGGLER)
     return [
         *with_controls(randk, faults.FEWER_ENTRIES),
         *controls_only(replace(randk, k=2, lr=0.06), faults.BIASED_COMPRESSOR),
         *controls_only(replace(randk, n=2, T=240), MORE_WORKERS),
-        *controls_only(
-            replace(randk, staleness=0, T=200, speeds=ONE_STRAGGLER), faults.UNBOUNDED_STALENESS
-        ),
+        *controls_only(lockstep, faults.UNBOUNDED_STALENESS),
         *controls_only(randk, faults.STEP_TOO_LARGE, lr=0.12),
         asp_qsgd,
     ]
@@ -445,11 +434,10 @@ def _feedback_trials() -> list[Trial]:
     topk = Trial(
         "asgd-feedback", NONCONVEX, n=4, T=200, lr=0.02, staleness=1, compressor="topk", k=5
     )
+    lockstep = replace(topk, staleness=0, speeds=ONE_STRAGGLER)
     return [
         *with_controls(topk, faults.RESIDUAL_DROPPED, faults.RESIDUAL_ADDED_TWICE),
-        *controls_only(
-            replace(topk, staleness=0, speeds=ONE_STRAGGLER), faults.UNBOUNDED_STALENESS
-        ),
+        *controls_only(lockstep, faults.UNBOUNDED_STALENESS),
         *controls_only(topk, faults.STEP_TOO_LARGE, lr=1.5),
         replace(topk, n=2, options={"d": 2, "sigma2": 0.1}, k=1),
     ]

@@ -95,9 +95,8 @@ def _shift_step(proof: Proof) -> Inequality:
 def _absorb_gradients(proof: Proof, claim: Inequality) -> Inequality:
     """Contract |z|^2 by strong convexity, and absorb the |u_i|^2 into the gap f(x) - f*."""
     ubar, u_dev2 = u.part("mean"), sq(u.part("deviation"))
-    claim = proof.substitute(
-        claim, proof.axiom("strong_convex_gap", F, ubar, z), cross_term(ubar, z)
-    )
+    convexity = proof.axiom("strong_convex_gap", F, ubar, z)
+    claim = proof.substitute(claim, convexity, cross_term(ubar, z))
     gap = proof.axiom("smooth_gap_on_average", F, u)
     claim = proof.substitute(claim, gap, u_dev2)
     claim = proof.substitute(claim, proof.absorb(gap, u_dev2), sq(ubar))

@@ -53,9 +53,8 @@ def _scale_parts(
 ) -> Inequality:
     """Return |name|^2 <= deviations^2 |source|^2, where `name` scales the two parts of `source`."""
     deviation, average = Vector.deviation(source), Vector.mean(source)
-    claim = proof.define_vector(
-        stacked_vector(name), deviations * deviation + mean_factor * average
-    )
+    scaled = deviations * deviation + mean_factor * average
+    claim = proof.define_vector(stacked_vector(name), scaled)
     split = proof.define_vector(stacked_vector(source), deviation + average)
     claim = proof.substitute(claim, split, sq(deviation))
     return proof.absorb(claim, sq(average))
@@ -66,10 +65,9 @@ def nonconvex(proof: Proof) -> sp.Expr:
     (g, g_bound), step_norm = bounds.gradient_bound(proof), gam * sp.sqrt(G2)
     z, after, first, last, mixed, r = map(stacked_vector, ("z", "z'", "z_0", "z_H", "z_1", "r"))
     one_step = bounds.triangle_inequality(proof, after, z - gam * g, g_bound)
-    exchange = _scale_parts(
-        proof, "z_1", "z_H", 1 - moving_rate / n, 1 - moving_rate / n - moving_rate
-    )
-    proof.abbreviate(rho, 1 - moving_rate / n, rho < 1)
+    contraction = 1 - moving_rate / n
+    exchange = _scale_parts(proof, "z_1", "z_H", contraction, contraction - moving_rate)
+    proof.abbreviate(rho, contraction, rho < 1)
     exchange = proof.restate(exchange, Form({sq(last): rho**2, sq(mixed): sp.S.NegativeOne}))
     one_round = add_over_round(proof, one_step, norm(z), norm(after), norm(last), norm(first))
     claim = proof.substitute(proof.sqrt(exchange), one_round, norm(last))
@@ -85,6 +83,7 @@ def nonconvex(proof: Proof) -> sp.Expr:
     return proof.expand(bound)
 
 
+TO_BSP = Reduction("bsp-nonconvex", {H: sp.S.One}, Relation.IMPLIED_BY, target_values={gam: STEP})
 THEOREMS = (
     Theorem(
         name="easgd",
@@ -105,11 +104,7 @@ THEOREMS = (
         setting=SGD.extended("H", moving_rate.name, notation=NOTATION, moving_rate=True),
         perturbation=gam**2 * G2 * mean_square_radius(START_RADIUS),
         tuned=bounds.tuned_step((gam / STEP) ** 2 * mean_square_radius(START_RADIUS), gam / STEP),
-        reductions=(
-            Reduction(
-                "bsp-nonconvex", {H: sp.S.One}, Relation.IMPLIED_BY, target_values={gam: STEP}
-            ),
-        ),
+        reductions=(TO_BSP,),
     ),
 )
 

@@ -79,9 +79,8 @@ def nonconvex(proof: Proof) -> sp.Expr:
     error = Vector.stack("d'")
     g_claim = proof.axiom("contraction", d - u, error)
     g_claim = lemmas.define_mean_square(proof, g_claim, G_next, error)
-    g_claim = proof.substitute(
-        g_claim, proof.axiom("young", d, -u, 1 / DECAY - 1), cross_term(d, u)
-    )
+    young = proof.axiom("young", d, -u, 1 / DECAY - 1)
+    g_claim = proof.substitute(g_claim, young, cross_term(d, u))
     g_claim = proof.substitute(g_claim, total, sq(d.part("mean")))
     change = proof.axiom("smooth_on_average", u, gam * s)
     g_claim = proof.substitute(g_claim, change, sq(u.part("mean")))
@@ -100,6 +99,9 @@ RICHTARIK = Source(
     2021,
     "EF21: a new, simpler, theoretically better, and practically faster error feedback",
     "arXiv:2106.05203; here with the largest step size that its Lyapunov function allows",
+)
+TO_GD = Reduction(
+    "bsp-nonconvex", {delta: 1, G0: 0}, Relation.IMPLIED_BY, target_values={sigma2: 0}
 )
 
 THEOREMS = (
@@ -125,11 +127,7 @@ THEOREMS = (
             rate_n=sp.Integer(0),
             compute=tune_largest_step(1 / (L + L_rms * DECAY_SUM), {delta: 1 - 1 / (1 + c) ** 2}),
         ),
-        reductions=(
-            Reduction(
-                "bsp-nonconvex", {delta: 1, G0: 0}, Relation.IMPLIED_BY, target_values={sigma2: 0}
-            ),
-        ),
+        reductions=(TO_GD,),
     ),
 )
 

@@ -125,16 +125,14 @@ def _virtual_step(proof: Proof) -> Inequality:
     Convexity is applied at x, where x - x* = z + ebar.
     """
     claim = lemmas.distance_step(proof, X_NEXT, z, h)
-    return proof.substitute(
-        claim, proof.axiom("convex_smooth_gap", F, h, z + ebar), cross_term(z, h)
-    )
+    convexity = proof.axiom("convex_smooth_gap", F, h, z + ebar)
+    return proof.substitute(claim, convexity, cross_term(z, h))
 
 
 def _mean_residual(proof: Proof, claim: Inequality) -> Inequality:
     """|mean e|^2 is at most E = (1/n) sum_i |e_i|^2."""
-    return proof.absorb(
-        lemmas.define_mean_square(proof, claim, RESIDUAL, e), sq(e.part("deviation"))
-    )
+    claim = lemmas.define_mean_square(proof, claim, RESIDUAL, e)
+    return proof.absorb(claim, sq(e.part("deviation")))
 
 
 def convex(proof: Proof) -> sp.Expr:
@@ -280,14 +278,9 @@ def trials() -> list[Trial]:
     non_iid = replace(topk, options={"zeta2": 0.5}, lr=0.05)
     sign = replace(topk, problem=ISOTROPIC, compressor=SCALED_SIGN, k=0, lr=0.02)
     high_dimensional = replace(topk, options={"d": 100}, k=50)
+    residual_faults = faults.RESIDUAL_DROPPED, faults.RESIDUAL_ADDED_TWICE
     return [
-        *with_controls(
-            topk,
-            faults.RESIDUAL_DROPPED,
-            faults.RESIDUAL_ADDED_TWICE,
-            faults.TOP_1,
-            faults.SHARED_NOISE,
-        ),
+        *with_controls(topk, *residual_faults, faults.TOP_1, faults.SHARED_NOISE),
         replace(topk, use_empirical_delta=True),
         non_iid,
         *controls_only(high_dimensional, faults.FROZEN_NOISE),
@@ -298,9 +291,8 @@ def trials() -> list[Trial]:
 
 def _convex_trials() -> list[Trial]:
     base = Trial("ef-sgd-convex", ANISOTROPIC, n=4, T=200, lr=0.1, compressor="topk", k=5)
-    heterogeneous = replace(
-        base, theorem="ef-sgd-sc", options={"spectrum": SPECTRUM_KAPPA_10, "zeta2": 0.5}
-    )
+    options = {"spectrum": SPECTRUM_KAPPA_10, "zeta2": 0.5}
+    heterogeneous = replace(base, theorem="ef-sgd-sc", options=options)
     return [
         *with_controls(base, faults.RESIDUAL_DROPPED, faults.TOP_1, faults.SHARED_NOISE),
         *controls_only(base, faults.STEP_TOO_LARGE, lr=0.25),

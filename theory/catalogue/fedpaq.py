@@ -64,6 +64,7 @@ REISIZADEH = Source(
 
 CONSENSUS_ERROR = gam**2 * G2 * bounds.mean_square_radius(sp.Integer(0))
 VARIANCE = sigma2 + omega * H * G2
+QSGD_CONDITIONS = (gam * L * (1 + omega / n) <= 1, G2 >= sigma2 + zeta2)
 
 THEOREMS = (
     Theorem(
@@ -82,12 +83,7 @@ THEOREMS = (
         tuned=bounds.tuned_step(bounds.mean_square_radius(sp.Integer(0)), noise=VARIANCE),
         reductions=(
             Reduction("pr-sgd", {omega: sp.Integer(0)}),
-            Reduction(
-                "qsgd-nonconvex",
-                {H: sp.Integer(1)},
-                Relation.IMPLIED_BY,
-                (gam * L * (1 + omega / n) <= 1, G2 >= sigma2 + zeta2),
-            ),
+            Reduction("qsgd-nonconvex", {H: sp.Integer(1)}, Relation.IMPLIED_BY, QSGD_CONDITIONS),
         ),
         equivalent_mutants=EXCHANGE_EQUIVALENT_MUTANTS,
     ),

@@ -77,9 +77,8 @@ def last_iterate_gap(proof: Proof) -> sp.Expr:
     claim = proof.substitute(claim, at_last_step(proof, after), V_NEXT)
     completed_square = proof.axiom("square", z_next - (gam * T + 1 / L) * g_next)
     claim = proof.substitute(claim, completed_square, sq(z_next))
-    claim = proof.substitute(
-        claim, proof.axiom("convex_smooth_gap", F_NEXT, g_next, z_next), cross_term(z_next, g_next)
-    )
+    convexity = proof.axiom("convex_smooth_gap", F_NEXT, g_next, z_next)
+    claim = proof.substitute(claim, convexity, cross_term(z_next, g_next))
     return proof.isolate(claim, F_NEXT)
 
 

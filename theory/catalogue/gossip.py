@@ -196,11 +196,8 @@ def trials() -> list[Trial]:
     ]
 
 
+RATE_RING = replace(RATE_ISOTROPIC, topology="ring")
 RATES: RateGrids = {
-    "dpsgd-nonconvex-atc": (replace(RATE_ISOTROPIC, topology="ring"), T_GRID, N_GRID[:4]),
-    "dpsgd-nonconvex-cta": (
-        replace(RATE_ISOTROPIC, topology="ring", gossip=MIX_THEN_STEP),
-        T_GRID,
-        N_GRID[:4],
-    ),
+    "dpsgd-nonconvex-atc": (RATE_RING, T_GRID, N_GRID[:4]),
+    "dpsgd-nonconvex-cta": (replace(RATE_RING, gossip=MIX_THEN_STEP), T_GRID, N_GRID[:4]),
 }

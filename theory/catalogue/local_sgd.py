@@ -163,9 +163,8 @@ def consensus_error_step(proof: Proof) -> Inequality:
 
 def _consensus_after(proof: Proof, steps: sp.Expr) -> sp.Expr:
     """Bound D after `steps` local steps of a round."""
-    return unroll(
-        proof, consensus_error_step(proof), sq(z_dev), lemmas.D_NEXT, sp.Integer(0), steps=steps
-    )
+    step = consensus_error_step(proof)
+    return unroll(proof, step, sq(z_dev), lemmas.D_NEXT, sp.Integer(0), steps=steps)
 
 
 def convex_iid(proof: Proof) -> sp.Expr:
@@ -179,9 +178,8 @@ def mean_gap(proof: Proof, consensus: Inequality) -> sp.Expr:
     """Bound the average of f(xbar) - f*; computing gradients at the x_i adds (L/2) D."""
     claim = lemmas.distance_step(proof, X_NEXT, zbar, gbar)
     gaps = Scalar("mean_i f(x_i) - f*")
-    claim = proof.substitute(
-        claim, proof.axiom("convex_smooth_gap", gaps, g, z), cross_term(zbar, gbar)
-    )
+    convexity = proof.axiom("convex_smooth_gap", gaps, g, z)
+    claim = proof.substitute(claim, convexity, cross_term(zbar, gbar))
     claim = proof.substitute(claim, proof.axiom("descent", gaps, F, g, -z_dev), gaps)
     claim = proof.absorb(claim, sq(gbar), at={gam: 1 / L})
     claim = proof.absorb(claim, sq(g_dev))
@@ -310,9 +308,8 @@ STEP_INEQUALITIES = {
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
     base = Trial("local-sgd-sc-iid", ISOTROPIC, 8, 200, 0.1, {"radius": 0.2}, H=4)
-    flat = replace(
-        base, problem=ANISOTROPIC, options={"spectrum": SPECTRUM_KAPPA_10, "radius": 0.3}
-    )
+    options = {"spectrum": SPECTRUM_KAPPA_10, "radius": 0.3}
+    flat = replace(base, problem=ANISOTROPIC, options=options)
     iid = Trial("local-sgd-nonconvex-iid", NONCONVEX, n=8, T=200, lr=0.05, H=4)
     convex = Trial("local-sgd-convex-iid", "pseudo_huber", 8, 200, 0.2, {"radius": 5.0}, H=4)
     non_iid = replace(iid, theorem="local-sgd-nonconvex", options={"zeta2": 1.0})

@@ -58,9 +58,8 @@ def _gradient_part_bound(proof: Proof) -> Inequality:
     """On average |p|^2 <= |g|^2 / (1 - mom)^2, p' = mom p + g."""
     after = Scalar("|p'|^2")
     claim = proof.define(after, mom * p + g)
-    claim = proof.substitute(
-        claim, proof.axiom("young", mom * p, g, (1 - mom) / mom), cross_term(p, g)
-    )
+    young = proof.axiom("young", mom * p, g, (1 - mom) / mom)
+    claim = proof.substitute(claim, young, cross_term(p, g))
     return telescope(proof, claim, sq(p), after, ZERO)
 
 
@@ -77,9 +76,8 @@ def nonconvex(proof: Proof) -> sp.Expr:
     proof.abbreviate(eta, EFFECTIVE_STEP, ERROR_WEIGHT < 1)
     h = Vector.mean("h")
     claim = lemmas.descent(proof, h, virtual_step(proof, Mechanisms(momentum=True), eta, g + XI))
-    claim = proof.substitute(
-        claim, proof.axiom("smooth", h - g, eta * mom * (p + r)), cross_term(h, g)
-    )
+    lipschitz = proof.axiom("smooth", h - g, eta * mom * (p + r))
+    claim = proof.substitute(claim, lipschitz, cross_term(h, g))
     claim = proof.absorb(claim, sq(h))
     claim = proof.substitute(claim, proof.axiom("young", p, r, sp.Integer(1)), cross_term(p, r))
     claim = telescope(proof, claim, F, lemmas.F_NEXT, Delta)

@@ -216,10 +216,5 @@ def trials() -> list[Trial]:
     ]
 
 
-RATES: RateGrids = {
-    "adpsgd-sync": (
-        replace(RATE_NONCONVEX, H=1, gossip=PAIRWISE, topology="complete"),
-        T_GRID,
-        N_GRID[:4],
-    ),
-}
+RATE_PAIRWISE = replace(RATE_NONCONVEX, H=1, gossip=PAIRWISE, topology="complete")
+RATES: RateGrids = {"adpsgd-sync": (RATE_PAIRWISE, T_GRID, N_GRID[:4])}

@@ -82,20 +82,14 @@ def trials() -> list[Trial]:
     topk = Trial("qsparse-local-sgd", NONCONVEX, n=4, T=128, lr=0.01, H=4, compressor="topk", k=5)
     topk = replace(topk, options=HIGH_HETEROGENEITY)
     noisy = replace(topk, options={"sigma2": 5.0})
+    residual_faults = faults.RESIDUAL_DROPPED, faults.RESIDUAL_ADDED_TWICE
+    sign = replace(topk, compressor=SCALED_SIGN, k=0)
     return [
-        *with_controls(
-            topk,
-            faults.RESIDUAL_DROPPED,
-            faults.RESIDUAL_ADDED_TWICE,
-            faults.SHARED_NOISE,
-            faults.LONGER_ROUNDS,
-        ),
+        *with_controls(topk, *residual_faults, faults.SHARED_NOISE, faults.LONGER_ROUNDS),
         *controls_only(topk, faults.STEP_TOO_LARGE, lr=1.5),
         *with_controls(noisy, faults.TOP_1),
         replace(noisy, use_empirical_delta=True),
-        replace(
-            topk, problem="pseudo_huber", options={"zeta2": 4.0}, compressor=SCALED_SIGN, k=0, H=8
-        ),
+        replace(sign, problem="pseudo_huber", options={"zeta2": 4.0}, H=8),
     ]
 
 

@@ -92,6 +92,7 @@ GOWER = Source(
     "SGD: general analysis and improved rates",
     "arXiv:1901.09401; here for n workers that draw with replacement from all samples",
 )
+TO_BSP = Reduction("bsp-sc-const", {}, Relation.IMPLIED_BY, target_values={sigma2: 2 * sigma2_star})
 
 THEOREMS = (
     Theorem(
@@ -116,11 +117,7 @@ THEOREMS = (
         derive=strongly_convex,
         setting=SETTING,
         tuned=strongly_convex_tuning(BATCH_SMOOTHNESS, ZERO, noise=2 * sigma2_star),
-        reductions=(
-            Reduction(
-                "bsp-sc-const", {}, Relation.IMPLIED_BY, target_values={sigma2: 2 * sigma2_star}
-            ),
-        ),
+        reductions=(TO_BSP,),
         equivalent_mutants=GAP_EQUIVALENT_MUTANTS,
     ),
 )

@@ -138,6 +138,7 @@ KOLOSKOVA = replace(
 
 PLAIN_AVERAGING = {lam: ZERO, delta: UNIT, tau: ZERO}  # exact averaging, no compression, no delay
 LOCAL_SGD = "x_i <- x_i - gam g_i(x_i); every H steps x_i <- mean_j x_j"
+SYNCHRONOUS = {**PLAIN_AVERAGING, mom: ZERO, H: UNIT}
 
 COMPOSED_THEOREMS = (
     Theorem(
@@ -214,9 +215,7 @@ COMPOSED_THEOREMS = (
         reductions=(
             Reduction("pr-sgd", {**PLAIN_AVERAGING, mom: ZERO}),
             Reduction("local-momentum-G", PLAIN_AVERAGING),
-            Reduction(
-                "bsp-nonconvex", {**PLAIN_AVERAGING, mom: ZERO, H: UNIT}, Relation.IMPLIED_BY
-            ),
+            Reduction("bsp-nonconvex", SYNCHRONOUS, Relation.IMPLIED_BY),
             Reduction(
                 "asgd-nonconvex",
                 {lam: ZERO, delta: UNIT, mom: ZERO, H: UNIT, n: UNIT},
@@ -382,15 +381,14 @@ def _composed_trials() -> list[Trial]:
     sparse = replace(gossip, topology="complete", n=4, compressor="topk", k=1)
     server = Trial("composition-G", NONCONVEX, n=4, T=200, lr=0.02, staleness=1)
     pipelined = replace(gossip, topology="complete", n=4, H=1, delay=2)
+    lockstep = replace(server, staleness=0, speeds=ONE_STRAGGLER)
     return [
         *with_controls(gossip, faults.NO_AVERAGING, faults.SHARED_NOISE),
         *with_controls(cube, faults.RING_FOR_HYPERCUBE),
         heavy_ball,
         *with_controls(sparse, faults.RESIDUAL_DROPPED),
         *with_controls(server, faults.STEP_TOO_LARGE, lr=1.5),
-        *controls_only(
-            replace(server, staleness=0, speeds=ONE_STRAGGLER), faults.UNBOUNDED_STALENESS
-        ),
+        *controls_only(lockstep, faults.UNBOUNDED_STALENESS),
         *with_controls(pipelined, LONGER_DELAY),
     ]
 

@@ -94,6 +94,7 @@ ASSUMPTIONS = frozenset(
     {Assumption.SMOOTH_BY_ENTRY, Assumption.INDEPENDENT, Assumption.VARIANCE_BY_ENTRY}
 )
 NOISELESS_BOUND = Delta / (gam * T) + gam * L1 / 2
+SPEED_UP = Reduction("sign-sgd", {sigma_l1: sp.sqrt(n) * sigma_l1}, target_values={n: 1})
 
 THEOREMS = (
     Theorem(
@@ -106,9 +107,7 @@ THEOREMS = (
         bound=NOISELESS_BOUND + sigma_l1 / sp.sqrt(n),
         derive=sign_of_mean,
         setting=SETTING,
-        reductions=(
-            Reduction("sign-sgd", {sigma_l1: sp.sqrt(n) * sigma_l1}, target_values={n: 1}),
-        ),
+        reductions=(SPEED_UP,),
         is_tight=True,
     ),
     Theorem(
@@ -145,9 +144,8 @@ def _l1_norm(measured: RunStats) -> Floats:
 def _sign_directions(
     mean_direction: Callable[[Trajectory, Values], Floats], run: Trajectory, values: Values
 ) -> Floats:
-    return update_direction(
-        choices.SIGN_SGD, 0.0, mean_direction(run, values), np.arange(int(values["T"]))[:, None]
-    )
+    steps = np.arange(int(values["T"]))[:, None]
+    return update_direction(choices.SIGN_SGD, 0.0, mean_direction(run, values), steps)
 
 
 def _sign_checks(

@@ -85,9 +85,8 @@ def regret(proof: Proof) -> sp.Expr:
     z, w, g = (Vector.mean(x) for x in "zwg")
     xi = NOISE.part("mean")
     claim = proof.axiom("convex_gap", F, g - xi, z + w)
-    claim = proof.substitute(
-        claim, proof.axiom("martingale_orthogonal", z + w, xi), cross_term(w, xi)
-    )
+    orthogonal = proof.axiom("martingale_orthogonal", z + w, xi)
+    claim = proof.substitute(claim, orthogonal, cross_term(w, xi))
     claim = proof.substitute(claim, proof.define(X_NEXT, z - STEP * g), cross_term(z, g))
     claim = proof.substitute(claim, proof.axiom("second_moment", g), sq(g))
     claim = proof.substitute(claim, proof.axiom("view_error", g, w, STEP_SUM), cross_term(w, g))
@@ -250,6 +249,7 @@ def trials() -> list[Trial]:
     high_dimensional = replace(base, options=HIGH_DIMENSIONAL)
     smooth = replace(base, problem="pseudo_huber", options={"radius": 1.0}, n=5, sqrt_schedule=0.8)
     as_published = replace(base, theorem="ssp-regret-published")
+    lockstep = replace(as_published, staleness=0, speeds=ONE_STRAGGLER)
     return [
         *with_controls(base, CONSTANT_STEP),
         *with_controls(high_dimensional, MORE_NOISE, faults.FROZEN_NOISE),
@@ -257,8 +257,6 @@ def trials() -> list[Trial]:
         *with_controls(replace(no_staleness, speeds=STALEST_VIEWS), LARGE_STALENESS),
         smooth,
         *with_controls(as_published, DISTANT_START),
-        *controls_only(
-            replace(as_published, staleness=0, speeds=ONE_STRAGGLER), UNBOUNDED_STALENESS
-        ),
+        *controls_only(lockstep, UNBOUNDED_STALENESS),
         replace(as_published, speeds=STALEST_VIEWS),
     ]

@@ -87,9 +87,8 @@ def _perturbation(proof: Proof, lead: sp.Expr) -> Inequality:
     """Bound |y - v|^2 by adding up the 2 s + 1 rounds in which the two can differ."""
     stack, stack_bound = bounds.gradient_bound(proof)
     g_j, d_j = stacked_vector("g_j"), stacked_vector("d_j")
-    g_j_bound = transfer_bound(
-        proof, norm(stack), proof.isolate(stack_bound, norm(stack)), norm(g_j)
-    )
+    max_norm = proof.isolate(stack_bound, norm(stack))
+    g_j_bound = transfer_bound(proof, norm(stack), max_norm, norm(g_j))
     masked = proof.sqrt(proof.axiom("masked_mean", g_j, d_j))
     partial, after = stacked_vector("r_j"), stacked_vector("r_j'")
     claim = bounds.triangle_inequality(proof, after, partial - gam * d_j, masked, g_j_bound)

@@ -84,6 +84,7 @@ LEVIN_MAY = Source(
     "Theoretical Population Biology 9; a result on population models, applied here to delayed "
     "gradients",
 )
+RESCALING = {tau: ZERO, gam: gam / 2, L: 2 * L}
 
 THEOREMS = (
     Theorem(
@@ -98,11 +99,7 @@ THEOREMS = (
         derive=root_stability,
         setting=SETTING,
         # Without delay the condition is gam L < 2, which depends only on the product gam L.
-        reductions=(
-            Reduction(
-                "delay-stability", {tau: ZERO, gam: gam / 2, L: 2 * L}, target_values={tau: ZERO}
-            ),
-        ),
+        reductions=(Reduction("delay-stability", RESCALING, target_values={tau: ZERO}),),
         is_tight=True,
     ),
 )
@@ -140,9 +137,8 @@ def _max_step(delay: int) -> float:
 
 def _trial_at(delay: int, fraction: float, problem: str = ISOTROPIC) -> Trial:
     """Return a trial at `fraction` of the largest stable step size."""
-    trial = Trial(
-        "delay-stability", problem, n=2, T=400, lr=fraction * _max_step(delay), delay=delay
-    )
+    lr = fraction * _max_step(delay)
+    trial = Trial("delay-stability", problem, n=2, T=400, lr=lr, delay=delay)
     return replace(trial, options={"sigma2": 0.0}, seeds=2)
 
 

@@ -152,11 +152,10 @@ def _theorem(
 ) -> Theorem:
     """Return the theorem for P = gam^2 `radius2`, the variance `noise` and gam `curvature` <= 1."""
     arxiv_id = source.reference.partition(";")[0]
+    reference = f"{arxiv_id}; the algorithm; the constants are derived here"
     return Theorem(
         name=name,
-        source=replace(
-            source, reference=f"{arxiv_id}; the algorithm; the constants are derived here"
-        ),
+        source=replace(source, reference=reference),
         measure=Measure.DIST,
         statement=statement,
         assumes=lemmas.SMOOTH_SGD | {Assumption.STRONGLY_CONVEX, *assumes},
@@ -310,6 +309,7 @@ def trials() -> list[Trial]:
     peers = replace(bounded, theorem="one-peer-sc", n=8, topology="one_peer_exponential")
     server = replace(bounded, theorem="asgd-sc", options={}, staleness=1, second_moment=2.5)
     randk = replace(base, theorem="qsgd-sc", compressor="randk", k=5, residual_weight=0)
+    shared = replace(randk, theorem="qsgd-sc-shared", masks="shared")
     return [
         *with_controls(periodic, faults.LONGER_ROUNDS),
         *controls_only(periodic, faults.STEP_TOO_LARGE, lr=1.5),
@@ -320,25 +320,20 @@ def trials() -> list[Trial]:
         *with_controls(peers, second_moment.RING),
         *with_controls(replace(server, T=200, speeds=ONE_STRAGGLER), faults.UNBOUNDED_STALENESS),
         *with_controls(randk, faults.FEWER_ENTRIES),
-        *with_controls(
-            replace(randk, theorem="qsgd-sc-shared", masks="shared"), faults.FEWER_ENTRIES
-        ),
+        *with_controls(shared, faults.FEWER_ENTRIES),
     ]
 
 
 RATE_BOUNDED = replace(RATE_FAR_START, second_moment=2.5)
 RATE_ONE_PEER = replace(RATE_BOUNDED, topology="one_peer_exponential", options={"d": 16}, seeds=6)
 RATE_SPARSE = replace(RATE_RANDK, options={"d": 2})
+RATE_ASYNC = replace(RATE_BOUNDED, staleness=inf, speeds=EQUAL_SPEEDS, seeds=1)
 RATES: RateGrids = {
     "local-sgd-sc": (replace(RATE_FAR_START, H=4), T_GRID, N_GRID),
     "dpsgd-sc-atc": (replace(RATE_FAR_START, topology="ring"), T_GRID, N_GRID[:4]),
     "composition-sc": (replace(RATE_BOUNDED, topology="hypercube"), T_GRID, N_GRID[:3]),
     "one-peer-sc": (RATE_ONE_PEER, T_GRID[:3], N_GRID[1:4]),
-    "asgd-sc": (
-        replace(RATE_BOUNDED, staleness=inf, speeds=EQUAL_SPEEDS, seeds=1),
-        T_GRID,
-        N_GRID[:3],
-    ),
+    "asgd-sc": (RATE_ASYNC, T_GRID, N_GRID[:3]),
     "qsgd-sc": (RATE_SPARSE, T_GRID, N_GRID),
     "qsgd-sc-shared": (replace(RATE_SPARSE, masks="shared"), T_GRID, N_GRID),
 }

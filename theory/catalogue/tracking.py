@@ -84,9 +84,8 @@ def tracking(proof: Proof) -> sp.Expr:
     bounds.expect_form(proof, x_bound, {norm(x): lam, norm(y): lam * gam, norm(x_next): -UNIT})
 
     j, j_dev, update = stacked_vector("j"), Vector.deviation("j"), stacked_vector("d")
-    update_bound = bounds.triangle_inequality(
-        proof, update, x_next - x - gam * h - gam * ubar, x_bound, u_bound
-    )
+    change = x_next - x - gam * h - gam * ubar
+    update_bound = bounds.triangle_inequality(proof, update, change, x_bound, u_bound)
     update_bound = proof.substitute(update_bound, proof.sqrt(proof.axiom("smooth", h, z)), norm(h))
     j_bound = bounds.lipschitz_gradient(proof, j, update, j_dev)
     j_bound = proof.substitute(j_bound, update_bound, norm(update))
@@ -132,9 +131,8 @@ def _initial_value(proof: Proof) -> sp.Expr:
     parts = bounds.lipschitz_gradient(proof, w, z0), bounds.gradients_at_minimum(proof, g_star)
     first = bounds.project(proof, g, dev, bounds.triangle_inequality(proof, g, w + g_star, *parts))
     initial = Scalar("V0")
-    v_definition = define_lyapunov(
-        proof, initial, {norm(z0): sp.Integer(1), norm(dev): TRACKING_WEIGHT}
-    )
+    weights = {norm(z0): sp.Integer(1), norm(dev): TRACKING_WEIGHT}
+    v_definition = define_lyapunov(proof, initial, weights)
     first = proof.substitute(v_definition, first, norm(dev))
     first = proof.substitute(first, bounds.known_norm(proof, z0, sp.sqrt(R2)), norm(z0))
     return proof.isolate(first, initial)
@@ -201,14 +199,9 @@ def trials() -> list[Trial]:
         NAME, UNEQUAL_HESSIANS, n=4, T=600, lr=0.05, options=trial.NOISELESS_SPECTRUM, seeds=2
     )
     ring = replace(ring, topology="ring", gossip="tracking")
+    graph_faults = faults.NOT_COLUMN_STOCHASTIC, faults.DISCONNECTED
     return [
-        *with_controls(
-            ring,
-            faults.NOT_COLUMN_STOCHASTIC,
-            faults.DISCONNECTED,
-            NO_TRACKING,
-            faults.NOISY_GRADIENTS,
-        ),
+        *with_controls(ring, *graph_faults, NO_TRACKING, faults.NOISY_GRADIENTS),
         *controls_only(ring, faults.STEP_TOO_LARGE, lr=0.06),
         replace(ring, problem=NON_IID, options={"sigma2": 0.0, "spectrum": (0.5, 1.0)}),
     ]

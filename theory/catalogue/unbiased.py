@@ -186,10 +186,8 @@ def with_compression(
     checks: TheoremChecks, variance: Check = independent_compression
 ) -> TheoremChecks:
     """Add the checks of an unbiased compressor; v follows the messages."""
-    checks = checks.with_checks(
-        compression=variance, **{COMPRESSION_BIAS_CHECK: unbiased_compression}
-    )
-    return replace(checks, directions=inequalities.mean_decompressed)
+    added = {"compression": variance, COMPRESSION_BIAS_CHECK: unbiased_compression}
+    return replace(checks.with_checks(**added), directions=inequalities.mean_decompressed)
 
 
 STEP_INEQUALITIES = {
@@ -216,17 +214,13 @@ def trials() -> list[Trial]:
     noiseless = replace(randk, options={"sigma2": 0.0})
     qsgd = replace(randk, problem=choices.NONCONVEX, compressor="qsgd", k=1, lr=0.1)
     shared_mask = replace(randk, theorem="qsgd-nonconvex-shared", masks="shared")
+    spectrum = {"spectrum": trial.SPECTRUM_KAPPA_10}
     return [
         *with_controls(randk, faults.FEWER_ENTRIES, faults.SHARED_NOISE),
         *controls_only(replace(randk, k=2), faults.BIASED_COMPRESSOR),
         *controls_only(randk, faults.STEP_TOO_LARGE, lr=1.7),
         *with_controls(noiseless, faults.SHARED_MASK),
-        replace(
-            randk,
-            problem=choices.ANISOTROPIC,
-            options={"spectrum": trial.SPECTRUM_KAPPA_10},
-            lr=0.5,
-        ),
+        replace(randk, problem=choices.ANISOTROPIC, options=spectrum, lr=0.5),
         qsgd,
         replace(qsgd, k=4),
         *with_controls(shared_mask, faults.FEWER_ENTRIES),

@@ -158,10 +158,8 @@ class Bound:
     @cached_property
     def floor(self) -> float | None:
         """The limit of the bound as T grows; None if it is positive but cannot be evaluated."""
-        if (
-            self.theorem.measure in STABILITY_MEASURES
-            or self(**self._placeholders | {"T": INFINITE_T}) < 1e-60
-        ):
+        has_rate = self.theorem.measure not in STABILITY_MEASURES
+        if not has_rate or self(**self._placeholders | {"T": INFINITE_T}) < 1e-60:
             return 0.0
         if set(self.missing) - INITIAL_ERRORS or self.violated_conditions():
             return None

@@ -137,7 +137,7 @@ def baseline_lines(finding: Finding, costs: BaselineCosts) -> Lines:
     for name, ratio in costs.ratios.items():
         ours, theirs = (f"{x:,.0f}" if x >= 100 else f"{x:.3g}" for x in costs.amounts[name])
         times = f"{ratio.value:.3g} [{ratio.low:.3g}, {ratio.high:.3g}] times the baseline's"
-        yield (f"{costs.unit}s" if name == "steps" else name, f"{times}: {ours} against {theirs}")
+        yield f"{costs.unit}s" if name == "steps" else name, f"{times}: {ours} against {theirs}"
     yield from _verdict_lines(finding, costs.notes)
 
 

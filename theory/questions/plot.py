@@ -48,9 +48,8 @@ def figure(curve: Curve, finding: Finding, evidence: Evidence) -> Any:
     scale = factor_value(conversion.lower, values) or factor_value(conversion.upper, values)
     if evidence.comparison and scale:
         label = "bound" if conversion.column == conversion.target else "bound, converted"
-        axes.plot(
-            t, bound_at_steps(evidence.bound, t, conversion.averaged) / scale, "C3", label=label
-        )
+        bound = bound_at_steps(evidence.bound, t, conversion.averaged)
+        axes.plot(t, bound / scale, "C3", label=label)
         if axes.get_yscale() == "log":
             axes.set_ylim(bottom=max(axes.get_ylim()[0], lowest / 1e3))
     name = "loss - f*" if curve.column == "loss" and curve.min_is_zero else curve.column

@@ -98,7 +98,7 @@ class Curve:
     column: str
     t: Floats
     runs: Floats
-    min_is_zero: bool
+    min_is_zero: bool  # at the optimum; not so for a loss without f_star
     resolution: float
 
     @property
