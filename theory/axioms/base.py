@@ -45,9 +45,8 @@ def axiom(
 
     def register(terms: Callable[..., Terms]) -> Axiom:
         name, text = terms.__name__, " ".join((terms.__doc__ or "").split())
-        AXIOMS[name] = Axiom(
-            name, text, source, status, frozenset(needs), terms, equality, averaged
-        )
+        assumptions = frozenset(needs)
+        AXIOMS[name] = Axiom(name, text, source, status, assumptions, terms, equality, averaged)
         return AXIOMS[name]
 
     return register

@@ -30,8 +30,7 @@ def compression_variance(inputs: Vector, variance: Scalar) -> Terms:
 )
 def independent_compression(error: Vector, variance: Scalar) -> Terms:
     """Independent errors average out: E|mean_i q_i|^2 = (1/n) (1/n) sum_i E|q_i|^2."""
-    mean = error.part("mean")
-    return {"mean": norm2(mean), "workers": Form.of(variance, -1 / n)}
+    return {"mean": norm2(error.part("mean")), "workers": Form.of(variance, -1 / n)}
 
 
 @axiom(
@@ -39,5 +38,4 @@ def independent_compression(error: Vector, variance: Scalar) -> Terms:
 )
 def shared_mask(error: Vector, variance: Scalar) -> Terms:
     """A shared mask commutes with averaging: E|mean_i q_i|^2 = E|C(pbar) - pbar|^2."""
-    mean = error.part("mean")
-    return {"mean": norm2(mean), "one": Form.of(variance, -1)}
+    return {"mean": norm2(error.part("mean")), "one": Form.of(variance, -1)}

@@ -68,12 +68,11 @@ def interpolation(
     On all pairs of a finite set of points, these inequalities are also sufficient for a convex
     L-smooth interpolant to exist.
     """
-    difference = gradient_y - gradient
     return {
         "f(x)": Form.of(f_x, -1),
         "f(y)": Form.of(f_y),
         "slope": -inner(gradient, step),
-        "gradients": -1 / (2 * L) * norm2(difference),
+        "gradients": -1 / (2 * L) * norm2(gradient_y - gradient),
     }
 
 

@@ -17,8 +17,7 @@ def martingale_orthogonal(fixed: Vector, noise: Vector) -> Terms:
 )
 def independent(noise: Vector, variance: Scalar) -> Terms:
     """Averaging divides the variance by n: E|mean_i xi_i|^2 = (1/n) (1/n) sum_i E|xi_i|^2."""
-    mean = noise.part("mean")
-    return {"mean": norm2(mean), "workers": Form.of(variance, -1 / n)}
+    return {"mean": norm2(noise.part("mean")), "workers": Form.of(variance, -1 / n)}
 
 
 @axiom(Status.ASSUMED, "assumption on sigma2", Assumption.VARIANCE)

@@ -118,7 +118,5 @@ def _error(trial: Trial) -> Floats:
     """Return the error that the theorem bounds: exact, (1,), or of every seed, (S,)."""
     if has_exact_moments(trial):
         return moments(trial).bounded_quantity(THEOREMS[trial.theorem].measure)[-1:]
-    run = simulate(trial)
-    return STEP_INEQUALITIES[trial.theorem].quantity(
-        measure(run, trial.step_sizes(), trial.oracle())
-    )
+    measured = measure(simulate(trial), trial.step_sizes(), trial.oracle())
+    return STEP_INEQUALITIES[trial.theorem].quantity(measured)

@@ -83,20 +83,19 @@ def evaluate(
 
 
 def _check_shapes(run: Trajectory, values: Mapping[str, float]) -> None:
-    y, g, v, e = run.query_points, run.gradients, run.virtual_iterates, run.residuals
-    seeds, steps, n, d = y.shape
-    if g.shape != y.shape or v.shape != (seeds, steps + 1, d):
-        raise ValueError(f"y {y.shape}, g {g.shape} and v {v.shape} disagree")
-    if e is not None and e.shape != (seeds, steps + 1, n, d):
-        raise ValueError(f"y {y.shape} and e {e.shape} disagree")
-    if run.decompressed is not None and run.decompressed.shape != g.shape:
-        raise ValueError(f"g {g.shape} and decompressed {run.decompressed.shape} disagree")
-    if run.delays is not None and run.delays.shape != (seeds, steps):
-        raise ValueError(f"y {y.shape} and delays {run.delays.shape} disagree")
+    seeds, steps, n, d = shape = run.query_points.shape
+    for name, array, expected in (
+        ("gradients", run.gradients, shape),
+        ("virtual_iterates", run.virtual_iterates, (seeds, steps + 1, d)),
+        ("residuals", run.residuals, (seeds, steps + 1, n, d)),
+        ("decompressed", run.decompressed, shape),
+        ("delays", run.delays, (seeds, steps)),
+    ):
+        if array is not None and array.shape != expected:
+            raise ValueError(f"query_points {shape} and {name} {array.shape} disagree")
     if (n, steps) != (values["n"], values["T"]):
-        raise ValueError(
-            f"the run has {n} workers, {steps} steps; claimed {values['n']}, {values['T']}"
-        )
+        claimed = f"{values['n']}, {values['T']}"
+        raise ValueError(f"the run has {n} workers, {steps} steps; claimed {claimed}")
 
 
 def _check_reads(run: Trajectory, tolerance: float) -> tuple[CheckResult, ...]:

@@ -2,7 +2,7 @@
 
 `HeterogeneousCurvature` gives the moments of local SGD on
 
-    f_i(x) = (1 + spread c_i)/2 |x|^2 + <s_i, x>,  s_i = sqrt(zeta2) c_i u as in `testbed.shifts`
+    f_i(x) = (1 + spread c_i)/2 |x|^2 + <s_i, x>,  s_i = sqrt(zeta2) c_i u as in `linear_terms`
 
 The c_i sum to 0, so f = |x|^2 / 2. Let q_i = 1 - gam (1 + spread c_i). At k steps after a
 synchronization, the mean model has expectation m_k along u and total variance V_k:

@@ -122,16 +122,10 @@ def reduce_roots(polynomial: sp.Expr) -> sp.Expr:
     polynomial = sp.expand(polynomial)
     for g in polynomial.free_symbols & GENERATORS.keys():
         base, exponent = GENERATORS[g]
-        if (
-            exponent.is_Rational
-            and polynomial.has(sp.Pow)
-            and sp.degree(polynomial, g) >= exponent.q
-        ):
+        may_reduce = exponent.is_Rational and polynomial.has(sp.Pow)
+        if may_reduce and sp.degree(polynomial, g) >= (q := exponent.q):
             collected = sp.Poly(polynomial, g)
-            terms = (
-                c * base ** (m // exponent.q) * g ** (m % exponent.q)
-                for (m,), c in collected.terms()
-            )
+            terms = (c * base ** (m // q) * g ** (m % q) for (m,), c in collected.terms())
             return reduce_roots(sp.Add(*terms))
     return polynomial
 

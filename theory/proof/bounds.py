@@ -44,10 +44,11 @@ Notation  h = grad f(x_t); g = grad f(y_t); xi: the noise; q: the compression er
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
+from functools import partial
 
 import sympy as sp
 
-from theory.proof import lemmas
+from theory.proof import lemmas, rules
 from theory.proof.algebra import is_zero
 from theory.proof.derivation import Proof
 from theory.proof.forms import (
@@ -62,15 +63,6 @@ from theory.proof.forms import (
     cancel_factors,
 )
 from theory.proof.lemmas import COMPRESSION_ERROR, NOISE, Q_VARIANCE, F, cross_term, sq
-from theory.proof.rules import (
-    add_over_round,
-    average_after_warmup,
-    round_average_square,
-    sum_over_delay,
-    telescope,
-    transfer_bound,
-    unroll,
-)
 from theory.proof.tuning import Relaxation, no_relaxation, nonconvex_tuning, tune_power_step
 from theory.statement import Assumption
 from theory.symbols import (
@@ -114,7 +106,7 @@ def norm(vector: Vector) -> Norm:
 
 
 def _transfer_to(proof: Proof, claim: Inequality, atom: Atom, to: Vector) -> Inequality:
-    return transfer_bound(proof, atom, proof.isolate(claim, atom), norm(to))
+    return rules.transfer_bound(proof, atom, proof.isolate(claim, atom), norm(to))
 
 
 def gradient_bound(proof: Proof) -> tuple[Vector, Inequality]:
@@ -168,7 +160,7 @@ def _momentum_bound(proof: Proof, g: Vector, g_bound: Inequality) -> tuple[Vecto
     m, after = stacked_vector("m"), stacked_vector("m'")
     claim = proof.axiom("minkowski", after, mom * m + g)
     claim = proof.substitute(claim, g_bound, norm(g))
-    upper = unroll(proof, claim, norm(m), norm(after), ZERO, forever=True)
+    upper = rules.unroll(proof, claim, norm(m), norm(after), ZERO, forever=True)
     return after, proof.use_bound(norm(after), upper, "for all t")
 
 
@@ -187,8 +179,8 @@ def round_update(proof: Proof, update: Vector, per_step: Inequality) -> tuple[Ve
     """Return the update d_H = s - x_H of one round and a bound on its norm."""
     d, after, d_H = stacked_vector("d"), stacked_vector("d'"), stacked_vector("d_H")
     one_step = _step_bound(proof, after, d, update, per_step)
-    bound = unroll(proof, one_step, norm(d), norm(after), ZERO, steps=H)
-    transfer_bound(proof, norm(after), bound, norm(d_H))
+    bound = rules.unroll(proof, one_step, norm(d), norm(after), ZERO, steps=H)
+    rules.transfer_bound(proof, norm(after), bound, norm(d_H))
     return d_H, bound
 
 
@@ -199,14 +191,14 @@ def _residual_bound(proof: Proof, update: Vector, per_step: Inequality) -> Inequ
     claim = proof.sqrt(proof.axiom("contraction", p, error))
     claim = proof.substitute(claim, proof.axiom("minkowski", p, d + e), norm(p))
     claim = proof.substitute(claim, proof.use_bound(norm(d), d_bound, "within a round"), norm(d))
-    e_bound = unroll(proof, claim, norm(e), norm(error), ZERO, forever=True)
+    e_bound = rules.unroll(proof, claim, norm(e), norm(error), ZERO, forever=True)
     return proof.use_bound(norm(e), e_bound, "for all t")
 
 
 def _consensus_bound(proof: Proof, step: Inequality, e_bound: Inequality | None) -> sp.Expr:
     """Bound the consensus distance |s~| after gossip, uniformly over rounds."""
     z, after, first, last, mixed = map(Vector.deviation, ("z", "z'", "s", "x_H", "s'"))
-    round_bound = add_over_round(proof, step, norm(z), norm(after), norm(last), norm(first))
+    round_bound = rules.add_over_round(proof, step, norm(z), norm(after), norm(last), norm(first))
     if e_bound is None:
         claim = proof.sqrt(proof.axiom("mixing", last, mixed))
     else:
@@ -217,7 +209,7 @@ def _consensus_bound(proof: Proof, step: Inequality, e_bound: Inequality | None)
         parts = substitute_projection(proof, parts, error, stacked_vector("e'"), e_bound)
         claim = proof.substitute(claim, parts, norm(message))
     claim = proof.substitute(claim, round_bound, norm(last))
-    return unroll(proof, claim, norm(first), norm(mixed), ZERO, forever=True)
+    return rules.unroll(proof, claim, norm(first), norm(mixed), ZERO, forever=True)
 
 
 def delay_drift(proof: Proof, step: sp.Expr, g_bound: Inequality) -> Inequality:
@@ -232,10 +224,10 @@ def sum_of_terms(
     proof: Proof, name: str, term: Vector, each: Inequality, count: sp.Expr
 ) -> Inequality:
     """Bound the sum `name` of `count` terms by induction on its partial sums, `name`_j."""
-    total, partial, after = (Vector.mean(name + suffix) for suffix in ("", "_j", "_j'"))
-    claim = _step_bound(proof, after, partial, term, each)
-    bound = unroll(proof, claim, norm(partial), norm(after), ZERO, steps=count)
-    return transfer_bound(proof, norm(after), bound, norm(total))
+    total, before, after = (Vector.mean(name + suffix) for suffix in ("", "_j", "_j'"))
+    claim = _step_bound(proof, after, before, term, each)
+    bound = rules.unroll(proof, claim, norm(before), norm(after), ZERO, steps=count)
+    return rules.transfer_bound(proof, norm(after), bound, norm(total))
 
 
 def perturbation_radius(
@@ -255,7 +247,7 @@ def perturbation_radius(
     start = mechanisms.consensus_distance
     if mechanisms.gossip:
         start = _consensus_bound(proof, one_step, e_bound)
-    deviation = unroll(proof, one_step, norm(z), norm(after), start, steps=k)
+    deviation = rules.unroll(proof, one_step, norm(z), norm(after), start, steps=k)
 
     e, m, w, r = Vector.mean("e"), Vector.mean("m"), Vector.mean("w"), stacked_vector("r")
     parts = z + e if e_bound else z
@@ -340,13 +332,10 @@ def descent_with_bounded_gradients(
     step = mechanisms.step_size(proof)
     r, r_bound = perturbation_radius(proof, mechanisms, step)
     per_step = step * sp.sqrt(G2)
-    claim, mean = round_average_square(proof, sq(r), r_bound, per_step * start, per_step)
+    claim, mean = rules.round_average_square(proof, sq(r), r_bound, per_step * start, per_step)
     if warmup != ZERO:
-        claim, mean = average_after_warmup(proof, sq(r), mean, warmup)
-
-    def update(message: Vector) -> Vector:
-        return virtual_step(proof, mechanisms, step, message)
-
+        claim, mean = rules.average_after_warmup(proof, sq(r), mean, warmup)
+    update = partial(virtual_step, proof, mechanisms, step)
     bound = lemmas.perturbed_descent(proof, claim, sq(r), update, exchange)
     proof.perturbation = proof.expand(mean)
     return proof.expand(bound)
@@ -438,8 +427,8 @@ def _bound_window(
     error = Scalar("Var e")
     per_step = lemmas.drop_compression_error(proof, proof.define(error, e))
     per_step = _bound_noise(proof, per_step, g, compressed)
-    total = sum_over_delay(proof, per_step, {error: noise_squares, sq(g): squares_sum, ONE: DELAY})
-    return proof.substitute(claim, total, noise_squares)
+    sums: dict[Atom, Scalar] = {error: noise_squares, sq(g): squares_sum, ONE: DELAY}
+    return proof.substitute(claim, rules.sum_over_delay(proof, per_step, sums), noise_squares)
 
 
 def descent_with_delays(
@@ -459,7 +448,7 @@ def descent_with_delays(
     drift = gam * (Vector.mean("sum g") + Vector.mean("sum e"))  # since the read
     claim = proof.substitute(claim, proof.axiom("smooth", h - g, drift), cross_term(h, g))
     claim = _bound_window(proof, claim, max_delay, squares_sum, compressed)
-    claim = telescope(proof, claim, F, lemmas.F_NEXT, Delta)
+    claim = rules.telescope(proof, claim, F, lemmas.F_NEXT, Delta)
     reordered = proof.axiom("exchange_window_sums", squares_sum, g, concurrency)
     claim = proof.substitute(claim, reordered, squares_sum)
     claim = proof.substitute(claim, mean_delay(), DELAY)

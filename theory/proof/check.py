@@ -93,11 +93,10 @@ def _relaxed_condition_mutants(theorem: Theorem) -> Iterator[Mutant]:
     for condition in theorem.conditions:
         if isinstance(condition, sp.Eq):
             continue
-        relaxed = (
-            condition.func(condition.lts, 2 * condition.gts)
-            if isinstance(condition, (sp.Le, sp.Lt))
-            else condition.func(condition.gts, condition.lts / 2)
-        )
+        if isinstance(condition, (sp.Le, sp.Lt)):
+            relaxed = condition.func(condition.lts, 2 * condition.gts)
+        else:
+            relaxed = condition.func(condition.gts, condition.lts / 2)
         others = [c for c in theorem.conditions if c != condition]
         detected = any(
             not derives_bound(theorem, case, domain=Domain((*others, relaxed, *case.conditions)))
@@ -156,21 +155,20 @@ def check(theorem: Theorem, *, mutants: bool = True) -> SymbolicReport:
     failures: list[str] = []
     proofs, equal = _derive(theorem, failures)
     failures += _case_failures(theorem)
-    reductions = tuple((x, _check_reduction(theorem, x, failures)) for x in theorem.reductions)
+    reductions = [(x, reduction_failure(theorem, x)) for x in theorem.reductions]
+    failures += [f"limit {x.to}: {why}" for x, why in reductions if why]
     tuning_ok, rate_ok = _check_tuning(theorem, failures)
     results = list(all_mutants(theorem)) if mutants and equal else []
     excluded = dict(theorem.equivalent_mutants)
     survivors = [x.name for x in results if not x.detected]
     failures += [f"mutant not detected: {x}" for x in survivors if x not in excluded]
-    if results:
-        failures += [
-            f"mutant listed as equivalent but detected: {x}" for x in excluded if x not in survivors
-        ]
+    misfiled = [x for x in excluded if x not in survivors] if results else []
+    failures += [f"mutant listed as equivalent but detected: {x}" for x in misfiled]
     return SymbolicReport(
         name=theorem.name,
         is_derived=equal,
         steps=tuple(step for proof in proofs for step in proof.steps),
-        reductions=reductions,
+        reductions=tuple((x, not why) for x, why in reductions),
         tuning_ok=tuning_ok,
         rate_ok=rate_ok,
         num_mutants=len(results) - len(excluded) if results else 0,
@@ -207,13 +205,6 @@ def _derive(theorem: Theorem, failures: list[str]) -> tuple[list[Proof], bool]:
     if not equal:
         failures.append("the derived bound differs from the stated bound")
     return proofs, equal and sound
-
-
-def _check_reduction(theorem: Theorem, reduction: Reduction, failures: list[str]) -> bool:
-    why = reduction_failure(theorem, reduction)
-    if why:
-        failures.append(f"limit {reduction.to}: {why}")
-    return not why
 
 
 def _case_failures(theorem: Theorem) -> list[str]:

@@ -271,10 +271,8 @@ class Inequality:
     def __str__(self) -> str:
         # Terms that are negative at typical parameter values are printed on the left.
         minus = {a: -c for a, c in self.form.terms.items() if at_reference(c).is_negative}
-        plus = self.form.without(*minus)
-        left, right = (
-            Form({a: shortest_form(c) for a, c in side.items()}) for side in (minus, plus.terms)
-        )
+        plus = self.form.without(*minus).terms
+        left, right = (Form({a: shortest_form(c) for a, c in x.items()}) for x in (minus, plus))
         return f"{left} {'=' if self.equality else '<='} {right}"
 
 

@@ -106,12 +106,8 @@ class RationalFunction:
 
     def as_expr(self, polynomial: PolyElement) -> sp.Expr:
         """Return `polynomial` as an expanded expression."""
-        return sp.Add(
-            *(
-                _monomial(int(c), *((x, p) for x, p in zip(self.variables, m, strict=False) if p))
-                for m, c in polynomial.items()
-            )
-        )
+        terms = ((int(c), zip(self.variables, m, strict=False)) for m, c in polynomial.items())
+        return sp.Add(*(_monomial(c, *((x, p) for x, p in powers if p)) for c, powers in terms))
 
     def _product(self, factors: Counter[PolyElement]) -> PolyElement:
         return prod((p**power for p, power in factors.items()), start=self._ring.one)

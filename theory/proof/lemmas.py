@@ -12,14 +12,9 @@ from collections.abc import Callable
 
 import sympy as sp
 
+from theory.proof import rules
 from theory.proof.derivation import Proof
 from theory.proof.forms import Inequality, Inner, Norm, Scalar, Vector
-from theory.proof.rules import (
-    ConsensusBound,
-    amortize_round_cost,
-    telescope,
-    unroll_drift_and_noise,
-)
 from theory.statement import INDEPENDENT_NOISE, Assumption
 from theory.symbols import Delta, L, delta, gam
 
@@ -174,7 +169,7 @@ def drift(
 
 def consensus(
     proof: Proof, *, gossip: bool = False, iid: bool = False, mix_first: bool = False
-) -> tuple[Inner, ConsensusBound]:
+) -> tuple[Inner, rules.ConsensusBound]:
     """Bound D = (1/n) sum_i E|x_i - xbar|^2 under local steps, with or without gossip.
 
     Without gossip the bound holds at step k of a round that starts at D = 0. With gossip after each
@@ -190,7 +185,7 @@ def consensus(
     else:
         claim = proof.define(D_NEXT, noisy)
     claim = deviation_noise(proof, drop_noise(proof, claim))
-    return sq(z), unroll_drift_and_noise(proof, y_bound, claim, sq(z), D_NEXT, forever=gossip)
+    return sq(z), rules.unroll_drift_and_noise(proof, y_bound, claim, sq(z), D_NEXT, forever=gossip)
 
 
 def perturbed_descent(
@@ -215,10 +210,10 @@ def perturbed_descent(
     lipschitz = proof.absorb(proof.axiom("smooth", u, z), sq(u.part("deviation")))
     claim = proof.substitute(claim, lipschitz, sq(ubar))
     if exchange is not None:
-        claim = amortize_round_cost(
+        claim = rules.amortize_round_cost(
             proof, claim, exchange, F_BEFORE_SYNC, F_AFTER_SYNC, (F_LOCAL, F_NEXT)
         )
-    claim = telescope(proof, claim, F, F_NEXT, Delta)
+    claim = rules.telescope(proof, claim, F, F_NEXT, Delta)
     return proof.isolate(proof.substitute(claim, bound, distance2), sq(h))
 
 
@@ -245,4 +240,4 @@ def average_residual(proof: Proof, h: Vector, e: Vector, residual: Scalar) -> In
     """(delta/2) avg E <= 2 gam^2 (1-delta)/delta (avg |h|^2 + zeta2) + gam^2 (1-delta) sigma2."""
     after = Scalar("E'")
     claim = residual_step(proof, h, e, residual, after)
-    return telescope(proof, claim, residual, after, sp.Integer(0))
+    return rules.telescope(proof, claim, residual, after, sp.Integer(0))

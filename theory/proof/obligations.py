@@ -46,7 +46,7 @@ def _condition(names: str, text: str) -> Callable[[Test], Test]:
     return register
 
 
-def _must_be(names: str, text: str, value: Callable[[Evaluator], Array]) -> None:
+def _must_be(names: str, text: str, value: Callable[[Evaluator], Array | int]) -> None:
     _condition(names, f"{{0}} is {text}")(lambda ev, argument: ev.equal(argument, value(ev)))
 
 
@@ -92,11 +92,9 @@ def _next_local_step(ev: Evaluator, before: Atom, after: Atom) -> bool:
 @_condition("start", "{0} starts from at most {1}")
 def _start(ev: Evaluator, before: Atom, start: sp.Expr, where: Array | None = None) -> bool:
     where = ev.run.t == 0 if where is None else where
-    return (
-        _at_most(ev, ev(before), start, where)
-        or ev.equal(before, start, where)
-        and ev.equal(start, ev.run.initial(ev(start)))
-    )
+    if _at_most(ev, ev(before), start, where):
+        return True
+    return ev.equal(before, start, where) and ev.equal(start, ev.run.initial(ev(start)))
 
 
 @_condition("round_start", "{0} starts each round from at most {1}")
@@ -368,11 +366,9 @@ def _wrong_sign_cost(gradient: Array, votes: Array) -> Array:
 @_condition("sign_decomposition", "{0} is the 1-norm of {1}, and {3} its part where {2} is wrong")
 def _signs(ev: Evaluator, l1_norm: Scalar, gradient: Vector, signs: Vector, wrong: Scalar) -> bool:
     h, s = ev(gradient), ev(signs)
-    return (
-        ev.equal(np.abs(s), 1)
-        and ev.equal(l1_norm, dot(h, np.sign(h)))
-        and ev.equal(wrong, _wrong_sign_cost(h, s))
-    )
+    if not ev.equal(np.abs(s), 1):
+        return False
+    return ev.equal(l1_norm, dot(h, np.sign(h))) and ev.equal(wrong, _wrong_sign_cost(h, s))
 
 
 _must_be(
@@ -494,11 +490,7 @@ _must_be(
     "the largest delay",
     lambda ev: ev.run.scalar(ev.run.delays.max()),
 )
-_must_be(
-    "max_concurrency ssp_concurrency",
-    "the concurrency",
-    lambda ev: ev.run.scalar(ev.run.concurrency),
-)
+_must_be("max_concurrency ssp_concurrency", "the concurrency", lambda ev: ev.run.concurrency)
 _must_be("mean_delay", "the delay", lambda ev: ev.run.scalar(ev.run.delays))
 
 

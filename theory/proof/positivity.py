@@ -107,13 +107,9 @@ class Domain:
             if num.degree(i) != 1:
                 continue
             # num = (p1 x + p0) - (m1 x + m0), with positive coefficients
-            p1, p0, m1, m0 = (
-                rational.as_expr(
-                    num.new({m: c for m, c in part.coeff_wrt(i, power).items() if c > 0})
-                )
-                for part in (num, -num)
-                for power in (1, 0)
-            )
+            parts = (side.coeff_wrt(i, power) for side in (num, -num) for power in (1, 0))
+            positive = (num.new({m: c for m, c in part.items() if c > 0}) for part in parts)
+            p1, p0, m1, m0 = map(rational.as_expr, positive)
             if p1 == 0 and m0 == 0 and strict >= (x in self._may_vanish):  # m1 x <= p0
                 value = p0 / m1 * (s if x in self._may_vanish else 1) / (1 + s)
             elif m1 == 0 and p0 == 0:  # m0 <= p1 x

@@ -86,7 +86,7 @@ def unroll(
 
     Since c >= 0, for start 0 the bound also holds at all earlier steps. With `forever` the sum
     1 + r + ... is bounded by 1 / (1 - r). `steps` is T for the whole run, T/H for a recursion over
-    rounds, and k, H - 1 or H within a round. Any other value is the length of a delay.
+    rounds, and k, H - 1 or H within a round. Any other value is the length of a delay window.
     """
     label, line = proof.new_label("unroll"), _premise(proof, claim)
     r, c = _parse_recursion(proof, label, claim, before, after)
@@ -277,9 +277,8 @@ def abel_sum(
     uses = facts.line(claim, Scope.ALWAYS), facts.line_of_bound(before, maximum, Scope.ALWAYS)
     depends_on_k = sp.Tuple(*claim.form.terms.values()).has(k)
     if depends_on_step(facts.expand_bounds(maximum)) or not after.nonnegative or depends_on_k:
-        proof.refuse(
-            f"{after} may be negative, or {maximum} or a coefficient may vary within a round"
-        )
+        why = f"{after} may be negative, or {maximum} or a coefficient may vary within a round"
+        proof.refuse(why)
     claim = proof.mutate_claim(label, claim)
     weight, (name, gam_t) = claim.form[before], step
     if not is_zero(claim.form[after] + weight):

@@ -40,8 +40,9 @@ class ProofSetting:
     """A recursion of `theory.dynamics` and the notation of a proof about it.
 
     `trial_fields` select the recursion; synchronous SGD needs none. `parameters` name the symbols
-    besides n and gam that it depends on, such as H, omega for DIANA and the distance bound for
-    stale views. The proof may also take gradients at `points`.
+    besides n and gam that it depends on: sigma2 (gradient noise), H, Tp, mom, tau, a, omega
+    (DIANA's shifts), gc, m, s (SSP), Pw (a server) and Fd (stale views). The proof may also take
+    gradients at `points`.
     """
 
     notation: Mapping[str, Binding]

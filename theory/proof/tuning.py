@@ -229,9 +229,8 @@ def _exponent(term: sp.Expr, variable: sp.Symbol) -> sp.Expr:
         base, exponent = factor.as_base_exp()
         if base.has(variable):
             slope = variable * sp.diff(base, variable) / base
-            total += exponent * (
-                sp.limit(cancel_factors(slope), T, sp.oo) if slope.has(T) else slope
-            )
+            limit = sp.limit(cancel_factors(slope), T, sp.oo) if slope.has(T) else slope
+            total += exponent * limit
     return sp.cancel(total)
 
 

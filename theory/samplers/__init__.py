@@ -79,10 +79,6 @@ def _stack_pair(rng: np.random.Generator) -> tuple[Floats, Floats]:
     return first, first * rng.choice([1.0, 2.0]) if rng.random() < 0.5 else random_vectors(rng)
 
 
-def _squares(rng: np.random.Generator) -> Instance:
-    return Instance((x,), {"x": random_vectors(rng)})
-
-
 def _pythagoras(rng: np.random.Generator) -> Instance:
     stack = random_vectors(rng)
     return Instance((x, TOTAL), {"x": stack}, {TOTAL: mean_square(stack)})
@@ -107,10 +103,6 @@ def _quadratic_growth(rng: np.random.Generator) -> Instance:
     return replace(instance, arguments=(gap, offset))
 
 
-def _exponential(rng: np.random.Generator) -> Instance:
-    return Instance((sp.Float(rng.choice([0.0, rng.normal()])),))
-
-
 # For axioms that are tight only on nonconvex functions.
 NEGATIVE_CURVATURE = -SMOOTHNESS / 4
 
@@ -129,11 +121,11 @@ SAMPLERS |= {
     "martingale_orthogonal": _fixed_and_noise,
     "independent": _mean_of_noise,
     "contraction": _top1_error,
-    "square": _squares,
+    "square": lambda rng: Instance((x,), {"x": random_vectors(rng)}),
     "pythagoras": _pythagoras,
     "young": _young,
     "minkowski": _minkowski,
-    "exponential": _exponential,
+    "exponential": lambda rng: Instance((sp.Float(rng.choice([0.0, rng.normal()])),)),
     **COMPRESSOR_SAMPLERS,
     **DELAY_SAMPLERS,
     **FINITE_SUM_SAMPLERS,

@@ -38,11 +38,10 @@ def _inputs(rng: np.random.Generator) -> Floats:
 
 def _masks(*, shared: bool) -> Floats:
     """Return the factors of every entry in every outcome, (outcomes, WORKERS, DIM)."""
-    kept_index = (
-        np.repeat(np.arange(DIM)[:, None], WORKERS, axis=1)
-        if shared
-        else np.array(list(itertools.product(range(DIM), repeat=WORKERS)))
-    )
+    if shared:
+        kept_index = np.repeat(np.arange(DIM)[:, None], WORKERS, axis=1)
+    else:
+        kept_index = np.array(list(itertools.product(range(DIM), repeat=WORKERS)))
     return DIM * np.eye(DIM)[kept_index]
 
 
@@ -141,14 +140,10 @@ def _descent_by_entry(rng: np.random.Generator) -> Instance:
 
 
 def _sign_decomposition(rng: np.random.Generator) -> Instance:
-    """Random signs, some of which disagree with the gradient."""
     gradient = random_vectors(rng)
     signs = rng.choice([-1.0, 1.0], size=gradient.shape)
-    wrong = np.where(signs * gradient < 0, np.abs(gradient), 0.0)
-    scalars = {
-        L1_NORM: float(np.abs(gradient).sum() / WORKERS),
-        WRONG_SIGNS: float(wrong.sum() / WORKERS),
-    }
+    wrong = float(np.where(signs * gradient < 0, np.abs(gradient), 0.0).sum() / WORKERS)
+    scalars = {L1_NORM: float(np.abs(gradient).sum() / WORKERS), WRONG_SIGNS: wrong}
     return Instance((L1_NORM, g, s, WRONG_SIGNS), {"g": gradient, "s": signs}, scalars)
 
 

@@ -8,6 +8,7 @@ sees. The delayed recursion is x_{t+1} = x_t - gam a x_{t-delay}, for curvature 
 """
 
 import itertools
+from collections.abc import Callable
 from math import inf
 
 import numpy as np
@@ -85,24 +86,14 @@ def _orthogonal_sum(rng: np.random.Generator) -> Instance:
     return Instance((x, SUM_OF_SQUARES), {"x": noise.sum(axis=1)}, {SUM_OF_SQUARES: squares})
 
 
-def _ssp_delays(rng: np.random.Generator) -> tuple[Delays, dict[str, float]]:
-    """Return SSP delays of two to four workers under a random or a worst-case schedule."""
+def _ssp_schedule(rng: np.random.Generator, statistic: Callable[[Delays], int]) -> Instance:
+    """SSP delays of two to four workers under a random or a worst-case schedule."""
     n, staleness = int(rng.integers(2, 5)), int(rng.integers(0, 4))
     speeds: Durations = worst_case_durations(staleness)
     if rng.random() < 0.5:
         speeds = SPEED_MODELS[str(rng.choice(list(SPEED_MODELS)))](n, int(rng.integers(100)))
-    stats = Delays.of(simulate_arrivals(n, 100, staleness, speeds).delays)
-    return stats, {choices.NUM_WORKERS: n, "s": staleness}
-
-
-def _ssp_largest_delay(rng: np.random.Generator) -> Instance:
-    stats, symbols = _ssp_delays(rng)
-    return Instance((COUNT,), {}, {COUNT: stats.max_delay}, symbols)
-
-
-def _ssp_concurrency(rng: np.random.Generator) -> Instance:
-    stats, symbols = _ssp_delays(rng)
-    return Instance((COUNT,), {}, {COUNT: stats.concurrency}, symbols)
+    count = statistic(Delays.of(simulate_arrivals(n, 100, staleness, speeds).delays))
+    return Instance((COUNT,), {}, {COUNT: count}, {choices.NUM_WORKERS: n, "s": staleness})
 
 
 DELAY_SAMPLERS: dict[str, Sampler] = {
@@ -110,8 +101,8 @@ DELAY_SAMPLERS: dict[str, Sampler] = {
     "exchange_window_sums": _window_sums,
     "delay_by_concurrency": _mean_delay,
     "orthogonal_sum": _orthogonal_sum,
-    "ssp_max_delay": _ssp_largest_delay,
-    "ssp_concurrency": _ssp_concurrency,
+    "ssp_max_delay": lambda rng: _ssp_schedule(rng, lambda delays: delays.max_delay),
+    "ssp_concurrency": lambda rng: _ssp_schedule(rng, lambda delays: delays.concurrency),
 }
 
 

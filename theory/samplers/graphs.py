@@ -20,7 +20,6 @@ MEAN, DEVIATION, MIXED_DEVIATION = Vector.mean("x"), Vector.deviation("x"), Vect
 
 
 def _projection(rng: np.random.Generator) -> Instance:
-    """Random vectors, sometimes reduced to their mean or their deviation from the mean."""
     stack, part = random_vectors(rng), (MEAN, DEVIATION)[rng.integers(2)]
     mean = stack.mean(axis=1, keepdims=True)
     if rng.random() < 0.5:
@@ -126,7 +125,6 @@ def _root_upper_bound(rng: np.random.Generator) -> Instance:
 
 
 def _doubly_stochastic(rng: np.random.Generator) -> Instance:
-    """Random vectors, sometimes identical across workers."""
     before = random_vectors(rng)
     if rng.random() < 0.5:
         before = np.broadcast_to(before[:, :1], before.shape)

@@ -84,13 +84,9 @@ def read_exponents(path: Path) -> list[MeasuredExponent]:
         raise InputError(f"cannot read {str(path)!r} ({cause}). {remedy}") from error
 
 
-def _plain(expression: sp.Expr) -> str:
-    return str(expression).replace("**", "^")
-
-
 def _monomial(monomial: sp.Expr, tex: bool) -> str:
     """Format a monomial with its fractional powers under one root: (H*zeta/T)^(2/3)."""
-    show = latex if tex else _plain
+    show = latex if tex else lambda x: str(x).replace("**", "^")
     powers = {base: sp.sympify(x) for base, x in monomial.as_powers_dict().items()}
     roots = {base: x for base, x in powers.items() if x.is_Rational and not x.is_Integer}
     if not roots:
@@ -121,7 +117,7 @@ def _rate(result: RateResult, tex: bool) -> str:
 
 
 def _lines(row: RateRow, tex: bool, text: Callable[[str], str] = str) -> Iterator[list[str]]:
-    """Yield the cells under SETTING_HEADER and RESULT_HEADER for each result of a row."""
+    """Yield the cells under COMBINATION_HEADER and RESULT_HEADER for each result of a row."""
     formula = "${}$".format if tex else "{}".format
     architecture, synchronization, compression, momentum = row.combination
     traffic = " / ".join(formula(_sum([x], tex)) for x in row.traffic.values())
