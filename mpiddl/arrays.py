@@ -61,9 +61,7 @@ def all_finite(v: Array) -> bool:
     if type(v) is np.ndarray and isfinite(v.dot(v)):
         return True
     total = on_host((v @ v).reshape(1))
-    return bool(np.isfinite(total[0])) or bool(
-        on_host(namespace(v).isfinite(v).all().reshape(1))[0]
-    )
+    return bool(np.isfinite(total[0]) or on_host(namespace(v).isfinite(v).all().reshape(1))[0])
 
 
 def random_stream(seed: int, purpose: Purpose, *key: int) -> np.random.Generator:

@@ -63,14 +63,12 @@ class Core:
         self.clock = self.local_step = 0  # the current round, and the steps completed in it
         self.rounds_started = 0  # a round starts with its first push
         self.updates_finite = True
-        accumulate, slices = replica.g is not replica.delta, layout.layer_slices
-        self.buckets = BucketStates(
-            plan,
-            (
-                BucketState(replica, one, slices(one.span), variant.optimizers, accumulate)
-                for one in plan.buckets
-            ),
+        accumulate = replica.g is not replica.delta
+        states = (
+            BucketState(replica, one, layout.layer_slices(one.span), variant.optimizers, accumulate)
+            for one in plan.buckets
         )
+        self.buckets = BucketStates(plan, states)
         self._send_order: dict[int, BucketState] = {}  # MPI collectives match by order
         self._credit = None
         # MPI's collectives, and a compressor's later phases, need one order of buckets on all ranks

@@ -222,23 +222,20 @@ class Run:
         """The settings that must match on all ranks; its size is independent of the model's."""
         problem, layout, dtype = self.problem, self.problem.layout, np.dtype(self.problem.dtype)
         stops = [bucket.span.stop for bucket in self.plan.buckets]
+        options = [(name, comparable_form(value)) for name, value in problem.options.items()]
+        choices = frozenset((at, *one) for at, one in (self.replay_order or {}).items())
         return {
             "the variant": str(self.variant),
             "the problem and seed": (problem.name, problem.seed),
-            "the options": sorted(
-                (name, comparable_form(value)) for name, value in problem.options.items()
-            ),
+            "the options": sorted(options),
             "the layers": f"{len(layout.names)} of {layout.size} {dtype}, {_digest(layout.shapes)}",
             f"the plan{SAME_FILES_HINT}": f"{len(stops)} buckets, {_digest(stops)}",
             f"the graph{SAME_FILES_HINT}": self.variant.architecture.fingerprint(self.ranks),
             "the clocks": self.worker_rounds,
             "the snapshots": self.eval_every if self.curve else "none",
-            "the replay order": hash(
-                frozenset((at, *one) for at, one in (self.replay_order or {}).items())
-            ),
+            "the replay order": hash(choices),
         }
 
 
 def _digest(value: object) -> str:
-    """Return a short hash of `value`."""
     return sha256(repr(value).encode()).hexdigest()[:16]

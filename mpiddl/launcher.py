@@ -84,9 +84,8 @@ def require_own_launcher(size: int) -> None:
             "script: use torch.distributed, or start the script with plain mpirun"
         )
     if found and found[1] > size and _env_int(("RANK", "LOCAL_RANK")):
-        cause = (
-            f"torchrun, accelerate launch or Lightning started {found[1]} processes (WORLD_SIZE)"
-        )
+        tools = "torchrun, accelerate launch or Lightning"
+        cause = f"{tools} started {found[1]} processes (WORLD_SIZE)"
     elif size == 1 and SPAWN_MODULE in (f.f_globals.get("__name__") for f, _ in walk_stack(None)):
         cause = "torch.multiprocessing.spawn started this process"
     if cause:

@@ -157,9 +157,8 @@ def _is_mean(op: str) -> bool:
 
 
 def _is_tensor(x: object) -> bool:
-    return type(x) is not np.ndarray and isinstance(
-        x, getattr(sys.modules.get("torch"), "Tensor", ())
-    )
+    torch = None if type(x) is np.ndarray else sys.modules.get("torch")
+    return isinstance(x, getattr(torch, "Tensor", ()))
 
 
 def _is_number(x: object) -> bool:
@@ -176,9 +175,8 @@ def _as_array(x: Any) -> Array:
                 "allreduce sums integers as float64, which is exact only up to 2**53: pass float(x)"
             )
         return np.array(x, np.float64)
-    dtype = "masked " * isinstance(x, np.ma.MaskedArray) + str(
-        getattr(x, "dtype", type(x).__name__)
-    )
+    prefix = "masked " if isinstance(x, np.ma.MaskedArray) else ""
+    dtype = prefix + str(getattr(x, "dtype", type(x).__name__))
     if dtype.removeprefix("torch.") not in FLOATS.values():
         remedy = "x.float() or x.item()" if _is_tensor(x) else "numpy.asarray(x, float)"
         remedy = "x.filled(0.0)" if dtype.startswith("masked") else remedy

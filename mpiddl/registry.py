@@ -243,7 +243,6 @@ class Registry(Generic[T]):
             ) from error
 
     def _arguments(self, text: str, arguments: str) -> tuple[list[Any], dict[str, Any]]:
-        """Split `arguments` into positional and keyword arguments."""
         positional: list[Any] = []
         named: dict[str, Any] = {}
         if re.search(r"(^|[,=])\d+,0\d+(?![.\d])", arguments):

@@ -86,10 +86,7 @@ class Exchange(Protocol):
         return
 
     def close(self) -> Generator[Wait, None, None]:
-        """Complete the communication that peers still expect after this rank's last round.
-
-        There is none if the last pull received all updates.
-        """
+        """Complete what peers still expect at the end; nothing if the last pull got all updates."""
         yield from ()
 
 
@@ -109,11 +106,10 @@ class Replica:
         shared_comm: Communicator | None = None,
     ) -> None:
         zeros = namespace(x0).zeros_like
-        rows, rank = (
-            ([zeros(x0), zeros(x0)], 0)
-            if shared_comm is None
-            else (shared_comm.shared_zeros(x0), shared_comm.rank)
-        )
+        if shared_comm is None:
+            rows, rank = [zeros(x0), zeros(x0)], 0
+        else:
+            rows, rank = shared_comm.shared_zeros(x0), shared_comm.rank
         self.updates, self.synced_x = rows[:-1], rows[-1]
         self.synced_x[...] = x0  # in shared memory, all ranks write the same values
         self.x = x0.copy() if inner_optimizer else self.synced_x

@@ -52,6 +52,8 @@ __all__ = [
     "simulate",
 ]
 
+T = TypeVar("T")
+
 
 def first_divergence(
     comm: Communicator, diverged_at: int | None, from_peer: bool
@@ -83,9 +85,6 @@ def raise_if_diverged(job: Any, result: Any) -> None:
         )
 
 
-T = TypeVar("T")
-
-
 def measure_waiting(task: Task[T], comm: Communicator) -> Task[tuple[T, float, float]]:
     """Run `task`; return its value, the seconds it spent waiting, and the total seconds."""
     waited, computed, start = 0.0, comm.traffic.compute_seconds, comm.now()
@@ -113,14 +112,9 @@ def rank_program(
     asynchronous = timing_dependent and not has_servers
     replica = replica_for(variant, problem.start(), comm)
     snapshots = checkpoints.snapshots(comm.rank) if checkpoints else None
+    every = job.snapshot_every
     recorder = Recorder(
-        job.snapshot_every,
-        job.worker_rounds,
-        comm.rank,
-        has_servers,
-        job.replay_order,
-        snapshots,
-        job.curve,
+        every, job.worker_rounds, comm.rank, has_servers, job.replay_order, snapshots, job.curve
     )
     core = Core(variant, problem.layout, job.plan, replica, comm, engine, recorder, problem.seed)
     if core.is_worker and hasattr(problem, "begin"):

@@ -105,23 +105,19 @@ class Variant:
         schedule = schedules.parse(parts[3])
         inner, separator, outer = parts[4].rpartition(">")
         if separator:
-            pair = Optimizers(
-                None if inner.strip() == "none" else optimizers.parse(inner),
-                optimizers.parse(outer),
-            )
+            inner_config = None if inner.strip() == "none" else optimizers.parse(inner)
+            pair = Optimizers(inner_config, optimizers.parse(outer))
         else:
             pair = default_optimizers(sync, architecture, channel, optimizers.parse(outer))
         return cls(sync, architecture, channel, schedule, pair)
 
     def __str__(self) -> str:
         pair: object = self.optimizers
+        first_parts = self.sync, self.architecture, self.channel
         for optimizer in (self.optimizers.inner, self.optimizers.outer):
-            if optimizer and self.optimizers == default_optimizers(
-                self.sync, self.architecture, self.channel, optimizer
-            ):
+            if optimizer and self.optimizers == default_optimizers(*first_parts, optimizer):
                 pair = optimizer
-        parts = (self.sync, self.architecture, self.channel, self.schedule, pair)
-        return " / ".join(str(part) for part in parts)
+        return " / ".join(map(str, (*first_parts, self.schedule, pair)))
 
     @property
     def timing_dependent(self) -> bool:
@@ -214,7 +210,6 @@ class Variant:
         require_tags(getattr(self.architecture, "collective", ""))
 
     def _splits_a_layer(self, problem: Any) -> bool:
-        """Whether a bucket ends inside a layer."""
         layout = problem.layout
         ends = {layout.span(layer).stop for layer in range(len(layout.names))}
         return any(bucket.span.stop not in ends for bucket in self.plan(problem).buckets)
@@ -243,7 +238,6 @@ def default_optimizers(
     _accept_former_names(architecture, channel)
     if isinstance(optimizer, InnerOuterPair):
         return Optimizers(optimizer, optimizer)
-    gradients = (
-        sync.period == 1 and architecture.sends_gradients and not _accumulates_updates(channel)
-    )
-    return Optimizers(None, optimizer) if gradients else Optimizers(optimizer, SGD(1))
+    if sync.period == 1 and architecture.sends_gradients and not _accumulates_updates(channel):
+        return Optimizers(None, optimizer)
+    return Optimizers(optimizer, SGD(1))

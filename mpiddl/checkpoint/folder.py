@@ -61,9 +61,8 @@ class CheckpointFolder:
 
     def serials(self) -> list[int]:
         """Return the numbers of all state directories, committed or not, in ascending order."""
-        matches = (
-            re.fullmatch(PREFIX + r"(\d+)", one.name) for one in self.path.glob(PREFIX + "*")
-        )
+        directories = self.path.glob(PREFIX + "*")
+        matches = (re.fullmatch(PREFIX + r"(\d+)", one.name) for one in directories)
         return sorted(int(match[1]) for match in matches if match)
 
     def completed(self) -> list[int]:

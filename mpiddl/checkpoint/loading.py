@@ -47,8 +47,7 @@ def load(core: Core, loop: TrainingLoop, path: str) -> Task[None]:
             raise CheckpointError(cause)
         cause, manifests = tried = found
         for manifest in manifests:
-            with ExitStack() as files:
-                checkpoint = _Checkpoint(core, loop, folder, manifest, files)
+            with _Checkpoint(core, loop, folder, manifest) as checkpoint:
                 try:
                     yield from run_on_all_ranks(comm, checkpoint.open)
                 except DamagedCheckpoint as error:
@@ -60,19 +59,15 @@ def load(core: Core, loop: TrainingLoop, path: str) -> Task[None]:
                 return
 
 
-class _Checkpoint:
-    """One save, as one rank reads it. `files` closes what is opened."""
+class _Checkpoint(ExitStack):
+    """One save, as one rank reads it. Leaving the context closes its files."""
 
     def __init__(
-        self,
-        core: Core,
-        loop: Any,
-        folder: CheckpointFolder,
-        manifest: dict[str, Any],
-        files: ExitStack,
+        self, core: Core, loop: Any, folder: CheckpointFolder, manifest: dict[str, Any]
     ) -> None:
+        super().__init__()
         self.core, self.loop, self.folder = core, loop, folder
-        self.manifest, self.stored, self.files = manifest, manifest["settings"], files
+        self.manifest, self.stored = manifest, manifest["settings"]
         self.ours = settings_of(core) | loop.settings()
         self.size = self.stored.get("number of ranks")
         self.architecture = saved_architecture(self.stored, core.variant)
@@ -89,10 +84,8 @@ class _Checkpoint:
             skip = ["number of ranks", "graph"] * self.resizes + ["buckets"] * self.skip_buckets
             require_settings(str(self.folder.path), self.stored, self.ours, self.core.variant, skip)
         ranks = range(self.size) if self.resizes else [comm.rank]
-        self.rank_files = {
-            rank: self.files.enter_context(self.folder.open(manifest, f"rank-{rank}.npz"))
-            for rank in ranks
-        }
+        opened = ((rank, self.folder.open(manifest, f"rank-{rank}.npz")) for rank in ranks)
+        self.rank_files = {rank: self.enter_context(file) for rank, file in opened}
         if comm.rank == 0:
             self.folder.verified_path(manifest, MODEL_FILE)
         for rank, file in self.rank_files.items():
@@ -131,7 +124,7 @@ class _Checkpoint:
         core = self.core
         trees: list[tuple[Any, Any]] = []
         for file in self.rank_files.values():
-            archive = self.files.enter_context(np.load(file, allow_pickle=False))
+            archive = self.enter_context(np.load(file, allow_pickle=False))
             tree = json.loads(archive["tree"].tobytes())
             trees.append((tree, lambda index, archive=archive: archive[str(index)]))
         if self.resizes:

@@ -42,7 +42,7 @@ Shards = Sequence[tuple[slice, Sequence[Any]]]
 
 
 class LazyDecoder(Decoder):
-    """Decodes a tree without live objects, into `SavedObject` objects and `LazyArray`s."""
+    """Decodes a tree without live objects, into `SavedObject`s and `LazyArray`s."""
 
     def decode(self, node: Any, current: Any = None, owner: Any = None) -> Any:
         """Return the value of `node`."""
@@ -131,9 +131,8 @@ def _join(pieces: Sequence[tuple[slice, Any]], part: slice) -> Any:
     if isinstance(first, dict):
         return type(first)({k: _join([(s, one[k]) for s, one in pieces], part) for k in first})
     if all(getattr(one, "shape", None) == (span.stop - span.start,) for span, one in pieces):
-        return np.concatenate(
-            [one[max(part.start - s.start, 0) : part.stop - s.start] for s, one in pieces]
-        )
+        overlaps = [one[max(part.start - s.start, 0) : part.stop - s.start] for s, one in pieces]
+        return np.concatenate(overlaps)
     return first
 
 

@@ -25,6 +25,7 @@ WORLD_SIZE_OPTIONS = ("servers", "graph", "collective", "quorum", "backup")
 def settings_of(core: Core) -> dict[str, Any]:
     """Return the settings of `core` on which its state depends."""
     layout, size = core.layout, core.comm.size
+    layers = zip(layout.names, layout.shapes, strict=True)
     ends = [bucket.span.stop for bucket in core.buckets]
     return {
         "number of ranks": size,
@@ -32,10 +33,7 @@ def settings_of(core: Core) -> dict[str, Any]:
         "seed": int(core.seed),
         "dtype": str(core.replica.x.dtype),
         "device": "cpu" if isinstance(core.replica.x, np.ndarray) else "cuda",
-        "parameter": [
-            f"{name} {tuple(map(int, shape))}"
-            for name, shape in zip(layout.names, layout.shapes, strict=True)
-        ],
+        "parameter": [f"{name} {tuple(map(int, shape))}" for name, shape in layers],
         "buckets": f"{len(ends)} ({sha256(np.array(ends, '<i8').data).hexdigest()[:12]})",
         "graph": core.variant.architecture.fingerprint(size),
     }

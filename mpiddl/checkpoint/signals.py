@@ -44,9 +44,8 @@ class Signals:
             self.protect_children()
             _listeners.append(self)
             if not _previous:
-                _previous.update(
-                    {number: signal.signal(number, _handle_signal) for number in DEFERRED_SIGNALS}
-                )
+                for number in DEFERRED_SIGNALS:
+                    _previous[number] = signal.signal(number, _handle_signal)
 
     def restore(self) -> None:
         """Stop recording; the last listener reinstalls the previous handlers."""

@@ -65,7 +65,6 @@ def _attributes(value: Any) -> dict[str, Any]:
 
 
 def _is_saved(value: object) -> bool:
-    """Return whether an attribute with this value is written to a checkpoint."""
     if isinstance(value, tuple(SEQUENCES.values())) and (items := list(cast(Any, value))):
         return any(map(_is_saved, items))
     return not _is_configuration(value)

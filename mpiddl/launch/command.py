@@ -27,24 +27,15 @@ def parse(argv: Sequence[str]) -> argparse.Namespace:
         formatter_class=argparse.RawDescriptionHelpFormatter,
         allow_abbrev=False,
     )
-    parser.add_argument(
-        "--variant",
-        help=f"SYNCHRONIZATION / ARCHITECTURE / CHANNEL / SCHEDULE (default: {DEFAULT}, as DDP)",
-    )
-    parser.add_argument(
-        "--outer", help="optimizer of the mean update; momentum:0.7,nesterov=yes gives DiLoCo"
-    )
-    parser.add_argument(
-        "--seed", type=int, default=0, help="seed of compressors and gossip partners (default: 0)"
-    )
-    parser.add_argument(
-        "--log", metavar="FILE", help="write the loss, bytes and gradient statistics as CSV"
-    )
-    parser.add_argument(
-        "--log-every", type=int, metavar="STEPS", help="between gradient probes (default: 50)"
-    )
-    parser.add_argument("-m", "--module", action="store_true", help="run a module, as python -m")
-    parser.add_argument("command", nargs=argparse.REMAINDER, help=argparse.SUPPRESS)
+    grammar = "SYNCHRONIZATION / ARCHITECTURE / CHANNEL / SCHEDULE"
+    add = parser.add_argument
+    add("--variant", help=f"{grammar} (default: {DEFAULT}, as DDP)")
+    add("--outer", help="optimizer of the mean update; momentum:0.7,nesterov=yes gives DiLoCo")
+    add("--seed", type=int, default=0, help="seed of compressors and gossip partners (default: 0)")
+    add("--log", metavar="FILE", help="write the loss, bytes and gradient statistics as CSV")
+    add("--log-every", type=int, metavar="STEPS", help="between gradient probes (default: 50)")
+    add("-m", "--module", action="store_true", help="run a module, as python -m")
+    add("command", nargs=argparse.REMAINDER, help=argparse.SUPPRESS)
     options = parser.parse_args(argv)
     if options.command[:1] == ["--"]:
         del options.command[0]

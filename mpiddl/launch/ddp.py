@@ -176,10 +176,8 @@ class ReducerStub(internals.NoOpReducer):
         if name.startswith("__"):
             raise AttributeError(name)
         feature = internals.REDUCER_FEATURES.get(name, f"reducer.{name}")
-        refuse(
-            f"{feature} of DistributedDataParallel",
-            "leave it out; for uneven inputs, use a parameter server or asynchronous gossip",
-        )
+        remedy = "leave it out; for uneven inputs, use a parameter server or asynchronous gossip"
+        refuse(f"{feature} of DistributedDataParallel", remedy)
 
 
 class SessionManager:
@@ -291,9 +289,8 @@ class SessionManager:
         for session in self.sessions_of(optimizer):
             session.stepped_ids |= own & session._param_ids
             others = (one for one in self.optimizers if one is not optimizer)
-            if (session._param_ids - session.stepped_ids).isdisjoint(
-                each for one in others for each in parameter_ids(one)
-            ):
+            waiting = session._param_ids - session.stepped_ids
+            if all(waiting.isdisjoint(parameter_ids(one)) for one in others):
                 session.end_step()
         if local := own - MANAGED_PARAM_IDS:
             self._check_local(local)

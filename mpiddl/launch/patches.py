@@ -95,10 +95,8 @@ def _patch_process_groups(workers: Any, manager: SessionManager) -> None:
 def _patch_ddp(manager: SessionManager) -> None:
     def refuse_hook(ddp: Any, *arguments: Any, **options: Any) -> NoReturn:
         hook = options.get("hook") or arguments[-1]
-        refuse(
-            f"the communication hook {getattr(hook, '__name__', hook)}",
-            'remove it and compress with the variant, as in --variant "bsp / allreduce / fp16"',
-        )
+        remedy = 'remove it and compress with the variant, as in --variant "bsp / allreduce / fp16"'
+        refuse(f"the communication hook {getattr(hook, '__name__', hook)}", remedy)
 
     construct = DistributedDataParallel.__init__
 

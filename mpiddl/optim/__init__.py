@@ -39,7 +39,7 @@ from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import Registry
 
-__all__ = ["Optimizer", "OptimizerConfig", "Optimizers", "InnerOuterPair", "optimizers"]
+__all__ = ["InnerOuterPair", "Optimizer", "OptimizerConfig", "Optimizers", "optimizers"]
 
 
 class Optimizer(Protocol):
@@ -55,10 +55,7 @@ class OptimizerConfig(Protocol):
     whole_layers: ClassVar[bool]  # whether layers must not be split across buckets
 
     def open(self, like: Array, layers: tuple[slice, ...]) -> Optimizer:
-        """Return an optimizer with fresh state for vectors like `like` (b,).
-
-        `layers` holds the slice of each layer within `like`.
-        """
+        """Return a fresh optimizer for vectors like `like` (b,), which consist of `layers`."""
 
 
 @runtime_checkable

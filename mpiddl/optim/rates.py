@@ -22,6 +22,7 @@ inner optimizer and communication rounds for the outer one.
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import dataclass
 from math import cos, isfinite, pi, prod, sqrt
 from typing import Any, Protocol
@@ -128,10 +129,8 @@ class Rate:
         base, *rest = text.split("@")
         number: object = base
         for kind in (float, int):  # an int prints as it was written
-            try:
+            with suppress(ValueError):
                 number = kind(base)
-            except ValueError:
-                continue
         return cls(number, tuple(map(rate_factors.parse, rest)))  # type: ignore[arg-type]
 
     def __call__(self, t: int) -> float:

@@ -233,9 +233,8 @@ class Coordinator:
     def _may_outrun(self, stop: StopAnnouncement) -> bool:
         """Return whether other workers can complete more rounds than the one that stopped."""
         variant = self.core.variant
-        return variant.timing_dependent or (
-            variant.architecture.has_servers and stop.action == CLOSE
-        )
+        left_servers = variant.architecture.has_servers and stop.action == CLOSE
+        return variant.timing_dependent or left_servers
 
     def _set_limits(self, limits: dict[int, int]) -> None:
         for worker, rounds in limits.items():

@@ -65,10 +65,8 @@ class Curve:
 
     def as_dict(self) -> dict[str, list[float | None]]:
         """Return the columns as lists, with None for non-finite values."""
-        return {
-            name: [value if isfinite(value) else None for value in column]
-            for name, column in zip(COLUMNS, zip(*self.rows, strict=True), strict=True)
-        }
+        columns = zip(COLUMNS, zip(*self.rows, strict=True), strict=True)
+        return {name: [x if isfinite(x) else None for x in column] for name, column in columns}
 
 
 def evaluate_model(problem: Problem, x: Array) -> tuple[float, float, float, float]:
@@ -77,12 +75,9 @@ def evaluate_model(problem: Problem, x: Array) -> tuple[float, float, float, flo
     norm2 = float(gradient @ gradient)
     del gradient
     error = nan if problem.optimum is None else x - problem.optimum
-    return (
-        float(problem.loss(x)),
-        norm2,
-        float(np.dot(error, error)),
-        float(getattr(problem, "test_accuracy", lambda x: nan)(x)),
-    )
+    loss, distance2 = float(problem.loss(x)), float(np.dot(error, error))
+    accuracy = float(problem.test_accuracy(x)) if hasattr(problem, "test_accuracy") else nan
+    return loss, norm2, distance2, accuracy
 
 
 class Counters(NamedTuple):
@@ -118,8 +113,7 @@ def max_over_ranks(comm: Communicator, own: Sequence[float] | Array) -> Task[Arr
     times = np.zeros((comm.size, len(own)))
     times[comm.rank] = own
     yield from naive_sum(comm, times.reshape(-1))
-    found: Array = times.max(axis=0)
-    return found
+    return times.max(axis=0)
 
 
 class Recorder:
@@ -256,9 +250,8 @@ class Recorder:
         self.snapshots.restore(saved["snapshots"])
         self._models, self._buffers = saved["models"], saved["buffers"]
         self._shards = defaultdict(list, saved[SHARDS_KEY])
-        self._counters = {
-            at: Counters(*map(add, one, origin)) for at, one in saved[COUNTERS_KEY].items()
-        }
+        counters = saved[COUNTERS_KEY].items()
+        self._counters = {at: Counters(*map(add, one, origin)) for at, one in counters}
         self._shard_times = {at: t + origin.seconds for at, t in saved[SHARD_TIMES_KEY].items()}
         self.event_log.rows = saved["events"]
         if "journal" in state:  # the next record replaces the schedule
@@ -294,12 +287,8 @@ class Recorder:
         if comm.rank != 0:
             return None
         points = zip(self.snapshot_rounds, seconds - seconds[0], sent, metrics, strict=True)
-        return Curve(
-            tuple(
-                tuple(map(float, (clock, start(clock), since, *traffic, *measured)))
-                for clock, since, traffic, measured in points
-            )
-        )
+        table = ((clock, start(clock), t, *traffic, *rest) for clock, t, traffic, rest in points)
+        return Curve(tuple(tuple(map(float, row)) for row in table))
 
     def _metrics(
         self, problem: Problem, comm: Communicator, due: Sequence[int], selected: Sequence[int]

@@ -38,9 +38,8 @@ class ReplicaCheck:
     def __init__(self, core: Core, layers: Callable[[bool], Iterable[Array]], causes: str) -> None:
         self.core, self.layers, self.causes = core, layers, causes
         architecture = core.variant.architecture
-        self.always_equal = architecture.global_mean and not (
-            core.variant.timing_dependent or architecture.shares_memory or core.comm.size == 1
-        )
+        exempt = core.variant.timing_dependent or architecture.shares_memory or core.comm.size == 1
+        self.always_equal = architecture.global_mean and not exempt
         self.last_checked_step = 0
         self.reported = False
 

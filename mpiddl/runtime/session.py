@@ -62,9 +62,8 @@ class Session:
     def __init__(self, comm: Any, warn_after: float | None, timeout: float | None) -> None:
         from mpiddl.comm.mpi import MPICommunicator  # lazy import: it initializes MPI
 
-        self._comm = (
-            comm.duplicate() if isinstance(comm, MPICommunicator) else MPICommunicator(comm)
-        )
+        is_wrapped = isinstance(comm, MPICommunicator)
+        self._comm: MPICommunicator = comm.duplicate() if is_wrapped else MPICommunicator(comm)
         self._uncounted_comm = self._comm.uncounted()
         self.rank, self.size, self.steps = self._comm.rank, self._comm.size, 0
         self._closed = self._closing = self._abandoned = self._closed_when_saved = False

@@ -36,10 +36,7 @@ class Schedule(Protocol):
     """Partitions the parameter vector into buckets."""
 
     def plan(self, layout: Layout, itemsize: int) -> BucketPlan:
-        """Return the buckets; their spans partition [0, d) exactly.
-
-        `itemsize` is the number of bytes per entry, 4 or 8.
-        """
+        """Return buckets that partition [0, d), for entries of `itemsize` bytes, 4 or 8."""
 
 
 schedules: Registry[Any] = Registry("mpiddl.schedule", "schedule")

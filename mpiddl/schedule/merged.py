@@ -52,10 +52,8 @@ def merge(
     for first in reversed(range(count)):
         while sent > first + 1 and ends[sent - 1] <= starts[first]:
             sent -= 1
-        shorter = max(sent - 1, first + 1)
-        ends[first], best_stop[first] = min(
-            (completion_time(first, sent), sent), (completion_time(first, shorter), shorter)
-        )
+        stops = sent, max(sent - 1, first + 1)
+        ends[first], best_stop[first] = min((completion_time(first, stop), stop) for stop in stops)
     groups, first, deadline = [], 0, ends[0]
     while first < count:
         stop = best_stop[first]

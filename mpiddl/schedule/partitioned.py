@@ -45,10 +45,8 @@ class Partitioned(ComponentSpec):
         chunks = sum(-(-size // longest) or 1 for size in layout.sizes)
         require_at_most(chunks, MAX_BUCKETS, f"chunks of {self.size}", f"use {EXAMPLE}")
         layers = range(len(layout.names))
-        cut = [(layer, piece) for layer in layers for piece in _split(layout.span(layer), longest)]
-        buckets = (
-            Bucket(i, piece, range(layer, layer + 1)) for i, (layer, piece) in enumerate(cut)
-        )
+        cut = [(layer, span) for layer in layers for span in _split(layout.span(layer), longest)]
+        buckets = (Bucket(i, span, range(layer, layer + 1)) for i, (layer, span) in enumerate(cut))
         return BucketPlan(tuple(buckets), in_bytes(self.credit, EXAMPLE))
 
 
