@@ -190,9 +190,8 @@ def load_plugins(argv: Sequence[str]) -> None:
 
 def _reject_ineffective_options(parser: ArgumentParser, values: dict[str, Any]) -> None:
     files = [text for text in values["problems"] if text not in problems]
-    if values["full"] and (
-        values["sharding"] not in (None, "replicated") or values["run_stragglers"]
-    ):
+    sharded = values["sharding"] not in (None, "replicated")
+    if values["full"] and (sharded or values["run_stragglers"]):
         parser.error("--full has replicated data and no stragglers: leave it out to set these")
     if values["full"] and files:
         message = unknown_message("problem", files[0], problems)

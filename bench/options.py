@@ -120,9 +120,8 @@ def parse_step_sizes(text: str) -> tuple[float, ...]:
     """Parse comma-separated step sizes and return them in increasing order."""
     step_sizes = {_finite(item) for item in text.split(",")}
     if not all(step > 0 for step in step_sizes):
-        raise argparse.ArgumentTypeError(
-            f"expected step sizes above 0, as in 0.1,0.3,1; got {text!r}"
-        )
+        message = f"expected step sizes above 0, as in 0.1,0.3,1; got {text!r}"
+        raise argparse.ArgumentTypeError(message)
     return tuple(sorted(step_sizes))
 
 

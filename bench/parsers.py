@@ -103,9 +103,8 @@ def add_plugin(parser: Parser) -> None:
 
 def add_json(parser: Parser) -> None:
     """Add --json."""
-    parser.add_argument(
-        "--json", dest="out", type=Path, metavar="FILE", help="write the measurements as JSON"
-    )
+    help_text = "write the measurements as JSON"
+    parser.add_argument("--json", dest="out", type=Path, metavar="FILE", help=help_text)
 
 
 def _add_int(
@@ -113,9 +112,8 @@ def _add_int(
 ) -> None:
     if "default" in kwargs:
         help_text += "; default: %(default)s"
-    parser.add_argument(
-        flag, type=partial(parse_int, low, limit=high), metavar="N", help=help_text, **kwargs
-    )
+    parse = partial(parse_int, low, limit=high)
+    parser.add_argument(flag, type=parse, metavar="N", help=help_text, **kwargs)
 
 
 def _add_steps(parser: Parser, flag: str, help_text: str, **kwargs: Any) -> None:
@@ -199,9 +197,8 @@ def _add_run(parser: Parser) -> None:
     _add_grid(parser, "train each row at the best of these step sizes; default: one step size "
         "per table, with --full a grid per problem")  # fmt: skip
     _add_seed(parser)
-    _add_int(
-        parser, "--seeds", "repetitions of each claim; default: 8, with --quick 4", 1, MAX_SEEDS
-    )
+    help_text = "repetitions of each claim; default: 8, with --quick 4"
+    _add_int(parser, "--seeds", help_text, 1, MAX_SEEDS)
     _add_network(parser)
     add("--compute", type=partial(parse_nonnegative, "seconds"), metavar="S",
         help="mean seconds per gradient; default: 1e-3, with --full measured")  # fmt: skip
@@ -306,9 +303,8 @@ def add_survey(parser: Parser) -> None:
     parser.epilog = "The survey is arXiv:2005.13247; no training is run."
     text = "results to score against, formatted like the bundled calibration.csv (the default)"
     parser.add_argument("--table", type=Path, metavar="FILE", help=text)
-    parser.add_argument(
-        "--out", type=Path, metavar="DIR", help="write predictions.csv and plots to DIR"
-    )
+    text = "write predictions.csv and plots to DIR"
+    parser.add_argument("--out", type=Path, metavar="DIR", help=text)
 
 
 def add_links(parser: Parser) -> None:
@@ -350,9 +346,8 @@ def add_sweep(parser: Parser) -> None:
     _add_grid(parser)
     add("--epochs", type=partial(parse_positive, "a number of epochs"), metavar="E",
         help="passes over the training set, by all workers together; default: 5")  # fmt: skip
-    _add_int(
-        parser, "--batch", "samples per worker and gradient", 1, None, default=SweepOptions.batch
-    )
+    help_text = "samples per worker and gradient"
+    _add_int(parser, "--batch", help_text, 1, None, default=SweepOptions.batch)
     _add_seed(parser, "the first seed, which selects the step size")
     help_text = "runs at the selected step size; default: 2"
     _add_int(parser, "--seeds", help_text, 1, MAX_SEEDS, dest="repetitions")

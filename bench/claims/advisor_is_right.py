@@ -75,9 +75,8 @@ class AdvisorIsRight(Claim):
             f"/ best time: {', '.join(f'{ratio:.3f}' for ratio in ratios)}; {len(points)} "
             f"methods, n = {DEFAULT_WORKERS}, simulated{missed}"
         )
-        return check_equal(self.subject, len(REGIMES), [correct], reason).with_plots(
-            prediction_plot("Time per step (s)", "predicted", "methods", points)
-        )
+        plot = prediction_plot("Time per step (s)", "predicted", "methods", points)
+        return check_equal(self.subject, len(REGIMES), [correct], reason).with_plots(plot)
 
 
 @cache

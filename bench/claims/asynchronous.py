@@ -83,9 +83,8 @@ class DelayNoise(Claim):
             mean_line("measured", steps, observed),
             line("exact", steps, np.mean(expected, 0), "theory"),
         )
-        return check_attained(self.subject, means, exact, reason).with_plots(
-            Plot("Asynchronous steps", "pushes t", "|x_t|^2", lines, log_y=True)
-        )
+        plot = Plot("Asynchronous steps", "pushes t", "|x_t|^2", lines, log_y=True)
+        return check_attained(self.subject, means, exact, reason).with_plots(plot)
 
     def exact(self, recorded: Ints) -> Array:
         """Return E|x_t|^2 before every push, given its delay, (T,)."""
@@ -132,6 +131,5 @@ class DelayBound(Claim):
             line("bound on the mean", steps, bound, "bound"),
             line("delay-free bound on the mean", steps, delay_free, "bound"),
         )
-        return replace(require_control_fails(main, control), reason=reason).with_plots(
-            Plot("Stale gradients", "pushes t", "|grad f(x_t)|^2", lines, log_y=True)
-        )
+        plot = Plot("Stale gradients", "pushes t", "|grad f(x_t)|^2", lines, log_y=True)
+        return replace(require_control_fails(main, control), reason=reason).with_plots(plot)

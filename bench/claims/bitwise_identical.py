@@ -11,7 +11,7 @@ Broken if   one bit differs. If the ranks round differently, as on mixed CPUs, o
 from dataclasses import dataclass
 
 from bench.claims import Claim, ClaimBudget, register
-from bench.harness.arithmetic import ROUNDING_CAUSE, ROUNDING_REMEDY, TOLERANCE
+from bench.harness.arithmetic import ROUNDING_NOTE, TOLERANCE
 from bench.harness.jobs import Outcomes
 from bench.harness.judge import Subject, Verdict, check_equal, undecided
 
@@ -34,7 +34,7 @@ class BitwiseIdentical(Claim):
             return undecided(
                 self.subject,
                 f"{len(rounded)} of {len(rounded) + len(compared)} runs differ, {far} by more than "
-                f"{TOLERANCE:g}; the ranks have {ROUNDING_CAUSE}: {ROUNDING_REMEDY}",
+                f"{TOLERANCE:g}; {ROUNDING_NOTE}",
             )
         reason = f"runs (of {len(compared)}) identical under MPI and in the simulator"
         if wrong:

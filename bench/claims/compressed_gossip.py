@@ -89,9 +89,8 @@ class CompressedGossip(Claim):
             for name, runs in zip(names, distances, strict=True)
         ]
         lines.append(line("bound", rounds, bounds.mean(axis=0), "bound"))
-        return replace(verdict, reason=reason).with_plots(
-            Plot("Compressed gossip", "round", "|X - J X|", tuple(lines), log_y=True)
-        )
+        plot = Plot("Compressed gossip", "round", "|X - J X|", tuple(lines), log_y=True)
+        return replace(verdict, reason=reason).with_plots(plot)
 
 
 def consensus_bounds(seed: int) -> Array:

@@ -83,9 +83,8 @@ class CriticalStaleness(Claim):
         assumed = [round(self.scale * s) for s in STALENESS]
         step_size, noise = tuned_step_size(n, sigma2), sigma2 / n
         bounds = [error_bound(step_size, noise, s) for s in assumed]
-        return GridPoint(
-            n, STALENESS, errors, bounds, [exact_error(step_size, noise, s) for s in assumed]
-        )
+        exact = [exact_error(step_size, noise, s) for s in assumed]
+        return GridPoint(n, STALENESS, errors, bounds, exact)
 
 
 def mean_error(run: Outcome, first: int, end: int) -> float:

@@ -87,9 +87,8 @@ class TunedStepRate(Claim):
             mean_line("measured", self.lengths, gaps),
             line(theorem.name, self.lengths, bounds, "bound"),
         )
-        return verdict.with_plots(
-            Plot("Mean suboptimality", "rounds T", "f(x) - f*", lines, log_x=True, log_y=True)
-        )
+        plot = Plot("Mean suboptimality", "rounds T", "f(x) - f*", lines, log_x=True, log_y=True)
+        return verdict.with_plots(plot)
 
 
 @register("exponent_in_T_decreasing")
@@ -122,9 +121,8 @@ class DecreasingStepRate(Claim):
             mean_line("measured", T_DECREASING, errors),
             line(theorem.name, T_DECREASING, bounds, "theory"),
         )
-        return verdict.with_plots(
-            Plot("Error", "rounds T", "|x - x*|^2", lines, log_x=True, log_y=True)
-        )
+        plot = Plot("Error", "rounds T", "|x - x*|^2", lines, log_x=True, log_y=True)
+        return verdict.with_plots(plot)
 
     def errors(self, curve: Any) -> list[float]:
         """Return |x_T - x*|^2 at every T."""

@@ -51,9 +51,8 @@ class FreeDensity(Claim):
         n, compute = budget.workers(MIN_WORKERS), _gradient_seconds(budget)
         hidden = partial(hidden_density, n=n, b=ENTRIES, w=ITEMSIZE, latency=budget.network.alpha)
         cutoff = float(hidden(self.scale * compute, byte_time=budget.network.beta))
-        times = [
-            _steady_round_time(outcomes["free_density", one].curve["seconds"]) for one in DENSITIES
-        ]
+        curves = [outcomes["free_density", one].curve for one in DENSITIES]
+        times = [_steady_round_time(curve["seconds"]) for curve in curves]
         agrees = [
             (time <= compute * (1 + TOLERANCE)) == (one <= cutoff)
             for one, time in zip(DENSITIES, times, strict=True)

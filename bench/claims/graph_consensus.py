@@ -106,9 +106,8 @@ class GraphConsensus(Claim):
         """Return a verdict per graph, and a plot of consensus distance against spectral gap."""
         lams = {graph: cycle_lam(self.graphs[graph], WORKERS) for graph in self.static_modes}
         order = sorted(lams, key=lambda graph: -lams[graph])
-        distances = [
-            outcomes["graph_consensus", one].curve["consensus2"][:-1].mean() for one in order
-        ]
+        curves = [outcomes["graph_consensus", graph].curve for graph in order]
+        distances = [curve["consensus2"][:-1].mean() for curve in curves]
         bounds = [_consensus_bound("atc", lams[graph], 0.0) for graph in order]
         verdicts = {
             graph: check_bound(self.subject, [distance], [bound], exact=True)

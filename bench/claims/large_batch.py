@@ -68,6 +68,5 @@ class LargeBatch(Claim):
         )
         samples = np.arange(SNAPSHOTS + 1) * (STEPS // SNAPSHOTS) * BATCH
         lines = tuple(mean_line(label, samples, curves) for label, curves in losses.items())
-        return check_close(self.subject, scaled, single, reason, TOLERANCE).with_plots(
-            Plot("Batches of n times 32 images", "samples", "loss", lines, log_y=True)
-        )
+        plot = Plot("Batches of n times 32 images", "samples", "loss", lines, log_y=True)
+        return check_close(self.subject, scaled, single, reason, TOLERANCE).with_plots(plot)

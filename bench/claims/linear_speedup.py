@@ -61,6 +61,5 @@ class LinearSpeedup(Claim):
         )
         verdict = check_exponent(self.subject, sizes, errors, rate_exponent(theorem, "n"), reason)
         lines = mean_line("measured", sizes, errors), line(theorem.name, sizes, bounds, "theory")
-        return verdict.with_plots(
-            Plot("Stationary error", "workers n", "|x - x*|^2", lines, log_x=True, log_y=True)
-        )
+        plot = Plot("Stationary error", "workers n", "|x - x*|^2", lines, log_x=True, log_y=True)
+        return verdict.with_plots(plot)

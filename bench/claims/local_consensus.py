@@ -60,9 +60,8 @@ class LocalConsensus(Claim):
             mean_line("measured", range(1, self.period), [one[1:] for one in by_local_step]),
             line("lemma", steps, per_step, "bound"),
         )
-        return verdict.with_plots(
-            Plot("Worker drift", "steps since the last average", "|x_i - xbar|^2", lines)
-        )
+        plot = Plot("Worker drift", "steps since the last average", "|x_i - xbar|^2", lines)
+        return verdict.with_plots(plot)
 
 
 def _consensus_bound(period: int) -> float:

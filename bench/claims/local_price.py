@@ -61,9 +61,8 @@ class LocalPrice(Claim):
             mean_line("measured", self.claimed, gaps),
             line(self.subject.theorem, self.claimed, bounds, "bound"),
         )
-        return replace(require_control_fails(vs_bound, vs_bsp), reason=reason).with_plots(
-            Plot("Loss of local steps", "H", "f(xbar) - f*", lines, log_x=True, log_y=True)
-        )
+        plot = Plot("Loss of local steps", "H", "f(xbar) - f*", lines, log_x=True, log_y=True)
+        return replace(require_control_fails(vs_bound, vs_bsp), reason=reason).with_plots(plot)
 
 
 def mean_gap(run: Outcome) -> float:

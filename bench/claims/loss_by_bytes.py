@@ -83,9 +83,8 @@ class LossByBytes(Claim):
             mean_line(name, runs[0].curve["bytes"][1:], [loss_gaps(one)[1:] for one in runs])
             for name, runs in zip(names, (uncompressed, *compressed), strict=False)
         )
-        return replace(worst(verdicts), reason=reason).with_plots(
-            Plot("Loss by bytes", "bytes", "f - f*", tuple(lines), log_x=True, log_y=True)
-        )
+        plot = Plot("Loss by bytes", "bytes", "f - f*", tuple(lines), log_x=True, log_y=True)
+        return replace(worst(verdicts), reason=reason).with_plots(plot)
 
 
 def gap_at(run: Outcome, max_bytes: float) -> float:

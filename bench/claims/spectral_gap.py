@@ -127,6 +127,5 @@ class SpectralGap(Claim):
                 lines += [line(graph, rounds, distance), line("lam^t", rounds, expected, "theory")]
         count = len(self.modes(n))
         reason = f"graphs (of {count}) where every step matches lam within {TOLERANCE:g}; n = {n}"
-        return check_equal(self.subject, count, [matches], reason).with_plots(
-            Plot("Consensus distance", "round", "|X - J X|", tuple(lines), log_y=True)
-        )
+        plot = Plot("Consensus distance", "round", "|X - J X|", tuple(lines), log_y=True)
+        return check_equal(self.subject, count, [matches], reason).with_plots(plot)

@@ -142,7 +142,6 @@ def _seeds_and_sizes(budget: ClaimBudget) -> tuple[Sequence[int], Sequence[int]]
 
 
 def _within_tolerance(slope: Verdict) -> Verdict:
-    """Return `slope`, judged by whether its interval is within `TOLERANCE` of the prediction."""
     low, high = slope.predicted - TOLERANCE, slope.predicted + TOLERANCE
     return replace(slope, decision=decide(slope.low, slope.high, low, high))
 

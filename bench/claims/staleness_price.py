@@ -67,9 +67,8 @@ class StalenessPrice(Claim):
             mean_line("measured", self.claimed, list(np.transpose(errors))),
             line("exact", self.claimed, expected, "theory"),
         )
-        return replace(require_control_fails(main, control), reason=reason).with_plots(
-            Plot("Cost of staleness", "staleness s in rounds", "|x|^2", lines)
-        )
+        plot = Plot("Cost of staleness", "staleness s in rounds", "|x|^2", lines)
+        return replace(require_control_fails(main, control), reason=reason).with_plots(plot)
 
 
 def exact_errors(s: int) -> Array:

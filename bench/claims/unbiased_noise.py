@@ -102,9 +102,8 @@ class UnbiasedNoise(Claim):
         with_dropped_term = [
             mean_square(run) + self.randk.dropped_term(INDEPENDENT, omega, run) for run in runs
         ]
-        qsgd_verdict = check_bound(
-            self.subject, [mean_square(run) for run in qsgd_runs], qsgd_bound
-        )
+        qsgd_squares = [mean_square(run) for run in qsgd_runs]
+        qsgd_verdict = check_bound(self.subject, qsgd_squares, qsgd_bound)
         reason = (
             f"randk: mean |grad f|^2 / bound; qsgd, at most 1: {qsgd_verdict.measured:.2g}; "
             f"n = {WORKERS}, {budget.describe(WORKERS)}"

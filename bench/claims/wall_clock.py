@@ -69,9 +69,8 @@ class WallClock(Claim):
             best, exact = min(timings), int(np.argmin(expected))
             by_bounds = _choice_from_bounds(name, self.scale)
             for index, limit in ((exact, EXACT_LIMIT), (by_bounds, BOUNDS_LIMIT)):
-                verdicts.append(
-                    check_ratio(self.subject, [timings[index]], [best], limit, exact=True)
-                )
+                verdict = check_ratio(self.subject, [timings[index]], [best], limit, exact=True)
+                verdicts.append(verdict)
             summaries.append(
                 f"{name} = {values[exact]} takes {timings[exact] / best:.2f} times the best time, "
                 f"{values[by_bounds]} (from bounds) {timings[by_bounds] / best:.2f}"
@@ -88,9 +87,8 @@ def run(parameter: str, value: int, seed: int) -> Run:
     """Return the run with the parameter of that name set to `value`."""
     argument = 1 / value if parameter == "1/delta" else value
     heterogeneous = parameter == "H"
-    quadratic = isotropic_quadratic(
-        N, seed, d=DIM, sigma2=SIGMA2, radius=RADIUS, zeta2=float(heterogeneous)
-    )
+    zeta2 = 1.0 if heterogeneous else 0.0
+    quadratic = isotropic_quadratic(N, seed, d=DIM, sigma2=SIGMA2, radius=RADIUS, zeta2=zeta2)
     return make_run(
         VARIANTS[parameter].format(argument, STEP_SIZE),
         UnequalCurvature(quadratic, CURVATURE_SPREAD) if heterogeneous else quadratic,

@@ -19,6 +19,7 @@ ROUNDING_REMEDY = (
     "for bitwise checks use one node type (srun --constraint=...) and the same NumPy and BLAS "
     "settings on all ranks"
 )
+ROUNDING_NOTE = f"the ranks have {ROUNDING_CAUSE}: {ROUNDING_REMEDY}"
 
 
 @cache

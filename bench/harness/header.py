@@ -117,9 +117,8 @@ def header_lines(header: dict[str, Any]) -> list[str]:
     if gpus := header.get("gpus"):
         text.append(f"ranks: {gpus}; references, ensembles and claims are computed on the CPU")
     if mixed := header.get("mixed_arithmetic"):
-        text.append(
-            f"{mixed}: MPI and the simulator are compared to {TOLERANCE:g}; {ROUNDING_REMEDY}"
-        )
+        comparison = f"MPI and the simulator are compared to {TOLERANCE:g}"
+        text.append(f"{mixed}: {comparison}; {ROUNDING_REMEDY}")
     return text
 
 

@@ -13,13 +13,7 @@ from hashlib import sha256
 
 import numpy as np
 
-from bench.harness.arithmetic import (
-    GPU_FINGERPRINT,
-    ROUNDING_CAUSE,
-    ROUNDING_REMEDY,
-    TOLERANCE,
-    columns_close,
-)
+from bench.harness.arithmetic import GPU_FINGERPRINT, ROUNDING_NOTE, TOLERANCE, columns_close
 from bench.harness.wrappers import Trace
 from mpiddl.arrays import Array, on_host
 from mpiddl.comm.simulated import Network
@@ -112,14 +106,13 @@ class Outcome:
         if under_mpi and difference and len(expected.fingerprints | fingerprints) > 1:
             difference = first_difference(expected, under_mpi, traffic_lags, bitwise=False)
             rounded = not difference
-            if rounded and not all(
-                columns_close(expected.curve[c], under_mpi.curve[c]) for c in METRICS
-            ):
+            close = (columns_close(expected.curve[c], under_mpi.curve[c]) for c in METRICS)
+            if rounded and not all(close):
                 difference = (
                     f"the curve by more than {TOLERANCE:g}, which rounding errors can reach"
                 )
             if difference:
-                difference += f"; the ranks have {ROUNDING_CAUSE}: {ROUNDING_REMEDY}"
+                difference += f"; {ROUNDING_NOTE}"
         return cls(
             job,
             simulated.curve,

@@ -93,9 +93,8 @@ def decide(low: float, high: float, lower: float, upper: float) -> Decision:
 
 def undecided(subject: Subject, reason: str, predicted: float = nan) -> Verdict:
     """Return an UNDECIDED verdict with the given reason."""
-    return Verdict(
-        subject.claim, subject.theorem, predicted, nan, nan, nan, Decision.UNDECIDED, reason
-    )
+    numbers = predicted, nan, nan, nan
+    return Verdict(subject.claim, subject.theorem, *numbers, Decision.UNDECIDED, reason)
 
 
 MIN_SEEDS = 3  # for a confidence interval
@@ -118,7 +117,6 @@ def check_exponent(
 def _check_interval(
     subject: Subject, predicted: float, estimate: Any, reason: str, relation: Relation
 ) -> Verdict:
-    """Test that the interval of `estimate` contains the prediction and is narrow enough."""
     inside = estimate.low <= predicted <= estimate.high
     decision = Decision.HOLDS if inside else Decision.FAILS
     if inside and estimate.high - estimate.low > 2 * MAX_HALF_WIDTH:
@@ -214,6 +212,5 @@ def check_equal(
     worst = max(measured, key=lambda number: abs(number - predicted))
     agrees = all(abs(number - predicted) <= tolerance for number in measured)  # NaN fails
     decision = Decision.HOLDS if agrees else Decision.FAILS
-    return Verdict(
-        subject.claim, subject.theorem, predicted, float(worst), low, high, decision, reason
-    )
+    numbers = predicted, float(worst), low, high
+    return Verdict(subject.claim, subject.theorem, *numbers, decision, reason)

@@ -34,7 +34,7 @@ class Recording:
 
     name: str  # the file name without its suffix
     run: Run  # with the arrival order of the event log
-    event_log: np.ndarray[Any, np.dtype[np.int64]]  # (pushes, len(FIELDS))
+    event_log: np.ndarray[Any, np.dtype[np.int64]]  # (pushes, len(EVENT_FIELDS))
     curve: Mapping[str, Numbers]  # by column; None replaces non-finite values
     network: NamedNetwork  # the simulated network of the original benchmark
     fingerprints: frozenset[str] = frozenset()  # of the ranks' floating-point rounding, if recorded
@@ -56,8 +56,6 @@ class Recording:
 
 @dataclass(frozen=True)
 class _RecordingSchema:
-    """The schema of a recording."""
-
     variant: str
     problem: str
     n: int
@@ -163,13 +161,10 @@ def _run(saved: _RecordingSchema, event_log: Any, folder: Path) -> Run:
     compute: Any = saved.gradient_seconds
     if saved.stragglers:
         compute = stragglers.parse(saved.stragglers, saved.seed)
-    run = Run(
-        variant, instance, saved.rounds, saved.eval_every, compute, replay_order_of(event_log)
-    )
-    if run.variant.architecture.servers != saved.servers:
-        raise ConfigurationError(
-            f"{run.variant.architecture} does not have {saved.servers} servers"
-        )
+    order = replay_order_of(event_log)
+    run = Run(variant, instance, saved.rounds, saved.eval_every, compute, order)
+    if variant.architecture.servers != saved.servers:
+        raise ConfigurationError(f"{variant.architecture} does not have {saved.servers} servers")
     run.check(run.ranks)
     return run
 

@@ -79,9 +79,7 @@ def hash_jobs(jobs: Sequence[Job]) -> str:
     return sha256(repr([job.run.signature for job in jobs]).encode()).hexdigest()
 
 
-def compact_order(
-    event_log: Array,
-) -> Mapping[tuple[int, int], np.ndarray[Any, np.dtype[np.int16]]]:
+def compact_order(event_log: Array) -> Mapping[tuple[int, int], Array]:
     """Return the replay order of an event log as compact int16 arrays."""
     return {key: np.array(order, np.int16) for key, order in replay_order_of(event_log).items()}
 

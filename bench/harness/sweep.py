@@ -151,9 +151,8 @@ class TunedTable:
         """Return one run."""
         variant, instance = spec.variant(step_size), self.problem(spec, seed)
         rounds = rounds_in(variant.sync, self.steps)
-        snapshots = max(
-            2, min(SNAPSHOTS, MAX_SNAPSHOT_VALUES // (instance.layout.size * self.settings.ranks))
-        )
+        snapshot_values = instance.layout.size * self.settings.ranks
+        snapshots = max(2, min(SNAPSHOTS, MAX_SNAPSHOT_VALUES // snapshot_values))
         return Run(variant, instance, rounds, -(-rounds // snapshots), self.settings.compute)
 
     def key(self, spec: VariantSpec, step_size: float | None, seed: int) -> Hashable:

@@ -25,13 +25,10 @@ class Target:
 
 @dataclass(frozen=True)
 class TargetCost:
-    """The cost at which the mean curve over seeds reaches a target.
+    """The cost at which the mean curve over seeds reaches a target, averaged over seeds."""
 
-    `seconds` is simulated time and `bytes` is summed over ranks; both are averaged over seeds.
-    """
-
-    seconds: float
-    bytes: float
+    seconds: float  # simulated
+    bytes: float  # summed over ranks
 
 
 def _mean(outcomes: Sequence[Outcome], column: str) -> Array:

@@ -14,7 +14,7 @@ from typing import Any, cast
 import numpy as np
 
 from mpiddl.arrays import Array, Purpose, random_stream
-from mpiddl.compression import Channel, ChannelState, Compressor, MessageKey
+from mpiddl.compression import Channel, ChannelState, Compressor, MessageKey, open_state
 from mpiddl.compression.identity import Identity
 from mpiddl.errors import ConfigurationError
 from mpiddl.optim import Optimizer, OptimizerConfig
@@ -172,11 +172,10 @@ class _TracedProblem(ProblemWrapper):
         self.log = log
 
     def batch(self, worker: int, step: int) -> Any:
-        """Return the worker index and the inner batch."""
         return worker, self.inner.batch(worker, step)
 
     def gradient(self, x: Array, batch: Any, out: Array) -> Iterator[tuple[Event, int]]:
-        """Log the gradient, and `x` at the first READY event, before any layer is updated."""
+        """Log the gradient, and `x` at the first GRAD_READY, before any layer is updated."""
         worker, inner_batch = batch
         points, gradients = self.log.query_points[worker], self.log.gradients[worker]
         first = True
@@ -215,7 +214,7 @@ class _TracedChannel:
 
     def open(self, like: Array, key: MessageKey, start: Array | None = None) -> ChannelState:
         """Return the channel state of `inner`, with logging added to `encode_message`."""
-        state: Any = self.inner.open(like, key, start)
+        state: Any = open_state(self.inner, like, key, start)
         encode, log, sender = state.encode_message, self.log, key.sender
 
         def traced_encode(v: Array) -> Array:

@@ -61,9 +61,8 @@ def _plot(row: RowRecord, series: Plot) -> Markup:
         y[np.abs(y) > 1e100] = np.nan
         low, high = (band and np.array(band, dtype=float) for band in (line.low, line.high))
         colour, dash = LINE_STYLES.get(line.kind, LINE_STYLES["measured"])
-        lines.append(
-            PlotLine(line.label, np.array(line.x, dtype=float), y, colour, low, high, dash)
-        )
+        x = np.array(line.x, dtype=float)
+        lines.append(PlotLine(line.label, x, y, colour, low, high, dash))
     log_y = series.log_y and any((one.y > 0).any() for one in lines)
     axes = Axes(series.x_label, series.y_label, series.log_x, log_y)
     return element("div", panel(lines, axes, f"{row.name}: {series.title}"), legend(lines))

@@ -33,6 +33,5 @@ def costs(ranks: int, network: NetworkRecord) -> Markup:
             lines.append(PlotLine(name, x, ratios, "muted", number=number, thin=True))
     axes = Axes("message size", "time relative to the fastest", True, True, "bytes")
     alt = f"All-reduce time against message size: {', '.join(fastest)} are fastest"
-    return element(
-        "figure", panel(lines, axes, alt), element("figcaption", legend(lines)), class_="wide"
-    )
+    caption = element("figcaption", legend(lines))
+    return element("figure", panel(lines, axes, alt), caption, class_="wide")

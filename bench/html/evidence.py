@@ -84,7 +84,6 @@ def _plot_lines(lines: Sequence[LineData]) -> list[PlotLine]:
 
 
 def _style(kind: str, index: int) -> tuple[str, str]:
-    """Return the colour and dashes of line number `index` of a kind: measured, bound or theory."""
     if kind == "measured":
         return line_style(MEASURED_COLOURS, index)
     colour, first = ("red", 0) if kind == "bound" else ("ink", 1)

@@ -17,9 +17,8 @@ VOID = frozenset({"br", "link", "meta"})  # elements without a closing tag
 
 def join(pieces: Iterable[Piece]) -> Markup:
     """Concatenate `pieces`, escaping plain text and skipping None."""
-    return Markup(
-        "".join(piece if isinstance(piece, Markup) else escape(piece) for piece in pieces if piece)
-    )
+    escaped = (piece if isinstance(piece, Markup) else escape(piece) for piece in pieces if piece)
+    return Markup("".join(escaped))
 
 
 def element(name: str, /, *content: Piece, **attributes: str | float | bool | None) -> Markup:

@@ -199,7 +199,6 @@ def can_draw() -> bool:
 
 
 def _figure(axes: Axes, width: float = PLOT_WIDTH, height: float = PLOT_HEIGHT) -> tuple[Any, Any]:
-    """Return a figure and its axes, with only the left and bottom spines."""
     from matplotlib.figure import Figure
 
     figure = Figure(figsize=(width, height))

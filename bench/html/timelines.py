@@ -142,5 +142,4 @@ def _idle_intervals(bars: Sequence[Bar], end: float) -> Iterator[tuple[float, fl
 
 
 def _colour(layer: int, layers: int) -> str:
-    """Interpolate a layer's colour between those of the first and the last layer."""
     return f"color-mix(in oklch,var(--orange) {100 * layer / max(layers - 1, 1):.0f}%,var(--blue))"

@@ -26,9 +26,8 @@ def prediction_plot(
     """Plot (predicted, simulated) times with the diagonal; `prediction` labels the x-axis."""
     x, y = zip(*sorted(points), strict=True)
     lines = line(label, x, y), line("equal", x, x, "theory")
-    return Plot(
-        title, f"{prediction}, seconds", "simulated, seconds", lines, log_x=True, log_y=True
-    )
+    labels = f"{prediction}, seconds", "simulated, seconds"
+    return Plot(title, *labels, lines, log_x=True, log_y=True)
 
 
 def mean_line(label: str, x: Any, samples: Sequence[Any]) -> LineData:

@@ -78,14 +78,10 @@ def _event(rank: int, tid: int, name: str, begin: int, end: int, span: Span) -> 
         "ts": begin / 1000,
         "dur": (end - begin) / 1000,
     }
-    if span.kind == "transfer":
-        event["args"] = {
-            "from": span.rank,
-            "to": span.peer,
-            "bytes": span.bytes,
-            "where": span.label,
-        }
-    return event
+    if span.kind != "transfer":
+        return event
+    args = {"from": span.rank, "to": span.peer, "bytes": span.bytes, "where": span.label}
+    return event | {"args": args}
 
 
 def _metadata(what: str, rank: int, tid: int, **args: Any) -> dict[str, Any]:

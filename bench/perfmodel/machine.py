@@ -6,8 +6,8 @@ Messages  Rank 0 and the last rank (on another host, if there are several) play 
           which excludes buffering and the rendezvous handshake; it must be positive.
 Additions gamma is the time per byte of an in-place addition of vectors larger than the cache,
           while all ranks add.
-Layers    Intervals between gradient events. Those that end in READY belong to the backward pass,
-          the others to the forward pass.
+Layers    Intervals between gradient events. Those that end in GRAD_READY belong to the backward
+          pass, the others to the forward pass.
 Errors    Each value is the median of several repetitions after one warm-up, with a
           distribution-free 95% confidence interval.
 Differs from a training run: the other ranks are idle and do not compete for cores or links.

@@ -138,9 +138,8 @@ class ExchangeCost:
 def exchanges(cluster: Cluster, compressor: CompressorCost, nbytes: int) -> Iterator[ExchangeCost]:
     """Yield each architecture that supports `compressor`, for vectors of `nbytes`."""
     nodes, idle = cluster.nodes, _architecture_costs(cluster, compressor)
-    busy = (
-        _architecture_costs(replace(cluster, gpus_busy=True), compressor) if cluster.bus else idle
-    )
+    busy_cluster = replace(cluster, gpus_busy=True)
+    busy = _architecture_costs(busy_cluster, compressor) if cluster.bus else idle
     size = np.array(float(nbytes))
     allreduces = [text for text in idle if text.startswith("allreduce")]
     best = {min(allreduces, key=lambda text: float(one[text](size))) for one in (idle, busy)}
@@ -188,14 +187,11 @@ def _architecture_costs(cluster: Cluster, compressor: CompressorCost) -> dict[st
 def _scatter_cost(cluster: Cluster) -> AffineCost:
     """Return the cost of an all-to-all of shards, followed by their all-gather."""
     push_and_pull, gather = server_cost(cluster, 0), allgather_cost(cluster)
-    return AffineCost(
-        push_and_pull.latency / 2 + gather.latency,
-        push_and_pull.per_byte / 2 + gather.per_byte / cluster.nodes,
-    )
+    all_to_all = AffineCost(push_and_pull.latency / 2, push_and_pull.per_byte / 2)
+    return all_to_all + AffineCost(gather.latency, gather.per_byte / cluster.nodes)
 
 
 def _with_second_round(seconds: CostFunction, compressor: CompressorCost) -> CostFunction:
-    """Add the latency of a second round if the compressor is joint."""
     return (lambda size: seconds(size) + seconds(0 * size)) if compressor.joint else seconds
 
 
@@ -279,7 +275,6 @@ def methods(setting: Scenario, only: Collection[Candidate] | None = None) -> Ite
 def _methods_of(
     exchange: ExchangeCost, compressor: CompressorCost, setting: Scenario
 ) -> Iterator[Method]:
-    """Yield a method for each schedule and each synchronization mode that `exchange` supports."""
     workload, cluster = setting.workload, setting.cluster
     copy_seconds_per_byte = cluster.link.gamma / cluster.gpus  # each GPU compresses its own slice
     encode = compressor.encode * copy_seconds_per_byte

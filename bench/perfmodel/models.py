@@ -169,9 +169,8 @@ def bert(blocks: int, width: int, tokens: int = 64, vocabulary: int = 30528) -> 
     yield from _with_bias("next", (2, width), 1)
     yield from _with_bias("guess", (width, width), tokens)
     yield from _layer_norm("guessed", width, tokens)
-    yield memory_bound_layer(
-        "decoder.bias", vocabulary, 4 * vocabulary * tokens, 2.0 * vocabulary * width * tokens
-    )
+    logits = vocabulary * tokens
+    yield memory_bound_layer("decoder.bias", vocabulary, 4 * logits, 2.0 * width * logits)
 
 
 def gpt2(blocks: int = 12, width: int = 768, tokens: int = 1024) -> Iterator[Layer]:
@@ -181,9 +180,8 @@ def gpt2(blocks: int = 12, width: int = 768, tokens: int = 1024) -> Iterator[Lay
     yield Layer("positions", (tokens, width), 0.0)
     for block in range(blocks):
         yield from _block(f"block{block + 1}", width, tokens, fused_qkv=True)
-    yield memory_bound_layer(
-        "end.scale", width, 4 * vocabulary * tokens, 2.0 * vocabulary * width * tokens
-    )
+    logits = vocabulary * tokens
+    yield memory_bound_layer("end.scale", width, 4 * logits, 2.0 * width * logits)
     yield bias_layer("end.shift", width)
 
 

@@ -72,10 +72,8 @@ def rank_methods(
 
 
 def _time_to_goal(setting: Scenario, goal: Goal, method: Method) -> RankedMethod:
-    cluster = setting.cluster
-    theorem, steps = guaranteed_steps(
-        method, cluster.workers, cluster.nodes, goal.epsilon, goal.noise
-    )
+    workers, nodes = setting.cluster.workers, setting.cluster.nodes
+    theorem, steps = guaranteed_steps(method, workers, nodes, goal.epsilon, goal.noise)
     return RankedMethod(method, steps * method.seconds, theorem, steps)
 
 

@@ -95,7 +95,10 @@ class Step:
 
 
 def transfer_end(begin: float, idle: float, busy: float, backward_end: float) -> float:
-    """Return when a transfer ends; it takes `busy` seconds before `backward_end`, `idle` after."""
+    """Return the end time of a transfer that starts at `begin` and speeds up at `backward_end`.
+
+    The whole transfer would take `busy` seconds at the first rate and `idle` at the second.
+    """
     if begin >= backward_end:
         return begin + idle
     if begin + busy <= backward_end:
@@ -125,14 +128,11 @@ def predict_step(
     backward_end = float(workload.ready_times[0] + encoding.sum())
     earliest = backward_end if after_backward else 0.0
     ready = np.maximum(workload.ready_times[first_layers] + encoding.cumsum(), earliest)
-    spans = transport.spans(
-        sizes, ready, backward_end, first_layers if priority else np.arange(len(sizes))
-    )
+    order = first_layers if priority else np.arange(len(sizes))
+    spans = transport.spans(sizes, ready, backward_end, order)
     arrivals: list[list[Interval]] = [[] for _ in workload.layers]
-    for layer, (_, end), seconds in zip(
-        first_layers.tolist(), spans, decoding.tolist(), strict=True
-    ):
-        arrivals[layer if overlap_forward else 0].append((end, seconds))
+    for bucket, (_, end), seconds in zip(buckets, spans, decoding.tolist(), strict=True):
+        arrivals[bucket.layers.start if overlap_forward else 0].append((end, seconds))
     return Step(
         workload,
         float(workload.seconds + encoding.sum() + decoding.sum()),

@@ -68,9 +68,8 @@ class Workload:
     @cached_property
     def layout(self) -> Layout:
         """Positions of the layers in the flat parameter vector."""
-        return Layout(
-            tuple(one.name for one in self.layers), tuple(one.shape for one in self.layers)
-        )
+        names = tuple(one.name for one in self.layers)
+        return Layout(names, tuple(one.shape for one in self.layers))
 
     @cached_property
     def layer_sizes(self) -> Array:
@@ -124,9 +123,8 @@ def read(path: Path) -> Workload:
     )
     batch, work = parsed.batch or DEFAULT_BATCH, sum(layer.work for layer in layers)
     estimate = work if parsed.has_times else 3 * batch * work / FLOP_RATE
+    seconds = estimate if parsed.seconds is None else parsed.seconds
     try:
-        return Workload(
-            parsed.name, batch, estimate if parsed.seconds is None else parsed.seconds, layers
-        )
+        return Workload(parsed.name, batch, seconds, layers)
     except ConfigurationError as error:
         raise ConfigurationError(f"{path}: {error}") from error

@@ -33,9 +33,8 @@ def timelines(comm: MPICommunicator, network: Network) -> list[Timeline]:
     """
     results: list[Timeline] = []
     if comm.rank == 0:
-        results += (
-            simulated_timeline(name, run, network) for name, run in schedule_runs(network).items()
-        )
+        for name, run in schedule_runs(network).items():
+            results.append(simulated_timeline(name, run, network))
     if comm.size < WORKERS:
         return results
     comm.rendezvous()
@@ -56,7 +55,6 @@ def simulated_timeline(name: str, run: Run, network: Network) -> Timeline:
 
 
 def _timeline_under_mpi(name: str, run: Run, comm: MPICommunicator) -> Iterator[Timeline]:
-    """Run under MPI; yield the timeline on rank 0."""
     traced = TracingCommunicator(comm)
     engine = Engine(traced)
     result = engine.run(rank_program(run, traced, engine))

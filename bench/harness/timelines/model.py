@@ -51,7 +51,6 @@ def schedule_runs(
     runs = {}
     for name in schedules:
         text = f"bsp / allreduce / identity / {name}{parameters.get(name, '')} / sgd:0.1"
-        runs[name] = Run(
-            Variant.parse(text), problem, ROUNDS, eval_every=ROUNDS, compute_seconds=seconds
-        )
+        variant = Variant.parse(text)
+        runs[name] = Run(variant, problem, ROUNDS, eval_every=ROUNDS, compute_seconds=seconds)
     return runs
