@@ -84,9 +84,8 @@ def differences(recording: Recording, curve: Curve) -> list[str]:
         rows = range(len(original))[-1 if name in TRAFFIC_COLUMNS else 0 :]
         for row in rows:
             if original[row] != replayed[row]:
-                mismatches.append(
-                    f"{name}, row {row}: recorded {original[row]!r}, replayed {replayed[row]!r}"
-                )
+                values = f"recorded {original[row]!r}, replayed {replayed[row]!r}"
+                mismatches.append(f"{name}, row {row}: {values}")
                 break
     return mismatches
 

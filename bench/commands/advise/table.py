@@ -73,7 +73,6 @@ def _print_variant_table(console: Console, table: Table, title: str, variants: l
 
 
 def _marked_names(advice: Advice) -> list[Text]:
-    """Return the names of the shortlisted methods, marked as recommended or tied."""
     best, *others = advice.shortlist
     names = (f"{'=' if one in advice.ties else ' '} {one.method.short_name}" for one in others)
     return [Text(f"* {best.method.short_name}", "bold"), *map(Text, names)]
@@ -108,7 +107,6 @@ def _methods(advice: Advice) -> Table:
 
 
 def _tenths(value: float) -> str:
-    """Format `value` with one decimal, or as "" if it rounds to zero."""
     return f"{value:,.1f}" if value >= 0.05 else ""
 
 

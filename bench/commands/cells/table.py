@@ -24,7 +24,6 @@ def show(console: Console, results: CellResults) -> None:
 
 
 def _cells(results: CellResults) -> Table:
-    """Return a row per synchronization and a column per architecture, with the best algorithms."""
     best = results.best
     reached = [result.cost for result in best.values() if result.cost]
     fastest = min((cost.seconds for cost in reached), default=0.0)
@@ -51,7 +50,6 @@ def _cell_text(result: AlgorithmResult | None, fastest: float, fewest: float) ->
 
 
 def _algorithms(results: CellResults) -> Table:
-    """Return a row per algorithm, ordered by cell, with its step size and final f - f*."""
     best = {id(result) for result in results.best.values()}
     table = Table("", "algorithm", "variant", box=None, pad_edge=False, padding=(0, 3, 0, 0))
     for name in ("time", "bytes", "f - f*"):

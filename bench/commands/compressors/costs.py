@@ -142,7 +142,6 @@ def measure_average(compressor: Compressor, like: Any) -> MeasuredAverage:
 
 
 def _next_request(phases: Generator[Any, Any, Any], reply: Any) -> Any:
-    """Return the next requested collective, or None at the end."""
     try:
         return phases.send(reply)
     except StopIteration:

@@ -89,9 +89,8 @@ def predicted_bytes(compressor: Any, decoded: Any, payload: Any) -> float | None
         return None if chosen is None else chosen + 1
     if compressor.name in WITH_REFRESH:  # a periodic, more expensive message
         parameters = formula_parameters(compressor, decoded.itemsize)
-        means = WITH_REFRESH[compressor.name](
-            *COLLECTIVES, SIMULATED_RANKS, decoded, decoded.itemsize, **parameters
-        )
+        formula = WITH_REFRESH[compressor.name]
+        means = formula(*COLLECTIVES, SIMULATED_RANKS, decoded, decoded.itemsize, **parameters)
         return as_allreduce_size(amortized(compressor, *(mean.bytes for mean in means)))
     if compressor.allreducible:
         cost = averaging_cost(compressor, decoded.size, decoded.itemsize, SIMULATED_RANKS)

@@ -13,15 +13,8 @@ import numpy as np
 from rich.console import Console
 from rich.text import Text
 
+from bench.commands.compressors import guarantees
 from bench.commands.compressors.costs import ALLGATHER, RANKS, AveragingCost, measure_average
-from bench.commands.compressors.guarantees import (
-    entropy,
-    guarantee_kind,
-    measured_constant,
-    predicted_bytes,
-    round_trip,
-    stated_constant,
-)
 from bench.commands.compressors.runs import IDENTITY, WORKERS, TrainingCurve
 from bench.commands.speed.compressors import CompressorTimer
 from bench.harness.variants import DEFAULT_PROBLEMS
@@ -81,25 +74,25 @@ def measure_all(
     vector = timer.vectors[0]
     for text in texts:
         compressor = compressors.parse(text)
-        decoded, payload = round_trip(compressor, vector)
-        predicted, payload_bytes = predicted_bytes(compressor, decoded, payload), payload.size
+        decoded, payload = guarantees.round_trip(compressor, vector)
+        predicted = guarantees.predicted_bytes(compressor, decoded, payload)
         encode, decode = np.median(timer.time_compressor(text, REPETITIONS[quick]), axis=0).tolist()
-        sent: float = payload_bytes
+        sent: float = payload.size
         coding = encode * copy_seconds, decode * copy_seconds
         sharded = _sharded_bytes(compressor, vector)
-        cost = AveragingCost(vector.nbytes, {ALLGATHER: payload_bytes}, *coding, sharded)
+        cost = AveragingCost(vector.nbytes, {ALLGATHER: payload.size}, *coding, sharded)
         if compressor.allreducible:
             averaging = measure_average(compressor, vector)
             sent = averaging.bytes
             cost = AveragingCost(vector.nbytes, averaging.pattern_bytes, averaging.seconds, 0)
         yield CompressorResult(
             text,
-            guarantee_kind(compressor),
-            stated_constant(compressor),
-            measured_constant(compressor),
+            guarantees.guarantee_kind(compressor),
+            guarantees.stated_constant(compressor),
+            guarantees.measured_constant(compressor),
             None if predicted is None else 8 * predicted / vector.size,
             8 * sent / vector.size,
-            entropy(decoded, sent),
+            guarantees.entropy(decoded, sent),
             encode,
             decode,
             cost,
@@ -110,7 +103,7 @@ def measure_all(
 def _sharded_bytes(compressor: Compressor, vector: Array) -> dict[int, float]:
     """Return the payload bytes of all shards, from the first, for each n at which `auto` shards."""
     return {
-        n: n * round_trip(compressor, vector[: vector.size // n])[1].size
+        n: n * guarantees.round_trip(compressor, vector[: vector.size // n])[1].size
         for n in RANKS
         if uses_scatter("auto", compressor, (), vector.size, vector.dtype, n)
     }
@@ -176,10 +169,8 @@ breast_cancer: f - f*, digits_mlp: f, both at equal bytes on 4 workers; * marks 
 
 def show(console: Console, rows: Sequence[CompressorResult]) -> None:
     """Print constants, sizes and coding times, then break-even bandwidths and losses."""
-    table = plain_table(
-        *("compressor", "kind", "constant", "measured", "bits", "counted", "at least"),
-        *("encode", "decode"),
-    )
+    quantities = "constant", "measured", "bits", "counted", "at least", "encode", "decode"
+    table = plain_table("compressor", "kind", *quantities)
     for row in rows:
         constants = row.constant_stated, row.constant_measured
         bits = row.bits_stated, row.bits_measured, row.entropy_bits
@@ -188,9 +179,8 @@ def show(console: Console, rows: Sequence[CompressorResult]) -> None:
     console.print()
     console.print(table)
     console.print(LEGENDS[0])
-    cost_table = plain_table(
-        "compressor", "messages", "bytes", *(f"n={n:,}" for n in RANKS), *DEFAULT_PROBLEMS
-    )
+    rank_titles = (f"n={n:,}" for n in RANKS)
+    cost_table = plain_table("compressor", "messages", "bytes", *rank_titles, *DEFAULT_PROBLEMS)
     best = {name: min(_loss(row, name) for row in rows) for name in DEFAULT_PROBLEMS}
     for row in rows:
         breakevens = map(row.cost.breakeven, RANKS)

@@ -76,9 +76,8 @@ class CompressorSweep:
 
     @property
     def _sweep(self) -> Sweep[Case, str]:
-        return Sweep(
-            self.variants, self.variants.__getitem__, range(self.seeds), self._key, self._run
-        )
+        variants = self.variants
+        return Sweep(variants, variants.__getitem__, range(self.seeds), self._key, self._run)
 
     def tuning_jobs(self) -> list[Job]:
         """Return the tuning runs: every candidate variant with the first seed."""

@@ -48,7 +48,6 @@ def _failure(name: str, message: str) -> tuple[Finding, list[RankInfo]]:
 
 
 def _check_job(library: str) -> tuple[Finding, list[RankInfo]]:
-    """Check the job that this process belongs to."""
     name = "srun" if launcher.under_srun() else "mpirun"
     ranks = probe_ranks() if "mpi4py.MPI" in sys.modules else probe_in_child(library)
     if isinstance(ranks, str):

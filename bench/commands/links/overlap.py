@@ -50,10 +50,8 @@ def time_overlap(
     names = tuple(f"layer {number}" for number in range(LAYERS))
     model = ConstantGradient(group.size, Layout(names, ((width, width),) * LAYERS))
     specs = schedules(group.size, machine)
-    jobs = [
-        timing_run(model, f"bsp / allreduce:ring / identity / {spec}", PHASE_SECONDS)
-        for spec in specs
-    ]
+    variants = [f"bsp / allreduce:ring / identity / {spec}" for spec in specs]
+    jobs = [timing_run(model, variant, PHASE_SECONDS) for variant in variants]
     timings = time_runs(group, jobs, REPETITIONS)
     if timings is None:
         return

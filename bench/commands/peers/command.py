@@ -98,10 +98,8 @@ class PairedTimer:
         ours, default_ddp, fastest, wrapped, messages = timings.T
         has_limits = any(limits_apply(self.comm, ranks) for ranks in RANKS)
         limit = MIN_SPEEDUP.get(self.name) if has_limits else None
-        name = self.name
-        yield summarize(
-            f"{name}: loss difference", "relative", [self.loss_difference], MAX_LOSS_DIFFERENCE
-        )
+        name, difference = self.name, self.loss_difference
+        yield summarize(f"{name}: loss difference", "relative", [difference], MAX_LOSS_DIFFERENCE)
         yield summarize(f"{name} vs DDP", UNIT, default_ddp / ours, limit, at_least=True)
         yield summarize(f"{name} allreduce vs DDP", UNIT, default_ddp / messages, at_least=True)
         yield summarize(f"{name} vs tuned DDP", UNIT, fastest / ours, at_least=True)

@@ -61,7 +61,6 @@ def language_model(comm: MPICommunicator) -> Iterator[Measurement]:
         return timings[first] / timings[second]
 
     faster, slower = (1.0, MAX_POWERSGD_TIME) if comm.size == 2 else (None, None)
-    yield summarize(
-        "distilgpt2 vs DDP", "x as fast", time_ratios("DDP", "bsp"), faster, at_least=True
-    )
+    speedups = time_ratios("DDP", "bsp")
+    yield summarize("distilgpt2 vs DDP", "x as fast", speedups, faster, at_least=True)
     yield summarize("distilgpt2, powersgd: time", "x bsp", time_ratios("powersgd", "bsp"), slower)

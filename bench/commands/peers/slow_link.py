@@ -111,9 +111,8 @@ def time_bsp(comm: MPICommunicator) -> Iterator[Measurement]:
     ):
         yield summarize(label, "x as fast", ratios, limit if has_limits else None, at_least=True)
     ratios = best(*FP16, POWERSGD, *NO_HOOK) / floor
-    yield summarize(
-        "best compressed BSP", "x floor", ratios, MAX_COMPRESSED if has_limits else None
-    )
+    max_ratio = MAX_COMPRESSED if has_limits else None
+    yield summarize("best compressed BSP", "x floor", ratios, max_ratio)
 
 
 def time_diloco(comm: MPICommunicator) -> Iterator[Measurement]:

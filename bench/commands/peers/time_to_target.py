@@ -141,7 +141,6 @@ def tuned_lr(comm: MPICommunicator, task: Task, method: Strategy) -> float:
 
 
 def _compare(comm: MPICommunicator, task: Task, limits: Any) -> Iterator[Measurement]:
-    """Yield each method's results, and the best variant's speedups over DDP and the best hook."""
     methods = task.methods()
     hooks = [name for name in methods if name.startswith("DDP, ")]
     lrs = {name: tuned_lr(comm, task, method) for name, method in methods.items()}
@@ -157,12 +156,10 @@ def _compare(comm: MPICommunicator, task: Task, limits: Any) -> Iterator[Measure
         else:
             yield summarize(name, f"s to loss {task.target}", seconds)
             yield summarize(f"{name}: steps", f"at rate {lrs[name]}", steps)
-    ours, hook = (
-        min((timings[name] for name in side), key=np.median) for side in (task.variants, hooks)
-    )
-    for name, theirs, limit in zip(
-        ("DDP", "best hook"), (timings["DDP"], hook), limits, strict=True
-    ):
+    ours = min((timings[name] for name in task.variants), key=np.median)
+    best_hook = min((timings[name] for name in hooks), key=np.median)
+    baselines = {"DDP": timings["DDP"], "best hook": best_hook}
+    for (name, theirs), limit in zip(baselines.items(), limits, strict=True):
         yield summarize(f"best variant vs {name}", "x as fast", theirs / ours, limit, at_least=True)
 
 

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from bench.claims import ClaimBudget, claims, verdicts
 from bench.commands.run.curves.command import measure_laws, select_rows, train_rows
+from bench.harness import variants
 from bench.harness.device import require_device
 from bench.harness.header import peak_memory_mb, print_header
 from bench.harness.jobs import Job, Outcomes, validate_jobs
@@ -18,16 +19,7 @@ from bench.harness.root import communicator, from_root, require_writable
 from bench.harness.runner import JobRunner
 from bench.harness.sweep import StepSizes, TableSettings, TunedTable, cached_problem, round_up
 from bench.harness.timelines import timelines
-from bench.harness.variants import (
-    DEFAULT_PROBLEMS,
-    FULL_SEEDS,
-    FULL_STEPS,
-    VariantSpec,
-    full_specs,
-    resolve_auto_density,
-    shared_spec_files,
-    step_size_grid,
-)
+from bench.harness.variants import DEFAULT_PROBLEMS, FULL_SEEDS, FULL_STEPS, VariantSpec
 from bench.options import Options
 from bench.output.console import Progress
 from bench.output.files import new_folder
@@ -52,13 +44,12 @@ def _tables(
         compute = options.compute
         if compute is None:
             compute = from_root(comm, partial(gradient_seconds, instance))
-        settings = TableSettings(
-            comm.size, options.seed, FULL_SEEDS[options.quick], network.network, compute
-        )
-        grid = options.grid or step_size_grid(instance, options.quick)
-        resolve = partial(resolve_auto_density, options.variant_specs, instance, compute)
+        seeds = FULL_SEEDS[options.quick]
+        settings = TableSettings(comm.size, options.seed, seeds, network.network, compute)
+        grid = options.grid or variants.step_size_grid(instance, options.quick)
+        resolve = partial(variants.resolve_auto_density, options.variant_specs, instance, compute)
         requested = from_root(comm, partial(resolve, network.network))
-        candidates = requested or full_specs(name, options.quick)
+        candidates = requested or variants.full_specs(name, options.quick)
         reasons = dict(TunedTable(name, candidates, 1, grid, settings).unsupported())
         for spec, reason in reasons.items():
             if spec in requested:
@@ -196,7 +187,7 @@ def run(options: Options) -> None:
     Invalid input raises on all ranks before training. Rank 0 exits with code 1 if a row or a claim
     fails.
     """
-    with communicator() as comm, shared_spec_files(comm, options.variant_specs):
+    with communicator() as comm, variants.shared_spec_files(comm, options.variant_specs):
         require_device(comm, options.device)
         require_writable(comm, options.out)
         network = resolve_network(comm, options.network)

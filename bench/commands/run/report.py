@@ -88,7 +88,6 @@ class Report:
         console.print(f"\n{where}", markup=False, soft_wrap=True)
 
     def _heading(self, table: TunedTable, table_rows: Sequence[TunedRow]) -> Iterator[str]:
-        """Yield the lines above a table: problem, step sizes, target and gradient time."""
         problem, requested = table.problem(), self.options.steps
         f_star = problem.constants.f_star
         optimum = "" if f_star is None else f", f* = {f_star:.6g}"
@@ -107,7 +106,6 @@ class Report:
         yield f"a gradient takes {seconds}{' (measured)' if self.options.compute is None else ''}"
 
     def _notes(self) -> Iterator[str]:
-        """Yield the legend, the results of the checks and the skipped variants."""
         cost, first = self.network.network, self.options.seed
         last = first + FULL_SEEDS[self.options.quick] - 1
         yield "* lowest mean loss over seeds, evaluated at the averaged or server model"

@@ -61,10 +61,9 @@ class TunedRow:
     @property
     def traffic_matches(self) -> bool:
         """Whether the traffic of every run matches the formula; True if there is no formula."""
-        cost = self.predicted_cost
-        return cost is None or all(
-            traffic_matches(one, cost.messages, cost.bytes) for one in self.outcomes
-        )
+        if (cost := self.predicted_cost) is None:
+            return True
+        return all(traffic_matches(one, cost.messages, cost.bytes) for one in self.outcomes)
 
     @property
     def exceeds_dense(self) -> bool:

@@ -70,6 +70,5 @@ def _measure_case(comm: MPICommunicator, case: AllreduceCase) -> Iterator[Measur
     if fixed := {*names} - {"auto"}:
         best = min(fixed, key=lambda name: np.median(timings[name]))
         ratios = timings["auto"] / timings[best]
-        yield summarize(
-            f"auto / best, {case}", f"x {best}", ratios, MAX_OVER_FIXED if has_limits else None
-        )
+        limit = MAX_OVER_FIXED if has_limits else None
+        yield summarize(f"auto / best, {case}", f"x {best}", ratios, limit)

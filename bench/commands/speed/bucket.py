@@ -32,27 +32,26 @@ class BucketExchange:
         (bucket,) = variant.schedule.plan(layout, update.itemsize).buckets
         replica = Replica(np.zeros_like(update), accumulate=True)
         self.update, spans = update, (slice(0, update.size),)
-        self.state = BucketState(replica, bucket, spans, variant.optimizers, True)
-        recorder = Recorder(
-            max_rounds, (max_rounds,) * comm.size, comm.rank, variant.architecture.has_servers
-        )
+        self.state = state = BucketState(replica, bucket, spans, variant.optimizers, True)
+        per_worker = (max_rounds,) * comm.size
+        recorder = Recorder(max_rounds, per_worker, comm.rank, variant.architecture.has_servers)
         self.engine, key = Engine(comm), MessageKey(0, comm.rank, 0, senders=comm.size)
-        self.state.exchange = variant.architecture.open(
-            ExchangeContext(
-                comm.for_bucket(0),
-                self.engine,
-                self.state,
-                variant.channel,
-                key,
-                variant.sync,
-                recorder,
-            )
+        context = ExchangeContext(
+            comm.for_bucket(0), self.engine, state, variant.channel, key, variant.sync, recorder
         )
+        state.exchange = variant.architecture.open(context)
         self.round = 0
 
     def run_rounds(self, count: int) -> None:
         """Run `count` communication rounds."""
-        self._run(self._rounds(count))
+        # Wait for this task only: server tasks stay alive between measurements.
+        handle, engine = self.engine.start(self._rounds(count), "rounds"), self.engine
+        transport = engine.transport
+        assert transport is not None
+        while not handle.done:
+            progressed = engine.step()
+            if not transport.progress() and not progressed:
+                transport.idle()
 
     def _rounds(self, count: int) -> Task[None]:
         state = self.state
@@ -61,16 +60,6 @@ class BucketExchange:
             state.push(self.round)
             yield from state.pull(self.round, self.round)
             self.round += 1
-
-    def _run(self, task: Task[None]) -> None:
-        # Wait for this task only: server tasks stay alive between measurements.
-        handle, engine = self.engine.start(task, "rounds"), self.engine
-        transport = engine.transport
-        assert transport is not None
-        while not handle.done:
-            progressed = engine.step()
-            if not transport.progress() and not progressed:
-                transport.idle()
 
     def close(self) -> None:
         """Shut down the servers."""

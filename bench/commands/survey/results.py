@@ -81,7 +81,6 @@ def score(measured: Mapping[RowKey, Throughput], predicted: Mapping[RowKey, floa
 
 
 def _spearman(x: Array, y: Array) -> float:
-    """Return the Spearman rank correlation, or 0 if either input is constant."""
     from scipy.stats import spearmanr  # rank 0 only
 
     return float(spearmanr(x, y).statistic) if np.ptp(x) and np.ptp(y) else 0.0

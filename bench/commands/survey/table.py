@@ -97,7 +97,6 @@ def read(
 
 
 def _positive_column(table: tables.Table, column: int, max_count: int | None = None) -> list[float]:
-    """Return a column of positive numbers, or of integers from 1 to `max_count`."""
     values: list[float] = table.numbers(column).tolist()
     for row, value in enumerate(values):
         if value <= 0 or max_count and (value % 1 or value > max_count):

@@ -122,8 +122,7 @@ def sweep(options: SweepOptions) -> None:
     tables.show(console, summary)
     with _report_write_errors(out):
         names, plot_names = tables.save(out, summary), plots.save(out, summary)
-    console.print(
-        f"\nwritten to {out}: {', '.join(names + plot_names)}", markup=False, soft_wrap=True
-    )
+    written = ", ".join(names + plot_names)
+    console.print(f"\nwritten to {out}: {written}", markup=False, soft_wrap=True)
     if not plot_names:
         console.print("for plots, install matplotlib and repeat the command")

@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, replace
+from functools import partial
 from math import inf
 from typing import Any
 
@@ -102,10 +103,8 @@ def cost_to_target(curve: SweepCurve, target: float) -> tuple[float, float] | No
     if not above.size:
         return None
     pair = slice(max(above[0] - 1, 0), above[0] + 1)
-    return (
-        float(np.interp(target, accuracy[pair], seconds[pair])),
-        float(np.interp(target, accuracy[pair], sent[pair])),
-    )
+    interpolate = partial(np.interp, target, accuracy[pair])
+    return float(interpolate(seconds[pair])), float(interpolate(sent[pair]))
 
 
 def _with_target(row: SweepRow, target: float | None) -> SweepRow:

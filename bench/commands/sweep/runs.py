@@ -115,7 +115,6 @@ class SweepExperiment:
         return case.spec.step_sizes(self.grids[case.problem])
 
     def _case(self, name: str, sharding: str, workers: int, requested: VariantSpec) -> SweepCase:
-        """Return a validated case."""
         options, samples = self.options, self.train_sizes[name]
         if max(workers, options.batch) > samples:
             raise ConfigurationError(

@@ -70,7 +70,6 @@ def verify(options: Options) -> None:
 
 
 def _validate(specs: dict[int, tuple[TrialSpec, int]], only: Sequence[str], size: int) -> None:
-    """Raise ConfigurationError if there is nothing to run, or there are too few ranks for it."""
     if not specs:
         unknown = ", ".join(only)
         raise ConfigurationError(f"unknown theorem {unknown}: see python -m theory list")
@@ -115,7 +114,6 @@ def _specs(names: Sequence[str] = (), quick: bool = False) -> dict[int, tuple[Tr
 
 
 def _jobs(specs: Mapping[int, tuple[TrialSpec, int]], first_seed: int) -> list[Job]:
-    """Return one job per trial and seed."""
     jobs = []
     for index, (spec, seeds) in specs.items():
         for seed in range(seeds):
@@ -126,7 +124,6 @@ def _jobs(specs: Mapping[int, tuple[TrialSpec, int]], first_seed: int) -> list[J
 
 
 def _comparison_lines(outcomes: Outcomes) -> list[str]:
-    """Return a summary of the MPI-simulator comparison and one line per mismatch."""
     compared = [outcome for outcome in outcomes.values() if outcome.identical is not None]
     differing = [outcome for outcome in compared if not outcome.identical]
     identical = len(compared) - len(differing)

@@ -75,9 +75,8 @@ class RandomEdgeGossip(Gossip):
 def active_workers(spec: TrialSpec, problem: Problem, seed: int) -> ActiveWorkers:
     """Wrap `problem` so that one random worker is active per step."""
     stream = np.random.default_rng([seed, 4])
-    return ActiveWorkers(
-        problem, stream.choice(spec.n, spec.T, p=activation_probabilities(spec.n, spec.speeds))
-    )
+    probabilities = activation_probabilities(spec.n, spec.speeds)
+    return ActiveWorkers(problem, stream.choice(spec.n, spec.T, p=probabilities))
 
 
 def random_edge_gossip(spec: TrialSpec, seed: int) -> RandomEdgeGossip:

@@ -140,7 +140,6 @@ def _view(comm: MPICommunicator, index: int) -> MPICommunicator:
 
 
 def _run_job(job: Job, comm: MPICommunicator, engine: Engine, slowdown: float) -> Task[RankResult]:
-    """Run `job` on this rank, with its compute times multiplied by `slowdown`."""
     (run, log), durations, traffic = with_tracing(job.run), job.run.compute_seconds, comm.traffic
     if callable(durations):
         run = replace(run, compute_seconds=lambda worker, step: slowdown * durations(worker, step))

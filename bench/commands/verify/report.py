@@ -109,7 +109,6 @@ def report(
 
 
 def _not_checked(entries: Sequence[TheoremRow], skipped: int) -> list[str]:
-    """Return the checks that a quick run left out, here or in the theory's file."""
     omitted = []
     if quick := sum(one.theory is not None and one.theory["slopes"] is None for one in entries):
         omitted.append(f"mutants and slopes of {quick} of {len(entries)} theorems")
@@ -153,7 +152,6 @@ def table(entries: Sequence[TheoremRow]) -> Table:
 
 
 def _theory_cells(theory: Mapping[str, Any] | None) -> tuple[str, str, str, str, str]:
-    """Return the cells taken from the theory file, with dashes for missing values."""
     if theory is None:
         return ("-",) * 5
     symbolic, slopes = theory["symbolic"], theory["slopes"] or ()

@@ -128,7 +128,6 @@ def to_trajectory(spec: TrialSpec, outcomes: Sequence[Outcome]) -> Trajectory:
 def _compressed_trajectory(
     spec: TrialSpec, outcomes: Sequence[Outcome], y: Array, g: Array, v: Array
 ) -> Trajectory:
-    """Return the trajectory of a compressed run, with or without error feedback."""
     last = slice(spec.H - 1, None, spec.H)  # steps that end with a message
     inputs, compression_error = _round_sums(g, spec.H), np.zeros_like(g)
     if components.sends_updates(spec):

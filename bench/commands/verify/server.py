@@ -56,13 +56,11 @@ def build(spec: TrialSpec, problem: Problem, staleness: float, seed: int) -> Run
         optimizers = Optimizers(None, optimizer)
     channel = components.channel(spec, problem.layout.size)
     variant = Variant(sync, ParameterServer(servers=1), channel, Whole(), optimizers)
-    return Run(
-        variant,
-        problem,
-        rounds,
-        eval_every=rounds,
-        compute_seconds=lambda worker, step: TIME_UNIT * durations(worker, step),
-    )
+
+    def seconds(worker: int, step: int) -> float:
+        return TIME_UNIT * durations(worker, step)
+
+    return Run(variant, problem, rounds, eval_every=rounds, compute_seconds=seconds)
 
 
 def trajectories(outcomes: Sequence[Outcome]) -> tuple[Array, ...]:

@@ -13,14 +13,10 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from bench.commands.run.curves import tables
 from bench.commands.run.curves.law_runs import run_law
 from bench.commands.run.curves.study import RowPlan, Study, run_study
-from bench.commands.run.curves.tables import (
-    ProblemTable,
-    default_specs,
-    default_steps,
-    problem_options,
-)
+from bench.commands.run.curves.tables import ProblemTable
 from bench.harness.device import require_device
 from bench.harness.jobs import Execution, Job
 from bench.harness.root import from_root
@@ -84,7 +80,8 @@ def select_rows(
     rows, notices, omitted = list[Row](), list[str](), dict[str, list[str]]()
     for source in from_root(comm, partial(_sources, options)):
         notices += getattr(source, "notices", ())
-        settings = from_root(comm, partial(problem_options, source, comm.size, options.sharding))
+        choose = partial(tables.problem_options, source, comm.size, options.sharding)
+        settings = from_root(comm, choose)
         table = ProblemTable(
             source,
             settings,
@@ -101,7 +98,7 @@ def select_rows(
         resolve = partial(resolve_auto_density, options.variant_specs, problem, seconds)
         requested = from_root(comm, partial(resolve, table.network))
         specs = []
-        for spec in requested or default_specs(table.is_linear, options.quick):
+        for spec in requested or tables.default_specs(table.is_linear, options.quick):
             try:
                 table.job(spec, 1.0).run.check(comm.size)
                 specs.append(spec)
@@ -109,7 +106,7 @@ def select_rows(
                 if requested:
                     raise
                 omitted.setdefault(str(error), []).append(spec.name)
-        steps = options.steps or default_steps(table.is_linear, options.quick)
+        steps = options.steps or tables.default_steps(table.is_linear, options.quick)
         table.steps = round_up(steps, specs)
         if options.steps not in (None, table.steps):
             notices.append(f"--steps {options.steps} is rounded up to whole rounds: {table.steps}")

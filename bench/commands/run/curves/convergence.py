@@ -137,9 +137,8 @@ def _within_bound(
         return Check(Status.FAILED, f"{where}: reference runs diverged")
     bound = guarantee.bound(experiment.step_size, steps, **constants)
     ratio = mean(samples / bound)
-    detail = (
-        f"{where}: {QUANTITIES[experiment.quantity]} is {ratio.value:.2g} of the bound {bound:.3g}"
-    )
+    quantity = QUANTITIES[experiment.quantity]
+    detail = f"{where}: {quantity} is {ratio.value:.2g} of the bound {bound:.3g}"
     if ratio.low <= 1 and bound >= guarantee.initial_error:
         detail += f", which is vacuous (initial value {guarantee.initial_error:.3g})"
         return Check(Status.NOT_APPLICABLE, detail, *astuple(ratio))
@@ -170,9 +169,8 @@ def check_compressor(algorithm: Algorithm, messages: int = 1000) -> Check:
             return Check(Status.FAILED, detail)
         bias2 = (errors.mean(axis=0) ** 2).sum() / (v @ v)
         if "omega" in declared and bias2 > 25 * error.value / messages + 1e-12:
-            return Check(
-                Status.FAILED, "E C(v) differs from v, but error_bound() declares Unbiased"
-            )
+            detail = "E C(v) differs from v, but error_bound() declares Unbiased"
+            return Check(Status.FAILED, detail)
         if "omega" in declared and not external.shares_errors(size):
             others = np.array([external.compress(v, stream, 1, t, 0) for t in range(messages)])
             if mean(np.vecdot(errors, others - v), coverage=1 - 1e-6).low > 1e-12:

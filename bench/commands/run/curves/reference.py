@@ -40,9 +40,8 @@ def check_run(outcome: Outcome) -> dict[str, Check]:
         _require_feedback_input(algorithm)
         order = order_of(algorithm, outcome.event_log, run.rounds)
         if order is not None:
-            rules = Check(
-                Status.PASSED, "the log keeps the rules of staleness, quorum and delivery"
-            )
+            detail = "the log keeps the rules of staleness, quorum and delivery"
+            rules = Check(Status.PASSED, detail)
         reference = Check(Status.UNDECIDED, missing)
         if not missing:
             with device_draws(outcome.job.device != "cpu"):

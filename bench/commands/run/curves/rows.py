@@ -7,14 +7,8 @@ from typing import Any
 
 import numpy as np
 
+from bench.commands.run.curves import convergence
 from bench.commands.run.curves.checks import Check, Status, summary, verdict
-from bench.commands.run.curves.convergence import (
-    check_bound,
-    check_compressor,
-    check_distance,
-    check_prediction,
-    check_rate,
-)
 from bench.commands.run.curves.planning import Baseline
 from bench.commands.run.curves.study import RowPlan, Study
 from bench.commands.run.curves.tables import ProblemTable
@@ -51,7 +45,7 @@ class CheckedRow:
         if study.rule_violation and checks["rules"].status is not Status.FAILED:
             checks["rules"] = Check(Status.FAILED, f"{study.rule_violation} (in the simulator)")
         if not self.plan.missing_reference and self.plan.algorithm.uplink.external is not None:
-            checks["compressor"] = check_compressor(self.plan.algorithm)
+            checks["compressor"] = convergence.check_compressor(self.plan.algorithm)
         if checks["divergence"].status is Status.PASSED and not (study.gaps < 1e100).all():
             checks["divergence"] = Check(Status.UNDECIDED, "other seeds diverge: lower the step")
         if not self.table.is_linear or self.plan.missing_reference or study.rule_violation:
@@ -60,14 +54,14 @@ class CheckedRow:
                 reason = self.plan.missing_reference or "the log cannot be followed"
                 skipped = Check(Status.UNDECIDED, reason)
             return checks | dict.fromkeys(("prediction", "rate", "bound"), skipped)
-        checks["prediction"] = check_prediction(study)
-        checks["rate"] = check_rate(study, guarantee)
+        checks["prediction"] = convergence.check_prediction(study)
+        checks["rate"] = convergence.check_rate(study, guarantee)
         predicted = checks["prediction"].status is Status.PASSED
         if predicted and checks["rate"].status is Status.UNDECIDED:  # the curve is the finer test
             checks["rate"] = replace(checks["rate"], status=Status.NOT_APPLICABLE)
-        checks["bound"] = check_bound(study, guarantee)
+        checks["bound"] = convergence.check_bound(study, guarantee)
         if not isinstance(guarantee, str) and guarantee.strongly_convex is not None:
-            checks["distance"] = check_distance(study, guarantee.strongly_convex)
+            checks["distance"] = convergence.check_distance(study, guarantee.strongly_convex)
         if checks["divergence"].status is Status.UNDECIDED and not isinstance(guarantee, str):
             if guarantee.admits(study.step_size, self.table.steps):
                 checks["divergence"] = Check(Status.FAILED, "diverged at an admissible step size")

@@ -256,8 +256,7 @@ def _measure_bound(sampler: Sampler, experiment: Experiment) -> tuple[ErrorSampl
     plan, model, n = sampler.plan, sampler.objective, sampler.plan.algorithm.n
     assert isinstance(model, LinearModel)
     measured = _measure(sampler, model, experiment, BOUND_STEPS, constants=True)
-    isolated = Algorithm(
-        n, plan.algorithm.buckets, "gossip", inner=plan.algorithm.optimizer, matrices=(np.eye(n),)
-    )
+    buckets, optimizer = plan.algorithm.buckets, plan.algorithm.optimizer
+    isolated = Algorithm(n, buckets, "gossip", inner=optimizer, matrices=(np.eye(n),))
     sampling = measured.steps, len(measured.samples), sampler.table.seed
     return measured, measure(isolated, model, plan.optimum, experiment, *sampling)
