@@ -60,8 +60,7 @@ def _run(options: argparse.Namespace) -> int:
         return 0
     if options.json:
         options.json.parent.mkdir(parents=True, exist_ok=True)  # fail before the slow checks
-    unknown = [name for name in options.names if name not in THEOREMS]
-    if unknown:
+    if unknown := [name for name in options.names if name not in THEOREMS]:
         known = ", ".join(THEOREMS)
         print(f"unknown theorem {', '.join(unknown)}; choose from: {known}", file=sys.stderr)
         raise SystemExit(2)

@@ -34,8 +34,7 @@ class CompiledExpression:
 
     def __call__(self, values: Mapping[str, float]) -> Any:
         """Return the value; raise ValueError if a symbol has no value."""
-        missing = [x for x in self.symbol_names if x not in values]
-        if missing:
+        if missing := [x for x in self.symbol_names if x not in values]:
             raise ValueError(f"{self.name} needs values for: {', '.join(missing)}")
         return self.function(*(values[x] for x in self.symbol_names))
 

@@ -21,9 +21,8 @@ def reduction_failure(theorem: Theorem, reduction: Reduction) -> str:
     if theorem.measure.quantity != target.measure.quantity:
         return f"{theorem.measure.name} is not {target.measure.name}"
     source_values = dict(reduction.substitution)
-    target_values = source_values
-    if reduction.target_values is not None:
-        target_values = dict(reduction.target_values)
+    given = reduction.target_values
+    target_values = source_values if given is None else dict(given)
     conditions = [c.subs(source_values) for c in (*theorem.conditions, *reduction.assuming)]
     if sp.false in conditions:
         return "the conditions exclude the limit"

@@ -95,7 +95,7 @@ def _two_level_spectrum(n: int, group: int) -> Extremes:
 
 
 def _ring_eigenvalue(side: sp.Expr, frequency: sp.Expr | int) -> sp.Expr:
-    """Return the Laplacian eigenvalue of a ring of `side` workers at frequency `frequency`."""
+    """Return the Laplacian eigenvalue of a ring of `side` workers."""
     return 2 - 2 * sp.cos(2 * sp.pi * frequency / side)
 
 
@@ -141,12 +141,6 @@ def _exponential_eigenvalues(n: int) -> Any:
     return (1 + np.exp(1j * angles).sum(axis=1)) / (1 + len(offsets))
 
 
-def _one_peer_lam(n: int) -> float:
-    """Return lam for one period of one_peer_exponential."""
-    power_of_two = 1 << (n - 1).bit_length()
-    return sin(pi * (power_of_two - n) / n) / (power_of_two * sin(pi / n)) if n > 1 else 0.0
-
-
 def _parse_topology(topology: str, n: int) -> tuple[str, sp.Expr]:
     """Parse a topology into its graph and the s in (1 - s) I + s W, for default weights W."""
     graph, *options = topology.split(",")
@@ -165,8 +159,9 @@ def _parse_topology(topology: str, n: int) -> tuple[str, sp.Expr]:
 
 def lam(topology: str, n: int) -> float:
     """Return |W - J|_2 of a graph of n workers by its closed form; ValueError if it has none."""
-    if topology == "one_peer_exponential":
-        return _one_peer_lam(n)
+    if topology == "one_peer_exponential":  # over one period
+        power_of_two = 1 << (n - 1).bit_length()
+        return sin(pi * (power_of_two - n) / n) / (power_of_two * sin(pi / n)) if n > 1 else 0.0
     graph, damping = _parse_topology(topology, n)
     if graph == "exponential":
         found = np.abs(1 + float(damping) * (_exponential_eigenvalues(n) - 1))

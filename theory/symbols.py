@@ -108,10 +108,8 @@ def _at_least(low: int, *symbols: sp.Symbol) -> dict[str, tuple[sp.Rel, ...]]:
 # The range of each symbol. Theorems add their own conditions.
 RANGE: dict[str, tuple[sp.Rel, ...]] = {
     **_at_least(1, n, T, H, workers, weight_imbalance),
-    **_at_least(
-        0, Delta, R2, distance_bound, L1, sigma2, sigma_l1, sigma2_star, zeta2, zeta2_star, G2
-    ),
-    **_at_least(0, G0, omega, laplacian_norm, lam_negative, m, C0, B0, s, tau, taumax, tauC),
+    **_at_least(0, Delta, R2, distance_bound, L1, sigma2, sigma_l1, sigma2_star, zeta2, zeta2_star),
+    **_at_least(0, G2, G0, omega, laplacian_norm, lam_negative, m, C0, B0, s, tau, taumax, tauC),
     **{x.name: (sp.Gt(x, 0, evaluate=False),) for x in (gam, L, L_rms)},
     **{x.name: (sp.Gt(x, 0, evaluate=False), sp.Le(x, 1)) for x in (consensus_step, delta)},
     **{x.name: (sp.Ge(x, 0, evaluate=False), sp.Lt(x, 1)) for x in (lam, nu, mom)},

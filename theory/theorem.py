@@ -67,43 +67,26 @@ class Case:
 class Theorem:
     """A `bound` on the `measure` of the algorithm that `statement` describes.
 
-    Parameters
-    ----------
-    assumes : frozenset of Assumption
-        The hypotheses; the derivation uses these and no others.
-    conditions : tuple of Relational
-        Conditions in addition to the ranges in `theory.symbols.RANGE`.
-    derive : callable
-        Derives the bound and, if there is one, the perturbation bound.
-    where : Mapping
-        Definitions of the abbreviations in `bound`.
-    perturbation : Expr, optional
-        Bound on P = (1/T) sum_t (1/n) sum_i E||y_i^t - v_t||^2.
-    cases : tuple of Case
-        The derivation is run once per case; together they cover the domain.
-    is_tight : bool
-        Whether some problem meets the bound with equality.
-    equivalent_mutants : Mapping
-        Proof mutants that are expected to leave the result unchanged, with the reason.
-    setting : ProofSetting, optional
-        The recursion, and what the names in the proof mean on its runs. The default is that of
-        the catalogue's theorem with the same statement.
+    `derive` derives the bound and any `perturbation` bound, on P = (1/T) sum_t (1/n) sum_i
+    E||y_i^t - v_t||^2. `equivalent_mutants` are the proof mutants that are expected to leave the
+    result unchanged, with the reason. `setting` gives the recursion, and what the names in the
+    proof mean on its runs; the default is that of the catalogue's theorem with the same statement.
     """
 
     name: str
     source: Source
     measure: Measure
     statement: str
-    assumes: frozenset[Assumption]
-    conditions: tuple[sp.Rel, ...]
+    assumes: frozenset[Assumption]  # the derivation uses these and no others
+    conditions: tuple[sp.Rel, ...]  # in addition to the ranges in `theory.symbols.RANGE`
     bound: sp.Expr
     derive: Callable[[Proof], sp.Expr]
-    where: Mapping[sp.Symbol, sp.Expr] = field(default_factory=dict)
+    where: Mapping[sp.Symbol, sp.Expr] = field(default_factory=dict)  # abbreviations in `bound`
     perturbation: sp.Expr | None = None
     tuned: TunedStep | None = None
     reductions: tuple[Reduction, ...] = ()
-    cases: tuple[Case, ...] = (Case(),)
-    is_tight: bool = False
+    cases: tuple[Case, ...] = (Case(),)  # they cover the domain; `derive` runs once for each
+    is_tight: bool = False  # whether some problem meets the bound with equality
     equivalent_mutants: Mapping[str, str] = field(default_factory=dict)
     setting: ProofSetting | None = field(default=None, repr=False)
 
@@ -140,8 +123,7 @@ class Theorem:
         return [str(c) for c, test in self._tests if not test(values)]
 
     def _evaluate_checked(self, function: CompiledExpression, values: Mapping[str, float]) -> float:
-        violated = self.violated_conditions(**values)
-        if violated:
+        if violated := self.violated_conditions(**values):
             raise ValueError(f"{self.name} does not apply: {'; '.join(violated)} is violated")
         return float(function(values))
 

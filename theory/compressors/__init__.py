@@ -31,10 +31,8 @@ k = sp.Symbol("k", positive=True)
 l1, norm2 = sp.symbols("l1 norm2", positive=True)
 rest, p, q, u = sp.symbols("rest p q u", nonnegative=True)
 
-FP16_RELATIVE_ERROR = sp.Rational(1, 2**11)
-"""Bound on the relative error of rounding to 11 bits; loose by 1 part in 2049."""
-FP16_ABSOLUTE_ERROR = sp.Rational(1, 2**25)
-"""Bound on the absolute rounding error of float16 below 2^-14."""
+FP16_RELATIVE_ERROR = sp.Rational(1, 2**11)  # bounds rounding to 11 bits; loose by 1 part in 2049
+FP16_ABSOLUTE_ERROR = sp.Rational(1, 2**25)  # bounds rounding to float16 below 2^-14
 
 
 def _identity() -> bool:
@@ -123,6 +121,7 @@ def _rescaled() -> bool:
 
 EVERY_VECTOR = "every vector"
 QSGD_OMEGA = sp.Min(b / (4 * s**2), sp.sqrt(b) / s)
+FP16_DELTA = 1 - FP16_RELATIVE_ERROR**2 - b / sp.Integer(2) ** 78
 
 ERROR_BOUNDS: dict[str, ErrorBound] = {
     "identity": ErrorBound(True, sp.Integer(0), EVERY_VECTOR, _identity),
@@ -132,13 +131,7 @@ ERROR_BOUNDS: dict[str, ErrorBound] = {
     "randk, not scaled": ErrorBound(False, k / b, EVERY_VECTOR, _unscaled_randk),
     "qsgd, s = 1": ErrorBound(True, sp.sqrt(b) - 1, EQUAL_MAGNITUDES, _qsgd_one_level),
     "qsgd, s > 1": ErrorBound(True, QSGD_OMEGA, "", _qsgd),
-    "fp16": ErrorBound(
-        False,
-        1 - FP16_RELATIVE_ERROR**2 - b / sp.Integer(2) ** 78,
-        "",
-        _fp16,
-        "1 - 1/2^22 - b/2^78",
-    ),
+    "fp16": ErrorBound(False, FP16_DELTA, "", _fp16, "1 - 1/2^22 - b/2^78"),
     **QUANTIZERS,
     **SPARSIFIERS,
     "topk*sign": ErrorBound(False, sp.Min(k / b, 1 / k), "", _topk_sign),

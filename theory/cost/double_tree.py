@@ -21,6 +21,7 @@ from typing import Any, NamedTuple
 import sympy as sp
 
 Edge = tuple[int, int]  # tree, child rank
+Time = Any  # exact: an integer or a Fraction
 
 
 class TreeSchedule(NamedTuple):
@@ -32,7 +33,7 @@ class TreeSchedule(NamedTuple):
 
 
 class pieces(sp.Function):  # type: ignore[misc]  # named as it prints
-    """P(b, w, piece) >= 1: the number of chunks of at most `piece` in the longer half."""
+    """P(b, w, piece) >= 1: the number of chunks of at most `piece` bytes in the longer half."""
 
     is_integer = True
 
@@ -67,13 +68,13 @@ class double_tree_time(sp.Function):  # type: ignore[misc]  # named as it prints
                 for index, size in enumerate(sizes[tree]):
                     steps[step + 2 * index].append((*(ends[::-1] if down else ends), size))
             for step in sorted(steps):
-                ready = _finish_times(ready, steps[step], alpha, beta, 0 if down else gamma)
+                ready = finish_times(ready, steps[step], alpha, beta, 0 if down else gamma)
         return sp.Rational(max(ready), ticks)
 
 
-def _finish_times(
-    ready: list[int], step: list[tuple[int, int, int]], alpha: int, beta: int, gamma: int
-) -> list[int]:
+def finish_times(
+    ready: list[Time], step: list[tuple[int, int, int]], alpha: Time, beta: Time, gamma: int = 0
+) -> list[Time]:
     """Return each rank's finish time after one step of (source, dest, bytes) transfers."""
     after, added = list(ready), [0] * len(ready)
     for source, dest, size in step:

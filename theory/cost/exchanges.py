@@ -18,6 +18,7 @@ from typing import Any
 import numpy as np
 import sympy as sp
 
+from theory.cost.double_tree import finish_times
 from theory.cost.forms import Cost, NumericCost, ceil_log2, smaller
 from theory.symbols import b, byte_time, latency, n, reduce_time, w
 from theory.wire import Shapes, entries_kept, factor_entries, index_bytes, topk
@@ -88,17 +89,13 @@ def cyclic_shifts(
     ready, per_message, per_byte = [Fraction(0)] * ranks, Fraction(latency), Fraction(byte_time)
     messages = total = 0
     for distance, sent in steps:
-        after = list(ready)
-        for source in range(ranks):
-            dest = (source + distance) % ranks
-            until = max(ready[source], ready[dest]) + per_message + per_byte * sent[source]
-            after[source], after[dest] = max(after[source], until), max(after[dest], until)
-        ready, messages, total = after, messages + ranks, total + sum(sent)
+        transfers = [(rank, (rank + distance) % ranks, sent[rank]) for rank in range(ranks)]
+        ready = finish_times(ready, transfers, per_message, per_byte)
+        messages, total = messages + ranks, total + sum(sent)
     return NumericCost(messages, total, float(max(ready)))
 
 
 def _ring_steps(sizes: Sequence[int]) -> Iterator[tuple[int, list[int]]]:
-    """Yield the shift distance and the bytes sent per rank for each step."""
     for step in range(len(sizes) - 1):
         yield 1, [sizes[rank - step] for rank in range(len(sizes))]
 
@@ -211,7 +208,7 @@ def scalecom(allreduce: Cost, allgather: Cost, n: int, b: int, w: int, ratio: fl
 
 
 def gtopk(allreduce: Cost, allgather: Cost, n: int, b: int, w: int, ratio: float) -> NumericCost:
-    """Return the cost of merging top-k payloads along a tree; `allreduce` is unused."""
+    """Return the cost of merging top-k payloads along a tree."""
     return MERGE.at(n=n, b=int(topk(b, w, ratio)))
 
 
@@ -255,9 +252,8 @@ def powersgd(
     shapes: Shapes = (),
 ) -> NumericCost:
     """Return the cost of averaging the left factors and then the right factors, if any."""
-    return total_cost(
-        *(allreduce.at(n=n, b=part, w=w) for part in factor_entries(b, rank, shapes) if part)
-    )
+    parts = factor_entries(b, rank, shapes)
+    return total_cost(*(allreduce.at(n=n, b=part, w=w) for part in parts if part))
 
 
 def terngrad(allreduce: Cost, allgather: Cost, n: int, b: int, w: int, scale: str) -> NumericCost:

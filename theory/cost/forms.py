@@ -9,10 +9,12 @@ import sympy as sp
 __all__ = ["Cost", "NumericCost", "ceil_log2", "floor_log2", "smaller", "square_side"]
 
 
-class floor_log2(sp.Function):  # type: ignore[misc]  # named as it prints
-    """The largest integer k with 2^k <= n, exact for every integer n >= 1."""
-
+class _IntegerFunction(sp.Function):  # type: ignore[misc]  # subclasses are named as they print
     is_integer = True
+
+
+class floor_log2(_IntegerFunction):
+    """The largest integer k with 2^k <= n, exact for every integer n >= 1."""
 
     @classmethod
     def eval(cls, value: Any) -> Any:
@@ -20,10 +22,8 @@ class floor_log2(sp.Function):  # type: ignore[misc]  # named as it prints
         return sp.Integer(int(value).bit_length() - 1) if value.is_Integer else None
 
 
-class ceil_log2(sp.Function):  # type: ignore[misc]  # named as it prints
+class ceil_log2(_IntegerFunction):
     """The smallest integer k with 2^k >= n, exact for every integer n >= 1."""
-
-    is_integer = True
 
     @classmethod
     def eval(cls, value: Any) -> Any:
@@ -31,10 +31,8 @@ class ceil_log2(sp.Function):  # type: ignore[misc]  # named as it prints
         return sp.Integer((int(value) - 1).bit_length()) if value.is_Integer else None
 
 
-class smaller(sp.Function):  # type: ignore[misc]  # named as it prints
+class smaller(_IntegerFunction):
     """The minimum of two integers. SymPy's Min would assume b > 0, but b may be 0."""
-
-    is_integer = True
 
     @classmethod
     def eval(cls, one: Any, other: Any) -> Any:
@@ -42,10 +40,9 @@ class smaller(sp.Function):  # type: ignore[misc]  # named as it prints
         return sp.Min(one, other) if one.is_Integer and other.is_Integer else None
 
 
-class square_side(sp.Function):  # type: ignore[misc]  # named as it prints
+class square_side(_IntegerFunction):
     """The largest divisor of n that is at most sqrt(n), for every integer n >= 1."""
 
-    is_integer = True
     is_positive = True
 
     @classmethod
@@ -87,7 +84,7 @@ class Cost:
         if n < 1 or b < 0 or w < 1 or min(latency, byte_time, reduce_time) < 0:
             raise ValueError(
                 f"costs require n, w >= 1 and b, al, be, ga >= 0, got n={n}, b={b}, w={w}, "
-                f"al={latency}, be={byte_time}, ga={reduce_time}"
+                f"latency={latency}, byte_time={byte_time}, reduce_time={reduce_time}"
             )
         numbers = {"n": n, "b": b, "w": w, "al": latency, "be": byte_time, "ga": reduce_time}
 

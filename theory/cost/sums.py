@@ -41,10 +41,9 @@ def _power_of_two_costs() -> dict[str, Cost]:
     half = sp.ceiling(b / 2**_i) * w
     steps = sp.Sum(2 * latency + 2 * byte_time * half + reduce_time * half, (_i, 1, k))
     doubled = k * p + 2 * r
+    exchange = latency + byte_time * m + reduce_time * m
     return {
-        "recursive_doubling": Cost(
-            doubled, doubled * m, k * (latency + byte_time * m + reduce_time * m) + fold
-        ),
+        "recursive_doubling": Cost(doubled, doubled * m, k * exchange + fold),
         "halving_doubling": Cost(2 * k * p + 2 * r, OPTIMAL_BYTES, steps + fold),
     }
 

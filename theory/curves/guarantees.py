@@ -134,7 +134,6 @@ def guarantee(
 
 
 def _best_step(found: Guarantee, steps: int) -> float | None:
-    """Return the admissible step size with the best bound after `steps`, if there is any."""
     candidates = (found.updates_per_step * 0.7**k / found.values["L"] for k in range(60))
     admissible = (step for step in candidates if found.admits(step, steps))
     return min(admissible, key=lambda step: found.bound(step, steps), default=None)

@@ -6,7 +6,6 @@ staleness (no read is older than the bound), quorum (a round has enough contribu
 
 The log has one row per event. Its columns are `BUCKET`, `NODE`, `OUTCOME`, the worker, its round
 (clock), the delay of an update, and the staleness of a read in rounds.
-
 """
 
 from collections import Counter

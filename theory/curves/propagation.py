@@ -81,7 +81,6 @@ class Propagation:
         return self.linearization.update(*self.moments.marginal(x), self.steps[t], workers)
 
     def _step(self, x: slice, t: int, worker: int | None = None) -> None:
-        """Subtract the update of round t from x."""
         mean = self.moments.marginal(x)[0]
         self.assign(x, (self._update(x, t, worker).subtracted_from(mean), x))
 

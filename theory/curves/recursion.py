@@ -43,9 +43,8 @@ class Iterates(NamedTuple):
 def run_groups(algorithm: Algorithm, runs: int, *seed: int) -> Iterator[tuple[slice, Draws]]:
     """Split independent runs into groups that fit the cache; yield each with its draws."""
     size = algorithm.n * sum(block.size for block in algorithm.blocks)
-    group_size = (
-        1 if algorithm.architecture == "dynamic" else max(1, min(128, MAX_GROUP_ENTRIES // size))
-    )
+    fitting = max(1, min(128, MAX_GROUP_ENTRIES // size))
+    group_size = 1 if algorithm.architecture == "dynamic" else fitting
     for first in range(0, runs, group_size):
         count = min(group_size, runs - first)
         yield slice(first, first + count), Draws(count, *seed, first)

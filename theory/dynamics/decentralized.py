@@ -1,9 +1,9 @@
 """NumPy simulations of CHOCO-SGD, DCD-PSGD, D2, gradient tracking and push-sum.
 
 Compressed gossip. Let X be the models after the local steps, X_prev those after the previous
-exchange, H the public estimates of the models, and eta the consensus step size:
+exchange, and H the public estimates of the models:
 
-choco  H <- H + C(X - H);  X <- X + eta (W H - H)
+choco  H <- H + C(X - H);  X <- X + consensus_step (W H - H)
 dcd    X <- X_prev + C(W X_prev - X_prev + X - X_prev)
 
 With `trial.shift_step_size` = 0, the estimate is C(X). In CHOCO-SGD the compression error stays in

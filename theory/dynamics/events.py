@@ -80,10 +80,6 @@ def simulate_arrivals(
     return Arrivals(workers, reads)
 
 
-def _equal_speeds(n: int, seed: int) -> Durations:
-    return lambda worker, clock: 1.0
-
-
 def _exponential_times(n: int, seed: int) -> Durations:
     """Independent, exponentially distributed computation times."""
     return lambda worker, clock: _draw("exponential", (), seed, worker, clock)
@@ -105,7 +101,7 @@ def _draw(distribution: str, parameters: tuple[float, ...], *key: int) -> float:
 
 
 SPEED_MODELS: dict[str, Callable[[int, int], Durations]] = {
-    choices.EQUAL_SPEEDS: _equal_speeds,
+    choices.EQUAL_SPEEDS: lambda n, seed: lambda worker, clock: 1.0,
     "random": _exponential_times,
     choices.ONE_STRAGGLER: _one_straggler,
 }

@@ -9,9 +9,6 @@ step, mix X <- X - gam_t G(X);  every H steps X <- W X      BSP (W = J, H = 1), 
 mix, step X <- W X - gam_t G(X)                             gossip
 feedback  p_i = gam g_i(x) + e_i;  x <- x - mean C(p_i);  e_i <- p_i - C(p_i)
 
-`simulate` delegates parameter servers to `delayed` and `views`, compression without error feedback
-to `compressed`, and CHOCO-SGD, DCD-PSGD, D2, gradient tracking and push-sum to `decentralized`.
-
 `run_composed` combines momentum, delays, error feedback and time-varying graphs:
 
     y_i = x_i of `delay` steps before;  m_i <- mom m_i + g_i(y_i);  x_i <- x_i - gam m_i

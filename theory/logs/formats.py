@@ -94,9 +94,8 @@ def _json_records(path: Path, text: str, notices: list[str]) -> list[Record]:
             except (ValueError, RecursionError):  # such as a line that a crash cut off
                 skipped.append(number)
         if rows and skipped:
-            notices.append(
-                f"{len(skipped)} line(s) are not JSON and skipped, from line {skipped[0]}"
-            )
+            count, first = len(skipped), skipped[0]
+            notices.append(f"{count} line(s) are not JSON and skipped, from line {first}")
         if len(rows) < len(skipped) and "json" in path.name.lower():
             cause, line_number = f"this is not valid JSON ({error})", getattr(error, "lineno", None)
             raise file_error(path, line_number, cause, "Check that the file is complete") from error

@@ -13,7 +13,6 @@ Notation  spectrum: the curvatures a_j; radius = |x0|; c: where the linear tails
           spread: distance from 0 of the workers' centres, if their Hessians are unequal
 """
 
-from collections.abc import Mapping
 from typing import Any
 
 import numpy as np
@@ -50,15 +49,18 @@ def problem(name: str, n: int, **options: Any) -> Problem:
     """
     if name not in OPTIONS:
         raise ValueError(f"unknown problem {name!r}; choose from {', '.join(OPTIONS)}")
-    unknown = options.keys() - OPTIONS[name]
-    if unknown:
+    if unknown := options.keys() - OPTIONS[name]:
         raise ValueError(f"problem {name!r} has no option {', '.join(sorted(unknown))}")
     if "spectrum" in OPTIONS[name]:
         a = np.array(options.get("spectrum", np.geomspace(0.01, 1, 10)), dtype=np.float64)
     else:
         a = np.full(options.get("d", 10), float(options.get("L", 1.0)))
     if name == "least_squares":
-        return _least_squares(n, a, options)
+        if (batch := options.get("batch", 1)) != 1:
+            raise ValueError(f"least_squares samples one row per worker, got batch = {batch}")
+        rows, targets = synthetic_rows(options.get("samples", 200), a)
+        L = float(np.linalg.eigvalsh(rows.T @ rows / len(rows))[-1])
+        return LeastSquares(n, a.size, L, rows, targets)
     zeta2 = options.get("zeta2", 1.0 if name == choices.NON_IID else 0.0)
     sigma2, radius = options.get("sigma2", 1.0), options.get("radius", 1.0)
     common = (n, a.size, float(a.max()), sigma2, zeta2, radius)
@@ -72,11 +74,3 @@ def problem(name: str, n: int, **options: Any) -> Problem:
         hessians, centres = hessians_and_centres(n, a, options.get("spread", 1.0))
         return HeterogeneousQuadratic(*common, hessians, centres)
     return Quadratic(*common, a)
-
-
-def _least_squares(n: int, spectrum: Floats, options: Mapping[str, Any]) -> LeastSquares:
-    if (batch := options.get("batch", 1)) != 1:
-        raise ValueError(f"least_squares samples one row per worker, got batch = {batch}")
-    rows, targets = synthetic_rows(options.get("samples", 200), spectrum)
-    L = float(np.linalg.eigvalsh(rows.T @ rows / len(rows))[-1])
-    return LeastSquares(n, spectrum.size, L, rows, targets)

@@ -105,8 +105,7 @@ QUANTIZERS: dict[str, Callable[..., sp.Expr]] = {
 }
 
 
-PayloadSize: TypeAlias = Callable[[int], int]
-"""A function from the number of entries to the compressed size in bytes."""
+PayloadSize: TypeAlias = Callable[[int], int]  # number of entries -> compressed size in bytes
 
 
 def entries_kept(b: Any, ratio: Any) -> sp.Expr:
@@ -205,9 +204,7 @@ def threelc(decompressed: Any, w: int, sparsity: Any) -> int:
 
 
 DATA_DEPENDENT: dict[str, Callable[..., int]] = {
-    "threshold": sparse_entries,
-    "sampled": sparse_entries,
-    "gaussiank": sparse_entries,
+    **dict.fromkeys(("threshold", "sampled", "gaussiank"), sparse_entries),
     "elias": elias,
     "bernoulli": bernoulli,
     "optimal": optimal_sampling,
@@ -281,7 +278,7 @@ WRAPPERS: dict[str, Callable[..., sp.Expr]] = {"each": per_layer, "clip": clip}
 
 
 def model(payload_size: PayloadSize, b: int, w: int) -> int:
-    """The compressed model; `payload_size` maps a number of entries to bytes."""
+    """The compressed model."""
     return payload_size(b)
 
 
@@ -296,11 +293,7 @@ def model_and_weight(payload_size: PayloadSize, b: int, w: int) -> int:
 
 
 MESSAGE_BYTES: dict[str, Callable[[PayloadSize, int, int], int]] = {
-    "d2": model,
-    "dcd": model,
-    "ecd": model,
-    "gossip": model,
-    "pairwise": model,
+    **dict.fromkeys(("d2", "dcd", "ecd", "gossip", "pairwise"), model),
     "push_sum": model_and_weight,
     "tracking": model_and_tracker,
 }
