@@ -23,6 +23,8 @@ An architecture opens one `Exchange` per bucket and rank from an `ExchangeContex
 and optimizers only through their protocols. A worker *pushes* its update and *pulls* the result;
 `clock` is the index of its communication round, and `clocks` holds each worker's number of rounds.
 In formulas, n is the number of workers, b the number of entries of a bucket and gam the step size.
+On a graph, X_t stacks the workers' `bucket.synced_x` in round t, gam G_t their updates
+`bucket.delta`, and W is the mixing matrix, damped to (1 - gamma) I + gamma W.
 Invalid options raise ConfigurationError.
 
 Reading order:
@@ -60,7 +62,7 @@ class ExchangeContext:
 
     Parameters
     ----------
-    key : Key
+    key : MessageKey
         Seed, rank, bucket and layer shapes of the messages sent here.
     recorder : RecorderProtocol
         Records server shards and events.

@@ -69,14 +69,10 @@ class BackupClient(ShardClient):
             return
         self.awaits_reply = False
         super().receive()
-        header = getattr(self.local_server, "local_header", None) or on_host(
-            self.recv_buffer[:HEADER_BYTES].view("int32")
-        )
-        self.round = int(header[0])
-        if header[1]:
-            self.late_update[...] = 0
-        else:
-            self.late_update[...] = self.last_state.decompressed()
+        local_header = getattr(self.local_server, "local_header", None)
+        clock, accepted = local_header or on_host(self.recv_buffer[:HEADER_BYTES].view("int32"))
+        self.round = int(clock)
+        self.late_update[...] = 0 if accepted else self.last_state.decompressed()
 
 
 class BackupServer(SequentialServer):

@@ -4,11 +4,8 @@ Source  Tang, Lian, Yan, Zhang & Liu, "D2: decentralized training over decentral
         2018, Algorithm 1.  arXiv:1803.07068
 Paper   X_1 = W (X_0 - gam G_0);   X_{t+1} = W (2 X_t - X_{t-1} - gam (G_t - G_{t-1}))
 Notation
-        gam G_t: the update `bucket.delta` of round t
-        X_t: `bucket.synced_x`
         X_t - gam G_t: `bucket.x`
         X_{t-1} - gam G_{t-1}: `previous_x` (b,)
-        W: the graph's mixing matrix, damped to (1 - gamma) I + gamma W
 Cost    as gossip, plus one vector (b,)
 Quality data heterogeneity (zeta) does not prevent consensus; requires lambda_min(W) > -1/3
 Differs from the paper: the default gamma gives (I + W) / 2, which is valid for any W. The mixed

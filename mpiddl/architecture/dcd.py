@@ -4,11 +4,8 @@ Source  Tang, Gan, Zhang, Zhang & Liu, "Communication compression for decentrali
         NeurIPS 2018, Algorithm 1.  arXiv:1803.06443
 Paper   Z_t = W X_t - gam G_t - X_t;   send C(Z_t);   X_{t+1} = X_t + C(Z_t)
 Notation
-        gam G_t: the update `bucket.delta` of round t
-        X_t: `bucket.synced_x`
         C(Z_t): `state.decompressed`
         W X_t - X_t: `difference` (b,), initially 0
-        W: the graph's mixing matrix, damped to (1 - gamma) I + gamma W
 Cost    as gossip, plus one vector (b,)
 Quality C must be unbiased with variance omega |Z|^2. The consensus error is bounded if
         lambda^2 + omega |I - W|^2 < 1, lambda = |W - J|. Otherwise models may diverge, whereas

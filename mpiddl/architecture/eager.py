@@ -282,7 +282,12 @@ def require_eager_replay(
         rounds_read = [list(map(int, replay_order[bucket, n + rank])) for rank in range(n)]
         _require_nondecreasing(bucket, "update counts", updates, clocks)
         _require_nondecreasing(bucket, "round counts", rounds_read, [rounds[bucket]] * n)
-        _require_totals(bucket, list(zip(*updates, strict=True)), tuple(clocks))
+        is_final = [counts == tuple(clocks) for counts in zip(*updates, strict=True)]
+        if is_final != [False] * (len(is_final) - 1) + [True]:  # the last round, and no other
+            raise ConfigurationError(
+                f"the replay order of bucket {bucket} does not end at the update counts "
+                f"{tuple(clocks)}: {REMEDY}"
+            )
         _require_staleness_bound(bucket, updates, rounds_read, clocks, required_round)
         if not _is_replayable(updates, rounds_read, clocks):
             raise ConfigurationError(
@@ -293,22 +298,13 @@ def require_eager_replay(
 def _require_nondecreasing(
     bucket: int, what: str, choices: Sequence[Sequence[int]], totals: Sequence[int]
 ) -> None:
-    """Require each sequence of choices to be nondecreasing and within [0, end]."""
+    """Require each sequence of choices to be nondecreasing and within [0, total]."""
     for each, total in zip(choices, totals, strict=True):
         if any(one > other for one, other in pairwise([0, *each, total])):
             raise ConfigurationError(
                 f"the replay order of bucket {bucket} has {what} that decrease or are out of "
                 f"range: {REMEDY}"
             )
-
-
-def _require_totals(bucket: int, rounds: list[tuple[int, ...]], clocks: tuple[int, ...]) -> None:
-    """Require that the last round, and no earlier one, includes all updates."""
-    if [counts == clocks for counts in rounds] != [False] * (len(rounds) - 1) + [True]:
-        raise ConfigurationError(
-            f"the replay order of bucket {bucket} does not end at the update counts {clocks}: "
-            f"{REMEDY}"
-        )
 
 
 def _require_staleness_bound(

@@ -6,11 +6,9 @@ Paper   X_{t+1} = W H_t - gam G_t;   Z = X_t + (t/2) (X_{t+1} - X_t);   send C(Z
         H_{t+1} = H_t + (2/t) (C(Z) - H_t);   t = 1, 2, ..;   H_1 = X_1
 Notation
         gam G_t: the update `bucket.delta` of round t - 1
-        X_t: `bucket.synced_x`
         X_{t+1}: `next_model`
         W H_t: `estimate` (b,)
         C(Z): `state.decompressed`
-        W: the graph's mixing matrix, damped to (1 - gamma) I + gamma W
 Cost    as gossip, plus three vectors (b,)
 Quality if the error of C is uniformly bounded, that of H decays as 1/t. Most compressors have an
         error proportional to Z and need a decaying step size, or the error floor is above DCD's

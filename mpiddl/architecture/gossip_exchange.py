@@ -67,18 +67,15 @@ class Mixer:
         neighbours = self.neighbourhoods[index]
         payload = state.encode_message(model)
         sends = [self.comm.isend(payload, dest) for dest in neighbours.dests]
-        receives = {
-            source: self.comm.irecv(self.recv_buffers[source], source)
-            for source in neighbours.sources
-        }
+        sources, buffers = neighbours.sources, self.recv_buffers
+        receives = {source: self.comm.irecv(buffers[source], source) for source in sources}
         yield [*receives.values(), *sends]
         self.reset()
         for source in sorted([self.comm.rank, *receives]):
             if source == self.comm.rank:
                 decoded = state.decompressed()
             else:
-                received = self.recv_buffers[source][: receives[source].nbytes]
-                decoded = state.decode_message(source, received)
+                decoded = state.decode_message(source, buffers[source][: receives[source].nbytes])
             self.accumulate(neighbours.weights[source], decoded)
         return self.combine(state, model)
 

@@ -112,11 +112,8 @@ def require_replayable(replay_order: ReplayOrder, all_partners: Sequence[Any]) -
     rank it replies to. `all_partners` holds each worker's partner in each round.
     """
     # SNAPSHOT_LOG marks the log of model snapshots, which is not a bucket's
-    remaining = {
-        key: [*map(int, reversed(order))]
-        for key, order in replay_order.items()
-        if key[0] != SNAPSHOT_LOG
-    }
+    locations = (key for key in replay_order if key[0] != SNAPSHOT_LOG)
+    remaining = {key: [*map(int, reversed(replay_order[key]))] for key in locations}
     own = dict.fromkeys(remaining, 0)  # requests and reads so far
     replies = dict.fromkeys(remaining, 0)  # replies received so far
     buckets = defaultdict(list)

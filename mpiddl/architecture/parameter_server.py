@@ -114,11 +114,8 @@ class ServerArchitecture(ComponentSpec):
         """Return the exchange of one bucket for a worker, a server or both."""
         size, me = context.comm.size, context.comm.rank
         down, bucket_shards = parse_channel(self.down), self.shards(context.bucket.span, size)
-        local_servers = {
-            one.server: self.make_server(context, one, down)
-            for one in bucket_shards
-            if one.rank == me
-        }
+        owned = (one for one in bucket_shards if one.rank == me)
+        local_servers = {one.server: self.make_server(context, one, down) for one in owned}
         rotated = sorted(bucket_shards, key=lambda one: (one.server - me) % (self.servers or size))
         is_worker = me < len(context.recorder.worker_rounds)
         clients = [

@@ -5,7 +5,6 @@ Source  Assran, Loizou, Ballas & Rabbat, "Stochastic gradient push for distribut
         strongly convex functions on time-varying directed graphs", IEEE Trans. Autom. Control, 2016
 Paper   X' = X - gam G(Z);   X <- P X';   w <- P w;   Z = X / w            w_0 = 1, Z_0 = X_0
 Notation
-        gam G: the update `bucket.delta` of a round
         Z: `bucket.synced_x`, after a step `bucket.x`
         w: `weight` (1,)
         X = w Z, not stored
@@ -37,7 +36,7 @@ from mpiddl.architecture.checks import require_model_exchange
 from mpiddl.architecture.gossip_exchange import Mixer
 from mpiddl.architecture.neighbours import GraphArchitecture
 from mpiddl.architecture.topology import Matrix
-from mpiddl.architecture.weights import require_nonnegative
+from mpiddl.architecture.weights import TOLERANCE, require_nonnegative
 from mpiddl.arrays import Array, namespace
 from mpiddl.comm.engine import Handle, Wait
 from mpiddl.compression import (
@@ -52,8 +51,6 @@ from mpiddl.errors import ConfigurationError, ProtocolError
 from mpiddl.optim import Optimizers
 from mpiddl.replica import Exchange
 from mpiddl.synchronization import Synchronization
-
-TOLERANCE = 1e-12
 
 
 def check_push_sum_weights(matrices: Sequence[Matrix], name: str) -> None:
@@ -79,15 +76,12 @@ def _check_weights(p: Matrix, where: str) -> None:
     require_nonnegative(p, where)
     wrong = np.flatnonzero(np.abs(p.sum(axis=0) - 1) > TOLERANCE)
     if wrong.size:
-        only_rows = bool((np.abs(p.sum(axis=1) - 1) <= TOLERANCE).all())
+        hint = "column j holds rank j's outgoing weights: use an edge list for equal ones"
+        if (np.abs(p.sum(axis=1) - 1) <= TOLERANCE).all():
+            hint = "only its rows sum to 1: use the transpose if that was intended, or an edge list"
         raise ConfigurationError(
             f"{where} is not column-stochastic: column {wrong[0]} sums to "
-            f"{p[:, wrong[0]].sum():.13g}, so the sum of all models would drift; "
-            + (
-                "only its rows sum to 1: use the transpose if that was intended, or an edge list"
-                if only_rows
-                else "column j holds rank j's outgoing weights: use an edge list for equal ones"
-            )
+            f"{p[:, wrong[0]].sum():.13g}, so the sum of all models would drift; {hint}"
         )
     if not (np.diagonal(p) > 0).all():
         raise ConfigurationError(

@@ -127,9 +127,8 @@ class ShardedChannel:
             self.up[owner] = open_state(channel, like, key._replace(shard=2 * owner, shapes=shapes))
             self.down_index[owner] = indices.setdefault((like.size, shapes), len(indices))
             if len(indices) > len(self.down):
-                self.down.append(
-                    open_state(owner_channel, like, key._replace(shard=OWNER_STREAM, shapes=shapes))
-                )
+                owner_key = key._replace(shard=OWNER_STREAM, shapes=shapes)
+                self.down.append(open_state(owner_channel, like, owner_key))
 
 
 class ScatteredMean:

@@ -263,18 +263,15 @@ class AsyncServer(SequentialServer):
         self.waiting[worker] = self.record_push(worker, clock, delay, nbytes)
         self.push_counts[worker] += 1
         if clock == self.slowest_count:
-            self._find_slowest()
+            self.slowest_count = slowest_count(self.push_counts, self.context.round_limits)
         push.finish(nbytes)
         self._release_workers()
         self.record_shard(self.pushes)
 
     def limits_changed(self) -> None:
         """Reply to the workers that were waiting only for stopped workers."""
-        self._find_slowest()
-        self._release_workers()
-
-    def _find_slowest(self) -> None:
         self.slowest_count = slowest_count(self.push_counts, self.context.round_limits)
+        self._release_workers()
 
     def apply_push(self, worker: int, delay: int, nbytes: int) -> None:
         """Apply the push (`nbytes` bytes) of `worker`, whose model was `delay` updates old."""

@@ -121,10 +121,8 @@ class StaleGossipExchange(GossipExchange):
         self.sends: list[tuple[Array, list[Request]]] = []  # send buffers and their requests
         self.state: ChannelState  # of the last send
         self.last_model: Array
-        self.listeners = [
-            self.engine.start(self._listen(source), f"recv from rank {source}")
-            for source in sources
-        ]
+        start = self.engine.start
+        self.listeners = [start(self._listen(each), f"recv from rank {each}") for each in sources]
 
     def push(self, clock: int, is_finite: bool, /) -> None:
         """Send the model, or the NaN update after divergence."""
@@ -137,8 +135,7 @@ class StaleGossipExchange(GossipExchange):
     def _send_buffer(self, payload: Array) -> Array:
         """Copy `payload` into a free send buffer, which becomes the last entry of `sends`."""
         free = (i for i, (_, sends) in enumerate(self.sends) if all(one.done for one in sends))
-        i = next(free, None)
-        if i is None:
+        if (i := next(free, None)) is None:
             buffer = namespace(payload).empty(self.mixer.state.capacity, payload.dtype)
             self.sends.append((buffer, []))
         else:
@@ -174,10 +171,8 @@ class StaleGossipExchange(GossipExchange):
 
     def _model_requests(self, clock: int) -> list[Request]:
         """Return requests for each neighbour's model of round `clock`, or its last one."""
-        return [
-            one.request_model(min(clock, self.round_limits[one.source] - 1))
-            for one in self.received.values()
-        ]
+        limits, neighbours = self.round_limits, self.received.values()
+        return [one.request_model(min(clock, limits[one.source] - 1)) for one in neighbours]
 
     def limits_changed(self) -> None:
         """Use the last model of a stopped neighbour."""

@@ -43,8 +43,6 @@ class StalenessAware(ServerArchitecture):
 
 class _Server(AsyncServer):
     def apply_push(self, worker: int, delay: int, nbytes: int) -> None:
-        """Apply the push of `worker`, divided by its delay."""
         self.divide(self.decode_push(worker, nbytes), max(1, delay), out=self.mean)
-        apply_fraction(
-            self.outer, self.x, self.mean, self.pushes // len(self.clocks), 1 / max(1, delay)
-        )
+        clock = self.pushes // len(self.clocks)
+        apply_fraction(self.outer, self.x, self.mean, clock, 1 / max(1, delay))

@@ -8,8 +8,6 @@ Source  Di Lorenzo & Scutari, "NEXT: in-network nonconvex optimization", IEEE Tr
 Paper   Y_0 = G_0;   X_{t+1} = W (X_t - gam Y_t);   Y_{t+1} = W Y_t + G_{t+1} - G_t
 Notation
         G_t: the mean gradient `bucket.delta` of round t
-        X_t: `bucket.synced_x`
-        W: the graph's mixing matrix, damped to (1 - gamma) I + gamma W
         gam: the outer optimizer
 Cost    one payload of 2 b entries per neighbour, in cyclic order; six vectors (b,) more than gossip
 Quality mean Y = mean G in every round; data heterogeneity (zeta) does not prevent consensus

@@ -198,7 +198,6 @@ class Fabric:
 
 
 def _mismatch(sent: Operation, received: Operation) -> Exception:
-    """Return the exception for a mismatched send and receive."""
     pair = f"rank {sent.rank}, {sent.label}; rank {received.rank}, {received.label}"
     if sent.buf.dtype != received.buf.dtype:
         return ProtocolError(f"{pair}: sent {sent.buf.dtype}, expected {received.buf.dtype}")

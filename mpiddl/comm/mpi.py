@@ -114,10 +114,8 @@ class MPICommunicator(OutOfBand):
         if not self._same_repr(local):
             self.require_equal("chunk_bytes", chunk_bytes)
             everyone = self.allgather(local)
-        unaware = [
-            r for r, (_, mode, aware) in enumerate(everyone) if mode == "direct" and not aware
-        ]
-        if unaware:
+        unsupported = (mode == "direct" and not aware for _, mode, aware in everyone)
+        if unaware := [rank for rank, flag in enumerate(unsupported) if flag]:
             raise ConfigurationError(
                 f"staging='direct' requires a CUDA-aware MPI, but {self.library} reports no CUDA "
                 f"support on {format_ranks(unaware)}: omit staging to copy through pinned host "
@@ -143,17 +141,15 @@ class MPICommunicator(OutOfBand):
         if device is not None:
             buf = send_buffer(buf, device, self.staging, self.traffic)
         pieces = chunks(buf, self._chunk_bytes)
-        outgoing = Outgoing(
-            envelope.send_label, self._raw, len(pieces) * (2 if envelope.multiplexer else 1)
-        )
+        messages = len(pieces) * (2 if envelope.multiplexer else 1)
+        outgoing = Outgoing(envelope.send_label, self._raw, messages)
         for piece in pieces:
+            typed = [piece, envelope.datatype]
             if envelope.multiplexer:
-                header, request = envelope.multiplexer.send(
-                    [piece, envelope.datatype], dest, envelope.tag
-                )
+                header, request = envelope.multiplexer.send(typed, dest, envelope.tag)
                 self._transfers.send(header, outgoing)
             else:
-                request = self._raw.Isend([piece, envelope.datatype], dest, envelope.tag)
+                request = self._raw.Isend(typed, dest, envelope.tag)
             self.traffic.count_sent(dest, piece.nbytes)
             self._transfers.send(request, outgoing)
         return outgoing

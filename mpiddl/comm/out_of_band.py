@@ -151,7 +151,6 @@ def ranks_per_core(machine: Any) -> float:
 
 
 def _cores() -> set[int]:
-    """Return the cores that this process may use."""
     if hasattr(os, "sched_getaffinity"):
         return os.sched_getaffinity(0)
     return set(range(os.cpu_count() or 1))

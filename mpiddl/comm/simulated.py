@@ -62,7 +62,7 @@ class SimulatedCommunicator:
         require_flat(buf)
         require_peer(self, dest, tag)
         label = f"send to {dest}, tag {tag}{self._bucket_label}"
-        send = Operation(self.rank, label, self.traffic, buf, True)
+        send = Operation(self.rank, label, self.traffic, buf, True)  # is_send
         self.traffic.count_sent(dest, buf.nbytes)
         self._fabric.post((self.rank, dest, tag, self._bucket_label), send, self.network)
         return send
@@ -161,14 +161,12 @@ class Simulator:
     ) -> None:
         if size < 1:
             raise ConfigurationError(f"a simulation needs at least one rank, got {size}")
-        self._fabric = Fabric(size, shuffle, trace)
+        self._fabric = fabric = Fabric(size, shuffle, trace)
         if batched is None:
             batched = size > MAX_UNBATCHED_RANKS and shuffle is None and trace is None
-        collectives = BatchedCollectives(self._fabric, size)
+        collectives = BatchedCollectives(fabric, size)
         self.communicators = [
-            SimulatedCommunicator(
-                self._fabric, rank, size, network, Traffic(), collectives, batched
-            )
+            SimulatedCommunicator(fabric, rank, size, network, Traffic(), collectives, batched)
             for rank in range(size)
         ]
         self._engines: list[Engine] = []
@@ -203,7 +201,6 @@ class Simulator:
         return [handle.value for handle in handles]
 
     def _run_until_blocked(self, rank: int) -> None:
-        """Run the tasks of a rank until all are blocked."""
         engine = self._engines[rank]
         self._running = rank
         for _ in range(MAX_STEPS_PER_INSTANT):

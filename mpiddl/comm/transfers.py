@@ -119,11 +119,10 @@ class Incoming(Request):
         if self.is_chunked:
             start = self._received // piece.itemsize
             piece = piece[start : start + self._chunk_bytes // piece.itemsize]
+        typed = [piece, envelope.datatype]
         if envelope.multiplexer:
-            return envelope.multiplexer.receive(
-                [piece, envelope.datatype], envelope.peer, envelope.tag, self
-            )
-        return envelope.raw.Irecv([piece, envelope.datatype], envelope.peer, envelope.tag)
+            return envelope.multiplexer.receive(typed, envelope.peer, envelope.tag, self)
+        return envelope.raw.Irecv(typed, envelope.peer, envelope.tag)
 
     def advance(self, status: Any) -> Any:
         """Record a received chunk; return the MPI request for the next, or None after the last."""

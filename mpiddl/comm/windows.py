@@ -43,9 +43,8 @@ class Windows:
         machine = self.machine
         width = -(-max(entries * np.dtype(dtype).itemsize, 1) // CACHE_LINE) * CACHE_LINE
         nbytes = rows * width
-        map_shared(
-            machine.allgather, machine.rank, 1, np.broadcast_to(np.uint8(0), nbytes + HEADROOM)
-        )
+        trial = np.broadcast_to(np.uint8(0), nbytes + HEADROOM)
+        map_shared(machine.allgather, machine.rank, 1, trial)
         window = self._allocate(nbytes + PAGE)
         memory = np.frombuffer(cast(bytes, window.Shared_query(0)[0]), np.uint8)
         self._open.append((window, weakref.ref(memory)))  # the base of all views

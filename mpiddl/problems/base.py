@@ -48,7 +48,6 @@ def require_integer(name: str, value: object, low: int) -> int:
 
 
 def _dtype(value: Any) -> np.dtype[Any]:
-    """Return `value` as the dtype float32 or float64; raise ConfigurationError otherwise."""
     with suppress(TypeError):
         for known in (np.dtype(np.float32), np.dtype(np.float64)):
             if np.dtype(value) == known:

@@ -23,7 +23,6 @@ class Dataset(NamedTuple):
 
 
 def _file(name: str, ending: str) -> str:
-    """Return the path of the data set `name`; raise ConfigurationError if it does not exist."""
     known = sorted(f.removesuffix(ending) for f in os.listdir(FOLDER) if f.endswith(ending))
     if name not in known:
         raise ConfigurationError(f"unknown data set {name!r}; available: {', '.join(known)}")

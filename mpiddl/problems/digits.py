@@ -125,9 +125,8 @@ def digits_mlp(
 
 
 def _block(width: int) -> Residual:
-    return Residual(
-        Sequential(LayerNorm(width), Convolution(width, width), Tanh(), Convolution(width, width))
-    )
+    branch = LayerNorm(width), Convolution(width, width), Tanh(), Convolution(width, width)
+    return Residual(Sequential(*branch))
 
 
 @problems.register("digits_resnet")

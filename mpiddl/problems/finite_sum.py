@@ -127,7 +127,6 @@ class FiniteSum(SampledProblem):
         return self._complete_gradient(rows, batch, x)
 
     def _complete_gradient(self, rows: Array, batch: Batch, x: Array) -> Array:
-        """Run `_gradient_events` to completion and return the gradient."""
         out = np.empty(self.layout.size)
         for _ in self._gradient_events(rows, batch, x, out):
             pass

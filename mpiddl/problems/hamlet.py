@@ -69,11 +69,9 @@ def _sequences(length: int, extra: int, sequences: int) -> tuple[Array, Array]:
 
 def next_character_rows(length: int, texts: int) -> tuple[Array, Array]:
     """Return next-character training rows (texts, 2 length) and test rows; float64."""
-    training, held_out = _sequences(length, 1, texts)
-    return (
-        np.column_stack((training[:, :-1], training[:, 1:])),
-        np.column_stack((held_out[:, :-1], held_out[:, 1:])),
-    )
+    splits = _sequences(length, 1, texts)
+    training, held_out = (np.column_stack((one[:, :-1], one[:, 1:])) for one in splits)
+    return training, held_out
 
 
 def masked_count(length: int) -> int:
@@ -88,7 +86,6 @@ def masked_rows(length: int, texts: int) -> tuple[Array, Array]:
 
 
 def _mask(sequences: Array, key: int) -> Array:
-    """Return the masked `sequences`, the masked positions and the original characters."""
     rng, (count, length) = random_stream(0, Purpose.PROBLEM, key), sequences.shape
     positions = rng.permuted(np.tile(np.arange(length), (count, 1)), axis=1)
     positions = positions[:, : masked_count(length)]

@@ -45,11 +45,11 @@ class HeterogeneousQuadratics(SyntheticProblem):
     """f_i(x) = 1/2 (x - b_i)'A_i(x - b_i) with noise and shifts.
 
     The `matrices` A_i (n, d, d) are symmetric positive semidefinite, with a positive definite sum.
-    `centres` (n, d) are the b_i. `options` are sigma2, zeta2, radius, layers and dtype, see
-    `SyntheticProblem`.
+    `centres` (n, d) are the b_i. `options` as in `SyntheticProblem`.
     """
 
     optimum: Array
+    stored_name = "Quadratics"  # in the hashes of checkpoints
 
     def __init__(
         self,

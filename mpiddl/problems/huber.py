@@ -74,8 +74,7 @@ class PseudoHuber(SyntheticProblem):
     """A smooth Huber function: convex, with bounded gradients.
 
     `spectrum` (d,) holds the a_j, each above 0. `c` is the scale of the transition from quadratic
-    to linear, above 0. `options` are sigma2, zeta2, radius, layers and dtype, see
-    `SyntheticProblem`.
+    to linear, above 0. `options` as in `SyntheticProblem`.
     """
 
     def __init__(

@@ -41,8 +41,7 @@ from mpiddl.problems.quadratic import SPECTRUM, spectrum_of
 class LeastSquares(FiniteSum):
     """Half the mean square of residuals.
 
-    `rows` (m, d + 1) holds a_k with y_k in the last column. `options` are sharding, batch, sort,
-    zeta2 and dtype, see `SampledProblem`.
+    `rows` (m, d + 1) holds a_k with y_k in the last column. `options` as in `FiniteSum`.
     """
 
     def __init__(self, name: str, workers: int, seed: int, rows: Array, **options: Any) -> None:

@@ -47,7 +47,7 @@ from mpiddl.problems.minimum import newton
 from mpiddl.problems.penalty import NonconvexPenalty, Penalty, Ridge
 
 
-def error_probabilities(margins: Array) -> Array:
+def error_probabilities(margins: Array, /) -> Array:
     """Return the error probabilities 1/(1 + exp(z)) of the `margins` z, stably."""
     xp = namespace(margins) if getattr(margins, "ndim", 0) else np
     return 0.5 - 0.5 * xp.tanh(0.5 * margins)

@@ -57,6 +57,8 @@ class NeuralNetwork(FiniteSum):
         If an option is out of range, two options conflict, or the rows do not fit the model.
     """
 
+    stored_name = "Network"  # in the hashes of checkpoints
+
     def __init__(
         self,
         name: str,
@@ -77,7 +79,6 @@ class NeuralNetwork(FiniteSum):
         self._check(held_out)
 
     def _check(self, rows: Array) -> None:
-        """Raise ConfigurationError if the rows do not fit the model or a label is invalid."""
         try:
             logits, _ = self._logits(rows[:1] * 0, np.zeros(self.layout.size))
         except (ValueError, IndexError) as error:
@@ -101,7 +102,6 @@ class NeuralNetwork(FiniteSum):
         return x.astype(self.dtype)
 
     def _split_labels(self, rows: Array) -> tuple[Array, Array]:
-        """Split rows into inputs and flattened class labels."""
         k = self._labels_per_row
         return rows[:, :-k], rows[:, -k:].astype(np.intp).reshape(-1)
 
@@ -133,9 +133,8 @@ class NeuralNetwork(FiniteSum):
     def _steps(self, rows: Array, batch: Batch, x: Array, out: Array) -> Events[None]:
         """Backpropagate and add the penalty and the worker's shift; NumPy warnings stay on."""
         penalised = self._penalty.L > 0
-        for event, layer in self._forward_backward(
-            rows, batch.scale, self.layout.views(x), self.layout.views(out)
-        ):
+        views = self.layout.views
+        for event, layer in self._forward_backward(rows, batch.scale, views(x), views(out)):
             if event is GRAD_READY and (penalised or batch.shift):
                 g = out[self._spans[layer]]
                 if penalised:

@@ -1,7 +1,4 @@
-"""Mini-batch sampling from replicated or sharded data.
-
-    replicated   every worker draws from all m rows
-    disjoint     each from its own shard; weights, uneven and empty shards: sharding.py
+"""Mini-batch sampling from replicated data or disjoint shards; see sharding.py.
 
 A stochastic gradient is n w_i times the mean over b rows drawn with replacement. Heterogeneity
 comes from the shards, especially if sorted by label, and from the option zeta2 (base.py).
@@ -40,16 +37,9 @@ class Batch(NamedTuple):
 class SampledProblem(BaseProblem):
     """Objectives over the rows of a table, split over workers.
 
-    Parameters
-    ----------
-    rows : float64 (m, p)
-        One sample per row, with its label, class or target in the last column.
-    sharding : {"replicated", "disjoint"}
-        Whether every worker draws from all rows or from its own.
-    batch : int or None
-        Rows per gradient, drawn with replacement; None: the worker's whole shard, no noise.
-    sort : bool
-        Whether to sort the rows by label before splitting them into disjoint shards.
+    `rows`, float64 (m, p), holds one sample per row, with its label, class or target last.
+    `sharding` is "replicated" or "disjoint"; `sort` orders the rows by label before a disjoint
+    split. A gradient draws `batch` rows with replacement; None: the whole shard, with no noise.
     """
 
     def __init__(

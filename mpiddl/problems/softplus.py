@@ -27,8 +27,7 @@ class Softplus(SyntheticProblem):
     """An asymmetric function on which noise biases local steps.
 
     `d` is the number of parameters, at least 1. The steepness `a` and the strong convexity `mu` are
-    above 0, and `c` is the tilt. `options` are sigma2, zeta2, radius, layers and dtype, see
-    `SyntheticProblem`.
+    above 0, and `c` is the tilt. `options` as in `SyntheticProblem`.
     """
 
     def __init__(

@@ -24,10 +24,8 @@ def _equal_layers(d: int, layers: int) -> Layout:
     """Return d entries as `layers` pieces whose sizes differ by one at most."""
     if layers > d:
         raise ConfigurationError(f"layers = {layers}: must be at most the dimension d = {d}")
-    sizes = [d // layers + (layer < d % layers) for layer in range(layers)]
-    return Layout(
-        tuple(f"piece{layer}" for layer in range(layers)), tuple((size,) for size in sizes)
-    )
+    shapes = tuple((d // layers + (layer < d % layers),) for layer in range(layers))
+    return Layout(tuple(f"piece{layer}" for layer in range(layers)), shapes)
 
 
 class SyntheticProblem(BaseProblem):

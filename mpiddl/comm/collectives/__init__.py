@@ -118,8 +118,7 @@ def _dispatch(
 ) -> Task[None]:
     """Run the simulator's batched all-reduce if enabled, otherwise the message-based one."""
     batched = getattr(comm, "join_batched", None)
-    joined = batched and batched(name, x, tag)
-    if joined:
+    if joined := batched and batched(name, x, tag):
         yield joined
     else:
         yield from algorithm(comm, x, tag)

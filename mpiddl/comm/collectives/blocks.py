@@ -45,7 +45,7 @@ def require_groups(size: int, group: int) -> None:
         )
 
 
-def require_rows(size: int, payload: Array, out: Array) -> None:
+def require_rows(size: int, payload: Array, /, out: Array) -> None:
     """Raise BufferMismatch unless `out` (n, capacity) has `size` rows that fit `payload`."""
     if out.ndim != 2 or out.shape[0] != size or payload.size > out.shape[1]:
         raise BufferMismatch(
@@ -65,7 +65,7 @@ def rank_of(member: int, size: int) -> int:
 
 
 def send_and_add(
-    comm: Communicator, outgoing: Array | None, target: Array | None, peer: int, tag: int
+    comm: Communicator, outgoing: Array | None, target: Array | None, /, peer: int, tag: int
 ) -> Task[None]:
     """Send `outgoing` to `peer` and add the array that it sends to `target`; either may be None.
 

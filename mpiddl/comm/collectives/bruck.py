@@ -43,7 +43,8 @@ def allgather(comm: Communicator, payload: Array, /, out: Array, tag: int = 0) -
         send = comm.isend(records[: ends[count]], (rank - distance) % n, tag)
         yield [send, comm.irecv(buffer, (rank + distance) % n, tag)]
         for _ in range(count):
-            ends.append(ends[-1] + HEADER_BYTES + _size(records, ends[-1]))
+            header = on_host(records[ends[-1] : ends[-1] + HEADER_BYTES]).tobytes()
+            ends.append(ends[-1] + HEADER_BYTES + int.from_bytes(header, "little"))
         distance *= 2
     sizes = [0] * n
     for k in range(n):
@@ -51,8 +52,3 @@ def allgather(comm: Communicator, payload: Array, /, out: Array, tag: int = 0) -
         sizes[row] = ends[k + 1] - start
         out[row, : sizes[row]] = records[start : ends[k + 1]]
     return sizes
-
-
-def _size(records: Array, at: int) -> int:
-    """Return the payload size in bytes of the record at offset `at`."""
-    return int.from_bytes(on_host(records[at : at + HEADER_BYTES]).tobytes(), "little")

@@ -58,8 +58,5 @@ def allreduce(comm: Communicator, x: Array, tag: int = 0, piece: int = PIECE_BYT
 
 def _schedule(my_edges: list[Edge], count: int, broadcasting: bool) -> list[tuple[int, Edge, int]]:
     """Return a rank's transfers as (step, edge, chunk), ordered by step."""
-    return sorted(
-        ((edge.broadcast_step if broadcasting else edge.reduce_step) + 2 * index, edge, index)
-        for edge in my_edges
-        for index in range(count)
-    )
+    first = {edge: edge.broadcast_step if broadcasting else edge.reduce_step for edge in my_edges}
+    return sorted((first[edge] + 2 * i, edge, i) for edge in my_edges for i in range(count))

@@ -55,7 +55,6 @@ def _tree(size: int, tree: int) -> dict[int, int]:
 
 
 def _children(parents: dict[int, int]) -> dict[int, list[int]]:
-    """Return the children of every inner node."""
     found: dict[int, list[int]] = {}
     for child, parent in parents.items():
         found.setdefault(parent, []).append(child)
@@ -72,9 +71,8 @@ def _colours(trees: list[dict[int, int]]) -> list[dict[int, int]]:
             tree, child, colour = pending.pop()
             if child not in colours[tree]:
                 colours[tree][child] = colour
-                siblings = [
-                    (tree, each) for each in children[tree][trees[tree][child]] if each != child
-                ]
+                parent = trees[tree][child]
+                siblings = [(tree, each) for each in children[tree][parent] if each != child]
                 other = [(1 - tree, child)] if child in trees[1 - tree] else []
                 pending += [(*each, 1 - colour) for each in siblings + other]
     return colours
@@ -82,9 +80,8 @@ def _colours(trees: list[dict[int, int]]) -> list[dict[int, int]]:
 
 def _reduce_step(child: int, children: dict[int, list[int]], colour: dict[int, int]) -> int:
     """Return the first step of its colour in which `child` can send its sum to its parent."""
-    earliest = max(
-        (_reduce_step(each, children, colour) + 1 for each in children.get(child, [])), default=0
-    )
+    arrivals = (_reduce_step(each, children, colour) + 1 for each in children.get(child, []))
+    earliest = max(arrivals, default=0)
     return earliest + (earliest + colour[child]) % 2
 
 

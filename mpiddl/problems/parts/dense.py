@@ -41,7 +41,7 @@ class Dense(Layer):
 
     def forward(self, w: Arrays, inputs: Array, /) -> Events[tuple[Array, Array]]:
         """Return z (.., outputs)."""
-        yield PARAMS_NEEDED, 0
+        yield PARAMS_NEEDED, 0  # the caller may now wait for the update of w[0]
         z = inputs.reshape(-1, inputs.shape[-1]) @ w[0]
         yield PARAMS_NEEDED, 1
         z += w[1]
@@ -54,7 +54,7 @@ class Dense(Layer):
         rows = saved.reshape(-1, saved.shape[-1])
         grad_output = grad_output.reshape(-1, grad_output.shape[-1])
         self._sum_rows(grad_output, g[1])
-        yield GRAD_READY, 1
+        yield GRAD_READY, 1  # g[1] is final and may be sent
         namespace(grad_output).matmul(rows.T, grad_output, out=g[0])
         grad_input = None if self._first else (grad_output @ w[0].T).reshape(saved.shape)
         yield GRAD_READY, 0

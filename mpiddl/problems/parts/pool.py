@@ -37,6 +37,8 @@ class AvgPool(Layer):
 class Reshape(Layer):
     """Reshape each sample to `shape`."""
 
+    stored_name = "Shaped"  # in the hashes of checkpoints
+
     def __init__(self, *shape: int) -> None:
         self._shape = shape
 
