@@ -201,6 +201,7 @@ _STATE = {
 RENAMED: Renames = {
     "mpiddl.architecture": {"Peers": "ServerlessArchitecture", "Station": "ExchangeContext"},
     "mpiddl.architecture.means:CollectiveRunner": {"divides": "allreduce_averages"},
+    "mpiddl.architecture.means:CollectiveRunner.__call__": {"asked": "request"},
     "mpiddl.architecture:Architecture": _ARCHITECTURE,
     "mpiddl.architecture:Architecture.check": {"seats": "optimizers"},
     "mpiddl.architecture:Architecture.check_replay": {"script": "replay_order"},
@@ -1232,7 +1233,8 @@ def accept_former_names(instance: T, protocol: type) -> T:
         return name in getattr(instance, "__dict__", ()) or _definer(cls, name) is not None
 
     for former, current in _inherited(protocol).items():
-        if defines(former) and not defines(current):
+        proxied = hasattr(cls, "__getattr__") and not hasattr(instance, current)
+        if (defines(former) or (proxied and hasattr(instance, former))) and not defines(current):
             try:
                 setattr(cls, current, _FormerMember(cls, current, former))
             except TypeError:  # a built-in type, such as SimpleNamespace
@@ -1445,6 +1447,7 @@ def _accepting(function: Any, names: Names) -> Any:
             co_varnames=tuple(released.get(name, name) for name in code.co_varnames),
             co_cellvars=tuple(released.get(name, name) for name in code.co_cellvars),
         )
+        function._released = True  # already has the former keywords, without a wrapper
         return function
 
     @wraps(function)
@@ -1591,7 +1594,7 @@ def _align(cls: type) -> None:
     for method, names in keywords.items():
         function = vars(cls).get(method)
         function = getattr(function, "_plain", function)  # a base class's row may have wrapped it
-        parameters = _parameters(function)
+        parameters = () if hasattr(function, "_released") else _parameters(function)
         if outdated := {new: old for old, new in names.items() if old in parameters}:
             wrapper = _accepting(function, outdated)
             vars(getattr(wrapper, "__func__", wrapper)).pop("__signature__")  # has the former names

@@ -231,7 +231,7 @@ class Run:
             "the layers": f"{len(layout.names)} of {layout.size} {dtype}, {_digest(layout.shapes)}",
             f"the plan{SAME_FILES_HINT}": f"{len(stops)} buckets, {_digest(stops)}",
             f"the graph{SAME_FILES_HINT}": self.variant.architecture.fingerprint(self.ranks),
-            "the clocks": self.worker_rounds,
+            "the rounds": self.worker_rounds,
             "the snapshots": self.eval_every if self.curve else "none",
             "the replay order": hash(choices),
         }

@@ -11,6 +11,7 @@ from weakref import WeakKeyDictionary
 from mpiddl.architecture import ExchangeContext
 from mpiddl.architecture.scatter import uses_scatter
 from mpiddl.comm.engine import Engine
+from mpiddl.compression import accept_former_compressor_names
 
 
 class TrafficWarning(UserWarning):
@@ -53,7 +54,8 @@ def monitor_of(context: ExchangeContext) -> TrafficMonitor | None:
     new = TrafficMonitor(f"{context.channel} on {n} ranks")
     monitor = _monitors.setdefault(context.engine, new)
     monitor.buckets += 1
-    if uses_scatter("auto", compressor.without_collectives, context.key.shapes, x.size, x.dtype, n):
-        change = f" with {compressor.without_collectives}" if compressor.allreducible else ""
+    local = accept_former_compressor_names(compressor.without_collectives)
+    if uses_scatter("auto", local, context.key.shapes, x.size, x.dtype, n):
+        change = f" with {local}" if compressor.allreducible else ""
         monitor.remedy = f"use allreduce:auto or allreduce:reduce=scatter{change}"
     return monitor

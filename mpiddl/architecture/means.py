@@ -32,7 +32,7 @@ class CollectiveRunner:
         self.comm, self.allreduce, self.allgather = comm, allreduce, allgather
         self.allreduce_averages = "auto" in getattr(allreduce, "args", ())  # see parse_allreduce
 
-    def __call__(self, request: Any, tag: int) -> Task[Any]:
+    def __call__(self, request: Any, tag: int, /) -> Task[Any]:
         """Run `request` and return its result; collective."""
         comm = self.comm
         if isinstance(request, Broadcast):

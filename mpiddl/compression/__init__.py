@@ -77,7 +77,7 @@ from __future__ import annotations
 
 from collections.abc import Generator
 from dataclasses import dataclass, fields
-from typing import Any, ClassVar, Protocol
+from typing import Any, ClassVar, Protocol, cast
 
 from mpiddl._compat import accept_former_names
 from mpiddl.arrays import Array
@@ -218,7 +218,7 @@ def accept_former_compressor_names(compressor: Any) -> Compressor:
     nested: Any = compressor
     while nested is not None:
         nested = getattr(accept_former_names(nested, Compressor), "inner", None)
-    return compressor
+    return cast(Compressor, compressor)
 
 
 def open_state(

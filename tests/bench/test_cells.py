@@ -76,7 +76,7 @@ def test_periods_longer_than_the_run_are_left_out():
     made = CellSweep(replace(SMALL, steps=3))
     assert {one.name for one in made.algorithms} < {one.name for one in CellSweep(SMALL).algorithms}
     assert {one.spec.parsed.sync.period for one in made.left_out} == {4}
-    assert all("clocks = 0" in why for why in made.left_out.values())
+    assert all("rounds = 0" in why for why in made.left_out.values())
 
 
 def test_the_straggler_must_be_an_existing_worker():

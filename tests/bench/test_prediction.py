@@ -21,7 +21,7 @@ from theory.curves.objective import LinearModel
 from theory.curves.prediction import expected_loss, sampled_loss, unsupported_reason
 from theory.curves.recursion import iterate
 
-TRUE_GRADIENT = LinearModel.stochastic_grads
+TRUE_GRADIENT = LinearModel.stochastic
 
 
 def sampler_of(table, text):
@@ -97,7 +97,7 @@ def judge(monkeypatch, right, prediction, change):
     plan, period = right.plan, right.plan.algorithm.period
     monkeypatch.setattr(f"{Study.__module__}.MAX_RUNS", 128)  # fewer runs only reject less
     if callable(change):
-        monkeypatch.setattr(LinearModel, "stochastic_grads", change)
+        monkeypatch.setattr(LinearModel, "stochastic", change)
     else:
         plan = replace(plan, algorithm=replace(plan.algorithm, **change))
     altered, theory = (Sampler(right.table, one, right.order) for one in (plan, right.plan))

@@ -8,7 +8,7 @@ import pytest
 
 from bench.commands.run.curves.adapters import order_of
 from bench.commands.run.curves.planning import plan_row
-from bench.harness.runner import simulated
+from bench.harness.runner import simulate_job
 from bench.harness.variants import parse_spec
 from tests.bench.test_curves_theory import table_of
 from theory.catalogue import THEOREMS
@@ -117,7 +117,7 @@ def measured(text, step_factor=1.0, **changes):
     """Return the guarantee of a variant, and a measurement of the quantity that it bounds."""
     table, plan, found = planned(text, "servers=1" in text)
     job = table.job(plan.spec, plan.step_size or plan.grid[0])
-    order = order_of(plan.algorithm, simulated(job).services, job.run.rounds)
+    order = order_of(plan.algorithm, simulate_job(job).event_log, job.run.rounds)
     experiment = replace(
         found.experiment, step_size=step_factor * found.experiment.step_size, **changes
     )

@@ -62,13 +62,13 @@ def test_training_matches_distributed_data_parallel(comm):
         for model in MODELS:
             problem = model.problem(comm.size)
             theirs = DDPTrainer(model, problem, comm.rank)
-            start, ours = theirs.value(), final_loss(comm, problem, 4)
+            start, ours = theirs.current_loss(), final_loss(comm, problem, 4)
             theirs.steps(3)
-            early = theirs.value()
+            early = theirs.current_loss()
             theirs.steps(1)
             if comm.rank == 0:
                 assert ours < start
-                assert ours == pytest.approx(theirs.value(), rel=1e-5)
+                assert ours == pytest.approx(theirs.current_loss(), rel=1e-5)
                 assert ours != pytest.approx(early, rel=1e-3)  # detects a missing step
 
 

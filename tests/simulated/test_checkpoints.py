@@ -151,7 +151,7 @@ def test_a_finished_run_continues_with_more_rounds(variant, tmp_path):
         assert_same(results, simulate(short))
         assert len(rounds) == trained
     assert_same(checkpointed(job, tmp_path)[0], simulate(job))
-    with pytest.raises(CheckpointError, match="after round 9 .* clocks=4"):
+    with pytest.raises(CheckpointError, match="after round 9 .* rounds=4"):
         checkpointed(short, tmp_path)
 
 

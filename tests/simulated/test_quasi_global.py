@@ -51,7 +51,7 @@ def test_run_matches_the_recursion(line, n, factor):
     problem = problems["nc"](n, seed=5, layers=2, zeta2=0.5)
     variant = Variant.parse(f"{line} / quasi_global:{GAM}{factor},beta={BETA}")
     matrices, steps = variant.architecture.matrices(n), variant.sync.steps
-    expected = quasi_global(problem, matrices, 12, steps, variant.optimizers.outer.at)
+    expected = quasi_global(problem, matrices, 12, steps, variant.optimizers.outer.rate_at)
     assert np.allclose(models(variant, problem, 12), expected, rtol=0, atol=1e-13)
 
 

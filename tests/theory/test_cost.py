@@ -150,9 +150,9 @@ def test_ring_of_whole_vectors_has_a_different_cost() -> None:
 
 
 def test_invalid_parameters_are_rejected() -> None:
-    with pytest.raises(ValueError, match="costs require n, w >= 1 and b, al, be, ga >= 0"):
+    with pytest.raises(ValueError, match="costs require n, w >= 1 and no negative size or time"):
         ALLREDUCE["ring"].at(n=0, b=1)
-    with pytest.raises(ValueError, match="costs require n, w >= 1 and b, al, be, ga >= 0"):
+    with pytest.raises(ValueError, match="costs require n, w >= 1 and no negative size or time"):
         ALLREDUCE["ring"].at(n=2, b=1, byte_time=-1.0)
 
 

@@ -9,6 +9,7 @@ X, G and Y hold the workers' models, gradients and estimates of the mean gradien
 """
 
 from dataclasses import replace
+from typing import Any
 
 import sympy as sp
 
@@ -131,7 +132,7 @@ def _initial_value(proof: Proof) -> sp.Expr:
     parts = bounds.lipschitz_gradient(proof, w, z0), bounds.gradients_at_minimum(proof, g_star)
     first = bounds.project(proof, g, dev, bounds.triangle_inequality(proof, g, w + g_star, *parts))
     initial = Scalar("V0")
-    weights = {norm(z0): sp.Integer(1), norm(dev): TRACKING_WEIGHT}
+    weights: dict[Any, sp.Expr] = {norm(z0): sp.Integer(1), norm(dev): TRACKING_WEIGHT}
     v_definition = define_lyapunov(proof, initial, weights)
     first = proof.substitute(v_definition, first, norm(dev))
     first = proof.substitute(first, bounds.known_norm(proof, z0, sp.sqrt(R2)), norm(z0))

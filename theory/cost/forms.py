@@ -83,7 +83,7 @@ class Cost:
         """Evaluate exactly: integers stay integers, seconds are rounded once, at the end."""
         if n < 1 or b < 0 or w < 1 or min(latency, byte_time, reduce_time) < 0:
             raise ValueError(
-                f"costs require n, w >= 1 and b, al, be, ga >= 0, got n={n}, b={b}, w={w}, "
+                f"costs require n, w >= 1 and no negative size or time, got n={n}, b={b}, w={w}, "
                 f"latency={latency}, byte_time={byte_time}, reduce_time={reduce_time}"
             )
         numbers = {"n": n, "b": b, "w": w, "al": latency, "be": byte_time, "ga": reduce_time}
