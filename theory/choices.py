@@ -35,4 +35,5 @@ SIGN_SGD = "signs"
 # The printed names of symbols (`theory.symbols`), as keys of their values.
 NUM_WORKERS, WARMUP_STEPS, CONSENSUS_STEP, LAPLACIAN_NORM = "Pw", "Tp", "gc", "bW"
 ZETA2_STAR, SIGMA2_STAR, DISTANCE_BOUND = "zs", "ss", "Fd"
-NEGATIVE_EIGENVALUE, WEIGHT_IMBALANCE = "neg", "skew"
+NEGATIVE_EIGENVALUE, WEIGHT_IMBALANCE, L_SUM, SIGMA_L1 = "neg", "skew", "L1", "s1"
+INITIAL_SPREAD, INITIAL_MODEL_ERROR, INITIAL_GRAD_ERROR = "C0", "B0", "G0"

@@ -39,14 +39,14 @@ class TrialResult:
     """A trial and the results of its checks."""
 
     trial: Trial
-    stages: tuple[CheckResult, ...]
+    checks: tuple[CheckResult, ...]
     exact_ratio: float | None  # max over T of exact error / bound; None: a control, or nonlinear
 
     @property
     def ok(self) -> bool:
         """Whether all checks passed, or the negative control failed as expected."""
         exact = self.exact_ratio is None or self.exact_ratio <= 1 + ROUNDING
-        return exact and self.trial.as_expected(self.stages)
+        return exact and self.trial.as_expected(self.checks)
 
     @property
     def failure(self) -> str:
@@ -54,7 +54,7 @@ class TrialResult:
         if self.trial.control is not None:
             control = self.trial.control
             return f"fault not detected at {control.failing_check}: {control.description}"
-        broken = ", ".join(outcome.name for outcome in self.stages if not outcome.ok)
+        broken = ", ".join(outcome.name for outcome in self.checks if not outcome.ok)
         return f"{self.trial.problem}: {broken or 'exact moments'} failed"
 
 
@@ -93,11 +93,11 @@ class TheoremReport:
 def run_trial(trial: Trial) -> TrialResult:
     """Run a trial's recursion and check it against its claim."""
     run = simulate(trial)
-    stages = evaluate(trial.theorem, run, trial.oracle(), trial.claimed_values(run))
+    checks = evaluate(trial.theorem, run, trial.oracle(), trial.claimed_values(run))
     exact = None
     if trial.control is None and has_exact_moments(trial):
         exact = float(exact_ratios(trial).max())
-    return TrialResult(trial, stages, exact)
+    return TrialResult(trial, checks, exact)
 
 
 def verify(name: str, quick: bool = False) -> TheoremReport:
@@ -118,7 +118,7 @@ def verify(name: str, quick: bool = False) -> TheoremReport:
 def table(reports: Iterable[TheoremReport]) -> Table:
     """Return a table with one row per theorem.
 
-    The columns show the mutants detected (or proof steps, if mutants were skipped), stages passed,
+    The columns show the mutants detected (or proof steps, if mutants were skipped), checks passed,
     slopes in T and n, worst-case measured / bound, negative controls detected, and the verdict.
     """
     heads = ("theorem", "derivation", "stages", "slopes", "attained", "controls", "verdict")
@@ -143,11 +143,11 @@ def _cells(report: TheoremReport) -> list[str]:
     symbolic = report.symbolic
     detected = f"{symbolic.num_detected}/{symbolic.num_mutants}"
     derivation = detected if symbolic.num_mutants else f"{len(symbolic.steps)} steps"
-    stages = [outcome for result in report.runs for outcome in result.stages]
+    checks = [outcome for result in report.runs for outcome in result.checks]
     slopes = (f"{slope.measured.value:.2f}" for slope in report.slopes or ())
     return [
         derivation if symbolic.is_derived else "fails",
-        f"{sum(outcome.ok for outcome in stages)}/{len(stages)}",
+        f"{sum(outcome.ok for outcome in checks)}/{len(checks)}",
         " ".join(slopes) or "-",
         f"{report.worst.ratio:.4f}" if report.worst else "-",
         f"{sum(result.ok for result in report.controls)}/{len(report.controls)}",
@@ -162,7 +162,7 @@ def as_json(report: TheoremReport) -> dict[str, Any]:
     for kind in ("runs", "controls"):
         for one, result in zip(plain[kind], getattr(report, kind), strict=True):
             one["ok"] = result.ok
-            for shown, outcome in zip(one["stages"], result.stages, strict=True):
+            for shown, outcome in zip(one["stages"], result.checks, strict=True):
                 shown["ok"] = outcome.ok
     return plain
 

@@ -39,7 +39,7 @@ k = _index("k", "index of a step within a round")
 gam = _define("gam", "step size")
 eta = _define("eta", "effective step size, gam / (1 - mom)")
 L = _define("L", "smoothness of f (of every f_i where workers differ)")
-L1 = _define("L1", "sum_j L_j, where L_j is the smoothness along coordinate j")
+L_sum = _define("L1", "sum_j L_j, where L_j is the smoothness along coordinate j")
 L_rms = _define("Ltil", "mean-square smoothness; Ltil^2 = (1/n) sum_i L_i^2 suffices")
 mu = _define("mu", "strong convexity")
 Lmax = _define("Lmax", "smoothness of every sample's loss")
@@ -108,8 +108,9 @@ def _at_least(low: int, *symbols: sp.Symbol) -> dict[str, tuple[sp.Rel, ...]]:
 # The range of each symbol. Theorems add their own conditions.
 RANGE: dict[str, tuple[sp.Rel, ...]] = {
     **_at_least(1, n, T, H, workers, weight_imbalance),
-    **_at_least(0, Delta, R2, distance_bound, L1, sigma2, sigma_l1, sigma2_star, zeta2, zeta2_star),
-    **_at_least(0, G2, G0, omega, laplacian_norm, lam_negative, m, C0, B0, s, tau, taumax, tauC),
+    **_at_least(0, Delta, R2, distance_bound, L_sum, sigma2, sigma_l1, sigma2_star, zeta2),
+    **_at_least(0, zeta2_star, G2, G0, omega, laplacian_norm, lam_negative, m, C0, B0),
+    **_at_least(0, s, tau, taumax, tauC),
     **{x.name: (sp.Gt(x, 0, evaluate=False),) for x in (gam, L, L_rms)},
     **{x.name: (sp.Gt(x, 0, evaluate=False), sp.Le(x, 1)) for x in (consensus_step, delta)},
     **{x.name: (sp.Ge(x, 0, evaluate=False), sp.Lt(x, 1)) for x in (lam, nu, mom)},

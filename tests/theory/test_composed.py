@@ -52,28 +52,28 @@ ALL = replace(ALL, compressor="topk", k=1)
 LOCAL = Trial("pr-sgd", "nc", 8, 120, 0.02, HETEROGENEOUS, H=4)
 
 
-def stages(trial: Trial, **values: float) -> dict[str, CheckResult]:
+def checks(trial: Trial, **values: float) -> dict[str, CheckResult]:
     found = evaluate(trial.theorem, simulate(trial), trial.oracle(), trial.values() | values)
-    return {stage.name: stage for stage in found}
+    return {check.name: check for check in found}
 
 
 def broken(trial: Trial, **values: float) -> set[str]:
-    return {name for name, stage in stages(trial, **values).items() if not stage.ok}
+    return {name for name, check in checks(trial, **values).items() if not check.ok}
 
 
 # --- runs -----------------------------------------------------------------------------------------
 
 
-def test_five_combined_mechanisms_pass_every_stage() -> None:
-    found = stages(ALL)
-    assert all(stage.ok for stage in found.values())
+def test_five_combined_mechanisms_pass_every_check() -> None:
+    found = checks(ALL)
+    assert all(check.ok for check in found.values())
     assert found["identity"].ratio < 1e-14
     assert found["perturbation"].ratio < 1
     assert "contraction" in broken(ALL, delta=0.97)
 
 
 @pytest.mark.parametrize(
-    ("change", "stage"),
+    ("change", "check"),
     [
         ({"residual_weight": 0}, "identity"),
         ({"momentum": 0.0}, "identity"),
@@ -82,14 +82,14 @@ def test_five_combined_mechanisms_pass_every_stage() -> None:
         ({"noise": "shared"}, "noise"),
     ],
 )
-def test_fault_in_one_mechanism_fails_its_stage(change: dict[str, object], stage: str) -> None:
+def test_fault_in_one_mechanism_fails_its_check(change: dict[str, object], check: str) -> None:
     run, oracle = simulate(replace(ALL, **change)), ALL.oracle()
     found = evaluate(ALL.theorem, run, oracle, ALL.values())
-    assert stage in {one.name for one in found if not one.ok}
+    assert check in {one.name for one in found if not one.ok}
 
 
 @pytest.mark.parametrize("change", [{"H": 200}, {"topology": "ring"}])
-def test_understated_period_or_mixing_rate_fails_the_perturbation_stage(
+def test_understated_period_or_mixing_rate_fails_the_perturbation_check(
     change: dict[str, object],
 ) -> None:
     """Uses no compression: the residual bound of 2.4 updates would mask other faults."""
@@ -98,15 +98,15 @@ def test_understated_period_or_mixing_rate_fails_the_perturbation_stage(
     found = evaluate(
         claimed.theorem, simulate(replace(claimed, **change)), claimed.oracle(), claimed.values()
     )
-    assert {stage.name for stage in found if not stage.ok} == {"perturbation"}
+    assert {check.name for check in found if not check.ok} == {"perturbation"}
 
 
 def test_momentum_bound_needs_the_effective_step_size() -> None:
     """When noise dominates, a bound with gam instead of gam / (1 - mom) is violated."""
     trial = Trial("local-momentum-G", "nc", 8, 20000, 0.002, {"d": 2, "radius": 0.0}, momentum=0.9)
     trial = replace(trial, seeds=4)
-    found = stages(trial)
-    assert all(stage.ok for stage in found.values())
+    found = checks(trial)
+    assert all(check.ok for check in found.values())
     wrong = THEOREMS["pr-sgd"].at(**trial.values())
     measured = found["bound"].ratio * THEOREMS[trial.theorem].at(**trial.values())
     assert measured / wrong > 5
@@ -196,7 +196,7 @@ def test_quadratics_are_rejected_for_unbounded_gradients() -> None:
     trial = replace(LOCAL, problem="iso", options={})
     assert "G2" not in trial.values()
     with pytest.raises(ValueError, match="G2"):
-        stages(trial)
+        checks(trial)
 
 
 # --- perturbation radii and inference rules -------------------------------------------------------

@@ -1,4 +1,4 @@
-"""Compressed SGD: compression error, stage checks and theorems."""
+"""Compressed SGD: compression error, checks on runs and theorems."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ EF21 = replace(EF21, shift_step_size=1.0, seeds=2)
 
 def broken(trial: Trial, **values: float) -> set[str]:
     found = evaluate(trial.theorem, simulate(trial), trial.oracle(), trial.values() | values)
-    return {stage.name for stage in found if not stage.ok}
+    return {check.name for check in found if not check.ok}
 
 
 # --- compressors ----------------------------------------------------------------------------------
@@ -87,10 +87,10 @@ def test_exact_randk_moments_require_the_plain_recursion() -> None:
         assert not has_exact_moments(replace(RANDK, options={}, **change))
 
 
-# --- stages ---------------------------------------------------------------------------------------
+# --- checks ---------------------------------------------------------------------------------------
 
 
-def test_shared_mask_fails_the_compression_stage() -> None:
+def test_shared_mask_fails_the_compression_check() -> None:
     noiseless = replace(RANDK, options={"sigma2": 0.0})
     assert broken(noiseless) == set()
     assert "compression" in broken(replace(noiseless, masks="shared"))
@@ -103,14 +103,14 @@ def test_biased_compression_is_detected() -> None:
     same = np.where(np.arange(10) < 3, 10 / 3 * run.gradients, 0.0)
     for decoded in (0.5 * run.decompressed, same, run.decompressed + 0.7):
         found = evaluate(RANDK.theorem, replace(run, decompressed=decoded), oracle, values)
-        assert "faithful" in {stage.name for stage in found if not stage.ok}
+        assert "faithful" in {check.name for check in found if not check.ok}
 
 
-def test_understated_omega_fails_the_compression_stage() -> None:
+def test_understated_omega_fails_the_compression_check() -> None:
     assert "compression" in broken(RANDK, omega=1.5)
 
 
-def test_ef21_faults_fail_the_contraction_stage() -> None:
+def test_ef21_faults_fail_the_contraction_check() -> None:
     assert broken(EF21) == set()
     assert broken(EF21, delta=0.9) >= {"contraction"}
     control = NegativeControl("", "", {"shift_step_size": 0.0, "residual_weight": 0})

@@ -32,8 +32,8 @@ ASP = Trial("asgd-nonconvex", "iso", n=7, T=300, lr=0.05, staleness=inf, speeds=
 
 def broken(trial: Trial, run: Trajectory, **values: float) -> dict[str, float]:
     claim = trial.values() | values
-    stages = evaluate(trial.theorem, run, trial.oracle(), claim)
-    return {stage.name: stage.ratio for stage in stages if not stage.ok}
+    checks = evaluate(trial.theorem, run, trial.oracle(), claim)
+    return {check.name: check.ratio for check in checks if not check.ok}
 
 
 # --- the counting lemma ---------------------------------------------------------------------------

@@ -66,10 +66,10 @@ def test_a_report_keeps_its_stored_keys() -> None:
 
 
 @pytest.mark.parametrize(("name", "detected"), [("steepness", True), ("descent", False)])
-def test_a_control_may_name_a_stage_by_its_former_name(name, detected):
+def test_a_control_may_name_a_check_by_its_former_name(name, detected):
     trial = SimpleNamespace(control=NegativeControl("more noise", name))
-    stages = [SimpleNamespace(name="second_moment", ok=False)]
-    assert Trial.as_expected(trial, stages) is detected
+    checks = [SimpleNamespace(name="second_moment", ok=False)]
+    assert Trial.as_expected(trial, checks) is detected
 
 
 def test_a_trial_keeps_its_released_options() -> None:

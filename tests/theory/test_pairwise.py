@@ -56,12 +56,12 @@ def test_consensus_lemma_is_not_vacuous(topology: str) -> None:
 
 
 def test_ring_violates_the_bound_of_the_complete_graph() -> None:
-    """Negative control: a wrong nu fails only the perturbation stage."""
+    """Negative control: a wrong nu fails only the perturbation check."""
     trial = replace(HETEROGENEOUS, topology="complete", T=800, seeds=12)
-    stages = evaluate(
+    checks = evaluate(
         NAME, simulate(replace(trial, topology="ring")), trial.oracle(), trial.values()
     )
-    (broken,) = [stage for stage in stages if not stage.ok]
+    (broken,) = [check for check in checks if not check.ok]
     assert broken.name == "perturbation"
     assert 1.5 < broken.ratio < 3
 
@@ -83,10 +83,10 @@ def test_wrongly_scaled_update_is_detected() -> None:
         HETEROGENEOUS.oracle().x0
         + (run.virtual_iterates - HETEROGENEOUS.oracle().x0) / HETEROGENEOUS.n
     )
-    stages = evaluate(
+    checks = evaluate(
         NAME, replace(run, virtual_iterates=v), HETEROGENEOUS.oracle(), HETEROGENEOUS.values()
     )
-    assert {stage.name for stage in stages if not stage.ok} >= {"identity"}
+    assert {check.name for check in checks if not check.ok} >= {"identity"}
 
 
 def test_two_workers_stay_in_consensus() -> None:

@@ -135,9 +135,9 @@ def test_bound_is_not_vacuous() -> None:
     reach = first * np.sqrt(4 * (s + 1) * n)
     options = {**STEEP, "radius": 0.95 * np.sqrt(2) * reach}
     trial = replace(SSP, T=40, options=options, speeds="oldest", seeds=12)
-    stages = evaluate(NAME, simulate(trial), trial.oracle(), trial.values())
-    ratios = {stage.name: stage.ratio for stage in stages}
-    assert all(stage.ok for stage in stages)
+    checks = evaluate(NAME, simulate(trial), trial.oracle(), trial.values())
+    ratios = {check.name: check.ratio for check in checks}
+    assert all(check.ok for check in checks)
     assert ratios["reach"] > 0.85
     assert 0.2 < ratios["bound"] < 1
 
@@ -147,9 +147,9 @@ def test_staleness_of_900_violates_the_bound(name: str, broken: float) -> None:
     """Negative control: workers see no updates of others for 900 clocks."""
     trial = replace(SSP, theorem=name, T=4800, staleness=0, speeds="oldest", seeds=6)
     claim, oracle = trial.values(), trial.oracle()
-    assert all(stage.ok for stage in evaluate(name, simulate(trial), oracle, claim))
+    assert all(check.ok for check in evaluate(name, simulate(trial), oracle, claim))
     real = simulate(replace(trial, staleness=900))
-    found = {stage.name: stage for stage in evaluate(name, real, oracle, claim)}
+    found = {check.name: check for check in evaluate(name, real, oracle, claim)}
     assert found["bound"].low > broken
     assert not found["perturbation"].ok
     assert not found["views"].ok

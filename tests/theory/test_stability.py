@@ -94,9 +94,9 @@ def test_larger_step_sizes_remain_unstable(delay: int, fraction: float) -> None:
 def test_understated_delay_is_detected() -> None:
     trial = Trial(NAME, "iso", n=2, T=400, lr=0.5, options={"sigma2": 0.0}, seeds=2, delay=1)
     claim, oracle = trial.values(), trial.oracle()
-    assert all(stage.ok for stage in evaluate(NAME, simulate(trial), oracle, claim))
+    assert all(outcome.ok for outcome in evaluate(NAME, simulate(trial), oracle, claim))
     found = evaluate(NAME, simulate(replace(trial, delay=20)), oracle, claim)
-    broken = {stage.name for stage in found if not stage.ok}
+    broken = {outcome.name for outcome in found if not outcome.ok}
     assert broken == {"perturbation", "bound"}
     size = np.linalg.norm(simulate(replace(trial, delay=20)).virtual_iterates[0, -1])
     assert size > 1e8

@@ -1,4 +1,4 @@
-"""Stage-wise checks: each stage detects its own kind of fault."""
+"""Checks on runs: each detects its own kind of fault."""
 
 from __future__ import annotations
 
@@ -18,21 +18,21 @@ from theory.empirical.trial import Trial
 LOCAL = Trial("local-sgd-nonconvex", "nc", 8, 120, 0.05, {"zeta2": 0.5}, H=4)
 
 
-def stages(trial: Trial, run: Trajectory, **values: float) -> Mapping[str, CheckResult]:
+def checks(trial: Trial, run: Trajectory, **values: float) -> Mapping[str, CheckResult]:
     claim = trial.values() | values
     return {s.name: s for s in evaluate(trial.theorem, run, trial.oracle(), claim)}
 
 
 def broken(found: Mapping[str, CheckResult]) -> set[str]:
-    return {name for name, stage in found.items() if not stage.ok}
+    return {name for name, check in found.items() if not check.ok}
 
 
 def test_every_theorem_has_an_entry() -> None:
     assert set(STEP_INEQUALITIES) == set(THEOREMS)
 
 
-def test_all_stages_hold_on_a_correct_run() -> None:
-    found = stages(LOCAL, simulate(LOCAL))
+def test_all_checks_hold_on_a_correct_run() -> None:
+    found = checks(LOCAL, simulate(LOCAL))
     assert not broken(found)
     assert set(found) == {
         *("conditions", "identity", "noise", "unbiased", "descent"),
@@ -42,36 +42,36 @@ def test_all_stages_hold_on_a_correct_run() -> None:
     assert 0.2 < found["perturbation"].ratio < 1, "the lemma is not vacuous"
 
 
-def test_wrong_virtual_sequence_fails_only_the_identity_stage() -> None:
+def test_wrong_virtual_sequence_fails_only_the_identity_check() -> None:
     run = simulate(LOCAL)
     v = run.virtual_iterates.copy()
     v[3, 50] += 1e-9
-    assert broken(stages(LOCAL, replace(run, virtual_iterates=v))) == {"identity"}
+    assert broken(checks(LOCAL, replace(run, virtual_iterates=v))) == {"identity"}
 
 
-def test_understated_variance_fails_the_noise_stage() -> None:
-    found = stages(LOCAL, simulate(LOCAL), sigma2=0.8)
+def test_understated_variance_fails_the_noise_check() -> None:
+    found = checks(LOCAL, simulate(LOCAL), sigma2=0.8)
     assert "noise" in broken(found)
     assert found["noise"].ratio == pytest.approx(1 / 0.8, rel=0.1)
 
 
-def test_understated_smoothness_fails_the_smoothness_stage() -> None:
+def test_understated_smoothness_fails_the_smoothness_check() -> None:
     trial = Trial("ef-sgd-nonconvex", "iso", 4, 100, 0.02, compressor="sign")
     run = simulate(trial)
-    assert not broken(stages(trial, run))
-    assert broken(stages(trial, run, L=0.5)) >= {"smoothness"}
+    assert not broken(checks(trial, run))
+    assert broken(checks(trial, run, L=0.5)) >= {"smoothness"}
 
 
 def test_never_averaging_passes_the_bound_but_not_the_lemma() -> None:
     """Why the end-to-end inequality is not enough."""
-    found = stages(LOCAL, simulate(replace(LOCAL, H=LOCAL.T)))
+    found = checks(LOCAL, simulate(replace(LOCAL, H=LOCAL.T)))
     assert broken(found) == {"perturbation"}
     assert found["perturbation"].low > 10
     assert found["bound"].ok
 
 
 def test_a_violated_condition_stops_the_check() -> None:
-    found = stages(LOCAL, simulate(LOCAL), gam=1.5)
+    found = checks(LOCAL, simulate(LOCAL), gam=1.5)
     assert set(found) == broken(found) == {"conditions"}
     with pytest.raises(ValueError, match="gam"):
         THEOREMS[LOCAL.theorem].at(**LOCAL.values() | {"gam": 1.5})
@@ -84,7 +84,7 @@ def test_a_diverged_run_does_not_pass(bad: float) -> None:
     run.virtual_iterates[0, 61:] = bad
     run.query_points[0, 61:] = bad
     with np.errstate(invalid="ignore"):
-        found = stages(LOCAL, run)
+        found = checks(LOCAL, run)
     assert {"identity", "noise", "descent", "bound"} <= broken(found)
 
 
@@ -98,33 +98,33 @@ def test_single_precision_needs_its_own_tolerance() -> None:
         )
     )
     strict = evaluate(trial.theorem, rounded, trial.oracle(), trial.values())
-    assert not all(stage.ok for stage in strict)
+    assert not all(check.ok for check in strict)
     loose = evaluate(trial.theorem, rounded, trial.oracle(), trial.values(), tolerance=1e-5)
-    assert all(stage.ok for stage in loose), loose
+    assert all(check.ok for check in loose), loose
 
 
 def test_complete_graph_reaches_consensus_in_one_step() -> None:
     trial = Trial("gossip-consensus", "iso", n=8, T=10, initialization="apart")
-    assert not broken(stages(trial, simulate(trial)))
-    assert broken(stages(trial, simulate(replace(trial, topology="ring")))) >= {"perturbation"}
+    assert not broken(checks(trial, simulate(trial)))
+    assert broken(checks(trial, simulate(replace(trial, topology="ring")))) >= {"perturbation"}
 
 
 def test_shapes_are_checked() -> None:
     run = simulate(LOCAL)
     with pytest.raises(ValueError, match="disagree"):
-        stages(LOCAL, replace(run, virtual_iterates=run.virtual_iterates[:, :-1]))
+        checks(LOCAL, replace(run, virtual_iterates=run.virtual_iterates[:, :-1]))
     with pytest.raises(ValueError, match="claimed"):
-        stages(LOCAL, run, n=4)
+        checks(LOCAL, run, n=4)
 
 
 def test_replica_drift_is_detected_under_bsp() -> None:
     trial = Trial("bsp-nonconvex", "iso", n=4, T=50, lr=0.1)
     run = simulate(trial)
-    assert not broken(stages(trial, run))
+    assert not broken(checks(trial, run))
     y = run.query_points.copy()
     y[:, 10, 0] += 1e-3
     y[:, 10, 1] -= 1e-3
-    found = stages(trial, replace(run, query_points=y))
+    found = checks(trial, replace(run, query_points=y))
     assert found["perturbation"].ratio == np.inf
 
 

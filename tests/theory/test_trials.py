@@ -1,4 +1,4 @@
-"""Trials satisfy their bounds, and negative controls fail at their designated stages."""
+"""Trials satisfy their bounds, and negative controls fail at their designated checks."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ CASES = [pytest.param(t, marks=full_if(not t.control and t is not LAST[t.theorem
 @pytest.mark.parametrize("trial", CASES, ids=label)
 def test_trial(trial: Trial) -> None:
     result = run_trial(trial)
-    assert result.ok, result.stages
+    assert result.ok, result.checks
 
 
 @pytest.mark.sampled(most=30)
@@ -33,7 +33,7 @@ def test_trial(trial: Trial) -> None:
 def test_bounds_hold_for_one_worker(trial: Trial) -> None:
     alone = replace(trial, n=1, topology="complete")
     result = run_trial(alone)
-    assert result.ok, result.stages
+    assert result.ok, result.checks
 
 
 def test_every_theorem_has_a_trial_and_a_negative_control() -> None:
@@ -41,7 +41,7 @@ def test_every_theorem_has_a_trial_and_a_negative_control() -> None:
     assert {t.theorem for t in TRIALS if t.control is not None} == set(THEOREMS)
 
 
-def test_negative_controls_cover_the_stages() -> None:
+def test_negative_controls_cover_the_checks() -> None:
     broken = {t.control.failing_check for t in TRIALS if t.control is not None}
     assert broken == {
         "conditions",

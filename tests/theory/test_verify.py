@@ -33,7 +33,7 @@ def test_verify_writes_a_json_report(tmp_path: Path, capsys: pytest.CaptureFixtu
     assert found["ok"]
     assert found["slopes"] is None
     assert all(found["symbolic"]["basis"][x] for x in ("assumed", "sampled", "proved"))
-    names = [stage["name"] for stage in found["runs"][0]["stages"]]
+    names = [check["name"] for check in found["runs"][0]["stages"]]
     assert names == [
         *("conditions", "identity", "noise", "unbiased", "descent"),
         *("smoothness", "perturbation", "bound"),
@@ -81,7 +81,7 @@ def test_a_control_that_passes_is_a_failure(trials: list[Trial]) -> None:
     assert main(["verify", NAME, "--quick"]) == 1
 
 
-def test_a_control_must_fail_at_its_own_stage(trials: list[Trial]) -> None:
+def test_a_control_must_fail_at_its_own_check(trials: list[Trial]) -> None:
     elsewhere = NegativeControl("the noise is shared", "identity", {"noise": "shared"})
     trials.append(replace(trials[0], control=elsewhere))
     assert not quick().ok
@@ -124,8 +124,8 @@ def test_a_wrong_constant_of_a_compressor_is_a_failure(
 def test_nonfinite_numbers_produce_valid_json() -> None:
     report = quick()
     run = report.runs[0]
-    stages = (replace(run.stages[0], ratio=float("inf"), low=float("nan")), *run.stages[1:])
-    text = json.dumps(as_json(replace(report, runs=(replace(run, stages=stages),))))
+    checks = (replace(run.checks[0], ratio=float("inf"), low=float("nan")), *run.checks[1:])
+    text = json.dumps(as_json(replace(report, runs=(replace(run, checks=checks),))))
     assert "inf" in text
     assert "Infinity" not in text
     assert "NaN" not in text

@@ -5,7 +5,7 @@ import sympy as sp
 from theory.axioms.base import Terms, axiom
 from theory.proof.forms import ONE, Form, Scalar, Vector, inner, norm2
 from theory.statement import Assumption, Status
-from theory.symbols import L1, gam, n, sigma_l1
+from theory.symbols import L_sum, gam, n, sigma_l1
 
 
 @axiom(Status.SAMPLED, "coordinate-wise quadratic upper bound", Assumption.SMOOTH_BY_ENTRY)
@@ -15,7 +15,7 @@ def descent_by_entry(f_x: Scalar, f_y: Scalar, gradient: Vector, signs: Vector) 
         "f(x)": Form.of(f_x),
         "f(y)": Form.of(f_y, -1),
         "slope": -gam * inner(gradient, signs),
-        "curvature": Form.of(ONE, L1 * gam**2 / 2),
+        "curvature": Form.of(ONE, L_sum * gam**2 / 2),
     }
 
 

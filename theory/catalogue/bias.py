@@ -25,8 +25,8 @@ from theory.proof.bounds import ZERO, norm, stacked_vector
 from theory.proof.derivation import Proof
 from theory.proof.forms import Vector
 from theory.proof.rules import contract_over_round, round_average, round_contraction, unroll
-from theory.proof.runs import Array, SimulatedRun, later
-from theory.proof.setting import NOTATION, Binding, ProofSetting
+from theory.proof.runs import Array, SimulatedRun, next_step
+from theory.proof.setting import NOTATION, ProofSetting, SymbolDef
 from theory.statement import Assumption, Measure, Source
 from theory.symbols import R2, H, L, T, gam, k, lam, mu, rho, sigma2, zeta2_star
 from theory.testbed import Floats
@@ -36,7 +36,7 @@ from theory.theorem import Reduction, Theorem
 
 
 def _gd_step(run: SimulatedRun, point: Array) -> Array:
-    return np.asarray(point - run.gam * run.worker_grads(point))
+    return np.asarray(point - run.lr * run.worker_grads(point))
 
 
 def _local_models(run: SimulatedRun) -> Array:
@@ -50,51 +50,55 @@ def _local_models(run: SimulatedRun) -> Array:
 def _gossip_fixed_point(run: SimulatedRun) -> Array:
     """Return x* + c, where c = W (c - gam g*) has mean 0."""
     inverse = np.linalg.pinv(np.eye(run.trial.n) - run.matrices[0], 1e-9)
-    return np.asarray(run.x_star - run.gam * inverse @ run.mix(run.worker_grads(run.x_star)))
+    return np.asarray(run.x_star - run.lr * inverse @ run.mix(run.worker_grads(run.x_star)))
 
 
 LOCAL_GD = ProofSetting(NOTATION, points=(_local_models,)).extended(
     "H",
     notation={
-        "y": Binding(
+        "y": SymbolDef(
             "a_i - x*, where a_i takes local steps from x* in each round",
             lambda r: _local_models(r) - r.x_star,
         ),
-        "u": Binding(
+        "u": SymbolDef(
             "grad f_i(a_i) - grad f_i(x*)",
             lambda r: r.worker_grads(_local_models(r)) - r.worker_grads(r.x_star),
         ),
-        "q": Binding("the mean of y", lambda r: _local_models(r) - r.x_star),
-        "q_0": Binding(
+        "q": SymbolDef("the mean of y", lambda r: _local_models(r) - r.x_star),
+        "q_0": SymbolDef(
             "q at the start of the round", lambda r: r.round_start(_local_models(r)) - r.x_star
         ),
-        "q_H": Binding(
+        "q_H": SymbolDef(
             "q after H steps", lambda r: r.round_end(_gd_step(r, _local_models(r))) - r.x_star
         ),
-        "z": Binding("x_i - a_i", lambda r: r.x - _local_models(r)),
-        "z_H": Binding(
+        "z": SymbolDef("x_i - a_i", lambda r: r.x - _local_models(r)),
+        "z_H": SymbolDef(
             "z after H steps", lambda r: r.round_end(r.x_local - _gd_step(r, _local_models(r)))
         ),
-        "w": Binding(
+        "w": SymbolDef(
             "grad f_i(x_i) - grad f_i(a_i)", lambda r: r.g_exact - r.worker_grads(_local_models(r))
         ),
-        "s": Binding("v - x* at the start of the round", lambda r: r.round_start(r.v) - r.x_star),
-        "s'": Binding("v - x* after the round", lambda r: r.round_end(later(r.v)) - r.x_star),
+        "s": SymbolDef(
+            "v - x* at the start of the round", lambda r: r.round_start(r.virtual) - r.x_star
+        ),
+        "s'": SymbolDef(
+            "v - x* after the round", lambda r: r.round_end(next_step(r.virtual)) - r.x_star
+        ),
     },
 )
 GOSSIP_GD = ProofSetting(NOTATION, points=(_gossip_fixed_point,)).extended(
     notation={
-        "c": Binding(
+        "c": SymbolDef(
             "the solution of c = W (c - gam g*) with mean 0",
             lambda r: _gossip_fixed_point(r) - r.x_star,
         ),
-        "z": Binding("x_i - x* - c_i", lambda r: r.x - _gossip_fixed_point(r)),
-        "z'": Binding("z after the step", lambda r: later(r.x) - _gossip_fixed_point(r)),
-        "g": Binding(
+        "z": SymbolDef("x_i - x* - c_i", lambda r: r.x - _gossip_fixed_point(r)),
+        "z'": SymbolDef("z after the step", lambda r: next_step(r.x) - _gossip_fixed_point(r)),
+        "g": SymbolDef(
             "grad f_i(x_i) - grad f_i(x* + c_i)",
             lambda r: r.g_exact - r.worker_grads(_gossip_fixed_point(r)),
         ),
-        "u": Binding(
+        "u": SymbolDef(
             "grad f_i(x* + c_i) - grad f_i(x*)",
             lambda r: r.worker_grads(_gossip_fixed_point(r)) - r.worker_grads(r.x_star),
         ),

@@ -16,7 +16,7 @@ import sympy as sp
 
 from theory.choices import ANISOTROPIC, ISOTROPIC, NONCONVEX
 from theory.empirical import faults, inequalities
-from theory.empirical.grids import N_GRID, RATE_FAR_START, RATE_ISOTROPIC, T_GRID, RateGrids
+from theory.empirical.grids import N_GRID, SLOPE_FAR_START, SLOPE_ISOTROPIC, T_GRID, SlopeGrids
 from theory.empirical.inequalities import Values, final_distance2, standard_checks, time_average
 from theory.empirical.measured import RunStats
 from theory.empirical.trial import SPECTRUM_KAPPA_10, Trial, controls_only, with_controls
@@ -230,9 +230,9 @@ def trials() -> list[Trial]:
     ]
 
 
-RATES: RateGrids = {
-    "bsp-nonconvex": (RATE_ISOTROPIC, T_GRID, N_GRID),
-    "bsp-sc-const": (RATE_FAR_START, T_GRID, N_GRID),
-    "bsp-sc-decreasing": (replace(RATE_ISOTROPIC, step_offset=1.0), T_GRID, N_GRID),
-    "bsp-convex": (RATE_ISOTROPIC, T_GRID, N_GRID),
+SLOPE_GRIDS: SlopeGrids = {
+    "bsp-nonconvex": (SLOPE_ISOTROPIC, T_GRID, N_GRID),
+    "bsp-sc-const": (SLOPE_FAR_START, T_GRID, N_GRID),
+    "bsp-sc-decreasing": (replace(SLOPE_ISOTROPIC, step_offset=1.0), T_GRID, N_GRID),
+    "bsp-convex": (SLOPE_ISOTROPIC, T_GRID, N_GRID),
 }

@@ -18,13 +18,13 @@ from dataclasses import replace
 import numpy as np
 import sympy as sp
 
-from theory import catalogue, symbols
+from theory import catalogue, choices, symbols
 from theory.catalogue.error_feedback import contraction
 from theory.catalogue.second_moment import bounded_gradient_checks
 from theory.choices import DISTINCT_STARTS, ISOTROPIC, NONCONVEX
 from theory.dynamics.graph_constants import best_consensus_step, compressed_gossip_constants
 from theory.empirical import faults, trial
-from theory.empirical.grids import N_GRID, RATE_LOCAL_TOPK, T_GRID, RateGrids
+from theory.empirical.grids import N_GRID, SLOPE_LOCAL_TOPK, T_GRID, SlopeGrids
 from theory.empirical.inequalities import TheoremChecks, Values
 from theory.empirical.measured import RunStats
 from theory.empirical.trial import NegativeControl, Trial, controls_only, with_controls
@@ -35,8 +35,8 @@ from theory.proof.forms import Form, Inequality, Vector
 from theory.proof.lemmas import V_NEXT, V
 from theory.proof.lyapunov import CoupledNorms, coupled_contraction, coupled_fixed_point
 from theory.proof.rules import transfer_bound, unroll
-from theory.proof.runs import later
-from theory.proof.setting import GOSSIP, LOCAL_UPDATE_NOTATION, TOP_K, Binding
+from theory.proof.runs import next_step
+from theory.proof.setting import GOSSIP, LOCAL_UPDATE_NOTATION, TOP_K, SymbolDef
 from theory.statement import Assumption, Measure, Relation, Source
 from theory.symbols import B0, C0, G2, R0, H, L, T, delta, gam, lam, laplacian_norm, mom, r, tau
 from theory.testbed import Floats
@@ -48,21 +48,23 @@ EXCHANGE = GOSSIP.extended(
     symbols.consensus_step.name,
     notation=LOCAL_UPDATE_NOTATION
     | {
-        "x": Binding("the models X before the exchange", lambda run: run.round_end(run.x_local)),
-        "x'": Binding("the models after the exchange", lambda run: run.round_end(later(run.x))),
-        "p": Binding(
+        "x": SymbolDef("the models X before the exchange", lambda r: r.round_end(r.x_local)),
+        "x'": SymbolDef("the models after the exchange", lambda r: r.round_end(next_step(r.x))),
+        "p": SymbolDef(
             "X - H, the compressor input",
-            lambda run: run.compressor_inputs * (run.gam if run.trial.H == 1 else 1),
+            lambda r: r.compressor_inputs * (r.lr if r.trial.H == 1 else 1),
         ),
-        "e": Binding("p - C(p), the compression error", lambda run: run.round_end(later(run.e))),
-        "W x": Binding("x after plain gossip", lambda run: run.mix(run.round_end(run.x_local))),
-        "(W - I) x": Binding(
+        "e": SymbolDef(
+            "p - C(p), the compression error", lambda r: r.round_end(next_step(r.residual))
+        ),
+        "W x": SymbolDef("x after plain gossip", lambda r: r.mix(r.round_end(r.x_local))),
+        "(W - I) x": SymbolDef(
             "the change of x in plain gossip",
-            lambda run: run.round_end(run.mix(run.x_local) - run.x_local),
+            lambda r: r.round_end(r.mix(r.x_local) - r.x_local),
         ),
-        "(W - I) e": Binding(
+        "(W - I) e": SymbolDef(
             "the change of e in plain gossip",
-            lambda run: run.round_end(later(run.mix(run.e) - run.e)),
+            lambda r: r.round_end(next_step(r.mix(r.residual) - r.residual)),
         ),
     },
     gossip="choco",
@@ -214,7 +216,7 @@ def _estimate_error(measured: RunStats) -> Floats:
 
 def _bound_values(values: Values, steps: float) -> Values:
     """Return the values at which to evaluate the bound for `steps` steps from V = 1."""
-    return {**values, "T": steps, "C0": 1.0, "B0": 0.0}
+    return {**values, "T": steps, choices.INITIAL_SPREAD: 1.0, choices.INITIAL_MODEL_ERROR: 0.0}
 
 
 def _lyapunov_factor(measured: RunStats, values: Values) -> tuple[Floats, float]:
@@ -302,15 +304,15 @@ def _sgd_trials(base: Trial) -> list[Trial]:
     ]
 
 
-RATE_CHOCO = replace(
-    RATE_LOCAL_TOPK,
+SLOPE_CHOCO = replace(
+    SLOPE_LOCAL_TOPK,
     H=1,
     topology="complete,gamma=0.3",
     gossip="choco",
     shift_step_size=True,
     residual_weight=0,
 )
-RATE_CHOCO = replace(RATE_CHOCO, options={"d": 10, "radius": 0.3, "sigma2": 10.0}, k=9)
-RATES: RateGrids = {
-    "choco-sgd": (RATE_CHOCO, T_GRID, N_GRID[:4]),
+SLOPE_CHOCO = replace(SLOPE_CHOCO, options={"d": 10, "radius": 0.3, "sigma2": 10.0}, k=9)
+SLOPE_GRIDS: SlopeGrids = {
+    "choco-sgd": (SLOPE_CHOCO, T_GRID, N_GRID[:4]),
 }

@@ -17,7 +17,7 @@ import sympy as sp
 
 from theory.catalogue import choco, delayed, second_moment
 from theory.empirical import faults
-from theory.empirical.grids import RateGrids
+from theory.empirical.grids import SlopeGrids
 from theory.empirical.inequalities import TheoremChecks, Values, average_gap, time_average
 from theory.empirical.measured import RunStats
 from theory.empirical.trial import Trial, controls_only, with_controls
@@ -164,7 +164,7 @@ def trials() -> list[Trial]:
     ]
 
 
-def convex_rates(nonconvex: RateGrids, name: str) -> Any:
+def convex_grids(nonconvex: SlopeGrids, name: str) -> Any:
     """Return the grids of `name`, moved to a convex problem whose gradients are no larger."""
     trial, *grids = nonconvex[name]
     options = {**trial.options, "spectrum": (1.0,) * trial.options["d"], "c": 0.3}
@@ -172,8 +172,8 @@ def convex_rates(nonconvex: RateGrids, name: str) -> Any:
     return replace(trial, problem="pseudo_huber", options=options), *grids
 
 
-RATES: RateGrids = {
-    "composition-convex": convex_rates(second_moment.RATES, "composition-G"),
-    "choco-convex": convex_rates(choco.RATES, "choco-sgd"),
-    "asgd-feedback-convex": convex_rates(delayed.RATES, "asgd-feedback"),
+SLOPE_GRIDS: SlopeGrids = {
+    "composition-convex": convex_grids(second_moment.SLOPE_GRIDS, "composition-G"),
+    "choco-convex": convex_grids(choco.SLOPE_GRIDS, "choco-sgd"),
+    "asgd-feedback-convex": convex_grids(delayed.SLOPE_GRIDS, "asgd-feedback"),
 }

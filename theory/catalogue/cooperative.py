@@ -12,7 +12,7 @@ from theory.catalogue import local_sgd
 from theory.catalogue.local_sgd import consensus_error_step, mean_gap, z_dev
 from theory.choices import ISOTROPIC
 from theory.empirical import faults
-from theory.empirical.grids import N_GRID, RATE_ISOTROPIC, T_GRID, RateGrids
+from theory.empirical.grids import N_GRID, SLOPE_ISOTROPIC, T_GRID, SlopeGrids
 from theory.empirical.inequalities import perturbation_bound
 from theory.empirical.trial import Trial, controls_only, with_controls
 from theory.proof.derivation import Proof
@@ -102,6 +102,6 @@ def trials() -> list[Trial]:
     ]
 
 
-RATES: RateGrids = {
-    "cooperative-sgd": (replace(RATE_ISOTROPIC, topology="hypercube", H=2), T_GRID, N_GRID[:4]),
+SLOPE_GRIDS: SlopeGrids = {
+    "cooperative-sgd": (replace(SLOPE_ISOTROPIC, topology="hypercube", H=2), T_GRID, N_GRID[:4]),
 }

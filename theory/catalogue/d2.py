@@ -32,8 +32,8 @@ from theory.proof.forms import ONE, Atom, Inequality, Scalar, Vector
 from theory.proof.lemmas import NOISE, V_NEXT, V, cross_term, sq
 from theory.proof.roots import stability_margins
 from theory.proof.rules import unroll
-from theory.proof.runs import Array, SimulatedRun, later
-from theory.proof.setting import NOTATION, Binding, ProofSetting
+from theory.proof.runs import Array, SimulatedRun, next_step
+from theory.proof.setting import NOTATION, ProofSetting, SymbolDef
 from theory.statement import Assumption, Measure, Relation, Source
 from theory.symbols import R2, L, T, gam, lam, lam_negative, mu, n, r, sigma2, tau, zeta2_star
 from theory.testbed import Floats
@@ -43,14 +43,14 @@ from theory.theorem import Case, Reduction, Theorem
 
 
 def _sgd_step(run: SimulatedRun) -> Array:
-    return np.asarray(run.x - run.x_star - run.gam * (run.g_sampled - run.worker_grads(run.x_star)))
+    return np.asarray(run.x - run.x_star - run.lr * (run.g_sampled - run.worker_grads(run.x_star)))
 
 
 def _dual(run: SimulatedRun) -> Array:
     """Return y, where S y_0 = gam g* and y' = y + S q."""
     S, step = run.sqrt_laplacian, _sgd_step(run)
     first = np.linalg.pinv(S, 1e-9) @ run.worker_grads(run.x_star)[0]
-    return run.iterate(run.gam * first, lambda y, t: y + S @ (step[t] - S @ y))
+    return run.iterate(run.lr * first, lambda y, t: y + S @ (step[t] - S @ y))
 
 
 def _d2_step(run: SimulatedRun) -> Array:
@@ -61,22 +61,22 @@ NOISELESS = ProofSetting(NOTATION, {"topology": "ring,gamma=0.5", "gossip": "d2"
 SETTING = NOISELESS.extended(
     "sigma2",
     notation={
-        "g": Binding(
+        "g": SymbolDef(
             "grad f_i(x_i) - grad f_i(x*)", lambda run: run.g_exact - run.worker_grads(run.x_star)
         ),
-        "z'": Binding("z after the step", lambda run: later(run.x) - run.x_star),
-        "y": Binding("the dual variable: S y0 = gam g* and y' = y + S q", _dual),
-        "y0": Binding("y at the start", lambda run: run.initial(_dual(run))),
-        "y'": Binding("y after the step", lambda run: later(_dual(run))),
-        "S y": Binding(
+        "z'": SymbolDef("z after the step", lambda run: next_step(run.x) - run.x_star),
+        "y": SymbolDef("the dual variable: S y0 = gam g* and y' = y + S q", _dual),
+        "y0": SymbolDef("y at the start", lambda run: run.initial(_dual(run))),
+        "y'": SymbolDef("y after the step", lambda run: next_step(_dual(run))),
+        "S y": SymbolDef(
             "the correction; S is the square root of I - W",
             lambda run: run.sqrt_laplacian @ _dual(run),
         ),
-        "S q": Binding(
+        "S q": SymbolDef(
             "S applied to q = z - gam (g + xi) - S y",
             lambda run: run.sqrt_laplacian @ _d2_step(run),
         ),
-        "S S q": Binding(
+        "S S q": SymbolDef(
             "(I - W) q", lambda run: run.sqrt_laplacian @ run.sqrt_laplacian @ _d2_step(run)
         ),
     },

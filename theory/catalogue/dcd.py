@@ -11,7 +11,7 @@ from theory.catalogue import fedpaq
 from theory.catalogue.fedpaq import compressed_round_checks, exchange_loss_increase
 from theory.choices import NONCONVEX
 from theory.empirical import faults, trial
-from theory.empirical.grids import N_GRID, RATE_LOCAL_QSGD, SHORT_T_GRID, RateGrids
+from theory.empirical.grids import N_GRID, SHORT_T_GRID, SLOPE_LOCAL_QSGD, SlopeGrids
 from theory.empirical.trial import NegativeControl, Trial, controls_only, with_controls
 from theory.proof import bounds, lemmas
 from theory.proof.bounds import UNIT, ZERO, Mechanisms, norm, stacked_vector
@@ -20,7 +20,7 @@ from theory.proof.forms import Inequality, Vector
 from theory.proof.lemmas import D_NEXT, Q_VARIANCE, cross_term, sq
 from theory.proof.lyapunov import add_in_quadrature
 from theory.proof.rules import unroll
-from theory.proof.setting import GOSSIP, LOCAL_UPDATE_NOTATION, QSGD, Binding
+from theory.proof.setting import GOSSIP, LOCAL_UPDATE_NOTATION, QSGD, SymbolDef
 from theory.statement import Assumption, Measure, Relation, Source
 from theory.symbols import G2, R0, H, L, delta, gam, lam, laplacian_norm, mom, omega, sigma2, tau
 from theory.theorem import Reduction, Theorem
@@ -31,8 +31,8 @@ SETTING = GOSSIP.extended(
     "H",
     notation=LOCAL_UPDATE_NOTATION
     | {
-        "W s": Binding("s after plain gossip", lambda run: run.mix(run.round_start(run.x))),
-        "(W - I) s": Binding(
+        "W s": SymbolDef("s after plain gossip", lambda run: run.mix(run.round_start(run.x))),
+        "(W - I) s": SymbolDef(
             "the change of s in plain gossip", lambda run: run.round_start(run.mix(run.x) - run.x)
         ),
     },
@@ -171,7 +171,7 @@ def trials() -> list[Trial]:
     ]
 
 
-RATE_DCD = replace(RATE_LOCAL_QSGD, H=1, topology="complete", gossip="dcd", k=16)
-RATES: RateGrids = {
-    "dcd-psgd": (RATE_DCD, SHORT_T_GRID, N_GRID[:4]),
+SLOPE_DCD = replace(SLOPE_LOCAL_QSGD, H=1, topology="complete", gossip="dcd", k=16)
+SLOPE_GRIDS: SlopeGrids = {
+    "dcd-psgd": (SLOPE_DCD, SHORT_T_GRID, N_GRID[:4]),
 }

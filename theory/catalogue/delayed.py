@@ -36,7 +36,7 @@ from theory.catalogue.unbiased import quantized_descent, with_compression
 from theory.choices import EQUAL_SPEEDS, ISOTROPIC, NONCONVEX, ONE_STRAGGLER
 from theory.dynamics.events import Delays
 from theory.empirical import faults
-from theory.empirical.grids import N_GRID, RATE_ISOTROPIC, SHORT_T_GRID, T_GRID, RateGrids
+from theory.empirical.grids import N_GRID, SHORT_T_GRID, SLOPE_ISOTROPIC, T_GRID, SlopeGrids
 from theory.empirical.inequalities import TheoremChecks, Values, standard_checks, time_average
 from theory.empirical.measured import RunStats
 from theory.empirical.trial import NegativeControl, Trial, controls_only, with_controls
@@ -47,8 +47,8 @@ from theory.proof.forms import Inequality, Scalar, Vector
 from theory.proof.lemmas import sq
 from theory.proof.positivity import Domain
 from theory.proof.rules import transfer_bound, unroll
-from theory.proof.runs import Array, SimulatedRun, earlier, later, sq_norm
-from theory.proof.setting import DELAY_NOTATION, QSGD, SGD, TOP_K, Binding, partial_sums
+from theory.proof.runs import Array, SimulatedRun, earlier, next_step, sq_norm
+from theory.proof.setting import DELAY_NOTATION, QSGD, SGD, TOP_K, SymbolDef, partial_sums
 from theory.proof.tuning import Relaxation, relax_to, tune_power_step
 from theory.statement import Assumption, Measure, Relation, Source
 from theory.symbols import G2, Delta, H, L, T, gam, n, omega, s, sigma2, tau, tauC, taumax, workers
@@ -60,32 +60,32 @@ from theory.theorem import Reduction, Theorem, TunedStep
 
 def _residuals(run: SimulatedRun) -> Array:
     """Return the residual of each worker j, from the changes of their sum."""
-    return earlier((run.senders * (later(run.e) - run.e)).cumsum(axis=1))
+    return earlier((run.senders * (next_step(run.residual) - run.residual)).cumsum(axis=1))
 
 
 SERVER = SGD.extended(
     workers.name,
     notation=DELAY_NOTATION
     | {
-        "concurrency": Binding(
+        "concurrency": SymbolDef(
             "the largest number of other gradients in flight",
-            lambda run: run.scalar(run.concurrency),
+            lambda r: r.scalar(r.concurrency),
         ),
-        "sum g": Binding(
+        "sum g": SymbolDef(
             "the sum of the exact gradients applied since the read",
-            lambda run: run.window_sum(run.g_exact),
+            lambda r: r.window_sum(r.g_exact),
         ),
-        "sum e": Binding(
+        "sum e": SymbolDef(
             "the sum of their noise and compression errors",
-            lambda run: run.window_sum(run.noise + run.compression_errors),
+            lambda r: r.window_sum(r.noise + r.compression_errors),
         ),
-        "sum|g|^2": Binding(
+        "sum|g|^2": SymbolDef(
             "the sum of the squared terms of sum g",
-            lambda run: run.window_sum(sq_norm(run.g_exact)),
+            lambda r: r.window_sum(sq_norm(r.g_exact)),
         ),
-        "sum|e|^2": Binding(
+        "sum|e|^2": SymbolDef(
             "the sum of the squared terms of sum e",
-            lambda run: run.window_sum(sq_norm(run.noise + run.compression_errors)),
+            lambda r: r.window_sum(sq_norm(r.noise + r.compression_errors)),
         ),
     },
 )
@@ -94,17 +94,15 @@ SERVER_FEEDBACK = SGD.extended(
     notation={
         **setting.DELAY_DRIFT_NOTATION,
         **partial_sums(
-            "E", "the sum of all residuals at the read", lambda run: run.at_read(_residuals(run))
+            "E", "the sum of all residuals at the read", lambda r: r.at_read(_residuals(r))
         ),
-        "e_j": Binding(
-            "the residual of worker j at the read", lambda run: run.at_read(_residuals(run))
+        "e_j": SymbolDef(
+            "the residual of worker j at the read", lambda r: r.at_read(_residuals(r))
         ),
-        "e": Binding(
-            "the sender's residual", lambda run: (run.senders * _residuals(run)).sum(axis=0)
-        ),
-        "e'": Binding(
+        "e": SymbolDef("the sender's residual", lambda r: (r.senders * _residuals(r)).sum(axis=0)),
+        "e'": SymbolDef(
             "the sender's new residual",
-            lambda run: (run.senders * later(_residuals(run))).sum(axis=0),
+            lambda r: (r.senders * next_step(_residuals(r))).sum(axis=0),
         ),
     },
     **TOP_K,
@@ -444,18 +442,18 @@ def _feedback_trials() -> list[Trial]:
 
 
 # Round robin: exact moments.
-RATE_ASYNC = replace(RATE_ISOTROPIC, staleness=np.inf, speeds=EQUAL_SPEEDS, seeds=1)
-RATE_ASYNC_RANDK = replace(
-    RATE_ASYNC, options={"d": 2, "radius": 0.3, "sigma2": 0.2}, T=2000, seeds=12
+SLOPE_ASYNC = replace(SLOPE_ISOTROPIC, staleness=np.inf, speeds=EQUAL_SPEEDS, seeds=1)
+SLOPE_ASYNC_RANDK = replace(
+    SLOPE_ASYNC, options={"d": 2, "radius": 0.3, "sigma2": 0.2}, T=2000, seeds=12
 )
-RATE_ASYNC_RANDK = replace(RATE_ASYNC_RANDK, compressor="randk", k=1, residual_weight=0)
-RATE_ASYNC_TOPK = replace(
-    RATE_ASYNC_RANDK, problem=NONCONVEX, T=4000, residual_weight=1, compressor="topk", k=3, seeds=8
+SLOPE_ASYNC_RANDK = replace(SLOPE_ASYNC_RANDK, compressor="randk", k=1, residual_weight=0)
+SLOPE_ASYNC_TOPK = replace(
+    SLOPE_ASYNC_RANDK, problem=NONCONVEX, T=4000, residual_weight=1, compressor="topk", k=3, seeds=8
 )
-RATE_ASYNC_TOPK = replace(RATE_ASYNC_TOPK, options={"d": 4, "radius": 0.3, "sigma2": 1.5})
-RATES: RateGrids = {
-    "asgd-nonconvex": (RATE_ASYNC, T_GRID, N_GRID),
-    "asgd-quant": (RATE_ASYNC_RANDK, SHORT_T_GRID, N_GRID[:3]),
-    "asgd-feedback": (RATE_ASYNC_TOPK, T_GRID[:3], N_GRID[:3]),
-    "ssp-nonconvex": (replace(RATE_ASYNC, staleness=1), T_GRID, N_GRID),
+SLOPE_ASYNC_TOPK = replace(SLOPE_ASYNC_TOPK, options={"d": 4, "radius": 0.3, "sigma2": 1.5})
+SLOPE_GRIDS: SlopeGrids = {
+    "asgd-nonconvex": (SLOPE_ASYNC, T_GRID, N_GRID),
+    "asgd-quant": (SLOPE_ASYNC_RANDK, SHORT_T_GRID, N_GRID[:3]),
+    "asgd-feedback": (SLOPE_ASYNC_TOPK, T_GRID[:3], N_GRID[:3]),
+    "ssp-nonconvex": (replace(SLOPE_ASYNC, staleness=1), T_GRID, N_GRID),
 }

@@ -16,7 +16,7 @@ import sympy as sp
 from theory.catalogue.unbiased import with_compression
 from theory.choices import ISOTROPIC, UNEQUAL_HESSIANS
 from theory.empirical import faults, trial
-from theory.empirical.grids import N_GRID, RATE_RANDK, SHORT_T_GRID, RateGrids
+from theory.empirical.grids import N_GRID, SHORT_T_GRID, SLOPE_RANDK, SlopeGrids
 from theory.empirical.inequalities import Values, final_distance2, standard_checks, time_average
 from theory.empirical.measured import RunStats
 from theory.empirical.trial import NegativeControl, Trial, controls_only, with_controls
@@ -28,7 +28,7 @@ from theory.proof.lemmas import NOISE, Q_VARIANCE, V_NEXT, X_NEXT, F, V, cross_t
 from theory.proof.lyapunov import define_lyapunov
 from theory.proof.rules import unroll
 from theory.proof.runs import Array, SimulatedRun
-from theory.proof.setting import QSGD, SGD, Binding
+from theory.proof.setting import QSGD, SGD, SymbolDef
 from theory.proof.tuning import relax_to, strongly_convex_tuning
 from theory.statement import INDEPENDENT_NOISE, Assumption, Measure, Relation, Source
 from theory.symbols import R2, L, T, gam, mu, n, omega, sigma2, zeta2_star
@@ -41,7 +41,7 @@ from theory.theorem import Reduction, Theorem
 def _shifts(run: SimulatedRun) -> Array:
     """Return the shifts h_i, from the messages of earlier steps."""
     return run.iterate(
-        np.zeros(run.y.shape[1:]),
+        np.zeros(run.query.shape[1:]),
         lambda h, t: h + run.trial.shift_step_size * (run.decompressed[t] - h),
     )
 
@@ -49,10 +49,10 @@ def _shifts(run: SimulatedRun) -> Array:
 SETTING = SGD.extended(
     "omega",
     notation={
-        "u": Binding(
+        "u": SymbolDef(
             "grad f_i(x) - grad f_i(x*)", lambda run: run.g_exact - run.worker_grads(run.x_star)
         ),
-        "d": Binding(
+        "d": SymbolDef(
             "h_i - grad f_i(x*), the error of the shifts",
             lambda run: _shifts(run) - run.worker_grads(run.x_star),
         ),
@@ -210,8 +210,8 @@ def trials() -> list[Trial]:
     ]
 
 
-RATE_SHIFTS = replace(RATE_RANDK, T=1000, shift_step_size=0.5, seeds=100)
-RATE_SHIFTS = replace(RATE_SHIFTS, options={"d": 2, "radius": 3.0, "sigma2": 0.1, "zeta2": 0.1})
-RATES: RateGrids = {
-    "diana": (RATE_SHIFTS, SHORT_T_GRID, N_GRID[:4]),
+SLOPE_SHIFTS = replace(SLOPE_RANDK, T=1000, shift_step_size=0.5, seeds=100)
+SLOPE_SHIFTS = replace(SLOPE_SHIFTS, options={"d": 2, "radius": 3.0, "sigma2": 0.1, "zeta2": 0.1})
+SLOPE_GRIDS: SlopeGrids = {
+    "diana": (SLOPE_SHIFTS, SHORT_T_GRID, N_GRID[:4]),
 }

@@ -13,7 +13,7 @@ import sympy as sp
 from theory.catalogue.second_moment import HETEROGENEOUS, bounded_gradient_checks
 from theory.choices import NONCONVEX
 from theory.empirical import faults
-from theory.empirical.grids import RATE_NONCONVEX, RateGrids
+from theory.empirical.grids import SLOPE_NONCONVEX, SlopeGrids
 from theory.empirical.inequalities import Values, constant_steps, summed_descent
 from theory.empirical.trial import NegativeControl, Trial, controls_only, with_controls
 from theory.proof import bounds, lemmas
@@ -22,8 +22,8 @@ from theory.proof.derivation import Proof
 from theory.proof.forms import Form, Inequality, Vector
 from theory.proof.lemmas import sq
 from theory.proof.rules import add_over_round, round_average_square, unroll
-from theory.proof.runs import Array, SimulatedRun, later, mean
-from theory.proof.setting import SGD, STOCHASTIC_NOTATION, Binding
+from theory.proof.runs import Array, SimulatedRun, mean, next_step
+from theory.proof.setting import SGD, STOCHASTIC_NOTATION, SymbolDef
 from theory.statement import Measure, Relation, Source
 from theory.symbols import G2, H, L, gam, k, n, rho
 from theory.symbols import consensus_step as moving_rate
@@ -31,15 +31,15 @@ from theory.theorem import Reduction, Theorem
 
 
 def _centre(run: SimulatedRun) -> Array:
-    centre: Array = run.v + run.trial.n * (run.v - mean(run.x))
+    centre: Array = run.virtual + run.trial.n * (run.virtual - mean(run.x))
     return centre
 
 
 NOTATION = STOCHASTIC_NOTATION | {
-    "z": Binding("x_i - c", lambda r: r.x - _centre(r)),
-    "z_0": Binding("z at the start of the round", lambda r: r.round_start(r.x - _centre(r))),
-    "z_H": Binding("z before the exchange", lambda r: r.round_end(r.x_local - _centre(r))),
-    "z_1": Binding("z after the exchange", lambda r: r.round_end(later(r.x - _centre(r)))),
+    "z": SymbolDef("x_i - c", lambda r: r.x - _centre(r)),
+    "z_0": SymbolDef("z at the start of the round", lambda r: r.round_start(r.x - _centre(r))),
+    "z_H": SymbolDef("z before the exchange", lambda r: r.round_end(r.x_local - _centre(r))),
+    "z_1": SymbolDef("z after the exchange", lambda r: r.round_end(next_step(r.x - _centre(r)))),
 }
 
 # --- Theorem and proof ---
@@ -142,6 +142,6 @@ def trials() -> list[Trial]:
 
 
 # Noise dominates the perturbation only for few workers and long runs.
-_RATE_TRIAL = replace(RATE_NONCONVEX, n=3, T=16000, H=1, moving_rate=0.9)
-_RATE_TRIAL = replace(_RATE_TRIAL, options={**_RATE_TRIAL.options, "sigma2": 20.0})
-RATES: RateGrids = {"easgd": (_RATE_TRIAL, (4000, 8000, 16000), (2, 3, 4))}
+_SLOPE_TRIAL = replace(SLOPE_NONCONVEX, n=3, T=16000, H=1, moving_rate=0.9)
+_SLOPE_TRIAL = replace(_SLOPE_TRIAL, options={**_SLOPE_TRIAL.options, "sigma2": 20.0})
+SLOPE_GRIDS: SlopeGrids = {"easgd": (_SLOPE_TRIAL, (4000, 8000, 16000), (2, 3, 4))}

@@ -18,7 +18,7 @@ import sympy as sp
 
 from theory.choices import AMPLIFIED_TOP_K, ANISOTROPIC, NON_IID, NONCONVEX, SCALED_SIGN
 from theory.empirical import faults, trial
-from theory.empirical.grids import N_GRID, RATE_FEEDBACK, SHORT_T_GRID, RateGrids
+from theory.empirical.grids import N_GRID, SHORT_T_GRID, SLOPE_FEEDBACK, SlopeGrids
 from theory.empirical.inequalities import Values, mean_decompressed, standard_checks, time_average
 from theory.empirical.measured import RunStats
 from theory.empirical.trial import NegativeControl, Trial, controls_only, with_controls
@@ -28,8 +28,8 @@ from theory.proof.forms import Scalar, Vector
 from theory.proof.lemmas import F_NEXT, V_NEXT, F, V, cross_term, sq
 from theory.proof.lyapunov import define_lyapunov, lyapunov_step
 from theory.proof.rules import telescope
-from theory.proof.runs import later
-from theory.proof.setting import NOTATION, TOP_K, Binding, ProofSetting
+from theory.proof.runs import next_step
+from theory.proof.setting import NOTATION, TOP_K, ProofSetting, SymbolDef
 from theory.proof.tuning import tune_largest_step
 from theory.statement import Assumption, Measure, Relation, Source
 from theory.symbols import G0, Delta, L, L_rms, T, delta, gam, sigma2, theta
@@ -40,13 +40,13 @@ from theory.theorem import Reduction, Theorem, TunedStep
 
 SETTING = ProofSetting(NOTATION).extended(
     notation={
-        "s": Binding("the gradient estimates h_i", lambda run: run.decompressed),
-        "d": Binding(
-            "h_i - grad f_i(x), the error of the estimates", lambda run: run.compression_errors
+        "s": SymbolDef("the gradient estimates h_i", lambda r: r.decompressed),
+        "d": SymbolDef(
+            "h_i - grad f_i(x), the error of the estimates", lambda r: r.compression_errors
         ),
-        "d'": Binding("d at the next step", lambda run: later(run.compression_errors)),
-        "u": Binding(
-            "the change of grad f_i(x) in the step", lambda run: later(run.g_exact) - run.g_exact
+        "d'": SymbolDef("d at the next step", lambda r: next_step(r.compression_errors)),
+        "u": SymbolDef(
+            "the change of grad f_i(x) in the step", lambda r: next_step(r.g_exact) - r.g_exact
         ),
     },
     shift_step_size=1.0,
@@ -168,7 +168,7 @@ def _estimate_error(measured: RunStats, values: Values) -> tuple[Floats, Floats]
     theta = 1 - np.sqrt(1 - values["delta"])
     weight = (1 - values["delta"]) / theta * values[L_rms.name] ** 2
     drift = weight * _squared_step(measured, values)
-    return theta * time_average(measured.compression.error2), values["G0"] / values["T"] + drift
+    return theta * time_average(measured.compression.error2), values[G0.name] / values["T"] + drift
 
 
 _CHECKS = standard_checks("ef21", _descent, perturbation=_estimate_error)
@@ -206,7 +206,7 @@ def trials() -> list[Trial]:
 
 
 NOISELESS = {"d": 4, "sigma2": 0.0, "zeta2": 0.1}
-RATE_EF21 = replace(RATE_FEEDBACK, options=NOISELESS, shift_step_size=1.0, seeds=1)
-RATES: RateGrids = {
-    "ef21": (RATE_EF21, SHORT_T_GRID, N_GRID[1:4]),
+SLOPE_EF21 = replace(SLOPE_FEEDBACK, options=NOISELESS, shift_step_size=1.0, seeds=1)
+SLOPE_GRIDS: SlopeGrids = {
+    "ef21": (SLOPE_EF21, SHORT_T_GRID, N_GRID[1:4]),
 }

@@ -21,7 +21,7 @@ import sympy as sp
 
 from theory.choices import ANISOTROPIC, ISOTROPIC, NON_IID, NONCONVEX, SCALED_SIGN
 from theory.empirical import faults, inequalities
-from theory.empirical.grids import N_GRID, RATE_FEEDBACK, SHORT_T_GRID, RateGrids
+from theory.empirical.grids import N_GRID, SHORT_T_GRID, SLOPE_FEEDBACK, SlopeGrids
 from theory.empirical.inequalities import Check, TheoremChecks, Values, summed_descent, time_average
 from theory.empirical.measured import RunStats
 from theory.empirical.trial import SPECTRUM_KAPPA_10, Trial, controls_only, with_controls
@@ -31,7 +31,7 @@ from theory.proof.forms import Inequality, Scalar, Vector
 from theory.proof.lemmas import NOISE, V_NEXT, X_NEXT, F, V, cross_term, sq
 from theory.proof.lyapunov import define_lyapunov, lyapunov_step
 from theory.proof.rules import telescope, unroll
-from theory.proof.setting import NOTATION, NOTATION_AT_X, SGD, TOP_K, V_ERROR, Binding, gap_at
+from theory.proof.setting import NOTATION, NOTATION_AT_X, SGD, TOP_K, V_ERROR, SymbolDef, gap_at
 from theory.proof.tuning import convex_tuning, enlarge, nonconvex_tuning, strongly_convex_tuning
 from theory.statement import Assumption, Measure, Relation, Source
 from theory.symbols import R2, Delta, L, T, delta, gam, mu, n, sigma2, zeta2
@@ -44,14 +44,12 @@ FEEDBACK = SGD.extended(
     notation=NOTATION_AT_X
     | {
         "z": NOTATION[V_ERROR],
-        "u": Binding(
-            "grad f(x) - grad f(v)", lambda run: run.gradient(run.x) - run.gradient(run.v)
-        ),
+        "u": SymbolDef("grad f(x) - grad f(v)", lambda r: r.gradient(r.x) - r.gradient(r.virtual)),
     },
     **TOP_K,
 )
 CONVEX_FEEDBACK = FEEDBACK.extended(
-    notation={"F": gap_at("f(x) - f*", lambda run: run.x), "F(v)": NOTATION["F"]}
+    notation={"F": gap_at("f(x) - f*", lambda r: r.x), "F(v)": NOTATION["F"]}
 )
 
 # --- Theorems and proofs ---
@@ -303,8 +301,8 @@ def _convex_trials() -> list[Trial]:
     ]
 
 
-RATES: RateGrids = {
-    "ef-sgd-nonconvex": (RATE_FEEDBACK, SHORT_T_GRID, N_GRID[:4]),
-    "ef-sgd-convex": (replace(RATE_FEEDBACK, k=3), SHORT_T_GRID, N_GRID[:4]),
-    "ef-sgd-sc": (replace(RATE_FEEDBACK, options={"d": 4}, k=3), SHORT_T_GRID, N_GRID[:4]),
+SLOPE_GRIDS: SlopeGrids = {
+    "ef-sgd-nonconvex": (SLOPE_FEEDBACK, SHORT_T_GRID, N_GRID[:4]),
+    "ef-sgd-convex": (replace(SLOPE_FEEDBACK, k=3), SHORT_T_GRID, N_GRID[:4]),
+    "ef-sgd-sc": (replace(SLOPE_FEEDBACK, options={"d": 4}, k=3), SHORT_T_GRID, N_GRID[:4]),
 }

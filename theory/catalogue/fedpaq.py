@@ -12,7 +12,7 @@ from theory.catalogue.second_moment import bounded_gradient_checks
 from theory.catalogue.unbiased import quantized_descent, with_compression
 from theory.choices import NONCONVEX
 from theory.empirical import faults
-from theory.empirical.grids import N_GRID, RATE_LOCAL_QSGD, SHORT_T_GRID, RateGrids
+from theory.empirical.grids import N_GRID, SHORT_T_GRID, SLOPE_LOCAL_QSGD, SlopeGrids
 from theory.empirical.inequalities import TheoremChecks
 from theory.empirical.trial import HIGH_HETEROGENEITY, Trial, controls_only, with_controls
 from theory.proof import bounds, lemmas
@@ -120,6 +120,6 @@ def trials() -> list[Trial]:
     ]
 
 
-RATES: RateGrids = {
-    "fedpaq-nonconvex": (RATE_LOCAL_QSGD, SHORT_T_GRID, N_GRID[:4]),
+SLOPE_GRIDS: SlopeGrids = {
+    "fedpaq-nonconvex": (SLOPE_LOCAL_QSGD, SHORT_T_GRID, N_GRID[:4]),
 }

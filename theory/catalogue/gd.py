@@ -24,8 +24,8 @@ from theory.proof.forms import Inequality, Scalar, Vector
 from theory.proof.lemmas import F_NEXT, V_NEXT, F, V, cross_term, sq
 from theory.proof.lyapunov import certificate, define_lyapunov
 from theory.proof.rules import at_last_step, telescope, unroll
-from theory.proof.runs import later
-from theory.proof.setting import NOTATION, Binding, ProofSetting
+from theory.proof.runs import next_step
+from theory.proof.setting import NOTATION, ProofSetting, SymbolDef
 from theory.statement import Assumption, Measure, Relation, Source
 from theory.symbols import R2, Delta, L, T, gam, t
 from theory.testbed import Floats
@@ -35,8 +35,8 @@ from theory.theorem import Reduction, Theorem
 
 NOISELESS = ProofSetting(NOTATION).extended(
     notation={
-        "g'": Binding("the gradient after the step", lambda run: later(run.g_exact)),
-        "k": Binding("the clipped gradient", lambda run: (run.v - later(run.v)) / run.gam),
+        "g'": SymbolDef("the gradient after the step", lambda r: next_step(r.g_exact)),
+        "k": SymbolDef("the clipped gradient", lambda r: (r.virtual - next_step(r.virtual)) / r.lr),
     }
 )
 

@@ -12,7 +12,7 @@ import sympy as sp
 
 from theory.choices import DISTINCT_STARTS, ISOTROPIC, MIX_THEN_STEP, NON_IID, NONCONVEX
 from theory.empirical import faults, inequalities
-from theory.empirical.grids import N_GRID, RATE_ISOTROPIC, T_GRID, RateGrids
+from theory.empirical.grids import N_GRID, SLOPE_ISOTROPIC, T_GRID, SlopeGrids
 from theory.empirical.inequalities import TheoremChecks, Values, standard_checks
 from theory.empirical.measured import RunStats
 from theory.empirical.trial import NegativeControl, Trial, controls_only, with_controls
@@ -196,8 +196,8 @@ def trials() -> list[Trial]:
     ]
 
 
-RATE_RING = replace(RATE_ISOTROPIC, topology="ring")
-RATES: RateGrids = {
-    "dpsgd-nonconvex-atc": (RATE_RING, T_GRID, N_GRID[:4]),
-    "dpsgd-nonconvex-cta": (replace(RATE_RING, gossip=MIX_THEN_STEP), T_GRID, N_GRID[:4]),
+SLOPE_RING = replace(SLOPE_ISOTROPIC, topology="ring")
+SLOPE_GRIDS: SlopeGrids = {
+    "dpsgd-nonconvex-atc": (SLOPE_RING, T_GRID, N_GRID[:4]),
+    "dpsgd-nonconvex-cta": (replace(SLOPE_RING, gossip=MIX_THEN_STEP), T_GRID, N_GRID[:4]),
 }

@@ -18,7 +18,7 @@ import sympy as sp
 
 from theory.choices import ANISOTROPIC, ISOTROPIC, NONCONVEX
 from theory.empirical import faults, inequalities
-from theory.empirical.grids import N_GRID, RATE_FAR_START, RATE_ISOTROPIC, T_GRID, RateGrids
+from theory.empirical.grids import N_GRID, SLOPE_FAR_START, SLOPE_ISOTROPIC, T_GRID, SlopeGrids
 from theory.empirical.inequalities import Values, final_distance2, standard_checks, time_average
 from theory.empirical.measured import RunStats
 from theory.empirical.trial import SPECTRUM_KAPPA_10, Trial, controls_only, with_controls
@@ -327,8 +327,8 @@ def trials() -> list[Trial]:
     ]
 
 
-RATES: RateGrids = {
-    "local-sgd-sc-iid": (replace(RATE_FAR_START, H=4), T_GRID, N_GRID),
-    "local-sgd-convex-iid": (replace(RATE_ISOTROPIC, H=4), T_GRID, N_GRID),
-    "local-sgd-nonconvex": (replace(RATE_ISOTROPIC, H=4), T_GRID, N_GRID),
+SLOPE_GRIDS: SlopeGrids = {
+    "local-sgd-sc-iid": (replace(SLOPE_FAR_START, H=4), T_GRID, N_GRID),
+    "local-sgd-convex-iid": (replace(SLOPE_ISOTROPIC, H=4), T_GRID, N_GRID),
+    "local-sgd-nonconvex": (replace(SLOPE_ISOTROPIC, H=4), T_GRID, N_GRID),
 }

@@ -17,7 +17,7 @@ import sympy as sp
 
 from theory.choices import ISOTROPIC, NONCONVEX
 from theory.empirical import faults, inequalities
-from theory.empirical.grids import N_GRID, RATE_ISOTROPIC, T_GRID, RateGrids
+from theory.empirical.grids import N_GRID, SLOPE_ISOTROPIC, T_GRID, SlopeGrids
 from theory.empirical.inequalities import TheoremChecks, Values, summed_descent, time_average
 from theory.empirical.measured import UPDATE_CHECK, RunStats
 from theory.empirical.trial import NegativeControl, Trial, controls_only, with_controls
@@ -27,7 +27,7 @@ from theory.proof.derivation import Proof
 from theory.proof.forms import Inequality, Scalar, Vector
 from theory.proof.lemmas import NOISE, F, cross_term, sq
 from theory.proof.rules import telescope, unroll
-from theory.proof.setting import SGD, Binding
+from theory.proof.setting import SGD, SymbolDef
 from theory.proof.tuning import relax_to, tune_power_step
 from theory.statement import Measure, Relation, Source
 from theory.symbols import Delta, L, T, eta, mom, n, sigma2
@@ -39,10 +39,10 @@ from theory.theorem import Reduction, Theorem, TunedStep
 SETTING = SGD.extended(
     "mom",
     notation={
-        "p": Binding(
-            "the part of the momentum due to exact gradients", lambda run: run.momentum(run.g_exact)
+        "p": SymbolDef(
+            "the part of the momentum due to exact gradients", lambda r: r.momentum(r.g_exact)
         ),
-        "r": Binding("the part of the momentum due to noise", lambda run: run.momentum(run.noise)),
+        "r": SymbolDef("the part of the momentum due to noise", lambda r: r.momentum(r.noise)),
     },
 )
 
@@ -182,6 +182,6 @@ def trials() -> list[Trial]:
     ]
 
 
-RATES: RateGrids = {
-    "momentum-nonconvex": (replace(RATE_ISOTROPIC, momentum=0.5), T_GRID, N_GRID),
+SLOPE_GRIDS: SlopeGrids = {
+    "momentum-nonconvex": (replace(SLOPE_ISOTROPIC, momentum=0.5), T_GRID, N_GRID),
 }

@@ -26,7 +26,7 @@ import sympy as sp
 from theory.catalogue.second_moment import HETEROGENEOUS, LOW_CURVATURE
 from theory.choices import NONCONVEX, ONLY_WORKER_0, PAIRWISE, STEP_THEN_MIX
 from theory.empirical import faults, inequalities
-from theory.empirical.grids import N_GRID, RATE_NONCONVEX, T_GRID, RateGrids
+from theory.empirical.grids import N_GRID, SLOPE_NONCONVEX, T_GRID, SlopeGrids
 from theory.empirical.inequalities import Check, TheoremChecks, Values, smoothness, time_average
 from theory.empirical.measured import UPDATE_CHECK, RunStats
 from theory.empirical.trial import NegativeControl, Trial, controls_only, with_controls
@@ -35,7 +35,7 @@ from theory.proof.derivation import Proof
 from theory.proof.forms import Vector
 from theory.proof.lemmas import D_NEXT, F_NEXT, NOISE, F, cross_term, drop_noise, sq
 from theory.proof.rules import ConsensusBound, telescope, unroll_drift_and_noise
-from theory.proof.setting import GOSSIP, NOTATION, STOCHASTIC_NOTATION, Binding
+from theory.proof.setting import GOSSIP, NOTATION, STOCHASTIC_NOTATION, SymbolDef
 from theory.proof.tuning import tune_power_step
 from theory.statement import Assumption, Measure, Relation, Source
 from theory.symbols import G2, Delta, L, T, gam, n, nu, sigma2
@@ -47,7 +47,7 @@ from theory.theorem import Reduction, Theorem, TunedStep
 SETTING = GOSSIP.extended(
     notation=STOCHASTIC_NOTATION
     | {
-        "u": Binding("n g_i for the active worker, 0 for the others", lambda run: run.g_applied),
+        "u": SymbolDef("n g_i for the active worker, 0 for the others", lambda run: run.g_applied),
         "d": NOTATION["u"],
     },
     gossip=PAIRWISE,
@@ -216,5 +216,5 @@ def trials() -> list[Trial]:
     ]
 
 
-RATE_PAIRWISE = replace(RATE_NONCONVEX, H=1, gossip=PAIRWISE, topology="complete")
-RATES: RateGrids = {"adpsgd-sync": (RATE_PAIRWISE, T_GRID, N_GRID[:4])}
+SLOPE_PAIRWISE = replace(SLOPE_NONCONVEX, H=1, gossip=PAIRWISE, topology="complete")
+SLOPE_GRIDS: SlopeGrids = {"adpsgd-sync": (SLOPE_PAIRWISE, T_GRID, N_GRID[:4])}

@@ -24,8 +24,8 @@ from theory.proof import bounds
 from theory.proof.bounds import norm, stacked_vector
 from theory.proof.derivation import Proof
 from theory.proof.rules import unroll
-from theory.proof.runs import later
-from theory.proof.setting import Binding, ProofSetting
+from theory.proof.runs import next_step
+from theory.proof.setting import ProofSetting, SymbolDef
 from theory.statement import Assumption, Measure, Source
 from theory.symbols import C0, T, lam, weight_imbalance
 from theory.testbed import Floats
@@ -35,14 +35,16 @@ from theory.theorem import Reduction, Theorem
 
 SETTING = ProofSetting(
     {
-        "z0": Binding("x_i - xbar at the start", lambda run: run.initial(run.y - run.v)),
-        "z'": Binding("x_i / w_i - xbar after the step", lambda run: later(run.y - run.v)),
-        "s": Binding(
-            "(x_i - w_i xbar) / sqrt(phi_i), divided by the least w_i / sqrt(phi_i)",
-            lambda run: run.weights * (run.y - run.v),
+        "z0": SymbolDef("x_i - xbar at the start", lambda r: r.initial(r.query - r.virtual)),
+        "z'": SymbolDef(
+            "x_i / w_i - xbar after the step", lambda r: next_step(r.query - r.virtual)
         ),
-        "s0": Binding("s at the start", lambda run: run.initial(run.weights * (run.y - run.v))),
-        "s'": Binding("s after the step", lambda run: later(run.weights * (run.y - run.v))),
+        "s": SymbolDef(
+            "(x_i - w_i xbar) / sqrt(phi_i), divided by the least w_i / sqrt(phi_i)",
+            lambda r: r.weights * (r.query - r.virtual),
+        ),
+        "s0": SymbolDef("s at the start", lambda r: r.initial(r.weights * (r.query - r.virtual))),
+        "s'": SymbolDef("s after the step", lambda r: next_step(r.weights * (r.query - r.virtual))),
     },
     {
         "topology": choices.PUSH_SUM_RING,

@@ -12,7 +12,7 @@ from theory.catalogue.error_feedback import contraction
 from theory.catalogue.second_moment import bounded_gradient_checks
 from theory.choices import NONCONVEX, SCALED_SIGN
 from theory.empirical import faults
-from theory.empirical.grids import N_GRID, RATE_LOCAL_TOPK, T_GRID, RateGrids
+from theory.empirical.grids import N_GRID, SLOPE_LOCAL_TOPK, T_GRID, SlopeGrids
 from theory.empirical.trial import HIGH_HETEROGENEITY, Trial, controls_only, with_controls
 from theory.proof import bounds
 from theory.proof.bounds import UNIT, ZERO, Mechanisms
@@ -93,6 +93,6 @@ def trials() -> list[Trial]:
     ]
 
 
-RATES: RateGrids = {
-    "qsparse-local-sgd": (RATE_LOCAL_TOPK, (500, *T_GRID[:3]), N_GRID[:4]),
+SLOPE_GRIDS: SlopeGrids = {
+    "qsparse-local-sgd": (SLOPE_LOCAL_TOPK, (500, *T_GRID[:3]), N_GRID[:4]),
 }

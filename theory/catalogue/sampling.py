@@ -13,7 +13,7 @@ from dataclasses import replace
 import sympy as sp
 
 from theory.empirical import faults
-from theory.empirical.grids import N_GRID, T_GRID, RateGrids
+from theory.empirical.grids import N_GRID, T_GRID, SlopeGrids
 from theory.empirical.inequalities import Values, final_distance2, standard_checks, time_average
 from theory.empirical.measured import RunStats
 from theory.empirical.trial import Trial, controls_only, with_controls
@@ -23,7 +23,7 @@ from theory.proof.derivation import Proof
 from theory.proof.forms import Inequality, Scalar, Vector
 from theory.proof.lemmas import NOISE, X_NEXT, F, cross_term, sq
 from theory.proof.rules import unroll
-from theory.proof.setting import SGD, Binding
+from theory.proof.setting import SGD, SymbolDef
 from theory.proof.tuning import strongly_convex_tuning
 from theory.statement import Assumption, Measure, Relation, Source
 from theory.symbols import R2, L, Lmax, T, gam, mu, n, sigma2, sigma2_star
@@ -34,11 +34,11 @@ from theory.theorem import Reduction, Theorem
 
 SETTING = SGD.extended(
     notation={
-        "change": Binding(
+        "change": SymbolDef(
             "grad f_j(x) - grad f_j(x*) for the sampled j",
             lambda run: run.g_sampled - run.sample_grads(run.x_star),
         ),
-        "at_minimum": Binding(
+        "at_minimum": SymbolDef(
             "grad f_j(x*) for the sampled j", lambda run: run.sample_grads(run.x_star)
         ),
     },
@@ -168,9 +168,9 @@ def trials() -> list[Trial]:
     ]
 
 
-RATE_LEAST_SQUARES = Trial(
+SLOPE_LEAST_SQUARES = Trial(
     "", "least_squares", 4, 4000, options={"samples": 50, "spectrum": (1.0, 1.0)}
 )
-RATES: RateGrids = {
-    "bsp-sc-sampling": (RATE_LEAST_SQUARES, (500, *T_GRID[:3]), N_GRID),
+SLOPE_GRIDS: SlopeGrids = {
+    "bsp-sc-sampling": (SLOPE_LEAST_SQUARES, (500, *T_GRID[:3]), N_GRID),
 }

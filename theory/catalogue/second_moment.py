@@ -26,7 +26,7 @@ from theory.catalogue.error_feedback import contraction
 from theory.catalogue.momentum import with_momentum
 from theory.choices import NONCONVEX, ONE_STRAGGLER
 from theory.empirical import faults, inequalities
-from theory.empirical.grids import N_GRID, RATE_NONCONVEX, T_GRID, RateGrids
+from theory.empirical.grids import N_GRID, SLOPE_NONCONVEX, T_GRID, SlopeGrids
 from theory.empirical.inequalities import TheoremChecks, Values, bounded_second_moment
 from theory.empirical.measured import RunStats
 from theory.empirical.trial import NegativeControl, Trial, controls_only, with_controls
@@ -37,7 +37,7 @@ from theory.proof.forms import Vector
 from theory.proof.lemmas import sq
 from theory.proof.rules import transfer_bound, unroll
 from theory.proof.runs import Array, SimulatedRun, earlier
-from theory.proof.setting import LOCAL_UPDATE_NOTATION, SGD, STOCHASTIC_NOTATION, TOP_K, Binding
+from theory.proof.setting import LOCAL_UPDATE_NOTATION, SGD, STOCHASTIC_NOTATION, TOP_K, SymbolDef
 from theory.proof.tuning import enlarge
 from theory.statement import Assumption, Measure, Relation, Source
 from theory.symbols import G2, R0, H, L, T, delta, eta, gam, lam, m, mom, n, tau, tauC, warmup_steps
@@ -54,9 +54,9 @@ def _recent_gradients(run: SimulatedRun) -> Array:
 
 def _recent_sums(run: SimulatedRun) -> Array:
     """Return the effect of the first j of these gradients on the models, for j = 0 .. m - 1."""
-    updates = [np.zeros(run.y.shape)]
+    updates = [np.zeros(run.query.shape)]
     for j, g in enumerate(_recent_gradients(run), 1):
-        updates.append(run.mix(updates[-1] - run.gam * g, ago=len(run.matrices) - j))
+        updates.append(run.mix(updates[-1] - run.lr * g, ago=len(run.matrices) - j))
     return np.stack(updates)
 
 
@@ -67,16 +67,16 @@ ONE_PEER = SGD.extended(
     "m",
     notation=STOCHASTIC_NOTATION
     | {
-        "g_j": Binding("the gradients of the j-th of the last m - 1 steps", _recent_gradients),
-        "a_j": Binding(
+        "g_j": SymbolDef("the gradients of the j-th of the last m - 1 steps", _recent_gradients),
+        "a_j": SymbolDef(
             "the part of the models due to the first j of these steps",
             lambda run: _recent_sums(run)[:-1],
         ),
-        "a_j'": Binding("a_j for j + 1", lambda run: _recent_sums(run)[1:]),
-        "a": Binding(
+        "a_j'": SymbolDef("a_j for j + 1", lambda run: _recent_sums(run)[1:]),
+        "a": SymbolDef(
             "the part of the models due to the last m - 1 steps", lambda run: _recent_sums(run)[-1]
         ),
-        OLDER: Binding("the older part of the models", lambda run: run.x - _recent_sums(run)[-1]),
+        OLDER: SymbolDef("the older part of the models", lambda run: run.x - _recent_sums(run)[-1]),
     },
     topology="one_peer_exponential",
 )
@@ -393,12 +393,12 @@ def _composed_trials() -> list[Trial]:
     ]
 
 
-RATE_ONE_PEER = replace(RATE_NONCONVEX, T=8000, H=1, topology="one_peer_exponential")
-RATE_ONE_PEER = replace(RATE_ONE_PEER, options={"d": 1, "radius": 0.3, "sigma2": 20.0})
-RATES: RateGrids = {
-    "pr-sgd": (RATE_NONCONVEX, T_GRID, N_GRID[:4]),
-    "post-local-sgd": (replace(RATE_NONCONVEX, warmup=100), T_GRID, N_GRID[:4]),
-    "local-momentum-G": (replace(RATE_NONCONVEX, momentum=0.3), T_GRID, N_GRID[:4]),
-    "composition-G": (replace(RATE_NONCONVEX, topology="hypercube", H=1), T_GRID, N_GRID[:3]),
-    "one-peer-exp": (RATE_ONE_PEER, T_GRID[1:], N_GRID[1:4]),
+SLOPE_ONE_PEER = replace(SLOPE_NONCONVEX, T=8000, H=1, topology="one_peer_exponential")
+SLOPE_ONE_PEER = replace(SLOPE_ONE_PEER, options={"d": 1, "radius": 0.3, "sigma2": 20.0})
+SLOPE_GRIDS: SlopeGrids = {
+    "pr-sgd": (SLOPE_NONCONVEX, T_GRID, N_GRID[:4]),
+    "post-local-sgd": (replace(SLOPE_NONCONVEX, warmup=100), T_GRID, N_GRID[:4]),
+    "local-momentum-G": (replace(SLOPE_NONCONVEX, momentum=0.3), T_GRID, N_GRID[:4]),
+    "composition-G": (replace(SLOPE_NONCONVEX, topology="hypercube", H=1), T_GRID, N_GRID[:3]),
+    "one-peer-exp": (SLOPE_ONE_PEER, T_GRID[1:], N_GRID[1:4]),
 }

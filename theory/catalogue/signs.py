@@ -5,7 +5,7 @@ gradient coordinate, its sign may be persistently wrong. More workers lower the 
 
 Per-step inequalities, with h = grad f(x_t) and the applied sign vector s:
 
-descent  f(x_{t+1}) <= f(x_t) - gam <h, s> + (L1/2) gam^2
+descent  f(x_{t+1}) <= f(x_t) - gam <h, s> + (L_sum/2) gam^2
 signs    the cost of wrong signs, |h|_1 - <h, s>, is on average at most the floor of the theorem
 """
 
@@ -27,10 +27,10 @@ from theory.proof.derivation import Proof
 from theory.proof.forms import Scalar, Vector
 from theory.proof.lemmas import F_NEXT, F, cross_term
 from theory.proof.rules import telescope
-from theory.proof.runs import dot, later
-from theory.proof.setting import SGD, Binding
+from theory.proof.runs import dot, next_step
+from theory.proof.setting import SGD, SymbolDef
 from theory.statement import Assumption, Measure, Source
-from theory.symbols import L1, Delta, T, gam, n, sigma_l1
+from theory.symbols import Delta, L_sum, T, gam, n, sigma_l1
 from theory.testbed import Floats
 from theory.theorem import Reduction, Theorem
 
@@ -38,14 +38,17 @@ from theory.theorem import Reduction, Theorem
 
 SETTING = SGD.extended(
     notation={
-        "s": Binding("the signs that the step follows", lambda run: np.sign(run.v - later(run.v))),
-        "|h|_1": Binding(
-            "the 1-norm of h", lambda run: dot(run.gradient(run.v), np.sign(run.gradient(run.v)))
+        "s": SymbolDef(
+            "the signs that the step follows", lambda r: np.sign(r.virtual - next_step(r.virtual))
         ),
-        "w": Binding(
+        "|h|_1": SymbolDef(
+            "the 1-norm of h", lambda r: dot(r.gradient(r.virtual), np.sign(r.gradient(r.virtual)))
+        ),
+        "w": SymbolDef(
             "the sum of the |h_j| whose sign s_j is wrong",
-            lambda run: dot(
-                abs(run.gradient(run.v)), run.gradient(run.v) * (later(run.v) - run.v) > 0
+            lambda r: dot(
+                abs(r.gradient(r.virtual)),
+                r.gradient(r.virtual) * (next_step(r.virtual) - r.virtual) > 0,
             ),
         ),
     },
@@ -54,16 +57,16 @@ SETTING = SGD.extended(
 
 # --- Theorems and proofs ---
 
-L1_NORM, WRONG_SIGNS = Scalar("|h|_1"), Scalar("w")
+L1_NORM, SIGN_ERROR = Scalar("|h|_1"), Scalar("w")
 h, s = Vector.mean("h"), Vector.mean("s")
 
 
 def _sign_descent(proof: Proof, cost_axiom: str) -> sp.Expr:
     """Telescope f, which decreases by gam |h|_1 minus the cost of wrong signs."""
     claim = proof.axiom("descent_by_entry", F, F_NEXT, h, s)
-    split = proof.axiom("sign_decomposition", L1_NORM, h, s, WRONG_SIGNS)
+    split = proof.axiom("sign_decomposition", L1_NORM, h, s, SIGN_ERROR)
     claim = proof.substitute(claim, split, cross_term(h, s))
-    claim = proof.substitute(claim, proof.axiom(cost_axiom, WRONG_SIGNS), WRONG_SIGNS)
+    claim = proof.substitute(claim, proof.axiom(cost_axiom, SIGN_ERROR), SIGN_ERROR)
     return proof.isolate(telescope(proof, claim, F, F_NEXT, Delta), L1_NORM)
 
 
@@ -93,7 +96,7 @@ MAJORITY = Source(
 ASSUMPTIONS = frozenset(
     {Assumption.SMOOTH_BY_ENTRY, Assumption.INDEPENDENT, Assumption.VARIANCE_BY_ENTRY}
 )
-NOISELESS_BOUND = Delta / (gam * T) + gam * L1 / 2
+NOISELESS_BOUND = Delta / (gam * T) + gam * L_sum / 2
 SPEED_UP = Reduction("sign-sgd", {sigma_l1: sp.sqrt(n) * sigma_l1}, target_values={n: 1})
 
 THEOREMS = (
@@ -134,7 +137,7 @@ def _descent(measured: RunStats, values: Values) -> tuple[Floats, float]:
     """The coordinate-wise descent lemma, summed over t."""
     gam, decrease = values["gam"], measured.loss[:, 0] - measured.loss[:, -1]
     left = time_average(measured.alignment) - decrease / (gam * values["T"])
-    return 2 * left / gam, values["L1"]
+    return 2 * left / gam, values[L_sum.name]
 
 
 def _l1_norm(measured: RunStats) -> Floats:

@@ -41,7 +41,7 @@ from theory.proof.derivation import Proof
 from theory.proof.forms import ONE, Form, Inequality, Scalar, Vector
 from theory.proof.lemmas import NOISE, X_NEXT, F, cross_term, sq
 from theory.proof.rules import abel_sum
-from theory.proof.setting import SGD, STOCHASTIC_NOTATION, Binding, gap_at
+from theory.proof.setting import SGD, STOCHASTIC_NOTATION, SymbolDef, gap_at
 from theory.statement import Assumption, Measure, Relation, Source
 from theory.symbols import G2, R2, L, T, distance_bound, gam, n, s, sigma2, t, workers
 from theory.testbed import Floats
@@ -54,19 +54,21 @@ SETTING = SGD.extended(
     distance_bound.name,
     notation=STOCHASTIC_NOTATION
     | {
-        "F": gap_at("f(y_t) - f* at the view y_t", lambda run: run.y),
-        "z": Binding(
-            "x_t - x*, where x_t contains all updates before t", lambda run: run.v - run.x_star
+        "F": gap_at("f(y_t) - f* at the view y_t", lambda r: r.query),
+        "z": SymbolDef(
+            "x_t - x*, where x_t contains all updates before t", lambda r: r.virtual - r.x_star
         ),
-        "w": Binding("y_t - x_t, the updates that the view misplaces", lambda run: run.y - run.v),
-        "step": Binding("the step size gam_t", lambda run: run.scalar(run.trial.step_sizes())),
-        "sum gam_u": Binding(
+        "w": SymbolDef(
+            "y_t - x_t, the updates that the view misplaces", lambda r: r.query - r.virtual
+        ),
+        "step": SymbolDef("the step size gam_t", lambda r: r.scalar(r.trial.step_sizes())),
+        "sum gam_u": SymbolDef(
             "the sum of the step sizes of the updates in w",
-            lambda run: run.scalar(abs(run.view_difference) @ run.trial.step_sizes()),
+            lambda r: r.scalar(abs(r.view_difference) @ r.trial.step_sizes()),
         ),
-        "affected views": Binding(
+        "affected views": SymbolDef(
             "the largest number of views that misplace one update",
-            lambda run: run.scalar(abs(run.view_difference).sum(axis=0).max()),
+            lambda r: r.scalar(abs(r.view_difference).sum(axis=0).max()),
         ),
     },
 )

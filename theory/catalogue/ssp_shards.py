@@ -21,7 +21,7 @@ from theory.catalogue.delayed import HO
 from theory.catalogue.second_moment import HETEROGENEOUS, bounded_gradient_checks
 from theory.choices import EQUAL_SPEEDS, NONCONVEX, ONE_STRAGGLER
 from theory.empirical import faults
-from theory.empirical.grids import N_GRID, RATE_NONCONVEX, RateGrids
+from theory.empirical.grids import N_GRID, SLOPE_NONCONVEX, SlopeGrids
 from theory.empirical.inequalities import Values, time_average
 from theory.empirical.measured import RunStats
 from theory.empirical.trial import NegativeControl, Trial, controls_only, with_controls
@@ -32,7 +32,7 @@ from theory.proof.forms import ONE, Inequality, Scalar, Vector
 from theory.proof.lemmas import F_NEXT, NOISE, X_NEXT, F, cross_term, sq
 from theory.proof.rules import sum_over_delay, telescope, transfer_bound, unroll
 from theory.proof.runs import Array, SimulatedRun, mean, sq_norm
-from theory.proof.setting import SGD, STOCHASTIC_NOTATION, V_ERROR, Binding, partial_sums
+from theory.proof.setting import SGD, STOCHASTIC_NOTATION, V_ERROR, SymbolDef, partial_sums
 from theory.proof.tuning import nonconvex_tuning
 from theory.statement import Assumption, Measure, Relation
 from theory.symbols import G2, R2, Delta, L, gam, n, s, sigma2
@@ -43,18 +43,18 @@ from theory.theorem import Reduction, Theorem
 
 
 def _v_old(run: SimulatedRun) -> Array:
-    return run.at_read(run.v)
+    return run.at_read(run.virtual)
 
 
 def _v_mid(run: SimulatedRun) -> Array:
-    return _v_old(run) - run.gam * run.window_sum(mean(run.noise))
+    return _v_old(run) - run.lr * run.window_sum(mean(run.noise))
 
 
-def _window_sum_notation(name: str, terms: Callable[[SimulatedRun], Array]) -> dict[str, Binding]:
+def _window_sum_notation(name: str, terms: Callable[[SimulatedRun], Array]) -> dict[str, SymbolDef]:
     text = "summed over the last s rounds"
     return {
-        f"sum {name}": Binding(f"mean {name}, {text}", lambda r: r.window_sum(mean(terms(r)))),
-        f"sum|{name}|^2": Binding(
+        f"sum {name}": SymbolDef(f"mean {name}, {text}", lambda r: r.window_sum(mean(terms(r)))),
+        f"sum|{name}|^2": SymbolDef(
             f"|mean {name}|^2, {text}", lambda r: r.window_sum(sq_norm(mean(terms(r))))
         ),
     }
@@ -66,14 +66,14 @@ NOTATION = {
     **convex.NOTATION,
     **_window_sum_notation(EXACT_GRADIENT, lambda r: r.g_exact),
     **_window_sum_notation("xi", lambda r: r.noise),
-    **partial_sums("r", "y_i - v", lambda r: -r.gam * r.read_errors),
+    **partial_sums("r", "y_i - v", lambda r: -r.lr * r.read_errors),
     "r": SGD.notation["r"],
-    "g_j": Binding("the stochastic gradients of round t - s + j", lambda r: r.nearby_gradients),
-    "d_j": Binding("the part of mean g_j in y_i, less that in v", lambda r: r.read_errors),
-    f"{V_ERROR}_old": Binding("v_{t-s} - x*", lambda r: _v_old(r) - r.x_star),
-    f"{V_ERROR}_mid": Binding("v_{t-s} - gam sum xi - x*", lambda r: _v_mid(r) - r.x_star),
-    "h_old": Binding("grad f(v_{t-s})", lambda r: r.gradient(_v_old(r))),
-    "h_mid": Binding("grad f(v_{t-s} - gam sum xi)", lambda r: r.gradient(_v_mid(r))),
+    "g_j": SymbolDef("the stochastic gradients of round t - s + j", lambda r: r.nearby_gradients),
+    "d_j": SymbolDef("the part of mean g_j in y_i, less that in v", lambda r: r.read_errors),
+    f"{V_ERROR}_old": SymbolDef("v_{t-s} - x*", lambda r: _v_old(r) - r.x_star),
+    f"{V_ERROR}_mid": SymbolDef("v_{t-s} - gam sum xi - x*", lambda r: _v_mid(r) - r.x_star),
+    "h_old": SymbolDef("grad f(v_{t-s})", lambda r: r.gradient(_v_old(r))),
+    "h_mid": SymbolDef("grad f(v_{t-s} - gam sum xi)", lambda r: r.gradient(_v_mid(r))),
 }
 SETTING = replace(SGD.extended("s", notation=NOTATION), points=(_v_old, _v_mid))
 
@@ -229,6 +229,6 @@ def trials() -> list[Trial]:
     ]
 
 
-_RATE_TRIAL = replace(RATE_NONCONVEX, n=2, T=8000, H=1, ssp_staleness=1, speeds=EQUAL_SPEEDS)
-RATES: RateGrids = {"ssp-shards": (_RATE_TRIAL, (4000, 8000, 16000), N_GRID[:3])}
-RATES["ssp-shards-convex"] = convex.convex_rates(RATES, "ssp-shards")
+_SLOPE_TRIAL = replace(SLOPE_NONCONVEX, n=2, T=8000, H=1, ssp_staleness=1, speeds=EQUAL_SPEEDS)
+SLOPE_GRIDS: SlopeGrids = {"ssp-shards": (_SLOPE_TRIAL, (4000, 8000, 16000), N_GRID[:3])}
+SLOPE_GRIDS["ssp-shards-convex"] = convex.convex_grids(SLOPE_GRIDS, "ssp-shards")

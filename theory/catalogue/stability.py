@@ -29,7 +29,7 @@ from theory.proof.derivation import Proof
 from theory.proof.forms import Scalar
 from theory.proof.lyapunov import root_moduli, stability_limit
 from theory.proof.runs import Array, SimulatedRun
-from theory.proof.setting import NOTATION, Binding, ProofSetting
+from theory.proof.setting import NOTATION, ProofSetting, SymbolDef
 from theory.statement import Assumption, Measure, Source
 from theory.symbols import L, gam, tau
 from theory.testbed import Floats
@@ -45,11 +45,11 @@ def _count_stable_roots(run: SimulatedRun, step: float) -> Array:
 SETTING = ProofSetting(NOTATION).extended(
     "tau",
     notation={
-        "inside": Binding(
+        "inside": SymbolDef(
             "the number of characteristic roots inside the unit circle",
-            lambda run: _count_stable_roots(run, run.gam),
+            lambda run: _count_stable_roots(run, run.lr),
         ),
-        "inside at small gam": Binding(
+        "inside at small gam": SymbolDef(
             "that number as gam tends to 0", lambda run: _count_stable_roots(run, 1e-6)
         ),
     },

@@ -12,9 +12,8 @@ A strongly convex function has no bounded gradient on the whole space, so G2 is 
 the run. The trials claim a value, and the check `second_moment` tests it.
 
 Notation:
-    y_i:  the point at which worker i computes its gradient
     z, h: v - x*, and grad f(v)
-    u:    grad f_i(y_i) - grad f_i(v)
+    u:    grad f_i(y_i) - grad f_i(v), for the query points y_i
 """
 
 from collections.abc import Callable
@@ -29,7 +28,7 @@ from theory.catalogue import local_sgd, sampling, second_moment, unbiased
 from theory.catalogue.error_feedback import STICH, contraction
 from theory.choices import EQUAL_SPEEDS, ISOTROPIC, ONE_STRAGGLER
 from theory.empirical import faults
-from theory.empirical.grids import N_GRID, RATE_FAR_START, RATE_RANDK, T_GRID, RateGrids
+from theory.empirical.grids import N_GRID, SLOPE_FAR_START, SLOPE_RANDK, T_GRID, SlopeGrids
 from theory.empirical.inequalities import (
     Check,
     TheoremChecks,
@@ -324,16 +323,16 @@ def trials() -> list[Trial]:
     ]
 
 
-RATE_BOUNDED = replace(RATE_FAR_START, second_moment=2.5)
-RATE_ONE_PEER = replace(RATE_BOUNDED, topology="one_peer_exponential", options={"d": 16}, seeds=6)
-RATE_SPARSE = replace(RATE_RANDK, options={"d": 2})
-RATE_ASYNC = replace(RATE_BOUNDED, staleness=inf, speeds=EQUAL_SPEEDS, seeds=1)
-RATES: RateGrids = {
-    "local-sgd-sc": (replace(RATE_FAR_START, H=4), T_GRID, N_GRID),
-    "dpsgd-sc-atc": (replace(RATE_FAR_START, topology="ring"), T_GRID, N_GRID[:4]),
-    "composition-sc": (replace(RATE_BOUNDED, topology="hypercube"), T_GRID, N_GRID[:3]),
-    "one-peer-sc": (RATE_ONE_PEER, T_GRID[:3], N_GRID[1:4]),
-    "asgd-sc": (RATE_ASYNC, T_GRID, N_GRID[:3]),
-    "qsgd-sc": (RATE_SPARSE, T_GRID, N_GRID),
-    "qsgd-sc-shared": (replace(RATE_SPARSE, masks="shared"), T_GRID, N_GRID),
+SLOPE_BOUNDED = replace(SLOPE_FAR_START, second_moment=2.5)
+SLOPE_ONE_PEER = replace(SLOPE_BOUNDED, topology="one_peer_exponential", options={"d": 16}, seeds=6)
+SLOPE_SPARSE = replace(SLOPE_RANDK, options={"d": 2})
+SLOPE_ASYNC = replace(SLOPE_BOUNDED, staleness=inf, speeds=EQUAL_SPEEDS, seeds=1)
+SLOPE_GRIDS: SlopeGrids = {
+    "local-sgd-sc": (replace(SLOPE_FAR_START, H=4), T_GRID, N_GRID),
+    "dpsgd-sc-atc": (replace(SLOPE_FAR_START, topology="ring"), T_GRID, N_GRID[:4]),
+    "composition-sc": (replace(SLOPE_BOUNDED, topology="hypercube"), T_GRID, N_GRID[:3]),
+    "one-peer-sc": (SLOPE_ONE_PEER, T_GRID[:3], N_GRID[1:4]),
+    "asgd-sc": (SLOPE_ASYNC, T_GRID, N_GRID[:3]),
+    "qsgd-sc": (SLOPE_SPARSE, T_GRID, N_GRID),
+    "qsgd-sc-shared": (replace(SLOPE_SPARSE, masks="shared"), T_GRID, N_GRID),
 }

@@ -27,8 +27,8 @@ from theory.proof.forms import Atom, Form, Inequality, Scalar, Vector
 from theory.proof.lemmas import V_NEXT, V
 from theory.proof.lyapunov import define_lyapunov, lyapunov_step
 from theory.proof.rules import unroll
-from theory.proof.runs import Array, SimulatedRun, later
-from theory.proof.setting import NOTATION, Binding, ProofSetting
+from theory.proof.runs import Array, SimulatedRun, next_step
+from theory.proof.setting import NOTATION, ProofSetting, SymbolDef
 from theory.statement import Assumption, Measure, Source
 from theory.symbols import R2, L, T, gam, lam, mu, rho, zeta2_star
 from theory.testbed import Floats
@@ -44,14 +44,14 @@ def _tracker(run: SimulatedRun) -> Array:
 
 SETTING = ProofSetting(NOTATION).extended(
     notation={
-        "y": Binding("the gradient trackers Y", _tracker),
-        "W y": Binding("y after gossip", lambda run: run.mix(_tracker(run))),
-        "j": Binding(
-            "the change of grad f_i(x_i) in the step", lambda run: later(run.g_exact) - run.g_exact
+        "y": SymbolDef("the gradient trackers Y", _tracker),
+        "W y": SymbolDef("y after gossip", lambda r: r.mix(_tracker(r))),
+        "j": SymbolDef(
+            "the change of grad f_i(x_i) in the step", lambda r: next_step(r.g_exact) - r.g_exact
         ),
-        "w": Binding(
+        "w": SymbolDef(
             "grad f_i(x_0) - grad f_i(x*)",
-            lambda run: run.initial(run.g_exact) - run.worker_grads(run.x_star),
+            lambda r: r.initial(r.g_exact) - r.worker_grads(r.x_star),
         ),
     },
     topology="ring",

@@ -16,7 +16,7 @@ import sympy as sp
 
 from theory import choices
 from theory.empirical import faults, inequalities, trial
-from theory.empirical.grids import N_GRID, RATE_RANDK, T_GRID, RateGrids
+from theory.empirical.grids import N_GRID, SLOPE_RANDK, T_GRID, SlopeGrids
 from theory.empirical.inequalities import Check, TheoremChecks, Values, summed_descent, time_average
 from theory.empirical.measured import COMPRESSION_BIAS_CHECK, RunStats
 from theory.empirical.trial import NegativeControl, Trial, controls_only, with_controls
@@ -26,7 +26,7 @@ from theory.proof.forms import Inequality, Vector
 from theory.proof.lemmas import COMPRESSION_ERROR, NOISE, Q_VARIANCE, F, sq
 from theory.proof.rules import telescope
 from theory.proof.runs import mean, sq_norm
-from theory.proof.setting import QSGD, SGD, Binding
+from theory.proof.setting import QSGD, SGD, SymbolDef
 from theory.proof.tuning import enlarge, nonconvex_tuning
 from theory.statement import Assumption, Measure, Source
 from theory.symbols import Delta, L, T, gam, n, omega, sigma2, zeta2
@@ -38,7 +38,7 @@ from theory.theorem import Reduction, Theorem, TunedStep
 INDEPENDENT_MASKS = SGD.extended(**QSGD)
 SHARED_MASK = INDEPENDENT_MASKS.extended(
     notation={
-        "Var q": Binding(
+        "Var q": SymbolDef(
             "the variance of compressing the mean gradient",
             lambda run: sq_norm(mean(run.compression_errors)),
         )
@@ -230,7 +230,7 @@ def trials() -> list[Trial]:
     ]
 
 
-RATES: RateGrids = {
-    "qsgd-nonconvex": (RATE_RANDK, T_GRID, N_GRID),
-    "qsgd-nonconvex-shared": (replace(RATE_RANDK, masks="shared"), T_GRID, N_GRID),
+SLOPE_GRIDS: SlopeGrids = {
+    "qsgd-nonconvex": (SLOPE_RANDK, T_GRID, N_GRID),
+    "qsgd-nonconvex-shared": (replace(SLOPE_RANDK, masks="shared"), T_GRID, N_GRID),
 }

@@ -6,6 +6,8 @@ from typing import Any
 
 import sympy as sp
 
+from theory import symbols
+
 __all__ = ["Cost", "NumericCost", "ceil_log2", "floor_log2", "smaller", "square_side"]
 
 
@@ -86,7 +88,8 @@ class Cost:
                 f"costs require n, w >= 1 and no negative size or time, got n={n}, b={b}, w={w}, "
                 f"latency={latency}, byte_time={byte_time}, reduce_time={reduce_time}"
             )
-        numbers = {"n": n, "b": b, "w": w, "al": latency, "be": byte_time, "ga": reduce_time}
+        numbers = {"n": n, "b": b, "w": w, symbols.latency.name: latency}
+        numbers |= {symbols.byte_time.name: byte_time, symbols.reduce_time.name: reduce_time}
 
         def value(expression: sp.Expr) -> Any:
             exact = {s: sp.Rational(numbers[s.name]) for s in expression.free_symbols}

@@ -28,15 +28,14 @@ SERVER_ARCHITECTURES = ("ps", "easgd", "dc_asgd", "staleness_aware")
 class Channel:
     """A compressor and its memory, one of `theory.curves.channels.MEMORIES`.
 
-    `external` stands in for a compressor that `theory.curves.channels` does not implement. It has
-    the methods `compress(v, stream, sender, seq, run)` and `constants(size)`.
+    A `custom_compressor` has methods `compress(v, stream, sender, seq, run)` and `constants(size)`.
     """
 
     compressor: str = "identity"
     options: Mapping[str, Any] = field(default_factory=dict)
     memory: str = ""
     memory_options: Mapping[str, Any] = field(default_factory=dict)
-    external: Any = None
+    custom_compressor: Any = None
 
     @property
     def lossless(self) -> bool:
@@ -49,8 +48,8 @@ class Channel:
 
     def constants(self, size: int) -> dict[str, float]:
         """Return omega and delta where guaranteed: E|C(v) - v|^2 / |v|^2 <= omega, 1 - delta."""
-        if self.external is not None:
-            return dict(self.external.constants(size))
+        if self.custom_compressor is not None:
+            return dict(self.custom_compressor.constants(size))
         match self.compressor:
             case "identity":
                 omega = 0.0

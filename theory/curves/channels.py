@@ -96,12 +96,12 @@ class BatchedChannel:
         return np.where(tie[..., None], other, result)
 
     def _compress(self, v: Array, senders: Array, seqs: Array) -> Array:
-        options, external = self.channel.options, self.channel.external
-        if external is not None:
+        options, custom = self.channel.options, self.channel.custom_compressor
+        if custom is not None:
             result = np.empty_like(v)
             for i, run in np.ndindex(v.shape[:2]):
                 message = int(senders[i]), int(seqs[i]), self.draws.seeds[run]
-                result[i, run] = external.compress(v[i, run], self.stream, *message)
+                result[i, run] = custom.compress(v[i, run], self.stream, *message)
             return result
         match self.channel.compressor:
             case "topk":

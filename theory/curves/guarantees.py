@@ -14,7 +14,7 @@ import numpy as np
 from theory import catalogue, choices
 from theory.choices import CONSENSUS_STEP, LAPLACIAN_NORM, NUM_WORKERS, WARMUP_STEPS, ZETA2_STAR
 from theory.curves.algorithm import Algorithm, Array
-from theory.curves.measures import Experiment, constants_at
+from theory.curves.measures import CurveExperiment, constants_at
 from theory.curves.objective import LinearModel
 from theory.curves.orders import ArrivalOrder
 from theory.mixing import distance_from_identity, measured_lam
@@ -63,7 +63,7 @@ class Guarantee:
 
     theorem: Theorem
     values: Mapping[str, float]
-    experiment: Experiment
+    experiment: CurveExperiment
     initial_error: float
     updates_per_step: int = 1
     strongly_convex: Guarantee | None = None
@@ -121,15 +121,15 @@ def guarantee(
     initial_error = values["R2"] if distance else float((model.gradient(x0) ** 2).sum())
     by_arrival = NUM_WORKERS in specific
     updates_per_step = algorithm.n if by_arrival else 1
-    found = Guarantee(theorem, values, Experiment(quantity), initial_error, updates_per_step)
+    found = Guarantee(theorem, values, CurveExperiment(quantity), initial_error, updates_per_step)
     if a := specific.get("a"):
-        return replace(found, experiment=Experiment(quantity, 1 / (model.ridge * a), a, a))
+        return replace(found, experiment=CurveExperiment(quantity, 1 / (model.ridge * a), a, a))
     best = _best_step(found, steps)
     if best is None:
         raise NoTheorem(f"no step size meets the conditions of {name}")
     mixing_steps = algorithm.period / ((1 - specific.get("lam", 0)) * values.get("delta", 1))
     virtual_scale = algorithm.n / (algorithm.n + (name == "easgd")) / (1 - specific.get("mom", 0))
-    experiment = Experiment(quantity, best, 0.0, 4 * mixing_steps, virtual_scale, by_arrival)
+    experiment = CurveExperiment(quantity, best, 0.0, 4 * mixing_steps, virtual_scale, by_arrival)
     return replace(found, experiment=experiment, strongly_convex=_strongly_convex(found, steps))
 
 
@@ -147,7 +147,7 @@ def _strongly_convex(nonconvex: Guarantee, steps: int) -> Guarantee | None:
     found = replace(nonconvex, theorem=catalogue.THEOREMS[name], initial_error=values["R2"])
     step = _best_step(found, steps)
     quantity = "virtual_distance" if name in VIRTUAL_THEOREMS else "distance"
-    return None if step is None else replace(found, experiment=Experiment(quantity, step))
+    return None if step is None else replace(found, experiment=CurveExperiment(quantity, step))
 
 
 def _select_theorem(
@@ -223,7 +223,7 @@ def _select_averaging(algorithm: Algorithm, model: LinearModel) -> tuple[str, di
         return "qsparse-local-sgd" if local else "ef-sgd-nonconvex", {"tau": 0, "lam": 0}
     elif not up.memory and _has_independent_errors(algorithm):
         return "fedpaq-nonconvex" if local else "qsgd-nonconvex", {}
-    elif not up.memory and not local and up.external is None:
+    elif not up.memory and not local and up.custom_compressor is None:
         return "qsgd-nonconvex-shared", {}
     elif up.memory == "diana" and _has_independent_errors(algorithm) and not local:
         return "diana", {}

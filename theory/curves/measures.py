@@ -17,7 +17,7 @@ from theory.curves.recursion import iterate, run_groups
 
 
 @dataclass(frozen=True)
-class Experiment:
+class CurveExperiment:
     """What to measure, and under which step sizes.
 
     "gradient" and "virtual" are the mean over steps of |grad f|^2, at the mean model and at the
@@ -91,7 +91,7 @@ def measure(
     algorithm: Algorithm,
     model: LinearModel,
     optimum: Array,
-    experiment: Experiment,
+    experiment: CurveExperiment,
     rounds: int,
     runs: int,
     seed: int,

@@ -20,7 +20,7 @@ from typing import TypeAlias
 
 import numpy as np
 
-from theory import catalogue
+from theory import catalogue, choices
 from theory.empirical.measured import NO_MESSAGES, RunStats, Trajectory
 from theory.testbed import Floats
 
@@ -155,8 +155,8 @@ def relative_consensus_distance(measured: RunStats) -> Floats:
 
 
 def unit_distance_values(values: Values) -> Values:
-    """Return values that evaluate the bound at the last recorded step, with C0 = 1."""
-    return {**values, "T": values["T"] - 1, "C0": 1.0}
+    """Return values that evaluate the bound at the last recorded step, from distance 1."""
+    return {**values, "T": values["T"] - 1, choices.INITIAL_SPREAD: 1.0}
 
 
 def standard_checks(

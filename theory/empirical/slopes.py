@@ -18,7 +18,7 @@ import numpy as np
 
 from theory.catalogue import THEOREMS, families
 from theory.dynamics.simulate import simulate
-from theory.empirical.grids import RateGrids
+from theory.empirical.grids import SlopeGrids
 from theory.empirical.measured import measure
 from theory.empirical.statistics import Estimate, exact_slope, slope
 from theory.empirical.suite import STEP_INEQUALITIES
@@ -29,7 +29,7 @@ from theory.symbols import T, t
 from theory.testbed import Floats
 
 TOLERANCE = 0.1  # allowed difference between the measured slope and the bound's
-RATE_TOLERANCE = 0.2  # between the bound's slope on the grid and as T -> inf
+ASYMPTOTIC_TOLERANCE = 0.2  # between the bound's slope on the grid and as T -> inf
 MAX_REMAINING = 0.01  # largest remaining fraction of the initial error
 
 
@@ -48,7 +48,7 @@ class Slope:
     def ok(self) -> bool:
         """Whether noise dominates and the interval is within TOLERANCE of the bound's slope."""
         agrees = self.measured.low - TOLERANCE <= self.bound_slope <= self.measured.high + TOLERANCE
-        is_asymptotic = abs(self.bound_slope - self.rate) <= RATE_TOLERANCE
+        is_asymptotic = abs(self.bound_slope - self.rate) <= ASYMPTOTIC_TOLERANCE
         return self.noise_dominated and agrees and is_asymptotic
 
     def __str__(self) -> str:
@@ -57,10 +57,10 @@ class Slope:
         return f"{self.axis}: {measured.value:.3f} {limits}, bound {self.bound_slope:.3f}{where}"
 
 
-RATES: RateGrids = {
+SLOPE_GRIDS: SlopeGrids = {
     name: row
     for family in families().values()
-    for name, row in getattr(family, "RATES", {}).items()
+    for name, row in getattr(family, "SLOPE_GRIDS", {}).items()
 }
 
 
@@ -69,7 +69,7 @@ def slopes(theorem: str) -> tuple[Slope, ...]:
     tuned = THEOREMS[theorem].tuned
     if tuned is None:
         return ()
-    base, T_grid, n_grid = RATES[theorem]
+    base, T_grid, n_grid = SLOPE_GRIDS[theorem]
     base = replace(base, theorem=theorem)
     by_T = [_with_tuned_step(replace(base, T=steps)) for steps in T_grid]
     by_n = [_with_tuned_step(replace(base, n=workers)) for workers in n_grid]

@@ -14,7 +14,7 @@ from typing import Any
 
 import numpy as np
 
-from theory import choices
+from theory import choices, symbols
 from theory._compat import RENAMED_STAGES
 from theory.dynamics import graph_constants
 from theory.dynamics.compressor_constants import empirical_delta, error_constants
@@ -121,10 +121,10 @@ class Trial:
             values |= bias.fixed_point_distances(oracle, models)
         values |= error_constants(self.compressor, self.k, oracle.d)
         if self.shift_step_size and "delta" in values:
-            # All f_i have the same Hessian; G0 bounds the error of the first messages.
+            values[symbols.L_rms.name] = oracle.L  # all f_i have the same Hessian
             gradients = oracle.gradients(np.broadcast_to(oracle.x0, (self.n, oracle.d)))
-            error_ratio = 1 - values["delta"]
-            values |= {"Ltil": oracle.L, "G0": error_ratio * float((gradients**2).sum() / self.n)}
+            error = (1 - values["delta"]) * float((gradients**2).sum() / self.n)
+            values[choices.INITIAL_GRAD_ERROR] = error  # of the first messages
         values |= self._delay_bounds()
         values |= {} if self.ssp_staleness is None else {"s": self.ssp_staleness}
         values |= {choices.CONSENSUS_STEP: self.moving_rate} if self.moving_rate else {}

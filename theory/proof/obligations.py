@@ -21,7 +21,7 @@ from theory._compat import RENAMED_AXIOMS, FormerKeys
 from theory.dynamics.compressed import compress
 from theory.mixing import edges
 from theory.proof.forms import Atom, Norm, Scalar, Vector
-from theory.proof.runs import Array, deviation, dot, earlier, later, mean, sq_norm
+from theory.proof.runs import Array, deviation, dot, earlier, mean, next_step, sq_norm
 from theory.proof.witness import TOLERANCE, Evaluator
 from theory.symbols import H, T, k, symbol, t, warmup_steps
 
@@ -75,18 +75,18 @@ def _at_most(ev: Evaluator, value: Array, bound: sp.Expr, where: Array | bool = 
 
 @_condition("next_step", "{1} is {0} after one step of the recursion")
 def _next_step(ev: Evaluator, before: Atom, after: Atom) -> bool:
-    return ev.equal(after, later(ev(before)))
+    return ev.equal(after, next_step(ev(before)))
 
 
 @_condition("next_round", "{1} is {0} after one round, and H divides T")
 def _next_round(ev: Evaluator, before: Atom, after: Atom) -> bool:
     whole_rounds = ends_with_full_round(ev) and not ev.run.trial.warmup
-    return whole_rounds and ev.equal(after, ev.run.round_end(later(ev(before))))
+    return whole_rounds and ev.equal(after, ev.run.round_end(next_step(ev(before))))
 
 
 @_condition("next_local_step", "within a round, {1} is {0} after one step")
 def _next_local_step(ev: Evaluator, before: Atom, after: Atom) -> bool:
-    return _has_rounds(ev) and ev.equal(after, later(ev(before)), ev.run.t < ev.run.last_step)
+    return _has_rounds(ev) and ev.equal(after, next_step(ev(before)), ev.run.t < ev.run.last_step)
 
 
 @_condition("start", "{0} starts from at most {1}")
@@ -228,7 +228,7 @@ _CHANGE = "{0} is the change of the gradient between two points that are {1} apa
 @_condition("strongly_cocoercive", _CHANGE)
 def _change(ev: Evaluator, gradients: Vector, points: Vector) -> bool:
     r = ev.run  # the assumptions cover the f_i only where workers hold different models
-    oracles = [r.gradient] if _is_shared(ev, r.y) else [r.gradient, r.worker_grads]
+    oracles = [r.gradient] if _is_shared(ev, r.query) else [r.gradient, r.worker_grads]
     return _is_change(ev, gradients, points, *oracles)
 
 
@@ -245,8 +245,8 @@ def _local_change(ev: Evaluator, gradients: Vector, points: Vector) -> bool:
 
 @_condition("cocoercive_pairs", "{0} and {1} are the deviations of the gradients and the models")
 def _cocoercive_pairs(ev: Evaluator, gradients: Vector, points: Vector) -> bool:
-    r = ev.run
-    return ev.equal(gradients, deviation(r.gradient(r.y))) and ev.equal(points, deviation(r.y))
+    r, y = ev.run, ev.run.query
+    return ev.equal(gradients, deviation(r.gradient(y))) and ev.equal(points, deviation(y))
 
 
 @_condition("smooth_gap_on_average", "{1} is the change of grad f_i from x* to the point of {0}")
@@ -257,8 +257,8 @@ def _from_minimum(ev: Evaluator, gap: Scalar, change: Vector) -> bool:
 
 @_condition("expected_smoothness", "{1} is the change of grad f_j from x* to the point of {0}")
 def _sampled_from_minimum(ev: Evaluator, gap: Scalar, change: Vector) -> bool:
-    r = ev.run
-    return ev.equal(ev.point(gap), r.y) and ev.equal(change, r.g_sampled - r.sample_grads(r.x_star))
+    r, y = ev.run, ev.run.query
+    return ev.equal(ev.point(gap), y) and ev.equal(change, r.g_sampled - r.sample_grads(r.x_star))
 
 
 # --- Noise and heterogeneity ---
@@ -267,7 +267,7 @@ _must_be("bounded_variance", "the workers' gradient variance", lambda ev: sq_nor
 _must_be("second_moment", "the stochastic gradient", lambda ev: ev.run.g_sampled)
 _must_be("heterogeneity_at_minimum", "grad f_i(x*)", lambda ev: ev.run.worker_grads(ev.run.x_star))
 _must_be("noise_at_minimum", "grad f_j(x*)", lambda ev: ev.run.sample_grads(ev.run.x_star))
-_must_be("bounded_distance", "x_t - x*", lambda ev: ev.run.v - ev.run.x_star)
+_must_be("bounded_distance", "x_t - x*", lambda ev: ev.run.virtual - ev.run.x_star)
 
 
 @_condition("martingale_orthogonal", "{1} is gradient noise, and {0} is fixed before it is drawn")
@@ -275,7 +275,7 @@ def _orthogonal(ev: Evaluator, fixed: Vector, noise: Vector) -> bool:
     r = ev.run
     # Stale views: steps are not numbered in the order of time.
     if r.trial.sqrt_schedule is not None:
-        return ev.equal(noise, r.noise) and ev.equal(fixed, r.y - r.x_star)
+        return ev.equal(noise, r.noise) and ev.equal(fixed, r.query - r.x_star)
     return ev.is_part_of(noise, r.noise) and ev.is_predictable(fixed, "noise")
 
 
@@ -382,7 +382,7 @@ _must_be(
 def _vote(ev: Evaluator, wrong: Scalar) -> bool:
     r = ev.run
     votes = mean(np.sign(r.g_sampled))
-    signs = np.where(votes, votes, r.v - later(r.v))
+    signs = np.where(votes, votes, r.virtual - next_step(r.virtual))
     return ev.equal(wrong, _wrong_sign_cost(mean(r.g_exact), signs))
 
 
@@ -412,7 +412,7 @@ def _gossip_update(ev: Evaluator, before: Vector, update: Vector) -> bool:
 
 def _maps_by_any(ev: Evaluator, matrices: list[Array], before: Vector, after: Vector) -> bool:
     """Return whether, at each step, one of `matrices` maps `before` to `after`."""
-    u, v = ev(before) + np.zeros(ev.run.y.shape), ev(after)
+    u, v = ev(before) + np.zeros(ev.run.query.shape), ev(after)
     return ev.equal(np.sqrt(np.min([sq_norm(matrix @ u - v) for matrix in matrices], axis=0)), 0)
 
 
@@ -423,7 +423,7 @@ def _mixed_by_any(ev: Evaluator, before: Vector, after: Vector) -> bool:
 
 @_condition("root_upper_bound", "{1} is S applied to {0}")
 def _times_root(ev: Evaluator, u: Vector, s_u: Vector) -> bool:
-    return ev.equal(s_u, ev.run.sqrt_laplacian @ (ev(u) + np.zeros(ev.run.y.shape)))
+    return ev.equal(s_u, ev.run.sqrt_laplacian @ (ev(u) + np.zeros(ev.run.query.shape)))
 
 
 @_condition("root_lower_bound", "{1} is S applied to {0}, which has mean 0")
@@ -444,8 +444,8 @@ def _push_sum_step(ev: Evaluator, before: Vector, after: Vector) -> bool:
 
 @_condition("min_weight max_weight", "{0} is {1}, scaled by the push-sum weights")
 def _push_sum_weights(ev: Evaluator, scaled: Vector, deviations: Vector) -> bool:
-    w_t = ev.run.weights
-    return any(ev.equal(scaled, x * ev(deviations)) for x in (w_t, later(w_t), ev.run.initial(w_t)))
+    w = ev.run.weights
+    return any(ev.equal(scaled, x * ev(deviations)) for x in (w, next_step(w), ev.run.initial(w)))
 
 
 def _is_active_update(ev: Evaluator, part: Callable[[Array], Array], update: Vector) -> bool:
@@ -475,11 +475,11 @@ def _active_deviation(ev: Evaluator, update: Vector, gradients: Vector) -> bool:
 @_condition("random_mixing", "{0} is the deviation before a random pair averages, and {1} after")
 def _pair_averages(ev: Evaluator, before: Vector, after: Vector) -> bool:
     r, eye = ev.run, np.eye(ev.run.trial.n)
-    if r.trial.gossip != choices.PAIRWISE or not ev.equal(after, deviation(later(r.x))):
+    if r.trial.gossip != choices.PAIRWISE or not ev.equal(after, deviation(next_step(r.x))):
         return False
     pairs = (eye[i] - eye[j] for i, j in edges(r.trial.topology, r.trial.n))
     matrices = [eye - np.outer(d, d) / 2 for d in pairs]
-    has_stepped = ev.equal(before, deviation(r.x - r.gam / r.trial.n * r.g_applied))
+    has_stepped = ev.equal(before, deviation(r.x - r.lr / r.trial.n * r.g_applied))
     return has_stepped and _maps_by_any(ev, matrices, before, after)
 
 
@@ -571,8 +571,8 @@ def _three_point(
     ev: Evaluator, gap: Scalar, gradient: Vector, offset: Vector, errors: Vector
 ) -> bool:
     r = ev.run
-    at_v = ev.equal(ev.point(gap), r.v) and _offset(ev, gap, offset)
-    return at_v and ev.equal(gradient, mean(r.g_exact)) and ev.equal(errors, r.y - r.v)
+    at_v = ev.equal(ev.point(gap), r.virtual) and _offset(ev, gap, offset)
+    return at_v and ev.equal(gradient, mean(r.g_exact)) and ev.equal(errors, r.query - r.virtual)
 
 
 @_condition("largest_lead", "{0} is the number of earlier rounds that a read may lack")
@@ -597,7 +597,7 @@ def _is_stable(ev: Evaluator, recursion: str) -> bool:
 
 def _is_delayed_descent(ev: Evaluator) -> bool:
     r = ev.run
-    follows = ev.equal(later(r.v), r.v - r.gam * r.gradient(r.at_read(r.v)))
+    follows = ev.equal(next_step(r.virtual), r.virtual - r.lr * r.gradient(r.at_read(r.virtual)))
     return follows and "tau" in ev.setting.parameters and _is_stable(ev, "delay")
 
 
@@ -616,6 +616,6 @@ def _stable_delay(ev: Evaluator, growth: Scalar) -> bool:
 )
 def _stable_d2(ev: Evaluator, growth: Scalar) -> bool:
     r = ev.run
-    unmixed = 2 * later(r.x) - r.x - r.gam * (later(r.g_exact) - r.g_exact)
-    follows = ev.equal(later(r.x, 2), r.mix(unmixed))
+    unmixed = 2 * next_step(r.x) - r.x - r.lr * (next_step(r.g_exact) - r.g_exact)
+    follows = ev.equal(next_step(r.x, 2), r.mix(unmixed))
     return follows and _is_stable(ev, "d2") and ev.equal(growth, r.values["growth"])

@@ -22,9 +22,10 @@ from theory.symbols import LOCALS, RANGE
 
 # An expression that vanishes with one of these symbols is not strictly positive.
 _MAY_VANISH = {
-    *"t k Delta R2 sigma2 s1 L1 zeta2 G2 lam nu mom tau C0 G0 B0 omega s taumax tauC".split(),
+    *"t k Delta R2 sigma2 zeta2 G2 lam nu mom tau omega s taumax tauC tauavg".split(),
     *(choices.DISTANCE_BOUND, choices.SIGMA2_STAR, choices.ZETA2_STAR, choices.WARMUP_STEPS),
-    *("tauavg", choices.NEGATIVE_EIGENVALUE, choices.LAPLACIAN_NORM),
+    *(choices.NEGATIVE_EIGENVALUE, choices.LAPLACIAN_NORM, choices.SIGMA_L1, choices.L_SUM),
+    *(choices.INITIAL_SPREAD, choices.INITIAL_MODEL_ERROR, choices.INITIAL_GRAD_ERROR),
 }
 # A condition is solved for the first of these symbols that can be isolated.
 _SOLVE_FOR = (

@@ -54,7 +54,7 @@ def sq_norm(u: Array) -> Array:
     return dot(u, u)
 
 
-def later(u: Array, steps: int = 1) -> Array:
+def next_step(u: Array, steps: int = 1) -> Array:
     """Return the value `steps` steps later."""
     return np.roll(u, -steps, axis=-3)
 
@@ -127,40 +127,41 @@ class SimulatedRun:
     # --- models and gradients ---
 
     @property
-    def gam(self) -> float:
+    def lr(self) -> float:
         """The step size."""
         return self.trial.lr
 
     @cached_property
-    def y(self) -> Array:
-        """The points at which the gradients are computed."""
+    def query(self) -> Array:
+        """The query points y_i, at which the gradients are computed."""
         return self._recorded("query_points")
 
     @cached_property
-    def v(self) -> Array:
-        """The mean or virtual model."""
+    def virtual(self) -> Array:
+        """The virtual iterate v: the mean model less pending updates."""
         return self._recorded("virtual_iterates")[:-1, None]
 
     @cached_property
-    def e(self) -> Array:
+    def residual(self) -> Array:
         """The residuals before each step; on a server, their sum."""
-        return self._recorded("residuals", np.zeros((self.trial.T + 1, *self.y.shape[1:])))[:-1]
+        return self._recorded("residuals", np.zeros((self.trial.T + 1, *self.query.shape[1:])))[:-1]
 
     @cached_property
     def x(self) -> Array:
-        """The current models, which differ from y if gradients are delayed."""
-        on_server = self.trajectory.delays is not None
-        return self.v + self.e if on_server else later(self.y, self.trial.delay)
+        """The current models, which differ from the query points if gradients are delayed."""
+        if self.trajectory.delays is not None:  # on a server
+            return self.virtual + self.residual
+        return next_step(self.query, self.trial.delay)
 
     @cached_property
     def x_local(self) -> Array:
         """The models after the gradient step, before communication."""
-        return np.asarray(self.x - self.gam * later(self.momentum(self.g_sampled)))
+        return np.asarray(self.x - self.lr * next_step(self.momentum(self.g_sampled)))
 
     @cached_property
     def x_star(self) -> Array:
         """The minimizer."""
-        return np.broadcast_to(np.asarray(self.oracle.optimum), self.v.shape)
+        return np.broadcast_to(np.asarray(self.oracle.optimum), self.virtual.shape)
 
     def gap(self, point: Array) -> Array:
         """Return f(point) - f*, averaged over workers."""
@@ -172,16 +173,16 @@ class SimulatedRun:
 
     def worker_grads(self, point: Array) -> Array:
         """Return grad f_i(point_i)."""
-        return self.oracle.gradients(np.broadcast_to(point, self.y.shape))
+        return self.oracle.gradients(np.broadcast_to(point, self.query.shape))
 
     def sample_grads(self, point: Array) -> Array:
         """Return the stochastic gradients at `point`, with each step's random draws."""
-        return self.oracle.stochastic_grads(np.broadcast_to(point, self.y.shape), self.draws)
+        return self.oracle.stochastic_grads(np.broadcast_to(point, self.query.shape), self.draws)
 
     @cached_property
     def g_exact(self) -> Array:
         """The gradients grad f_i(y_i)."""
-        return self.worker_grads(self.y)
+        return self.worker_grads(self.query)
 
     @cached_property
     def g_applied(self) -> Array:
@@ -192,7 +193,7 @@ class SimulatedRun:
     def g_sampled(self) -> Array:
         """The stochastic gradients of all workers."""
         pairwise = self.trial.gossip == choices.PAIRWISE
-        return self.sample_grads(self.y) if pairwise else self.g_applied
+        return self.sample_grads(self.query) if pairwise else self.g_applied
 
     @cached_property
     def noise(self) -> Array:
@@ -210,20 +211,20 @@ class SimulatedRun:
     def compressor_inputs(self) -> Array:
         """The compressor inputs: gradients or, with local steps, model updates."""
         inputs = self._recorded("inputs", self.g_sampled)
-        return inputs if self.trial.H == 1 else self.gam * self.round_end(inputs)
+        return inputs if self.trial.H == 1 else self.lr * self.round_end(inputs)
 
     @cached_property
     def compression_errors(self) -> Array:
         """The compression errors of the gradients or, with local steps, of the models."""
         errors: Array = self.decompressed - self.g_sampled
-        return errors if self.trial.H == 1 else -self.gam * self.round_end(errors)
+        return errors if self.trial.H == 1 else -self.lr * self.round_end(errors)
 
     # --- graphs ---
 
     @cached_property
     def matrices(self) -> tuple[Array, ...]:
         """One period of mixing matrices, without the consensus step size."""
-        name, n = self.trial.topology, self.y.shape[1]
+        name, n = self.trial.topology, self.query.shape[1]
         if self.trial.gossip in COMPRESSED_GOSSIP:
             name, _ = graph_and_consensus_step(name)
         return period_matrices(name, n) if name in TIME_VARYING else (push_sum_matrix(name, n),)
@@ -231,12 +232,12 @@ class SimulatedRun:
     def mix(self, u: Array, ago: int = 0) -> Array:
         """Return W u, with the matrix of `ago` steps earlier."""
         w = np.stack(self.matrices)[(self.t - ago) % len(self.matrices)]
-        return np.asarray(w @ (u + np.zeros(self.y.shape)))
+        return np.asarray(w @ (u + np.zeros(self.query.shape)))
 
     @cached_property
     def sqrt_laplacian(self) -> Array:
         """The square root S of I - W, for a symmetric W."""
-        values, vectors = np.linalg.eigh(np.eye(self.y.shape[1]) - self.matrices[0])
+        values, vectors = np.linalg.eigh(np.eye(self.query.shape[1]) - self.matrices[0])
         return np.asarray(vectors * np.sqrt(np.where(values > 1e-12, values, 0)) @ vectors.T)
 
     @cached_property
@@ -299,7 +300,7 @@ class SimulatedRun:
     @cached_property
     def read_errors(self) -> Array:
         """The part of the mean of `nearby_gradients` that a worker has read, minus that in v."""
-        rounds, (_, n, d) = self.nearby_rounds[..., None, None, None], self.y.shape
+        rounds, (_, n, d) = self.nearby_rounds[..., None, None, None], self.query.shape
         in_read = rounds < visible_updates(self.trial, 0, d)[1].reshape(-1, n, n, d)
         masks = in_read.astype(int) - (rounds < self.t[:, None, None, None])
         return np.asarray((masks * self.nearby_gradients[:, :, None]).mean(axis=3))

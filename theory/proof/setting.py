@@ -5,7 +5,6 @@ the side conditions of the proof with these values. `python -m theory show` prin
 name that the proof defines itself needs no entry.
 
 `NOTATION` is the default, and the other tables extend or override it.
-Worker i has the model x_i and takes its gradient at y_i; v is the mean model less pending updates.
 """
 
 from __future__ import annotations
@@ -16,13 +15,13 @@ from typing import Any, NamedTuple
 
 from theory._compat import RENAMED
 from theory.choices import DISTANCE_BOUND, NUM_WORKERS
-from theory.proof.runs import Array, SimulatedRun, deviation, later, mean, sq_norm
+from theory.proof.runs import Array, SimulatedRun, deviation, mean, next_step, sq_norm
 from theory.statement import Assumption
 
 Value = Callable[[SimulatedRun], Array]
 
 
-class Binding(NamedTuple):
+class SymbolDef(NamedTuple):
     """A name's description and value on a run. An optimality gap evaluates f at `point`."""
 
     text: str
@@ -30,9 +29,9 @@ class Binding(NamedTuple):
     point: Value | None = None
 
 
-def gap_at(text: str, point: Value) -> Binding:
-    """Return the binding for f(point) - f*."""
-    return Binding(text, lambda r: r.gap(point(r)), point)
+def gap_at(text: str, point: Value) -> SymbolDef:
+    """Return the definition of f(point) - f*."""
+    return SymbolDef(text, lambda r: r.gap(point(r)), point)
 
 
 @dataclass(frozen=True, eq=False)
@@ -45,7 +44,7 @@ class ProofSetting:
     gradients at `points`.
     """
 
-    notation: Mapping[str, Binding]
+    notation: Mapping[str, SymbolDef]
     trial_fields: Mapping[str, Any] = field(default_factory=dict)
     parameters: tuple[str, ...] = ()
     points: tuple[Value, ...] = ()
@@ -66,18 +65,18 @@ class ProofSetting:
         return {Assumption.IDENTICAL_OBJECTIVES} if one_objective else set()
 
     def extended(
-        self, *parameters: str, notation: Mapping[str, Binding] | None = None, **fields: Any
+        self, *parameters: str, notation: Mapping[str, SymbolDef] | None = None, **fields: Any
     ) -> ProofSetting:
         """Return this setting with more parameters, and more or other notation and trial fields."""
         notation, fields = {**self.notation, **(notation or {})}, {**self.trial_fields, **fields}
         return ProofSetting(notation, fields, (*self.parameters, *parameters), self.points)
 
 
-def partial_sums(name: str, text: str, terms: Value) -> dict[str, Binding]:
-    """Return the bindings for a sum over j and of its partial sums."""
+def partial_sums(name: str, text: str, terms: Value) -> dict[str, SymbolDef]:
+    """Return the definitions of a sum over j and of its partial sums."""
     return {
-        name: Binding(text, lambda r: terms(r).sum(axis=0)),
-        f"{name}_j": Binding(
+        name: SymbolDef(text, lambda r: terms(r).sum(axis=0)),
+        f"{name}_j": SymbolDef(
             f"the sum of the first j terms of {name}", lambda r: terms(r).cumsum(axis=0) - terms(r)
         ),
     }
@@ -85,66 +84,72 @@ def partial_sums(name: str, text: str, terms: Value) -> dict[str, Binding]:
 
 V_ERROR = "zv"
 NOTATION = {
-    "F": gap_at("f(v) - f*", lambda r: r.v),
-    "F'": gap_at("f(v) - f* after the step", lambda r: later(r.v)),
+    "F": gap_at("f(v) - f*", lambda r: r.virtual),
+    "F'": gap_at("f(v) - f* after the step", lambda r: next_step(r.virtual)),
     "f(y) - f*": gap_at(
-        "the gap at y = v - (1/L) mean g", lambda r: r.v - mean(r.g_exact) / r.values["L"]
+        "the gap at y = v - (1/L) mean g", lambda r: r.virtual - mean(r.g_exact) / r.values["L"]
     ),
-    "mean_i f(x_i) - f*": gap_at("the mean gap of the workers' models", lambda r: r.y),
-    "z": Binding("x_i - x*", lambda r: r.x - r.x_star),
-    "z0": Binding("x_0 - x*", lambda r: r.initial(r.v) - r.x_star),
-    V_ERROR: Binding("v - x*", lambda r: r.v - r.x_star),
-    "x": Binding("the models x_i", lambda r: r.x),
-    "x'": Binding("the models after the step", lambda r: later(r.x)),
-    "r": Binding("y_i - v", lambda r: r.y - r.v),
-    "g": Binding("grad f_i(y_i), the exact gradients", lambda r: r.g_exact),
-    "g*": Binding("grad f_i(x*)", lambda r: r.worker_grads(r.x_star)),
-    "h": Binding("grad f(v)", lambda r: r.gradient(r.v)),
-    "u": Binding("grad f_i(y_i) - grad f_i(v)", lambda r: r.g_exact - r.worker_grads(r.v)),
-    "w": Binding("grad f_i(v) - grad f(v)", lambda r: deviation(r.worker_grads(r.v))),
-    "xi": Binding("the gradient noise: stochastic minus exact gradient", lambda r: r.noise),
-    "noise": Binding("(1/n) sum_i E|xi_i|^2", lambda r: sq_norm(r.noise)),
-    "q": Binding("the compression errors", lambda r: r.compression_errors),
-    "Var q": Binding("(1/n) sum_i E|q_i|^2", lambda r: sq_norm(r.compression_errors)),
-    "e": Binding("the residuals before communication", lambda r: r.e),
-    "e'": Binding("the residuals after communication", lambda r: r.round_end(later(r.e))),
-    "s": Binding("the models at the start of the round", lambda r: r.round_start(r.x)),
-    "s'": Binding("the models at the start of the next round", lambda r: r.round_end(later(r.x))),
-    "x_H": Binding(
+    "mean_i f(x_i) - f*": gap_at("the mean gap of the workers' models", lambda r: r.query),
+    "z": SymbolDef("x_i - x*", lambda r: r.x - r.x_star),
+    "z0": SymbolDef("x_0 - x*", lambda r: r.initial(r.virtual) - r.x_star),
+    V_ERROR: SymbolDef("v - x*", lambda r: r.virtual - r.x_star),
+    "x": SymbolDef("the models x_i", lambda r: r.x),
+    "x'": SymbolDef("the models after the step", lambda r: next_step(r.x)),
+    "r": SymbolDef("y_i - v", lambda r: r.query - r.virtual),
+    "g": SymbolDef("grad f_i(y_i), the exact gradients", lambda r: r.g_exact),
+    "g*": SymbolDef("grad f_i(x*)", lambda r: r.worker_grads(r.x_star)),
+    "h": SymbolDef("grad f(v)", lambda r: r.gradient(r.virtual)),
+    "u": SymbolDef("grad f_i(y_i) - grad f_i(v)", lambda r: r.g_exact - r.worker_grads(r.virtual)),
+    "w": SymbolDef("grad f_i(v) - grad f(v)", lambda r: deviation(r.worker_grads(r.virtual))),
+    "xi": SymbolDef("the gradient noise: stochastic minus exact gradient", lambda r: r.noise),
+    "noise": SymbolDef("(1/n) sum_i E|xi_i|^2", lambda r: sq_norm(r.noise)),
+    "q": SymbolDef("the compression errors", lambda r: r.compression_errors),
+    "Var q": SymbolDef("(1/n) sum_i E|q_i|^2", lambda r: sq_norm(r.compression_errors)),
+    "e": SymbolDef("the residuals before communication", lambda r: r.residual),
+    "e'": SymbolDef(
+        "the residuals after communication", lambda r: r.round_end(next_step(r.residual))
+    ),
+    "s": SymbolDef("the models at the start of the round", lambda r: r.round_start(r.x)),
+    "s'": SymbolDef(
+        "the models at the start of the next round", lambda r: r.round_end(next_step(r.x))
+    ),
+    "x_H": SymbolDef(
         "the models after H steps, before communication", lambda r: r.round_end(r.x_local)
     ),
-    "W x": Binding("the models after plain gossip", lambda r: r.mix(r.x)),
-    "W z": Binding("z after plain gossip", lambda r: r.mix(r.x - r.x_star)),
-    "growth": Binding(
+    "W x": SymbolDef("the models after plain gossip", lambda r: r.mix(r.x)),
+    "W z": SymbolDef("z after plain gossip", lambda r: r.mix(r.x - r.x_star)),
+    "growth": SymbolDef(
         "the asymptotic growth factor per step", lambda r: r.scalar(r.values["growth"])
     ),
 }
 NOTATION_AT_X = {
-    "h": Binding("grad f(x)", lambda r: r.gradient(r.x)),
-    "w": Binding("grad f_i(x) - grad f(x)", lambda r: deviation(r.worker_grads(r.x))),
+    "h": SymbolDef("grad f(x)", lambda r: r.gradient(r.x)),
+    "w": SymbolDef("grad f_i(x) - grad f(x)", lambda r: deviation(r.worker_grads(r.x))),
 }
-STOCHASTIC_NOTATION = {"g": Binding("the stochastic gradients at y_i", lambda r: r.g_sampled)}
+STOCHASTIC_NOTATION = {"g": SymbolDef("the stochastic gradients at y_i", lambda r: r.g_sampled)}
 LOCAL_UPDATE_NOTATION = STOCHASTIC_NOTATION | {
-    "m": Binding("the momentum buffers", lambda r: r.momentum(r.g_sampled)),
-    "d": Binding(
+    "m": SymbolDef("the momentum buffers", lambda r: r.momentum(r.g_sampled)),
+    "d": SymbolDef(
         "the local update since the start of the round", lambda r: r.round_start(r.x) - r.x
     ),
-    "d_H": Binding(
+    "d_H": SymbolDef(
         "the local update of the whole round", lambda r: r.round_start(r.x) - r.round_end(r.x_local)
     ),
     "F+": gap_at("f(v) - f* after the step, before any communication", lambda r: mean(r.x_local)),
     "F_H": gap_at(
         "f(v) - f* before the round's communication", lambda r: r.round_end(mean(r.x_local))
     ),
-    "F''": gap_at("f(v) - f* after the round's communication", lambda r: r.round_end(later(r.v))),
-    "h_H": Binding(
+    "F''": gap_at(
+        "f(v) - f* after the round's communication", lambda r: r.round_end(next_step(r.virtual))
+    ),
+    "h_H": SymbolDef(
         "grad f(v) before the round's communication",
         lambda r: r.gradient(r.round_end(mean(r.x_local))),
     ),
 }
 DELAY_NOTATION = {
-    "tau_t": Binding("the delay of this step's gradient", lambda r: r.scalar(r.delays)),
-    "max tau": Binding("the largest delay", lambda r: r.scalar(r.delays.max())),
+    "tau_t": SymbolDef("the delay of this step's gradient", lambda r: r.scalar(r.delays)),
+    "max tau": SymbolDef("the largest delay", lambda r: r.scalar(r.delays.max())),
 }
 DELAY_DRIFT_NOTATION = {
     **DELAY_NOTATION,
@@ -152,13 +157,13 @@ DELAY_DRIFT_NOTATION = {
     **partial_sums(
         "w",
         "the change of v since the read",
-        lambda r: r.window(later(r.v) - r.v, int(r.values["tau"])),
+        lambda r: r.window(next_step(r.virtual) - r.virtual, int(r.values["tau"])),
     ),
-    "g_j": Binding(
+    "g_j": SymbolDef(
         "the stochastic gradients of step j since the read",
         lambda r: r.window(r.g_sampled, int(r.values["tau"])),
     ),
-    "o_read": Binding("x_i - v at the time of the read", lambda r: r.at_read(r.x - r.v)),
+    "o_read": SymbolDef("x_i - v at the time of the read", lambda r: r.at_read(r.x - r.virtual)),
 }
 
 TOP_K: dict[str, Any] = {"compressor": "topk", "k": 2}

@@ -14,7 +14,7 @@ from theory.proof.algebra import are_equal
 from theory.proof.derivation import Proof
 from theory.proof.facts import Obligation, ProofError, Scope, depends_on_step
 from theory.proof.obligations import SIDE_CONDITIONS, ends_with_full_round
-from theory.proof.runs import Array, SimulatedRun, dot, later, sq_norm
+from theory.proof.runs import Array, SimulatedRun, dot, next_step, sq_norm
 from theory.proof.setting import ProofSetting
 from theory.proof.witness import Evaluator, fingerprint, generic_runs
 from theory.statement import Assumption, Measure
@@ -26,22 +26,22 @@ _LAST = (Scope.LAST, Scope.ALWAYS)
 
 
 def _clipped_measure(r: SimulatedRun) -> Array:
-    norm = np.sqrt(sq_norm(r.gradient(r.v)))
+    norm = np.sqrt(sq_norm(r.gradient(r.virtual)))
     return np.asarray(np.minimum(norm, r.trial.clip or np.nan) * norm)
 
 
 # For each measure: the steps for which its bound must have been derived, and its value on a run.
 _MEASURES: dict[Measure, tuple[tuple[Scope, ...], Callable[[SimulatedRun], Array]]] = {
-    Measure.GRADSQ: (_AVERAGE, lambda r: sq_norm(r.gradient(r.v))),
+    Measure.GRADSQ: (_AVERAGE, lambda r: sq_norm(r.gradient(r.virtual))),
     Measure.GRADSQ_X: (_AVERAGE, lambda r: sq_norm(r.gradient(r.x))),
-    Measure.GRAD1: (_AVERAGE, lambda r: dot(r.gradient(r.v), np.sign(r.gradient(r.v)))),
+    Measure.GRAD1: (_AVERAGE, lambda r: dot(r.gradient(r.virtual), np.sign(r.gradient(r.virtual)))),
     Measure.CLIPPED_GRAD: (_AVERAGE, _clipped_measure),
-    Measure.GAP: (_AVERAGE, lambda r: r.gap(r.v)),
+    Measure.GAP: (_AVERAGE, lambda r: r.gap(r.virtual)),
     Measure.GAP_X: (_AVERAGE, lambda r: r.gap(r.x)),
-    Measure.LAST_GAP: (_LAST, lambda r: r.gap(later(r.x))),
-    Measure.DIST: (_LAST, lambda r: sq_norm(later(r.v) - r.x_star)),
-    Measure.DIST_X: (_LAST, lambda r: sq_norm(later(r.x) - r.x_star)),
-    Measure.CONSENSUS: (_LAST, lambda r: np.sqrt(sq_norm(later(r.x) - r.initial(r.v)))),
+    Measure.LAST_GAP: (_LAST, lambda r: r.gap(next_step(r.x))),
+    Measure.DIST: (_LAST, lambda r: sq_norm(next_step(r.virtual) - r.x_star)),
+    Measure.DIST_X: (_LAST, lambda r: sq_norm(next_step(r.x) - r.x_star)),
+    Measure.CONSENSUS: (_LAST, lambda r: np.sqrt(sq_norm(next_step(r.x) - r.initial(r.virtual)))),
     Measure.GROWTH: (_LAST, lambda r: r.scalar(r.values["growth"])),
     Measure.GROWTH_X: (_LAST, lambda r: r.scalar(r.values["growth"])),
 }
@@ -105,7 +105,8 @@ def _failures_on_run(
         yield f"no step derives the returned bound for {theorem.measure.value}"
     if proof.perturbation is not None:
         # With plain error feedback y - v is the mean residual, so the residuals bound it too.
-        candidates = [sq_norm(r.y - r.v)] + [sq_norm(r.e)] * ev.is_part_of(r.y - r.v, r.e)
+        offset = r.query - r.virtual
+        candidates = [sq_norm(offset)] + [sq_norm(r.residual)] * ev.is_part_of(offset, r.residual)
         if not any(_is_derived(ev, value, proof.perturbation, _AVERAGE) for value in candidates):
             yield "no step derives the returned bound for the perturbation"
 

@@ -23,7 +23,7 @@ from theory.dynamics.simulate import gradient_draws, simulate
 from theory.empirical.trial import Trial
 from theory.proof.facts import Facts, ProofError, Scope, SquareRoot, depends_on_step
 from theory.proof.forms import ONE, Atom, Base, Form, Inner, Norm, Scalar, Vector
-from theory.proof.runs import Array, SimulatedRun, deviation, dot, later, mean, sq_norm
+from theory.proof.runs import Array, SimulatedRun, deviation, dot, mean, next_step, sq_norm
 from theory.proof.setting import ProofSetting
 from theory.symbols import LOCALS, MEANING, consensus_step, distance_bound, workers, zeta2_star
 from theory.testbed import Floats, Problem, Synthetic
@@ -174,12 +174,12 @@ def _run(
     draws = gradient_draws(replace(trial, n=oracle.n), oracle)[0]
     run = SimulatedRun(trial, oracle, simulate(trial), draws, values)
     initial = {
-        "Delta": run.gap(run.v),
-        "R2": sq_norm(run.v - run.x_star),
+        "Delta": run.gap(run.virtual),
+        "R2": sq_norm(run.virtual - run.x_star),
         zeta2_star.name: sq_norm(run.worker_grads(run.x_star)),
-        "G0": sq_norm(run.decompressed - run.g_exact),
-        "C0": np.sqrt(sq_norm(run.y - run.v)),  # per worker, like the consensus distance
-        "B0": np.sqrt(sq_norm(run.gam * run.compressor_inputs)),
+        choices.INITIAL_GRAD_ERROR: sq_norm(run.decompressed - run.g_exact),
+        choices.INITIAL_SPREAD: np.sqrt(sq_norm(run.query - run.virtual)),  # per worker
+        choices.INITIAL_MODEL_ERROR: np.sqrt(sq_norm(run.lr * run.compressor_inputs)),
     }
     return replace(run, values=values | {x: u[0].item() for x, u in initial.items()})
 
@@ -271,16 +271,16 @@ class Evaluator:
 
     def point(self, gap: Scalar) -> Array:
         """Return the point at which `gap` evaluates f - f*."""
-        binding = self.setting.notation.get(getattr(gap, "name", ""))
-        if binding is None or binding.point is None:
+        definition = self.setting.notation.get(getattr(gap, "name", ""))
+        if definition is None or definition.point is None:
             raise ProofError(f"{gap} is not a value of f - f*")
-        return binding.point(self.run)
+        return definition.point(self.run)
 
     @cached_property
     def points(self) -> list[Array]:
         """The points at which a proof may take gradients."""
         r = self.run
-        usual = [r.y, r.v, r.x_star, later(r.y), r.initial(r.v)]
+        usual = [r.query, r.virtual, r.x_star, next_step(r.query), r.initial(r.virtual)]
         return usual + [point(r) for point in self.setting.points]
 
     def bounded_by(self, bound: sp.Expr) -> list[Atom]:

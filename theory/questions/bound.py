@@ -7,12 +7,13 @@ from functools import cache, cached_property
 import numpy as np
 import sympy as sp
 
+from theory.choices import INITIAL_GRAD_ERROR, INITIAL_MODEL_ERROR, INITIAL_SPREAD
 from theory.evaluation import CompiledExpression, PreciseExpression, with_tolerance
 from theory.statement import Measure
 from theory.symbols import MEANING, T, consensus_step, gam, symbol, warmup_steps, workers
 from theory.theorem import Theorem
 
-INITIAL_ERRORS = frozenset({"Delta", "R2", "C0", "B0", "G0"})
+INITIAL_ERRORS = frozenset({"Delta", "R2", INITIAL_SPREAD, INITIAL_MODEL_ERROR, INITIAL_GRAD_ERROR})
 STABILITY_MEASURES = (Measure.GROWTH, Measure.GROWTH_X)  # conditions, but no rate
 MAX_STEPS = 10**24
 INFINITE_T = 10**200

@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 
 import numpy as np
 
+from theory.choices import INITIAL_SPREAD
 from theory.curve_file import Log
 from theory.logs.names import QUANTITIES
 from theory.questions import symptoms
@@ -127,7 +128,7 @@ def _bound(theorem: Theorem, given: dict[str, float], log: Log, notes: list[str]
         elif "gam" not in values and 0 < rates[0] < OVERFLOW_LIMIT:
             values["gam"] = float(rates[0])
             notes.append(f"gam={rates[0]:g} is taken from the column lr")
-    for name, column in (("Delta", "loss"), ("R2", "distance2"), ("C0", "consensus")):
+    for name, column in (("Delta", "loss"), ("R2", "distance2"), (INITIAL_SPREAD, "consensus")):
         runs, zero = log.columns.get(column), values.get("f_star") if column == "loss" else 0
         if name in symbols - set(values) and runs and zero is not None:
             start = float(np.mean([run.values[0] for run in runs])) - zero

@@ -52,7 +52,7 @@ def _enumerated_noise(rng: np.random.Generator) -> Floats:
     return noise
 
 
-def _fixed_and_noise(rng: np.random.Generator) -> Instance:
+def _vector_and_noise(rng: np.random.Generator) -> Instance:
     noise = _enumerated_noise(rng)
     fixed = np.broadcast_to(random_vectors(rng), noise.shape)
     return Instance((x, y), {"x": fixed, "y": noise})
@@ -118,7 +118,7 @@ SAMPLERS |= {
     "strongly_cocoercive": difference_sampler(STRONG_CONVEXITY),
     "smooth": difference_sampler(NEGATIVE_CURVATURE),
     "expansive_gradient": difference_sampler(STRONG_CONVEXITY),
-    "martingale_orthogonal": _fixed_and_noise,
+    "martingale_orthogonal": _vector_and_noise,
     "independent": _mean_of_noise,
     "contraction": _top1_error,
     "square": lambda rng: Instance((x,), {"x": random_vectors(rng)}),

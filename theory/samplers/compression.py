@@ -24,6 +24,7 @@ from theory.samplers.instances import (
     mean_square,
     random_vectors,
 )
+from theory.symbols import L_rms, L_sum, sigma_l1
 
 x, y = Vector.stack("x"), Vector.stack("y")
 x_mean, y_mean = Vector.mean("x"), Vector.mean("y")
@@ -45,7 +46,7 @@ def _masks(*, shared: bool) -> Floats:
     return DIM * np.eye(DIM)[kept_index]
 
 
-def _fixed_and_error(rng: np.random.Generator) -> Instance:
+def _vector_and_compression_error(rng: np.random.Generator) -> Instance:
     inputs = _inputs(rng)
     error = (_masks(shared=False) - 1) * inputs
     fixed = inputs if rng.random() < 0.5 else random_vectors(rng)
@@ -75,7 +76,7 @@ def _smooth_on_average(rng: np.random.Generator) -> Instance:
     curvatures = SMOOTHNESS * rng.random((1, WORKERS, 1))
     offset = np.broadcast_to(random_vectors(rng)[:, :1], (1, WORKERS, DIM))
     l_rms = float(np.sqrt((curvatures**2).mean()))
-    return Instance((y, x_mean), {"x": offset, "y": curvatures * offset}, {}, {"Ltil": l_rms})
+    return Instance((y, x_mean), {"x": offset, "y": curvatures * offset}, {}, {L_rms.name: l_rms})
 
 
 def _smooth_gap_on_average(rng: np.random.Generator) -> Instance:
@@ -87,7 +88,7 @@ def _smooth_gap_on_average(rng: np.random.Generator) -> Instance:
 
 
 COMPRESSOR_SAMPLERS: dict[str, Sampler] = {
-    "compression_orthogonal": _fixed_and_error,
+    "compression_orthogonal": _vector_and_compression_error,
     "compression_variance": _relative_variance,
     "independent_compression": _independent_masks,
     "shared_mask": _shared_mask,
@@ -125,16 +126,16 @@ FINITE_SUM_SAMPLERS: dict[str, Sampler] = {
 
 g, s = Vector.stack("g"), Vector.stack("s")
 F_X, F_Y = Scalar("f(x)"), Scalar("f(y)")
-L1_NORM, WRONG_SIGNS = Scalar("1-norm"), Scalar("wrong")
+L1_NORM, SIGN_ERROR = Scalar("1-norm"), Scalar("wrong")
 
 
 def _descent_by_entry(rng: np.random.Generator) -> Instance:
-    """A separable quadratic with the largest curvature that L1 allows, or a random lower one."""
+    """A separable quadratic with the largest curvature that L_sum allows, or a random lower one."""
     x, gam = random_vectors(rng), float(rng.choice([0.01, 1.0]))
     signs = rng.choice([-1.0, 1.0], size=x.shape)
     spectrum = SMOOTHNESS * rng.choice([1.0, rng.uniform(-1, 1)], size=DIM)
     before, after = (float((spectrum * y**2 / 2).sum(axis=2).mean()) for y in (x, x - gam * signs))
-    symbols = {"gam": gam, "L1": SMOOTHNESS * DIM}
+    symbols = {"gam": gam, L_sum.name: SMOOTHNESS * DIM}
     vectors = {"g": spectrum * x, "s": signs}
     return Instance((F_X, F_Y, g, s), vectors, {F_X: before, F_Y: after}, symbols)
 
@@ -143,8 +144,8 @@ def _sign_decomposition(rng: np.random.Generator) -> Instance:
     gradient = random_vectors(rng)
     signs = rng.choice([-1.0, 1.0], size=gradient.shape)
     wrong = float(np.where(signs * gradient < 0, np.abs(gradient), 0.0).sum() / WORKERS)
-    scalars = {L1_NORM: float(np.abs(gradient).sum() / WORKERS), WRONG_SIGNS: wrong}
-    return Instance((L1_NORM, g, s, WRONG_SIGNS), {"g": gradient, "s": signs}, scalars)
+    scalars = {L1_NORM: float(np.abs(gradient).sum() / WORKERS), SIGN_ERROR: wrong}
+    return Instance((L1_NORM, g, s, SIGN_ERROR), {"g": gradient, "s": signs}, scalars)
 
 
 def _sign_of_mean(rng: np.random.Generator) -> Instance:
@@ -159,7 +160,7 @@ def _sign_of_mean(rng: np.random.Generator) -> Instance:
     mean = (num_positive / a - (n - num_positive) * a) / n
     probability = np.array([comb(n, k) * p**k * (1 - p) ** (n - k) for k in num_positive])
     wrong = h * float(probability[h + mean <= 1e-12].sum())
-    return Instance((WRONG_SIGNS,), {}, {WRONG_SIGNS: wrong}, {"n": n, "s1": 1.0})
+    return Instance((SIGN_ERROR,), {}, {SIGN_ERROR: wrong}, {"n": n, sigma_l1.name: 1.0})
 
 
 def _vote(rng: np.random.Generator) -> Instance:
@@ -168,7 +169,7 @@ def _vote(rng: np.random.Generator) -> Instance:
     p_correct = min(1.0, 0.5 + h / np.sqrt(12))
     votes = range(n // 2 + 1)
     p_wrong = sum(comb(n, k) * p_correct**k * (1 - p_correct) ** (n - k) for k in votes)
-    return Instance((WRONG_SIGNS,), {}, {WRONG_SIGNS: h * p_wrong}, {"n": n, "s1": 1.0})
+    return Instance((SIGN_ERROR,), {}, {SIGN_ERROR: h * p_wrong}, {"n": n, sigma_l1.name: 1.0})
 
 
 def _clipping(rng: np.random.Generator) -> Instance:

@@ -10,7 +10,7 @@ from sympy.printing.latex import LatexPrinter
 
 from theory import choices
 from theory.statement import Assumption, Measure
-from theory.symbols import symbol
+from theory.symbols import L_rms, symbol
 
 SYMBOLS = {  # keyed like `theory.symbols.MEANING`
     "gam": r"\gamma",
@@ -23,7 +23,7 @@ SYMBOLS = {  # keyed like `theory.symbols.MEANING`
     choices.WARMUP_STEPS: "T_p",
     choices.DISTANCE_BOUND: "F",
     "Lmax": r"L_{\max}",
-    "Ltil": r"\tilde{L}",
+    L_rms.name: r"\tilde{L}",
     "taumax": r"\tau_{\max}",
     "tauavg": r"\bar{\tau}",
     "tauC": r"\tau_C",

@@ -12,6 +12,7 @@ from itertools import combinations, product
 
 import sympy as sp
 
+from theory import choices, symbols
 from theory.evaluation import PreciseExpression
 from theory.symbols import T, distance_bound, laplacian_norm, n, sigma2_star, symbol, zeta2_star
 
@@ -21,8 +22,8 @@ INVERSE_GAP, COMPRESSION_RATIO, VARIANCE_FACTOR, MOMENTUM_HORIZON = sp.symbols(
 GRADIENT_SCALES = sigma, zeta, G = sp.symbols("sigma zeta G", positive=True)  # of any size
 # The symbols of `theory.symbols` in these variables.
 RESCALING = {
-    **dict.fromkeys(("L", "Lmax", "Ltil", "mu", "a", "Delta", "R2", "G0"), sp.Integer(1)),
-    distance_bound.name: sp.Integer(1),
+    **dict.fromkeys(("L", "Lmax", symbols.L_rms.name, "mu", "a", "Delta", "R2"), sp.Integer(1)),
+    **dict.fromkeys((choices.INITIAL_GRAD_ERROR, distance_bound.name), sp.Integer(1)),
     **dict.fromkeys(("sigma2", sigma2_star.name), sigma**2),
     **dict.fromkeys(("zeta2", zeta2_star.name), zeta**2),
     **dict.fromkeys(("lam", "nu"), 1 - 1 / INVERSE_GAP),

@@ -6,6 +6,8 @@ from typing import Any, Protocol, TypeAlias
 import numpy as np
 from numpy.typing import NDArray
 
+from theory import choices
+
 Floats: TypeAlias = NDArray[np.float64]
 
 
@@ -80,7 +82,7 @@ class Problem:
         return {
             "n": self.n,
             "L": self.L,
-            "L1": self.d * self.L,
+            choices.L_SUM: self.d * self.L,
             "Delta": float(self.value(self.x0)) - self.f_star,
             "R2": float(np.sum(offset**2)),
         }

@@ -66,7 +66,7 @@ class Synthetic(Problem):
         zeta2 = self.zeta2 if self.n > 1 else 0.0
         found = super().constants | {"sigma2": self.sigma2, "zeta2": zeta2}
         found[choices.ZETA2_STAR] = zeta2
-        found["s1"] = float(np.sqrt(self.d * self.sigma2))
+        found[choices.SIGMA_L1] = float(np.sqrt(self.d * self.sigma2))
         if self.gradient_bound is not None:
             found["G2"] = (self.gradient_bound + np.sqrt(zeta2)) ** 2 + self.sigma2
         return found

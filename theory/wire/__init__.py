@@ -1,7 +1,7 @@
 """Message sizes in bytes, by compressor and by gossip architecture.
 
-The functions in `PAYLOAD_BYTES` take numbers or SymPy expressions and return an expression, which
-is an integer for integer arguments. Pass a size to `theory.cost` as b = bytes, w = 1.
+The functions in `PAYLOAD_BYTES` size a vector of b entries of w bytes each, as a SymPy expression
+(an integer for integer arguments). For `theory.cost`, count each byte as one entry, so w = 1.
 
 `DATA_DEPENDENT` covers compressors whose size depends on the data, as functions of the decompressed
 vector. They count nonzeros, so an `inner` compressor must not produce zeros. If sender and receiver
