@@ -69,7 +69,7 @@ class Core:
             for one in plan.buckets
         )
         self.buckets = BucketStates(plan, states)
-        self._send_order: dict[int, BucketState] = {}  # MPI collectives match by order
+        self._buckets_in_send_order: dict[int, BucketState] = {}  # MPI collectives match by order
         self._credit = None
         # MPI's collectives, and a compressor's later phases, need one order of buckets on all ranks
         native = getattr(variant.architecture, "collective", "") == "native"
@@ -138,7 +138,7 @@ class Core:
         for bucket in self.buckets.completed_by(layer):
             steps = self.sync.steps(self.clock)
             bucket.apply_or_accumulate(self.step, self.local_step, steps)
-            self._send_order[bucket.index] = bucket
+            self._buckets_in_send_order[bucket.index] = bucket
             if self.local_step == steps - 1:
                 self.rounds_started = self.clock + 1
                 self.updates_finite &= bucket.push(self.clock)
@@ -152,7 +152,7 @@ class Core:
 
     def end_round(self, diverged: bool = False) -> None:
         """Send the update of the steps taken so far in this round, or NaN if `diverged`."""
-        for bucket in self._send_order.values() or reversed(self.buckets.all):
+        for bucket in self._buckets_in_send_order.values() or reversed(self.buckets.all):
             self.updates_finite &= bucket.push(self.clock, diverged)
         self.rounds_started = self.clock = self.clock + 1
         self.local_step = 0

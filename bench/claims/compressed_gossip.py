@@ -32,6 +32,7 @@ from bench.harness.wrappers import PureAveraging
 from bench.output.series import Plot, line, mean_line
 from mpiddl.arrays import Array
 from mpiddl.problems.quadratic import isotropic_quadratic
+from theory.choices import INITIAL_MODEL_ERROR, INITIAL_SPREAD
 
 WORKERS, GRAPH, GAMMA, LEVELS, ENTRIES, ROUNDS = 4, "ring", 0.28, 16, 100, 60
 TOLERANCE = 0.01  # relative, of the contraction per round
@@ -100,8 +101,9 @@ def consensus_bounds(seed: int) -> Array:
 
     problem = _problem(seed)
     offsets = np.stack([problem.batch(worker, 0) for worker in range(WORKERS)])
+    centred = offsets - offsets.mean(axis=0)
     symbols = compressed_gossip_constants(f"{GRAPH},gamma={GAMMA}", WORKERS)
     symbols["delta"] = 1 / (1 + error_constants("qsgd", LEVELS, ENTRIES)["omega"])
-    symbols["C0"] = float(np.sqrt(((offsets - offsets.mean(axis=0)) ** 2).sum() / WORKERS))
-    symbols["B0"] = float(np.sqrt((offsets**2).sum() / WORKERS))
+    symbols[INITIAL_SPREAD] = float(np.sqrt((centred**2).sum() / WORKERS))
+    symbols[INITIAL_MODEL_ERROR] = float(np.sqrt((offsets**2).sum() / WORKERS))
     return np.array([find_theorem("choco").at(T=T, **symbols) for T in range(1, ROUNDS + 1)])

@@ -18,6 +18,7 @@ from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict, check_bound, require_control_fails
 from bench.output.series import Plot, line
 from mpiddl.problems.heta import HeterogeneousQuadratics, rotated_quadratics
+from theory.choices import INITIAL_GRAD_ERROR
 
 WORKERS, ROUNDS, STEP_SIZE, DENSITY = 4, 300, 0.1, 0.2
 VARIANT = "bsp / allreduce / {} / whole / sgd:{}"
@@ -50,13 +51,15 @@ class Difference(Claim):
 
     def judge(self, outcomes: Outcomes, budget: ClaimBudget) -> Verdict:
         """Check that EF21 meets the bound and plain top-k violates it."""
+        from theory.symbols import L_rms
+
         problem = _problem(budget.seed)
         x, constants = problem.start(), problem.constants
         initial_norms2 = [float(np.sum(problem.full_gradient(x, i) ** 2)) for i in range(WORKERS)]
         L = constants.L or 0.0
-        symbols = {"gam": STEP_SIZE, "L": L, "Ltil": L, "delta": DENSITY}
+        symbols = {"gam": STEP_SIZE, "L": L, L_rms.name: L, "delta": DENSITY}
         # After the first message, starting from zero reference vectors.
-        symbols["G0"] = (1 - DENSITY) * sum(initial_norms2) / WORKERS
+        symbols[INITIAL_GRAD_ERROR] = (1 - DENSITY) * sum(initial_norms2) / WORKERS
         symbols["Delta"] = problem.loss(x) - (constants.f_star or 0.0)
         theorem = find_theorem(self.subject.theorem)
         bound = theorem.at(T=ROUNDS, **symbols)

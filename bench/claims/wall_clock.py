@@ -146,10 +146,11 @@ def exact_errors(parameter: str, value: int) -> Array:
 
 def _choice_from_bounds(parameter: str, scale: float) -> int:
     """Return the index of the value closest to the choice from the bounds."""
+    from theory.symbols import exchange_time
     from theory.tradeoffs import best_value
 
     symbols = dict(L=1.0, n=N, sigma2=SIGMA2, gam=STEP_SIZE, gs=GRADIENT_SECONDS[parameter])
-    symbols["es"] = scale * _exchange_seconds(parameter, 1)
+    symbols[exchange_time.name] = scale * _exchange_seconds(parameter, 1)
     name = parameter.rpartition("/")[2]
     eps = EPS if name == "s" else EPS / 2  # |grad f|^2, or f - f*
     optimum = best_value(name, eps=eps, **symbols)

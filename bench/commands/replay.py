@@ -51,14 +51,14 @@ class Replayed:
         """The entry of the table's column "equal"."""
         if self.mismatches:
             return "DIFFERS"
-        local = replace(self.recording, fingerprints=frozenset([arithmetic.fingerprint()]))
+        local = replace(self.recording, rounding_ids=frozenset([arithmetic.fingerprint()]))
         return "up to rounding" if differences(local, self.replayed_curve) else "yes"
 
 
 def replay_recording(recording: Recording, network: NamedNetwork | None = None) -> Replayed:
     """Replay `recording` on `network` (default: the recorded network)."""
     preset, spans = network or recording.network, list[Any]()
-    with device_draws(arithmetic.GPU_FINGERPRINT in recording.fingerprints):
+    with device_draws(arithmetic.GPU_FINGERPRINT in recording.rounding_ids):
         replayed = simulate_curve(recording.run, preset.network, spans)
         simulated_curve = simulate_curve(recording.without_order, preset.network)
         return Replayed(recording, preset, replayed, simulated_curve, spans)

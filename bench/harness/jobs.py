@@ -62,14 +62,14 @@ class Execution:
     traces: tuple[Trace, ...] = ()  # by rank, if the job is traced and did not diverge
     event_log: Array | None = None  # if the run allows staleness
     wait_fraction: float = 0.0  # of the time, for communication
-    fingerprints: frozenset[str] = frozenset()  # of each process's floating-point rounding
+    rounding_ids: frozenset[str] = frozenset()  # each process's `arithmetic.fingerprint`
 
 
 @dataclass(frozen=True)
 class Outcome:
     """The combined simulator and MPI results of a job.
 
-    Bytes, traces, event log and fingerprints are those of the MPI `Execution`, if any. The
+    Bytes, traces, event log and rounding IDs are those of the MPI `Execution`, if any. The
     two curves of an asynchronous run differ, because the arrival order depends on timing; such a
     run is compared with its replay in the simulator.
 
@@ -90,7 +90,7 @@ class Outcome:
     difference: str = ""  # describes the first one
     wait_fractions: tuple[float, ...] = (0.0,)  # in the simulator, then under MPI
     rounding_only: bool = False
-    fingerprints: frozenset[str] = frozenset()
+    rounding_ids: frozenset[str] = frozenset()
 
     @classmethod
     def of(
@@ -98,12 +98,12 @@ class Outcome:
     ) -> Outcome:
         """Combine the executions of `job`; `replay` simulates a timing-dependent MPI run."""
         preferred = under_mpi or simulated
-        fingerprints = preferred.fingerprints
+        rounding_ids = preferred.rounding_ids
         if job.device != "cpu":
-            fingerprints |= {GPU_FINGERPRINT}
+            rounding_ids |= {GPU_FINGERPRINT}
         expected, traffic_lags, rounded = replay or simulated, traffic_may_lag(job.run), False
         difference = first_difference(expected, under_mpi, traffic_lags) if under_mpi else ""
-        if under_mpi and difference and len(expected.fingerprints | fingerprints) > 1:
+        if under_mpi and difference and len(expected.rounding_ids | rounding_ids) > 1:
             difference = first_difference(expected, under_mpi, traffic_lags, bitwise=False)
             rounded = not difference
             close = (columns_close(expected.curve[c], under_mpi.curve[c]) for c in METRICS)
@@ -126,7 +126,7 @@ class Outcome:
             difference,
             tuple(execution.wait_fraction for execution in (simulated, under_mpi) if execution),
             rounded,
-            fingerprints,
+            rounding_ids,
         )
 
 

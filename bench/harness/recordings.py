@@ -37,12 +37,12 @@ class Recording:
     event_log: np.ndarray[Any, np.dtype[np.int64]]  # (pushes, len(EVENT_FIELDS))
     curve: Mapping[str, Numbers]  # by column; None replaces non-finite values
     network: NamedNetwork  # the simulated network of the original benchmark
-    fingerprints: frozenset[str] = frozenset()  # of the ranks' floating-point rounding, if recorded
+    rounding_ids: frozenset[str] = frozenset()  # each rank's `fingerprint`, if recorded
 
     @property
     def same_arithmetic(self) -> bool:
         """Whether all recorded ranks are known to round as this process does."""
-        return self.fingerprints == {fingerprint()}
+        return self.rounding_ids == {fingerprint()}
 
     @property
     def without_order(self) -> Run:
@@ -71,7 +71,7 @@ class _RecordingSchema:
     gradient_seconds: float = 0.0
     stragglers: str = ""
     dataset: str = ""  # a file beside this one, with a user's data
-    fingerprints: list[str] = field(default_factory=list)
+    rounding_ids: list[str] = field(default_factory=list)
 
 
 def to_json(
@@ -80,12 +80,12 @@ def to_json(
     event_log: Any,
     network: NamedNetwork,
     seconds: float,
-    fingerprints: Iterable[str] = (),
+    rounding_ids: Iterable[str] = (),
 ) -> dict[str, Any]:
     """Return the recording of the MPI run `run` as a JSON object.
 
     `curve` and `event_log` are what `mpiddl.run` returned on rank 0, `seconds` is the simulated
-    time per gradient, and `fingerprints` are those of the other ranks.
+    time per gradient, and `rounding_ids` are those of the other ranks.
     """
     instance = run.problem
     return {
@@ -100,7 +100,7 @@ def to_json(
         "every": run.eval_every,
         "gradient_seconds": seconds,
         "network": {"name": network.name, **asdict(network.network)},
-        "arithmetic": sorted({fingerprint(), *fingerprints}),
+        "arithmetic": sorted({fingerprint(), *rounding_ids}),
         "curve": curve.as_dict(),
         "services": dict(zip(EVENT_FIELDS, np.asarray(event_log).T.tolist(), strict=True)),
     }
@@ -142,7 +142,7 @@ def load(path: Path) -> Recording:
         run = _run(saved, rows, path.parent)
         costs = (float(saved.network[cost]) for cost in ("alpha", "beta", "gamma"))
         network = NamedNetwork(Network(*costs), str(saved.network["name"]))
-        return Recording(path.stem, run, rows, curve, network, frozenset(saved.fingerprints))
+        return Recording(path.stem, run, rows, curve, network, frozenset(saved.rounding_ids))
     except (MpiddlError, TypeError, KeyError) as error:
         raise ConfigurationError(f"{path} describes an invalid run: {error}") from error
 

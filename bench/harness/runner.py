@@ -60,7 +60,7 @@ class RankResult:
     trace: Trace | None
     event_log: Array | None
     times: tuple[float, float]  # seconds spent waiting, and in total
-    fingerprint: str = field(default_factory=fingerprint)
+    rounding_id: str = field(default_factory=fingerprint)
 
 
 def rank_result(
@@ -96,7 +96,7 @@ def combine_ranks(results: Sequence[RankResult]) -> Execution:
         tuple(result.trace for result in results if result.trace is not None),
         results[0].event_log,
         exposed_fraction(result.times for result in results),
-        frozenset(result.fingerprint for result in results),
+        frozenset(result.rounding_id for result in results),
     )
 
 

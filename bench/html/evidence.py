@@ -31,7 +31,7 @@ def claims(records: Sequence[VerdictRecord]) -> Markup:
     return element("div", *figures, class_="pictures")
 
 
-def laws(records: Sequence[LawRecord], with_plots: bool) -> Markup:
+def scaling_laws(records: Sequence[LawRecord], with_plots: bool) -> Markup:
     """Return one figure per law, with its exponents, formula and theorem."""
     figures = []
     for law in records:

@@ -4,7 +4,9 @@ from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
-from bench.html import cells, checks, costs, curves, evidence, graphs, tables, timelines
+from bench.html import cells as method_grid
+from bench.html import checks, costs, curves, graphs, tables, timelines
+from bench.html import evidence as figures
 from bench.html.markup import Markup, element, intro, join
 from bench.html.pictures import can_draw
 from bench.html.results import ResultFolder
@@ -55,9 +57,9 @@ def page(results: ResultFolder) -> str:
         element("style", style),
     )
     sections = [*_problems(results, with_plots), *checks.sections(results, with_plots)]
-    sections += [*cells.section(results.cells, with_plots), *timelines.section(results.timelines)]
-    sections += [*_claims(results, with_plots), _graphs(results)]
-    sections += [*_staleness(results, with_plots), *_costs(results, with_plots)]
+    sections += method_grid.section(results.cells, with_plots)
+    sections += [*timelines.section(results.timelines), *_claims(results, with_plots)]
+    sections += [_graphs(results), *_staleness(results, with_plots), *_costs(results, with_plots)]
     introduction = [element("p", text, class_="reading") for text in (INTRO, HOW_TO_READ)]
     introduction.insert(0, _machine(results.machine))
     if results.plots:
@@ -132,8 +134,8 @@ def _problems(results: ResultFolder, with_plots: bool) -> Iterator[tuple[str, st
         plots = curves.curves(results, name) if with_plots else None
         table = tables.variants(rows, name, curves.gap_name(results, name))
         yield f"problem-{number}", name, join([text, plots, table])
-        if laws := [law for law in results.laws if law.problem == name]:
-            parts = intro(LAWS_INTRO), evidence.laws(laws, with_plots)
+        if scaling_laws := [law for law in results.laws if law.problem == name]:
+            parts = intro(LAWS_INTRO), figures.scaling_laws(scaling_laws, with_plots)
             yield f"laws-{number}", f"{name}: laws", join(parts)
 
 
@@ -154,7 +156,7 @@ def _describe_problem(results: ResultFolder, name: str, target: float | None) ->
 def _claims(results: ResultFolder, with_plots: bool) -> Iterator[tuple[str, str, Markup]]:
     if results.verdicts:
         table = tables.verdicts(results.verdicts)
-        plots = evidence.claims(results.verdicts) if with_plots else None
+        plots = figures.claims(results.verdicts) if with_plots else None
         yield "claims", "Claims", join([table, plots])
 
 
@@ -181,7 +183,7 @@ def _staleness(results: ResultFolder, with_plots: bool) -> Iterator[tuple[str, s
             replays = [replay for replay in results.replays if replay.problem == problem]
             summary = element("summary", f"{problem}: {count(len(replays), 'run')}")
             first = len(parts) == 1  # the other problems start collapsed
-            parts.append(element("details", summary, evidence.staleness(replays), open=first))
+            parts.append(element("details", summary, figures.staleness(replays), open=first))
         yield "staleness", "Staleness", join(parts)
 
 

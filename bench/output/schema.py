@@ -39,7 +39,7 @@ KEY_OF_FIELD = {
     "schedule_text": "line",
     "step_seconds": "step",
     "eval_every": "every",
-    "fingerprints": "arithmetic",
+    "rounding_ids": "arithmetic",
 }
 # The labels in cells.json.
 SYNCHRONIZATIONS = {"bsp": "BSP", "local": "Local SGD", "ssp": "SSP", "asp": "ASP"}

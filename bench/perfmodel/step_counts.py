@@ -4,7 +4,6 @@ Epsilon bounds the mean of |grad f|^2 over the iterates, and `noise` is the vari
 gradient. Both are in units of L (f(x0) - f*), so L = f(x0) - f* = 1 and second moments are at
 most 2 + noise. Workers sample the same distribution. Compression error is that of a Gaussian
 vector, not the worst case. Step counts are upper bounds; methods without a theorem get none.
-The theorems' symbols are defined in `theory.symbols`.
 """
 
 from functools import cache
@@ -16,6 +15,7 @@ from theory.wall_clock import steps_to_reach
 
 StepCount = tuple[str, float]  # theorem name and step count; ("", inf) if no theorem applies
 NO_THEOREM = ("", inf)
+MOMENTUM, MAX_DELAY, CONCURRENCY = "mom", "taumax", "tauC"  # see `theory.symbols`, slow to import
 _steps = cache(steps_to_reach)  # many methods share a theorem and its parameters
 
 
@@ -66,7 +66,7 @@ def _theorem_and_symbols(method: Method, n: int, nodes: int) -> tuple[str, dict[
 
 def _composed(H: float, delta: float = 1.0, tau: float = 0.0, lam: float = 0.0) -> dict[str, float]:
     """Return the symbols of composition-G: local steps, compression, delay and gossip together."""
-    return {"H": H, "delta": delta, "tau": tau, "lam": lam, "mom": 0.0}
+    return {"H": H, "delta": delta, "tau": tau, "lam": lam, MOMENTUM: 0.0}
 
 
 def _server_theorem(method: Method, n: int, s: int) -> tuple[str, dict[str, float]]:
@@ -77,7 +77,7 @@ def _server_theorem(method: Method, n: int, s: int) -> tuple[str, dict[str, floa
         return "asgd-feedback", {NUM_WORKERS: float(n), "delta": 1 - error, "tau": delay}
     if s and method.compressor.text == "identity":
         return "ssp-nonconvex", {NUM_WORKERS: float(n), "s": float(s)}
-    symbols = {"taumax": others * (2 * s + 1), "tauC": others, "omega": error}
+    symbols = {MAX_DELAY: others * (2 * s + 1), CONCURRENCY: others, "omega": error}
     return "asgd-quant" if error else "asgd-nonconvex", symbols
 
 

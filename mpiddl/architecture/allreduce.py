@@ -247,13 +247,13 @@ class AllReduce(ServerlessArchitecture):
 
     def open(self, context: ExchangeContext) -> Exchange:
         """Return the exchange of one bucket."""
-        depth = 1 + int(context.sync.staleness) if self.quorum == "all" else 1
+        max_means = 1 + int(context.sync.staleness) if self.quorum == "all" else 1
         prepare(self.collective, context.comm)
         collectives = parse_allreduce(self.collective), allgathers[self.gather]
         mode = reduce_mode(self.reduce, self.collective)
         # Without staleness, the update is not needed between its encoding and the next step.
         out = None if context.sync.staleness else context.bucket.delta
-        averager = Averager(context, *collectives, depth, mode, warn=not self.reduce, out=out)
+        averager = Averager(context, *collectives, max_means, mode, warn=not self.reduce, out=out)
         if self.quorum == "all":
             if self.collective == "auto":
                 averager.persist(context.channel)

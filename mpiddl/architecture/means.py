@@ -58,10 +58,10 @@ class CollectiveRunner:
 class Averager:
     """Channel state and buffers for averaging one bucket across ranks.
 
-    `depth` is the maximum number of means in flight; they use tags 0 to `depth` - 1. `reduce` is
-    the form for payloads that cannot be summed: ``gather``, ``scatter`` or ``auto``. `warn` sets
-    whether to warn if all-gathers send more than no compression would. Means may be decoded into
-    `out` (b,), which saves a buffer and a copy; it may be the update itself.
+    The means in flight use tags 0 to `max_in_flight` - 1. `reduce` is the form for payloads that
+    cannot be summed: ``gather``, ``scatter`` or ``auto``. `warn` sets whether to warn if
+    all-gathers send more than no compression would. Means may be decoded into `out` (b,), which
+    saves a buffer and a copy; it may be the update itself.
     """
 
     transient = ("like", "out", "send_buffers", "gather_buffers", "monitor", "persistent")
@@ -71,13 +71,13 @@ class Averager:
         context: ExchangeContext,
         allreduce: Allreduce,
         allgather: Allgather,
-        depth: int = 1,
+        max_in_flight: int = 1,
         reduce: str = "gather",
         warn: bool = True,
         out: Array = None,
     ) -> None:
         self.comm, self.like, self.out = context.comm, context.bucket.x, out
-        self.allreduce, self.allgather, self.depth = allreduce, allgather, depth
+        self.allreduce, self.allgather, self.max_in_flight = allreduce, allgather, max_in_flight
         self.run_collective = CollectiveRunner(self.comm, allreduce, allgather)
         shape = context.key.shapes, self.like.size, self.like.dtype
         self.sharded = None
@@ -98,7 +98,7 @@ class Averager:
         """Reuse one all-reduce for uncompressed, synchronous means in shared memory; collective."""
         in_place = getattr(channel.compressor, "in_place", False)  # which saves a copy instead
         dense = str(channel) == "identity" and not in_place and self.sharded is None
-        if dense and self.depth == 1 and PersistentMean.supports(self.comm, self.like):
+        if dense and self.max_in_flight == 1 and PersistentMean.supports(self.comm, self.like):
             self.persistent = PersistentMean(self.comm, self.like)
 
     def start(
@@ -112,7 +112,7 @@ class Averager:
 
     def encode(self, v: Array, finite: bool) -> PendingMean:
         """Encode `v` (b,) and return its pending mean; bypass channel state unless `finite`."""
-        number, tag = self.means_started, self.means_started % self.depth
+        number, tag = self.means_started, self.means_started % self.max_in_flight
         self.means_started += 1
         if self.sharded is not None:
             return ScatteredMean(
@@ -123,7 +123,7 @@ class Averager:
                 is_finite=finite,
                 number=number,
                 tag=tag,
-                overlaps=self.depth > 1,
+                overlaps=self.max_in_flight > 1,
                 out=self.out,
             )
         state = self.state if finite else self.state.compressor_state
@@ -136,7 +136,7 @@ class Averager:
 
     def stable_copy(self, tag: int, part: Array) -> Array:
         """Return `part`, or a copy if the channel may overwrite it while it is in flight."""
-        if self.depth == 1:
+        if self.max_in_flight == 1:
             return part
         if tag not in self.send_buffers:
             self.send_buffers[tag] = namespace(part).empty_like(part)

@@ -47,7 +47,8 @@ KEYS = {
     ),
     "architecture.means:CollectiveRunner": "allgather allreduce divides=allreduce_averages?",
     "architecture.means:Averager": (
-        "allgather allreduce answer=run_collective begun=means_started depth line=state sharded"
+        "allgather allreduce answer=run_collective begun=means_started depth=max_in_flight "
+        "line=state sharded"
     ),
     "architecture.pairwise:ReplayGate": "order past=position waiting",
     "architecture.pairwise:PairwiseExchange": (

@@ -36,7 +36,7 @@ def test_only_rounding_errors_between_different_cpus_are_allowed(other_cpu, colu
     made, cpus = simulate_job(job), frozenset(["other" if other_cpu else fingerprint()])
     rows = np.array(made.curve.rows)
     rows[-1, COLUMNS.index(column)] *= 1 + error
-    under_mpi = replace(made, curve=Curve(tuple(map(tuple, rows))), fingerprints=cpus)
+    under_mpi = replace(made, curve=Curve(tuple(map(tuple, rows))), rounding_ids=cpus)
     found = BitwiseIdentical().judge({0: Outcome.of(job, made, under_mpi, None)}, None)
     assert found.decision.value == verdict
     assert ("one node type" in found.reason) == (other_cpu and error > 0)

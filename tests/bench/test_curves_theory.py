@@ -17,7 +17,7 @@ from bench.commands.run.curves.convergence import (
 )
 from bench.commands.run.curves.planning import _plan, plan_row
 from bench.commands.run.curves.rows import CheckedRow
-from bench.commands.run.curves.study import Sampler, run_study
+from bench.commands.run.curves.study import MonteCarloSampler, run_study
 from bench.commands.run.curves.tables import default_specs
 from bench.commands.run.rows import TunedRow, excess_warning
 from bench.harness.jobs import Outcome
@@ -28,7 +28,7 @@ from bench.html.pictures import Axes, PlotLine, panel
 from tests.bench.tables import table_of
 from theory.curves.algorithm import Algorithm, Channel, Optimizer
 from theory.curves.draws import Draws
-from theory.curves.measures import Experiment, constants_at, measure
+from theory.curves.measures import CurveExperiment, constants_at, measure
 from theory.curves.objective import LinearModel
 from theory.curves.orders import ArrivalOrder
 from theory.curves.prediction import expected_loss, stable_step_size, unsupported_reason
@@ -96,7 +96,7 @@ def test_prediction_includes_the_noise_of_compression(name, compressor):
     table = table_of(name)
     plan, _ = plan_row(table, parse_spec(f"bsp / allreduce / {compressor} / whole"), None)
     step = stable_step_size(plan.algorithm, table.objective())
-    sampler, algorithm = Sampler(table, plan), plan.algorithm.with_step_size(step)
+    sampler, algorithm = MonteCarloSampler(table, plan), plan.algorithm.with_step_size(step)
     measured = sampler.gaps([step] * 2000).mean(axis=0)
     for channel, agrees in ((algorithm.uplink, True), (Channel(), False)):
         losses = expected_loss(
@@ -296,7 +296,9 @@ def test_a_declared_guarantee_is_tested(draw, detail):
         constants=lambda size: {"omega": 1, "delta": 0.5},
         shares_errors=lambda size: False,
     )
-    algorithm = Algorithm(2, ((slice(0, 3), ()),), uplink=Channel("external", external=external))
+    algorithm = Algorithm(
+        2, ((slice(0, 3), ()),), uplink=Channel("external", custom_compressor=external)
+    )
     assert detail in check_compressor(algorithm).detail
 
 
@@ -308,7 +310,7 @@ def test_interpolated_gradient_norms_equal_the_mean_over_all_steps():
     table = table_of()
     plan, model = plan_row(table, parse_spec("local-4"), None)[0], table.objective()
     sampled = measure(
-        plan.algorithm, model, plan.optimum, Experiment(step_size=0.1), 128, 8, 0
+        plan.algorithm, model, plan.optimum, CurveExperiment(step_size=0.1), 128, 8, 0
     ).samples
     norms = []
 

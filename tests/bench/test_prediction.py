@@ -10,7 +10,12 @@ from bench.commands.run.curves.adapters import order_of
 from bench.commands.run.curves.checks import Status
 from bench.commands.run.curves.convergence import check_prediction
 from bench.commands.run.curves.planning import baseline, plan_row, table_step_size
-from bench.commands.run.curves.study import Sampler, Study, add_prediction, run_study
+from bench.commands.run.curves.study import (
+    MonteCarloSampler,
+    VariantStudy,
+    add_prediction,
+    run_study,
+)
 from bench.commands.run.curves.tables import LINEAR_ROWS, default_specs
 from bench.harness.runner import simulate_job
 from bench.harness.variants import parse_spec
@@ -27,10 +32,10 @@ TRUE_GRADIENT = LinearModel.stochastic
 def sampler_of(table, text):
     plan = plan_row(table, parse_spec(text), None)[0]
     if not plan.algorithm.asynchronous:
-        return Sampler(table, plan)
+        return MonteCarloSampler(table, plan)
     job = table.job(plan.spec, plan.step_size)
     order = order_of(plan.algorithm, simulate_job(job).event_log, job.run.rounds)
-    return Sampler(table, plan, order)
+    return MonteCarloSampler(table, plan, order)
 
 
 @cache
@@ -95,17 +100,19 @@ ALTERED = {  # the row, and another gradient function or other fields of its alg
 def judge(monkeypatch, right, prediction, change):
     """Return the check of an altered recursion against the unaltered row's prediction."""
     plan, period = right.plan, right.plan.algorithm.period
-    monkeypatch.setattr(f"{Study.__module__}.MAX_RUNS", 128)  # fewer runs only reject less
+    monkeypatch.setattr(f"{VariantStudy.__module__}.MAX_RUNS", 128)  # fewer runs only reject less
     if callable(change):
         monkeypatch.setattr(LinearModel, "stochastic", change)
     else:
         plan = replace(plan, algorithm=replace(plan.algorithm, **change))
-    altered, theory = (Sampler(right.table, one, right.order) for one in (plan, right.plan))
+    altered, theory = (
+        MonteCarloSampler(right.table, one, right.order) for one in (plan, right.plan)
+    )
     theory.eval_rounds = [t for t in right.eval_rounds if t * period % plan.algorithm.period == 0]
     altered.eval_rounds = [t * period // plan.algorithm.period for t in theory.eval_rounds]
     theory.predict = lambda step_size: (np.array([prediction[t] for t in theory.eval_rounds]), "")
     with np.errstate(all="ignore"):
-        result = Study(plan.step_size, None, altered.ensemble(plan.step_size), 0, None, None)
+        result = VariantStudy(plan.step_size, None, altered.ensemble(plan.step_size), 0, None, None)
         add_prediction(result, theory)
     return check_prediction(result)
 
@@ -153,7 +160,7 @@ def test_without_noise_prediction_and_particles_equal_the_recursion(text):
 @pytest.mark.sampled
 def test_every_row_is_predicted_for_every_loss(loss, text):
     sampler = sampler_of(table_of(loss, 6), text)
-    result = Study(0.05, None, sampler.ensemble(0.05), 0, None, None)
+    result = VariantStudy(0.05, None, sampler.ensemble(0.05), 0, None, None)
     add_prediction(result, sampler)
     check = check_prediction(result)
     gaussian = check.status is Status.PASSED
@@ -176,7 +183,7 @@ def test_one_huge_run_does_not_widen_the_band_enough_to_pass():
     sampler, prediction = default_row("bsp")
     gaps = sampler.gaps([0.3] * 64) * 2
     gaps[0] *= 1e6
-    result = Study(0.3, None, gaps, 0, None, None)
+    result = VariantStudy(0.3, None, gaps, 0, None, None)
     add_prediction(result, sampler)
     assert not result.outside_tolerance(gaps).any()
     assert check_prediction(result).status is Status.FAILED
@@ -210,8 +217,8 @@ def test_the_target_lies_above_the_noise_floor():
 
 @pytest.mark.parametrize(("scale", "step"), [(1.0, 0.3), (1.5, 0.075)])
 def test_the_step_size_is_halved_while_the_closure_is_far_off(monkeypatch, scale, step):
-    def predict(self, step_size, right=Sampler.predict):
+    def predict(self, step_size, right=MonteCarloSampler.predict):
         return scale * right(self, step_size)[0], ""
 
-    monkeypatch.setattr(Sampler, "predict", predict)
+    monkeypatch.setattr(MonteCarloSampler, "predict", predict)
     assert table_step_size(table_of(), []) == step

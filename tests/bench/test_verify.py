@@ -66,7 +66,7 @@ def test_a_trial_passes_all_stages_and_a_control_fails_its_own(simulated, index)
     spec, _ = SPECS[index]
     jobs = [Job((index, seed), build(spec, seed), traced=True) for seed in range(SEEDS)]
     (tried,) = _judge({index: (spec, SEEDS)}, simulated(jobs))
-    assert tried.ok, tried.stages
+    assert tried.ok, tried.checks
 
 
 @pytest.mark.parametrize("factor", [0.97, 1.03])
@@ -85,7 +85,7 @@ def test_a_scaled_gradient_is_detected(simulated, monkeypatch, factor):
     jobs = [Job((index, seed), build(spec, seed), traced=True) for seed in range(SEEDS)]
     monkeypatch.setattr(NonConvex, "_span_gradient", scaled)
     (tried,) = _judge({index: (spec, SEEDS)}, simulated(jobs))
-    assert "noise" in [stage.name for stage in tried.stages if not stage.ok]
+    assert "noise" in [stage.name for stage in tried.checks if not stage.ok]
 
 
 def test_a_run_that_differs_from_the_simulator_is_named(simulated):
@@ -135,14 +135,14 @@ def test_a_pairwise_trial_detects_a_partner_that_does_not_average(simulated, mon
     assert _judge(specs, simulated(_jobs(specs, 0)))[0].ok
     monkeypatch.setattr(CompressorState, "decompressed", lambda self: 0.0)
     (tried,) = _judge(specs, simulated(_jobs(specs, 0)))
-    assert "identity" in [stage.name for stage in tried.stages if not stage.ok]
+    assert "identity" in [stage.name for stage in tried.checks if not stage.ok]
 
 
 def test_a_diverged_trial_fails(simulated):
     specs = {RUN: (replace(SPECS[RUN][0], problem="iso", options={}, lr=1e200, T=4), 2)}
     (tried,) = _judge(specs, simulated(_jobs(specs, 0)))
     assert not tried.ok
-    assert [stage.name for stage in tried.stages] == ["divergence"]
+    assert [stage.name for stage in tried.checks] == ["divergence"]
 
 
 def same_alone_and_stacked(simulated, indices):

@@ -35,8 +35,8 @@ def test_a_trial_passes_all_stages_and_a_control_fails_its_own(simulated, index)
     spec = SPECS[index]
     found = dict(zip(((index, seed) for seed in range(SEEDS)), make(simulated, spec), strict=True))
     (tried,) = _judge({index: (spec, SEEDS)}, found)
-    assert tried.ok, tried.stages
-    names = [stage.name for stage in tried.stages]
+    assert tried.ok, tried.checks
+    names = [stage.name for stage in tried.checks]
     assert names[:3] == ["conditions", "identity", "views" if spec.sqrt_schedule else "reads"]
 
 

@@ -95,13 +95,13 @@ class PairedTimer:
             row[2] = self.fastest.seconds(STEPS)
             row[3] = step_seconds(self.comm, self.torch_problem, STEPS)
             row[4] = step_seconds(self.comm, self.problem, STEPS, ALLREDUCE)
-        ours, default_ddp, fastest, wrapped, messages = timings.T
+        ours, default_ddp, fastest, wrapped, allreduce = timings.T
         has_limits = any(limits_apply(self.comm, ranks) for ranks in RANKS)
         limit = MIN_SPEEDUP.get(self.name) if has_limits else None
         name, difference = self.name, self.loss_difference
         yield summarize(f"{name}: loss difference", "relative", [difference], MAX_LOSS_DIFFERENCE)
         yield summarize(f"{name} vs DDP", UNIT, default_ddp / ours, limit, at_least=True)
-        yield summarize(f"{name} allreduce vs DDP", UNIT, default_ddp / messages, at_least=True)
+        yield summarize(f"{name} allreduce vs DDP", UNIT, default_ddp / allreduce, at_least=True)
         yield summarize(f"{name} vs tuned DDP", UNIT, fastest / ours, at_least=True)
         yield summarize(f"{name} TorchProblem vs DDP", UNIT, default_ddp / wrapped, at_least=True)
         yield summarize(f"{name}, mpiddl step", "ms", ours * 1e3)

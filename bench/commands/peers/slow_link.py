@@ -60,7 +60,7 @@ def _measure(
     which needs communication, relative to that of the floor on its own batch.
     """
 
-    def floor(module: Any, optimizer: Any) -> tuple[Any, Any]:
+    def without_communication(module: Any, optimizer: Any) -> tuple[Any, Any]:
         optimizer.register_step_post_hook(lambda *_: barrier(comm))
         return module, optimizer
 
@@ -77,7 +77,8 @@ def _measure(
     keep_freed_memory()
     own, remote = workload(comm.rank), workload((comm.rank + 1) % comm.size)
     with ExitStack() as stack:
-        loops = [stack.enter_context(Loop(own, one)) for one in (floor, *methods.values())]
+        strategies = without_communication, *methods.values()
+        loops = [stack.enter_context(Loop(own, one)) for one in strategies]
         initial = losses()
         for loop in loops:
             loop.train(max(steps, WARM_UP))

@@ -112,4 +112,4 @@ def replay_record(outcome: Outcome, network: NamedNetwork, seconds: float) -> di
     """Return the recording of an asynchronous MPI run whose gradients take `seconds`."""
     run, curve, event_log = outcome.job.run, outcome.mpi_curve, outcome.event_log
     assert curve is not None
-    return recordings.to_json(run, curve, event_log, network, seconds, outcome.fingerprints)
+    return recordings.to_json(run, curve, event_log, network, seconds, outcome.rounding_ids)

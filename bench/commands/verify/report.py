@@ -21,6 +21,7 @@ from theory.catalogue import THEOREMS
 from theory.report import TrialResult, json_types
 
 NAME = "theory-report.json"
+FAILURES_KEY, MUTANTS_CAUGHT_KEY = "problems", "noticed"  # in the stored reports
 LEGEND = """
 mutants: proofs and formulas with one coefficient or inference changed; all must be caught
 stages: the proof's inequalities (noise, descent, smoothness, perturbation, ...). Shown: the largest
@@ -41,7 +42,7 @@ class TheoremRow:
     def failures(self) -> list[str]:
         """Descriptions of the failed checks."""
         failures = ["missing from the theory file"] if self.theory is None else []
-        failures += [f"theory: {text}" for text in (self.theory or {}).get("problems", ())]
+        failures += [f"theory: {text}" for text in (self.theory or {}).get(FAILURES_KEY, ())]
         failures += [f"MPI: {one.failure}" for one in self.results if not one.ok]
         if all(one.trial.control for one in self.results):
             failures.append("MPI: no trial was run")
@@ -58,7 +59,7 @@ class TheoremRow:
         return {
             "name": self.name,
             "ok": not self.failures,
-            "problems": self.failures,
+            FAILURES_KEY: self.failures,
             "theory": self.theory,
             "mpi": {
                 "runs": [_as_dict(one) for one in runs],
@@ -68,7 +69,7 @@ class TheoremRow:
 
 
 def _as_dict(one: TrialResult) -> dict[str, Any]:
-    stages = [asdict(stage) | {"ok": stage.ok} for stage in one.stages]
+    stages = [asdict(stage) | {"ok": stage.ok} for stage in one.checks]
     return {"trial": json_types(one.trial), "stages": stages, "ok": one.ok}
 
 
@@ -135,7 +136,7 @@ def table(entries: Sequence[TheoremRow]) -> Table:
     result.columns[0].no_wrap = True
     for entry in entries:
         runs, controls = entry.runs_and_controls()
-        limit, stage = worst_ratio([[asdict(stage) for stage in one.stages] for one in runs])
+        limit, stage = worst_ratio([[asdict(stage) for stage in one.checks] for one in runs])
         proof, mutants_caught, theory_ratio, slopes, controls_caught = _theory_cells(entry.theory)
         result.add_row(
             entry.name,
@@ -157,7 +158,7 @@ def _theory_cells(theory: Mapping[str, Any] | None) -> tuple[str, str, str, str,
     symbolic, slopes = theory["symbolic"], theory["slopes"] or ()
     return (
         str(len(symbolic["steps"])) if symbolic["derived"] else "fails",
-        f"{symbolic['noticed']}/{symbolic['mutants']}" if symbolic["mutants"] else "-",
+        f"{symbolic[MUTANTS_CAUGHT_KEY]}/{symbolic['mutants']}" if symbolic["mutants"] else "-",
         f"{worst_ratio([run['stages'] for run in theory['runs']])[0]:.2f}",
         " ".join(f"{float(slope['measured']['value']):.2f}" for slope in slopes) or "-",
         format_caught([control["ok"] for control in theory["controls"]]),

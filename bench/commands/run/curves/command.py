@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 from bench.commands.run.curves import tables
 from bench.commands.run.curves.law_runs import run_law
-from bench.commands.run.curves.study import RowPlan, Study, run_study
+from bench.commands.run.curves.study import VariantPlan, VariantStudy, run_study
 from bench.commands.run.curves.tables import ProblemTable
 from bench.harness.device import require_device
 from bench.harness.jobs import Execution, Job
@@ -123,9 +123,9 @@ def train_rows(runner: JobRunner, rows: Sequence[Row], results: ResultCollector 
     cores = from_root(comm, lambda: round(comm.size / comm.ranks_per_core))
     first_size, size = min(comm.size, cores), min(comm.size, ROWS_PER_CORE * cores)
     waves = [rows[:first_size], *(rows[k : k + size] for k in range(first_size, len(rows), size))]
-    trained: list[tuple[ProblemTable, RowPlan, Study, Job, Execution]] = []
+    trained: list[tuple[ProblemTable, VariantPlan, VariantStudy, Job, Execution]] = []
 
-    def plan(wave: Sequence[Row]) -> list[RowPlan]:
+    def plan(wave: Sequence[Row]) -> list[VariantPlan]:
         return from_root(comm, lambda: results.plan(wave) if results else [])
 
     def judge() -> None:

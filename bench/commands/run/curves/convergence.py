@@ -8,7 +8,7 @@ from dataclasses import astuple
 import numpy as np
 
 from bench.commands.run.curves.checks import Check, Status, passed_if
-from bench.commands.run.curves.study import Study, allowed_error
+from bench.commands.run.curves.study import VariantStudy, allowed_error
 from mpiddl.arrays import Array
 from theory.curves.algorithm import Algorithm
 from theory.curves.draws import StreamId
@@ -29,13 +29,13 @@ QUANTITIES = {
 }
 
 
-def tolerance_band(study: Study) -> Array:
+def tolerance_band(study: VariantStudy) -> Array:
     """Return the allowed distance (points,) between the prediction and the mean of the runs."""
     return allowed_error(study.gaps, study.tolerance)
 
 
 @np.errstate(all="ignore")
-def check_prediction(study: Study) -> Check:
+def check_prediction(study: VariantStudy) -> Check:
     """Check the expected curve at every point; the value is the largest relative difference.
 
     A difference is excused only if the prediction's own process, sampled without the Gaussian
@@ -66,12 +66,12 @@ def _samples_differ(runs: Array, sampled: Array) -> bool:
     return bool((mannwhitneyu(runs, sampled).pvalue[~equal] < SIGNIFICANCE).any())
 
 
-def horizons(study: Study) -> Array:
+def horizons(study: VariantStudy) -> Array:
     """Return the abscissae of the stall test: T, or T + a for step sizes 1 / (mu (t + a))."""
     return np.array([one.steps + study.stall_experiment.step_offset for one in study.stall_test])
 
 
-def check_rate(study: Study, guarantee: Guarantee | str) -> Check:
+def check_rate(study: VariantStudy, guarantee: Guarantee | str) -> Check:
     """Test for stalls: fail if the exponent's whole 95 % interval is slower than the theorem's.
 
     Any method that converges passes, because the step sizes are chosen to give that exponent.
@@ -109,7 +109,7 @@ def check_rate(study: Study, guarantee: Guarantee | str) -> Check:
     return Check(passed_if(excess <= 0), detail, *astuple(fit))
 
 
-def check_bound(study: Study, guarantee: Guarantee | str) -> Check:
+def check_bound(study: VariantStudy, guarantee: Guarantee | str) -> Check:
     """Fail if the lower confidence limit of measured / bound is above 1.
 
     The check passes only if workers that never communicate violate the same bound.
@@ -119,7 +119,7 @@ def check_bound(study: Study, guarantee: Guarantee | str) -> Check:
     return _within_bound(study.bound_samples, study.isolated_bound, guarantee)
 
 
-def check_distance(study: Study, strongly_convex: Guarantee) -> Check:
+def check_distance(study: VariantStudy, strongly_convex: Guarantee) -> Check:
     """Like `check_bound`, for the strongly convex theorem's bound on the distance to x*."""
     if study.distance_samples is None:
         detail = f"{strongly_convex.theorem.name} is vacuous: it promises almost no progress yet"
@@ -155,7 +155,7 @@ def check_compressor(algorithm: Algorithm, messages: int = 1000) -> Check:
 
     These bound E|C(v) - v|^2 / |v|^2: by omega if C is unbiased, and otherwise by 1 - delta.
     """
-    external, size = algorithm.uplink.external, algorithm.blocks[0].size
+    external, size = algorithm.uplink.custom_compressor, algorithm.blocks[0].size
     declared = external.constants(size)
     if not declared:
         return Check(Status.NOT_APPLICABLE, "the compressor declares no guarantee")

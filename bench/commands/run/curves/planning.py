@@ -8,8 +8,9 @@ from typing import NamedTuple
 
 import numpy as np
 
+from bench.commands.run.curves import study
 from bench.commands.run.curves.adapters import order_of
-from bench.commands.run.curves.study import BOUND_STEPS, PILOT_RUNS, RowPlan, Sampler, allowed_error
+from bench.commands.run.curves.study import MonteCarloSampler, VariantPlan, allowed_error
 from bench.commands.run.curves.tables import ProblemTable
 from bench.commands.run.curves.translate import algorithm_of, missing_reference
 from bench.harness.runner import simulate_job
@@ -52,26 +53,27 @@ def table_step_size(table: ProblemTable, specs: Iterable[VariantSpec]) -> float:
         runs = (table.job(one, 1.0).run for one in specs if not one.has_optimizer)
         step_size = default_step_size(model, table.problem().optimum, map(algorithm_of, runs))
         for _ in range(MAX_HALVINGS):
-            if not _mispredicted(Sampler(table, _plan(table, BSP, grid)), model, step_size):
+            sampler = MonteCarloSampler(table, _plan(table, BSP, grid))
+            if not _mispredicted(sampler, model, step_size):
                 break
             step_size /= 2
         return float(Context(2, ROUND_DOWN).create_decimal(step_size))
     if table.name in STEP_SIZE_GRIDS:
         return grid[0]  # larger steps make the training of a network chaotic
-    return Sampler(table, _plan(table, BSP, grid)).tune(grid)[0]
+    return MonteCarloSampler(table, _plan(table, BSP, grid)).tune(grid)[0]
 
 
-def _mispredicted(sampler: Sampler, model: LinearModel, step_size: float) -> bool:
+def _mispredicted(sampler: MonteCarloSampler, model: LinearModel, step_size: float) -> bool:
     """Return whether the prediction is far from samples of the process that it approximates."""
     prediction, plan = sampler.predict(step_size)[0], sampler.plan
     if prediction is None:
         return False
     algorithm = plan.algorithm.with_step_size(step_size)
-    gaps = sampled_loss(algorithm, model, sampler.eval_rounds, None, PILOT_RUNS) - plan.f_star
+    gaps = sampled_loss(algorithm, model, sampler.eval_rounds, None, study.PILOT_RUNS) - plan.f_star
     return bool((np.abs(prediction - gaps.mean(axis=0)) > allowed_error(gaps, MAX_ERROR)).any())
 
 
-def _plan(table: ProblemTable, spec: VariantSpec, grid: tuple[float, ...] | None) -> RowPlan:
+def _plan(table: ProblemTable, spec: VariantSpec, grid: tuple[float, ...] | None) -> VariantPlan:
     run, default = table.job(spec, 1.0).run, default_grid(table)
     algorithm, step_size = algorithm_of(run), None
     if spec.has_optimizer:  # the variant sets its own step size
@@ -82,12 +84,12 @@ def _plan(table: ProblemTable, spec: VariantSpec, grid: tuple[float, ...] | None
         step_size = table.step_size or table_step_size(table, [spec])
     minimum = table.problem().constants.f_star or 0.0, table.problem().optimum
     missing = missing_reference(run)
-    return RowPlan(spec, algorithm, missing, step_size, grid or default, default, *minimum)
+    return VariantPlan(spec, algorithm, missing, step_size, grid or default, default, *minimum)
 
 
 def plan_row(
     table: ProblemTable, spec: VariantSpec, grid: tuple[float, ...] | None
-) -> tuple[RowPlan, Guarantee | str]:
+) -> tuple[VariantPlan, Guarantee | str]:
     """Return the plan of a row, and its theorem or the reason why none applies."""
     plan, model = _plan(table, spec, grid), table.objective(spec)
     if plan.missing_reference or plan.optimum is None or not isinstance(model, LinearModel):
@@ -103,7 +105,7 @@ def plan_row(
         assert arrival_order is not None
         return arrival_order
 
-    steps = int(plan.algorithm.round_starts(plan.algorithm.rounds_for(BOUND_STEPS))[-1])
+    steps = int(plan.algorithm.round_starts(plan.algorithm.rounds_for(study.BOUND_STEPS))[-1])
     try:
         theorem = guarantee(plan.algorithm, model, plan.optimum, steps, order)
     except (NoTheorem, RuleViolation) as reason:
@@ -118,7 +120,7 @@ def plan_row(
 @np.errstate(all="ignore")
 def baseline(table: ProblemTable, grid: tuple[float, ...] | None) -> Baseline:
     """Return what a row `bsp` gives, whether or not the table has one."""
-    sampler = Sampler(table, _plan(table, BSP, grid))
+    sampler = MonteCarloSampler(table, _plan(table, BSP, grid))
     step_size = sampler.plan.step_size or sampler.tune(sampler.plan.grid)[0]
     gaps, prediction = sampler.ensemble(step_size).mean(axis=0), sampler.predict(step_size)[0]
     quarter = max(1, len(gaps) // 4)

@@ -70,7 +70,7 @@ def check_run(outcome: Outcome) -> dict[str, Check]:
         "simulator": simulator,
     }
     channels = algorithm.uplink, algorithm.downlink
-    if external := [one.external.text for one in channels if one.external]:
+    if external := [one.custom_compressor.text for one in channels if one.custom_compressor]:
         checks["definition"] = check_definitions(*map(compressors.parse, external))
     elif algorithm.uplink.compressor == "identity":
         checks["definition"] = check_lossless(run.variant.channel.compressor)
@@ -146,7 +146,7 @@ def _compare(
             detail += ", where rounding errors have grown as large: use smaller or fewer steps"
             return Check(Status.UNDECIDED, detail, error), expected[0]
         return Check(Status.FAILED, f"{detail}, by up to {error:.1e}", error), expected[0]
-    for external in (algorithm.uplink.external, algorithm.downlink.external):
+    for external in (algorithm.uplink.custom_compressor, algorithm.downlink.custom_compressor):
         if external is not None and not external.has_reference:
             detail = (
                 f"all but the compressor agrees; {external.text} has no reference(v, key) method"

@@ -12,7 +12,7 @@ from bench.commands.run.curves.law_runs import LawRun
 from bench.commands.run.curves.laws import judge_law, plan_laws
 from bench.commands.run.curves.planning import Baseline, baseline, plan_row
 from bench.commands.run.curves.rows import CheckedRow
-from bench.commands.run.curves.study import RowPlan, Study
+from bench.commands.run.curves.study import VariantPlan, VariantStudy
 from bench.commands.run.curves.tables import ProblemTable
 from bench.commands.run.curves.terminal import Printer
 from bench.commands.run.tables import verdicts_table
@@ -62,7 +62,7 @@ class ResultCollector:
         self.laws: list[LawRecord] = []
         self._baselines: dict[ProblemTable, Baseline] = {}
 
-    def plan(self, rows: Sequence[tuple[ProblemTable, VariantSpec]]) -> list[RowPlan]:
+    def plan(self, rows: Sequence[tuple[ProblemTable, VariantSpec]]) -> list[VariantPlan]:
         """Return the plans of some rows."""
         plans, given_target, grid = [], self.options.target, self.options.grid
         for table, spec in rows:
@@ -76,7 +76,12 @@ class ResultCollector:
         return plans
 
     def add(
-        self, table: ProblemTable, plan: RowPlan, study: Study, job: Job, under_mpi: Execution
+        self,
+        table: ProblemTable,
+        plan: VariantPlan,
+        study: VariantStudy,
+        job: Job,
+        under_mpi: Execution,
     ) -> Outcome:
         """Judge, save and print a row whose MPI run has ended."""
         bsp = self._baselines[table]

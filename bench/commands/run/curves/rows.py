@@ -10,7 +10,7 @@ import numpy as np
 from bench.commands.run.curves import convergence
 from bench.commands.run.curves.checks import Check, Status, summary, verdict
 from bench.commands.run.curves.planning import Baseline
-from bench.commands.run.curves.study import RowPlan, Study
+from bench.commands.run.curves.study import VariantPlan, VariantStudy
 from bench.commands.run.curves.tables import ProblemTable
 from bench.commands.run.rows import TunedRow
 from bench.harness.jobs import Outcome
@@ -26,9 +26,9 @@ class CheckedRow:
     """One variant on one problem."""
 
     table: ProblemTable
-    plan: RowPlan
+    plan: VariantPlan
     guarantee: Guarantee | str  # its theorem, or the reason why it has none
-    study: Study  # the reference runs
+    study: VariantStudy  # the reference runs
     outcome: Outcome  # the library's runs, under MPI and simulated
     target: Target | None
     baseline: Baseline = Baseline()
@@ -44,7 +44,8 @@ class CheckedRow:
         study, guarantee, checks = self.study, self.guarantee, dict(self.tuned_row.checks)
         if study.rule_violation and checks["rules"].status is not Status.FAILED:
             checks["rules"] = Check(Status.FAILED, f"{study.rule_violation} (in the simulator)")
-        if not self.plan.missing_reference and self.plan.algorithm.uplink.external is not None:
+        uplink = self.plan.algorithm.uplink
+        if not self.plan.missing_reference and uplink.custom_compressor is not None:
             checks["compressor"] = convergence.check_compressor(self.plan.algorithm)
         if checks["divergence"].status is Status.PASSED and not (study.gaps < 1e100).all():
             checks["divergence"] = Check(Status.UNDECIDED, "other seeds diverge: lower the step")

@@ -21,7 +21,7 @@ from bench.harness.variants import VariantSpec
 from mpiddl.arrays import Array
 from mpiddl.runtime.record import Curve, snapshot_rounds
 from theory.curves.algorithm import Algorithm
-from theory.curves.measures import ErrorSamples, Experiment, measure
+from theory.curves.measures import CurveExperiment, ErrorSamples, measure
 from theory.curves.objective import LinearModel
 from theory.curves.orders import ArrivalOrder, RuleViolation
 from theory.curves.prediction import TOO_LARGE, expected_loss, sampled_loss, unsupported_reason
@@ -38,8 +38,8 @@ MIN_SAMPLED_RUNS = 256
 
 
 @dataclass(frozen=True)
-class RowPlan:
-    """What rank 0 has decided about a row before anything runs."""
+class VariantPlan:
+    """What rank 0 has decided about a variant before anything runs."""
 
     spec: VariantSpec
     algorithm: Algorithm
@@ -49,9 +49,9 @@ class RowPlan:
     default_grid: tuple[float, ...]  # from which the stall test's first step size is tuned
     f_star: float  # 0 if unknown
     optimum: Array | None
-    experiment: Experiment | None = None  # what the theorem bounds, at an admissible step size
+    experiment: CurveExperiment | None = None  # what the theorem bounds, at an admissible step size
     target: float = -np.inf  # the gap to reach, for which the step size is tuned
-    distance_experiment: Experiment | None = None  # of the strongly convex theorem, unless vacuous
+    distance_experiment: CurveExperiment | None = None  # for strong convexity, unless vacuous
     simulation: Execution | None = None  # at the first step size, if needed to choose the theorem
 
 
@@ -62,8 +62,8 @@ def allowed_error(gaps: Array, tolerance: float) -> Array:
 
 
 @dataclass
-class Study:
-    """The samples of a row."""
+class VariantStudy:
+    """The samples of one variant on one problem."""
 
     step_size: float
     simulation: Execution
@@ -74,7 +74,7 @@ class Study:
     rule_violation: str = ""  # in the simulation's event log
     prediction: Array | None = None
     no_prediction_reason: str = ""
-    stall_experiment: Experiment = Experiment()
+    stall_experiment: CurveExperiment = CurveExperiment()
     stall_test: list[ErrorSamples] = field(default_factory=list)
     bound_samples: ErrorSamples | None = None
     distance_samples: ErrorSamples | None = None
@@ -96,17 +96,18 @@ class Study:
         return self.outside_tolerance(self.gaps) | ~precise
 
 
-class Sampler:
-    """Independent runs of a row: by its recursion or, where it has none, in the simulator."""
+class MonteCarloSampler:
+    """Independent runs of a variant: by its recursion or, where it has none, in the simulator."""
 
     def __init__(
-        self, table: ProblemTable, plan: RowPlan, order: ArrivalOrder | None = None
+        self, table: ProblemTable, plan: VariantPlan, order: ArrivalOrder | None = None
     ) -> None:
         self.table, self.plan, self.order = table, plan, order
         self.objective, run = table.objective(plan.spec), table.job(plan.spec, 1.0).run
         self.eval_rounds = snapshot_rounds(run.snapshot_every, run.rounds)
-        external = plan.algorithm.uplink.external or plan.algorithm.downlink.external
-        self.vectorised = table.is_linear and not plan.missing_reference and not external
+        uplink, downlink = plan.algorithm.uplink, plan.algorithm.downlink
+        custom = uplink.custom_compressor or downlink.custom_compressor
+        self.vectorised = table.is_linear and not plan.missing_reference and not custom
         self._calls = 0
         self._curves: dict[tuple[float, ...], Array] = {}
 
@@ -168,20 +169,21 @@ class Sampler:
 
 
 @np.errstate(all="ignore")  # a step size of the grid may diverge
-def run_study(table: ProblemTable, plan: RowPlan) -> Study:
-    """Return the samples of a row."""
+def run_study(table: ProblemTable, plan: VariantPlan) -> VariantStudy:
+    """Return the samples of a variant."""
     step_size = plan.step_size or plan.grid[0]
     job = table.job(plan.spec, step_size)
     simulation = plan.simulation or simulate_job(job)
     try:
         order = order_of(plan.algorithm, simulation.event_log, job.run.rounds)
-        return _study(Sampler(table, plan, order), {step_size: simulation})
+        return _study(MonteCarloSampler(table, plan, order), {step_size: simulation})
     except RuleViolation as violation:
         gaps, curve = simulation.curve["loss"] - plan.f_star, simulation.curve
-        return Study(step_size, simulation, gaps[None], step_size, gaps, curve, str(violation))
+        message = str(violation)
+        return VariantStudy(step_size, simulation, gaps[None], step_size, gaps, curve, message)
 
 
-def _study(sampler: Sampler, runs: dict[float, Execution]) -> Study:
+def _study(sampler: MonteCarloSampler, runs: dict[float, Execution]) -> VariantStudy:
     table, plan, model = sampler.table, sampler.plan, sampler.objective
     step_size = plan.step_size or sampler.tune(plan.grid)[0]
     gaps = sampler.ensemble(step_size)
@@ -191,7 +193,7 @@ def _study(sampler: Sampler, runs: dict[float, Execution]) -> Study:
     timed = step_size if fixed_size and plan.algorithm.architecture != "dynamic" else tuned
     for one in {step_size, timed} - runs.keys():
         runs[one] = simulate_job(table.job(plan.spec, one))
-    result = Study(step_size, runs[step_size], gaps, tuned, tuned_gaps, runs[timed].curve)
+    result = VariantStudy(step_size, runs[step_size], gaps, tuned, tuned_gaps, runs[timed].curve)
     add_prediction(result, sampler)
     if plan.experiment is not None and isinstance(model, LinearModel):
         _stall_test(result, sampler, model, plan.experiment)
@@ -202,7 +204,7 @@ def _study(sampler: Sampler, runs: dict[float, Execution]) -> Study:
     return result
 
 
-def add_prediction(result: Study, sampler: Sampler) -> None:
+def add_prediction(result: VariantStudy, sampler: MonteCarloSampler) -> None:
     """Predict the curve and, unless the runs confirm it, sample the process it approximates."""
     plan, model = sampler.plan, sampler.objective
     result.prediction, result.no_prediction_reason = sampler.predict(result.step_size)
@@ -216,9 +218,9 @@ def add_prediction(result: Study, sampler: Sampler) -> None:
 
 
 def _measure(
-    sampler: Sampler,
+    sampler: MonteCarloSampler,
     model: LinearModel,
-    experiment: Experiment,
+    experiment: CurveExperiment,
     steps: int,
     constants: bool = False,
 ) -> ErrorSamples:
@@ -229,7 +231,9 @@ def _measure(
     return measure(plan.algorithm, model, plan.optimum, experiment, *sampling)
 
 
-def _stall_test(result: Study, sampler: Sampler, model: LinearModel, theorem: Experiment) -> None:
+def _stall_test(
+    result: VariantStudy, sampler: MonteCarloSampler, model: LinearModel, theorem: CurveExperiment
+) -> None:
     table, plan = sampler.table, sampler.plan
     # The runs start halfway to the optimum. From x_0 the first few gradients would dominate the
     # mean, which would then fall as 1/T even for a method that stalls.
@@ -251,7 +255,9 @@ def _stall_test(result: Study, sampler: Sampler, model: LinearModel, theorem: Ex
         result.stall_test.append(_measure(sampler, halfway, scaled, shortest * factor))
 
 
-def _measure_bound(sampler: Sampler, experiment: Experiment) -> tuple[ErrorSamples, ErrorSamples]:
+def _measure_bound(
+    sampler: MonteCarloSampler, experiment: CurveExperiment
+) -> tuple[ErrorSamples, ErrorSamples]:
     """Measure what a theorem bounds: for the algorithm, and for workers that train alone."""
     plan, model, n = sampler.plan, sampler.objective, sampler.plan.algorithm.n
     assert isinstance(model, LinearModel)
