@@ -134,7 +134,9 @@ def constructor(cls: ast.ClassDef, body: list[ast.stmt]) -> str:
         for node in cls.body
         if isinstance(node, ast.AnnAssign) and "ClassVar" not in ast.unparse(node.annotation)
     ]
-    return f"({', '.join(fields)})" if re.search("dataclass|NamedTuple", kinds) else ""
+    text = re.sub(r"=cast\(\w+, None\)", "", ", ".join(fields))  # required, and checked later
+    text = re.sub(r"field\(default_factory=(\w+)\)", r"\1()", text)
+    return f"({text})" if re.search("dataclass|NamedTuple", kinds) else ""
 
 
 def markdown(docstring: str) -> Iterator[str]:

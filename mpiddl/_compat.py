@@ -355,8 +355,9 @@ RENAMED: Renames = {
         "count": "report_gathered",
         "parts": "send_buffers",
         "rows": "gather_buffers",
+        "depth": "max_in_flight",
     },
-    "mpiddl.architecture.means:Averager.__init__": {"station": "context"},
+    "mpiddl.architecture.means:Averager.__init__": {"station": "context", "depth": "max_in_flight"},
     "mpiddl.architecture.neighbours:GraphArchitecture": {"require_all": "require_synchronous"},
     "mpiddl.architecture.neighbours": {"Neighbours": "GraphArchitecture"},
     "mpiddl.architecture.pairwise": {

@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 
 from theory.catalogue import THEOREMS
-from theory.empirical.slopes import SLOPE_GRIDS, slopes
+from theory.empirical.slopes import RATES, slopes
 from theory.empirical.trial import Trial
 from theory.exact.worst_cases import (
     TIGHTENING_FACTOR,
@@ -54,14 +54,14 @@ def test_nonconvex_ratio_tends_to_one(gam: float) -> None:
 
 
 @pytest.mark.sampled(most=2)
-@pytest.mark.parametrize("theorem", SLOPE_GRIDS)
+@pytest.mark.parametrize("theorem", RATES)
 def test_measured_rates_match_the_theorem(theorem: str) -> None:
     for found in slopes(theorem):
         assert found.ok, found
 
 
 def test_every_theorem_with_a_rate_is_measured() -> None:
-    assert set(SLOPE_GRIDS) == {name for name, theorem in THEOREMS.items() if theorem.tuned}
+    assert set(RATES) == {name for name, theorem in THEOREMS.items() if theorem.tuned}
     assert slopes("gossip-consensus") == ()
 
 
@@ -76,25 +76,23 @@ def test_a_wrong_rate_is_rejected(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_a_clipped_step_is_rejected(monkeypatch: pytest.MonkeyPatch) -> None:
     """With little noise the tuned step size is clipped at its limit, which changes the slope."""
-    base, long, wide = SLOPE_GRIDS["bsp-nonconvex"]
+    base, long, wide = RATES["bsp-nonconvex"]
     quiet = replace(base, options={**base.options, "sigma2": 1e-6})
-    monkeypatch.setitem(SLOPE_GRIDS, "bsp-nonconvex", (quiet, long, wide))
+    monkeypatch.setitem(RATES, "bsp-nonconvex", (quiet, long, wide))
     assert not any(found.noise_dominated or found.ok for found in slopes("bsp-nonconvex"))
 
 
 def test_a_run_that_is_too_short_is_rejected(monkeypatch: pytest.MonkeyPatch) -> None:
-    base, _, wide = SLOPE_GRIDS["bsp-nonconvex"]
-    monkeypatch.setitem(SLOPE_GRIDS, "bsp-nonconvex", (base, (4, 8, 16), wide))
+    base, _, wide = RATES["bsp-nonconvex"]
+    monkeypatch.setitem(RATES, "bsp-nonconvex", (base, (4, 8, 16), wide))
     along_t, along_n = slopes("bsp-nonconvex")
     assert not along_t.ok
     assert along_n.ok
 
 
 def test_shared_noise_gives_no_speedup(monkeypatch: pytest.MonkeyPatch) -> None:
-    base, long, wide = SLOPE_GRIDS["bsp-sc-decreasing"]
-    monkeypatch.setitem(
-        SLOPE_GRIDS, "bsp-sc-decreasing", (replace(base, noise="shared"), long[:2], wide)
-    )
+    base, long, wide = RATES["bsp-sc-decreasing"]
+    monkeypatch.setitem(RATES, "bsp-sc-decreasing", (replace(base, noise="shared"), long[:2], wide))
     along_t, along_n = slopes("bsp-sc-decreasing")
     assert along_t.ok
     assert not along_n.ok

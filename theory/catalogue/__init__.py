@@ -6,7 +6,7 @@ THEOREMS           statements, proofs, and settings: the update rule and what th
 STEP_INEQUALITIES  checked numerically on runs; each function returns the left and right side of
                    one (notation in `theory.empirical.inequalities`)
 trials()           the runs to check, and negative controls that violate an assumption and must fail
-SLOPE_GRIDS        runs that measure convergence rates, for theorems with a recommended step size
+RATES        runs that measure convergence rates, for theorems with a recommended step size
 
 Constants are defined in `theory.symbols`, and the test problems in `theory.testbed`. Unless a
 module says otherwise, v is the mean model, X holds the workers' models, and J X is their mean.

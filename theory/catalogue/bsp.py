@@ -230,7 +230,7 @@ def trials() -> list[Trial]:
     ]
 
 
-SLOPE_GRIDS: SlopeGrids = {
+RATES: SlopeGrids = {
     "bsp-nonconvex": (SLOPE_ISOTROPIC, T_GRID, N_GRID),
     "bsp-sc-const": (SLOPE_FAR_START, T_GRID, N_GRID),
     "bsp-sc-decreasing": (replace(SLOPE_ISOTROPIC, step_offset=1.0), T_GRID, N_GRID),

@@ -313,6 +313,6 @@ SLOPE_CHOCO = replace(
     residual_weight=0,
 )
 SLOPE_CHOCO = replace(SLOPE_CHOCO, options={"d": 10, "radius": 0.3, "sigma2": 10.0}, k=9)
-SLOPE_GRIDS: SlopeGrids = {
+RATES: SlopeGrids = {
     "choco-sgd": (SLOPE_CHOCO, T_GRID, N_GRID[:4]),
 }

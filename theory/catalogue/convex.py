@@ -172,8 +172,8 @@ def convex_grids(nonconvex: SlopeGrids, name: str) -> Any:
     return replace(trial, problem="pseudo_huber", options=options), *grids
 
 
-SLOPE_GRIDS: SlopeGrids = {
-    "composition-convex": convex_grids(second_moment.SLOPE_GRIDS, "composition-G"),
-    "choco-convex": convex_grids(choco.SLOPE_GRIDS, "choco-sgd"),
-    "asgd-feedback-convex": convex_grids(delayed.SLOPE_GRIDS, "asgd-feedback"),
+RATES: SlopeGrids = {
+    "composition-convex": convex_grids(second_moment.RATES, "composition-G"),
+    "choco-convex": convex_grids(choco.RATES, "choco-sgd"),
+    "asgd-feedback-convex": convex_grids(delayed.RATES, "asgd-feedback"),
 }

@@ -102,6 +102,6 @@ def trials() -> list[Trial]:
     ]
 
 
-SLOPE_GRIDS: SlopeGrids = {
+RATES: SlopeGrids = {
     "cooperative-sgd": (replace(SLOPE_ISOTROPIC, topology="hypercube", H=2), T_GRID, N_GRID[:4]),
 }

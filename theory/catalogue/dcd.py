@@ -172,6 +172,6 @@ def trials() -> list[Trial]:
 
 
 SLOPE_DCD = replace(SLOPE_LOCAL_QSGD, H=1, topology="complete", gossip="dcd", k=16)
-SLOPE_GRIDS: SlopeGrids = {
+RATES: SlopeGrids = {
     "dcd-psgd": (SLOPE_DCD, SHORT_T_GRID, N_GRID[:4]),
 }

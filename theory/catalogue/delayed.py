@@ -451,7 +451,7 @@ SLOPE_ASYNC_TOPK = replace(
     SLOPE_ASYNC_RANDK, problem=NONCONVEX, T=4000, residual_weight=1, compressor="topk", k=3, seeds=8
 )
 SLOPE_ASYNC_TOPK = replace(SLOPE_ASYNC_TOPK, options={"d": 4, "radius": 0.3, "sigma2": 1.5})
-SLOPE_GRIDS: SlopeGrids = {
+RATES: SlopeGrids = {
     "asgd-nonconvex": (SLOPE_ASYNC, T_GRID, N_GRID),
     "asgd-quant": (SLOPE_ASYNC_RANDK, SHORT_T_GRID, N_GRID[:3]),
     "asgd-feedback": (SLOPE_ASYNC_TOPK, T_GRID[:3], N_GRID[:3]),

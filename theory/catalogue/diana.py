@@ -212,6 +212,6 @@ def trials() -> list[Trial]:
 
 SLOPE_SHIFTS = replace(SLOPE_RANDK, T=1000, shift_step_size=0.5, seeds=100)
 SLOPE_SHIFTS = replace(SLOPE_SHIFTS, options={"d": 2, "radius": 3.0, "sigma2": 0.1, "zeta2": 0.1})
-SLOPE_GRIDS: SlopeGrids = {
+RATES: SlopeGrids = {
     "diana": (SLOPE_SHIFTS, SHORT_T_GRID, N_GRID[:4]),
 }

@@ -144,4 +144,4 @@ def trials() -> list[Trial]:
 # Noise dominates the perturbation only for few workers and long runs.
 _SLOPE_TRIAL = replace(SLOPE_NONCONVEX, n=3, T=16000, H=1, moving_rate=0.9)
 _SLOPE_TRIAL = replace(_SLOPE_TRIAL, options={**_SLOPE_TRIAL.options, "sigma2": 20.0})
-SLOPE_GRIDS: SlopeGrids = {"easgd": (_SLOPE_TRIAL, (4000, 8000, 16000), (2, 3, 4))}
+RATES: SlopeGrids = {"easgd": (_SLOPE_TRIAL, (4000, 8000, 16000), (2, 3, 4))}

@@ -207,6 +207,6 @@ def trials() -> list[Trial]:
 
 NOISELESS = {"d": 4, "sigma2": 0.0, "zeta2": 0.1}
 SLOPE_EF21 = replace(SLOPE_FEEDBACK, options=NOISELESS, shift_step_size=1.0, seeds=1)
-SLOPE_GRIDS: SlopeGrids = {
+RATES: SlopeGrids = {
     "ef21": (SLOPE_EF21, SHORT_T_GRID, N_GRID[1:4]),
 }

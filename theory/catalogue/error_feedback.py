@@ -301,7 +301,7 @@ def _convex_trials() -> list[Trial]:
     ]
 
 
-SLOPE_GRIDS: SlopeGrids = {
+RATES: SlopeGrids = {
     "ef-sgd-nonconvex": (SLOPE_FEEDBACK, SHORT_T_GRID, N_GRID[:4]),
     "ef-sgd-convex": (replace(SLOPE_FEEDBACK, k=3), SHORT_T_GRID, N_GRID[:4]),
     "ef-sgd-sc": (replace(SLOPE_FEEDBACK, options={"d": 4}, k=3), SHORT_T_GRID, N_GRID[:4]),

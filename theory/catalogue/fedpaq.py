@@ -120,6 +120,6 @@ def trials() -> list[Trial]:
     ]
 
 
-SLOPE_GRIDS: SlopeGrids = {
+RATES: SlopeGrids = {
     "fedpaq-nonconvex": (SLOPE_LOCAL_QSGD, SHORT_T_GRID, N_GRID[:4]),
 }

@@ -197,7 +197,7 @@ def trials() -> list[Trial]:
 
 
 SLOPE_RING = replace(SLOPE_ISOTROPIC, topology="ring")
-SLOPE_GRIDS: SlopeGrids = {
+RATES: SlopeGrids = {
     "dpsgd-nonconvex-atc": (SLOPE_RING, T_GRID, N_GRID[:4]),
     "dpsgd-nonconvex-cta": (replace(SLOPE_RING, gossip=MIX_THEN_STEP), T_GRID, N_GRID[:4]),
 }

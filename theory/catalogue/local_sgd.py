@@ -327,7 +327,7 @@ def trials() -> list[Trial]:
     ]
 
 
-SLOPE_GRIDS: SlopeGrids = {
+RATES: SlopeGrids = {
     "local-sgd-sc-iid": (replace(SLOPE_FAR_START, H=4), T_GRID, N_GRID),
     "local-sgd-convex-iid": (replace(SLOPE_ISOTROPIC, H=4), T_GRID, N_GRID),
     "local-sgd-nonconvex": (replace(SLOPE_ISOTROPIC, H=4), T_GRID, N_GRID),

@@ -182,6 +182,6 @@ def trials() -> list[Trial]:
     ]
 
 
-SLOPE_GRIDS: SlopeGrids = {
+RATES: SlopeGrids = {
     "momentum-nonconvex": (replace(SLOPE_ISOTROPIC, momentum=0.5), T_GRID, N_GRID),
 }

@@ -217,4 +217,4 @@ def trials() -> list[Trial]:
 
 
 SLOPE_PAIRWISE = replace(SLOPE_NONCONVEX, H=1, gossip=PAIRWISE, topology="complete")
-SLOPE_GRIDS: SlopeGrids = {"adpsgd-sync": (SLOPE_PAIRWISE, T_GRID, N_GRID[:4])}
+RATES: SlopeGrids = {"adpsgd-sync": (SLOPE_PAIRWISE, T_GRID, N_GRID[:4])}

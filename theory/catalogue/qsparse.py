@@ -93,6 +93,6 @@ def trials() -> list[Trial]:
     ]
 
 
-SLOPE_GRIDS: SlopeGrids = {
+RATES: SlopeGrids = {
     "qsparse-local-sgd": (SLOPE_LOCAL_TOPK, (500, *T_GRID[:3]), N_GRID[:4]),
 }

@@ -171,6 +171,6 @@ def trials() -> list[Trial]:
 SLOPE_LEAST_SQUARES = Trial(
     "", "least_squares", 4, 4000, options={"samples": 50, "spectrum": (1.0, 1.0)}
 )
-SLOPE_GRIDS: SlopeGrids = {
+RATES: SlopeGrids = {
     "bsp-sc-sampling": (SLOPE_LEAST_SQUARES, (500, *T_GRID[:3]), N_GRID),
 }

@@ -395,7 +395,7 @@ def _composed_trials() -> list[Trial]:
 
 SLOPE_ONE_PEER = replace(SLOPE_NONCONVEX, T=8000, H=1, topology="one_peer_exponential")
 SLOPE_ONE_PEER = replace(SLOPE_ONE_PEER, options={"d": 1, "radius": 0.3, "sigma2": 20.0})
-SLOPE_GRIDS: SlopeGrids = {
+RATES: SlopeGrids = {
     "pr-sgd": (SLOPE_NONCONVEX, T_GRID, N_GRID[:4]),
     "post-local-sgd": (replace(SLOPE_NONCONVEX, warmup=100), T_GRID, N_GRID[:4]),
     "local-momentum-G": (replace(SLOPE_NONCONVEX, momentum=0.3), T_GRID, N_GRID[:4]),

@@ -230,5 +230,5 @@ def trials() -> list[Trial]:
 
 
 _SLOPE_TRIAL = replace(SLOPE_NONCONVEX, n=2, T=8000, H=1, ssp_staleness=1, speeds=EQUAL_SPEEDS)
-SLOPE_GRIDS: SlopeGrids = {"ssp-shards": (_SLOPE_TRIAL, (4000, 8000, 16000), N_GRID[:3])}
-SLOPE_GRIDS["ssp-shards-convex"] = convex.convex_grids(SLOPE_GRIDS, "ssp-shards")
+RATES: SlopeGrids = {"ssp-shards": (_SLOPE_TRIAL, (4000, 8000, 16000), N_GRID[:3])}
+RATES["ssp-shards-convex"] = convex.convex_grids(RATES, "ssp-shards")

@@ -327,7 +327,7 @@ SLOPE_BOUNDED = replace(SLOPE_FAR_START, second_moment=2.5)
 SLOPE_ONE_PEER = replace(SLOPE_BOUNDED, topology="one_peer_exponential", options={"d": 16}, seeds=6)
 SLOPE_SPARSE = replace(SLOPE_RANDK, options={"d": 2})
 SLOPE_ASYNC = replace(SLOPE_BOUNDED, staleness=inf, speeds=EQUAL_SPEEDS, seeds=1)
-SLOPE_GRIDS: SlopeGrids = {
+RATES: SlopeGrids = {
     "local-sgd-sc": (replace(SLOPE_FAR_START, H=4), T_GRID, N_GRID),
     "dpsgd-sc-atc": (replace(SLOPE_FAR_START, topology="ring"), T_GRID, N_GRID[:4]),
     "composition-sc": (replace(SLOPE_BOUNDED, topology="hypercube"), T_GRID, N_GRID[:3]),

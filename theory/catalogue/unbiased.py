@@ -230,7 +230,7 @@ def trials() -> list[Trial]:
     ]
 
 
-SLOPE_GRIDS: SlopeGrids = {
+RATES: SlopeGrids = {
     "qsgd-nonconvex": (SLOPE_RANDK, T_GRID, N_GRID),
     "qsgd-nonconvex-shared": (replace(SLOPE_RANDK, masks="shared"), T_GRID, N_GRID),
 }

@@ -1,6 +1,6 @@
 """Shared configurations for measuring how the error falls with the steps T and the workers n.
 
-`theory.empirical.slopes` runs the catalogue's `SLOPE_GRIDS`, filling in the theorem and step size.
+`theory.empirical.slopes` runs the catalogue's `RATES`, filling in the theorem and step size.
 """
 
 from dataclasses import replace

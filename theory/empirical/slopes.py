@@ -57,10 +57,10 @@ class Slope:
         return f"{self.axis}: {measured.value:.3f} {limits}, bound {self.bound_slope:.3f}{where}"
 
 
-SLOPE_GRIDS: SlopeGrids = {
+RATES: SlopeGrids = {
     name: row
     for family in families().values()
-    for name, row in getattr(family, "SLOPE_GRIDS", {}).items()
+    for name, row in getattr(family, "RATES", {}).items()
 }
 
 
@@ -69,7 +69,7 @@ def slopes(theorem: str) -> tuple[Slope, ...]:
     tuned = THEOREMS[theorem].tuned
     if tuned is None:
         return ()
-    base, T_grid, n_grid = SLOPE_GRIDS[theorem]
+    base, T_grid, n_grid = RATES[theorem]
     base = replace(base, theorem=theorem)
     by_T = [_with_tuned_step(replace(base, T=steps)) for steps in T_grid]
     by_n = [_with_tuned_step(replace(base, n=workers)) for workers in n_grid]
