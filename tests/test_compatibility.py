@@ -35,7 +35,8 @@ import mpiddl._compat
 import theory._compat
 from mpiddl import stragglers
 from mpiddl.architecture import architectures
-from mpiddl.compression import compressors
+from mpiddl.architecture.allreduce import AllReduceExchange
+from mpiddl.compression import ChannelState, compressors
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems.logistic import Logistic
 from mpiddl.problems.parts import Sequential, run_to_completion
@@ -336,3 +337,21 @@ def test_a_problem_and_a_penalty_may_define_their_gradients_as_slopes():
 
     problem = Flat(np.ones((4, 2)), 1, 0, penalty=Penalty())
     assert problem.full_gradient(np.array([1.0, 2.0])).tolist() == [4, 7]
+
+
+def test_a_proxy_may_delegate_former_names_to_a_duck():
+    class Duck:
+        def send(self, v):
+            return 2 * v
+
+    class Proxy:
+        def __getattr__(self, name):
+            return getattr(Duck(), name)
+
+    assert mpiddl._compat.accept_former_names(Proxy(), ChannelState).encode_message(3) == 6
+
+
+def test_the_exchanges_hot_methods_are_not_wrapped():
+    for method in (AllReduceExchange.push, AllReduceExchange.pull):
+        assert not hasattr(method, "__wrapped__")
+    assert "at_least" in inspect.signature(AllReduceExchange.pull).parameters

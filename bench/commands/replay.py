@@ -140,7 +140,8 @@ def _table(replays: Sequence[Replayed]) -> Any:
 
     from bench.output.tables import plain_table
 
-    table = plain_table(*HEADERS)
+    table = plain_table(*HEADERS, narrow=True)
+    table.columns[4].no_wrap = False  # else "up to rounding" leaves no room for the name
     for replayed in replays:
         recording, staleness = replayed.recording, replayed.recording.column("staleness")
         staleness = staleness[staleness >= 0]  # -1 marks events without a read

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
+from io import StringIO
 
 import numpy as np
 import pytest
+from rich.console import Console
 
-from bench.commands.replay import differences, replay_recording, trace_path
+from bench.commands.replay import _table, differences, replay_recording, trace_path
 from bench.harness.recordings import load, load_all, to_json
 from bench.output.files import write
 from bench.perfmodel.cluster import NETWORKS
@@ -120,6 +123,19 @@ def test_rounding_errors_are_allowed_unless_the_cpu_is_the_same(path, recorded_o
             del content["arithmetic"]
 
     assert replay_recording(load(changed(path, change))).verdict == verdict
+
+
+def test_the_name_stays_readable_in_80_columns_on_another_cpu(path):
+    def change(content):
+        content["curve"]["loss"][2] *= 1 + 3e-16
+        content["arithmetic"] = ["another"]
+
+    replayed = replay_recording(load(changed(path, change)))
+    replayed = replace(replayed, recording=replace(replayed.recording, name="asp--digits"))
+    console = Console(width=80, file=StringIO())
+    console.print(_table([replayed]))
+    assert "asp--digits" in console.file.getvalue()
+    assert "…" not in console.file.getvalue()
 
 
 def test_bytes_are_compared_at_the_end(path):

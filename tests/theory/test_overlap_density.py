@@ -13,10 +13,10 @@ from theory.wire import PAYLOAD_BYTES
 SIZES = {"b": 1000, "w": 4}
 
 
-def seconds(k: int, n: int, al: float, be: float, gather: str) -> float:
+def seconds(k: int, n: int, latency: float, byte_time: float, gather: str) -> float:
     """Return the time of an all-gather of k entries from each of n ranks."""
     payload = int(PAYLOAD_BYTES["topk"](*SIZES.values(), Fraction(k, SIZES["b"])))
-    return ALLGATHER[gather].at(n=n, b=payload, latency=al, byte_time=be).time
+    return ALLGATHER[gather].at(n=n, b=payload, latency=latency, byte_time=byte_time).time
 
 
 @pytest.mark.sampled

@@ -1,6 +1,5 @@
 """Duck-typed compressors and states work under either spelling, wherever they enter."""
 
-import inspect
 from dataclasses import dataclass, replace
 
 import numpy as np
@@ -8,8 +7,7 @@ import pytest
 
 import mpiddl
 from mpiddl import _compat
-from mpiddl.architecture.allreduce import AllReduceExchange
-from mpiddl.compression import BaseCompressor, ChannelState, MessageKey, compressors
+from mpiddl.compression import BaseCompressor, MessageKey, compressors
 from mpiddl.compression.difference import DifferenceState
 from mpiddl.compression.direct import CompressorState, MemorylessChannel, average_and_update
 from mpiddl.compression.error_feedback import ErrorFeedbackState
@@ -141,21 +139,3 @@ def test_a_duck_shares_its_scale(former: bool):
         steps = SharedScaleState(quantizer, V, KEY, 1.0).average(V)
         payloads.append(steps.send([next(steps).payload]).payload.tobytes())
     assert payloads[0] == payloads[1]
-
-
-def test_a_proxy_may_delegate_former_names_to_a_duck():
-    class Duck:
-        def send(self, v):
-            return 2 * v
-
-    class Proxy:
-        def __getattr__(self, name):
-            return getattr(Duck(), name)
-
-    assert _compat.accept_former_names(Proxy(), ChannelState).encode_message(3) == 6
-
-
-def test_the_exchanges_hot_methods_are_not_wrapped():
-    for method in (AllReduceExchange.push, AllReduceExchange.pull):
-        assert not hasattr(method, "__wrapped__")
-    assert "at_least" in inspect.signature(AllReduceExchange.pull).parameters
