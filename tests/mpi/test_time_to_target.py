@@ -69,7 +69,7 @@ def test_every_method_is_timed_beside_the_floor_and_must_learn_from_its_peer(com
         "silent": lambda module, optimizer: (module, optimizer),
         "frozen": mpiddl_strategy("local:2", "sgd:1e-9"),
     }
-    timings, progress = slow_link._measure(comm, methods, turns=3, steps=2)
+    timings, progress = slow_link._measure(comm, methods, 3, steps=2)
     assert {name: one.shape for name, one in timings.items()} == dict.fromkeys(
         ["floor", *methods], (3,)
     )
