@@ -134,7 +134,7 @@ def test_all_ranks_use_the_network_measured_by_rank_0(comm, monkeypatch):
     assert not comm.traffic.sent.messages
     timings = {size: [1e-5 + 1e-9 * size * (1 + comm.rank)] for size in SIZES}
     monkeypatch.setattr("bench.perfmodel.machine.message_seconds", lambda _: timings)
-    monkeypatch.setattr("bench.harness.network.addition_seconds", lambda: [2e-10])
+    monkeypatch.setattr("bench.perfmodel.machine.addition_seconds", lambda: [2e-10])
     assert resolve_network(comm, "measured").network == named_network("1e-5,1e-9,2e-10").network
 
 
