@@ -10,7 +10,7 @@ if MPI.COMM_WORLD.size != 2:
 torch = pytest.importorskip("torch")
 
 from bench.commands.peers import slow_link, time_to_target  # noqa: E402
-from bench.commands.peers.loops import TorchWorkload, mpiddl_strategy  # noqa: E402
+from bench.commands.peers.loops import TorchWorkload, ddp, mpiddl_strategy  # noqa: E402
 from bench.commands.peers.theirs import gloo  # noqa: E402
 from bench.commands.peers.transformer import measure_link  # noqa: E402
 
@@ -47,6 +47,19 @@ def test_a_variant_that_does_not_train_meets_no_limit(comm, monkeypatch):
     assert rows["ours"].unit in {"seeds missed at rate 0.0001", "seeds missed at rate 0.3"}
     assert rows["ours"].median == 3
     assert rows["best variant vs DDP"].median == rows["best variant vs best hook"].median == 0
+
+
+def test_the_speedup_must_hold_against_every_hook(comm, monkeypatch):
+    seconds = {"ours": (17, 9, 12), "steady": (12, 12.6, 17), "close": (13, 9, 13), ddp: (30,) * 3}
+
+    def curve(comm, task, method, lr, seed, steps):
+        return [(8, seconds[method][seed], 0.0)]
+
+    monkeypatch.setattr(time_to_target, "loss_curve", curve)
+    hooks = {"steady": "steady", "close": "close"}
+    task = time_to_target.Task(regression, 0.01, (0.1,), hooks, {"ours": "ours"})
+    row = list(time_to_target._compare(comm, task, (None, 1.3)))[-1]
+    assert (row.median, row.holds) == (1.0, False)  # 1.4 over the hook with the least median
 
 
 def test_limits_do_not_apply_on_another_link(comm):

@@ -3,7 +3,8 @@
 All methods get the same initial model and batches. The loss of rank 0's model is evaluated every
 `PERIOD` steps, untimed; an overlapped exchange goes on meanwhile, so part of its cost is not timed.
 Where a task has several learning rates, every method takes the one that needs the fewest steps on a
-seed that is not timed. Each side's best method has the least median time over the seeds.
+seed that is not timed. The best variant has the least median time over the seeds, and the best hook
+is the one over which it has the least speedup.
 """
 
 from collections.abc import Callable, Iterator, Mapping
@@ -157,7 +158,7 @@ def _compare(comm: MPICommunicator, task: Task, limits: Any) -> Iterator[Measure
             yield summarize(name, f"s to loss {task.target}", seconds)
             yield summarize(f"{name}: steps", f"at rate {lrs[name]}", steps)
     ours = min((timings[name] for name in task.variants), key=np.median)
-    best_hook = min((timings[name] for name in hooks), key=np.median)
+    best_hook = min((timings[name] for name in hooks), key=lambda hook: np.median(hook / ours))
     baselines = {"DDP": timings["DDP"], "best hook": best_hook}
     for (name, theirs), limit in zip(baselines.items(), limits, strict=True):
         yield summarize(f"best variant vs {name}", "x as fast", theirs / ours, limit, at_least=True)
