@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import os
 import sys
+import time
 
 import pytest
 
@@ -59,6 +60,21 @@ def comm():
 
     with MPICommunicator() as ours:
         yield ours
+
+
+@pytest.fixture
+def slow_rank(monkeypatch):
+    """Make rank 0 wake 20 ms late from every wait, as on a busy machine."""
+    from mpi4py import MPI
+
+    from mpiddl.comm.mpi import MPICommunicator
+
+    def late(self, idle=MPICommunicator.idle):
+        time.sleep(0.02)
+        idle(self)
+
+    if MPI.COMM_WORLD.rank == 0:
+        monkeypatch.setattr(MPICommunicator, "idle", late)
 
 
 @pytest.fixture

@@ -272,32 +272,36 @@ def test_save_includes_loaded_weights(comm, tmp_path):
 
 
 @contextmanager
-def refused(message, variant):
+def refused(comm, message, variant):
     model, opt = start(variant)
     expected = pytest.raises((ConfigurationError, CheckpointError), match=message)
     with expected, opt:
         train(model, opt, 2)
+        comm.rendezvous()  # else a faster rank's error ends this one's second step
         yield model, opt
         train(model, opt, 4)
 
 
 @pytest.mark.parametrize("variant", ["local:2", "asp / ps"])
 def test_loading_on_one_rank_is_an_error_on_all(comm, variant):
-    with refused(r"rank 0 called load_state_dict\(\)", variant) as (model, _):
+    with refused(comm, r"rank 0 called load_state_dict\(\)", variant) as (model, _):
         if comm.rank == 0:
             model.load_state_dict(network(1).state_dict())
 
 
 def test_state_dicts_of_different_steps_are_an_error_on_all(comm):
-    with refused("states of different steps", "local:2") as (model, opt):
+    with refused(comm, "states of different steps", "local:2") as (model, opt):
         earlier = opt.state_dict()
         train(model, opt, 2)
         opt.load_state_dict(earlier if comm.rank else opt.state_dict())
 
 
-def test_assigning_parameters_is_refused(comm):
-    with refused("assign=True", "local:2") as (model, _):
-        model.load_state_dict(network(1).state_dict(), assign=True)
+@pytest.mark.parametrize("on_all_ranks", [True, False])
+@pytest.mark.usefixtures("slow_rank")
+def test_assigning_parameters_is_refused(comm, on_all_ranks):
+    with refused(comm, "assign=True", "local:2") as (model, _):
+        if on_all_ranks or comm.rank == 1:
+            model.load_state_dict(network(1).state_dict(), assign=True)
 
 
 @pytest.mark.filterwarnings("error")
