@@ -20,6 +20,7 @@ from mpiddl.variant import Variant, default_optimizers
 
 # options of architectures that may have to change with the number of ranks
 WORLD_SIZE_OPTIONS = ("servers", "graph", "collective", "quorum", "backup")
+OPTIONAL = ("hash of the layers",)  # settings that a checkpoint may lack
 
 
 def settings_of(core: Core) -> dict[str, Any]:
@@ -68,7 +69,7 @@ def require_settings(
         parts[-1] = _without_step_sizes(parts[-1], variant)
     differences = []
     for name, value in json.loads(json.dumps(ours)).items():
-        theirs = stored.get(name)
+        theirs = stored.get(name, value if name in OPTIONAL else None)
         if theirs == value or name in skip or (name == "variant" and saved == current):
             continue
         if isinstance(theirs, list) and isinstance(value, list):

@@ -4,7 +4,7 @@ Ranks exchange updates, not models or data, so a different initial model or trai
 rank would go unnoticed. Before a run they compare hashes of
 
     any problem                    the number of workers, the layer names and the initial model
-    subclasses of BaseProblem      also the data, shards, batch size and objective's coefficients
+    subclasses of BaseProblem      also the data, shards, batch size, layers and coefficients
     `problem.values_to_compare()`  optional: further values, by name
 
 Other attributes are not compared, since a user's class may hold per-rank values. Set
@@ -31,6 +31,7 @@ from mpiddl.arrays import Array, on_host
 from mpiddl.devices import is_array
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems.base import BaseProblem
+from mpiddl.problems.parts import Layer
 from mpiddl.problems.placement import OnDevice
 
 if TYPE_CHECKING:
@@ -51,6 +52,10 @@ ATTRIBUTES = {  # of the built-in problem classes
     "the heterogeneity zeta2": ("_zeta2",),
     "the objective": ("_spectrum", "_L", "_c", "_steepness", "_mu", "_tilt", "_sigma2"),
 }
+LAYER_ATTRIBUTES = (  # of the built-in layers: the layers inside, then the settings
+    *("_layers", "_inner"),
+    *("_heads", "_causal", "_size", "_is_first", "_first", "_gain", "_length", "_shape"),
+)
 BLOCK = 2**16  # entries that are hashed or projected at a time
 RTOL = {4: 1e-6, 8: 1e-12}  # by bytes per float
 
@@ -96,10 +101,12 @@ def _values(problem: Any) -> dict[str, Any]:
         "local_data": local,
         INITIAL_MODEL_KEY: problem.start(),
     }
-    if isinstance(problem, BaseProblem) and _extends_builtin(problem):
+    if _extends_builtin(problem, BaseProblem):
         for name, attributes in ATTRIBUTES.items():
             if found := [vars(problem)[one] for one in attributes if one in vars(problem)]:
                 values[name] = found[0] if len(found) == 1 else found
+        if "_model" in vars(problem):
+            values["the layers"] = _layer_tree(vars(problem)["_model"])
         if shards := getattr(problem, "_shards", None):
             values[SHARDS_KEY] = "replicated" if shards.is_replicated else shards.rows
     former_hook = getattr(problem, "agreed", dict)
@@ -114,10 +121,24 @@ def _values(problem: Any) -> dict[str, Any]:
     return values
 
 
-def _extends_builtin(problem: BaseProblem) -> bool:
-    """Return whether ATTRIBUTES applies; a direct subclass of BaseProblem may reuse its names."""
-    classes = type(problem).__mro__
-    return any(one is not BaseProblem and one.__module__.startswith("mpiddl.") for one in classes)
+def _extends_builtin(value: Any, base: type) -> bool:
+    """Return whether `value` inherits from a built-in subclass of `base`.
+
+    Only then do the tables of attributes apply: a direct subclass may reuse their names.
+    """
+    builtin = (one for one in type(value).__mro__ if one.__module__.startswith("mpiddl."))
+    return any(one is not base and issubclass(one, base) for one in builtin)
+
+
+def _layer_tree(value: Any) -> Any:
+    """Return `value` with each layer replaced by its class's name, inner layers and settings."""
+    if isinstance(value, tuple | list):
+        return [_layer_tree(one) for one in value]
+    if not isinstance(value, Layer):
+        return value
+    attributes = vars(value) if _extends_builtin(value, Layer) else {}
+    name = vars(type(value)).get("stored_name", type(value).__name__)
+    return [name, *(_layer_tree(attributes[one]) for one in LAYER_ATTRIBUTES if one in attributes)]
 
 
 def comparable_form(value: Any) -> Any:

@@ -9,6 +9,12 @@ import pytest
 
 import mpiddl
 from mpiddl.errors import CheckpointError
+from mpiddl.problems.network import NeuralNetwork
+from mpiddl.problems.parts import Sequential
+from mpiddl.problems.parts.dense import Dense
+from mpiddl.problems.parts.gelu import Gelu
+from mpiddl.problems.parts.tanh import Tanh
+from mpiddl.runtime.agreement import digests
 
 pytestmark = [pytest.mark.mpi(min_size=3), pytest.mark.enough(3)]
 
@@ -65,6 +71,28 @@ def test_run_falls_back_on_a_kept_checkpoint(comm, folder):
     assert (rounds, found.x.tolist()) == ([5, 6], expected.x.tolist())
     if comm.rank == 0:
         assert found.curve["loss"].tolist() == expected.curve["loss"].tolist()
+
+
+@pytest.mark.parametrize("stores_layers", [True, False])
+def test_run_refuses_the_checkpoint_of_other_layers(comm, folder, monkeypatch, stores_layers):
+    def run(activation):
+        rows = np.array([[0.5, 1, 0], [2, -1, 1]] * 3 * comm.size)
+        model = Sequential(Dense(2, 4), activation, Dense(4, 2))
+        problem = NeuralNetwork("net", comm.size, 0, rows, rows, model, 0.0, batch=1)
+        job = mpiddl.Run(mpiddl.Variant.parse("bsp"), problem, 2)
+        return mpiddl.run(job, checkpoint=folder).x.tolist()
+
+    def as_released(problem):
+        return {name: one for name, one in digests(problem).items() if name != "the layers"}
+
+    with monkeypatch.context() as patch:
+        if not stores_layers:
+            patch.setattr("mpiddl.runtime.resume.digests", as_released)
+        expected = run(Tanh())
+    if stores_layers:
+        with pytest.raises(CheckpointError, match="hash of the layers"):
+            run(Gelu())
+    assert run(Tanh()) == expected
 
 
 class Counter:

@@ -12,9 +12,16 @@ import pytest
 from mpiddl.errors import ConfigurationError
 from mpiddl.layout import Layout
 from mpiddl.problems import problem
+from mpiddl.problems.network import NeuralNetwork
+from mpiddl.problems.parts import Layer, Sequential
+from mpiddl.problems.parts.dense import Dense
+from mpiddl.problems.parts.gelu import Gelu
+from mpiddl.problems.parts.pool import Reshape
+from mpiddl.problems.parts.residual import Residual
+from mpiddl.problems.parts.tanh import Tanh
 from mpiddl.problems.placement import OnDevice
 from mpiddl.problems.tabular import RidgeRegression
-from mpiddl.runtime.agreement import check_problem, comparable_form
+from mpiddl.runtime.agreement import LAYER_ATTRIBUTES, check_problem, comparable_form
 
 ROWS = np.random.default_rng(0).normal(size=(30_000, 3))
 
@@ -53,6 +60,12 @@ def custom(names="ab", start=0.0, **attributes):
     return SimpleNamespace(workers=2, layout=layout, start=lambda: np.full(2, start), **attributes)
 
 
+def network(middle=None):
+    layers = Dense(2, 4), middle or Tanh(), Dense(4, 2)
+    rows = np.array([[0.5, 1, 0], [2, -1, 1]] * 4)
+    return NeuralNetwork("net", 2, 0, rows, rows, Sequential(*layers), 0.0, batch=1)
+
+
 def edited():
     rows = ROWS.copy()
     rows[25_000, 1] += 1e-6
@@ -71,6 +84,10 @@ def edited():
         (ridge, {"lam": 0.5}, "the penalty"),
         (ridge, {"zeta2": 1}, "the heterogeneity"),
         (ridge, {"local": True}, "local_data"),
+        (network, {"middle": Gelu()}, "the layers"),
+        (network, {"middle": Residual(Tanh())}, "the layers"),
+        (lambda inner=Tanh: network(Residual(inner())), {"inner": Gelu}, "the layers"),
+        (lambda shape=4: network(Reshape(shape)), {"shape": -1}, "the layers"),
         (custom, {"names": "ba"}, "the layer names"),
         (custom, {"start": 1e-9}, "the initial model"),
         (custom, {"values_to_compare": lambda: {"the vocabulary": ["a"]}}, "the vocabulary"),
@@ -86,6 +103,27 @@ def test_a_problem_that_one_rank_has_used_still_agrees(name):
     used = problem(name, 2)
     used.loss(used.start()), used.constants
     assert not verdict(used, problem(name, 2))
+
+
+def test_every_setting_of_a_built_in_layer_is_compared():
+    for name in ("digits_cnn", "digits_resnet", "hamlet_encoder", "hamlet_decoder", "hamlet_lstm"):
+        layers = [problem(name, 2)._model]
+        for layer in layers:
+            assert {*vars(layer)} <= {"names", "shapes", *LAYER_ATTRIBUTES}, type(layer)
+            layers += [one for one, _ in getattr(layer, "_layers", ())]
+            layers += [one for one in vars(layer).values() if isinstance(one, Layer)]
+
+
+def test_a_users_layer_may_remember_its_last_input():
+    class Remembering(Layer):
+        def forward(self, w, inputs):
+            self._shape = self.shape = inputs.shape
+            return Tanh().forward(w, inputs)
+
+    used = network(Remembering())
+    used.loss(used.start())
+    assert not verdict(used, network(Remembering()))
+    assert "the layers" in verdict(used, network())
 
 
 def test_rounding_and_per_rank_attributes_are_allowed():
