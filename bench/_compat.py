@@ -420,7 +420,7 @@ RENAMED: Renames = {
     "bench.commands.verify.server": {"Falling": "SqrtSchedule", "observed": "trajectories",
         "observed_views": "view_trajectories", "UNIT": "TIME_UNIT"},
     "bench.commands.verify.server:build": {"learnt": "problem"},
-    "bench.commands.verify.server:SqrtSchedule": {"first": "base_lr"},
+    "bench.commands.verify.server:SqrtSchedule": {"first": "base_lr", "taking": "num_workers"},
     "bench.commands.verify.server:SqrtSchedule.__init__": {"first": "base_lr"},
     "bench.commands.verify.spec:TrialSpec": {"rule": "optimizer",
         "falling": "sqrt_schedule", "after": "warmup",

@@ -371,6 +371,7 @@ RENAMED: Renames = {
         "box": "recv_buffer",
         "asked": "own_partners",
         "served": "answered_until",
+        "end": "total_rounds",
         "met": "replies_sent",
         "met_when_read": "replies_at_read",
         "answers": "reply_tasks",

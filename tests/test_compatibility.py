@@ -36,6 +36,7 @@ import theory._compat
 from mpiddl import stragglers
 from mpiddl.architecture import architectures
 from mpiddl.architecture.allreduce import AllReduceExchange
+from mpiddl.architecture.pairwise import PairwiseExchange
 from mpiddl.compression import ChannelState, compressors
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems.logistic import Logistic
@@ -44,7 +45,9 @@ from mpiddl.problems.parts.masked import MaskedPrediction
 from mpiddl.problems.parts.tanh import Tanh
 from mpiddl.problems.penalty import NonconvexPenalty
 from mpiddl.runtime.agreement import digests
+from mpiddl.synchronization import synchronizations
 from tests.launcher import ROOT, environment
+from theory.axioms import AXIOMS
 
 RELEASE = Path(__file__).parent / "released" / "0.1.0"
 API = json.loads((RELEASE / "api.json").read_text("utf-8"))
@@ -213,7 +216,8 @@ def test_every_former_path_imports_and_hides_no_file():
 
 
 def test_every_former_name_leads_to_a_current_one_and_hides_none():
-    assert [*architectures, *compressors]  # imports the subclasses that rows of a base class cover
+    # Import the subclasses that the rows of a base class cover.
+    assert [*architectures, *compressors, *synchronizations]
     wrong = []
     for path, names in RENAMED.items():
         module, _, inner = path.partition(":")
@@ -355,3 +359,33 @@ def test_the_exchanges_hot_methods_are_not_wrapped():
     for method in (AllReduceExchange.push, AllReduceExchange.pull):
         assert not hasattr(method, "__wrapped__")
     assert "at_least" in inspect.signature(AllReduceExchange.pull).parameters
+
+
+def test_the_exchanges_keep_their_released_attributes(monkeypatch):
+    exchanges = []
+    for cls in (AllReduceExchange, PairwiseExchange):
+
+        def push(self, *arguments, original=cls.push):
+            exchanges.append(self)
+            return original(self, *arguments)
+
+        monkeypatch.setattr(cls, "push", push)
+    for variant in ("bsp", "asp / pairwise:ring"):
+        mpiddl.simulate(mpiddl.Run(mpiddl.Variant.parse(variant), mpiddl.problem("iso", 3), 7))
+    allreduce, pairwise = exchanges[0], exchanges[-1]
+    assert (allreduce.dense, pairwise.end) == (None, 7)
+    allreduce.dense = mean = object()
+    assert allreduce.averager.persistent is mean
+
+
+def test_the_falling_step_size_keeps_its_released_attributes():
+    from bench.verify.server import Falling
+
+    falling = Falling(mpiddl.problem("iso", 3), first=0.5, workers=2)
+    assert (falling.first, falling.taking) == (0.5, 2)
+
+
+def test_a_former_axiom_is_found_by_every_kind_of_lookup():
+    assert "apart" in AXIOMS
+    assert AXIOMS.get("apart") is AXIOMS["apart"] is AXIOMS["view_error"]
+    assert AXIOMS.get("no such axiom", 0) == 0

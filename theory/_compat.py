@@ -1111,6 +1111,9 @@ class FormerKeys(dict[str, Any]):
     def __contains__(self, key: Any) -> bool:
         return super().__contains__(key) or super().__contains__(self.renamed.get(key))
 
+    def get(self, key: str, default: Any = None) -> Any:
+        return self[key] if key in self else default
+
 
 def stored_keys(cls: type) -> dict[str, str]:
     """Return the keys in stored reports of the renamed fields of `cls`: their former names."""

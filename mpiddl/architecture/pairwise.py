@@ -202,6 +202,11 @@ class PairwiseExchange(Exchange):
             if self.me in partner
         ]
 
+    @property
+    def total_rounds(self) -> int:
+        """The number of rounds that this rank takes."""
+        return self.clocks[self.me]
+
     def push(self, clock: int, is_finite: bool, /) -> None:
         """Apply the update, even a non-finite one, and send the model to this round's partner."""
         self.handle = self.engine.start(self._request(clock), f"averaging of round {clock}")
@@ -245,7 +250,7 @@ class PairwiseExchange(Exchange):
             self.model -= self.reply_state.decompressed()
             self.replies_sent += 1
             row = self._log(requester, requester, clock, -1, request.nbytes)
-            staleness = min(clock + 1, self.clocks[self.me]) - (self.clock + 1)
+            staleness = min(clock + 1, self.total_rounds) - (self.clock + 1)
             self.event_log.record_reply(row, max(0, staleness), payload.nbytes)
             reply = buffer[: payload.size]
             reply[...] = payload

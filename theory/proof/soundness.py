@@ -95,7 +95,7 @@ def _failures_on_run(
         where = f"step {one.line} ({ev.facts.lines[one.line - 1].label})"
         ev.line = one.line
         try:
-            condition = SIDE_CONDITIONS[one.name] if one.name in SIDE_CONDITIONS else None
+            condition = SIDE_CONDITIONS.get(one.name)
             if condition is None or not condition.holds(ev, *one.arguments):
                 yield f"{where}: side condition fails on the recursion: {_text(one)}"
         except ProofError as error:
