@@ -1537,8 +1537,10 @@ def apply_patches() -> None:
     Only a metaclass sees such an assignment, and it would conflict with those of users' mixins.
     """
     for cls, members in list(_forwarded.items()):
-        for former, current in members.items():
-            if _is_patched(cls, former) and not isinstance(vars(cls).get(current), _Patch):
+        own = vars(cls)
+        for former in members.keys() & own.keys():  # usually none: this runs before every job
+            current = members[former]
+            if type(own[former]) is not _FormerMember and type(own.get(current)) is not _Patch:
                 setattr(cls, current, _Patch(cls, former, current))
 
 

@@ -13,12 +13,14 @@ import numpy as np
 import pytest
 from hypothesis import settings
 
+from mpiddl.bench import retain_freed_memory
 from mpiddl.problems.fashion import FOLDER_ENV
 from tests.sampling import FULL, omitted
 
 # Derivations take a quarter less time with a larger cache and fewer garbage collections.
 os.environ.setdefault("SYMPY_CACHE_SIZE", "100000")
 gc.set_threshold(50_000)
+retain_freed_memory()  # as the bench does
 
 # Deterministic examples: one that fails on a single rank would hang the others.
 settings.register_profile("mpiddl", derandomize=True, database=None, deadline=None)
@@ -67,6 +69,12 @@ def pytest_terminal_summary(terminalreporter, config: pytest.Config) -> None:
 
 def pytest_collection_finish() -> None:
     """Exclude the many collected test objects from later garbage collections."""
+    gc.collect()
+    gc.freeze()
+
+
+def pytest_runtest_logfinish() -> None:
+    """Exclude what a test left in caches too: every simulated job ends with a collection."""
     gc.collect()
     gc.freeze()
 

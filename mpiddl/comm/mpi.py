@@ -333,6 +333,7 @@ class MPICommunicator(OutOfBand):
 
     def split(self, color: int) -> MPICommunicator:
         """Split by `color` into communicators with separate traffic counters; collective."""
+        self.rendezvous()  # Split would busy-wait for late ranks
         part = cast(MPI.Intracomm, self._out_of_band.Split(color, self.rank))
         child = MPICommunicator(part, chunk_bytes=self._chunk_bytes, staging=self.staging)
         part.Free()

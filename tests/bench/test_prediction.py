@@ -97,10 +97,22 @@ ALTERED = {  # the row, and another gradient function or other fields of its alg
 }
 
 
+SAMPLED = {}
+
+
+def cached_sampled_loss(algorithm, model, points, order, runs):
+    """The alterations of one row all sample the same unaltered process."""
+    key = repr(algorithm), model, tuple(points), id(order), runs
+    if key not in SAMPLED:
+        SAMPLED[key] = sampled_loss(algorithm, model, points, order, runs)
+    return SAMPLED[key]
+
+
 def judge(monkeypatch, right, prediction, change):
     """Return the check of an altered recursion against the unaltered row's prediction."""
     plan, period = right.plan, right.plan.algorithm.period
     monkeypatch.setattr(f"{VariantStudy.__module__}.MAX_RUNS", 128)  # fewer runs only reject less
+    monkeypatch.setattr(f"{VariantStudy.__module__}.sampled_loss", cached_sampled_loss)
     if callable(change):
         monkeypatch.setattr(LinearModel, "stochastic", change)
     else:
@@ -117,10 +129,14 @@ def judge(monkeypatch, right, prediction, change):
     return check_prediction(result)
 
 
+@pytest.mark.parametrize("name", dict(ALTERED.values()))
+def test_theory_alone_accepts_the_unaltered_recursion(monkeypatch, name):
+    assert judge(monkeypatch, *default_row(name), {}).status is Status.PASSED
+
+
 @pytest.mark.parametrize("case", ALTERED)
 def test_theory_alone_rejects_an_altered_recursion(monkeypatch, case):
     name, change = ALTERED[case]
-    assert judge(monkeypatch, *default_row(name), {}).status is Status.PASSED
     assert judge(monkeypatch, *default_row(name), change).status is Status.FAILED
 
 

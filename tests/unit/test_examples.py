@@ -10,16 +10,14 @@ import pytest
 
 import mpiddl.examples
 from mpiddl.errors import ConfigurationError
-from tests.sampling import sweep
 
 NEEDS = {"torch_module": ["torch"], "finetune_gpt2": ["torch", "transformers"]}
-ARGUMENTS = {"finetune_gpt2": sweep(quick=["--steps", "4"], full=[])}  # seconds per step
 NAMES = [module.name for module in pkgutil.iter_modules(mpiddl.examples.__path__)]
 
 
 @pytest.mark.parametrize("name", NAMES)
 def test_example_runs(name, capsys, monkeypatch):
-    monkeypatch.setattr(sys, "argv", [name, *ARGUMENTS.get(name, [])])
+    monkeypatch.setattr(sys, "argv", [name])
     for package in NEEDS.get(name, []):
         pytest.importorskip(package, reason=f"pip install {package}")
     importlib.import_module(f"mpiddl.examples.{name}").main()

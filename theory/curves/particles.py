@@ -47,11 +47,14 @@ class SampledOperations(Linearization):
         """Return the stochastic gradients of `workers`, each averaged over `batches`."""
         model, sizes = self.model, self.model.sizes[workers, None, None]
         drawn = self.rng.integers(sizes, size=(len(sizes), m.shape[1], batches * model.batch))
-        rows = np.take_along_axis(model.rows[workers, None], drawn, axis=2)
-        a, x = model.features[rows], m.reshape(*m.shape[:2], -1, model.outputs)
-        total = (a.mT @ model.dphi(a @ x, model.targets[rows])).reshape(*rows.shape[:2], -1)
-        weights = model.weights[workers, None, None] / rows.shape[2]
-        return Affine(weights * total + model.ridge * m, ZERO, ZERO)
+        gradients = np.empty((len(sizes), *m.shape[1:]))
+        for k, i in enumerate(range(model.n)[workers]):  # one worker's batches fit the cache
+            rows, x = model.rows[i].take(drawn[k]), m[k % len(m)]
+            a = model.features.take(rows, axis=0)
+            z = a @ x.reshape(len(x), -1, model.outputs)
+            total = (a.mT @ model.dphi(z, model.targets.take(rows, axis=0))).reshape(x.shape)
+            gradients[k] = model.weights[i] / rows.shape[1] * total + model.ridge * x
+        return Affine(gradients, ZERO, ZERO)
 
     def compression(self, m: Array, c: Array) -> Affine:
         """Return the compressed samples."""

@@ -94,15 +94,19 @@ def _with_folder(comm: MPICommunicator, options: Options, console: Any) -> Optio
     return replace(options, out=from_root(comm, create))
 
 
+def _claim_jobs(options: Options, budget: ClaimBudget) -> list[Job]:
+    """Return the claims' validated jobs; this takes seconds, so check the variants first."""
+    jobs = [job for name in options.claim_names for job in claims[name].jobs(budget)]
+    validate_jobs(jobs)
+    return jobs
+
+
 def _curves(
-    comm: MPICommunicator,
-    options: Options,
-    network: NamedNetwork,
-    budget: ClaimBudget,
-    claim_jobs: list[Job],
+    comm: MPICommunicator, options: Options, network: NamedNetwork, budget: ClaimBudget
 ) -> int:
     """Check every row's curve against theory; return the exit code on rank 0."""
     rows, notices = select_rows(comm, options, network)
+    claim_jobs = _claim_jobs(options, budget)
     console, machine = print_header(comm, options.device)
     options, results, began = _with_folder(comm, options, console), None, perf_counter()
     if console is not None:
@@ -130,11 +134,7 @@ def _curves(
 
 
 def _full(
-    comm: MPICommunicator,
-    options: Options,
-    network: NamedNetwork,
-    budget: ClaimBudget,
-    claim_jobs: list[Job],
+    comm: MPICommunicator, options: Options, network: NamedNetwork, budget: ClaimBudget
 ) -> int:
     """Compare variants at tuned step sizes, and the `cells` table; return rank 0's exit code.
 
@@ -143,6 +143,7 @@ def _full(
     tables, left_out = _tables(comm, options, network)
     cell_runs = _cells(options, network)
     validate_jobs(job for sweep in (*tables, cell_runs) if sweep for job in sweep.tuning_jobs())
+    claim_jobs = _claim_jobs(options, budget)
     console, machine = print_header(comm, options.device)
     options = _with_folder(comm, options, console)
     choices, cells = list[StepSizes](), None
@@ -192,8 +193,6 @@ def run(options: Options) -> None:
         require_writable(comm, options.out)
         network = resolve_network(comm, options.network)
         budget = ClaimBudget(comm.size, options.seeds, options.seed, network.network, options.quick)
-        claim_jobs = [job for name in options.claim_names for job in claims[name].jobs(budget)]
-        validate_jobs(claim_jobs)
-        code = (_full if options.full else _curves)(comm, options, network, budget, claim_jobs)
+        code = (_full if options.full else _curves)(comm, options, network, budget)
     if code:
         raise SystemExit(code)
