@@ -1,6 +1,9 @@
 """The comparisons of `peers` on slow links: speed counts only for a method that trains."""
 
+import shutil
+import time
 from functools import partial
+from pathlib import Path
 
 import pytest
 from mpi4py import MPI
@@ -60,6 +63,24 @@ def test_the_speedup_must_hold_against_every_hook(comm, monkeypatch):
     task = time_to_target.Task(regression, 0.01, (0.1,), hooks, {"ours": "ours"})
     row = list(time_to_target._compare(comm, task, (None, 1.3)))[-1]
     assert (row.median, row.holds) == (1.0, False)  # 1.4 over the hook with the least median
+
+
+def test_no_rank_leaves_gloo_while_the_store_is_being_removed(comm, monkeypatch):
+    stores, file_store, rmtree = [], torch.distributed.FileStore, shutil.rmtree
+
+    def recorded(path, size):
+        stores.append(Path(path))
+        return file_store(path, size)
+
+    def late(*arguments, **options):
+        time.sleep(0.2 * (comm.rank == 0))
+        rmtree(*arguments, **options)
+
+    monkeypatch.setattr(torch.distributed, "FileStore", recorded)
+    monkeypatch.setattr(shutil, "rmtree", late)
+    with gloo(comm):
+        assert stores[0].exists()
+    assert comm.allgather(stores[0].parent.exists()) == [False, False]
 
 
 def test_limits_do_not_apply_on_another_link(comm):

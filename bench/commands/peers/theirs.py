@@ -37,17 +37,20 @@ def gloo(comm: MPICommunicator) -> Iterator[None]:
     elif "eth0" in interfaces:  # as on emulated hosts
         os.environ.setdefault("GLOO_SOCKET_IFNAME", "eth0")
     torch.set_num_threads(1)
-    with tempfile.TemporaryDirectory() as folder:
+    with (temporary := tempfile.TemporaryDirectory()) as folder:
         path = Path(comm.allgather(folder)[0]) / "store"
         if not all(comm.allgather(path.parent.is_dir())):
             raise ConfigurationError("Gloo needs a folder that all hosts share: set TMPDIR to one")
         store = distributed.FileStore(str(path), comm.size)
         distributed.init_process_group("gloo", store=store, rank=comm.rank, world_size=comm.size)
+        comm.rendezvous()  # no rank may close its connections while another still opens them
         try:
             yield
         finally:
             distributed.destroy_process_group()
             comm.rendezvous()  # rank 0 must keep its folder until all ranks are done
+            temporary.cleanup()
+            comm.rendezvous()  # the store's destructor hangs if its file vanishes while it runs
 
 
 def initialized_module(model: ModelPair, problem: NeuralNetwork) -> Any:
