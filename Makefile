@@ -135,7 +135,7 @@ gpu-check: $(READY)  ## compare CuPy with NumPy on a GPU; installs CuPy if there
 check: $(READY)  ## lint, format, types and import rules
 	@ruff check --quiet --output-format concise .
 	@ruff format --quiet --check .
-	@mypy --no-error-summary
+	@mypy --no-error-summary --num-workers 2
 	@python -m pytest -q tests/test_layers.py
 
 clean:  ## remove results, caches and builds; rm -r .venv* removes the environments

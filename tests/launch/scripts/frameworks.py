@@ -4,6 +4,7 @@ Under mpirun each command is launched, and its batches are then replayed with Di
 Under torchrun the commands run as they are.
 """
 
+import gc
 import json
 import os
 import runpy
@@ -50,3 +51,4 @@ for (variant, outer), command in json.loads(sys.argv[1]):
         launch("--variant", variant, *(["--outer", outer] if outer else []), *command)
         replay(variant, outer, command[1])
     forget_accelerate()
+    gc.freeze()  # the frameworks collect garbage often, which would scan all that they imported
