@@ -1538,7 +1538,7 @@ def apply_patches() -> None:
     """
     for cls, members in list(_forwarded.items()):
         own = vars(cls)
-        for former in members.keys() & own.keys():  # usually none: this runs before every job
+        for former in members.keys() & own.keys():  # without calls: this runs before every job
             current = members[former]
             if type(own[former]) is not _FormerMember and type(own.get(current)) is not _Patch:
                 setattr(cls, current, _Patch(cls, former, current))

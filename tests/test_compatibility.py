@@ -321,6 +321,7 @@ def test_a_layer_may_override_either_pair_of_methods(names: tuple[str, str]):
     [
         ("logistic_nonconvex", "the penalty", "334153e05f4bb567", NonconvexPenalty),
         ("hamlet_encoder", "the model", "1ebde71cbd1ee5b7", MaskedPrediction),
+        ("hamlet_encoder", "the layers", "853241d74519ac8e", MaskedPrediction),
     ],
 )
 def test_a_renamed_class_keeps_the_hash_in_checkpoints(monkeypatch, name, part, recorded, renamed):

@@ -65,6 +65,20 @@ def test_the_speedup_must_hold_against_every_hook(comm, monkeypatch):
     assert (row.median, row.holds) == (1.0, False)  # 1.4 over the hook with the least median
 
 
+def test_no_rank_uses_gloo_before_all_have_connected(comm, monkeypatch):
+    connected, init = [], torch.distributed.init_process_group
+
+    def late(*arguments, **options):
+        init(*arguments, **options)
+        time.sleep(0.5 * comm.rank)
+        connected.append(time.monotonic())
+
+    monkeypatch.setattr(torch.distributed, "init_process_group", late)
+    with gloo(comm):
+        entered = time.monotonic()
+    assert min(comm.allgather(entered)) >= max(comm.allgather(connected[0]))
+
+
 def test_no_rank_leaves_gloo_while_the_store_is_being_removed(comm, monkeypatch):
     stores, file_store, rmtree = [], torch.distributed.FileStore, shutil.rmtree
 
