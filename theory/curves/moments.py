@@ -19,58 +19,93 @@ MAX_ENTRIES = 4e7  # of one array
 
 
 class JointMoments:
-    """Gaussian vectors of d entries. `assignments` counts the calls of `assign`."""
+    """Gaussian vectors of d entries. `assignments` counts the calls of `assign`.
+
+    The covariance is a table of blocks (d, d), with a row and a column for each vector. An
+    assignment writes only its target's row. The column, which is the transposed row, is copied into
+    another row when that is next read, so several assignments to one vector share a copy.
+    """
 
     def __init__(self, d: int) -> None:
-        self.d, self.assignments = d, 0
+        self.d = d
+        self.assignments = 0
         self._mean: Array = np.zeros((0, d))
-        self._covariance = np.zeros((0, d, 0, d))
-        self._used, self._free = 0, list[int]()
+        self._covariance = np.zeros((0, 0, d, d))
+        self._used = 0
+        self._free: list[int] = []
+        self._writes = 0
+        # By vector: the value of `_writes` when it last changed, and when its row was last current.
+        self._changed_at = np.zeros(0, int)
+        self._current_at = np.zeros(0, int)
 
     def new(self, value: Array | float = 0.0, count: int = 1) -> slice:
         """Return a variable of `count` vectors that equal the constant `value`."""
         first = heappop(self._free) if count == 1 and self._free else self._used
-        variable, self._used = slice(first, first + count), max(self._used, first + count)
+        variable = slice(first, first + count)
+        self._used = max(self._used, variable.stop)
         if self._used > len(self._mean):
             self._grow(self._used + self._used // 8 - len(self._mean))
         self._mean[variable] = value
-        self._covariance[variable] = self._covariance[:, :, variable] = 0
+        self._covariance[variable, : self._used] = 0
+        self._mark_changed(variable)
         return variable
 
     def _grow(self, count: int) -> None:
         if (self._used * self.d) ** 2 > MAX_ENTRIES:
             raise MemoryError("the covariance is too large")
-        self._mean = np.pad(self._mean, ((0, count), (0, 0)))
-        self._covariance = np.pad(self._covariance, ((0, count), (0, 0)) * 2)
+        more, same = (0, count), (0, 0)
+        self._mean = np.pad(self._mean, (more, same))
+        self._covariance = np.pad(self._covariance, (more, more, same, same))
+        self._changed_at = np.pad(self._changed_at, more)
+        self._current_at = np.pad(self._current_at, more)
 
     def release(self, variable: slice) -> None:
         """Let `new` reuse the place of a single vector."""
         heappush(self._free, variable.start)
+        self._changed_at[variable] = 0  # no row needs its column any more
 
     def marginal(self, variable: slice) -> tuple[Array, Array]:
         """Return the means (k, d) and covariances (k, d, d) of a variable's vectors."""
         index = np.arange(variable.start, variable.stop)
-        return self._mean[index], self._covariance[index, :, index]
+        return self._mean[index], self._covariance[index, index]
+
+    def _mark_changed(self, variable: slice) -> None:
+        self._writes += 1
+        self._changed_at[variable] = self._writes
+        self._current_at[variable] = self._writes
+
+    def _rows(self, variable: slice, span: slice) -> Array:
+        """Return the covariances (k, vectors, entries, d) of a variable's `span` with all."""
+        covariance = self._covariance
+        for row in range(variable.start, variable.stop):
+            (stale,) = (self._changed_at > self._current_at[row]).nonzero()
+            if stale.size:
+                covariance[row, stale] = covariance[stale, row].mT
+        self._current_at[variable] = self._writes
+        return covariance[variable, : self._used, span]
 
     def assign(self, target: slice, *terms: Term, span: slice = slice(None)) -> None:
         """Set the entries `span` of `target` to the sum of `terms`; an `Affine` needs all."""
-        used, covariance = self._used, self._covariance
-        rows = _combination(terms, covariance.reshape(len(covariance), self.d, -1), span, used)
-        k, size = rows.shape[:2]
-        columns = rows.reshape(k * size, -1).T.reshape(used, self.d, k * size)
-        block = _combination(terms, columns, span, None).reshape(k, size, k, size)
+        parts = [_times(factor, self._rows(source, span)) for factor, source in terms]
+        rows = self._covariance[target, : self._used, span]
+        is_partial = rows.shape[2] < self.d
+        if is_partial:  # the target's other entries keep their covariances
+            self._rows(target, span)
+        _write_sum(parts, out=rows)
+        # So far the rows hold the covariances of the new target with the old vectors.
+        parts = [_times_transposed(factor, rows[:, source, :, span]) for factor, source in terms]
+        block = rows[:, target, :, span]
+        _write_sum(parts, out=block)
+        if len(terms) > 1:  # asymmetric rounding errors would add up, and grow exponentially
+            np.multiply(0.5, block + block.transpose(1, 0, 3, 2), out=block)
+        if is_partial:
+            self._covariance[target, target, :, span] = rows[:, target].transpose(1, 0, 3, 2)
         for factor, _ in terms:
             if isinstance(factor, Affine):
-                block[np.arange(k), :, np.arange(k)] += factor.noise
+                diagonal = np.arange(len(block))
+                block[diagonal, diagonal] += factor.noise
         self._assign_mean(target, terms, span)
-        rows, columns = rows.reshape(k, size, used, self.d), columns.reshape(used, self.d, k, size)
-        for others in (slice(target.start), slice(target.stop, used)):
-            covariance[target, span, others] = rows[:, :, others]
-            covariance[others, :, target, span] = columns[others]
-        if size < self.d:
-            covariance[target, span, target] = rows[:, :, target]
-            covariance[target, :, target, span] = columns[target]
-        covariance[target, span, target, span] = block
+        self._mark_changed(target)
 
     def _assign_mean(self, target: slice, terms: tuple[Term, ...], span: slice) -> None:
         mean = self._mean[..., span]
@@ -81,20 +116,29 @@ class JointMoments:
         self.assignments += 1
 
 
-def _combination(terms: tuple[Term, ...], a: Array, span: slice, used: int | None) -> Array:
-    """Apply the linear part of `terms` to the first axis of a (vectors, d, columns)."""
-    columns = slice(used and used * a.shape[1])
-    (factor, source), *others = terms
-    total = _times(factor, a[source, span, columns])
-    for factor, source in others:
-        part = a[source, span, columns]
-        total += part if isinstance(factor, int | float) and factor == 1 else _times(factor, part)
-    return total
+def _write_sum(parts: list[Array], out: Array) -> None:
+    """Write the sum of `parts` to `out`, which may be one of them."""
+    *others, last = parts
+    if others:
+        np.add(sum(others[1:], others[0]), last, out=out)
+    else:
+        out[...] = last
 
 
 def _times(factor: Any, a: Array) -> Array:
+    """Apply the linear part of `factor` to the first axis of `a`; the result may be `a` itself."""
     if isinstance(factor, Affine):
-        return factor.jacobian @ a
+        return factor.jacobian[:, None] @ a
     if isinstance(factor, np.ndarray):
         return (factor @ a.reshape(len(a), -1)).reshape(len(factor), *a.shape[1:])
-    return factor * a
+    return a if factor == 1 else factor * a
+
+
+def _times_transposed(factor: Any, blocks: Array) -> Array:
+    """Like `_times`, on the second vector of the covariances `blocks` (k, j, entries, entries)."""
+    if isinstance(factor, Affine):
+        return blocks @ factor.jacobian.mT
+    if isinstance(factor, np.ndarray):
+        k, j, *shape = blocks.shape
+        return (factor @ blocks.reshape(k, j, -1)).reshape(k, len(factor), *shape)
+    return _times(factor, blocks)
