@@ -5,11 +5,11 @@ import sys
 from collections.abc import Sequence
 from enum import Enum, auto
 from functools import partial
+from importlib import import_module
 from itertools import pairwise
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 
 import mpiddl
-from bench.commands.sweep.options import SweepOptions
 from bench.harness.root import communicator, from_root
 from bench.options import Options
 from bench.parsers import ADD_OPTIONS, add_plugin
@@ -42,12 +42,18 @@ class Mode(Enum):
 
 
 class Command(NamedTuple):
-    """A subcommand. One with options of its own names their subclass of `Options`."""
+    """A subcommand, whose modules are imported only when it is run."""
 
     entry_point: str  # MODULE:FUNCTION, which all ranks call
     description: str
     mode: Mode = Mode.MPI
-    options: type[Options] = Options
+    options_class: str = "bench.options:Options"  # MODULE:CLASS; a subclass has more options
+
+    @property
+    def options(self) -> type[Options]:
+        """The class of the command's options."""
+        module, _, name = self.options_class.partition(":")
+        return cast(type[Options], getattr(import_module(module), name))
 
 
 COMMANDS = {
@@ -81,7 +87,7 @@ COMMANDS = {
         "bench.commands.sweep.command:sweep",
         "test accuracy, bytes and time of algorithms over workers and step sizes",
         Mode.SIMULATED,
-        SweepOptions,
+        "bench.commands.sweep.options:SweepOptions",
     ),
     "compressors": Command(
         "bench.commands.compressors.command:compressors",
@@ -144,7 +150,8 @@ def _program() -> str:
     return sys.argv[0] if sys.argv[0] == "mpiddl bench" else "python -m mpiddl.bench"
 
 
-def _parser() -> ArgumentParser:
+def _parser(selected: str) -> ArgumentParser:
+    """Return a parser that knows all commands, and the options of the `selected` one."""
     groups = [
         "\n".join([f"{purpose}:", *(f"  {name:12} {COMMANDS[name].description}" for name in names)])
         for purpose, names in GROUPS.items()
@@ -163,7 +170,7 @@ def _parser() -> ArgumentParser:
     )
     for name, command in COMMANDS.items():
         subparser = commands.add_parser(name, description=command.description)
-        if name in ADD_OPTIONS:
+        if name == selected and name in ADD_OPTIONS:
             ADD_OPTIONS[name](subparser)
     return parser
 
@@ -207,8 +214,8 @@ def parse(argv: Sequence[str]) -> Options:
 
     Exits with code 0 after --help or --version, and 2 after a usage error, which rank 0 prints.
     """
-    parser = _parser()
     has_command = bool(argv) and argv[0] in (*COMMANDS, "-h", "--help", "--version")
+    parser = _parser(argv[0] if has_command else "run")
     if argv and not has_command and not argv[0].startswith("-"):
         parser.error(unknown_message("command", argv[0], COMMANDS))
     values = vars(parser.parse_args(argv if has_command else ["run", *argv]))

@@ -1,4 +1,7 @@
-"""The flags and help texts of each command. `bench.options` holds the parsed values."""
+"""The flags and help texts of each command. `bench.options` holds the parsed values.
+
+What belongs to one command is imported inside its functions, so that no other command loads it.
+"""
 
 import argparse
 from argparse import ArgumentParser as Parser
@@ -6,8 +9,6 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from bench.commands.links import CHECKS, FORMER_CHECKS
-from bench.commands.sweep.options import PROBLEMS, SHARDINGS, VARIANTS, SweepOptions
 from bench.harness.variants import DEFAULT_PROBLEMS, FULL_STEPS, VariantSpec, parse_spec
 from bench.options import (
     MAX_SEEDS,
@@ -20,7 +21,6 @@ from bench.options import (
     parse_step_sizes,
 )
 from bench.perfmodel.cluster import MEASURED, NETWORKS
-from bench.perfmodel.models import MODELS
 from mpiddl.errors import ConfigurationError
 from mpiddl.limits import MAX_SIMULATED_RANKS, MAX_WORKERS
 from mpiddl.problems import problems
@@ -70,6 +70,8 @@ def _names(text: str) -> tuple[str, ...]:
 
 
 def _link_checks(text: str) -> tuple[str, ...]:
+    from bench.commands.links import CHECKS, FORMER_CHECKS
+
     names = tuple(FORMER_CHECKS.get(name, name) for name in _names(text))
     if not set(names) <= set(CHECKS):
         raise argparse.ArgumentTypeError(f"choose from {', '.join(CHECKS)}; got {text!r}")
@@ -81,6 +83,8 @@ def _worker_counts(text: str) -> tuple[int, ...]:
 
 
 def _shardings(text: str) -> tuple[str, ...]:
+    from bench.commands.sweep.options import SHARDINGS
+
     names = tuple(dict.fromkeys(_names(text)))
     for name in names:
         if name not in SHARDINGS:
@@ -269,6 +273,8 @@ def _add_compressors(parser: Parser) -> None:
 
 
 def _add_advise(parser: Parser) -> None:
+    from bench.perfmodel.models import MODELS
+
     parser.epilog = (
         "A model FILE is a CSV or JSON list of layers with name, shape and flop or seconds. A "
         'cluster FILE is TOML, at least protocol = "tcp" and gbit = 10; see docs/files.md. '
@@ -309,6 +315,8 @@ def add_survey(parser: Parser) -> None:
 
 def add_links(parser: Parser) -> None:
     """Add the options of `links`."""
+    from bench.commands.links import CHECKS
+
     parser.epilog = (
         "Requires several hosts: use mpirun -hosts a,b .., or emulate them with make cluster."
     )
@@ -327,6 +335,8 @@ def add_machine(parser: Parser) -> None:
 
 def add_sweep(parser: Parser) -> None:
     """Declare the options of `sweep`."""
+    from bench.commands.sweep.options import PROBLEMS, VARIANTS, SweepOptions
+
     parser.epilog = (
         "Workers are simulated, so any number of ranks gives the same result; more ranks finish "
         "sooner. Each run is saved as it finishes. Repeat the command to resume, or change it to "

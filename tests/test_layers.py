@@ -322,7 +322,7 @@ def test_an_allowed_import_is_not_reported(path: str, line: str):
     [
         ("mpiddl", HEAVY | {"numpy", "mpi4py"}),
         ("theory", HEAVY | {"numpy", "mpi4py", "inspect"}),
-        ("bench.__main__", HEAVY | {"mpi4py"}),
+        ("bench.__main__", HEAVY | {"mpi4py", "bench.commands", "bench.perfmodel.models"}),
         ("mpiddl.train", HEAVY | {"mpi4py"}),
         ("bench.commands.run.command", HEAVY | {"mpi4py"}),
         ("bench.commands.verify", HEAVY | {"mpi4py.MPI"}),
