@@ -6,6 +6,9 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
+# SymPy reads this on import. A proof's mutants repeat most of its algebra, beyond the default 1000.
+os.environ.setdefault("SYMPY_CACHE_SIZE", "100000")
+
 try:
     from rich.console import Console
     from rich.table import Table
