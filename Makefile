@@ -162,4 +162,5 @@ $(READY): setup.cfg pyproject.toml
 	fi
 	@$(VENV)/bin/python -m pip install -qq --disable-pip-version-check \
 	    --config-settings editable_mode=compat -e '.[$(EXTRAS)]'
+	@$(VENV)/bin/python -m compileall -q mpiddl theory bench  # once, not in each of 32 ranks
 	@touch $@
