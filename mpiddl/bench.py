@@ -20,7 +20,6 @@ from mpiddl.launcher import import_error, report_startup_error
 __all__ = ["main", "report_startup_error", "retain_freed_memory"]
 
 INSTALL_ROOT = Path(__file__).resolve().parents[1]
-QUEUE_CELLS_VARIABLE = "MPIR_CVAR_CH4_SHM_POSIX_IQUEUE_NUM_CELLS"  # MPICH: 64 KB per mapped cell
 SINGLE_COPY_VARIABLE = "MPIR_CVAR_CH4_CMA_ENABLE"  # MPICH: needs permission, so off by default
 THREAD_VARIABLES = ("OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS", "MKL_NUM_THREADS")
 MALLOPT_BYTES = {-1: 64 << 20, -3: 32 << 20}  # M_TRIM_THRESHOLD, M_MMAP_THRESHOLD
@@ -66,7 +65,6 @@ def main(argv: Sequence[str] | None = None) -> int:
     if "doctor" not in argv[:1]:  # it reports what the user's own programs get
         for name in THREAD_VARIABLES:
             os.environ.setdefault(name, "1")
-    os.environ.setdefault(QUEUE_CELLS_VARIABLE, "8")  # 64, the default: 10 MB on each of 32 ranks
     os.environ.setdefault(SINGLE_COPY_VARIABLE, str(int(can_read_peer_memory())))
     retain_freed_memory()
     gc.set_threshold(20_000)  # imports and simulations allocate many objects but few cycles

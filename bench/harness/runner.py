@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 
 from bench.harness.arithmetic import fingerprint
+from bench.harness.interleaving import can_interleave, is_crowded, run_interleaved
 from bench.harness.jobs import (
     Execution,
     Job,
@@ -38,7 +39,7 @@ from bench.output.console import Progress
 from mpiddl import Result
 from mpiddl.architecture.excess import TrafficWarning
 from mpiddl.arrays import Array
-from mpiddl.comm.engine import Engine
+from mpiddl.comm.engine import Engine, Task
 from mpiddl.comm.simulated import Network, Simulator
 from mpiddl.event_log import ReplayOrder, replay_order_of
 from mpiddl.runtime.record import Curve
@@ -139,6 +140,27 @@ def _release_memory() -> None:
         trim(0)
 
 
+def _job_program(job: Job, comm: MPICommunicator, engine: Engine) -> Task[RankResult]:
+    """Run this rank's part of `job`; synchronous jobs skip the emulated compute time."""
+    run = job.run_on_device
+    if not timing_dependent(run):
+        run = replace(run, compute_seconds=0.0)
+    return measured_program(run, comm, engine, traced=job.traced)
+
+
+def measured_program(
+    run: Run, comm: MPICommunicator, engine: Engine, traced: bool
+) -> Task[RankResult]:
+    """Run this rank's part of `run` under MPI, and count its bytes."""
+    instrumented, log = with_tracing(run) if traced else (run, None)
+    sent_before = comm.traffic.sent.bytes
+    received_before = comm.traffic.received.bytes
+    result = yield from rank_program(instrumented, comm, engine)
+    sent = comm.traffic.sent.bytes - sent_before
+    received = comm.traffic.received.bytes - received_before
+    return rank_result(run, result, log, comm.rank, sent, received)
+
+
 def estimated_cost(run: Run) -> float:
     """Estimate the time to simulate `run`, in microseconds."""
     variant, size, architecture = run.variant, run.ranks, run.variant.architecture
@@ -204,11 +226,20 @@ class JobRunner:
         self.outcomes |= outcomes
         return outcomes
 
-    def under_mpi(self, job: Job) -> Execution | None:
-        """Run one job on all ranks without simulating it; return the result on rank 0."""
-        self.comm.require_equal("the run", hash_jobs([job]))
-        rank_results = self.comm.gather(self._run_batch([job], self.comm, 0)[0][1])
-        return None if rank_results is None else combine_ranks(rank_results)
+    def under_mpi(self, jobs: Sequence[Job]) -> list[Execution]:
+        """Run `jobs` on all ranks without simulating them; return the results on rank 0.
+
+        Where many ranks share a core, wall-clock times say nothing, so the jobs are interleaved.
+        """
+        comm = self.comm
+        comm.require_equal("the runs", hash_jobs(jobs))
+        if any(comm.allgather(is_crowded(comm))) and all(can_interleave(job.run) for job in jobs):
+            with _suppress_warnings():
+                results = run_interleaved(comm, [partial(_job_program, job) for job in jobs])
+        else:
+            results = [result for _, result in self._run_batch(jobs, comm, groups=0)]
+        by_rank = comm.gather(results) or ()
+        return [combine_ranks(by_job) for by_job in zip(*by_rank, strict=True)]
 
     def _simulate(self, title: str, jobs: Sequence[Job]) -> Mapping[Hashable, Execution]:
         """Simulate `jobs`, divided among the ranks; return all results on rank 0."""
@@ -277,23 +308,14 @@ class JobRunner:
 
         With 32 ranks on two cores, these collective checks take as long as a short run.
         """
-        done = [(job, self._run_job(job, comm, groups)) for job in jobs]
+        done = []
+        for job in jobs:
+            engine = Engine(comm)
+            with _suppress_warnings():
+                done.append((job, engine.run(_job_program(job, comm, engine))))
+            self.progress.advance(groups)
         comm.check_traffic()
         return done
-
-    def _run_job(self, job: Job, comm: MPICommunicator, groups: int) -> RankResult:
-        """Run one job on all ranks of `comm`; synchronous jobs skip the emulated compute time."""
-        run = job.run_on_device
-        if not timing_dependent(run):
-            run = replace(run, compute_seconds=0.0)
-        instrumented, log = with_tracing(run) if job.traced else (run, None)
-        sent, received = comm.traffic.sent.bytes, comm.traffic.received.bytes
-        engine = Engine(comm)
-        with _suppress_warnings():
-            result = engine.run(rank_program(instrumented, comm, engine))
-        self.progress.advance(groups)
-        sent, received = comm.traffic.sent.bytes - sent, comm.traffic.received.bytes - received
-        return rank_result(job.run, result, log, comm.rank, sent, received)
 
     def _begin(self, title: str, total: int) -> None:
         self.progress.stage(title, total)

@@ -113,19 +113,23 @@ class Handle(Request, Generic[T]):
             self._engine.yielded.append(self)
             return True
         if isinstance(wait, Request):
+            if wait.done:
+                return False
             wait = (wait,)
         elif callable(wait):
             if not wait():
                 self._engine.conditional.append((wait, self))
                 return True
             return False
-        incomplete = [request for request in wait if not request.done]
-        for request in incomplete:
-            if request.waiter is not None:
-                raise ProtocolError(f"two tasks wait for {request.label!r}")
-            request.waiter = self
-        self._incomplete = len(incomplete)
-        return bool(incomplete)
+        incomplete = 0
+        for request in wait:
+            if not request.done:
+                if request.waiter is not None:
+                    raise ProtocolError(f"two tasks wait for {request.label!r}")
+                request.waiter = self
+                incomplete += 1
+        self._incomplete = incomplete
+        return incomplete > 0
 
 
 class Engine:

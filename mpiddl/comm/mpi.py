@@ -367,6 +367,10 @@ class MPICommunicator(OutOfBand):
         """Poll for completed operations, and release the CPU if there are none."""
         self._transfers.idle()
 
+    def sleep_if_idle(self, seconds: float) -> None:
+        """Like `idle`, but with one sleep of a fixed length, in which messages accumulate."""
+        self._transfers.sleep_if_idle(seconds)
+
     def close(self) -> None:
         """Complete the sends, cancel unmatched receives and free the duplicates.
 

@@ -6,9 +6,11 @@ polls.
 """
 
 import os
+import pickle
 import time
+from collections.abc import Sequence
 from math import inf
-from typing import Any, Self
+from typing import Any, Self, TypeVar
 
 import numpy as np
 
@@ -17,6 +19,8 @@ from mpiddl.comm import Traffic
 from mpiddl.comm.memory import map_shared
 from mpiddl.comm.transfers import yield_cpu
 from mpiddl.errors import ConfigurationError, ProtocolError
+
+T = TypeVar("T")
 
 REPR_BYTES = 512  # bytes of text that ranks compare in one call
 SPIN_POLLS = 2000  # polls without sleeping, where latency matters
@@ -70,11 +74,20 @@ class OutOfBand:
         objects: list[Any] | None = self._out_of_band.gather(obj, root=0)
         return objects
 
+    def scatter(self, objects: Sequence[T]) -> T:
+        """Return this rank's entry of the `objects` that rank 0 passes; collective."""
+        self.rendezvous()
+        own: T = self._out_of_band.scatter(objects, root=0)
+        return own
+
     def allgather(self, obj: object) -> list[Any]:
         """Gather `obj` from all ranks on every rank; collective."""
-        self.rendezvous()
-        objects: list[Any] = self._out_of_band.allgather(obj)
-        return objects
+        local = pickle.dumps(obj, pickle.HIGHEST_PROTOCOL)
+        sizes = np.empty(self.size, np.int64)
+        wait_with_backoff(self._out_of_band.Iallgather(np.array([len(local)], np.int64), sizes))
+        everyone = np.empty(sizes.sum(), np.uint8)
+        wait_with_backoff(self._out_of_band.Iallgatherv(local, (everyone, sizes)))
+        return [pickle.loads(part.data) for part in np.split(everyone, sizes.cumsum()[:-1])]
 
     def shared_zeros(self, like: Array) -> Array:
         """Allocate shared zeros (n + 1, b) like `like` (b,); collective, on one machine only."""

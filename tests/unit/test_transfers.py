@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 import time
+from itertools import count
 
 import numpy as np
 import pytest
@@ -33,6 +34,9 @@ class Posted:
 
     def Get_count(self):  # noqa: N802
         return self.count
+
+    def Get_status(self):  # noqa: N802
+        return self.count is not None
 
 
 class FakeMPI:
@@ -96,6 +100,23 @@ def test_idle_polls_immediately_and_sleeps_during_long_waits(mpi, clock, ranks_p
     while clock.now < 0.2:
         transfers.idle()
     assert clock.slept > 0.9 * clock.now
+
+
+@pytest.mark.parametrize(("backlog", "sleeps"), [(0, []), (10, []), (1000, [0.01])])
+def test_a_rank_takes_in_its_backlog_before_a_long_sleep(transfers, monkeypatch, backlog, sleeps):
+    posted, send, slept = Posted(), Outgoing("send", None), []
+    calls = count()
+
+    def take_in_one_message():
+        if next(calls) == backlog:
+            posted.count = 0
+
+    posted.Get_status = take_in_one_message
+    transfers.watch(posted, send)
+    monkeypatch.setattr(time, "sleep", slept.append)
+    transfers.sleep_if_idle(0.01)
+    assert slept == sleeps
+    assert send.done == (not sleeps)
 
 
 def test_wait_after_work_starts_without_sleeping(mpi, monkeypatch):

@@ -1,7 +1,6 @@
 """Execution of the trials: equal runs are made once, and separable ones together.
 
-Under MPI a round of a trial is mostly latency, so each rank interleaves several runs in one engine,
-as it does the buckets of a model.
+Under MPI a round of a trial is mostly latency, so each rank interleaves several runs.
 """
 
 from __future__ import annotations
@@ -9,25 +8,25 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING, cast
 
 from bench.commands.verify.caching import with_cached_decoding
 from bench.commands.verify.spec import TrialSpec
 from bench.commands.verify.stacking import separable, stack_jobs, unstack_outcome
+from bench.harness.interleaving import run_interleaved
 from bench.harness.jobs import Execution, Job, Outcome, Outcomes
 from bench.harness.runner import (
     JobRunner,
     RankResult,
     _suppress_warnings,
     assign_to_ranks,
-    rank_result,
+    measured_program,
     simulate_job,
 )
-from bench.harness.wrappers import with_tracing
 from bench.output.console import Progress
-from mpiddl.comm import Traffic
 from mpiddl.comm.engine import Engine, Task
-from mpiddl.train import rank_program
+from mpiddl.train import Run
 
 if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator
@@ -104,23 +103,18 @@ class TrialRunner(JobRunner):
             shortest = lengths.index(min(lengths))
             queues[shortest].append(job)
             lengths[shortest] += _seconds(job)
-        views = [_view(comm, index) for index in range(len(queues))]
-        engine, done = Engine(comm), []
         timed_queues = sum(callable(queue[0].run.compute_seconds) for queue in queues)
         slowdown = max(1.0, timed_queues / RUNS_PER_COMPUTE_TIME)
+        done = []
 
-        def work(queue: list[Job], view: MPICommunicator) -> Task[None]:
+        def work(queue: list[Job], view: MPICommunicator, engine: Engine) -> Task[None]:
             for job in queue:
-                done.append((job, (yield from _run_job(job, view, engine, slowdown))))
+                run = _slowed_down(job.run, slowdown)
+                done.append((job, (yield from measured_program(run, view, engine, traced=True))))
                 self.progress.advance(groups)
 
-        def work_all() -> Task[None]:
-            yield [engine.start(task, "trials") for task in map(work, queues, views)]
-
         with _suppress_warnings():
-            engine.run(work_all())
-        for view in views:
-            view.check_traffic()
+            run_interleaved(comm, [partial(work, queue) for queue in queues])
         return done
 
 
@@ -131,22 +125,11 @@ def _seconds(job: Job) -> float:
     return run.rounds * (ROUND_SECONDS + sum(forward + backward))
 
 
-def _view(comm: MPICommunicator, index: int) -> MPICommunicator:
-    """Return a communicator for runs with a single bucket, on the tags of bucket `index`."""
-    view = comm.for_bucket(index)
-    view.traffic = Traffic()
-    view.for_bucket = lambda index: view  # type: ignore[method-assign]
-    return view
-
-
-def _run_job(job: Job, comm: MPICommunicator, engine: Engine, slowdown: float) -> Task[RankResult]:
-    (run, log), durations, traffic = with_tracing(job.run), job.run.compute_seconds, comm.traffic
-    if callable(durations):
-        run = replace(run, compute_seconds=lambda worker, step: slowdown * durations(worker, step))
-    sent, received = traffic.sent.bytes, traffic.received.bytes
-    result = yield from rank_program(run, comm, engine)
-    sent, received = traffic.sent.bytes - sent, traffic.received.bytes - received
-    return rank_result(run, result, log, comm.rank, sent, received)
+def _slowed_down(run: Run, factor: float) -> Run:
+    durations = run.compute_seconds
+    if not callable(durations):
+        return run
+    return replace(run, compute_seconds=lambda worker, step: factor * durations(worker, step))
 
 
 class LoggedProgress(Progress):

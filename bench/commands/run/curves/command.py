@@ -1,23 +1,26 @@
 """The sequence of the default `bench run`, on all ranks.
 
-Rows are processed in waves. Rank 0 plans the rows of a wave, several ranks study one each, and then
-all ranks train each row under MPI. While a wave is studied, rank 0 judges and prints the last one
-and plans the next.
+Rows are processed in waves. Rank 0 plans the rows of a wave, several ranks study them, and then all
+ranks train them under MPI. While a wave is studied, rank 0 judges and prints the last one and plans
+the next.
 """
 
 from __future__ import annotations
 
+from collections import ChainMap
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
+from itertools import chain, pairwise
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from bench.commands.run.curves import tables
-from bench.commands.run.curves.law_runs import run_law
+from bench.commands.run.curves.law_runs import run_laws
 from bench.commands.run.curves.study import VariantPlan, VariantStudy, run_study
 from bench.commands.run.curves.tables import ProblemTable
 from bench.harness.device import require_device
+from bench.harness.interleaving import is_crowded
 from bench.harness.jobs import Execution, Job
 from bench.harness.root import from_root
 from bench.harness.runner import JobRunner
@@ -38,7 +41,8 @@ if TYPE_CHECKING:
 
 Row = tuple[ProblemTable, VariantSpec]
 GRADIENT_SECONDS = 1e-3
-ROWS_PER_CORE = 3  # in a wave: enough to balance the load, few enough for early results
+ROWS_PER_CORE = 6  # in a wave: enough to balance the load, few enough for early results
+STUDYING_RANKS_PER_CORE = 2  # each fills its own caches of batches and gradient times
 
 
 def _sources(options: Options) -> list[str | Dataset]:
@@ -121,35 +125,63 @@ def train_rows(runner: JobRunner, rows: Sequence[Row], results: ResultCollector 
     """Study, train and judge all rows; `results` is None on ranks other than 0; collective."""
     comm, progress = runner.comm, runner.progress
     cores = from_root(comm, lambda: round(comm.size / comm.ranks_per_core))
-    first_size, size = min(comm.size, cores), min(comm.size, ROWS_PER_CORE * cores)
-    waves = [rows[:first_size], *(rows[k : k + size] for k in range(first_size, len(rows), size))]
-    trained: list[tuple[ProblemTable, VariantPlan, VariantStudy, Job, Execution]] = []
+    crowded = from_root(comm, partial(is_crowded, comm))
+    first_size = min(comm.size, cores)
+    size = min(comm.size, ROWS_PER_CORE * cores)
+    starts = [0, *range(first_size, len(rows), size), len(rows)]
+    waves = [range(start, stop) for start, stop in pairwise(starts)]
+    studying_ranks = min(comm.size, STUDYING_RANKS_PER_CORE * cores)
+    # By the index of the row. Other ranks than 0 have no entries.
+    plans: dict[int, VariantPlan] = {}
+    studies: dict[int, VariantStudy] = {}
+    trained: dict[int, tuple[Job, Execution]] = {}
+    studied: dict[int, Job] = {}  # on all ranks, until they are trained
 
-    def plan(wave: Sequence[Row]) -> list[VariantPlan]:
-        return from_root(comm, lambda: results.plan(wave) if results else [])
+    def plan(wave: Sequence[int]) -> None:
+        if results is not None:
+            plans.update(zip(wave, results.plan([rows[index] for index in wave]), strict=True))
+
+    def study(wave: Sequence[int], next_wave: Sequence[int]) -> None:
+        # Rows are assigned from the last rank down, since rank 0 also plans and judges.
+        assigned: list[dict[int, VariantPlan]] = [{} for _ in range(comm.size)]
+        for index in wave if comm.rank == 0 else ():
+            assigned[-1 - index % studying_ranks][index] = plans[index]
+        own_plans = comm.scatter(assigned)
+        judge()
+        own = {index: run_study(rows[index][0], own_plans[index]) for index in own_plans}
+        from_root(comm, partial(plan, next_wave))
+        studies.update(ChainMap(*comm.gather(own) or ()))
+        step_sizes = from_root(comm, lambda: [studies[index].step_size for index in wave])
+        for index, step_size in zip(wave, step_sizes, strict=True):
+            table, spec = rows[index]
+            studied[index] = table.job(spec, step_size)
+
+    def train() -> None:
+        executions = runner.under_mpi([*studied.values()])
+        if comm.rank == 0:
+            for (index, job), execution in zip(studied.items(), executions, strict=True):
+                trained[index] = job, execution
+        studied.clear()
 
     def judge() -> None:
         while results is not None and trained:
             progress.clear()
-            outcome = results.add(*trained.pop(0))
+            index = min(trained)
+            table = rows[index][0]
+            outcome = results.add(table, plans.pop(index), studies.pop(index), *trained.pop(index))
             runner.outcomes[outcome.job.key] = outcome
             progress.advance()
         progress.estimate()
 
     progress.stage("checking rows", len(rows))
-    # Rows are assigned from the last rank down, since rank 0 also plans and judges.
-    next_plans, my_row = plan(waves[0]), comm.size - 1 - comm.rank
-    for wave, next_wave in zip(waves, [*waves[1:], ()], strict=True):
-        judge()
-        my_study = run_study(wave[my_row][0], next_plans[my_row]) if my_row < len(wave) else None
-        plans, next_plans = next_plans, plan(next_wave)
-        step_sizes, studies = comm.allgather(my_study and my_study.step_size), comm.gather(my_study)
-        for k, (table, spec) in enumerate(wave):
-            job = table.job(spec, step_sizes[-1 - k])
-            mpi_result = runner.under_mpi(job)
-            if studies is not None and mpi_result is not None:
-                trained.append((table, plans[k], studies[-1 - k], job, mpi_result))
-        if wave is waves[0] or wave is waves[-1]:
+    from_root(comm, partial(plan, waves[0]))
+    for wave, next_wave in pairwise([*waves, ()]):
+        study(wave, next_wave)
+        is_first = wave is waves[0]
+        if is_first and next_wave and crowded:
+            continue  # there, a few rows take almost as long as many that are interleaved
+        train()
+        if is_first or not next_wave:
             judge()
 
 
@@ -157,7 +189,7 @@ def measure_laws(runner: JobRunner, table: ProblemTable, results: ResultCollecto
     """Measure and judge the laws on a linear problem; collective."""
     runner.progress.clear()
     planned = from_root(runner.comm, lambda: results.plan_laws(table) if results else {})
+    samples = iter(run_laws(runner.comm, table, [*chain(*planned.values())]))
     for name, runs in planned.items():
-        samples = [run_law(runner.comm, table, run) for run in runs]
         if results is not None:
-            results.add_law(table, name, runs, samples)
+            results.add_law(table, name, runs, [next(samples) for _ in runs])

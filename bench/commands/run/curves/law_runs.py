@@ -7,19 +7,21 @@ gives many samples.
 from __future__ import annotations
 
 import warnings
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
 from bench.commands.run.curves.adapters import objective_of
 from bench.commands.run.curves.tables import ProblemTable
+from bench.harness.interleaving import run_interleaved
 from bench.harness.wrappers import ProblemWrapper
 from mpiddl.architecture.excess import TrafficWarning
 from mpiddl.arrays import Array
 from mpiddl.comm.collectives import naive_sum
-from mpiddl.comm.engine import Engine
+from mpiddl.comm.engine import Engine, Task
 from mpiddl.layout import Layout
 from mpiddl.problems import GRAD_READY, PARAMS_NEEDED, Event
 from mpiddl.synchronization import rounds_in
@@ -86,31 +88,32 @@ class IndependentModels(ProblemWrapper):
         yield from ((GRAD_READY, layer) for layer in reversed(layers))
 
 
-def run_law(comm: MPICommunicator, table: ProblemTable, run: LawRun) -> Array:
-    """Train on the first `run.workers` ranks; return each model's value on rank 0; collective."""
-    if run.workers == comm.size:
-        return _train(comm, table, run)
-    with comm.split(int(comm.rank >= run.workers)) as group:
-        values = _train(group, table, run) if comm.rank < run.workers else None
-    comm.rendezvous()  # idle ranks wait here without occupying a core
-    return values
-
-
 @np.errstate(all="ignore")  # a faulty library may diverge
-def _train(comm: MPICommunicator, table: ProblemTable, run: LawRun) -> Array:
-    variant = Variant.parse(f"{run.variant} / sgd:{run.step_size!r}")
-    problem, engine = IndependentModels(table.new_problem(run.workers), run), Engine(comm)
-    job = Run(variant, problem, rounds_in(variant.sync, run.steps), curve=False)
+def run_laws(comm: MPICommunicator, table: ProblemTable, runs: Sequence[LawRun]) -> list[Array]:
+    """Train all `runs` at once; return each one's values by model on rank 0; collective."""
     with warnings.catch_warnings():
         warnings.simplefilter("ignore", TrafficWarning)
-        final = engine.run(rank_program(job, comm, engine)).x.reshape(run.num_models, -1)
-    comm.check_traffic()
+        return run_interleaved(comm, [partial(_train, table, run) for run in runs])
+
+
+def _train(table: ProblemTable, run: LawRun, comm: MPICommunicator, engine: Engine) -> Task[Array]:
+    """Train on the first `run.workers` ranks."""
+    if comm.rank >= run.workers:
+        return None
+    comm.size = run.workers
+    variant = Variant.parse(f"{run.variant} / sgd:{run.step_size!r}")
+    problem = IndependentModels(table.new_problem(run.workers), run)
+    job = Run(variant, problem, rounds_in(variant.sync, run.steps), curve=False)
+    result = yield from rank_program(job, comm, engine)
     if run.burn_in is None:
         loss = problem.model.loss
+        final = result.x.reshape(run.num_models, -1)
         return None if comm.rank else loss(final) - loss(run.x0[None])
+    # The virtual sequence takes the mean of all workers' gradient steps.
     updates = -run.step_size / run.workers * np.array(problem.gradients)
-    engine.run(naive_sum(comm.uncounted(), updates.reshape(-1)))
+    yield from naive_sum(comm.uncounted(), updates.reshape(-1))
     virtual = np.cumsum(updates, axis=0) - updates
-    distances = ((problem.points - virtual) ** 2).sum(axis=-1)  # (steps, models)
-    by_worker = comm.gather(distances[run.burn_in :].mean(axis=0))
-    return by_worker and np.mean(by_worker, axis=0)
+    offsets = problem.points - virtual  # (steps, models, d)
+    distances = np.vecdot(offsets, offsets)[run.burn_in :].mean(axis=0)
+    yield from naive_sum(comm.uncounted(), distances)
+    return distances / run.workers

@@ -1,0 +1,99 @@
+"""Several runs at once on the same ranks, each with its own engine, tags and traffic counters.
+
+A round of a small problem is mostly waiting, which the runs share. Where many ranks share a core, a
+rank also wakes with cold caches, and its code is then several times slower. So there it sleeps
+until most runs have messages, and advances them all at once. Results and bytes are those of
+separate runs; wall-clock times are not.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, TypeAlias, TypeVar
+
+from mpiddl.comm import Traffic
+from mpiddl.comm.engine import Engine, Task
+from mpiddl.train import Run
+
+if TYPE_CHECKING:
+    from mpiddl.comm.mpi import MPICommunicator
+
+T = TypeVar("T")
+Program: TypeAlias = Callable[["MPICommunicator", Engine], Task[T]]
+
+CROWDED_RANKS_PER_CORE = 5  # from which waiting ranks sleep instead of spinning
+PAUSE_SECONDS = 50e-6  # of a crowded rank, per run in flight and rank on its core
+
+
+def is_crowded(comm: MPICommunicator) -> bool:
+    """Return whether many ranks share this rank's core."""
+    return comm.ranks_per_core >= CROWDED_RANKS_PER_CORE
+
+
+def can_interleave(run: Run) -> bool:
+    """Return whether other runs of the same problem may be in flight beside `run`.
+
+    MPI matches its own collectives by their order, and a problem with `begin` keeps a run's state.
+    """
+    is_native = getattr(run.variant.architecture, "collective", "") == "native"
+    return not is_native and not hasattr(run.problem, "begin")
+
+
+def run_interleaved(comm: MPICommunicator, programs: Sequence[Program[T]]) -> list[T]:
+    """Run `programs`, check their traffic, and return their values; collective.
+
+    A program may block in a collective call only before its first `yield`.
+    """
+    views = [_view(comm, slot, len(programs)) for slot in range(len(programs))]
+    engines = [Engine(comm) for _ in programs]
+    handles = [
+        engine.start(program(view, engine), "main")
+        for program, view, engine in zip(programs, views, engines, strict=True)
+    ]
+    while engines := [engine for engine in engines if engine.unfinished]:
+        resumed = [
+            engine.step()
+            for engine in engines
+            if engine.ready or engine.conditional or engine.yielded
+        ]
+        if any(resumed):
+            if any(engine.yielded for engine in engines):  # poll before resuming computation
+                comm.progress()
+        elif is_crowded(comm):
+            comm.sleep_if_idle(PAUSE_SECONDS * comm.ranks_per_core * len(engines))
+        else:
+            comm.idle()
+    _check_traffic(comm, views)
+    return [handle.value for handle in handles]
+
+
+def _check_traffic(comm: MPICommunicator, views: Sequence[MPICommunicator]) -> None:
+    """Check the sum of the views' counters, since each check wakes all ranks several times."""
+    total = _view(comm, slot=0, slots=1)
+    for view in views:
+        for sums, counts in (
+            (total.traffic.sent_to, view.traffic.sent_to),
+            (total.traffic.received_from, view.traffic.received_from),
+        ):
+            for peer, count in counts.items():
+                sums[peer].messages += count.messages
+                sums[peer].bytes += count.bytes
+    total.check_traffic()
+
+
+def _view(comm: MPICommunicator, slot: int, slots: int) -> MPICommunicator:
+    """Return a communicator on the tags of the buckets `slot`, `slot + slots`, and so on.
+
+    A program that sends only point-to-point messages may lower its `size` to use the first ranks.
+    """
+    view = comm.for_bucket(slot)
+    view.traffic = Traffic()
+
+    def for_bucket(index: int) -> MPICommunicator:
+        bucket = comm.for_bucket(slot + (index + 1) * slots)
+        bucket.traffic = view.traffic
+        bucket.size = view.size
+        return bucket
+
+    view.for_bucket = for_bucket  # type: ignore[method-assign]
+    return view
