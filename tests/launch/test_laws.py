@@ -11,7 +11,7 @@ FAULTS = """
 import json, re
 from dataclasses import replace
 from unittest.mock import patch
-from bench.commands.run.curves.law_runs import IndependentModels, run_laws
+from bench.commands.run.curves.law_runs import IndependentModels, run_law
 from bench.harness.root import communicator, from_root
 from tests.bench.tables import table_of
 
@@ -21,7 +21,7 @@ def plan():
 
 def verdict(name, pattern="", replacement=""):
     runs = [replace(run, variant=re.sub(pattern, replacement, run.variant)) for run in plans[name]]
-    samples = run_laws(comm, table, runs)
+    samples = run_law(comm, table, runs)
     if comm.rank == 0:
         from bench.commands.run.curves.laws import judge_law
         return judge_law(table, name, runs, samples).verdict

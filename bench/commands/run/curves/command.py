@@ -11,12 +11,12 @@ from collections import ChainMap
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
-from itertools import chain, pairwise
+from itertools import pairwise
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from bench.commands.run.curves import tables
-from bench.commands.run.curves.law_runs import run_laws
+from bench.commands.run.curves.law_runs import run_law
 from bench.commands.run.curves.study import VariantPlan, VariantStudy, run_study
 from bench.commands.run.curves.tables import ProblemTable
 from bench.harness.device import require_device
@@ -189,7 +189,7 @@ def measure_laws(runner: JobRunner, table: ProblemTable, results: ResultCollecto
     """Measure and judge the laws on a linear problem; collective."""
     runner.progress.clear()
     planned = from_root(runner.comm, lambda: results.plan_laws(table) if results else {})
-    samples = iter(run_laws(runner.comm, table, [*chain(*planned.values())]))
     for name, runs in planned.items():
+        samples = run_law(runner.comm, table, runs)
         if results is not None:
-            results.add_law(table, name, runs, [next(samples) for _ in runs])
+            results.add_law(table, name, runs, samples)

@@ -89,8 +89,8 @@ class IndependentModels(ProblemWrapper):
 
 
 @np.errstate(all="ignore")  # a faulty library may diverge
-def run_laws(comm: MPICommunicator, table: ProblemTable, runs: Sequence[LawRun]) -> list[Array]:
-    """Train all `runs` at once; return each one's values by model on rank 0; collective."""
+def run_law(comm: MPICommunicator, table: ProblemTable, runs: Sequence[LawRun]) -> list[Array]:
+    """Train a law's `runs` at once; return each one's values by model on rank 0; collective."""
     with warnings.catch_warnings():
         warnings.simplefilter("ignore", TrafficWarning)
         return run_interleaved(comm, [partial(_train, table, run) for run in runs])
