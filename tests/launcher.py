@@ -120,9 +120,12 @@ if MPI.COMM_WORLD.rank == 0:
 """
 
 
-def launch_commands(ranks: int, commands: Sequence[Sequence[str]]) -> list[Job]:
-    """Run several bench command lines in one MPI job; all ranks must return the same exit codes."""
-    job = launch(ranks, ["-c", COMMANDS, json.dumps(commands)])
+def launch_commands(ranks: int, commands: Sequence[Sequence[str]], prelude: str = "") -> list[Job]:
+    """Run several bench command lines in one MPI job; all ranks must return the same exit codes.
+
+    Every rank first executes the Python source `prelude`.
+    """
+    job = launch(ranks, ["-c", prelude + COMMANDS, json.dumps(commands)])
     assert job.code == 0, job.all
     jobs = []
     for argv, by_rank in zip(commands, json.loads(job.out), strict=True):

@@ -9,15 +9,13 @@ import numpy as np
 import pytest
 
 from bench.html import write_report
-from tests.launcher import HANG, ROOT, environment, launch, mpirun
+from tests.launcher import HANG, ROOT, environment, launch, launch_commands, mpirun
 
 pytestmark = pytest.mark.skipif(mpirun() is None, reason="no mpirun beside Python nor on PATH")
 QUICK = ("-m", "mpiddl.bench", "--quick")
 CANCER = ("--problem", "breast_cancer")
 BUGS = """
-import sys
 from mpiddl.architecture import easgd, stale_gossip
-from mpiddl.bench import main
 
 def pushed_away(self, right=easgd.ElasticClient.pull):
     before = self.x.copy()
@@ -29,8 +27,8 @@ def own_model(self, *arguments, right=stale_gossip.StaleGossipExchange._take):
     return self.state.decompressed()
 
 easgd.ElasticClient.pull, stale_gossip.StaleGossipExchange._take = pushed_away, own_model
-sys.exit(main(sys.argv[1:]))
 """
+MODES = [(), ("--full", "--grid", "0.3")]
 PLUGIN = """
 from dataclasses import dataclass
 from mpiddl.compression import BaseCompressor, Contractive, compressors
@@ -102,12 +100,21 @@ def test_own_data_gets_every_check_and_can_be_replayed(tmp_path):
     assert (replay.code, replay.out.count(" yes ")) == (0, 3), replay.all
 
 
-@pytest.mark.parametrize("mode", [(), ("--full", "--grid", "0.3")])
-def test_a_flipped_sign_and_ignored_neighbours_fail_their_rows(tmp_path, mode):
-    chosen = [*variants("easgd-4", "stale-gossip-3", "asp"), "--claims", "none", *mode]
-    job = launch(4, ["-c", BUGS, "--quick", *CANCER, *chosen, "--out", str(tmp_path)])
+@pytest.fixture(scope="module")
+def runs_with_bugs(tmp_path_factory):
+    """The output and the result folder of each mode, from one MPI job."""
+    chosen = ["--quick", *CANCER, *variants("easgd-4", "stale-gossip-3", "asp"), "--claims", "none"]
+    folders = {mode: tmp_path_factory.mktemp("bugs") for mode in MODES}
+    commands = [[*chosen, *mode, "--out", str(folders[mode])] for mode in MODES]
+    jobs = launch_commands(4, commands, prelude=BUGS)
+    return {mode: (job, folders[mode]) for mode, job in zip(MODES, jobs, strict=True)}
+
+
+@pytest.mark.parametrize("mode", MODES)
+def test_a_flipped_sign_and_ignored_neighbours_fail_their_rows(runs_with_bugs, mode):
+    job, folder = runs_with_bugs[mode]
     assert job.code == 1, job.all
-    assert [row["verdict"] for row in rows_of(tmp_path)] == ["FAILS", "FAILS", "HOLDS"]
+    assert [row["verdict"] for row in rows_of(folder)] == ["FAILS", "FAILS", "HOLDS"]
     assert job.out.count("FAILS") == 2, job.all
 
 
