@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from bench.commands.links import CHECKS, advised, allreduce, compression, counters, overlap
+from bench.commands.links import CHECKS, advised, allreduce, command, compression, counters, overlap
 from bench.commands.links.command import RUNNERS
 from bench.commands.links.hosts import Placement
 from bench.commands.speed.collectives import AllreduceCase
@@ -26,7 +26,7 @@ def three_ranks(comm):
 def test_all_measurements_are_returned_on_rank_0(comm, monkeypatch):
     monkeypatch.setattr(allreduce, "CASES", (AllreduceCase(1 << 10, np.float32, 1, 2),))
     monkeypatch.setattr(allreduce, "_predicted", lambda *_: 1.0)  # sympy takes a second
-    for module in (allreduce, compression):
+    for module in (allreduce, command, compression):
         monkeypatch.setattr(module, "measure_machine", lambda _: FAST)
     monkeypatch.setattr(counters, "ENTRIES", 1 << 12)
     for module in (overlap, advised):
