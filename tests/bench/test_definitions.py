@@ -28,7 +28,6 @@ def assert_defined(text):
     assert check.status is Status.PASSED, check.detail
 
 
-@pytest.mark.sampled(most=12)
 @pytest.mark.parametrize("name", DEFINITIONS)
 def test_a_compressor_equals_its_formula(name):
     assert_defined(name)
