@@ -22,22 +22,36 @@ PYTORCH = ["tests/mpi/test_pytorch.py", "tests/mpi/test_distributed_optimizer.py
 PYTORCH += ["tests/mpi/test_optimizer_log.py", "tests/mpi/test_resize_pytorch.py"]
 PYTORCH += ["tests/mpi/test_state_dicts.py", "tests/mpi/test_optimizer_safeguards.py"]
 PYTORCH += ["tests/mpi/test_time_to_target.py"]
-# `make test` runs every file, most of them on three ranks; `make test-full` all on every number.
+QUICK = [
+    "tests/mpi/test_cells.py",
+    "tests/mpi/test_collectives.py",
+    "tests/mpi/test_communicator.py",
+]
+# `make test` runs QUICK and `make test-slow` these, so that every file runs, most of them on three
+# ranks. `make test-full` runs all on every number.
 FILES = {
     1: ["tests/mpi/test_communicator.py", "tests/mpi/test_bench.py", "tests/mpi/test_reduction.py"],
     2: [*PYTORCH, "tests/mpi/test_shared.py"],
-    3: ["tests/mpi", *(f"--ignore={file}" for file in PYTORCH)],
+    3: ["tests/mpi", *(f"--ignore={file}" for file in PYTORCH + QUICK)],
     5: ["tests/mpi/test_parameter_server.py", "-k", "match_the_simulator or simulator_replays"],
     8: ["tests/mpi/test_collectives.py", "-k", "groups or allgather"],
 }
 
 
-@pytest.mark.parametrize("ranks", FILES)
-def test_on_several_ranks(ranks):
+def check_selection(ranks, selection):
     limit = ["-o", f"faulthandler_timeout={PER_TEST}"]
-    job = launch(ranks, [*INNER, *limit, *sweep(quick=FILES[ranks], full=["tests/mpi"])], PER_JOB)
+    job = launch(ranks, [*INNER, *limit, *selection], PER_JOB)
     assert job.code == 0, job.all
     assert " passed" in job.out, job.all
+
+
+def test_cells_and_transport_on_three_ranks():
+    check_selection(3, QUICK)
+
+
+@pytest.mark.parametrize("ranks", FILES)
+def test_on_several_ranks(ranks):
+    check_selection(ranks, sweep(quick=FILES[ranks], full=["tests/mpi"]))
 
 
 BROKEN = {

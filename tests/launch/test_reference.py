@@ -1,4 +1,4 @@
-"""The reference programs compute what the library computes. All tests share one MPI job."""
+"""The reference programs compute what the library computes."""
 
 from __future__ import annotations
 
@@ -17,6 +17,7 @@ MINIMUM_RANKS = {"sync_server": 2, "ssp_server": 2, "dpsgd": 3, "stale_gossip": 
 
 @pytest.fixture(scope="module")
 def results(tmp_path_factory):
+    """The results of all programs on four ranks, from one MPI job."""
     path = tmp_path_factory.mktemp("reference") / "results.json"
     job = launch(4, ["-m", "mpi4py", reference_driver.__file__, str(path)], 900)
     assert job.code == 0, job.all
@@ -34,6 +35,27 @@ def test_a_program_with_a_bug_does_not(results, case):
         assert re.search("deadlock|too stale", results["buggy"][case])
     else:
         assert results["buggy"][case] > 1e-4
+
+
+ON_TWO_RANKS = """
+import json, sys
+from mpi4py import MPI
+from tests.launch.reference_driver import difference
+
+comm, signals = MPI.COMM_WORLD.Dup(), MPI.COMM_WORLD.Dup()
+found = [[difference(comm, signals, case, bug) for bug in (False, True)] for case in sys.argv[1:]]
+if comm.rank == 0:
+    print(json.dumps(found))
+"""
+
+
+def test_on_two_ranks_programs_match_the_library_unless_they_have_a_bug():
+    cases = [name for name in PROGRAMS if name not in MINIMUM_RANKS]
+    job = launch(2, ["-m", "mpi4py", "-c", ON_TWO_RANKS, *cases])
+    assert job.code == 0, job.all
+    for case, (correct, buggy) in zip(cases, json.loads(job.out), strict=True):
+        assert correct == pytest.approx(0, abs=1e-11), case
+        assert buggy > 1e-4, case
 
 
 @pytest.mark.parametrize("ranks", [1, 2, 4])
