@@ -55,7 +55,7 @@ TORCH ?= torch==2.13.0
 
 PYTEST := python -m pytest -q -n auto --dist loadgroup --no-loadscope-reorder
 
-.PHONY: help bench cells compressors survey verify-theory mutants speed peers cluster test test-full test-mpi test-cupy gpu-check check clean
+.PHONY: help bench cells compressors survey verify-theory mutants speed peers cluster test test-slow test-full test-mpi test-cupy gpu-check check clean
 
 help:  ## this list
 	@sed -n 's/^\([a-z-]*\):.*## /  make \1 \t/p' Makefile | expand -t 24
@@ -110,8 +110,11 @@ cluster: $(READY)  ## run a bench command on an emulated cluster
 	@python -m bench.cluster --hosts $(HOSTS) --bandwidth $(BANDWIDTH) --ranks $(or $(NP),2) -- $(ARGS) \
 	    || test $$? = 77  # 77: skipped, with the reason printed
 
-test: check  ## check, then the tests with samples of their sweeps: serial, simulated, under MPI
-	$(PYTEST) $(ARGS)
+test: check  ## check, then the quick tests: serial, simulated, under MPI
+	$(PYTEST) --without-slow $(ARGS)
+
+test-slow: $(READY)  ## the tests that make test leaves out, with samples of their sweeps
+	$(PYTEST) --only-slow $(ARGS)
 
 test-full: check  ## check, then every case of every test: several times as long
 	@python -m pip install -qq --disable-pip-version-check PEPit

@@ -15,7 +15,7 @@ from hypothesis import settings
 
 from mpiddl.bench import retain_freed_memory
 from mpiddl.problems.fashion import FOLDER_ENV
-from tests.sampling import FULL, omitted
+from tests.sampling import FULL, SLOW, is_slow, is_slow_file, omitted
 
 # Derivations take a quarter less time with a larger cache and fewer garbage collections.
 os.environ.setdefault("SYMPY_CACHE_SIZE", "100000")
@@ -27,15 +27,28 @@ settings.register_profile("mpiddl", derandomize=True, database=None, deadline=No
 settings.load_profile("mpiddl")
 
 
-def pytest_ignore_collect(collection_path, config: pytest.Config) -> bool | None:
-    """Leave tests/mpi to test_mpi.py, which starts it under mpirun with --with-mpi."""
-    inside = collection_path == config.rootpath / "tests" / "mpi"
-    return True if inside and not config.getoption("--with-mpi", default=False) else None
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Do not import files of which no test will run. Pytest does not ask about named files."""
+    if collection_path == config.rootpath / "tests" / "mpi":  # test_mpi.py starts it under mpirun
+        ignored = not config.getoption("--with-mpi", default=False)
+    elif config.getoption("--only-slow"):
+        ignored = collection_path.suffix == ".py" and collection_path not in SLOW
+    else:
+        ignored = config.getoption("--without-slow") and is_slow_file(collection_path)
+    return ignored or None  # False would overrule --ignore
+
+
+def left_to_other_target(item: pytest.Item) -> bool:
+    """Return whether --without-slow or --only-slow excludes `item`."""
+    if item.session.isinitpath(item.path):  # named on the command line
+        return False
+    slow = is_slow(item.path, item.originalname)
+    return item.config.getoption("--without-slow" if slow else "--only-slow")
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]):
-    """Group tests for xdist, then sample the cases that ``-k`` and ``-m`` have left.
+    """Group tests for xdist, then sample and split the cases that ``-k`` and ``-m`` have left.
 
     MPI jobs run one after the other, and first, being the longest group. Other tests are grouped by
     file, so that a module's fixtures are built once.
@@ -50,13 +63,17 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             group = "mpirun" if launches(item) else f"{item.path.parent.name}.{item.path.stem}"
             item.add_marker(pytest.mark.xdist_group(group))
     yield
-    if not FULL and (left := omitted(items, config.args)):
+    left = set() if FULL else omitted(items, config.args)
+    left.update(filter(left_to_other_target, items))
+    if left:
         config.hook.pytest_deselected(items=[item for item in items if item in left])
         items[:] = [item for item in items if item not in left]
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--skipped", metavar="FILE", help="list the skipped tests and modules in FILE")
+    parser.addoption("--without-slow", action="store_true", help="omit what tests/slow.txt lists")
+    parser.addoption("--only-slow", action="store_true", help="run only what tests/slow.txt lists")
 
 
 def pytest_terminal_summary(terminalreporter, config: pytest.Config) -> None:
