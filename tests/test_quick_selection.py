@@ -19,7 +19,7 @@ from tests.test_layers import imports, module_of, sources
 from tests.test_mpi import QUICK
 
 CELLS_UNDER_MPI = "test_mpi.py::test_cells_and_transport_on_three_ranks"
-QUICK_BENCH = "launch/test_curves.py::test_own_data_gets_every_check_and_can_be_replayed"
+QUICK_BENCH = "launch/test_curves.py::test_a_quick_bench_holds_and_writes_its_report"
 # Packages that their tests reach through a command or another module.
 TESTED_INDIRECTLY = {
     "launch/test_launch.py": "mpiddl.launch",

@@ -73,6 +73,13 @@ def started(folder, *options):
     return subprocess.Popen(command, cwd=folder, env=environment(), text=True, **streams)
 
 
+def test_a_quick_bench_holds_and_writes_its_report(tmp_path):
+    job = launch(3, [*QUICK, *CANCER, *variants("bsp", "asp"), "--out", str(tmp_path)])
+    assert job.code == 0, job.all
+    assert [row["verdict"] for row in rows_of(tmp_path)] == ["HOLDS", "HOLDS"]
+    assert "against steps" in (tmp_path / "report.html").read_text("utf-8")
+
+
 def test_own_data_gets_every_check_and_can_be_replayed(tmp_path):
     samples = np.random.default_rng(0).standard_normal((80, 3))
     data, out = tmp_path / "[red]<b>.csv", tmp_path / "out"
