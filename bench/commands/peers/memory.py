@@ -1,7 +1,9 @@
-"""Peak resident memory of training, above that of the process before the model is built.
+"""Memory of training, above that of the process before the model is built: its peak and growth.
 
-Resident memory includes the gaps in the heap, so its growth is also reported for DDP, and beside
-that of the bytes that are allocated between steps.
+The peak of resident memory includes gaps in the heap, which temporaries leave at random. A longer
+run has more chances of a large gap, so peaks do not show growth. Growth is measured between the
+steps of one run: in resident memory once the gaps are returned to the system, and in the bytes held
+from malloc. The first also sees mapped and shared memory, the second untouched pages.
 """
 
 import ctypes
@@ -66,11 +68,20 @@ def _allocated() -> int:
     return int(fields[4] + fields[7])  # hblkhd and uordblks: in mappings and in the heap
 
 
-def _growth(comm: MPICommunicator, work: Callable[..., None], steps: int) -> float:
-    """Return the most bytes allocated after any step, relative to the first tenth; collective."""
+def _resident_without_gaps() -> int:
+    """Return the resident bytes of this process, after releasing the free pages of its heap."""
+    release_free_memory()
+    return _proc_status_bytes("VmRSS")
+
+
+def _growth(
+    comm: MPICommunicator, work: Callable[..., None], steps: int, bytes_in_use: Callable[[], int]
+) -> float:
+    """Return the most bytes in use after any step, relative to the first tenth; collective."""
     gc.collect()
-    before, held = _allocated(), list[int]()
-    work(steps, lambda _: held.append(_allocated() - before))
+    before = bytes_in_use()
+    held: list[int] = []
+    work(steps, lambda _: held.append(bytes_in_use() - before))
     return float(max(comm.allgather(max(held) / max(held[: steps // 10]))))
 
 
@@ -80,7 +91,7 @@ def _module() -> Any:
 
 
 def memory(comm: MPICommunicator) -> Iterator[Measurement]:
-    """Yield the peaks for an 8.4 MB model with Adam; collective."""
+    """Yield the peaks and the growth for an 8.4 MB model with Adam; collective."""
     torch.manual_seed(0)
     inputs, targets = torch.randn(2, SAMPLES, WIDTH)
     loss = nn.MSELoss()
@@ -112,13 +123,15 @@ def memory(comm: MPICommunicator) -> Iterator[Measurement]:
         work = partial(own_loop, mpiddl_strategy(f"bsp / {architecture}"))
         ours = peak_copies(work, 10)
         yield summarize(f"memory, {architecture}", "x DDP", ours / theirs, MAX_OVER_DDP)
-    yield summarize("memory, 10x the steps", "x", peak_copies(work, 100) / ours, MAX_GROWTH)
-    short, long = peak_copies(with_curve, 5), peak_copies(with_curve, 50)
-    yield summarize("memory, run with curve", "models", long, MAX_MODEL_COPIES)
-    yield summarize("memory, run, 10x the rounds", "x", long / short, MAX_GROWTH)
-    longer = peak_copies(partial(own_loop, ddp), 100)
-    yield summarize("memory, DDP, 10x the steps", "x", longer / theirs)
+    copies = peak_copies(with_curve, 50)
+    yield summarize("memory, run with curve", "models", copies, MAX_MODEL_COPIES)
+    meters = {"memory": _resident_without_gaps}
     if all(comm.allgather(_allocated())):
-        yield summarize("allocated, 10x the steps", "x", [_growth(comm, work, 100)], MAX_GROWTH)
-        growth = _growth(comm, with_curve, 50)
-        yield summarize("allocated, run, 10x the rounds", "x", [growth], MAX_GROWTH)
+        meters["allocated"] = _allocated
+    for name, meter in meters.items():
+        growth = _growth(comm, work, 100, meter)
+        yield summarize(f"{name}, 10x the steps", "x", [growth], MAX_GROWTH)
+        growth = _growth(comm, with_curve, 50, meter)
+        yield summarize(f"{name}, run, 10x the rounds", "x", [growth], MAX_GROWTH)
+    growth = _growth(comm, partial(own_loop, ddp), 100, _resident_without_gaps)
+    yield summarize("memory, DDP, 10x the steps", "x", [growth])
