@@ -1,14 +1,21 @@
-"""The limits on step time relative to PyTorch DDP, and on the growth of memory."""
+"""The limits on times relative to PyTorch DDP, and on the growth of memory."""
 
 from __future__ import annotations
 
+import mmap
 from types import SimpleNamespace
 
+import numpy as np
 import pytest
 
 pytest.importorskip("torch")
 
-from bench.commands.peers import command, memory
+from bench.commands.peers import command, language_model, memory, slow_link, time_to_target
+from bench.commands.speed.measure import summarize
+
+ONE_RANK = SimpleNamespace(allgather=lambda own: [own])
+LINK = summarize("all-reduce of 4 MB", "Mbit/s", [950.0]), True
+needs_glibc = pytest.mark.skipif(not memory._allocated(), reason="needs glibc's mallinfo2")
 
 
 def judged(monkeypatch, ours, ddp, name="MLP", ranks=2):
@@ -40,15 +47,121 @@ def test_there_is_a_limit_for_the_mlp_and_for_few_ranks_only(monkeypatch):
     assert judged(monkeypatch, 1.0, 1.7, ranks=8).limit is None
 
 
-@pytest.mark.skipif(not memory._allocated(), reason="needs glibc's mallinfo2")
-@pytest.mark.parametrize("leak", [0, 20_000])
-def test_a_leak_exceeds_the_limit_on_allocated_memory(leak):
+def failed(rows):
+    return [row.label for row in rows if not row.holds]
+
+
+# Steps relative to the floor. Every judged ratio is at or beyond its worse measured quartile.
+HEALTHY_STEPS = {
+    **dict.fromkeys(["DDP", "DDP, 4 MB"], 1.24),
+    **dict.fromkeys(slow_link.DENSE, 1.38),
+    **dict.fromkeys(["DDP, fp16", "DDP, fp16, 4 MB"], 1.17),
+    **dict.fromkeys([*slow_link.FP16, *slow_link.NO_HOOK], 1.38),
+    "DDP, PowerSGD": 1.17,
+    slow_link.POWERSGD: 1.19,
+}
+
+
+@pytest.mark.parametrize(
+    ("slower", "factor", "failures"),
+    [
+        ((), 1.0, []),
+        (slow_link.DENSE, 1.1, ["dense vs the better DDP"]),
+        (slow_link.FP16, 1.1, ["fp16 vs DDP's hook"]),
+        ((slow_link.POWERSGD,), 1.07, ["best compressed BSP"]),
+        ((slow_link.POWERSGD,), 1.1, ["PowerSGD vs DDP's hook", "best compressed BSP"]),
+    ],
+)
+def test_a_slower_step_between_hosts_fails_its_row(monkeypatch, slower, factor, failures):
+    steps = HEALTHY_STEPS | {name: HEALTHY_STEPS[name] * factor for name in slower}
+    timings = {name: np.full(3, seconds) for name, seconds in (steps | {"floor": 1.0}).items()}
+    monkeypatch.setattr(slow_link, "measure_link", lambda *_: LINK)
+    monkeypatch.setattr(slow_link, "_measure", lambda *_: (timings, []))
+    assert failed(slow_link.time_bsp(ONE_RANK)) == failures
+
+
+@pytest.mark.parametrize(
+    ("part", "ddp_seconds", "hook_seconds"),
+    [(time_to_target.time_to_target, 3.2, 1.11), (time_to_target.time_on_text, 1.99, 0.96)],
+)
+@pytest.mark.parametrize(
+    ("our_seconds", "failures"),
+    [(1.0, []), (1.3, ["best variant vs DDP", "best variant vs best hook"])],
+)
+def test_a_longer_time_to_a_loss_fails(
+    monkeypatch, part, ddp_seconds, hook_seconds, our_seconds, failures
+):
+    def curve(comm, task, method, lr, seed, steps):
+        if method in task.variants.values():
+            return [(8, our_seconds, 0.0)]
+        return [(8, hook_seconds if method in task.hooks.values() else ddp_seconds, 0.0)]
+
+    monkeypatch.setattr(time_to_target, "loss_curve", curve)
+    monkeypatch.setattr(time_to_target, "measure_link", lambda *_: LINK)
+    monkeypatch.setattr(time_to_target, "keep_freed_memory", lambda: None)
+    assert failed(part(ONE_RANK)) == failures
+
+
+@pytest.mark.parametrize(
+    ("ranks", "speedup", "powersgd_time", "failures"),
+    [
+        (2, 0.88, 1.2, []),
+        (2, 0.78, 1.2, ["distilgpt2 vs DDP"]),
+        (2, 0.88, 1.4, ["distilgpt2, powersgd: time"]),
+        (4, 0.78, 1.4, []),
+    ],
+)
+def test_a_slower_step_of_distilgpt2_fails_on_two_ranks(ranks, speedup, powersgd_time, failures):
+    assert failed(language_model._time_rows(ranks, [speedup], [powersgd_time])) == failures
+
+
+def in_heap(nbytes):
+    return b"x" * nbytes
+
+
+def in_shared_memory(nbytes):
+    pages = mmap.mmap(-1, nbytes)
+    pages.write(in_heap(nbytes))
+    return pages
+
+
+@needs_glibc
+@pytest.mark.parametrize(
+    ("meter", "allocate"),
+    [
+        (memory._allocated, bytearray),
+        (memory._resident_without_gaps, in_heap),
+        (memory._resident_without_gaps, in_shared_memory),
+    ],
+)
+@pytest.mark.parametrize("leak", [0, 81_920])
+def test_a_leak_exceeds_the_limit_on_growth(meter, allocate, leak):
     def work(steps, callback):
-        held = [bytearray(10_000_000)]
+        held = [allocate(500 * 81_920)]
         for step in range(steps):
-            held.append(bytearray(leak))
+            if leak:
+                held.append(allocate(leak))
             callback(step)
 
-    growth = memory._growth(SimpleNamespace(allgather=lambda own: [own]), work, 100)
-    assert growth == pytest.approx(12 / 10.2 if leak else 1, abs=0.01)
+    growth = memory._growth(ONE_RANK, work, 100, meter)
+    assert growth == pytest.approx(600 / 510 if leak else 1, abs=0.02)
     assert (growth > memory.MAX_GROWTH) == bool(leak)
+
+
+@needs_glibc
+def test_gaps_in_the_heap_are_not_growth():
+    def work(steps, callback):
+        held = [in_heap(20_000_000)]
+        for step in range(steps):
+            if step == steps // 2:
+                temporaries = [in_heap(100_000) for _ in range(200)]
+                held += temporaries[99::100]  # the heap cannot shrink below these
+                del temporaries
+            callback(step)
+
+    def resident_with_gaps():
+        return memory._proc_status_bytes("VmRSS")
+
+    assert memory._growth(ONE_RANK, work, 20, memory._resident_without_gaps) <= memory.MAX_GROWTH
+    memory.release_free_memory()
+    assert memory._growth(ONE_RANK, work, 20, resident_with_gaps) > 1.5

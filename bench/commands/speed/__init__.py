@@ -4,7 +4,7 @@
 
 Each benchmark alternates with its baseline, so background load affects both. The table shows the
 median and the quartiles of the repetitions. Everything is measured once; a median beyond its limit
-is a missed target.
+fails the command.
 
 Reading order: measure.py, auto.py, rounds.py, collectives.py, bucket.py, exchanges.py,
 compressors.py, simulator.py, command.py.

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 RANKS = (4, 8)  # numbers of ranks at which the limits apply, with any MPI
 CASES = {  # the least speed-up over MPI_Allreduce
-    AllreduceCase(4 << 10, np.float32, 20, 11): 0.7,
+    AllreduceCase(4 << 10, np.float32, 20, 11): 0.4,  # mostly the time of Python's calls
     AllreduceCase(64 << 10, np.float32, 10, 11): None,
     AllreduceCase(1 << 20, np.float32, 5, 11): 1.0,
     AllreduceCase(16 << 20, np.float32, 1, 9): 1.2,

@@ -48,7 +48,7 @@ def report_measurements(
     limited = [one.holds for one in measurements if one.limit is not None]
     console.print(
         f"\n{ranks} ranks; median and quartiles of the repetitions; "
-        f"{limited.count(False)} of {len(limited)} targets missed",
+        f"{limited.count(False)} of {len(limited)} limits missed",
         markup=False,
     )
     if out is not None:
