@@ -152,35 +152,48 @@ class Slots:
 
     def reduce_scatter(self, shards: list[Array], out: Array | None) -> Steps:
         """Sum shard i over the node into `out` of its rank i; the first shard is the longest."""
-        for part, cells in self._chunks(shards):
-            for owner, shard in enumerate(shards):
+        # A slot has one cell for each shard that its rank passes on, which excludes its own.
+        cells = len(shards) if len(shards) < self.size else max(len(shards) - 1, 1)
+        slots = self._slots.view(shards[0].dtype)
+        width = slots.shape[1] // cells
+
+        def cell(sender: int, owner: int, like: Array) -> Array:
+            start = (owner - (owner > sender)) * width
+            return slots[sender, start : start + like.size]
+
+        for parts, span in _chunks(shards, width):
+            for owner, part in enumerate(parts):
                 if owner != self.index:
-                    cells[owner][self.index] = shard[part]
+                    cell(self.index, owner, part)[...] = part
             yield
             if out is not None:
-                rows = list(cells[self.index])
-                rows[self.index] = shards[self.index][part]
-                self._sum(rows, out[part])
+                own = parts[self.index]
+                rows = [
+                    own if sender == self.index else cell(sender, self.index, own)
+                    for sender in range(self.size)
+                ]
+                self._sum(rows, out[span])
             yield
 
     def allgather(self, shards: list[Array]) -> Steps:
         """Copy shard i from rank i of the node to its other ranks."""
-        for part, cells in self._chunks(shards):
-            if self.index < len(shards):
-                cells[self.index][self.index] = shards[self.index][part]
+        slots = self._slots.view(shards[0].dtype)
+        for parts, _ in _chunks(shards, slots.shape[1]):
+            if self.index < len(parts):
+                own = parts[self.index]
+                slots[self.index, : own.size] = own
             yield
-            for owner, shard in enumerate(shards):
+            for owner, part in enumerate(parts):
                 if owner != self.index:
-                    shard[part] = cells[owner][owner]
+                    part[...] = slots[owner, : part.size]
             yield
 
-    def _chunks(self, shards: list[Array]) -> Iterator[tuple[slice, list[Array]]]:
-        """Yield consecutive slices of the shards, and for each shard its columns of the slots."""
-        slots = self._slots.view(shards[0].dtype)
-        width = slots.shape[1] // len(shards)
-        for start in range(0, max(shards[0].size, 1), width):
-            part = slice(start, start + width)
-            yield part, [slots[:, i * width :][:, : s[part].size] for i, s in enumerate(shards)]
+
+def _chunks(shards: list[Array], width: int) -> Iterator[tuple[list[Array], slice]]:
+    """Yield the next `width` entries of every shard, and their slice; at least once."""
+    for start in range(0, max(shards[0].size, 1), width):
+        span = slice(start, start + width)
+        yield [shard[span] for shard in shards], span
 
 
 def _shard(x: Array, index: int, count: int) -> slice:

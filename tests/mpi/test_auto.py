@@ -183,3 +183,35 @@ def test_scratch_memory_is_a_small_part_of_a_long_vector(comm, name):
     tracemalloc.stop()
     assert (x == comm.size).all()
     assert peak < x.nbytes / 6
+
+
+@pytest.fixture
+def pairs(monkeypatch):
+    """A communicator on pretended nodes of two ranks."""
+    monkeypatch.setattr(mpi, "_machine", lambda comm: comm.Split(comm.rank // 2))
+    with mpi.MPICommunicator() as comm:
+        if comm.size < 3:
+            pytest.skip("two ranks are one node")
+        comm.node()
+        yield comm
+
+
+def test_a_piece_passes_each_node_in_four_barriers(pairs):
+    x = np.full(node.SLOT_BYTES * pairs.node().num_shards // 4, pairs.rank, np.float32)
+    Engine(pairs).run(auto.allreduce(pairs, x))
+    assert (x == sum(range(pairs.size))).all()
+    assert pairs.node()._barriers == 4
+
+
+def test_waiting_pieces_are_described_only_in_a_stall_report(pairs, monkeypatch):
+    monkeypatch.setattr(auto, "MIN_PIECE_BYTES", 400)
+    monkeypatch.setattr(auto, "MIN_MESSAGE_BYTES", 1)
+    described = []
+    monkeypatch.setattr(node, "format_ranks", lambda ranks: described.append(ranks) or "rank 1")
+    engine = Engine(pairs)
+    task = auto.allreduce(pairs, np.ones(200))
+    handle = engine.start(task) if pairs.rank == 0 else None
+    assert not described
+    assert handle is None or "a piece waits for shared-memory all-reduce with rank 1" in str(handle)
+    pairs.rendezvous()
+    engine.run(task if handle is None else (wait for wait in [handle]))

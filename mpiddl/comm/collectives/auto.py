@@ -124,17 +124,26 @@ def _across_nodes(
         count_shards(comm, node, shards)
 
 
+class _AnyRunnable:
+    """The condition that a task of `engine` can run; stall reports print what they wait for."""
+
+    def __init__(self, engine: Engine) -> None:
+        self._engine = engine
+
+    def __call__(self) -> bool:
+        return bool(self._engine.ready)
+
+    def __str__(self) -> str:
+        return f"({'; '.join(map(str, self._engine.unfinished))})"
+
+
 def _concurrently(tasks: Iterable[Task[None]]) -> Task[None]:
     """Run `tasks`, which wait only for requests, inside the calling task."""
     engine = Engine()
     for task in tasks:
         engine.start(task, "a piece")
-
-    def runnable() -> bool:
-        return bool(engine.ready)
-
+    runnable = _AnyRunnable(engine)
     while engine.unfinished:
-        runnable.__qualname__ = f"({'; '.join(map(str, engine.unfinished))})"  # for stall reports
         yield runnable
         engine.step()
 
