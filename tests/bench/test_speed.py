@@ -5,7 +5,8 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from bench.commands.speed import compressors
+from bench.commands.speed import auto, compressors
+from bench.commands.speed.collectives import MPI_ALLREDUCE
 from bench.commands.speed.measure import Measurement, best, summarize
 from bench.commands.speed.simulator import MIN_RATE, message_rate
 from tests.cost import FakeTime
@@ -40,6 +41,16 @@ def test_the_best_attempt_counts_row_by_row():
     assert all(one.holds for one in best(attempts))
     assert not all(one.holds for one in best(attempts[:1]))
     assert best([[], []]) == []
+
+
+@pytest.mark.parametrize(("speedup", "holds"), [(0.47, True), (0.33, False)])
+def test_a_short_allreduce_of_half_the_usual_speed_fails(speedup, holds):
+    seconds = {MPI_ALLREDUCE: 1.0, "auto": 1 / speedup, "zero-copy": 1.0, "ring": 10.0}
+    timings = {name: np.full(3, value) for name, value in seconds.items()}
+    shortest = min(auto.CASES, key=lambda case: case.nbytes)
+    against_mpi, _, against_fixed = auto._rows(shortest, timings, True, True)
+    assert against_mpi.holds == holds
+    assert (against_fixed.unit, against_fixed.holds) == ("x ring", True)
 
 
 def test_the_simulator_is_measured_against_its_limit():

@@ -7,9 +7,9 @@ lives in shared memory and the result is read-only (`SharedGradient`).
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
@@ -59,15 +59,19 @@ def _measure_case(comm: MPICommunicator, case: AllreduceCase) -> Iterator[Measur
         if not np.all(contenders[name]() == (comm.size - 1) / 2):
             raise ProtocolError(f"{name} computed a wrong mean of {case}")
     timings = time_in_turn(comm, contenders, case.repetitions, case.calls)
-    if timings is None:
-        return
-    has_limits = comm.size in RANKS
+    if timings is not None:
+        yield from _rows(case, timings, comm.size in RANKS, shared.zero_copy)
+
+
+def _rows(
+    case: AllreduceCase, timings: Mapping[str, Any], has_limits: bool, shares_memory: bool
+) -> Iterator[Measurement]:
     zero_copy_limit = ZERO_COPY_SPEEDUP if case.nbytes >= LONG_BYTES else None
     for name, limit in (("auto", CASES[case]), ("zero-copy", zero_copy_limit)):
         ratios, label = timings[MPI_ALLREDUCE] / timings[name], f"{name}, {case}"
-        label += " (no shared memory)" * (name == "zero-copy" and not shared.zero_copy)
+        label += " (no shared memory)" * (name == "zero-copy" and not shares_memory)
         yield summarize(label, UNIT, ratios, limit if has_limits else None, at_least=True)
-    if fixed := {*names} - {"auto"}:
+    if fixed := {*timings} - {"auto", "zero-copy", MPI_ALLREDUCE}:
         best = min(fixed, key=lambda name: np.median(timings[name]))
         ratios = timings["auto"] / timings[best]
         limit = MAX_OVER_FIXED if has_limits else None
