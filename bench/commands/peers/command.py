@@ -70,7 +70,8 @@ def _parts(comm: MPICommunicator, chosen: tuple[str, ...]) -> tuple[str, ...]:
         if name not in PARTS:
             raise ConfigurationError(unknown_message("part", name, PARTS))
     one_host = len(set(comm.allgather(platform.node()))) == 1
-    return chosen or (("numpy", "step", "setup", "memory") if one_host else ("target",))
+    # Memory comes first: the gaps that other parts leave in the heap would add to its peaks.
+    return chosen or (("memory", "numpy", "step", "setup") if one_host else ("target",))
 
 
 class PairedTimer:
