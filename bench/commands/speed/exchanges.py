@@ -25,6 +25,7 @@ WORKERS = 8  # number of ranks at which the limit applies, with MPICH
 SIZES = (64 << 10, 256 << 10)  # entries of a model, float32
 LIMITS = {("gossip:ring", 256 << 10): 1.3}  # relative to the plain mpi4py loop
 ROUNDS, REPETITIONS = 4, 15
+JUDGED_REPETITIONS = 101  # with a limit: on shared cores, single ratios spread by a third
 LABELS = {"gossip:ring": "gossip round", "ps": "parameter server round"}
 
 
@@ -36,7 +37,9 @@ def time_exchanges(comm: MPICommunicator) -> list[Measurement]:
 def _measure_exchange(
     comm: MPICommunicator, architecture: str, entries: int
 ) -> Iterator[Measurement]:
-    total = ROUNDS * (REPETITIONS + 1)
+    limit = LIMITS.get((architecture, entries)) if limits_apply(comm, WORKERS) else None
+    repetitions = REPETITIONS if limit is None else JUDGED_REPETITIONS
+    total = ROUNDS * (repetitions + 1)
     ours = BucketExchange(comm, f"{architecture} / identity", np.full(entries, UPDATE), total)
     bare = BASELINES[architecture](comm, entries)
 
@@ -45,11 +48,10 @@ def _measure_exchange(
             bare.run_round()
 
     contenders = {"ours": lambda: ours.run_rounds(ROUNDS), "bare": bare_rounds}
-    timings = time_in_turn(comm, contenders, REPETITIONS, rendezvous=True)
+    timings = time_in_turn(comm, contenders, repetitions, rendezvous=True)
     ours.close()
     if timings is not None:
         label = f"{LABELS[architecture]}, {entries * 4 >> 10} KB"
-        limit = LIMITS.get((architecture, entries)) if limits_apply(comm, WORKERS) else None
         yield summarize(label, "x bare loop", timings["ours"] / timings["bare"], limit)
 
 
