@@ -3,7 +3,8 @@
 The peak of resident memory includes gaps in the heap, which temporaries leave at random. A longer
 run has more chances of a large gap, so peaks do not show growth. Growth is measured between the
 steps of one run: in resident memory once the gaps are returned to the system, and in the bytes held
-from malloc. The first also sees mapped and shared memory, the second untouched pages.
+from malloc. The first also sees mapped and shared memory, the second untouched pages. `run`
+computes its curve after the last round, so its peaks are compared instead of its resident memory.
 """
 
 import ctypes
@@ -123,15 +124,16 @@ def memory(comm: MPICommunicator) -> Iterator[Measurement]:
         work = partial(own_loop, mpiddl_strategy(f"bsp / {architecture}"))
         ours = peak_copies(work, 10)
         yield summarize(f"memory, {architecture}", "x DDP", ours / theirs, MAX_OVER_DDP)
-    copies = peak_copies(with_curve, 50)
-    yield summarize("memory, run with curve", "models", copies, MAX_MODEL_COPIES)
-    meters = {"memory": _resident_without_gaps}
-    if all(comm.allgather(_allocated())):
-        meters["allocated"] = _allocated
-    for name, meter in meters.items():
-        growth = _growth(comm, work, 100, meter)
-        yield summarize(f"{name}, 10x the steps", "x", [growth], MAX_GROWTH)
-        growth = _growth(comm, with_curve, 50, meter)
-        yield summarize(f"{name}, run, 10x the rounds", "x", [growth], MAX_GROWTH)
+    growth = _growth(comm, work, 100, _resident_without_gaps)
+    yield summarize("memory, 10x the steps", "x", [growth], MAX_GROWTH)
+    short = peak_copies(with_curve, 5)
+    long = peak_copies(with_curve, 50)
+    yield summarize("memory, run with curve", "models", long, MAX_MODEL_COPIES)
+    yield summarize("memory, run, 10x the rounds", "x", long / short, MAX_GROWTH)
     growth = _growth(comm, partial(own_loop, ddp), 100, _resident_without_gaps)
     yield summarize("memory, DDP, 10x the steps", "x", [growth])
+    if all(comm.allgather(_allocated())):
+        growth = _growth(comm, work, 100, _allocated)
+        yield summarize("allocated, 10x the steps", "x", [growth], MAX_GROWTH)
+        growth = _growth(comm, with_curve, 50, _allocated)
+        yield summarize("allocated, run, 10x the rounds", "x", [growth], MAX_GROWTH)
