@@ -7,8 +7,9 @@ Reading order: optimizer.py, reducer.py, flat.py and state_dicts.py; problem.py 
 """
 
 from datetime import timedelta
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
+from mpiddl import _compat
 from mpiddl.errors import ConfigurationError
 
 try:
@@ -19,7 +20,19 @@ except ImportError as error:
     ) from error
 
 from mpiddl.pytorch.optimizer import DistributedOptimizer
-from mpiddl.pytorch.problem import TorchProblem
+
+if TYPE_CHECKING:
+    from mpiddl.pytorch.problem import TorchProblem
+else:  # hidden, so that type checkers report misspelled names
+
+    def __getattr__(name: str) -> Any:
+        if name == "TorchProblem":  # lazy import: training in one's own loop does not need it
+            return _compat.submodule(__name__, "problem").TorchProblem
+        return _compat.submodule(__name__, name)
+
+    def __dir__() -> list[str]:
+        return sorted({*globals(), *__all__})
+
 
 __all__ = ["DistributedOptimizer", "TorchProblem", "init_process_group"]
 
