@@ -1,10 +1,12 @@
 """The command line, torchrun's environment variables, and the run of the script."""
 
 import argparse
+import io
 import os
 import runpy
 import sys
 from collections.abc import Sequence
+from importlib import import_module
 from typing import Any
 
 from mpiddl.errors import ConfigurationError
@@ -61,6 +63,7 @@ def main(argv: Sequence[str]) -> int:
         node: Any = world.Split_type(MPI.COMM_TYPE_SHARED)
         if node.size > 1:  # as torchrun does; PyTorch reads it on import
             os.environ.setdefault("OMP_NUM_THREADS", "1")
+        import_module("mpiddl.pytorch")  # without PyTorch, it says how to install it
         from mpiddl.launch import ddp, patches, servers
 
         settings = ddp.LaunchSettings(options.variant or DEFAULT, options.outer, options.seed)
@@ -72,6 +75,7 @@ def main(argv: Sequence[str]) -> int:
             cluster.serve(node.rank)
             return 0
         _set_environment(cluster.workers)
+        _unbuffer_output()
         manager = ddp.SessionManager(settings, cluster.open)
         patches.install(cluster.workers, manager)
         with manager:
@@ -107,6 +111,19 @@ def _set_environment(workers: Any) -> None:
         "TORCH_DIST_INIT_BARRIER": 0,  # it would wait in a store that the ranks do not share
     }
     os.environ.update({name: str(value) for name, value in variables.items()})
+
+
+def _unbuffer_output() -> None:
+    """Write at once, as under torchrun's `python -u`: a buffer is lost when another rank fails."""
+    for name in ("stdout", "stderr"):
+        stream = getattr(sys, name)
+        if stream is not None and stream is getattr(sys, f"__{name}__"):
+            stream.flush()
+            file = io.FileIO(stream.fileno(), "w", closefd=False)
+            file.name = stream.name
+            unbuffered = io.TextIOWrapper(file, stream.encoding, stream.errors, write_through=True)
+            setattr(sys, name, unbuffered)
+            setattr(sys, f"__{name}__", unbuffered)
 
 
 def _run(command: list[str], module: bool) -> None:

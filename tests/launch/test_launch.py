@@ -67,8 +67,11 @@ def test_a_module_gets_its_arguments_and_its_spawned_loader_workers_their_rank(t
 )
 def test_a_fault_on_one_rank_ends_the_job(tmp_path, fault, shown):
     script = tmp_path / "script.py"
-    script.write_text(f"{START}if dist.get_rank() == 1:\n    {fault}\ndist.barrier()\n")
-    job = launch(3, [*LAUNCH, "--variant", "ssp:1 / ps:servers=1", str(script)])
+    start = START.rstrip() + "; print(f'[{dist.get_rank()} was here]', end=''); dist.barrier()\n"
+    script.write_text(f"{start}if dist.get_rank() == 1:\n    {fault}\ndist.barrier()\n")
+    command = [*LAUNCH, "--variant", "ssp:1 / ps:servers=1", str(script)]
+    job = launch(3, command, extra={"PYTHONUNBUFFERED": ""})
+    assert "[0 was here]" in job.out, job.all
     assert job.code != 0, job.all
     assert shown in job.err, job.all
 
@@ -79,6 +82,15 @@ def test_only_some_ranks_need_destroy_the_group(tmp_path):
     script.write_text(f"{START}if dist.get_rank() == 0:\n    dist.destroy_process_group()\n")
     job = launch(2, [*LAUNCH, str(script)])
     assert job.code == 0, job.all
+
+
+@pytest.mark.skipif(not mpirun(), reason="needs mpirun")
+def test_without_pytorch_one_line_says_how_to_install_it():
+    program = "import sys; sys.modules['torch'] = None; from mpiddl.__main__ import main; main()"
+    job = launch(2, ["-c", program, "launch", __file__])
+    assert job.code == 2, job.all
+    assert job.err.count("pip install torch") == 1, job.all
+    assert "Traceback" not in job.err
 
 
 def test_rank_and_size_read_the_launchers_variables(monkeypatch):
