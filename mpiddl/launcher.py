@@ -55,8 +55,10 @@ def rank() -> int:
     """Return the rank that the launcher gave this process; 0 without a launcher.
 
     MPI is not initialized, so data loader workers may call it. They get their parent's rank.
+    Under `mpiddl launch` it is the script's RANK.
     """
-    found = _env_int(RANK_VARIABLES)
+    under_launch = os.environ.get(RUN_ID_VARIABLE) == "mpiddl"
+    found = _env_int(("RANK",) if under_launch else RANK_VARIABLES)
     return found[1] if found else 0
 
 

@@ -71,6 +71,7 @@ def main(argv: Sequence[str]) -> int:
             every = options.log_every or settings.log_every
             settings = settings._replace(log=os.path.abspath(options.log), log_every=every)
         cluster = servers.Cluster(world, settings)
+    with guard(cluster.world):  # its messages name the ranks as the script knows them
         if cluster.workers is None:
             cluster.serve(node.rank)
             return 0

@@ -8,8 +8,11 @@ Idea    A DDP object keeps its class and its `forward`, but its reducer is a sta
 
 import sys
 import time
+from collections import Counter
 from collections.abc import Callable, Iterable
+from datetime import timedelta
 from itertools import count
+from math import inf
 from pathlib import Path
 from statistics import fmean
 from typing import Any, NamedTuple, NoReturn, Self
@@ -75,6 +78,8 @@ class DDPSession(DistributedOptimizer):
     def __init__(
         self, module: Any, settings: LaunchSettings, comm: Any, broadcast_buffers: bool
     ) -> None:
+        while isinstance(module, torch.nn.parallel.DistributedDataParallel):  # wrapped twice
+            module = module.module
         ignored = internals.ignored_names(module)
         shared = (one for name, one in module.named_parameters() if name not in ignored)
         optimizer = NoOpOptimizer([one for one in shared if one.requires_grad], {})
@@ -93,9 +98,17 @@ class DDPSession(DistributedOptimizer):
         self._losses: list[Any] = []  # of the backward passes in the current step
         self._got_gradient = False  # in the current backward pass
         self._sync = self._expects_pass = False
+        self.static_graph = False
+        self._arrivals: Counter[int] = Counter()  # of gradients in the current pass, by layer
+        self._usual_arrivals: Counter[int] = Counter()  # in the previous pass of a static graph
         self.stepped_ids: set[int] = set()  # the parameters updated in the current step
         self.new_steps = self.synced_passes = 0  # since construction
         self.started, self._driver.wait_seconds = time.perf_counter(), 0.0
+
+    def set_timeout(self, timeout: timedelta | None) -> None:
+        """Raise `Timeout` if from now on a wait for other ranks sees no progress for this long."""
+        if watchdog := self._driver.engine.watchdog:
+            watchdog.timeout = inf if timeout is None else timeout.total_seconds()
 
     def expect_backward(self) -> None:
         """Average the next backward pass, if the variant averages gradients."""
@@ -109,6 +122,14 @@ class DDPSession(DistributedOptimizer):
         self.synced_passes += self._expects_pass
         self._expects_pass, self._got_gradient = False, True
         super()._on_gradient(layer, parameter)
+
+    def _is_complete(self, layer: int, parameter: Any) -> bool:
+        """In a static graph, a layer in several reentrant checkpoints gets a gradient from each."""
+        is_last_hook = super()._is_complete(layer, parameter)
+        if not self.static_graph:
+            return is_last_hook
+        self._arrivals[layer] += 1
+        return is_last_hook and self._arrivals[layer] >= self._usual_arrivals.get(layer, inf)
 
     def begin_pass(self) -> None:
         """Forget the losses of the passes whose gradients the script has discarded."""
@@ -128,6 +149,8 @@ class DDPSession(DistributedOptimizer):
     def _end_reduction(self) -> None:
         super()._end_reduction()
         self._sync = False
+        self._usual_arrivals = self._arrivals
+        self._arrivals = Counter()
 
     def _reduce_now(self) -> None:
         """As in DDP, a gradient that no backward pass has averaged stays local."""
@@ -170,6 +193,7 @@ class ReducerStub(internals.NoOpReducer):
         if self.session is None:
             self.used_without_session = True
         else:
+            self.session.static_graph = getattr(self.ddp(), "static_graph", False)
             self.session.expect_backward()
 
     def __getattr__(self, name: str) -> Any:
@@ -232,26 +256,34 @@ class SessionManager:
         if after_rounds:
             ddp.broadcast_buffers = False
         self.sessions[new] = new.session = self.open_session(ddp, after_rounds)
+        new.session.set_timeout(group.timeout)
+        new.session._reducer.gradient_as_bucket_view = ddp.gradient_as_bucket_view
         self.built_ddp = True
         for optimizer, hooks in self.optimizers.items():
             hooks.deliver(optimizer, new.session)
 
-    def pause(self, reducers: Iterable[ReducerStub]) -> None:
+    def pause(self, reducers: list[ReducerStub], timeout: timedelta | None) -> None:
         """Wait for the other workers, who may need more rounds than this one to get here."""
-        sessions = [self.sessions[one] for one in reducers]
-        sessions = [one for one in sessions if one._core.variant.timing_dependent]
-        pauses = [one._driver.call(one._coordinator.pause) for one in sessions]
-        for session, pause in zip(sessions, pauses, strict=True):
+        pauses = {
+            reducer: session._driver.call(session._coordinator.pause)
+            for reducer, session in self.sessions.items()
+            if reducer in reducers and session._core.variant.timing_dependent
+        }
+        for reducer, pause in pauses.items():
+            session = self.sessions[reducer]
+            session.set_timeout(timeout)
             session._driver.wait(pause, "a call of torch.distributed")
+            session.set_timeout(reducer.group.timeout)
 
     def close(self, reducers: Iterable[ReducerStub]) -> None:
         """Close the sessions of `reducers` and print a line about each; collective."""
         reducers = list(reducers)
-        self.pause(reducers if len(reducers) > 1 else ())  # peers may still need any of them
+        self.pause(reducers if len(reducers) > 1 else [], None)  # peers may still need any of them
         for reducer in reducers:
             session = self.sessions[reducer]
             if session.stepped_ids:
                 session.end_step()
+            session.set_timeout(None)  # under torchrun, a rank may go on long after the others end
             session.close()
             reducer.session = None
             del self.sessions[reducer]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
+from datetime import timedelta
 from functools import wraps
 from inspect import signature
 from typing import Any, NoReturn
@@ -21,6 +22,9 @@ from torch.optim.optimizer import (
 from mpiddl.errors import ConfigurationError
 from mpiddl.launch.ddp import NoOpOptimizer, SessionManager, refuse
 from mpiddl.pytorch import internals, process_group
+from mpiddl.pytorch.flat import as_bytes
+from mpiddl.pytorch.tensors import as_array
+from mpiddl.runtime.replicas import checksum
 
 NO_SPAWN = (
     "mpirun has started the processes, so call the function directly with the rank in LOCAL_RANK; "
@@ -64,10 +68,16 @@ def _replace(name: str, function: Callable[[dict[str, Any]], Any]) -> None:
 
 def _patch_process_groups(workers: Any, manager: SessionManager) -> None:
     class ProcessGroup(process_group.ProcessGroup):
-        def match_call(self, call: str) -> None:
+        def match_call(self, call: str, timeout: timedelta | None = None) -> None:
             if process_group.on_main_thread():
-                manager.pause(one for one in manager.sessions if one.group.ranks == self.ranks)
-            super().match_call(call)
+                reducers = [one for one in manager.sessions if one.group.ranks == self.ranks]
+                manager.pause(reducers, timeout or self.timeout)
+            super().match_call(call, timeout)
+
+        def set_timeout(self, timeout: timedelta) -> None:
+            super().set_timeout(timeout)
+            for reducer, session in manager.sessions.items():
+                session.set_timeout(reducer.group.timeout)
 
         def shutdown(self) -> None:
             super().shutdown()
@@ -86,10 +96,29 @@ def _patch_process_groups(workers: Any, manager: SessionManager) -> None:
                 )
         process_group.initialize(workers, given.get("timeout"), ProcessGroup)
 
-    new_group, overrides = dist.new_group, {"backend": process_group.BACKEND, "pg_options": None}
-    _replace("init_process_group", init_process_group)
-    _replace("new_group", lambda given: new_group(**given | overrides))
-    _replace("monitored_barrier", lambda given: dist.barrier(given.get("group")))
+    original_new_group = dist.new_group
+
+    def new_group(given: dict[str, Any]) -> Any:
+        given.pop("device_id", None)
+        return original_new_group(**given | {"backend": process_group.BACKEND, "pg_options": None})
+
+    def monitored_barrier(given: dict[str, Any]) -> None:
+        group = given.get("group") or dist.group.WORLD
+        timeout = given.get("timeout")
+        if dist.get_rank(group) >= 0:
+            group.monitored_barrier(timedelta(0, timeout) if type(timeout) is float else timeout)
+
+    for function in (init_process_group, new_group, monitored_barrier):
+        _replace(function.__name__, function)
+
+
+def _require_equal_parameters(ddp: Any) -> None:
+    """Refuse replicas that DDP would leave different, since training starts from rank 0's."""
+    named = ddp.module.named_parameters()
+    shared = [tensor.data for name, tensor in named if name not in ddp.parameters_to_ignore]
+    own = tuple(checksum(as_array(as_bytes(tensor))) for tensor in shared)
+    if len(set(ddp.process_group.comm.allgather(own))) > 1:
+        refuse("init_sync=False for parameters that differ between ranks", "leave it out")
 
 
 def _patch_ddp(manager: SessionManager) -> None:
@@ -102,9 +131,12 @@ def _patch_ddp(manager: SessionManager) -> None:
 
     @wraps(construct)
     def construct_and_attach(ddp: Any, *arguments: Any, **options: Any) -> None:
-        if options.get("mixed_precision") is not None:
+        given = signature(construct).bind(ddp, *arguments, **options).arguments
+        if given.get("mixed_precision") is not None:
             refuse("mixed_precision of DistributedDataParallel", "use torch.autocast")
         construct(ddp, *arguments, **options)
+        if not given.get("init_sync", True):
+            _require_equal_parameters(ddp)
         manager.attach(ddp)
 
     internals.replace_reducer(manager.reducer_for, refuse_hook)

@@ -43,11 +43,23 @@ class PlaceholderModel(torch.nn.Module):  # type: ignore[misc]
         return iter(self.tensors[1].items())
 
 
+def first_rank_on_host(comm: MPI.Intracomm) -> int:
+    """Return the lowest rank of `comm` on this host; collective."""
+    host: Any = comm.Split_type(MPI.COMM_TYPE_SHARED)
+    first: int = host.bcast(comm.rank)
+    host.Free()
+    return first
+
+
 class Cluster:
-    """The roles of the ranks of `world`; `workers` is their communicator, None on a server."""
+    """The roles of the ranks of `world`; `workers` is their communicator, None on a server.
+
+    Workers are numbered host by host, as by torchrun, in whichever order mpirun has placed them.
+    """
 
     def __init__(self, world: Any, settings: LaunchSettings) -> None:
-        self.world, self.settings = duplicate(world), settings
+        self.world: Any = duplicate(world)
+        self.settings = settings
         if len({*self.world.allgather(settings)}) > 1:
             raise ConfigurationError(
                 "ranks disagree on the options of launch: pass the same to all"
@@ -63,6 +75,9 @@ class Cluster:
             raise ConfigurationError(
                 "dedicated servers need MPI_THREAD_MULTIPLE: unset MPI4PY_RC_THREAD_LEVEL"
             )
+        host = first_rank_on_host(self.world)
+        position = world.size if world.rank in self.servers else host
+        self.world = self.world.Split(0, position)  # equal positions keep their order
         own = self.world.Split(world.rank in self.servers)
         self.workers: Any = None if world.rank in self.servers else own
 

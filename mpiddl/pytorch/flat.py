@@ -18,7 +18,8 @@ ALIGNMENT = 16  # bytes; torch.compile assumes it of a parameter at the start of
 
 def can_alias(parameter: Tensor, view: Tensor) -> bool:
     """Return whether `view` can replace the data or the gradient of `parameter`."""
-    return bool(parameter.dtype == view.dtype and parameter.stride() == view.stride())
+    same_type = parameter.dtype == view.dtype and parameter.device == view.device
+    return bool(same_type and parameter.stride() == view.stride())
 
 
 class FlatParameters:
@@ -83,7 +84,7 @@ class FlatParameters:
 
     def parameter_bytes(self) -> Iterator[Array]:
         """Yield the bytes of each parameter."""
-        return (as_array(_as_bytes(parameter.data)) for parameter in self.parameters)
+        return (as_array(as_bytes(parameter.data)) for parameter in self.parameters)
 
     def update_from(self, views: list[Tensor]) -> None:
         """Copy `views` into the parameters that do not share their memory."""
@@ -107,7 +108,7 @@ def broadcast_tensors(
             nbytes = tensor.nbytes
         groups[-1].append(tensor.data)
     for group in groups:
-        parts = [_as_bytes(tensor) for tensor in group]
+        parts = [as_bytes(tensor) for tensor in group]
         message = torch.cat(parts)
         received = yield from broadcast(as_array(message))
         if received.size != message.numel():
@@ -123,6 +124,6 @@ def broadcast_tensors(
                 tensor[unexpanded].copy_(part.view(tensor.dtype).view(tensor.shape)[unexpanded])
 
 
-def _as_bytes(tensor: Tensor) -> Tensor:
+def as_bytes(tensor: Tensor) -> Tensor:
     """Return the bytes of `tensor` in row-major order, without a copy if it is contiguous."""
     return tensor.contiguous().as_strided((tensor.numel(),), (1,)).view(torch.uint8)

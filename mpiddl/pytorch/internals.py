@@ -53,6 +53,15 @@ def has_backward_hooks(owners: Iterable[Any]) -> bool:
     return any(getattr(owner, name, None) for owner in owners for name in names)
 
 
+def runs_last(parameter: Any, handle: Any) -> bool:
+    """Return whether `handle` is the last post-accumulate hook; if not, it is from now on."""
+    hooks = parameter._post_accumulate_grad_hooks
+    if len(hooks) == 1 or next(reversed(hooks)) == handle.id:
+        return True
+    hooks[handle.id] = hooks.pop(handle.id)  # autograd ignores the order of `move_to_end`
+    return False
+
+
 def sparse_parts(tensor: Any) -> tuple[Any, Any]:
     """Return the indices and values of a sparse tensor without coalescing it."""
     return tensor._indices(), tensor._values()
@@ -127,12 +136,30 @@ def exposes_saved_tensors() -> bool:
 
 # The process group. Some builds of PyTorch lack torch.distributed, so it is looked up on use.
 
-GROUP_METHODS = ("_get_backend", "_start_coalescing")  # they need a backend written in C++
+GROUP_METHODS = ("_start_coalescing",)  # they need a backend written in C++
 FORMER_GROUP_METHODS = {  # what earlier releases of PyTorch call
     "_allgather_base": "all_gather_single",
     "_reduce_scatter_base": "reduce_scatter_single",
     "alltoall_base": "all_to_all_single",
 }
+
+
+class GroupWithoutBackend:
+    """What PyTorch would otherwise look up in a group's backends, which are written in C++."""
+
+    _device_types = (torch.device("cpu"),)  # where objects and checkpoints are exchanged
+    description = "undefined"
+
+    def _set_group_desc(self, description: str) -> None:
+        self.description = description
+
+    def _get_backend(self, device: Any) -> Any:
+        if device not in self._device_types:
+            raise ConfigurationError(
+                f"the mpiddl process group does not implement _get_backend for {device}: use "
+                "all_reduce, broadcast, all_gather or another basic collective"
+            )
+        return self
 
 
 def work_class() -> Any:

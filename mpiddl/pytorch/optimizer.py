@@ -1,6 +1,7 @@
 """Any variant in the user's own PyTorch loop."""
 
 import warnings
+import weakref
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from functools import partial
@@ -14,7 +15,7 @@ from mpiddl.comm.watchdog import WARN_AFTER
 from mpiddl.errors import CheckpointError, ConfigurationError, Diverged
 from mpiddl.pytorch.algorithm import Algorithm, CopyMean
 from mpiddl.pytorch.flat import FlatParameters, broadcast_tensors
-from mpiddl.pytorch.internals import after_backward, ignored_names, own_buffers
+from mpiddl.pytorch.internals import after_backward, ignored_names, own_buffers, runs_last
 from mpiddl.pytorch.ownership import (
     MANAGED_PARAM_IDS,
     named_parameters,
@@ -273,8 +274,23 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
             if self._sync and getattr(self.model, "require_backward_grad_sync", True):
                 if not self._in_backward:
                     self._begin_reduction()
-                    after_backward(self._end_reduction)
-                self._driver.call(self._reducer.mark_ready, layer)
+                    callback = self._end_reduction
+                    self._queued_callback = weakref.ref(callback)  # a failed pass drops it
+                    after_backward(callback)
+                elif self._queued_callback() is None:
+                    self._refuse_failed_pass()
+                if self._is_complete(layer, parameter):  # otherwise taken at the end of the pass
+                    self._driver.call(self._reducer.mark_ready, layer)
+
+    def _is_complete(self, layer: int, parameter: Any) -> bool:
+        """Return whether the gradient of `layer` is final; the user's hooks may yet change it."""
+        return runs_last(parameter, self._hooks[layer])
+
+    def _refuse_failed_pass(self) -> NoReturn:
+        raise ConfigurationError(
+            f"a backward pass on rank {self.rank} ended with an exception after its gradients "
+            "were partly sent: restart from the last checkpoint"
+        )
 
     def _warn_if_never_stepped(self) -> None:
         if self.steps or not self._has_gradients or self._state_dicts.state.old_weights:
@@ -413,10 +429,7 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
 
     def _require_managed(self) -> None:
         if self._in_backward:
-            raise ConfigurationError(
-                f"a backward pass on rank {self.rank} ended with an exception after its gradients "
-                "were partly sent: restart from the last checkpoint"
-            )
+            self._refuse_failed_pass()
         for group in self.param_groups:
             for parameter in group["params"]:
                 known = id(parameter) in self._param_ids or id(parameter) in self._ignored_ids

@@ -11,9 +11,9 @@ from __future__ import annotations
 import atexit
 import sys
 import threading
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from datetime import timedelta
-from functools import partial, partialmethod
+from functools import partial, partialmethod, wraps
 from typing import Any, NoReturn, TypeAlias
 
 import torch
@@ -26,15 +26,18 @@ from mpiddl.comm.guard import check_launcher, duplicate
 from mpiddl.comm.out_of_band import wait_with_backoff
 from mpiddl.comm.transfers import yield_cpu
 from mpiddl.comm.watchdog import WARN_AFTER, Watchdog
-from mpiddl.errors import BufferMismatch, ConfigurationError
+from mpiddl.errors import BufferMismatch, ConfigurationError, Timeout
 from mpiddl.launcher import require_own_launcher
 from mpiddl.pytorch import internals
+from mpiddl.pytorch.group_arguments import Options, read_arguments
 from mpiddl.runtime.shutdown import open_sessions
 
 Tensor: TypeAlias = Any
 BACKEND = "mpiddl"
 CALL_BYTES = 96  # of the description of a call
 CHUNK_SIZE = 1 << 27  # entries per MPI call, whose counts may be 32-bit
+MESSAGE_BYTES = 1 << 30  # per message, for the same reason
+ARRIVAL_TAG = 1  # of a monitored barrier, on the collectives' communicator
 POLL_SECONDS = 0.01  # between polls of the open optimizers
 OPS = {
     "SUM": MPI.SUM,
@@ -47,7 +50,11 @@ OPS = {
     "BXOR": MPI.BXOR,
 }
 UNSUPPORTED = (
+    "abort",
+    "get_group_store",
     "allgather_coalesced",
+    "allgather_into_tensor_coalesced",
+    "reduce_scatter_tensor_coalesced",
     "all_gather_single_coalesced",
     "reduce_scatter_single_coalesced",
     "split_group",
@@ -88,32 +95,63 @@ def _keep_alive(request: MPI.Request) -> None:
     _pending[:] = [*filter(None, _pending), request]  # a completed request is false
 
 
+class BarrierTimeout(Timeout, RuntimeError):
+    """Ranks were late at a monitored barrier; scripts expect a RuntimeError."""
+
+
 class _Call(Request):
     def __str__(self) -> str:
         return f"torch.distributed waits for other ranks in {self.label}"
 
 
 class Transfer(internals.work_class()):  # type: ignore[misc]
-    """A point-to-point message in flight; `target` is the tensor that receives it, if any."""
+    """A point-to-point message in flight; `target` is the tensor that receives it, if any.
 
-    def __init__(self, group: ProcessGroup, start: Any, tensor: Tensor, receives: bool) -> None:
+    `start(buffer, peer)` sends or receives one piece. The last piece is shorter than the others,
+    or empty, so that sizes which differ between the two sides are noticed.
+    """
+
+    def __init__(
+        self, group: ProcessGroup, start: Any, peer: int, tensor: Tensor, receives: bool
+    ) -> None:
         super().__init__()
-        self.group, self.host, self.status = group, _to_host(tensor), MPI.Status()
+        self.group = group
+        self.host = _to_host(tensor)
         self.target = tensor if receives else None
-        self.request = start(_bytes(self.host))
-        _keep_alive(self.request)
+        self.start = start
+        data = _bytes(self.host)
+        offsets = range(0, data.size + 1, MESSAGE_BYTES)
+        self.pieces = [data[offset : offset + MESSAGE_BYTES] for offset in offsets]
+        self.requests: list[MPI.Request] = []
+        self.completed = 0  # pieces
+        self._start_pieces(peer)
+
+    def _start_pieces(self, peer: int) -> None:
+        """Start the remaining pieces, or only the first while its sender is unknown."""
+        for piece in self.pieces[len(self.requests) : 1 if peer == MPI.ANY_SOURCE else None]:
+            self.requests.append(self.start(piece, peer))
+            _keep_alive(self.requests[-1])
 
     def is_completed(self) -> bool:
         """Return whether the message has been sent, or has arrived in its tensor."""
-        if self.request and self.request.Test(self.status) and self.target is not None:
-            self.source = self.status.source
-            if self.status.count != self.host.nbytes:
-                raise BufferMismatch(
-                    f"rank {self.source} sent {self.status.count} bytes to a tensor of "
-                    f"{self.host.nbytes}: use the same size and dtype on both sides"
-                )
+        status = MPI.Status()
+        while self.completed < len(self.pieces) and self.requests[self.completed].Test(status):
+            self.completed += 1
+            if self.target is not None:
+                self._received(status)
+        return self.completed == len(self.pieces)
+
+    def _received(self, status: MPI.Status) -> None:
+        self.source = status.source
+        if status.count != self.pieces[self.completed - 1].size:
+            sent = MESSAGE_BYTES * (self.completed - 1) + status.count
+            raise BufferMismatch(
+                f"rank {self.source} sent {sent} bytes to a tensor of {self.host.nbytes}: use the "
+                "same size and dtype on both sides"
+            )
+        self._start_pieces(self.source)
+        if self.completed == len(self.pieces):
             _copy_back(self.target, self.host)
-        return not self.request
 
     Test = is_completed  # as for an MPI request
 
@@ -123,11 +161,23 @@ class Transfer(internals.work_class()):  # type: ignore[misc]
         return True
 
 
-class ProcessGroup(dist.ProcessGroup):  # type: ignore[misc]
+def _collective(method: Callable[..., Any]) -> Any:
+    """Let `method`, which takes flat lists and `Options`, be called in any of PyTorch's forms."""
+
+    @wraps(method)
+    def call(group: ProcessGroup, *arguments: Any, **keywords: Any) -> Any:
+        return group.run(method, *read_arguments(arguments, keywords))
+
+    return torch.compiler.disable(call)  # DDP calls some under torch.compile
+
+
+class ProcessGroup(internals.GroupWithoutBackend, dist.ProcessGroup):  # type: ignore[misc]
     """The ranks of `comm`, which the group owns. PyTorch defines the methods' names."""
 
+    use_pg_for_symm_mem_rendezvous = False
+
     def __init__(self, comm: Any, name: str, timeout: timedelta) -> None:
-        super().__init__(comm.rank, comm.size)
+        dist.ProcessGroup.__init__(self, comm.rank, comm.size)
         self.comm, self.label, self.timeout = comm, name, timeout
         self.p2p = duplicate(comm)  # for the script's own messages and tags
         self.ranks = frozenset(comm.group.Translate_ranks(None, MPI.COMM_WORLD.group))
@@ -140,6 +190,17 @@ class ProcessGroup(dist.ProcessGroup):  # type: ignore[misc]
     @property
     def group_name(self) -> str:
         return self.label
+
+    @property
+    def group_desc(self) -> str:
+        return self.description
+
+    def set_timeout(self, timeout: timedelta) -> None:
+        self.timeout = timeout
+
+    def run(self, method: Callable[..., Any], tensors: list[Any], options: Options) -> Any:
+        """Run the collective `method` on the lists of `tensors`; a subclass may extend it."""
+        return method(self, *tensors, options)
 
     def wait_for(self, request: Any, call: str, timeout: timedelta | None = None) -> None:
         """Wait for `request`, serving the peers of open optimizers and reporting a stall."""
@@ -158,10 +219,11 @@ class ProcessGroup(dist.ProcessGroup):  # type: ignore[misc]
         request = self.comm.Iallgather(call.encode().ljust(CALL_BYTES)[:CALL_BYTES], calls)
         return request, calls
 
-    def match_call(self, call: str) -> None:
+    def match_call(self, call: str, timeout: timedelta | None = None) -> None:
         """Wait for all ranks; raise ConfigurationError unless they all make this `call`."""
         request, calls = self.announce(call)
-        self.wait_for(request, call)
+        _keep_alive(request)  # the script may catch a timeout
+        self.wait_for(request, call, timeout)
         for rank in range(self.size()):
             theirs = calls[rank * CALL_BYTES :][:CALL_BYTES].decode().strip()
             if theirs != call[:CALL_BYTES].strip():
@@ -183,36 +245,43 @@ class ProcessGroup(dist.ProcessGroup):  # type: ignore[misc]
             self.leave("destroy_process_group")
             self.p2p.Free()
 
-    def _host_reduce(self, call: str, tensor: Tensor, opts: Any) -> Tensor:
+    def _host_reduce(self, call: str, tensor: Tensor, options: Options) -> Tensor:
         """Return the reduction of `tensor` over all ranks, on the host; it may be overwritten."""
-        op = "SUM" if opts is None else opts.reduceOp.op.name
-        self.match_call(f"{call} ({op}) of {tensor.numel()} {tensor.dtype}")
+        op = options.op
+        self.match_call(f"{call} ({op}) of {tensor.numel()} {tensor.dtype}", options.timeout)
         if op not in OPS or (op.startswith("B") and tensor.is_floating_point()):
             self.refuse(f"ReduceOp.{op} on {tensor.dtype}")
         total = _to_host(tensor.to_dense())
         if total.element_size() < 4:  # MPI lacks these floats, and may saturate these integers
             total = total.float() if total.is_floating_point() else total.int()
         for part in total.view(-1).split(CHUNK_SIZE):
+            # MPI's comparisons keep a NaN on some ranks only
+            is_nan = part.isnan() if op in ("MIN", "MAX") and part.is_floating_point() else None
             self.comm.Allreduce(MPI.IN_PLACE, part.numpy(), OPS[op])
+            if is_nan is not None:
+                self.comm.Allreduce(MPI.IN_PLACE, is_nan.numpy(), MPI.LOR)
+                part.masked_fill_(is_nan, torch.nan)
         if op == "AVG":
             total.div_(self.size(), rounding_mode=None if total.is_floating_point() else "trunc")
         return total
 
-    def _exchange(self, call: str, outputs: Sequence[Tensor], inputs: Sequence[Tensor]) -> Any:
+    def _exchange(
+        self, call: str, outputs: Sequence[Tensor], inputs: Sequence[Tensor], options: Options
+    ) -> Any:
         """Receive outputs[r] from rank r and send it inputs[r], except where they are None."""
-        self.match_call(call)
+        self.match_call(call, options.timeout)
         transfers = [
-            Transfer(self, partial(start, **{peer: rank}), tensor, tensors is outputs)
-            for tensors, start, peer in (
-                (inputs, self.comm.Isend, "dest"),
-                (outputs, self.comm.Irecv, "source"),
-            )
+            Transfer(self, start, rank, tensor, receives=tensors is outputs)
+            for tensors, start in ((inputs, self.comm.Isend), (outputs, self._receive))
             for rank, tensor in enumerate(tensors)
             if tensor is not None
         ]
         while not all([transfer.is_completed() for transfer in transfers]):
             yield_cpu()
         return internals.completed_work([one for one in outputs if one is not None])
+
+    def _receive(self, buffer: Any, source: int) -> Any:
+        return self.comm.Irecv(buffer, source, 0)
 
     def _split(self, tensor: Tensor, sizes: Sequence[int] = ()) -> list[Tensor]:
         """Split `tensor` among the ranks along its first dimension, by default equally."""
@@ -224,76 +293,135 @@ class ProcessGroup(dist.ProcessGroup):  # type: ignore[misc]
             )
         return [*tensor.data.split(sizes)]
 
-    def allreduce(self, tensors: Any, opts: Any = None) -> Any:
+    def _reduce_scatter(self, output: Tensor, parts: list[Tensor], options: Options) -> Any:
+        flat = torch.cat([*map(torch.flatten, parts)])
+        total = self._host_reduce("reduce_scatter", flat, options)
+        own = total.split([part.numel() for part in parts])[self.rank()]
+        _copy_back(output, own.view(output.shape))
+        return internals.completed_work([output])
+
+    def _all_gather(self, outputs: list[Tensor], tensor: Tensor, options: Options) -> Any:
+        own = _to_host(tensor).clone()  # it may be one of the outputs
+        return self._exchange(f"all_gather of {own.dtype}", outputs, [own] * self.size(), options)
+
+    def _all_to_all(self, outputs: list[Tensor], inputs: list[Tensor], options: Options) -> Any:
+        copies = [_to_host(tensor).clone() for tensor in inputs]  # they may be the outputs
+        return self._exchange(f"all_to_all of {inputs[0].dtype}", outputs, copies, options)
+
+    @_collective
+    def allreduce(self, tensors: list[Tensor], options: Options) -> Any:
         for tensor in tensors:
-            _copy_back(tensor, self._host_reduce("all_reduce", tensor, opts))
+            _copy_back(tensor, self._host_reduce("all_reduce", tensor, options))
         return internals.completed_work(tensors)
 
     allreduce_coalesced = allreduce
 
-    def reduce(self, tensors: Any, opts: Any) -> Any:
-        total = self._host_reduce(f"reduce to rank {opts.rootRank}", tensors[0].clone(), opts)
-        if self.rank() == opts.rootRank:
+    @_collective
+    def reduce(self, tensors: list[Tensor], options: Options) -> Any:
+        total = self._host_reduce(f"reduce to rank {options.root}", tensors[0].clone(), options)
+        if self.rank() == options.root:
             _copy_back(tensors[0], total)
         return internals.completed_work(tensors)
 
-    def reduce_scatter(self, outputs: Any, inputs: Any, opts: Any = None) -> Any:
-        flat = torch.cat([*map(torch.flatten, inputs[0])])
-        total = self._host_reduce("reduce_scatter", flat, opts)
-        own = total.split([one.numel() for one in inputs[0]])[self.rank()]
-        _copy_back(outputs[0], own.view(outputs[0].shape))
-        return internals.completed_work(outputs)
+    @_collective
+    def reduce_scatter(self, outputs: list[Tensor], inputs: list[Tensor], options: Options) -> Any:
+        return self._reduce_scatter(outputs[0], inputs, options)
 
-    def reduce_scatter_single(self, output: Tensor, tensor: Tensor, opts: Any = None) -> Any:
-        return self.reduce_scatter([output], [self._split(tensor.flatten())], opts)
+    @_collective
+    def reduce_scatter_single(
+        self, outputs: list[Tensor], inputs: list[Tensor], options: Options
+    ) -> Any:
+        return self._reduce_scatter(outputs[0], self._split(inputs[0].flatten()), options)
 
-    def broadcast(self, tensors: Any, opts: Any) -> Any:
+    @_collective
+    def broadcast(self, tensors: list[Tensor], options: Options) -> Any:
         for tensor in tensors:
-            call = f"broadcast from rank {opts.rootRank} of {tensor.numel()} {tensor.dtype}"
-            self.match_call(call)
+            call = f"broadcast from rank {options.root} of {tensor.numel()} {tensor.dtype}"
+            self.match_call(call, options.timeout)
             host = _to_host(tensor)
             for start in range(0, host.nbytes, CHUNK_SIZE):
-                self.comm.Bcast(_bytes(host)[start : start + CHUNK_SIZE], opts.rootRank)
-            if self.rank() != opts.rootRank:
+                self.comm.Bcast(_bytes(host)[start : start + CHUNK_SIZE], options.root)
+            if self.rank() != options.root:
                 _copy_back(tensor, host)
         return internals.completed_work(tensors)
 
-    def allgather(self, outputs: Any, inputs: Any, opts: Any = None) -> Any:
-        own = _to_host(inputs[0]).clone()  # it may be one of the outputs
-        return self._exchange(f"all_gather of {own.dtype}", outputs[0], [own] * self.size())
+    @_collective
+    def allgather(self, outputs: list[Tensor], inputs: list[Tensor], options: Options) -> Any:
+        return self._all_gather(outputs, inputs[0], options)
 
-    def all_gather_single(self, output: Tensor, tensor: Tensor, opts: Any = None) -> Any:
-        parts = self._split(output.view(-1) if output.is_contiguous() else output)
-        self.allgather([parts], [tensor])
-        return internals.completed_work([output])
-
-    def gather(self, outputs: Any, inputs: Any, opts: Any) -> Any:
-        call = f"gather to rank {opts.rootRank} of {inputs[0].dtype}"
-        return self._exchange(call, outputs and outputs[0], [None] * opts.rootRank + inputs)
-
-    def scatter(self, outputs: Any, inputs: Any, opts: Any) -> Any:
-        call = f"scatter from rank {opts.rootRank} of {outputs[0].dtype}"
-        return self._exchange(call, [None] * opts.rootRank + outputs, inputs and inputs[0])
-
-    def alltoall(self, outputs: Any, inputs: Any, opts: Any = None) -> Any:
-        copies = [_to_host(one).clone() for one in inputs]  # they may be the outputs
-        return self._exchange(f"all_to_all of {inputs[0].dtype}", outputs, copies)
-
-    def all_to_all_single(
-        self, output: Tensor, tensor: Tensor, output_sizes: Any, sizes: Any, opts: Any = None
+    @_collective
+    def all_gather_single(
+        self, outputs: list[Tensor], inputs: list[Tensor], options: Options
     ) -> Any:
-        self.alltoall(self._split(output, output_sizes), self._split(tensor, sizes))
-        return internals.completed_work([output])
+        whole = outputs[0].view(-1) if outputs[0].is_contiguous() else outputs[0]
+        self._all_gather(self._split(whole), inputs[0], options)
+        return internals.completed_work(outputs)
 
-    def barrier(self, opts: Any = None) -> Any:
-        self.match_call("barrier")
+    @_collective
+    def gather(self, outputs: list[Tensor], inputs: list[Tensor], options: Options) -> Any:
+        call = f"gather to rank {options.root} of {inputs[0].dtype}"
+        received = outputs if self.rank() == options.root else []
+        return self._exchange(call, received, [None] * options.root + inputs, options)
+
+    @_collective
+    def scatter(self, outputs: list[Tensor], inputs: list[Tensor], options: Options) -> Any:
+        call = f"scatter from rank {options.root} of {outputs[0].dtype}"
+        sent = inputs if self.rank() == options.root else []
+        return self._exchange(call, [None] * options.root + outputs, sent, options)
+
+    @_collective
+    def alltoall(self, outputs: list[Tensor], inputs: list[Tensor], options: Options) -> Any:
+        return self._all_to_all(outputs, inputs, options)
+
+    @_collective
+    def all_to_all_single(
+        self,
+        outputs: list[Tensor],
+        inputs: list[Tensor],
+        output_sizes: list[int],
+        input_sizes: list[int],
+        options: Options,
+    ) -> Any:
+        received = self._split(outputs[0], output_sizes)
+        self._all_to_all(received, self._split(inputs[0], input_sizes), options)
+        return internals.completed_work(outputs)
+
+    @_collective
+    def barrier(self, options: Options) -> Any:
+        self.match_call("barrier", options.timeout)
         return internals.completed_work([])
 
-    def send(self, tensors: Any, dest: int, tag: int) -> Transfer:
-        return Transfer(self, partial(self.p2p.Isend, dest=dest, tag=tag), tensors[0], False)
+    def monitored_barrier(
+        self, timeout: timedelta | None = None, wait_all_ranks: bool = False
+    ) -> None:
+        """Wait for all ranks; after `timeout`, name all that have not arrived."""
+        ranks = range(self.size())
+        for rank in ranks:
+            _keep_alive(self.comm.Isend(b"", rank, ARRIVAL_TAG))
+        arrivals = [self.comm.Irecv(bytearray(), rank, ARRIVAL_TAG) for rank in ranks]
+        try:
+            self.barrier(timeout)
+        except Timeout as error:
+            late = ", ".join(str(rank) for rank in ranks if not arrivals[rank].Test())
+            raise BarrierTimeout(f"rank {late} did not reach monitored_barrier: {error}") from None
+        for arrival in arrivals:  # a rank that called the plain barrier sends nothing
+            self.wait_for(arrival, "monitored_barrier", timeout)
 
-    def recv(self, tensors: Any, source: int, tag: int) -> Transfer:
-        return Transfer(self, partial(self.p2p.Irecv, source=source, tag=tag), tensors[0], True)
+    def _with_tag(self, start: Callable[..., MPI.Request], tag: int) -> Any:
+        largest = MPI.COMM_WORLD.Get_attr(MPI.TAG_UB) or 0
+        if not 0 <= tag <= largest:
+            raise ConfigurationError(
+                f"this MPI library does not support the tag {tag}: use one from 0 to {largest}"
+            )
+        return partial(start, tag=tag)
+
+    def send(self, tensors: Any, dstRank: int, tag: int) -> Transfer:
+        start = self._with_tag(self.p2p.Isend, tag)
+        return Transfer(self, start, dstRank, tensors[0], receives=False)
+
+    def recv(self, tensors: Any, srcRank: int, tag: int) -> Transfer:
+        start = self._with_tag(self.p2p.Irecv, tag)
+        return Transfer(self, start, srcRank, tensors[0], receives=True)
 
     def recv_anysource(self, tensors: Any, tag: int) -> Transfer:
         return self.recv(tensors, MPI.ANY_SOURCE, tag)
@@ -306,8 +434,6 @@ class ProcessGroup(dist.ProcessGroup):  # type: ignore[misc]
         )
 
 
-for _name in ("allreduce", "allgather", "broadcast"):  # DDP calls these under torch.compile
-    setattr(ProcessGroup, _name, torch.compiler.disable(getattr(ProcessGroup, _name)))
 for _name in UNSUPPORTED:
     setattr(ProcessGroup, _name, partialmethod(ProcessGroup.refuse, _name))
 for _name, _current in internals.FORMER_GROUP_METHODS.items():

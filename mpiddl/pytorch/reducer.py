@@ -1,6 +1,7 @@
 """Average `.grad` during the backward pass, as DistributedDataParallel does.
 
-Idea    A hook moves each finished gradient into the flat vector, and `.grad` becomes a view of it.
+Idea    A hook moves each finished gradient into the flat vector, and `.grad` becomes a view of it
+        or, without `gradient_as_bucket_view`, gets a copy of the mean.
         Layers are handed to the training core from last to first on every rank, so a bucket starts
         as soon as it and the later ones are complete. At the end of the pass, unused parameters
         contribute zeros; those that no rank used keep their `.grad`, usually None.
@@ -40,6 +41,7 @@ class Reducer:
         self.counts = np.zeros(len(self.views) + 2, np.int64)  # `usage`, `in_step` and the step
         self.usage = self.counts[:-2]  # since the last reduction
         self.mixed_timing = False  # some ranks averaged in backward() and others in step()
+        self.gradient_as_bucket_view = True
         self.ready_layers: set[int] = set()  # in this pass
         self.next_layer = len(self.views) - 1  # to hand to the core
         auto = getattr(core.variant.architecture, "collective", "") == "auto"
@@ -143,7 +145,7 @@ class Reducer:
             view.zero_().add_(gradient)
         elif gradient.data_ptr() != view.data_ptr():
             view.copy_(gradient)
-            if can_alias(parameter, view):
+            if self.gradient_as_bucket_view and can_alias(parameter, view):
                 parameter.grad = view.detach()
 
     def finish(self, step: int) -> Task[None]:
@@ -172,6 +174,10 @@ class Reducer:
         for parameter, view, used in zip(self.parameters, self.views, use_counts, strict=True):
             if used and not used % SPARSE:
                 parameter.grad = view.to(parameter.dtype).to_sparse(1)
+            elif used and not self.gradient_as_bucket_view:
+                if parameter.grad is None or parameter.grad.is_sparse:
+                    parameter.grad = torch.empty_like(parameter)
+                parameter.grad.copy_(view)
             elif used and not can_alias(parameter, view):
                 parameter.grad = torch.empty_like(parameter).copy_(view)
             elif used and (parameter.grad is None or parameter.grad.is_sparse):

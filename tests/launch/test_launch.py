@@ -43,7 +43,8 @@ if __name__ == "__main__":
 @needs_torch
 def test_the_checks_on_three_ranks():
     options = ["-q", "-x", "-s", "--with-mpi", "-p", "tests.mpi.conftest", "-p", "no:cacheprovider"]
-    job = launch(3, ["-m", "pytest", *options, "tests/launch/scripts/checks.py"], 900)
+    files = [f"tests/launch/scripts/{name}.py" for name in ("checks", "like_torchrun")]
+    job = launch(3, ["-m", "pytest", *options, *files], 900)
     assert job.code == 0, job.all
 
 

@@ -248,3 +248,16 @@ def test_parameters_stay_aligned(comm):
         train(model, opt, 2)
         assert [one.data_ptr() % 16 for one in model.parameters()] == [0] * 4
     assert replicas_are_equal(comm, model)
+
+
+def test_a_gradient_hook_that_is_added_later_runs_before_the_average(comm):
+    def overwrite(parameter):
+        parameter.grad.fill_(comm.rank)
+
+    model = network()
+    with distributed(model, "bsp / allreduce / identity / layerwise") as opt:
+        bias = model[2].bias
+        bias.register_post_accumulate_grad_hook(overwrite)
+        for _ in range(3):
+            train(model, opt, 1)
+            assert bias.grad.tolist() == [(comm.size - 1) / 2] * 8

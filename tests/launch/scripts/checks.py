@@ -320,6 +320,7 @@ REFUSED = {
     "copied or unpickled": train_a_copy,
     "group was destroyed": train_after_destroying,
     "delay_all_reduce_named_params": delayed,
+    "mixed_precision": lambda: DDP(network(), mixed_precision=object()),
     "ZeroRedundancyOptimizer": features.sharded_optimizer,
     "world_size=8": wrong_size,
     "built no DistributedDataParallel": lambda: train(network()),

@@ -1,5 +1,6 @@
 """Check every operation of the default process group against values computed on one rank."""
 
+from datetime import timedelta
 from functools import reduce
 
 import pytest
@@ -109,6 +110,46 @@ def messages(rank, ranks):
     same(x, of(left, shape))
 
 
+def extremes_of_nan(rank, ranks):
+    for op, extreme in ((ReduceOp.MAX, ranks[-1]), (ReduceOp.MIN, 0)):
+        for dtype in FLOATS:
+            x = torch.full([len(ranks) + 1], rank, dtype=dtype)
+            x[rank] = torch.nan
+            dist.all_reduce(x, op)
+            assert x[:-1].isnan().all()
+            assert x[-1] == extreme
+
+
+def short_forms(rank, ranks):
+    """Call the group's own methods, with single tensors and plain options."""
+    group = dist.group.WORLD
+    everyone = [of(peer) for peer in ranks]
+    largest = reduce(torch.maximum, everyone)
+    timeout = timedelta(minutes=5)
+    group.broadcast(x := of(rank), 1).wait()
+    same(x, of(1))
+    group.allreduce([x := of(rank)], ReduceOp.MAX).wait()
+    same(x, largest)
+    group.allreduce(timeout=timeout, tensor=(x := of(rank))).wait()
+    same(x, sum(everyone))
+    group.reduce(x := of(rank), 1, ReduceOp.MAX, timeout).wait()
+    same(x, largest if rank == 1 else of(rank))
+    parts = [torch.zeros(2, 3) for _ in ranks]
+    group.allgather(input_tensor=of(rank), output_tensors=parts).wait()
+    same(parts, everyone)
+    parts = [torch.zeros(2, 3) for _ in ranks] if rank == 1 else []
+    group.gather(parts, of(rank), root=1).wait()
+    group.scatter(x := torch.zeros(2, 3), parts, 1).wait()
+    same(x, of(rank))
+    group.reduce_scatter(x, everyone, op=ReduceOp.SUM).wait()
+    same(x, len(ranks) * of(rank))
+    x = torch.zeros(len(ranks))
+    group.alltoall_base(x, torch.full_like(x, rank), [], [], timeout).wait()
+    assert x.tolist() == [*ranks]
+    group.barrier(timeout=timeout).wait()
+    group.monitored_barrier()
+
+
 def subgroups(rank, ranks):
     members = [ranks[0], ranks[-1]]
     group = dist.new_group(members)
@@ -139,6 +180,8 @@ def refusals(rank, ranks):
         dist.all_reduce(torch.ones(1), ReduceOp.BAND)
     with pytest.raises(ConfigurationError, match="allgather_coalesced"):
         dist.all_gather_coalesced([[torch.ones(1)] for _ in ranks], [torch.ones(1)])
+    with pytest.raises(ConfigurationError, match="tag 2147483648"):
+        dist.group.WORLD.send([torch.ones(1)], 0, 2**31)
     with pytest.raises(BufferMismatch, match="cannot be split"):
         dist.all_to_all_single(torch.ones(len(ranks) + 1), torch.ones(len(ranks) + 1))
     if rank == 1:
@@ -149,7 +192,8 @@ def refusals(rank, ranks):
 
 
 def check_all():
-    for check in (reductions, movements, objects, messages, subgroups, refusals):
+    checks = reductions, extremes_of_nan, movements, objects, messages, short_forms, subgroups
+    for check in (*checks, refusals):
         check(dist.get_rank(), range(dist.get_world_size()))
 
 

@@ -151,6 +151,49 @@ def subgroup():
     return train(DDP(network(), process_group=group)) if dist.get_rank() else []
 
 
+def wrapper_around_a_wrapper():
+    return train(DDP(DDP(network())))
+
+
+def kept_gradients():
+    model = DDP(network())
+    kept = []
+    for x in batches():
+        model.zero_grad()
+        loss(model, x).backward()
+        kept.append(model.module[0].weight.grad)
+    return [nn.ParameterList(kept)]
+
+
+def gradient_hooks():
+    def clip(parameter):
+        parameter.grad.clamp_(-0.01, 0.01)
+
+    module = network()
+    module[0].weight.register_post_accumulate_grad_hook(clip)
+    model = DDP(module)
+    module[0].bias.register_post_accumulate_grad_hook(clip)
+    train(model)
+    module[2].weight.register_post_accumulate_grad_hook(clip)
+    return train(model)
+
+
+class Repeated(nn.Module):
+    def __init__(self):
+        super().__init__()
+        self.shared = network()
+
+    def forward(self, x):
+        x = x.clone().requires_grad_()
+        for _ in range(3):
+            x = checkpoint(self.shared, x, use_reentrant=True)
+        return x
+
+
+def static_graph_with_reentrant_checkpoints():
+    return train(DDP(Repeated(), static_graph=True))
+
+
 def compiled():
     return train(torch.compile(DDP(network(nn.BatchNorm1d(12))), backend="aot_eager"))
 
@@ -158,5 +201,6 @@ def compiled():
 QUICK = [
     *(batch_norm, local_buffers, static_graph, accumulation, unused_parameters, copied, subgroup),
     *(ignored_parameters, backward_on_one_rank, two_optimizers, two_models, closure),
-    *(updates_by_hand, sharded_optimizer, wrapped_twice),
+    *(updates_by_hand, sharded_optimizer, wrapped_twice, wrapper_around_a_wrapper),
+    *(kept_gradients, gradient_hooks, static_graph_with_reentrant_checkpoints),
 ]
