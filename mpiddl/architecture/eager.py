@@ -234,11 +234,12 @@ class EagerExchange(Exchange):
         self.rounds_at_pull = rounds = self.global_model.rounds
         row = self.event_log.record(*self.pull_location, rounds, self.me, self.pushed - 1, -1)
         self.event_log.record_reply(row, staleness, 0)
-        self._apply()
+        self.apply_latest()
         if self.replay_rounds is not None and self.pushed < len(self.replay_rounds):
             self.global_model.advance_to(self.replay_rounds[self.pushed])
 
-    def _apply(self) -> None:
+    def apply_latest(self) -> None:
+        """Set x to the global model as this rank knows it."""
         self.bucket.synced_x[...] = self.global_model.x
         self.bucket.x[...] = self.global_model.x
 
@@ -259,7 +260,7 @@ class EagerExchange(Exchange):
         """Participate in the remaining rounds, then set x to the final global model."""
         yield [self.task, *self.starter.listeners]
         self.global_model.advance_to(None)
-        self._apply()
+        self.apply_latest()
 
 
 def require_eager_replay(

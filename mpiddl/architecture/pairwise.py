@@ -283,6 +283,10 @@ class PairwiseExchange(Exchange):
     def close(self) -> Generator[Wait, None, None]:
         """Reply to all remaining requests, then set x to the final model."""
         yield self.reply_tasks
+        self.apply_latest()
+
+    def apply_latest(self) -> None:
+        """Set x to the model that partners have averaged with."""
         self.bucket.x[...] = self.bucket.synced_x[...] = self.model
 
 

@@ -36,6 +36,7 @@ def parse(argv: Sequence[str]) -> argparse.Namespace:
     add("--seed", type=int, default=0, help="seed of compressors and gossip partners (default: 0)")
     add("--log", metavar="FILE", help="write the loss, bytes and gradient statistics as CSV")
     add("--log-every", type=int, metavar="STEPS", help="between gradient probes (default: 50)")
+    add("--save", metavar="FILE", help="write the state dict of the final common model")
     add("-m", "--module", action="store_true", help="run a module, as python -m")
     add("command", nargs=argparse.REMAINDER, help=argparse.SUPPRESS)
     options = parser.parse_args(argv)
@@ -64,12 +65,16 @@ def main(argv: Sequence[str]) -> int:
         if node.size > 1:  # as torchrun does; PyTorch reads it on import
             os.environ.setdefault("OMP_NUM_THREADS", "1")
         import_module("mpiddl.pytorch")  # without PyTorch, it says how to install it
-        from mpiddl.launch import ddp, patches, servers
+        from mpiddl.launch import ddp, patches, servers, session
 
-        settings = ddp.LaunchSettings(options.variant or DEFAULT, options.outer, options.seed)
+        settings = session.LaunchSettings(options.variant or DEFAULT, options.outer, options.seed)
         if options.log is not None:  # the script may change the directory
             every = options.log_every or settings.log_every
             settings = settings._replace(log=os.path.abspath(options.log), log_every=every)
+        if options.save is not None:
+            settings = settings._replace(save=os.path.abspath(options.save))
+            if problem := world.bcast(_unwritable(options.save) if world.rank == 0 else ""):
+                raise ConfigurationError(f"--save {options.save}: {problem}")
         cluster = servers.Cluster(world, settings)
     with guard(cluster.world):  # its messages name the ranks as the script knows them
         if cluster.workers is None:
@@ -84,6 +89,16 @@ def main(argv: Sequence[str]) -> int:
         cluster.dismiss_servers()
         manager.report_unused(required=bool(options.variant or options.outer))
     return 0
+
+
+def _unwritable(file: str) -> str:
+    """Return why `file` could not be written at the end of training, or ""."""
+    folder = os.path.dirname(os.path.abspath(file))
+    if os.path.isdir(os.path.abspath(file)):
+        return "this is a folder; name a file, such as model.pt"
+    if not (os.path.isdir(folder) and os.access(folder, os.W_OK)):
+        return f"{folder} is not a writable folder; create it, or name another file"
+    return ""
 
 
 def _set_environment(workers: Any) -> None:

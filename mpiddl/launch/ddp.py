@@ -6,51 +6,28 @@ Idea    A DDP object keeps its class and its `forward`, but its reducer is a sta
         exchanges updates where the variant sends them.
 """
 
-import sys
-import time
-from collections import Counter
+import warnings
 from collections.abc import Callable, Iterable
 from datetime import timedelta
-from itertools import count
-from math import inf
-from pathlib import Path
-from statistics import fmean
-from typing import Any, NamedTuple, NoReturn, Self
+from functools import partial
+from typing import Any, Self
 from weakref import WeakKeyDictionary, WeakSet, ref
 
 import torch
 
 from mpiddl.errors import ConfigurationError
+from mpiddl.launch import optimizers
+from mpiddl.launch.messages import notify, refuse
+from mpiddl.launch.session import DDPSession, LaunchSettings, NoOpOptimizer
 from mpiddl.launch.state_dicts import StateDictHooks
-from mpiddl.launcher import rank, size
+from mpiddl.launcher import size
 from mpiddl.pytorch import internals, process_group
 from mpiddl.pytorch.algorithm import Algorithm
-from mpiddl.pytorch.optimizer import DistributedOptimizer
 from mpiddl.pytorch.ownership import MANAGED_PARAM_IDS
-from mpiddl.runtime.training_log import LOG_EVERY
+from mpiddl.pytorch.rates import only_creates_state
 
-_log_numbers = count(1)
-
-
-class LaunchSettings(NamedTuple):
-    """The options of the command that every session shares."""
-
-    variant: str
-    outer: str | None
-    seed: int
-    log: str | None = None
-    log_every: int = LOG_EVERY
-
-
-def refuse(feature: str, remedy: str) -> NoReturn:
-    """Raise ConfigurationError for something that the launcher cannot honour."""
-    raise ConfigurationError(f"mpiddl launch does not support {feature}: {remedy}")
-
-
-def notify(message: str) -> None:
-    """Print `message` on rank 0."""
-    if rank() == 0:
-        print(f"mpiddl: {message}", file=sys.stderr, flush=True)
+# Warnings that every worker has, of which one is shown.
+COMMON_WARNINGS = "load_state_dict does not restore|the replicas of|the parameters have changed"
 
 
 def parameter_ids(optimizer: Any) -> set[int]:
@@ -58,135 +35,20 @@ def parameter_ids(optimizer: Any) -> set[int]:
     return {id(one) for group in optimizer.param_groups for one in group["params"]}
 
 
-def _log_file(name: str, comm: Any) -> Path:
-    """Return a new session's log: `name`, with a suffix for later models and other groups."""
-    path, number = Path(name), next(_log_numbers)
-    suffix = f"-{number}" * (number > 1) + f"-rank{rank()}" * (comm.rank == 0 and rank() > 0)
-    return path.parent / f"{path.stem}{suffix}{path.suffix}"
-
-
-class NoOpOptimizer(torch.optim.Optimizer):  # type: ignore[misc]
-    """Takes the place of the script's optimizers, which may be several or not exist yet."""
-
-    def step(self, closure: None = None) -> None:
-        """Do nothing."""
-
-
-class DDPSession(DistributedOptimizer):
-    """The training of one DDP object's module."""
-
-    def __init__(
-        self, module: Any, settings: LaunchSettings, comm: Any, broadcast_buffers: bool
-    ) -> None:
-        while isinstance(module, torch.nn.parallel.DistributedDataParallel):  # wrapped twice
-            module = module.module
-        ignored = internals.ignored_names(module)
-        shared = (one for name, one in module.named_parameters() if name not in ignored)
-        optimizer = NoOpOptimizer([one for one in shared if one.requires_grad], {})
-        super().__init__(
-            module,
-            optimizer,
-            settings.variant,
-            comm,
-            outer=settings.outer,
-            broadcast_buffers=broadcast_buffers,
-            seed=settings.seed,
-            log=None if settings.log is None else _log_file(settings.log, comm),
-            log_every=settings.log_every,
-        )
-        self.lr: Any = None  # of the first optimizer in the current step
-        self._losses: list[Any] = []  # of the backward passes in the current step
-        self._got_gradient = False  # in the current backward pass
-        self._sync = self._expects_pass = False
-        self.static_graph = False
-        self._arrivals: Counter[int] = Counter()  # of gradients in the current pass, by layer
-        self._usual_arrivals: Counter[int] = Counter()  # in the previous pass of a static graph
-        self.stepped_ids: set[int] = set()  # the parameters updated in the current step
-        self.new_steps = self.synced_passes = 0  # since construction
-        self.started, self._driver.wait_seconds = time.perf_counter(), 0.0
-
-    def set_timeout(self, timeout: timedelta | None) -> None:
-        """Raise `Timeout` if from now on a wait for other ranks sees no progress for this long."""
-        if watchdog := self._driver.engine.watchdog:
-            watchdog.timeout = inf if timeout is None else timeout.total_seconds()
-
-    def expect_backward(self) -> None:
-        """Average the next backward pass, if the variant averages gradients."""
-        self._sync = self._expects_pass = True
-
-    def _refuse_second_reducer(self) -> list[Any]:
-        """No DDP object has a reducer here, and a new one replaces this optimizer."""
-        return []
-
-    def _on_gradient(self, layer: int, parameter: Any) -> None:
-        self.synced_passes += self._expects_pass
-        self._expects_pass, self._got_gradient = False, True
-        super()._on_gradient(layer, parameter)
-
-    def _is_complete(self, layer: int, parameter: Any) -> bool:
-        """In a static graph, a layer in several reentrant checkpoints gets a gradient from each."""
-        is_last_hook = super()._is_complete(layer, parameter)
-        if not self.static_graph:
-            return is_last_hook
-        self._arrivals[layer] += 1
-        return is_last_hook and self._arrivals[layer] >= self._usual_arrivals.get(layer, inf)
-
-    def begin_pass(self) -> None:
-        """Forget the losses of the passes whose gradients the script has discarded."""
-        self._got_gradient = False
-        if self._losses and all(one.grad is None for one in self._flat.parameters):
-            self._losses.clear()
-
-    def end_pass(self, loss: Any) -> None:
-        """Count `loss` toward this step's, if its backward pass reached the module."""
-        if self._got_gradient and self._probe:
-            scale = self._probe.scale
-            self._losses.append(loss.detach().clone() if scale is None else loss.detach() / scale)
-
-    def _learning_rate(self) -> Any:
-        return self.lr
-
-    def _end_reduction(self) -> None:
-        super()._end_reduction()
-        self._sync = False
-        self._usual_arrivals = self._arrivals
-        self._arrivals = Counter()
-
-    def _reduce_now(self) -> None:
-        """As in DDP, a gradient that no backward pass has averaged stays local."""
-
-    def end_step(self) -> None:
-        """Count the step that the script's optimizers have taken."""
-        self.stepped_ids.clear()
-        self.new_steps += 1
-        if self._losses:
-            self.log_loss(sum(self._losses[1:], self._losses[0]))
-            self._losses.clear()
-        self.step()
-
-    def summary(self, workers: Any) -> str:
-        """Describe the mean of `workers`, beside a ring all-reduce of gradients; collective."""
-        ring_factor, traffic = 2 * (self.workers - 1) / self.workers, self._comm.traffic
-        sent = traffic.sent.bytes + ring_factor * traffic.native_bytes
-        dense = ring_factor * self.synced_passes * sum(one.nbytes for one in self._flat.parameters)
-        elapsed = time.perf_counter() - self.started
-        own = self.new_steps, sent, dense, self._driver.wait_seconds, elapsed
-        steps, sent, dense, waited, seconds = map(fmean, zip(*workers.allgather(own), strict=True))
-        percentage = f" ({100 * sent / dense:.3g} % of dense all-reduce)" if dense else ""
-        return (
-            f"per worker {steps:.0f} steps, {sent:,.0f} bytes sent{percentage}, {waited:.1f} of "
-            f"{seconds:.1f} s waiting"
-        )
-
-
 class ReducerStub(internals.NoOpReducer):
     """Stands in for the reducer of `ddp`. A copy of a DDP object has no `session`."""
 
-    def __init__(self, ddp: Any) -> None:
+    def __init__(self, ddp: Any, on_forward: Callable[[DDPSession], None]) -> None:
+        self.on_forward = on_forward
         self.ddp, self.group = ref(ddp), ddp.process_group
         self.parameters = {id(one) for one in ddp.module.parameters() if one.requires_grad}
         self.session: DDPSession | None = None
         self.used_without_session = False
+
+    def before_forward(self) -> None:
+        """Called before each forward pass."""
+        if self.session is not None:
+            self.on_forward(self.session)
 
     def prepare_for_backward(self, outputs: object) -> None:
         """Called after each forward pass outside `no_sync`, or by Lightning's `manual_backward`."""
@@ -211,13 +73,21 @@ class SessionManager:
         self, settings: LaunchSettings, open_session: Callable[[Any, bool], DDPSession]
     ) -> None:
         self.settings, self.open_session = settings, open_session
-        self.sends_updates = not Algorithm(settings.variant, settings.outer).averages_gradients
+        algorithm = Algorithm(settings.variant, settings.outer)
+        self.sends_updates = not algorithm.averages_gradients
+        self.has_state = self.sends_updates or str(algorithm.variant.channel) != "identity"
         self.reducers: WeakSet[ReducerStub] = WeakSet()
         self.sessions: dict[ReducerStub, DDPSession] = {}
         self.optimizers: WeakKeyDictionary[Any, StateDictHooks] = WeakKeyDictionary()
         self.built_ddp = self.stepped_without_ddp = False
         self.optimizer_steps = 0
         self.in_step = False  # between an optimizer's pre-hook and the next post-hook
+        self.stepping: list[Any] = []  # the optimizers inside `step`, but not inside its closure
+        self.open_closures = 0
+        self.copies: WeakKeyDictionary[Any, list[optimizers.WeightCopies]] = WeakKeyDictionary()
+        self.unmanaged_steps = 0  # of parameters that no session has
+        self.exchanged_nothing = False
+        self.by_module: dict[int, DDPSession] = {}  # by id of their first module with a parameter
 
     def __enter__(self) -> Self:
         return self
@@ -236,10 +106,11 @@ class SessionManager:
         process_group.abandon()
         while self.sessions:
             self.sessions.popitem()[1].__exit__(type(error), error, None)
+        self.by_module.clear()
 
     def reducer_for(self, ddp: Any) -> ReducerStub:
         """Return the stand-in for the reducer of a DDP object that is being built or copied."""
-        self.reducers.add(reducer := ReducerStub(ddp))
+        self.reducers.add(reducer := ReducerStub(ddp, self._before_forward))
         return reducer
 
     def attach(self, ddp: Any) -> None:
@@ -259,36 +130,76 @@ class SessionManager:
         new.session.set_timeout(group.timeout)
         new.session._reducer.gradient_as_bucket_view = ddp.gradient_as_bucket_view
         self.built_ddp = True
+        if new.session.rank != new.session.workers - 1:  # rank 0 knows less of what a load lacks
+            warnings.filterwarnings("ignore", COMMON_WARNINGS, module="mpiddl", append=True)
+        for module in ddp.module.modules():
+            if not new.session._param_ids.isdisjoint(map(id, module.parameters(recurse=False))):
+                self.by_module[id(module)] = new.session
+                break
         for optimizer, hooks in self.optimizers.items():
             hooks.deliver(optimizer, new.session)
 
-    def pause(self, reducers: list[ReducerStub], timeout: timedelta | None) -> None:
+    def pause(self, sessions: list[DDPSession], timeout: timedelta | None) -> None:
         """Wait for the other workers, who may need more rounds than this one to get here."""
-        pauses = {
-            reducer: session._driver.call(session._coordinator.pause)
-            for reducer, session in self.sessions.items()
-            if reducer in reducers and session._core.variant.timing_dependent
-        }
-        for reducer, pause in pauses.items():
-            session = self.sessions[reducer]
+        sessions = [session for session in sessions if session._core.variant.timing_dependent]
+        pauses = [session._driver.call(session._coordinator.pause) for session in sessions]
+        for session, pause in zip(sessions, pauses, strict=True):
+            usual_timeout = session.timeout
             session.set_timeout(timeout)
-            session._driver.wait(pause, "a call of torch.distributed")
-            session.set_timeout(reducer.group.timeout)
+            # not `Driver.wait`, since the time counts as that of the script's collective
+            session._driver.call(session._driver.engine.wait, pause, "a call of torch.distributed")
+            session.set_timeout(usual_timeout)
 
     def close(self, reducers: Iterable[ReducerStub]) -> None:
         """Close the sessions of `reducers` and print a line about each; collective."""
         reducers = list(reducers)
-        self.pause(reducers if len(reducers) > 1 else [], None)  # peers may still need any of them
+        if len(reducers) > 1:  # peers may still need any of them
+            self.pause([self.sessions[reducer] for reducer in reducers], None)
         for reducer in reducers:
             session = self.sessions[reducer]
+            session.set_timeout(None)  # under torchrun, a rank may go on long after the others end
+            session.common.hide()
             if session.stepped_ids:
                 session.end_step()
-            session.set_timeout(None)  # under torchrun, a rank may go on long after the others end
+            exchanged_nothing = session.exchanged_nothing()
             session.close()
             reducer.session = None
             del self.sessions[reducer]
-            outer = f", outer {self.settings.outer}" if self.settings.outer else ""
-            notify(f"{session.variant}{outer}: {session.summary(reducer.group.comm)}")
+            self.by_module = {
+                key: other for key, other in self.by_module.items() if other is not session
+            }
+            workers = reducer.group.comm
+            self.exchanged_nothing |= workers.size > 1 and all(workers.allgather(exchanged_nothing))
+            self._report(session, workers)
+
+    def _report(self, session: DDPSession, workers: Any) -> None:
+        """Print the closing lines of `session`, and write its model; collective on `workers`."""
+        outer = f", outer {self.settings.outer}" if self.settings.outer else ""
+        notify(f"{session.variant}{outer}: {session.summary(workers)}")
+        step, _, is_local = session.common.last_save
+        step, is_local = max(workers.allgather((step, is_local)))
+        if session.model_file and workers.rank == 0:
+            torch.save(session.model.state_dict(), session.model_file)
+            notify(f"wrote the state dict of the final model to {session.model_file}")
+        elif is_local:
+            notify(
+                f"the script took the model's state dict after step {step}, when it was one "
+                "worker's own, so what it saved may lack the others' latest steps. For the common "
+                "model, call torch.distributed.barrier() before saving, or pass --save FILE"
+            )
+
+    def _before_forward(self, session: DDPSession) -> None:
+        """Before a training pass, refuse weights that were copied from an optimizer's own."""
+        if not (self.sends_updates and session.before_forward()):
+            return
+        self.stepping = []  # a step may have raised
+        if 0 < self.unmanaged_steps <= optimizers.CHECKED_STEPS and session.workers > 1:
+            optimized = set().union(*map(parameter_ids, self.optimizers))
+            parameters = session._flat.parameters
+            layers = session.trained_layers
+            others = [layer for layer in layers if id(parameters[layer]) not in optimized]
+            if others and not session._averages_gradients and session._changed_in_round(others):
+                optimizers.refuse_with_updates("an optimizer that trains copies of the weights")
 
     def sessions_of(self, optimizer: Any) -> list[DDPSession]:
         """Return the open sessions that have parameters in `optimizer`, oldest first."""
@@ -297,44 +208,97 @@ class SessionManager:
 
     def watch(self, optimizer: Any) -> None:
         """Take note of a new optimizer of the script."""
-        if self.sends_updates and type(optimizer).__name__ == "ZeroRedundancyOptimizer":
-            refuse("ZeroRedundancyOptimizer with local updates", "use bsp / allreduce")
         self.optimizers[optimizer] = StateDictHooks(optimizer, self.sessions_of)
 
-    def before_step(self, optimizer: Any, *arguments: object) -> None:
+    def before_step(self, optimizer: Any, arguments: Any, options: dict[str, Any]) -> Any:
+        """The hook before every `step`; it returns the step's arguments, if it replaces any."""
+        if isinstance(optimizer, NoOpOptimizer):
+            return None
+        closure = options.get("closure", arguments[1] if len(arguments) > 1 else None)
+        sessions = self.sessions_of(optimizer)
+        had_backward = any(session._has_gradients for session in sessions)
+        if closure is None and not had_backward and only_creates_state(optimizer):
+            return None
+        self._begin_step(optimizer)
+        if not (self.sends_updates and sessions):
+            return None
+        if optimizer not in self.copies and sessions[0].workers > 1:
+            self.copies[optimizer] = optimizers.watch_copies(optimizer, MANAGED_PARAM_IDS)
+        for watcher in self.copies.get(optimizer, ()):
+            watcher.before_step()
+        self.stepping.append(optimizer)
+        if not callable(closure):
+            return None
+        closure = partial(self._run_closure, closure)
+        if "closure" in options:
+            return arguments, options | {"closure": closure}
+        return (optimizer, closure, *arguments[2:]), options
+
+    def _run_closure(self, closure: Callable[..., Any], *arguments: Any, **options: Any) -> Any:
+        """Run a step's `closure`, whose collectives are the script's and not the optimizer's."""
+        stepping = self.stepping
+        self.stepping = []
+        self.open_closures += 1
+        try:
+            return closure(*arguments, **options)
+        finally:
+            self.stepping = stepping
+            self.open_closures -= 1
+
+    def after_step(self, optimizer: Any, *arguments: object) -> None:
+        """The hook after every `step`."""
+        if isinstance(optimizer, NoOpOptimizer):
+            return
+        if self.stepping and self.stepping[-1] is optimizer:
+            self.stepping.pop()
+        for watcher in self.copies.get(optimizer, ()):
+            watcher.after_step(optimizer)
+        self._end_step(optimizer)
+
+    def _begin_step(self, optimizer: Any) -> None:
         """End a step in which some optimizer took no part, if `optimizer` begins the next."""
         own = parameter_ids(optimizer)
         for session in self.sessions_of(optimizer):
+            session.common.resume_training()
             if session.stepped_ids & own:
-                session.end_step()
+                self._count_step(session)
             if not session.stepped_ids:
                 session.lr = optimizer.param_groups[0].get("lr")
         self.in_step = True
         self.optimizer_steps += 1
 
-    def after_step(self, optimizer: Any, *arguments: object) -> None:
+    def _end_step(self, optimizer: Any) -> None:
         """End the step of each session once all its optimizers have stepped."""
-        if not self.in_step or isinstance(optimizer, NoOpOptimizer):
-            self.in_step = False
+        if not self.in_step:
             return  # around another optimizer, whose step has been counted
         self.in_step, own = False, parameter_ids(optimizer)
+        for session in self.sessions.values():  # a frozen discriminator gets no gradient
+            session.awaits_gradient = False
         for session in self.sessions_of(optimizer):
             session.stepped_ids |= own & session._param_ids
             others = (one for one in self.optimizers if one is not optimizer)
             waiting = session._param_ids - session.stepped_ids
             if all(waiting.isdisjoint(parameter_ids(one)) for one in others):
-                session.end_step()
+                self._count_step(session)
         if local := own - MANAGED_PARAM_IDS:
             self._check_local(local)
+
+    def _count_step(self, session: DDPSession) -> None:
+        """End the step of `session`; after an exchange, copies of the weights must follow them."""
+        session.end_step()
+        for optimizer, watchers in self.copies.items() if not session._core.local_step else ():
+            if keys := {key for watcher in watchers for key in watcher.equal_keys}:
+                optimizers.update_copies(optimizer, keys)
 
     def skip_step(self, optimizer: Any) -> None:
         """Count a step that a GradScaler skipped, if the other workers may have taken it."""
         if not all(session._averages_gradients for session in self.sessions_of(optimizer)):
-            self.before_step(optimizer)
-            self.after_step(optimizer)
+            self._begin_step(optimizer)
+            self._end_step(optimizer)
 
     def _check_local(self, stepped_ids: set[int]) -> None:
         """React to a step of parameters that no session manages."""
+        self.unmanaged_steps += self.built_ddp
         if any(one.used_without_session and one.parameters & stepped_ids for one in self.reducers):
             refuse(
                 "training a DistributedDataParallel that was copied or unpickled, or whose process "
@@ -346,12 +310,22 @@ class SessionManager:
             notify("an optimizer steps, but no DistributedDataParallel exists to average it")
 
     def report_unused(self, required: bool) -> None:
-        """Report a script without DDP; it is an error if it trained and a variant was given."""
+        """Report an unused variant; it is an error if the script trained and one was given."""
         if not self.built_ddp:
             message = (
                 f"the script built no DistributedDataParallel, so {self.settings.variant} was not "
                 "used: wrap the model in one, or select the framework's DDP strategy"
             )
-            if required and self.stepped_without_ddp and size() > 1:
-                raise ConfigurationError(message)
-            notify(message)
+            if self.settings.save:
+                message += f". {self.settings.save} was not written"
+        elif self.exchanged_nothing:
+            message = (
+                f"a model was trained, but {self.settings.variant} exchanged nothing: run the "
+                "DistributedDataParallel object rather than its module, and where updates are "
+                "sent, change its parameters in the step() of a torch.optim.Optimizer"
+            )
+        else:
+            return
+        if required and (self.built_ddp or self.stepped_without_ddp) and size() > 1:
+            raise ConfigurationError(message)
+        notify(message)

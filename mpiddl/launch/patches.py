@@ -20,7 +20,11 @@ from torch.optim.optimizer import (
 )
 
 from mpiddl.errors import ConfigurationError
-from mpiddl.launch.ddp import NoOpOptimizer, SessionManager, refuse
+from mpiddl.launch import distributed_checkpoint
+from mpiddl.launch.ddp import SessionManager
+from mpiddl.launch.group import ScriptGroup
+from mpiddl.launch.messages import refuse
+from mpiddl.launch.session import NoOpOptimizer
 from mpiddl.pytorch import internals, process_group
 from mpiddl.pytorch.flat import as_bytes
 from mpiddl.pytorch.tensors import as_array
@@ -37,6 +41,10 @@ def install(workers: Any, manager: SessionManager) -> None:
     _patch_process_groups(workers, manager)
     _patch_ddp(manager)
     _patch_optimizers(manager)
+    if manager.sends_updates:
+        _patch_state_dict(manager)
+    if manager.has_state:
+        distributed_checkpoint.install(manager.optimizers)
     if manager.settings.log:
         _patch_backward(manager)
     for name in ("spawn", "start_processes"):
@@ -67,22 +75,7 @@ def _replace(name: str, function: Callable[[dict[str, Any]], Any]) -> None:
 
 
 def _patch_process_groups(workers: Any, manager: SessionManager) -> None:
-    class ProcessGroup(process_group.ProcessGroup):
-        def match_call(self, call: str, timeout: timedelta | None = None) -> None:
-            if process_group.on_main_thread():
-                reducers = [one for one in manager.sessions if one.group.ranks == self.ranks]
-                manager.pause(reducers, timeout or self.timeout)
-            super().match_call(call, timeout)
-
-        def set_timeout(self, timeout: timedelta) -> None:
-            super().set_timeout(timeout)
-            for reducer, session in manager.sessions.items():
-                session.set_timeout(reducer.group.timeout)
-
-        def shutdown(self) -> None:
-            super().shutdown()
-            manager.close(one for one in manager.sessions if one.group is self)
-
+    ScriptGroup.manager = manager
     process, ranks = os.getpid(), {"rank": workers.rank, "world_size": workers.size}
 
     def init_process_group(given: dict[str, Any]) -> None:
@@ -94,7 +87,7 @@ def _patch_process_groups(workers: Any, manager: SessionManager) -> None:
                     f"the script passed {name}={given[name]} to init_process_group, but it is "
                     f"{value} here: leave it out, or read it from {name.upper()}"
                 )
-        process_group.initialize(workers, given.get("timeout"), ProcessGroup)
+        process_group.initialize(workers, given.get("timeout"), ScriptGroup)
 
     original_new_group = dist.new_group
 
@@ -164,6 +157,19 @@ def _patch_optimizers(manager: SessionManager) -> None:
     torch.optim.Optimizer.__init__, torch.amp.GradScaler.step = construct_and_watch, step_or_skip
     register_optimizer_step_pre_hook(torch.compiler.disable(manager.before_step))
     register_optimizer_step_post_hook(torch.compiler.disable(manager.after_step))
+
+
+def _patch_state_dict(manager: SessionManager) -> None:
+    """Tell the sessions when their models are saved; a hook would end up in pickles of them."""
+    original = torch.nn.Module.state_dict
+
+    @wraps(original)
+    def state_dict(module: Any, *arguments: Any, **options: Any) -> Any:
+        if session := manager.by_module.get(id(module)):
+            session.common.note_save()
+        return original(module, *arguments, **options)
+
+    torch.nn.Module.state_dict = state_dict
 
 
 def _patch_backward(manager: SessionManager) -> None:

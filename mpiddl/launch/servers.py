@@ -14,7 +14,7 @@ from mpi4py import MPI
 
 from mpiddl.comm.guard import duplicate
 from mpiddl.errors import ConfigurationError
-from mpiddl.launch.ddp import DDPSession, LaunchSettings
+from mpiddl.launch.session import DDPSession, LaunchSettings
 from mpiddl.pytorch.algorithm import Algorithm
 
 POLL_INTERVAL = 0.02  # seconds between a server's checks for a new model

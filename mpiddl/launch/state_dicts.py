@@ -3,7 +3,10 @@
 from collections.abc import Callable, Iterator
 from typing import Any
 
+from mpiddl.launcher import rank
 from mpiddl.pytorch.state_dicts import STATE_KEY
+
+ENTRY_KEY = "mpiddl_state"  # in a parameter group; see distributed_checkpoint.py
 
 
 def _session_keys(state_dict: dict[str, Any]) -> list[str]:
@@ -29,9 +32,33 @@ class StateDictHooks:
         for key, session in self._sessions_by_key(optimizer):
             session._state_dicts.add_to(optimizer, part := dict(state_dict))
             state_dict[key] = part.get(STATE_KEY)
+            if state_dict[key] and session._x_views:
+                session.common.add_own_weights(state_dict[key])
+
+    def entries(self, optimizer: Any, state: dict[str, Any]) -> dict[str, Any]:
+        """Return the entries for a parameter group; `state` is the optimizer's, by name."""
+        shared: dict[str, Any] = {}
+        self.add_to(optimizer, shared)
+        own = dict(shared)
+        if any(session._x_views for session in self.sessions_of(optimizer)):
+            own["state"] = dict(state)
+        return {ENTRY_KEY: (shared,), f"{ENTRY_KEY}_{rank()}": (own,)}  # a tuple is stored whole
+
+    def _unpack_entries(self, state_dict: dict[str, Any]) -> None:
+        first, *others = state_dict.get("param_groups") or [{}]
+        if ENTRY_KEY in first:
+            (own,) = first.get(f"{ENTRY_KEY}_{rank()}", [{}])
+            loaded = own or first[ENTRY_KEY][0]
+            own_state = loaded.get("state", {})
+            state = {
+                name: own_state.get(name, value) for name, value in state_dict["state"].items()
+            }
+            first = {key: value for key, value in first.items() if not key.startswith(ENTRY_KEY)}
+            state_dict.update(loaded, state=state, param_groups=[first, *others])
 
     def load_from(self, optimizer: Any, state_dict: dict[str, Any]) -> None:
         """Hand the state to the sessions, or keep it until they exist."""
+        self._unpack_entries(state_dict)
         self.pending = {key: state_dict.pop(key) for key in _session_keys(state_dict)}
         if self.pending or state_dict.get("state"):
             self.pending |= {"state": bool(state_dict.get("state"))}

@@ -97,6 +97,11 @@ def ignored_names(model: Any) -> set[str]:
     return set(getattr(model, "_ddp_params_and_buffers_to_ignore", ()))
 
 
+def in_backward() -> bool:
+    """Return whether this thread is running a backward pass."""
+    return torch._C._current_autograd_node() is not None
+
+
 def custom_function(kind: type) -> Any:
     """Return the `autograd.Function` whose nodes have class `kind`, or None for built-in ones."""
     return getattr(kind, "_forward_cls", None)
@@ -202,13 +207,23 @@ REDUCER_FEATURES = {
 
 
 def replace_reducer(build: Callable[[Any], Any], refuse_hook: Callable[..., None]) -> None:
-    """Make every DDP object use `build(ddp)` instead of allocating a reducer and its buckets."""
+    """Make every DDP object use `build(ddp)` instead of allocating a reducer and its buckets.
+
+    Its method `before_forward` is called before every forward pass.
+    """
     ddp = torch.nn.parallel.DistributedDataParallel
     require(ddp, "_ddp_init_helper", "_pre_forward", "_post_forward", "_register_builtin_comm_hook")
 
     def initialize(self: Any, *arguments: Any, **options: Any) -> None:
         self.reducer = self.logger = build(self)
 
+    pre_forward = ddp._pre_forward
+
+    def notify_and_pre_forward(self: Any, *inputs: Any, **options: Any) -> Any:
+        self.reducer.before_forward()
+        return pre_forward(self, *inputs, **options)
+
+    ddp._pre_forward = notify_and_pre_forward
     ddp._ddp_init_helper, ddp._register_builtin_comm_hook = initialize, refuse_hook
     for name in ("_pre_forward", "_post_forward"):  # torch.compile must not trace communication
         setattr(ddp, name, torch.compiler.disable(getattr(ddp, name)))

@@ -24,7 +24,7 @@ from mpiddl.pytorch.ownership import (
     require_process_group,
 )
 from mpiddl.pytorch.probe import GradientProbe, sketch_of
-from mpiddl.pytorch.rates import initial_rates, rescale
+from mpiddl.pytorch.rates import initial_rates, only_creates_state, rescale
 from mpiddl.pytorch.reducer import Reducer
 from mpiddl.pytorch.state import broadcast_optimizer_state, to_arrays, to_numpy, to_tensors
 from mpiddl.pytorch.state_dicts import STATE_KEY, STEPS_KEY, OptimizerStateHooks
@@ -292,12 +292,17 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
             "were partly sent: restart from the last checkpoint"
         )
 
-    def _warn_if_never_stepped(self) -> None:
-        if self.steps or not self._has_gradients or self._state_dicts.state.old_weights:
-            return
+    def _changed_in_round(self, layers: Iterable[int]) -> bool:
+        """Return whether any of `layers` differs from the last synchronization, but for a load."""
+        if self._state_dicts.state.old_weights:
+            return False
         synced = self._flat.views(self._core.replica.synced_x)
-        pairs = zip(self._flat.parameters, synced, strict=True)
-        if not all(torch.equal(now, before.to(now.dtype)) for now, before in pairs):
+        pairs = ((self._flat.parameters[layer], synced[layer]) for layer in layers)
+        return not all(torch.equal(now, before.to(now)) for now, before in pairs)
+
+    def _warn_if_never_stepped(self) -> None:
+        layers = range(len(self._flat.parameters))
+        if not self.steps and self._has_gradients and self._changed_in_round(layers):
             warnings.warn(
                 f"the parameters have changed, but step() was never called, and {self.variant} "
                 "communicates only there: update them with an optimizer's step()",
@@ -343,6 +348,11 @@ class DistributedOptimizer(Session, torch.optim.Optimizer):  # type: ignore[misc
         """
         with self._public_call("step"):
             self._require_worker()
+            if not (closure or self._has_gradients) and only_creates_state(self.optimizer):
+                self._in_step = True
+                self.optimizer.step()
+                self._in_step = False
+                return None
             self._driver.call(self._require_managed)
             self._state_dicts.apply_loads("step")
             averages = self._averages_gradients

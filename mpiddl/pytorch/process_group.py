@@ -34,7 +34,7 @@ from mpiddl.runtime.shutdown import open_sessions
 
 Tensor: TypeAlias = Any
 BACKEND = "mpiddl"
-CALL_BYTES = 96  # of the description of a call
+CALL_BYTES, NOTE_BYTES = 96, 24  # of the description of a call, and of the note sent with it
 CHUNK_SIZE = 1 << 27  # entries per MPI call, whose counts may be 32-bit
 MESSAGE_BYTES = 1 << 30  # per message, for the same reason
 ARRIVAL_TAG = 1  # of a monitored barrier, on the collectives' communicator
@@ -182,6 +182,8 @@ class ProcessGroup(internals.GroupWithoutBackend, dist.ProcessGroup):  # type: i
         self.p2p = duplicate(comm)  # for the script's own messages and tags
         self.ranks = frozenset(comm.group.Translate_ranks(None, MPI.COMM_WORLD.group))
         self.has_left = False
+        self.note = ""  # for a subclass: sent with each call, and may differ between ranks
+        self.notes: list[str] = []  # of all ranks, in the last call
         groups.append(self)
 
     def getBackendName(self) -> str:
@@ -215,17 +217,20 @@ class ProcessGroup(internals.GroupWithoutBackend, dist.ProcessGroup):  # type: i
 
     def announce(self, call: str) -> tuple[MPI.Request, bytearray]:
         """Start gathering the descriptions of all ranks' next call."""
-        calls = bytearray(CALL_BYTES * self.size())
-        request = self.comm.Iallgather(call.encode().ljust(CALL_BYTES)[:CALL_BYTES], calls)
-        return request, calls
+        own = call.encode().ljust(CALL_BYTES)[:CALL_BYTES] + self.note.encode().ljust(NOTE_BYTES)
+        calls = bytearray(len(own) * self.size())
+        return self.comm.Iallgather(own, calls), calls
 
     def match_call(self, call: str, timeout: timedelta | None = None) -> None:
         """Wait for all ranks; raise ConfigurationError unless they all make this `call`."""
         request, calls = self.announce(call)
         _keep_alive(request)  # the script may catch a timeout
         self.wait_for(request, call, timeout)
-        for rank in range(self.size()):
-            theirs = calls[rank * CALL_BYTES :][:CALL_BYTES].decode().strip()
+        width = CALL_BYTES + NOTE_BYTES
+        rows = [calls[start : start + width].decode() for start in range(0, len(calls), width)]
+        self.notes = [row[CALL_BYTES:].strip() for row in rows]
+        for rank, row in enumerate(rows):
+            theirs = row[:CALL_BYTES].strip()
             if theirs != call[:CALL_BYTES].strip():
                 raise ConfigurationError(
                     f"rank {self.rank()} of a process group is at {call}, but rank {rank} is at "

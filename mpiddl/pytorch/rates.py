@@ -34,3 +34,16 @@ def _scheduler_rates(value: Any) -> list[list[Any]]:
         return own + _scheduler_rates(list(value.values()))
     nested = value if isinstance(value, list | tuple) else ()
     return [rates for item in nested for rates in _scheduler_rates(item)]
+
+
+def only_creates_state(optimizer: Any) -> bool:
+    """Return whether all rates and gradients are zero, as in torch.distributed.checkpoint's step.
+
+    That step makes an optimizer allocate its state, and is no part of training.
+    """
+    groups = optimizer.param_groups
+    if not all(group.get("lr") == 0 for group in groups):
+        return False
+    parameters = [parameter for group in groups for parameter in group["params"]]
+    gradients = [parameter.grad for parameter in parameters if parameter.requires_grad]
+    return all(gradient is not None and not gradient.to_dense().any() for gradient in gradients)

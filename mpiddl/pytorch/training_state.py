@@ -43,6 +43,8 @@ class TrainingState:
         self.can_infer_round = not (variant.timing_dependent or architecture.has_servers)
         self.outer = [bucket.outer for bucket in core.buckets]  # outlives `Core.release`
         self.settings = json.loads(json.dumps(settings_of(core)))
+        self.variant_name = algorithm.text  # in warnings
+        self.remedy = "To continue exactly, use save(folder) and load(folder)"
         self.pending_load: dict[str, Any] | None = None
         self.has_local_state = self.has_warned = False
         self.old_weights: list[Any] = []  # from before the model was loaded
@@ -67,12 +69,13 @@ class TrainingState:
             "steps": steps,
             "rank": core.comm.rank,
             "settings": json.dumps(self.settings),
-            "weights": -1 if closed or self.old_weights else self._weights_checksum(),
+            "weights": -1 if closed or self.old_weights else self.weights_checksum(),
             "tree": json.dumps(tree),
             "arrays": [torch.from_numpy(np.array(on_host(one))) for one in encoder.arrays],
         }
 
-    def _weights_checksum(self) -> int:
+    def weights_checksum(self) -> int:
+        """Return a checksum of the trained parameters."""
         return checksum(np.array([checksum(layer) for layer in self.flat.parameter_bytes()]))
 
     def load(self, saved: dict[str, Any] | None, steps: int, has_local_state: bool) -> None:
@@ -123,7 +126,7 @@ class TrainingState:
         report = {
             "steps": saved["steps"] if saved else None,
             "parts": self._usable_parts(saved) if saved else [],
-            "as_saved": bool(saved and saved.get("weights") == self._weights_checksum()),
+            "as_saved": bool(saved and saved.get("weights") == self.weights_checksum()),
             "changed": self._weights_changed(),
         }
         reports = yield from run_on_all_ranks(core.comm.uncounted(), lambda: report)
@@ -143,8 +146,7 @@ class TrainingState:
             warnings.warn(
                 "load_state_dict does not restore the other workers' own models: they do not hold "
                 "the weights that were saved with their state dicts. Load each worker's weights "
-                "after constructing the DistributedOptimizer, which copies rank 0's, or use "
-                "save(folder) and load(folder)",
+                f"after wrapping the model or the optimizer, which copies rank 0's. {self.remedy}",
                 stacklevel=1,
             )
         needs_restart = any(one["changed"] for one in workers)
@@ -218,12 +220,12 @@ class TrainingState:
             self.has_warned = True
             cause = "only a state dict of each worker, loaded on that worker, is complete"
             if not parts:
-                cause = "this state dict was not saved by a DistributedOptimizer like this one, or "
-                cause += "was loaded before constructing it"
+                cause = "this state dict was not saved with this variant and model, or was loaded "
+                cause += "into a plain optimizer"
             elif not self.workers_hold_state:
                 cause = "a state dict does not include servers or asynchronous peers"
             warnings.warn(
-                f"load_state_dict does not restore {'; '.join(lost)} for {self.algorithm.text}, "
-                f"because {cause}. To continue exactly, use save(folder) and load(folder)",
+                f"load_state_dict does not restore {'; '.join(lost)} for {self.variant_name}, "
+                f"because {cause}. {self.remedy}",
                 stacklevel=1,
             )

@@ -109,7 +109,11 @@ class Coordinator:
 
     def load_state_dict(self) -> Task[None]:
         """Stop until all ranks have run the task for loaded state dicts; collective."""
-        yield from self._stop(StopAnnouncement(LOAD_STATE_DICT, self.core.clock))
+        return self.run_task(LOAD_STATE_DICT)
+
+    def run_task(self, action: str) -> Task[None]:
+        """Stop until all ranks have run `tasks_by_action[action]`; collective."""
+        yield from self._stop(StopAnnouncement(action, self.core.clock))
 
     def close(self, on_error: Callable[[CheckpointError], None]) -> Task[None]:
         """Serve the other ranks until all have closed; `on_error` gets their failed checkpoints."""

@@ -30,6 +30,7 @@ VARIANTS = {
     "server": ("ssp:2 / ps:servers=1", None),  # deterministic, with its one worker
     "shards": ("ssp:0 / ps", None),
 }
+NAMES = [f"network.{layer}.{name}" for layer in (0, 2) for name in ("weight", "bias")]
 each_framework = pytest.mark.parametrize(
     "framework",
     [
@@ -123,6 +124,21 @@ def test_diloco_resumes_its_outer_momentum_from_rank_0s_checkpoint(results, fram
     assert_equal(weights(results, framework, "resumed-diloco"), weights(results, framework, "sgd"))
 
 
+@pytest.mark.skipif("trainer" not in INSTALLED, reason="no trainer")
+@pytest.mark.parametrize("folder", ["", "checkpoint-8"])
+def test_trainer_saves_the_final_model_in_the_middle_of_a_round(results, folder):
+    from safetensors.torch import load_file
+
+    saved = load_file(results.folder / "trainer-gossip" / folder / "model.safetensors")
+    assert_equal(weights(results, "trainer", "gossip"), [[saved[name] for name in NAMES]] * 2)
+
+
+@pytest.mark.skipif("lightning" not in INSTALLED, reason="no lightning")
+def test_lightning_saves_the_final_model_in_the_middle_of_a_round(results):
+    saved = results("lightning", "gossip", "last.ckpt")[0]["state_dict"]
+    assert_equal(weights(results, "lightning", "gossip"), [[saved[name] for name in NAMES]] * 2)
+
+
 @pytest.mark.skipif("lightning" not in INSTALLED, reason="no lightning")
 def test_a_resumed_run_says_what_rank_0_could_not_save(results):
     assert "does not restore the other workers' own models and optimizer state" in results.output
@@ -133,5 +149,4 @@ def test_the_best_model_is_loaded_at_the_end_in_the_middle_of_a_round(results):
     from safetensors.torch import load_file
 
     best = load_file(results.folder / "trainer-best" / "checkpoint-4" / "model.safetensors")
-    names = [f"network.{layer}.{name}" for layer in (0, 2) for name in ("weight", "bias")]
-    assert_equal(weights(results, "trainer", "best"), [[best[name] for name in names]] * 2)
+    assert_equal(weights(results, "trainer", "best"), [[best[name] for name in NAMES]] * 2)

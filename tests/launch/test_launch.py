@@ -43,7 +43,8 @@ if __name__ == "__main__":
 @needs_torch
 def test_the_checks_on_three_ranks():
     options = ["-q", "-x", "-s", "--with-mpi", "-p", "tests.mpi.conftest", "-p", "no:cacheprovider"]
-    files = [f"tests/launch/scripts/{name}.py" for name in ("checks", "like_torchrun")]
+    names = "checks", "like_torchrun", "local_steps"
+    files = [f"tests/launch/scripts/{name}.py" for name in names]
     job = launch(3, ["-m", "pytest", *options, *files], 900)
     assert job.code == 0, job.all
 

@@ -319,3 +319,14 @@ def test_pickles_and_copies_of_the_model_are_plain(comm, variant):
             copy.load_state_dict(network(1).state_dict())
         train(model, opt, 3)
     assert type(model[0]._load_state_dict_pre_hooks) is type(copy[0]._load_state_dict_pre_hooks)
+
+
+@pytest.mark.parametrize("variant", ["bsp", "local:2"])
+def test_the_step_with_which_torchs_checkpoint_creates_state_is_not_counted(variant):
+    from torch.distributed.checkpoint.state_dict import get_optimizer_state_dict
+
+    model = torch.nn.Linear(2, 2)
+    adam = torch.optim.Adam(model.parameters())
+    with mpiddl.pytorch.DistributedOptimizer(model, adam, variant) as opt:
+        assert get_optimizer_state_dict(model, opt)["state"]
+        assert opt.steps == 0

@@ -164,6 +164,9 @@ def test_a_variant_equals_distributed_optimizer(variant, outer, capsys):
 
     expected, opt = seeded(with_optimizer)(variant, outer)
     found = call(seeded(script), *options(variant, outer))
+    if "gossip" in variant:  # launch ends with the mean
+        for parameter in expected.parameters():
+            parameter.data = sum(WORLD.allgather(parameter.data)) / WORLD.size
     if opt.is_worker:
         torch.testing.assert_close(values([found]), values([expected]), rtol=0, atol=0)
     line = capsys.readouterr().err
@@ -264,8 +267,7 @@ def test_every_cell_trains_beside_the_scripts_collectives(variant):
         return sum(one.sum().item() for one in model.parameters())
 
     sums = [one for one in WORLD.allgather(call(seeded(script), *options(variant))) if one]
-    if "gossip" not in variant and "pairwise" not in variant:
-        assert len(set(sums)) == 1
+    assert len(set(sums)) == 1
 
 
 @pytest.mark.parametrize(

@@ -24,6 +24,8 @@ def forget_accelerate():
 
 
 def replay(variant, outer, folder):
+    from mpi4py import MPI
+
     from mpiddl.pytorch import DistributedOptimizer
 
     model, batches = task.network(), [*task.seen]
@@ -32,6 +34,9 @@ def replay(variant, outer, folder):
             opt.zero_grad()
             task.loss(model, x).backward()
             opt.step()
+    if "gossip" in variant:  # launch ends with the mean
+        for parameter in model.parameters():
+            parameter.data = sum(MPI.COMM_WORLD.allgather(parameter.data)) / opt.workers
     if opt.is_worker:
         torch.save([one.detach() for one in model.parameters()], f"{folder}/replay{opt.rank}.pt")
 

@@ -1,11 +1,13 @@
 """Run `mpiddl launch` several times in one job, since importing PyTorch is slow."""
 
+import gc
 import os
 import sys
 from contextlib import contextmanager
 
 import torch
 import torch.distributed as dist
+import torch.distributed.checkpoint.state_dict
 import torch.distributed.fsdp
 from torch.optim.optimizer import _global_optimizer_post_hooks, _global_optimizer_pre_hooks
 
@@ -14,7 +16,8 @@ from mpiddl.launch import command
 PATCHED = (
     *(dist, dist.distributed_c10d, dist.device_mesh, dist.fsdp, torch.multiprocessing),
     *(torch.nn.parallel.DistributedDataParallel, dist.fsdp.FullyShardedDataParallel),
-    *(torch.optim.Optimizer, torch.amp.GradScaler),
+    *(torch.optim.Optimizer, torch.amp.GradScaler, torch.nn.Module),
+    *(dist.checkpoint.state_dict, dist.checkpoint.default_planner),
 )
 functions = []
 
@@ -49,6 +52,7 @@ def _source(function):
 
 def launch(*argv):
     """Run the command with these arguments."""
+    gc.freeze()  # closing collects garbage, which would scan all of PyTorch each time
     with restored():
         command.main(argv)
 

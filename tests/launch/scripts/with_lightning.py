@@ -12,6 +12,9 @@ class Model(lightning.LightningModule):
         super().__init__()
         self.network = task.network()
 
+    def prepare_data(self):
+        """Makes Lightning wait at a monitored barrier."""
+
     def training_step(self, x):
         return task.loss(self.network, x)
 

@@ -35,5 +35,6 @@ arguments = TrainingArguments(
 optimizers = task.optimizer(model), None
 trainer = Trainer(model, arguments, train_dataset=data, eval_dataset=data, optimizers=optimizers)
 trainer.train(resume_from_checkpoint=options.resume)
+trainer.save_model()
 torch.distributed.destroy_process_group()
 task.report(model, options.folder)
