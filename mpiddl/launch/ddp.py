@@ -225,7 +225,7 @@ class SessionManager:
         if optimizer not in self.copies and sessions[0].workers > 1:
             self.copies[optimizer] = optimizers.watch_copies(optimizer, MANAGED_PARAM_IDS)
         for watcher in self.copies.get(optimizer, ()):
-            watcher.before_step()
+            watcher.before_step(optimizer)
         self.stepping.append(optimizer)
         if not callable(closure):
             return None
@@ -253,6 +253,10 @@ class SessionManager:
             self.stepping.pop()
         for watcher in self.copies.get(optimizer, ()):
             watcher.after_step(optimizer)
+            for session in self.sessions_of(optimizer) if watcher.leading_keys else ():
+                keys = watcher.leading_keys - session.copy_keys
+                if keys and not session.can_average_copies():
+                    optimizers.refuse_own_weights(optimizer, min(keys))
         self._end_step(optimizer)
 
     def _begin_step(self, optimizer: Any) -> None:
@@ -286,9 +290,15 @@ class SessionManager:
     def _count_step(self, session: DDPSession) -> None:
         """End the step of `session`; after an exchange, copies of the weights must follow them."""
         session.end_step()
-        for optimizer, watchers in self.copies.items() if not session._core.local_step else ():
-            if keys := {key for watcher in watchers for key in watcher.equal_keys}:
-                optimizers.update_copies(optimizer, keys)
+        if session._core.local_step or session._averages_gradients or session.workers == 1:
+            return
+        own = [optimizer for optimizer in self.optimizers if session in self.sessions_of(optimizer)]
+        leading_keys = set()
+        for optimizer in own:
+            for watcher in self.copies.get(optimizer, ()):
+                optimizers.update_copies(optimizer, watcher.equal_keys - session.copy_keys)
+                leading_keys |= watcher.leading_keys
+        session.average_copies(own, leading_keys)
 
     def skip_step(self, optimizer: Any) -> None:
         """Count a step that a GradScaler skipped, if the other workers may have taken it."""

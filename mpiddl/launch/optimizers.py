@@ -1,10 +1,11 @@
 """Find the optimizers that would defeat the exchange of updates, by what they do.
 
-    it sends weights or updates in `step`    each tensor learns from one worker     refused
-    its state has a copy ahead of the weights the copy undoes each average           refused
-    its state has a copy equal to the weights the same, as for a float32 master      averaged too
-    it trains copies instead of the weights   the copies undo each average           refused
+    it sends weights or updates in `step`       each tensor learns from one worker   refused
+    its state has a copy equal to the weights   the copy undoes each exchange        set to them
+    its state has a copy ahead of the weights   likewise                             averaged
+    it trains copies instead of the weights     likewise                             refused
 
+Averaging a copy is right only if a round averages the weights; other variants refuse it.
 A copy that stays behind the weights, such as a moving average or the initial point, is left alone.
 Copies are sought in the first steps, in a sample of one parameter of each group.
 """
@@ -32,6 +33,15 @@ def refuse_with_updates(behaviour: str) -> NoReturn:
     )
 
 
+def refuse_own_weights(optimizer: Any, key: str) -> NoReturn:
+    """Raise ConfigurationError for a copy ahead of the weights that cannot be averaged."""
+    refuse(
+        f"{type(optimizer).__name__}, which keeps its own weights in state[{key!r}], with this "
+        "variant",
+        'use --variant "local:8 / allreduce:auto" or "bsp / allreduce:auto", without --outer',
+    )
+
+
 def could_be_weights(tensors: Sequence[Any], parameters: Sequence[Any], workers: int) -> bool:
     """Return whether any of `tensors` is as large as a matrix, rather than a few statistics."""
     sizes = [parameter.numel() for parameter in parameters if parameter.dim() > 1]
@@ -40,10 +50,10 @@ def could_be_weights(tensors: Sequence[Any], parameters: Sequence[Any], workers:
 
 
 def _sample(tensor: Any) -> Any:
-    return tensor.detach().flatten()[:MAX_SAMPLE].double().clone()
+    return tensor.detach().flatten()[:MAX_SAMPLE].to("cpu", torch.float64, copy=True)
 
 
-def _states_like(parameter: Any, optimizer: Any) -> dict[str, Any]:
+def states_like(parameter: Any, optimizer: Any) -> dict[str, Any]:
     """Return the plain tensors in the state of `parameter` that could hold its weights."""
     return {
         key: value
@@ -62,24 +72,27 @@ class WeightCopies:
         self.steps = 0
         self.is_copy: dict[str, bool] = {}  # by key of the state, when it first appears
         self.equal_keys: set[str] = set()
+        self.leading_keys: set[str] = set()
         self.old_weights: Any = None
         self.old_copies: dict[str, Any] = {}
 
-    def before_step(self) -> None:
-        """Sample the weights, unless the check is over."""
+    def before_step(self, optimizer: Any) -> None:
+        """Sample the weights and the state, unless the check is over."""
         self.steps += 1
-        is_due = self.steps <= CHECKED_STEPS or self.equal_keys
-        self.old_weights = _sample(self.parameter) if is_due else None
+        if self.steps <= CHECKED_STEPS or self.equal_keys:
+            self.old_weights = _sample(self.parameter)
+            states = states_like(self.parameter, optimizer).items()
+            self.old_copies = {key: _sample(tensor) for key, tensor in states}
 
     def after_step(self, optimizer: Any) -> None:
-        """Update `equal_keys`, and refuse a copy that leads the weights."""
+        """Note which copies equal the weights, and which have been ahead of them."""
         parameter = self.parameter
         old_weights, self.old_weights = self.old_weights, None
         if old_weights is None:
             return
         weights = _sample(parameter)
-        for key, tensor in _states_like(parameter, optimizer).items():
-            copy = _sample(tensor).to(weights.device)
+        for key, tensor in states_like(parameter, optimizer).items():
+            copy = _sample(tensor)
             if key not in self.is_copy:
                 is_gradient = parameter.grad is not None and _is_near(
                     _sample(parameter.grad.to_dense()), weights
@@ -88,7 +101,6 @@ class WeightCopies:
             if not self.is_copy[key]:
                 continue
             old_copy = self.old_copies.get(key, old_weights)
-            self.old_copies[key] = copy
             if not torch.equal(copy.to(parameter.dtype), weights.to(parameter.dtype)):
                 self.equal_keys.discard(key)
             elif not torch.equal(copy, old_copy):
@@ -97,8 +109,7 @@ class WeightCopies:
             rounding = 2 * max(torch.finfo(tensor.dtype).eps, torch.finfo(parameter.dtype).eps)
             is_ahead = (copy - copy.clamp(lowest, highest)).abs() > rounding * copy.abs()
             if is_ahead.double().mean() > MAX_AHEAD:
-                name = type(optimizer).__name__
-                refuse_with_updates(f"{name}, which keeps its own weights in state[{key!r}],")
+                self.leading_keys.add(key)
 
 
 def _is_near(tensor: Any, weights: Any) -> bool:
@@ -119,8 +130,10 @@ def watch_copies(optimizer: Any, managed_ids: set[int]) -> list[WeightCopies]:
 
 def update_copies(optimizer: Any, keys: set[str]) -> None:
     """Set the copies of the weights under `keys` to the weights, where those have changed."""
+    if not keys:
+        return
     for parameter in chain.from_iterable(group["params"] for group in optimizer.param_groups):
-        state = _states_like(parameter, optimizer)
+        state = states_like(parameter, optimizer)
         for key in keys & state.keys():
             copy = state[key].data
             weights = parameter.data.to(copy.device)

@@ -13,9 +13,11 @@ import torch
 
 from mpiddl.comm.engine import Task
 from mpiddl.launch.common_model import CommonModel, average_over_workers, call_site
+from mpiddl.launch.optimizers import CHECKED_STEPS, states_like
 from mpiddl.launcher import rank
 from mpiddl.pytorch import internals
 from mpiddl.pytorch.optimizer import DistributedOptimizer
+from mpiddl.pytorch.reducer import TAG
 from mpiddl.runtime.training_log import LOG_EVERY
 
 _file_numbers = count(1)
@@ -79,6 +81,8 @@ class DDPSession(DistributedOptimizer):
             "To continue exactly, use bsp / allreduce, or let each worker save and load its own "
             "state dicts under a deterministic variant without dedicated servers"
         )
+        self.copy_keys: set[str] = set()  # of the optimizers' states that are averaged
+        self._copy_bytes = 0
         self.script_calls = 0  # of collectives
         self.script_seconds = 0.0
         self.trained_layers: set[int] = set()  # those that have had a gradient
@@ -189,6 +193,34 @@ class DDPSession(DistributedOptimizer):
             self._losses.clear()
         self.step()
 
+    def can_average_copies(self) -> bool:
+        """Return whether a round plainly averages the weights, and copies are still sought."""
+        algorithm = self._algorithm
+        is_exact = str(algorithm.variant.channel) == "identity" and not algorithm.has_outer
+        is_early = self.new_steps <= CHECKED_STEPS + self._core.sync.period
+        return algorithm.blocking_allreduce and is_exact and is_early
+
+    def average_copies(self, optimizers: list[Any], found: set[str]) -> None:
+        """After a round, average the states that any worker has `found` to be its own weights."""
+        if self.can_average_copies():
+            self.copy_keys.update(*self._driver.call(self._comm.allgather, found))
+        for key in sorted(self.copy_keys):
+            with self._public_call("step"):
+                vector = self._flat.zeros()
+                copies = []
+                for parameter, view in zip(
+                    self._flat.parameters, self._flat.views(vector), strict=True
+                ):
+                    states = (states_like(parameter, optimizer) for optimizer in optimizers)
+                    own = [state[key].data for state in states if key in state]
+                    view.copy_(own[0] if own else parameter.data)  # which may never have stepped
+                    copies += [(copy, view) for copy in own]
+                total = self._reducer.allreduce(self._uncounted_comm, vector, TAG)
+                self._driver.wait(total, "the average of the optimizer's weights")
+                for copy, view in copies:
+                    copy.copy_(view / self.workers)
+                self._copy_bytes += vector.nbytes
+
     def _finish(self) -> Task[None]:
         if not self._core.variant.architecture.sends_gradients and any(self._coordinator.rounds):
             yield from average_over_workers(self._core, self._core.replica.x)
@@ -197,7 +229,7 @@ class DDPSession(DistributedOptimizer):
     def summary(self, workers: Any) -> str:
         """Describe the mean of `workers`, beside a ring all-reduce of gradients; collective."""
         ring_factor, traffic = 2 * (self.workers - 1) / self.workers, self._comm.traffic
-        sent = traffic.sent.bytes + ring_factor * traffic.native_bytes
+        sent = traffic.sent.bytes + ring_factor * (traffic.native_bytes + self._copy_bytes)
         dense = ring_factor * self.synced_passes * sum(one.nbytes for one in self._flat.parameters)
         elapsed = time.perf_counter() - self.started
         own = self.new_steps, sent, dense, self._driver.wait_seconds, self.script_seconds, elapsed

@@ -311,8 +311,25 @@ def test_an_optimizer_that_defeats_the_exchange_is_refused_in_the_first_round(bu
         steps(model, build(model), batches(2))
 
     with pytest.raises(SystemExit, match="2"):
-        run(script, "local:4")
+        run(script, "local:4", DILOCO)
     assert RANK or re.search(f"{re.escape(cause)}.*bsp / allreduce", capsys.readouterr().err)
+
+
+def test_plain_local_sgd_averages_an_optimizers_own_iterate():
+    def script():
+        model = DDP(network())
+        optimizer = Custom(model, follows_an_iterate)
+        weight = model.module[0].weight
+        for _ in range(2):
+            steps(model, optimizer, batches(1))
+            model.zero_grad()
+            loss(model, batches()[0]).backward()
+            local = optimizer.state[weight]["z"] - 0.1 * weight.grad
+            optimizer.step()
+            mean = sum(WORLD.allgather(local)) / WORLD.size
+            torch.testing.assert_close(optimizer.state[weight]["z"], mean, rtol=0, atol=1e-12)
+
+    run(script, "local:2 / allreduce:auto")
 
 
 def test_master_weights_in_the_optimizers_state_are_averaged_too():
@@ -344,8 +361,12 @@ def test_harmless_optimizers_and_moving_averages_get_no_message(capsys):
     def script():
         model = DDP(network())
         matrices = [parameter for parameter in model.parameters() if parameter.dim() == 2]
+        first = Custom(model, averages)
+        resumed = Custom(model, averages)
+        resumed.state = first.state
         optimizers = [
-            Custom(model, averages),
+            first,
+            resumed,
             torch.optim.AdamW(model.parameters(), fused=True),
             torch.optim.Muon(matrices),
             torch.optim.ASGD(model.parameters()),
@@ -362,7 +383,7 @@ def test_harmless_optimizers_and_moving_averages_get_no_message(capsys):
         optimizer.step(closure=closure)
 
     with warnings.catch_warnings(action="error", category=UserWarning):
-        run(script, "local:4")
+        run(script, "local:4", DILOCO)
     assert len(capsys.readouterr().err.splitlines()) == (RANK == 0)
 
 
