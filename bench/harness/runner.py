@@ -226,7 +226,12 @@ class JobRunner:
         self.outcomes |= outcomes
         return outcomes
 
-    def under_mpi(self, jobs: Sequence[Job]) -> list[Execution]:
+    def under_mpi(self, job: Job) -> Execution | None:
+        """Run one job on all ranks without simulating it; return the result on rank 0."""
+        executions = self.all_under_mpi([job])
+        return executions[0] if executions else None
+
+    def all_under_mpi(self, jobs: Sequence[Job]) -> list[Execution]:
         """Run `jobs` on all ranks without simulating them; return the results on rank 0.
 
         Where many ranks share a core, wall-clock times say nothing, so the jobs are interleaved.

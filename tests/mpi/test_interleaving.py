@@ -44,13 +44,20 @@ def test_interleaved_runs_equal_their_simulations(comm, crowded, monkeypatch):
     monkeypatch.delattr(JobRunner, "_run_batch")
     instance = problem("breast_cancer", comm.size, 0)
     jobs = [job_of(text, instance) for text in VARIANTS]
-    executions = JobRunner(comm, Progress(None)).under_mpi(jobs)
+    executions = JobRunner(comm, Progress(None)).all_under_mpi(jobs)
     differences = {}
     for job, execution in zip(jobs, executions, strict=not comm.rank):
         order = None if execution.event_log is None else replay_order_of(execution.event_log)
         expected = simulate_job(Job(job.key, replace(job.run, replay_order=order)))
         differences[job.key] = first_difference(expected, execution, traffic_may_lag(job.run))
     assert comm.allgather(differences)[0] == dict.fromkeys(VARIANTS, "")
+
+
+def test_a_single_job_returns_its_result_on_rank_0(comm):
+    job = job_of(VARIANTS[0], problem("breast_cancer", comm.size, 0))
+    execution = JobRunner(comm, Progress(None)).under_mpi(job)
+    digests = comm.allgather(execution and execution.digests)
+    assert digests == [simulate_job(job).digests] + [None] * (comm.size - 1)
 
 
 def test_native_collectives_and_problems_with_state_run_alone(comm):

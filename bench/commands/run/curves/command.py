@@ -157,7 +157,7 @@ def train_rows(runner: JobRunner, rows: Sequence[Row], results: ResultCollector 
             studied[index] = table.job(spec, step_size)
 
     def train() -> None:
-        executions = runner.under_mpi([*studied.values()])
+        executions = runner.all_under_mpi([*studied.values()])
         if comm.rank == 0:
             for (index, job), execution in zip(studied.items(), executions, strict=True):
                 trained[index] = job, execution
