@@ -133,7 +133,7 @@ class Passes:
         self._discards.clear()
 
     def note_counted(self) -> None:
-        """Note that the earliest skipped step has been counted, on another worker's word."""
+        """Note that the earliest skipped step has been counted, as another worker reports."""
         if self.skipped:
             self.skipped -= 1
         elif self._discards:

@@ -142,7 +142,8 @@ class Algorithm:
         self.blocking_allreduce = isinstance(architecture, AllReduce) and not sync.staleness
         self.averages_gradients = self.blocking_allreduce and sync.period == 1 and outer is None
         self.has_outer = outer is not None
-        self.averages_exactly = outer is None and _is_plain_average(parsed)
+        self.is_lossless = outer is None and _is_uncompressed(parsed)
+        self.averages_exactly = self.is_lossless and _is_plain_average(parsed)
         optimizers = Optimizers(_NoOpOptimizer(), _outer_config(outer))
         self.variant_to_check = self.variant = replace(parsed, optimizers=optimizers)
         if self.averages_gradients:
@@ -159,14 +160,17 @@ class Algorithm:
                 self.warmup_steps = max(sync.after - 1, 0)
 
 
+def _is_uncompressed(variant: Variant) -> bool:
+    downlink = getattr(variant.architecture, "down", "") or "identity"
+    return str(variant.channel) == str(downlink) == "identity"
+
+
 def _is_plain_average(variant: Variant) -> bool:
-    """Return whether a round of `variant` replaces each model by a mean of the current ones."""
+    """Return whether an uncompressed round replaces each model by a mean of the current ones."""
     architecture = variant.architecture
-    channels = {str(variant.channel), str(getattr(architecture, "down", "") or "identity")}
     return (
         getattr(architecture, "name", "") in ("allreduce", "ps", "shared", "gossip")
         and getattr(architecture, "order", "atc") == "atc"
-        and channels == {"identity"}
         and not (variant.sync.staleness or variant.timing_dependent)
     )
 

@@ -8,7 +8,8 @@ something to report, the workers compare their layers, and treat each as follows
     changed by no worker           stays as it is; unchanged.py does the same for single entries
 
 Other architectures keep copies of the model on servers or peers. There, a round with a write
-restarts all ranks from the exact mean of the workers, unless it averages exactly anyway.
+restarts all ranks from the exact mean of the workers, unless it averages exactly anyway. An
+asynchronous variant that alters no update sends a write with the update if not all workers wrote.
 """
 
 import warnings
@@ -32,9 +33,9 @@ from mpiddl.pytorch import residuals
 from mpiddl.pytorch.algorithm import Algorithm
 from mpiddl.pytorch.flat import FlatParameters, differing
 from mpiddl.pytorch.unchanged import UnchangedEntries
-from mpiddl.pytorch.writes import WRITTEN, Loads, Writes
+from mpiddl.pytorch.writes import LOADED, WRITTEN, Loads, Writes
 from mpiddl.recipes.ladder import ring_factor
-from mpiddl.runtime.coordinator import WRITE, Coordinator, unshared_write
+from mpiddl.runtime.coordinator import NO_WRITE, WRITE, Coordinator, unshared_write
 from mpiddl.runtime.replicas import checksum
 
 TAG = 4  # on the uncounted communicator
@@ -92,6 +93,7 @@ class Rounds:
         self._unchanged = UnchangedEntries(flat, self.core, algorithm)
         self._costly_rounds = 0
         self._missed_writes = 0
+        self._wrote_alone = False
         self._skew = SkewWatch(self.core.buckets, self.core.sync, self.core.comm)
         coordinator.tasks_by_action[WRITE] = self.restart
 
@@ -207,24 +209,47 @@ class Rounds:
         if self.algorithm.blocking_allreduce:
             yield from self._compare(rate)
         elif self.writes.marks[WRITTEN].any() and not self.algorithm.averages_exactly:
-            self.in_flight = True
-            yield from self.coordinator.run_task(WRITE)
-            self._missed_writes = 0
+            yield from self._share_write()
         else:
-            self._require_no_waiting_writer()
+            yield from self._answer_waiting_writers()
         self.in_flight = True
         self.writes.marks[...] = False
         self._count_cost(self.extra_bytes - bytes_before)
         self.extra_bytes += yield from self._unchanged.before_round()
 
-    def _require_no_waiting_writer(self) -> None:
-        """Raise if this worker trains on and on, while another waits for it to write too."""
-        stops = self.coordinator.stops.items()
-        clock = self.core.clock
-        writers = [rank for rank, stop in stops if stop.action == WRITE and stop.rounds < clock]
-        self._missed_writes += bool(writers)
-        if self._missed_writes > MAX_MISSED_WRITES:
-            raise unshared_write(writers[0], self.core.comm.rank)
+    def _share_write(self) -> Task[None]:
+        """Restart with the other workers; if they do not write, the update may carry the write."""
+        can_send = self.algorithm.is_lossless and self.core.variant.timing_dependent
+        has_loaded = self.writes.marks[LOADED].any()
+        self.in_flight = True
+        yield from self.coordinator.run_task(WRITE, optional=can_send and not has_loaded)
+        self._missed_writes = 0
+        if self.writes.marks[WRITTEN].any() and not self._wrote_alone:  # a restart clears the marks
+            self._wrote_alone = True
+            warnings.warn(
+                f"rank {self.core.comm.rank} changed weights outside the optimizer's step() when "
+                f"others did not, so {self.algorithm.text} sends the change with its update. That "
+                "suits a clamp; to set exact values, call load_state_dict() on all workers",
+                stacklevel=1,
+            )
+
+    def _answer_waiting_writers(self) -> Task[None]:
+        """If this worker trains on and on while others wait for its write, free them or raise."""
+        stops = self.coordinator.stops
+        writers = [
+            rank
+            for rank, stop in stops.items()
+            if stop.action == WRITE and stop.rounds < self.core.clock
+        ]
+        self._missed_writes = self._missed_writes + 1 if writers else 0
+        if self._missed_writes <= MAX_MISSED_WRITES:
+            return
+        for rank in writers:
+            if not stops[rank].optional:
+                raise unshared_write(rank, self.core.comm.rank)
+        self.in_flight = True
+        yield from self.coordinator.run_task(NO_WRITE, optional=True)
+        self._missed_writes = 0
 
     def _end_round(self) -> None:
         replica = self.core.replica

@@ -43,6 +43,7 @@ MAX_BYTES = 1 << 15  # bytes of an announcement: an escaped path or error messag
 CLOSE, SAVE, LOAD, WAIT = "close", "save", "load", "barrier"
 LOAD_STATE_DICT = "load_state_dict"
 WRITE = "write"  # the script has changed weights outside the optimizer's step
+NO_WRITE = "no write"  # the reply of a worker whose script has not
 
 
 class StopAnnouncement(NamedTuple):
@@ -54,6 +55,7 @@ class StopAnnouncement(NamedTuple):
     signal: int = 0  # if nonzero, training ends after this save
     finite: bool = True
     keep: int = 1  # the number of checkpoints that stay in the folder
+    optional: bool = False  # whether the worker just goes on, unless all have stopped alike
 
 
 def require_interval(name: str, every: object) -> None:
@@ -118,9 +120,12 @@ class Coordinator:
         """Stop until all ranks have run the task for loaded state dicts; collective."""
         return self.run_task(LOAD_STATE_DICT)
 
-    def run_task(self, action: str) -> Task[None]:
-        """Stop until all ranks have run `tasks_by_action[action]`; collective."""
-        yield from self._stop(StopAnnouncement(action, self.core.clock))
+    def run_task(self, action: str, optional: bool = False) -> Task[None]:
+        """Stop until all ranks have run `tasks_by_action[action]`; collective.
+
+        An `optional` task is dropped if another worker stops for anything else.
+        """
+        yield from self._stop(StopAnnouncement(action, self.core.clock, optional=optional))
 
     def close(self, on_error: Callable[[CheckpointError], None]) -> Task[None]:
         """Serve the other ranks until all have closed; `on_error` gets their failed checkpoints."""
@@ -302,23 +307,37 @@ class Coordinator:
             self._announce("stop", stop)
         yield from self._rendezvous()
 
-    def _rendezvous(self) -> Task[None]:
-        """Wait until all workers have stopped and nothing is in flight, then act together."""
-        core = self.core
+    def _wait_for_stops(self) -> Task[dict[int, StopAnnouncement]]:
+        """Return the announcements, once all workers have stopped and nothing is in flight."""
         yield from self._wait_for(self._running, "close(), save() or load()")
         stops = dict(sorted(self.stops.items()))
         ahead = max(stops, key=lambda worker: stops[worker].rounds)
         for worker, stop in stops.items():
             if stop.rounds < stops[ahead].rounds and not self._may_outrun(stop):
                 self._fail(self._unequal_rounds(worker, ahead))
-        for bucket in core.buckets:
+        for bucket in self.core.buckets:
             yield from bucket.exchange.drain()
-        paused = {worker: stop for worker, stop in stops.items() if stop.action != CLOSE}
-        # A rank resumes only after a collective below, so this precedes its next message.
-        for worker in paused:
+        return stops
+
+    def _resume(self, workers: list[int]) -> None:
+        """Count `workers` as running. A collective must follow, before their next messages."""
+        for worker in workers:
             del self.stops[worker]
+        self._set_limits({worker: self.core.recorder.worker_rounds[worker] for worker in workers})
+
+    def _rendezvous(self) -> Task[None]:
+        """Wait until all workers have stopped, then act together."""
+        core = self.core
+        stops = yield from self._wait_for_stops()
+        while released := _unmatched_optional(stops):
+            self._resume(released)
+            yield from run_on_all_ranks(self.comm, lambda: None)
+            if self.comm.rank in released:
+                return
+            stops = yield from self._wait_for_stops()
+        paused = {worker: stop for worker, stop in stops.items() if stop.action != CLOSE}
         self.rounds = [stop.rounds for stop in stops.values()]
-        self._set_limits({worker: core.recorder.worker_rounds[worker] for worker in paused})
+        self._resume(list(paused))
         if paused:
             yield from run_on_all_ranks(self.comm, lambda: _require_agreement(stops, paused))
             first = next(iter(paused.values()))
@@ -341,6 +360,13 @@ class Coordinator:
             yield None  # let the engine finish its pass over the other tasks
             self.finished = True
             core.engine.cancel_others()
+
+
+def _unmatched_optional(stops: dict[int, StopAnnouncement]) -> list[int]:
+    """Return the workers with an optional task, unless all workers have the same one."""
+    if len({(stop.action, stop.optional) for stop in stops.values()}) == 1:
+        return []
+    return [worker for worker, stop in stops.items() if stop.optional]
 
 
 def unshared_write(writer: int, other: int) -> CheckpointError:

@@ -255,7 +255,7 @@ def test_weights_that_rank_0_loads_and_broadcasts_are_kept(more_steps):
     same(values([model]), expected)
 
 
-@pytest.mark.parametrize("variant", ["local:4 / ps / int8", "asp / ps"])
+@pytest.mark.parametrize("variant", ["local:4 / ps / int8", "asp / ps / int8"])
 def test_a_write_on_one_worker_stops_a_variant_that_cannot_take_it(variant, capsys):
     def script():
         model, optimizer = trained(2)
@@ -266,6 +266,43 @@ def test_a_write_on_one_worker_stops_a_variant_that_cannot_take_it(variant, caps
     with pytest.raises(SystemExit, match="2"):
         run(script, variant)
     assert re.search("rank 1 changed weights outside.*with allreduce", printed(capsys))
+
+
+def test_a_load_on_one_worker_stops_an_asynchronous_variant(capsys):
+    def script():
+        model, optimizer = trained(2)
+        if RANK:
+            model.module.load_state_dict(network().state_dict())
+        steps(model, optimizer, batches(20))
+
+    with pytest.raises(SystemExit, match="2"):
+        run(script, "asp / ps")
+    assert "on all workers" in printed(capsys)
+
+
+@pytest.mark.parametrize("variant", ["asp / ps", "ssp:2 / ps"])
+@pytest.mark.parametrize("other_worker", ["trains", "waits", "closes"])
+def test_an_asynchronous_variant_sends_a_write_that_one_worker_makes(
+    variant, other_worker, recwarn
+):
+    def script(writes):
+        model = DDP(network())
+        bias = model.module[0].bias
+        optimizer = torch.optim.SGD([bias], 1.0)
+        for step in range(30 if other_worker == "trains" else 3):
+            shift = RANK * (step == 1)
+            bias.data -= shift * writes
+            loss(model, batches()[0]).backward()
+            bias.grad.fill_(shift * (not writes))
+            optimizer.step()
+        if other_worker == "waits":
+            dist.barrier()
+        return [model]
+
+    as_update = values(run(script, variant, None, False))
+    torch.testing.assert_close(values(run(script, variant, None, True)), as_update)
+    assert not torch.allclose(as_update[1], network()[0].bias)
+    assert sum("with its update" in str(warning.message) for warning in recwarn) == RANK
 
 
 def test_a_collective_leaves_the_weights_of_a_pass_that_awaits_its_gradient():
