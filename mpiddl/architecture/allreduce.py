@@ -41,7 +41,7 @@ from mpiddl.architecture import ExchangeContext, ServerlessArchitecture, archite
 from mpiddl.architecture.eager import EagerExchange, require_eager_replay
 from mpiddl.architecture.means import Averager, PendingMean
 from mpiddl.architecture.scatter import reduce_mode, require_scatter
-from mpiddl.arrays import Array, namespace
+from mpiddl.arrays import Array
 from mpiddl.comm import Request
 from mpiddl.comm.collectives import allgathers, parse_allreduce, prepare
 from mpiddl.comm.collectives.auto import PersistentMean
@@ -132,18 +132,6 @@ class AllReduceExchange(Exchange):
         if self.drained:
             self._reference()[...] = self.drained[-1][2]
         self.drained.clear()
-
-    def clear_residuals(self, where: Array | slice) -> None:
-        """Forget what this rank has yet to send of the entries `where`, a mask (b,) or a slice."""
-        xp = namespace(self.bucket.x)
-        mask: Array = where
-        if isinstance(where, slice):
-            mask = xp.zeros(self.bucket.x.size, bool)
-            mask[where] = True
-        for part, state in self.averager.senders():
-            for name in ("residual", "velocity"):
-                if hasattr(state, name):
-                    xp.copyto(getattr(state, name), 0, where=mask[part])
 
     def _reference(self) -> Array:
         """Return the mean reference vector of difference compression, or an empty vector.

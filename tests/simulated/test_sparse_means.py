@@ -127,20 +127,6 @@ def test_long_and_short_lists_of_indices_are_coded_alike(spacing, monkeypatch):
 
 
 @both_forms
-@pytest.mark.parametrize("where", [slice(20, 70), np.arange(90) % 2 == 0])
-def test_cleared_residuals_move_nothing(form, where):
-    def clear(core):
-        core.buckets.all[0].exchange.clear_residuals(where)
-
-    updates = normal(20, 3, 90)
-    updates[1:] = 0
-    first = moved(updates[:1], form, "ef+topk:0.1")
-    changed = moved(updates, form, "ef+topk:0.1", after_round=clear) != first
-    assert not changed[where].any()
-    assert np.delete(changed, where).all()
-
-
-@both_forms
 @pytest.mark.parametrize("by_index", [True, False])
 def test_a_worker_holds_little_more_than_its_residual(form, by_index, monkeypatch):
     monkeypatch.setattr(IndexedSparsifier, "decodes_by_index", by_index)
