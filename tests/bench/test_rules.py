@@ -336,6 +336,8 @@ def test_the_command_runs_under_mpi_counts_bytes_and_fails_for_an_unstable_rule(
     )
     job = launch(3, command, limit=300)
     assert job.code == 1, job.all
+    assert "[MPI runs: 1/2" in job.out
+    assert "[rules: 1/2" in job.out
     exchange, unstable = json.loads((tmp_path / "rules.json").read_text())
     assert (exchange["failed"], unstable["failed"], unstable["max_step_size"]) == (False, True, 0)
     assert exchange["mpi_error"] < 1e-12

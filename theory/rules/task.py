@@ -60,28 +60,38 @@ class Task:
 
     def gradients(self, x: Array, rows: Array, workers: slice = EVERY_WORKER) -> Array:
         """Return the gradients of k `workers` at x (k, S, d); `exact` ignores the `rows`."""
-        model = self.model
         if self.local:
             x = x + self.optimum
-        if not self.exact:
-            return model.batch_gradients(x, workers, rows) + self.shift[workers]
-        features, targets, weights = (part[workers] for part in self._shards)
+        if self.exact:
+            gradients = self._exact_gradients(x, workers)
+        else:
+            gradients = self.model.batch_gradients(x, workers, rows)
+        if self.heterogeneity != 1:
+            gradients += self.shift[workers]
+        return gradients
+
+    def _exact_gradients(self, x: Array, workers: slice) -> Array:
+        """Rows are the last axis in memory, since NumPy is slow along a short one, such as runs."""
+        model = self.model
+        features, targets, weights = self._shards
         k, runs, _ = x.shape
-        matrices = x.reshape(k, runs, -1, model.outputs).swapaxes(1, 2)
-        outputs = features @ matrices.reshape(k, -1, runs * model.outputs)
-        slopes = weights * model.dphi(outputs.reshape(k, -1, runs, model.outputs), targets)
-        sums = (features.mT @ slopes.reshape(outputs.shape)).reshape(matrices.shape)
-        return sums.swapaxes(1, 2).reshape(x.shape) + model.ridge * x + self.shift[workers]
+        by_output = k, runs, model.outputs, -1
+        matrices = x.reshape(k, runs, -1, model.outputs).mT.reshape(k, runs * model.outputs, -1)
+        outputs = matrices @ features[workers]
+        slopes = model.dphi(outputs.reshape(by_output).mT, targets[workers])
+        slopes *= weights[workers]
+        sums = slopes.mT.reshape(outputs.shape) @ features[workers].mT
+        return sums.reshape(by_output).mT.reshape(x.shape) + model.ridge * x
 
     @cached_property
     def _shards(self) -> tuple[Array, Array, Array]:
-        """The padded features (n, m, p), targets (n, m, 1, C) and weights (n, m, 1, 1) of rows."""
+        """The padded features (n, p, m), targets (n, 1, m, C) and weights (n, 1, m, 1) of rows."""
         model = self.model
-        distinct = model.features[model.rows[:1] if model.replicated else model.rows]
+        distinct = model.features[model.rows[:1] if model.replicated else model.rows].mT.copy()
         features = np.broadcast_to(distinct, (model.n, *distinct.shape[1:]))
         unpadded = np.arange(model.rows.shape[1]) < model.sizes[:, None]
         weights = unpadded * (model.weights / model.sizes)[:, None]
-        return features, model.targets[model.rows][:, :, None], weights[..., None, None]
+        return features, model.targets[model.rows][:, None], weights[:, None, :, None]
 
     def gaps(self, models: Array) -> Array:
         """Return f - f* (S,) at the mean of the workers' `models` (1 or n, S, d)."""
@@ -145,8 +155,10 @@ def simulate(
             taken = choices.branches(branches, number)
             before = state
             for index in np.unique(taken):
-                after = branches[index].program.execute(before, operations.in_round(number))
-                state = np.where((taken == index)[:, None], after, state)
+                in_branch = taken == index
+                apply = operations.in_round(number, in_branch)
+                after = branches[index].program.execute(before, apply)
+                state = np.where(in_branch[:, None], after, state)
         yield state[layout["x"]]
 
 
@@ -164,9 +176,13 @@ class _RandomOperations:
         self.point: Array = None  # of the last gradient
         self.gradient: Array = None
 
-    def in_round(self, number: int) -> _RandomOperations:
-        """Begin a round. Its k-th compression is message `number` of stream k."""
+    def in_round(self, number: int, in_branch: Array = None) -> _RandomOperations:
+        """Begin a round. Its k-th compression is message `number` of stream k.
+
+        If it has several branches, only the results of the runs `in_branch` (S,) will be used.
+        """
         self.number = number
+        self.in_branch = in_branch
         self.stream = 0
         return self
 
@@ -186,8 +202,16 @@ class _RandomOperations:
         if not is_repeated:
             self.point = v
             points = v if len(v) == n else v.repeat(n, axis=0)
-            self.gradient = self.task.gradients(points, self.rows)
+            self.gradient = self._gradients(points)
         return self.gradient
+
+    def _gradients(self, points: Array) -> Array:
+        runs = self.in_branch
+        if runs is None or self.task.exact:  # another branch may reuse an exact one
+            return self.task.gradients(points, self.rows)
+        gradients = np.zeros_like(points)
+        gradients[:, runs] = self.task.gradients(points[:, runs], self.rows[:, runs])
+        return gradients
 
     def _compress(self, channel: Channel, v: Array) -> Array:
         key = self.stream, len(v)

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, NamedTuple, TypeVar, cast
+
+import numpy as np
 
 from bench.commands.rule.execution import UserRule
 from bench.commands.rule.loading import SURVEY, Graphs, bsp_rule, make_rule, rules_of
@@ -31,6 +33,8 @@ T = TypeVar("T")
 TARGET = 0.01  # of the comparison, as a fraction of the initial gap
 MAX_COMPARED_WORKERS = 16  # with more, not all of the survey's rules are predicted
 RULES_PER_CORE = 4  # analysed at a time: enough to balance the load, few enough for early results
+PROGRESS_TAG = 1  # uncounted collectives use tag 0
+PROGRESS_INTERVAL = 0.1  # seconds between polls, which leaves the cores to the analyses
 
 
 class _Finding(NamedTuple):
@@ -61,23 +65,14 @@ def rule(options: Options) -> None:
             run_bsp = partial(train, bsp_rule(setting), setting, ranks)
             baseline = comm.allgather(run_bsp())[0] if ranks else from_root(comm, run_bsp)
 
-        findings: list[_Finding] = []
-        at_once = from_root(comm, partial(_rules_at_once, comm))
+        findings = []
+        study = partial(_study, setting=setting, baseline=baseline, target=target)
         with Progress(console if len(rules) > 1 else None) as progress:
-            progress.stage("rules", len(rules))
-            for first in range(0, len(rules), at_once):
-                wave = rules[first : first + at_once]
-                training = _train_under_mpi(comm, wave, setting) if ranks else None
-                own = wave[comm.rank] if comm.rank < len(wave) else None
-                found = _on_every_rank(
-                    comm, partial(_study, own, setting, training, baseline, target)
-                )
+            trainings = _train_under_mpi(ranks, rules, setting, progress)
+            for finding in _share_out(comm, study, rules, trainings, progress):
+                findings.append(finding)
                 progress.clear()
-                for finding in filter(None, comm.gather(found) or ()):
-                    findings.append(finding)
-                    console.print(repr(finding.analysis), markup=False, soft_wrap=True)
-                progress.advance(len(wave))
-                progress.estimate()
+                console.print(repr(finding.analysis), markup=False, soft_wrap=True)
     if report is not None:
         analyses = [finding.analysis for finding in findings]
         report.results(analyses)
@@ -89,16 +84,24 @@ def rule(options: Options) -> None:
             raise SystemExit(1)
 
 
+def _result_or_error(function: Callable[[], T]) -> T | ConfigurationError:
+    try:
+        return function()
+    except ConfigurationError as error:
+        return error
+
+
+def _unless_any_failed(comm: MPICommunicator, outcome: T | ConfigurationError) -> T:
+    """Return this rank's result, or raise the first error of any rank on all; collective."""
+    own_failure = str(outcome) if isinstance(outcome, ConfigurationError) else ""
+    if failure := next(filter(None, comm.allgather(own_failure)), ""):
+        raise ConfigurationError(failure)
+    return cast(T, outcome)
+
+
 def _on_every_rank(comm: MPICommunicator, function: Callable[[], T]) -> T:
     """Return this rank's result; a ConfigurationError on any rank is raised on all; collective."""
-    failure = ""
-    try:
-        result = function()
-    except ConfigurationError as error:
-        failure = str(error)
-    if failure := next(filter(None, comm.allgather(failure)), ""):
-        raise ConfigurationError(failure)
-    return result
+    return _unless_any_failed(comm, _result_or_error(function))
 
 
 def _load(comm: MPICommunicator, options: Options) -> tuple[Setting, list[UserRule], Sequence[str]]:
@@ -142,23 +145,71 @@ def _rules_at_once(comm: MPICommunicator) -> int:
 
 
 def _train_under_mpi(
-    comm: MPICommunicator, rules: Sequence[UserRule], setting: Setting
-) -> Training | None:
-    """Run each rule on all ranks, and return the run of rule k on rank k; collective."""
-    trainings = [train(rule, setting, comm) for rule in rules]
-    return comm.scatter(trainings + [None] * (comm.size - len(rules)))
+    comm: MPICommunicator | None, rules: Sequence[UserRule], setting: Setting, progress: Progress
+) -> Sequence[Training | None]:
+    """Run each rule on all ranks of `comm`, if any; collective. Only rank 0 gets the runs."""
+    if comm is None:
+        return [None] * len(rules)
+    progress.stage("MPI runs", len(rules))
+    trainings = []
+    for rule in rules:
+        trainings.append(train(rule, setting, comm))
+        progress.advance()
+        progress.estimate()
+    return trainings
+
+
+def _share_out(
+    comm: MPICommunicator,
+    study: Callable[[UserRule, Training | None], _Finding],
+    rules: Sequence[UserRule],
+    trainings: Sequence[Training | None],
+    progress: Progress,
+) -> Iterator[_Finding]:
+    """Study each rule on one rank, and yield the findings in order on rank 0; collective."""
+    at_once = from_root(comm, partial(_rules_at_once, comm))
+    # If it can be spared, rank 0 only shows the progress.
+    first_rank = 1 if 1 < len(rules) and at_once < comm.size else 0
+    progress.stage("rules", len(rules))
+    for first in range(0, len(rules), at_once):
+        wave = slice(first, first + at_once)
+        rule_by_rank = dict(enumerate(rules[wave], first_rank))
+        training_by_rank = dict(enumerate(trainings[wave], first_rank))
+        training = comm.scatter([training_by_rank.get(rank) for rank in range(comm.size)])
+        outcome = None
+        if comm.rank in rule_by_rank:
+            outcome = _result_or_error(partial(study, rule_by_rank[comm.rank], training))
+        _show_progress(comm.uncounted(), list(rule_by_rank), progress)
+        findings = comm.gather(_unless_any_failed(comm, outcome))
+        yield from filter(None, findings or ())
+
+
+def _show_progress(comm: MPICommunicator, ranks: list[int], progress: Progress) -> None:
+    """Advance the progress on rank 0 as each of `ranks` gets here."""
+    pending = []
+    if comm.rank == 0:
+        progress.advance(ranks.count(0))
+        pending = [comm.irecv(np.empty(1), rank, PROGRESS_TAG) for rank in ranks if rank]
+    elif comm.rank in ranks:
+        pending = [comm.isend(np.zeros(1), 0, PROGRESS_TAG)]
+    progress.estimate()
+    while pending:
+        comm.sleep_if_idle(PROGRESS_INTERVAL)
+        finished = sum(request.done for request in pending)
+        pending = [request for request in pending if not request.done]
+        progress.advance(finished)
+        if finished:
+            progress.estimate()
 
 
 def _study(
-    rule: UserRule | None,
-    setting: Setting,
+    rule: UserRule,
     training: Training | None,
+    setting: Setting,
     baseline: Training | None,
     target: float | None,
-) -> _Finding | None:
-    """Analyse this rank's rule, if it has one. Other ranks thus never import SymPy."""
-    if rule is None:
-        return None
+) -> _Finding:
+    """Analyse a rule. Ranks that get none never import SymPy."""
     from bench.commands.rule.comparison import times_to_target
     from bench.commands.rule.result import analyse
 

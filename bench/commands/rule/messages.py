@@ -128,7 +128,7 @@ def weighted_sum(
 ) -> Task[Array]:
     """Return this rank's sum of all `value`s, with `weights` (n, n) or, if None, with ones.
 
-    A dense sum is a ring all-reduce or, if only some ranks send, goes through the first of them.
+    A dense sum is an all-reduce or, if only some ranks send, goes through the first of them.
     Anything else goes to each rank that has a weight for it.
     """
     sent = {rank: envelope for rank, envelope in enumerate(envelopes) if envelope}
@@ -153,7 +153,7 @@ def weighted_sum(
 
 def _dense_sum(total: Array, senders: list[int], comm: Communicator) -> Task[None]:
     if len(senders) == comm.size:
-        yield from allreduces["ring"](comm, total)
+        yield from allreduces["tree"](comm, total)  # the bytes of a ring, in 1 / n of its messages
         return
     root, *others = senders
     if comm.rank in others:
