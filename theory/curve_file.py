@@ -13,7 +13,7 @@ from numpy.typing import NDArray
 from mpiddl.errors import ConfigurationError
 from mpiddl.inputs.errors import escaped, file_error, quoted, quoted_list
 from mpiddl.inputs.tables import Table, read_text
-from theory.logs.formats import parse_log
+from theory.logs.formats import compact_json, parse_log
 from theory.logs.names import (
     COLUMNS,
     COSTS,
@@ -143,7 +143,7 @@ def _add_file(
     factor: float,
     restarts: str | None,
 ) -> None:
-    text = read_text(path, MAX_BYTES)
+    text = compact_json(read_text(path, MAX_BYTES))
     table, other_lines = parse_log(path, text, overrides)
     hints = counter_hints(table, text)
     del text  # a single emoji makes it four times the size of the file

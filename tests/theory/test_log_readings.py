@@ -378,11 +378,15 @@ DENSE_LOGS = {
     "printed": MANY_LINES,
     "comment and emoji": "\N{ROCKET}\n# run\n\N{ROCKET}\n" + MANY_LINES,
     "json document": json.dumps(MANY_RECORDS, separators=",:"),
+    "json with emoji": json.dumps(
+        {"run": "\N{ROCKET}", "log_history": MANY_RECORDS}, separators=",:", ensure_ascii=False
+    ),
 }
 
 
 @pytest.mark.parametrize(
-    ("name", "multiple"), [("printed", 6), ("comment and emoji", 9), ("json document", 8)]
+    ("name", "multiple"),
+    [("printed", 6), ("comment and emoji", 9), ("json document", 8), ("json with emoji", 8)],
 )
 def test_memory_is_a_small_multiple_of_the_file(name, multiple, read, monkeypatch):
     monkeypatch.setattr("theory.logs.formats.BLOCK_ROWS", 50)

@@ -1,5 +1,6 @@
 """Logs that are not plain tables: JSON, printed lines, and exports of experiment trackers."""
 
+import io
 import json
 import re
 from array import array
@@ -25,12 +26,32 @@ MAX_LENGTH = 400  # of a name or a cell in records, which can repeat one many ti
 MAX_PREAMBLE = 1_000_000  # characters before JSON begins; removing comments copies a text twice
 JSON_COMMENT = re.compile(r"(?m)^(#|//|```).*")
 JSON_START = re.compile(r'\s*(\{\s*"|\[\s*[\[{])')
+WIDE_CHARACTERS = re.compile("[\U00010000-\U0010ffff]+")
+BLOCK_CHARACTERS = 1_000_000  # are escaped at once, since each match makes two Python objects
 NOT_LOGGED = "? NA na N/A n/a NULL null <NA> #N/A".split()
 TAGS = ("tag", "metric", "key", "metricname", "eventname", "variable", "name")
 WANDB = re.compile(r"(?P<run>.{1,300}) - (?P<metric>.{1,300}?)(?P<range>__MIN|__MAX)?")
 HEADER = re.compile(  # of a plain table, whose rows can look like printed lines
     r'(?im)(^|[,;\t|]) *"?((global)?_?step|epoch)"? *[,;\t|\n]|\A(?=.*\bvalue\b)[^\d\n]*\n'
 )
+
+
+def _is_json(text: str) -> bool:
+    return bool(JSON_START.match(JSON_COMMENT.sub("", text[:MAX_PREAMBLE])))
+
+
+def compact_json(text: str) -> str:
+    """Escape the emoji of a JSON text, for which Python stores every character in four bytes.
+
+    Unlike a printed log, a JSON document is in memory as text and as objects at once.
+    """
+    if text.isascii() or not _is_json(text):
+        return text
+    compact = io.StringIO()
+    for start in range(0, len(text), BLOCK_CHARACTERS):
+        part = text[start : start + BLOCK_CHARACTERS]
+        compact.write(WIDE_CHARACTERS.sub(lambda match: json.dumps(match[0])[1:-1], part))
+    return compact.getvalue()
 
 
 def parse_log(path: Path, text: str, overrides: Mapping[str, str]) -> tuple[Table, int]:
@@ -136,7 +157,7 @@ def _json_rows(path: Path, document: Any) -> Iterator[Any]:
 
 def _json_records(path: Path, text: str, notices: list[str]) -> Iterator[Record]:
     """Yield the records of a JSON document or of JSON lines; none if the text is neither."""
-    if not JSON_START.match(JSON_COMMENT.sub("", text[:MAX_PREAMBLE])):
+    if not _is_json(text):
         return
     text = JSON_COMMENT.sub("", text)
     check_size(path, text.count("{") + text.count("["), MAX_JSON_VALUES, "JSON objects and lists")

@@ -69,20 +69,20 @@ def role_of(name: str) -> str | None:
     return ROLES.get(canonical(name))
 
 
-def _words(name: str) -> str:
+def _spaced(name: str) -> str:
     return re.sub(r"\W+", " ", normalized(name))
 
 
 @lru_cache(4096)
 def is_held_out(name: str) -> bool:
     """Whether a name marks a metric of validation or test data."""
-    return bool(HELD_OUT.search(_words(name)))
+    return bool(HELD_OUT.search(_spaced(name)))
 
 
 @lru_cache(4096)
 def is_loss(name: str) -> bool:
     """Whether a name is that of some loss: of training or held-out data, whole or a term."""
-    return bool(LOSS.search(_words(name)) and not OTHER_METRIC.search(_words(name)))
+    return bool(LOSS.search(_spaced(name)) and not OTHER_METRIC.search(_spaced(name)))
 
 
 def unique_name(name: str, taken: Collection[str]) -> str:
@@ -97,12 +97,12 @@ def _tag_role(table: Table) -> str:
     """Return the role of the column Value, from the name of a file that TensorBoard exported."""
     stem = re.sub(r"(?i)(\s*\(\d+\))?(\.(csv|tsv|txt|json|gz|bz2|xz))*$", "", table.path.name)
     _, tagged, tag = stem.rpartition("tag-")
-    words = _words(tag).split()
-    ends = (role_of(" ".join(words[start:])) for start in range(len(words)))
+    parts = _spaced(tag).split()
+    ends = (role_of(" ".join(parts[start:])) for start in range(len(parts)))
     role = next((x for x in ends if x in (*QUANTITIES, "lr")), None)
     contained = (x for x in QUANTITIES[1:] if canonical(x) in canonical(tag))
     role = role or max(contained, key=len, default=None)
-    if role or is_loss(tag) or not (tagged or OTHER_METRIC.search(_words(tag))):
+    if role or is_loss(tag) or not (tagged or OTHER_METRIC.search(_spaced(tag))):
         return role or "loss"
     cause = f"by the file's name, the column Value holds {quoted(tag)}, which is not a loss"
     raise file_error(table.path, None, cause, "Export the loss, or add --column loss=Value")

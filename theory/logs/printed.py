@@ -82,10 +82,11 @@ def _cells(line: str, cost_names: Collection[str]) -> dict[str, str]:
     for match in PAIR.finditer(line):
         if cells:
             suffix += WORD.findall(line, position, match.start())
-        words, position = lowered[position : match.end()], match.end()
-        for split in SPLIT.finditer(words):
+        phrase = lowered[position : match.end()]
+        position = match.end()
+        for split in SPLIT.finditer(phrase):
             held_out = split[0] != "train"
-        summary = summary or bool(SUMMARY.search(words))
+        summary = summary or bool(SUMMARY.search(phrase))
         if not cells:  # such as the [G] and [D] of two models
             cells["prefix"] = " ".join(re.findall(r"[^\W\d]+", line[: match.start()]))
         name = _name(match) if match["name"] else ""
@@ -107,7 +108,7 @@ def _cells(line: str, cost_names: Collection[str]) -> dict[str, str]:
             if unit := UNIT_TEXT.match(line, position):
                 value += unit[0]
                 position = unit.end()
-        if name in cells and "best" in words:  # an earlier value, and no second reading
+        if name in cells and "best" in phrase:  # an earlier value, and no second reading
             continue
         name = unique_name(name, cells)
         if name not in cells and not (match["word"] and (role_of(name) or is_loss(name))):
