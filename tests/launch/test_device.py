@@ -22,6 +22,8 @@ from mpiddl.pytorch import flat
 from tests.fake_device import FakeArray, FakeDevice
 from tests.gpu.two_ranks import MODULE_VARIANTS, train_module
 
+MODULE_VARIANTS += ("adaptive_loco_4",)  # which masks the script's writes on the device
+
 with MPICommunicator() as comm:
     expected, device = [train_module(comm, text, "cpu") for text in MODULE_VARIANTS], FakeDevice()
     flat.as_array = lambda tensor: FakeArray(tensor.detach().numpy(), device)  # in place of DLPack
