@@ -42,7 +42,7 @@ def rank_rungs(setting: Scenario) -> Iterator[RankedMethod]:
     conditions = conditions_of(setting)
     for name, rung in ladder.COMPRESSED.items():
         sync, architecture, channel, *schedule = rung.variant.split(" / ")
-        encoding, sending, decoding = rung.step_costs(conditions)
+        encoding, exposed, decoding = rung.step_costs(conditions)
         slowest = bsp_step_time(
             setting.stragglers, conditions.workers, synchronizations.parse(sync).period
         )
@@ -54,11 +54,11 @@ def rank_rungs(setting: Scenario) -> Iterator[RankedMethod]:
             schedule=schedule[0] if schedule else "fused:25MB",
             architecture_name="allreduce",
             compressor=CompressorCost(channel),
-            seconds=slowest + encoding + sending + decoding,
+            seconds=slowest + encoding + exposed + decoding,
             encoding=encoding,
-            sending=sending,
+            sending=rung.sending_time(conditions),
             decoding=decoding,
-            waiting=slowest - conditions.compute + sending,
+            waiting=slowest - conditions.compute + exposed,
             servers=0,
             recipe=name if rung.outer else "",
             measured_steps=steps,

@@ -177,16 +177,26 @@ class Rung(NamedTuple):
         """Return whether every worker can spare its `extra_bytes`."""
         return self.extra_bytes(conditions) <= max(conditions.spare_bytes, 0)
 
-    def step_costs(self, conditions: Conditions) -> tuple[float, float, float]:
-        """Return the seconds per step of encoding, of exposed communication and of decoding."""
-        workers, nbytes = conditions.workers, conditions.nbytes
-        variant = Variant.parse(self.variant)
-        compressor = variant.channel.compressor
+    def _transfer_time(self, conditions: Conditions) -> float:
+        """Return the seconds for which a round's payloads occupy the link."""
+        compressor = Variant.parse(self.variant).channel.compressor
         payload, count = self._payloads(conditions)
-        sent = count * payload * (workers - 1) / workers
+        sent = count * payload * (conditions.workers - 1) / conditions.workers
         if not compressor.allreducible:  # nothing is summed within a host, so its ranks compete
             sent *= conditions.ranks_per_host
-        transfer = sent / conditions.bandwidth
+        return sent / conditions.bandwidth
+
+    def sending_time(self, conditions: Conditions) -> float:
+        """Return the seconds per step of communication, overlapped or not."""
+        period = Variant.parse(self.variant).sync.period
+        return (conditions.latency + self._transfer_time(conditions)) / period
+
+    def step_costs(self, conditions: Conditions) -> tuple[float, float, float]:
+        """Return the seconds per step of encoding, of exposed communication and of decoding."""
+        nbytes = conditions.nbytes
+        variant = Variant.parse(self.variant)
+        _, count = self._payloads(conditions)
+        transfer = self._transfer_time(conditions)
         if not self.outer:  # all buckets but the last can hide behind the backward pass
             can_hide = transfer * max(0, 1 - BUCKET_BYTES / nbytes)
             transfer -= min(can_hide, BACKWARD_FRACTION * conditions.compute)
