@@ -34,7 +34,6 @@ analysed = partial(mpiddl.analyse_rule, problem=DATA, loss="least_squares", lr=0
 def short_runs_without_formulas(monkeypatch):
     """These data are well conditioned, and the runs must be right without the formulas."""
     monkeypatch.setattr(analysis, "HORIZON", 4096)
-    monkeypatch.setattr(analysis, "NOISY_HORIZON", 4096)
     monkeypatch.setattr(analysis, "EQUAL_ROUNDS_HORIZON", 4096)
     monkeypatch.setattr(analysis, "derive", lambda *_: Formulas(reason="not derived"))
 

@@ -40,7 +40,6 @@ MAX_STATE = 1500  # numbers in the state of all workers; a prediction's time gro
 MAX_DOUBLED_STATE = 750  # the same on 2 n workers, where only the speed-up needs it
 MAX_DATA = 1_000_000  # rows times parameters, over all workers; above it, runs are fewer too
 EQUAL_ROUNDS_HORIZON = 1 << 15  # gradients per worker; such runs end as soon as they have settled
-NOISY_HORIZON = 1 << 14  # of such runs with noise, which are many and need not reach rounding error
 HORIZON = 1 << 13  # of all other runs, which go to the end
 LONG_RUN_WORTH = 8  # such a run samples the floor as well as this many that end early
 DIRECT_WORKERS = 4  # with more, direct runs are shorter in proportion
@@ -95,7 +94,7 @@ class Evidence:
     predicted_limit: float = nan
     measured_limit: float = nan
     search_range: tuple[float, float] = (nan, nan)
-    horizon: int = 0  # the most gradients per worker in a run with noise that is to settle
+    horizon: int = 0  # the most gradients per worker in a run that is to settle
     bias: Gaps = field(default_factory=Gaps)
     floor: Gaps = field(default_factory=Gaps)
     doubled_floor: Gaps = field(default_factory=Gaps)  # on 2 n workers
@@ -212,7 +211,7 @@ class _Study:
         self.rounds = len(evidence.training.models)
         self.gradients = evidence.training.curve["step"][-1] / self.rounds  # in a round
         self.effort = min(1, MAX_DATA / (task.model.d * task.model.rows.size))
-        evidence.horizon = round(self._max_rounds(task) * self.gradients)
+        evidence.horizon = round(self._max_rounds() * self.gradients)
 
     def complete(self) -> None:
         evidence = self.evidence
@@ -233,11 +232,9 @@ class _Study:
             with suppress(ConfigurationError, NotTraceable):  # it may be written for one n
                 evidence.doubled_floor = self._final_gaps(self.task.doubled())
 
-    def _max_rounds(self, task: Task) -> int:
-        """Return how long runs on `task` may take to settle."""
-        horizon: float = HORIZON
-        if self.evidence.is_stationary:
-            horizon = EQUAL_ROUNDS_HORIZON if task.exact else NOISY_HORIZON
+    def _max_rounds(self) -> int:
+        """Return how long runs may take to settle."""
+        horizon: float = EQUAL_ROUNDS_HORIZON if self.evidence.is_stationary else HORIZON
         if self.trace is None:
             horizon *= min(1, DIRECT_WORKERS / self.task.model.n)
         return max(MIN_ROUNDS, round(max(MIN_HORIZON, self.effort * horizon) / self.gradients))
@@ -310,7 +307,7 @@ class _Study:
         gaps.measured = measured_gap(
             self._runs(task, self.lr, counts),
             task,
-            rounds=self._max_rounds(task),
+            rounds=self._max_rounds(),
             equal_rounds=self.evidence.is_stationary,
         )
         return gaps
