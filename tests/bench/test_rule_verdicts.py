@@ -12,6 +12,7 @@ import pytest
 
 import mpiddl
 from bench.commands.rule import analysis, comparison, survey
+from bench.commands.rule.judging import judge
 from bench.commands.rule.loading import Graphs, make_rule
 from bench.commands.rule.result import analyse
 from bench.commands.rule.setting import Setting
@@ -118,6 +119,14 @@ def test_the_verdict_is_true(name):
     assert re.fullmatch(pattern, result.verdict)
     assert not result.failed
     assert np.isnan(result.curve["predicted_gap"]).all() == ("measured only" in result.verdict)
+
+
+def test_an_offset_that_exact_gradients_lack_is_not_called_bias(monkeypatch):
+    monkeypatch.setattr(
+        "bench.commands.rule.result.judge",
+        lambda evidence: replace(judge(evidence), offset_dominates=True),
+    )
+    assert re.search("no bias; .* an offset that the noise causes$", analysed(survey.sgd).verdict)
 
 
 def test_a_late_schedule_is_followed():

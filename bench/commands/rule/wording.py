@@ -73,7 +73,8 @@ def _convergence(evidence: Evidence, judgement: Judgement) -> Iterator[str]:
     yield _bias(evidence, judgement)
     floor = evidence.floor.measured
     if judgement.scaling in (Scaling.LINEAR, Scaling.FASTER) and judgement.offset_dominates:
-        yield f"the noise {SCALINGS[judgement.scaling]}, but most of the floor is bias"
+        offset = "an offset that the noise causes" if judgement.bias.value == 0 else "bias"
+        yield f"the noise {SCALINGS[judgement.scaling]}, but most of the floor is {offset}"
     elif judgement.scaling is not None:
         yield f"the noise floor {SCALINGS[judgement.scaling]}"
     elif floor.outcome is Outcome.SETTLED:
