@@ -99,6 +99,16 @@ class OutOfBand:
         wait_with_backoff(self._out_of_band.Iallgatherv(local, (everyone, sizes)))
         return [pickle.loads(part.data) for part in np.split(everyone, sizes.cumsum()[:-1])]
 
+    def allgather_short(self, obj: object) -> list[Any]:
+        """Like `allgather`, but in one call if all objects pickle to REPR_BYTES; else in three."""
+        local = pickle.dumps(obj, pickle.HIGHEST_PROTOCOL)
+        padded = local.ljust(REPR_BYTES) if len(local) <= REPR_BYTES else bytes(REPR_BYTES)
+        everyone = np.empty((self.size, REPR_BYTES), np.uint8)
+        wait_with_backoff(self._out_of_band.Iallgather(padded, everyone))
+        if not everyone[:, 0].all():  # no pickle begins with a zero
+            return self.allgather(obj)
+        return [pickle.loads(row.data) for row in everyone]
+
     def shared_zeros(self, like: Array) -> Array:
         """Allocate shared zeros (n + 1, b) like `like` (b,); collective, on one machine only."""
         return map_shared(self.allgather, self.rank, self.size + 1, like)

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 TARGET = 0.01  # of the comparison, as a fraction of the initial gap
 MAX_COMPARED_WORKERS = 16  # with more, not all of the survey's rules are predicted
-RULES_PER_CORE = 4  # analysed at a time: enough to balance the load, few enough for early results
+RULES_PER_CORE = 8  # analysed at a time: enough to balance the load, few enough for the memory
 PROGRESS_TAG = 1  # uncounted collectives use tag 0
 PROGRESS_INTERVAL = 0.1  # seconds between polls, which leaves the cores to the analyses
 

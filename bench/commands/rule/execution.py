@@ -79,7 +79,7 @@ class Processes:
 
     def allgather(self, values: list[T]) -> list[T]:
         """Return the values of all workers, given those of this process; collective."""
-        return self.comm.allgather(*values) if self.comm else values
+        return self.comm.allgather_short(*values) if self.comm else values
 
     def gather(self, values: list[T]) -> list[T] | None:
         """Like `allgather`, but return None on ranks other than 0."""
