@@ -228,6 +228,12 @@ def test_disagreement_is_reported_on_all_ranks(comm):
         assert len(set(MPI.COMM_WORLD.allgather(str(caught.value)))) == 1
 
 
+def test_a_long_object_among_short_ones_is_gathered_whole(comm):
+    for length in 0, 490, 494, 495, 5000:  # a pickle of 494 characters fills the first message
+        texts = ["x" * length, *map(str, range(1, comm.size))]
+        assert comm.allgather_short(texts[comm.rank]) == texts
+
+
 @several
 def test_only_the_first_mismatch_is_reported(comm):
     known = {"the seed": 1, "shapes": [7] * 1000}
