@@ -159,7 +159,8 @@ class Engine:
         """Resume every runnable task once and return whether there was any; never blocks."""
         resumed = bool(self.ready)
         for _ in range(len(self.ready)):
-            self.ready.popleft().advance()
+            if self.ready:  # unless a task has polled, and so resumed the others
+                self.ready.popleft().advance()
         if self.conditional:
             for entry in self._pop_unblocked():
                 entry.advance()

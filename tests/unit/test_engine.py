@@ -269,3 +269,19 @@ def test_run_requires_a_transport():
 
     with pytest.raises(ProtocolError, match="no transport.*simulator"):
         Engine().run(task())
+
+
+def test_a_task_may_poll_while_others_are_ready():
+    engine = Engine(ScriptedTransport())
+    requests = [Request("first"), Request("second")]
+
+    def task(request):
+        yield request
+        engine.poll()  # as a log does when training closes
+        return request.label
+
+    handles = [engine.start(task(request)) for request in requests]
+    for request in requests:
+        request.finish()
+    assert engine.step()
+    assert [handle.value for handle in handles] == ["first", "second"]
