@@ -25,6 +25,7 @@ from bench.harness.predict import cost_per_round
 from bench.harness.runner import simulate_job
 from bench.harness.variants import full_specs, parse_spec
 from bench.html.pictures import Axes, PlotLine, panel
+from mpiddl.synchronization.ssp import SSP
 from tests.bench.tables import table_of
 from theory.curves.algorithm import Algorithm, Channel, Optimizer
 from theory.curves.draws import Draws
@@ -332,3 +333,21 @@ def test_interpolated_gradient_norms_equal_the_mean_over_all_steps():
 )
 def test_verdict(statuses, expected):
     assert verdict(Check(Status[name], "") for name in statuses.split()).value == expected
+
+
+def test_a_bug_that_the_real_arrival_order_hides_is_found_in_the_seeded_one(monkeypatch):
+    table = table_of("breast_cancer")
+    plan, found = plan_row(table, parse_spec("ssp-3"), None)
+    study = run_study(table, plan)
+    job = table.job(plan.spec, study.step_size)
+
+    def reference(seeded):
+        outcome = Outcome.of(job, seeded, study.simulation, study.simulation)
+        row = CheckedRow(table, plan, found, replace(study, simulation=seeded), outcome, None)
+        return row.checks["reference"]
+
+    assert reference(study.simulation).status is Status.PASSED
+    monkeypatch.setattr(SSP, "required_round", lambda self, clock: clock - self.staleness + 1)
+    too_strict = reference(simulate_job(job))
+    assert too_strict.status is Status.FAILED
+    assert too_strict.detail.endswith("(in the simulator)")

@@ -10,6 +10,7 @@ import numpy as np
 from bench.commands.run.curves import convergence
 from bench.commands.run.curves.checks import Check, Status, summary, verdict
 from bench.commands.run.curves.planning import Baseline
+from bench.commands.run.curves.reference import check_run
 from bench.commands.run.curves.study import VariantPlan, VariantStudy
 from bench.commands.run.curves.tables import ProblemTable
 from bench.commands.run.rows import TunedRow
@@ -42,8 +43,9 @@ class CheckedRow:
     def checks(self) -> dict[str, Check]:
         """All checks by name."""
         study, guarantee, checks = self.study, self.guarantee, dict(self.tuned_row.checks)
-        if study.rule_violation and checks["rules"].status is not Status.FAILED:
-            checks["rules"] = Check(Status.FAILED, f"{study.rule_violation} (in the simulator)")
+        for name, failure in self._failures_in_simulator().items():
+            if checks[name].status is not Status.FAILED:
+                checks[name] = replace(failure, detail=f"{failure.detail} (in the simulator)")
         if not self.plan.missing_reference:
             checks["compressor"] = convergence.check_compressor(self.plan.algorithm)
             if checks["compressor"].status is Status.FAILED:  # the theory assumes a correct one
@@ -68,6 +70,19 @@ class CheckedRow:
             if guarantee.admits(study.step_size, self.table.steps):
                 checks["divergence"] = Check(Status.FAILED, "diverged at an admissible step size")
         return checks
+
+    def _failures_in_simulator(self) -> dict[str, Check]:
+        """Return the failed checks of an asynchronous row's simulated run.
+
+        Its arrival order is seeded. The real one can hide a bug, as by never reaching a bound.
+        """
+        if self.study.rule_violation:
+            return {"rules": Check(Status.FAILED, self.study.rule_violation)}
+        if self.study.simulation.event_log is None:
+            return {}
+        simulated = Outcome.of(self.outcome.job, self.study.simulation, under_mpi=None, replay=None)
+        reference = check_run(simulated)["reference"]
+        return {"reference": reference} if reference.status is Status.FAILED else {}
 
     @property
     def verdict(self) -> str:
