@@ -25,6 +25,7 @@ T = TypeVar("T")
 
 REPR_BYTES = 512  # bytes of text that ranks compare in one call
 SPIN_POLLS = 2000  # polls without sleeping, where latency matters
+POLLS_PER_WAKEUP = 8  # a poll advances a collective by one message, and several may have arrived
 MAX_EARLY_INTERVAL = 0.002  # seconds between polls, early in a wait
 MAX_INTERVAL = 0.05  # after waiting 20 times this long; many pollers would occupy a core
 
@@ -39,7 +40,7 @@ def wait_with_backoff(request: Any, limit: float = inf) -> bool:
     """
     began, interval = time.monotonic(), MAX_EARLY_INTERVAL / 64
     check = stall_check.get()
-    while not request.Test():
+    while not any(request.Test() for _ in range(POLLS_PER_WAKEUP)):
         waited = time.monotonic() - began
         if waited > limit:
             return False

@@ -142,7 +142,7 @@ class Incoming(Request):
 POLL_INTERVAL = 100e-6  # in seconds, while tasks can run
 POLLS_PER_BURST = 20  # each after yielding the CPU
 LONG_MESSAGE_POLLS = 32  # polls of `advance_long_messages`
-BACKLOG_POLLS = 24  # polls of `sleep_if_idle`
+BACKLOG_POLLS = 24  # before a rank that does not spin goes to sleep
 SPIN_BURSTS = 50  # empty bursts before the first sleep, with one core per rank
 NODE_BURSTS = 20  # the same while a shared-memory operation is pending, whose polls are cheap
 MIN_SLEEP, MAX_SLEEP = 20e-6, 200e-6  # in seconds
@@ -258,6 +258,9 @@ class Transfers:
                     self._idle_calls = 0
                     return
             return
+        if not self._bursts and self._poll_backlog():
+            self._idle_calls = 0
+            return
         pause = self._backoff * min(MIN_SLEEP * sleeps, MAX_SLEEP)
         if self._timers:
             pause = min(pause, max(self._timers[0][0] - time.perf_counter(), 0.0))
@@ -265,15 +268,17 @@ class Transfers:
 
     def sleep_if_idle(self, seconds: float) -> None:
         """Poll, and sleep for `seconds` if nothing has completed; timers do not end the sleep."""
-        if self._poll_all(time.perf_counter()):
-            return
-        if self._requests:  # MPI takes in one of the messages that have piled up per call
+        if not (self._poll_all(time.perf_counter()) or self._poll_backlog()):
+            time.sleep(seconds)
+
+    def _poll_backlog(self) -> bool:
+        """Poll several times, since a call of MPI takes in only one of the waiting messages."""
+        if self._requests:
             peek = self._requests[0].Get_status  # cheaper than testing all requests
             with suppress(RuntimeError):  # the next poll reports it
                 for _ in range(BACKLOG_POLLS):
                     peek()
-        if not self._poll():
-            time.sleep(seconds)
+        return self._poll()
 
     def _poll_all(self, now: float) -> bool:
         self._next_poll = now + POLL_INTERVAL
