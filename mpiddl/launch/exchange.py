@@ -42,7 +42,7 @@ def open_exchange(
     exchange.averages_on_closing = True
     exchange.training_state.variant_name = settings.variant
     exchange.training_state.remedy = (
-        "To continue exactly, use bsp / allreduce, or let each worker save and load its own state "
+        "To continue exactly, use --variant dense, or let each worker save and load its own state "
         "dicts under a deterministic variant without dedicated servers"
     )
     if exchange.rounds:

@@ -267,8 +267,8 @@ class TrainingState:
             elif not self.workers_hold_state:
                 cause = "a state dict does not include servers or asynchronous peers"
             warnings.warn(
-                f"load_state_dict does not restore {'; '.join(lost)} for {self.variant_name}, "
-                f"because {cause}. {self.remedy}",
+                f"load_state_dict does not restore {', nor '.join(lost)}. "
+                f"The variant is {self.variant_name}, and {cause}. {self.remedy}",
                 stacklevel=1,
             )
 

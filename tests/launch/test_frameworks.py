@@ -157,6 +157,7 @@ def test_lightning_saves_the_final_model_in_the_middle_of_a_round(results):
 @pytest.mark.skipif("lightning" not in INSTALLED, reason="no lightning")
 def test_a_resumed_run_says_what_rank_0_could_not_save(results):
     assert "does not restore the other workers' own models and optimizer state" in results.output
+    assert "To continue exactly, use --variant dense" in results.output
 
 
 @pytest.mark.skipif("trainer" not in INSTALLED, reason="no trainer")
