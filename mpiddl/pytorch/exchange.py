@@ -30,6 +30,7 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.pytorch import handlers
 from mpiddl.pytorch.algorithm import Algorithm, CopyMean
 from mpiddl.pytorch.flat import FlatParameters, broadcast_tensors, tensor_checksum
+from mpiddl.pytorch.garbage import collect_earlier_models
 from mpiddl.pytorch.internals import after_backward, ignored_names, runs_last
 from mpiddl.pytorch.loads import Loads
 from mpiddl.pytorch.ownership import MANAGED_PARAM_IDS, require_process_group, require_unmanaged
@@ -95,6 +96,8 @@ class ModelExchange(Session):
             self.ignored = ignored_names(model)
             self._shared = self._without_ignored(self.named.items())
             self.flat = self._trainable_parameters()
+        collect_earlier_models(self.flat.layout.size)
+
         buffers = self._shared_buffers()
         descriptions = [_describe(*item) for item in (self._shared | buffers).items()]
         self._arguments.require_same("the model", descriptions)

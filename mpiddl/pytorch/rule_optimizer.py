@@ -20,6 +20,7 @@ from torch.optim import Optimizer
 from mpiddl.arrays import Array, all_finite
 from mpiddl.errors import CheckpointError, ConfigurationError, Diverged, MpiddlError, PeerFailed
 from mpiddl.problems.base import require_integer, require_number
+from mpiddl.pytorch.garbage import collect_earlier_models
 from mpiddl.pytorch.internals import in_backward, in_ddp_forward
 from mpiddl.pytorch.rule_model import INSIDE_DDP, GradientOrigins, RuleModel, overwrite
 from mpiddl.pytorch.rule_state import load_worker, save_worker
@@ -161,6 +162,7 @@ class RuleOptimizer(Optimizer):  # type: ignore[misc]
             *self._model.describe(),
         ]
         checks.require_same("the arguments of RuleOptimizer", [f"lr={lr}", *self._settings])
+        collect_earlier_models(flat.layout.size)
 
         # Start all workers at the same model.
         super().__init__(flat.parameters, {"lr": lr})

@@ -1,5 +1,7 @@
 """Absent workers under PyTorch, and what a launch frees; test_launch.py starts this on 3 ranks."""
 
+import gc
+import weakref
 from contextlib import suppress
 
 import pytest
@@ -8,7 +10,7 @@ import torch.distributed as dist
 from mpi4py import MPI
 from torch.nn.parallel import DistributedDataParallel as DDP
 
-from mpiddl.pytorch import DistributedOptimizer
+from mpiddl.pytorch import DistributedOptimizer, RuleOptimizer, garbage
 from mpiddl.runtime import shutdown
 from tests import absences
 from tests.launch.scripts.in_process import call
@@ -97,6 +99,33 @@ def test_launches_groups_and_pruned_optimizers_free_their_communicators():
         return free_communicators(), len(shutdown.open_sessions)
 
     assert trial() == trial()
+
+
+@pytest.mark.parametrize("interface", ["DistributedOptimizer", "RuleOptimizer", "launch"])
+def test_a_search_does_not_pile_up_its_trials(interface):
+    def trial():
+        model = torch.nn.Linear(4, garbage.MIN_ENTRIES // 4, bias=False)
+        plain = torch.optim.SGD(model.parameters(), 0.1)
+        if interface == "launch":
+            train(DDP(model), plain, range(1))
+        elif interface == "RuleOptimizer":
+            with RuleOptimizer(model, "sgd", 0.1) as optimizer:
+                train(model, optimizer, range(1))
+            return weakref.ref(optimizer._session.worker.state.x)
+        else:
+            with DistributedOptimizer(model, plain) as optimizer:
+                train(model, optimizer, range(1))
+        return weakref.ref(model.weight)
+
+    def search():
+        return [vector() is None for vector in [trial() for _ in range(4)]]
+
+    gc.disable()
+    try:
+        freed = call(search) if interface == "launch" else search()
+    finally:
+        gc.enable()
+    assert freed[:2] == [True, True]
 
 
 def test_a_destroyed_group_works_until_the_script_drops_it():
