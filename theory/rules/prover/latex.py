@@ -1,25 +1,29 @@
 """A whole theorem as LaTeX. Its conditions are the printed sentences, so none can be missing."""
 
 import re
+import unicodedata
 from collections.abc import Sequence
 from textwrap import wrap
 
 from theory.rules.prover.result import RuleProof
 
-WIDTH = 80  # of a line of text, which LaTeX does not break within a formula
+WIDTH = 70  # characters that fit a line of an article; LaTeX breaks no line within a formula
 WORDS = {
     "lr": r"\gamma",
     "grad": r"\nabla",
     "x0": "x_0",
     "mean x_t": r"\bar x_t",
-    "mean_i": r"\operatorname{mean}_i",
-    "mean_t": r"\operatorname{mean}_t",
+    "mean_i": r"\mathrm{mean}_i",
+    "mean_t": r"\mathrm{mean}_t",
     **{name: rf"\{name}" for name in ("Delta", "mu", "sigma", "sigma_i", "zeta")},
-    **{name: name for name in ("f_i", "z_t")},
+    "E": r"\mathbb{E}",
+    **{name: name for name in ("f_i", "x_i", "z_t", *"CILRSTWfintvx")},
 }
 # MathJax knows no commands within \text, so each special character is set as mathematics.
 SIGNS = {
-    "<=": r"\le",
+    "<=": r"{\le}",
+    " - ": "-",
+    "[-": r"\lbrack -",
     "²": "{}^2",
     "*": r"{}^\star",
     "\\": r"\backslash",
@@ -28,7 +32,13 @@ SIGNS = {
     **{sign: rf"\{sign}" for sign in "_#$%&{}"},
     **{sign: sign for sign in "|<>"},
 }
-SYMBOL = re.compile(rf"(\b(?:{'|'.join(WORDS)})\b|{'|'.join(map(re.escape, SIGNS))})", re.ASCII)
+# An option `mu=1` and a name `state.mu` are the rule's own, and not the theorem's symbols.
+WORD = rf"(?<![\w.])(?:{'|'.join(WORDS)})(?=²|[^\w=]|$)"
+POWER = r"(?<=\d)e[-+]\d+|\^-?\d+"
+SYMBOL = re.compile(rf"({WORD}|{POWER}|{'|'.join(map(re.escape, SIGNS))})")
+IN_FORMULA = re.compile(r" (<=|[-+=]) |\b(grad|mean_i) ")  # spaces at which no line ends
+# The default fonts of pdflatex have ASCII and most Latin letters. Any other character is an error.
+NOT_IN_FONT = re.compile("[^ -~²À-ž]|[ÐÞðþĄąĐđĘęĦħĮįĸĿŀŉŊŋŦŧŲų]")
 
 
 def latex_statement(
@@ -36,24 +46,39 @@ def latex_statement(
 ) -> str:
     """Return a formula of several lines. `measure` and the bound's `terms` are LaTeX already."""
     first, *others = map(_with_powers_of_ten, terms)
-    lines = [*_text_lines(heading), rf"\quad {measure} \le {first}"]
-    lines += [rf"\qquad + {term}" for term in others]
+    bound = [rf"\quad {measure} \le {first}", *(rf"\qquad {{}} + {term}" for term in others)]
 
     convexity = f" and mu = {proof.mu:.15g}" if proof.mu else ""
-    for sentence in f"Here L = {proof.L:.15g}{convexity}.", *assumptions:
-        lines += _text_lines(sentence)
-    rows = r" \\ ".join(lines)
+    conditions = [f"Here L = {proof.L:.15g}{convexity}.", *assumptions]
+    # Without the space, the fractions of one row touch the next.
+    rows = r" \\[1ex] ".join([_paragraph(heading), *bound, *map(_paragraph, conditions)])
     return rf"\begin{{array}}{{l}} {rows} \end{{array}}"
 
 
-def _text_lines(sentence: str) -> list[str]:
-    symbols = WORDS | SIGNS
-    unbroken = re.sub(r" (<?=) ", "\N{NO-BREAK SPACE}\\1\N{NO-BREAK SPACE}", sentence)
+def _paragraph(sentence: str) -> str:
+    sentence = NOT_IN_FONT.sub(lambda match: _spelled(match[0]), sentence)
+    unbroken = IN_FORMULA.sub(lambda match: match[0].replace(" ", "\N{NO-BREAK SPACE}"), sentence)
     lines = []
     for line in wrap(unbroken, WIDTH, break_on_hyphens=False):
-        pieces = filter(None, SYMBOL.split(line.replace("\N{NO-BREAK SPACE}", " ")))
-        lines.append(" ".join(symbols.get(piece, rf"\text{{{piece}}}") for piece in pieces))
-    return lines
+        pieces = SYMBOL.split(line.replace("\N{NO-BREAK SPACE}", " "))  # text and symbols alternate
+        pieces[::2] = [text and rf"\text{{{text}}}" for text in pieces[::2]]
+        pieces[1::2] = map(_symbol, pieces[1::2])
+        lines.append(" ".join(filter(None, pieces)))
+    return r" \\ ".join(lines)
+
+
+def _symbol(text: str) -> str:
+    if text in WORDS | SIGNS:
+        return (WORDS | SIGNS)[text]
+    return f"{{}}^{{{text[1:]}}}" if text.startswith("^") else _with_powers_of_ten(text)
+
+
+def _spelled(character: str) -> str:
+    """Return a Greek letter's name, as the letter may be a symbol here, or else the code point."""
+    match unicodedata.name(character, "").replace("LAMDA", "LAMBDA").split():
+        case ["GREEK", size, "LETTER", name]:
+            return name.lower() if size == "SMALL" else name.title()
+    return f"(U+{ord(character):04X})"
 
 
 def _with_powers_of_ten(term: str) -> str:

@@ -98,4 +98,5 @@ def _latex(proof: RuleProof, heading: str, bound: Bound) -> str:
     terms = [rf"({float(bound.rate)})^t\,({' + '.join(start)})", *floor]
     workers = proof.workers if proof.checked_workers else "n"
     measure = rf"\mathbb{{E}}\, \frac{{1}}{{{workers}}} \sum_i \lVert x_i - x^\star \rVert^2"
-    return latex_statement(proof, heading, measure, terms, [*CONDITIONS, *proof.assumptions])
+    conditions = ["x_i is state.x on worker i after t rounds.", *CONDITIONS, *proof.assumptions]
+    return latex_statement(proof, heading, measure, terms, conditions)

@@ -166,7 +166,8 @@ def _delays_text(limits: Sequence[int]) -> str:
         f"A stale read has any delay from 0 to its limit ({', '.join(map(str, limits))}), "
         "separately on each worker and in each round. A delay counts whole rounds, also for a read "
         "inside a loop. Delays may depend on earlier rounds, but not on the batches, coins or "
-        "other random numbers of their own round or of later ones."
+        "other random numbers of their own round or of later ones. A delay that reaches back "
+        "before the first round gives that round's value."
     )
 
 
