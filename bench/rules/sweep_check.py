@@ -1,9 +1,10 @@
 """Refuse a swept option that a rule never uses, since its rows would differ only in their names.
 
 The rule runs with a value that raises an error when it is used. If it still ends at the same
-models, the option is unused.
+models, the option is unused. If another rule uses it, as in an ablation, that is only a warning.
 """
 
+import warnings
 from dataclasses import replace
 from functools import partial
 from typing import NoReturn
@@ -37,34 +38,44 @@ class _Unusable:
 
 @np.errstate(all="ignore")
 def require_used_sweep(experiment: Experiment, target: float) -> None:
-    """Raise ConfigurationError if no reported run of a rule would use one of its swept options."""
+    """Raise ConfigurationError if no reported run would use one of the swept options."""
     rows_by_option: dict[tuple[str, str], list[int]] = {}
     for index, candidate in enumerate(experiment.candidates):
         for option in candidate.swept:
             if option in REMEDIES or option in options_of(candidate.function):
                 rows_by_option.setdefault((candidate.family, option), []).append(index)
 
+    used_options: set[str] = set()
+    unused = []
     for (family, option), rows in rows_by_option.items():
         if any(_uses(experiment, row, option, target) for row in rows):
-            continue
+            used_options.add(option)
+        else:
+            unused.append((family, option, experiment.candidates[rows[0]].function))
+
+    steps = experiment.setting.steps
+    for family, option, function in unused:
+        cause = f"{escaped(family)} never uses the swept {option} in {steps:,} steps"
         remedy = "Allow more steps if it needs it later, or write RULE.OPTION for another rule"
-        if option not in options_of(experiment.candidates[rows[0]].function):
+        if option not in options_of(function):
             remedy = REMEDIES[option]
-        raise ConfigurationError(
-            f"{escaped(family)} never uses the swept {option} in {experiment.setting.steps:,} "
-            f"steps: leave it out of the sweep. {remedy}"
-        )
+        elif option in used_options:
+            warnings.warn(f"{cause}, so its rows do not depend on it. {remedy}", stacklevel=1)
+            continue
+        raise ConfigurationError(f"{cause}: leave it out of the sweep. {remedy}")
 
 
 def _uses(experiment: Experiment, row: int, option: str, target: float) -> bool:
     rule = experiment.rules[row]
     setting = experiment.settings[row]
     if option in options_of(rule.function):
-        rule = replace(rule, function=partial(rule.function, **{option: _Unusable()}))
+        values = _Unusable(), None, True, False  # no object notices a test such as `is None`
+        functions = [partial(rule.function, **{option: value}) for value in values]
+        probes = [replace(rule, function=function) for function in functions]
     elif option == "graph":
-        rule = replace(rule, graph=Graphs(UNKNOWN_NAME))
+        probes = [replace(rule, graph=Graphs(UNKNOWN_NAME))]
     else:
-        rule = replace(rule, default_compressor=UNKNOWN_NAME)
+        probes = [replace(rule, default_compressor=UNKNOWN_NAME)]
 
     def final_models(of_rule: UserRule, step_size: float, run: int) -> bytes:
         for number, end in enumerate(PairedRuns(of_rule, setting).direct(step_size, run), 1):
@@ -72,16 +83,16 @@ def _uses(experiment: Experiment, row: int, option: str, target: float) -> bool:
                 break
         return bytes(end.models.tobytes())
 
-    def differs(step_size: float, run: int) -> bool:
+    def differs(probe: UserRule, step_size: float, run: int) -> bool:
         try:
-            without_value = final_models(rule, step_size, run)
-            return without_value != final_models(experiment.rules[row], step_size, run)
+            return final_models(probe, step_size, run) != final_models(rule, step_size, run)
         except ConfigurationError:
             return True
 
     # Most options are used at once. Others depend on a rare coin, or on how far a run gets.
-    if differs(setting.step_size, 0):
+    if any(differs(probe, setting.step_size, 0) for probe in probes):
         return True
     step_size = experiment.candidates[row].step_size
     step_size = step_size or experiment.tuned_curves(row, target, str).step_size
-    return any(differs(step_size, run) for run in range(experiment.runs, 2 * experiment.runs))
+    reported_runs = range(experiment.runs, 2 * experiment.runs)
+    return any(differs(probes[0], step_size, run) for run in reported_runs)

@@ -96,6 +96,24 @@ def test_an_unused_sweep_is_refused(rule, key, value):
         compared([rule], sweep={key: [value], "lr": [0.1]}, target=0.1)
 
 
+def test_an_ablation_may_ignore_an_option_that_another_rule_uses():
+    pair = {"without": partial(late, mode="b"), "with": late}
+    with pytest.warns(UserWarning, match="without never uses the swept factor"):
+        found = compared(pair, sweep={"factor": [1, 2], "lr": [0.1]}, target=0.1)
+    gaps = [row["final_gap"] for row in found.rows]
+    assert gaps[0] == gaps[1] == gaps[2] != gaps[3]
+
+
+@pytest.mark.parametrize(("constant", "value"), [(None, 1), (True, False), (False, True)])
+def test_an_option_may_be_used_only_by_its_identity(constant, value):
+    def switched(worker, state, lr, switch=constant):
+        rules.sgd(worker, state, lr if switch is constant else lr / 2)
+
+    sweep = {"switch": [value], "lr": [0.2], "sgd.lr": [0.1]}
+    halved, plain = compared([switched, "sgd"], sweep=sweep, target=0.1).rows
+    assert halved["final_gap"] == pytest.approx(plain["final_gap"])
+
+
 def test_an_option_may_be_used_late_in_one_row_or_by_a_test():
     sweep = {"factor": [2], "after": [99, 11], "mode": ["a"], "shift": [None], "lr": [0.1]}
     never, once = compared([late], sweep=sweep, target=0.1).rows
