@@ -32,10 +32,11 @@ DROPPED = (
     "the script drops an averaged gradient or keeps it apart, as in a GAN or with a backward pass "
     "for each task, and the compressor's memory mixes it into later ones"
 )
-# Drops are regular if so many of so many recent steps have one. The second pair finds a GAN whose
-# critic takes five steps for each of the generator's.
-REGULAR_DROPS = ((3, 3), (8, 40))
-REMEMBERED_STEPS = max(steps for _, steps in REGULAR_DROPS)
+# Drops are regular if so many of so many recent steps have one. That finds a GAN whose critic
+# takes five steps for each of the generator's.
+REGULAR_DROPS = 8
+REMEMBERED_STEPS = 40
+EARLY_SERIES = 3  # steps in a row that suffice at first; a long run has such a series by chance
 UNDELIVERED = f"more than {100 * HIGH_SHARE:.0f} % of the recent gradient stays undelivered"
 
 
@@ -61,6 +62,8 @@ class CompressionGuard:
         self._warns = warns
         self._channel = core.variant.channel
         self._has_memory = not isinstance(self._channel, MemorylessChannel)
+        allows_accumulation = getattr(self._channel, "on_gradients", False)
+        self._is_corruptible = self._has_memory and not allows_accumulation
         self._spikes = SpikeDetector(protects_memory=self._has_memory)
 
         self._compressed: list[BucketState] = []  # the buckets that were sent as they are
@@ -71,11 +74,12 @@ class CompressionGuard:
     def check_accumulation(self, layer: int, in_closure: bool) -> None:
         """Note a gradient of `layer`; raise if it adds to a mean that a memory must not see."""
         self.last_mean.after_accumulation(layer, in_closure)
-        corrupts = self._has_memory and not getattr(self._channel, "on_gradients", False)
-        if corrupts and self.last_mean.was_added_to:
-            raise ConfigurationError(self._accumulation_message("corrupting its state"))
+        # A rewritten mean only draws a warning, or its values could end a run at any step.
+        if self._is_corruptible and self.last_mean.was_kept:
+            raise ConfigurationError(self._accumulation_message())
 
-    def _accumulation_message(self, effect: str) -> str:
+    def _accumulation_message(self) -> str:
+        effect = "corrupting its state" if self._is_corruptible else "with more traffic and error"
         return (
             f"backward() added to an averaged gradient, which {self._channel} would process again, "
             f"{effect}: call zero_grad() after each step. If the script reads only the sum of "
@@ -148,13 +152,14 @@ class CompressionGuard:
     def end_pass(self, votes: Votes, is_compressed: bool, layers: Iterable[int]) -> None:
         """Report what the pass has shown, once the mean is in the `.grad` of the `layers`."""
         if self.last_mean.was_added_to and not votes.dropped:
-            warnings.warn(self._accumulation_message("with more traffic and error"), stacklevel=1)
+            warnings.warn(self._accumulation_message(), stacklevel=1)
         self.last_mean.record(layers, must_be_stepped=is_compressed)
         self._last_was_exceptional = bool(votes.exceptional)
 
         if votes.dropped and self._has_memory:
             self._drops[-1] = True
-            if any(sum(self._drops[-steps:]) >= count for count, steps in REGULAR_DROPS):
+            is_early = EARLY_SERIES <= len(self._drops) < REMEMBERED_STEPS
+            if sum(self._drops) >= REGULAR_DROPS or (is_early and all(self._drops[-EARLY_SERIES:])):
                 self.finding = DROPPED
 
         if self.finding and self._warns:

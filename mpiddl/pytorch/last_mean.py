@@ -20,6 +20,7 @@ class Fate(Enum):
     """The state of a layer's mean when a new gradient arrives."""
 
     KEPT = auto()
+    REWRITTEN = auto()  # written to, but with the same sum
     REPLACED = auto()  # removed or changed
     ZERO = auto()  # it was zero, or was zeroed in a way that leaves its version
 
@@ -69,7 +70,8 @@ class LastMean:
 
         is_untouched = gradient is mean() and tensor_version(gradient) == version
         if is_untouched or (self._must_be_stepped and gradient.sum() == total):
-            self._arriving[layer] = Fate.KEPT if gradient.any() else Fate.ZERO
+            fate = Fate.KEPT if is_untouched else Fate.REWRITTEN
+            self._arriving[layer] = fate if gradient.any() else Fate.ZERO
 
     def after_accumulation(self, layer: int, in_closure: bool) -> None:
         """Note a new gradient in `layer`. A closure's passes all belong to the running step."""
@@ -80,6 +82,11 @@ class LastMean:
     @property
     def was_added_to(self) -> bool:
         """Whether a later pass has added to the mean of some layer."""
+        return self.was_kept or Fate.REWRITTEN in self._fates
+
+    @property
+    def was_kept(self) -> bool:
+        """Whether a later pass has added to a mean that the script has not written to."""
         return Fate.KEPT in self._fates
 
     @property

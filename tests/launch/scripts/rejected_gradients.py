@@ -295,7 +295,9 @@ def extra_passes(steps, counts, between=nn.Module.zero_grad, factor=1):
         ({5: 12, 6: 1}, False),
         (dict.fromkeys(range(1, 50, 6), 1), False),
         (dict.fromkeys(range(1, 50, 5), 1), True),
-        (dict.fromkeys(range(45, 48), 1), True),
+        (dict.fromkeys(range(5, 8), 1), True),
+        (dict.fromkeys(range(45, 48), 1), False),
+        (dict.fromkeys(range(40, 48), 1), True),
     ],
 )
 def test_only_regular_drops_change_the_rung(capsys, counts, moves):
@@ -323,6 +325,20 @@ def test_only_a_change_of_the_values_is_a_drop(capsys, operation, moves):
     script = partial(extra_passes, 6, dict.fromkeys(range(6), 1), between)
     call(seeded(script), "--variant", "auto:powersgd")
     assert ("auto moves" in printed(capsys)) == moves
+
+
+@pytest.mark.parametrize(
+    ("limits", "warning"), [((1e3, 1e3), "corrupting its state"), ((1e3, 1e-3), "script drops")]
+)
+def test_the_values_of_a_clipped_gradient_never_end_a_run(limits, warning):
+    def clip(model):
+        for layer, limit in zip(model.module[::2], limits, strict=True):
+            nn.utils.clip_grad_value_(layer.parameters(), limit)
+
+    script = partial(extra_passes, 4, dict.fromkeys(range(4), 1), clip)
+    with warnings.catch_warnings(record=True, action="always") as caught:
+        call(seeded(script), "--variant", "bsp / allreduce / mc+topk:0.5")
+    assert any(warning in str(found.message) for found in caught)
 
 
 @pytest.mark.parametrize("counts", [{1: 1}, {6: 1}, {6: 80}])
