@@ -90,10 +90,10 @@ def require_writable(
         if file:
             reason = why_unwritable(out.parent, out.name)
         elif not (reason := why_unwritable(out)):
-            found = (path for pattern in results for path in out.glob(pattern))
+            found = (path.relative_to(out) for pattern in results for path in out.glob(pattern))
             # A link is replaced, whatever protects its target.
-            existing = (path for path in found if not path.is_symlink())
-            reason = why_unwritable(out, *(path.name for path in existing))
+            existing = (name for name in found if not (out / name.parts[0]).is_symlink())
+            reason = why_unwritable(out, *map(str, existing))
         if reason is not None:
             raise ConfigurationError(reason)
 

@@ -8,6 +8,7 @@ import gc
 import json
 import os
 import signal
+import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ProcessPoolExecutor, as_completed
@@ -35,9 +36,10 @@ def run(
     quiet: bool = False,
     file: Path | None = None,
 ) -> int:
-    """Verify the theorems `names`, or everything; return 0 if all checks pass and else 1."""
+    """Verify the theorems `names`, or everything; return the exit code, 1 if a check fails."""
     if file and (reason := why_unwritable(file)):
-        raise OSError(reason)
+        print(f"theory verify: --json {reason}", file=sys.stderr)
+        return 2
 
     tasks = tasks_of(names, quick)
     write = partial(console.print, markup=False, highlight=False, soft_wrap=True)

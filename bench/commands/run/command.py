@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 
 RESULT_FILES = (  # that a run replaces or removes
     "machine.json", "curves.json", "table.json", "verdicts.json", "timelines.json", "plots.json",
-    "cells.json", "cells.svg", "laws.json", "bounds.json", "report.html",
+    "cells.json", "laws.json", "bounds.json", "report.html", "replays/*.json",
 )  # fmt: skip
 # Called on all ranks with the seed, and on rank 0 the results to which it adds its table.
 BoundsCheck: TypeAlias = Callable[[JobRunner, int, "ResultCollector | None"], None]
@@ -221,7 +221,8 @@ def run(options: Options, check_bounds: BoundsCheck | None = None) -> None:
     """
     with communicator() as comm, variants.shared_spec_files(comm, options.variant_specs):
         require_device(comm, options.device)
-        require_writable(comm, options.out, *RESULT_FILES)
+        figures = ["cells.svg"] if options.full else []
+        require_writable(comm, options.out, *RESULT_FILES, *figures)
         network = resolve_network(comm, options.network)
         budget = ClaimBudget(comm.size, options.seeds, options.seed, network.network, options.quick)
         if options.full:

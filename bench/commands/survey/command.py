@@ -1,5 +1,6 @@
 """The `survey` command: fit, predict, score and report, all on rank 0."""
 
+from bench.commands.survey.fit import MODELS
 from bench.commands.survey.results import SurveyResults, read_measurements
 from bench.harness.header import print_header
 from bench.harness.root import communicator, from_root, require_writable
@@ -9,7 +10,8 @@ from bench.options import Options
 def survey(options: Options) -> None:
     """Predict the survey's table."""
     with communicator() as comm:
-        require_writable(comm, options.out, "predictions.csv", "survey-*.svg")
+        plots = (f"survey-{model.lower()}.svg" for model in MODELS)
+        require_writable(comm, options.out, "predictions.csv", *plots)
         table = from_root(comm, lambda: read_measurements(options.table))
         console, _ = print_header(comm)
     if console is None:

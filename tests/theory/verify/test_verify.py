@@ -142,3 +142,8 @@ def test_a_false_axiom_fails_the_theorems_that_use_it(monkeypatch: pytest.Monkey
     false = replace(true, terms=lambda x: {**true.terms(x), "exp": true.terms(x / 2)["exp"]})
     monkeypatch.setitem(AXIOMS, "exponential", false)
     assert "axiom exponential is violated by a random instance" in quick().failures
+
+
+def test_an_unwritable_report_is_a_usage_error(tmp_path, capsys):
+    assert main(["verify", NAME, "--quick", "--json", str(tmp_path)]) == 2
+    assert "is a folder" in capsys.readouterr().err
