@@ -28,9 +28,12 @@ class Heartbeats:
     monotonic clock.
     """
 
-    def __init__(self, raw: MPI.Intracomm, computing: Callable[[], bool]) -> None:
+    def __init__(
+        self, raw: MPI.Intracomm, computing: Callable[[], bool], ranks_per_core: float = 1
+    ) -> None:
         self._raw = raw
         self.computing = computing
+        self.ranks_per_core = ranks_per_core
         self.hosts: list[str] = raw.allgather(socket.gethostname())
         self.last_reply = [-inf] * raw.size
         self.last_progress = -inf

@@ -121,7 +121,9 @@ class MPICommunicator(OutOfBand):
 
         self.ranks_per_core = ranks_per_core(self.windows.machine)
         self._transfers = Transfers(MPI.Request.Testsome, self.ranks_per_core)
-        self.heartbeats = Heartbeats(self._out_of_band, self._transfers.computing)
+        self.heartbeats = Heartbeats(
+            self._out_of_band, self._transfers.computing, self.ranks_per_core
+        )
         self._start = time.perf_counter()
 
     def _choose_staging(self, chunk_bytes: int, staging: Staging) -> Staging:

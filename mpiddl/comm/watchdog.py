@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 BACKGROUND = "background"  # the name of tasks that always wait, and are left out of reports
 WARN_AFTER = 60.0  # default seconds before the first report
 MAX_LISTED = 6  # tasks, and ranks, per report
-POLL_INTERVAL = 0.02  # seconds between polls for heartbeats
+POLL_INTERVAL = 0.02  # seconds between polls for heartbeats, with a core for each rank
 HEARTBEATS_PER_REPORT = 8
 SUSPENSION_SECONDS = 1.0  # a longer gap between checks: a scheduler suspended this process
 
@@ -49,7 +49,7 @@ class Watchdog:
         self.timeout = _seconds("timeout", timeout)
         self.stall_start = 0.0
         self.next_report = inf  # in seconds from stall_start
-        self._progressed = self._checked = self._polled = self._requested = 0.0
+        self._progressed = self._checked = self._next_poll = self._requested = 0.0
 
     def progressed(self) -> None:
         """Note that a task has run, and tell the ranks that have asked."""
@@ -57,9 +57,15 @@ class Watchdog:
         self._poll(now)
 
     def _poll(self, now: float) -> None:
-        if now - self._polled >= POLL_INTERVAL and self.heartbeats:
-            self._polled = now
-            self.heartbeats.poll(now - self._progressed)
+        if now < self._next_poll or not self.heartbeats:
+            return
+        self.heartbeats.poll(now - self._progressed)
+
+        # A probe can make Open MPI yield the core, so ranks that share one poll less often.
+        # They still answer a request, and read the reply, before the next request is due.
+        on_shared_core = POLL_INTERVAL * self.heartbeats.ranks_per_core
+        between_requests = min(self.warn_after, self.timeout) / HEARTBEATS_PER_REPORT
+        self._next_poll = now + max(POLL_INTERVAL, min(on_shared_core, between_requests / 2))
 
     def check(self, tasks: Iterable[Request], restart: bool) -> None:
         """Report the waiting `tasks` if it is time; `restart` is true if one ran recently."""

@@ -18,12 +18,14 @@ class Job:
         self.now, self.idle, self.computing = 100.0, idle, lambda: computing
         self.hosts, self.last_reply, self.last_progress = "abcd", [-inf] * 4, -inf
         self.requests = 0
+        self.polls = 0
+        self.ranks_per_core = 1
         monkeypatch.setattr(watchdog, "time", SimpleNamespace(monotonic=lambda: self.now))
         self.watchdog = watchdog.Watchdog(0, 4, 10, self)
         self.watchdog.check([], restart=True)
 
     def poll(self, idle):
-        pass
+        self.polls += 1
 
     def request(self):
         self.requests += 1
@@ -60,6 +62,22 @@ def test_the_report_names_the_users_own_mpi_call_and_a_remedy(monkeypatch, capsy
     report = capsys.readouterr().err
     assert "your own MPI call" in report
     assert "mpiddl.allreduce(0.0)" in report
+
+
+@pytest.mark.parametrize(
+    ("ranks_per_core", "timeout", "polls"),
+    [(0.5, 10, 50), (10, 10, 5), (10, 0.8, 20), (10, 0.1, 50)],
+)
+def test_ranks_on_a_shared_core_poll_less_often_if_the_timeout_allows(
+    monkeypatch, ranks_per_core, timeout, polls
+):
+    job = Job(monkeypatch, lambda rank, t: t)
+    job.ranks_per_core = ranks_per_core
+    job.watchdog.timeout = timeout
+    for _ in range(10_000):  # one second
+        job.now += 1e-4
+        job.watchdog.progressed()
+    assert job.polls == pytest.approx(polls, abs=1)
 
 
 def test_a_short_wait_sends_nothing(monkeypatch):
