@@ -161,7 +161,7 @@ def test_a_bound_for_one_number_of_workers_has_no_order_in_n(rule):
     assert (proof.linear_speedup, proof.checked_workers) == (False, (4,))
     assert "no linear speed-up is proved" in text_of(proof)
     assert sp.Symbol("n") not in proof.bound.free_symbols
-    assert r"n \text{ = 4" in proof.latex
+    assert "n = 4" in proof.latex
 
 
 def test_a_bound_for_any_n_has_no_speedup_if_its_leading_term_does_not_fall():
@@ -178,7 +178,7 @@ def test_the_latex_has_its_conditions_and_a_name_stays_text():
     proof = proof_of("qsgd")
     for condition in (
         f" {proof.step_size}:",
-        r"L \text{ = 1",
+        "L = 1",
         "32 entries",
         "at every } x",
         "independent",

@@ -23,6 +23,7 @@ def typeset(sentence):
         ("word " * 13 + "grad f_i", r"\\ \nabla"),
         ("mu-strongly", r"\mu \text{-strongly}"),
         ("|x0 - x*|²", r"| x_0 - x {}^\star | {}^2"),
+        ("n = 4 and mu = 0.1.", r"n = 4 \text{ and } \mu = 0.1 \text{.}"),
         ("zeta²", r"\zeta {}^2"),
         ("[-1/3, 0]", r"\lbrack - \text{1/3, 0]}"),
         ("lr^-1", r"\gamma {}^{-1}"),

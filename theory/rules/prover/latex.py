@@ -35,7 +35,8 @@ SIGNS = {
 # An option `mu=1` and a name `state.mu` are the rule's own, and not the theorem's symbols.
 WORD = rf"(?<![\w.])(?:{'|'.join(WORDS)})(?=²|[^\w=]|$)"
 POWER = r"(?<=\d)e[-+]\d+|\^-?\d+"
-SYMBOL = re.compile(rf"({WORD}|{POWER}|{'|'.join(map(re.escape, SIGNS))})")
+VALUE = r" = \d+(?:\.\d+)?"  # of a symbol, as in n = 4
+SYMBOL = re.compile(rf"({WORD}|{POWER}|{VALUE}|{'|'.join(map(re.escape, SIGNS))})")
 IN_FORMULA = re.compile(r" (<=|[-+=]) |\b(grad|mean_i) ")  # spaces at which no line ends
 # The default fonts of pdflatex have ASCII and most Latin letters. Any other character is an error.
 NOT_IN_FONT = re.compile("[^ -~²À-ž]|[ÐÞðþĄąĐđĘęĦħĮįĸĿŀŉŊŋŦŧŲų]")
@@ -70,7 +71,7 @@ def _paragraph(sentence: str) -> str:
 def _symbol(text: str) -> str:
     if text in WORDS | SIGNS:
         return (WORDS | SIGNS)[text]
-    return f"{{}}^{{{text[1:]}}}" if text.startswith("^") else _with_powers_of_ten(text)
+    return f"{{}}^{{{text[1:]}}}" if text.startswith("^") else _with_powers_of_ten(text.strip())
 
 
 def _spelled(character: str) -> str:
