@@ -10,6 +10,7 @@ parts each have one job:
     timings   the times for that choice and for the closing line                     timings.py
 """
 
+import gc
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass, field
@@ -129,7 +130,8 @@ class DDPSession:
         self.common.hide()
         with handlers.held():
             previous = self.exchange.hand_over()
-            del self.exchange, self.core  # so that the next exchange can free their vectors
+            del self.exchange, self.core
+            gc.collect()  # its vectors are held by cycles, and must go before the next ones come
             exchange = open_exchange(
                 self.model, settings, self.workers, after_rounds, listener=self, previous=previous
             )
