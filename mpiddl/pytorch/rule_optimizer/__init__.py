@@ -246,6 +246,7 @@ class RuleOptimizer(Optimizer):  # type: ignore[misc]
         self._require_finite(self._shown, "model")
         self._model.show(self._shown)
         self._warnings.check_draws()
+        self._warnings.check_updates()
         return loss
 
     @contextmanager

@@ -147,6 +147,11 @@ class LoopWarnings:
             if repeated := run.draws & last.draws:
                 self._warn(REPEATED_DRAWS, draws=" and ".join(sorted(repeated)))
 
+    def check_updates(self) -> None:
+        """Warn of a line in the rule whose update in place was lost."""
+        if place := self._session.worker.lost_updates.place():
+            self._warn(LOST_UPDATE, place=place)
+
     def check_frozen(self) -> None:
         """Warn if the model is about to be used without the frozen parameters of its save."""
         if name := self._unrestored_parameter():
@@ -158,8 +163,8 @@ class LoopWarnings:
         self.check_frozen()
         if self._began_in_eval_mode and self._has_train_mode:
             self._warn(EVALUATION)
-        if place := self._session.worker.lost_updates.place():
-            self._warn(LOST_UPDATE, place=place)
+        self._session.worker.lost_updates.finish()
+        self.check_updates()
 
         if self._rank == 0 and steps and not self._session.rounds:
             if self._model_checksum() == self._run.start:  # else the rule has stepped on state.x

@@ -3,7 +3,8 @@
 Vectors are values, so that line gives the variable m a new vector, and leaves the old one alone.
 Three signs show that an update was lost:
 
-- The function never reads m again, as in a helper that means to change its argument.
+- The function never reads m again, as in a helper that means to change its argument, or a loop that
+  means to change the items of a list.
 - m was the old vector's only name, yet the rule goes on writing into that vector's layers.
 - The line meets the same kept vector round after round, as after `m = state.m`. A correct rule may
   start from one too, but it stores a result sooner or later, so only the end of a run tells.
@@ -14,6 +15,7 @@ import inspect
 import sys
 import weakref
 from dataclasses import dataclass
+from itertools import chain
 from textwrap import dedent
 from types import FrameType
 
@@ -32,7 +34,7 @@ class _Target:
     vector: weakref.ref[Vector]
     first_round: int
     summary: tuple[int, int] | None = None  # from when a later round first met it there again
-    is_lost: bool = False  # by one of the first two signs
+    is_lost: bool = False
     replaced: Vector | None = None  # kept for one round, if it has layers
     replaced_checksum: int = 0
 
@@ -54,15 +56,19 @@ class LostUpdates:
         running.greenlet.gr_context.run(on_rebinding.set, self._note)
 
     def place(self) -> str | None:
-        """Return a line whose update was lost."""
+        """Return a line that is known to have lost an update."""
         for (file, line), target in self._targets.items():
+            if target.is_lost:
+                return f"{file}, line {line}"
+        return None
+
+    def finish(self) -> None:
+        """Look for the signs that only the end of a run shows."""
+        for target in self._targets.values():
             target.check_replaced()
             vector = target.vector()
             if target.summary and vector is not None:
                 target.is_lost |= target.summary == self._summary(vector)
-            if target.is_lost:
-                return f"{file}, line {line}"
-        return None
 
     def _note(self, vector: Vector) -> None:
         frame = sys._getframe(2)  # the caller of the operator
@@ -103,19 +109,34 @@ def _is_never_read(frame: FrameType) -> bool:
         return False
     line = frame.f_lineno - first_line + 1
 
-    # Inside a loop, its earlier lines run later too.
-    updates = []
-    later_code: list[ast.AST] = []
+    private = set(code.co_varnames) - set(code.co_cellvars)  # which no other function can see
     for node in ast.walk(function):
-        if isinstance(node, ast.AugAssign) and node.lineno == line:
-            updates.append(node.target)
-        elif isinstance(node, ast.stmt):
-            is_loop = isinstance(node, ast.For | ast.While)
-            if node.lineno >= line or (is_loop and line <= (node.end_lineno or line)):
-                later_code += ast.walk(node)
+        match node:
+            case ast.AugAssign(target=ast.Name(id=name)) if node.lineno == line and name in private:
+                later_code = _statements_after(node, name, function)
+                return not any(_has_name(later, name, ast.Load) for later in later_code)
+    return False
 
-    unread = set(code.co_varnames) - set(code.co_cellvars)  # which no other function can see
-    for node in later_code:
-        if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Load):
-            unread.discard(node.id)
-    return any(isinstance(target, ast.Name) and target.id in unread for target in updates)
+
+def _statements_after(update: ast.AugAssign, name: str, function: ast.Module) -> list[ast.stmt]:
+    """Return the statements that may see the value which `update` gives to the variable `name`."""
+    # The variable of a `for` loop keeps a value only until the end of the loop's body.
+    body = function.body
+    for node in ast.walk(function):
+        if isinstance(node, ast.For) and _has_name(node.target, name, ast.Store):
+            if update in ast.walk(node):
+                body = node.body
+
+    # Inside any other loop, its earlier lines run later too.
+    statements = []
+    for node in chain.from_iterable(map(ast.walk, body)):
+        if isinstance(node, ast.stmt) and node is not update:
+            is_repeated = isinstance(node, ast.For | ast.While) and update in ast.walk(node)
+            if node.lineno >= update.lineno or is_repeated:
+                statements.append(node)
+    return statements
+
+
+def _has_name(tree: ast.AST, name: str, use: type[ast.expr_context]) -> bool:
+    variables = (node for node in ast.walk(tree) if isinstance(node, ast.Name))
+    return any(variable.id == name and isinstance(variable.ctx, use) for variable in variables)

@@ -151,6 +151,20 @@ def read_in_the_next_iteration(worker, state, lr):
         y -= lr * worker.grad(state.x)
 
 
+def lost_in_a_loop(worker, state, lr):
+    gradients = [worker.grad(state.x) for _ in range(2)]
+    for gradient in gradients:
+        gradient /= np.linalg.norm(gradient)
+    for gradient in gradients:
+        state.x -= lr * gradient
+
+
+def used_within_the_loop(worker, state, lr):
+    for gradient in [worker.grad(state.x) for _ in range(2)]:
+        gradient /= np.linalg.norm(gradient)
+        state.x -= lr * gradient
+
+
 def lost_in_old_layers(worker, state, lr):
     y = state.x.copy()
     layers = worker.layers(y)
@@ -178,13 +192,20 @@ def layers_of_the_model(worker, state, lr):
     "rule",
     [
         *(lost_in_a_list, lost_in_the_state, written_back, from_an_anchor, from_a_shared_start),
-        *(lost_in_a_helper, read_in_the_next_iteration),
+        *(lost_in_a_helper, read_in_the_next_iteration, lost_in_a_loop, used_within_the_loop),
         *(lost_in_old_layers, layers_before_the_decay, layers_of_the_model),
     ],
 )
 def test_a_lost_update_of_a_whole_vector_is_named(rule):
     with warns_once("test_loops.py, line", only_if=rule.__name__.startswith("lost")):
         trained(rule)
+
+
+def test_an_update_that_is_never_read_is_named_at_once():
+    model = Network()
+    with RuleOptimizer(model, lost_in_a_helper, LR) as optimizer:
+        with warns_once("has lost an update", only_if=True):
+            take_steps(model, optimizer, 1)
 
 
 @pytest.mark.parametrize("compressor", ["fp16", "sign", "topk:0.1", "qsgd:4", "powersgd:1"])
