@@ -24,6 +24,9 @@ os.environ.setdefault("SYMPY_CACHE_SIZE", "100000")
 gc.set_threshold(50_000)
 retain_freed_memory()  # as the bench does
 
+# Pytest explains a failed assert only in tests and in the modules named here.
+pytest.register_assert_rewrite("tests.mpi.sums", "tests.simulated.delivery_orders")
+
 # Deterministic examples: one that fails on a single rank would hang the others.
 settings.register_profile("mpiddl", derandomize=True, database=None, deadline=None)
 settings.load_profile("mpiddl")

@@ -15,7 +15,7 @@ import pytest
 from bench.commands.cells import CELLS
 from tests.mpi.test_cells import ALGORITHMS
 from tests.sampling import SLOW, TESTS, read_slow_list
-from tests.test_layers import imports, module_of, sources
+from tests.source_files import imports, module_of, sources
 from tests.test_mpi import QUICK
 
 CELLS_UNDER_MPI = "test_mpi.py::test_cells_and_transport_on_three_ranks"

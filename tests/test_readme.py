@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.launcher import ROOT, launch, mpirun
-from tests.test_layers import PACKAGES
+from tests.source_files import PACKAGES
 
 README = (ROOT / "README.md").read_text("utf-8")
 pytestmark = pytest.mark.skipif(mpirun() is None, reason="no mpirun")

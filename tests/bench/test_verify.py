@@ -8,7 +8,6 @@ from __future__ import annotations
 import json
 import re
 from dataclasses import dataclass, fields, replace
-from itertools import count
 
 import numpy as np
 import pytest
@@ -16,10 +15,10 @@ from rich.console import Console
 
 from bench.commands.verify import _read, execution
 from bench.commands.verify.caching import with_cached_decoding
-from bench.commands.verify.judging import judge_recursion, judge_run, relative_errors
+from bench.commands.verify.judging import judge_recursion, relative_errors
 from bench.commands.verify.report import TheoremRow, report, table
 from bench.commands.verify.runs import build, to_trajectory
-from bench.commands.verify.selection import SHORT_ROUNDS, select, shortened, trial_specs
+from bench.commands.verify.selection import SHORT_ROUNDS, select, shortened
 from bench.commands.verify.spec import TrialSpec
 from bench.commands.verify.stacking import separable
 from bench.commands.verify.summary import Count, Failure, closing_lines, trial_counts
@@ -37,36 +36,16 @@ from mpiddl.problems.nonconvex import NonConvex
 from mpiddl.problems.synthetic import SyntheticProblem
 from mpiddl.train import Run
 from mpiddl.variant import Variant
+from tests.bench.simulated_trials import SPECS, failed, first, library_result
 from theory.testbed.measured import CheckResult, Trajectory
 from theory.verify.report import TrialResult
 from theory.verify.suite import TRIALS
 
-SPECS = trial_specs()
 KINDS = {
     (trial.theorem, trial.control and trial.control.description): index
     for index, trial in enumerate(TRIALS)
     if index in SPECS
 }
-UNUSED_SEEDS = count(1000)  # the command caches random numbers by seed, also those of a seeded bug
-
-
-def first(**values):
-    """Return the index of the first trial, not a control, whose spec has these values."""
-    regular = (index for index in SPECS if TRIALS[index].control is None)
-    return next(index for index in regular if values.items() <= vars(SPECS[index]).items())
-
-
-def library_result(index, spec=None, **changes):
-    """Return the checks of a trial's simulated run alone; `changes` alter its outcome."""
-    spec = spec or shortened(SPECS[index])
-    job = Job(index, build(spec, next(UNUSED_SEEDS)), traced=True)
-    outcome = execution.outcome_of(job, execution.simulate_or_explain(job), None)
-    trial = replace(TRIALS[index], as_implemented=True)
-    return judge_run(TrialResult(trial, (), None), spec, replace(outcome, **changes))
-
-
-def failed(result):
-    return [check.name for check in result.checks if not check.ok]
 
 
 def scale_gradient(patch, factor=1 + 1e-6):

@@ -13,8 +13,8 @@ from mpiddl.devices import Cuda, cuda
 from mpiddl.kernels import KERNEL_NAMES, KernelSource
 from tests import device_checks as checks
 from tests.cupy import emulator, mock_runtime
+from tests.device_cases import NUMPY_ONLY
 from tests.fake_device import FUNCTIONS, resolve
-from tests.unit.test_device_values import NUMPY_ONLY
 
 
 @pytest.fixture

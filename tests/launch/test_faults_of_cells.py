@@ -12,8 +12,8 @@ import pytest
 
 from mpiddl.problems import problem
 from mpiddl.train import Run, simulate
+from tests.fault_cases import LATE, TOGETHER, line_of
 from tests.launcher import ROOT, environment, interrupt, mpirun
-from tests.simulated.test_faults_of_cells import LATE, TOGETHER, line_of
 
 pytestmark = pytest.mark.skipif(mpirun() is None, reason="no mpirun beside Python nor on PATH")
 
@@ -29,7 +29,7 @@ from mpiddl.comm.simulated import Network
 from mpiddl.errors import ConfigurationError, Diverged
 from mpiddl.event_log import EVENT_FIELDS, SNAPSHOT_LOG, replay_order_of
 from mpiddl.train import Run, run, simulate
-from tests.simulated.test_faults_of_cells import LATE, TOGETHER, UNEVEN, Poisoned, line_of, shards
+from tests.fault_cases import LATE, TOGETHER, UNEVEN, Poisoned, line_of, shards
 
 size, rank = MPI.COMM_WORLD.size, MPI.COMM_WORLD.rank
 CELLS = [*LATE, *TOGETHER]

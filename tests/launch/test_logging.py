@@ -8,9 +8,9 @@ import math
 import numpy as np
 import pytest
 
+from tests.code_blocks import commands
 from tests.launcher import ROOT, launch, mpirun
 from tests.logs import read
-from tests.test_docs import commands
 from theory.__main__ import main
 
 pytest.importorskip("torch")

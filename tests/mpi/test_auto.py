@@ -16,7 +16,7 @@ from mpiddl.comm.engine import Engine
 from mpiddl.errors import BufferMismatch, ConfigurationError, ProtocolError
 from mpiddl.reduction import SharedGradient
 from tests.fake_device import FakeDevice
-from tests.mpi import test_collectives
+from tests.mpi import sums
 from tests.mpi.comparison import compare
 
 pytestmark = pytest.mark.mpi(min_size=2)
@@ -168,8 +168,8 @@ def test_device_arrays_are_staged_once_or_sent_directly(monkeypatch, aware):
 def test_segments_change_neither_sums_nor_counts(comm, monkeypatch):
     monkeypatch.setattr(blocks, "MIN_SEGMENT_BYTES", 64)
     for index, b in enumerate([65, 1001]):  # of 65 entries only one half is segmented
-        vectors = test_collectives.floats(comm.size, b, np.float32)
-        test_collectives.compare(comm, halving_doubling.allreduce, vectors, index)
+        vectors = sums.floats(comm.size, b, np.float32)
+        sums.compare(comm, halving_doubling.allreduce, vectors, index)
 
 
 @pytest.mark.enough(3)

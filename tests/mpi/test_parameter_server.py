@@ -11,25 +11,15 @@ from mpiddl.comm.simulated import Network
 from mpiddl.errors import Diverged
 from mpiddl.event_log import replay_order_of
 from mpiddl.problems import problem
-from mpiddl.train import Run, run, simulate
+from mpiddl.train import run, simulate
 from mpiddl.variant import Variant
 from tests.absences import pushes_of
 from tests.mpi.comparison import compare, curves_agree, follow
+from tests.mpi.server_jobs import NOT_MODEL, job
 
 pytestmark = pytest.mark.mpi
 
 SERVERS = ["ps", "ps:servers=1", "ps:servers=2", "ps:servers=3", "ps:servers=5"]
-NOT_MODEL = ("seconds", "bytes", "messages")
-
-
-def job(line, ranks, rounds=12, d=31, **options):
-    """Return a run on all ranks; skip if no rank is left for a worker."""
-    variant = Variant.parse(f"{line} / sgd:0.25")
-    workers = ranks - variant.architecture.servers
-    if workers < 1:
-        pytest.skip("no rank is left to work")
-    made = problem("nc", workers, seed=11, d=d, layers=4, zeta2=0.5)
-    return Run(variant, made, rounds, eval_every=4, **options)
 
 
 @pytest.mark.sampled

@@ -15,10 +15,9 @@ from mpiddl.problems.parts.dense import Dense
 from mpiddl.problems.parts.gelu import Gelu
 from mpiddl.problems.parts.tanh import Tanh
 from mpiddl.runtime.agreement import digests
+from tests.mpi.resizing import DATA, Counter
 
 pytestmark = [pytest.mark.mpi(min_size=3), pytest.mark.enough(3)]
-
-DATA = np.random.default_rng(0).normal(size=(16, 6, 5))  # six samples per step
 
 
 @pytest.fixture
@@ -93,19 +92,6 @@ def test_run_refuses_the_checkpoint_of_other_layers(comm, folder, monkeypatch, s
         with pytest.raises(CheckpointError, match="hash of the layers"):
             run(Gelu())
     assert run(Tanh()) == expected
-
-
-class Counter:
-    def __init__(self, value, accepts=True):
-        self.value, self.accepts = value, accepts
-
-    def state_dict(self):
-        return {"value": self.value}
-
-    def load_state_dict(self, state):
-        self.value = state["value"]
-        if not self.accepts and self.value < 10:
-            raise ArithmeticError("too small")
 
 
 def test_workers_keep_their_extra_state_and_a_new_one_repeats_no_random_numbers(on, folder):

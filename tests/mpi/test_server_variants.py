@@ -15,7 +15,7 @@ from mpiddl.problems import problem
 from mpiddl.train import run, simulate
 from mpiddl.variant import Variant
 from tests.mpi.comparison import compare, curves_agree, duration, follow
-from tests.mpi.test_parameter_server import NOT_MODEL, job
+from tests.mpi.server_jobs import NOT_MODEL, job
 
 pytestmark = pytest.mark.mpi
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import contextmanager
 from functools import cache
 from math import inf
 
@@ -15,6 +14,7 @@ from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
 from tests.sampling import sweep
 from tests.simulated.cached_noise import with_cached_noise
+from tests.simulated.delivery_orders import note_order
 
 NETWORK = Network(alpha=1e-5, beta=1e-9)
 WORKERS, CLOCKS, D, GAM = (2, 3, 4, 5), 3, 4, 0.1
@@ -68,16 +68,6 @@ def pace(seed):
         return times[step % STEPS][worker % max(WORKERS)]
 
     return seconds
-
-
-@contextmanager
-def note_order(n, seed):
-    """Add the failing delivery order to any exception."""
-    try:
-        yield
-    except BaseException as error:
-        error.add_note(f"{n} workers, shuffle={seed}")
-        raise
 
 
 def orders():

@@ -17,8 +17,8 @@ from mpiddl.checkpoint.folder import MANIFEST, CheckpointFolder
 from mpiddl.errors import CheckpointError, ConfigurationError
 from mpiddl.resume import Checkpoints
 from mpiddl.runtime.coordinator import Coordinator
-from tests.simulated.test_checkpoints import Killed, checkpointed, flip, job_of
-from tests.simulated.test_resize import START, Loop, train
+from tests.simulated.bare_core import START, Loop, train
+from tests.simulated.interrupted_runs import Killed, checkpointed, flip, job_of
 from tests.symlinks import linked_copy
 
 

@@ -23,12 +23,12 @@ from mpiddl.layout import Layout
 from mpiddl.optim import optimizers
 from mpiddl.problems import problem
 from mpiddl.recipes import recipes
-from mpiddl.resume import Checkpoints
 from mpiddl.runtime.coordinator import Coordinator
 from mpiddl.runtime.record import COLUMNS
-from mpiddl.train import Run, rank_program, simulate
+from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
 from tests.sampling import sweep
+from tests.simulated.interrupted_runs import Killed, checkpointed, flip, job_of
 
 
 @pytest.fixture(autouse=True)
@@ -42,32 +42,6 @@ def in_one_process(monkeypatch):
     monkeypatch.setattr(Simulator, "_require_finished", require_end)
     monkeypatch.setattr(Signals, "install", lambda self: None)
     monkeypatch.setattr("os.fsync", lambda descriptor: None)
-
-
-class Killed(Exception):
-    pass
-
-
-def checkpointed(job, folder, every=5, kill_at=None, shuffle=None):
-    """Return the results and the rounds that this call trained."""
-    rounds = set()
-
-    def callback(progress):
-        rounds.add(progress.clock)
-        if progress.clock == kill_at:
-            raise Killed
-
-    def rank(comm, engine):
-        return rank_program(job, comm, engine, callback, Checkpoints(job, folder, every))
-
-    job.check(job.ranks)
-    with np.errstate(all="ignore"):
-        return Simulator(job.ranks, Network(1e-4, 1e-9), shuffle=shuffle).run(rank), rounds
-
-
-def job_of(variant, clocks=9, **options):
-    variant = Variant.parse(variant) if isinstance(variant, str) else variant
-    return Run(variant, problem("nc", 4, seed=2, layers=2, zeta2=0.5), clocks, **options)
 
 
 def resumed(job, folder, shuffle=None):
@@ -299,12 +273,6 @@ def test_partners_drawn_in_blocks_equal_those_drawn_at_once(monkeypatch):
     monkeypatch.setattr(pairwise, "PARTNER_BLOCK", 7)
     monkeypatch.setattr(Simulator, "_require_finished", lambda world: None)
     np.testing.assert_array_equal(simulate(job)[0].events, expected)
-
-
-def flip(path):
-    data = bytearray(path.read_bytes())
-    data[len(data) // 2] ^= 1
-    path.write_bytes(data)
 
 
 DAMAGE = {

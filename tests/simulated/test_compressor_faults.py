@@ -10,8 +10,8 @@ from mpiddl.errors import ConfigurationError, Diverged
 from mpiddl.problems import GRAD_READY, PARAMS_NEEDED, problem, problems
 from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
-from tests.simulated.test_variants import Poisoned
-from tests.unit.test_every_channel import every_compressor, texts
+from tests.channel_specs import every_compressor, texts
+from tests.simulated.poisoned import Poisoned
 
 
 class ZeroGradient:

@@ -9,7 +9,7 @@ from mpiddl.architecture.topology import find_topology, matrices_of
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import problems
 from mpiddl.variant import Variant
-from tests.simulated.test_variants import SIZES, gradients, models, topk
+from tests.simulated.recursions import SIZES, gradients, models, topk
 
 GAM = 0.125
 

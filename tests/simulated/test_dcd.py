@@ -9,9 +9,8 @@ from mpiddl.architecture.topology import find_topology
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import problems
 from mpiddl.variant import Variant
-from tests.simulated.test_variants import SIZES, gradients, models, topk
-
-GAM = 0.125
+from tests.simulated.dcd_runs import GAM, apart, case
+from tests.simulated.recursions import SIZES, gradients, models, topk
 
 
 def dcd(problem, w, steps, code=lambda v: v, gamma=1.0, period=1, forgetful=False):
@@ -29,10 +28,6 @@ def dcd(problem, w, steps, code=lambda v: v, gamma=1.0, period=1, forgetful=Fals
         copies = copies + sent
         x = x + (z if forgetful else sent)
     return x
-
-
-def case(graph="ring", more="", channel="identity", plan="whole", sync="bsp"):
-    return f"{sync} / dcd:{graph}{more} / {channel} / {plan} / sgd:{GAM}"
 
 
 CASES = [
@@ -72,13 +67,6 @@ def test_without_compression_it_is_gossip_that_combines_then_adapts(rule):
     line = f"local:2 / dcd:ring / identity / whole / {rule}"
     other = line.replace("dcd:ring", "gossip:ring,order=cta")
     assert np.allclose(*(models(one, problem, 30) for one in (line, other)), rtol=0, atol=1e-13)
-
-
-def apart(line):
-    """Return the final consensus error without noise; the minimum is not at 0."""
-    problem = problems["heta"](8, seed=1, sigma2=0.0)
-    x = models(line.replace(f"sgd:{GAM}", "sgd:0.05"), problem, 200)
-    return float(((x - x.mean(axis=0)) ** 2).sum(axis=1).mean())
 
 
 @pytest.mark.full

@@ -11,6 +11,7 @@ from mpiddl.compression import MessageKey, compressors
 from mpiddl.compression.draws import device_draws
 from mpiddl.compression.sign import ScaledSign
 from mpiddl.compression.wire import WireFormat
+from tests.device_cases import COMPRESSORS
 from tests.fake_device import FakeDevice
 
 NAMES = sorted(set(allreduces) - {"native"})
@@ -36,11 +37,6 @@ def test_allgather_stays_on_the_device(name):
         assert table.get().tolist() == [[0, 0, 0, 0], [7, 0, 0, 0], [7, 7, 0, 0]]
 
 
-COMPRESSORS = [
-    *(name for name in compressors if not name.startswith("my_")),
-    *("factors:1", "atomo:1", "topk:0.3*int8", "threshold:0.5*sign", "budget:0.1*qsgd:1"),
-    *("each*sign", "each*int8:5", "each*topk:0.3*terngrad", "after:0*adacomp:5"),
-]
 SHAPES = (5, 5), (12,)
 
 

@@ -11,9 +11,9 @@ from mpiddl.problems import problem
 from mpiddl.problems.placement import OnDevice
 from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
+from tests.device_cases import COMPRESSORS
 from tests.fake_device import FakeArray, FakeDevice
 from tests.silent import SILENT
-from tests.simulated.test_device_arrays import COMPRESSORS
 
 JOINT = ("gtopk", "oktopk", "scalecom")  # their collectives also use device arrays
 LINES = [

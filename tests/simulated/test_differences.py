@@ -11,7 +11,7 @@ from mpiddl.problems.placement import OnDevice
 from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
 from tests.fake_device import FakeArray, FakeDevice
-from tests.simulated.test_variants import gradients, models, sign, topk
+from tests.simulated.recursions import gradients, models, sign, topk
 
 LINES = [
     f"bsp / allreduce / {channel} / layerwise / sgd:0.25"

@@ -16,7 +16,8 @@ from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
 from tests.fake_device import FakeArray, FakeDevice
 from tests.sampling import sweep
-from tests.simulated.test_variants import Poisoned, gradients, sign, topk
+from tests.simulated.poisoned import Poisoned
+from tests.simulated.recursions import gradients, sign, topk
 from theory.communication.cost import ALLGATHER, ALLREDUCE, dynamic
 from theory.communication.wire import PAYLOAD_BYTES
 

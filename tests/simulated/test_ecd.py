@@ -9,9 +9,9 @@ from mpiddl.architecture.topology import find_topology
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import problems
 from mpiddl.variant import Variant
-from tests.simulated.test_dcd import GAM, apart
-from tests.simulated.test_dcd import case as of_dcd
-from tests.simulated.test_variants import SIZES, gradients, models, topk
+from tests.simulated.dcd_runs import GAM, apart
+from tests.simulated.dcd_runs import case as of_dcd
+from tests.simulated.recursions import SIZES, gradients, models, topk
 
 
 def ecd(problem, w, steps, code=lambda v: v, period=1, late=0):

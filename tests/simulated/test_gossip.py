@@ -13,7 +13,8 @@ from mpiddl.problems.placement import OnDevice
 from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
 from tests.fake_device import FakeArray, FakeDevice
-from tests.simulated.test_variants import Poisoned, gradients, models, sign, topk
+from tests.simulated.poisoned import Poisoned
+from tests.simulated.recursions import gradients, models, sign, topk
 
 SIZES = (1, 2, 3, 5, 8)
 GAM = 0.125

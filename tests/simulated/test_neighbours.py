@@ -17,8 +17,9 @@ from mpiddl.problems.placement import OnDevice
 from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
 from tests.fake_device import FakeArray, FakeDevice
-from tests.simulated.test_delivery_orders import NETWORK, job, note_order, orders
-from tests.simulated.test_variants import Poisoned, bsp, models
+from tests.simulated.delivery_orders import NETWORK, job, note_order, orders
+from tests.simulated.poisoned import Poisoned
+from tests.simulated.recursions import bsp, models
 
 LINES = [
     "bsp / d2:ring / identity / layerwise",

@@ -21,7 +21,8 @@ from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
 from tests.fake_device import FakeArray, FakeDevice
 from tests.sampling import sweep
-from tests.simulated.test_stale_gossip import (
+from tests.simulated.delivery_orders import note_order
+from tests.simulated.gossip_runs import (
     GAM,
     NETWORK,
     column,
@@ -30,10 +31,10 @@ from tests.simulated.test_stale_gossip import (
     job,
     local_update,
     models,
-    note_order,
     rows,
 )
-from tests.simulated.test_variants import Poisoned, bsp
+from tests.simulated.poisoned import Poisoned
+from tests.simulated.recursions import bsp, fp16
 
 ORDERS = sweep(quick=60, full=1000)  # delivery orders, for 2 to 5 workers
 LINES = [
@@ -50,12 +51,6 @@ def chosen_peers(run):
     """Return the peer that each worker chooses after each round."""
     links = run.variant.architecture.adjacency(run.ranks)
     return [one.tolist() for one in partners(links, run.problem.seed, run.worker_rounds)]
-
-
-def fp16(v):
-    """Return v rounded to float16, scaled by the power of two below its largest entry."""
-    exponent = 15 - np.frexp(np.abs(v).max())[1]
-    return np.ldexp(np.ldexp(v, exponent).astype(np.float16).astype(np.float64), -exponent)
 
 
 def recursion(run, event_log, share=0.5):

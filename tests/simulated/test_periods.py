@@ -10,7 +10,8 @@ from mpiddl.errors import Diverged
 from mpiddl.problems import problems
 from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
-from tests.simulated.test_variants import GAM, SIZES, Poisoned, gradients, models
+from tests.simulated.poisoned import Poisoned
+from tests.simulated.recursions import GAM, SIZES, gradients, models
 
 CLOCKS = 15
 

@@ -11,7 +11,7 @@ from mpiddl.optim.quasi_global import QuasiGlobal
 from mpiddl.optim.sgd import SGD
 from mpiddl.problems import problems
 from mpiddl.variant import Variant
-from tests.simulated.test_variants import SIZES, gradients, models
+from tests.simulated.recursions import SIZES, gradients, models
 
 GAM, BETA = 0.1, 0.8
 RULE = f"quasi_global:{GAM},beta={BETA}"

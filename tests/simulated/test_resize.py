@@ -14,27 +14,21 @@ import numpy as np
 import pytest
 
 from mpiddl.architecture.allreduce import AllReduce, AllReduceExchange
-from mpiddl.arrays import namespace, on_host
 from mpiddl.checkpoint import channels, resize
-from mpiddl.comm.simulated import Network, Simulator
+from mpiddl.comm.simulated import Simulator
 from mpiddl.compression import BaseChannel, countsketch
 from mpiddl.compression.direct import open_compressor
 from mpiddl.compression.draws import device_draws
 from mpiddl.compression.error_feedback import ErrorFeedbackState
-from mpiddl.core import Core, replica_for
 from mpiddl.errors import CheckpointError
-from mpiddl.event_log import NoRecorder
 from mpiddl.layout import Layout
 from mpiddl.optim import Optimizers
 from mpiddl.optim.sgd import SGD
-from mpiddl.runtime.coordinator import Coordinator
 from mpiddl.variant import Variant
 from tests.fake_device import FakeDevice
 from tests.sampling import sweep
-from tests.simulated.test_checkpoint_keys import ARCHIVE, SAVED, VARIANTS
-
-LAYOUT = Layout(("w", "b"), ((5, 4), (3,)))
-START = np.linspace(-1, 1, LAYOUT.size)
+from tests.simulated.bare_core import LAYOUT, START, Loop, train
+from tests.simulated.released_checkpoints import ARCHIVE, SAVED, VARIANTS
 
 
 @pytest.fixture(autouse=True)
@@ -42,60 +36,6 @@ def in_one_process(monkeypatch):
     """Simulated ranks leave receives posted that MPI would cancel."""
     monkeypatch.setattr(Simulator, "_require_finished", lambda world: None)
     monkeypatch.setattr("os.fsync", lambda descriptor: None)
-
-
-class Loop:
-    """The owner of a checkpoint, with the part of a `Session`'s state that resizing reads."""
-
-    settings = model = after_resize = dict
-
-    def __init__(self, x):
-        self.x, self.steps, self.closed = x, 0, False
-
-    def get_state(self):
-        return {"x": self.x, "steps": self.steps, "closed": self.closed, "extra": {}, "bytes": 0}
-
-    def validate(self, state):
-        pass
-
-    def restore(self, state):
-        self.x[...], self.steps = namespace(self.x).asarray(state["x"]), state["steps"]
-
-
-def train(variant, workers, plan, folder, gradient, shuffle=None, layout=LAYOUT, xp=np):
-    """Return the final models. `plan` lists calls and numbers of steps, or returns that by rank.
-
-    `gradient(x, rank, workers, step)` is a worker's gradient.
-    """
-    variant = Variant.parse(variant) if isinstance(variant, str) else variant
-
-    def rank(comm, engine):
-        replica = replica_for(variant, xp.asarray(np.linspace(-1, 1, layout.size)), comm)
-        buckets, loop = variant.schedule.plan(layout, 8), Loop(replica.x)
-        core = Core(variant, layout, buckets, replica, comm, engine, NoRecorder(workers), 0)
-        coordinator = Coordinator(core, loop)
-        for action in (plan(comm.rank) if callable(plan) else plan) if core.is_worker else ():
-            if isinstance(action, str):
-                yield from getattr(coordinator, action)(str(folder))
-                continue
-            for _ in range(action):
-                g = gradient(on_host(replica.x), comm.rank, workers, loop.steps)
-                replica.g[...] = xp.asarray(g + np.zeros(layout.size))
-                yield comm.emulate_compute(1e-3)
-                yield from core.take_step()
-                loop.steps += 1
-        if core.is_worker:
-            yield from core.flush()
-        loop.closed = True
-        yield from coordinator.close(lambda error: None)
-        yield from core.close()
-        if variant.architecture.has_servers and variant.architecture.sends_gradients:
-            yield from core.read_servers(replica.x)
-        return on_host(replica.x).copy()
-
-    world = Simulator(workers + variant.architecture.servers, Network(1e-4, 1e-9), shuffle=shuffle)
-    with np.errstate(all="ignore"):
-        return np.array(world.run(rank)[:workers])
 
 
 def zeros(x, rank, workers, step):

@@ -24,8 +24,8 @@ from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
 from tests.absences import pushes_of
 from tests.fake_device import FakeArray, FakeDevice
-from tests.simulated.test_delivery_orders import check_events
-from tests.simulated.test_pairwise import fp16
+from tests.simulated.delivery_orders import check_events
+from tests.simulated.recursions import fp16
 from theory.communication.cost import parameter_server
 
 NETWORK = Network(alpha=1e-5, beta=1e-9)

@@ -8,7 +8,7 @@ import pytest
 from mpiddl.architecture.skew import BLOCKS, SkewTest, SkewWatch
 from mpiddl.comm.simulated import Simulator
 from mpiddl.recipes import recipes
-from tests.simulated.test_sparse_means import open_core
+from tests.simulated.bare_core import open_core
 
 SIZE = 3000
 

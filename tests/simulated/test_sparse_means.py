@@ -10,22 +10,14 @@ from mpiddl.arrays import on_host
 from mpiddl.comm.simulated import Simulator
 from mpiddl.compression import MessageKey, coding, compressors
 from mpiddl.compression.sparse import IndexedSparsifier
-from mpiddl.core import Core
-from mpiddl.event_log import NoRecorder
 from mpiddl.layout import Layout
 from mpiddl.problems.placement import OnDevice
 from mpiddl.recipes import recipes
-from mpiddl.replica import Replica
 from mpiddl.schedule import schedules
 from tests.fake_device import FakeDevice
+from tests.simulated.bare_core import open_core
 
 both_forms = pytest.mark.parametrize("form", ["gather", "scatter"])
-
-
-def open_core(text, size, comm, engine):
-    variant, layout = mpiddl.Variant.parse(text), Layout(("w",), ((size,),))
-    plan, replica = variant.schedule.plan(layout, 4), Replica(np.zeros(size, "float32"), True)
-    return Core(variant, layout, plan, replica, comm, engine, NoRecorder(comm.size), seed=0)
 
 
 def moved(updates, form, channel="topk:1", outer="adaptive:1", after_round=lambda core: None):

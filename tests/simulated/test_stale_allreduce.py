@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import contextmanager
 from dataclasses import replace
 
 import numpy as np
@@ -19,7 +18,9 @@ from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
 from tests.fake_device import FakeArray, FakeDevice
 from tests.sampling import sweep
-from tests.simulated.test_variants import Poisoned, bsp, sign, topk
+from tests.simulated.delivery_orders import note_order
+from tests.simulated.poisoned import Poisoned
+from tests.simulated.recursions import bsp, sign, topk
 from theory.communication.cost import ALLGATHER, ALLREDUCE, eager
 from theory.communication.wire import PAYLOAD_BYTES
 
@@ -58,16 +59,6 @@ def early(n, clocks):
 
 def models(results):
     return np.array([result.x for result in results])
-
-
-@contextmanager
-def note_order(n, seed):
-    """Add the failing delivery order to any exception."""
-    try:
-        yield
-    except BaseException as error:
-        error.add_note(f"{n} workers, shuffle={seed}")
-        raise
 
 
 def orders(count=ORDERS):

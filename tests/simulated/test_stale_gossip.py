@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import contextmanager
 from dataclasses import replace
 
 import numpy as np
@@ -14,79 +13,34 @@ from mpiddl.comm.simulated import Network
 from mpiddl.compression.draws import device_draws
 from mpiddl.errors import ConfigurationError, Diverged
 from mpiddl.event_log import EVENT_FIELDS, SNAPSHOT_LOG, replay_order_of
-from mpiddl.problems import problem, problems
+from mpiddl.problems import problems
 from mpiddl.problems.placement import OnDevice
 from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
 from tests.fake_device import FakeArray, FakeDevice
 from tests.sampling import sweep
-from tests.simulated.test_variants import Poisoned, bsp, sign, topk
+from tests.simulated.delivery_orders import note_order
+from tests.simulated.gossip_runs import (
+    GAM,
+    NETWORK,
+    column,
+    compute_times,
+    early,
+    job,
+    local_update,
+    models,
+    rows,
+)
+from tests.simulated.poisoned import Poisoned
+from tests.simulated.recursions import bsp, sign, topk
 
-GAM, D, LAYERS = 0.125, 6, 2
-NETWORK = Network(alpha=1e-5, beta=1e-9)
 ORDERS = sweep(quick=56, full=1000)  # delivery orders, for 2 to 5 workers
-
-
-def compute_times(seed):
-    """Return random compute times, with some workers slower than others."""
-    rng = np.random.default_rng(seed)
-    table = rng.exponential(0.3, (8, 64)) * rng.choice([0.1, 1, 3], (8, 1))
-    return lambda worker, step: float(table[worker, step % 64])
-
-
-def job(line, n, clocks=6, seed=0, **options):
-    made = problem("nc", n, seed=1, d=D, layers=LAYERS, zeta2=0.5)
-    variant = Variant.parse(f"{line} / sgd:{GAM}")
-    return Run(
-        variant, made, clocks, eval_every=2, **{"compute_seconds": compute_times(seed), **options}
-    )
-
-
-def early(n, clocks):
-    """Return round counts in which the last worker stops halfway."""
-    return (*[clocks] * (n - 1), clocks // 2) if n > 1 else (clocks,)
-
-
-def models(results):
-    return np.array([result.x for result in results])
-
-
-def rows(event_log, **fixed):
-    """Return the exchange records whose fields equal `fixed`."""
-    chosen = event_log[event_log[:, 0] >= 0]
-    for field, value in fixed.items():
-        chosen = chosen[chosen[:, EVENT_FIELDS.index(field)] == value]
-    return chosen
-
-
-def column(event_log, field):
-    return event_log[:, EVENT_FIELDS.index(field)]
-
-
-@contextmanager
-def note_order(n, seed):
-    """Add the failing delivery order to any exception."""
-    try:
-        yield
-    except BaseException as error:
-        error.add_note(f"{n} workers, shuffle={seed}")
-        raise
 
 
 def neighbours(run):
     """Return each rank's in-neighbours, in rank order."""
     w = run.variant.architecture.matrices(run.ranks)[0]
     return [[j for j in range(run.ranks) if w[i, j] and j != i] for i in range(run.ranks)]
-
-
-def local_update(objective, x, worker, clock, period):
-    """Return x (d,) after the local steps of one round."""
-    y, g = x.copy(), np.empty_like(x)
-    for step in range(clock * period, (clock + 1) * period):
-        for _ in objective.gradient(y, objective.batch(worker, step), g):
-            pass
-        y -= GAM * g
-    return y
 
 
 def recursion(run, event_log, code=lambda v: v, refer=False):

@@ -6,8 +6,6 @@ the problems' gradients with the library.
 
 from __future__ import annotations
 
-from math import ceil
-
 import numpy as np
 import pytest
 
@@ -22,35 +20,10 @@ from mpiddl.problems import GRAD_READY, problems
 from mpiddl.replica import Replica
 from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
+from tests.simulated.poisoned import Poisoned
+from tests.simulated.recursions import GAM, SIZES, bsp, gradients, models, sign, topk
 
-SIZES = (1, 2, 3, 5, 8)
 NETWORK = Network(alpha=1e-5, beta=1e-9, gamma=1e-10)
-GAM = 0.125
-
-
-def gradients(problem, models, step):
-    """Return the stochastic gradients G (n, d) of all workers at their models."""
-    rows = np.empty_like(models)
-    for worker, x in enumerate(models):
-        for _ in problem.gradient(x, problem.batch(worker, step), rows[worker]):
-            pass
-    return rows
-
-
-def topk(v, ratio):
-    kept = np.argsort(-np.abs(v), kind="stable")[: max(1, ceil(ratio * v.size))]
-    return np.where(np.isin(np.arange(v.size), kept), v, 0)
-
-
-def sign(v):
-    return np.abs(v).mean() * np.where(np.signbit(v), -1, 1)
-
-
-def bsp(problem, n, steps):
-    x = np.tile(problem.start(), (n, 1))
-    for t in range(steps):
-        x = x - GAM * gradients(problem, x, t).mean(axis=0)
-    return x
 
 
 def local(problem, n, steps, period):
@@ -168,14 +141,6 @@ RECURSIONS = {
 }
 
 
-def models(line_or_variant, problem, clocks, network=None):
-    variant = line_or_variant
-    if isinstance(variant, str):
-        variant = Variant.parse(variant)
-    workers = simulate(Run(variant, problem, clocks), network)[: problem.workers]
-    return np.array([worker.x for worker in workers])
-
-
 @pytest.mark.sampled
 @pytest.mark.parametrize("line", RECURSIONS)
 @pytest.mark.parametrize("n", SIZES)
@@ -251,22 +216,6 @@ def test_decreasing_steps_make_a_running_mean():
     )
     noise = [problem.batch(w, t) for t in range(30) for w in range(2)]
     assert np.allclose(models(variant, problem, 30)[0], -np.mean(noise, axis=0), atol=1e-14)
-
-
-class Poisoned:
-    """A problem whose worker 1 produces a NaN or an infinity in one entry at step 5."""
-
-    def __init__(self, problem, value):
-        self._problem, self._value = problem, value
-
-    def __getattr__(self, name):
-        return getattr(self._problem, name)
-
-    def batch(self, worker, step):
-        batch = self._problem.batch(worker, step)
-        if (worker, step) == (1, 5):
-            batch[3] = self._value
-        return batch
 
 
 @pytest.mark.sampled

@@ -16,22 +16,9 @@ from mpiddl.compression.draws import CounterGenerator, device_draws
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import to_device
 from tests import device_checks as checks
+from tests.device_cases import NUMPY_ONLY
 from tests.device_checks import awkward_vectors
 from tests.fake_device import FakeDevice
-
-NUMPY_ONLY = {
-    "where=": lambda xp, x: xp.add(x, x, out=x, where=x > 0),
-    "take(mode=)": lambda xp, x: xp.take(x, x, mode="clip"),
-    "unpackbits(count=)": lambda xp, x: xp.unpackbits(x, count=3),
-    "packbits(axis=)": lambda xp, x: xp.packbits(x, axis=0),
-    "sort(kind=)": lambda xp, x: xp.sort(x, kind="quicksort"),
-    "max(initial=)": lambda xp, x: x.max(initial=0),
-    "array + list": lambda xp, x: x + [1, 2],
-    "array + host array": lambda xp, x: x + np.ones(2),
-    "sum(list)": lambda xp, x: xp.sum([x, x]),
-    "insert": lambda xp, x: xp.insert(x, 0, 1),
-    "writeable": lambda xp, x: x.flags.writeable,
-}
 
 
 @pytest.mark.parametrize("name", NUMPY_ONLY)

@@ -8,30 +8,14 @@ from itertools import product
 import numpy as np
 import pytest
 
-from mpiddl.compression import MessageKey, channel_types, compressors
+from mpiddl.compression import MessageKey
 from mpiddl.compression.channels import parse_channel
 from mpiddl.errors import BufferMismatch
-from tests.silent import SILENT
+from tests.channel_specs import COMPRESSORS, every_compressor, texts
 
-COMPRESSORS = [
-    *compressors,
-    "topk:0.3",
-    "randk:0.5,mask=shared",
-    "topk:0.3*qsgd:4",
-    "warmup:1*topk:0.1",
-]
 SIZES = (0, 1, 2, 3, 9, 40)
 DTYPES = (np.float32, np.float64)
-every_compressor = pytest.mark.parametrize("compressor", COMPRESSORS)
 pytestmark = pytest.mark.filterwarnings("error")
-
-
-def texts(compressor):
-    """Return the specs of compressor `compressor` alone and in every channel that accepts it."""
-    return [
-        compressor,
-        *(f"{memory}+{compressor}" for memory in channel_types if compressor not in SILENT),
-    ]
 
 
 def open_channel(text, b, dtype=np.float64, sender=0):

@@ -7,7 +7,7 @@ import sys
 from pathlib import Path
 
 import mpiddl.examples.my_compressor as example
-from tests.test_layers import violations
+from tests.import_rules import violations
 
 ROOT = Path(__file__).parents[2]
 TEMPLATE = Path(example.__file__).read_text("utf-8")

@@ -18,6 +18,7 @@ from mpiddl.optim.momentum import Momentum
 from mpiddl.optim.quasi_global import QuasiGlobal
 from mpiddl.optim.sgd import SGD
 from tests.fake_device import FakeDevice
+from tests.unit.trajectories import LAYERS, START, directions, trajectory
 
 TEXTS = [
     "sgd:0.1",
@@ -41,27 +42,8 @@ TEXTS = [
     "clipped:0.1",
     "clipped:0.1@sqrt,norm=0.5",
 ]
-LAYERS = (slice(0, 5), slice(5, 6), slice(6, 12))
 every_text = pytest.mark.parametrize("text", TEXTS)
 every_dtype = pytest.mark.parametrize("dtype", [np.float32, np.float64])
-
-
-def directions(steps=20, size=12, dtype=np.float64, seed=0):
-    return np.random.default_rng(seed).standard_normal((steps, size)).astype(dtype)
-
-
-def trajectory(optimizer, start, grads, layers=LAYERS):
-    """Return the models (steps + 1, d) that `optimizer` visits from `start` (d,)."""
-    x = start.copy()
-    state = optimizer.open(x, layers)
-    models = [x.copy()]
-    for t, g in enumerate(grads):
-        state.apply(x, g, t)
-        models.append(x.copy())
-    return np.array(models)
-
-
-START = np.random.default_rng(1).standard_normal(12)
 
 
 # properties of all optimizers

@@ -8,7 +8,7 @@ import pytest
 import mpiddl
 from mpiddl.errors import ConfigurationError
 from mpiddl.optim import optimizers
-from tests.unit.test_optim import START, directions, trajectory
+from tests.unit.trajectories import START, directions, trajectory
 
 
 @pytest.mark.parametrize(

@@ -6,23 +6,14 @@ import json
 
 import pytest
 
+from tests.theory.questions.theorem_constants import VALUES, constants
 from theory.__main__ import main
 from theory.catalogue import THEOREMS
 from theory.questions.ask import ask
 from theory.questions.bound import STABILITY_MEASURES, Bound
 from theory.questions.constants import parse_constants
 
-VALUES = parse_constants(
-    [
-        "n=8 m=3 H=4 Tp=6 L=2 Lmax=3 Ltil=2 L1=4 mu=0.5 a=5 lam=0.5 nu=0.5 bW=1 gc=0.01 neg=0",
-        "omega=0.1 delta=0.5 mom=0.5 tau=3 taumax=9 tauC=7 tauavg=7 Pw=8 s=2 s1=0.001",
-    ]
-)
 CONVEX = {"L": 1, "R2": 4, "sigma2": 3, "n": 32}
-
-
-def constants(name: str) -> dict[str, float]:
-    return {x: VALUES.get(x, 1) for x in Bound(THEOREMS[name], {}).missing if x != "gam"}
 
 
 def test_the_convex_bound_has_its_closed_form():

@@ -7,7 +7,7 @@ import json
 import numpy as np
 import pytest
 
-from tests.theory.questions.test_check_curve import logged, t
+from tests.theory.questions.array_logs import logged, t
 from theory.__main__ import main
 from theory.questions.baseline import against_baseline
 

@@ -9,30 +9,19 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.theory.questions.test_ask import constants
+from tests.theory.questions.array_logs import logged, t
+from tests.theory.questions.theorem_constants import constants
 from theory.__main__ import main
 from theory.catalogue import THEOREMS
 from theory.questions.check import check
-from theory.questions.logs.reader import Log, LoggedSeries
+from theory.questions.logs.reader import Log
 from theory.questions.output import check_lines
 from theory.questions.quantities import running_mean
 
 pytestmark = pytest.mark.filterwarnings("error::RuntimeWarning")
 
-t = np.arange(1.0, 2001)
 NOISE = np.exp(0.1 * np.random.default_rng(0).normal(size=len(t)))
 TIGHT = {"L": 1, "mu": 1, "sigma2": 1, "n": 1, "gam": 0.1, "f_star": 0, "R2": 9, "Delta": 4.5}
-
-
-def logged(every: int = 1, **columns) -> Log:
-    return Log(
-        {
-            name: [
-                LoggedSeries(np.arange(0.0, len(y), every), y[::every]) for y in np.atleast_2d(runs)
-            ]
-            for name, runs in columns.items()
-        }
-    )
 
 
 def verdict(log: Log, theorem: str, **values) -> str:

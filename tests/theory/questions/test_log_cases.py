@@ -4,11 +4,10 @@ import random
 
 import pytest
 
-from tests.theory.questions.test_log_files import csv, points, read  # noqa: F401
-from tests.theory.questions.test_log_readings import CURVE, hints, printed
+from tests.theory.questions.log_results import hints, points
+from tests.theory.questions.log_texts import CURVE, csv, printed
 from theory.questions.constants import InputError
 
-# ruff: noqa: F811
 pytestmark = pytest.mark.filterwarnings("error::RuntimeWarning")
 PLAIN = "step {t} loss {y}"
 

@@ -5,36 +5,22 @@ from __future__ import annotations
 import json
 import random
 import re
-import shlex
 import tracemalloc
 
 import numpy as np
 import pytest
 
 from mpiddl.inputs.tables import decode
+from tests.theory.questions.log_results import hints, points
 from tests.theory.questions.log_samples import sample
-from tests.theory.questions.test_log_files import TEXTS, csv, points, read  # noqa: F401
+from tests.theory.questions.log_texts import CURVE, TEXTS, csv, printed
 from theory.__main__ import main
 from theory.questions.check import check
 from theory.questions.constants import InputError
 from theory.questions.logs.reader import Log, LoggedSeries, read_log
 from theory.questions.symptoms import find_bad_values, find_freeze
 
-# ruff: noqa: F811
 pytestmark = pytest.mark.filterwarnings("error::RuntimeWarning")
-CURVE = [(step, round(1 + 6 / (1 + step / 20) ** 0.5, 4)) for step in range(10, 410, 10)]
-
-
-def printed(line, after_epoch="", curve=CURVE, length=100):
-    """Format a line for each point, and another after each epoch of `length` steps."""
-    lines = []
-    for step, loss in curve:
-        epoch, batch = (step - 1) // length + 1, (step - 1) % length + 1
-        fields = {"t": step, "y": loss, "e": epoch, "i": batch, "samples": 64 * batch}
-        lines.append(line.format(**fields, fraction=step / length))
-        if batch == length:
-            lines.append(after_epoch.format(**fields))
-    return "\n".join(lines)
 
 
 READABLE = {
@@ -261,12 +247,6 @@ def test_the_option_that_is_named_gives_the_verdict(run, base, options, command)
     assert status == 2
     assert options.split()[0] in output
     assert command(run, base, options)[0] == 0
-
-
-def hints(message):
-    """Return the options in a message, as a shell would pass them."""
-    options = re.findall(r"(--where|--column) ((?:'[^']*'|\"'\"|[^ ')])+)", message)
-    return [(flag, dict([shlex.split(pair)[0].split("=", 1)])) for flag, pair in options]
 
 
 @pytest.mark.parametrize(

@@ -12,8 +12,17 @@ import pytest
 
 from mpiddl.rules import survey
 from mpiddl.rules.runtime.recording import NotTraceable
-from mpiddl.rules.runtime.tracing import Rule
-from theory.communication import mixing
+from tests.theory.rules.quadratics import (
+    CENTRES,
+    LAZY_RING,
+    LR,
+    SIGMA,
+    UNEQUAL,
+    N,
+    quadratic,
+    rounds_of,
+    rule_of,
+)
 from theory.curves.algorithm import Channel
 from theory.curves.draws import Draws
 from theory.curves.moments import JointMoments
@@ -22,30 +31,6 @@ from theory.rules.closure import Closure
 from theory.rules.settling import Outcome, measured_gap, predicted_gap
 from theory.rules.stability import measured_limit, predicted_limit
 from theory.rules.task import Task, simulate
-
-N, LR, SIGMA = 4, 0.1, 0.5
-CENTRES = np.array([3.0, 1.0, -2.0, 2.0])
-LAZY_RING = (np.eye(N) + mixing.mixing_matrix("ring", N)) / 2  # eigenvalues 1, 2/3, 2/3, 1/3
-UNEQUAL = np.array([0.5, 1.0, 1.5, 3.0])
-
-
-def quadratic(curvatures=(2.0,) * N, **options):
-    """f_i = h_i (x - c_i)^2 / 2 plus a constant; a gradient's noise has variance h_i SIGMA^2."""
-    roots = np.repeat(np.sqrt(curvatures), 2)
-    targets = roots * np.repeat(CENTRES, 2) + np.tile([SIGMA, -SIGMA], N)
-    shards = np.arange(2 * N).reshape(N, 2)
-    model = LinearModel("least_squares", roots[:, None], targets, shards, 1, 0.0, np.zeros(1))
-    optimum = np.array([np.average(CENTRES, weights=curvatures)])
-    return Task(model, optimum, model.loss(optimum[None])[0], **options)
-
-
-def rule_of(function, channel=None):
-    return Rule(function, lambda text, n: LAZY_RING, lambda text: channel)
-
-
-def rounds_of(function, lr=LR, channel=None):
-    rule = rule_of(function, channel)
-    return rule.rounds(N, lr, rule.equal_from(N, lr))
 
 
 @np.errstate(all="ignore")

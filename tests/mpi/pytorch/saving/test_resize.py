@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from mpiddl.errors import CheckpointError
-from tests.mpi.test_resize import DATA, Counter
+from tests.mpi.resizing import DATA, Counter
 
 torch = pytest.importorskip("torch")
 DistributedOptimizer = pytest.importorskip("mpiddl.pytorch").DistributedOptimizer

@@ -1,0 +1,36 @@
+"""Choose one of the theory's trials, run it in the simulator and judge the run."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from itertools import count
+
+from bench.commands.verify import execution
+from bench.commands.verify.judging import judge_run
+from bench.commands.verify.runs import build
+from bench.commands.verify.selection import shortened, trial_specs
+from bench.harness.jobs import Job
+from theory.verify.report import TrialResult
+from theory.verify.suite import TRIALS
+
+SPECS = trial_specs()
+UNUSED_SEEDS = count(1000)  # the command caches random numbers by seed, also those of a seeded bug
+
+
+def first(**values):
+    """Return the index of the first trial, not a control, whose spec has these values."""
+    regular = (index for index in SPECS if TRIALS[index].control is None)
+    return next(index for index in regular if values.items() <= vars(SPECS[index]).items())
+
+
+def library_result(index, spec=None, **changes):
+    """Return the checks of a trial's simulated run alone; `changes` alter its outcome."""
+    spec = spec or shortened(SPECS[index])
+    job = Job(index, build(spec, next(UNUSED_SEEDS)), traced=True)
+    outcome = execution.outcome_of(job, execution.simulate_or_explain(job), None)
+    trial = replace(TRIALS[index], as_implemented=True)
+    return judge_run(TrialResult(trial, (), None), spec, replace(outcome, **changes))
+
+
+def failed(result):
+    return [check.name for check in result.checks if not check.ok]

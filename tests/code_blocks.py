@@ -1,0 +1,23 @@
+"""Read the code blocks and shell commands of a Markdown page."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Iterator
+
+
+def blocks(text: str, *languages: str) -> list[str]:
+    """The fenced blocks of `text` in one of `languages`."""
+    fenced = re.findall(r"^```(\w*)\n(.*?)^```", text, re.MULTILINE | re.DOTALL)
+    return [body for language, body in fenced if language in languages]
+
+
+def commands(text: str) -> Iterator[list[str]]:
+    """The words of every command in the shell blocks of `text`."""
+    for block in blocks(text, "bash", "sh", "shell", "console"):
+        joined = block.replace("\\\n", " ")
+        for row in joined.splitlines():
+            for command in re.split(r"&&|\|\||[;|]", row.partition(" #")[0]):
+                if words := shlex.split(command):
+                    yield words

@@ -1,0 +1,213 @@
+"""The dependency rules, which test_layers.py checks.
+
+`RULES` says what a file may import besides the standard library: the entry with the longest
+prefix of the file's module name counts. `a.*` is a package and all below it, `a` that module only,
+and with `!` in front it is forbidden; of the rules that fit an import the longest decides.
+"""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+
+import bench._compat
+import mpiddl._compat
+import theory._compat
+from tests.source_files import PACKAGES, imports, module_of
+
+FORMER = {*mpiddl._compat.MOVED, *theory._compat.MOVED, *bench._compat.MOVED}
+FORMER_PREFIXES = tuple(f"{former}." for former in FORMER)
+CORE = (
+    "mpiddl.arrays",
+    "mpiddl.errors",
+    "mpiddl.inputs.*",
+    "mpiddl.kernels",
+    "mpiddl.layout",
+    "mpiddl.limits",
+    "mpiddl.registry",
+    "mpiddl.validation",
+)
+BACKENDS = (
+    "!mpiddl.comm.mpi",
+    "!mpiddl.comm.guard",
+    "!mpiddl.comm.set_up",
+    "!mpiddl.comm.simulated",
+)
+TRANSPORT = ("mpiddl.comm.*", *BACKENDS, *CORE, "numpy")
+LIBRARY = ("mpiddl.*", "!mpiddl.reference.*")
+RULES: dict[str, tuple[str, ...]] = {
+    # core modules
+    "mpiddl._compat": ("mpiddl._compat_tables",),
+    "mpiddl._compat_tables": (),
+    "mpiddl.errors": (),
+    "mpiddl.registry": ("mpiddl.errors",),
+    "mpiddl.inputs": ("mpiddl.errors", "mpiddl.inputs.*", "numpy", "scipy", "networkx"),
+    "mpiddl.layout": ("mpiddl.errors", "mpiddl.limits"),
+    "mpiddl.symlinks": (),
+    "mpiddl.saving": (),
+    "mpiddl.commands": ("mpiddl", "mpiddl.errors", "mpiddl.launcher"),
+    "mpiddl.limits": ("mpiddl.errors",),
+    "mpiddl.validation": ("mpiddl.errors", "mpiddl.registry"),
+    "mpiddl.devices": ("mpiddl.errors", "numpy", "cupy", "cupyx"),
+    "mpiddl.kernels": ("mpiddl.devices", "numpy"),
+    "mpiddl.arrays": ("mpiddl.errors", "mpiddl.devices", "mpiddl.kernels", "numpy"),
+    # transport: only the MPI backend and the guard import mpi4py, only devices imports CuPy
+    "mpiddl.comm": (*TRANSPORT, "!mpiddl.comm.collectives.*", "mpiddl.devices"),
+    "mpiddl.comm.mpi": (
+        *TRANSPORT,
+        "mpiddl.comm.guard",
+        "mpiddl.comm.set_up",
+        "mpiddl.devices",
+        "mpiddl.launcher",
+        "mpi4py",
+    ),
+    "mpiddl.comm.guard": (*TRANSPORT, "mpiddl.launcher", "mpi4py"),
+    "mpiddl.comm.set_up": (*TRANSPORT, "mpiddl.comm.guard", "mpiddl.launcher"),
+    "mpiddl.comm.cuda": (*TRANSPORT, "mpi4py"),
+    "mpiddl.comm.departure": (*TRANSPORT, "mpi4py"),
+    "mpiddl.comm.heartbeats": (*TRANSPORT, "mpi4py"),
+    "mpiddl.comm.tags": (*TRANSPORT, "mpi4py"),
+    "mpiddl.comm.windows": (*TRANSPORT, "mpi4py"),
+    "mpiddl.comm.collectives": TRANSPORT,
+    "mpiddl.comm.collectives.bruck": (*TRANSPORT, "mpiddl.devices"),
+    # components do not import each other; only architectures communicate
+    "mpiddl.synchronization": (*CORE, "numpy", "mpiddl.synchronization.*"),
+    "mpiddl.compression": (*CORE, "mpiddl._compat", "numpy", "mpiddl.compression.*"),
+    "mpiddl.schedule": (*CORE, "numpy", "mpiddl.schedule.*"),
+    "mpiddl.optim": (*CORE, "numpy", "mpiddl.optim.*"),
+    "mpiddl.problems": (*CORE, "numpy", "mpiddl.devices", "mpiddl.problems.*"),
+    "mpiddl.stragglers": (*CORE, "numpy", "mpiddl.stragglers.*"),
+    "mpiddl.event_log": TRANSPORT,
+    "mpiddl.replica": (*TRANSPORT, "mpiddl.optim"),
+    "mpiddl.architecture": (
+        *TRANSPORT,
+        "mpiddl._compat",
+        "mpiddl.architecture.*",
+        "mpiddl.compression",
+        "mpiddl.compression.channels",
+        "mpiddl.compression.base",
+        "mpiddl.event_log",
+        "mpiddl.optim",
+        "mpiddl.optim.weight_decay",
+        "mpiddl.replica",
+        "mpiddl.synchronization",
+    ),
+    # the loop, the recipes and the examples combine the components
+    "mpiddl": (*LIBRARY, "numpy"),
+    "mpiddl.reference": ("numpy", "mpi4py"),  # standalone programs
+    "mpiddl.rules": ("numpy", "mpiddl.rules.*", "!mpiddl.rules.runtime.*"),
+    "mpiddl.bench": ("bench.*", "mpiddl.commands", "mpiddl.launcher", "mpiddl.packages"),
+    "mpiddl.analysis": ("bench.*", "mpiddl.errors", "mpiddl.packages"),
+    "mpiddl.theory": ("theory.*", "mpiddl.errors", "mpiddl.packages"),
+    "mpiddl.__main__": ("mpiddl", "mpiddl.commands", "mpiddl.launcher", "mpiddl.packages"),
+    "mpiddl.launcher": ("mpiddl.errors", "mpi4py"),
+    # an optional dependency, loaded on demand
+    "mpiddl.pytorch": (*LIBRARY, "numpy", "torch"),
+    "mpiddl.pytorch.process_group": (*LIBRARY, "torch", "mpi4py"),
+    "mpiddl.launch": (*LIBRARY, "torch", "mpi4py"),
+    "mpiddl.examples.finetune_gpt2": (*LIBRARY, "numpy", "torch", "transformers"),
+    "mpiddl.examples.my_network": (*LIBRARY, "torch"),
+    "mpiddl.examples.torch_rule": (*LIBRARY, "torch"),
+    "mpiddl.examples.torch_module": (*LIBRARY, "torch"),
+    # theory is independent of the library; only bench imports both
+    "theory": ("theory.*", "numpy", "sympy", "mpmath", "scipy", "rich"),
+    "bench": (
+        "bench.*",
+        "theory.*",
+        "mpiddl.*",
+        "numpy",
+        "sympy",
+        "scipy",
+        "rich",
+        "matplotlib",
+    ),
+}
+RULES["bench.commands"] = (*RULES["bench"], "!bench.cli", "!bench.parsers")
+RULES["bench.commands.peers"] = (*RULES["bench.commands"], "torch", "transformers")  # baselines
+RULES["bench.commands.speed"] = (*RULES["bench.commands"], "mpi4py")  # the baseline
+# The layers of bench, lowest first. Each imports only itself and those before it.
+SHARED = (
+    "inputs",
+    "perfmodel",
+    "output",
+    "harness",
+    "html",
+    "claims",
+    "options",
+    "predictions",
+    "rules",
+)
+for count, layer in enumerate(SHARED, 1):
+    below = (f"bench.{name}.*" for name in SHARED[:count])
+    RULES[f"bench.{layer}"] = (*(rule for rule in RULES["bench"] if rule != "bench.*"), *below)
+for layer in ("inputs", "harness", "claims"):
+    RULES[f"bench.{layer}"] += ("bench._compat",)
+# The layers of theory, likewise.
+THEORY_LAYERS = (
+    "symbols",
+    "statement",
+    "common",
+    "communication",
+    "testbed",
+    "proof",
+    "theorem",
+    "catalogue",
+    "verify",
+    "curves",
+    "questions",
+    "rules",
+)
+for count, layer in enumerate(THEORY_LAYERS, 1):
+    above = (f"!theory.{name}.*" for name in THEORY_LAYERS[count:])
+    RULES[f"theory.{layer}"] = (*RULES["theory"], *above)
+# The tracer computes nothing on a model, so theory.rules may import it.
+TRACER = tuple(
+    f"mpiddl.rules.runtime.{name}"
+    for name in """copying isolation private_arrays program recording sampling self_test state
+    tracing users_code""".split()
+)
+RULES |= dict.fromkeys(TRACER, (*TRACER, "mpiddl.arrays", "numpy"))
+RULES["mpiddl.rules.runtime"] = (*RULES["mpiddl"], "greenlet")
+RULES["theory.rules"] = (*RULES["theory"], *TRACER)
+RULES["theory.questions.plot"] = (*RULES["theory.questions"], "matplotlib")
+RULES["theory.rules.prover.solver"] = (*RULES["theory.rules"], "clarabel")
+RULES["theory._compat"] = ("mpiddl._compat", "mpiddl._compat_tables")
+RULES["theory.questions.logs.reader"] = (
+    *RULES["theory.questions"],
+    "mpiddl.inputs.*",
+    "mpiddl.errors",
+)  # the reader
+RULES["theory.verify.command"] = (*RULES["theory.verify"], "mpiddl.saving")
+RULES["theory.questions.cli"] = (*RULES["theory.questions"], "mpiddl.saving")
+RULES["theory.__main__"] = (*RULES["theory"], "mpiddl.__main__")
+RULES["theory.questions.logs"] = RULES["theory.questions.logs.reader"]
+
+
+def fits(rule: str, name: str) -> bool:
+    """Whether `rule`, without its `!`, matches the module `name`."""
+    package = rule.removesuffix(".*")
+    below = rule.endswith(".*") or package.partition(".")[0] not in PACKAGES
+    return name == package or (below and name.startswith(f"{package}."))
+
+
+def allowed(module: str, name: str) -> bool:
+    """Whether `module` may import `name`."""
+    if name.partition(".")[0] in sys.stdlib_module_names:
+        return True
+    if f"{name}.".startswith(FORMER_PREFIXES):  # mypy cannot follow these
+        return False
+    prefix = max((key for key in RULES if f"{module}.".startswith(f"{key}.")), key=len)
+    matching = [rule for rule in RULES[prefix] if fits(rule.removeprefix("!"), name)]
+    weight = [(len(rule.strip("!.*")), not rule.startswith("!")) for rule in matching]
+    return bool(weight) and max(weight)[1]  # a permission wins a tie
+
+
+def violations(files: dict[Path, str]) -> list[str]:
+    """Return the forbidden imports in `files`, which maps relative paths to source text."""
+    known = {module_of(path) for path in files} | FORMER
+    return [
+        f"{path}:{line} imports {name}"
+        for path, text in files.items()
+        for line, name in imports(module_of(path), text, known, path.name == "__init__.py")
+        if not allowed(module_of(path), name)
+    ]

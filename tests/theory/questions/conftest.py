@@ -1,0 +1,16 @@
+"""A fixture that reads a text as a log file."""
+
+from __future__ import annotations
+
+import pytest
+
+from theory.questions.logs.reader import read_log
+
+
+@pytest.fixture
+def read(tmp_path):
+    def read(text, name="log.txt", options=(), **columns):
+        (tmp_path / name).write_text(text, "utf-8")
+        return read_log([tmp_path / name], columns, **dict(options))
+
+    return read
