@@ -266,6 +266,20 @@ def test_a_coin_is_not_replaced_by_its_mean(lr):
     assert rate_of(rule, lr) == (pytest.approx(worst + 5e-4, abs=5e-4) if worst < 1 else None)
 
 
+def test_first_rounds_with_over_256_outcomes_of_coins_are_refused():
+    def with_first_rounds(count):
+        def rule(worker, state, lr):
+            survey.sgd(worker, state, lr if worker.coin(0.5) else lr / 2)
+            if worker.round < count:
+                worker.grad(state.x)  # unused: the round differs, but the algorithm does not
+
+        return ask(rule).rule
+
+    assert len(read_algorithm(with_first_rounds(8), 4, 0.1).branches) == 2
+    with pytest.raises(NoProofError, match="first rounds have more than 256 outcomes"):
+        read_algorithm(with_first_rounds(9), 4, 0.1)
+
+
 def floor_of(rule, lr=0.1):
     question = ask(rule)
     rate = slower_rate(best_rate(question, lr, resolution=1).rate, 0.99)
