@@ -110,6 +110,16 @@ def test_of_equally_many_steps_the_latest_give_the_buffers():
     assert model[1].running_mean == 1
 
 
+@pytest.mark.parametrize("variant", ["asp / ps", "bsp / ps"])
+def test_a_rank_far_behind_does_not_give_the_buffers_by_stepping_last(variant):
+    model, plain = with_batch_norm()
+    with DistributedOptimizer(model, plain, variant) as optimizer:
+        train(model, optimizer, range(2 if WORLD.rank == 0 else 8))
+        if WORLD.rank != 0:
+            optimizer._exchange._last_step_time -= 3600
+    assert model[1].num_batches_tracked == 8
+
+
 def free_communicators():
     held = []
     with suppress(MPI.Exception):
@@ -188,3 +198,12 @@ def test_a_destroyed_group_works_until_all_ranks_drop_it():
         return total.item(), comm == MPI.COMM_NULL
 
     assert call(script) == (WORLD.size, True)
+
+
+def test_a_destroyed_group_that_the_script_keeps_is_freed_at_its_end():
+    def script():
+        group = dist.new_group()
+        dist.destroy_process_group(group)
+        return group
+
+    assert call(script).comm == MPI.COMM_NULL
