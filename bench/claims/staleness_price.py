@@ -82,4 +82,5 @@ class StalenessPrice(Claim):
 def exact_errors(s: int) -> Array:
     """Return E|x_t|^2 for t < T, (T,); round T, which drains the pipeline, is excluded."""
     read_at = np.maximum(np.arange(ROUNDS) - s, 0)
-    return delayed_errors(read_at, STEP_SIZE, DIM, 1.0 / WORKERS)[read_at]  # s rounds late
+    errors = delayed_errors(read_at, STEP_SIZE, DIM, sigma2=1.0 / WORKERS)
+    return errors[read_at]  # in round t, a worker holds the model with t - s updates

@@ -13,6 +13,7 @@ from mpiddl.inputs.errors import file_error, quoted
 
 HEADER = re.compile(r"(\s*%[^\n]*\n)*+\s*@relation\b", re.IGNORECASE)
 BLANK = re.compile(r"[\s,]*+(%|$)")
+# A value in single or double quotes, a comment, a brace, or a bare value.
 TOKEN = re.compile(r"""'(?:[^'\\]|\\.)*+'|"(?:[^"\\]|\\.)*+"|%.*|[{}]|[^\s,{}%]+""")
 ATTRIBUTE_TYPE = re.compile(r"(numeric|real|integer|date)\b|string|\{.*\}$")
 REMEDY = "Correct the line, or save the data as CSV"

@@ -6,13 +6,16 @@ THEOREMS           statements, proofs, and settings: the update rule and what th
 STEP_INEQUALITIES  checked numerically on runs; each function returns the left and right side of
                    one (notation in `theory.catalogue.shared.inequalities`)
 trials()           the runs to check, and negative controls that violate an assumption and must fail
-RATES        runs that measure convergence rates, for theorems with a recommended step size
+RATES              runs that measure convergence rates, for theorems with a recommended step size
 
 `theory show` prints the first two paragraphs of a derivation's docstring as the idea of the proof.
 Further paragraphs explain the names in its steps, and are printed with `--steps`.
 
 Constants are defined in `theory.symbols`, and the test problems in `theory.testbed`. Unless a
 module says otherwise, v is the mean model, X holds the workers' models, and J X is their mean.
+u' is the next value of u, ubar its mean over the workers, and u~ = u - ubar. For one vector per
+worker, |u|^2 is (1/n) sum_i E|u_i|^2. `theory.catalogue.shared.lemmas` explains the calls of a
+proof, such as `substitute` and `unroll`, and `theory.theorem` the fields of a theorem.
 
 Suggested reading order:
 

@@ -7,6 +7,8 @@ Hessians, for which `theory.testbed.bias` computes the fixed point.
 Each step contracts towards the fixed point X by rho = 1 - gam mu, so runs must satisfy
 
     | |v_T - x*| - |mean X - x*| | <= rho^T |x_0 - X|
+
+`theory.catalogue` explains the common notation and the parts of this file.
 """
 
 from dataclasses import replace

@@ -7,6 +7,8 @@ bsp-sc-decreasing  e_{t+1} <= (1 - gam_t mu)^2 e_t + gam_t^2 sigma2 / n
 bsp-convex         e_{t+1} <= e_t - 2 gam (f(v_t) - f*) + gam^2 sigma2 / n
 
 In the proofs, z = x - x*, g = grad f(x), and X_NEXT is |z|^2 after the step.
+
+`theory.catalogue` explains the common notation and the parts of this file.
 """
 
 from dataclasses import replace

@@ -11,6 +11,8 @@ bound         choco: the last recorded |X - J X|, divided by the initial value o
               sqrt(|X - J X|^2 + |X - H|^2) >= V
 
 As a number, H is the count of local steps per round.
+
+`theory.catalogue` explains the common notation and the parts of this file.
 """
 
 from dataclasses import replace
@@ -116,8 +118,11 @@ def consensus(proof: Proof) -> sp.Expr:
     Compressed messages shrink p, but are disturbed by the moving models. For a small enough
     consensus step size, V^2 = |x~|^2 + sqrt(1 - delta) |p|^2 contracts by r^2 per step.
     """
+    # V_T <= r^T V_0
     claim, weight = coupled_contraction(proof, exchange(proof), V, V_NEXT)
     final = unroll(proof, claim, V, V_NEXT, sp.sqrt(C0**2 + weight * B0**2))
+
+    # After T steps, |x~| <= V_T.
     x_bound = norm(Vector.deviation("x'"))
     part = Inequality(Form.of(V_NEXT) - Form.of(x_bound))  # derived by `coupled_contraction`
     claim = proof.substitute(part, proof.use_bound(V_NEXT, final, "after T steps"), V_NEXT)
@@ -126,9 +131,12 @@ def consensus(proof: Proof) -> sp.Expr:
 
 def sgd_mechanisms(proof: Proof) -> Mechanisms:
     """Bound the consensus distance at the start of a round by R0 gam sqrt(G2)."""
+    # A round's local steps add at most H gam sqrt(G2) to both errors, before the exchange.
     g, g_bound = bounds.gradient_bound(proof)
     _, d_bound = bounds.round_update(proof, gam * g, g_bound)
     x_bound, _ = coupled_fixed_point(proof, exchange(proof), d_bound)
+
+    # The models x' after one exchange are the models s at the start of the next round.
     per_step = gam * sp.sqrt(G2)
     after = norm(Vector.deviation("x'"))
     start = norm(Vector.deviation("s"))

@@ -7,6 +7,8 @@ gradients are computed at mean squared distance P from v, then
 
 This is the nonconvex bound divided by 2 L, with L R2 / 2 for Delta. Each algorithm contributes the
 bound on P from its nonconvex proof.
+
+`theory.catalogue` explains the common notation and the parts of this file.
 """
 
 from collections.abc import Callable

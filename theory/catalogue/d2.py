@@ -11,6 +11,8 @@ perturbation  the consensus error P is at most E|x_i - x*|^2, which is bounded a
 bound         d2: the last recorded E|x_i - x*|^2; d2-stability: the growth of its square root
 
 X and G hold the workers' models and gradients, and g* their gradients at x*.
+
+`theory.catalogue` explains the common notation and the parts of this file.
 """
 
 from dataclasses import replace

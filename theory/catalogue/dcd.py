@@ -1,6 +1,17 @@
 """Convergence of DCD-PSGD: decentralized SGD with unbiased compression of model differences.
 
-In the proof, s and s' are the models at the start of this round and of the next.
+A round starts from the models s. Each worker takes H local steps, whose sum is -d. It then sends
+the compressed change that these steps and gossip with the matrix W would make to its model:
+
+    p = W s - s - d,    s' = s + C(p) = W s - d + q.
+
+Notation:
+    q:       the compression error C(p) - p, with E|q|^2 <= omega |p|^2
+    v, s~:   the mean model, and the deviation of s from its mean (the consensus error)
+    lam, bW: the factor by which gossip shrinks a deviation, and |I - W| (`laplacian_norm`)
+    R0:      the bound on |s~|, in units of the longest step gam sqrt(G2)
+
+`theory.catalogue` explains the common notation and the parts of this file.
 """
 
 from dataclasses import replace
@@ -50,31 +61,35 @@ def exchange(proof: Proof, d_bound: Inequality) -> tuple[Inequality, Inequality]
 
     With the local update d and the compression error q, p = W s - s - d and s' = W s - d + q.
     """
-    x, after, mixed, y, d_dev = map(Vector.deviation, ("s", "s'", "W s", "y", "d_H"))
-    p, d, x_update = map(stacked_vector, ("p", "d_H", "(W - I) s"))
+    s, s_next, mixed, y, d_dev = map(Vector.deviation, ("s", "s'", "W s", "y", "d_H"))
+    p, d, gossip_change = map(stacked_vector, ("p", "d_H", "(W - I) s"))
 
     # Without the compression error, y = W s - d has |y~| <= lam |s~| + |d|.
     y_bound = proof.axiom("minkowski", y, mixed - d_dev)
-    y_bound = proof.substitute(y_bound, proof.sqrt(proof.axiom("mixing", x, mixed)), norm(mixed))
+    y_bound = proof.substitute(y_bound, proof.sqrt(proof.axiom("mixing", s, mixed)), norm(mixed))
     y_bound = bounds.substitute_projection(proof, y_bound, d_dev, d, d_bound)
 
     # |p| <= bW |s~| + |d|
-    p_bound = proof.axiom("minkowski", p, x_update - d)
-    update_bound = proof.sqrt(proof.axiom("gossip_update", x, x_update))
-    p_bound = proof.substitute(p_bound, update_bound, norm(x_update))
+    p_bound = proof.axiom("minkowski", p, gossip_change - d)
+    change_bound = proof.sqrt(proof.axiom("gossip_update", s, gossip_change))
+    p_bound = proof.substitute(p_bound, change_bound, norm(gossip_change))
     p_bound = proof.substitute(p_bound, d_bound, norm(d))
 
-    # |s'~|^2 <= |y~|^2 + omega |p|^2
+    # D_NEXT = |s'~|^2 = |y~ + q~|^2 = |y~|^2 + |q~|^2, since q has the expectation 0 given y.
     q = Vector.stack("q")
     q_dev = Vector.deviation("q")
     claim = proof.define(D_NEXT, y + q_dev)
-    claim = proof.substitute(claim, proof.define(D_NEXT, after), D_NEXT)
+    claim = proof.substitute(claim, proof.define(D_NEXT, s_next), D_NEXT)
     orthogonal = proof.axiom("compression_orthogonal", y, q_dev)
     claim = proof.substitute(claim, orthogonal, cross_term(y, q_dev))
+
+    # |q~|^2 = |q|^2 - |mean q|^2 <= omega |p|^2, where Q_VARIANCE is |q|^2.
     claim = proof.substitute(claim, proof.axiom("pythagoras", q, Q_VARIANCE), sq(q_dev))
     claim = proof.absorb(claim, sq(q.part("mean")))
     claim = proof.substitute(claim, proof.axiom("compression_variance", p, Q_VARIANCE), Q_VARIANCE)
-    return add_in_quadrature(proof, claim, norm(after), norm(x), y_bound, p_bound), p_bound
+
+    # Together, |s'~| <= sqrt(lam^2 + omega bW^2) |s~| + sqrt(1 + omega) H STEP_NORM.
+    return add_in_quadrature(proof, claim, norm(s_next), norm(s), y_bound, p_bound), p_bound
 
 
 def nonconvex(proof: Proof) -> sp.Expr:
@@ -89,16 +104,16 @@ def nonconvex(proof: Proof) -> sp.Expr:
     g, g_bound = bounds.gradient_bound(proof)
     d, d_bound = bounds.round_update(proof, gam * g, g_bound)
     claim, p_bound = exchange(proof, proof.use_bound(norm(d), d_bound, "within a round"))
-    x = Vector.deviation("s")
-    after = Vector.deviation("s'")
-    x_bound = unroll(proof, claim, norm(x), norm(after), ZERO, forever=True)
+    s = Vector.deviation("s")
+    s_next = Vector.deviation("s'")
+    s_bound = unroll(proof, claim, norm(s), norm(s_next), ZERO, forever=True)
 
     # An exchange raises f(v) by at most L omega |p|^2 / (2 n), with |p| <= (bW R0 + H) STEP_NORM.
     p = stacked_vector("p")
     cost = exchange_loss_increase(proof)
     cost = proof.substitute(cost, proof.axiom("compression_variance", p, Q_VARIANCE), Q_VARIANCE)
-    radius = proof.abbreviate_bound(R0, norm(x), x_bound, STEP_NORM)
-    p_norm2 = proof.isolate(proof.substitute(p_bound, radius, norm(x)), norm(p)) ** 2
+    radius = proof.abbreviate_bound(R0, norm(s), s_bound, STEP_NORM)
+    p_norm2 = proof.isolate(proof.substitute(p_bound, radius, norm(s)), norm(p)) ** 2
     cost = proof.substitute(cost, proof.use_bound(sq(p), p_norm2, "for all t"), sq(p))
 
     mechanisms = Mechanisms(consensus_distance=R0 * STEP_NORM)
@@ -113,6 +128,7 @@ TANG = Source(
     "gradients",
 )
 
+# R0: the fixed point of the last inequality in `exchange`.
 START_RADIUS = H * sp.sqrt(1 + omega) / (1 - sp.sqrt(lam**2 + omega * laplacian_norm**2))
 
 

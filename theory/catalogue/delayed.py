@@ -20,6 +20,8 @@ largest delay possible in T steps, and uses a correspondingly small step size.
 Notation:
     n: gradients averaged per step, here 1; in a trial, the number of workers (Pw in theorems)
     v: the server model, minus the residuals under error feedback
+
+`theory.catalogue` explains the common notation and the parts of this file.
 """
 
 from dataclasses import replace

@@ -6,6 +6,8 @@ descent       |x_{t+1} - x*|^2 <= (1 - gam mu) |x_t - x*|^2 - 2 gam (f(x_t) - f*
                   + gam^2 (|grad f(x_t)|^2 + sigma2 / n + |mean compression error|^2)
 perturbation  a avg D_t <= D_0 / T + a (avg (1/n) sum |grad f_i(x_t) - grad f_i(x*)|^2 + sigma2)
 compression   the compression variance is proportional to |g_i - h_i|^2, not to |g_i|^2
+
+`theory.catalogue` explains the common notation and the parts of this file.
 """
 
 from dataclasses import replace
@@ -104,8 +106,12 @@ def _absorb_gradients(proof: Proof, claim: Inequality) -> Inequality:
     """Contract |z|^2 by strong convexity, and absorb the |u_i|^2 into the gap f(x) - f*."""
     ubar = u.part("mean")
     u_dev2 = sq(u.part("deviation"))
+
+    # <ubar, z> >= F + (mu/2) |z|^2, where F = f(x) - f*.
     convexity = proof.axiom("strong_convex_gap", F, ubar, z)
     claim = proof.substitute(claim, convexity, cross_term(ubar, z))
+
+    # |ubar|^2 + |u~|^2 <= 2 L F. Under the condition on gam, what remains of F can be dropped.
     gap = proof.axiom("smooth_gap_on_average", F, u)
     claim = proof.substitute(claim, gap, u_dev2)
     claim = proof.substitute(claim, proof.absorb(gap, u_dev2), sq(ubar))

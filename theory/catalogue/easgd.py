@@ -1,9 +1,16 @@
 """Synchronous EASGD, as local SGD with gossip on a star.
 
+Every H local steps, each worker's model x_i and a centre c move towards each other:
+
+    e_i = (gc / n)(x_i - c),    x_i <- x_i - e_i,    c <- c + sum_i e_i.
+
 The n workers are the leaves, every edge has the weight gc / n for the moving rate gc, and the
 centre c has no gradients. Gossip keeps the mean v of all n + 1 nodes, so v has the step size
 gam n / (n + 1). It multiplies the deviations of x_i - c by 1 - gc / n and their mean by
-1 - gc (n + 1) / n. The spectral gap is only gc / n, so the perturbation grows with n^2.
+1 - gc (n + 1) / n. The spectral gap is only gc / n, so the perturbation, the mean of
+|x_i - v|^2, grows with n^2.
+
+`theory.catalogue` explains the common notation and the parts of this file.
 """
 
 from dataclasses import replace
@@ -30,6 +37,7 @@ from theory.theorem import Reduction, Theorem
 
 
 def _centre(run: SimulatedRun) -> Array:
+    """Return c, by solving v = (c + sum_i x_i) / (n + 1)."""
     centre: Array = run.virtual + run.trial.n * (run.virtual - mean(run.x))
     return centre
 
@@ -43,17 +51,21 @@ NOTATION = STOCHASTIC_NOTATION | {
 
 # --- Theorem and proof ---
 
-STEP = gam * n / (n + 1)
+STEP = gam * n / (n + 1)  # of v
+# Bounds |x_i - c| / (gam sqrt(G2)) at the start of a round: H rho / (1 - rho), rho = 1 - gc / n.
 START_RADIUS = H * (n / moving_rate - 1)
 
 
 def _scale_parts(
-    proof: Proof, name: str, source: str, deviations: sp.Expr, mean_factor: sp.Expr
+    proof: Proof, name: str, source: str, deviation_factor: sp.Expr, mean_factor: sp.Expr
 ) -> Inequality:
-    """Return |name|^2 <= deviations^2 |source|^2, where `name` scales the two parts of `source`."""
+    """Return |name|^2 <= deviation_factor^2 |source|^2, if |mean_factor| <= deviation_factor.
+
+    Here name = deviation_factor (source - its mean) + mean_factor (its mean).
+    """
     deviation = Vector.deviation(source)
     average = Vector.mean(source)
-    scaled = deviations * deviation + mean_factor * average
+    scaled = deviation_factor * deviation + mean_factor * average
     claim = proof.define_vector(stacked_vector(name), scaled)
     split = proof.define_vector(stacked_vector(source), deviation + average)
     claim = proof.substitute(claim, split, sq(deviation))

@@ -9,6 +9,8 @@ descent       avg |grad f(x_t)|^2 + (1 - gam L) avg |mean h|^2
 perturbation  theta avg G_t <= G_0 / T + (1 - delta)/theta L_rms^2 avg |x_{t+1} - x_t|^2
 
 The trials have no noise, so all seeds give the same run.
+
+`theory.catalogue` explains the common notation and the parts of this file.
 """
 
 from dataclasses import replace

@@ -13,6 +13,8 @@ ef-sgd-sc      e_{t+1} <= (1 - gam mu) e_t - (gam/L - gam^2) |grad f(x_t)|^2
 In the proofs, h = grad f(x), p is the compressor input, ebar = mean e, and E = mean |e_i|^2.
 A prime marks the next step. A comment gives the claim that its paragraph arrives at, in
 expectation, with N = gam^2 sigma2 / n for the noise.
+
+`theory.catalogue` explains the common notation and the parts of this file.
 """
 
 from collections.abc import Callable

@@ -2,6 +2,8 @@
 
 The per-step inequalities combine those of `second_moment` and `unbiased`. The compression error q
 of a round counts as additional noise in its last step.
+
+`theory.catalogue` explains the common notation and the parts of this file.
 """
 
 from dataclasses import replace
@@ -50,6 +52,7 @@ def nonconvex(proof: Proof) -> sp.Expr:
     gradient. A round's update is at most H such steps long. Its compression errors have zero mean
     and are independent, so they raise f only through their variance, divided by n.
     """
+    # f(v) rises by at most L omega |d|^2 / (2 n), for a round's update |d| <= H gam sqrt(G2).
     claim = exchange_loss_increase(proof)
     g, g_bound = bounds.gradient_bound(proof)
     d, d_bound = bounds.round_update(proof, gam * g, g_bound)

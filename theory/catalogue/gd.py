@@ -6,6 +6,8 @@ gd-convex   V_{t+1} <= V_t,  V_t = |z|^2 + 2 s (f(x_t) - f*) + s (s + 1/L)|g|^2,
 clipped-gd  f(x_{t+1}) <= f(x_t) - gam (1 - gam L/2) <grad f(x_t), k_t>,  k_t the clipped gradient
 
 Here z = x - x*, and g and h are grad f(x).
+
+`theory.catalogue` explains the common notation and the parts of this file.
 """
 
 from dataclasses import replace

@@ -10,6 +10,8 @@ local-sgd-convex-iid  e_{t+1} <= e_t - 2 gam (f(v_t) - f*) + gam L D_t + gam^2 s
 local-sgd-sc-iid      e_{t+1} <= (1 - gam mu) e_t + gam L (1 + gam L) D_t + gam^2 sigma2 / n
 
 In the proofs, z = x_i - x*, with mean zbar and deviation z_dev, and g = grad f_i(x_i).
+
+`theory.catalogue` explains the common notation and the parts of this file.
 """
 
 from dataclasses import replace

@@ -16,6 +16,8 @@ Notation:
     z:       the deviations from the mean model
     y:       z - (gam/n) g, the deviations after a step, averaged over the choice of worker
     A, B, Q: the averages of |h|^2, |m|^2 and |h - m|^2, for the mean exact gradient m
+
+`theory.catalogue` explains the common notation and the parts of this file.
 """
 
 from dataclasses import replace

@@ -8,6 +8,8 @@ Notation:
     lam:    contraction factor of P in the norm weighted by 1 / phi
     P, phi: the mixing matrix and its stationary vector, P phi = phi
     w, z:   the push-sum weights, and the de-biased models x / w
+
+`theory.catalogue` explains the common notation and the parts of this file.
 """
 
 from dataclasses import replace
@@ -65,10 +67,14 @@ def consensus(proof: Proof) -> sp.Expr:
     With s = (x - w xbar)/sqrt(phi), the error of the de-biased models is z - xbar = s sqrt(phi)/w.
     """
     s, mixed, s0, z, z0 = map(stacked_vector, ("s", "s'", "s0", "z'", "z0"))
+
+    # A step gives |s'| <= lam |s|, so |s_T| <= lam^T |s_0|. The largest weight bounds |s_0|.
     claim = proof.sqrt(proof.axiom("push_sum_contraction", s, mixed))
     max_weight = proof.sqrt(proof.axiom("max_weight", s0, z0))
     s0_bound = proof.substitute(max_weight, bounds.known_norm(proof, z0, C0), norm(z0))
     distance = unroll(proof, claim, norm(s), norm(mixed), proof.isolate(s0_bound, norm(s0)))
+
+    # The smallest weight turns that into a bound on |z_T - xbar|.
     s_bound = proof.use_bound(norm(mixed), distance, "after T steps")
     min_weight = proof.sqrt(proof.axiom("min_weight", mixed, z))
     return proof.isolate(proof.substitute(min_weight, s_bound, norm(mixed)), norm(z))

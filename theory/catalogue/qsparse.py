@@ -2,6 +2,8 @@
 
 The per-step inequalities are those of `second_moment` plus the contraction of the compressor. The
 trials use either the worst-case delta or the delta measured in the run.
+
+`theory.catalogue` explains the common notation and the parts of this file.
 """
 
 from dataclasses import replace

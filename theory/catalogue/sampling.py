@@ -6,6 +6,8 @@ noise    E|xi_i|^2 <= 4 Lmax (f(x) - f*) + 2 sigma2_star - |grad f(x)|^2
 descent  e_{t+1} <= (1 - gam mu) e_t - 2 gam (1 - gam S)(f(x_t) - f*) + 2 gam^2 sigma2_star / n
 
 Here sigma2_star is the variance at x*, S = L (1 - 1/n) + 2 Lmax / n, z = x - x* and g = grad f(x).
+
+`theory.catalogue` explains the common notation and the parts of this file.
 """
 
 from dataclasses import replace

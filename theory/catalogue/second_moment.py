@@ -19,6 +19,8 @@ delays         the maximum delay, if recorded, is at most tau
 contraction    the residual, if recorded, satisfies |p - C(p)|^2 <= (1 - delta) |p|^2
 
 Heterogeneity dominates in the trials (zeta2 = 25), so |g|^2 is close to G2 everywhere.
+
+`theory.catalogue` explains the common notation and the parts of this file.
 """
 
 from dataclasses import replace

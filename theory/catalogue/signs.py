@@ -7,6 +7,8 @@ Per-step inequalities, with h = grad f(x_t) and the applied sign vector s:
 
 descent  f(x_{t+1}) <= f(x_t) - gam <h, s> + (L_sum/2) gam^2
 signs    the cost of wrong signs, |h|_1 - <h, s>, is on average at most the floor of the theorem
+
+`theory.catalogue` explains the common notation and the parts of this file.
 """
 
 from collections.abc import Callable

@@ -24,6 +24,8 @@ Notation:
     x_t, y_t: the model with all updates before t, and the view that gradient t uses
     e_t:      |x_t - x*|^2
     g, xi:    the stochastic gradient at y_t, and its noise
+
+`theory.catalogue` explains the common notation and the parts of this file.
 """
 
 from dataclasses import replace

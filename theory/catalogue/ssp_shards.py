@@ -7,6 +7,8 @@ Young's inequality bounds the difference, at the price of a factor 1 + sqrt(s) o
 
 ASP is covered with s the largest lead that occurs. Independent unbiased compressors are covered
 too: C(g) is a stochastic gradient with sigma2 + omega G2 and (1 + omega) G2.
+
+`theory.catalogue` explains the common notation and the parts of this file.
 """
 
 from collections.abc import Callable

@@ -10,6 +10,8 @@ The trials run without noise just below the limit. Per-step inequalities:
 perturbation  avg |x_t - x_{t-tau}|^2 <= gam^2 tau^2 avg |grad f(x_{t-tau})|^2
 bound         the growth factor of |x_t - x*| per step, estimated from its maxima over the third
               and the last quarter of a run
+
+`theory.catalogue` explains the common notation and the parts of this file.
 """
 
 from dataclasses import replace

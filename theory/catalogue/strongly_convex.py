@@ -14,6 +14,8 @@ the run. The trials claim a value, and the check `second_moment` tests it.
 Notation:
     z, h: v - x*, and grad f(v)
     u:    grad f_i(y_i) - grad f_i(v), for the query points y_i
+
+`theory.catalogue` explains the common notation and the parts of this file.
 """
 
 from collections.abc import Callable

@@ -6,6 +6,8 @@ vanishes for large T. The per-step inequality, without noise:
 perturbation  |x~| is at most V divided by its weight in V; V contracts by 1 - gam mu/2 per step
 
 X, G and Y hold the workers' models, gradients and estimates of the mean gradient.
+
+`theory.catalogue` explains the common notation and the parts of this file.
 """
 
 from dataclasses import replace

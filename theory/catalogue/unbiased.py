@@ -8,6 +8,8 @@ unbiasedness (1/n) sum_i (|sum_t q_i|^2 + |sum_t sign(g_i) q_i|^2) / (2 T) <= om
 descent      the perturbed descent lemma with the additional noise term gam L avg |mean q|^2
 
 In the proofs, h = grad f(x) and w = grad f_i(x) - grad f(x).
+
+`theory.catalogue` explains the common notation and the parts of this file.
 """
 
 from dataclasses import replace

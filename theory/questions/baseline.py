@@ -1,8 +1,14 @@
 """Compare a run with a baseline: the steps, bytes and seconds that each needs to the same loss.
 
 Near a noise floor, a slightly different loss takes very different times. So the runs are compared
-at two levels: near the baseline's final loss, which shows whether the run gets there, and at the
-lowest loss that the baseline still passes quickly, which shows how fast it is.
+at two levels of the loss:
+
+target          the baseline's final loss plus its uncertainty; shows whether the run gets there
+resolved level  the lowest loss that the baseline still passes quickly; shows how fast the run is
+
+At either level, the ratio of the run's steps to the baseline's has an interval for noise and seeds.
+The run fails if the interval lies above the allowed slowdown. It holds if the interval lies below
+and the run reaches the target in time. A curve has the steps `t` and the smoothed losses `y`.
 """
 
 import math
@@ -23,11 +29,13 @@ from theory.questions.verdict import Finding, Verdict
 MAX_SLOWDOWN = 1.5
 MIN_POINTS = 10
 SIGMAS = 2.0  # standard errors on each side of an interval
-# Two single runs of one method are assumed to differ by up to a factor in steps, or else in their
-# loss by the smaller of two shares: of the descent after the first 1 % of steps, and of the loss.
-STEP_SPREAD = 1.2
-DESCENT_SPREAD = 0.02
-LOSS_SPREAD = 0.05
+# Two seeds of one method are assumed to differ in their steps, or else in their loss by the smaller
+# of two shares.
+STEP_SPREAD = 1.2  # the factor between their steps
+DESCENT_SPREAD = 0.02  # share of the loss's fall after the first 1 % of the steps
+LOSS_SPREAD = 0.05  # share of the final loss
+MIN_SPREAD = 1e-4  # share of the loss's range, for a loss that ends at 0 or falls at once
+STEP_SIZE_TOLERANCE = 0.1  # schedules whose mean relative difference is smaller count as the same
 MAX_NOISE_SHARE = 0.1  # the largest share of the baseline's descent that noise may hide
 HELD_OUT_ADVICE = "compare a held-out loss with --column loss=NAME"
 
@@ -42,7 +50,7 @@ class BaselineCosts:
     curves: tuple[SmoothedCurve, ...] = ()
     target: float | None = None  # the baseline's final loss plus its uncertainty
     level: float | None = None
-    amounts: dict[str, tuple[float, float]] = field(default_factory=dict)
+    amounts: dict[str, tuple[float, float]] = field(default_factory=dict)  # (run, baseline) by cost
     ratios: dict[str, Estimate] = field(default_factory=dict)  # the run's over the baseline's
 
 
@@ -74,14 +82,18 @@ def against_baseline(
         return Finding(Verdict.UNDECIDED, reason, f"log at least {MIN_POINTS} points"), costs
 
     # Steps before either log begins, as in two continuations of one checkpoint, are not counted.
+    # A log begins one interval before its first point, at t_0 - (t_1 - t_0).
     origin = max(0.0, min(2 * loss.t[0] - loss.t[1] for loss in losses))
     if origin:
         costs.notes.append(f"{run.unit}s are counted from {origin:.0f}, where the logs begin")
+
+    # Judge by the steps, and convert them to the other costs that both logs have.
     ours, theirs = costs.curves = tuple(smooth(loss.t - origin, loss.runs) for loss in losses)
     pair = _CurvePair(ours, theirs, losses)
     finding = _judge(costs, pair)
-    for name in (x for x in COSTS if costs.ratios and x in run.costs and x in base.costs):
-        _add_cost(costs, name, (run, base), origin)
+    for name in COSTS:
+        if costs.ratios and name in run.costs and name in base.costs:
+            _add_cost(costs, name, (run, base), origin)
 
     # A run that is fast enough may still show a symptom that rules out a pass.
     if finding.verdict is Verdict.HOLDS:
@@ -108,32 +120,49 @@ class _CurvePair:
         # The margin is how far the loss of another seed may end from the baseline's.
         descent = np.interp(base.t[-1] / 100, base.t, base.y) - base.y[-1]
         margin = min(DESCENT_SPREAD * descent, LOSS_SPREAD * abs(base.y[-1]))
-        margin = max(margin, 1e-4 * np.ptp(base.y))
+        margin = max(margin, MIN_SPREAD * np.ptp(base.y))
         self.margin = float(self.seed_scale * margin + losses[1].resolution)
+
+        # The difference of two equally noisy curves has sqrt(2) times the standard error of one.
         # A run's own noise must not make its target easier, so only the baseline's counts here.
         self.uncertainty = np.hypot(self.margin, SIGMAS * math.sqrt(2) * base.error)
         self.target = float(base.y[-1] + self.uncertainty[-1])
 
     def lowest_resolved_loss(self) -> float:
-        """Return the lowest loss whose uncertainty moves the baseline by STEP_SPREAD at most."""
+        """Return the lowest loss above the target that the baseline still passes quickly.
+
+        Quickly means steps(loss - uncertainty) / steps(loss) <= STEP_SPREAD. If no loss meets
+        that, take the one with the least such ratio.
+        """
         levels = np.maximum(self.base.y, self.target)
-        later = np.array([self.base.steps_to(x) for x in levels - self.uncertainty])
-        spread = np.maximum(later / [self.base.steps_to(x) for x in levels], STEP_SPREAD)
+        steps = np.array([self.base.steps_to(level) for level in levels])
+        steps_to_pass = np.array([self.base.steps_to(level) for level in levels - self.uncertainty])
+
+        # All quick levels tie at STEP_SPREAD. The levels fall, so the last of them is the lowest.
+        spread = np.maximum(steps_to_pass / steps, STEP_SPREAD)
         spread[levels == self.target] = math.inf
         return float(levels[np.flatnonzero(spread == spread.min())[-1]])
 
     def steps_to(self, level: float, shift: float = 0) -> tuple[float, float]:
-        """Return both runs' steps to `level`, or to the run's end, if its loss were higher."""
+        """Return the run's and the baseline's steps to `level`, with `shift` added to the run.
+
+        If the run ends above `level`, return all its steps, and the baseline's to that final loss.
+        """
         lowest = max(level, self.run.y[-1] + shift)
         return self.run.steps_to(level - shift), self.base.steps_to(lowest)
 
     def ratio(self, level: float) -> Estimate:
         """Return the ratio of `steps_to`, with an interval for noise and for other seeds."""
+        # Shift the run's loss down and up by sqrt(margin² + SIGMAS² (sum of both errors²)).
         errors = self.run.error_at(level), self.base.error_at(max(level, self.run.y[-1]))
         shift = math.hypot(self.margin, SIGMAS * math.hypot(*errors))
         # Seeds differ most in where they end, so a failure there needs a second margin.
-        shifts = (-shift - self.margin * (level == self.target), 0, shift)
-        low, value, high = (truediv(*self.steps_to(level, x)) for x in shifts)
+        second_margin = self.margin if level == self.target else 0
+        low = truediv(*self.steps_to(level, -shift - second_margin))
+        value = truediv(*self.steps_to(level))
+        high = truediv(*self.steps_to(level, shift))
+
+        # The interval also covers the factor by which the steps of seeds differ.
         spread = STEP_SPREAD**self.seed_scale
         return Estimate(value, min(low, value / spread), max(high, value * spread))
 
@@ -158,16 +187,20 @@ def _judge(costs: BaselineCosts, pair: _CurvePair) -> Finding:
         reason = "the baseline's loss does not fall clearly, given its noise"
         return Finding(Verdict.UNDECIDED, reason, "log from step 0, more often, or more seeds")
 
-    # Compare at the resolved level, or at the target if that decides or is not reached in time.
     level = pair.lowest_resolved_loss()
-    final = pair.ratio(pair.target)
     ratio = pair.ratio(level)
+    at_target = pair.ratio(pair.target)
     max_steps = limit * pair.base.steps_to(pair.target)
     in_time = pair.reaches_target_by(max_steps)
-    caught_up = ratio.low > limit >= final.value
-    if final.low > limit or final.high <= limit or caught_up or not (in_time or ratio.low > limit):
+
+    # Compare at the resolved level, except in three cases in which the target says more.
+    starts_slowly = ratio.low > limit
+    target_decides = at_target.low > limit or at_target.high <= limit
+    catches_up = starts_slowly and at_target.value <= limit
+    falls_behind = not starts_slowly and not in_time
+    if target_decides or catches_up or falls_behind:
         level = pair.target
-        ratio = final
+        ratio = at_target
 
     costs.target = pair.target
     costs.level = max(level, end)
@@ -195,10 +228,12 @@ def _add_cost(costs: BaselineCosts, name: str, logs: tuple[Log, Log], origin: fl
         cumulative = curve(name, log.costs[name], None)
         before = cumulative.mean[0] if origin else 0
         spent.append(float(np.interp(steps + origin, cumulative.t, cumulative.mean) - before))
-    if spent[1] > 0:
+
+    run_cost, base_cost = spent
+    if base_cost > 0:
         steps_ratio = costs.ratios["steps"]
-        costs.amounts[name] = (spent[0], spent[1])
-        scale = spent[0] / spent[1] / steps_ratio.value
+        costs.amounts[name] = (run_cost, base_cost)
+        scale = run_cost / base_cost / steps_ratio.value
         costs.ratios[name] = Estimate(*(scale * x for x in astuple(steps_ratio)))
 
 
@@ -208,8 +243,8 @@ def _find_too_low_loss(pair: _CurvePair, run: Log, base: Log) -> Finding | None:
         return None
     ours, theirs = (curve("lr", log.columns["lr"], None) for log in (run, base))
     difference = abs(np.interp(theirs.t, ours.t, ours.mean) - theirs.mean).mean()
-    same = difference < 0.1 * theirs.mean.mean()
-    if same and pair.run.y[-1] < pair.base.y[-1] - pair.uncertainty[-1]:
+    same_step_sizes = difference < STEP_SIZE_TOLERANCE * theirs.mean.mean()
+    if same_step_sizes and pair.run.y[-1] < pair.base.y[-1] - pair.uncertainty[-1]:
         reason = "the loss ends lower at the same step sizes, as it does when data are left out"
         return Finding(Verdict.UNDECIDED, reason, HELD_OUT_ADVICE)
     return None

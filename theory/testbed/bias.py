@@ -1,8 +1,11 @@
 """Exact bias of local SGD and decentralized GD on quadratics with heterogeneous curvature.
 
-`HeterogeneousCurvature` gives the moments of local SGD on
+n workers take H local steps of size gam between exchanges, with gradient noise of variance sigma2.
 
-    f_i(x) = (1 + spread c_i)/2 |x|^2 + <s_i, x>,  s_i = sqrt(zeta2) c_i u as in `linear_terms`
+`HeterogeneousCurvature` gives the moments of local SGD. With u the unit vector along (1, .., 1),
+and one number c_i for each worker,
+
+    f_i(x) = (1 + spread c_i)/2 |x|^2 + sqrt(zeta2) c_i <u, x>
 
 The c_i sum to 0, so f = |x|^2 / 2. Let q_i = 1 - gam (1 + spread c_i). At k steps after a
 synchronization, the mean model has expectation m_k along u and total variance V_k:
@@ -13,14 +16,12 @@ synchronization, the mean model has expectation m_k along u and total variance V
 With a common Hessian, local steps do not affect the mean model (`theory.testbed.exact.moments`).
 Here they bias it by about gam (H - 1) spread sqrt(zeta2) / 2.
 
-`fixed_point` gives the fixed point of noiseless GD on f_i(x) = (x - c_i)'A_i(x - c_i)/2 + const. H
-local steps multiply x - c_i by M_i = (I - gam A_i)^H, so the fixed point after mixing by W solves
+`fixed_point` gives the fixed point of noiseless GD on f_i(x) = (x - z_i)'A_i(x - z_i)/2 + const. H
+local steps multiply x - z_i by M_i = (I - gam A_i)^H, so the fixed point after mixing by W solves
 
-    x_i = sum_j W_ij (c_j + M_j (x_j - c_j))
+    x_i = sum_j W_ij (z_j + M_j (x_j - z_j))
 
-For W = J this is local GD with one common model: sum_i (I - M_i) x = sum_i (I - M_i) c_i.
-
-u is the unit vector along (1, .., 1), and J is exact averaging.
+If W averages exactly, all workers have one model: sum_i (I - M_i) x = sum_i (I - M_i) z_i.
 """
 
 from dataclasses import dataclass
@@ -31,7 +32,7 @@ import numpy as np
 from theory.testbed import Floats, linear_terms
 from theory.testbed.heterogeneous import HeterogeneousQuadratic
 
-# keys among the claimed values of a trial
+# The keys of `fixed_point_distances`, under which a trial passes them to its checks.
 BIAS_KEY = "end"
 INITIAL_DISTANCE_KEY = "way"
 
@@ -66,6 +67,8 @@ class HeterogeneousCurvature:
         steps = np.arange(H + 1)
         c = self.c
         powers = (1 - gam * (1 + self.curvature_spread * c)) ** steps[:, None]  # q_i^k, (H + 1, n)
+
+        # Within a round, m_k = decay_k m_0 + drift_k and V_k = decay_k^2 V_0 + noise_k.
         decay = powers.mean(axis=1)
         drift = -gam * sqrt(self.zeta2) * (_exclusive_cumsum(powers) @ c) / self.n
         noise = gam**2 * self.sigma2 / self.n**2 * _exclusive_cumsum(powers**2).sum(axis=1)
@@ -80,6 +83,7 @@ class HeterogeneousCurvature:
 
     def heterogeneity(self, mean: Floats, variance: Floats) -> float:
         """Return the largest E (1/n) sum |grad f_i - grad f|^2 at mean models of these moments."""
+        # grad f_i(x) - grad f(x) = c_i (spread x + sqrt(zeta2) u), and the mean of c_i^2 is 1.
         along_u = self.curvature_spread * mean + sqrt(self.zeta2)
         return float((along_u**2 + self.curvature_spread**2 * variance).max())
 
@@ -91,12 +95,12 @@ def _exclusive_cumsum(rows: Floats) -> Floats:
 def fixed_point(problem: HeterogeneousQuadratic, gam: float, H: int, w: Floats) -> Floats:
     """Return the fixed point (n, d) of H local steps followed by mixing with W (n, n)."""
     n, d = problem.b.shape
-    # the minimizers c_i
-    centres = problem.b - np.linalg.solve(problem.A, problem.s[..., None])[..., 0]
+    # The problem has grad f_i(x) = A_i (x - b_i) + s_i, which is 0 at z_i.
+    minimizers = problem.b - np.linalg.solve(problem.A, problem.s[..., None])[..., 0]
     decay = np.linalg.matrix_power(np.eye(d) - gam * problem.A, H)  # M_i
 
-    # Solve x_i - sum_j W_ij M_j x_j = sum_j W_ij (c_j - M_j c_j).
-    offsets = centres - np.einsum("ijk,ik->ij", decay, centres)
+    # Solve x_i - sum_j W_ij M_j x_j = sum_j W_ij (z_j - M_j z_j).
+    offsets = minimizers - np.einsum("ijk,ik->ij", decay, minimizers)
     mixed = np.einsum("ij,jkm->ikjm", w, decay).reshape(n * d, n * d)
     solution: Floats = np.linalg.solve(np.eye(n * d) - mixed, (w @ offsets).ravel())
     return solution.reshape(n, d)

@@ -21,6 +21,9 @@ window_sum                 the sum over the steps between reading a model and ap
 view_difference            the updates that are in only one of a stale view and the reference model
 sqrt_laplacian, phi        S = sqrt(I - W), and the Perron vector of the push-sum matrix P
 trial                      the configuration, such as the warm-up and the delay
+
+An `Atom` is a number in a proof: an inner product, a `Norm` or a named `Scalar`. `mean` is over the
+workers, and `deviation(u)` is u - mean(u). f_i is the loss of worker i, and f_j that of one sample.
 """
 
 from collections.abc import Callable
@@ -84,6 +87,11 @@ def _has_rounds(ev: Evaluator) -> bool:
     return "H" in ev.setting.parameters
 
 
+def _has_stale_views(ev: Evaluator) -> bool:
+    """Return whether this is the recursion of ssp-regret, which `sqrt_schedule` selects."""
+    return ev.run.trial.sqrt_schedule is not None
+
+
 def ends_with_full_round(ev: Evaluator) -> bool:
     """Return whether the theorem's conditions make the run end with a complete round."""
     steps = T - (warmup_steps if ev.run.trial.warmup else 0)
@@ -142,9 +150,12 @@ def _all_zero_or_in(values: Array, known: Array) -> bool:
 @_condition("earlier_value", "{before} is 0 or an earlier value of {after}")
 def _earlier_value(ev: Evaluator, before: Atom, after: Atom) -> bool:
     """Compare step t with all steps before it. The axes are ([j,] step, worker, coordinate)."""
-    u = ev(before)
-    v = ev(after)
-    return all(_all_zero_or_in(u[..., t, :, :], v[..., :t, :, :]) for t in range(ev.steps))
+    values = ev(before)
+    history = ev(after)
+    return all(
+        _all_zero_or_in(values[..., step, :, :], history[..., :step, :, :])
+        for step in range(ev.steps)
+    )
 
 
 @_condition("other_step", "{to} is 0 or a value of {atom}")
@@ -306,9 +317,8 @@ def _cocoercive_pairs(ev: Evaluator, gradients: Vector, points: Vector) -> bool:
 def _from_minimum(ev: Evaluator, gap: Scalar, change: Vector) -> bool:
     run = ev.run
     x = ev.point(gap)
-    return _is_shared(ev, x) and ev.equal(
-        change, run.worker_grads(x) - run.worker_grads(run.x_star)
-    )
+    expected = run.worker_grads(x) - run.worker_grads(run.x_star)
+    return _is_shared(ev, x) and ev.equal(change, expected)
 
 
 @_condition(
@@ -336,8 +346,7 @@ _must_be("bounded_distance", "x_t - x*", lambda ev: ev.run.virtual - ev.run.x_st
 )
 def _orthogonal(ev: Evaluator, fixed: Vector, noise: Vector) -> bool:
     run = ev.run
-    # Stale views: steps are not numbered in the order of time.
-    if run.trial.sqrt_schedule is not None:
+    if _has_stale_views(ev):  # its steps are not numbered in the order of time
         return ev.equal(noise, run.noise) and ev.equal(fixed, run.query - run.x_star)
     return ev.is_part_of(noise, run.noise) and ev.is_predictable(fixed, "noise")
 
@@ -350,6 +359,7 @@ def _independent(ev: Evaluator, noise: Vector, total: Scalar) -> bool:
 
 @_condition("summed_variance", "{squares} is the variance of {count} stochastic gradient(s)")
 def _variances(ev: Evaluator, squares: Scalar, count: Scalar) -> bool:
+    """Accept either one gradient, or all gradients since the read."""
     run = ev.run
     each = sq_norm(ev.run.noise)
     options = ((each, run.scalar(1)), (run.window_sum(each), run.scalar(run.delays)))
@@ -492,7 +502,7 @@ def _gossip_update(ev: Evaluator, before: Vector, update: Vector) -> bool:
 
 def _maps_by_any(ev: Evaluator, matrices: list[Array], before: Vector, after: Vector) -> bool:
     """Return whether, at each step, one of `matrices` maps `before` to `after`."""
-    u = ev(before) + np.zeros(ev.run.query.shape)
+    u = ev(before) + np.zeros(ev.run.query.shape)  # broadcast to all workers
     v = ev(after)
     return ev.equal(np.sqrt(np.min([sq_norm(matrix @ u - v) for matrix in matrices], axis=0)), 0)
 
@@ -532,6 +542,7 @@ def _push_sum_weights(ev: Evaluator, scaled: Vector, deviations: Vector) -> bool
 
 
 def _is_active_update(ev: Evaluator, part: Callable[[Array], Array], update: Vector) -> bool:
+    """In pairwise gossip one *active* worker steps. `part` is `mean` or `deviation`."""
     return ev.run.trial.gossip == choices.PAIRWISE and ev.equal(update, part(ev.run.g_applied))
 
 
@@ -591,7 +602,7 @@ def _delays(ev: Evaluator, delay: Scalar, concurrency: Scalar) -> bool:
 
 
 def _is_window_sum(ev: Evaluator, total: Vector, squares: Scalar, each: Array) -> bool:
-    """Return whether both sum `each`, or both its mean, since the read: plain and squared."""
+    """Whether total = sum u and squares = sum |u|^2 since the read, for u = `each` or its mean."""
     return any(
         ev.equal(total, ev.run.window_sum(u)) and ev.equal(squares, ev.run.window_sum(sq_norm(u)))
         for u in (each, mean(each))
@@ -623,8 +634,11 @@ def _window_squares(ev: Evaluator, squares: Scalar, each: Vector, concurrency: s
 
 
 def _mismatches(ev: Evaluator) -> Array:
-    """Return whether update u is in only one of x_t and the view y_t; NaN without views."""
-    if ev.run.trial.sqrt_schedule is None:
+    """Return a matrix with 1 at (t, u) if view t misplaces update u, else 0; NaN without views.
+
+    An update is *misplaced* if it is in only one of the model x_t and the worker's view y_t.
+    """
+    if not _has_stale_views(ev):
         return np.full((ev.run.trial.T,) * 2, np.nan)
     return np.asarray(np.abs(ev.run.view_difference))
 
@@ -707,6 +721,7 @@ def _is_stable(ev: Evaluator, recursion: str) -> bool:
 
 
 def _is_delayed_descent(ev: Evaluator) -> bool:
+    """Return whether x_{t+1} = x_t - gam grad f(x_{t - tau}), at a stable step size."""
     run = ev.run
     follows = ev.equal(
         next_step(run.virtual), run.virtual - run.lr * run.gradient(run.at_read(run.virtual))
@@ -728,6 +743,7 @@ def _stable_delay(ev: Evaluator, growth: Scalar) -> bool:
     "d2_stable_modes", "the recursion is D2, and the conditions keep its roots inside the circle"
 )
 def _stable_d2(ev: Evaluator, growth: Scalar) -> bool:
+    """D2 is x_{t+2} = W (2 x_{t+1} - x_t - gam (g_{t+1} - g_t))."""
     run = ev.run
     unmixed = 2 * next_step(run.x) - run.x - run.lr * (next_step(run.g_exact) - run.g_exact)
     follows = ev.equal(next_step(run.x, 2), run.mix(unmixed))

@@ -1,8 +1,16 @@
 """Checks of a recorded run against each inequality of its theorem's proof.
 
 The final bound alone misses most bugs: local SGD that never averages still satisfies it with ratio
-0.5. So each inequality is measured separately. Below, v is the virtual iterate, y_i the query
-point of gradient g_i, m = (1/n) sum grad f_i(y_i), and eta the step size.
+0.5. So each inequality is measured separately. This module checks `conditions`, `identity`, `reads`
+and `bound`. A theorem chooses its other checks in `STEP_INEQUALITIES` of its catalogue module.
+
+Notation (`theory.symbols` defines the constants, such as sigma2, G2, delta and omega):
+    g_i, y_i: worker i's stochastic gradient, and the point at which it was computed
+    v, eta:   the virtual iterate, which applies every gradient at once and in full; its step size
+    m:        the mean exact gradient, (1/n) sum grad f_i(y_i)
+    e:        the residual of error feedback
+
+The checks, by their names in reports; a name in capitals is the constant for it in the code:
 
 conditions    the theorem's conditions hold; otherwise all other checks are skipped
 identity      UPDATE_CHECK: |v_{t+1} - v_t + eta (1/n) sum g_i| <= tolerance * largest |v|, at every
@@ -70,14 +78,13 @@ def evaluate(
     checks = STEP_INEQUALITIES[theorem]
     bound_values = checks.bound_values(values)
     failures = float(len(THEOREMS[theorem].violated_conditions(**bound_values)))
-    conditions = CheckResult("conditions", failures, failures, failures, limit=0.0)
+    conditions = CheckResult("conditions", failures, low=failures, high=failures, limit=0.0)
     if not conditions.ok:
         return (conditions,)
 
     # Each inequality left <= right is judged by the ratio of its sides' means over the seeds.
     step_sizes = checks.step_sizes(values)
     measured = measure(run, step_sizes, oracle, tolerance)
-    updates = step_sizes[:, None] * checks.directions(run, values)
     sides = {name: check(measured, values) for name, check in checks.by_name.items()}
     sides["bound"] = checks.quantity(measured), THEOREMS[theorem].at(**bound_values)
     ratios = {name: ratio(left, right, coverage) for name, (left, right) in sides.items()}
@@ -88,6 +95,7 @@ def evaluate(
     )
 
     # v_{t+1} - v_t + step size * direction must vanish, up to rounding.
+    updates = step_sizes[:, None] * checks.directions(run, values)
     update_error = np.diff(run.virtual_iterates, axis=1) + updates
     update = _check_zero(UPDATE_CHECK, update_error, run, tolerance)
     return conditions, update, *_check_reads(run, tolerance), *results
@@ -124,4 +132,4 @@ def _check_zero(name: str, errors: Floats, run: Trajectory, tolerance: float) ->
     """Check that the largest error is within `tolerance` of the largest |v|."""
     scale = float(np.sqrt(sq_norm(run.virtual_iterates).max())) or 1.0
     error = float(np.sqrt(sq_norm(errors).max())) / scale
-    return CheckResult(name, error, error, error, limit=tolerance)
+    return CheckResult(name, error, low=error, high=error, limit=tolerance)

@@ -22,7 +22,10 @@ SNAPSHOTS = 8  # per run, after the initial model; each costs a pass over the da
 
 @dataclass(frozen=True)
 class SweepOptions(Options):
-    """The options that `add_sweep` describes; None selects a default that depends on `quick`."""
+    """The options that `bench.parsers.add_sweep` describes.
+
+    For `worker_counts`, `epochs` and `repetitions`, None selects a default that depends on `quick`.
+    """
 
     worker_counts: tuple[int, ...] | None = None
     shardings: tuple[str, ...] = tuple(SHARDINGS)

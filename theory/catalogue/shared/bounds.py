@@ -207,6 +207,8 @@ def _residual_bound(proof: Proof, update: Vector, per_step: Inequality) -> Inequ
     """Bound the residual |e| by phi times the largest update |d| of a round."""
     p, e, error = (stacked_vector(name) for name in ("p", "e", "e'"))
     d, d_bound = round_update(proof, update, per_step)
+
+    # |e'| <= sqrt(1 - delta) |p| <= sqrt(1 - delta) (|d| + |e|), whose fixed point is phi |d|.
     claim = proof.sqrt(proof.axiom("contraction", p, error))
     claim = proof.substitute(claim, proof.axiom("minkowski", p, d + e), norm(p))
     claim = proof.substitute(claim, proof.use_bound(norm(d), d_bound, "within a round"), norm(d))

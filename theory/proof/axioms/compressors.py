@@ -1,7 +1,9 @@
 """Axioms for unbiased compressors, whose error acts as additional noise.
 
-q_i = C(p_i) - p_i is the compression error of worker i. Contractive compressors are in
-`theory.proof.axioms.workers`.
+Worker i compresses p_i, with the error q_i = C(p_i) - p_i; pbar is the mean of the p_i. `variance`
+stands for E|C(p) - p|^2. Contractive compressors are in `theory.proof.axioms.workers`.
+
+Each axiom returns terms whose sum is >= 0, or = 0 with `equality`; see `theory.proof.axioms`.
 """
 
 from theory.proof.axioms.base import Terms, axiom

@@ -3,6 +3,8 @@
 The gradient applied at step t was computed at x_{t - tau_t}. Its window W_t is the set of steps s
 with t - tau_t <= s < t, during which it is in flight. The number of windows that contain a step is
 the concurrency: the number of other gradients in flight at that step. There are Pw workers.
+
+Each axiom returns terms whose sum is >= 0, or = 0 with `equality`; see `theory.proof.axioms`.
 """
 
 import sympy as sp

@@ -2,6 +2,8 @@
 
 For stacks (one vector per worker) each inequality is averaged over workers. Every worker has its
 own point and, unless stated otherwise, its own f_i.
+
+Each axiom returns terms whose sum is >= 0, or = 0 with `equality`; see `theory.proof.axioms`.
 """
 
 from theory.proof.axioms.base import Terms, axiom

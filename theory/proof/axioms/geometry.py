@@ -1,4 +1,7 @@
-"""Elementary inequalities. Those for inner products are proved in `theory.verify.identities`."""
+"""Elementary inequalities. Those for inner products are proved in `theory.verify.identities`.
+
+Each axiom returns terms whose sum is >= 0, or = 0 with `equality`; see `theory.proof.axioms`.
+"""
 
 import sympy as sp
 

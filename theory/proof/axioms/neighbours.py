@@ -3,6 +3,8 @@
 For a symmetric positive semidefinite mixing matrix W, S is the square root of I - W. Then 0 <= S <=
 I, and S maps consensus vectors to zero. Push-sum has the matrix P with stationary vector phi, the
 weights w and the de-biased models z = x / w. `zeta2_star` prints as zs, `laplacian_norm` as bW.
+
+Each axiom returns terms whose sum is >= 0, or = 0 with `equality`; see `theory.proof.axioms`.
 """
 
 from theory.proof.axioms.base import Terms, axiom

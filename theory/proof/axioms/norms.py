@@ -1,4 +1,7 @@
-"""Norm bounds for gradients, stacks (one vector per worker) and time-varying mixing."""
+"""Norm bounds for gradients, stacks (one vector per worker) and time-varying mixing.
+
+Each axiom returns terms whose sum is >= 0, or = 0 with `equality`; see `theory.proof.axioms`.
+"""
 
 from theory.proof.axioms.base import Terms, axiom
 from theory.proof.forms import ONE, Form, Norm, Scalar, Vector, norm2

@@ -3,6 +3,8 @@
 Let u_i = n g_i for the active worker i and 0 for the others. The active worker is sampled uniformly
 after all other randomness of the step. So u is an unbiased estimate of g, like a sparsifier that
 keeps one of n blocks and scales it by n.
+
+Each axiom returns terms whose sum is >= 0, or = 0 with `equality`; see `theory.proof.axioms`.
 """
 
 from theory.proof.axioms.base import Terms, axiom

@@ -3,6 +3,8 @@
 Of Pw workers, worker p makes update t = c Pw + p at clock c. The reference iterate x_t contains all
 updates before t. Gradient t is computed at the view y_t: the updates visible to the worker.
 The difference w_t = y_t - x_t consists of the misplaced updates, which are in only one of the two.
+
+Each axiom returns terms whose sum is >= 0, or = 0 with `equality`; see `theory.proof.axioms`.
 """
 
 import sympy as sp

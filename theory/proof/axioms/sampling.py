@@ -1,6 +1,8 @@
 """Axioms for gradients sampled uniformly from a finite sum f = (1/m) sum_j f_j.
 
 If u and v depend on the sample j, <u, v> is the mean over samples. `sigma2_star` prints as ss.
+
+Each axiom returns terms whose sum is >= 0, or = 0 with `equality`; see `theory.proof.axioms`.
 """
 
 from theory.proof.axioms.base import Terms, axiom

@@ -1,4 +1,7 @@
-"""Axioms for signSGD, majority vote and gradient clipping."""
+"""Axioms for signSGD, majority vote and gradient clipping.
+
+Each axiom returns terms whose sum is >= 0, or = 0 with `equality`; see `theory.proof.axioms`.
+"""
 
 import sympy as sp
 

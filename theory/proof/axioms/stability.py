@@ -3,6 +3,8 @@
 For a quadratic f the iteration decouples along the eigenvectors of the Hessian. Each component
 follows a recursion with constant coefficients, so it is a sum of modes z^t, where z is a root of
 the characteristic polynomial.
+
+Each axiom returns terms whose sum is >= 0, or = 0 with `equality`; see `theory.proof.axioms`.
 """
 
 from theory.proof.axioms.base import Terms, axiom

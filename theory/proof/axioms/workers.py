@@ -1,4 +1,7 @@
-"""Axioms for gradient noise, heterogeneity, gossip and contractive compressors."""
+"""Axioms for gradient noise, heterogeneity, gossip and contractive compressors.
+
+Each axiom returns terms whose sum is >= 0, or = 0 with `equality`; see `theory.proof.axioms`.
+"""
 
 from theory.proof.axioms.base import Terms, axiom
 from theory.proof.forms import ONE, Form, Norm, Scalar, Vector, inner, norm2

@@ -10,6 +10,9 @@ step. It is |grad f(mean x)|² on nonconvex losses, and f(z) - f* on convex ones
 The *centre* z is a combination of the means of the state's names. It must start at x0, and a good
 one moves by plain gradient steps. The terms of V are f(z) - f*, those of the template as seen from
 z, and last, on convex losses, |z - x*|². There x* is the origin, as `algorithm` allows.
+
+A *name* is a vector of the rule's state, such as x or a momentum. `smooth` defines b, u and D, and
+`lyapunov` the template. `levels` explains the factor s of the sharper facts.
 """
 
 from fractions import Fraction

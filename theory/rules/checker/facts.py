@@ -264,6 +264,7 @@ class AroundOptimum(Knowledge):
             self._facts.append(Fact(slack, variance_name(index)))
 
     def _interpolation(self) -> Iterator[Fact]:
+        """Yield what smoothness and strong convexity say about pairs of points."""
         assumptions = self.assumptions
         for first, second in self.pairs():
             yield from smooth_and_convex(first, second, assumptions.mu, assumptions.L)

@@ -1,8 +1,15 @@
 """What is known about L-smooth losses f_i whose mean f is at least f*. They may be convex.
 
-There may be no optimum, so the losses are seen from a *centre* c, which the workers share. With the
-names of `facts`, the mean of b is then grad f(c). No fact about u and D contains b, so a rule in
-which b cancels needs no assumption on the workers' data.
+There may be no optimum, so each loss is split into its tangent at a *centre* c, which the workers
+share, and the rest. As in `facts`:
+
+    b_i    = grad f_i(c)                                  the mean of b is grad f(c)
+    u_i(y) = grad f_i(y) - b_i                            `Point.gradient`
+    D(y)   = mean_i (f_i(y) - f_i(c) - <b_i, y - c>)      `Point.value`
+
+The checker treats these as unknowns. A `Fact` is an inequality between them: form + constant >= 0.
+No fact about u and D contains b, so a rule in which b cancels needs no assumption on the workers'
+data. `forms` defines the parts MEAN and DEVIATION; a point is *shared* if it has no deviation.
 """
 
 from collections.abc import Iterator
@@ -28,17 +35,18 @@ from theory.rules.checker.forms import (
 
 
 class AroundCentre(Knowledge):
-    """The knowledge of one round. The centre is set before the first point is asked for."""
+    """The unknowns and facts of one round. Call `centre_at` before asking for any point."""
 
     def __init__(self, assumptions: Assumptions, n: int, lr: Fraction) -> None:
         super().__init__(assumptions, n)
         self.L = assumptions.L
-        self.b += self.new([MEAN]) * self.L
+        self.b += self.new([MEAN]) * self.L  # unlike at an optimum, the mean of b is not 0
         self.centre = VectorForm()
-        self._step = min(lr * self.L, Fraction(1))  # about its length; this only scales unknowns
+        # About the length of a step. It scales the unknowns for the solver, and changes no fact.
+        self._step = min(lr * self.L, Fraction(1))
 
     def centre_at(self, centre: VectorForm) -> None:
-        """Let b be the gradients at this shared point."""
+        """Set c to a shared point. There u = 0 and D = 0."""
         assert not self._points
         self.centre = centre
         self._points[centre.frozen()] = Point(centre, VectorForm(), QuadraticForm())
@@ -48,16 +56,19 @@ class AroundCentre(Knowledge):
         return list(self._points.values())
 
     def gap(self, y: VectorForm) -> QuadraticForm:
-        """Return f(y) - f* for a shared y.
+        """Return f(y) - f* = f(c) - f* + <b, y - c> + D(y), for a shared y.
 
-        A gradient step from c lowers f by |grad f(c)|² / 2L, so the gap at c is at least that.
-        The rest is the number 0, which no point has, since the centre takes that place.
+        A gradient step from c lowers f by at least |grad f(c)|² / 2L. So for some unknown e >= 0,
+
+            f(c) - f* = |grad f(c)|² / 2L + L e.
+
+        The k-th point uses `unknown_number(k)` for its D. The centre needs none, so e takes k = 0.
         """
         at_centre = square(self.b.part(MEAN)) * (1 / (2 * self.L)) + unknown_number(0) * self.L
         return at_centre + dot(self.b, y - self.centre) + self.point(y).value
 
     def facts(self) -> list[Fact]:
-        """Return the facts of the calls and of the pairs of points."""
+        """Return the facts about the rule's calls, such as their noise, and those of smoothness."""
         return [*self._facts, *self._interpolation()]
 
     def heterogeneity(self) -> list[Fact]:
@@ -76,11 +87,13 @@ class AroundCentre(Knowledge):
         return [point.position for point in self.points() if not point.position.part(DEVIATION)]
 
     def _new_point(self, y: VectorForm, number: QuadraticForm) -> Point:
-        """By the descent lemma, D(y) is L |y - c|² / 2 less a number that is not negative."""
+        """Return y with new unknowns for u(y) and D(y)."""
+        # The descent lemma, D(y) <= L |y - c|² / 2, is built in: `number` >= 0 is its slack.
         value = square(y - self.centre) * (self.L / 2) - number * (self.L * self._step**2)
         return Point(y, gradient=self.new(self.parts) * (self.L * self._step), value=value)
 
     def _interpolation(self) -> Iterator[Fact]:
+        """Yield what smoothness, and convexity if it is assumed, say about pairs of points."""
         for first, second in self.pairs():
             if self.assumptions.is_convex:
                 yield from smooth_and_convex(first, second, Fraction(0), self.L)
@@ -104,7 +117,10 @@ def _smooth(first: Point, second: Point, L: Fraction) -> list[Fact]:
 
 
 class SeenFrom:
-    """The same unknowns, seen from another centre, as V sees them from each state's own."""
+    """b, u and D for another centre c', in terms of the unknowns for c.
+
+    The Lyapunov function measures each state from that state's own centre, which a round moves.
+    """
 
     def __init__(self, known: AroundCentre, centre: VectorForm) -> None:
         self._known = known
@@ -113,7 +129,7 @@ class SeenFrom:
         self.parts = known.parts
 
     def point(self, y: VectorForm) -> Point:
-        """Return y, and u(y) and D(y) for this centre."""
+        """Return y with the gradient u(y) - u(c') and the value D(y) - D(c') - <u(c'), y - c'>."""
         point = self._known.point(y)
         centre = self._centre
         value = point.value - centre.value - dot(centre.gradient, y - centre.position)

@@ -1,4 +1,14 @@
-"""The program that looks for a V which contracts, as on strongly convex losses."""
+"""The semidefinite program that finds a Lyapunov function V on strongly convex losses.
+
+Its variables are the coefficients of V and a multiplier for each known fact. For a given rate, the
+inequalities of `checker.statements` hold if these three quadratic forms are positive definite:
+
+    start    -V(first state)                      - sum of multiplier * fact
+    step     rate V(state) - E V(next state)      - sum of multiplier * fact
+    end      V(state) - mean_i |x_i - x*|²        - sum of multiplier * fact
+
+A fact may have a *constant*, such as sigma², which then enters the bound times the multiplier.
+"""
 
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
@@ -74,6 +84,7 @@ class ContractionProgram:
         self, rate: float, start_weight: float, values: Mapping[str, float]
     ) -> Iterator[Proposal]:
         """Yield evidence with the least start_weight * start + floor, for each of the margins."""
+        # The constants of a step are added in every round: 1 + rate + rate² + ... = 1 / (1 - rate).
         costs = np.zeros(self._terms)
         for columns, weight in zip(self._columns, (start_weight, 1 / (1 - rate), 1), strict=True):
             costs = np.r_[costs, [weight * values.get(name, 0) for name in columns.constants]]

@@ -14,10 +14,16 @@ and a correction c. With G = I - W, one round is
 3. Where does V read the loss? At the *anchors*: the mean model, and the workers' own models, at
    which the next gradient is taken.
 
-V is then any combination of D at the two anchors, and of the inner products of the three
-coordinates and the two gradients there.
+The Lyapunov function V is then any combination of the loss at the two anchors (D in
+`checker.facts`), and of the inner products of the three coordinates and the two gradients there.
 
-The first two questions are linear algebra, over the rational functions of the gap g.
+The first two questions are linear algebra. In it the matrix G is replaced by a symbol g for its
+eigenvalue, the *gap*, so the entries are rational functions of g.
+
+name     a vector that the rule keeps, such as x or c; a state has a `VectorForm` for each name
+part     the MEAN of a vector over the workers, or its DEVIATION from that mean
+branch   one outcome of the rule's coin flips in a round
+unknown  a numbered placeholder for a vector; in a template, number 0 is b
 """
 
 from collections.abc import Sequence
@@ -42,7 +48,11 @@ B = unknown(0, [DEVIATION])  # the workers' gradients at the optimum
 
 
 class Direction(NamedTuple):
-    """A state of a basis. In its `part`, it is 1 at the name `pivot`, where the others are 0."""
+    """A basis vector of the reachable states, with one entry for each name.
+
+    Its entry at `pivot` is 1, and that of the other directions of this `part` is 0. So a state's
+    coordinate along this direction is simply its value at `pivot`.
+    """
 
     part: int
     pivot: Key
@@ -53,6 +63,8 @@ def make_template(algorithm: Algorithm, assumptions: Assumptions) -> Template:
     """Return a template whose coordinates are offsets from the fixed point, if there is one."""
     basis = _reachable(algorithm, assumptions)
     sizes = _sizes(algorithm, assumptions)
+
+    # Any reachable state is sum_k size_k offset_k direction_k, where offset_k is the unknown k.
     offsets = []
     scaled_offsets = []
     for number, direction in enumerate(basis, 1):
@@ -60,6 +72,8 @@ def make_template(algorithm: Algorithm, assumptions: Assumptions) -> Template:
         scaled_offsets.append(offsets[-1] * sizes[direction.pivot])
     state = _combination(algorithm, basis, scaled_offsets)
 
+    # Measure from the fixed point: offset_k = (state[pivot_k] - shift[pivot_k]) / size_k.
+    # In a `Coordinate`, the unknowns 1, 2, ... stand for the names.
     fixed_point = _fixed_point(algorithm, state, len(basis))
     shift = fixed_point or {name: VectorForm() for name in state}
     numbers = {name: number for number, name in enumerate(state, 1)}
@@ -69,6 +83,7 @@ def make_template(algorithm: Algorithm, assumptions: Assumptions) -> Template:
         coordinates.append(Coordinate(part, offset * (1 / sizes[pivot])))
     state = {name: state[name] + shift[name] for name in state}
 
+    # Without a fixed point, the error that remains depends on b, so V needs b too.
     vectors = list(offsets)
     if fixed_point is None:
         vectors.append(B * (1 / assumptions.L))
@@ -82,6 +97,7 @@ def _reachable(algorithm: Algorithm, assumptions: Assumptions) -> list[Direction
     """Return a basis of the smallest space that holds the first state, and its own successors."""
     basis = _span([algorithm.start(unknown(0, [MEAN]))])
     while True:
+        # Run one round from any state of the span. Stop when that adds no direction.
         known = AroundOptimum(assumptions, algorithm.n)
         polynomial = [_without_denominators(direction) for direction in basis]
         vectors = [known.new([direction.part]) for direction in basis]
@@ -94,6 +110,7 @@ def _reachable(algorithm: Algorithm, assumptions: Assumptions) -> list[Direction
 
 
 def _without_denominators(direction: Direction) -> Direction:
+    """Return a multiple of `direction` whose entries are polynomials in g."""
     denominator = prod({entry.denom for entry in direction.entries.values()})
     entries = {name: entry * denominator for name, entry in direction.entries.items()}
     return direction._replace(entries=entries)
@@ -107,7 +124,7 @@ def _span(states: list[State]) -> list[Direction]:
         for _ in states[0]:  # each order of the names gives other pivots
             directions = _directions(states, part, names)
             entries = [entry for direction in directions for entry in direction.entries.values()]
-            if all(entry.denom.is_ground for entry in entries):
+            if all(entry.denom.is_ground for entry in entries):  # no denominator has g
                 break
             names = [*names[1:], names[0]]
         basis += directions
@@ -147,13 +164,17 @@ def _sizes(algorithm: Algorithm, assumptions: Assumptions) -> dict[Key, Fraction
     def fresh_answers(call: Instruction, inputs: list[VectorForm]) -> list[VectorForm]:
         return [known.new(known.parts) * assumptions.L] if call.kind == "grad" else inputs
 
-    for _ in range(len(state) + 1):  # a round can carry a value to one more name
+    # A name's size is its largest coefficient when it first becomes nonzero. Each round can carry
+    # a value to one more name.
+    for _ in range(len(state) + 1):
         for name, value in state.items():
             if value:
                 sizes.setdefault(name, max(map(abs, value.values())))
         for branch in algorithm.branches:
             state = algorithm.run(branch, state, fresh_answers)
-    step = algorithm.lr * assumptions.L  # what only compression fills is taken for an update
+
+    # A name that stayed 0, such as the residual of a compressor, gets the size of an update.
+    step = algorithm.lr * assumptions.L
     return {name: _nearby_power_of_two(sizes.get(name, step)) for name in state}
 
 
@@ -164,12 +185,12 @@ def _nearby_power_of_two(value: Fraction) -> Fraction:
 # 2. The fixed point
 
 
-def _fixed_point(algorithm: Algorithm, state: State, coordinates: int) -> State | None:
+def _fixed_point(algorithm: Algorithm, state: State, num_coordinates: int) -> State | None:
     """Return the state, in multiples of b, that rests at x* on unequal data; None if none does.
 
     There the model, the input of every call, and the change of every name are zero.
     """
-    zeros = [state["x"]]
+    zeros = [state["x"]]  # the forms that must be 0; x* is the origin
 
     def at_optimum(call: Instruction, inputs: list[VectorForm]) -> list[VectorForm]:
         zeros.extend(inputs)
@@ -178,11 +199,15 @@ def _fixed_point(algorithm: Algorithm, state: State, coordinates: int) -> State 
     for branch in algorithm.branches:
         after = algorithm.run(branch, state, at_optimum)
         zeros += [after[name] - state[name] for name in state]
-    columns = [Unknown(DEVIATION, number) for number in (*range(1, coordinates + 1), 0)]  # b last
+
+    # Solve these linear equations for the coordinates. The last column is that of b.
+    columns = [Unknown(DEVIATION, number) for number in (*range(1, num_coordinates + 1), 0)]
     solution = _echelon([[_coefficient(form, column) for column in columns] for form in zeros])
-    if coordinates in solution:  # an equation 0 = b
+    if num_coordinates in solution:  # a pivot in the last column is the equation b = 0
         return None
-    values = [B, *(VectorForm() for _ in range(coordinates))]
+
+    # With the free coordinates at 0, each row says: coordinate + row[-1] b = 0.
+    values = [B, *(VectorForm() for _ in range(num_coordinates))]
     for pivot, row in solution.items():
         values[columns[pivot].number] = _times(-row[-1], B)
     return {name: substitute(value, values) for name, value in state.items()}
@@ -224,6 +249,8 @@ def _times(factor: FracElement, form: VectorForm) -> VectorForm:
     """Return the product with a factor, whose denominator must be a power of g."""
     if len(factor.denom.terms()) > 1:
         raise NoProofError("an invariant of the state is not a polynomial in the graph's matrix")
+
+    # factor = (sum of coefficient g^power) / (scale g^lowest)
     ((lowest,), scale) = factor.denom.terms()[0]
     product = VectorForm()
     for (power,), coefficient in factor.numer.terms():

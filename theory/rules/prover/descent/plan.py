@@ -6,6 +6,9 @@ The virtual iterate is the mean model, plus what the state has yet to add to it.
 
 so z' = z - lr / (1 - beta) g: it moves by plain gradient steps, whatever m is. The coordinates of
 a state are then z and m. In error feedback, z is the model less the mean residual.
+
+The *floor* is the part of a bound that does not fall with the rounds. `prover.template` defines
+names, coordinates and anchors, and how the unknowns are numbered.
 """
 
 from fractions import Fraction
@@ -46,7 +49,7 @@ class Plan(NamedTuple):
 
 
 def make_plan(algorithm: Algorithm, assumptions: Assumptions) -> Plan:
-    """Return a template whose first coordinate is z. No other changes if the origin is moved."""
+    """Return a template whose first coordinate is z. The others do not depend on the origin."""
     from_optimum = make_template(algorithm, assumptions)
     from_mean = _from_mean_model(algorithm, assumptions, from_optimum)
     z = _virtual_iterate(algorithm, assumptions, from_mean)
@@ -69,7 +72,7 @@ def _reads_b(form: VectorForm) -> bool:
 
 
 def _entries(state: State) -> list[VectorForm]:
-    """Return the values for weights that do not read b."""
+    """Return what to substitute in a coordinate's weights: 0 for b, and then each name's value."""
     return [VectorForm(), *state.values()]
 
 
@@ -78,7 +81,7 @@ def _from_mean_model(
 ) -> Template:
     """Return the template with the mean model as its first coordinate, and offsets from it.
 
-    Its vectors are these offsets. One of a model is scaled to the length of a step.
+    Its vectors are these offsets. That of a copy of the model is measured in lengths of a step.
     """
     names = list(template.state)
     at_rest = _entries(algorithm.start(unknown(0, [MEAN])))

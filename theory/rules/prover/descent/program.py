@@ -1,19 +1,30 @@
-"""The semidefinite program of all levels of a certificate.
+"""The semidefinite program that finds a Lyapunov function V on nonconvex or convex losses.
 
-`checker.descent` states the inequalities start, step and end of a Lyapunov function V, and
-`checker.levels` extends them to smaller step sizes. This module uses their terms:
+Its variables are the coefficients of V and a multiplier for each known fact. The inequalities of
+`checker.descent` hold if these three quadratic forms, the *remainders*, are positive definite:
+
+    start    -V(first state)                         - sum of multiplier * fact
+    step     V(state) - E V(next state) - measure    - sum of multiplier * fact
+    end      V(state)                                - sum of multiplier * fact
+
+To cover all smaller step sizes, `checker.levels` makes V and the multipliers polynomials in s. Each
+of their three levels then has its own remainders. `_choose_variables` lists the variables, `_build`
+gives each a column of the solver's matrix, and `_claim` turns a solution into the checker's input.
 
 z             the virtual iterate, which `plan` proposes
 measure       what a step must gain: a squared gradient norm or, on convex losses, f(z) - f*
 s             the step size as a share of the claim's limit, 0 < s <= 1
 level         one of the coefficients of (1 - s)², 2 s (1 - s) and s² in a quadratic polynomial
 sharper fact  an inequality that uses that the losses s f are (s L)-smooth, and not only L-smooth
-remainder     the larger side of an inequality, less the smaller side and multiples of known facts
 constant      a quantity of the problem that appears in the bound, such as sigma²
+unknown       a vector or number in the quadratic forms, such as a gradient; not a variable
+free entry    the coefficient of a product whose expectation is 0, which may take any value
+margin        how far above 0 the remainders' eigenvalues stay, to cover the solver's errors
 
-An order in the step size needs exact zeros, which no solver gives. So the low levels get only a few
-variables: f(z) - f*, the sharper facts, and the variance of the mean noise. All other unknowns then
-have rows of zeros there. Where two terms must cancel exactly, one variable sets both.
+A constant has the *order* k, that is the factor s^k, if its multiplier is exactly 0 at the first k
+levels. No solver gives exact zeros, so those levels get only a few variables: f(z) - f*, the
+sharper facts, and the variance of the mean noise. All other unknowns then have rows of zeros there.
+Where terms must cancel exactly, they are *tied*: one variable sets them all.
 """
 
 from collections import defaultdict
@@ -46,19 +57,19 @@ FORMS_PER_SHARPER_FACT = 3  # its factors of 1, s and s²
 
 
 class Slot(NamedTuple):
-    """A number of a claim, in a list of a level or in that of the sharper facts."""
+    """The place of one coefficient or multiplier in a `DescentClaim`."""
 
-    field: str
-    number: int
+    field: str  # the list: LYAPUNOV, START, STEP or END of a level, or SHARPER
+    number: int  # the index in that list
     level: int = 0
 
 
 class Variable(NamedTuple):
-    """An unknown of the program. It enters some slots, each with a factor."""
+    """A number that the solver chooses. It is added to each of its slots, times a factor."""
 
     slots: Mapping[Slot, Fraction]
     is_nonnegative: bool
-    constant: str = ""  # of which it is the multiplier, at `level`
+    constant: str = ""  # the constant that it multiplies in the bound, at `level`; or none
     level: int = 0
 
 
@@ -72,8 +83,9 @@ class Remainder(NamedTuple):
 class DescentProgram:
     """The search for a claim.
 
-    Only `with_constants` does it find one. Without, it tells whether there is one, and is smaller:
-    it leaves out what a constant bounds, since a huge multiplier outweighs all those terms.
+    `with_least_bound` needs `with_constants`. For `is_feasible`, a smaller program is enough. It
+    leaves out the unknowns that a constant bounds, such as the noise, since a huge multiplier of
+    that bound would outweigh all their terms.
 
     The state is expected about `lag` steps away from the virtual iterate. That only scales the
     unknowns for the solver.
@@ -106,18 +118,23 @@ class DescentProgram:
     def with_least_bound(
         self, values: Mapping[str, float], share: float, margins: Sequence[float]
     ) -> Iterator[DescentClaim]:
-        """Yield claims whose bound is least at that `share` of their step size."""
+        """Yield claims whose bound is least at s = `share`, for these `values` of the constants."""
         weights = [1.0]
-        if len(self._levels) > 1:
+        if len(self._levels) > 1:  # the levels' weights are (1 - s)², 2 s (1 - s) and s²
             weights = [sum(c * share**k for k, c in polynomial.items()) for polynomial in BASIS]
-        costs = [values.get(v.constant, 0) * weights[v.level] for v in self._variables]
+
+        # bound = sum of variable * its constant * the weight of its level
+        costs = [
+            values.get(variable.constant, 0) * weights[variable.level]
+            for variable in self._variables
+        ]
         normalized = self._program.normalized(np.array(costs))
         return map(self._claim, self._program.with_least_cost(normalized, margins))
 
     # The variables
 
     def _choose_variables(self) -> Iterator[Variable]:
-        """Yield the variables. A level below `order` gets only the few that it needs."""
+        """Yield one variable for the tied slots, and then those of the other slots."""
         order = self._plan.z.order if len(self._levels) > 1 else 0
         tied: Mapping[Slot, Fraction] = {}
         if self._is_convex:
@@ -130,18 +147,26 @@ class DescentProgram:
 
         variables = [*self._sharper_variables()] if len(self._levels) > 1 else []
         for level in self._levels:
-            if level >= order:
-                for term in range(len(self._conditions.end.larger)):
-                    slots = {Slot(LYAPUNOV, term, level): ONE}
-                    variables.append(Variable(slots, is_nonnegative=False))
-            for field, inequality in self._inequalities.items():
-                for number, fact in enumerate(inequality.facts):
-                    if self._is_offered(fact, field, level, order):
-                        slots = {Slot(field, number, level): ONE}
-                        variables.append(
-                            Variable(slots, not fact.is_equality, fact.constant, level)
-                        )
+            variables += self._level_variables(level, order)
         yield from (variable for variable in variables if tied.keys().isdisjoint(variable.slots))
+
+    def _level_variables(self, level: int, order: int) -> Iterator[Variable]:
+        """Yield the variables of one level. Below `order`, it gets only the few that it needs."""
+        # A coefficient for each term of V.
+        if level >= order:
+            for term in range(len(self._conditions.end.larger)):
+                yield Variable({Slot(LYAPUNOV, term, level): ONE}, is_nonnegative=False)
+
+        # A multiplier for each fact. That of an equality may be negative.
+        for field, inequality in self._inequalities.items():
+            for number, fact in enumerate(inequality.facts):
+                if self._is_offered(fact, field, level, order):
+                    yield Variable(
+                        slots={Slot(field, number, level): ONE},
+                        is_nonnegative=not fact.is_equality,
+                        constant=fact.constant,
+                        level=level,
+                    )
 
     def _sharper_variables(self) -> Iterator[Variable]:
         """Yield a multiplier for each sharper fact.
@@ -164,7 +189,11 @@ class DescentProgram:
         return slots
 
     def _distance_with_its_facts(self) -> dict[Slot, Fraction]:
-        """Return |z - x*|², with those multiples of the sharper facts in which z cancels."""
+        """Return |z - x*|², with those multiples of the sharper facts in which z cancels.
+
+        A step changes |z - x*|² by products <z - x*, gradient>. The step's remainder has no square
+        of z - x* to outweigh them, so the facts of convexity must cancel them exactly.
+        """
         descent = self._conditions.descent
         (z,) = (component.number for component in descent.z)
 
@@ -191,7 +220,7 @@ class DescentProgram:
             return False
         if fact.constant == HETEROGENEITY and field == START and not self._starts_unequal():
             return False
-        if fact.constant in (GAP, RADIUS):
+        if fact.constant in (GAP, RADIUS):  # f(x0) - f* and |x0 - x*|², which bound the first V
             return True
         if fact.constant == MEAN_NOISE and (self._is_convex or level >= 1):
             return True
@@ -208,6 +237,7 @@ class DescentProgram:
         conditions = self._conditions
         for (field, number, level), factor in variable.slots.items():
             if field == LYAPUNOV:
+                # One term of V: its first value, its expected fall in a step, and its value.
                 yield Remainder(START, level), conditions.start.smaller[number] * -factor
                 yield Remainder(STEP, level), conditions.step.larger[number] * factor
                 yield Remainder(END, level), conditions.end.larger[number] * factor
@@ -231,7 +261,7 @@ class DescentProgram:
         for column, variable in enumerate(self._variables):
             for remainder, form in self._additions(variable):
                 if variable.constant and not with_constants:
-                    if all(key.first == key.second for key in form):
+                    if all(key.first == key.second for key in form):  # a sum of squares
                         outweighed[remainder] |= form.unknowns()
                 elif column in forms[remainder]:
                     forms[remainder][column] += form
@@ -276,7 +306,7 @@ class DescentProgram:
         return SemidefiniteProgram(layouts, matrix, np.concatenate(targets), is_nonnegative)
 
     def _sizes(self, field: str) -> dict[Unknown, float]:
-        """Return the lag for all unknowns but z, the losses at z, and the noise."""
+        """Return the unknowns' scales: the lag, except for z, the losses at z, and the noise."""
         if field == START:
             return {}
         inequality = self._inequalities[field]
