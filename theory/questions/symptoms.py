@@ -91,6 +91,7 @@ def descent_shortfall(log: Log, step_size: float | None) -> str | None:
         return "the second half has too few values of the loss"
 
     # The fall from the third quarter to the last must be measurable.
+    # For values with independent noise, y_0 - 2 y_1 + y_2 has the variance 6 noise^2.
     noise = math.sqrt(np.mean(np.diff(np.r_[third_quarter, last_quarter], 2) ** 2) / 6)
     fall = float(third_quarter.mean() - last_quarter.mean())
     if fall <= DESCENT_SIGMAS * noise * math.sqrt(2 / len(last_quarter)) + loss.resolution:
@@ -113,6 +114,8 @@ def find_bad_values(log: Log) -> Finding | None:
     if log.blank_from is not None:
         reason = f"values are empty from step {log.blank_from}, which is how pandas writes NaN"
         return Finding(Verdict.UNDECIDED, reason, "write nan there, or remove those rows")
+
+    # consensus2 is the models' mean squared distance from their mean. Average it by fifths.
     for run in log.columns.get("consensus2", ()):
         if len(run.steps) >= 10:
             even_steps = np.linspace(run.steps[0], run.steps[-1], 1000)  # early probes are denser

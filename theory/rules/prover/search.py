@@ -1,4 +1,9 @@
-"""The search on strongly convex losses: the step sizes, the best rate, a bound and its floors."""
+"""The search on strongly convex losses: the step sizes, the best rate, a bound and its floors.
+
+A *claim* is the solver's evidence for E mean_i |x_i - x*|² <= rate^t start + floor. It counts only
+once the checker accepts it. The *decay* per round is 1 - rate. The floor has a term in the noise
+sigma² and, if the rule has a *bias*, one in the heterogeneity zeta².
+"""
 
 from collections.abc import Mapping
 from contextlib import suppress
@@ -24,7 +29,8 @@ ANY_RATE = 0.99999999  # at which only convergence is asked for
 RATE_RESOLUTION = 1e-5
 SPEED_RESOLUTION = 0.01  # as a share of 1 - rate
 STEP_RESOLUTION = 1.005  # the ratio of a step size without a proof to the largest with one
-# A range is a chain of certificates, from the largest step size down. A wide one asks for more.
+# A chain of claims covers the step sizes from the largest down. A link's width is the ratio of its
+# largest step size to its smallest; a wider link is harder to prove.
 FIRST_WIDTH = 1.1
 WIDTHS = (1000, 30, 4, 1.5, FIRST_WIDTH)
 RANGE = 1000  # the ratio of the largest step size to the smallest, at which the chain ends
@@ -32,7 +38,7 @@ MAX_LINKS = 6
 START_WEIGHT = 0.03  # of the bound's first term beside its floor, in what is minimized
 # The least floor is sought at these shares of the best decay per round, until it rises again.
 FLOOR_SHARES = (0.99, 0.93, 0.8, 0.65, 0.5, 0.35, 0.2, 0.1)
-OTHER_WEIGHT = 1e-4  # of all but that floor; it only keeps them finite
+OTHER_WEIGHT = 1e-4  # of the bound's other terms in that search; it only keeps them finite
 
 
 def find_certificate(question: Question, step_size: float | None) -> Certificate:
@@ -41,7 +47,7 @@ def find_certificate(question: Question, step_size: float | None) -> Certificate
     rate = None
     if step_size:
         rate = best_rate(question, step_size)
-        with suppress(NoProofError):  # it is about other step sizes
+        with suppress(NoProofError):  # a refusal of other step sizes does not affect this one
             steps = largest_steps(question)
     elif steps := largest_steps(question):
         largest = steps[0].step_size
@@ -165,10 +171,12 @@ def least_floors(question: Question, best: Claim) -> list[Claim]:
 def _least_floor(
     question: Question, program: ContractionProgram, best: float, constant: str
 ) -> Claim | None:
+    """Return the claim with the least floor in `constant`, among rates slower than `best`."""
     natural = _natural_values(question)
     values = {name: value * OTHER_WEIGHT for name, value in natural.items()}
     values[constant] = natural[constant]
     values = _with_parts_of_noise(values, question.n)
+
     proposals: list[Proposal] = []  # with falling costs
     for share in FLOOR_SHARES:
         rate = slower_rate(best, share, digits=3)

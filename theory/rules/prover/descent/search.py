@@ -1,6 +1,8 @@
 """The search on nonconvex or convex losses: the largest step size, and the choice of a bound.
 
-`program` lists the terms, such as level and measure.
+A *claim* is the solver's evidence for a bound, at one step size or also at all smaller ones. The
+latter needs a *scalable* rule, for which scaling the step size is the same as scaling the losses.
+`program` lists the other terms, such as z, level and measure.
 """
 
 from contextlib import suppress
@@ -108,11 +110,11 @@ def largest_step(question: DescentQuestion) -> DescentClaim | None:
 
 
 def expected_lag(question: DescentQuestion, limit: float) -> float:
-    """Return how many steps to expect between the state and z, if that is the largest step size.
+    """Return how many steps the state is expected to lag behind z, at the step size `limit`.
 
-    Strong compression and slow gossip allow only short steps, because they hold many back. At the
-    limit, the distance is between one step and 1 / L times the gradient. Their geometric mean
-    suits the solver best.
+    Strong compression and slow gossip hold many updates back, and so allow only short steps. At the
+    largest step size, the lag is between 1 step and 1 / (speed L) steps, where a round moves z by
+    speed times the gradient. The geometric mean of the two suits the solver best.
     """
     _, plan = question.planned(limit)
     if plan.z.order == 0:  # then z does not run ahead by what is held back
