@@ -19,7 +19,8 @@ from mpiddl.compression.direct import open_compressor
 from mpiddl.errors import CheckpointError
 from mpiddl.rules.runtime.arrays import ScalarLayer, Vector, Zero
 from mpiddl.rules.runtime.execution import RunningWorker
-from mpiddl.rules.runtime.messages import Message, compressor_of
+from mpiddl.rules.runtime.messages import compressor_of
+from mpiddl.rules.runtime.unsent import Message
 
 ARRAY_TYPES = {"array": np.ndarray, "vector": Vector, "zero": Zero, "scalar layer": ScalarLayer}
 PLAIN_TYPES = {type(None), bool, int, float, str, bytes, np.random.Generator, np.random.RandomState}
@@ -93,7 +94,7 @@ def save_worker(running: RunningWorker) -> dict[str, Any]:
 
     memory = running.worker.carried_over()
     channels = [(*key, memory.messages[key]) for key in memory.channels]
-    plain = memory.choices, memory.unsent, memory.stale_reads.histories, channels
+    plain = memory.choices, list(memory.unsent), memory.stale_reads.histories, channels
     saved["memory"] = encoder.encode(plain, "worker")
     saved["compressors"] = encoder.encode([*memory.channels.values()], "compressors")
     saved["arrays"] = [_stored(array) for array in encoder.arrays]
@@ -112,8 +113,8 @@ def load_worker(running: RunningWorker, saved: dict[str, Any]) -> None:
     choices, unsent, histories, channels = decoder.decode(saved["memory"])
     memory.choices.bit_generator.state = choices.bit_generator.state
     memory.stale_reads.histories = histories
-    for text, fields, *arrays in unsent:
-        memory.unsent.append(Message(text, MessageKey(*fields), *arrays))
+    for text, fields, *arrays in reversed(unsent):
+        memory.unsent.add(Message(text, MessageKey(*fields), *arrays))
 
     # Compressors with a state, such as PowerSGD's warm start, are opened and then filled.
     for text, fields, count in channels:

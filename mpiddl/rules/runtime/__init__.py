@@ -8,6 +8,7 @@ These modules run a rule on arrays. They may import the rest of the library.
 | `arrays`         | the vectors and the state that it sees                  |
 | `staleness`      | the past values of stale reads, and their delays        |
 | `messages`       | how a value is packed, sent and summed                  |
+| `unsent`         | compressed messages, found again by their multiples     |
 | `traffic`        | the count of rounds and bytes                           |
 | `execution`      | the workers in step, under MPI or in one process        |
 | `suspending`     | a worker that takes its gradients from the user's loop  |

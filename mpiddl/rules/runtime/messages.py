@@ -13,14 +13,14 @@ A factor is sent too, unless all senders have the same.
 
 from collections.abc import Sequence
 from enum import Enum, auto
-from functools import cache, lru_cache
-from math import isclose, nan, prod
+from functools import lru_cache
+from math import isclose, prod
 from typing import NamedTuple
 
 import numpy as np
 
 from mpiddl.architecture.means import CollectiveRunner
-from mpiddl.arrays import Array, ceil_div
+from mpiddl.arrays import Array
 from mpiddl.comm import Communicator
 from mpiddl.comm.collectives import allgathers, allreduces
 from mpiddl.comm.collectives import auto as auto_collective
@@ -30,24 +30,19 @@ from mpiddl.compression import ChannelState, Compressor, MessageKey, Shapes
 from mpiddl.compression.channels import parse_channel
 from mpiddl.compression.direct import MemorylessChannel
 from mpiddl.errors import ConfigurationError
+from mpiddl.rules.runtime.unsent import (
+    ROUNDING_ERRORS,
+    SAMPLED_ENTRIES,
+    Message,
+    UnsentMessages,
+    factor_of,
+    rules_out_multiple,
+    sample_of,
+)
 
-ROUNDING_ERRORS = 8  # in units of the last place, by which a computed multiple may be off
 FACTOR_TAG = 1
 SPARSE = "threshold:0"  # the compressor that sends all nonzero entries exactly
-SAMPLED_ENTRIES = 4096  # of a long vector, which settle most comparisons without a pass over it
-FINGERPRINT_TOLERANCE = 1e-5  # covers the ROUNDING_ERRORS of float32
 MIN_LARGE_BYTES = 1 << 20  # from here on, a sum's time depends on bandwidth and not on messages
-
-
-class Message(NamedTuple):
-    """A compressed vector. One that all workers have compressed together has their `mean`."""
-
-    compressor: str
-    key: MessageKey
-    decoded: Array
-    payload: Array = None
-    mean: Array = None
-    fingerprint: float | None = None  # of a layer, since there may be hundreds to tell apart
 
 
 class Envelope(NamedTuple):
@@ -126,72 +121,13 @@ def compress_jointly(channel: ChannelState, v: Array, comm: Communicator) -> Tas
             return stop.value.copy()
 
 
-def sample_of(v: Array) -> Array:
-    """Return all of a short v (b,), and evenly spaced entries of a long one."""
-    stride = ceil_div(v.size, SAMPLED_ENTRIES)
-    return v[:: stride | 1]  # an even stride might meet only one column of a matrix
-
-
-@np.errstate(all="ignore")
-def factor_of(v: Array, decoded: Array, rounding_errors: int = ROUNDING_ERRORS) -> float:
-    """Return the number a with v = a decoded, or 0 if there is none."""
-    if v.shape != decoded.shape:
-        return 0.0
-    if v.size > SAMPLED_ENTRIES:
-        if _rules_out_multiple(sample_of(v), sample_of(decoded)):
-            return 0.0
-        if np.array_equal(v, decoded):
-            return 1.0
-
-    largest = abs(decoded).argmax()
-    factor = float(v[largest] / decoded[largest])
-    allowed = rounding_errors * np.finfo(v.dtype).eps * abs(v)
-    return factor if (abs(v - factor * decoded) <= allowed).all() else 0.0
-
-
-def _rules_out_multiple(sample: Array, decoded_sample: Array) -> bool:
-    # The factor of a sample has rounding errors of its own.
-    return bool(sample.any()) and not factor_of(sample, decoded_sample, 4 * ROUNDING_ERRORS)
-
-
-@cache
-def _fingerprint_weights() -> Array:
-    return np.random.default_rng(0).uniform(-1, 1, SAMPLED_ENTRIES)
-
-
-@np.errstate(all="ignore")
-def fingerprint_of(v: Array) -> float:
-    """Return a number that the multiples of v (b,) share, and few other vectors; NaN for zero."""
-    sample = sample_of(v)
-    if norm := abs(sample).sum(dtype=float):
-        return float(abs(sample @ _fingerprint_weights()[: sample.size]) / norm)
-    positions = np.flatnonzero(v)
-    return float(positions.mean()) if positions.size else nan
-
-
-def pop_multiple(v: Array, messages: list[Message]) -> tuple[float, Message] | None:
-    """Remove the first message of which v (b,) is a multiple; return the factor and the message."""
-    fingerprint = None
-    for index, message in enumerate(messages):
-        if message.decoded.size != v.size:
-            continue
-        if index and message.fingerprint is not None:  # the newest is the usual match
-            if fingerprint is None:
-                fingerprint = fingerprint_of(v)
-            if not abs(fingerprint - message.fingerprint) <= FINGERPRINT_TOLERANCE:
-                continue
-        if factor := factor_of(v, message.decoded):
-            return factor, messages.pop(index)
-    return None
-
-
 def _encode_exactly(v: Array, nonzeros: int) -> tuple[float, Message | None]:
     """Return v (b,) as a factor times its shortest message, or no message if it stays dense."""
     key = MessageKey(0, 0, 0)
     forms = []
 
     sample = sample_of(v)
-    is_ruled_out = sample.size < v.size and _rules_out_multiple(sample, np.sign(sample))
+    is_ruled_out = sample.size < v.size and rules_out_multiple(sample, np.sign(sample))
     if v.size > 1 and not is_ruled_out and (factor := factor_of(v, np.sign(v))):
         compressor = "signs" if nonzeros == v.size else "terngrad"
         forms.append((factor, encode(compressor, np.sign(v), key)))
@@ -201,14 +137,14 @@ def _encode_exactly(v: Array, nonzeros: int) -> tuple[float, Message | None]:
     return min(forms, key=lambda form: form[1].payload.size) if forms else (1.0, None)
 
 
-def pack(value: Array, unsent: list[Message]) -> tuple[Envelope | None, Message | None]:
+def pack(value: Array, unsent: UnsentMessages) -> tuple[Envelope | None, Message | None]:
     """Return how `value` travels. Its message, if it has one, is removed from `unsent`."""
     v = value.ravel()
     nonzeros = int(np.count_nonzero(v != 0))  # booleans are counted much faster than floats
     if not nonzeros:
         return None, None
 
-    factor, message = pop_multiple(v, unsent) or _encode_exactly(v, nonzeros)
+    factor, message = unsent.pop_multiple(v) or _encode_exactly(v, nonzeros)
     if message is None:
         return Envelope(value.shape, value.dtype.str), None
 

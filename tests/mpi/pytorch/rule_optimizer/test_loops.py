@@ -13,7 +13,7 @@ import pytest
 import mpiddl
 from mpiddl import rules
 from mpiddl.errors import ConfigurationError, Diverged
-from mpiddl.rules.runtime import messages
+from mpiddl.rules.runtime import messages, unsent
 
 torch = pytest.importorskip("torch")
 nn = torch.nn
@@ -235,13 +235,13 @@ def test_layers_are_not_compared_in_pairs(compressor, comm, monkeypatch):
         return function(*arguments)
 
     calls = []
-    monkeypatch.setattr(messages, "factor_of", partial(counted, messages.factor_of))
+    monkeypatch.setattr(unsent, "factor_of", partial(counted, unsent.factor_of))
     monkeypatch.setattr(np, "shares_memory", partial(counted, np.shares_memory))
     monkeypatch.setattr(messages, "_encode_exactly", None)  # every message must be found
     monkeypatch.setattr("mpiddl.rules.runtime.worker.MAX_UNSENT_BYTES", 0)
 
     torch.manual_seed(comm.rank)
-    model = nn.ParameterList(torch.randn(64) for _ in range(60))
+    model = nn.ParameterList(torch.randn(64) for _ in range(300))
     with RuleOptimizer(model, late, LR, comm=MPI.COMM_SELF) as optimizer:
         for _ in range(2):
             sum(layer.square().sum() for layer in model).backward()
