@@ -359,8 +359,9 @@ class RuleOptimizer(Optimizer):  # type: ignore[misc]
         steps, dropped = zip(
             *session.comm.allgather((self.steps, self._steps_in_round)), strict=True
         )
+        final_model = np.asarray(session.worker.state.x)
         if is_current:
-            self._model.show_mean(session.worker.state.x, self.steps)
+            final_model = self._model.show_mean(final_model, self.steps)
         session.close()
 
         if len(set(steps)) > 1 and len(set(dropped)) > 1:  # whole rounds may differ in their steps
@@ -368,7 +369,7 @@ class RuleOptimizer(Optimizer):  # type: ignore[misc]
                 f"rank {steps.index(min(steps))} ran out of data after {min(steps)} steps, and "
                 f"another took {max(steps)}: give all ranks equally many batches. {UNEQUAL_SHARDS}"
             )
-        self._warnings.after_close(self.steps)
+        self._warnings.after_close(self.steps, final_model)
 
     def __enter__(self) -> Self:
         return self

@@ -14,6 +14,7 @@ import torch
 from torch import nn
 from torch.utils.weak import WeakIdKeyDictionary
 
+from mpiddl.arrays import Array
 from mpiddl.pytorch.rule_optimizer.frozen import FrozenParameters
 from mpiddl.rules import diloco, majority_vote, one_bit_adam
 from mpiddl.rules.runtime.session import RuleSession
@@ -27,7 +28,7 @@ REPEATED_DRAWS = (
 )
 OVERWRITTEN = (
     "this new RuleOptimizer has overwritten {name} of rank {rank} with that of rank 0: keep a "
-    "client's own layers outside the module that you pass, or load them after constructing it"
+    "client's own layers outside the module that you pass, or keep one optimizer for all rounds"
 )
 OTHER_FROZEN = (
     "the frozen parameter {name} differs from when the state dict was saved, which leaves it out: "
@@ -66,6 +67,8 @@ class _Run:
 
 
 _last_runs = WeakIdKeyDictionary()  # by model
+# The run that closed last, by a checksum of its final model. A copy of that model continues it.
+_last_result: dict[int, _Run] = {}
 
 
 class LoopWarnings:
@@ -122,13 +125,17 @@ class LoopWarnings:
         elif starts_round:
             # Adversarial training begins a step with the gradient of its inputs.
             tensors = (value for value in inputs if isinstance(value, torch.Tensor))
-            self._began_in_eval_mode = not any(v.is_leaf and v.requires_grad for v in tensors)
+            self._began_in_eval_mode = not any(v.requires_grad for v in tensors)
 
     def after_round_start(self) -> None:
         """Note the model from which training starts."""
         self.check_frozen()
         if self._run.start is None:
             self._run.start = self._model_checksum()
+            original = _last_result.get(self._run.start)
+            if original and self._last_run.seed is None and not self._session.rounds:
+                self._last_run = original
+                self._run.warned |= original.warned
 
     def before_update(self, lr: float) -> None:
         """Note a step whose gradient the rule is about to get; the scheduler is at `lr`."""
@@ -158,8 +165,13 @@ class LoopWarnings:
             self._warn(OTHER_FROZEN, name=name)
         self._saved_frozen = []
 
-    def after_close(self, steps: int) -> None:
+    def after_close(self, steps: int, final_model: Array) -> None:
         """Warn of what only the end of a run shows."""
+        result = checksum(final_model)
+        _last_result.clear()
+        if self._run.draws and result != self._run.start:
+            _last_result[result] = self._run
+
         self.check_frozen()
         if self._began_in_eval_mode and self._has_train_mode:
             self._warn(EVALUATION)

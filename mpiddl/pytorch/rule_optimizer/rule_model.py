@@ -144,12 +144,14 @@ class RuleModel:
             parameter.detach().copy_(view)
         torch.clear_autocast_cache()  # an enclosing autocast has copies of the former ones
 
-    def show_mean(self, x: Array, steps: int) -> None:
+    def show_mean(self, x: Array, steps: int) -> Array:
         """Write the ranks' mean of x and of the buffers into the model; collective.
 
-        Buffers of integers come from the rank that has taken the most `steps`.
+        Buffers of integers come from the rank that has taken the most `steps`. Returns x's mean.
         """
-        self.show(self._mean(x))
+        mean_x = self._mean(x)
+        self.show(mean_x)
+
         furthest = int(np.argmax(self._comm.allgather(steps)))
         for buffer in self.buffers():
             if buffer.is_floating_point():
@@ -157,6 +159,7 @@ class RuleModel:
                 overwrite(buffer, torch.from_numpy(mean).view(buffer.shape))
             else:
                 self._broadcast(buffer, furthest)
+        return mean_x
 
     def copy_from_rank_0(self) -> list[str]:
         """Take rank 0's parameters and buffers, and name those that differed; collective."""

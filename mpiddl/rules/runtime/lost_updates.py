@@ -1,13 +1,15 @@
 """Find a line such as `m += g` that was meant to change a vector in place.
 
 Vectors are values, so that line gives the variable m a new vector, and leaves the old one alone.
-Three signs show that an update was lost:
+Four signs show that an update was lost:
 
 - The function never reads m again, as in a helper that means to change its argument, or a loop that
   means to change the items of a list.
 - m was the old vector's only name, yet the rule goes on writing into that vector's layers.
 - The line meets the same kept vector round after round, as after `m = state.m`. A correct rule may
   start from one too, but it stores a result sooner or later, so only the end of a run tells.
+- The line meets one vector again, and in the whole run meets only zeros, as with a momentum that is
+  passed to a helper. The function does not store m back either.
 """
 
 import ast
@@ -24,6 +26,7 @@ import numpy as np
 from mpiddl.rules.runtime.arrays import Vector, on_rebinding
 from mpiddl.rules.runtime.execution import RunningWorker
 from mpiddl.rules.runtime.isolation import arrays_in
+from mpiddl.rules.runtime.unsent import sample_of
 from mpiddl.runtime.replicas import checksum
 
 
@@ -35,6 +38,9 @@ class _Target:
     first_round: int
     summary: tuple[int, int] | None = None  # from when a later round first met it there again
     is_lost: bool = False
+    stays_zero: bool = False  # on every visit, and the result is not stored back
+    is_met_again: bool = False
+    has_later_round: bool = False
     replaced: Vector | None = None  # kept for one round, if it has layers
     replaced_checksum: int = 0
 
@@ -43,6 +49,27 @@ class _Target:
         if self.replaced is not None:
             self.is_lost |= _checksum(self.replaced) != self.replaced_checksum
             self.replaced = None
+
+
+@dataclass
+class _Variable:
+    """A local variable on the left of an assignment, and the code that may see its new value."""
+
+    name: str
+    later_code: list[ast.stmt]
+
+    def is_read(self) -> bool:
+        return any(_has_name(statement, self.name, ast.Load) for statement in self.later_code)
+
+    def is_stored(self) -> bool:
+        """Return whether the vector itself is assigned or returned, alone or in a tuple."""
+        for statement in self.later_code:
+            if isinstance(statement, ast.Assign | ast.Return):
+                value = statement.value
+                items = value.elts if isinstance(value, ast.Tuple) else [value]
+                if any(isinstance(item, ast.Name) and item.id == self.name for item in items):
+                    return True
+        return False
 
 
 class LostUpdates:
@@ -66,6 +93,7 @@ class LostUpdates:
         """Look for the signs that only the end of a run shows."""
         for target in self._targets.values():
             target.check_replaced()
+            target.is_lost |= target.stays_zero and target.is_met_again and target.has_later_round
             vector = target.vector()
             if target.summary and vector is not None:
                 target.is_lost |= target.summary == self._summary(vector)
@@ -76,13 +104,22 @@ class LostUpdates:
         target = self._targets.get(place)
         if target is None:
             self._targets[place] = self._first_target(vector, frame)
-        elif target.first_round < self._log.rounds:
+            return
+
+        target.stays_zero = target.stays_zero and _looks_zero(vector)
+        target.is_met_again |= target.vector() is vector
+        if target.first_round < self._log.rounds:
+            target.has_later_round = True
             target.check_replaced()
             if target.vector() is vector:
                 target.summary = target.summary or self._summary(vector)
 
     def _first_target(self, vector: Vector, frame: FrameType) -> _Target:
-        target = _Target(weakref.ref(vector), self._log.rounds, is_lost=_is_never_read(frame))
+        target = _Target(weakref.ref(vector), self._log.rounds)
+        if variable := _updated_variable(frame):
+            target.is_lost = not variable.is_read()
+            target.stays_zero = _looks_zero(vector) and not variable.is_stored()
+
         if vector.has_layers:
             named = [*frame.f_locals.values(), *arrays_in(vars(self._state))]
             if sum(value is vector for value in named) <= 1:
@@ -99,23 +136,26 @@ def _checksum(vector: Vector) -> int:
     return checksum(np.asarray(vector).ravel())
 
 
-def _is_never_read(frame: FrameType) -> bool:
-    """Return whether `frame` is at `name += v`, and its source has no later use of that name."""
+def _looks_zero(vector: Vector) -> bool:
+    return not sample_of(np.asarray(vector).ravel()).any()
+
+
+def _updated_variable(frame: FrameType) -> _Variable | None:
+    """Return the variable, if the source shows that `frame` is at `name += v`."""
     code = frame.f_code
     try:
         lines, first_line = inspect.getsourcelines(code)
         function = ast.parse(dedent("".join(lines)))
     except (OSError, SyntaxError):  # no source, as for code that was typed at a prompt
-        return False
+        return None
     line = frame.f_lineno - first_line + 1
 
     private = set(code.co_varnames) - set(code.co_cellvars)  # which no other function can see
     for node in ast.walk(function):
         match node:
             case ast.AugAssign(target=ast.Name(id=name)) if node.lineno == line and name in private:
-                later_code = _statements_after(node, name, function)
-                return not any(_has_name(later, name, ast.Load) for later in later_code)
-    return False
+                return _Variable(name, _statements_after(node, name, function))
+    return None
 
 
 def _statements_after(update: ast.AugAssign, name: str, function: ast.Module) -> list[ast.stmt]:

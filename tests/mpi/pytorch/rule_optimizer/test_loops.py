@@ -165,6 +165,37 @@ def used_within_the_loop(worker, state, lr):
         state.x -= lr * gradient
 
 
+def lost_local_momentum(worker, state, lr):
+    def step(y, m):
+        m += worker.grad(y)
+        return y - lr * m
+
+    m = np.zeros_like(state.x)
+    state.x = step(step(state.x, m), m)
+
+
+def lost_in_a_growing_table(worker, state, lr):
+    if worker.round == 0:
+        state.table = {}
+    m = state.table.setdefault(worker.round // 2, 0 * state.x)
+    m += worker.grad(state.x)
+    state.x -= lr * m
+
+
+def stored_in_a_growing_table(worker, state, lr):
+    if worker.round == 0:
+        state.table = {"default": 0 * state.x}
+    m = state.table["default"]
+    m += worker.grad(state.x)
+    state.table[worker.round] = m
+
+
+def summed_from_zero(worker, state, lr):
+    total = np.zeros_like(state.x)
+    total += worker.grad(state.x)
+    state.x -= lr * total
+
+
 def lost_in_old_layers(worker, state, lr):
     y = state.x.copy()
     layers = worker.layers(y)
@@ -193,6 +224,8 @@ def layers_of_the_model(worker, state, lr):
     [
         *(lost_in_a_list, lost_in_the_state, written_back, from_an_anchor, from_a_shared_start),
         *(lost_in_a_helper, read_in_the_next_iteration, lost_in_a_loop, used_within_the_loop),
+        *(lost_local_momentum, summed_from_zero),
+        *(lost_in_a_growing_table, stored_in_a_growing_table),
         *(lost_in_old_layers, layers_before_the_decay, layers_of_the_model),
     ],
 )
@@ -308,6 +341,14 @@ def test_a_new_optimizer_that_repeats_the_draws(rule, seeds, repeats, comm):
             trained(rule, steps=1, model=model, seed=seed)
 
 
+def test_a_copy_of_the_model_repeats_the_draws_too(comm):
+    model = Network()
+    with warns_once("seed=round_number", only_if=comm.rank == 0):
+        for _ in range(3):
+            model = copy.deepcopy(model)
+            trained("fedavg", model=model)
+
+
 def test_a_resumed_or_repeated_run_may_keep_its_seed():
     model = Network()
     expected = trained("proxskip", model=model)
@@ -372,7 +413,8 @@ def test_a_pass_in_eval_mode_that_starts_a_round(use):
             for _ in range(3):
                 take_steps(model.train(), optimizer, 1)
                 with torch.set_grad_enabled(use != "no_grad"):
-                    outputs = model.eval()(INPUTS.clone().requires_grad_(use == "adversarial"))
+                    perturbation = torch.zeros(3, requires_grad=use == "adversarial")
+                    outputs = model.eval()(INPUTS + perturbation)
                 if use == "training":
                     outputs.sum().backward()
                     optimizer.step()
