@@ -340,6 +340,17 @@ class ModelExchange(Session):
             root = min(current, key=lambda worker: idle_seconds[worker])
         yield from self.broadcast_buffers(root)
 
+    def _get_state(self) -> dict[str, Any]:
+        state = super()._get_state()
+        if self._has_buffers and self.core.variant.timing_dependent:
+            # A resumed job that has no step left must still know whose buffers are the latest.
+            state["idle seconds"] = time.monotonic() - self._last_step_time
+        return state
+
+    def _restore(self, state: dict[str, Any]) -> None:
+        super()._restore(state)
+        self._last_step_time = time.monotonic() - state.get("idle seconds", inf)
+
     def _in_exchange(self) -> bool:
         return self._in_backward or bool(self.rounds and self.rounds.in_flight)
 

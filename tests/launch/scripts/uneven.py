@@ -100,13 +100,22 @@ def test_no_model_has_the_buffers_of_a_rank_that_finished_early(variant, early, 
     assert torch.load(next(folder.glob("model*.pt")))[counter] == 8
 
 
-def test_of_equally_many_steps_the_latest_give_the_buffers():
+def test_of_equally_many_steps_the_latest_give_the_buffers(tmp_path):
+    folder = WORLD.bcast(tmp_path)
     model, plain = with_batch_norm()
     with DistributedOptimizer(model, plain, "asp / ps") as optimizer:
         train(model, optimizer, range(2))
         model[1].running_mean.fill_(WORLD.rank)
         if WORLD.rank != 1:
             optimizer._exchange._last_step_time -= 3600
+        optimizer.save(folder)
+    assert model[1].running_mean == 1
+
+    model, plain = with_batch_norm()
+    with DistributedOptimizer(model, plain, "asp / ps") as optimizer:
+        optimizer.save(folder / "before any step")
+        optimizer.load(folder / "before any step")
+        optimizer.load(folder)
     assert model[1].running_mean == 1
 
 
