@@ -60,7 +60,6 @@ nav:
   - Train:
       - train/launch.md
       - train/auto.md
-      - train/local-steps.md
       - train/training.md
       - train/rules.md
       - train/allreduce.md

@@ -146,7 +146,7 @@ def test_a_sparse_rung_is_a_recipe_with_its_outer_optimizer():
 
 
 def test_the_manual_shows_the_costs_of_each_rung():
-    page = (ROOT / "docs/reference/auto-reference.md").read_text("utf-8")
+    page = (ROOT / "docs/maintain/calibration.md").read_text("utf-8")
     for name, rung in (ladder.COMPRESSED | ladder.FIXED).items():
         costs = [float(row["steps"]) for row in rung.runs()]
         summary = min(costs), median(costs), max(costs)
