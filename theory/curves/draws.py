@@ -39,6 +39,10 @@ class Draws:
         uniform = self.rng.random((len(workers), self.runs, batch))
         return (uniform * sizes[:, None, None]).astype(np.intp)
 
+    def noise(self, workers: Array, steps: Array, size: int) -> Array:
+        """Return standard normal numbers (k, S, size) for the gradients of k workers."""
+        return self.rng.standard_normal((len(workers), self.runs, size))
+
     def uniform(self, stream: StreamId, senders: Array, seqs: Array, size: int) -> Array:
         """Return numbers (k, S, size) in [0, 1)."""
         return self.rng.random((len(seqs), self.runs, size))
