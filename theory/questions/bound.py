@@ -15,8 +15,39 @@ from theory.theorem import Theorem
 
 INITIAL_ERRORS = frozenset({"Delta", "R2", INITIAL_SPREAD, INITIAL_MODEL_ERROR, INITIAL_GRAD_ERROR})
 STABILITY_MEASURES = (Measure.GROWTH, Measure.GROWTH_X)  # conditions, but no rate
-MAX_STEPS = 10**24
+
+# The search for the least number of steps.
+MAX_STEPS = 10**24  # far beyond any training run, so a target that needs more is out of reach
+STEPS_GROWTH = 100  # of the upper end while it is too low, which reaches MAX_STEPS in 12 tries
+STEPS_RESOLUTION = 10**10  # a larger count is found to one part in this many, which saves tries
+
+# The search for the largest step size.
+STEP_SIZE_RANGE = (1e-100, 1e100)  # wide enough for any units, and its ends' squares are floats
+BISECTIONS = 64  # which narrow the 200 decades to less than a float's precision
+STEP_SIZE_DIGITS = 14  # the later ones are rounding errors, which would turn 0.5 into 0.4999...
+JUST_ABOVE = 1 + 1e-9  # a factor beyond the tolerance with which conditions are compared
+
+# The limit of a bound. At INFINITE_T, a term that falls as T^(-1/3) or faster is below 1e-66, and
+# one that falls as 1 / T is near 1e-200.
 INFINITE_T = 10**200
+VANISHED = 1e-60  # with placeholders, which are near 1, a bound below this has no floor
+LEAST_FLOOR = 1e-100  # with the user's constants, which may be tiny, a smaller limit counts as 0
+
+# The exponent of T, where a theorem does not state it.
+DECADES = (8, 9, 10)  # of T: late enough for one term to lead, and early enough to resolve it
+EXPONENT_DIGITS = 2  # the faster terms still disturb the later ones
+UNRESOLVED_EXPONENT = -1  # of the initial error's term, if the bound no longer falls in floats
+
+# Stand-ins for constants. Only a rate is read from them, so they need only keep every term finite.
+INTEGER_PLACEHOLDER = 2  # with 1, factors such as H - 1 would remove a term
+REAL_PLACEHOLDER = 0.5  # inside (0, 1), as contractions, eigenvalues and momenta must be
+SPECIAL_PLACEHOLDERS = {
+    "gam": 1e-4,  # the conditions bound the two step sizes and omega from above
+    consensus_step.name: 1e-3,
+    "omega": 0.01,
+    "L": 1,  # must exceed mu
+    "a": 2,  # the offset of decreasing step sizes, at least L / mu
+}
 
 
 def symbol_names(*expressions: sp.Basic) -> set[str]:
@@ -110,13 +141,12 @@ class Bound:
 
         # Bisect on a logarithmic scale. A condition holds if its excess is at most 0.
         excesses = [condition.lts - condition.gts for condition in self.step_conditions]
-        low = 1e-100
-        high = 1e100
-        for _ in range(64):
+        low, high = STEP_SIZE_RANGE
+        for _ in range(BISECTIONS):
             middle = math.sqrt(low * high)
             admissible = all(evaluate(x, self.values | {"gam": middle}) <= 0 for x in excesses)
             low, high = (middle, high) if admissible else (low, middle)
-        return float(f"{low:.14g}")
+        return float(f"{low:.{STEP_SIZE_DIGITS}g}")
 
     @property
     def step_range(self) -> str:
@@ -128,7 +158,7 @@ class Bound:
             return "any gam > 0"
         strict = any(
             condition.rel_op in "<>"
-            and not _compile_condition(condition)(self.values | {"gam": largest * (1 + 1e-9)})
+            and not _compile_condition(condition)(self.values | {"gam": largest * JUST_ABOVE})
             for condition in self.step_conditions
         )
         return f"0 < gam {'<' if strict else '<='} {largest:.6g}"
@@ -150,8 +180,8 @@ class Bound:
             if high >= MAX_STEPS:
                 return None
             low = high
-            high = 100 * high
-        while high - low > max(1, high // 10**10):
+            high = STEPS_GROWTH * high
+        while high - low > max(1, high // STEPS_RESOLUTION):
             middle = (low + high) // 2
             low, high = (low, middle) if reached(self.round_up(middle)) else (middle, high)
         return self.round_up(high)
@@ -159,20 +189,22 @@ class Bound:
     @cached_property
     def _placeholders(self) -> dict[str, float]:
         """Admissible stand-in constants, zero only where the user's are, to find the rate."""
-        special = {"gam": 1e-4, consensus_step.name: 1e-3, "omega": 0.01, "L": 1, "a": 2}
-        values = {x: special.get(x, 2 if symbol(x).is_integer else 0.5) for x in self.symbols}
+        values: dict[str, float] = {}
+        for x in self.symbols:
+            usual = INTEGER_PLACEHOLDER if symbol(x).is_integer else REAL_PLACEHOLDER
+            values[x] = SPECIAL_PLACEHOLDERS.get(x, usual)
         return values | {x: 0 for x in set(self.values) - INITIAL_ERRORS if self.values[x] == 0}
 
     @cached_property
     def floor(self) -> float | None:
         """The limit of the bound as T grows; None if it is positive but cannot be evaluated."""
         has_rate = self.theorem.measure not in STABILITY_MEASURES
-        if not has_rate or self(**self._placeholders | {"T": INFINITE_T}) < 1e-60:
+        if not has_rate or self(**self._placeholders | {"T": INFINITE_T}) < VANISHED:
             return 0.0
         if set(self.missing) - INITIAL_ERRORS or self.violated_conditions():
             return None
         limit = self(**dict.fromkeys(INITIAL_ERRORS, 1.0), T=INFINITE_T)
-        return limit if limit > 1e-100 else 0.0
+        return limit if limit > LEAST_FLOOR else 0.0
 
     @cached_property
     def exponent(self) -> float:
@@ -188,5 +220,7 @@ class Bound:
             return -math.inf
 
         # For floor + c T^p, the differences between successive decades have the ratio 10^p.
-        first, second, third = (self(**self._placeholders | {"T": 10**k}) for k in (8, 9, 10))
-        return round(math.log10((second - third) / (first - second)), 2) if second > third else -1
+        first, second, third = (self(**self._placeholders | {"T": 10**k}) for k in DECADES)
+        if second > third:
+            return round(math.log10((second - third) / (first - second)), EXPONENT_DIGITS)
+        return UNRESOLVED_EXPONENT
