@@ -210,10 +210,12 @@ SSP_DELAYS = {taumax: (2 * s + 1) * (workers - 1), tauC: workers - 1, symbols.ta
 INITIAL_TERM = 2 * Delta / (gam * T)
 
 
-def _tuned_step(mean: sp.Expr, delay: sp.Expr, factor: sp.Expr = UNIT) -> TunedStep:
-    """Tune the step size so that the noise, of variance `factor` sigma2, dominates the delays."""
+def tuned_step(
+    mean: sp.Expr, delay: sp.Expr, factor: sp.Expr = UNIT, variance: sp.Expr = sigma2
+) -> TunedStep:
+    """Tune the step size so that the noise, `factor` times `variance`, dominates the delays."""
     limit = 1 / (L * (factor + 2 * delay))
-    noise = factor * sigma2
+    noise = factor * variance
     return TunedStep(
         step=sp.Min(limit, sp.sqrt(Delta / (L * T * noise))),
         value=2 * L * Delta * (factor + 2 * delay) / T + 4 * sp.sqrt(L * Delta * noise / T),
@@ -239,7 +241,7 @@ DELAY_THEOREMS = (
         bound=INITIAL_TERM + gam * L * sigma2 + 2 * gam**2 * L**2 * sigma2 * symbols.tauavg,
         derive=asynchronous,
         setting=SERVER,
-        tuned=_tuned_step(symbols.tauavg, EFFECTIVE_DELAY),
+        tuned=tuned_step(symbols.tauavg, EFFECTIVE_DELAY),
         reductions=(
             Reduction("bsp-nonconvex", NO_DELAY, Relation.IMPLIED_BY, target_values={n: UNIT}),
         ),
@@ -255,7 +257,7 @@ DELAY_THEOREMS = (
         bound=INITIAL_TERM + gam * L * (1 + 2 * gam * L * symbols.tauavg) * (1 + omega) * sigma2,
         derive=compressed_async,
         setting=SERVER.extended(**QSGD),
-        tuned=_tuned_step(symbols.tauavg, COMPRESSED_DELAY, 1 + omega),
+        tuned=tuned_step(symbols.tauavg, COMPRESSED_DELAY, 1 + omega),
         reductions=(
             Reduction("asgd-nonconvex", {omega: ZERO}),
             Reduction("qsgd-nonconvex", NO_DELAY, Relation.IMPLIED_BY, target_values=SINGLE_WORKER),
@@ -272,7 +274,7 @@ DELAY_THEOREMS = (
         bound=INITIAL_TERM + gam * L * sigma2 + 2 * gam**2 * L**2 * sigma2 * (workers - 1),
         derive=bounded_staleness,
         setting=SERVER,
-        tuned=_tuned_step(workers - 1, EFFECTIVE_SSP_DELAY),
+        tuned=tuned_step(workers - 1, EFFECTIVE_SSP_DELAY),
         reductions=(
             Reduction("asgd-nonconvex", {}, target_values=SSP_DELAYS),
             Reduction(

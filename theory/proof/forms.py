@@ -75,6 +75,17 @@ class Norm:
 
 
 @dataclass(frozen=True)
+class RootMeanSquare:
+    """sqrt((1/T) sum_{t<T} E|base|^2), one number for the whole run."""
+
+    base: Base
+    nonnegative = True
+
+    def __str__(self) -> str:
+        return f"rms({self.base})"
+
+
+@dataclass(frozen=True)
 class Scalar:
     """A non-negative number, such as a gap of function values."""
 
@@ -85,7 +96,7 @@ class Scalar:
         return self.name
 
 
-Atom = Inner | Norm | Scalar
+Atom = Inner | Norm | RootMeanSquare | Scalar
 ONE = Scalar("1")
 _Term = TypeVar("_Term")
 

@@ -9,7 +9,17 @@ from collections.abc import Iterator
 import sympy as sp
 
 from theory.proof.derivation import Proof
-from theory.proof.forms import ONE, Base, Form, Inequality, Inner, Norm, Scalar, Vector
+from theory.proof.forms import (
+    ONE,
+    Base,
+    Form,
+    Inequality,
+    Inner,
+    Norm,
+    RootMeanSquare,
+    Scalar,
+    Vector,
+)
 from theory.proof.setting import ProofSetting
 
 
@@ -22,7 +32,7 @@ def _names(item: object) -> Iterator[Base | Scalar | sp.Symbol]:
             yield from item.free_symbols
         case Vector() | Form():
             parts = tuple(term for term in item.terms.items() if term[1] != 0)
-        case Inequality() | Inner() | Norm():
+        case Inequality() | Inner() | Norm() | RootMeanSquare():
             parts = tuple(vars(item).values())
         case tuple():
             parts = item

@@ -26,12 +26,13 @@ def reduction_failure(theorem: Theorem, reduction: Reduction) -> str:
     source_values = dict(reduction.substitution)
     given = reduction.target_values
     target_values = source_values if given is None else dict(given)
-    conditions = [c.subs(source_values) for c in (*theorem.conditions, *reduction.assuming)]
+    given_conditions = map(theorem.expand, (*theorem.conditions, *reduction.assuming))
+    conditions = [c.subs(source_values) for c in given_conditions]
     if sp.false in conditions:
         return "the conditions exclude the limit"
     domain = Domain(c for c in conditions if c != sp.true)
     for condition in target.requirements:
-        required = condition.subs(target_values)
+        required = target.expand(condition).subs(target_values)
         if required != sp.true and not domain.implies(required):
             return f"{reduction.to} needs {required}"
 

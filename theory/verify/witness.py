@@ -20,7 +20,7 @@ import sympy as sp
 
 from theory.common import choices
 from theory.proof.facts import Facts, ProofError, Scope, SquareRoot, depends_on_step
-from theory.proof.forms import ONE, Atom, Base, Form, Inner, Norm, Scalar, Vector
+from theory.proof.forms import ONE, Atom, Base, Form, Inner, Norm, RootMeanSquare, Scalar, Vector
 from theory.proof.runs import Array, SimulatedRun, deviation, dot, mean, next_step, sq_norm
 from theory.proof.setting import ProofSetting
 from theory.symbols import LOCALS, MEANING, consensus_step, distance_bound, workers, zeta2_star
@@ -235,6 +235,8 @@ class Evaluator:
                 return dot(self(term.left), self(term.right))
             case Norm():
                 return np.asarray(np.sqrt(sq_norm(self(term.base))))
+            case RootMeanSquare():
+                raise ProofError(f"{term} has no value at a single step")
             case Base() | Scalar():
                 if term not in self._values:
                     # None marks a name that is being looked up, so that a cycle shows.

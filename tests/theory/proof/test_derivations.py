@@ -89,6 +89,10 @@ NAMES = {
     "composition-convex",
     "choco-convex",
     "asgd-feedback-convex",
+    "pipelined-sgd-nonconvex",
+    "local-gossip-nonconvex",
+    "local-ef-nonconvex",
+    "choco-nonconvex",
 }
 
 # A point in the domain of every theorem.

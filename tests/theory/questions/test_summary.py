@@ -50,8 +50,8 @@ def test_formulas_use_the_usual_notation():
         ((CENTRAL, "BSP", "sparsification"), "ef-sgd-nonconvex", "n**3/delta**4"),
         (("PS", "ASP", "none"), "asgd-nonconvex", "tau"),
         (("gossip", "BSP", "none"), "dpsgd-nonconvex-atc", "n**3/p**4"),
-        (("gossip", "BSP", "quantization"), "choco-sgd", "n**3*q**4/p**8"),
-        (("gossip", "local SGD", "sparsification"), "choco-sgd", "H**4*n**3/(delta**4*p**8)"),
+        (("gossip", "BSP", "quantization"), "choco-nonconvex", "n**3*q**4/p**8"),
+        (("gossip", "local SGD", "sparsification"), "choco-nonconvex", "H**4*n**3/(delta**4*p**8)"),
     ],
 )
 def test_iterations_before_linear_speedup(table, setting, theorem, after):

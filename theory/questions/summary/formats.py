@@ -39,9 +39,9 @@ LEGEND = (
     "Compare rates only within a group, and as upper bounds. Not tight in s: the factor s in the "
     "leading term comes from the proof; on a quadratic with small steps, the noise floor does not "
     "depend on the staleness.",
-    "Linear speed-up after: the order of T from which the largest term depends on n and T only "
-    "through n T, for sigma, zeta and G of order 1. That term can still exceed BSP's, as by a "
-    "power of q. On a server, tau is at least n - 1.",
+    "Linear speed-up after: the order of T from which the largest term is that of BSP without "
+    "compression, for sigma, zeta and G of order 1. If it stays larger, the entry says how many "
+    "times more steps the bound needs. On a server, tau is at least n - 1.",
     "Bytes are totals over all workers, per round (H steps of local SGD): B for a full vector, C "
     "for a compressed one, k neighbours. A server replies uncompressed; all-reduce gathers "
     "compressed messages.",
@@ -173,6 +173,13 @@ def format_rate(result: RateResult, tex: bool) -> str:
     return f"{'O~' if result.logarithmic else 'O'}({terms})"
 
 
+def format_speedup(result: RateResult, show: Callable[[Sequence[sp.Expr]], str]) -> str:
+    """Return the steps before linear speed-up, or how far the rate stays behind synchronous SGD."""
+    if result.slowdown:
+        return f"never: {show([result.slowdown])} times the steps"
+    return show(result.speedup_after) if result.speedup_after else "never"
+
+
 def _theorem_cell(result: RateResult) -> str:
     """Return "name (remarks); also other names"."""
     cell = result.theorem
@@ -201,13 +208,12 @@ def _lines(
             if not results:
                 lines.append(_Line("no theorem", *combination, objective, rate="open"))
             for result in results:
-                transient = result.speedup_after
                 line = _Line(
                     result.assumptions,
                     *combination,
                     objective=result.objective,
                     rate=formula(format_rate(result, tex)),
-                    speedup_after=formula(format_terms(transient, tex)) if transient else "never",
+                    speedup_after=format_speedup(result, lambda x: formula(format_terms(x, tex))),
                     theorem=escape_text(_theorem_cell(result)),
                 )
                 lines.append(line)
@@ -301,6 +307,7 @@ def as_json(rows: Sequence[RateRow], exponents: Exponents) -> str:
             "rate": format_rate(result, tex=False),
             "terms": list(map(str, result.rate)),
             "linear_speedup_after": transient and format_terms(transient, tex=False),
+            "slowdown": result.slowdown and format_terms([result.slowdown], tex=False),
             "assumptions": result.assumptions,
             "remarks": result.remarks,
             "other_theorems": result.other_theorems,

@@ -6,7 +6,7 @@ as 1 / (1 - lam). A monomial is then dropped if another has no smaller exponent 
 
 import math
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from functools import cache
 from itertools import combinations, product
 
@@ -149,6 +149,20 @@ def at_unit_scales(terms: Iterable[sp.Expr]) -> tuple[sp.Expr, ...]:
     return tuple(original[x] for x in _prune(original))
 
 
+def _leading_term(terms: Sequence[sp.Expr]) -> sp.Expr:
+    """Return the term that falls most slowly with T, and then with n."""
+    return max(terms, key=lambda x: (exponent(x, T), exponent(x, n)))
+
+
+def steps_factor(rate: Iterable[sp.Expr]) -> sp.Expr:
+    """Return the factor c for which the leading term is a power of c / (n T), for noise of order 1.
+
+    For large T, the rate then needs c times as many steps as that of synchronous SGD.
+    """
+    leading = _leading_term(at_unit_scales(rate))
+    return sp.powdenest(leading ** (-1 / exponent(leading, T)), force=True) * n * T
+
+
 def transient_time(
     rate: Iterable[sp.Expr], lower_limits: Iterable[sp.Expr] = ()
 ) -> tuple[sp.Expr, ...] | None:
@@ -158,8 +172,8 @@ def transient_time(
     fewer steps. It is None if that never happens.
     """
     terms = at_unit_scales(rate)
-    slowest = exponent(terms[0], T)
-    leading = max((x for x in terms if exponent(x, T) == slowest), key=lambda x: exponent(x, n))
+    leading = _leading_term(terms)
+    slowest = exponent(leading, T)
     if exponent(leading, n) != slowest:
         return None
 
