@@ -29,7 +29,8 @@ def setting_of(bound: BoundRecord) -> str:
     if not bound.terms:
         return f"ridge {bound.ridge}, {bound.workers} workers with sorted shards, {steps}"
     workers = "MPI ranks" if bound.backend == "mpi" else "simulated workers"
-    return f"L = {bound.L:g}, mu = {bound.mu:g}, {bound.workers} {workers}, {steps}"
+    repeated = f"; MPI ranks repeat the first {bound.mpi_steps}" if bound.mpi_steps else ""
+    return f"L = {bound.L:g}, mu = {bound.mu:g}, {bound.workers} {workers}, {steps}{repeated}"
 
 
 def cells(bound: BoundRecord) -> list[str]:

@@ -11,7 +11,7 @@ from scipy.stats import chi2
 from bench.commands.bounds import judging, runs
 from bench.commands.bounds.proving import predict
 from bench.commands.bounds.runs import errors_of_run, rule_of
-from bench.commands.bounds.setting import CONTROLS, LONG_DELAYS, PERIODS, STEPS
+from bench.commands.bounds.setting import CONTROLS, LONG_DELAYS, MPI_STEPS, PERIODS, STEPS
 from bench.html import write_report
 from mpiddl.rules import survey
 
@@ -57,7 +57,7 @@ def judge(name, function=None, prediction=None):
     prediction = prediction or prediction_of(name)
     running = replace(rule, function=function or rule.function)
     errors = errors_of_run(running, prediction.blocks, seed=1, delays=prediction.delays)
-    return judging.judge_bound(name, prediction, errors, "simulator")
+    return judging.judge_bound(name, prediction, errors)
 
 
 @pytest.fixture(scope="module")
@@ -99,6 +99,16 @@ def test_stale_sgd_attains_its_worst_case_and_only_delays_beyond_the_limit_fail(
     assert not judge("stale_sgd", prediction=allowed).controls[LONG_DELAYS]
 
 
+@pytest.mark.parametrize(("share", "verdict"), [(1, "HOLDS"), (1 - 1e-6, "FAILS")])
+def test_mpi_must_repeat_the_first_steps(share, verdict):
+    rule = rule_of("local_sgd")
+    prediction = prediction_of("local_sgd")
+    errors = errors_of_run(rule, prediction.blocks, seed=1)
+    repeated = replace(rule, function=partial(short_steps, share=share))
+    first = errors_of_run(repeated, prediction.blocks, seed=1, steps=MPI_STEPS)
+    assert judging.judge_bound("local_sgd", prediction, errors, first).verdict == verdict
+
+
 def test_a_run_above_the_nonconvex_bound_fails():
     assert (
         judging.VIOLATIONS["nonconvex"]
@@ -133,7 +143,7 @@ def test_no_proof_is_undecided_and_a_run_that_is_not_a_number_fails():
     assert judge("local_sgd", prediction=unproved).verdict == "UNDECIDED"
     errors = dict.fromkeys(prediction.blocks, np.full(runs.rounds_of("local_sgd") + 1, np.nan))
     errors = {name: run[1:] if "nonconvex" in name else run for name, run in errors.items()}
-    assert judging.judge_bound("local_sgd", prediction, errors, "mpi").verdict == "FAILS"
+    assert judging.judge_bound("local_sgd", prediction, errors).verdict == "FAILS"
 
 
 def test_the_allowed_excess_keeps_the_chance_of_a_false_alarm():
