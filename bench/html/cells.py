@@ -15,7 +15,8 @@ from bench.output.schema import ARCHITECTURES, SYNCHRONIZATIONS, CellRecord
 INTRO = (
     "Every synchronization mode on every architecture. Each cell shows the algorithm that reaches "
     "the target first, with its simulated time and the bytes sent by all ranks until then. Stars "
-    "mark the lowest values."
+    "mark the lowest values. Each algorithm has its best step size, and cells can also differ in "
+    "their graph."
 )
 
 
@@ -60,7 +61,8 @@ def _cell(record: CellRecord | None, fastest: float, fewest: float) -> Markup:
         (size(record.bytes_to_target), record.bytes_to_target == fewest),
     ):
         values.append(element("strong", f"{text} \u2605") if is_best else element("span", text))
-    return element("td", record.algorithm, element("small", values[0], ", ", values[1]))
+    costs = element("small", values[0], ", ", values[1])
+    return element("td", record.algorithm, costs, title=record.variant)
 
 
 def _or_inf(value: float | None) -> float:

@@ -37,14 +37,14 @@ HOW_TO_READ = (
     "agrees with theory, FAILS if it does not, and is UNDECIDED if the interval is too wide."
 )
 CHECKS_INTRO = (
-    "Each variant was trained under MPI and must equal an independent NumPy recursion on the same "
-    "batches. Thin lines are the mean of many runs of that recursion. The broad, pale line under "
+    "Each variant was trained under MPI and must equal an independent NumPy reference on the same "
+    "batches. Thin lines are the mean of many runs of that reference. The broad, pale line under "
     "each is the curve that theory predicts from the data; networks have none."
 )
 LAWS_INTRO = (
-    "MPI runs that start at the optimum, against formulas without fitted constants. P is the mean "
-    "squared distance of the workers' models from the path of their mean gradient. Limits: 0.15 "
-    "for the exponent and 20 % for each value, plus sampling error."
+    "MPI runs that start at the optimum, against formulas without fitted constants. The drift P is "
+    "the mean squared distance of the workers' models from one that gets all gradients at once. "
+    "Limits: 0.15 for the exponent and 20 % for each value, plus sampling error."
 )
 UNFINISHED = "This run did not finish; the page shows the rows that did."
 
@@ -183,7 +183,7 @@ def _describe_step_sizes(results: ResultFolder, name: str, rows: Sequence[RowRec
 def _bounds(results: ResultFolder, with_plots: bool) -> Iterator[tuple[str, str, Markup]]:
     if results.bounds:
         first = results.bounds[0]
-        parts = [intro(f"Rules of the survey, trained with {bounds.setting_of(first)}.")]
+        parts = [intro(" ".join(bounds.introduction(first)))]
         legend = bounds.LEGEND if first.terms else bounds.LEGEND_ON_DATA
         entries = (element("li", element("b", name), f": {text}") for name, text in legend.items())
         parts.append(element("ul", *entries, class_="checks"))

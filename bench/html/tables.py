@@ -6,7 +6,7 @@ from typing import NamedTuple
 from urllib.parse import quote
 
 from bench.harness.families import FAMILIES, family_of
-from bench.html.markup import Markup, Piece, element
+from bench.html.markup import Markup, Piece, element, join
 from bench.output.bounds import TERM_LABELS
 from bench.output.bounds import cells as bound_cells
 from bench.output.numbers import (
@@ -19,15 +19,15 @@ from bench.output.numbers import (
     size,
     typeset,
 )
-from bench.output.schema import BoundRecord, RowRecord, VerdictRecord
+from bench.output.schema import EVIDENCE_LABELS, BoundRecord, RowRecord, VerdictRecord
 
 # The name and the tooltip of each figure of a variant, in the order of `_cells`.
 COLUMNS = (
-    ("verdict", "theory: follows the predicted curve; recursion: equals its NumPy recursion only"),
+    ("verdict", "theory: follows the predicted curve; reference: only equals its NumPy reference"),
     ("workers", "workers + dedicated servers"),
     ("step", "step size; ! if the tuned one is at the edge of the grid"),
     ("gap", "f - f* of the averaged or server model: mean over seeds, 95 % interval in details"),
-    ("relative to bsp", "the gap divided by that of bsp"),
+    ("relative to bsp", "the gap divided by that of synchronous SGD"),
     ("predicted", "the same ratio as theory predicts it"),
     ("time to target", "simulated time until the gap is below the target"),
     ("bytes to target", "simulated, of all ranks"),
@@ -36,7 +36,7 @@ COLUMNS = (
     ("bytes per round", "sent by all ranks per round, and whether this matches the formula"),
     ("simulated time", "duration of the run on the simulated network"),
     ("time waiting", "fraction of simulated time that workers wait for communication"),
-    ("rounds late", "updates that a gradient missed on the curve, divided by n: mean, max"),
+    ("rounds late", "updates that a gradient missed, divided by n: mean, max; not a worker's lead"),
     ("lead over slowest", "staleness: rounds of the slowest worker missing in a pull: mean, max"),
     ("MPI vs simulator", "whether the MPI and simulated curves are bitwise identical"),
 )
@@ -67,7 +67,8 @@ def data_table(
 
 def badge(outcome: str, evidence: str = "") -> Markup:
     """Return an outcome as a coloured badge, which names the evidence if there is any."""
-    text = ": ".join(filter(None, (f"{OUTCOME_MARKS.get(outcome, '')} {outcome}", evidence)))
+    label = EVIDENCE_LABELS.get(evidence, evidence)
+    text = ": ".join(filter(None, (f"{OUTCOME_MARKS.get(outcome, '')} {outcome}", label)))
     return element("span", text, class_=f"badge {outcome.lower()} {evidence}".strip())
 
 
@@ -148,7 +149,7 @@ def _cells(row: RowRecord) -> list[_Cell]:
         _Cell(f"{row.n} + {row.servers}" if row.servers else str(row.n)),
         _step(row),
         gap,
-        _Cell(format_plain(row.gap_over_bsp, 3)),
+        _ratio_to_bsp(row),
         _Cell(format_plain(row.predicted_gap_over_bsp, 3)),
         _to_target(row, seconds(row.seconds_to_target), seconds(row.tuned_seconds_to_target)),
         _to_target(row, size(row.bytes_to_target), size(row.tuned_bytes_to_target)),
@@ -161,6 +162,14 @@ def _cells(row: RowRecord) -> list[_Cell]:
         _Cell(_mean_and_max(row.staleness)),
         _Cell(_mark(row.identical, "same", "differs")),
     ]
+
+
+def _ratio_to_bsp(row: RowRecord) -> _Cell:
+    """Return the ratio, and bsp's step size unless both rows have that of the table."""
+    ratio = format_plain(row.gap_over_bsp, 3)
+    if row.gap_over_bsp is None or row.bsp_step_size in (None, row.step_size):
+        return _Cell(ratio)
+    return _Cell(join([ratio, _small(f"bsp at step size {format_plain(row.bsp_step_size, 3)}")]))
 
 
 def _mean_and_max(rounds: Mapping[str, float] | None) -> str:
@@ -190,7 +199,8 @@ def bounds(records: Sequence[BoundRecord]) -> Markup:
     if not records[0].terms:
         return _bounds_on_data(records)
     names = [f"{term}, {kind}" for term in TERM_LABELS.values() for kind in ("measured", "proved")]
-    headers = (element("th", name, scope="col") for name in ("rule", "verdict", *names, "faults"))
+    names = ["rule", "verdict", *names, "bugs caught"]
+    headers = (element("th", name, scope="col") for name in names)
     body = (
         element(
             "tr",

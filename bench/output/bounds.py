@@ -8,11 +8,10 @@ from bench.output.schema import BoundRecord
 TERM_LABELS = {"rate": "rate", "noise_floor": "noise", "bias": "bias", "nonconvex": "nonconvex"}
 LEGEND = {
     "rate": "the factor by which the squared distance from the optimum shrinks per round",
-    "noise": "the squared distance that remains per sigma², a gradient's variance; measured to 3 %",
-    "bias": "the same per zeta², the mean square of the workers' gradients at the optimum",
+    "noise": "the squared distance that gradient noise leaves, per sigma²; measured to 3 %",
+    "bias": "the squared distance that differences in the workers' data leave, per zeta²",
     "nonconvex": "the mean squared gradient along a run on a cosine; the others are on quadratics",
-    "proved": "for all such losses: derived from the rule's code, and checked exactly",
-    "faults": "planted beside the run; a loose bound misses some, which changes no verdict",
+    "bugs caught": "of those planted in extra runs, such as short steps; no verdict depends on it",
 }
 LEGEND_ON_DATA = {  # of a result folder of version 0.6.0
     "measured": "the workers' mean squared distance from the optimum at the end of one MPI run",
@@ -29,8 +28,19 @@ def setting_of(bound: BoundRecord) -> str:
     if not bound.terms:
         return f"ridge {bound.ridge}, {bound.workers} workers with sorted shards, {steps}"
     workers = "MPI ranks" if bound.backend == "mpi" else "simulated workers"
-    repeated = f"; MPI ranks repeat the first {bound.mpi_steps}" if bound.mpi_steps else ""
-    return f"L = {bound.L:g}, mu = {bound.mu:g}, {bound.workers} {workers}, {steps}{repeated}"
+    repeated = f"; MPI repeats the first {bound.mpi_steps}" if bound.mpi_steps else ""
+    return f"{bound.workers} {workers}, {steps}{repeated}"
+
+
+def introduction(bound: BoundRecord) -> list[str]:
+    """Return the sentences above a table of bounds."""
+    if not bound.terms:
+        return [f"Rules of the survey, trained with {setting_of(bound)}."]
+    losses = f"{bound.L:g}-smooth, {bound.mu:g}-strongly convex losses"
+    return [
+        f"Bounds proved from each rule's code for all {losses}.",
+        f"Measured on its worst loss: {setting_of(bound)}.",
+    ]
 
 
 def cells(bound: BoundRecord) -> list[str]:
@@ -49,8 +59,14 @@ def cells(bound: BoundRecord) -> list[str]:
     return [*texts, f"{caught} of {len(bound.controls)}" if bound.controls else "-"]
 
 
+def omissions(bounds: Sequence[BoundRecord]) -> list[str]:
+    """Return a sentence for each rule whose row has dashes."""
+    names = [bound.rule for bound in bounds if set(bound.terms) == {"noise_floor"}]
+    return [f"{name} mixes its parameters, so one run tests only the noise." for name in names]
+
+
 def conclusions(bounds: Sequence[BoundRecord]) -> list[str]:
-    """Return sentences on how tight the bounds are, and which controls they catch."""
+    """Return sentences on how tight the bounds are, and which planted bugs they catch."""
     decays = []
     floors = []
     for bound in bounds:
@@ -69,9 +85,7 @@ def conclusions(bounds: Sequence[BoundRecord]) -> list[str]:
             f"Decay per round is within {100 * max(decays):.2f} % of the proof; "
             f"proved floors are {min(floors):.2f} to {max(floors):.2f} times those measured."
         )
-    for bound in bounds:
-        if set(bound.terms) == {"noise_floor"}:
-            sentences.append(f"{bound.rule} mixes its parameters, so one run tests only the noise.")
+    sentences += omissions(bounds)
     for control in dict.fromkeys(name for bound in bounds for name in bound.controls):
         results = [bound.controls[control] for bound in bounds if control in bound.controls]
         sentences.append(f"Caught for {sum(results)} of {count(len(results), 'rule')}: {control}.")

@@ -151,7 +151,7 @@ def draw_rule() -> Figure:
 
 
 def draw_bounds(records: Sequence[BoundRecord]) -> Figure:
-    """Return a picture of MPI runs on the worst quadratics, below their proved bounds."""
+    """Return a picture of runs on the worst quadratics, below their proved bounds."""
     series = {record.rule: record.series for record in records}
     figure = Figure(figsize=(8.5, 2.5), layout="constrained")
     panels = figure.subplots(1, len(BOUND_TITLES), sharey=True)
@@ -165,7 +165,7 @@ def draw_bounds(records: Sequence[BoundRecord]) -> Figure:
             color=COLOURS[0],
             ms=4,
             mfc="none",
-            label="measured under MPI",
+            label="measured",
         )
         axes.set(xlabel="steps", ylabel="squared distance from x*", yscale="log")
         axes.set_title(title, loc="left", fontsize=10, fontweight="bold")

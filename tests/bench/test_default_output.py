@@ -28,15 +28,15 @@ def console():
 @pytest.mark.parametrize(
     ("model", "ending"),
     [
-        ("slow:1,factor=5", "slowest gradient: 2.5 times the mean"),  # of 5, 1, 1 and 1
-        ("constant:1", "gradients take constant:1"),
-        ("constant:0", "gradients take constant:0"),
+        ("slow:1,factor=5", "takes 2 s on average, and a step's slowest 5 s"),  # of 5, 1, 1 and 1
+        ("constant:1", "a gradient takes 1 s"),
+        ("constant:0", "a gradient takes 0 s"),
     ],
 )
 def test_slow_workers_are_described_only_if_there_are_any(console, model, ending):
     table = replace(table_of(ranks=4), compute_times=stragglers.parse(model, 0))
     Printer(console).legend([SimpleNamespace(table=table)], NETWORKS["10gbe"])
-    assert ending in console.file.getvalue().splitlines()[-1]
+    assert console.file.getvalue().splitlines()[-1].endswith(ending)
 
 
 def test_each_table_names_the_type_behind_its_bytes(console):

@@ -87,14 +87,14 @@ def test_a_quick_bench_holds_and_writes_its_report(tmp_path):
     assert lines[at].split()[:3] == ["asp", "1", "0.3"]
     error, limit = re.search(r"([\d.]+)%/([\d.]+)%", lines[at]).groups()
     assert max(float(error), 5) <= float(limit)
-    assert lines[at + 1].strip() == DESCRIPTIONS["asp"]
-    assert "f* = 0.1004\n" in job.out
+    assert lines[at + 1].startswith(f"  asp / ps:servers=2 ({DESCRIPTIONS['asp']}) ")
+    assert lines[at + 1].endswith(f" {rows_of(tmp_path)[1]['theorem']}")
+    assert "minimum 0.1004\n" in job.out
 
     # Only the evidence that occurs is explained, once, and no progress line splits the table.
     explained = [line.split()[0] for line in lines if "independent NumPy version" in line]
     assert explained == ["theory:"]
     assert "[checking rows" not in job.out
-    assert "no --claims, so verdicts.json is empty" in lines
 
     page = (tmp_path / "report.html").read_text("utf-8")
     for text in (

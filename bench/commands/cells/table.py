@@ -8,17 +8,24 @@ from bench.commands.cells.results import AlgorithmResult, CellResults
 from bench.output.numbers import seconds, size
 from bench.output.schema import ARCHITECTURES, SYNCHRONIZATIONS
 
+CELLS_LEGEND = """\
+* best in the table; time is simulated, bytes are summed over ranks
+Each cell shows its fastest algorithm at its best step size, so cells can also differ in their
+graph or method. To change one thing at a time, compare the variant strings below.
+"""
+ALGORITHMS_LEGEND = """\
+* best of its cell; time and bytes are counted until the target is first reached
+f - f* is the final loss above the minimum; an asp run ends with its fastest worker, so it has
+taken fewer gradients"""
+
 
 def show(console: Console, results: CellResults) -> None:
     """Print the table of cells and the table of all algorithms."""
     console.print(f"\n{results.description}\n", markup=False)
     console.print(_cells(results))
-    console.print("* best in the table; time is simulated, bytes are summed over ranks\n")
+    console.print(CELLS_LEGEND)
     console.print(_algorithms(results))
-    console.print(
-        "* best of its cell; time and bytes are counted until the target is first reached;"
-    )
-    console.print("f - f* is the final value")
+    console.print(ALGORITHMS_LEGEND)
     for algorithm, reason in results.cells.left_out.items():
         console.print(f"left out: {algorithm.name}: {reason}", markup=False)
 
