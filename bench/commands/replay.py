@@ -116,6 +116,9 @@ def _replay(options: Options, network: NamedNetwork | None) -> bool:
     assert options.out is not None
     recordings = load_all(options.out, options.name)
     console = open_console()
+    descriptions = (getattr(one.run.problem, "data_description", "") for one in recordings)
+    for description in filter(None, dict.fromkeys(descriptions)):
+        console.print(description, markup=False)
 
     replays = []
     for recording in recordings:

@@ -157,7 +157,8 @@ def _problem(saved: _RecordingSchema, folder: Path) -> Problem:
     from bench.inputs.datasets import read
 
     options = {name: value for name, value in saved.options.items() if name not in ("loss", "data")}
-    return read(folder / Path(saved.dataset).name).problem(saved.n, saved.seed, **options)
+    data = read(folder / Path(saved.dataset).name, scaling=options.pop("features", "standardised"))
+    return data.problem(saved.n, saved.seed, **options)
 
 
 def _run(saved: _RecordingSchema, event_log: Any, folder: Path) -> Run:

@@ -140,6 +140,8 @@ def _problems(results: ResultFolder, with_plots: bool) -> Iterator[tuple[str, st
     for number, name in enumerate(results.problems, 1):
         rows = [row for row in results.rows if row.problem == name]
         text = intro(_describe_problem(results, name, rows))
+        if data := results.settings(name).data_description:
+            text = join([intro(data), text])
         plots = curves.curves(results, name) if with_plots else None
         table = tables.variants(rows, name, curves.gap_name(results, name))
         yield f"problem-{number}", name, join([text, plots, table])

@@ -108,7 +108,7 @@ class Experiment:
         workers = sorted({own.problem.workers for own in self.settings})
         sweeps_workers = bool(self.candidates[0].workers)
 
-        return {
+        described = {
             "problem": problem.name,
             "parameters": problem.layout.size,
             "workers": workers if sweeps_workers else workers[0],
@@ -123,6 +123,9 @@ class Experiment:
             "steps": setting.steps,
             "runs": self.runs,
         }
+        if data := getattr(problem, "data_description", ""):
+            described["data_description"] = data
+        return described
 
 
 def _problem_options(problem: Problem) -> dict[str, object]:
@@ -137,8 +140,11 @@ def _problem_options(problem: Problem) -> dict[str, object]:
             sharding = "sorted" if given.get("sort") else "iid"
         options["sharding"] = sharding
         options["batch"] = problem._batch_size or FULL_BATCH
-        for name in ("sort", "batch", "lam", "penalty", "features", "labels"):
+        for name in ("sort", "batch", "lam", "penalty"):
             given.pop(name, None)
+        if "labels" in given:  # the arrays of `from_arrays`
+            given.pop("features", None)
+            del given["labels"]
 
     if isinstance(problem, FiniteSum):
         penalty = problem._penalty

@@ -10,9 +10,12 @@ import numpy as np
 
 from mpiddl.arrays import Array
 from mpiddl.errors import BufferMismatch, ConfigurationError
+from mpiddl.registry import unknown_message
 
 # Avoid importlib.resources and pathlib: import time adds up with 32 ranks on one machine.
 FOLDER = os.path.join(os.path.dirname(__file__), "data")
+SCALINGS = ("standardised", "raw")  # of the features; the first is the default
+MAX_RAW_VALUE = 1e10  # beside a larger feature, rounding hides the others from Newton's method
 
 
 class Dataset(NamedTuple):
@@ -84,6 +87,25 @@ def standardised(features: Any) -> Array:
     return table
 
 
+def scaled(features: Any, scaling: str) -> Array:
+    """Return a new float64 array (m, p) of `features`, "standardised" or "raw" by `scaling`.
+
+    Raises as `standardised` does, and ConfigurationError for a raw value that is too large.
+    """
+    if scaling not in SCALINGS:
+        raise ConfigurationError(unknown_message("scaling", str(scaling), SCALINGS))
+    if scaling == "standardised":
+        return standardised(features)
+
+    table = as_float64("features", features, 2)
+    for column in np.flatnonzero(~(np.abs(table) < MAX_RAW_VALUE).all(axis=0)):
+        raise ConfigurationError(
+            f"column {column} of the features cannot be used raw: it holds a NaN or a number of "
+            f"size {MAX_RAW_VALUE:g} or more; drop or rescale it"
+        )
+    return table
+
+
 def label_signs(labels: Any) -> Array:
     """Return -1 for the smaller and +1 for the larger label; `labels` (m,) has two values."""
     values = as_float64("labels", labels, 1)
@@ -94,9 +116,9 @@ def label_signs(labels: Any) -> Array:
     return 2.0 * indices - 1.0
 
 
-def signed_rows(features: Any, labels: Any) -> Array:
-    """Return y_k (a_k, 1): standardised features and a column of ones, times the label's sign."""
-    table = standardised(features)
+def signed_rows(features: Any, labels: Any, scaling: str = "standardised") -> Array:
+    """Return y_k (a_k, 1): the `scaled` features and a column of ones, times the label's sign."""
+    table = scaled(features, scaling)
     y = label_signs(labels)
     if len(table) != len(y):
         raise ConfigurationError(f"{len(table)} rows of features but {len(y)} labels")

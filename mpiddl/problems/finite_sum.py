@@ -35,6 +35,8 @@ class FiniteSum(SampledProblem):
     `options` are sharding, batch, sort, zeta2 and dtype, see `SampledProblem`.
     """
 
+    data_description = ""  # of a user's data, which results show: its size, scaling and label
+
     def __init__(
         self,
         name: str,

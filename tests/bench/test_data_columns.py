@@ -65,13 +65,11 @@ def test_quantities_and_typing_errors_are_not_categories(read, form):
         read(rows(lambda i: "oops" if i == 7 else form.format(i)))
 
 
-def test_a_refusal_names_the_column_that_looks_like_the_label(read):
+def test_a_refusal_names_the_column_that_was_taken_as_the_label(read):
     text = "".join(f"{i % 2}\t{i / 7}\t{i / 3}\n" for i in range(30))
-    with pytest.raises(ConfigurationError, match="for column 1, pass --label 1"):
+    with pytest.raises(ConfigurationError, match="column 3 has 30 .* Check --label.* softmax"):
         read(text)
     assert read(text, label="1").labels.tolist() == [0, 1] * 15
-    with pytest.raises(ConfigurationError, match="Pass --loss softmax"):
-        read("".join(f"{i / 7}\t{i / 3}\n" for i in range(30)))
 
 
 @pytest.mark.parametrize(

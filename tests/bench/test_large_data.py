@@ -15,11 +15,13 @@ from bench.harness.variants import parse_spec
 from bench.inputs import datasets, memory
 from bench.inputs.memory import Host, require_memory
 from bench.options import Options
+from bench.predictions.adapters import objective_of
 from bench.predictions.planning import baseline, variant_plan
 from bench.predictions.study import MonteCarloSampler, run_study
 from mpiddl.errors import ConfigurationError
 from tests.bench.tables import table_of
 from theory.curves import objective
+from theory.curves.sparse_rows import SparseRows
 
 W8A_ENTRIES = 49_749 * 300
 
@@ -61,6 +63,31 @@ def test_points_that_share_a_pass_over_the_data_keep_their_values(monkeypatch):
     for function in (model.loss, model.gradient):
         expected = [function(point) for point in x]
         np.testing.assert_allclose(objective.along_curves(function, model, x), expected)
+
+
+@pytest.mark.parametrize("loss", ["logistic", "least_squares", "softmax"])
+@pytest.mark.parametrize("scaling", ["standardised", "raw"])
+@pytest.mark.parametrize("density", [0.05, 0.9])
+def test_large_data_have_the_values_of_plain_products(monkeypatch, loss, scaling, density):
+    random = np.random.default_rng(0)
+    features = random.normal(size=(600, 30)) * (random.random((600, 30)) < density)
+    labels = random.integers(2 if loss == "logistic" else 3, size=600)
+    problem = datasets.from_arrays(features, labels, loss, scaling).problem(
+        3, 0, sharding="disjoint"
+    )
+    x = random.normal(size=(5, problem.layout.size))
+
+    def values(model):
+        constants = model.smoothness, model.global_smoothness
+        return model.loss(x), model.gradient(x), *model.local_gradients(x[None]), constants
+
+    plain = values(objective_of(problem))
+    monkeypatch.setattr(objective, "MAX_CACHED_ENTRIES", 0)
+    monkeypatch.setattr(objective, "OUTPUTS_PER_BLOCK", 1)
+    large = objective_of(problem)
+    assert isinstance(large._table, SparseRows) == (density < 0.1)
+    for found, expected in zip(values(large), plain, strict=True):
+        np.testing.assert_allclose(found, expected, rtol=1e-10, atol=1e-13)
 
 
 def checked_row(table, name, grid=None):

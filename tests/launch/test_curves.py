@@ -116,7 +116,8 @@ def test_own_data_gets_every_check_and_can_be_replayed(tmp_path):
     lines = (f"{'yes' if a + c > 0 else 'no'},{a},{b}\n" for a, b, c in samples)
     data.write_text("ill,a,b\n" + "".join(lines))
     chosen = variants("local-4", "easgd-4", "stale-gossip-3", "ssp-3", "asp")
-    job = launch(6, [*QUICK, "--problem", str(data), "--label", "ill", *chosen, "--out", str(out)])
+    options = ["--problem", str(data), "--label", "ill", "--features", "raw"]
+    job = launch(6, [*QUICK, *options, *chosen, "--out", str(out)])
     assert job.code == 0, job.all
     local, *_, ssp, asp = rows = rows_of(out)
     assert [row["verdict"] for row in rows] == ["HOLDS"] * 5
@@ -135,6 +136,8 @@ def test_own_data_gets_every_check_and_can_be_replayed(tmp_path):
     data.unlink()
     replay = launch(1, ["-m", "mpiddl.bench", "replay", str(out)])
     assert (replay.code, replay.out.count(" yes ")) == (0, 3), replay.all
+    for text in job.out, page, replay.out:
+        assert "80 rows and 2 features, used raw. The label is column 1" in " ".join(text.split())
 
 
 @pytest.fixture(scope="module")

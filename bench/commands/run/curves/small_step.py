@@ -1,14 +1,26 @@
-"""Notice a step size that is too small to tell a table's variants from synchronous SGD."""
+"""Notice a step size that is too small to tell a table's variants apart, or to learn.
+
+For a user's data, runs with the other scaling of the features show whether that is the cause.
+"""
 
 from collections.abc import Sequence
+from dataclasses import replace
+
+import numpy as np
 
 from bench.commands.run.curves.rows import CheckedRow
-from bench.predictions.study import TOLERANCE
+from bench.predictions.planning import BSP, table_step_size, variant_plan
+from bench.predictions.study import FEW_RUNS, TOLERANCE, MonteCarloSampler
+from bench.predictions.tables import ProblemTable
+from mpiddl.errors import ConfigurationError
 from theory.curves.algorithm import Algorithm
 from theory.curves.objective import LinearModel
 
 SMALL_STEP = 0.2  # as a share of 1 / L, the usual step size
 SUGGESTED_FACTOR = 10  # which keeps a small step within 2 / L, where gradient descent is stable
+SLOW_SHARE = 0.1  # of the initial gap; if bsp leaves more, the other scaling is tried
+MIN_STEP_FACTOR = 3  # by which that must raise the step size, and
+MIN_GAP_FACTOR = 2  # lower the share of the gap that is left, to be advised
 
 
 def _is_synchronous_sgd(algorithm: Algorithm) -> bool:
@@ -17,8 +29,45 @@ def _is_synchronous_sgd(algorithm: Algorithm) -> bool:
     return algorithm.is_averaging and is_lossless and is_in_step
 
 
+@np.errstate(all="ignore")  # the initial gap may be 0
+def _share_left(table: ProblemTable) -> float:
+    """Return the share of the initial gap that `bsp` leaves at the table's step size."""
+    assert table.step_size is not None
+    sampler = MonteCarloSampler(table, variant_plan(table, BSP, None))
+    gaps = sampler.gaps([table.step_size] * FEW_RUNS).mean(axis=0)
+    return float(gaps[-1] / gaps[0])
+
+
+def _scaling_advice(rows: Sequence[CheckedRow], are_alike: bool) -> str:
+    """Return the advice to scale the features the other way, if runs show that it helps."""
+    table = rows[0].table
+    data = table.source
+    step_size = table.step_size
+    if isinstance(data, str) or not any(row.plan.step_size == step_size for row in rows):
+        return ""
+    if step_size is None or ((share := _share_left(table)) < SLOW_SHARE and not are_alike):
+        return ""
+
+    scaling = "standardised" if data.scaling == "raw" else "raw"
+    other = replace(table, source=replace(data, scaling=scaling), _problems={}, _objectives={})
+    try:
+        other.step_size = table_step_size(other, [row.plan.spec for row in rows])
+    except ConfigurationError:  # the values do not allow that scaling
+        return ""
+    if other.step_size < MIN_STEP_FACTOR * step_size:
+        return ""
+
+    other_share = _share_left(other)
+    if not MIN_GAP_FACTOR * other_share < share:
+        return ""
+    return (
+        f"Try --features {scaling}: the step size is then {other.step_size:g}, and bsp leaves "
+        f"{100 * other_share:.2g} % of that problem's initial gap, against {100 * share:.3g} % here"
+    )
+
+
 def small_step_notice(rows: Sequence[CheckedRow]) -> str:
-    """Return a notice if most of one table's `rows` end like `bsp` at a small step; else ""."""
+    """Return a notice if a small step makes one table's `rows` alike or slow; else ""."""
     table = rows[0].table
     model = table.objective()
     if not isinstance(model, LinearModel):
@@ -31,12 +80,17 @@ def small_step_notice(rows: Sequence[CheckedRow]) -> str:
         ends_like_bsp = abs(row.gap.value - row.baseline.gap) <= TOLERANCE * row.baseline.gap
         if is_small and ends_like_bsp and not row.plan.spec.has_optimizer:
             alike.append(row)
-    if 2 * len(alike) <= len(others):
-        return ""
+
+    are_alike = 2 * len(alike) > len(others)
+    advice = _scaling_advice(rows, are_alike)
+    if not are_alike:
+        cause = f"{getattr(table.source, 'scaling', '')} features make the step size small"
+        return advice and f"notice: on {table.name}, {cause}. {advice}"
 
     step_size = max(row.study.step_size for row in alike)
+    advice = advice or f"Try a larger one, as with --grid {SUGGESTED_FACTOR * step_size:g}"
     return (
         f"notice: on {table.name}, the step size {step_size:g} is so small that {len(alike)} of "
         f"{len(others)} other variants end within {TOLERANCE:.0%} of bsp, so a pass says little. "
-        f"Try a larger one, as with --grid {SUGGESTED_FACTOR * step_size:g}"
+        f"{advice}"
     )
