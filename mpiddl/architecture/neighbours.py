@@ -4,7 +4,13 @@ from dataclasses import dataclass, field
 from typing import ClassVar
 
 from mpiddl.architecture import ServerlessArchitecture
-from mpiddl.architecture.topology import Matrix, find_topology, matrices_of, require_weights
+from mpiddl.architecture.topology import (
+    Matrix,
+    find_topology,
+    matrices_of,
+    require_weights,
+    topologies,
+)
 from mpiddl.architecture.weights import digest
 from mpiddl.errors import ConfigurationError
 from mpiddl.synchronization import Synchronization
@@ -31,6 +37,11 @@ class GraphArchitecture(ServerlessArchitecture):
         example = f"{self.name}:{self.graph},gamma=0.2"
         check_interval(self.gamma, "(0, 1]", f"{self.name} requires gamma", example)
         require_weights(self.weights)
+
+    @classmethod
+    def _missing_value_remedy(cls) -> str:
+        """Return what the parser advises if a specification names no graph."""
+        return f"write {cls.name}:ring, or name a file or one of {', '.join(topologies)}"
 
     def matrices(self, n: int) -> tuple[Matrix, ...]:
         """Return the cycle of mixing matrices (n, n) for gamma = 1."""

@@ -171,6 +171,14 @@ def test_a_missing_argument_is_named():
         Variant.parse("bsp / allreduce / identity / partitioned:512KB")
 
 
+@pytest.mark.parametrize("typed", ["gossip", "gossip:gamma=0.5", "push_sum", "D2", "tracking"])
+def test_a_missing_graph_gets_the_graphs_and_a_spelling_that_parses(typed):
+    with pytest.raises(ConfigurationError, match="one of .*exponential.*torus") as refusal:
+        Variant.parse(f"bsp / {typed}")
+    advised = re.search(r"write (\S+),", str(refusal.value))[1]
+    assert Variant.parse(f"bsp / {advised}").architecture.name == typed.partition(":")[0].lower()
+
+
 @pytest.mark.parametrize("text", ["asp / ps:2", "bsp / sgd:0,1"])
 def test_a_surplus_value_gets_a_remedy(text):
     with pytest.raises(ConfigurationError, match="name the options .* decimals with a point"):
