@@ -1,7 +1,20 @@
-"""The algorithms of the survey, one round each. `bench rule` compares them if it is given no file.
+"""The algorithms of the survey, as rules: functions that say what one worker does in one round.
 
-A copy of this file is a valid FILE. Tests hold each rule but `scaffold`, which the library lacks,
-to the library's variant on the same batches.
+Every worker calls the rule once per round, with the step size `lr` and two objects of its own.
+`state` holds what it keeps between rounds, and `worker` computes gradients and communicates:
+
+    state.x                  this worker's model, a flat vector
+    state.NAME               any other vector; it is zero until the rule assigns it
+    worker.n                 the number of workers
+    worker.grad(y)           the gradient of this worker's loss at y, on a new batch
+    worker.mean(v)           the mean of v over all workers
+    worker.mix(v)            a weighted mean of v over this worker and its neighbours
+    worker.compress(v)       v as a receiver would decode it
+    worker.stale(v, limit)   v as it was up to `limit` rounds ago
+
+mpiddl/reference/run_rules.py implements both objects in plain mpi4py. `python -m mpiddl bench rule`
+compares these rules, or those in your copy of this file. Tests check that each rule computes the
+same models as the library's variant; only `scaffold` has no variant.
 """
 
 
