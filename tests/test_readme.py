@@ -71,7 +71,8 @@ def test_the_taste_prints_the_rows_that_are_shown(tmp_path: Path):
 
 
 def test_the_reference_program_prints_what_the_course_shows():
-    assert not missing(block("text", "scaffold", guide("course/index")), run("run_rules"))
+    page = guide("course/index")
+    assert not missing(block("text", "scaffold", page), run("run_rules", page=page))
 
 
 def test_the_lesson_with_pytorch_gets_its_theorem_and_its_first_rows():

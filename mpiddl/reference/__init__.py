@@ -1,4 +1,4 @@
-"""Standalone programs to learn from, using only NumPy and mpi4py.
+"""The minimal library: standalone programs to learn from, in plain mpi4py.
 
     mpirun -np 4 python -m mpiddl.reference.NAME
 
@@ -12,14 +12,17 @@ how the messages of one algorithm travel:
     dpsgd                    decentralized SGD on a ring               3
     stale_gossip             gossip with bounded staleness             3
     pipelined_allreduce      all-reduce overlapped with later steps    1
+    eager_allreduce          all-reduce that waits for no gradient     1
     wait_free_backprop       all-reduce overlapped with backward       1
     topk_error_feedback      sparsification with error feedback        1
     qsgd                     unbiased quantization                     1
     powersgd                 low-rank compression                      1
     choco_sgd                gossip with compression                   3
 
-Each of these can be copied and run on its own. Its `Variant` line names the library's version of
-the algorithm, which computes the same models up to rounding. The programs do not validate
-arguments, and all ranks must start from the same float64 model. An asynchronous all-reduce needs
-progress in the background and has no short program: see `mpiddl.architecture.eager`.
+Each of these can be copied and run on its own, with NumPy. Its `Variant` line names the full
+library's version of the algorithm, which computes the same models up to rounding. The functions do
+not validate their arguments, and all ranks must start from the same float64 model.
+
+With `--device cuda`, a program imports `on_gpu` and hands CuPy arrays to a CUDA-aware MPI. Only its
+`main` knows the device: NumPy passes a call on to CuPy if an argument, or `like`, is a CuPy array.
 """

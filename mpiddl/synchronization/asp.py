@@ -7,7 +7,8 @@ Notation t counts the updates of all workers, and tau_t those between a read and
 Cost    one exchange every H steps, H `period`
 Differs from the paper: follows Downpour SGD, with equal fetch and push intervals.
 
-Program mpiddl/reference/ssp_server.py::server, with staleness=math.inf
+Program mpiddl/reference/ssp_server.py::server, with --staleness inf;
+        mpiddl/reference/eager_allreduce.py::train, on all-reduce
 Update  mpiddl/architecture/server.py::AsyncServer.apply_push applies an update on arrival
 """
 

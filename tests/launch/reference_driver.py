@@ -5,15 +5,18 @@ Rank 0 writes the results as JSON to the file given as the argument; see test_re
 
 from __future__ import annotations
 
+import inspect
 import io
 import json
 import math
 import re
 import sys
 import time
-from contextlib import redirect_stdout
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import redirect_stderr, redirect_stdout
 from pathlib import Path
 from types import ModuleType, SimpleNamespace
+from unittest.mock import patch
 
 import numpy as np
 
@@ -24,7 +27,7 @@ from mpiddl.event_log import SNAPSHOT_LOG
 from mpiddl.layout import Layout
 
 FOLDER = Path(mpiddl.__file__).parent / "reference"
-PROGRAMS = sorted(path.stem for path in FOLDER.glob("[a-z]*.py") if path.stem != "run_rules")
+PROGRAMS = sorted({path.stem for path in FOLDER.glob("[a-z]*.py")} - {"run_rules", "on_gpu"})
 STEPS, LR, SEED = 12, 0.1, 3
 
 # "program" or "program synchronization": its arguments, a piece of its code, a bug to put there.
@@ -41,12 +44,22 @@ CASES = {
     "stale_gossip asp": ({"staleness": math.inf}, "sum(models)", "2 * y"),
     "pipelined_allreduce": ({"delay": 1}, "lr * total / comm.size", "lr * total"),
     "pipelined_allreduce ssp:3": ({"delay": 3}, "popleft()", "pop()"),
+    "eager_allreduce": ({}, "total / comm.size", "total / sum(ready)"),
     "wait_free_backprop": ({}, "(1 - hidden**2)", "(1 - hidden)"),
     "topk_error_feedback": ({"k": 8}, "residual[indices] = 0", "residual[:] = 0"),
     "qsgd": ({"levels": 4}, "scale + u", "scale + 0.5"),
     "powersgd": ({}, "m = residual + ", "m = "),
     "choco_sgd": ({"k": 8, "gamma": 0.3}, "2 * public[rank]", "2 * x"),
 }
+FLAGS = {"period": "--period", "staleness": "--staleness", "delay": "--staleness"}
+BAD_OPTIONS = [
+    *(f"{name} --period 0" for name in ("ring_allreduce", "sync_server", "dpsgd")),
+    *(f"ssp_server --staleness {value}" for value in ("-1", "nan", "many")),
+    *(f"stale_gossip --staleness {value}" for value in ("0", "nan")),
+    *(f"pipelined_allreduce --staleness {value}" for value in ("-1", "61", "inf")),
+    *(f"{name} --device gpu" for name in PROGRAMS),
+    "qsgd --period 4",
+]
 
 
 def load(name, bug=None):
@@ -84,6 +97,20 @@ def with_straggler(comm, gradient, workers, lead):
         return gradient(x, t)
 
     return delayed
+
+
+def eager_replay_order(history):
+    """Return the library's replay order for rounds in which the ranks `history` contribute."""
+    counts = np.cumsum(history, axis=0)
+    workers = counts.shape[1]
+    order = {}
+    for rank in range(workers):
+        # A rank reads the model after each of its own rounds, and in the end the final one.
+        own_rounds = [number for number, ready in enumerate(history, 1) if ready[rank]]
+        order[0, rank] = counts[:, rank].tolist()
+        order[0, workers + rank] = [*own_rounds[:-1], len(history)]
+        order[SNAPSHOT_LOG, rank] = [0, STEPS]
+    return order
 
 
 def run_program(comm, signals, program, problem, options, buggy):
@@ -124,6 +151,10 @@ def run_program(comm, signals, program, problem, options, buggy):
         replay_order |= {
             (SNAPSHOT_LOG, rank): [0, STEPS] for rank in range(comm.size)
         }  # the loss snapshots
+    elif name == "eager_allreduce":
+        gradient = with_straggler(signals, gradient, problem.workers, lead=8)
+        with ThreadPoolExecutor(max_workers=1) as thread:
+            replay_order = eager_replay_order(program.train(comm, gradient, x, STEPS, LR, thread))
     elif name == "wait_free_backprop":
         program.train(comm, batch, problem.layout.views(x), STEPS, LR)
     elif name == "powersgd":
@@ -136,15 +167,22 @@ def run_program(comm, signals, program, problem, options, buggy):
     return x, replay_order
 
 
+def variant_of(case):
+    """Return the `Variant` line of a case's program, with the case's synchronization."""
+    name, _, synchronization = case.partition(" ")
+    source = (FOLDER / f"{name}.py").read_text("utf-8")
+    documented, rest = re.search(r"^Variant +(\S+)(.*)", source, re.M).groups()
+    return f"{synchronization or documented}{rest}"
+
+
 def difference(comm, signals, case, buggy):
     """Return the largest relative difference from the library, or why it refuses the replay."""
-    name, _, synchronization = case.partition(" ")
+    name = case.split()[0]
     options, *bug = CASES[case]
     program = load(name, bug if buggy else None)
     problem = make_problem(name, comm.size - name.endswith("server"))
     x, replay_order = run_program(comm, signals, program, problem, options, buggy)
-    documented, rest = re.search(r"^Variant +(\S+)(.*)", program.__doc__, re.M).groups()
-    variant = mpiddl.Variant.parse(f"{synchronization or documented}{rest} / sgd:{LR}")
+    variant = mpiddl.Variant.parse(f"{variant_of(case)} / sgd:{LR}")
     rounds = STEPS // options.get("period", 1)
     try:
         expected = mpiddl.run(
@@ -156,14 +194,39 @@ def difference(comm, signals, case, buggy):
     return float(np.abs(ours - theirs).max() / np.abs(theirs).max())
 
 
-def demo(mpi, name, ranks):
-    """Run a program's main() on the first `ranks` ranks; return each one's output and exit."""
-    world, program, output, code = mpi.COMM_WORLD, load(name), io.StringIO(), 0
+def run_main(program, arguments, intercept):
+    """Run a program's main(), with `intercept(function, **arguments)` in place of its algorithm."""
+
+    def intercepted(function):
+        bind = inspect.signature(function).bind
+        return lambda *args, **kwargs: intercept(function, **bind(*args, **kwargs).arguments)
+
+    for name in {"train", "worker", "server"} & set(vars(program)):
+        setattr(program, name, intercepted(getattr(program, name)))
+    with patch.object(sys, "argv", [program.__name__, *arguments]), redirect_stdout(io.StringIO()):
+        program.main()
+
+
+def options_arrive(comm, case):
+    """Whether the command line hands a case's period or staleness to the algorithm."""
+    wanted = {key: value for key, value in CASES[case][0].items() if key in FLAGS}
+    words = [word for key, value in wanted.items() for word in (FLAGS[key], str(value))]
+    received = {}
+    run_main(load(case.split()[0]), words, lambda function, **given: received.update(given))
+    found = [received[key] == value for key, value in wanted.items() if key in received]
+    found = comm.allreduce(found)  # a server and its workers have different parameters
+    return all(found) and len(found) >= len(wanted)
+
+
+def demo(mpi, command, ranks):
+    """Run a command line on the first `ranks` ranks; return each one's output and exit."""
+    argv = command.split()
+    world, program, output, code = mpi.COMM_WORLD, load(argv[0]), io.StringIO(), 0
     comm = world.Split(int(world.rank < ranks))
     program.MPI = SimpleNamespace(**vars(mpi) | {"COMM_WORLD": comm})
     if world.rank < ranks:
         try:
-            with redirect_stdout(output):
+            with patch.object(sys, "argv", argv), redirect_stdout(output), redirect_stderr(output):
                 program.main()
         except SystemExit as stop:
             code = stop.code
@@ -179,6 +242,9 @@ def main():
         "correct": {case: difference(comm, signals, case, False) for case in CASES},
         "buggy": {case: difference(comm, signals, case, True) for case in CASES},
         "demo": {name: {n: demo(MPI, name, n) for n in (1, 2, 4)} for name in PROGRAMS},
+        "options": {case: options_arrive(comm, case) for case in CASES},
+        "refused": {command: demo(MPI, command, 4) for command in BAD_OPTIONS},
+        "help": {name: demo(MPI, f"{name} --help", 4) for name in PROGRAMS},
     }
     if comm.rank == 0:
         Path(sys.argv[1]).write_text(json.dumps(results))

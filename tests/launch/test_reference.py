@@ -4,15 +4,30 @@ from __future__ import annotations
 
 import json
 import re
+import shutil
 import sys
 
 import pytest
 
+import mpiddl
+from tests.code_blocks import commands
 from tests.launch import reference_driver
-from tests.launch.reference_driver import CASES, FOLDER, PROGRAMS
-from tests.launcher import launch
+from tests.launch.reference_driver import BAD_OPTIONS, CASES, FOLDER, PROGRAMS
+from tests.launcher import ROOT, launch
 
 MINIMUM_RANKS = {"sync_server": 2, "ssp_server": 2, "dpsgd": 3, "stale_gossip": 3, "choco_sgd": 3}
+FINAL_ON_FOUR_RANKS = {  # of the programs that do not depend on timing
+    "ring_allreduce": "9.6e-03",
+    "sync_server": "1.1e-02",
+    "dpsgd": "9.0e-03",
+    "pipelined_allreduce": "5.3e-03",
+    "wait_free_backprop": "0.07",
+    "topk_error_feedback": "6.8e-03",
+    "qsgd": "8.9e-03",
+    "powersgd": "2.8e-03",
+    "choco_sgd": "9.7e-03",
+}
+README = (ROOT / "README.md").read_text("utf-8")
 
 
 @pytest.fixture(scope="module")
@@ -75,8 +90,127 @@ def test_a_demo_converges_or_asks_for_more_ranks_in_one_line(results, name, rank
         assert float(after) < float(before) / 5
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("name", FINAL_ON_FOUR_RANKS)
+def test_a_demo_without_options_keeps_its_result(results, name):
+    output, _ = results["demo"][name]["4"][0]
+    assert output.endswith(f", final {FINAL_ON_FOUR_RANKS[name]}\n")
+
+
+@pytest.mark.slow
+def test_the_options_reach_the_algorithms(results):
+    assert results["options"] == dict.fromkeys(CASES, True)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("command", BAD_OPTIONS)
+def test_a_bad_option_is_reported_once(results, command):
+    (output, code), *others = results["refused"][command]
+    assert others == [["", 0]] * 3
+    assert code == 2
+    assert re.search(f"error: .*{command.split()[1]}", output)
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("name", PROGRAMS)
-def test_a_program_needs_only_numpy_and_mpi4py(name):
+def test_the_help_is_printed_once_and_has_the_options_of_the_header(results, name):
+    (output, code), *others = results["help"][name]
+    assert others == [["", 0]] * 3
+    assert code == 0
+    header = (FOLDER / f"{name}.py").read_text("utf-8")
+    assert re.findall(r"\[(--\w+)", output) == re.findall(r"\[(--\w+)", header)
+
+
+EVERY_GRADIENT_COUNTS = """
+import time
+from concurrent.futures import ThreadPoolExecutor
+import numpy as np
+from mpi4py import MPI
+from mpiddl.reference.eager_allreduce import train
+
+comm, steps = MPI.COMM_WORLD, 10
+rng = np.random.default_rng(comm.rank)
+
+def gradient(x, t):  # each gradient has an entry of its own
+    time.sleep(rng.choice([0, 0.001, 0.02 * (comm.rank % 2)]))
+    return np.eye(x.size)[comm.rank * steps + t]
+
+x = np.zeros(comm.size * steps)
+train(comm, gradient, x, steps, lr=comm.size, thread=ThreadPoolExecutor(1))
+assert (x == -1).all(), x
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("ranks", [1, 3])
+def test_the_eager_allreduce_applies_every_gradient_once_on_every_rank(ranks):
+    job = launch(ranks, ["-m", "mpi4py", "-c", EVERY_GRADIENT_COUNTS])
+    assert job.code == 0, job.all
+
+
+@pytest.mark.parametrize("name", PROGRAMS)
+def test_a_program_is_short_and_needs_only_numpy_and_mpi4py(name):
     source = (FOLDER / f"{name}.py").read_text("utf-8")
-    imported = set(re.findall(r"^ *(?:from|import) (\.|\w+)", source, re.M))
+    assert len(source.splitlines()) <= 100
+
+    for_gpus = 'if options.device == "cuda":\n        from mpiddl.reference.on_gpu import use_gpu'
+    assert for_gpus in source
+    imported = set(re.findall(r"^ *(?:from|import) (\.|\w+)", source.replace(for_gpus, ""), re.M))
     assert imported - sys.stdlib_module_names == {"numpy", "mpi4py"}
+
+
+@pytest.mark.slow
+def test_a_copy_runs_without_the_package(tmp_path):
+    copy = shutil.copy(FOLDER / "eager_allreduce.py", tmp_path)
+    hidden = "import runpy, sys; sys.modules['mpiddl'] = sys.modules['cupy'] = None"
+    job = launch(2, ["-c", f"{hidden}; runpy.run_path({copy!r}, run_name='__main__')"])
+    assert job.code == 0, job.all
+    assert job.out.startswith("distance to the solution")
+
+
+@pytest.mark.parametrize("name", PROGRAMS)
+def test_a_program_appears_in_a_lesson(name):
+    lessons = [page.read_text("utf-8") for page in ROOT.glob("docs/course/[1-9]*.md")]
+    assert any(f"(../../mpiddl/reference/{name}.py)" in lesson for lesson in lessons)
+
+
+@pytest.mark.slow
+def test_the_command_of_the_course_ends_a_job_in_which_one_rank_fails(tmp_path):
+    page = (ROOT / "docs/course/algorithms.md").read_text("utf-8")
+    (words,) = (words for words in commands(page) if "mpi4py" in words)
+    source = (FOLDER / "ring_allreduce.py").read_text("utf-8")
+    copy = tmp_path / words[-1]
+    copy.write_text(source.replace("    train(", "    1 / comm.rank\n    train("), "utf-8")
+    job = launch(int(words[2]), [*words[words.index("python") + 1 : -1], str(copy)])
+    assert job.code != 0
+    assert "ZeroDivisionError" in job.err
+
+
+def cells():
+    """Yield the variant and the program of each cell in the README's table of variants."""
+    section = README.partition("## Twelve variants")[2].partition("\n## ")[0]
+    header, _, *rows = (line.split("|")[1:-1] for line in re.findall(r"^\|.*", section, re.M))
+    for label, *entries in rows:
+        for column, entry in zip(header[1:], entries, strict=True):
+            synchronization = label.split("`")[1]
+            architecture = (entry + column).split("`")[1]  # a cell may have a spelling of its own
+            program = re.search(r"\]\(mpiddl/reference/(\w+)\.py\)", entry)[1]
+            yield f"{synchronization} / {architecture}", program
+
+
+def kind(variant):
+    parsed = mpiddl.Variant.parse(variant)
+    return parsed.sync.name, parsed.architecture.name
+
+
+def test_the_readme_has_twelve_different_cells():
+    assert len({kind(variant) for variant, _ in cells()}) == 12
+
+
+@pytest.mark.parametrize(("variant", "program"), list(cells()))
+def test_a_cell_runs_as_typed_and_links_to_a_program_that_is_tested_as_such(variant, program):
+    problem = mpiddl.problem("breast_cancer", workers=3, seed=0)
+    mpiddl.simulate(mpiddl.Run(variant, problem, rounds=2))
+
+    cases = [case for case in CASES if case.split()[0] == program]
+    assert kind(variant) in [kind(reference_driver.variant_of(case)) for case in cases]
