@@ -9,13 +9,14 @@ from collections.abc import Iterator, Sequence
 
 from bench.harness.families import MEANING_OF_HOLDS
 from bench.html import cells as method_grid
-from bench.html import checks, costs, curves, graphs, tables, timelines
+from bench.html import checks, costs, curves, graphs, rates, tables, timelines
 from bench.html import evidence as figures
 from bench.html.markup import Markup, document, element, intro, join
 from bench.html.pictures import can_draw
 from bench.html.results import ResultFolder
 from bench.output import bounds
 from bench.output.numbers import count, format_plain, scientific, seconds
+from bench.output.rates import measured_verdicts
 from bench.output.schema import MachineRecord, RowRecord
 
 NO_MATPLOTLIB = (
@@ -53,6 +54,8 @@ def page(results: ResultFolder) -> str:
     """Return the report of a result folder as an HTML document."""
     with_plots = can_draw()
     sections = [*_problems(results, with_plots), *_bounds(results, with_plots)]
+    if results.exponents:
+        sections.append(("rates", "Table of rates", rates.section(results.exponents, with_plots)))
     sections += checks.sections(results, with_plots)
     sections += method_grid.section(results.cells, with_plots)
     sections += [*timelines.section(results.timelines), *_claims(results, with_plots)]
@@ -86,6 +89,8 @@ def _summary(results: ResultFolder) -> Markup:
     outcomes.update((claim.outcome, "") for claim in results.verdicts)
     outcomes.update((law.verdict, "law") for law in results.laws)
     outcomes.update((bound.verdict, "proved bound") for bound in results.bounds)
+    exponent_verdicts = measured_verdicts(results.exponents)
+    outcomes.update((verdict, "exponent") for verdict in exponent_verdicts)
 
     sizes = Counter(row.problem for row in results.rows)
     tables_text = (f"{count(size, 'variant')} on {problem}" for problem, size in sizes.items())
@@ -94,6 +99,8 @@ def _summary(results: ResultFolder) -> Markup:
         text += f", {count(len(results.laws), 'law')}"
     if results.bounds:
         text += f", {count(len(results.bounds), 'bound')}"
+    if exponent_verdicts:
+        text += f", {count(len(exponent_verdicts), 'exponent')}"
     if results.verdicts or not results.plots:
         text += f", {count(len(results.verdicts), 'claim')}"
 

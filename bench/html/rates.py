@@ -1,0 +1,112 @@
+"""The report's section on the table of rates: its table, and one picture of all its rows."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING
+
+import numpy as np
+
+from bench.html.markup import Markup, element, intro, join
+from bench.html.pictures import RC_PARAMS, embed, placeholder
+from bench.html.tables import badge, data_table, scrollable
+from bench.output import rates
+from bench.output.schema import ExponentRecord
+
+if TYPE_CHECKING:
+    from matplotlib.axes import Axes
+    from matplotlib.figure import Figure
+
+INTRODUCTION = (
+    "How the mean squared gradient scales with the steps T, the workers n and a method's own "
+    "variables, on a hard nonconvex function and at the best measured step size. A measured "
+    f"exponent must be within {rates.EXPONENT_TOLERANCE} of the theorem's, in brackets. The "
+    "leading term is measured with gradient noise and equal data, and the term that a method adds "
+    "with different data and exact gradients. Terms that fall faster are not measured. Long runs "
+    "use the NumPy reference of each method, which the library must equal in the first rounds."
+)
+SAMPLING_ERROR = "A bound is on the expectation, so a run may exceed it by its sampling error."
+HEADERS = (
+    "method", "verdict", "leading term: T", "n", "added term: T", "its own variables", "run/bound"
+)  # fmt: skip
+TERM_COLOURS = {"leading": "blue", "added": "orange"}
+PANELS_PER_ROW = 4
+PANEL_WIDTH = 2.4  # inches
+PANEL_HEIGHT = 1.75
+CAPTION = "Dots: measured. Lines: the theorem's slope, drawn through the middle of the dots."
+
+
+def section(records: Sequence[ExponentRecord], with_plots: bool) -> Markup:
+    """Return the explanation, the table and the picture."""
+    headers = (element("th", name, scope="col") for name in HEADERS)
+    body = []
+    for method, row in rates.by_method(records).items():
+        notes = (element("small", text) for text in (row[0].theorem, *rates.reasons(row)))
+        cells = [element("th", method, *notes, scope="row")]
+        cells += [
+            element("td", text) for text in (badge(rates.row_verdict(row)), *rates.cells(row))
+        ]
+        body.append(element("tr", *cells))
+    table = data_table("Measured exponents", headers, body, "variants")
+
+    parts = [intro(INTRODUCTION), scrollable(table, "table of rates")]
+    parts.append(element("p", f"{rates.bound_legend(records)}. {SAMPLING_ERROR}"))
+    if with_plots:
+        from matplotlib import rc_context
+
+        with rc_context(RC_PARAMS):
+            picture = draw(records, colour=placeholder)
+            parts.append(embed(picture, f"The error of each method against its steps. {CAPTION}"))
+    return join(parts)
+
+
+def draw(records: Sequence[ExponentRecord], colour: Callable[[str], str]) -> Figure:
+    """Return a panel for each method. `colour` maps the report's names of colours to values."""
+    from matplotlib.figure import Figure
+
+    rows = rates.by_method(records)
+    panel_rows = -(-len(rows) // PANELS_PER_ROW)
+    height = PANEL_HEIGHT * panel_rows + 0.5  # with room for the labels below
+    figure = Figure(figsize=(PANEL_WIDTH * PANELS_PER_ROW, height), facecolor=colour("paper"))
+    figure.subplots_adjust(
+        left=0.07, right=0.99, bottom=0.6 / height, top=1 - 0.25 / height, wspace=0.08, hspace=0.3
+    )
+
+    first = None
+    for number, (method, row) in enumerate(rows.items(), 1):
+        axes = figure.add_subplot(panel_rows, PANELS_PER_ROW, number, sharex=first, sharey=first)
+        first = first or axes
+        axes.set_title(method, loc="left", fontsize=9, fontweight="bold", color=colour("ink"))
+        _draw_method(axes, row, colour)
+        axes.label_outer()
+
+    figure.supxlabel(f"Steps T, on log-log axes. {CAPTION}", fontsize=9, color=colour("ink"))
+    figure.supylabel("mean squared gradient", x=0.005, fontsize=9, color=colour("ink"))
+    return figure
+
+
+def _draw_method(axes: Axes, row: Sequence[ExponentRecord], colour: Callable[[str], str]) -> None:
+    """Draw the error of each measured term against T, beside the predicted slope."""
+    for record in row:
+        if record.variable != "T" or record.measured is None:
+            continue
+        steps = np.array(record.values, dtype=float)
+        errors = np.array(record.errors, dtype=float)
+        slope = steps**record.predicted
+        predicted = slope * np.exp(np.log(errors / slope).mean())
+
+        term_colour = colour(TERM_COLOURS.get(record.term, "ink"))
+        label = f"{record.term}: {rates.exponent_text(record)}"
+        axes.plot(steps, predicted, color=term_colour, linewidth=1)
+        axes.plot(steps, errors, "o", color=term_colour, markersize=3.5, label=label)
+
+    axes.set(xscale="log", yscale="log", facecolor="none")
+    axes.set_xticks([256, 1024, 4096], ["256", "1024", "4096"])
+    axes.yaxis.set_major_formatter("{x:g}")
+    axes.minorticks_off()
+    axes.tick_params(colors=colour("muted"), labelsize=8)
+    axes.spines[["top", "right"]].set_visible(False)
+    axes.spines[["left", "bottom"]].set_edgecolor(colour("muted"))
+    axes.grid(color=colour("rule"), linewidth=0.5)
+    if axes.lines:
+        axes.legend(loc="lower left", frameon=False, fontsize=8, labelcolor=colour("ink"))
