@@ -99,7 +99,7 @@ def test_a_refusal_is_one_line_and_its_name_stays_text():
 
     rule.__name__ = "<b>"
     proof = prove_rule(rule)
-    assert re.fullmatch(r"<b>: no proof is attempted: line \d+ is not linear", repr(proof))
+    assert re.fullmatch(r"<b>: no proof is attempted: `.+` in line \d+ is not linear", repr(proof))
     assert "&lt;b&gt;" in proof._repr_html_()
     assert proof.certificate is None
 
