@@ -5,11 +5,14 @@ from dataclasses import replace
 
 from bench.predictions.translate import algorithm_of, missing_parts
 from bench.rules.derived.simulation import SIZE
-from mpiddl.architecture.scatter import reduce_mode
+from mpiddl.architecture.scatter import nested_compressors, reduce_mode
+from mpiddl.compression import Compressor
+from mpiddl.errors import ConfigurationError
 from mpiddl.job import Run
 from mpiddl.problems import problem
 from mpiddl.variant import Variant
 from theory.catalogue import THEOREMS
+from theory.common.choices import FULL_FEEDBACK
 from theory.curves.algorithm import Algorithm
 from theory.curves.guarantees import NoTheorem, select_theorem
 from theory.statement import Assumption
@@ -65,7 +68,10 @@ def _algorithm(variant: Variant, workers: int) -> Algorithm:
     with warnings.catch_warnings(action="ignore"):  # advice on a model that is not the user's
         run = Run(variant, problem("iso", workers, seed=0, d=SIZE), rounds=1)
         run.check(run.ranks)
-    if missing := [part for part in missing_parts(run) if part not in STATELESS]:
+    covered = set(STATELESS)
+    if variant.channel.name in FULL_FEEDBACK and _always_contracts(variant.channel.compressor):
+        covered.add(str(variant.channel.compressor))
+    if missing := [part for part in missing_parts(run) if part not in covered]:
         raise NoTheorem(f"none of the catalogue is known to cover {missing[0]}")
 
     # With reduce=auto, a larger model may be averaged by shards although this one is not.
@@ -75,6 +81,21 @@ def _algorithm(variant: Variant, workers: int) -> Algorithm:
         if reduce_mode(options["reduce"], options["collective"]) != "gather":
             return replace(algorithm, sharded_buckets=(0,))
     return algorithm
+
+
+def _always_contracts(compressor: Compressor) -> bool:
+    """Return whether each worker's every message is a contraction, whatever state chooses it.
+
+    The theorems for error feedback need no more. An unbiased compressor does not count, since one
+    factor must then suit all the choices.
+    """
+    if any(one.allreducible for one in nested_compressors(compressor)):  # it may act on the mean
+        return False
+    choices = compressor, *getattr(compressor, "delegates", ())
+    try:
+        return all(one.error_bound(SIZE).contraction_scale == 1 for one in choices)
+    except (ConfigurationError, NotImplementedError):  # it declares no bound
+        return False
 
 
 def _require_conditions(theorem: Theorem, values: dict[str, float]) -> None:
