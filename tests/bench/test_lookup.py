@@ -1,17 +1,25 @@
 """`theory show` and `theory_of` lead from a name to the rule and the theorem of that algorithm."""
 
+import inspect
 import re
 import runpy
+import shlex
 
+import numpy as np
 import pytest
 import sympy as sp
 
+from bench.harness.variants import parse_spec
 from bench.options import Options
-from bench.rules.derived import _with_step_size
+from bench.rules.derived import NoRuleError, _with_step_size, derived_rule
 from bench.rules.derived.simulation import STEP_SIZE, TOLERANCE, differences
 from bench.rules.lookup.matching import EQUAL_VARIANTS
-from mpiddl import ConfigurationError, Variant, theory_of
+from mpiddl import ConfigurationError, Variant, prove_rule, theory_of
 from mpiddl.__main__ import main
+from mpiddl.compression import MessageKey
+from mpiddl.compression.channels import parse_channel
+from mpiddl.names import EntryPoint, resolve
+from mpiddl.recipes import recipes
 from mpiddl.rules.runtime.names import SHIPPED
 from tests.source_files import ROOT
 from theory.catalogue import THEOREMS
@@ -46,6 +54,10 @@ def test_the_index_of_recipes_is_current():
         ("ssp:2 / ps:servers=1", "ssp-nonconvex"),
         ("ssp:2 / ps:servers=1 / identity / fused:25MB", "ssp-shards"),
         ("choco_sgd:gamma=0.004", "choco-sgd"),
+        ("accordion", "ef-sgd-nonconvex"),
+        ("adacomp", "ef-sgd-nonconvex"),
+        ("variance_based", "ef-sgd-nonconvex"),
+        ("ef+warmup:5*topk:0.1", "ef-sgd-nonconvex"),
         ("bsp / allreduce / terngrad", "qsgd-nonconvex"),
         ("bsp / allreduce / signs / whole / signs:0.1", "sign-majority"),
     ],
@@ -67,6 +79,9 @@ def test_a_name_leads_to_the_theorem_of_its_own_variant(name, theorem):
         ("asp / ps:servers=1 / randk:0.5,mask=shared", "shared mask"),
         ("bsp / ps / diana+qsgd:4", "one omega"),
         ("sgd:0.1,weight_decay=0.1", "weight decay"),
+        ("ef+accordion:by=0.1*randk:0.1", "cover accordion"),
+        ("ef+warmup:5*gtopk:0.1", "cover warmup"),
+        ("recipe:gtopk", "cover gtopk"),
         ("bsp / fp16", "the theorems for SGD need error feedback"),
         ("ef+sign / momentum:0.1", "is known to cover ef+sign with momentum"),
         ("momentum:0.1@warmup:20", "warmup"),
@@ -77,6 +92,33 @@ def test_a_variant_just_outside_a_theorem_gets_the_reason(name, reason):
     found = theory_of(name)
     assert (found.theorem, found.bound, found.order, found.speedup_after) == (None,) * 4
     assert reason in found.why_no_theorem
+
+
+@pytest.mark.parametrize(
+    ("text", "contracts"),
+    [
+        ("ef+accordion:messages=2*topk:0.05", True),
+        ("ef+adacomp:8*sign", True),
+        ("ef+variance", True),
+        ("ef+warmup:5*topk:0.1", True),
+        ("ef+accordion:by=0.1*randk:0.5", False),
+    ],
+)
+def test_a_compressor_with_a_state_gets_a_theorem_only_if_it_contracts(text, contracts):
+    channel = parse_channel(text)
+    sender = channel.open(np.zeros(40), MessageKey(seed=0, sender=0, bucket=0))
+    rng = np.random.default_rng(0)
+
+    shares_left = []
+    for _ in range(60):
+        update = rng.choice((-1, 1), 40) * 10 ** rng.uniform(-1, 1)
+        compressed = update + sender.residual
+        sender.encode_message(update)
+        shares_left.append((sender.residual**2).sum() / (compressed**2).sum())
+
+    delta = channel.compressor.error_bound(40).delta
+    assert (max(shares_left) <= 1 - delta + 1e-12) == contracts
+    assert (theory_of(text).theorem is not None) == contracts
 
 
 def test_a_theorem_can_depend_on_the_number_of_workers():
@@ -137,6 +179,74 @@ def test_a_printed_rule_can_be_saved_and_proved(show, tmp_path):
 
     file.write_text(theory_of("fedavg").rule)
     assert {"fedavg", "_sampled_mean", "_local_change"} <= runpy.run_path(str(file)).keys()
+
+
+@pytest.mark.parametrize("name", ["ef+atomo:1", "diana+atomo:2", "ef+qsgd:2", "slowmo"])
+def test_the_printed_rule_is_the_one_that_was_simulated(name, monkeypatch):
+    simulated = []
+
+    def spy(function, *others):
+        simulated.append(inspect.getsource(function))
+        return differences(function, *others)
+
+    monkeypatch.setattr("bench.rules.derived.differences", spy)
+    assert [theory_of(name).rule] == simulated
+
+
+def test_a_printed_factor_names_its_model_even_if_it_is_one():
+    model = "# 1 / (1 + omega), for 32 parameters in layers of shapes ((5, 5), (4,), (3,))"
+    assert f"scale = 0.2  {model}" in theory_of("ef+atomo:1").rule
+    assert f"scale = 1.0  {model}" in theory_of("ef+atomo:5").rule
+    assert "scale" not in theory_of("ef+topk:0.1").rule
+
+
+@slow
+def test_the_advice_for_a_recipe_without_a_rule_can_be_followed():
+    advised = []
+    for name in recipes:
+        try:
+            derived_rule(f"recipe:{name}")
+        except NoRuleError as error:
+            *_, measured = shlex.split(str(error).split("`")[1])
+            assert parse_spec(measured).parsed == recipes[name]()
+
+            cause, _, advice = error.reason.partition(": type ")
+            assert bool(advice) == ("separately" in cause), name
+            if advice:
+                (variant,) = shlex.split(advice.replace(" ", "\n  "))  # as a terminal may wrap it
+                assert theory_of(variant).rule
+                advised.append(name)
+    assert {"fedpaq", "lags_sgd", "sparse_loco_16"} <= set(advised)
+    assert "sets down" in theory_of("double_squeeze").why_no_rule
+
+
+@slow
+@pytest.mark.parametrize(
+    ("typed", "ours"),
+    [
+        ("hogwild", "recipe:downpour_sgd"),
+        ("DIGing", "recipe:gradient_tracking"),
+        ("exact_diffusion", "d2"),
+        ("ring_allreduce", "local:4 / allreduce:ring / identity / whole"),
+        ("Scaffnew", "proxskip"),
+        ("horovod", "recipe:ddp"),
+        ("deep-gradient-compression", "recipe:dgc"),
+    ],
+)
+def test_a_published_name_leads_to_what_mentions_it(typed, ours):
+    for read in theory_of, prove_rule, lambda name: resolve(name, EntryPoint.BENCH):
+        with pytest.raises(ConfigurationError, match=f"may differ from it: .*{ours}") as caught:
+            read(typed)
+        assert "did you mean" not in str(caught.value)
+    assert theory_of(ours).name == ours
+
+
+@slow
+@pytest.mark.parametrize("typed", ["gradient", "ogwild", "power", "(", ""])
+def test_a_common_word_or_a_fragment_has_no_mentions(typed):
+    with pytest.raises(ConfigurationError) as caught:
+        theory_of(typed)
+    assert "mentioned" not in str(caught.value)
 
 
 @slow

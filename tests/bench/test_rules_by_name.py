@@ -1,6 +1,8 @@
 """Proving, analysing and comparing recipes and variant strings by name."""
 
 import json
+import re
+import warnings
 from contextlib import suppress
 
 import numpy as np
@@ -10,7 +12,9 @@ import sympy as sp
 import mpiddl
 from bench.commands.prove.command import main as prove
 from bench.rules.derived import NoRuleError, derived_rule, variant_of
+from bench.rules.prove import SHARD_WEIGHTS
 from bench.rules.worst_problem import WorstQuadratics
+from mpiddl.problems.least_squares import LeastSquares
 from mpiddl.recipes import recipes
 from mpiddl.rules.runtime.names import unknown_rule_message
 from theory.rules.worst_case.result import Quadratics
@@ -156,6 +160,36 @@ def test_a_certificate_holds_for_its_variant_and_the_saved_source_alone(tmp_path
     path.write_text(json.dumps(certificate | {"rule": "d_psgd:graph=path"}))
     assert prove(["--check", str(path)]) == 1
     assert "rejected" in capsys.readouterr().out
+
+
+def test_a_proof_says_how_unequal_shards_change_its_constants():
+    # Each row's loss is (a x - y)² / 2 with a = ±1, so each shard's mean loss is 1-smooth.
+    sizes = 140, 20, 20, 20
+    signs = np.resize([1.0, -1.0], sum(sizes))
+    shards = [part.tolist() for part in np.split(np.arange(signs.size), np.cumsum(sizes)[:-1])]
+    problem = LeastSquares("unequal", WORKERS, 0, np.column_stack((signs, signs)), sharding=shards)
+
+    for L, converges in (1, False), (max(sizes) / np.mean(sizes), True):
+        proof = mpiddl.prove_rule("recipe:fedavg", L=L)
+        run = mpiddl.Run(f"recipe:fedavg:{proof.step_size}", problem, rounds=3, eval_every=3)
+        with warnings.catch_warnings(action="ignore"):
+            start, *_, end = mpiddl.simulate(run)[0].curve["loss"]
+        assert (end < start) == converges
+        assert SHARD_WEIGHTS in proof.assumptions
+        assert SHARD_WEIGHTS in proof.common_assumptions
+
+    without = proof.certificate | {"theorem": proof.certificate["theorem"][:-1]}
+    assert mpiddl.prove_rule("recipe:fedavg", L=L, certificate=without).certificate == without
+
+
+def test_a_reason_quotes_the_line_that_it_cites():
+    rules = [derived_rule(name) for name in ("adam", "diloco", "fedadam", "ef+atomo:1")]
+    functions = [rule.function for rule in rules]  # all exist at once, as in a comparison
+    for rule, function in zip(rules, functions, strict=True):
+        code, number = re.match(
+            r"`(.+)` in line (\d+) ", mpiddl.prove_rule(function).reason
+        ).groups()
+        assert code == rule.source.splitlines()[int(number) - 1].strip()
 
 
 def test_a_certificate_keeps_its_former_words_but_no_false_ones():

@@ -4,10 +4,12 @@
 with what the library trains.
 """
 
+import shlex
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from inspect import isfunction
 from typing import Any
+from zlib import crc32
 
 from bench.inputs import plugins
 from bench.options import Options
@@ -15,6 +17,7 @@ from bench.rules.derived.parts import NoRuleError as NoRuleError
 from bench.rules.derived.simulation import STEP_SIZE, TOLERANCE, differences
 from bench.rules.derived.writing import SHAPES, RuleWriter
 from bench.rules.setting import WORKERS
+from mpiddl.architecture.scatter import reduce_mode
 from mpiddl.compression import Shapes
 from mpiddl.errors import ConfigurationError
 from mpiddl.names import EntryPoint, resolve
@@ -22,6 +25,7 @@ from mpiddl.optim import InnerOuterPair, Optimizers
 from mpiddl.recipes import recipes
 from mpiddl.rules.runtime.isolation import RuleFunction
 from mpiddl.rules.runtime.names import SHIPPED
+from mpiddl.schedule import schedules
 from mpiddl.spelling import OPTIMIZER, normalized_parts
 from mpiddl.variant import Variant
 
@@ -45,7 +49,9 @@ class DerivedRule:
 
 def function_from(source: str) -> RuleFunction:
     """Return the one function in the source of a derived rule."""
-    (function,) = filter(isfunction, vars(plugins.execute("<derived rule>", source)).values())
+    # Messages quote a line by the name of its file, so each source needs a name of its own.
+    module = plugins.execute(f"<derived rule {crc32(source.encode()):08x}>", source)
+    (function,) = filter(isfunction, vars(module).values())
     return function
 
 
@@ -64,7 +70,9 @@ def derived_rule(name: str, workers: int = WORKERS, shapes: Shapes = SHAPES) -> 
     variant, with_options = variant_of(name)
     recipe = with_options.partition(":")[0]
     options = recipes.given_options(with_options) if recipe else {}
+    function_name = recipe if recipe.isidentifier() else "variant"
 
+    # The simulation has a small model. On another one, only the rule's `scale` can differ.
     try:
         writer = RuleWriter(variant, shapes, workers)
         # The step size goes in as a user would type it, so a rule whose lr is another one fails.
@@ -72,20 +80,37 @@ def derived_rule(name: str, workers: int = WORKERS, shapes: Shapes = SHAPES) -> 
             trained = recipes[recipe](**options | {"rate": STEP_SIZE})
         else:
             trained = _with_step_size(variant, STEP_SIZE)
-        function = function_from(RuleWriter(variant, SHAPES, workers).source("variant"))
+        function = function_from(RuleWriter(variant, SHAPES, workers).source(function_name))
         if max(differences(function, trained, workers)) > TOLERANCE:
             raise NoRuleError(f"the rule of its parts differs from a simulation of {variant}")
     except NoRuleError as error:
-        raise NoRuleError(error.reason, name) from None
+        raise NoRuleError(error.reason + _advice(variant, workers, shapes), name) from None
 
     return DerivedRule(
         variant=variant,
-        source=writer.source(recipe if recipe.isidentifier() else "variant"),
+        source=writer.source(function_name),
         step_size=writer.step_size,
         is_step_size_typed="rate" in options if recipe else len(normalized_parts(name)) > OPTIMIZER,
         graph=writer.graph,
         dimension=writer.dimension,
     )
+
+
+def _advice(variant: Variant, workers: int, shapes: Shapes) -> str:
+    """Return a sentence with the variant without shards and buckets, if that has a rule."""
+    architecture: Any = variant.architecture
+    with suppress(ConfigurationError):
+        if architecture.name == "ps":
+            architecture = replace(architecture, servers=1)
+        elif architecture.name == "allreduce":
+            if reduce_mode(architecture.reduce, architecture.collective) != "gather":
+                architecture = replace(architecture, reduce="gather")
+
+        one_piece = replace(variant, architecture=architecture, schedule=schedules.parse("whole"))
+        if one_piece != variant:
+            derived_rule(str(one_piece), workers, shapes)
+            return f". Without that it has a rule: type {shlex.quote(str(one_piece))}"
+    return ""
 
 
 def _with_step_size(variant: Variant, step_size: float) -> Variant:

@@ -17,8 +17,8 @@ class NoRuleError(ConfigurationError):
 
     def __str__(self) -> str:
         return (
-            f"{self.name} has no rule: {self.reason}. Change that part, or measure the variant "
-            f"with `python -m mpiddl bench sweep --variant {shlex.quote(self.name)}`"
+            f"{self.name} has no rule: {self.reason}. To measure the variant as it is, "
+            f"use `python -m mpiddl bench sweep --variant {shlex.quote(self.name)}`"
         )
 
 
