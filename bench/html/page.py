@@ -127,6 +127,7 @@ def _machine(machine: MachineRecord) -> Markup:
         "simulated network": network
         and f"{network.name}: {seconds(network.alpha)} per message, "
         f"{seconds(network.beta)} per byte sent, {seconds(network.gamma)} per byte reduced",
+        "seconds per gradient": run.stragglers,
         "seeds per claim": run.seeds and f"{run.seeds}, starting at {format_plain(run.seed)}",
     }
 
