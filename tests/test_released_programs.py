@@ -12,7 +12,17 @@ from pathlib import Path
 import pytest
 
 from tests.launcher import ROOT, environment
-from tests.released.compare import WRONG, agree, python_of, report, results_of, rule_result
+from tests.released.compare import (
+    CORRECTIONS,
+    REFUSED,
+    WRONG,
+    Checkout,
+    agree,
+    python_of,
+    report,
+    results_of,
+    rule_result,
+)
 from tests.released.rule_files import UPDATES, rule_file, rule_files
 
 RULES = rule_files(mixtures=16)
@@ -57,10 +67,50 @@ def test_a_checkout_runs_in_its_own_environment(tmp_path, capsys):
 
 
 def test_a_comparison_of_nothing_is_a_fault():
-    working = {"proofs": {"covered": [1], "not covered": "ValueError"}}
-    broken = {"proofs": {"covered": "ImportError", "not covered": "ImportError"}}
-    assert report(["earlier", "today"], [broken, working]) == 1
-    assert report(["oldest", "earlier", "today"], [broken, working, working]) == 0
+    working = Checkout("", "0.9.0", {"proofs": {"covered": [1], "not covered": REFUSED}})
+    broken = Checkout("", "0.9.0", {"proofs": {"covered": "KeyError", "not covered": "KeyError"}})
+    assert report([broken, working]) == 1
+    assert report([broken, working, working]) == 0
+
+
+@pytest.mark.parametrize(
+    ("kind", "name", "history", "faults"),
+    [
+        ("subclasses", "topk:0.25", {"0.9.0": [1], "today": [1]}, 0),
+        ("subclasses", "topk:0.25", {"0.9.0": [1], "today": [2]}, 1),
+        ("subclasses", "topk:0.25", {"0.9.0": [1], "today": [1, 1]}, 1),
+        ("subclasses", "topk:0.25", {"0.9.0": [1], "0.10.0": [2], "today": [2]}, 1),
+        ("subclasses", "gaussiank:0.25", {"0.9.0": [1], "today": [2]}, 0),
+        ("subclasses", "gaussiank:0.25", {"0.9.0": [1], "0.10.0": [2], "today": [2]}, 0),
+        ("subclasses", "gaussiank:0.25", {"0.9.0": [1], "0.10.0": [2], "today": [1]}, 1),
+        ("subclasses", "gaussiank:0.25", {"0.9.0": [1], "today": REFUSED}, 1),
+        ("proofs", "schedule", {"0.9.0": REFUSED, "today": REFUSED}, 0),
+        ("proofs", "schedule", {"0.9.0": REFUSED, "today": [1]}, 0),
+        ("proofs", "schedule", {"0.9.0": [1], "0.10.0": REFUSED, "today": REFUSED}, 1),
+        ("proofs", "schedule", {"0.9.0": REFUSED, "today": "KeyError"}, 1),
+        ("rules", "counter", {"0.9.0": REFUSED, "today": REFUSED}, 1),
+        ("rules", "counter", {"0.9.0": WRONG, "today": WRONG}, 1),
+    ],
+)
+def test_only_corrections_and_former_refusals_are_no_fault(kind, name, history, faults):
+    checkouts = [
+        Checkout(version, version, {kind: {name: result, "another": [0]}})
+        for version, result in history.items()
+    ]
+    assert report(checkouts) == faults
+
+
+def test_a_refusal_is_told_from_a_crash():
+    sources = {"refusal": "import mpiddl; mpiddl.Variant.parse('nothing')", "crash": "{}[0]"}
+    results = results_of(sources, rule_result)
+    assert results["refusal"].startswith(REFUSED)
+    assert results["crash"] == "KeyError: 0"
+
+
+@pytest.mark.parametrize(("start", "release"), CORRECTIONS.items())
+def test_the_changelog_lists_each_correction(start, release):
+    changes = (ROOT / "CHANGELOG.md").read_text("utf-8").partition(f"\n## {release} ")[2]
+    assert f"`{start.rstrip(':')}`" in changes.partition("\n## ")[0]
 
 
 @pytest.mark.slow
