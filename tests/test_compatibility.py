@@ -1,12 +1,14 @@
 """Programs that were written against any release keep working.
 
-`released/api.json` has the releases' names, flags and losses. `released/0.1.0/objects.pickle` has
-variants and a straggler model, by the strings they were parsed from. Neither may be regenerated.
+`released/api.json` has the releases' names, flags, tables, results and losses.
+`released/0.1.0/objects.pickle` has variants and a straggler model, by the strings they were parsed
+from. Neither may be regenerated.
 """
 
 from __future__ import annotations
 
 import inspect
+import json
 import pickle
 import pkgutil
 import pydoc
@@ -27,6 +29,7 @@ import bench._compat
 import mpiddl
 import mpiddl._compat
 import theory._compat
+from bench.rules.result import RuleAnalysis
 from mpiddl import stragglers
 from mpiddl.architecture import architectures
 from mpiddl.architecture.allreduce import AllReduceExchange
@@ -40,10 +43,12 @@ from mpiddl.problems.parts import Sequential, run_to_completion
 from mpiddl.problems.parts.masked import MaskedPrediction
 from mpiddl.problems.parts.tanh import Tanh
 from mpiddl.problems.penalty import NonconvexPenalty
+from mpiddl.recipes import recipes
 from mpiddl.runtime.agreement import digests
+from mpiddl.short_names import NAMED_VARIANTS
 from mpiddl.synchronization import synchronizations
 from tests.launcher import ROOT, environment
-from tests.released import api, samples
+from tests.released import api, samples, vocabulary
 from theory.proof.axioms import AXIOMS
 
 RELEASE = Path(__file__).parent / "released" / "0.1.0"
@@ -76,13 +81,21 @@ def accepts(function, recorded: str) -> bool:
     )
 
 
+def resolve(module: str, name: str) -> object:
+    """Return what a name stands for. A dataclass lacks an attribute for a required field."""
+    owner, _, member = name.rpartition(".")
+    if owner and member in getattr(resolve(module, owner), "__dataclass_fields__", ()):
+        return getattr(resolve(module, owner), member, None)
+    return pkgutil.resolve_name(f"{module}:{name}")
+
+
 def broken(modules: dict[str, dict[str, list[str]]]) -> list[str]:
     """Return the names that are gone or whose parameters changed; PyTorch is optional."""
     found = []
     for module, names in modules.items():
         for name, signatures in names.items():
             try:
-                value = pkgutil.resolve_name(f"{module}:{name}")
+                value = resolve(module, name)
             except Exception as error:
                 if getattr(error.__cause__ or error, "name", None) not in ("torch", "transformers"):
                     found.append(f"{module}:{name}: {error}")
@@ -97,13 +110,83 @@ def test_every_released_name_exists_and_accepts_its_parameters():
     assert broken(API["names"]) == []
 
 
+def test_a_lost_attribute_of_a_result_is_reported(monkeypatch):
+    fields = dict(RuleAnalysis.__dataclass_fields__)
+    del fields["curve_confirmed"]
+    monkeypatch.setattr(RuleAnalysis, "__dataclass_fields__", fields)
+    (report,) = broken({"bench.rules.result": API["names"]["bench.rules.result"]})
+    assert "RuleAnalysis.curve_confirmed" in report
+
+
+def untypable(recorded: dict[str, dict[str, list[str]]]) -> list[str]:
+    """Return the names that their table has lost, or whose options changed."""
+    tables = vocabulary.tables()
+    found = []
+    for kind, names in recorded.items():
+        for name, signatures in names.items():
+            if name not in tables[kind]:
+                found.append(f"the {kind} {name} is gone")
+            elif not all(accepts(tables[kind][name], options) for options in signatures):
+                found.append(f"the {kind} {name} no longer accepts {signatures}")
+    return found
+
+
+def test_every_released_recipe_theorem_and_other_typed_name_exists_with_its_options():
+    assert untypable(API["tables"]) == []
+
+
+def test_a_lost_recipe_short_name_or_option_is_reported(monkeypatch):
+    remaining = {name: recipes[name] for name in recipes if name != "bmuf"}
+    remaining["slowmo"] = lambda rate=0.1: None
+    monkeypatch.setattr(recipes, "_components", remaining)
+    monkeypatch.delitem(NAMED_VARIANTS, "local-16")
+    lost, changed, short = untypable(API["tables"])
+    assert (lost, short) == ("the recipe bmuf is gone", "the short name local-16 is gone")
+    assert changed.startswith("the recipe slowmo no longer accepts")
+
+
+def test_every_registry_is_among_the_recorded_tables():
+    files = [file for package in vocabulary.PACKAGES for file in (ROOT / package).rglob("*.py")]
+    source = "\n".join(file.read_text("utf-8") for file in files)
+    registries = set(re.findall(r"^(\w+)\b.* = \w*Registry\(", source, re.MULTILINE))
+    assert "recipes" in registries
+    assert registries <= {path.partition(":")[2] for path in vocabulary.TABLES.values()}
+
+
+# These run in a process of their own, since a trainer initializes MPI.
+PRINT_UNREADABLE = """
+from tests.released import api, vocabulary
+invented = {"compare_rules": ["no_attribute"], "simulate.curve": ["no_key"], "no_call": ["x"]}
+print(*vocabulary.unreadable(api.merged(api.load()["results"], invented)), sep="\\n")
+"""
+PRINT_SNAPSHOT = "import json; from tests.released import api; print(json.dumps(api.current()))"
+
+
+@pytest.mark.slow
+def test_every_released_attribute_and_key_of_a_result_can_be_read():
+    done = python("-c", PRINT_UNREADABLE)
+    assert done.returncode == 0, done.stderr
+    controls = ["compare_rules: no_attribute", "no_call: x", "simulate.curve: no_key"]
+    assert sorted(done.stdout.splitlines()) == controls
+
+
 @pytest.mark.slow
 def test_the_names_that_would_be_recorded_are_public_and_pass_the_check():
     pytest.importorskip("torch")
-    names = api.public_names()
+    done = python("-c", PRINT_SNAPSHOT)
+    assert done.returncode == 0, done.stderr
+    snapshot = json.loads(done.stdout)
+
+    names = snapshot["names"]
     assert names["mpiddl"]["Trainer.step"][0].startswith("self ")
+    assert "RuleAnalysis.curve_confirmed" in names["bench.rules.result"]
     assert "mpiddl.kernels" not in names
     assert broken(names) == []
+
+    assert snapshot["tables"].keys() >= API["tables"].keys()
+    assert untypable(snapshot["tables"]) == []
+    assert snapshot["results"].keys() >= API["results"].keys()
+    assert "--loss=softmax" in snapshot["flags"]["mpiddl.bench run"]
 
 
 def test_recording_adds_to_the_snapshot_and_replaces_nothing():
@@ -160,6 +243,13 @@ def test_only_compatible_signatures_are_accepted(function, compatible: bool):
     assert accepts(function, "a b= *c=") == compatible
 
 
+def lost_flags(released: list[str], current: list[str]) -> list[str]:
+    """Return the flags that are gone, and the choices that a flag with choices has lost."""
+    with_choices = {flag.partition("=")[0] for flag in current if "=" in flag}
+    lost = [flag for flag in released if flag not in current]
+    return [flag for flag in lost if "=" not in flag or flag.partition("=")[0] in with_choices]
+
+
 @pytest.fixture(scope="module")
 def flags() -> dict[str, list[str]]:
     return api.flags_of(API["flags"])
@@ -168,7 +258,14 @@ def flags() -> dict[str, list[str]]:
 @pytest.mark.slow
 @pytest.mark.parametrize("command", API["flags"])
 def test_every_released_flag_exists(flags, command: str):
-    assert {*API["flags"][command], "--never-existed"} - {*flags[command]} == {"--never-existed"}
+    released = [*API["flags"][command], "--never-existed"]
+    assert lost_flags(released, flags[command]) == ["--never-existed"]
+
+
+def test_a_lost_choice_is_reported_unless_its_flag_takes_any_text():
+    released = ["--loss", "--loss=logistic", "--loss=softmax"]
+    assert lost_flags(released, ["--loss", "--loss=logistic"]) == ["--loss=softmax"]
+    assert lost_flags(released, ["--loss"]) == []
 
 
 @pytest.mark.parametrize("variant", API["losses"])

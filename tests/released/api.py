@@ -1,10 +1,12 @@
 """Reads and extends api.json, the merged snapshot of all released APIs.
 
 releases   the versions that it covers
-flags      the flags of each command
+flags      the flags of each command, and each choice of a value as `--flag=choice`
 losses     the final losses of a few deterministic runs
 names      for each module and public name, every list of parameters that a release had;
-           `*x` is keyword-only, and `x=` has a default
+           `*x` is keyword-only, and `x=` has a default. It includes the members of results' classes
+tables     for each kind of name that users type, such as recipes, the names and their options
+results    for each object that a public call returns, its attributes or keys
 
 A release only adds to it. Where two releases disagree on a loss, the earlier one stays.
 """
@@ -20,10 +22,21 @@ from pathlib import Path
 
 import mpiddl
 from tests.launcher import HANG, ROOT, environment
+from tests.released import vocabulary
 
 SNAPSHOT = Path(__file__).with_name("api.json")
+FLAG = re.compile(r"(?:^ +|, )(--[a-z][\w-]*)", re.MULTILINE)
+CHOICE = re.compile(r"^  (--[a-z][\w-]*=\S+)$", re.MULTILINE)  # as PRINT_HELP adds it
 PRINT_HELP = """
-import contextlib, io, json, runpy, sys
+import argparse, contextlib, io, json, runpy, sys
+
+def add_argument(formatter, action, add=argparse.HelpFormatter.add_argument):
+    for flag in action.option_strings:
+        for choice in action.choices or ():
+            print(f"  {flag}={choice}")
+    add(formatter, action)
+argparse.HelpFormatter.add_argument = add_argument
+
 texts = {}
 for command in sys.argv[1:]:
     module, *arguments = command.split()
@@ -61,11 +74,34 @@ def current():
     from bench.cli import COMMANDS
 
     commands = {*load()["flags"], *(f"mpiddl.bench {name}" for name in COMMANDS)}
+    results = {}
+    names = public_names()
+    for label, result in vocabulary.results():
+        results[label] = vocabulary.readable_names(result)
+        names = merged(names, class_members(result))
+
     return {
         "releases": [mpiddl.__version__],
         "flags": flags_of(sorted(commands)),
-        "names": public_names(),
+        "names": names,
+        "tables": {kind: entries_of(table) for kind, table in vocabulary.tables().items()},
+        "results": results,
     }
+
+
+def entries_of(table):
+    """Return the names in a table, with the options of each."""
+    return {name: _signatures(table[name]) for name in table}
+
+
+def class_members(result):
+    """Return the members of a result's class as part of `names`, which needs no call to check."""
+    cls = type(result)
+    members = {
+        f"{cls.__name__}.{name}": _signatures(getattr(cls, name, None))
+        for name in sorted(vocabulary.members_of(cls) & set(dir(result)))
+    }
+    return {cls.__module__: members} if members else {}
 
 
 def flags_of(commands):
@@ -77,7 +113,7 @@ def flags_of(commands):
         timeout=HANG,
     )
     return {
-        command: sorted(set(re.findall(r"(?:^ +|, )(--[a-z][\w-]*)", text, re.MULTILINE)))
+        command: sorted({*FLAG.findall(text), *CHOICE.findall(text)})
         for command, text in json.loads(texts).items()
     }
 
