@@ -8,13 +8,14 @@ from mpi4py import MPI
 from mpiddl.errors import ConfigurationError
 
 CUDA_AWARE_ENV = "MPIDDL_CUDA_AWARE"
+MPIX_GPU_SUPPORT_CUDA = 0  # as in MPICH's mpi.h
 
 
 def cuda_aware() -> bool:
     """Return whether this process's MPI library is CUDA-aware; MPI must be initialized.
 
-    Asks MPIX_Query_cuda_support (Open MPI 5, MPICH), or else reads the memory kinds of MPI 4.1. For
-    other libraries, MPIDDL_CUDA_AWARE=1 or 0 overrides the answer.
+    Asks the library (Open MPI 5, MPICH), or else reads the memory kinds of MPI 4.1. For other
+    libraries, MPIDDL_CUDA_AWARE=1 or 0 overrides the answer.
     """
     if override := os.environ.get(CUDA_AWARE_ENV):
         if override not in ("0", "1"):
@@ -30,7 +31,13 @@ def cuda_aware() -> bool:
 
 def _query() -> bool | None:
     try:  # the symbol lookup includes the libraries that mpi4py's extension module links to
-        return bool(ctypes.CDLL(MPI.__file__).MPIX_Query_cuda_support())
+        library = ctypes.CDLL(MPI.__file__)
+        # MPICH also has Open MPI's function, but in MPICH 3.4 an assertion in it aborts the job.
+        if hasattr(library, "MPIX_GPU_query_support"):
+            supported = ctypes.c_int(0)
+            library.MPIX_GPU_query_support(MPIX_GPU_SUPPORT_CUDA, ctypes.pointer(supported))
+            return bool(supported.value)
+        return bool(library.MPIX_Query_cuda_support())
     except (OSError, AttributeError):
         return None
 

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 import numpy as np
 import pytest
 from mpi4py import MPI
 
+import mpiddl
 from mpiddl.comm import cuda
 from mpiddl.comm.engine import Engine
 from mpiddl.comm.mpi import MPICommunicator
@@ -97,6 +100,27 @@ def test_the_query_takes_precedence_over_memory_kinds(monkeypatch, answer, kinds
     assert cuda.cuda_aware() is aware
     monkeypatch.setattr(MPI, "get_vendor", lambda: ("Open MPI", (4, 1, 6)))
     assert not cuda.cuda_aware()
+
+
+@pytest.mark.parametrize("supported", [0, 1])
+def test_mpich_is_not_asked_with_the_function_that_may_abort(monkeypatch, supported):
+    def query(kind, answer):
+        answer.contents.value = supported if kind == 0 else -1
+
+    mpich = SimpleNamespace(MPIX_GPU_query_support=query, MPIX_Query_cuda_support=pytest.fail)
+    open_mpi = SimpleNamespace(MPIX_Query_cuda_support=lambda: supported)
+    for library in (mpich, open_mpi):
+        monkeypatch.setattr(cuda.ctypes, "CDLL", lambda _, library=library: library)
+        assert cuda._query() is bool(supported)
+
+
+@pytest.mark.enough(2)
+@pytest.mark.parametrize("dtype", [np.int32, np.float16])
+def test_the_remedy_for_a_wrong_dtype_works_on_a_device(comm, dtype):
+    x = FakeDevice().array([1, 2], dtype)
+    with pytest.raises(BufferMismatch, match=r"pass x\.astype\(float\)"):
+        mpiddl.allreduce(x, comm)
+    assert mpiddl.allreduce(x.astype(float), comm, "mean").get().tolist() == [1, 2]
 
 
 @pytest.mark.enough(2)
