@@ -17,6 +17,7 @@ from mpiddl.devices import LOCAL_RANK_VARIABLES, cuda, device_of, select
 from mpiddl.errors import ConfigurationError
 from tests.cupy import mock_runtime
 from tests.cupy.mock_runtime import counted, events
+from tests.launcher import launch
 
 
 @pytest.fixture(autouse=True)
@@ -82,6 +83,39 @@ def test_another_thread_works_on_the_captured_stream(handle):
         pool.submit(work, context).result()
     assert events == [(kind, 1, handle) for kind in ("launch", "download", "synchronize")]
     assert (cupy.cuda.Device().id, cupy.cuda.get_current_stream(1).ptr) == (0, 0)
+
+
+def test_another_thread_binds_its_context_on_gpu_0_too(monkeypatch):
+    def work(context):
+        with context:
+            return list(bound)
+
+    bound = []
+    context = cuda(0).current()
+    monkeypatch.setitem(mock_runtime.HANDLERS, "cudaSetDevice", lambda gpu, *_: bound.append(gpu))
+    with ThreadPoolExecutor() as pool:
+        assert pool.submit(work, context).result()
+
+
+TRAINER = """
+import sys, cupy, mpiddl
+mpiddl.devices.select(sys.argv[1])
+with mpiddl.Trainer(cupy.ones(8), "bsp / allreduce") as trainer:
+    trainer.step(2 * trainer.params)
+"""
+
+
+@pytest.mark.parametrize(("selected", "warnings"), [("cpu", 1), ("cuda", 0), ("cuda:0", 0)])
+def test_ranks_that_are_left_on_gpu_0_get_one_warning(selected, warnings):
+    job = launch(2, ["-c", TRAINER, selected])
+    assert (job.code, job.err.count("2 ranks train on the same GPU")) == (0, warnings), job.all
+
+
+def test_doctor_tells_the_gpus_apart_and_sends_direct_messages():
+    job = launch(2, ["-m", "mpiddl.bench", "doctor"], extra={"MPIDDL_CUDA_AWARE": "1"})
+    text = " ".join(job.out.split())
+    assert "ok GPU rank 1: GPU 0000:01:00.0" in text, job.all
+    assert "ok CUDA-aware MPI yes" in text, job.all
 
 
 @pytest.mark.parametrize("shape", [(), (0,), (5,), (2, 3)])
