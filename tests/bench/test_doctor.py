@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from bench.commands.doctor.checks import findings
-from bench.commands.doctor.probe import RankInfo
+from bench.commands.doctor.probe import CRASHED, NOT_TRIED, RankInfo
 from tests.launcher import HANG, environment, launch, mpirun
 
 DOCTOR = ["-m", "mpiddl.bench", "doctor"]
@@ -46,6 +46,12 @@ def faults(ranks):
 )
 def test_a_fault_on_one_rank_is_found_and_has_a_remedy(change, topics):
     assert faults([*HEALTHY[:2], replace(HEALTHY[2], **change), HEALTHY[3]]) == topics
+
+
+@pytest.mark.parametrize(("fault", "status"), [(NOT_TRIED, "note"), (CRASHED, "warning")])
+def test_direct_messages_that_have_not_arrived_are_not_approved(fault, status):
+    *_, last = findings([replace(rank, cuda_aware=False, direct_fault=fault) for rank in HEALTHY])
+    assert (last.status, fault in last.text) == (status, True)
 
 
 def doctor(**variables):
@@ -90,3 +96,70 @@ def test_a_foreign_mpirun_is_reported(tmp_path, script, cause):
     (tmp_path / "mpirun").chmod(0o755)
     code, text = doctor(PATH=f"{tmp_path}:{environment()['PATH']}")
     assert (code, f"{cause} remedy: use the mpirun" in text) == (1, True), text
+
+
+# Each rank has its own GPU 0, as under Slurm. Rank 1 runs FAULT before it sends the long message.
+FAKE_GPUS = """
+import os, resource, signal, sys, time
+if "PMI_RANK" in os.environ or "OMPI_COMM_WORLD_RANK" in os.environ:
+    from bench.commands.doctor import probe
+    from mpiddl import devices, launcher
+    from tests.fake_device import FakeDevice
+
+    gpu = FakeDevice()
+    gpu.pci_address = f"0000:0{launcher.rank()}:00.0"
+    devices.select = lambda name: gpu
+    probe.MESSAGE_TIMEOUT = 5
+    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+
+    if sys.argv[0] == "-c":  # the child
+        from mpiddl.comm.mpi import MPICommunicator
+
+        def isend(comm, buf, *arguments, send=MPICommunicator.isend):
+            if comm.rank == 1 and buf.size > 1:
+                FAULT
+            return send(comm, buf, *arguments)
+
+        MPICommunicator.isend = isend
+"""
+
+
+def fake_gpus(folder, fault):
+    (folder / "sitecustomize.py").write_text(FAKE_GPUS.replace("FAULT", fault))
+    return {
+        "PYTHONPATH": f"{folder}:{environment()['PYTHONPATH']}",
+        "CUDA_VISIBLE_DEVICES": "0",
+        "MPIDDL_CUDA_AWARE": "1",
+    }
+
+
+CRASH = "os.kill(os.getpid(), signal.SIGSEGV)"
+VERDICTS = [
+    ("pass", "ok CUDA-aware MPI yes"),
+    ("buf[-1:] += 1", "warning CUDA-aware MPI a direct message from rank 1 to rank 0 had wrong"),
+    (CRASH, "warning CUDA-aware MPI a direct message crashed"),
+    ("time.sleep(1000)", "warning CUDA-aware MPI a direct message crashed MPI, or did not arrive"),
+]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("fault", "verdict"), VERDICTS, ids=["none", "values", "crash", "hang"])
+def test_a_job_tries_direct_messages(tmp_path, fault, verdict):
+    job = launch(2, DOCTOR, extra=fake_gpus(tmp_path, fault))
+    text = " ".join(job.out.split())
+    assert verdict in text, job.all
+    assert text.count("ok GPU rank") == 2, job.all
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("fault", "verdict"), VERDICTS[::2], ids=["none", "crash"])
+def test_the_trial_job_tries_direct_messages(tmp_path, fault, verdict):
+    path = f"{Path(mpirun()).parent}:/usr/bin:/bin"
+    code, text = doctor(PATH=path, **fake_gpus(tmp_path, fault))
+    assert (code, verdict in text) == (0, True), text
+
+
+@pytest.mark.slow
+def test_one_rank_cannot_approve_direct_messages(tmp_path):
+    job = launch(1, DOCTOR, extra=fake_gpus(tmp_path, "pass"))
+    assert NOT_TRIED in " ".join(job.out.split()), job.all

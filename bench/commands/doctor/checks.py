@@ -4,7 +4,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Literal, NamedTuple
 
-from bench.commands.doctor.probe import RankInfo
+from bench.commands.doctor.probe import NOT_TRIED, RankInfo
 from bench.harness.arithmetic import ROUNDING_REMEDY, describe_mismatch
 from bench.output.numbers import count, size
 from mpiddl.comm.out_of_band import format_ranks
@@ -112,6 +112,21 @@ def _cuda_aware(ranks: Sequence[RankInfo]) -> Finding:
     if ranks[0].cuda_aware is None:
         return Finding(topic, "note", "unknown until MPI starts")
     if all(rank.cuda_aware for rank in ranks):
-        return Finding(topic, "ok", "yes: GPU buffers are passed to MPI directly")
-    remedy = "for direct transfers load a CUDA-aware MPI; if this is one, set MPIDDL_CUDA_AWARE=1"
+        return Finding(topic, "ok", "yes: direct messages between GPU buffers arrived intact")
+
+    fault = ranks[0].direct_fault
+    if fault == NOT_TRIED:
+        text = f"claimed by the library or by MPIDDL_CUDA_AWARE, but {fault}"
+        return Finding(topic, "note", text, "run doctor on two or more ranks that all have a GPU")
+    if fault:
+        remedy = (
+            "stage messages with MPIDDL_CUDA_AWARE=0; or check that MPI and UCX were built with "
+            "CUDA, and under Slurm use --gpus-per-node in place of --gpus-per-task and --gpu-bind"
+        )
+        return Finding(topic, "warning", fault, remedy)
+
+    remedy = (
+        "for direct transfers load a CUDA-aware MPI, which the PyPI wheels are not; if this is "
+        "one, set MPIDDL_CUDA_AWARE=1 and run doctor again"
+    )
     return Finding(topic, "note", "no: GPU buffers are staged through pinned host memory", remedy)

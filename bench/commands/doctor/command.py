@@ -8,7 +8,14 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from bench.commands.doctor.checks import Finding, findings
-from bench.commands.doctor.probe import RankInfo, probe_in_child, probe_process, probe_ranks
+from bench.commands.doctor.probe import (
+    CRASHED,
+    MESSAGE_TIMEOUT,
+    RankInfo,
+    probe_in_child,
+    probe_process,
+    probe_ranks,
+)
 from bench.options import Options
 from bench.output.console import open_console
 from bench.output.numbers import count
@@ -43,6 +50,8 @@ def doctor(options: Options) -> None:
         time.sleep(GRACE_SECONDS)
         place = f"rank {launcher.rank()} on {ranks[0].host}"
         raise SystemExit(f"{place}: {report[0].text}: {MPI_REMEDY}")
+    elif ranks[0].direct_fault == CRASHED:  # the launcher ends the job when this rank exits
+        time.sleep(MESSAGE_TIMEOUT + GRACE_SECONDS)
 
 
 def _failure(name: str, message: str) -> tuple[Finding, list[RankInfo]]:
@@ -75,7 +84,12 @@ def _check_trial_job(library: str) -> tuple[Finding, list[RankInfo]]:
         launch = Finding("launcher", "warning", "the library's mpirun is not on the PATH", remedy)
     if isinstance(ranks, str):
         return _failure(mpirun or "none", ranks)
-    local = replace(probe_process(), shm_error=ranks[0].shm_error, cuda_aware=ranks[0].cuda_aware)
+    local = replace(
+        probe_process(),
+        shm_error=ranks[0].shm_error,
+        cuda_aware=ranks[0].cuda_aware,
+        direct_fault=ranks[0].direct_fault,
+    )
     return launch, [local]
 
 
