@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import os
+import shutil
 from collections import Counter
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from mpiddl.devices import select
@@ -11,6 +14,19 @@ from mpiddl.problems import Problem, to_device
 
 if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator
+
+NO_GPUS = ("", "-1", "NoDevFiles")  # values of CUDA_VISIBLE_DEVICES; the last is Slurm's
+
+
+def gpus_are_visible() -> bool:
+    """Return whether this process seems to have an NVIDIA GPU; loads neither CuPy nor CUDA."""
+    has_device_file = any(os.access(path, os.R_OK) for path in Path("/dev").glob("nvidia[0-9]*"))
+    visible = os.environ.get("CUDA_VISIBLE_DEVICES")
+    if visible is None:
+        return has_device_file
+    if visible in NO_GPUS:
+        return False
+    return has_device_file or shutil.which("nvidia-smi") is not None  # WSL has no device files
 
 
 def require_device(comm: MPICommunicator, device: str, problem: Problem | None = None) -> str:

@@ -5,6 +5,7 @@ import os
 
 import pytest
 
+from bench.harness import device
 from bench.harness.header import describe_machine, header_lines, host_and_cores
 
 
@@ -38,3 +39,40 @@ def test_the_header_of_this_process_is_json():
     header = describe_machine("MPI 4", "SINGLE", [(host, cores)])
     assert json.loads(json.dumps(header)) == header
     assert "1 rank," in header_lines(header)[1]
+
+
+@pytest.mark.parametrize(
+    ("facts", "words"),
+    [
+        ({"gpu_messages": "staged"}, "staged through host memory"),
+        ({"gpu_messages": "direct"}, "are direct"),
+        ({"idle_gpus": True}, "--device cuda"),
+    ],
+)
+def test_the_use_of_gpus_takes_one_line(facts, words):
+    header = describe_machine("MPI 4", "SINGLE", [("a", (0,))])
+    (line,) = header_lines(header | facts)[2:]
+    assert words in line
+
+
+@pytest.mark.parametrize(
+    ("variable", "files", "visible"),
+    [
+        (None, ["nvidia0"], True),
+        ("1,2", ["nvidia1"], True),
+        ("0", ["nvidia-smi"], True),
+        (None, ["nvidia-smi", "nvidiactl"], False),  # a CPU node with the GPU nodes' software
+        ("0", [], False),
+        ("", ["nvidia0"], False),
+        ("-1", ["nvidia0"], False),
+    ],
+)
+def test_gpus_are_found_without_cuda(monkeypatch, tmp_path, variable, files, visible):
+    for name in files:
+        (tmp_path / name).touch(0o755)
+    monkeypatch.setattr(device, "Path", {"/dev": tmp_path}.get)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.delenv("CUDA_VISIBLE_DEVICES", raising=False)
+    if variable is not None:
+        monkeypatch.setenv("CUDA_VISIBLE_DEVICES", variable)
+    assert device.gpus_are_visible() == visible

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 
 from tests.launcher import launch
@@ -20,6 +21,8 @@ def check_bench(ranks, folder, *options):
     job = launch(ranks, arguments, limit=900, extra={"MPIDDL_CUDA_AWARE": "0"})
     assert job.code == 0, job.all
     assert "HOLDS" in job.out
+    assert "GPU messages are staged" in job.out
+    assert json.loads((folder / "machine.json").read_text())["gpu_messages"] == "staged"
     assert not re.search("FAILS|UNDECIDED", job.out), job.out
     assert {*re.findall(r"GPU (\d) ran \d{4}", job.err)} == {"0", "1"}, job.err
     without_gpu = {"PYTHONPATH": "", "CUDA_VISIBLE_DEVICES": ""}
