@@ -159,7 +159,7 @@ def choco(p, n, T, gam, gc, **_):
 
 
 ALGORITHMS = {"dpsgd-nonconvex-cta": combine_first, "d2": d2, "gradient-tracking": tracking}
-ALGORITHMS |= {"ef21": ef21, "choco-sgd": choco}
+ALGORITHMS |= {"ef21": ef21, "choco-sgd": choco, "choco-nonconvex": choco}
 LOCAL, GOSSIP, FEEDBACK = {"H": 2, "gam": 0.5}, {"lam": 0.5, "gam": 0.4}, {"delta": 0.8, "T": 3}
 DELAY = {"n": 1, "gam": 0.5, "tau": 1, "taumax": 1, "tauC": 1, "tauavg": 1, "Pw": 2, "s": 0}
 TIGHT = [
@@ -185,6 +185,10 @@ CASES = [
     *((name, FEEDBACK) for name in ("ef-sgd-nonconvex", "ef-sgd-convex", "ef-sgd-sc", "ef21")),
     ("qsparse-local-sgd", LOCAL | {"delta": 0.8}),
     ("choco-sgd", FEEDBACK | {"gc": 0.3, "bW": 1.0}),
+    ("local-gossip-nonconvex", {"H": 2, "lam": 0.5, "gam": 0.1}),
+    ("local-ef-nonconvex", {"H": 2, "delta": 0.8, "gam": 0.1}),
+    ("choco-nonconvex", FEEDBACK | {"gc": 0.3, "bW": 1.0, "gam": 0.02}),
+    ("pipelined-sgd-nonconvex", {"gam": 0.5, "tau": 1}),
     *((name, DELAY) for name in ("asgd-nonconvex", "ssp-nonconvex", "asgd-sc")),
     ("composition-G", FEEDBACK | GOSSIP | {"tau": 1, "mom": 0.3}),
     ("composition-sc", FEEDBACK | GOSSIP | {"tau": 1, "gam": 0.02}),

@@ -14,10 +14,10 @@ from theory.__main__ import main
 from theory.catalogue import THEOREMS
 from theory.common.latex import latex
 from theory.questions.bound import evaluate, symbol_names
-from theory.questions.summary.formats import FORMATS, read_exponents
+from theory.questions.summary.formats import FORMATS, format_speedup, format_terms, read_exponents
 from theory.questions.summary.orders import order, rescale
 from theory.questions.summary.page import page
-from theory.questions.summary.table import CENTRAL, Combination, rows
+from theory.questions.summary.table import CENTRAL, Combination, rate_of, rows
 from theory.symbols import symbol
 from theory.verify.report import as_json, verify
 
@@ -48,6 +48,9 @@ def test_formulas_use_the_usual_notation():
         ((CENTRAL, "BSP", "quantization"), "qsgd-nonconvex", "n/q + q/n"),
         ((CENTRAL, "local SGD", "none"), "local-sgd-nonconvex", "H**4*n**3"),
         ((CENTRAL, "BSP", "sparsification"), "ef-sgd-nonconvex", "n**3/delta**4"),
+        (("all-reduce", "SSP", "none"), "pipelined-sgd-nonconvex", "n*tau**2"),
+        ((CENTRAL, "local SGD", "sparsification"), "local-ef-nonconvex", "H**4*n**3/delta**4"),
+        (("gossip", "local SGD", "none"), "local-gossip-nonconvex", "H**4*n**3/p**4"),
         (("PS", "ASP", "none"), "asgd-nonconvex", "tau"),
         (("gossip", "BSP", "none"), "dpsgd-nonconvex-atc", "n**3/p**4"),
         (("gossip", "BSP", "quantization"), "choco-nonconvex", "n**3*q**4/p**8"),
@@ -57,6 +60,22 @@ def test_formulas_use_the_usual_notation():
 def test_iterations_before_linear_speedup(table, setting, theorem, after):
     (result,) = table[Combination(*setting)].nonconvex
     assert (result.theorem, str(sum(result.speedup_after))) == (theorem, after)
+
+
+@pytest.mark.parametrize(
+    ("theorem", "cell"),
+    [
+        ("qsgd-nonconvex", "never: q times the steps"),
+        ("fedpaq-nonconvex", "never: H*q times the steps"),
+        ("diana", "never: q times the steps"),
+        ("ssp-shards", "never: sqrt(s) times the steps"),
+        ("ef-sgd-nonconvex", "n^3/delta^4"),
+        ("ssp-regret", "never"),
+    ],
+)
+def test_a_rate_that_stays_behind_synchronous_sgd_says_how_far(theorem, cell):
+    rate = rate_of(THEOREMS[theorem], {})
+    assert format_speedup(rate, lambda terms: format_terms(terms, tex=False)) == cell
 
 
 def test_the_regret_bound_shows_no_speedup():

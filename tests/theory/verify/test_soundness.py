@@ -202,6 +202,10 @@ def test_invalid_recursion_is_rejected(derive, why):
         ("ssp-shards", "pr-sgd"),
         ("easgd", "pr-sgd"),
         ("choco-convex", "composition-convex"),
+        ("local-gossip-nonconvex", "local-ef-nonconvex"),
+        ("local-ef-nonconvex", "local-gossip-nonconvex"),
+        ("choco-nonconvex", "local-gossip-nonconvex"),
+        ("pipelined-sgd-nonconvex", "bsp-nonconvex"),
     ],
 )
 def test_proof_for_another_algorithm_is_rejected(name, proof):
