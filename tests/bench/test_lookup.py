@@ -53,7 +53,7 @@ def test_the_index_of_recipes_is_current():
         ("recipe:ssp", "ssp-shards"),
         ("ssp:2 / ps:servers=1", "ssp-nonconvex"),
         ("ssp:2 / ps:servers=1 / identity / fused:25MB", "ssp-shards"),
-        ("choco_sgd:gamma=0.004", "choco-sgd"),
+        ("choco_sgd:gamma=0.004", "choco-nonconvex"),
         ("accordion", "ef-sgd-nonconvex"),
         ("adacomp", "ef-sgd-nonconvex"),
         ("variance_based", "ef-sgd-nonconvex"),
@@ -69,7 +69,7 @@ def test_a_name_leads_to_the_theorem_of_its_own_variant(name, theorem):
 @pytest.mark.parametrize(
     ("name", "reason"),
     [
-        ("choco_sgd:gamma=0.2", "choco-sgd needs"),
+        ("choco_sgd:gamma=0.2", "choco-nonconvex needs"),
         ("bsp / dcd:ring / qsgd:1", "dcd-psgd needs"),
         ("bsp / d2:ring,gamma=0.9", "d2 needs"),
         ("local:2 / tracking:ring / identity / whole / none>sgd:0.1", "local:2 with tracking"),
@@ -129,7 +129,9 @@ def test_a_theorem_can_depend_on_the_number_of_workers():
 
 @slow
 def test_a_speed_up_comes_with_what_it_hides():
-    assert "linear after O~(q) steps" in str(theory_of("recipe:diana"))
+    assert "needs O~(q) times the steps" in str(theory_of("recipe:diana"))
+    assert "linear after O(n*tau^2) steps" in str(theory_of("recipe:pipe_sgd"))
+    assert "composition-convex" in str(theory_of("recipe:pipe_sgd"))
     assert "does not limit s" in str(theory_of("asp / ps"))
     assert "does not limit s" in str(theory_of("eager_sgd"))
     assert "does not limit s" not in str(theory_of("ssp:2 / ps"))

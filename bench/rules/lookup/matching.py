@@ -39,6 +39,11 @@ EQUAL_VARIANTS = {
     "choco": "bsp / gossip:ring,gamma=0.25 / diff+topk:0.25",
 }
 STATELESS = {"terngrad"}  # it lacks a reference recursion only for the sake of terngrad:shared
+# Theorems whose recursion is a special case of that of another.
+INCLUDED_IN = {
+    "pipelined-sgd-nonconvex": "composition-G",
+    "local-gossip-nonconvex": "composition-G",
+}
 DIGITS = 12  # of a graph's constants, beyond which they are rounding errors
 
 
@@ -113,12 +118,14 @@ def _require_conditions(theorem: Theorem, values: dict[str, float]) -> None:
 
 
 def on_same_algorithm(theorem: Theorem) -> tuple[str, ...]:
-    """Return the other theorems whose proofs are about the same recursion."""
+    """Return the other theorems about the same recursion, or about one that includes it."""
 
     def recursion(one: Theorem) -> object:
         assert one.setting is not None
         has_threshold = Assumption.BOUNDED_STALENESS in one.assumes
         return one.setting.trial_fields, set(one.setting.parameters), has_threshold
 
+    general = THEOREMS.get(INCLUDED_IN.get(theorem.name, ""), theorem)
+    covering = recursion(theorem), recursion(general)
     others = (other for other in THEOREMS.values() if other is not theorem)
-    return tuple(other.name for other in others if recursion(other) == recursion(theorem))
+    return tuple(other.name for other in others if recursion(other) in covering)
