@@ -163,7 +163,8 @@ def test_formulas_take_values_by_name():
     ("name", "symbols"),
     [
         ("easgd", "G H T gc n sigma"),
-        ("pipe_sgd", "G T n sigma tau"),
+        ("pipe_sgd", "T n sigma tau"),
+        ("ssp:1 / allreduce / identity / whole / momentum:0.1", "G T mom n sigma tau"),
         ("bsp / dcd:ring / qsgd:127", "G T n p sigma"),
         ("bsp / allreduce / atomo", "T n q sigma zeta"),
         ("asp / ps / qsgd:4", "G T n q s sigma"),

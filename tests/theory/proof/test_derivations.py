@@ -95,7 +95,7 @@ NAMES = {
     "choco-nonconvex",
 }
 
-# A point in the domain of every theorem.
+# A point in the domain of every theorem, but for the step size of choco-nonconvex.
 POINT = {
     "n": 8,
     "T": 96,
@@ -137,6 +137,7 @@ POINT = {
     "gc": 0.05,
     "B0": 0.8,
 }
+SMALL_STEP = POINT | {"gam": 0.001}  # in the domain of all
 
 
 def proof_under(*conditions: sp.Rel) -> Proof:
@@ -222,11 +223,11 @@ def test_cases_must_cover_the_domain_and_resolve_the_symbols():
 @pytest.mark.parametrize("name", sorted(NAMES))
 def test_evaluation_agrees_with_sympy(name):
     theorem = THEOREMS[name]
-    point = {symbol(x): sp.nsimplify(v) for x, v in POINT.items()}
+    point = {symbol(x): sp.nsimplify(v) for x, v in SMALL_STEP.items()}
     exact = theorem.expand(theorem.bound).subs(point).doit()
-    assert theorem.at(**POINT) == pytest.approx(float(exact), rel=1e-12)
-    assert theorem.perturbation_at(**POINT) >= 0
-    assert theorem.violated_conditions(**POINT) == []
+    assert theorem.at(**SMALL_STEP) == pytest.approx(float(exact), rel=1e-12)
+    assert theorem.perturbation_at(**SMALL_STEP) >= 0
+    assert theorem.violated_conditions(**SMALL_STEP) == []
 
 
 @pytest.mark.parametrize(
@@ -295,7 +296,7 @@ def test_a_violated_condition_is_named(name, values, violated):
 
 def test_boundary_values_satisfy_the_conditions():
     assert THEOREMS["bsp-convex"].violated_conditions(**POINT | {"gam": 1 / 3, "L": 3.0}) == []
-    at_zero = POINT | {"sigma2": 0.0, "zeta2": 0.0, "lam": 0.0, "delta": 1.0}
+    at_zero = SMALL_STEP | {"sigma2": 0.0, "zeta2": 0.0, "lam": 0.0, "delta": 1.0}
     assert all(theorem.violated_conditions(**at_zero) == [] for theorem in THEOREMS.values())
 
 

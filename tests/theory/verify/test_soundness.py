@@ -275,7 +275,7 @@ def test_only_the_kernel_touches_its_private_state():
         for x in files
         if re.search(r"(?<!self)\._(facts|abbreviate)\b", x.read_text("utf-8"))
     }
-    writers = {"rules", "lyapunov", "roots"}
+    writers = {"rules", "lyapunov", "gains", "roots"}
     assert touching == writers | {"basis", "check", "notation", "soundness"}
 
 
