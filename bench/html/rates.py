@@ -109,4 +109,11 @@ def _draw_method(axes: Axes, row: Sequence[ExponentRecord], colour: Callable[[st
     axes.spines[["left", "bottom"]].set_edgecolor(colour("muted"))
     axes.grid(color=colour("rule"), linewidth=0.5)
     if axes.lines:
-        axes.legend(loc="lower left", frameon=False, fontsize=8, labelcolor=colour("ink"))
+        axes.legend(
+            loc="lower left",
+            frameon=False,
+            fontsize=8,
+            labelcolor=colour("ink"),
+            handlelength=0.5,
+            borderaxespad=0,
+        )

@@ -14,6 +14,7 @@ from matplotlib.ticker import EngFormatter
 import mpiddl
 from bench.api import analyse_rule
 from bench.harness.families import FAMILIES
+from bench.html import rates
 from bench.html.curves import X_AXES, MeanCurve, mean_curves
 from bench.html.results import read
 from bench.output.schema import BoundRecord
@@ -34,6 +35,14 @@ CHANNELS = ("fp16", "int8", "qsgd:4", "ef+sign", "ef+topk:0.01")
 RANKS = (2, 4, 8, 16, 32)
 ENTRIES = 10**5
 COLOURS = ("#1b1f24", "#0a6ebd", "#c06a00", "#00875f", "#a3478f", "#c8321e", "#0f9fb3")
+REPORT_COLOURS = {  # by the names that the report's own drawings use
+    "ink": COLOURS[0],
+    "blue": COLOURS[1],
+    "orange": COLOURS[2],
+    "muted": "0.35",
+    "rule": "0.92",
+    "paper": "white",
+}
 MARKERS = "os^Dv<>"
 MARKER_SPACING = 0.22  # a fraction of the panel's diagonal
 BAND_WIDTH = 5
@@ -231,6 +240,9 @@ def main() -> None:
     draw_prediction(curves).savefig(options.out / "prediction.png", dpi=110)
     if BOUND_TITLES.keys() <= {record.rule for record in results.bounds if record.series}:
         draw_bounds(results.bounds).savefig(options.out / "bounds.png", dpi=120)
+    if results.exponents:
+        picture = rates.draw(results.exponents, colour=REPORT_COLOURS.__getitem__)
+        picture.savefig(options.out / "rates.png", dpi=110)
     bsp = curves.pop("bsp")
     groups = {
         family: [bsp, *(curve for curve in curves.values() if curve.family == family)]
