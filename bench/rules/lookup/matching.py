@@ -74,15 +74,16 @@ def _algorithm(variant: Variant, workers: int) -> Algorithm:
         run = Run(variant, problem("iso", workers, seed=0, d=SIZE), rounds=1)
         run.check(run.ranks)
     covered = set(STATELESS)
-    if variant.channel.name in FULL_FEEDBACK and _always_contracts(variant.channel.compressor):
-        covered.add(str(variant.channel.compressor))
+    compressor = variant.channel.compressor
+    if getattr(variant.channel, "name", "") in FULL_FEEDBACK and _always_contracts(compressor):
+        covered.add(str(compressor))
     if missing := [part for part in missing_parts(run) if part not in covered]:
         raise NoTheorem(f"none of the catalogue is known to cover {missing[0]}")
 
     # With reduce=auto, a larger model may be averaged by shards although this one is not.
     algorithm = algorithm_of(run)
     options = algorithm.options
-    if "reduce" in options and not variant.channel.compressor.allreducible:
+    if "reduce" in options and not compressor.allreducible:
         if reduce_mode(options["reduce"], options["collective"]) != "gather":
             return replace(algorithm, sharded_buckets=(0,))
     return algorithm
