@@ -1,0 +1,46 @@
+"""The table of rates in the default run, with a bug in the library's error feedback alone."""
+
+import json
+
+import pytest
+
+from bench.mutants.catalogue import MUTANTS
+from tests.launcher import launch, mpirun
+
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(mpirun() is None, reason="no mpirun beside Python nor on PATH"),
+]
+ONE_ROW_AND_THE_RATES = """
+import sys
+from mpiddl.bench import main
+from bench.commands.bounds import command as bounds
+from bench.commands.run import command
+from bench.predictions import tables
+
+default_specs = tables.default_specs
+tables.default_specs = lambda is_linear, quick: default_specs(is_linear, quick)[:is_linear]
+bounds.check_bounds = lambda *_: None
+command.measure_laws = lambda *_: None
+command.timelines = lambda *_: []
+sys.exit(main(sys.argv[1:]))
+"""
+
+
+def test_a_dropped_residual_in_the_library_fails_its_row_and_the_run(tmp_path):
+    (mutant,) = (mutant for mutant in MUTANTS if mutant.name == "memory/ef")
+    mutant.export(tmp_path / "source")
+    program = f"import sys; sys.path.insert(0, {str(tmp_path / 'source')!r}){ONE_ROW_AND_THE_RATES}"
+    job = launch(4, ["-c", program, "--quick", "--steps", "4", "--out", str(tmp_path)])
+    assert job.code == 1, job.all
+    assert "1 row: 1 hold" in job.out
+    assert "10 exponents: 6 hold, 4 fail" in job.out
+
+    records = json.loads((tmp_path / "rates.json").read_text("utf-8"))
+    assert {record["method"] for record in records if record["verdict"] == "FAILS"} == {
+        "Error feedback"
+    }
+    assert all(abs(record["measured"] - record["predicted"]) < 0.15 for record in records)
+    simulated = {record["variable"] for record in records if record["backend"] == "simulator"}
+    assert simulated == {"n"}  # 8 workers
+    assert "Table of rates" in (tmp_path / "report.html").read_text("utf-8")
