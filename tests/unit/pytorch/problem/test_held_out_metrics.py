@@ -1,6 +1,7 @@
 """What a TorchProblem reports on its held-out data."""
 
 import runpy
+from itertools import product
 
 import pytest
 
@@ -13,6 +14,7 @@ from torch.utils.data import DataLoader, TensorDataset
 
 from mpiddl.errors import ConfigurationError
 from mpiddl.pytorch import TorchProblem, internals
+from mpiddl.pytorch.problem.accuracy import rewards_labels
 
 TOKENS = torch.tensor([[1, 2, 0, 0], [2, 1, 1, 0], [1, 0, 0, 0]])
 SCORES = torch.eye(3)[[1, 1, 2]]  # right for every token but the padding, 0
@@ -86,6 +88,75 @@ def test_a_loss_that_prefers_some_samples_keeps_the_accuracy():
     for loss in (hardest, truncated):
         assert score(loss) == score(loss, TOKENS.flatten()) == 0.5
     assert score(smoothed, TOKENS.flatten()) == 0.5
+
+
+def each(scores, labels, **options):
+    return cross_entropy(scores.flatten(0, -2), labels.flatten(), reduction="none", **options)
+
+
+def asserting(scores, labels):
+    assert torch.allclose(scores.exp().sum(-1), torch.ones(())), "expected log-probabilities"
+    return -scores.gather(-1, labels[..., None]).mean()
+
+
+def perceptron(scores, labels):
+    return (scores.amax(-1) - scores.gather(-1, labels[..., None])[..., 0]).mean()
+
+
+def refusing(scores, labels):
+    raise KeyError("any error")
+
+
+CORRECT_LOSSES = {
+    "asserting": asserting,
+    "perceptron": perceptron,
+    "refusing": refusing,
+    "trimmed": lambda s, y: each(s, y).topk(y.numel() // 2, largest=False).values.mean(),
+    "hardest": lambda s, y: each(s, y).topk(2).values.mean(),
+    "hardest of each sample": lambda s, y: each(s, y).view(len(y), -1).amax(1).mean(),
+    "median": lambda s, y: each(s, y).median(),
+    "truncated": lambda s, y: each(s, y).clamp(max=2.5).mean(),
+    "standardised": lambda s, y: each(s / s.std(-1, keepdim=True), y).mean(),
+    "standardised batch": lambda s, y: each((s - s.mean(0)) / s.std(0), y).mean(),
+    "hinge": lambda s, y: nn.functional.multi_margin_loss(s.flatten(0, -2), y.flatten()),
+    "focal": lambda s, y: ((1 - (-each(s, y)).exp()) ** 2 * each(s, y)).mean(),
+    "smoothed": lambda s, y: each(s, y, label_smoothing=0.2).mean(),
+    "by position": lambda s, y: (each(s, y) * torch.linspace(1, 2, y.numel())).mean(),
+}
+SKIPPING_LOSSES = {
+    "padding": lambda s, y: each(s, y, ignore_index=0).mean(),
+    "masked": lambda s, y: (each(s, y) * (y != 0).flatten()).sum() / (y != 0).sum(),
+    "trimmed padding": lambda s, y: each(s, y, ignore_index=0).topk(4).values.mean(),
+}
+SEQUENCE_LOSSES = {
+    "shifted": lambda s, y: each(s[:, :-1], y[:, 1:]).mean(),
+    "rolled": lambda s, y: each(s, y.roll(-1, 1)).mean(),
+    "last": lambda s, y: each(s[:, -1], y[:, -1]).mean(),
+    "inner": lambda s, y: each(s[:, 1:-1], y[:, 1:-1]).mean(),
+    "penalised padding": lambda s, y: each(s, y, ignore_index=0).mean() + 1e-3 * s.exp().mean(),
+}
+
+
+def verdicts(loss, shape):
+    """Return those for batches with rare classes, of untrained and of trained modules."""
+    found = set()
+    for seed, skill in product(range(5), (0, 8)):
+        torch.manual_seed(seed)
+        labels = torch.distributions.Categorical(0.5 ** torch.arange(5.0)).sample(shape)
+        scores = torch.randn(*shape, 5) + skill * nn.functional.one_hot(labels, 5)
+        found.add(rewards_labels(scores.log_softmax(-1), labels, loss))
+    return found
+
+
+@pytest.mark.parametrize("shape", [(32,), (8, 7)])
+@pytest.mark.parametrize("name", [*CORRECT_LOSSES, *SKIPPING_LOSSES])
+def test_only_a_loss_that_skips_a_class_loses_the_accuracy(name, shape):
+    assert verdicts((CORRECT_LOSSES | SKIPPING_LOSSES)[name], shape) == {name in CORRECT_LOSSES}
+
+
+@pytest.mark.parametrize("name", SEQUENCE_LOSSES)
+def test_a_loss_that_skips_or_shifts_positions_loses_the_accuracy(name):
+    assert verdicts(SEQUENCE_LOSSES[name], (8, 7)) == {False}
 
 
 def test_tensors_are_copied_if_pytorch_cannot_share_them(monkeypatch):
