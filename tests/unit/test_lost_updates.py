@@ -4,6 +4,7 @@ import linecache
 import re
 import warnings
 from itertools import islice
+from types import ModuleType
 
 import numpy as np
 import pytest
@@ -12,6 +13,7 @@ from mpiddl import rules
 from mpiddl.rules.runtime.execution import UserRule, run_directly
 from mpiddl.rules.runtime.names import SHIPPED, Graphs, function_of
 from mpiddl.rules.runtime.worker import Workload
+from tests.released.rule_files import rule_files
 
 
 def final_models(function, rounds=4):
@@ -151,12 +153,77 @@ def layers_of_the_model(worker, state, lr):
     layers[1] -= lr * worker.layers(worker.grad(ahead))[1]
 
 
+def lost_after_weight_decay(worker, state, lr):
+    gradients = worker.layers(worker.mean(worker.grad(state.x)))
+    layers = worker.layers(state.x)
+    state.x *= 1 - lr * 0.01
+    for weights, gradient in zip(layers, gradients, strict=True):
+        weights -= lr * gradient
+
+
+def lost_in_a_late_round(worker, state, lr):
+    layers = worker.layers(state.m)
+    state.m += worker.grad(state.x)
+    if worker.round == 2:
+        layers[0][...] = 0
+    state.x -= lr * state.m
+
+
+def lost_weight_decay(worker, state, lr):
+    gradient = worker.grad(state.x)
+    layers = worker.layers(gradient)
+    gradient += 0.01 * state.x
+    state.x -= lr * np.concatenate(layers)
+
+
+def lost_step_of_a_moving_model(worker, state, lr):
+    def step(y):
+        y -= lr * worker.grad(y)
+
+    step(state.x)
+    state.x = 0.9 * worker.mean(state.x)
+
+
+def lost_decay_in_a_loop(worker, state, lr):
+    for vector in (state.x,):
+        vector *= 0.9
+    state.x -= lr * worker.grad(state.x)
+
+
+def decay_before_the_layers(worker, state, lr):
+    gradients = worker.layers(worker.grad(state.x))
+    for _ in range(2):
+        state.x *= 0.99
+        for weights, gradient in zip(worker.layers(state.x), gradients, strict=True):
+            weights -= lr * gradient
+
+
+def layers_that_are_only_read(worker, state, lr):
+    layers = worker.layers(state.x)
+    state.x -= lr * worker.grad(state.x)
+    state.norms = [np.linalg.norm(layer) for layer in layers]
+
+
+def layers_of_a_model_that_is_averaged(worker, state, lr):
+    layers_of_the_model(worker, state, lr)
+    state.x = worker.mean(state.x)
+
+
+def read_by_a_closure(worker, state, lr):
+    def finish():
+        state.x = y
+
+    y = state.x
+    y -= lr * worker.grad(y)
+    finish()
+
+
 def lost_before(read):
     def rule(worker, state, lr):
         gradient = worker.grad(state.x)
         halved = gradient
         halved /= 2
-        state.x -= lr * read(gradient)
+        state.x -= lr * halved * read(gradient)
 
     return rule
 
@@ -190,6 +257,12 @@ def counter(worker, state, lr):
         (lost_in_a_loop, "gradient /= np.linalg.norm(gradient)"),
         (lost_local_momentum, "m += worker.grad(y)"),
         (lost_in_a_growing_table, "m += worker.grad(state.x)"),
+        (lost_in_old_layers, "y *= 0.99"),
+        (lost_after_weight_decay, "state.x *= 1 - lr * 0.01"),
+        (lost_in_a_late_round, "state.m += worker.grad(state.x)"),
+        (lost_weight_decay, "gradient += 0.01 * state.x"),
+        (lost_step_of_a_moving_model, "y -= lr * worker.grad(y)"),
+        (lost_decay_in_a_loop, "vector *= 0.9"),
         (lost_before(np.linalg.norm), "halved /= 2"),
         (lost_before(lambda v: v.copy()), "halved /= 2"),
         # These two are right as they are, but would be other algorithms in plain NumPy.
@@ -211,6 +284,10 @@ def test_the_line_is_named_once(rule, line):
         summed_from_zero,
         layers_before_the_decay,
         layers_of_the_model,
+        decay_before_the_layers,
+        layers_that_are_only_read,
+        layers_of_a_model_that_is_averaged,
+        read_by_a_closure,
         difference_from_the_start,
         previous_velocity,
         counter,
@@ -226,9 +303,14 @@ def test_a_shipped_rule_gets_no_warning(name):
     assert reported_lines(function_of(name)) == []
 
 
-@pytest.mark.xfail(strict=True, reason="layers are plain arrays, whose use is not seen")
-def test_a_write_to_the_layers_of_an_old_vector():
-    assert reported_lines(lost_in_old_layers) == ["y *= 0.99"]
+@pytest.mark.slow
+def test_no_spelling_of_a_correct_rule_gets_a_warning(tmp_path):
+    for number, (name, source) in enumerate(rule_files(mixtures=30).items()):
+        path = tmp_path / f"rule_{number}.py"
+        path.write_text(source)
+        module = ModuleType(path.stem)
+        exec(compile(source, path, "exec", dont_inherit=True), vars(module))
+        assert reported_lines(module.written) == reported_lines(module.plain) == [], name
 
 
 def test_one_round_shows_a_vector_that_is_left_in_the_state():
