@@ -39,6 +39,13 @@ def test_a_warning_depends_on_the_size_and_its_remedy_ends_it(risky, remedy, men
     assert not warning_of(f"bsp / {mended}", entries=10**8)
 
 
+def test_ecd_is_reported_once_its_errors_have_added_up():
+    """On breast_cancer, its gap is near exact gossip's at 600 rounds, and tenfold at 3,000."""
+    assert not warning_of("bsp / ecd:ring / int8", entries=31, rounds=600)
+    assert "add up" in warning_of("bsp / ecd:ring / int8", entries=31, rounds=3000)
+    assert not warning_of("bsp / ecd:ring / qsgd:32767,bucket=512", entries=650, rounds=3000)
+
+
 def test_adam_is_reported_only_where_error_feedback_makes_it_local():
     assert "efg+topk:0.1" in warning_of("bsp / ef+topk:0.1 / adam:0.01", 100)
     assert "efg+sign" in warning_of("bsp / ps / ef+sign / adamw:0.01", 100)
