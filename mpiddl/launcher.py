@@ -52,15 +52,27 @@ def _env_int(names: tuple[str, ...]) -> tuple[str, int] | None:
 
 def in_srun_shell() -> bool:
     """Return whether this is a single process, typed into the shell of `srun --pty bash`."""
-    if "SLURM_PTY_PORT" not in os.environ or _env_int(RANK_VARIABLES[:-1]) or rank():
+    if "SLURM_PTY_PORT" not in os.environ or _env_int(MPIRUN_VARIABLES) or rank():
+        return False
+
+    # With a plugin for MPI, the task may be a script that starts a rank. Unlike an interactive
+    # shell, a script keeps its commands in its own process group.
+    has_plugin = _env_int(RANK_VARIABLES[:-1]) is not None
+    task = os.environ.get("SLURM_TASK_PID")
+    if task == str(os.getpid()) or (has_plugin and task == str(os.getpgrp())):
         return False
 
     # An srun inside that shell passes the variable on, but its tasks have no terminal.
-    task = os.environ.get("SLURM_TASK_PID")
     try:
-        return task != str(os.getpid()) and os.readlink(f"/proc/{task}/fd/0").startswith("/dev/pts")
+        return os.readlink(f"/proc/{task}/fd/0").startswith("/dev/pts")
     except OSError:
-        return True
+        return not has_plugin
+
+
+def uses_pmix() -> bool:
+    """Return whether the launcher uses PMIx. MPICH's mpirun and a shell only inherit its name."""
+    under_mpich = "MPI_LOCALNRANKS" in os.environ and "OMPI_COMM_WORLD_SIZE" not in os.environ
+    return "PMIX_RANK" in os.environ and not under_mpich and not in_srun_shell()
 
 
 def under_srun() -> bool:
@@ -73,6 +85,8 @@ def under_srun() -> bool:
 
 def launcher_size() -> tuple[str, int] | None:
     """Return the name and value of the launcher's process count, or None without a launcher."""
+    if in_srun_shell():
+        return None
     return _env_int(SIZE_VARIABLES + SLURM_SIZE_VARIABLES if under_srun() else SIZE_VARIABLES)
 
 
@@ -91,6 +105,8 @@ def local_size() -> int:
 
 def in_job() -> bool:
     """Return whether a launcher started this process; Slurm's batch script does not count."""
+    if in_srun_shell():
+        return False
     return launcher_size() is not None or _env_int(RANK_VARIABLES[:-1]) is not None
 
 
@@ -198,7 +214,7 @@ def mismatch_error(size: int, library: str) -> str | None:
 
 def wrong_launcher_error(version: str) -> str | None:
     """Return an error message if the library of this `version` cannot join the launcher's job."""
-    has_pmix = "PMIX_RANK" in os.environ
+    has_pmix = uses_pmix()
     if MPICH_WHEEL in version and has_pmix and "MPIR_CVAR_PMI_VERSION" not in os.environ:
         name = library_name(version)
         return (
@@ -215,7 +231,8 @@ def srun_warning() -> str:
 
     This is not an error, since sites can build either library for the other's plugin.
     """
-    if rank() or not (under_srun() or "PMIX_RANK" in os.environ):
+    has_pmix = uses_pmix()
+    if rank() or not (under_srun() or has_pmix):
         return ""
     try:
         version = library_version()
@@ -224,7 +241,6 @@ def srun_warning() -> str:
     if wrong_launcher_error(version):  # it is reported when MPI is imported
         return ""
 
-    has_pmix = "PMIX_RANK" in os.environ
     name = library_name(version)
     if "Open MPI" in name:
         may_abort = not has_pmix

@@ -15,6 +15,8 @@ MPICH = "MPICH Version: 5.0.2\nMPICH Device: ch4:ucx ofi\nhttps://pypi.org/p/mpi
 OPEN_MPI = "Open MPI v5.0.11"
 FOLDERS = {"OMPI_MCA_btl_sm_backing_directory", "OMPI_MCA_btl_vader_backing_directory"}
 SHELL = {"SLURM_STEP_ID": "0", "SLURM_NTASKS": "4", "SLURM_PROCID": "0", "SLURM_PTY_PORT": "1"}
+PMI2 = {"PMI_RANK": "0", "PMI_SIZE": "4"}
+PMIX = {"PMIX_RANK": "0", "PMIX_NAMESPACE": "slurm.pmix.7.0"}
 
 
 @pytest.fixture
@@ -88,6 +90,7 @@ def test_a_script_starts_in_a_container_or_is_told_why_not():
     [
         ({"OMPI_COMM_WORLD_SIZE": "2", "PMIX_RANK": "0"}, OPEN_MPI, MPICH),
         ({"PMI_SIZE": "2", "MPI_LOCALNRANKS": "2"}, MPICH, OPEN_MPI),
+        ({"PMI_SIZE": "2", "MPI_LOCALNRANKS": "2"} | PMIX, MPICH, OPEN_MPI),
     ],
 )
 def test_another_librarys_mpirun_gets_one_message(monkeypatch, variables, fitting, other):
@@ -109,6 +112,52 @@ def test_an_srun_in_slurms_shell_is_a_job(monkeypatch):
         for task in {"PMI_RANK": "0"}, {"SLURM_PROCID": "1"}, {"SLURM_TASK_PID": str(wrapper.pid)}:
             monkeypatch.setattr(os, "environ", SHELL | task)
             assert launcher.size() == 4
+
+
+@pytest.fixture
+def terminal_task():
+    """Return the process id of a task with a terminal, as srun --pty starts it."""
+    ours, theirs = os.openpty()
+    with subprocess.Popen(["cat"], stdin=theirs) as task:
+        yield str(task.pid)
+        task.kill()
+    os.close(ours)
+    os.close(theirs)
+
+
+@pytest.mark.parametrize("plugin", [PMI2, PMIX])
+def test_slurms_shell_is_one_process_with_any_plugin(monkeypatch, terminal_task, plugin):
+    variables = SHELL | {"SLURM_TASK_PID": terminal_task}
+    monkeypatch.setattr(os, "environ", variables | plugin)
+    assert (launcher.size(), launcher.in_job(), launcher.srun_warning()) == (1, False, "")
+    startup.ignore_inherited_launcher(MPICH)
+    assert os.environ == variables
+
+    # A script that srun --pty starts on each task is a job, as is an mpirun in the shell.
+    monkeypatch.setattr(os, "environ", variables | plugin | PMI2 | {"MPI_LOCALNRANKS": "4"})
+    assert launcher.size() == 4
+    monkeypatch.setattr(os, "environ", variables | plugin)
+    monkeypatch.setattr(os, "getpgrp", lambda: int(terminal_task))
+    assert launcher.size() == 4
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("plugin", "ranks"), [(PMI2, 1), (PMIX, 1), (PMIX, 2)])
+def test_mpich_starts_within_a_step_of_slurm(terminal_task, plugin, ranks):
+    if launcher.MPICH_WHEEL not in launcher.library_version():
+        pytest.skip("needs the MPICH wheel")
+    program = "import mpiddl, mpi4py.MPI as MPI; print(MPI.COMM_WORLD.size, mpiddl.size())"
+    start = [mpirun(), "-np", str(ranks)] if ranks > 1 else []
+    job = subprocess.run(
+        [*start, sys.executable, "-c", program],
+        env=environment() | SHELL | plugin | {"SLURM_TASK_PID": terminal_task},
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        timeout=HANG,
+    )
+    assert (job.returncode, job.stderr) == (0, "")
+    assert "".join(job.stdout.split()) == str(ranks) * 2 * ranks
 
 
 @pytest.mark.parametrize(("node", "ranks"), [("1", 16), ("2", 3)])
