@@ -34,8 +34,9 @@ import numpy as np
 from mpiddl.architecture import ExchangeContext, architectures
 from mpiddl.architecture.checks import require_model_exchange
 from mpiddl.architecture.gossip_exchange import Mixer
+from mpiddl.architecture.graphs.from_file import FromFile
 from mpiddl.architecture.neighbours import GraphArchitecture
-from mpiddl.architecture.topology import Matrix
+from mpiddl.architecture.topology import Matrix, is_path
 from mpiddl.architecture.weights import TOLERANCE, require_nonnegative
 from mpiddl.arrays import Array, namespace
 from mpiddl.comm.engine import Handle, Wait
@@ -80,9 +81,12 @@ def _check_weights(p: Matrix, where: str) -> None:
 
     wrong = np.flatnonzero(np.abs(p.sum(axis=0) - 1) > TOLERANCE)
     if wrong.size:
-        hint = "column j holds rank j's outgoing weights: use an edge list for equal ones"
+        hint = "column j holds rank j's outgoing weights: list the edges as i > j for equal ones"
         if (np.abs(p.sum(axis=1) - 1) <= TOLERANCE).all():
-            hint = "only its rows sum to 1: use the transpose if that was intended, or an edge list"
+            hint = (
+                "only its rows sum to 1: use the transpose if that was intended, or list the edges "
+                "as i > j"
+            )
         raise ConfigurationError(
             f"{where} is not column-stochastic: column {wrong[0]} sums to "
             f"{p[:, wrong[0]].sum():.13g}, so the sum of all models would drift; {hint}"
@@ -180,6 +184,8 @@ class PushSum(GraphArchitecture):
         self.require_synchronous(sync)
         check_push_sum_weights(self.matrices(size), self.graph)
         require_model_exchange(self, channel, optimizers)
+        if is_path(str(self.graph)) and self.weights == "graph":
+            FromFile(str(self.graph)).notify_of_one_way_edges(size)
 
     def open(self, context: ExchangeContext) -> Exchange:
         """Return the exchange of one bucket."""

@@ -101,8 +101,8 @@ def check_mixing(matrices: Sequence[Matrix], name: str) -> None:
         if not np.array_equal(w, w.T) and np.abs(w @ w.T - w.T @ w).max() > TOLERANCE:
             raise ConfigurationError(
                 f"{where} has weights that are neither symmetric nor normal (W W^T is not W^T W): "
-                "the one-step bound may not describe repeated mixing; use (W + W^T) / 2, or an "
-                "edge list"
+                "the one-step bound may not describe repeated mixing; use (W + W^T) / 2, or "
+                "push_sum, which also takes a list of edges i > j"
             )
 
     pieces = components(sum(matrices[1:], matrices[0]))
@@ -140,7 +140,8 @@ def _require_doubly_stochastic(w: Matrix, where: str) -> None:
             raise ConfigurationError(
                 f"{where} is not doubly stochastic: {axis} {wrong[0]} sums to "
                 f"{sums[wrong[0]]:.13g}, so the mean of the models would drift; use Metropolis "
-                "weights (an edge list or weights=metropolis), or push_sum if the columns sum to 1"
+                "weights (an edge list or weights=metropolis), or push_sum if the columns sum to "
+                "1 or the edges are listed as i > j"
             )
 
 

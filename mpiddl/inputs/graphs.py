@@ -38,6 +38,7 @@ EDGE_FIELDS = {  # with their synonyms
 NETWORKX_FORMATS = {".graphml": "graphml", ".gml": "gml", ".gexf": "gexf", ".net": "pajek"}
 RANK_LABEL = re.compile(r"n?\d{1,9}")  # igraph writes n0, n1, ...
 DECIMAL = re.compile(r"\+?(\d+(\.\d*)?|\.\d+)([eE][-+]?\d{1,3})?")
+NODE_COUNT = re.compile(r"\s*(\d{1,9})[\s,;]*")  # a first line, as decentralizepy writes it
 ARROW = re.compile(r"(\s*-?\d+)\s*(-?>|--|<->)\s*(-?\d.*)")
 
 
@@ -49,6 +50,8 @@ class GraphFile:
     is None if the format does not tell which. `decimals` and `digits` are the most decimal places
     and significant digits of a written weight. `lines` numbers the rows, if the file has lines.
     `maybe_header` marks a first row 0,1 or 0,1,2, which are also pandas' default column names.
+    `states_direction` is whether the format says if edges are directed. `nodes` is their number,
+    if the first line gives it.
     """
 
     path: Path
@@ -59,6 +62,8 @@ class GraphFile:
     lines: Sequence[int] = ()
     directed_rows: frozenset[int] = frozenset()
     maybe_header: bool = False
+    states_direction: bool = False
+    nodes: int | None = None
 
     def error(self, row: int, cause: str, remedy: str) -> ConfigurationError:
         """Return the error for a row of `values`."""
@@ -189,7 +194,8 @@ def _networkx(path: Path, text: str, file_format: str) -> GraphFile:
 
     directed_rows = frozenset(range(len(rows)) if graph.is_directed() else ())
     values = np.array(rows, np.float64) if rows else np.empty((0, 2))
-    return replace(_from_array(path, values), kind="edges", directed_rows=directed_rows)
+    edges = _from_array(path, values)
+    return replace(edges, kind="edges", directed_rows=directed_rows, states_direction=True)
 
 
 def _not_a_rank(path: Path, line: int | None, label: object) -> ConfigurationError:
@@ -239,8 +245,11 @@ def _from_text(path: Path, text: str) -> GraphFile:
     arrows = set[int]()
     unused = set[str]()
     has_edge_syntax = False
+    has_arrows = False
 
-    for number, line in tables.split_lines(path, text, MAX_EDGES)[0]:
+    lines, _ = tables.split_lines(path, text, MAX_EDGES)
+    count = NODE_COUNT.fullmatch(tables.without_comments(lines[0].text)) if lines[1:] else None
+    for number, line in lines[1:] if count else lines:
         if attributes := re.fullmatch(r"([^{#]*?[\s,;])(\{.*\})\s*(#.*)?", line):
             try:
                 literal = re.sub(r"np\.\w+\(([^()]*)\)", r"\1", attributes[2])
@@ -253,6 +262,7 @@ def _from_text(path: Path, text: str) -> GraphFile:
         line = tables.without_comments(line)
         if arrow := ARROW.fullmatch(line):
             line = f"{arrow[1]} {arrow[3]}"
+            has_arrows = True
             if arrow[2] in (">", "->"):
                 arrows.add(number)
 
@@ -268,12 +278,13 @@ def _from_text(path: Path, text: str) -> GraphFile:
     notify(path, *table.notices)
     _notify_attributes(path, unused)
 
-    graph = _from_table(table)
+    nodes = int(count[1]) if count else None
+    graph = replace(_from_table(table), nodes=nodes)
     if not has_edge_syntax:
         numbered = re.fullmatch(r"\s*0([,;\t])1(\1[2])?\s*", rewritten[0].replace('"', ""))
-        return replace(graph, maybe_header=bool(numbered))
+        return replace(graph, maybe_header=bool(numbered) and not count)
     directed_rows = frozenset(row for row, line in enumerate(table.lines) if line in arrows)
-    return replace(graph, kind="edges", directed_rows=directed_rows)
+    return replace(graph, kind="edges", directed_rows=directed_rows, states_direction=has_arrows)
 
 
 def _from_columns(table: Table, columns: Sequence[int]) -> GraphFile:
@@ -331,7 +342,7 @@ def _named_edges(table: Table, named: dict[str, int]) -> GraphFile:
     notify(table.path, *table.unused_notices(named.values()))
     graph = _from_columns(table, [column for field, column in named.items() if field != "type"])
     directed_rows = frozenset(row for row, kind in enumerate(types) if kind == "directed")
-    return replace(graph, kind="edges", directed_rows=directed_rows)
+    return replace(graph, kind="edges", directed_rows=directed_rows, states_direction=bool(types))
 
 
 def _rank_order(labels: list[str]) -> Array | None:

@@ -11,6 +11,7 @@ import pytest
 import scipy.io
 import scipy.sparse
 
+import mpiddl
 from mpiddl.architecture.graphs.from_file import FromFile
 from mpiddl.architecture.topology import find_topology, matrices_of
 from mpiddl.architecture.weights import check_mixing
@@ -205,3 +206,33 @@ MARKET = "%%MatrixMarket matrix coordinate real general\n"
 def test_an_ambiguous_or_invalid_file_is_refused(read, text, message):
     with pytest.raises(ConfigurationError, match=f"g.txt.*{message}"):
         read(text, 4)
+
+
+def test_the_first_line_may_give_the_number_of_nodes(read):
+    both_ways = "".join(f"{i} {j}\n{j} {i}\n" for i, j in EDGES)
+    assert read(f"5\n{both_ways}", 5) == pytest.approx(METROPOLIS)
+    assert read("5\n" + "".join(f"{i},{j}\n" for i, j in EDGES), 5) == pytest.approx(METROPOLIS)
+    with pytest.raises(ConfigurationError, match="gives 6 nodes, but there are 5 ranks"):
+        read(f"6\n{both_ways}", 5)
+    with pytest.raises(ConfigurationError, match="the neighbours of each node"):
+        read("5\n1 4\n0 2\n1 3\n2 4\n0 3\n", 5)
+
+
+@pytest.mark.parametrize(
+    ("variant", "line", "notices"),
+    [
+        ("push_sum:{}", "{0} {1}", 1),
+        ("push_sum:{}", "{0} {1} {{}}", 1),
+        ("push_sum:{}", "{0} > {1}", 0),
+        ("push_sum:{}", "{0} -- {1}", 0),
+        ("push_sum:{}", "{0} {1}\n{1} {0}", 0),
+        ("push_sum:{},weights=metropolis", "{0} {1}", 0),
+        ("gossip:{}", "{0} {1}", 0),
+    ],
+)
+def test_push_sum_says_if_it_uses_edges_both_ways(tmp_path, caplog, variant, line, notices):
+    path = tmp_path / "ring.txt"
+    path.write_text("\n".join(line.format(i, (i + 1) % 4) for i in range(4)))
+    problem = mpiddl.problem("least_squares", workers=4)
+    mpiddl.simulate(mpiddl.Run(f"bsp / {variant.format(path)}", problem, rounds=1))
+    assert caplog.text.count("i > j") == notices
