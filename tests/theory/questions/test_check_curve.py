@@ -262,3 +262,11 @@ def test_a_minimum_from_the_log_proves_nothing():
     for digits in (3, 5, 15):
         assert verdict(logged(loss=slow), "gd-convex", f_star=round(slow[-1], digits)) != "HOLDS"
     assert verdict(logged(loss=1 + 0.9**t), "gd-convex", f_star=1) == "HOLDS"
+
+
+def test_a_fall_that_few_late_points_cannot_confirm_is_called_so(tmp_path, capsys):
+    steps = sorted({0, *(int(1.5**power) for power in range(17))})
+    path = tmp_path / "run.csv"
+    path.write_text("step,loss\n" + "".join(f"{k},{100 * 0.98**k}\n" for k in steps))
+    main(["check", str(path), "--no-plot", "--theorem", "gd-convex", "--set", "f_star=0"])
+    assert "too few late points" in " ".join(capsys.readouterr().out.split())

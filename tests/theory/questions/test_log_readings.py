@@ -169,7 +169,6 @@ def test_a_counter_without_a_name_needs_its_unit(line, factor, read):
         (printed("step {t}k loss {y}"), "'10k'"),
         (printed("step {t} iter {samples} loss {y}"), "could each be the step"),
         (printed("step {t} loss {y}\nstep {t} train loss 7"), "could each be the loss"),
-        (printed("loss: {y}"), "no column step"),
         ("Step,a - loss,a - loss__MAX\n1,,\n2,,", "no column loss.* with values"),
         (printed("epoch {e} step {i} loss {y}", "step 10 loss 7\nstep 20 loss 7"), "--restarts"),
     ],

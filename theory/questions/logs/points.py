@@ -61,7 +61,7 @@ class Points:
         if self.is_resumed:
             self.positions = group_numbers(self.positions, np.cumsum(_goes_back(self.steps)))
         self.counts = np.bincount(self.positions)
-        self.occurrences = _occurrences(self.positions)
+        self.occurrences = occurrences_of(self.positions)
 
     def pick(self, occurrences: str) -> Mask:
         """Return the rows of --where occurrence=1,2; -1 is the last row of a position."""
@@ -131,7 +131,7 @@ def group_numbers(*columns: Array) -> Groups:
     return np.fromiter((numbers.setdefault(row, len(numbers)) for row in rows), np.intp)
 
 
-def _occurrences(groups: Groups) -> NDArray[np.intp]:
+def occurrences_of(groups: Groups) -> NDArray[np.intp]:
     """Count the rows of each group from 1."""
     order = np.argsort(groups, kind="stable")
     sorted_index = np.argsort(order)
