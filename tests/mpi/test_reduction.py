@@ -76,6 +76,17 @@ def test_an_unknown_op_is_rejected(comm):
         mpiddl.allreduce(np.zeros(3), comm, "max")
 
 
+@pytest.mark.parametrize("collective", ["auto", "ring"])
+def test_the_sum_of_mpi4py_is_a_sum(comm, collective):
+    assert mpiddl.allreduce(np.ones(1), comm, MPI.SUM, collective) == comm.size
+    shared = mpiddl.SharedGradient(1, comm=comm)
+    shared.array = 1
+    assert shared.allreduce(MPI.SUM) == comm.size
+    for other in MPI.MAX, lambda a, b: a + b:
+        with pytest.raises(ConfigurationError, match="must be mean or sum"):
+            mpiddl.allreduce(np.ones(1), comm, other, collective)
+
+
 def test_mismatched_shapes_are_rejected(comm):
     if comm.size == 1:
         pytest.skip("one rank cannot disagree")
