@@ -27,10 +27,10 @@ def mentions_of(typed: str, closest: str, rules: Mapping[str, object]) -> str:
         return ""
 
     letters = map(re.escape, fold_name(typed))
-    words = re.compile(rf"(?<![\w-]){'[-_ ]?'.join(letters)}(?![\w-])", re.IGNORECASE)
+    pattern = re.compile(rf"(?<![\w-]){'[-_ ]?'.join(letters)}(?![\w-])", re.IGNORECASE)
     found = []
     for name, text in _descriptions(rules):
-        if words.search(" ".join(text.split())):
+        if pattern.search(" ".join(text.split())):
             summary = text.partition("\n")[0].rstrip(".")
             found.append(f"{name} ({summary})")
 
