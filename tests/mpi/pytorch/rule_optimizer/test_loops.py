@@ -111,6 +111,13 @@ def loses_its_step(worker, state, lr):
     state.x = worker.mix(state.x)
 
 
+def misplaces_its_step(worker, state, lr):
+    x = state.x
+    x -= lr * worker.grad(x)
+    state.y = x
+    state.x = worker.mix(state.x)
+
+
 def drops_its_step(worker, state, lr):
     return state.x - lr * worker.grad(state.x)
 
@@ -122,7 +129,8 @@ def looks_ahead(worker, state, lr):
 
 
 @pytest.mark.parametrize(
-    ("rule", "steps"), [(loses_momentum, 1), (loses_its_step, 8), (looks_ahead, 8)]
+    ("rule", "steps"),
+    [(loses_momentum, 1), (loses_its_step, 8), (misplaces_its_step, 8), (looks_ahead, 8)],
 )
 def test_a_lost_update_is_named_during_training(rule, steps):
     model = Network()
@@ -133,7 +141,7 @@ def test_a_lost_update_is_named_during_training(rule, steps):
 
 
 @pytest.mark.parametrize(
-    ("rule", "steps"), [(loses_its_step, 1), (drops_its_step, 8), ("delayed_sgd", 2)]
+    ("rule", "steps"), [(misplaces_its_step, 1), (drops_its_step, 8), ("delayed_sgd", 2)]
 )
 def test_a_model_that_never_moves(rule, steps):
     with warns_once("has not moved", only_if=rule != "delayed_sgd"):
