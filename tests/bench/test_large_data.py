@@ -19,6 +19,7 @@ from bench.predictions.adapters import objective_of
 from bench.predictions.planning import baseline, variant_plan
 from bench.predictions.study import MonteCarloSampler, run_study
 from mpiddl.errors import ConfigurationError
+from mpiddl.problems import logistic
 from tests.bench.tables import table_of
 from theory.curves import objective
 from theory.curves.sparse_rows import SparseRows
@@ -83,11 +84,17 @@ def test_large_data_have_the_values_of_plain_products(monkeypatch, loss, scaling
 
     plain = values(objective_of(problem))
     monkeypatch.setattr(objective, "MAX_CACHED_ENTRIES", 0)
-    monkeypatch.setattr(objective, "OUTPUTS_PER_BLOCK", 1)
+    monkeypatch.setattr(objective, "BLOCK_ROWS", 256)
     large = objective_of(problem)
     assert isinstance(large._table, SparseRows) == (density < 0.1)
     for found, expected in zip(values(large), plain, strict=True):
         np.testing.assert_allclose(found, expected, rtol=1e-10, atol=1e-13)
+
+
+def test_the_curvature_of_many_rows_is_their_largest_singular_value():
+    rows = np.random.default_rng(0).normal(size=(logistic.MAX_SVD_ROWS + 1, 5))
+    expected = np.linalg.svd(rows, compute_uv=False)[0] ** 2 / (4 * len(rows))
+    assert logistic.curvature_bound(rows) == pytest.approx(expected, rel=1e-12)
 
 
 def checked_row(table, name, grid=None):
