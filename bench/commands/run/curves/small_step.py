@@ -62,7 +62,7 @@ def _scaling_advice(rows: Sequence[CheckedRow], are_alike: bool) -> str:
         return ""
     return (
         f"Try --features {scaling}: the step size is then {other.step_size:g}, and bsp leaves "
-        f"{100 * other_share:.2g} % of that problem's initial gap, against {100 * share:.3g} % here"
+        f"{other_share:.1%} of that problem's initial gap, against {share:.1%} here"
     )
 
 
