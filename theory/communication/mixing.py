@@ -321,8 +321,9 @@ def measured_nu(pairs: NDArray[np.int64], n: int) -> float:
 
 def average_pairs(x: Floats, pairs: NDArray[np.int64]) -> None:
     """Average one pair of workers per seed in place; `pairs` is (S, 2) and `x` is (S, n, d)."""
-    seeds = np.arange(len(x))[:, None]
-    x[seeds, pairs] = x[seeds, pairs].mean(axis=1, keepdims=True)
+    seeds = np.arange(len(x))
+    first, second = pairs.T
+    x[seeds, first] = x[seeds, second] = (x[seeds, first] + x[seeds, second]) / 2
 
 
 def period_matrices(topology: str, n: int) -> tuple[Floats, ...]:

@@ -28,6 +28,7 @@ unknown  a numbered placeholder for a vector; in a template, number 0 is b
 
 from collections.abc import Sequence
 from fractions import Fraction
+from functools import lru_cache
 from math import prod
 from typing import NamedTuple
 
@@ -237,12 +238,18 @@ def _anchors(algorithm: Algorithm, state: State) -> list[VectorForm]:
 
 def _coefficient(form: VectorForm, of: Unknown) -> FracElement:
     """Return the factor of an unknown in a form."""
-    (g,) = FIELD.gens
     factor = FIELD.zero
     for component, value in form.items():
         if Unknown(component.part, component.number) == of:
-            factor += FIELD(QQ(value.numerator, value.denominator)) * g**component.power
+            factor += _monomial(value, component.power)
     return factor
+
+
+@lru_cache(maxsize=4096)  # the same few recur, and a product in FIELD costs a polynomial gcd
+def _monomial(coefficient: Fraction, power: int) -> FracElement:
+    """Return the coefficient times a power of the gap."""
+    (g,) = FIELD.gens
+    return FIELD(QQ(coefficient.numerator, coefficient.denominator)) * g**power
 
 
 def _times(factor: FracElement, form: VectorForm) -> VectorForm:
