@@ -10,8 +10,8 @@ LEGEND = {
     "rate": "the factor by which the squared distance from the optimum shrinks per round",
     "noise": "the squared distance that gradient noise leaves, per sigma²; measured to 3 %",
     "bias": "the squared distance that differences in the workers' data leave, per zeta²",
-    "nonconvex": "the mean squared gradient along a run on a cosine; the others are on quadratics",
-    "bugs caught": "of those planted in extra runs, such as short steps; no verdict depends on it",
+    "nonconvex": "the mean squared gradient on a cosine, which has its own proof; others use quadratics",
+    "bugs caught": "of those planted on purpose, such as short steps; no verdict depends on it",
 }
 LEGEND_ON_DATA = {  # of a result folder of version 0.6.0
     "measured": "the workers' mean squared distance from the optimum at the end of one MPI run",
