@@ -10,7 +10,7 @@ LEGEND = {
     "rate": "the factor by which the squared distance from the optimum shrinks per round",
     "noise": "the squared distance that gradient noise leaves, per sigma²; measured to 3 %",
     "bias": "the squared distance that differences in the workers' data leave, per zeta²",
-    "nonconvex": "the mean squared gradient on a cosine, which has its own proof; others use quadratics",
+    "nonconvex": "the mean squared gradient on a cosine, with its own proof; others use quadratics",
     "bugs caught": "of those planted on purpose, such as short steps; no verdict depends on it",
 }
 LEGEND_ON_DATA = {  # of a result folder of version 0.6.0
