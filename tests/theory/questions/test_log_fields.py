@@ -81,6 +81,11 @@ def test_a_name_may_be_any_text(tmp_path, name):
     assert points(read_log(paths, {"loss": name})) == [CURVE]
 
 
+def test_the_report_names_the_field(tmp_path):
+    log = read_log(write(tmp_path, "Cost after iteration {step}: {loss}"), {"loss": "5"})
+    assert dict(log.report)["read"].endswith("loss from field 5")
+
+
 def test_a_table_with_unknown_names_is_read_as_advised(tmp_path):
     paths = write(tmp_path, "{step},0.1,{loss}", "t,alpha,f value")
     assert points(read_log(paths, advised(paths)[0])) == [CURVE]
@@ -119,6 +124,19 @@ def test_the_number_of_a_named_loss_column_still_chooses_it(tmp_path):
     paths = write(tmp_path, "step {step} loss {loss}")
     for loss in ("2", "4"):
         assert points(read_log(paths, {"loss": loss})) == [CURVE]
+
+
+@pytest.mark.parametrize(
+    ("line", "columns"),
+    [
+        ("step: {step} loss: 7 gap: {loss} rate: 0.1", {"loss": "4"}),
+        ("step {step} | loss 7 | rate 0.1 | gap {loss}", {"loss": "5"}),
+        ("step {count} loss {loss} seen {step}", {"step": "4"}),
+    ],
+)
+def test_a_number_still_means_a_column_of_lines_with_a_known_loss(tmp_path, line, columns):
+    """Releases up to 0.10.0 read these. The field of the same number holds something else."""
+    assert points(read_log(write(tmp_path, line), columns)) == [CURVE]
 
 
 @pytest.mark.parametrize(

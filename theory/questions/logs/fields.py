@@ -44,7 +44,7 @@ class Number(NamedTuple):
     text: str
 
 
-def _words(text: str) -> list[str]:
+def _tokens(text: str) -> list[str]:
     return PUNCTUATION.sub(" ", text).lower().split()
 
 
@@ -53,17 +53,17 @@ def numbers_in(line: str) -> list[Number]:
     # Colours are removed. Dates and times lose their digits, but remain fields.
     line = NOT_DATA.sub(lambda found: re.sub(r"\d+", "_", found[1] or ""), line[:MAX_LINE])
     numbers = []
-    words: list[str] = []
+    tokens: list[str] = []
     field = 0
     end = 0  # of the last number
-    for word in re.finditer(r"\S+", line):
+    for token in re.finditer(r"\S+", line):
         field += 1
-        for match in FREE_NUMBER.finditer(line, word.start(), word.end()):
+        for match in FREE_NUMBER.finditer(line, token.start(), token.end()):
             between = line[end : match.start()]
-            field += end > word.start() and bool(SEPARATOR.search(between))
-            words += _words(between)
-            numbers.append(Number(field, " ".join(words), match[0]))
-            words.append("#")
+            field += end > token.start() and bool(SEPARATOR.search(between))
+            tokens += _tokens(between)
+            numbers.append(Number(field, " ".join(tokens), match[0]))
+            tokens.append("#")
             end = match.end()
     return numbers
 
@@ -77,7 +77,7 @@ def _label_for(key: str, line: str) -> str | None:
     """Return the label of the first number in a line that the place or text `key` selects."""
     numbers = numbers_in(line)
     if not PLACE.fullmatch(key):
-        label = " ".join(_words(FREE_NUMBER.sub(" # ", key)))
+        label = " ".join(_tokens(FREE_NUMBER.sub(" # ", key)))
         ending = re.compile(rf"(?<!\w){re.escape(label)}$")
         return next((number.label for number in numbers if ending.search(number.label)), None)
 
