@@ -17,7 +17,8 @@ from theory.curves.algorithm import Algorithm
 from theory.curves.objective import LinearModel
 
 SMALL_STEP = 0.2  # as a share of 1 / L, the usual step size
-SUGGESTED_FACTOR = 10  # which keeps a small step within 2 / L, where gradient descent is stable
+LARGER_FACTORS = (10, 3)  # the first keeps a small step within 2 / L, where descent is stable
+MAX_SHARE_LEFT = 0.5  # of the initial gap, by bsp at a step size that is advised
 SLOW_SHARE = 0.1  # of the initial gap; if bsp leaves more, the other scaling is tried
 MIN_STEP_FACTOR = 3  # by which that must raise the step size, and
 MIN_GAP_FACTOR = 2  # lower the share of the gap that is left, to be advised
@@ -30,11 +31,10 @@ def _is_synchronous_sgd(algorithm: Algorithm) -> bool:
 
 
 @np.errstate(all="ignore")  # the initial gap may be 0
-def _share_left(table: ProblemTable) -> float:
-    """Return the share of the initial gap that `bsp` leaves at the table's step size."""
-    assert table.step_size is not None
+def _share_left(table: ProblemTable, step_size: float) -> float:
+    """Return the share of the initial gap that `bsp` leaves at a step size."""
     sampler = MonteCarloSampler(table, variant_plan(table, BSP, None))
-    gaps = sampler.gaps([table.step_size] * FEW_RUNS).mean(axis=0)
+    gaps = sampler.gaps([step_size] * FEW_RUNS).mean(axis=0)
     return float(gaps[-1] / gaps[0])
 
 
@@ -45,7 +45,9 @@ def _scaling_advice(rows: Sequence[CheckedRow], are_alike: bool) -> str:
     step_size = table.step_size
     if isinstance(data, str) or not any(row.plan.step_size == step_size for row in rows):
         return ""
-    if step_size is None or ((share := _share_left(table)) < SLOW_SHARE and not are_alike):
+    if step_size is None or (
+        (share := _share_left(table, step_size)) < SLOW_SHARE and not are_alike
+    ):
         return ""
 
     scaling = "standardised" if data.scaling == "raw" else "raw"
@@ -57,13 +59,22 @@ def _scaling_advice(rows: Sequence[CheckedRow], are_alike: bool) -> str:
     if other.step_size < MIN_STEP_FACTOR * step_size:
         return ""
 
-    other_share = _share_left(other)
+    other_share = _share_left(other, other.step_size)
     if not MIN_GAP_FACTOR * other_share < share:
         return ""
     return (
         f"Try --features {scaling}: the step size is then {other.step_size:g}, and bsp leaves "
         f"{other_share:.1%} of that problem's initial gap, against {share:.1%} here"
     )
+
+
+def _larger_step_advice(table: ProblemTable, step_size: float) -> str:
+    """Return the advice to take a larger step, if noise does not then keep `bsp` from learning."""
+    limit = max(MAX_SHARE_LEFT, _share_left(table, step_size))
+    for factor in LARGER_FACTORS:
+        if _share_left(table, factor * step_size) < limit:
+            return f"Try a larger one, as with --grid {factor * step_size:g}"
+    return "A larger one keeps bsp from learning: try more --steps"
 
 
 def small_step_notice(rows: Sequence[CheckedRow]) -> str:
@@ -88,7 +99,7 @@ def small_step_notice(rows: Sequence[CheckedRow]) -> str:
         return advice and f"notice: on {table.name}, {cause}. {advice}"
 
     step_size = max(row.study.step_size for row in alike)
-    advice = advice or f"Try a larger one, as with --grid {SUGGESTED_FACTOR * step_size:g}"
+    advice = advice or _larger_step_advice(table, step_size)
     return (
         f"notice: on {table.name}, the step size {step_size:g} is so small that {len(alike)} of "
         f"{len(others)} other variants end within {TOLERANCE:.0%} of bsp, so a pass says little. "
