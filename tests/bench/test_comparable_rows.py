@@ -35,13 +35,13 @@ def test_every_graph_has_its_synchronous_row():
     assert graphs_without_synchronous_row(map(parse_spec, ["gossip-ring", "stale-gossip-3"]))
 
 
-def bench(folder, *names, grid=None):
+def bench(folder, *names, grid=None, target=None):
     """Return the output and the stored rows of a short run, with simulations in place of MPI."""
     specs = [*map(parse_spec, names)]
     table = replace(table_of(steps=8))
     table.step_size = _step_size(table, specs)
     console = Console(file=StringIO(), width=100)
-    options = Options(command="run", out=folder, grid=grid, claims=())
+    options = Options(command="run", out=folder, grid=grid, target=target, claims=())
     results = ResultCollector(options, console, {}, NETWORKS["10gbe"])
     for plan in results.plan([(table, spec) for spec in specs]):
         study = run_study(table, plan)
@@ -96,3 +96,9 @@ def test_only_crowded_cores_start_with_a_short_wave(ranks_per_core, rows, sizes)
     waves = _waves(SimpleNamespace(size=32, ranks_per_core=ranks_per_core), rows)
     assert [*map(len, waves)] == sizes
     assert [index for wave in waves for index in wave] == [*range(rows)]
+
+
+@pytest.mark.slow
+def test_a_target_that_the_start_meets_has_no_winner(tmp_path):
+    assert "reaches the target first" in bench(tmp_path, "bsp", "local-4", target=0.2)[0]
+    assert "reaches the target first" not in bench(tmp_path, "bsp", "local-4", target=9.0)[0]

@@ -9,7 +9,7 @@ import pytest
 import mpiddl
 from bench.commands.run.curves.command import read_sources
 from bench.commands.run.curves.rows import CheckedRow
-from bench.commands.run.curves.small_step import small_step_notice
+from bench.commands.run.curves.small_step import _larger_step_advice, small_step_notice
 from bench.harness.jobs import Outcome
 from bench.harness.variants import parse_spec
 from bench.inputs import datasets, memory
@@ -145,3 +145,11 @@ def test_a_step_size_that_hides_the_differences_gets_a_notice():
     assert not notice("local-4", 0.3)
     assert not notice("ps-2", 0.001)  # equals bsp at any step size
     assert not notice("ps-2-top-k", 0.02)  # differs even at a small one
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("step_size", "advice"), [(0.1, "--grid 1"), (1, "--grid 3"), (3, "try more --steps")]
+)
+def test_a_larger_step_is_advised_only_if_bsp_still_learns(step_size, advice):
+    assert _larger_step_advice(table_of("rare", steps=8), step_size).endswith(advice)
