@@ -54,8 +54,8 @@ def page(results: ResultFolder) -> str:
     """Return the report of a result folder as an HTML document."""
     with_plots = can_draw()
     sections = [*_problems(results, with_plots), *_bounds(results, with_plots)]
-    if results.exponents:
-        sections.append(("rates", "Table of rates", rates.section(results.exponents, with_plots)))
+    if results.rates:
+        sections.append(("rates", "Table of rates", rates.section(results.rates, with_plots)))
     sections += checks.sections(results, with_plots)
     sections += method_grid.section(results.cells, with_plots)
     sections += [*timelines.section(results.timelines), *_claims(results, with_plots)]
@@ -89,7 +89,7 @@ def _summary(results: ResultFolder) -> Markup:
     outcomes.update((claim.outcome, "") for claim in results.verdicts)
     outcomes.update((law.verdict, "law") for law in results.laws)
     outcomes.update((bound.verdict, "proved bound") for bound in results.bounds)
-    exponent_verdicts = measured_verdicts(results.exponents)
+    exponent_verdicts = measured_verdicts(results.rates)
     outcomes.update((verdict, "exponent") for verdict in exponent_verdicts)
 
     sizes = Counter(row.problem for row in results.rows)

@@ -42,7 +42,7 @@ class ResultFolder:
     plots: list[PlotRecord] = field(default_factory=list)
     laws: list[LawRecord] = field(default_factory=list)
     bounds: list[BoundRecord] = field(default_factory=list)
-    exponents: list[ExponentRecord] = field(default_factory=list)
+    rates: list[ExponentRecord] = field(default_factory=list)
 
     @property
     def problems(self) -> list[str]:
@@ -68,7 +68,7 @@ def read(folder: Path) -> ResultFolder:
         plots=_records(PlotRecord, folder / "plots.json", optional=True),
         laws=_records(LawRecord, folder / "laws.json", optional=True),
         bounds=_records(BoundRecord, folder / "bounds.json", optional=True),
-        exponents=_records(ExponentRecord, folder / "rates.json", optional=True),
+        rates=_records(ExponentRecord, folder / "rates.json", optional=True),
     )
 
 

@@ -240,8 +240,8 @@ def main() -> None:
     draw_prediction(curves).savefig(options.out / "prediction.png", dpi=110)
     if BOUND_TITLES.keys() <= {record.rule for record in results.bounds if record.series}:
         draw_bounds(results.bounds).savefig(options.out / "bounds.png", dpi=120)
-    if results.exponents:
-        picture = rates.draw(results.exponents, colour=REPORT_COLOURS.__getitem__)
+    if results.rates:
+        picture = rates.draw(results.rates, colour=REPORT_COLOURS.__getitem__)
         picture.savefig(options.out / "rates.png", dpi=110)
     bsp = curves.pop("bsp")
     groups = {

@@ -29,8 +29,16 @@ MAX_RATIO = 2
 
 def problem_of(features: Array, labels: Array, workers: int = WORKERS) -> LogisticRegression:
     """Return the paper's problem on these data."""
-    options = {"sharding": "sorted", "batch": None, "penalty": "nonconvex", "lam": PENALTY_WEIGHT}
-    return LogisticRegression.from_arrays(features, labels, workers, 0, **options)
+    return LogisticRegression.from_arrays(
+        features,
+        labels,
+        workers,
+        seed=0,
+        sharding="sorted",
+        batch=None,
+        penalty="nonconvex",
+        lam=PENALTY_WEIGHT,
+    )
 
 
 def compared_run(problem: LogisticRegression, steps: int) -> Array:
