@@ -137,7 +137,7 @@ MUTANTS = (
     _mutant(
         "architecture/pairwise/weight",
         "partners move a quarter of the way",
-        "self.scratch *= 0.5",
+        "self.scratch *= 0.25 if is_crossing else 0.5",
         "self.scratch *= 0.25",
         trials("adpsgd-sync"),
     ),

@@ -18,7 +18,7 @@ from math import nan
 from typing import ClassVar
 
 from mpiddl.architecture import ExchangeContext
-from mpiddl.architecture.replay import REMEDY
+from mpiddl.architecture.replay import REMEDY, senders
 from mpiddl.architecture.server import SequentialServer, Server, Shard
 from mpiddl.architecture.worker import ShardClient
 from mpiddl.arrays import Array, all_finite, namespace, on_host
@@ -29,11 +29,6 @@ from mpiddl.event_log import EVENT_FIELDS, ReplayOrder
 
 CHOICE_COLUMN = EVENT_FIELDS.index("choice")
 HEADER_BYTES = 8  # two int32: the latest round, and whether the push was accepted
-
-
-def _senders(order: Sequence[int]) -> list[int]:
-    """Return the worker of each push in a replay order, whether it was dropped or not."""
-    return [int(choice if choice >= 0 else -1 - choice) for choice in order]
 
 
 def _keeps_late_updates(context: ExchangeContext, shard: Shard) -> bool:
@@ -104,7 +99,7 @@ class BackupServer(SequentialServer):
         self.reply_buffers = {worker: xp.empty(capacity, xp.uint8) for worker in self.recv_buffers}
         self.local_header = -1, 0  # reply header for the co-located worker
         if self.order is not None:
-            self.order = _senders(self.order)
+            self.order = senders(self.order)
         self.listen()
 
     def expects(self, worker: int) -> bool:
@@ -170,7 +165,7 @@ def require_backup_replay(
 
     `locations` are the (bucket, server) pairs with a nonempty shard.
     """
-    orders = [_senders(replay_order.get(location, ())) for location in locations]
+    orders = [senders(replay_order.get(location, ())) for location in locations]
     if not is_replayable(orders, clocks, backups):
         raise ConfigurationError(
             f"the replay order is not valid for {backups} backup workers and round counts "

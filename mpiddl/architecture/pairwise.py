@@ -10,6 +10,8 @@ Notation
         gam g_i: `bucket.delta`
 Idea    Rank i sends x_i to j. Even while waiting itself, j replies at once with d = (x_j - x_i) / 2
         and subtracts d; i adds d on receipt. Both use the same d even if x_i changes meanwhile.
+        If j is waiting for i, their requests cross. Two halves would swap the models, so j replies
+        with d = (x_j - x_i) / 4.
         Partners are drawn from the seed, so every rank knows which requests to expect.
 Cost    2 messages per worker and round; memory for the current model and one receive buffer (b,)
         per requesting neighbour
@@ -22,8 +24,8 @@ Differs from the paper: there are no locks, so no graph can deadlock. A worker s
 averages, whereas the paper lets the two overlap. With asp:period=H it averages every H steps.
 
 The event log has one row per event of a rank, and replay enforces their order. `choice` is the rank
-itself for its alternating requests and reads, or the neighbour it replies to. Unless listed here,
-`delay` and `staleness` are -1.
+itself for its alternating requests and reads, or the neighbour it replies to, or -1 - neighbour if
+their requests cross. Unless listed here, `delay` and `staleness` are -1.
 
 - Request: `clock` is the rank's round, and `delay` (tau) counts the exchanges since the model was
   read.
@@ -45,7 +47,7 @@ import numpy as np
 
 from mpiddl.architecture import ExchangeContext, ServerlessArchitecture, architectures
 from mpiddl.architecture.checks import require_lossless, require_model_exchange
-from mpiddl.architecture.replay import REMEDY
+from mpiddl.architecture.replay import REMEDY, senders
 from mpiddl.architecture.topology import Matrix, find_topology, matrix_cycle
 from mpiddl.architecture.weights import check_mixing, digest
 from mpiddl.arrays import Array, Purpose, namespace, random_stream
@@ -119,7 +121,7 @@ def require_replayable(replay_order: ReplayOrder, all_partners: Sequence[Any]) -
     """
     special = SNAPSHOT_LOG, CATCH_UP_LOG  # these logs are not a bucket's
     locations = (key for key in replay_order if key[0] not in special)
-    remaining = {key: [*map(int, reversed(replay_order[key]))] for key in locations}
+    remaining = {key: senders(replay_order[key])[::-1] for key in locations}
     own = dict.fromkeys(remaining, 0)  # requests and reads so far
     replies = dict.fromkeys(remaining, 0)  # replies received so far
     buckets = defaultdict(list)
@@ -188,7 +190,10 @@ REPLY_TAG = 1
 class PairwiseExchange(Exchange):
     """Pairwise averaging of one bucket on one rank; see `partners` for `all_partners`."""
 
-    transient = ("event_log", "partners", "own_partners", "clocks", "scratch", "recv_buffer")
+    transient = (
+        "event_log", "partners", "own_partners", "clocks", "scratch", "recv_buffer",
+        "replayed_choices", "awaited_partner",
+    )  # fmt: skip
 
     def __init__(self, context: ExchangeContext, all_partners: Sequence[Array]) -> None:
         bucket = context.bucket
@@ -200,7 +205,9 @@ class PairwiseExchange(Exchange):
         self.clocks = context.recorder.worker_rounds
         self.location = (bucket.index, self.me)
         replay_order = context.recorder.replay_order
-        self.gate = ReplayGate(None if replay_order is None else replay_order[self.location])
+        choices = None if replay_order is None else replay_order[self.location]
+        self.replayed_choices = choices
+        self.gate = ReplayGate(None if choices is None else senders(choices))
         self.xp = xp = namespace(bucket.x)
         self.model = bucket.x.copy()
         self.scratch = xp.empty_like(bucket.x)
@@ -211,6 +218,7 @@ class PairwiseExchange(Exchange):
         self.own_partners = all_partners[self.me]
         # by requester: all requests before this round are answered
         self.answered_until = [0] * len(all_partners)
+        self.awaited_partner: int | None = None  # between a request and its read
         self.clock = -1  # the last round applied to the model
         self.replies_sent = self.replies_at_read = 0
         self.reply_tasks = [
@@ -239,6 +247,7 @@ class PairwiseExchange(Exchange):
             return 0
 
         partner = self.own_partners[clock]
+        self.awaited_partner = partner
         reply = self.comm.irecv(self.recv_buffer, partner, REPLY_TAG)
         self.comm.isend(self.request_state.encode_message(self.model), partner, REQUEST_TAG)
         self.gate.advance()
@@ -254,6 +263,16 @@ class PairwiseExchange(Exchange):
             answered[requester] += 1
         return answered[requester]
 
+    def _requests_cross(self, requester: int) -> bool:
+        """Return whether this rank is waiting for the `requester` that it answers.
+
+        A stored replay order may have crossings that are not marked. To reproduce its run, only
+        the marked ones count.
+        """
+        if self.replayed_choices is not None:
+            return self.replayed_choices[self.gate.position] < 0
+        return requester == self.awaited_partner
+
     def _reply(self, requester: int) -> Task[None]:
         buffer = self.xp.empty_like(self.recv_buffer)
         while self._next_request(requester) < self.clocks[requester]:
@@ -261,17 +280,19 @@ class PairwiseExchange(Exchange):
             yield request
             yield self.gate.turn(requester)
 
-            # Both ranks move by half of their difference, so the sum of their models is kept.
+            # Both ranks move equally far, so the sum of their models is kept.
+            is_crossing = self._requests_cross(requester)
             clock = self._next_request(requester)
             self.answered_until[requester] += 1
             their_model = self.request_state.decode_message(requester, buffer[: request.nbytes])
             self.xp.subtract(self.model, their_model, out=self.scratch)
-            self.scratch *= 0.5
+            self.scratch *= 0.25 if is_crossing else 0.5
             payload = self.reply_state.encode_message(self.scratch)
             self.model -= self.reply_state.decompressed()
             self.replies_sent += 1
 
-            row = self._log(requester, requester, clock, -1, request.nbytes)
+            choice = -1 - requester if is_crossing else requester
+            row = self._log(choice, requester, clock, -1, request.nbytes)
             staleness = min(clock + 1, self.total_rounds) - (self.clock + 1)
             self.event_log.record_reply(row, max(0, staleness), payload.nbytes)
 
@@ -297,6 +318,7 @@ class PairwiseExchange(Exchange):
         bucket.outer.apply(bucket.synced_x, self.scratch, self.clock)
         bucket.x[...] = self.model[...] = bucket.synced_x
 
+        self.awaited_partner = None
         self.replies_at_read = self.replies_sent
         self._log(self.me, partner, self.clock, -1)
         self.gate.advance()

@@ -17,6 +17,11 @@ def slowest_count(counts: Sequence[int], clocks: Sequence[int]) -> float:
     return min(unfinished, default=inf)
 
 
+def senders(order: Sequence[int]) -> list[int]:
+    """Return the worker of each choice, which is either the worker or -1 - worker."""
+    return [int(choice if choice >= 0 else -1 - choice) for choice in order]
+
+
 def require_choices(replay_order: ReplayOrder, expected: Mapping[tuple[int, int], int]) -> None:
     """Raise ConfigurationError unless each (bucket, location) has `expected` entries."""
     for bucket, location in sorted({*replay_order, *expected}):

@@ -18,6 +18,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from mpiddl.architecture.pairwise import PairwiseExchange
 from mpiddl.checkpoint import keys, state
 from mpiddl.checkpoint.signals import Signals
 from mpiddl.checkpoint.state import Decoder, Encoder
@@ -120,6 +121,8 @@ def test_a_released_checkpoint_resumes_and_has_the_current_keys(
     monkeypatch.setattr(countsketch._State, "_next_key", lambda self, sender: self.key)
     # That of accordion watched the residual too.
     monkeypatch.setattr(accordion._State, "take_update", lambda self, v: v)
+    # That of pairwise moved half the difference also where requests crossed.
+    monkeypatch.setattr(PairwiseExchange, "_requests_cross", lambda self, requester: False)
     saved, final = np.load(released / f"{index}.npy")
     # Another CPU's BLAS may round differently, which the first steps then show too.
     same_rounding = np.array_equal(train(text, tmp_path, [SAVED, "save"]), saved)

@@ -53,8 +53,17 @@ def chosen_peers(run):
     return [one.tolist() for one in partners(links, run.problem.seed, run.worker_rounds)]
 
 
-def recursion(run, event_log, share=0.5):
+def unmarked(event_log):
+    """Return the log without the marks of crossing requests."""
+    result = event_log.copy()
+    choices = column(result, "choice")
+    choices[choices < 0] = -1 - choices[choices < 0]
+    return result
+
+
+def recursion(run, event_log, share=0.5, crossing_share=0.25):
     """Return the models (n, d) and the sum of their updates, following the event log."""
+    event_log = unmarked(event_log)
     code = fp16 if str(run.variant.channel) == "fp16" else np.copy
     objective, n, whom = run.problem, run.ranks, chosen_peers(run)
     spans = [b.span for b in run.variant.schedule.plan(objective.layout, 8).buckets]
@@ -77,7 +86,8 @@ def recursion(run, event_log, share=0.5):
                 if who != i:
                     if (bucket, who) not in sent or sent[bucket, who][0] != i:
                         break
-                    half = code((live[i, span] - sent.pop((bucket, who))[1]) * share)
+                    factor = crossing_share if reads and whom[i][clock] == who else share
+                    half = code((live[i, span] - sent.pop((bucket, who))[1]) * factor)
                     live[i, span] -= half
                     answer[bucket, who] = half
                 elif reads:
@@ -110,7 +120,9 @@ def check_events(event_log, run):
     delays = []
     for bucket in range(buckets):
         place = [rows(event_log, lane=bucket, place=i) for i in range(run.ranks)]
-        answered = [(j, i, c) for i in range(run.ranks) for _, _, j, _, c, *_ in place[i] if j != i]
+        answered = [
+            (j, i, c) for i in range(run.ranks) for _, _, who, j, c, *_ in place[i] if who != i
+        ]
         assert sorted(answered) == sorted(
             (j, i, c) for j in range(run.ranks) for c, i in enumerate(whom[j])
         )
@@ -124,7 +136,9 @@ def check_events(event_log, run):
                 if who != i:
                     met += 1
                     behind = min(clock + 1, run.worker_rounds[i]) - (pushed + 1) // 2
-                    assert (worker, delay, stale) == (who, -1, max(0, behind))
+                    is_crossing = pushed % 2 and whom[i][pushed // 2] == worker
+                    assert who == (-1 - worker if is_crossing else worker)
+                    assert (delay, stale) == (-1, max(0, behind))
                     assert up == down > 0
                     continue
                 if pushed % 2:
@@ -244,6 +258,18 @@ def test_invalid_replay_order_is_rejected(change, message):
     simulate(replace(run, replay_order=replay_order))
     with pytest.raises(ConfigurationError, match=message):
         simulate(replace(run, replay_order=change(replay_order)))
+
+
+def test_stored_order_without_marks_replays_crossing_requests_with_halves():
+    run = job(LINES[0], 2, compute_seconds=1.0)
+    results = simulate(run, NETWORK)
+    event_log = unmarked(results[0].events)
+    replayed = simulate(replace(run, replay_order=replay_order_of(event_log)))
+
+    expected, _ = recursion(run, event_log, crossing_share=0.5)
+    assert np.allclose(models(replayed), expected, rtol=0, atol=1e-14)
+    assert not np.allclose(models(results), expected, rtol=0, atol=1e-3)
+    assert replay_order_of(replayed[0].events) == replay_order_of(event_log)
 
 
 def test_replay_order_of_another_seed_is_rejected():

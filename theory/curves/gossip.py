@@ -169,7 +169,10 @@ def stale(
 def pairwise(
     workers: Workers, block: Block, logs: Sequence[tuple[list[int], list[int]]]
 ) -> list[UpdateRule]:
-    """AD-PSGD: x_i <- x_i - u_i;  a neighbour answers d = (x_j - x_i) / 2;  x_j -= d,  x_i += d."""
+    """AD-PSGD: x_i <- x_i - u_i;  a neighbour answers d = (x_j - x_i) / 2;  x_j -= d,  x_i += d.
+
+    A neighbour that is itself waiting for i answers d = (x_j - x_i) / 4.
+    """
     up = workers.make_uplink(block, 0)
     replies = workers.make_uplink(block, 1)
     requests: dict[tuple[int, int], Array] = {}  # by (sender, receiver)
@@ -185,7 +188,8 @@ def pairwise(
             if j != i:
                 while (j, i) not in requests:
                     yield
-                answers[j] = replies.send_one((x - requests.pop((j, i))) / 2, i)
+                share = 0.25 if awaiting_reply and j == partners[t % len(partners)] else 0.5
+                answers[j] = replies.send_one(share * (x - requests.pop((j, i))), i)
                 x = x - answers[j]
                 workers.progress += 1  # to detect a deadlock
             elif not awaiting_reply:

@@ -167,8 +167,10 @@ def _pairwise_events(
     asked: Counter[tuple[int, int]] = Counter()
     result = []
     for i, rows in enumerate(logs):
+        # The log has -1 - j where requests cross. The recursion finds the crossings for itself.
+        events = [max(outcome, -1 - outcome) for outcome in rows[OUTCOME]]
         own_events = []  # the partner at each request and each read
-        for actor, partner in zip(rows[OUTCOME], rows["worker"], strict=True):
+        for actor, partner in zip(events, rows["worker"], strict=True):
             if actor == i:
                 own_events.append(partner)
             else:
@@ -178,7 +180,7 @@ def _pairwise_events(
         partners = own_events[1::2]  # at the reads
         if algorithm.n > 1:
             asked.update((i, partner) for partner in partners)
-        result.append((rows[OUTCOME], partners))
+        result.append((events, partners))
 
     require(asked == answered, "delivery: a request was not answered exactly once")
     edges = [algorithm.matrices[0][pair] for pair in asked]

@@ -344,7 +344,8 @@ class Propagation:
                 if j != i:  # answer worker j
                     while requested.get(j) != i:
                         yield
-                    self.assign(messages[j], (0.5, x), (-0.5, messages[j]))
+                    share = 0.25 if awaiting_reply and j == partners[t] else 0.5  # requests cross
+                    self.assign(messages[j], (share, x), (-share, messages[j]))
                     self.assign(x, (1, x), (-1, messages[j]))
                     del requested[j]
                 elif not awaiting_reply:  # step, and send the model to the partner
