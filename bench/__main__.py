@@ -13,8 +13,8 @@ from importlib import import_module
 
 from bench.cli import COMMANDS, Mode, load_plugins, mode_of, parse
 from bench.harness.root import single_process
-from mpiddl import launcher
-from mpiddl.commands import run_command, system_errors
+from mpiddl.system import launcher
+from mpiddl.system.commands import run_command, system_errors
 
 __all__ = ["main"]
 

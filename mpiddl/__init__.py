@@ -19,7 +19,7 @@ from __future__ import annotations
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
-from mpiddl import _compat, startup  # noqa: F401 - the import hooks for former names and for MPI
+from mpiddl import _compat  # the import hook for former names
 from mpiddl.errors import (
     BufferMismatch,
     CheckpointError,
@@ -31,6 +31,7 @@ from mpiddl.errors import (
     ProtocolError,
     Timeout,
 )
+from mpiddl.system import startup  # noqa: F401 - the import hook for MPI
 
 if TYPE_CHECKING:  # also the documented submodules, so that type checkers know them
     import mpiddl.compression.draws
@@ -67,9 +68,9 @@ if TYPE_CHECKING:  # also the documented submodules, so that type checkers know 
     from mpiddl.comm.guard import guard
     from mpiddl.comm.mpi import MPICommunicator
     from mpiddl.comm.simulated import Network
-    from mpiddl.launcher import rank, size
     from mpiddl.problems import problem
     from mpiddl.reduction import SharedGradient, allreduce
+    from mpiddl.system.launcher import rank, size
     from mpiddl.train import Result, Run, run, simulate
     from mpiddl.trainer import Trainer
     from mpiddl.variant import Variant
@@ -94,10 +95,10 @@ _LAZY_MODULES = {
     "load_model": "mpiddl.checkpoint.folder",
     "problem": "mpiddl.problems",
     "prove_rule": "mpiddl.analysis",
-    "rank": "mpiddl.launcher",
+    "rank": "mpiddl.system.launcher",
     "run": "mpiddl.train",
     "simulate": "mpiddl.train",
-    "size": "mpiddl.launcher",
+    "size": "mpiddl.system.launcher",
     "theory_of": "mpiddl.analysis",
 }
 

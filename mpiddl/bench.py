@@ -13,9 +13,9 @@ import sys
 from collections.abc import Sequence
 from contextlib import suppress
 
-from mpiddl.commands import run_command
-from mpiddl.launcher import import_error, report_startup_error
-from mpiddl.packages import package_error
+from mpiddl.system.commands import run_command
+from mpiddl.system.launcher import import_error, report_startup_error
+from mpiddl.system.packages import package_error
 
 __all__ = ["main", "report_startup_error", "retain_freed_memory"]
 

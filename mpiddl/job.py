@@ -16,14 +16,14 @@ from mpiddl.architecture.replay import REMEDY, require_choices
 from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
 from mpiddl.event_log import CATCH_UP_LOG, SNAPSHOT_LOG, ReplayOrder
-from mpiddl.launcher import rank
 from mpiddl.layout import BucketPlan
-from mpiddl.limits import MAX_ROUNDS, require_at_most
 from mpiddl.names import parse_variant
 from mpiddl.problems import Problem
 from mpiddl.problems.base import require_integer, require_number
 from mpiddl.runtime.agreement import comparable_form
 from mpiddl.runtime.record import Curve, snapshot_rounds
+from mpiddl.system.launcher import rank
+from mpiddl.validation import MAX_ROUNDS, require_at_most
 from mpiddl.variant import Variant
 
 SAME_FILES_HINT = ", which requires identical files and packages on every host"

@@ -14,13 +14,13 @@ from mpiddl.architecture.topology import is_path, topologies
 from mpiddl.comm.collectives import allreduces
 from mpiddl.compression import channel_types, compressors
 from mpiddl.compression.channels import split_channel
-from mpiddl.limits import require_at_most
 from mpiddl.optim import optimizers
 from mpiddl.optim.rates import rate_factors
 from mpiddl.registry import split_unquoted
 from mpiddl.schedule import schedules
 from mpiddl.schedule.sizes import normalized_size
 from mpiddl.synchronization import synchronizations
+from mpiddl.validation import require_at_most
 
 DEFAULT_PARTS = ("bsp", "allreduce", "identity", "whole")
 MAX_LENGTH = 2_000

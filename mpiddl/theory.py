@@ -1,7 +1,7 @@
 """The catalogue of theorems, with a clear error if a user's own `theory.py` hides it."""
 
 from mpiddl.errors import ConfigurationError
-from mpiddl.packages import package_error
+from mpiddl.system.packages import package_error
 
 if _shadowed := package_error("theory"):
     raise ConfigurationError(_shadowed)

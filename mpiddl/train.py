@@ -34,12 +34,12 @@ from mpiddl.core import Core, replica_for, warn_of_risks
 from mpiddl.devices import blocked_seconds
 from mpiddl.errors import ConfigurationError, Diverged
 from mpiddl.job import Progress, Result, Run
-from mpiddl.limits import MAX_SIMULATED_RANKS, require_at_most
 from mpiddl.problems import PARAMS_NEEDED
 from mpiddl.runtime.agreement import check_problem
 from mpiddl.runtime.catch_up import finish_run
 from mpiddl.runtime.record import Recorder
 from mpiddl.runtime.shared_files import shared_files
+from mpiddl.validation import MAX_SIMULATED_RANKS, require_at_most
 
 if TYPE_CHECKING:
     from mpiddl.comm.simulated import Network, Span

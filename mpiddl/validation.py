@@ -1,7 +1,27 @@
-"""Checks of numeric options. Their errors state `what` is required and give an `example`."""
+"""Checks of what a user has typed: size limits, numeric options and warnings.
+
+The error for an option states `what` is required and gives an `example`.
+"""
+
+import sys
+import warnings
 
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import is_number
+
+# These limits turn a mistyped number into an error before it exhausts the memory.
+MAX_WORKERS = 1 << 20
+MAX_SIMULATED_RANKS = 4096  # one process holds the state of all of them
+MAX_GRAPH_RANKS = 4096  # mixing matrices are dense
+MAX_ROUNDS = 10**9
+MAX_LAYERS = 100_000
+MAX_BUCKETS = 1_000_000
+
+
+def require_at_most(count: int, limit: int, unit: str, remedy: str = "use fewer") -> None:
+    """Raise ConfigurationError if `count` exceeds `limit`; `unit` is a plural such as "layers"."""
+    if count > limit:
+        raise ConfigurationError(f"{count:,} {unit} exceed the limit of {limit:,}: {remedy}")
 
 
 def check_integer(value: object, least: int, what: str, example: str) -> None:
@@ -26,3 +46,17 @@ def check_flag(value: object, name: str, option: str) -> None:
     """Raise ConfigurationError unless `value`, an option of the component `name`, is a bool."""
     if not isinstance(value, bool):
         raise ConfigurationError(f"{name} requires {option}=yes or {option}=no, got {value!r}")
+
+
+class ConvergenceWarning(UserWarning):
+    """A variant is likely to diverge, or to learn much more slowly than dense SGD."""
+
+
+def warn_at_users_line(message: str | Warning) -> None:
+    """Warn, and attribute it to the nearest caller outside the package."""
+    level = 1
+    frame = sys._getframe()
+    while frame.f_back and frame.f_globals.get("__name__", "").startswith("mpiddl."):
+        frame = frame.f_back
+        level += 1
+    warnings.warn(message, stacklevel=level)

@@ -11,8 +11,8 @@ from functools import partial
 from bench.cluster.hosts import bit_rate, build, limit_bandwidth
 from bench.cluster.launch import mpirun_command
 from bench.cluster.namespaces import run_in_namespaces, unsupported_reason
-from mpiddl.commands import run_command
 from mpiddl.errors import ConfigurationError
+from mpiddl.system.commands import run_command
 
 EXIT_SKIP = 77  # the exit code for a skipped test in Automake and Meson
 INSIDE_FLAG = "--inside"

@@ -44,7 +44,7 @@ from mpiddl.event_log import ReplayOrder, replay_order_of
 from mpiddl.job import Result
 from mpiddl.runtime.record import Curve
 from mpiddl.train import Run, rank_program
-from mpiddl.user_warnings import ConvergenceWarning
+from mpiddl.validation import ConvergenceWarning
 
 if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator

@@ -19,7 +19,7 @@ from mpiddl.inputs import tables
 from mpiddl.inputs.errors import check_size, escaped, file_error, quoted
 from mpiddl.inputs.fields import TIME_UNITS, field_key, match_fields, parse_json
 from mpiddl.inputs.loading import notify
-from mpiddl.limits import MAX_LAYERS
+from mpiddl.validation import MAX_LAYERS
 
 MAX_BYTES = 50_000_000
 MAX_CELLS = 50 * MAX_LAYERS

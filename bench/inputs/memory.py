@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 from mpiddl.errors import ConfigurationError
-from mpiddl.host_memory import free_bytes
+from mpiddl.system.host_memory import free_bytes
 
 if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator

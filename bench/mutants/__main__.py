@@ -11,10 +11,10 @@ from bench.mutants.launch import run
 from bench.mutants.mutant import Mutant
 from bench.mutants.results import Result, passed, summary
 from bench.output.files import why_unwritable, write
-from mpiddl import launcher
-from mpiddl.commands import run_command
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import unknown_message
+from mpiddl.system import launcher
+from mpiddl.system.commands import run_command
 
 
 def _parser() -> argparse.ArgumentParser:

@@ -8,7 +8,7 @@ from math import isfinite
 from pathlib import Path
 from typing import Any
 
-from mpiddl import saving
+from mpiddl.system import saving
 
 
 def _for_json(value: Any) -> Any:

@@ -44,8 +44,8 @@ from typing import Any, NamedTuple, Protocol
 from mpiddl.comm.simulated import Network
 from mpiddl.errors import ConfigurationError
 from mpiddl.inputs.errors import check_size, escaped
-from mpiddl.limits import MAX_WORKERS, require_at_most
 from mpiddl.registry import fold_name, unknown_message
+from mpiddl.validation import MAX_WORKERS, require_at_most
 
 
 class Fabric(Protocol):

@@ -12,7 +12,7 @@ import numpy as np
 
 from bench.rules.figure import as_bytes
 from bench.rules.ranking import RuleComparison
-from mpiddl.saving import atomic_write, save_text
+from mpiddl.system.saving import atomic_write, save_text
 
 DOCS = Path(__file__).parents[1]
 

@@ -18,8 +18,8 @@ from mpiddl.architecture.weights import (
     metropolis,
 )
 from mpiddl.errors import ConfigurationError
-from mpiddl.limits import MAX_GRAPH_RANKS, require_at_most
 from mpiddl.registry import Registry
+from mpiddl.validation import MAX_GRAPH_RANKS, require_at_most
 
 __all__ = [
     "WEIGHTS",

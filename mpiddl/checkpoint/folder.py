@@ -29,7 +29,7 @@ import numpy as np
 
 from mpiddl.arrays import Array, on_host
 from mpiddl.errors import CheckpointError, ConfigurationError
-from mpiddl.symlinks import remove_link
+from mpiddl.system.symlinks import remove_link
 
 VERSION = 1
 MANIFEST = "mpiddl-checkpoint.json"

@@ -12,7 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from mpiddl.errors import CheckpointError
-from mpiddl.symlinks import remove_link
+from mpiddl.system.symlinks import remove_link
 
 LOCK = "mpiddl-lock"
 GRACE_PERIOD = 1.0  # seconds for which the holder may still be exiting

@@ -28,7 +28,13 @@ from mpi4py import MPI
 
 from mpiddl.comm.out_of_band import wait_with_backoff
 from mpiddl.errors import ConfigurationError, MpiddlError, PeerFailed
-from mpiddl.launcher import ArgumentParser, error_message, exit_code, library_name, mismatch_error
+from mpiddl.system.launcher import (
+    ArgumentParser,
+    error_message,
+    exit_code,
+    library_name,
+    mismatch_error,
+)
 
 __all__ = ["ArgumentParser", "check_launcher", "duplicate", "guard"]
 

@@ -49,7 +49,7 @@ from mpiddl.comm.transfers import (
 from mpiddl.comm.windows import Windows, world_ranks
 from mpiddl.devices import common_device, device_of
 from mpiddl.errors import BufferMismatch, ConfigurationError, ProtocolError
-from mpiddl.launcher import require_own_launcher
+from mpiddl.system.launcher import require_own_launcher
 
 DONE = Request("nothing", done=True)  # for operations that complete at once
 

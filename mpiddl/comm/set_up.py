@@ -13,7 +13,7 @@ from mpiddl.comm.guard import abort_at_exit
 from mpiddl.comm.out_of_band import OutOfBand, format_ranks, stall_check
 from mpiddl.comm.watchdog import Watchdog
 from mpiddl.errors import ConfigurationError, Timeout
-from mpiddl.launcher import rank
+from mpiddl.system.launcher import rank
 
 
 def _version() -> str:

@@ -11,14 +11,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from mpiddl.errors import ConfigurationError
-from mpiddl.launcher import (
+from mpiddl.system.launcher import (
     RUN_ID_VARIABLE,
     ArgumentParser,
     import_error,
     report_startup_error,
     require_own_launcher,
 )
-from mpiddl.saving import why_unwritable
+from mpiddl.system.saving import why_unwritable
 
 if TYPE_CHECKING:
     from mpi4py import MPI

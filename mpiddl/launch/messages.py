@@ -6,7 +6,7 @@ from typing import NoReturn
 from mpi4py import MPI
 
 from mpiddl.errors import ConfigurationError
-from mpiddl.launcher import rank
+from mpiddl.system.launcher import rank
 
 
 def refuse(feature: str, remedy: str) -> NoReturn:

@@ -6,12 +6,12 @@ from statistics import fmean
 
 import torch
 
-from mpiddl.commands import system_errors
 from mpiddl.launch import auto
 from mpiddl.launch.messages import notify
 from mpiddl.launch.session import DDPSession
 from mpiddl.recipes.ladder import ring_factor
-from mpiddl.saving import atomic_write
+from mpiddl.system.commands import system_errors
+from mpiddl.system.saving import atomic_write
 
 LONG_WAIT = 0.25  # of the run; the closing line then names the choice of `auto`
 

@@ -3,7 +3,7 @@
 from pathlib import Path
 from typing import NamedTuple
 
-from mpiddl.launcher import rank
+from mpiddl.system.launcher import rank
 
 
 class LaunchSettings(NamedTuple):

@@ -4,7 +4,7 @@ import resource
 
 import torch
 
-from mpiddl.host_memory import free_bytes, process_sizes
+from mpiddl.system.host_memory import free_bytes, process_sizes
 
 
 def spare_bytes(device: torch.device, ranks_on_host: int) -> float:

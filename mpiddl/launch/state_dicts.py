@@ -6,8 +6,8 @@ from typing import Any
 from torch.optim import Optimizer
 
 from mpiddl.launch.session import LOAD, DDPSession, DeferredLoad
-from mpiddl.launcher import rank
 from mpiddl.pytorch.saving.state_dicts import STATE_KEY
+from mpiddl.system.launcher import rank
 
 ENTRY_KEY = "mpiddl_state"  # in a parameter group; see distributed_checkpoint.py
 CHOICE_KEY = "auto"  # in a session's state

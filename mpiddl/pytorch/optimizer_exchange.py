@@ -20,7 +20,7 @@ from mpiddl.pytorch.saving.state_dicts import STATE_KEY, STEPS_KEY
 from mpiddl.pytorch.saving.training_state import ResumeAdvice
 from mpiddl.pytorch.state import equalize_state, to_arrays, to_numpy, to_tensors
 from mpiddl.runtime.session import Interface, StrPath
-from mpiddl.user_warnings import warn_at_users_line
+from mpiddl.validation import warn_at_users_line
 
 T = TypeVar("T")
 RESUME_ADVICE = ResumeAdvice("To continue exactly, use save(folder) and load(folder)")

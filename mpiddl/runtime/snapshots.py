@@ -14,7 +14,7 @@ import numpy as np
 
 from mpiddl.arrays import Array, on_host
 from mpiddl.errors import CheckpointError, ConfigurationError
-from mpiddl.symlinks import remove_link
+from mpiddl.system.symlinks import remove_link
 
 MAX_MEMORY_BYTES = 4 << 20  # per rank
 # By name: lists that only grow, and dicts whose values are replaced but never modified.

@@ -19,11 +19,11 @@ from itertools import pairwise, starmap
 from mpiddl.arrays import ceil_div
 from mpiddl.errors import ConfigurationError
 from mpiddl.layout import Bucket, BucketPlan, Layout
-from mpiddl.limits import MAX_BUCKETS, require_at_most
 from mpiddl.registry import ComponentSpec
 from mpiddl.schedule import schedules
 from mpiddl.schedule.partitioned import split_evenly
 from mpiddl.schedule.sizes import in_bytes
+from mpiddl.validation import MAX_BUCKETS, require_at_most
 
 
 @schedules.register("fused")

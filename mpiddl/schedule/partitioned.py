@@ -16,10 +16,10 @@ from dataclasses import dataclass
 
 from mpiddl.arrays import ceil_div
 from mpiddl.layout import Bucket, BucketPlan, Layout
-from mpiddl.limits import MAX_BUCKETS, require_at_most
 from mpiddl.registry import ComponentSpec
 from mpiddl.schedule import schedules
 from mpiddl.schedule.sizes import in_bytes
+from mpiddl.validation import MAX_BUCKETS, require_at_most
 
 EXAMPLE = "partitioned:4MB,credit=16MB"
 

@@ -22,11 +22,11 @@ from math import inf
 
 from mpiddl.arrays import ceil_div
 from mpiddl.layout import BucketPlan, Layout
-from mpiddl.limits import MAX_BUCKETS
 from mpiddl.schedule import schedules
 from mpiddl.schedule.merged import Merged
 from mpiddl.schedule.partitioned import Partitioned
 from mpiddl.schedule.timed import TimedSchedule
+from mpiddl.validation import MAX_BUCKETS
 
 CREDIT_CHUNKS = 4  # chunks in flight
 MAX_HALVINGS = 7  # candidate chunk sizes range from the largest layer down to 1/128 of it

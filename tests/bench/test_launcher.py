@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from mpiddl.launcher import mismatch_error, srun_warning
+from mpiddl.system.launcher import mismatch_error, srun_warning
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -219,7 +219,7 @@ def test_the_remedy_for_a_mismatch_fits_the_launcher(monkeypatch, variables, lib
 )
 def test_a_plugin_under_which_mpi_aborts_is_announced(monkeypatch, version, variable, warns):
     monkeypatch.setattr(os, "environ", STEP | {variable: "0"})
-    monkeypatch.setattr("mpiddl.launcher.library_version", lambda: version)
+    monkeypatch.setattr("mpiddl.system.launcher.library_version", lambda: version)
     assert ("srun --mpi=" in srun_warning()) == warns
 
 

@@ -10,7 +10,7 @@ from importlib.util import find_spec
 import pytest
 
 import mpiddl
-from mpiddl import launcher
+from mpiddl.system import launcher
 from tests.launcher import HANG, environment, launch, mpirun
 
 needs_torch = pytest.mark.skipif(

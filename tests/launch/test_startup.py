@@ -7,8 +7,8 @@ import sys
 
 import pytest
 
-from mpiddl import launcher, startup
 from mpiddl.errors import ConfigurationError
+from mpiddl.system import launcher, startup
 from tests.launcher import HANG, environment, mpirun
 
 MPICH = "MPICH Version: 5.0.2\nMPICH Device: ch4:ucx ofi\nhttps://pypi.org/p/mpich/5.0.2/"
@@ -170,7 +170,7 @@ def test_slurm_tells_the_ranks_of_each_node(monkeypatch, node, ranks):
 @pytest.mark.slow
 def test_a_read_only_home_gives_no_warning_unless_the_user_chose_the_folder():
     pytest.importorskip("matplotlib")
-    program = "from mpiddl.commands import *; run_command(lambda: __import__('matplotlib'))"
+    program = "from mpiddl.system.commands import *; run_command(lambda: __import__('matplotlib'))"
 
     def messages(**variables):
         command = [sys.executable, "-c", program]

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 import mpiddl
-from mpiddl.user_warnings import ConvergenceWarning
+from mpiddl.validation import ConvergenceWarning
 
 pytestmark = [pytest.mark.mpi(min_size=2), pytest.mark.enough(3)]
 RISKY = "bsp / gossip:ring / diff+topk:0.01"
@@ -19,7 +19,7 @@ def test_only_rank_0_warns(comm):
     assert categories.count(ConvergenceWarning) == (comm.rank == 0)
 
 
-@pytest.mark.filterwarnings("error::mpiddl.user_warnings.ConvergenceWarning")
+@pytest.mark.filterwarnings("error::mpiddl.validation.ConvergenceWarning")
 def test_as_an_error_it_is_raised_on_all_ranks(comm):
     with pytest.raises((ConvergenceWarning, mpiddl.ConfigurationError), match="gamma="):
         mpiddl.Trainer(np.ones(1000), RISKY)

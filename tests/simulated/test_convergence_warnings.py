@@ -13,7 +13,7 @@ from mpiddl import Run, Variant, problem, simulate
 from mpiddl.compression import compressors
 from mpiddl.compression.topk import TopK
 from mpiddl.convergence import _typical_error, warn_if_unlikely_to_learn
-from mpiddl.user_warnings import ConvergenceWarning
+from mpiddl.validation import ConvergenceWarning
 
 
 def warning_of(text, entries, workers=4, rounds=200):

@@ -15,7 +15,7 @@ import pytest
 from mpiddl import Diverged, Run, Variant, problem, simulate
 from mpiddl.recipes import recipes
 from mpiddl.synchronization import rounds_in
-from mpiddl.user_warnings import ConvergenceWarning
+from mpiddl.validation import ConvergenceWarning
 
 SMALL = 32  # hidden units, for 2,410 parameters
 LARGE = 4000  # for 300,010
@@ -32,7 +32,7 @@ REMEDIES = {
 
 pytestmark = [
     pytest.mark.slow,
-    pytest.mark.filterwarnings("error::mpiddl.user_warnings.ConvergenceWarning"),
+    pytest.mark.filterwarnings("error::mpiddl.validation.ConvergenceWarning"),
 ]
 
 

@@ -12,7 +12,7 @@ import sys
 
 import pytest
 
-from mpiddl.saving import atomic_write, save_text, why_unwritable
+from mpiddl.system.saving import atomic_write, save_text, why_unwritable
 from tests.launcher import ROOT
 
 
@@ -100,7 +100,7 @@ def run_beside(path, code):
     script = f"""
 import os, signal
 from pathlib import Path
-from mpiddl.saving import atomic_write, save_text, why_unwritable
+from mpiddl.system.saving import atomic_write, save_text, why_unwritable
 os.chdir({str(path.parent)!r})
 path = Path({path.name!r})
 if os.getuid() == 0:
@@ -142,7 +142,7 @@ def test_the_whole_content_is_on_the_disk_before_it_replaces_the_old(old, monkey
 
 
 WRITE_DIRECTLY = {  # and why they may
-    "mpiddl/saving.py": "the writer itself",
+    "mpiddl/system/saving.py": "the writer itself",
     "mpiddl/checkpoint/folder.py": "a new folder, which renaming its manifest completes",
     "mpiddl/runtime/log_file.py": "appends rows",
     "mpiddl/runtime/snapshots.py": "appends models",

@@ -18,7 +18,7 @@ from pathlib import Path
 
 from rich.console import Console
 
-from mpiddl.saving import save_text, why_unwritable
+from mpiddl.system.saving import save_text, why_unwritable
 from theory.catalogue import THEOREMS
 from theory.communication.compressors.outcomes import all_bound_failures
 from theory.verify.basis import dependency_failures

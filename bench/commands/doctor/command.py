@@ -19,9 +19,9 @@ from bench.commands.doctor.probe import (
 from bench.options import Options
 from bench.output.console import open_console
 from bench.output.numbers import count
-from mpiddl import launcher
 from mpiddl.errors import ConfigurationError
-from mpiddl.launcher import MPI_REMEDY
+from mpiddl.system import launcher
+from mpiddl.system.launcher import MPI_REMEDY
 
 GRACE_SECONDS = 5.0  # for rank 0 to print before another rank's failure ends the job
 STYLES = {"ok": "green", "note": "dim", "warning": "yellow", "error": "bold red"}

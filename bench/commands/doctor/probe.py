@@ -18,8 +18,9 @@ from typing import TYPE_CHECKING, cast
 
 from bench.harness.arithmetic import fingerprint
 from bench.harness.header import blas_threads, host_and_cores
-from mpiddl import devices, launcher
+from mpiddl import devices
 from mpiddl.errors import ConfigurationError
+from mpiddl.system import launcher
 
 if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator

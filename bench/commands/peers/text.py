@@ -29,7 +29,7 @@ from bench.commands.peers.text_script import CEILING, HOOKS, Job
 from bench.commands.speed.measure import Measurement, summarize
 from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
-from mpiddl.saving import atomic_write, save_text
+from mpiddl.system.saving import atomic_write, save_text
 
 SEEDS = (11, 12, 13)
 MIN_STEPS = 300

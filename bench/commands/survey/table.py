@@ -14,8 +14,8 @@ from mpiddl.inputs import tables
 from mpiddl.inputs.errors import file_error, quoted
 from mpiddl.inputs.fields import field_key, match_fields
 from mpiddl.inputs.loading import notify
-from mpiddl.limits import MAX_WORKERS
 from mpiddl.registry import fold_name, unknown_message
+from mpiddl.validation import MAX_WORKERS
 
 CALIBRATION = Path(__file__).parent / "calibration.csv"
 COLUMNS = ("model", "batch_size", "network", "method", "gpus", "samples_per_s")

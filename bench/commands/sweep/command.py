@@ -31,9 +31,9 @@ from bench.output.console import Progress
 from bench.output.numbers import count
 from mpiddl.errors import ConfigurationError, Diverged, MpiddlError
 from mpiddl.inputs.errors import escaped
-from mpiddl.launcher import OperatingSystemError
 from mpiddl.runtime.agreement import check_problem
 from mpiddl.runtime.record import COLUMNS, Curve
+from mpiddl.system.launcher import OperatingSystemError
 
 if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator

@@ -16,7 +16,7 @@ from bench.commands.sweep.tables import metric_label, rows_by_setting
 from bench.html.pictures import can_draw, set_ticks
 from bench.output.schema import TEST_ACCURACY, SweepRecord, SweepRow
 from mpiddl.arrays import Array
-from mpiddl.saving import atomic_write
+from mpiddl.system.saving import atomic_write
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes

@@ -28,7 +28,6 @@ from torch import nn
 
 from mpiddl.arrays import Array, Purpose, block_slices, ceil_div, random_stream
 from mpiddl.errors import ConfigurationError
-from mpiddl.launcher import rank
 from mpiddl.layout import Layout
 from mpiddl.problems import GRAD_READY, PARAMS_NEEDED, Constants, Event
 from mpiddl.problems.base import require_integer
@@ -57,6 +56,7 @@ from mpiddl.pytorch.problem.cloning import FrozenTensors, combine
 from mpiddl.pytorch.problem.module_state import State, changed_state, restore
 from mpiddl.pytorch.problem.seeding import seeded
 from mpiddl.runtime.agreement import DATA_KEY, digest
+from mpiddl.system.launcher import rank
 
 SHARDINGS = "replicated", "disjoint", "iid", "sorted", f"{DIRICHLET}:ALPHA"
 TRAINING_MODES_ATTR = "_mpiddl_training"  # set by `to_module`: the submodules that were training

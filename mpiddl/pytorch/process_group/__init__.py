@@ -34,11 +34,11 @@ from mpiddl.comm.transfers import yield_cpu
 from mpiddl.comm.watchdog import WARN_AFTER, Watchdog
 from mpiddl.comm.windows import world_ranks
 from mpiddl.errors import BufferMismatch, ConfigurationError, PeerFailed, Timeout
-from mpiddl.launcher import require_own_launcher
 from mpiddl.pytorch import internals
 from mpiddl.pytorch.handlers import on_main_thread
 from mpiddl.pytorch.process_group.group_arguments import Options, read_arguments
 from mpiddl.runtime.shutdown import open_sessions
+from mpiddl.system.launcher import require_own_launcher
 
 BACKEND = "mpiddl"
 FAILED = "a failure"  # the last call of a rank that exits early

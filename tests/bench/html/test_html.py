@@ -19,7 +19,7 @@ from bench.html.checks import _details
 from bench.html.tables import all_figures, variants
 from bench.output.schema import RowRecord
 from mpiddl.errors import ConfigurationError
-from tests.bench import html_sample
+from tests.bench.html import html_sample
 
 pytestmark = pytest.mark.slow
 

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).resolve().parents[2]
+ROOT = Path(__file__).resolve().parents[3]
 RANK = "os.environ.get('PMI_RANK', os.environ.get('OMPI_COMM_WORLD_RANK', '0'))"
 SHOW = f"""
 import os, sys

@@ -20,7 +20,7 @@ from bench.rules.result import analyse
 from bench.rules.setting import Setting
 from bench.rules.training import train
 from mpiddl.rules import survey
-from tests.bench.small_analysis import DATA, FEATURES, analysed
+from tests.bench.rules.small_analysis import DATA, FEATURES, analysed
 from theory.rules import stability
 from theory.rules.closure import Closure
 from theory.rules.formulas.result import Formulas

@@ -10,9 +10,9 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 
-from mpiddl import launcher
 from mpiddl.errors import ConfigurationError, MpiddlError
-from mpiddl.launcher import OperatingSystemError
+from mpiddl.system import launcher
+from mpiddl.system.launcher import OperatingSystemError
 
 CLOSED_PIPE = 141  # the status of a process that SIGPIPE ends
 

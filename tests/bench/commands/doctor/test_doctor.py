@@ -103,7 +103,8 @@ FAKE_GPUS = """
 import os, resource, signal, sys, time
 if "PMI_RANK" in os.environ or "OMPI_COMM_WORLD_RANK" in os.environ:
     from bench.commands.doctor import probe
-    from mpiddl import devices, launcher
+    from mpiddl import devices
+    from mpiddl.system import launcher
     from tests.fake_device import FakeDevice
 
     gpu = FakeDevice()

@@ -14,7 +14,7 @@ from bench.commands.verify.selection import shortened, trial_specs
 from bench.harness.jobs import Job
 from mpiddl.architecture.server import AsyncServer
 from mpiddl.errors import ConfigurationError
-from tests.bench.simulated_trials import failed, first, library_result
+from tests.bench.commands.verify.simulated_trials import failed, first, library_result
 from theory.testbed.recursions.events import SPEED_MODELS
 
 SPECS = {i: shortened(spec) for i, spec in trial_specs().items() if spec.staleness is not None}

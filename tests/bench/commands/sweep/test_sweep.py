@@ -19,10 +19,10 @@ from bench.commands.sweep.results import cost_to_target
 from bench.commands.sweep.sources import code_digest
 from bench.output.schema import SweepCurve, SweepRow
 from mpiddl.errors import ConfigurationError
-from mpiddl.launcher import OperatingSystemError
 from mpiddl.optim.sgd import SGD
 from mpiddl.recipes import recipes
-from tests.bench.sweeps import CASES, SMALL, read, sweep, unpack
+from mpiddl.system.launcher import OperatingSystemError
+from tests.bench.commands.sweep.sweeps import CASES, SMALL, read, sweep, unpack
 from tests.launcher import launch
 
 RUNS = 2 * 3  # two variants: two step sizes, and one more seed

@@ -15,7 +15,7 @@ from mpiddl.compression import compressors
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import problems
 
-ROOT = Path(__file__).resolve().parents[2]
+ROOT = Path(__file__).resolve().parents[3]
 PREFIX = "from mpiddl.problems import problems\nproblems.register('mine')(print)\n"
 
 

@@ -21,12 +21,12 @@ from mpiddl.compression import compressors
 from mpiddl.errors import ConfigurationError
 from mpiddl.rules import survey
 from mpiddl.rules.runtime.execution import run_directly
-from tests.bench.survey_variants import VARIANTS
-from tests.bench.written_rules import PROBLEM, ROUNDS, SETTING, rules_in, source_of, trained
+from tests.bench.rules.survey_variants import VARIANTS
+from tests.bench.rules.written_rules import PROBLEM, ROUNDS, SETTING, rules_in, source_of, trained
 from tests.launcher import launch, mpirun
 from theory.rules.task import simulate
 
-COURSE = Path(__file__).parents[2] / "docs/course"
+COURSE = Path(__file__).parents[3] / "docs/course"
 
 
 @cache

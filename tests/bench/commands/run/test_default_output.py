@@ -73,6 +73,6 @@ def test_progress_can_stay_out_of_a_log(console, prints_lines, lines):
 
 def test_the_picture_in_the_manual_has_every_row():
     image = pytest.importorskip("PIL.Image")
-    with image.open(Path(__file__).parents[2] / "docs/images/curves.png") as picture:
+    with image.open(Path(__file__).parents[4] / "docs/images/curves.png") as picture:
         drawn = picture.info.get("Rows", "").split()
     assert set(drawn) == set(LINEAR_ROWS.split()), "redraw it with docs/scripts/figures.py"

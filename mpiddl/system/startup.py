@@ -12,8 +12,8 @@ from contextlib import suppress
 from importlib.util import find_spec
 from pathlib import Path
 
-from mpiddl import launcher
 from mpiddl.errors import ConfigurationError
+from mpiddl.system import launcher
 
 SHM = Path("/dev/shm")
 MB = 1 << 20

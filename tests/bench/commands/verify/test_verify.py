@@ -36,7 +36,7 @@ from mpiddl.problems.nonconvex import NonConvex
 from mpiddl.problems.synthetic import SyntheticProblem
 from mpiddl.train import Run
 from mpiddl.variant import Variant
-from tests.bench.simulated_trials import SPECS, failed, first, library_result
+from tests.bench.commands.verify.simulated_trials import SPECS, failed, first, library_result
 from theory.testbed.measured import CheckResult, Trajectory
 from theory.verify.report import TrialResult
 from theory.verify.suite import TRIALS

@@ -18,7 +18,7 @@ import mpiddl
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import problems
 from mpiddl.pytorch import TorchProblem
-from tests.bench.sweeps import read, sweep, unpack
+from tests.bench.commands.sweep.sweeps import read, sweep, unpack
 from tests.launcher import ROOT, launch_commands
 
 pytestmark = pytest.mark.slow

@@ -12,7 +12,7 @@ from bench.commands.edges import COLUMNS, LENGTH, classify_error
 from mpiddl.compression import compressors
 from mpiddl.compression.qsgd import QSGD
 
-PAGE = Path(__file__).resolve().parents[2] / "mpiddl/compression/README.md"
+PAGE = Path(__file__).resolve().parents[3] / "mpiddl/compression/README.md"
 ROWS = [line.strip("| ").split(" | ") for line in PAGE.read_text("utf-8").splitlines()]
 CELLS = [dict(zip(["name", *COLUMNS], row, strict=False)) for row in ROWS if row[0].startswith("[")]
 

@@ -7,7 +7,7 @@ from bench.inputs import plugins
 from bench.rules.loading import Graphs, rules_of
 from bench.rules.setting import Setting
 from bench.rules.training import train
-from tests.bench.survey_variants import RING
+from tests.bench.rules.survey_variants import RING
 
 ROUNDS = 12
 

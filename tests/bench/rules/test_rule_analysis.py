@@ -13,7 +13,7 @@ from bench.rules import analysis, budget, checks, status
 from bench.rules.loading import Graphs, make_rule
 from bench.rules.setting import Setting
 from mpiddl.rules import gallery, survey
-from tests.bench.small_analysis import analysed
+from tests.bench.rules.small_analysis import analysed
 from tests.theory.rules.quadratics import LR, UNEQUAL, quadratic, rounds_of
 from theory.rules.fixed_point import FixedPoint, find_fixed_point
 

@@ -5,7 +5,7 @@ import pytest
 
 from bench.inputs.datasets import read
 from mpiddl.architecture.graphs.from_file import FromFile
-from tests.bench import data_samples
+from tests.bench.inputs import data_samples
 
 
 @pytest.mark.parametrize("seed", range(30))

@@ -3,7 +3,7 @@
 from importlib.util import find_spec
 from pathlib import Path
 
-INSTALL_ROOT = Path(__file__).resolve().parents[1]
+INSTALL_ROOT = Path(__file__).resolve().parents[2]
 
 
 def package_error(name: str) -> str | None:
