@@ -18,6 +18,9 @@ NUMBER_LIKE = re.compile(  # an amount, a date, or a number with a unit
     r"[-+(\u2212]?[$\u00a3\u20ac]?\s*\d[\d\s.,:/T-]*([%)$\u00a3\u20ac]|(\s|[.,]\d+)[^\W\d]{1,3})?"
 )
 RANGE = re.compile(r"\d+-\d+")  # an age group, unlike a date
+IDENTIFIER_NAME = re.compile(r"(.* )?id|index|#|unnamed: \d+")
+LABEL_NAME = re.compile(r"labels?|class|targets?")  # not y, which is often a coordinate
+MAX_LISTED = 5  # columns in one message
 
 
 def _missing_mask(table: Table, column: int) -> Array:
@@ -72,6 +75,32 @@ def exclusion_reason(table: Table, column: int) -> str | None:
     return None
 
 
+def named_like(table: Table, pattern: re.Pattern[str]) -> list[int]:
+    """Return the columns whose names match, in any letter case and spacing."""
+    return [j for j, name in enumerate(table.header) if pattern.fullmatch(normalized(name))]
+
+
+def label_advice(table: Table, columns: list[int], loss: str | None) -> str:
+    """Return a sentence on those of the `columns` that would fit as the label, if there are any."""
+    fitting: dict[str, list[int]] = {"logistic": [], "softmax": [], "least_squares": []}
+    for column in columns:
+        values = sum(not is_missing(cell) for cell in set(table.cells[:, column].tolist()))
+        if values == 2:
+            fitting["logistic"].append(column)
+        if 2 <= values <= min(MAX_CATEGORIES, len(table.cells) / 2):
+            fitting["softmax"].append(column)
+        if values >= 2 and not is_text(table, column):
+            fitting["least_squares"].append(column)
+
+    loss = loss or ("logistic" if fitting["logistic"] else "softmax")
+    if not (found := fitting[loss]):
+        return ""
+    names = ", ".join(map(table.describe, found[:MAX_LISTED]))
+    if len(found) > MAX_LISTED:
+        names += f" and {len(found) - MAX_LISTED} more"
+    return f" These would fit as the label: {names}. Try --label {found[0] + 1} --loss {loss}."
+
+
 def require_complete(table: Table, column: int, remedy: str) -> None:
     """Raise ConfigurationError with `remedy` at the first missing value of a column."""
     for row in np.flatnonzero(_missing_mask(table, column)).tolist():
@@ -85,8 +114,8 @@ def has_similar(names: list[str]) -> bool:
     return len({normalized(name).rstrip(".") for name in names}) < len(names)
 
 
-def categories(table: Table, column: int, notices: list[str]) -> Array:
-    """Return the index of each row's category; missing values form one of their own."""
+def categories(table: Table, column: int, notices: list[str]) -> tuple[list[str], Array]:
+    """Return the categories, and each row's index among them; missing values form their own."""
     cells = table.cells[:, column].tolist()
     if len(longest := max(cells, key=len)) > MAX_CATEGORY_LENGTH:
         cause = f"a category exceeds the limit of {MAX_CATEGORY_LENGTH:,} characters"
@@ -105,7 +134,7 @@ def categories(table: Table, column: int, notices: list[str]) -> Array:
     notices.append(f"{table.describe(column)} has {found} and is one-hot encoded")
     if has_similar(names):
         notices.append(f"{table.describe(column)}: spellings that differ are separate categories")
-    return np.array([indices[text] for text in texts])
+    return names, np.array([indices[text] for text in texts])
 
 
 def impute_mean(table: Table, column: int, notices: list[str]) -> Array:

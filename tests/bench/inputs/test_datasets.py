@@ -64,7 +64,7 @@ FORMS = {
     "pandas index read back": ("Unnamed: 0,a,b,y\n" + INDEXED, "row index"),
     "pandas default names": ("0,1,2\n" + NUMERIC, "as column names"),
     "r": ('"a" "b" "y"\n' + INDEXED.replace(",", " "), "row index"),
-    "label elsewhere": ("label,a,b\n" + BODY, None),
+    "label elsewhere": ("label,a,b\n" + BODY, "pass --label 1"),
     "libsvm": (LIBSVM, None),
     "libsvm from 0": (LIBSVM.replace("1:", "0:").replace("2:", "1:"), None),
     "libsvm qid": (LIBSVM.replace("1 ", "1 qid:3 "), "qid"),
