@@ -9,6 +9,7 @@ MOVED: Table = {
     "bench.rules.messages": ("mpiddl.rules.runtime.messages", {}),
     "bench.rules.traffic": ("mpiddl.rules.runtime.traffic", {}),
     "bench.rules.worker": ("mpiddl.rules.runtime.worker", {}),
+    "bench.commands.bounds": ("bench.commands.run.bounds", {}),
     "bench.commands.prove.api": ("bench.rules.prove", {}),
     "bench.commands.rule.analysis": ("bench.rules.analysis", {}),
     "bench.commands.rule.arrays": ("mpiddl.rules.runtime.arrays", {}),
@@ -444,6 +445,7 @@ RENAMED: Renames = {
     "bench.commands.replay:differences": {"recorded": "recording"},
     "bench.commands.replay:replay_recording": {"recorded": "recording"},
     "bench.commands.replay:trace_path": {"many": "several"},
+    "bench.commands.run.bounds.command": {"run": "bench.commands.run.command:run"},
     "bench.commands.run.command": {
         "machine_of": "bench.harness.network:measure_machine",
         "network_of": "bench.harness.network:resolve_network",

@@ -14,7 +14,7 @@ pytestmark = [
 ONE_ROW_AND_THE_RATES = """
 import sys
 from mpiddl.bench import main
-from bench.commands.bounds import command as bounds
+from bench.commands.run.bounds import command as bounds
 from bench.commands.run import command
 from bench.predictions import tables
 

@@ -8,10 +8,10 @@ import numpy as np
 import pytest
 from scipy.stats import chi2
 
-from bench.commands.bounds import judging, runs
-from bench.commands.bounds.proving import predict
-from bench.commands.bounds.runs import errors_of_run, rule_of
-from bench.commands.bounds.setting import CONTROLS, LONG_DELAYS, MPI_STEPS, PERIODS, STEPS
+from bench.commands.run.bounds import judging, runs
+from bench.commands.run.bounds.proving import predict
+from bench.commands.run.bounds.runs import errors_of_run, rule_of
+from bench.commands.run.bounds.setting import CONTROLS, LONG_DELAYS, MPI_STEPS, PERIODS, STEPS
 from bench.html import write_report
 from mpiddl.rules import survey
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
-from bench.commands.bounds.setting import (
+from bench.commands.run.bounds.setting import (
     BLOCKS,
     COMMON_NOISE,
     GRAPH,

@@ -5,9 +5,9 @@ from math import log, sqrt
 
 import numpy as np
 
-from bench.commands.bounds.proving import Prediction
-from bench.commands.bounds.runs import Errors, rounds_of
-from bench.commands.bounds.setting import (
+from bench.commands.run.bounds.proving import Prediction
+from bench.commands.run.bounds.runs import Errors, rounds_of
+from bench.commands.run.bounds.setting import (
     BLOCKS,
     CONTROLS,
     MPI_STEPS,

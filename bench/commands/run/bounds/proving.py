@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 
 import numpy as np
 
-from bench.commands.bounds.runs import rounds_of
-from bench.commands.bounds.setting import (
+from bench.commands.run.bounds.runs import rounds_of
+from bench.commands.run.bounds.setting import (
     BLOCKS,
     LONG_DELAY,
     LONG_DELAYS,

@@ -1,4 +1,4 @@
-"""The default run with its table of bounds. `run` cannot add it, since `rule` builds on `run`."""
+"""The table of proved bounds, on all ranks."""
 
 from __future__ import annotations
 
@@ -8,17 +8,14 @@ from functools import partial
 from importlib.util import find_spec
 from typing import TYPE_CHECKING
 
-from bench.commands.bounds.setting import MPI_STEPS, PERIODS, PROBLEM, WORKERS
-from bench.commands.run import command
+from bench.commands.run.bounds.setting import MPI_STEPS, PERIODS, WORKERS
 from bench.harness.pool import rank_pool
 from bench.harness.root import from_root
 from bench.harness.runner import JobRunner
-from bench.harness.variants import DEFAULT_PROBLEMS
-from bench.options import Options
 
 if TYPE_CHECKING:
-    from bench.commands.bounds.proving import Prediction
-    from bench.commands.bounds.runs import Errors
+    from bench.commands.run.bounds.proving import Prediction
+    from bench.commands.run.bounds.runs import Errors
     from bench.commands.run.curves.results import RunOutput
     from mpiddl.comm.mpi import MPICommunicator
     from theory.rules.worst_case.result import Quadratics
@@ -26,12 +23,6 @@ if TYPE_CHECKING:
     BlocksAndDelays = tuple[Mapping[str, Quadratics], Mapping[str, tuple[int, ...]]]
 
 REQUIRED_PACKAGES = ("clarabel", "greenlet")
-
-
-def run(options: Options) -> None:
-    """Run the variants, laws, bounds and claims; collective. See `run.command.run`."""
-    has_problem = PROBLEM in (options.problems or DEFAULT_PROBLEMS)
-    command.run(options, check_bounds if has_problem else None)
 
 
 def check_bounds(runner: JobRunner, seed: int, results: RunOutput | None) -> None:
@@ -57,7 +48,7 @@ def check_bounds(runner: JobRunner, seed: int, results: RunOutput | None) -> Non
     problems = {name: (found.blocks, found.delays) for name, found in predictions.items()}
     under_mpi = _repeat_under_mpi(comm, from_root(comm, lambda: problems), seed)
     if results is not None:
-        from bench.commands.bounds.judging import judge_bound
+        from bench.commands.run.bounds.judging import judge_bound
 
         bounds = [
             judge_bound(name, predictions[name], errors[name], under_mpi.get(name))
@@ -74,8 +65,8 @@ def _why_left_out(comm: MPICommunicator) -> str:
 
 
 def _prove_and_train(name: str, seed: int) -> tuple[Prediction, Errors]:
-    from bench.commands.bounds.proving import predict  # imports SymPy and SciPy
-    from bench.commands.bounds.runs import errors_of_run, rule_of
+    from bench.commands.run.bounds.proving import predict  # imports SymPy and SciPy
+    from bench.commands.run.bounds.runs import errors_of_run, rule_of
 
     rule = rule_of(name)
     prediction = predict(rule)
@@ -97,7 +88,7 @@ def _repeat_under_mpi(
     errors = {}
     with comm.split(group) as part:
         if group < groups:
-            from bench.commands.bounds.runs import errors_of_run, rule_of  # imports greenlet
+            from bench.commands.run.bounds.runs import errors_of_run, rule_of  # imports greenlet
 
             with part.duplicate() as workers:  # which polls as often as four ranks should
                 for name in [*problems][group::groups]:
