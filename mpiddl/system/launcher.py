@@ -6,6 +6,7 @@ Importing this module loads neither MPI nor NumPy, so it can report that they ar
 import argparse
 import os
 import re
+import signal
 import sys
 import time
 from importlib import import_module
@@ -25,6 +26,10 @@ MPICH_WHEEL = "pypi.org/p/mpich"  # in its MPI_Get_library_version
 RUN_ID_VARIABLE = "TORCHELASTIC_RUN_ID"  # set by torchrun, and to "mpiddl" by `launch`
 SPAWN_MODULE = "torch.multiprocessing.spawn"
 MAX_SLURM_STEP_ID = 0xFFFFFFF0  # Slurm's larger step ids denote batch scripts and salloc's shell
+# Fields of /proc/PID/stat, counted from the first one after the command's name
+STAT_FOREGROUND_GROUP = 5
+STAT_IGNORED_SIGNALS = 30
+STAT_CAUGHT_SIGNALS = 31
 INSTALL_REMEDY = (
     'pip install ".[mpich]" in the checkout of mpiddl, or use its environment: '
     "make .venv/.ready && . .venv/bin/activate"
@@ -50,16 +55,32 @@ def _env_int(names: tuple[str, ...]) -> tuple[str, int] | None:
     return next(((name, int(text)) for name, text in values if text.isdecimal()), None)
 
 
+def _is_script(task: str | None) -> bool:
+    """Return whether the process `task` runs its commands without job control."""
+    if task == str(os.getpgrp()):
+        return True
+
+    # A command such as `timeout` makes its own process group, but a script keeps the terminal.
+    # So does an interactive shell with a job in the background, which Ctrl-Z cannot stop.
+    try:
+        with open(f"/proc/{task}/stat", errors="replace") as file:
+            fields = file.read().rpartition(")")[2].split()
+    except OSError:
+        return False
+    handled_signals = int(fields[STAT_IGNORED_SIGNALS]) | int(fields[STAT_CAUGHT_SIGNALS])
+    handles_ctrl_z = handled_signals & (1 << (signal.SIGTSTP - 1))
+    return fields[STAT_FOREGROUND_GROUP] == task and not handles_ctrl_z
+
+
 def in_srun_shell() -> bool:
     """Return whether this is a single process, typed into the shell of `srun --pty bash`."""
     if "SLURM_PTY_PORT" not in os.environ or _env_int(MPIRUN_VARIABLES) or rank():
         return False
 
-    # With a plugin for MPI, the task may be a script that starts a rank. Unlike an interactive
-    # shell, a script keeps its commands in its own process group.
+    # With a plugin for MPI, the task may be a script that starts a rank.
     has_plugin = _env_int(RANK_VARIABLES[:-1]) is not None
     task = os.environ.get("SLURM_TASK_PID")
-    if task == str(os.getpid()) or (has_plugin and task == str(os.getpgrp())):
+    if task == str(os.getpid()) or (has_plugin and _is_script(task)):
         return False
 
     # An srun inside that shell passes the variable on, but its tasks have no terminal.

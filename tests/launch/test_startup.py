@@ -141,6 +141,24 @@ def test_slurms_shell_is_one_process_with_any_plugin(monkeypatch, terminal_task,
     assert launcher.size() == 4
 
 
+@pytest.mark.parametrize("command", ["{}", "timeout 600 {}", "setsid --wait {}", "{} & wait"])
+@pytest.mark.parametrize(("shell", "size"), [("sh", 4), ("bash", 4), ("sh -i", 1), ("bash -i", 1)])
+def test_only_an_interactive_shell_leaves_its_job(tmp_path, shell, size, command):
+    program = f"'{sys.executable}' -c 'import mpiddl; print(mpiddl.size())' >size"
+    script = f"export SLURM_TASK_PID=$$; {command.format(program)}; true"
+    ours, theirs = os.openpty()
+    with open(ours), open(theirs) as terminal:
+        subprocess.run(
+            ["setsid", "--ctty", "--wait", *shell.split(), "-c", script],
+            cwd=tmp_path,
+            env=environment() | SHELL | PMI2 | {"HOME": str(tmp_path)},
+            stdin=terminal,
+            stderr=terminal,
+            timeout=HANG,
+        )
+    assert int((tmp_path / "size").read_text()) == size
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(("plugin", "ranks"), [(PMI2, 1), (PMIX, 1), (PMIX, 2)])
 def test_mpich_starts_within_a_step_of_slurm(terminal_task, plugin, ranks):

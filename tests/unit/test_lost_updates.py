@@ -218,6 +218,27 @@ def read_by_a_closure(worker, state, lr):
     finish()
 
 
+def unused_sum(worker, state, lr):
+    total = np.zeros_like(state.x)
+    gradient = worker.grad(state.x)
+    total += gradient
+    state.x -= lr * gradient
+
+
+def unused_last_step(worker, state, lr):
+    y = state.x
+    gradient = worker.grad(y)
+    state.x = y - lr * worker.mean(gradient)
+    y -= lr * gradient
+
+
+def two_statements_on_a_line(worker, state, lr):
+    steps = 0
+    y = state.x
+    steps += 1; y -= lr * worker.grad(y)  # noqa: E702  # fmt: skip
+    state.x = worker.mean(y)
+
+
 def lost_before(read):
     def rule(worker, state, lr):
         gradient = worker.grad(state.x)
@@ -288,6 +309,9 @@ def test_the_line_is_named_once(rule, line):
         layers_that_are_only_read,
         layers_of_a_model_that_is_averaged,
         read_by_a_closure,
+        unused_sum,
+        unused_last_step,
+        two_statements_on_a_line,
         difference_from_the_start,
         previous_velocity,
         counter,

@@ -107,6 +107,11 @@ def refusing(scores, labels):
     raise KeyError("any error")
 
 
+def guarded(fallback):
+    """Return a masked loss that calls `fallback` for a batch of padding alone."""
+    return lambda s, y: each(s[y != 0], y[y != 0]).mean() if y.any() else fallback(s, y)
+
+
 CORRECT_LOSSES = {
     "asserting": asserting,
     "perceptron": perceptron,
@@ -126,6 +131,10 @@ CORRECT_LOSSES = {
 SKIPPING_LOSSES = {
     "padding": lambda s, y: each(s, y, ignore_index=0).mean(),
     "masked": lambda s, y: (each(s, y) * (y != 0).flatten()).sum() / (y != 0).sum(),
+    "guarded by a leaf": guarded(lambda s, y: torch.tensor(0.0, requires_grad=True)),
+    "guarded by a number": guarded(lambda s, y: 0.0),
+    "guarded by a product": guarded(lambda s, y: 0 * s.sum()),
+    "guarded by an error": guarded(refusing),
     "trimmed padding": lambda s, y: each(s, y, ignore_index=0).topk(4).values.mean(),
 }
 SEQUENCE_LOSSES = {
