@@ -36,6 +36,10 @@ class Job:
         return f"exit code {self.code} after {self.seconds:.1f} s\n{self.out}\n{self.err}"
 
 
+class HungJob(AssertionError):
+    """A job did not end within its time limit."""
+
+
 @cache
 def mpirun() -> str | None:
     """The launcher: the one beside this Python, else the first on PATH, else None."""
@@ -95,7 +99,7 @@ def launch(
         except subprocess.TimeoutExpired:
             job.terminate()  # launchers pass it on to the ranks; SIGKILL would orphan them
             out, err = job.communicate(timeout=10)
-            raise AssertionError(f"still running after {limit} s\n{out}\n{err}") from None
+            raise HungJob(f"still running after {limit} s\n{out}\n{err}") from None
     return Job(job.returncode, out, err, time.monotonic() - start)
 
 

@@ -21,7 +21,7 @@ from contextlib import ContextDecorator
 from enum import IntEnum
 from math import inf
 from types import TracebackType
-from typing import NoReturn
+from typing import NamedTuple, NoReturn
 
 import numpy as np
 from mpi4py import MPI
@@ -129,9 +129,11 @@ class guard(ContextDecorator):
         size = self._guard_comm.size
         outcome, code = _outcome(error)
         is_consequence = bool(self._exit_grace) and isinstance(error, PeerFailed)
-        outcomes = np.empty((size, 4), dtype=np.int64)
-        local = np.array([outcome, code, -rank, is_consequence], dtype=np.int64)
+        local = np.array(_RankExit(rank, outcome, code, is_consequence), dtype=np.int64)
+        outcomes = np.empty((size, local.size), dtype=np.int64)
         request = self._guard_comm.Iallgather(local, outcomes)
+
+        # Wait for the other ranks, or end the job without them.
         limit = inf if outcome is Outcome.SUCCESS else GRACE_PERIOD
         if is_consequence:  # the rank that left first decides when the job ends
             limit += self._exit_grace + GRACE_PERIOD
@@ -142,20 +144,26 @@ class guard(ContextDecorator):
                 error = SystemExit(f"mpiddl: rank {rank} of {size} exited early: {error.code or 0}")
             _report(error, f" on rank {rank} of {size}")
             _abort(code or 1)
-        rows = outcomes.tolist()
-        causes = [row for row in rows if row[1] and not row[3]]
-        worst, code, reporter, _ = max(causes or rows)
-        if worst == Outcome.SUCCESS or (self._reraise and outcomes[:, 0].min() > Outcome.SUCCESS):
+
+        # Of equally bad causes, `max` takes the first, which is the lowest rank's.
+        exits = [_RankExit(*row) for row in outcomes.tolist()]
+        causes = [one for one in exits if one.code and not one.is_consequence]
+        worst = max(causes or exits, key=lambda one: (one.outcome, one.code))
+        have_all_raised = all(one.outcome != Outcome.SUCCESS for one in exits)
+        if worst.outcome == Outcome.SUCCESS or (self._reraise and have_all_raised):
             self._guard_comm.Free()
             return
-        if rank == -reporter:
-            _report(error, f" on rank {rank} of {size}" if worst == Outcome.CRASHED else "")
+
+        has_crashed = worst.outcome == Outcome.CRASHED
+        if rank == worst.rank:
+            _report(error, f" on rank {rank} of {size}" if has_crashed else "")
+
         # Open MPI kills the job at the first nonzero exit, so wait until the message is printed.
         wait_with_backoff(self._guard_comm.Ibarrier(), GRACE_PERIOD)
-        if worst == Outcome.CRASHED:
-            time.sleep(0 if rank == -reporter else GRACE_PERIOD)
-            _abort(code)
-        raise SystemExit(code) from None
+        if has_crashed:
+            time.sleep(0 if rank == worst.rank else GRACE_PERIOD)
+            _abort(worst.code)
+        raise SystemExit(worst.code) from None
 
 
 def before_finalize(function: Callable[[], None]) -> None:
@@ -179,6 +187,15 @@ def _abort(code: int) -> NoReturn:
     MPI.COMM_WORLD.Abort(code)
     time.sleep(GRACE_PERIOD)
     os._exit(code)
+
+
+class _RankExit(NamedTuple):
+    """How one rank has left the guard."""
+
+    rank: int
+    outcome: int
+    code: int
+    is_consequence: bool  # of another rank's failure
 
 
 def _outcome(error: BaseException | None) -> tuple[Outcome, int]:

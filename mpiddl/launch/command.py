@@ -101,7 +101,7 @@ def main(argv: Sequence[str]) -> int:
         import_module("mpiddl.pytorch")  # without PyTorch, it says how to install it
         from mpiddl.launch import auto, ddp, patches, servers
         from mpiddl.launch.settings import LaunchSettings
-        from mpiddl.pytorch.process_group import free_destroyed_groups
+        from mpiddl.pytorch.process_group.lifetime import free_destroyed_groups
 
         settings = LaunchSettings(options.variant or DEFAULT, options.outer, options.seed)
         settings = auto.with_plan(settings._replace(local_steps=options.local_steps))

@@ -29,12 +29,14 @@ from mpiddl.launch.staging import StagingNotice
 from mpiddl.launch.state_dicts import apply_deferred_load
 from mpiddl.launch.step_hooks import StepHooks
 from mpiddl.launch.waits import Waits
-from mpiddl.pytorch import handlers, internals, process_group
+from mpiddl.pytorch import handlers, internals
 from mpiddl.pytorch.algorithm import Algorithm
 from mpiddl.pytorch.local_steps.shared_updates import needs_averaged_gradients
 from mpiddl.pytorch.local_steps.weight_copies import CHECKED_STEPS
 from mpiddl.pytorch.local_steps.writes import Writes
 from mpiddl.pytorch.ownership import MANAGED_PARAM_IDS, parameter_ids
+from mpiddl.pytorch.process_group import lifetime
+from mpiddl.pytorch.process_group.group import group_of
 
 # Warnings that every worker has, of which one is shown.
 COMMON_WARNINGS = (
@@ -118,7 +120,7 @@ class SessionManager:
             if error is None or isinstance(error, SystemExit):
                 self.finish_saves(None if error is None else SAVE_TIMEOUT)
             if error is None:
-                process_group.announce_end()
+                lifetime.announce_end()
                 self.close(self.sessions)
         except PeerFailed as failure:  # this rank is done, and the other one has the exit code
             self._abandon(failure)
@@ -151,7 +153,7 @@ class SessionManager:
         wait(list(self.background_saves), timeout)
 
     def _abandon(self, error: BaseException) -> None:
-        process_group.abandon()
+        lifetime.abandon()
         for session in list(self.sessions):
             if hasattr(session, "exchange"):  # unless a move has failed
                 session.exchange.__exit__(type(error), error, None)
@@ -178,7 +180,7 @@ class SessionManager:
         if option := internals.bypasses_reducer(ddp):
             refuse(f"{option} of DistributedDataParallel", "leave it out")
         reducer = cast(ReducerStub, ddp.reducer)
-        group = process_group.group_of(ddp)
+        group = group_of(ddp)
 
         # Close the sessions whose DDP object is gone on all ranks, or that hold these parameters.
         earlier = [old for old in self.sessions if old.group is group]

@@ -13,9 +13,10 @@ from torch.distributed import Work
 from mpiddl.launch.ddp import SessionManager
 from mpiddl.launch.places import call_site
 from mpiddl.launch.session import DDPSession
-from mpiddl.pytorch import handlers, process_group
-from mpiddl.pytorch.process_group import Transfer
+from mpiddl.pytorch import handlers
+from mpiddl.pytorch.process_group.group import ProcessGroup
 from mpiddl.pytorch.process_group.group_arguments import Options
+from mpiddl.pytorch.process_group.transfer import Transfer
 from mpiddl.pytorch.tensors import wait_for_queued_work
 
 # the end of a worker's note on showing the common model
@@ -32,7 +33,7 @@ def _layers_among(tensors: list[Tensor], session: DDPSession) -> list[int]:
     return [layer for layer, own in layers if own.untyped_storage().data_ptr() in addresses]
 
 
-class ScriptGroup(process_group.ProcessGroup):
+class ScriptGroup(ProcessGroup):
     """A process group whose collectives serve, time and check the sessions of `manager`."""
 
     manager: ClassVar[SessionManager]

@@ -29,8 +29,10 @@ from mpiddl.launch.ddp import SessionManager
 from mpiddl.launch.group import ScriptGroup
 from mpiddl.launch.messages import refuse
 from mpiddl.launch.places import call_site
-from mpiddl.pytorch import internals, process_group
+from mpiddl.pytorch import internals
 from mpiddl.pytorch.flat import tensor_checksum
+from mpiddl.pytorch.process_group import lifetime
+from mpiddl.pytorch.process_group.group import BACKEND, group_of
 
 NO_SPAWN = (
     "mpirun has started the processes, so call the function directly with the rank in LOCAL_RANK; "
@@ -112,13 +114,13 @@ def _patch_process_groups(workers: MPI.Intracomm, manager: SessionManager) -> No
                     f"the script passed {name}={given[name]} to init_process_group, but it is "
                     f"{value} here: leave it out, or read it from {name.upper()}"
                 )
-        process_group.initialize(members, given.get("timeout"), ScriptGroup)
+        lifetime.initialize(members, given.get("timeout"), ScriptGroup)
 
     original_new_group = dist.new_group
 
     def new_group(given: dict[str, Any]) -> Any:
         given.pop("device_id", None)
-        given.update(backend=process_group.BACKEND, pg_options=None)
+        given.update(backend=BACKEND, pg_options=None)
         return original_new_group(**given)
 
     def monitored_barrier(given: dict[str, Any]) -> None:
@@ -136,7 +138,7 @@ def _require_equal_parameters(ddp: DistributedDataParallel) -> None:
     named = ddp.module.named_parameters()
     shared = [tensor.data for name, tensor in named if name not in ddp.parameters_to_ignore]
     own = tuple(map(tensor_checksum, shared))
-    if len(set(process_group.group_of(ddp).comm.allgather(own))) > 1:
+    if len(set(group_of(ddp).comm.allgather(own))) > 1:
         refuse("init_sync=False for parameters that differ between ranks", "leave it out")
 
 

@@ -1,8 +1,13 @@
 """Find out whether all workers have come to one point, although some may never come.
 
-An evaluation is no collective: all workers may evaluate, or rank 0 alone. Each that does says so,
-and waits until all have, or until another is known to have gone on. It then tells its verdict, and
-the workers act together only if all verdicts agree.
+An evaluation is no collective: all workers may evaluate, or rank 0 alone. So a roll call is a
+two-phase commit, in which each worker sends its answers to all others:
+
+1. Arrive. A worker sends ARRIVED, and waits for the same from all. It gives up if another is
+   ABSENT or known to have gone on, if the call is no longer needed, or after PATIENCE.
+2. Vote. It sends ABSENT if it gave up. Otherwise it sends ALL_PRESENT, and waits for all votes.
+
+The workers act together only if every vote is ALL_PRESENT.
 """
 
 import time
@@ -37,7 +42,8 @@ class RollCall:
 
     def _receive(self, worker: int, answer: tuple[Occasion, int]) -> None:
         self._answers[answer] += 1
-        self._latest = max(self._latest, answer[0])
+        occasion, _ = answer
+        self._latest = max(self._latest, occasion)
 
     def leave(self) -> None:
         """Tell the others that this worker comes to no further call."""
@@ -48,6 +54,24 @@ class RollCall:
         occasion = progress, self._successes
         if occasion == self._refused or self._failures[site] >= MAX_FAILURES:
             return False
+
+        have_all_arrived = self._arrive(occasion, is_needed)
+        is_unanimous = self._vote(occasion, have_all_arrived)
+
+        for answered, answer in list(self._answers):
+            if answered <= occasion:
+                del self._answers[answered, answer]
+
+        if is_unanimous:
+            self._successes += 1
+            del self._failures[site]
+        else:
+            self._refused = occasion
+            self._failures[site] += is_needed()
+        return is_unanimous
+
+    def _arrive(self, occasion: Occasion, is_needed: Callable[[], bool]) -> bool:
+        """Return whether this worker sees all others arrive before it gives up."""
         self.waits.send(self.owner, (occasion, ARRIVED))
         deadline = time.monotonic() + PATIENCE
 
@@ -55,20 +79,20 @@ class RollCall:
             has_gone_on = bool(self.waits.held_up()) or self._latest > occasion
             return has_gone_on or not is_needed() or time.monotonic() > deadline
 
-        is_complete = self._collect(occasion, ARRIVED, is_hopeless)
-        self.waits.send(self.owner, (occasion, ALL_PRESENT if is_complete else ABSENT))
-        is_complete = is_complete and self._collect(occasion, ALL_PRESENT, lambda: False)
-        for answer in [answer for answer in self._answers if answer[0] <= occasion]:
-            del self._answers[answer]
-        if is_complete:
-            self._successes += 1
-            del self._failures[site]
-        else:
-            self._refused = occasion
-            self._failures[site] += is_needed()
-        return is_complete
+        return self._collect(occasion, ARRIVED, is_hopeless)
+
+    def _vote(self, occasion: Occasion, have_all_arrived: bool) -> bool:
+        """Return whether every worker has seen all others arrive."""
+        if not have_all_arrived:
+            self.waits.send(self.owner, (occasion, ABSENT))
+            return False
+
+        # Whoever has arrived will vote, so there is no reason to give up.
+        self.waits.send(self.owner, (occasion, ALL_PRESENT))
+        return self._collect(occasion, ALL_PRESENT, is_hopeless=lambda: False)
 
     def _collect(self, occasion: Occasion, answer: int, is_hopeless: Callable[[], bool]) -> bool:
+        """Wait for `answer` from all others; return False if it will not come."""
         while True:
             self.waits.read()
             if self._answers[occasion, answer] == self.others:

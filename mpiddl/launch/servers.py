@@ -21,7 +21,7 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.launch.exchange import LaunchedExchange, PassListener, open_exchange
 from mpiddl.launch.settings import LaunchSettings
 from mpiddl.pytorch.algorithm import Algorithm
-from mpiddl.pytorch.process_group import group_of
+from mpiddl.pytorch.process_group.group import group_of
 
 POLL_INTERVAL = 0.02  # seconds between a server's checks for a new model
 MAX_MODELS = 256  # that a server can serve at once

@@ -37,7 +37,7 @@ from mpiddl.launch.skipped_steps import SkippedSteps
 from mpiddl.launch.timings import Timings, busy_time
 from mpiddl.launch.waits import Position, Waits
 from mpiddl.pytorch import handlers
-from mpiddl.pytorch.process_group import group_of, serve_peers
+from mpiddl.pytorch.process_group.group import group_of, serve_peers
 from mpiddl.pytorch.unchanged import keeps_zeros
 from mpiddl.recipes.ladder import RUNGS
 

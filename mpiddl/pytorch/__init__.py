@@ -63,6 +63,6 @@ def init_process_group(comm: Any = None, timeout: timedelta | None = None) -> No
     True
     >>> torch.distributed.destroy_process_group()
     """
-    from mpiddl.pytorch import process_group  # lazy import: it initializes MPI
+    from mpiddl.pytorch.process_group.lifetime import initialize  # lazy import: it initializes MPI
 
-    process_group.initialize(comm, timeout)
+    initialize(comm, timeout)

@@ -11,6 +11,7 @@ import pytest
 
 import mpiddl
 from mpiddl.system import launcher
+from tests.launch.suites import failures_of
 from tests.launcher import HANG, environment, launch, mpirun
 
 needs_torch = pytest.mark.skipif(
@@ -21,6 +22,16 @@ START = """
 import os, sys, torch, torch.distributed as dist
 dist.init_process_group("gloo")
 model = torch.nn.parallel.DistributedDataParallel(torch.nn.Linear(2, 2))
+"""
+FAILING_TESTS = """
+from mpi4py.MPI import COMM_WORLD
+
+def test_one_rank():
+    assert COMM_WORLD.rank == 0
+
+def test_all_ranks():
+    COMM_WORLD.Barrier()
+    assert False
 """
 LOADER = """
 import os, sys, torch, mpiddl
@@ -40,31 +51,38 @@ if __name__ == "__main__":
 """
 
 
+def check_scripts(*names, ranks, folder):
+    files = [f"tests/launch/scripts/{name}.py" for name in names]
+    failures = failures_of(files, ranks, folder)
+    assert not failures, "\n".join(failures)
+
+
 @needs_torch
-def test_the_checks_on_three_ranks():
-    options = ["-q", "-x", "-s", "--with-mpi", "-p", "tests.mpi.conftest", "-p", "no:cacheprovider"]
+def test_the_checks_on_three_ranks(tmp_path):
     names = "checks", "like_torchrun", "local_steps", "generated", "uneven"
-    files = [f"tests/launch/scripts/{name}.py" for name in names]
-    job = launch(3, ["-m", "pytest", *options, *files], 900)
-    assert job.code == 0, job.all
+    check_scripts(*names, ranks=3, folder=tmp_path)
 
 
 @pytest.mark.slow
 @needs_torch
-def test_auto_on_two_ranks():
-    options = ["-q", "-x", "-s", "--with-mpi", "-p", "tests.mpi.conftest", "-p", "no:cacheprovider"]
-    names = "auto", "contract", "generated"
-    files = [f"tests/launch/scripts/{name}.py" for name in names]
-    job = launch(2, ["-m", "pytest", *options, *files], 900)
-    assert job.code == 0, job.all
+def test_auto_on_two_ranks(tmp_path):
+    check_scripts("auto", "contract", "generated", ranks=2, folder=tmp_path)
 
 
 @pytest.mark.slow
 @needs_torch
-def test_rejected_gradients_on_two_ranks():
-    options = ["-q", "-x", "-s", "--with-mpi", "-p", "tests.mpi.conftest", "-p", "no:cacheprovider"]
-    job = launch(2, ["-m", "pytest", *options, "tests/launch/scripts/rejected_gradients.py"], 900)
-    assert job.code == 0, job.all
+def test_rejected_gradients_on_two_ranks(tmp_path):
+    check_scripts("rejected_gradients", ranks=2, folder=tmp_path)
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(not mpirun(), reason="needs mpirun")
+def test_a_failure_that_aborts_its_job_hides_no_later_one(tmp_path):
+    script = tmp_path / "failing.py"
+    script.write_text(FAILING_TESTS)
+    first, second = failures_of([str(script)], ranks=2, folder=tmp_path)
+    assert "test_one_rank failed on rank 1" in first
+    assert "test_all_ranks" in second
 
 
 @needs_torch
