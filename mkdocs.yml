@@ -98,3 +98,4 @@ nav:
       - maintain/proofs-mathematics.md
       - maintain/calibration.md
       - maintain/mutants.md
+      - maintain/releases.md

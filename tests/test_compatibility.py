@@ -198,7 +198,7 @@ def test_recording_adds_to_the_snapshot_and_replaces_nothing():
 
 def test_the_snapshot_and_the_list_of_commits_have_every_earlier_release():
     versions = re.findall(r"^## ([\d.]+) ", (ROOT / "CHANGELOG.md").read_text("utf-8"), re.M)
-    guide = (ROOT / "CONTRIBUTING.md").read_text("utf-8")
+    guide = (ROOT / "docs/maintain/releases.md").read_text("utf-8")
     earlier = set(versions) - {mpiddl.__version__}
     assert "0.1.0" in earlier
     assert earlier <= set(API["releases"])
