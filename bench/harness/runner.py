@@ -137,7 +137,7 @@ def simulate_job(job: Job) -> Execution:
         results = simulator.run(partial(rank_program, instrumented))
     traffic = [comm.traffic for comm in simulator.communicators]
     del simulator
-    _release_memory()
+    release_memory()
 
     by_rank = [
         rank_result(job.run, result, log, rank, counts.sent.bytes, counts.received.bytes)
@@ -156,8 +156,8 @@ def _batched(job: Job) -> bool | None:
     return None if overlaps or job.device != "cpu" else True
 
 
-def _release_memory() -> None:
-    """Free a simulation's reference cycles now, because many ranks share a host's memory."""
+def release_memory() -> None:
+    """Free a run's reference cycles now, because many ranks share a host's memory."""
     gc.collect()
     trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
     if trim is not None:  # glibc keeps freed memory until it is trimmed

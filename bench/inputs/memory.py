@@ -43,7 +43,7 @@ def hosts_of(comm: MPICommunicator) -> list[Host]:
     own = this_process()
     if comm.size == 1:
         return [own]
-    ranks = comm.allgather(own.name).count(own.name)
+    ranks = len(comm.local_ranks)
     return comm.allgather(own._replace(ranks=ranks, cores=round(ranks / comm.ranks_per_core)))
 
 

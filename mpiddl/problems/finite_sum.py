@@ -36,6 +36,7 @@ class FiniteSum(SampledProblem):
     """
 
     data_description = ""  # of a user's data, which results show: its size, scaling and label
+    _shared_design: Array | None = None  # the design matrix of all rows, if the bench has one
 
     def __init__(
         self,

@@ -21,7 +21,7 @@ import numpy as np
 from mpiddl.arrays import Array
 from mpiddl.problems.base import require_number
 from mpiddl.problems.least_squares import LeastSquares
-from mpiddl.problems.minimum import LinearMap, newton
+from mpiddl.problems.minimum import LinearMap, newton, weighted_gram
 from mpiddl.problems.network import CHUNK_ROWS, NeuralNetwork
 from mpiddl.problems.parts.dense import perceptron
 from mpiddl.problems.parts.entropy import cross_entropy_gradient, softmax
@@ -79,6 +79,8 @@ class SoftmaxRegression(NeuralNetwork):
 
     def _design(self, rows: Array) -> Array:
         """Return the rows (a_k, 1), (m, p + 1)."""
+        if rows is self._rows and self._shared_design is not None:
+            return self._shared_design
         return np.column_stack((rows[:, :-1], np.ones(len(rows))))
 
     def _curvature(self, rows: Array) -> float:
@@ -111,7 +113,7 @@ class SoftmaxRegression(NeuralNetwork):
             outer = outer.reshape(-1, x.size)
             hessian -= outer.T @ outer / len(a)
         for c in range(self.classes):
-            hessian[c :: self.classes, c :: self.classes] += (a.T * p[:, c]) @ a / len(a)
+            hessian[c :: self.classes, c :: self.classes] += weighted_gram(a, p[:, c]) / len(a)
         hessian.flat[:: x.size + 1] += self._lam
         return hessian
 
