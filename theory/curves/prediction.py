@@ -89,10 +89,15 @@ def unsupported_reason(
     common_model = algorithm.is_averaging and (up.lossless or not up.memory)
     state = d * (2 + algorithm.staleness if common_model else n * (1 + algorithm.asynchronous))
     joint_operations = 4 * state**2 * (d if common_model else d + n) / algorithm.period
-    entries = max(state**2, rows * max(d, QUADRATURE_NODES))
-    if 6 * rows * d**2 + 16 * n * d**3 + joint_operations > MAX_OPERATIONS or entries > MAX_ENTRIES:
+    if state**2 > MAX_ENTRIES or is_too_large(n, d, rows, joint_operations):
         return TOO_LARGE
     return ""
+
+
+def is_too_large(n: int, d: int, rows: int, other_operations: float = 0) -> bool:
+    """Return whether linearizing n gradients of d entries, over `rows` outputs, costs too much."""
+    operations = 6 * rows * d**2 + 16 * n * d**3 + other_operations
+    return operations > MAX_OPERATIONS or rows * max(d, QUADRATURE_NODES) > MAX_ENTRIES
 
 
 def expected_loss(

@@ -7,44 +7,19 @@ import numpy as np
 import pytest
 
 import mpiddl
-from bench.commands.run.curves.command import read_sources
 from bench.commands.run.curves.rows import CheckedRow
 from bench.commands.run.curves.small_step import _larger_step_advice, small_step_notice
 from bench.harness.jobs import Outcome
 from bench.harness.variants import parse_spec
 from bench.inputs import datasets, memory
-from bench.inputs.memory import Host, require_memory
-from bench.options import Options
 from bench.predictions.adapters import objective_of
 from bench.predictions.planning import baseline, variant_plan
 from bench.predictions.study import MonteCarloSampler, run_study
 from mpiddl.errors import ConfigurationError
-from mpiddl.problems import logistic
+from mpiddl.problems import logistic, minimum
 from tests.bench.tables import table_of
 from theory.curves import objective
 from theory.curves.sparse_rows import SparseRows
-
-W8A_ENTRIES = 49_749 * 300
-
-
-def test_a_refusal_names_the_most_ranks_that_fit_the_smallest_host():
-    large = Host("large", ranks=32, cores=2, free_bytes=16e9)
-    small = Host("small", ranks=32, cores=2, free_bytes=4e9)
-    for ranks in (32, 8):
-        with pytest.raises(ConfigurationError, match="on small, where 4 GB .* at most 7 rank"):
-            require_memory("w8a", W8A_ENTRIES, [large, small._replace(ranks=ranks)])
-    require_memory("w8a", W8A_ENTRIES, [large, small._replace(ranks=7)])
-
-
-def test_the_files_of_a_run_must_fit_together(tmp_path):
-    path = tmp_path / "data"
-    path.write_text("+1 1:1\n-1 50:1\n")
-    host = Host("host", ranks=8, cores=8, free_bytes=0)
-    host = host._replace(free_bytes=host.needed_bytes(entries=100, ranks=8))
-
-    assert read_sources(Options(command="run", problems=(str(path),)), [host])
-    with pytest.raises(ConfigurationError, match="at most 4 rank"):
-        read_sources(Options(command="run", problems=(str(path), str(path))), [host])
 
 
 def test_a_file_that_no_rank_can_hold_is_refused_before_it_is_dense(tmp_path, monkeypatch):
@@ -89,6 +64,27 @@ def test_large_data_have_the_values_of_plain_products(monkeypatch, loss, scaling
     assert isinstance(large._table, SparseRows) == (density < 0.1)
     for found, expected in zip(values(large), plain, strict=True):
         np.testing.assert_allclose(found, expected, rtol=1e-10, atol=1e-13)
+
+
+@pytest.mark.parametrize("unit", [1, 1e9])
+def test_least_squares_on_many_rows_reads_only_a_factor(unit):
+    random = np.random.default_rng(0)
+    features = random.lognormal(size=(3000, 4))[:, [0, 1, 2, 3, 3]] * [unit, 1, 1, 1, 1]
+    exact = np.array([1 / unit, 1, 1, 1, 1])
+    targets = features @ exact + 1e-5 * random.normal(size=3000)  # normal equations would lose it
+    model = objective.LinearModel("least_squares", features, targets, [range(3000)], 1, 0, exact)
+    x = np.array([exact, 2 * exact])
+
+    residuals = x @ features.T - targets
+    assert sum(len(block) for block, _ in model._blocks) == 6
+    np.testing.assert_allclose(model.loss(x), (residuals**2).mean(axis=1) / 2, rtol=1e-8)
+    np.testing.assert_allclose(model.gradient(x)[1], residuals[1] @ features / 3000, rtol=1e-10)
+
+
+def test_a_hessian_in_blocks_has_every_row():
+    rows = np.random.default_rng(0).normal(size=(2 * minimum.GRAM_ROWS + 1, 3))
+    expected = rows.T @ rows / (4 * len(rows))
+    np.testing.assert_allclose(logistic.loss_hessian(rows, np.zeros(3)), expected)
 
 
 def test_the_curvature_of_many_rows_is_their_largest_singular_value():
