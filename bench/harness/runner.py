@@ -146,6 +146,15 @@ def simulate_job(job: Job) -> Execution:
     return combine_ranks(by_rank)
 
 
+def simulated_seconds(job: Job) -> Array:
+    """Return only the times of a short job's curve, without collecting garbage afterwards."""
+    simulator = Simulator(job.ranks, job.network or Network(0.0, 0.0), batched=_batched(job))
+    with _suppress_warnings():
+        curve = simulator.run(partial(rank_program, job.run))[0].curve
+    assert curve is not None
+    return curve["seconds"]
+
+
 def _batched(job: Job) -> bool | None:
     """Return True if batching the collectives changes no result; None leaves it to the simulator.
 

@@ -14,6 +14,8 @@ from bench.harness.jobs import Outcome
 from bench.harness.variants import NAMED_VARIANTS, VariantSpec
 from mpiddl.arrays import Array
 
+MIN_PROGRESS = 1e-6  # relative; a target that is closer to the start may be met by rounding
+
 
 @dataclass(frozen=True)
 class Target:
@@ -39,6 +41,13 @@ def _gaps(outcomes: Sequence[Outcome]) -> Array:
     return _mean(outcomes, "loss") - (outcomes[0].job.run.problem.constants.f_star or 0.0)
 
 
+def below_start(target: Target, initial: float) -> Target:
+    """Return a default target or, if the initial model would meet it, one that takes training."""
+    if target.value < initial - MIN_PROGRESS * abs(initial):
+        return target
+    return Target(initial - abs(initial) / 2, "50 % below the start")
+
+
 def common_target(
     given: float | None, runs: Mapping[VariantSpec, Sequence[Outcome]]
 ) -> Target | None:
@@ -60,7 +69,7 @@ def common_target(
     rounds = runs[spec][0].curve["clock"]
     half = int(np.argmax(rounds >= rounds[-1] / 2))
     description = f"the value of {spec.name} at round {rounds[half]:.0f} of {rounds[-1]:.0f}"
-    return Target(float(finite[spec][half]), description)
+    return below_start(Target(float(finite[spec][half]), description), float(finite[spec][0]))
 
 
 def cost_to_target(outcomes: Sequence[Outcome], target: Target | None) -> TargetCost | None:

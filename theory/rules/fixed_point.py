@@ -54,7 +54,7 @@ def find_fixed_point(
     for _ in range(equal_from + 1, first):
         state = execute(program, state, apply)
 
-    fixed = _anderson(lambda point: execute(program, point, apply), state)
+    fixed = _anderson(lambda point: execute(program, point, apply), state, task.x_unit)
     if fixed is None:
         return None
 
@@ -67,7 +67,7 @@ def find_fixed_point(
     return None
 
 
-def _anderson(step: Callable[[Array], Array], state: Array) -> Array | None:
+def _anderson(step: Callable[[Array], Array], state: Array, unit: float) -> Array | None:
     """Return a fixed point of `step` by Anderson's method, or None if it finds none.
 
     Iterates are affine combinations of images, so sums that the rule conserves stay.
@@ -79,7 +79,7 @@ def _anderson(step: Callable[[Array], Array], state: Array) -> Array | None:
         residual = (image - state).ravel()
         if not np.isfinite(residual @ residual):
             return None
-        if abs(residual).max() < MAX_RESIDUAL * max(1, abs(image).max()):
+        if abs(residual).max() < MAX_RESIDUAL * max(unit, abs(image).max()):
             return image
 
         # The weights minimize |residual - weights @ differences of the recent residuals|.

@@ -21,6 +21,7 @@ from theory.rules.closure import Closure
 from theory.rules.fixed_point import FixedPoint
 from theory.rules.task import Task
 
+# These four gaps are in the unit of the loss, so that no outcome depends on that of the labels.
 EXACT_GAP = 1e-20  # what rounding leaves of an exact method
 RESOLVED_GAP = 1e-16  # a smaller gap may have settled through rounding alone
 NEGLIGIBLE_GAP = 1e-10  # below it, a gap that has not settled counts as 0
@@ -33,6 +34,7 @@ MODEL_DEVIATIONS = 0.5  # that are allowed beside it in a prediction; runs get o
 # approach is exponential, and the rest of it is far below this tolerance.
 STOPPING_TOLERANCE = 0.02
 STOPPING_RATIO = 0.1
+MIN_CURVATURE = 1e-9  # times L; along a flatter direction a model only seems to have stopped
 FIRST_WINDOW = 32  # rounds
 # From the fixed point, the variance builds up in this fraction of a run's time to get near it.
 WINDOWS_PER_APPROACH = 6
@@ -93,12 +95,19 @@ def _agree(previous: _Window, window: _Window, task: Task, tolerance: float) -> 
     return bool(is_level and norm(window.model - previous.model) <= allowed_move)
 
 
+def _is_too_flat(window: _Window, task: Task) -> bool:
+    """Return whether f curves too little towards the optimum to tell a bias from slow progress."""
+    distance = norm(window.model - task.optimum)
+    return bool(2 * window.gaps.mean() < MIN_CURVATURE * task.model.global_smoothness * distance**2)
+
+
 def _final_gap(windows: Iterable[_Window], task: Task, equal_rounds: bool = True) -> FinalGap:
     """Follow the windows; without `equal_rounds` to their end, since a schedule may still act."""
+    unit = task.model.loss_unit
     previous = None
     moves = [0.0]
     for window in windows:
-        gap = window.gaps.mean()
+        gap = window.gaps.mean() / unit
         if not abs(gap) < DIVERGED_GAP:
             return FinalGap(Outcome.DIVERGED)
 
@@ -109,9 +118,9 @@ def _final_gap(windows: Iterable[_Window], task: Task, equal_rounds: bool = True
             tolerance = STOPPING_TOLERANCE if is_stopping else MODEL_TOLERANCE
             has_settled = _agree(previous, window, task, tolerance)
 
-        if window.gaps[-1].max() < EXACT_GAP:
+        if window.gaps[-1].max() < EXACT_GAP * unit:
             outcome = Outcome.EXACT
-        elif has_settled and gap > RESOLVED_GAP:
+        elif has_settled and gap > RESOLVED_GAP and not (task.exact and _is_too_flat(window, task)):
             outcome = Outcome.SETTLED
         else:
             outcome = Outcome.NEGLIGIBLE if gap < NEGLIGIBLE_GAP else Outcome.UNSETTLED
@@ -171,6 +180,7 @@ def predicted_gap(
 
     Without noise, the inputs of a biased compressor are not Gaussian, and nothing is predicted.
     """
+    unit = task.model.loss_unit
     biased = is_biased(program, task.model.d)
     if biased and task.exact:
         return FinalGap()
@@ -197,8 +207,10 @@ def predicted_gap(
             gap = closure.advance()
             mean, covariance = closure.mean_model()
             deviation = sqrt(abs(np.trace(covariance[0])))
-            if deviation and abs(gap) < NEGLIGIBLE_GAP:  # a covariance resolves no smaller gap
-                yield _Window(np.array([[RESOLVED_GAP]]), mean[0], 0)
+            if (
+                deviation and abs(gap) < NEGLIGIBLE_GAP * unit
+            ):  # a covariance resolves no smaller gap
+                yield _Window(np.array([[RESOLVED_GAP * unit]]), mean[0], 0)
                 return
             yield _Window(
                 np.array([[gap if gap >= 0 else nan]]), mean[0], MODEL_DEVIATIONS * deviation

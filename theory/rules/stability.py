@@ -103,11 +103,12 @@ def measured_limit(
     rounds = min(rounds, max(FEWEST_ROUNDS, int(MAX_GRADIENTS / gradients)))
 
     def stays_near(step_size: float) -> bool:
-        return all(abs(x).max() < MAX_OFFSET for x in islice(run(centred, step_size), rounds))
+        max_offset = MAX_OFFSET * task.x_unit
+        return all(abs(x).max() < max_offset for x in islice(run(centred, step_size), rounds))
 
     def calms_down(step_size: float) -> bool:
         length = max(rounds, 2 * FEWEST_ROUNDS)  # so that each quarter has a step
-        offsets = np.array([x[0] for x in islice(run(centred, step_size), length)])
+        offsets = np.array([x[0] for x in islice(run(centred, step_size), length)]) / task.x_unit
         first, *_, last = np.array_split(offsets, 4)
         first_step, last_step = (abs(np.diff(part, axis=0)).max() for part in (first, last))
         return bool(abs(last).max() < CLEARLY_NEAR or last_step < CALMER * first_step)

@@ -61,10 +61,15 @@ class Task:
         """The gradients (n, 1, d) of the linear terms."""
         return (self.heterogeneity - 1) * self.model.local_gradients(self.optimum[None, None])[0]
 
+    @property
+    def x_unit(self) -> float:
+        """The unit of thresholds on the model; those on gaps are in `model.loss_unit`."""
+        return float(np.sqrt(self.model.loss_unit))
+
     def start(self, draws: Draws) -> Array:
         """Return the initial models (S, d) of S runs."""
         if self.local:
-            return draws.rng.normal(0, PERTURBATION, (draws.runs, self.model.d))
+            return draws.rng.normal(0, PERTURBATION * self.x_unit, (draws.runs, self.model.d))
         return np.tile(self.model.x0, (draws.runs, 1))
 
     def batches(self, draws: Draws, step: int) -> Array:
@@ -135,7 +140,7 @@ class Task:
         """Return f - f* (S,) at the mean of the workers' `models` (1 or n, S, d)."""
         x = models.mean(axis=0)
         gaps = self.model.loss(x) - self.f_star
-        small = gaps < SMALL_GAP
+        small = gaps < SMALL_GAP * self.model.loss_unit
         if small.any():  # there f is quadratic
             # f - f* = <x - x*, grad f(x)> / 2
             gaps[small] = abs(np.vecdot(x[small] - self.optimum, self.model.gradient(x[small]))) / 2

@@ -9,8 +9,8 @@ from dataclasses import replace
 import numpy as np
 
 from bench.commands.run.curves.rows import CheckedRow
-from bench.predictions.planning import BSP, table_step_size, variant_plan
-from bench.predictions.study import FEW_RUNS, TOLERANCE, MonteCarloSampler
+from bench.predictions.planning import share_left, table_step_size
+from bench.predictions.study import TOLERANCE
 from bench.predictions.tables import ProblemTable
 from mpiddl.errors import ConfigurationError
 from theory.curves.algorithm import Algorithm
@@ -22,6 +22,7 @@ MAX_SHARE_LEFT = 0.5  # of the initial gap, by bsp at a step size that is advise
 SLOW_SHARE = 0.1  # of the initial gap; if bsp leaves more, the other scaling is tried
 MIN_STEP_FACTOR = 3  # by which that must raise the step size, and
 MIN_GAP_FACTOR = 2  # lower the share of the gap that is left, to be advised
+DOMINANT_FACTOR = 10  # by which a feature that is named adds more curvature than another
 
 
 def _is_synchronous_sgd(algorithm: Algorithm) -> bool:
@@ -30,12 +31,44 @@ def _is_synchronous_sgd(algorithm: Algorithm) -> bool:
     return algorithm.is_averaging and is_lossless and is_in_step
 
 
-@np.errstate(all="ignore")  # the initial gap may be 0
-def _share_left(table: ProblemTable, step_size: float) -> float:
-    """Return the share of the initial gap that `bsp` leaves at a step size."""
-    sampler = MonteCarloSampler(table, variant_plan(table, BSP, None))
-    gaps = sampler.gaps([step_size] * FEW_RUNS).mean(axis=0)
-    return float(gaps[-1] / gaps[0])
+def _limiting_feature(row: CheckedRow, model: LinearModel) -> str:
+    """Return the feature that adds most to the curvature behind the step size, if it stands out."""
+    data = row.table.source
+    optimum = row.plan.optimum
+    if isinstance(data, str) or optimum is None:
+        return ""
+
+    # The step size is limited either by all rows alike, or by those with a large curvature.
+    features = model.features
+    weights = np.ones(len(features))
+    if model.row_curvature(optimum) / model.batch > model.global_smoothness:
+        weights = np.vecdot(features, features)
+        if model.kind != "least_squares":
+            errors = abs(model.dphi(features @ optimum.reshape(-1, model.outputs), model.targets))
+            weights *= (errors * (1 - errors)).max(axis=1) ** 2
+    shares = np.einsum("k,kj,kj->j", weights, features, features)
+
+    largest = int(shares.argmax())
+    is_bias = largest == data.features.shape[1]
+    if is_bias or shares[largest] < DOMINANT_FACTOR * shares[shares > 0].min():
+        return ""
+    size = abs(features[:, largest]).max()
+    return f"{data.describe_feature(largest)}, whose {data.scaling} values reach {size:.3g}"
+
+
+def _slowness(rows: Sequence[CheckedRow], model: LinearModel) -> str:
+    """Return how much of the gap the table's step size leaves, if a feature makes that large."""
+    row = next((row for row in rows if row.plan.step_size == row.table.step_size), None)
+    if row is None or all(other.plan.spec.has_optimizer for other in rows):
+        return ""
+    initial = row.study.gaps[0, 0]
+    is_slow = 0 < SLOW_SHARE * initial < row.baseline.gap
+    if not (is_slow and (feature := _limiting_feature(row, model))):
+        return ""
+    return (
+        f"bsp leaves {row.baseline.gap / initial:.0%} of the initial gap. The step size "
+        f"{row.table.step_size:g} is limited most by {feature}"
+    )
 
 
 def _scaling_advice(rows: Sequence[CheckedRow], are_alike: bool) -> str:
@@ -46,7 +79,7 @@ def _scaling_advice(rows: Sequence[CheckedRow], are_alike: bool) -> str:
     if isinstance(data, str) or not any(row.plan.step_size == step_size for row in rows):
         return ""
     if step_size is None or (
-        (share := _share_left(table, step_size)) < SLOW_SHARE and not are_alike
+        (share := share_left(table, step_size)) < SLOW_SHARE and not are_alike
     ):
         return ""
 
@@ -59,7 +92,7 @@ def _scaling_advice(rows: Sequence[CheckedRow], are_alike: bool) -> str:
     if other.step_size < MIN_STEP_FACTOR * step_size:
         return ""
 
-    other_share = _share_left(other, other.step_size)
+    other_share = share_left(other, other.step_size)
     if not MIN_GAP_FACTOR * other_share < share:
         return ""
     return (
@@ -70,9 +103,9 @@ def _scaling_advice(rows: Sequence[CheckedRow], are_alike: bool) -> str:
 
 def _larger_step_advice(table: ProblemTable, step_size: float) -> str:
     """Return the advice to take a larger step, if noise does not then keep `bsp` from learning."""
-    limit = max(MAX_SHARE_LEFT, _share_left(table, step_size))
+    limit = max(MAX_SHARE_LEFT, share_left(table, step_size))
     for factor in LARGER_FACTORS:
-        if _share_left(table, factor * step_size) < limit:
+        if share_left(table, factor * step_size) < limit:
             return f"Try a larger one, as with --grid {factor * step_size:g}"
     return "A larger one keeps bsp from learning: try more --steps"
 
@@ -94,12 +127,20 @@ def small_step_notice(rows: Sequence[CheckedRow]) -> str:
 
     are_alike = 2 * len(alike) > len(others)
     advice = _scaling_advice(rows, are_alike)
+    slowness = _slowness(rows, model)
     if not are_alike:
-        cause = f"{getattr(table.source, 'scaling', '')} features make the step size small"
-        return advice and f"notice: on {table.name}, {cause}. {advice}"
+        if not (slowness or advice):
+            return ""
+        cause = (
+            slowness or f"{getattr(table.source, 'scaling', '')} features make the step size small"
+        )
+        advice = advice or "Try more --steps, or leave out that column or its extreme rows"
+        return f"notice: on {table.name}, {cause}. {advice}"
 
     step_size = max(row.study.step_size for row in alike)
     advice = advice or _larger_step_advice(table, step_size)
+    if slowness:
+        advice = f"Here {slowness}. {advice}"
     return (
         f"notice: on {table.name}, the step size {step_size:g} is so small that {len(alike)} of "
         f"{len(others)} other variants end within {TOLERANCE:.0%} of bsp, so a pass says little. "
