@@ -65,6 +65,34 @@ DESCRIPTIONS = {
     "local-4-gossip": "like gossip-exponential, but every 4 steps",
     "local-4-gossip-ring": "4 local steps, then averaging with the 2 neighbours on a ring",
 }
+# Of the default rows, for a column of the short table.
+SUMMARIES = {
+    "bsp": "synchronous SGD",
+    "local-4": "averages every 4 steps",
+    "local-16": "averages every 16 steps",
+    "ps-2": "2 parameter servers",
+    "fedavg-4": "servers, every 4 steps",
+    "easgd-4": "elastic averaging",
+    "pipe-1": "gradients 1 step late",
+    "pipe-15": "gradients 15 steps late",
+    "eager-majority": "waits for most workers",
+    "ssp-3": "at most 3 steps apart",
+    "asp": "no worker waits",
+    "rand-k": "sends a random quarter",
+    "ps-2-qsgd": "rounds to 4 levels",
+    "ps-2-top-k": "sends the top 10 %",
+    "ps-2-ef-top-k": "top 10 %, error feedback",
+    "ps-2-ef-sign": "signs, error feedback",
+    "fedavg-4-ef-top-k": "top 10 % every 4 steps",
+    "gossip-ring": "gossip with 2 neighbours",
+    "gossip-exponential": "gossip with distant peers",
+    "local-4-gossip": "gossip every 4 steps",
+    "stale-gossip-3": "gossip with stale models",
+    "sgp": "sends to 1 peer a step",
+    "ad-psgd": "random pairs average",
+    "ef-sign-auto": "signs, error feedback",
+    "power-sgd": "sends matrices of rank 2",
+}
 # Of each name in `theory.curves.laws.LAWS`.
 LAW_DESCRIPTIONS = {
     "linear speed-up": "with n workers, gradient noise leaves n times less error",

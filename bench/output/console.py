@@ -15,9 +15,11 @@ import signal
 import stat
 import sys
 import time
+from contextlib import suppress
 from functools import partial
 from itertools import takewhile
 from pathlib import Path
+from threading import Event, Thread
 from typing import TYPE_CHECKING, TextIO
 
 if TYPE_CHECKING:
@@ -32,6 +34,8 @@ LAUNCHERS = {
 DEFAULT_WIDTH = 100  # columns if the output is not a terminal
 BAR_WIDTH = 30  # columns
 REDRAW_SECONDS = 0.1  # minimum interval
+MAX_SILENCE = 15.0  # seconds without a line in a log
+FREQUENT_LINES = 4  # that end a silence; each later one waits twice as long, so a log stays short
 
 
 def _ancestors() -> list[tuple[int, str]]:
@@ -99,7 +103,8 @@ def open_console() -> Console:
 class Progress:
     """A live bar in a terminal, plain lines otherwise, and nothing without a `console`.
 
-    Plain lines cannot be erased, so turn `prints_lines` off while a table is being printed.
+    Plain lines cannot be erased, so turn `prints_lines` off while a table is being printed. Inside
+    a `with` block, a line is then printed only after a long silence.
     """
 
     def __init__(self, console: Console | None) -> None:
@@ -110,10 +115,13 @@ class Progress:
         self._total = 0
         self._logged = 0
         self._start = self._drawn_at = self._eta = 0.0
+        self._printed_at = time.monotonic()
+        self._silences = 0
+        self._has_ended = Event()
 
     def stage(self, name: str, total: int) -> None:
         """End the current stage and start the stage `name`, which has `total` work items."""
-        self.clear()
+        self._erase()
         self._name = name
         self._done = 0
         self._total = total
@@ -142,7 +150,7 @@ class Progress:
             f" {self._done}/{self._total} {now - self._start:.0f} s{self._remaining()}",
         )
         line.truncate(self._console.width - 1)
-        self.clear()
+        self._erase()
         self._console.print(line, end="", no_wrap=True)
         self._drawn_at = now
 
@@ -171,6 +179,10 @@ class Progress:
 
     def clear(self) -> None:
         """Erase the bar before other output is printed; `advance` redraws it."""
+        self._printed_at = time.monotonic()
+        self._erase()
+
+    def _erase(self) -> None:
         if self._drawn_at and self._console is not None:
             from rich.control import Control
             from rich.segment import ControlType
@@ -179,8 +191,27 @@ class Progress:
             self._console.control(erase)
             self._drawn_at = 0.0
 
+    def _log_if_silent(self) -> None:
+        """Print the stage if the log has had no line for a long time."""
+        now = time.monotonic()
+        allowed = MAX_SILENCE * 2 ** max(0, self._silences + 1 - FREQUENT_LINES)
+        if self._console is None or self.prints_lines or now < self._printed_at + allowed:
+            return
+        self._printed_at = now
+        self._silences += 1
+        done = f"{self._done}/{self._total} in {now - self._start:.0f} s"
+        self._console.print(f"  [{self._name}: {done}]", markup=False)
+
+    def _watch(self) -> None:
+        with suppress(OSError):  # the next line of the main thread reports a closed output
+            while not self._has_ended.wait(timeout=1):
+                self._log_if_silent()
+
     def __enter__(self) -> Progress:
+        if self._console is not None and not self._console.is_terminal:
+            Thread(target=self._watch, daemon=True).start()  # one work item may take minutes
         return self
 
     def __exit__(self, *exception: object) -> None:
+        self._has_ended.set()
         self.clear()

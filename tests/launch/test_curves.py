@@ -79,7 +79,7 @@ def test_a_quick_bench_holds_and_writes_its_report(tmp_path):
     job = launch(3, [*QUICK, *CANCER, *variants("bsp", "asp"), "--out", str(tmp_path)])
     assert job.code == 0, job.all
     assert [row["verdict"] for row in rows_of(tmp_path)] == ["HOLDS", "HOLDS"]
-    first, second, *lines = job.out.splitlines()
+    first, second, *lines = (line for line in job.out.splitlines() if not line.startswith("  ["))
     assert first == "Training 2 SGD variants on breast_cancer (logistic regression)."
     assert second == MEANING_OF_HOLDS
     at = next(number for number, line in enumerate(lines) if line.startswith("asp "))
@@ -88,13 +88,12 @@ def test_a_quick_bench_holds_and_writes_its_report(tmp_path):
     error, limit = re.search(r"([\d.]+)%/([\d.]+)%", lines[at]).groups()
     assert max(float(error), 5) <= float(limit)
     assert lines[at + 1].startswith(f"  asp / ps:servers=2 ({DESCRIPTIONS['asp']}) ")
-    assert lines[at + 1].endswith(f" {rows_of(tmp_path)[1]['theorem']}")
+    assert lines[at + 1].endswith(f" see also {rows_of(tmp_path)[1]['theorem']}")
     assert "minimum 0.1004\n" in job.out
 
-    # Only the evidence that occurs is explained, once, and no progress line splits the table.
+    # Only the evidence that occurs is explained, once.
     explained = [line.split()[0] for line in lines if "independent NumPy version" in line]
     assert explained == ["theory:"]
-    assert "[checking rows" not in job.out
 
     page = (tmp_path / "report.html").read_text("utf-8")
     for text in (

@@ -6,4 +6,6 @@
 | `judging` | any   | the work on one row, with `bench.predictions`    |
 | `rows`    | any   | one verdict per row                              |
 | `results` | 0     | output, through `terminal`, `folder` and `plots` |
+
+Without --verbose, `short_output` takes the place of `terminal`.
 """

@@ -49,7 +49,7 @@ def test_each_table_names_the_type_behind_its_bytes(console):
 @pytest.mark.parametrize(("expected", "limit"), [([11, 1], 0.05), ([10.5, 1.2], 0.35)])
 def test_the_limit_is_that_of_the_point_with_the_largest_relative_error(expected, limit):
     gaps = np.array([[10, 0.9], [10, 1.1]])  # with the standard errors 0 and 0.1
-    study = SimpleNamespace(gaps=gaps, tolerance=0.05)
+    study = SimpleNamespace(gaps=gaps, tolerance=0.05, loss_unit=1.0)
     assert limit_at_largest_error(study, np.array(expected)) == pytest.approx(limit)
 
 

@@ -1,0 +1,81 @@
+"""Without --verbose a row takes one line, and nothing that fails is hidden."""
+
+from dataclasses import replace
+from io import StringIO
+from types import SimpleNamespace
+
+import pytest
+from rich.console import Console
+
+from bench import cli
+from bench.commands.run.curves.short_output import ShortPrinter
+from bench.harness.families import SUMMARIES
+from bench.output.console import Progress
+from bench.output.schema import BoundRecord
+from bench.predictions.checks import Check, Status
+from bench.predictions.tables import LINEAR_ROWS, NEURAL_ROWS
+from tests.bench.commands.run.test_large_data import checked_row
+from tests.bench.tables import table_of
+
+
+def printed(method, *arguments):
+    console = Console(file=StringIO(), width=100)
+    printer = ShortPrinter(console)
+    method(printer, *arguments)
+    return console.file.getvalue().splitlines()
+
+
+def table(printer, row):
+    printer.start_table(row)
+    printer.row(row)
+
+
+def test_details_come_with_verbose_or_variant_and_its_abbreviation():
+    assert not cli.parse([]).verbose
+    for words in ["--verbose"], ["--variant", "bsp"], ["--v", "bsp"], ["--v=bsp"]:
+        assert cli.parse(words).verbose
+    assert cli.parse(["--v", "bsp"]) == cli.parse(["--variant", "bsp"])
+
+
+def test_every_default_row_has_a_summary():
+    assert set(SUMMARIES) == {*LINEAR_ROWS.split(), *NEURAL_ROWS.split()}
+
+
+@pytest.mark.slow
+def test_a_row_has_one_line_unless_it_fails():
+    row = checked_row(table_of(steps=8), "local-4")
+    lines = printed(table, row)
+    assert len(lines) == 8
+    assert max(map(len, lines)) <= 100
+    assert "from 0.593 to" in lines[2]  # log 2 - f*
+    assert lines[-1].endswith("HOLDS: theory")
+
+    row.checks["bytes"] = Check(Status.FAILED, "too many")
+    row.checks["simulator"] = Check(Status.FAILED, "differs")
+    failure = " ".join(printed(table, row)[7:])
+    for text in "FAILS", "local:4 / allreduce", "too many", "differs":
+        assert text in failure
+
+
+@pytest.mark.parametrize("verdict", ["FAILS", "UNDECIDED"])
+def test_a_bound_is_printed_unless_it_holds(verdict):
+    good = BoundRecord("sgd", "HOLDS", "", workers=4, steps=8, step_size=0.1, isolated=1)
+    bad = replace(good, rule="d2", verdict=verdict, reason="the reason")
+    assert not printed(ShortPrinter.bounds, [good])
+    *_, line, reason = printed(ShortPrinter.bounds, [good, bad])
+    assert (line.split()[0], line.split()[-1], reason) == ("d2", verdict, "  the reason")
+
+
+@pytest.mark.parametrize(("seconds_per_row", "lines"), [(10, 0), (20, 4), (200, 7)])
+def test_a_log_shows_long_waits_in_few_lines(monkeypatch, seconds_per_row, lines):
+    now = 0
+    monkeypatch.setattr("bench.output.console.time", SimpleNamespace(monotonic=lambda: now))
+    console = Console(file=StringIO(), force_terminal=False)
+    progress = Progress(console)
+    progress.prints_lines = False
+    progress.stage("rows", 28)
+    for now in range(28 * seconds_per_row):
+        progress._log_if_silent()
+        if now % seconds_per_row == 0:
+            progress.clear()
+    assert console.file.getvalue().count("[rows: ") == lines
