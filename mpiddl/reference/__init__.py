@@ -21,7 +21,11 @@ how the messages of one algorithm travel:
 
 Each of these can be copied and run on its own, with NumPy. Its `Variant` line names the full
 library's version of the algorithm, which computes the same models up to rounding. The functions do
-not validate their arguments, and all ranks must start from the same float64 model.
+not validate their arguments, and all ranks must start from the same model. It may be float32 or
+float64, in any memory order, and a function may be called again to continue from its result.
+
+The algorithm comes first in each file. The demo below it gives each worker different data and
+noise. It prints the error beside a prediction or a yardstick, and then the bytes or the time.
 
 With `--device cuda`, a program imports `on_gpu` and hands CuPy arrays to a CUDA-aware MPI. Only its
 `main` knows the device: NumPy passes a call on to CuPy if an argument, or `like`, is a CuPy array.

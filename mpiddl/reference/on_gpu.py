@@ -36,6 +36,13 @@ class WaitingComm(MPI.Intracomm):
 
         return wait_and_call
 
+    def Iallreduce(self, *args: Any, **kwargs: Any) -> MPI.Request:
+        """Start a sum. Open MPI takes no GPU array in this call, so there the sum blocks."""
+        if MPI.get_vendor()[0] != "Open MPI":
+            return super().Iallreduce(*args, **kwargs)
+        self.Allreduce(*args, **kwargs)
+        return MPI.Request()  # a null request, whose Wait returns at once
+
 
 def use_gpu(comm: MPI.Intracomm) -> tuple[WaitingComm, Any]:
     """Select this rank's GPU; return a communicator for its arrays, and the module `cupy`."""

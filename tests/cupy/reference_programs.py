@@ -4,6 +4,7 @@ Rank 0 prints the largest difference between their models, with and without the 
 """
 
 import json
+from collections import deque
 from types import SimpleNamespace
 from unittest.mock import patch
 
@@ -15,7 +16,8 @@ from mpiddl.reference import on_gpu
 from tests.launch.reference_driver import PROGRAMS, load, run_main
 
 STEPS = 8  # two periods; more steps would launch no other kernel
-COMMANDS = [*PROGRAMS, "dpsgd --period 4", "ssp_server --staleness inf"]
+SIZE = 20
+COMMANDS = [*PROGRAMS, "dpsgd --period 4 --atc", "ssp_server --staleness inf"]
 COMMANDS += ["stale_gossip --staleness inf"]
 WORLD = MPI.COMM_WORLD
 
@@ -25,7 +27,7 @@ class Recorder:
 
     def __init__(self, comm):
         self.comm = comm
-        self.answers = []
+        self.answers = deque()
 
     def __getattr__(self, name):
         method = getattr(self.comm, name)
@@ -38,21 +40,25 @@ class Recorder:
             result = method(*args, **kwargs)
             if name == "Iprobe":
                 self.answers.append(result)
-            elif "status" in kwargs:
-                self.answers.append(kwargs["status"].source)
+            elif name == "Irecv":
+                return SimpleNamespace(Wait=result.Wait, Test=lambda: self.test(result))
             return result
 
         return call
+
+    def test(self, request):
+        self.answers.append(request.Test())
+        return self.answers[-1]
 
 
 class Replayer(MPI.Intracomm):
     """A communicator on which messages arrive as a `Recorder` saw them."""
 
     def Iprobe(self, source):
-        return self.answers.pop(0)
+        return self.answers.popleft()
 
-    def Recv(self, buffer, source, status=None):
-        super().Recv(buffer, self.answers.pop(0) if status else source, status=status)
+    def Irecv(self, buffer, source):
+        return SimpleNamespace(Wait=super().Irecv(buffer, source).Wait, Test=self.answers.popleft)
 
 
 def replayed_thread(history):
@@ -65,10 +71,11 @@ def replayed_thread(history):
     return SimpleNamespace(submit=submit)
 
 
-def shortened(arguments):
-    if "rounds" in arguments:
-        return arguments | {"rounds": arguments["rounds"] * STEPS // 60}
-    return arguments | {"steps": STEPS}
+def shortened(name):
+    program = load(name)
+    program.STEPS = STEPS
+    program.SIZE = SIZE
+    return program
 
 
 def model_of(arguments):
@@ -82,7 +89,7 @@ def difference(command):
 
     def on_cupy(function, comm, **arguments):
         recorder = Recorder(comm)
-        run.history = function(recorder, **shortened(arguments))
+        run.history = function(recorder, **arguments)
         run.answers = recorder.answers
         assert {array.device.id for array in model_of(arguments)} == {WORLD.rank % 2}
         run.found = np.concatenate([array.get().ravel() for array in model_of(arguments)])
@@ -92,14 +99,14 @@ def difference(command):
         replayer.answers = run.answers
         if "thread" in arguments:
             arguments["thread"] = replayed_thread(run.history)
-        function(replayer, **shortened(arguments))
+        function(replayer, **arguments)
         run.expected = np.concatenate([array.ravel() for array in model_of(arguments)])
 
     cupy.cuda.Device(0).use()  # as in a new process
-    run_main(load(name), [*options, "--device", "cuda"], on_cupy)
+    run_main(shortened(name), [*options, "--device", "cuda"], on_cupy)
     WORLD.Barrier()
 
-    program = load(name)
+    program = shortened(name)
     program.wait = lambda futures, timeout: None  # `replayed_thread` makes no real futures
     run_main(program, options, on_numpy)
     assert np.abs(run.expected).max() > 0.01
@@ -108,6 +115,8 @@ def difference(command):
 
 def main():
     results = {"waiting": {command: difference(command) for command in COMMANDS}}
+    with patch.object(MPI, "get_vendor", lambda: ("Open MPI", (5, 0, 8))):
+        results["waiting"]["with blocking sums"] = difference("pipelined_allreduce")
     with patch.object(on_gpu, "WaitingComm", MPI.Intracomm):
         results["not waiting"] = {name: difference(name) for name in PROGRAMS}
     if WORLD.rank == 0:

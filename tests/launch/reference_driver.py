@@ -12,6 +12,7 @@ import math
 import re
 import sys
 import time
+import warnings
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import redirect_stderr, redirect_stdout
 from pathlib import Path
@@ -40,14 +41,15 @@ CASES = {
     "ssp_server asp": ({"staleness": math.inf}, "(g / n)", "g"),
     "dpsgd": ({"period": 1}, "mix(comm, x) - update", "mix(comm, x - update)"),
     "dpsgd local:3": ({"period": 3}, "gradient(x - update, t)", "gradient(x, t)"),
+    "dpsgd local:4": ({"period": 4, "atc": True}, "if atc else", "if not atc else"),
     "stale_gossip": ({"staleness": 2}, "t - staleness", "t - staleness - 1"),
     "stale_gossip asp": ({"staleness": math.inf}, "sum(models)", "2 * y"),
     "pipelined_allreduce": ({"delay": 1}, "lr * total / comm.size", "lr * total"),
     "pipelined_allreduce ssp:3": ({"delay": 3}, "popleft()", "pop()"),
     "eager_allreduce": ({}, "total / comm.size", "total / sum(ready)"),
     "wait_free_backprop": ({}, "(1 - hidden**2)", "(1 - hidden)"),
-    "topk_error_feedback": ({"k": 8}, "residual[indices] = 0", "residual[:] = 0"),
-    "qsgd": ({"levels": 4}, "scale + u", "scale + 0.5"),
+    "topk_error_feedback": ({"k": 4}, "residual[indices] = 0", "residual[:] = 0"),
+    "qsgd": ({"levels": 32}, "scale + u", "scale + 0.5"),
     "powersgd": ({}, "m = residual + ", "m = "),
     "choco_sgd": ({"k": 8, "gamma": 0.3}, "2 * public[rank]", "2 * x"),
 }
@@ -56,20 +58,22 @@ BAD_OPTIONS = [
     *(f"{name} --period 0" for name in ("ring_allreduce", "sync_server", "dpsgd")),
     *(f"ssp_server --staleness {value}" for value in ("-1", "nan", "many")),
     *(f"stale_gossip --staleness {value}" for value in ("0", "nan")),
-    *(f"pipelined_allreduce --staleness {value}" for value in ("-1", "61", "inf")),
+    *(f"pipelined_allreduce --staleness {value}" for value in ("-1", "121", "inf")),
     *(f"{name} --device gpu" for name in PROGRAMS),
     "qsgd --period 4",
 ]
 
 
-def load(name, bug=None):
+def load(name, *edits):
+    """Return a copy of a program, in which each pair of `edits` replaces one text by another."""
     source = (FOLDER / f"{name}.py").read_text("utf-8")
-    if bug:
-        assert bug[0] in source, f"{name} no longer contains {bug[0]!r}"
-        source = source.replace(*bug)
+    for old, new in filter(None, edits):
+        assert old in source, f"{name} no longer contains {old!r}"
+        source = source.replace(old, new)
     module = ModuleType(name)
     module.__file__ = str(FOLDER / f"{name}.py")
     exec(compile(source, name, "exec"), vars(module))
+    module.STALL_SECONDS = 0  # no test measures time
     return module
 
 
@@ -79,8 +83,8 @@ def make_problem(name, workers):
     options = {"sharding": "disjoint", "sort": True}
     if name != "powersgd":
         return mpiddl.problem("breast_cancer", workers, SEED, **options)
-    problem = mpiddl.problem("least_squares", workers, SEED, spectrum=(1.0,) * 96, **options)
-    problem.layout = Layout(("weights",), ((12, 8),))
+    problem = mpiddl.problem("least_squares", workers, SEED, spectrum=(1.0,) * 24 * 22, **options)
+    problem.layout = Layout(("weights",), ((24, 22),))
     return problem
 
 
@@ -158,8 +162,8 @@ def run_program(comm, signals, program, problem, options, buggy):
     elif name == "wait_free_backprop":
         program.train(comm, batch, problem.layout.views(x), STEPS, LR)
     elif name == "powersgd":
-        q = MessageKey(SEED, 0, 0).shared_rng().standard_normal((2, 8)).T
-        program.train(comm, gradient, x.reshape(12, 8), STEPS, LR, q)
+        q = MessageKey(SEED, 0, 0).shared_rng().standard_normal((10, 22)).T
+        program.train(comm, gradient, x.reshape(24, 22), STEPS, LR, q)
     elif name == "qsgd":
         program.train(comm, gradient, x, STEPS, LR, draw=draw, **options)
     else:
@@ -172,6 +176,8 @@ def variant_of(case):
     name, _, synchronization = case.partition(" ")
     source = (FOLDER / f"{name}.py").read_text("utf-8")
     documented, rest = re.search(r"^Variant +(\S+)(.*)", source, re.M).groups()
+    if CASES[case][0].get("atc"):
+        rest = rest.replace(",order=cta", "")
     return f"{synchronization or documented}{rest}"
 
 
@@ -204,7 +210,10 @@ def run_main(program, arguments, intercept):
     for name in {"train", "worker", "server"} & set(vars(program)):
         setattr(program, name, intercepted(getattr(program, name)))
     with patch.object(sys, "argv", [program.__name__, *arguments]), redirect_stdout(io.StringIO()):
-        program.main()
+        with warnings.catch_warnings(
+            action="ignore", category=RuntimeWarning
+        ):  # a mean of no errors
+            program.main()
 
 
 def options_arrive(comm, case):
@@ -241,7 +250,7 @@ def main():
     results = {
         "correct": {case: difference(comm, signals, case, False) for case in CASES},
         "buggy": {case: difference(comm, signals, case, True) for case in CASES},
-        "demo": {name: {n: demo(MPI, name, n) for n in (1, 2, 4)} for name in PROGRAMS},
+        "demo": {name: {n: demo(MPI, name, n) for n in (1, 2)} for name in PROGRAMS},
         "options": {case: options_arrive(comm, case) for case in CASES},
         "refused": {command: demo(MPI, command, 4) for command in BAD_OPTIONS},
         "help": {name: demo(MPI, f"{name} --help", 4) for name in PROGRAMS},

@@ -16,6 +16,7 @@ NEEDS = {"torch_module": ["torch"], "finetune_gpt2": ["torch", "transformers"]}
 NEEDS["torch_rule"] = ["torch"]
 ARGUMENTS = {"finetune_gpt2": sweep(quick=["--steps", "2"], full=[])}  # a step takes seconds
 NAMES = [module.name for module in pkgutil.iter_modules(mpiddl.examples.__path__)]
+NAMES.remove("check_program")  # needs several ranks; test_check_program.py runs it
 NAMES.remove("my_network")  # a plugin, which test_sweep_of_modules.py runs
 
 

@@ -1,0 +1,174 @@
+"""The demos need their communication, predict their errors, and print the bytes that they send."""
+
+import re
+from types import SimpleNamespace
+
+import numpy as np
+import pytest
+
+from tests.launch.demo_driver import run_demos
+from tests.launch.reference_driver import FOLDER, PROGRAMS
+from tests.launcher import ROOT
+from theory.curves.algorithm import Algorithm, Channel, Optimizer
+from theory.curves.draws import Draws
+from theory.curves.recursion import iterate
+
+pytestmark = pytest.mark.slow
+
+PREDICTED = [
+    "ring_allreduce --period 7",
+    "sync_server --period 50",
+    "dpsgd --period 11",
+    "dpsgd --period 7 --atc",
+    "pipelined_allreduce --staleness 13",
+    "qsgd",
+]
+COUNTED = [command for command in PREDICTED if "staleness" not in command]
+COUNTED += ["topk_error_feedback", "powersgd", "choco_sgd"]
+DEPEND_ON_TIMING = {"ssp_server", "stale_gossip", "eager_allreduce"}
+ALONE = dict.fromkeys(PROGRAMS, ("    train(comm,", "    train(MPI.COMM_SELF,")) | {
+    "sync_server": ("x[:] = model\n", "pass\n"),
+    "ssp_server": ("x[:] = model\n", "x -= LR * g\n"),
+    "stale_gossip": ("sum(models)", "2 * y"),
+    "choco_sgd": ("x += gamma *", "x += 0 *"),
+}
+COURSE = "".join(page.read_text("utf-8") for page in sorted(ROOT.glob("docs/course/[1-9]-*.md")))
+SHOWN = re.findall(r"-np 4 python -m mpiddl\.reference\.(.*)\n```\n\n```text\n([^`]*)", COURSE)
+
+
+@pytest.fixture(scope="module")
+def on_four_ranks():
+    runs = {command: [command] for command in (*PROGRAMS, *dict(SHOWN))}
+    return run_demos(4, runs | {(name, "alone"): [name, edit] for name, edit in ALONE.items()})
+
+
+@pytest.fixture(scope="module", params=[3, pytest.param(5, marks=pytest.mark.full)])
+def on_other_ranks(request):
+    return run_demos(request.param, {command: [command] for command in PREDICTED + COUNTED})
+
+
+@pytest.mark.parametrize("command", PREDICTED)
+def test_the_prediction_is_within_5_percent(on_other_ranks, command):
+    demo = on_other_ranks[command]
+    measured, predicted = demo.numbers("mean squared error")
+    assert measured == pytest.approx(predicted, rel=0.05)
+    assert "diverge" not in demo.output
+
+
+@pytest.mark.parametrize("command", COUNTED)
+def test_the_printed_bytes_are_those_of_the_messages(on_other_ranks, command):
+    demo = on_other_ranks[command]
+    counted = demo.sent[-1] if "server" in command else np.mean(demo.sent)
+    assert demo.numbers("bytes")[0] == pytest.approx(counted, abs=0.5)
+
+
+@pytest.mark.parametrize("name", PROGRAMS)
+def test_a_demo_is_far_worse_without_communication(on_four_ranks, name):
+    whole, alone = on_four_ranks[name], on_four_ranks[name, "alone"]
+    if name == "wait_free_backprop":
+        assert whole.numbers("difference")[0] == 0
+        assert alone.numbers("difference")[0] > 0.1
+    elif name == "eager_allreduce":  # on a busy machine, nothing bounds its delays
+        assert alone.error > 50 * alone.numbers("mean squared error")[1]
+    else:
+        assert alone.error > 5 * whole.error
+
+
+@pytest.mark.parametrize(("command", "shown"), SHOWN, ids=[command for command, _ in SHOWN])
+def test_a_lesson_shows_what_its_demo_prints(on_four_ranks, command, shown):
+    def reproducible(text):
+        if command.split()[0] in DEPEND_ON_TIMING:
+            text = re.sub(r"(error:|final) \S+", r"\1", text)
+        return re.sub(r"seconds: \S+(.*) \S+", r"seconds:\1", text)
+
+    assert reproducible(on_four_ranks[command].output) == reproducible(shown)
+
+
+def test_a_delay_beyond_the_limit_of_stability_is_named():
+    demos = run_demos(1, {s: [f"pipelined_allreduce --staleness {s}"] for s in (15, 16)})
+    for delay, demo in demos.items():
+        roots = np.roots([1, -1, *[0] * (delay - 1), 0.1])
+        assert ("diverges" in demo.output) == (abs(roots).max() > 1) == (delay == 16)
+
+
+def formulas_of(name):
+    """Return a program's constants and predictions, without starting MPI in this process."""
+    source = (FOLDER / f"{name}.py").read_text("utf-8")
+    names = {"np": np, "Array": np.ndarray}
+    exec(source[source.index("# The demo") : source.index("def main")], names)
+    return SimpleNamespace(**names)
+
+
+def squared_errors(program, targets, noise, **parts):
+    """Run `theory`'s recursion on the demos' loss; return each entry's mean squared error."""
+    n, size = targets.shape
+    total = np.zeros(size)
+
+    def stochastic(x, workers, steps, draws):
+        measured = (program.STEPS // 2 <= steps) & (steps < program.STEPS)
+        total[:] += ((x[measured, 0] - targets.mean(axis=0)) ** 2).sum(axis=0)
+        return x - (targets[workers] - noise[steps % program.STEPS, workers])[:, None]
+
+    optimizer = {"inner" if "period" in parts else "outer": Optimizer(lr=program.LR)}
+    algorithm = Algorithm(n, ((slice(0, size), ((size,),)),), **parts, **optimizer)
+    objective = SimpleNamespace(x0=np.zeros(size), stochastic=stochastic)
+    iterate(algorithm, objective, Draws(1, 0), [0, algorithm.rounds_for(program.STEPS)])
+    return total / n / (program.STEPS / 2)
+
+
+def expected_error(program, n, **parts):
+    """Return the exact expectation for a linear method: each random number gets its own entry."""
+    inputs = np.eye(n * (program.STEPS + 1), n * (program.STEPS + 1) + 1)
+    inputs[:n, -1] = 5  # the targets' mean
+    noise = inputs[n:].reshape(program.STEPS, n, -1)
+    return squared_errors(program, inputs[:n], noise, **parts).sum()
+
+
+def agrees(predicted, expected):
+    return predicted == pytest.approx(expected, rel=2e-3)  # most formulas omit the initial error
+
+
+@pytest.mark.parametrize(("n", "period"), [(2, 1), (3, 7), (8, 100)])
+@pytest.mark.parametrize(("name", "kind"), [("ring_allreduce", "allreduce"), ("sync_server", "ps")])
+def test_theory_has_the_prediction_for_local_steps(name, kind, n, period):
+    program = formulas_of(name)
+    expected = expected_error(program, n, architecture=kind, period=period)
+    assert agrees(program.predicted_error(n, period), expected)
+    assert not agrees(program.predicted_error(n, period + 1), expected)
+
+
+@pytest.mark.parametrize(("n", "period"), [(3, 30), (4, 16), (8, 1)])
+@pytest.mark.parametrize("order", ["cta", "atc"])
+def test_theory_has_the_prediction_for_gossip(n, period, order):
+    program = formulas_of("dpsgd")
+    ring = sum(np.roll(np.eye(n), shift, axis=0) for shift in (-1, 0, 1)) / 3
+    eigenvalues = np.linalg.eigvalsh(ring)[:-1]
+    parts = {"architecture": "gossip", "matrices": (ring,), "options": {"order": order}}
+    expected = expected_error(program, n, period=period, **parts)
+    assert agrees(program.predicted_error(n, eigenvalues, period, order == "atc"), expected)
+    assert not agrees(program.predicted_error(n, eigenvalues, period, order != "atc"), expected)
+
+
+@pytest.mark.parametrize(("n", "delay"), [(1, 0), (2, 4), (5, 20)])
+def test_theory_has_the_prediction_for_a_delay(n, delay):
+    program = formulas_of("pipelined_allreduce")
+    expected = expected_error(program, n, staleness=delay)
+    assert agrees(program.predicted_error(n, delay), expected)
+    assert not agrees(program.predicted_error(n, delay + 1), expected)
+
+
+@pytest.mark.parametrize("n", [1, 2])
+def test_theory_has_the_prediction_for_qsgd(n):
+    program = formulas_of("qsgd")
+    targets, *noise = np.random.default_rng(0).normal(size=(program.STEPS + 1, n, program.SIZE))
+    channel = Channel("qsgd", {"levels": program.LEVELS})
+    sampled = squared_errors(program, targets + 5, np.array(noise), uplink=channel).mean()
+    assert program.predicted_error(n) == pytest.approx(sampled, rel=0.02)
+
+
+@pytest.mark.parametrize(
+    "name", [*sorted(DEPEND_ON_TIMING), "topk_error_feedback", "powersgd", "choco_sgd"]
+)
+def test_theory_has_the_yardstick(name):
+    program = formulas_of(name)
+    assert agrees(program.synchronous_error(3), expected_error(program, 3))
