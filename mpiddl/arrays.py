@@ -115,6 +115,20 @@ def blocks_with_scratch(v: Array, dtype: Any = None) -> Iterator[tuple[slice, Ar
         yield part, v[part], scratch[: part.stop - part.start]
 
 
+def has_several_blocks(v: Array) -> bool:
+    """Return whether `v` (b,) is on the host and longer than a block."""
+    return v.size > BLOCK_ENTRIES and device_of(v) is None
+
+
+def short_blocks(v: Array) -> Iterator[tuple[slice, Array, Array]]:
+    """Like `blocks_with_scratch` on the host, for a loop that keeps four vectors in the cache."""
+    scratch = np.empty(BLOCK_ENTRIES // 4, v.dtype)
+    for start in range(0, v.size, scratch.size):
+        part = slice(start, start + scratch.size)
+        block = v[part]
+        yield part, block, scratch[: block.size]
+
+
 def scratch_block(like: Array) -> Array:
     """Return the argument `scratch` of a `blockwise` function on vectors like `like` (b,)."""
     return namespace(like).empty_like(like[:BLOCK_ENTRIES])

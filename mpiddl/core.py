@@ -44,8 +44,8 @@ def replica_for(
 ) -> Replica:
     """Return the vectors that `variant` needs, with the initial model `x0` (d,); collective.
 
-    With `in_place`, the caller gives up a finite gradient in each step and waits for the step to
-    end. A user's architecture never works in place, since it may read any vector at any time.
+    With `in_place`, the caller gives up `x0`, and a finite gradient in each step, and waits for the
+    step to end. A user's architecture never works in place: it may read any vector at any time.
     """
     in_place = in_place and type(variant.architecture).__module__.startswith("mpiddl.")
     has_inner = variant.optimizers.inner is not None
@@ -244,6 +244,14 @@ class Core:
         for layer in reversed(range(len(self.layout.names))):
             self.mark_ready(layer)
         yield from self.finish_step()
+
+    def take_step_with(self, gradient: Array) -> Task[None]:
+        """Like `take_step`, with `gradient` (d,) in place of g; see `can_borrow_gradient`."""
+        for bucket in self.buckets:
+            bucket.g = gradient[bucket.span]
+        yield from self.take_step()
+        for bucket in self.buckets:
+            bucket.g = self.replica.g[bucket.span]
 
     def finish_step(self) -> Task[None]:
         """End a step whose layers are all ready, and leave x up to date."""

@@ -32,6 +32,7 @@ from __future__ import annotations
 
 from collections.abc import Generator, Iterable, Iterator
 from heapq import heappop, heappush
+from math import isfinite
 from typing import ClassVar, Protocol
 
 from mpiddl.arrays import Array, all_finite, namespace
@@ -101,7 +102,8 @@ class Replica:
     and each other's `updates` in memory, and delta is this rank's row.
 
     `in_place` means that g is a private copy of a finite gradient, and that no other code uses the
-    vectors between a push and its pull. They can then serve as the buffers of messages.
+    vectors between a push and its pull. They can then serve as the buffers of messages, and `x0`
+    itself becomes synced_x.
     """
 
     def __init__(
@@ -117,7 +119,7 @@ class Replica:
         if shared_comm is None:
             self.delta = zeros(x0)
             self.updates = [self.delta]
-            self.synced_x = zeros(x0)
+            self.synced_x = x0 if in_place else zeros(x0)
         else:
             rows = shared_comm.shared_zeros(x0)  # one for each rank's update, then the model
             self.delta = rows[shared_comm.rank]
@@ -167,9 +169,11 @@ class BucketState:
     """
 
     transient: tuple[str, ...] = ("index", "span", "layers")  # never saved
-    transient += ("checks_finite", "in_place")
+    transient += ("checks_finite", "in_place", "needs_update", "can_borrow_gradient")
     transient += ("x", "synced_x", "g", "delta", "updates")  # views of the replica
     checks_finite = True  # False where the caller handles a non-finite mean
+    needs_update = True  # False where the exchange sends x, and reads delta only after divergence
+    can_borrow_gradient = False  # True where g is only read, so that it may be the caller's array
 
     def __init__(
         self,
@@ -218,9 +222,13 @@ class BucketState:
 
     def push(self, clock: int, diverged: bool = False, /) -> bool:
         """Send this round's update (NaN if `diverged`); return whether it is finite."""
-        if self.inner is not None:
-            namespace(self.x).subtract(self.synced_x, self.x, out=self.delta)
-        is_finite = not diverged and (not self.checks_finite or all_finite(self.delta))
+        if not self.needs_update and isfinite(self.x.dot(self.synced_x)):
+            is_finite = not diverged  # where a product is finite, so is the difference
+        else:
+            if self.inner is not None:
+                namespace(self.x).subtract(self.synced_x, self.x, out=self.delta)
+            is_finite = not diverged and (not self.checks_finite or all_finite(self.delta))
+
         if not is_finite:
             self.delta[...] = float("nan")  # so that any compressor propagates the divergence
         self.last_pushed = clock

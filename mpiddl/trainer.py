@@ -104,6 +104,8 @@ class Trainer(Session):
                 array.flags.writeable = False
         self._user_params = dict(self._params)  # a copy, to notice if the user replaces an entry
         self._start(self.variant, layout, plan, replica, seed)
+        can_borrow = all(bucket.can_borrow_gradient for bucket in self._core.buckets)
+        self._borrows_gradient = can_borrow and len(named) == 1
         start_log()
 
     @property
@@ -124,14 +126,15 @@ class Trainer(Session):
         """
         with self._public_call("step"):
             self._require_worker()
-            self._copy_gradient(gradient)
+            g = self._flat_gradient(gradient)
             core = self._core
             if self._log and self._log.row_due:
-                self._driver.call(self._log_gradient, self._log)
+                self._driver.call(self._log_gradient, self._log, g)
 
-            is_finite = all_finite(core.replica.g)
+            is_finite = all_finite(g)
             if is_finite:
-                self._driver.wait(core.take_step(), "step()")  # sends, waits and updates `params`
+                task = core.take_step() if g is core.replica.g else core.take_step_with(g)
+                self._driver.wait(task, "step()")  # sends, waits and updates `params`
             if not (is_finite and core.updates_finite):
                 raise Diverged(
                     f"{self.variant}: rank {self.rank} has a non-finite gradient or update in step "
@@ -143,18 +146,18 @@ class Trainer(Session):
                 self._driver.wait(self._replica_check.after_step(self.steps), "step()")
             self._begin_step()  # of the next step, for the log
 
-    def _log_gradient(self, log: TrainingLog) -> None:
-        """Log the gradient, and the step size of the optimizer that takes it."""
+    def _log_gradient(self, log: TrainingLog, g: Array) -> None:
+        """Log the gradient `g` (d,), and the step size of the optimizer that takes it."""
         core = self._core
         optimizers = self.variant.optimizers
         config = optimizers.inner or optimizers.outer
         updates_applied = core.step if optimizers.inner else core.clock
         lr = config.rate_at(updates_applied) if isinstance(config, BaseOptimizerConfig) else None
-        sketch = log.sketch(core.replica.g) if log.probe_due else None
+        sketch = log.sketch(g) if log.probe_due else None
         log.send(sketch, lr)
 
-    def _copy_gradient(self, gradient: Array | Mapping[str, Array]) -> None:
-        """Check the user's `gradient` and copy it into the core's flat vector."""
+    def _flat_gradient(self, gradient: Array | Mapping[str, Array]) -> Array:
+        """Check the user's `gradient` and return it as a vector (d,), usually the core's copy."""
         named = gradient if isinstance(gradient, Mapping) else {SINGLE_ARRAY_NAME: gradient}
         if named.keys() != self._gradients.keys():
             expected = "one array" if self._is_array else f"a dict with keys {list(self._params)}"
@@ -175,7 +178,10 @@ class Trainer(Session):
                     f"params[{name!r}] was replaced by another array, which would not be trained: "
                     f"assign in place, as in params[{name!r}][...] = value"
                 )
+            if self._borrows_gradient and _needs_no_copy(array, self._params[name]):
+                return array.reshape(-1)
             target[...] = array
+        return self._core.replica.g
 
     def _release(self) -> None:
         x_before = self._core.replica.x
@@ -234,6 +240,16 @@ def _arrays(named: Mapping[str, Any], like: Array = None) -> dict[str, Array]:
             ) from None
         arrays[name] = array
     return arrays
+
+
+def _needs_no_copy(gradient: Array, params: Array) -> bool:
+    """Return whether `gradient` is laid out like `params`, and stays as it is when they change."""
+    return (
+        type(gradient) is np.ndarray
+        and gradient.dtype == params.dtype
+        and gradient.flags.carray
+        and not np.may_share_memory(gradient, params)
+    )
 
 
 def _require_floats(named: Mapping[str, Array]) -> None:

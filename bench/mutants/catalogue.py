@@ -61,8 +61,8 @@ MUTANTS = (
     _mutant(
         "architecture/ps",
         "servers are counted as workers in the mean",
-        "self.mean /= len(sizes)",
-        "self.mean /= self.comm.size",
+        "mean /= len(sizes)",
+        "mean /= self.comm.size",
         default_row("ps-2"),
         file="architecture/server.py",
     ),
@@ -106,8 +106,8 @@ MUTANTS = (
     _mutant(
         "architecture/gossip",
         "received models are not mixed in",
-        "weights[source], decoded)",
-        "weights[source], model)",
+        "weights[source], decoded",
+        "weights[source], model",
         default_row("gossip-ring"),
         file="architecture/gossip_exchange.py",
     ),

@@ -132,6 +132,10 @@ class ServerArchitecture(ComponentSpec):
             for shard in sorted(bucket_shards, key=lambda one: (one.server - me) % servers):
                 local_server = local_servers.get(shard.server)
                 clients.append(self.make_client(context, shard, down, local_server))
+
+        bucket = context.bucket
+        if bucket.in_place and bucket.inner is None and not bucket.accumulates:
+            bucket.can_borrow_gradient = all(client.reuses_update for client in clients)
         return ServerExchange(clients, list(local_servers.values()))
 
 

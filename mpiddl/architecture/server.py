@@ -33,18 +33,21 @@ Program mpiddl/reference/sync_server.py::server, for bsp and local:H;
         mpiddl/reference/ssp_server.py::server, for ssp and asp
 """
 
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
+from functools import cached_property
 from math import nan
 from typing import ClassVar
 
 from mpiddl.architecture import ExchangeContext
 from mpiddl.architecture.replay import slowest_count
-from mpiddl.arrays import Array, all_finite, namespace
+from mpiddl.arrays import Array, all_finite, has_several_blocks, namespace, short_blocks
 from mpiddl.comm import Request
 from mpiddl.comm.engine import Handle, Task
-from mpiddl.compression import Channel, ChannelState, avoid_copies, restart_state
+from mpiddl.compression import Channel, ChannelState, avoid_copies, restart_state, works_in_place
 from mpiddl.errors import ProtocolError
 from mpiddl.layout import intersect
+from mpiddl.optim.sgd import is_plain_sgd
 from mpiddl.optim.weight_decay import apply_fraction
 
 
@@ -126,7 +129,6 @@ class Server:
 
         xp = namespace(self.x)
         self.mean = xp.empty_like(self.x)
-        self.local_reply = xp.empty_like(self.x)
         self.outer = bucket.optimizers.outer.open(self.x, intersect(bucket.layers, part))
 
         self.up = open_uplink(context, shard, self.x, self.exchanges_models)
@@ -138,6 +140,11 @@ class Server:
         self.pushes = 0  # pushes processed, from all workers
         self.tasks: list[Handle[None]] = []
         self.record_shard(0)
+
+    @cached_property
+    def local_reply(self) -> Array:
+        """The last reply (b,) to the co-located worker, allocated on first use."""
+        return namespace(self.x).empty_like(self.x)
 
     def open_downlink(self) -> ChannelState:
         """Return a new downlink channel state."""
@@ -200,7 +207,10 @@ class Server:
         if not is_local:
             return self.comm.isend(payload, worker, PULL_TAG)
 
-        self.local_reply[...] = state.decompressed()
+        if works_in_place(state):
+            self.local_reply = state.decompressed()
+        else:
+            self.local_reply[...] = state.decompressed()
         self.local_replied.finish()
         return self.local_replied
 
@@ -332,11 +342,24 @@ class AsyncServer(SequentialServer):
 class SyncServer(Server):
     """Synchronous server: applies the mean of each round's pushes, summed in rank order."""
 
+    transient: ClassVar[tuple[str, ...]] = ("steps_by_blocks",)
+    steps_by_blocks = False  # whether each block of the mean is applied while it is in the cache
+
     def __init__(self, context: ExchangeContext, shard: Shard, down: Channel) -> None:
         super().__init__(context, shard, down)
         self.local_push: Request  # completes when the co-located worker has pushed
         self.round = 0
         self.reply_state = self.open_downlink()
+
+        bucket = context.bucket
+        if bucket.in_place and type(self) is SyncServer:  # a subclass may change x at any time
+            avoid_copies(self.reply_state, in_place=True)  # x stays until all have their replies
+            self.steps_by_blocks = (
+                has_several_blocks(self.x)
+                and works_in_place(self.up)
+                and is_plain_sgd(bucket.optimizers.outer)
+            )
+
         self.tasks = [context.engine.start(self._serve(), f"server {shard.server}")]
 
     def on_local_push(self) -> None:
@@ -388,9 +411,20 @@ class SyncServer(Server):
         self, sizes: dict[int, int], clock: int, state: ChannelState
     ) -> tuple[ChannelState, Array]:
         """Apply the mean of the pushes (`sizes`: bytes per worker); return the encoded reply."""
-        self.mean[...] = 0
-        for worker, nbytes in sizes.items():
-            self.mean += self.decode_push(worker, nbytes)
-        self.mean /= len(sizes)
-        self.outer.apply(self.x, self.mean, clock)
+        xp = namespace(self.x)
+
+        def apply_mean(x: Array, mean: Array, updates: Iterator[Array]) -> None:
+            xp.add(0, next(updates), out=mean)  # saves a pass that fills in zeros
+            for update in updates:
+                mean += update
+            mean /= len(sizes)
+            self.outer.apply(x, mean, clock)
+
+        decoded = map(self.decode_push, sizes, sizes.values())  # lazily: they may share a buffer
+        if self.steps_by_blocks:
+            pushes = list(decoded)
+            for part, x, mean in short_blocks(self.x):
+                apply_mean(x, mean, (push[part] for push in pushes))
+        else:
+            apply_mean(self.x, self.mean, decoded)
         return self.encode_model(state)

@@ -11,10 +11,11 @@ from typing import ClassVar
 
 from mpiddl.architecture import ExchangeContext
 from mpiddl.architecture.server import PULL_TAG, PUSH_TAG, Server, Shard, open_downlink, open_uplink
-from mpiddl.arrays import Array, namespace
+from mpiddl.arrays import Array, has_several_blocks, namespace
 from mpiddl.comm import Request
-from mpiddl.comm.engine import Wait
-from mpiddl.compression import Channel, ChannelState, restart_state
+from mpiddl.comm.engine import Task, Wait
+from mpiddl.compression import Channel, ChannelState, restart_state, works_in_place
+from mpiddl.compression.identity import UNCOMPRESSED, forget_message
 from mpiddl.replica import Exchange
 
 
@@ -25,7 +26,8 @@ class ShardClient:
     exchanges_models: ClassVar[bool] = False
     header_bytes: ClassVar[int] = 0  # of a reply
     transient: ClassVar[tuple[str, ...]] = ("x", "synced_x", "delta")  # views of the bucket
-    transient += ("recv_buffer", "local_server", "last_state")
+    transient += ("recv_buffer", "local_server", "last_state", "_context", "_part", "reuses_update")
+    reuses_update = False  # whether the reply is received into the memory of the update
 
     def __init__(
         self,
@@ -36,6 +38,8 @@ class ShardClient:
     ) -> None:
         bucket = context.bucket
         part = shard.part
+        self._context = context
+        self._part = part
         self.comm = context.comm
         self.rank = shard.rank
         self.local_server = local_server
@@ -48,13 +52,24 @@ class ShardClient:
         self.down = open_downlink(context, shard, down, self.synced_x)
         self.last_state: ChannelState = self.up
 
+        # A reply is never received into x, which must stay whole if another server fails to reply.
+        self.reuses_update = (
+            type(self) is ShardClient
+            and has_several_blocks(self.delta)
+            and works_in_place(self.up)
+            and down == UNCOMPRESSED
+        )
         xp = namespace(self.synced_x)
-        self.recv_buffer = xp.empty(self.header_bytes + self.down.capacity, xp.uint8)
+        if self.reuses_update:
+            self.recv_buffer = self.delta.view(xp.uint8)
+        else:
+            self.recv_buffer = xp.empty(self.header_bytes + self.down.capacity, xp.uint8)
         self.reply = Request(done=True)
 
     def push(self, clock: int, finite: bool) -> None:
         """Send the update."""
-        self.send(self.delta, finite)
+        bucket = self._context.bucket
+        self.send(bucket.g[self._part] if bucket.can_borrow_gradient else self.delta, finite)
 
     def send(self, v: Array, finite: bool) -> None:
         """Send `v` (b,); a non-finite vector bypasses the channel's state."""
@@ -62,9 +77,17 @@ class ShardClient:
         payload = self.last_state.encode_message(v)
         if self.local_server is not None:
             self.reply = self.local_server.push_local(self.last_state)
+        elif self.reuses_update:
+            task = self._send_then_receive(payload)
+            self.reply = self._context.engine.start(task, f"push to rank {self.rank}")
         else:
             self.reply = self.comm.irecv(self.recv_buffer, self.rank, PULL_TAG)
             self.comm.isend(payload, self.rank, PUSH_TAG)
+
+    def _send_then_receive(self, payload: Array) -> Task[None]:
+        """MPI forbids a receive into a buffer that is still being sent."""
+        yield self.comm.isend(payload, self.rank, PUSH_TAG)
+        yield self.comm.irecv(self.recv_buffer, self.rank, PULL_TAG)
 
     def is_round_closed(self, clock: int) -> bool:
         """Return whether the server has closed round `clock` without this worker."""
@@ -74,6 +97,8 @@ class ShardClient:
         """Set `synced_x` and x to the server's reply."""
         self.receive()
         self.x[...] = self.synced_x
+        if self.reuses_update:
+            forget_message(self.up)  # which may be a view of the caller's gradient
 
     def restart(self) -> None:
         """Set the references of the channels that carry models to `synced_x`."""
@@ -85,6 +110,8 @@ class ShardClient:
         """Decode the server's reply into `synced_x`."""
         if self.local_server is not None:
             self.synced_x[...] = self.local_server.local_reply
+        elif self.reuses_update:
+            self.synced_x[...] = self.down.decode_message(self.rank, self.recv_buffer)
         else:
             payload = self.recv_buffer[self.header_bytes : self.reply.nbytes]
             self.synced_x[...] = self.down.decode_message(self.rank, payload)

@@ -39,6 +39,7 @@ KEYS = {
     "architecture.easgd:ElasticSyncServer": "spring=elastic_term",
     "architecture.easgd:_ElasticTerm": "alpha e subtract",
     "architecture.ecd:_Exchange": "estimate? next=next_model? z?",
+    "architecture.gossip_exchange:BlockwiseGossipExchange": "",
     "architecture.gossip_exchange:GossipExchange": (
         "adapt_later=mix_first clock engine handle? lane=bucket mixer"
     ),

@@ -40,6 +40,7 @@ from mpiddl.checkpoint.saved import (
     refuse_resize,
     reshard,
 )
+from mpiddl.compression import avoid_copies, works_in_place
 from mpiddl.compression.channels import parse_channel
 from mpiddl.core import SYNCED_X_KEY, Core
 
@@ -291,7 +292,8 @@ class _BucketResizer:
         if hasattr(server, "states"):
             server.states = [restart(server.open_downlink(), clock) for _ in range(n)]
         else:
-            server.reply_state = restart(server.open_downlink(), clock)
+            state = avoid_copies(server.open_downlink(), works_in_place(server.reply_state))
+            server.reply_state = restart(state, clock)
 
         if hasattr(server, "push_counts"):
             server.push_counts = [clock] * n
@@ -313,6 +315,7 @@ class _BucketResizer:
             ]
             saved = [(self.whole, states)] if context.channel.has_residual else []
             state = context.open_channel(start, start, index)
+            avoid_copies(state, works_in_place(mixer.states[index]))
             sent = len(range(index, self.clock, period))
             mixer.states[index] = restart(state, sent, saved, self.whole)
         mixer.state = mixer.states[0]

@@ -235,6 +235,11 @@ def avoid_copies(state: ChannelState, in_place: bool = False) -> ChannelState:
     return state
 
 
+def works_in_place(state: ChannelState) -> bool:
+    """Return whether the payloads of `state` are the vectors themselves; see `avoid_copies`."""
+    return hasattr(type(state), "use_views") and getattr(state, "in_place", False)
+
+
 def decodes_without_state(state: ChannelState) -> bool:
     """Return whether a channel state decodes a message from its payload and its key alone."""
     classes = type(state), type(state.compressor_state)  # not their bases: a subclass may differ

@@ -10,7 +10,7 @@ from typing import Any, ClassVar
 
 from mpiddl.arrays import Array
 from mpiddl.compression import BaseCompressor, ChannelState, MessageKey, Unbiased, compressors
-from mpiddl.compression.direct import CompressorState
+from mpiddl.compression.direct import CompressorState, MemorylessChannel
 from mpiddl.compression.wire import WireFormat
 
 
@@ -41,6 +41,16 @@ class Identity(BaseCompressor):
     def open(self, like: Array, key: MessageKey, contractive: bool) -> ChannelState:
         """Return the channel state for vectors like `like` (b,); no scaling is needed."""
         return _State(self, like, key)
+
+
+UNCOMPRESSED = MemorylessChannel(Identity())  # no channel with a subclass of either is equal to it
+
+
+def forget_message(state: ChannelState) -> None:
+    """Make a `state` that works in place drop its views of the last vector sent."""
+    if isinstance(state, _State):
+        state.sent_vector = None
+        state.payload = None
 
 
 class _State(CompressorState):

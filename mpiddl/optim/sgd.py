@@ -34,6 +34,11 @@ class SGD(WeightDecayConfig):
         return self.with_weight_decay(_SGD(self, like), like)
 
 
+def is_plain_sgd(config: object) -> bool:
+    """Return whether `config` is SGD without weight decay, which can step any part of a vector."""
+    return type(config) is SGD and not config.weight_decay
+
+
 class _SGD:
     def __init__(self, config: SGD, like: Array) -> None:
         self.config = config

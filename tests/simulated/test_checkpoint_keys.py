@@ -67,15 +67,15 @@ class Model:
         self.x[...] = state["x"]
 
 
-def train(text: str, folder: Path, plan: list[int | str]):
+def train(text: str, folder: Path, plan: list[int | str], workers=WORKERS, in_place=False):
     """Take the numbers of steps and make the calls in `plan`; return the workers' models."""
     variant, layout = Variant.parse(text), Layout(("w", "b"), ((5, 4), (3,)))
-    size = WORKERS + variant.architecture.servers
+    size = workers + variant.architecture.servers
 
     def rank(comm, engine):
-        replica = replica_for(variant, np.linspace(-1, 1, layout.size), comm)
+        replica = replica_for(variant, np.linspace(-1, 1, layout.size), comm, in_place=in_place)
         buckets = variant.schedule.plan(layout, 8)
-        core = Core(variant, layout, buckets, replica, comm, engine, NoRecorder(WORKERS), 0)
+        core = Core(variant, layout, buckets, replica, comm, engine, NoRecorder(workers), 0)
         coordinator = Coordinator(core, Model(replica.x))
         for action in plan if core.is_worker else ():
             if isinstance(action, str):
@@ -91,7 +91,7 @@ def train(text: str, folder: Path, plan: list[int | str]):
         yield from core.close()
         return x
 
-    return np.array(Simulator(size, Network(2.0**-12, 2.0**-30)).run(rank)[:WORKERS])
+    return np.array(Simulator(size, Network(2.0**-12, 2.0**-30)).run(rank)[:workers])
 
 
 @pytest.fixture(scope="module")
@@ -174,6 +174,22 @@ def test_ecd_psgd_continues_a_checkpoint_of_its_former_quantizer(bucket, tmp_pat
     assert np.allclose(train(corrected, tmp_path, ["load", RESUMED]), expected, atol=0.1)
     with pytest.raises(CheckpointError, match="another run"):
         train("bsp / ecd:ring / int8:3", tmp_path, ["load"])
+
+
+@pytest.mark.parametrize("workers", [WORKERS, WORKERS + 1])
+@pytest.mark.parametrize("text", ["bsp / ps", "bsp / gossip:ring"])
+def test_steps_by_blocks_share_checkpoints_with_whole_steps(text, workers, tmp_path, monkeypatch):
+    monkeypatch.setattr("mpiddl.arrays.BLOCK_ENTRIES", 4)
+    monkeypatch.setattr(Model, "after_resize", lambda self: None, raising=False)
+    counters = {"closed": False, "steps": SAVED, "bytes": 0, "extra": {}}  # resizing reads them
+    monkeypatch.setattr(Model, "get_state", lambda self: {"x": self.x, **counters})
+    models = set()
+    for saves_in_place in False, True:
+        folder = tmp_path / str(saves_in_place)
+        train(text, folder, [SAVED, "save"], in_place=saves_in_place)
+        for in_place in False, True:
+            models.add(train(text, folder, ["load", RESUMED], workers, in_place).tobytes())
+    assert len(models) == 1
 
 
 def classes_in_checkpoints(monkeypatch, folder: Path) -> set[type]:

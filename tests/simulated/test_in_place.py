@@ -20,7 +20,7 @@ WORKERS = 4
 STEPS = 4
 
 
-def train(text, in_place, entries=37, gradient=None):
+def train(text, in_place, entries=83, gradient=None, start=0.0, step=Core.take_step):
     """Return the workers' closed cores."""
     variant = Variant.parse(text)
     layout = Layout(("w", "b"), ((entries - 3,), (3,)))
@@ -29,12 +29,12 @@ def train(text, in_place, entries=37, gradient=None):
     def rank(comm, engine):
         recorder = NoRecorder(WORKERS)
         recorder.worker_rounds = (STEPS // variant.sync.period,) * WORKERS
-        replica = replica_for(variant, np.zeros(entries, "float32"), comm, in_place=in_place)
+        replica = replica_for(variant, np.full(entries, start, "float32"), comm, in_place=in_place)
         core = Core(variant, layout, plan, replica, comm, engine, recorder, 0)
         random = np.random.default_rng(comm.rank)
         for _ in range(STEPS):
-            replica.g[...] = gradient or replica.x + random.random(entries)
-            yield from core.take_step()
+            replica.g[...] = replica.x + random.random(entries) if gradient is None else gradient
+            yield from step(core)
         yield from core.flush()
         yield from core.close()
         return core
@@ -55,12 +55,21 @@ def models(cores):
         "asp / allreduce:quorum=solo",
         "bsp / ps / identity / layerwise",
         "local:2 / ps",
+        "bsp / ps / identity / partitioned:300B,credit=300B / sgd:0.1@sqrt",
+        "bsp / ps / identity / whole / sgd:0.1,weight_decay=0.1",
+        "bsp / ps / identity / whole / adam:0.1",
+        "bsp / ps / ef+topk:0.3",
+        "bsp / ps:down=diff+int8",
+        "bsp / ps:down=diff+identity",
+        "ssp:1 / ps",
         "asp / dc_asgd:0.1",
         "bsp / easgd",
         "bsp / gossip:one_peer_exponential",
         "bsp / gossip:ring,order=cta",
         "bsp / gossip:ring,gamma=0.3",
         "bsp / gossip:ring,gamma=0.3 / diff+topk:0.3",
+        "local:2 / gossip:star / identity / layerwise / adam:0.1>sgd:0.7",
+        "local:2 / gossip:ring / identity / whole / sgd:0.1>momentum:0.7",
         "ssp:2 / gossip:ring",
         "bsp / dcd:ring",
     ],
@@ -77,8 +86,8 @@ def test_neither_views_nor_blocks_change_a_bit(text, monkeypatch):
         ("bsp / allreduce", 2),  # the model and the gradient
         ("bsp / allreduce / identity / whole / adam:0.1", 4),
         ("bsp / allreduce / int8", 4.25),
-        ("bsp / ps", 4.75),
-        ("bsp / gossip:ring", 6),
+        ("bsp / ps", 3.25),
+        ("bsp / gossip:ring", 5),
     ],
 )
 def test_the_copies_of_the_model_that_a_worker_keeps(text, copies):
@@ -92,6 +101,40 @@ def test_the_copies_of_the_model_that_a_worker_keeps(text, copies):
         tracemalloc.stop()
     scratch_blocks = 0.45
     assert copies <= held / WORKERS / cores[0].replica.x.nbytes < copies + scratch_blocks
+
+
+@np.errstate(all="ignore")
+@pytest.mark.parametrize("text", ["bsp / ps", "local:2 / gossip:ring"])
+@pytest.mark.parametrize(
+    ("start", "gradient"),
+    [(-0.0, 0.0), (-0.0, -0.0), (1e30, 1.0), (3e38, 3e38), (np.nan, 1.0)],
+    ids=["zero", "negative zero", "large model", "only the update overflows", "NaN"],
+)
+def test_blocks_change_nothing_for_extreme_values(text, start, gradient, monkeypatch):
+    def outcome():
+        cores = train(f"{text} / identity / whole / sgd:1", True, start=start, gradient=gradient)
+        return models(cores), [core.updates_finite for core in cores]
+
+    expected = outcome()
+    monkeypatch.setattr("mpiddl.arrays.BLOCK_ENTRIES", 16)
+    assert outcome() == expected
+
+
+@pytest.mark.parametrize("text", ["bsp / ps", "ssp:1 / ps", "bsp / gossip:ring"])
+def test_messages_that_arrive_do_not_touch_the_model(text, monkeypatch):
+    """So a step that fails while it waits leaves a whole model."""
+
+    def step(core):
+        core.mark_ready(1)
+        core.mark_ready(0)
+        before = models([core])
+        yield core.comm.emulate_compute(seconds=10)
+        assert models([core]) == before
+        yield from core.finish_step()
+        assert models([core]) != before
+
+    monkeypatch.setattr("mpiddl.arrays.BLOCK_ENTRIES", 16)
+    train(text, in_place=True, step=step)
 
 
 @np.errstate(all="ignore")
