@@ -26,6 +26,7 @@ from typing import Any
 
 from mpiddl.arrays import Array, l2_norm, on_host
 from mpiddl.compression import ChannelState, Compressor, MessageKey, compressors
+from mpiddl.compression.base import IF_INNER_KEEPS_ZEROS
 from mpiddl.compression.direct import UpdateAwareState
 from mpiddl.compression.wrappers import AdaptiveWrapper, require_number, scale_parameter
 from mpiddl.errors import ConfigurationError
@@ -46,6 +47,9 @@ class Accordion(AdaptiveWrapper):
     messages: int = 10
     by: float = 10
     feedback: bool = field(default=False, kw_only=True)  # see `UpdateAwareState`
+
+    keeps_zeros = IF_INNER_KEEPS_ZEROS
+    stalls_under_adam = False
 
     def __post_init__(self) -> None:
         if type(self.messages) is not int or self.messages < 1:

@@ -48,6 +48,9 @@ class AdaComp(VariableSparsifier):
     size: int = 500
     feedback: bool = field(default=False, kw_only=True)  # see `UpdateAwareState`
 
+    keeps_zeros = True
+    stalls_under_adam = True
+
     def __post_init__(self) -> None:
         check_integer(self.size, 1, "adacomp requires an integer bin size", "adacomp:500")
         check_flag(self.feedback, "adacomp", "feedback")

@@ -15,6 +15,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from mpiddl.compression import Compressor, compressors
+from mpiddl.compression.base import IF_INNER_KEEPS_ZEROS
 from mpiddl.compression.identity import Identity
 from mpiddl.compression.wrappers import StagedWrapper
 from mpiddl.errors import ConfigurationError
@@ -26,6 +27,9 @@ class DelayedCompression(StagedWrapper):
     """Send the first `messages` messages uncompressed, and the later ones with `inner`."""
 
     messages: int = 100
+
+    keeps_zeros = IF_INNER_KEEPS_ZEROS
+    stalls_under_adam = False
 
     def __post_init__(self) -> None:
         if type(self.messages) is not int or self.messages < 0:

@@ -27,6 +27,9 @@ from mpiddl.compression.low_rank import LowRankCompressor, LowRankFactors
 class Atomo(LowRankCompressor):
     """Send sampled singular vectors. See `LowRankCompressor` for `rank`."""
 
+    keeps_zeros = False
+    stalls_under_adam = False
+
     def error_bound(self, b: int) -> Unbiased:
         """Return omega = min(m1, m2) / r - 1 of the worst layer."""
         return Unbiased(max((min_dim / self.rank - 1 for min_dim in self.min_dims(b)), default=0.0))

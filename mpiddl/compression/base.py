@@ -64,12 +64,36 @@ class MessageKey(NamedTuple):
         return random_stream(self.seed, Purpose.COMPRESSION, *index)
 
 
+UNINHERITED_ATTRIBUTES = ("keeps_zeros", "stalls_under_adam")
+
+
 class BaseCompressor(ComponentSpec):
-    """Base class for compressors, with defaults for the `Compressor` protocol."""
+    """Base class for compressors, with defaults for the `Compressor` protocol.
+
+    Two class attributes describe a compressor to the PyTorch interfaces. A subclass may compress
+    differently, so it does not inherit them: they are None unless the class itself sets them.
+
+    Attributes
+    ----------
+    keeps_zeros : bool or None
+        Whether every zero entry is known to be decoded as zero. Otherwise the workers take extra
+        steps to keep unused weights unchanged, or warn where they cannot.
+    stalls_under_adam : bool or None
+        Whether `launch` warns of ``efg+`` with this compressor under Adam, as it does for signs and
+        for top-k. It also warns if this is true of a nested compressor.
+    """
 
     allreducible: ClassVar[bool] = False  # if True, `ChannelState.average` replaces the all-gather
     single_phase: ClassVar[bool] = True  # whether averaging takes a single exchange
     fixed_size: ClassVar[bool] = True
+    keeps_zeros: ClassVar[bool | None] = None
+    stalls_under_adam: ClassVar[bool | None] = None
+
+    def __init_subclass__(cls, **options: object) -> None:
+        super().__init_subclass__(**options)
+        for name in UNINHERITED_ATTRIBUTES:
+            if name not in vars(cls):
+                setattr(cls, name, None)
 
     @property
     def without_collectives(self) -> Any:
@@ -87,6 +111,15 @@ class BaseCompressor(ComponentSpec):
     def error_bound(self, b: int) -> Any:
         """Return the error bound that holds for every vector of `b` entries."""
         raise NotImplementedError
+
+
+def keeps_zeros(compressor: object) -> bool:
+    """Return whether `compressor` is known to decode every zero as zero."""
+    return isinstance(compressor, BaseCompressor) and bool(compressor.keeps_zeros)
+
+
+IF_INNER_KEEPS_ZEROS: Any = property(lambda self: self.inner is None or keeps_zeros(self.inner))
+"""The `keeps_zeros` of a compressor that passes zero entries on to its `inner` one."""
 
 
 @dataclass(frozen=True)

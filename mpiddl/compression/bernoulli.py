@@ -19,6 +19,7 @@ from typing import Any, ClassVar
 import numpy as np
 
 from mpiddl.compression import compressors
+from mpiddl.compression.base import IF_INNER_KEEPS_ZEROS
 from mpiddl.compression.randk import RandK
 from mpiddl.compression.wire import WireFormat
 from mpiddl.errors import ConfigurationError
@@ -30,6 +31,8 @@ class Bernoulli(RandK):
     """Send each entry independently with probability `ratio`."""
 
     fixed_size: ClassVar[bool] = False
+    keeps_zeros = IF_INNER_KEEPS_ZEROS
+    stalls_under_adam = False
 
     def __post_init__(self) -> None:
         super().__post_init__()

@@ -30,6 +30,9 @@ BFLOAT16_MAX = (2 - 2.0**-7) * 2.0**127
 class BFloat16(BaseCompressor):
     """Send bfloat16 numbers."""
 
+    keeps_zeros = True
+    stalls_under_adam = False
+
     def wire_format(self, b: int, dtype: Any) -> WireFormat:
         """Return the wire format: b bfloat16 values, then a shared exponent for float64."""
         needs_scaling = np.finfo(dtype).nexp > FLOAT32_EXPONENT_BITS

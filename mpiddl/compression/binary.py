@@ -27,6 +27,8 @@ class SparseBinary(Sparsifier):
     """Send the indices and mean of the largest entries of one sign. See `Sparsifier`."""
 
     fixed_size: ClassVar[bool] = False
+    keeps_zeros = True
+    stalls_under_adam = True
 
     def wire_format(self, b: int, dtype: Any) -> WireFormat:
         """Return the wire format: mean, indices, count."""

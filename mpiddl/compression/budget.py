@@ -21,6 +21,7 @@ from math import sqrt
 
 from mpiddl.arrays import Array, l2_norm, namespace, on_host
 from mpiddl.compression import Compressor, Contractive, MessageKey, compressors
+from mpiddl.compression.base import IF_INNER_KEEPS_ZEROS
 from mpiddl.compression.identity import Identity
 from mpiddl.compression.wrappers import AdaptiveWrapper, require_number, scale_parameter
 from mpiddl.validation import check_interval
@@ -37,6 +38,9 @@ class ErrorBudget(AdaptiveWrapper):
     """
 
     lost: float = 0.1
+
+    keeps_zeros = IF_INNER_KEEPS_ZEROS
+    stalls_under_adam = False
 
     def __post_init__(self) -> None:
         example = f"budget:0.1*{self.inner}"

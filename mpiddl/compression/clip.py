@@ -23,7 +23,13 @@ import numpy as np
 
 from mpiddl.arrays import Array, l2_norm, namespace
 from mpiddl.compression import ChannelState, Compressor, compressors
-from mpiddl.compression.base import Contractive, MayBeSelf, MessageKey, Unbiased
+from mpiddl.compression.base import (
+    IF_INNER_KEEPS_ZEROS,
+    Contractive,
+    MayBeSelf,
+    MessageKey,
+    Unbiased,
+)
 from mpiddl.compression.direct import open_compressor
 from mpiddl.compression.wrappers import CompressorWrapper
 from mpiddl.errors import ConfigurationError
@@ -36,6 +42,9 @@ class Clip(CompressorWrapper):
     """Clip the entries at `width` times their root mean square, then compress with `inner`."""
 
     width: float = 2.5
+
+    keeps_zeros = IF_INNER_KEEPS_ZEROS
+    stalls_under_adam = False
 
     def __post_init__(self) -> None:
         if not is_number(self.width) or not 1 <= self.width < inf:

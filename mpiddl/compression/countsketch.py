@@ -43,6 +43,9 @@ class CountSketch(GlobalSparsifier):
     rows: int = 3
     columns: int = 4
 
+    keeps_zeros = False
+    stalls_under_adam = True
+
     def __post_init__(self) -> None:
         super().__post_init__()
         valid = type(self.rows) is type(self.columns) is int and self.rows > 0 < self.columns

@@ -35,6 +35,8 @@ class Dithering(LevelQuantizer):
     """Quantize to geometrically spaced levels. See `LevelQuantizer` for `levels`."""
 
     max_levels: ClassVar[int] = 127  # 2^-126 of the norm; a sign and a level fit into 8 bits
+    keeps_zeros = True
+    stalls_under_adam = False
 
     def error_bound(self, b: int) -> Unbiased:
         """Return the worst-case omega, or an upper bound if x < 9/4."""

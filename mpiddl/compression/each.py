@@ -22,7 +22,7 @@ from typing import Any, ClassVar
 
 from mpiddl.arrays import Array, namespace
 from mpiddl.compression import Compressor, compressors
-from mpiddl.compression.base import Contractive, MessageKey, Shapes, Unbiased
+from mpiddl.compression.base import IF_INNER_KEEPS_ZEROS, Contractive, MessageKey, Shapes, Unbiased
 from mpiddl.compression.wire import WireFormat
 from mpiddl.compression.wrappers import PAYLOAD_FIELD, CompressorWrapper
 from mpiddl.errors import ConfigurationError
@@ -36,6 +36,8 @@ class PerLayer(CompressorWrapper):
     shapes: Shapes = field(default=(), init=False)  # of the layers, if known
 
     fixed_size: ClassVar[bool] = True
+    keeps_zeros = IF_INNER_KEEPS_ZEROS
+    stalls_under_adam = False
 
     def __post_init__(self) -> None:
         if not self._accepted_inner.fixed_size:

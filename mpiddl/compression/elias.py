@@ -41,6 +41,8 @@ class Elias(QSGD):
     sparse: bool = field(default=False, kw_only=True)
 
     fixed_size: ClassVar[bool] = False
+    keeps_zeros = True
+    stalls_under_adam = False
 
     def __post_init__(self) -> None:
         super().__post_init__()

@@ -32,6 +32,9 @@ def shared_normals(like: Array, key: MessageKey) -> Array:
 class SufficientFactors(LowRankCompressor):
     """Send randomized low-rank factors. See `LowRankCompressor` for `rank`."""
 
+    keeps_zeros = False
+    stalls_under_adam = False
+
     def error_bound(self, b: int) -> Contractive:
         """Return delta = r / min(m1, m2) of the worst layer."""
         return Contractive(min((self.rank / side for side in self.min_dims(b)), default=1.0))

@@ -30,6 +30,9 @@ from mpiddl.compression.wire import WireFormat
 class Half(BaseCompressor):
     """Send float16 numbers."""
 
+    keeps_zeros = True
+    stalls_under_adam = False
+
     def wire_format(self, b: int, dtype: Any) -> WireFormat:
         """Return the wire format: b float16 values, then the exponent of the largest magnitude."""
         return WireFormat(values=("float16", b), exponent=("int16", 1))

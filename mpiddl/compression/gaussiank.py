@@ -31,6 +31,9 @@ MAX_ADJUSTMENTS = 3
 class GaussianK(Sparsifier, VariableSparsifier):
     """Send about `ratio` of the entries, above a Gaussian estimate of the top-k threshold."""
 
+    keeps_zeros = True
+    stalls_under_adam = True
+
     def select(self, v: Array, key: MessageKey) -> Array:
         """Return the indices of the entries of `v` (b,) that reach the threshold."""
         xp = namespace(v)

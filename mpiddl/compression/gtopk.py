@@ -30,6 +30,9 @@ from mpiddl.compression.sparse import topk_indices
 class GTopK(GlobalSparsifier):
     """Global top-k by pairwise merging. See `Sparsifier` for `ratio`."""
 
+    keeps_zeros = True
+    stalls_under_adam = True
+
     def open(self, like: Array, key: MessageKey, contractive: bool) -> ChannelState:
         """Return the channel state for vectors like `like` (b,)."""
         return _State(self, like, key)

@@ -20,6 +20,8 @@ class Identity(BaseCompressor):
     """Send every entry."""
 
     allreducible: ClassVar[bool] = True
+    keeps_zeros = True
+    stalls_under_adam = False
 
     def wire_format(self, b: int, dtype: Any) -> WireFormat:
         """Return the wire format: b values."""

@@ -55,6 +55,9 @@ class Int8(BaseCompressor):
 
     block: int = 2048
 
+    keeps_zeros = False
+    stalls_under_adam = False
+
     def __post_init__(self) -> None:
         if type(self.block) is not int or not 1 <= self.block <= MAX_BLOCK:
             raise ConfigurationError(

@@ -31,6 +31,9 @@ from mpiddl.kernels import fused
 class NaturalCompression(BaseCompressor):
     """Send signs and exponents."""
 
+    keeps_zeros = True
+    stalls_under_adam = False
+
     def wire_format(self, b: int, dtype: Any) -> WireFormat:
         """Return the wire format: the packed sign and exponent of each entry."""
         return WireFormat(packed=("uint8", ceil_div(b * (1 + np.finfo(dtype).nexp), 8)))

@@ -37,6 +37,8 @@ class OkTopK(GlobalSparsifier):
     """Global top-k by a sparse reduce-scatter and all-gather. See `Sparsifier` for `ratio`."""
 
     fixed_size: ClassVar[bool] = False
+    keeps_zeros = True
+    stalls_under_adam = True
 
     def open(self, like: Array, key: MessageKey, contractive: bool) -> ChannelState:
         """Return the channel state for vectors like `like` (b,)."""

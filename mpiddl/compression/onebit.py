@@ -28,6 +28,9 @@ from mpiddl.compression.wire import WireFormat
 class OneBit(BaseCompressor):
     """Quantize each entry to the mean of the entries with the same sign."""
 
+    keeps_zeros = False
+    stalls_under_adam = True
+
     def wire_format(self, b: int, dtype: Any) -> WireFormat:
         """Return the wire format: the means of the entries >= 0 and < 0, then the signs."""
         return WireFormat(means=(dtype, 2), bits=("uint8", ceil_div(b, 8)))

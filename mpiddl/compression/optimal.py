@@ -31,6 +31,8 @@ class MinVarianceSparsifier(Sparsifier):
     """Send `ratio` b entries on average, chosen by importance sampling."""
 
     fixed_size: ClassVar[bool] = False
+    keeps_zeros = True
+    stalls_under_adam = False
 
     def wire_format(self, b: int, dtype: Any) -> WireFormat:
         """Return the wire format for up to b entries."""

@@ -34,6 +34,8 @@ class PowerSGD(SufficientFactors):
 
     allreducible: ClassVar[bool] = True
     single_phase: ClassVar[bool] = False
+    keeps_zeros = False
+    stalls_under_adam = False
 
     def __post_init__(self) -> None:
         super().__post_init__()

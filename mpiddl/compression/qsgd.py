@@ -47,6 +47,8 @@ class QSGD(LevelQuantizer):
     dither: str = "exact"
 
     max_levels: ClassVar[int] = 2**15 - 1  # a sign and a level fit into 16 bits
+    keeps_zeros = True
+    stalls_under_adam = False
 
     def __post_init__(self) -> None:
         super().__post_init__()

@@ -19,6 +19,7 @@ import numpy as np
 
 from mpiddl.arrays import Array, namespace
 from mpiddl.compression import Contractive, MessageKey, Unbiased, compressors
+from mpiddl.compression.base import IF_INNER_KEEPS_ZEROS
 from mpiddl.compression.draws import generator_for
 from mpiddl.compression.sparse import Sparsifier, WithValueCompressor, nan_unless_finite
 from mpiddl.compression.wire import WireFormat
@@ -31,6 +32,9 @@ class RandK(Sparsifier, WithValueCompressor):
     """Send random entries: each sender's own, or with the `mask` "shared" the same for all."""
 
     mask: str = "private"
+
+    keeps_zeros = IF_INNER_KEEPS_ZEROS
+    stalls_under_adam = True
 
     def __post_init__(self) -> None:
         super().__post_init__()

@@ -30,6 +30,9 @@ class SampledTopK(Sparsifier, VariableSparsifier):
 
     sample: float = field(default=0.01, kw_only=True)
 
+    keeps_zeros = True
+    stalls_under_adam = True
+
     def __post_init__(self) -> None:
         super().__post_init__()
         example = f"sampled:{self.ratio},sample=0.01 to sample 1% of the entries"

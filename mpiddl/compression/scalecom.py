@@ -31,6 +31,9 @@ from mpiddl.compression.sparse import nan_unless_finite, topk_indices
 class ScaleCom(GlobalSparsifier):
     """Send the entries selected by the current leader. See `Sparsifier` for `ratio`."""
 
+    keeps_zeros = True
+    stalls_under_adam = True
+
     def open(self, like: Array, key: MessageKey, contractive: bool) -> ChannelState:
         """Return the channel state for vectors like `like` (b,)."""
         return _State(self, like, key)

@@ -25,6 +25,8 @@ class ScaledSign(BaseCompressor):
     """Send the sign of every entry and the mean magnitude."""
 
     sends_mean_magnitude: ClassVar[bool] = True
+    keeps_zeros = False
+    stalls_under_adam = True
 
     def wire_format(self, b: int, dtype: Any) -> WireFormat:
         """Return the wire format: one scale, then the bits (1 is minus)."""

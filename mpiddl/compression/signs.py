@@ -26,6 +26,9 @@ from mpiddl.errors import ConfigurationError
 class UnscaledSign(BaseCompressor):
     """Send the sign of each entry, decoded as +1 or -1."""
 
+    keeps_zeros = False
+    stalls_under_adam = True
+
     def wire_format(self, b: int, dtype: Any) -> WireFormat:
         """Return the wire format: the bits (1 is minus)."""
         return WireFormat(bits=("uint8", ceil_div(b, 8)))

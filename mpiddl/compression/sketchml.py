@@ -33,6 +33,8 @@ class SketchML(LevelQuantizer):
     """Quantize to `levels` + 1 quantile bins. See `LevelQuantizer` for `levels`."""
 
     max_levels: ClassVar[int] = 255
+    keeps_zeros = False
+    stalls_under_adam = False
 
     def wire_format(self, b: int, dtype: Any) -> WireFormat:
         """Return the wire format: the means, then the packed bits."""

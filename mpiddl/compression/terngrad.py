@@ -78,6 +78,9 @@ class TernGrad(BaseCompressor):
     scale: str = "own"
     bucket: int = field(default=0, kw_only=True)
 
+    keeps_zeros = True
+    stalls_under_adam = False
+
     def __post_init__(self) -> None:
         if self.scale not in ("own", "shared"):
             raise ConfigurationError(

@@ -39,6 +39,8 @@ class ThreeLC(BaseCompressor):
     sparsity: float = 1.0
 
     fixed_size: ClassVar[bool] = False
+    keeps_zeros = True
+    stalls_under_adam = False
 
     def __post_init__(self) -> None:
         example = "threelc:1.75 for high sparsity"

@@ -32,6 +32,9 @@ class Threshold(VariableSparsifier):
 
     least: float = 0.0
 
+    keeps_zeros = True
+    stalls_under_adam = True
+
     def __post_init__(self) -> None:
         if not is_number(self.least) or not (isfinite(self.least) and self.least >= 0):
             raise ConfigurationError(

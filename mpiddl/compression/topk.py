@@ -33,6 +33,9 @@ class TopK(Sparsifier, IndexedSparsifier):
     The base classes in sparse.py write and read the payload.
     """
 
+    keeps_zeros = True
+    stalls_under_adam = True
+
     def wire_format(self, b: int, dtype: Any) -> WireFormat:
         """Return the wire format: k values, then their indices."""
         return self.wire_format_for(b, self.count(b), dtype)

@@ -42,6 +42,9 @@ class VarianceSparsifier(VariableSparsifier):
 
     times: float = 1.5
 
+    keeps_zeros = True
+    stalls_under_adam = False
+
     def __post_init__(self) -> None:
         if not is_number(self.times) or not (isfinite(self.times) and self.times >= 1):
             raise ConfigurationError(

@@ -19,6 +19,7 @@ from functools import cached_property
 from math import inf
 
 from mpiddl.compression import Compressor, compressors
+from mpiddl.compression.base import IF_INNER_KEEPS_ZEROS
 from mpiddl.compression.topk import TopK
 from mpiddl.compression.wrappers import StagedWrapper, require_number, scale_parameter
 from mpiddl.errors import ConfigurationError
@@ -35,6 +36,9 @@ class Warmup(StagedWrapper):
     steps: int = 4
     by: float = 4
     inner: Compressor = field(default=TopK(0.001), kw_only=True)
+
+    keeps_zeros = IF_INNER_KEEPS_ZEROS
+    stalls_under_adam = False
 
     def __post_init__(self) -> None:
         for name in ("messages", "steps"):

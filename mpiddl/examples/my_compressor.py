@@ -7,8 +7,7 @@ Copy this file to FILE.py, edit it, and benchmark it as a plugin:
 A compressor defines `wire_format`, `error_bound`, `encode` and `decode`. The optional `reference`
 returns C(v) in plain NumPy. The bench checks the MPI run against it, or else reports UNDECIDED.
 
-A copy in ``mpiddl/compression/`` is found by the command line and the generic tests. Rename it, and
-delete `main` and `import mpiddl`. To train with this example in the simulator:
+To add a compressor to the library, see CONTRIBUTING.md. To train with this one in the simulator:
 
     python -m mpiddl.examples.my_compressor
 
@@ -25,9 +24,10 @@ from typing import Any
 import numpy as np
 
 import mpiddl
-from mpiddl.arrays import Array
+from mpiddl.arrays import Array, namespace
 from mpiddl.compression import BaseCompressor, MessageKey, Unbiased, compressors
 from mpiddl.compression.wire import WireFormat
+from mpiddl.errors import ConfigurationError
 
 
 @compressors.register("my_random_k")
@@ -36,6 +36,16 @@ class MyRandomK(BaseCompressor):
     """Send `count` random entries; sender and receiver derive the indices from the message key."""
 
     count: int = 4
+
+    keeps_zeros = True  # a zero entry is always decoded as zero
+    stalls_under_adam = True  # it sends only signs or a few entries
+
+    def __post_init__(self) -> None:
+        if type(self.count) is not int or self.count < 1:
+            raise ConfigurationError(
+                f"{self.name} requires a whole number of entries, at least 1, got {self.count!r}: "
+                f"use {self.name}:8"
+            )
 
     def wire_format(self, b: int, dtype: Any) -> WireFormat:
         """Return the wire format: k values."""
@@ -49,24 +59,29 @@ class MyRandomK(BaseCompressor):
         """Write the drawn entries of `v` (b,), scaled."""
         wire = self.wire_format(v.size, v.dtype)
         scale = max(v.size / self.count, 1.0)
-        wire.views(payload).values[...] = v[self._indices(v.size, key)] * scale
+        values = v[self._indices(v, key)] * scale
+
+        # The receivers must learn of divergence, even if no drawn entry shows it.
+        xp = namespace(v)  # NumPy or CuPy
+        wire.views(payload).values[...] = xp.where(xp.isfinite(v).all(), values, np.nan)
         return wire.nbytes
 
     def decode(self, payload: Array, out: Array, key: MessageKey) -> None:
         """Scatter the values into `out` (b,)."""
         out[...] = 0
         values = self.wire_format(out.size, out.dtype).views(payload).values
-        out[self._indices(out.size, key)] = values
+        out[self._indices(out, key)] = values
 
     def reference(self, v: Array, key: MessageKey) -> Array:
         """Return C(v), (b,), in plain NumPy without a payload. Optional; used by the bench."""
-        indices = self._indices(v.size, key)
+        indices = self._indices(v, key)
         compressed = np.zeros_like(v)
         compressed[indices] = v[indices] * max(v.size / self.count, 1.0)
         return compressed
 
-    def _indices(self, b: int, key: MessageKey) -> Array:
-        return key.sender_rng().choice(b, size=min(self.count, b), replace=False)
+    def _indices(self, v: Array, key: MessageKey) -> Array:
+        drawn = key.sender_rng().choice(v.size, size=min(self.count, v.size), replace=False)
+        return namespace(v).asarray(drawn)
 
 
 def main() -> None:

@@ -26,6 +26,7 @@ from torch.nn.parallel import DistributedDataParallel
 from torch.optim import Optimizer
 
 from mpiddl.comm.guard import duplicate
+from mpiddl.compression.base import keeps_zeros
 from mpiddl.launch.auto import MOVED_ZEROS, AutoState, Workload
 from mpiddl.launch.common_model import CommonModel
 from mpiddl.launch.exchange import LaunchedExchange, PassListener, open_exchange
@@ -38,7 +39,6 @@ from mpiddl.launch.timings import Timings, busy_time
 from mpiddl.launch.waits import Position, Waits
 from mpiddl.pytorch import handlers
 from mpiddl.pytorch.process_group.group import group_of, serve_peers
-from mpiddl.pytorch.unchanged import keeps_zeros
 from mpiddl.recipes.ladder import RUNGS
 
 # The channels of a model's waits, as messages name them.

@@ -22,7 +22,8 @@ from mpiddl.arrays import Array, namespace, on_host
 from mpiddl.checkpoint.collective import run_on_all_ranks
 from mpiddl.comm.collectives import recursive_doubling
 from mpiddl.comm.engine import Task
-from mpiddl.compression import Channel, Compressor
+from mpiddl.compression import Channel
+from mpiddl.compression.base import keeps_zeros
 from mpiddl.compression.direct import MemorylessChannel
 from mpiddl.core import Core
 from mpiddl.pytorch import residuals
@@ -33,21 +34,6 @@ from mpiddl.pytorch.tensors import as_array
 from mpiddl.variant import parse_channel
 
 TAG = 5  # on the uncounted communicator
-# Any other compressor, such as the user's own, is taken to move zeros.
-KEEP_ZEROS = {
-    *("identity", "fp16", "bf16", "natural", "terngrad", "qsgd", "elias", "dithering"),
-    *("topk", "gtopk", "oktopk", "gaussiank", "sampled", "threshold", "adacomp", "optimal"),
-}
-FORWARD_ZEROS = {"randk", "bernoulli"}  # to the compressor of their values
-
-
-def keeps_zeros(compressor: Compressor) -> bool:
-    """Return whether `compressor` is known to decode every zero as zero."""
-    name = getattr(compressor, "name", "")
-    if name in FORWARD_ZEROS or hasattr(compressor, "delegates"):
-        inner = getattr(compressor, "inner", None)
-        return inner is None or keeps_zeros(inner)
-    return name in KEEP_ZEROS
 
 
 def _keeps_entries(channel: Channel, carries_models: bool) -> bool:

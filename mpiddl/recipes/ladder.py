@@ -22,7 +22,6 @@ ladder.csv, which has one row per run of `python -m bench.commands.peers.step_co
 """
 
 import csv
-import re
 from collections import Counter
 from functools import cache
 from math import exp, inf, prod
@@ -32,8 +31,10 @@ from typing import NamedTuple, TypeVar
 
 import numpy as np
 
+from mpiddl.architecture.scatter import nested_compressors
 from mpiddl.compression import Compressor, Shapes
 from mpiddl.compression.after import without_delay
+from mpiddl.compression.error_feedback import GradientErrorFeedback
 from mpiddl.compression.low_rank import LowRankCompressor
 from mpiddl.recipes import recipes
 from mpiddl.variant import Variant
@@ -53,10 +54,6 @@ COMPRESSION_EXPONENT = 0.23  # of the power law through these two points
 STALL_STEPS = 3  # the table has inf for a higher cost; the fit takes this
 TOLERANCE = 0.1  # a milder rung is preferred if it is predicted to be at most this much slower
 CLEAR_GAIN = 1.2  # local steps are suggested if they are predicted to be this many times as fast
-# Error feedback on gradients, of signs or of a few entries.
-STALLS_UNDER_ADAM = (
-    "efg.*(sign|onebit|binary|topk|randk|gaussiank|sampled|scalecom|adacomp|threshold|countsketch)"
-)
 BUCKET_BYTES = 25e6  # gradients are sent in such buckets, during the backward pass
 BACKWARD_FRACTION = 2 / 3  # of a step's computation
 
@@ -320,7 +317,9 @@ def choose(conditions: Conditions | None, local_steps: bool = False) -> str:
 
 def stall_warning(variant: Variant, is_adam: bool) -> str:
     """Return a warning if `variant` is like those that stall in the table, or else ""."""
-    if is_adam and re.match(STALLS_UNDER_ADAM, str(variant.channel)):
+    parts = nested_compressors(variant.channel.compressor)
+    can_stall = any(getattr(part, "stalls_under_adam", False) for part in parts)
+    if is_adam and can_stall and isinstance(variant.channel, GradientErrorFeedback):
         cause = f"{variant.channel} on gradients under Adam"
     elif getattr(variant.optimizers.outer, "beta", 0) >= 0.9 and variant.sync.period <= 8:
         cause = "an outer momentum of 0.9 with such a short period"

@@ -159,7 +159,7 @@ def test_all_nan_input_propagates(name):
         assert not np.isfinite(out).all()
 
 
-@pytest.mark.parametrize("name", [name for name in CASES if not name.startswith("my_")])
+@every_compressor
 def test_single_nonfinite_entry_propagates(name):
     compressor = compressors.parse(name)
     for bad, size in product((np.nan, np.inf, -np.inf), (1.0, 1e30)):

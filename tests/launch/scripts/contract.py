@@ -12,7 +12,6 @@ from functools import partial
 from itertools import count
 from weakref import ref
 
-import numpy as np
 import pytest
 import torch
 import torch.distributed as dist
@@ -21,13 +20,10 @@ from torch import nn
 from torch.nn.parallel import DistributedDataParallel as DDP
 
 from mpiddl.comm import guard
-from mpiddl.compression import MessageKey, compressors
-from mpiddl.compression.direct import open_compressor
 from mpiddl.errors import ConfigurationError
 from mpiddl.launch import waits
 from mpiddl.pytorch import DistributedOptimizer, init_process_group, step_checks
 from mpiddl.pytorch.exchange import ModelExchange
-from mpiddl.pytorch.unchanged import FORWARD_ZEROS, KEEP_ZEROS, keeps_zeros
 from tests.launch.scripts.checks import DILOCO, RANK, WORLD, adam, values
 from tests.launch.scripts.features import batches, loss, network
 from tests.launch.scripts.local_steps import Custom, follows_an_iterate, run, same, steps
@@ -154,18 +150,6 @@ def test_an_unused_row_gets_no_averaged_gradient(variant):
 def test_an_architecture_that_moves_unchanged_rows_says_so(variant):
     with pytest.warns(UserWarning, match="rows of weight unchanged.*with allreduce"):
         assert run(moved_entries, variant)[0].any()
-
-
-@pytest.mark.parametrize("spacing", [2, 500])
-def test_the_compressors_that_are_trusted_keep_zeros(spacing):
-    update = np.random.default_rng(0).normal(size=2000) * (np.arange(2000) % spacing == 0)
-    update[0] = -update[spacing]  # so that zero is no extreme, which int8 would keep
-    composed = "topk*sign", "topk*onebit", "gaussiank*sign", "each*fp16", "each*sign"
-    for text in [*KEEP_ZEROS, *FORWARD_ZEROS, *composed, "randk:0.9*sign", "onebit", "int8"]:
-        compressor = compressors.parse(text)
-        state = open_compressor(compressor.without_collectives, update, MessageKey(0, 0, 0), False)
-        state.encode_message(update)
-        assert keeps_zeros(compressor) != state.decompressed()[update == 0].any(), text
 
 
 def test_taking_a_write_allocates_nothing_of_the_models_length():
