@@ -183,3 +183,4 @@ class ServerlessArchitecture(ComponentSpec):
 
 
 architectures: Registry[Any] = Registry("mpiddl.architecture", "architecture")
+architectures.example_values = {"graph": "ring", "threshold": "0.1"}

@@ -39,9 +39,9 @@ class GraphArchitecture(ServerlessArchitecture):
         require_weights(self.weights)
 
     @classmethod
-    def _missing_value_remedy(cls) -> str:
-        """Return what the parser advises if a specification names no graph."""
-        return f"write {cls.name}:ring, or name a file or one of {', '.join(topologies)}"
+    def _other_choices(cls) -> str:
+        """Return what the parser advises, after its example, if a specification names no graph."""
+        return f"name a file or one of {', '.join(topologies)}"
 
     def matrices(self, n: int) -> tuple[Matrix, ...]:
         """Return the cycle of mixing matrices (n, n) for gamma = 1."""

@@ -56,6 +56,7 @@ class Topology(Protocol):
 
 
 topologies: Registry[Any] = Registry("mpiddl.architecture.graphs", "topology")
+topologies.example_values = {"chance": "0.9", "degree": "2", "group": "2"}
 
 
 def matrix_cycle(topology: Topology, n: int) -> tuple[Matrix, ...]:

@@ -107,3 +107,4 @@ class Optimizers:
 
 
 optimizers: Registry[Any] = Registry("mpiddl.optim", "optimizer")
+optimizers.example_values = {"rate": "0.01"}

@@ -40,6 +40,7 @@ class Factor(Protocol):
 
 
 rate_factors: Registry[Any] = Registry("mpiddl.optim", "step-size factor")
+rate_factors.example_values = {"length": "100", "a": "100"}
 
 
 @dataclass(frozen=True)

@@ -40,3 +40,10 @@ class Schedule(Protocol):
 
 
 schedules: Registry[Any] = Registry("mpiddl.schedule", "schedule")
+schedules.example_values = {
+    "size": "4MB",
+    "credit": "16MB",
+    "backward": "0.1",
+    "alpha": "1e-4",
+    "beta": "1e-9",
+}

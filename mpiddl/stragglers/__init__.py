@@ -56,6 +56,7 @@ class StragglerModel(Protocol):
 
 
 stragglers: Registry[Any] = Registry("mpiddl.stragglers", "straggler model")
+stragglers.example_values = {"mean": "0.001"}
 
 
 @dataclass(frozen=True)

@@ -50,6 +50,7 @@ class Synchronization(Protocol):
 
 
 synchronizations: Registry[Any] = Registry("mpiddl.synchronization", "synchronization")
+synchronizations.example_values = {"period": "4", "staleness": "2", "every": "100", "after": "100"}
 
 
 class _Periodic(Protocol):
