@@ -15,7 +15,6 @@ from mpiddl.architecture.topology import (
     matrices_of,
     matrix_cycle,
     metropolis,
-    topologies,
 )
 from mpiddl.architecture.weights import check_mixing, components
 from mpiddl.errors import ConfigurationError
@@ -36,10 +35,6 @@ OTHERS = (
     "directed_random:0.2",
 )
 every_graph = pytest.mark.parametrize("graph", CLOSED)
-
-
-def test_every_graph_is_tested_here():
-    assert {text.partition(":")[0] for text in (*CLOSED, *OTHERS)} == set(topologies)
 
 
 def allowed(graph, n):

@@ -15,25 +15,27 @@ ROOT = Path(__file__).parents[2]
 TEMPLATE = Path(example.__file__).read_text("utf-8")
 # As CONTRIBUTING.md tells, the copy has no `main`, and so does not import the whole library.
 COPY = TEMPLATE.partition("\n\ndef main")[0].replace("import mpiddl\n", "")
+COPY = COPY.replace("my_random_k", "copied")
 SHIM = """
 import sys
 import pytest
 import mpiddl.compression
 mpiddl.compression.__path__.append(sys.argv[1])
-sys.exit(pytest.main(["-q", "-p", "no:cacheprovider", "-k", "my_random_k", *sys.argv[2:]]))
+sys.exit(pytest.main(["-q", "-p", "no:cacheprovider", "-k", "copied", *sys.argv[2:]]))
 """
 
 
 def test_the_copied_template_follows_the_import_rules():
-    path = Path("mpiddl/compression/my_random_k.py")
+    path = Path("mpiddl/compression/copied.py")
     assert not violations({path: COPY})
     assert violations({path: TEMPLATE})
 
 
 @pytest.mark.slow
-def test_new_module_is_discovered_and_tested(tmp_path):
-    (tmp_path / "my_random_k.py").write_text(COPY, "utf-8")
+def test_a_copy_passes_the_generic_tests_and_is_told_what_it_lacks(tmp_path):
+    (tmp_path / "copied.py").write_text(COPY, "utf-8")
     tests = ["tests/unit/test_compressors.py", "tests/unit/test_channels.py"]
+    tests += ["tests/unit/test_compressor_attributes.py", "tests/test_components.py"]
     ended = subprocess.run(
         [sys.executable, "-c", SHIM, str(tmp_path), *tests],
         cwd=ROOT,
@@ -41,5 +43,6 @@ def test_new_module_is_discovered_and_tested(tmp_path):
         text=True,
         timeout=120,
     )
-    assert ended.returncode == 0, ended.stdout
+    assert "\n1 failed, " in ended.stdout, ended.stdout
+    assert "copied lacks:\n- its bytes" in ended.stdout
     assert " passed" in ended.stdout

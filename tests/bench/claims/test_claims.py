@@ -272,7 +272,7 @@ def test_claims_about_n_hold_for_any_number_of_ranks(judged, name, ranks):
 
 
 def test_the_spectral_gap_covers_all_graphs_in_closed_form_unless_random():
-    drawn = {"random_regular", "erdos_renyi", "directed_random"}
+    drawn = {name for name in topologies if "seed" in topologies.parameters(name)}
     assert {text.split(",")[0].split(":")[0] for text in GRAPHS} == set(topologies)
     for text in GRAPHS:
         if text.split(":")[0] in drawn or "metropolis" in text:

@@ -17,7 +17,7 @@ from bench.mutants.catalogue import MUTANTS
 from bench.mutants.results import Observation, Result, passed, read, summary
 from bench.predictions.tables import default_specs
 from mpiddl.architecture import architectures
-from mpiddl.compression import channel_types, compressors
+from mpiddl.compression import channel_types
 from mpiddl.errors import ConfigurationError
 from mpiddl.synchronization import synchronizations
 from tests.launcher import HANG, ROOT, environment, mpirun
@@ -43,11 +43,6 @@ def test_every_architecture_synchronization_and_memory_has_a_bug():
     assert mutated("architecture") == shipped(architectures)
     assert mutated("synchronization") == shipped(synchronizations)
     assert mutated("memory") == shipped(channel_types)
-
-
-def test_every_compressor_family_has_a_bug():
-    covered = {base for name in mutated("compressor") for base in compressors[name].__mro__}
-    assert {compressors[name].__base__ for name in shipped(compressors)} <= covered
 
 
 def test_the_bugs_are_distinct_and_still_apply():

@@ -6,14 +6,13 @@ import numpy as np
 import pytest
 
 from mpiddl.compression import Contractive, MessageKey, Unbiased, compressors
-from mpiddl.compression.wrappers import CompressorWrapper
 from theory.communication.compressors import ERROR_BOUNDS
 from theory.communication.compressors.outcomes import MOMENTS, adversarial_vectors
 
 pytestmark = pytest.mark.slow
 
 K = 2
-CASES = {  # name in the theory: text of the compressor, {share} is K / b; its parameter
+CASES = {  # name in the theory: the compressor, in which {share} is K / b, and the theory's k or s
     "identity": ("identity", 1),
     "topk": ("topk:{share}", K),
     "sign": ("sign", 1),
@@ -44,7 +43,8 @@ CASES = {  # name in the theory: text of the compressor, {share} is K / b; its p
     "randk*natural": ("randk:{share}*natural", K),
     "topk*natural": ("topk:{share}*natural", K),
 }
-RANDOM = {name for name in CASES if ERROR_BOUNDS[name].unbiased} - {"identity"} | {"sampled"}
+UNBIASED = {name for name, bound in ERROR_BOUNDS.items() if bound.unbiased}
+RANDOM = UNBIASED.intersection(CASES) - {"identity"} | {"sampled"}
 DRAWS = {**dict.fromkeys(RANDOM, 400), "topk*natural": 400}
 DRAWS |= {"factors": 400, "powersgd": 400, "atomo": 300}  # else 1
 JOINT = {"countsketch", "gtopk", "oktopk", "scalecom"}  # equal to topk on one rank
@@ -65,15 +65,6 @@ def round_trip(compressor, x, draw):
     used = compressor.encode(x, payload, key)
     compressor.decode(payload[:used], out, key)
     return out
-
-
-def test_every_compressor_is_compared():
-    """Wrappers derive their constants from the inner compressor and are tested separately."""
-    ours = {
-        one for one in map(compressors.__getitem__, compressors) if compressors.package in str(one)
-    }
-    compared = {make_compressor(name, 8).name for name in CASES} | JOINT | CODED | {"signs"}
-    assert {one.name for one in ours if not issubclass(one, CompressorWrapper)} == compared
 
 
 @pytest.mark.sampled

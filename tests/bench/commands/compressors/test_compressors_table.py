@@ -122,6 +122,7 @@ def bytes_of(text):
 )
 def test_bytes_match_the_formula(text):
     stated, counted = bytes_of(text)
+    assert stated is not None, f"{text} has no formula: tests/test_components.py says where it goes"
     assert stated == pytest.approx(counted, rel=1e-14)
 
 

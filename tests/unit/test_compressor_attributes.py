@@ -1,0 +1,57 @@
+"""What a compressor's class says about it is true, and does not pass to a subclass."""
+
+from dataclasses import replace
+
+import numpy as np
+import pytest
+
+from mpiddl.compression import MessageKey, compressors
+from mpiddl.compression.base import keeps_zeros
+from mpiddl.compression.direct import open_compressor
+from mpiddl.compression.topk import TopK
+from mpiddl.recipes.ladder import stall_warning
+from mpiddl.variant import Variant
+
+KEEPING = ("topk*sign", "topk*onebit", "gaussiank*sign", "variance*sign", "each*fp16")
+MOVING = ("each*sign", "randk:0.9*sign", "onebit", "int8")
+CLAIMED = [name for name in compressors if keeps_zeros(compressors.parse(name))]
+
+
+@pytest.mark.parametrize("spacing", [2, 500])
+@pytest.mark.parametrize("text", [*CLAIMED, *KEEPING, *MOVING])
+def test_keeps_zeros_is_what_decoding_shows(text, spacing):
+    update = np.random.default_rng(0).normal(size=2000) * (np.arange(2000) % spacing == 0)
+    update[0] = -update[spacing]  # so that zero is no extreme, which int8 would keep
+    compressor = compressors.parse(text)
+    state = open_compressor(compressor.without_collectives, update, MessageKey(0, 0, 0), False)
+    for _ in range(3):
+        state.encode_message(update)
+        assert keeps_zeros(compressor) != state.decompressed()[update == 0].any()
+
+
+@pytest.mark.parametrize("name", ["topk", "randk", "each"])
+def test_a_subclass_claims_only_what_it_sets_itself(name):
+    base = compressors[name]
+    subclass = type("Own", (base,), {})
+    assert keeps_zeros(base())
+    assert (subclass.keeps_zeros, subclass.stalls_under_adam) == (None, None)
+    assert not keeps_zeros(compressors["each"](inner=subclass()))
+    assert keeps_zeros(type("Own", (base,), {"keeps_zeros": True})())
+
+
+@pytest.mark.parametrize(
+    ("channel", "warns"),
+    [("efg+sign", True), ("efg+each*topk*int8", True), ("efg+int8", False), ("ef+topk", False)],
+)
+def test_the_warning_under_adam_looks_at_nested_compressors(channel, warns):
+    variant = Variant.parse(f"bsp / allreduce / {channel}")
+    assert bool(stall_warning(variant, is_adam=True)) == warns
+    assert not stall_warning(variant, is_adam=False)
+
+
+@pytest.mark.parametrize(("name", "stalls"), [("redesigned", False), ("few", True)])
+def test_that_warning_does_not_depend_on_the_name(name, stalls):
+    own = type("Own", (TopK,), {"name": name, "stalls_under_adam": stalls})()
+    variant = Variant.parse("bsp / allreduce / efg+topk")
+    variant = replace(variant, channel=replace(variant.channel, compressor=own))
+    assert bool(stall_warning(variant, is_adam=True)) == stalls
