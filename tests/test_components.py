@@ -22,9 +22,9 @@ from theory.communication.compressors import ERROR_BOUNDS
 from theory.communication.compressors.definitions import DEFINITIONS
 from theory.communication.compressors.outcomes import MOMENTS
 from theory.communication.wire import DATA_DEPENDENT, PAYLOAD_BYTES
+from theory.curves.channels import COMPRESSORS, JOINT_COMPRESSORS
 
 ROOT = Path(__file__).parents[1]
-IN_RECURSIONS = ("identity", "powersgd", "signs")  # theory/curves has their references
 DIRECTED_GRAPHS = ("exponential", "one_peer_exponential")  # `mixing.lam` has their closed forms
 
 
@@ -46,7 +46,8 @@ def compressor_lacks(name, cls):
     for attribute in UNINHERITED_ATTRIBUTES:
         if getattr(cls, attribute, None) is None:
             yield f"`{attribute} = True` or False in its class; see mpiddl/compression/base.py"
-    if not hasattr(cls, "reference") and name not in {*DEFINITIONS, *IN_RECURSIONS}:
+    is_defined_in_theory = name in {*DEFINITIONS, *COMPRESSORS, *JOINT_COMPRESSORS}
+    if not is_defined_in_theory and not hasattr(cls, "reference"):
         yield "the method `reference`, as in mpiddl/examples/my_compressor.py"
 
     is_wrapper = issubclass(cls, CompressorWrapper)  # its size and bound follow from the inner one

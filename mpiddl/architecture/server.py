@@ -44,10 +44,17 @@ from mpiddl.architecture.replay import slowest_count
 from mpiddl.arrays import Array, all_finite, has_several_blocks, namespace, short_blocks
 from mpiddl.comm import Request
 from mpiddl.comm.engine import Handle, Task
-from mpiddl.compression import Channel, ChannelState, avoid_copies, restart_state, works_in_place
+from mpiddl.compression import (
+    Channel,
+    ChannelState,
+    avoid_copies,
+    is_uncompressed,
+    restart_state,
+    works_in_place,
+)
 from mpiddl.errors import ProtocolError
 from mpiddl.layout import intersect
-from mpiddl.optim.sgd import is_plain_sgd
+from mpiddl.optim import is_plain_sgd
 from mpiddl.optim.weight_decay import apply_fraction
 
 
@@ -356,7 +363,7 @@ class SyncServer(Server):
             avoid_copies(self.reply_state, in_place=True)  # x stays until all have their replies
             self.steps_by_blocks = (
                 has_several_blocks(self.x)
-                and works_in_place(self.up)
+                and is_uncompressed(context.channel)
                 and is_plain_sgd(bucket.optimizers.outer)
             )
 

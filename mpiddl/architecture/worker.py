@@ -14,8 +14,13 @@ from mpiddl.architecture.server import PULL_TAG, PUSH_TAG, Server, Shard, open_d
 from mpiddl.arrays import Array, has_several_blocks, namespace
 from mpiddl.comm import Request
 from mpiddl.comm.engine import Task, Wait
-from mpiddl.compression import Channel, ChannelState, restart_state, works_in_place
-from mpiddl.compression.identity import UNCOMPRESSED, forget_message
+from mpiddl.compression import (
+    Channel,
+    ChannelState,
+    forget_message,
+    is_uncompressed,
+    restart_state,
+)
 from mpiddl.replica import Exchange
 
 
@@ -56,8 +61,9 @@ class ShardClient:
         self.reuses_update = (
             type(self) is ShardClient
             and has_several_blocks(self.delta)
-            and works_in_place(self.up)
-            and down == UNCOMPRESSED
+            and bucket.in_place
+            and is_uncompressed(context.channel)
+            and is_uncompressed(down)
         )
         xp = namespace(self.synced_x)
         if self.reuses_update:

@@ -240,6 +240,16 @@ def works_in_place(state: ChannelState) -> bool:
     return hasattr(type(state), "use_views") and getattr(state, "in_place", False)
 
 
+def forget_message(state: ChannelState) -> None:
+    """Make a `state` that works in place drop its views of the last vector sent."""
+    vars(state).update(sent_vector=None, payload=None)
+
+
+def is_uncompressed(channel: Channel) -> bool:
+    """Return whether `channel` is the plain identity channel, with no subclass in it."""
+    return all("_sends_unchanged" in vars(type(part)) for part in (channel, channel.compressor))
+
+
 def decodes_without_state(state: ChannelState) -> bool:
     """Return whether a channel state decodes a message from its payload and its key alone."""
     classes = type(state), type(state.compressor_state)  # not their bases: a subclass may differ

@@ -24,6 +24,8 @@ from mpiddl.errors import BufferMismatch
 class MemorylessChannel(BaseChannel):
     """Send C(v) without a residual or a reference vector."""
 
+    _sends_unchanged = True  # see `is_uncompressed`
+
     def open(self, like: Array, key: MessageKey, start: Array | None = None) -> ChannelState:
         """Return the channel state for vectors like `like` (b,)."""
         return open_compressor(self.compressor, like, key)

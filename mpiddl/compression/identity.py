@@ -10,7 +10,7 @@ from typing import Any, ClassVar
 
 from mpiddl.arrays import Array
 from mpiddl.compression import BaseCompressor, ChannelState, MessageKey, Unbiased, compressors
-from mpiddl.compression.direct import CompressorState, MemorylessChannel
+from mpiddl.compression.direct import CompressorState
 from mpiddl.compression.wire import WireFormat
 
 
@@ -22,6 +22,7 @@ class Identity(BaseCompressor):
     allreducible: ClassVar[bool] = True
     keeps_zeros = True
     stalls_under_adam = False
+    _sends_unchanged = True  # see `is_uncompressed`
 
     def wire_format(self, b: int, dtype: Any) -> WireFormat:
         """Return the wire format: b values."""
@@ -43,16 +44,6 @@ class Identity(BaseCompressor):
     def open(self, like: Array, key: MessageKey, contractive: bool) -> ChannelState:
         """Return the channel state for vectors like `like` (b,); no scaling is needed."""
         return _State(self, like, key)
-
-
-UNCOMPRESSED = MemorylessChannel(Identity())  # no channel with a subclass of either is equal to it
-
-
-def forget_message(state: ChannelState) -> None:
-    """Make a `state` that works in place drop its views of the last vector sent."""
-    if isinstance(state, _State):
-        state.sent_vector = None
-        state.payload = None
 
 
 class _State(CompressorState):

@@ -14,6 +14,8 @@ from mpiddl.compression.identity import Identity
 from mpiddl.core import Core, replica_for
 from mpiddl.event_log import NoRecorder
 from mpiddl.layout import Layout
+from mpiddl.optim.momentum import Momentum
+from mpiddl.optim.sgd import SGD
 from mpiddl.variant import Variant
 
 WORKERS = 4
@@ -22,7 +24,7 @@ STEPS = 4
 
 def train(text, in_place, entries=83, gradient=None, start=0.0, step=Core.take_step):
     """Return the workers' closed cores."""
-    variant = Variant.parse(text)
+    variant = Variant.parse(text) if isinstance(text, str) else text
     layout = Layout(("w", "b"), ((entries - 3,), (3,)))
     plan = variant.schedule.plan(layout, 4)
 
@@ -149,6 +151,26 @@ def test_a_users_architecture_keeps_its_gradient():
     replica = replica_for(variant, np.zeros(3), None, in_place=True)
     assert not replica.in_place
     assert replica.g is not replica.delta
+
+
+@pytest.mark.parametrize("text", ["bsp / ps", "bsp / gossip:ring"])
+def test_subclasses_of_identity_and_sgd_get_whole_vectors(text, monkeypatch):
+    class Halving(Identity):
+        def decode(self, payload, out, key):
+            out[...] = payload.view(out.dtype) / 2
+
+    class WithMomentum(SGD):
+        def open(self, like, layers):
+            return Momentum(self.rate).open(like, layers)
+
+    plain = Variant.parse(text)
+    variants = [
+        replace(plain, channel=replace(plain.channel, compressor=Halving())),
+        replace(plain, optimizers=replace(plain.optimizers, outer=WithMomentum(0.5))),
+    ]
+    expected = [models(train(variant, in_place=False)) for variant in variants]
+    monkeypatch.setattr("mpiddl.arrays.BLOCK_ENTRIES", 16)
+    assert [models(train(variant, in_place=True)) for variant in variants] == expected
 
 
 def test_a_subclass_of_identity_still_decodes():
