@@ -23,6 +23,7 @@ from mpiddl.runtime.training_log import TrainingLog
 from mpiddl.variant import Variant
 
 SINGLE_ARRAY_NAME = "params"  # in messages and checkpoints, if the user passes no dict
+CONVERTED_TYPES = (float, np.generic, np.matrix)  # to plain NumPy arrays
 REAL_DTYPE_KINDS = "fiu"  # NumPy's codes for floats, signed and unsigned integers
 
 
@@ -228,7 +229,7 @@ def _arrays(named: Mapping[str, Any], like: Array = None) -> dict[str, Array]:
     """Return the values as arrays, and require them to be on one device with `like`."""
     arrays = {}
     for name, value in named.items():
-        array = np.asarray(value) if isinstance(value, float | np.generic | np.matrix) else value
+        array = np.asarray(value) if isinstance(value, CONVERTED_TYPES) else value
         like = array if like is None else like
         try:
             common_device(like, array)

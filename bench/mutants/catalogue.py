@@ -61,8 +61,8 @@ MUTANTS = (
     _mutant(
         "architecture/ps",
         "servers are counted as workers in the mean",
-        "mean /= len(sizes)",
-        "mean /= self.comm.size",
+        "_average(decoded, len(sizes)",
+        "_average(decoded, self.comm.size",
         default_row("ps-2"),
         file="architecture/server.py",
     ),

@@ -33,7 +33,7 @@ Program mpiddl/reference/sync_server.py::server, for bsp and local:H;
         mpiddl/reference/ssp_server.py::server, for ssp and asp
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from functools import cached_property
 from math import nan
@@ -418,20 +418,21 @@ class SyncServer(Server):
         self, sizes: dict[int, int], clock: int, state: ChannelState
     ) -> tuple[ChannelState, Array]:
         """Apply the mean of the pushes (`sizes`: bytes per worker); return the encoded reply."""
-        xp = namespace(self.x)
-
-        def apply_mean(x: Array, mean: Array, updates: Iterator[Array]) -> None:
-            xp.add(0, next(updates), out=mean)  # saves a pass that fills in zeros
-            for update in updates:
-                mean += update
-            mean /= len(sizes)
-            self.outer.apply(x, mean, clock)
-
         decoded = map(self.decode_push, sizes, sizes.values())  # lazily: they may share a buffer
         if self.steps_by_blocks:
             pushes = list(decoded)
             for part, x, mean in short_blocks(self.x):
-                apply_mean(x, mean, (push[part] for push in pushes))
+                _average([push[part] for push in pushes], len(sizes), mean)
+                self.outer.apply(x, mean, clock)
         else:
-            apply_mean(self.x, self.mean, decoded)
+            _average(decoded, len(sizes), self.mean)
+            self.outer.apply(self.x, self.mean, clock)
         return self.encode_model(state)
+
+
+def _average(vectors: Iterable[Array], count: int, mean: Array) -> None:
+    """Overwrite `mean` (b,) with that of `count` vectors, summed in order."""
+    mean[...] = 0
+    for vector in vectors:
+        mean += vector
+    mean /= count

@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 
 from mpiddl.architecture.allreduce import AllReduce
-from mpiddl.arrays import BLOCK_ENTRIES
+from mpiddl.arrays import BLOCK_ENTRIES, on_host
 from mpiddl.comm.simulated import Simulator
 from mpiddl.compression import MessageKey, avoid_copies
 from mpiddl.compression.identity import Identity
@@ -17,12 +17,13 @@ from mpiddl.layout import Layout
 from mpiddl.optim.momentum import Momentum
 from mpiddl.optim.sgd import SGD
 from mpiddl.variant import Variant
+from tests.fake_device import FakeDevice
 
 WORKERS = 4
 STEPS = 4
 
 
-def train(text, in_place, entries=83, gradient=None, start=0.0, step=Core.take_step):
+def train(text, in_place, entries=83, gradient=None, start=0.0, step=Core.take_step, xp=np):
     """Return the workers' closed cores."""
     variant = Variant.parse(text) if isinstance(text, str) else text
     layout = Layout(("w", "b"), ((entries - 3,), (3,)))
@@ -31,7 +32,7 @@ def train(text, in_place, entries=83, gradient=None, start=0.0, step=Core.take_s
     def rank(comm, engine):
         recorder = NoRecorder(WORKERS)
         recorder.worker_rounds = (STEPS // variant.sync.period,) * WORKERS
-        replica = replica_for(variant, np.full(entries, start, "float32"), comm, in_place=in_place)
+        replica = replica_for(variant, xp.full(entries, start, "float32"), comm, in_place=in_place)
         core = Core(variant, layout, plan, replica, comm, engine, recorder, 0)
         random = np.random.default_rng(comm.rank)
         for _ in range(STEPS):
@@ -45,7 +46,7 @@ def train(text, in_place, entries=83, gradient=None, start=0.0, step=Core.take_s
 
 
 def models(cores):
-    return [core.replica.x.tobytes() for core in cores]
+    return [on_host(core.replica.x).tobytes() for core in cores]
 
 
 @pytest.mark.parametrize(
@@ -143,6 +144,13 @@ def test_messages_that_arrive_do_not_touch_the_model(text, monkeypatch):
 def test_an_update_that_overflows_is_noticed_although_its_gradient_is_finite():
     cores = train("bsp / gossip:ring / identity / whole / sgd:100", in_place=True, gradient=1e38)
     assert not any(core.updates_finite for core in cores)
+
+
+@pytest.mark.parametrize("text", ["bsp / ps", "bsp / gossip:ring"])
+def test_a_device_array_is_stepped_whole_with_the_same_result(text, monkeypatch):
+    monkeypatch.setattr("mpiddl.arrays.BLOCK_ENTRIES", 16)
+    on_device = train(text, in_place=True, gradient=0.3, xp=FakeDevice().namespace)
+    assert models(on_device) == models(train(text, in_place=True, gradient=0.3))
 
 
 def test_a_users_architecture_keeps_its_gradient():
