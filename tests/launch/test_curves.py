@@ -88,7 +88,7 @@ def test_a_quick_bench_holds_and_writes_its_report(tmp_path):
     error, limit = re.search(r"([\d.]+)%/([\d.]+)%", lines[at]).groups()
     assert max(float(error), 5) <= float(limit)
     assert lines[at + 1].startswith(f"  asp / ps:servers=2 ({DESCRIPTIONS['asp']}) ")
-    assert lines[at + 1].endswith(f" see also {rows_of(tmp_path)[1]['theorem']}")
+    assert lines[at + 1].endswith(f" see {rows_of(tmp_path)[1]['theorem']}")
     assert "minimum 0.1004\n" in job.out
 
     # Only the evidence that occurs is explained, once.
