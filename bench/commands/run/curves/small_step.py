@@ -61,12 +61,11 @@ def _slowness(rows: Sequence[CheckedRow], model: LinearModel) -> str:
     row = next((row for row in rows if row.plan.step_size == row.table.step_size), None)
     if row is None or all(other.plan.spec.has_optimizer for other in rows):
         return ""
-    initial = row.study.gaps[0, 0]
-    is_slow = 0 < SLOW_SHARE * initial < row.baseline.gap
-    if not (is_slow and (feature := _limiting_feature(row, model))):
+    feature = _limiting_feature(row, model)
+    if not (feature and (share := share_left(row.table, row.study.step_size)) > SLOW_SHARE):
         return ""
     return (
-        f"bsp leaves {row.baseline.gap / initial:.0%} of the initial gap. The step size "
+        f"bsp leaves {share:.1%} of the initial gap. The step size "
         f"{row.table.step_size:g} is limited most by {feature}"
     )
 

@@ -11,7 +11,7 @@ from bench.predictions.tables import ProblemTable
 from mpiddl.arrays import Array
 from mpiddl.stragglers import Constant, Slow
 
-MAX_GRADIENTS = 1000  # in all runs together; with the default times, a mean is then good to 5-15 %
+MAX_GRADIENTS = 1000  # in all runs together, so that they take a fraction of a second
 MAX_NETWORK_GRADIENTS = 250  # which cost more
 EXTRA_ROUNDS = 4  # beyond twice the timed ones, so that workers that run ahead do not stop early
 
