@@ -3,6 +3,7 @@
 import os
 import resource
 import stat
+import tracemalloc
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -13,8 +14,10 @@ from bench.harness.sources import shared_sources
 from bench.inputs import sharing
 from bench.inputs.dataset import LOSSES, Dataset
 from bench.inputs.memory import hosts_of
+from bench.predictions import law_runs
 from bench.predictions.adapters import objective_of
 from mpiddl.comm import mpi
+from tests.bench.tables import table_of
 
 pytestmark = pytest.mark.mpi(min_size=2)
 
@@ -86,3 +89,33 @@ def test_a_file_that_is_cut_short_is_not_used():
         resource.setrlimit(resource.RLIMIT_FSIZE, (4096, limits[1]))
         stored = sharing._store(np.ones(1000), stack)
     assert stored is None
+
+
+def test_laws_in_groups_have_the_same_values_and_need_less_memory(monkeypatch):
+    run = law_runs.LawRun(
+        variant="local:4 / allreduce:tree / identity / whole",
+        workers=2,
+        steps=8,
+        num_models=256,
+        step_size=0.01,
+        burn_in=2,
+        x0=np.zeros(31),
+        variable_value=4,
+        predicted=1,
+    )
+
+    def values_and_peak(group_bytes):
+        monkeypatch.setattr(law_runs, "LAW_GROUP_BYTES", group_bytes)
+        tracemalloc.start()
+        try:
+            return law_runs.run_law(comm, table, [run] * 4), tracemalloc.get_traced_memory()[1]
+        finally:
+            tracemalloc.stop()
+
+    with mpi.MPICommunicator() as comm:
+        table = table_of("breast_cancer", comm.size)
+        together, peak_together = values_and_peak(4 * run.nbytes)
+        apart, peak_apart = values_and_peak(run.nbytes)
+    if comm.rank == 0:
+        np.testing.assert_array_equal(apart, together)
+        assert peak_apart < 2 * run.nbytes < peak_together
