@@ -44,6 +44,7 @@ nav:
       - course/10-table-of-rates.md
       - course/11-proof-to-network.md
       - The notebook: course/notebook.md
+      - course/own-program.md
       - course/algorithms.md
   - Study an algorithm:
       - study/rules.md

@@ -231,6 +231,7 @@ def demo(mpi, command, ranks):
     """Run a command line on the first `ranks` ranks; return each one's output and exit."""
     argv = command.split()
     world, program, output, code = mpi.COMM_WORLD, load(argv[0]), io.StringIO(), 0
+    program.SIZE = 30  # test_demos.py runs the demos at their full size
     comm = world.Split(int(world.rank < ranks))
     program.MPI = SimpleNamespace(**vars(mpi) | {"COMM_WORLD": comm})
     if world.rank < ranks:

@@ -4,16 +4,21 @@ import json
 
 import pytest
 
+from tests.code_blocks import blocks, commands
 from tests.launch.reference_driver import FOLDER
-from tests.launcher import launch
+from tests.launcher import ROOT, launch
 
 pytestmark = pytest.mark.slow
 
-LOCAL = ["local:4 / allreduce", "period=4"]
-RETURN = "            x /= comm.size\n"
+PAGE = (ROOT / "docs/course/own-program.md").read_text("utf-8")
+(PROGRAM,) = blocks(PAGE, "python")
+LOCAL = next(commands(PAGE))[-2:]
 SLIPS = {
     "period off by one": ("(t + 1) % period", "t % period"),
-    "NaN on one rank": (RETURN, f"{RETURN}    x[0] += np.nan if comm.rank == 1 else 0\n"),
+    "NaN on one rank": (
+        "/ comm.size\n",
+        "/ comm.size\n    x += float('nan') if comm.rank == 1 else 0\n",
+    ),
 }
 REFUSALS = {
     "depends on timing": ["asp / ps"],
@@ -47,12 +52,13 @@ if MPI.COMM_WORLD.rank == 0:
 @pytest.fixture(scope="module")
 def results(tmp_path_factory):
     """Rank 0's output and exit code in each case."""
-    original = FOLDER / "ring_allreduce.py"
+    original = tmp_path_factory.mktemp("check") / "mine.py"
+    original.write_text(PROGRAM, "utf-8")
     cases = {case: [str(original), *words] for case, words in (REFUSALS | {"right": LOCAL}).items()}
     cases["other order"] = [str(FOLDER / "dpsgd.py"), "bsp / gossip:ring", "period=1"]
     for case, edit in SLIPS.items():
         copy = tmp_path_factory.mktemp("check") / "mine.py"
-        copy.write_text(original.read_text("utf-8").replace(*edit), "utf-8")
+        copy.write_text(PROGRAM.replace(*edit), "utf-8")
         cases[case] = [str(copy), *LOCAL]
 
     job = launch(4, ["-m", "mpi4py", "-c", DRIVER, json.dumps(cases)])
@@ -65,7 +71,8 @@ def results(tmp_path_factory):
 def test_a_correct_program_gets_its_theorem(results):
     output, code = results["right"]
     assert code == 0
-    assert "theorem     local-sgd-nonconvex" in output
+    for excerpt in blocks(PAGE, "text")[0].split("[...]\n"):
+        assert excerpt in output
 
 
 @pytest.mark.parametrize("case", [*SLIPS, "other order"])

@@ -9,6 +9,7 @@ import pytest
 from tests.launch.demo_driver import run_demos
 from tests.launch.reference_driver import FOLDER, PROGRAMS
 from tests.launcher import ROOT
+from tests.sampling import sweep
 from theory.curves.algorithm import Algorithm, Channel, Optimizer
 from theory.curves.draws import Draws
 from theory.curves.recursion import iterate
@@ -32,14 +33,15 @@ ALONE = dict.fromkeys(PROGRAMS, ("    train(comm,", "    train(MPI.COMM_SELF,"))
     "stale_gossip": ("sum(models)", "2 * y"),
     "choco_sgd": ("x += gamma *", "x += 0 *"),
 }
+RUN_ALONE = sweep(quick=["ring_allreduce", "ssp_server", "wait_free_backprop"], full=PROGRAMS)
 COURSE = "".join(page.read_text("utf-8") for page in sorted(ROOT.glob("docs/course/[1-9]-*.md")))
 SHOWN = re.findall(r"-np 4 python -m mpiddl\.reference\.(.*)\n```\n\n```text\n([^`]*)", COURSE)
 
 
 @pytest.fixture(scope="module")
 def on_four_ranks():
-    runs = {command: [command] for command in (*PROGRAMS, *dict(SHOWN))}
-    return run_demos(4, runs | {(name, "alone"): [name, edit] for name, edit in ALONE.items()})
+    runs = {command: [command] for command in (*RUN_ALONE, *dict(SHOWN))}
+    return run_demos(4, runs | {(name, "alone"): [name, ALONE[name]] for name in RUN_ALONE})
 
 
 @pytest.fixture(scope="module", params=[3, pytest.param(5, marks=pytest.mark.full)])
@@ -62,7 +64,7 @@ def test_the_printed_bytes_are_those_of_the_messages(on_other_ranks, command):
     assert demo.numbers("bytes")[0] == pytest.approx(counted, abs=0.5)
 
 
-@pytest.mark.parametrize("name", PROGRAMS)
+@pytest.mark.parametrize("name", RUN_ALONE)
 def test_a_demo_is_far_worse_without_communication(on_four_ranks, name):
     whole, alone = on_four_ranks[name], on_four_ranks[name, "alone"]
     if name == "wait_free_backprop":
@@ -82,6 +84,10 @@ def test_a_lesson_shows_what_its_demo_prints(on_four_ranks, command, shown):
         return re.sub(r"seconds: \S+(.*) \S+", r"seconds:\1", text)
 
     assert reproducible(on_four_ranks[command].output) == reproducible(shown)
+
+
+def test_the_lessons_show_every_demo():
+    assert {command.split()[0] for command, _ in SHOWN} == set(PROGRAMS)
 
 
 def test_a_delay_beyond_the_limit_of_stability_is_named():
@@ -155,6 +161,18 @@ def test_theory_has_the_prediction_for_a_delay(n, delay):
     expected = expected_error(program, n, staleness=delay)
     assert agrees(program.predicted_error(n, delay), expected)
     assert not agrees(program.predicted_error(n, delay + 1), expected)
+
+
+def test_the_sums_settle_at_the_closed_forms_of_lessons_3_and_4():
+    n, lr, delay = 4, 0.1, 4
+    angle = np.pi / 4 + (2 * delay + 1) / 2 * np.arcsin(lr / 2)
+    settled = lr / (n * np.sqrt(4 - lr**2)) * np.tan(angle)
+    assert agrees(formulas_of("pipelined_allreduce").predicted_error(n, delay), settled)
+
+    w = np.array([1, 1, -1]) / 3
+    drift = lr**2 / n * (1 / (1 - w + lr) ** 2 + 1 / (1 - (w - lr) ** 2))
+    settled = lr / (2 - lr) / n + drift.sum()
+    assert agrees(formulas_of("dpsgd").predicted_error(n, w, 1, False), settled)
 
 
 @pytest.mark.parametrize("n", [1, 2])

@@ -1,0 +1,231 @@
+"""Doing an exercise of the course gives the answer that its lesson prints.
+
+The exercises that take many seconds are left to `make test-full`.
+"""
+
+import json
+import re
+
+import pytest
+
+from tests.code_blocks import blocks, commands
+from tests.launch.demo_driver import run_demos
+from tests.launcher import ROOT, launch
+from tests.sampling import sweep
+
+pytestmark = pytest.mark.slow
+
+
+def lesson(number):
+    (path,) = ROOT.glob(f"docs/course/{number}-*.md")
+    return path.read_text("utf-8")
+
+
+def answer(number):
+    return " ".join(lesson(number).partition("<summary>Answer</summary>")[2].split())
+
+
+def edit_of(number):
+    """Return the replacement that a lesson's exercise asks for."""
+    return re.search(r"replace `(.*?)` by `(.*?)`", lesson(number)).groups()
+
+
+def command_of(number, word):
+    """Return the arguments of `python -m mpiddl` in a lesson's first command with `word`."""
+    words = next(words for words in commands(lesson(number)) if word in words)
+    return words[words.index("mpiddl") + 1 :]
+
+
+def run(ranks, *arguments, code=0):
+    job = launch(ranks, ["-m", "mpiddl", *map(str, arguments)], 900)
+    assert job.code == code, job.all
+    return " ".join(job.out.split())
+
+
+@pytest.mark.parametrize("ranks", sweep(quick=[4], full=[2, 4, 8]))
+def test_1_equal_seeds_lose_the_speed_up(ranks):
+    command = "sync_server --period 1"
+    demos = run_demos(ranks, {"own": [command], "equal": [command, edit_of(1)]})
+    errors = re.search(r"give (\S+), (\S+) and (\S+)", answer(1)).groups()
+    assert demos["own"].error == float(errors[[2, 4, 8].index(ranks)])
+    assert f"the error is {demos['equal'].error} for every" in answer(1)
+
+
+@pytest.mark.full
+def test_2_the_table_of_periods():
+    demos = run_demos(4, {period: [f"ring_allreduce --period {period}"] for period in (1, 4, 20)})
+    for period, demo in demos.items():
+        error, predicted = demo.numbers("mean squared error")
+        sent = demo.numbers("bytes")[0]
+        assert f"| {period} | {error:.4f} | {predicted:.4f} | {sent:,.0f} |" in lesson(2)
+
+
+def relative_gaps(folder):
+    bsp, *others = (row["final_gap"] for row in json.loads((folder / "table.json").read_text()))
+    return [gap / bsp for gap in others]
+
+
+@pytest.mark.full
+def test_2_equal_data_remove_the_drift(tmp_path):
+    run(4, *command_of(2, "bench"), "--sharding", "replicated", "--out", tmp_path)
+    assert "| `replicated` | {:.2f} | {:.2f} |".format(*relative_gaps(tmp_path)) in answer(2)
+
+
+def test_3_asp_follows_the_last_worker():
+    # In place of the exercise's sleep, worker 0 waits until the others are `lead` steps ahead.
+    def slowest(lead):
+        wait = f"""
+        if comm.rank > 0 and t >= {lead}:
+            comm.send(None, dest=0)
+        if comm.rank == 0 and t + {lead} < STEPS:
+            comm.recv(source=1), comm.recv(source=2)"""
+        return f"time.sleep({edit_of(3)[0]})", wait
+
+    runs = {"ssp": ["ssp_server", slowest(2)], "asp": ["ssp_server --staleness inf", slowest(119)]}
+    demos = run_demos(4, runs)
+    assert f"stays near {demos['ssp'].error:.2f}." in answer(3)
+    assert f"is about {demos['asp'].error:.1f}." in answer(3)
+
+
+MIXING = """
+    x = targets[comm.rank]
+    for _ in range(20):
+        before = comm.allreduce(np.sum((x - solution) ** 2)) ** 0.5
+        x = mix(comm, x)
+    print("factor", comm.allreduce(np.sum((x - solution) ** 2)) ** 0.5 / before)
+    return
+"""
+
+
+@pytest.mark.parametrize("ranks", sweep(quick=[4], full=[4, 8]))
+def test_4_mixing_contracts_and_only_cta_diverges(ranks):
+    runs = {options: [f"dpsgd --period {options}"] for options in ("10", "12", "12 --atc")}
+    demos = run_demos(ranks, runs | {"mixing": ["dpsgd", ("    x = xp.zeros(SIZE)\n", MIXING)]})
+    assert f"{demos['mixing'].numbers('factor')[0]:.3f} with {ranks}" in answer(4)
+    assert [options for options in runs if "diverge" in demos[options].output] == ["12"]
+
+
+@pytest.mark.full
+def test_5_the_gap_of_random_k(tmp_path):
+    rows = re.findall(r"\| (\d+) \| \S+ \| (\S+) \| \d+ kB", answer(5))
+    variants = [f"--variant=bsp / allreduce / my_random_k:{k} / whole" for k, _ in rows]
+    options = ["--plugin", "mpiddl/examples/my_compressor.py", "--problem", "breast_cancer"]
+    run(4, "bench", *options, "--variant=bsp", *variants, "--out", tmp_path)
+    assert len(rows) == 3
+    assert [f"{gap:.2g}" for gap in relative_gaps(tmp_path)] == [gap for _, gap in rows]
+
+
+def test_6_top_k_needs_error_feedback():
+    demos = run_demos(4, {"off": ["topk_error_feedback", edit_of(6)]})
+    assert f"to {demos['off'].error}." in answer(6)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("feedback", [True, False])
+def test_6_a_smaller_step_helps_only_with_error_feedback(feedback):
+    edits = [("SIZE = 10_000", "SIZE = 1000"), ("STEPS = 120", "STEPS = 1000")]
+    edits += [(" + xp.asarray(rng.normal(size=x.shape))", ""), None if feedback else edit_of(6)]
+    runs = {lr: ["topk_error_feedback", *edits, ("LR = 0.1", f"LR = {lr}")] for lr in (0.1, 0.05)}
+    demos = run_demos(4, runs)
+    assert f"the error is {demos[0.1].error:.2g} and {demos[0.05].error:.2g}" in answer(6)
+
+
+@pytest.mark.full
+def test_7_small_steps_do_not_cure_the_wrong_divisor(tmp_path):
+    file = tmp_path / "mine.py"
+    file.write_text(blocks(lesson(7), "python")[1].replace("(period * lr)", "lr"))
+    printed = run(1, "bench", "rule", file, "--workers", 4, "--out", tmp_path, code=1)
+    assert "UNSTABLE at step size 0.3; small step sizes are unstable" in printed
+    stable = re.search(r"unlike lr = (\S+),", printed)[1]
+    assert f"`lr` = {stable} is stable" in answer(7)
+
+
+@pytest.mark.full
+def test_7_equal_data_hide_the_slip_but_a_proof_shows_it(tmp_path):
+    faulty, correct = tmp_path / "faulty.py", tmp_path / "correct.py"
+    faulty.write_text(blocks(lesson(7), "python")[0])
+    correct.write_text(blocks(lesson(7), "python")[1])
+    printed = run(4, "bench", "rule", faulty, "--sharding", "replicated", "--out", tmp_path)
+    assert "no bias on these data" in printed
+    assert "sigma² no bias" not in run(1, "theory", "prove", faulty)
+    assert "sigma² no bias" in run(1, "theory", "prove", correct)
+
+
+def test_8_the_times_of_a_round():
+    names = {}
+    exec(blocks(lesson(8), "python")[0].partition("\nfor ")[0], names)
+
+    def took(*arguments):
+        return f"{names['milliseconds'](*arguments):.2f}"
+
+    server, ring = "ps:servers=1", "allreduce:ring"
+    assert f"{took(server, 16, 16_000)} ms and the ring {took(ring, 16, 16_000)}" in answer(8)
+    assert f"take {took(server, 16, 32_000)} and {took(ring, 16, 32_000)} ms" in answer(8)
+    assert f"take {took('ps', 4, 10**6)} ms, against {took(server, 4, 10**6)} ms" in answer(8)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(
+    ("schedule", "network", "phrase"),
+    [
+        ("layerwise", "0,2e-8", "takes {:.1f} ms"),
+        ("fused:16KB", "0,2e-8", "{:.1f} ms"),
+        ("whole", "0,2e-8", "{:.1f} ms"),
+        ("whole", "2e-5,2e-7", "takes {:.2f} ms"),
+        ("fused:16KB", "2e-5,2e-7", "takes {:.2f} ms"),
+    ],
+)
+def test_9_the_times_of_the_schedules(schedule, network, phrase, tmp_path):
+    words = [word.replace("whole", schedule) for word in command_of(9, "trace")]
+    printed = run(1, *words, "--network", network, "--json", tmp_path / "trace.json")
+    milliseconds = float(re.search(r"(\S+) ms", printed)[1])
+    assert f"`{schedule}` {phrase.format(milliseconds)}" in answer(9), printed
+
+
+@pytest.mark.parametrize("index", sweep(quick=[0], full=[0, 1]))
+def test_10_the_factor_grows_with_the_period(index):
+    name = re.findall(r"`(local_sgd:period=\d)`", lesson(10))[index]
+    factor = re.search(r"It is (\S+), (\S+) and", answer(10)).groups()[index]
+    assert f"+ {factor} (lr L)² zeta²" in run(1, "theory", "prove", name, "--losses", "nonconvex")
+
+
+@pytest.mark.full
+def test_10_top_k_keeps_a_floor(tmp_path):
+    file = tmp_path / "mine.py"
+    update = re.search(r"`(state.x -= .*compress.*)`", lesson(10))[1]
+    file.write_text(f"def top_k(worker, state, lr):\n    {update}\n")
+    floor = re.search(r"a floor of `(.*?)`", answer(10))[1]
+    assert floor in run(1, "theory", "prove", file, "--losses", "nonconvex")
+
+
+@pytest.mark.full
+def test_11_scaffold_gains_nothing_on_equal_data_and_fails_at_a_large_step():
+    pytest.importorskip("torch")
+
+    def losses(options):
+        job = launch(4, ["-m", "mpiddl.examples.torch_rule", *options.split()], 900)
+        assert job.code == 0, job.all
+        return [float(row.split()[2]) for row in job.out.splitlines()[1:]]
+
+    equal_data, large_step = re.findall(r"`(.*?--lr \S+)`", lesson(11))
+    assert losses(equal_data) == pytest.approx([0.03, 0.03], abs=0.015)
+    fedavg, scaffold = losses(large_step)
+    assert not scaffold < 3 * fedavg  # or it is NaN
+
+
+@pytest.mark.full
+@pytest.mark.usefixtures("ample_budget")
+def test_the_notebook_runs_after_its_exercise(capsys):
+    cells = json.loads((ROOT / "docs/course/notebook.ipynb").read_text("utf-8"))["cells"]
+    exercise = "".join(cells[-1]["source"])
+    correction = re.search(r"`(state.h = .*?)`", exercise)[1]
+    code = "\n".join("".join(cell["source"]) for cell in cells if cell["cell_type"] == "code")
+    code = code.replace("worker.grad(y)", "(worker.grad(y) - state.h)")
+    code = code.replace("worker.mean(y)", f"worker.mean(y)\n    {correction}")
+
+    names = {"__name__": "notebook"}
+    exec(code, names)
+    assert "no offset" in capsys.readouterr().out
+    assert "no bias" in str(names["result"])
+    loss = float(re.search(r"loss (\S+)", str(names["network"]))[1])
+    assert f"to {loss:.2g}," in exercise
