@@ -60,15 +60,15 @@ def test_2_the_table_of_periods():
         assert f"| {period} | {error:.4f} | {predicted:.4f} | {sent:,.0f} |" in lesson(2)
 
 
-def relative_gaps(folder):
-    bsp, *others = (row["final_gap"] for row in json.loads((folder / "table.json").read_text()))
-    return [gap / bsp for gap in others]
+def relative_gaps(printed):
+    """Return the column gap/bsp, which follows n, the step size and the gap, without bsp."""
+    return [float(gap) for gap in re.findall(r" 4 0\.3 \S+ (\S+)", printed)[1:]]
 
 
 @pytest.mark.full
 def test_2_equal_data_remove_the_drift(tmp_path):
-    run(4, *command_of(2, "bench"), "--sharding", "replicated", "--out", tmp_path)
-    assert "| `replicated` | {:.2f} | {:.2f} |".format(*relative_gaps(tmp_path)) in answer(2)
+    printed = run(4, *command_of(2, "bench"), "--sharding", "replicated", "--out", tmp_path)
+    assert "| `replicated` | {:.2f} | {:.2f} |".format(*relative_gaps(printed)) in answer(2)
 
 
 def test_3_asp_follows_the_last_worker():
@@ -110,9 +110,9 @@ def test_5_the_gap_of_random_k(tmp_path):
     rows = re.findall(r"\| (\d+) \| \S+ \| (\S+) \| \d+ kB", answer(5))
     variants = [f"--variant=bsp / allreduce / my_random_k:{k} / whole" for k, _ in rows]
     options = ["--plugin", "mpiddl/examples/my_compressor.py", "--problem", "breast_cancer"]
-    run(4, "bench", *options, "--variant=bsp", *variants, "--out", tmp_path)
+    printed = run(4, "bench", *options, "--variant=bsp", *variants, "--out", tmp_path)
     assert len(rows) == 3
-    assert [f"{gap:.2g}" for gap in relative_gaps(tmp_path)] == [gap for _, gap in rows]
+    assert [f"{gap:.2g}" for gap in relative_gaps(printed)] == [gap for _, gap in rows]
 
 
 def test_6_top_k_needs_error_feedback():
@@ -178,8 +178,8 @@ def test_8_the_times_of_a_round():
 def test_9_the_times_of_the_schedules(schedule, network, phrase, tmp_path):
     words = [word.replace("whole", schedule) for word in command_of(9, "trace")]
     printed = run(1, *words, "--network", network, "--json", tmp_path / "trace.json")
-    milliseconds = float(re.search(r"(\S+) ms", printed)[1])
-    assert f"`{schedule}` {phrase.format(milliseconds)}" in answer(9), printed
+    milliseconds = 1000 * float(re.search(r"(\S+) s on", printed)[1])
+    assert f"`{schedule}` {phrase.format(milliseconds)}" in answer(9)
 
 
 @pytest.mark.parametrize("index", sweep(quick=[0], full=[0, 1]))
