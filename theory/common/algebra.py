@@ -83,6 +83,17 @@ def factor_positive(expression: sp.Expr) -> sp.Expr:
     return sp.Mul(constant, *(base**power for base, power in factors))
 
 
+@cache
+def power_bases(expression: sp.Expr) -> tuple[sp.Expr, ...]:
+    """Return the factors under roots and symbolic powers, which `canonical` takes to be >= 0."""
+    bases = []
+    for power in sp.ordered(expression.atoms(sp.Pow)):
+        if not power.exp.is_Integer:
+            constant, factors = _factors(canonical(power.base))
+            bases += [constant, *(base for base, _ in factors)]
+    return tuple(base for base in dict.fromkeys(bases) if not base.is_nonnegative)
+
+
 def _power(base: sp.Expr, exponent: sp.Expr) -> sp.Expr:
     """Rewrite base**exponent for an exponent that is rational or linear in integer symbols."""
     constant, factors = _factors(canonical(base))
