@@ -8,6 +8,7 @@ Notation  f_i, g_i: worker i's objective and stochastic gradient; X: all models;
           c: clipping threshold, or a worker's count of updates (clock)
 """
 
+import re
 from dataclasses import dataclass
 from enum import Enum
 
@@ -46,6 +47,8 @@ class Measure(Enum):
 
     GRADSQ = "(1/T) sum_{t<T} E||grad f(v_t)||^2"
     GRADSQ_X = "(1/T) sum_{t<T} E||grad f(x_t)||^2"
+    GRADSQ_XY = "(1/T) sum_{t<T} E(||grad f(x_t)||^2 + ||grad f(y_t)||^2)"
+    GRADSQ_Z = "(1/T) sum_{t<T} (pi_t / pi1) E||grad f(z_t)||^2"
     GRAD1 = "(1/T) sum_{t<T} E||grad f(v_t)||_1"
     CLIPPED_GRAD = "(1/T) sum_{t<T} min(||grad f(v_t)||, c) ||grad f(v_t)||"
     GAP = "(1/T) sum_{t<T} E f(v_t) - f*"
@@ -60,7 +63,7 @@ class Measure(Enum):
     @property
     def quantity(self) -> str:
         """The name without the evaluation point: GAP and GAP_X coincide when v = x."""
-        return self.name.removesuffix("_X")
+        return re.sub("_[XYZ]+$", "", self.name)
 
 
 class Relation(Enum):
@@ -144,6 +147,12 @@ class Assumption(Enum):
         "the model read for round t has all updates of rounds < t - s and none of rounds > t + s; "
         "the arrival order is independent of the noise"
     )
+    ONE_IN_FLIGHT = (
+        "a worker reads the model only after its last gradient has been applied; the arrival order "
+        "is independent of the noise"
+    )
+    EACH_SECOND_MOMENT = "E||g_i(x)||^2 <= Gmax2 for every worker and every x"
+    WEIGHTS = "i_t, a_tl and the weights pi_t >= 0 are independent of the noise"
 
 
 INDEPENDENT_NOISE = frozenset({Assumption.UNBIASED, Assumption.INDEPENDENT, Assumption.VARIANCE})

@@ -20,6 +20,7 @@ ONLY_WORKER_0 = "first"
 STEP_THEN_MIX = "atc"  # adapt, then combine
 MIX_THEN_STEP = "cta"  # combine, then adapt
 PUSH_SUM = "share"
+STALE_GOSSIP = "stale"  # under SSP; a step is one gradient
 PAIRWISE = "pairs"  # a random worker steps, then a random pair averages
 
 # Topologies. In push-sum, a worker splits its mass equally among itself and its out-neighbours.

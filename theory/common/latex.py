@@ -26,6 +26,11 @@ SYMBOLS = {  # keyed like `theory.symbols.MEANING`
     L_rms.name: r"\tilde{L}",
     "taumax": r"\tau_{\max}",
     "tauavg": r"\bar{\tau}",
+    "pi1": r"\pi_{(1)}",
+    "pi2": r"\pi_{(2)}",
+    "pimax": r"\pi_{\max}",
+    "Rw": "R_w",
+    "Dw": "D_w",
     "tauC": r"\tau_C",
     choices.WEIGHT_IMBALANCE: r"\chi",
 }
@@ -36,6 +41,7 @@ SQUARED_SYMBOLS = {
     choices.ZETA2_STAR: r"\zeta_{\star}",
     "R2": "R",
     "G2": "G",
+    "Gmax2": r"G_{\max}",
 }
 # In the two tables, |...| is a norm, E an expectation, and AVG_t and AVG_i are means.
 SHORTHAND = {
@@ -48,6 +54,8 @@ SHORTHAND = {
 MEASURES = {
     "GRADSQ": r"AVG_t E |\nabla f(v_t)|^2",
     "GRADSQ_X": r"AVG_t E |\nabla f(x_t)|^2",
+    "GRADSQ_XY": r"AVG_t E (|\nabla f(x_t)|^2 + |\nabla f(y_t)|^2)",
+    "GRADSQ_Z": r"AVG_t \frac{\pi_t}{\pi_{(1)}} E |\nabla f(z_t)|^2",
     "GRAD1": r"AVG_t E |\nabla f(v_t)|_1",
     "CLIPPED_GRAD": r"AVG_t \min(|\nabla f(v_t)|, c) |\nabla f(v_t)|",
     "GAP": "AVG_t E f(v_t) - f*",
@@ -94,6 +102,8 @@ ASSUMPTIONS = {
     "CONTRACTION": r"$E |C(x) - x|^2 \le (1 - \delta) |x|^2$",
     "UNBIASED_COMPRESSION": r"$E C(x) = x$ given $x$, and $E |C(x) - x|^2 \le \omega |x|^2$",
     "SECOND_MOMENT": r"$AVG_i E |g_i|^2 \le G^2$ at every step",
+    "EACH_SECOND_MOMENT": r"$E |g_i(x)|^2 \le G_{\max}^2$ for every worker and every $x$",
+    "WEIGHTS": r"$i_t$, $a_{tl}$ and the weights $\pi_t \ge 0$ are independent of the noise",
     "BOUNDED_DELAY": r"gradients are delayed by $\tau$ steps (at most $\tau$ if all workers "
     "share one model), independently of the noise",
     "BOUNDED_DISTANCE": r"$\frac{1}{2} E |x_t - x*|^2 \le F^2$ for all $t \le T$",

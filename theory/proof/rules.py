@@ -22,7 +22,7 @@ from theory.common.algebra import is_zero
 from theory.proof.derivation import Proof
 from theory.proof.facts import Identity, ProofLine, Scope, depends_on_step
 from theory.proof.forms import ONE, Atom, Form, Inequality, Inner, Norm, Scalar, cancel_factors
-from theory.symbols import H, T, k, rho, t
+from theory.symbols import H, T, k, pi_t, rho, t
 
 
 def geometric_series(r: sp.Expr, steps: sp.Expr) -> sp.Expr:
@@ -180,7 +180,9 @@ def unroll_weighted(
     next_weight = weight.subs(t, t + 1)
     if not proof.domain.nonnegative(weight) or not is_zero(next_weight * r - weight):
         proof.refuse(f"{weight} does not telescope the factor {r}")
-    if not proof.domain.nonnegative(next_weight, strict=True) or sp.Tuple(r, c, weight).has(k, T):
+    if not proof.domain.nonnegative(next_weight, strict=True) or sp.Tuple(r, c, weight).has(
+        k, T, pi_t
+    ):
         proof.refuse(f"the weight {weight} may vanish, or the recursion depends on k or T")
 
     # w_T x_T <= w_0 x_0 + sum_t w_{t+1} c_t
@@ -311,7 +313,7 @@ def abel_sum(
     facts = proof._facts
     label = proof.new_label("add up")
     uses = facts.line(claim, Scope.ALWAYS), facts.line_of_bound(before, maximum, Scope.ALWAYS)
-    depends_on_k = sp.Tuple(*claim.form.terms.values()).has(k)
+    depends_on_k = sp.Tuple(*claim.form.terms.values()).has(k, pi_t)
     if depends_on_step(facts.expand_bounds(maximum)) or not after.nonnegative or depends_on_k:
         why = f"{after} may be negative, or {maximum} or a coefficient may vary within a round"
         proof.refuse(why)
@@ -482,7 +484,7 @@ def transfer_bound(proof: Proof, atom: Atom, bound: sp.Expr, to: Atom) -> Inequa
     facts = proof._facts
     line = facts.line_of_bound(atom, bound, Scope.ALWAYS, Scope.ROUND)
     always = line.scope is Scope.ALWAYS
-    if not atom.nonnegative or facts.expand_bounds(bound).has(t):
+    if not atom.nonnegative or facts.expand_bounds(bound).has(t, pi_t):
         proof.refuse(f"{atom} may be negative, or its bound depends on t")
     scope = Scope.ALWAYS if always else Scope.READ
     reason = "by {}"

@@ -30,6 +30,7 @@ from theory.testbed.recursions.events import Delays
 from theory.testbed.recursions.servers import visible_updates
 from theory.testbed.recursions.views import views_of
 from theory.testbed.trial import Trial
+from theory.testbed.weights import WeightedProblem
 
 Array = NDArray[Any]
 
@@ -313,3 +314,29 @@ class SimulatedRun:
         clock, worker = np.divmod(self.t, self.trial.n)
         visible = clock < views_of(self.trial)[0].visible[:, worker]
         return np.asarray((self.t < self.t[:, None]).astype(float) - visible)
+
+    # --- weights ---
+
+    @property
+    def weighted(self) -> WeightedProblem:
+        """The problem, with the worker and the weight of each step."""
+        if not isinstance(self.oracle, WeightedProblem):
+            raise ProofError("the recursion does not weight its gradients")
+        return self.oracle
+
+    @property
+    def pi_t(self) -> Array:
+        """The weight of each step's gradient, (steps,)."""
+        return self.weighted.order.weights
+
+    @cached_property
+    def corrected(self) -> Array:
+        """The iterate z: v without what the workers have added beyond their shares."""
+        return self.virtual + self.lr * self.weighted.correction(self.virtual)
+
+    @cached_property
+    def correction_change(self) -> Array:
+        """The change of sum_i d_i' grad f_i from v to v', per unit of the step's weight."""
+        before = self.weighted.correction(self.virtual, after_step=True)
+        after = self.weighted.correction(next_step(self.virtual), after_step=True)
+        return np.asarray((after - before) / self.scalar(np.where(self.pi_t, self.pi_t, np.inf)))

@@ -20,7 +20,7 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from theory._compat import RENAMED
-from theory.common.choices import DISTANCE_BOUND, NUM_WORKERS
+from theory.common.choices import DISTANCE_BOUND, NUM_WORKERS, STALE_GOSSIP
 from theory.proof.runs import Array, SimulatedRun, deviation, mean, next_step, sq_norm
 from theory.statement import Assumption
 
@@ -67,6 +67,8 @@ class ProofSetting:
     @property
     def assumes(self) -> set[Assumption]:
         """What the recursion presupposes: a server that counts single gradients has one f."""
+        if self.trial_fields.get("gossip") == STALE_GOSSIP:
+            return set()
         one_objective = NUM_WORKERS in self.parameters and DISTANCE_BOUND not in self.parameters
         return {Assumption.IDENTICAL_OBJECTIVES} if one_objective else set()
 

@@ -84,6 +84,7 @@ class Trajectory:
     delays: NDArray[np.int64] | None = None  # y_t = v_{t - delays_t} if asynchronous, (S, T)
     view_mismatches: NDArray[np.int64] | None = None
     inputs: Floats | None = None  # the compressor's inputs, divided by the step size
+    weights: Floats | None = None  # of the gradients in v, (T,), if they are not all 1
 
 
 @dataclass(frozen=True)

@@ -69,6 +69,8 @@ class Synthetic(Problem):
         found[choices.SIGMA_L1] = float(np.sqrt(self.d * self.sigma2))
         if self.gradient_bound is not None:
             found["G2"] = (self.gradient_bound + np.sqrt(zeta2)) ** 2 + self.sigma2
+            largest_term = np.linalg.norm(self.s, axis=1).max()
+            found["Gmax2"] = (self.gradient_bound + largest_term) ** 2 + self.sigma2
         return found
 
 

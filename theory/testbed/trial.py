@@ -24,6 +24,8 @@ from theory.testbed.draws import Draws
 from theory.testbed.graph_constants import COMPRESSED_GOSSIP, CORRECTED_GOSSIP
 from theory.testbed.heterogeneous import HeterogeneousQuadratic
 from theory.testbed.measured import CheckResult, Trajectory
+from theory.testbed.stale_gossip import gossip_weights
+from theory.testbed.weights import WeightedProblem
 
 
 @dataclass(frozen=True)
@@ -49,7 +51,7 @@ class Trial:
     No single field names the algorithm. `recursions.simulate.simulate` selects it, mainly by:
 
     sqrt_schedule          a server whose workers read stale views; set `staleness` too
-    staleness              a server that applies T gradients one at a time
+    staleness              a server that applies T gradients one at a time, or stale gossip
     ssp_staleness          stale synchronous parallel (SSP) SGD, in T rounds
     moving_rate            elastic averaging (EASGD)
     gossip, topology, H    how, with whom and how often workers average
@@ -109,7 +111,18 @@ class Trial:
 
     def oracle(self) -> Problem:
         """Return the test problem; parameter-server trials use a single objective f."""
-        return problem(self.problem, self.n if self.staleness is None else 1, **self.options)
+        oracle = problem(self.problem, self.objectives, **self.options)
+        return self.weighted(oracle) if self.gossip == choices.STALE_GOSSIP else oracle
+
+    @property
+    def objectives(self) -> int:
+        """The number of objectives f_i."""
+        return self.n if self.staleness is None or self.gossip == choices.STALE_GOSSIP else 1
+
+    def weighted(self, oracle: Problem) -> WeightedProblem:
+        """Return `oracle` with the weights of stale gossip."""
+        order = gossip_weights(self.topology, self.n, self.T // self.n, self.staleness)
+        return WeightedProblem.of(oracle, order)
 
     def as_expected(self, results: Sequence[CheckResult]) -> bool:
         """Whether all checks pass or, for a negative control, the designated check fails."""

@@ -23,7 +23,7 @@ from theory.common.statistics import Estimate, exact_slope, slope
 from theory.symbols import T, t
 from theory.testbed import Floats
 from theory.testbed.exact.moments import has_exact_moments, moments
-from theory.testbed.measured import measure
+from theory.testbed.measured import TOLERANCE as ROUNDING
 from theory.testbed.recursions.simulate import simulate
 from theory.testbed.trial import Trial
 from theory.verify.suite import STEP_INEQUALITIES
@@ -78,7 +78,8 @@ def slopes(theorem: str) -> tuple[Slope, ...]:
     rate_n = float(tuned.rate_n)
     distinct = {(trial.T, trial.n): trial for trial in (*by_T, *by_n)}  # the two grids cross
     errors = {point: _error(trial) for point, trial in distinct.items()}
-    return _slope("T", T_grid, by_T, rate_t, errors), _slope("n", n_grid, by_n, rate_n, errors)
+    in_T = _slope("T", T_grid, by_T, rate_t, errors)
+    return (in_T, _slope("n", n_grid, by_n, rate_n, errors)) if n_grid else (in_T,)
 
 
 def _slope(
@@ -121,5 +122,6 @@ def _error(trial: Trial) -> Floats:
     """Return the error that the theorem bounds: exact, (1,), or of every seed, (S,)."""
     if has_exact_moments(trial):
         return moments(trial).bounded_quantity(THEOREMS[trial.theorem].measure)[-1:]
-    measured = measure(simulate(trial), trial.step_sizes(), trial.oracle())
-    return STEP_INEQUALITIES[trial.theorem].quantity(measured)
+    checks = STEP_INEQUALITIES[trial.theorem]
+    measured = checks.statistics(simulate(trial), trial.step_sizes(), trial.oracle(), ROUNDING)
+    return checks.quantity(measured)

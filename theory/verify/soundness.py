@@ -37,10 +37,21 @@ def _clipped_measure(run: SimulatedRun) -> Array:
     return np.asarray(np.minimum(norm, run.trial.clip or np.nan) * norm)
 
 
+def _weighted_measure(run: SimulatedRun) -> Array:
+    if run.trajectory.weights is None:
+        return run.scalar(np.nan)  # which equals nothing
+    return run.scalar(run.pi_t / run.values["pi1"]) * sq_norm(run.gradient(run.corrected))
+
+
 # For each measure: the steps for which its bound must have been derived, and its value on a run.
 _MEASURES: dict[Measure, tuple[tuple[Scope, ...], Callable[[SimulatedRun], Array]]] = {
     Measure.GRADSQ: (_AVERAGE, lambda r: sq_norm(r.gradient(r.virtual))),
     Measure.GRADSQ_X: (_AVERAGE, lambda r: sq_norm(r.gradient(r.x))),
+    Measure.GRADSQ_XY: (
+        _AVERAGE,
+        lambda r: sq_norm(r.gradient(r.x)) + sq_norm(r.gradient(r.query)),
+    ),
+    Measure.GRADSQ_Z: (_AVERAGE, _weighted_measure),
     Measure.GRAD1: (_AVERAGE, lambda r: dot(r.gradient(r.virtual), np.sign(r.gradient(r.virtual)))),
     Measure.CLIPPED_GRAD: (_AVERAGE, _clipped_measure),
     Measure.GAP: (_AVERAGE, lambda r: r.gap(r.virtual)),

@@ -52,7 +52,6 @@ from theory.testbed.measured import (
     UPDATE_CHECK,
     CheckResult,
     Trajectory,
-    measure,
     sq_norm,
 )
 from theory.verify.suite import STEP_INEQUALITIES
@@ -84,7 +83,7 @@ def evaluate(
 
     # Each inequality left <= right is judged by the ratio of its sides' means over the seeds.
     step_sizes = checks.step_sizes(values)
-    measured = measure(run, step_sizes, oracle, tolerance)
+    measured = checks.statistics(run, step_sizes, oracle, tolerance)
     sides = {name: check(measured, values) for name, check in checks.by_name.items()}
     sides["bound"] = checks.quantity(measured), THEOREMS[theorem].at(**bound_values)
     ratios = {name: ratio(left, right, coverage) for name, (left, right) in sides.items()}

@@ -78,13 +78,13 @@ class _GenericTrial(Trial):
     """A trial on `_GenericProblem`; `options` holds the symbols' values."""
 
     def oracle(self) -> Problem:
-        n = self.n if self.staleness is None else 1
+        n = self.objectives
         d = 6
         values = self.options
         rng = np.random.default_rng(values["seed"])
         a, b = rng.uniform(0.3, 1, (2, 1 if values["identical"] else n, d))
 
-        return _GenericProblem(
+        problem = _GenericProblem(
             n=n,
             d=d,
             L=1.0,
@@ -94,6 +94,9 @@ class _GenericTrial(Trial):
             a=a,
             b=deviation(b),
         )
+        if self.gossip == choices.STALE_GOSSIP:
+            return self.weighted(problem).with_shares(rng.dirichlet(np.ones(n)))
+        return problem
 
     def step_sizes(self) -> Floats:
         if self.step_offset is None:

@@ -13,7 +13,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from theory.common import choices
-from theory.testbed import Floats, Problem, Synthetic
+from theory.testbed import Floats, LeastSquares, Problem
 from theory.testbed.draws import Draws
 from theory.testbed.recursions.delayed import arrival_schedules
 from theory.testbed.recursions.events import Ints, activation_order, earlier_rounds
@@ -45,7 +45,7 @@ class LibraryDraws(Draws):
 
     def gradients(self, seed: int, oracle: Problem, steps: int, workers: int) -> NDArray[Any]:
         """Return the noise or the sample of every gradient, (steps, workers, ...)."""
-        purpose = NOISE if isinstance(oracle, Synthetic) else SAMPLES
+        purpose = SAMPLES if isinstance(oracle, LeastSquares) else NOISE
         if self.trial.noise == "frozen":
             keys = [(worker, 0) for worker in range(workers)]
         else:
@@ -86,7 +86,7 @@ class LibraryDraws(Draws):
     def _workers_and_steps(self, seed: int, columns: int) -> list[tuple[int, int]]:
         """Return the library's worker, and its own step, for the recursion's (T, columns) draws."""
         trial = self.trial
-        if trial.sqrt_schedule is not None:
+        if trial.sqrt_schedule is not None or trial.gossip == choices.STALE_GOSSIP:
             return [(t % trial.n, t // trial.n) for t in range(trial.T)]
         if trial.staleness is not None:
             active = arrival_schedules(trial)[0].worker

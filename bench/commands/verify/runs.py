@@ -12,7 +12,7 @@ from dataclasses import replace
 
 import numpy as np
 
-from bench.commands.verify import components, decentralized, pairwise, server
+from bench.commands.verify import components, decentralized, pairwise, server, stale_gossip
 from bench.commands.verify.caching import with_cached_noise
 from bench.commands.verify.server import view_trajectories
 from bench.commands.verify.spec import TrialSpec
@@ -35,6 +35,7 @@ from mpiddl.train import Run
 from mpiddl.variant import Variant
 from theory.common import choices
 from theory.testbed.measured import Trajectory
+from theory.testbed.stale_gossip import gossip_weights
 
 
 def build(spec: TrialSpec, seed: int) -> Run:
@@ -56,6 +57,8 @@ def build(spec: TrialSpec, seed: int) -> Run:
     if spec.sqrt_schedule is not None:
         objective = server.SqrtSchedule(objective, spec.sqrt_schedule, spec.n)
         spec = replace(spec, lr=1.0)
+    if spec.staleness is not None and spec.gossip == choices.STALE_GOSSIP:
+        return stale_gossip.build(spec, objective, spec.staleness)
     if spec.staleness is not None:
         return server.build(spec, objective, spec.staleness, seed)
     if spec.ssp_staleness is not None:  # T counts the gradients of one worker
@@ -107,6 +110,9 @@ def to_trajectory(spec: TrialSpec, outcomes: Sequence[Outcome]) -> Trajectory:
     if spec.sqrt_schedule is not None:
         y, g, v, mismatches = view_trajectories(spec, outcomes)
         return Trajectory(y, g, v, view_mismatches=mismatches)
+    if spec.gossip == choices.STALE_GOSSIP:
+        order = gossip_weights(spec.topology, spec.n, spec.T // spec.n, spec.staleness)
+        return stale_gossip.weighted_trajectory(order, spec.lr, outcomes)
     if spec.staleness is not None:
         pushes = server.trajectories(outcomes)
         if components.sends_updates(spec):

@@ -71,7 +71,7 @@ def build(spec: TrialSpec, problem: Problem, staleness: float, seed: int) -> Run
 
 def arrivals(spec: TrialSpec, seed: int) -> Arrivals | None:
     """Return the pushes that the model predicts, or None if the trial has no stale server."""
-    if spec.staleness is not None:
+    if spec.staleness is not None and spec.ranks > spec.n:
         staleness = spec.staleness
         rounds = spec.T // spec.n
     elif spec.ssp_staleness is not None:

@@ -4,6 +4,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from theory.common.choices import STALE_GOSSIP
+
 
 @dataclass(frozen=True)
 class TrialSpec:
@@ -31,7 +33,7 @@ class TrialSpec:
     masks: str  # of random-k: independent or shared
     noise: str  # independent, shared by workers, frozen over steps, or skewed
     initialization: str  # common or distinct
-    staleness: float | None  # the bound of a parameter server; None without a server
+    staleness: float | None  # the bound of a parameter server or of stale gossip
     speeds: str  # the workers' speed profile
     ssp_staleness: int | None = None  # if set, SSP with an objective per worker
     moving_rate: float = 0.0  # of EASGD
@@ -39,5 +41,7 @@ class TrialSpec:
     @property
     def ranks(self) -> int:
         """The number of ranks required: the workers and the server, if any."""
+        if self.gossip == STALE_GOSSIP:
+            return self.n
         stale = self.staleness is not None or self.ssp_staleness is not None
         return self.n + (stale or self.moving_rate > 0)

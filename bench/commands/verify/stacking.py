@@ -24,7 +24,8 @@ def separable(spec: TrialSpec) -> bool:
     """Whether no norm or selection couples the coordinates, and all seeds have the same order."""
     elementwise = spec.compressor in ("identity", choices.UNSCALED_SIGN)
     elementwise &= spec.optimizer in ("sgd", choices.SIGN_SGD)
-    return elementwise and spec.ranks == spec.n and spec.gossip != choices.PAIRWISE
+    is_replayed = spec.gossip in (choices.PAIRWISE, choices.STALE_GOSSIP)
+    return elementwise and spec.ranks == spec.n and not is_replayed
 
 
 class StackedProblem(ProblemWrapper):

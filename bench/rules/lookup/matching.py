@@ -14,7 +14,7 @@ from mpiddl.variant import Variant
 from theory.catalogue import THEOREMS
 from theory.common.choices import FULL_FEEDBACK
 from theory.curves.algorithm import Algorithm
-from theory.curves.guarantees import NoTheorem, select_theorem
+from theory.curves.guarantees import SEVERAL_ORDERS, NoTheorem, select_theorem
 from theory.statement import Assumption
 from theory.symbols import symbol
 from theory.theorem import Theorem
@@ -49,13 +49,15 @@ DIGITS = 12  # of a graph's constants, beyond which they are rounding errors
 
 def matching_theorem(variant: Variant, workers: int) -> tuple[Theorem, dict[str, float]]:
     """Return the theorem, and the values that the variant gives its symbols; else NoTheorem."""
-    algorithm = _algorithm(variant, workers)
+    algorithm = described_algorithm(variant, workers)
 
     # Any schedule but `whole` may cut a larger model into several blocks.
     has_one_block = len(algorithm.blocks) == 1 and str(variant.schedule) == "whole"
     name, specific = select_theorem(algorithm, replicated=has_one_block)
     if name == "diana" and not has_one_block:
         raise NoTheorem("diana has one omega, and here each bucket or shard has its own")
+    if name == "async-weighted" and not has_one_block:
+        raise NoTheorem(SEVERAL_ORDERS)
 
     theorem = THEOREMS[name]
     values: dict[str, float] = {"n": workers, "H": algorithm.period}
@@ -68,7 +70,7 @@ def matching_theorem(variant: Variant, workers: int) -> tuple[Theorem, dict[str,
     return theorem, {x: value for x, value in values.items() if x in {"n", *theorem.symbol_names}}
 
 
-def _algorithm(variant: Variant, workers: int) -> Algorithm:
+def described_algorithm(variant: Variant, workers: int) -> Algorithm:
     """Describe a variant, or raise ConfigurationError if the library would not train it."""
     with warnings.catch_warnings(action="ignore"):  # advice on a model that is not the user's
         run = Run(variant, problem("iso", workers, seed=0, d=SIZE), rounds=1)

@@ -49,6 +49,8 @@ NAMES = {
     "qsgd-nonconvex-shared",
     "fedpaq-nonconvex",
     "qsparse-local-sgd",
+    "asgd-any-delay",
+    "async-weighted",
     "asgd-nonconvex",
     "asgd-quant",
     "asgd-feedback",

@@ -22,8 +22,8 @@ import numpy as np
 
 from theory import catalogue
 from theory.common import choices
-from theory.testbed import Floats
-from theory.testbed.measured import NO_MESSAGES, RunStats, Trajectory
+from theory.testbed import Floats, Oracle
+from theory.testbed.measured import NO_MESSAGES, RunStats, Trajectory, measure
 
 Values: TypeAlias = Mapping[str, float]
 Check: TypeAlias = Callable[[RunStats, Values], tuple[Floats, Floats | float]]
@@ -60,6 +60,7 @@ class TheoremChecks:
     step_sizes: Callable[[Values], Floats] = constant_steps
     bound_values: Callable[[Values], Values] = dict
     directions: Callable[[Trajectory, Values], Floats] = mean_gradients
+    statistics: Callable[[Trajectory, Floats, Oracle, float], RunStats] = measure
 
     def with_checks(self, **checks: Check) -> TheoremChecks:
         """Return a copy with `checks` added or replaced."""

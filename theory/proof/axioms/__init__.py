@@ -21,6 +21,7 @@ from theory.proof.axioms import (
     sampling,
     signs,
     stability,
+    weights,  # noqa: F401 - registers its axioms
     workers,
 )
 from theory.proof.axioms.base import AXIOMS

@@ -12,7 +12,7 @@ import sympy as sp
 from theory.proof.axioms.base import Terms, axiom
 from theory.proof.forms import ONE, Form, Scalar, Vector, norm2
 from theory.statement import Assumption, Status
-from theory.symbols import s, sigma2, tauavg, tauC, taumax, workers
+from theory.symbols import L, gam, s, sigma2, tauavg, tauC, taumax, workers
 
 SUMMATION_ORDER = "exchanging the order of summation"
 HO_SOURCE = "after Ho et al. 2013: bounded staleness limits the pushes between a read and a push"
@@ -87,6 +87,38 @@ def ssp_max_delay(delay: Scalar) -> Terms:
 def ssp_concurrency(concurrency: Scalar) -> Terms:
     """Each of the other workers has at most one gradient in flight."""
     return {"workers": Form.of(ONE, workers - 1), "concurrency": Form.of(concurrency, -1)}
+
+
+@axiom(Status.ASSUMED, "a worker reads again only after its push", Assumption.ONE_IN_FLIGHT)
+def one_in_flight(concurrency: Scalar) -> Terms:
+    """Each of the other workers has at most one gradient in flight, whatever its delay."""
+    return ssp_concurrency.terms(concurrency)
+
+
+@axiom(
+    Status.SAMPLED,
+    "smoothness, Cauchy-Schwarz and the orthogonality of the noise",
+    *(Assumption.SMOOTH, Assumption.UNBIASED, Assumption.VARIANCE),
+)
+def gradient_change(
+    now: Vector, read: Vector, h_squares: Scalar, g_squares: Scalar, delay: Scalar, span: sp.Expr
+) -> Terms:
+    """The gradient h = grad f(x) changes much over a delay only if it is large for K >= 1 steps.
+
+    For a read at step a, and the exact gradients g that were applied since,
+    |h_t - h_a|^2 <= (4/K) sum_{a..t} |h|^2 + gam^2 L^2 ((8K/3) sum_{W_t} |g|^2 + 4 tau_t sigma2).
+    """
+    # If tau_t < 2 K, use |h_t - h_a| <= gam L |sum g + sum xi|, and square with factors 4/3 and 4.
+    # Otherwise average |h_t| <= |h_{t-j}| + gam L (sum |g| + |sum xi|) over j < K, with sums of j
+    # steps. By Cauchy-Schwarz, the three averages have squares of at most (1/K) sum |h|^2,
+    # (K/3) sum |g|^2 and (K/2) sigma2. Square with the factors 2, 4 and 4. Bound h_a likewise by
+    # the first K steps, and use |h_t - h_a|^2 <= 2 |h_t|^2 + 2 |h_a|^2.
+    return {
+        "gradients": 4 / span * (Form.of(h_squares) + norm2(now)),
+        "updates": Form.of(g_squares, 8 * gam**2 * L**2 * span / 3),
+        "noise": Form.of(delay, 4 * gam**2 * L**2 * sigma2),
+        "change": -norm2(now - read),
+    }
 
 
 @axiom(Status.ASSUMED, "assumption on s", Assumption.LEAD)

@@ -30,7 +30,7 @@ RESCALING = {
     **dict.fromkeys(("zeta2", zeta2_star.name), zeta**2),
     **dict.fromkeys(("lam", "nu"), 1 - 1 / INVERSE_GAP),
     "a": sp.Integer(2),  # at 1, the term (a - 1)^2 / T^2 of the start would vanish
-    "G2": G**2,
+    **dict.fromkeys(("G2", "Gmax2"), G**2),
     choices.CONSENSUS_STEP: 1 / COUPLING_TIME,
     "delta": 1 / COMPRESSION_RATIO,  # k / d for top-k
     "omega": VARIANCE_FACTOR - 1,

@@ -94,10 +94,13 @@ class ExactMoments:
     gap: Floats
     distance2: Floats
     perturbation: Floats
+    read_gradient2: Floats | float = 0.0  # on a server, E|grad f(y)|^2 at the models read, (T,)
 
     def bounded_quantity(self, measure: Measure) -> Floats:
         """Return the left side of a bound at T = 1, 2, .., (T,)."""
         counts = np.arange(1, self.distance2.size)
+        if measure is Measure.GRADSQ_XY:
+            return np.cumsum(self.gradient2[:-1] + self.read_gradient2) / counts
         by_quantity: dict[str, Floats] = {
             "LAST_GAP": self.gap[1:],
             "GRADSQ": np.cumsum(self.gradient2[:-1]) / counts,
@@ -179,7 +182,8 @@ def _server_moments(trial: Trial, oracle: Quadratic) -> ExactMoments:
     """Moments of a server's model under the first seed's schedule, with E|x_t - y_t|^2."""
     arrivals = delayed.arrival_schedules(replace(trial, seeds=1))[0]
     squares, delay_error2 = delayed.second_moments(arrivals.read, trial.step_sizes(), oracle)
-    return _from_squares(squares, delay_error2.sum(axis=1), oracle)
+    exact = _from_squares(squares, delay_error2.sum(axis=1), oracle)
+    return replace(exact, read_gradient2=exact.gradient2[arrivals.read])
 
 
 def _from_squares(squares: Floats, perturbation: Floats, oracle: Quadratic) -> ExactMoments:

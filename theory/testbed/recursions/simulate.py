@@ -27,7 +27,7 @@ from theory.testbed import Floats, Problem, Synthetic, graph_constants
 from theory.testbed.draws import Draws
 from theory.testbed.graph_constants import COMPRESSED_GOSSIP, CORRECTED_GOSSIP
 from theory.testbed.measured import Trajectory
-from theory.testbed.recursions import compressed, delayed, servers, views
+from theory.testbed.recursions import compressed, delayed, servers, views, weighted
 from theory.testbed.recursions.compressed import compress, compressor_draws, skew_noise
 from theory.testbed.recursions.decentralized import (
     run_compressed_gossip,
@@ -36,6 +36,7 @@ from theory.testbed.recursions.decentralized import (
 )
 from theory.testbed.recursions.events import Ints, activation_order, activation_probabilities
 from theory.testbed.trial import Trial
+from theory.testbed.weights import WeightedProblem
 
 __all__ = ["compress", "exchange_steps", "gradient_draws"]
 __all__ += ["run_composed", "run_pairwise", "simulate"]
@@ -61,7 +62,9 @@ def simulate(trial: Trial) -> Trajectory:
             return run_push_sum(trial, starts)
         return _run_plain(trial, None, starts, np.zeros((trial.seeds, trial.T, trial.n, oracle.d)))
 
-    # A server that applies one gradient in each step, so a step has the draws of one worker.
+    # These apply one gradient in each step, so a step has the draws of one worker.
+    if isinstance(oracle, WeightedProblem):
+        return weighted.run(oracle, trial.lr, gradient_draws(replace(trial, n=1), oracle))
     if trial.sqrt_schedule is not None:
         return views.run(trial, oracle, gradient_draws(replace(trial, n=1), oracle))
     if trial.staleness is not None:

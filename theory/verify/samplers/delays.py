@@ -27,6 +27,7 @@ from theory.testbed.recursions.events import (
 )
 from theory.verify.samplers.instances import (
     DIM,
+    SMOOTHNESS,
     WORKERS,
     Floats,
     Instance,
@@ -36,6 +37,7 @@ from theory.verify.samplers.instances import (
 )
 
 x = Vector.mean("x")
+g = Vector.mean("g")
 SUM_OF_SQUARES = Scalar("squares")
 COUNT = Scalar("count")
 STEPS = 40
@@ -99,7 +101,57 @@ def _ssp_schedule(rng: np.random.Generator, statistic: Callable[[Delays], int]) 
     return Instance((COUNT,), {}, {COUNT: count}, {choices.NUM_WORKERS: n, "s": staleness})
 
 
+def _gradient_change(rng: np.random.Generator) -> Instance:
+    """The worst gradients h of a window without noise, or noise alone; f = x^2 / 2 and gam = 1."""
+    span = int(rng.choice([1, 2, 8, 16]))
+    delay = int(rng.choice([1, span, 2 * span - 1, 2 * span, 8 * span]))
+    sigma2 = float(rng.random() < 0.25)
+
+    # The right side is a quadratic form in h. For its value, this h has the largest change.
+    unit = np.eye(delay + 1)
+    steps = np.diff(unit, axis=0)
+    form = 4 / span * unit + 8 / 3 * span * steps.T @ steps
+    h = (1 - sigma2) * np.linalg.solve(form, unit[-1] - unit[0])
+
+    # Two outcomes give the summed noise its variance.
+    now = h[-1] + np.sqrt(delay * sigma2) * np.array([1, -1]).reshape(2, 1, 1)
+    scalars = {
+        SUM_OF_SQUARES: float(np.sum(h[:-1] ** 2 + sigma2 * np.arange(delay))),
+        Scalar("updates"): float(np.sum(np.diff(h) ** 2)),
+        COUNT: delay,
+    }
+    vectors = {"x": now, "g": np.full_like(now, h[0])}
+    symbols = {"gam": 1, "L": 1, "sigma2": sigma2}
+    return Instance((x, g, *scalars, sp.Integer(span)), vectors, scalars, symbols)
+
+
+def _combination(rng: np.random.Generator) -> tuple[Floats, sp.Expr]:
+    """Return sum_j c_j u_j of unit vectors, and sum_j |c_j|; sometimes all terms are parallel."""
+    factors = rng.normal(size=WORKERS)
+    vectors = random_vectors(rng)
+    if rng.random() < 0.5:
+        vectors = np.sign(factors)[:, None] * vectors[:, :1]
+    vectors /= np.linalg.norm(vectors, axis=-1, keepdims=True)
+    return factors[None] @ vectors, sp.Float(np.abs(factors).sum())
+
+
+def _gradient_combination(rng: np.random.Generator) -> Instance:
+    total, size = _combination(rng)
+    return Instance((x, size), {"x": 3 * total}, {}, {"Gmax2": 9})
+
+
+def _smooth_combination(rng: np.random.Generator) -> Instance:
+    """Each gradient changes by L |x|, as if its Hessian were L times a reflection."""
+    total, size = _combination(rng)
+    step = rng.normal(size=total.shape)
+    vectors = {"g": SMOOTHNESS * np.linalg.norm(step) * total, "x": step}
+    return Instance((g, x, size), vectors, {}, {"L": SMOOTHNESS})
+
+
 DELAY_SAMPLERS: dict[str, Sampler] = {
+    "gradient_change": _gradient_change,
+    "gradient_combination": _gradient_combination,
+    "smooth_combination": _smooth_combination,
     "cauchy_schwarz": _cauchy_schwarz,
     "exchange_window_sums": _window_sums,
     "delay_by_concurrency": _mean_delay,
@@ -160,7 +212,6 @@ STABILITY_SAMPLERS: dict[str, Sampler] = {
 
 STEP_SUM = Scalar("step sum")
 STEP = Scalar("step")
-g = Vector.mean("g")
 w = Vector.mean("w")
 
 
