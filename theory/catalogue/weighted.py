@@ -105,6 +105,7 @@ def weighted_descent(proof: Proof) -> sp.Expr:
     """
     h = Vector.mean("h")
     e = Vector.mean("err")
+    m = Vector.mean("m")
     xi = NOISE.part("mean")
     noise, weight, weight2, measured = map(Scalar, ("noise", "weight", "weight2", "weighted |h|^2"))
     e_bound = _step_error(proof, e)
@@ -113,7 +114,8 @@ def weighted_descent(proof: Proof) -> sp.Expr:
     claim = proof.axiom("descent", F, F_NEXT, h, -gam * pi_t * (h + e + xi))
     claim = proof.substitute(claim, proof.axiom("young", h + e, xi, UNIT), cross_term(e, xi))
     claim = lemmas.drop_noise(proof, claim)
-    claim = proof.substitute(claim, proof.axiom("square", h + e), cross_term(h, e))
+    claim = proof.substitute(claim, proof.define_vector(m, h + e), cross_term(h, e))
+    claim = proof.absorb(claim, sq(m), at={gam: 1 / (2 * L * pi_t)})
 
     # Name each term that has the weight in it, so that all coefficients are constant.
     for fact, atom in (
@@ -145,8 +147,8 @@ THEOREM = Theorem(
     source=replace(pairwise.THEOREMS[-1].source, reference="AD-PSGD; the bound is derived here"),
     measure=Measure.GRADSQ_Z,
     statement="Worker i_t takes gradient t at y_t = x_0 - gam sum_{l<t} a_tl g_l, and v_{t+1} = "
-    "v_t - gam pi_t g_t. f = sum_i w_i f_i, for any shares w_i >= 0 with sum 1. d_ti = sum_{l<t} "
-    "pi_l ([i_l = i] - w_i), and z_t = v_t + gam sum_i d_ti grad f_i(v_t).",
+    "v_t - gam pi_t g_t. Here f = sum_i w_i f_i, for any shares w_i >= 0 with sum 1. d_ti = "
+    "sum_{l<t} pi_l ([i_l = i] - w_i), and z_t = v_t + gam sum_i d_ti grad f_i(v_t).",
     assumes=frozenset({Assumption.SMOOTH, Assumption.UNBIASED, Assumption.VARIANCE})
     | {Assumption.EACH_SECOND_MOMENT, Assumption.WEIGHTS},
     conditions=(2 * gam * L * pimax <= 1,),
