@@ -46,7 +46,7 @@ from theory.symbols import (
     workers,
 )
 from theory.testbed import Floats, Oracle
-from theory.testbed.measured import RunStats, Trajectory, measure, sq_norm
+from theory.testbed.measured import RunStats, Trajectory, measure, sq_norm, zero_if_rounding
 from theory.testbed.trial import Trial, controls_only, with_controls
 from theory.testbed.weights import WeightedProblem
 from theory.theorem import Reduction, Theorem, TunedStep
@@ -187,7 +187,7 @@ def _measure_at_z(run: Trajectory, steps: Floats, oracle: Oracle, tolerance: flo
     return replace(
         measure(run, steps, oracle, tolerance),
         gradient2=weights / weights.mean() * sq_norm(h[:, :, 0]),
-        gradient_error2=sq_norm(error[:, :, 0]),
+        gradient_error2=zero_if_rounding(sq_norm(error[:, :, 0]), sq_norm(z / gam), tolerance),
     )
 
 

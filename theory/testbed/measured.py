@@ -157,12 +157,12 @@ def measure(
         input2 = sq_norm(step_sizes[:, None, None] * run.inputs).mean(axis=-1)
 
     return RunStats(
-        noise2=_zero_if_rounding(sq_norm(g.mean(axis=2) - m), sq_norm(g), tolerance),
+        noise2=zero_if_rounding(sq_norm(g.mean(axis=2) - m), sq_norm(g), tolerance),
         gradient2=sq_norm(gradient),
         mean_gradient2=sq_norm(m),
-        gradient_error2=_zero_if_rounding(sq_norm(gradient - m), sq_norm(gradient), tolerance),
-        summed_noise2=_zero_if_rounding(summed_noise2, sq_norm(g), tolerance),
-        perturbation=_zero_if_rounding(distance2, sq_norm(v), tolerance),
+        gradient_error2=zero_if_rounding(sq_norm(gradient - m), sq_norm(gradient), tolerance),
+        summed_noise2=zero_if_rounding(summed_noise2, sq_norm(g), tolerance),
+        perturbation=zero_if_rounding(distance2, sq_norm(v), tolerance),
         second_moment=sq_norm(g).mean(axis=-1),
         gradient_l1=np.abs(gradient).sum(axis=-1),
         alignment=np.divide(progress, step_sizes, np.zeros_like(progress), where=step_sizes > 0),
@@ -193,7 +193,7 @@ def sq_norm(x: Floats) -> Floats:
     return norm2
 
 
-def _zero_if_rounding(small: Floats, large: Floats, tolerance: float) -> Floats:
+def zero_if_rounding(small: Floats, large: Floats, tolerance: float) -> Floats:
     """Return `small`, or zeros if it is rounding error relative to the squared norms `large`."""
     return np.zeros_like(small) if small.max() <= tolerance**2 * large.max() else small
 

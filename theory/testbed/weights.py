@@ -27,13 +27,6 @@ class GradientWeights:
     weights: Floats  # pi, (T,)
     shares: Floats  # (n,)
 
-    def first(self, count: int) -> GradientWeights:
-        """Return the start of the run, with the shares of the weight that workers have in it."""
-        workers = self.workers[:count]
-        weights = self.weights[:count]
-        shares = np.bincount(workers, weights, len(self.shares)) / weights.sum()
-        return GradientWeights(workers, self.coefficients[:count, :count], weights, shares)
-
     @property
     def read_errors(self) -> Floats:
         """The coefficients of the gradients in (y_t - v_t) / gam, (T, T)."""

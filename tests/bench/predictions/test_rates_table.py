@@ -13,7 +13,7 @@ from bench.predictions.planning import plan_row
 from tests.bench.tables import table_of
 from theory.catalogue import THEOREMS
 from theory.curves.algorithm import Algorithm
-from theory.curves.guarantees import _largest_lead
+from theory.curves.guarantees import _largest_lead, select_for_any_order
 from theory.curves.measures import _steps_of_v, measure
 from theory.curves.orders import ArrivalOrder
 from theory.questions.summary.table import Combination, rows
@@ -94,8 +94,11 @@ def mismatch(setting, result):
 @pytest.mark.parametrize(("setting", "objective"), ENTRIES, ids=str)
 def test_the_bench_selects_a_theorem_about_the_recursion_of_each_entry(setting, objective):
     result = ENTRIES[setting, objective]
-    if "one random worker at a time" in result.remarks:  # the library only runs this in a replay
-        assert "one random worker" in mismatch(setting, result)
+    if result.theorem in ("asgd-any-delay", "async-weighted"):  # as in the measured rates
+        for text in variants(setting, result):
+            iid = "IID data" in result.remarks
+            _, plan, _ = planned(text, iid)
+            assert select_for_any_order(plan.algorithm, iid)[0] == result.theorem
     else:
         assert mismatch(setting, result) == ""
 
@@ -103,7 +106,7 @@ def test_the_bench_selects_a_theorem_about_the_recursion_of_each_entry(setting, 
 @pytest.mark.parametrize(
     ("setting", "theorem", "remarks", "why"),
     [
-        (("gossip", "SSP", "none"), "composition-G", ("H=1", "delta=1", "mom=0"), "none of"),
+        (("gossip", "SSP", "none"), "composition-G", ("H=1", "delta=1", "mom=0"), "weighted"),
         (("gossip", "BSP", "sparsification"), "composition-sc", ("H=1", "tau=0"), "none of"),
         (("PS", "ASP", "sparsification"), "asgd-feedback", (), "replicated"),
         (("PS", "ASP", "none"), "asgd-sc", (), "selects ssp-shards"),

@@ -51,7 +51,7 @@ def test_formulas_use_the_usual_notation():
         (("all-reduce", "SSP", "none"), "pipelined-sgd-nonconvex", "n*tau**2"),
         ((CENTRAL, "local SGD", "sparsification"), "local-ef-nonconvex", "H**4*n**3/delta**4"),
         (("gossip", "local SGD", "none"), "local-gossip-nonconvex", "H**4*n**3/p**4"),
-        (("PS", "ASP", "none"), "asgd-nonconvex", "tau"),
+        (("PS", "ASP", "none"), "asgd-any-delay", "n"),
         (("gossip", "BSP", "none"), "dpsgd-nonconvex-atc", "n**3/p**4"),
         (("gossip", "BSP", "quantization"), "choco-nonconvex", "n**3*q**4/p**8"),
         (("gossip", "local SGD", "sparsification"), "choco-nonconvex", "H**4*n**3/(delta**4*p**8)"),
@@ -85,7 +85,7 @@ def test_the_regret_bound_shows_no_speedup():
 
 def test_only_stale_gossip_is_open(table):
     empty = [key for key, row in table.items() for cell in (row.convex, row.nonconvex) if not cell]
-    assert len(empty) == 11
+    assert len(empty) == 10
     assert {key[:2] for key in empty} == {("gossip", "SSP"), ("gossip", "ASP")}
 
 

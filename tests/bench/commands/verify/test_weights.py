@@ -1,0 +1,104 @@
+"""The assumptions and constants of the asynchronous theorems, on runs of the library."""
+
+from dataclasses import replace
+from functools import cache
+from itertools import product
+
+import numpy as np
+import pytest
+
+from bench.commands.verify import weights
+from bench.commands.verify.weights import ROUNDS, TIMINGS, VARIANTS, WORKERS, failed_checks
+from bench.rules.lookup.matching import described_algorithm
+from mpiddl import Variant, theory_of
+from theory.curves.guarantees import _largest_lead, select_for_any_order
+from theory.curves.orders import ArrivalOrder
+from theory.curves.weights import gradient_weights
+from theory.symbols import s
+from theory.testbed.weights import GradientWeights
+
+pytestmark = pytest.mark.slow
+
+SSP, ASP, EAGER, STALE_GOSSIP, ASYNC_GOSSIP, PAIRWISE = VARIANTS
+CELLS = [
+    f"{sync} / {architecture}".replace("asp / allreduce", EAGER)
+    for sync, architecture in product(
+        ("bsp", "local:4", "ssp:2", "asp"), ("allreduce", "ps", "gossip:ring")
+    )
+]
+
+
+@cache
+def with_slow_worker(variant):
+    return weights.library_run(variant, TIMINGS["one slow worker"])
+
+
+@pytest.mark.parametrize("variant", VARIANTS)
+def test_a_run_obeys_the_theorem_only_with_its_own_coefficients(variant):
+    run, order = with_slow_worker(variant)
+
+    assert failed_checks(run, order) == []
+    assert "reads" in failed_checks(run, replace(order, coefficients=1.001 * order.coefficients))
+    assert "identity" in failed_checks(replace(run, weights=1.001 * run.weights), order)
+
+
+@pytest.mark.parametrize("variant", [SSP, ASP, EAGER])
+def test_a_read_lacks_at_most_one_gradient_of_each_other_worker(variant):
+    _, order = with_slow_worker(variant)
+    is_active = np.eye(WORKERS)[order.workers]
+
+    assert np.isin(order.read_errors, (0, 1)).all()
+    assert (order.read_errors @ is_active <= 1 - is_active).all()
+
+
+@pytest.mark.parametrize("variant", VARIANTS)
+def test_only_gossip_gives_unequal_weights(variant):
+    _, order = with_slow_worker(variant)
+
+    assert np.allclose(order.weights, 1) == ("gossip" not in variant)
+
+
+@pytest.mark.parametrize("workers", [2, 3, 7])
+def test_the_constants_stated_for_a_server_bound_those_of_its_orders(workers):
+    algorithm = described_algorithm(Variant.parse(ASP), workers)
+    _, stated = select_for_any_order(algorithm, replicated=False)
+    in_turn = np.repeat(np.arange(workers), 9)
+    shuffled = (np.random.default_rng(seed).permutation(in_turn) for seed in range(10))
+
+    for pushes in in_turn, *shuffled:
+        order = ArrivalOrder(9, [pushes.tolist()], None)
+        found = gradient_weights(algorithm, order, 18).constants
+        for name, bound in stated.items():
+            assert found[str(name)] <= bound.subs(s, _largest_lead(algorithm, order)) + 1e-12
+
+
+@pytest.mark.parametrize("variant", VARIANTS)
+def test_only_unbounded_staleness_favours_the_fast_workers(variant):
+    _, order = with_slow_worker(variant)
+    half = slice(WORKERS * ROUNDS // 2)  # in which all workers run
+    shares = np.bincount(order.workers[half], order.weights[half]) / order.weights[half].sum()
+    start = GradientWeights(
+        order.workers[half], order.coefficients[half, half], order.weights[half], shares
+    )
+
+    is_unbounded = variant.startswith("asp")
+    assert (shares[0] < 0.2) == is_unbounded
+    assert (order.constants["Dw"] > ROUNDS / 10) == is_unbounded
+    assert start.constants["Dw"] < 3
+
+
+@pytest.mark.parametrize("variant", [*CELLS, PAIRWISE])
+def test_every_cell_has_a_theorem_and_unbounded_staleness_a_caveat(variant):
+    found = theory_of(variant)
+    text = " ".join(found.text().split())
+
+    assert found.order is not None
+    assert ("favours the fast workers' data" in text) == variant.startswith("asp")
+    assert ("the bound is empty" in text) == variant.startswith("asp")
+
+
+@pytest.mark.parametrize(
+    "parts", ["diff+topk:0.5", "identity / fused:25MB", "identity / whole / momentum:0.1"]
+)
+def test_gossip_beyond_the_assumptions_gets_no_theorem(parts):
+    assert theory_of(f"{STALE_GOSSIP} / {parts}").theorem is None
