@@ -9,7 +9,6 @@ from functools import lru_cache
 import numpy as np
 from numpy.typing import NDArray
 
-from theory.communication.mixing import mixing_matrix
 from theory.testbed.weights import GradientWeights
 
 ARRIVAL_PROBABILITY = 0.4  # that a neighbour's current model has arrived, in each round
@@ -30,6 +29,8 @@ def versions(n: int, rounds: int, staleness: float) -> NDArray[np.int64]:
 @lru_cache(maxsize=8)  # a trial asks for its problem many times
 def gossip_weights(topology: str, n: int, rounds: int, staleness: float) -> GradientWeights:
     """Return the weights under SSP, by running gossip on the coefficients of the gradients."""
+    from theory.communication.mixing import mixing_matrix  # deferred: loads SymPy
+
     w = mixing_matrix(topology, n)
     workers = np.arange(n)
     models = np.zeros((rounds + 1, n, rounds * n))

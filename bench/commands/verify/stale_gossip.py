@@ -11,6 +11,7 @@ import numpy as np
 from bench.commands.verify import components, decentralized
 from bench.commands.verify.spec import TrialSpec
 from bench.harness.jobs import Outcome
+from mpiddl.architecture.gossip import Gossip
 from mpiddl.arrays import Array
 from mpiddl.event_log import SNAPSHOT_LOG
 from mpiddl.optim import Optimizers
@@ -21,7 +22,6 @@ from mpiddl.synchronization.ssp import SSP
 from mpiddl.train import Run
 from mpiddl.variant import Variant
 from theory.common import choices
-from theory.communication.mixing import mixing_matrix
 from theory.testbed.measured import Trajectory
 from theory.testbed.recursions.events import earlier_rounds
 from theory.testbed.stale_gossip import versions
@@ -30,15 +30,18 @@ from theory.testbed.weights import GradientWeights
 
 def build(spec: TrialSpec, problem: Problem, staleness: float) -> Run:
     """Return the run of a stale gossip trial."""
+    gossip = decentralized.architecture(replace(spec, gossip=choices.STEP_THEN_MIX), problem.seed)
+    assert isinstance(gossip, Gossip)
+    (w,) = gossip.matrices(spec.n)
+
     rounds = spec.T // spec.n
     mixed = versions(spec.n, rounds, staleness)
-    is_neighbour = (mixing_matrix(spec.topology, spec.n) > 0) & ~np.eye(spec.n, dtype=bool)
+    is_neighbour = (w > 0) & ~np.eye(spec.n, dtype=bool)
     order = {}
     for worker in range(spec.n):
         order[0, worker] = mixed[:, worker, is_neighbour[worker]].ravel().tolist()
         order[SNAPSHOT_LOG, worker] = [0, rounds]
 
-    gossip = decentralized.architecture(replace(spec, gossip=choices.STEP_THEN_MIX), problem.seed)
     channel = components.channel(spec, problem.layout.size)
     optimizers = Optimizers(SGD(spec.n * spec.lr), SGD(1))
     variant = Variant(SSP(int(staleness)), gossip, channel, Whole(), optimizers)
