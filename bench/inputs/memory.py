@@ -25,8 +25,8 @@ TEMPORARY_COPIES = 2  # of whatever matrix is being scaled, checked or multiplie
 MARGIN = 1.25  # by which a peak may exceed its estimate
 
 MIN_RANK_BYTES = 30e6  # Python, NumPy and MPI, before any training
-RANK_BYTES = 48e6  # the same after training
-CHECKER_BYTES = 125e6  # more on a rank that checks rows: SymPy, SciPy and the theorems
+RANK_BYTES = 44e6  # the same after training
+CHECKER_BYTES = 90e6  # more on a rank that checks rows: SymPy, SciPy and the theorems
 INDEX_BYTES = 40  # on a rank, for each row of the data: its label and its place in the shards
 
 QUADRATURE_BYTES = 400  # of a prediction, for each row of the data
@@ -78,7 +78,8 @@ class MemoryDemand(NamedTuple):
 
         scaling = TEMPORARY_COPIES * data.features.nbytes
         copies_of_row = self.workers if self.is_replicated else 1  # in all shards together
-        phases = [scaling, checkers * scaling * copies_of_row / self.workers]
+        check = scaling * copies_of_row / self.workers  # works on one shard at a time
+        laws = 0.0
 
         # Large data have no predicted moments, and so no laws.
         outputs = int(data.labels.max()) + 1 if data.loss == "softmax" else 1
@@ -88,11 +89,13 @@ class MemoryDemand(NamedTuple):
         if not is_too_large(self.workers, d, rows):
             prediction = rows * (TEMPORARY_COPIES * model_bytes + QUADRATURE_BYTES)
             prediction += self.workers * COVARIANCES_PER_WORKER * d * model_bytes
-            phases.append(checkers * prediction)
+            check = max(check, prediction)
             if self.has_laws:
                 group = min(MODELS_IN_ALL_LAWS * model_bytes, LAW_GROUP_BYTES)
-                phases.append(host.ranks * max(group, MODELS_IN_LARGEST_LAW * model_bytes))
-        return float(max(phases))
+                laws = max(group, MODELS_IN_LARGEST_LAW * model_bytes)
+
+        # At the end, rank 0 may try whether the other scaling of the features learns faster.
+        return float(max(checkers * check, host.ranks * laws, scaling + check))
 
 
 def hosts_of(comm: MPICommunicator) -> list[Host]:
