@@ -52,7 +52,7 @@ class MemoryDemand(NamedTuple):
 
     datasets: Sequence[Dataset]
     workers: int
-    variants: int = 0  # 0 for the default ones
+    variants: int
     has_laws: bool = True
     is_replicated: bool = False
 
@@ -63,7 +63,7 @@ class MemoryDemand(NamedTuple):
     def peak(self, host: Host) -> float:
         """Return the estimated bytes of all ranks of `host` at their peak."""
         rows = sum(len(data.labels) for data in self.datasets)
-        checkers = min(host.ranks, host.cores, self.variants or host.cores)
+        checkers = min(host.ranks, host.cores, self.variants * len(self.datasets))
         lasting = self._data_bytes(host) + host.ranks * (RANK_BYTES + INDEX_BYTES * rows)
         lasting += min(host.ranks, checkers + 1) * CHECKER_BYTES  # with rank 0
         return lasting + max(self._largest_phase(data, host, checkers) for data in self.datasets)

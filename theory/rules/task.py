@@ -175,7 +175,7 @@ class Task:
         model = copy(self.model)
         model.n *= 2
         model.shards = [*model.shards] * 2
-        model.rows = np.tile(model.rows, (2, 1))
+        model.rows = np.tile(self.model.rows, (2, 1))
         model.sizes = np.tile(model.sizes, 2)
         model.weights = np.tile(model.weights, 2)
         return replace(self, model=model)

@@ -14,7 +14,7 @@ from mpiddl.errors import ConfigurationError
 
 def demand_of(shape, ranks, variants=0):
     data = Dataset("data", np.broadcast_to(0.0, shape), np.zeros(shape[0]), "logistic")
-    return MemoryDemand([data], ranks, variants, has_laws=not variants)
+    return MemoryDemand([data], ranks, variants or 10, has_laws=not variants)
 
 
 def test_the_ranks_that_a_refusal_advises_are_the_most_without_a_warning(capsys):

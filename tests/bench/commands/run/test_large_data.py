@@ -20,6 +20,7 @@ from mpiddl.problems import logistic, minimum
 from tests.bench.tables import table_of
 from theory.curves import objective
 from theory.curves.sparse_rows import SparseRows
+from theory.rules.task import Task
 
 
 def test_a_file_that_no_rank_can_hold_is_refused_before_it_is_dense(tmp_path, monkeypatch):
@@ -79,6 +80,12 @@ def test_least_squares_on_many_rows_reads_only_a_factor(unit):
     assert sum(len(block) for block, _ in model._blocks) == 6
     np.testing.assert_allclose(model.loss(x), (residuals**2).mean(axis=1) / 2, rtol=1e-8)
     np.testing.assert_allclose(model.gradient(x)[1], residuals[1] @ features / 3000, rtol=1e-10)
+
+
+def test_a_task_can_be_doubled_before_its_shards_are_padded():
+    model = objective_of(table_of().problem())
+    doubled = Task(model, model.x0, 0.0).doubled().model
+    assert len(doubled.rows) == 2 * model.n
 
 
 def test_a_hessian_in_blocks_has_every_row():
