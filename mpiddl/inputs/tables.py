@@ -249,7 +249,9 @@ class Table:
     def floats(self, column: int) -> Array:
         """Return a column that may hold NaN and infinity, with 0 in empty cells."""
         cells = self.cells[:, column]
-        values = np.array([float(cell) if NOT_FINITE.fullmatch(cell) else 0.0 for cell in cells])
+        values = np.zeros(len(cells))
+        is_text = np.strings.isalpha(np.strings.lstrip(cells, "+-"))
+        values[is_text] = [float(x) if NOT_FINITE.fullmatch(x) else 0.0 for x in cells[is_text]]
         plain = np.isfinite(values) & (cells != "")
         if plain.any():
             values[plain] = self.subset(plain).numbers(column)

@@ -13,6 +13,7 @@ and the run reaches the target in time. A curve has the steps `t` and the smooth
 
 import math
 from dataclasses import astuple, dataclass, field
+from itertools import product
 from operator import truediv
 
 import numpy as np
@@ -58,6 +59,21 @@ def against_baseline(
     run: Log, base: Log, slowdown: float = MAX_SLOWDOWN
 ) -> tuple[Finding, BaselineCosts]:
     """Return whether `run` needs at most `slowdown` times the steps of `base`, and the costs."""
+    finding, costs = _compare(run, base, slowdown)
+
+    # The verdict must be the same for the other readings of either log, or of both.
+    runs = [(None, lambda: run), *run.alternatives.items()]
+    bases = [(None, lambda: base), *base.alternatives.items()]
+    for (ours, read_run), (theirs, read_base) in product(runs, bases):
+        if reading := ours or (theirs and theirs._replace(flag="--baseline-column")):
+            with reading.named_in_errors():
+                logs = (read_run(), read_base())
+            if logs[0].unit == logs[1].unit:
+                reading.require_same_verdict(finding, _compare(*logs, slowdown)[0])
+    return finding, costs
+
+
+def _compare(run: Log, base: Log, slowdown: float) -> tuple[Finding, BaselineCosts]:
     if not 1 <= slowdown < math.inf:
         raise InputError(f"--slowdown must be at least 1, got {slowdown:g}")
     if run.unit != base.unit:
@@ -104,7 +120,8 @@ def against_baseline(
             finding = finding._replace(
                 advice=f"a training loss misses data left out; {HELD_OUT_ADVICE}"
             )
-        finding = find_bad_values(run) or _find_too_low_loss(pair, run, base) or finding
+        objection = find_bad_values(run) or base.objection
+        finding = objection or _find_too_low_loss(pair, run, base) or finding
     return finding, costs
 
 

@@ -110,7 +110,7 @@ def descent_shortfall(log: Log, step_size: float | None) -> str | None:
 
 
 def find_bad_values(log: Log) -> Finding | None:
-    """Find blank values or diverging workers, which rule out a pass whatever the curve shows."""
+    """Find blank or unplaced values, or diverging workers, which rule out a pass."""
     if log.blank_from is not None:
         reason = f"values are empty from step {log.blank_from}, which is how pandas writes NaN"
         return Finding(Verdict.UNDECIDED, reason, "write nan there, or remove those rows")
@@ -123,4 +123,4 @@ def find_bad_values(log: Log) -> Finding | None:
             if fifths[-1] > DRIFT_GROWTH * fifths[0] and fifths[-1] > NEAR_PEAK * fifths.max():
                 reason = f"the workers' models drift apart: consensus2 grows to {fifths[-1]:.3g}"
                 return Finding(Verdict.UNDECIDED, reason, "log the loss of their mean instead")
-    return None
+    return log.objection

@@ -4,9 +4,12 @@ This file imports nothing of the project, so that it can also feed an earlier re
 """
 
 import json
+import math
 import random
 from statistics import fmean
 from typing import NamedTuple
+
+from hypothesis import strategies as st
 
 LINES = [
     "step {step} loss {loss}",
@@ -130,3 +133,96 @@ def _epochs(rng, shape):
         if shape["evaluates_every"] and epoch % shape["evaluates_every"] == 0:
             lines.append(shape["evaluation"] if "{" not in shape["evaluation"] else "val loss 9.0")
     return Sample("\n".join(lines), curve, shape)
+
+
+# The choices of `scripted_logs`. The first of each is the plainest.
+SHAPES = {
+    "layout": ["beside", "before", "after", "sentence", "csv", "json"],
+    "counter": ["step", "Iteration", "Epoch", "epoch", "Round", "k", "T"],
+    "name": ["loss", "Loss", "train loss", "Cost", "error"],
+    "separator": [": ", " ", "="],
+    "spacing": [1, 10, "geometric"],
+    "opening": ["", "Initial loss: 6.0", "Loaded 209 images at rate 0.005"],
+    "remark": ["", "Saved checkpoint at {counter} {step}", "val loss 7.5", "accuracy 0.9"],
+    "closing": ["", "Stopping at {counter} {step}", "Final loss: {loss}", "Done in 3.5 s"],
+    "prefixes": [
+        ("", ""),
+        ("2024-05-01 23:59:00 | ", "2024-05-02 00:01:00 | "),
+        ("Mon Jan 5 23:50:00 ", "Tue Jan 6 00:10:00 "),
+        ("[INFO] ", "[WARNING] "),
+        ("INFO ", "WARNING "),
+    ],
+    "changed_lines": [15, 1, 30],  # the last ones, which have the second prefix
+    "runs": [1, 1, 3],
+    "ending": ["converges", "converges", "nan", "inf", "grows"],
+    "bad_points": [1, 2, 12],
+    "bad_run": [0, -1],
+}
+SCRIPTED_POINTS = 60
+
+
+class ScriptedLog(NamedTuple):
+    """The text of a log, the curve of each run, and the choices that made it."""
+
+    text: str
+    curves: list[list[tuple[int, float]]]
+    shape: dict
+
+
+def scripted_logs():
+    """Return a strategy for logs as people's scripts print them, of which some diverge late."""
+    choices = {name: st.sampled_from(values) for name, values in SHAPES.items()}
+    return st.fixed_dictionaries(choices).map(scripted_log)
+
+
+def scripted_log(shape):
+    """Return the log with one choice for each key of SHAPES."""
+    runs = range(shape["runs"])
+    curves = [_curve(shape, run, is_bad=run == runs[shape["bad_run"]]) for run in runs]
+    records = []
+    for run, curve in enumerate(curves):
+        trial = {"trial": run} if len(curves) > 1 else {}
+        records += [trial | {shape["counter"]: step, shape["name"]: loss} for step, loss in curve]
+
+    if shape["layout"] == "json":
+        lines = map(json.dumps, records)
+    elif shape["layout"] == "csv":
+        lines = [",".join(map(str, row)) for row in [records[0], *map(dict.values, records)]]
+    else:
+        lines = _script_lines(shape, records)
+    return ScriptedLog("\n".join(lines) + "\n", curves, shape)
+
+
+def _curve(shape, run, is_bad):
+    curve = []
+    for index in range(1, SCRIPTED_POINTS + 1):
+        is_geometric = shape["spacing"] == "geometric"
+        step = index + int(1.12**index) if is_geometric else index * shape["spacing"]
+        loss = (5 + run / 10) / index
+        lateness = index - SCRIPTED_POINTS + shape["bad_points"]
+        if is_bad and lateness > 0:
+            endings = {"nan": math.nan, "inf": math.inf, "grows": 1e4 * 1.7**lateness}
+            loss = endings.get(shape["ending"], loss)
+        curve.append((step, round(loss, 5)))
+    return curve
+
+
+def _script_lines(shape, records):
+    yield shape["opening"]
+    for index, record in enumerate(records, 1):
+        *trial, counter, loss = (f"{key}{shape['separator']}{x}" for key, x in record.items())
+        step = record[shape["counter"]]
+        value = record[shape["name"]]
+        layouts = {
+            "beside": [", ".join([*trial, counter, loss])],
+            "before": [counter, ", ".join([*trial, loss])],
+            "after": [", ".join([*trial, loss]), f"{counter} done"],
+            "sentence": [", ".join([*trial, f"{shape['name']} after {counter}: {value}"])],
+        }
+        prefix = shape["prefixes"][index > len(records) - shape["changed_lines"]]
+        yield from (prefix + line for line in layouts[shape["layout"]])
+
+        fields = {"counter": shape["counter"].lower(), "step": step, "loss": value}
+        if index % 10 == 0:
+            yield shape["remark"].format(**fields)
+    yield shape["closing"].format(**fields)

@@ -77,7 +77,7 @@ class LineReader:
         if SUMMARY.search(phrase):
             self.is_summary = True
 
-        name = _name(pair)
+        name = name_of(pair)
         value = pair["value"] or pair["word"] or pair["count"].rstrip(",")
         total = pair["total"] or pair["end"]
         if total and _is_bare_counter(name, value):
@@ -139,7 +139,7 @@ class LineReader:
         return "" if any(map(is_held_out, self.cells)) else label[1]
 
 
-def _name(pair: re.Match[str]) -> str:
+def name_of(pair: re.Match[str]) -> str:
     """Return the name of a value, with the word before it unless that is a mere neighbour.
 
     For example:

@@ -10,20 +10,24 @@ Number(field=4, label='cost after iteration', text='100')
 Number(field=5, label='cost after iteration #', text='0.69')
 
 A place or a text stands for the labels that it usually meets. So a banner that happens to have a
-number in that place is not read, and a line whose padding moves its fields is.
+number in that place is not read, and a line whose padding moves its fields is. The words may also
+change in the course of a run, as a weekday does; see picking.py.
 """
 
 import re
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from functools import lru_cache
+from itertools import compress
 from typing import NamedTuple
 
 from mpiddl.inputs.tables import SAMPLE_LINES, is_numeric
 from theory.questions.logs.cells import THOUSANDS
-from theory.questions.logs.names import QUANTITIES, is_round, role_of
+from theory.questions.logs.names import QUANTITIES, is_counter
 from theory.questions.logs.phrases import NOT_DATA, NUMBER
 
 MAX_LINE = 1000  # characters that are read of a line; its labels take quadratic time
+MIN_SERIES = 3  # values; fewer may be those of a banner or a summary
 FREE_NUMBER = re.compile(  # one that is no part of a name such as "L2"
     rf"(?i)(?:(?<![a-z\d_.])|(?<=[a-z])(?=\d+\.\d)){NUMBER}"
 )
@@ -44,10 +48,12 @@ class Number(NamedTuple):
     text: str
 
 
+@lru_cache(4096)
 def _tokens(text: str) -> list[str]:
     return PUNCTUATION.sub(" ", text).lower().split()
 
 
+@lru_cache(2)  # each key of --column asks for the same line
 def numbers_in(line: str) -> list[Number]:
     """Return the numbers of a line."""
     # Colours are removed. Dates and times lose their digits, but remain fields.
@@ -73,63 +79,70 @@ def without_thousands(text: str) -> str:
     return text.replace(",", "") if THOUSANDS.fullmatch(text) else text
 
 
-def _label_for(key: str, line: str) -> str | None:
-    """Return the label of the first number in a line that the place or text `key` selects."""
+def number_for(key: str, line: str) -> Number | None:
+    """Return the first number in a line that the place or text `key` selects."""
     numbers = numbers_in(line)
     if not PLACE.fullmatch(key):
         label = " ".join(_tokens(FREE_NUMBER.sub(" # ", key)))
         ending = re.compile(rf"(?<!\w){re.escape(label)}$")
-        return next((number.label for number in numbers if ending.search(number.label)), None)
+        return next((number for number in numbers if ending.search(number.label)), None)
 
     field = int(key)
     if field < 0:  # a number that is appended has the field after the last
         field += numbers_in(f"{line[: MAX_LINE - 2]} 0")[-1].field
-    return next((number.label for number in numbers if number.field == field), None)
+    return next((number for number in numbers if number.field == field), None)
 
 
-def _is_counter(label: str) -> bool:
-    name = label.rpartition(" ")[2]
-    return role_of(name) in ("step", "epoch") or is_round(name)
+def _measurements(numbers: Iterable[Number | None]) -> set[str]:
+    """Return the labels that have several fractions, unlike those of counters and settings."""
+    fractions = {(x.label, x.text) for x in numbers if x and "." in x.text}
+    counts = Counter(label for label, _ in fractions)
+    return {label for label, count in counts.items() if count >= MIN_SERIES}
+
+
+def has_measurements(lines: Sequence[str], key: str | None) -> bool:
+    """Whether `key`, or else any key, picks varying fractions, as it does after a preamble."""
+    if key:
+        return bool(_measurements(number_for(key, line) for line in lines))
+    return bool(_measurements(number for line in lines for number in numbers_in(line)))
 
 
 def find_labels(lines: Sequence[str], keys: Mapping[str, str]) -> Labels:
     """Return, for each role, the labels that its key meets over half as often as the usual one."""
     labels: Labels = {}
+    own_lines = lines  # those of the first quantity, in which the other roles are sought first
     for role in sorted(keys, key=lambda role: role not in QUANTITIES):
-        found = [_label_for(keys[role], line) for line in lines]
-        counts = Counter(label for label in found if label is not None)
-        if role in QUANTITIES:  # a heading such as "Epoch 3" may have its number in the same place
-            counts = Counter({x: n for x, n in counts.items() if not _is_counter(x)}) or counts
+        found = [number_for(keys[role], line) for line in own_lines]
+        if role == "step" and not any(found) and not PLACE.fullmatch(keys[role]):
+            found = [number_for(keys[role], line) for line in lines]
+        met = [number.label for number in found if number]
+        if (
+            role in QUANTITIES
+        ):  # a preamble, or a heading such as "Epoch 3", may have that place too
+            met = [label for label in met if not is_counter(label.rpartition(" ")[2])] or met
+            measured = _measurements(found)
+            met = met[next((k for k, label in enumerate(met) if label in measured), 0) :]
+        counts = Counter(met)
         most = max(counts.values(), default=0)
         labels[role] = {label for label, count in counts.items() if 2 * count > most}
-        if role in QUANTITIES and len(labels) == 1:  # the others are in the lines of this one
-            lines = [line for line, x in zip(lines, found, strict=True) if x in labels[role]]
+        if role in QUANTITIES and len(labels) == 1:
+            own_lines = list(compress(lines, (x and x.label in labels[role] for x in found)))
     return labels
 
 
-def shortest_key(number: Number, lines: Sequence[str]) -> str:
+def shortest_key(number: Number, lines: Sequence[str], has_columns: bool) -> str:
     """Return a place, or else a text, that picks only the numbers with the label of `number`."""
-    keys = [number.label.rpartition("#")[2].strip(), number.label]
-    has_columns = 2 * sum(bool(SEPARATOR.search(line)) for line in lines) > len(lines)
+    tokens = number.label.split()
+    keys = [" ".join(tokens[k:]) for k in reversed(range(len(tokens))) if tokens[k][0].isalpha()]
+    has_columns |= 2 * sum(bool(SEPARATOR.search(line)) for line in lines) > len(lines)
     if not has_columns:  # otherwise a place may be taken for a column of a table
         keys.insert(0, str(number.field))
-    exact = (
-        key for key in keys if key and find_labels(lines, {"step": key})["step"] == {number.label}
-    )
+
+    # The words may be others before and after these lines.
+    own = [k for k, line in enumerate(lines) if number.label in (x.label for x in numbers_in(line))]
+    lines = lines[own[0] : own[-1] + 1][:SAMPLE_LINES]
+    exact = (key for key in keys if find_labels(lines, {"step": key})["step"] == {number.label})
     return next(exact, number.label or str(number.field))
-
-
-def picked_cells(line: str, labels: Labels, keys: Mapping[str, str]) -> dict[str, str]:
-    """Return the numbers with `labels` by their roles' keys; several labels become the prefix."""
-    cells = {}
-    for number in reversed(numbers_in(line) if labels else ()):  # the first of a role counts
-        for role in (role for role in labels if number.label in labels[role]):
-            cells[keys[role]] = (
-                number.text if role in QUANTITIES else without_thousands(number.text)
-            )
-            if role in QUANTITIES and len(labels[role]) > 1:
-                cells["prefix"] = number.label.replace("#", "").strip()
-    return cells
 
 
 def is_delimited(lines: Sequence[str]) -> bool:

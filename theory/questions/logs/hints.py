@@ -10,7 +10,7 @@ from mpiddl.inputs.tables import is_numeric
 from theory.questions.logs.names import OCCURRENCE, is_held_out, is_round
 from theory.questions.logs.points import Mask, Points, group_numbers
 from theory.questions.logs.repeats import marked_rows
-from theory.questions.logs.roles import MAX_CHOICES
+from theory.questions.logs.roles import MAX_CHOICES, whole_key
 from theory.testbed import Floats
 
 Series = dict[str, Mask]  # the rows of each series, by the value of --where that picks them
@@ -22,10 +22,13 @@ MIN_TEST_SPACING = 1.5  # times that of training; a test comes at most at every 
 
 def differing_series(points: Points, restarts: str | None) -> str:
     """Describe the series that differ, if any. Labelled runs that follow each other are refused."""
-    columns = [column for column in points.labels if _splits_steps(points, column)]
-    for column in columns:
-        if points.is_resumed and not _may_change(points, column, restarts):
-            raise _several_runs(points, column)
+    columns = [column for column in points.labels if splits_steps(points, column)]
+    if points.is_resumed and (
+        fixed := [j for j in columns if not _may_change(points, j, restarts)]
+    ):
+        cells = points.table.cells
+        finest = max(fixed, key=lambda j: group_numbers(points.steps, cells[:, j]).max())
+        raise _several_runs(points, finest)
 
     # Tell the series apart by a label if one does, and otherwise by their order within a step.
     for column in columns:
@@ -36,7 +39,7 @@ def differing_series(points: Points, restarts: str | None) -> str:
     return _describe(points, OCCURRENCE, series) if _any_differs(points, series) else ""
 
 
-def _splits_steps(points: Points, column: int) -> bool:
+def splits_steps(points: Points, column: int) -> bool:
     """Whether a column has a few labels that tell apart the rows of a step.
 
     For example:
@@ -66,6 +69,8 @@ def _may_change(points: Points, column: int, restarts: str | None) -> bool:
     cells = points.table.cells[:, column]
     if name in ("", "suffix") or is_held_out(name):
         return True
+    if name == "prefix" and restarts == "continue":
+        return True
     if restarts and all(is_numeric(cell) for cell in set(cells) if cell):
         return True
     first_rates = set(cells[points.steps == 0])  # two of them start two runs
@@ -77,7 +82,11 @@ def _several_runs(points: Points, column: int) -> Exception:
     key = table.key(column)
     runs = _describe(points, key, _by_label(points, column))
     cause = f"{table.describe(column)} splits the rows into runs that end at {runs}"
-    remedy = f"Choose one, or read them as seeds: {option('--column', 'seed', key)}"
+    remedy = (
+        f"Choose one, or read them as seeds: {option('--column', 'seed', whole_key(table, column))}"
+    )
+    if key == "prefix":
+        remedy += ". If they are one run, add --restarts continue"
     if is_round(table.name(column)):
         remedy = choice_of_rounds(key)
     return file_error(table.path, None, cause, remedy)

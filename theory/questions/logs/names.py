@@ -43,6 +43,7 @@ ROUND = re.compile(  # canonical names of a federated log's counter, which is th
 TEST_HEADING = "test_heading"  # marks a printed line that follows one like "running the test set"
 METRIC = "metric"  # the word in lines such as "250 train 3.1"
 LOOSE_NUMBER = "loose_number"  # the first number in "17.5 loss 2.3 done"
+RELABELLED = "other label"  # a number like one that --column picks, but after other words
 OCCURRENCE = "occurrence"  # for --where: 1 in the first row of a step, 2 in the second
 WORKERS = ("rank", "globalrank", "localrank", "worker", "gpu", "device", "microstep")
 CLIENTS = ("client", "clientid", "clientidx", "clientindex", "cid")
@@ -65,14 +66,26 @@ def canonical(name: str) -> str:
     return re.sub(r"^train(ing|er)?|train$", "", re.sub(r"\W", "", normalized(name)))
 
 
+@lru_cache(4096)
 def role_of(name: str) -> str | None:
     """Return the role that a name stands for."""
     return ROLES.get(canonical(name))
 
 
+@lru_cache(4096)
 def is_round(name: str) -> bool:
     """Whether a name is that of a counter of communication rounds."""
     return bool(ROUND.fullmatch(canonical(name)))
+
+
+def is_counter(name: str) -> bool:
+    """Whether a name is that of a step, an epoch or a round."""
+    return role_of(name) in ("step", "epoch") or is_round(name)
+
+
+def last_letters(text: str) -> str:
+    """Return the last letters of a text in lower case, or "" if it has none."""
+    return "".join(re.findall(r"[^\W\d_]+", text.lower())[-1:])
 
 
 def _spaced(name: str) -> str:

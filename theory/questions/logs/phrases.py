@@ -27,8 +27,8 @@ NUMBER = (
     r"[-+\u2212]?"  # a sign, which may be Unicode's minus
     r"(?:(?:\d+(?:,\d+){0,5}(?:\.\d*)?|\.\d+)"  # "2.5", "2,5", "12,500.0" or ".5"
     r"(?:e[-+]?\d+)?"  # an exponent
-    r"(?-i:[kKM]\b)?"  # a suffix, as in "10k"
-    r"|nan\b|inf\b)"
+    r"(?-i:[kKM]\b|(?<=\.)#\w+)?"  # a suffix, as in "10k" or "1.#INF"
+    r"|nan\b|inf(?:inity)?\b)"
 )
 
 # The parts of PAIR.

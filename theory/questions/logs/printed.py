@@ -1,24 +1,21 @@
 """Printed lines, such as "step 10: train loss 2.3", as records of named values."""
 
 import re
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import replace
+from collections.abc import Collection, Iterable, Iterator, Mapping
 
-import numpy as np
-
-from mpiddl.inputs.tables import Table, TextLine
+from mpiddl.inputs.tables import TextLine
 from theory.questions.logs.cells import SPLIT, LineReader
-from theory.questions.logs.fields import Labels, picked_cells
 from theory.questions.logs.names import (
     COSTS,
     OTHER_METRIC,
     QUANTITIES,
+    RELABELLED,
     TEST_HEADING,
-    is_held_out,
     is_loss,
     role_of,
 )
 from theory.questions.logs.phrases import NOT_DATA, as_pairs
+from theory.questions.logs.picking import Picker
 
 Cells = dict[str, str]  # by column name
 Record = tuple[int, Cells]  # with the number of its line
@@ -44,11 +41,10 @@ FLOWER_ENTRY = re.compile(r"round \d+: ([-+.\w]+)")  # "round 3: 0.51"
 def printed_records(
     lines: Iterable[TextLine],
     overrides: Mapping[str, str],
-    labels: Labels,
-    counter_lines: list[Record],
+    picker: Picker | None,
     round_name: str = "",
 ) -> Iterator[Record]:
-    """Yield the values of each line with a quantity, a name from `overrides` or one of `labels`.
+    """Yield the values of each line with a quantity, a name from `overrides` or a picked number.
 
     An epoch carries over to later lines:
 
@@ -56,7 +52,6 @@ def printed_records(
         batch 10 loss 2.5
 
     So does a round, as in "Round number: 3", if `round_name` gives it a column.
-    If a value precedes all lines that name the round, or else the epoch, `counter_lines` gets them.
     In Flower's closing history, a heading names the losses, which are those of its evaluation.
     """
     chosen = overrides.values()
@@ -65,73 +60,39 @@ def printed_records(
     current_round: Cells = {}
     heading = _Heading()
     history = None
-    begins_with_value = False
 
     for number, whole_line in lines:
         text = whole_line[:MAX_LINE]
         if round_name:
-            text = OTHER_ROUND.sub(r"\g<0>_other", NOT_DATA.sub("", text))
-            if phrase := ROUND_PHRASE.search(text):
-                current_round = {round_name: phrase["count"].replace(",", "")}
-                text = ROUND_PHRASE.sub(",", text)
-                if begins_with_value:
-                    counter_lines.append((number, current_round))
+            count, text = split_round(text)
+            if count:
+                current_round = {round_name: count}
 
         if history and (entry := FLOWER_ENTRY.search(whole_line, 0, MAX_LINE)):
             yield number, {f"{history[1]}_eval_loss": entry[1]} | current_round
             continue
         history = FLOWER_HISTORY.search(text)
 
-        cells = picked_cells(whole_line, labels, overrides)
+        cells = picker.cells(number, whole_line) if picker else {}
         if cells or RELEVANT.search(text.lower()) or any(name in text for name in chosen):
             cells = LineReader(as_pairs(text, chosen), cost_names).read() | cells
 
-        if named_epoch := _with_role(cells, "epoch"):
-            epoch = named_epoch
-            if begins_with_value and not round_name:
-                counter_lines.append((number, epoch))
-        if not _has_quantity(cells, chosen):
+        epoch = _with_role(cells, "epoch") or epoch
+        if not _has_quantity(cells, chosen) and RELABELLED not in cells:
             heading.read(text.lower())
             continue
 
-        begins_with_value |= not (current_round if round_name else epoch)
         record = epoch | cells | current_round
         if heading.covers(current_round | epoch | _with_role(cells, "step")):
             record[TEST_HEADING] = "yes"
         yield number, record
 
 
-def with_closing_counter(
-    table: Table, counter_lines: Sequence[Record], overrides: Mapping[str, str]
-) -> Table:
-    """Give each row the next round or epoch, if the log begins with a loss and ends with one.
-
-    For example:
-
-        loss 2.5
-        Round 1 finished
-    """
-    if not counter_lines or "step" in map(role_of, table.header):
-        return table
-
-    names = [x for x in table.header if x in QUANTITIES or (is_loss(x) and not is_held_out(x))]
-    names = [overrides[role] for role in QUANTITIES if role in overrides] or names
-    has_loss = (table.cells[:, np.isin(table.header, names)] != "").any(axis=1)
-    losses = np.array(table.lines)[has_loss]
-    numbers = [number for number, _ in counter_lines]
-    if not len(losses) or losses[0] > numbers[0]:
-        return table
-    name, *_ = counter_lines[0][1]
-    if np.isin(losses, numbers).any() or name not in table.header:  # losses name their own
-        return table
-
-    notice = f"each loss has the {name} that is printed after it"
-    if losses[-1] < numbers[-1]:
-        values = np.array([cells.get(name, "") for _, cells in counter_lines] + [""])
-        table.cells[:, table.column(name)] = values[np.searchsorted(numbers, table.lines)]
-    else:
-        notice = f"each loss has the {name} printed before it, so line {losses[0]} has none"
-    return replace(table, notices=(*table.notices, notice))
+def split_round(text: str) -> tuple[str, str]:
+    """Return the round that a line names, or "", and the line without it."""
+    text = OTHER_ROUND.sub(r"\g<0>_other", NOT_DATA.sub("", text))
+    phrase = ROUND_PHRASE.search(text)
+    return (phrase["count"].replace(",", ""), ROUND_PHRASE.sub(",", text)) if phrase else ("", text)
 
 
 def _with_role(cells: Cells, role: str) -> Cells:

@@ -1,16 +1,16 @@
 """Which rows of a log belong to its training curve."""
 
-from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 
 import numpy as np
 
 from mpiddl.inputs.errors import option
 from mpiddl.inputs.tables import Table
+from theory.questions.logs.accounting import LossAccount
 from theory.questions.logs.names import METRIC, is_held_out, is_training
 from theory.questions.logs.points import Mask, Points
 from theory.questions.logs.repeats import evaluations, is_in, labels_in
-from theory.questions.logs.roles import MAX_CHOICES, counters, main_quantity
+from theory.questions.logs.roles import MAX_CHOICES, counters
 
 BAR_LENGTH = "end of counter"  # the column of the 500 in "20/500"
 TOTALS = ("Total", "TOTAL", "Grand Total", "Sum", "Mean", "Average")  # a spreadsheet's last row
@@ -21,55 +21,44 @@ def select_rows(
     roles: Mapping[str, int],
     where: Mapping[int, str],
     occurrence: str | None,
-    left_out: Counter[str],
+    account: LossAccount,
 ) -> tuple[Table, Points]:
-    """Return the rows of training and their points, and count the points that are `left_out`.
+    """Return the rows of training and their points, and enter the others in the `account`.
 
     `where` has, for some columns, the values that select a row, separated by commas.
     """
-    logged = table.cells[:, roles[main_quantity(roles)]] != ""
-    keep = np.ones_like(logged)
+    logged = account.logged
 
-    def drop(rows: Mask, reason: str) -> None:
-        left_out[reason] += int((rows & keep & logged).sum())
-        keep[rows] = False
-
-    for rows, reason in _rows_of_another_kind(table, roles, logged):
-        drop(rows, reason)
+    # A row that lacks the others' counters may be a summary, or a point that was misread.
+    for column in (roles["step"], *counters(table.subset(logged))):
+        reason = f"without {table.describe(column)}"
+        account.leave_out(table.cells[:, column] == "", reason, is_explained=False)
+    if "seed" in roles:  # a line about all runs
+        account.kept &= logged | (table.cells[:, roles["seed"]] != "")
+    if table.cells[-1, 0] in TOTALS:
+        account.leave_out(np.arange(len(logged)) == len(logged) - 1, "of totals")
+    if "epoch" in roles and BAR_LENGTH in table.header:
+        closing = _closing_loop(table, roles["epoch"])
+        account.leave_out(closing, "of another loop after the last epoch")
 
     labels = []
     for column, cells in enumerate(table.cells.T):
         if column in where:
-            drop(~np.isin(cells, [where[column], *where[column].split(",")]), "by --where")
+            others = ~np.isin(cells, [where[column], *where[column].split(",")])
+            account.leave_out(others, "by --where")
+            account.deselected |= others
         elif column not in roles.values() or column == roles.get("lr"):
             labels.append(column)
-            held_out = _held_out_labels(table.name(column), labels_in(cells[logged]))
-            drop(is_in(cells, held_out), f"held out by {table.describe(column)}")
+            if held_out := _held_out_labels(table.name(column), labels_in(cells[logged])):
+                account.leave_out(is_in(cells, held_out), f"held out by {table.describe(column)}")
 
-    points = Points(table.subset(logged & keep), roles, labels)
-    surplus = np.zeros_like(keep)
-    surplus[logged & keep] = ~points.pick(occurrence) if occurrence else evaluations(points)
+    points = Points(table.subset(logged & account.kept), roles, labels)
+    surplus = np.zeros_like(logged)
+    surplus[logged & account.kept] = ~points.pick(occurrence) if occurrence else evaluations(points)
     if surplus.any():
-        drop(surplus, "by --where" if occurrence else "of evaluations")
-        points = Points(table.subset(logged & keep), roles, labels)
-    return table.subset(keep), points
-
-
-def _rows_of_another_kind(
-    table: Table, roles: Mapping[str, int], logged: Mask
-) -> Iterator[tuple[Mask, str]]:
-    """Yield summaries and other loops, with the reason. A summary lacks the others' counters.
-
-    epoch 1 batch 50 loss 2.5
-    epoch 1 loss 2.8
-    """
-    for column in (roles["step"], *counters(table.subset(logged))):
-        yield table.cells[:, column] == "", f"without {table.describe(column)}"
-    rows = np.arange(len(logged))
-    if table.cells[-1, 0] in TOTALS:
-        yield rows == rows[-1], "of totals"
-    if "epoch" in roles and BAR_LENGTH in table.header:
-        yield _closing_loop(table, roles["epoch"]), "of another loop after the last epoch"
+        account.leave_out(surplus, "by --where" if occurrence else "of evaluations")
+        points = Points(table.subset(logged & account.kept), roles, labels)
+    return table.subset(account.kept), points
 
 
 def _closing_loop(table: Table, epoch_column: int) -> Mask:

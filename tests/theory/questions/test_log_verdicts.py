@@ -1,0 +1,145 @@
+"""No value that the reader leaves out, and none of its guesses, decides a verdict."""
+
+import pytest
+
+from tests.theory.questions.log_results import points
+from theory.questions.baseline import against_baseline
+from theory.questions.check import check
+from theory.questions.constants import InputError
+from theory.questions.logs import formats
+
+CURVE = [(10 * count, round(4 / count, 4)) for count in range(1, 61)]
+PLAIN = "step {step} loss {loss}"
+COST = "Cost after iteration {step}: {loss}"
+
+
+def lines(form, curve=CURVE):
+    return "".join(form.format(step=step, loss=loss) + "\n" for step, loss in curve)
+
+
+def verdict(log):
+    return check(log, "bsp-nonconvex", f_star=0)[0].verdict.name
+
+
+@pytest.mark.parametrize(
+    ("form", "closing"),
+    [
+        (PLAIN, "loss 0.01"),
+        (PLAIN, "loss nan\nstep 610 loss 0.06"),
+        (PLAIN, "Final loss: nan"),
+        (PLAIN, "step 610 WARNING loss 90.5"),
+        (PLAIN, "step 610 loss ******"),
+        ("loss: {loss}", "loss: None"),
+        ("loss: {loss}", "loss: nan\nRestoring the model\nloss: 0.07"),
+        (PLAIN, "NaN loss at step 610"),
+        (PLAIN, "step 610 loss nan\nstep 610 loss 0.06"),
+        (PLAIN, "step 610 loss nan\nstep 620 loss nan\nstep 630 loss 0.06"),
+        (PLAIN, "step 610 loss nan\nstep 590 loss 0.07"),
+        ('{{"step": {step}, "loss": {loss}}}', '{"step": 610, "loss": nan}'),
+        ('{{"step": {step}, "loss": {loss}}}', '{"step": 610, "loss": null}'),
+    ],
+)
+def test_an_unplaced_value_rules_out_a_pass(form, closing, read):
+    whole = read(lines(form))
+    damaged = read(lines(form) + closing)
+    assert (verdict(whole), verdict(damaged)) == ("HOLDS", "UNDECIDED")
+    assert "line 61" in damaged.objection.reason
+    assert against_baseline(damaged, whole)[0].verdict.name != "HOLDS"
+
+
+@pytest.mark.parametrize(
+    "closing",
+    [
+        "Final loss: 0.07",
+        "Result: loss 0.07",
+        "test loss nan",
+        "Saved loss.png",
+        "loss reduction 98.3%",
+        "step 610 loss",
+    ],
+)
+def test_a_closing_remark_leaves_the_pass(closing, read):
+    assert verdict(read(lines(PLAIN) + closing)) == "HOLDS"
+
+
+def test_a_summary_like_the_earlier_ones_leaves_the_pass(read):
+    text = lines(PLAIN, CURVE[:30]) + "loss 9\n" + lines(PLAIN, CURVE[30:]) + "loss 8\n"
+    assert verdict(read(text)) == "HOLDS"
+    assert verdict(read(text + "loss 8")) == "UNDECIDED"
+
+
+def test_an_unused_counter_is_asked_for_only_if_it_changes_the_verdict(read):
+    assert verdict(read("n,loss\n" + lines("{step},{loss}"))) == "HOLDS"
+    text = "n,grad_norm2\n" + lines("{step},{loss}", [(k**5, 1 / k) for k in range(1, 81)])
+    with pytest.raises(InputError, match="--column step=n. If not, add --steps-per-count 1"):
+        verdict(read(text))
+    assert verdict(read(text, step="n")) == "FAILS"
+    assert verdict(read(text, options={"steps_per_count": 1})) == "HOLDS"
+
+
+def test_an_unused_counter_decides_no_comparison(read):
+    base = read("n,loss\n" + lines("{step},{loss}"))
+    assert against_baseline(base, base)[0].verdict.name == "HOLDS"
+    with pytest.raises(InputError, match="--column step=n"):
+        against_baseline(read("n,loss\n" + lines("{step}0,{loss}")), base)
+
+
+def test_runs_with_an_unknown_name_are_asked_for(read):
+    text = "fold,n,loss\n" + "".join(lines(fold + ",{step},{loss}") for fold in "123")
+    with pytest.raises(InputError, match="--column step=n seed=fold"):
+        verdict(read(text))
+    assert verdict(read(text, step="n", seed="fold")) == "HOLDS"
+
+
+def test_where_reads_the_named_run_or_none(read):
+    text = lines(PLAIN + " Graph: ring") + lines("step {step} loss 7 Graph: star")
+    assert points(read(text, options={"where": {"Graph": "ring"}, "restarts": "last"})) == [CURVE]
+    for where in {"topology": "ring"}, {"occurrence": "1"}:
+        with pytest.raises(InputError, match="--where selects none"):
+            read(text, options={"where": where, "restarts": "last"})
+
+
+@pytest.mark.parametrize("name", ["Iteration", "Epoch", "Round"])
+@pytest.mark.parametrize("form", ["NAME {step}\nloss {loss}", "loss {loss}\nNAME {step} done"])
+def test_counters_on_their_own_lines_are_read_alike(form, name, read):
+    text = "Initial loss 9\n" + lines(form.replace("NAME", name)) + f"Saved {name.lower()} 600"
+    assert points(read(text)) == points(read(text, step=name)) == [CURVE]
+
+
+def test_steps_per_count_converts_rows_despite_a_heading(read):
+    log = read(lines("Step {step}\nloss {loss}"), options={"steps_per_count": 10})
+    assert points(log) == [CURVE]
+
+
+def test_a_picked_field_outlasts_its_prefix(read):
+    text = lines("Fri " + COST, CURVE[:50]) + lines("Sat " + COST, CURVE[50:])
+    text += "Sat Score after iteration 610: 91.5"
+    log = read(text, loss="6", step="5")
+    assert (points(log), log.objection) == ([CURVE], None)
+
+
+@pytest.mark.parametrize("key", ["5", "iteration #"])
+def test_a_field_is_picked_after_a_long_preamble(key, read, monkeypatch):
+    monkeypatch.setattr(formats, "SAMPLE_LINES", 100)
+    assert points(read("Opened one file of 12\n" * 180 + lines(COST), loss=key)) == [CURVE]
+
+
+def test_a_counter_that_restarts_is_no_loss(read):
+    text = 2 * lines("Loss after {step} passes: {loss}")
+    with pytest.raises(InputError, match="--column loss=passes"):
+        read(text)
+    with pytest.raises(InputError, match="the steps go back"):
+        read(text, loss="3", step="2")
+
+
+def test_a_number_that_means_a_column_says_so(read):
+    log = read(lines(PLAIN + " acc 0.5"), loss="4")
+    assert "loss=4 is the column 'acc', and not field 4 of the line" in log.notices
+
+
+def test_too_many_rows_are_refused_before_they_are_parsed(read, monkeypatch):
+    monkeypatch.setattr(formats, "MAX_ROWS", len(CURVE))
+    assert points(read("step,loss\n" + lines("{step},{loss}"))) == [CURVE]
+    monkeypatch.delattr(formats, "_table")
+    with pytest.raises(InputError, match="limit of 60 rows"):
+        read(lines(PLAIN) + "step 610 loss 0.06")

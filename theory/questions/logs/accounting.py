@@ -1,0 +1,263 @@
+"""What becomes of every value of the loss: it is used, or left out for a reason that is counted.
+
+The other modules guess how to read a log. This one checks the outcome, whichever guesses led to it.
+A value is *unplaced* if it may belong to the training curve, but has no place on it. It rules out a
+pass if it could hide how a run ended:
+
+    step 400 loss 0.01
+    loss 0.5                    (no step)
+    step 410 WARNING loss nan   (another name)
+    step 420 loss ******        (no number)
+"""
+
+import re
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from functools import cached_property
+from itertools import compress
+from typing import NamedTuple
+
+import numpy as np
+
+from mpiddl.errors import ConfigurationError
+from mpiddl.inputs.errors import option, quoted
+from mpiddl.inputs.tables import Table, TextLine
+from theory.questions.logs.fields import FREE_NUMBER, MAX_LINE
+from theory.questions.logs.names import (
+    RELABELLED,
+    is_counter,
+    is_held_out,
+    is_loss,
+    is_other_metric,
+    last_letters,
+    role_of,
+)
+from theory.questions.logs.order import Rows
+from theory.questions.logs.points import Mask
+from theory.questions.logs.repeats import is_in
+from theory.questions.logs.roles import main_quantity
+from theory.questions.verdict import Finding, Verdict
+from theory.testbed import Floats
+
+NOT_FINITE = re.compile(r"\b((?i:nan)|[Ii]nf(inity)?)\b")  # INF is also a level of logging
+MAX_SUMMARIES = 2  # lines of one name with which a worker closes a run; Trainer prints two
+MAX_PERCENTAGE = 100  # a smaller number after other words may be one, as in "loss reduction 98%"
+REMEDY = "write it like the other values, or remove it if it is no loss of this run"
+
+
+class Unplaced(NamedTuple):
+    """Values that are left out for one `cause`, and their positions in the file."""
+
+    cause: str
+    positions: Rows
+    values: Floats
+    summaries: int = 0  # how many of them may close a run
+    remedy: str = REMEDY
+
+
+NOTHING_UNREAD = Unplaced("in another form", np.zeros(0, int), np.zeros(0))
+
+
+class LossAccount:
+    """What becomes of each row of a table.
+
+    Attributes
+    ----------
+    logged : the rows that have a loss
+    kept : the rows that are not left out
+    explained : the rows that are known to be of something else, such as validation
+    deselected : the rows of other runs, by --where
+    positions : each row's line, or its number in a JSON document
+    """
+
+    def __init__(self, table: Table, roles: Mapping[str, int], unread: Unplaced) -> None:
+        self.table = table
+        self.column = roles[main_quantity(roles)]
+        self.steps = table.cells[:, roles["step"]]
+        self.unread = unread
+        self.logged: Mask = table.cells[:, self.column] != ""
+        self.kept = np.ones_like(self.logged)
+        self.explained = np.zeros_like(self.logged)
+        self.deselected = np.zeros_like(self.logged)
+        self.reasons: Counter[str] = Counter()
+
+        self.place = "line"
+        self.positions = np.array(table.lines)
+        if table.lines[-1] == 1:
+            self.place = "record"
+            self.positions = np.cumsum(self.positions)
+
+    def leave_out(self, rows: Mask, reason: str, *, is_explained: bool = True) -> None:
+        """Count the values in `rows` under `reason`, unless they are left out already."""
+        self.reasons[reason] += int((rows & self.kept & self.logged).sum())
+        self.kept &= ~rows
+        self.explained |= rows & is_explained
+
+    def summary(self, quantity: str, other_lines: int, points: int) -> str:
+        """Describe all that is not among the `points`. `other_lines` are no rows of the table."""
+        counts = {f"without {quantity}": other_lines + int((~self.logged).sum()), **self.reasons}
+        counts["repeated, replaced or not finite"] = (self.kept & self.logged).sum() - points
+        for kind in (self.unread, *self._renamed):
+            counts[kind.cause] = len(kind.positions)
+            counts[f"without {quantity}"] -= len(kind.positions)
+        return "; ".join(f"{n} {reason}" for reason, n in counts.items() if n > 0) or "none"
+
+    def objection(
+        self, rows: Rows, steps: Floats, values: Floats, abandoned: Rows
+    ) -> Finding | None:
+        """Return why the run with these rows cannot pass, if an unplaced value may hide its end.
+
+        The `abandoned` rows have later steps, and were replaced when the steps went back.
+        """
+        positions = self.positions[rows]
+        is_finite = np.isfinite(values)
+        if not is_finite[-1]:  # the curve itself shows it
+            return None
+
+        # An overflow counts as skipped only if most of the later values are finite. A last one
+        # that stands apart may be that of a restored model.
+        distances = np.diff(positions)
+        if len(distances) and distances[-1] > np.median(distances):
+            is_finite[-1] = is_finite[-2]
+        later_balance = np.cumsum(np.where(is_finite, 1, -1)[::-1])[::-1]
+        lasts = (later_balance < 0) | (steps == steps[-1])
+        overflows = Unplaced("near the end", positions[lasts], values[lasts])
+        for kind in (overflows, *self._without_counter):
+            for position in kind.positions[~np.isfinite(kind.values)]:
+                return self._undecided(kind, position, "is not finite")
+
+        # A line such as "restored step 380, loss 0.1" must not undo a divergence.
+        is_abandoned = np.isin(np.arange(len(self.logged)), abandoned) & self.logged
+        kind = self._unplaced("of a later step", is_abandoned, self.column)
+        kind = kind._replace(remedy="add --restarts last if the run was resumed")
+        for position in kind.positions[~(kind.values <= np.nanmax(values[len(values) // 2 :]))]:
+            return self._undecided(kind, position, "is higher or not finite")
+
+        # A run's end reaches from its last point to the next loss of another run.
+        last = positions.max()
+        of_runs = self.positions[self.logged & (self.kept | self.deselected)]
+        next_run = min(of_runs[of_runs > last], default=np.inf)
+        workers = np.median(np.unique(steps, return_counts=True)[1])
+        for kind in (*self._without_counter, *self._renamed, self.unread, self._blanks):
+            is_late = (last < kind.positions) & (kind.positions < next_run)
+            if not is_late.any():
+                continue
+
+            # Summaries are no more numerous than between earlier points, and no higher.
+            is_early = (positions.min() < kind.positions) & (kind.positions < last)
+            gaps = np.searchsorted(np.sort(positions), kind.positions[is_early])
+            allowed = workers * (np.bincount(gaps).max(initial=0) + kind.summaries)
+            earlier = np.r_[values, kind.values[kind.positions < last]]
+            late = kind.values[is_late]
+            is_plausible = np.isfinite(late) & (late <= earlier[np.isfinite(earlier)].max())
+            if len(late) > allowed or not is_plausible.all():
+                position = kind.positions[is_late][is_plausible.argmin()]
+                return self._undecided(kind, position, "follows the last point")
+        return None
+
+    def _undecided(self, kind: Unplaced, position: int, fault: str) -> Finding:
+        place = f"{self.table.path}, {self.place} {position}"
+        reason = f"{place}: a value {kind.cause} {fault}, and is not on the curve"
+        return Finding(Verdict.UNDECIDED, reason, kind.remedy)
+
+    def _unplaced(self, cause: str, rows: Mask, column: int, summaries: int = 0) -> Unplaced:
+        rows = rows & ~self.explained
+        values = np.zeros(rows.sum())
+        with suppress(ConfigurationError):  # there are none, or they are no numbers
+            values = self.table.subset(rows).floats(column)
+        return Unplaced(cause, self.positions[rows], values, summaries)
+
+    @cached_property
+    def _without_counter(self) -> list[Unplaced]:
+        """Those with an opening of their own, as in "Result: loss 0.1", may be summaries."""
+        rows = self.logged & ~self.kept
+        is_alike = np.ones_like(rows)
+        if "prefix" in self.table.header and rows.any():
+            prefixes = self.table.cells[:, self.table.header.index("prefix")]
+            is_alike = is_in(prefixes, {"", *prefixes[self.kept & self.logged]})
+        return [
+            self._unplaced("without a step", rows & is_alike, self.column),
+            self._unplaced("without a step", rows & ~is_alike, self.column, MAX_SUMMARIES),
+        ]
+
+    @cached_property
+    def _renamed(self) -> list[Unplaced]:
+        """The values that stand in place of the loss, under a name that resembles its own."""
+        own_name = self.table.name(self.column)
+        ending = last_letters(own_name)
+        kinds = []
+        for column, name in enumerate(self.table.header):
+            has_ending = ending == last_letters(name) or (is_loss(name) and ending in name.lower())
+            is_similar = ending and has_ending and is_held_out(name) == is_held_out(own_name)
+            is_unrelated = is_other_metric(name) or is_counter(ending)
+            if name == RELABELLED or (is_similar and not is_unrelated):
+                rows = ~self.logged & (self.table.cells[:, column] != "")
+                kind = self._unplaced(f"named {quoted(name)}", rows, column, MAX_SUMMARIES)
+                if name != RELABELLED and ending != last_letters(name):
+                    kind.values[abs(kind.values) <= MAX_PERCENTAGE] = 0
+                kinds.append(kind._replace(remedy=self.unread.remedy))
+        return kinds
+
+    @cached_property
+    def _blanks(self) -> Unplaced:
+        """The rows of a table that differ from a point only by an empty loss, as for NaN."""
+        rows = self.kept & ~self.logged & ("prefix" not in self.table.header)
+        if rows.any():
+            is_filled = self.table.cells != ""
+            rows &= ~is_filled[:, ~is_filled[self.logged].any(axis=0)].any(axis=1)
+            rows &= ~is_in(self.steps, set(self.steps[self.logged]))
+        return self._unplaced("that is empty", rows, self.column)
+
+
+def unread_losses(table: Table, column: int, lines: Iterable[TextLine]) -> Unplaced:
+    """Find the lines that gave no loss, but name it beside a number, or open like a point's."""
+    losses = [j for j, name in enumerate(table.header) if is_loss(name) or name == RELABELLED]
+    has_loss = (table.cells[:, [column, *losses]] != "").any(axis=1)
+    rows = compress(zip(table.lines, table.cells[:, column], strict=True), has_loss)
+    row_line, cell = next(rows, (0, ""))
+    point_line = ""  # the latest
+    opening = ""  # its text before the loss
+    name = ""
+    found = {}
+    forms = set()
+
+    for number, whole_line in lines:
+        line = whole_line[:MAX_LINE]
+        if number == row_line:
+            if cell:
+                point_line = line
+                opening = line.partition(cell)[0]
+                name = name or last_letters(opening)
+            row_line, cell = next(rows, (0, ""))
+        elif name and (name in line.lower() or "loss" in line.lower()):
+            if is_held_out(line) and not is_held_out(opening):
+                continue
+            value = re.search(rf"(?i)\b{name}[ :=]+([-+]?\d+\.\d+(e[-+]?\d+)?)", line)
+            if NOT_FINITE.search(line) or _lacks_number(line, opening, point_line):
+                found[number] = 0.0 if _form(line) in forms else np.nan  # repeats count by number
+                forms.add(_form(line))
+            elif value and not is_other_metric(line[: value.start()]):
+                found[number] = float(value[1])
+
+    key = f"{name} #" if "#" in _form(opening.lower()).rpartition(name or " ")[2] else f"{name}:"
+    choice = option("--column", role_of(table.name(column)) or "loss", key)
+    return Unplaced(
+        cause=NOTHING_UNREAD.cause,
+        positions=np.array([*found], int),
+        values=np.array([*found.values()]),
+        summaries=MAX_SUMMARIES,
+        remedy=f"try {choice} if only the words have changed; otherwise {REMEDY}",
+    )
+
+
+def _lacks_number(line: str, opening: str, point_line: str) -> bool:
+    """Whether a line has the `opening` of a point's line, and was not cut off."""
+    is_specific = "#" in _form(opening) or len(line.split()) == len(point_line.split())
+    opens_alike = is_specific and _form(line).startswith(_form(opening))
+    return opens_alike and not _form(point_line).startswith(_form(line))
+
+
+def _form(text: str) -> str:
+    """Return a text without spaces, and with # for each number."""
+    return "".join(FREE_NUMBER.sub("#", text).split())
