@@ -62,7 +62,13 @@ def test_one_name_is_read_proved_and_trained(tmp_path: Path):
 
 def test_the_table_of_rates_is_the_generated_one():
     table = re.search(r"^\| Method .*?\n\n", README, re.MULTILINE | re.DOTALL)[0]
-    assert table.replace("docs/reference/", "") in guide("reference/survey-rates")
+    generated = guide("reference/survey-rates")
+    rows = table.replace("docs/reference/", "").strip().splitlines()[2:]
+    assert rows
+    for row in rows:
+        method, order, assumption = map(re.escape, row.strip("| ").split(" | "))
+        pattern = rf"^\| {method} \| {order} \| .* \| {assumption} \|$"
+        assert re.search(pattern, generated, re.MULTILINE), row
 
 
 def test_the_taste_prints_the_rows_that_are_shown(tmp_path: Path):

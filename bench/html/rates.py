@@ -20,20 +20,19 @@ if TYPE_CHECKING:
 INTRODUCTION = (
     "How the mean squared gradient scales with the steps T, the workers n and a method's own "
     "variables, on a hard nonconvex function and at the best measured step size. A measured "
-    f"exponent must be within {rates.EXPONENT_TOLERANCE} of the theorem's, in brackets. The "
-    "leading term is measured with gradient noise and equal data, and the term that a method adds "
-    "with different data and exact gradients. Terms that fall faster are not measured. Long runs "
-    "use the NumPy reference of each method, which the library must equal in the first rounds."
+    "exponent must be within {tolerance} of the theorem's, in brackets. The leading term is "
+    "measured with gradient noise, and the term that a method adds with exact gradients. Terms "
+    "that fall faster are not measured. The exponents come from each method's NumPy recursion, "
+    "which the library must equal in the first {compared}. Compressors are random-k."
 )
 SAMPLING_ERROR = "A bound is on the expectation, so a run may exceed it by its sampling error."
-HEADERS = (
-    "method", "verdict", "leading term: T", "n", "added term: T", "its own variables", "run/bound"
-)  # fmt: skip
+HEADERS = ("method", "verdict", "leading term", "added term", "run/bound")
 TERM_COLOURS = {"leading": "blue", "added": "orange"}
-PANELS_PER_ROW = 4
-PANEL_WIDTH = 2.4  # inches
-PANEL_HEIGHT = 1.75
-CAPTION = "Dots: measured. Lines: the theorem's slope, drawn through the middle of the dots."
+PANELS_PER_ROW = 6
+PANEL_WIDTH = 1.8  # inches
+PANEL_HEIGHT = 1.9
+LEGEND_ROOM = 6  # the factor by which the shared axis extends below the least error
+CAPTION = "Dots: the NumPy recursion. Lines: the theorem's slope, through the middle of the dots."
 
 
 def section(records: Sequence[ExponentRecord], with_plots: bool) -> Markup:
@@ -43,13 +42,18 @@ def section(records: Sequence[ExponentRecord], with_plots: bool) -> Markup:
     for method, row in rates.by_method(records).items():
         notes = (element("small", text) for text in (row[0].theorem, *rates.reasons(row)))
         cells = [element("th", method, *notes, scope="row")]
-        cells += [
-            element("td", text) for text in (badge(rates.row_verdict(row)), *rates.cells(row))
-        ]
+        terms = (rates.term_text(row, term) for term in rates.TERMS)
+        texts = badge(rates.row_verdict(row)), *terms, rates.bound_text(row)
+        cells += [element("td", text) for text in texts]
         body.append(element("tr", *cells))
     table = data_table("Measured exponents", headers, body, "variants")
 
-    parts = [intro(INTRODUCTION), scrollable(table, "table of rates")]
+    steps = records[0].library_steps
+    introduction = INTRODUCTION.format(
+        tolerance=records[0].tolerance, compared=f"{steps} steps" if steps else "rounds"
+    )
+    parts = [intro(introduction), scrollable(table, "table of rates")]
+    parts.append(element("p", rates.variables_legend(records)))
     parts.append(element("p", f"{rates.bound_legend(records)}. {SAMPLING_ERROR}"))
     if with_plots:
         from matplotlib import rc_context
@@ -79,6 +83,7 @@ def draw(records: Sequence[ExponentRecord], colour: Callable[[str], str]) -> Fig
         axes.set_title(method, loc="left", fontsize=9, fontweight="bold", color=colour("ink"))
         _draw_method(axes, row, colour)
         axes.label_outer()
+    axes.set_ylim(bottom=axes.get_ylim()[0] / LEGEND_ROOM)
 
     figure.supxlabel(f"Steps T, on log-log axes. {CAPTION}", fontsize=9, color=colour("ink"))
     figure.supylabel("mean squared gradient", x=0.005, fontsize=9, color=colour("ink"))
@@ -101,7 +106,7 @@ def _draw_method(axes: Axes, row: Sequence[ExponentRecord], colour: Callable[[st
         axes.plot(steps, errors, "o", color=term_colour, markersize=3.5, label=label)
 
     axes.set(xscale="log", yscale="log", facecolor="none")
-    axes.set_xticks([256, 1024, 4096], ["256", "1024", "4096"])
+    axes.set_xticks([512, 2048], ["512", "2048"])
     axes.yaxis.set_major_formatter("{x:g}")
     axes.minorticks_off()
     axes.tick_params(colors=colour("muted"), labelsize=8)
@@ -113,7 +118,8 @@ def _draw_method(axes: Axes, row: Sequence[ExponentRecord], colour: Callable[[st
             loc="lower left",
             frameon=False,
             fontsize=8,
-            labelcolor=colour("ink"),
-            handlelength=0.5,
+            labelcolor="linecolor",
+            markerscale=0,
+            handlelength=0,
             borderaxespad=0,
         )

@@ -34,13 +34,17 @@ def test_a_dropped_residual_in_the_library_fails_its_row_and_the_run(tmp_path):
     job = launch(4, ["-c", program, "--quick", "--steps", "4", "--out", str(tmp_path)])
     assert job.code == 1, job.all
     assert "1 row: 1 hold" in job.out
-    assert "10 exponents: 6 hold, 4 fail" in job.out
+    assert "12 exponents: 8 hold, 4 fail" in job.out
 
     records = json.loads((tmp_path / "rates.json").read_text("utf-8"))
     assert {record["method"] for record in records if record["verdict"] == "FAILS"} == {
         "Error feedback"
     }
-    assert all(abs(record["measured"] - record["predicted"]) < 0.15 for record in records)
-    simulated = {record["variable"] for record in records if record["backend"] == "simulator"}
-    assert simulated == {"n"}  # 8 workers
+    assert all(abs(record["measured"] - record["predicted"]) < 0.08 for record in records)
+    simulated = {
+        record["variable"] for record in records if record["library_backend"] == "simulator"
+    }
+    assert simulated == {"n"}  # 8 and 16 workers
+    sources = {(record["backend"], record["compressor"]) for record in records}
+    assert sources == {("recursion", ""), ("recursion", "random-k")}
     assert "Table of rates" in (tmp_path / "report.html").read_text("utf-8")

@@ -1,6 +1,6 @@
 """The table of rates is measured on a function with true constants, and bugs make its rows fail.
 
-tests/theory/rules/test_rates_page.py measures all twelve rows, and compares them with the manual.
+tests/theory/rules/test_rates_page.py measures all rows, and compares them with the manual.
 """
 
 import json
@@ -10,30 +10,41 @@ from io import StringIO
 
 import numpy as np
 import pytest
+import sympy as sp
 from rich.console import Console
 
+from bench.commands.run.curves.short_output import ShortPrinter
 from bench.commands.run.curves.terminal import Printer
-from bench.commands.run.rates import measuring
+from bench.commands.run.rates import arrivals, measuring
 from bench.commands.run.rates.command import library_jobs, measure_without_mpi
 from bench.commands.run.rates.methods import ADDED, LEADING, METHODS, QUICK_METHODS, HardProblem
 from bench.html import rates as report
 from bench.output import rates
 from bench.output.files import write
 from bench.output.schema import ExponentRecord, build
+from bench.predictions.adapters import order_of
+from bench.predictions.checks import Status
 from bench.predictions.translate import algorithm_of
-from mpiddl import theory_of
+from mpiddl import simulate, theory_of
+from mpiddl.architecture.pairwise import PairwiseExchange
+from mpiddl.compression.error_feedback import ErrorFeedbackState
 from mpiddl.problems.synthetic import SyntheticProblem
 from tests.sampling import full_if
 from theory.catalogue import THEOREMS
 from theory.curves import hard_function
+from theory.curves.algorithm import Algorithm, Optimizer
 from theory.curves.draws import Draws
-from theory.curves.guarantees import VIRTUAL_THEOREMS, Guarantee, select_theorem
+from theory.curves.guarantees import VIRTUAL_THEOREMS, Guarantee, _largest_lead
 from theory.curves.hard_function import DIMENSION, HardFunction, slopes, values
 from theory.questions.summary.table import gossip_convention, rate_of
-from theory.symbols import symbol
+from theory.symbols import H, n, symbol
 
 BY_NAME = {method.name: method for method in METHODS}
 GRID = np.linspace(-6, 6, 1201)
+ASYNCHRONOUS = [
+    name for name, method in BY_NAME.items() if method.settings[0].library_run(0).replay_order
+]
+cached_measure = cache(measuring._measure)
 
 
 @cache
@@ -59,8 +70,30 @@ def break_long_runs(monkeypatch, change):
 
 def symbols_of(setting):
     algorithm = algorithm_of(setting.library_run(seed=0))
-    name, specific = select_theorem(algorithm, replicated=not setting.term.shift)
-    return name, {"n": algorithm.n, "H": algorithm.period, **algorithm.omega_delta(), **specific}
+    guarantee = measuring.guarantee_of(setting, algorithm)
+    return guarantee.theorem.name, guarantee.values
+
+
+def change_order(monkeypatch, change):
+    """Apply `change` to each term of every order. The runs stay the same, so they are kept."""
+
+    def wrong(theorem, case):
+        result = rate_of(theorem, case)
+        return replace(result, rate=tuple(map(change, result.rate)))
+
+    monkeypatch.setattr(measuring, "rate_of", wrong)
+    monkeypatch.setattr(measuring, "_measure", cached_measure)
+
+
+def failed_library_checks(name):
+    found = measuring._check_library(BY_NAME[name], short_runs={}, seed=0)
+    return [label.split()[0] for label, check in found.items() if check.status is Status.FAILED]
+
+
+def printed(records, printer=ShortPrinter):
+    terminal = StringIO()
+    printer(Console(file=terminal, width=100)).rates(records)
+    return terminal.getvalue()
 
 
 def test_the_function_is_nonconvex_and_has_one_stationary_point():
@@ -84,6 +117,7 @@ def test_the_constants_are_the_least_that_hold_everywhere(workers, shift):
             "sigma2": 0,
             "zeta2": gradients.var(axis=0).max(),
             "G2": (gradients**2).mean(axis=0).max(),
+            "Gmax2": (gradients**2).max(),
         }
     )
 
@@ -98,7 +132,8 @@ def test_the_noise_has_its_variance_and_is_independent_between_workers():
 @pytest.mark.parametrize("method", METHODS, ids=BY_NAME)
 def test_each_comparison_changes_one_variable_under_one_theorem(method):
     follow = {
-        "n": {"n", "Pw", "tau"},  # a server's delay grows with the workers
+        "n": {"n", "Pw", "zeta2", "G2"},  # two workers differ more than eight
+        "s": {"s", "Dw"},
         "q": {"omega", "delta"},
         "delta": {"omega", "delta", "gc"},
         "p": {"lam", "gc", "bW"},
@@ -112,8 +147,10 @@ def test_each_comparison_changes_one_variable_under_one_theorem(method):
         assert changed <= follow.get(variable, {variable})
         assert changed or variable == "T"
 
+        if base.term.name == "leading":  # which has no consensus step size
+            continue
         for step, formula in gossip_convention(THEOREMS[name]).items():
-            known = {symbol(key): value for key, value in second.items()}
+            known = {symbol(key): value for key, value in second.items() if key in ("lam", "delta")}
             assert second[step.name] == pytest.approx(float(formula.subs(known)))
 
 
@@ -133,7 +170,7 @@ def test_a_row_measures_the_theorem_that_its_recipe_is_shown(method, name):
 
 
 def test_predicted_exponents_are_those_of_the_slowest_term_that_remains():
-    local = THEOREMS["local-sgd-nonconvex"]
+    local = rate_of(THEOREMS["local-sgd-nonconvex"], {})
     assert measuring.predicted_exponents(local, LEADING) == {"T": -1 / 2, "n": -1 / 2}
     assert measuring.predicted_exponents(local, ADDED) == {"T": -2 / 3, "H": 2 / 3}
 
@@ -141,7 +178,7 @@ def test_predicted_exponents_are_those_of_the_slowest_term_that_remains():
 def test_the_library_runs_under_mpi_where_the_ranks_suffice():
     jobs = library_jobs(METHODS, seed=0, ranks=4)
     assert {job.ranks for job in jobs if job.mpi} == {2, 3, 4}
-    assert {job.ranks for job in jobs if not job.mpi} == {8, 9}
+    assert {job.ranks for job in jobs if not job.mpi} == {5, 8, 9, 16}
     assert min(job.run.rounds for job in jobs) >= 2
     assert {*QUICK_METHODS} < BY_NAME.keys()
 
@@ -166,9 +203,7 @@ def test_shared_noise_loses_the_exponent_of_n(monkeypatch):
 
     monkeypatch.setattr(Draws, "noise", shared)
     reasons = failures("Synchronous SGD")
-    assert "exponent: n in the leading term has 0.00" in reasons["leading", "n"].replace(
-        "-0.00", "0.00"
-    )
+    assert "exponent: n in the leading term has 0.00" in reasons["leading", "n"]
     assert "times the bound of bsp-nonconvex" in reasons["leading", "T"]
 
 
@@ -214,14 +249,110 @@ def test_shared_noise_in_the_library_alone_fails(monkeypatch):
 
 
 @pytest.mark.slow
-def test_a_term_that_no_run_attains_is_an_upper_bound_and_not_counted():
-    row = correct_row("SSP, one server")
-    added = [one for one in row if one.term == "added"]
-    assert {(one.variable, one.predicted) for one in added} == {("T", -1), ("s", 0.5)}
-    assert {(one.measured, one.verdict) for one in added} == {(None, "UPPER BOUND")}
-    assert rates.measured_verdicts(row) == ["HOLDS", "HOLDS"]
-    assert rates.cells(row)[2:4] == ["upper bound:", "T^(-1) s^(1/2)"]
-    assert {one.term for one in correct_row("Synchronous SGD")} == {"leading"}
+@pytest.mark.parametrize(
+    "name", [pytest.param(name, marks=full_if(name != "Synchronous SGD")) for name in BY_NAME]
+)
+def test_the_leading_exponents_fail_without_communication(name, monkeypatch):
+    def isolated(algorithm):
+        matrices = (np.eye(algorithm.n),)
+        return Algorithm(
+            algorithm.n, algorithm.buckets, "gossip", inner=Optimizer(), matrices=matrices
+        )
+
+    break_long_runs(monkeypatch, isolated)
+    reasons = failures(name)
+    assert "exponent" in reasons["leading", "n"]
+    assert "exponent" in reasons["leading", "T"] or "IID" in name  # there each worker converges
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("change", "wrong_exponent"),
+    [
+        (lambda part: part.subs(H, H ** sp.Rational(5, 4)), ("added", "H")),
+        (lambda part: part.subs(H, H ** sp.Rational(3, 4)), ("added", "H")),
+        (lambda part: part.subs(H, H / n), ("added", "n")),
+        (lambda part: part.subs(n, n / H), ("leading", "H")),
+        (lambda part: part.subs(H, H * symbol("tau")), ("added", "tau")),  # which no run varies
+    ],
+)
+def test_a_wrong_order_fails_in_its_wrong_exponent(change, wrong_exponent, monkeypatch):
+    change_order(monkeypatch, change)
+    assert failures("Local SGD").keys() == {wrong_exponent}
+
+
+@pytest.mark.slow
+def test_a_residual_that_the_library_loses_late_fails(monkeypatch):
+    add = ErrorFeedbackState._add
+
+    def forgetful(self, *args):
+        self.calls = getattr(self, "calls", 0) + 1
+        if self.calls == 250:
+            self.residual.fill(0)
+        return add(self, *args)
+
+    monkeypatch.setattr(ErrorFeedbackState, "_add", forgetful)
+    assert failed_library_checks("Error feedback") == ["reference"]
+
+
+@pytest.mark.slow
+def test_models_that_the_library_swaps_fail(monkeypatch):
+    monkeypatch.setattr(PairwiseExchange, "_requests_cross", lambda self, requester: False)
+    assert failed_library_checks("AD-PSGD") == ["reference", "replay"]
+
+
+@pytest.mark.parametrize("name", ASYNCHRONOUS)
+@pytest.mark.parametrize("workers", [2, 5])
+def test_the_recursion_gets_the_order_that_the_library_replays(name, workers):
+    setting = BY_NAME[name].long_library_setting._replace(workers=workers)
+    run = setting.library_run(seed=3, steps=16)
+    algorithm = algorithm_of(run)
+    logged = order_of(algorithm, simulate(run)[0].events, run.rounds)
+    designed = arrivals.design(run, rounds=run.rounds, lead=setting.lead)
+
+    # Eager-SGD's last reads wait for the end, and no gradient is taken there.
+    compared = slice(-workers * setting.lead if name == "Eager-SGD" else None)
+    np.testing.assert_equal(logged.events[0][compared], designed.events[compared])
+    if "s" in BY_NAME[name].varied:
+        assert _largest_lead(algorithm, logged) == setting.lead
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("method", METHODS, ids=BY_NAME)
+def test_exactly_the_listed_variables_are_unmeasured_and_not_counted(method):
+    records = [*measuring._unvaried(method, measuring.order_of_row(method))]
+    listed = {(term, name) for term, names in method.unmeasured.items() for name in names}
+    assert {(one.term, one.variable) for one in records} == listed
+    assert rates.measured_verdicts(records) == []
+    assert {*rates.cells(records)[-1].split()} == {*map(rates.letter, records)}
+
+
+def test_the_terminal_is_short_and_names_the_source_of_the_exponents():
+    records = [
+        ExponentRecord(
+            method.name, "", "a-theorem", base.term.name, variable, -0.5, "HOLDS", -0.5, values=[1]
+        )
+        for method in METHODS
+        for variable, base, _ in method.comparisons
+    ]
+    text = printed(records)
+    assert len(text.splitlines()) <= 32
+    assert max(map(len, text.splitlines())) <= 100
+    assert "recursion" in text
+    assert "random-k" in text
+    assert "a-theorem" not in text
+    assert printed(records, Printer).count("a-theorem") == len(METHODS)
+
+
+def test_a_stored_file_is_described_by_the_limits_that_judged_it():
+    entry = {"method": "SSP", "variant": "ssp:1 / ps", "theorem": "ssp-nonconvex", "term": "added"}
+    entry |= {"variable": "s", "predicted": 0.5, "verdict": "UPPER BOUND"}
+    records = [build(ExponentRecord, entry, "rates.json")]
+    page = report.section(records, with_plots=False)
+    assert "within 0.15" in page
+    assert "in the first rounds" in page
+    assert "s unmeasured (1/2)" in page
+    assert rates.measured_verdicts(records) == []
 
 
 def test_a_theorem_on_the_virtual_iterate_is_not_held_against_the_model():
@@ -242,9 +373,16 @@ def test_a_failed_row_shows_its_reason_as_text_after_saving(tmp_path):
     assert "&lt;b&gt;[red]" in page
     assert page.count("<svg") == 1
 
-    terminal = StringIO()
-    Printer(Console(file=terminal, width=100)).rates(records)
-    *_, row, reason = terminal.getvalue().splitlines()
-    assert row.split()[:6] == ["Synchronous", "SGD", "-0.50", "(-1/2)", "-", "(-1/2)"]
+    *_, row, theorem, exponents, reason = printed(records).splitlines()
+    assert "bsp-nonconvex" in theorem
+    assert exponents.endswith("n - (-1/2)")
+    assert row.split()[:6] == [
+        "Synchronous",
+        "SGD",
+        f"{first.measured:.2f}",
+        "(-1/2)",
+        "-",
+        "(-1/2)",
+    ]
     assert row.endswith("FAILS")
     assert reason == "  <b>[red]"
