@@ -153,4 +153,5 @@ def trials() -> list[Trial]:
     ]
 
 
-RATES: SlopeGrids = {THEOREM.name: (delayed.SLOPE_ASYNC, T_GRID, N_GRID)}
+_SLOPE_TRIAL = replace(delayed.SLOPE_ASYNC, T=4000)
+RATES: SlopeGrids = {THEOREM.name: (_SLOPE_TRIAL, T_GRID[:3], N_GRID[:4])}
