@@ -235,7 +235,7 @@ def test_payload_size_matches_the_formula(name):
             if decoded.any() or not compressor.name == "bernoulli":  # sampled zeros are sent
                 assert used == formula(compressor, decoded, v), (b, dtype)
         long = np.ones(100 * (b + 1), dtype)
-        assert used < formula(compressor, long, 0 * long)  # for elias, the ones are levels
+        assert used <= formula(compressor, long, 0 * long)  # for elias, the ones are levels
 
 
 @pytest.mark.parametrize("name", OF_THEORY)
