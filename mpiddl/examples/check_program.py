@@ -32,7 +32,10 @@ your own random draws, results that depend on timing, the bytes sent, or a theor
 def keyword_argument(text: str) -> tuple[str, object]:
     """Return the name and the Python value in NAME=VALUE."""
     name, value = text.split("=")
-    return name, ast.literal_eval(value)
+    try:
+        return name, ast.literal_eval(value)
+    except SyntaxError as error:  # argparse reports a ValueError with the argument
+        raise ValueError(text) from error
 
 
 def relative_difference(
@@ -62,8 +65,9 @@ def main() -> None:
     parser.add_argument("program", help="a file that defines train")
     parser.add_argument("variant", help='such as "local:4 / allreduce"')
     parser.add_argument("arguments", nargs="*", type=keyword_argument, metavar="NAME=VALUE")
+    options = parser.parse_args()
+
     try:
-        options = parser.parse_args()
         variant = mpiddl.Variant.parse(options.variant)
         program = runpy.run_path(options.program)
     except (mpiddl.ConfigurationError, OSError, SyntaxError) as error:

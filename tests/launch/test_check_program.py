@@ -24,7 +24,7 @@ REFUSALS = {
     "depends on timing": ["asp / ps"],
     "server's rank": ["bsp / ps:servers=1"],
     "unknown": ["bsp / ring_reduce"],
-    "NAME=VALUE": ["bsp", "period"],
+    "NAME=VALUE": ["bsp", "period="],
     "missing a required argument: 'period'": ["bsp"],
     "unexpected keyword argument 'k'": [*LOCAL, "k=2"],
     "use ef+": ["local:4 / allreduce / efg+topk:0.1", "period=4"],
