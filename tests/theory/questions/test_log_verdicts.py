@@ -29,7 +29,7 @@ def verdict(log):
         (PLAIN, "Final loss: nan"),
         (PLAIN, "step 610 WARNING loss 90.5"),
         (PLAIN, "step 610 loss ******"),
-        ("loss: {loss}", "loss: None"),
+        ("loss: tensor({loss})", "loss: None"),
         ("loss: {loss}", "loss: nan\nRestoring the model\nloss: 0.07"),
         (PLAIN, "NaN loss at step 610"),
         (PLAIN, "step 610 loss nan\nstep 610 loss 0.06"),

@@ -23,7 +23,7 @@ import numpy as np
 from mpiddl.errors import ConfigurationError
 from mpiddl.inputs.errors import option, quoted
 from mpiddl.inputs.tables import Table, TextLine
-from theory.questions.logs.fields import FREE_NUMBER, MAX_LINE
+from theory.questions.logs.fields import FREE_NUMBER, MAX_LINE, PUNCTUATION
 from theory.questions.logs.names import (
     RELABELLED,
     is_counter,
@@ -259,5 +259,5 @@ def _lacks_number(line: str, opening: str, point_line: str) -> bool:
 
 
 def _form(text: str) -> str:
-    """Return a text without spaces, and with # for each number."""
-    return "".join(FREE_NUMBER.sub("#", text).split())
+    """Return a text without spaces and punctuation, and with # for each number."""
+    return "".join(PUNCTUATION.sub("", FREE_NUMBER.sub("#", text)).split())
