@@ -143,3 +143,8 @@ def test_too_many_rows_are_refused_before_they_are_parsed(read, monkeypatch):
     monkeypatch.delattr(formats, "_table")
     with pytest.raises(InputError, match="limit of 60 rows"):
         read(lines(PLAIN) + "step 610 loss 0.06")
+
+
+def test_a_remark_does_not_capture_the_chosen_step(read):
+    text = lines("Loss after Epoch {step}: {loss}") + "Saved at epoch 600"
+    assert points(read(text, loss="epoch #", step="epoch")) == [CURVE]
