@@ -11,7 +11,6 @@ from bench.html.graphs import LAYOUTS
 from bench.mutants.catalogue import MUTANTS
 from mpiddl.architecture.topology import topologies
 from mpiddl.compression import compressors
-from mpiddl.compression.base import UNINHERITED_ATTRIBUTES
 from mpiddl.compression.signs import UnscaledSign
 from mpiddl.compression.wrappers import CompressorWrapper
 from tests.bench.predictions.test_compressor_constants import CASES, CODED, JOINT
@@ -43,8 +42,8 @@ def is_listed(name, file):
 
 def compressor_lacks(name, cls):
     """Yield each missing part, with its place."""
-    for attribute in UNINHERITED_ATTRIBUTES:
-        if getattr(cls, attribute, None) is None:
+    for attribute in ("keeps_zeros", "stalls_under_adam"):
+        if attribute not in vars(cls):
             yield f"`{attribute} = True` or False in its class; see mpiddl/compression/base.py"
     is_defined_in_theory = name in {*DEFINITIONS, *COMPRESSORS, *JOINT_COMPRESSORS}
     if not is_defined_in_theory and not hasattr(cls, "reference"):

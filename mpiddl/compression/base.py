@@ -64,14 +64,11 @@ class MessageKey(NamedTuple):
         return random_stream(self.seed, Purpose.COMPRESSION, *index)
 
 
-UNINHERITED_ATTRIBUTES = ("keeps_zeros", "stalls_under_adam")
-
-
 class BaseCompressor(ComponentSpec):
     """Base class for compressors, with defaults for the `Compressor` protocol.
 
-    Two class attributes describe a compressor to the PyTorch interfaces. A subclass may compress
-    differently, so it does not inherit them: they are None unless the class itself sets them.
+    Two class attributes describe a compressor to the PyTorch interfaces. A subclass with a name of
+    its own is another compressor, so it must set them again.
 
     Attributes
     ----------
@@ -88,12 +85,6 @@ class BaseCompressor(ComponentSpec):
     fixed_size: ClassVar[bool] = True
     keeps_zeros: ClassVar[bool | None] = None
     stalls_under_adam: ClassVar[bool | None] = None
-
-    def __init_subclass__(cls, **options: object) -> None:
-        super().__init_subclass__(**options)
-        for name in UNINHERITED_ATTRIBUTES:
-            if name not in vars(cls):
-                setattr(cls, name, None)
 
     @property
     def without_collectives(self) -> Any:
@@ -113,9 +104,19 @@ class BaseCompressor(ComponentSpec):
         raise NotImplementedError
 
 
+def declares(compressor: object, attribute: str) -> bool:
+    """Return whether `attribute` is true, and not merely inherited from another compressor."""
+    for cls in type(compressor).__mro__:
+        if attribute in vars(cls):
+            return getattr(compressor, attribute) is True
+        if "name" in vars(cls):
+            break
+    return False
+
+
 def keeps_zeros(compressor: object) -> bool:
     """Return whether `compressor` is known to decode every zero as zero."""
-    return isinstance(compressor, BaseCompressor) and bool(compressor.keeps_zeros)
+    return declares(compressor, "keeps_zeros")
 
 
 IF_INNER_KEEPS_ZEROS: Any = property(lambda self: self.inner is None or keeps_zeros(self.inner))

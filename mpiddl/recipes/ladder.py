@@ -34,6 +34,7 @@ import numpy as np
 from mpiddl.architecture.scatter import nested_compressors
 from mpiddl.compression import Compressor, Shapes
 from mpiddl.compression.after import without_delay
+from mpiddl.compression.base import declares
 from mpiddl.compression.error_feedback import GradientErrorFeedback
 from mpiddl.compression.low_rank import LowRankCompressor
 from mpiddl.recipes import recipes
@@ -318,7 +319,7 @@ def choose(conditions: Conditions | None, local_steps: bool = False) -> str:
 def stall_warning(variant: Variant, is_adam: bool) -> str:
     """Return a warning if `variant` is like those that stall in the table, or else ""."""
     parts = nested_compressors(variant.channel.compressor)
-    can_stall = any(getattr(part, "stalls_under_adam", False) for part in parts)
+    can_stall = any(declares(part, "stalls_under_adam") for part in parts)
     if is_adam and can_stall and isinstance(variant.channel, GradientErrorFeedback):
         cause = f"{variant.channel} on gradients under Adam"
     elif getattr(variant.optimizers.outer, "beta", 0) >= 0.9 and variant.sync.period <= 8:

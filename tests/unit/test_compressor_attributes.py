@@ -30,13 +30,14 @@ def test_keeps_zeros_is_what_decoding_shows(text, spacing):
 
 
 @pytest.mark.parametrize("name", ["topk", "randk", "each"])
-def test_a_subclass_claims_only_what_it_sets_itself(name):
+def test_a_renamed_subclass_claims_only_what_it_sets_itself(name):
     base = compressors[name]
-    subclass = type("Own", (base,), {})
+    subclass = type("Own", (base,), {"name": "own"})
     assert keeps_zeros(base())
-    assert (subclass.keeps_zeros, subclass.stalls_under_adam) == (None, None)
+    assert keeps_zeros(type("Logged", (base,), {})())
+    assert not keeps_zeros(subclass())
     assert not keeps_zeros(compressors["each"](inner=subclass()))
-    assert keeps_zeros(type("Own", (base,), {"keeps_zeros": True})())
+    assert keeps_zeros(type("Own", (base,), {"name": "own", "keeps_zeros": True})())
 
 
 @pytest.mark.parametrize(
