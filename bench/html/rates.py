@@ -31,7 +31,7 @@ TERM_COLOURS = {"leading": "blue", "added": "orange"}
 PANELS_PER_ROW = 6
 PANEL_WIDTH = 1.8  # inches
 PANEL_HEIGHT = 1.9
-LEGEND_ROOM = 6  # the factor by which the shared axis extends below the least error
+LEGEND_MARGIN = 6  # the factor by which the shared axis extends below the least error
 CAPTION = "Dots: the NumPy recursion. Lines: the theorem's slope, through the middle of the dots."
 
 
@@ -83,7 +83,7 @@ def draw(records: Sequence[ExponentRecord], colour: Callable[[str], str]) -> Fig
         axes.set_title(method, loc="left", fontsize=9, fontweight="bold", color=colour("ink"))
         _draw_method(axes, row, colour)
         axes.label_outer()
-    axes.set_ylim(bottom=axes.get_ylim()[0] / LEGEND_ROOM)
+    axes.set_ylim(bottom=axes.get_ylim()[0] / LEGEND_MARGIN)
 
     figure.supxlabel(f"Steps T, on log-log axes. {CAPTION}", fontsize=9, color=colour("ink"))
     figure.supylabel("mean squared gradient", x=0.005, fontsize=9, color=colour("ink"))

@@ -195,7 +195,7 @@ class _RankExit(NamedTuple):
     rank: int
     outcome: int
     code: int
-    is_consequence: bool  # of another rank's failure
+    is_consequence: int  # 1 if another rank's failure has caused it
 
 
 def _outcome(error: BaseException | None) -> tuple[Outcome, int]:

@@ -192,7 +192,8 @@ def _measure_at_z(run: Trajectory, steps: Floats, oracle: Oracle, tolerance: flo
 
 
 def _weighted_gradients(run: Trajectory, values: Values) -> Floats:
-    return np.asarray(run.weights)[:, None] * run.gradients[:, :, 0]
+    weights: Floats = np.asarray(run.weights)
+    return weights[:, None] * run.gradients[:, :, 0]
 
 
 def _second_moment(measured: RunStats, values: Values) -> tuple[Floats, float]:

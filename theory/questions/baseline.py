@@ -12,6 +12,7 @@ and the run reaches the target in time. A curve has the steps `t` and the smooth
 """
 
 import math
+from collections.abc import Callable
 from dataclasses import astuple, dataclass, field
 from itertools import product
 from operator import truediv
@@ -20,6 +21,7 @@ import numpy as np
 
 from theory.common.statistics import Estimate
 from theory.questions.constants import InputError
+from theory.questions.logs.alternatives import Reading
 from theory.questions.logs.names import COSTS, QUANTITIES
 from theory.questions.logs.reader import Log
 from theory.questions.quantities import Curve, curve
@@ -39,6 +41,8 @@ MIN_SPREAD = 1e-4  # share of the loss's range, for a loss that ends at 0 or fal
 STEP_SIZE_TOLERANCE = 0.1  # schedules whose mean relative difference is smaller count as the same
 MAX_NOISE_SHARE = 0.1  # the largest share of the baseline's descent that noise may hide
 HELD_OUT_ADVICE = "compare a held-out loss with --column loss=NAME"
+
+Readings = list[tuple[Reading | None, Callable[[], Log]]]  # None stands for the one that is used
 
 
 @dataclass
@@ -62,8 +66,8 @@ def against_baseline(
     finding, costs = _compare(run, base, slowdown)
 
     # The verdict must be the same for the other readings of either log, or of both.
-    runs = [(None, lambda: run), *run.alternatives.items()]
-    bases = [(None, lambda: base), *base.alternatives.items()]
+    runs: Readings = [(None, lambda: run), *run.alternatives.items()]
+    bases: Readings = [(None, lambda: base), *base.alternatives.items()]
     for (ours, read_run), (theirs, read_base) in product(runs, bases):
         if reading := ours or (theirs and theirs._replace(flag="--baseline-column")):
             with reading.named_in_errors():

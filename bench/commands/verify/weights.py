@@ -51,7 +51,7 @@ OPTIONS = {"d": 2, "sigma2": 0.0, "zeta2": 0.1}
 
 def library_run(variant: str, timing: Timing) -> tuple[Trajectory, GradientWeights]:
     """Return a simulated run, and the weights that follow from its arrival order."""
-    objective = problem(NONCONVEX, WORKERS, 0, **OPTIONS)
+    objective = problem(NONCONVEX, WORKERS, 0, device=None, **OPTIONS)
     trained = Variant.parse(f"{variant} / sgd:{STEP_SIZE}")
     run = Run(trained, objective, ROUNDS, eval_every=ROUNDS, compute_seconds=timing)
     job = Job(variant, run, traced=True, network=NETWORK)

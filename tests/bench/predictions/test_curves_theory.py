@@ -151,7 +151,12 @@ def test_the_theorem_of_a_row_holds(text, theorem, exponent):
 
 @pytest.mark.parametrize(
     ("text", "reason"),
-    [("top-k", "biased"), ("ad-psgd", "corrected iterate"), ("choco", "conditions"), ("ef21", "exact")],
+    [
+        ("top-k", "biased"),
+        ("ad-psgd", "corrected iterate"),
+        ("choco", "conditions"),
+        ("ef21", "exact"),
+    ],
 )
 def test_no_theorem_is_applied_outside_its_assumptions(text, reason):
     assert reason in plan_row(table_of(), parse_spec(text), None)[1]

@@ -124,7 +124,7 @@ class Picker:
         # A stretch is the rows between two usual values.
         is_usual = values != ""
         stretches = np.cumsum(is_usual)
-        rows = np.flatnonzero(others != "")
+        rows = np.flatnonzero(others != "").tolist()
         labels = [self.other_labels[table.lines[row]] for row in rows]
         series = group_numbers(stretches[rows], labels)
         is_series = np.bincount(series)[series] >= MIN_SERIES
