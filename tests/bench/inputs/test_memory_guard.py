@@ -17,6 +17,26 @@ def demand_of(shape, ranks, variants=0):
     return MemoryDemand([data], ranks, variants or 10, has_laws=not variants)
 
 
+@pytest.mark.parametrize(
+    ("shape", "ranks", "variants", "measured"),
+    [  # from docs/reference/performance.md
+        ((8_124, 112), 4, 0, 0.58e9),
+        ((8_124, 112), 32, 0, 3.12e9),
+        ((49_749, 300), 4, 1, 1.15e9),
+        ((49_749, 300), 32, 1, 2.29e9),
+        ((100_000, 54), 4, 1, 0.72e9),
+        ((100_000, 54), 32, 0, 3.04e9),
+    ],
+)
+def test_a_job_that_just_fits_gets_only_a_warning(capsys, shape, ranks, variants, measured):
+    demand = demand_of(shape, ranks, variants)
+    host = Host("host", ranks, cores=2, free_bytes=measured)
+    assert demand.peak(host) == pytest.approx(measured, rel=0.25)
+
+    check_memory(demand, [host])
+    assert "may run out of memory" in capsys.readouterr().err
+
+
 def test_the_ranks_that_a_refusal_advises_are_the_most_without_a_warning(capsys):
     def check(ranks):
         hosts = [Host("large", 32, 2, 16e9), Host("small", ranks, 2, 4e9, shares_data=False)]
