@@ -35,7 +35,7 @@ DEFAULT_WIDTH = 100  # columns if the output is not a terminal
 BAR_WIDTH = 30  # columns
 REDRAW_SECONDS = 0.1  # minimum interval
 MAX_SILENCE = 15.0  # seconds without a line in a log
-FREQUENT_LINES = 4  # that end a silence; each later one waits twice as long, so a log stays short
+FREQUENT_LINES = 8  # that end a silence; each later one waits twice as long, so a log stays short
 
 
 def _ancestors() -> list[tuple[int, str]]:

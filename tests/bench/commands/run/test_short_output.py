@@ -66,7 +66,7 @@ def test_a_bound_is_printed_unless_it_holds(verdict):
     assert (line.split()[0], line.split()[-1], reason) == ("d2", verdict, "  the reason")
 
 
-@pytest.mark.parametrize(("seconds_per_row", "lines"), [(10, 0), (20, 4), (200, 7)])
+@pytest.mark.parametrize(("seconds_per_row", "lines"), [(10, 0), (20, 8), (200, 11)])
 def test_a_log_shows_long_waits_in_few_lines(monkeypatch, seconds_per_row, lines):
     now = 0
     monkeypatch.setattr("bench.output.console.time", SimpleNamespace(monotonic=lambda: now))
