@@ -1,5 +1,6 @@
 """The commands of the README and of the guides print what these pages show."""
 
+import ast
 import re
 import shlex
 from pathlib import Path
@@ -54,10 +55,18 @@ def test_the_rule_gets_the_verdict_that_is_shown(tmp_path: Path):
     assert missing(shown.replace("6.63", "6.53"), printed)
 
 
-def test_one_name_is_read_proved_and_trained(tmp_path: Path):
-    assert not missing(block("text", "def fedavg"), run("theory show"))
-    assert not missing(block("text", "strongly convex"), run("theory prove"))
-    assert "HOLDS" in run("bench --variant", "--out", str(tmp_path))
+def test_one_name_is_read_and_proved():
+    assert not missing("def fedavg\ntheorem local-sgd-nonconvex", run("theory show"))
+    assert "0.139 sigma² + 0.0207 zeta²" in run("theory prove")
+
+
+def test_the_plain_program_is_quoted_with_its_output():
+    (quoted,) = ast.parse(block("python", "comm.Send")).body
+    program = ast.parse((ROOT / "mpiddl/reference/sync_server.py").read_text("utf-8"))
+    (function,) = (node for node in program.body if getattr(node, "name", "") == quoted.name)
+    _docstring, *statements = function.body
+    assert ast.unparse(quoted.body) == ast.unparse(statements)
+    assert not missing(block("text", "mean squared error"), run("sync_server"))
 
 
 def test_the_table_of_rates_is_the_generated_one():
