@@ -10,6 +10,6 @@ modes.py keeps `no_grad` and `autocast` of the rule apart from the loop's. loop_
 loops that go wrong without an error, with the help of frozen.py.
 """
 
-from mpiddl.pytorch.rule_optimizer.optimizer import RuleOptimizer
+from mpiddl.pytorch.rule_optimizer import optimizer
 
-__all__ = ["RuleOptimizer"]
+RuleOptimizer = optimizer.RuleOptimizer  # assigned, since `import *` leaves out imported names
