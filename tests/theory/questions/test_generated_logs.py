@@ -21,8 +21,10 @@ def test_the_advice_leads_to_the_curve_and_past_no_wrong_verdict(tmp_path, sampl
     path = tmp_path / "run.log"
     path.write_text(sample.text)
 
-    for _, log in advised_readings(path):
-        if shape["ending"] != "converges":
+    for options, log in advised_readings(path):
+        # --restarts continue declares several runs to be one, which recovers from a divergence.
+        joins_runs = shape["runs"] > 1 and "restarts" in options
+        if shape["ending"] != "converges" and not joins_runs:
             with suppress(InputError):
                 assert check(log, "bsp-nonconvex", f_star=0)[0].verdict is not Verdict.HOLDS
         curves = [[(int(step), float(loss)) for step, loss in run] for run in points(log)]
