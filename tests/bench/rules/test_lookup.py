@@ -284,3 +284,8 @@ def test_the_lesson_quotes_the_command(show):
 def test_bad_input_is_refused(name, workers, message):
     with pytest.raises(ConfigurationError, match=message):
         theory_of(name, workers)
+
+
+@pytest.mark.parametrize("name", ["pairwise", "pairwise:complete", "asp / pairwise:ring"])
+def test_pairwise_alone_is_shown_as_asynchronous(name):
+    assert theory_of(name).theorem.name == "async-weighted"
