@@ -27,6 +27,8 @@ def verdict(log):
         (PLAIN, "loss 0.01"),
         (PLAIN, "loss nan\nstep 610 loss 0.06"),
         (PLAIN, "Final loss: nan"),
+        (PLAIN, "Initial loss: nan"),
+        (PLAIN, "Initial loss: 5.2, final loss: 90.5"),
         (PLAIN, "step 610 WARNING loss 90.5"),
         (PLAIN, "step 610 loss ******"),
         ("loss: tensor({loss})", "loss: None"),
@@ -51,6 +53,8 @@ def test_an_unplaced_value_rules_out_a_pass(form, closing, read):
     "closing",
     [
         "Final loss: 0.07",
+        "Initial loss: 5.2\nFinal loss: 0.07",
+        "Starting loss 5.2, final loss 0.07",
         "Result: loss 0.07",
         "test loss nan",
         "Saved loss.png",

@@ -41,6 +41,7 @@ from theory.questions.verdict import Finding, Verdict
 from theory.testbed import Floats
 
 NOT_FINITE = re.compile(r"\b((?i:nan)|[Ii]nf(inity)?)\b")  # INF is also a level of logging
+INITIAL = re.compile(r"(?i)\b(initial|starting)[ _]")  # a summary may recall this higher loss
 MAX_SUMMARIES = 2  # lines of one name with which a worker closes a run; Trainer prints two
 MAX_PERCENTAGE = 100  # a smaller number after other words may be one, as in "loss reduction 98%"
 REMEDY = "write it like the other values, or remove it if it is no loss of this run"
@@ -196,6 +197,8 @@ class LossAccount:
                 kind = self._unplaced(f"named {quoted(name)}", rows, column, MAX_SUMMARIES)
                 if name != RELABELLED and ending != last_letters(name):
                     kind.values[abs(kind.values) <= MAX_PERCENTAGE] = 0
+                if INITIAL.search(name):
+                    kind.values[np.isfinite(kind.values)] = 0
                 kinds.append(kind._replace(remedy=self.unread.remedy))
         return kinds
 
