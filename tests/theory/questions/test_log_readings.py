@@ -213,10 +213,10 @@ def test_the_report_accounts_for_every_line(command):
     text = "Starting\n" + READABLE["named split"] + "\nloss=7\nstep=400 loss=1.25 split=train"
     _, output = command(text, PLAIN)
     assert (
-        "read             run: step from column 2 ('step'), loss from column 1 ('loss')\n"
+        "read             run: step from 'step', loss from 'loss'\n"
         "  points         40, from 5.899 at step 10 to 1.25 at step 400 (line 2 to line 47)\n"
-        "  lines left out 1 without loss; 1 without column 2 ('step'); 4 held out by column 4 "
-        "('split'); 1 repeated, replaced or not finite\n"
+        "  lines left out 1 without loss; 1 without 'step'; 4 held out by "
+        "'split'; 1 repeated, replaced or not finite\n"
         "read             base: "
     ) in output
     record = json.loads(command(text, PLAIN, "--format json")[1])

@@ -152,3 +152,52 @@ def test_too_many_rows_are_refused_before_they_are_parsed(read, monkeypatch):
 def test_a_remark_does_not_capture_the_chosen_step(read):
     text = lines("Loss after Epoch {step}: {loss}") + "Saved at epoch 600"
     assert points(read(text, loss="epoch #", step="epoch")) == [CURVE]
+
+
+@pytest.mark.parametrize("form", [PLAIN, "loss {loss}"])
+@pytest.mark.parametrize("end", ["nan", "900.5"])
+def test_joining_runs_hides_no_divergence(form, end, read):
+    first = lines(form, [*CURVE, (610, end)])
+    options = {"restarts": "continue"}
+    assert (
+        "line 61: the run diverges" in read(first + lines(form), options=options).objection.reason
+    )
+    resumed = lines(form, [(step, loss / 70) for step, loss in CURVE])
+    assert read(first + resumed, options=options).objection is None
+
+
+@pytest.mark.parametrize(
+    ("closing", "expected"),
+    [
+        ("val_acc 0.1 loss nan", "UNDECIDED"),
+        ("step 610 test accuracy: 10%, loss: inf", "UNDECIDED"),
+        ("val_loss=nan loss=nan", "UNDECIDED"),
+        ("val_acc 0.1 val_loss nan", "HOLDS"),
+        ("val_acc 0.1 loss 0.3", "HOLDS"),
+    ],
+)
+def test_a_validation_metric_hides_no_overflow(closing, expected, read):
+    assert verdict(read(lines(PLAIN) + closing)) == expected
+
+
+@pytest.mark.parametrize("columns", [{}, {"loss": "a - loss"}])
+def test_a_chart_that_ends_blank_does_not_pass(columns, read):
+    text = "Step,a - loss,a - loss__MIN\n" + lines("{step},{loss},{loss}")
+    assert verdict(read(text, **columns)) == "HOLDS"
+    assert verdict(read(text + "610,,\n", **columns)) == "UNDECIDED"
+
+
+def test_an_option_that_cannot_help_is_not_advised(read):
+    assert "--column" not in read(lines(PLAIN) + "overflow, loss is nan").objection.advice
+    assert "--column" not in read(lines(PLAIN) + "Final loss: nan", loss="loss:").objection.advice
+
+
+def test_printed_values_are_reported_by_name(read):
+    log = read(lines(PLAIN) + "[resumed] it=8 loss=1,280.0")
+    assert log.report[0][1].endswith("step from 'step', loss from 'loss'")
+
+
+def test_the_last_line_may_change_its_level(read):
+    text = lines("INFO loss {loss}", CURVE[:-1]) + lines("WARNING loss {loss}", CURVE[-1:])
+    assert "--column 'loss=loss:'" in read(text).notices[-1]
+    assert len(points(read(text, loss="loss:"))[0]) == len(CURVE)

@@ -11,7 +11,7 @@ pass if it could hide how a run ended:
 """
 
 import re
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from functools import cached_property
@@ -21,11 +21,13 @@ from typing import NamedTuple
 import numpy as np
 
 from mpiddl.errors import ConfigurationError
-from mpiddl.inputs.errors import option, quoted
+from mpiddl.inputs.errors import quoted
 from mpiddl.inputs.tables import Table, TextLine
-from theory.questions.logs.fields import FREE_NUMBER, MAX_LINE, PUNCTUATION
+from theory.questions.logs.fields import FREE_NUMBER, MAX_LINE, PUNCTUATION, number_for
 from theory.questions.logs.names import (
+    HELD_OUT,
     RELABELLED,
+    differs_in_level,
     is_counter,
     is_held_out,
     is_loss,
@@ -33,7 +35,7 @@ from theory.questions.logs.names import (
     last_letters,
     role_of,
 )
-from theory.questions.logs.order import Rows
+from theory.questions.logs.order import MIN_ROWS, Rows
 from theory.questions.logs.points import Mask
 from theory.questions.logs.repeats import is_in
 from theory.questions.logs.roles import main_quantity
@@ -44,6 +46,10 @@ NOT_FINITE = re.compile(r"\b((?i:nan)|[Ii]nf(inity)?)\b")  # INF is also a level
 INITIAL = re.compile(r"(?i)\b(initial|starting)[ _]")  # a summary may recall this higher loss
 MAX_SUMMARIES = 2  # lines of one name with which a worker closes a run; Trainer prints two
 MAX_PERCENTAGE = 100  # a smaller number after other words may be one, as in "loss reduction 98%"
+MAX_JOINED_GROWTH = 2  # over the first losses, which leaves room for their noise
+HELD_OUT_METRIC = re.compile(  # "val_acc 0.1", which need not describe the rest of its line
+    rf"(?i){HELD_OUT.pattern}[_/ -][\w@]{{1,40}}[ :=\"']+(\d*\.\d+|\d+%|nan|[01]\b)"
+)
 REMEDY = "write it like the other values, or remove it if it is no loss of this run"
 
 
@@ -157,6 +163,28 @@ class LossAccount:
                 return self._undecided(kind, position, "follows the last point")
         return None
 
+    def joined_divergence(self, rows: Rows, values: Floats, is_restart: Mask) -> Finding | None:
+        """Object if the loss diverges before a restart, and then starts afresh like another run."""
+        early = np.ma.masked_invalid(values[:MIN_ROWS]).filled(0).max()
+        is_diverged = ~(values <= MAX_JOINED_GROWTH * abs(early))
+        is_fresh = ~is_diverged & (values > (early + np.fmin.accumulate(values)) / 2)
+        ends = is_restart & is_diverged[:-1] & is_fresh[1:]
+        ends[:MIN_ROWS] = False  # mixed precision often skips the first steps
+        for position in self.positions[rows[:-1][ends]]:
+            place = f"{self.table.path}, {self.place} {position}"
+            reason = f"{place}: the run diverges, and --restarts continue joins it to a new start"
+            remedy = "check each run alone, or name the runs with --column seed=NAME"
+            return Finding(Verdict.UNDECIDED, reason, remedy)
+        return None
+
+    def notices(self) -> list[str]:
+        """Say how to read the losses that have another level of logging."""
+        return [
+            f"a value named {quoted(name)} is left out: {self.unread.remedy}"
+            for name in self.table.header
+            if differs_in_level(name, self.table.name(self.column))
+        ]
+
     def _undecided(self, kind: Unplaced, position: int, fault: str) -> Finding:
         place = f"{self.table.path}, {self.place} {position}"
         reason = f"{place}: a value {kind.cause} {fault}, and is not on the curve"
@@ -224,17 +252,23 @@ def unread_losses(table: Table, column: int, lines: Iterable[TextLine]) -> Unpla
     name = ""
     found = {}
     forms = set()
+    late_lines: deque[str] = deque(maxlen=MIN_ROWS)  # name the loss after the latest point
 
     for number, whole_line in lines:
         line = whole_line[:MAX_LINE]
+        if name in line.lower():
+            late_lines.append(line)
         if number == row_line:
             if cell:
+                late_lines.clear()
                 point_line = line
                 opening = line.partition(cell)[0]
                 name = name or last_letters(opening)
+            elif _overflows_beside_held_out(line):
+                found[number] = np.nan
             row_line, cell = next(rows, (0, ""))
         elif name and (name in line.lower() or "loss" in line.lower()):
-            if is_held_out(line) and not is_held_out(opening):
+            if is_held_out(line) and not (is_held_out(opening) or _overflows_beside_held_out(line)):
                 continue
             value = re.search(rf"(?i)\b{name}[ :=]+([-+]?\d+\.\d+(e[-+]?\d+)?)", line)
             if NOT_FINITE.search(line) or _lacks_number(line, opening, point_line):
@@ -244,14 +278,24 @@ def unread_losses(table: Table, column: int, lines: Iterable[TextLine]) -> Unpla
                 found[number] = float(value[1])
 
     key = f"{name} #" if "#" in _form(opening.lower()).rpartition(name or " ")[2] else f"{name}:"
-    choice = option("--column", role_of(table.name(column)) or "loss", key)
+    remedy = REMEDY
+    is_untried = not table.name(column).endswith(key)
+    if is_untried and any(number_for(key, x) and not is_held_out(x) for x in late_lines):
+        choice = f"--column '{role_of(table.name(column)) or 'loss'}={key}'"
+        remedy = f"try {choice} if only the words have changed; otherwise {REMEDY}"
     return Unplaced(
         cause=NOTHING_UNREAD.cause,
         positions=np.array([*found], int),
         values=np.array([*found.values()]),
         summaries=MAX_SUMMARIES,
-        remedy=f"try {choice} if only the words have changed; otherwise {REMEDY}",
+        remedy=remedy,
     )
+
+
+def _overflows_beside_held_out(line: str) -> bool:
+    """Whether a NaN is held out only by the name of another value: "val_acc 0.1 loss nan"."""
+    rest = HELD_OUT_METRIC.sub("", line) if NOT_FINITE.search(line) else line
+    return rest != line and bool(NOT_FINITE.search(rest)) and not is_held_out(rest)
 
 
 def _lacks_number(line: str, opening: str, point_line: str) -> bool:

@@ -52,6 +52,7 @@ LOSS = re.compile(r"loss|objective|cross ?entropy|\b(nll|xent|mse|cost)\b")
 HELD_OUT = re.compile(
     r"(?<![a-z])(val|valid(at(e|ion|ing))?|eval(uat(e|ion|ing))?|test(ing)?|dev|h[eo]ld.?out)(?![a-z])"
 )
+LOG_LEVEL = re.compile(r"(?i)\b(debug|info|warn|warning|error|critical)\b(?=.)")
 OTHER_METRIC = re.compile(
     r"\b(acc|accuracy|top ?\d|auc|f1|precision|recall|reward|bleu|perplexity|ppl|scale|scaler"
     r"|weight|coef|std|lr|learning ?rate|throughput|time|memory|best)\b"
@@ -86,6 +87,11 @@ def is_counter(name: str) -> bool:
 def last_letters(text: str) -> str:
     """Return the last letters of a text in lower case, or "" if it has none."""
     return "".join(re.findall(r"[^\W\d_]+", text.lower())[-1:])
+
+
+def differs_in_level(name: str, other: str) -> bool:
+    """Whether only the level of logging differs, as in "INFO loss" and "WARNING loss"."""
+    return name != other and LOG_LEVEL.sub("", name, count=1) == LOG_LEVEL.sub("", other, count=1)
 
 
 def _spaced(name: str) -> str:

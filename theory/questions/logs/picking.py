@@ -27,6 +27,7 @@ from theory.questions.logs.names import (
     LOSS,
     QUANTITIES,
     RELABELLED,
+    differs_in_level,
     is_counter,
     is_held_out,
     last_letters,
@@ -52,6 +53,13 @@ def _differs_little(label: str, usual: str) -> bool:
     """Whether two labels have one length, and differ in one word or in less than half."""
     differs = [ours != theirs for ours, theirs in zip(label.split(), usual.split(), strict=False)]
     return label.count(" ") == usual.count(" ") and sum(differs) < max(2, len(differs) / 2)
+
+
+def _is_same_message(label: str, usual: str) -> bool:
+    """Whether two labels differ only in the level of logging, or in the words before a time."""
+    _, has_time, message = label.rpartition("_ _ ")
+    has_new_date = has_time and usual.endswith(has_time + message) and _differs_little(label, usual)
+    return bool(has_new_date) or differs_in_level(label, usual)
 
 
 class Picker:
@@ -109,7 +117,8 @@ class Picker:
         """Move the values with other labels to the curve, if two of three signs agree.
 
         The label has the usual name and length, the step is new, and several such lines follow each
-        other. Doubtful values stay in their column, for the account of the loss.
+        other. A new date or level of logging needs no sign. Doubtful values stay in their column,
+        for the account of the loss.
         """
         if not {RELABELLED, self.names.get(self.quantity)} <= {*table.header}:
             return table
@@ -142,9 +151,10 @@ class Picker:
             is_same_split = is_held_out(label) in splits
             has_name = (name, label.count(" ")) in shapes or (is_text_key and in_series)
             signs = [has_name, has_new_step, in_series]
+            continues = sum(signs) >= 2 or any(_is_same_message(label, x) for x in usual_labels)
             takes_over = in_series or label not in interleaved
             is_selected = table.lines[row] in self.selected_lines
-            if is_selected and is_same_split and takes_over and sum(signs) >= 2:
+            if is_selected and is_same_split and takes_over and continues:
                 values[row] = others[row]
             is_doubtful = name in names or in_series or others[row][-1].isalpha()  # as in "nan"
             if values[row] or not (is_same_split and is_doubtful):

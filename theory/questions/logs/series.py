@@ -10,7 +10,7 @@ from theory.questions.logs.accounting import LossAccount
 from theory.questions.logs.names import METRIC, is_held_out, is_training
 from theory.questions.logs.points import Mask, Points
 from theory.questions.logs.repeats import evaluations, is_in, labels_in
-from theory.questions.logs.roles import MAX_CHOICES, counters
+from theory.questions.logs.roles import MAX_CHOICES, counters, describe_column
 
 BAR_LENGTH = "end of counter"  # the column of the 500 in "20/500"
 TOTALS = ("Total", "TOTAL", "Grand Total", "Sum", "Mean", "Average")  # a spreadsheet's last row
@@ -31,7 +31,7 @@ def select_rows(
 
     # A row that lacks the others' counters may be a summary, or a point that was misread.
     for column in (roles["step"], *counters(table.subset(logged))):
-        reason = f"without {table.describe(column)}"
+        reason = f"without {describe_column(table, column)}"
         account.leave_out(table.cells[:, column] == "", reason, is_explained=False)
     if "seed" in roles:  # a line about all runs
         account.kept &= logged | (table.cells[:, roles["seed"]] != "")
@@ -50,7 +50,9 @@ def select_rows(
         elif column not in roles.values() or column == roles.get("lr"):
             labels.append(column)
             if held_out := _held_out_labels(table.name(column), labels_in(cells[logged])):
-                account.leave_out(is_in(cells, held_out), f"held out by {table.describe(column)}")
+                account.leave_out(
+                    is_in(cells, held_out), f"held out by {describe_column(table, column)}"
+                )
 
     points = Points(table.subset(logged & account.kept), roles, labels)
     surplus = np.zeros_like(logged)
