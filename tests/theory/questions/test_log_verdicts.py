@@ -201,3 +201,8 @@ def test_the_last_line_may_change_its_level(read):
     text = lines("INFO loss {loss}", CURVE[:-1]) + lines("WARNING loss {loss}", CURVE[-1:])
     assert "--column 'loss=loss:'" in read(text).notices[-1]
     assert len(points(read(text, loss="loss:"))[0]) == len(CURVE)
+
+
+def test_a_lone_summary_does_not_capture_a_field(read):
+    text = lines("[INFO] epoch={step}\n[INFO] trial=0, error={loss}") + "Final loss: 0.07"
+    assert len(points(read(text, loss="3"))[0]) == len(CURVE)
