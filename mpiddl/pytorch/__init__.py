@@ -32,7 +32,7 @@ from mpiddl.pytorch.optimizer import DistributedOptimizer
 
 if TYPE_CHECKING:
     from mpiddl.pytorch.problem import TorchProblem
-    from mpiddl.pytorch.rule_optimizer import RuleOptimizer
+    from mpiddl.pytorch.rule_optimizer.optimizer import RuleOptimizer
 else:  # hidden, so that type checkers report misspelled names
 
     def __getattr__(name: str) -> Any:
