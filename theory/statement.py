@@ -152,7 +152,7 @@ class Assumption(Enum):
         "is independent of the noise"
     )
     EACH_SECOND_MOMENT = "E||g_i(x)||^2 <= Gmax2 for every worker and every x"
-    WEIGHTS = "i_t, a_tl and the weights pi_t >= 0 are independent of the noise"
+    GRADIENT_WEIGHTS = "i_t, a_tl and the weights pi_t >= 0 are independent of the noise"
 
 
 INDEPENDENT_NOISE = frozenset({Assumption.UNBIASED, Assumption.INDEPENDENT, Assumption.VARIANCE})

@@ -150,7 +150,7 @@ THEOREM = Theorem(
     "v_t - gam pi_t g_t. Here f = sum_i w_i f_i, for any shares w_i >= 0 with sum 1. d_ti = "
     "sum_{l<t} pi_l ([i_l = i] - w_i), and z_t = v_t + gam sum_i d_ti grad f_i(v_t).",
     assumes=frozenset({Assumption.SMOOTH, Assumption.UNBIASED, Assumption.VARIANCE})
-    | {Assumption.EACH_SECOND_MOMENT, Assumption.WEIGHTS},
+    | {Assumption.EACH_SECOND_MOMENT, Assumption.GRADIENT_WEIGHTS},
     conditions=(2 * gam * L * pimax <= 1,),
     bound=START / gam + gam * VARIANCE + gam**2 * DRIFT,
     derive=weighted_descent,

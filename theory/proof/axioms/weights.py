@@ -23,7 +23,7 @@ def smooth_combination(gradients: Vector, points: Vector, size: sp.Expr) -> Term
     return {"points": (size * L) ** 2 * norm2(points), "gradients": -norm2(gradients)}
 
 
-@axiom(Status.ASSUMED, "definition of pi1 and pi2", Assumption.WEIGHTS, averaged=True)
+@axiom(Status.ASSUMED, "definition of pi1 and pi2", Assumption.GRADIENT_WEIGHTS, averaged=True)
 def weight_moment(power: Scalar, mean: sp.Expr) -> Terms:
     """The weights have avg_t pi_t = pi1 and avg_t pi_t^2 = pi2."""
     return {"mean": Form.of(ONE, mean), "power": Form.of(power, -1)}
