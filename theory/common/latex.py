@@ -103,7 +103,8 @@ ASSUMPTIONS = {
     "UNBIASED_COMPRESSION": r"$E C(x) = x$ given $x$, and $E |C(x) - x|^2 \le \omega |x|^2$",
     "SECOND_MOMENT": r"$AVG_i E |g_i|^2 \le G^2$ at every step",
     "EACH_SECOND_MOMENT": r"$E |g_i(x)|^2 \le G_{\max}^2$ for every worker and every $x$",
-    "WEIGHTS": r"$i_t$, $a_{tl}$ and the weights $\pi_t \ge 0$ are independent of the noise",
+    "GRADIENT_WEIGHTS": r"$i_t$, $a_{tl}$ and the weights $\pi_t \ge 0$ "
+    "are independent of the noise",
     "BOUNDED_DELAY": r"gradients are delayed by $\tau$ steps (at most $\tau$ if all workers "
     "share one model), independently of the noise",
     "BOUNDED_DISTANCE": r"$\frac{1}{2} E |x_t - x*|^2 \le F^2$ for all $t \le T$",
