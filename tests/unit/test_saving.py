@@ -143,6 +143,7 @@ def test_the_whole_content_is_on_the_disk_before_it_replaces_the_old(old, monkey
 
 WRITE_DIRECTLY = {  # and why they may
     "mpiddl/system/saving.py": "the writer itself",
+    "bench/inputs/sharing.py": "an unnamed file in memory, which ends with the job",
     "mpiddl/checkpoint/folder.py": "a new folder, which renaming its manifest completes",
     "mpiddl/runtime/log_file.py": "appends rows",
     "mpiddl/runtime/snapshots.py": "appends models",
