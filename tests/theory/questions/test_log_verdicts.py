@@ -34,6 +34,16 @@ def verdict(log):
         ("loss: tensor({loss})", "loss: None"),
         ("loss: {loss}", "loss: nan\nRestoring the model\nloss: 0.07"),
         (PLAIN, "NaN loss at step 610"),
+        (PLAIN, "No NaN in the inputs, but a NaN loss"),
+        (PLAIN, "Bad loss, value=nan"),
+        (PLAIN, "Final loss: 600"),
+        (PLAIN, "Loss now: 600.5"),
+        (PLAIN, "Loss exploded to 9e+04"),
+        (PLAIN, "The loss is too high (9000.5), stopping"),
+        (PLAIN, "WARNING loss spike at step 610: 812.5"),
+        (PLAIN, "The loss went from 0.07 to 4411.2."),
+        (PLAIN, "Loss now: 90000"),
+        (PLAIN, "loss_type='mse' gave a NaN loss"),
         (PLAIN, "step 610 loss nan\nstep 610 loss 0.06"),
         (PLAIN, "step 610 loss nan\nstep 620 loss nan\nstep 630 loss 0.06"),
         (PLAIN, "step 610 loss nan\nstep 590 loss 0.07"),
@@ -60,10 +70,26 @@ def test_an_unplaced_value_rules_out_a_pass(form, closing, read):
         "Saved loss.png",
         "loss reduction 98.3%",
         "step 610 loss",
+        "The loss went from 400.5 to 0.07",
+        "The loss went down to 0.07 from 400.5",
+        "The loss fell by a factor of 600.0",
+        "The loss curve was drawn in 123.4 s",
+        "The loss did not improve for 500 steps",
+        "The loss scale is now 65536.0",
+        "No NaN loss detected",
+        "The loss had no NaN or Inf",
+        "Finished without nan/inf in the loss",
+        "Namespace(loss='mse', clip=inf)",
+        "Evaluating on the test set\nloss 0.35 accuracy 0.9",
     ],
 )
 def test_a_closing_remark_leaves_the_pass(closing, read):
     assert verdict(read(lines(PLAIN) + closing)) == "HOLDS"
+
+
+@pytest.mark.parametrize("closing", ["loss nan", "loss 90.5", "loss 0.3\n" * 3])
+def test_the_heading_of_a_test_hides_no_divergence(closing, read):
+    assert verdict(read(lines(PLAIN) + "Evaluating on the test set\n" + closing)) == "UNDECIDED"
 
 
 def test_a_summary_like_the_earlier_ones_leaves_the_pass(read):

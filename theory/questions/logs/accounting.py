@@ -10,60 +10,35 @@ pass if it could hide how a run ended:
     step 420 loss ******        (no number)
 """
 
-import re
-from collections import Counter, deque
-from collections.abc import Iterable, Mapping
+from collections import Counter
+from collections.abc import Mapping
 from contextlib import suppress
 from functools import cached_property
-from itertools import compress
-from typing import NamedTuple
 
 import numpy as np
 
 from mpiddl.errors import ConfigurationError
 from mpiddl.inputs.errors import quoted
-from mpiddl.inputs.tables import Table, TextLine
-from theory.questions.logs.fields import FREE_NUMBER, MAX_LINE, PUNCTUATION, number_for
+from mpiddl.inputs.tables import Table
 from theory.questions.logs.names import (
-    HELD_OUT,
     RELABELLED,
+    TEST_HEADING,
     differs_in_level,
     is_counter,
     is_held_out,
     is_loss,
     is_other_metric,
     last_letters,
-    role_of,
 )
 from theory.questions.logs.order import MIN_ROWS, Rows
 from theory.questions.logs.points import Mask
 from theory.questions.logs.repeats import is_in
 from theory.questions.logs.roles import main_quantity
+from theory.questions.logs.unread import INITIAL, MAX_PERCENTAGE, MAX_SUMMARIES, Unplaced
 from theory.questions.verdict import Finding, Verdict
 from theory.testbed import Floats
 
-NOT_FINITE = re.compile(r"\b((?i:nan)|[Ii]nf(inity)?)\b")  # INF is also a level of logging
-INITIAL = re.compile(r"(?i)\b(initial|starting)[ _]")  # a summary may recall this higher loss
-MAX_SUMMARIES = 2  # lines of one name with which a worker closes a run; Trainer prints two
-MAX_PERCENTAGE = 100  # a smaller number after other words may be one, as in "loss reduction 98%"
 MAX_JOINED_GROWTH = 2  # over the first losses, which leaves room for their noise
-HELD_OUT_METRIC = re.compile(  # "val_acc 0.1", which need not describe the rest of its line
-    rf"(?i){HELD_OUT.pattern}[_/ -][\w@]{{1,40}}[ :=\"']+(\d*\.\d+|\d+%|nan|[01]\b)"
-)
-REMEDY = "write it like the other values, or remove it if it is no loss of this run"
-
-
-class Unplaced(NamedTuple):
-    """Values that are left out for one `cause`, and their positions in the file."""
-
-    cause: str
-    positions: Rows
-    values: Floats
-    summaries: int = 0  # how many of them may close a run
-    remedy: str = REMEDY
-
-
-NOTHING_UNREAD = Unplaced("in another form", np.zeros(0, int), np.zeros(0))
 
 
 class LossAccount:
@@ -199,12 +174,14 @@ class LossAccount:
 
     @cached_property
     def _without_counter(self) -> list[Unplaced]:
-        """Those with an opening of their own, as in "Result: loss 0.1", may be summaries."""
+        """Those with their own heading or opening, as in "Result: loss 0.1", may be summaries."""
         rows = self.logged & ~self.kept
         is_alike = np.ones_like(rows)
         if "prefix" in self.table.header and rows.any():
             prefixes = self.table.cells[:, self.table.header.index("prefix")]
             is_alike = is_in(prefixes, {"", *prefixes[self.kept & self.logged]})
+        if TEST_HEADING in self.table.header:
+            is_alike &= self.table.cells[:, self.table.column(TEST_HEADING)] == ""
         return [
             self._unplaced("without a step", rows & is_alike, self.column),
             self._unplaced("without a step", rows & ~is_alike, self.column, MAX_SUMMARIES),
@@ -239,72 +216,3 @@ class LossAccount:
             rows &= ~is_filled[:, ~is_filled[self.logged].any(axis=0)].any(axis=1)
             rows &= ~is_in(self.steps, set(self.steps[self.logged]))
         return self._unplaced("that is empty", rows, self.column)
-
-
-def unread_losses(table: Table, column: int, lines: Iterable[TextLine]) -> Unplaced:
-    """Find the lines that gave no loss, but name it beside a number, or open like a point's."""
-    losses = [j for j, name in enumerate(table.header) if is_loss(name) or name == RELABELLED]
-    has_loss = (table.cells[:, [column, *losses]] != "").any(axis=1)
-    rows = compress(zip(table.lines, table.cells[:, column], strict=True), has_loss)
-    row_line, cell = next(rows, (0, ""))
-    point_line = ""  # the latest
-    opening = ""  # its text before the loss
-    name = ""
-    found = {}
-    forms = set()
-    late_lines: deque[str] = deque(maxlen=MIN_ROWS)  # name the loss after the latest point
-
-    for number, whole_line in lines:
-        line = whole_line[:MAX_LINE]
-        if name in line.lower():
-            late_lines.append(line)
-        if number == row_line:
-            if cell:
-                late_lines.clear()
-                point_line = line
-                opening = line.partition(cell)[0]
-                name = name or last_letters(opening)
-            elif _overflows_beside_held_out(line):
-                found[number] = np.nan
-            row_line, cell = next(rows, (0, ""))
-        elif name and (name in line.lower() or "loss" in line.lower()):
-            if is_held_out(line) and not (is_held_out(opening) or _overflows_beside_held_out(line)):
-                continue
-            value = re.search(rf"(?i)\b{name}[ :=]+([-+]?\d+\.\d+(e[-+]?\d+)?)", line)
-            if NOT_FINITE.search(line) or _lacks_number(line, opening, point_line):
-                found[number] = 0.0 if _form(line) in forms else np.nan  # repeats count by number
-                forms.add(_form(line))
-            elif value and not is_other_metric(line[: value.start()]):
-                found[number] = float(value[1])
-
-    key = f"{name} #" if "#" in _form(opening.lower()).rpartition(name or " ")[2] else f"{name}:"
-    remedy = REMEDY
-    is_untried = not table.name(column).endswith(key)
-    if is_untried and any(number_for(key, x) and not is_held_out(x) for x in late_lines):
-        choice = f"--column '{role_of(table.name(column)) or 'loss'}={key}'"
-        remedy = f"try {choice} if only the words have changed; otherwise {REMEDY}"
-    return Unplaced(
-        cause=NOTHING_UNREAD.cause,
-        positions=np.array([*found], int),
-        values=np.array([*found.values()]),
-        summaries=MAX_SUMMARIES,
-        remedy=remedy,
-    )
-
-
-def _overflows_beside_held_out(line: str) -> bool:
-    """Whether a NaN is held out only by the name of another value: "val_acc 0.1 loss nan"."""
-    rest = HELD_OUT_METRIC.sub("", line) if NOT_FINITE.search(line) else line
-    return rest != line and bool(NOT_FINITE.search(rest)) and not is_held_out(rest)
-
-
-def _lacks_number(line: str, opening: str, point_line: str) -> bool:
-    """Whether a line has the `opening` of a point's line, and was not cut off."""
-    is_specific = "#" in _form(opening) or len(line.split()) == len(point_line.split())
-    opens_alike = is_specific and _form(line).startswith(_form(opening))
-    return opens_alike and not _form(point_line).startswith(_form(line))
-
-
-def _form(text: str) -> str:
-    """Return a text without spaces and punctuation, and with # for each number."""
-    return "".join(PUNCTUATION.sub("", FREE_NUMBER.sub("#", text)).split())

@@ -1,0 +1,145 @@
+"""Values of the loss in lines that gave no point, such as "NaN loss at step 410"."""
+
+import re
+from collections import deque
+from collections.abc import Iterable
+from itertools import compress
+from typing import NamedTuple
+
+import numpy as np
+
+from mpiddl.inputs.tables import Table, TextLine
+from theory.questions.logs.fields import FREE_NUMBER, MAX_LINE, PUNCTUATION, number_for
+from theory.questions.logs.names import (
+    HELD_OUT,
+    RELABELLED,
+    is_counter,
+    is_held_out,
+    is_loss,
+    is_other_metric,
+    last_letters,
+    role_of,
+)
+from theory.questions.logs.order import MIN_ROWS, Rows
+from theory.testbed import Floats
+
+NOT_FINITE = re.compile(r"\b((?i:nan)|[Ii]nf(inity)?)\b")  # INF is also a level of logging
+NO_VALUE = re.compile(
+    r"(?i)\b(no|without) (nan|inf)s?((/| or )(nan|inf)s?)?\b"  # "no NaN or Inf"
+    r"|loss\w{0,20}[\"']?[:=] ?[\"'](?!nan|inf)[a-z]"  # a setting, as in loss='mse'
+)
+INITIAL = re.compile(r"(?i)\b(initial|starting)[ _]")  # a summary may recall this higher loss
+CLAUSE_END = re.compile(r"[,;|!)]|\.(?!\S)")
+LAST_FLOAT = re.compile(r"(?<=[ (=:])\d++(\.\d++|(\.\d++)?e[-+]?\d++)$")  # no count and no unit
+OF_CHANGE = re.compile(r"\bby\b|\bfrom $")  # "fell by a factor of 600.0" gives no current loss
+MAX_SUMMARIES = 2  # lines of one name with which a worker closes a run; Trainer prints two
+MAX_PERCENTAGE = 100  # a smaller number after other words may be one, as in "loss reduction 98%"
+HELD_OUT_METRIC = re.compile(  # "val_acc 0.1", which need not describe the rest of its line
+    rf"(?i){HELD_OUT.pattern}[_/ -][\w@]{{1,40}}[ :=\"']+(\d*\.\d+|\d+%|nan|[01]\b)"
+)
+REMEDY = "write it like the other values, or remove it if it is no loss of this run"
+
+
+class Unplaced(NamedTuple):
+    """Values that are left out for one `cause`, and their positions in the file."""
+
+    cause: str
+    positions: Rows
+    values: Floats
+    summaries: int = 0  # how many of them may close a run
+    remedy: str = REMEDY
+
+
+NOTHING_UNREAD = Unplaced("in another form", np.zeros(0, int), np.zeros(0))
+
+
+def unread_losses(table: Table, column: int, lines: Iterable[TextLine]) -> Unplaced:
+    """Find the lines that gave no loss, but name it beside a number, or open like a point's."""
+    losses = [j for j, name in enumerate(table.header) if is_loss(name) or name == RELABELLED]
+    has_loss = (table.cells[:, [column, *losses]] != "").any(axis=1)
+    rows = compress(zip(table.lines, table.cells[:, column], strict=True), has_loss)
+    row_line, cell = next(rows, (0, ""))
+    point_line = ""  # the latest
+    opening = ""  # its text before the loss
+    name = ""
+    found = {}
+    forms = set()
+    late_lines: deque[str] = deque(maxlen=MIN_ROWS)  # name the loss after the latest point
+
+    for number, whole_line in lines:
+        line = whole_line[:MAX_LINE]
+        if name in line.lower():
+            late_lines.append(line)
+        if number == row_line:
+            if cell:
+                late_lines.clear()
+                point_line = line
+                opening = line.partition(cell)[0]
+                name = name or last_letters(opening)
+            elif _overflows_beside_held_out(line):
+                found[number] = np.nan
+            row_line, cell = next(rows, (0, ""))
+        elif name and (name in line.lower() or "loss" in line.lower()):
+            if is_held_out(line) and not (is_held_out(opening) or _overflows_beside_held_out(line)):
+                continue
+            value = re.search(rf"(?i)\b{name}[ :=]+([-+]?\d+\.\d+(e[-+]?\d+)?)", line)
+            if _reports_overflow(line, name) or _lacks_number(line, opening, point_line):
+                found[number] = 0.0 if _form(line) in forms else np.nan  # repeats count by number
+                forms.add(_form(line))
+            elif value and not is_other_metric(line[: value.start()]):
+                found[number] = float(value[1])
+            elif (stated := _stated_in_words(line, name)) > MAX_PERCENTAGE:
+                found[number] = stated
+
+    key = f"{name} #" if "#" in _form(opening.lower()).rpartition(name or " ")[2] else f"{name}:"
+    remedy = REMEDY
+    is_untried = not table.name(column).endswith(key)
+    if is_untried and any(number_for(key, x) and not is_held_out(x) for x in late_lines):
+        choice = f"--column '{role_of(table.name(column)) or 'loss'}={key}'"
+        remedy = f"try {choice} if only the words have changed; otherwise {REMEDY}"
+    return Unplaced(
+        cause=NOTHING_UNREAD.cause,
+        positions=np.array([*found], int),
+        values=np.array([*found.values()]),
+        summaries=MAX_SUMMARIES,
+        remedy=remedy,
+    )
+
+
+def _reports_overflow(line: str, name: str) -> bool:
+    """Whether a line has NaN or infinity and the `name` of the loss, where both can be values."""
+    rest = NO_VALUE.sub(" ", line) if NOT_FINITE.search(line) else ""
+    return bool(NOT_FINITE.search(rest)) and (name in rest.lower() or "loss" in rest.lower())
+
+
+def _stated_in_words(line: str, name: str) -> float:
+    """Return the number that ends a clause about the loss, as in "loss rose to 812.5", or 0."""
+    for clause in CLAUSE_END.split(line.lower()):
+        number = LAST_FLOAT.search(clause.rstrip())
+        if not number:
+            continue
+
+        words = clause[: number.start()]
+        is_other_value = is_other_metric(words) or is_counter(words.rstrip(" :=").split(" ")[-1])
+        is_past_value = INITIAL.search(words) or OF_CHANGE.search(words)
+        if re.search(rf"\b{name}\b", words) and not (is_other_value or is_past_value):
+            return float(number[0])
+    return 0.0
+
+
+def _overflows_beside_held_out(line: str) -> bool:
+    """Whether a NaN is held out only by the name of another value: "val_acc 0.1 loss nan"."""
+    rest = HELD_OUT_METRIC.sub("", line) if NOT_FINITE.search(line) else line
+    return rest != line and bool(NOT_FINITE.search(rest)) and not is_held_out(rest)
+
+
+def _lacks_number(line: str, opening: str, point_line: str) -> bool:
+    """Whether a line has the `opening` of a point's line, and was not cut off."""
+    is_specific = "#" in _form(opening) or len(line.split()) == len(point_line.split())
+    opens_alike = is_specific and _form(line).startswith(_form(opening))
+    return opens_alike and not _form(point_line).startswith(_form(line))
+
+
+def _form(text: str) -> str:
+    """Return a text without spaces and punctuation, and with # for each number."""
+    return "".join(PUNCTUATION.sub("", FREE_NUMBER.sub("#", text)).split())
