@@ -182,11 +182,26 @@ def test_9_the_times_of_the_schedules(schedule, network, phrase, tmp_path):
     assert f"`{schedule}` {phrase.format(milliseconds)}" in answer(9)
 
 
+def test_9_the_batch_that_hides_communication():
+    row = re.search(r"^\| `bert_large` \| (\d+) .* (\d+) ms \| (\d+) ms", lesson(9), re.M)
+    batch, backward, communication = map(int, row.groups())
+    needed = batch * communication / backward
+    assert f"{batch} × {communication} / {backward}, or about {needed:.0f} samples" in answer(9)
+
+
 @pytest.mark.parametrize("index", sweep(quick=[0], full=[0, 1]))
 def test_10_the_factor_grows_with_the_period(index):
     name = re.findall(r"`(local_sgd:period=\d)`", lesson(10))[index]
     factor = re.search(r"It is (\S+), (\S+) and", answer(10)).groups()[index]
     assert f"+ {factor} (lr L)² zeta²" in run(1, "theory", "prove", name, "--losses", "nonconvex")
+
+
+def test_10_scaffold_s_term_for_different_data_fades():
+    rule = re.search(r"Prove `(\w+)`\. Which term", lesson(10))[1]
+    printed = run(1, "theory", "prove", rule, "--losses", "nonconvex")
+    assert re.findall(r"\(lr L\)² zeta²( / T)?", printed) == [" / T"]
+    assert "no assumption on the workers' data" in printed
+    assert "`zeta²` remains only in a term that is divided by T" in answer(10)
 
 
 @pytest.mark.full

@@ -69,6 +69,20 @@ def test_the_plain_program_is_quoted_with_its_output():
     assert not missing(block("text", "mean squared error"), run("sync_server"))
 
 
+@pytest.mark.full
+def test_the_default_run_is_short_and_prints_the_rows_that_are_shown(tmp_path: Path):
+    job = launch(32, ["-m", "mpiddl.bench", "--out", str(tmp_path)], limit=1800)
+    assert job.code == 0, job.all
+
+    shown = block("text", "HOLDS: theory")
+    assert not missing(shown, job.out)
+    assert missing(shown.replace("1.00", "1.01"), job.out)
+
+    lines = job.out.splitlines()
+    assert len(lines) <= 90
+    assert all(len(line) <= 100 for line in lines if str(tmp_path) not in line)
+
+
 def test_the_table_of_rates_is_the_generated_one():
     table = re.search(r"^\| Method .*?\n\n", README, re.MULTILINE | re.DOTALL)[0]
     generated = guide("reference/survey-rates")
