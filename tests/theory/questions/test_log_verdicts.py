@@ -92,6 +92,20 @@ def test_the_heading_of_a_test_hides_no_divergence(closing, read):
     assert verdict(read(lines(PLAIN) + "Evaluating on the test set\n" + closing)) == "UNDECIDED"
 
 
+@pytest.mark.parametrize(
+    ("closing", "expected"),
+    [
+        ("NaN loss at step 610", "UNDECIDED"),
+        ("Loss rose to 812.5", "UNDECIDED"),
+        ("No NaN loss detected", "HOLDS"),
+    ],
+)
+def test_colours_and_other_spaces_change_no_verdict(closing, expected, read):
+    assert verdict(read(lines(PLAIN) + f"\x1b[31m{closing}\x1b[0m")) == expected
+    assert verdict(read(lines("step {step} loss \x1b[1m{loss}\x1b[0m") + closing)) == expected
+    assert verdict(read(lines(PLAIN) + closing.replace(" ", "\N{NO-BREAK SPACE}"))) == expected
+
+
 def test_a_summary_like_the_earlier_ones_leaves_the_pass(read):
     text = lines(PLAIN, CURVE[:30]) + "loss 9\n" + lines(PLAIN, CURVE[30:]) + "loss 8\n"
     assert verdict(read(text)) == "HOLDS"

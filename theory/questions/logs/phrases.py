@@ -53,8 +53,9 @@ _BARE_COUNTER = (
 PAIR = re.compile(f"{_NAME}(?:{_NUMBER_VALUE}|{_WORD_VALUE})|{_BARE_COUNTER}", re.IGNORECASE)
 
 # What `as_pairs` removes or rewrites.
+COLOUR = re.compile(r"\x1b\[[\d;]*[A-Za-z]")
 NOT_DATA = re.compile(
-    r"\x1b\[[\d;]*[A-Za-z]|\x08"  # colours and backspaces
+    rf"{COLOUR.pattern}|\x08"  # colours and backspaces
     r"|(?<![\d/])(\d{4}[-/]\d\d?[-/]\d\d?|\d\d?/\d\d?/\d{2,4}"  # dates
     r"|\d\d/\d\d,? \d\d:\d\d(:\d\d)?|\d\d?:\d\d:\d\d([.,]\d+)?)"  # times of day
 )

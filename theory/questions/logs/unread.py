@@ -21,6 +21,7 @@ from theory.questions.logs.names import (
     role_of,
 )
 from theory.questions.logs.order import MIN_ROWS, Rows
+from theory.questions.logs.phrases import COLOUR
 from theory.testbed import Floats
 
 NOT_FINITE = re.compile(r"\b((?i:nan)|[Ii]nf(inity)?)\b")  # INF is also a level of logging
@@ -67,7 +68,7 @@ def unread_losses(table: Table, column: int, lines: Iterable[TextLine]) -> Unpla
     late_lines: deque[str] = deque(maxlen=MIN_ROWS)  # name the loss after the latest point
 
     for number, whole_line in lines:
-        line = whole_line[:MAX_LINE]
+        line = " ".join(COLOUR.sub("", whole_line[:MAX_LINE]).split())
         if name in line.lower():
             late_lines.append(line)
         if number == row_line:
