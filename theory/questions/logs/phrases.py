@@ -89,6 +89,8 @@ def as_pairs(text: str, chosen: Collection[str]) -> str:
     line = " ".join(NOT_DATA.sub("", text).split())
     line = SENTENCE.sub(lambda sentence: sentence[0].replace(" ", "_"), line)
     line = NUMBERS_FIRST.sub(lambda phrase: _names_first(phrase, chosen), line)
+    if "[" not in line:  # saves two searches in most lines
+        return line
     line = EPOCH_WITH_COUNTER.sub(r"epoch=\1 counter=\2", line)
     return EPOCH_BEFORE_COUNTER.sub(r" epoch=\1 ", line)
 

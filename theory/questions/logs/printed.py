@@ -77,8 +77,9 @@ def printed_records(
         if cells or RELEVANT.search(text.lower()) or any(name in text for name in chosen):
             cells = LineReader(as_pairs(text, chosen), cost_names).read() | cells
 
-        epoch = _with_role(cells, "epoch") or epoch
-        if not _has_quantity(cells, chosen) and RELABELLED not in cells:
+        if cells:
+            epoch = _with_role(cells, "epoch") or epoch
+        if not cells or not (_has_quantity(cells, chosen) or RELABELLED in cells):
             heading.read(text.lower())
             continue
 

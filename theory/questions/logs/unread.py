@@ -68,8 +68,11 @@ def unread_losses(table: Table, column: int, lines: Iterable[TextLine]) -> Unpla
     late_lines: deque[str] = deque(maxlen=MIN_ROWS)  # name the loss after the latest point
 
     for number, whole_line in lines:
-        line = " ".join(COLOUR.sub("", whole_line[:MAX_LINE]).split())
-        if name in line.lower():
+        line = whole_line[:MAX_LINE]
+        if not line.isprintable():  # it has colours, tabs or other spaces
+            line = " ".join(COLOUR.sub("", line).split())
+        lowered = line.lower()
+        if name in lowered:
             late_lines.append(line)
         if number == row_line:
             if cell:
@@ -80,7 +83,7 @@ def unread_losses(table: Table, column: int, lines: Iterable[TextLine]) -> Unpla
             elif _overflows_beside_held_out(line):
                 found[number] = np.nan
             row_line, cell = next(rows, (0, ""))
-        elif name and (name in line.lower() or "loss" in line.lower()):
+        elif name and (name in lowered or "loss" in lowered):
             if is_held_out(line) and not (is_held_out(opening) or _overflows_beside_held_out(line)):
                 continue
             value = re.search(rf"(?i)\b{name}[ :=]+([-+]?\d+\.\d+(e[-+]?\d+)?)", line)
@@ -89,7 +92,7 @@ def unread_losses(table: Table, column: int, lines: Iterable[TextLine]) -> Unpla
                 forms.add(_form(line))
             elif value and not is_other_metric(line[: value.start()]):
                 found[number] = float(value[1])
-            elif (stated := _stated_in_words(line, name)) > MAX_PERCENTAGE:
+            elif (stated := _stated_in_sentence(line, name)) > MAX_PERCENTAGE:
                 found[number] = stated
 
     key = f"{name} #" if "#" in _form(opening.lower()).rpartition(name or " ")[2] else f"{name}:"
@@ -113,17 +116,17 @@ def _reports_overflow(line: str, name: str) -> bool:
     return bool(NOT_FINITE.search(rest)) and (name in rest.lower() or "loss" in rest.lower())
 
 
-def _stated_in_words(line: str, name: str) -> float:
+def _stated_in_sentence(line: str, name: str) -> float:
     """Return the number that ends a clause about the loss, as in "loss rose to 812.5", or 0."""
     for clause in CLAUSE_END.split(line.lower()):
         number = LAST_FLOAT.search(clause.rstrip())
         if not number:
             continue
 
-        words = clause[: number.start()]
-        is_other_value = is_other_metric(words) or is_counter(words.rstrip(" :=").split(" ")[-1])
-        is_past_value = INITIAL.search(words) or OF_CHANGE.search(words)
-        if re.search(rf"\b{name}\b", words) and not (is_other_value or is_past_value):
+        before = clause[: number.start()]
+        is_other_value = is_other_metric(before) or is_counter(before.rstrip(" :=").split(" ")[-1])
+        is_past_value = INITIAL.search(before) or OF_CHANGE.search(before)
+        if re.search(rf"\b{name}\b", before) and not (is_other_value or is_past_value):
             return float(number[0])
     return 0.0
 
