@@ -25,10 +25,9 @@ from theory.questions.logs.phrases import COLOUR
 from theory.testbed import Floats
 
 NOT_FINITE = re.compile(r"\b((?i:nan)|[Ii]nf(inity)?)\b")  # INF is also a level of logging
-NO_VALUE = re.compile(
-    r"(?i)\b(no|without) (nan|inf)s?((/| or )(nan|inf)s?)?\b"  # "no NaN or Inf"
-    r"|loss\w{0,20}[\"']?[:=] ?[\"'](?!nan|inf)[a-z]"  # a setting, as in loss='mse'
-)
+DENIAL = re.compile(r"(?i)\b(no|without) (nan|inf)s?((/| or )(nan|inf)s?)?\b")  # "no NaN or Inf"
+LOSS_SETTING = re.compile(r"(?i)loss\w{0,20}[\"']?[:=] ?[\"'][a-z]\w*[\"']")  # loss='mse'
+INFINITE_SETTING = re.compile(r"(?i)\b(?!\w*loss)\w+[\"']?[:=] ?-?inf(inity)?\b")  # clip=inf
 INITIAL = re.compile(r"(?i)\b(initial|starting)[ _]")  # a summary may recall this higher loss
 CLAUSE_END = re.compile(r"[,;|!)]|\.(?!\S)")
 LAST_FLOAT = re.compile(r"(?<=[ (=:])\d++(\.\d++|(\.\d++)?e[-+]?\d++)$")  # no count and no unit
@@ -87,7 +86,7 @@ def unread_losses(table: Table, column: int, lines: Iterable[TextLine]) -> Unpla
             if is_held_out(line) and not (is_held_out(opening) or _overflows_beside_held_out(line)):
                 continue
             value = re.search(rf"(?i)\b{name}[ :=]+([-+]?\d+\.\d+(e[-+]?\d+)?)", line)
-            if _reports_overflow(line, name) or _lacks_number(line, opening, point_line):
+            if _reports_overflow(line) or _lacks_number(line, opening, point_line):
                 found[number] = 0.0 if _form(line) in forms else np.nan  # repeats count by number
                 forms.add(_form(line))
             elif value and not is_other_metric(line[: value.start()]):
@@ -110,10 +109,13 @@ def unread_losses(table: Table, column: int, lines: Iterable[TextLine]) -> Unpla
     )
 
 
-def _reports_overflow(line: str, name: str) -> bool:
-    """Whether a line has NaN or infinity and the `name` of the loss, where both can be values."""
-    rest = NO_VALUE.sub(" ", line) if NOT_FINITE.search(line) else ""
-    return bool(NOT_FINITE.search(rest)) and (name in rest.lower() or "loss" in rest.lower())
+def _reports_overflow(line: str) -> bool:
+    """Whether a line has NaN or infinity, other than in a denial or as a limit among settings."""
+    if not NOT_FINITE.search(line):
+        return False
+    if LOSS_SETTING.search(line):
+        line = INFINITE_SETTING.sub(" ", line)
+    return bool(NOT_FINITE.search(DENIAL.sub(" ", line)))
 
 
 def _stated_in_sentence(line: str, name: str) -> float:
