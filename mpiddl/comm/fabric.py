@@ -5,10 +5,10 @@ Idea    Transfers, additions and computations are events in one heap, ordered by
         wall-clock time, so runs are deterministic.
 Cost    A message of m bytes takes alpha + beta m, and adding m bytes takes gamma m.
 Ports   Each rank has one send port and one receive port (full duplex). A transfer starts once both
-        sides are posted (rendezvous), in the first gap in which both ports are free. Shorter
-        transfers may use either port until then, which avoids head-of-line blocking at ranks with
-        many peers, such as servers. Simultaneous matches are served in the order of their sends,
-        and simultaneous sends round-robin over the ranks.
+        sides are posted (rendezvous). Like a stream of packets, it uses every gap in which earlier
+        transfers leave both ports free, so no gap is lost for being a few bytes too short.
+        Simultaneous matches are served in the order of their sends, and simultaneous sends
+        round-robin over the ranks.
 Data    Copied once, on arrival, from the send buffer to the receive buffer. Reusing a send buffer
         too early corrupts the message, as it may on a real network.
 Delays  With `shuffle`, each transfer gets a random delay between a microsecond and a second.
@@ -16,7 +16,7 @@ Delays  With `shuffle`, each transfer gets a random delay between a microsecond 
 Source  Hockney, "The communication challenge for MPP", 1994 (time of a message).
 """
 
-from bisect import insort
+from bisect import bisect
 from collections import defaultdict, deque
 from dataclasses import dataclass
 from heapq import heappop, heappush
@@ -27,26 +27,57 @@ from mpiddl.arrays import Array
 from mpiddl.comm import Request, Traffic
 from mpiddl.errors import BufferMismatch, ConfigurationError, ProtocolError
 
-Port: TypeAlias = list[tuple[float, float]]  # sorted busy intervals (start, end)
+Interval: TypeAlias = tuple[float, float]  # start and end
+Port: TypeAlias = list[Interval]  # when it is busy, in order
+
+# Relative to the current time, a shorter remainder of a transfer is a rounding error.
+TIME_RTOL = 1e-13
 
 
-def reserve(one: Port, other: Port, now: float, seconds: float) -> float:
-    """Reserve both ports for `seconds` in the first gap from `now`; return the start time."""
-    start = now
+def fill_gaps(one: Port, other: Port, now: float, seconds: float) -> Interval:
+    """Reserve the first `seconds` from `now` in which both ports are free; return their span."""
     for port in (one, other):
         while port and port[0][1] <= now:
             port.pop(0)
 
+    pieces = []
+    start = now
     if one or other:
-        for begin, end in sorted(one + other):
-            if begin >= start + seconds:
+        for busy_from, busy_until in sorted(one + other):
+            if start + seconds <= busy_from * (1 + TIME_RTOL):
                 break
-            start = max(start, end)
+            if busy_from > start * (1 + TIME_RTOL):
+                pieces.append((start, busy_from))
+                seconds -= busy_from - start
+            start = max(start, busy_until)
+    pieces.append((start, start + seconds))
 
     if seconds:
-        insort(one, (start, start + seconds))
-        insort(other, (start, start + seconds))
-    return start
+        for piece in pieces:
+            _occupy(one, piece)
+            _occupy(other, piece)
+    return pieces[0][0], start + seconds
+
+
+def _occupy(port: Port, interval: Interval) -> None:
+    """Add a busy `interval` to `port`. Joining it to its neighbours keeps the list short."""
+    if not port:
+        port.append(interval)
+        return
+
+    start, end = interval
+    index = bisect(port, interval)
+    if index < len(port) and port[index][0] <= end:
+        end = max(end, port.pop(index)[1])
+    if index and port[index - 1][1] >= start:
+        port[index - 1] = (port[index - 1][0], end)
+    else:
+        port.insert(index, (start, end))
+
+
+def reserve(one: Port, other: Port, now: float, seconds: float) -> float:
+    """Like `fill_gaps`, but return only the start time."""
+    return fill_gaps(one, other, now, seconds)[0]
 
 
 Envelope: TypeAlias = tuple[int, int, int, str]  # source, dest, tag, bucket
@@ -84,6 +115,7 @@ class Span(NamedTuple):
     """One trace entry: a transfer from `rank` to `peer`, or a computation on `rank`.
 
     `label` gives a transfer's tag and bucket ("lane"); `start` and `end` are in simulated seconds.
+    A transfer lasts from its first byte to its last, including any pauses for other transfers.
     """
 
     kind: str
@@ -165,8 +197,8 @@ class Fabric:
         for _, _, envelope, sent, received, network in sorted(self._matched):
             source, dest, tag, bucket = envelope
             seconds = network.alpha + network.beta * sent.buf.nbytes
-            start = reserve(self._send_ports[source], self._recv_ports[dest], self.now, seconds)
-            until = start + seconds
+            send_port = self._send_ports[source]
+            start, until = fill_gaps(send_port, self._recv_ports[dest], self.now, seconds)
             if self._rng is not None:
                 until = max(until + 2.0 ** self._rng.uniform(-20, 0), self._last_arrival[envelope])
                 self._last_arrival[envelope] = until
