@@ -1182,7 +1182,12 @@ RENAMED: Renames = {
     "mpiddl.registry:format_spec": {"described": "component"},
     "mpiddl.registry:Registry": {"room": "package"},
     "mpiddl.registry:Registry.__init__": {"room": "package"},
-    "mpiddl.replica": {"Lane": "BucketState", "Lanes": "BucketStates", "Credit": "CreditScheduler"},
+    "mpiddl.replica": {
+        "Lane": "BucketState",
+        "Lanes": "BucketStates",
+        "Credit": "mpiddl.priority:CreditScheduler",
+        "CreditScheduler": "mpiddl.priority:CreditScheduler",
+    },
     "mpiddl.replica:BucketState": {
         "seats": "optimizers",
         "said": "updates",
@@ -1196,7 +1201,7 @@ RENAMED: Renames = {
     "mpiddl.replica:BucketState.pull": {"at_least": "through_round"},
     "mpiddl.replica:BucketStates.__init__": {"lanes": "buckets"},
     "mpiddl.replica:BucketStates": {"touching": "overlapping"},
-    "mpiddl.replica:CreditScheduler": {
+    "mpiddl.priority:CreditScheduler": {
         "pieces": "count",
         "spent": "in_flight",
         "back": "completed",
@@ -1205,10 +1210,10 @@ RENAMED: Renames = {
         "give_back": "release",
         "first": "first_incomplete",
     },
-    "mpiddl.replica:CreditScheduler.__init__": {"pieces": "count"},
-    "mpiddl.replica:CreditScheduler.acquire": {"piece": "index"},
-    "mpiddl.replica:CreditScheduler.release": {"piece": "index"},
-    "mpiddl.replica:CreditScheduler.wrap": {"lane": "bucket"},
+    "mpiddl.priority:CreditScheduler.__init__": {"pieces": "count"},
+    "mpiddl.priority:CreditScheduler.acquire": {"piece": "index"},
+    "mpiddl.priority:CreditScheduler.release": {"piece": "index"},
+    "mpiddl.priority:CreditScheduler.wrap": {"lane": "bucket"},
     "mpiddl.replica:Exchange": {
         "early": "pulls_early",
         "arrive": "wait_for_push",

@@ -33,7 +33,8 @@ from mpiddl.comm.once import once_per_simulation
 from mpiddl.compression import MessageKey
 from mpiddl.event_log import RecorderProtocol
 from mpiddl.layout import BucketPlan, Layout
-from mpiddl.replica import BucketState, BucketStates, CreditScheduler, Replica
+from mpiddl.priority import CreditScheduler
+from mpiddl.replica import BucketState, BucketStates, Replica
 from mpiddl.variant import Variant
 
 SYNCED_X_KEY = "anchor"  # in checkpoints
@@ -157,6 +158,14 @@ class Core:
         bucket.exchange = open_exchange(self.variant.architecture, context)
         if self._credit:
             bucket.exchange = self._credit.wrap(bucket)
+
+    def share_send_order(self) -> None:
+        """Under priority, let synchronous workers agree on the order of their buckets.
+
+        All workers call this, and none may stop by itself before its planned rounds.
+        """
+        if self._credit and not self.variant.timing_dependent:
+            self._credit.share_order(self.comm, self.recorder.worker_rounds)
 
     @property
     def step(self) -> int:

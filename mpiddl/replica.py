@@ -1,4 +1,4 @@
-"""A worker's model replica, its per-bucket state, and credit-based scheduling of buckets.
+"""A worker's model replica and its per-bucket state.
 
     x         (d,) the model at which gradients are computed
     synced_x  (d,) the model at the last synchronization; x itself without an inner optimizer
@@ -11,33 +11,17 @@ optimizer applies what the exchange returns, such as the workers' mean delta, to
 
 A bucket is a slice of b of the d entries that travels as one message. A `BucketState` holds one
 bucket of each vector and its state, so every algorithm is written for one flat vector.
-
-`CreditScheduler` limits the bytes in flight and sends buckets in priority order:
-
-Source  Peng et al., "A generic communication scheduler for distributed DNN training acceleration"
-        (ByteScheduler), SOSP 2019;  Jayarajan et al., "Priority-based parameter propagation for
-        distributed DNN training" (P3), MLSys 2019.  arXiv:1905.03960
-Paper   send the ready bucket of the earliest layer while at most `limit` bytes are in flight,
-        because the next forward pass needs the earliest layers first
-Safety  Ranks schedule independently, so one could block in bucket 3 and another in bucket 1, each
-        without credit for the other's bucket. Therefore a bucket whose predecessors are all
-        complete needs no credit. Let k be the first bucket that is incomplete on some rank. Every
-        rank starts it once its gradient is ready, and gradients never wait for buckets of their own
-        round, so k completes. This needs no master, fixed order or extra messages; at most `limit`
-        bytes plus one bucket are in flight.
-Differs from the paper: no master schedules the all-reduces. Bytes are counted before compression.
 """
 
 from __future__ import annotations
 
 from collections.abc import Generator, Iterable, Iterator
-from heapq import heappop, heappush
 from math import isfinite
-from typing import ClassVar, Protocol
+from typing import Protocol
 
 from mpiddl.arrays import Array, all_finite, namespace
-from mpiddl.comm import Communicator, Request
-from mpiddl.comm.engine import Engine, Task, Wait
+from mpiddl.comm import Communicator
+from mpiddl.comm.engine import Wait
 from mpiddl.errors import ProtocolError
 from mpiddl.layout import Bucket, BucketPlan
 from mpiddl.optim import Optimizers
@@ -277,98 +261,3 @@ class BucketStates:
             if self._missing_layers[index] == 0:
                 self._missing_layers[index] = self._layer_counts[index]  # for the next step
                 yield bucket
-
-
-class CreditScheduler:
-    """Priority scheduler that limits the bytes one rank has in flight.
-
-    `count` is the number of buckets; each is sent once per round and completes before the next
-    round's sends.
-    """
-
-    def __init__(self, engine: Engine, limit: int, count: int) -> None:
-        self.engine = engine
-        self.limit = limit
-        self.count = count
-        self.in_flight = 0
-        self.ready: list[tuple[int, int, Request]] = []  # heap of (bucket, bytes, start request)
-        self.completed: set[int] = set()  # buckets completed in this round
-        self.first_incomplete = 0
-
-    def wrap(self, bucket: BucketState) -> Exchange:
-        """Wrap the exchange of `bucket` so that its pushes wait for credit."""
-        return _CreditLimited(self, bucket)
-
-    def acquire(self, index: int, nbytes: int) -> Request:
-        """Return a request that completes when bucket `index` may be sent."""
-        granted = Request(f"credit for bucket {index}")
-        heappush(self.ready, (index, nbytes, granted))
-        self._start_waiting()
-        return granted
-
-    def release(self, index: int, nbytes: int) -> None:
-        """Release the credit of the completed bucket `index` and start waiting buckets."""
-        self.in_flight -= nbytes
-        self.completed.add(index)
-        while self.first_incomplete in self.completed:
-            self.first_incomplete += 1
-        if self.first_incomplete == self.count:
-            self.first_incomplete = 0
-            self.completed.clear()
-        self._start_waiting()
-
-    def _start_waiting(self) -> None:
-        """Start the waiting buckets in priority order, as far as the credit allows."""
-        while self.ready:
-            index, nbytes, granted = self.ready[0]
-            if self.in_flight + nbytes > self.limit and index != self.first_incomplete:
-                return
-            heappop(self.ready)
-            self.in_flight += nbytes
-            granted.finish()
-
-
-class _CreditLimited(Exchange):
-    """A bucket's exchange, whose pushes wait for credit. All else is passed through."""
-
-    transient: ClassVar[tuple[str, ...]] = ("credit",)
-
-    def __init__(self, credit: CreditScheduler, bucket: BucketState) -> None:
-        self.credit = credit
-        self.exchange = bucket.exchange
-        self.index = bucket.index
-        self.nbytes = int(bucket.x.nbytes)
-        self.pulls_early = bucket.exchange.pulls_early
-        self.transfer: Request = Request(done=True)
-
-    def push(self, clock: int, is_finite: bool, /) -> None:
-        name = f"bucket {self.index} of round {clock}"
-        self.transfer = self.credit.engine.start(self._transfer(clock, is_finite), name)
-
-    def _transfer(self, clock: int, is_finite: bool) -> Task[None]:
-        yield self.credit.acquire(self.index, self.nbytes)
-        self.exchange.push(clock, is_finite)
-        yield from self.exchange.wait_for_push()
-        self.credit.release(self.index, self.nbytes)
-
-    def is_round_closed(self, clock: int) -> bool:
-        return self.exchange.is_round_closed(clock)
-
-    def pull(self, through_round: int, /) -> Generator[Wait, None, None]:
-        yield self.transfer
-        yield from self.exchange.pull(through_round)
-
-    def flush(self) -> Generator[Wait, None, None]:
-        yield from self.exchange.flush()
-
-    def limits_changed(self) -> None:
-        self.exchange.limits_changed()
-
-    def drain(self) -> Generator[Wait, None, None]:
-        yield from self.exchange.drain()
-
-    def restart(self) -> None:
-        self.exchange.restart()
-
-    def close(self) -> Generator[Wait, None, None]:
-        yield from self.exchange.close()

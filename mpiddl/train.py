@@ -162,6 +162,7 @@ def rank_program(
     exposed_seconds = 0.0
     train_seconds = 0.0
     if core.is_worker:
+        core.share_send_order()
         loop = worker_loop(job, core, recorder, callback, checkpoints)
         divergence, exposed_seconds, train_seconds = yield from measure_waiting(loop, comm)
         diverged_at, from_peer = divergence
@@ -267,17 +268,21 @@ def _step(job: Run, core: Core) -> Task[None]:
     batch = problem.batch(comm.rank, step)
     # the seconds that each layer pretends to compute, if the run emulates a larger model
     forward, backward = job.layer_seconds(comm.rank, step) if job.compute_seconds else ([], [])
+    overslept = 0.0
     for event, layer in problem.gradient(replica.x, batch, replica.g):
         if event is PARAMS_NEEDED:
+            pull_began = comm.now() if overslept else 0.0
             yield from core.pull(layer)
+            if overslept:  # a punctual worker would only have waited longer here
+                overslept = max(0.0, overslept - (comm.now() - pull_began))
             if forward and forward[layer]:
-                yield comm.emulate_compute(forward[layer], f"forward {layer}")
+                overslept = yield from _sleep(comm, forward[layer], overslept, f"forward {layer}")
                 forward[layer] = 0.0  # PARAMS_NEEDED may be yielded again for this layer
             if core.buckets.all[-1].last_pulled < core.clock - 1:
                 yield None  # progress the transfers of later layers
         else:  # GRAD_READY
             if backward and backward[layer]:
-                yield comm.emulate_compute(backward[layer], f"backward {layer}")
+                overslept = yield from _sleep(comm, backward[layer], overslept, f"backward {layer}")
             core.mark_ready(layer)
             # Polling is wasted if the only bucket has been pushed, the next pull waits for it
             # anyway, and the engine has no task but this one.
@@ -285,6 +290,18 @@ def _step(job: Run, core: Core) -> Task[None]:
             if not pull_follows or core.sync.staleness or len(core.engine.unfinished) > 1:
                 yield None  # progress pending communication
     core.end_step()
+
+
+def _sleep(comm: Communicator, seconds: float, overslept: float, label: str) -> Task[float]:
+    """Emulate `seconds` of computation, less the time `overslept` so far; return the new excess.
+
+    Under MPI every timer fires a little late, which would add up over the layers.
+    """
+    made_up = min(max(seconds, 0.0), overslept)
+    comm.traffic.compute_seconds += made_up
+    deadline = comm.now() + (seconds - made_up)
+    yield comm.emulate_compute(seconds - made_up, label)
+    return overslept - made_up + max(0.0, comm.now() - deadline)
 
 
 def _ignore(progress: Progress) -> None:

@@ -142,12 +142,12 @@ KEYS = {
     "optim.signs:_Signs": "rule=config step",
     "optim.single_worker:SingleWorker": "inner outer way=update",
     "optim.weight_decay:_Penalized": "inner weight_decay",
+    "priority:_CreditLimited": "early=pulls_early exchange nbytes piece=index transfer",
     "pytorch.algorithm:_InPlaceState": "",
     "replica:BucketState": (
         "accumulates bucket exchange inner outer pulled=last_pulled pushed=last_pushed "
         "seats=optimizers"
     ),
-    "replica:_CreditLimited": "early=pulls_early exchange nbytes piece=index transfer",
 }
 
 

@@ -8,7 +8,7 @@ Paper   split each layer into chunks of at most `size`; send the ready chunk of 
 Cost    one exchange per chunk and round. Chunks in flight cannot be preempted, so a small credit
         lets early layers start sooner, while a large one hides latency
 Differs from the paper: P3 has a credit of one chunk. The chunks of a layer have equal sizes. See
-mpiddl/replica.py for deadlock avoidance.
+mpiddl/priority.py for the scheduler.
 """
 
 from collections.abc import Iterator
