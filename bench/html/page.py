@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 
 from bench.harness.families import MEANING_OF_HOLDS
 from bench.html import cells as method_grid
-from bench.html import checks, costs, curves, graphs, rates, tables, timelines
+from bench.html import checks, costs, curves, graphs, rates, schedules, tables, timelines
 from bench.html import evidence as figures
 from bench.html.markup import Markup, document, element, intro, join
 from bench.html.pictures import can_draw
@@ -56,6 +56,8 @@ def page(results: ResultFolder) -> str:
     sections = [*_problems(results, with_plots), *_bounds(results, with_plots)]
     if results.rates:
         sections.append(("rates", "Table of rates", rates.section(results.rates, with_plots)))
+    if results.schedules:
+        sections.append(("seven-methods", "Seven methods", schedules.section(results.schedules)))
     sections += checks.sections(results, with_plots)
     sections += method_grid.section(results.cells, with_plots)
     sections += [*timelines.section(results.timelines), *_claims(results, with_plots)]
@@ -91,6 +93,7 @@ def _summary(results: ResultFolder) -> Markup:
     outcomes.update((bound.verdict, "proved bound") for bound in results.bounds)
     exponent_verdicts = measured_verdicts(results.rates)
     outcomes.update((verdict, "exponent") for verdict in exponent_verdicts)
+    outcomes.update((record.verdict, "step time") for record in results.schedules)
 
     sizes = Counter(row.problem for row in results.rows)
     tables_text = (f"{count(size, 'variant')} on {problem}" for problem, size in sizes.items())

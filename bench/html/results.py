@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, TypeVar
 
+from bench.harness.schedules.table import ScheduleRecord
 from bench.harness.timelines.bars import Timeline
 from bench.output.schema import (
     BoundRecord,
@@ -43,6 +44,7 @@ class ResultFolder:
     laws: list[LawRecord] = field(default_factory=list)
     bounds: list[BoundRecord] = field(default_factory=list)
     rates: list[ExponentRecord] = field(default_factory=list)
+    schedules: list[ScheduleRecord] = field(default_factory=list)
 
     @property
     def problems(self) -> list[str]:
@@ -69,6 +71,7 @@ def read(folder: Path) -> ResultFolder:
         laws=_records(LawRecord, folder / "laws.json", optional=True),
         bounds=_records(BoundRecord, folder / "bounds.json", optional=True),
         rates=_records(ExponentRecord, folder / "rates.json", optional=True),
+        schedules=_records(ScheduleRecord, folder / "schedules.json", optional=True),
     )
 
 

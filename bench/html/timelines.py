@@ -3,7 +3,7 @@
 The SVG bars stretch with the page. Labels are HTML, so that they keep their size.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import pairwise
 
 from bench.harness.timelines.bars import Bar, Timeline
@@ -38,16 +38,22 @@ def section(timelines: Sequence[Timeline]) -> Iterator[tuple[str, str, Markup]]:
     order = [run.schedule for run in by_speed]
     ranked = sorted(timelines, key=lambda run: order.index(run.schedule))
 
-    backends = []
+    groups = {}
     for backend, title in BACKENDS.items():
-        group = [run for run in ranked if run.backend == backend]
-        if group:
-            backends.append(element("div", element("h4", title), *_backend_figures(group)))
+        if group := [run for run in ranked if run.backend == backend]:
+            groups[title] = group
 
-    layers = len(timelines[0].sizes)
-    content = element("div", *backends, class_="timelines")
-    text = intro(INTRO.format(layers=layers), " ", MPI_NOTE)
-    yield "schedules", "Schedules", join([text, _legend(layers), content])
+    text = intro(INTRO.format(layers=len(timelines[0].sizes)), " ", MPI_NOTE)
+    yield "schedules", "Schedules", join([text, side_by_side(groups)])
+
+
+def side_by_side(groups: Mapping[str, Sequence[Timeline]]) -> Markup:
+    """Return the legend, and a column of timelines under each title of `groups`."""
+    columns = [
+        element("div", element("h4", title), *_figures(group)) for title, group in groups.items()
+    ]
+    layers = min(len(group[0].sizes) for group in groups.values())
+    return join([_legend(layers), element("div", *columns, class_="timelines")])
 
 
 def _legend(layers: int) -> Markup:
@@ -62,8 +68,8 @@ def _legend(layers: int) -> Markup:
     return element("ul", *items, class_="legend bands")
 
 
-def _backend_figures(timelines: Sequence[Timeline]) -> Iterator[Markup]:
-    """Yield the timelines of one backend (simulator or MPI) on a shared time axis."""
+def _figures(timelines: Sequence[Timeline]) -> Iterator[Markup]:
+    """Yield the timelines on a shared time axis."""
     longest = max(_end(timeline) for timeline in timelines)
     tick = _round_tick_spacing(longest)
 

@@ -84,6 +84,58 @@ class SerialTransfers:
 
 
 @dataclass(frozen=True)
+class PhasedTransfers:
+    """A communication model in which several buckets are in flight, each in one of its phases.
+
+    Phase i queues for port `ports[i]`, first come, first served. The phases of a ring all use one
+    port. With dedicated servers, a push and a pull use the two directions of a link, and overlap.
+    """
+
+    phase_cost: CostFunction  # the time of one phase
+    ports: Sequence[int]
+    credit: float = inf  # the most bytes in flight, unless they are a single bucket
+    encode: CostFunction | None = None
+    decode: CostFunction | None = None
+
+    def spans(
+        self, sizes: Array, ready: Array, backward_end: float, order: Array
+    ) -> list[Interval]:
+        """Return when each bucket gets its credit, and when its last phase ends."""
+        nbytes = sizes.tolist()
+        phase_seconds = self.phase_cost(sizes).tolist()
+        port_free_at = dict.fromkeys(self.ports, 0.0)
+        begins = [0.0] * len(nbytes)
+        ends = [0.0] * len(nbytes)
+
+        # Heaps of (time, bucket, its completed phases), and of (priority, bucket).
+        events = [(time, bucket, 0) for bucket, time in enumerate(ready.tolist())]
+        waiting: list[tuple[int, int]] = []
+        in_flight = 0.0
+
+        def queue_phase(bucket: int, phase: int, now: float) -> None:
+            port = self.ports[phase]
+            port_free_at[port] = max(port_free_at[port], now) + phase_seconds[bucket]
+            heappush(events, (port_free_at[port], bucket, phase + 1))
+
+        while events:
+            now, bucket, phases = heappop(events)
+            if phases == 0:
+                heappush(waiting, (order[bucket], bucket))
+            elif phases < len(self.ports):
+                queue_phase(bucket, phases, now)
+            else:
+                ends[bucket] = now
+                in_flight -= nbytes[bucket]
+
+            while waiting and (not in_flight or in_flight + nbytes[waiting[0][1]] <= self.credit):
+                _, bucket = heappop(waiting)
+                begins[bucket] = now
+                in_flight += nbytes[bucket]
+                queue_phase(bucket, 0, now)
+        return list(zip(begins, ends, strict=True))
+
+
+@dataclass(frozen=True)
 class Step:
     """A predicted step."""
 

@@ -50,17 +50,23 @@ class Timeline:
 
 
 def timeline(
-    name: str, run: Run, backend: str, spans: Sequence[Span], wait_fraction: float
+    name: str,
+    run: Run,
+    backend: str,
+    spans: Sequence[Span],
+    wait_fraction: float,
+    workers: int | None = None,
 ) -> Timeline:
-    """Return the timeline of `run`, given all its `spans`."""
+    """Return the timeline of `run`, given all its `spans`, for its first `workers` or all."""
     plan = run.variant.plan(run.problem)
     ordered = sorted(spans, key=lambda span: span.start)
     rows = []  # each worker's spans
     starts = []  # the times at which its steps begin
-    for worker in range(run.ranks):
+    for worker in range(workers or run.ranks):
         row = [span for span in ordered if span.rank == worker]
         rows.append(row)
-        starts.append([span.start for span in row if span.label == "forward 0"])
+        first_label = next(span.label for span in row if span.label.startswith("forward"))
+        starts.append([span.start for span in row if span.label == first_label])
 
     first = _typical_step(starts[0])
     seconds = (starts[0][first + STEPS] - starts[0][first]) / STEPS

@@ -1,0 +1,125 @@
+"""Time the steps of a method, in the simulator or under MPI, and judge them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import replace
+from functools import partial
+from tempfile import NamedTemporaryFile
+from time import perf_counter
+from typing import TYPE_CHECKING, NamedTuple
+
+import numpy as np
+
+from bench.harness.schedules.methods import MODELS, Setting, variant_of
+from bench.harness.schedules.prediction import least_seconds, predicted_seconds
+from bench.harness.schedules.scale_model import TimedQuadratic
+from bench.harness.schedules.table import TOLERANCES, ScheduleRecord
+from bench.harness.timelines.bars import timeline
+from bench.perfmodel.models import workload
+from bench.perfmodel.workload import FORWARD_FRACTION
+from mpiddl.comm.simulated import Simulator, Span
+from mpiddl.train import Run, rank_program, run
+from mpiddl.variant import Variant
+
+if TYPE_CHECKING:
+    from mpiddl.comm.mpi import MPICommunicator
+
+WARM_UP_STEPS = 2  # in which priority finds its order
+TIMED_STEPS = {"simulator": 1, "mpi": 3}
+
+
+class TimedRun(NamedTuple):
+    """The seconds of the slowest worker's steps, and whether all workers got the right model."""
+
+    steps: Sequence[float]
+    ends_at_sgd_model: bool
+
+
+def simulate_method(method: str, setting: Setting) -> ScheduleRecord:
+    """Run `method` in the simulator; on equal workers, the record has the first one's timeline."""
+    spans: list[Span] = []
+    with backward_times_file(setting) as backward_times:
+        variant = variant_of(method, setting, backward_times)
+        ranks = setting.workers + variant.architecture.servers
+        simulator = Simulator(ranks, setting.network, trace=spans)
+        job, problem = _job(variant, setting, "simulator", clock=lambda: simulator.now)
+        results = simulator.run(partial(rank_program, job))[: setting.workers]
+
+        is_right = all(problem.is_sgd_model(result.x, job.rounds) for result in results)
+        record = judge(method, setting, TimedRun(_steps(problem), is_right), "simulator")
+        if setting.slowdown != 1:
+            return record
+
+        waiting = 1 - record.compute / record.measured
+        drawn = timeline(method, job, "simulator", spans, waiting, workers=1)
+        return replace(record, timeline=replace(drawn, schedule_text=method))
+
+
+def time_under_mpi(comm: MPICommunicator, variant: Variant, setting: Setting) -> TimedRun:
+    """Run `variant` with a worker on every rank; collective."""
+    job, problem = _job(variant, setting, "mpi", clock=perf_counter)
+    result = run(job, comm)
+    is_right = all(comm.allgather(problem.is_sgd_model(result.x, job.rounds)))
+    return TimedRun(comm.allgather(_steps(problem))[-1], is_right)
+
+
+def judge(method: str, setting: Setting, timed: TimedRun, backend: str) -> ScheduleRecord:
+    """Compare the median step with its prediction."""
+    measured = float(np.median(timed.steps))
+    predicted = predicted_seconds(method, setting)
+
+    reasons = []
+    if not abs(measured / predicted - 1) <= TOLERANCES[backend]:
+        reasons.append(f"a step takes {measured / predicted:.2f} times the predicted time")
+    if not timed.ends_at_sgd_model:
+        reasons.append("the final model is not that of synchronous SGD")
+
+    real = workload(setting.model)
+    name = MODELS.get(setting.model, setting.model)
+    return ScheduleRecord(
+        model=name if setting.slowdown == 1 else f"{name}, uneven",
+        method=method,
+        measured=measured,
+        predicted=predicted,
+        verdict="FAILS" if reasons else "HOLDS",
+        reason="; ".join(reasons),
+        least=least_seconds(method, setting),
+        compute=setting.workload.seconds,
+        intensity=real.batch * real.flop / FORWARD_FRACTION / real.bytes,
+        backend=backend,
+        workers=setting.workers,
+        dedicated_servers=setting.dedicated_servers,
+        slowdown=setting.slowdown,
+        alpha=setting.network.alpha,
+        beta=setting.network.beta * setting.scale,
+    )
+
+
+@contextmanager
+def backward_times_file(setting: Setting) -> Iterator[str]:
+    """Yield the path of a temporary file with each layer's backward time, as `merged` reads it."""
+    with NamedTemporaryFile(suffix=".txt") as file:
+        np.savetxt(file.name, setting.workload.backward)
+        yield file.name
+
+
+def _job(
+    variant: Variant, setting: Setting, backend: str, clock: Callable[[], float]
+) -> tuple[Run, TimedQuadratic]:
+    problem = TimedQuadratic(setting.workers, setting.workload.layout, clock)
+    job = Run(
+        variant,
+        problem,
+        rounds=WARM_UP_STEPS + TIMED_STEPS[backend] + 1,  # a step ends in the next round
+        curve=False,  # a snapshot would wait for all layers
+        compute_seconds=setting.compute_seconds,
+        layer_costs=tuple(setting.workload.time_fractions.tolist()),
+    )
+    return job, problem
+
+
+def _steps(problem: TimedQuadratic) -> list[float]:
+    """Return the times between the last worker's backward passes, after the warm-up."""
+    return list(np.diff(problem.backward_ends[-1])[WARM_UP_STEPS:].tolist())

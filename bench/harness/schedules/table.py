@@ -1,0 +1,93 @@
+"""The records of the table of schedules, and its text for the terminal and the report."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from bench.harness.timelines.bars import Timeline
+
+if TYPE_CHECKING:
+    from rich.console import Console
+
+# How far a step may be from its prediction, on either side. Real links and timers vary more.
+TOLERANCES = {"simulator": 0.05, "mpi": 0.10}
+
+
+@dataclass(frozen=True)
+class ScheduleRecord:
+    """An entry of schedules.json: one method on one model. Times are in seconds per step."""
+
+    model: str
+    method: str
+    measured: float
+    predicted: float
+    verdict: str
+    reason: str
+    least: float  # of any schedule on the method's architecture
+    compute: float
+    intensity: float  # operations of a step per byte of the gradient
+    backend: str  # "simulator" or "mpi"
+    workers: int
+    dedicated_servers: bool
+    slowdown: float  # of the last worker
+    alpha: float  # seconds per message
+    beta: float  # seconds per byte of the real model
+    timeline: Timeline | None = None
+
+
+def explanation(records: Sequence[ScheduleRecord]) -> list[str]:
+    """Return the lines that say how the table was measured."""
+    first = records[0]
+    backend = "simulated" if first.backend == "simulator" else "under MPI"
+    servers = "as many servers" if first.dedicated_servers else "servers on their hosts"
+    link = f"{8e-9 / first.beta:.3g} Gbit/s, {1000 * first.alpha:.2g} ms a message"
+    slowdown = max(record.slowdown for record in records)
+    return [
+        f"schedules: scale models, {backend} on {first.workers} workers (PS: {servers}), {link}",
+        f"ms a step: measured (predicted, least possible). HOLDS: within "
+        f"{TOLERANCES[first.backend]:.0%}. Uneven: a worker takes {slowdown:g}x.",
+    ]
+
+
+def cells(records: Sequence[ScheduleRecord]) -> list[list[str]]:
+    """Return the header, a row for each method, and the models' intensities."""
+    models = {record.model: record for record in records}
+    rows = [["method", *models, "verdict"]]
+    for method in dict.fromkeys(record.method for record in records):
+        row = [record for record in records if record.method == method]
+        holds = all(record.verdict == "HOLDS" for record in row)
+        rows.append([method, *map(_times, row), "HOLDS" if holds else "FAILS"])
+
+    intensities = (f"{record.intensity:,.0f}" for record in models.values())
+    return [*rows, ["intensity, FLOP/byte", *intensities, ""]]
+
+
+def _times(record: ScheduleRecord) -> str:
+    return f"{1e3 * record.measured:.0f} ({1e3 * record.predicted:.0f}, {1e3 * record.least:.0f})"
+
+
+def failures(records: Sequence[ScheduleRecord]) -> list[str]:
+    """Return a line for each record that does not hold."""
+    failed = (record for record in records if record.reason)
+    return [f"{record.method} on {record.model}: {record.reason}" for record in failed]
+
+
+def print_schedules(console: Console, records: Sequence[ScheduleRecord]) -> None:
+    """Print the table, and below it what does not hold."""
+    from rich.text import Text  # rank 0 only
+
+    from bench.output.tables import plain_table
+
+    header, *rows = cells(records)
+    table = plain_table(*header)
+    table.box = None
+    table.padding = (0, 1)
+    for row in rows:
+        table.add_row(*map(Text, row))
+
+    console.print(Text("\n".join(["", *explanation(records)])), soft_wrap=True)
+    console.print(table)
+    for line in failures(records):
+        console.print(Text(f"  {line}"), soft_wrap=True)

@@ -1,0 +1,39 @@
+"""The report's section on the seven methods: their table, and a timeline of each."""
+
+from collections.abc import Sequence
+
+from bench.harness.schedules.table import ScheduleRecord, cells, explanation, failures
+from bench.harness.timelines.bars import Timeline
+from bench.html import timelines
+from bench.html.markup import Markup, element, intro, join
+from bench.html.tables import badge, data_table, scrollable
+
+INTRODUCTION = (
+    "The methods of the quantitative survey, with ring all-reduce (A2A) or parameter servers (PS). "
+    "BSP sends one message after the backward pass, and WFBP one for each layer during it. MG-WFBP "
+    "merges layers, and ByteScheduler sends chunks of the earliest layers first. A scale model has "
+    "a real network's layers and times, with smaller tensors on a slower link. A method holds only "
+    "if it also ends at the model of synchronous SGD. The timelines show two steps of one worker."
+)
+
+
+def section(records: Sequence[ScheduleRecord]) -> Markup:
+    """Return the explanation, the table and the timelines."""
+    header, *rows = cells(records)
+    headers = (element("th", name, scope="col") for name in header)
+    body = []
+    for name, *times, verdict in rows:
+        entries = (element("td", text) for text in (*times, verdict and badge(verdict)))
+        body.append(element("tr", element("th", name, scope="row"), *entries))
+    table = data_table("Step times of the seven methods", headers, body, "variants")
+
+    parts = [intro(INTRODUCTION), scrollable(table, "table of schedules")]
+    parts += [element("p", line) for line in (*explanation(records), *failures(records))]
+
+    by_model: dict[str, list[Timeline]] = {}
+    for record in records:
+        if record.timeline is not None:
+            by_model.setdefault(record.model, []).append(record.timeline)
+    if by_model:
+        parts.append(timelines.side_by_side(by_model))
+    return join(parts)
