@@ -4,11 +4,12 @@ Idea    Transfers, additions and computations are events in one heap, ordered by
         number). Processing an event completes its requests. Nothing depends on hashes, threads or
         wall-clock time, so runs are deterministic.
 Cost    A message of m bytes takes alpha + beta m, and adding m bytes takes gamma m.
-Ports   Each rank has one send port and one receive port (full duplex). A transfer starts once both
-        sides are posted (rendezvous). Like a stream of packets, it uses every gap in which earlier
-        transfers leave both ports free, so no gap is lost for being a few bytes too short.
-        Simultaneous matches are served in the order of their sends, and simultaneous sends
-        round-robin over the ranks.
+Ports   Each rank has one send port and one receive port (full duplex), joined by a switch with
+        buffers. Once both sides are posted (rendezvous), a message queues for the send port. From
+        its first byte on, it queues for the receive port. It occupies each for its whole cost, at
+        the same time if both are free. No port idles while a message waits for it, so a few more
+        bytes change the times little. Simultaneous matches are served in the order of their sends,
+        and simultaneous sends round-robin over the ranks.
 Data    Copied once, on arrival, from the send buffer to the receive buffer. Reusing a send buffer
         too early corrupts the message, as it may on a real network.
 Delays  With `shuffle`, each transfer gets a random delay between a microsecond and a second.
@@ -16,7 +17,7 @@ Delays  With `shuffle`, each transfer gets a random delay between a microsecond 
 Source  Hockney, "The communication challenge for MPP", 1994 (time of a message).
 """
 
-from bisect import bisect
+from bisect import insort
 from collections import defaultdict, deque
 from dataclasses import dataclass
 from heapq import heappop, heappush
@@ -26,59 +27,6 @@ from typing import NamedTuple, TypeAlias
 from mpiddl.arrays import Array
 from mpiddl.comm import Request, Traffic
 from mpiddl.errors import BufferMismatch, ConfigurationError, ProtocolError
-
-Interval: TypeAlias = tuple[float, float]  # start and end
-Port: TypeAlias = list[Interval]  # when it is busy, in order
-
-# Relative to the current time, a shorter remainder of a transfer is a rounding error.
-TIME_RTOL = 1e-13
-
-
-def fill_gaps(one: Port, other: Port, now: float, seconds: float) -> Interval:
-    """Reserve the first `seconds` from `now` in which both ports are free; return their span."""
-    for port in (one, other):
-        while port and port[0][1] <= now:
-            port.pop(0)
-
-    pieces = []
-    start = now
-    if one or other:
-        for busy_from, busy_until in sorted(one + other):
-            if start + seconds <= busy_from * (1 + TIME_RTOL):
-                break
-            if busy_from > start * (1 + TIME_RTOL):
-                pieces.append((start, busy_from))
-                seconds -= busy_from - start
-            start = max(start, busy_until)
-    pieces.append((start, start + seconds))
-
-    if seconds:
-        for piece in pieces:
-            _occupy(one, piece)
-            _occupy(other, piece)
-    return pieces[0][0], start + seconds
-
-
-def _occupy(port: Port, interval: Interval) -> None:
-    """Add a busy `interval` to `port`. Joining it to its neighbours keeps the list short."""
-    if not port:
-        port.append(interval)
-        return
-
-    start, end = interval
-    index = bisect(port, interval)
-    if index < len(port) and port[index][0] <= end:
-        end = max(end, port.pop(index)[1])
-    if index and port[index - 1][1] >= start:
-        port[index - 1] = (port[index - 1][0], end)
-    else:
-        port.insert(index, (start, end))
-
-
-def reserve(one: Port, other: Port, now: float, seconds: float) -> float:
-    """Like `fill_gaps`, but return only the start time."""
-    return fill_gaps(one, other, now, seconds)[0]
-
 
 Envelope: TypeAlias = tuple[int, int, int, str]  # source, dest, tag, bucket
 
@@ -115,7 +63,7 @@ class Span(NamedTuple):
     """One trace entry: a transfer from `rank` to `peer`, or a computation on `rank`.
 
     `label` gives a transfer's tag and bucket ("lane"); `start` and `end` are in simulated seconds.
-    A transfer lasts from its first byte to its last, including any pauses for other transfers.
+    For a transfer, they are the time in which it occupies the receive port.
     """
 
     kind: str
@@ -145,6 +93,7 @@ class Operation(Request):
 
 Order: TypeAlias = tuple[float, int]
 Match: TypeAlias = tuple[Order, int, Envelope, Operation, Operation, Network]  # int breaks ties
+Departure: TypeAlias = tuple[float, int, Envelope, Operation, Operation, float]  # leaves, .., cost
 
 
 class Fabric:
@@ -166,8 +115,9 @@ class Fabric:
         self._posted: defaultdict[Envelope, deque[Operation]] = defaultdict(deque)
         self._matched: list[Match] = []
         self._last_order = [(0.0, 0)] * size
-        self._send_ports: list[Port] = [[] for _ in range(size)]
-        self._recv_ports: list[Port] = [[] for _ in range(size)]
+        self._departures: list[Departure] = []  # a heap of messages that have a turn at a send port
+        self._send_port_free_at = [0.0] * size
+        self._recv_port_free_at = [0.0] * size
 
     def post(self, envelope: Envelope, /, operation: Operation, network: Network) -> None:
         """Match sends and receives that have the same `envelope`, in FIFO order."""
@@ -192,24 +142,33 @@ class Fabric:
             entry = (sent.order, len(self._matched), envelope, sent, received, network)
             self._matched.append(entry)
 
-    def _start_transfers(self) -> None:
-        """Start the transfers of all pairs that matched at this instant."""
+    def _queue_at_senders(self) -> None:
+        """Give all pairs that matched at this instant their turn at the send port."""
         for _, _, envelope, sent, received, network in sorted(self._matched):
-            source, dest, tag, bucket = envelope
+            source = envelope[0]
             seconds = network.alpha + network.beta * sent.buf.nbytes
-            send_port = self._send_ports[source]
-            start, until = fill_gaps(send_port, self._recv_ports[dest], self.now, seconds)
-            if self._rng is not None:
-                until = max(until + 2.0 ** self._rng.uniform(-20, 0), self._last_arrival[envelope])
-                self._last_arrival[envelope] = until
-            self.schedule(until, received, sent)
-
-            if self.trace is not None:
-                label = f"tag {tag}{bucket}"
-                row = Span("transfer", source, dest, sent.buf.nbytes, label, start, until)
-                self.trace.append(row)
-
+            leaves = max(self.now, self._send_port_free_at[source])
+            self._send_port_free_at[source] = leaves + seconds
+            self._sequence += 1
+            heappush(self._departures, (leaves, self._sequence, envelope, sent, received, seconds))
         self._matched.clear()
+
+    def _queue_at_receiver(self) -> None:
+        """Give the message that leaves first its turn at the receive port."""
+        leaves, _, envelope, sent, received, seconds = heappop(self._departures)
+        source, dest, tag, bucket = envelope
+        start = max(leaves, self._recv_port_free_at[dest])
+        until = start + seconds
+        self._recv_port_free_at[dest] = until
+
+        if self._rng is not None:
+            until = max(until + 2.0 ** self._rng.uniform(-20, 0), self._last_arrival[envelope])
+            self._last_arrival[envelope] = until
+        self.schedule(until, received, sent)
+
+        if self.trace is not None:
+            label = f"tag {tag}{bucket}"
+            self.trace.append(Span("transfer", source, dest, sent.buf.nbytes, label, start, until))
 
     def schedule(self, time: float, operation: Operation, sent: Operation | None = None) -> None:
         """Schedule `operation` to complete at `time`: a computation, or the receive of `sent`."""
@@ -228,7 +187,11 @@ class Fabric:
     def process_next(self) -> tuple[int, ...]:
         """Process the next event; return the affected ranks, or () if there are no events."""
         if self._matched and (not self._events or self._events[0][0] > self.now):
-            self._start_transfers()
+            self._queue_at_senders()
+        while self._departures and (
+            not self._events or self._departures[0][0] <= self._events[0][0]
+        ):
+            self._queue_at_receiver()
         if not self._events:
             return ()
 
@@ -256,3 +219,26 @@ def _mismatch(sent: Operation, received: Operation) -> Exception:
     return BufferMismatch(
         f"{pair}: {sent.buf.nbytes} bytes exceed the receive buffer of {received.buf.nbytes}"
     )
+
+
+# The rest is kept for compatibility, and not used by the simulator.
+Port: TypeAlias = list[tuple[float, float]]  # sorted busy intervals (start, end)
+
+
+def reserve(one: Port, other: Port, now: float, seconds: float) -> float:
+    """Reserve both ports for `seconds` in the first gap from `now`; return the start time."""
+    start = now
+    for port in (one, other):
+        while port and port[0][1] <= now:
+            port.pop(0)
+
+    if one or other:
+        for begin, end in sorted(one + other):
+            if begin >= start + seconds:
+                break
+            start = max(start, end)
+
+    if seconds:
+        insort(one, (start, start + seconds))
+        insort(other, (start, start + seconds))
+    return start

@@ -35,6 +35,7 @@ from mpiddl.recipes import recipes
 from mpiddl.runtime.coordinator import Coordinator
 from mpiddl.variant import Variant
 from tests.simulated.released_checkpoints import ARCHIVE, RESUMED, SAVED, VARIANTS, WORKERS
+from tests.simulated.test_ports import wait_for_both_ports
 
 pytestmark = pytest.mark.slow
 
@@ -123,6 +124,8 @@ def test_a_released_checkpoint_resumes_and_has_the_current_keys(
     monkeypatch.setattr(accordion._State, "take_update", lambda self, v: v)
     # That of pairwise moved half the difference also where requests crossed.
     monkeypatch.setattr(PairwiseExchange, "_requests_cross", lambda self, requester: False)
+    # The asynchronous ones had the arrival order of transfers that need both ports at once.
+    monkeypatch.setattr("mpiddl.comm.fabric.Fabric._queue_at_senders", wait_for_both_ports)
     saved, final = np.load(released / f"{index}.npy")
     # Another CPU's BLAS may round differently, which the first steps then show too.
     same_rounding = np.array_equal(train(text, tmp_path, [SAVED, "save"]), saved)

@@ -80,9 +80,9 @@ def test_rank_sends_and_receives_at_once():
     assert run([swap, swap])[0] == [4.0, 4.0]
 
 
-def test_ports_are_assigned_in_matching_order_and_backfilled():
-    # 0 -> 2 takes [0, 4]. 1 -> 2 matches next and waits for 2's port: [4, 8]; 1's own port is free
-    # until 4, so that 1 -> 3, matched last, runs in [0, 4].
+def test_a_busy_receiver_does_not_hold_up_the_senders_next_message():
+    # 0 -> 2 takes [0, 4]. 1 -> 2 matches next and waits for 2's port: [4, 8]; it has left 1's port
+    # at 4, so that 1 -> 3, matched last, also runs in [4, 8].
     def two(comm, engine):
         yield [comm.irecv(entries(3), 0), comm.irecv(entries(3), 1)]
         return comm.now()
@@ -91,7 +91,7 @@ def test_ports_are_assigned_in_matching_order_and_backfilled():
         yield [comm.isend(entries(3), 2), comm.isend(entries(3), 3)]
         return comm.now()
 
-    assert run([sender(2, 3), one, two, receiver(1, 3)])[0] == [4.0, 8.0, 8.0, 4.0]
+    assert run([sender(2, 3), one, two, receiver(1, 3)])[0] == [4.0, 8.0, 8.0, 8.0]
 
 
 def test_additions_and_computations_take_their_time():
