@@ -6,6 +6,10 @@ Idea    Non-blocking operations are tracked in transfers.py, which the engine po
 Reading `isend` and `irecv` carry an algorithm's messages. Each returns a `Request`, which a task
         yields to the engine (engine.py). MPI's Isend is called here, and its Irecv and Testsome in
         transfers.py. `node` and the methods after it serve shared memory.
+Duplex  A long message waits for the receiver's go-ahead, which over TCP queues behind the data that
+        the receiver is sending. If two ranks swap messages, the directions then take turns. So a
+        rank calls `isend` and then `irecv`, and MPI is not polled in between: its go-ahead leaves
+        before its data.
 Threads Any thread level works; runtime/driver.py polls from a thread only with THREAD_MULTIPLE.
 """
 
@@ -25,6 +29,7 @@ from mpiddl.arrays import Array
 from mpiddl.comm import Request, Traffic, departure
 from mpiddl.comm.buffers import require_flat, require_peer, require_writable
 from mpiddl.comm.cuda import CUDA_AWARE_ENV, cuda_aware
+from mpiddl.comm.engine import Task
 from mpiddl.comm.guard import _abort, check_launcher, duplicate, guard
 from mpiddl.comm.heartbeats import Heartbeats
 from mpiddl.comm.memory import require_host
@@ -61,6 +66,7 @@ DTYPES = {
     np.dtype(np.int64): MPI.INT64_T,
     np.dtype(np.uint8): MPI.BYTE,
 }
+EAGER_BYTES = 8192  # up to this size, both MPIs send over TCP without a go-ahead
 THREAD_LEVELS = ("SINGLE", "FUNNELED", "SERIALIZED", "MULTIPLE")
 
 
@@ -179,7 +185,10 @@ class MPICommunicator(OutOfBand):
             else:
                 request = self._raw.Isend(typed, dest, envelope.tag)
             self.traffic.count_sent(dest, piece.nbytes)
-            self._transfers.send(request, outgoing)
+            if piece.nbytes > EAGER_BYTES and dest not in self.local_ranks:
+                self._transfers.watch(request, outgoing)  # without a test: see "Duplex" above
+            else:
+                self._transfers.send(request, outgoing)
         return outgoing
 
     def irecv(self, buf: Array, source: int, tag: int = 0) -> Request:
@@ -228,6 +237,13 @@ class MPICommunicator(OutOfBand):
         traffic.sent_to[peer].messages -= sent
         traffic.received.messages -= received
         traffic.received_from[peer].messages -= received
+
+    def confirm_exchange(self, peer: int, tag: int) -> Task[None]:
+        """If `peer` is on another node, wait until it has called this too; nothing is counted."""
+        if peer not in self.local_ranks:
+            empty = np.empty(0, np.uint8)
+            yield [self.isend(empty, peer, tag), self.irecv(empty, peer, tag)]
+            self.uncount_segments(peer, sent=1, received=1)
 
     def node(self, blocking: bool = False) -> Node:
         """Return the ranks' placement and this node's buffer; the first call is collective.

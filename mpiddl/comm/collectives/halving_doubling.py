@@ -10,6 +10,9 @@ Cost    2 k 2^k + 2 r messages, 2 (n-1) m bytes in total. Time
         determines the time.
 Order   Nearest ranks first: half of all bytes go to the adjacent rank, usually on the same node,
         and only small windows cross the slower links between nodes.
+TCP     A send completes when the kernel has buffered it. If the rank went on to its next peer, two
+        transfers would share its link, and the last peer's link would run idle. So between nodes,
+        peers confirm a long exchange by an empty, uncounted message.
 Sums    In a binary tree over the ranks, nearest first, independent of the entry's position. The
         result is bitwise identical to recursive doubling and does not depend on bucketing.
 Source  Rabenseifner, "Optimization of collective reduction operations", 2004; Thakur, Rabenseifner
@@ -24,6 +27,8 @@ from mpiddl.comm.buffers import require_writable
 from mpiddl.comm.collectives import allreduces
 from mpiddl.comm.collectives.blocks import floor_log2, fold_in, fold_out, rank_of, send_and_add
 from mpiddl.comm.engine import Task
+
+CONFIRMED_BYTES = 1 << 18  # a window from which a confirmation costs little beside the transfer
 
 
 @allreduces.register("halving_doubling")
@@ -67,6 +72,7 @@ def _halve_and_double(
             own_half, peer_half = peer_half, own_half
 
         yield from send_and_add(comm, peer_half, own_half, peer, tag)
+        yield from _confirm(comm, peer, tag, window.nbytes)
         history.append((peer, own_half, peer_half))
         window = own_half
 
@@ -75,3 +81,11 @@ def _halve_and_double(
 
     for peer, own_half, peer_half in reversed(history):
         yield [comm.isend(own_half, peer, tag), comm.irecv(peer_half, peer, tag)]
+        yield from _confirm(comm, peer, tag, own_half.nbytes + peer_half.nbytes)
+
+
+def _confirm(comm: Communicator, peer: int, tag: int, window_bytes: int) -> Task[None]:
+    """Wait until `peer` has received its half too, where that keeps the links busy."""
+    has_other_peers = comm.size >= 4
+    if has_other_peers and window_bytes >= CONFIRMED_BYTES and hasattr(comm, "confirm_exchange"):
+        yield from comm.confirm_exchange(peer, tag)

@@ -5,6 +5,7 @@ from typing import cast
 
 from mpiddl.arrays import Array
 from mpiddl.comm import Communicator, Request
+from mpiddl.comm.engine import Task
 
 
 class _Subgroup:
@@ -22,6 +23,10 @@ class _Subgroup:
 
     def irecv(self, buf: Array, source: int, tag: int = 0) -> Request:
         return self._comm.irecv(buf, self._ranks[source], tag)
+
+    def confirm_exchange(self, peer: int, tag: int) -> Task[None]:
+        if hasattr(self._comm, "confirm_exchange"):
+            yield from self._comm.confirm_exchange(self._ranks[peer], tag)
 
 
 def subgroup(comm: Communicator, ranks: Sequence[int]) -> Communicator:
