@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from functools import cache
 from types import SimpleNamespace
 from typing import TYPE_CHECKING
 
@@ -15,10 +17,21 @@ from mpiddl.event_log import UNBOUNDED_ROUNDS
 from mpiddl.layout import BucketPlan, Layout
 from mpiddl.problems.base import require_integer
 from mpiddl.runtime.shared_files import shared_files
+from mpiddl.schedule.partitioned import Partitioned
 from mpiddl.variant import Variant
 
 if TYPE_CHECKING:  # the import initializes MPI
     from mpiddl.comm.mpi import MPICommunicator
+
+
+@cache  # once in a process, however often a script builds its optimizer
+def _explain_priority() -> None:
+    print(
+        "mpiddl: partitioned gains nothing from its priority here, because a step waits for all "
+        "chunks before the next forward pass. Only mpiddl.run and mpiddl.simulate start that pass "
+        "early. For chunks without priority, use fused:SIZE,split=yes",
+        file=sys.stderr,
+    )
 
 
 class ArgumentChecks:
@@ -69,6 +82,8 @@ class ArgumentChecks:
                 plan = variant.plan(model)
                 if self.comm.rank == 0:
                     warn_of_risks(variant, plan, workers, UNBOUNDED_ROUNDS)
+                    if isinstance(variant.schedule, Partitioned):
+                        _explain_priority()
 
             bucket_ends = [f"a bucket up to entry {bucket.span.stop}" for bucket in plan.buckets]
             graph = f"the graph {variant.architecture.fingerprint(self.comm.size)}"
