@@ -14,6 +14,7 @@ how the messages of one algorithm travel:
     pipelined_allreduce      all-reduce overlapped with later steps    1
     eager_allreduce          all-reduce that waits for no gradient     1
     wait_free_backprop       all-reduce overlapped with backward       1
+    schedules                four ways to overlap, and their times     1
     topk_error_feedback      sparsification with error feedback        1
     qsgd                     unbiased quantization                     1
     powersgd                 low-rank compression                      1

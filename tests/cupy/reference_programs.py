@@ -18,7 +18,7 @@ from tests.launch.reference_driver import PROGRAMS, load, run_main
 STEPS = 8  # two periods; more steps would launch no other kernel
 SIZE = 20
 COMMANDS = [*PROGRAMS, "dpsgd --period 4 --atc", "ssp_server --staleness inf"]
-COMMANDS += ["stale_gossip --staleness inf"]
+COMMANDS += ["stale_gossip --staleness inf", "schedules"]
 WORLD = MPI.COMM_WORLD
 
 
@@ -75,6 +75,8 @@ def shortened(name):
     program = load(name)
     program.STEPS = STEPS
     program.SIZE = SIZE
+    if name == "schedules":
+        program.sleep = lambda seconds: None
     return program
 
 
@@ -93,14 +95,16 @@ def difference(command):
         run.answers = recorder.answers
         assert {array.device.id for array in model_of(arguments)} == {WORLD.rank % 2}
         run.found = np.concatenate([array.get().ravel() for array in model_of(arguments)])
+        return run.history
 
     def on_numpy(function, comm, **arguments):
         replayer = Replayer(comm)
         replayer.answers = run.answers
         if "thread" in arguments:
             arguments["thread"] = replayed_thread(run.history)
-        function(replayer, **arguments)
+        result = function(replayer, **arguments)
         run.expected = np.concatenate([array.ravel() for array in model_of(arguments)])
+        return result
 
     cupy.cuda.Device(0).use()  # as in a new process
     run_main(shortened(name), [*options, "--device", "cuda"], on_cupy)

@@ -28,7 +28,8 @@ from mpiddl.event_log import SNAPSHOT_LOG
 from mpiddl.layout import Layout
 
 FOLDER = Path(mpiddl.__file__).parent / "reference"
-PROGRAMS = sorted({path.stem for path in FOLDER.glob("[a-z]*.py")} - {"run_rules", "on_gpu"})
+TESTED_APART = {"run_rules", "schedules", "on_gpu"}
+PROGRAMS = sorted({path.stem for path in FOLDER.glob("[a-z]*.py")} - TESTED_APART)
 STEPS, LR, SEED = 12, 0.1, 3
 
 # "program" or "program synchronization": its arguments, a piece of its code, a bug to put there.

@@ -189,7 +189,7 @@ def test_the_eager_allreduce_applies_every_gradient_once_on_every_rank(ranks):
     assert job.code == 0, job.all
 
 
-@pytest.mark.parametrize("name", PROGRAMS)
+@pytest.mark.parametrize("name", [*PROGRAMS, "schedules"])
 def test_a_program_is_short_and_needs_only_numpy_and_mpi4py(name):
     source = (FOLDER / f"{name}.py").read_text("utf-8")
     assert len(source.splitlines()) <= 130
@@ -209,7 +209,7 @@ def test_a_copy_runs_without_the_package(tmp_path):
     assert "distance to the solution" in job.out
 
 
-@pytest.mark.parametrize("name", PROGRAMS)
+@pytest.mark.parametrize("name", [*PROGRAMS, "schedules"])
 def test_a_program_appears_in_a_lesson(name):
     lessons = [page.read_text("utf-8") for page in ROOT.glob("docs/course/[1-9]*.md")]
     assert any(f"(../../mpiddl/reference/{name}.py)" in lesson for lesson in lessons)
