@@ -1,6 +1,6 @@
 """The seeded bugs. A bug that is missed stays here; the remedy is a stronger check."""
 
-from bench.mutants.commands import Command, default_row, full_row, trials, variant
+from bench.mutants.commands import QUICK_RUN, Command, default_row, full_row, trials, variant
 from bench.mutants.mutant import Mutant
 
 FOLDERS = {  # by family, where the names differ
@@ -635,6 +635,46 @@ MUTANTS = (
         "yield comm.add(incoming, buffer)",
         "incoming[...] = buffer",
         variant(architecture="allreduce:ring"),
+    ),
+    _mutant(
+        "schedule/layerwise",
+        "nothing is sent until the backward pass ends",
+        "core.mark_ready(layer)",
+        "layer or [*map(core.mark_ready, reversed(range(len(core.layout.names))))]",
+        QUICK_RUN,
+        file="train.py",
+    ),
+    _mutant(
+        "schedule/partitioned/forward",
+        "the forward pass waits for all layers",
+        "core.pull(layer)",
+        "core.pull()",
+        QUICK_RUN,
+        file="train.py",
+    ),
+    _mutant(
+        "schedule/partitioned/credit",
+        "the credit is ignored",
+        "self.limit = limit",
+        "self.limit = inf",
+        QUICK_RUN,
+        file="priority.py",
+    ),
+    _mutant(
+        "schedule/partitioned/reversed",
+        "the last layers have priority",
+        "self.index = bucket.index",
+        "self.index = credit.count - 1 - bucket.index",
+        QUICK_RUN,
+        file="priority.py",
+    ),
+    _mutant(
+        "schedule/partitioned/alone",
+        "each worker spends its credit on chunks of its own choice",
+        "core.share_send_order()",
+        "pass",
+        QUICK_RUN,
+        file="train.py",
     ),
     _mutant(
         "loop/batch",

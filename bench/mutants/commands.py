@@ -30,6 +30,9 @@ class Command:
         return f"{first}mpirun -np {self.ranks} python -m mpiddl bench {shlex.join(self.arguments)}"
 
 
+QUICK_RUN = Command("default bench", ("--quick",))  # no option selects the table of schedules
+
+
 def default_row(name: str, problem: str = "breast_cancer") -> Command:
     """Return the command for a row of the default bench."""
     return Command("default bench", ("--quick", "--problem", problem, "--variant", name))

@@ -29,6 +29,11 @@ def read(folder: Path, exit_code: str) -> Observation:
             for name, check in row["checks"].items():
                 if check["status"] == "failed":
                     failed[name] = check["detail"]
+        if (path := folder / "schedules.json").exists():
+            for record in json.loads(path.read_text("utf-8")):
+                if record["verdict"] == "FAILS":
+                    where = f"{record['method']} on {record['model']}"
+                    failed.setdefault("schedules", f"{where}: {record['reason']}")
     elif (path := folder / "theory-report.json").exists():
         for theorem in json.loads(path.read_text("utf-8"))["theorems"]:
             for stage in (stage for run in theorem["mpi"]["runs"] for stage in run["stages"]):

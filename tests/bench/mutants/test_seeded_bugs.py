@@ -14,6 +14,7 @@ from bench.harness.variants import full_specs
 from bench.mutants import launch
 from bench.mutants.__main__ import main
 from bench.mutants.catalogue import MUTANTS
+from bench.mutants.commands import QUICK_RUN
 from bench.mutants.results import Observation, Result, passed, read, summary
 from bench.predictions.tables import default_specs
 from mpiddl.architecture import architectures
@@ -67,7 +68,7 @@ def test_every_command_belongs_to_the_suite_that_it_names():
             assert options.only[0] in THEOREMS
         elif command.suite == "--full":
             assert options.variant_specs[0] in full_specs(options.problems[0], quick=False), command
-        elif command.suite == "default bench":
+        elif command.suite == "default bench" and command != QUICK_RUN:
             linear = options.problems[0] == "breast_cancer"
             assert options.variant_specs[0] in default_specs(linear, quick=False), command
 
@@ -86,6 +87,13 @@ def test_a_catch_needs_a_failed_check_and_exit_code_1(tmp_path, status, code, ca
     row = {"checks": {"reference": {"status": status, "detail": "text"}}}
     (tmp_path / "table.json").write_text(json.dumps([row]))
     assert Result(BUG, Observation(), read(tmp_path, code)).caught is caught
+
+
+def test_a_failed_step_time_is_a_catch(tmp_path):
+    record = {"method": "WFBP-PS", "model": "BERT-Base", "verdict": "FAILS", "reason": "slow"}
+    (tmp_path / "table.json").write_text("[]")
+    (tmp_path / "schedules.json").write_text(json.dumps([record]))
+    assert read(tmp_path, "1").failed == {"schedules": "WFBP-PS on BERT-Base: slow"}
 
 
 def test_misses_are_listed_and_more_than_five_percent_fail():
