@@ -71,6 +71,7 @@ nav:
       - train/clusters.md
   - Look up:
       - reference/variants.md
+      - reference/schedules.md
       - reference/recipes.md
       - reference/recipe-claims.md
       - reference/commands.md

@@ -11,6 +11,7 @@ from bench.commands.links.hosts import Placement
 from bench.commands.speed.collectives import AllreduceCase
 from bench.harness.timing_model import ConstantGradient, time_runs, timing_run
 from bench.perfmodel.machine import MachineCosts, median_timing
+from bench.perfmodel.workload import Layer, Workload
 from mpiddl.layout import Layout
 
 pytestmark = pytest.mark.mpi
@@ -31,7 +32,9 @@ def test_all_measurements_are_returned_on_rank_0(comm, monkeypatch):
     monkeypatch.setattr(counters, "ENTRIES", 1 << 12)
     for module in (overlap, advised):
         monkeypatch.setattr(module, "PHASE_SECONDS", 1e-3)
-        monkeypatch.setattr(module, "REPETITIONS", 1)
+    monkeypatch.setattr(advised, "REPETITIONS", 1)
+    small = Workload("small", 1, 1e-3, [Layer(name, (100, 100), 1.0) for name in "abc"])
+    monkeypatch.setattr("bench.harness.schedules.methods.workload", lambda _: small)
     monkeypatch.setattr(advised, "GRADIENT_SECONDS", (1e-3,))
     monkeypatch.setattr(advised, "ALTERNATIVES", 1)
     monkeypatch.setattr(compression, "COMPRESSORS", ("sign",))
@@ -51,8 +54,10 @@ def test_all_measurements_are_returned_on_rank_0(comm, monkeypatch):
         "halving_doubling",
     }
     assert found["overlap"][0].limit == overlap.MAX_PLANNED_RATIO
-    if len(found["overlap"]) > 2:  # else the machine is so busy that nothing can be hidden
-        assert [one.limit for one in found["overlap"]][-2:] == [None, overlap.MIN_OVERLAP]
+    assert [one.limit for one in found["overlap"]][-3:] == [None, overlap.MIN_OVERLAP, 0]
+    records = found["overlap"][-1].schedules
+    assert [(one.backend, one.workers) for one in records] == 21 * [("mpi", 3)]
+    assert not any("final model" in one.reason for one in records)
     assert [one.median >= 1 for one in found["advice"]] == [True]
     assert [one.label.partition(",")[2] for one in found["compression"]] == [" between hosts"]
 

@@ -10,8 +10,8 @@ import pytest
 from mpiddl.comm.simulated import Network
 from mpiddl.errors import ConfigurationError, Deadlock
 from mpiddl.layout import Layout
+from mpiddl.priority import CreditScheduler
 from mpiddl.problems import problem, synthetic
-from mpiddl.replica import CreditScheduler
 from mpiddl.schedule import schedules
 from mpiddl.schedule.planned import Planned
 from mpiddl.schedule.whole import Whole

@@ -8,12 +8,13 @@ from bench.commands.links.allreduce import EXTRAPOLATED, time_auto, time_fixed
 from bench.commands.links.compression import time_compression
 from bench.commands.links.counters import compare_byte_counts
 from bench.commands.links.hosts import Placement, find_placement
-from bench.commands.links.overlap import time_overlap
+from bench.commands.links.overlap import TableMeasurement, time_overlap
 from bench.commands.speed.command import report_measurements
 from bench.commands.speed.measure import Measurement
 from bench.harness.header import print_header
 from bench.harness.network import measure_machine
 from bench.harness.root import require_writable
+from bench.harness.schedules.table import print_schedules
 from bench.options import Options
 from bench.output.numbers import count
 from bench.perfmodel.machine import MachineCosts
@@ -66,4 +67,7 @@ def links(options: Options) -> None:
         console.print("~ extrapolated beyond the largest message timed", markup=False)
     if {"fixed", "auto"} & {*checks}:
         console.print("A x B: all-reduce over A hosts with B ranks each", markup=False)
+    for measurement in measurements:
+        if isinstance(measurement, TableMeasurement):
+            print_schedules(console, measurement.schedules)
     report_measurements(console, environment, comm.size, measurements, 1, options.out)

@@ -1,33 +1,108 @@
-"""Check that schedules overlap as much communication with computation as the simulator predicts.
+"""The table of schedules under MPI, with one worker on each host and the measured link.
 
-One rank per host trains a model of `LAYERS` equal layers. Its all-reduce and its gradient each take
-`PHASE_SECONDS`, so that Python's per-message overhead is small, as in most training.
+The scale models are sized for that link. Their servers share the workers' hosts, so
+that two hosts suffice.
 
-The achievable overlap is the fraction of the exposed communication of `whole` that the best other
-schedule hides in the simulator, on the measured network. In addition, `planned` must not be slower
-than `whole`.
+Two further checks use ResNet-50 under all-reduce. The achievable overlap is the fraction of the
+exposed communication of `whole` that the best other schedule hides by the prediction. In addition,
+`planned` must not be slower than `whole`.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
 
 import numpy as np
 
 from bench.commands.links.hosts import Placement
-from bench.commands.machine import schedule_arguments, with_loop_overhead
+from bench.commands.machine import schedule_arguments
 from bench.commands.speed.measure import Measurement, summarize
-from bench.harness.timing_model import ConstantGradient, time_runs, timing_run
+from bench.harness.schedules.measuring import (
+    TimedRun,
+    backward_times_file,
+    judge,
+    time_under_mpi,
+    with_host_costs,
+)
+from bench.harness.schedules.methods import METHODS, Setting, columns, variant_of
+from bench.harness.schedules.prediction import predicted_seconds
+from bench.harness.schedules.table import ScheduleRecord
 from bench.perfmodel.machine import MachineCosts
 from mpiddl.comm.mpi import MPICommunicator
-from mpiddl.layout import Layout
-from mpiddl.train import simulate
+from mpiddl.comm.simulated import Network
+from mpiddl.schedule.planned import Planned
 
-PHASE_SECONDS = 0.12
-LAYERS = 8
-REPETITIONS = 3
+STRETCH = 3.0  # of all times, so that Python's work for each message is a small part of a step
 BASELINE = "whole"
+BASELINE_METHOD = "BSP-A2A"
+OVERLAPPING = {"layerwise": "WFBP-A2A", "partitioned": "ByteScheduler-A2A", "merged": "MG-WFBP"}
 UNIT = "x achievable"
 MIN_OVERLAP = 0.9  # fraction of the achievable overlap that the best schedule must reach
 MAX_PLANNED_RATIO = 1.05  # limit on the step time of `planned`, relative to `whole`
+
+
+@dataclass(frozen=True)
+class TableMeasurement(Measurement):
+    """The number of the table's step times that fail, with its records."""
+
+    schedules: Sequence[ScheduleRecord] = ()
+
+
+def time_overlap(
+    group: MPICommunicator, placement: Placement, machine: MachineCosts
+) -> Iterator[Measurement]:
+    """Yield, on rank 0, the two checks of overlap and the table; collective."""
+    link = Network(machine.alpha.value, machine.beta.value)
+    settings = columns(group.size, link, dedicated_servers=False, stretch=STRETCH)
+    settings = [with_host_costs(group, setting) for setting in settings]
+    runs = [_time_methods(group, setting, setting is settings[0]) for setting in settings]
+    if group.rank != 0:
+        return
+
+    yield from check_overlap(settings[0], runs[0])
+
+    records = []
+    for setting, timed in zip(settings, runs, strict=True):
+        records += [judge(method, setting, timed[method], "mpi") for method in METHODS]
+    failed = sum(record.verdict == "FAILS" for record in records)
+    summary = summarize("seven methods", "failed", [failed], limit=0)
+    yield TableMeasurement(**vars(summary), schedules=records)
+
+
+def _time_methods(
+    group: MPICommunicator, setting: Setting, with_planned: bool
+) -> dict[str, TimedRun]:
+    with backward_times_file(setting) as own_path:
+        path = group.allgather(own_path)[0]  # rank 0 reads the file for all
+        variants = {method: variant_of(method, setting, path) for method in METHODS}
+        if with_planned:
+            schedule = Planned(path, *setting.ring_costs)
+            variants["planned"] = replace(variants[BASELINE_METHOD], schedule=schedule)
+        return {name: time_under_mpi(group, variant, setting) for name, variant in variants.items()}
+
+
+def check_overlap(setting: Setting, runs: Mapping[str, TimedRun]) -> Iterator[Measurement]:
+    """Compare `planned` with `whole`, and each schedule's overlap with the achievable one."""
+    whole = runs[BASELINE_METHOD]
+    ratios = np.divide(runs["planned"].steps, whole.steps).tolist()
+    yield summarize("planned, step time", f"x {BASELINE}", ratios, MAX_PLANNED_RATIO)
+
+    compute = setting.workload.seconds + setting.host_byte_seconds * setting.workload.bytes
+    shortest = min(predicted_seconds(method, setting) for method in OVERLAPPING.values())
+    achievable = 1 - (shortest - compute) / (predicted_seconds(BASELINE_METHOD, setting) - compute)
+    if achievable <= 0:
+        yield summarize("nothing to hide: one message is best", UNIT, [0.0])
+        return
+
+    overlaps = []
+    for schedule, name in (OVERLAPPING | {"planned": "planned"}).items():
+        overlaps.append((1 - runs[name].exposed_seconds / whole.exposed_seconds) / achievable)
+        yield summarize(f"{schedule}, overlap", UNIT, overlaps[-1:])
+    yield summarize("best schedule, overlap", UNIT, [max(overlaps)], MIN_OVERLAP, at_least=True)
+
+
+# A model of equal layers, for advised.py.
+PHASE_SECONDS = 0.12
+LAYERS = 8
 
 
 def layer_width(ranks: int, machine: MachineCosts) -> int:
@@ -38,42 +113,8 @@ def layer_width(ranks: int, machine: MachineCosts) -> int:
 
 
 def schedules(ranks: int, machine: MachineCosts) -> tuple[str, ...]:
-    """Return the schedules to compare, configured with the measured times."""
+    """Return schedules for that model; kept for compatibility, and used by no command."""
     layer = 4 * layer_width(ranks, machine) ** 2
     times = schedule_arguments(f"{2 * PHASE_SECONDS / 3:.1e}", ranks, machine)
     partitioned = f"partitioned:{layer}B,credit={2 * layer}B"
     return (BASELINE, "layerwise", partitioned, f"merged:{times}", f"planned:{times}")
-
-
-def time_overlap(
-    group: MPICommunicator, placement: Placement, machine: MachineCosts
-) -> Iterator[Measurement]:
-    """Yield, on rank 0, each schedule's fraction of the achievable overlap; collective."""
-    width = layer_width(group.size, machine)
-    machine = with_loop_overhead(group, machine)
-    names = tuple(f"layer {number}" for number in range(LAYERS))
-    model = ConstantGradient(group.size, Layout(names, ((width, width),) * LAYERS))
-    specs = schedules(group.size, machine)
-    variants = [f"bsp / allreduce:ring / identity / {spec}" for spec in specs]
-    jobs = [timing_run(model, variant, PHASE_SECONDS) for variant in variants]
-    timings = time_runs(group, jobs, REPETITIONS)
-    if timings is None:
-        return
-
-    exposed = dict(zip(specs, timings[:, :, 1].T, strict=True))
-    steps = timings[:, :, 0].T  # `whole` is the first, `planned` the last
-    yield summarize("planned, step time", f"x {BASELINE}", steps[-1] / steps[0], MAX_PLANNED_RATIO)
-
-    # The share of the baseline's waiting that the best schedule hides in the simulator.
-    network = machine.named_network.network
-    simulated = [simulate(job, network)[0].exposed_seconds for job in jobs]
-    achievable = 1 - min(simulated[1:]) / simulated[0]
-    if achievable <= 0:
-        yield summarize("nothing to hide: one message is best", UNIT, [0.0])
-        return
-
-    overlaps = {spec: (1 - exposed[spec] / exposed[BASELINE]) / achievable for spec in specs[1:]}
-    for spec, fraction in overlaps.items():
-        yield summarize(f"{spec.partition(':')[0]}, overlap", UNIT, fraction)
-    best = max(overlaps.values(), key=np.median)
-    yield summarize("best schedule, overlap", UNIT, best, MIN_OVERLAP, at_least=True)

@@ -14,27 +14,29 @@ import numpy as np
 
 from bench.harness.schedules.methods import MODELS, Setting, variant_of
 from bench.harness.schedules.prediction import least_seconds, predicted_seconds
-from bench.harness.schedules.scale_model import TimedQuadratic
+from bench.harness.schedules.scale_model import STEP_SIZE, TimedQuadratic
 from bench.harness.schedules.table import TOLERANCES, ScheduleRecord
 from bench.harness.timelines.bars import timeline
 from bench.perfmodel.models import workload
 from bench.perfmodel.workload import FORWARD_FRACTION
 from mpiddl.comm.simulated import Simulator, Span
+from mpiddl.schedule.partitioned import Partitioned
 from mpiddl.train import Run, rank_program, run
 from mpiddl.variant import Variant
 
 if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator
 
+ROUNDS = 4  # give three steps, each from the end of a backward pass to that of the next
 WARM_UP_STEPS = 2  # in which priority finds its order
-TIMED_STEPS = {"simulator": 1, "mpi": 3}
 
 
 class TimedRun(NamedTuple):
-    """The seconds of the slowest worker's steps, and whether all workers got the right model."""
+    """What a run has shown."""
 
-    steps: Sequence[float]
-    ends_at_sgd_model: bool
+    steps: Sequence[float]  # seconds, on the slowest worker
+    ends_at_sgd_model: bool  # on all workers
+    exposed_seconds: float = 0.0  # of a mean step, in which that worker waited
 
 
 def simulate_method(method: str, setting: Setting) -> ScheduleRecord:
@@ -44,11 +46,12 @@ def simulate_method(method: str, setting: Setting) -> ScheduleRecord:
         variant = variant_of(method, setting, backward_times)
         ranks = setting.workers + variant.architecture.servers
         simulator = Simulator(ranks, setting.network, trace=spans)
-        job, problem = _job(variant, setting, "simulator", clock=lambda: simulator.now)
+        job, problem = _job(variant, setting, ROUNDS, clock=lambda: simulator.now)
         results = simulator.run(partial(rank_program, job))[: setting.workers]
 
         is_right = all(problem.is_sgd_model(result.x, job.rounds) for result in results)
-        record = judge(method, setting, TimedRun(_steps(problem), is_right), "simulator")
+        timed = TimedRun(_steps(problem)[WARM_UP_STEPS:], is_right)
+        record = judge(method, setting, timed, "simulator")
         if setting.slowdown != 1:
             return record
 
@@ -59,10 +62,21 @@ def simulate_method(method: str, setting: Setting) -> ScheduleRecord:
 
 def time_under_mpi(comm: MPICommunicator, variant: Variant, setting: Setting) -> TimedRun:
     """Run `variant` with a worker on every rank; collective."""
-    job, problem = _job(variant, setting, "mpi", clock=perf_counter)
+    warm_up = WARM_UP_STEPS if isinstance(variant.schedule, Partitioned) else 0
+    job, problem = _job(variant, setting, warm_up + ROUNDS, clock=perf_counter)
     result = run(job, comm)
     is_right = all(comm.allgather(problem.is_sgd_model(result.x, job.rounds)))
-    return TimedRun(comm.allgather(_steps(problem))[-1], is_right)
+    timed = TimedRun(_steps(problem)[warm_up:], is_right, result.exposed_seconds / job.rounds)
+    return comm.allgather(timed)[-1]
+
+
+def with_host_costs(comm: MPICommunicator, setting: Setting) -> Setting:
+    """Add the measured time of a step that neither sleeps nor communicates; collective."""
+    problem = TimedQuadratic(1, setting.workload.layout, perf_counter)
+    with comm.split(comm.rank) as alone:
+        run(Run(Variant.parse(f"bsp / sgd:{STEP_SIZE}"), problem, ROUNDS, curve=False), alone)
+    seconds = max(comm.allgather(float(np.median(_steps(problem)))))
+    return replace(setting, host_byte_seconds=seconds / setting.workload.bytes)
 
 
 def judge(method: str, setting: Setting, timed: TimedRun, backend: str) -> ScheduleRecord:
@@ -92,8 +106,9 @@ def judge(method: str, setting: Setting, timed: TimedRun, backend: str) -> Sched
         workers=setting.workers,
         dedicated_servers=setting.dedicated_servers,
         slowdown=setting.slowdown,
+        stretch=setting.stretch,
         alpha=setting.network.alpha,
-        beta=setting.network.beta * setting.scale,
+        beta=setting.network.beta * setting.scale / setting.stretch,
     )
 
 
@@ -106,13 +121,13 @@ def backward_times_file(setting: Setting) -> Iterator[str]:
 
 
 def _job(
-    variant: Variant, setting: Setting, backend: str, clock: Callable[[], float]
+    variant: Variant, setting: Setting, rounds: int, clock: Callable[[], float]
 ) -> tuple[Run, TimedQuadratic]:
     problem = TimedQuadratic(setting.workers, setting.workload.layout, clock)
     job = Run(
         variant,
         problem,
-        rounds=WARM_UP_STEPS + TIMED_STEPS[backend] + 1,  # a step ends in the next round
+        rounds,
         curve=False,  # a snapshot would wait for all layers
         compute_seconds=setting.compute_seconds,
         layer_costs=tuple(setting.workload.time_fractions.tolist()),
@@ -121,5 +136,5 @@ def _job(
 
 
 def _steps(problem: TimedQuadratic) -> list[float]:
-    """Return the times between the last worker's backward passes, after the warm-up."""
-    return list(np.diff(problem.backward_ends[-1])[WARM_UP_STEPS:].tolist())
+    """Return the times between the last worker's backward passes."""
+    return list(np.diff(problem.backward_ends[-1]).tolist())

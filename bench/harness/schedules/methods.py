@@ -23,6 +23,7 @@ METHODS = (  # as the survey names them; each is also the name of a recipe
 )
 MODELS = {"resnet50": "ResNet-50", "bert_base": "BERT-Base"}
 BYTE_SECONDS = 0.8e-9  # 10 Gbit/s, the survey's slowest network
+MAX_SCALE = 0.25  # limits the memory; a link that needs more stands for one above 10 Gbit/s
 CHUNK_BYTES = 4_000_000  # of ByteScheduler in the survey
 CREDIT_CHUNKS = 4  # likewise
 SLOWDOWN = 1.05  # of one worker in the last column; enough to change what it would send next
@@ -33,7 +34,8 @@ class Setting:
     """A column of the table: a scale model of `model` for `network`, and its workers.
 
     With `dedicated_servers` there is a server for each worker, as in the survey. The last worker
-    computes `slowdown` times as long as the others.
+    computes `slowdown` times as long as the others. All times are `stretch` times those of the real
+    model. The loop's own work on the vectors takes `host_byte_seconds` for each byte and step.
     """
 
     model: str
@@ -41,17 +43,19 @@ class Setting:
     network: Network
     dedicated_servers: bool = True
     slowdown: float = 1.0
+    stretch: float = 1.0
+    host_byte_seconds: float = 0.0
 
     @property
     def scale(self) -> float:
-        """The share of the real model's entries; on a faster link it keeps its real size."""
-        return min(1.0, BYTE_SECONDS / self.network.beta)
+        """The share of the real model's entries."""
+        return min(MAX_SCALE, self.stretch * BYTE_SECONDS / self.network.beta)
 
     @cached_property
     def workload(self) -> Workload:
         """The scale model, with the times of the slowest worker."""
         model = scale_model(workload(self.model), self.scale, shards=self.workers)
-        return model.with_seconds(self.slowdown * model.seconds)
+        return model.with_seconds(self.stretch * self.slowdown * model.seconds)
 
     @property
     def chunk_bytes(self) -> int:
@@ -70,9 +74,13 @@ class Setting:
         return self.workload.seconds / (1.0 if is_slowest else self.slowdown)
 
 
-def columns(workers: int, network: Network, dedicated_servers: bool) -> list[Setting]:
+def columns(
+    workers: int, network: Network, dedicated_servers: bool, stretch: float = 1.0
+) -> list[Setting]:
     """Return the settings of the table: each model on equal workers, then one on uneven ones."""
-    settings = [Setting(model, workers, network, dedicated_servers) for model in MODELS]
+    settings = [
+        Setting(model, workers, network, dedicated_servers, stretch=stretch) for model in MODELS
+    ]
     return [*settings, replace(settings[-1], slowdown=SLOWDOWN)]
 
 

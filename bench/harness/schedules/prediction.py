@@ -24,10 +24,13 @@ def predicted_seconds(method: str, setting: Setting) -> float:
     def phase_seconds(nbytes: Array) -> Array:
         return messages * (network.alpha + network.beta * nbytes / setting.workers)
 
+    def host_seconds(nbytes: Array) -> Array:  # half before an exchange, and half after it
+        return setting.host_byte_seconds / 2 * nbytes
+
     step = predict_step(
         setting.workload,
         _plan(method, setting),
-        PhasedTransfers(phase_seconds, ports, credit),
+        PhasedTransfers(phase_seconds, ports, credit, encode=host_seconds, decode=host_seconds),
         priority=has_priority,
         overlap_forward=True,
     )

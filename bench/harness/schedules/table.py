@@ -32,6 +32,7 @@ class ScheduleRecord:
     workers: int
     dedicated_servers: bool
     slowdown: float  # of the last worker
+    stretch: float  # these times over those of the real model
     alpha: float  # seconds per message
     beta: float  # seconds per byte of the real model
     timeline: Timeline | None = None
@@ -40,15 +41,20 @@ class ScheduleRecord:
 def explanation(records: Sequence[ScheduleRecord]) -> list[str]:
     """Return the lines that say how the table was measured."""
     first = records[0]
-    backend = "simulated" if first.backend == "simulator" else "under MPI"
-    servers = "as many servers" if first.dedicated_servers else "servers on their hosts"
-    link = f"{8e-9 / first.beta:.3g} Gbit/s, {1000 * first.alpha:.2g} ms a message"
-    slowdown = max(record.slowdown for record in records)
-    return [
-        f"schedules: scale models, {backend} on {first.workers} workers (PS: {servers}), {link}",
-        f"ms a step: measured (predicted, least possible). HOLDS: within "
-        f"{TOLERANCES[first.backend]:.0%}. Uneven: a worker takes {slowdown:g}x.",
-    ]
+    alpha = f"{1e3 * first.alpha:.2g} ms a message"
+    speed = f"{8e-9 / first.beta:,.0f} Gbit/s"
+    if first.backend == "simulator":
+        workers = f"simulated on {first.workers} workers (PS: and {first.workers} servers)"
+        lines = [f"schedules: scale models, {workers}, {speed}, {alpha}"]
+    else:
+        lines = [
+            f"schedules: scale models under MPI on {first.workers} workers, which also serve (PS)",
+            f"Sized like the real models at {speed}, {first.stretch:g} times slower; {alpha}.",
+        ]
+
+    holds = f"HOLDS: within {TOLERANCES[first.backend]:.0%}"
+    uneven = f"Uneven: a worker takes {max(record.slowdown for record in records):g}x"
+    return [*lines, f"ms a step: measured (predicted, least possible). {holds}. {uneven}."]
 
 
 def cells(records: Sequence[ScheduleRecord]) -> list[list[str]]:
@@ -76,12 +82,13 @@ def failures(records: Sequence[ScheduleRecord]) -> list[str]:
 
 def print_schedules(console: Console, records: Sequence[ScheduleRecord]) -> None:
     """Print the table, and below it what does not hold."""
-    from rich.text import Text  # rank 0 only
+    from rich.markup import escape  # rank 0 only
+    from rich.text import Text
 
     from bench.output.tables import plain_table
 
     header, *rows = cells(records)
-    table = plain_table(*header)
+    table = plain_table(*map(escape, header))
     table.box = None
     table.padding = (0, 1)
     for row in rows:

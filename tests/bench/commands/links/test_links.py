@@ -13,8 +13,11 @@ from bench.commands.links.allreduce import CASES, lower_bound, rank_groups
 from bench.commands.links.counters import parse_counters
 from bench.commands.links.hosts import Placement, find_placement
 from bench.commands.links.overlap import LAYERS, PHASE_SECONDS, layer_width, schedules
+from bench.harness.schedules.measuring import TimedRun
+from bench.harness.schedules.methods import METHODS, Setting
 from bench.perfmodel.machine import MachineCosts, median_timing
 from bench.perfmodel.workload import Layer, Workload
+from mpiddl import Network
 from mpiddl.errors import ConfigurationError
 from mpiddl.variant import Variant
 
@@ -114,15 +117,21 @@ def test_the_model_is_sized_for_the_links_and_has_valid_schedules():
         Variant.parse(f"bsp / allreduce / identity / {text} / sgd:1")
 
 
+def checks_of_overlap(overlapping):
+    runs = dict.fromkeys([*METHODS, "planned"], overlapping)
+    runs["BSP-A2A"] = TimedRun([1.0], True, exposed_seconds=0.5)
+    return [*overlap.check_overlap(Setting("resnet50", 2, Network(2e-5, 8e-8)), runs)]
+
+
+@pytest.mark.parametrize(("exposed", "holds"), [(0.02, True), (0.1, False)])
+def test_too_little_overlap_fails(exposed, holds):
+    _, *overlaps = checks_of_overlap(TimedRun([1.0], True, exposed))
+    names = "layerwise", "partitioned", "merged", "planned", "best schedule"
+    assert [one.label for one in overlaps] == [f"{name}, overlap" for name in names]
+    assert overlaps[-1].holds == holds
+
+
 @pytest.mark.parametrize(("step", "holds"), [(1.04, True), (1.1, False)])
-def test_a_planned_schedule_slower_than_whole_fails(monkeypatch, step, holds):
-    machine = MachineCosts(
-        median_timing([2e-5]), median_timing([8e-9]), median_timing([1e-10]), 1 << 20
-    )
-    timings = np.ones((3, 5, 2))
-    timings[:, -1, 0] = step
-    monkeypatch.setattr(overlap, "PHASE_SECONDS", 1e-3)
-    monkeypatch.setattr(overlap, "with_loop_overhead", lambda *_: machine)
-    monkeypatch.setattr(overlap, "time_runs", lambda *_: timings)
-    planned, *_ = overlap.time_overlap(SimpleNamespace(size=4), Placement(4, 1), machine)
+def test_a_planned_schedule_slower_than_whole_fails(step, holds):
+    planned, *_ = checks_of_overlap(TimedRun([step], True, 0.0))
     assert planned.holds == holds

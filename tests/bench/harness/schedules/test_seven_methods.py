@@ -1,0 +1,117 @@
+"""The seven methods take their predicted times, and a broken schedule does not."""
+
+import io
+import json
+import sys
+from dataclasses import asdict, replace
+from functools import cache
+
+import pytest
+from rich.console import Console
+
+from bench.commands.run.schedules import LINK, QUICK_WORKERS, WORKERS, simulations
+from bench.harness.schedules import measuring
+from bench.harness.schedules.measuring import TimedRun, judge, simulate_method
+from bench.harness.schedules.methods import METHODS, Setting, columns
+from bench.harness.schedules.prediction import predicted_seconds
+from bench.harness.schedules.table import ScheduleRecord, print_schedules
+from bench.html.schedules import section
+from bench.mutants.catalogue import MUTANTS
+from bench.output.schema import build
+from mpiddl import Network, core
+from tests.launcher import ROOT
+
+pytestmark = pytest.mark.slow
+BUGS = [mutant for mutant in MUTANTS if mutant.name.startswith("schedule/")]
+
+
+@cache
+def table(workers):
+    return [simulate_method(*task) for task in simulations(workers)]
+
+
+def printed(records):
+    console = Console(file=io.StringIO(), width=100)
+    print_schedules(console, records)
+    return [line.rstrip() for line in console.file.getvalue().strip().splitlines()]
+
+
+def test_the_lesson_shows_the_table_and_claims_what_it_shows():
+    records = table(WORKERS)
+    assert {record.verdict for record in records} == {"HOLDS"}
+    assert all(record.least <= record.measured for record in records)
+    assert "\n".join(printed(records)) in (ROOT / "docs/course/9-overlap.md").read_text("utf-8")
+
+    resnet = {record.method: record.measured for record in records[:7]}
+    bert = {record.method: record.measured for record in records[7:14]}
+    for steps in (resnet, bert):
+        assert steps["MG-WFBP"] < steps["WFBP-A2A"] < steps["BSP-A2A"] < steps["BSP-PS"]
+        assert steps["WFBP-PS"] < steps["WFBP-A2A"]
+    assert min(bert.values()) > 1.9 * records[7].compute
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("workers", [2, 3, 8])
+def test_the_table_holds_on_other_numbers_of_workers(workers):
+    assert [record for record in table(workers) if record.verdict != "HOLDS"] == []
+
+
+@pytest.mark.sampled(most=7)
+@pytest.mark.parametrize("dedicated", [False, True])
+@pytest.mark.parametrize(("model", "workers"), [("vgg16", 3), ("inception3", 5), ("gpt2", 2)])
+@pytest.mark.parametrize("method", METHODS)
+def test_other_models_and_links_are_predicted(method, model, workers, dedicated):
+    record = simulate_method(method, Setting(model, workers, Network(6e-4, 2e-6), dedicated))
+    assert record.reason == ""
+
+
+@pytest.mark.parametrize("workers", [QUICK_WORKERS, pytest.param(WORKERS, marks=pytest.mark.full)])
+@pytest.mark.parametrize("bug", BUGS, ids=lambda bug: bug.name)
+def test_a_seeded_bug_fails(bug, workers, monkeypatch):
+    mutated = dict(vars(sys.modules[f"mpiddl.{bug.path.stem}"]))
+    exec(bug.source(), mutated)
+    if bug.file == "train.py":
+        monkeypatch.setattr(measuring, "rank_program", mutated["rank_program"])
+    else:
+        monkeypatch.setattr(core, "CreditScheduler", mutated["CreditScheduler"])
+
+    uneven = columns(workers, LINK, dedicated_servers=True)[-1]
+    record = simulate_method("ByteScheduler-PS", uneven)
+    assert record.verdict == "FAILS"
+    assert "times the predicted time" in printed([record])[-1]
+
+
+def test_a_wrong_plan_fails(monkeypatch):
+    monkeypatch.setattr("mpiddl.schedule.merged.merge", lambda nbytes, *_: [range(len(nbytes))])
+    assert simulate_method("MG-WFBP", Setting("resnet50", 2, LINK)).verdict == "FAILS"
+
+
+def test_a_layer_that_runs_before_its_update_fails(monkeypatch):
+    pull = core.Core.pull
+
+    def one_late(self, layer=None, through_round=None):
+        if layer == 6:
+            yield from pull(self, 5)
+        if layer != 5:
+            yield from pull(self, layer, through_round)
+
+    monkeypatch.setattr(core.Core, "pull", one_late)
+    record = simulate_method("WFBP-PS", Setting("resnet50", 2, LINK))
+    assert record.reason == "the final model is not that of synchronous SGD"
+
+
+@pytest.mark.parametrize("ratio", [0.94, 1.06, float("nan")])
+def test_a_step_fails_on_either_side_of_its_prediction(ratio):
+    setting = Setting("resnet50", 2, LINK)
+    timed = TimedRun([ratio * predicted_seconds("BSP-PS", setting)], True)
+    assert judge("BSP-PS", setting, timed, "simulator").verdict == "FAILS"
+
+
+def test_a_stored_record_is_drawn_and_its_text_stays_text():
+    record = replace(simulate_method("MG-WFBP", Setting("bert_base", 2, LINK)), model="<b>[red]")
+    stored = build(ScheduleRecord, json.loads(json.dumps(asdict(record))), "schedules.json")
+    assert stored == record
+    assert {bar.what for bar in stored.timeline.workers[0]} == {"forward", "backward", "message"}
+    assert str(section([stored])).count("<svg") == 1
+    assert "<b>[red]" not in str(section([stored]))
+    assert "<b>[red]" in printed([stored])[2]

@@ -1,0 +1,94 @@
+"""Workers of different speeds share the order of their chunks, and so keep the gain of priority."""
+
+import numpy as np
+import pytest
+
+import mpiddl
+from mpiddl.comm.simulated import SimulatedCommunicator
+from mpiddl.core import Core
+
+PRIORITY = "partitioned:256B,credit=1024B"
+LINKS = {  # on which the bytes take about as long as a gradient
+    "allreduce": mpiddl.Network(2e-5, 1.2e-5),
+    "allreduce:ring": mpiddl.Network(2e-5, 1.7e-5),
+    "ps": mpiddl.Network(2e-5, 1.7e-5),
+    "ps:servers=3": mpiddl.Network(2e-5, 2.3e-5),
+}
+SPEEDS = {
+    "jitter": lambda worker, step: np.random.default_rng([worker, step]).normal(0.3, 0.006),
+    "first is slow": lambda worker, step: 0.3 if worker == 0 else 0.25,
+    "last is slow": lambda worker, step: 0.3 if worker == 2 else 0.2,
+}
+
+
+def simulate(architecture, schedule, seconds, rounds=8, network=None, trace=None, **options):
+    problem = mpiddl.problem("nc", 3, seed=0, d=1536, layers=12)
+    variant = f"bsp / {architecture} / identity / {schedule} / sgd:0.01"
+    run = mpiddl.Run(variant, problem, rounds, curve=False, compute_seconds=seconds, **options)
+    return mpiddl.simulate(run, network or LINKS[architecture], trace=trace)
+
+
+def late_step(architecture, schedule, seconds, network=None):
+    trace = []
+    simulate(architecture, schedule, seconds, network=network, trace=trace)
+    ends = [span.end for span in trace if span.label == "backward 0" and span.rank == 0]
+    return np.diff(ends)[2:].mean()
+
+
+@pytest.mark.slow
+@pytest.mark.sampled(most=4)
+@pytest.mark.parametrize("speeds", SPEEDS)
+@pytest.mark.parametrize("architecture", LINKS)
+def test_uneven_workers_keep_the_gain_only_in_a_shared_order(architecture, speeds, monkeypatch):
+    shared = late_step(architecture, PRIORITY, SPEEDS[speeds])
+    assert shared < 0.95 * late_step(architecture, "layerwise", SPEEDS[speeds])
+
+    monkeypatch.setattr(Core, "share_send_order", lambda self: None)
+    assert shared < 0.97 * late_step(architecture, PRIORITY, SPEEDS[speeds])
+
+
+@pytest.mark.slow
+@pytest.mark.sampled(most=2)
+@pytest.mark.parametrize("architecture", LINKS)
+def test_equal_workers_with_costly_messages_lose_nothing_by_it(architecture, monkeypatch):
+    costly = mpiddl.Network(1e-3, 6e-6)
+    shared = late_step(architecture, PRIORITY, 0.3, costly)
+    monkeypatch.setattr(Core, "share_send_order", lambda self: None)
+    assert shared <= 1.05 * late_step(architecture, PRIORITY, 0.3, costly)
+
+
+def test_the_order_is_renewed_rarely(monkeypatch):
+    labels = []
+    isend = SimulatedCommunicator.isend
+
+    def noted(*arguments):
+        request = isend(*arguments)
+        labels.append(request.label)
+        return request
+
+    monkeypatch.setattr(SimulatedCommunicator, "isend", noted)
+    problem = mpiddl.problem("nc", 2, seed=0, d=4, layers=2)
+    mpiddl.simulate(mpiddl.Run(f"bsp / {PRIORITY} / sgd:0.01", problem, 70, curve=False))
+    assert sum("uncounted, lane" in label for label in labels) == 2 * len([1, 2, 4, 8, 16, 32, 64])
+
+
+@pytest.mark.parametrize("rounds", [(1, 5, 5), (5, 3, 2)])
+def test_workers_that_stop_early_hold_nobody_up(rounds):
+    whole, chunks = (
+        simulate("ps", schedule, SPEEDS["jitter"], rounds=5, rounds_per_worker=rounds)
+        for schedule in ("whole", PRIORITY)
+    )
+    assert all(np.array_equal(one.x, other.x) for one, other in zip(whole, chunks, strict=True))
+
+
+def test_late_timers_do_not_add_up_over_the_layers(monkeypatch):
+    late = 1e-3
+    elapse = SimulatedCommunicator._elapse
+
+    def oversleep(comm, seconds, label):
+        return elapse(comm, seconds and seconds + late, label)
+
+    monkeypatch.setattr(SimulatedCommunicator, "_elapse", oversleep)
+    result, *_ = simulate("ps", "whole", 0.3, rounds=2, network=mpiddl.Network(0, 0))
+    assert result.train_seconds == pytest.approx(2 * (0.3 + late))
+    assert result.exposed_seconds == pytest.approx(2 * late)
