@@ -298,7 +298,7 @@ def test_a_residual_that_the_library_loses_late_fails(monkeypatch):
 @pytest.mark.slow
 def test_models_that_the_library_swaps_fail(monkeypatch):
     monkeypatch.setattr(PairwiseExchange, "_requests_cross", lambda self, requester: False)
-    assert failed_library_checks("AD-PSGD") == ["reference", "replay"]
+    assert failed_library_checks("AD-PSGD") == ["reference", "asynchrony", "replay"]
 
 
 @pytest.mark.parametrize("name", ASYNCHRONOUS)
