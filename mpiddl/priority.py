@@ -56,6 +56,7 @@ class CreditScheduler:
 
         self.started: list[int] = []  # the buckets of this round, in order
         self._shared: _SharedOrder | None = None
+        self._open_round: int | None = None  # whose buckets follow the shared order now
         self._order: list[int] | None = None  # that of all workers, once there is one
         self._positions: dict[int, int] = {}  # of each bucket in it
 
@@ -69,6 +70,10 @@ class CreditScheduler:
 
     def transfer(self, index: int, nbytes: int, clock: int, send: Task[None]) -> Task[None]:
         """Run `send`, the exchange of bucket `index` in round `clock`, when it is its turn."""
+        if self._shared is not None:  # a problem may finish one layer before it reads another
+            yield lambda: self._open_round in (None, clock)
+            self._open_round = clock
+
         self._record(READY, index, nbytes)
         yield self.acquire(index, nbytes)
 
@@ -82,6 +87,7 @@ class CreditScheduler:
         if is_round_complete and self._shared is not None:
             self._order = yield from self._shared.after_round(clock, self.limit)
             self._positions = {bucket: at for at, bucket in enumerate(self._order or ())}
+            self._open_round = None
 
     def acquire(self, index: int, nbytes: int) -> Request:
         """Return a request that completes when bucket `index` may be sent."""

@@ -297,7 +297,7 @@ def _sleep(comm: Communicator, seconds: float, overslept: float, label: str) -> 
 
     Under MPI every timer fires a little late, which would add up over the layers.
     """
-    made_up = min(max(seconds, 0.0), overslept)
+    made_up = min(overslept, max(0.0, seconds))
     comm.traffic.compute_seconds += made_up
     deadline = comm.now() + (seconds - made_up)
     yield comm.emulate_compute(seconds - made_up, label)

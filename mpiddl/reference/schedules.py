@@ -40,8 +40,9 @@ SCHEDULES = {
 def update(comm: MPI.Comm, x: Array, g: Array) -> None:
     """Apply the mean gradient to the layers of a bucket, as late as a slow link would."""
     sleep(ALPHA + BETA * len(g))
-    comm.Allreduce(MPI.IN_PLACE, g)
-    x -= LR * g / comm.size
+    total = np.empty_like(g)
+    comm.Allreduce(g, total)
+    x -= LR * total / comm.size
 
 
 def train(comm: MPI.Comm, x: Array, buckets: Buckets, link: ThreadPoolExecutor) -> float:

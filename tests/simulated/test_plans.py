@@ -102,6 +102,7 @@ def test_strict_credit_limit_would_deadlock(line, monkeypatch):
             turn.finish()
 
     monkeypatch.setattr(CreditScheduler, "_start_waiting", let)
+    monkeypatch.setattr(CreditScheduler, "share_order", lambda *_: None)
     with pytest.raises(Deadlock, match="credit for bucket"):
         list(orders(line))
 

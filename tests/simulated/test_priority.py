@@ -6,6 +6,7 @@ import pytest
 import mpiddl
 from mpiddl.comm.simulated import SimulatedCommunicator
 from mpiddl.core import Core
+from mpiddl.problems import GRAD_READY, PARAMS_NEEDED
 
 PRIORITY = "partitioned:256B,credit=1024B"
 LINKS = {  # on which the bytes take about as long as a gradient
@@ -79,6 +80,19 @@ def test_workers_that_stop_early_hold_nobody_up(rounds):
         for schedule in ("whole", PRIORITY)
     )
     assert all(np.array_equal(one.x, other.x) for one, other in zip(whole, chunks, strict=True))
+
+
+@pytest.mark.parametrize("architecture", ["allreduce", "ps"])
+def test_a_gradient_may_be_ready_before_the_last_round_is_complete(architecture, monkeypatch):
+    def layer_by_layer(self, x, batch, out):
+        for layer in reversed(range(12)):
+            yield PARAMS_NEEDED, layer
+            out[self.layout.span(layer)] = x[self.layout.span(layer)] - 3
+            yield GRAD_READY, layer
+
+    monkeypatch.setattr(type(mpiddl.problem("nc", 3)), "gradient", layer_by_layer)
+    whole, chunks = (simulate(architecture, plan, 0.01, rounds=4) for plan in ("whole", PRIORITY))
+    assert np.array_equal(whole[0].x, chunks[0].x)
 
 
 def test_late_timers_do_not_add_up_over_the_layers(monkeypatch):

@@ -67,7 +67,8 @@ def time_under_mpi(comm: MPICommunicator, variant: Variant, setting: Setting) ->
     result = run(job, comm)
     is_right = all(comm.allgather(problem.is_sgd_model(result.x, job.rounds)))
     timed = TimedRun(_steps(problem)[warm_up:], is_right, result.exposed_seconds / job.rounds)
-    return comm.allgather(timed)[-1]
+    slowest: TimedRun = comm.allgather(timed)[-1]
+    return slowest
 
 
 def with_host_costs(comm: MPICommunicator, setting: Setting) -> Setting:
