@@ -347,9 +347,13 @@ class AsyncServer(SequentialServer):
 
 
 class SyncServer(Server):
-    """Synchronous server: applies the mean of each round's pushes, summed in rank order."""
+    """Synchronous server: applies the mean of each round's pushes, summed in rank order.
 
-    transient: ClassVar[tuple[str, ...]] = ("steps_by_blocks",)
+    Co-located servers on several nodes swap pushes, and then replies. To use both directions of a
+    TCP connection at once, such a rank `sends_first` and only then receives; see comm/mpi.py.
+    """
+
+    transient: ClassVar[tuple[str, ...]] = ("steps_by_blocks", "sends_first", "_awaiting_replies")
     steps_by_blocks = False  # whether each block of the mean is applied while it is in the cache
 
     def __init__(self, context: ExchangeContext, shard: Shard, down: Channel) -> None:
@@ -367,7 +371,16 @@ class SyncServer(Server):
                 and is_plain_sgd(bucket.optimizers.outer)
             )
 
+        comm = self.comm
+        spans_nodes = hasattr(comm, "local_ranks") and len(comm.local_ranks) < comm.size
+        self.sends_first = spans_nodes and comm.rank < len(self.clocks)
+        self._awaiting_replies: list[Request] = []
         self.tasks = [context.engine.start(self._serve(), f"server {shard.server}")]
+
+    def replies_started(self) -> Request:
+        """Return a request that completes when this server has started its next replies."""
+        self._awaiting_replies.append(Request(f"server {self.shard.server}, on this rank"))
+        return self._awaiting_replies[-1]
 
     def on_local_push(self) -> None:
         """Signal that the co-located worker has pushed."""
@@ -391,10 +404,20 @@ class SyncServer(Server):
         self.local_push = Request("the co-located worker")
         return self.local_push
 
+    def _expect_all(self, workers: list[int]) -> Task[dict[int, Request]]:
+        rank = self.comm.rank
+        own = {}
+        if self.sends_first and rank in workers:
+            own[rank] = self._expect(rank)
+            while not own[rank].done and rank in self._active():
+                yield own[rank]
+        return own | {worker: self._expect(worker) for worker in workers if worker not in own}
+
     def _serve(self) -> Task[None]:
         sends: list[Request] = []  # the last reply to a finished worker may be pending
         while active := self._active():
-            pushes = {worker: self._expect(worker) for worker in active}
+            pushes = yield from self._expect_all(active)
+            active = self._active()
             while not all(
                 request.done for request in sends + [pushes[worker] for worker in active]
             ):
@@ -412,6 +435,8 @@ class SyncServer(Server):
             first = self.shard.server % len(active)
             rotated = active[first:] + active[:first]  # servers start with different workers
             sends = [self.send_reply(worker, rows[worker], 0, *encoded) for worker in rotated]
+            while self._awaiting_replies:
+                self._awaiting_replies.pop().finish()
             self.record_shard(self.pushes)
 
     def aggregate(

@@ -10,7 +10,15 @@ from collections.abc import Generator
 from typing import ClassVar
 
 from mpiddl.architecture import ExchangeContext
-from mpiddl.architecture.server import PULL_TAG, PUSH_TAG, Server, Shard, open_downlink, open_uplink
+from mpiddl.architecture.server import (
+    PULL_TAG,
+    PUSH_TAG,
+    Server,
+    Shard,
+    SyncServer,
+    open_downlink,
+    open_uplink,
+)
 from mpiddl.arrays import Array, has_several_blocks, namespace
 from mpiddl.comm import Request
 from mpiddl.comm.engine import Task, Wait
@@ -32,6 +40,8 @@ class ShardClient:
     header_bytes: ClassVar[int] = 0  # of a reply
     transient: ClassVar[tuple[str, ...]] = ("x", "synced_x", "delta")  # views of the bucket
     transient += ("recv_buffer", "local_server", "last_state", "_context", "_part", "reuses_update")
+    transient += ("receives_after",)
+    receives_after: SyncServer | None = None  # this rank's server, if it must reply first
     reuses_update = False  # whether the reply is received into the memory of the update
 
     def __init__(
@@ -83,17 +93,23 @@ class ShardClient:
         payload = self.last_state.encode_message(v)
         if self.local_server is not None:
             self.reply = self.local_server.push_local(self.last_state)
-        elif self.reuses_update:
-            task = self._send_then_receive(payload)
-            self.reply = self._context.engine.start(task, f"push to rank {self.rank}")
+        elif self.reuses_update or self.receives_after:
+            self.reply = Request(f"the reply of rank {self.rank}")
+            self._context.engine.start(
+                self._send_then_receive(payload), f"push to rank {self.rank}"
+            )
         else:
             self.reply = self.comm.irecv(self.recv_buffer, self.rank, PULL_TAG)
             self.comm.isend(payload, self.rank, PUSH_TAG)
 
     def _send_then_receive(self, payload: Array) -> Task[None]:
         """MPI forbids a receive into a buffer that is still being sent."""
-        yield self.comm.isend(payload, self.rank, PUSH_TAG)
-        yield self.comm.irecv(self.recv_buffer, self.rank, PULL_TAG)
+        own_replies = [self.receives_after.replies_started()] if self.receives_after else []
+        yield [self.comm.isend(payload, self.rank, PUSH_TAG), *own_replies]
+
+        received = self.comm.irecv(self.recv_buffer, self.rank, PULL_TAG)
+        yield received
+        self.reply.finish(received.nbytes)
 
     def is_round_closed(self, clock: int) -> bool:
         """Return whether the server has closed round `clock` without this worker."""
@@ -130,6 +146,10 @@ class ServerExchange(Exchange):
         self.clients = clients
         self.servers = servers
         self.pulls_early = any(client.may_be_late for client in clients)
+        for server in servers:
+            if type(server) is SyncServer and server.sends_first:
+                for client in clients:
+                    client.receives_after = server
 
     def push(self, clock: int, is_finite: bool, /) -> None:
         """Push to every server."""

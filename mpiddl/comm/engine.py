@@ -244,7 +244,8 @@ class Engine:
                 transport.progress()
             if (self.ready or self.conditional or self.yielded) and self.step():
                 idle_polls = 0
-                if self.watchdog:
+                # A heartbeat polls MPI, so ready tasks go first; see "Duplex" in mpi.py.
+                if self.watchdog and not self.ready:
                     self.watchdog.progressed()
                 continue
 
