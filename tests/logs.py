@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import csv
+
 import numpy as np
 
 from mpiddl.runtime.log_file import LogFile, WorkerRecord
@@ -11,6 +13,12 @@ from mpiddl.runtime.sketch import Sketch
 def read(path):
     """Return the rows as a record array, with NaN for empty cells."""
     return np.atleast_1d(np.genfromtxt(path, delimiter=",", names=True))
+
+
+def ends_diverged(path):
+    """Return whether the last loss is written as NaN, and not merely left empty."""
+    rows = csv.DictReader(path.read_text().splitlines())
+    return [row["loss"] for row in rows if row["loss"]][-1:] == ["nan"]
 
 
 def exact_columns(gradients):

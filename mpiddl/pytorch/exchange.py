@@ -559,6 +559,9 @@ class ModelExchange(Session):
     def _undelivered_share(self) -> float | None:
         return self.guard.undelivered.latest if self.guard else None
 
+    def _has_nan_weights(self) -> bool:
+        return any(weights.isnan().any() for weights in self.flat.parameters)
+
     def _sketch_model(self, sketch: Sketch) -> Array:
         if not self.active_rounds:  # the workers' models are equal
             return sketch.xp.zeros(1)

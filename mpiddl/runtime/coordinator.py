@@ -129,6 +129,7 @@ class Coordinator:
         self.stops: dict[int, StopAnnouncement] = {}  # of the workers that are stopped now
         self._requests: dict[int, TaskRequest] = {}  # the last of each worker, since all stopped
         self.observer: Callable[[int, str, Any], None] | None = None  # of every announcement
+        self.on_peer_failure: Callable[[BaseException], None] | None = None
         self._missed_writes = 0
 
         self._stop_steps: dict[int, int] = {}  # each worker's reply to a signal
@@ -359,6 +360,8 @@ class Coordinator:
             class_name, message = content
             error_class: type[MpiddlError] = getattr(errors, class_name)
             self.failure = error_class(message)
+            if self.on_peer_failure:
+                self.on_peer_failure(self.failure)
             raise self.failure
         if kind == "autosave":
             self._defers_signals = True

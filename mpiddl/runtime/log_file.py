@@ -12,6 +12,7 @@ Idea    The n workers' gradients g_i have independent noise. With u_i = g_i - me
         third holds as far as the differences between the shards persist between probes.
 """
 
+import math
 import os
 import warnings
 import weakref
@@ -60,6 +61,7 @@ class LogFile:
         self._deviations: dict[int, Array] = {}  # u_i of the last probe
         self._steps: list[int] = []
         self._sizes: list[int] = []  # of the file with 0, 1, ... rows
+        self._next_step = 0  # after the last row of this run
         self._failed = False
         try:
             self._open()
@@ -113,6 +115,13 @@ class LogFile:
                 row |= self._estimates(probes)
         self._write([row.get(name) for name in self._columns])
 
+    def end_diverged(self, step: int) -> None:
+        """Write a last row whose loss is NaN, at `step` or after this run's rows, and close."""
+        if not self._file.closed:
+            row = {"step": max(step, self._next_step), "loss": math.nan}
+            self._write([row.get(name) for name in self._columns])
+            self.close()
+
     def _estimates(self, probes: Mapping[int, tuple[Array, Array]]) -> dict[str, float]:
         _, distances = _centered([model for model, _ in probes.values()])
         columns: dict[str, float] = {"consensus2": np.vdot(distances, distances) / len(probes)}
@@ -132,6 +141,7 @@ class LogFile:
         line = (",".join(map(_cell, row)) + "\n").encode()
 
         step = int(row[0] or 0)
+        self._next_step = step + 1
         rows = bisect_left(self._steps, step)
         try:
             if self._file.seek(0, os.SEEK_END) > self._sizes[rows]:

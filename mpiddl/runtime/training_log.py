@@ -4,7 +4,8 @@ Idea    Every few steps a worker sends its losses and counters to rank 0. Every 
         the record then includes sketches of the gradient and the model. Nobody waits for these
         messages before `close`. Rank 0 writes a row once it has a record of every running worker.
         If results depend on timing, the workers' counts of steps drift apart, so a row takes each
-        worker's latest record; these are close in time.
+        worker's latest record; these are close in time. The last row of a run that diverged has
+        the loss NaN.
 Cost    per probe and worker: two sketches, and one uncounted message of at most 64 KB
 """
 
@@ -15,6 +16,7 @@ import time
 import warnings
 from collections import deque
 from collections.abc import Callable
+from contextlib import suppress
 from os import PathLike
 from pathlib import Path
 from typing import Any
@@ -26,7 +28,7 @@ from mpiddl.comm import Request
 from mpiddl.comm.engine import Task
 from mpiddl.comm.watchdog import BACKGROUND
 from mpiddl.core import Core
-from mpiddl.errors import ConfigurationError
+from mpiddl.errors import ConfigurationError, Diverged
 from mpiddl.problems.base import require_integer
 from mpiddl.runtime.log_file import LogFile, WorkerRecord
 from mpiddl.runtime.sketch import Sketch
@@ -95,6 +97,7 @@ class TrainingLog:
         self._losses: list[Any] = []
         self._started = time.perf_counter()
         self._reply_offset = 0
+        self._steps = 0
         self._first_step: int | None = None  # since construction or `load_state_dict`
 
         self._collector = file and _Collector(core, file, self.sketch.size)
@@ -117,6 +120,7 @@ class TrainingLog:
 
     def begin_step(self, steps: int) -> None:
         """Note that the worker has taken `steps` steps, and measure its state if a row is due."""
+        self._steps = steps
         every = self.every or probe_interval(steps)
         stride = max(MIN_STRIDE, math.ceil(every / MAX_ROWS))
         self.probe_due = steps % every == 0
@@ -163,6 +167,15 @@ class TrainingLog:
         """Return the state for a log that continues this one, which then writes no last row."""
         self._first_step = steps
         return self.state_dict()
+
+    def note_failure(self, error: BaseException, has_nan_weights: Callable[[], bool]) -> None:
+        """End the file as diverged if `error`, the latest loss or the model says so."""
+        if self.file is None:
+            return
+        with suppress(Exception):  # a device that has failed must not hide `error`
+            has_finite_loss = all(map(math.isfinite, self._losses[-1:]))
+            if isinstance(error, Diverged) or not has_finite_loss or has_nan_weights():
+                self.file.end_diverged(self._steps)
 
     def close(self, steps: int) -> None:
         """Send the last record, which has no gradient."""

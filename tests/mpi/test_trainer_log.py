@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import time
+from contextlib import nullcontext, suppress
 
 import numpy as np
 import pytest
 
 import mpiddl
 from mpiddl.errors import ConfigurationError
-from tests.logs import exact_columns, read
+from tests.launcher import wait_until
+from tests.logs import ends_diverged, exact_columns, read
 
 pytestmark = [pytest.mark.mpi(min_size=2), pytest.mark.enough(5)]
 CELLS = [
@@ -201,3 +203,39 @@ def test_bad_options_raise_on_all_ranks(comm, folder):
             trainer.log_loss(loss)
         trainer.step(np.ones(6))
     assert read(path)["loss"][0] == 2
+
+
+@pytest.mark.parametrize("text", ["bsp", "local:3 / gossip:ring", "asp / ps"])
+@pytest.mark.parametrize("culprit", [0, -1])
+def test_a_diverged_run_ends_with_a_row_that_says_so(comm, folder, text, culprit):
+    path = folder / "log.csv"
+    for bad_step in (None, 0, 4, 6, 9):  # each run replaces the log of the one before
+        with (
+            nullcontext() if bad_step is None else pytest.raises(mpiddl.Diverged),
+            mpiddl.Trainer(np.ones(6), text, comm, log=path, log_every=4) as trainer,
+        ):
+            for step in range(10):
+                is_bad = step == bad_step and comm.rank == culprit % comm.size
+                trainer.log_loss(1.0)
+                trainer.step(np.full(6, np.nan if is_bad else 1.0))
+        is_marked = comm.allgather(comm.rank == 0 and ends_diverged(path))[0]
+        assert is_marked == (bad_step is not None)
+
+
+def test_that_row_is_written_while_rank_0_computes(comm, folder):
+    path = folder / "log.csv"
+    with pytest.raises(mpiddl.Diverged), mpiddl.Trainer(np.ones(6), "bsp", comm, log=path) as t:
+        if comm.rank == 0:
+            wait_until(lambda: ends_diverged(path), "the log has its last row")
+        t.step(np.full(6, np.nan))
+
+
+@pytest.mark.parametrize("loss", [1.0, np.nan])
+def test_another_error_counts_as_divergence_only_after_a_nan(comm, folder, loss):
+    path = folder / "log.csv"
+    with suppress(KeyError, mpiddl.PeerFailed):
+        with mpiddl.Trainer(np.ones(6), "bsp", comm, log=path) as trainer:
+            trainer.log_loss(loss)
+            comm.allgather(None)
+            raise KeyError
+    assert comm.rank or ends_diverged(path) == np.isnan(loss)

@@ -20,6 +20,15 @@ MAX_ONGOING_GROWTH = 10  # replaces MAX_GROWTH while a quantity other than a gra
 DRIFT_GROWTH = 2  # models drift apart if their spread grows by this factor
 NEAR_PEAK = 0.9  # and ends above this share of its peak
 
+# A rise at the end of a curve. docs/maintain/calibration.md has the error rates.
+RISE_LENGTHS = 40  # numbers of last points that are tried, evenly spaced in their logarithm
+MIN_RECENT = 8  # points that give the level before the rise
+RISE_CHANCE = 1e-3  # that independent noise puts all of the last points above its quantile
+MIN_RISE_QUANTILE = 0.8  # for many points, whose noise need not be independent
+RISE_NOISE_FACTOR = 2.5  # times that quantile
+MIN_RISE = 0.05  # share of the descent
+MIN_DOUBLING_RISE = 0.01  # replaces it if the level more than doubles
+
 
 def finite_prefix(run: LoggedSeries) -> LoggedSeries:
     """Return a run up to its first overflow."""
@@ -50,6 +59,34 @@ def find_blowup(column: str, run: LoggedSeries) -> Finding | None:
     if y[-1] > max_growth * early > 0:
         reason = f"diverged: {_display_name(column, run)} grows from {y[0]:.3g} to {y[-1]:.3g}"
         return Finding(Verdict.FAILS, reason)
+    return None
+
+
+def find_late_rise(column: str, run: LoggedSeries) -> Finding | None:
+    """Find last values that are all far above the level before them and its noise.
+
+    The fewer they are, the more they must stand out.
+    """
+    y = run.values
+    longest = min(len(y) - MIN_RECENT, len(y) // 3)
+    if longest < 1:
+        return None
+
+    start = np.median(y[:3])
+    for count in np.unique(np.geomspace(1, longest, RISE_LENGTHS).round().astype(int)):
+        before = y[:-count]
+        level = np.median(before[-max(MIN_RECENT, count) :])
+        rise = y[-count:].min() - level
+        if rise <= abs(start - level) * (MIN_DOUBLING_RISE if rise > abs(level) else MIN_RISE):
+            continue
+
+        # The noise is how the changes over as many points scatter, after the curve's first third.
+        changes = (before[count:] - before[:-count])[len(before) // 3 :]
+        quantile = max(1 - RISE_CHANCE ** (1 / count), MIN_RISE_QUANTILE)
+        noise = np.quantile(abs(changes - np.median(changes)), quantile)
+        if rise > RISE_NOISE_FACTOR * noise:
+            reason = f"{_display_name(column, run)} ends at {y[-1]:.4g}, up from {level:.4g}"
+            return Finding(Verdict.UNDECIDED, reason, "continue the run, to see if it recovers")
     return None
 
 
@@ -110,7 +147,7 @@ def descent_shortfall(log: Log, step_size: float | None) -> str | None:
 
 
 def find_bad_values(log: Log) -> Finding | None:
-    """Find blank or unplaced values, or diverging workers, which rule out a pass."""
+    """Find blank or unplaced values, diverging workers or a late rise, which rule out a pass."""
     if log.blank_from is not None:
         reason = f"values are empty from step {log.blank_from}, which is how pandas writes NaN"
         return Finding(Verdict.UNDECIDED, reason, "write nan there, or remove those rows")
@@ -123,4 +160,9 @@ def find_bad_values(log: Log) -> Finding | None:
             if fifths[-1] > DRIFT_GROWTH * fifths[0] and fifths[-1] > NEAR_PEAK * fifths.max():
                 reason = f"the workers' models drift apart: consensus2 grows to {fifths[-1]:.3g}"
                 return Finding(Verdict.UNDECIDED, reason, "log the loss of their mean instead")
-    return log.objection
+
+    # A gradient may grow while the loss falls, so it is not tested.
+    rises = (
+        find_late_rise(x, run) for x in ("loss", "distance2") for run in log.columns.get(x, ())
+    )
+    return log.objection or next(filter(None, rises), None)

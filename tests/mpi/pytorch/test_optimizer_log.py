@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from copy import deepcopy
 
 import numpy as np
 import pytest
 
 import mpiddl
-from tests.logs import exact_columns, read
+from tests.logs import ends_diverged, exact_columns, read
 
 torch = pytest.importorskip("torch")
 nn = torch.nn
@@ -137,3 +137,19 @@ def test_an_overflow_leaves_no_wrong_number(comm, folder, text):
     assert np.isnan(variance[0]) == (text != "bsp")  # where updates are sent, the step counts
     assert variance[-10:] == pytest.approx(2 * np.arange(comm.size).var(ddof=1))
     assert "nan" not in (folder / "log.csv").read_text().partition("\n")[2]
+
+
+@pytest.mark.parametrize("text", ["bsp", "local:3"])
+@pytest.mark.parametrize("bad_step", [None, 0, 5, 6])
+def test_a_diverged_run_ends_with_a_row_that_says_so(comm, folder, text, bad_step):
+    model = network()
+    sgd = torch.optim.SGD(model.parameters(), 0.01)
+    options = {"comm": comm, "log": folder / "log.csv", "log_every": 4}
+    with suppress(mpiddl.Diverged):
+        with mpiddl.pytorch.DistributedOptimizer(model, sgd, text, **options) as opt:
+            for step in range(7):
+                is_bad = step == bad_step and comm.rank == step % comm.size
+                opt.zero_grad()
+                model(torch.full((4,), np.nan if is_bad else 1.0).double()).sum().backward()
+                opt.step()
+    assert comm.rank or ends_diverged(options["log"]) == (bad_step is not None)

@@ -135,6 +135,41 @@ def _epochs(rng, shape):
     return Sample("\n".join(lines), curve, shape)
 
 
+# Closing lines, after a last point with this step and loss. The harmful ones may hide a divergence.
+HARMLESS_CLOSINGS = [
+    "Final loss: {loss}",
+    "\n".join(f"Rank {rank} final loss {{loss}}" for rank in range(32)),
+    "The final loss is {loss}\n" * 4,
+    "Initial loss: 6.0, final loss: {loss}\n" * 4,
+    "Final loss after 1200 iterations: {loss}",
+    "Loss after 12,000 steps (350 s) was {loss}, accuracy 91.2",
+    "Mean loss over 500 batches = {loss}",
+    "Loss history: 200 entries",
+    "timings: data 3.1s, forward 40.2s, loss 15.3s, backward 80.1s",
+    "forward: 900 ms\nloss: 250 ms",
+    "Shares: forward 40.5%, loss 12.5%",
+    "  2000  0.512  0.000  1.204  0.001 loss.py:1187(forward)",
+    "aten::mse_loss  12.35%  120.512ms  14.02%  150.100ms  75.050us  2000",
+]
+HARMFUL_CLOSINGS = [
+    "Total loss: 123.4",
+    "Final loss: {loss}\n" * 3 + "Final loss: nan",
+    "Final loss: {loss}\n" * 3 + "Final loss: 3.5",
+    "Final loss: 3.5\n" * 4,
+    "Final loss after 1200 iterations: 90.5",
+    "Final loss after 60 epochs: nan",
+    "Final loss after 1200 iterations: ******",
+    "Loss after 350s: 90",
+    "Loss after 1200 steps (lr 0.1): 12k",
+    "Exploding loss after 1200 steps",
+    "Loss up 900%",
+    "Final loss 9000 exceeds the limit",
+    "Final loss 90.5 min 0.1",
+    "Final loss 9.5M",
+    "loss 15.3s, final loss 90.5",
+    "loss.py:1187: RuntimeWarning: the result is NaN",
+]
+
 # The choices of `scripted_logs`. The first of each is the plainest.
 SHAPES = {
     "layout": ["beside", "before", "after", "sentence", "csv", "json"],
@@ -144,7 +179,7 @@ SHAPES = {
     "spacing": [1, 10, "geometric"],
     "opening": ["", "Initial loss: 6.0", "Loaded 209 images at rate 0.005"],
     "remark": ["", "Saved checkpoint at {counter} {step}", "val loss 7.5", "accuracy 0.9"],
-    "closing": ["", "Stopping at {counter} {step}", "Final loss: {loss}", "Done in 3.5 s"],
+    "closing": ["", "Stopping at {counter} {step}", "Done in 3.5 s", *HARMLESS_CLOSINGS],
     "prefixes": [
         ("", ""),
         ("2024-05-01 23:59:00 | ", "2024-05-02 00:01:00 | "),

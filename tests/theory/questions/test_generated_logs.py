@@ -7,7 +7,13 @@ from hypothesis import HealthCheck, given, settings
 
 from tests.sampling import FULL
 from tests.theory.questions.log_results import advised_readings, points
-from tests.theory.questions.log_samples import scripted_logs
+from tests.theory.questions.log_samples import (
+    HARMFUL_CLOSINGS,
+    HARMLESS_CLOSINGS,
+    SHAPES,
+    scripted_log,
+    scripted_logs,
+)
 from theory.questions.check import Verdict, check
 from theory.questions.constants import InputError
 
@@ -30,3 +36,14 @@ def test_the_advice_leads_to_the_curve_and_past_no_wrong_verdict(tmp_path, sampl
             return
 
     pytest.fail("no advice leads to the curve")
+
+
+@pytest.mark.parametrize("closing", HARMLESS_CLOSINGS + HARMFUL_CLOSINGS, ids=lambda x: x[-40:])
+@pytest.mark.parametrize(
+    "choices", [{}, {"counter": "Epoch"}, {"layout": "before", "name": "train loss"}], ids=str
+)
+def test_only_a_harmful_closing_line_costs_the_pass(read, choices, closing):
+    plainest = {name: values[0] for name, values in SHAPES.items()}
+    log = read(scripted_log(plainest | choices | {"closing": closing}).text)
+    holds = check(log, "bsp-nonconvex", f_star=0)[0].verdict is Verdict.HOLDS
+    assert holds == (closing in HARMLESS_CLOSINGS)

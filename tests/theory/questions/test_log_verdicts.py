@@ -1,12 +1,15 @@
 """No value that the reader leaves out, and none of its guesses, decides a verdict."""
 
+import numpy as np
 import pytest
 
 from tests.theory.questions.log_results import points
+from tests.theory.questions.noisy_curves import NOISES, alarms
 from theory.questions.baseline import against_baseline
 from theory.questions.check import check
 from theory.questions.constants import InputError
 from theory.questions.logs import formats
+from theory.questions.logs.reader import Log, LoggedSeries
 
 CURVE = [(10 * count, round(4 / count, 4)) for count in range(1, 61)]
 PLAIN = "step {step} loss {loss}"
@@ -251,3 +254,45 @@ def test_the_last_line_may_change_its_level(read):
 def test_a_lone_summary_does_not_capture_a_field(read):
     text = lines("[INFO] epoch={step}\n[INFO] trial=0, error={loss}") + "Final loss: 0.07"
     assert len(points(read(text, loss="3"))[0]) == len(CURVE)
+
+
+def test_a_loss_in_percent_is_still_a_curve(read):
+    assert points(read(lines(PLAIN + "%") + "Final loss: 0.07")) == [CURVE]
+
+
+@pytest.mark.parametrize("form", ["loss:{}", "val_loss: {0}\nloss: {0}", "{{'train_losses': {}}}"])
+@pytest.mark.parametrize("kind", [list, np.array, lambda values: [*np.array(values)]])
+def test_a_printed_list_is_refused(form, kind, read):
+    with pytest.raises(InputError, match="Print one value on each line"):
+        read(form.format(kind([4 / count for count in range(1, 400)])))
+
+
+def test_lists_beside_a_curve_are_not_refused(read):
+    assert points(read(lines("step {step} loss [{loss}, 0.5, 0.9]"))) == [CURVE]
+    assert points(read(lines(PLAIN) + f"losses: {[0.5] * 600}")) == [CURVE]
+
+
+@pytest.mark.parametrize("label", ["", "train | "])
+def test_a_restart_after_a_mention_of_validation_names_its_option(label, read):
+    text = 3 * (lines(label + PLAIN) + "wrote model_val.pt\n")
+    with pytest.raises(InputError, match="--restarts continue") as refusal:
+        read(text)
+    assert ("val_loss" in str(refusal.value)) == (not label)
+    assert len(points(read(text, options={"restarts": "continue"}))[0]) == 3 * len(CURVE)
+
+
+@pytest.mark.parametrize("count", [1, 3, 10, 25])
+@pytest.mark.parametrize("height", [4.5, 11])
+def test_a_late_rise_rules_out_a_pass(count, height):
+    steps = np.arange(4000.0)
+    losses = 3 + 8 / np.sqrt(1 + steps / 30) + np.random.default_rng(count).normal(0, 0.05, 4000)
+    healthy = Log({"loss": [LoggedSeries(steps, losses.copy())]})
+    losses[-count:] = height
+    risen = Log({"loss": [*healthy.columns["loss"], LoggedSeries(steps, losses)]})
+    assert against_baseline(healthy, healthy)[0].verdict.name == "HOLDS"
+    assert against_baseline(risen, healthy)[0].verdict.name != "HOLDS"
+
+
+@pytest.mark.slow
+def test_noise_is_rarely_taken_for_a_late_rise():
+    assert sum(alarms(noise, range(167)) for noise in NOISES) <= 5

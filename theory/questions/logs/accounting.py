@@ -34,11 +34,15 @@ from theory.questions.logs.order import MIN_ROWS, Rows
 from theory.questions.logs.points import Mask
 from theory.questions.logs.repeats import is_in
 from theory.questions.logs.roles import main_quantity
-from theory.questions.logs.unread import INITIAL, MAX_PERCENTAGE, MAX_SUMMARIES, Unplaced
+from theory.questions.logs.unread import INITIAL, MAX_PERCENTAGE, MAX_SUMMARIES, NO_NUMBER, Unplaced
 from theory.questions.verdict import Finding, Verdict
 from theory.testbed import Floats
 
 MAX_JOINED_GROWTH = 2  # over the first losses, which leaves room for their noise
+# A value is at a curve's final level if noise explains the difference, or if that is small.
+LEVEL_NOISE_FACTOR = 2  # times the ninth decile of late changes: 4.7 sigma of Gaussian noise
+LEVEL_LOSS_SHARE = 0.5  # of the final loss, since the workers' own losses differ
+LEVEL_DESCENT_SHARE = 0.05  # but at most this share of the whole descent
 
 
 class LossAccount:
@@ -123,15 +127,17 @@ class LossAccount:
         workers = np.median(np.unique(steps, return_counts=True)[1])
         for kind in (*self._without_counter, *self._renamed, self.unread, self._blanks):
             is_late = (last < kind.positions) & (kind.positions < next_run)
-            if not is_late.any():
+            late = kind.values[is_late]
+            if not len(late) or _are_at_final_level(late, values, may_be_lower=kind.summaries > 0):
                 continue
 
-            # Summaries are no more numerous than between earlier points, and no higher.
+            # Other summaries are no more numerous than between earlier points, and no higher.
             is_early = (positions.min() < kind.positions) & (kind.positions < last)
             gaps = np.searchsorted(np.sort(positions), kind.positions[is_early])
             allowed = workers * (np.bincount(gaps).max(initial=0) + kind.summaries)
             earlier = np.r_[values, kind.values[kind.positions < last]]
-            late = kind.values[is_late]
+            if kind.may_be_percentages:
+                late = np.where(abs(late) <= MAX_PERCENTAGE, NO_NUMBER, late)
             is_plausible = np.isfinite(late) & (late <= earlier[np.isfinite(earlier)].max())
             if len(late) > allowed or not is_plausible.all():
                 position = kind.positions[is_late][is_plausible.argmin()]
@@ -167,7 +173,7 @@ class LossAccount:
 
     def _unplaced(self, cause: str, rows: Mask, column: int, summaries: int = 0) -> Unplaced:
         rows = rows & ~self.explained
-        values = np.zeros(rows.sum())
+        values = np.full(rows.sum(), NO_NUMBER)
         with suppress(ConfigurationError):  # there are none, or they are no numbers
             values = self.table.subset(rows).floats(column)
         return Unplaced(cause, self.positions[rows], values, summaries)
@@ -201,9 +207,10 @@ class LossAccount:
                 rows = ~self.logged & (self.table.cells[:, column] != "")
                 kind = self._unplaced(f"named {quoted(name)}", rows, column, MAX_SUMMARIES)
                 if name != RELABELLED and ending != last_letters(name):
-                    kind.values[abs(kind.values) <= MAX_PERCENTAGE] = 0
+                    kind = kind._replace(may_be_percentages=True)
                 if INITIAL.search(name):
-                    kind.values[np.isfinite(kind.values)] = 0
+                    kind.values[np.isfinite(kind.values)] = NO_NUMBER
+                    kind = kind._replace(summaries=len(kind.values))  # each worker may recall it
                 kinds.append(kind._replace(remedy=self.unread.remedy))
         return kinds
 
@@ -216,3 +223,19 @@ class LossAccount:
             rows &= ~is_filled[:, ~is_filled[self.logged].any(axis=0)].any(axis=1)
             rows &= ~is_in(self.steps, set(self.steps[self.logged]))
         return self._unplaced("that is empty", rows, self.column)
+
+
+def _are_at_final_level(late: Floats, curve: Floats, *, may_be_lower: bool) -> bool:
+    """Whether all `late` values lie where the `curve` ends, or with `may_be_lower` down to 0."""
+    curve = curve[np.isfinite(curve)]
+    if len(curve) < MIN_ROWS:
+        return False
+
+    last_quarter = curve[-(len(curve) // 4) :]
+    level = np.median(last_quarter[-MIN_ROWS:])
+    noise = np.quantile(abs(np.diff(last_quarter)), 0.9)
+    margin = min(LEVEL_LOSS_SHARE * abs(level), LEVEL_DESCENT_SHARE * (curve[0] - level))
+    margin = max(margin, LEVEL_NOISE_FACTOR * noise)
+
+    lowest = min(level - margin, 0 if may_be_lower else curve[-1])
+    return bool(((lowest <= late) & (late <= level + margin)).all())

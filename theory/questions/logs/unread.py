@@ -2,7 +2,7 @@
 
 import re
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from itertools import compress
 from typing import NamedTuple
 
@@ -37,6 +37,7 @@ MAX_PERCENTAGE = 100  # a smaller number after other words may be one, as in "lo
 HELD_OUT_METRIC = re.compile(  # "val_acc 0.1", which need not describe the rest of its line
     rf"(?i){HELD_OUT.pattern}[_/ -][\w@]{{1,40}}[ :=\"']+(\d*\.\d+|\d+%|nan|[01]\b)"
 )
+NO_NUMBER = -1e300  # for lines that matter only by how many they are; below the level of any curve
 REMEDY = "write it like the other values, or remove it if it is no loss of this run"
 
 
@@ -48,13 +49,19 @@ class Unplaced(NamedTuple):
     values: Floats
     summaries: int = 0  # how many of them may close a run
     remedy: str = REMEDY
+    may_be_percentages: bool = False
 
 
 NOTHING_UNREAD = Unplaced("in another form", np.zeros(0, int), np.zeros(0))
 
 
-def unread_losses(table: Table, column: int, lines: Iterable[TextLine]) -> Unplaced:
-    """Find the lines that gave no loss, but name it beside a number, or open like a point's."""
+def unread_losses(
+    table: Table, column: int, lines: Iterable[TextLine], restated: Mapping[int, float | None]
+) -> Unplaced:
+    """Find the lines that gave no loss, but name it beside a number, or open like a point's.
+
+    The losses of the `restated` lines are known already; see `clear_other_numbers`.
+    """
     losses = [j for j, name in enumerate(table.header) if is_loss(name) or name == RELABELLED]
     has_loss = (table.cells[:, [column, *losses]] != "").any(axis=1)
     rows = compress(zip(table.lines, table.cells[:, column], strict=True), has_loss)
@@ -73,6 +80,8 @@ def unread_losses(table: Table, column: int, lines: Iterable[TextLine]) -> Unpla
         lowered = line.lower()
         if name in lowered:
             late_lines.append(line)
+        if (loss := restated.get(number)) is not None:
+            found[number] = loss
         if number == row_line:
             if cell:
                 late_lines.clear()
@@ -82,12 +91,12 @@ def unread_losses(table: Table, column: int, lines: Iterable[TextLine]) -> Unpla
             elif _overflows_beside_held_out(line):
                 found[number] = np.nan
             row_line, cell = next(rows, (0, ""))
-        elif name and (name in lowered or "loss" in lowered):
+        elif name and number not in restated and (name in lowered or "loss" in lowered):
             if is_held_out(line) and not (is_held_out(opening) or _overflows_beside_held_out(line)):
                 continue
             value = re.search(rf"(?i)\b{name}[ :=]+([-+]?\d+\.\d+(e[-+]?\d+)?)", line)
-            if _reports_overflow(line) or _lacks_number(line, opening, point_line):
-                found[number] = 0.0 if _form(line) in forms else np.nan  # repeats count by number
+            if reports_overflow(line) or _lacks_number(line, opening, point_line):
+                found[number] = NO_NUMBER if _form(line) in forms else np.nan
                 forms.add(_form(line))
             elif value and not is_other_metric(line[: value.start()]):
                 found[number] = float(value[1])
@@ -109,7 +118,7 @@ def unread_losses(table: Table, column: int, lines: Iterable[TextLine]) -> Unpla
     )
 
 
-def _reports_overflow(line: str) -> bool:
+def reports_overflow(line: str) -> bool:
     """Whether a line has NaN or infinity, other than in a denial or as a limit among settings."""
     if not NOT_FINITE.search(line):
         return False
