@@ -224,10 +224,11 @@ def test_a_diverged_run_ends_with_a_row_that_says_so(comm, folder, text, culprit
 
 def test_that_row_is_written_while_rank_0_computes(comm, folder):
     path = folder / "log.csv"
-    with pytest.raises(mpiddl.Diverged), mpiddl.Trainer(np.ones(6), "bsp", comm, log=path) as t:
+    with mpiddl.Trainer(np.ones(6), "bsp", comm, log=path) as t:
         if comm.rank == 0:
             wait_until(lambda: ends_diverged(path), "the log has its last row")
-        t.step(np.full(6, np.nan))
+        with pytest.raises(mpiddl.Diverged):
+            t.step(np.full(6, np.nan))
 
 
 @pytest.mark.parametrize("loss", [1.0, np.nan])

@@ -25,7 +25,7 @@ RISE_LENGTHS = 40  # numbers of last points that are tried, evenly spaced in the
 MIN_RECENT = 8  # points that give the level before the rise
 RISE_CHANCE = 1e-3  # that independent noise puts all of the last points above its quantile
 MIN_RISE_QUANTILE = 0.8  # for many points, whose noise need not be independent
-RISE_NOISE_FACTOR = 2.5  # times that quantile
+RISE_NOISE_FACTOR = 2  # times that quantile
 MIN_RISE = 0.05  # share of the descent
 MIN_DOUBLING_RISE = 0.01  # replaces it if the level more than doubles
 

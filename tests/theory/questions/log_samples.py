@@ -143,6 +143,7 @@ HARMLESS_CLOSINGS = [
     "Initial loss: 6.0, final loss: {loss}\n" * 4,
     "Final loss after 1200 iterations: {loss}",
     "Loss after 12,000 steps (350 s) was {loss}, accuracy 91.2",
+    "Loss after 1.5k steps: {loss}",
     "Mean loss over 500 batches = {loss}",
     "Loss history: 200 entries",
     "timings: data 3.1s, forward 40.2s, loss 15.3s, backward 80.1s",

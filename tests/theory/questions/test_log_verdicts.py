@@ -261,10 +261,15 @@ def test_a_loss_in_percent_is_still_a_curve(read):
 
 
 @pytest.mark.parametrize("form", ["loss:{}", "val_loss: {0}\nloss: {0}", "{{'train_losses': {}}}"])
-@pytest.mark.parametrize("kind", [list, np.array, lambda values: [*np.array(values)]])
+@pytest.mark.parametrize("kind", [list, np.array])
 def test_a_printed_list_is_refused(form, kind, read):
     with pytest.raises(InputError, match="Print one value on each line"):
         read(form.format(kind([4 / count for count in range(1, 400)])))
+
+
+def test_a_list_of_numpy_scalars_gives_no_point(read):
+    with pytest.raises(InputError, match="no data rows"):
+        read(f"loss: {[*np.linspace(4, 1)]}")
 
 
 def test_lists_beside_a_curve_are_not_refused(read):

@@ -174,8 +174,12 @@ class LossAccount:
     def _unplaced(self, cause: str, rows: Mask, column: int, summaries: int = 0) -> Unplaced:
         rows = rows & ~self.explained
         values = np.full(rows.sum(), NO_NUMBER)
-        with suppress(ConfigurationError):  # there are none, or they are no numbers
+        try:
             values = self.table.subset(rows).floats(column)
+        except ConfigurationError:  # there are none, or some are no plain numbers
+            for index, cell in enumerate(self.table.cells[rows, column]):
+                with suppress(ValueError):
+                    values[index] = float(cell.lower().replace("k", "e3").replace("m", "e6"))
         return Unplaced(cause, self.positions[rows], values, summaries)
 
     @cached_property

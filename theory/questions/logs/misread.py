@@ -31,6 +31,7 @@ from theory.questions.logs.units import UNITS
 from theory.questions.logs.unread import reports_overflow
 
 TIME_UNIT = "|".join(UNITS["seconds"])
+COUNT = r"(?:[\d.]++[kKM]\b|[\d,]++)"  # "1.5k" or "1,500"
 COUNTED = (
     "steps|iterations|iters|epochs|rounds|updates|batches|samples|examples|tokens"
     "|entries|values|points|calls|evaluations|ranks|workers"
@@ -39,8 +40,8 @@ OTHER_NUMBER = re.compile(
     r"(?=\d)(?<![\w.])(?:"
     rf"[\d.]++(?:(?:{TIME_UNIT})(?![a-z])| (?:{TIME_UNIT})\b(?!/|[ :=]+\d))"  # not "2.5 min 0.1"
     r"|(?:100|\d\d?)(?:\.\d+)? ?%"  # a share; "loss up 900%" may report a divergence
-    rf"|\d[\d,]*+ (?:{COUNTED})\b(?![ :=]+\d++(?!\.\d))"  # a count, but not "900 steps: 10"
-    r"|(?:(?<=\bafter )|(?<=\bline )|(?<=\.py:))\d[\d,]*+(?!\.\d))"
+    rf"|{COUNT} (?:{COUNTED})\b(?![ :=]+\d++(?!\.\d))"  # a count, but not "900 steps: 10"
+    rf"|(?:(?<=\bafter )|(?<=\bline )|(?<=\.py:)){COUNT}(?!\.\d))"
 )
 ANNOUNCES_VALUE = ("after", "at")  # "loss after 1200 steps" is incomplete without a value
 BEFORE_INTEGER_VALUE = re.compile(r"([:=]|\b(is|was|to)) *$")  # other integers count something
