@@ -4,6 +4,7 @@
 calls. Both come from `Session`, as do closing, logging and checkpoints.
 """
 
+import warnings
 from collections.abc import Mapping
 from copy import copy
 from typing import Any
@@ -25,6 +26,7 @@ from mpiddl.variant import Variant
 SINGLE_ARRAY_NAME = "params"  # in messages and checkpoints, if the user passes no dict
 CONVERTED_TYPES = (float, np.generic, np.matrix)  # to plain NumPy arrays
 REAL_DTYPE_KINDS = "fiu"  # NumPy's codes for floats, signed and unsigned integers
+STEP_SIZE_NAMES = frozenset({"lr", "learning_rate", "rate", "step_size"})  # that users try to set
 
 
 class Trainer(Session):
@@ -113,6 +115,24 @@ class Trainer(Session):
     def params(self) -> Any:
         """The current parameters, structured as given. `step`, `load` and `close` update them."""
         return self._params[SINGLE_ARRAY_NAME] if self._is_array else self._user_params
+
+    @params.setter
+    def params(self, value: Any) -> None:
+        if value is not self.params:  # `params *= 0.5` assigns the same array back
+            target = "params[...]" if self._is_array else "params[name][...]"
+            raise AttributeError(
+                f"params cannot be replaced: assign in place, as in {target} = value"
+            )
+
+    def __setattr__(self, name: str, value: object) -> None:
+        if name in STEP_SIZE_NAMES and type(self) is Trainer:  # a subclass may use such a name
+            warnings.warn(
+                f"setting {name} does not change a Trainer's step size. Put a schedule in the "
+                "variant, such as sgd:0.1@step:1000, or save() and then load() into a Trainer "
+                "with the new step size",
+                stacklevel=2,
+            )
+        super().__setattr__(name, value)
 
     def step(self, gradient: Array | Mapping[str, Array]) -> None:
         """Take one step with this worker's `gradient`, which has the structure of `params`.

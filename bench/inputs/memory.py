@@ -21,6 +21,7 @@ if TYPE_CHECKING:
 
 ENTRY_BYTES = 8
 DATA_COPIES = 3  # the features as read, the library's rows, and the reference's design matrix
+UNSHARED_COPIES = 2  # on each rank that cannot share; only checkers add the design matrix
 TEMPORARY_COPIES = 2  # of whatever matrix is being scaled, checked or multiplied
 MARGIN = 1.25  # by which a peak may exceed its estimate
 
@@ -65,12 +66,13 @@ class MemoryDemand(NamedTuple):
         rows = sum(len(data.labels) for data in self.datasets)
         checkers = min(host.ranks, host.cores, self.variants * len(self.datasets))
         lasting = self._data_bytes(host) + host.ranks * (RANK_BYTES + INDEX_BYTES * rows)
-        lasting += min(host.ranks, checkers + 1) * CHECKER_BYTES  # with rank 0
+        design = 0 if host.shares_data else sum(data.features.nbytes for data in self.datasets)
+        lasting += min(host.ranks, checkers + 1) * (CHECKER_BYTES + design)  # with rank 0
         return lasting + max(self._largest_phase(data, host, checkers) for data in self.datasets)
 
     def _data_bytes(self, host: Host) -> float:
-        holders = 1 if host.shares_data else host.ranks
-        return float(holders * DATA_COPIES * sum(data.features.nbytes for data in self.datasets))
+        copies = DATA_COPIES if host.shares_data else host.ranks * UNSHARED_COPIES
+        return float(copies * sum(data.features.nbytes for data in self.datasets))
 
     def _largest_phase(self, data: Dataset, host: Host, checkers: int) -> float:
         """Return the most bytes that are held for a while: to scale, check, predict or run laws."""

@@ -68,7 +68,8 @@ class BaseCompressor(ComponentSpec):
     """Base class for compressors, with defaults for the `Compressor` protocol.
 
     Two class attributes describe a compressor to the PyTorch interfaces. A subclass with a name of
-    its own is another compressor, so it must set them again.
+    its own is another compressor, so it should set them again. Otherwise only a wrapper keeps
+    zeros, if its inner compressor does, and a name with a word such as ``topk`` draws the warning.
 
     Attributes
     ----------
@@ -104,19 +105,24 @@ class BaseCompressor(ComponentSpec):
         raise NotImplementedError
 
 
-def declares(compressor: object, attribute: str) -> bool:
-    """Return whether `attribute` is true, and not merely inherited from another compressor."""
+def declares(compressor: object, attribute: str, default: bool = False) -> bool:
+    """Return `attribute`, or `default` if it is unset or inherited from another compressor."""
     for cls in type(compressor).__mro__:
         if attribute in vars(cls):
-            return getattr(compressor, attribute) is True
+            value = getattr(compressor, attribute)
+            return default if value is None else value is True
         if "name" in vars(cls):
             break
-    return False
+    return default
 
 
 def keeps_zeros(compressor: object) -> bool:
     """Return whether `compressor` is known to decode every zero as zero."""
-    return declares(compressor, "keeps_zeros")
+    inner = getattr(compressor, "inner", None)
+    passes_zeros_on = hasattr(type(compressor), "delegates") and (
+        inner is None or keeps_zeros(inner)
+    )
+    return declares(compressor, "keeps_zeros", default=passes_zeros_on)
 
 
 IF_INNER_KEEPS_ZEROS: Any = property(lambda self: self.inner is None or keeps_zeros(self.inner))

@@ -25,6 +25,10 @@ class SGD(WeightDecayConfig):
     """Plain SGD, with optional weight decay."""
 
     _is_plain_sgd = True  # see `is_plain_sgd`
+    _remedies_by_option = dict.fromkeys(  # for `Registry.parse`
+        ("momentum", "beta", "nesterov"),
+        "for momentum, write momentum:0.1,beta=0.9, and add nesterov=yes for Nesterov's",
+    )
 
     @property
     def outer_is_identity(self) -> bool:

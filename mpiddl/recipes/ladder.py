@@ -22,6 +22,7 @@ ladder.csv, which has one row per run of `python -m bench.commands.peers.step_co
 """
 
 import csv
+import re
 from collections import Counter
 from functools import cache
 from math import exp, inf, prod
@@ -55,6 +56,9 @@ COMPRESSION_EXPONENT = 0.23  # of the power law through these two points
 STALL_STEPS = 3  # the table has inf for a higher cost; the fit takes this
 TOLERANCE = 0.1  # a milder rung is preferred if it is predicted to be at most this much slower
 CLEAR_GAIN = 1.2  # local steps are suggested if they are predicted to be this many times as fast
+STALLING_NAME = re.compile(  # of a user's compressor that does not set `stalls_under_adam`
+    "sign|onebit|binary|topk|randk|gaussiank|sampled|scalecom|adacomp|threshold|countsketch"
+)
 BUCKET_BYTES = 25e6  # gradients are sent in such buckets, during the backward pass
 BACKWARD_FRACTION = 2 / 3  # of a step's computation
 
@@ -316,10 +320,15 @@ def choose(conditions: Conditions | None, local_steps: bool = False) -> str:
     return soonest({name: RUNGS[name].time_to_loss(conditions) for name in names})
 
 
+def _stalls_under_adam(compressor: Compressor) -> bool:
+    own_text = str(compressor).partition("*")[0]
+    return declares(compressor, "stalls_under_adam", default=bool(STALLING_NAME.search(own_text)))
+
+
 def stall_warning(variant: Variant, is_adam: bool) -> str:
     """Return a warning if `variant` is like those that stall in the table, or else ""."""
     parts = nested_compressors(variant.channel.compressor)
-    can_stall = any(declares(part, "stalls_under_adam") for part in parts)
+    can_stall = any(map(_stalls_under_adam, parts))
     if is_adam and can_stall and isinstance(variant.channel, GradientErrorFeedback):
         cause = f"{variant.channel} on gradients under Adam"
     elif getattr(variant.optimizers.outer, "beta", 0) >= 0.9 and variant.sync.period <= 8:

@@ -55,7 +55,9 @@ def copies(comm, loss="logistic"):
     assert (name, data.digest) == ("digits", dataset(loss).digest)
     for found, expected in zip(matrices(data), matrices(dataset(loss)), strict=True):
         np.testing.assert_array_equal(found, expected)
-        assert not found.flags.writeable
+    held = [value for value in vars(data).values() if np.ndim(value) == 2]
+    assert len(held) == (3 if hosts_of(comm)[comm.rank].shares_data else 2)
+    assert not any(matrix.flags.writeable for matrix in held)
     return {len(set(comm.allgather(owner(matrix)))) for matrix in matrices(data)}
 
 

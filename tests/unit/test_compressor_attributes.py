@@ -1,4 +1,4 @@
-"""What a compressor's class says about it is true, and does not pass to a subclass."""
+"""What a compressor's class says about it is true, and what a subclass gets by default."""
 
 from dataclasses import replace
 
@@ -29,7 +29,7 @@ def test_keeps_zeros_is_what_decoding_shows(text, spacing):
         assert keeps_zeros(compressor) != state.decompressed()[update == 0].any()
 
 
-@pytest.mark.parametrize("name", ["topk", "randk", "each"])
+@pytest.mark.parametrize("name", ["topk", "randk"])
 def test_a_renamed_subclass_claims_only_what_it_sets_itself(name):
     base = compressors[name]
     subclass = type("Own", (base,), {"name": "own"})
@@ -56,3 +56,18 @@ def test_that_warning_does_not_depend_on_the_name(name, stalls):
     variant = Variant.parse("bsp / allreduce / efg+topk")
     variant = replace(variant, channel=replace(variant.channel, compressor=own))
     assert bool(stall_warning(variant, is_adam=True)) == stalls
+
+
+@pytest.mark.parametrize("name", ["each", "after", "clip", "warmup", "budget", "accordion"])
+def test_a_renamed_wrapper_keeps_zeros_if_its_inner_compressor_does(name):
+    subclass = type("Own", (compressors[name],), {"name": "own"})
+    assert keeps_zeros(subclass(inner=TopK()))
+    assert not keeps_zeros(subclass(inner=type("Own", (TopK,), {"name": "own"})()))
+    assert not keeps_zeros(type("Noisy", (subclass,), {"keeps_zeros": False})(inner=TopK()))
+
+
+@pytest.mark.parametrize(("name", "stalls"), [("my_topk", True), ("own", False)])
+def test_without_a_declaration_the_name_decides_that_warning(name, stalls):
+    variant = Variant.parse("bsp / allreduce / efg+topk")
+    channel = replace(variant.channel, compressor=type("Own", (TopK,), {"name": name})())
+    assert bool(stall_warning(replace(variant, channel=channel), is_adam=True)) == stalls

@@ -68,3 +68,11 @@ def test_an_option_without_an_example_gets_a_placeholder():
     registry.example_values = {"size": "1MB"}
     registry.register("mine")(lambda size, split=False, *, depth, **others: None)
     assert advice(registry.parse, "mine") == "mine:1MB,depth=DEPTH"
+
+
+@pytest.mark.parametrize("option", ["momentum=0.9", "Momentum=0.9", "nesterov=yes"])
+def test_sgd_with_momentum_is_told_the_spelling(option):
+    spelling = "momentum:0.1,beta=0.9"
+    with pytest.raises(mpiddl.ConfigurationError, match=spelling):
+        mpiddl.Variant.parse(f"bsp / sgd:0.1,{option}")
+    assert mpiddl.Variant.parse(f"bsp / {spelling},nesterov=yes").optimizers.outer.nesterov
