@@ -87,6 +87,7 @@ nav:
       - reference/rule-optimizer.md
       - reference/theorems.md
       - reference/applying-theorems.md
+      - reference/reading-logs.md
       - reference/survey-formulas.md
       - reference/survey-rates.md
       - reference/performance.md

@@ -180,7 +180,7 @@ SHAPES = {
     "spacing": [1, 10, "geometric"],
     "opening": ["", "Initial loss: 6.0", "Loaded 209 images at rate 0.005"],
     "remark": ["", "Saved checkpoint at {counter} {step}", "val loss 7.5", "accuracy 0.9"],
-    "closing": ["", "Stopping at {counter} {step}", "Done in 3.5 s", *HARMLESS_CLOSINGS],
+    "closing": ["", "Stopping at {counter} {step}", "Done in 3.5 s"],
     "prefixes": [
         ("", ""),
         ("2024-05-01 23:59:00 | ", "2024-05-02 00:01:00 | "),

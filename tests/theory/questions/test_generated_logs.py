@@ -18,6 +18,7 @@ from theory.questions.check import Verdict, check
 from theory.questions.constants import InputError
 
 pytestmark = pytest.mark.slow
+PLAINEST = {name: values[0] for name, values in SHAPES.items()}
 
 
 @settings(max_examples=1000 if FULL else 40, suppress_health_check=list(HealthCheck))
@@ -43,7 +44,14 @@ def test_the_advice_leads_to_the_curve_and_past_no_wrong_verdict(tmp_path, sampl
     "choices", [{}, {"counter": "Epoch"}, {"layout": "before", "name": "train loss"}], ids=str
 )
 def test_only_a_harmful_closing_line_costs_the_pass(read, choices, closing):
-    plainest = {name: values[0] for name, values in SHAPES.items()}
-    log = read(scripted_log(plainest | choices | {"closing": closing}).text)
+    log = read(scripted_log(PLAINEST | choices | {"closing": closing}).text)
     holds = check(log, "bsp-nonconvex", f_star=0)[0].verdict is Verdict.HOLDS
     assert holds == (closing in HARMLESS_CLOSINGS)
+
+
+@pytest.mark.parametrize("closing", HARMLESS_CLOSINGS, ids=lambda x: x[-40:])
+@pytest.mark.parametrize("ending", ["nan", "grows"])
+def test_no_closing_line_hides_a_divergence(read, ending, closing):
+    choices = {"ending": ending, "closing": closing.format(loss=0.08)}
+    log = read(scripted_log(PLAINEST | choices).text)
+    assert check(log, "bsp-nonconvex", f_star=0)[0].verdict is Verdict.FAILS
