@@ -73,7 +73,7 @@ def find_late_rise(column: str, run: LoggedSeries) -> Finding | None:
         return None
 
     start = np.median(y[:3])
-    for count in np.unique(np.geomspace(1, longest, RISE_LENGTHS).round().astype(int)):
+    for count in np.unique(np.geomspace(1, longest, RISE_LENGTHS).round().astype(int))[::-1]:
         before = y[:-count]
         level = np.median(before[-max(MIN_RECENT, count) :])
         rise = y[-count:].min() - level
