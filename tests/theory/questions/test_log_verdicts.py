@@ -277,12 +277,12 @@ def test_lists_beside_a_curve_are_not_refused(read):
     assert points(read(lines(PLAIN) + f"losses: {[0.5] * 600}")) == [CURVE]
 
 
-@pytest.mark.parametrize("label", ["", "train | "])
-def test_a_restart_after_a_mention_of_validation_names_its_option(label, read):
-    text = 3 * (lines(label + PLAIN) + "wrote model_val.pt\n")
+@pytest.mark.parametrize(("label", "validation"), [("", "val loss 0.5\n"), ("train | ", "")])
+def test_a_restart_after_a_mention_of_validation_names_its_option(label, validation, read):
+    text = 3 * (lines(label + PLAIN) + validation + "wrote model_val.pt\n")
     with pytest.raises(InputError, match="--restarts continue") as refusal:
         read(text)
-    assert ("val_loss" in str(refusal.value)) == (not label)
+    assert "val_loss" not in str(refusal.value)
     assert len(points(read(text, options={"restarts": "continue"}))[0]) == 3 * len(CURVE)
 
 
