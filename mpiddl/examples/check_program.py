@@ -13,20 +13,31 @@ import runpy
 import sys
 from argparse import ArgumentParser
 from collections.abc import Callable
+from dataclasses import fields, is_dataclass, replace
 from functools import partial
+from pathlib import Path
 
 import numpy as np
 from mpi4py import MPI
 from numpy.typing import NDArray
 
 import mpiddl
+from mpiddl.compression.channels import parse_channel
+from mpiddl.errors import MpiddlError
+from mpiddl.names import parse_variant
+from mpiddl.optim.rates import Rate
+from mpiddl.problems import Problem
 
-ROUNDS = 12
-LR = 0.1  # the step size of a variant that names no optimizer
+Array = NDArray[np.float64]
+
+ROUNDS = 12  # after any warm-up
+MAX_WARMUP = 1000  # in rounds; the end of a longer run says little about its start
+LR = 0.1  # for an optimizer that declares no step size
 TOLERANCE = 1e-10  # far above the rounding errors of float64
-LIMITS = f"""\
-This is one run of {ROUNDS} rounds with lr = {LR}, not a proof. It cannot check a server's rank,
+LIMITS = """\
+This is one run of {rounds} rounds with lr = {lr}, not a proof. It cannot check a server's rank,
 your own random draws, results that depend on timing, the bytes sent, or a theorem's assumptions."""
+IN_PLACE_HINT = "What train returns is ignored. It must update x in place, as in x[:] = model."
 
 
 def keyword_argument(text: str) -> tuple[str, object]:
@@ -38,22 +49,84 @@ def keyword_argument(text: str) -> tuple[str, object]:
         raise ValueError(text) from error
 
 
+def warmup_rounds(part: object) -> int:
+    """Return enough rounds for a variant, or a part of one, to reach its last phase."""
+    if isinstance(part, tuple):
+        return sum(map(warmup_rounds, part))
+    if not is_dataclass(part):
+        return 0
+
+    match part:
+        case object(stage_starts=starts):  # a compressor that changes with time
+            own = starts[-1]
+        case object(name="accordion", messages=window):  # it compares two windows
+            own = 2 * window
+        case object(name="growing", period=period, every=every):
+            own = every * (period.bit_length() - 1)
+        case object(name="warmup" | "step", length=length):  # a factor of the step size
+            own = length
+        case object(down=str(channel)):  # a server's replies
+            own = warmup_rounds(parse_channel(channel))
+        case _:
+            own = sum(getattr(part, name, 0) for name in ("after", "every", "warmup", "staleness"))
+    return int(own) + sum(warmup_rounds(getattr(part, field.name)) for field in fields(part))
+
+
+def step_size(variant: mpiddl.Variant) -> float:
+    """Return the inner optimizer's base step size or, if that is absent or 1, the outer one's."""
+    rate = getattr(variant.optimizers.inner, "rate", 1)
+    if rate == 1:
+        rate = getattr(variant.optimizers.outer, "rate", LR)
+    return float(rate.base if isinstance(rate, Rate) else rate)
+
+
+def classifier(comm: MPI.Comm) -> Problem:
+    """Return the problem, whose data differ between the ranks."""
+    return mpiddl.problem("breast_cancer", comm.size, seed=0, sharding="sorted")
+
+
+def largest_difference(comm: MPI.Comm, x: Array, expected: Array) -> float:
+    """Return the largest relative difference between two models on any rank."""
+    difference = np.abs(x - expected).max() / np.abs(expected).max()
+    return float(np.max(comm.allgather(difference)))
+
+
 def relative_difference(
-    comm: MPI.Comm, train: Callable[..., object], variant: mpiddl.Variant
+    comm: MPI.Comm, train: Callable[..., object], variant: mpiddl.Variant, rounds: int = ROUNDS
 ) -> float:
     """Return the largest difference between the models of `train` and of the library."""
-    problem = mpiddl.problem("breast_cancer", comm.size, seed=0, sharding="sorted")
-    expected = mpiddl.run(mpiddl.Run(variant, problem, ROUNDS)).x
+    problem = classifier(comm)
+    expected = mpiddl.run(mpiddl.Run(variant, problem, rounds)).x
 
-    def gradient(x: NDArray[np.float64], t: int) -> NDArray[np.float64]:
+    def gradient(x: Array, t: int) -> Array:
         g = np.empty_like(x)
         list(problem.gradient(x, problem.batch(comm.rank, t), g))  # fills g, layer by layer
         return g
 
     x = problem.start()
-    train(comm, gradient, x, ROUNDS * variant.sync.period, LR)
-    difference = np.abs(x - expected).max() / np.abs(expected).max()
-    return float(np.max(comm.allgather(difference)))
+    returned = train(comm, gradient, x, variant.sync.start(rounds), step_size(variant))
+    difference = largest_difference(comm, x, expected)
+
+    has_other_model = isinstance(returned, np.ndarray) and returned is not x
+    is_untouched = np.array_equal(x, problem.start())
+    if comm.rank == 0 and difference >= TOLERANCE and (has_other_model or is_untouched):
+        print(IN_PLACE_HINT)
+    return difference
+
+
+def compressor_is_idle(comm: MPI.Comm, variant: mpiddl.Variant, rounds: int) -> bool:
+    """Return whether the variant has a compressor without which the run ends the same."""
+    identity = parse_channel("identity")
+    if variant.channel.compressor == identity.compressor:
+        return False
+
+    problem = classifier(comm)
+    try:
+        without = mpiddl.run(mpiddl.Run(replace(variant, channel=identity), problem, rounds)).x
+    except MpiddlError:  # the variant does not run without it
+        return False
+    expected = mpiddl.run(mpiddl.Run(variant, problem, rounds)).x
+    return largest_difference(comm, without, expected) < TOLERANCE
 
 
 def main() -> None:
@@ -63,12 +136,14 @@ def main() -> None:
     if comm.rank > 0:  # rank 0 alone prints help and errors
         parser.error = lambda message: parser.exit()  # type: ignore[method-assign]
     parser.add_argument("program", help="a file that defines train")
-    parser.add_argument("variant", help='such as "local:4 / allreduce"')
+    parser.add_argument("variant", help='such as "local:4 / allreduce" or recipe:fedavg')
     parser.add_argument("arguments", nargs="*", type=keyword_argument, metavar="NAME=VALUE")
     options = parser.parse_args()
 
+    folder = str(Path(options.program).resolve().parent)
+    sys.path.insert(0, folder)  # as `python mine.py` does, for the modules beside the program
     try:
-        variant = mpiddl.Variant.parse(options.variant)
+        variant = parse_variant(options.variant, warns=comm.rank == 0)
         program = runpy.run_path(options.program)
     except (mpiddl.ConfigurationError, OSError, SyntaxError) as error:
         parser.error(str(error))
@@ -80,6 +155,11 @@ def main() -> None:
     if "train" not in program:
         parser.error(f"{options.program} must define train(comm, gradient, x, steps, lr)")
 
+    warmup = warmup_rounds(variant)
+    if warmup > MAX_WARMUP:
+        parser.error(f"cannot run past a warm-up of {warmup} rounds: use {MAX_WARMUP} or fewer")
+    rounds = warmup + ROUNDS
+
     arguments = dict(options.arguments)
     signature = inspect.signature(program["train"])
     try:
@@ -87,21 +167,29 @@ def main() -> None:
     except TypeError as error:
         parser.error(f"train: {error}; pass its arguments after lr as NAME=VALUE")
 
+    train = partial(program["train"], **arguments)
     try:
-        difference = relative_difference(comm, partial(program["train"], **arguments), variant)
-    except mpiddl.ConfigurationError as error:  # the variant's parts do not fit together
+        difference = relative_difference(comm, train, variant, rounds)
+    except MpiddlError as error:  # the variant's parts do not fit together, or it diverges
         parser.error(str(error))
+    sys.path.remove(folder)  # a file there must not hide the package `theory`
+
+    agrees = difference < TOLERANCE
+    if agrees and compressor_is_idle(comm, variant, rounds):
+        parser.error(
+            f"no verdict: {variant.channel} changes nothing on this small model, so a program "
+            "without it would match too; check the rest with identity in its place"
+        )
 
     if comm.rank == 0:
-        agrees = difference < TOLERANCE
         verdict = "MATCHES" if agrees else "DIFFERS from"
         print(f"{options.program} {verdict} {variant} on {comm.size} ranks")
         print(f"relative difference of the models: {difference:.10f}")
-        print(LIMITS, flush=True)
+        print(LIMITS.format(rounds=rounds, lr=step_size(variant)), flush=True)
         if not agrees:
             sys.exit(1)
         print()
-        print(mpiddl.theory_of(options.variant, workers=comm.size))
+        print(mpiddl.theory_of(str(variant), workers=comm.size))
 
 
 if __name__ == "__main__":

@@ -28,6 +28,34 @@ REFUSALS = {
     "missing a required argument: 'period'": ["bsp"],
     "unexpected keyword argument 'k'": [*LOCAL, "k=2"],
     "use ef+": ["local:4 / allreduce / efg+topk:0.1", "period=4"],
+    "cannot run past a warm-up": ["after:5000*topk:0.1", "period=1"],
+    "no verdict": ["ef+powersgd", "period=1"],
+}
+AVERAGES = "(t + 1) % period == 0"
+TOP_4 = """g = gradient(x, t)
+        if t >= 20:
+            g[abs(g).argsort()[:-4]] = 0
+        x -= lr * g"""
+# A variant, the program's period, and an edit that makes the program that variant.
+CORRECT = {
+    "post_local:4,after=20": (4, AVERAGES, f"t < 20 or {AVERAGES}"),
+    "growing:4,every=8": (4, "% period", "% (1 if t < 8 else 2 if t < 24 else 4)"),
+    "after:20*topk:0.1": (1, "x -= lr * gradient(x, t)", TOP_4),
+    "local:4 / sgd:0.3@step:60": (4, "lr *", "lr * 0.1 ** (t // 60) *"),
+    "bsp / sgd:0.3": (1, "", ""),
+    "recipe:fedavg": (4, "def train", "import beside\ndef train"),
+}
+START_AS_PLAIN_SGD = [
+    "after:20*topk:0.1",
+    "ef+after*sign",
+    "bsp / ps:down=diff+after:20*sign",
+    "post_local:4,after=20",
+    "growing:4,every=20",
+    "bsp / sgd:0.1@step:20",
+]
+NOT_IN_PLACE = {
+    "returned": PROGRAM.replace("x[:] =", "x =") + "    return x\n",
+    "rebound": PROGRAM.replace("x -=", "x = x -"),
 }
 DRIVER = """
 import io, json, sys
@@ -56,10 +84,18 @@ def results(tmp_path_factory):
     original.write_text(PROGRAM, "utf-8")
     cases = {case: [str(original), *words] for case, words in (REFUSALS | {"right": LOCAL}).items()}
     cases["other order"] = [str(FOLDER / "dpsgd.py"), "bsp / gossip:ring", "period=1"]
-    for case, edit in SLIPS.items():
-        copy = tmp_path_factory.mktemp("check") / "mine.py"
-        copy.write_text(PROGRAM.replace(*edit), "utf-8")
-        cases[case] = [str(copy), *LOCAL]
+
+    def saved(source):
+        folder = tmp_path_factory.mktemp("check")
+        (folder / "beside.py").touch()
+        (folder / "mine.py").write_text(source, "utf-8")
+        return str(folder / "mine.py")
+
+    cases |= {case: [saved(PROGRAM.replace(*edit)), *LOCAL] for case, edit in SLIPS.items()}
+    cases |= {case: [saved(source), *LOCAL] for case, source in NOT_IN_PLACE.items()}
+    cases |= {variant: [str(original), variant, "period=1"] for variant in START_AS_PLAIN_SGD}
+    for variant, (period, *edit) in CORRECT.items():
+        cases[f"correct {variant}"] = [saved(PROGRAM.replace(*edit)), variant, f"period={period}"]
 
     job = launch(4, ["-m", "mpi4py", "-c", DRIVER, json.dumps(cases)])
     assert job.code == 0, job.all
@@ -75,12 +111,20 @@ def test_a_correct_program_gets_its_theorem(results):
         assert excerpt in output
 
 
-@pytest.mark.parametrize("case", [*SLIPS, "other order"])
+@pytest.mark.parametrize("variant", CORRECT)
+def test_a_program_gets_the_steps_and_the_step_size_of_its_variant(results, variant):
+    output, code = results[f"correct {variant}"]
+    assert code == 0, output
+    assert "MATCHES" in output
+
+
+@pytest.mark.parametrize("case", [*SLIPS, "other order", *START_AS_PLAIN_SGD, *NOT_IN_PLACE])
 def test_another_algorithm_gets_none(results, case):
     output, code = results[case]
     assert code == 1
     assert "DIFFERS" in output
     assert "\ntheorem" not in output
+    assert ("in place" in output) == (case in NOT_IN_PLACE)
 
 
 @pytest.mark.parametrize("reason", REFUSALS)
