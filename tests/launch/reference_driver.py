@@ -52,7 +52,7 @@ CASES = {
     "topk_error_feedback": ({"k": 4}, "residual[indices] = 0", "residual[:] = 0"),
     "qsgd": ({"levels": 32}, "scale + u", "scale + 0.5"),
     "powersgd": ({}, "m = residual + ", "m = "),
-    "choco_sgd": ({"k": 8, "gamma": 0.3}, "2 * public[rank]", "2 * x"),
+    "choco_sgd": ({"k": 8, "gamma": 0.8}, "2 * public[rank]", "2 * x"),
 }
 FLAGS = {"period": "--period", "staleness": "--staleness", "delay": "--staleness"}
 BAD_OPTIONS = [

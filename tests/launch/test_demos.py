@@ -1,6 +1,7 @@
 """The demos need their communication, predict their errors, and print the bytes that they send."""
 
 import re
+from itertools import product
 from types import SimpleNamespace
 
 import numpy as np
@@ -97,11 +98,12 @@ def test_a_delay_beyond_the_limit_of_stability_is_named():
         assert ("diverges" in demo.output) == (abs(roots).max() > 1) == (delay == 16)
 
 
-def formulas_of(name):
+def formulas_of(name, **constants):
     """Return a program's constants and predictions, without starting MPI in this process."""
     source = (FOLDER / f"{name}.py").read_text("utf-8")
     names = {"np": np, "Array": np.ndarray}
     exec(source[source.index("# The demo") : source.index("def main")], names)
+    names.update(constants)
     return SimpleNamespace(**names)
 
 
@@ -119,19 +121,19 @@ def squared_errors(program, targets, noise, **parts):
     algorithm = Algorithm(n, ((slice(0, size), ((size,),)),), **parts, **optimizer)
     objective = SimpleNamespace(x0=np.zeros(size), stochastic=stochastic)
     iterate(algorithm, objective, Draws(1, 0), [0, algorithm.rounds_for(program.STEPS)])
-    return total / n / (program.STEPS / 2)
+    return total / n / (program.STEPS - program.STEPS // 2)
 
 
 def expected_error(program, n, **parts):
     """Return the exact expectation for a linear method: each random number gets its own entry."""
     inputs = np.eye(n * (program.STEPS + 1), n * (program.STEPS + 1) + 1)
-    inputs[:n, -1] = 5  # the targets' mean
+    inputs[:n, -1] = getattr(program, "MEAN_TARGET", 5)
     noise = inputs[n:].reshape(program.STEPS, n, -1)
     return squared_errors(program, inputs[:n], noise, **parts).sum()
 
 
 def agrees(predicted, expected):
-    return predicted == pytest.approx(expected, rel=2e-3)  # most formulas omit the initial error
+    return predicted == pytest.approx(expected, rel=2e-3)  # the lessons omit the initial error
 
 
 @pytest.mark.parametrize(("n", "period"), [(2, 1), (3, 7), (8, 100)])
@@ -175,6 +177,57 @@ def test_the_sums_settle_at_the_closed_forms_of_lessons_3_and_4():
     assert agrees(formulas_of("dpsgd").predicted_error(n, w, 1, False), settled)
 
 
+@pytest.mark.parametrize("steps", [1, 15, 60])
+@pytest.mark.parametrize("lr", [0.001, 0.05, 1, 1.9, 2, 3])
+def test_the_linear_predictions_are_exact_at_other_constants(lr, steps):
+    n = 4
+    ring = sum(np.roll(np.eye(n), shift, axis=0) for shift in (-1, 0, 1)) / 3
+    eigenvalues = np.linalg.eigvalsh(ring)[:-1]
+    gossip = {"architecture": "gossip", "matrices": (ring,), "period": 3}
+    for name, arguments, parts in [
+        ("ring_allreduce", [4], {"period": 4}),
+        ("sync_server", [7], {"architecture": "ps", "period": 7}),
+        ("pipelined_allreduce", [1], {"staleness": 1}),
+        ("dpsgd", [eigenvalues, 3, False], gossip | {"options": {"order": "cta"}}),
+        ("dpsgd", [eigenvalues, 3, True], gossip | {"options": {"order": "atc"}}),
+    ]:
+        program = formulas_of(name, LR=lr, STEPS=steps, MEAN_TARGET=2)
+        expected = expected_error(program, n, **parts)
+        assert program.predicted_error(n, *arguments) == pytest.approx(expected), name
+
+
+@pytest.mark.parametrize("ranks", sweep(quick=[1], full=[1, 2, 4]))
+def test_qsgd_predicts_within_5_percent_or_says_why_not(ranks):
+    runs = {}
+    for levels, lr, steps in product([1, 8, 127, 5000], [0.01, 0.3, 2], [10, 60]):
+        runs[levels, lr, steps] = [
+            "qsgd",
+            ("LEVELS = 32", f"LEVELS = {levels}"),
+            ("LR = 0.1", f"LR = {lr}"),
+            ("STEPS = 120", f"STEPS = {steps}"),
+        ]
+    for (levels, lr, _), demo in run_demos(ranks, runs).items():
+        if "no prediction: " in demo.output:
+            assert (levels, lr) not in [(8, 0.01), (127, 0.01), (127, 0.3)]
+        else:
+            measured, predicted = demo.numbers("mean squared error")
+            assert measured == pytest.approx(predicted, rel=0.05)
+
+
+def test_qsgd_takes_one_draw_for_all_entries():
+    draws = {"scalar": "0.5", "array": "np.full(SIZE, 0.5)"}
+    runs = {key: ["qsgd", ("xp.asarray(rng.random(SIZE))", draw)] for key, draw in draws.items()}
+    demos = run_demos(1, runs)
+    assert demos["scalar"] == demos["array"]
+
+
+def test_choco_is_worse_with_three_times_its_consensus_step_or_a_third():
+    small = ("SIZE = 10_000", "SIZE = 1000")
+    runs = {by: ["choco_sgd", small, ("shape) / 3", f"shape) / {by}")] for by in (1, 3, 9)}
+    demos = run_demos(3, runs)
+    assert min(demos[1].error, demos[9].error) > 2 * demos[3].error
+
+
 @pytest.mark.parametrize("n", [1, 2])
 def test_theory_has_the_prediction_for_qsgd(n):
     program = formulas_of("qsgd")
@@ -187,6 +240,8 @@ def test_theory_has_the_prediction_for_qsgd(n):
 @pytest.mark.parametrize(
     "name", [*sorted(DEPEND_ON_TIMING), "topk_error_feedback", "powersgd", "choco_sgd"]
 )
-def test_theory_has_the_yardstick(name):
-    program = formulas_of(name)
-    assert agrees(program.synchronous_error(3), expected_error(program, 3))
+@pytest.mark.parametrize(("lr", "steps"), [(0.1, 120), (0.001, 60), (0.1, 15), (1, 15), (3, 60)])
+def test_theory_has_the_yardstick(name, lr, steps):
+    program = formulas_of(name, LR=lr, STEPS=steps)
+    yardstick = program.synchronous_error(3, initial_error=5**2 + 1 / 3)
+    assert yardstick == pytest.approx(expected_error(program, 3))
