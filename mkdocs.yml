@@ -43,6 +43,7 @@ nav:
       - course/9-overlap.md
       - course/10-table-of-rates.md
       - course/11-proof-to-network.md
+      - course/12-which-is-fastest.md
       - The notebook: course/notebook.md
       - course/own-program.md
       - course/algorithms.md

@@ -77,9 +77,10 @@ def test_the_default_run_is_short_and_prints_the_rows_that_are_shown(tmp_path: P
     shown = block("text", "HOLDS: theory")
     assert not missing(shown, job.out)
     assert missing(shown.replace("1.00", "1.01"), job.out)
+    assert not missing(block("text", "speed-up", guide("course/12-which-is-fastest")), job.out)
 
     lines = job.out.splitlines()
-    assert len(lines) <= 90
+    assert len(lines) <= 110
     assert all(len(line) <= 100 for line in lines if str(tmp_path) not in line)
 
 

@@ -15,6 +15,8 @@ from bench.harness.variants import NAMED_VARIANTS, VariantSpec
 from mpiddl.arrays import Array
 
 MIN_PROGRESS = 1e-6  # relative; a target that is closer to the start may be met by rounding
+MIN_LEAD = 0.05  # relative; costs that are closer tie, since they are interpolated between rounds
+ROUNDING = 1e-9  # relative; a default target is a point of BSP's curve, computed on another rank
 
 
 @dataclass(frozen=True)
@@ -72,15 +74,29 @@ def common_target(
     return below_start(Target(float(finite[spec][half]), description), float(finite[spec][0]))
 
 
+def crossing(gaps: Array, target: float) -> float | None:
+    """Return the fractional index at which `gaps` first falls to `target`, or None."""
+    below = np.flatnonzero(gaps <= target + ROUNDING * abs(target))
+    if not below.size:
+        return None
+
+    first = int(below[0])
+    if first == 0 or not gaps[first] < target - ROUNDING * abs(target) < gaps[first - 1]:
+        return float(first)
+    return first - float((target - gaps[first]) / (gaps[first - 1] - gaps[first]))
+
+
+def value_at(column: Array, index: float) -> float:
+    """Interpolate a column of a curve linearly at a fractional index."""
+    return float(np.interp(index, np.arange(len(column)), column))
+
+
 def cost_to_target(outcomes: Sequence[Outcome], target: Target | None) -> TargetCost | None:
-    """Return the time and bytes at the first snapshot that meets `target`, or None."""
-    if target is None:
+    """Return the time and bytes until `target`, interpolated between snapshots, or None."""
+    index = crossing(_gaps(outcomes), target.value) if target else None
+    if index is None:
         return None
-    below_target = _gaps(outcomes) <= target.value
-    if not below_target.any():
-        return None
-    first = int(np.argmax(below_target))
     return TargetCost(
-        seconds=float(_mean(outcomes, "seconds")[first]),
-        bytes=float(_mean(outcomes, "bytes")[first]),
+        seconds=value_at(_mean(outcomes, "seconds"), index),
+        bytes=value_at(_mean(outcomes, "bytes"), index),
     )

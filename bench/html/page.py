@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 
 from bench.harness.families import MEANING_OF_HOLDS
 from bench.html import cells as method_grid
-from bench.html import checks, costs, curves, graphs, rates, schedules, tables, timelines
+from bench.html import checks, costs, curves, fastest, graphs, rates, schedules, tables, timelines
 from bench.html import evidence as figures
 from bench.html.markup import Markup, document, element, intro, join
 from bench.html.pictures import can_draw
@@ -54,6 +54,9 @@ def page(results: ResultFolder) -> str:
     """Return the report of a result folder as an HTML document."""
     with_plots = can_draw()
     sections = [*_problems(results, with_plots), *_bounds(results, with_plots)]
+    if results.speedups:
+        content = fastest.section(results.speedups, with_plots)
+        sections.append(("fastest", "Which method is fastest", content))
     if results.rates:
         sections.append(("rates", "Table of rates", rates.section(results.rates, with_plots)))
     if results.schedules:
@@ -94,6 +97,7 @@ def _summary(results: ResultFolder) -> Markup:
     exponent_verdicts = measured_verdicts(results.rates)
     outcomes.update((verdict, "exponent") for verdict in exponent_verdicts)
     outcomes.update((record.verdict, "step time") for record in results.schedules)
+    outcomes.update((cell.verdict, "round time") for cell in results.speedups if cell.verdict)
 
     sizes = Counter(row.problem for row in results.rows)
     tables_text = (f"{count(size, 'variant')} on {problem}" for problem, size in sizes.items())
@@ -167,12 +171,15 @@ def _describe_problem(results: ResultFolder, name: str, rows: Sequence[RowRecord
     f_star = problem.f_star
     meaning = problem.target_meaning
     target = rows[0].target
+    run = results.machine.run
 
     facts = [
         problem.model_kind.capitalize(),
         f"d = {format_plain(problem.d)}; {format_plain(problem.n)} workers",
         f"{format_plain(problem.steps)} gradients each",
         None if gradient_seconds is None else f"{seconds(gradient_seconds)} per gradient",
+        f"stragglers: {run.stragglers}" if run.stragglers else "equally fast workers",
+        f"simulated network: {run.network.name}" if run.network else None,
         "f* unknown: the loss is shown" if f_star is None else f"f* = {f_star:.4g}",
         None if target is None else f"target: {scientific(target)}{meaning and f', {meaning}'}",
         _describe_step_sizes(results, name, rows),

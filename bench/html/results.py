@@ -21,6 +21,7 @@ from bench.output.schema import (
     ProblemSettings,
     ReplayRecord,
     RowRecord,
+    SpeedupRecord,
     VerdictRecord,
     build,
 )
@@ -45,6 +46,7 @@ class ResultFolder:
     bounds: list[BoundRecord] = field(default_factory=list)
     rates: list[ExponentRecord] = field(default_factory=list)
     schedules: list[ScheduleRecord] = field(default_factory=list)
+    speedups: list[SpeedupRecord] = field(default_factory=list)
 
     @property
     def problems(self) -> list[str]:
@@ -72,6 +74,7 @@ def read(folder: Path) -> ResultFolder:
         bounds=_records(BoundRecord, folder / "bounds.json", optional=True),
         rates=_records(ExponentRecord, folder / "rates.json", optional=True),
         schedules=_records(ScheduleRecord, folder / "schedules.json", optional=True),
+        speedups=_records(SpeedupRecord, folder / "fastest.json", optional=True),
     )
 
 

@@ -41,6 +41,8 @@ COLUMNS = (
     ("MPI vs simulator", "whether the MPI and simulated curves are bitwise identical"),
 )
 MAIN_COLUMNS = 10  # so many fit on one line at 1,280 pixels; a variant's details have them all
+LOWEST_MARK = "★", "has the lowest final {gap}."
+TIE_MARK = "=", "marks a tie for the lowest final {gap}: the 95 % intervals overlap."
 OUTCOME_MARKS = {"HOLDS": "✓", "FAILS": "✗", "UNDECIDED": "?"}
 
 
@@ -96,10 +98,14 @@ def variants(rows: Sequence[RowRecord], problem: str, gap: str) -> Markup:
     for name, tooltip in compress(COLUMNS, shown):
         headers.append(element("th", gap if name == "gap" else name, scope="col", title=tooltip))
 
+    lowest = _lowest(rows)
+    mark, meaning = LOWEST_MARK if len(lowest) == 1 else TIE_MARK
+
     by_family: dict[str, list[Markup]] = {family: [] for family in FAMILIES}
     for row, row_values in zip(rows, values, strict=True):
         data = (element("td", value) for value in compress(row_values, shown))
-        line = element("tr", _name(row), *data, class_="best" if row.is_best else None)
+        title = _name(row, mark if row in lowest else "")
+        line = element("tr", title, *data, class_="best" if [row] == lowest else None)
         by_family[family_of(row.synchronization, row.architecture, row.compressor)].append(line)
 
     body = []
@@ -108,7 +114,17 @@ def variants(rows: Sequence[RowRecord], problem: str, gap: str) -> Markup:
             heading = element("th", family, colspan=1 + sum(shown))
             body += [element("tr", heading, class_="family"), *lines]
     table = data_table(f"Variants on {problem}", headers, body, "variants")
-    return scrollable(table, f"table of variants on {problem}")
+    legend = element("p", f"{mark} {meaning.format(gap=gap)}", class_="note") if lowest else None
+    return join([scrollable(table, f"table of variants on {problem}"), legend])
+
+
+def _lowest(rows: Sequence[RowRecord]) -> list[RowRecord]:
+    """Return the row with the lowest gap, and all whose intervals overlap with its own."""
+    best = next((row for row in rows if row.is_best), None)
+    if best is None or best.gap is None:
+        return []
+    limit = best.gap_high or best.gap
+    return [row for row in rows if row.gap is not None and (row.gap_low or row.gap) <= limit]
 
 
 def all_figures(row: RowRecord, gap: str) -> Markup:
@@ -125,10 +141,10 @@ def _anchor(row: RowRecord) -> str:
     return quote(f"{row.problem}/{row.name}", errors="backslashreplace")
 
 
-def _name(row: RowRecord) -> Markup:
-    star = element("span", "★ ", element("span", "best", class_="visually-hidden"), class_="star")
+def _name(row: RowRecord, mark: str) -> Markup:
+    prefix = element("span", f"{mark} ", class_="star") if mark else None
     link = element("a", row.name, href=f"#{_anchor(row)}")
-    return element("th", star if row.is_best else None, link, scope="row", title=row.variant)
+    return element("th", prefix, link, scope="row", title=row.variant)
 
 
 def _cells(row: RowRecord) -> list[_Cell]:

@@ -47,4 +47,10 @@ def test_a_dropped_residual_in_the_library_fails_its_row_and_the_run(tmp_path):
     assert simulated == {"n"}  # 8 and 16 workers
     sources = {(record["backend"], record["compressor"]) for record in records}
     assert sources == {("recursion", ""), ("recursion", "random-k")}
-    assert "Table of rates" in (tmp_path / "report.html").read_text("utf-8")
+    page = (tmp_path / "report.html").read_text("utf-8")
+    assert "Table of rates" in page
+
+    # The same job has the table of speed-ups, whose times this bug does not change.
+    assert "6 round times: 6 hold" in job.out
+    assert "Which method is fastest" in page
+    assert len(json.loads((tmp_path / "fastest.json").read_text("utf-8"))) == 3 * 4

@@ -10,6 +10,7 @@ laws.json        default run only: the scaling laws
 bounds.json      default run only: the proved bounds
 rates.json       default run only: the exponents of the table of rates
 schedules.json   default run only: step times and timelines of the seven methods
+fastest.json     default run only: the speed-up of each method on each cluster
 verdicts.json    the claims, with their outcomes and plot data
 timelines.json   computation and message intervals under every schedule
 replays/*.json   recordings of asynchronous MPI runs, with their event logs

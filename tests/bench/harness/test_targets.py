@@ -50,13 +50,19 @@ def test_where_all_runs_diverge_there_is_no_target():
     assert cost_to_target([diverged], None) is None
 
 
-@pytest.mark.parametrize(("target", "clock"), [(9.0, 0), (8.5, 1), (7.0, 2), (5.0, 4), (4.9, None)])
-def test_the_target_is_reached_at_the_first_snapshot_at_or_below_it(target, clock):
+@pytest.mark.parametrize(("target", "clock"), [(9, 0), (8.75, 0.25), (7, 2), (5, 4), (4.9, None)])
+def test_the_target_is_reached_between_two_snapshots(target, clock):
     took = cost_to_target([outcome([9, 8, 7, 6, 5])], common_target(target, {}))
     if clock is None:
         assert took is None
     else:
         assert (took.seconds, took.bytes) == (clock, 10.0 * clock)
+
+
+@pytest.mark.parametrize("error", [-1e-5, 1e-5])
+def test_a_curve_that_just_misses_a_snapshot_pays_no_whole_interval(error):
+    took = cost_to_target([outcome([9, 8, 7 + error, 6])], common_target(7.0, {}))
+    assert took.seconds == pytest.approx(2, abs=1e-4)
 
 
 def test_seeds_are_judged_by_their_mean():
@@ -67,7 +73,7 @@ def test_seeds_are_judged_by_their_mean():
 
 def test_a_run_can_reach_the_target_before_it_diverges():
     took = cost_to_target([outcome([9, 1, float("nan")])], common_target(2.0, {}))
-    assert took.seconds == 1.0
+    assert took.seconds == 7 / 8
     assert not isnan(took.bytes)
 
 
@@ -75,5 +81,6 @@ def test_f_star_is_subtracted():
     objective = problem("breast_cancer", 2, 0)
     f_star = objective.constants.f_star
     runs = [outcome([1.0, f_star + 0.5], name="breast_cancer")]
-    assert cost_to_target(runs, common_target(0.51, {})).seconds == 1.0
+    seconds = cost_to_target(runs, common_target(0.51, {})).seconds
+    assert seconds == pytest.approx(1 - 0.01 / (0.5 - f_star))
     assert cost_to_target(runs, common_target(0.49, {})) is None

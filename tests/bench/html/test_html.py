@@ -142,7 +142,7 @@ def test_every_variant_verdict_and_plot_is_shown(folder, unchanged):
     for graph in ("ring", "path", "torus", "hypercube", "complete", "star", "exponential"):
         assert graph in page.text
     assert page.tags["figure"] >= 3 + 2 + 7 + 2  # architectures, claims, graphs, replays
-    assert page.text.count("★") == 1
+    assert page.text.count("marks a tie for the lowest") == 1
 
 
 def test_every_plot_has_alternative_text(unchanged):
@@ -342,6 +342,17 @@ def test_the_command_prints_the_path_of_the_page(folder):
     assert run.returncode == 0, run.stderr
     assert "report.html" in run.stdout
     assert not check((folder / "report.html").read_text("utf-8")).faults()
+
+
+@pytest.mark.parametrize(("gap", "marks"), [(1.03, ["=", "="]), (1.05, ["★"])])
+def test_only_a_clear_lead_gets_the_star_and_every_mark_has_a_legend(gap, marks):
+    def row(name, gap):
+        values = {"gap": gap, "gap_low": gap - 0.02, "gap_high": gap + 0.02, "is_best": gap == 1}
+        return RowRecord("p", name, "bsp", "bsp", "allreduce", "identity", 4, 8, **values)
+
+    page = variants([row("a", 1), row("b", gap), row("c", 2)], "p", "f")
+    assert re.findall('class="star">(.)', page) == marks
+    assert f'class="note">{marks[0]} ' in page
 
 
 def test_every_cell_of_the_table_stands_under_its_heading():

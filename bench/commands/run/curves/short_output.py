@@ -3,6 +3,8 @@
 from collections.abc import Mapping, Sequence
 from math import isfinite
 
+from rich.console import Console
+
 from bench.commands.run.curves.rows import CheckedRow
 from bench.commands.run.curves.terminal import (
     NAME_WIDTH,
@@ -15,17 +17,16 @@ from bench.commands.run.curves.terminal import (
 )
 from bench.harness.families import SUMMARIES
 from bench.output.schema import EVIDENCE_LABELS, BoundRecord, LawRecord
-from bench.perfmodel.cluster import NamedNetwork
 from bench.predictions.checks import Status
 from bench.predictions.tables import ProblemTable
 
 NAME_AND_SUMMARY_WIDTH = NAME_WIDTH + 1 + max(map(len, SUMMARIES.values()))
 WORKERS_COLUMN = Column("", "n", 2)
-LINEAR_COLUMNS = Column("gap/bsp", "measured", 8), Column("gap/bsp", "predicted", 9)
-OTHER_COLUMNS = Column("final", "loss/bsp", 8), Column("test", "accuracy", 9)
+LINEAR_COLUMNS = Column("", "gap/bsp", 7), Column("", "predicted", 9)
+OTHER_COLUMNS = Column("", "loss/bsp", 8), Column("", "test acc.", 9)
+TARGET_BYTES_COLUMN = Column("", "bytes to target", 15)
 LEGEND = (
-    "gap/bsp is the final gap relative to bsp; lower is better. n counts workers. Times are "
-    "simulated.",
+    "gap/bsp is the measured final gap relative to bsp; lower is better. n counts workers.",
     "'reference': the MPI run equals a NumPy version. 'theory': that also follows a predicted "
     "curve.",
 )
@@ -35,6 +36,10 @@ class ShortPrinter(Printer):
     """Leaves out most columns, and the laws and bounds that hold."""
 
     verbose = False
+
+    def __init__(self, console: Console, shows_times: bool = False) -> None:
+        super().__init__(console)
+        self.shows_times = shows_times
 
     def start_table(self, first: CheckedRow) -> None:
         """Print the problem, what `bsp` reaches on it, and the titles."""
@@ -52,9 +57,8 @@ class ShortPrinter(Printer):
         if table.is_linear:
             self.text(*LEGEND)
         columns = LINEAR_COLUMNS if table.is_linear else OTHER_COLUMNS
-        self._titles(
-            "variant", WORKERS_COLUMN, *columns, *TARGET_COLUMNS, name_width=NAME_AND_SUMMARY_WIDTH
-        )
+        costs = TARGET_COLUMNS if self.shows_times else (TARGET_BYTES_COLUMN,)
+        self._titles("variant", WORKERS_COLUMN, *columns, *costs, name_width=NAME_AND_SUMMARY_WIDTH)
 
     def row(self, row: CheckedRow) -> None:
         """Print one line and, unless the row holds, its variant and all reasons."""
@@ -68,9 +72,15 @@ class ShortPrinter(Printer):
             cells.append(ratio_text(record["predicted_gap_over_bsp"]))
         else:
             cells.append(f"{record['accuracy']:.1%}" if isfinite(record["accuracy"]) else "-")
+        milliseconds, sent = target_cells(row)
+        if self.shows_times:
+            cells += [milliseconds, sent]
+        else:
+            cells.append("never" if milliseconds == "never" else sent)
+
         evidence = EVIDENCE_LABELS.get(record["evidence"], record["evidence"])
         verdict = f"{row.verdict}: {evidence}" if evidence else row.verdict
-        self._line(f"{row.name:{NAME_WIDTH}} {summary}", cells + target_cells(row), verdict)
+        self._line(f"{row.name:{NAME_WIDTH}} {summary}", cells, verdict)
 
         if row.verdict != "HOLDS":
             self.text(f"  {record['variant']}")
@@ -92,10 +102,6 @@ class ShortPrinter(Printer):
         """Print the proved bounds that do not hold."""
         if doubtful := [bound for bound in bounds if bound.verdict != "HOLDS"]:
             super().bounds(doubtful)
-
-    def legend(self, rows: Sequence[CheckedRow], network: NamedNetwork) -> None:
-        """End the tables, which have no footnotes."""
-        self.text("")
 
     def winners(self, rows: Sequence[CheckedRow]) -> None:
         """Leave the ranking to the columns."""

@@ -70,7 +70,7 @@ def test_rows_that_all_have_one_step_size_set_the_target_and_are_ranked(tmp_path
     text, rows = bench(tmp_path, "recipe:fedavg:0.05", "recipe:bsp_a2a:0.05")
     assert "size 0.05), in simulated runs" in text
     assert "own step size" not in text
-    assert "breast_cancer, at step size 0.05: " in text
+    assert "breast_cancer, at step size 0.05:" in text
     assert sum(row["best"] for row in rows) == 1
 
 
@@ -96,6 +96,18 @@ def test_only_crowded_cores_start_with_a_short_wave(ranks_per_core, rows, sizes)
     waves = _waves(SimpleNamespace(size=32, ranks_per_core=ranks_per_core), rows)
     assert [*map(len, waves)] == sizes
     assert [index for wave in waves for index in wave] == [*range(rows)]
+
+
+@pytest.mark.slow
+def test_equal_curves_tie(tmp_path, monkeypatch):
+    monkeypatch.setattr("bench.commands.run.curves.timing.MAX_GRADIENTS", 100)
+    text, (bsp, *others) = bench(tmp_path, "bsp", "fp16", "bsp / allreduce / bf16")
+    assert "first: bsp and fp16 and bsp / allreduce / bf16 (a tie, within 5%)" in text
+    assert others[-1]["runs"] == 8
+    for row in others:
+        assert row["gap_over_bsp"] == pytest.approx(1, abs=0.01)
+        share = row["bytes_to_target"] / row["total_bytes"]
+        assert share == pytest.approx(bsp["bytes_to_target"] / bsp["total_bytes"], rel=0.01)
 
 
 @pytest.mark.slow

@@ -67,7 +67,7 @@ def test_the_unit_of_the_labels_changes_no_verdict_and_no_cost(scale):
     row = gossip_row(scale)
     assert_is_sound(row)
     assert row.record["evidence"] == "theory"
-    assert row.target_cost == gossip_row(1).target_cost
+    assert vars(row.target_cost) == pytest.approx(vars(gossip_row(1).target_cost))
     assert row.gap.value / scale**2 == pytest.approx(gossip_row(1).gap.value)
 
 
@@ -87,7 +87,10 @@ def test_a_wrong_curve_fails_in_any_unit(scale):
 def test_the_unit_of_a_column_fails_no_row(loss, scale):
     rows = judged(raw_data(column_scale=scale, loss=loss), "bsp")
     assert_is_sound(rows[0])
-    assert ("limited most by feature 2" in small_step_notice(rows)) == (scale > 1)
+
+    # The classifier needs that column: without it, its loss would be 0.62 instead of 0.58.
+    helps_to_leave_out = scale > 1 and loss == "least_squares"
+    assert ("limited most by feature 2" in small_step_notice(rows)) == helps_to_leave_out
 
 
 def test_the_order_of_the_variants_changes_no_cost():
@@ -125,6 +128,22 @@ def test_a_rare_category_that_slows_training_is_named(tmp_path):
     colours = ["red", "blue"] * 300
     assert not notice(colours)
     assert "limited most by category 'pink' of column 2 ('colour')" in notice([*colours, "pink"])
+
+
+def test_a_column_is_not_blamed_if_training_is_as_slow_without_it():
+    features = np.random.default_rng(1).random((200, 16)) < [*[0.7] * 14, 1, 0.03]
+    labels = features[:, :3].sum(axis=1) > features[:, 3:6].sum(axis=1)
+    data = datasets.from_arrays(1.0 * features, labels, "logistic", "raw")
+    assert "limited most by" not in small_step_notice(judged(data, "bsp"))
+
+
+@pytest.mark.parametrize("grid", [None, (0.1, 0.2)])
+def test_few_runs_are_paired_with_bsp_only_if_they_resemble_it(grid):
+    names = "bsp / allreduce / bf16", "bsp / ps:servers=1 / bf16"  # with other batches
+    alike, unlike = judged(raw_data(), *names, grid=grid)
+    assert alike.record["gap_over_bsp"] == pytest.approx(1, abs=0.01)
+    assert alike.correction[-1] != pytest.approx(1, abs=0.01)
+    assert (unlike.correction == 1).all()
 
 
 def test_an_exact_formula_is_not_blamed_for_outliers():

@@ -8,10 +8,12 @@ import pytest
 from rich.console import Console
 
 from bench import cli
+from bench.commands.run.curves.results import RunOutput
 from bench.commands.run.curves.short_output import ShortPrinter
 from bench.harness.families import SUMMARIES
 from bench.output.console import Progress
 from bench.output.schema import BoundRecord
+from bench.perfmodel.cluster import NETWORKS
 from bench.predictions.checks import Check, Status
 from bench.predictions.tables import LINEAR_ROWS, NEURAL_ROWS
 from tests.bench.commands.run.test_large_data import checked_row
@@ -45,16 +47,28 @@ def test_every_default_row_has_a_summary():
 def test_a_row_has_one_line_unless_it_fails():
     row = checked_row(table_of(steps=8), "local-4")
     lines = printed(table, row)
-    assert len(lines) == 8
+    assert len(lines) == 7
     assert max(map(len, lines)) <= 100
     assert "from 0.593 to" in lines[2]  # log 2 - f*
     assert lines[-1].endswith("HOLDS: theory")
 
     row.checks["bytes"] = Check(Status.FAILED, "too many")
     row.checks["simulator"] = Check(Status.FAILED, "differs")
-    failure = " ".join(printed(table, row)[7:])
+    failure = " ".join(printed(table, row)[6:])
     for text in "FAILS", "local:4 / allreduce", "too many", "differs":
         assert text in failure
+
+
+@pytest.mark.slow
+def test_times_appear_only_on_request_and_below_their_cluster():
+    row = checked_row(table_of(steps=8), "bsp")
+    requests = "--verbose", "--variant bsp", "--problem iso", "--network 1,1", "--compute 0"
+    for options in "", "--stragglers constant:1", *requests:
+        console = Console(file=StringIO(), width=100)
+        RunOutput(cli.parse(options.split()), console, {}, NETWORKS["10gbe"]).add_row(row)
+        above, column, _ = console.file.getvalue().partition("ms to")
+        assert bool(column) == bool(options)
+        assert ("network 10gbe; stragglers lognormal" in above) == bool(options)
 
 
 @pytest.mark.parametrize("verdict", ["FAILS", "UNDECIDED"])
