@@ -22,6 +22,7 @@ MIN_RATE = 20_000  # messages per second
 
 GROWTH_VARIANTS = {
     "ring gossip": "bsp / gossip:ring",
+    "pairwise gossip": "asp / pairwise:ring",
     "one server, bsp": "bsp / ps:servers=1",
     "one server, asp": "asp / ps:servers=1",
 }
