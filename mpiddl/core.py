@@ -46,9 +46,10 @@ def replica_for(
     """Return the vectors that `variant` needs, with the initial model `x0` (d,); collective.
 
     With `in_place`, the caller gives up `x0`, and a finite gradient in each step, and waits for the
-    step to end. A user's architecture never works in place: it may read any vector at any time.
+    step to end. That needs an architecture whose own class sets `supports_in_place`. A subclass
+    does not inherit it, since it may read any vector at any time.
     """
-    in_place = in_place and type(variant.architecture).__module__.startswith("mpiddl.")
+    in_place = in_place and vars(type(variant.architecture)).get("supports_in_place", False)
     has_inner = variant.optimizers.inner is not None
     # In place, the update overwrites the gradient once the inner optimizer has applied that.
     accumulate = not in_place if has_inner else variant.sync.period > 1

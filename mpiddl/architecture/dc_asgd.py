@@ -17,6 +17,7 @@ decodes it, after any compression.
 
 from dataclasses import dataclass, field
 from math import isfinite
+from typing import ClassVar
 
 from mpiddl.architecture import ExchangeContext, architectures
 from mpiddl.architecture.checks import require_gradients, require_staleness
@@ -44,6 +45,8 @@ class DelayCompensated(ServerArchitecture):
 
     lam: float = 0.04
     decay: float = field(default=0.0, kw_only=True)
+
+    supports_in_place: ClassVar[bool] = True
 
     def __post_init__(self) -> None:
         super().__post_init__()

@@ -15,6 +15,7 @@ C(Z_t) - C(Z_t). Local steps and any inner optimizer are supported.
 """
 
 from dataclasses import dataclass
+from typing import ClassVar
 
 from mpiddl.architecture import ExchangeContext, architectures
 from mpiddl.architecture.checks import require_identity_outer, require_model_exchange
@@ -34,6 +35,8 @@ from mpiddl.synchronization import Synchronization
 @dataclass(frozen=True)
 class DCD(GraphArchitecture):
     """Compress the change due to mixing and the local step, then send and apply it."""
+
+    supports_in_place: ClassVar[bool] = True
 
     def check(
         self, channel: Channel, optimizers: Optimizers, sync: Synchronization, size: int

@@ -55,6 +55,7 @@ class Dynamic(ServerlessArchitecture):
     # workers update their own models between synchronizations
     sends_gradients: ClassVar[bool] = False
     global_mean: ClassVar[bool] = True
+    supports_in_place: ClassVar[bool] = True
 
     def __post_init__(self) -> None:
         if not is_number(self.threshold) or not self.threshold >= 0:

@@ -17,6 +17,7 @@ inner optimizer are supported.
 """
 
 from dataclasses import dataclass
+from typing import ClassVar
 
 from mpiddl.architecture import ExchangeContext, architectures
 from mpiddl.architecture.dcd import DCD
@@ -30,6 +31,8 @@ from mpiddl.replica import Exchange
 @dataclass(frozen=True)
 class ECD(DCD):
     """Send extrapolated models and mix the resulting estimates; same requirements as `DCD`."""
+
+    supports_in_place: ClassVar[bool] = True
 
     def open(self, context: ExchangeContext) -> Exchange:
         """Return the exchange of one bucket."""

@@ -146,6 +146,8 @@ class ParameterServer(ServerArchitecture):
 
     backup: int = 0
 
+    supports_in_place: ClassVar[bool] = True
+
     def __post_init__(self) -> None:
         super().__post_init__()
         what = "ps requires the number of backup workers to be an integer"

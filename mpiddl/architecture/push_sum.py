@@ -27,7 +27,7 @@ from __future__ import annotations
 
 from collections.abc import Generator, Sequence
 from dataclasses import dataclass, replace
-from typing import Any, cast
+from typing import Any, ClassVar, cast
 
 import numpy as np
 
@@ -176,6 +176,8 @@ class WeightedState:
 @dataclass(frozen=True)
 class PushSum(GraphArchitecture):
     """Distribute the model and the push-sum weight among the out-neighbours."""
+
+    supports_in_place: ClassVar[bool] = True
 
     def check(
         self, channel: Channel, optimizers: Optimizers, sync: Synchronization, size: int

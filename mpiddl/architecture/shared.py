@@ -41,6 +41,7 @@ class Shared(ServerlessArchitecture):
     sends_gradients: ClassVar[bool] = True
     global_mean: ClassVar[bool] = True
     shares_memory: ClassVar[bool] = True
+    supports_in_place: ClassVar[bool] = True
 
     def check(
         self, channel: Channel, optimizers: Optimizers, sync: Synchronization, size: int

@@ -13,6 +13,7 @@ several local steps are weighted the same way.
 """
 
 from dataclasses import dataclass
+from typing import ClassVar
 
 from mpiddl.architecture import ExchangeContext, architectures
 from mpiddl.architecture.checks import require_staleness
@@ -28,6 +29,8 @@ from mpiddl.synchronization import Synchronization
 @dataclass(frozen=True, kw_only=True)
 class StalenessAware(ServerArchitecture):
     """Parameter server that weights each push by the inverse of its delay."""
+
+    supports_in_place: ClassVar[bool] = True
 
     def check(
         self, channel: Channel, optimizers: Optimizers, sync: Synchronization, size: int
