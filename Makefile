@@ -64,6 +64,8 @@ PYTEST := python -m pytest -q -n auto --dist loadgroup --no-loadscope-reorder
 .PHONY: help bench cells compressors survey verify-theory mutants speed peers cluster test test-slow test-full test-mpi test-cupy gpu-check check docs clean
 
 help:  ## this list
+	@echo "Start with make bench, make verify-theory, or the plain programs: python -m mpiddl.reference"
+	@echo
 	@sed -n 's/^\([a-z-]*\):.*## /  make \1 \t/p' Makefile | expand -t 24
 	@echo
 	@echo "  NP=4                ranks (32 for bench, 8 for verify-theory, 4 for cells, 2 for compressors, 4, 8 and 32 for speed, 2 and 4 for peers)"

@@ -255,3 +255,11 @@ def test_a_cell_runs_as_typed_and_links_to_a_program_that_is_tested_as_such(vari
 
     cases = [case for case in CASES if case.split()[0] == program]
     assert kind(variant) in [kind(reference_driver.variant_of(case)) for case in cases]
+
+
+@pytest.mark.slow
+def test_the_package_lists_every_program_once():
+    job = launch(2, ["-m", "mpiddl.reference"])
+    assert job.code == 0, job.all
+    listed = re.findall(r"^    (\w+) .* \d$", job.out, re.M)
+    assert sorted(listed) == sorted([*PROGRAMS, "schedules"])
