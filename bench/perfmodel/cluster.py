@@ -41,6 +41,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, NamedTuple, Protocol
 
+from bench.perfmodel.speeds import BITS_PER_BYTE, SPEED, bits_per_second
 from mpiddl.comm.simulated import Network
 from mpiddl.errors import ConfigurationError
 from mpiddl.inputs.errors import check_size, escaped
@@ -183,6 +184,7 @@ class Cluster:
     gpudirect: bool = False  # whether NICs read GPU memory directly
     fabric: Fabric = FatTree()
     gpus_busy: bool = False  # whether they compute while they send
+    has_own_gamma: bool = False  # whether the link's gamma was given or measured, and is no default
 
     def __post_init__(self) -> None:
         if min(self.nodes, self.gpus, self.nics) < 1:
@@ -248,14 +250,16 @@ NETWORKS = {
 
 
 def is_file(text: str) -> bool:
-    """Return whether `text` is a path: it ends with .toml or contains a slash."""
-    return text.lower().endswith(".toml") or "/" in text
+    """Return whether `text` is a path: it ends with .toml or has a slash and is no speed."""
+    return text.lower().endswith(".toml") or ("/" in text and not SPEED.fullmatch(text))
 
 
 def named_network(text: str) -> NamedNetwork:
-    """Return the network named `text`, or parse ``ALPHA,BETA`` or ``ALPHA,BETA,GAMMA``."""
+    """Return the network named `text`, or parse a speed, ``ALPHA,BETA`` or ``ALPHA,BETA,GAMMA``."""
     if text in NETWORKS:
         return NETWORKS[text]
+    if speed := bits_per_second(text):
+        return NamedNetwork(_ethernet(speed), text.strip())
 
     clusters = bundled_clusters()
     if text in clusters:
@@ -267,9 +271,16 @@ def named_network(text: str) -> NamedNetwork:
         known = [*NETWORKS, *clusters, MEASURED]
         raise ConfigurationError(
             f"{unknown_message('network', text, known)}, or give ALPHA,BETA in seconds per message "
-            "and seconds per byte, such as 2e-5,8e-10, or the path of a file FILE.toml"
+            "and seconds per byte, such as 2e-5,8e-10, a speed with its unit, such as 25Gbit/s, "
+            "or the path of a file FILE.toml"
         ) from None
     return NamedNetwork(Network(alpha, beta, gamma), text)
+
+
+def _ethernet(speed: float) -> Network:
+    """Return a link of `speed` bit/s, with the latency of the fastest preset that it reaches."""
+    preset = "100gbe" if speed >= 100e9 else "10gbe" if speed >= 10e9 else "1gbe"
+    return replace(NETWORKS[preset].network, beta=BITS_PER_BYTE / speed)
 
 
 def read_network(path: Path) -> NamedNetwork:
@@ -383,4 +394,6 @@ def _cluster(stem: str, config: dict[str, Any]) -> Cluster:
     fabric = FABRICS[config.get("fabric", "fat-tree")](**fabric_options)
     rest = {key: config[key] for key in config if key in Cluster.__dataclass_fields__}
     name = escaped(config.get("name", stem))
-    return Cluster(**{**rest, "name": name, "link": link, "fabric": fabric})
+    return Cluster(
+        **{**rest, "name": name, "link": link, "fabric": fabric}, has_own_gamma="gamma" in config
+    )

@@ -2,8 +2,9 @@
 
 The workers of a synchronous method are symmetric, so it suffices to model one.
 
-The GPUs of a node first reduce-scatter over a ring, and all-gather at the end. Their slices share
-the node's NICs, so inter-node cost depends on the size of the whole vector. Fabric congestion slows
+In an all-reduce, the GPUs of a node first reduce-scatter over a ring, and all-gather at the end.
+Their slices share the node's NICs, so inter-node cost depends on the size of the whole vector.
+Payloads that cannot be summed leave the node once for each of its GPUs. Fabric congestion slows
 transfers between distant nodes (see cluster.py, which also defines alpha, beta and gamma).
 
 With one GPU per node, no congestion and equal blocks, the times equal those of
@@ -20,6 +21,7 @@ import numpy as np
 from bench.perfmodel.cluster import Cluster
 from bench.perfmodel.step import CostFunction
 from mpiddl.arrays import Array
+from mpiddl.comm.collectives.auto import RING_MIN_BYTES
 from mpiddl.comm.simulated import Network
 
 MAX_CHUNK = 2**18  # bytes, in the double tree
@@ -42,6 +44,25 @@ class AffineCost:
     def compressed(self, ratio: float) -> AffineCost:
         """Return the cost when messages are compressed to the fraction `ratio` of their size."""
         return AffineCost(self.latency, ratio * self.per_byte)
+
+
+@dataclass(frozen=True)
+class PipelinedCost:
+    """An exchange whose `stages` use different ports, so that consecutive buckets overlap."""
+
+    stages: tuple[CostFunction, ...]
+
+    def __call__(self, size: Array) -> Array:
+        """Return the time in seconds for vectors of `size` bytes, each sent alone."""
+        return self.by_stage(size).sum(axis=0)
+
+    def by_stage(self, size: Array) -> Array:
+        """Return the time of each stage along a new first axis."""
+        return np.array([stage(size) for stage in self.stages])
+
+    def bottleneck(self, size: Array) -> Array:
+        """Return the time of the slowest stage."""
+        return self.by_stage(size).max(axis=0)
 
 
 def ring_cost(n: int, net: Network) -> AffineCost:
@@ -134,10 +155,38 @@ def allreduce_costs(cluster: Cluster, ratio: float = 1.0) -> dict[str, CostFunct
     return two_level | ({"ring": flat_ring} if ratio == 1 else {})
 
 
+def auto_cost(cluster: Cluster) -> CostFunction:
+    """Return the cost of `allreduce:auto`, which takes a ring in place of folding long vectors."""
+    intra_node = intra_node_cost(cluster)
+    halving_doubling = intra_node + _halving_doubling(cluster)
+    if cluster.nodes.bit_count() == 1:
+        return halving_doubling
+    ring = intra_node + ring_cost(cluster.nodes, cluster.inter_node)
+    ring_from = RING_MIN_BYTES * cluster.workers
+    return lambda size: np.where(size >= ring_from, ring(size), halving_doubling(size))
+
+
+def worker_link(cluster: Cluster) -> Network:
+    """Return the message costs of one worker while all workers of its node send."""
+    if cluster.nodes == 1:
+        return cluster.intra_node
+    return replace(cluster.link, beta=cluster.gpus * cluster.inter_node.beta)
+
+
+def scatter_cost(cluster: Cluster) -> AffineCost:
+    """Return the cost of an all-to-all of shards among all workers, and of their all-gather."""
+    n = cluster.workers
+    net = worker_link(cluster)
+    remote_peers = n - cluster.gpus if cluster.nodes > 1 else n - 1
+    congestion = cluster.fabric.all_to_all_congestion(cluster.nodes)
+    all_to_all = AffineCost((n - 1) * net.alpha, remote_peers / n * congestion * net.beta)
+    return all_to_all + allgather_cost(cluster).compressed(1 / n)
+
+
 def allgather_cost(cluster: Cluster) -> AffineCost:
-    """Return the cost of an inter-node all-gather as a function of one payload's size."""
-    n = cluster.nodes
-    net = cluster.inter_node
+    """Return the cost of an all-gather among all workers as a function of one payload's size."""
+    n = cluster.workers
+    net = worker_link(cluster)
     return AffineCost((n - 1).bit_length() * net.alpha, (n - 1) * net.beta)
 
 

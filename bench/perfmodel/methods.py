@@ -1,8 +1,8 @@
 """Enumerate the candidate methods and predict their step times.
 
-The GPUs of a node reduce locally first, and only inter-node messages are compressed. Parameter
-servers run on dedicated machines or on the worker nodes. `bench.perfmodel` predicts a BSP step, and
-the other synchronization modes are derived from its components.
+Every GPU compresses its whole gradient. Parameter servers run on dedicated machines or on the
+worker nodes. They and gossip are timed as if a node first summed its GPUs' gradients, as in BytePS.
+schedules.py predicts a BSP step, and the other synchronization modes are derived from its parts.
 
 H is the number of local steps per round, and s the staleness bound.
 
@@ -18,21 +18,21 @@ Notation C computation | K encoding and decoding | M total communication | E exp
 | `asp`     | C + K + 2 M: a late worker waits| C + K + E        | max(C + K, M)                   |
 |           | for this round and the next     |                  |                                 |
 
-Under SSP and ASP, dedicated servers overlap replies to some workers with pushes from others.
+Dedicated servers overlap the replies for one bucket with the pushes of the next.
 
-Payloads that cannot be summed are all-gathered or, on more than two nodes, averaged by shards
+Payloads that cannot be summed are all-gathered or, on more than two workers, averaged by shards
 (`reduce=scatter`). Both forms are ranked: shards need fewer bytes but more messages.
 
 Compression times are multiples of a memory copy of the vector, measured on one core by
-`make compressors`. Error feedback costs two more copies, to add and to update the residual.
+`make compressors`. Error feedback costs two more copies, to add and to update the residual. The
+compressors that `launch --variant auto` weighs have the times of its ladder.
 """
 
 import re
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass, replace
-from functools import cached_property, partial
+from functools import cached_property, lru_cache
 from math import inf, isqrt
-from operator import mul
 from typing import Any
 
 import numpy as np
@@ -40,30 +40,41 @@ import numpy as np
 from bench.perfmodel.cluster import Cluster
 from bench.perfmodel.collectives import (
     AffineCost,
+    PipelinedCost,
     allgather_cost,
     allreduce_costs,
+    auto_cost,
     gossip_cost,
     intra_node_cost,
+    scatter_cost,
     server_cost,
 )
-from bench.perfmodel.step import CostFunction, SerialTransfers, predict_step
+from bench.perfmodel.schedules import (
+    candidate_schedules,
+    exchange_times,
+    has_priority,
+    priority_schedule,
+)
+from bench.perfmodel.step import CostFunction
 from bench.perfmodel.waiting import asp_step_time, bsp_step_time, gossip_step_time, ssp_step_time
 from bench.perfmodel.workload import ITEMSIZE, Workload
 from mpiddl.arrays import Purpose, random_stream
-from mpiddl.compression import MessageKey, Shapes, Unbiased
+from mpiddl.compression import MessageKey, Unbiased
+from mpiddl.compression.after import without_delay
 from mpiddl.compression.channels import parse_channel
-from mpiddl.layout import BucketPlan, Layout
-from mpiddl.schedule.merged import merge
+from mpiddl.layout import Layout
+from mpiddl.recipes.ladder import RUNGS
 from mpiddl.stragglers import StragglerModel
 
 CODEC_COSTS = {  # encoding and decoding time, in memory copies
-    "ef+int8": (5.5, 4.3),
+    "ef+int8": (RUNGS["int8"].encode, RUNGS["int8"].decode),
     "natural": (18.0, 10.0),
     "ef+sign": (3.9, 0.8),
     "ef+topk:0.01": (8.3, 2.8),
     "ef+scalecom:0.01": (7.3, 2.4),
-    "ef+powersgd:4": (4.1, 1.1),
+    "ef+powersgd:4": (RUNGS["powersgd"].encode, 2 * RUNGS["powersgd"].decode),  # two factors
 }
+AUTO = "allreduce:auto"
 SCATTER = "allreduce:reduce=scatter"
 ENTRIES = 2**16  # length of the Gaussian vector used to estimate compression error
 
@@ -113,13 +124,17 @@ IDENTITY = CompressorCost("identity")
 
 def candidate_compressors(layout: Layout) -> list[CompressorCost]:
     """Return the candidate compressors for `layout`, starting with the identity."""
-    candidates = [IDENTITY]
-    for text, copies in CODEC_COSTS.items():
-        compressor: Any = parse_channel(text).compressor
-        wire = compressor.for_shapes(layout.shapes).wire_format(layout.size, np.dtype(np.float32))
-        ratio = wire.nbytes / (4 * layout.size)
-        candidates.append(CompressorCost(text, ratio, compressor.allreducible, *copies))
-    return candidates
+    others = (compressor_cost(text, layout, *copies) for text, copies in CODEC_COSTS.items())
+    return [IDENTITY, *others]
+
+
+@lru_cache(32)
+def compressor_cost(text: str, layout: Layout, encode: float, decode: float) -> CompressorCost:
+    """Return the costs of the channel `text` on `layout`, given its times in memory copies."""
+    compressor = without_delay(parse_channel(text).compressor)
+    wire = compressor.for_shapes(layout.shapes).wire_format(layout.size, np.dtype(np.float32))
+    ratio = wire.nbytes / (ITEMSIZE * layout.size)
+    return CompressorCost(text, ratio, compressor.allreducible, encode, decode)
 
 
 @dataclass(frozen=True)
@@ -136,30 +151,24 @@ class ExchangeCost:
     neighbour_offsets: tuple[int, ...] = ()  # of the ranks that a node waits for; () for all
 
 
-def exchanges(cluster: Cluster, compressor: CompressorCost, nbytes: int) -> Iterator[ExchangeCost]:
-    """Yield each architecture that supports `compressor`, for vectors of `nbytes`."""
+def exchanges(
+    cluster: Cluster, compressor: CompressorCost, nbytes: int = 0
+) -> Iterator[ExchangeCost]:
+    """Yield each architecture that supports `compressor`; `nbytes` has no effect."""
     nodes = cluster.nodes
     idle = _architecture_costs(cluster, compressor)
     busy_cluster = replace(cluster, gpus_busy=True)
     busy = _architecture_costs(busy_cluster, compressor) if cluster.bus else idle
 
-    # Of the all-reduce algorithms, only the fastest with idle and with busy GPUs are kept.
-    size = np.array(float(nbytes))
-    allreduces = [text for text in idle if text.startswith("allreduce")]
-    best = {min(allreduces, key=lambda text: float(costs[text](size))) for costs in (idle, busy)}
-
     for text, cost in idle.items():
         name = text.partition(":")[0]
-        if name == "allreduce" and compressor.summable and text not in best:
-            continue
-
         offsets = _gossip_offsets(nodes).get(text, ())
         if text == SCATTER:
-            payloads = 2  # one shard from every node, in each of the two phases
+            payloads = 2  # one shard from every worker, in each of the two phases
         elif offsets:
             payloads = len(offsets)
         elif name == "allreduce" and not compressor.summable:
-            payloads = nodes  # an all-gather
+            payloads = cluster.workers  # an all-gather
         else:
             payloads = 1
 
@@ -184,22 +193,28 @@ def _architecture_costs(cluster: Cluster, compressor: CompressorCost) -> dict[st
     ratio = compressor.ratio
     nodes = cluster.nodes
     if compressor.summable:
+        algorithms = allreduce_costs(cluster)
+        # On other node counts `auto` differs between MPI and the simulator, so the ring is named.
+        if nodes.bit_count() == 1 or compressor.joint:
+            algorithms = {"auto": auto_cost(cluster)} | algorithms
         costs = {
-            f"allreduce:{name}": _with_second_round(cost, compressor)
-            for name, cost in allreduce_costs(cluster, ratio).items()
+            f"allreduce:{name}": _summed(cost, compressor) for name, cost in algorithms.items()
         }
     else:
-        gather = "allreduce:reduce=gather" if ratio * nodes > 2 else "allreduce"  # avoids a warning
-        costs = {gather: intra_node + allgather_cost(cluster).compressed(ratio)}
-        if nodes > 2:
-            costs[SCATTER] = intra_node + _scatter_cost(cluster).compressed(ratio)
+        would_warn = ratio * cluster.workers > 2
+        gather = "allreduce:reduce=gather" if would_warn else "allreduce"
+        costs = {gather: allgather_cost(cluster).compressed(ratio)}
+        if cluster.workers > 2:
+            costs[SCATTER] = scatter_cost(cluster).compressed(ratio)
     if nodes == 1 or compressor.joint:
         return costs
 
-    for text, servers in (("ps", 0), (f"ps:servers={nodes}", nodes)):
-        # Replies are uncompressed models.
-        push_and_pull = server_cost(cluster, servers).compressed((1 + ratio) / 2)
-        costs[text] = intra_node + push_and_pull
+    # The replies of servers are uncompressed models.
+    costs["ps"] = intra_node + server_cost(cluster, 0).compressed((1 + ratio) / 2)
+    push_and_pull = server_cost(cluster, nodes)
+    pull = AffineCost(push_and_pull.latency / 2, push_and_pull.per_byte / 2)
+    costs[f"ps:servers={nodes}"] = PipelinedCost((intra_node, pull.compressed(ratio), pull))
+
     # A worker starts one exchange and serves one: two requests, two replies.
     if compressor == IDENTITY:
         message = gossip_cost(cluster, 1)
@@ -209,17 +224,11 @@ def _architecture_costs(cluster: Cluster, compressor: CompressorCost) -> dict[st
     return costs
 
 
-def _scatter_cost(cluster: Cluster) -> AffineCost:
-    """Return the cost of an all-to-all of shards, followed by their all-gather."""
-    push_and_pull = server_cost(cluster, 0)
-    gather = allgather_cost(cluster)
-    all_to_all = AffineCost(push_and_pull.latency / 2, push_and_pull.per_byte / 2)
-    return all_to_all + AffineCost(gather.latency, gather.per_byte / cluster.nodes)
-
-
-def _with_second_round(seconds: CostFunction, compressor: CompressorCost) -> CostFunction:
-    """Add the latency of a second collective if the workers compress jointly."""
-    return (lambda size: seconds(size) + seconds(0 * size)) if compressor.joint else seconds
+def _summed(allreduce: CostFunction, compressor: CompressorCost) -> CostFunction:
+    """Return the cost of summing payloads; workers that compress jointly sum two halves in turn."""
+    if not compressor.joint:
+        return allreduce
+    return lambda size: 2 * allreduce(compressor.ratio * size / 2)
 
 
 def _gossip_offsets(nodes: int) -> dict[str, tuple[int, ...]]:
@@ -229,6 +238,7 @@ def _gossip_offsets(nodes: int) -> dict[str, tuple[int, ...]]:
 
 Candidate = tuple[str, str]  # architecture name without parameters, and channel
 
+ROUGH_ERROR = 0.15  # the other step times are tested against the simulator to this tolerance
 PERIODS = (4, 16)
 STALENESS = {"allreduce": 1, "ps": 3, "gossip": 3}
 
@@ -241,7 +251,6 @@ class Scenario:
     cluster: Cluster
     compressors: tuple[CompressorCost, ...]
     stragglers: StragglerModel
-    shapes: Shapes = ()  # of the model's layers, if `workload` has merged them
 
 
 @dataclass(frozen=True)
@@ -262,6 +271,17 @@ class Method:
     servers: int  # dedicated machines
     recipe: str = ""  # the name of a rung, which stands for its variant and outer optimizer
     measured_steps: float = inf  # of a rung, relative to plain SGD
+    rough: bool = False  # whether the library's step may differ by more than `ROUGH_ERROR`
+
+    @property
+    def has_priority(self) -> bool:
+        """Whether its time needs an early forward pass, which only `run` and `simulate` have."""
+        return has_priority(self.schedule)
+
+    @property
+    def is_advisable(self) -> bool:
+        """Whether its time holds under every interface, without further machines."""
+        return not (self.rough or self.has_priority or self.servers)
 
     @property
     def relative_steps(self) -> float:
@@ -300,76 +320,80 @@ class Method:
 
 def methods(setting: Scenario, only: Collection[Candidate] | None = None) -> Iterator[Method]:
     """Yield all methods, or `only` those with the given architectures and compressors."""
-    workload = setting.workload
     cluster = setting.cluster
     for compressor in setting.compressors if cluster.workers > 1 else (IDENTITY,):
-        for exchange in exchanges(cluster, compressor, workload.bytes):
-            if only is None or (exchange.architecture_name, compressor.text) in only:
-                yield from _methods_of(exchange, compressor, setting)
+        for exchange in exchanges(cluster, compressor):
+            if only is not None and (exchange.architecture_name, compressor.text) not in only:
+                continue
+            for schedule in candidate_schedules(setting.workload, split=exchange.servers > 0):
+                yield from predict_methods(setting, exchange, compressor, schedule)
+
+            if compressor == IDENTITY and exchange.architecture_name in ("allreduce", "ps"):
+                schedule = priority_schedule(setting.workload)
+                yield next(predict_methods(setting, exchange, compressor, schedule))
 
 
-def _methods_of(
-    exchange: ExchangeCost, compressor: CompressorCost, setting: Scenario
+def predict_methods(
+    setting: Scenario,
+    exchange: ExchangeCost,
+    compressor: CompressorCost,
+    schedule: str,
+    periods: Collection[int] = PERIODS,
 ) -> Iterator[Method]:
-    """Yield a method for each schedule and synchronization mode of one exchange."""
+    """Yield a method for each synchronization mode, BSP first. Every step time comes from here."""
     workload = setting.workload
     cluster = setting.cluster
 
-    copy_seconds_per_byte = cluster.link.gamma / cluster.gpus  # each GPU compresses its own slice
-    encode_per_byte = compressor.encode * copy_seconds_per_byte
-    decode_per_byte = exchange.payloads * compressor.decode * copy_seconds_per_byte
+    copy_seconds = cluster.link.gamma * workload.bytes
+    encoding = compressor.encode * copy_seconds
+    decoding = exchange.payloads * compressor.decode * copy_seconds
     if exchange.text == SCATTER:
-        encode_per_byte *= 1 + 1 / cluster.nodes  # the mean of the own shard
-    transport = SerialTransfers(
-        exchange.idle_cost,
-        exchange.busy_cost,
-        encode=partial(mul, encode_per_byte),
-        decode=partial(mul, decode_per_byte),
+        encoding *= 1 + 1 / cluster.workers  # the mean of the own shard
+
+    sending, exposed = exchange_times(
+        workload,
+        schedule,
+        idle_cost=exchange.idle_cost,
+        busy_cost=exchange.busy_cost,
+        channel=compressor.text,
+        encoding=encoding,
+        decoding=decoding,
     )
-    encoding = encode_per_byte * workload.bytes
-    decoding = decode_per_byte * workload.bytes
-
-    # Predict a BSP step under each schedule, and derive the other modes from its parts.
-    for schedule, plan in _plans(workload, exchange):
-        step = predict_step(workload, plan, transport, overlap_forward=True)
-        sending = sum(end - begin for _, (begin, end) in step.messages)
-        times = _step_times(setting, exchange, encoding + decoding, sending, step.exposed_seconds)
-        for sync, period, seconds in times:
-            if compressor.joint and sync.startswith(("ssp", "asp")):
-                break
-            architecture = exchange.text
-            if sync == "asp" and exchange.architecture_name == "allreduce":
-                architecture += f"{',' if ':' in architecture else ':'}quorum=solo"
-            yield Method(
-                sync=sync,
-                architecture=architecture,
-                channel=exchange.channel,
-                schedule=schedule,
-                architecture_name=exchange.architecture_name,
-                compressor=compressor,
-                seconds=seconds,
-                encoding=encoding / period,
-                sending=sending / period,
-                decoding=decoding / period,
-                waiting=seconds - workload.seconds - encoding / period - decoding / period,
-                servers=exchange.servers,
-            )
+    times = _step_times(setting, exchange, encoding + decoding, sending, exposed, periods)
+    for sync, period, seconds in times:
+        if compressor.joint and sync.startswith(("ssp", "asp")):
+            break
+        architecture = exchange.text
+        if sync == "asp" and exchange.architecture_name == "allreduce":
+            architecture += f"{',' if ':' in architecture else ':'}quorum=solo"
+        yield Method(
+            sync=sync,
+            architecture=architecture,
+            channel=exchange.channel,
+            schedule=schedule,
+            architecture_name=exchange.architecture_name,
+            compressor=compressor,
+            seconds=seconds,
+            encoding=encoding / period,
+            sending=sending / period,
+            decoding=decoding / period,
+            waiting=seconds - workload.seconds - encoding / period - decoding / period,
+            servers=exchange.servers,
+            rough=_is_rough(setting, exchange, sync, schedule),
+        )
 
 
-def _plans(workload: Workload, exchange: ExchangeCost) -> Iterator[tuple[str, BucketPlan]]:
-    """Yield the schedules and their plans: a single message, and optimally merged layers."""
-    yield "whole", BucketPlan.from_groups(workload.layout, [range(len(workload.layers))])
-    empty, full = exchange.busy_cost(np.array([0.0, float(workload.bytes)])).tolist()
-    alpha = empty  # seconds per message
-    beta = (full - empty) / workload.bytes  # seconds per byte
-    if beta:
-        text = f"merged:{workload.backward.sum():.2g},alpha={alpha:.1e},beta={beta:.1e}"
-        buckets = merge(ITEMSIZE * workload.layer_sizes, workload.ready_times, alpha, beta)
-        yield text, BucketPlan.from_groups(workload.layout, buckets)
+def _is_rough(setting: Scenario, exchange: ExchangeCost, sync: str, schedule: str) -> bool:
+    return False
 
 
 def _step_times(
-    setting: Scenario, exchange: ExchangeCost, codec_time: float, sending: float, exposed: float
+    setting: Scenario,
+    exchange: ExchangeCost,
+    codec_time: float,
+    sending: float,
+    exposed: float,
+    periods: Collection[int],
 ) -> Iterator[tuple[str, int, float]]:
     """Yield each mode, its period and its step time, given K, M and E; synchronous modes first."""
     stragglers = setting.stragglers
@@ -386,13 +410,11 @@ def _step_times(
     else:
         with_waiting = bsp_step_time(stragglers, workers)
     yield "bsp", 1, with_waiting + codec_time + exposed
-    for period in PERIODS:
+    for period in periods:
         seconds = bsp_step_time(stragglers, workers, period) + (codec_time + exposed) / period
         yield f"local:{period}", period, seconds
 
-    # Stale modes. Dedicated servers reply to some workers while others push.
-    if exchange.servers:
-        exposed = max(0.0, exposed - sending / 2 * (1 - 1 / exchange.servers))
+    # Stale modes.
     ssp = ssp_step_time(stragglers, workers, STALENESS[name]) + codec_time  # C + W_s + K
     yield f"ssp:{STALENESS[name]}", 1, ssp + exposed if name == "ps" else max(ssp, sending)
     asp_seconds = {

@@ -15,7 +15,7 @@ from bench.perfmodel.methods import IDENTITY, Candidate, Method, Scenario, metho
 from bench.perfmodel.step_counts import guaranteed_steps
 from mpiddl.errors import ConfigurationError
 
-# Relative model error: at least half of the survey's results are predicted this well.
+# Predicted times within this fraction of each other count as equal.
 MODEL_ERROR = 0.05
 RESOLUTION = 0.01  # relative resolution at which equally simple methods are compared by time
 STRICTEST_FIRST = ("bsp", "local", "ssp", "asp")
@@ -91,9 +91,21 @@ def recommend(rows: Sequence[RankedMethod]) -> RankedMethod:
 
     def order(one: RankedMethod) -> tuple[object, ...]:
         slower = round(log(one.seconds / best) / RESOLUTION)
-        return one.complexity, slower, one.method.schedule != "whole"
+        return one.complexity, slower, one.method.has_priority, one.method.schedule != "whole"
 
     return min(ties, key=order)
+
+
+def fastest_plain(rows: Sequence[RankedMethod], schedule: str | None = None) -> RankedMethod:
+    """Return the first advisable row of plain SGD by all-reduce, with `schedule` if it is given."""
+    return next(
+        row
+        for row in rows
+        if row.method.matches_sgd
+        and row.method.is_advisable
+        and row.method.architecture_name == "allreduce"
+        and schedule in (None, row.method.schedule)
+    )
 
 
 class _Family(NamedTuple):
@@ -109,11 +121,13 @@ def best_per_family(rows: Sequence[RankedMethod]) -> list[RankedMethod]:
     """Return the best method for each synchronization mode and architecture.
 
     Dedicated servers count as a separate architecture. The best compressed method is included as
-    well if it beats the best uncompressed one by more than the model's error.
+    well if it beats the best uncompressed one by more than the model's error. Priority is left out.
     """
     fastest: dict[_Family, RankedMethod] = {}
     for row in rows:
         method = row.method
+        if method.has_priority:
+            continue
         family = _Family(
             sync=method.sync.partition(":")[0],
             architecture=method.architecture_name,

@@ -1,22 +1,37 @@
-"""Recommend by the time to a loss, with the ladder, table and formula of `launch --variant auto`.
+"""Recommend by the time to a loss, with the ladder and the step counts of `launch --variant auto`.
 
 The optimizer is not known here, so it is taken to be one of the table's, Adam.
 
 The *ladder* is a list of variants that communicate less and less, and a *rung* is one of them. A
 rung's time to a loss is its step time, multiplied by the steps that it needs relative to plain SGD.
+Its step time is predicted like that of any other method.
 """
 
 from collections.abc import Iterator
+from dataclasses import replace
+from functools import lru_cache
 from math import inf
 
 import numpy as np
 
 from bench.perfmodel.collectives import allreduce_costs
-from bench.perfmodel.methods import CompressorCost, Method, Scenario
-from bench.perfmodel.ranking import RankedMethod, recommend
-from bench.perfmodel.waiting import bsp_step_time
+from bench.perfmodel.methods import (
+    CODEC_COSTS,
+    SCATTER,
+    Scenario,
+    compressor_cost,
+    exchanges,
+    predict_methods,
+)
+from bench.perfmodel.ranking import RankedMethod, fastest_plain
+from bench.perfmodel.schedules import DEFAULT_SCHEDULE
+from bench.perfmodel.workload import ITEMSIZE
+from mpiddl.layout import Layout
 from mpiddl.recipes import ladder
 from mpiddl.synchronization import synchronizations
+
+# The candidates of methods.py that compress as a rung does.
+SAME_CODEC = {"int8": "ef+int8", "powersgd": "ef+powersgd:4"}
 
 
 def conditions_of(setting: Scenario) -> ladder.Conditions:
@@ -39,7 +54,7 @@ def conditions_of(setting: Scenario) -> ladder.Conditions:
         bandwidth=sent / (seconds - latency) if seconds > latency else inf,
         copy_time=cluster.link.gamma,
         ranks_per_host=cluster.gpus,
-        shapes=setting.shapes or workload.layout.shapes,
+        shapes=workload.layout.shapes,
     )
 
 
@@ -48,40 +63,57 @@ def rank_rungs(setting: Scenario) -> Iterator[RankedMethod]:
     if setting.cluster.nodes == 1:
         return
 
-    conditions = conditions_of(setting)
+    layout = setting.workload.layout
+    workers = setting.cluster.workers
     for name, rung in ladder.COMPRESSED.items():
-        sync, architecture, channel, *schedule = rung.variant.split(" / ")
-        encoding, exposed, decoding = rung.step_costs(conditions)
-        slowest = bsp_step_time(
-            setting.stragglers, conditions.workers, synchronizations.parse(sync).period
-        )
-        steps = rung.relative_steps(conditions._replace(optimizer="adam"))
+        sync, architecture, channel, *rest = rung.variant.split(" / ")
+        schedule = rest[0] if rest else DEFAULT_SCHEDULE
+        copies = CODEC_COSTS[SAME_CODEC[name]] if name in SAME_CODEC else (rung.encode, rung.decode)
+        compressor = compressor_cost(channel, layout, *copies)
 
-        method = Method(
-            sync,
-            architecture,
-            channel,
-            schedule=schedule[0] if schedule else "fused:25MB",
-            architecture_name="allreduce",
-            compressor=CompressorCost(channel),
-            seconds=slowest + encoding + exposed + decoding,
-            encoding=encoding,
-            sending=rung.sending_time(conditions),
-            decoding=decoding,
-            waiting=slowest - conditions.compute + exposed,
-            servers=0,
+        # The first exchange is `allreduce:auto`, or the all-gather if payloads cannot be summed.
+        first, *others = exchanges(setting.cluster, compressor)
+        scatters = rung.scatters(workers)
+        exchange = next((other for other in others if scatters and other.text == SCATTER), first)
+
+        periods = [synchronizations.parse(sync).period]
+        modes = predict_methods(setting, exchange, compressor, schedule, periods)
+        method = replace(
+            next(mode for mode in modes if mode.sync == sync),
+            architecture=architecture,
             recipe="" if name == "int8" else name,
-            measured_steps=steps,
+            measured_steps=_relative_steps(rung, layout, workers),
         )
         yield RankedMethod(method, method.seconds)
 
 
+@lru_cache(32)
+def _relative_steps(rung: ladder.Rung, layout: Layout, workers: int) -> float:
+    return rung.relative_steps(
+        ladder.Conditions(
+            workers=workers,
+            nbytes=ITEMSIZE * layout.size,
+            optimizer="adam",
+            shapes=layout.shapes,
+            # No time enters a step count.
+            compute=0.0,
+            latency=0.0,
+            bandwidth=inf,
+            copy_time=0.0,
+        )
+    )
+
+
 def soonest(setting: Scenario, rows: list[RankedMethod], local_steps: bool = False) -> RankedMethod:
-    """Return the best of `rows` that is plain SGD, or a rung that reaches a loss sooner."""
-    plain = recommend([row for row in rows if row.method.matches_sgd])
-    known = {ladder.DENSE: plain} | dict(zip(ladder.COMPRESSED, rank_rungs(setting), strict=False))
-    names = [name for name in ladder.candidates(local_steps) if name in known]
-    return known[ladder.soonest({name: time_to_loss(known[name]) for name in names})]
+    """Return plain SGD from `rows`, or a rung that reaches a loss sooner."""
+    known = {ladder.DENSE: fastest_plain(rows)}
+    known.update(zip(ladder.COMPRESSED, rank_rungs(setting), strict=False))
+    times = {
+        name: time_to_loss(known[name])
+        for name in ladder.candidates(local_steps)
+        if name in known and known[name].method.is_advisable
+    }
+    return known[ladder.soonest(times)]
 
 
 def time_to_loss(row: RankedMethod) -> float:

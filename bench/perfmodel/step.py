@@ -91,18 +91,22 @@ class PhasedTransfers:
     port. With dedicated servers, a push and a pull use the two directions of a link, and overlap.
     """
 
-    phase_cost: CostFunction  # the time of one phase
+    phase_cost: CostFunction  # the time of any phase, (m,), or of each, (phases, m)
     ports: Sequence[int]
     credit: float = inf  # the most bytes in flight, unless they are a single bucket
     encode: CostFunction | None = None
     decode: CostFunction | None = None
+    busy_cost: CostFunction | None = None  # `phase_cost` during the backward pass, if it differs
 
     def spans(
         self, sizes: Array, ready: Array, backward_end: float, order: Array
     ) -> list[Interval]:
         """Return when each bucket gets its credit, and when its last phase ends."""
         nbytes = sizes.tolist()
-        phase_seconds = self.phase_cost(sizes).tolist()
+        idle, busy = (
+            np.broadcast_to(cost(sizes), (len(self.ports), len(nbytes))).tolist()
+            for cost in (self.phase_cost, self.busy_cost or self.phase_cost)
+        )
         port_free_at = dict.fromkeys(self.ports, 0.0)
         begins = [0.0] * len(nbytes)
         ends = [0.0] * len(nbytes)
@@ -114,7 +118,10 @@ class PhasedTransfers:
 
         def queue_phase(bucket: int, phase: int, now: float) -> None:
             port = self.ports[phase]
-            port_free_at[port] = max(port_free_at[port], now) + phase_seconds[bucket]
+            begin = max(port_free_at[port], now)
+            port_free_at[port] = transfer_end(
+                begin, idle[phase][bucket], busy[phase][bucket], backward_end
+            )
             heappush(events, (port_free_at[port], bucket, phase + 1))
 
         while events:
@@ -133,6 +140,34 @@ class PhasedTransfers:
                 in_flight += nbytes[bucket]
                 queue_phase(bucket, 0, now)
         return list(zip(begins, ends, strict=True))
+
+
+@dataclass(frozen=True)
+class PreemptiveTransfers:
+    """Priority among small chunks: a bucket interrupts those that were ready before it.
+
+    It first waits for the bytes in flight, taken to be half the `credit`. Their exact number
+    depends on chance alignments, by which a slightly faster link could give a longer step.
+    """
+
+    idle_cost: CostFunction
+    busy_cost: CostFunction
+    credit: float
+    encode: CostFunction | None = None
+    decode: CostFunction | None = None
+
+    def spans(
+        self, sizes: Array, ready: Array, backward_end: float, order: Array
+    ) -> list[Interval]:
+        """Return when each bucket is ready, and when it and all later ones have arrived."""
+        # From the most urgent bucket on: the time to send it and all that are more urgent.
+        idle = self.idle_cost(sizes)[::-1].cumsum().tolist()
+        busy = self.busy_cost(sizes)[::-1].cumsum().tolist()
+        backlogs = zip(ready[::-1].tolist(), idle, busy, strict=True)
+        ends = np.maximum.accumulate([transfer_end(*backlog, backward_end) for backlog in backlogs])
+
+        delayed = np.minimum(ends + self.idle_cost(np.array(self.credit / 2)), ends[-1])
+        return list(zip(ready.tolist(), delayed[::-1].tolist(), strict=True))
 
 
 @dataclass(frozen=True)
@@ -160,7 +195,7 @@ def transfer_end(begin: float, idle: float, busy: float, backward_end: float) ->
 
     The whole transfer would take `busy` seconds at the first rate and `idle` at the second.
     """
-    if begin >= backward_end:
+    if begin >= backward_end or idle == busy:
         return begin + idle
     if begin + busy <= backward_end:
         return begin + busy
@@ -196,14 +231,14 @@ def predict_step(
     spans = transport.spans(sizes, ready, backward_end, order)
 
     # The forward pass: a layer waits until its messages have arrived and are decoded.
-    arrivals: list[list[Interval]] = [[] for _ in workload.layers]
+    arrivals: list[list[Interval]] = [[] for _ in workload.layers] if overlap_forward else [[]]
     for bucket, (_, end), seconds in zip(buckets, spans, decoding.tolist(), strict=True):
         arrivals[bucket.layers.start if overlap_forward else 0].append((end, seconds))
     return Step(
         workload=workload,
         compute_seconds=float(workload.seconds + encoding.sum() + decoding.sum()),
         messages=[(bucket.layers, span) for bucket, span in zip(buckets, spans, strict=True)],
-        forward_starts=_forward_starts(workload.forward.tolist(), arrivals, backward_end),
+        forward_starts=_forward_starts(workload.forward, arrivals, backward_end),
     )
 
 
@@ -212,16 +247,20 @@ def _seconds(cost: CostFunction | None, sizes: Array) -> Array:
 
 
 def _forward_starts(
-    forward: Sequence[float], arrivals: Sequence[Sequence[Interval]], now: float
+    forward: Array, arrivals: Sequence[Sequence[Interval]], now: float
 ) -> list[float]:
-    """Return each layer's start time, given the arrival and decoding times of its messages."""
+    """Return each layer's start time, given the arrival and decoding times of its messages.
+
+    The layers beyond `arrivals` wait for no message.
+    """
     starts = []
-    for seconds, messages in zip(forward, arrivals, strict=True):
+    for seconds, messages in zip(forward[: len(arrivals)].tolist(), arrivals, strict=True):
         for end, decoding in sorted(messages):
             now = max(now, end) + decoding
         starts.append(now)
         now += seconds
-    return starts
+    later_starts = np.append(now, forward[len(arrivals) :]).cumsum()[:-1]
+    return [*starts, *later_starts.tolist()]
 
 
 @dataclass(frozen=True)

@@ -19,6 +19,8 @@ from mpiddl.layout import Layout
 
 ITEMSIZE = 4  # bytes per parameter
 FORWARD_FRACTION = 1 / 3  # of an iteration: the backward pass costs twice the forward pass
+GIVEN = "as given"
+GUESSED = "a guess from the shapes alone"
 
 
 @dataclass(frozen=True)
@@ -43,6 +45,7 @@ class Workload:
     batch: int  # per worker
     seconds: float  # of an iteration, without communication
     layers: Sequence[Layer]
+    time_source: str = GIVEN  # where `seconds` comes from, as the end of a sentence
 
     def __post_init__(self) -> None:
         if not (0 < self.seconds < float("inf") and self.batch >= 1):
@@ -77,7 +80,7 @@ class Workload:
         """Number of parameters in each layer."""
         return np.array([prod(layer.shape) for layer in self.layers], float)
 
-    @property
+    @cached_property
     def bytes(self) -> int:
         """Gradient size in bytes."""
         return ITEMSIZE * int(self.layer_sizes.sum())
@@ -129,7 +132,14 @@ def read(path: Path) -> Workload:
     estimate = work if parsed.has_times else 3 * batch * work / FLOP_RATE
     seconds = estimate if parsed.seconds is None else parsed.seconds
 
+    if parsed.has_times or parsed.seconds is not None:
+        source = "as the file says"
+    elif all(layer.flop == 2 * prod(layer.shape) for layer in layers):  # the reader's default
+        source = GUESSED
+    else:
+        source = f"estimated from the flop of {batch} samples on a V100"
+
     try:
-        return Workload(parsed.name, batch, seconds, layers)
+        return Workload(parsed.name, batch, seconds, layers, source)
     except ConfigurationError as error:
         raise ConfigurationError(f"{path}: {error}") from error

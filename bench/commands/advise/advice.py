@@ -20,11 +20,13 @@ from bench.perfmodel.ranking import (
     Goal,
     RankedMethod,
     best_per_family,
+    fastest_plain,
     is_tied,
     rank_methods,
     recommend,
 )
-from bench.perfmodel.rungs import rank_rungs, soonest, time_to_loss
+from bench.perfmodel.rungs import SAME_CODEC, rank_rungs, soonest, time_to_loss
+from bench.perfmodel.schedules import DEFAULT_SCHEDULE
 from bench.perfmodel.waiting import bsp_step_time
 from mpiddl.recipes.ladder import CLEAR_GAIN
 
@@ -66,10 +68,13 @@ class Advice:
 
     @property
     def displayed(self) -> list[RankedMethod]:
-        """The recommendation, the rungs and the shortlist, each once."""
+        """The recommendation, the rungs and the shortlist; a rung stands for its compressor."""
         by_name: dict[str, RankedMethod] = {}
         for row in self.best, self.best_plain, *self.rungs, *self.shortlist:
-            by_name.setdefault(row.method.short_name, row)
+            method = row.method
+            averages = (method.sync, method.architecture_name) == ("bsp", "allreduce")
+            if not (self.rungs and averages and method.channel in SAME_CODEC.values()):
+                by_name.setdefault(method.short_name, row)
         return list(by_name.values())
 
     @cached_property
@@ -88,15 +93,23 @@ class Advice:
     @cached_property
     def best_plain(self) -> RankedMethod:
         """The best method that is equivalent to plain SGD and needs no extra machines."""
-        exact = (row for row in self.rows if row.method.matches_sgd)
-        return recommend([row for row in exact if not row.method.servers])
+        return self.best if self.best.method.matches_sgd else fastest_plain(self.rows)
+
+    @cached_property
+    def baseline(self) -> RankedMethod:
+        """Plain SGD in the buckets of PyTorch's DDP, by the fastest all-reduce."""
+        return fastest_plain(self.rows, DEFAULT_SCHEDULE)
+
+    def gain(self, row: RankedMethod) -> float:
+        """Return how many times as fast as the baseline `row` reaches a loss, or the goal."""
+        return self.baseline.seconds / (row.seconds if self.goal else time_to_loss(row))
 
     @cached_property
     def best_compressed(self) -> RankedMethod:
         """The best method that only adds compression to plain SGD, or else `best_plain`."""
-        for row in self.rows:
+        for row in sorted(self.rungs or self.rows, key=lambda row: row.seconds):
             method = row.method
-            centralized = method.architecture_name in ("allreduce", "ps") and not method.servers
+            centralized = method.architecture_name in ("allreduce", "ps") and method.is_advisable
             if centralized and method.sync == "bsp" and method.compressor != IDENTITY:
                 return row
         return self.best_plain
@@ -109,7 +122,8 @@ class Advice:
     @property
     def finalists(self) -> set[Candidate]:
         """The architecture and compressor pairs re-evaluated in the what-if analysis."""
-        finalists = best_per_family(self.rows)[:FINALISTS]
+        # Without a goal, only plain SGD and the rungs can be recommended.
+        finalists = best_per_family(self.rows)[:FINALISTS] if self.goal else []
         finalists += self.best, self.best_plain, self.best_compressed
         return {(row.method.architecture_name, row.method.compressor.text) for row in finalists}
 
@@ -124,8 +138,7 @@ class Advice:
         results = []
         for text, setting in upgrades(self.setting):
             rows = rank_methods(setting, self.goal, self.finalists)
-            plain = next(row for row in rows if row.method.matches_sgd and not row.method.servers)
-            results.append(Upgrade(text, plain, best=advised(setting, self.goal, rows)))
+            results.append(Upgrade(text, fastest_plain(rows), advised(setting, self.goal, rows)))
         return results
 
     @cached_property
@@ -217,6 +230,8 @@ class Advice:
             "waiting": method.waiting,
             "machines": cluster.nodes + method.servers,
             "relative_steps": None if isinf(method.relative_steps) else method.relative_steps,
+            "rough": method.rough,
+            "priority": method.has_priority,
             "theorem": row.theorem,
             "steps": row.steps,
             "seconds": row.seconds,

@@ -6,7 +6,6 @@ methods again. The *finalists* are the few methods that are worth ranking again.
 
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass, replace
-from itertools import pairwise
 from math import log
 
 from bench.perfmodel.cluster import BUSES, FatTree, link_costs
@@ -15,15 +14,15 @@ from bench.perfmodel.ranking import (
     MODEL_ERROR,
     Goal,
     RankedMethod,
+    fastest_plain,
     is_tied,
     rank_methods,
     recommend,
 )
 from bench.perfmodel.rungs import rank_rungs, soonest
-from bench.perfmodel.workload import Layer
+from bench.perfmodel.schedules import DEFAULT_SCHEDULE
 
 FACTORS = (4, 16, 64)  # factors by which each parameter is scaled up and down
-COARSE_LAYERS = 80  # layers of the coarsened model: enough to estimate overlap
 BISECTIONS = 14  # bisection steps for the break-even bandwidth
 SENSITIVITY_FACTOR = 1.1
 
@@ -67,24 +66,6 @@ SCALINGS: dict[str, tuple[Scaling, str, str]] = {
 }
 
 
-def coarsen(setting: Scenario) -> Scenario:
-    """Merge adjacent layers so that the setting is cheaper to evaluate repeatedly."""
-    workload = setting.workload
-    count = len(workload.layers)
-    if count <= COARSE_LAYERS:
-        return setting
-
-    bounds = [count * part // COARSE_LAYERS for part in range(COARSE_LAYERS + 1)]
-    layers = []
-    for first, end in pairwise(bounds):
-        parameters = int(workload.layer_sizes[first:end].sum())
-        work = sum(layer.work for layer in workload.layers[first:end])
-        layers.append(Layer(workload.layers[first].name, (parameters,), work))
-
-    merged = replace(workload, layers=tuple(layers))
-    return replace(setting, workload=merged, shapes=workload.layout.shapes)
-
-
 @dataclass(frozen=True)
 class Change:
     """A description of a change to the cluster, and the resulting recommendation."""
@@ -95,20 +76,25 @@ class Change:
 
 def advised(setting: Scenario, goal: Goal | None, rows: list[RankedMethod]) -> RankedMethod:
     """Return the recommendation: by the bounds in `rows` with a goal, else by measured steps."""
-    return recommend(rows) if goal else soonest(setting, rows)
+    advisable = [row for row in rows if row.method.is_advisable]
+    best = recommend(advisable) if goal else soonest(setting, rows)
+
+    # Tuned buckets are worth their longer command only for a clear gain.
+    baseline = fastest_plain(rows, DEFAULT_SCHEDULE)
+    return baseline if best.method.matches_sgd and is_tied(baseline, best) else best
 
 
 def changes(
     setting: Scenario, goal: Goal | None, current: RankedMethod, finalists: Collection[Candidate]
 ) -> Iterator[Change]:
     """Yield, per parameter and direction, the smallest of `FACTORS` that changes the advice."""
-    setting = coarsen(setting)
 
     def changed_advice(scale: Scaling, factor: float) -> RankedMethod | None:
         scaled = scale(setting, factor)
         rows = rank_methods(scaled, goal, finalists)
         best = advised(scaled, goal, rows)
-        return None if _ties_with_fastest(rows if goal else [best], current) else best
+        rivals = [row for row in rows if row.method.is_advisable] if goal else [best]
+        return None if _ties_with_fastest(rivals, current) else best
 
     for scale, more, less in SCALINGS.values():
         for text, sign in ((more, 1), (less, -1)):
@@ -131,19 +117,20 @@ def _ties_with_fastest(rows: list[RankedMethod], current: RankedMethod) -> bool:
     return any(_family(row) == _family(current) and is_tied(row, rows[0]) for row in rows)
 
 
+def _seconds_in(setting: Scenario, goal: Goal | None, current: RankedMethod) -> float:
+    """Return the time that the method `current` takes in `setting`, with its best schedule."""
+    family = _family(current)
+    rows = rank_methods(setting, goal, {family[1:]}) or rank_rungs(setting)
+    alike = [row for row in rows if _family(row) == family]
+    return min(alike, key=lambda row: (not row.method.is_advisable, row.seconds)).seconds
+
+
 def sensitivity(setting: Scenario, goal: Goal | None, current: RankedMethod) -> tuple[str, float]:
     """Return the parameter with the largest |d log(time) / d log(parameter)|, and that value."""
-    setting = coarsen(setting)
-    candidates = {_family(current)[1:]}
-
-    def seconds(altered: Scenario) -> float:
-        rows = *rank_methods(altered, goal, candidates), *rank_rungs(altered)
-        return min(row.seconds for row in rows if _family(row) == _family(current))
-
-    before = seconds(setting)
+    before = _seconds_in(setting, goal, current)
     exponents = {}
     for name, (scale, _, _) in SCALINGS.items():
-        after = seconds(scale(setting, SENSITIVITY_FACTOR))
+        after = _seconds_in(scale(setting, SENSITIVITY_FACTOR), goal, current)
         exponents[name] = log(after / before) / log(SENSITIVITY_FACTOR)
     return max(exponents.items(), key=lambda item: abs(item[1]))
 
@@ -153,15 +140,11 @@ def breakeven(setting: Scenario, goal: Goal | None, compressed: RankedMethod) ->
 
     The gain must exceed the model's error. Return inf if it always does and None if it never does.
     """
-    setting = coarsen(setting)
-    candidate = _family(compressed)[1:]
 
     def saves_time(factor: float) -> bool:
         scaled = _scale_bandwidth(setting, factor)
-        rows = rank_methods(scaled, goal, {candidate, ("allreduce", "identity")})
-        plain = next(row.seconds for row in rows if row.method.matches_sgd)
-        seconds = next(row.seconds for row in rows if _family(row) == _family(compressed))
-        return (1 + MODEL_ERROR) * seconds < plain
+        plain = fastest_plain(rank_methods(scaled, goal, {("allreduce", "identity")}))
+        return (1 + MODEL_ERROR) * _seconds_in(scaled, goal, compressed) < plain.seconds
 
     if setting.cluster.workers == 1:
         return None

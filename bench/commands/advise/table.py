@@ -1,4 +1,4 @@
-"""Console output of `advise`; imported on rank 0 only."""
+"""The details of `advise --verbose`; imported on rank 0 only."""
 
 from collections.abc import Iterator
 from math import isinf
@@ -13,7 +13,8 @@ from bench.commands.advise.advice import Advice
 from bench.output.numbers import format_short
 from bench.output.numbers import seconds as duration
 from bench.output.tables import plain_table
-from bench.perfmodel.ranking import MODEL_ERROR, RankedMethod
+from bench.perfmodel.methods import ROUGH_ERROR
+from bench.perfmodel.ranking import MODEL_ERROR, RankedMethod, fastest_plain
 from bench.perfmodel.rungs import conditions_of, time_to_loss
 from mpiddl.recipes.ladder import RUNGS, TOLERANCE
 
@@ -24,6 +25,7 @@ BY_STEPS = f"""\
 * recommended: the mildest within {TOLERANCE:.0%} of the least time to a loss without local steps
 =: the fastest steps
 steps: expected steps to a loss, relative to plain SGD; ?: unknown, so never recommended"""
+ROUGH = f"~: rough, so never recommended: the library may differ by more than {ROUGH_ERROR:.0%}"
 LEGEND = """\
 {}: step time; enc, send, dec: encoding, sending and decoding time, overlapped or not;
 idle: waiting time. Compressed methods are shown only if they are faster.
@@ -47,9 +49,10 @@ def show(console: Console, advice: Advice) -> None:
         markup=False,
     )
 
-    _print_variant_table(console, _methods(advice), "method", _marked_names(advice))
+    print_variant_table(console, _methods(advice), "method", _marked_names(advice))
     console.print(BY_BOUNDS if advice.goal else BY_STEPS, markup=False)
-    console.print(LEGEND.format(_unit(advice)[0]), markup=False)
+    console.print(ROUGH, markup=False)
+    console.print(LEGEND.format(display_unit(advice)[0]), markup=False)
 
     console.print()
     for label, line in reasons(advice):
@@ -57,7 +60,7 @@ def show(console: Console, advice: Advice) -> None:
 
     console.print()
     names = [Text(upgrade.best.method.short_name) for upgrade in advice.upgrades]
-    _print_variant_table(console, _upgrades(advice), "recommended", names)
+    print_variant_table(console, _upgrades(advice), "recommended", names)
 
 
 def _print_reason(console: Console, label: str, line: str) -> None:
@@ -86,14 +89,23 @@ def _print_variant(console: Console, start: Text, variant: Text) -> None:
     console.print(start + variant, soft_wrap=True)
 
 
-def _print_variant_table(console: Console, table: Table, title: str, variants: list[Text]) -> None:
-    """Print `table` with one more column, of variant strings that are never broken."""
+def print_variant_table(
+    console: Console, table: Table, title: str, variants: list[Text], same_line: bool = False
+) -> None:
+    """Print `table` with one more column, of variant strings that are never broken.
+
+    One that does not fit moves to the next line, unless `same_line`.
+    """
     rendered = console.render_lines(table, console.options.update_width(1000), pad=False)
     header, rule, *rows = ("".join(segment.text for segment in line) for line in rendered)
     header += f"  {title}"
     console.print(Text.assemble((header, "bold"), "\n", rule[0] * len(header)), soft_wrap=True)
     for row, variant in zip(rows, variants, strict=True):
-        _print_variant(console, Text(f"{row}  "), variant)
+        start = Text(f"{row}  ")
+        if same_line:
+            console.print(start + variant, soft_wrap=True)
+        else:
+            _print_variant(console, start, variant)
 
 
 def _marked_names(advice: Advice) -> list[Text]:
@@ -102,7 +114,7 @@ def _marked_names(advice: Advice) -> list[Text]:
     return [Text(f"* {best.method.short_name}", "bold"), *map(Text, names)]
 
 
-def _unit(advice: Advice) -> tuple[str, float]:
+def display_unit(advice: Advice) -> tuple[str, float]:
     """Return the name of the display unit for step times, and its length in seconds."""
     return UNITS[advice.setting.workload.seconds < MICROSECONDS_BELOW]
 
@@ -110,7 +122,7 @@ def _unit(advice: Advice) -> tuple[str, float]:
 def _methods(advice: Advice) -> Table:
     setting = advice.setting
     goal = advice.goal
-    name, unit = _unit(advice)
+    name, unit = display_unit(advice)
     titles = [name, "steps", "linear", "enc", "send", "dec", "idle", "hosts"]
     if goal:
         titles.insert(2, "hours")
@@ -125,7 +137,7 @@ def _methods(advice: Advice) -> Table:
         steps = "?" if isinf(method.relative_steps) else f"{method.relative_steps:.2f}"
         parts = (method.encoding, method.sending, method.decoding, method.waiting)
         table.add_row(
-            _tenths(method.seconds / unit),
+            ("~" if method.rough else "") + _tenths(method.seconds / unit),
             *((format_short(row.steps), format_short(row.seconds, 3600)) if goal else (steps,)),
             f"{setting.workload.seconds / method.seconds:.0%}",
             *(_tenths(part / unit) for part in parts),
@@ -144,18 +156,17 @@ def reasons(advice: Advice) -> Iterator[tuple[str, str]]:
     plain = advice.best_plain
     yield "do", best.method.recipe or best.method.text
     if not best.method.matches_sgd:
-        steps = 1 if advice.goal else best.method.relative_steps
-        gain = format_short(plain.seconds / best.seconds / steps)
+        gain = format_short(advice.gain(best))
         yield "but", f"its iterates differ from plain SGD's: {gain} times as fast to the same loss"
         yield "plain", plain.method.text
 
     if best.method.recipe:
-        yield "steps", _steps(advice, best)
+        yield "steps", describe_steps(advice, best)
     if local := advice.with_local_steps:
         gain = format_short(time_to_loss(best) / time_to_loss(local))
         choice = f"auto --local-steps takes {local.method.recipe}"
         yield "local steps", f"{choice}, which is {gain} times as fast as the recommendation"
-        yield "", _steps(advice, local)
+        yield "", describe_steps(advice, local)
 
     # Where the time of a step goes.
     workload = advice.setting.workload
@@ -174,7 +185,8 @@ def reasons(advice: Advice) -> Iterator[tuple[str, str]]:
         yield "otherwise", f"with {change.text}: {change.best.method.short_name}"
 
 
-def _steps(advice: Advice, row: RankedMethod) -> str:
+def describe_steps(advice: Advice, row: RankedMethod) -> str:
+    """Return the cost in steps of the rung `row`, with its range."""
     conditions = conditions_of(advice.setting)
     fit = RUNGS[row.method.recipe].fit(conditions)
     assert fit  # a rung without one is never chosen
@@ -217,7 +229,7 @@ def _compression_reasons(advice: Advice) -> Iterator[tuple[str, str]]:
 
 def _upgrades(advice: Advice) -> Table:
     table = plain_table("hardware upgrade", "plain step", "gain")
-    before = advice.best_plain.seconds
+    before = fastest_plain(advice.rows).seconds
     for text, plain, _ in advice.upgrades:
         table.add_row(text, duration(plain.method.seconds), f"{before / plain.seconds:.2f}x")
     return table

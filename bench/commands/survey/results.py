@@ -13,7 +13,7 @@ Assumed  Horovod's fusion buffer is 64 MB, and BytePS ran on 8 hosts. Its compre
          predictions subtract the largest possible saving from the measured baseline.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import cached_property
 from itertools import product
@@ -269,6 +269,9 @@ HOROVOD_EFFICIENCY = {  # percent of linear speedup, by GPU count
     "resnet101": {128: 90.0, 512: 90.0},
     "vgg16": {128: 79.0, 512: 68.0},
 }
+BYTEPS_MODELS = ("resnet50", "vgg16")
+BYTEPS_ON_TCP = (144.0, 200.0)  # percent of Horovod's speed, by model
+BYTEPS_ON_ROCE = (107.0, 117.0)
 GBIT = 8e-9  # seconds per byte at 1 Gbit/s
 HOSTS = 8
 
@@ -289,9 +292,10 @@ def published_results(fit: Fit) -> Iterator[PublishedResult]:
     tcp = fit.cluster_costs(TCP_100G)
     yield from _horovod(replace(rdma, link_beta=GBIT / 25))
     slow_tcp = replace(_with_nvlink(tcp), link_beta=GBIT / 20)
-    yield from _byteps_against_horovod(slow_tcp, "20 Gbit/s TCP", (144.0, 200.0))
-    yield from _byteps_against_horovod(replace(rdma, gpus=8), "100 Gbit/s RoCE", (107.0, 117.0))
-    yield from _byteps_compression(replace(_with_nvlink(tcp), link_beta=GBIT / 25))
+    yield from _byteps_against_horovod(slow_tcp, "20 Gbit/s TCP", BYTEPS_ON_TCP)
+    yield from _byteps_against_horovod(replace(rdma, gpus=8), "100 Gbit/s RoCE", BYTEPS_ON_ROCE)
+    cloud = replace(_with_nvlink(tcp), link_beta=GBIT / 25)
+    yield from byteps_compression(lambda model: simulate(model, "WFBP-PS", cloud, 32).seconds)
 
 
 def _with_nvlink(cluster: ClusterCosts) -> ClusterCosts:
@@ -316,7 +320,7 @@ def _byteps_against_horovod(
     cluster: ClusterCosts, network: str, published: tuple[float, float]
 ) -> Iterator[PublishedResult]:
     workers = HOSTS * cluster.gpus
-    for name, percent in zip(("resnet50", "vgg16"), published, strict=True):
+    for name, percent in zip(BYTEPS_MODELS, published, strict=True):
         model = workload(name)
         ps_seconds = simulate(model, "WFBP-PS", cluster, workers).seconds
         speed = 100 * _horovod_step_time(model, cluster, workers) / ps_seconds
@@ -339,13 +343,13 @@ def _resnet18() -> Iterator[Layer]:
     yield weight_layer("classes", (100, channels), 1)
 
 
-def _byteps_compression(cluster: ClusterCosts) -> Iterator[PublishedResult]:
+def byteps_compression(step_seconds: Callable[[Workload], float]) -> Iterator[PublishedResult]:
     """Yield the time of 200 epochs on 32 GPUs, with and without compression."""
     steps = 200 * 50_000 / (32 * 32)  # epochs times samples, over GPUs times the batch
     layers = tuple(_resnet18())
     rate = 6.2e12 / sum(3 * layer.work for layer in layers)  # as ResNet-50
     model = Workload("resnet18", 32, 32 / rate, layers)
-    exposed = steps * simulate(model, "WFBP-PS", cluster, 32).exposed_seconds
+    exposed = steps * (step_seconds(model) - model.seconds)
 
     label = "BytePS, 25 Gbit/s, ResNet-18, 200 epochs"
     baseline = 703.2

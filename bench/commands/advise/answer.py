@@ -1,0 +1,134 @@
+"""The short answer of `advise`: a command, its gain, the alternatives and the assumptions."""
+
+import shlex
+from collections.abc import Iterator
+from math import inf
+from textwrap import wrap
+
+from rich.console import Console
+from rich.text import Text
+
+from bench.commands.advise.advice import Advice
+from bench.commands.advise.table import describe_steps, display_unit, print_variant_table
+from bench.output.numbers import seconds as duration
+from bench.output.tables import plain_table
+from bench.perfmodel.cluster import CPU_GAMMA, GPU_GAMMA, PROTOCOLS, Cluster
+from bench.perfmodel.ranking import MODEL_ERROR, RankedMethod
+from bench.perfmodel.schedules import DEFAULT_SCHEDULE
+from mpiddl.recipes.ladder import DENSE, RUNGS
+from mpiddl.stragglers import Constant
+
+WIDTH = 100  # on any terminal: no line is broken, so that commands and variants can be copied
+DEVICES = {GPU_GAMMA: "a GPU", CPU_GAMMA: "a CPU"}
+RUNG_NAMES = {f"{RUNGS[DENSE].variant} / identity": DENSE, RUNGS["int8"].variant: "int8"}
+ACTIONS = {"int8": "send gradients as 8-bit integers", "powersgd": "send low-rank gradients"}
+
+
+def show_answer(console: Console, advice: Advice) -> None:
+    """Print what to do, the alternatives, and the assumptions."""
+    console.print(Text("\n".join(_recommendation(advice))), soft_wrap=True)
+
+    name, unit = display_unit(advice)
+    table = plain_table(f"{name}/step", "steps", "gain", "note")
+    table.columns[0].justify = "right"
+    table.columns[-1].justify = "left"
+    rows = _alternatives(advice)
+    for row, note in rows.items():
+        steps = row.steps / advice.baseline.steps if advice.goal else row.method.relative_steps
+        step_time = f"{row.method.seconds / unit:,.1f}"
+        table.add_row(step_time, f"{steps:.2f}x", f"{advice.gain(row):.2f}x", note)
+    console.print()
+    variants = [Text(launch_variant(row)) for row in rows]
+    print_variant_table(console, table, "--variant", variants, same_line=True)
+
+    console.print("\nAssumptions, with the option that changes each:")
+    for option, assumption in _assumptions(advice):
+        console.print(Text(f"  {option:<14}{assumption}"), soft_wrap=True)
+
+
+def launch_variant(row: RankedMethod) -> str:
+    """Return the shortest value of `launch --variant` that runs `row`."""
+    text = row.method.recipe or row.method.text.removesuffix(f" / {DEFAULT_SCHEDULE}")
+    return RUNG_NAMES.get(text, text.removesuffix(" / identity"))
+
+
+def _recommendation(advice: Advice) -> Iterator[str]:
+    workload = advice.setting.workload
+    cluster = advice.setting.cluster
+    best = advice.best
+    variant = launch_variant(best)
+
+    action = "use plain SGD" if best.method.matches_sgd else f"use {best.method.short_name}"
+    yield f"For {workload.name} on {cluster.name}, {ACTIONS.get(variant, action)}:"
+    launch = f"python -m mpiddl launch --variant {shlex.quote(variant)} train.py"
+    yield f"  mpirun -np {cluster.workers} {launch}"
+
+    if best == advice.baseline:
+        efficiency = workload.seconds / best.method.seconds
+        expected = f"Expect {efficiency:.0%} of linear speed-up. This is the baseline, as in DDP."
+    else:
+        target = "Its bound reaches epsilon" if advice.goal else "Expect to reach the same loss"
+        expected = f"{target} {advice.gain(best):.2f} times as fast as the baseline, plain SGD."
+    if best.method.recipe:
+        expected += f" That allows for {describe_steps(advice, best)}."
+    yield from wrap(expected, WIDTH)
+
+
+def _alternatives(advice: Advice) -> dict[RankedMethod, str]:
+    """Return the few rows to show, each with a note."""
+    notes = {advice.best: "recommended"}
+    notes.setdefault(advice.baseline, "baseline")
+    for row in advice.rungs:
+        if row.method.period == 1:
+            notes.setdefault(row, "rough" if row.method.rough else "lossy")
+    if advice.with_local_steps:
+        notes.setdefault(advice.with_local_steps, "lossy, local steps")
+
+    # Other ways to run plain SGD, if they are clearly faster than the simpler way.
+    exact = [row for row in advice.rows if row.method.matches_sgd and not row.method.rough]
+    prioritized = [row for row in exact if row.method.has_priority and not row.method.servers]
+    served = [row for row in exact if row.method.servers and not row.method.has_priority]
+    for rows, simpler, note in (
+        ([advice.best_plain], advice.baseline, "tuned buckets"),
+        (prioritized, advice.best_plain, "run, simulate only"),
+        (served, advice.best_plain, f"{advice.setting.cluster.nodes:,} more hosts"),
+    ):
+        if rows and (1 + MODEL_ERROR) * rows[0].seconds < simpler.seconds:
+            notes.setdefault(rows[0], note)
+    return notes
+
+
+def _assumptions(advice: Advice) -> Iterator[tuple[str, str]]:
+    """Yield each option and what is assumed for it."""
+    workload = advice.setting.workload
+    cluster = advice.setting.cluster
+    stragglers = advice.setting.stragglers
+
+    gradients = f"{workload.bytes / 1e6:,.1f} MB of float32 gradients"
+    yield "--model", f"{gradients} in {len(workload.layers):,} tensors; each worker holds them all"
+    yield "--compute", f"a step computes for {duration(workload.seconds)}, {workload.time_source}"
+    device = DEVICES.get(cluster.link.gamma, "the device that the network's gamma describes")
+    yield "--device", f"gradients are compressed on {device}"
+    yield "--network", _describe_link(cluster)
+    yield "--nodes", f"{cluster.nodes:,}; workers per node: {cluster.gpus} (gpus in a cluster file)"
+    is_even = isinstance(stragglers, Constant)
+    yield "--stragglers", "all workers are equally fast" if is_even else str(stragglers)
+    if advice.goal:
+        yield "--epsilon", f"steps are the theorems' bounds for {advice.goal.epsilon:g}"
+    else:
+        yield "--epsilon", "steps to a loss are as measured on small models, not a theorem's bound"
+
+
+def _describe_link(cluster: Cluster) -> str:
+    link = cluster.inter_node
+    gbit = 8e-9 / link.beta if link.beta else inf
+    text = f"{gbit:,.4g} Gbit/s per node, {duration(link.alpha)} per message"
+
+    tcp_gbit = 8 * PROTOCOLS["tcp"].max_bandwidth
+    if cluster.protocol == "tcp" and cluster.gbit > tcp_gbit:
+        return f"{text}; TCP is capped at {tcp_gbit:g} Gbit/s per NIC"
+    if not cluster.protocol and gbit > tcp_gbit:
+        return f"{text}; no cap, though TCP may reach only {tcp_gbit:g}"
+    if link.beta > cluster.link.beta / cluster.nics:
+        return f"{text}; PCIe is the limit"
+    return text

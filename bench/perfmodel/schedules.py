@@ -1,0 +1,147 @@
+"""The schedules that `advise` tries, and the time of an exchange under each.
+
+The buckets are those that the library makes from the schedule's text. They do not depend on the
+link, so a faster link never gives a longer step.
+"""
+
+from collections.abc import Callable
+from functools import lru_cache, partial
+from math import log2, prod
+from operator import mul
+
+import numpy as np
+
+from bench.perfmodel.collectives import PipelinedCost
+from bench.perfmodel.step import (
+    CommunicationModel,
+    CostFunction,
+    PhasedTransfers,
+    PreemptiveTransfers,
+    SerialTransfers,
+    predict_step,
+)
+from bench.perfmodel.workload import ITEMSIZE, Workload
+from mpiddl.arrays import Array
+from mpiddl.compression.after import without_delay
+from mpiddl.compression.channels import parse_channel
+from mpiddl.compression.low_rank import LowRankCompressor
+from mpiddl.layout import BucketPlan, Layout
+from mpiddl.schedule import schedules
+from mpiddl.schedule.sizes import normalized_size
+
+DEFAULT_SCHEDULE = "fused:25MB"  # of `launch`, and of PyTorch's DDP
+SPLIT = ",split=yes"
+BUCKET_COUNTS = (6, 48)  # roughly: few for costly messages, and many for the most overlap
+CHUNKS = 128  # roughly, under priority; this gives BERT-Base the 4 MB of ByteScheduler
+CREDIT_CHUNKS = 4  # as ByteScheduler in the quantitative survey
+# A larger model is timed without splitting its layers into 25 MB, which would take too long.
+MAX_SPLIT_BYTES = 1e10
+
+
+def candidate_schedules(workload: Workload, split: bool) -> list[str]:
+    """Return the schedules without priority; `split` cuts large layers, to fill a pipeline."""
+    suffix = SPLIT if split else ""
+    fused = (f"fused:{_round_size(workload.bytes / count)}{suffix}" for count in BUCKET_COUNTS)
+    return [DEFAULT_SCHEDULE, "whole", *dict.fromkeys(fused)]
+
+
+def priority_schedule(workload: Workload) -> str:
+    """Return the schedule that sends chunks of the first layers first."""
+    chunk = workload.bytes / CHUNKS
+    return f"partitioned:{_round_size(chunk)},credit={_round_size(CREDIT_CHUNKS * chunk)}"
+
+
+def has_priority(schedule: str) -> bool:
+    """Return whether `schedule` sends the first layers first."""
+    return schedule.startswith("partitioned")
+
+
+def _round_size(nbytes: float) -> str:
+    """Return the nearest power of two in its largest unit, such as 4MB."""
+    return normalized_size(f"{2 ** round(log2(max(nbytes, ITEMSIZE))):.1f}B")
+
+
+def exchange_times(
+    workload: Workload,
+    schedule: str,
+    *,
+    idle_cost: CostFunction,
+    busy_cost: CostFunction,
+    channel: str,
+    encoding: float,
+    decoding: float,
+) -> tuple[float, float]:
+    """Return the seconds of a BSP step in which messages travel, and those not overlapped.
+
+    `encoding` and `decoding` are the seconds that `channel` takes for the whole gradient.
+    """
+    plan = _plan(workload.layout, schedule)
+    weights = _payload_weights(workload.layout, schedule, channel)
+    priority = has_priority(schedule)
+
+    transfers: Callable[..., CommunicationModel]
+    if priority:
+        transfers = partial(
+            PreemptiveTransfers, _bottleneck(idle_cost), _bottleneck(busy_cost), plan.credit or 0
+        )
+    elif isinstance(idle_cost, PipelinedCost) and isinstance(busy_cost, PipelinedCost):
+        transfers = partial(
+            PhasedTransfers,
+            phase_cost=lambda sizes: idle_cost.by_stage(weights * sizes),
+            busy_cost=lambda sizes: busy_cost.by_stage(weights * sizes),
+            ports=range(len(idle_cost.stages)),
+        )
+    else:
+        transfers = partial(
+            SerialTransfers,
+            idle_cost=lambda sizes: idle_cost(weights * sizes),
+            busy_cost=lambda sizes: busy_cost(weights * sizes),
+        )
+    transport = transfers(
+        encode=partial(mul, encoding / workload.bytes),
+        decode=partial(mul, decoding / workload.bytes),
+    )
+    step = predict_step(workload, plan, transport, priority=priority, overlap_forward=priority)
+
+    # Messages may overlap each other, so count each moment once.
+    sending = counted_until = 0.0
+    for _, (begin, end) in step.messages:
+        if end > counted_until:
+            sending += end - max(begin, counted_until)
+            counted_until = end
+    if priority:  # its spans include the link's idle time
+        sizes = ITEMSIZE * np.array([float(bucket.size) for bucket in plan.buckets])
+        sending = float(_bottleneck(idle_cost)(sizes).sum())
+    return sending, step.exposed_seconds
+
+
+def _bottleneck(cost: CostFunction) -> CostFunction:
+    return cost.bottleneck if isinstance(cost, PipelinedCost) else cost
+
+
+@lru_cache(16)
+def _plan(layout: Layout, schedule: str) -> BucketPlan:
+    if schedule == DEFAULT_SCHEDULE + SPLIT and ITEMSIZE * layout.size > MAX_SPLIT_BYTES:
+        schedule = DEFAULT_SCHEDULE
+    return schedules.parse(schedule).plan(layout, ITEMSIZE)
+
+
+@lru_cache(64)
+def _payload_weights(layout: Layout, schedule: str, channel: str) -> Array | float:
+    """Return each bucket's payload per entry over the model's, last bucket first.
+
+    Only a low-rank compressor shrinks some layers more than others.
+    """
+    compressor = without_delay(parse_channel(channel).compressor)
+    if not isinstance(compressor, LowRankCompressor):
+        return 1.0
+
+    def payload_per_entry(layers: range) -> float:
+        shapes = layout.shapes[layers.start : layers.stop]
+        size = sum(map(prod, shapes))
+        wire = compressor.for_shapes(shapes).wire_format(size, np.dtype(np.float32))
+        return wire.nbytes / max(size, 1)
+
+    buckets = _plan(layout, schedule).buckets[::-1]
+    payloads = np.array([payload_per_entry(bucket.layers) for bucket in buckets])
+    return payloads / payload_per_entry(range(len(layout.shapes)))

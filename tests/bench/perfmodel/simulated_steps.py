@@ -1,0 +1,60 @@
+"""Random questions on scale models, and the step time of a method in the library's simulator."""
+
+import warnings
+from dataclasses import replace
+from functools import partial
+from math import isqrt
+
+import numpy as np
+
+from bench.harness.schedules.scale_model import TimedQuadratic, scale_model
+from bench.perfmodel.cluster import Cluster
+from bench.perfmodel.methods import Scenario, candidate_compressors
+from bench.perfmodel.models import MODELS, workload
+from mpiddl.comm.simulated import Network, Simulator
+from mpiddl.stragglers import Constant
+from mpiddl.train import Run, rank_program
+from mpiddl.variant import Variant
+
+ENTRIES = 200_000  # enough that the headers of compressed messages do not matter
+WARM_UP_ROUNDS = 2  # priority finds its order, and the rung `powersgd` starts to compress
+
+
+def random_setting(rng):
+    """Return a scale model with square layers, on a link that needs 0.3 to 100 steps for it."""
+    real = workload(rng.choice(list(MODELS)))
+    nodes = rng.choice([2, 3, 4, 5, 6, 8])
+    model = scale_model(real, 4 * ENTRIES / real.bytes, shards=nodes)
+    layers = [replace(layer, shape=2 * (isqrt(layer.shape[0]) + 1,)) for layer in model.layers]
+    model = replace(model, layers=layers)
+
+    alpha = 10 ** rng.uniform(-6, -3.3)
+    beta = 10 ** rng.uniform(-0.5, 2) * model.seconds / (2 * model.bytes)
+    cluster = Cluster(
+        "", Network(alpha, beta, 0.0), nodes=nodes
+    )  # encoding takes no simulated time
+    compressors = tuple(candidate_compressors(model.layout))
+    return Scenario(model, cluster, compressors, Constant(model.seconds))
+
+
+def simulated_seconds(setting, method):
+    """Return the workers' mean time per step after the warm-up."""
+    model = setting.workload
+    workers = setting.cluster.workers
+    is_stale = method.sync.startswith(("ssp", "asp"))
+    warm_up = WARM_UP_ROUNDS if method.period == 1 else 0
+    rounds = 8 if is_stale else 1
+    simulator = Simulator(workers + method.servers, setting.cluster.link)
+    problem = TimedQuadratic(workers, model.layout, lambda: simulator.now)
+    job = Run(
+        Variant.parse(f"{method.text} / sgd:0.01"),
+        problem,
+        rounds=warm_up + rounds + 1,
+        curve=False,
+        compute_seconds=model.seconds,
+        layer_costs=tuple(model.time_fractions.tolist()),
+    )
+    with warnings.catch_warnings(action="ignore"):  # some methods converge badly or save no bytes
+        simulator.run(partial(rank_program, job))
+    round_ends = np.array(problem.backward_ends)[:, method.period - 1 :: method.period]
+    return float(np.diff(round_ends[:, warm_up:]).mean()) / method.period
