@@ -31,8 +31,8 @@ compressors that `launch --variant auto` weighs have the times of its ladder.
 import re
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass, replace
-from functools import cached_property, lru_cache
-from math import inf, isqrt
+from functools import cached_property, lru_cache, partial
+from math import inf, isclose, isqrt
 from typing import Any
 
 import numpy as np
@@ -225,10 +225,8 @@ def _architecture_costs(cluster: Cluster, compressor: CompressorCost) -> dict[st
 
 
 def _summed(allreduce: CostFunction, compressor: CompressorCost) -> CostFunction:
-    """Return the cost of summing payloads; workers that compress jointly sum two halves in turn."""
-    if not compressor.joint:
-        return allreduce
-    return lambda size: 2 * allreduce(compressor.ratio * size / 2)
+    """Return the cost of one all-reduce of payloads, by the size of the uncompressed vector."""
+    return lambda size: allreduce(compressor.ratio * size)
 
 
 def _gossip_offsets(nodes: int) -> dict[str, tuple[int, ...]]:
@@ -239,6 +237,7 @@ def _gossip_offsets(nodes: int) -> dict[str, tuple[int, ...]]:
 Candidate = tuple[str, str]  # architecture name without parameters, and channel
 
 ROUGH_ERROR = 0.15  # the other step times are tested against the simulator to this tolerance
+FOLDING_ALLREDUCES = ("halving_doubling", "recursive_doubling", "hierarchical")  # to 2^k nodes
 PERIODS = (4, 16)
 STALENESS = {"allreduce": 1, "ps": 3, "gossip": 3}
 
@@ -350,19 +349,26 @@ def predict_methods(
     if exchange.text == SCATTER:
         encoding *= 1 + 1 / cluster.workers  # the mean of the own shard
 
-    sending, exposed = exchange_times(
-        workload,
-        schedule,
+    times_of = partial(
+        exchange_times,
+        schedule=schedule,
         idle_cost=exchange.idle_cost,
         busy_cost=exchange.busy_cost,
         channel=compressor.text,
         encoding=encoding,
         decoding=decoding,
     )
-    times = _step_times(setting, exchange, encoding + decoding, sending, exposed, periods)
+    codec_time = encoding + decoding
+
+    # A synchronous exchange overlaps the slowest worker's backward pass; a stale one, its own.
+    slowest = _slowest_workload(workload, setting.stragglers, cluster.workers)
+    sending, exposed = times_of(slowest)
+    times = list(_synchronous_times(setting, exchange, codec_time + exposed, periods))
+    if not compressor.joint:
+        own_times = (sending, exposed) if slowest is workload else times_of(workload)
+        times += _stale_times(setting, exchange, codec_time, *own_times)
+
     for sync, period, seconds in times:
-        if compressor.joint and sync.startswith(("ssp", "asp")):
-            break
         architecture = exchange.text
         if sync == "asp" and exchange.architecture_name == "allreduce":
             architecture += f"{',' if ':' in architecture else ':'}quorum=solo"
@@ -384,18 +390,50 @@ def predict_methods(
 
 
 def _is_rough(setting: Scenario, exchange: ExchangeCost, sync: str, schedule: str) -> bool:
-    return False
+    """Return whether the model leaves out something that the method's time depends on."""
+    cluster = setting.cluster
+    algorithm = exchange.text.removeprefix("allreduce:").partition(":")[0]
+    folds = algorithm in FOLDING_ALLREDUCES and cluster.nodes.bit_count() > 1
+    return (
+        # Workers that drift apart meet at the ports in ways that no formula here follows.
+        sync.startswith(("ssp", "asp"))
+        # In these, some ports are idle during an exchange, and other buckets use them.
+        or algorithm == "double_tree"
+        or (folds and schedule != "whole")
+        # The library's servers and gossip do not sum within a node first.
+        or (exchange.architecture_name != "allreduce" and cluster.gpus > 1)
+    )
 
 
-def _step_times(
-    setting: Scenario,
-    exchange: ExchangeCost,
-    codec_time: float,
-    sending: float,
-    exposed: float,
-    periods: Collection[int],
+@lru_cache(2)
+def _slowest_workload(workload: Workload, stragglers: StragglerModel, workers: int) -> Workload:
+    seconds = bsp_step_time(stragglers, workers)
+    return workload if isclose(seconds, workload.seconds) else workload.with_seconds(seconds)
+
+
+def _synchronous_times(
+    setting: Scenario, exchange: ExchangeCost, overhead: float, periods: Collection[int]
 ) -> Iterator[tuple[str, int, float]]:
-    """Yield each mode, its period and its step time, given K, M and E; synchronous modes first."""
+    """Yield BSP and each number of local steps with its period and step time, given K + E."""
+    stragglers = setting.stragglers
+    workers = setting.cluster.workers
+    if exchange.architecture_name == "pairwise":
+        return
+
+    if exchange.neighbour_offsets:
+        with_waiting = gossip_step_time(stragglers, workers, exchange.neighbour_offsets)
+    else:
+        with_waiting = bsp_step_time(stragglers, workers)
+    yield "bsp", 1, with_waiting + overhead
+    for period in periods:
+        seconds = bsp_step_time(stragglers, workers, period) + overhead / period
+        yield f"local:{period}", period, seconds
+
+
+def _stale_times(
+    setting: Scenario, exchange: ExchangeCost, codec_time: float, sending: float, exposed: float
+) -> Iterator[tuple[str, int, float]]:
+    """Yield SSP and ASP with their period and step time, given K, M and E."""
     stragglers = setting.stragglers
     workers = setting.cluster.workers
     name = exchange.architecture_name
@@ -404,17 +442,6 @@ def _step_times(
         yield "asp", 1, no_waiting + exposed
         return
 
-    # C + W + K + E, and with local steps C + W_H + (K + E) / H.
-    if exchange.neighbour_offsets:
-        with_waiting = gossip_step_time(stragglers, workers, exchange.neighbour_offsets)
-    else:
-        with_waiting = bsp_step_time(stragglers, workers)
-    yield "bsp", 1, with_waiting + codec_time + exposed
-    for period in periods:
-        seconds = bsp_step_time(stragglers, workers, period) + (codec_time + exposed) / period
-        yield f"local:{period}", period, seconds
-
-    # Stale modes.
     ssp = ssp_step_time(stragglers, workers, STALENESS[name]) + codec_time  # C + W_s + K
     yield f"ssp:{STALENESS[name]}", 1, ssp + exposed if name == "ps" else max(ssp, sending)
     asp_seconds = {

@@ -6,8 +6,9 @@ link, so a faster link never gives a longer step.
 
 from collections.abc import Callable
 from functools import lru_cache, partial
-from math import log2, prod
+from math import log2
 from operator import mul
+from typing import TypeAlias
 
 import numpy as np
 
@@ -28,6 +29,8 @@ from mpiddl.compression.low_rank import LowRankCompressor
 from mpiddl.layout import BucketPlan, Layout
 from mpiddl.schedule import schedules
 from mpiddl.schedule.sizes import normalized_size
+
+Weights: TypeAlias = "Array | float"  # one for each bucket, or for all
 
 DEFAULT_SCHEDULE = "fused:25MB"  # of `launch`, and of PyTorch's DDP
 SPLIT = ",split=yes"
@@ -76,7 +79,8 @@ def exchange_times(
     `encoding` and `decoding` are the seconds that `channel` takes for the whole gradient.
     """
     plan = _plan(workload.layout, schedule)
-    weights = _payload_weights(workload.layout, schedule, channel)
+    sizes = ITEMSIZE * np.array([float(bucket.size) for bucket in plan.buckets[::-1]])
+    weights, deferred_weights = _payload_weights(workload.layout, schedule, channel)
     priority = has_priority(schedule)
 
     transfers: Callable[..., CommunicationModel]
@@ -87,8 +91,8 @@ def exchange_times(
     elif isinstance(idle_cost, PipelinedCost) and isinstance(busy_cost, PipelinedCost):
         transfers = partial(
             PhasedTransfers,
-            phase_cost=lambda sizes: idle_cost.by_stage(weights * sizes),
-            busy_cost=lambda sizes: busy_cost.by_stage(weights * sizes),
+            phase_cost=idle_cost.by_stage,
+            busy_cost=busy_cost.by_stage,
             ports=range(len(idle_cost.stages)),
         )
     else:
@@ -103,16 +107,15 @@ def exchange_times(
     )
     step = predict_step(workload, plan, transport, priority=priority, overlap_forward=priority)
 
-    # Messages may overlap each other, so count each moment once.
-    sending = counted_until = 0.0
-    for _, (begin, end) in step.messages:
-        if end > counted_until:
-            sending += end - max(begin, counted_until)
-            counted_until = end
-    if priority:  # its spans include the link's idle time
-        sizes = ITEMSIZE * np.array([float(bucket.size) for bucket in plan.buckets])
+    if isinstance(transport, SerialTransfers):
+        sending = sum(end - begin for _, (begin, end) in step.messages)
+    else:  # the messages overlap each other
         sending = float(_bottleneck(idle_cost)(sizes).sum())
-    return sending, step.exposed_seconds
+
+    # A compressor's second collective starts when the update is needed, so nothing hides it.
+    deferred_sizes = deferred_weights * sizes
+    deferred = float(idle_cost(deferred_sizes[deferred_sizes > 0]).sum())
+    return sending + deferred, step.exposed_seconds + deferred
 
 
 def _bottleneck(cost: CostFunction) -> CostFunction:
@@ -127,21 +130,24 @@ def _plan(layout: Layout, schedule: str) -> BucketPlan:
 
 
 @lru_cache(64)
-def _payload_weights(layout: Layout, schedule: str, channel: str) -> Array | float:
-    """Return each bucket's payload per entry over the model's, last bucket first.
+def _payload_weights(layout: Layout, schedule: str, channel: str) -> tuple[Weights, Weights]:
+    """Return the payload per entry of the first and the second collective, over the model's mean.
 
-    Only a low-rank compressor shrinks some layers more than others.
+    A low-rank compressor shrinks some layers more than others, so it has weights for each bucket,
+    last bucket first.
     """
     compressor = without_delay(parse_channel(channel).compressor)
     if not isinstance(compressor, LowRankCompressor):
-        return 1.0
+        return (1.0, 0.0) if compressor.single_phase else (0.5, 0.5)
 
-    def payload_per_entry(layers: range) -> float:
-        shapes = layout.shapes[layers.start : layers.stop]
-        size = sum(map(prod, shapes))
-        wire = compressor.for_shapes(shapes).wire_format(size, np.dtype(np.float32))
-        return wire.nbytes / max(size, 1)
-
+    payloads = []
     buckets = _plan(layout, schedule).buckets[::-1]
-    payloads = np.array([payload_per_entry(bucket.layers) for bucket in buckets])
-    return payloads / payload_per_entry(range(len(layout.shapes)))
+    for bucket in buckets:
+        shaped = compressor.for_shapes(layout.layer_shapes(bucket.span))
+        total = shaped.wire_format(bucket.size, np.dtype(np.float32)).nbytes
+        second = ITEMSIZE * shaped.rank * sum(layer.columns for layer in shaped.layers(bucket.size))
+        payloads.append((total - second, second))
+
+    entries = np.array([max(bucket.size, 1) for bucket in buckets])
+    weights = np.transpose(payloads) / entries / (np.sum(payloads) / layout.size)
+    return weights[0], weights[1]

@@ -11,8 +11,10 @@ if TYPE_CHECKING:
 
 # The result of `published_errors`, stored to save its time. test_advise.py keeps the two equal.
 MODEL_ERRORS = {
-    "Horovod": (-0.13758587889347174, 0.06651475362154846),
-    "BytePS": (-0.4642163833977051, -0.008627811174709121),
+    "the survey's all-reduce": (-0.0746, 0.6094),
+    "the survey's servers": (-0.3806, 2.0265),
+    "Horovod": (-0.0691, 0.0652),
+    "BytePS": (-0.5794, 0.1899),
 }
 
 

@@ -13,7 +13,7 @@ from bench.commands.advise.table import describe_steps, display_unit, print_vari
 from bench.output.numbers import seconds as duration
 from bench.output.tables import plain_table
 from bench.perfmodel.cluster import CPU_GAMMA, GPU_GAMMA, PROTOCOLS, Cluster
-from bench.perfmodel.ranking import MODEL_ERROR, RankedMethod
+from bench.perfmodel.ranking import RankedMethod, is_tied
 from bench.perfmodel.schedules import DEFAULT_SCHEDULE
 from mpiddl.recipes.ladder import DENSE, RUNGS
 from mpiddl.stragglers import Constant
@@ -83,6 +83,9 @@ def _alternatives(advice: Advice) -> dict[RankedMethod, str]:
             notes.setdefault(row, "rough" if row.method.rough else "lossy")
     if advice.with_local_steps:
         notes.setdefault(advice.with_local_steps, "lossy, local steps")
+    fastest = advice.rows[0]
+    if advice.goal and fastest.method.rough and not is_tied(advice.best, fastest):
+        notes.setdefault(fastest, "rough")
 
     # Other ways to run plain SGD, if they are clearly faster than the simpler way.
     exact = [row for row in advice.rows if row.method.matches_sgd and not row.method.rough]
@@ -93,7 +96,7 @@ def _alternatives(advice: Advice) -> dict[RankedMethod, str]:
         (prioritized, advice.best_plain, "run, simulate only"),
         (served, advice.best_plain, f"{advice.setting.cluster.nodes:,} more hosts"),
     ):
-        if rows and (1 + MODEL_ERROR) * rows[0].seconds < simpler.seconds:
+        if rows and not is_tied(simpler, rows[0]):
             notes.setdefault(rows[0], note)
     return notes
 

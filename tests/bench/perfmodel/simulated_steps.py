@@ -11,11 +11,13 @@ from bench.harness.schedules.scale_model import TimedQuadratic, scale_model
 from bench.perfmodel.cluster import Cluster
 from bench.perfmodel.methods import Scenario, candidate_compressors
 from bench.perfmodel.models import MODELS, workload
+from bench.perfmodel.workload import Layer
 from mpiddl.comm.simulated import Network, Simulator
-from mpiddl.stragglers import Constant
+from mpiddl.stragglers import parse
 from mpiddl.train import Run, rank_program
 from mpiddl.variant import Variant
 
+LAYERS = 24  # at most, to keep the simulations short
 ENTRIES = 200_000  # enough that the headers of compressed messages do not matter
 WARM_UP_ROUNDS = 2  # priority finds its order, and the rung `powersgd` starts to compress
 
@@ -25,7 +27,10 @@ def random_setting(rng):
     real = workload(rng.choice(list(MODELS)))
     nodes = rng.choice([2, 3, 4, 5, 6, 8])
     model = scale_model(real, 4 * ENTRIES / real.bytes, shards=nodes)
-    layers = [replace(layer, shape=2 * (isqrt(layer.shape[0]) + 1,)) for layer in model.layers]
+    layers = []
+    for group in np.array_split(np.arange(len(model.layers)), min(LAYERS, len(model.layers))):
+        side = isqrt(int(model.layer_sizes[group].sum())) + 1
+        layers.append(Layer(str(group[0]), (side, side), model.time_fractions[group].sum()))
     model = replace(model, layers=layers)
 
     alpha = 10 ** rng.uniform(-6, -3.3)
@@ -34,24 +39,23 @@ def random_setting(rng):
         "", Network(alpha, beta, 0.0), nodes=nodes
     )  # encoding takes no simulated time
     compressors = tuple(candidate_compressors(model.layout))
-    return Scenario(model, cluster, compressors, Constant(model.seconds))
+    workers = rng.choice(["constant:{}", "constant:{}", "slow:{},factor=3"]).format(model.seconds)
+    return Scenario(model, cluster, compressors, parse(workers, 0).model)
 
 
 def simulated_seconds(setting, method):
     """Return the workers' mean time per step after the warm-up."""
     model = setting.workload
     workers = setting.cluster.workers
-    is_stale = method.sync.startswith(("ssp", "asp"))
-    warm_up = WARM_UP_ROUNDS if method.period == 1 else 0
-    rounds = 8 if is_stale else 1
+    warm_up = WARM_UP_ROUNDS if method.period == 1 else 1
     simulator = Simulator(workers + method.servers, setting.cluster.link)
     problem = TimedQuadratic(workers, model.layout, lambda: simulator.now)
     job = Run(
         Variant.parse(f"{method.text} / sgd:0.01"),
         problem,
-        rounds=warm_up + rounds + 1,
+        rounds=warm_up + 2,  # a round is timed until the same point of the next
         curve=False,
-        compute_seconds=model.seconds,
+        compute_seconds=parse(str(setting.stragglers), 0),
         layer_costs=tuple(model.time_fractions.tolist()),
     )
     with warnings.catch_warnings(action="ignore"):  # some methods converge badly or save no bytes

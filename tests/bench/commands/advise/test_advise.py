@@ -13,7 +13,7 @@ from rich.console import Console
 
 from bench.commands.advise.accuracy import MODEL_ERRORS, describe, error_ranges, published_errors
 from bench.commands.advise.advice import Advice
-from bench.commands.advise.changes import coarsen, upgrades
+from bench.commands.advise.changes import upgrades
 from bench.commands.advise.table import show
 from bench.commands.survey.results import PublishedResult
 from bench.harness.variants import parse_spec
@@ -65,7 +65,7 @@ def seconds(result: Advice, start: str) -> float:
 
 def test_plain_sgd_is_recommended_on_a_perfect_network():
     result = advice(gbit=1e9, alpha=0.0)
-    assert result.best.method.text.startswith("bsp / allreduce:halving_doubling / identity / whole")
+    assert result.best.method.text.startswith("bsp / allreduce:auto / identity / fused:25MB")
     assert result.best is result.best_plain
     assert "compression" in printed(result)
     assert "no gain here" in printed(result)
@@ -97,15 +97,7 @@ def test_the_advice_is_what_auto_would_choose(gbit, nodes):
     if name != "dense":
         method, rung = result.best.method, ladder.RUNGS[name]
         assert method.text.startswith(rung.variant)
-        assert method.seconds * method.relative_steps == pytest.approx(
-            rung.time_to_loss(conditions)
-        )
-
-
-def test_merging_layers_for_the_what_if_analysis_keeps_their_shapes():
-    setting = advice(model="resnet50").setting
-    assert len(coarsen(setting).workload.layers) < len(setting.workload.layers)
-    assert conditions_of(coarsen(setting)).shapes == setting.workload.layout.shapes
+        assert method.relative_steps == rung.relative_steps(conditions)
 
 
 def test_a_faster_step_of_unknown_cost_is_listed_but_not_recommended():
@@ -150,7 +142,7 @@ def test_compression_is_faster_only_below_the_break_even_bandwidth():
         compressor = result.best_compressed.method.compressor.text
         few = min(
             one.seconds
-            for one in there.rows
+            for one in there.rungs
             if one.method.text.startswith("bsp / allreduce")
             and one.method.compressor.text == compressor
         )
@@ -184,12 +176,16 @@ def test_stricter_synchronization_waits_longer():
 def test_a_wrong_cost_changes_the_ranking(monkeypatch):
     """If an all-gather cost nothing, sign compression would be best."""
     right = advice(gbit=0.01)
-    assert right.best_compressed.method.compressor.summable
+
+    def fastest_bsp(result):
+        return next(row.method for row in result.rows if row.method.sync == "bsp")
+
+    assert fastest_bsp(right).compressor.summable
     monkeypatch.setattr(methods, "allgather_cost", lambda cluster: AffineCost())
     wrong = Advice(right.setting)
     known, broken = (seconds(one, "bsp / allreduce / ef+sign") for one in (right, wrong))
     assert known > 5 * broken
-    assert not wrong.best_compressed.method.compressor.summable
+    assert not fastest_bsp(wrong).compressor.summable
 
 
 @pytest.mark.slow
@@ -211,7 +207,9 @@ def test_every_printed_variant_is_accepted_by_the_bench(options):
     text = printed(advice(**options))
     lines = re.findall(r"\S+ / .*", text)
     assert len(lines) > 10
-    assert {one.method.short_name for one in advice(**options).shortlist} <= set(lines)
+    assert {
+        one.method.short_name for one in advice(**options).displayed if not one.method.recipe
+    } <= set(lines)
     for line in lines:
         variant = parse_spec(line).parsed
         variant.check(problem("iso", 8, 0), 8 + variant.architecture.servers)
@@ -242,7 +240,7 @@ def test_the_stated_error_follows_from_the_figures():
 
 
 @pytest.mark.slow
-def test_the_stated_error_is_that_of_a_fresh_fit():
+def test_the_stated_error_is_that_of_fresh_predictions():
     fresh = published_errors()
     assert describe(MODEL_ERRORS) == describe(fresh)
     for system, errors in fresh.items():
