@@ -70,12 +70,14 @@ nav:
       - train/uneven.md
       - train/gpu.md
       - train/clusters.md
+      - train/advise.md
   - Look up:
       - reference/variants.md
       - reference/schedules.md
       - reference/recipes.md
       - reference/recipe-claims.md
       - reference/commands.md
+      - reference/advise-reference.md
       - api.md
       - reference/rules-reference.md
       - reference/compare-reference.md

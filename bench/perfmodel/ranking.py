@@ -11,13 +11,14 @@ from dataclasses import dataclass
 from math import isfinite, log
 from typing import NamedTuple
 
-from bench.perfmodel.methods import IDENTITY, Candidate, Method, Scenario, methods
+from bench.perfmodel.methods import AUTO, IDENTITY, Candidate, Method, Scenario, methods
 from bench.perfmodel.step_counts import guaranteed_steps
 from mpiddl.errors import ConfigurationError
 
 # Predicted times within this fraction of each other count as equal.
 MODEL_ERROR = 0.05
 RESOLUTION = 0.01  # relative resolution at which equally simple methods are compared by time
+NEGLIGIBLE = 1e-3  # a smaller gain is no reason to leave the default all-reduce of `launch`
 STRICTEST_FIRST = ("bsp", "local", "ssp", "asp")
 
 
@@ -98,14 +99,16 @@ def recommend(rows: Sequence[RankedMethod]) -> RankedMethod:
 
 def fastest_plain(rows: Sequence[RankedMethod], schedule: str | None = None) -> RankedMethod:
     """Return the first advisable row of plain SGD by all-reduce, with `schedule` if it is given."""
-    return next(
+    plain = [
         row
         for row in rows
         if row.method.matches_sgd
         and row.method.is_advisable
         and row.method.architecture_name == "allreduce"
         and schedule in (None, row.method.schedule)
-    )
+    ]
+    equal = (row for row in plain if row.seconds <= (1 + NEGLIGIBLE) * plain[0].seconds)
+    return next((row for row in equal if row.method.architecture == AUTO), plain[0])
 
 
 class _Family(NamedTuple):

@@ -2,6 +2,7 @@
 
 import shlex
 from collections.abc import Iterator
+from itertools import islice
 from math import inf
 from textwrap import wrap
 
@@ -19,6 +20,8 @@ from mpiddl.recipes.ladder import DENSE, RUNGS
 from mpiddl.stragglers import Constant
 
 WIDTH = 100  # on any terminal: no line is broken, so that commands and variants can be copied
+PRIORITY_NOTE = "Only run and simulate gain from priority; Trainer, PyTorch and launch do not."
+MAX_ROWS = 6  # keeps the longest answer within 30 lines
 DEVICES = {GPU_GAMMA: "a GPU", CPU_GAMMA: "a CPU"}
 RUNG_NAMES = {f"{RUNGS[DENSE].variant} / identity": DENSE, RUNGS["int8"].variant: "int8"}
 ACTIONS = {"int8": "send gradients as 8-bit integers", "powersgd": "send low-rank gradients"}
@@ -40,6 +43,8 @@ def show_answer(console: Console, advice: Advice) -> None:
     console.print()
     variants = [Text(launch_variant(row)) for row in rows]
     print_variant_table(console, table, "--variant", variants, same_line=True)
+    if any(row.method.has_priority for row in rows):
+        console.print(PRIORITY_NOTE, soft_wrap=True)
 
     console.print("\nAssumptions, with the option that changes each:")
     for option, assumption in _assumptions(advice):
@@ -89,16 +94,17 @@ def _alternatives(advice: Advice) -> dict[RankedMethod, str]:
 
     # Other ways to run plain SGD, if they are clearly faster than the simpler way.
     exact = [row for row in advice.rows if row.method.matches_sgd and not row.method.rough]
-    prioritized = [row for row in exact if row.method.has_priority and not row.method.servers]
+    allreduces = [row for row in exact if row.method.architecture_name == "allreduce"]
+    prioritized = [row for row in allreduces if row.method.has_priority]
     served = [row for row in exact if row.method.servers and not row.method.has_priority]
     for rows, simpler, note in (
         ([advice.best_plain], advice.baseline, "tuned buckets"),
-        (prioritized, advice.best_plain, "run, simulate only"),
+        (prioritized, advice.best_plain, "priority"),
         (served, advice.best_plain, f"{advice.setting.cluster.nodes:,} more hosts"),
     ):
         if rows and not is_tied(simpler, rows[0]):
             notes.setdefault(rows[0], note)
-    return notes
+    return dict(islice(notes.items(), MAX_ROWS))
 
 
 def _assumptions(advice: Advice) -> Iterator[tuple[str, str]]:
@@ -123,6 +129,11 @@ def _assumptions(advice: Advice) -> Iterator[tuple[str, str]]:
 
 
 def _describe_link(cluster: Cluster) -> str:
+    if cluster.nodes == 1:
+        return (
+            f"unused on one node; its bus is {cluster.bus}" if cluster.bus else "unused on one node"
+        )
+
     link = cluster.inter_node
     gbit = 8e-9 / link.beta if link.beta else inf
     text = f"{gbit:,.4g} Gbit/s per node, {duration(link.alpha)} per message"
@@ -131,7 +142,7 @@ def _describe_link(cluster: Cluster) -> str:
     if cluster.protocol == "tcp" and cluster.gbit > tcp_gbit:
         return f"{text}; TCP is capped at {tcp_gbit:g} Gbit/s per NIC"
     if not cluster.protocol and gbit > tcp_gbit:
-        return f"{text}; no cap, though TCP may reach only {tcp_gbit:g}"
+        return f"{text}; no cap; TCP may stop at {tcp_gbit:g} Gbit/s"
     if link.beta > cluster.link.beta / cluster.nics:
         return f"{text}; PCIe is the limit"
     return text

@@ -146,7 +146,7 @@ def test_a_rough_method_is_not_recommended_even_if_it_is_the_fastest():
 @pytest.mark.parametrize(
     ("question", "expected"),
     [
-        ("--model vgg16 --network 25gbe", "run, simulate only"),
+        ("--model vgg16 --network 25gbe", "Only run and simulate gain from priority"),
         ("--model 7B --compute 2s --network 100mbit --nodes 100", "extrapolated"),
         ("--model vgg16 --network cloud-25gbe", "TCP is capped at 18 Gbit/s"),
         ("--model vgg16 --network 1e-5,1e-9,1e-10 --nodes 1", "on a CPU"),
