@@ -64,7 +64,7 @@ from mpiddl.compression.after import without_delay
 from mpiddl.compression.channels import parse_channel
 from mpiddl.layout import Layout
 from mpiddl.recipes.ladder import RUNGS
-from mpiddl.stragglers import StragglerModel
+from mpiddl.stragglers import Constant, StragglerModel
 
 CODEC_COSTS = {  # encoding and decoding time, in memory copies
     "ef+int8": (RUNGS["int8"].encode, RUNGS["int8"].decode),
@@ -154,14 +154,25 @@ class ExchangeCost:
 def exchanges(
     cluster: Cluster, compressor: CompressorCost, nbytes: int = 0
 ) -> Iterator[ExchangeCost]:
-    """Yield each architecture that supports `compressor`; `nbytes` has no effect."""
+    """Yield each architecture that supports `compressor`.
+
+    With `nbytes`, leave out the all-reduces that do not beat `auto` on vectors up to that size.
+    """
     nodes = cluster.nodes
     idle = _architecture_costs(cluster, compressor)
     busy_cluster = replace(cluster, gpus_busy=True)
     busy = _architecture_costs(busy_cluster, compressor) if cluster.bus else idle
 
+    def beats_auto(text: str) -> bool:
+        sizes = np.array([0.0, nbytes])
+        return any((costs[text](sizes) < costs[AUTO](sizes)).any() for costs in (idle, busy))
+
     for text, cost in idle.items():
         name = text.partition(":")[0]
+        rivals_auto = name == "allreduce" and text != AUTO and AUTO in idle
+        if nbytes and rivals_auto and not beats_auto(text):
+            continue
+
         offsets = _gossip_offsets(nodes).get(text, ())
         if text == SCATTER:
             payloads = 2  # one shard from every worker, in each of the two phases
@@ -250,6 +261,7 @@ class Scenario:
     cluster: Cluster
     compressors: tuple[CompressorCost, ...]
     stragglers: StragglerModel
+    advisable_only: bool = False  # saves the time of methods that are never recommended
 
 
 @dataclass(frozen=True)
@@ -320,16 +332,23 @@ class Method:
 def methods(setting: Scenario, only: Collection[Candidate] | None = None) -> Iterator[Method]:
     """Yield all methods, or `only` those with the given architectures and compressors."""
     cluster = setting.cluster
+    nbytes = setting.workload.bytes if setting.advisable_only else 0
     for compressor in setting.compressors if cluster.workers > 1 else (IDENTITY,):
-        for exchange in exchanges(cluster, compressor):
-            if only is not None and (exchange.architecture_name, compressor.text) not in only:
-                continue
-            for schedule in candidate_schedules(setting.workload, split=exchange.servers > 0):
-                yield from predict_methods(setting, exchange, compressor, schedule)
+        for exchange in exchanges(cluster, compressor, nbytes):
+            if only is None or (exchange.architecture_name, compressor.text) in only:
+                for schedule in _schedules(setting, exchange):
+                    yield from predict_methods(setting, exchange, compressor, schedule)
 
-            if compressor == IDENTITY and exchange.architecture_name in ("allreduce", "ps"):
-                schedule = priority_schedule(setting.workload)
-                yield next(predict_methods(setting, exchange, compressor, schedule))
+
+def _schedules(setting: Scenario, exchange: ExchangeCost) -> list[str]:
+    """Return the schedules to try; priority only for plain SGD."""
+    texts = candidate_schedules(setting.workload, split=exchange.servers > 0)
+    if setting.advisable_only:
+        precise = [text for text in texts if not _is_rough(setting, exchange, "bsp", text)]
+        return [] if exchange.servers else precise
+    if exchange.channel == IDENTITY.text and exchange.architecture_name in ("allreduce", "ps"):
+        texts.append(priority_schedule(setting.workload))
+    return texts
 
 
 def predict_methods(
@@ -364,7 +383,9 @@ def predict_methods(
     slowest = _slowest_workload(workload, setting.stragglers, cluster.workers)
     sending, exposed = times_of(slowest)
     times = list(_synchronous_times(setting, exchange, codec_time + exposed, periods))
-    if not compressor.joint:
+    if has_priority(schedule):
+        times = times[:1]
+    elif not (compressor.joint or setting.advisable_only):
         own_times = (sending, exposed) if slowest is workload else times_of(workload)
         times += _stale_times(setting, exchange, codec_time, *own_times)
 
@@ -400,6 +421,8 @@ def _is_rough(setting: Scenario, exchange: ExchangeCost, sync: str, schedule: st
         # In these, some ports are idle during an exchange, and other buckets use them.
         or algorithm == "double_tree"
         or (folds and schedule != "whole")
+        # In gossip, a delay takes many rounds to reach every worker.
+        or (bool(exchange.neighbour_offsets) and not isinstance(setting.stragglers, Constant))
         # The library's servers and gossip do not sum within a node first.
         or (exchange.architecture_name != "allreduce" and cluster.gpus > 1)
     )

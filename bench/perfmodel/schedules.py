@@ -78,8 +78,7 @@ def exchange_times(
 
     `encoding` and `decoding` are the seconds that `channel` takes for the whole gradient.
     """
-    plan = _plan(workload.layout, schedule)
-    sizes = ITEMSIZE * np.array([float(bucket.size) for bucket in plan.buckets[::-1]])
+    plan, sizes = _plan(workload.layout, schedule)
     weights, deferred_weights = _payload_weights(workload.layout, schedule, channel)
     priority = has_priority(schedule)
 
@@ -123,10 +122,12 @@ def _bottleneck(cost: CostFunction) -> CostFunction:
 
 
 @lru_cache(16)
-def _plan(layout: Layout, schedule: str) -> BucketPlan:
+def _plan(layout: Layout, schedule: str) -> tuple[BucketPlan, Array]:
+    """Return the buckets of `schedule`, and their bytes, last bucket first."""
     if schedule == DEFAULT_SCHEDULE + SPLIT and ITEMSIZE * layout.size > MAX_SPLIT_BYTES:
         schedule = DEFAULT_SCHEDULE
-    return schedules.parse(schedule).plan(layout, ITEMSIZE)
+    plan = schedules.parse(schedule).plan(layout, ITEMSIZE)
+    return plan, ITEMSIZE * np.array([float(bucket.size) for bucket in plan.buckets[::-1]])
 
 
 @lru_cache(64)
@@ -141,7 +142,8 @@ def _payload_weights(layout: Layout, schedule: str, channel: str) -> tuple[Weigh
         return (1.0, 0.0) if compressor.single_phase else (0.5, 0.5)
 
     payloads = []
-    buckets = _plan(layout, schedule).buckets[::-1]
+    plan, _ = _plan(layout, schedule)
+    buckets = plan.buckets[::-1]
     for bucket in buckets:
         shaped = compressor.for_shapes(layout.layer_shapes(bucket.span))
         total = shaped.wire_format(bucket.size, np.dtype(np.float32)).nbytes

@@ -6,7 +6,7 @@ cost in steps was measured. A *goal* is an accuracy to guarantee: theorems then 
 The *what-if analysis* ranks the best few methods again, in settings that differ from the given one.
 """
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 from math import isinf
 from typing import Any, NamedTuple
@@ -123,20 +123,25 @@ class Advice:
     def finalists(self) -> set[Candidate]:
         """The architecture and compressor pairs re-evaluated in the what-if analysis."""
         # Without a goal, only plain SGD and the rungs can be recommended.
-        finalists = best_per_family(self.rows)[:FINALISTS] if self.goal else []
+        advisable = [row for row in self.rows if row.method.is_advisable]
+        finalists = best_per_family(advisable)[:FINALISTS] if self.goal else []
         finalists += self.best, self.best_plain, self.best_compressed
         return {(row.method.architecture_name, row.method.compressor.text) for row in finalists}
+
+    @property
+    def _what_if_setting(self) -> Scenario:
+        return replace(self.setting, advisable_only=True)
 
     @cached_property
     def changes(self) -> list[Change]:
         """Changes to the setting that alter the recommendation."""
-        return list(changes(self.setting, self.goal, self.best, self.finalists))
+        return list(changes(self._what_if_setting, self.goal, self.best, self.finalists))
 
     @cached_property
     def upgrades(self) -> list[Upgrade]:
         """Hardware upgrades, each with the resulting best plain method and recommendation."""
         results = []
-        for text, setting in upgrades(self.setting):
+        for text, setting in upgrades(self._what_if_setting):
             rows = rank_methods(setting, self.goal, self.finalists)
             results.append(Upgrade(text, fastest_plain(rows), advised(setting, self.goal, rows)))
         return results
@@ -144,12 +149,12 @@ class Advice:
     @cached_property
     def breakeven(self) -> float | None:
         """The link Gbit/s below which compression saves time; inf if always, None if never."""
-        return breakeven(self.setting, self.goal, self.best_compressed)
+        return breakeven(self._what_if_setting, self.goal, self.best_compressed)
 
     @cached_property
     def sensitivity(self) -> tuple[str, float]:
         """The parameter to which the time is most sensitive, and its scaling exponent."""
-        return sensitivity(self.setting, self.goal, self.best)
+        return sensitivity(self._what_if_setting, self.goal, self.best)
 
     @property
     def slowest_seconds(self) -> float:

@@ -93,8 +93,7 @@ def changes(
         scaled = scale(setting, factor)
         rows = rank_methods(scaled, goal, finalists)
         best = advised(scaled, goal, rows)
-        rivals = [row for row in rows if row.method.is_advisable] if goal else [best]
-        return None if _ties_with_fastest(rivals, current) else best
+        return None if _ties_with_fastest(rows if goal else [best], current) else best
 
     for scale, more, less in SCALINGS.values():
         for text, sign in ((more, 1), (less, -1)):
@@ -121,8 +120,7 @@ def _seconds_in(setting: Scenario, goal: Goal | None, current: RankedMethod) -> 
     """Return the time that the method `current` takes in `setting`, with its best schedule."""
     family = _family(current)
     rows = rank_methods(setting, goal, {family[1:]}) or rank_rungs(setting)
-    alike = [row for row in rows if _family(row) == family]
-    return min(alike, key=lambda row: (not row.method.is_advisable, row.seconds)).seconds
+    return next(row.seconds for row in rows if _family(row) == family)
 
 
 def sensitivity(setting: Scenario, goal: Goal | None, current: RankedMethod) -> tuple[str, float]:
