@@ -8,8 +8,8 @@ Ports   Each rank has one send port and one receive port (full duplex), joined b
         buffers. Once both sides are posted (rendezvous), a message queues for the send port. From
         its first byte on, it queues for the receive port. It occupies each for its whole cost, at
         the same time if both are free. No port idles while a message waits for it, so a few more
-        bytes change the times little. Simultaneous matches are served in the order of their sends,
-        and simultaneous sends round-robin over the ranks.
+        bytes change the times little. A send port serves its queue in the order of the sends, and a
+        receive port in the order of arrival.
 Data    Copied once, on arrival, from the send buffer to the receive buffer. Reusing a send buffer
         too early corrupts the message, as it may on a real network.
 Delays  With `shuffle`, each transfer gets a random delay between a microsecond and a second.
@@ -93,7 +93,7 @@ class Operation(Request):
 
 Order: TypeAlias = tuple[float, int]
 Match: TypeAlias = tuple[Order, int, Envelope, Operation, Operation, Network]  # int breaks ties
-Departure: TypeAlias = tuple[float, int, Envelope, Operation, Operation, float]  # leaves, .., cost
+Queued: TypeAlias = tuple[Order, int, Envelope, Operation, Operation, float]  # the cost is last
 
 
 class Fabric:
@@ -115,7 +115,8 @@ class Fabric:
         self._posted: defaultdict[Envelope, deque[Operation]] = defaultdict(deque)
         self._matched: list[Match] = []
         self._last_order = [(0.0, 0)] * size
-        self._departures: list[Departure] = []  # a heap of messages that have a turn at a send port
+        self._send_queues: list[list[Queued]] = [[] for _ in range(size)]  # heaps
+        self._departures: list[tuple[float, int, int]] = []  # heap of (time, sequence, rank)
         self._send_port_free_at = [0.0] * size
         self._recv_port_free_at = [0.0] * size
 
@@ -143,20 +144,28 @@ class Fabric:
             self._matched.append(entry)
 
     def _queue_at_senders(self) -> None:
-        """Give all pairs that matched at this instant their turn at the send port."""
-        for _, _, envelope, sent, received, network in sorted(self._matched):
+        """Queue all pairs that matched at this instant for their send ports."""
+        for order, _, envelope, sent, received, network in sorted(self._matched):
             source = envelope[0]
+            queue = self._send_queues[source]
             seconds = network.alpha + network.beta * sent.buf.nbytes
-            leaves = max(self.now, self._send_port_free_at[source])
-            self._send_port_free_at[source] = leaves + seconds
             self._sequence += 1
-            heappush(self._departures, (leaves, self._sequence, envelope, sent, received, seconds))
+            if not queue:
+                leaves = max(self.now, self._send_port_free_at[source])
+                heappush(self._departures, (leaves, self._sequence, source))
+            heappush(queue, (order, self._sequence, envelope, sent, received, seconds))
         self._matched.clear()
 
-    def _queue_at_receiver(self) -> None:
-        """Give the message that leaves first its turn at the receive port."""
-        leaves, _, envelope, sent, received, seconds = heappop(self._departures)
-        source, dest, tag, bucket = envelope
+    def _depart(self) -> None:
+        """Send the next message of the port that is free first, and queue it at its receiver."""
+        leaves, _, source = heappop(self._departures)
+        queue = self._send_queues[source]
+        _, _, envelope, sent, received, seconds = heappop(queue)
+        self._send_port_free_at[source] = leaves + seconds
+        if queue:
+            heappush(self._departures, (leaves + seconds, queue[0][1], source))
+
+        _, dest, tag, bucket = envelope
         start = max(leaves, self._recv_port_free_at[dest])
         until = start + seconds
         self._recv_port_free_at[dest] = until
@@ -191,7 +200,7 @@ class Fabric:
         while self._departures and (
             not self._events or self._departures[0][0] <= self._events[0][0]
         ):
-            self._queue_at_receiver()
+            self._depart()
         if not self._events:
             return ()
 

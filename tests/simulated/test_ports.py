@@ -1,7 +1,6 @@
 """No simulated port idles while a message waits for it, so times change little with sizes."""
 
 from collections import defaultdict
-from heapq import heappush
 from itertools import pairwise
 from random import Random
 
@@ -33,8 +32,9 @@ def wait_for_both_ports(fabric):
         seconds = network.alpha + network.beta * sent.buf.nbytes
         start = reserve(ports["send", source], ports["receive", dest], fabric.now, seconds)
         fabric._recv_port_free_at[dest] = start
-        heappush(fabric._departures, (start, 0, envelope, sent, received, seconds))
-        fabric._queue_at_receiver()
+        fabric._send_queues[source].append((sent.order, 0, envelope, sent, received, seconds))
+        fabric._departures.append((start, 0, source))
+        fabric._depart()
     fabric._matched.clear()
 
 
