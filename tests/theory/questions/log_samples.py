@@ -158,6 +158,7 @@ HARMFUL_CLOSINGS = [
     "Final loss: {loss}\n" * 3 + "Final loss: 3.5",
     "Final loss: 3.5\n" * 4,
     "Final loss after 1200 iterations: 90.5",
+    "Final loss after 1200 iterations: 3.5",
     "Final loss after 60 epochs: nan",
     "Final loss after 1200 iterations: ******",
     "Loss after 350s: 90",

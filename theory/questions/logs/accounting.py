@@ -139,6 +139,8 @@ class LossAccount:
             if kind.may_be_percentages:
                 late = np.where(abs(late) <= MAX_PERCENTAGE, NO_NUMBER, late)
             is_plausible = np.isfinite(late) & (late <= earlier[np.isfinite(earlier)].max())
+            is_final = np.isin(kind.positions[is_late], kind.final_losses)
+            is_plausible[is_final] &= _are_at_final_level(late[is_final], values, may_be_lower=True)
             if len(late) > allowed or not is_plausible.all():
                 position = kind.positions[is_late][is_plausible.argmin()]
                 return self._undecided(kind, position, "follows the last point")

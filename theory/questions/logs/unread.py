@@ -50,6 +50,7 @@ class Unplaced(NamedTuple):
     summaries: int = 0  # how many of them may close a run
     remedy: str = REMEDY
     may_be_percentages: bool = False
+    final_losses: tuple[int, ...] = ()  # the positions of those that may not exceed the final level
 
 
 NOTHING_UNREAD = Unplaced("in another form", np.zeros(0, int), np.zeros(0))
@@ -115,6 +116,7 @@ def unread_losses(
         values=np.array([*found.values()]),
         summaries=MAX_SUMMARIES,
         remedy=remedy,
+        final_losses=tuple(restated),
     )
 
 
