@@ -1,6 +1,6 @@
 """Four schedules of synchronous SGD, each timed beside its prediction.
 
-    mpirun -np 2 python -m mpiddl.reference.schedules [--device cuda]
+    mpirun -np 4 python -m mpiddl.reference.schedules [--device cuda]
 
 A schedule cuts the layers into buckets, and gives the order in which they are sent. The layers
 sleep in place of computing, and so does a thread that plays a slow link. The sums are real.

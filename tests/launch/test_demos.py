@@ -37,6 +37,7 @@ ALONE = dict.fromkeys(PROGRAMS, ("    train(comm,", "    train(MPI.COMM_SELF,"))
 RUN_ALONE = sweep(quick=["ring_allreduce", "ssp_server", "wait_free_backprop"], full=PROGRAMS)
 COURSE = "".join(page.read_text("utf-8") for page in sorted(ROOT.glob("docs/course/[1-9]-*.md")))
 SHOWN = re.findall(r"-np 4 python -m mpiddl\.reference\.(.*)\n```\n\n```text\n([^`]*)", COURSE)
+SHOWN = [pair for pair in SHOWN if pair[0] != "schedules"]  # see test_schedule_programs.py
 
 
 @pytest.fixture(scope="module")

@@ -5,9 +5,9 @@ import numpy as np
 from bench.commands.run.fastest.setting import Cluster, Trial
 from bench.harness.predict import formula_parameters, payload_size
 from mpiddl.architecture.neighbours import GraphArchitecture
-from theory.communication.cost import ALLREDUCE, BROADCAST, Cost, gossip, scatter_allgather
+from theory.communication.cost import ALLREDUCE, Cost, gossip, scatter_allgather
 from theory.communication.shards import shards_of
-from theory.communication.wire import entries_kept, factor_entries, index_bytes
+from theory.communication.wire import factor_entries
 
 
 def predicted_round_time(trial: Trial, cluster: Cluster) -> float:
@@ -22,9 +22,9 @@ def predicted_round_time(trial: Trial, cluster: Cluster) -> float:
     itemsize = np.dtype(run.problem.dtype).itemsize
     allreduce = ALLREDUCE["halving_doubling"]
 
-    def time(formula: Cost, size: int, entry_bytes: int = itemsize) -> float:
+    def time(formula: Cost, size: int) -> float:
         cost = formula.at(
-            n=workers, b=size, w=entry_bytes, latency=network.alpha, byte_time=network.beta
+            n=workers, b=size, w=itemsize, latency=network.alpha, byte_time=network.beta
         )
         return cost.time
 
@@ -35,10 +35,6 @@ def predicted_round_time(trial: Trial, cluster: Cluster) -> float:
     elif kind == "powersgd":
         rank = formula_parameters(compressor, itemsize)["rank"]
         exchange = sum(time(allreduce, size) for size in factor_entries(entries, rank, shapes))
-    elif kind == "scalecom":
-        kept = int(entries_kept(entries, formula_parameters(compressor, itemsize)["ratio"]))
-        indices = int(index_bytes(entries, kept))
-        exchange = time(BROADCAST, indices, entry_bytes=1) + time(allreduce, kept)
     else:
         size_of = payload_size(compressor, itemsize)
         sizes = [size_of(shard.size) for shard in shards_of(entries, workers, shapes)]

@@ -28,7 +28,7 @@ METHODS = {
     "asp": "Asynchronous servers",
     "sgp": "Gossip with one peer",
     "ef-sign-auto": "Signs",
-    "ef-scalecom": "Shared top 10 %",
+    "ef-top-k-auto": "Top 10 %",
     "power-sgd": "Matrices of rank 2",
 }
 QUICK_METHODS = (BASELINE, "asp", "power-sgd")
