@@ -45,7 +45,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     if options.command == "prove":
         print("theory prove: start it as python -m mpiddl theory prove", file=sys.stderr)
         return 2
-    console = _Console()
+    console = _Console(markup=False, emoji=False)
     if options.command == "list":
         console.print(_theorem_table(), _compressor_table(), sep="\n")
         console.print(

@@ -25,7 +25,7 @@ class Estimate:
 
 
 @cache
-def _t_quantile(samples: int, coverage: float) -> float:
+def t_quantile(samples: int, coverage: float) -> float:
     """Return the two-sided quantile of Student's t with samples - 1 degrees of freedom."""
     from scipy.special import stdtrit  # deferred: only rank 0 computes intervals
 
@@ -38,7 +38,7 @@ def mean(samples: Any, coverage: float = COVERAGE) -> Estimate:
     value = float(x.mean())
     if x.size == 1 or not np.isfinite(value):
         return Estimate(value, value, value)
-    half_width = _t_quantile(x.size, coverage) * float(x.std(ddof=1)) / np.sqrt(x.size)
+    half_width = t_quantile(x.size, coverage) * float(x.std(ddof=1)) / np.sqrt(x.size)
     return Estimate(value, value - half_width, value + half_width)
 
 

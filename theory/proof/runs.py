@@ -69,17 +69,18 @@ def earlier(u: Array, steps: int = 1) -> Array:
 
 @dataclass(frozen=True)
 class SimulatedRun:
-    """The first seed of a trial, with the gradients' random `draws` and the symbols' `values`."""
+    """One seed of a trial, with the gradients' random `draws` and the symbols' `values`."""
 
     trial: Trial
     oracle: Problem
     trajectory: Trajectory
     draws: Array
     values: Mapping[str, float]
+    seed_index: int = 0
 
     def _recorded(self, name: str, default: Array | None = None) -> Array:
         by_seed = getattr(self.trajectory, name)
-        return np.asarray(default if by_seed is None else by_seed[0])
+        return np.asarray(default if by_seed is None else by_seed[self.seed_index])
 
     # --- time ---
 
@@ -283,7 +284,7 @@ class SimulatedRun:
     @cached_property
     def senders(self) -> Array:
         """Whether worker j sends the server's message of a step, (workers, steps, 1, 1)."""
-        worker = arrival_schedules(self.trial)[0].worker
+        worker = arrival_schedules(self.trial)[self.seed_index].worker
         return np.stack([self.scalar(worker == j) for j in range(self.trial.n)])
 
     @cached_property
@@ -304,7 +305,9 @@ class SimulatedRun:
         """The part of the mean of `nearby_gradients` that a worker has read, minus that in v."""
         rounds = self.nearby_rounds[..., None, None, None]
         _, n, d = self.query.shape
-        in_read = rounds < visible_updates(self.trial, 0, d)[1].reshape(-1, n, n, d)
+        in_read = rounds < visible_updates(self.trial, self.trial.seed_range[self.seed_index], d)[
+            1
+        ].reshape(-1, n, n, d)
         masks = in_read.astype(int) - (rounds < self.t[:, None, None, None])
         return np.asarray((masks * self.nearby_gradients[:, :, None]).mean(axis=3))
 
@@ -312,7 +315,7 @@ class SimulatedRun:
     def view_difference(self) -> Array:
         """Entry (t, u) is 1 if update u is only in x_t, and -1 if it is only in the view y_t."""
         clock, worker = np.divmod(self.t, self.trial.n)
-        visible = clock < views_of(self.trial)[0].visible[:, worker]
+        visible = clock < views_of(self.trial)[self.seed_index].visible[:, worker]
         return np.asarray((self.t < self.t[:, None]).astype(float) - visible)
 
     # --- weights ---

@@ -69,7 +69,8 @@ class ProofSetting:
         """What the recursion presupposes: a server that counts single gradients has one f."""
         if self.trial_fields.get("gossip") == STALE_GOSSIP:
             return set()
-        one_objective = NUM_WORKERS in self.parameters and DISTANCE_BOUND not in self.parameters
+        on_server = NUM_WORKERS in self.parameters or self.trial_fields.get("staleness") is not None
+        one_objective = on_server and DISTANCE_BOUND not in self.parameters
         return {Assumption.IDENTICAL_OBJECTIVES} if one_objective else set()
 
     def extended(

@@ -1,7 +1,7 @@
 """The command `python -m mpiddl theory verify`: all checks on all cores, with progress.
 
 There is one task per theorem (`theory.verify.report` describes its checks), one for the
-compressors' error constants, and one for the axioms and identities.
+compressors' error constants, one for the axioms and identities, and one for the axioms' settings.
 """
 
 import gc
@@ -22,9 +22,12 @@ from mpiddl.system.saving import save_text, why_unwritable
 from theory.catalogue import THEOREMS
 from theory.communication.compressors.outcomes import all_bound_failures
 from theory.verify.basis import dependency_failures
+from theory.verify.declarations import declaration_failures
 from theory.verify.report import TheoremReport, as_json, dependency_table, table, verify
+from theory.verify.vacuous import Vacuous
 
-Result = TheoremReport | list[str]  # of a theorem, or the failures of a check that belongs to none
+# Of a theorem, or of a check that belongs to none; a list has its failures.
+Result = TheoremReport | list[str] | Vacuous
 Tasks = dict[str, Callable[[], Result]]
 
 
@@ -42,7 +45,7 @@ def run(
         return 2
 
     tasks = tasks_of(names, quick)
-    write = partial(console.print, markup=False, highlight=False, soft_wrap=True)
+    write = partial(console.print, markup=False, emoji=False, highlight=False, soft_wrap=True)
     write(f"verifying {', '.join(tasks) if names else f'{len(THEOREMS)} theorems'}")
     results = run_tasks(console, tasks)
     reports = [result for name in tasks if isinstance(result := results[name], TheoremReport)]
@@ -70,6 +73,7 @@ def tasks_of(names: Sequence[str], quick: bool) -> Tasks:
     if not names:
         tasks["compressor constants"] = all_bound_failures
         tasks["axioms and identities"] = dependency_failures
+        tasks["axioms in their declared settings"] = declaration_failures
     return tasks | {name: partial(verify, name, quick) for name in names or THEOREMS}
 
 
@@ -80,9 +84,19 @@ def run_tasks(console: Console, tasks: Tasks) -> dict[str, Result]:
     for name, result in _run_in_parallel(tasks):
         results[name] = result
         progress = f"{len(results)}/{len(tasks)}, {time.monotonic() - start_time:.0f} s"
-        line = f"{name}: {'FAILS' if failures_of(result) else 'holds'}  [{progress}]"
-        console.print(line, markup=False, highlight=False, soft_wrap=True)
+        line = f"{name}: {_verdict(result)}  [{progress}]"
+        console.print(line, markup=False, emoji=False, highlight=False, soft_wrap=True)
     return {name: results[name] for name in tasks}
+
+
+def _verdict(result: Result) -> str:
+    if failures_of(result):
+        return "FAILS"
+    if isinstance(result, Vacuous):
+        return "vacuous (the bound is above the initial error)"
+    if isinstance(result, TheoremReport) and result.num_vacuous:
+        return f"holds (vacuous in {result.num_vacuous} of {len(result.runs)} trials)"
+    return "holds"
 
 
 def write_reports(file: Path, reports: Sequence[TheoremReport]) -> None:
@@ -93,6 +107,8 @@ def write_reports(file: Path, reports: Sequence[TheoremReport]) -> None:
 
 def failures_of(result: Result) -> Sequence[str]:
     """Return the descriptions of a task's failed checks."""
+    if isinstance(result, Vacuous):
+        return ()
     return result.failures if isinstance(result, TheoremReport) else result
 
 

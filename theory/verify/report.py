@@ -32,6 +32,7 @@ from theory.verify.slopes import Slope, slopes
 from theory.verify.stages import evaluate
 from theory.verify.suite import TRIALS
 from theory.verify.tightness import ROUNDING, WorstCase, exact_ratios, worst_case
+from theory.verify.vacuous import is_vacuous
 
 __all__ = ["TheoremReport", "abbreviated", "as_json", "legend", "show", "table", "verify"]
 
@@ -43,6 +44,7 @@ class TrialResult:
     trial: Trial
     checks: tuple[CheckResult, ...]
     exact_ratio: float | None  # max over T of exact error / bound; None: a control, or nonlinear
+    vacuous: bool | None = None  # the bound is at least the initial error; None: not judged
 
     @property
     def ok(self) -> bool:
@@ -76,6 +78,11 @@ class TheoremReport:
     dependency_failures: tuple[str, ...] = ()  # of the proof's axiom samplers and identities
 
     @property
+    def num_vacuous(self) -> int:
+        """The number of trials whose bound is at least the initial error."""
+        return sum(bool(result.vacuous) for result in self.runs)
+
+    @property
     def failures(self) -> tuple[str, ...]:
         """Descriptions of the failed checks."""
         found = [*self.symbolic.failures, *self.dependency_failures]
@@ -106,11 +113,17 @@ def check_recursion(trial: Trial, coverage: float) -> tuple[CheckResult, ...]:
 
 def run_trial(trial: Trial, coverage: float = COVERAGE) -> TrialResult:
     """Check a trial against its claim, on its recursion and on its exact moments."""
-    checks = check_recursion(trial, coverage)
+    run = simulate(trial)
+    oracle = trial.oracle()
+    values = trial.claimed_values(run)
+    checks = evaluate(trial.theorem, run, oracle, values, coverage=coverage)
+
+    passes = trial.control is None and all(check.ok for check in checks)
+    vacuous = is_vacuous(THEOREMS[trial.theorem], oracle, values) if passes else None
     exact = None
     if trial.control is None and has_exact_moments(trial):
         exact = float(exact_ratios(trial).max())
-    return TrialResult(trial, checks, exact)
+    return TrialResult(trial, checks, exact, vacuous)
 
 
 def verify(name: str, quick: bool = False) -> TheoremReport:

@@ -5,6 +5,9 @@ and a grid of n (T fixed), and a log-log slope is fitted to the bounded quantity
 exact moments; the others use a mean over seeds with a jackknife interval. The slope is compared
 with the same fit of the bound, so that logarithmic and lower-order terms affect both.
 
+A theorem is an upper bound, so the test is one-sided. The error must be below the bound at every
+grid point, and its slope must not be above the bound's. It may fall faster.
+
 The comparison is meaningful only in the noise-dominated regime. At every grid point the step size
 must be below its cap and the initial error must have decayed (gam L T is large), and the slope of
 the bound must be close to its asymptotic exponent. Otherwise the check fails. For noiseless
@@ -19,7 +22,7 @@ import numpy as np
 from theory.catalogue import THEOREMS, families
 from theory.catalogue.shared.grids import SlopeGrids
 from theory.common.evaluation import CompiledExpression
-from theory.common.statistics import Estimate, exact_slope, slope
+from theory.common.statistics import Estimate, exact_slope, ratio, slope
 from theory.symbols import T, t
 from theory.testbed import Floats
 from theory.testbed.exact.moments import has_exact_moments, moments
@@ -28,7 +31,7 @@ from theory.testbed.recursions.simulate import simulate
 from theory.testbed.trial import Trial
 from theory.verify.suite import STEP_INEQUALITIES
 
-TOLERANCE = 0.1  # allowed difference between the measured slope and the bound's
+TOLERANCE = 0.1  # by which the measured slope may exceed the bound's
 ASYMPTOTIC_TOLERANCE = 0.2  # between the bound's slope on the grid and as T -> inf
 MAX_REMAINING = 0.01  # largest remaining fraction of the initial error
 
@@ -43,17 +46,20 @@ class Slope:
     bound_slope: float  # on the grid
     measured: Estimate
     noise_dominated: bool
+    below_bound: bool = True  # at every grid point
 
     @property
     def ok(self) -> bool:
-        """Whether noise dominates and the interval is within TOLERANCE of the bound's slope."""
-        agrees = self.measured.low - TOLERANCE <= self.bound_slope <= self.measured.high + TOLERANCE
+        """Whether noise dominates and neither the error nor its slope exceeds the bound's."""
+        is_bounded = self.below_bound and self.measured.low <= self.bound_slope + TOLERANCE
         is_asymptotic = abs(self.bound_slope - self.rate) <= ASYMPTOTIC_TOLERANCE
-        return self.noise_dominated and agrees and is_asymptotic
+        return self.noise_dominated and is_bounded and is_asymptotic
 
     def __str__(self) -> str:
         measured = self.measured
         where = "" if self.noise_dominated else " outside the noise regime"
+        if not self.below_bound:
+            where += "; the error exceeds the bound"
         limits = f"[{measured.low:.3f}, {measured.high:.3f}]"
         return f"{self.axis}: {measured.value:.3f} {limits}, bound {self.bound_slope:.3f}{where}"
 
@@ -94,7 +100,10 @@ def _slope(
     exact = len(samples) == 1
     measured = exact_slope(grid, samples[0]) if exact else slope(grid, samples)
     bound_slope = exact_slope(grid, bounds).value
-    return Slope(axis, grid, rate, bound_slope, measured, all(map(_noise_dominates, trials)))
+
+    noise_dominated = all(map(_noise_dominates, trials))
+    below_bound = all(share.low <= 1 + ROUNDING for share in map(ratio, samples.T, bounds))
+    return Slope(axis, grid, rate, bound_slope, measured, noise_dominated, below_bound)
 
 
 def _with_tuned_step(trial: Trial) -> Trial:

@@ -1,7 +1,8 @@
 """Whether a finished derivation proves its theorem.
 
-It does if every step that it uses is derived, its side conditions hold on runs of the theorem's
-recursion, and the bound that it returns is one that the kernel derived for the theorem's measure.
+It does if every step that it uses is derived, its axioms are declared for the theorem's recursion,
+its side conditions hold on runs of that recursion, and the bound that it returns is one that the
+kernel derived for the theorem's measure.
 
 side condition  what a step's formal vectors must be in the algorithm; an `Obligation`
 recursion       the algorithm simulated in NumPy, as the theorem's `ProofSetting` selects it
@@ -18,8 +19,10 @@ import sympy as sp
 
 from theory import catalogue
 from theory.common.algebra import are_equal
+from theory.proof.axioms import AXIOMS
 from theory.proof.derivation import Proof
 from theory.proof.facts import Obligation, ProofError, Scope, depends_on_step
+from theory.proof.kinds import kind_of
 from theory.proof.runs import Array, SimulatedRun, dot, next_step, sq_norm
 from theory.proof.setting import ProofSetting
 from theory.statement import Assumption, Measure
@@ -112,9 +115,19 @@ def soundness_failures(theorem: Theorem, proof: Proof, bound: sp.Expr) -> list[s
     if any(map(depends_on_step, (bound, *proof.domain.conditions))):
         failures.append("the bound or a condition depends on the step index t or k")
 
-    # The side conditions must hold on each of its runs.
+    # Every axiom must be declared for the recursion.
     identical = Assumption.IDENTICAL_OBJECTIVES in theorem.assumes
-    for run in generic_runs(setting, identical, fingerprint(proof._facts)):
+    runs = generic_runs(setting, identical, fingerprint(proof._facts))
+    kind = kind_of(runs[0].trial, identical)
+    if kind is None:
+        return [*failures, "no axiom is declared for this recursion: add it to theory.proof.kinds"]
+    undeclared = [name for name in proof._facts.axioms if kind not in AXIOMS[name].settings]
+    failures += [f"the axiom {name} is not declared for {kind.value}" for name in undeclared]
+    if undeclared:
+        return list(dict.fromkeys(failures))
+
+    # The side conditions must hold on each of its runs.
+    for run in runs:
         failures += _failures_on_run(theorem, proof, bound, Evaluator(setting, proof._facts, run))
     return list(dict.fromkeys(failures))
 

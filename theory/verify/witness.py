@@ -54,7 +54,7 @@ _INTEGERS = [workers, *(LOCALS[x] for x in (*_INTEGER_RANGES, "T", "t", "k") if 
 
 
 @dataclass(frozen=True)
-class _GenericProblem(Synthetic):
+class GenericProblem(Synthetic):
     """f_i = sum_j a_ij (sqrt(1 + x_j^2) - 1) + <b_i, x>, where the b_i sum to 0."""
 
     a: Floats
@@ -62,20 +62,24 @@ class _GenericProblem(Synthetic):
 
     @property
     def x0(self) -> Floats:
+        """The common initial point, (d,)."""
         return np.linspace(-0.7, 1.3, self.d) * self.radius
 
     def value(self, v: Floats) -> Floats:
+        """Return f(v): (..., d) -> (...)."""
         return np.asarray((np.hypot(1, v) - 1) @ self.a.mean(axis=0))
 
     def gradient(self, v: Floats) -> Floats:
+        """Return grad f(v): (..., d) -> (..., d)."""
         return np.asarray(self.a.mean(axis=0) * v / np.hypot(1, v))
 
     def gradients(self, y: Floats) -> Floats:
+        """Return grad f_i(y_i): (..., n, d) -> (..., n, d)."""
         return np.asarray(self.a * y / np.hypot(1, y) + self.b)
 
 
 class _GenericTrial(Trial):
-    """A trial on `_GenericProblem`; `options` holds the symbols' values."""
+    """A trial on `GenericProblem`; `options` holds the symbols' values."""
 
     def oracle(self) -> Problem:
         n = self.objectives
@@ -83,8 +87,9 @@ class _GenericTrial(Trial):
         values = self.options
         rng = np.random.default_rng(values["seed"])
         a, b = rng.uniform(0.3, 1, (2, 1 if values["identical"] else n, d))
+        a = np.broadcast_to(a, (n, d))
 
-        problem = _GenericProblem(
+        problem = GenericProblem(
             n=n,
             d=d,
             L=1.0,

@@ -5,13 +5,16 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from bench.commands.verify.judging import RUN_CHECKS
+from theory.verify.command import Result, failures_of
 from theory.verify.report import TheoremReport
+from theory.verify.vacuous import Vacuous
 
 MAX_SEPARATE_FAILURES = 5  # more would not fit on the screen, so they are grouped by reason
+VACUOUS = "test only the proof's steps: their bound is above the initial error"
 
 
 class Count(NamedTuple):
-    """How many checks of one kind passed."""
+    """How many checks of one kind passed, or fit the description."""
 
     passed: int
     total: int
@@ -37,15 +40,29 @@ def theory_counts(reports: Sequence[TheoremReport]) -> list[Count]:
     return [
         Count.of((report.ok for report in reports), "theorems pass their proofs and NumPy trials"),
         Count(
+            sum(report.num_vacuous for report in reports),
+            sum(len(report.runs) for report in reports),
+            f"trials {VACUOUS}",
+        ),
+        Count(
             sum(proof.num_detected for proof in proofs),
             sum(proof.num_mutants for proof in proofs),
             "proofs with a deliberate mistake are rejected",
         ),
         Count.of(
             (slope.ok for report in reports for slope in report.slopes or ()),
-            "measured rates agree with the bounds",
+            "measured rates are no slower than the bounds', within the tolerance",
         ),
     ]
+
+
+def group_counts(results: Sequence[Result], description: str) -> list[Count]:
+    """Count the checks of a group that pass, and apart from them those with a vacuous bound."""
+    informative = [result for result in results if not isinstance(result, Vacuous)]
+    counts = [Count.of((not failures_of(result) for result in informative), description)]
+    if vacuous := len(results) - len(informative):
+        counts.append(Count(vacuous, len(results), f"such runs {VACUOUS}"))
+    return counts
 
 
 def trial_counts(entries: Sequence[Mapping[str, Any]]) -> list[Count]:

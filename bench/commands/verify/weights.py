@@ -26,6 +26,7 @@ from theory.testbed.measured import TOLERANCE, Trajectory
 from theory.testbed.weights import GradientWeights, WeightedProblem
 from theory.verify.error_rate import SEEDS_WITHOUT_RANDOMNESS
 from theory.verify.stages import evaluate
+from theory.verify.vacuous import Vacuous, is_vacuous
 
 VARIANTS = (
     "ssp:3 / ps:servers=1",
@@ -65,10 +66,14 @@ def library_run(variant: str, timing: Timing) -> tuple[Trajectory, GradientWeigh
     return weighted_trajectory(weights, STEP_SIZE / WORKERS, outcomes), weights
 
 
+def _oracle(order: GradientWeights) -> WeightedProblem:
+    return WeightedProblem.of(testbed.problem(NONCONVEX, WORKERS, **OPTIONS), order)
+
+
 def failed_checks(run: Trajectory, order: GradientWeights) -> list[str]:
     """Return the assumptions and inequalities of the theorem that a run violates."""
     gam = STEP_SIZE / WORKERS
-    oracle = WeightedProblem.of(testbed.problem(NONCONVEX, WORKERS, **OPTIONS), order)
+    oracle = _oracle(order)
     results = evaluate(THEOREM.name, run, oracle, oracle.constants | {"gam": gam})
     holds = {result.name: result.ok for result in results}
 
@@ -78,15 +83,19 @@ def failed_checks(run: Trajectory, order: GradientWeights) -> list[str]:
     return [name for name, ok in holds.items() if not ok]
 
 
-def failures(variant: str) -> list[str]:
-    """Describe where the runs of one of VARIANTS violate the theorem."""
-    found = []
-    for name, timing in TIMINGS.items():
-        run, order = library_run(variant, timing)
-        found += [f"{check} failed with {name}" for check in failed_checks(run, order)]
+def check_run(variant: str, timing: Timing) -> list[str] | Vacuous:
+    """Describe where a run of one of VARIANTS violates the theorem."""
+    run, order = library_run(variant, timing)
+    failures = [f"{check} failed" for check in failed_checks(run, order)]
 
-        # The negative control claims that every model has all earlier gradients.
-        fresh = replace(order, coefficients=order.coefficients + order.read_errors)
-        if "perturbation" not in failed_checks(run, fresh):
-            found.append(f"fault not detected with {name}: the constants ignore the delays")
-    return found
+    # The negative control claims that every model has all earlier gradients.
+    fresh = replace(order, coefficients=order.coefficients + order.read_errors)
+    if "perturbation" not in failed_checks(run, fresh):
+        failures.append("fault not detected: the constants ignore the delays")
+
+    oracle = _oracle(order)
+    if not failures and is_vacuous(
+        THEOREM, oracle, oracle.constants | {"gam": STEP_SIZE / WORKERS}
+    ):
+        return Vacuous()
+    return failures

@@ -16,36 +16,41 @@ FROM_A_RUN = (
 )
 FAST_WORKERS = (
     "unbounded staleness favours the fast workers' data: while all run, the model follows a loss "
-    "that weights each worker roughly by its share of the steps. For the plain mean of different "
-    "losses, the bound is empty if a worker stays slower, because the others' lead (s, or Dw) "
-    "then grows in proportion to T"
+    "that weights each worker roughly by its share of the steps"
+)
+GROWING_LEAD = (
+    "on different data, no linear speed-up is proved, because nothing limits a worker's lead (s, "
+    "or Dw). Even equally fast workers drift apart if their times are random, and the bound is "
+    "empty if one stays slower. See docs/course/3-staleness.md#when-workers-drift-apart"
 )
 
 
 def arrival_order_lines(algorithm: Algorithm) -> Lines:
-    """Yield the orders that hold whatever the delays, and what they leave open."""
+    """Yield what the orders of an asynchronous algorithm leave open."""
     if not algorithm.asynchronous:
         return
 
     if algorithm.architecture in ("gossip", "pairwise"):
         yield "constants", FROM_A_RUN
-    else:
-        yield from _central_orders(algorithm)
     if not isfinite(algorithm.staleness):
+        yield "caveat", GROWING_LEAD
         yield "bias", FAST_WORKERS
 
 
-def _central_orders(algorithm: Algorithm) -> Lines:
-    """Yield the orders of one server or of Eager-SGD, on equal and on different data."""
+def central_orders(algorithm: Algorithm) -> Lines:
+    """Yield the best orders of one server or of Eager-SGD, on equal and on different data."""
+    if algorithm.architecture in ("gossip", "pairwise"):
+        return
+
     one_server = replace(algorithm, options={**algorithm.options, "servers": 1})
     scope = "with servers=1 and one bucket" if algorithm.has_servers else "with one bucket"
-    for label, replicated, meaning in (
-        ("equal data", True, "whatever the delays"),
-        ("other data", False, "where s is the largest lead in rounds"),
+    for label, replicated, assumption in (
+        ("equal data", True, "if f_i = f for every worker, whatever the delays"),
+        ("other data", False, "if gradients are bounded and no worker leads by over s rounds"),
     ):
         try:
             name, case = select_for_any_order(one_server, replicated)
         except NoTheorem:
             return
         order = format_rate(rate_of(THEOREMS[name], case), tex=False)
-        yield label, f"{scope}, {name} gives {order}, {meaning}"
+        yield label, f"{order} by {name}, {scope}, {assumption}"

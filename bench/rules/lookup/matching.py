@@ -51,8 +51,7 @@ def matching_theorem(variant: Variant, workers: int) -> tuple[Theorem, dict[str,
     """Return the theorem, and the values that the variant gives its symbols; else NoTheorem."""
     algorithm = described_algorithm(variant, workers)
 
-    # Any schedule but `whole` may cut a larger model into several blocks.
-    has_one_block = len(algorithm.blocks) == 1 and str(variant.schedule) == "whole"
+    has_one_block = keeps_model_whole(variant, algorithm)
     name, specific = select_theorem(algorithm, replicated=has_one_block)
     if name == "diana" and not has_one_block:
         raise NoTheorem("diana has one omega, and here each bucket or shard has its own")
@@ -68,6 +67,11 @@ def matching_theorem(variant: Variant, workers: int) -> tuple[Theorem, dict[str,
     if algorithm.uplink.lossless:
         values |= {"omega": 0, "delta": 1}
     return theorem, {x: value for x, value in values.items() if x in {"n", *theorem.symbol_names}}
+
+
+def keeps_model_whole(variant: Variant, algorithm: Algorithm) -> bool:
+    """Return whether there is one block. Any schedule but `whole` may cut a larger model."""
+    return len(algorithm.blocks) == 1 and str(variant.schedule) == "whole"
 
 
 def described_algorithm(variant: Variant, workers: int) -> Algorithm:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from theory.common.statistics import _t_quantile, exact_slope, mean, ratio, slope
+from theory.common.statistics import exact_slope, mean, ratio, slope, t_quantile
 
 # Two-sided critical values of Student's t, by coverage and degrees of freedom.
 STUDENT = {
@@ -19,7 +19,7 @@ STUDENT = {
 def test_student_quantiles_match_tabulated_values(samples: int, coverage: float) -> None:
     tabulated = STUDENT[coverage][samples - 1]
     decimals = len(str(tabulated).partition(".")[2])
-    assert round(_t_quantile(samples, coverage), decimals) == tabulated
+    assert round(t_quantile(samples, coverage), decimals) == tabulated
 
 
 def test_coverage_of_an_attained_bound() -> None:

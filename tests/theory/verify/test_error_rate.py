@@ -7,7 +7,7 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from theory.common.statistics import _t_quantile
+from theory.common.statistics import t_quantile
 from theory.testbed.draws import Draws
 from theory.testbed.recursions.simulate import simulate
 from theory.verify import error_rate
@@ -32,7 +32,7 @@ def test_the_seeds_are_the_fewest_that_keep_the_error_rate():
 def test_the_miss_probability_agrees_with_sampling():
     seeds, effect = 16, 2.0
     samples = np.random.default_rng(0).normal(effect, size=(20_000, seeds))
-    half_widths = _t_quantile(seeds, error_rate.coverage()) * samples.std(axis=1, ddof=1) / 4
+    half_widths = t_quantile(seeds, error_rate.coverage()) * samples.std(axis=1, ddof=1) / 4
     missed = np.mean(samples.mean(axis=1) <= half_widths)
     assert missed == pytest.approx(error_rate.miss_probability(seeds, effect), abs=0.015)
     assert missed > 0.1
@@ -53,6 +53,6 @@ def test_a_negative_control_has_the_effect_that_the_seeds_assume(trial):
     (check,) = (check for check in checks if check.name == trial.control.failing_check)
     assert not check.ok
     if np.isfinite(check.ratio):
-        standard_error = (check.ratio - check.low) / _t_quantile(trial.seeds, error_rate.coverage())
+        standard_error = (check.ratio - check.low) / t_quantile(trial.seeds, error_rate.coverage())
         deviation = standard_error * np.sqrt(trial.seeds)
         assert check.ratio - check.limit >= error_rate.MIN_EFFECT * deviation

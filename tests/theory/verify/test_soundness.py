@@ -210,7 +210,8 @@ def test_invalid_recursion_is_rejected(derive, why):
 )
 def test_proof_for_another_algorithm_is_rejected(name, proof):
     other = THEOREMS[proof]
-    assert "side condition" in problems(name, other.derive, conditions=other.conditions)
+    found = problems(name, other.derive, conditions=other.conditions)
+    assert "side condition" in found or "is not declared for" in found
 
 
 @pytest.mark.slow
@@ -276,7 +277,7 @@ def test_only_the_kernel_touches_its_private_state():
         if re.search(r"(?<!self)\._(facts|abbreviate)\b", x.read_text("utf-8"))
     }
     writers = {"rules", "lyapunov", "gains", "roots"}
-    assert touching == writers | {"basis", "check", "notation", "soundness"}
+    assert touching == writers | {"basis", "check", "declarations", "notation", "soundness"}
 
 
 @pytest.mark.slow

@@ -115,6 +115,7 @@ def test_a_wrong_constant_of_a_compressor_is_a_failure(
     trials: list[Trial], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Compressor constants are checked when no theorem is named."""
+    monkeypatch.setattr("theory.verify.command.declaration_failures", list)  # slow, and unrelated
     for name in [name for name in THEOREMS if name != NAME]:
         monkeypatch.delitem(THEOREMS, name)
     assert main(["verify", "--quick"]) == 0

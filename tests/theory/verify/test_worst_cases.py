@@ -8,9 +8,10 @@ import numpy as np
 import pytest
 
 from theory.catalogue import THEOREMS
+from theory.common.statistics import Estimate
 from theory.symbols import symbol
 from theory.testbed.trial import Trial
-from theory.verify.slopes import RATES, slopes
+from theory.verify.slopes import RATES, Slope, slopes
 from theory.verify.tightness import (
     TIGHTENING_FACTOR,
     WORST_CASES,
@@ -96,6 +97,25 @@ def test_shared_noise_gives_no_speedup(monkeypatch: pytest.MonkeyPatch) -> None:
     base, long, wide = RATES["bsp-sc-decreasing"]
     monkeypatch.setitem(RATES, "bsp-sc-decreasing", (replace(base, noise="shared"), long[:2], wide))
     along_t, along_n = slopes("bsp-sc-decreasing")
-    assert along_t.ok
+    assert along_t.measured.value == pytest.approx(along_t.bound_slope)
+    assert not along_t.below_bound
     assert not along_n.ok
     assert along_n.measured.value == pytest.approx(0, abs=1e-6)
+
+
+def test_an_error_may_fall_faster_than_its_bound_but_not_more_slowly() -> None:
+    def exact(value: float) -> Slope:
+        return Slope("n", (1, 2), 0, 0.14, Estimate(value, value, value), noise_dominated=True)
+
+    assert exact(-0.02).ok
+    assert not exact(0.25).ok
+
+
+def test_a_bound_with_the_right_slope_must_be_above_the_error(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    theorem = THEOREMS["bsp-nonconvex"]
+    monkeypatch.setitem(THEOREMS, theorem.name, replace(theorem, bound=theorem.bound / 10))
+    for found in slopes(theorem.name):
+        assert not found.ok
+        assert "exceeds the bound" in str(found)

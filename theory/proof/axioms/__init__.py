@@ -6,7 +6,8 @@ proved in `theory.verify.identities`. Symbols are defined in `theory.symbols`.
 
 Each axiom returns labelled terms and asserts that their sum is >= 0, or = 0 with `equality`. With
 `averaged` it holds on average over t < T, and otherwise for every t. ubar is the mean of u over
-workers, and u~ its deviation from that mean.
+workers, and u~ its deviation from that mean. `settings` has the kinds of recursion in which it
+holds (`theory.proof.kinds`); the checker refuses it in any other.
 """
 
 from theory.proof.axioms import (

@@ -1,16 +1,20 @@
 """The `Axiom` class and its registry.
 
-Each axiom has a side condition on its arguments in `theory.verify.obligations`.
+Each axiom has a side condition on its arguments in `theory.verify.obligations`, and is tested in
+each of its settings by `theory.verify.declarations`.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 
 from theory._compat import RENAMED_AXIOMS, FormerKeys
 from theory.proof.forms import Form, Inequality
+from theory.proof.kinds import FRESH_NOISE, INDEPENDENT_WORKERS, WHOLE_OBJECTIVE, SettingKind
 from theory.statement import Assumption, Status
 
 Terms = Mapping[str, Form]  # the labelled terms of a sum that an axiom asserts to be >= 0 or = 0
+# For a user's axiom that declares none: the settings in which gradients and noise are as usual.
+_DEFAULT_SETTINGS = WHOLE_OBJECTIVE & FRESH_NOISE & INDEPENDENT_WORKERS
 
 
 @dataclass(frozen=True)
@@ -18,7 +22,8 @@ class Axiom:
     """A named inequality (or equality) that the proof kernel uses without deriving it.
 
     `terms` builds the labelled terms of the claim from vectors, scalars and numbers, and `text`
-    states it. `source` is an author and year, or why none is needed.
+    states it. `source` is an author and year, or why none is needed. A proof may use it only in
+    the kinds of setting in `settings`.
     """
 
     name: str
@@ -29,6 +34,7 @@ class Axiom:
     terms: Callable[..., Terms]
     equality: bool = False
     averaged: bool = False
+    settings: frozenset[SettingKind] = _DEFAULT_SETTINGS
 
     def claim(self, *arguments: object) -> Inequality:
         """Return the claim for `arguments`."""
@@ -39,7 +45,12 @@ AXIOMS: dict[str, Axiom] = FormerKeys(RENAMED_AXIOMS)
 
 
 def axiom(
-    status: Status, source: str, *needs: Assumption, equality: bool = False, averaged: bool = False
+    status: Status,
+    source: str,
+    *needs: Assumption,
+    equality: bool = False,
+    averaged: bool = False,
+    settings: Iterable[SettingKind] = _DEFAULT_SETTINGS,
 ) -> Callable[[Callable[..., Terms]], Axiom]:
     """Register the decorated function as an axiom; its docstring is the statement."""
 
@@ -47,7 +58,9 @@ def axiom(
         name = terms.__name__
         text = " ".join((terms.__doc__ or "").split())
         assumptions = frozenset(needs)
-        AXIOMS[name] = Axiom(name, text, source, status, assumptions, terms, equality, averaged)
+        AXIOMS[name] = Axiom(
+            name, text, source, status, assumptions, terms, equality, averaged, frozenset(settings)
+        )
         return AXIOMS[name]
 
     return register

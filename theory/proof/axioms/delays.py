@@ -11,6 +11,7 @@ import sympy as sp
 
 from theory.proof.axioms.base import Terms, axiom
 from theory.proof.forms import ONE, Form, Scalar, Vector, norm2
+from theory.proof.kinds import FRESH_NOISE, WITH_GRADIENTS, SettingKind
 from theory.statement import Assumption, Status
 from theory.symbols import L, gam, s, sigma2, tauavg, tauC, taumax, workers
 
@@ -18,19 +19,19 @@ SUMMATION_ORDER = "exchanging the order of summation"
 HO_SOURCE = "after Ho et al. 2013: bounded staleness limits the pushes between a read and a push"
 
 
-@axiom(Status.SAMPLED, "Cauchy-Schwarz")
+@axiom(Status.SAMPLED, "Cauchy-Schwarz", settings=WITH_GRADIENTS)
 def cauchy_schwarz(total: Vector, squares: Scalar, max_delay: sp.Expr) -> Terms:
     """For at most m vectors, |sum_{s in W_t} u_s|^2 <= m sum_{s in W_t} |u_s|^2."""
     return {"squares": Form.of(squares, max_delay), "sum": -norm2(total)}
 
 
-@axiom(Status.SAMPLED, SUMMATION_ORDER, averaged=True)
+@axiom(Status.SAMPLED, SUMMATION_ORDER, averaged=True, settings=WITH_GRADIENTS)
 def exchange_window_sums(squares: Scalar, each: Vector, concurrency: sp.Expr) -> Terms:
     """If every step is in at most m windows, avg_t sum_{s in W_t} |u_s|^2 <= m avg_t |u_t|^2."""
     return {"each": concurrency * norm2(each), "squares": Form.of(squares, -1)}
 
 
-@axiom(Status.SAMPLED, SUMMATION_ORDER, averaged=True)
+@axiom(Status.SAMPLED, SUMMATION_ORDER, averaged=True, settings=WITH_GRADIENTS)
 def delay_by_concurrency(delay: Scalar, concurrency: Scalar) -> Terms:
     """The mean delay avg_t tau_t is at most the maximum concurrency."""
     return {"concurrency": Form.of(concurrency), "delay": Form.of(delay, -1)}
@@ -41,37 +42,50 @@ def delay_by_concurrency(delay: Scalar, concurrency: Scalar) -> Terms:
     "the noise has zero mean given all earlier noise",
     Assumption.UNBIASED,
     equality=True,
+    settings=FRESH_NOISE,
 )
 def orthogonal_sum(total: Vector, squares: Scalar) -> Terms:
     """Noise of different steps is orthogonal: E|sum_{s in W_t} xi_s|^2 = sum_s E|xi_s|^2."""
     return {"sum": norm2(total), "squares": Form.of(squares, -1)}
 
 
-@axiom(Status.ASSUMED, "assumption on sigma2", Assumption.VARIANCE, Assumption.IDENTICAL_OBJECTIVES)
+@axiom(
+    Status.ASSUMED,
+    "assumption on sigma2",
+    Assumption.VARIANCE,
+    Assumption.IDENTICAL_OBJECTIVES,
+    settings=WITH_GRADIENTS,
+)
 def summed_variance(squares: Scalar, count: Scalar) -> Terms:
     """For m stochastic gradients of f from any workers, sum_s E|xi_s|^2 <= m sigma2."""
     return {"sigma2": Form.of(count, sigma2), "noise": Form.of(squares, -1)}
 
 
-@axiom(Status.ASSUMED, "assumption on taumax", Assumption.DELAYS)
+@axiom(Status.ASSUMED, "assumption on taumax", Assumption.DELAYS, settings=WITH_GRADIENTS)
 def max_delay(delay: Scalar) -> Terms:
     """The delay is bounded: max_t tau_t <= taumax."""
     return {"taumax": Form.of(ONE, taumax), "delay": Form.of(delay, -1)}
 
 
-@axiom(Status.ASSUMED, "assumption on tauC", Assumption.DELAYS)
+@axiom(Status.ASSUMED, "assumption on tauC", Assumption.DELAYS, settings=WITH_GRADIENTS)
 def max_concurrency(concurrency: Scalar) -> Terms:
     """The concurrency is bounded: max_s #{t : s in W_t} <= tauC."""
     return {"tauC": Form.of(ONE, tauC), "concurrency": Form.of(concurrency, -1)}
 
 
-@axiom(Status.ASSUMED, "assumption on tauavg", Assumption.DELAYS, averaged=True)
+@axiom(
+    Status.ASSUMED,
+    "assumption on tauavg",
+    Assumption.DELAYS,
+    averaged=True,
+    settings=WITH_GRADIENTS,
+)
 def mean_delay(delay: Scalar) -> Terms:
     """The mean delay is bounded: avg_t tau_t <= tauavg."""
     return {"tauavg": Form.of(ONE, tauavg), "delay": Form.of(delay, -1)}
 
 
-@axiom(Status.SAMPLED, HO_SOURCE, Assumption.BOUNDED_STALENESS)
+@axiom(Status.SAMPLED, HO_SOURCE, Assumption.BOUNDED_STALENESS, settings={SettingKind.SERVER})
 def ssp_max_delay(delay: Scalar) -> Terms:
     """For SSP with staleness s and Pw workers, max_t tau_t <= (2 s + 1)(Pw - 1).
 
@@ -83,13 +97,23 @@ def ssp_max_delay(delay: Scalar) -> Terms:
     return {"staleness": Form.of(ONE, (2 * s + 1) * (workers - 1)), "delay": Form.of(delay, -1)}
 
 
-@axiom(Status.SAMPLED, "a worker reads again only after its push", Assumption.BOUNDED_STALENESS)
+@axiom(
+    Status.SAMPLED,
+    "a worker reads again only after its push",
+    Assumption.BOUNDED_STALENESS,
+    settings={SettingKind.SERVER},
+)
 def ssp_concurrency(concurrency: Scalar) -> Terms:
     """Each of the other workers has at most one gradient in flight."""
     return {"workers": Form.of(ONE, workers - 1), "concurrency": Form.of(concurrency, -1)}
 
 
-@axiom(Status.ASSUMED, "a worker reads again only after its push", Assumption.ONE_IN_FLIGHT)
+@axiom(
+    Status.ASSUMED,
+    "a worker reads again only after its push",
+    Assumption.ONE_IN_FLIGHT,
+    settings={SettingKind.SERVER},
+)
 def one_in_flight(concurrency: Scalar) -> Terms:
     """Each of the other workers has at most one gradient in flight, whatever its delay."""
     return ssp_concurrency.terms(concurrency)
@@ -99,6 +123,7 @@ def one_in_flight(concurrency: Scalar) -> Terms:
     Status.SAMPLED,
     "smoothness, Cauchy-Schwarz and the orthogonality of the noise",
     *(Assumption.SMOOTH, Assumption.UNBIASED, Assumption.VARIANCE),
+    settings={SettingKind.SERVER},
 )
 def gradient_change(
     now: Vector, read: Vector, h_squares: Scalar, g_squares: Scalar, delay: Scalar, span: sp.Expr
@@ -121,13 +146,13 @@ def gradient_change(
     }
 
 
-@axiom(Status.ASSUMED, "assumption on s", Assumption.LEAD)
+@axiom(Status.ASSUMED, "assumption on s", Assumption.LEAD, settings={SettingKind.SSP_ROUNDS})
 def largest_lead(rounds: Scalar) -> Terms:
     """At most s earlier rounds are incomplete in the model that a worker reads."""
     return {"s": Form.of(ONE, s), "rounds": Form.of(rounds, -1)}
 
 
-@axiom(Status.SAMPLED, "Jensen's inequality in every entry")
+@axiom(Status.SAMPLED, "Jensen's inequality in every entry", settings={SettingKind.SSP_ROUNDS})
 def masked_mean(stack: Vector, masked: Vector) -> Terms:
     """If m_i is the mean over k of the u_k with entries scaled by 0 or +-1, then |m| <= |u|."""
     return {"stack": norm2(stack), "masked": -norm2(masked)}

@@ -9,13 +9,14 @@ Each axiom returns terms whose sum is >= 0, or = 0 with `equality`; see `theory.
 from theory.proof.axioms.base import Terms, axiom
 from theory.proof.axioms.norms import projection
 from theory.proof.forms import Form, Scalar, Vector, inner, norm2
+from theory.proof.kinds import GENERAL, WHOLE_OBJECTIVE
 from theory.statement import Assumption, Status
 from theory.symbols import L, L_rms, mu
 
 NESTEROV = "Nesterov 2004, Introductory Lectures on Convex Optimization, chapters 1.2 and 2.1"
 
 
-@axiom(Status.SAMPLED, NESTEROV, Assumption.SMOOTH)
+@axiom(Status.SAMPLED, NESTEROV, Assumption.SMOOTH, settings=GENERAL)
 def descent(f_x: Scalar, f_y: Scalar, gradient: Vector, step: Vector) -> Terms:
     """For L-smooth f, f(y) <= f(x) + <grad f(x), y - x> + (L/2)|y - x|^2."""
     return {
@@ -26,7 +27,7 @@ def descent(f_x: Scalar, f_y: Scalar, gradient: Vector, step: Vector) -> Terms:
     }
 
 
-@axiom(Status.SAMPLED, NESTEROV, Assumption.CONVEX)
+@axiom(Status.SAMPLED, NESTEROV, Assumption.CONVEX, settings=GENERAL)
 def convex_lower(f_x: Scalar, f_y: Scalar, gradient: Vector, step: Vector) -> Terms:
     """For convex f, f(y) >= f(x) + <grad f(x), y - x>."""
     return {
@@ -36,7 +37,7 @@ def convex_lower(f_x: Scalar, f_y: Scalar, gradient: Vector, step: Vector) -> Te
     }
 
 
-@axiom(Status.SAMPLED, NESTEROV, Assumption.STRONGLY_CONVEX)
+@axiom(Status.SAMPLED, NESTEROV, Assumption.STRONGLY_CONVEX, settings=GENERAL)
 def strong_convex_gap(gap: Scalar, gradient: Vector, offset: Vector) -> Terms:
     """For mu-strongly convex f, f(x) - f* <= <grad f(x), x - x*> - (mu/2)|x - x*|^2."""
     return {
@@ -46,13 +47,13 @@ def strong_convex_gap(gap: Scalar, gradient: Vector, offset: Vector) -> Terms:
     }
 
 
-@axiom(Status.SAMPLED, NESTEROV, Assumption.STRONGLY_CONVEX)
+@axiom(Status.SAMPLED, NESTEROV, Assumption.STRONGLY_CONVEX, settings=GENERAL)
 def quadratic_growth(gap: Scalar, offset: Vector) -> Terms:
     """For mu-strongly convex f, f(x) - f* >= (mu/2)|x - x*|^2."""
     return {"gap": Form.of(gap), "curvature": -mu / 2 * norm2(offset)}
 
 
-@axiom(Status.SAMPLED, NESTEROV, Assumption.CONVEX, Assumption.SMOOTH)
+@axiom(Status.SAMPLED, NESTEROV, Assumption.CONVEX, Assumption.SMOOTH, settings=GENERAL)
 def convex_smooth_gap(gap: Scalar, gradient: Vector, offset: Vector) -> Terms:
     """For convex L-smooth f, f(x) - f* <= <grad f(x), x - x*> - |grad f(x)|^2 / (2 L)."""
     return {
@@ -62,7 +63,7 @@ def convex_smooth_gap(gap: Scalar, gradient: Vector, offset: Vector) -> Terms:
     }
 
 
-@axiom(Status.SAMPLED, NESTEROV, Assumption.CONVEX, Assumption.SMOOTH)
+@axiom(Status.SAMPLED, NESTEROV, Assumption.CONVEX, Assumption.SMOOTH, settings=GENERAL)
 def interpolation(
     f_x: Scalar, f_y: Scalar, gradient: Vector, gradient_y: Vector, step: Vector
 ) -> Terms:
@@ -80,7 +81,12 @@ def interpolation(
 
 
 @axiom(
-    Status.SAMPLED, NESTEROV, Assumption.CONVEX, Assumption.SMOOTH, Assumption.IDENTICAL_OBJECTIVES
+    Status.SAMPLED,
+    NESTEROV,
+    Assumption.CONVEX,
+    Assumption.SMOOTH,
+    Assumption.IDENTICAL_OBJECTIVES,
+    settings=WHOLE_OBJECTIVE,
 )
 def cocoercive_pairs(gradients: Vector, points: Vector) -> Terms:
     """For identical convex L-smooth f_i, the deviations from the mean obey <g~, x~> >= |g~|^2 / L.
@@ -91,13 +97,13 @@ def cocoercive_pairs(gradients: Vector, points: Vector) -> Terms:
     return {"slope": inner(gradients, points), "gradients": -1 / L * norm2(gradients)}
 
 
-@axiom(Status.SAMPLED, NESTEROV, Assumption.EACH_CONVEX)
+@axiom(Status.SAMPLED, NESTEROV, Assumption.EACH_CONVEX, settings=WHOLE_OBJECTIVE)
 def smooth_gap_on_average(gap: Scalar, gradient_change: Vector) -> Terms:
     """For convex L-smooth f_i, (1/n) sum_i |grad f_i(x) - grad f_i(x*)|^2 <= 2 L (f(x) - f*)."""
     return {"gap": Form.of(gap, 2 * L), "gradients": -norm2(gradient_change)}
 
 
-@axiom(Status.SAMPLED, NESTEROV, Assumption.STRONGLY_CONVEX, Assumption.SMOOTH)
+@axiom(Status.SAMPLED, NESTEROV, Assumption.STRONGLY_CONVEX, Assumption.SMOOTH, settings=GENERAL)
 def strongly_cocoercive(gradients: Vector, points: Vector) -> Terms:
     """For mu-strongly convex L-smooth f, (mu + L)<g, z> >= mu L |z|^2 + |g|^2.
 
@@ -110,25 +116,30 @@ def strongly_cocoercive(gradients: Vector, points: Vector) -> Terms:
     }
 
 
-@axiom(Status.SAMPLED, "definition of L-smooth", Assumption.SMOOTH)
+@axiom(Status.SAMPLED, "definition of L-smooth", Assumption.SMOOTH, settings=GENERAL)
 def smooth(gradients: Vector, points: Vector) -> Terms:
     """For L-smooth f, |grad f(x) - grad f(y)|^2 <= L^2 |x - y|^2."""
     return {"points": L**2 * norm2(points), "gradients": -norm2(gradients)}
 
 
-@axiom(Status.SAMPLED, "assumption on Ltil", Assumption.SMOOTH_ON_AVERAGE)
+@axiom(Status.SAMPLED, "assumption on Ltil", Assumption.SMOOTH_ON_AVERAGE, settings=WHOLE_OBJECTIVE)
 def smooth_on_average(gradients: Vector, points: Vector) -> Terms:
     """On average over workers |grad f_i(x) - grad f_i(y)|^2 <= Ltil^2 |x - y|^2."""
     return {"points": L_rms**2 * norm2(points), "gradients": -norm2(gradients)}
 
 
-@axiom(Status.SAMPLED, NESTEROV, Assumption.STRONGLY_CONVEX)
+@axiom(Status.SAMPLED, NESTEROV, Assumption.STRONGLY_CONVEX, settings=GENERAL)
 def expansive_gradient(gradients: Vector, points: Vector) -> Terms:
     """For mu-strongly convex f, |grad f(x) - grad f(y)|^2 >= mu^2 |x - y|^2."""
     return {"points": -(mu**2) * norm2(points), "gradients": norm2(gradients)}
 
 
-@axiom(Status.PROVED, "the sum of descent, interpolation and projection", Assumption.EACH_CONVEX)
+@axiom(
+    Status.PROVED,
+    "the sum of descent, interpolation and projection",
+    Assumption.EACH_CONVEX,
+    settings=WHOLE_OBJECTIVE,
+)
 def three_point(gap: Scalar, gradient: Vector, offset: Vector, errors: Vector) -> Terms:
     """For g = mean_i grad f_i(y_i), f(v) - f* <= <g, v - x*> + (L/2)|y - v|^2 - |g|^2 / (2 L).
 

@@ -7,11 +7,17 @@ import sympy as sp
 
 from theory.proof.axioms.base import Terms, axiom
 from theory.proof.forms import ONE, Form, Scalar, Vector, inner, norm2
+from theory.proof.kinds import IN_LOCKSTEP, WITH_GRADIENTS, SettingKind
 from theory.statement import Assumption, Status
 from theory.symbols import L_sum, gam, n, sigma_l1
 
 
-@axiom(Status.SAMPLED, "coordinate-wise quadratic upper bound", Assumption.SMOOTH_BY_ENTRY)
+@axiom(
+    Status.SAMPLED,
+    "coordinate-wise quadratic upper bound",
+    Assumption.SMOOTH_BY_ENTRY,
+    settings=IN_LOCKSTEP,
+)
 def descent_by_entry(f_x: Scalar, f_y: Scalar, gradient: Vector, signs: Vector) -> Terms:
     """For a sign vector s, f(x - gam s) <= f(x) - gam <grad f(x), s> + (L1/2) gam^2."""
     return {
@@ -22,7 +28,9 @@ def descent_by_entry(f_x: Scalar, f_y: Scalar, gradient: Vector, signs: Vector) 
     }
 
 
-@axiom(Status.SAMPLED, "each sign is either correct or wrong", equality=True)
+@axiom(
+    Status.SAMPLED, "each sign is either correct or wrong", equality=True, settings=WITH_GRADIENTS
+)
 def sign_decomposition(l1_norm: Scalar, gradient: Vector, signs: Vector, wrong: Scalar) -> Terms:
     """|g|_1 = <g, s> + 2 w, where w is the sum of the |g_j| whose signs s_j are wrong."""
     return {
@@ -38,6 +46,7 @@ def sign_decomposition(l1_norm: Scalar, gradient: Vector, signs: Vector, wrong: 
     Assumption.UNBIASED,
     Assumption.INDEPENDENT,
     Assumption.VARIANCE_BY_ENTRY,
+    settings={SettingKind.SYNCHRONOUS},
 )
 def sign_of_mean(wrong: Scalar) -> Terms:
     """For signs s of the mean gradient, E sum_j |g_j| [s_j is wrong] <= s1 / (2 sqrt(n))."""
@@ -51,6 +60,7 @@ def sign_of_mean(wrong: Scalar) -> Terms:
     Assumption.INDEPENDENT,
     Assumption.SYMMETRIC_NOISE,
     Assumption.VARIANCE_BY_ENTRY,
+    settings={SettingKind.SYNCHRONOUS},
 )
 def vote(wrong: Scalar) -> Terms:
     """For majority vote, E w <= sqrt(3) s1 / (2 sqrt(n)), even if all ties count as wrong."""
@@ -58,7 +68,7 @@ def vote(wrong: Scalar) -> Terms:
     return {"noise": Form.of(ONE, bound), "wrong": Form.of(wrong, -1)}
 
 
-@axiom(Status.SAMPLED, "a clipped gradient k is c g with 0 <= c <= 1")
+@axiom(Status.SAMPLED, "a clipped gradient k is c g with 0 <= c <= 1", settings=IN_LOCKSTEP)
 def clipping(gradient: Vector, clipped: Vector) -> Terms:
     """The clipped gradient k satisfies |k|^2 <= <g, k>."""
     return {"product": inner(gradient, clipped), "clipped": -norm2(clipped)}

@@ -41,7 +41,8 @@ LEGEND = (
     "depend on the staleness.",
     "Linear speed-up after: the order of T from which the largest term is that of BSP without "
     "compression, for sigma, zeta and G of order 1. If it stays larger, the entry says how many "
-    "times more steps the bound needs. On a server, tau is at least n - 1.",
+    "times more steps the bound needs. On a server, tau is at least n - 1. The other symbols must "
+    "stay bounded as T grows, which ASP does not ensure for s and Dw.",
     "Bytes are totals over all workers, per round (H steps of local SGD): B for a full vector, C "
     "for a compressed one, k neighbours. A server replies uncompressed; all-reduce gathers "
     "compressed messages.",

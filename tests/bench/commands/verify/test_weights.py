@@ -8,6 +8,7 @@ import numpy as np
 import pytest
 
 from bench.commands.verify import weights
+from bench.commands.verify.summary import group_counts
 from bench.commands.verify.weights import ROUNDS, TIMINGS, VARIANTS, WORKERS, failed_checks
 from bench.rules.lookup.matching import described_algorithm
 from mpiddl import Variant, theory_of
@@ -102,3 +103,28 @@ def test_every_cell_has_a_theorem_and_unbounded_staleness_a_caveat(variant):
 )
 def test_gossip_beyond_the_assumptions_gets_no_theorem(parts):
     assert theory_of(f"{STALE_GOSSIP} / {parts}").theorem is None
+
+
+def test_a_run_with_a_vacuous_bound_is_counted_apart():
+    results = [weights.check_run(ASP, TIMINGS["one slow worker"]), [], ["bound failed"]]
+    informative, vacuous = group_counts(results, "runs obey it")
+
+    assert informative == (1, 2, "runs obey it")
+    assert vacuous[:2] == (1, 3)
+    assert weights.check_run(SSP, TIMINGS["random times"]) == []
+
+
+@pytest.mark.parametrize("variant", VARIANTS)
+def test_no_speedup_is_promised_where_the_lead_may_grow(variant):
+    text = " ".join(theory_of(variant).text().split())
+
+    assert ("equally fast workers drift apart" in text) == variant.startswith("asp")
+    assert "linear after O(Dw" not in text
+
+
+@pytest.mark.parametrize("variant", [SSP, ASP, EAGER, "asp / ps:servers=2"])
+def test_the_best_order_that_applies_comes_first(variant):
+    first = next(line for line in theory_of(variant).text(1000).splitlines() if " O(" in line)
+    is_best = "O(sigma/sqrt(T*n) + 1/T)" in first and "if f_i = f" in first
+
+    assert is_best == ("servers=2" not in variant)
