@@ -146,8 +146,10 @@ def allreduce_costs(cluster: Cluster, ratio: float = 1.0) -> dict[str, CostFunct
         return costs | {"double_tree": _double_tree(cluster, ratio)}
 
     # Several GPUs per node: reduce within the nodes first, or take one ring through all GPUs.
-    slow = max(cluster.intra_node, cluster.inter_node, key=lambda link: link.beta)
-    flat_ring = ring_cost(cluster.workers, replace(slow, gamma=cluster.link.gamma))
+    hops = cluster.intra_node, cluster.inter_node
+    alpha = max(hop.alpha for hop in hops)
+    beta = max(hop.beta for hop in hops)
+    flat_ring = ring_cost(cluster.workers, Network(alpha, beta, cluster.link.gamma))
     two_level: dict[str, CostFunction] = {
         f"hierarchical:{group}": intra_node + inter_node["halving_doubling"].compressed(ratio),
         f"torus:{group}": intra_node + inter_node["ring"].compressed(ratio),

@@ -19,7 +19,7 @@ from mpiddl.variant import Variant
 
 LAYERS = 24  # at most, to keep the simulations short
 ENTRIES = 200_000  # enough that the headers of compressed messages do not matter
-WARM_UP_ROUNDS = 2  # priority finds its order, and the rung `powersgd` starts to compress
+WARM_UP_ROUNDS = 3  # priority finds its order; the two dense rounds of `powersgd` end on all ranks
 
 
 def random_setting(rng):
