@@ -6,7 +6,6 @@ calls. Both come from `Session`, as do closing, logging and checkpoints.
 
 import warnings
 from collections.abc import Mapping
-from copy import copy
 from typing import Any
 
 import numpy as np
@@ -220,15 +219,11 @@ class Trainer(Session):
 
         The garbage collector counts objects, not bytes, so it would let dozens of models pile up.
         """
-        coordinator = self._coordinator
-        coordinator.observer = None
-        coordinator.tasks_by_action.clear()
-        del coordinator.loop, self._loop, self._replica_check
+        self._coordinator.release_owner()
+        del self._loop, self._replica_check
         self._log = None
-
-        if coordinator.failure:  # a copy has no traceback, which holds the caller's variables
-            coordinator.failure = copy(coordinator.failure)
-            self._driver.error = coordinator.failure
+        if self._coordinator.failure:
+            self._driver.error = self._coordinator.failure
 
     def _settings(self) -> dict[str, Any]:
         return {"interface": "Trainer"}

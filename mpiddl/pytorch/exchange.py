@@ -47,7 +47,7 @@ from mpiddl.pytorch.script_check import ScriptCheck
 from mpiddl.pytorch.tensors import caller_stream, on_stream
 from mpiddl.replica import Replica
 from mpiddl.runtime.catch_up import MIN_SHARE_OF_ROUNDS
-from mpiddl.runtime.coordinator import SAVE
+from mpiddl.runtime.coordinator import LOAD_STATE_DICT, SAVE
 from mpiddl.runtime.replicas import CHECK_INTERVAL
 from mpiddl.runtime.session import POLL_SIGNALS, Session, StrPath
 from mpiddl.runtime.sketch import Sketch
@@ -203,7 +203,8 @@ class ModelExchange(Session):
             layouts,
             advice=self.options.resume_advice,
         )
-        self.state_dicts = OptimizerStateHooks(self, self.training_state, self._in_exchange)
+        self.state_dicts = OptimizerStateHooks(self, self.training_state)
+        self._coordinator.tasks_by_action[LOAD_STATE_DICT] = self.training_state.apply_loads
         if self.rounds or algorithm.variant.channel.has_residual:
             self.state_dicts.watch_loads(self.model)
 
@@ -341,6 +342,32 @@ class ModelExchange(Session):
             current = [worker for worker in range(self.workers) if steps[worker] >= required]
             root = min(current, key=lambda worker: idle_seconds[worker])
         yield from self.broadcast_buffers(root)
+
+    def export_training_state(self) -> dict[str, Any]:
+        """Return this rank's training state, as far as it can be read now."""
+        state = self.training_state
+        if self._closed:
+            return state.to_state_dict(self.steps, closed=True)
+
+        in_flight = self._in_exchange()
+        if in_flight or self._driver.error:  # from a signal handler, or after a failure
+            whole = state.algorithm.blocking_allreduce and not in_flight
+            with self._driver.lock:
+                return state.to_state_dict(self.steps, whole=whole)
+
+        with self._public_call("state_dict"):
+            self._driver.wait(state.drain(), "state_dict()")
+            return self._driver.call(state.to_state_dict, self.steps)
+
+    def apply_pending_load(self, call: str) -> None:
+        """In the public method `call`, let a loaded state take effect; collective."""
+        with self._public_call(call):
+            self._driver.wait(self._coordinator.load_state_dict(), "load_state_dict()")
+
+    def set_steps(self, steps: int) -> None:
+        """Continue with the count of `steps` of a loaded state."""
+        self._continue_from(steps)
+        self._begin_step()
 
     def _get_state(self) -> dict[str, Any]:
         state = super()._get_state()

@@ -23,6 +23,7 @@ import json
 import signal
 import sys
 from collections.abc import Callable
+from copy import copy
 from pathlib import Path
 from typing import Any, NamedTuple, NoReturn
 
@@ -421,6 +422,13 @@ class Coordinator:
         variant = self.core.variant
         left_servers = variant.architecture.has_servers and stop.action == CLOSE
         return variant.timing_dependent or left_servers
+
+    def release_owner(self) -> None:
+        """After training, drop all that refers back to the session that owns this coordinator."""
+        self.observer = None
+        self.tasks_by_action.clear()
+        del self.loop
+        self.failure = copy(self.failure)  # without its traceback and the variables in that
 
     def set_limits(self, limits: dict[int, int]) -> None:
         """Make the exchanges wait for no more than these rounds, by worker."""

@@ -6,9 +6,9 @@ checkpoint. The order in which it and the model are loaded therefore does not ma
 are loaded without it are a write; see rounds.py.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Any
+from typing import Any, Protocol
 
 from torch import Tensor, nn
 from torch.optim import Optimizer
@@ -17,25 +17,35 @@ from torch.utils.hooks import RemovableHandle
 from mpiddl.errors import ConfigurationError
 from mpiddl.pytorch.internals import LoadPreHook
 from mpiddl.pytorch.saving.training_state import TrainingState
-from mpiddl.runtime.coordinator import LOAD_STATE_DICT
-from mpiddl.runtime.session import Session
 
 STATE_KEY = "mpiddl"  # in the optimizer's state dict
 STEPS_KEY = "mpiddl_steps"  # in its first parameter group, which a plain optimizer keeps on loading
 
 
+class StatefulSession(Protocol):
+    """What the hooks need of a session."""
+
+    steps: int
+    is_worker: bool
+
+    def export_training_state(self) -> dict[str, Any]:
+        """Return this rank's training state, as far as it can be read now."""
+
+    def apply_pending_load(self, call: str) -> None:
+        """In the public method `call`, let a loaded state take effect; collective."""
+
+    def set_steps(self, steps: int) -> None:
+        """Continue with the count of `steps` of a loaded state."""
+
+
 class OptimizerStateHooks:
     """The hooks of `session`."""
 
-    def __init__(
-        self, session: Session, state: TrainingState, in_exchange: Callable[[], bool]
-    ) -> None:
-        self.in_exchange = in_exchange
+    def __init__(self, session: StatefulSession, state: TrainingState) -> None:
         self.session = session
         self.state = state
         self._is_suspended = False
         self.handles: list[RemovableHandle | LoadPreHook] = []
-        session._coordinator.tasks_by_action[LOAD_STATE_DICT] = state.apply_loads
 
     def attach(self, optimizer: Optimizer) -> None:
         """Extend the state dicts of `optimizer` until `detach`."""
@@ -69,17 +79,7 @@ class OptimizerStateHooks:
         state = self.state
         if self._is_suspended or not session.is_worker:
             return
-        in_flight = self.in_exchange()
-        if session._closed:
-            state_dict[STATE_KEY] = state.to_state_dict(session.steps, closed=True)
-        elif in_flight or session._driver.error:  # from a signal handler, or after a failure
-            whole = state.algorithm.blocking_allreduce and not in_flight
-            with session._driver.lock:
-                state_dict[STATE_KEY] = state.to_state_dict(session.steps, whole=whole)
-        else:
-            with session._public_call("state_dict"):
-                session._driver.wait(state.drain(), "state_dict()")
-                state_dict[STATE_KEY] = session._driver.call(state.to_state_dict, session.steps)
+        state_dict[STATE_KEY] = session.export_training_state()
         # torch.distributed.checkpoint requires a stored dict to have all keys of one after a step
         if session.steps > 1 and not state.stateless and "param_groups" in state_dict:
             state_dict["param_groups"][0][STEPS_KEY] = session.steps
@@ -96,12 +96,7 @@ class OptimizerStateHooks:
         if session.is_worker and not self._is_suspended:
             self.state.load(optimizer, saved, session.steps, bool(state_dict.get("state", True)))
             if saved:
-                self._set_steps(saved["steps"])
-
-    def _set_steps(self, steps: int) -> None:
-        session = self.session
-        session._continue_from(steps)
-        session._begin_step()
+                session.set_steps(saved["steps"])
 
     def _before_loading(self, values: dict[Tensor, object], assign: bool) -> None:
         if assign:
@@ -119,8 +114,7 @@ class OptimizerStateHooks:
         """In the public method `call`, let any loads take effect; then it is collective."""
         session = self.session
         if self.state.pending_load:
-            with session._public_call(call):
-                session._driver.wait(session._coordinator.load_state_dict(), "load_state_dict()")
+            session.apply_pending_load(call)
             if self.state.steps_behind:
-                self._set_steps(session.steps + self.state.steps_behind)
+                session.set_steps(session.steps + self.state.steps_behind)
         self.state.drop_outdated_gradients()
