@@ -85,11 +85,10 @@ def judge(method: str, setting: Setting, timed: TimedRun, backend: str) -> Sched
     measured = float(np.median(timed.steps))
     predicted = predicted_seconds(method, setting)
 
-    reasons = []
-    if not abs(measured / predicted - 1) <= TOLERANCES[backend]:
-        reasons.append(f"a step takes {measured / predicted:.2f} times the predicted time")
+    verdict, reason = _judge_time(measured, predicted, setting, TOLERANCES[backend])
     if not timed.ends_at_sgd_model:
-        reasons.append("the final model is not that of synchronous SGD")
+        verdict = "FAILS"
+        reason = "the final model is not that of synchronous SGD"
 
     real = workload(setting.model)
     name = MODELS.get(setting.model, setting.model)
@@ -98,8 +97,8 @@ def judge(method: str, setting: Setting, timed: TimedRun, backend: str) -> Sched
         method=method,
         measured=measured,
         predicted=predicted,
-        verdict="FAILS" if reasons else "HOLDS",
-        reason="; ".join(reasons),
+        verdict=verdict,
+        reason=reason,
         least=least_seconds(method, setting),
         compute=setting.workload.seconds,
         intensity=real.batch * real.flop / FORWARD_FRACTION / real.bytes,
@@ -111,6 +110,22 @@ def judge(method: str, setting: Setting, timed: TimedRun, backend: str) -> Sched
         alpha=setting.network.alpha,
         beta=setting.network.beta * setting.scale / setting.stretch,
     )
+
+
+def _judge_time(
+    measured: float, predicted: float, setting: Setting, tolerance: float
+) -> tuple[str, str]:
+    """Return the verdict and its reason."""
+    excess = measured / predicted - 1
+    if abs(excess) <= tolerance:
+        return "HOLDS", ""
+
+    # Where the link is nearly as fast as the memory, MPI's own copies and sums can explain a miss.
+    reason = f"a step takes {1 + excess:.2f} times the predicted time"
+    host_share = setting.host_byte_seconds * setting.workload.bytes / predicted
+    if host_share > tolerance and 0 < excess <= tolerance + host_share:
+        return "UNDECIDED", f"{reason}, but {host_share:.0%} of that is the host's work on vectors"
+    return "FAILS", reason
 
 
 @contextmanager

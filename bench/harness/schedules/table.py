@@ -63,8 +63,9 @@ def cells(records: Sequence[ScheduleRecord]) -> list[list[str]]:
     rows = [["method", *models, "verdict"]]
     for method in dict.fromkeys(record.method for record in records):
         row = [record for record in records if record.method == method]
-        holds = all(record.verdict == "HOLDS" for record in row)
-        rows.append([method, *map(_times, row), "HOLDS" if holds else "FAILS"])
+        others = {record.verdict for record in row} - {"HOLDS"}
+        worst = "FAILS" if "FAILS" in others else min(others, default="HOLDS")
+        rows.append([method, *map(_times, row), worst])
 
     intensities = (f"{record.intensity:,.0f}" for record in models.values())
     return [*rows, ["intensity, FLOP/byte", *intensities, ""]]

@@ -107,6 +107,16 @@ def test_a_step_fails_on_either_side_of_its_prediction(ratio):
     assert judge("BSP-PS", setting, timed, "simulator").verdict == "FAILS"
 
 
+@pytest.mark.parametrize(
+    ("host_cost", "ratio", "verdict"),
+    [(1e-6, 1.2, "UNDECIDED"), (1e-6, 1.4, "FAILS"), (1e-6, 0.8, "FAILS"), (3e-7, 1.12, "FAILS")],
+)
+def test_only_a_host_that_is_slow_beside_its_link_leaves_a_miss_open(host_cost, ratio, verdict):
+    setting = Setting("resnet50", 2, LINK, host_byte_seconds=host_cost)
+    timed = TimedRun([ratio * predicted_seconds("BSP-PS", setting)], True)
+    assert printed([judge("BSP-PS", setting, timed, "mpi")])[4].endswith(verdict)
+
+
 def test_a_stored_record_is_drawn_and_its_text_stays_text():
     record = replace(simulate_method("MG-WFBP", Setting("bert_base", 2, LINK)), model="<b>[red]")
     stored = build(ScheduleRecord, json.loads(json.dumps(asdict(record))), "schedules.json")
