@@ -64,6 +64,10 @@ def events(spans: Sequence[Span], run: Run) -> Iterator[dict[str, Any]]:
             placements = [(span.rank, track, span.label)]
         for rank, track, name in placements:
             tracks.add((rank, track))
+            times = (span.start, span.end)
+            if track == SEND:  # a message may leave long before its receiver takes it
+                times = getattr(span, "at_sender", times)
+            begin, end = (round(time * 1e9) for time in times)
             timed_events.append(_event(rank, track, name, begin, end, span))
 
     for rank in sorted({rank for rank, _ in tracks}):
@@ -72,7 +76,7 @@ def events(spans: Sequence[Span], run: Run) -> Iterator[dict[str, Any]]:
     for rank, track in sorted(tracks):
         yield _metadata("thread_name", rank, track, name=_track_name(track))
         yield _metadata("thread_sort_index", rank, track, sort_index=track)
-    yield from timed_events
+    yield from sorted(timed_events, key=lambda event: event["ts"])
 
 
 def _event(rank: int, tid: int, name: str, begin: int, end: int, span: Span) -> dict[str, Any]:

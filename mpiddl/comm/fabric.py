@@ -75,6 +75,12 @@ class Span(NamedTuple):
     end: float
 
 
+class BufferedSpan(Span):
+    """A transfer that waited in the switch. As a tuple, it is like any other span."""
+
+    at_sender: tuple[float, float]  # when it occupied the send port
+
+
 class Operation(Request):
     """A send or receive of `buf`, or a computation (no buffer), on one rank."""
 
@@ -177,7 +183,11 @@ class Fabric:
 
         if self.trace is not None:
             label = f"tag {tag}{bucket}"
-            self.trace.append(Span("transfer", source, dest, sent.buf.nbytes, label, start, until))
+            span = Span("transfer", source, dest, sent.buf.nbytes, label, start, until)
+            if start > leaves:
+                span = BufferedSpan(*span)
+                span.at_sender = (leaves, leaves + seconds)
+            self.trace.append(span)
 
     def schedule(self, time: float, operation: Operation, sent: Operation | None = None) -> None:
         """Schedule `operation` to complete at `time`: a computation, or the receive of `sent`."""
