@@ -26,8 +26,9 @@ def test_all_messages_and_layers_are_recorded_with_their_times(comm):
     order = [f"forward {k}" for k in range(3)] + [f"backward {k}" for k in reversed(range(3))]
     assert [span.label for span in layers] == order * rounds
     took = [span.end - span.start for span in layers]
-    assert min(took[:3]) >= seconds / 9
-    assert min(took[3:6]) >= 2 * seconds / 9
+    # A layer makes up for a late timer before it, but none ends early.
+    for span, ninths in zip(layers, (1, 2, 3, 5, 7, 9), strict=False):
+        assert span.end - began >= ninths * seconds / 9
     assert sum(span.bytes for span in recorder.spans) == comm.traffic.sent.bytes - sent
     assert all(began <= span.start <= span.end <= comm.now() for span in recorder.spans)
     assert result.train_seconds >= sum(took)

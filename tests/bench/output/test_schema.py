@@ -30,6 +30,7 @@ def test_the_schema_declares_every_key_that_is_written(tmp_path, flag):
     assert job.code == 0, job.all
     written = {path.stem: json.loads(path.read_text("utf-8")) for path in tmp_path.glob("*.json")}
     written["rows"] = written.pop("table")
+    written["speedups"] = written.pop("fastest", [])
     written["rows"][0]["checks"]["bytes"]["control"] = 1
     released = {"when", "with_whom", "words", "clocks", "world"}  # beside their clear keys
     parsed = asdict(read(tmp_path))

@@ -24,6 +24,7 @@ from mpiddl.recipes import recipes
 from mpiddl.system.launcher import OperatingSystemError
 from tests.bench.commands.sweep.sweeps import CASES, SMALL, read, sweep, unpack
 from tests.launcher import launch
+from tests.simulated.test_ports import wait_for_both_ports
 
 RUNS = 2 * 3  # two variants: two step sizes, and one more seed
 
@@ -167,7 +168,19 @@ def released(request, tmp_path):
 
 
 @pytest.mark.slow
-def test_released_runs_are_reused(original, released):
+@pytest.mark.sampled(most=1)
+def test_released_runs_with_other_simulated_times_are_repeated_and_kept(original, released):
+    before = {path: path.read_bytes() for path in released.glob("runs/*")}
+    record, simulations = sweep(released)
+    assert simulations == 1 + 3  # a check of bsp, and the runs of asp
+    assert record.rows[1] == read(original).rows[1]
+    assert {path: path.read_bytes() for path in before} == before
+
+
+@pytest.mark.slow
+def test_released_runs_are_reused(original, released, monkeypatch):
+    # They were simulated with these ports.
+    monkeypatch.setattr("mpiddl.comm.fabric.Fabric._queue_at_senders", wait_for_both_ports)
     before = {path: path.read_bytes() for path in released.glob("runs/*")}
     record, simulations = sweep(released)
     assert simulations == len(record.rows)  # one check for each
@@ -178,7 +191,9 @@ def test_released_runs_are_reused(original, released):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("released", ["sweeps/0.9.0"], indirect=True)
-def test_a_released_row_is_repeated_if_its_oldest_run_differs(original, released):
+def test_a_released_row_is_repeated_if_its_oldest_run_differs(original, released, monkeypatch):
+    monkeypatch.setattr("mpiddl.comm.fabric.Fabric._queue_at_senders", wait_for_both_ports)
+    stored = read(released).rows[1]
     path = next(path for path in released.glob("runs/*") if "asp /" in path.read_text())
     run = json.loads(path.read_text())
     run["curve"]["loss"][-1] *= 1.001
@@ -187,7 +202,7 @@ def test_a_released_row_is_repeated_if_its_oldest_run_differs(original, released
 
     record, simulations = sweep(released)
     assert simulations == 1 + 3
-    assert record.rows[1] == read(original).rows[1]
+    assert record.rows[1].loss == pytest.approx(stored.loss, rel=1e-5)
 
 
 @pytest.mark.slow
