@@ -66,7 +66,7 @@ class CreditScheduler:
 
     def share_order(self, comm: Communicator, worker_rounds: Sequence[int]) -> None:
         """Follow one order on all workers, each of which must send all of its `worker_rounds`."""
-        self._shared = _SharedOrder(comm, worker_rounds, self.count)
+        self._shared = _SharedOrder(comm, worker_rounds, self.limit, self.count)
 
     def transfer(self, index: int, nbytes: int, clock: int, send: Task[None]) -> Task[None]:
         """Run `send`, the exchange of bucket `index` in round `clock`, when it is its turn."""
@@ -85,7 +85,7 @@ class CreditScheduler:
 
         is_round_complete = not self.completed
         if is_round_complete and self._shared is not None:
-            self._order = yield from self._shared.after_round(clock, self.limit)
+            self._order = yield from self._shared.after_round(clock)
             self._positions = {bucket: at for at, bucket in enumerate(self._order or ())}
             self._open_round = None
 
@@ -134,10 +134,13 @@ class CreditScheduler:
 class _SharedOrder:
     """One worker's times of the current round, and the order on which the workers last agreed."""
 
-    def __init__(self, comm: Communicator, worker_rounds: Sequence[int], count: int) -> None:
+    def __init__(
+        self, comm: Communicator, worker_rounds: Sequence[int], limit: int, count: int
+    ) -> None:
         self._comm = comm.uncounted().for_bucket(0)  # apart from the tags of checkpoints
         self._workers = len(worker_rounds)
         self._common_rounds = min(worker_rounds)
+        self._lone_worker = CreditScheduler(Engine(), limit, count)  # for replays
         self._rounds_timed = 0
         self._times = np.zeros((3, count))  # by event and bucket
         self._nbytes: dict[int, int] = {}  # by bucket, in the order of the backward pass
@@ -148,16 +151,16 @@ class _SharedOrder:
         self._times[event, index] = self._comm.now()
         self._nbytes[index] = nbytes
 
-    def after_round(self, clock: int, limit: int) -> Task[list[int] | None]:
+    def after_round(self, clock: int) -> Task[list[int] | None]:
         """Return the order of the next round, if there is one; collective."""
         self._rounds_timed += 1
         rounds = self._rounds_timed
         is_due = RENEWAL_PERIOD % rounds == 0 or rounds % RENEWAL_PERIOD == 0
         if is_due and clock < self._common_rounds:
-            self._order = yield from self._renew(limit)
+            self._order = yield from self._renew()
         return self._order
 
-    def _renew(self, limit: int) -> Task[list[int]]:
+    def _renew(self) -> Task[list[int]]:
         # The workers' clocks differ, but the round has just ended for all of them.
         comm = self._comm
         times = self._times - comm.now()
@@ -174,7 +177,7 @@ class _SharedOrder:
             np.maximum(times, received, out=times)
 
         work = _link_shares(times[STARTED], times[COMPLETED])
-        order[:] = _replay(times[READY].tolist(), work.tolist(), self._nbytes, limit)
+        order[:] = _replay(times[READY].tolist(), work.tolist(), self._nbytes, self._lone_worker)
         yield [comm.isend(order, worker) for worker in others]
         return list(order.tolist())
 
@@ -189,22 +192,20 @@ def _link_shares(starts: Array, ends: Array) -> Array:
 
 
 def _replay(
-    ready: list[float], shares: list[float], nbytes: dict[int, int], limit: int
+    ready: list[float], shares: list[float], nbytes: dict[int, int], scheduler: CreditScheduler
 ) -> list[int]:
-    """Return the order that a lone worker would choose, if its transfers shared the link equally.
+    """Return the order that `scheduler` chooses alone, if its transfers shared the link equally.
 
     Bucket i is ready at time `ready[i]` and needs `shares[i]` seconds of the link. This inverts
     `_link_shares`, so a round in which all workers chose alike keeps its order.
     """
-    count = len(ready)
-    scheduler = CreditScheduler(Engine(), limit, count)
     not_ready = sorted(nbytes, key=ready.__getitem__)[::-1]  # ties keep the order of `nbytes`
     order: list[int] = []
     in_flight: list[tuple[float, int]] = []  # heap of (`share_so_far` at its end, bucket)
     share_so_far = 0.0  # of a transfer that is always in flight
     now = min(ready)
 
-    while len(order) < count:
+    while not_ready or in_flight:
         # The next event: a bucket becomes ready, or a transfer ends.
         next_ready = ready[not_ready[-1]] if not_ready else inf
         next_end = now + (in_flight[0][0] - share_so_far) * len(in_flight) if in_flight else inf

@@ -29,6 +29,7 @@ from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
 from tests.sampling import sweep
 from tests.simulated.interrupted_runs import Killed, checkpointed, flip, job_of
+from tests.simulated.test_ports import wait_for_both_ports
 
 
 @pytest.fixture(autouse=True)
@@ -257,11 +258,13 @@ STORED = [
 
 
 @pytest.mark.slow
-def test_checkpoints_of_format_1_still_resume(tmp_path):
+def test_checkpoints_of_format_1_still_resume(tmp_path, monkeypatch):
     """The archive holds `open_ended(STORED[k], [[3, "save"]] * 3, k, None)`; keep it as is."""
     shutil.unpack_archive(Path(__file__).parent / "checkpoints-format-1.zip", tmp_path)
     for index, variant in enumerate(STORED):
-        open_ended(variant, [[3, "save"]] * 3, tmp_path / "new", None)
+        with monkeypatch.context() as patch:  # the stored steps ran with these ports
+            patch.setattr("mpiddl.comm.fabric.Fabric._queue_at_senders", wait_for_both_ports)
+            open_ended(variant, [[3, "save"]] * 3, tmp_path / "new", None)
         expected = open_ended(variant, [["load", 4]] * 3, tmp_path / "new", None)
         found = open_ended(variant, [["load", 4]] * 3, tmp_path / str(index), None)
         if variant.startswith("asp / gossip"):  # the stored steps mixed messages repeatedly
