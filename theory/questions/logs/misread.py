@@ -66,10 +66,10 @@ def clear_other_numbers(
                 column = columns[index]
                 if not number[0].startswith(table.cells[row, column]):
                     continue
-                word = last_letters(line[: number.start()])
+                label = last_letters(line[: number.start()])
                 stated = _stated_after(number)
-                is_incomplete = stated is None and word in ANNOUNCES_VALUE
-                if word == last_letters(table.name(column)) and not is_incomplete:
+                is_incomplete = stated is None and label in ANNOUNCES_VALUE
+                if label == last_letters(table.name(column)) and not is_incomplete:
                     found[column][row] = stated
                     is_plain[row, index] = False
 
