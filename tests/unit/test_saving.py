@@ -149,6 +149,7 @@ WRITE_DIRECTLY = {  # and why they may
     "mpiddl/runtime/snapshots.py": "appends models",
     "mpiddl/comm/memory.py": "shared memory",
     "bench/cluster/hosts.py": "the emulated hosts' own /run",
+    "bench/harness/schedules/measuring.py": "a temporary file of layer times",
     "bench/commands/peers/memory.py": "/proc",
     "bench/mutants/launch.py": "a temporary folder",
     "bench/mutants/mutant.py": "a new copy of the source",
