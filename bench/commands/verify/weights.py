@@ -99,3 +99,8 @@ def check_run(variant: str, timing: Timing) -> list[str] | Vacuous:
     ):
         return Vacuous()
     return failures
+
+
+def check_named_run(variant: str, timing: str) -> list[str] | Vacuous:
+    """Like `check_run`, for a key of `TIMINGS`, whose functions cannot go to another process."""
+    return check_run(variant, TIMINGS[timing])

@@ -128,3 +128,12 @@ def test_the_best_order_that_applies_comes_first(variant):
     is_best = "O(sigma/sqrt(T*n) + 1/T)" in first and "if f_i = f" in first
 
     assert is_best == ("servers=2" not in variant)
+
+
+def test_every_task_of_verify_theory_can_go_to_another_process():
+    import pickle
+
+    from bench.verify_theory import _groups_of_other_checks
+
+    groups = _groups_of_other_checks(quick=False)
+    assert pickle.loads(pickle.dumps(groups)).keys() == groups.keys()
