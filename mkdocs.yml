@@ -103,5 +103,6 @@ nav:
       - maintain/theory.md
       - maintain/proofs-mathematics.md
       - maintain/calibration.md
+      - maintain/heuristics.md
       - maintain/mutants.md
       - maintain/releases.md
