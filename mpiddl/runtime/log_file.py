@@ -62,6 +62,7 @@ class LogFile:
         self._steps: list[int] = []
         self._sizes: list[int] = []  # of the file with 0, 1, ... rows
         self._next_step = 0  # after the last row of this run
+        self._counters: dict[str, float | None] = {}  # of that row
         self._failed = False
         try:
             self._open()
@@ -107,6 +108,7 @@ class LogFile:
             "workers": len(records),
             "undelivered": next(iter(records.values())).undelivered,  # equal on all workers
         }
+        self._counters = {name: row[name] for name in ("seconds", "bytes", "lr", "workers")}
 
         if self._probes.keys() >= records.keys():
             probes = self._probes
@@ -115,10 +117,15 @@ class LogFile:
                 row |= self._estimates(probes)
         self._write([row.get(name) for name in self._columns])
 
-    def end_diverged(self, step: int) -> None:
-        """Write a last row whose loss is NaN, at `step` or after this run's rows, and close."""
+    def end_diverged(self, step: int, seconds: float, sent: float, workers: int) -> None:
+        """Write a last row whose loss is NaN, at `step` or after this run's rows, and close.
+
+        It repeats the counters of this run's last row, or else has the given ones.
+        """
         if not self._file.closed:
-            row = {"step": max(step, self._next_step), "loss": math.nan}
+            nbytes = None if math.isnan(sent) else sent
+            counters = self._counters or {"seconds": seconds, "bytes": nbytes, "workers": workers}
+            row = counters | {"step": max(step, self._next_step), "loss": math.nan}
             self._write([row.get(name) for name in self._columns])
             self.close()
 

@@ -131,12 +131,15 @@ class TrainingLog:
             self._measure(steps)
 
     def _measure(self, steps: int) -> None:
-        native = self.core.comm.traffic.native_bytes  # MPI's own all-reduce hides its messages
-        sent = math.nan if native else self._bytes_sent() + self._reply_bytes()
+        sent = self._sent()
         share = self._undelivered()
         self._counters = steps, self._seconds(), sent, math.nan if share is None else share
         with np.errstate(over="ignore", invalid="ignore"):
             self._model_sketch = on_host(self._model(self.sketch)) if self.probe_due else EMPTY
+
+    def _sent(self) -> float:
+        native = self.core.comm.traffic.native_bytes  # MPI's own all-reduce hides its messages
+        return math.nan if native else self._bytes_sent() + self._reply_bytes()
 
     def _seconds(self) -> float:
         wait_until_computed(self.core.replica.x)
@@ -175,7 +178,8 @@ class TrainingLog:
         with suppress(Exception):  # a device that has failed must not hide `error`
             has_finite_loss = all(map(math.isfinite, self._losses[-1:]))
             if isinstance(error, Diverged) or not has_finite_loss or has_nan_weights():
-                self.file.end_diverged(self._steps)
+                seconds = time.perf_counter() - self._started
+                self.file.end_diverged(self._steps, seconds, self._sent(), self.core.workers)
 
     def close(self, steps: int) -> None:
         """Send the last record, which has no gradient."""

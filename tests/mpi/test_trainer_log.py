@@ -221,6 +221,10 @@ def test_a_diverged_run_ends_with_a_row_that_says_so(comm, folder, text, culprit
         is_marked = comm.allgather(comm.rank == 0 and ends_diverged(path))[0]
         assert is_marked == (bad_step is not None)
 
+        rows = comm.allgather(read(path) if comm.rank == 0 else None)[0]
+        for name in "step", "seconds", "bytes", "workers":  # readers expect them in every row
+            assert np.isfinite(rows[name]).all(), name
+
 
 def test_that_row_is_written_while_rank_0_computes(comm, folder):
     path = folder / "log.csv"
