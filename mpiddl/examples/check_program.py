@@ -12,9 +12,10 @@ import inspect
 import runpy
 import sys
 from argparse import ArgumentParser
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import fields, is_dataclass, replace
 from functools import partial
+from itertools import chain, repeat
 from pathlib import Path
 
 import numpy as np
@@ -29,10 +30,11 @@ from mpiddl.optim.rates import Rate
 from mpiddl.problems import Problem
 
 Array = NDArray[np.float64]
+Train = Callable[..., object]
 
 ROUNDS = 12  # after any warm-up
-MAX_WARMUP = 1000  # in rounds; the end of a longer run says little about its start
-LR = 0.1  # for an optimizer that declares no step size
+LONG_RUN = 1000  # in rounds; the end of a longer run says little about its start
+LR = 0.1  # the step size of a variant that names no optimizer
 TOLERANCE = 1e-10  # far above the rounding errors of float64
 LIMITS = """\
 This is one run of {rounds} rounds with lr = {lr}, not a proof. It cannot check a server's rank,
@@ -92,7 +94,7 @@ def largest_difference(comm: MPI.Comm, x: Array, expected: Array) -> float:
 
 
 def relative_difference(
-    comm: MPI.Comm, train: Callable[..., object], variant: mpiddl.Variant, rounds: int = ROUNDS
+    comm: MPI.Comm, train: Train, variant: mpiddl.Variant, rounds: int = ROUNDS, lr: float = LR
 ) -> float:
     """Return the largest difference between the models of `train` and of the library."""
     problem = classifier(comm)
@@ -104,14 +106,33 @@ def relative_difference(
         return g
 
     x = problem.start()
-    returned = train(comm, gradient, x, variant.sync.start(rounds), step_size(variant))
+    returned = train(comm, gradient, x, variant.sync.start(rounds), lr)
     difference = largest_difference(comm, x, expected)
 
     has_other_model = isinstance(returned, np.ndarray) and returned is not x
     is_untouched = np.array_equal(x, problem.start())
-    if comm.rank == 0 and difference >= TOLERANCE and (has_other_model or is_untouched):
+    differs = difference >= TOLERANCE and lr == LR  # the last step size that `compare` tries
+    if comm.rank == 0 and differs and (has_other_model or is_untouched):
         print(IN_PLACE_HINT)
     return difference
+
+
+def compare(
+    comm: MPI.Comm, trains: Iterator[Train], variant: mpiddl.Variant, rounds: int
+) -> tuple[float, float]:
+    """Return the relative difference, and the `lr` that gave it; each run takes a new `train`.
+
+    A program may expect the variant's step size, or derive its own from `LR`.
+    """
+    lengths = [ROUNDS, rounds] if rounds > LONG_RUN else [rounds]
+    misses = []
+    for lr in dict.fromkeys([step_size(variant), LR]):
+        runs = [relative_difference(comm, next(trains), variant, length, lr) for length in lengths]
+        difference = float(np.max(runs))
+        if difference < TOLERANCE:
+            return difference, lr
+        misses.append((difference, lr))
+    return misses[0]
 
 
 def compressor_is_idle(comm: MPI.Comm, variant: mpiddl.Variant, rounds: int) -> bool:
@@ -155,11 +176,6 @@ def main() -> None:
     if "train" not in program:
         parser.error(f"{options.program} must define train(comm, gradient, x, steps, lr)")
 
-    warmup = warmup_rounds(variant)
-    if warmup > MAX_WARMUP:
-        parser.error(f"cannot run past a warm-up of {warmup} rounds: use {MAX_WARMUP} or fewer")
-    rounds = warmup + ROUNDS
-
     arguments = dict(options.arguments)
     signature = inspect.signature(program["train"])
     try:
@@ -167,29 +183,35 @@ def main() -> None:
     except TypeError as error:
         parser.error(f"train: {error}; pass its arguments after lr as NAME=VALUE")
 
-    train = partial(program["train"], **arguments)
+    # A program may keep state in its globals, so every further run loads it again.
+    programs = chain([program], map(runpy.run_path, repeat(options.program)))
+    trains = (partial(loaded["train"], **arguments) for loaded in programs)
     try:
-        difference = relative_difference(comm, train, variant, rounds)
+        mpiddl.Run(variant, classifier(comm), ROUNDS).check(comm.size)
+        rounds = warmup_rounds(variant) + ROUNDS
+        if comm.rank == 0 and rounds > LONG_RUN:
+            print(f"running {rounds:,} rounds, to pass the warm-up", file=sys.stderr)
+        difference, lr = compare(comm, trains, variant, rounds)
     except MpiddlError as error:  # the variant's parts do not fit together, or it diverges
         parser.error(str(error))
     sys.path.remove(folder)  # a file there must not hide the package `theory`
 
     agrees = difference < TOLERANCE
-    if agrees and compressor_is_idle(comm, variant, rounds):
-        parser.error(
-            f"no verdict: {variant.channel} changes nothing on this small model, so a program "
-            "without it would match too; check the rest with identity in its place"
-        )
+    is_idle = agrees and compressor_is_idle(comm, variant, rounds)
+    checked = replace(variant, channel=parse_channel("identity")) if is_idle else variant
 
     if comm.rank == 0:
         verdict = "MATCHES" if agrees else "DIFFERS from"
-        print(f"{options.program} {verdict} {variant} on {comm.size} ranks")
+        print(f"{options.program} {verdict} {checked} on {comm.size} ranks")
         print(f"relative difference of the models: {difference:.10f}")
-        print(LIMITS.format(rounds=rounds, lr=step_size(variant)), flush=True)
+        print(LIMITS.format(rounds=rounds, lr=lr), flush=True)
         if not agrees:
             sys.exit(1)
         print()
-        print(mpiddl.theory_of(str(variant), workers=comm.size))
+        if is_idle:
+            print(f"no verdict on {variant.channel}: it changes nothing on this small model")
+        else:
+            print(mpiddl.theory_of(str(variant), workers=comm.size))
 
 
 if __name__ == "__main__":

@@ -28,9 +28,10 @@ REFUSALS = {
     "missing a required argument: 'period'": ["bsp"],
     "unexpected keyword argument 'k'": [*LOCAL, "k=2"],
     "use ef+": ["local:4 / allreduce / efg+topk:0.1", "period=4"],
-    "cannot run past a warm-up": ["after:5000*topk:0.1", "period=1"],
-    "no verdict": ["ef+powersgd", "period=1"],
+    "quorum": ["asp / allreduce", "period=1"],
 }
+IDLE_COMPRESSORS = ["ef+powersgd", "topk:1.0"]
+LATE_DECAY = "local:4 / sgd:0.3@step:60"
 AVERAGES = "(t + 1) % period == 0"
 TOP_4 = """g = gradient(x, t)
         if t >= 20:
@@ -41,8 +42,9 @@ CORRECT = {
     "post_local:4,after=20": (4, AVERAGES, f"t < 20 or {AVERAGES}"),
     "growing:4,every=8": (4, "% period", "% (1 if t < 8 else 2 if t < 24 else 4)"),
     "after:20*topk:0.1": (1, "x -= lr * gradient(x, t)", TOP_4),
-    "local:4 / sgd:0.3@step:60": (4, "lr *", "lr * 0.1 ** (t // 60) *"),
+    LATE_DECAY: (4, "lr *", "lr * 0.1 ** (t // 60) *"),
     "bsp / sgd:0.3": (1, "", ""),
+    "bsp / sgd:0.2>sgd:0.5": (1, "", ""),  # with lr = 0.1
     "recipe:fedavg": (4, "def train", "import beside\ndef train"),
 }
 START_AS_PLAIN_SGD = [
@@ -61,14 +63,15 @@ DRIVER = """
 import io, json, sys
 from contextlib import redirect_stderr, redirect_stdout
 from mpi4py import MPI
-from mpiddl.examples.check_program import main
+from mpiddl.examples import check_program
 
+check_program.LONG_RUN = 70  # so that LATE_DECAY counts as long
 results = {}
 for case, arguments in json.loads(sys.argv[1]).items():
     sys.argv[1:], output, code = arguments, io.StringIO(), 0
     try:
         with redirect_stdout(output), redirect_stderr(output):
-            main()
+            check_program.main()
     except SystemExit as stop:
         code = stop.code
     results[case] = MPI.COMM_WORLD.gather((output.getvalue(), code))
@@ -94,14 +97,34 @@ def results(tmp_path_factory):
     cases |= {case: [saved(PROGRAM.replace(*edit)), *LOCAL] for case, edit in SLIPS.items()}
     cases |= {case: [saved(source), *LOCAL] for case, source in NOT_IN_PLACE.items()}
     cases |= {variant: [str(original), variant, "period=1"] for variant in START_AS_PLAIN_SGD}
+    cases |= {variant: [str(original), variant, "period=1"] for variant in IDLE_COMPRESSORS}
     for variant, (period, *edit) in CORRECT.items():
         cases[f"correct {variant}"] = [saved(PROGRAM.replace(*edit)), variant, f"period={period}"]
+
+    slip = PROGRAM.replace("lr *", "lr * 0.1 ** (t // 60) * (1 if steps > 60 else 2) *")
+    cases["wrong in a short run"] = [saved(slip), LATE_DECAY, "period=4"]
+    cases["no decay"] = [str(original), LATE_DECAY, "period=4"]
 
     job = launch(4, ["-m", "mpi4py", "-c", DRIVER, json.dumps(cases)])
     assert job.code == 0, job.all
     found = json.loads(job.out)
     assert all(ranks[1:] == [["", 0]] * 3 for ranks in found.values())
     return {case: ranks[0] for case, ranks in found.items()}
+
+
+@pytest.mark.parametrize("variant", IDLE_COMPRESSORS)
+def test_a_compressor_that_never_acts_is_left_out_of_the_verdict(results, variant):
+    output, code = results[variant]
+    assert code == 0, output
+    assert "MATCHES bsp / allreduce / identity /" in output
+    assert "no verdict on" in output
+    assert "\ntheorem" not in output
+
+
+def test_a_long_warmup_is_checked_at_its_start_and_after_its_end(results):
+    assert "running 72 rounds" in results[f"correct {LATE_DECAY}"][0]
+    assert results["wrong in a short run"][1] == 1
+    assert results["no decay"][1] == 1
 
 
 def test_a_correct_program_gets_its_theorem(results):
