@@ -35,6 +35,7 @@ Source  Al-Fares, Loukissas, Vahdat, "A scalable, commodity data center network 
         halving come from rings of 4 V100 GPUs in the quantitative survey (arXiv:2005.13247).
 """
 
+import os
 import re
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
@@ -251,7 +252,8 @@ NETWORKS = {
 
 def is_file(text: str) -> bool:
     """Return whether `text` is a path: it ends with .toml or has a slash and is no speed."""
-    return text.lower().endswith(".toml") or ("/" in text and not SPEED.fullmatch(text))
+    is_speed = SPEED.fullmatch(text) and not os.path.isfile(text)
+    return text.lower().endswith(".toml") or ("/" in text and not is_speed)
 
 
 def named_network(text: str) -> NamedNetwork:

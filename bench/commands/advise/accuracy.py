@@ -9,12 +9,17 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from bench.commands.survey.results import PublishedResult
 
-# The result of `published_errors`, stored to save its time. test_advise.py keeps the two equal.
-MODEL_ERRORS = {
+# The result of `prediction_errors`, stored to save its time. test_advise.py keeps the two equal.
+PREDICTION_ERRORS = {
     "the survey's all-reduce": (-0.0746, 0.6094),
     "the survey's servers": (-0.3806, 2.0265),
     "Horovod": (-0.0691, 0.0652),
     "BytePS": (-0.5794, 0.1899),
+}
+# Likewise that of `published_errors`, which advice.json has as `model_error`.
+MODEL_ERRORS = {
+    "Horovod": (-0.13758587889347174, 0.06651475362154846),
+    "BytePS": (-0.4642163833977051, -0.008627811174709121),
 }
 
 
@@ -28,6 +33,15 @@ def error_ranges(published: Iterable[PublishedResult]) -> dict[str, tuple[float,
 
 
 def published_errors() -> dict[str, tuple[float, float]]:
+    """Fit the model of `survey` to its table, and return its errors on published figures."""
+    from bench.commands.survey.fit import fit
+    from bench.commands.survey.results import published_results
+    from bench.commands.survey.table import calibration_table
+
+    return error_ranges(published_results(fit(calibration_table())))
+
+
+def prediction_errors() -> dict[str, tuple[float, float]]:
     """Predict the published figures, and return the range of errors by system."""
     from bench.commands.advise.published import published_figures
 

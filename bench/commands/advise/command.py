@@ -42,7 +42,7 @@ def advise(options: Options) -> None:
             print_header(comm)
         if comm.rank != 0:
             return
-    from bench.commands.advise.accuracy import MODEL_ERRORS, describe
+    from bench.commands.advise.accuracy import MODEL_ERRORS, PREDICTION_ERRORS, describe
     from bench.commands.advise.answer import show_answer
     from bench.commands.advise.table import show  # rank 0 only
     from bench.output.files import write
@@ -55,9 +55,10 @@ def advise(options: Options) -> None:
     show_answer(console, advice)
     if options.verbose:
         show(console, advice)
-    console.print(f"\n{describe(MODEL_ERRORS)}", markup=False, soft_wrap=True)
+    console.print(f"\n{describe(PREDICTION_ERRORS)}", markup=False, soft_wrap=True)
     if options.out is not None:
-        write(options.out / "advice.json", advice.as_dict() | {"model_error": MODEL_ERRORS})
+        errors = {"prediction_error": PREDICTION_ERRORS, "model_error": MODEL_ERRORS}
+        write(options.out / "advice.json", advice.as_dict() | errors)
         console.print(f"written to {options.out}: advice.json", markup=False, soft_wrap=True)
 
 

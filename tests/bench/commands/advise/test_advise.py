@@ -11,7 +11,14 @@ import numpy as np
 import pytest
 from rich.console import Console
 
-from bench.commands.advise.accuracy import MODEL_ERRORS, describe, error_ranges, published_errors
+from bench.commands.advise.accuracy import (
+    MODEL_ERRORS,
+    PREDICTION_ERRORS,
+    describe,
+    error_ranges,
+    prediction_errors,
+    published_errors,
+)
 from bench.commands.advise.advice import Advice
 from bench.commands.advise.changes import upgrades
 from bench.commands.advise.table import show
@@ -240,11 +247,15 @@ def test_the_stated_error_follows_from_the_figures():
 
 
 @pytest.mark.slow
-def test_the_stated_error_is_that_of_fresh_predictions():
-    fresh = published_errors()
-    assert describe(MODEL_ERRORS) == describe(fresh)
+@pytest.mark.parametrize(
+    ("stored", "compute"),
+    [(PREDICTION_ERRORS, prediction_errors), (MODEL_ERRORS, published_errors)],
+)
+def test_the_stated_error_is_that_of_fresh_predictions(stored, compute):
+    fresh = compute()
+    assert describe(stored) == describe(fresh)
     for system, errors in fresh.items():
-        assert MODEL_ERRORS[system] == pytest.approx(errors, abs=1e-3)
+        assert stored[system] == pytest.approx(errors, abs=1e-3)
 
 
 def test_with_an_epsilon_methods_are_ranked_by_their_bounds():

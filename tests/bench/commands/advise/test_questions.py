@@ -8,6 +8,7 @@ from dataclasses import replace
 import pytest
 
 from bench.cli import parse
+from bench.commands.advise.accuracy import describe
 from bench.commands.advise.advice import Advice
 from bench.commands.advise.command import advise, scenario_of
 from bench.perfmodel.cluster import NETWORKS, bundled_clusters, is_file, named_network, read
@@ -46,6 +47,20 @@ def test_a_speed_is_the_same_network_in_any_spelling(text):
     for command in "advise", "run", "cells":
         assert not is_file(parse([command, "--network", text]).network)
     assert named_network(text).network == NETWORKS["10gbe"].network
+
+
+def test_a_path_that_looks_like_a_speed_is_read_as_a_file(ask, tmp_path):
+    (tmp_path / "10Gb").mkdir()
+    (tmp_path / "10Gb/s").write_text('name = "ours"\nalpha = 1e-5\nbeta = 1e-9\nnodes = 1')
+    assert "on ours" in ask("--network 10Gb/s")
+
+
+def test_the_stored_model_error_stays_that_of_the_surveys_model(ask, tmp_path):
+    printed = ask("--nodes 1 --out .")
+    stored = json.loads((tmp_path / "advice.json").read_text())
+    assert stored["model_error"].keys() == {"Horovod", "BytePS"}
+    assert stored["model_error"]["Horovod"] == pytest.approx([-0.138, 0.067], abs=1e-3)
+    assert describe(stored["prediction_error"]) in printed
 
 
 @pytest.mark.parametrize("text", ["10G", "10gb", "10GB", "10gb/s", "10GBPS"])
