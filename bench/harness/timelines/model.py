@@ -20,6 +20,7 @@ SIZES = (1, 2, 3, 4, 6, 8, 10, 12, 36, 14, 4)  # layer sizes, in percent
 MIN_ENTRIES = 10**4
 MAX_ENTRIES = 4 * 10**6
 TRANSFER_RATIO = 3  # transfer time divided by the total latency of all layers
+FREE_NETWORK_SECONDS = 1e-3  # of a gradient, if messages take no time; any length can be drawn
 WORKERS = 2
 ROUNDS = 6
 
@@ -46,7 +47,7 @@ def schedule_runs(
 
     # Some schedules need sizes or times. The backward pass takes two thirds of a gradient's time.
     nbytes = 4 * problem.layout.size
-    seconds = compute_ratio * (nbytes * beta + alpha)
+    seconds = compute_ratio * (nbytes * beta + alpha or FREE_NETWORK_SECONDS)
     times = f"{2 * seconds / 3:.3g},alpha={alpha:.3g},beta={beta:.3g}"
     parameters = {
         "fused": f":{nbytes // 4}B",

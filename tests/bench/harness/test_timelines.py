@@ -46,6 +46,13 @@ def faults(one: Timeline) -> set[str]:
     return wrong
 
 
+def test_a_network_without_costs_has_timelines_without_waiting():
+    free = replace(NETWORK, alpha=0.0, beta=0.0, gamma=0.0)
+    timelines = [simulated_timeline(name, run, free) for name, run in schedule_runs(free).items()]
+    assert max(one.wait_fraction for one in timelines) == pytest.approx(0)
+    assert list(section(timelines))
+
+
 def test_every_schedule_has_a_consistent_timeline(found):
     assert set(found) == set(schedules)
     run = schedule_runs(NETWORK)["whole"]
