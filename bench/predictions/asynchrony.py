@@ -14,9 +14,9 @@ import numpy as np
 from bench.harness.jobs import Job, Outcome
 from bench.harness.runner import simulate_job
 from bench.predictions.translate import algorithm_of
+from mpiddl.architecture.allreduce import AllReduce
 from mpiddl.arrays import Array
 from mpiddl.comm.simulated import Network
-from mpiddl.errors import ConfigurationError
 from mpiddl.problems import problem
 from mpiddl.train import Run
 from mpiddl.variant import Variant
@@ -38,16 +38,21 @@ def small_run(run: Run) -> Run:
     sync = run.variant.sync
     period = min(sync.period, MAX_PERIOD)
     bound = f"ssp:{sync.staleness}," if isfinite(sync.staleness) else "asp:"
-    plain = Variant.parse(f"{bound}period={period} / {run.variant.architecture} / sgd:{STEP_SIZE}")
+    architecture = run.variant.architecture
+    if isinstance(architecture, AllReduce):  # a user's collective may fit no other size
+        architecture = replace(
+            architecture, collective=AllReduce.collective, gather=AllReduce.gather
+        )
+    plain = Variant.parse(f"{bound}period={period} / {architecture} / sgd:{STEP_SIZE}")
 
     def with_workers(workers: int) -> Run:
         small = Run(plain, problem("het", workers, run.problem.seed), MIN_ROUNDS)
         small.check(small.ranks)
         return small
 
-    # A graph or a quorum may not fit a small number of workers.
+    # A graph or a quorum may not fit a small number of workers. A user's graph may raise anything.
     for workers in SMALL_SIZES:
-        with suppress(ConfigurationError):
+        with suppress(Exception):
             candidate = with_workers(workers)
             if _quorum(algorithm_of(candidate)) != workers:
                 return candidate

@@ -14,8 +14,11 @@ from bench.predictions.checks import Status, reasons
 from bench.predictions.reference import check_asynchrony, check_run
 from mpiddl.architecture import pairwise
 from mpiddl.architecture.eager import RoundStarter
+from mpiddl.architecture.graphs.standard import Ring
 from mpiddl.architecture.server import AsyncServer
 from mpiddl.architecture.stale_gossip import ReceivedModels, StaleGossipExchange
+from mpiddl.architecture.topology import topologies
+from mpiddl.comm.collectives import allreduces
 from mpiddl.synchronization.asp import ASP
 from tests.sampling import sweep
 
@@ -107,6 +110,30 @@ def test_a_wrong_decision_fails_the_table_of_rates(monkeypatch):
     seed_bug(monkeypatch, *BUGS["every other model is ignored"][1])
     (method,) = (method for method in METHODS if method.name == "Asynchronous gossip")
     assert reasons(measuring._check_library(method, {}, seed=0)).startswith("asynchrony of")
+
+
+@pytest.mark.parametrize("architecture", ["gossip:mine", "allreduce:mine"])
+def test_a_users_part_need_only_fit_the_workers_of_its_run(monkeypatch, architecture):
+    for registry in topologies, allreduces:
+        monkeypatch.setattr(registry, "_components", {name: registry[name] for name in registry})
+
+    @topologies.register("mine")
+    class RingOfFour(Ring):
+        def matrix(self, n):
+            assert n == 4
+            return super().matrix(n)
+
+    @allreduces.register("mine")
+    def butterfly(comm, x, tag=0):
+        for peer in comm.rank ^ 1, comm.rank ^ 2:
+            received = x.copy()
+            yield [comm.isend(x, peer, tag), comm.irecv(received, peer, tag)]
+            x += received
+
+    run = mpiddl.Run(f"ssp:1 / {architecture}", mpiddl.problem("het", 4), rounds=2)
+    mpiddl.simulate(run)
+    check = check_asynchrony(run)
+    assert check.status is Status.PASSED, check.detail
 
 
 def test_a_quorum_of_everyone_is_not_said_to_pass():
