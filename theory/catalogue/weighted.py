@@ -1,8 +1,20 @@
 """Asynchronous SGD on different data: one server, Eager-SGD, stale gossip and AD-PSGD.
 
-Each of these reads models that are linear in the earlier gradients. The theorem holds for any such
-coefficients, and its constants pi1, pi2, pimax, Rw and Dw describe them. They are not derived here:
-`theory.curves.weights` computes them from an arrival order.
+Number all workers' gradients in one sequence. In each of these methods, every model is x_0 minus a
+weighted sum of earlier gradients. The proof follows three models:
+
+    y   the model at which a worker takes gradient t. It may lack recent gradients.
+    v   has every earlier gradient, with the weight pi_t that it has in the final mean model.
+    z   is v, corrected for the workers that have so far contributed more or less than their share.
+
+A step of v follows one worker's objective. A step of z follows f, up to noise and an error e, so
+the descent lemma applies to z. The theorem holds for any weights, which five constants describe:
+
+    pi1, pi2, pimax   the mean, the mean square and the largest of the weights pi_t
+    Rw                how far y lags behind v, in rounds
+    Dw                how far the workers are from their shares, and so z from v, in rounds
+
+They are not derived here: `theory.curves.weights` computes them from an arrival order.
 
 In the per-step inequalities, "smoothness" bounds the error e of the step of z. The trials run stale
 gossip, and `bench.commands.verify.weights` holds the bound against runs of the other variants.
@@ -78,21 +90,32 @@ SETTING = replace(
 
 def _step_error(proof: Proof, e: Vector) -> Inequality:
     """Bound |e|^2, where z moves by -gam pi_t (grad f(z) + e + xi)."""
-    g, r, c, u, w, q = map(Vector.mean, "grcuwq")
-    read_error = proof.axiom("gradient_combination", 1 / gam * r, workers * Rw)
-    proof.perturbation = proof.isolate(read_error, sq(r))
-    correction = proof.axiom("gradient_combination", c, workers * Dw)
-    gradient = proof.axiom("gradient_combination", g, UNIT)
+    # Three distances are weighted sums of gradients, and therefore bounded.
+    lag = Vector.mean("r")  # y - v
+    correction = Vector.mean("c")  # (z - v) / gam
+    gradient = Vector.mean("g")  # (v - v') / (gam pi_t)
+    lag_bound = proof.axiom("gradient_combination", 1 / gam * lag, workers * Rw)
+    proof.perturbation = proof.isolate(lag_bound, sq(lag))
+    correction_bound = proof.axiom("gradient_combination", correction, workers * Dw)
+    gradient_bound = proof.axiom("gradient_combination", gradient, UNIT)
 
-    # Each part of e is a change of gradients, over one of these three distances.
-    parts = [
-        proof.substitute(proof.axiom("smooth_combination", u, r, UNIT), read_error, sq(r)),
-        proof.substitute(proof.axiom("smooth", w, gam * c), correction, sq(c)),
-        proof.substitute(
-            proof.axiom("smooth_combination", q, -gam * g, workers * Dw), gradient, sq(g)
-        ),
-    ]
-    claim = triangle_inequality(proof, e, u - w - q, *map(proof.sqrt, parts))
+    # e has one part for each distance. First, the gradient is taken at y instead of v.
+    u = Vector.mean("u")
+    u_bound = proof.axiom("smooth_combination", u, lag, UNIT)
+    u_bound = proof.substitute(u_bound, lag_bound, sq(lag))
+
+    # Second, the gradient of f at v stands in for that at z.
+    w = Vector.mean("w")
+    w_bound = proof.axiom("smooth", w, gam * correction)
+    w_bound = proof.substitute(w_bound, correction_bound, sq(correction))
+
+    # Third, the correction changes when v moves.
+    q = Vector.mean("q")
+    q_bound = proof.axiom("smooth_combination", q, -gam * gradient, workers * Dw)
+    q_bound = proof.substitute(q_bound, gradient_bound, sq(gradient))
+
+    norm_bounds = [proof.sqrt(bound) for bound in (u_bound, w_bound, q_bound)]
+    claim = triangle_inequality(proof, e, u - w - q, *norm_bounds)
     return proof.use_bound(sq(e), proof.isolate(claim, norm(e)) ** 2, "for all t")
 
 
@@ -107,17 +130,22 @@ def weighted_descent(proof: Proof) -> sp.Expr:
     e = Vector.mean("err")
     m = Vector.mean("m")
     xi = NOISE.part("mean")
-    noise, weight, weight2, measured = map(Scalar, ("noise", "weight", "weight2", "weighted |h|^2"))
     e_bound = _step_error(proof, e)
 
     # One step. e depends on the step's noise, so Young's inequality separates the two.
     claim = proof.axiom("descent", F, F_NEXT, h, -gam * pi_t * (h + e + xi))
     claim = proof.substitute(claim, proof.axiom("young", h + e, xi, UNIT), cross_term(e, xi))
     claim = lemmas.drop_noise(proof, claim)
+
+    # At a small enough step size, |h + e|^2 only helps, and can be dropped.
     claim = proof.substitute(claim, proof.define_vector(m, h + e), cross_term(h, e))
     claim = proof.absorb(claim, sq(m), at={gam: 1 / (2 * L * pi_t)})
 
     # Name each term that has the weight in it, so that all coefficients are constant.
+    noise = Scalar("noise")
+    weight = Scalar("weight")
+    weight2 = Scalar("weight2")
+    measured = Scalar("weighted |h|^2")
     for fact, atom in (
         (proof.define(noise, xi), sq(xi)),
         (proof.axiom("bounded_variance", noise), noise),
@@ -128,9 +156,10 @@ def weighted_descent(proof: Proof) -> sp.Expr:
     ):
         claim = proof.substitute(claim, fact, atom)
 
+    # Average over the steps, which turns the weights into their means.
     claim = telescope(proof, claim, F, F_NEXT, Delta)
-    for power, mean in (weight, pi1), (weight2, pi2):
-        claim = proof.substitute(claim, proof.axiom("weight_moment", power, mean), power)
+    claim = proof.substitute(claim, proof.axiom("weight_moment", weight, pi1), weight)
+    claim = proof.substitute(claim, proof.axiom("weight_moment", weight2, pi2), weight2)
     return proof.isolate(claim, measured)
 
 
@@ -177,10 +206,14 @@ def _measure_at_z(run: Trajectory, steps: Floats, oracle: Oracle, tolerance: flo
     assert isinstance(oracle, WeightedProblem)
     gam = steps[0]
     weights = oracle.order.weights
-    v = run.virtual_iterates[:, :, None]
-    z = v[:, :-1] + gam * oracle.correction(v[:, :-1])
-    z_next = v[:, 1:] + gam * oracle.correction(v[:, 1:], after_step=True)
 
+    # The axes are seed, step, worker and entry. Each step has one worker.
+    v = run.virtual_iterates[:, :-1, None]
+    v_next = run.virtual_iterates[:, 1:, None]
+    z = v + gam * oracle.correction(v)
+    z_next = v_next + gam * oracle.correction(v_next, after_step=True)
+
+    # The error is the part of z's step that neither the gradient of f nor the noise explains.
     h = oracle.gradient(z)
     noise = run.gradients - oracle.gradients(run.query_points)
     error = (z - z_next) / gam - weights[:, None, None] * (h + noise)

@@ -7,12 +7,18 @@
 Summed over T rounds, the measure is at most the constants of the start, plus T times those of a
 step. It is |grad f(mean x)|² on nonconvex losses, and f(z) - f* on convex ones.
 
-The *centre* z is a combination of the means of the state's names. It must start at x0, and a good
-one moves by plain gradient steps. The terms of V are f(z) - f*, those of the template as seen from
-z, and last, on convex losses, |z - x*|². There x* is the origin, as `algorithm` allows.
+For plain SGD on nonconvex losses, V is a multiple of f(x) - f*, and `step` is the descent lemma.
 
-A *name* is a vector of the rule's state, such as x or a momentum. `smooth` defines b, u and D, and
-`lyapunov` the template. `levels` explains the factor s of the sharper facts.
+Other rules keep more vectors than x, such as a momentum. Their proofs follow a *centre* z, also
+called the virtual iterate: a combination of the workers' means of these vectors. It must start at
+x0, and a good one moves by plain gradient steps. V is then a weighted sum of these terms, in order:
+
+    f(z) - f*
+    the terms of the `lyapunov.Template`, measured from z
+    |z - x*|², on convex losses only. There x* is the origin, as `algorithm` allows.
+
+This module only writes the inequalities down, in the unknowns of `smooth`. A certificate supplies
+the weights, and `levels` checks them.
 """
 
 from fractions import Fraction
@@ -32,7 +38,11 @@ FIRST_GRADIENT = "gradient2"  # |grad f(x0)|²
 
 
 class Sharper(NamedTuple):
-    """constant + s linear + s² quadratic >= 0, if 0 < s <= 1 and the losses are (s L)-smooth."""
+    """A fact that gets stronger at smaller step sizes: constant + s linear + s² quadratic >= 0.
+
+    The step size is s times its limit, with 0 < s <= 1. That is the same as taking the limit on
+    losses that are (s L)-smooth, which is what such a fact assumes.
+    """
 
     constant: QuadraticForm
     linear: QuadraticForm
@@ -40,11 +50,17 @@ class Sharper(NamedTuple):
 
 
 class Descent:
-    """The statements `start`, `step` and `end`, and the `sharper` facts of a step.
+    """The three inequalities for one algorithm, template and centre.
 
-    `centre` is written like the weights of the template's coordinates. In `step`, `larger` has how
-    much each term of V falls, and `smaller` the measure and then the three forms of each sharper
-    fact. `z` is the centre in the unknowns of `step`.
+    The argument `centre` has a weight for each vector of the state, like a coordinate of the
+    template. The attributes are:
+
+    start    `smaller` has the terms of V at the first state.
+    step     `larger` has how much each term of V falls in a round. `smaller` has the measure, and
+             then the three forms of each sharper fact.
+    end      `larger` has the terms of V at any state.
+    sharper  the facts of `step` that depend on the step size.
+    z        the centre, in the unknowns of `step`.
     """
 
     def __init__(
@@ -56,55 +72,40 @@ class Descent:
         self._centre = centre
         self.start = self._start()
 
-        # end: V >= 0 at any state. It comes first, since running the round adds facts.
+        # `end` and `step` are about the same arbitrary state.
         known = AroundCentre(assumptions, algorithm.n, algorithm.lr)
         state = template.any_state(known)
-        self.z = self._z(state)
+        self.z = self._centre_of(state)
         known.centre_at(self.z)
-        now = self._terms(state, known)
+        terms = self._lyapunov_terms(state, known)
+
+        # Running a round adds facts to `known`, so `end` comes first.
         facts = [*known.facts(), *known.lower_bounds()]
-        self.end = Statement(larger=now, smaller=[], facts=facts, orthogonal=[])
-
-        # One round, for each outcome of the coins. The rise is D(next z), and the slack
-        # L |next z - z|² / 2: the two sides of the descent lemma.
-        measure = self._measure(state, known)
-        outcomes = []
-        for branch in algorithm.branches:
-            next_state = algorithm.run(branch, state, known.answer)
-            next_z = known.point(self._z(next_state))
-            slack = square(next_z.position - self.z) * (known.L / 2)
-            outcomes.append([next_z.value, slack, *self._terms(next_state, known)])
-        rise, slack, *later = expectation(algorithm, outcomes)
-        self.sharper = [*_descent_lemma(rise, slack), *_lipschitz_gradients(known)]
-        if assumptions.is_convex:
-            self.sharper += _three_points(known)
-
-        # step: V - E V(next state) >= measure - constants.
-        step = Statement(
-            larger=[before - after for before, after in zip(now, later, strict=True)],
-            smaller=[measure, *(form for fact in self.sharper for form in fact)],
-            facts=[*known.facts(), *known.heterogeneity()],
-            orthogonal=known.orthogonal,
-        )
-        self.step = _without_zero_products(step)
+        self.end = Statement(larger=terms, smaller=[], facts=facts, orthogonal=[])
+        self.step, self.sharper = self._step(state, terms, known)
 
     def virtual_iterate(self) -> dict[Key, tuple[Fraction, int]]:
-        """Return the centre as the factor and the power of lr for the mean of each name."""
+        """Return each state vector's weight in the centre, as a factor and a power of lr."""
         algorithm = self._algorithm
-        terms = {}
+        zero_state = dict.fromkeys(self._template.state, VectorForm())
+        weights = {}
         for name in self._template.state:
-            state = dict.fromkeys(self._template.state, VectorForm()) | {name: X0}
+            contribution = self._centre_of(zero_state | {name: X0})
             power = -algorithm.units.get(name, 0) if algorithm.units else 0
-            for weight in self._z(state).values():  # there is at most one
-                terms[name] = weight / algorithm.lr**power, power
-        return terms
+            for weight in contribution.values():  # there is at most one
+                weights[name] = weight / algorithm.lr**power, power
+        return weights
 
     def _start(self) -> Statement:
+        """Return V(first state) <= constants, after checking that the centre starts at x0."""
         known = AroundCentre(self._assumptions, self._algorithm.n, self._algorithm.lr)
         x0 = known.new([MEAN])
         known.centre_at(x0)
-        reads_b = any(component.number == 0 for component in self._centre.part(MEAN))
-        if reads_b or self._z(self._algorithm.start(x0)) != x0:
+        first_state = self._algorithm.start(x0)
+
+        # Weight 0 of a coordinate belongs to the gradient at the centre, which is not in the state.
+        uses_gradient = any(component.number == 0 for component in self._centre.part(MEAN))
+        if uses_gradient or self._centre_of(first_state) != x0:
             raise RejectedError("its centre is no combination of the state that starts at x0")
 
         # Each constant bounds one quantity at x0: Delta >= f(x0) - f*, and so on.
@@ -116,15 +117,44 @@ class Descent:
         if self._assumptions.is_convex:
             facts.append(Fact(-square(x0), RADIUS))
 
-        first = self._terms(self._algorithm.start(x0), known)
-        return Statement(larger=[], smaller=first, facts=[*facts, *known.facts()], orthogonal=[])
+        terms = self._lyapunov_terms(first_state, known)
+        return Statement(larger=[], smaller=terms, facts=[*facts, *known.facts()], orthogonal=[])
 
-    def _z(self, state: State) -> VectorForm:
-        entries = [VectorForm(), *(state[name] for name in self._template.state)]
+    def _step(
+        self, state: State, terms: list[QuadraticForm], known: AroundCentre
+    ) -> tuple[Statement, list[Sharper]]:
+        """Return V(state) - E V(next state) >= measure - constants, and its sharper facts."""
+        measure = self._measure(state, known)
+
+        # Run one round for each outcome of the rule's random choices, and take the expectation.
+        outcomes = []
+        for branch in self._algorithm.branches:
+            next_state = self._algorithm.run(branch, state, known.answer)
+            next_z = known.point(self._centre_of(next_state))
+            tangent_error = next_z.value
+            error_bound = square(next_z.position - self.z) * (known.L / 2)
+            outcomes.append([tangent_error, error_bound, *self._lyapunov_terms(next_state, known)])
+        tangent_error, error_bound, *next_terms = expectation(self._algorithm, outcomes)
+
+        sharper = [*_descent_lemma(tangent_error, error_bound), *_lipschitz_gradients(known)]
+        if self._assumptions.is_convex:
+            sharper += _three_points(known)
+
+        step = Statement(
+            larger=[before - after for before, after in zip(terms, next_terms, strict=True)],
+            smaller=[measure, *(form for fact in sharper for form in fact)],
+            facts=[*known.facts(), *known.heterogeneity()],
+            orthogonal=known.orthogonal,
+        )
+        return _without_zero_products(step), sharper
+
+    def _centre_of(self, state: State) -> VectorForm:
+        no_gradient = VectorForm()
+        entries = [no_gradient, *(state[name] for name in self._template.state)]
         return substitute(self._centre, entries).part(MEAN)
 
-    def _terms(self, state: State, known: AroundCentre) -> list[QuadraticForm]:
-        z = self._z(state)
+    def _lyapunov_terms(self, state: State, known: AroundCentre) -> list[QuadraticForm]:
+        z = self._centre_of(state)
         terms = [known.gap(z), *self._template.terms(self._algorithm, state, SeenFrom(known, z))]
         if self._assumptions.is_convex:
             terms.append(square(z))
@@ -132,17 +162,24 @@ class Descent:
 
     def _measure(self, state: State, known: AroundCentre) -> QuadraticForm:
         if self._assumptions.is_convex:
-            return known.gap(self._z(state))
-        return square(known.gradient(state["x"].part(MEAN)).part(MEAN))
+            return known.gap(self._centre_of(state))
+        mean_model = state["x"].part(MEAN)
+        return square(known.gradient(mean_model).part(MEAN))
 
 
-def _descent_lemma(rise: QuadraticForm, slack: QuadraticForm) -> list[Sharper]:
-    """Return rise <= s slack, times 1 - s and times s: E D(next z) <= s L E |next z - z|² / 2."""
-    return [Sharper(-rise, rise + slack, -slack), Sharper(QuadraticForm(), -rise, slack)]
+def _descent_lemma(error: QuadraticForm, bound: QuadraticForm) -> list[Sharper]:
+    """Return s bound - error >= 0, once multiplied by 1 - s and once by s.
+
+    `error` is how far f(next z) lies above the tangent at z, and `bound` is L |next z - z|² / 2.
+    """
+    return [
+        Sharper(constant=-error, linear=error + bound, quadratic=-bound),
+        Sharper(constant=QuadraticForm(), linear=-error, quadratic=bound),
+    ]
 
 
 def _lipschitz_gradients(known: AroundCentre) -> list[Sharper]:
-    """Return |u(x) - u(y)|² <= s² L² |x - y|² for the pairs of points."""
+    """Return |grad f_i(x) - grad f_i(y)|² <= s² L² |x - y|² for the pairs of points."""
     return [
         Sharper(
             constant=-square(first.gradient - second.gradient),

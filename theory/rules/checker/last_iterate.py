@@ -40,7 +40,7 @@ class _MeasuredAtCentre(Descent):
     """The statements of `descent`, with the measures of the table above."""
 
     def _measure(self, state: State, known: AroundCentre) -> QuadraticForm:
-        z = self._z(state)
+        z = self._centre_of(state)
         if self._assumptions.is_convex:
             return known.gap(z)
         return square(known.gradient(z).part(MEAN))
