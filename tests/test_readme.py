@@ -84,6 +84,26 @@ def test_the_default_run_is_short_and_prints_the_rows_that_are_shown(tmp_path: P
     assert all(len(line) <= 100 for line in lines if str(tmp_path) not in line)
 
 
+@pytest.mark.parametrize(
+    ("heading", "lesson"), [("nothing slow", "12-which-is-fastest"), ("MG-WFBP", "9-overlap")]
+)
+def test_the_rows_on_speed_are_those_of_the_lessons(heading, lesson):
+    shown = block("text", heading)
+    table = block("text", heading, guide(f"course/{lesson}"))
+    assert not missing(shown, table)
+    assert missing(shown.replace("3", "4"), table)
+
+
+def test_the_part_to_read_is_as_small_as_stated():
+    files = (ROOT / "mpiddl/reference").glob("*.py")
+    programs = [text for file in files if "\nVariant " in (text := file.read_text("utf-8"))]
+    rules = (ROOT / "mpiddl/rules/survey.py").read_text("utf-8")
+    lines = sum(len(text.splitlines()) for text in [*programs, rules])
+
+    stated = re.search(r"read about (\S+) lines", README)[1]
+    assert int(stated.replace(",", "")) == pytest.approx(lines, rel=0.1)
+
+
 def test_the_table_of_rates_is_the_generated_one():
     table = re.search(r"^\| Method .*?\n\n", README, re.MULTILINE | re.DOTALL)[0]
     generated = guide("reference/survey-rates")
