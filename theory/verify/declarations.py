@@ -14,7 +14,8 @@ from typing import NamedTuple
 import numpy as np
 import sympy as sp
 
-from theory.catalogue import THEOREMS
+from theory.catalogue import THEOREMS, push_sum
+from theory.common.choices import PUSH_SUM
 from theory.common.positivity import Domain
 from theory.common.statistics import t_quantile
 from theory.proof.axioms import AXIOMS
@@ -23,7 +24,7 @@ from theory.proof.derivation import Proof
 from theory.proof.facts import Facts, Obligation, ProofError
 from theory.proof.forms import Inequality, Scalar, Vector
 from theory.proof.kinds import CORRELATED_NOISE, SettingKind, kind_of
-from theory.proof.runs import Array, SimulatedRun
+from theory.proof.runs import Array, SimulatedRun, deviation
 from theory.proof.setting import SGD, ProofSetting, SymbolDef, gap_at
 from theory.statement import Assumption
 from theory.verify.check import run_derivation
@@ -34,8 +35,11 @@ from theory.verify.witness import TOLERANCE, Evaluator, generic_runs
 COVERAGE = 1 - 1e-8  # of each interval; there are tens of thousands, one per instance and step
 # Under these assumptions all workers have one objective; in the second, they sample the same sum.
 _ONE_OBJECTIVE = {Assumption.IDENTICAL_OBJECTIVES, Assumption.SMOOTH_LOSSES}
+_PUSH_SUM_ASSUMPTIONS = {Assumption.COLUMN_STOCHASTIC, Assumption.PUSH_SUM_WEIGHTS}
 _CATALOGUE = tuple(THEOREMS.values())  # as shipped, whatever a program adds or removes
 _NOISE = {kind: noise for noise, kind in CORRELATED_NOISE.items()}
+# The catalogue has push-sum only without gradients, but a user may prove a theorem with them.
+_GRADIENT_PUSH = push_sum.SETTING.extended("sigma2", initialization="common")
 
 
 class _Use(NamedTuple):
@@ -52,6 +56,8 @@ def _basic_uses() -> tuple[ProofSetting, Proof]:
     notation = {
         "F*": gap_at("0", lambda r: r.x_star),
         "gv": SymbolDef("grad f_i(v)", lambda r: r.worker_grads(r.virtual)),
+        "s": SymbolDef("y~ / sqrt(phi)", lambda r: deviation(r.query) / np.sqrt(r.phi)),
+        "P s": SymbolDef("P y~ / sqrt(phi)", lambda r: r.mix(deviation(r.query)) / np.sqrt(r.phi)),
     }
     gap, no_gap = map(Scalar, ("F", "F*"))
     h, z = map(Vector.mean, ("h", "zv"))
@@ -66,6 +72,7 @@ def _basic_uses() -> tuple[ProofSetting, Proof]:
         "expected_smoothness": (Scalar("mean_i f(x_i) - f*"), g - g_star),
         "sampling_variance": (g + xi, g, Scalar("noise")),
         "nonexpansive_mixing nonexpansive_deviation": (x, mixed),
+        "push_sum_contraction": (Vector.stack("s"), Vector.stack("P s")),
         "young": (h, z, sp.S.Half),
         "minkowski": (Vector.mean("sum"), h + z),
         "exponential": (-sp.S.Half,),
@@ -100,8 +107,9 @@ def _uses() -> dict[str, list[_Use]]:
 def _recursions(kind: SettingKind) -> Iterator[tuple[ProofSetting, SimulatedRun]]:
     """Yield the catalogue's recursions that have this kind with some noise, each with a run."""
     settings = [theorem.setting for theorem in _CATALOGUE if theorem.setting]
+    settings.sort(key=lambda x: -len(x.parameters))  # most mechanisms first
     seen = []
-    for setting in sorted(settings, key=lambda x: -len(x.parameters)):  # most mechanisms first
+    for setting in [*settings, _GRADIENT_PUSH]:
         if (setting.trial_fields, set(setting.parameters)) in seen:
             continue
         seen.append((setting.trial_fields, set(setting.parameters)))
@@ -164,6 +172,8 @@ def _instances(axioms: Sequence[Axiom], kind: SettingKind) -> Iterator[tuple[Axi
         is_psd = np.linalg.eigvalsh(generic.matrices[0]).min() >= -TOLERANCE
         for axiom in axioms:
             applies = is_psd or Assumption.PSD_MIXING not in axiom.assumptions
+            if axiom.assumptions & _PUSH_SUM_ASSUMPTIONS:
+                applies = generic.trial.gossip == PUSH_SUM
             if not applies or is_informative.get(axiom.name):
                 continue
 

@@ -99,6 +99,20 @@ def test_a_true_declaration_passes():
     assert declaration_failures([AXIOMS["three_point"], AXIOMS["active_mean"]]) == []
 
 
+@pytest.mark.parametrize(
+    ("name", "kind"),
+    [
+        ("push_sum_contraction", SettingKind.SYNCHRONOUS),
+        ("min_weight", SettingKind.SYNCHRONOUS),
+        ("max_weight", SettingKind.SYNCHRONOUS),
+        ("nonexpansive_mixing", SettingKind.PAIRWISE),
+    ],
+)
+def test_a_fact_about_a_matrix_also_serves_proofs_that_the_catalogue_lacks(name, kind):
+    assert kind in AXIOMS[name].settings
+    assert declaration_failures([replace(AXIOMS[name], settings={kind})]) == []
+
+
 def test_only_the_errors_of_an_unbiased_compressor_are_orthogonal():
     found = failures_in("asgd-quant", **TOP_K)
     assert "(orthogonal_sum)" in found

@@ -9,7 +9,7 @@ Each axiom returns terms whose sum is >= 0, or = 0 with `equality`; see `theory.
 
 from theory.proof.axioms.base import Terms, axiom
 from theory.proof.forms import ONE, Form, Scalar, Vector, inner, norm2
-from theory.proof.kinds import IN_LOCKSTEP, WHOLE_OBJECTIVE, WITH_GRAPH, SettingKind
+from theory.proof.kinds import GENERAL, IN_LOCKSTEP, WHOLE_OBJECTIVE, WITH_GRAPH, SettingKind
 from theory.statement import Assumption, Status
 from theory.symbols import lam, laplacian_norm, weight_imbalance, zeta2_star
 
@@ -25,7 +25,7 @@ def heterogeneity_at_minimum(gradients: Vector) -> Terms:
     return {zeta2_star.name: Form.of(ONE, zeta2_star), "gradients": -norm2(gradients)}
 
 
-@axiom(Status.SAMPLED, "Birkhoff-von Neumann theorem", Assumption.MIXING, settings=WITH_GRAPH)
+@axiom(Status.SAMPLED, "Birkhoff-von Neumann theorem", Assumption.MIXING, settings=GENERAL)
 def nonexpansive_mixing(before: Vector, after: Vector) -> Terms:
     """A doubly stochastic W is non-expansive: |W u| <= |u|."""
     return {"before": norm2(before), "after": -norm2(after)}
@@ -80,7 +80,7 @@ def d2_stable_modes(growth: Scalar) -> Terms:
     Status.SAMPLED,
     "assumption on lam for the push-sum matrix",
     Assumption.COLUMN_STOCHASTIC,
-    settings={SettingKind.AVERAGING},
+    settings=WITH_GRAPH,
 )
 def push_sum_contraction(before: Vector, after: Vector) -> Terms:
     """P contracts zero-sum vectors: sum_i (P u)_i^2 / phi_i <= lam^2 sum_i u_i^2 / phi_i."""
@@ -91,7 +91,7 @@ def push_sum_contraction(before: Vector, after: Vector) -> Terms:
     Status.SAMPLED,
     "minimum of w_i^2 / phi_i, normalized to 1",
     Assumption.PUSH_SUM_WEIGHTS,
-    settings={SettingKind.AVERAGING},
+    settings=WITH_GRAPH,
 )
 def min_weight(scaled: Vector, deviation: Vector) -> Terms:
     """sum_i |z_i - xbar|^2 <= sum_i w_i^2/phi_i |z_i - xbar|^2."""
@@ -102,7 +102,7 @@ def min_weight(scaled: Vector, deviation: Vector) -> Terms:
     Status.SAMPLED,
     "maximum of w_i^2 / phi_i",
     Assumption.PUSH_SUM_WEIGHTS,
-    settings={SettingKind.AVERAGING},
+    settings=WITH_GRAPH,
 )
 def max_weight(scaled: Vector, deviation: Vector) -> Terms:
     """sum_i w_i^2/phi_i |z_i - xbar|^2 <= skew^2 sum_i |z_i - xbar|^2."""

@@ -5,7 +5,7 @@ Each axiom returns terms whose sum is >= 0, or = 0 with `equality`; see `theory.
 
 from theory.proof.axioms.base import Terms, axiom
 from theory.proof.forms import ONE, Form, Norm, Scalar, Vector, norm2
-from theory.proof.kinds import GENERAL, IN_LOCKSTEP, WHOLE_OBJECTIVE, WITH_GRADIENTS, WITH_GRAPH
+from theory.proof.kinds import GENERAL, IN_LOCKSTEP, WHOLE_OBJECTIVE, WITH_GRADIENTS
 from theory.statement import Assumption, Status
 from theory.symbols import G2, tau
 
@@ -32,7 +32,7 @@ def projection(stack: Vector, part: Vector) -> Terms:
     Status.SAMPLED,
     "Birkhoff-von Neumann theorem",
     Assumption.FINITE_TIME_CONSENSUS,
-    settings=WITH_GRAPH,
+    settings=GENERAL,
 )
 def nonexpansive_deviation(before: Vector, after: Vector) -> Terms:
     """A doubly stochastic W is non-expansive on deviations: |W u| <= |u|."""
