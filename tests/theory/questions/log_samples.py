@@ -181,7 +181,7 @@ SHAPES = {
     "spacing": [1, 10, "geometric"],
     "opening": ["", "Initial loss: 6.0", "Loaded 209 images at rate 0.005"],
     "remark": ["", "Saved checkpoint at {counter} {step}", "val loss 7.5", "accuracy 0.9"],
-    "closing": ["", "Stopping at {counter} {step}", "Done in 3.5 s"],
+    "closing": ["", "Stopping at {counter} {step}", "Final loss: {loss}", "Done in 3.5 s"],
     "prefixes": [
         ("", ""),
         ("2024-05-01 23:59:00 | ", "2024-05-02 00:01:00 | "),
@@ -206,9 +206,9 @@ class ScriptedLog(NamedTuple):
     shape: dict
 
 
-def scripted_logs():
+def scripted_logs(**other_choices):
     """Return a strategy for logs as people's scripts print them, of which some diverge late."""
-    choices = {name: st.sampled_from(values) for name, values in SHAPES.items()}
+    choices = {name: st.sampled_from(values) for name, values in (SHAPES | other_choices).items()}
     return st.fixed_dictionaries(choices).map(scripted_log)
 
 

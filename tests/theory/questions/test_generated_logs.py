@@ -39,6 +39,19 @@ def test_the_advice_leads_to_the_curve_and_past_no_wrong_verdict(tmp_path, sampl
     pytest.fail("no advice leads to the curve")
 
 
+@settings(max_examples=1000 if FULL else 20, suppress_health_check=list(HealthCheck))
+@given(scripted_logs(closing=HARMLESS_CLOSINGS + HARMFUL_CLOSINGS, ending=["nan", "inf", "grows"]))
+def test_no_advised_reading_of_a_diverged_log_holds_whatever_closes_it(tmp_path, sample):
+    path = tmp_path / "run.log"
+    path.write_text(sample.text)
+
+    for _, log in advised_readings(path):
+        with suppress(InputError):
+            assert check(log, "bsp-nonconvex", f_star=0)[0].verdict is not Verdict.HOLDS
+        if [len(run) for run in points(log)] == [len(curve) for curve in sample.curves]:
+            break
+
+
 @pytest.mark.parametrize("closing", HARMLESS_CLOSINGS + HARMFUL_CLOSINGS, ids=lambda x: x[-40:])
 @pytest.mark.parametrize(
     "choices", [{}, {"counter": "Epoch"}, {"layout": "before", "name": "train loss"}], ids=str
