@@ -5,6 +5,7 @@ and the cost of an all-reduce: alpha seconds, plus beta seconds per byte.
 """
 
 from dataclasses import replace
+from typing import TYPE_CHECKING
 
 import numpy as np
 
@@ -26,6 +27,9 @@ from mpiddl.comm.mpi import MPICommunicator
 from mpiddl.layout import Layout
 from mpiddl.problems import Problem, problem
 
+if TYPE_CHECKING:
+    from rich.console import Console
+
 LAYERS = 8  # of the probe model
 ENTRIES = 256  # per layer
 
@@ -42,7 +46,7 @@ def machine(options: Options) -> None:
         return
 
     console.print(f"\n{measured}\n", markup=False)
-    console.print(_table(model, timings))
+    _print_table(console, model, timings)
     console.print(f"\na gradient takes {timings.gradient} s", markup=False)
 
     if options.out is not None:
@@ -79,13 +83,13 @@ def schedule_arguments(backward: str, ranks: int, measured: MachineCosts) -> str
     return f"{backward},alpha={alpha:.1e},beta={beta:.1e}"
 
 
-def _table(model: Problem, timings: LayerTimes) -> object:
+def _print_table(console: "Console", model: Problem, timings: LayerTimes) -> None:
     from rich.text import Text  # rank 0 only
 
-    from bench.output.tables import plain_table
+    from bench.output.tables import plain_table, print_table
 
     table = plain_table("layer", "entries", "forward s", "backward s")
     columns = model.layout.names, model.layout.sizes, timings.forward, timings.backward
     for name, size, forward, backward in zip(*columns, strict=True):
         table.add_row(Text(name), f"{size:,}", Text(str(forward)), Text(str(backward)))
-    return table
+    print_table(console, table)

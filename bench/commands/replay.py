@@ -8,7 +8,7 @@ on a network. A second simulation lets that network determine the order.
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from bench.commands.trace import simulate_curve
 from bench.harness import arithmetic
@@ -24,6 +24,9 @@ from bench.perfmodel.cluster import NamedNetwork
 from mpiddl.comm.simulated import Span
 from mpiddl.compression.draws import device_draws
 from mpiddl.runtime.record import COLUMNS, Curve
+
+if TYPE_CHECKING:
+    from rich.console import Console
 
 HEADERS = (
     *("\nrun", "\nrounds", "\npushes", "staleness\nmean, max", "\nequal"),
@@ -129,7 +132,7 @@ def _replay(options: Options, network: NamedNetwork | None) -> bool:
             write_trace(path, replayed.spans, recording.run)
             console.print(f"trace of {recording.name}: {path}", markup=False)
 
-    console.print(_table(replays))
+    _print_table(console, replays)
     networks = ", ".join(sorted({replayed.network.name for replayed in replays}))
     console.print(
         "\nequal: with the recorded arrival order, the simulated curve is bitwise identical\n"
@@ -150,10 +153,10 @@ def _replay(options: Options, network: NamedNetwork | None) -> bool:
     return not any(replayed.mismatches for replayed in replays)
 
 
-def _table(replays: Sequence[Replayed]) -> Any:
+def _print_table(console: "Console", replays: Sequence[Replayed]) -> None:
     from rich.text import Text
 
-    from bench.output.tables import plain_table
+    from bench.output.tables import plain_table, print_table
 
     table = plain_table(*HEADERS, narrow=True)
     table.columns[4].no_wrap = False  # else "up to rounding" leaves no room for the name
@@ -171,4 +174,4 @@ def _table(replays: Sequence[Replayed]) -> Any:
             *(significant(curve["seconds"][-1], 3, "diverged") for curve in curves),
             *(significant(curve["loss"][-1], 5, "diverged") for curve in curves),
         )
-    return table
+    print_table(console, table)

@@ -10,7 +10,7 @@ from bench.html.pictures import RC_PARAMS, embed, placeholder
 from bench.html.tables import badge, data_table, scrollable
 from bench.output import fastest
 from bench.output.numbers import DASH
-from bench.output.schema import SpeedupRecord
+from bench.output.schema import SpeedupRecord, by_method
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure
@@ -24,7 +24,7 @@ def section(records: Sequence[SpeedupRecord], with_plots: bool) -> Markup:
     names = "method", *fastest.clusters(records), "verdict"
     headers = (element("th", name, scope="col") for name in names)
     body = []
-    for method, row in fastest.by_method(records).items():
+    for method, row in by_method(records).items():
         verdict = fastest.row_verdict(row)
         texts = *map(fastest.cell, row), badge(verdict) if verdict else DASH
         title = element("th", method, element("small", row[0].variant), scope="row")
@@ -45,7 +45,7 @@ def draw(records: Sequence[SpeedupRecord], colour: Callable[[str], str]) -> Figu
     """Return a panel for each cluster. `colour` maps the report's names of colours to values."""
     from matplotlib.figure import Figure
 
-    methods = [*fastest.by_method(records)]
+    methods = [*by_method(records)]
     clusters = fastest.clusters(records)
     figure = Figure(figsize=FIGURE_SIZE, facecolor=colour("paper"))
     figure.subplots_adjust(left=0.17, right=0.99, bottom=0.17, top=0.9, wspace=0.08)

@@ -11,7 +11,7 @@ from bench.html.markup import Markup, element, intro, join
 from bench.html.pictures import RC_PARAMS, embed, placeholder
 from bench.html.tables import badge, data_table, scrollable
 from bench.output import rates
-from bench.output.schema import ExponentRecord
+from bench.output.schema import ExponentRecord, by_method
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
@@ -39,7 +39,7 @@ def section(records: Sequence[ExponentRecord], with_plots: bool) -> Markup:
     """Return the explanation, the table and the picture."""
     headers = (element("th", name, scope="col") for name in HEADERS)
     body = []
-    for method, row in rates.by_method(records).items():
+    for method, row in by_method(records).items():
         notes = (element("small", text) for text in (row[0].theorem, *rates.reasons(row)))
         cells = [element("th", method, *notes, scope="row")]
         terms = (rates.term_text(row, term) for term in rates.TERMS)
@@ -68,7 +68,7 @@ def draw(records: Sequence[ExponentRecord], colour: Callable[[str], str]) -> Fig
     """Return a panel for each method. `colour` maps the report's names of colours to values."""
     from matplotlib.figure import Figure
 
-    rows = rates.by_method(records)
+    rows = by_method(records)
     panel_rows = -(-len(rows) // PANELS_PER_ROW)
     height = PANEL_HEIGHT * panel_rows + 0.5  # with room for the labels below
     figure = Figure(figsize=(PANEL_WIDTH * PANELS_PER_ROW, height), facecolor=colour("paper"))

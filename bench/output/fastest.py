@@ -2,24 +2,15 @@
 
 from collections.abc import Sequence
 
-from rich.console import Group
-from rich.text import Text
+from rich.table import Table
 
 from bench.output.numbers import format_plain
-from bench.output.schema import SpeedupRecord
+from bench.output.schema import SpeedupRecord, by_method
 from bench.output.tables import plain_table
 
 ROUND_TOLERANCE = 0.1  # relative; the formulas ignore contention for a port
 MARKS = {"wins": "*", "ties": "="}
 LEGEND = f"* wins; = ties. HOLDS: a round's time is within {ROUND_TOLERANCE:.0%} of its formula."
-
-
-def by_method(records: Sequence[SpeedupRecord]) -> dict[str, list[SpeedupRecord]]:
-    """Group the records into the rows of the table."""
-    rows: dict[str, list[SpeedupRecord]] = {}
-    for record in records:
-        rows.setdefault(record.method, []).append(record)
-    return rows
 
 
 def clusters(records: Sequence[SpeedupRecord]) -> list[str]:
@@ -51,11 +42,9 @@ def failures(records: Sequence[SpeedupRecord]) -> list[str]:
     ]
 
 
-def terminal_table(records: Sequence[SpeedupRecord]) -> Group:
-    """Return the table between its explanation and the reasons of any failure."""
-    table = plain_table("method", *clusters(records), "verdict")
-    table.box = None  # like the other tables of the default run
-    table.padding = (0, 2, 0, 0)
+def terminal_table(records: Sequence[SpeedupRecord]) -> Table:
+    """Return a row for each method, with a column for each cluster."""
+    table = plain_table("method", *clusters(records), "verdict", ruled=False)
     for method, row in by_method(records).items():
         table.add_row(method, *map(cell, row), row_verdict(row) or "-")
-    return Group(Text(f"\n{records[0].setting} {LEGEND}"), table, *map(Text, failures(records)))
+    return table

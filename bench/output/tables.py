@@ -3,21 +3,40 @@
 from collections.abc import Iterable, Mapping
 
 from rich import box
-from rich.console import Group
+from rich.console import Console, Group
 from rich.table import Table
 from rich.text import Text
 
+from theory.common.tables import table_lines
 
-def plain_table(*headers: str, narrow: bool = False) -> Table:
-    """Return an empty table; all columns but the first hold numbers and never wrap."""
-    table = Table(box=box.SIMPLE_HEAD, show_edge=False, pad_edge=False, header_style="bold")
-    table.padding = (0, 0 if narrow else 1, 0, 0)
+
+def plain_table(*headers: str | Text, narrow: bool = False, ruled: bool = True) -> Table:
+    """Return an empty table; all columns but the first hold numbers and never wrap.
+
+    Columns are two spaces apart, or one if `narrow`. A `ruled` table has a line below its header.
+    """
+    gap = 1 if narrow else 2
+    table = Table(
+        box=box.SIMPLE_HEAD if ruled else None,
+        padding=(0, gap - 1 if ruled else gap, 0, 0),  # a box adds one space
+        show_edge=False,
+        pad_edge=False,
+        header_style="bold",
+    )
     for position, header in enumerate(headers):
         if position == 0:
             table.add_column(header, overflow="fold")  # never truncate names that users type
         else:
             table.add_column(header, justify="right", no_wrap=True)
     return table
+
+
+def print_table(console: Console, table: Table) -> None:
+    """Fit `table` to a terminal; in a log, keep its cells whole so that a search finds them."""
+    if console.is_terminal:
+        console.print(table)
+    else:
+        console.print(Text("\n".join(table_lines(table, console.encoding))), soft_wrap=True)
 
 
 def name_tables(sections: Mapping[str, Iterable[tuple[str, str]]]) -> Group:

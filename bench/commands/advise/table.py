@@ -4,7 +4,6 @@ from collections.abc import Iterator
 from math import isinf
 from textwrap import wrap
 
-from rich import box
 from rich.console import Console
 from rich.table import Table
 from rich.text import Text
@@ -17,6 +16,7 @@ from bench.perfmodel.methods import ROUGH_ERROR
 from bench.perfmodel.ranking import MODEL_ERROR, RankedMethod, fastest_plain
 from bench.perfmodel.rungs import conditions_of, time_to_loss
 from mpiddl.recipes.ladder import RUNGS, TOLERANCE
+from theory.common.tables import table_lines
 
 BY_BOUNDS = (
     f"* recommended: the simplest of the methods (=) within {MODEL_ERROR:.0%} of the fastest"
@@ -96,12 +96,11 @@ def print_variant_table(
 
     One that does not fit moves to the next line, unless `same_line`.
     """
-    rendered = console.render_lines(table, console.options.update_width(1000), pad=False)
-    header, rule, *rows = ("".join(segment.text for segment in line) for line in rendered)
-    header += f"  {title}"
+    header, rule, *rows = table_lines(table, console.encoding)
+    header = f"{header:{len(rule)}}  {title}"
     console.print(Text.assemble((header, "bold"), "\n", rule[0] * len(header)), soft_wrap=True)
     for row, variant in zip(rows, variants, strict=True):
-        start = Text(f"{row}  ")
+        start = Text(f"{row:{len(rule)}}  ")
         if same_line:
             console.print(start + variant, soft_wrap=True)
         else:
@@ -127,10 +126,8 @@ def _methods(advice: Advice) -> Table:
     if goal:
         titles.insert(2, "hours")
 
-    table = Table(box=box.SIMPLE_HEAD, show_edge=False, pad_edge=False, header_style="bold")
-    table.padding = (0, 0, 0, 0)
-    for title in titles:
-        table.add_column(title, justify="right", no_wrap=True)
+    table = plain_table(*titles, narrow=True)
+    table.columns[0].justify = "right"
 
     for row in advice.displayed:
         method = row.method

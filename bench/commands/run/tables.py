@@ -5,6 +5,7 @@ so piped output loses nothing. Each row is followed by its variant string, for u
 """
 
 from collections.abc import Sequence
+from itertools import compress
 from math import isfinite, isnan
 
 from rich.console import Group
@@ -14,12 +15,23 @@ from rich.text import Text
 from bench.commands.run.rows import TunedRow
 from bench.harness.judge import Decision, Verdict, format_prediction
 from bench.output.numbers import format_short, number
+from bench.output.tables import plain_table
+from mpiddl.inputs.errors import escaped
+from theory.common.tables import table_lines
 
 STYLES = {Decision.HOLDS: "green", Decision.FAILS: "bold red", Decision.UNDECIDED: "yellow"}
 WIDE_TERMINAL = 92  # terminal width from which columns are two spaces apart
+NO_MARK = "\N{OPEN BOX}"  # stands for a space at the end of a cell, which Rich would strip
 HEADERS = (
-    *("\nvariant", "step\nsize ", "\n{f}", "\n95 %", "test\nacc.", "{B}\nsent ", "\n"),
-    *("wait\ntime", "ms to\ntarget", "{B} to\ntarget", "rounds\nstale"),
+    *("\nvariant", "step\nsize" + NO_MARK, "\n{f}", "\n95 %", "test\nacc."),
+    *(
+        "{B}\nsent" + NO_MARK,
+        "\n",
+        "wait\ntime",
+        "ms to\ntarget",
+        "{B} to\ntarget",
+        "rounds\nstale",
+    ),
 )
 NAME_WIDTH = 21  # characters shown of a variant's name
 
@@ -34,26 +46,17 @@ def variants_table(rows: Sequence[TunedRow], measure: str, width: int) -> Text:
     all_titles = [title.format(f=measure, B=unit_name) for title in HEADERS]
     all_cells = [_cells(row, unit) for row in rows]
 
-    # Columns that are empty in every row are dropped. A title has two lines.
-    columns = zip(*all_cells, strict=True)
-    shown = [i for i, cells in enumerate(columns) if any(cells)]
-    lines = [[line[i] for i in shown] for line in all_cells]
-    titles = [all_titles[i].split("\n") for i in shown]
-    spacing = 2 if width >= WIDE_TERMINAL else 1
-    widths = []
-    for column, title in enumerate(titles):
-        cells_below = [line[column] for line in lines]
-        widths.append(max(map(len, title + cells_below)))
+    shown = [any(column) for column in zip(*all_cells, strict=True)]
+    table = plain_table(*compress(all_titles, shown), narrow=width < WIDE_TERMINAL)
+    for cells in all_cells:
+        table.add_row(*compress(cells, shown))
+    upper_titles, lower_titles, rule, *lines = (
+        line.replace(NO_MARK, " ") for line in table_lines(table)
+    )
 
-    text = Text()
-    for level in (0, 1):
-        text.append(
-            f"{_format_line([title[level] for title in titles], widths, spacing)}\n", "bold"
-        )
-    text.append("─" * (sum(widths) + spacing * (len(widths) - 1)) + "\n")
-
+    text = Text.assemble((f"{upper_titles}\n{lower_titles}\n", "bold"), f"{rule}\n")
     for row, line in zip(rows, lines, strict=True):
-        text.append(f"{_format_line(line, widths, spacing)}\n", "bold" if row.is_best else "")
+        text.append(f"{line}\n", "bold" if row.is_best else "")
         text.append(f"    {_variant_string(row)}\n", "dim")
         if not row.traffic_matches:
             text.append("    the bytes differ from their formula\n", "bold red")
@@ -61,11 +64,6 @@ def variants_table(rows: Sequence[TunedRow], measure: str, width: int) -> Text:
             text.append(f"    MPI and simulator differ in {difference}\n", "bold red")
     text.rstrip()
     return text
-
-
-def _format_line(cells: Sequence[str], widths: Sequence[int], gap: int) -> str:
-    parts = [cells[0].ljust(widths[0]), *map(str.rjust, cells[1:], widths[1:])]
-    return (" " * gap).join(parts).rstrip()
 
 
 def _variant_string(row: TunedRow) -> str:
@@ -80,17 +78,17 @@ def _cells(row: TunedRow, byte_unit: float) -> list[str]:
     to_target = row.target_cost
     half_width = (gap.high - gap.low) / 2 / gap.value if gap.value else 0.0
     staleness = row.staleness
-    name = row.spec.name
+    name = escaped(row.spec.name)
     name = name if len(name) <= NAME_WIDTH else f"{name[: NAME_WIDTH - 2]}.."
     step_size = "own" if row.step_size is None else f"{row.step_size:g}"
 
     return [
         f"{'*' if row.is_best else ' '} {name}",
-        step_size + ("!" if row.at_grid_edge else " "),
+        step_size + ("!" if row.at_grid_edge else NO_MARK),
         _gap(row),
         f"±{half_width:.0%}" if isfinite(gap.value) and len(row.outcomes) > 1 else "",
         f"{row.accuracy:.1%}" if isfinite(row.accuracy) else "",
-        format_short(row.mpi_outcome.sent, byte_unit) + ("^" if row.exceeds_dense else " "),
+        format_short(row.mpi_outcome.sent, byte_unit) + ("^" if row.exceeds_dense else NO_MARK),
         "-" if row.predicted_cost is None else "=" if row.traffic_matches else "DIFFERS",
         f"{row.mpi_outcome.wait_fractions[0]:.0%}",
         format_short(to_target.seconds if to_target else None, 1e-3),

@@ -12,7 +12,7 @@ from bench.commands.sweep.options import SHARDINGS
 from bench.output.files import write, write_text
 from bench.output.numbers import count, format_plain, percent, seconds, size
 from bench.output.schema import TEST_ACCURACY, SweepRecord, SweepRow
-from bench.output.tables import plain_table
+from bench.output.tables import plain_table, print_table
 from mpiddl.inputs.errors import csv_text
 
 HEADERS = (
@@ -100,7 +100,8 @@ def show(console: Console, summary: SweepRecord) -> None:
         for row in rows:
             table.add_row(*map(Text, _cells(row)))
         heading = f"\n{title}; target {_target(rows[0])}"
-        console.print(Text(heading, "bold"), table)
+        console.print(Text(heading, "bold"))
+        print_table(console, table)
 
     console.print(Text("\n" + "\n".join(_legend(summary))))
 

@@ -83,19 +83,16 @@ def failures(records: Sequence[ScheduleRecord]) -> list[str]:
 
 def print_schedules(console: Console, records: Sequence[ScheduleRecord]) -> None:
     """Print the table, and below it what does not hold."""
-    from rich.markup import escape  # rank 0 only
-    from rich.text import Text
+    from rich.text import Text  # rank 0 only
 
-    from bench.output.tables import plain_table
+    from bench.output.tables import plain_table, print_table
 
     header, *rows = cells(records)
-    table = plain_table(*map(escape, header))
-    table.box = None
-    table.padding = (0, 1)
+    table = plain_table(*map(Text, header), ruled=False)
     for row in rows:
         table.add_row(*map(Text, row))
 
     console.print(Text("\n".join(["", *explanation(records)])), soft_wrap=True)
-    console.print(table)
+    print_table(console, table)
     for line in failures(records):
         console.print(Text(f"  {line}"), soft_wrap=True)

@@ -16,6 +16,8 @@ LABELS = {
     "noise_floor": "noise floor / sigma²",
     "bias": "bias / zeta²",
 }
+LABEL_WIDTH = max(map(len, LABELS.values()))
+NUMBER_WIDTH = 9  # with room for an exponent
 MAX_LISTED = 8  # workers whose numbers are printed one by one
 
 
@@ -68,15 +70,18 @@ class WorstCase:
 
     def lines(self, proved: Mapping[str, float] | None = None) -> list[str]:
         """Return the attained values, beside those that are `proved`."""
+        from theory.common.tables import table_row  # imports Rich
+
         if self.diverges:
             return self._counterexample()
         attained = {name: getattr(self, name) for name in self.quadratics}
         columns = {"proved": proved, "attained": attained} if proved else {"attained": attained}
-        headings = " ".join(f"{heading:>9}" for heading in columns)
-        lines = [f"{'':20} {headings}  on quadratics with the curvatures"] if attained else []
+        widths = [LABEL_WIDTH] + [NUMBER_WIDTH] * len(columns)
+        header = table_row(["", *columns], widths, "on quadratics with the curvatures")
+        lines = [header] if attained else []
         for name, quadratics in self.quadratics.items():
-            cells = " ".join(f"{_number(values[name], name):>9}" for values in columns.values())
-            lines.append(f"{LABELS[name]:20} {cells}  {_of_workers(quadratics.curvatures)}")
+            cells = [LABELS[name], *(_number(values[name], name) for values in columns.values())]
+            lines.append(table_row(cells, widths, _of_workers(quadratics.curvatures)))
             if name in self.delays:
                 lines[-1] += f", and {delays_text(self.delays[name])}"
         return [*lines, *(f"not searched: {text}" for text in self.not_searched)]
