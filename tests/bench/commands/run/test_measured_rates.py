@@ -324,7 +324,8 @@ def test_exactly_the_listed_variables_are_unmeasured_and_not_counted(method):
     listed = {(term, name) for term, names in method.unmeasured.items() for name in names}
     assert {(one.term, one.variable) for one in records} == listed
     assert rates.measured_verdicts(records) == []
-    assert {*rates.cells(records)[-1].split()} == {*map(rates.letter, records)}
+    in_words = {"period with noise" if name == "H" else "arrival order" for _, name in listed}
+    assert rates.cells(records)[-1] == "".join(in_words)
 
 
 def test_the_terminal_is_short_and_names_the_source_of_the_exponents():
