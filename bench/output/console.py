@@ -19,7 +19,7 @@ from contextlib import suppress
 from functools import partial
 from itertools import takewhile
 from pathlib import Path
-from threading import Event, Thread
+from threading import Event, Lock, Thread
 from typing import TYPE_CHECKING, TextIO
 
 if TYPE_CHECKING:
@@ -34,8 +34,8 @@ LAUNCHERS = {
 DEFAULT_WIDTH = 100  # columns if the output is not a terminal
 BAR_WIDTH = 30  # columns
 REDRAW_SECONDS = 0.1  # minimum interval
-MAX_SILENCE = 15.0  # seconds without a line in a log
-FREQUENT_LINES = 8  # that end a silence; each later one waits twice as long, so a log stays short
+MAX_SILENCE = 15.0  # seconds between the first dots of a line in a log
+SILENT_SHARE = 0.15  # of the wait so far, between later dots; those of a day then fit on the line
 
 
 def _ancestors() -> list[tuple[int, str]]:
@@ -103,8 +103,8 @@ def open_console() -> Console:
 class Progress:
     """A live bar in a terminal, plain lines otherwise, and nothing without a `console`.
 
-    Plain lines cannot be erased, so turn `prints_lines` off while a table is being printed. Inside
-    a `with` block, a line is then printed only after a long silence.
+    Call `clear` before printing anything else. Without `prints_lines`, all stages up to that call
+    share one line in a log, which names the first. Inside a `with` block, it grows by dots.
     """
 
     def __init__(self, console: Console | None) -> None:
@@ -116,7 +116,9 @@ class Progress:
         self._logged = 0
         self._start = self._drawn_at = self._eta = 0.0
         self._printed_at = time.monotonic()
-        self._silences = 0
+        self._unwritten: str | None = None  # of the open line in a log; None if there is none
+        self._line_start = 0.0
+        self._line_lock = Lock()
         self._has_ended = Event()
 
     def stage(self, name: str, total: int) -> None:
@@ -129,8 +131,12 @@ class Progress:
         self._start = time.monotonic()
         self._drawn_at = 0.0
         self._eta = 0.0
-        if self._console is not None and not self._console.is_terminal and self.prints_lines:
-            self._console.print(f"{name} ({total})", markup=False)
+        if self._console is not None and not self._console.is_terminal:
+            if self.prints_lines:
+                self._console.print(f"{name} ({total})", markup=False)
+            elif self._unwritten is None:
+                self._line_start = self._printed_at = self._start
+                self._unwritten = f"  [{name}..."
         self.advance(0)
 
     def advance(self, parts: int = 1) -> None:
@@ -161,7 +167,7 @@ class Progress:
         elapsed = time.monotonic() - self._start
         self._eta = self._start + elapsed * self._total / self._done
         self.log()
-        self.clear()
+        self._erase()
         self.advance(0)
 
     def log(self) -> None:
@@ -178,9 +184,17 @@ class Progress:
         return f", about {max(1.0, self._eta - time.monotonic()):.0f} s left" if self._eta else ""
 
     def clear(self) -> None:
-        """Erase the bar before other output is printed; `advance` redraws it."""
-        self._printed_at = time.monotonic()
+        """Make way for other output: erase the bar until `advance`, or end the line in a log."""
         self._erase()
+        with self._line_lock:
+            self._extend_line(f" {time.monotonic() - self._line_start:.0f} s]\n")
+            self._unwritten = None
+
+    def _extend_line(self, text: str) -> None:
+        self._printed_at = time.monotonic()
+        if self._console is not None and self._unwritten is not None:
+            self._console.out(self._unwritten + text, end="")
+            self._unwritten = ""
 
     def _erase(self) -> None:
         if self._drawn_at and self._console is not None:
@@ -192,15 +206,11 @@ class Progress:
             self._drawn_at = 0.0
 
     def _log_if_silent(self) -> None:
-        """Print the stage if the log has had no line for a long time."""
-        now = time.monotonic()
-        allowed = MAX_SILENCE * 2 ** max(0, self._silences + 1 - FREQUENT_LINES)
-        if self._console is None or self.prints_lines or now < self._printed_at + allowed:
-            return
-        self._printed_at = now
-        self._silences += 1
-        done = f"{self._done}/{self._total} in {now - self._start:.0f} s"
-        self._console.print(f"  [{self._name}: {done}]", markup=False)
+        """After a long silence, add a dot to the open line."""
+        with self._line_lock:
+            allowed = max(MAX_SILENCE, SILENT_SHARE * (self._printed_at - self._line_start))
+            if time.monotonic() >= self._printed_at + allowed:
+                self._extend_line(".")
 
     def _watch(self) -> None:
         with suppress(OSError):  # the next line of the main thread reports a closed output

@@ -11,7 +11,7 @@ import pytest
 
 from bench.harness.families import DESCRIPTIONS, MEANING_OF_HOLDS
 from bench.html import write_report
-from tests.launcher import HANG, ROOT, environment, launch, launch_commands, mpirun
+from tests.launcher import HANG, ROOT, environment, launch, launch_commands, mpirun, wait_until
 
 pytestmark = pytest.mark.skipif(mpirun() is None, reason="no mpirun beside Python nor on PATH")
 QUICK = ("-m", "mpiddl.bench", "--quick")
@@ -90,6 +90,8 @@ def test_a_quick_bench_holds_and_writes_its_report(tmp_path):
     assert lines[at + 1].startswith(f"  asp / ps:servers=2 ({DESCRIPTIONS['asp']}) ")
     assert lines[at + 1].endswith(f" see {rows_of(tmp_path)[1]['theorem']}")
     assert "minimum 0.1004\n" in job.out
+    assert job.out.count("\n  [") == 2  # before the table, and before the summary
+    assert "\n  [" not in job.out[job.out.index("\nbsp ") : job.out.index("\nasp ")]
 
     # Only the evidence that occurs is explained, once.
     explained = [line.split()[0] for line in lines if "independent NumPy version" in line]
@@ -106,6 +108,7 @@ def test_a_quick_bench_holds_and_writes_its_report(tmp_path):
         assert text in page
     assert page.index(MEANING_OF_HOLDS) < page.index("Stale gradients") < page.index("no worker w")
     assert "step sizes tuned" not in page
+    assert "asp</a><small>no worker waits</small></th>" in page
 
 
 @pytest.mark.slow
@@ -180,9 +183,13 @@ def test_plugins_hold_only_with_a_reference_and_a_true_guarantee(tmp_path):
 @pytest.mark.slow
 @pytest.mark.parametrize("stop", [signal.SIGINT, signal.SIGTERM])
 def test_an_interrupted_run_keeps_its_rows_in_a_new_folder(tmp_path, stop):
+    def has_saved_a_row():
+        pages = tmp_path.glob("out/*/report.html")
+        return any("HOLDS: bsp" in page.read_text("utf-8") for page in pages)
+
     endless = variants(*(f"bsp / allreduce / qsgd:{levels} / whole" for levels in range(4, 500)))
     with started(tmp_path, *CANCER, "--variant", "bsp", *endless) as job:
-        assert any("HOLDS: " in line for line in job.stdout)
+        wait_until(has_saved_a_row, "a row is saved")
         job.send_signal(stop)
         job.communicate(timeout=HANG)
     (folder,) = (tmp_path / "out").iterdir()

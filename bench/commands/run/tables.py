@@ -23,15 +23,8 @@ STYLES = {Decision.HOLDS: "green", Decision.FAILS: "bold red", Decision.UNDECIDE
 WIDE_TERMINAL = 92  # terminal width from which columns are two spaces apart
 NO_MARK = "\N{OPEN BOX}"  # stands for a space at the end of a cell, which Rich would strip
 HEADERS = (
-    *("\nvariant", "step\nsize" + NO_MARK, "\n{f}", "\n95 %", "test\nacc."),
-    *(
-        "{B}\nsent" + NO_MARK,
-        "\n",
-        "wait\ntime",
-        "ms to\ntarget",
-        "{B} to\ntarget",
-        "rounds\nstale",
-    ),
+    *("\nvariant", "step\nsize" + NO_MARK, "\n{f}", "\n95 %", "test\nacc.", "{B}\nsent" + NO_MARK),
+    *("\n", "wait\ntime", "ms to\ntarget", "{B} to\ntarget", "rounds\nstale"),
 )
 NAME_WIDTH = 21  # characters shown of a variant's name
 

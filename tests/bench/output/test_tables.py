@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+from io import BytesIO, TextIOWrapper
 from math import inf, nan
 
 import pytest
@@ -8,6 +9,7 @@ from rich.console import Console
 from bench.commands.run.tables import verdicts_table
 from bench.harness.judge import Decision, Verdict
 from bench.output.numbers import format_short, number
+from bench.output.tables import plain_table, print_table
 
 
 def test_numbers_are_short_and_nan_is_a_dash():
@@ -46,3 +48,14 @@ def test_a_verdict_shows_its_outcome_as_text(outcome, width):
     for part in ("a [claim]", "a theorem: a reason", "[0.4, 0.6]", outcome.value):
         assert part in text
     assert max(map(len, text.splitlines())) <= width
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "ascii"])
+@pytest.mark.parametrize("is_terminal", [False, True])
+def test_a_long_name_is_folded_only_in_a_terminal(is_terminal, encoding):
+    name = "long name" * 200
+    table = plain_table("name", "value")
+    table.add_row(name, "1.5")
+    file = TextIOWrapper(BytesIO(), encoding)
+    print_table(Console(file=file, width=80, force_terminal=is_terminal), table)
+    assert (name.encode() in file.buffer.getvalue()) != is_terminal

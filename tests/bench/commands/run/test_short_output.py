@@ -5,6 +5,7 @@ from io import StringIO
 from types import SimpleNamespace
 
 import pytest
+from rich.cells import cell_len
 from rich.console import Console
 
 from bench import cli
@@ -80,16 +81,42 @@ def test_a_bound_is_printed_unless_it_holds(verdict):
     assert (line.split()[0], line.split()[-1], reason) == ("d2", verdict, "  the reason")
 
 
-@pytest.mark.parametrize(("seconds_per_row", "lines"), [(10, 0), (20, 8), (200, 11)])
-def test_a_log_shows_long_waits_in_few_lines(monkeypatch, seconds_per_row, lines):
+@pytest.mark.parametrize("seconds", [1, 100, 3600, 86_400])
+def test_a_wait_has_one_line_in_a_log_which_grows_while_it_lasts(monkeypatch, seconds):
     now = 0
     monkeypatch.setattr("bench.output.console.time", SimpleNamespace(monotonic=lambda: now))
     console = Console(file=StringIO(), force_terminal=False)
     progress = Progress(console)
     progress.prints_lines = False
-    progress.stage("rows", 28)
-    for now in range(28 * seconds_per_row):
+    progress.stage("comparing methods on clusters", 1000)
+
+    grown_at = 0
+    for tick in range(1, 1001):
+        now = tick * seconds / 1000
+        length = console.file.tell()
+        progress.stage("a part", 2)
+        progress.advance()
+        progress.estimate()
         progress._log_if_silent()
-        if now % seconds_per_row == 0:
-            progress.clear()
-    assert console.file.getvalue().count("[rows: ") == lines
+        if console.file.tell() > length:
+            grown_at = now
+        assert now - grown_at <= max(16, now / 6)
+
+    progress.clear()
+    now += 2 * seconds
+    progress._log_if_silent()  # a table is being printed
+    progress.clear()
+    (line,) = console.file.getvalue().splitlines()
+    assert line.startswith("  [comparing methods on clusters...")
+    assert line.endswith(f" {seconds} s]")
+    assert len(line) <= 100
+
+
+def test_a_name_stays_text_and_keeps_the_columns_in_place():
+    bound = BoundRecord("sgd", "FAILS", "", workers=4, steps=8, step_size=0.1, isolated=1)
+    names = "sgd", "[/b]:smile:", "梯度", "a\x1b\n", "long name" * 20
+    lines = printed(ShortPrinter.bounds, [replace(bound, rule=name) for name in names])
+    rows = [line for line in lines if line.endswith("FAILS")]
+    assert [row.split()[0] for row in rows[:4]] == [*names[:3], r"a\x1b\n"]
+    assert len({cell_len(row) for row in rows}) == 1
+    assert names[-1] in lines
