@@ -79,6 +79,9 @@ def test_the_default_run_is_short_and_prints_the_rows_that_are_shown(tmp_path: P
     assert missing(shown.replace("1.00", "1.01"), job.out)
     assert not missing(block("text", "speed-up", guide("course/12-which-is-fastest")), job.out)
 
+    table = job.out[job.out.index("\nvariant ") : job.out.index("\nad-psgd ")]
+    assert "[" not in table  # progress comes before it
+
     lines = job.out.splitlines()
     assert len(lines) <= 110
     assert all(len(line) <= 100 for line in lines if str(tmp_path) not in line)
