@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 from rich.console import Console
 
-from bench.commands.replay import _table, differences, replay_recording, trace_path
+from bench.commands.replay import _print_table, differences, replay_recording, trace_path
 from bench.harness.recordings import load, load_all, to_json
 from bench.output.files import write
 from bench.perfmodel.cluster import NETWORKS
@@ -133,8 +133,8 @@ def test_the_name_stays_readable_in_80_columns_on_another_cpu(path):
 
     replayed = replay_recording(load(changed(path, change)))
     replayed = replace(replayed, recording=replace(replayed.recording, name="asp--digits"))
-    console = Console(width=80, file=StringIO())
-    console.print(_table([replayed]))
+    console = Console(width=80, file=StringIO(), force_terminal=True)
+    _print_table(console, [replayed])
     assert "asp--digits" in console.file.getvalue()
     assert "…" not in console.file.getvalue()
 
