@@ -93,6 +93,7 @@ def unread(folder):
     """Return the fields of a result folder whose values the reader drops or changes."""
     written = {path.stem: load(path) for path in folder.glob("*.json")}
     written["rows"] = written.pop("table")
+    written["speedups"] = written.pop("fastest", [])
     read = results.read(folder)
     read.replays.clear()  # they are long, and have a test of their own
     parsed = leaves(asdict(read, dict_factory=with_stored_keys))

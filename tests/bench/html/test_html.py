@@ -365,7 +365,7 @@ def test_every_cell_of_the_table_stands_under_its_heading():
     expected = {"workers": "4", "relative to bsp": "1.5", "time to target": "2"}
     expected |= {"MPI bytes": "7", "bytes to target": "3", "accuracy": "25.0"}
     assert expected.items() <= shown.items()
-    assert "<small>" not in page  # a note would take a second line
+    assert re.findall("<small>(.*?)</small>", page) == ["synchronous SGD"]  # no figure has a note
 
     details = all_figures(row, "f - f*")
     shown = dict(re.findall(r">([^<]*)</dt><dd>([^<\s]*)", details))
