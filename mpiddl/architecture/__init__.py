@@ -4,6 +4,7 @@
 |------------------------|------------------|----------------|----------------------------------|
 | `allreduce:COLLECTIVE` | AllReduce        | on every rank  | stepped by the mean update       |
 | `allreduce:quorum=Q`   | AllReduce        | on every rank  | likewise; Q ranks start a round  |
+| `allreduce:group=G`    | AllReduce        | on every rank  | likewise; G ranks send as one    |
 | `shared`               | Shared           | shared memory  | the shared model                 |
 | `dynamic:THRESHOLD`    | Dynamic          | on every rank  | the mean model, or unchanged     |
 | `ps`, `ps:servers=S`   | ParameterServer  | on the servers | the servers' model               |
@@ -29,8 +30,8 @@ Invalid options raise ConfigurationError.
 
 Reading order:
 
-- All-reduce: allreduce.py, means.py, scatter.py, messages.py, excess.py, skew.py; shared.py,
-  eager.py, dynamic.py.
+- All-reduce: allreduce.py, means.py, scatter.py, messages.py, grouped.py, excess.py, skew.py;
+  shared.py, eager.py, dynamic.py.
 - Parameter server: parameter_server.py, server.py, worker.py; backup.py, staleness_aware.py,
   dc_asgd.py, easgd.py.
 - Decentralized: topology.py, weights.py, graphs/, neighbours.py, gossip.py, gossip_exchange.py;

@@ -6,6 +6,7 @@ Idea    A worker sends C(d e + u) for its update u, and keeps the rest as the re
         that is left in e is not correlated with u, and does not count.
 Cost    on worker 0, three passes over the model in every fourth round
 Quality It sees only steady updates: a layer whose updates are mostly noise is not reported.
+        In groups, the update of worker 0 stands in for the mean of its group.
 """
 
 import warnings

@@ -22,6 +22,7 @@ from typing import ClassVar
 import numpy as np
 
 from mpiddl.architecture import ExchangeContext, ServerlessArchitecture, architectures
+from mpiddl.architecture.excess import watch_hosts
 from mpiddl.architecture.means import Averager
 from mpiddl.architecture.scatter import reduce_mode, require_scatter
 from mpiddl.arrays import Array, on_host
@@ -91,6 +92,7 @@ class Dynamic(ServerlessArchitecture):
         prepare(self.collective, context.comm)
         collectives = parse_allreduce(self.collective), allgathers[self.gather]
         mode = reduce_mode(self.reduce, self.collective)
+        watch_hosts(context, self.gather)
         averager = Averager(context, *collectives, reduce=mode, warn=not self.reduce)
         return _Exchange(context, averager, self.threshold)
 

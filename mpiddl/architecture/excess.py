@@ -3,14 +3,19 @@
 An all-gather sends each of n payloads n - 1 times; a dense all-reduce sends the vector 2 (n - 1)
 times. Actual sizes are compared, since many depend on the data, and they are summed over all
 buckets, since a small bucket can lose while the model as a whole gains.
+
+On hosts with several ranks, a dense all-reduce sums within each host first, while payloads leave
+from every rank. So there the bytes between hosts are compared too, also if shards are sent.
 """
 
 import warnings
+from collections.abc import Sequence
 from math import isfinite
 from weakref import WeakKeyDictionary
 
 from mpiddl.architecture import ExchangeContext
 from mpiddl.architecture.scatter import uses_scatter
+from mpiddl.comm import placement
 from mpiddl.comm.engine import Engine
 
 MANY_RANKS = 16  # from here on, an all-gather keeps at most an eighth of a payload's saving
@@ -24,8 +29,32 @@ class TrafficWarning(UserWarning):
     """A variant sends more bytes than a dense all-reduce, or far more than it has to."""
 
 
+class _HostTraffic:
+    """The bytes between hosts, from the payloads' sizes and the `hosts` of their senders."""
+
+    def __init__(self, hosts: Sequence[int], gather: str, remedy: str) -> None:
+        self.gather_crossings = placement.allgather_crossings(hosts, gather)
+        self.scatter_crossings = placement.scatter_crossings(hosts)
+        self.dense_crossings = placement.dense_crossings(hosts)
+        self.remedy = remedy
+        self.sent_bytes = 0.0
+
+    def count(self, gathered: int, scattered: int) -> None:
+        self.sent_bytes += self.gather_crossings * gathered + self.scatter_crossings * scattered
+
+    def excess(self, vector_bytes: int) -> str:
+        """Return a finding with its remedy, if dense means of `vector_bytes` would send less."""
+        ratio = self.sent_bytes / (self.dense_crossings * vector_bytes)
+        if ratio <= 1:
+            return ""
+        return (
+            f"sends more bytes between hosts than a dense all-reduce (about {ratio:.1f} times as "
+            f"many), because its payloads cannot be summed within a host: {self.remedy}"
+        )
+
+
 class TrafficMonitor:
-    """Counts the all-gathered bytes of a run and warns once."""
+    """Counts the bytes of a run's payloads that are not summed, and warns once."""
 
     def __init__(self, subject: str) -> None:
         self.subject = subject
@@ -33,29 +62,42 @@ class TrafficMonitor:
         self.min_saving = 1
         self.buckets = self.means = self.sent_bytes = self.dense_bytes = 0
         self.omitted_bytes = 0  # of the layers in no bucket, which a dense all-reduce would send
+        self.warns_of_gather = True
+        self.between_hosts: _HostTraffic | None = None  # if several senders share a host's link
         self.warned = False
 
-    def count(self, payloads: int, vector: int) -> None:
-        """Record one mean: the bytes of all ranks' payloads, and of one uncompressed vector."""
+    def count(self, payloads: int, vector: int, scattered: int = 0) -> None:
+        """Record one mean: the bytes of all all-gathered payloads, and of one uncompressed vector.
+
+        `scattered` are those of the shards that this rank has encoded for their owners.
+        """
         self.means += 1
         self.sent_bytes += payloads
         self.dense_bytes += 2 * vector
+        if self.between_hosts:
+            self.between_hosts.count(payloads, scattered)
 
-        sent = self.sent_bytes
         dense = self.dense_bytes + 2 * self.omitted_bytes * (self.means // self.buckets)
-        if self.warned or self.means % self.buckets or not self.min_saving * sent > dense > 0:
+        if self.warned or self.means % self.buckets or not dense:
             return
 
-        self.warned = True
+        excess = self.between_hosts.excess(dense // 2) if self.between_hosts else ""
+        if excess := excess or self._excess_of_gather(dense):
+            self.warned = True
+            warnings.warn(f"{self.subject} {excess}", TrafficWarning, stacklevel=1)
+
+    def _excess_of_gather(self, dense: int) -> str:
+        sent = self.sent_bytes
+        if not self.warns_of_gather or self.min_saving * sent <= dense:
+            return ""
+
         if sent > dense:
             finding = f"sends more bytes than a dense all-reduce ({sent / dense:.1f} times as many)"
         else:
             finding = f"sends only {dense / sent:.1f} times fewer bytes than a dense all-reduce"
-        warnings.warn(
-            f"{self.subject} {finding}, because every rank receives every payload: {self.remedy}; "
-            "reduce=gather keeps this form without a warning",
-            TrafficWarning,
-            stacklevel=1,
+        return (
+            f"{finding}, because every rank receives every payload: {self.remedy}; "
+            "reduce=gather keeps this form without a warning"
         )
 
 
@@ -68,8 +110,44 @@ def note_omitted(engine: Engine, nbytes: int) -> None:
         _monitors[engine].omitted_bytes = nbytes
 
 
-def monitor_of(context: ExchangeContext) -> TrafficMonitor | None:
-    """Add a bucket to its run's monitor and return that; None except on rank 0 of several."""
+def watch_hosts(context: ExchangeContext, gather: str, group: int = 1) -> None:
+    """On rank 0, start the run's monitor, and warn if a group spans hosts; before `monitor_of`."""
+    comm = context.comm
+    if comm.rank or context.engine in _monitors:
+        return
+
+    senders = f"{comm.size} ranks" if group == 1 else f"{comm.size // group} groups"
+    monitor = TrafficMonitor(f"{context.channel} on {senders}")
+    _monitors[context.engine] = monitor
+
+    hosts = getattr(comm, "hosts", ())  # simulated ranks have none
+    sending_hosts = hosts[::group]
+    if any(host != sending_hosts[rank // group] for rank, host in enumerate(hosts)):
+        monitor.warned = True
+        warnings.warn(
+            f"a group of {group} consecutive ranks spans hosts, so its updates travel between them "
+            f"uncompressed: {_how_to_group(hosts)}",
+            TrafficWarning,
+            stacklevel=1,
+        )
+    elif 1 < len(set(sending_hosts)) < len(sending_hosts):
+        monitor.between_hosts = _HostTraffic(sending_hosts, gather, _how_to_group(hosts))
+
+
+def _how_to_group(hosts: Sequence[int]) -> str:
+    """Return the advice that makes each of several hosts one group."""
+    if len(set(hosts)) == len(hosts):
+        return "omit the option group, since each host has one rank"
+    group = placement.group_by_host(hosts)
+    if group == 1:
+        return "place G consecutive ranks on every host, and use allreduce:auto,group=G"
+    return (
+        f"make each host a group, as in allreduce:auto,group={group} (in a recipe, group={group})"
+    )
+
+
+def monitor_of(context: ExchangeContext, warns_of_gather: bool = True) -> TrafficMonitor | None:
+    """Add a bucket to its run's monitor and return that; None if this rank has nothing to watch."""
     n = context.comm.size
     x = context.bucket.x
     compressor = context.channel.compressor
@@ -78,6 +156,9 @@ def monitor_of(context: ExchangeContext) -> TrafficMonitor | None:
 
     new = TrafficMonitor(f"{context.channel} on {n} ranks")
     monitor = _monitors.setdefault(context.engine, new)
+    if not (warns_of_gather or monitor.between_hosts):
+        return None
+    monitor.warns_of_gather = warns_of_gather
     monitor.buckets += 1
 
     local = compressor.without_collectives

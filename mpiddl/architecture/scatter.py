@@ -15,7 +15,7 @@ memory as the workers, but does not apply momentum a second time. The shards are
 co-located parameter server.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 from itertools import accumulate, pairwise
 from math import nan, prod
@@ -155,6 +155,7 @@ class ScatteredMean:
     It holds payloads and at most one shard. Owners compress in the order of the means, so the
     result depends neither on message timing nor on when `decode` is called. If `overlaps`, later
     means may start before this one completes. The mean is decoded into `out` (b,), if given.
+    `report` is then called with the bytes of all owners' payloads, and of this rank's shards.
     """
 
     def __init__(
@@ -170,7 +171,9 @@ class ScatteredMean:
         overlaps: bool,
         out: Array = None,
         average: MessageAverage | None = None,
+        report: Callable[[int, int], None] | None = None,
     ) -> None:
+        self.report = report
         self.average = average or MessageAverage(comm.size, is_adaptive=False)
         self.channel = channel
         self.comm = comm
@@ -257,4 +260,7 @@ class ScatteredMean:
                 payload = self.rows[owner, : self.sizes[owner]]
                 down = channel.down[channel.down_index[owner]]
                 write_message(received_message(down, owner, payload), mean[start:stop])
+
+        if self.report:
+            self.report(sum(self.sizes), self.nbytes)
         return mean

@@ -23,6 +23,7 @@ from math import sqrt
 import numpy as np
 
 from mpiddl.architecture.allreduce import AllReduceExchange
+from mpiddl.architecture.grouped import across_groups, compressing_averager
 from mpiddl.architecture.messages import MessageAverage
 from mpiddl.arrays import Array, ceil_div, namespace, on_host
 from mpiddl.comm import Communicator
@@ -71,15 +72,20 @@ class SkewTest:
 
 
 class SkewWatch:
-    """Watches the sparse messages of a synchronous all-reduce with local steps; rank 0 warns."""
+    """Watches the sparse messages of a synchronous all-reduce with local steps; rank 0 warns.
 
-    def __init__(self, buckets: BucketStates, sync: Synchronization, comm: Communicator) -> None:
+    In groups of `group` ranks, it compares the groups' messages, and is active on their leaders.
+    """
+
+    def __init__(
+        self, buckets: BucketStates, sync: Synchronization, comm: Communicator, group: int = 1
+    ) -> None:
         self.buckets = buckets
-        self.comm = comm
+        self.comm = across_groups(comm.uncounted(), group)
         self.test = SkewTest(sync.period)
         self.rounds = 0
         self.blocks: dict[int, Array] = {}  # by bucket: (BLOCKS, workers, samples)
-        self.is_active = sync.period > 1 and not sync.staleness and comm.size > 1
+        self.is_active = sync.period > 1 and not sync.staleness and self.comm.size > 1
         self.is_active &= bool(self._sampling_averages())
 
     def _sampling_averages(self) -> list[MessageAverage]:
@@ -88,8 +94,8 @@ class SkewWatch:
         for bucket in self.buckets:
             exchange = bucket.unwrapped_exchange
             if isinstance(exchange, AllReduceExchange):
-                averager = exchange.averager
-                if any(is_sparse(state) for _, state in averager.senders()):
+                averager = compressing_averager(exchange.averager)
+                if averager and any(is_sparse(state) for _, state in averager.senders()):
                     averager.average.takes_samples = self.is_active
                     averages.append(averager.average)
         return averages
@@ -122,7 +128,7 @@ class SkewWatch:
         self.rounds = 0
         # Shards weigh equally: one whose messages swing widely would drown the others.
         products = _correlations(products)
-        yield from naive_sum(self.comm.uncounted(), products.reshape(-1))  # over the shards
+        yield from naive_sum(self.comm, products.reshape(-1))  # over the shards
         self.is_active = not self.test.add(products)
         if not self.is_active and self.comm.rank == 0:
             warnings.warn(

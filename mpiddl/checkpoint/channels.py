@@ -9,6 +9,7 @@ from typing import Any
 import numpy as np
 
 from mpiddl.architecture import ExchangeContext
+from mpiddl.architecture.grouped import GroupedAverager, leader_context
 from mpiddl.architecture.means import Averager
 from mpiddl.architecture.scatter import ShardedChannel
 from mpiddl.architecture.server import shards
@@ -56,6 +57,18 @@ def _inner_state(state: Any) -> Any:
         return state.last_state
     inner = getattr(state, "inner", state.compressor_state)
     return None if inner is state else inner
+
+
+def restart_groups(
+    averager: GroupedAverager, context: ExchangeContext, saved: list[SavedObject]
+) -> None:
+    """Let the groups' leaders continue the `saved` averagers of all former senders."""
+    averager.means_started = saved[0].means_started
+    averager.means_decoded = saved[0].means_started
+    averager.earlier_references.clear()
+    if averager.across_groups:
+        context = leader_context(context, averager.members.size)
+        restart_averager(averager.across_groups, context, saved)
 
 
 def restart_averager(

@@ -25,10 +25,12 @@ from typing import Any
 import numpy as np
 
 from mpiddl.architecture import ExchangeContext
+from mpiddl.architecture.allreduce import group_size
+from mpiddl.architecture.grouped import GroupedAverager
 from mpiddl.architecture.push_sum import WeightedChannel
 from mpiddl.architecture.server import open_downlink, open_uplink, shards
 from mpiddl.arrays import Array, block_slices, namespace
-from mpiddl.checkpoint.channels import restart, restart_averager
+from mpiddl.checkpoint.channels import restart, restart_averager, restart_groups
 from mpiddl.checkpoint.collective import LOOP_KEY
 from mpiddl.checkpoint.keys import keys_of
 from mpiddl.checkpoint.saved import (
@@ -187,7 +189,14 @@ class _BucketResizer:
 
     def allreduce(self, exchange: Any, architecture: Any) -> None:
         """Means that a pipeline has completed stay pending, and are applied when due."""
-        restart_averager(exchange.averager, self.context, [w.averager for w in self.old_workers])
+        senders = [worker.averager for worker in self.old_workers]
+        if (old_group := group_size(self.saved_job.architecture)) > 1:
+            senders = [leader.across_groups for leader in senders[::old_group]]
+        if isinstance(exchange.averager, GroupedAverager):
+            restart_groups(exchange.averager, self.context, senders)
+        else:
+            restart_averager(exchange.averager, self.context, senders)
+
         xp = namespace(self.bucket.x)
         pending = getattr(self.old_workers[0], "drained", ())
         if hasattr(exchange, "drained"):

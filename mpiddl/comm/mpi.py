@@ -26,7 +26,7 @@ import numpy as np
 from mpi4py import MPI
 
 from mpiddl.arrays import Array
-from mpiddl.comm import Request, Traffic, departure
+from mpiddl.comm import Count, Request, Traffic, departure
 from mpiddl.comm.buffers import require_flat, require_peer, require_writable
 from mpiddl.comm.cuda import CUDA_AWARE_ENV, cuda_aware
 from mpiddl.comm.engine import Task
@@ -123,6 +123,10 @@ class MPICommunicator(OutOfBand):
 
         self.windows = Windows(_machine(self._out_of_band))
         self.local_ranks = frozenset(self.windows.machine.allgather(self.rank))  # on this node
+        self.hosts = [0] * self.size  # for each rank, the first rank on its node
+        if len(self.local_ranks) < self.size:
+            self.hosts = self._out_of_band.allgather(min(self.local_ranks))
+        self.sent_to_other_hosts = Count()  # shared with all clones, even the uncounted ones
         self._nodes: dict[bool, Node] = {}  # by `blocking`; filled on first use, for all buckets
 
         self.ranks_per_core = ranks_per_core(self.windows.machine)
@@ -185,7 +189,11 @@ class MPICommunicator(OutOfBand):
             else:
                 request = self._raw.Isend(typed, dest, envelope.tag)
             self.traffic.count_sent(dest, piece.nbytes)
-            if piece.nbytes > EAGER_BYTES and dest not in self.local_ranks:
+            leaves_host = dest not in self.local_ranks
+            if leaves_host:
+                self.sent_to_other_hosts.messages += 1
+                self.sent_to_other_hosts.bytes += piece.nbytes
+            if leaves_host and piece.nbytes > EAGER_BYTES:
                 self._transfers.watch(request, outgoing)  # without a test: see "Duplex" above
             else:
                 self._transfers.send(request, outgoing)
@@ -254,7 +262,7 @@ class MPICommunicator(OutOfBand):
             self.rendezvous()
             machine = self.windows.machine
             groups: dict[int, list[int]] = {}  # the ranks of each node, by the first of them
-            for rank, first in enumerate(self._out_of_band.allgather(min(self.local_ranks))):
+            for rank, first in enumerate(self.hosts):
                 groups.setdefault(first, []).append(rank)
             node = Node(list(groups.values()), self.rank)
             some_ranks_share_a_node = len(groups) < self.size

@@ -99,6 +99,7 @@ class Workload(NamedTuple):
     layout: Layout  # of what a rung would compress
     compute: float  # seconds per step
     optimizer: str  # from `optimizer_kind`
+    group: int = 1  # as in `Conditions`
 
 
 def _seconds(workers: MPI.Intracomm, call: Callable[[], object]) -> float:
@@ -247,7 +248,7 @@ class AutoState:
 
     def measure(self, workload: Workload) -> Conditions | None:
         """Return the conditions, equal on all workers; None on one machine. Collective."""
-        workers, flat, layout, compute, optimizer = workload
+        workers, flat, layout, compute, optimizer, group = workload
         own = MPI.Get_processor_name(), compute, optimizer
         hosts, computes, kinds = zip(*workers.allgather(own), strict=True)
         if len(set(hosts)) == 1:
@@ -263,6 +264,7 @@ class AutoState:
             *self.link,
             ranks_per_host=max(Counter(hosts).values()),
             shapes=layout.shapes,
+            group=group,
         )
 
         held = RUNGS[self.rung].extra_bytes(conditions)  # a move frees it
@@ -294,7 +296,8 @@ def hint(workload: Workload, algorithm: Algorithm) -> str:
     conditions = AutoState(workload.workers.size).measure(workload)
     name = ladder.choose(conditions)
     suggestion = suggest_local_steps(conditions, name) if algorithm.averages_gradients else ""
-    if Algorithm(name, None).text == algorithm.text:
+    variant = ladder.in_groups(workload.group) if name == ladder.GROUPED else name
+    if Algorithm(variant, None).text == algorithm.text:
         return suggestion and f". That is a long wait; with --variant auto, {suggestion}"
     choice = f"{describe(conditions, name, local_steps=False)} {suggestion}"
     return f". That is a long wait; --variant auto would have chosen {choice.rstrip()}"

@@ -10,11 +10,13 @@ from mpi4py import MPI
 from torch import Tensor, nn
 
 from mpiddl.comm.engine import Task
+from mpiddl.comm.placement import group_by_host
 from mpiddl.launch.preview import Preview
 from mpiddl.launch.settings import LaunchSettings
 from mpiddl.pytorch.exchange import ExchangeOptions, Handover, ModelExchange
 from mpiddl.pytorch.local_steps.rounds import average_over_workers
 from mpiddl.pytorch.saving.training_state import ResumeAdvice
+from mpiddl.recipes import ladder
 from mpiddl.runtime.session import watched
 
 RESUME_REMEDY = (
@@ -54,6 +56,9 @@ class LaunchedExchange(ModelExchange):
             gradient_as_bucket_view=listener is not None and listener.gradient_as_bucket_view,
             can_switch_variant=listener is not None and settings.plan is not None,
         )
+        is_named = settings.variant.strip().lower() == ladder.GROUPED
+        self.chooses_groups = is_named and not settings.outer
+        self._stored_group = settings.group
         super().__init__(module, settings.variant, settings.outer, comm, options)
 
         self._listener = listener
@@ -61,6 +66,11 @@ class LaunchedExchange(ModelExchange):
         self._static_graph = False
         self._arrivals: Counter[int] = Counter()  # of gradients in the current pass, by layer
         self._usual_arrivals: Counter[int] = Counter()  # in the previous pass of a static graph
+
+    def _variant_for_hosts(self, variant: str) -> str:
+        if not self.chooses_groups:
+            return variant
+        return ladder.in_groups(self._stored_group or group_by_host(self.hosts))
 
     def expect_backward(self, static_graph: bool) -> None:
         """Average the next backward pass."""

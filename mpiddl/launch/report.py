@@ -6,6 +6,7 @@ from statistics import fmean
 
 import torch
 
+from mpiddl.comm.placement import dense_crossings
 from mpiddl.launch import auto
 from mpiddl.launch.messages import notify
 from mpiddl.launch.session import DDPSession
@@ -23,20 +24,21 @@ def summary(session: DDPSession) -> str:
     own = (
         session.new_steps,
         exchange.bytes_sent + ring * exchange.reduced_bytes,
-        ring * session.passes.synced * sum(tensor.nbytes for tensor in session.flat.parameters),
+        session.passes.synced * sum(tensor.nbytes for tensor in session.flat.parameters),
         exchange.driver.wait_seconds,
         session.timings.script_seconds,
         time.perf_counter() - session.timings.started,
     )
     means = map(fmean, zip(*session.workers.allgather(own), strict=True))
-    steps, sent, dense, waited, blocked, seconds = means
+    steps, sent, gradient_bytes, waited, blocked, seconds = means
 
-    percentage = f" ({100 * sent / dense:.3g} % of dense all-reduce)" if dense else ""
+    percentage = _percentage(sent, dense=ring * gradient_bytes)
     line = (
         f"per worker {steps:.0f} steps, {sent:,.0f} bytes sent{percentage}, {waited:.1f} of "
         f"{seconds:.1f} s waiting"
     )
 
+    line += _between_hosts(session, gradient_bytes)
     if exchange.guard and (share := exchange.guard.undelivered.mean) is not None:
         line += f"; {100 * share:.1f} % of the recent gradient undelivered, on average"
     if exchange.exceptional_passes:
@@ -48,6 +50,24 @@ def summary(session: DDPSession) -> str:
     if not session.auto and waited > max(LONG_WAIT * seconds, 1.0):
         line += auto.hint(session.workload(), session.exchange.algorithm)
     return line
+
+
+def _percentage(sent: float, dense: float) -> str:
+    return f" ({100 * sent / dense:.3g} % of dense all-reduce)" if dense else ""
+
+
+def _between_hosts(session: DDPSession, gradient_bytes: float) -> str:
+    """Return the clause on the bytes between hosts, if there are several; collective."""
+    hosts = session.exchange.hosts
+    if len(set(hosts)) == 1:
+        return ""
+
+    counts = session.workers.allgather(session.exchange.bytes_between_hosts)
+    if None in counts:
+        return "; MPI's native all-reduce does not report its bytes between hosts"
+    sent = sum(counts)
+    dense = dense_crossings(hosts[: session.workers.size]) * gradient_bytes
+    return f"; {sent:,} bytes between hosts in all{_percentage(sent, dense)}"
 
 
 def report(session: DDPSession) -> None:

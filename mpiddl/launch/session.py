@@ -26,6 +26,7 @@ from torch.nn.parallel import DistributedDataParallel
 from torch.optim import Optimizer
 
 from mpiddl.comm.guard import duplicate
+from mpiddl.comm.placement import group_by_host
 from mpiddl.compression.base import keeps_zeros
 from mpiddl.launch.auto import MOVED_ZEROS, AutoState, Workload
 from mpiddl.launch.common_model import CommonModel
@@ -60,7 +61,7 @@ class Step:
 
 
 class DeferredLoad(NamedTuple):
-    """A loaded state dict that waits for an exchange on its rung."""
+    """A loaded state dict that waits for an exchange on its rung, and with its groups."""
 
     optimizer: Optimizer
     state_dict: dict[str, Any]
@@ -122,11 +123,10 @@ class DDPSession:
         if ddp := self.ddp():  # its broadcast before each forward pass would synchronize each step
             ddp.broadcast_buffers = self._broadcasts_buffers and not exchange.rounds
 
-    def move_to(self, name: str) -> None:
-        """Continue with the exchange of the rung `name`; collective."""
-        assert self.auto
+    def move_to(self, name: str, group: int | None = None) -> None:
+        """Continue on the rung `name`, with the `group` size of a loaded state; collective."""
         rung = RUNGS[name]
-        settings = self.settings._replace(variant=rung.variant, outer=rung.outer)
+        settings = self.settings._replace(variant=name, outer=rung.outer, group=group)
         after_rounds = self._broadcasts_buffers and bool(rung.outer)
 
         began = busy_time(self.exchange)
@@ -139,7 +139,8 @@ class DDPSession:
                 self.model, settings, self.workers, after_rounds, listener=self, previous=previous
             )
             self._connect(exchange)
-            self.auto.rung = name
+            if self.auto:
+                self.auto.rung = name
         self.timings.leave_out(busy_time(self.exchange) - began)
 
     @property
@@ -156,8 +157,14 @@ class DDPSession:
 
     def workload(self) -> Workload:
         """Return what `auto` chooses by."""
-        compute = self.timings.compute_seconds()
-        return Workload(self.workers, self.flat, self.core.layout, compute, self.optimizer_kind)
+        return Workload(
+            workers=self.workers,
+            flat=self.flat,
+            layout=self.core.layout,
+            compute=self.timings.compute_seconds(),
+            optimizer=self.optimizer_kind,
+            group=group_by_host(self.exchange.hosts[: self.workers.size]),
+        )
 
     # Waits for the other workers, in which waits.py looks for deadlocks
 

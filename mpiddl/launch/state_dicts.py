@@ -1,12 +1,15 @@
 """Carry the sessions' training state in the state dicts of the script's own optimizers."""
 
+import json
 from collections.abc import Callable, Iterator
 from typing import Any
 
 from torch.optim import Optimizer
 
+from mpiddl.architecture.allreduce import group_size
 from mpiddl.launch.session import LOAD, DDPSession, DeferredLoad
 from mpiddl.pytorch.saving.state_dicts import STATE_KEY
+from mpiddl.recipes import ladder
 from mpiddl.system.launcher import rank
 
 ENTRY_KEY = "mpiddl_state"  # in a parameter group; see distributed_checkpoint.py
@@ -17,20 +20,47 @@ def _session_keys(state_dict: dict[str, Any]) -> list[str]:
     return [key for key in state_dict if key.startswith(STATE_KEY)]
 
 
+def _stored_group(state: dict[str, Any], workers: int) -> int | None:
+    """Return the group size of a `state` that as many `workers` saved on the rung with groups."""
+    settings = json.loads(state.get("settings", "{}"))
+    if settings.get("number of ranks") == workers:
+        for group in range(1, workers + 1):
+            if settings["variant"].startswith(f"{ladder.in_groups(group)} / "):
+                return group
+    return None
+
+
+def _required_move(session: DDPSession, state: dict[str, Any]) -> tuple[str, int | None] | None:
+    """Return the rung and the group size in which `state` continues, unless `session` has them."""
+    workers = session.workers.size
+    group = _stored_group(state, workers)
+
+    choice = state.get(CHOICE_KEY)
+    if choice and session.auto and choice["workers"] == workers:
+        if choice["rung"] != session.auto.rung:
+            return choice["rung"], group
+
+    current_group = group_size(session.core.variant.architecture)
+    if session.exchange.chooses_groups and group not in (None, current_group):
+        return ladder.GROUPED, group
+    return None
+
+
 def load_into(session: DDPSession, optimizer: Optimizer, state_dict: dict[str, Any]) -> None:
     """Load a training state, with the choice of `auto` if it was made for as many workers.
 
-    Loading is not collective, so a state of another rung waits for the next training pass.
+    Loading is not collective, so a state of another rung or group size waits for the next pass.
     """
     saved = (state_dict[STATE_KEY] or {}).get(CHOICE_KEY)
     session.deferred_load = None
     if state_dict[STATE_KEY]:  # it has the count of steps
         session.skipped.note_all_counted()
 
+    if _required_move(session, state_dict[STATE_KEY] or {}):
+        session.deferred_load = DeferredLoad(optimizer, state_dict)
+        return
+
     if saved and session.auto and saved["workers"] == session.auto.workers:
-        if saved["rung"] != session.auto.rung:
-            session.deferred_load = DeferredLoad(optimizer, state_dict)
-            return
         session.auto.load_state_dict(saved)
     elif saved and session.auto:
         session.auto.keep_step_down(saved)
@@ -43,7 +73,8 @@ def apply_deferred_load(session: DDPSession) -> None:
     if session.deferred_load:
         optimizer, state_dict = session.deferred_load
         session.meet(LOAD)
-        session.move_to(state_dict[STATE_KEY][CHOICE_KEY]["rung"])
+        if move := _required_move(session, state_dict[STATE_KEY]):
+            session.move_to(*move)
         load_into(session, optimizer, state_dict)
 
 

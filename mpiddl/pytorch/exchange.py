@@ -66,6 +66,7 @@ class Handover(NamedTuple):
     wait_seconds: float
     exceptional_passes: int
     log: dict[str, Any] | None
+    bytes_between_hosts: int | None = 0
 
 
 class ExchangeOptions(NamedTuple):
@@ -94,8 +95,9 @@ class ModelExchange(Session):
         self.model = model
         self.options = options
         self.driver = self._driver
+        self.hosts = self._comm.hosts
         with self._arguments.raise_on_all_ranks():
-            self.algorithm = Algorithm(variant, outer)
+            self.algorithm = Algorithm(self._variant_for_hosts(variant), outer)
             self.named = self._named_parameters()
             self.ignored = ignored_names(model)
             self._shared = self._without_ignored(self.named.items())
@@ -210,6 +212,7 @@ class ModelExchange(Session):
 
         start_log()
         self.driver.wait_seconds = 0.0
+        self._host_bytes_offset = -self._comm.sent_to_other_hosts.bytes  # leaves out the set-up
         if previous:
             self._take_over(previous)
 
@@ -256,6 +259,7 @@ class ModelExchange(Session):
             wait_seconds=self.driver.wait_seconds,
             exceptional_passes=self.exceptional_passes,
             log=log,
+            bytes_between_hosts=self.bytes_between_hosts,
         )
 
     def _take_over(self, previous: Handover) -> None:
@@ -265,6 +269,7 @@ class ModelExchange(Session):
         self._sent_before = previous.bytes_sent
         self._earlier_exceptional_passes = previous.exceptional_passes
         self._other_reduced_bytes = previous.reduced_bytes
+        self._host_bytes_offset += previous.bytes_between_hosts or 0
 
         self.core.resume({"position": divmod(self.steps, self.core.sync.period)})
         for bucket in self.core.buckets:
@@ -292,6 +297,19 @@ class ModelExchange(Session):
     def reduced_bytes(self) -> int:
         """The bytes of the all-reduced vectors that `bytes_sent` leaves out."""
         return self._other_reduced_bytes + self._comm.traffic.native_bytes
+
+    @property
+    def bytes_between_hosts(self) -> int | None:
+        """The bytes that this worker has sent to other hosts, or got from dedicated servers there.
+
+        None under MPI's native all-reduce, whose messages are not visible.
+        """
+        comm = self._comm
+        if comm.traffic.native_bytes:
+            return None
+        servers = set(range(self.workers, self.size)) - comm.local_ranks
+        replies = sum(comm.traffic.received_from[server].bytes for server in servers)
+        return self._host_bytes_offset + comm.sent_to_other_hosts.bytes + replies
 
     @property
     def exceptional_passes(self) -> int:
@@ -394,6 +412,10 @@ class ModelExchange(Session):
     def in_step(self) -> bool:
         """Whether the optimizer is known to be stepping, so that a pass is that of a closure."""
         return False
+
+    def _variant_for_hosts(self, variant: str) -> str:
+        """Return the form of `variant` to run on `hosts`."""
+        return variant
 
     def _other_hooks(self) -> list[RemovableHandle]:
         """Register and return the hooks that are needed beside those of the layers."""

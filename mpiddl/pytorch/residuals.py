@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator
 from typing import Any
 
 from mpiddl.architecture.allreduce import AllReduceExchange
+from mpiddl.architecture.grouped import compressing_averager
 from mpiddl.arrays import Array, namespace
 from mpiddl.checkpoint.state import Encoder
 from mpiddl.core import Core
@@ -40,7 +41,9 @@ def _allreduce_of(bucket: BucketState) -> AllReduceExchange:
 
 def add_to_sender(bucket: BucketState, vector: Array) -> None:
     """Add `vector` (b,) to the residual of this worker's own messages in an all-reduce."""
-    averager: Any = _allreduce_of(bucket).averager
+    averager: Any = compressing_averager(_allreduce_of(bucket).averager)
+    if averager is None:  # the group's leader holds the residual
+        return
     if averager.sharded is None:
         averager.state.residual += vector
         return

@@ -25,7 +25,7 @@ import csv
 import re
 from collections import Counter
 from functools import cache
-from math import exp, inf, prod
+from math import ceil, exp, inf, log2, prod
 from pathlib import Path
 from statistics import fmean
 from typing import NamedTuple, TypeVar
@@ -44,6 +44,7 @@ from mpiddl.variant import Variant
 T = TypeVar("T")
 TABLE = Path(__file__).with_suffix(".csv")
 DENSE = "dense"
+GROUPED = "int8"  # the rung in which `launch` makes each host a group
 OPTIMIZERS = "adam", "momentum"  # those of the table
 # The other tasks of the table check the fit.
 FITTED_TASKS = "digits", "digits sgd", "characters", "characters sgd", "transformer"
@@ -61,6 +62,7 @@ STALLING_NAME = re.compile(  # of a user's compressor that does not set `stalls_
 )
 BUCKET_BYTES = 25e6  # gradients are sent in such buckets, during the backward pass
 BACKWARD_FRACTION = 2 / 3  # of a step's computation
+COPIES_PER_LEVEL = 3  # of a group's tree: a message to the leader, an addition, and a message back
 
 
 class Conditions(NamedTuple):
@@ -76,6 +78,7 @@ class Conditions(NamedTuple):
     ranks_per_host: int = 1
     spare_bytes: float = inf  # of memory, on the worker with the least, beside dense training
     shapes: Shapes = ()  # of the layers; without them, the gradient is one square matrix of float32
+    group: int = 1  # the ranks of each host, if there are several hosts of equal size
 
 
 def ring_factor(workers: int) -> float:
@@ -217,12 +220,16 @@ class Rung(NamedTuple):
         """Return whether every worker can spare its `extra_bytes`."""
         return self.extra_bytes(conditions) <= max(conditions.spare_bytes, 0)
 
+    def _group(self, conditions: Conditions) -> int:
+        """Return the number of ranks that send as one."""
+        return conditions.group if self == RUNGS[GROUPED] else 1
+
     def _transfer_time(self, conditions: Conditions) -> float:
         """Return the seconds for which a round's payloads occupy the link."""
         payload, count = self._payloads(conditions)
         sent = count * payload * (conditions.workers - 1) / conditions.workers
         if not self.compressor().allreducible:  # nothing is summed in a host, so its ranks compete
-            sent *= conditions.ranks_per_host
+            sent *= conditions.ranks_per_host / self._group(conditions)
         return sent / conditions.bandwidth
 
     def _latency(self, conditions: Conditions) -> float:
@@ -245,8 +252,10 @@ class Rung(NamedTuple):
             transfer -= min(can_hide, BACKWARD_FRACTION * conditions.compute)
         period = variant.sync.period
         copy = conditions.copy_time * nbytes / period
+        within_group = COPIES_PER_LEVEL * ceil(log2(self._group(conditions))) * copy
+        exposed = (self._latency(conditions) + transfer) / period + within_group
         decoding = self.decode * copy * count
-        return self.encode * copy, (self._latency(conditions) + transfer) / period, decoding
+        return self.encode * copy, exposed, decoding
 
     def time_to_loss(self, conditions: Conditions) -> float:
         """Return the seconds in which it gains what a dense step gains; inf if that is unknown."""
@@ -290,6 +299,13 @@ COMPRESSED = AVERAGED | ADAPTIVE  # what `auto` and `advise` weigh against dense
 RUNGS = {DENSE: Rung("bsp / allreduce:auto"), **AVERAGED, **SPARSE}  # `auto` moves rightward
 for _name, _rung in SPARSE.items():
     recipes.register(_name)(_rung.adaptive_recipe if _name in ADAPTIVE else _rung.recipe)
+
+
+def in_groups(group: int) -> str:
+    """Return the variant of the rung `GROUPED` in groups of `group` ranks."""
+    sync, architecture, channel = RUNGS[GROUPED].variant.split(" / ")
+    option = f",group={group}" if group > 1 else ""
+    return f"{sync} / {architecture}{option} / {channel}"
 
 
 def mildest(times: dict[T, float]) -> T:

@@ -22,7 +22,7 @@ from mpiddl.variant import Variant, default_optimizers
 Recipe: TypeAlias = Callable[..., Variant]
 
 # Besides `compressor` and `reduce`, these are the options that warnings advise.
-ARCHITECTURE_OPTIONS = {"reduce": str, "gamma": float, "down": str}
+ARCHITECTURE_OPTIONS = {"reduce": str, "gamma": float, "down": str, "group": int}
 QUANTIZER_OPTIONS = {"levels": int, "bucket": int}
 OVERRIDES = {"compressor": str, **ARCHITECTURE_OPTIONS, **QUANTIZER_OPTIONS}
 

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import cast
 
 from mpiddl.arrays import Array
-from mpiddl.comm import Communicator, Request
+from mpiddl.comm import Communicator, Request, Traffic
 from mpiddl.comm.engine import Task
 
 
@@ -17,6 +17,14 @@ class _Subgroup:
         self.rank = ranks.index(comm.rank)
         self.size = len(ranks)
         self.add = comm.add
+
+    @property
+    def traffic(self) -> Traffic:
+        return self._comm.traffic
+
+    @property
+    def staging(self) -> str:
+        return getattr(self._comm, "staging", "")
 
     def isend(self, buf: Array, dest: int, tag: int = 0) -> Request:
         return self._comm.isend(buf, self._ranks[dest], tag)

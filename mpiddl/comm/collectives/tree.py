@@ -21,6 +21,12 @@ from mpiddl.comm.engine import Task
 @allreduces.register("tree")
 def allreduce(comm: Communicator, x: Array, tag: int = 0) -> Task[None]:
     """Sum x (b,) over all ranks, in place."""
+    yield from reduce(comm, x, tag)
+    yield from broadcast(comm, x, 0, tag)
+
+
+def reduce(comm: Communicator, x: Array, tag: int = 0) -> Task[None]:
+    """Sum x (b,) over all ranks into that of rank 0; the others are left with partial sums."""
     require_writable(x)
     scratch = namespace(x).empty(x.size, x.dtype)
     distance = 1
@@ -31,4 +37,3 @@ def allreduce(comm: Communicator, x: Array, tag: int = 0) -> Task[None]:
         distance *= 2
     if comm.rank:  # `distance` is the lowest set bit
         yield comm.isend(x, comm.rank - distance, tag)
-    yield from broadcast(comm, x, 0, tag)

@@ -14,7 +14,8 @@ from copy import deepcopy
 from dataclasses import asdict
 from typing import Any, NamedTuple
 
-from mpiddl.arrays import Array, all_finite
+from mpiddl.architecture.allreduce import group_size
+from mpiddl.arrays import Array, all_finite, namespace
 from mpiddl.comm.engine import Task
 from mpiddl.compression.direct import MemorylessChannel
 from mpiddl.compression.error_feedback import GradientErrorFeedback
@@ -137,8 +138,7 @@ class CompressionGuard:
             for bucket in self.core.buckets:
                 residuals.add_to_sender(bucket, bucket.g)
             write_own()
-            for bucket in self._compressed:
-                residuals.add_to_sender(bucket, bucket.g / -scale)
+            yield from self._subtract_compressed(scale)
         else:
             if votes.restart or self._has_memory:
                 self._restart()
@@ -148,6 +148,23 @@ class CompressionGuard:
         gradient /= self.core.workers
         yield from self._bypass.allreduce(gradient, TAG)
         self.exceptional_passes += 1
+
+    def _subtract_compressed(self, scale: float) -> Task[None]:
+        """Take the gradients that went through the compressor out of the residuals; collective."""
+        group = group_size(self.core.variant.architecture)
+        if group == 1:
+            for bucket in self._compressed:
+                residuals.add_to_sender(bucket, bucket.g / -scale)
+            return
+
+        # The ranks of a group may have sent zeros from different buckets on.
+        for bucket in self.core.buckets:
+            if bucket in self._compressed:
+                share = bucket.g / (-scale * group)
+            else:
+                share = namespace(bucket.g).zeros_like(bucket.g)
+            yield from self._bypass.reduce_in_group(share, group, TAG)
+            residuals.add_to_sender(bucket, share)
 
     def _restart(self) -> None:
         for bucket in self.core.buckets:

@@ -24,6 +24,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from mpiddl.architecture.allreduce import group_size
 from mpiddl.architecture.delivery import DeliveryWatch
 from mpiddl.architecture.skew import SkewWatch
 from mpiddl.arrays import Array, all_finite
@@ -134,7 +135,8 @@ class Rounds:
         self._pinned: dict[int, Array] = {}  # the layers that the current round must not move
 
         self._unchanged = UnchangedEntries(flat, self.core, algorithm)
-        self._skew = SkewWatch(self.core.buckets, self.core.sync, self.core.comm)
+        group = group_size(algorithm.variant.architecture)
+        self._skew = SkewWatch(self.core.buckets, self.core.sync, self.core.comm, group)
         decay = getattr(algorithm.variant.channel, "decay", 1.0)
         self._delivery = DeliveryWatch(self.core.buckets, flat.layout, decay, algorithm.text)
         coordinator.tasks_by_action[WRITE] = self._restart_after_writes

@@ -1,0 +1,43 @@
+"""Which ranks share a host, and how often a collective's payloads cross between hosts.
+
+`hosts` has one entry for each rank, and equal entries mean the same host.
+"""
+
+from collections import Counter
+from collections.abc import Sequence
+from itertools import groupby
+
+
+def group_by_host(hosts: Sequence[int]) -> int:
+    """Return G if there are several hosts, each with G consecutive ranks; otherwise 1."""
+    sizes = [len(list(ranks)) for _, ranks in groupby(hosts)]
+    are_consecutive = len(sizes) == len(set(hosts))
+    return sizes[0] if are_consecutive and len(sizes) > 1 and len(set(sizes)) == 1 else 1
+
+
+def dense_crossings(hosts: Sequence[int]) -> int:
+    """Return the vectors that cross between hosts in an all-reduce that sums within them first."""
+    return 2 * (len(set(hosts)) - 1)
+
+
+def scatter_crossings(hosts: Sequence[int]) -> float:
+    """Return the vectors that cross between hosts if each rank sends every rank a shard."""
+    n = len(hosts)
+    return sum(ranks * (n - ranks) for ranks in Counter(hosts).values()) / n
+
+
+def allgather_crossings(hosts: Sequence[int], algorithm: str) -> float:
+    """Return how often a payload crosses, on average; for an unknown `algorithm`, the minimum."""
+    n = len(hosts)
+    if algorithm == "ring":
+        payloads_by_distance = {1: n - 1}
+    elif algorithm == "bruck":
+        distances = (1 << step for step in range((n - 1).bit_length()))
+        payloads_by_distance = {distance: min(distance, n - distance) for distance in distances}
+    else:
+        return len(set(hosts)) - 1
+
+    crossings = 0
+    for distance, payloads in payloads_by_distance.items():
+        crossings += payloads * sum(hosts[rank] != hosts[rank - distance] for rank in range(n))
+    return crossings / n
