@@ -69,7 +69,8 @@ class RowSum:
     def __call__(self, table: Array | list[Array], out: Array, divisor: int = 1) -> None:
         """Write the sum of `table` (n, b) over `divisor` to `out` (b,), which may be a row."""
         if self._rows == 1:
-            np.divide(table[0], divisor, out=out)
+            out[...] = table[0]
+            divide(out, divisor)
             return
 
         scratch = self._scratch.view(out.dtype)
