@@ -38,6 +38,7 @@ VARIANTS = [
     "bsp / allreduce / randk:0.5,mask=shared / whole / sgd:0.1",
     "local:2 / allreduce:ring / ef+topk:0.1 / whole / sgd:0.1",
     "ssp:1 / allreduce / fp16 / whole / sgd:0.1",
+    "ssp:1 / allreduce:group=2 / ef+topk:0.1 / whole / sgd:0.1",
     "bsp / ps / qsgd:15 / whole / sgd:0.1",
     "bsp / gossip:ring,gamma=0.3 / diff+int8 / whole / sgd:0.1",
 ]
@@ -147,9 +148,11 @@ def check_problem(device, name, dtype, exact=True):
     assert_same(gradient(to_device(host, device)), gradient(host), exact)
 
 
-def check_training(device, text, exact=True, run=lambda job: mpiddl.simulate(job)[0], steps=4):
+def check_training(
+    device, text, exact=True, run=lambda job: mpiddl.simulate(job)[0], steps=4, workers=2
+):
     def trained(where):
-        problem = mpiddl.problem("digits_mlp", 2, hidden=4, device=where)
+        problem = mpiddl.problem("digits_mlp", workers, hidden=4, device=where)
         return run(mpiddl.Run(mpiddl.Variant.parse(text), problem, steps, eval_every=steps)).x
 
     with device_draws():

@@ -58,6 +58,12 @@ def test_simulated_training(gpu, text):
     checks.check_training(gpu, text, exact=False)
 
 
+@pytest.mark.parametrize("reduce", ["gather", "scatter"])
+def test_simulated_groups(gpu, reduce):
+    text = f"bsp / allreduce:reduce={reduce},group=2 / ef+sign / whole / sgd:0.1"
+    checks.check_training(gpu, text, exact=False, workers=4)
+
+
 @pytest.mark.parametrize("text", checks.OPTIMIZERS)
 def test_optimizer(gpu, text):
     for dtype in checks.DTYPES:

@@ -71,6 +71,12 @@ def test_auto_on_two_ranks(tmp_path):
 
 @pytest.mark.slow
 @needs_torch
+def test_groups_on_four_ranks(tmp_path):
+    check_scripts("groups", ranks=4, folder=tmp_path)
+
+
+@pytest.mark.slow
+@needs_torch
 def test_rejected_gradients_on_two_ranks(tmp_path):
     check_scripts("rejected_gradients", ranks=2, folder=tmp_path)
 

@@ -15,13 +15,13 @@ pytestmark = pytest.mark.slow
 SIZE = 3000
 
 
-def warned_steps(variant, skew, noise=1.0):
+def warned_steps(variant, skew, noise=1.0, group=1):
     """Return the steps that warn, on quadratics whose minima are about `skew` apart."""
     steps = []
 
     def train(comm, engine):
         core = open_core(str(variant), SIZE, comm, engine)
-        watch = SkewWatch(core.buckets, core.sync, comm)
+        watch = SkewWatch(core.buckets, core.sync, comm, group)
         random = np.random.default_rng(comm.rank)
         minimum = np.linspace(-0.1, 0.1, SIZE) + skew * random.standard_normal(SIZE)
         for step in range(1, 257):
@@ -34,7 +34,7 @@ def warned_steps(variant, skew, noise=1.0):
 
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
-        Simulator(3).run(train)
+        Simulator(3 * group).run(train)
     return steps
 
 
@@ -42,6 +42,12 @@ def warned_steps(variant, skew, noise=1.0):
 def test_different_data_draw_one_warning_and_equal_data_none(name):
     assert warned_steps(recipes[name](), skew=0.5) == [128]
     assert warned_steps(recipes[name](), skew=0) == []
+
+
+def test_groups_are_compared_by_their_messages():
+    variant = recipes["adaptive_loco_8"](group=2)
+    assert warned_steps(variant, skew=0.5, group=2) == [128]
+    assert warned_steps(variant, skew=0, group=2) == []
 
 
 def test_equal_batches_draw_no_warning():

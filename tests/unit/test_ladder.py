@@ -30,6 +30,17 @@ def test_a_slower_link_never_gets_a_milder_rung(workers, optimizer, local_steps)
     assert any(RUNGS[name].outer for name in chosen) == local_steps
 
 
+def test_on_hosts_of_eight_int8_pays_only_in_groups():
+    ungrouped = conditions(20, workers=16, optimizer="", ranks_per_host=8)
+    grouped = ungrouped._replace(group=8)
+    assert choose(ungrouped) == "dense"
+    assert choose(grouped) == "int8"
+
+    exposed = {name: rung.step_costs(grouped)[1] for name, rung in RUNGS.items()}
+    assert exposed.pop("int8") == pytest.approx(exposed["dense"] / 4, rel=0.02)
+    assert exposed == {name: RUNGS[name].step_costs(ungrouped)[1] for name in exposed}
+
+
 @pytest.mark.parametrize("local_steps", [False, True])
 def test_an_optimizer_that_was_not_measured_goes_no_further_than_int8(local_steps):
     assert choose(conditions(10, optimizer=""), local_steps) == "int8"

@@ -2,11 +2,13 @@
 
 import platform
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import numpy as np
 
 from bench.commands.peers.experiments import EXPERIMENTS, experiment_costs
+from bench.commands.peers.groups import GROUP_PARTS, HOSTS, RANKS_PER_HOST, measure_groups
 from bench.commands.peers.language_model import language_model
 from bench.commands.peers.memory import memory
 from bench.commands.peers.models import MODELS, ModelPair
@@ -59,9 +61,14 @@ def peers(options: Options) -> None:
         if text_parts := [name for name in TEXT_PARTS if name in parts]:
             picture = (options.out or Path("out/text")).with_suffix(".png")
             measurements += from_root(comm, lambda: time_on_text(picture, text_parts[0]))
+        group_parts = [name for name in GROUP_PARTS if name in parts]
+        for name in group_parts:
+            measurements += from_root(comm, partial(measure_groups, name))
 
     if console is not None:
         ranks = max(comm.size, 2) if text_parts else comm.size
+        if len(group_parts) == len(parts):
+            ranks = HOSTS * RANKS_PER_HOST
         report_measurements(console, machine, ranks, measurements, 1, options.out)
 
 
@@ -85,7 +92,7 @@ PARTS = {
 
 def _parts(comm: MPICommunicator, chosen: tuple[str, ...]) -> tuple[str, ...]:
     """Return the `chosen` parts, by default those that suit the hosts and download nothing."""
-    known = [*PARTS, *TEXT_PARTS, EXPERIMENTS]
+    known = [*PARTS, *TEXT_PARTS, *GROUP_PARTS, EXPERIMENTS]
     for name in chosen:
         if name not in known:
             raise ConfigurationError(unknown_message("part", name, known))

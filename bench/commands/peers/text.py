@@ -37,6 +37,7 @@ SHORT = "text-short"
 TEXT_PARTS = "text", SHORT
 ONE_MACHINE = "one machine"
 LAUNCHER_VARIABLE = re.compile("PMI|OMPI_|OPAL_|PRTE_|HYDRA_|MPI_LOCAL")  # of an enclosing mpirun
+PYTHON_ON_HOSTS = "env", "OMP_NUM_THREADS=1", "GLOO_SOCKET_IFNAME=eth0", sys.executable
 AUTO = "auto"
 LOCAL_STEPS = "auto --local-steps"
 LAUNCHED = {
@@ -74,10 +75,10 @@ class Result(NamedTuple):
 
 def run_job(link: str, job: Job) -> Result:
     """Run `job` on two hosts, or on two ranks of one."""
-    python = ["env", "OMP_NUM_THREADS=1", "GLOO_SOCKET_IFNAME=eth0", sys.executable]
+    python = [*PYTHON_ON_HOSTS, *LAUNCHED.get(job.method, ())]
     script = ["-m", text_script.__name__, json.dumps(job._replace(started=time.time()))]
     hosts = 1 if link == ONE_MACHINE else 2
-    command = mpirun_command(hosts, 2 // hosts, [*python, *LAUNCHED.get(job.method, ()), *script])
+    command = mpirun_command(hosts, 2 // hosts, [*python, *script])
     curve, weights = json.loads(subprocess.check_output(command).splitlines()[-1])
     steps, seconds, loss = curve[-1]
     print(f"{link}, {job.method}: {loss:.3f} after {steps} steps, {seconds:.1f} s", file=sys.stderr)
@@ -175,14 +176,18 @@ def draw(runs: list[Result], file: Path) -> None:
         figure.savefig(saved, format=file.suffix[1:] or "png")
 
 
-def time_on_text(picture: Path, part: str = "text") -> list[Measurement]:
-    """Run one of `TEXT_PARTS`; draw the first seed in `picture`, and save all curves beside it."""
+def output_in_namespaces(module: str, part: str) -> bytes:
+    """Run `module` with the argument `part` where it can emulate hosts; return what it prints."""
     if reason := unsupported_reason():
         raise ConfigurationError(f"this part emulates hosts, but {reason}")
     env = {name: value for name, value in environ.items() if not LAUNCHER_VARIABLE.match(name)}
+    return subprocess.check_output(in_namespaces([sys.executable, "-m", module, part]), env=env)
+
+
+def time_on_text(picture: Path, part: str = "text") -> list[Measurement]:
+    """Run one of `TEXT_PARTS`; draw the first seed in `picture`, and save all curves beside it."""
     picture.parent.mkdir(parents=True, exist_ok=True)
-    command = in_namespaces([sys.executable, "-m", __name__, part])
-    output = subprocess.check_output(command, env=env)
+    output = output_in_namespaces(__name__, part)
     save_text(picture.with_suffix(".runs.json"), output.decode(), follow_link=True)
     seeds = [[Result(*fields) for fields in runs] for runs in json.loads(output)]
     draw(seeds[0], picture)
