@@ -74,6 +74,7 @@ nav:
   - Look up:
       - reference/variants.md
       - reference/schedules.md
+      - reference/groups.md
       - reference/recipes.md
       - reference/recipe-claims.md
       - reference/commands.md
