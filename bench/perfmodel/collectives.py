@@ -4,8 +4,9 @@ The workers of a synchronous method are symmetric, so it suffices to model one.
 
 In an all-reduce, the GPUs of a node first reduce-scatter over a ring, and all-gather at the end.
 Their slices share the node's NICs, so inter-node cost depends on the size of the whole vector.
-Payloads that cannot be summed leave the node once for each of its GPUs. Fabric congestion slows
-transfers between distant nodes (see cluster.py, which also defines alpha, beta and gamma).
+Payloads that cannot be summed leave the node once for each of its GPUs, unless these form a group.
+Fabric congestion slows transfers between distant nodes (see cluster.py, which also defines alpha,
+beta and gamma).
 
 With one GPU per node, no congestion and equal blocks, the times equal those of
 `theory.communication.cost`. The double tree is accurate to one or two pipeline steps.
@@ -73,6 +74,13 @@ def ring_cost(n: int, net: Network) -> AffineCost:
 def intra_node_cost(cluster: Cluster) -> AffineCost:
     """Return the cost of the intra-node ring all-reduce."""
     return ring_cost(cluster.gpus, cluster.intra_node)
+
+
+def group_cost(cluster: Cluster) -> AffineCost:
+    """Return the cost of reducing a node's vectors to its leader, and of a broadcast from it."""
+    net = cluster.intra_node
+    levels = (cluster.gpus - 1).bit_length()
+    return AffineCost(2 * levels * net.alpha, levels * (2 * net.beta + net.gamma))
 
 
 def _halving_doubling(cluster: Cluster) -> AffineCost:

@@ -21,7 +21,8 @@ Notation C computation | K encoding and decoding | M total communication | E exp
 Dedicated servers overlap the replies for one bucket with the pushes of the next.
 
 Payloads that cannot be summed are all-gathered or, on more than two workers, averaged by shards
-(`reduce=scatter`). Both forms are ranked: shards need fewer bytes but more messages.
+(`reduce=scatter`). Both forms are ranked: shards need fewer bytes but more messages. With several
+GPUs per node, both are also ranked in groups (`group=G`), where one leader sends for each node.
 
 Compression times are multiples of a memory copy of the vector, measured on one core by
 `make compressors`. Error feedback costs two more copies, to add and to update the residual. The
@@ -45,6 +46,7 @@ from bench.perfmodel.collectives import (
     allreduce_costs,
     auto_cost,
     gossip_cost,
+    group_cost,
     intra_node_cost,
     scatter_cost,
     server_cost,
@@ -149,6 +151,7 @@ class ExchangeCost:
     payloads: int = 1  # that each worker decodes
     servers: int = 0  # dedicated machines
     neighbour_offsets: tuple[int, ...] = ()  # of the ranks that a node waits for; () for all
+    group: int = 1  # the workers that average exactly, before one of them compresses
 
 
 def exchanges(
@@ -196,6 +199,30 @@ def exchanges(
             servers=servers,
             neighbour_offsets=offsets,
         )
+
+    if nodes > 1 and cluster.gpus > 1 and not compressor.summable:
+        yield from _grouped_exchanges(cluster, compressor)
+
+
+def _grouped_exchanges(cluster: Cluster, compressor: CompressorCost) -> Iterator[ExchangeCost]:
+    """Yield the all-reduces in which each node is a group, and only its leader compresses."""
+    leaders = replace(cluster, gpus=1)
+    idle = group_cost(cluster)
+    busy = group_cost(replace(cluster, gpus_busy=True))
+    for exchange in exchanges(leaders, compressor):
+        if exchange.architecture_name == "allreduce":
+            yield replace(
+                exchange,
+                text=with_option(exchange.text, f"group={cluster.gpus}"),
+                idle_cost=PipelinedCost((idle, exchange.idle_cost)),
+                busy_cost=PipelinedCost((busy, exchange.busy_cost)),
+                group=cluster.gpus,
+            )
+
+
+def with_option(architecture: str, option: str) -> str:
+    """Return the text of `architecture` with one more option."""
+    return f"{architecture}{',' if ':' in architecture else ':'}{option}"
 
 
 def _architecture_costs(cluster: Cluster, compressor: CompressorCost) -> dict[str, CostFunction]:
@@ -283,6 +310,8 @@ class Method:
     recipe: str = ""  # the name of a rung, which stands for its variant and outer optimizer
     measured_steps: float = inf  # of a rung, relative to plain SGD
     rough: bool = False  # whether the library's step may differ by more than `ROUGH_ERROR`
+    group: int = 1  # the workers that average exactly, before one of them compresses
+    rung: str = ""  # the name under which `launch --variant` runs it, if it is a rung
 
     @property
     def has_priority(self) -> bool:
@@ -307,7 +336,9 @@ class Method:
     @property
     def short_name(self) -> str:
         """The variant string without the schedule and the all-reduce algorithm, or a recipe."""
-        architecture = re.sub(r"^allreduce:[^=,]+(,|$)", "allreduce:", self.architecture)
+        architecture = self.architecture
+        if self.compressor.summable:  # otherwise `auto` selects the form, and not just an algorithm
+            architecture = re.sub(r"^allreduce:[^=,]+(,|$)", "allreduce:", architecture)
         parts = self.sync, architecture.rstrip(":"), self.channel
         return self.recipe or " / ".join(parts).removesuffix(" / identity")
 
@@ -365,8 +396,8 @@ def predict_methods(
     copy_seconds = cluster.link.gamma * workload.bytes
     encoding = compressor.encode * copy_seconds
     decoding = exchange.payloads * compressor.decode * copy_seconds
-    if exchange.text == SCATTER:
-        encoding *= 1 + 1 / cluster.workers  # the mean of the own shard
+    if exchange.text.startswith(SCATTER):
+        encoding *= 1 + exchange.group / cluster.workers  # the mean of the own shard
 
     times_of = partial(
         exchange_times,
@@ -392,7 +423,9 @@ def predict_methods(
     for sync, period, seconds in times:
         architecture = exchange.text
         if sync == "asp" and exchange.architecture_name == "allreduce":
-            architecture += f"{',' if ':' in architecture else ':'}quorum=solo"
+            if exchange.group > 1:  # a group waits for all its members, so it has no quorum
+                continue
+            architecture = with_option(architecture, "quorum=solo")
         yield Method(
             sync=sync,
             architecture=architecture,
@@ -407,6 +440,7 @@ def predict_methods(
             waiting=seconds - workload.seconds - encoding / period - decoding / period,
             servers=exchange.servers,
             rough=_is_rough(setting, exchange, sync, schedule),
+            group=exchange.group,
         )
 
 

@@ -22,6 +22,7 @@ from bench.perfmodel.methods import (
     compressor_cost,
     exchanges,
     predict_methods,
+    with_option,
 )
 from bench.perfmodel.ranking import RankedMethod, fastest_plain
 from bench.perfmodel.schedules import DEFAULT_SCHEDULE
@@ -71,10 +72,15 @@ def rank_rungs(setting: Scenario) -> Iterator[RankedMethod]:
         copies = CODEC_COSTS[SAME_CODEC[name]] if name in SAME_CODEC else (rung.encode, rung.decode)
         compressor = compressor_cost(channel, layout, *copies)
 
+        # `launch` groups this rung by host, and no other.
+        group = setting.cluster.gpus if name == "int8" else 1
+        if group > 1:
+            architecture = with_option(architecture, f"group={group}")
+
         # The first exchange is `allreduce:auto`, or the all-gather if payloads cannot be summed.
-        first, *others = exchanges(setting.cluster, compressor)
-        scatters = rung.scatters(workers)
-        exchange = next((other for other in others if scatters and other.text == SCATTER), first)
+        forms = [one for one in exchanges(setting.cluster, compressor) if one.group == group]
+        scattered = [one for one in forms if one.text.startswith(SCATTER)]
+        exchange = scattered[0] if scattered and rung.scatters(workers // group) else forms[0]
 
         periods = [synchronizations.parse(sync).period]
         modes = predict_methods(setting, exchange, compressor, schedule, periods)
@@ -82,6 +88,7 @@ def rank_rungs(setting: Scenario) -> Iterator[RankedMethod]:
             next(mode for mode in modes if mode.sync == sync),
             architecture=architecture,
             recipe="" if name == "int8" else name,
+            rung=name,
             measured_steps=_relative_steps(rung, layout, workers),
         )
         yield RankedMethod(method, method.seconds)

@@ -36,6 +36,12 @@ def guaranteed_steps(
     method: Method, workers: int, nodes: int, epsilon: float, noise: float
 ) -> StepCount:
     """Return the theorem that covers `method`, and the steps per worker to reach `epsilon`."""
+    if method.group > 1 and method.period > 1:
+        return NO_THEOREM  # the members' models differ, so a group is not one worker
+
+    # A group is one worker whose gradient is the mean of its members'.
+    workers //= method.group
+    noise /= method.group
     theorem = _theorem_and_symbols(method, workers, nodes)
     if theorem is None:
         return NO_THEOREM

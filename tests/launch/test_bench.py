@@ -45,7 +45,7 @@ USAGE = [
     (["verify", "--theory", "/nosuch.json"], 2, "/nosuch.json"),
     (["list"], 0, "gossip-consensus"),
     (["advise", "--model", "nosuch"], 2, "unknown model 'nosuch'"),
-    (["advise", "--stragglers", "slow"], 2, "slow"),
+    (["advise", "--stragglers", "slow:factor=0"], 2, "slow"),
     (["advise", "--model", "vgg16", "--nodes", "4", "--verbose"], 0, "hardware upgrade"),
     (["advise", "--model", "7B"], 2, "--compute 250ms"),
     (["advise", "--model", "7B", "--compute", "2s", "--network", "10Gb/s"], 0, "train.py"),

@@ -4,6 +4,6 @@ A method combines a synchronization, an architecture, a compressor and a schedul
 run, so a prediction for 131,072 workers is as quick as one for 8. `bench.perfmodel` predicts and
 ranks the methods.
 
-Reading order: changes.py (what-if analysis), advice.py (the result as data), answer.py (the short
-output), table.py (the details), published.py, accuracy.py, command.py.
+Reading order: changes.py (what-if analysis), advice.py (the result as data), caveats.py,
+answer.py (the short output), table.py (the details), published.py, accuracy.py, command.py.
 """

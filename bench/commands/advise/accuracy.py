@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 # The result of `prediction_errors`, stored to save its time. test_advise.py keeps the two equal.
 PREDICTION_ERRORS = {
     "the survey's all-reduce": (-0.0746, 0.6094),
-    "the survey's servers": (-0.3806, 2.0265),
+    "the survey's servers": (-0.3806, 0.9581),
     "Horovod": (-0.0691, 0.0652),
     "BytePS": (-0.5794, 0.1899),
 }

@@ -15,7 +15,7 @@ import numpy as np
 
 from bench.commands.advise.changes import Change, advised, breakeven, changes, sensitivity, upgrades
 from bench.perfmodel.collectives import allreduce_costs
-from bench.perfmodel.methods import IDENTITY, Candidate, Scenario
+from bench.perfmodel.methods import IDENTITY, Candidate, Scenario, exchanges, predict_methods
 from bench.perfmodel.ranking import (
     Goal,
     RankedMethod,
@@ -103,6 +103,16 @@ class Advice:
     def gain(self, row: RankedMethod) -> float:
         """Return how many times as fast as the baseline `row` reaches a loss, or the goal."""
         return self.baseline.seconds / (row.seconds if self.goal else time_to_loss(row))
+
+    @property
+    def half_precision_gain(self) -> float:
+        """How many times as fast the baseline's step is with half the bytes, and free casts."""
+        baseline = self.baseline.method
+        halved = replace(IDENTITY, ratio=0.5)
+        candidates = exchanges(self.setting.cluster, halved)
+        exchange = next(one for one in candidates if one.text == baseline.architecture)
+        method = next(predict_methods(self.setting, exchange, halved, baseline.schedule))
+        return baseline.seconds / method.seconds
 
     @cached_property
     def best_compressed(self) -> RankedMethod:

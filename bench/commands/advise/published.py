@@ -8,9 +8,9 @@ from collections.abc import Iterator
 import numpy as np
 
 from bench.commands.survey import results
-from bench.commands.survey.fit import INFINIBAND, MODELS, TCP_100G
+from bench.commands.survey.fit import INFINIBAND, MODELS, TCP_10G, TCP_100G
 from bench.commands.survey.results import PublishedResult
-from bench.commands.survey.table import calibration_table
+from bench.commands.survey.table import calibration_table, find_mislabelled
 from bench.perfmodel.cluster import GPU_GAMMA, Cluster, link_costs
 from bench.perfmodel.collectives import allreduce_costs
 from bench.perfmodel.methods import IDENTITY, Scenario, exchanges, predict_methods
@@ -28,7 +28,7 @@ SURVEY_SCHEDULES = {
     "ByteScheduler-A2A": "partitioned:4MB,credit=16MB",
     "ByteScheduler-PS": "partitioned:4MB,credit=16MB",
 }
-SURVEY_LINKS = {"10GbE-TCP": ("tcp", 10), TCP_100G: ("tcp", 100), INFINIBAND: ("infiniband", 100)}
+SURVEY_LINKS = {TCP_10G: ("tcp", 10), TCP_100G: ("tcp", 100), INFINIBAND: ("infiniband", 100)}
 
 
 def published_figures() -> list[PublishedResult]:
@@ -58,11 +58,15 @@ def _merged_schedule(model: Workload, cluster: Cluster) -> str:
 
 def _survey() -> Iterator[PublishedResult]:
     models = {title: workload(name) for title, name in MODELS.items()}
-    for row in calibration_table().values():
+    table = calibration_table()
+    mislabelled = find_mislabelled(table, TCP_10G, TCP_100G)
+
+    for row in table.values():
         if row.gpus == 1:  # these give the models' compute times
             continue
         model = models[row.model]
-        cluster = _cluster(*SURVEY_LINKS[row.network], row.gpus)
+        ran_on_10gbe = row.network == TCP_100G and (row.model, row.method) in mislabelled
+        cluster = _cluster(*SURVEY_LINKS[TCP_10G if ran_on_10gbe else row.network], row.gpus)
         servers = row.method.endswith("-PS")
         schedule = SURVEY_SCHEDULES.get(row.method) or _merged_schedule(model, cluster)
         predicted = row.gpus * row.batch / _step_seconds(model, cluster, schedule, servers)

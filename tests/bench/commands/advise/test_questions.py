@@ -10,9 +10,10 @@ import pytest
 from bench.cli import parse
 from bench.commands.advise.accuracy import describe
 from bench.commands.advise.advice import Advice
+from bench.commands.advise.caveats import PCIE_BANDWIDTH, caveats
 from bench.commands.advise.command import advise, scenario_of
 from bench.perfmodel.cluster import NETWORKS, bundled_clusters, is_file, named_network, read
-from bench.perfmodel.methods import SCATTER
+from bench.perfmodel.methods import IDENTITY, SCATTER
 from bench.perfmodel.models import MODELS, parameter_count, square_layers, workload
 from bench.perfmodel.ranking import Goal
 from bench.perfmodel.workload import Workload
@@ -85,6 +86,10 @@ def test_a_model_has_the_parameters_that_were_asked_for(text, count):
         ("--model 1,5B --compute 1", "unknown model"),
         ("--model 1e999 --compute 1", "such as 350M"),
         ("--compute 1 --stragglers slow:2", "make them equal"),
+        ("--stragglers slow:factor=0", "for example slow:worker=0,factor=4"),
+        ("--network nvlink --nodes 4", "link between nodes"),
+        ("--nodes 100000 --gpus 100000", "workers"),
+        ("--model missing.csv", "--model 350M"),
     ],
 )
 def test_an_unclear_question_gets_a_remedy(ask, question, message):
@@ -121,11 +126,11 @@ def test_a_file_gets_the_times_of_the_same_model_by_name(tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("cluster", ["bcube", "cloud-25gbe"])
-def test_a_method_has_one_time_in_any_spelling(cluster):
+@pytest.mark.parametrize(("cluster", "group"), [("bcube", ""), ("cloud-25gbe", ",group=8")])
+def test_a_method_has_one_time_in_any_spelling(cluster, group):
     times = step_times(setting_of("--model resnet50", cluster))
     for rung, other in (
-        ("auto / int8 / fused:25MB", f"{SCATTER} / ef+int8 / fused:25MB"),
+        (f"auto{group} / int8 / fused:25MB", f"{SCATTER}{group} / ef+int8 / fused:25MB"),
         ("auto / ef+after:2*powersgd:4 / fused:2MB", "allreduce:auto / ef+powersgd:4 / fused:2MB"),
     ):
         assert times[f"bsp / allreduce:{rung}"] == times[f"bsp / {other}"]
@@ -161,8 +166,8 @@ def test_a_rough_method_is_not_recommended_even_if_it_is_the_fastest():
 @pytest.mark.parametrize(
     ("question", "expected"),
     [
-        ("--model vgg16 --network 25gbe", "Only run and simulate gain from priority"),
-        ("--model 7B --compute 2s --network 100mbit --nodes 100", "extrapolated"),
+        ("--model 70B --compute 2s --network 25gbe --gpus 8", "needs 1,120.0 GB"),
+        ("--model 7B --compute 2s --network 100mbit --nodes 100", "unknown error"),
         ("--model vgg16 --network cloud-25gbe", "TCP is capped at 18 Gbit/s"),
         ("--model vgg16 --network 1e-5,1e-9,1e-10 --nodes 1", "on a CPU"),
     ],
@@ -172,4 +177,66 @@ def test_the_answer_is_short_and_starts_with_a_command(ask, question, expected):
     lines = text.splitlines()
     assert len(lines) <= 28  # a warning and --out add one each
     assert lines[1].startswith("  mpirun -np ")
-    assert expected in text
+    assert expected in " ".join(lines)
+
+
+@pytest.mark.slow
+def test_priority_and_servers_are_details(ask):
+    short = ask("--model vgg16 --network 25gbe")
+    verbose = ask("--model vgg16 --network 25gbe --verbose")
+    for text in "partitioned", "Only run and simulate gain from priority", "8 more hosts":
+        assert text in verbose
+        assert text not in short
+
+
+@pytest.mark.parametrize("text", ["slow", "Slow:factor=2", "lognormal:sigma=1", "intermittent"])
+def test_stragglers_without_a_time_keep_the_models(text):
+    for option, seconds in ("", workload("vgg16").seconds), ("--compute 2", 2):
+        setting = setting_of(f"--model vgg16 --stragglers {text} {option}", "bcube")
+        assert setting.stragglers.mean == setting.workload.seconds == seconds
+
+
+@pytest.mark.slow
+def test_interconnects_stand_for_presets(ask):
+    assert ask("--network NVLink --gpus 4") == ask("--network a100-roce --nodes 1 --gpus 4")
+    infiniband = ask("--model vgg16 --network infiniband")
+    assert "on ib100" in infiniband
+    assert "TCP may stop" not in infiniband
+    assert "TCP may stop" in ask("--model vgg16 --network 100Gb/s")
+
+
+@pytest.mark.slow
+def test_gpus_give_the_answer_of_a_cluster_file(ask, tmp_path):
+    settings = 'name = "10gbe"\nprotocol = "tcp"\ngbit = 10\ngpus = 6\nbus = "pcie4"'
+    (tmp_path / "ours.toml").write_text(settings)
+    typed = ask("--model vgg16 --nodes 3 --network 10gbe --gpus 6")
+    assert "mpirun -np 18 " in typed
+    assert typed == ask("--model vgg16 --nodes 3 --network ours.toml")
+
+
+def caveats_of(question, cluster):
+    setting = replace(setting_of(question, cluster), compressors=(IDENTITY,), advisable_only=True)
+    return "\n".join(caveats(Advice(setting)))
+
+
+def test_a_model_must_fit_with_the_buffers_of_its_method():
+    assert "48.0 GB, which does not fit" in caveats_of("--model 3B --compute 2", "cloud-25gbe")
+    assert "fit" not in caveats_of("--model 3B --compute 2", "a100-roce")
+    assert "with Adam and int8" in caveats_of("--model 3B --compute 3", "bcube")
+
+
+def test_the_cost_of_staging_is_the_estimate_of_launch():
+    from mpiddl.launch import staging
+
+    assert staging.PCIE_BANDWIDTH == PCIE_BANDWIDTH
+    question = "--model 1.3B --compute 0.35 --nodes 1"
+    assert "416 ms: at most 46%" in caveats_of(question, "a100-roce")
+    assert not caveats_of(f"{question} --gpus 1", "a100-roce")
+    assert "CUDA" not in caveats_of(f"{question} --device cpu", "a100-roce")
+
+
+def test_16_bit_gradients_are_named_where_they_gain():
+    waiting = "--model 1B --compute 1ms"
+    assert "gains 2.00x if it needs no more steps." in caveats_of(waiting, "bcube")
+    assert "hook first" in caveats_of(f"{waiting} --nodes 1", "v100-10gbe")
+    assert "16-bit" not in caveats_of("--model 1B --compute 100", "bcube")
