@@ -76,11 +76,18 @@ def intra_node_cost(cluster: Cluster) -> AffineCost:
     return ring_cost(cluster.gpus, cluster.intra_node)
 
 
-def group_cost(cluster: Cluster) -> AffineCost:
-    """Return the cost of reducing a node's vectors to its leader, and of a broadcast from it."""
+def tree_levels(ranks: int) -> int:
+    """Return the number of messages that the root of a binomial tree sends, or receives."""
+    return (ranks - 1).bit_length()
+
+
+def grouped_cost(cluster: Cluster, between_leaders: CostFunction) -> PipelinedCost:
+    """Return the cost of a dense reduce to each node's leader, their exchange, and a broadcast."""
     net = cluster.intra_node
-    levels = (cluster.gpus - 1).bit_length()
-    return AffineCost(2 * levels * net.alpha, levels * (2 * net.beta + net.gamma))
+    levels = tree_levels(cluster.gpus)
+    broadcast = AffineCost(levels * net.alpha, levels * net.beta)
+    additions = AffineCost(per_byte=levels * net.gamma)
+    return PipelinedCost((broadcast + additions, between_leaders, broadcast))
 
 
 def _halving_doubling(cluster: Cluster) -> AffineCost:

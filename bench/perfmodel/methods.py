@@ -46,7 +46,7 @@ from bench.perfmodel.collectives import (
     allreduce_costs,
     auto_cost,
     gossip_cost,
-    group_cost,
+    grouped_cost,
     intra_node_cost,
     scatter_cost,
     server_cost,
@@ -206,16 +206,18 @@ def exchanges(
 
 def _grouped_exchanges(cluster: Cluster, compressor: CompressorCost) -> Iterator[ExchangeCost]:
     """Yield the all-reduces in which each node is a group, and only its leader compresses."""
-    leaders = replace(cluster, gpus=1)
-    idle = group_cost(cluster)
-    busy = group_cost(replace(cluster, gpus_busy=True))
+    # A leader may use all NICs of its node, but reaches them through one PCIe slot.
+    link = replace(cluster.link, beta=cluster.link.beta / cluster.nics)
+    leaders = replace(cluster, link=link, gpus=1, nics=1)
+    busy_cluster = replace(cluster, gpus_busy=True)
+
     for exchange in exchanges(leaders, compressor):
         if exchange.architecture_name == "allreduce":
             yield replace(
                 exchange,
                 text=with_option(exchange.text, f"group={cluster.gpus}"),
-                idle_cost=PipelinedCost((idle, exchange.idle_cost)),
-                busy_cost=PipelinedCost((busy, exchange.busy_cost)),
+                idle_cost=grouped_cost(cluster, exchange.idle_cost),
+                busy_cost=grouped_cost(busy_cluster, exchange.busy_cost),
                 group=cluster.gpus,
             )
 

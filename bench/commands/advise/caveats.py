@@ -3,6 +3,7 @@
 from bench.commands.advise.advice import Advice
 from bench.output.numbers import seconds as duration
 from bench.perfmodel.cluster import CPU_GAMMA, GPU_GAMMA, Cluster
+from bench.perfmodel.collectives import tree_levels
 from bench.perfmodel.methods import IDENTITY
 from bench.perfmodel.ranking import MODEL_ERROR
 from bench.perfmodel.rungs import conditions_of
@@ -58,7 +59,9 @@ def _staging(advice: Advice) -> str:
         return ""
 
     # The estimate that `launch` prints: the GPU waits for one copy down and one up.
-    copying = 2 * workload.bytes / PCIE_BANDWIDTH / method.period
+    # A group's leader does so for each level of its tree.
+    copies = 2 * max(1, tree_levels(method.group))
+    copying = copies * workload.bytes / PCIE_BANDWIDTH / method.period
     if copying <= MODEL_ERROR * method.seconds:
         return ""
     efficiency = workload.seconds / max(workload.seconds + copying, method.seconds)

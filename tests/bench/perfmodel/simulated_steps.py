@@ -4,6 +4,7 @@ import warnings
 from dataclasses import replace
 from functools import partial
 from math import isqrt
+from unittest.mock import patch
 
 import numpy as np
 
@@ -12,6 +13,7 @@ from bench.perfmodel.cluster import Cluster
 from bench.perfmodel.methods import Scenario, candidate_compressors
 from bench.perfmodel.models import MODELS, workload
 from bench.perfmodel.workload import Layer
+from mpiddl.comm.fabric import ZERO_COST_NETWORK, Fabric
 from mpiddl.comm.simulated import Network, Simulator
 from mpiddl.stragglers import parse
 from mpiddl.train import Run, rank_program
@@ -43,12 +45,31 @@ def random_setting(rng):
     return Scenario(model, cluster, compressors, parse(workers, 0).model)
 
 
+class NodeFabric(Fabric):
+    """A network in which each rank has ports on its node's bus, and each node has one link."""
+
+    def __init__(self, cluster, size, *options):
+        super().__init__(size + cluster.nodes, *options)
+        self.cluster = cluster
+
+    def post(self, envelope, operation, network):
+        source, dest, tag, bucket = envelope
+        links = [self.cluster.workers + rank // self.cluster.gpus for rank in (source, dest)]
+        if links[0] != links[1]:
+            envelope = (*links, tag, f"{bucket}, {source} to {dest}")
+        elif network is not ZERO_COST_NETWORK:
+            network = self.cluster.intra_node
+        super().post(envelope, operation, network)
+
+
 def simulated_seconds(setting, method):
     """Return the workers' mean time per step after the warm-up."""
     model = setting.workload
     workers = setting.cluster.workers
     warm_up = WARM_UP_ROUNDS if method.period == 1 else 1
-    simulator = Simulator(workers + method.servers, setting.cluster.link)
+    fabric = partial(NodeFabric, setting.cluster) if setting.cluster.gpus > 1 else Fabric
+    with patch("mpiddl.comm.simulated.Fabric", fabric):
+        simulator = Simulator(workers + method.servers, setting.cluster.link, batched=False)
     problem = TimedQuadratic(workers, model.layout, lambda: simulator.now)
     job = Run(
         Variant.parse(f"{method.text} / sgd:0.01"),

@@ -236,7 +236,7 @@ def test_the_cost_of_staging_is_the_estimate_of_launch():
 
 
 def test_16_bit_gradients_are_named_where_they_gain():
-    waiting = "--model 1B --compute 1ms"
-    assert "gains 2.00x if it needs no more steps." in caveats_of(waiting, "bcube")
+    waiting = "--model 1B --compute 1ms"  # all but the latency is halved
+    assert "gains 1.99x if it needs no more steps." in caveats_of(waiting, "bcube")
     assert "hook first" in caveats_of(f"{waiting} --nodes 1", "v100-10gbe")
     assert "16-bit" not in caveats_of("--model 1B --compute 100", "bcube")

@@ -1,0 +1,63 @@
+"""The predicted steps of all-reduce in groups."""
+
+import random
+from dataclasses import replace
+
+import pytest
+
+from bench.commands.advise.answer import launch_variant
+from bench.perfmodel import collectives
+from bench.perfmodel.cluster import BUSES, Bus
+from bench.perfmodel.methods import ROUGH_ERROR, methods
+from bench.perfmodel.ranking import Goal, rank_methods
+from bench.perfmodel.rungs import rank_rungs
+from tests.bench.perfmodel.simulated_steps import random_setting, simulated_seconds
+
+
+@pytest.fixture
+def on_nodes(monkeypatch):
+    def setting_of(seed, nodes, gpus, bus_over_link=20):
+        setting = random_setting(random.Random(seed))
+        speed = bus_over_link * 1e-9 / setting.cluster.link.beta
+        monkeypatch.setitem(BUSES, "scaled", Bus(1e6, speed, "as slow as the scale model needs"))
+        cluster = replace(setting.cluster, nodes=nodes, gpus=gpus, bus="scaled")
+        return replace(setting, cluster=cluster)
+
+    return setting_of
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "seed", [0, 1, *(pytest.param(k, marks=pytest.mark.full) for k in range(2, 40))]
+)
+def test_a_grouped_step_takes_its_predicted_time(on_nodes, seed):
+    rng = random.Random(f"groups {seed}")
+    setting = on_nodes(seed, rng.randint(2, 4), rng.choice([2, 3, 4, 8]), 10 ** rng.uniform(0, 2))
+    grouped = [one for one in methods(setting) if one.group > 1 and one.period <= 4]
+    other = rng.choice([one for one in grouped if not one.rough])
+
+    for method in next(rank_rungs(setting)).method, other:
+        simulated = simulated_seconds(setting, method)
+        assert method.seconds == pytest.approx(simulated, rel=ROUGH_ERROR), method.text
+
+
+@pytest.mark.slow
+def test_a_model_without_the_messages_within_groups_is_noticed(on_nodes, monkeypatch):
+    setting = on_nodes(0, nodes=2, gpus=4, bus_over_link=1)
+    right = next(rank_rungs(setting)).method
+    monkeypatch.setattr(collectives, "tree_levels", lambda ranks: 0)
+    wrong = next(rank_rungs(setting)).method
+
+    simulated = pytest.approx(simulated_seconds(setting, right), rel=ROUGH_ERROR)
+    assert right.seconds == simulated
+    assert wrong.seconds != simulated
+
+
+def test_a_group_has_the_bound_of_one_worker_with_less_noise(on_nodes):
+    only = {("allreduce", "ef+sign")}
+    rows = rank_methods(on_nodes(0, nodes=3, gpus=4), Goal(0.01, noise=8), only)
+    single = rank_methods(on_nodes(0, nodes=3, gpus=1), Goal(0.01, noise=2), only)
+
+    grouped = {row.method.sync: row.steps for row in rows if row.method.group == 4}
+    assert grouped == {row.method.sync: row.steps for row in single if row.method.period == 1}
+    assert grouped.keys() == {"bsp", "ssp:1"}
