@@ -215,14 +215,14 @@ def _grouped_exchanges(cluster: Cluster, compressor: CompressorCost) -> Iterator
         if exchange.architecture_name == "allreduce":
             yield replace(
                 exchange,
-                text=with_option(exchange.text, f"group={cluster.gpus}"),
+                text=_with_option(exchange.text, f"group={cluster.gpus}"),
                 idle_cost=grouped_cost(cluster, exchange.idle_cost),
                 busy_cost=grouped_cost(busy_cluster, exchange.busy_cost),
                 group=cluster.gpus,
             )
 
 
-def with_option(architecture: str, option: str) -> str:
+def _with_option(architecture: str, option: str) -> str:
     """Return the text of `architecture` with one more option."""
     return f"{architecture}{',' if ':' in architecture else ':'}{option}"
 
@@ -427,7 +427,7 @@ def predict_methods(
         if sync == "asp" and exchange.architecture_name == "allreduce":
             if exchange.group > 1:  # a group waits for all its members, so it has no quorum
                 continue
-            architecture = with_option(architecture, "quorum=solo")
+            architecture = _with_option(architecture, "quorum=solo")
         yield Method(
             sync=sync,
             architecture=architecture,

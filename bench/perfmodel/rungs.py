@@ -22,7 +22,6 @@ from bench.perfmodel.methods import (
     compressor_cost,
     exchanges,
     predict_methods,
-    with_option,
 )
 from bench.perfmodel.ranking import RankedMethod, fastest_plain
 from bench.perfmodel.schedules import DEFAULT_SCHEDULE
@@ -56,6 +55,7 @@ def conditions_of(setting: Scenario) -> ladder.Conditions:
         copy_time=cluster.link.gamma,
         ranks_per_host=cluster.gpus,
         shapes=workload.layout.shapes,
+        group=cluster.gpus if cluster.nodes > 1 else 1,
     )
 
 
@@ -67,15 +67,12 @@ def rank_rungs(setting: Scenario) -> Iterator[RankedMethod]:
     layout = setting.workload.layout
     workers = setting.cluster.workers
     for name, rung in ladder.COMPRESSED.items():
-        sync, architecture, channel, *rest = rung.variant.split(" / ")
+        group = setting.cluster.gpus if name == ladder.GROUPED else 1
+        variant = ladder.in_groups(group) if group > 1 else rung.variant
+        sync, architecture, channel, *rest = variant.split(" / ")
         schedule = rest[0] if rest else DEFAULT_SCHEDULE
         copies = CODEC_COSTS[SAME_CODEC[name]] if name in SAME_CODEC else (rung.encode, rung.decode)
         compressor = compressor_cost(channel, layout, *copies)
-
-        # `launch` groups this rung by host, and no other.
-        group = setting.cluster.gpus if name == "int8" else 1
-        if group > 1:
-            architecture = with_option(architecture, f"group={group}")
 
         # The first exchange is `allreduce:auto`, or the all-gather if payloads cannot be summed.
         forms = [one for one in exchanges(setting.cluster, compressor) if one.group == group]

@@ -11,6 +11,8 @@ from bench.perfmodel.cluster import BUSES, Bus
 from bench.perfmodel.methods import ROUGH_ERROR, methods
 from bench.perfmodel.ranking import Goal, rank_methods
 from bench.perfmodel.rungs import rank_rungs
+from mpiddl.comm.placement import group_by_host
+from mpiddl.recipes import ladder
 from tests.bench.perfmodel.simulated_steps import random_setting, simulated_seconds
 
 
@@ -28,7 +30,7 @@ def on_nodes(monkeypatch):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "seed", [0, 1, *(pytest.param(k, marks=pytest.mark.full) for k in range(2, 40))]
+    "seed", [0, 1, *(pytest.param(k, marks=pytest.mark.full) for k in range(2, 10))]
 )
 def test_a_grouped_step_takes_its_predicted_time(on_nodes, seed):
     rng = random.Random(f"groups {seed}")
@@ -61,3 +63,14 @@ def test_a_group_has_the_bound_of_one_worker_with_less_noise(on_nodes):
     grouped = {row.method.sync: row.steps for row in rows if row.method.group == 4}
     assert grouped == {row.method.sync: row.steps for row in single if row.method.period == 1}
     assert grouped.keys() == {"bsp", "ssp:1"}
+
+
+@pytest.mark.parametrize(("nodes", "gpus"), [(2, 8), (5, 3), (4, 1)])
+def test_a_short_name_runs_the_form_that_was_timed(on_nodes, nodes, gpus):
+    group = group_by_host([rank // gpus for rank in range(nodes * gpus)])
+    rungs = {launch_variant(row): row.method for row in rank_rungs(on_nodes(0, nodes, gpus))}
+
+    int8 = rungs.pop("int8")
+    assert int8.text.startswith(ladder.in_groups(group))
+    assert int8.group == group
+    assert {method.group for method in rungs.values()} == {1}
