@@ -19,7 +19,7 @@ from math import isqrt
 
 import numpy as np
 
-from bench.perfmodel.cluster import Cluster
+from bench.perfmodel.cluster import BUSES, Cluster
 from bench.perfmodel.step import CostFunction
 from mpiddl.arrays import Array
 from mpiddl.comm.collectives.auto import RING_MIN_BYTES
@@ -181,6 +181,16 @@ def auto_cost(cluster: Cluster) -> CostFunction:
     ring = intra_node + ring_cost(cluster.nodes, cluster.inter_node)
     ring_from = RING_MIN_BYTES * cluster.workers
     return lambda size: np.where(size >= ring_from, ring(size), halving_doubling(size))
+
+
+def two_level_stages(cluster: Cluster, allreduce: CostFunction) -> PipelinedCost:
+    """Split a two-level `allreduce`, so that one bucket uses the bus and another the link."""
+    intra_node = intra_node_cost(cluster)
+    bus = intra_node
+    if not BUSES[cluster.bus].nvlink:  # each GPU's slice also leaves the node through its PCIe slot
+        slices = 2 * (cluster.nodes - 1) / cluster.workers
+        bus += AffineCost(per_byte=slices * cluster.intra_node.beta)
+    return PipelinedCost((bus, lambda size: allreduce(size) - intra_node(size)))
 
 
 def worker_link(cluster: Cluster) -> Network:

@@ -50,6 +50,7 @@ from bench.perfmodel.collectives import (
     intra_node_cost,
     scatter_cost,
     server_cost,
+    two_level_stages,
 )
 from bench.perfmodel.schedules import (
     candidate_schedules,
@@ -240,6 +241,11 @@ def _architecture_costs(cluster: Cluster, compressor: CompressorCost) -> dict[st
         costs = {
             f"allreduce:{name}": _summed(cost, compressor) for name, cost in algorithms.items()
         }
+        if nodes > 1 and cluster.gpus > 1 and not compressor.joint:
+            for name in algorithms.keys() - {"ring"}:  # the flat ring has one level
+                stages = two_level_stages(cluster, algorithms[name]).stages
+                summed = tuple(_summed(stage, compressor) for stage in stages)
+                costs[f"allreduce:{name}"] = PipelinedCost(summed)
     else:
         would_warn = ratio * cluster.workers > 2
         gather = "allreduce:reduce=gather" if would_warn else "allreduce"

@@ -55,6 +55,14 @@ def test_a_model_without_the_messages_within_groups_is_noticed(on_nodes, monkeyp
     assert wrong.seconds != simulated
 
 
+@pytest.mark.slow
+def test_the_dense_rival_also_uses_bus_and_link_at_once(on_nodes):
+    setting = on_nodes(2, nodes=2, gpus=4, bus_over_link=3)
+    dense = methods(setting, {("allreduce", "identity")})
+    method = next(one for one in dense if "torus" in one.text and one.schedule.endswith("KB"))
+    assert method.seconds == pytest.approx(simulated_seconds(setting, method), rel=ROUGH_ERROR)
+
+
 def test_a_group_has_the_bound_of_one_worker_with_less_noise(on_nodes):
     only = {("allreduce", "ef+sign")}
     rows = rank_methods(on_nodes(0, nodes=3, gpus=4), Goal(0.01, noise=8), only)
