@@ -67,6 +67,14 @@ MUTANTS = (
         file="architecture/scatter.py",
     ),
     _mutant(
+        "architecture/allreduce/group",
+        "a leader compresses its group's sum instead of the mean",
+        "v /= self.members.size",
+        "pass",
+        variant(architecture="allreduce:group=2", channel="qsgd:4"),
+        file="architecture/grouped.py",
+    ),
+    _mutant(
         "architecture/ps",
         "servers are counted as workers in the mean",
         "_average(decoded, len(sizes)",

@@ -25,6 +25,7 @@ from theory.curves.orders import ArrivalOrder, require
 
 SMALL_SIZES = (5, 8)  # on five workers, the exponential graph is not complete; a hypercube needs 8
 MAX_PERIOD = 2  # enough to tell steps from rounds
+MAX_GROUP = 2  # so that a small run has several groups
 STEP_SIZE = 0.01  # stable at every delay that these runs reach
 MIN_ROUNDS = 32
 ROUNDS_PER_PARTNER = 16  # a fair draw then misses a neighbour with a probability below exp(-16)
@@ -41,7 +42,10 @@ def small_run(run: Run) -> Run:
     architecture = run.variant.architecture
     if isinstance(architecture, AllReduce):  # a user's collective may fit no other size
         architecture = replace(
-            architecture, collective=AllReduce.collective, gather=AllReduce.gather
+            architecture,
+            collective=AllReduce.collective,
+            gather=AllReduce.gather,
+            group=min(architecture.group, MAX_GROUP),
         )
     plain = Variant.parse(f"{bound}period={period} / {architecture} / sgd:{STEP_SIZE}")
 

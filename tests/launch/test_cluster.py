@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import signal
 import subprocess
@@ -147,6 +148,29 @@ def on_two_hosts(source: str) -> str:
 @needs_hosts
 def test_two_hosts_communicate_over_their_link():
     assert "host1 1\nhost2 0\n" in on_two_hosts(CROSSING)
+
+
+@pytest.mark.slow
+@needs_hosts
+def test_the_bytes_between_hosts_match_the_kernels_counters(tmp_path):
+    out = tmp_path / "links.json"
+    links = ["links", "--only", "bytes", "--json", str(out)]
+    job = subprocess.run(
+        [sys.executable, "-m", "bench.cluster", "--hosts", "2", "--ranks", "2", *links],
+        cwd=ROOT,
+        env=environment(),
+        capture_output=True,
+        text=True,
+        timeout=HANG,
+        check=False,
+    )
+    assert job.returncode == 0, job.stdout + job.stderr
+    assert "more bytes between hosts" not in job.stderr
+
+    rows = json.loads(out.read_text())["measures"]
+    judged = {row["what"] for row in rows if row["unit"] == "% off formula"}
+    exchanges = "auto / identity", "auto / fp16", "auto,group=2 / fp16"
+    assert judged >= {f"bytes: allreduce:{text}" for text in exchanges}
 
 
 WAITS_IN_BACKWARD = """

@@ -46,8 +46,9 @@ def test_all_measurements_are_returned_on_rank_0(comm, monkeypatch):
         assert not any(found.values())
         return
     # no traffic leaves this machine, so the interface counter checks must fail
-    assert len(found["bytes"]) == len(counters.EXCHANGES)
-    assert all(one.median > 90 and not one.holds for one in found["bytes"])
+    judged = [one for one in found["bytes"] if one.limit is not None]
+    assert [one.unit for one in judged] == ["% off counters", "% off counters", "% off formula"]
+    assert all(one.median > 90 and not one.holds for one in judged)
     assert {one.label.partition(",")[0] for one in found["fixed"]} == {
         "the fastest",
         "ring",

@@ -24,6 +24,13 @@ Shapes: TypeAlias = tuple[tuple[int, ...], ...]
 SERVER_ARCHITECTURES = ("ps", "easgd", "dc_asgd", "staleness_aware")
 
 
+def group_means(values: Array, group: int) -> Array:
+    """Return the means (n / group, ...) of every `group` consecutive `values` (n, ...)."""
+    if group == 1:
+        return values
+    return values.reshape(-1, group, *values.shape[1:]).mean(axis=1)
+
+
 @dataclass(frozen=True)
 class Channel:
     """A compressor and its memory, one of `theory.curves.channels.MEMORIES`.
@@ -121,6 +128,16 @@ class Algorithm:
     sharded_buckets: tuple[int, ...] = ()  # reduce-scattered; their mean is compressed again
 
     @property
+    def group(self) -> int:
+        """The number of consecutive workers that average exactly before anything is compressed."""
+        return int(self.options.get("group", 1)) if self.architecture == "allreduce" else 1
+
+    @property
+    def senders(self) -> int:
+        """The number of updates that are compressed in a round: one for each group."""
+        return self.n // self.group
+
+    @property
     def has_servers(self) -> bool:
         """Whether parameter servers hold the model."""
         return self.architecture in SERVER_ARCHITECTURES
@@ -205,7 +222,7 @@ class Algorithm:
         """Return the workers' omega and delta in the worst block, where guaranteed."""
         sizes: set[int] = set()
         for block in self.blocks:
-            parts = self.n if block.bucket in self.sharded_buckets else 1
+            parts = self.senders if block.bucket in self.sharded_buckets else 1
             sizes.update(shard.size for shard in shards_of(block.size, parts))
 
         by_size = [self.uplink.constants(size) for size in sizes]

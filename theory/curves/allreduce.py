@@ -1,6 +1,6 @@
 """Reference update rules of the all-reduce architectures, run by `theory.curves.workers.Workers`.
 
-Notation  u_i: the update of worker i; C: the compressor; s: staleness;
+Notation  u_i: the update of worker i, or the mean one of group i; C: the compressor; s: staleness;
           outer: the optimizer of the mean; r: the model after the last averaging
 """
 
@@ -13,7 +13,7 @@ import numpy as np
 
 from theory.common import choices
 from theory.communication.shards import shards_of
-from theory.curves.algorithm import Array, Block
+from theory.curves.algorithm import Array, Block, group_means
 from theory.curves.channels import BatchedChannel
 from theory.curves.draws import StreamId
 from theory.curves.workers import ALL, UpdateRule, Workers
@@ -30,9 +30,9 @@ def adaptive_mean(messages: Array) -> Array:
 
 
 def make_averager(workers: Workers, block: Block) -> Callable[[Array], Array]:
-    """Return the map from updates (n, S, size) to mean_i C(u_i), or C(mean_i C(u_i)) by shards."""
+    """Return the map from u (senders, S, size) to mean_i C(u_i), or C(mean_i C(u_i)) by shards."""
     algorithm = workers.algorithm
-    n = workers.n
+    n = algorithm.senders
     draws = workers.draws
     is_adaptive = algorithm.outer.name == "adaptive"
     average = adaptive_mean if is_adaptive else partial(np.mean, axis=0)
@@ -73,6 +73,7 @@ def pipelined(workers: Workers, block: Block) -> UpdateRule:
 
     for t in range(workers.rounds):
         u = yield from workers.pop_update(block, ALL, t)
+        u = group_means(u, workers.algorithm.group)
         pending.append((mean(u), t))
         while len(pending) > (workers.algorithm.staleness if t + 1 < workers.rounds else 0):
             x = x - outer.step(*pending.popleft())

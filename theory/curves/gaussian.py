@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from theory.curves.algorithm import Algorithm, Array
+from theory.curves.algorithm import Algorithm, Array, group_means
 from theory.curves.channels import BatchedChannel
 from theory.curves.draws import Draws, StreamId
 from theory.curves.objective import LinearModel
@@ -58,6 +58,13 @@ class Affine(NamedTuple):
         """Return the mean of the k maps of one x."""
         mean, jacobian, noise = (part.mean(axis=0, keepdims=True) for part in self)
         return Affine(mean, jacobian, noise / len(self.mean))
+
+    def grouped(self, group: int) -> Affine:
+        """Return the means of every `group` consecutive maps of one x."""
+        # A part of length 1 is common to all maps.
+        parts = (part if len(part) == 1 else group_means(part, group) for part in self)
+        mean, jacobian, noise = parts
+        return Affine(mean, jacobian, noise / group)
 
 
 class Linearization:

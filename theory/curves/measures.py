@@ -42,10 +42,13 @@ class ErrorSamples(NamedTuple):
     constants: dict[str, float]
 
 
-def constants_at(model: LinearModel, x: Array) -> dict[str, float]:
-    """Return sigma2, G2 and zeta2 at the workers' models x (n or 1, S, d), in the worst run."""
-    gradients, variances = model.local_gradients(x)
-    at_mean = model.local_gradients(x.mean(axis=0, keepdims=True))[0]
+def constants_at(model: LinearModel, x: Array, group: int = 1) -> dict[str, float]:
+    """Return sigma2, G2 and zeta2 at the workers' models x (n or 1, S, d), in the worst run.
+
+    Every `group` consecutive workers count as one, whose gradient is the mean of theirs.
+    """
+    gradients, variances = model.group_gradients(x, group)
+    at_mean = model.group_gradients(x.mean(axis=0, keepdims=True), group)[0]
     return {
         "sigma2": float(variances.max()),
         "G2": float(((gradients**2).sum(axis=-1) + variances).mean(axis=0).max()),
@@ -125,7 +128,7 @@ def measure(
 
         def observe(t: int, x: Array, g: Array) -> None:
             if with_constants and t in constants_due:
-                constants.append(constants_at(model, x))
+                constants.append(constants_at(model, x, algorithm.group))
             if averaged and t in gradients_due:
                 visited[t] = virtual.copy() if experiment.quantity == "virtual" else x.mean(axis=0)
             if experiment.quantity.startswith("virtual"):

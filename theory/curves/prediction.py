@@ -32,7 +32,7 @@ def stable_step_size(algorithm: Algorithm, model: LinearModel) -> float:
     It is 1 / ((1 + delay) (L + (1 + omega / n) L_row / batch)): the inverse smoothness of a
     compressed stochastic gradient, shortened by a fixed delay.
     """
-    independent = 1 if algorithm.uplink.options.get("mask") == "shared" else algorithm.n
+    independent = 1 if algorithm.uplink.options.get("mask") == "shared" else algorithm.senders
     variance = 1 + algorithm.omega_delta().get("omega", 0.0) / independent
     if algorithm.sharded_buckets:  # the mean is compressed again
         variance *= 1 + algorithm.omega_delta().get("omega", 0.0)

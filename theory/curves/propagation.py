@@ -98,7 +98,7 @@ class Propagation:
         self.moments = moments
         self.linearization = linearization
         self.assign = self.moments.assign
-        self.mean = np.full((1, self.n), 1 / self.n)  # the factor that averages the workers
+        self.mean = np.full((1, algorithm.senders), 1 / algorithm.senders)  # averages the senders
         self.curve = _LossCurve(linearization, moments, points, order)
 
     def losses(self) -> Array:
@@ -156,11 +156,11 @@ class Propagation:
         up = self.algorithm.uplink
         x = moments.new(self.x0)
         pending = deque[slice]()
-        residuals = moments.new(count=self.n) if up.memory and not up.lossless else None
+        residuals = moments.new(count=algorithm.senders) if up.memory and not up.lossless else None
         self.curve.record(0, x)
 
         for t in range(len(self.steps)):
-            u = self._update(x, t)
+            u = self._update(x, t).grouped(algorithm.group)
             mean = moments.new()
             if residuals is None:
                 self.assign(mean, (self._compressed(u, x).averaged(), x))

@@ -74,7 +74,7 @@ class Workers:
         """Return the workers' channel for stream `number` of a block."""
         reference = np.zeros(block.size) if reference is None else reference
         stream = StreamId(block.bucket, number, block.shapes * (reference.size // block.size))
-        ranks = np.arange(self.n)
+        ranks = np.arange(self.algorithm.senders)
         return BatchedChannel(self.algorithm.uplink, stream, ranks, reference, self.draws)
 
     def pop_update(self, block: Block, index: Any, t: Any) -> Generator[None, None, Array]:

@@ -27,7 +27,7 @@ class BucketExchange:
     """
 
     def __init__(self, comm: MPICommunicator, text: str, update: Array, max_rounds: int) -> None:
-        variant = Variant.parse(f"bsp / {text} / whole / sgd:1>sgd:1")
+        self.variant = variant = Variant.parse(f"bsp / {text} / whole / sgd:1>sgd:1")
         layout = Layout(("x",), (update.shape,))
         (bucket,) = variant.schedule.plan(layout, update.itemsize).buckets
 

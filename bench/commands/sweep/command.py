@@ -26,7 +26,7 @@ from bench.harness.jobs import Execution, Job, Outcome
 from bench.harness.network import resolve_network
 from bench.harness.root import communicator, from_root, require_writable
 from bench.harness.runner import estimated_cost, simulate_job
-from bench.harness.variants import shared_spec_files
+from bench.harness.variants import group_notices, shared_spec_files
 from bench.output.console import Progress
 from bench.output.numbers import count
 from mpiddl.errors import ConfigurationError, Diverged, MpiddlError
@@ -220,6 +220,7 @@ def sweep(options: SweepOptions) -> None:
     with communicator() as comm, shared_spec_files(comm, options.variant_specs):
         gc.freeze()  # exclude existing objects from the collection after each job
         experiment = SweepExperiment(options, resolve_network(comm, options.network).network)
+        notices = group_notices(options.variant_specs)
         for factory in experiment.factories.values():
             check_problem(comm, factory.example)  # else a result would depend on who computes it
             del factory.example
@@ -258,6 +259,8 @@ def sweep(options: SweepOptions) -> None:
 
     summary = results.summarize(experiment, choice, runner.outcomes, machine)
     tables.show(console, summary)
+    for notice in notices:
+        console.print(notice, markup=False)
     with _report_write_errors(out):
         table_files = tables.save(out, summary)
         plot_files = plots.save(out, summary)

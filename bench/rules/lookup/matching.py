@@ -59,7 +59,7 @@ def matching_theorem(variant: Variant, workers: int) -> tuple[Theorem, dict[str,
         raise NoTheorem(SEVERAL_ORDERS)
 
     theorem = THEOREMS[name]
-    values: dict[str, float] = {"n": workers, "H": algorithm.period}
+    values: dict[str, float] = {"n": algorithm.senders, "H": algorithm.period}
     values |= {x: round(value, DIGITS) for x, value in specific.items()}
     _require_conditions(theorem, values | algorithm.omega_delta())
 

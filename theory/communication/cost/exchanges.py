@@ -82,6 +82,15 @@ def scatter_allgather(
     )
 
 
+def grouped(between_groups: NumericCost, n: int, group: int, b: int, w: int) -> NumericCost:
+    """Return the messages and bytes of n ranks in groups, given those of the groups' leaders.
+
+    Each edge of a group's tree carries a dense sum towards the leader, and the dense mean back.
+    """
+    messages = 2 * (n - n // group)
+    return total_cost(between_groups, NumericCost(messages, messages * b * w, 0.0))
+
+
 def cyclic_shifts(
     steps: Iterable[tuple[int, Sequence[int]]], ranks: int, latency: float, byte_time: float
 ) -> NumericCost:

@@ -10,7 +10,7 @@ import pytest
 from bench.commands.links import allreduce, overlap
 from bench.commands.links.advised import _candidates
 from bench.commands.links.allreduce import CASES, lower_bound, rank_groups
-from bench.commands.links.counters import parse_counters
+from bench.commands.links.counters import ENTRIES, compare_with_formula, parse_counters
 from bench.commands.links.hosts import Placement, find_placement
 from bench.commands.links.overlap import LAYERS, PHASE_SECONDS, layer_width, schedules
 from bench.harness.schedules.measuring import TimedRun
@@ -46,6 +46,24 @@ def test_other_placements_are_refused_with_a_remedy(hosts):
 
 def test_all_interfaces_but_the_loopback_are_counted():
     assert parse_counters(INTERFACES) == (2030, 23)
+
+
+@pytest.mark.parametrize(
+    ("text", "vectors", "holds"),
+    [
+        ("allreduce:auto / identity", 1.01, True),
+        ("allreduce:auto / identity", 0.9, False),
+        ("allreduce:auto / fp16", 4.69, True),
+        ("allreduce:auto / fp16", 0.5, False),
+        ("allreduce:auto,group=8 / fp16", 0.5, True),
+        ("allreduce:auto,group=8 / fp16", 4.69, False),
+    ],
+)
+def test_the_kernels_count_must_be_near_the_formula(text, vectors, holds):
+    variant = Variant.parse(f"bsp / {text}")
+    sent, deviation = compare_with_formula(text, variant, Placement(2, 8), vectors * 4 * ENTRIES)
+    assert sent.median == pytest.approx(vectors)
+    assert deviation.holds == holds
 
 
 def test_the_lower_bound_counts_the_traffic_of_a_host():

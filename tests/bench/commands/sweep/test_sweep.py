@@ -67,6 +67,13 @@ def test_an_interrupted_sweep_resumes_with_the_same_result(original, tmp_path):
     assert sweep(tmp_path) == (read(original), RUNS - 2)
 
 
+@pytest.mark.slow
+def test_groups_reuse_no_ungrouped_run_and_their_costs_get_a_notice(folder, capsys):
+    grouped = ["--problem", "digits_mlp", "--variant", "bsp / allreduce:group=2"]
+    assert sweep(folder, cases=grouped)[1] == RUNS // 2
+    assert "groups: bytes and simulated times" in capsys.readouterr().out
+
+
 def test_damaged_runs_are_repeated(original, folder, capsys):
     truncated, foreign, replaced, intact, *_ = folder.glob("runs/*.json")
     truncated.write_text(truncated.read_text()[:-20])

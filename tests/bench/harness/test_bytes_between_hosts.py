@@ -1,0 +1,73 @@
+"""The formula for the bytes between hosts, against the messages of simulated runs."""
+
+from fractions import Fraction
+
+import pytest
+
+import mpiddl
+from bench.harness.predict import bytes_between_hosts
+from bench.harness.timing_model import ConstantGradient
+from mpiddl.layout import Layout
+from theory.communication.cost.hosts import bytes_leaving_host
+
+ENTRIES = 720  # every number of senders below divides it, so that all shards are equal
+ENTRY_BYTES = 4
+
+pytestmark = pytest.mark.filterwarnings("ignore::mpiddl.TrafficWarning")
+
+
+def predicted(text, hosts, per_host):
+    return bytes_between_hosts(mpiddl.Variant.parse(text), ENTRIES, ENTRY_BYTES, hosts, per_host)
+
+
+def simulated(text, hosts, per_host):
+    model = ConstantGradient(hosts * per_host, Layout(("x",), ((ENTRIES,),)))
+    spans = []
+    mpiddl.simulate(mpiddl.Run(text, model, rounds=1, curve=False), trace=spans)
+    crossing = (span.bytes for span in spans if span.rank // per_host != span.peer // per_host)
+    return Fraction(sum(crossing), hosts)
+
+
+@pytest.mark.parametrize(
+    ("hosts", "per_host", "group"),
+    [(1, 4, 1), (3, 1, 1), (2, 3, 1), (3, 3, 1), (2, 3, 3), (3, 4, 2), (5, 2, 2)],
+)
+@pytest.mark.parametrize(
+    ("options", "compressor"),
+    [("auto", "fp16"), ("reduce=gather", "topk:0.1"), ("gather=ring,reduce=scatter", "sign")],
+)
+def test_compressed_bytes_are_exact(options, compressor, hosts, per_host, group):
+    text = f"bsp / allreduce:{options},group={group} / {compressor}"
+    assert simulated(text, hosts, per_host) == predicted(text, hosts, per_host)
+
+
+@pytest.mark.parametrize(("hosts", "per_host"), [(2, 4), (3, 3)])
+def test_dense_bytes_are_exact_only_if_hosts_sum_first(hosts, per_host):
+    formula = predicted("bsp / allreduce:auto", hosts, per_host)
+    assert simulated(f"bsp / allreduce:hierarchical:{per_host}", hosts, per_host) == formula
+    assert simulated("bsp / allreduce:ring", hosts, per_host) > formula
+
+
+def test_a_grouped_host_sends_what_one_rank_does():
+    one_rank = predicted("bsp / allreduce:auto / fp16", 8, 1)
+    assert predicted("bsp / allreduce:auto,group=4 / fp16", 8, 4) == one_rank
+    assert predicted("bsp / allreduce:auto / fp16", 8, 4) > 4 * one_rank
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "bsp / ps",
+        "bsp / allreduce:ring",
+        "asp / allreduce:auto,quorum=solo",
+        "bsp / allreduce:auto / ef+powersgd:2",
+        "bsp / allreduce:auto,group=8 / fp16",
+    ],
+)
+def test_other_exchanges_have_no_formula(text):
+    assert predicted(text, 2, 4) is None
+
+
+def test_groups_that_span_hosts_are_refused():
+    with pytest.raises(ValueError, match="whole groups"):
+        bytes_leaving_host("gather", 100, hosts=2, per_host=3, group=2)
