@@ -15,7 +15,7 @@ from mpiddl.comm.collectives import allreduces
 from mpiddl.compression import channel_types, compressors
 from mpiddl.compression.channels import split_channel
 from mpiddl.optim import optimizers
-from mpiddl.optim.rates import rate_factors
+from mpiddl.optim.rates import normalized_factor
 from mpiddl.registry import split_unquoted
 from mpiddl.schedule import schedules
 from mpiddl.schedule.sizes import normalized_size
@@ -143,5 +143,5 @@ def _option(name: str, value: str) -> str:
         return normalized_size(value)
     if name == "rate":
         base, *rest = value.split("@")
-        return "@".join([base.strip(), *map(rate_factors.normalized, rest)])
+        return "@".join([base.strip(), *map(normalized_factor, rest)])
     return value.lower()

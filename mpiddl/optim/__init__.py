@@ -22,8 +22,12 @@ The *inner* optimizer updates a worker's local model at every step. The *outer* 
 the aggregated update to the synchronized model once per communication round. S-SGD has only an
 outer optimizer, which applies the mean gradient. Local SGD, gossip and error feedback (`ef`, even
 under BSP) send model updates: the given optimizer is the inner one, and an outer SGD(1) applies the
-average unchanged. The outer optimizer gets a mean over the workers and steps of a round, so their
-numbers do not scale it. `quasi_global` and `one_bit_adam` act as both, with shared state.
+average unchanged. `quasi_global` and `one_bit_adam` act as both, with shared state.
+
+In a synchronous round, the outer optimizer gets one mean over the workers and steps, so their
+numbers do not scale it. A server under SSP or ASP instead applies each of the n workers' updates,
+divided by n. SGD then moves as far as under BSP, but an optimizer that ignores the gradient's
+scale, such as Adam, moves up to n times as far. So it does with a quorum.
 
 In formulas, g is the gradient `direction` and lr_t the step size `rate` at time t. Invalid options
 raise ConfigurationError.

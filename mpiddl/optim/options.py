@@ -21,6 +21,9 @@ class BaseOptimizerConfig(ComponentSpec):
     rate: float | Rate
 
     whole_layers: ClassVar[bool] = False  # whether layers must not be split across buckets
+    _remedies_by_option: ClassVar[dict[str, str]] = {  # for `Registry.parse`
+        "factor": "the factor of step follows a semicolon, as in 0.1@step:100;factor=0.9"
+    }
 
     def __post_init__(self) -> None:
         try:

@@ -4,6 +4,7 @@ A rate is a base step size multiplied by optional time-dependent factors:
 
     0.1                        constant
     0.1@warmup:20@cosine:200   warms up for 20 steps, reaches 0 at step 200
+    0.1@step:50;factor=0.9     is multiplied by 0.9 every 50 steps; the default factor is 0.1
 
 `decreasing_rate` builds 1 / (mu (t + a)), that is, `1/(mu a)@decay:a`. Optimizers do not know the
 number of workers n, so scaling the rate with n (Goyal et al. 2017) is up to the caller.
@@ -12,7 +13,7 @@ number of workers n, so scaling the rate with n (Goyal et al. 2017) is up to the
 |------------|---------------------------------|--------------------------------------------|
 | `sqrt`     | 1 / sqrt(t + 1)                 | Nemirovski et al. 2009, SIAM J. Optim.     |
 | `decay:A`  | A / (t + A)                     | Robbins & Monro 1951, Ann. Math. Stat.     |
-| `step:K`   | 0.1^floor(t / K)                | He et al. 2016, arXiv:1512.03385           |
+| `step:K`   | factor^floor(t / K)             | He et al. 2016, arXiv:1512.03385           |
 | `warmup:K` | (t + 1) / K, then 1             | Goyal et al. 2017, arXiv:1706.02677        |
 | `cosine:K` | (1 + cos(pi t / K)) / 2, then 0 | Loshchilov & Hutter 2017, arXiv:1608.03983 |
 
@@ -23,13 +24,13 @@ inner optimizer and communication rounds for the outer one.
 from __future__ import annotations
 
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from math import cos, isfinite, pi, prod, sqrt
 from typing import Any, Protocol
 
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import ComponentSpec, Registry, is_number
-from mpiddl.validation import check_integer
+from mpiddl.validation import check_integer, check_interval
 
 
 class Factor(Protocol):
@@ -83,11 +84,20 @@ class Decay(ComponentSpec):
 @rate_factors.register("step")
 @dataclass(frozen=True)
 class Step(_FactorWithLength):
-    """Divide the step size by 10 every `length` steps."""
+    """Multiply the step size by `factor` every `length` steps."""
+
+    factor: float = field(default=0.1, kw_only=True)
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        check_interval(self.factor, "(0, 1]", "step requires a factor", "step:100;factor=0.9")
+
+    def __str__(self) -> str:
+        return super().__str__().replace(",", ";")
 
     def at(self, t: int) -> float:
         """Return the factor at time `t`."""
-        return float(0.1 ** (t // self.length))
+        return float(self.factor ** (t // self.length))
 
 
 @rate_factors.register("warmup")
@@ -108,6 +118,20 @@ class Cosine(_FactorWithLength):
     def at(self, t: int) -> float:
         """Return the factor at time `t`."""
         return (1 + cos(pi * t / self.length)) / 2 if t < self.length else 0.0
+
+
+def _with_commas(text: str) -> str:
+    """Return a factor as the registry reads it.
+
+    Within a rate, a semicolon precedes the option of `step`: a comma starts one of the optimizer.
+    """
+    is_step = rate_factors.resolve(text.partition(":")[0]) == Step.name
+    return text.replace(";", ",") if is_step else text
+
+
+def normalized_factor(text: str) -> str:
+    """Return a factor of a rate in standard spelling."""
+    return rate_factors.normalized(_with_commas(text)).replace(",", ";")
 
 
 @dataclass(frozen=True)
@@ -132,7 +156,8 @@ class Rate:
         for kind in (float, int):  # an int prints as it was written
             with suppress(ValueError):
                 number = kind(base)
-        return cls(number, tuple(map(rate_factors.parse, rest)))  # type: ignore[arg-type]
+        factors = tuple(rate_factors.parse(_with_commas(factor)) for factor in rest)
+        return cls(number, factors)  # type: ignore[arg-type]
 
     def __call__(self, t: int) -> float:
         """Return the step size at time `t`."""

@@ -25,7 +25,7 @@ class SGD(WeightDecayConfig):
     """Plain SGD, with optional weight decay."""
 
     _is_plain_sgd = True  # see `is_plain_sgd`
-    _remedies_by_option = dict.fromkeys(  # for `Registry.parse`
+    _remedies_by_option = WeightDecayConfig._remedies_by_option | dict.fromkeys(
         ("momentum", "beta", "nesterov"),
         "for momentum, write momentum:0.1,beta=0.9, and add nesterov=yes for Nesterov's",
     )

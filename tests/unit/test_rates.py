@@ -20,6 +20,7 @@ from mpiddl.optim.rates import (
     rate_at,
     rate_factors,
 )
+from mpiddl.variant import Variant
 
 lengths = st.integers(1, 10**6)
 positive = st.floats(1e-300, 1e300)
@@ -135,3 +136,18 @@ def test_invalid_step_size_error_states_the_allowed_values(text, message):
 def test_decreasing_steps_need_a_strongly_convex_problem(mu, a):
     with pytest.raises(ConfigurationError, match="mu > 0"):
         decreasing_rate(mu, a)
+
+
+def test_step_takes_a_factor_beside_the_optimizers_options():
+    variant = Variant.parse("bsp / Momentum:2@Step:10; Factor=50%@warmup:2,beta=0.5")
+    assert str(variant).endswith("momentum:2@step:10;factor=0.5@warmup:2,beta=0.5")
+    assert Variant.parse(str(variant)) == variant
+    assert [variant.optimizers.outer.rate_at(t) for t in (9, 10, 29)] == [2, 1, 0.5]
+    assert str(Step(10)) == "step:10"
+
+
+@pytest.mark.parametrize("option", [";factor=0", ";factor=2", ";factor=nan", ",factor=0.5"])
+@pytest.mark.parametrize("name", ["sgd", "adam"])
+def test_a_wrong_factor_of_step_gets_an_example(name, option):
+    with pytest.raises(ConfigurationError, match="step:100;factor=0.9"):
+        Variant.parse(f"bsp / {name}:0.1@step:10{option}")
