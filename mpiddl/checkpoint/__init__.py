@@ -5,5 +5,6 @@ saves on all ranks and loading.py loads. settings.py decides which checkpoints f
 lock.py keeps other jobs out of its folder. signals.py turns termination signals into a request.
 `mpiddl.runtime.coordinator` first brings the ranks to a point at which no message is in flight.
 
-For another number of ranks: resize.py, with saved.py and channels.py.
+For another number of ranks: resize.py, with saved.py and channels.py. For the mean that
+`load_model` returns: worker_models.py.
 """

@@ -10,6 +10,7 @@ import numpy as np
 
 from mpiddl.arrays import Array
 from mpiddl.checkpoint import settings
+from mpiddl.checkpoint.folder import LOOP_KEY as LOOP_KEY
 from mpiddl.checkpoint.folder import MODEL_FILE, CheckpointFolder, DamagedCheckpoint
 from mpiddl.checkpoint.lock import lock
 from mpiddl.checkpoint.state import Encoder
@@ -19,15 +20,14 @@ from mpiddl.comm.engine import Task
 from mpiddl.core import Core
 from mpiddl.errors import CheckpointError
 
-LOOP_KEY = "owner"  # of the training loop's state in a rank's file
-
 
 class TrainingLoop(Protocol):
     """What a checkpoint needs from the caller of the core: `mpiddl.run` or a `Session`.
 
     A loaded state has two more entries: ``saved workers`` and ``saved variant``. A `Session`,
-    which continues after a failed load and on any number of ranks, has three more members:
+    which continues after a failed load and on any number of ranks, has four more members:
 
+    - `count_steps()` returns the steps that the worker has taken.
     - `snapshot()` returns a function that undoes a later `restore`.
     - `after_resize()` is called once `restore` and resize.py have set the state.
     - `stateless_buckets` is whether the buckets hold nothing that must be restored.

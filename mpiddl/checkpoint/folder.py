@@ -1,7 +1,7 @@
 """The files of a checkpoint, format 1.
 
     FOLDER/mpiddl-checkpoint.json         manifest: version, settings, size and SHA-256 of each file
-    FOLDER/mpiddl-state-N/model.npz       rank 0's model, one array per name
+    FOLDER/mpiddl-state-N/model.npz       the furthest worker's model, one array per name
     FOLDER/mpiddl-state-N/rank-R.npz      the state of rank R: a JSON tree and numbered arrays
 
 Each save fills a new state directory, which a file `unfinished` marks as such. That file becomes
@@ -21,7 +21,7 @@ import shutil
 import sys
 import zipfile
 from collections.abc import Iterable
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any, BinaryIO
 
@@ -30,10 +30,12 @@ import numpy as np
 from mpiddl.arrays import Array, on_host
 from mpiddl.errors import CheckpointError, ConfigurationError
 from mpiddl.system.symlinks import remove_link
+from mpiddl.validation import warn_at_users_line
 
 VERSION = 1
 MANIFEST = "mpiddl-checkpoint.json"
 MODEL_FILE = "model.npz"
+LOOP_KEY = "owner"  # of the training loop's state in a rank's file
 PREFIX = "mpiddl-state-"
 UNFINISHED = "unfinished"
 MARKER = f"mpiddl-job-{os.urandom(8).hex()}"  # the same for all trainers of this process
@@ -232,44 +234,90 @@ def has_checkpoint(folder: str | os.PathLike[str]) -> bool:
     return _visible(store.path / MANIFEST) or bool(store.completed())
 
 
-def load_model(folder: str | os.PathLike[str]) -> dict[str, Array]:
-    """Return the furthest worker's model in a checkpoint, as NumPy arrays by name.
+def load_model(folder: str | os.PathLike[str], *, mean: bool = False) -> dict[str, Array]:
+    """Return the model in a checkpoint, as NumPy arrays by name.
 
-    This needs neither MPI nor the other files of the checkpoint, and works while a job saves.
-    Raises CheckpointError if `folder` holds no intact model file.
+    This needs no MPI, and works while a job saves.
 
-    >>> with mpiddl.Trainer({"weight": np.ones(2)}, "bsp") as trainer:
+    >>> with mpiddl.Trainer({"weight": np.ones(2)}, "local:4") as trainer:
     ...     trainer.save("run2")
-    >>> mpiddl.load_model("run2")
+    >>> mpiddl.load_model("run2", mean=True)
     {'weight': array([1., 1.])}
+
+    Parameters
+    ----------
+    mean : bool
+        Whether to average the models of the workers that were still training, which needs their
+        files. Otherwise the result is the furthest worker's model, with a warning if the others
+        are found to differ; that needs only the model file.
+
+    Raises
+    ------
+    CheckpointError
+        If the needed files are missing or damaged, also in the earlier checkpoints that are kept.
     """
     store = CheckpointFolder(folder)
 
-    def candidates() -> list[int]:
+    def candidates() -> list[dict[str, Any]]:
         try:
-            serial = store.manifest()["serial"]
+            manifest = store.manifest()
         except CheckpointError as error:
-            if not store.serials():
+            if mean or not store.serials():
                 raise CheckpointError(str(error)) from None
-            return store.serials()[::-1]
-        return [serial, *(manifest["serial"] for manifest in store.fallbacks(serial))]
+            return [{"serial": serial} for serial in reversed(store.serials())]
+        return [manifest, *store.fallbacks(manifest["serial"])]
 
-    tried: list[int] = []
-    while (serials := candidates()) != tried:  # else no save has replaced them meanwhile
-        tried = serials
+    tried: list[dict[str, Any]] = []
+    while (manifests := candidates()) != tried:  # else no save has replaced them meanwhile
+        tried = manifests
         cause = ""
-        for serial in serials:
-            path = store.directory(serial) / MODEL_FILE
+        for manifest in manifests:
+            directory = store.directory(manifest["serial"])
             try:
-                with open(path, "rb") as file, np.load(file, allow_pickle=False) as archive:
-                    model = dict(archive)  # verifies the CRC of each array
-            except Exception as error:  # damage surfaces as any error of the zip and header parsers
-                cause = cause or f"{path} is missing or damaged ({error})"
+                model = _read_model(directory, manifest.get("settings"), mean)
+            except DamagedCheckpoint as error:
+                cause = cause or str(error)
                 continue
             if cause:
-                report_fallback(cause, path.parent)
+                report_fallback(cause, directory)
             return model
     raise CheckpointError(f"{cause}: restore it from a copy")
+
+
+def _read_model(directory: Path, settings: dict[str, Any] | None, mean: bool) -> dict[str, Array]:
+    """Return the result of `load_model` for one state directory."""
+    from mpiddl.checkpoint.worker_models import WorkerModels  # lazy: training never needs it
+
+    path = directory / MODEL_FILE
+    try:
+        with open(path, "rb") as file, np.load(file, allow_pickle=False) as archive:
+            model = dict(archive)  # verifies the CRC of each array
+    except Exception as error:  # damage surfaces as any error of the zip and header parsers
+        raise DamagedCheckpoint(f"{path} is missing or damaged ({error})") from None
+    if settings is None:
+        return model
+
+    try:
+        with ExitStack() as files:
+            workers = WorkerModels(directory, settings, LOOP_KEY, files)
+            if mean:
+                return workers.mean(model)
+            differ = workers.differ()
+    except CheckpointError:
+        raise
+    except Exception as error:
+        if not mean:
+            return model
+        raise DamagedCheckpoint(
+            f"mean=True needs each worker's file, but one in {directory} cannot be read ({error})"
+        ) from None
+
+    if differ:
+        warn_at_users_line(
+            f"the workers' models in {directory.parent} differ, and this is only one of them: "
+            "use mpiddl.load_model(folder, mean=True) for their mean"
+        )
+    return model
 
 
 def report_fallback(cause: str, directory: Path) -> None:

@@ -1,0 +1,148 @@
+"""Compare and average the workers' models in a checkpoint, without MPI or PyTorch.
+
+A rank's file holds its model as the flat vector `x`, or under PyTorch as parameters and buffers by
+name. Workers that had finished earlier are left out, since their models are outdated.
+
+Cost    a comparison reads only the checksums that the archives list; a mean reads one array at a
+        time
+"""
+
+import io
+import json
+import re
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any, NamedTuple
+from zlib import crc32
+
+import numpy as np
+from numpy.lib.npyio import NpzFile
+
+from mpiddl.arrays import Array
+from mpiddl.checkpoint import saved
+from mpiddl.checkpoint.saved import LazyArray
+from mpiddl.errors import CheckpointError
+
+FLAT_MODEL = "x"
+TENSOR_KEY = "torch.Tensor"  # see pytorch/state.py
+
+
+class StoredArray(NamedTuple):
+    """The array `name` of an open `archive`."""
+
+    archive: NpzFile
+    name: str
+
+    def read(self) -> Array:
+        """Return the array, after verifying its checksum."""
+        return self.archive[self.name]
+
+    def checksum(self) -> int:
+        """Return the checksum without reading the array."""
+        assert self.archive.zip
+        return self.archive.zip.getinfo(f"{self.name}.npy").CRC
+
+
+class _ModelDecoder(saved.LazyDecoder):
+    """Decodes arrays as `StoredArray`s, and skips random generators."""
+
+    def __init__(self, archive: NpzFile) -> None:
+        super().__init__(lambda index: archive[str(index)], np.zeros(0))
+        self.archive = archive
+
+    def decode(self, node: Any, current: Any = None, owner: Any = None) -> Any:
+        kind = node[0] if isinstance(node, list) else ""
+        if kind not in ("array", "device", *saved.GENERATORS):
+            return super().decode(node)
+        number, index = node[1]
+        value = None if kind in saved.GENERATORS else StoredArray(self.archive, str(index))
+        self._restored[number] = value
+        return value
+
+
+class WorkerModels:
+    """The models in a state `directory`, whose files stay open until `files` is closed.
+
+    `settings` are the manifest's, and `loop_key` names the training loop's state in a rank's file.
+    """
+
+    def __init__(
+        self, directory: Path, settings: dict[str, Any], loop_key: str, files: ExitStack
+    ) -> None:
+        # The variant is not parsed, since that needs the plugins and graph files of the job.
+        servers = re.search(r"[:,]servers=(\d+)", settings["variant"])
+        workers = settings["number of ranks"] - (int(servers[1]) if servers else 0)
+
+        self.states: list[dict[str, Any]] = []
+        for rank in range(workers):
+            file = files.enter_context(open(directory / f"rank-{rank}.npz", "rb"))
+            archive = files.enter_context(np.load(file, allow_pickle=False))
+            tree = json.loads(archive["tree"].tobytes())
+            state = _ModelDecoder(archive).decode(tree[loop_key])
+            if not _finished_earlier(rank, state):
+                self.states.append(state)
+
+    def differ(self) -> bool:
+        """Return whether the workers' parameters differ. Buffers may, even under DDP."""
+        first, *others = (
+            {name: array.checksum() for name, array in _arrays(state, "parameters").items()}
+            for state in self.states
+        )
+        return any(other != first for other in others)
+
+    def mean(self, model: dict[str, Array]) -> dict[str, Array]:
+        """Return the workers' mean, with the names and shapes of one worker's `model`."""
+        stored = [_arrays(state, "parameters", "buffers") for state in self.states]
+        if FLAT_MODEL not in self.states[0]:
+            return {name: _mean_tensor(name, own, stored) for name, own in model.items()}
+
+        ends = np.cumsum([layer.size for layer in model.values()])
+        parts = np.split(_mean(FLAT_MODEL, stored), ends[:-1])
+        pairs = zip(model.items(), parts, strict=True)
+        return {name: part.reshape(layer.shape) for (name, layer), part in pairs}
+
+
+def _finished_earlier(rank: int, state: dict[str, Any]) -> bool:
+    if "planned" not in state:
+        return bool(state.get("closed"))
+    _, *planned_rounds = state["planned"]  # of `mpiddl.run`
+    return bool(planned_rounds[rank] <= state["rounds"][rank] < max(state["rounds"]))
+
+
+def _arrays(state: dict[str, Any], *groups: str) -> dict[str, StoredArray]:
+    """Return a worker's flat model, or else its dense tensors in `groups`, by name."""
+    if FLAT_MODEL in state:
+        return {FLAT_MODEL: state[FLAT_MODEL]}
+    tensors = {name: entry[TENSOR_KEY] for group in groups for name, entry in state[group].items()}
+    return {name: array for name, array in tensors.items() if isinstance(array, StoredArray)}
+
+
+def _mean(name: str, stored: list[dict[str, StoredArray]]) -> Array:
+    return saved.mean([LazyArray(arrays[name].read) for arrays in stored if name in arrays])
+
+
+def _mean_tensor(name: str, own: Array, stored: list[dict[str, StoredArray]]) -> Array:
+    """Return the mean of the entry `name` of a state dict, which is `own` on one worker."""
+    if own.dtype.kind not in "fc" or name.endswith("_extra_state"):
+        return own  # such as a count of batches
+    if any(name in arrays for arrays in stored):
+        return _mean(name, stored)
+
+    # A tied weight is stored under its first name only, and a module may rename its entries.
+    checksum = _checksum(own)
+    aliases = {key for arrays in stored for key in arrays if arrays[key].checksum() == checksum}
+    means = [_mean(alias, stored) for alias in aliases]
+    if not means or any(_checksum(other) != _checksum(means[0]) for other in means[1:]):
+        raise CheckpointError(
+            f"cannot average {name!r}, which matches no single dense parameter or buffer of the "
+            "workers: omit mean=True for one worker's model, or load() the checkpoint on one rank, "
+            "which continues from the mean"
+        )
+    return means[0]
+
+
+def _checksum(array: Array) -> int:
+    """Return the checksum that `array` has in an archive."""
+    file = io.BytesIO()
+    np.save(file, array)
+    return crc32(file.getbuffer())
