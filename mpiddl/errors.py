@@ -30,7 +30,7 @@ class Timeout(MpiddlError, TimeoutError):
 
 
 class Deadlock(MpiddlError):
-    """Simulated ranks are blocked and none can make progress; lists their pending operations."""
+    """Ranks wait for each other, in a simulation or in your own loop; names what each waits in."""
 
 
 class Diverged(MpiddlError):

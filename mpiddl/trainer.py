@@ -65,6 +65,8 @@ class Trainer(Session):
         On all ranks, if an argument is invalid or differs between ranks.
     """
 
+    _finds_deadlocks = True
+
     @watched
     def __init__(
         self,
@@ -141,6 +143,8 @@ class Trainer(Session):
         ConfigurationError
             If the gradient does not match the parameters, or if a worker that this one needs has
             closed.
+        Deadlock
+            If such a worker waits for this one in another call, after fewer steps.
         Diverged
             If a worker's gradient or update is not finite.
         """
@@ -213,6 +217,12 @@ class Trainer(Session):
             self._params = dict(zip(self._params, layout.views(x), strict=True))
             self._user_params.update(self._params)
         self._break_cycles()
+
+    def _detach(self) -> None:
+        super()._detach()
+        for array in self._params.values():  # no pull will overwrite the user's writes now
+            if isinstance(array, np.ndarray):
+                array.flags.writeable = True
 
     def _break_cycles(self) -> None:
         """Drop what refers back to this trainer, so that its arrays go with its last reference.

@@ -109,6 +109,7 @@ class MPICommunicator(OutOfBand):
         if base == MPI.COMM_WORLD:
             require_own_launcher(base.size)
 
+        self._base = base  # the caller's, who may free it
         self._raw = duplicate(base)  # the mpi4py communicator that carries this object's messages
         super().__init__(duplicate(base))  # becomes `_out_of_band`
         require_same_version(self)
@@ -494,6 +495,27 @@ def members_of(comm: object) -> tuple[int, ...]:
         return world_ranks(comm._raw) if comm._raw else ()
     raw = MPI.COMM_WORLD if comm is None else comm
     return world_ranks(raw) if isinstance(raw, MPI.Intracomm) and raw else ()
+
+
+def prepare_object_reductions(ours: MPICommunicator, comm: object) -> None:
+    """Keep `reduce`, `allreduce`, `scan` and `exscan` of mpi4py from stopping other threads.
+
+    The first of them on a communicator duplicates it, and waits for all ranks with the GIL held
+    (https://github.com/mpi4py/mpi4py/issues/784). So make that call now, on the user's argument
+    `comm` and on COMM_WORLD if it has the same ranks. Collective on `ours`, a duplicate of `comm`.
+    """
+    given = comm._base if isinstance(comm, MPICommunicator) else comm
+    given = MPI.COMM_WORLD if given is None else given
+    # Another thread of the script may be using COMM_WORLD.
+    can_use_world = ours.size == MPI.COMM_WORLD.size and MPI.Is_thread_main()
+    world = MPI.COMM_WORLD if can_use_world and given != MPI.COMM_WORLD else MPI.COMM_NULL
+    candidates = [given, world]
+
+    # This waits for late ranks, within the set-up's timeout. A freed communicator is false.
+    usable = ours.allgather_short([bool(candidate) for candidate in candidates])
+    for index, candidate in enumerate(candidates):
+        if all(flags[index] for flags in usable):
+            cast(MPI.Intracomm, candidate).allreduce(0)
 
 
 def _machine(comm: MPI.Intracomm) -> MPI.Intracomm:

@@ -21,7 +21,7 @@ import numpy as np
 from mpiddl.arrays import Array, ceil_div
 from mpiddl.comm import Request
 from mpiddl.comm.memory import CACHE_LINE
-from mpiddl.comm.out_of_band import SPIN_POLLS, format_ranks
+from mpiddl.comm.out_of_band import SPIN_POLLS, format_ranks, while_blocked
 from mpiddl.comm.slots import Slots, Steps
 from mpiddl.comm.summation import RowSum
 from mpiddl.comm.transfers import yield_cpu
@@ -161,6 +161,8 @@ class Node:
                 return False
             polls -= 1
             yield_cpu()
+            if callback := while_blocked.get():
+                callback()
         return True
 
     def start(self, key: int, name: str, x: Array, steps: Callable[[], Steps]) -> Request:

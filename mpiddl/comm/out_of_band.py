@@ -34,6 +34,8 @@ MAX_INTERVAL = 0.05  # after waiting 20 times this long; many pollers would occu
 
 # During set-up, the `check` method of a watchdog.
 stall_check: ContextVar[Callable[..., None] | None] = ContextVar("stall_check", default=None)
+# Called between the polls of a blocking collective; see runtime/deadlock.py.
+while_blocked: ContextVar[Callable[[], None] | None] = ContextVar("while_blocked", default=None)
 
 
 def wait_with_backoff(request: Any, limit: float = inf) -> bool:
@@ -51,6 +53,8 @@ def wait_with_backoff(request: Any, limit: float = inf) -> bool:
             return False
         if check and limit == inf:
             check((), restart=interval < MAX_EARLY_INTERVAL)  # in the first polls of a wait
+        if callback := while_blocked.get():
+            callback()
 
         time.sleep(interval)
         interval = min(2 * interval, max(MAX_EARLY_INTERVAL, min(waited / 20, MAX_INTERVAL)))
@@ -63,6 +67,8 @@ def _spin_then_wait(request: Any) -> None:
         if request.Test():
             return
         yield_cpu()
+        if callback := while_blocked.get():
+            callback()
     wait_with_backoff(request)
 
 

@@ -35,6 +35,9 @@ class Watchdog:
     """
 
     while_waiting: Callable[[], None] | None = None  # called in every check
+    while_stalled: Callable[[float], None] | None = None  # gets the seconds since a task last ran
+    diagnosis = ""  # for the report: the ranks that seem to wait for each other
+    equal_steps_hint = ""  # for the report: how the user's MPI call can block despite equal steps
 
     def __init__(
         self,
@@ -55,6 +58,10 @@ class Watchdog:
         """Note that a task has run, and tell the ranks that have asked."""
         self._progressed = now = time.monotonic()
         self._poll(now)
+
+    def answer(self) -> None:
+        """Tell the ranks that have asked that this one waits in mpiddl, outside its engine."""
+        self._poll(time.monotonic())
 
     def _poll(self, now: float) -> None:
         if now < self._next_poll or not self.heartbeats:
@@ -94,6 +101,9 @@ class Watchdog:
                 self._requested = now
                 heartbeats.request()
 
+        if self.while_stalled:
+            self.while_stalled(now - self._progressed)
+
         waited = now - self.stall_start
         if waited >= self.timeout:
             raise Timeout(
@@ -106,10 +116,12 @@ class Watchdog:
             sys.stderr.flush()
 
     def _describe(self, tasks: Iterable[Request], waited: float) -> str:
-        waits = _format_list(sorted({str(task) for task in tasks if task.label != BACKGROUND}))
+        waits = format_list(sorted({str(task) for task in tasks if task.label != BACKGROUND}))
         text = f"rank {self.rank} has made no progress for {waited:.1f} s: {waits}"
         if not self.heartbeats:
             return text
+        if self.diagnosis:
+            return f"{text}. These ranks are waiting: {self.diagnosis}"
 
         silent = [
             f"rank {rank} on host {self.heartbeats.hosts[rank]}"
@@ -118,15 +130,17 @@ class Watchdog:
         ]
         if not silent:
             return f"{text}. All ranks are waiting"
-        return (
-            f"{text}. Held up by {_format_list(silent)} (frozen, or busy outside mpiddl). A rank "
+        report = (
+            f"{text}. Held up by {format_list(silent)} (frozen, or busy outside mpiddl). A rank "
             "that waits in your own MPI call, such as a barrier, blocks the workers that take more "
             "steps: take equally many steps before that call, or with a server, gossip or a quorum "
             "under ssp or asp, call mpiddl.allreduce(0.0) before it"
         )
+        return f"{report}. {self.equal_steps_hint}" if self.equal_steps_hint else report
 
 
-def _format_list(items: list[str]) -> str:
+def format_list(items: list[str]) -> str:
+    """Join `items` with semicolons, abbreviated after `MAX_LISTED`."""
     more = [f"and {len(items) - MAX_LISTED} more"] if len(items) > MAX_LISTED else []
     return "; ".join(items[:MAX_LISTED] + more)
 

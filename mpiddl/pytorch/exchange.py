@@ -608,6 +608,9 @@ class ModelExchange(Session):
     def _undelivered_share(self) -> float | None:
         return self.guard.undelivered.latest if self.guard else None
 
+    def _holds_signal(self) -> bool:
+        return handlers.are_pending()
+
     def _has_nan_weights(self) -> bool:
         return any(weights.isnan().any() for weights in self.flat.parameters)
 

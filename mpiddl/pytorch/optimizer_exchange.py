@@ -36,6 +36,8 @@ class OptimizerInterface(Interface, Protocol):
 class OptimizerExchange(ModelExchange):
     """The exchange behind `interface`; construction copies rank 0's state of the optimizer."""
 
+    _finds_deadlocks = True
+
     def __init__(
         self, interface: OptimizerInterface, broadcast_buffers: bool, **arguments: Any
     ) -> None:

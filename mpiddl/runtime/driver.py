@@ -30,6 +30,7 @@ class Driver:
         self.engine = engine
         self.error: BaseException | None = None
         self.wait_seconds = 0.0  # in `wait`, without the time in which it waits for a GPU
+        self.waits_in = ""  # the name of the task in `wait`
         self.lock = threading.RLock()
         self._thread: threading.Thread | None = None
         self._stopping = False
@@ -40,9 +41,18 @@ class Driver:
         """Run the engine until `task` completes and return its value."""
         with self.lock:  # the thread may hold it while it waits for a GPU
             start = time.perf_counter() - blocked_seconds()
-            value = self.call(lambda: self.engine.wait(task, name))
+            value = self.wait_untimed(task, name)
             self.wait_seconds += time.perf_counter() - blocked_seconds() - start
         return value
+
+    def wait_untimed(self, task: Task[T], name: str) -> T:
+        """Like `wait`, but without adding to `wait_seconds`."""
+        interrupted = self.waits_in  # by a signal handler
+        self.waits_in = name
+        try:
+            return self.call(self.engine.wait, task, name)
+        finally:
+            self.waits_in = interrupted
 
     def call(self, function: Callable[..., T], *arguments: Any) -> T:
         """Call a function that uses the engine or the communicator."""

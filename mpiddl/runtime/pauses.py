@@ -42,7 +42,7 @@ def paused(sessions: Iterable[Session], ranks: Collection[int], action: str) -> 
     for session, pause in pauses.items():
         driver = session._driver
         try:
-            driver.call(driver.engine.wait, _wait_for(pause), "a collective call")
+            driver.wait_untimed(_wait_for(pause), "a collective call")
         except MpiddlError as error:
             if error is not session._coordinator.failure:  # which the session's next call raises
                 raise

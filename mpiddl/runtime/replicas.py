@@ -56,6 +56,7 @@ class ReplicaCheck:
         exempt = core.variant.timing_dependent or architecture.shares_memory or core.comm.size == 1
         self.always_equal = architecture.global_mean and not exempt
         self.last_checked_step = 0
+        self.is_comparing = False  # after a step
         self.reported = False
         self.checks_at_close = True
 
@@ -67,7 +68,9 @@ class ReplicaCheck:
     def after_step(self, steps: int) -> Task[None]:
         """Warn if the replicas differ; collective."""
         self.last_checked_step = steps
+        self.is_comparing = True
         yield from self._warn(f"after step {steps}")
+        self.is_comparing = False
 
     def before_save(self) -> Task[None]:
         """Warn if the replicas differ; collective."""

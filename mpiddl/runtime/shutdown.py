@@ -87,8 +87,13 @@ def _close_all() -> None:
         except MpiddlError as error:
             if handled is not None:
                 traceback.print_exception(handled)
-            print(f"mpiddl: error: {error}", file=sys.stderr)
-            _abort(error)
+            end_job(error)
+
+
+def end_job(error: MpiddlError) -> None:
+    """Print `error`, and end the job if it has several ranks."""
+    sys.stderr.write(f"mpiddl: error: {error}\n")  # at once, so that ranks' lines do not mix
+    _abort(error)
 
 
 def _abort(error: BaseException) -> None:

@@ -1,0 +1,46 @@
+"""A script's collective calls between its steps, in the cases that end the job."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.launcher import launch, mpirun, timeouts_on_request
+
+pytestmark = [pytest.mark.slow, pytest.mark.skipif(mpirun() is None, reason="no mpirun")]
+
+FORGOTTEN_SERVER = """
+import numpy as np, mpiddl
+with mpiddl.Trainer(np.ones(4), "bsp / ps:servers=1") as trainer:
+    if trainer.is_worker:
+        trainer.step(trainer.params)
+        mpiddl.allreduce(0.0)
+"""
+
+# Rank 1 steps while rank 0 is in its first reduction on the world, and then holds the GIL.
+LATE_WORKER = """
+import ctypes, numpy as np, mpiddl
+from mpi4py import MPI
+world = MPI.COMM_WORLD
+with mpiddl.Trainer(np.ones(4), "asp / ps", world.Dup(), timeout=1) as trainer:
+    for _ in range(50 * trainer.rank):
+        trainer.step(trainer.params)
+    print(f"sum {world.allreduce(1)}", flush=True)
+    if trainer.rank == 0:
+        start_timeouts()
+        ctypes.PyDLL(None).sleep(600)  # holds the GIL, whatever the version of mpi4py
+    while True:
+        trainer.step(trainer.params)
+"""
+
+
+def test_a_deadlock_in_an_allreduce_ends_the_job():
+    job = launch(2, ["-c", FORGOTTEN_SERVER])
+    assert job.code == 1, job.all
+    assert "rank 0 in mpiddl.allreduce() after 1 steps; rank 1 in serve()" in job.err, job.all
+    assert "a communicator of the workers" in job.err, job.all
+
+
+def test_the_world_is_prepared_and_a_held_gil_is_explained(tmp_path):
+    job = launch(2, ["-c", timeouts_on_request(tmp_path) + LATE_WORKER])
+    assert "sum 2" in job.out, job.all
+    assert "call comm.allreduce(0) on that communicator" in job.err, job.all
