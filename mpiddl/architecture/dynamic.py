@@ -92,7 +92,7 @@ class Dynamic(ServerlessArchitecture):
         prepare(self.collective, context.comm)
         collectives = parse_allreduce(self.collective), allgathers[self.gather]
         mode = reduce_mode(self.reduce, self.collective)
-        watch_hosts(context, self.gather)
+        watch_hosts(context, self.gather, group=1, can_group=False)
         averager = Averager(context, *collectives, reduce=mode, warn=not self.reduce)
         return _Exchange(context, averager, self.threshold)
 

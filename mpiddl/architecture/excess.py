@@ -14,7 +14,7 @@ from math import isfinite
 from weakref import WeakKeyDictionary
 
 from mpiddl.architecture import ExchangeContext
-from mpiddl.architecture.scatter import uses_scatter
+from mpiddl.architecture.scatter import nested_compressors, uses_scatter
 from mpiddl.comm import placement
 from mpiddl.comm.engine import Engine
 
@@ -30,21 +30,29 @@ class TrafficWarning(UserWarning):
 
 
 class _HostTraffic:
-    """The bytes between hosts, from the payloads' sizes and the `hosts` of their senders."""
+    """The bytes between hosts, from the payloads' sizes and the `hosts` of their senders.
 
-    def __init__(self, hosts: Sequence[int], gather: str, remedy: str) -> None:
+    The first `warm_up` rounds are compressed less than all later ones, and are not judged.
+    """
+
+    def __init__(self, hosts: Sequence[int], gather: str, remedy: str, warm_up: int) -> None:
         self.gather_crossings = placement.allgather_crossings(hosts, gather)
         self.scatter_crossings = placement.scatter_crossings(hosts)
         self.dense_crossings = placement.dense_crossings(hosts)
         self.remedy = remedy
+        self.warm_up = warm_up
         self.sent_bytes = 0.0
 
     def count(self, gathered: int, scattered: int) -> None:
         self.sent_bytes += self.gather_crossings * gathered + self.scatter_crossings * scattered
 
-    def excess(self, vector_bytes: int) -> str:
-        """Return a finding with its remedy, if dense means of `vector_bytes` would send less."""
-        ratio = self.sent_bytes / (self.dense_crossings * vector_bytes)
+    def excess(self, rounds: int, model_bytes: float) -> str:
+        """End a round; return a finding with its remedy, if dense means would have sent less."""
+        if rounds <= self.warm_up:
+            self.sent_bytes = 0.0
+            return ""
+
+        ratio = self.sent_bytes / (self.dense_crossings * model_bytes * (rounds - self.warm_up))
         if ratio <= 1:
             return ""
         return (
@@ -77,11 +85,14 @@ class TrafficMonitor:
         if self.between_hosts:
             self.between_hosts.count(payloads, scattered)
 
-        dense = self.dense_bytes + 2 * self.omitted_bytes * (self.means // self.buckets)
+        rounds = self.means // self.buckets
+        dense = self.dense_bytes + 2 * self.omitted_bytes * rounds
         if self.warned or self.means % self.buckets or not dense:
             return
 
-        excess = self.between_hosts.excess(dense // 2) if self.between_hosts else ""
+        excess = ""
+        if self.between_hosts:
+            excess = self.between_hosts.excess(rounds, model_bytes=dense / (2 * rounds))
         if excess := excess or self._excess_of_gather(dense):
             self.warned = True
             warnings.warn(f"{self.subject} {excess}", TrafficWarning, stacklevel=1)
@@ -110,7 +121,7 @@ def note_omitted(engine: Engine, nbytes: int) -> None:
         _monitors[engine].omitted_bytes = nbytes
 
 
-def watch_hosts(context: ExchangeContext, gather: str, group: int = 1) -> None:
+def watch_hosts(context: ExchangeContext, gather: str, group: int, can_group: bool) -> None:
     """On rank 0, start the run's monitor, and warn if a group spans hosts; before `monitor_of`."""
     comm = context.comm
     if comm.rank or context.engine in _monitors:
@@ -131,7 +142,16 @@ def watch_hosts(context: ExchangeContext, gather: str, group: int = 1) -> None:
             stacklevel=1,
         )
     elif 1 < len(set(sending_hosts)) < len(sending_hosts):
-        monitor.between_hosts = _HostTraffic(sending_hosts, gather, _how_to_group(hosts))
+        remedy = _how_to_group(hosts)
+        if not can_group:
+            remedy += ", which needs allreduce without a quorum"
+        monitor.between_hosts = _HostTraffic(sending_hosts, gather, remedy, _warm_up(context))
+
+
+def _warm_up(context: ExchangeContext) -> int:
+    """Return the number of messages before the compressor reaches its last stage."""
+    compressors = nested_compressors(context.channel.compressor)
+    return sum(getattr(compressor, "stage_starts", [0])[-1] for compressor in compressors)
 
 
 def _how_to_group(hosts: Sequence[int]) -> str:
@@ -159,7 +179,7 @@ def monitor_of(context: ExchangeContext, warns_of_gather: bool = True) -> Traffi
     if not (warns_of_gather or monitor.between_hosts):
         return None
     monitor.warns_of_gather = warns_of_gather
-    monitor.buckets += 1
+    monitor.buckets = max(monitor.buckets, context.bucket.index + 1)  # a bucket may be reopened
 
     local = compressor.without_collectives
     if uses_scatter("auto", local, context.key.shapes, x.size, x.dtype, n):

@@ -18,7 +18,8 @@ class StagingNotice:
             cause="this MPI library is not CUDA-aware",
             what="a dense exchange",
             nbytes=nbytes,
-            remedy="use torchrun or a CUDA-aware MPI. Compressed variants copy only what they send",
+            remedy="use torchrun or a CUDA-aware MPI. Compressed variants copy only what they "
+            "send, but the messages within a group are dense",
         )
 
     def for_collective(self, name: str, nbytes: int) -> None:

@@ -7,6 +7,8 @@ from typing import Any
 from torch.optim import Optimizer
 
 from mpiddl.architecture.allreduce import group_size
+from mpiddl.comm.placement import group_by_host
+from mpiddl.launch.messages import notify
 from mpiddl.launch.session import LOAD, DDPSession, DeferredLoad
 from mpiddl.pytorch.saving.state_dicts import STATE_KEY
 from mpiddl.recipes import ladder
@@ -75,7 +77,20 @@ def apply_deferred_load(session: DDPSession) -> None:
         session.meet(LOAD)
         if move := _required_move(session, state_dict[STATE_KEY]):
             session.move_to(*move)
+            _report_stored_groups(session)
         load_into(session, optimizer, state_dict)
+
+
+def _report_stored_groups(session: DDPSession) -> None:
+    """Say so if a state dict keeps `session` from making each host a group."""
+    exchange = session.exchange
+    by_host = group_by_host(exchange.hosts)
+    if exchange.chooses_groups and group_size(session.core.variant.architecture) != by_host:
+        notify(
+            f"the run continues with {exchange.algorithm.text}, as the state dict says. For the "
+            f'form that suits these hosts, pass --variant "{ladder.in_groups(by_host)}"',
+            session.workers,
+        )
 
 
 class StateDictHooks:

@@ -110,13 +110,18 @@ class StepsFit(NamedTuple):
         return self.steps(workers, 1 / self.spread), self.steps(workers, self.spread)
 
     def describe(self, workers: int) -> str:
-        """Return the cost with its range, and say if it is extrapolated."""
+        """Return the cost with its range where that is known, and say if it is extrapolated."""
+        text = f"{self.steps(workers):.2f} times the steps"
+        if self.compression > MEASURED_COMPRESSION:
+            return (
+                f"{text}, extrapolated from smaller layers to {self.compression:.0f}-fold "
+                "compression with unknown error"
+            )
+
         low, high = self.interval(workers)
-        text = f"{self.steps(workers):.2f} times the steps (likely {low:.1f} to {high:.1f})"
+        text += f" (likely {low:.1f} to {high:.1f})"
         if workers > self.max_workers:
             text += f", extrapolated beyond the {self.max_workers} workers that were measured"
-        if self.compression > MEASURED_COMPRESSION:
-            text += f", extrapolated from smaller layers to {self.compression:.0f}-fold compression"
         return text
 
 

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass, replace
+
 import numpy as np
 import pytest
 
 import mpiddl
 from mpiddl.architecture import grouped
+from mpiddl.architecture.allreduce import AllReduce
 from mpiddl.comm import placement
-from mpiddl.comm.collectives import allgathers
+from mpiddl.comm.collectives import allgathers, allreduces
 from mpiddl.comm.simulated import Simulator
 from mpiddl.errors import CheckpointError, ConfigurationError, Diverged
 from mpiddl.problems import problem
@@ -99,7 +102,7 @@ def test_other_parts_and_sizes_equal_fewer_workers(template, group, groups):
 def test_other_random_streams_are_noticed(monkeypatch):
     def with_other_seed(context, group, correct=grouped.leader_context):
         context = correct(context, group)
-        return grouped.replace(context, key=context.key._replace(seed=1))
+        return replace(context, key=context.key._replace(seed=1))
 
     monkeypatch.setattr(grouped, "leader_context", with_other_seed)
     assert distance_to_fewer_workers("bsp / allreduce:group={} / qsgd:4") > 1e-3
@@ -203,6 +206,28 @@ def test_resizing_delivers_every_gradient_once(sync, reduce, tmp_path):
 def test_refusals(variant, message):
     with pytest.raises(ConfigurationError, match=message):
         mpiddl.simulate(job_of(variant))
+
+
+@pytest.mark.parametrize("value", [2, 3, "north"])
+def test_a_subclass_keeps_the_meaning_of_its_own_field(value):
+    @dataclass(frozen=True)
+    class Racks(AllReduce):
+        group: int | str = 2
+
+    plain = Variant.parse("bsp / allreduce / ef+sign")
+    own = replace(plain, architecture=Racks(group=value))
+    assert np.array_equal(*(mpiddl.simulate(job_of(one, 2))[0].x for one in (own, plain)))
+
+
+def test_a_collective_of_the_user_has_a_clock_and_uncounted_messages(monkeypatch):
+    def timed(comm, x, tag=0, ring=allreduces["ring"]):
+        began = comm.now()
+        yield comm.emulate_compute(1.0)
+        assert comm.now() > began
+        yield from ring(comm.uncounted(), x, tag)
+
+    monkeypatch.setitem(allreduces._components, "timed", timed)
+    assert distance_to_fewer_workers("bsp / allreduce:timed,group={}", shuffle=None) < ROUNDING
 
 
 def test_a_recipe_takes_the_option():

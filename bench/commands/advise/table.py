@@ -15,7 +15,7 @@ from bench.output.tables import plain_table
 from bench.perfmodel.methods import ROUGH_ERROR
 from bench.perfmodel.ranking import MODEL_ERROR, RankedMethod, fastest_plain
 from bench.perfmodel.rungs import conditions_of, time_to_loss
-from mpiddl.recipes.ladder import MEASURED_COMPRESSION, RUNGS, TOLERANCE
+from mpiddl.recipes.ladder import RUNGS, TOLERANCE
 from theory.common.tables import table_lines
 
 BY_BOUNDS = (
@@ -187,11 +187,6 @@ def describe_steps(advice: Advice, row: RankedMethod) -> str:
     conditions = conditions_of(advice.setting)
     fit = RUNGS[row.method.recipe].fit(conditions)
     assert fit  # a rung without one is never chosen
-    if fit.compression > MEASURED_COMPRESSION:
-        return (
-            f"{fit.steps(conditions.workers):.2f} times the steps, extrapolated from smaller "
-            f"layers to {fit.compression:.0f}-fold compression with unknown error"
-        )
     return fit.describe(conditions.workers)
 
 

@@ -32,6 +32,15 @@ class _Subgroup:
     def irecv(self, buf: Array, source: int, tag: int = 0) -> Request:
         return self._comm.irecv(buf, self._ranks[source], tag)
 
+    def emulate_compute(self, seconds: float, what: str = "computation") -> Request:
+        return self._comm.emulate_compute(seconds, what)
+
+    def now(self) -> float:
+        return self._comm.now()
+
+    def uncounted(self) -> Communicator:
+        return subgroup(self._comm.uncounted(), self._ranks)
+
     def confirm_exchange(self, peer: int, tag: int) -> Task[None]:
         if hasattr(self._comm, "confirm_exchange"):
             yield from self._comm.confirm_exchange(self._ranks[peer], tag)

@@ -77,7 +77,7 @@ def test_one_warning_comes_exactly_if_more_bytes_cross_between_hosts(place, form
         ("0101", "allreduce:group=2", "spans hosts.*place G consecutive ranks"),
         ("0123", "allreduce:group=2", "spans hosts.*omit"),
         ("0001", "allreduce", "between hosts.*place G consecutive ranks"),
-        ("0011", "dynamic:0", "between hosts.*group=2"),
+        ("0011", "dynamic:0", "between hosts.*group=2.*needs allreduce"),
         ("0000", "allreduce:group=2", ""),
         ("0123", "allreduce:auto", ""),
     ],
@@ -87,6 +87,13 @@ def test_the_remedy_fits_the_placement(place, hosts, architecture, expected):
     messages, _ = traffic_warnings(f"bsp / {architecture} / fp16")
     assert len(messages) == bool(expected)
     assert re.search(expected, "".join(messages))
+
+
+def test_a_warm_up_is_not_judged(place):
+    place("0011")
+    assert not traffic_warnings("bsp / allreduce:auto / ef+after:2*sign")[0]
+    (message,), _ = traffic_warnings("bsp / allreduce:auto / after:2*fp16")
+    assert "about 1.1 times" in message
 
 
 def test_a_run_equals_its_simulation():
@@ -142,12 +149,14 @@ def test_int8_groups_by_name_and_only_on_equal_hosts(place):
 
 @pytest.mark.parametrize("variant", ["int8", "auto:int8"])
 @pytest.mark.parametrize(("before", "after"), [("0011", "0000"), ("0000", "0011")])
-def test_a_state_resumes_in_the_form_in_which_it_was_saved(place, variant, before, after):
+def test_a_state_resumes_in_the_form_in_which_it_was_saved(place, capsys, variant, before, after):
     place(before)
     whole, _ = launched(variant)
     _, saved = launched(variant, stop=3)
     place(after)
     assert are_equal(launched(variant, start=3, saved=saved)[0], whole)
+    suitable = GROUPED if after == "0011" else UNGROUPED
+    assert f'pass --variant "{suitable}"' in WORLD.bcast(capsys.readouterr().err)
     assert not are_equal(launched(variant)[0], whole)
 
 
