@@ -14,7 +14,7 @@ import numpy as np
 from bench.harness.jobs import Job, Outcome
 from bench.harness.runner import simulate_job
 from bench.predictions.translate import algorithm_of
-from mpiddl.architecture.allreduce import AllReduce
+from mpiddl.architecture.allreduce import AllReduce, group_size
 from mpiddl.arrays import Array
 from mpiddl.comm.simulated import Network
 from mpiddl.problems import problem
@@ -42,11 +42,10 @@ def small_run(run: Run) -> Run:
     architecture = run.variant.architecture
     if isinstance(architecture, AllReduce):  # a user's collective may fit no other size
         architecture = replace(
-            architecture,
-            collective=AllReduce.collective,
-            gather=AllReduce.gather,
-            group=min(architecture.group, MAX_GROUP),
+            architecture, collective=AllReduce.collective, gather=AllReduce.gather
         )
+        if group_size(architecture) > MAX_GROUP:
+            architecture = replace(architecture, group=MAX_GROUP)
     plain = Variant.parse(f"{bound}period={period} / {architecture} / sgd:{STEP_SIZE}")
 
     def with_workers(workers: int) -> Run:
