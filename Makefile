@@ -113,7 +113,7 @@ cluster: $(READY)  ## run a bench command on an emulated cluster
 	@python -m bench.cluster --hosts $(HOSTS) --bandwidth $(BANDWIDTH) --ranks $(or $(NP),2) -- $(ARGS) \
 	    || test $$? = 77  # 77: skipped, with the reason printed
 
-test: check  ## check, then the quick tests: serial, simulated, under MPI
+test: $(READY)  ## the quick tests: serial, simulated, under MPI
 	$(PYTEST) -m "not slow" $(ARGS)
 
 test-slow: $(READY)  ## the tests that make test leaves out, with samples of their sweeps
@@ -145,7 +145,7 @@ gpu-check: $(READY)  ## compare CuPy with NumPy on a GPU; installs CuPy if there
 check: $(READY)  ## lint, format, types and import rules
 	@ruff check --quiet --output-format concise $(CODE)
 	@ruff format --quiet --check $(CODE)
-	@mypy --no-error-summary --num-workers 2
+	@mypy --no-error-summary
 	@python -m pytest -q tests/test_layers.py
 
 docs: $(READY)  ## build the manual as a searchable site in out/site; installs MkDocs

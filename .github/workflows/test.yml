@@ -20,6 +20,19 @@ jobs:
         with:
           python-version: "3.11"
       - run: make test
+      - run: make check
+
+  theory-and-bench:
+    runs-on: ubuntu-latest
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - run: bash .ci/run theory bench
 
   pytorch:
     runs-on: ubuntu-latest
