@@ -5,13 +5,18 @@ from __future__ import annotations
 import json
 import re
 
+from bench.harness.variants import DEFAULT_PROBLEMS
 from tests.launcher import launch
 
+# Only the rows use the device. The other tables run on the CPU, where tests/launch checks them.
 BENCH = """
 import atexit, runpy, sys
+from unittest.mock import patch
 from tests.cupy import emulator, mock_runtime
 report = lambda: f"GPU {mock_runtime._gpu()} ran {mock_runtime.counts['launch']} kernels\\n"
 atexit.register(lambda: sys.stderr.write(report()))
+patch("bench.commands.run.command.measure_laws").start()
+patch("bench.commands.run.bounds.command.check_bounds").start()
 runpy.run_module("mpiddl.bench", run_name="__main__")
 """
 
@@ -31,7 +36,7 @@ def check_bench(ranks, folder, *options):
 
 
 def test_quick_bench_holds(tmp_path):
-    check_bench(4, tmp_path)
+    check_bench(4, tmp_path, *(f"--problem={name}" for name in DEFAULT_PROBLEMS))
 
 
 def test_random_compressors_hold_and_replay_without_a_gpu(tmp_path):

@@ -12,6 +12,7 @@ from mpiddl.arrays import namespace
 from mpiddl.devices import common_device, cuda, device_of
 from mpiddl.errors import BufferMismatch, ConfigurationError
 from tests.fake_device import FakeDevice
+from tests.launcher import HANG
 
 
 @pytest.fixture
@@ -37,7 +38,7 @@ def test_nonarray_error_names_the_type(x):
 
 def test_cupy_is_imported_only_on_demand():
     program = "import sys, mpiddl.arrays, mpiddl.comm.engine; sys.exit('cupy' in sys.modules)"
-    assert subprocess.run([sys.executable, "-c", program], timeout=60).returncode == 0
+    assert subprocess.run([sys.executable, "-c", program], timeout=HANG).returncode == 0
 
 
 @pytest.mark.skipif("cupy" in sys.modules, reason="CuPy is here")

@@ -15,7 +15,7 @@ from unittest import mock
 import pytest
 
 from mpiddl._compat import accept_former_names, apply_patches
-from tests.launcher import ROOT, environment
+from tests.launcher import HANG, ROOT, environment
 
 FILES = {
     "__init__.py": """
@@ -110,7 +110,9 @@ def test_one_row_covers_a_package_and_its_submodules(core):
 def test_a_former_module_runs_as_a_program(folder, module: str, printed: str):
     env = environment() | {"PYTHONPATH": str(ROOT)}
     command = [sys.executable, "-m", f"sample.{module}", "x"]
-    done = subprocess.run(command, cwd=folder, env=env, capture_output=True, text=True, timeout=60)
+    done = subprocess.run(
+        command, cwd=folder, env=env, capture_output=True, text=True, timeout=HANG
+    )
     assert done.stdout.strip() == printed, done.stderr
 
 

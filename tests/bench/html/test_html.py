@@ -20,6 +20,7 @@ from bench.html.tables import all_figures, variants
 from bench.output.schema import RowRecord
 from mpiddl.errors import ConfigurationError
 from tests.bench.html import html_sample
+from tests.launcher import HANG
 
 pytestmark = pytest.mark.slow
 
@@ -326,7 +327,7 @@ def test_the_command_prints_one_error_line_and_exits_with_2(folder, content):
         (folder / "table.json").write_text(content)
     run = subprocess.run(
         [sys.executable, "-m", "mpiddl.bench", "report", str(folder)],
-        capture_output=True, text=True, timeout=60,
+        capture_output=True, text=True, timeout=HANG,
     )  # fmt: skip
     assert run.returncode == 2
     assert str(folder / "table.json") in run.stderr
@@ -337,7 +338,7 @@ def test_the_command_prints_one_error_line_and_exits_with_2(folder, content):
 def test_the_command_prints_the_path_of_the_page(folder):
     run = subprocess.run(
         [sys.executable, "-m", "mpiddl.bench", "report", str(folder)],
-        capture_output=True, text=True, timeout=120,
+        capture_output=True, text=True, timeout=HANG,
     )  # fmt: skip
     assert run.returncode == 0, run.stderr
     assert "report.html" in run.stdout

@@ -14,6 +14,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.launcher import HANG
+
 ROOT = Path(__file__).resolve().parents[3]
 RANK = "os.environ.get('PMI_RANK', os.environ.get('OMPI_COMM_WORLD_RANK', '0'))"
 SHOW = f"""
@@ -64,7 +66,7 @@ def on_terminal(*command: str, columns: int = 77, **more: str) -> bytes:
     except OSError:  # Linux raises EIO once all writers have closed
         pass
     os.close(ours)
-    assert process.wait(timeout=60) == 0, shown.decode()
+    assert process.wait(timeout=HANG) == 0, shown.decode()
     return shown
 
 
@@ -74,7 +76,7 @@ def in_pipe(*command: str, **more: str) -> bytes:
         stdin=subprocess.DEVNULL,
         capture_output=True,
         env=environment(**more),
-        timeout=60,
+        timeout=HANG,
         check=True,
     ).stdout
 
