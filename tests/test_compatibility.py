@@ -268,6 +268,7 @@ def test_a_lost_choice_is_reported_unless_its_flag_takes_any_text():
     assert lost_flags(released, ["--loss"]) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("variant", API["losses"])
 def test_training_reaches_the_recorded_loss(variant: str):
     def loss(seed: int) -> float:
@@ -356,6 +357,7 @@ def test_a_former_path_needs_its_row_in_the_table(monkeypatch):
         import_module("mpiddl.ledger")
 
 
+@pytest.mark.slow
 def test_former_paths_work_as_the_first_imports_of_a_program():
     done = python(
         "-c",

@@ -230,6 +230,7 @@ def test_the_state_dicts_of_a_launched_script_resume(options, samples, tmp_path)
     assert load(control / "error.json") > TOLERANCE
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sample", stored("state_dicts*"))
 def test_a_training_log_is_read_whole(sample, tmp_path):
     path = unpack(sample, tmp_path) / "log.csv"

@@ -45,6 +45,7 @@ print(json.dumps(subclass_results(seeds=1, with_torch=sys.argv[1] == "True")))
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", RULES)
 def test_a_rule_runs_as_its_plain_spelling(name):
     (result,) = results_of({name: RULES[name]}, rule_result).values()

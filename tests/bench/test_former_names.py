@@ -31,6 +31,7 @@ RELEASED_CLAIMS = """
 """.split()
 
 
+@pytest.mark.slow
 def test_a_claim_runs_with_the_released_names(simulated):
     jobs, runner = import_module("bench.jobs"), import_module("bench.pool")
     budget = ClaimBudget(ranks=1, seeds=1, seed=0)
@@ -71,6 +72,7 @@ def test_a_curve_is_stored_under_both_keys_and_read_from_either(simulated):
         assert curve.backend == curve.world == "simulator"
 
 
+@pytest.mark.slow
 def test_every_released_claim_is_listed_once_and_found_by_both_names():
     listed = [RENAMED_CLAIMS.get(name, name) for name in RELEASED_CLAIMS]
     assert len({*listed} & {*claims}) == len(RELEASED_CLAIMS)

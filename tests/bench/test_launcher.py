@@ -24,6 +24,7 @@ def start(folder: Path, *command: str, **variables: str) -> subprocess.Completed
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["bench", "theory"])
 @pytest.mark.parametrize("kind", ["module", "package"])
 def test_a_shadowing_module_is_named_and_not_run(tmp_path: Path, name: str, kind: str):
@@ -53,6 +54,7 @@ def test_a_module_of_the_project_may_have_one_of_our_former_names(tmp_path: Path
     assert start(tmp_path, "-m", "bench.console").stdout == "the project\n"
 
 
+@pytest.mark.slow
 def test_launch_without_an_mpi_library_prints_the_remedy(tmp_path: Path):
     (tmp_path / "mpi4py.py").write_text('raise RuntimeError("cannot load MPI library")')
     run = start(tmp_path, "-m", "mpiddl", "launch", "train.py")
@@ -95,6 +97,7 @@ def test_other_commands_report_a_missing_dependency(tmp_path: Path, module: str)
     assert run.stderr.count("\n") == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("variable", ["PMI_RANK", "OMPI_COMM_WORLD_RANK"])
 def test_only_rank_0_prints_the_error(tmp_path: Path, variable: str):
     file = str(ROOT / "mpiddl" / "bench.py")
@@ -119,6 +122,7 @@ def test_blas_defaults_to_one_thread_before_numpy_is_imported(tmp_path: Path):
     assert run.returncode == 0, run.stderr
 
 
+@pytest.mark.slow
 def test_mpich_single_copy_is_enabled_if_process_memory_is_readable(tmp_path: Path):
     show = (
         "import os, mpiddl.bench as launcher\n"
@@ -171,6 +175,7 @@ def test_serial_commands_run_in_a_slurm_step_without_mpi(tmp_path, arguments, co
     assert text in (run.stderr if code else run.stdout)
 
 
+@pytest.mark.slow
 def test_only_the_first_task_runs_a_serial_command(tmp_path):
     run = without_mpi(tmp_path, "trace bsp --json trace.json", **STEP | {"SLURM_PROCID": "1"})
     assert (run.returncode, run.stdout, run.stderr) == (0, "", "")
@@ -223,6 +228,7 @@ def test_a_plugin_under_which_mpi_aborts_is_announced(monkeypatch, version, vari
     assert ("srun --mpi=" in srun_warning()) == warns
 
 
+@pytest.mark.slow
 def test_running_out_of_memory_is_one_line(tmp_path):
     program = (
         "import bench.commands.listing, mpiddl.bench\n"

@@ -16,6 +16,7 @@ from bench.perfmodel.methods import methods
 from mpiddl.recipes import recipes
 
 
+@pytest.mark.slow
 def test_row_names_parse_back():
     lines = [*NAMED_VARIANTS.values(), *(str(recipes.parse(name)) for name in recipes)]
     for line in [*lines, "bsp / gossip:graphs/Ours.txt / identity / whole"]:

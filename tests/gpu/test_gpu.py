@@ -34,6 +34,7 @@ def test_compressor(gpu, text):
         checks.check_odd_offsets(gpu, text, dtype, exact=False)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("dtype", checks.DTYPES)
 @pytest.mark.parametrize("text", [*checks.COMPRESSORS, "clip*terngrad", "qsgd:1,bucket=1"])
 def test_compressor_on_extreme_values(gpu, text, dtype):

@@ -128,6 +128,7 @@ def test_a_failure_after_other_ranks_finished_is_reported(run_program):
     assert job.err.count("failed on rank 2 of 3") == 1, job.all
 
 
+@pytest.mark.slow
 def test_a_killed_rank_ends_the_job(run_program):
     job = run_program(main("if rank == 1: os.kill(os.getpid(), signal.SIGKILL)\ncomm.rendezvous()"))
     assert job.code not in (0, 1, 2), job.all
@@ -174,6 +175,7 @@ def test_a_mismatched_launcher_is_detected(run_program):
     assert "ran" not in job.out, job.all
 
 
+@pytest.mark.slow
 def test_one_process_needs_no_launcher(tmp_path):
     program = main("comm.require_equal('it', 1)\ncomm.close()\nprint(comm.size)")
     job = subprocess.run(

@@ -141,6 +141,7 @@ def test_slurms_shell_is_one_process_with_any_plugin(monkeypatch, terminal_task,
     assert launcher.size() == 4
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", ["{}", "timeout 600 {}", "setsid --wait {}", "{} & wait"])
 @pytest.mark.parametrize(("shell", "size"), [("sh", 4), ("bash", 4), ("sh -i", 1), ("bash -i", 1)])
 def test_only_an_interactive_shell_leaves_its_job(tmp_path, shell, size, command):

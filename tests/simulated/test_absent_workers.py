@@ -56,6 +56,7 @@ def test_the_others_reach_the_minimum(variant, absence):
     check_invariant(job(variant, absence), never_waits(variant))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("sync", "absence"), [("asp", "paused"), ("ssp:40", "finished")])
 def test_mixing_a_message_again_and_again_breaks_the_invariant(sync, absence, monkeypatch):
     run = job(f"{sync} / gossip:ring", absence)
@@ -88,6 +89,7 @@ def test_a_stored_order_mixes_what_it_names():
     assert replay_order_of(replayed[0].events) == stored
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cell", ["ps", "easgd:servers=1", "gossip:ring", "pairwise:path"])
 def test_a_replay_catches_up_only_if_its_run_did(cell, monkeypatch):
     run = replace(job(f"asp / {cell}", "finished"), rounds=8, rounds_per_worker=(3, 3, 8, 8))

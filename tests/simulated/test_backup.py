@@ -102,6 +102,7 @@ LINES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.sampled(pairs=True)
 @pytest.mark.parametrize("line", LINES)
 @pytest.mark.parametrize("n", [2, 3, 5])
@@ -289,6 +290,7 @@ def test_replay_reproduces_a_run_on_another_network(line, ends):
 # ------------------------------------------------------------------------------- limiting cases
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("servers", ["servers=1,", "", "servers=2,"])
 def test_one_local_step_is_bitwise_identical_to_bsp(servers):
     one, other = (

@@ -54,6 +54,7 @@ def test_batched_sums_times_and_traffic_match_point_to_point(name, size, b, dtyp
     assert any(each.sent.messages for each in one) == (size > 1)
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("n", [5, 33])
 @pytest.mark.parametrize(
@@ -108,6 +109,7 @@ def test_mismatched_vectors_are_rejected():
         Simulator(2, NETWORK, batched=True).run(task)
 
 
+@pytest.mark.slow
 def test_large_runs_are_repeatable():
     run = Run(
         Variant.parse("bsp / allreduce / identity / whole / sgd:0.1"),

@@ -40,6 +40,7 @@ def most_pending_sends(variant, rounds, monkeypatch):
     return max(counts)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("variant", VARIANTS)
 def test_pending_sends_are_bounded(variant, monkeypatch):
     monkeypatch.setattr(stale_gossip, "SEND_BYTES", 0)  # as for a large model
@@ -52,6 +53,7 @@ def test_a_small_model_may_queue_more_but_not_without_bound(monkeypatch):
     assert most_pending_sends(VARIANTS[0], 50, monkeypatch) == 2 * 20
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("workers", "model_seconds"), [(2, 3), (4, 1), (5, 4)])
 def test_a_slow_link_does_not_make_the_mixed_models_old(workers, model_seconds, monkeypatch):
     objective = problem("nc", workers)

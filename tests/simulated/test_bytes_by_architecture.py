@@ -156,6 +156,7 @@ def run(line, n):
     return (result.curve["messages"][-1], result.curve["bytes"][-1]), result.events
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("line", TOTALS)
 @pytest.mark.parametrize("n", [2, 3, 5, 8])

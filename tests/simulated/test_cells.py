@@ -77,6 +77,7 @@ def orders():
             yield n, seed
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("line", SYNCHRONOUS)
 def test_synchronous_runs_are_independent_of_delivery_order(line):
     expected = {n: [result.x for result in simulate(job(line, n))] for n in WORKERS}
@@ -129,6 +130,7 @@ def test_one_worker_is_serial_sgd(line):
         assert np.allclose(found, x, rtol=0, atol=1e-14)
 
 
+@pytest.mark.slow
 @pytest.mark.sampled(pairs=True)
 @pytest.mark.parametrize("n", [1, 2, 3, 5, 8])
 @pytest.mark.parametrize("architecture", ["allreduce", "ps", "ps:servers=1", "gossip:ring"])
@@ -142,6 +144,7 @@ def test_period_one_and_staleness_zero_equal_bsp(sync, architecture, n):
             assert np.allclose(result.x, same.x, rtol=0, atol=1e-14)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("line", ASYNCHRONOUS)
 def test_virtual_time_is_reproducible(line):
     one, other = (simulate(job(line, 5, compute=pace(3)), NETWORK) for _ in range(2))

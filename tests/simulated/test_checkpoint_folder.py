@@ -195,6 +195,7 @@ def test_a_run_resumes_with_another_step_size_unless_it_is_finished(tmp_path, ca
         checkpointed(job, tmp_path)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("files_only", [False, True])
 @pytest.mark.parametrize("keep", [1, 3])
 def test_saving_among_links_leaves_their_targets(files_only, keep, tmp_path, monkeypatch):

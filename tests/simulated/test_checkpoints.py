@@ -80,6 +80,7 @@ DETERMINISTIC = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("variant", DETERMINISTIC)
 def test_resumed_run_is_bitwise_identical(variant, tmp_path):
     job = job_of(variant)
@@ -118,6 +119,7 @@ def test_a_forgotten_residual_is_noticed(tmp_path, monkeypatch):
     assert not np.array_equal(resumed(job, tmp_path)[0].x, simulate(job)[0].x)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("variant", ["ssp:2", "bsp / ps:servers=1"])
 def test_a_finished_run_continues_with_more_rounds(variant, tmp_path):
     job = job_of(variant, eval_every=1)
@@ -294,6 +296,7 @@ DAMAGE = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("message", DAMAGE)
 def test_a_damaged_checkpoint_is_refused_and_its_model_still_loads(message, tmp_path, monkeypatch):
     monkeypatch.setattr(mpiddl.runtime.snapshots, "MAX_MEMORY_BYTES", 0)

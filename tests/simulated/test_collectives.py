@@ -100,6 +100,7 @@ def test_every_all_reduce_is_tested():
     assert set(allreduces) == {*NAMES, "auto", "native"}
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("dtype", [np.float32, np.float64])
 @pytest.mark.parametrize("n", RANKS)
@@ -293,6 +294,7 @@ def test_conflicting_tree_edges_are_detected():
 # ------------------------------------------------------------------------- the order of sums
 
 
+@pytest.mark.slow
 @given(st.data())
 def test_splitting_the_vector_preserves_the_result_bitwise(data):
     name = data.draw(st.sampled_from(ANYWHERE))
@@ -542,6 +544,7 @@ def test_cost_of_barrier(n):
     assert cost(world) == predicted(BARRIER, n, 0, 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("n", RANKS)
 def test_barrier_waits_for_all_ranks(n):
     for late in range(n):

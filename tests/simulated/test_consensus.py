@@ -78,6 +78,7 @@ def last_models(variant, workers, timing):
     return problem.last_read
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("timing", TIMINGS)
 @pytest.mark.parametrize("workers", [2, 3])
 @pytest.mark.parametrize("variant", KEEP_THE_MEAN + MOVE_THE_MEAN)

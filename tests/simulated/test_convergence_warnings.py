@@ -81,6 +81,7 @@ def test_a_users_compressor_is_judged_by_its_bound_and_is_not_run():
     assert _typical_error(TopK(0.25), 100) < 0.5
 
 
+@pytest.mark.slow
 def test_gossip_that_warns_fails_and_learns_with_the_advised_gamma():
     objective = problem("digits", workers=3)
 

@@ -41,6 +41,7 @@ CASES = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize(("graph", "more", "plan", "gamma"), CASES)
 @pytest.mark.parametrize("n", SIZES)

@@ -78,6 +78,7 @@ def remote_pushes(run):
     return sum(end for _, end in parts), sum((part.stop - part.start) * end for part, end in parts)
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("line", ASYNCHRONOUS)
 @pytest.mark.parametrize("early", [False, True])

@@ -40,6 +40,7 @@ def test_allgather_stays_on_the_device(name):
 SHAPES = (5, 5), (12,)
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("name", COMPRESSORS)
 @pytest.mark.parametrize("dtype", [np.float32, np.float64])

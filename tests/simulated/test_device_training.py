@@ -36,6 +36,7 @@ CHANNELS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("line", LINES)
 @pytest.mark.parametrize("dtype", [np.float32, np.float64])

@@ -103,6 +103,7 @@ def test_downlink_difference_compression_is_double_squeeze(method, code):
     assert not np.allclose(models(forgetful, problem, 30), x, rtol=0, atol=1e-3)
 
 
+@pytest.mark.slow
 @pytest.mark.sampled(most=6)
 @pytest.mark.parametrize("line", LINES)
 @pytest.mark.parametrize("n", [1, 3])

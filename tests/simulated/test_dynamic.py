@@ -64,6 +64,7 @@ COMPRESSORS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("compression", COMPRESSORS)
 @pytest.mark.parametrize("plan", ["whole", "layerwise"])
@@ -122,6 +123,7 @@ def test_cost_matches_the_number_of_synchronizations(compression, collective, n)
     assert curve["seconds"][-1] == pytest.approx(run.rounds * 2.0**-12 + cost.time, rel=1e-12)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("sync", "threshold"), [("bsp", 0.05), ("local:3", 0.3)])
 def test_consensus_distance_stays_below_the_threshold(sync, threshold):
     run = job(f"{sync} / dynamic:{threshold}", 5, 40)

@@ -41,6 +41,7 @@ CASES = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("options", CASES, ids=lambda options: case(**options))
 @pytest.mark.parametrize("n", SIZES)

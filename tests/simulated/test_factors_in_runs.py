@@ -44,6 +44,7 @@ def paper(objective, clocks, rank, remember=True):
     return x
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("n", [1, 2, 3, 5])
 @pytest.mark.parametrize("compression", ["ef+powersgd:2", "powersgd:2"])

@@ -45,6 +45,7 @@ def irregular_time(worker, step):
 # --------------------------------------------------------------------------------- uneven shards
 
 
+@pytest.mark.slow
 @pytest.mark.sampled(most=12)
 @pytest.mark.parametrize("rows", UNEVEN)
 @pytest.mark.parametrize("cell", [*LATE, *TOGETHER])
@@ -89,6 +90,7 @@ def delayed(made, steps, late, gradient):
     return x - sum(under_way)
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("rows", UNEVEN)
 @pytest.mark.parametrize("cell", EXACT)
@@ -171,6 +173,7 @@ AVERAGED = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("plan", ["whole", "layerwise"])
 @pytest.mark.parametrize("cell", AVERAGED)
@@ -191,6 +194,7 @@ def test_models_are_equal_after_every_average(cell, plan):
     assert max(step for _, step in watched.seen) == sync.start(9) - 1  # no step is left over
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cell", [cell for cell in LATE if "quorum" in cell])
 def test_after_the_last_eager_round_all_models_are_equal(cell):
     for seed in range(5):
@@ -313,6 +317,7 @@ def computations(trace, rank):
     return list(zip(starts, [one.end for one in spans if one.label == "backward 0"], strict=True))
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("architecture", BOUNDED)
 @pytest.mark.parametrize("s", [0, 1, 3])
@@ -331,6 +336,7 @@ def test_fast_worker_resumes_exactly_at_the_staleness_bound(architecture, s):
             assert slow[clock - s - 1][1] <= fast[clock][0] < slow[clock - s - 1][1] + 5e-3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cell", [cell for cell in LATE if cell.startswith("asp")])
 def test_asynchronous_worker_is_not_delayed_by_a_straggler(cell):
     trace, made = [], problem("nc", 3, seed=1, d=6)
@@ -342,6 +348,7 @@ def test_asynchronous_worker_is_not_delayed_by_a_straggler(cell):
     assert np.isclose(computations(trace, 2)[-1][1], 0.1 * steps, rtol=0.01)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "cell", [cell for cell in LATE if "/ allreduce:" in cell or "/ a" not in cell]
 )
@@ -450,6 +457,7 @@ def test_models_do_not_depend_on_the_number_of_servers(n):
                 assert np.array_equal(one[worker].x, other[worker].x)
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("servers", [2, 3, 5])
 @pytest.mark.parametrize("name", ["ps", "easgd", "dc_asgd", "staleness_aware"])

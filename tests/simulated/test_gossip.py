@@ -74,6 +74,7 @@ CASES = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("options", CASES, ids=lambda options: case(**options))
 @pytest.mark.parametrize("n", SIZES)
@@ -96,6 +97,7 @@ def test_gossip_matches_the_recursion(options, n):
     assert str(Variant.parse(line)) == line
 
 
+@pytest.mark.slow
 def test_comparison_detects_wrong_order_gamma_and_references():
     problem, w = problems["nc"](5, seed=5, zeta2=0.5), find_topology("ring").matrix(5)
     options = {"code": CODES["topk:0.2"], "gamma": 0.2, "refer": True}

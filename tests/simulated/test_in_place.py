@@ -49,6 +49,7 @@ def models(cores):
     return [on_host(core.replica.x).tobytes() for core in cores]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "text",
     [
@@ -83,6 +84,7 @@ def test_neither_views_nor_blocks_change_a_bit(text, monkeypatch):
     assert models(train(text, in_place=True)) == expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "copies"),
     [
@@ -106,6 +108,7 @@ def test_the_copies_of_the_model_that_a_worker_keeps(text, copies):
     assert copies <= held / WORKERS / cores[0].replica.x.nbytes < copies + scratch_blocks
 
 
+@pytest.mark.slow
 @np.errstate(all="ignore")
 @pytest.mark.parametrize("text", ["bsp / ps", "local:2 / gossip:ring"])
 @pytest.mark.parametrize(

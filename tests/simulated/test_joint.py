@@ -127,6 +127,7 @@ def test_large_entries_that_cancel_are_not_selected(method):
     assert np.allclose([line.residual[0] for line in lines], [9e6, -9e6])
 
 
+@pytest.mark.slow
 def test_single_leader_selection_is_best_on_heterogeneous_data():
     objective, loss = problem("het", 2, 0, sigma2=0.0, zeta2=10.0), {}
     for method in ("topk", "gtopk", "oktopk", "scalecom"):
@@ -143,6 +144,7 @@ def test_short_vectors(method, b):
     assert not compress_jointly(f"{method}:1", np.zeros((3, 4, b)))[0].any()
 
 
+@pytest.mark.slow
 @pytest.mark.sampled(pairs=True)
 @every_compressor
 @pytest.mark.parametrize("memory", ["ef", "diff"])

@@ -59,6 +59,7 @@ def test_one_worker_is_serial_sgd(line):
             assert np.allclose(models(variant, problem, clocks), bsp(problem, 1, 20), atol=1e-14)
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @every_line
 @pytest.mark.parametrize("value", [np.nan, np.inf])
@@ -90,6 +91,7 @@ def test_device_run_is_bitwise_identical_to_host_run(line, dtype):
         assert np.array_equal(one.x, other.x.get())
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @every_line
 @pytest.mark.parametrize("n", [1, 2, 3, 5, 8])
@@ -136,6 +138,7 @@ def test_time_varying_neighbours_decode_consistently(channel, arch):
     assert np.abs(x - x.mean(axis=0)).max() > 1e-3
 
 
+@pytest.mark.slow
 @every_line
 def test_consensus_with_zero_gradients_is_a_fixed_point(line):
     problem = problems["nc"](4, seed=0, sigma2=0.0, radius=0.0, layers=2)

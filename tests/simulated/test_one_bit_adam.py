@@ -62,6 +62,7 @@ def frozen(objective, warmup, clocks, period, gam=0.02, beta1=0.9, beta2=0.999, 
     return x
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("period", [1, 4])
 @pytest.mark.parametrize("warmup", [1, 20])

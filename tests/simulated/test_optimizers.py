@@ -58,6 +58,7 @@ def test_fused_buckets_are_fewer_than_layers(objective):
     assert counts[2:] == [2, 1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("placement", ["none>{}", "{}>sgd:1"])
 @every_rule
 def test_all_workers_of_a_synchronous_run_agree(rule, placement, objective):
@@ -89,6 +90,7 @@ def test_inner_momentum_is_per_worker(objective):
     assert np.allclose(models(line, objective), x, rtol=0, atol=1e-12)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("optimizer_spec", "alike"),
     [("sgd:{}>sgd:1", [1]), ("none>sgd:{}", [1, 2, 3, 4])],
@@ -117,6 +119,7 @@ def test_layerwise_optimizers_reject_split_layers(rule, optimizer_spec, objectiv
     Variant.parse(f"bsp / allreduce / identity / {PIECES} / adam:0.1").check(objective, 3)
 
 
+@pytest.mark.slow
 @every_rule
 def test_adaptive_optimizers_reduce_the_loss(rule, objective):
     x = models(f"bsp / allreduce / identity / whole / {rule}", objective, 60)[0]
@@ -138,6 +141,7 @@ def joined(name, workers, **options):
 CLIPPED = "bsp / {} / identity / whole / clipped:0.5,norm=0.3"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("whom", ["allreduce", "ps:servers=1"])
 def test_clipping_the_mean_matches_one_worker_with_all_samples(whom):
     line = CLIPPED.format(whom)

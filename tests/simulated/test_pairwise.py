@@ -152,6 +152,7 @@ def check_events(event_log, run):
     return max(delays)
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @every_line
 @pytest.mark.parametrize("n", [1, 2, 4, 8])
@@ -225,6 +226,7 @@ def test_one_worker_is_serial_sgd_without_messages(line):
     assert result.curve["messages"][-1] == result.curve["bytes"][-1] == 0
 
 
+@pytest.mark.slow
 @every_line
 def test_replay_reproduces_a_run_on_another_network(line):
     run = job(line, 4, 12, rounds_per_worker=early(4, 12))
@@ -282,6 +284,7 @@ def test_replay_order_of_another_seed_is_rejected():
         simulate(other)
 
 
+@pytest.mark.slow
 @pytest.mark.sampled(pairs=True)
 @pytest.mark.parametrize("channel", ["identity", "fp16"])
 @pytest.mark.parametrize("graph", ["ring", "star"])
@@ -297,6 +300,7 @@ def test_non_finite_value_stops_all_ranks(channel, graph, value):
     assert not np.isfinite(error.value.result.curve["loss"][-1])
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("error")
 @every_line
 def test_zero_gradients_leave_the_model_unchanged(line):

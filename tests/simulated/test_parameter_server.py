@@ -56,6 +56,7 @@ def holdings(sizes, servers):
         yield held
 
 
+@pytest.mark.slow
 @given(st.lists(st.integers(1, 40), min_size=1, max_size=9), st.integers(1, 12))
 def test_shards_are_a_balanced_partition(sizes, servers):
     total = np.zeros(servers, int)
@@ -91,6 +92,7 @@ def test_layer_slices_of_a_shard():
     assert intersect(layers, slice(5, 6)) == (slice(0, 1),)
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("servers", [1, 2, 3, 5, 20])
 @pytest.mark.parametrize("plan", ["whole", "layerwise"])
@@ -118,6 +120,7 @@ SYNCHRONOUS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("n", [1, 2, 3, 5, 8])
 @pytest.mark.parametrize("servers", ["ps", "ps:servers=1", "ps:servers=3", "ps:servers=40"])
@@ -150,6 +153,7 @@ def test_one_server_matches_compressed_allreduce(compression):
     assert np.array_equal(ours, theirs)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("servers", ["ps", "ps:servers=1", "ps:servers=2"])
 @pytest.mark.parametrize("sync", ["bsp", "asp", "ssp:2", "local:1"])
 def test_one_worker_is_bitwise_identical_to_serial_sgd(servers, sync):
@@ -204,6 +208,7 @@ def from_event_log(run, event_log):
     return x
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sync", ["asp", "ssp:1", "ssp:3"])
 @pytest.mark.parametrize("n", [2, 4])
 def test_gradient_delays_match_the_event_log(sync, n):
@@ -303,6 +308,7 @@ def test_references_start_at_the_initial_model(down):
     assert all(np.array_equal(one.x, start) for one in simulate(still)[:4])
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("sync", ["bsp", "local:2", "ssp:1", "asp"])
 @pytest.mark.parametrize("servers", ["ps", "ps:servers=2"])
@@ -409,6 +415,7 @@ def test_traffic_matches_the_cost_model(n, servers, sync):
         assert curve["bytes"].tolist() == [3 * cost.bytes * clock for clock in range(13)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("n", "servers"), [(1, None), (2, None), (4, None), (12, None), (4, 1), (4, 2), (6, 3)]
 )

@@ -40,6 +40,7 @@ def recursion(problem, w, steps, averaged):
     return x
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("sync", WHEN)
 @pytest.mark.parametrize("n", SIZES)
@@ -68,6 +69,7 @@ def test_comparison_detects_an_extra_round():
     assert not np.allclose(found, recursion(problem, w, steps, post_local), rtol=0, atol=1e-4)
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("placement", ["sgd:0.125>sgd:1", "none>sgd:0.125"])
 @pytest.mark.parametrize("other", ["local:1", "post_local:1,after=3", "growing:1,every=2"])

@@ -35,6 +35,7 @@ def job(line, n, clocks=3, rule="sgd:0.1", **options):
     return Run(Variant.parse(f"{line} / {rule}"), made, clocks, **options)
 
 
+@pytest.mark.slow
 @pytest.mark.sampled(most=1)
 @pytest.mark.parametrize("n", [1, 2, 3, 5])
 def test_uncompressed_result_is_independent_of_the_schedule(n):
@@ -50,6 +51,7 @@ def test_uncompressed_result_is_independent_of_the_schedule(n):
                 assert np.array_equal(one.x, other.x), (where, plan)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("plan", PLANS)
 def test_empty_layer_has_no_effect(plan, monkeypatch):
     whole = simulate(job("bsp / allreduce:naive / identity / whole", 2), SLOW)

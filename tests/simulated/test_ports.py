@@ -53,6 +53,7 @@ def spread(architecture, schedule, seed):
     return max(times) / min(times)
 
 
+@pytest.mark.slow
 @pytest.mark.sampled(most=20)
 @pytest.mark.parametrize("seed", range(6))
 @pytest.mark.parametrize("schedule", ["whole", "layerwise"])

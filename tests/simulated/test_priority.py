@@ -73,6 +73,7 @@ def test_the_order_is_renewed_rarely(monkeypatch):
     assert sum("uncounted, lane" in label for label in labels) == 2 * len([1, 2, 4, 8, 16, 32, 64])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rounds", [(1, 5, 5), (5, 3, 2)])
 def test_workers_that_stop_early_hold_nobody_up(rounds):
     whole, chunks = (
@@ -82,6 +83,7 @@ def test_workers_that_stop_early_hold_nobody_up(rounds):
     assert all(np.array_equal(one.x, other.x) for one, other in zip(whole, chunks, strict=True))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("architecture", ["allreduce", "ps"])
 def test_a_gradient_may_be_ready_before_the_last_round_is_complete(architecture, monkeypatch):
     def layer_by_layer(self, x, batch, out):

@@ -47,6 +47,7 @@ CASES = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize(("graph", "options"), CASES)
 @pytest.mark.parametrize("n", SIZES)
@@ -59,6 +60,7 @@ def test_push_sum_matches_the_recursion(graph, options, n):
     assert str(variant) == line
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["het", "breast_cancer", "diabetes"])
 def test_recursion_matches_on_other_problems(name):
     made = {"het": {"zeta2": 2.0, "sigma2": 1.0}}.get(name, {"sharding": "disjoint", "sort": True})
@@ -77,6 +79,7 @@ def test_difference_compression_matches_the_recursion():
     assert np.allclose(models(line, problem, 30), expected, rtol=0, atol=1e-13)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("graph", ["exponential", "one_peer_exponential", "ring"])
 def test_doubly_stochastic_push_sum_equals_gossip(graph):
     problem = problems["nc"](6, seed=5, zeta2=0.5)
@@ -101,6 +104,7 @@ def watched(monkeypatch):
     return seen
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("channel", ["identity", "fp16", "qsgd:4", "randk:0.3", "diff+topk:0.2"])
 @pytest.mark.parametrize("graph", ["directed_random:0.3", "one_peer_exponential"])

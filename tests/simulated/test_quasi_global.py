@@ -43,6 +43,7 @@ CASES = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.sampled(most=10)
 @pytest.mark.parametrize("line", CASES)
 @pytest.mark.parametrize("n", SIZES)
@@ -55,6 +56,7 @@ def test_run_matches_the_recursion(line, n, factor):
     assert np.allclose(models(variant, problem, 12), expected, rtol=0, atol=1e-13)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["het", "breast_cancer", "digits"])
 def test_recursion_matches_on_other_problems(name):
     made = {"het": {"zeta2": 2.0, "sigma2": 1.0}}.get(name, {"sharding": "disjoint", "sort": True})

@@ -49,6 +49,7 @@ def test_every_recipe_takes_a_compressor_and_its_architectures_reduction():
             assert recipes[name](reduce="auto").architecture.reduce == "auto"
 
 
+@pytest.mark.slow
 def test_every_setting_that_a_docstring_names_is_accepted():
     objective = problem("digits_mlp", workers=4)
     settings = [
@@ -105,6 +106,7 @@ def warning_at_start(variant):
     return "".join(str(warning.message) for warning in caught)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("typed", "advice"),
     [

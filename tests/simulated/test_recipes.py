@@ -23,6 +23,7 @@ def models(variant, objective, clocks=12):
     return np.array([result.x for result in simulate(Run(variant, objective, clocks))])
 
 
+@pytest.mark.slow
 @every_recipe
 def test_recipe_expands_to_its_variant(name):
     variant = recipes[name]()
@@ -90,6 +91,7 @@ def test_recipe_reduces_to_another_in_the_limit(one, other, objective):
     assert np.allclose(*pair, rtol=0, atol=1e-12)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("one", "other"), [("local_sgd", "s_sgd"), ("slowmo", "local_sgd"), ("mem_sgd", "s_sgd")]
 )

@@ -117,6 +117,7 @@ def test_no_gradient_is_lost_or_applied_twice(seed, tmp_path):
     assert error < 1e-9, case
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("factor", [0, 4 / 3], ids=["residuals dropped", "their sum kept"])
 def test_a_wrong_rule_for_residuals_is_noticed(factor, tmp_path, monkeypatch):
     reshard = channels.reshard
@@ -163,6 +164,7 @@ NONLINEAR = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize(("before", "after"), [(4, 3), (2, 4), (3, 1)])
 @pytest.mark.parametrize("variant", LINEAR + NONLINEAR)
@@ -269,6 +271,7 @@ def test_options_that_depend_on_the_size_may_change_with_it(tmp_path):
         train("asp / ps", 3, ["load"], tmp_path, zeros)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("saved", "loaded", "accepted"),
     [

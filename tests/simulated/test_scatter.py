@@ -58,6 +58,7 @@ def test_bytes_against_dense_float32(channel, n):
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("gather", ["bruck", "ring"])
 @pytest.mark.parametrize(("n", "d"), [(1, 9), (2, 10), (5, 3), (5, 53), (6, 60)])
 def test_messages_bytes_and_time_follow_the_formula(gather, n, d):
@@ -129,6 +130,7 @@ def test_every_compressor_runs_or_is_refused_with_a_remedy(name):
         assert np.isfinite(np.frombuffer(finish(job(name, 3, rounds=3))[0])).all()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("channel", ["ef+topk:0.3", "fp16"])
 def test_device_arrays_give_the_same_model(channel):
     run = job(channel, 3, sync="ssp:1")
@@ -166,6 +168,7 @@ def test_results_depend_neither_on_delivery_order_nor_on_when_means_are_taken(ch
     assert finish(run) == expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("channel", ["ef+topk:0.1", "diff+int8", "qsgd:4"])
 def test_divergence_reaches_every_rank(channel):
     with pytest.raises(Diverged):
@@ -186,6 +189,7 @@ def test_auto_takes_the_form_that_sends_less(channel, n, d):
     assert [sent for _, sent in found] == [cost_per_round(run).bytes for run in runs]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("channel", "n", "architecture", "remedy"),
     [

@@ -117,6 +117,7 @@ PUSHED = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.sampled(pairs=True)
 @pytest.mark.parametrize("line", PUSHED)
 @pytest.mark.parametrize("n", [2, 3, 5])
@@ -178,6 +179,7 @@ def elastic_rounds(run, n, beta):
     return x, c
 
 
+@pytest.mark.slow
 @pytest.mark.sampled(pairs=True)
 @pytest.mark.parametrize("sync", ["bsp", "local:3", "post_local:2,after=4", "ssp:0"])
 @pytest.mark.parametrize("servers", ["servers=1", "servers=2", "servers=9", ""])
@@ -214,6 +216,7 @@ def elastic_arrivals(run, event_log, n, beta):
     return x, c
 
 
+@pytest.mark.slow
 @pytest.mark.sampled(pairs=True)
 @pytest.mark.parametrize("sync", ["asp", "asp:period=3", "ssp:1", "ssp:2,period=2"])
 @pytest.mark.parametrize("n", [1, 2, 3, 5])
@@ -245,6 +248,7 @@ class Counted:
         self.total += out
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("sync", ["bsp", "local:2", "ssp:1", "asp:period=2"])
 @pytest.mark.parametrize("compression", ["identity", "diff+topk:0.3", "fp16", "diff+qsgd:4"])
@@ -341,6 +345,7 @@ def models(line, n, shuffle=None, **options):
     return np.array([result.x for result in simulate(run, NETWORK, shuffle=shuffle)[:n]])
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize(
     ("one", "other"),
@@ -355,6 +360,7 @@ def test_period_one_equals_the_default(one, other, name):
     assert np.array_equal(a, b)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("servers", ["", "servers=1", "servers=2"])
 @pytest.mark.parametrize("sync", ["asp", "ssp:2"])
 @pytest.mark.parametrize("name", ["staleness_aware:", "dc_asgd:3,", "dc_asgd:3,decay=0.9,"])
@@ -384,6 +390,7 @@ def test_stale_gradients_take_smaller_steps():
     assert tau[1][1:].min() >= 9
 
 
+@pytest.mark.slow
 def test_elastic_force_keeps_workers_close():
     away = {}
     for beta in (0.1, 0.9):

@@ -33,6 +33,7 @@ def models(architecture, n, parts, d=22, **options):
     return [result.x for result in simulate(job, NETWORK, **options)]
 
 
+@pytest.mark.slow
 @pytest.mark.sampled(pairs=True)
 @pytest.mark.parametrize("parts", PARTS)
 @pytest.mark.parametrize("n", [1, 2, 3, 5, 8])

@@ -42,6 +42,7 @@ def votes(objective, clocks, beta=0.0):
     return x
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("n", [1, 2, 3, 4, 5])
 @pytest.mark.parametrize(
@@ -94,6 +95,7 @@ def test_entry_costs_a_bit_each_way(n, d):
     assert curve["bytes"][-1] == 10 * n * (bits + (bits + 8))
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("rule", ["signs:0.01", "signs:0.1@sqrt"])
 @pytest.mark.parametrize("dtype", [np.float32, np.float64])

@@ -99,6 +99,7 @@ def test_a_repeated_entry_counts_once(form):
     assert np.array_equal(moved(updates, form, "ef+topk:0.1*sign"), updates[0, 0])
 
 
+@pytest.mark.slow
 @both_forms
 @pytest.mark.parametrize("channel", ["ef:0.7+topk:0.1*sign", "topk:0.2*qsgd:4", "ef+threshold:1"])
 def test_adding_by_index_equals_dense_decoding(form, channel, monkeypatch):
@@ -119,6 +120,7 @@ def test_long_and_short_lists_of_indices_are_coded_alike(spacing, monkeypatch):
     assert np.array_equal(coding.read_indices(packed, size, count), chosen)
 
 
+@pytest.mark.slow
 @both_forms
 @pytest.mark.parametrize("by_index", [True, False])
 def test_a_worker_holds_little_more_than_its_residual(form, by_index, monkeypatch):
@@ -137,6 +139,7 @@ def test_a_worker_holds_little_more_than_its_residual(form, by_index, monkeypatc
     assert (vectors < 1.6) == by_index
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["adaptive_loco_4", "adaptive_loco_16"])
 def test_a_device_takes_the_same_steps(name):
     problem = mpiddl.problem("iso", 3, 0, d=900)

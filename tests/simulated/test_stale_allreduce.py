@@ -113,6 +113,7 @@ def pipelined(run, s, code=lambda v: v, memory=0, refers=0):
     return x
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("compression", PIPELINED)
 @pytest.mark.parametrize("plan", ["whole", "layerwise"])
@@ -131,6 +132,7 @@ def test_pipe_sgd_matches_the_recursion(compression, plan, s, n):
         assert not np.allclose(pipelined(run, s - 1, code, memory, refers), expected, atol=1e-6)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("collective", ["naive", "ring", "tree", "double_tree", "torus"])
 def test_pipe_sgd_with_gradients_and_every_collective(collective):
     run = job(f"ssp:2 / allreduce:{collective} / identity / layerwise", 4, 20)
@@ -145,6 +147,7 @@ def test_pipe_sgd_with_local_steps():
     assert np.allclose(found, pipelined(run, 1), rtol=0, atol=1e-14)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "compression", ["randk:0.5", "randk:0.5,mask=shared", "qsgd:3", "diff+qsgd:3"]
 )
@@ -195,6 +198,7 @@ def test_pipe_sgd_uses_the_step_size_of_the_applied_round():
     assert np.allclose(models(simulate(run))[0], expected, rtol=1e-9)
 
 
+@pytest.mark.slow
 @pytest.mark.sampled(most=1)
 @pytest.mark.parametrize(
     "line",
@@ -301,6 +305,7 @@ def known(made, x, counts):
     return True
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize(
     ("line", "code", "memory"),
@@ -459,6 +464,7 @@ def test_checks_detect_a_corrupt_event_record():
     assert curve["messages"][-1] != priced(replace(run, rounds=7), event_log)[0]
 
 
+@pytest.mark.slow
 def test_majority_quorum_waits_and_solo_does_not():
     begun = {}
     for quorum in ("solo", "majority", 5):
@@ -502,6 +508,7 @@ def same(one, other):
     assert np.array_equal(first, second)
 
 
+@pytest.mark.slow
 @pytest.mark.sampled(most=2)
 @pytest.mark.parametrize("line", EAGER)
 @pytest.mark.parametrize("n", [2, 3, 5])
@@ -525,6 +532,7 @@ def changed(replay_order, place, change):
     return {**replay_order, place: change(list(replay_order[place]))}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("change", "message"),
     [
@@ -595,6 +603,7 @@ def test_specs_round_trip():
     ) == ("allreduce")
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("line", ["ssp:2 / allreduce / identity / layerwise", *EAGER])
 @pytest.mark.parametrize("value", [np.nan, np.inf])

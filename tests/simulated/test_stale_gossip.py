@@ -136,6 +136,7 @@ LINES = [line for line, *_ in CASES]
 every_line = pytest.mark.parametrize("line", LINES)
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize(("line", "code", "refer"), CASES, ids=LINES)
 @pytest.mark.parametrize("n", [1, 2, 3, 5, 8])
@@ -360,6 +361,7 @@ def test_stale_and_synchronous_gossip_share_a_fixed_point():
     assert np.allclose(found["ssp:2"], found["bsp"], rtol=0, atol=1e-4)
 
 
+@pytest.mark.slow
 def test_asynchronous_gossip_leaves_that_fixed_point_only_for_the_faster_workers():
     objective = problems["het"](3, seed=0, sigma2=0.0, zeta2=1.0, spectrum=(0.8, 1.0))
 

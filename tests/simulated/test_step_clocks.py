@@ -36,6 +36,7 @@ LINES = {  # (variant, optimizers): the sorted round indices of all steps
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("line", "optimizer_spec"), LINES)
 def test_outer_step_size_follows_the_round(line, optimizer_spec, monkeypatch):
     taken, apply = [], sgd._SGD.apply

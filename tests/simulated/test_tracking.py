@@ -48,6 +48,7 @@ CASES = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize(("graph", "options"), CASES)
 @pytest.mark.parametrize("n", SIZES)
@@ -60,6 +61,7 @@ def test_tracking_matches_the_recursion(graph, options, n):
     assert str(variant) == line
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["het", "breast_cancer", "diabetes"])
 def test_recursion_matches_on_other_problems(name):
     made = {"het": {"zeta2": 2.0, "sigma2": 1.0}}.get(name, {"sharding": "disjoint", "sort": True})
@@ -86,6 +88,7 @@ def test_comparison_detects_a_wrong_order_of_matrices():
     assert not np.allclose(x, tracked(problem, found[::-1], 30)[0], rtol=0, atol=1e-5)
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("channel", ["identity", "fp16", "qsgd:4", "diff+topk:0.2", "topk:0.2"])
 @pytest.mark.parametrize("graph", ["ring", "one_peer_exponential"])

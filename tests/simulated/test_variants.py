@@ -141,6 +141,7 @@ RECURSIONS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("line", RECURSIONS)
 @pytest.mark.parametrize("n", SIZES)
@@ -157,6 +158,7 @@ def test_comparison_detects_a_wrong_period():
     assert not np.allclose(models(line, problem, 10), local(problem, 3, 40, 2), rtol=0, atol=1e-6)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("line", RECURSIONS)
 def test_one_worker_is_serial_sgd_without_compression(line):
     if "identity" in line:
@@ -165,6 +167,7 @@ def test_one_worker_is_serial_sgd_without_compression(line):
         assert np.allclose(models(line, problem, clocks)[0], bsp(problem, 1, 40)[0], atol=1e-14)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("n", SIZES)
 def test_one_local_step_is_bitwise_identical_to_bsp(n):
     problem = problems["breast_cancer"](n, seed=2)
@@ -263,6 +266,7 @@ def test_gradient_that_omits_a_layer_is_an_error(line, schedule):
         simulate(Run(variant, problem, 3))
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.filterwarnings("error", "ignore::mpiddl.architecture.excess.TrafficWarning")
 @pytest.mark.parametrize("line", RECURSIONS)

@@ -314,6 +314,7 @@ def test_sent_and_received_traffic_agree(plan):
             assert comm.traffic.sent_to[other.rank] == other.traffic.received_from[comm.rank]
 
 
+@pytest.mark.slow
 @given(messages)
 def test_event_order_is_reproducible(plan):
     logs: tuple[list, list] = ([], [])

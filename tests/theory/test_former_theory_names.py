@@ -52,6 +52,7 @@ def test_a_proof_may_name_an_axiom_as_before(name: str, proved: bool, monkeypatc
     assert check(THEOREMS["qsgd-nonconvex"], mutants=False).ok == proved
 
 
+@pytest.mark.slow
 def test_a_report_keeps_its_stored_keys() -> None:
     report = as_json(verify("delay-stability", quick=True))
     trial = report["controls"][0]["trial"]

@@ -72,6 +72,7 @@ def edited():
     return rows
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("make", "change", "named"),
     [

@@ -22,6 +22,7 @@ CASES += [name for name in compressors if name not in SILENT]
 CHANNELS = [MemorylessChannel, *(channel_types[name] for name in channel_types)]
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("name", CASES)
 @pytest.mark.parametrize("dtype", [np.float32, np.float64])
@@ -64,6 +65,7 @@ def test_residual_of_a_lossless_compressor_stays_zero():
     assert not state.residual.any()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", CASES)
 def test_sender_and_receiver_decode_the_same_values(name):
     rng, start = np.random.default_rng(1), np.arange(20.0)
@@ -149,6 +151,7 @@ def test_diana_is_unbiased_and_diff_is_biased():
     assert np.abs(np.mean(decoded[Difference], axis=0) - v)[-1] > 4
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "compressor", [RandK(0.25), RandK(0.25, "shared"), QSGD(1), TopK(0.25)], ids=str
 )
@@ -188,6 +191,7 @@ def test_references_start_at_the_given_vector_and_are_created_on_first_receive()
     assert np.array_equal(start, np.arange(6.0))
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("compressor", [RandK(0.25), RandK(0.25, "shared"), QSGD(1)], ids=str)
 @pytest.mark.parametrize("make", [ErrorFeedback, Difference])

@@ -17,6 +17,7 @@ MOVING = ("each*sign", "randk:0.9*sign", "onebit", "int8")
 CLAIMED = [name for name in compressors if keeps_zeros(compressors.parse(name))]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("spacing", [2, 500])
 @pytest.mark.parametrize("text", [*CLAIMED, *KEEPING, *MOVING])
 def test_keeps_zeros_is_what_decoding_shows(text, spacing):

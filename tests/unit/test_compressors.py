@@ -110,6 +110,7 @@ def test_wrong_error_bound_is_detected(monkeypatch):
         test_error_bound_holds_on_every_vector("topk")
 
 
+@pytest.mark.slow
 @every_bounded_compressor
 def test_delta_decreases_no_faster_than_one_over_size(name):
     """Wrappers that select a variable number of entries rely on this."""
@@ -118,6 +119,7 @@ def test_delta_decreases_no_faster_than_one_over_size(name):
         assert b * quality(b).delta >= quality(1).delta * (1 - 1e-12)
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("error")
 @every_bounded_compressor
 def test_subnormal_inputs_stay_small(name):
@@ -129,6 +131,7 @@ def test_subnormal_inputs_stay_small(name):
             assert (np.abs(out) <= 1000 * unit).all()
 
 
+@pytest.mark.slow
 @every_bounded_compressor
 def test_zeros_decode_to_zeros(name):
     for b, dtype in SHAPES:
@@ -136,6 +139,7 @@ def test_zeros_decode_to_zeros(name):
         assert np.array_equal(out, np.zeros(b, dtype))
 
 
+@pytest.mark.slow
 @every_compressor
 def test_input_is_read_only_and_may_be_strided_or_reversed(name):
     compressor = compressors.parse(name)
@@ -151,6 +155,7 @@ def test_input_is_read_only_and_may_be_strided_or_reversed(name):
         assert np.array_equal(view, before)
 
 
+@pytest.mark.slow
 @every_compressor
 def test_all_nan_input_propagates(name):
     for b in (1, 8, 1000):
@@ -158,6 +163,7 @@ def test_all_nan_input_propagates(name):
         assert not np.isfinite(out).all()
 
 
+@pytest.mark.slow
 @every_compressor
 def test_single_nonfinite_entry_propagates(name):
     compressor = compressors.parse(name)
@@ -169,6 +175,7 @@ def test_single_nonfinite_entry_propagates(name):
         assert not np.isfinite(out).all(), (bad, size)
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("error")
 @pytest.mark.parametrize("name", [name for name in BOUNDED if not name.startswith("threshold:")])
 def test_compression_is_scale_equivariant(name):
@@ -181,6 +188,7 @@ def test_compression_is_scale_equivariant(name):
         assert np.allclose(large, small * scale, rtol=30 * np.finfo(dtype).eps), (dtype, decade)
 
 
+@pytest.mark.slow
 @every_compressor
 def test_same_key_same_payload_and_no_global_generator(name):
     compressor, v = compressors.parse(name), np.random.default_rng(2).standard_normal(100)
@@ -189,6 +197,7 @@ def test_same_key_same_payload_and_no_global_generator(name):
     assert np.array_equal(state, np.random.get_state()[1])  # noqa: NPY002
 
 
+@pytest.mark.slow
 @every_compressor
 def test_oversized_buffer_gives_the_same_payload(name):
     """An inner compressor writes into the buffer of its wrapper."""
@@ -203,6 +212,7 @@ def test_oversized_buffer_gives_the_same_payload(name):
         assert (wide[narrow.size :] == 7).all()
 
 
+@pytest.mark.slow
 @every_compressor
 def test_spec_round_trips(name):
     assert str(compressors.parse(str(compressors.parse(name)))) == str(compressors.parse(name))
@@ -238,6 +248,7 @@ def test_payload_size_matches_the_formula(name):
         assert used <= formula(compressor, long, 0 * long)  # for elias, the ones are levels
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", OF_THEORY)
 def test_size_formula_off_by_one_byte_is_detected(name, monkeypatch):
     kind = compressors.parse(name).name
@@ -338,6 +349,7 @@ def test_zero_entries_stay_zero(name, bits):
     assert compressors.parse(name).wire_format(8, v.dtype).fields["packed"][1] == bits
 
 
+@pytest.mark.slow
 def test_equal_magnitudes_attain_the_dithering_bound():
     compressor, v = compressors.parse("dithering:4"), np.ones(400)  # x = 20 / 8
     draws = [roundtrip(compressor, v, KEY.at(turn))[0] for turn in range(400)]

@@ -29,6 +29,7 @@ def test_fake_device_refuses_what_only_numpy_accepts(name):
         NUMPY_ONLY[name](device.namespace, device.array([1, 1], "uint8"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", checks.PROBLEMS)
 def test_gradients_are_computed_on_the_device_from_resident_data(name, small_fashion_mnist):
     device = FakeDevice()
@@ -99,6 +100,7 @@ def test_distributions():
     assert stats.chisquare(np.bincount(generator().integers(3, 10, u.size))[3:]).pvalue > 1e-3
 
 
+@pytest.mark.slow
 def test_sampled_indices_are_distinct_and_pairs_are_uniform():
     draws, pairs = generator(), np.zeros((5, 5))
     for b in (1, 2, 7, 1000):

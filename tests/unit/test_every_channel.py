@@ -63,6 +63,7 @@ def test_any_memory_layout_gives_the_same_payload_and_is_not_modified(compressor
         assert np.array_equal(view, before)
 
 
+@pytest.mark.slow
 @every_compressor
 def test_nonfinite_values_are_received_but_not_stored(compressor):
     for text, bad in product(texts(compressor), (np.nan, np.inf)):
@@ -80,6 +81,7 @@ def test_nonfinite_values_are_received_but_not_stored(compressor):
         assert np.isfinite(state.decompressed()).all()
 
 
+@pytest.mark.slow
 @every_compressor
 def test_unsupported_dtype_is_named_in_the_error(compressor):
     for text in texts(compressor):

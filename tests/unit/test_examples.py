@@ -20,6 +20,7 @@ NAMES.remove("check_program")  # needs several ranks; test_check_program.py runs
 NAMES.remove("my_network")  # a plugin, which test_sweep_of_modules.py runs
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", NAMES)
 def test_example_runs(name, capsys, monkeypatch):
     monkeypatch.setattr(sys, "argv", [name, *ARGUMENTS.get(name, [])])

@@ -132,6 +132,7 @@ def test_zeta2_sets_the_heterogeneity_without_changing_the_objective(name):
 # Moments ---------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["least_squares", "softmax", "network"])
 @pytest.mark.parametrize("options", [{}, {"sharding": "disjoint", "sort": True, "zeta2": 1.0}])
 @pytest.mark.parametrize("size", [1, 2])
@@ -386,6 +387,7 @@ def test_network_learns_with_32_workers_of_16_rows(dtype):
     assert untrained < 0.4
 
 
+@pytest.mark.slow
 def test_dividing_by_the_number_of_workers_matters():
     problem = build("digits_mlp", 1, batch=512)
     x, slow = problem.start(), problem.start()

@@ -63,6 +63,7 @@ def test_a_registered_duck_trains(channel: str, wrapper: str, former: bool, monk
     assert trained(own.channel) == trained(built_in.channel)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("wrapper", WRAPPERS)
 @pytest.mark.parametrize(
     "query",

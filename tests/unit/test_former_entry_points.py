@@ -311,6 +311,7 @@ def wrapper_with_its_own_stages(duck):
 CASES = [pytest.param(*case, id=case[0].__name__) for case in PROGRAMS]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("program", "place"), CASES)
 def test_a_released_program_works_and_needs_its_adaptation(program, place, monkeypatch):
     expected = program(no_duck)

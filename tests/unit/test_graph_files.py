@@ -96,6 +96,7 @@ def read(tmp_path):
     return matrix
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [*UNWEIGHTED_FORMS, *WEIGHTED_FORMS])
 def test_a_saved_graph_gives_its_matrix(tmp_path, name):
     (UNWEIGHTED_FORMS | WEIGHTED_FORMS)[name](tmp_path / name)

@@ -62,6 +62,7 @@ def test_mixing_rate_matches_the_closed_form(graph):
         assert (np.diagonal(w) > 0).all()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("graph", FASTEST)
 def test_fastest_weights_match_the_closed_form(graph):
     for n in filter(lambda n: has_closed_form(graph, n), SIZES):
@@ -71,6 +72,7 @@ def test_fastest_weights_match_the_closed_form(graph):
         assert contraction(w) == pytest.approx(lam(text, n), abs=1e-12), n
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("graph", [*(one for one in CLOSED if one != "exponential"), *OF_NODES])
 def test_d2_takes_the_lazy_matrix_of_the_closed_form(graph):
     for n in filter(lambda n: has_closed_form(graph, n), SIZES):
@@ -233,6 +235,7 @@ def test_random_regular_graph_has_the_requested_degree(degree):
         assert len(components(linked)) == 1
 
 
+@pytest.mark.slow
 def test_random_regular_edges_are_uniformly_distributed():
     """Every pair of ranks is adjacent with probability 4 / 11."""
     total = sum(
@@ -324,6 +327,7 @@ def test_directed_random_is_column_but_not_row_stochastic():
 # weights
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("graph", ["ring", "hypercube", "complete", "star"])
 @pytest.mark.parametrize("n", [1, 2, 4, 8, 16, 64])

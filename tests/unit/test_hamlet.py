@@ -33,6 +33,7 @@ def test_labels_are_the_characters_that_follow():
     assert len(rows) == 10
 
 
+@pytest.mark.slow
 def test_masked_characters_are_stored_as_labels():
     numbers, (rows, _) = load_text("hamlet")[0], masked_rows(20, 4000)
     seen, positions, targets = rows[:, :20], rows[:, 20:23].astype(int), rows[:, 23:]
@@ -65,6 +66,7 @@ def test_only_the_encoder_depends_on_later_characters(name):
         assert not np.isclose(z[:, 5:], other[:, 5:]).all(axis=2).any()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", MODELS)
 def test_sharded_training_matches_a_single_full_batch_worker(name):
     options = {"length": 4, "width": 4, "texts": 9, "batch": None}
@@ -77,6 +79,7 @@ def test_sharded_training_matches_a_single_full_batch_worker(name):
     assert not np.allclose(alone[0].x, together.start())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("order", ["layerwise", "partitioned:400B,credit=800B"])
 def test_communication_of_tied_weights_cannot_be_overlapped(order):
     task = problem("hamlet_decoder", 2, length=4, width=8, texts=4)
@@ -86,6 +89,7 @@ def test_communication_of_tied_weights_cannot_be_overlapped(order):
     assert found.exposed_seconds == pytest.approx(5 * 1e-6 * embedding.nbytes)  # the rest overlaps
 
 
+@pytest.mark.slow
 def test_bias_that_never_gets_a_gradient_stays_small():
     """Attention is invariant to a bias that is added to all keys."""
     task = problem("hamlet_decoder", 2, length=6, width=6, texts=16)

@@ -18,6 +18,7 @@ def conditions(mbit, workers=2, optimizer="adam", **others):
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("local_steps", [False, True])
 @pytest.mark.parametrize("optimizer", ladder.OPTIMIZERS)
 @pytest.mark.parametrize("workers", [2, 3, 8, 32, 100])

@@ -24,6 +24,7 @@ def covers(values, exact, systematic=0.0):
     return abs(values.mean() - exact) <= 3.5 * values.std() / len(values) ** 0.5 + systematic
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["random", "constant", "low rank", "periodic", "sparse"])
 def test_the_sketch_keeps_the_norm_of_structured_vectors(kind):
     rng = np.random.default_rng(0)
@@ -78,6 +79,7 @@ def test_the_estimates_cover_the_exact_values(tmp_path, n, differ, d):
     assert covers(rows["grad_variance"], sigma2, error * sigma2) != differ
 
 
+@pytest.mark.slow
 def test_the_estimate_follows_the_full_gradient_of_a_training_run(tmp_path):
     problem = mpiddl.problem("nc", 4, seed=0)
     x, gradients, exact = problem.start(), np.zeros((4, problem.layout.size)), []

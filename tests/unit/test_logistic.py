@@ -171,6 +171,7 @@ def test_full_batch_gives_the_exact_shard_gradient(options):
         assert problem.noise2(x) == problem.constants.sigma2 == 0.0
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("options", OPTIONS)
 @pytest.mark.parametrize("workers", [1, 4, 30])

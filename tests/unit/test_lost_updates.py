@@ -322,6 +322,7 @@ def test_a_correct_rule_gets_no_warning(rule):
     assert reported_lines(rule) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", SHIPPED)
 def test_a_shipped_rule_gets_no_warning(name):
     assert reported_lines(function_of(name)) == []

@@ -168,6 +168,7 @@ def test_point_to_point_powersgd_uses_local_factors():
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("b", [64, 100, 1000])
 def test_equal_singular_values_attain_the_error_bound(b):
     compressor, rows = parse_channel("factors:2").compressor, int(np.sqrt(b))
@@ -192,6 +193,7 @@ def test_invalid_options_are_rejected(text):
         parse_channel(text)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rank", [1, 3])
 def test_atomo_samples_with_variance_minimizing_probabilities(rank):
     """The error matches that of the optimal probabilities, found here by grid search."""

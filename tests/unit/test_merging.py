@@ -55,6 +55,7 @@ def check(case):
     assert finish_time(case, best) <= finish_time(case, mg_wfbp_plan(*case))
 
 
+@pytest.mark.slow
 @given(cases(7))
 @example(([1] * 12, [float(i) for i in range(24, 0, -2)], 3.0, 1.0))
 def test_merge_matches_exhaustive_search(case):

@@ -41,6 +41,7 @@ def advice(parse, text):
     return re.search(r"; write (\S+)", str(refusal.value))[1].rstrip(",")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "variant"),
     [

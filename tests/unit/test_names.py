@@ -77,6 +77,7 @@ def test_an_option_of_a_recipe_can_be_a_path(tmp_path):
     assert variant_of(f"d_psgd:graph={graph}") == recipes["d_psgd"](graph=str(graph))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "entry", "answer"),
     [

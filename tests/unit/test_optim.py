@@ -108,6 +108,7 @@ def test_two_instances_share_no_state(text):
     assert np.array_equal(x, alone[-1])
 
 
+@pytest.mark.slow
 @every_text
 @every_dtype
 def test_zeros_make_no_nan_and_no_warning(text, dtype):
@@ -129,6 +130,7 @@ def test_zeros_make_no_nan_and_no_warning(text, dtype):
     assert (models[-1, :5] != 0).all()  # a layer that starts at zero can leave it
 
 
+@pytest.mark.slow
 @every_text
 @every_dtype
 def test_device_results_are_bitwise_identical_without_host_reads(text, dtype):

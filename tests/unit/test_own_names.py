@@ -102,6 +102,7 @@ def test_modules_with_former_names_are_pickled_by_name():
         assert pickle.loads(pickle.dumps(module)) is module
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_installation", [False, True])
 @pytest.mark.parametrize("package", ["theory", "bench"])
 def test_only_a_projects_own_folder_extends_a_package(tmp_path, package, is_installation):

@@ -148,6 +148,7 @@ def test_event_protocol_violation_is_detected(monkeypatch, broken: Callable[...,
 # Losses and gradients --------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @every_problem
 def test_full_gradient_matches_finite_differences(name, options):
     problem = build(name, options)
@@ -159,6 +160,7 @@ def test_full_gradient_matches_finite_differences(name, options):
             assert found == pytest.approx(gradient @ direction, rel=1e-6, abs=1e-8)
 
 
+@pytest.mark.slow
 @every_problem
 def test_f_is_the_mean_of_the_workers_objectives(name, options):
     problem = build(name, options)
@@ -198,6 +200,7 @@ def test_batches_are_determined_by_worker_step_and_seed(name, options):
     assert prints[0, 0] != fingerprint(build(name, options, seed=SEED + 1).batch(0, 0))
 
 
+@pytest.mark.slow
 @every_problem
 def test_start_returns_a_copy_independent_of_the_worker_count(name, options):
     problem = build(name, options)
@@ -211,6 +214,7 @@ def test_start_returns_a_copy_independent_of_the_worker_count(name, options):
     assert np.array_equal(build(name, options, workers=fewer).start(), kept)
 
 
+@pytest.mark.slow
 @every_problem
 def test_sampling_does_not_use_the_global_generator(name, options):
     before = np.random.get_state()[1].tobytes()  # noqa: NPY002 - the state under test
@@ -219,6 +223,7 @@ def test_sampling_does_not_use_the_global_generator(name, options):
     assert np.random.get_state()[1].tobytes() == before  # noqa: NPY002
 
 
+@pytest.mark.slow
 @every_problem
 def test_float32_is_close_to_float64(name, options):
     wide, narrow = build(name, options), build(name, {**options, "dtype": np.float32})
@@ -231,6 +236,7 @@ def test_float32_is_close_to_float64(name, options):
         assert narrow.loss(x) == pytest.approx(wide.loss(x), rel=1e-6)
 
 
+@pytest.mark.slow
 @every_problem
 def test_huge_parameters_give_no_nan_loss_or_warning(name, options):
     problem = build(name, {**options, "dtype": np.float32})
@@ -245,6 +251,7 @@ def test_huge_parameters_give_no_nan_loss_or_warning(name, options):
             gradient_of(problem, x.astype(np.float32), problem.batch(0, 0))
 
 
+@pytest.mark.slow
 @every_problem
 def test_nan_propagates(name, options):
     problem = build(name, options)
@@ -325,6 +332,7 @@ def test_curvatures_of_the_nonconvex_problem_are_attained():
 # The synthetic problems ------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", SYNTHETIC)
 @pytest.mark.parametrize("workers", [1, 2, 3, 5, 8, 32])
 def test_shifts_have_zero_mean_and_variance_zeta2(name, workers):
@@ -355,6 +363,7 @@ def test_shifts_are_the_slowest_fourier_mode_of_the_ring():
     assert np.allclose(shifts, np.outer(np.sqrt(2) * np.cos(around), np.ones(10) / np.sqrt(10)))
 
 
+@pytest.mark.slow
 @pytest.mark.sampled(most=2)
 @pytest.mark.parametrize("name", SYNTHETIC)
 def test_noise_is_white_and_independent_of_the_other_workers(name):

@@ -71,12 +71,14 @@ def test_every_key_field_changes_the_random_stream():
     assert neighbour.shared_rng().integers(2**62) == key.shared_rng().integers(2**62)
 
 
+@pytest.mark.slow
 def test_nested_compressors_use_independent_random_streams():
     """Reusing a stream would select some entries more often than others."""
     compressor = compressors.parse("randk:0.5*randk:0.5*randk:0.5")
     assert worst_z(compressor, vector(8), 400) < 4.5
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("compressor", [TopK(0.3), ScaledSign()], ids=str)
 def test_bias_is_detected(compressor):
     assert worst_z(compressor, vector()) > 100
@@ -102,6 +104,7 @@ def test_errors_of_independent_senders_average_out(compressor):
     assert mean - 4 * se <= quality.omega / (n if quality.independent else 1) + 1e-12
 
 
+@pytest.mark.slow
 @pytest.mark.sampled(most=1)
 @pytest.mark.parametrize("ratio", [0.1, 0.5])
 def test_shared_mask_errors_are_dependent_and_do_not_average_out(ratio):
@@ -122,6 +125,7 @@ def test_randk_attains_its_variance_bound_on_every_vector(compressor):
     assert abs(mean - omega) <= 4.5 * se + 1e-12
 
 
+@pytest.mark.slow
 @pytest.mark.sampled(most=1)
 @pytest.mark.parametrize("b", [1, 4, 25, 100])
 def test_one_level_qsgd_attains_its_variance_bound_on_equal_magnitudes(b):

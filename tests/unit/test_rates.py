@@ -34,6 +34,7 @@ rates = st.builds(
 )
 
 
+@pytest.mark.slow
 @given(rates)
 def test_rate_round_trips(rate):
     again = Rate.parse(str(rate))
@@ -41,6 +42,7 @@ def test_rate_round_trips(rate):
     assert str(again) == str(rate)
 
 
+@pytest.mark.slow
 @given(rates)
 def test_rate_round_trips_in_an_optimizer_spec(rate):
     optimizer = optimizers.parse(f"sgd:{rate}")

@@ -76,6 +76,7 @@ def run(rule):
     return last, len(taken)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "statement",
     [
@@ -93,6 +94,7 @@ def test_skipping_changes_no_result(statement):
     assert lazy_batches < eager_batches
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "name", ["fedavg", "fedprox", "fedavgm", "fedadam", "scaffold_sampled", "feddyn"]
 )
@@ -101,6 +103,7 @@ def test_only_the_drawn_clients_of_the_gallery_train(name):
     assert batches == last.gradients * WORKERS / 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("statement", "effect"),
     [

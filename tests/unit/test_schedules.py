@@ -46,6 +46,7 @@ def faults(plan, of, limit, width):
     return found
 
 
+@pytest.mark.slow
 @given(layouts, limits, widths)
 def test_fused_buckets_partition_and_are_full(of, limit, width):
     assert not faults(Fused(f"{limit}B").plan(of, width), of, limit, width)
@@ -70,6 +71,7 @@ def test_invalid_plans_are_detected():
     assert "layers are not each in one bucket, in order" in faults(cut, of, 80, 4)
 
 
+@pytest.mark.slow
 @given(layouts, widths)
 def test_extreme_bucket_sizes_equal_whole_and_layerwise(of, width):
     assert Fused("1GB").plan(of, width) == schedules.parse("whole").plan(of, width)

@@ -28,12 +28,14 @@ def noisy_updates(steps):
     return random.standard_normal(ENTRIES) + random.standard_normal((steps, ENTRIES))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ratio", [0.002, 0.01, 0.1])
 def test_every_message_of_gaussiank_is_within_a_third_of_k(ratio):
     counts = np.count_nonzero(messages(f"ef+gaussiank:{ratio}", noisy_updates(200)), axis=1)
     assert abs(counts / (ratio * ENTRIES) - 1).max() <= 1 / 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("selector", ["sampled:0.01", "adacomp:200", "variance:20", "threshold:60"])
 def test_a_selector_delivers_nearly_as_much_as_top_k_of_its_density(selector):
     updates = noisy_updates(200)

@@ -22,6 +22,7 @@ def start(one, key, x, divisor=1):
     return one.start(key, "", x, lambda: one.slots.allreduce(x, x, divisor))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("n", [2, 3, 4, 6, 7, 8, 13, 32])
 def test_any_interleaving_gives_the_result_of_halving_doubling(n, monkeypatch):
     monkeypatch.setattr(node, "SLOT_BYTES", 1 << 14)

@@ -128,6 +128,7 @@ def test_optimal_keeps_large_entries_and_sends_the_rest_at_one_magnitude():
         assert set(out[2:]) == {0, v[2:].sum() / 8}
 
 
+@pytest.mark.slow
 def test_variance_delays_entries_until_they_exceed_the_noise():
     """With times=2.5 a constant entry is sent in every third message, and noise nearly never."""
     rng, b = np.random.default_rng(0), 400

@@ -154,6 +154,7 @@ def test_random_variants_parse_back():
         assert parse(str(variant)) == variant
 
 
+@pytest.mark.slow
 def test_recipes_parse_back_in_any_case_and_spacing():
     rng = random.Random(0)
 

@@ -23,6 +23,7 @@ def test_every_model_has_an_example_that_round_trips():
         assert str(parse(again, 0)) == again
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sigma", [0.0, 0.5, 1.0])
 def test_lognormal_times_have_the_requested_mean_and_sigma(sigma):
     found = times(f"lognormal:2.0,sigma={sigma}")
@@ -32,6 +33,7 @@ def test_lognormal_times_have_the_requested_mean_and_sigma(sigma):
     assert logs.std() == pytest.approx(sigma, rel=0.1, abs=1e-12)
 
 
+@pytest.mark.slow
 def test_intermittent_delays_have_the_requested_probability():
     found = times("intermittent:1.0,chance=0.2,factor=5") == 5.0
     assert abs(found.mean() - 0.2) < 5 * np.sqrt(0.16 / SAMPLE)
@@ -53,6 +55,7 @@ def test_draws_depend_on_seed_worker_and_step_alone(text):
     assert not np.array_equal(times(text), times(text, worker=2))
 
 
+@pytest.mark.slow
 @pytest.mark.sampled(most=2)
 @pytest.mark.parametrize("text", EXAMPLES.values())
 def test_vectorized_sampling_has_the_same_distribution(text):

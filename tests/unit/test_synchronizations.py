@@ -73,6 +73,7 @@ def test_wrong_round_start_is_detected():
         check_rounds(Off(4, after=5))
 
 
+@pytest.mark.slow
 @every_text
 @given(steps=st.integers(0, 200))
 def test_clocks_of_counts_complete_rounds(text, steps):

@@ -16,6 +16,7 @@ def pop_plainly(v, messages):
     return None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [1, 3, 70, 9000])
 @pytest.mark.parametrize("dtype", [np.float32, np.float64])
 def test_the_newest_multiple_is_found(size, dtype):

@@ -45,6 +45,7 @@ def path(tmp_path):
     return record(tmp_path, "asp")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", LINES)
 def test_a_replay_is_bitwise_identical(tmp_path, name):
     again = replay_recording(load(record(tmp_path, name)))
@@ -75,6 +76,7 @@ def changed(path, change):
     return path
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cpu", [{}, {"arithmetic": ["another"]}, {"arithmetic": []}])
 def test_a_changed_arrival_order_is_detected(path, cpu):
     def swap(content):
@@ -95,6 +97,7 @@ def test_a_changed_arrival_order_is_detected(path, cpu):
     assert replay_recording(load(changed(path, swap))).mismatches
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("column", ["loss", "distance2", "consensus2", "clock"])
 def test_the_last_bit_of_a_curve_is_compared(path, column):
     again = replay_recording(load(path))

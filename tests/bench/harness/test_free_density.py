@@ -14,6 +14,7 @@ NETWORK = NETWORKS["10gbe"].network
 LINE = "ssp:1 / allreduce / ef+topk:free / whole"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("n", "seconds"), [(2, 3e-5), (5, 1e-4), (8, 7e-5)])
 def test_the_density_is_the_largest_that_computation_hides(n, seconds):
     objective = isotropic_quadratic(n, 0, d=4000)

@@ -72,6 +72,7 @@ def test_final_runs_cover_all_seeds_and_one_uses_mpi(found):
     assert {job.key for job in jobs if job.mpi} < known  # they are not simulated again
 
 
+@pytest.mark.slow
 def test_a_run_that_diverges_is_never_the_best(simulated):
     table = TunedTable("iso", [parse_spec("bsp")], 800, (0.5, 20.0), TERMS)
     outcomes = simulated(table.tuning_jobs())
@@ -88,6 +89,7 @@ def test_a_variant_with_its_own_step_size_is_run_once(simulated):
     assert table.choose(simulated(table.tuning_jobs())) == {fixed: None}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ranks", [1, 2, 3, 5, 8])
 def test_impossible_variants_get_a_reason_and_all_others_are_valid(ranks):
     settings = TableSettings(ranks, 0, 3, TERMS.network, 0.0)

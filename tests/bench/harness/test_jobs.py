@@ -139,6 +139,7 @@ def test_watched_jobs_have_traces_and_the_same_curve(execution):
     assert seen.digests != execution.digests  # digests include the traces
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ranks", [4, 7])
 @pytest.mark.parametrize("name", ["bsp", "local-4", "power-sgd", "layerwise", "pipe-1", "eager-3"])
 def test_batching_the_collectives_changes_no_result(name, ranks, monkeypatch):

@@ -95,6 +95,7 @@ def test_a_staged_compressor_costs_as_much_as_its_current_stage(where, staged, c
     assert np.diff(curve["messages"]).tolist() == [clock.messages for clock in clocks]
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize(
     "compression", ["powersgd:2", "powersgd:1,warm=no", "factors:4", "atomo:1"]

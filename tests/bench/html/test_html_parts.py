@@ -84,6 +84,7 @@ def stroke(label: str, y: list[float], **more: object) -> pictures.PlotLine:
     return pictures.PlotLine(label, np.arange(1.0, len(y) + 1), np.array(y), "blue", **more)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("least", "most"), [(1.0, 5.0), (1.0, 1.9), (0.3, 0.9), (1e-9, 1.0), (3e4, 4e7)]
 )

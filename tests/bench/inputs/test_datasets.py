@@ -73,6 +73,7 @@ FORMS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("content", "notice"), FORMS.values(), ids=FORMS)
 def test_every_form_gives_the_same_arrays(read, content, notice):
     data = read(content)
@@ -138,6 +139,7 @@ ERRORS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("content", "options", "message"), ERRORS, ids=[e[2] for e in ERRORS])
 def test_bad_input_gets_one_line_with_file_and_cause(read, tmp_path, content, options, message):
     with pytest.raises(ConfigurationError, match=message) as caught:

@@ -8,6 +8,7 @@ from mpiddl.architecture.graphs.from_file import FromFile
 from tests.bench.inputs import data_samples
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(30))
 def test_a_data_set(seed, tmp_path):
     name, data, table = data_samples.data_set(seed)

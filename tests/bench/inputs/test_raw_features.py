@@ -89,6 +89,7 @@ def test_a_file_and_its_saved_copy_say_what_is_fitted(tmp_path, text, options, d
         assert found.description == f"data: 3 rows and {description}."
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("loss", LOSSES)
 @pytest.mark.parametrize(
     "features",
@@ -162,6 +163,7 @@ def table_with(features, labels, scaling):
     return table
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("scaling", ["standardised", "raw"])
 def test_a_replay_scales_the_features_as_its_run_did(tmp_path, scaling):
     table = table_with(FEATURES + 3, LABELS["logistic"], scaling)

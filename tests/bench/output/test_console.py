@@ -120,6 +120,7 @@ def test_a_pipe_gets_one_plain_line_per_stage():
     assert shown == PLAIN + b"width 100\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("refusal", [{"TERM": "dumb"}, {"NO_COLOR": "1"}])
 def test_dumb_and_no_color_terminals_get_no_control_codes(refusal: dict[str, str]):
     shown = on_terminal(sys.executable, "-c", SHOW, **refusal)
@@ -139,6 +140,7 @@ def test_a_pipe_from_another_program_gets_no_control_codes(tmp_path: Path):
     assert CONTROL not in on_terminal(*beneath(tmp_path, "tee", f"{script(tmp_path)} | cat"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("elsewhere", ["> {}", "| cat > {}"])
 def test_redirection_under_the_launcher_is_respected(tmp_path: Path, elsewhere: str):
     log = tmp_path / "log"

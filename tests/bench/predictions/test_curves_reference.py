@@ -72,6 +72,7 @@ def assert_holds(outcome):
     return checks
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("text", [*NAMED_VARIANTS, *MORE])
 def test_recursion_equals_the_library_and_notices_a_slightly_different_run(text):
     outcome = outcome_of(text)
@@ -85,6 +86,7 @@ def test_recursion_equals_the_library_and_notices_a_slightly_different_run(text)
     assert check_run(replace(outcome, job=job))["reference"].status is Status.FAILED
 
 
+@pytest.mark.slow
 def test_dore_in_blocks_has_its_recursion_its_definition_and_its_bytes():
     ternary = "terngrad:bucket=4"
     checks = check_run(outcome_of(f"bsp / ps:down=diff:scaled=no+{ternary} / diana+{ternary}"))
@@ -98,6 +100,7 @@ def test_accumulated_late_updates_have_their_bytes_but_no_recursion():
     assert checks["rules"].status is checks["reference"].status is Status.UNDECIDED
 
 
+@pytest.mark.slow
 def test_the_two_forms_of_a_compressed_all_reduce_are_told_apart():
     scatter = outcome_of("bsp / allreduce:reduce=scatter / fp16 / whole")
     assert_holds(scatter)
@@ -112,6 +115,7 @@ def test_every_registered_architecture_is_compared():
     assert compared == set(architectures)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("n", [1, 2])
 @pytest.mark.parametrize("text", ["eager-solo", "asp", "sgp", "stale-gossip-3", "ad-psgd"])
 def test_one_and_two_workers(text, n):
@@ -166,6 +170,7 @@ def test_a_wrong_selection_is_not_excused_as_a_tie(monkeypatch):
     assert check_run(outcome)["reference"].status is Status.FAILED
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("ran", "claimed", "rule"),
     [
@@ -183,6 +188,7 @@ def test_a_log_that_breaks_a_rule_fails(ran, claimed, rule):
     assert check.detail.startswith(rule)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("text", ["asp", "eager-3", "stale-gossip-3", "ad-psgd", "ps-2-backup"])
 def test_a_lost_event_fails(text):
     outcome = outcome_of(text)
@@ -198,6 +204,7 @@ def test_a_model_that_is_read_before_it_was_sent_fails():
     assert "before it was sent" in check_run(outcome)["rules"].detail
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("text", ["qsgd", "eager-3", "ps-2-backup"])
 def test_one_byte_too_many_fails(text):
     outcome = outcome_of(text)
@@ -206,6 +213,7 @@ def test_one_byte_too_many_fails(text):
         assert check_run(wrong)["bytes"].status is Status.FAILED
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "text",
     [

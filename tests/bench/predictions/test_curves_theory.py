@@ -149,6 +149,7 @@ def test_the_theorem_of_a_row_holds(text, theorem, exponent):
     assert check_rate(samples, found).status is judged
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "reason"),
     [
@@ -213,6 +214,7 @@ def test_top_k_without_feedback_misses_the_rate_that_it_has_with_feedback():
     assert check_rate(stalled, found).status is Status.UNDECIDED
 
 
+@pytest.mark.slow
 def test_divergence_of_other_seeds_is_undecided_and_fails_at_an_admissible_step_size():
     table = table_of("logistic")
     plan, found = plan_row(table, parse_spec("local-4"), None)
@@ -230,6 +232,7 @@ def test_divergence_of_other_seeds_is_undecided_and_fails_at_an_admissible_step_
     assert divergence(admissible) == (Status.FAILED, "diverged at an admissible step size")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ranks", [4, 32])
 def test_no_default_row_sends_more_than_its_uncompressed_twin(ranks):
     def saves(name, row):
@@ -247,6 +250,7 @@ def test_no_default_row_sends_more_than_its_uncompressed_twin(ranks):
     assert saves("digits_mlp", parse_spec("fp16")) is (ranks == 4)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "ratio"), [("bsp", 2), ("local-4", 0.5), ("fp16-auto", 0.5), ("fp16", 2.25)]
 )
@@ -286,6 +290,7 @@ def test_the_strongly_convex_bound_holds_and_fails_for_gradient_ascent(text, the
     assert check_distance(wrong, convex).status is Status.FAILED
 
 
+@pytest.mark.slow
 def test_noisy_evidence_is_undecided():
     table = table_of("logistic")
     plan, found = plan_row(table, parse_spec("local-4"), None)
@@ -321,6 +326,7 @@ def test_tick_labels_keep_their_digits():
     assert ">0.015<" in panel([PlotLine("", [0, 1], [0.005, 0.02], "blue")], Axes("x", "y"), "")
 
 
+@pytest.mark.slow
 def test_interpolated_gradient_norms_equal_the_mean_over_all_steps():
     table = table_of()
     plan, model = plan_row(table, parse_spec("local-4"), None)[0], table.objective()
@@ -349,6 +355,7 @@ def test_verdict(statuses, expected):
     assert verdict(Check(Status[name], "") for name in statuses.split()).value == expected
 
 
+@pytest.mark.slow
 def test_a_bug_that_the_real_arrival_order_hides_is_found_in_the_seeded_one(monkeypatch):
     table = table_of("breast_cancer")
     plan, found = plan_row(table, parse_spec("ssp-3"), None)

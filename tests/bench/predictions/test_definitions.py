@@ -29,11 +29,13 @@ def assert_defined(text):
     assert check.status is Status.PASSED, check.detail
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", DEFINITIONS)
 def test_a_compressor_equals_its_formula(name):
     assert_defined(name)
 
 
+@pytest.mark.slow
 @pytest.mark.sampled(most=6)
 @pytest.mark.parametrize("text", OPTIONS)
 def test_so_it_does_with_other_options(text):
@@ -45,6 +47,7 @@ def test_a_compressor_without_a_formula_is_not_judged():
     assert check.status is Status.NOT_APPLICABLE
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("text", ["allreduce / topk:0.5*natural", "ps:down=natural / identity"])
 def test_a_faulty_compressor_fails_its_row(simulated, monkeypatch, text):
     run = Run(Variant.parse(f"bsp / {text} / whole / sgd:0.1"), problem("het", 2, 0), 2)

@@ -44,6 +44,7 @@ WRONG = {
 }  # fmt: skip
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", WRONG)
 def test_a_wrong_formula_fails(fault, monkeypatch):
     text, name, wrong = WRONG[fault]
@@ -57,6 +58,7 @@ def test_the_compressor_of_a_reply_is_checked_too(monkeypatch):
     assert status("diff+topk:0.1", "downlink") is Status.FAILED
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "text", ["signs", "ef+scalecom:0.1", "qsgd:1", "qsgd:64", "randk:1", "topk:1"]
 )

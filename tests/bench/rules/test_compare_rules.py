@@ -75,6 +75,7 @@ def test_the_search_widens_until_the_best_step_size_is_inside(best):
     assert found == pytest.approx(best, rel=0.1)
 
 
+@pytest.mark.slow
 def test_the_reported_runs_are_not_those_of_the_search(monkeypatch):
     seen = {}
     direct = PairedRuns.direct
@@ -91,6 +92,7 @@ def test_the_reported_runs_are_not_those_of_the_search(monkeypatch):
     }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("slowdown", "wins"), [(1, range(3)), (2, range(38, 41))])
 def test_noise_is_a_tie_and_a_real_difference_is_not(slowdown, wins):
     random = np.random.default_rng(1)
@@ -131,6 +133,7 @@ def test_the_winner_depends_on_cost_and_heterogeneity(monkeypatch):
     assert times[0][0][0].value == times[0][1][0].value  # heterogeneity cancels in a mean
 
 
+@pytest.mark.slow
 def test_a_period_costs_the_same_in_both_spellings_and_silence_is_named(monkeypatch):
     def by_round(worker, state, lr, period=4):
         state.x -= lr * worker.grad(state.x)
@@ -154,6 +157,7 @@ def test_a_network_is_compared_by_its_loss():
     assert found.rows[0]["steps_ties"] == ["sgd"]
 
 
+@pytest.mark.slow
 def test_the_best_value_of_a_sweep_comes_first_and_is_set_against_the_baseline():
     found = compared([scaled, "sgd"], sweep={"factor": [-1, 2]}, runs=4, target=0.1)
     assert [row[0] for row in found.cells()] == ["scaled(factor=2)", "sgd", "scaled(factor=-1)"]
@@ -174,6 +178,7 @@ def test_names_stay_text():
     assert [*json.loads(json.dumps(found.as_dict()))["curves"]] == [*names]
 
 
+@pytest.mark.slow
 def test_own_shards_and_batch_size_reach_the_runs():
     shards = [range(10), range(10, 30), range(30, 60)]
     found = compared(["sgd"], workers=None, sharding=shards, batch=64, target=0.03)

@@ -110,6 +110,7 @@ def test_a_random_variant_is_equal_to_its_rule_or_refused(seed):
     assert not outcomes["differs"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "right", "wrong"),
     [
@@ -144,6 +145,7 @@ def test_most_recipes_have_an_equal_rule():
     assert len(written) >= 47
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "part"),
     [

@@ -98,11 +98,13 @@ def test_an_unused_sweep_is_refused(rule, key, values):
         compared([rule], sweep={key: values, "lr": [0.1]}, target=0.1)
 
 
+@pytest.mark.slow
 def test_one_value_that_a_short_run_never_reaches_is_a_warning():
     with pytest.warns(UserWarning, match="never uses the swept compressor"):
         compared(["one_bit_adam"], sweep={"compressor": ["int8"], "lr": [0.1]}, target=0.1)
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("error")
 @pytest.mark.parametrize(("option", "value"), [("graph", "complete"), ("compressor", "sign")])
 def test_a_baseline_may_be_given_the_swept_value_of_the_others(option, value):
@@ -117,6 +119,7 @@ def test_a_variant_among_the_rules_is_sent_to_the_sweep(variant):
     assert "did you mean" not in str(error.value)
 
 
+@pytest.mark.slow
 def test_an_ablation_may_ignore_an_option_that_another_rule_uses():
     pair = {"without": partial(late, mode="b"), "with": late}
     with pytest.warns(UserWarning, match="without never uses the swept factor"):
@@ -125,6 +128,7 @@ def test_an_ablation_may_ignore_an_option_that_another_rule_uses():
     assert gaps[0] == gaps[1] == gaps[2] != gaps[3]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("constant", "value"), [(None, 1), (True, False), (False, True)])
 def test_an_option_may_be_used_only_by_its_identity(constant, value):
     def switched(worker, state, lr, switch=constant):
@@ -135,6 +139,7 @@ def test_an_option_may_be_used_only_by_its_identity(constant, value):
     assert halved["final_gap"] == pytest.approx(plain["final_gap"])
 
 
+@pytest.mark.slow
 def test_an_option_may_be_used_late_in_one_row_or_by_a_test():
     sweep = {"factor": [2], "after": [99, 11], "mode": ["a"], "shift": [None], "lr": [0.1]}
     never, once = compared([late], sweep=sweep, target=0.1).rows
@@ -241,6 +246,7 @@ def test_the_first_at_a_target_need_not_be_the_best_at_the_end():
     assert found.rows[1]["final_interval"][1] < found.rows[0]["final_interval"][0]
 
 
+@pytest.mark.slow
 def test_the_search_for_the_best_end_ignores_the_target():
     soonest, best = (
         compared(["sgd"], target=0.2, steps=40, rank_by=by).rows[0] for by in ("target", "final")
@@ -248,6 +254,7 @@ def test_the_search_for_the_best_end_ignores_the_target():
     assert best["final_gap"] < soonest["final_gap"] / 2
 
 
+@pytest.mark.slow
 def test_a_search_evaluates_only_the_points_that_can_matter():
     paired = runs_of(rules.adamw, setting_of())
     every = paired.curves(0.1, range(4)).gaps.mean(axis=0)

@@ -45,6 +45,7 @@ def test_the_index_of_recipes_is_current():
     assert is_current, "run: python docs/scripts/recipe_index.py"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "theorem"),
     [
@@ -67,6 +68,7 @@ def test_a_name_leads_to_the_theorem_of_its_own_variant(name, theorem):
     assert theory_of(name).theorem is THEOREMS[theorem]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "reason"),
     [
@@ -95,6 +97,7 @@ def test_a_variant_just_outside_a_theorem_gets_the_reason(name, reason):
     assert reason in found.why_no_theorem
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "contracts"),
     [
@@ -185,6 +188,7 @@ def test_a_printed_rule_can_be_saved_and_proved(show, tmp_path):
     assert {"fedavg", "_sampled_mean", "_local_change"} <= runpy.run_path(str(file)).keys()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["ef+atomo:1", "diana+atomo:2", "ef+qsgd:2", "slowmo"])
 def test_the_printed_rule_is_the_one_that_was_simulated(name, monkeypatch):
     simulated = []
@@ -197,6 +201,7 @@ def test_the_printed_rule_is_the_one_that_was_simulated(name, monkeypatch):
     assert [theory_of(name).rule] == simulated
 
 
+@pytest.mark.slow
 def test_a_printed_factor_names_its_model_even_if_it_is_one():
     model = "# 1 / (1 + omega), for 32 parameters in layers of shapes ((5, 5), (4,), (3,))"
     assert f"scale = 0.2  {model}" in theory_of("ef+atomo:1").rule

@@ -208,6 +208,7 @@ def rule_of(function, setting):
     return make_rule("rule", function, setting, Graphs("ring,gamma=0.5"), "topk:0.25")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", SHIPPED)
 def test_the_meter_counts_the_bytes_that_are_sent(name):
     setting = small_setting(4, batch=4)
@@ -248,6 +249,7 @@ def test_rounds_and_upload_follow_the_papers(function, rounds, vectors):
     assert first.traffic[:2, 0] == pytest.approx([rounds, vectors * DENSE])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("function", [rules.proxskip, rules.ef21, rules.choco])
 def test_a_trace_gives_the_curves_of_direct_runs(function):
     setting = replace(small_setting(16), seed=3)
@@ -367,6 +369,7 @@ def test_given_step_sizes_replace_the_search_also_in_the_command():
     assert [row.name for row in command._candidates(options, [], named)] == [*expected]
 
 
+@pytest.mark.slow
 def test_a_sweep_for_one_rule_sets_its_option_compressor_or_graph():
     sweep = {
         "lr": [0.5],
@@ -392,6 +395,7 @@ def test_the_verdict_names_the_workers_at_which_rules_compete():
     assert starts == ["Fewest steps at n = 2", "Fewest steps at n = 3"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("finishers", [["sgd"], ["sgd", "momentum"]], ids=len)
 def test_a_rule_that_has_spent_too_little_has_not_lost(finishers):
     contenders = [*finishers, partial(rules.local_sgd, period=16)]

@@ -22,6 +22,7 @@ pytestmark = pytest.mark.usefixtures("ample_budget")
 SPECTRUM = np.array([0.5, 1.0, 2.0])
 
 
+@pytest.mark.slow
 def test_on_a_quadratic_the_formula_with_the_datas_values_is_the_measurement():
     problem = mpiddl.problem("het", 4, spectrum=SPECTRUM, sigma2=0.3, zeta2=6.0)
     result = mpiddl.analyse_rule(survey.sgd, problem, lr=0.02, steps=16)
@@ -75,6 +76,7 @@ APART = drops_the_mean, partial(drops_the_mean, decay=0.5), two_islands, half_sh
 TOGETHER = rarely, survey.d_psgd, survey.choco, survey.easgd, gallery.proxskip, gallery.sgp
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("function", APART + TOGETHER)
 def test_models_that_nothing_brings_together_are_found(monkeypatch, function):
     monkeypatch.setattr(checks, "APART_GRADIENTS", 256)
@@ -83,6 +85,7 @@ def test_models_that_nothing_brings_together_are_found(monkeypatch, function):
     assert checks.workers_stay_apart(rule, setting, 0.1) == (function in APART)
 
 
+@pytest.mark.slow
 def test_what_does_not_fit_the_budget_is_named_and_not_judged(monkeypatch):
     def endless(*_, **__):
         while True:
@@ -99,6 +102,7 @@ def test_what_does_not_fit_the_budget_is_named_and_not_judged(monkeypatch):
     assert "do not settle" not in result.verdict
 
 
+@pytest.mark.slow
 def test_a_spent_budget_still_gives_the_run():
     result = analysed(survey.sgd, budget=1e-6)
     assert {"curve", "largest step", "bias"} < set(result.not_measured)
@@ -106,6 +110,7 @@ def test_a_spent_budget_still_gives_the_run():
     assert "<img" in result._repr_html_()
 
 
+@pytest.mark.slow
 def test_no_run_of_a_long_period_passes_the_horizon(monkeypatch):
     def local_sgd(worker, state, lr, period):
         assert worker.round * period < 2400
@@ -128,6 +133,7 @@ def test_the_fixed_point_is_used_only_if_a_run_gets_there():
     assert find_fixed_point(rounds_of(survey.sgd, LR / 1000), 0, task, 1000) is None
 
 
+@pytest.mark.slow
 def test_a_floor_that_runs_from_the_start_do_not_reach_is_not_reported(monkeypatch):
     def stuck(worker, state, lr):
         state.offset += 1e-30 * state.x  # all but conserved

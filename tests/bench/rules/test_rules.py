@@ -107,6 +107,7 @@ SPELLINGS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("plain", SPELLINGS)
 def test_other_spellings_of_a_rule_give_its_run_and_no_other(plain):
     expected = {body: trained(body).models for body in SPELLINGS}
@@ -121,6 +122,7 @@ RING_SUM = 2 * 4 * DENSE
 TO_ALL = 5 * 4
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("body", "expected"),
     [
@@ -175,6 +177,7 @@ def test_every_compressor_of_the_library_gives_the_librarys_run(name):
     assert sent_and_checked(f"g = worker.compress(worker.mean(g), {text!r})", SETTING) == RING_SUM
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("statement", "message"),
     [
@@ -288,6 +291,7 @@ def by_table(worker, state, lr, mode=MEAN):
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("marker", ["object()", "Mode()"])
 def test_a_marker_equals_itself(marker):
     rules = rules_in(MARKERS.format(marker))

@@ -24,17 +24,20 @@ def test_every_rule_is_one_object_under_all_its_import_paths(module):
             assert getattr(former, name) is function
 
 
+@pytest.mark.slow
 def test_calls_take_a_name():
     assert mpiddl.prove_rule("sgd").bound == mpiddl.prove_rule(survey.sgd).bound
     assert mpiddl.analyse_rule("delayed_sgd", "iso", workers=2, steps=16).rule == "delayed_sgd"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("call", [mpiddl.prove_rule, mpiddl.analyse_rule])
 def test_a_misspelled_name_gets_a_suggestion(call):
     with pytest.raises(mpiddl.ConfigurationError, match="unknown rule.*local_sgd"):
         call("local_sdg")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("words", [["delayed_sgd"], ["--rule", "delayed_sgd"]])
 def test_theory_prove_takes_a_name(words, tmp_path, capsys):
     saved = str(tmp_path / "proof.json")
@@ -51,6 +54,7 @@ def test_a_file_comes_before_a_name(tmp_path, monkeypatch, capsys):
     assert capsys.readouterr().out.startswith("mine")
 
 
+@pytest.mark.slow
 def test_bench_rule_takes_a_name(tmp_path):
     words = ["bench", "rule", "delayed_sgd", "--problem", "iso", "--workers", "2", "--steps", "16"]
     command = [sys.executable, "-m", "mpiddl", *words, "--out", str(tmp_path)]

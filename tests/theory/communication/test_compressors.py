@@ -34,6 +34,7 @@ def test_constant_has_a_documented_proof_and_exact_moments(name: str) -> None:
     assert set(MOMENTS) == set(ERROR_BOUNDS)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [x for x in ERROR_BOUNDS if x not in ("identity", "fp16", "bf16")])
 def test_a_wrong_constant_is_rejected(name: str) -> None:
     """Negative control: an error bound that is halved, too loose or unproved."""
@@ -51,6 +52,7 @@ def test_a_biased_compressor_is_rejected() -> None:
     assert any("biased" in why for why in bound_failures("topk", wrong))
 
 
+@pytest.mark.slow
 def test_random_search_stays_below_the_qsgd_bound() -> None:
     """Hill climbing from random vectors approaches the bound and never exceeds it."""
     rng = np.random.default_rng(3)

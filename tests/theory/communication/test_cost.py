@@ -92,6 +92,7 @@ def test_explicit_counts_for_three_ranks() -> None:
     assert gossip(2).at(n=3, b=5, latency=1.0, byte_time=1.0).time == 2 * (1 + 5)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ALLREDUCE)
 def test_single_rank_empty_vector_and_additive_time(name: str) -> None:
     cost = ALLREDUCE[name]

@@ -41,6 +41,7 @@ def forward_end(forward, arrivals) -> int:
     return now
 
 
+@pytest.mark.slow
 @given(layer_times)
 def test_preemptive_priority_schedule_attains_the_bound(layers):
     forward, backward, sent = zip(*layers, strict=True)

@@ -41,6 +41,7 @@ def constructible(topology: str, n: int) -> bool:
     return True
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("topology", [*ALL, *LAZY])
 def test_closed_forms(topology: str) -> None:
     for n in sweep(quick=(1, 2, 3, 4, 8, 9, 12), full=(*range(1, 33), 48, 49, 63, 64)):
@@ -73,6 +74,7 @@ def test_extreme_laplacian_eigenvalues_match_the_spectrum(graph: str) -> None:
         assert degree == degrees.max()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("graph", [*NAMED, *LEVELS])
 def test_fastest_uniform_edge_weight_is_optimal(graph: str) -> None:
     for n in filter(lambda n: constructible(graph, n), (2, 3, 5, 8, 12, 16)):
@@ -118,6 +120,7 @@ def test_degenerate_two_level_graphs_are_ring_or_complete() -> None:
         assert lam(f"two_level:{group}", group * nodes) == pytest.approx(slow)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("topology", [*ALL, *LAZY])
 def test_closed_form_fails_for_another_size_or_a_perturbed_matrix(topology: str) -> None:
     """Negative control: one worker more, or one weight moved, is detected."""

@@ -19,6 +19,7 @@ def seconds(k: int, n: int, latency: float, byte_time: float, gather: str) -> fl
     return ALLGATHER[gather].at(n=n, b=payload, latency=latency, byte_time=byte_time).time
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("gather", ["bruck", "ring"])
 @pytest.mark.parametrize(("n", "k"), [(2, 1), (5, 70), (32, 999), (8, 1000)])

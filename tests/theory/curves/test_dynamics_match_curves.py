@@ -183,12 +183,14 @@ def difference(trial: Trial, algorithm: Algorithm) -> float:
     return float(np.abs(replay.points - replay.run.query_points[0])[..., served].max())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", CASES)
 def test_same_trajectory(name: str) -> None:
     trial, algorithm = CASES[name]
     assert difference(replace(TRIAL, **trial), algorithm_of(algorithm)) < 1e-12
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", CASES)
 def test_a_slightly_different_step_size_is_detected(name: str) -> None:
     trial, algorithm = replace(TRIAL, **CASES[name][0]), algorithm_of(CASES[name][1])

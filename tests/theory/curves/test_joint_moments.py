@@ -38,6 +38,7 @@ def affine(rng, count):
     return Affine(np.zeros((count, D)), rng.normal(size=(count, D, D)) / 3, root @ root.mT)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_random_assignments_give_the_plain_covariance(seed):
     rng = np.random.default_rng(seed)

@@ -16,6 +16,7 @@ def ratio(value, term, **changes):
     return float((value / term).subs(symbol("H"), POINT["H"]).doit().evalf(40, subs=point))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("law", [PERIOD, SPECTRAL_GAP, DENSITY], ids=lambda law: law.name)
 @pytest.mark.parametrize("noise", [{"sigma2": 1, "zeta2": 0}, {"sigma2": 0, "zeta2": 1}])
 def test_the_term_is_attained_for_small_steps_by_noise_and_by_heterogeneity(law, noise):

@@ -59,6 +59,7 @@ def test_an_equality_may_have_any_multiplier():
     assert certificate(proof, -1 * equality.form, {"w": (sp.Integer(-1), equality)})
 
 
+@pytest.mark.slow
 def test_every_multiplier_of_gd_is_needed():
     (case,) = GD.cases
     proof, _ = run_derivation(GD, case)

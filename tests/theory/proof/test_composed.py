@@ -203,6 +203,7 @@ def test_quadratics_are_rejected_for_unbounded_gradients() -> None:
 # --- perturbation radii and inference rules -------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("mechanisms", "start"),
     [

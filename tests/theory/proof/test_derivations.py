@@ -196,6 +196,7 @@ def test_ranges_refer_to_declared_symbols():
     assert set(RANGE) <= set(MEANING)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("change", "complaint"),
     [
@@ -215,6 +216,7 @@ def test_a_wrong_statement_is_rejected(change, complaint):
     assert complaint is None or complaint in " ".join(report.failures)
 
 
+@pytest.mark.slow
 def test_cases_must_cover_the_domain_and_resolve_the_symbols():
     theorem = THEOREMS["bsp-sc-const"]
     short, long = theorem.cases
@@ -238,6 +240,7 @@ def test_evaluation_agrees_with_sympy(name):
     assert theorem.violated_conditions(**SMALL_STEP) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "values", "violated"),
     [
@@ -302,6 +305,7 @@ def test_a_violated_condition_is_named(name, values, violated):
     assert violated in str(error.value)
 
 
+@pytest.mark.slow
 def test_boundary_values_satisfy_the_conditions():
     assert THEOREMS["bsp-convex"].violated_conditions(**POINT | {"gam": 1 / 3, "L": 3.0}) == []
     at_zero = SMALL_STEP | {"sigma2": 0.0, "zeta2": 0.0, "lam": 0.0, "delta": 1.0}
@@ -332,6 +336,7 @@ def test_tuned_step_size_achieves_the_tuned_bound(name, T_value):
 # --- axioms and identities ------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", sorted(AXIOMS))
 def test_every_axiom_that_is_not_assumed_has_a_sampler(name):
     assert (name in SAMPLERS) == (

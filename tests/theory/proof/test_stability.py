@@ -75,6 +75,7 @@ def test_roots_and_matrix_powers_confirm_the_threshold(delay: int) -> None:
     assert abs(at ** (delay + 1) - at**delay + threshold(delay)) < 1e-12
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("delay", [0, 1, 3, 10])
 def test_runs_converge_below_the_threshold_and_diverge_above(delay: int) -> None:
     for fraction, converges in ((0.98, True), (1.02, False)):

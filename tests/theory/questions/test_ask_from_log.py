@@ -86,6 +86,7 @@ def test_the_useful_workers_grow_as_the_gradient_falls(tmp_path):
     assert [one.workers.value for one in found.phases] == pytest.approx([1, 4, 10, 20], rel=0.25)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("model", ["softmax", pytest.param("network", marks=full_if(True))])
 def test_the_answer_agrees_with_a_sweep_over_workers(tmp_path, model):
     fitted, best = worker_sweep.sweep(model, [0], workers=(2, 4, 16, 64, 256))
@@ -97,6 +98,7 @@ def test_the_answer_agrees_with_a_sweep_over_workers(tmp_path, model):
     assert other.high < fitted
 
 
+@pytest.mark.slow
 def test_a_theorem_takes_the_constants_that_are_not_given(tmp_path, capsys):
     def answer(*arguments):
         assert main(["ask", "bsp-nonconvex", "--epsilon=0.1", "--format=json", *arguments]) == 0

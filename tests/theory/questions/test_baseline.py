@@ -49,6 +49,7 @@ def test_a_run_that_does_not_get_there(name):
     assert against_baseline(logged(loss=values), BASE)[0].verdict.name == expected
 
 
+@pytest.mark.slow
 def test_a_run_that_is_cut_short_above_the_target_never_holds():
     falling = 1 + 3 * np.exp(-t / 100)
     base = logged(loss=falling)

@@ -40,6 +40,7 @@ def sgd(seeds: int, d: int, rate=lambda step: 0.1, bias=0.0, sigma2=1.0, steps=2
     return np.array(rows).T
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("power", "floor"), [(-0.5, 0), (-1, 0), (-1, 0.01), (-0.5, 0.05)])
 def test_exponent_and_floor_are_recovered(power, floor):
     finding, evidence = check(logged(grad_norm2=(t**power + floor) * NOISE), "bsp-nonconvex")
@@ -109,6 +110,7 @@ def test_a_permitted_floor_never_fails(d, sigma2):
         assert verdict(log, "bsp-sc-const") != "FAILS"
 
 
+@pytest.mark.slow
 def test_seeds_resolve_a_small_violation():
     runs = sgd(16, 10, sigma2=1.3)
     assert verdict(logged(distance2=runs[0]), "bsp-sc-const", **TIGHT) != "FAILS"
@@ -121,6 +123,7 @@ def test_a_step_size_outside_the_conditions_is_undecided():
     assert "L*gam < 2" in finding.reason
 
 
+@pytest.mark.slow
 def test_the_log_supplies_constants_but_not_a_varying_step_size():
     run, given = sgd(1, 10), {"L": 1, "mu": 1, "sigma2": 1}
     _, evidence = check(logged(distance2=run, lr=0.1 * t**0), "bsp-sc-const", **given)
@@ -172,6 +175,7 @@ def test_pytorch_runs(name):
 GOOD = "step,loss\n" + "".join(f"{step},{1 / (step + 1)}\n" for step in range(200))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "options", "status", "message"),
     [
@@ -198,6 +202,7 @@ def test_exit_status(text, options, status, message, tmp_path, capsys):
     assert message in capsys.readouterr()[status == 2]
 
 
+@pytest.mark.slow
 def test_the_plot_and_the_json_show_the_bound(tmp_path, capsys):
     pytest.importorskip("matplotlib")
     log, plot = tmp_path / "log.csv", tmp_path / "plot.svg"
@@ -209,6 +214,7 @@ def test_the_plot_and_the_json_show_the_bound(tmp_path, capsys):
     assert "<!-- bound -->" in plot.read_text()
 
 
+@pytest.mark.slow
 def test_the_manual_shows_what_its_commands_print(capsys, monkeypatch):
     monkeypatch.chdir(Path(__file__).parents[3])
     page = Path("docs/reference/applying-theorems.md").read_text("utf-8")
@@ -236,6 +242,7 @@ def test_a_correct_run_that_is_still_slow_does_not_fail(first_step):
     assert verdict(logged(distance2=distance2.sum(axis=1)), "bsp-sc-const") != "FAILS"
 
 
+@pytest.mark.slow
 def test_a_stall_is_found_before_a_bound_that_permits_it():
     run, given = sgd(1, 10)[0], TIGHT | {"sigma2": 10}
     assert verdict(logged(distance2=run), "bsp-sc-const", **given) == "HOLDS"
@@ -248,6 +255,7 @@ def test_a_bound_that_a_frozen_run_meets_is_undecided():
     assert verdict(log, "bsp-sc-const", **TIGHT | {"sigma2": 1000}) == "UNDECIDED"
 
 
+@pytest.mark.slow
 def test_the_loss_must_deliver_what_step_sizes_and_gradients_promise():
     columns = {"loss": 1 / t, "grad_norm2": 10 / t**2, "lr": 0.1 * t**0}
     assert verdict(logged(**columns), "bsp-nonconvex") == "HOLDS"
@@ -256,6 +264,7 @@ def test_the_loss_must_deliver_what_step_sizes_and_gradients_promise():
         assert verdict(logged(**columns | fault), "bsp-nonconvex") == "UNDECIDED", fault
 
 
+@pytest.mark.slow
 def test_a_minimum_from_the_log_proves_nothing():
     slow = 1 + t**-0.2
     assert verdict(logged(loss=slow), "gd-convex", f_star=1) == "FAILS"

@@ -52,6 +52,7 @@ CASES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", CASES)
 def test_the_training_curve_is_read(name, read):
     log = read(CASES[name])
@@ -98,6 +99,7 @@ def test_the_loss_of_keras_evaluate_is_no_point_of_training(test_batches, read):
     assert points(read(printed(line, length=10) + closing)) == [CURVE]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_first", [False, True])
 @pytest.mark.parametrize("test_batches", [3, 10, 13])
 def test_an_evaluation_bar_in_every_epoch_is_never_read_in_silence(test_batches, is_first, read):

@@ -54,6 +54,7 @@ def advised(paths, **columns):
     return [dict(pair.split("=", 1) for pair in shlex.split(option)) for option in options]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("frame", [(), (BANNER, CLOSING)])
 @pytest.mark.parametrize(("line", "step", "loss"), LINES)
 def test_fields_are_chosen_by_place_or_as_advised(tmp_path, line, step, loss, frame):
@@ -65,6 +66,7 @@ def test_fields_are_chosen_by_place_or_as_advised(tmp_path, line, step, loss, fr
         assert all(points(read_log(paths, columns)) for columns in others)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("frame", [(), (BANNER, CLOSING), ("Training", "Done")])
 @pytest.mark.parametrize("line", WITHOUT_STEP)
 def test_rows_are_counted_without_a_step(tmp_path, line, frame):

@@ -42,6 +42,7 @@ def test_seeds_and_files_separate_runs(tmp_path):
     assert [run.values.tolist() for run in runs] == [[4, 2], [3, 1], [6, 5]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", TEXTS)
 def test_formats(name, read):
     assert points(read(TEXTS[name])) == [POINTS]

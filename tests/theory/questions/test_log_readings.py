@@ -118,6 +118,7 @@ READABLE = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", READABLE)
 def test_only_the_training_curve_is_read(name, read):
     log = read(READABLE[name])
@@ -228,6 +229,7 @@ def trainer(every):
     return "\n".join(map(str, rows))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("run", "base", "options"),
     [
@@ -339,6 +341,7 @@ def test_the_first_of_two_columns_with_one_name_is_offered_by_its_number(read):
     assert points(read(text, **hints(str(refusal.value))[0][1])) == [CURVE]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(60))
 def test_a_generated_log_gives_its_curve(seed, read):
     text, curve, shape = sample(seed)
@@ -426,6 +429,7 @@ def test_a_damaged_log_is_read_or_refused(read):
     assert 0.2 < np.mean(outcomes) < 0.9
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("empty", ["{}", "[]"])
 def test_a_log_of_countless_empty_records_is_refused_before_it_is_parsed(tmp_path, empty):
     path = tmp_path / "log.json"

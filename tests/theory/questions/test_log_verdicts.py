@@ -24,6 +24,7 @@ def verdict(log):
     return check(log, "bsp-nonconvex", f_star=0)[0].verdict.name
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("form", "closing"),
     [
@@ -67,6 +68,7 @@ def test_an_unplaced_value_rules_out_a_pass(form, closing, read):
     assert against_baseline(damaged, whole)[0].verdict.name != "HOLDS"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "closing",
     [
@@ -95,11 +97,13 @@ def test_a_closing_remark_leaves_the_pass(closing, read):
     assert verdict(read(lines(PLAIN) + closing)) == "HOLDS"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("closing", ["loss nan", "loss 90.5", "loss 0.3\n" * 3])
 def test_the_heading_of_a_test_hides_no_divergence(closing, read):
     assert verdict(read(lines(PLAIN) + "Evaluating on the test set\n" + closing)) == "UNDECIDED"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("closing", "expected"),
     [
@@ -120,6 +124,7 @@ def test_a_summary_like_the_earlier_ones_leaves_the_pass(read):
     assert verdict(read(text + "loss 8")) == "UNDECIDED"
 
 
+@pytest.mark.slow
 def test_an_unused_counter_is_asked_for_only_if_it_changes_the_verdict(read):
     assert verdict(read("n,loss\n" + lines("{step},{loss}"))) == "HOLDS"
     text = "n,grad_norm2\n" + lines("{step},{loss}", [(k**5, 1 / k) for k in range(1, 81)])
@@ -136,6 +141,7 @@ def test_an_unused_counter_decides_no_comparison(read):
         against_baseline(read("n,loss\n" + lines("{step}0,{loss}")), base)
 
 
+@pytest.mark.slow
 def test_runs_with_an_unknown_name_are_asked_for(read):
     text = "fold,n,loss\n" + "".join(lines(fold + ",{step},{loss}") for fold in "123")
     with pytest.raises(InputError, match="--column step=n seed=fold"):
@@ -214,6 +220,7 @@ def test_joining_runs_hides_no_divergence(form, end, read):
     assert read(first + resumed, options=options).objection is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("closing", "expected"),
     [
@@ -228,6 +235,7 @@ def test_a_validation_metric_hides_no_overflow(closing, expected, read):
     assert verdict(read(lines(PLAIN) + closing)) == expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("columns", [{}, {"loss": "a - loss"}])
 def test_a_chart_that_ends_blank_does_not_pass(columns, read):
     text = "Step,a - loss,a - loss__MIN\n" + lines("{step},{loss},{loss}")
@@ -286,6 +294,7 @@ def test_a_restart_after_a_mention_of_validation_names_its_option(label, validat
     assert len(points(read(text, options={"restarts": "continue"}))[0]) == 3 * len(CURVE)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [1, 3, 10, 25])
 @pytest.mark.parametrize("height", [4.5, 11])
 def test_a_late_rise_rules_out_a_pass(count, height):

@@ -21,6 +21,7 @@ from theory.verify.report import abbreviated, legend, show
 gam, L, lam, n = (symbol(x) for x in ("gam", "L", "lam", "n"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["gd-convex", "local-sgd-convex-iid"])
 def test_page_is_complete(name: str) -> None:
     out = StringIO()
@@ -100,6 +101,7 @@ def test_page_states_each_used_axiom_once() -> None:
     assert sorted(stated) == sorted((name, AXIOMS[name].text) for name in used)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", THEOREMS)
 def test_legend_explains_every_symbol(name: str) -> None:
     theorem = THEOREMS[name]

@@ -135,6 +135,7 @@ def test_an_order_without_its_last_term_is_no_bound():
     assert largest_ratio(value, order(value)) < 100 < 1000 < largest_ratio(value, order(value)[:-1])
 
 
+@pytest.mark.slow
 def test_every_format_has_the_rates_and_the_measured_exponents(table, tmp_path):
     report = tmp_path / "theory.json"
     report.write_text(json.dumps([as_json(verify("bsp-convex"))]))

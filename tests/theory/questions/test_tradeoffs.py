@@ -13,6 +13,7 @@ GRID = {"H": np.linspace(1, 200, 1991), "delta": np.linspace(1e-3, 1, 1000)}
 KNOWN = {"L": 1.0, "n": 8, "sigma2": 4.0, "gam": 0.04, "eps": 0.1, "gs": 1.0}
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("name", TRADEOFFS)
 @pytest.mark.parametrize("es", [0.5, 3.0, 40.0])

@@ -30,6 +30,7 @@ def test_rate_formula_equals_the_tuned_bound(name):
     assert not is_zero(difference(name, (f"2*({deterministic})", noise, drift)))
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("name", TUNED_BOUNDS)
 @pytest.mark.parametrize("epsilon", [10.0, 1e-3, 1e-6])

@@ -327,6 +327,7 @@ def test_a_certificate_is_checked_without_the_solver(losses, monkeypatch, tmp_pa
     assert checked.statement[0] in capsys.readouterr().out
 
 
+@pytest.mark.slow
 def test_a_certificate_for_convex_losses_is_rejected_for_nonconvex_ones():
     certificate = saved(losses="convex")
     certificate["options"]["losses"] = "nonconvex"

@@ -474,6 +474,7 @@ def test_a_long_formula_is_shown_by_its_terms():
     assert len(ElementTree.fromstring(formulas.html()).findall(".//math")) == len(rows)
 
 
+@pytest.mark.slow
 def test_every_formula_is_available_as_latex():
     latex = formulas_of(survey.momentum).as_json()["formulas_latex"]
     assert latex.keys() == LABELS.keys()

@@ -112,12 +112,14 @@ def test_heavy_momentum_has_an_order():
     assert proof_of(partial(survey.momentum, beta=0.9), "pl").linear_speedup
 
 
+@pytest.mark.slow
 def test_a_step_size_that_diverges_gets_no_bound():
     proof = proof_of("sgd", "pl", lr=2.5)
     assert proof.bound is None
     assert proof.worst_case.diverges
 
 
+@pytest.mark.slow
 @both_classes
 def test_a_certificate_is_checked_without_the_solver(losses, monkeypatch, tmp_path, capsys):
     proof = proof_of("pipe_sgd", losses, L=5)
@@ -129,6 +131,7 @@ def test_a_certificate_is_checked_without_the_solver(losses, monkeypatch, tmp_pa
     assert main(["theory", "prove", "--check", str(file), "--lr", "0.15"]) == 1
 
 
+@pytest.mark.slow
 @both_classes
 @pytest.mark.parametrize("decay", ["9/10", "0", "-1", "2", 0.01, None])
 def test_a_changed_decay_is_rejected(losses, decay):
@@ -146,6 +149,7 @@ def test_the_error_needs_one_weight_at_all_levels():
         conditions.check(claim)
 
 
+@pytest.mark.slow
 def test_the_wavy_loss_is_smooth_and_pl_but_not_convex():
     wavy = Problem(curvature=1, is_wavy=True)
     x = np.linspace(0.001, 20, 20_000)

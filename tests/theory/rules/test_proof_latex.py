@@ -40,6 +40,7 @@ def test_rows_fit_an_article_and_do_not_touch():
     assert r"a \\[1ex] \qquad {} + b" in latex
 
 
+@pytest.mark.slow
 def test_a_stale_theorem_defines_its_models_and_its_first_reads():
     latex = prove_rule("stale_sgd", workers=1).latex.replace(r"} \\ \text{", " ")
     assert r"x_i \text{ is state.x on worker }" in latex

@@ -154,6 +154,7 @@ REFUSED = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", REFUSED)
 def test_what_a_proof_cannot_cover_is_refused(name):
     rule, reason = REFUSED[name]
@@ -176,6 +177,7 @@ def list_with_two_names(worker, state):
     return state.second[0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "rule",
     [
@@ -191,6 +193,7 @@ def test_a_rule_that_runs_otherwise_than_it_is_traced_has_no_proof(rule):
     assert re.search("differs from its run|constant array|two names", proof.reason)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["scaffold_sampled", "proxskip", "delayed_sgd", "sgp", "diana"])
 def test_what_is_read_equals_the_run(name):
     assert require_same_as_run(ask(getattr(gallery, name)), 0.1) is None
@@ -204,6 +207,7 @@ def test_a_proof_is_for_its_number_of_workers():
     assert not rate_of(summing, 0.45, workers=5)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "step_of",
     [
@@ -247,6 +251,7 @@ def test_only_a_rule_with_consistent_units_is_scalable(rule, is_scalable):
     assert read_algorithm(ask(rule).rule, 4, 0.1).is_scalable == is_scalable
 
 
+@pytest.mark.slow
 def test_a_server_s_compression_error_is_not_divided_by_the_workers():
     def server(worker, state, lr):
         state.x -= lr * worker.compress(worker.mean(worker.grad(state.x)), "randk:0.25")
@@ -288,6 +293,7 @@ def floor_of(rule, lr=0.1):
     return question.check(least_bound(question, lr, rate, 0.01, values)).floor
 
 
+@pytest.mark.slow
 def test_a_gradient_that_is_used_twice_keeps_its_variance():
     def once(worker, state, lr):
         gradient = worker.grad(state.x)
@@ -301,6 +307,7 @@ def test_a_gradient_that_is_used_twice_keeps_its_variance():
     assert exact_floor / 2 <= floor_of(twice)["sigma2"] < 0.55 * exact_floor
 
 
+@pytest.mark.slow
 def test_no_bias_is_claimed_only_for_an_exact_correction():
     def leaky(worker, state, lr):
         survey.d2(worker, state, lr)
@@ -358,6 +365,7 @@ def test_numbers_are_read_closely_and_rounded_safely():
     assert (round_down(Fraction(2, 3)), round_up(1 + Fraction(1, 10**30))) == (0.666, 1.01)
 
 
+@pytest.mark.slow
 def test_factors_whose_sum_is_whole_keep_it():
     for a, b in np.random.default_rng(0).uniform(0.001, 1, (200, 2)).tolist():
         values = [1 + a, -a, b, 1 + a - b]
@@ -384,6 +392,7 @@ def saved_text():
     return json.dumps(prove_rule(survey.momentum, lr=1).certificate)
 
 
+@pytest.mark.slow
 def test_a_certificate_is_checked_without_the_solver(monkeypatch):
     certificate = json.loads(saved_text())
     monkeypatch.setitem(sys.modules, "clarabel", None)
@@ -412,6 +421,7 @@ def test_a_certificate_is_rejected_for_another_rule(rule):
         prove_rule(rule, certificate=json.loads(saved_text()))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("key", "value"),
     [
@@ -455,6 +465,7 @@ def test_verification_fails_if_the_checker_accepts_everything(monkeypatch):
     assert len(verification.failures("sgd", quick=True)) == 8
 
 
+@pytest.mark.slow
 def test_the_hard_functions_expose_a_wrong_bound_and_a_wrong_step_size():
     question = ask(survey.sgd)
     claim = least_bound(question, 0.1, 0.982, 1, {"R2": 1, "sigma2": 1})

@@ -100,6 +100,7 @@ def test_too_long_a_delay_is_refused_with_one_that_is_not():
     assert "lower that to 9" in prove_rule(partial(with_gossip, delay=10)).reason
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("ample_budget")
 def test_nothing_is_predicted_unless_the_limit_is_0(monkeypatch):
     monkeypatch.setattr("bench.rules.analysis._Study._max_rounds", lambda _: 64)
@@ -110,6 +111,7 @@ def test_nothing_is_predicted_unless_the_limit_is_0(monkeypatch):
     assert ask(partial(stale_sgd, delay=0)).rule.trace(4, 0.1).gradients == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("function", [fedbuff, with_gossip, with_a_coin, reads_twice])
 def test_the_trace_equals_the_run_but_not_one_without_delays(function, monkeypatch):
     require_same_as_run(ask(function), 0.1)
@@ -160,6 +162,7 @@ def test_the_proved_steps_are_large_and_below_one_that_diverges(delay):
         assert not grows(proved, delays)
 
 
+@pytest.mark.slow
 def test_a_fact_for_constant_delays_would_prove_a_step_that_diverges(monkeypatch):
     assert grows(0.59, (0, 1, 2, 2))
     assert not best_rate(ask(stale_sgd, mu=0.99), 0.59)

@@ -87,6 +87,7 @@ def test_consensus_requires_compressing_differences(refers, agree):
     assert ((consensus_error[:, -1] < 1e-6 * consensus_error[:, 0]) == agree).all()
 
 
+@pytest.mark.slow
 def test_bound_with_a_wrong_delta_is_not_derived():
     """Negative control: delta is halved, or the compression error is ignored."""
     delta = symbol("delta")

@@ -65,6 +65,7 @@ def test_qsgd_outputs_levels_and_randk_keeps_k_entries() -> None:
     np.testing.assert_allclose(compress("loud", 3, p), OVERSCALE * compress("topk", 3, p))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("masks", ["own", "shared"])
 def test_exact_randk_moments_match_simulation(masks: str) -> None:
     trial = replace(RANDK, masks=masks, seeds=400)

@@ -66,6 +66,7 @@ def test_random_schedules_respect_the_delay_bound(n: int, staleness: int, speeds
         assert found.mean <= found.concurrency
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("n", [4, 8])
 def test_asp_straggler_exceeds_the_ssp_delay_bound(n: int) -> None:
     """Negative control; the mean delay still equals that of n equally fast workers."""
@@ -175,6 +176,7 @@ def test_understated_delays_diverge_and_are_detected() -> None:
     assert found["bound"] > 1e15
 
 
+@pytest.mark.slow
 def test_delayed_noise_violates_the_synchronous_bound() -> None:
     trial = Trial(
         "bsp-nonconvex", "iso", 1, 2000, 0.05, {"radius": 0.0}, staleness=inf, speeds="even"

@@ -39,6 +39,7 @@ def final_models(trial: Trial) -> Floats:
     return simulate(replace(trial, T=trial.T + trial.H)).query_points[0, trial.T]
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("H", [1, 4, 16, 64])
 @pytest.mark.parametrize("zeta2", [0.0, 2.0])

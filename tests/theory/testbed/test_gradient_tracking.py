@@ -31,6 +31,7 @@ def final_error(trial: Trial) -> float:
     return float(np.linalg.norm(away, axis=1).max())
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("order", graph_constants.CORRECTED_GOSSIP)
 @pytest.mark.parametrize("topology", ["ring,gamma=0.5", "complete"])
@@ -42,6 +43,7 @@ def test_plain_gossip_is_biased() -> None:
     assert final_error(replace(D2, gossip="atc")) > 0.01
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("order", graph_constants.CORRECTED_GOSSIP)
 def test_consensus_error_is_independent_of_heterogeneity(order: str) -> None:
     trial = replace(D2, problem="het", T=1500, lr=0.02, gossip=order)

@@ -20,6 +20,7 @@ def recursion(n: int, q: float, gam: float, sigma2: float, T: int, keep: bool) -
     return np.array(found)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("n", "q"), [(1, 0.25), (3, 0.1), (4, 1.0)])
 def test_exact_moments_match_simulation(n: int, q: float) -> None:
     known = random_mask_distances(n, q, 0.2, 2.0, 40)

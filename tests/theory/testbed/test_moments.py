@@ -35,6 +35,7 @@ def test_shared_noise_violates_the_bounds(trial: Trial) -> None:
     assert exact_ratios(replace(trial, noise="shared")).max() > 1.5
 
 
+@pytest.mark.slow
 @pytest.mark.sampled(pairs=True)
 @pytest.mark.parametrize("H", [1, 5])
 @pytest.mark.parametrize("noise", ["own", "shared"])
@@ -106,6 +107,7 @@ def test_combine_then_adapt_moments_match_simulation() -> None:
         assert estimate.low * (1 - 1e-12) <= exact.perturbation[t] <= estimate.high * (1 + 1e-12)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("n", [1, 4])
 def test_least_squares_moments_match_simulation(n: int) -> None:
     options = {"samples": 20, "spectrum": (0.5, 1.0)}

@@ -54,6 +54,7 @@ def test_bound_and_lemma_hold_exactly(mom: float, fraction: float, sigma2: float
     assert found.perturbation[:-1].mean() <= 2 * (eta * mom) ** 2 * (drift + noise) + 1e-15
 
 
+@pytest.mark.slow
 def test_momentum_violates_the_bound_of_plain_sgd() -> None:
     """Negative control, noise alone: the step is gam / (1 - mom), ten times what is claimed."""
     run = replace(HALF, T=20000, lr=0.001, momentum=0.9, options={"radius": 0.0})

@@ -124,6 +124,7 @@ def test_exponents_of_the_bound() -> None:
         )
 
 
+@pytest.mark.slow
 def test_regret_decreases_at_the_rate_of_the_bound() -> None:
     """Noise dominates, views are maximally stale, and the minimum is sharp relative to a step."""
     found, sharp = [], {"d": 1, "L": 1000.0, "c": 0.001, "radius": 0.3}

@@ -42,6 +42,7 @@ def number(theorem, substitution):
     return theorem.at(**POINT | moved)
 
 
+@pytest.mark.slow
 @pytest.mark.sampled(most=10)
 @pytest.mark.parametrize(("theorem", "limit"), LIMITS)
 def test_reduction_is_proved_and_holds_numerically(theorem, limit):
@@ -54,6 +55,7 @@ def test_reduction_is_proved_and_holds_numerically(theorem, limit):
         assert left >= right * (1 - 1e-12)
 
 
+@pytest.mark.slow
 @pytest.mark.sampled(most=16)
 @pytest.mark.parametrize(("theorem", "limit"), LIMITS)
 def test_scaled_bound_fails_the_reduction(theorem, limit):

@@ -110,6 +110,7 @@ CLAIMS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", CLAIMS)
 def test_false_claim_is_rejected(name):
     claim, why = CLAIMS[name]
@@ -165,12 +166,14 @@ PROOFS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", PROOFS)
 def test_invalid_proof_is_rejected(name):
     derive, why = PROOFS[name]
     assert why in problems(BSP.name, derive)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("derive", "why"),
     [
@@ -230,6 +233,7 @@ def test_under_ssp_the_noise_is_orthogonal_only_to_old_iterates():
         assert "fixed before" in orthogonal_to(Vector.mean(name))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["asgd-sc", "asgd-feedback"])
 def test_a_server_with_one_objective_must_assume_it(name):
     theorem = replace(

@@ -16,6 +16,7 @@ def label(trial: Trial) -> str:
     return f"{trial.theorem} {trial.problem} {trial.control.description if trial.control else ''}"
 
 
+@pytest.mark.slow
 @pytest.mark.sampled(most=30)
 @pytest.mark.parametrize("trial", [t for t in TRIALS if t.control is None], ids=label)
 def test_bounds_hold_for_one_worker(trial: Trial) -> None:

@@ -25,6 +25,7 @@ def quick(name: str = NAME) -> TheoremReport:
     return verify(name, quick=True)
 
 
+@pytest.mark.slow
 def test_verify_writes_a_json_report(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     file = tmp_path / "made" / "report.json"
     assert main(["verify", NAME, "--quick", "--json", str(file)]) == 0
@@ -83,23 +84,27 @@ def test_a_control_that_passes_is_a_failure(trials: list[Trial]) -> None:
     assert main(["verify", NAME, "--quick"]) == 1
 
 
+@pytest.mark.slow
 def test_a_control_must_fail_at_its_own_check(trials: list[Trial]) -> None:
     elsewhere = NegativeControl("the noise is shared", "identity", {"noise": "shared"})
     trials.append(replace(trials[0], control=elsewhere))
     assert not quick().ok
 
 
+@pytest.mark.slow
 def test_faulty_run_is_a_failure(trials: list[Trial]) -> None:
     trials.append(replace(trials[0], noise="shared"))
     (problem,) = quick().failures
     assert "noise, descent, bound failed" in problem
 
 
+@pytest.mark.slow
 def test_theorem_without_trials_is_a_failure(trials: list[Trial]) -> None:
     trials.clear()
     assert set(quick().failures) == {"no trial was run", "no negative control"}
 
 
+@pytest.mark.slow
 def test_a_loose_bound_is_not_attained(monkeypatch: pytest.MonkeyPatch) -> None:
     loose = replace(THEOREMS[NAME], bound=2 * THEOREMS[NAME].bound)
     monkeypatch.setitem(THEOREMS, NAME, loose)
@@ -125,6 +130,7 @@ def test_a_wrong_constant_of_a_compressor_is_a_failure(
     assert "topk: violated" in capsys.readouterr().out
 
 
+@pytest.mark.slow
 def test_nonfinite_numbers_produce_valid_json() -> None:
     report = quick()
     run = report.runs[0]
@@ -135,12 +141,14 @@ def test_nonfinite_numbers_produce_valid_json() -> None:
     assert "NaN" not in text
 
 
+@pytest.mark.slow
 def test_a_failed_identity_fails_the_theorems_that_use_it(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(IDENTITIES, "geometric_sum", lambda: False)
     assert quick().failures == ("identity geometric_sum is not proved",)
     assert quick("clipped-gd").ok
 
 
+@pytest.mark.slow
 def test_a_false_axiom_fails_the_theorems_that_use_it(monkeypatch: pytest.MonkeyPatch) -> None:
     true = AXIOMS["exponential"]
     false = replace(true, terms=lambda x: {**true.terms(x), "exp": true.terms(x / 2)["exp"]})

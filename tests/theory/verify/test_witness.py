@@ -44,6 +44,7 @@ def test_the_true_factor_is_accepted():
     assert problems(1) == ""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("a", "b"), [(5, 9), (6, 7), (8, 16)])
 def test_a_proof_fitted_to_two_numbers_of_workers_is_refused(a, b):
     assert "side condition fails" in problems((a + b) * n / (n**2 + a * b))
@@ -61,6 +62,7 @@ def test_a_proof_fitted_to_the_runs_of_another_passes_only_on_those(monkeypatch)
     assert problems(factor) == ""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["composition-G", "ssp-nonconvex", "bsp-sc-decreasing"])
 def test_no_value_is_fixed(name):
     drawn = [x.values for seed in "abcd" for x in generic_runs(THEOREMS[name].setting, False, seed)]

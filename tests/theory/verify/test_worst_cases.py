@@ -21,6 +21,7 @@ from theory.verify.tightness import (
 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("theorem", WORST_CASES)
 def test_worst_case_attains_the_bound(theorem: str) -> None:
     worst = worst_case(theorem)
@@ -41,6 +42,7 @@ def test_loose_or_violated_bound_is_not_attained() -> None:
     assert not WorstCase("", "", float("nan")).ok
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("gam", [0.01, 0.1, 0.5, 1.0, 1.5])
 def test_equality_for_every_step_and_T(gam: float) -> None:
     trial = Trial("bsp-sc-const", "iso", n=8, T=300, lr=gam)

@@ -70,6 +70,7 @@ def seconds(result: Advice, start: str) -> float:
     return next(one.method.seconds for one in result.rows if one.method.text.startswith(start))
 
 
+@pytest.mark.slow
 def test_plain_sgd_is_recommended_on_a_perfect_network():
     result = advice(gbit=1e9, alpha=0.0)
     assert result.best.method.text.startswith("bsp / allreduce:auto / identity / fused:25MB")
@@ -79,6 +80,7 @@ def test_plain_sgd_is_recommended_on_a_perfect_network():
     assert len({one.method.sync for one in result.ties}) >= 4
 
 
+@pytest.mark.slow
 def test_compression_is_recommended_on_a_slow_network():
     result = advice(gbit=0.1, nodes=4)
     assert "do           powersgd" in printed(result)
@@ -107,6 +109,7 @@ def test_the_advice_is_what_auto_would_choose(gbit, nodes):
         assert method.relative_steps == rung.relative_steps(conditions)
 
 
+@pytest.mark.slow
 def test_a_faster_step_of_unknown_cost_is_listed_but_not_recommended():
     result = advice(gbit=0.1, nodes=64)
     assert result.rows[0].seconds < result.best.seconds
@@ -126,6 +129,7 @@ def test_one_worker_does_not_communicate():
     assert result.as_dict()["breakeven_gbps"] is None
 
 
+@pytest.mark.slow
 def test_an_unreachable_epsilon_is_refused():
     with pytest.raises(ConfigurationError, match="choose a larger one"):
         _ = advice(epsilon=1e-300).rows
@@ -156,6 +160,7 @@ def test_compression_is_faster_only_below_the_break_even_bandwidth():
         assert (there.best_plain.seconds > (1 + MODEL_ERROR) * few) is pays
 
 
+@pytest.mark.slow
 def test_a_straggler_slows_only_synchronous_methods():
     even, slow = advice(), advice(stragglers="slow:0.36,factor=4")
     for together_, apart in (("bsp / ps /", "asp / ps /"), ("bsp / gossip", "asp / gossip")):
@@ -310,6 +315,7 @@ def test_advice_for_131072_workers_is_cheap(epsilon):
     assert lines_executed(advise) < 20_000_000
 
 
+@pytest.mark.slow
 def test_the_json_breaks_down_the_step_time():
     result = advice(gbit=1)
     contents = result.as_dict()

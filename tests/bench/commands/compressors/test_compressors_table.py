@@ -117,6 +117,7 @@ def bytes_of(text):
     return predicted_bytes(compressor, decoded, payload), counted
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "text", [*typical_specs(), *CHOSEN, *WITH_REFRESH, "elias:1", "powersgd:2"]
 )

@@ -119,6 +119,7 @@ def in_shared_memory(nbytes):
     return pages
 
 
+@pytest.mark.slow
 @needs_glibc
 @pytest.mark.parametrize(
     ("meter", "allocate"),

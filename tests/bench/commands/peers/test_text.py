@@ -63,6 +63,7 @@ def test_each_limit_fails_its_own_row(monkeypatch, link, method, seconds, failur
     assert failed(results) == [f"{link}: {name}" for name in failures]
 
 
+@pytest.mark.slow
 def test_the_short_part_runs_four_methods_to_the_loss_of_ddp(monkeypatch, tmp_path):
     results, jobs = runs(monkeypatch, {("100mbit", "auto"): 64.2}, part=text.run_short)
     assert [job.target for job in jobs.values()] == [inf, 2, 2, 2]
@@ -77,6 +78,7 @@ def test_other_weights_on_one_machine_fail(monkeypatch):
     assert failed(runs(monkeypatch, weights=1)[0]) == ["one machine: weights differ"]
 
 
+@pytest.mark.slow
 def test_only_runs_that_cannot_be_the_best_stop_early(monkeypatch, tmp_path):
     results, jobs = runs(monkeypatch)
     limits = [jobs["100mbit", method].max_seconds for method in text.LINKS["100mbit"]]

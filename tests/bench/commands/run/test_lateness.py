@@ -16,6 +16,7 @@ def late(name):
     return rounds_late(job.run, simulate_job(job).event_log)
 
 
+@pytest.mark.slow
 def test_a_pipeline_is_as_late_as_it_is_long_and_the_others_less_than_a_round():
     assert late("pipe-15") == {"mean": (sum(range(15)) + 17 * 15) / 32, "max": 15}
     for name in "asp", "ssp-3", "eager-majority":

@@ -129,6 +129,7 @@ def test_the_noise_has_its_variance_and_is_independent_between_workers():
     assert function.constants["sigma2"] == 9
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("method", METHODS, ids=BY_NAME)
 def test_each_comparison_changes_one_variable_under_one_theorem(method):
     follow = {
@@ -301,6 +302,7 @@ def test_models_that_the_library_swaps_fail(monkeypatch):
     assert failed_library_checks("AD-PSGD") == ["reference", "asynchrony", "replay"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ASYNCHRONOUS)
 @pytest.mark.parametrize("workers", [2, 5])
 def test_the_recursion_gets_the_order_that_the_library_replays(name, workers):

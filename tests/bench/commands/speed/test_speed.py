@@ -53,6 +53,7 @@ def test_a_short_allreduce_of_half_the_usual_speed_fails(speedup, holds):
     assert (against_fixed.unit, against_fixed.holds) == ("x ring", True)
 
 
+@pytest.mark.slow
 def test_the_simulator_is_measured_against_its_limit():
     measure = message_rate()
     assert measure.limit == MIN_RATE

@@ -141,6 +141,7 @@ def test_robust_least_squares_ignores_an_outlier():
     assert np.all(errors < 0.02)
 
 
+@pytest.mark.slow
 def test_the_fit_improves_on_its_initial_values_and_is_deterministic():
     rows = {key: row for key, row in calibration_table().items() if key[0] == "ResNet-50"}
     some = {key: row for key, row in rows.items() if key[2] in ("BSP-A2A", "BSP-PS", "MG-WFBP")}
@@ -198,6 +199,7 @@ def test_an_invalid_table_is_refused(tmp_path: Path, text: str, message: str):
         results.read_measurements(tmp_path / "table.csv")
 
 
+@pytest.mark.slow
 def test_predictions_have_the_documented_csv_format(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(results, "fit", lambda rows: INITIAL)
     made = results.SurveyResults({})

@@ -74,6 +74,7 @@ def test_groups_reuse_no_ungrouped_run_and_their_costs_get_a_notice(folder, caps
     assert "groups: bytes and simulated times" in capsys.readouterr().out
 
 
+@pytest.mark.slow
 def test_damaged_runs_are_repeated(original, folder, capsys):
     truncated, foreign, replaced, intact, *_ = folder.glob("runs/*.json")
     truncated.write_text(truncated.read_text()[:-20])
@@ -229,6 +230,7 @@ def test_one_run_of_each_row_is_repeated_after_the_library_changed(folder, tmp_p
     assert sweep(folder)[1] == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("edited", ["plugin", "my_nets/blocks", "my_steps", "unrelated"])
 def test_the_code_includes_whatever_a_plugin_imports(tmp_path, monkeypatch, edited):
     (tmp_path / "my_nets").mkdir()
@@ -274,6 +276,7 @@ def test_a_scale_changes_only_the_step_size(typed, doubled):
     assert str(spec.variant(step_size)) == f"{spec.text.rpartition(' / ')[0]} / {doubled}"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("target", "is_noted"), [("0.01", True), ("0.5", False)])
 def test_a_target_that_needs_no_training_is_noted(folder, capsys, target, is_noted):
     sweep(folder, "--target", target)

@@ -86,6 +86,7 @@ def skip_the_partner(patch):
     patch.setattr(CompressorState, "decompressed", lambda self: 0.0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("seed_bug", "index"),
     [
@@ -151,6 +152,7 @@ def test_the_seed_selects_the_runs_of_the_recursion():
     assert not set(once.trial.seed_range) & set(other.trial.seed_range)
 
 
+@pytest.mark.slow
 def test_every_theorem_has_trials_and_none_depends_on_timing():
     specs = select()
     assert specs.keys() == SPECS.keys()
@@ -206,6 +208,7 @@ def test_stacking_leaves_every_trace_bitwise_unchanged(simulated, theorem):
     assert same_alone_and_stacked(simulated, [i for i in SEPARABLE if TRIALS[i].theorem == theorem])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("compressor", ["topk", "randk", "qsgd"])
 def test_caching_leaves_a_run_bitwise_unchanged(simulated, compressor):
     spec = next(spec for spec in SPECS.values() if spec.compressor == compressor)

@@ -99,6 +99,7 @@ def test_stale_sgd_attains_its_worst_case_and_only_delays_beyond_the_limit_fail(
     assert not judge("stale_sgd", prediction=allowed).controls[LONG_DELAYS]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("share", "verdict"), [(1, "HOLDS"), (1 - 1e-6, "FAILS")])
 def test_mpi_must_repeat_the_first_steps(share, verdict):
     rule = rule_of("local_sgd")
