@@ -129,6 +129,7 @@ def results(monkeypatch, mutants, timeout=HANG):
 
 
 @needs_mpi
+@pytest.mark.slow
 def test_a_bug_is_caught_but_a_harmless_change_and_a_crash_are_not(monkeypatch):
     before = BUG.path.read_bytes()
     changes = [replace(BUG, new=new) for new in (BUG.new, f"{BUG.old} * 1", "1 / 0")]
