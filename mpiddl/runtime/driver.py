@@ -50,7 +50,7 @@ class Driver:
         interrupted = self.waits_in  # by a signal handler
         self.waits_in = name
         try:
-            return self.call(self.engine.wait, task, name)
+            return self.call(lambda: self.engine.wait(task, name))
         finally:
             self.waits_in = interrupted
 

@@ -64,8 +64,8 @@ def rows(part: str, baseline: Result, grouped: Result) -> Iterator[Measurement]:
     if part == TIME_PART:
         theirs = np.array(baseline.seconds[WARM_UP_STEPS:])
         ours = np.array(grouped.seconds[WARM_UP_STEPS:])
-        yield summarize(f"{HOOK}, step", "s", theirs)
-        yield summarize("int8 in groups, step", "s", ours)
+        yield summarize(f"{HOOK}, step", "s", theirs.tolist())
+        yield summarize("int8 in groups, step", "s", ours.tolist())
         yield summarize(f"int8 vs {HOOK}", "x the time", ours / theirs, MAX_TIME_RATIO)
     else:
         yield summarize("dense, held-out loss", "nats", [baseline.loss])
