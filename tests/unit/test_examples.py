@@ -10,6 +10,7 @@ import pytest
 
 import mpiddl.examples
 from mpiddl.errors import ConfigurationError
+from tests.launcher import HANG, launch, mpirun
 from tests.sampling import sweep
 
 NEEDS = {"torch_module": ["torch"], "finetune_gpt2": ["torch", "transformers"]}
@@ -17,6 +18,7 @@ NEEDS["torch_rule"] = ["torch"]
 ARGUMENTS = {"finetune_gpt2": sweep(quick=["--steps", "2"], full=[])}  # a step takes seconds
 NAMES = [module.name for module in pkgutil.iter_modules(mpiddl.examples.__path__)]
 NAMES.remove("check_program")  # needs several ranks; test_check_program.py runs it
+NAMES.remove("host_as_worker")  # needs several ranks; see below
 NAMES.remove("my_network")  # a plugin, which test_sweep_of_modules.py runs
 
 
@@ -28,6 +30,14 @@ def test_example_runs(name, capsys, monkeypatch):
         pytest.importorskip(package, reason=f"pip install {package}")
     importlib.import_module(f"mpiddl.examples.{name}").main()
     assert "loss" in capsys.readouterr().out
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(mpirun() is None, reason="needs mpirun")
+def test_a_host_trains_on_the_data_of_all_its_ranks():
+    job = launch(2, ["-m", "mpiddl.examples.host_as_worker"], HANG)
+    assert job.code == 0, job.all
+    assert "model: 0.50, mean of the ranks' targets: 0.50" in job.out
 
 
 def test_all_public_names_resolve():
