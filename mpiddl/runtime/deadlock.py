@@ -119,7 +119,7 @@ class DeadlockCheck:
         watchdog.while_stalled = self._check_own_wait
 
     def _check_own_wait(self, waited: float) -> None:
-        """Check a wait of this session's engine, in which no task has run for `waited` seconds."""
+        """Check a wait of the trainer's engine, in which no task has run for `waited` seconds."""
         now = time.monotonic()
         if waited < CHECK_INTERVAL or now < self._next_check:
             return
@@ -149,7 +149,7 @@ class DeadlockCheck:
         return session._coordinator.meetings, session._coordinator.rounds_entered
 
     def _need(self) -> Need | None:
-        """Return what the current wait of this session's engine is known to need."""
+        """Return what the current wait of the trainer's engine is known to need."""
         session = self.session
         coordinator = session._coordinator
         if coordinator.in_meeting:
