@@ -22,6 +22,7 @@ from mpiddl.train import Run
 
 SNAPSHOTS = 16  # approximate maximum per run
 MAX_SNAPSHOT_VALUES = 3 << 18  # per run, approximately; one process holds them all
+MAX_COMMON_PERIOD = 1_000_000  # steps; as many as --steps accepts
 
 StepSizes = Mapping[VariantSpec, float | None]  # each variant's step size; None if it sets its own
 V = TypeVar("V")  # a variant to tune
@@ -46,7 +47,14 @@ def require_stragglers(text: str, workers: int) -> None:
 
 def round_up(steps: int, specs: Sequence[VariantSpec]) -> int:
     """Round `steps` up to a multiple of every variant's period."""
-    period = lcm(*(spec.parsed.sync.period for spec in specs))
+    periods = sorted({spec.parsed.sync.period for spec in specs})
+    period = lcm(*periods)
+    if period > max(MAX_COMMON_PERIOD, steps, *periods):
+        raise ConfigurationError(
+            f"all rows take the same steps in whole rounds, which for the periods "
+            f"{', '.join(map(str, periods))} would be {period:,}: use periods that divide each "
+            "other, such as 2, 4 and 8, or several runs"
+        )
     return -(-steps // period) * period
 
 

@@ -13,6 +13,7 @@ from bench.harness.variants import (
     step_size_grid,
 )
 from bench.perfmodel.cluster import NETWORKS
+from mpiddl.errors import ConfigurationError
 from mpiddl.problems import problem
 
 ENTRIES = tuple(parse_spec(name) for name in ("bsp", "local-4", "top-k", "asp"))
@@ -45,6 +46,8 @@ def test_the_budget_is_rounded_up_to_a_multiple_of_all_periods():
     assert round_up(32, [parse_spec(name) for name in NAMED_VARIANTS]) == 32
     assert round_up(7, [parse_spec("bsp")]) == 7
     assert round_up(7, [parse_spec("local:3 / allreduce / identity / whole / sgd:1")]) == 9
+    with pytest.raises(ConfigurationError, match="periods that divide each other"):
+        round_up(128, [parse_spec(f"local:{period}") for period in range(2, 60)])
 
 
 def test_the_best_step_size_is_chosen(found):
