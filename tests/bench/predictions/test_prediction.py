@@ -11,6 +11,7 @@ from bench.commands.run.curves.rows import CheckedRow
 from bench.harness.jobs import Outcome
 from bench.harness.runner import simulate_job
 from bench.harness.variants import parse_spec
+from bench.inputs.dataset import Dataset
 from bench.predictions.adapters import order_of
 from bench.predictions.checks import Status
 from bench.predictions.convergence import check_prediction, check_samples
@@ -251,6 +252,20 @@ def test_the_baseline_is_the_row_of_bsp():
         row.gaps.mean(axis=0)[8],
         f"bsp after 8 steps of size {bsp.step_size:g}",
     )
+
+
+def test_the_target_is_far_from_the_start_if_bsp_just_halves_the_gap():
+    random = np.random.default_rng(1)
+    feature = random.choice([-1.0, 1.0], size=100)
+    labels = feature + 0.01 * random.normal(size=100)
+    data = Dataset("line", feature[:, None], labels, "least_squares")
+    table = replace(table_of(steps=32), source=data, _problems={}, _objectives={}, step_size=0.0109)
+    problem = table.problem()
+    initial = problem.loss(problem.start()) - problem.constants.f_star
+
+    bsp = baseline(table, None)
+    assert 0.48 < bsp.gap / initial < 0.5
+    assert bsp.target.value / initial == pytest.approx(0.5 ** (1 / 4), rel=0.02)
 
 
 def test_the_target_lies_above_the_noise_floor():
