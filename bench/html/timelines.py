@@ -18,13 +18,14 @@ BACKENDS = {"simulator": "Simulated", "mpi": "Measured under MPI"}
 TICKS = 8  # at most
 BAR_GAP = 1.5  # gap between adjacent bars, in SVG units
 INTRO = (
-    "Two steps of two workers under every schedule, ordered by simulated time. The synthetic "
+    "Two steps of two workers under every schedule, with the fastest first. The synthetic "
     "model has {layers} layers of equal compute time, with most of the parameters near the "
     "output. A message has the colours of the layers that it carries."
 )
 MPI_NOTE = (
     "Under MPI both workers share this machine and sleep in place of computing, which leaves the "
-    "cores free for communication."
+    "cores free for communication. The size of the model and the cost of a message differ from "
+    "the simulation, so neither the times nor their order can be compared with it."
 )
 
 
@@ -33,18 +34,18 @@ def section(timelines: Sequence[Timeline]) -> Iterator[tuple[str, str, Markup]]:
     if not timelines:
         return
 
-    # Both backends list the schedules in the order of their simulated speed.
-    by_speed = sorted(timelines, key=lambda run: (run.backend != "simulator", run.step_seconds))
-    order = [run.schedule for run in by_speed]
-    ranked = sorted(timelines, key=lambda run: order.index(run.schedule))
+    by_speed = sorted(timelines, key=lambda run: run.step_seconds)
+    simulated = [run for run in by_speed if run.backend == "simulator"]
+    measured = [run for run in by_speed if run.backend == "mpi"]
 
-    groups = {}
-    for backend, title in BACKENDS.items():
-        if group := [run for run in ranked if run.backend == backend]:
-            groups[title] = group
-
-    text = intro(INTRO.format(layers=len(timelines[0].sizes)), " ", MPI_NOTE)
-    yield "schedules", "Schedules", join([text, side_by_side(groups)])
+    parts = [intro(INTRO.format(layers=len(timelines[0].sizes)))]
+    if simulated:
+        parts.append(side_by_side({BACKENDS["simulator"]: simulated}))
+    if measured:
+        summary = element("summary", "A different model, under MPI on this machine")
+        drawn = side_by_side({BACKENDS["mpi"]: measured})
+        parts.append(element("details", summary, intro(MPI_NOTE), drawn))
+    yield "schedules", "Schedules", join(parts)
 
 
 def side_by_side(groups: Mapping[str, Sequence[Timeline]]) -> Markup:
