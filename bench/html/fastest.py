@@ -16,28 +16,38 @@ if TYPE_CHECKING:
     from matplotlib.figure import Figure
 
 CAPTION = "Speed-up over synchronous SGD, on a log scale. Dots are seeds; winners are orange."
-FIGURE_SIZE = (10.8, 3.0)  # inches
+FIGURE_WIDTH = 10.8  # inches
+ROW_HEIGHT = 0.27  # inches
+MARGINS = 0.8  # inches, for the titles and the caption
 
 
 def section(records: Sequence[SpeedupRecord], with_plots: bool) -> Markup:
     """Return the explanation, the table and the picture."""
-    names = "method", *fastest.clusters(records), "verdict"
+    names = "method", "lr", *fastest.clusters(records), "verdict"
     headers = (element("th", name, scope="col") for name in names)
     body = []
     for method, row in by_method(records).items():
         verdict = fastest.row_verdict(row)
-        texts = *map(fastest.cell, row), badge(verdict) if verdict else DASH
-        title = element("th", method, element("small", row[0].variant), scope="row")
+        texts = (
+            fastest.step_sizes(row),
+            *map(fastest.cell, row),
+            badge(verdict) if verdict else DASH,
+        )
+        title = element("th", method, element("small", row[0].name), scope="row")
         body.append(element("tr", title, *(element("td", text) for text in texts)))
     table = data_table("Speed-ups", headers, body, "variants")
 
     parts = [*map(intro, records[0].setting.splitlines()), scrollable(table, "table of speed-ups")]
-    parts += [element("p", text) for text in (fastest.LEGEND, *fastest.failures(records))]
+    parts += [element("p", text) for text in (fastest.legend(records), *fastest.failures(records))]
     if with_plots:
         from matplotlib import rc_context
 
         with rc_context(RC_PARAMS):
             parts.append(embed(draw(records, colour=placeholder), CAPTION))
+
+    variants = (element("li", f"{cell.method}, {cell.cluster}: {cell.variant}") for cell in records)
+    summary = element("summary", "The variant in each cell")
+    parts.append(element("details", summary, element("ul", *variants)))
     return join(parts)
 
 
@@ -47,8 +57,8 @@ def draw(records: Sequence[SpeedupRecord], colour: Callable[[str], str]) -> Figu
 
     methods = [*by_method(records)]
     clusters = fastest.clusters(records)
-    figure = Figure(figsize=FIGURE_SIZE, facecolor=colour("paper"))
-    figure.subplots_adjust(left=0.17, right=0.99, bottom=0.17, top=0.9, wspace=0.08)
+    size = FIGURE_WIDTH, MARGINS + ROW_HEIGHT * len(methods)
+    figure = Figure(figsize=size, facecolor=colour("paper"), layout="constrained")
     figure.supxlabel(CAPTION, fontsize=9, color=colour("ink"))
     (panels,) = figure.subplots(ncols=len(clusters), sharex=True, sharey=True, squeeze=False)
 
@@ -65,8 +75,8 @@ def draw(records: Sequence[SpeedupRecord], colour: Callable[[str], str]) -> Figu
         axes.set_title(cluster, loc="left", fontsize=9, fontweight="bold", color=colour("ink"))
         axes.axvline(1, color=colour("muted"), linewidth=0.8)
         axes.set(xscale="log", facecolor="none", ylim=(len(methods) - 0.5, -0.5))
-        axes.set_xticks([0.3, 1, 3, 10], ["0.3", "1", "3", "10"])
-        axes.set_yticks(range(len(methods)), methods)
+        axes.set_xticks([0.1, 0.3, 1, 3, 10], ["0.1", "0.3", "1", "3", "10"])
+        axes.set_yticks(range(len(methods)), methods, parse_math=False)
         axes.minorticks_off()
         axes.tick_params(color=colour("muted"), labelcolor=colour("ink"), labelsize=9, left=False)
         axes.spines[["top", "right", "left"]].set_visible(False)

@@ -64,12 +64,18 @@ def page(results: ResultFolder) -> str:
     sections += checks.sections(results, with_plots)
     sections += method_grid.section(results.cells, with_plots)
     sections += [*timelines.section(results.timelines), *_claims(results, with_plots)]
-    sections += [_graphs(results), *_staleness(results, with_plots), *_costs(results, with_plots)]
+    only = results.machine.run.only
+    if not only or "curves" in only:
+        sections += [_graphs(results), *_staleness(results, with_plots)]
+        sections += _costs(results, with_plots)
 
     introduction = [element("p", text, class_="reading") for text in (INTRO, HOW_TO_READ)]
     introduction.insert(0, _machine(results.machine))
     if results.plots:  # only the default run has them
         introduction = [element("p", MEANING_OF_HOLDS, class_="reading"), intro(CHECKS_INTRO)]
+        sections.append(("machine", "Machine", _machine(results.machine)))
+    elif only:
+        introduction = []
         sections.append(("machine", "Machine", _machine(results.machine)))
 
     links = (element("a", title, href=f"#{name}") for name, title, _ in sections)
@@ -100,15 +106,18 @@ def _summary(results: ResultFolder) -> Markup:
     outcomes.update((cell.verdict, "round time") for cell in results.speedups if cell.verdict)
 
     sizes = Counter(row.problem for row in results.rows)
-    tables_text = (f"{count(size, 'variant')} on {problem}" for problem, size in sizes.items())
-    text = ", ".join(tables_text) or "0 variants on 0 problems"
+    contents = [f"{count(size, 'variant')} on {problem}" for problem, size in sizes.items()]
+    only = results.machine.run.only
+    if not contents:
+        contents.append(f"Only {' and '.join(only)}" if only else "0 variants on 0 problems")
+    text = ", ".join(contents)
     if results.laws:
         text += f", {count(len(results.laws), 'law')}"
     if results.bounds:
         text += f", {count(len(results.bounds), 'bound')}"
     if exponent_verdicts:
         text += f", {count(len(exponent_verdicts), 'exponent')}"
-    if results.verdicts or not results.plots:
+    if results.verdicts or not (results.plots or only):
         text += f", {count(len(results.verdicts), 'claim')}"
 
     badges = [
@@ -120,7 +129,7 @@ def _summary(results: ResultFolder) -> Markup:
 def _machine(machine: MachineRecord) -> Markup:
     """Return the hardware, software and settings, omitting those that were not recorded."""
     run = machine.run
-    network = machine.run.network
+    network = run.network if not run.only or "curves" in run.only else None
     hosts = machine.hosts.values()
     versions = {"mpiddl": machine.mpiddl, "Python": machine.python}
     versions |= {"NumPy": machine.numpy, "mpi4py": machine.mpi4py}
@@ -152,14 +161,15 @@ def _machine(machine: MachineRecord) -> Markup:
 
 
 def _problems(results: ResultFolder, with_plots: bool) -> Iterator[tuple[str, str, Markup]]:
-    for number, name in enumerate(results.problems, 1):
-        rows = [row for row in results.rows if row.problem == name]
-        text = intro(_describe_problem(results, name, rows))
-        if data := results.settings(name).data_description:
-            text = join([intro(data), text])
-        plots = curves.curves(results, name) if with_plots else None
-        table = tables.variants(rows, name, curves.gap_name(results, name))
-        yield f"problem-{number}", name, join([text, plots, table])
+    names = dict.fromkeys([*results.problems, *(law.problem for law in results.laws)])
+    for number, name in enumerate(names, 1):
+        if rows := [row for row in results.rows if row.problem == name]:
+            text = intro(_describe_problem(results, name, rows))
+            if data := results.settings(name).data_description:
+                text = join([intro(data), text])
+            plots = curves.curves(results, name) if with_plots else None
+            table = tables.variants(rows, name, curves.gap_name(results, name))
+            yield f"problem-{number}", name, join([text, plots, table])
         if scaling_laws := [law for law in results.laws if law.problem == name]:
             parts = intro(LAWS_INTRO), figures.scaling_laws(scaling_laws, with_plots)
             yield f"laws-{number}", f"{name}: laws", join(parts)

@@ -105,11 +105,13 @@ class Progress:
 
     Call `clear` before printing anything else. Without `prints_lines`, all stages up to that call
     share one line in a log, which names the first. Inside a `with` block, it grows by dots.
+    Stages that start while `is_logged` is false appear only in a terminal.
     """
 
     def __init__(self, console: Console | None) -> None:
         self._console = console
         self.prints_lines = True
+        self.is_logged = True
         self._name = ""
         self._done = 0
         self._total = 0
@@ -131,7 +133,7 @@ class Progress:
         self._start = time.monotonic()
         self._drawn_at = 0.0
         self._eta = 0.0
-        if self._console is not None and not self._console.is_terminal:
+        if self._console is not None and not self._console.is_terminal and self.is_logged:
             if self.prints_lines:
                 self._console.print(f"{name} ({total})", markup=False)
             elif self._unwritten is None:

@@ -3,14 +3,37 @@
 from collections.abc import Sequence
 
 from rich.table import Table
+from rich.text import Text
 
 from bench.output.numbers import format_plain
 from bench.output.schema import SpeedupRecord, by_method
 from bench.output.tables import plain_table
+from mpiddl.inputs.errors import escaped
+from theory.common.tables import table_lines
 
 ROUND_TOLERANCE = 0.1  # relative; the formulas ignore contention for a port
 MARKS = {"wins": "*", "ties": "="}
-LEGEND = f"* wins; = ties. HOLDS: a round's time is within {ROUND_TOLERANCE:.0%} of its formula."
+
+
+def legend(records: Sequence[SpeedupRecord]) -> str:
+    """Explain the marks that the table has."""
+    sentences = ["lr: step size; * wins; = ties."]
+    if any(record.verdict for record in records):
+        sentences.append(f"HOLDS: a round's time is within {ROUND_TOLERANCE:.0%} of its formula.")
+    if any(record.at_grid_edge for record in records):
+        sentences.append("! marks an edge of the grid: a better step size may lie outside.")
+    if any(record.speedup is None for record in records):
+        sentences.append("never: a run diverged, or was stopped before the target.")
+    return " ".join(sentences)
+
+
+def step_sizes(row: Sequence[SpeedupRecord]) -> str:
+    """Return a row's step size, or their range if the clusters have different best ones."""
+    values = sorted({record.step_size for record in row if record.step_size is not None})
+    if not values:
+        return "-"
+    ends = dict.fromkeys([f"{values[0]:.3g}", f"{values[-1]:.3g}"])
+    return "-".join(ends) + ("!" if any(record.at_grid_edge for record in row) else "")
 
 
 def clusters(records: Sequence[SpeedupRecord]) -> list[str]:
@@ -42,9 +65,14 @@ def failures(records: Sequence[SpeedupRecord]) -> list[str]:
     ]
 
 
-def terminal_table(records: Sequence[SpeedupRecord]) -> Table:
-    """Return a row for each method, with a column for each cluster."""
-    table = plain_table("method", *clusters(records), "verdict", ruled=False)
+def terminal_table(records: Sequence[SpeedupRecord], width: int) -> Table:
+    """Return a row for each method and a column for each cluster; titles wrap to fit `width`."""
+    table = plain_table("method", "lr", *clusters(records), "verdict", ruled=False)
     for method, row in by_method(records).items():
-        table.add_row(method, *map(cell, row), row_verdict(row) or "-")
+        verdict = row_verdict(row) or "-"
+        table.add_row(Text(escaped(method)), step_sizes(row), *map(cell, row), verdict)
+
+    if max(map(len, table_lines(table))) > width:
+        for column in table.columns:
+            column.header = str(column.header).replace(" ", "\n")
     return table

@@ -11,7 +11,7 @@ import pytest
 
 from bench.harness.families import DESCRIPTIONS, MEANING_OF_HOLDS
 from bench.html import write_report
-from tests.launcher import HANG, ROOT, environment, launch, launch_commands, mpirun, wait_until
+from tests.launcher import HANG, ROOT, environment, launch, launch_commands, mpirun
 
 pytestmark = pytest.mark.skipif(mpirun() is None, reason="no mpirun beside Python nor on PATH")
 QUICK = ("-m", "mpiddl.bench", "--quick")
@@ -183,17 +183,14 @@ def test_plugins_hold_only_with_a_reference_and_a_true_guarantee(tmp_path):
 @pytest.mark.slow
 @pytest.mark.parametrize("stop", [signal.SIGINT, signal.SIGTERM])
 def test_an_interrupted_run_keeps_its_rows_in_a_new_folder(tmp_path, stop):
-    def has_saved_a_row():
-        pages = tmp_path.glob("out/*/report.html")
-        return any("HOLDS: bsp" in page.read_text("utf-8") for page in pages)
-
     endless = variants(*(f"bsp / allreduce / qsgd:{levels} / whole" for levels in range(4, 500)))
     with started(tmp_path, *CANCER, "--variant", "bsp", *endless) as job:
-        wait_until(has_saved_a_row, "a row is saved")
+        assert any(line.startswith("bsp ") and "HOLDS" in line for line in job.stdout)
         job.send_signal(stop)
         job.communicate(timeout=HANG)
     (folder,) = (tmp_path / "out").iterdir()
     assert rows_of(folder)[0]["verdict"] == "HOLDS"
+    assert len(rows_of(folder)) < 400  # the log had the row long before the last one
     assert "HOLDS: bsp" in (folder / "report.html").read_text("utf-8")
     assert "did not finish" in write_report(folder).read_text("utf-8")
 

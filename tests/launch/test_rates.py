@@ -53,4 +53,4 @@ def test_a_dropped_residual_in_the_library_fails_its_row_and_the_run(tmp_path):
     # The same job has the table of speed-ups, whose times this bug does not change.
     assert "6 round times: 6 hold" in job.out
     assert "Which method is fastest" in page
-    assert len(json.loads((tmp_path / "fastest.json").read_text("utf-8"))) == 3 * 4
+    assert len(json.loads((tmp_path / "fastest.json").read_text("utf-8"))) == 4 * 4

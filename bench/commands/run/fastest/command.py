@@ -3,18 +3,36 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Protocol, TypeVar, cast
 
-from bench.commands.run.fastest import runs, setting
-from bench.commands.run.fastest.setting import Trial
+from bench.commands.run.curves.command import read_sources
+from bench.commands.run.fastest import runs
+from bench.commands.run.fastest.collectives import with_fastest_collectives
+from bench.commands.run.fastest.setting import (
+    BASELINE,
+    CLUSTERS,
+    ONE_WORKER,
+    PROBLEM,
+    SEEDS,
+    Method,
+    Setting,
+    Trial,
+    default_setting,
+)
 from bench.harness.pool import rank_pool
+from bench.harness.root import from_root
 from bench.harness.runner import JobRunner
+from bench.inputs.memory import hosts_of
+from bench.options import Options
 from bench.output.console import Progress
+from mpiddl.errors import ConfigurationError
 
 if TYPE_CHECKING:
     from bench.output.schema import SpeedupRecord
+    from mpiddl.comm.mpi import MPICommunicator
 
 T = TypeVar("T")
 
@@ -27,43 +45,86 @@ class Executor(Protocol):
 
 
 def speedup_table(
-    execute: Executor, progress: Progress, seed: int, quick: bool
+    execute: Executor, progress: Progress, seed: int, quick: bool, setting: Setting | None = None
 ) -> list[SpeedupRecord]:
-    """Return a record for each method on each cluster."""
+    """Return a record for each method on each cluster; by default, for the main job's setting."""
     from bench.commands.run.fastest.judging import judge_cluster  # imports SymPy
+    from bench.commands.run.fastest.selection import describe
 
-    names = setting.QUICK_METHODS if quick else tuple(setting.METHODS)
-    steps = setting.QUICK_TARGET_STEPS if quick else setting.TARGET_STEPS
-    seeds = range(seed, seed + setting.SEEDS)
-    trials = [Trial(name, each) for name in names for each in seeds]
-    progress.stage("comparing methods on clusters", len(trials))
+    setting = setting or default_setting(quick)
+    progress.stage("comparing methods on clusters", 1)
+    step_size, targets = _targets(execute, setting, seeds=range(seed, seed + SEEDS))
 
-    losses = execute(partial(runs.target_loss, each, steps) for each in seeds)
-    targets = dict(zip(seeds, losses, strict=True))
-    times = execute(partial(runs.round_times, Trial(name, seed)) for name in names)
-    round_times = dict(zip(names, times, strict=True))
+    trials = [Trial(method, seed, step_size, setting) for method in setting.methods]
+    trials = [*execute(partial(with_fastest_collectives, trial) for trial in trials)]
+    round_times = execute(partial(runs.round_times, trial) for trial in trials)
 
-    costs = defaultdict(list)
-    results = execute(
-        partial(runs.costs, trial, targets[trial.seed], round_times[trial.name]) for trial in trials
-    )
-    for trial, result in zip(trials, results, strict=True):
-        costs[trial.name].append(result)
+    tasks = []
+    for trial, per_round in zip(trials, round_times, strict=True):
+        train = runs.tune_one_worker if trial.method == ONE_WORKER else runs.train_seeds
+        for candidate in trial.step_sizes:
+            tasks.append(partial(train, replace(trial, step_size=candidate), targets, per_round))
+
+    progress.stage("comparing methods on clusters", len(tasks))
+    results = defaultdict[Method, list[runs.Result]](list)
+    for result in execute(tasks):
+        results[result.trial.method].append(result)
         progress.advance()
 
     records = []
-    for cluster in setting.CLUSTERS:
-        records += judge_cluster(cluster, costs, round_times, setting.describe(steps))
+    caption = describe(setting)
+    for cluster in CLUSTERS:
+        records += judge_cluster(cluster, results, caption)
     return records
 
 
-def _run(task: Callable[[], object]) -> object:
-    return task()
+def _targets(
+    execute: Executor, setting: Setting, seeds: Sequence[int]
+) -> tuple[float, dict[int, float]]:
+    """Return the step size at which synchronous SGD gets furthest, and its loss with each seed."""
+    losses = {}
+    for step_size in setting.grid:
+        trials = (Trial(BASELINE, seed, step_size, setting) for seed in seeds)
+        final = execute(partial(runs.target_loss, trial) for trial in trials)
+        lowered = {seed: loss for seed, loss in zip(seeds, final, strict=True) if loss is not None}
+        if len(lowered) == len(seeds):
+            losses[step_size] = lowered
+
+    if not losses:
+        tried = " or ".join(f"{step_size:g}" for step_size in setting.grid)
+        raise ConfigurationError(
+            f"synchronous SGD does not lower the loss in {setting.steps} steps of size {tried}, so "
+            "there is no target: give other step sizes with --grid, or more --steps"
+        )
+    best = min(losses, key=lambda step_size: sum(losses[step_size].values()))
+    return best, losses[best]
 
 
-def measure_speedups(runner: JobRunner, seed: int, quick: bool) -> list[SpeedupRecord]:
+def requested_setting(comm: MPICommunicator, options: Options) -> Setting | None:
+    """Return the setting of `--only fastest` on rank 0; collective, and raises on all ranks."""
+    hosts = hosts_of(comm)
+    setting = None
+
+    def select() -> None:
+        from bench.commands.run.fastest.selection import select_setting
+
+        nonlocal setting
+        (source,) = read_sources(options, hosts) if options.problems else [PROBLEM]
+        setting = select_setting(options, source)
+
+    from_root(comm, select)
+    return setting
+
+
+def measure_speedups(
+    runner: JobRunner, seed: int, quick: bool, setting: Setting | None = None
+) -> list[SpeedupRecord]:
     """Return the table on rank 0, and nothing elsewhere; collective."""
     with rank_pool(runner.comm, _run) as pool:
         if runner.comm.rank != 0:
             return []
-        return speedup_table(cast(Executor, pool.map), runner.progress, seed, quick)
+        return speedup_table(cast(Executor, pool.map), runner.progress, seed, quick, setting)
+
+
+def _run(task: Callable[[], object]) -> object:
+    return task()

@@ -7,11 +7,10 @@ from statistics import fmean
 import numpy as np
 
 from bench.commands.run.fastest.formulas import predicted_round_time
-from bench.commands.run.fastest.runs import Cost
-from bench.commands.run.fastest.setting import BASELINE, METHODS, STEP_SIZE, Cluster, Trial
+from bench.commands.run.fastest.runs import Result
+from bench.commands.run.fastest.setting import BASELINE, Cluster, Method
 from bench.commands.run.rows import COVERAGE
 from bench.harness.targets import MIN_LEAD
-from bench.harness.variants import parse_spec
 from bench.output.fastest import ROUND_TOLERANCE
 from bench.output.schema import SpeedupRecord
 from mpiddl.arrays import Array
@@ -21,54 +20,59 @@ from theory.common.statistics import mean
 def standings(times: Mapping[str, Array]) -> dict[str, str]:
     """Return "wins" for one row or "ties" for several, given each row's time with every seed.
 
-    A row is beaten if the whole interval of its time over that of the fastest row is above
+    A row is beaten if the whole interval of its time over that of some other row is above
     `MIN_LEAD`, or if it misses the target with any seed.
     """
     logs = {name: np.log(row) for name, row in times.items() if np.isfinite(row).all()}
-    if not logs:
-        return {}
 
-    fastest = min(logs.values(), key=fmean)
-    least_lags = {name: mean(row - fastest, COVERAGE).low for name, row in logs.items()}
-    unbeaten = [name for name, lag in least_lags.items() if lag <= log(1 + MIN_LEAD)]
+    unbeaten = []
+    for name, row in logs.items():
+        clear_lag = max(mean(row - other, COVERAGE).low for other in logs.values())
+        if clear_lag <= log(1 + MIN_LEAD):
+            unbeaten.append(name)
     return dict.fromkeys(unbeaten, "wins" if len(unbeaten) == 1 else "ties")
 
 
 def judge_cluster(
-    cluster: Cluster,
-    costs: Mapping[str, Sequence[Mapping[Cluster, Cost]]],
-    round_times: Mapping[str, Mapping[Cluster, float]],
-    setting: str,
+    cluster: Cluster, results: Mapping[Method, Sequence[Result]], caption: str
 ) -> list[SpeedupRecord]:
-    """Return a record for each row. `costs` has the results of each row's seeds."""
-    times = {name: np.array([seed[cluster].time for seed in costs[name]]) for name in costs}
-    leaders = standings(times)
+    """Return a record for each row, from the fastest of its `results`: one for each step size."""
+    best = {
+        method: min(tried, key=lambda result: result.mean_time(cluster))
+        for method, tried in results.items()
+    }
+    leaders = standings({method.title: result.times(cluster) for method, result in best.items()})
 
     records = []
-    for name, seeds in costs.items():
-        speedups = times[BASELINE] / times[name]
+    for method, result in best.items():
+        trial = result.trial
+        speedups = best[BASELINE].times(cluster) / result.times(cluster)
         speedup = float(np.exp(np.log(speedups).mean()))
+        grid = trial.step_sizes
+        is_at_edge = len(grid) > 1 and trial.step_size in (grid[0], grid[-1])
 
-        measured = round_times[name].get(cluster)
-        predicted = None
+        measured = result.round_times.get(cluster) if method.ranks > 1 else None
+        predicted = None if measured is None else predicted_round_time(trial, cluster)
         verdict = ""
-        if measured is not None:
-            predicted = predicted_round_time(Trial(name, seed=0), cluster)
+        if measured is not None and predicted is not None:
             verdict = "HOLDS" if abs(measured / predicted - 1) <= ROUND_TOLERANCE else "FAILS"
 
         record = SpeedupRecord(
-            method=METHODS[name],
-            name=name,
-            variant=str(parse_spec(name).variant(STEP_SIZE)),
+            method=method.title,
+            name=method.spec.name,
+            variant=str(trial.run_on(cluster).variant),
             cluster=cluster.name,
             speedup=speedup if isfinite(speedup) else None,
             speedups=speedups.tolist(),
-            standing=leaders.get(name, ""),
-            rounds_to_target=fmean(seed[cluster].rounds for seed in seeds),
+            standing=leaders.get(method.title, ""),
+            rounds_to_target=fmean(seed[cluster].rounds for seed in result.costs),
             round_time=measured,
             predicted_round_time=predicted,
             verdict=verdict,
-            setting=setting,
+            setting=caption,
+            ranks=method.ranks,
+            step_size=None if method.spec.has_optimizer else trial.step_size,
+            at_grid_edge=is_at_edge,
         )
         records.append(record)
     return records

@@ -1,37 +1,63 @@
 """The rows and columns of the table of speed-ups. The unit of time is that of a mean gradient."""
 
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+from typing import NamedTuple
 
 import numpy as np
 
-from bench.harness.variants import STEP_SIZE_GRIDS, parse_spec
-from bench.predictions.tables import SHARDINGS
+from bench.harness.variants import VariantSpec, parse_spec
+from bench.inputs.dataset import Dataset
+from bench.predictions.tables import SHARDINGS, build_problem
 from mpiddl import stragglers
+from mpiddl.architecture import Architecture
 from mpiddl.comm.simulated import Network
-from mpiddl.problems import Problem, problem
+from mpiddl.problems import Problem
 from mpiddl.synchronization import rounds_in
 from mpiddl.train import Run
 
 PROBLEM = "digits_mlp"
 RANKS = 16  # dedicated servers included
-STEP_SIZE = STEP_SIZE_GRIDS[PROBLEM][0]  # as in the default run's other table of this problem
+BATCH = 1  # with much less noise in a gradient, one worker would need no cluster
+SHARDING = "iid"
+STEP_SIZE = 0.5  # for `PROBLEM`; below every row's best, so that none is close to diverging
 SEEDS = 3  # two would give an interval that separates hardly any rows
 TARGET_STEPS = 16  # the target is the loss of synchronous SGD after so many steps
 QUICK_TARGET_STEPS = 8
-MAX_STEPS = 128  # after which a run has not reached the target
+PATIENCE = 8  # a run has missed the target after so many times the gradients of synchronous SGD
 
-BASELINE = "bsp"
-METHODS = {
-    BASELINE: "Synchronous SGD",
+
+class Method(NamedTuple):
+    """A row of the table."""
+
+    title: str
+    spec: VariantSpec
+    ranks: int = RANKS
+
+    @property
+    def has_equal_rounds(self) -> bool:
+        """Whether all rounds are known to cost the same, and to wait for their own messages.
+
+        A user's variant may have a warm-up, or messages whose size depends on the data.
+        """
+        return self.spec.name in TITLES and not self.spec.parsed.sync.staleness
+
+
+TITLES = {  # of the default rows, by the name of the variant
+    "bsp": "Synchronous SGD",
     "local-4": "Local SGD, 4 steps",
     "pipe-1": "Pipelined SGD",
     "asp": "Asynchronous servers",
     "sgp": "Gossip with one peer",
     "ef-sign-auto": "Signs",
+    "ef-sign": "Signs, gathered",
     "ef-top-k-auto": "Top 10 %",
     "power-sgd": "Matrices of rank 2",
 }
-QUICK_METHODS = (BASELINE, "asp", "power-sgd")
+METHODS = {name: Method(title, parse_spec(name)) for name, title in TITLES.items()}
+QUICK_METHODS = ("bsp", "asp", "power-sgd")
+BASELINE = METHODS["bsp"]
+ONE_WORKER = Method("One worker", BASELINE.spec, ranks=1)
 
 
 @dataclass(frozen=True)
@@ -57,42 +83,69 @@ CLUSTERS = (NOTHING_SLOW, UNEVEN_WORKERS, LOW_BANDWIDTH, COSTLY_MESSAGES)
 
 
 @dataclass(frozen=True)
-class Trial:
-    """One variant with one seed, which sets the initial model, batches and gradient times."""
+class Setting:
+    """What the table compares. `sharding` and `batch` are None if the problem lacks the option."""
 
-    name: str
+    methods: tuple[Method, ...] = (*METHODS.values(), ONE_WORKER)
+    source: str | Dataset = PROBLEM
+    sharding: str | None = SHARDING
+    batch: int | None = BATCH
+    steps: int = TARGET_STEPS
+    grid: tuple[float, ...] = (STEP_SIZE,)
+    tunes_each_row: bool = False  # otherwise the rows share the best step size of the baseline
+    notices: tuple[str, ...] = ()
+
+    def problem(self, workers: int, seed: int) -> Problem:
+        """Return the problem, divided among `workers`."""
+        options = dict(SHARDINGS[self.sharding]) if self.sharding else {}
+        if self.batch:
+            options["batch"] = self.batch
+        return build_problem(self.source, workers, seed, **options)
+
+
+def default_setting(quick: bool) -> Setting:
+    """Return the setting of the main job."""
+    if not quick:
+        return Setting()
+    methods = (METHODS[name] for name in QUICK_METHODS)
+    return Setting(methods=(*methods, ONE_WORKER), steps=QUICK_TARGET_STEPS)
+
+
+@dataclass(frozen=True)
+class Trial:
+    """One method with one seed, which sets the initial model, batches and gradient times.
+
+    On the clusters in `architectures`, these replace the architecture of the method.
+    """
+
+    method: Method
     seed: int
-    step_size: float = STEP_SIZE
+    step_size: float = STEP_SIZE  # unless the variant has its own optimizer
+    setting: Setting = field(default_factory=Setting)
+    architectures: Mapping[Cluster, Architecture] = field(default_factory=dict)
 
     @property
-    def is_synchronous(self) -> bool:
-        """Whether every round waits for its own messages."""
-        variant = parse_spec(self.name).parsed
-        return not (variant.timing_dependent or variant.sync.staleness)
+    def step_sizes(self) -> tuple[float, ...]:
+        """The step sizes at which the method is trained; one worker searches on from this one."""
+        has_own = self.method == ONE_WORKER or self.method.spec.has_optimizer
+        if self.setting.tunes_each_row and not has_own:
+            return self.setting.grid
+        return (self.step_size,)
 
     def run_on(self, cluster: Cluster) -> Run:
         """Return the longest run that the trial may need."""
-        variant = parse_spec(self.name).variant(self.step_size)
-        workers = RANKS - variant.architecture.servers
+        spec = self.method.spec
+        variant = spec.variant(None if spec.has_optimizer else self.step_size)
+        if cluster in self.architectures:
+            variant = replace(variant, architecture=self.architectures[cluster])
+
+        workers = self.method.ranks - variant.architecture.servers
+        steps = PATIENCE * self.setting.steps * RANKS // self.method.ranks
         times = f"lognormal:1,sigma={cluster.sigma}" if cluster.sigma else "constant:1"
         return Run(
             variant,
-            problem(PROBLEM, workers, self.seed, **SHARDINGS["sorted"]),
-            rounds=rounds_in(variant.sync, MAX_STEPS),
+            self.setting.problem(workers, self.seed),
+            rounds=max(1, rounds_in(variant.sync, steps)),
             compute_seconds=stragglers.parse(times, self.seed),
             curve=False,
         )
-
-
-def describe(target_steps: int) -> str:
-    """Return what the table compares, and what its clusters are."""
-    return (
-        f"{PROBLEM} on {RANKS} simulated ranks: speed-up to the loss of synchronous SGD after "
-        f"{target_steps} steps\n"
-        f"Sending takes {NOTHING_SLOW.message_time:g} of a gradient's time per message "
-        f"({COSTLY_MESSAGES.name}: {COSTLY_MESSAGES.message_time:g}), plus "
-        f"{NOTHING_SLOW.model_time:g} per model "
-        f"({LOW_BANDWIDTH.name}: {LOW_BANDWIDTH.model_time:g}). "
-        f"Uneven workers have log-normal times, with sigma {UNEVEN_WORKERS.sigma:g}. "
-        f"Encoding is free. All rows have step size {STEP_SIZE:g}."
-    )

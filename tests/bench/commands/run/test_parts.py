@@ -1,0 +1,82 @@
+"""`--only` runs one table of the default run, and rows are logged as they finish."""
+
+import json
+import subprocess
+import sys
+from io import StringIO
+from pathlib import Path
+
+import pytest
+from rich.console import Console
+
+from bench import cli
+from bench.options import RUN_PARTS
+from bench.output.console import Progress
+from tests.launcher import HANG, environment, launch
+
+FILES = {part: f"{part}.json" for part in RUN_PARTS} | {"curves": "table.json"}
+
+
+def test_parts_run_in_the_order_of_the_whole_job():
+    assert cli.parse([]).run_parts == RUN_PARTS
+    options = cli.parse("--only schedules,curves --only rates,curves".split())
+    assert options.run_parts == ("curves", "rates", "schedules")
+    assert cli.parse("--variant bsp".split()).run_parts == ("curves",)
+    assert cli.parse("--o folder".split()).out == Path("folder")
+
+
+@pytest.mark.parametrize(
+    ("options", "cause"),
+    [
+        ("rate", "did you mean 'rates'"),
+        ("rates --variant bsp", "--variant has no effect on rates"),
+        ("fastest --network 1,1", "--network has no effect on fastest"),
+        ("schedules --compute 0", "--compute has no effect on schedules"),
+        ("fastest --problem iso --problem het", "one problem"),
+        ("curves --full", "leave out --full"),
+    ],
+)
+def test_an_option_without_effect_is_refused(capsys, options, cause):
+    with pytest.raises(SystemExit):
+        cli.parse(["--only", *options.split()])
+    assert cause in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("is_logged", [True, False])
+def test_a_stage_between_rows_stays_out_of_a_log(is_logged):
+    console = Console(file=StringIO(), force_terminal=False)
+    progress = Progress(console)
+    progress.prints_lines = False
+    progress.is_logged = is_logged
+    progress.stage("checking rows", 2)
+    progress.clear()
+    assert bool(console.file.getvalue()) == is_logged
+
+
+def filled(folder):
+    return [part for part, name in FILES.items() if json.loads((folder / name).read_text("utf-8"))]
+
+
+@pytest.mark.slow
+def test_a_simulated_part_needs_no_launcher_and_replaces_an_earlier_run(tmp_path):
+    (tmp_path / "rates.json").write_text("[1]")
+    command = [sys.executable, "-m", "mpiddl.bench", "--quick", "--only", "schedules"]
+    printed = subprocess.check_output(
+        [*command, "--out", str(tmp_path)], env=environment(), text=True, timeout=HANG
+    )
+    assert "21 step times: 21 hold" in printed
+    assert "rows" not in printed
+    assert filled(tmp_path) == ["schedules"]
+
+    report = (tmp_path / "report.html").read_text("utf-8")
+    assert "MG-WFBP" in report
+    assert "0 variants" not in report
+
+
+@pytest.mark.slow
+def test_the_laws_are_printed_and_drawn_without_their_rows(tmp_path):
+    job = launch(2, ["-m", "mpiddl.bench", "--quick", "--only", "laws", "--out", str(tmp_path)])
+    assert job.code == 0, job.all
+    assert "drift vs local steps" in job.out
+    assert filled(tmp_path) == ["laws"]
+    assert "breast_cancer: laws" in (tmp_path / "report.html").read_text("utf-8")
