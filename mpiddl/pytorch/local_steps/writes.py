@@ -1,15 +1,18 @@
 """Tell what an optimizer's step changed from what the script wrote into the weights.
 
-The parameters belong to the script. The core's x holds a copy of them, as the last step or round
-left them. Any difference between the two is therefore a write, also one through `.data`:
+A script may clamp, mask or load weights between two steps. Such a *write* is no part of the update.
+To find writes, even those through `.data`, the core's x holds a copy of the parameters:
 
-    the script runs      it may write; such a write is *pending*, and may yet be undone
-    `before_step`        *takes* the pending writes: copies them into x, and notes them in `history`
+    the script runs
+    `take`      wherever the parameters differ from x, note a write in `history`; x <- parameters
     the optimizer steps
-    `after_step`         *records* the step: copies it into x, where it is part of the update
+    `record`    x <- parameters, without a note, so this change is part of the update
 
-Weights that are swapped out and back between two steps thus leave no trace. rounds.py makes the
-workers agree on what was taken.
+Until it is taken, a write is *pending* and may be undone. Weights that are swapped out and back
+between two steps thus leave no trace. rounds.py makes the workers agree on what was taken.
+
+A *load*, such as `load_state_dict`, is a write that may change nothing on the worker that saved the
+weights. So loads.py also counts the calls.
 
 Cost    per step, a copy of the model and a comparison; `launch` adds one in the backward pass. A
         GPU is not waited for: there, every layer is taken, whether or not it was written.
@@ -46,42 +49,106 @@ class Writes:
         self.moves_start = moves_start
         self.stepped = flat.views(core.replica.x)  # the weights without the pending writes
         self.history = WriteHistory(flat)
-        self._hook: RemovableHandle | None = None  # before the optimizer's own post-hooks
+
+        # These are set only during a step.
         self._inspect_update: Callable[[], None] | None = None
+        self._first_post_hook: RemovableHandle | None = None
+
+    # --- Copying the parameters into x ---
+
+    def record(self) -> None:
+        """Copy the parameters into x, as the optimizer's work."""
+        self.flat.copy_to(self.stepped)
+
+    def take(self) -> None:
+        """Copy the parameters into x, as the script's work: all pending writes join the round."""
+        loaded = self.loaded()
+        if self.loads.counts:
+            self._take_load_calls()
+
+        # To find the written layers on a GPU, the host would have to wait for it.
+        is_on_host = device_of(self.core.replica.x) is None
+        layers = self.pending() if is_on_host else range(len(self.stepped))
+        self.take_layers(sorted({*layers, *loaded}), loaded)
+
+    def take_layers(self, layers: list[int], loaded: set[int]) -> None:
+        """Take the pending writes of `layers`, of which some were `loaded`."""
+        if not layers:
+            return
+
+        # A rollback right after a round changes no entry of the layers that the round left unmoved.
+        # The history infers it from the other layers, where a mask would have written only zeros.
+        is_round_start = self.core.local_step == 0
+        may_hide_rollback = is_round_start and self.history.known_marks.unmoved
+
+        counts = []
+        has_nonzeros = {}
+        with on_stream(self.flat.device):
+            for layer in layers:
+                written = self.entries(layer)
+                counts.append(written.count_nonzero())
+                if may_hide_rollback:
+                    has_nonzeros[layer] = self.nonzero(layer, written).any()
+
+                self.stepped[layer].copy_(self.flat.parameters[layer].data)
+                if self.moves_start:
+                    self._restart_entries(layer, written)
+
+        self.history.add(TakenWrites(layers, torch.stack(counts), loaded, has_nonzeros))
+
+    def _restart_entries(self, layer: int, entries: Tensor) -> None:
+        """Let `entries` start the round at their new values, with no update and no residual."""
+        replica = self.core.replica
+        span = self.flat.layout.span(layer)
+        xp = namespace(replica.x)
+        mask = xp.asarray(as_array(entries.flatten()))
+        xp.copyto(replica.synced_x[span], replica.x[span], where=mask)
+        residuals.clear_entries(self.core, layer, mask, with_moments=False)
+
+    def _take_load_calls(self) -> None:
+        """Note in the history which layers the script has loaded, whatever their values."""
+        # A swap is a pair of loads. An asynchronous worker ignores it, since it would otherwise
+        # wait long for the others' answer.
+        is_swap = not self.loads.unpaired()
+        if not (is_swap and self.core.variant.timing_dependent):
+            self.history.known_marks.load_calls.update(self.loads.counts)
+        self.loads.counts.clear()
+
+    # --- Around a step, whose closure and post-hooks are the script's code too ---
 
     def before_step(self, optimizer: Optimizer, inspect_update: Callable[[], None]) -> None:
         """Take the pending writes. `inspect_update` is called before the step is recorded."""
         self.take()
-        if self._hook:  # of a step that raised
-            self._hook.remove()
         self._inspect_update = inspect_update
-        self._hook = internals.before_post_hooks(optimizer, self._end_update)
+
+        # If the optimizer has post-hooks, record the step before they can write.
+        if self._first_post_hook:  # left by a step that raised
+            self._first_post_hook.remove()
+        self._first_post_hook = internals.before_post_hooks(optimizer, self._record_step)
 
     def run_closure(self, closure: Callable[..., Any], *arguments: Any, **options: Any) -> Any:
-        """Call the `closure` of a step, which is the script's code."""
+        """Record the step so far, call its `closure`, and take what that has written."""
         self.record()
         result = closure(*arguments, **options)
         self.take()
         return result
 
     def after_step(self) -> None:
-        """Record the step. The optimizer's post-hooks, if any, are the script's code too."""
-        if self._hook:
-            self._hook.remove()
-            self._hook = None
-            self.take()
+        """Record the step or, if a post-hook has done so, take what the later ones have written."""
+        if self._first_post_hook is None:
+            self._record_step()
         else:
-            self._end_update()
-        self._inspect_update = None  # the script may drop the optimizer
+            self._first_post_hook.remove()
+            self._first_post_hook = None
+            self.take()
+        self._inspect_update = None  # it would keep alive an optimizer that the script drops
 
-    def _end_update(self) -> None:
+    def _record_step(self) -> None:
         if self._inspect_update:
             self._inspect_update()
         self.record()
 
-    def record(self) -> None:
-        """Copy the parameters into x."""
-        self.flat.copy_to(self.stepped)
+    # --- Looking at the pending writes ---
 
     def pending(self) -> list[int]:
         """Return the layers with writes that have not been taken."""
@@ -95,7 +162,7 @@ class Writes:
     def loaded(self) -> set[int]:
         """Return the layers that hold loaded weights, unless the loads may have ended a swap."""
         changed = self.loads.changed()
-        if changed:
+        if changed:  # saves a comparison of the whole model in most steps
             changed.intersection_update(self.pending())
         return changed | self.loads.confirmed()
 
@@ -109,49 +176,7 @@ class Writes:
         """Return which of the `entries` of `layer` now have a value other than zero."""
         return entries & (self.flat.parameters[layer].data.to(entries.device) != 0)
 
-    def take(self) -> None:
-        """Make all pending writes part of the round."""
-        loaded = self.loaded()
-        if self.loads.counts:
-            self._take_load_calls()
-        is_on_host = device_of(self.core.replica.x) is None
-        layers = self.pending() if is_on_host else range(len(self.stepped))
-        self.take_layers(sorted({*layers, *loaded}), loaded)
-
-    def _take_load_calls(self) -> None:
-        """Mark the calls for the round. The values cannot tell, as a worker may load its own."""
-        # After a mere swap, an asynchronous worker would wait long for the others' answer.
-        if self.loads.unpaired() or not self.core.variant.timing_dependent:
-            self.history.known_marks.load_calls.update(self.loads.counts)
-        self.loads.counts.clear()
-
-    def take_layers(self, layers: list[int], loaded: set[int]) -> None:
-        """Take the pending writes of `layers`, of which some were `loaded`."""
-        if not layers:
-            return
-
-        may_hide_rollback = not self.core.local_step and self.history.known_marks.unmoved
-        counts = []
-        has_nonzeros = {}
-        with on_stream(self.flat.device):
-            for layer in layers:
-                entries = self.entries(layer)
-                counts.append(entries.count_nonzero())
-                if may_hide_rollback:
-                    has_nonzeros[layer] = self.nonzero(layer, entries).any()
-                self.stepped[layer].copy_(self.flat.parameters[layer].data)
-                if self.moves_start:
-                    self._move_start(layer, entries)
-
-        self.history.add(TakenWrites(layers, torch.stack(counts), loaded, has_nonzeros))
-
-    def _move_start(self, layer: int, entries: Tensor) -> None:
-        replica = self.core.replica
-        span = self.flat.layout.span(layer)
-        xp = namespace(replica.x)
-        mask = xp.asarray(as_array(entries.flatten()))
-        xp.copyto(replica.synced_x[span], replica.x[span], where=mask)
-        residuals.clear_entries(self.core, layer, mask, with_moments=False)
+    # --- Checkpoints ---
 
     def state_dict(self, pending: list[int]) -> dict[str, Any]:
         """Return the state, given the `pending` layers; it is empty without recent writes."""
