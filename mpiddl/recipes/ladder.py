@@ -241,11 +241,6 @@ class Rung(NamedTuple):
         """Return the latency of a round; PowerSGD's has two all-reduces."""
         return conditions.latency * (1 if self.compressor().single_phase else 2)
 
-    def sending_time(self, conditions: Conditions) -> float:
-        """Return the seconds per step of communication, overlapped or not."""
-        period = Variant.parse(self.variant).sync.period
-        return (self._latency(conditions) + self._transfer_time(conditions)) / period
-
     def step_costs(self, conditions: Conditions) -> tuple[float, float, float]:
         """Return the seconds per step of encoding, of exposed communication and of decoding."""
         nbytes = conditions.nbytes

@@ -11,7 +11,7 @@ import pytest
 
 import mpiddl
 from bench.rules.derived import NoRuleError, derived_rule, function_from, shared_name_note
-from bench.rules.derived.writing import RuleWriter, rule_source
+from bench.rules.derived.writing import SHAPES, RuleWriter
 from bench.rules.loading import Graphs, make_rule
 from bench.rules.setting import Setting
 from mpiddl.architecture.gossip import Gossip
@@ -138,7 +138,7 @@ def test_most_recipes_have_an_equal_rule():
     written = []
     for name in recipes:
         with suppress(NoRuleError):
-            rule_source(recipes[name](), name)
+            RuleWriter(recipes[name](), SHAPES).source(name)
             written.append(name)
     for name in written:
         assert derived_rule(name).source.startswith(f"def {name}(worker, state, lr")
@@ -178,9 +178,9 @@ def test_an_option_that_is_added_later_is_refused():
         drops: float = 0
 
     variant = recipes["d_psgd"]()
-    assert rule_source(replace(variant, architecture=LossyGossip("ring")), "rule")
+    assert RuleWriter(replace(variant, architecture=LossyGossip("ring")), SHAPES).source("rule")
     with pytest.raises(NoRuleError, match="sets drops"):
-        rule_source(replace(variant, architecture=LossyGossip("ring", drops=0.1)), "rule")
+        RuleWriter(replace(variant, architecture=LossyGossip("ring", drops=0.1)), SHAPES)
 
 
 def test_three_parts_keep_their_own_beta():
