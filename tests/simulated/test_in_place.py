@@ -35,14 +35,17 @@ def train(text, in_place, entries=83, gradient=None, start=0.0, step=Core.take_s
         replica = replica_for(variant, xp.full(entries, start, "float32"), comm, in_place=in_place)
         core = Core(variant, layout, plan, replica, comm, engine, recorder, 0)
         random = np.random.default_rng(comm.rank)
-        for _ in range(STEPS):
-            replica.g[...] = replica.x + random.random(entries) if gradient is None else gradient
-            yield from step(core)
-        yield from core.flush()
+        if core.is_worker:
+            for _ in range(STEPS):
+                replica.g[...] = (
+                    replica.x + random.random(entries) if gradient is None else gradient
+                )
+                yield from step(core)
+            yield from core.flush()
         yield from core.close()
         return core
 
-    return Simulator(WORKERS).run(rank)
+    return Simulator(WORKERS + variant.architecture.servers).run(rank)[:WORKERS]
 
 
 def models(cores):
@@ -59,6 +62,8 @@ def models(cores):
         "asp / allreduce:quorum=solo",
         "bsp / ps / identity / layerwise",
         "local:2 / ps",
+        "bsp / ps:servers=1",
+        "local:2 / ps:servers=2",
         "bsp / ps / identity / partitioned:300B,credit=300B / sgd:0.1@sqrt",
         "bsp / ps / identity / whole / sgd:0.1,weight_decay=0.1",
         "bsp / ps / identity / whole / adam:0.1",

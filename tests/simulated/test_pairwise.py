@@ -368,8 +368,16 @@ def test_peers_of_a_short_run_are_a_prefix_of_a_longer_run():
     links = Pairwise("complete").adjacency(7)
     long, short = partners(links, 5, [40] * 7), partners(links, 5, [12] * 7)
     assert all(np.array_equal(one[:12], two) for one, two in zip(long, short, strict=True))
-    assert len({tuple(one) for one in long}) == 7  # workers sample independently
+    assert len({tuple(one) for one in long}) == 7
     assert partners(links, 6, [40] * 7)[0].tolist() != long[0].tolist()
+
+
+def test_workers_choose_their_peers_independently():
+    links = Pairwise("ring").adjacency(5)
+    rounds = 2000
+    chose_lower = [chosen == chosen.min() for chosen in partners(links, 5, [rounds] * 5)]
+    correlations = np.corrcoef(chose_lower) - np.eye(5)
+    assert np.abs(correlations).max() < 5 / np.sqrt(rounds)  # five standard errors
 
 
 @pytest.mark.full
