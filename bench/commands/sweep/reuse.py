@@ -33,8 +33,9 @@ REPORTED_COLUMNS = ("step", "seconds", "bytes", "loss", "accuracy")
 
 OTHER_DATA = "the data, the shards or the initial model changed, or are drawn without a seed"
 OTHER_RESULT = (
-    "a repeated run gave another result. The model, the metric or the algorithm changed, or "
-    "draws without a seed, or amplifies this CPU's rounding"
+    "a repeated run gave another result. An upgrade of mpiddl may have changed the simulator's "
+    "times or arrival orders; see its changelog. Otherwise the model, the metric or the algorithm "
+    "changed, or draws without a seed, or amplifies this CPU's rounding"
 )
 
 Key = tuple[SweepCase, float | None, int]  # of a job: its row, step size and seed

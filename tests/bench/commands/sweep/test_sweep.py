@@ -214,6 +214,13 @@ def test_a_released_row_is_repeated_if_its_oldest_run_differs(original, released
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("released", ["sweeps/0.9.0"], indirect=True)
+def test_the_warning_names_a_changed_simulator(released, capsys):
+    sweep(released)
+    assert "may have changed the simulator's times" in capsys.readouterr().err
+
+
+@pytest.mark.slow
 def test_one_run_of_each_row_is_repeated_after_the_library_changed(folder, tmp_path, monkeypatch):
     before = read(folder)
     edited = tmp_path / "topk.py"
