@@ -83,7 +83,14 @@ nav:
       - reference/rules-reference.md
       - reference/compare-reference.md
       - reference/proofs-reference.md
-      - reference/bench-reference.md
+      - The bench:
+          - reference/bench-reference.md
+          - reference/bench-checks.md
+          - reference/bench-convergence.md
+          - reference/bench-experiments.md
+          - reference/bench-speed-ups.md
+          - reference/bench-groups.md
+          - reference/bench-files.md
       - reference/launch-reference.md
       - reference/local-steps-reference.md
       - reference/auto-reference.md
