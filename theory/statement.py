@@ -43,7 +43,10 @@ class Source:
 
 
 class Measure(Enum):
-    """The bounded quantity; v is the mean or virtual model, x the workers' model."""
+    """The bounded quantity; v is the mean or virtual model, x the workers' model.
+
+    To print what a theorem bounds, use its `measure_text`, which also depends on its hypotheses.
+    """
 
     GRADSQ = "(1/T) sum_{t<T} E||grad f(v_t)||^2"
     GRADSQ_X = "(1/T) sum_{t<T} E||grad f(x_t)||^2"
@@ -64,6 +67,21 @@ class Measure(Enum):
     def quantity(self) -> str:
         """The name without the evaluation point: GAP and GAP_X coincide when v = x."""
         return re.sub("_[XYZ]+$", "", self.name)
+
+    def text(self, *, is_random: bool) -> str:
+        """Return the quantity as a proof bounds it: on random runs, in expectation."""
+        return _IN_EXPECTATION.get(self, self.value) if is_random else self.value
+
+
+# The measures whose value has no expectation. In a proof, a scalar stands for its expectation and
+# a norm for its root mean square.
+_IN_EXPECTATION = {
+    Measure.CLIPPED_GRAD: "(1/T) sum_{t<T} E[min(||grad f(v_t)||, c) ||grad f(v_t)||]",
+    Measure.LAST_GAP: "E f(x_T) - f*",
+    Measure.CONSENSUS: "sqrt(E||X_T - J X_0||_F^2)",
+    Measure.GROWTH: "E limsup ||x_t - x*||^(1/t)",
+    Measure.GROWTH_X: "E limsup of the largest ||x_i - x*||^(1/t)",
+}
 
 
 class Relation(Enum):
@@ -156,3 +174,27 @@ class Assumption(Enum):
 
 
 INDEPENDENT_NOISE = frozenset({Assumption.UNBIASED, Assumption.INDEPENDENT, Assumption.VARIANCE})
+
+# The hypotheses on the objectives and on a given graph. Every other one admits random runs.
+DETERMINISTIC = frozenset(
+    {
+        Assumption.SMOOTH,
+        Assumption.SMOOTH_BY_ENTRY,
+        Assumption.SMOOTH_ON_AVERAGE,
+        Assumption.CONVEX,
+        Assumption.STRONGLY_CONVEX,
+        Assumption.EACH_CONVEX,
+        Assumption.QUADRATIC,
+        Assumption.IDENTICAL_OBJECTIVES,
+        Assumption.HETEROGENEITY,
+        Assumption.HETEROGENEITY_AT_MINIMUM,
+        Assumption.LINEAR_HETEROGENEITY,
+        Assumption.MIXING,
+        Assumption.GOSSIP_UPDATE_NORM,
+        Assumption.PSD_MIXING,
+        Assumption.SYMMETRIC_MIXING,
+        Assumption.FINITE_TIME_CONSENSUS,
+        Assumption.COLUMN_STOCHASTIC,
+        Assumption.PUSH_SUM_WEIGHTS,
+    }
+)

@@ -37,7 +37,7 @@ def _print_names() -> None:
         "problems": [(name, _describe_problem(name)) for name in problems],
         "claims": [(name, claims[name].subject.claim) for name in claims],
         "networks": _describe_networks().items(),
-        "theorems": [(name, theorem.measure.value) for name, theorem in THEOREMS.items()],
+        "theorems": [(name, theorem.measure_text) for name, theorem in THEOREMS.items()],
     }
     open_console().print(name_tables(sections))
 

@@ -12,7 +12,7 @@ from mpiddl import theory_of
 from mpiddl.rules import survey
 from mpiddl.rules.runtime.isolation import RuleFunction
 from theory.catalogue import THEOREMS
-from theory.common.latex import latex, measure
+from theory.common.latex import latex
 from theory.rules.checker.facts import Assumptions
 from theory.rules.formulas.bounds import Comparison
 from theory.rules.formulas.derivation import derive
@@ -107,7 +107,7 @@ def _span(factors: list[float]) -> str:
 
 def _theorem_row(comparison: Comparison) -> str:
     theorem = comparison.theorem
-    statement = [rf"${measure(theorem.measure)} \le {latex(theorem.bound)}$"]
+    statement = [rf"${theorem.measure_latex} \le {latex(theorem.bound)}$"]
     statement += [f"with ${latex(name)} = {latex(value)}$" for name, value in theorem.where.items()]
     statement += [f"if ${latex(condition)}$" for condition in theorem.conditions]
     slack = (f"{part}: {_span(factors)}" for part, factors in comparison.slack.items())

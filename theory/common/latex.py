@@ -1,6 +1,6 @@
 """Symbols, measures and assumptions in LaTeX, in the subset that Markdown renderers leave intact.
 
-A measure or assumption without an entry here is shown as plain text.
+An assumption without an entry here is shown as plain text.
 """
 
 import re
@@ -43,7 +43,7 @@ SQUARED_SYMBOLS = {
     "G2": "G",
     "Gmax2": r"G_{\max}",
 }
-# In the two tables, |...| is a norm, E an expectation, and AVG_t and AVG_i are means.
+# In the tables below, |...| is a norm, E an expectation, and AVG_t and AVG_i are means.
 SHORTHAND = {
     r"\|(.*?)\|": r"\\lVert \1 \\rVert",
     r"\bE\b": r"\\mathbb{E}",
@@ -66,6 +66,13 @@ MEASURES = {
     "CONSENSUS": "|X_T - J X_0|_F",
     "GROWTH": r"\limsup_{t \to \infty} |x_t - x*|^{1/t}",
     "GROWTH_X": r"\limsup_{t \to \infty} \max_i |x_{i,t} - x*|^{1/t}",
+}
+MEASURES_IN_EXPECTATION = MEASURES | {
+    "CLIPPED_GRAD": r"AVG_t E [\min(|\nabla f(v_t)|, c) |\nabla f(v_t)|]",
+    "LAST_GAP": "E f(x_T) - f*",
+    "CONSENSUS": r"\sqrt{E |X_T - J X_0|_F^2}",
+    "GROWTH": f"E {MEASURES['GROWTH']}",
+    "GROWTH_X": f"E {MEASURES['GROWTH_X']}",
 }
 ASSUMPTIONS = {
     "LEAD": r"the model read for round $t$ has all updates of rounds before $t - s$ "
@@ -146,10 +153,10 @@ def _expand_shorthand(text: str) -> str:
     return text
 
 
-def measure(quantity: Measure) -> str:
-    """Return the bounded quantity as a formula."""
-    formula = MEASURES.get(quantity.name)
-    return _expand_shorthand(formula) if formula else rf"\text{{{escape(quantity.value)}}}"
+def measure(quantity: Measure, *, is_random: bool = False) -> str:
+    """Return the bounded quantity as a formula: on random runs, in expectation."""
+    formulas = MEASURES_IN_EXPECTATION if is_random else MEASURES
+    return _expand_shorthand(formulas[quantity.name])
 
 
 def assumption(hypothesis: Assumption) -> str:

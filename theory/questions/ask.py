@@ -121,7 +121,7 @@ def ask(theorem: str, epsilon: float | None = None, **constants: float) -> Answe
     # What can be said without a number of steps.
     bound = Bound(chosen, values)
     _require_applicable(bound)
-    answer = Answer(chosen.name, chosen.measure.value, bound.step_range or None, bound.largest_step)
+    answer = Answer(chosen.name, chosen.measure_text, bound.step_range or None, bound.largest_step)
     answer.notes += notes
     if unused := sorted(set(bound.values) - bound.symbols - {"L"}):
         answer.notes.append(f"{chosen.name} does not use {', '.join(unused)}")

@@ -73,7 +73,7 @@ def check_lines(finding: Finding, evidence: Evidence, report: Report = ()) -> Li
     curve = evidence.curve
     fit = evidence.fit
 
-    yield "theorem", f"{bound.theorem.name} bounds {bound.theorem.measure.value}"
+    yield "theorem", f"{bound.theorem.name} bounds {bound.theorem.measure_text}"
     if curve:
         runs = f"{len(curve.runs)} runs" if len(curve.runs) > 1 else "1 run"
         yield "curve", f"{curve.column}: {runs}, {len(curve.t)} points in {curve.t[-1]:.0f} steps"

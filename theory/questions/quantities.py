@@ -77,7 +77,7 @@ def choose_conversion(
     usable = [column for column in options if column in logged]
     if not usable:
         raise InputError(
-            f"{theorem.name} bounds {theorem.measure.value}, which does not follow from "
+            f"{theorem.name} bounds {theorem.measure_text}, which does not follow from "
             f"{', '.join(logged)}. Log {' or '.join(options)}, or choose another theorem"
         )
 

@@ -124,7 +124,7 @@ def show(console: Console, theorem: Theorem) -> None:
         section(case.name and f"Case {case.name}", (("let", f"{x:<6} {text}") for x, text in names))
         console.line()
         section("", _steps(proof))
-        section("", [("hence", f"{theorem.measure.value} is at most the stated bound. QED")])
+        section("", [("hence", f"{theorem.measure_text} is at most the stated bound. QED")])
 
     section("What the proof rests on", [("assumed", text) for _, text in used.assumed])
     for status, facts in (("sampled", used.sampled), ("proved", used.proved)):
@@ -178,7 +178,7 @@ def _statement(theorem: Theorem) -> Lines:
         yield "assumes", assumption.value
     for condition in theorem.conditions:
         yield "condition", _condition(condition)
-    yield "bounds", theorem.measure.value
+    yield "bounds", theorem.measure_text
     yield "by", theorem.bound
 
 
@@ -200,7 +200,7 @@ def _explanation(theorem: Theorem) -> list[str]:
 
 def _prose(theorem: Theorem) -> str:
     """Return the algorithm, the bounded quantity and the assumptions as one text."""
-    return " ".join((theorem.statement, theorem.measure.value, *(x.value for x in theorem.assumes)))
+    return " ".join((theorem.statement, theorem.measure_text, *(x.value for x in theorem.assumes)))
 
 
 def _symbols_in(text: str) -> set[str]:

@@ -43,7 +43,7 @@ def faults_of_outline(page: str, theorem) -> list[str]:
     """What the outline `page` lacks, or has too much of."""
     lines = page.splitlines()
     text = "".join(page.split())
-    parts = [theorem.statement, theorem.measure.value, theorem.bound, *theorem.where.values()]
+    parts = [theorem.statement, theorem.measure_text, theorem.bound, *theorem.where.values()]
     parts += [assumption.value for assumption in theorem.assumes]
     parts += [condition for condition in theorem.conditions if not condition.has(sp.Mod)]
     faults = [f"no {part}" for part in parts if "".join(str(part).split()) not in text]
