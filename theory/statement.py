@@ -105,12 +105,12 @@ class Assumption(Enum):
     EACH_CONVEX = "every f_i is convex and L-smooth"
     IDENTICAL_OBJECTIVES = "f_i = f for every worker"
     UNBIASED = "the noise has zero mean given the past"
-    INDEPENDENT = "the noise is independent between workers"
-    VARIANCE = "the noise of a worker has variance at most sigma2"
+    INDEPENDENT = "the noise is independent between workers, given the past"
+    VARIANCE = "the noise of every worker has E||g_i - grad f_i||^2 <= sigma2"
     VARIANCE_BY_ENTRY = (
         "a worker's noise in entry j has standard deviation at most sig_j; s1 = sum_j sig_j"
     )
-    SYMMETRIC_NOISE = "the noise of every entry is unimodal and symmetric about 0"
+    SYMMETRIC_NOISE = "the noise of every entry is unimodal and symmetric about 0, given the past"
     HETEROGENEITY = "(1/n) sum_i ||grad f_i(x) - grad f(x)||^2 <= zeta2"
     UNIFORM_SAMPLES = "each gradient comes from a uniformly sampled loss f_j; f = (1/m) sum_j f_j"
     SMOOTH_LOSSES = "every f_j is convex and Lmax-smooth"
@@ -122,15 +122,15 @@ class Assumption(Enum):
         "W is symmetric and doubly stochastic, with eigenvalues in [-neg, 1) besides one 1"
     )
     COLUMN_STOCHASTIC = (
-        "columns of P add up to 1, P phi = phi > 0, and lam is ||P - phi 1'||_2 with the norm "
-        "sum_i x_i^2 / phi_i"
+        "columns of P add up to 1, and so does phi = P phi > 0; lam is ||P - phi 1'||_2 with the "
+        "squared norm sum_i x_i^2 / phi_i"
     )
     PUSH_SUM_WEIGHTS = "w_0 = 1, and skew = sqrt(max / min) of w_i^2 / phi_i over the run"
     HETEROGENEITY_AT_MINIMUM = "(1/n) sum_i ||grad f_i(x*)||^2 <= zs"
     LINEAR_HETEROGENEITY = "f_i = f + <s_i, x>: workers differ by linear terms"
     DELAYS = (
         "delays are at most taumax and on average tauavg, at most tauC other gradients are in "
-        "flight, and the schedule is independent of the noise"
+        "flight, and the schedule is independent of the noise and of any compression"
     )
     BOUNDED_STALENESS = (
         "a worker reads the model for clock c after its last push, once all workers have pushed"
@@ -139,10 +139,12 @@ class Assumption(Enum):
     CONTRACTION = "E||C(x) - x||^2 <= (1 - delta) ||x||^2"
     UNBIASED_COMPRESSION = "E C(x) = x given x, and E||C(x) - x||^2 <= omega ||x||^2"
     INDEPENDENT_COMPRESSION = "compression errors are independent between workers"
-    SECOND_MOMENT = "(1/n) sum_i E||g_i||^2 <= G2 at every step"
+    SECOND_MOMENT = (
+        "(1/n) sum_i E||g_i||^2 <= G2 at every step (E||g||^2 <= G2 on an asynchronous server)"
+    )
     BOUNDED_DELAY = (
         "gradients are delayed by tau steps (at most tau if all workers share one model), "
-        "independently of the noise"
+        "on a schedule that is independent of the noise and of any compression"
     )
     FINITE_TIME_CONSENSUS = (
         "W is time-varying and doubly stochastic, and any m consecutive rounds average exactly"
@@ -156,7 +158,8 @@ class Assumption(Enum):
         "the active worker is sampled uniformly, independently of the past and the noise"
     )
     RANDOM_MIXING = (
-        "W is random, independent of the past, doubly stochastic, and ||E W'W - J||_2 = nu"
+        "W is doubly stochastic, drawn independently of the past, the active worker and the noise, "
+        "and ||E W'W - J||_2 = nu"
     )
     QUADRATIC = "f is quadratic, with curvatures above 0 and at most L"
     SHARED_MASK = "C is linear and shared by all workers: mean_i C(x_i) = C(mean_i x_i)"

@@ -227,7 +227,8 @@ THEOREMS = (
         source=KHALED,
         measure=Measure.DIST,
         statement="x_i <- x_i - gam grad f_i(x_i), without noise; every H steps x_i <- mean_j "
-        "x_j. The f_i may differ. The asymptotic bias is about gam (H - 1)/2 (L/mu) sqrt(zs).",
+        "x_j. Common initial model. The f_i may differ. To first order in gam, the asymptotic "
+        "bias is at most gam (H - 1)/2 (L/mu) sqrt(zs).",
         assumes=bounds.FIXED_POINT_ASSUMPTIONS,
         conditions=(gam * (mu + L) <= 2, sp.Eq(sp.Mod(T, H), 0)),
         bound=(rho**T * sp.sqrt(R2) + (1 - rho**T) * LOCAL_BIAS) ** 2,
@@ -240,8 +241,8 @@ THEOREMS = (
         name="gossip-gd-bias",
         source=YUAN,
         measure=Measure.DIST,
-        statement="X <- W (X - gam G(X)), without noise. The f_i may differ. The asymptotic bias "
-        "is at most gam lam/(1 - lam) (L/mu) sqrt(zs).",
+        statement="X <- W (X - gam G(X)), without noise. Common initial model. The f_i may differ. "
+        "The asymptotic bias is at most gam lam/(1 - lam) (L/mu) sqrt(zs).",
         assumes=bounds.FIXED_POINT_ASSUMPTIONS | {Assumption.MIXING},
         conditions=(gam * (mu + L) <= 2,),
         bound=(rho**T * (sp.sqrt(R2) + GOSSIP_OFFSET) + (1 - rho**T) * L / mu * GOSSIP_OFFSET) ** 2,

@@ -216,7 +216,7 @@ THEOREMS = (
         name="d2-stability",
         source=TANG_STABILITY,
         measure=Measure.GROWTH_X,
-        statement="D2 without noise. If W has an eigenvalue below -1/3, the models diverge for "
+        statement="D2 without noise. If W has an eigenvalue below -1/3, the models can diverge for "
         "small step sizes. A ring of even length with weights 1/3 is exactly at this limit.",
         assumes=frozenset(
             {Assumption.QUADRATIC, Assumption.LINEAR_HETEROGENEITY, Assumption.SYMMETRIC_MIXING}

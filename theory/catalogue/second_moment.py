@@ -200,7 +200,8 @@ COMPOSED_THEOREMS = (
         statement="m_i <- mom m_i + g_i(y_i), y_i = x_i delayed by tau steps; x_i <- x_i - gam "
         "m_i; every H steps p_i = s_i - x_i + e_i, x_i <- sum_j W_ij (s_j - C(p_j)), e_i <- p_i "
         "- C(p_i), s_i <- x_i. Common initial model, m_i = e_i = 0. The f_i may differ. v = mean "
-        "x - mean e - eta mom mean m. For a server that applies one gradient per step, set n = 1.",
+        "x - mean e - eta mom mean m. For a server that applies one gradient of f per step, "
+        "with a single m and a single e, set n = 1.",
         assumes=bounds.BOUNDED_GRADIENTS
         | {Assumption.MIXING, Assumption.CONTRACTION, Assumption.BOUNDED_DELAY},
         conditions=(gam * L <= 1 - mom, bounds.H_DIVIDES_T),

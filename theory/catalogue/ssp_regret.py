@@ -138,7 +138,8 @@ HO = Source(
 
 STATEMENT = (
     "y_t = x_0 - the updates visible to the worker of step t; update t is gam_t g_t(y_t), gam_t = "
-    "Fd / sqrt(2 G2 (s + 1) Pw (t + 1)). The bound applies to f(y_t), or f_t(y_t) if f changes."
+    "Fd / sqrt(2 G2 (s + 1) Pw (t + 1)). Worker p makes update t = c Pw + p at its clock c. "
+    "Every g_t is a stochastic gradient of f. x_t = x_0 - all updates before t."
 )
 ASSUMPTIONS = frozenset(
     {

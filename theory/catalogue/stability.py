@@ -107,7 +107,8 @@ THEOREMS = (
         source=LEVIN_MAY,
         measure=Measure.GROWTH,
         statement="x_{t+1} = x_t - gam grad f(x_{t-tau}) without noise; the delay is the same at "
-        "every step. For gam L above the limit x_t diverges from almost every initial point.",
+        "every step. If gam times the largest curvature is above the limit, x_t diverges from "
+        "almost every initial point.",
         assumes=frozenset({Assumption.QUADRATIC}),
         conditions=(gam * L < STABILITY_LIMIT * L,),
         bound=sp.Integer(1),

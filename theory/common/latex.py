@@ -85,7 +85,7 @@ ASSUMPTIONS = {
     "different models",
     "EACH_CONVEX": "every $f_i$ is convex and $L$-smooth",
     "IDENTICAL_OBJECTIVES": "$f_i = f$ for every worker",
-    "VARIANCE": r"the noise of a worker has variance at most $\sigma^2$",
+    "VARIANCE": r"the noise of every worker has $E |g_i - \nabla f_i|^2 \le \sigma^2$",
     "VARIANCE_BY_ENTRY": r"a worker's noise in entry $j$ has standard deviation at most "
     r"$\sigma_j$; $s_1 = \sum_j \sigma_j$",
     "HETEROGENEITY": r"$AVG_i |\nabla f_i(x) - \nabla f(x)|^2 \le \zeta^2$",
@@ -98,25 +98,26 @@ ASSUMPTIONS = {
     "PSD_MIXING": "$W$ is symmetric and positive semidefinite",
     "SYMMETRIC_MIXING": r"$W$ is symmetric and doubly stochastic, with eigenvalues in "
     r"$[-\lambda_{-}, 1)$ besides one 1",
-    "COLUMN_STOCHASTIC": r"columns of $P$ add up to 1, $P \phi = \phi \gt 0$, and $\lambda = "
-    r"|P - \phi 1^\top|_2$ with the norm $\sum_i x_i^2 / \phi_i$",
+    "COLUMN_STOCHASTIC": r"columns of $P$ add up to 1, and so does $\phi = P \phi \gt 0$; "
+    r"$\lambda = |P - \phi 1^\top|_2$ with the squared norm $\sum_i x_i^2 / \phi_i$",
     "PUSH_SUM_WEIGHTS": r"$w_0 = 1$, and $\chi^2$ is the ratio of the largest to the smallest "
     r"$w_i^2 / \phi_i$ over the run",
     "HETEROGENEITY_AT_MINIMUM": r"$AVG_i |\nabla f_i(x*)|^2 \le \zeta_\star^2$",
     "LINEAR_HETEROGENEITY": r"$f_i = f + \langle s_i, x \rangle$: workers differ by linear terms",
     "DELAYS": r"delays are at most $\tau_{\max}$ and on average $\bar\tau$, at most $\tau_C$ other "
-    "gradients are in flight, and the schedule is independent of the noise",
+    "gradients are in flight, and the schedule is independent of the noise and of any compression",
     "CONTRACTION": r"$E |C(x) - x|^2 \le (1 - \delta) |x|^2$",
     "UNBIASED_COMPRESSION": r"$E C(x) = x$ given $x$, and $E |C(x) - x|^2 \le \omega |x|^2$",
-    "SECOND_MOMENT": r"$AVG_i E |g_i|^2 \le G^2$ at every step",
+    "SECOND_MOMENT": r"$AVG_i E |g_i|^2 \le G^2$ at every step "
+    r"($E |g|^2 \le G^2$ on an asynchronous server)",
     "EACH_SECOND_MOMENT": r"$E |g_i(x)|^2 \le G_{\max}^2$ for every worker and every $x$",
     "GRADIENT_WEIGHTS": r"$i_t$, $a_{tl}$ and the weights $\pi_t \ge 0$ "
     "are independent of the noise",
     "BOUNDED_DELAY": r"gradients are delayed by $\tau$ steps (at most $\tau$ if all workers "
-    "share one model), independently of the noise",
+    "share one model), on a schedule that is independent of the noise and of any compression",
     "BOUNDED_DISTANCE": r"$\frac{1}{2} E |x_t - x*|^2 \le F^2$ for all $t \le T$",
-    "RANDOM_MIXING": r"$W$ is random, independent of the past, doubly stochastic, and "
-    r"$|E W^\top W - J|_2 = \nu$",
+    "RANDOM_MIXING": r"$W$ is doubly stochastic, drawn independently of the past, the active "
+    r"worker and the noise, and $|E W^\top W - J|_2 = \nu$",
     "SHARED_MASK": "$C$ is linear and shared by all workers: $AVG_i C(x_i) = C(AVG_i x_i)$",
     "SMOOTH_ON_AVERAGE": r"$AVG_i |\nabla f_i(x) - \nabla f_i(y)|^2 \le \tilde{L}^2 |x - y|^2$",
 }
@@ -127,8 +128,9 @@ _NAMES |= {_ROOTS[name]: text for name, text in SQUARED_SYMBOLS.items()}
 
 def latex(expression: sp.Basic) -> str:
     """Return a formula or condition in the usual notation: sigma2 as sigma squared, and so on."""
-    for modulo in expression.atoms(sp.Mod):
-        return rf"{latex(modulo.args[1])} \text{{ divides }} {latex(modulo.args[0])}"
+    if is_divisibility(expression):
+        multiple, divisor = expression.lhs.args
+        return rf"{latex(divisor)} \text{{ divides }} {latex(multiple)}"
     if isinstance(expression, sp.Rel):
         relation = {"<": r"\lt", ">": r"\gt", "<=": r"\le", ">=": r"\ge", "==": "=", "!=": r"\ne"}
         return f"{latex(expression.lhs)} {relation[expression.rel_op]} {latex(expression.rhs)}"
@@ -138,6 +140,11 @@ def latex(expression: sp.Basic) -> str:
     squared = expression.xreplace({symbol(name): root**2 for name, root in _ROOTS.items()})
     text = _Printer({"symbol_names": _NAMES, "fold_frac_powers": True}).doprint(squared)
     return str(text).replace("|", r"\vert ")
+
+
+def is_divisibility(condition: sp.Basic) -> bool:
+    """Return whether `condition` has the form Mod(T, H) = 0."""
+    return isinstance(condition, sp.Eq) and isinstance(condition.lhs, sp.Mod) and condition.rhs == 0
 
 
 class _Printer(LatexPrinter):  # type: ignore[misc]

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 import sympy as sp
 from rich.console import Console
 
+from theory.common.latex import is_divisibility
 from theory.proof.axioms import AXIOMS
 from theory.proof.derivation import Proof
 from theory.proof.facts import Scope
@@ -238,8 +239,9 @@ def _steps(proof: Proof) -> Lines:
 
 def _condition(condition: sp.Rel) -> str:
     """Format a condition, writing a modulus as "H divides T"."""
-    for modulus in condition.atoms(sp.Mod):
-        return f"{modulus.args[1]} divides {modulus.args[0]}"
+    if is_divisibility(condition):
+        multiple, divisor = condition.lhs.args
+        return f"{divisor} divides {multiple}"
     return str(condition)
 
 
@@ -248,7 +250,10 @@ def _tuned_lines(tuned: TunedStep) -> Lines:
     yield "tuned gam", step
     yield "value", value
     yield from (("where", f"{name} = {meaning}") for name, meaning in names.items())
-    yield "rate", f"T^({tuned.rate_T}) n^({tuned.rate_n})"
+    yield from (("provided", _condition(condition)) for condition in tuned.assuming)
+
+    caveat = ", up to logarithmic factors" if tuned.value.has(sp.log) else ""
+    yield "rate", f"T^({tuned.rate_T}) n^({tuned.rate_n}){caveat}"
 
 
 def abbreviated(

@@ -29,6 +29,8 @@ Worker $i$ has the model $x_i$ and the stochastic gradient $g_i$. The sequence $
 model unless a theorem defines it. $X$ stacks the models, $W$ is the mixing matrix, $J$ averages
 exactly and $C$ is the compressor. The perturbation $P$ is the mean squared distance from $v_t$ to
 the points at which gradients are taken; push-sum also calls its matrix $P$.
+The noise is $g_i - \nabla f_i$. An expectation $\mathbb{E}$ is over all that is random in a run,
+including its compressors. A bound without one holds on every run.
 The names are those of the algorithms and proof ideas below, and of `--set`."""
 PQ_LEMMA = r"""The proofs for local SGD and gossip bound the root mean square distance $u_k$ of the
 workers' models from their mean. A step multiplies it by at most $r$, and adds a drift $a$ and noise
