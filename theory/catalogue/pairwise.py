@@ -1,21 +1,15 @@
-"""Convergence of AD-PSGD without staleness: one worker steps at a time, and two neighbours average.
+"""Convergence of AD-PSGD without staleness, on smooth nonconvex losses.
 
-The mean model v takes a step of size gam/n along the gradient of a uniformly sampled worker, which
-is an unbiased estimate of the mean gradient.
+Each of the T steps of the algorithm has two parts:
 
-The per-step inequalities write g for u, so E|mean g|^2 is the mean squared norm of all gradients:
+1. One worker i, sampled uniformly, takes a gradient step: x_i <- x_i - gam g_i(x_i).
+2. Two random neighbours replace their models by the mean of both.
 
-second_moment  avg |mean g|^2 <= G2
-unbiased       uniform sampling: (1/n) sum_i |sum_t (g_i - grad f_i(x_i))|^2 / T <= n G2
-descent        A + B <= 2 n (f(v_0) - f(v_T)) / (gam T) + gam L G2 / n + Q
+Averaging a pair does not move the mean v of all models. So v runs SGD with the step size gam / n,
+but with gradients from the workers' own models. The theorem is therefore the bound of SGD, plus a
+term for the consensus error D = (1/n) sum_i E|x_i - v|^2:
 
-Notation:
-    g, h:    the stochastic gradients of all workers, and grad f(v)
-    u_i:     n g_i for the active worker, else 0
-    d_i:     grad f_i(x_i) - grad f_i(v)
-    z:       the deviations from the mean model
-    y:       z - (gam/n) g, the deviations after a step, averaged over the choice of worker
-    A, B, Q: the averages of |h|^2, |m|^2 and |h - m|^2, for the mean exact gradient m
+    (1/T) sum_t E|grad f(v_t)|^2 <= 2 n Delta / (gam T) + gam L G2 / n + L^2 max_t D
 
 `theory.catalogue` explains the common notation and the parts of this file.
 """
@@ -40,7 +34,7 @@ from theory.catalogue.shared.lemmas import D_NEXT, F_NEXT, NOISE, F, cross_term,
 from theory.catalogue.shared.tuning import tune_power_step
 from theory.common.choices import NONCONVEX, ONLY_WORKER_0, PAIRWISE, STEP_THEN_MIX
 from theory.proof.derivation import Proof
-from theory.proof.forms import Vector
+from theory.proof.forms import Inequality, Vector
 from theory.proof.rules import ConsensusBound, telescope, unroll_drift_and_noise
 from theory.proof.setting import GOSSIP, NOTATION, STOCHASTIC_NOTATION, SymbolDef
 from theory.statement import Assumption, Measure, Relation, Source
@@ -50,8 +44,67 @@ from theory.testbed.measured import UPDATE_CHECK, RunStats
 from theory.testbed.trial import NegativeControl, Trial, controls_only, with_controls
 from theory.theorem import Reduction, Theorem, TunedStep
 
-# --- Notation of the proofs ---
+# --- The statement ---
 
+LIAN = Source(
+    "Lian, Zhang, Zhang, Liu",
+    2018,
+    "Asynchronous decentralized parallel stochastic gradient descent",
+    "arXiv:1710.06952; here for a bounded second moment and no staleness",
+)
+ALGORITHM = (
+    "x_i <- x_i - gam g_i(x_i) for a uniformly sampled worker i, then x <- W x for a random W that "
+    "averages two neighbours. T counts individual gradients. Common initial model. The f_i may "
+    "differ."
+)
+ASSUMPTIONS = frozenset(
+    {
+        Assumption.SMOOTH,
+        Assumption.UNBIASED,
+        Assumption.SECOND_MOMENT,
+        Assumption.UNIFORM_WORKER,
+        Assumption.RANDOM_MIXING,
+    }
+)
+
+STEP = gam / n  # the step size of the mean model
+
+# The models stay within RADIUS steps of their mean, in root mean square. The first term comes from
+# the workers' expected steps, and the second from sampling one of them.
+RADIUS = sp.sqrt(nu) * (1 / (1 - sp.sqrt(nu)) + sp.sqrt((n - 1) / (1 - nu)))
+CONSENSUS_ERROR = STEP**2 * G2 * RADIUS**2
+
+BOUND = 2 * Delta / (STEP * T) + STEP * L * G2 + L**2 * CONSENSUS_ERROR
+
+# The tuned step size balances the first term against each of the others, and keeps STEP <= 1 / L.
+DRIFT = L**2 * CONSENSUS_ERROR / gam**2  # the factor of gam^2 in the bound
+TUNED = TunedStep(
+    step=sp.Min(
+        n / L,
+        n * sp.sqrt(2 * Delta / (L * G2 * T)),
+        sp.cbrt(2 * n * Delta / (DRIFT * T)),
+    ),
+    value=2 * L * Delta / T
+    + 2 * sp.sqrt(2 * L * Delta * G2 / T)
+    + 2 * sp.cbrt(DRIFT) * sp.cbrt(2 * n * Delta / T) ** 2,
+    rate_T=-sp.Rational(1, 2),
+    rate_n=sp.Integer(0),
+    compute=tune_power_step(n / L),
+)
+
+# With exact averaging (nu = 0), the algorithm is SGD on one worker with the step size gam / n.
+EXACT_AVERAGING = Reduction(
+    "bsp-nonconvex",
+    {nu: sp.Integer(0), gam: n * gam},
+    Relation.IMPLIED_BY,
+    (gam * L <= 1, G2 >= sigma2),
+    target_values={n: sp.Integer(1)},
+)
+
+
+# --- The proof ---
+
+# The letters in quotes are the names in the printed proof. This setting gives their values on runs.
 SETTING = GOSSIP.extended(
     notation=STOCHASTIC_NOTATION
     | {
@@ -60,34 +113,8 @@ SETTING = GOSSIP.extended(
     },
     gossip=PAIRWISE,
 )
-
-# --- Theorems and proofs ---
-
-STEP = gam / n
-GRADIENTS = stacked_vector("g")
-z = Vector.deviation("z")
-
-
-def _consensus_bound(proof: Proof) -> ConsensusBound:
-    """Bound D = (1/n) sum_i E|x_i - xbar|^2: drift adds linearly, sampling noise in quadrature."""
-    y, g, u, after = (Vector.deviation(name) for name in ("y", "g", "u", "x'"))
-
-    # The expected step y = z - STEP g has |y| <= |z| + STEP sqrt(G2).
-    g_bound = proof.axiom("second_moment", GRADIENTS)
-    y_bound = proof.axiom("minkowski", y, z - STEP * g)
-    projection = proof.sqrt(proof.axiom("projection", GRADIENTS, g))
-    y_bound = proof.substitute(y_bound, projection, norm(g))
-    y_bound = proof.substitute(y_bound, proof.sqrt(g_bound), norm(GRADIENTS))
-
-    # D' <= nu (|y|^2 + STEP^2 (n - 1) G2)
-    claim = proof.axiom("random_mixing", z - STEP * u, after)
-    claim = proof.substitute(claim, proof.define(D_NEXT, after), sq(after))
-    claim = proof.substitute(claim, proof.axiom("active_unbiased", z, u, g), cross_term(z, u))
-    claim = proof.substitute(claim, proof.define_vector(y, z - STEP * g), cross_term(z, g))
-    claim = proof.substitute(claim, proof.axiom("active_deviation", u, GRADIENTS), sq(u))
-    claim = proof.absorb(claim, sq(g))
-    claim = proof.substitute(claim, g_bound, sq(GRADIENTS))
-    return unroll_drift_and_noise(proof, y_bound, claim, sq(z), D_NEXT, forever=True)
+GRADIENTS = stacked_vector("g")  # the stochastic gradients of all workers, active or not
+DEVIATIONS = Vector.deviation("z")  # x_i - v, whose mean square is D
 
 
 def nonconvex(proof: Proof) -> sp.Expr:
@@ -98,110 +125,148 @@ def nonconvex(proof: Proof) -> sp.Expr:
     and the random pair shrinks their mean squared distance by nu in expectation. By smoothness,
     that distance bounds the error of the gradients.
     """
-    consensus = _consensus_bound(proof)
-    proof.perturbation = consensus.squared
-    bound = proof.use_bound(sq(z), consensus.squared, "for all t")
+    consensus_error = _consensus_bound(proof).squared
+    proof.perturbation = consensus_error
+    models_stay_close = proof.use_bound(sq(DEVIATIONS), consensus_error, "for all t")
 
-    h = Vector.mean("h")
-    d = Vector.stack("d")
-    u = Vector.mean("u")
-    dbar = d.part("mean")
+    gradient = Vector.mean("h")  # grad f(v)
+    claim = _descent_of_mean_model(proof, gradient)
 
-    # With the mean gradient h + dbar: F' <= F - STEP <h, h + dbar> + (L/2) STEP^2 G2
-    claim = proof.axiom("descent", F, F_NEXT, h, -STEP * u)
-    unbiased = proof.axiom("active_unbiased", h, u, h + dbar + NOISE.part("mean"))
-    claim = drop_noise(proof, proof.substitute(claim, unbiased, cross_term(h, u)))
-    claim = proof.substitute(claim, proof.axiom("active_mean", u, GRADIENTS), sq(u))
-    claim = proof.substitute(claim, proof.axiom("second_moment", GRADIENTS), sq(GRADIENTS))
-
-    # F' <= F - (STEP/2) |h|^2 + (STEP/2) L^2 D + (L/2) STEP^2 G2
-    claim = proof.substitute(claim, proof.axiom("square", h + dbar), cross_term(h, dbar))
-    lipschitz = proof.absorb(proof.axiom("smooth", d, z), sq(d.part("deviation")))
-    claim = proof.substitute(claim, lipschitz, sq(dbar))
-
+    # Average over T steps, in which the loss falls by at most Delta, and insert the bound on D.
     claim = telescope(proof, claim, F, F_NEXT, Delta)
-    return proof.isolate(proof.substitute(claim, bound, sq(z)), sq(h))
+    claim = proof.substitute(claim, models_stay_close, sq(DEVIATIONS))
+    return proof.isolate(claim, sq(gradient))
 
 
-RADIUS = sp.sqrt(nu) * (1 / (1 - sp.sqrt(nu)) + sp.sqrt((n - 1) / (1 - nu)))  # in units of gam/n
-DRIFT = L**2 * G2 * RADIUS**2 / n**2
+def _descent_of_mean_model(proof: Proof, gradient: Vector) -> Inequality:
+    """Return F' <= F - (STEP/2) |gradient|^2 + (STEP/2) L^2 D + (L/2) STEP^2 G2; F = f(v) - f*."""
+    active_gradient = Vector.mean("u")
+    errors = Vector.stack("d")  # grad f_i(x_i) - grad f_i(v)
+    mean_error = errors.part("mean")
+    mean_gradient = gradient + mean_error
 
-LIAN = Source(
-    "Lian, Zhang, Zhang, Liu",
-    2018,
-    "Asynchronous decentralized parallel stochastic gradient descent",
-    "arXiv:1710.06952; here for a bounded second moment and no staleness",
-)
+    # The mean model moves along the active worker's gradient.
+    claim = proof.axiom("descent", F, F_NEXT, gradient, -STEP * active_gradient)
+
+    # In expectation over the worker and its noise, that is the mean of the exact gradients.
+    noisy_mean = mean_gradient + NOISE.part("mean")
+    unbiased = proof.axiom("active_unbiased", gradient, active_gradient, noisy_mean)
+    claim = proof.substitute(claim, unbiased, cross_term(gradient, active_gradient))
+    claim = drop_noise(proof, claim)
+
+    # Its second moment is the mean of the workers' second moments, so at most G2.
+    mean_moment = proof.axiom("active_mean", active_gradient, GRADIENTS)
+    claim = proof.substitute(claim, mean_moment, sq(active_gradient))
+    second_moment = proof.axiom("second_moment", GRADIENTS)
+    claim = proof.substitute(claim, second_moment, sq(GRADIENTS))
+
+    # The error costs half of the descent, and half of its own square.
+    square = proof.axiom("square", mean_gradient)
+    claim = proof.substitute(claim, square, cross_term(gradient, mean_error))
+
+    # By smoothness, |mean_error|^2 <= L^2 D.
+    lipschitz = proof.axiom("smooth", errors, DEVIATIONS)
+    lipschitz = proof.absorb(lipschitz, sq(errors.part("deviation")))
+    return proof.substitute(claim, lipschitz, sq(mean_error))
+
+
+def _consensus_bound(proof: Proof) -> ConsensusBound:
+    """Bound D at all steps: expected steps add up in norm, and the sampling noise in variance."""
+    expected = Vector.deviation("y")  # the deviations after a step, averaged over who takes it
+    second_moment = proof.axiom("second_moment", GRADIENTS)
+
+    drift = _expected_step(proof, expected, second_moment)
+    contraction = _step_and_average(proof, expected, second_moment)
+    return unroll_drift_and_noise(proof, drift, contraction, sq(DEVIATIONS), D_NEXT, forever=True)
+
+
+def _expected_step(proof: Proof, expected: Vector, second_moment: Inequality) -> Inequality:
+    """Return |expected| <= sqrt(D) + STEP sqrt(G2)."""
+    gradient_deviations = Vector.deviation("g")
+
+    # A worker is active with probability 1 / n, so its expected step is STEP times its gradient.
+    claim = proof.axiom("minkowski", expected, DEVIATIONS - STEP * gradient_deviations)
+
+    # The gradients deviate from their mean by at most their own norm.
+    projection = proof.axiom("projection", GRADIENTS, gradient_deviations)
+    claim = proof.substitute(claim, proof.sqrt(projection), norm(gradient_deviations))
+    return proof.substitute(claim, proof.sqrt(second_moment), norm(GRADIENTS))
+
+
+def _step_and_average(proof: Proof, expected: Vector, second_moment: Inequality) -> Inequality:
+    """Return D' <= nu (|expected|^2 + STEP^2 (n - 1) G2)."""
+    gradient_deviations = Vector.deviation("g")
+    update = Vector.deviation("u")
+    averaged = Vector.deviation("x'")
+
+    # After the gradient step, the random pair shrinks the consensus error by the factor nu.
+    claim = proof.axiom("random_mixing", DEVIATIONS - STEP * update, averaged)
+    claim = proof.substitute(claim, proof.define(D_NEXT, averaged), sq(averaged))
+
+    # The term that is linear in the update is that of the expected step.
+    unbiased = proof.axiom("active_unbiased", DEVIATIONS, update, gradient_deviations)
+    claim = proof.substitute(claim, unbiased, cross_term(DEVIATIONS, update))
+    definition = proof.define_vector(expected, DEVIATIONS - STEP * gradient_deviations)
+    claim = proof.substitute(claim, definition, cross_term(DEVIATIONS, gradient_deviations))
+
+    # What remains is the variance of sampling one worker, at most (n - 1) G2.
+    variance = proof.axiom("active_deviation", update, GRADIENTS)
+    claim = proof.substitute(claim, variance, sq(update))
+    claim = proof.absorb(claim, sq(gradient_deviations))
+    return proof.substitute(claim, second_moment, sq(GRADIENTS))
+
 
 THEOREMS = (
     Theorem(
         name="adpsgd-sync",
         source=LIAN,
         measure=Measure.GRADSQ,
-        statement="x_i <- x_i - gam g_i(x_i) for a uniformly sampled worker i, then x <- W x for "
-        "a random W that averages two neighbours. T counts individual gradients. Common initial "
-        "model. The f_i may differ.",
-        assumes=frozenset(
-            {
-                Assumption.SMOOTH,
-                Assumption.UNBIASED,
-                Assumption.SECOND_MOMENT,
-                Assumption.UNIFORM_WORKER,
-                Assumption.RANDOM_MIXING,
-            }
-        ),
+        statement=ALGORITHM,
+        assumes=ASSUMPTIONS,
         conditions=(),
-        bound=2 * n * Delta / (gam * T) + gam * L * G2 / n + gam**2 * DRIFT,
+        bound=BOUND,
         derive=nonconvex,
         setting=SETTING,
-        perturbation=(gam / n) ** 2 * G2 * RADIUS**2,
-        tuned=TunedStep(
-            step=sp.Min(
-                n / L,
-                n * sp.sqrt(2 * Delta / (L * G2 * T)),
-                sp.cbrt(2 * n * Delta / (DRIFT * T)),
-            ),
-            value=2 * L * Delta / T
-            + 2 * sp.sqrt(2 * L * Delta * G2 / T)
-            + 2 * sp.cbrt(DRIFT) * sp.cbrt(2 * n * Delta / T) ** 2,
-            rate_T=-sp.Rational(1, 2),
-            rate_n=sp.Integer(0),
-            compute=tune_power_step(n / L),
-        ),
-        reductions=(
-            Reduction(
-                "bsp-nonconvex",
-                {nu: sp.Integer(0), gam: n * gam},
-                Relation.IMPLIED_BY,
-                (gam * L <= 1, G2 >= sigma2),
-                target_values={n: sp.Integer(1)},
-            ),
-        ),
+        perturbation=CONSENSUS_ERROR,
+        tuned=TUNED,
+        reductions=(EXACT_AVERAGING,),
     ),
 )
 
 
 # --- Per-step inequalities ---
 
+# Each check returns the two sides of an inequality of the proof, measured on runs. A run records
+# the updates u_i as its gradients: n g_i for the active worker, and 0 for the others.
+
 
 def _step_sizes(values: Values) -> Floats:
+    """Return the step sizes of the mean model."""
     return np.full(int(values["T"]), values["gam"] / values["n"])
 
 
 def _second_moment(measured: RunStats, values: Values) -> tuple[Floats, float]:
+    """The squared norm of the active worker's gradient is at most G2, on average."""
     return time_average(measured.second_moment) / values["n"], values["G2"]
 
 
 def _uniform_sampling(measured: RunStats, values: Values) -> tuple[Floats, float]:
+    """Unbiased errors cancel: (1/n) sum_i |sum_t (u_i - grad f_i(x_i))|^2 / T <= n G2."""
     return measured.summed_noise2, values["n"] * values["G2"]
 
 
 def _descent(measured: RunStats, values: Values) -> tuple[Floats, Floats]:
+    """The descent lemma, averaged over t, for h = grad f(v) and the mean exact gradient m.
+
+    |h|^2 + |m|^2 <= 2 (f(v_0) - f(v_T)) / (STEP T) + STEP L G2 + |h - m|^2
+    """
     step = values["gam"] / values["n"]
-    L = values["L"]
-    right = 2 * measured.decrease / (step * values["T"]) + step * L * values["G2"]
-    left = time_average(measured.gradient2) + time_average(measured.mean_gradient2)
-    return left, right + time_average(measured.gradient_error2)
+    squared_gradients = time_average(measured.gradient2) + time_average(measured.mean_gradient2)
+
+    progress = 2 * measured.decrease / (step * values["T"])
+    curvature = step * values["L"] * values["G2"]
+    gradient_error = time_average(measured.gradient_error2)
+    return squared_gradients, progress + curvature + gradient_error
 
 
 _CHECKS: dict[str, Check] = {
