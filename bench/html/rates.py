@@ -39,9 +39,10 @@ def section(records: Sequence[ExponentRecord], with_plots: bool) -> Markup:
     """Return the explanation, the table and the picture."""
     headers = (element("th", name, scope="col") for name in HEADERS)
     body = []
-    for method, row in by_method(records).items():
+    rows = by_method(records).values()
+    for row in rows:
         notes = (element("small", text) for text in (row[0].theorem, *rates.reasons(row)))
-        cells = [element("th", method, *notes, scope="row")]
+        cells = [element("th", rates.method_label(row), *notes, scope="row")]
         terms = (rates.term_text(row, term) for term in rates.TERMS)
         texts = badge(rates.row_verdict(row)), *terms, rates.bound_text(row)
         cells += [element("td", text) for text in texts]
@@ -53,6 +54,8 @@ def section(records: Sequence[ExponentRecord], with_plots: bool) -> Markup:
         tolerance=records[0].tolerance, compared=f"{steps} steps" if steps else "rounds"
     )
     parts = [intro(introduction), scrollable(table, "table of rates")]
+    if any(map(rates.assumes_fixed_lead, rows)):
+        parts.append(element("p", rates.LEAD_CAVEAT))
     parts.append(element("p", rates.variables_legend(records)))
     parts.append(element("p", f"{rates.bound_legend(records)}. {SAMPLING_ERROR}"))
     if with_plots:

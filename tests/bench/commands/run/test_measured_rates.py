@@ -347,6 +347,22 @@ def test_the_terminal_is_short_and_names_the_source_of_the_exponents():
     assert printed(records, Printer).count("a-theorem") == len(METHODS)
 
 
+@pytest.mark.parametrize(
+    ("name", "theorem", "is_marked"),
+    [
+        ("ASP, one server", "async-weighted", True),
+        ("Asynchronous gossip", "async-weighted", True),
+        ("SSP, one server", "async-weighted", False),
+        ("ASP, IID data", "asgd-any-delay", False),
+    ],
+)
+def test_an_order_that_needs_bounded_staleness_is_marked(name, theorem, is_marked):
+    records = [ExponentRecord(name, BY_NAME[name].leading, theorem, "leading", "n", -0.5, "HOLDS")]
+    for text in printed(records), report.section(records, with_plots=False):
+        assert (f"{name}*" in text) == is_marked
+        assert (rates.LEAD_CAVEAT in text) == is_marked
+
+
 def test_a_stored_file_is_described_by_the_limits_that_judged_it():
     entry = {"method": "SSP", "variant": "ssp:1 / ps", "theorem": "ssp-nonconvex", "term": "added"}
     entry |= {"variable": "s", "predicted": 0.5, "verdict": "UPPER BOUND"}
