@@ -49,7 +49,7 @@ from theory.proof.forms import Inequality, Scalar, Vector
 from theory.proof.rules import round_average, telescope, unroll
 from theory.proof.setting import SGD
 from theory.statement import Assumption, Measure, Relation, Source
-from theory.symbols import R2, H, L, gam, k, mu, n, sigma2, zeta2
+from theory.symbols import R2, H, L, Sum, gam, k, mu, n, sigma2, zeta2
 from theory.testbed import Floats
 from theory.testbed.measured import RunStats
 from theory.testbed.trial import SPECTRUM_KAPPA_10, Trial, controls_only, with_controls
@@ -63,7 +63,7 @@ HALF = sp.Rational(1, 2)
 GROWTH = 1 + gam * L
 HETEROGENEITY_DRIFT = sp.sqrt(zeta2) * (GROWTH**k - 1) / L
 NOISE_DRIFT = gam * sp.sqrt(sigma2 * (1 - 1 / n) * (GROWTH ** (2 * k) - 1) / (GROWTH**2 - 1))
-CONSENSUS_ERROR = sp.Sum((HETEROGENEITY_DRIFT + NOISE_DRIFT) ** 2, (k, 0, H - 1)) / H
+CONSENSUS_ERROR = Sum((HETEROGENEITY_DRIFT + NOISE_DRIFT) ** 2, (k, 0, H - 1)) / H
 # The same average for zeta2 = 0; (H - 1)/2 times gam^2 sigma2 (1 - 1/n) as gam L -> 0.
 CONSENSUS_ERROR_IID = (
     gam**2

@@ -8,41 +8,9 @@ import re
 import sympy as sp
 from sympy.printing.latex import LatexPrinter
 
-from theory.common import choices
 from theory.statement import Assumption, Measure
-from theory.symbols import L_rms, symbol
+from theory.symbols import LATEX_NAMES, LATEX_ROOTS, symbol
 
-SYMBOLS = {  # keyed like `theory.symbols.MEANING`
-    "gam": r"\gamma",
-    choices.CONSENSUS_STEP: r"\gamma_c",
-    "lam": r"\lambda",
-    choices.NEGATIVE_EIGENVALUE: r"\lambda_{-}",
-    "mom": r"\beta",
-    choices.LAPLACIAN_NORM: r"\beta_W",
-    choices.NUM_WORKERS: "n",  # no theorem has both
-    choices.WARMUP_STEPS: "T_p",
-    choices.DISTANCE_BOUND: "F",
-    "Lmax": r"L_{\max}",
-    L_rms.name: r"\tilde{L}",
-    "taumax": r"\tau_{\max}",
-    "tauavg": r"\bar{\tau}",
-    "pi1": r"\pi_{(1)}",
-    "pi2": r"\pi_{(2)}",
-    "pimax": r"\pi_{\max}",
-    "Rw": "R_w",
-    "Dw": "D_w",
-    "tauC": r"\tau_C",
-    choices.WEIGHT_IMBALANCE: r"\chi",
-}
-SQUARED_SYMBOLS = {
-    "sigma2": r"\sigma",
-    "zeta2": r"\zeta",
-    choices.SIGMA2_STAR: r"\sigma_{\star}",
-    choices.ZETA2_STAR: r"\zeta_{\star}",
-    "R2": "R",
-    "G2": "G",
-    "Gmax2": r"G_{\max}",
-}
 # In the tables below, |...| is a norm, E an expectation, and AVG_t and AVG_i are means.
 SHORTHAND = {
     r"\|(.*?)\|": r"\\lVert \1 \\rVert",
@@ -121,9 +89,9 @@ ASSUMPTIONS = {
     "SHARED_MASK": "$C$ is linear and shared by all workers: $AVG_i C(x_i) = C(AVG_i x_i)$",
     "SMOOTH_ON_AVERAGE": r"$AVG_i |\nabla f_i(x) - \nabla f_i(y)|^2 \le \tilde{L}^2 |x - y|^2$",
 }
-_ROOTS = {name: sp.Symbol(f"{name}root", positive=True) for name in SQUARED_SYMBOLS}
-_NAMES = {symbol(name): text for name, text in SYMBOLS.items()}
-_NAMES |= {_ROOTS[name]: text for name, text in SQUARED_SYMBOLS.items()}
+_ROOTS = {name: sp.Symbol(f"{name}root", positive=True) for name in LATEX_ROOTS}
+_NAMES = {symbol(name): text for name, text in LATEX_NAMES.items()}
+_NAMES |= {_ROOTS[name]: text for name, text in LATEX_ROOTS.items()}
 
 
 def latex(expression: sp.Basic) -> str:

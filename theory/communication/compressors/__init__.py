@@ -23,7 +23,7 @@ from theory.communication.compressors.base import ErrorBound
 from theory.communication.compressors.low_rank import LOW_RANK
 from theory.communication.compressors.quantizers import QUANTIZERS
 from theory.communication.compressors.sparsifiers import EQUAL_MAGNITUDES, SPARSIFIERS
-from theory.symbols import b, omega, s
+from theory.symbols import Symbol, b, omega, s
 
 __all__ = ["ERROR_BOUNDS", "ErrorBound"]
 
@@ -96,7 +96,7 @@ def _l1_l2_inequality() -> bool:
 
 def _qsgd_one_level() -> bool:
     """For norm2 = 1, entry r rounds to 1 with probability r: variance sum r (1 - r) = l1 - 1."""
-    r = sp.Symbol("r", positive=True)
+    r = Symbol("r", positive=True)
     return is_zero(r * (1 - r) ** 2 + (1 - r) * r**2 - (r - r**2)) and _l1_l2_inequality()
 
 

@@ -37,6 +37,7 @@ from theory.rules.formulas.symbols import (
     omega,
     rational,
 )
+from theory.symbols import Symbol
 
 SOME_STEP = 0.0123  # at which two traces are compared
 MORE_WORKERS = 2, 4  # multiples of its own workers on which a rule is called to see the effect of n
@@ -407,7 +408,7 @@ def _kind(operation: Operation) -> str:
 
 def _positive(symbol: sp.Symbol) -> sp.Symbol:
     """Return the symbol that the rule sees, with which it may ask `if beta > 0`."""
-    return sp.Symbol(symbol.name, positive=True)
+    return Symbol(symbol.name, positive=True)
 
 
 def _exact(number: float) -> sp.Expr:
