@@ -17,11 +17,11 @@ from theory.proof.axioms import AXIOMS
 from theory.proof.facts import Identity
 from theory.proof.forms import Form, Vector, inner
 from theory.proof.rules import geometric_series
-from theory.symbols import H, L, gam, k, lam, tau
+from theory.symbols import H, L, Symbol, gam, k, lam, tau
 from theory.testbed.recursions.delayed import STABILITY_LIMIT
 from theory.testbed.recursions.events import largest_delay
 
-a, b, d, h, p, q, r, s = sp.symbols("a b d h p q r s", positive=True)
+a, b, d, h, p, q, r, s = sp.symbols("a b d h p q r s", cls=Symbol, positive=True)
 UNCONSTRAINED = Domain()
 
 IDENTITIES: dict[str, Callable[[], bool]] = {}
