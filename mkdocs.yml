@@ -54,6 +54,7 @@ nav:
       - study/formulas.md
       - study/proofs.md
       - study/stale.md
+      - study/own-proof.md
       - study/bench.md
       - study/own-data.md
       - study/sweep.md
