@@ -21,7 +21,7 @@ from bench.commands.run.rates.methods import ADDED, LEADING, METHODS, QUICK_METH
 from bench.html import rates as report
 from bench.output import rates
 from bench.output.files import write
-from bench.output.schema import ExponentRecord, build
+from bench.output.schema import ExponentRecord, build, by_method
 from bench.predictions.adapters import order_of
 from bench.predictions.checks import Status
 from bench.predictions.translate import algorithm_of
@@ -92,7 +92,11 @@ def failed_library_checks(name):
 
 def printed(records, printer=ShortPrinter):
     terminal = StringIO()
-    printer(Console(file=terminal, width=100)).rates(records)
+    output = printer(Console(file=terminal, width=100))
+    output.rates_heading()
+    for row in by_method(records).values():
+        output.rates_row(row)
+    output.rates_legend(records)
     return terminal.getvalue()
 
 
