@@ -1216,6 +1216,31 @@ RENAMED_AXIOMS = {
     "written_in": "max_weight",
 }
 
+# A theorem without a setting finds one by its statement, which may be a copy of a former one.
+_REWORDED = {
+    "The f_i may differ. The asymptotic bias is about": (
+        "Common initial model. The f_i may differ. To first order in gam, the asymptotic bias is "
+        "at most"
+    ),
+    "noise. The f_i may differ. The asymptotic": (
+        "noise. Common initial model. The f_i may differ. The asymptotic"
+    ),
+    "one gradient per step, set": "one gradient of f per step, with a single m and a single e, set",
+    "the models diverge for small": "the models can diverge for small",
+    "The bound applies to f(y_t), or f_t(y_t) if f changes.": (
+        "Worker p makes update t = c Pw + p at its clock c. Every g_t is a stochastic gradient of "
+        "f. x_t = x_0 - all updates before t."
+    ),
+    "For gam L above the limit": "If gam times the largest curvature is above the limit,",
+}
+
+
+def current_statement(statement: str) -> str:
+    """Return a theorem's statement with the catalogue's former phrases replaced."""
+    for former, current in _REWORDED.items():
+        statement = statement.replace(former, current)
+    return statement
+
 
 class FormerKeys(dict[str, Any]):
     """A dictionary that can also be read with the former keys in `renamed`."""
