@@ -11,6 +11,7 @@ on it is a kernel launch.
 
 from __future__ import annotations
 
+from array import array
 from collections.abc import Callable, Iterator
 from enum import IntEnum
 from functools import partial
@@ -79,7 +80,12 @@ def all_finite(v: Array) -> bool:
 
 def random_stream(seed: int, purpose: Purpose, *key: int) -> np.random.Generator:
     """Return the stream of the run's `seed` and a `key` such as (worker, step); all are >= 0."""
-    sequence = np.random.SeedSequence(seed, spawn_key=(int(purpose), *key))
+    try:
+        # These are the 32-bit words that NumPy would assemble below, far more slowly.
+        words = array("I", (seed, 0, 0, 0, purpose, *key))
+        sequence = np.random.SeedSequence(np.asarray(words))
+    except (OverflowError, TypeError):  # a part is not a single word
+        sequence = np.random.SeedSequence(seed, spawn_key=(int(purpose), *key))
     return np.random.Generator(np.random.SFC64(sequence))
 
 

@@ -7,6 +7,7 @@ import sys
 import numpy as np
 import pytest
 
+from mpiddl.arrays import Purpose, random_stream
 from mpiddl.compression import MessageKey, Unbiased, compressors
 from mpiddl.compression.atomo import Atomo
 from mpiddl.compression.fp16 import Half
@@ -59,6 +60,16 @@ def worst_z(compressor, v, times=DRAWS):
 @pytest.mark.parametrize("dtype", [np.float32, np.float64])
 def test_compressor_is_unbiased(compressor, dtype):
     assert worst_z(compressor, vector(dtype=dtype)) < 4.5
+
+
+@pytest.mark.parametrize("seed", [0, np.int64(7), 2**32 - 1, 2**32, 2**130, [1, 2]])
+@pytest.mark.parametrize("key", [(), (0,), (3, np.int64(0), 2**32 - 1), (1, np.int64(2**32))])
+def test_a_stream_and_its_children_are_numpys_for_that_spawn_key(seed, key):
+    sequence = np.random.SeedSequence(seed, spawn_key=(int(Purpose.NOISE), *key))
+    expected = np.random.Generator(np.random.SFC64(sequence))
+    stream = random_stream(seed, Purpose.NOISE, *key)
+    assert stream.random() == expected.random()
+    assert stream.spawn(1)[0].random() == expected.spawn(1)[0].random()
 
 
 def test_every_key_field_changes_the_random_stream():
