@@ -93,7 +93,7 @@ class Cost:
 
         def value(expression: sp.Expr) -> Any:
             exact = {s: sp.Rational(numbers[s.name]) for s in expression.free_symbols}
-            return expression.subs(exact).doit()
+            return expression.xreplace(exact).doit()
 
         messages, nbytes, time = map(value, (self.messages, self.bytes, self.time))
         return NumericCost(int(messages), int(nbytes), float(time))
