@@ -29,10 +29,12 @@ QUICK = [
 ]
 # `make test` runs QUICK and `make test-slow` these, so that every file runs, most of them on three
 # ranks. `make test-full` runs all on every number.
+# xdist first hands each worker two consecutive tests. In this order, the two long jobs are the
+# file's second and third test, so `-n 2` runs them at once.
 FILES = {
-    1: ["tests/mpi/test_communicator.py", "tests/mpi/test_bench.py", "tests/mpi/test_reduction.py"],
-    2: [*PYTORCH, "tests/mpi/test_shared.py", f"--ignore={RECIPES}"],
     3: ["tests/mpi", *(f"--ignore={file}" for file in PYTORCH + QUICK)],
+    2: [*PYTORCH, "tests/mpi/test_shared.py", f"--ignore={RECIPES}"],
+    1: ["tests/mpi/test_communicator.py", "tests/mpi/test_bench.py", "tests/mpi/test_reduction.py"],
     5: ["tests/mpi/test_parameter_server.py", "-k", "match_the_simulator or simulator_replays"],
     8: ["tests/mpi/test_collectives.py", "-k", "groups or allgather"],
 }
