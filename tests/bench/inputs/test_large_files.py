@@ -76,7 +76,7 @@ def sparse_columns():
         (layers.read, sparse_columns, "5,000,000 cells"),
         (layers.read, lambda: "name,shape\na," + "(" * 100_000, "400 characters in a shape"),
         (times, lambda: "[" + "{}," * 2_500_000 + "{}]", "5,000,000 JSON values"),
-        (times, lambda: "11#\n" * 5_000_001, "100,000 rows"),
+        (times, lambda: "11#\n" * 1_000_001, "100,000 rows"),
         (times, lambda: "11#\n" * 40_000_001, "160,000,000 bytes"),
         (graph, lambda: "[" + "[]," * 1_000_001 + "]", "1,000,000 rows"),
         (graph, lambda: "[[" + "10," * 400_000 + "]]", "1,000,000 characters"),

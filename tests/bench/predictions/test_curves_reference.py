@@ -83,7 +83,8 @@ def test_recursion_equals_the_library_and_notices_a_slightly_different_run(text)
     other = replace(rule, rate=getattr(rule.rate, "base", rule.rate) * 1.0001)
     seats = replace(variant.seats, **{"inner" if variant.seats.inner else "outer": other})
     job = Job("row", replace(outcome.job.run, variant=replace(variant, seats=seats)))
-    assert check_run(replace(outcome, job=job))["reference"].status is Status.FAILED
+    checks = check_run(replace(outcome, job=job), with_stall=False)
+    assert checks["reference"].status is Status.FAILED
 
 
 @pytest.mark.slow

@@ -280,4 +280,5 @@ def test_the_step_size_is_halved_while_the_closure_is_far_off(monkeypatch, scale
         return scale * right(self, step_size)[0], ""
 
     monkeypatch.setattr(MonteCarloSampler, "predict", predict)
-    assert table_step_size(table_of(), []) == step
+    own_table = replace(table_of())
+    assert table_step_size(own_table, []) == step

@@ -27,6 +27,23 @@ from theory.catalogue import THEOREMS
 slow = pytest.mark.slow
 
 
+@pytest.fixture(scope="module", autouse=True)
+def one_simulation_of_each_derived_rule():
+    """Several tests derive the rules of all recipes, which compares each with a simulation."""
+    known = {}
+
+    def cached(function, variant, *setting):
+        file = function.__code__.co_filename  # that of a derived rule has a hash of its source
+        key = file, function.__name__, str(variant), setting
+        if key not in known:
+            known[key] = differences(function, variant, *setting)
+        return known[key]
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("bench.rules.derived.differences", cached)
+        yield
+
+
 @pytest.fixture
 def show(capsys, monkeypatch):
     monkeypatch.setenv("COLUMNS", "100")

@@ -38,6 +38,12 @@ def short_runs_without_formulas(monkeypatch):
     monkeypatch.setattr(analysis, "derive", lambda *_: Formulas(reason="not derived"))
 
 
+def shorten_runs_to_the_floor(monkeypatch):
+    """For a test that asks nothing about the floor, which takes long to measure without a trace."""
+    monkeypatch.setattr(analysis, "HORIZON", 256)
+    monkeypatch.setattr(analysis, "MIN_HORIZON", 256)
+
+
 def sgd_at(step_size):
     return lambda worker, state, lr: survey.sgd(worker, state, step_size(worker, lr))
 
@@ -112,8 +118,10 @@ VERDICTS = {
 
 
 @pytest.mark.parametrize("name", VERDICTS)
-def test_the_verdict_is_true(name):
+def test_the_verdict_is_true(name, monkeypatch):
     function, pattern = VERDICTS[name]
+    if function is two_faced:
+        shorten_runs_to_the_floor(monkeypatch)
     result = analysed(function)
     assert re.fullmatch(pattern, result.verdict)
     assert not result.failed
@@ -171,7 +179,8 @@ def test_size_costs_the_prediction_but_not_the_answer(monkeypatch, limit):
 
 
 @pytest.mark.parametrize("function", [survey.sgd, two_clients, sign_descent, VERDICTS["rank"][0]])
-def test_a_large_step_size_fails(function):
+def test_a_large_step_size_fails(function, monkeypatch):
+    shorten_runs_to_the_floor(monkeypatch)
     result = analysed(function, lr=5)
     assert result.failed
     assert result.verdict.startswith("UNSTABLE at step size 5")
@@ -185,7 +194,8 @@ def test_a_rule_whose_noise_grows_without_bound_fails():
     assert "stable near the optimum and without noise" in result.verdict
 
 
-def test_a_wrong_mpi_run_fails():
+def test_a_wrong_mpi_run_fails(monkeypatch):
+    shorten_runs_to_the_floor(monkeypatch)
     setting = Setting(from_arrays(*DATA, "least_squares").problem(2, 0), 0.1, 8)
     rule = make_rule("sgd", survey.sgd, setting, Graphs(""), "")
     training = train(rule, setting)
