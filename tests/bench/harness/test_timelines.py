@@ -83,3 +83,10 @@ def test_timelines_are_drawn_from_their_file(found):
         drawn.index(f"<b>{name}</b>") for name in sorted(found, key=lambda n: found[n].step_seconds)
     ]
     assert places == sorted(places)  # the quickest first
+
+
+def test_measured_timelines_are_set_apart_from_those_of_the_simulated_model(found):
+    ((_, _, drawn),) = section([found["whole"], replace(found["whole"], backend="mpi")])
+    above, _, below = drawn.partition("A different model")
+    assert ">Simulated<" in above
+    assert ">Measured under MPI<" in below
