@@ -7,8 +7,9 @@ Paper   send the ready bucket of the earliest layer while at most `limit` bytes 
         because the next forward pass needs the earliest layers first
 Idea    A synchronous exchange needs every worker. If workers of different speeds choose alone, they
         spend their credit on different buckets, and the link stays idle. So they follow a shared
-        order: the one that the paper's rule gives at the slowest worker's times in an earlier
-        round. Workers choose alone in the first round, and if `share_order` was not called.
+        order: the one that the paper's rule gives at the slowest worker's times. These are
+        medians over three earlier rounds, so one odd round does not spoil the order. Workers
+        choose alone in the first round, and if `share_order` was not called.
 Safety  In a shared order, every worker starts the first incomplete bucket before any later one.
         Without one, a bucket whose predecessors are all complete needs no credit. Either way there
         is an incomplete bucket that every worker starts once its gradient is ready. Gradients never
@@ -21,6 +22,7 @@ bucket. Bytes are counted before compression.
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Generator, Sequence
 from heapq import heappop, heappush
 from math import inf
@@ -35,6 +37,8 @@ from mpiddl.replica import BucketState, Exchange
 
 # Rounds between two renewals of the order. Its divisors also renew, as early times are untypical.
 RENEWAL_PERIOD = 32
+MEDIAN_ROUNDS = 3  # the fewest whose median ignores an odd one, such as an epoch's last batch
+TAG = 9  # on the uncounted communicator; those of the buckets belong to their exchanges
 READY, STARTED, COMPLETED = range(3)  # the events of a bucket in a round
 
 
@@ -132,17 +136,18 @@ class CreditScheduler:
 
 
 class _SharedOrder:
-    """One worker's times of the current round, and the order on which the workers last agreed."""
+    """One worker's times of the latest rounds, and the order on which the workers last agreed."""
 
     def __init__(
         self, comm: Communicator, worker_rounds: Sequence[int], limit: int, count: int
     ) -> None:
-        self._comm = comm.uncounted().for_bucket(0)  # apart from the tags of checkpoints
+        self._comm = comm.uncounted()
         self._workers = len(worker_rounds)
         self._common_rounds = min(worker_rounds)
         self._lone_worker = CreditScheduler(Engine(), limit, count)  # for replays
         self._rounds_timed = 0
-        self._times = np.zeros((3, count))  # by event and bucket
+        self._times = np.zeros((3, count))  # of the current round, by event and bucket
+        self._recent_times: deque[Array] = deque(maxlen=MEDIAN_ROUNDS)
         self._nbytes: dict[int, int] = {}  # by bucket, in the order of the backward pass
         self._order: list[int] | None = None
 
@@ -153,6 +158,9 @@ class _SharedOrder:
 
     def after_round(self, clock: int) -> Task[list[int] | None]:
         """Return the order of the next round, if there is one; collective."""
+        # The workers' clocks differ, but the round has just ended for all of them.
+        self._recent_times.append(self._times - self._comm.now())
+
         self._rounds_timed += 1
         rounds = self._rounds_timed
         is_due = RENEWAL_PERIOD % rounds == 0 or rounds % RENEWAL_PERIOD == 0
@@ -161,25 +169,34 @@ class _SharedOrder:
         return self._order
 
     def _renew(self) -> Task[list[int]]:
-        # The workers' clocks differ, but the round has just ended for all of them.
+        times = np.array(self._recent_times)  # by round, event and bucket
+        if len(times) < MEDIAN_ROUNDS:  # too few to outvote the first round, which is untypical
+            times = times[-1:]
+
         comm = self._comm
-        times = self._times - comm.now()
         order = np.empty(len(self._nbytes), np.int64)
         if comm.rank != 0:
-            yield [comm.isend(times.reshape(-1), 0), comm.irecv(order, 0)]
+            yield [comm.isend(times.reshape(-1), 0, TAG), comm.irecv(order, 0, TAG)]
             return list(order.tolist())
 
         # An event has happened once it has on the last worker.
         others = range(1, self._workers)
         received = np.empty_like(times)
         for worker in others:
-            yield comm.irecv(received.reshape(-1), worker)
+            yield comm.irecv(received.reshape(-1), worker, TAG)
             np.maximum(times, received, out=times)
 
-        work = _link_shares(times[STARTED], times[COMPLETED])
-        order[:] = _replay(times[READY].tolist(), work.tolist(), self._nbytes, self._lone_worker)
-        yield [comm.isend(order, worker) for worker in others]
+        ready, shares = _median_round(times)
+        order[:] = _replay(ready.tolist(), shares.tolist(), self._nbytes, self._lone_worker)
+        yield [comm.isend(order, worker, TAG) for worker in others]
         return list(order.tolist())
+
+
+def _median_round(times: Array) -> tuple[Array, Array]:
+    """Return each bucket's median ready time and link share in `times` (rounds, 3, buckets)."""
+    ready = [events[READY] - events[READY].min() for events in times]
+    shares = [_link_shares(events[STARTED], events[COMPLETED]) for events in times]
+    return np.median(ready, axis=0), np.median(shares, axis=0)
 
 
 def _link_shares(starts: Array, ends: Array) -> Array:

@@ -4,7 +4,9 @@ import numpy as np
 import pytest
 
 import mpiddl
-from mpiddl.comm.simulated import SimulatedCommunicator
+from mpiddl import priority
+from mpiddl.comm.collectives import naive_sum
+from mpiddl.comm.simulated import SimulatedCommunicator, Simulator
 from mpiddl.core import Core
 from mpiddl.problems import GRAD_READY, PARAMS_NEEDED
 
@@ -58,7 +60,65 @@ def test_equal_workers_with_costly_messages_lose_nothing_by_it(architecture, mon
     assert shared <= 1.05 * late_step(architecture, PRIORITY, 0.3, costly)
 
 
-def test_the_order_is_renewed_rarely(monkeypatch):
+def orders(backward_seconds, send_seconds=lambda clock: 1.0, rounds=10):
+    """Return the order in which two workers send six buckets in each round, one at a time."""
+    count = 6
+
+    def worker(comm, engine):
+        scheduler = priority.CreditScheduler(engine, limit=1, count=count)
+        scheduler.share_order(comm, [rounds, rounds])
+        sent = [[] for _ in range(rounds)]
+
+        def send(index, clock):
+            sent[clock].append(index)
+            yield from naive_sum(comm.for_bucket(index), np.zeros(1))
+            yield comm.emulate_compute(send_seconds(clock))
+
+        for clock in range(rounds):
+            transfers = []
+            for index in reversed(range(count)):
+                yield comm.emulate_compute(backward_seconds(comm.rank, clock))
+                task = scheduler.transfer(index, 1, clock, send(index, clock))
+                transfers.append(engine.start(task))
+            yield transfers
+        return sent
+
+    first, second = Simulator(2, mpiddl.Network(0, 0)).run(worker)
+    assert first[1:] == second[1:]
+    return first
+
+
+# The seconds of a layer's backward pass, and the paper's order if a bucket is sent in one second.
+FAST = 0.1
+FAST_ORDER = [5, 0, 1, 2, 3, 4]
+SLOW = 0.45
+SLOW_ORDER = [5, 3, 1, 0, 2, 4]
+
+
+@pytest.mark.parametrize("slowest", [0, 1])
+def test_all_follow_the_order_of_the_slowest_worker(slowest):
+    found = orders(lambda worker, clock: SLOW if worker == slowest else FAST)
+    assert found[2:] == 8 * [SLOW_ORDER]
+
+
+def test_a_lasting_change_of_speed_changes_the_order_at_the_next_renewal():
+    found = orders(lambda worker, clock: SLOW if clock < 5 else FAST)
+    assert found == 8 * [SLOW_ORDER] + 2 * [FAST_ORDER]
+
+
+@pytest.mark.parametrize("odd_clock", [3, 5, 6, 7])
+@pytest.mark.parametrize("factor", [0.2, 5])
+@pytest.mark.parametrize("part", ["backward", "link"])
+def test_one_odd_round_does_not_change_the_order(part, factor, odd_clock):
+    factors = {(part, odd_clock): factor}
+    found = orders(
+        backward_seconds=lambda worker, clock: SLOW * factors.get(("backward", clock), 1),
+        send_seconds=lambda clock: factors.get(("link", clock), 1),
+    )
+    assert found == 10 * [SLOW_ORDER]
+
+
+def test_the_order_is_renewed_rarely_and_on_the_tags_of_no_bucket(monkeypatch):
     labels = []
     isend = SimulatedCommunicator.isend
 
@@ -70,7 +130,8 @@ def test_the_order_is_renewed_rarely(monkeypatch):
     monkeypatch.setattr(SimulatedCommunicator, "isend", noted)
     problem = mpiddl.problem("nc", 2, seed=0, d=4, layers=2)
     mpiddl.simulate(mpiddl.Run(f"bsp / {PRIORITY} / sgd:0.01", problem, 70, curve=False))
-    assert sum("uncounted, lane" in label for label in labels) == 2 * len([1, 2, 4, 8, 16, 32, 64])
+    renewals = [label for label in labels if label.endswith(f"tag {priority.TAG}, uncounted")]
+    assert len(renewals) == 2 * len([1, 2, 4, 8, 16, 32, 64])
 
 
 @pytest.mark.slow
