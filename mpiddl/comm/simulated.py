@@ -23,13 +23,15 @@ from mpiddl.errors import ConfigurationError, Deadlock, ProtocolError
 __all__ = ["Network", "SimulatedCommunicator", "Simulator", "Span"]
 
 DONE = Request("nothing", done=True)
+UNCOUNTED = ", uncounted"  # ends the label of an uncounted communicator
 
 
 class SimulatedCommunicator:
     """One rank of a `Simulator`; see `mpiddl.comm.Communicator`.
 
     `network` is the cost model of this rank's messages and additions. Messages match only if their
-    `bucket_label` is equal. Uncounted communicators are always `batched`.
+    `bucket_label` is equal. As under MPI, neither the order of `for_bucket` and `uncounted` matters
+    to that, nor a repeated `uncounted`. Uncounted communicators are always `batched`.
     """
 
     __slots__ = (
@@ -124,7 +126,8 @@ class SimulatedCommunicator:
 
     def for_bucket(self, index: int) -> SimulatedCommunicator:
         """Return the communicator of bucket `index`: separate tags, shared traffic counters."""
-        bucket_label = f"{self._bucket_label}, lane {index}"
+        lanes, uncounted, _ = self._bucket_label.partition(UNCOUNTED)
+        bucket_label = f"{lanes}, lane {index}{uncounted}"
         return self._clone(self.network, self.traffic, self._batched, bucket_label)
 
     def shared_zeros(self, like: Array) -> Array:
@@ -133,7 +136,8 @@ class SimulatedCommunicator:
 
     def uncounted(self) -> SimulatedCommunicator:
         """Return a communicator with separate tags and counters whose messages take no time."""
-        return self._clone(ZERO_COST_NETWORK, Traffic(), True, f"{self._bucket_label}, uncounted")
+        bucket_label = self._bucket_label.removesuffix(UNCOUNTED) + UNCOUNTED
+        return self._clone(ZERO_COST_NETWORK, Traffic(), True, bucket_label)
 
     def _clone(
         self, network: Network, traffic: Traffic, batched: bool, bucket_label: str

@@ -343,6 +343,20 @@ def test_uncounted_messages_take_no_time_and_are_tracked_separately():
     assert (plain[2], measured[2]) == (0, 600)
 
 
+def test_a_bucket_has_one_uncounted_communicator_as_under_mpi():
+    def send(comm, engine):
+        yield comm.uncounted().for_bucket(2).isend(entries(1, 1.0), 1)
+        yield comm.for_bucket(2).uncounted().uncounted().isend(entries(1, 2.0), 1)
+
+    def receive(comm, engine):
+        got = entries(2)
+        aside = comm.for_bucket(2).uncounted()
+        yield [aside.irecv(got[:1], 0), aside.irecv(got[1:], 0)]
+        return got.tolist()
+
+    assert run([send, receive])[0][1] == [1, 2]
+
+
 def test_uncounted_messages_do_not_wait_for_ports():
     def program(comm, engine):
         peer, aside = 1 - comm.rank, comm.uncounted()
