@@ -20,6 +20,7 @@ from numpy.typing import NDArray
 
 Array = NDArray[np.float64]
 Buckets = list[tuple[int, int]]  # each holds the layers first <= layer < stop
+Message = tuple[slice, MPI.Request, Future[None]]  # a bucket, its sum, and its time on the link
 
 STEPS = 4
 LR = 0.5
@@ -37,26 +38,27 @@ SCHEDULES = {
 }
 
 
-def update(comm: MPI.Comm, x: Array, g: Array) -> None:
-    """Apply the mean gradient to the layers of a bucket, as late as a slow link would."""
-    sleep(ALPHA + BETA * len(g))
-    total = np.empty_like(g)
-    comm.Allreduce(g, total)
-    x -= LR * total / comm.size
+def update(comm: MPI.Comm, x: Array, total: Array, message: Message) -> None:
+    """Wait until a bucket has arrived, and apply the mean gradient to its layers."""
+    bucket, request, delay = message
+    delay.result()
+    request.Wait()
+    x[bucket] -= LR * total[bucket] / comm.size
 
 
 def train(comm: MPI.Comm, x: Array, buckets: Buckets, link: ThreadPoolExecutor) -> float:
     """Minimize |x - rank|^2 / 2, with a row of x for each layer; return the seconds of a step."""
     g = np.zeros_like(x)
+    total = np.zeros_like(x)
     activations = np.zeros_like(x)
-    in_flight: dict[int, Future[None]] = {}  # by a bucket's first layer
+    in_flight: dict[int, Message] = {}  # by a bucket's first layer
     backward_ends = []
 
     for _ in range(STEPS):
         # Forward: a layer waits only for its own bucket.
         for layer in range(LAYERS):
             if layer in in_flight:
-                in_flight.pop(layer).result()
+                update(comm, x, total, in_flight.pop(layer))
             activations[layer] = x[layer]
             sleep(FORWARD)
 
@@ -67,11 +69,13 @@ def train(comm: MPI.Comm, x: Array, buckets: Buckets, link: ThreadPoolExecutor) 
             g[layer] = activations[layer] - comm.rank
             while unsent and unsent[0][0] >= layer:
                 first, stop = unsent.pop(0)
-                in_flight[first] = link.submit(update, comm, x[first:stop], g[first:stop])
+                request = comm.Iallreduce(g[first:stop], total[first:stop])
+                delay = link.submit(sleep, ALPHA + BETA * (stop - first))
+                in_flight[first] = slice(first, stop), request, delay
         backward_ends.append(perf_counter())
 
     for message in in_flight.values():
-        message.result()
+        update(comm, x, total, message)
     return float(np.median(np.diff(backward_ends)))
 
 
@@ -95,13 +99,12 @@ def main() -> None:
     parser.add_argument("--device", choices=["cpu", "cuda"], default="cpu")
     options = parser.parse_args()
 
-    link = ThreadPoolExecutor(max_workers=1)
+    link = ThreadPoolExecutor(max_workers=1)  # only sleeps: MPI and the GPU see a single thread
     xp = np
     if options.device == "cuda":
         from mpiddl.reference.on_gpu import use_gpu
 
         comm, xp = use_gpu(comm)
-        link.submit(xp.cuda.Device().use)  # a new thread would start on GPU 0
 
     initial = 10.0
     optimum = (comm.size - 1) / 2

@@ -9,7 +9,16 @@ from tests.launcher import ROOT, launch
 
 pytestmark = pytest.mark.slow
 
-NO_SLEEP = "import perf_counter, sleep", "import perf_counter\nsleep = float"
+IN_VIRTUAL_TIME = [
+    "schedules",
+    ("from time import", "from tests.launch.virtual_time import SleepingThread,"),
+    ("ThreadPoolExecutor(max_workers=1)", "SleepingThread()"),
+]
+WAIT_FOR_LINK = "in_flight[first] =", "delay.result(); in_flight[first] ="
+BLOCKING_SUM = (
+    "comm.Iallreduce(g[first:stop], total[first:stop])",
+    "comm.Allreduce(g[first:stop], total[first:stop]) or MPI.Request()",
+)
 STALE_READ = "activations[layer] = x[layer]", "activations[layer] = 10"
 TWO_TRAINERS = """
 import sys
@@ -24,9 +33,26 @@ for schedule in ["fused:1KB,split=yes", *2 * ["partitioned:1KB,credit=4KB"]]:
 """
 
 
-def test_all_four_schedules_give_the_model_of_sgd_and_the_lessons_predictions():
-    runs = {"right": ["schedules", NO_SLEEP], "stale": ["schedules", NO_SLEEP, STALE_READ]}
-    demos = run_demos(3, runs)
+@pytest.fixture(scope="module")
+def demos():
+    bugs = {"stale": STALE_READ, "waiting": WAIT_FOR_LINK, "blocking": BLOCKING_SUM}
+    runs = {name: [*IN_VIRTUAL_TIME, bug] for name, bug in bugs.items()}
+    return run_demos(3, {"right": IN_VIRTUAL_TIME, **runs})
+
+
+@pytest.mark.parametrize("schedule", ["wait-free", "merged", "priority"])
+def test_a_step_takes_the_predicted_time_only_if_its_sends_overlap(demos, schedule):
+    measured, predicted = demos["right"].numbers(schedule)
+    assert measured == predicted
+    assert demos["waiting"].numbers(schedule)[0] > 1.2 * predicted
+
+
+def test_no_byte_is_sent_by_a_blocking_call(demos):
+    assert not any(demos["right"].sent)
+    assert all(demos["blocking"].sent)
+
+
+def test_all_four_schedules_give_the_model_of_sgd_and_the_lessons_predictions(demos):
     assert demos["right"].numbers("difference") == [0]
     assert demos["stale"].numbers("difference")[0] > 1
 
