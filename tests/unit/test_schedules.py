@@ -98,6 +98,20 @@ def test_every_schedule_partitions_the_vector(text, of, width):
         assert held == span.stop - span.start
 
 
+@pytest.mark.parametrize(("itemsize", "sizes"), [(4, [100] * 2), (8, [50] * 4)])
+def test_chunks_and_credit_are_in_bytes(itemsize, sizes):
+    plan = schedules.parse("partitioned:400B,credit=1KB").plan(layout([200]), itemsize)
+    assert [bucket.size for bucket in plan.buckets] == sizes
+    assert plan.credit == 1024
+
+
+@pytest.mark.parametrize(("itemsize", "sizes"), [(4, [100, 200]), (8, [100] * 3)])
+def test_merging_counts_bytes(itemsize, sizes):
+    # A layer is ready every second. A message of two takes 0.9 s in float32, and 1.3 s in float64.
+    plan = schedules.parse("merged:3,alpha=0.5,beta=0.0005").plan(layout([100] * 3), itemsize)
+    assert [bucket.size for bucket in plan.buckets] == sizes
+
+
 def test_every_schedule_is_tested_here():
     assert {schedules.parse(text).name for text in TEXTS} == set(schedules)
 

@@ -41,18 +41,20 @@ class TimedRun(NamedTuple):
 
 def simulate_method(method: str, setting: Setting) -> ScheduleRecord:
     """Run `method` in the simulator; on equal workers, the record has the first one's timeline."""
+    is_drawn = setting.slowdown == 1
     spans: list[Span] = []
     with backward_times_file(setting) as backward_times:
         variant = variant_of(method, setting, backward_times)
         ranks = setting.workers + variant.architecture.servers
-        simulator = Simulator(ranks, setting.network, trace=spans)
-        job, problem = _job(variant, setting, ROUNDS, clock=lambda: simulator.now)
+        simulator = Simulator(ranks, setting.network, trace=spans if is_drawn else None)
+        rounds = ROUNDS if is_drawn else _rounds_on_uneven_workers(variant)
+        job, problem = _job(variant, setting, rounds, clock=lambda: simulator.now)
         results = simulator.run(partial(rank_program, job))[: setting.workers]
 
         is_right = all(problem.is_sgd_model(result.x, job.rounds) for result in results)
-        timed = TimedRun(_steps(problem)[WARM_UP_STEPS:], is_right)
+        timed = TimedRun(_steps(problem)[_warm_up_steps(variant) :], is_right)
         record = judge(method, setting, timed, "simulator")
-        if setting.slowdown != 1:
+        if not is_drawn:
             return record
 
         waiting = 1 - record.compute / record.measured
@@ -60,9 +62,22 @@ def simulate_method(method: str, setting: Setting) -> ScheduleRecord:
         return replace(record, timeline=replace(drawn, schedule_text=method))
 
 
+def _rounds_on_uneven_workers(variant: Variant) -> int:
+    """Return the fewest rounds that give a step of each kind.
+
+    Priority has two kinds: its third step follows a renewal of the order, and its fourth does not.
+    """
+    kinds = 2 if isinstance(variant.schedule, Partitioned) else 1
+    return _warm_up_steps(variant) + kinds + 1
+
+
+def _warm_up_steps(variant: Variant) -> int:
+    return WARM_UP_STEPS if isinstance(variant.schedule, Partitioned) else 0
+
+
 def time_under_mpi(comm: MPICommunicator, variant: Variant, setting: Setting) -> TimedRun:
     """Run `variant` with a worker on every rank; collective."""
-    warm_up = WARM_UP_STEPS if isinstance(variant.schedule, Partitioned) else 0
+    warm_up = _warm_up_steps(variant)
     job, problem = _job(variant, setting, warm_up + ROUNDS, clock=perf_counter)
     result = run(job, comm)
     is_right = all(comm.allgather(problem.is_sgd_model(result.x, job.rounds)))
@@ -81,9 +96,13 @@ def with_host_costs(comm: MPICommunicator, setting: Setting) -> Setting:
 
 
 def judge(method: str, setting: Setting, timed: TimedRun, backend: str) -> ScheduleRecord:
-    """Compare the median step with its prediction."""
-    measured = float(np.median(timed.steps))
+    """Compare a step with its prediction: the worst in the simulator, and the median under MPI."""
     predicted = predicted_seconds(method, setting)
+    if backend == "simulator":
+        deviations = np.abs(np.subtract(timed.steps, predicted))
+        measured = timed.steps[int(deviations.argmax())]
+    else:
+        measured = float(np.median(timed.steps))
 
     verdict, reason = _judge_time(measured, predicted, setting, TOLERANCES[backend])
     if not timed.ends_at_sgd_model:

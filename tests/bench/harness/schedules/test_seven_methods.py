@@ -18,7 +18,7 @@ from bench.harness.schedules.table import ScheduleRecord, print_schedules
 from bench.html.schedules import section
 from bench.mutants.catalogue import MUTANTS
 from bench.output.schema import build
-from mpiddl import Network, core
+from mpiddl import Network, core, priority
 from tests.launcher import ROOT
 
 pytestmark = pytest.mark.slow
@@ -81,6 +81,18 @@ def test_a_seeded_bug_fails(bug, workers, monkeypatch):
     assert "times the predicted time" in printed([record])[-1]
 
 
+def test_an_order_that_is_forgotten_between_renewals_fails(monkeypatch):
+    after_round = priority._SharedOrder.after_round
+
+    def forgetful(self, clock):
+        self._order = None
+        return after_round(self, clock)
+
+    monkeypatch.setattr(priority._SharedOrder, "after_round", forgetful)
+    uneven = columns(QUICK_WORKERS, LINK, dedicated_servers=True)[-1]
+    assert simulate_method("ByteScheduler-PS", uneven).verdict == "FAILS"
+
+
 def test_a_wrong_plan_fails(monkeypatch):
     monkeypatch.setattr("mpiddl.schedule.merged.merge", lambda nbytes, *_: [range(len(nbytes))])
     assert simulate_method("MG-WFBP", Setting("resnet50", 2, LINK)).verdict == "FAILS"
@@ -101,9 +113,10 @@ def test_a_layer_that_runs_before_its_update_fails(monkeypatch):
 
 
 @pytest.mark.parametrize("ratio", [0.94, 1.06, float("nan")])
-def test_a_step_fails_on_either_side_of_its_prediction(ratio):
+def test_any_simulated_step_fails_on_either_side_of_its_prediction(ratio):
     setting = Setting("resnet50", 2, LINK)
-    timed = TimedRun([ratio * predicted_seconds("BSP-PS", setting)], True)
+    predicted = predicted_seconds("BSP-PS", setting)
+    timed = TimedRun([predicted, ratio * predicted, predicted], True)
     assert judge("BSP-PS", setting, timed, "simulator").verdict == "FAILS"
 
 
