@@ -90,10 +90,12 @@ def table(measurements: Sequence[Measurement]) -> Any:
     for measurement in measurements:
         verdict = Text("HOLDS", "green") if measurement.holds else Text("FAILS", "bold red")
         limited = measurement.limit is not None
+        quartiles = f"[{number(measurement.low)}, {number(measurement.high)}]"
+        is_single_value = measurement.low == measurement.high
         rows.add_row(
             Text(measurement.label),
             number(measurement.median),
-            Text(f"[{number(measurement.low)}, {number(measurement.high)}]"),
+            Text("-" if is_single_value else quartiles),
             measurement.unit,
             f"{'>=' if measurement.at_least else '<='} {measurement.limit:,}" if limited else "-",
             verdict if limited else Text("-"),

@@ -13,6 +13,8 @@ from bench.commands.links.allreduce import CASES, lower_bound, rank_groups
 from bench.commands.links.counters import ENTRIES, compare_with_formula, parse_counters
 from bench.commands.links.hosts import Placement, find_placement
 from bench.commands.links.overlap import LAYERS, PHASE_SECONDS, layer_width, schedules
+from bench.commands.speed.command import table
+from bench.commands.speed.measure import summarize
 from bench.harness.schedules.measuring import TimedRun
 from bench.harness.schedules.methods import METHODS, Setting
 from bench.perfmodel.machine import MachineCosts, median_timing
@@ -133,6 +135,11 @@ def test_the_model_is_sized_for_the_links_and_has_valid_schedules():
     assert not any(Variant.parse(f"{line} / sgd:1").architecture.servers for line in lines)
     for text in schedules(4, machine):
         Variant.parse(f"bsp / allreduce / identity / {text} / sgd:1")
+
+
+def test_a_single_value_is_printed_without_quartiles():
+    rows = table([summarize("once", "s", [2]), summarize("thrice", "s", [1, 2, 3])])
+    assert [str(cell) for cell in rows.columns[2].cells] == ["-", "[1.5, 2.5]"]
 
 
 def checks_of_overlap(overlapping):
