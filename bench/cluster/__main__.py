@@ -11,15 +11,18 @@ from functools import partial
 from bench.cluster.hosts import bit_rate, build, limit_bandwidth
 from bench.cluster.launch import mpirun_command
 from bench.cluster.namespaces import run_in_namespaces, unsupported_reason
+from bench.commands.links import CHECKS
 from mpiddl.errors import ConfigurationError
 from mpiddl.system.commands import run_command
 
 EXIT_SKIP = 77  # the exit code for a skipped test in Automake and Meson
 INSIDE_FLAG = "--inside"
-DEFAULT_COMMAND = ["links"]
 MIN_RATE = "10kbit"  # on slower links, a job takes minutes to start
 MAX_RATE = "1000gbit"
-SLOW_RUN = "100mbit", ["links", "--only", "compression"]  # the second default run
+COMPRESSION_RATE = "100mbit"  # at which compression is timed a second time
+# The models of `overlap` grow with the rate. On a fast link, it would time the cores that all hosts
+# share, as they copy and add those models.
+OVERLAP_RATE = "20mbit"
 
 
 def _bandwidth(text: str) -> str:
@@ -47,7 +50,7 @@ def _parser() -> argparse.ArgumentParser:
     add("--bandwidth", type=_bandwidth, default="1gbit", metavar="RATE", help=bandwidth_help)
     command_help = (
         "arguments given to python -m mpiddl bench, such as cells --workers 8; default: links, "
-        "then links --only compression at 100mbit"
+        f"with overlap at {OVERLAP_RATE}, and compression also at {COMPRESSION_RATE}"
     )
     add("command", nargs=argparse.REMAINDER, metavar="COMMAND ..", help=command_help)
     return parser
@@ -74,14 +77,19 @@ def _skip(reason: str) -> int:
     return EXIT_SKIP
 
 
+def _default_runs(bandwidth: str) -> list[tuple[str, list[str]]]:
+    """Return the rates and the commands that run all checks of `links`."""
+    others = ",".join(check for check in CHECKS if check != "overlap")
+    parts = [(bandwidth, others), (COMPRESSION_RATE, "compression"), (OVERLAP_RATE, "overlap")]
+    return [(rate, ["links", "--only", checks]) for rate, checks in parts]
+
+
 def _run_inside_namespaces(options: argparse.Namespace) -> int:
-    """Build the hosts, and run the user's command on them, or else the two default ones."""
+    """Build the hosts, and run the user's command on them, or else the default ones."""
     command = options.command
     if command[:1] == ["--"]:
         command = command[1:]
-    runs = [(options.bandwidth, command or DEFAULT_COMMAND)]
-    if not command:
-        runs.append(SLOW_RUN)
+    runs = [(options.bandwidth, command)] if command else _default_runs(options.bandwidth)
 
     code = 0
     try:

@@ -13,9 +13,10 @@ from pathlib import Path
 import pytest
 
 from bench.cluster import hosts, namespaces
-from bench.cluster.__main__ import EXIT_SKIP, main
+from bench.cluster.__main__ import EXIT_SKIP, _default_runs, main
 from bench.cluster.launch import mpirun_command
 from bench.cluster.namespaces import unsupported_reason
+from bench.commands.links import CHECKS
 from tests.launcher import HANG, ROOT, environment, mpirun
 
 AWKWARD = ["two parts", "$HOME `id`", "it's", '"', "*", "", "a;b&c|d>e", "-x"]
@@ -39,6 +40,15 @@ def agent(tmp_path, monkeypatch):
     path.write_text(hosts.AGENT_SCRIPT)
     path.chmod(0o755)
     return path
+
+
+def test_the_default_runs_have_every_check_and_overlap_only_on_a_slow_link():
+    checks = {rate: command[-1].split(",") for rate, command in _default_runs("1gbit")}
+    assert checks == {
+        "1gbit": [check for check in CHECKS if check != "overlap"],
+        "100mbit": ["compression"],
+        "20mbit": ["overlap"],
+    }
 
 
 def test_the_agent_handles_arguments_like_ssh(agent):
