@@ -13,6 +13,8 @@ import numpy as np
 from theory.common.arrays import Floats
 
 COVERAGE = 0.9973  # two-sided coverage of three standard deviations of a normal distribution
+_STAKES = (0.01, 0.03, 0.1, 0.25, 0.5, 0.99)  # small ones suit samples with a large variance
+_BISECTIONS = 12  # they find a limit to 0.03 % of the mean
 
 
 @dataclass(frozen=True)
@@ -59,6 +61,26 @@ def ratio(numerator: Any, denominator: Any, coverage: float = COVERAGE) -> Estim
         return Estimate(value, value, value)
     residual = mean((num - value * den) / scale, coverage)
     return Estimate(value, value + residual.low, value + residual.high)
+
+
+def nonnegative_mean_limit(samples: Floats, level: float) -> float:
+    """Return a lower confidence limit of the mean of independent, nonnegative samples (S,).
+
+    If the mean is m, the product of 1 + stake (x / m - 1) over the samples is a nonnegative
+    martingale. By Ville's inequality it ever reaches 1 / `level` with probability at most `level`.
+    So the limit holds for any distribution, and samples may be added until it is high enough.
+    """
+    threshold = np.log(len(_STAKES) / level)
+    low = 0.0
+    high = float(samples.mean())
+    for _ in range(_BISECTIONS if high else 0):
+        middle = (low + high) / 2
+        evidence = np.log1p(np.outer(_STAKES, samples / middle - 1)).sum(axis=1).max()
+        if evidence >= threshold:
+            low = middle
+        else:
+            high = middle
+    return low
 
 
 def _fit(x: Floats, y: Floats) -> Floats:

@@ -76,7 +76,7 @@ class SimulatedRun:
     trajectory: Trajectory
     draws: Array
     values: Mapping[str, float]
-    seed_index: int = 0
+    seed_index: int | slice = 0  # with a slice, the models have a leading axis of seeds
 
     def _recorded(self, name: str, default: Array | None = None) -> Array:
         by_seed = getattr(self.trajectory, name)
@@ -141,12 +141,13 @@ class SimulatedRun:
     @cached_property
     def virtual(self) -> Array:
         """The virtual iterate v: the mean model less pending updates."""
-        return self._recorded("virtual_iterates")[:-1, None]
+        return self._recorded("virtual_iterates")[..., :-1, None, :]
 
     @cached_property
     def residual(self) -> Array:
         """The residuals before each step; on a server, their sum."""
-        return self._recorded("residuals", np.zeros((self.trial.T + 1, *self.query.shape[1:])))[:-1]
+        zeros = np.zeros((self.trial.T + 1, *self.query.shape[-2:]))
+        return self._recorded("residuals", zeros)[..., :-1, :, :]
 
     @cached_property
     def x(self) -> Array:

@@ -17,14 +17,34 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
+from math import sqrt
 from typing import Any, NamedTuple
 
 from theory._compat import RENAMED
-from theory.common.choices import DISTANCE_BOUND, NUM_WORKERS, STALE_GOSSIP
+from theory.common.choices import (
+    CONSENSUS_STEP,
+    DISTANCE_BOUND,
+    NUM_WORKERS,
+    STALE_GOSSIP,
+    WARMUP_STEPS,
+)
 from theory.proof.runs import Array, SimulatedRun, deviation, mean, next_step, sq_norm
 from theory.statement import Assumption
 
 Value = Callable[[SimulatedRun], Array]
+
+# The field of a trial that each parameter of a setting determines.
+FIELD_OF_PARAMETER = {
+    "H": "H",
+    WARMUP_STEPS: "warmup",
+    "tau": "delay",
+    "mom": "momentum",
+    "a": "step_offset",
+    "s": "ssp_staleness",
+    "omega": "shift_step_size",
+    NUM_WORKERS: "staleness",
+    DISTANCE_BOUND: "sqrt_schedule",
+}
 
 
 class SymbolDef(NamedTuple):
@@ -72,6 +92,25 @@ class ProofSetting:
         on_server = NUM_WORKERS in self.parameters or self.trial_fields.get("staleness") is not None
         one_objective = on_server and DISTANCE_BOUND not in self.parameters
         return {Assumption.IDENTICAL_OBJECTIVES} if one_objective else set()
+
+    def fields_at(self, values: Mapping[str, float], chosen: Mapping[str, Any]) -> dict[str, Any]:
+        """Return a trial's fields for the symbols' `values`; `chosen` overrides `trial_fields`."""
+        parameters = self.parameters
+        fields = {**self.trial_fields, **chosen}
+        fields |= {FIELD_OF_PARAMETER[x]: values[x] for x in parameters if x in FIELD_OF_PARAMETER}
+
+        if "omega" in parameters:  # DIANA
+            fields["shift_step_size"] = 1 / (1 + values["omega"])
+        if fields.get("moving_rate"):
+            fields["moving_rate"] = values[CONSENSUS_STEP]
+        elif CONSENSUS_STEP in parameters:  # compressed gossip
+            fields["topology"] += f",gamma={values[CONSENSUS_STEP]}"
+        if NUM_WORKERS in parameters:  # a server that applies one gradient per step
+            fields["staleness"] = values["s"]
+        if DISTANCE_BOUND in parameters:  # stale views, with step sizes c / sqrt(t + 1)
+            scale = sqrt(2 * values["G2"] * (values["s"] + 1) * values[NUM_WORKERS])
+            fields["sqrt_schedule"] = values[DISTANCE_BOUND] / scale
+        return fields
 
     def extended(
         self, *parameters: str, notation: Mapping[str, SymbolDef] | None = None, **fields: Any

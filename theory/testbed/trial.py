@@ -27,6 +27,28 @@ from theory.testbed.measured import CheckResult, Trajectory
 from theory.testbed.stale_gossip import gossip_weights
 from theory.testbed.weights import WeightedProblem
 
+# The values of the options that are names. Problems and graphs check their own.
+_CHOICES = {
+    "optimizer": ("sgd", choices.SIGN_SGD, "clipped"),
+    "gossip": (
+        *(choices.STEP_THEN_MIX, choices.MIX_THEN_STEP, *CORRECTED_GOSSIP, *COMPRESSED_GOSSIP),
+        *(choices.PUSH_SUM, choices.PAIRWISE, choices.STALE_GOSSIP),
+    ),
+    "compressor": (
+        *("identity", "topk", "damped", choices.AMPLIFIED_TOP_K, "randk", "qsgd"),
+        *(choices.SCALED_SIGN, choices.UNSCALED_SIGN),
+    ),
+    "masks": (choices.INDEPENDENT, "shared"),
+    "noise": (choices.INDEPENDENT, "shared", "frozen", "skewed"),
+    "initialization": ("common", choices.DISTINCT_STARTS),
+    "speeds": (
+        *("random", choices.EQUAL_SPEEDS, choices.ONE_STRAGGLER),
+        *(choices.STALEST_VIEWS, choices.ONLY_WORKER_0),
+    ),
+}
+# The defaults in words, which mean the same.
+_SYNONYMS = {"masks": "independent", "noise": "independent"}
+
 
 @dataclass(frozen=True)
 class NegativeControl:
@@ -100,14 +122,21 @@ class Trial:
     draws: Draws = field(default_factory=Draws)
 
     @property
-    def seed_range(self) -> range:
+    def seed_range(self) -> Sequence[int]:
         """The seeds of the runs."""
         return range(self.draws.first_seed, self.draws.first_seed + self.seeds)
 
+    def unknown_choice(self) -> str:
+        """Describe the first option whose value no recursion knows; empty if there is none."""
+        for name, known in _CHOICES.items():
+            value = getattr(self, name)
+            if value not in known and value != _SYNONYMS.get(name, known[0]):
+                return f"unknown {name} {value!r}; choose from {', '.join(known)}"
+        return ""
+
     def with_fault(self) -> Trial:
         """Return the configuration to execute, with the negative control's overrides applied."""
-        overrides = self.control.overrides if self.control else {}
-        return replace(self, control=None, **overrides)
+        return replace(self, control=None, **self.control.overrides) if self.control else self
 
     def oracle(self) -> Problem:
         """Return the test problem; parameter-server trials use a single objective f."""

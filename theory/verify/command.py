@@ -6,6 +6,7 @@ compressors' error constants, one for the axioms and identities, and one for the
 
 import gc
 import json
+import math
 import os
 import signal
 import sys
@@ -29,6 +30,8 @@ from theory.verify.vacuous import Vacuous
 # Of a theorem, or of a check that belongs to none; a list has its failures.
 Result = TheoremReport | list[str] | Vacuous
 Tasks = dict[str, Callable[[], Result]]
+
+_PROGRESS_LINES = 6  # in a log, besides those of failures
 
 
 def run(
@@ -59,6 +62,8 @@ def run(
         if quick:
             write("not checked (--quick): mutants and slopes")
 
+    for line in untested_lines(reports):
+        write(line)
     failures = [f"{name}: {failure}" for name in tasks for failure in failures_of(results[name])]
     for failure in failures:
         write(failure)
@@ -67,26 +72,44 @@ def run(
     return int(bool(failures))
 
 
-def tasks_of(names: Sequence[str], quick: bool) -> Tasks:
+def tasks_of(names: Sequence[str], quick: bool, seed: int = 0) -> Tasks:
     """Return the checks of the theorems `names`, or all checks, by name."""
     tasks: Tasks = {}
     if not names:
         tasks["compressor constants"] = all_bound_failures
         tasks["axioms and identities"] = dependency_failures
         tasks["axioms in their declared settings"] = declaration_failures
-    return tasks | {name: partial(verify, name, quick) for name in names or THEOREMS}
+    return tasks | {name: partial(verify, name, quick, seed) for name in names or THEOREMS}
 
 
 def run_tasks(console: Console, tasks: Tasks) -> dict[str, Result]:
-    """Run `tasks` on all cores, with a line for each that ends; return the results in order."""
+    """Run `tasks` on all cores, and return the results in order.
+
+    Of many tasks, only those that fail get a line of their own.
+    """
+    write = partial(console.print, markup=False, emoji=False, highlight=False, soft_wrap=True)
+    tasks_per_line = math.ceil(len(tasks) / _PROGRESS_LINES)
     results = {}
     start_time = time.monotonic()
     for name, result in _run_in_parallel(tasks):
         results[name] = result
-        progress = f"{len(results)}/{len(tasks)}, {time.monotonic() - start_time:.0f} s"
-        line = f"{name}: {_verdict(result)}  [{progress}]"
-        console.print(line, markup=False, emoji=False, highlight=False, soft_wrap=True)
+        progress = f"  [{len(results)}/{len(tasks)}, {time.monotonic() - start_time:.0f} s]"
+        if tasks_per_line == 1 or failures_of(result):
+            write(f"{name}: {_verdict(result)}{progress}")
+        elif (len(tasks) - len(results)) % tasks_per_line == 0:
+            write(progress)
+        elif console.is_terminal:  # the next line overwrites this one
+            print(progress, end="\r", file=console.file, flush=True)
     return {name: results[name] for name in tasks}
+
+
+def untested_lines(reports: Sequence[TheoremReport]) -> list[str]:
+    """Name each theorem that the search could not test, with the reason."""
+    return [
+        f"Not searched for a counterexample: {report.name} ({reason})"
+        for report in reports
+        if (reason := report.symbolic.search.untested)
+    ]
 
 
 def _verdict(result: Result) -> str:
@@ -94,8 +117,6 @@ def _verdict(result: Result) -> str:
         return "FAILS"
     if isinstance(result, Vacuous):
         return "vacuous (the bound is above the initial error)"
-    if isinstance(result, TheoremReport) and result.num_vacuous:
-        return f"holds (vacuous in {result.num_vacuous} of {len(result.runs)} trials)"
     return "holds"
 
 

@@ -1,7 +1,8 @@
 """Verification of a theorem, and its display as a table row or JSON object.
 
 A theorem holds if its derivation, the axiom samplers and identities behind it, its trials, slopes
-and worst case all pass, and every negative control fails its designated check.
+and worst case all pass, the search finds no counterexample, and every negative control fails its
+designated check.
 
 A mutant is a derivation with one deliberate mistake, and a slope the measured exponent of the error
 in the steps T or the workers n.
@@ -19,6 +20,7 @@ from rich.text import Text
 
 from theory._compat import stored_keys
 from theory.catalogue import THEOREMS
+from theory.common.choices import PAIRWISE
 from theory.common.statistics import COVERAGE
 from theory.testbed.exact.moments import has_exact_moments
 from theory.testbed.measured import CheckResult
@@ -76,6 +78,7 @@ class TheoremReport:
     slopes: tuple[Slope, ...] | None
     worst: WorstCase | None
     dependency_failures: tuple[str, ...] = ()  # of the proof's axiom samplers and identities
+    invalid_trials: tuple[str, ...] = ()  # why each could not be run
 
     @property
     def num_vacuous(self) -> int:
@@ -83,9 +86,16 @@ class TheoremReport:
         return sum(bool(result.vacuous) for result in self.runs)
 
     @property
+    def largest_ratio(self) -> float | None:
+        """The largest error / bound of the search, the trials and the worst case, if any."""
+        ratios = [self.symbolic.search.ratio, self.worst.ratio if self.worst else None]
+        ratios += [x.low for result in self.runs for x in result.checks if x.name == "bound"]
+        return max((ratio for ratio in ratios if ratio is not None), default=None)
+
+    @property
     def failures(self) -> tuple[str, ...]:
         """Descriptions of the failed checks."""
-        found = [*self.symbolic.failures, *self.dependency_failures]
+        found = [*self.symbolic.failures, *self.dependency_failures, *self.invalid_trials]
         if not self.runs:
             found.append("no trial was run")
         if not self.controls:
@@ -126,29 +136,60 @@ def run_trial(trial: Trial, coverage: float = COVERAGE) -> TrialResult:
     return TrialResult(trial, checks, exact, vacuous)
 
 
-def verify(name: str, quick: bool = False) -> TheoremReport:
-    """Check the theorem called `name`; quick leaves out mutants and slopes."""
-    trials = [error_rate.with_required_seeds(trial) for trial in TRIALS if trial.theorem == name]
-    results = [run_trial(trial, error_rate.coverage()) for trial in trials]
-    symbolic = check(THEOREMS[name], mutants=not quick)
+def verify(name: str, quick: bool = False, seed: int = 0) -> TheoremReport:
+    """Check the theorem called `name`; quick leaves out mutants and slopes.
+
+    `seed` is that of the search for a counterexample.
+    """
+    symbolic = check(THEOREMS[name], mutants=not quick, seed=seed)
+
+    own = [trial for trial in TRIALS if trial.theorem == name]
+    unknown = [trial.with_fault().unknown_choice() for trial in own]
+    trials = [trial for trial, reason in zip(own, unknown, strict=True) if not reason]
+    if symbolic.search.is_close:
+        trials = _without_vacuous(trials)
+    coverage = error_rate.coverage()
+    results = [run_trial(error_rate.with_required_seeds(trial), coverage) for trial in trials]
+
     return TheoremReport(
         name=name,
         symbolic=symbolic,
         runs=tuple(result for result in results if result.trial.control is None),
         controls=tuple(result for result in results if result.trial.control is not None),
-        slopes=None if quick else slopes(name),
+        slopes=None if quick or any(unknown) else slopes(name),
         worst=worst_case(name),
         dependency_failures=tuple(dependency_failures(symbolic.dependencies)),
+        invalid_trials=tuple(f"a trial has an {text}" for text in dict.fromkeys(unknown) if text),
     )
+
+
+def _without_vacuous(trials: list[Trial]) -> list[Trial]:
+    """Leave out the vacuous trials, but keep one trial to measure the proof's inequalities."""
+    kept = [trial for trial in trials if not _is_replaceable(trial)]
+    if all(trial.control for trial in kept):
+        return [trial for trial in trials if trial.control is None][:1] + kept
+    return kept
+
+
+def _is_replaceable(trial: Trial) -> bool:
+    """Return whether a trial is vacuous, and `bench verify` makes all of its other checks."""
+    is_stale = trial.staleness is not None or trial.ssp_staleness is not None
+    has_second_form = is_stale or trial.gossip == PAIRWISE  # see `Trial.as_implemented`
+    if trial.control or trial.use_empirical_delta or has_second_form or has_exact_moments(trial):
+        return False
+    try:
+        return is_vacuous(THEOREMS[trial.theorem], trial.oracle(), trial.values())
+    except ValueError:  # it violates a condition, which its run reports
+        return False
 
 
 def table(reports: Iterable[TheoremReport]) -> Table:
     """Return a table with one row per theorem.
 
     The columns show the mutants detected (or proof steps, if mutants were skipped), checks passed,
-    slopes in T and n, worst-case measured / bound, negative controls detected, and the verdict.
+    slopes in T and n, the largest error / bound, negative controls detected, and the verdict.
     """
-    heads = ("theorem", "derivation", "stages", "slopes", "attained", "controls", "verdict")
+    heads = ("theorem", "derivation", "stages", "slopes", "error/bound", "controls", "verdict")
     result = Table(*heads, box=SIMPLE_HEAD, padding=0, show_edge=False)
     for report in reports:
         verdict = Text("holds", "green") if report.ok else Text("FAILS", "bold red")
@@ -167,6 +208,14 @@ def dependency_table(report: TheoremReport) -> Table:
     return grid
 
 
+def format_ratio(ratio: float | str | None) -> str:
+    """Format an error / bound of a report, in which a number that is not finite is text."""
+    if ratio is None:
+        return "-"
+    number = float(ratio)
+    return f"{number:.2f}" if 0.01 <= number < 100 else f"{number:.1g}"
+
+
 def _cells(report: TheoremReport) -> list[str]:
     symbolic = report.symbolic
     detected = f"{symbolic.num_detected}/{symbolic.num_mutants}"
@@ -177,7 +226,7 @@ def _cells(report: TheoremReport) -> list[str]:
         derivation if symbolic.is_derived else "fails",
         f"{sum(outcome.ok for outcome in checks)}/{len(checks)}",
         " ".join(slopes) or "-",
-        f"{report.worst.ratio:.4f}" if report.worst else "-",
+        format_ratio(report.largest_ratio),
         f"{sum(result.ok for result in report.controls)}/{len(report.controls)}",
     ]
 

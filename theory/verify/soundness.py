@@ -12,9 +12,8 @@ evaluator       the values of the proof's names on a run r, whose `r.gap(x)` is 
 perturbation    the average of |y - v|^2, for the gradients' points y and the virtual model v
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 
-import numpy as np
 import sympy as sp
 
 from theory import catalogue
@@ -23,63 +22,15 @@ from theory.proof.axioms import AXIOMS
 from theory.proof.derivation import Proof
 from theory.proof.facts import Obligation, ProofError, Scope, depends_on_step
 from theory.proof.kinds import kind_of
-from theory.proof.runs import Array, SimulatedRun, dot, next_step, sq_norm
-from theory.proof.setting import ProofSetting
-from theory.statement import Assumption, Measure
+from theory.proof.runs import Array, sq_norm
+from theory.statement import Assumption
 from theory.symbols import n
 from theory.theorem import Theorem
+from theory.verify.measures import AVERAGE, LAST, MEASURES
 from theory.verify.obligations import SIDE_CONDITIONS, ends_with_full_round
+from theory.verify.settings import setting_failures, setting_to_run
+from theory.verify.settings import setting_of as setting_of
 from theory.verify.witness import Evaluator, fingerprint, generic_runs
-
-_AVERAGE = (Scope.AVERAGE, Scope.ROUND_AVERAGE, Scope.ALWAYS)
-_LAST = (Scope.LAST, Scope.ALWAYS)
-
-
-def _clipped_measure(run: SimulatedRun) -> Array:
-    norm = np.sqrt(sq_norm(run.gradient(run.virtual)))
-    return np.asarray(np.minimum(norm, run.trial.clip or np.nan) * norm)
-
-
-def _weighted_measure(run: SimulatedRun) -> Array:
-    if run.trajectory.weights is None:
-        return run.scalar(np.nan)  # which equals nothing
-    return run.scalar(run.pi_t / run.values["pi1"]) * sq_norm(run.gradient(run.corrected))
-
-
-# For each measure: the steps for which its bound must have been derived, and its value on a run.
-_MEASURES: dict[Measure, tuple[tuple[Scope, ...], Callable[[SimulatedRun], Array]]] = {
-    Measure.GRADSQ: (_AVERAGE, lambda r: sq_norm(r.gradient(r.virtual))),
-    Measure.GRADSQ_X: (_AVERAGE, lambda r: sq_norm(r.gradient(r.x))),
-    Measure.GRADSQ_XY: (
-        _AVERAGE,
-        lambda r: sq_norm(r.gradient(r.x)) + sq_norm(r.gradient(r.query)),
-    ),
-    Measure.GRADSQ_Z: (_AVERAGE, _weighted_measure),
-    Measure.GRAD1: (_AVERAGE, lambda r: dot(r.gradient(r.virtual), np.sign(r.gradient(r.virtual)))),
-    Measure.CLIPPED_GRAD: (_AVERAGE, _clipped_measure),
-    Measure.GAP: (_AVERAGE, lambda r: r.gap(r.virtual)),
-    Measure.GAP_X: (_AVERAGE, lambda r: r.gap(r.x)),
-    Measure.LAST_GAP: (_LAST, lambda r: r.gap(next_step(r.x))),
-    Measure.DIST: (_LAST, lambda r: sq_norm(next_step(r.virtual) - r.x_star)),
-    Measure.DIST_X: (_LAST, lambda r: sq_norm(next_step(r.x) - r.x_star)),
-    Measure.CONSENSUS: (_LAST, lambda r: np.sqrt(sq_norm(next_step(r.x) - r.initial(r.virtual)))),
-    Measure.GROWTH: (_LAST, lambda r: r.scalar(r.values["growth"])),
-    Measure.GROWTH_X: (_LAST, lambda r: r.scalar(r.values["growth"])),
-}
-
-
-def setting_of(theorem: Theorem) -> ProofSetting | None:
-    """Return the theorem's setting, or that of a theorem with the same statement."""
-    if theorem.setting:
-        return theorem.setting
-
-    # Prefer a theorem that also has the same name, and then one with the same derivation.
-    alike = [known for known in catalogue.THEOREMS.values() if known.statement == theorem.statement]
-    for field in ("name", "derive", "statement"):
-        for known in alike:
-            if getattr(known, field) == getattr(theorem, field):
-                return known.setting
-    return None
 
 
 def _text(obligation: Obligation) -> str:
@@ -105,10 +56,12 @@ def soundness_failures(theorem: Theorem, proof: Proof, bound: sp.Expr) -> list[s
     ]
 
     # The recursion must be that of the statement, and the bound a constant.
-    setting = setting_of(theorem)
+    setting = setting_to_run(theorem)
     if setting is None:
         why = "the theorem names no recursion: set Theorem.setting (theory.proof.setting)"
         return [*failures, why]
+    if invalid := setting_failures(setting):
+        return [*failures, *invalid]
     stated = [x.setting for x in catalogue.THEOREMS.values() if x.statement == theorem.statement]
     if stated and not any(x and x.recursion == setting.recursion for x in stated):
         failures.append("the setting's recursion is not the one that the statement describes")
@@ -147,7 +100,7 @@ def _failures_on_run(
             yield f"{where}: {error}"
 
     run = ev.run
-    scopes, measure = _MEASURES[theorem.measure]
+    scopes, measure = MEASURES[theorem.measure]
     if not _is_derived(ev, measure(run), bound, scopes):
         yield f"no step derives the returned bound for {theorem.measure.value}"
     if proof.perturbation is not None:
@@ -156,14 +109,14 @@ def _failures_on_run(
         candidates = [sq_norm(offset)]
         if ev.is_part_of(offset, run.residual):
             candidates.append(sq_norm(run.residual))
-        if not any(_is_derived(ev, value, proof.perturbation, _AVERAGE) for value in candidates):
+        if not any(_is_derived(ev, value, proof.perturbation, AVERAGE) for value in candidates):
             yield "no step derives the returned bound for the perturbation"
 
 
 def _is_derived(ev: Evaluator, value: Array, bound: sp.Expr, scopes: tuple[Scope, ...]) -> bool:
     """Return whether the kernel derived `bound` for an atom that equals `value` on the run."""
     run = ev.run
-    steps = run.t == run.last_step if scopes is _LAST and ends_with_full_round(ev) else True
+    steps = run.t == run.last_step if scopes is LAST and ends_with_full_round(ev) else True
     one_per_step = (
         {n: 1} if run.trial.staleness is not None else {}
     )  # a server applies one gradient

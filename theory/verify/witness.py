@@ -23,7 +23,7 @@ from theory.proof.facts import Facts, ProofError, Scope, SquareRoot, depends_on_
 from theory.proof.forms import ONE, Atom, Base, Form, Inner, Norm, RootMeanSquare, Scalar, Vector
 from theory.proof.runs import Array, SimulatedRun, deviation, dot, mean, next_step, sq_norm
 from theory.proof.setting import ProofSetting
-from theory.symbols import LOCALS, MEANING, consensus_step, distance_bound, workers, zeta2_star
+from theory.symbols import LOCALS, MEANING, workers, zeta2_star
 from theory.testbed import Floats, Problem, Synthetic
 from theory.testbed.recursions.simulate import gradient_draws, simulate
 from theory.testbed.trial import Trial
@@ -39,6 +39,7 @@ _OPERATIONS: dict[type, Callable[..., Any]] = {
     sp.log: np.log,
 }
 _RUNS = 3
+_GRADIENT_NORM = 0.6  # a run's gradients fall through this; the first is stretched to a larger clip
 _INTEGER_RANGES = {
     "n": range(5, 18),
     "H": range(2, 9),
@@ -55,10 +56,14 @@ _INTEGERS = [workers, *(LOCALS[x] for x in (*_INTEGER_RANGES, "T", "t", "k") if 
 
 @dataclass(frozen=True)
 class GenericProblem(Synthetic):
-    """f_i = sum_j a_ij (sqrt(1 + x_j^2) - 1) + <b_i, x>, where the b_i sum to 0."""
+    """f_i = sum_j a_ij (sqrt(1 + x_j^2) - 1) + <b_i, x>, where the b_i sum to 0.
+
+    With a `scale`, the first term is stretched: its curvature stays, and its gradients grow.
+    """
 
     a: Floats
     b: Floats
+    scale: float = 1.0
 
     @property
     def x0(self) -> Floats:
@@ -67,15 +72,15 @@ class GenericProblem(Synthetic):
 
     def value(self, v: Floats) -> Floats:
         """Return f(v): (..., d) -> (...)."""
-        return np.asarray((np.hypot(1, v) - 1) @ self.a.mean(axis=0))
+        return np.asarray(self.scale**2 * (np.hypot(1, v / self.scale) - 1) @ self.a.mean(axis=0))
 
     def gradient(self, v: Floats) -> Floats:
         """Return grad f(v): (..., d) -> (..., d)."""
-        return np.asarray(self.a.mean(axis=0) * v / np.hypot(1, v))
+        return np.asarray(self.a.mean(axis=0) * v / np.hypot(1, v / self.scale))
 
     def gradients(self, y: Floats) -> Floats:
         """Return grad f_i(y_i): (..., n, d) -> (..., n, d)."""
-        return np.asarray(self.a * y / np.hypot(1, y) + self.b)
+        return np.asarray(self.a * y / np.hypot(1, y / self.scale) + self.b)
 
 
 class _GenericTrial(Trial):
@@ -83,7 +88,7 @@ class _GenericTrial(Trial):
 
     def oracle(self) -> Problem:
         n = self.objectives
-        d = 6
+        d = 6 if self.compressor == "qsgd" else max(6, 2 * self.k)  # a sparsifier drops entries
         values = self.options
         rng = np.random.default_rng(values["seed"])
         a, b = rng.uniform(0.3, 1, (2, 1 if values["identical"] else n, d))
@@ -95,9 +100,10 @@ class _GenericTrial(Trial):
             L=1.0,
             sigma2=values["sigma2"],
             zeta2=0.0,
-            radius=values["R2"] + 1,
+            radius=(values["R2"] + 1) * values["scale"],
             a=a,
             b=deviation(b),
+            scale=values["scale"],
         )
         if self.gossip == choices.STALE_GOSSIP:
             return self.weighted(problem).with_shares(rng.dirichlet(np.ones(n)))
@@ -157,17 +163,7 @@ def _run(
     if "m" in parameters:
         values["n"] = 2 ** values["m"]
 
-    # The trial's fields that follow from the symbols.
-    field_of_symbol = {
-        "H": "H",
-        choices.WARMUP_STEPS: "warmup",
-        "tau": "delay",
-        "mom": "momentum",
-        "a": "step_offset",
-        "s": "ssp_staleness",
-    }
-    fields = {field_of_symbol[name]: values[name] for name in parameters if name in field_of_symbol}
-    fields.update(setting.trial_fields)
+    fields = dict(setting.trial_fields)
     if asymmetric:  # nothing may rely on a symmetric W or an orthogonal residual
         if fields.get("topology") == "ring" and fields.get("gossip") != choices.PAIRWISE:
             fields["topology"] = "exponential"
@@ -176,29 +172,24 @@ def _run(
 
     # The run goes on beyond T, so that the last steps have their successors.
     n = values["n"]
-    period = chosen["H"]
-    values["T"] = fields.get("warmup", 0) + chosen["rounds"] * period
+    period = fields.get("H", 1) if fields.get("H", 1) > 1 else chosen["H"]
+    has_warmup = choices.WARMUP_STEPS in parameters
+    warmup = values[choices.WARMUP_STEPS] if has_warmup else fields.get("warmup", 0)
+    values["T"] = warmup + chosen["rounds"] * period
     steps = values["T"] + (3 + chosen["tau"] // period) * period
 
-    if "omega" in parameters:  # DIANA
-        fields["shift_step_size"] = 1 / (1 + values["omega"])
-    if "moving_rate" in fields:
-        fields["moving_rate"] = values[consensus_step.name]
-    elif consensus_step.name in parameters:  # compressed gossip
-        fields["topology"] += f",gamma={values[consensus_step.name]}"
     if workers.name in parameters:  # a server that applies one gradient per step
-        s = fields["staleness"] = chosen["s"]
+        s = chosen["s"]
         values |= {workers.name: n, "n": 1, "s": s, "tau": (2 * s + 1) * (n - 1)}
         steps = n * math.ceil(steps / n)
-    if distance_bound.name in parameters:  # stale views, with step sizes c / sqrt(t + 1)
-        scale = math.sqrt(2 * values["G2"] * (values["s"] + 1) * n)
-        fields["sqrt_schedule"] = values[distance_bound.name] / scale
+    fields = setting.fields_at(values, fields)
 
     if "problem" in fields:
         trial = Trial("", n=n, T=steps, lr=values["gam"], seeds=1, **fields)
     else:
         sigma2 = values["sigma2"] if "sigma2" in parameters else 0.0
         options = values | {"identical": identical, "sigma2": sigma2, "seed": rng.getrandbits(32)}
+        options["scale"] = 1.0 if asymmetric else max(1.0, fields.get("clip", 0) / _GRADIENT_NORM)
         trial = _GenericTrial("", "generic", n, steps, values["gam"], options, seeds=1, **fields)
     oracle = trial.oracle()
     draws = gradient_draws(replace(trial, n=oracle.n), oracle)[0]
@@ -313,7 +304,8 @@ class Evaluator:
     def equal(self, left: Any, right: Any, where: Array | bool = True) -> bool:
         """Return whether two terms agree at all steps t < T, or at those in the mask `where`."""
         difference = (self(left) - self(right))[..., (self.run.t < self.steps) & where, :, :]
-        return bool((np.abs(difference) <= TOLERANCE).all())
+        scale = self.run.trial.options.get("scale", 1.0)
+        return bool((np.abs(difference) <= TOLERANCE * scale**2).all())
 
     def is_part_of(self, part: Any, stack: Any) -> bool:
         """Return whether `part` is `stack`, its mean or its deviation."""

@@ -161,7 +161,7 @@ def outcome_of(job: Job, simulated: Execution | str, under_mpi: Execution | None
 
 
 class LoggedProgress(Progress):
-    """A progress display that also writes to a log while a stage runs."""
+    """A progress display that estimates the remaining time after every job."""
 
     def advance(self, parts: int = 1) -> None:
         """Record that `parts` more jobs are done, and estimate the remaining time."""

@@ -1,8 +1,7 @@
 """The verification report: proofs, NumPy recursions, MPI runs and negative controls.
 
-For each theorem, the table shows the largest lower confidence limit of measured / bound over all
-checks, which must be at most 1, and how many negative controls failed as expected. Only rank 0
-imports this module.
+For each theorem, the table shows the largest ratio of its error to its bound, which must be at most
+1, and how many negative controls failed as expected. Only rank 0 imports this module.
 """
 
 from collections.abc import Mapping, Sequence
@@ -18,7 +17,7 @@ from rich.text import Text
 from bench.output.files import write
 from bench.output.tables import plain_table
 from theory.catalogue import THEOREMS
-from theory.verify.report import TrialResult, json_types
+from theory.verify.report import TrialResult, format_ratio, json_types
 
 NAME = "theory-report.json"
 # in the stored reports
@@ -26,11 +25,9 @@ FAILURES_KEY = "problems"
 MUTANTS_CAUGHT_KEY = "noticed"
 LEGEND = """
 mutants: proofs and formulas with one coefficient or inference changed; all must be caught
-stages: the proof's inequalities (noise, descent, smoothness, perturbation, ...). Shown: the largest
-lower confidence limit of measured / bound, which must be at most 1, and for MPI its stage
-MPI: measured on the recursion that the library's run under MPI must equal
-slopes: exponents of T and n at the tuned step size; caught: negative controls that were detected
-"""
+ratio: the theorem's largest error / bound (on random runs, a lower confidence limit), in the search
+for a counterexample and in the trials; above 1, the theorem is false
+slopes: exponents of T and n at the tuned step size; caught: negative controls that were detected"""
 
 
 @dataclass(frozen=True)
@@ -131,8 +128,8 @@ def table(entries: Sequence[TheoremRow]) -> Table:
         "\ntheorem",
         "proof\nsteps",
         "mutants\ncaught",
-        "stages\ntheory",
-        "stages\nMPI",
+        "ratio\nsearch",
+        "ratio\ntrials",
         "slopes\nT, n",
         "caught\ntheory",
         "caught\nMPI",
@@ -143,14 +140,17 @@ def table(entries: Sequence[TheoremRow]) -> Table:
 
     for entry in entries:
         runs, controls = entry.runs_and_controls()
-        limit, stage = worst_ratio([[asdict(stage) for stage in result.checks] for result in runs])
-        proof, mutants_caught, theory_ratio, slopes, controls_caught = _theory_cells(entry.theory)
+        checks = [[asdict(stage) for stage in result.checks] for result in runs]
+        checks += [run["stages"] for run in (entry.theory or {}).get("runs", ())]
+        of_bound = [stage for stages in checks for stage in stages if stage["name"] == "bound"]
+        trials_ratio = max(worst_ratio([of_bound])[0], 0.0) if of_bound else None
+        proof, mutants_caught, search_ratio, slopes, controls_caught = _theory_cells(entry.theory)
         theorems.add_row(
             entry.name,
             proof,
             mutants_caught,
-            theory_ratio,
-            f"{limit:.2f} {stage}",
+            search_ratio,
+            format_ratio(trials_ratio),
             slopes,
             controls_caught,
             format_caught([result.ok for result in controls]),
@@ -167,7 +167,7 @@ def _theory_cells(theory: Mapping[str, Any] | None) -> tuple[str, str, str, str,
     return (
         str(len(symbolic["steps"])) if symbolic["derived"] else "fails",
         f"{symbolic[MUTANTS_CAUGHT_KEY]}/{symbolic['mutants']}" if symbolic["mutants"] else "-",
-        f"{worst_ratio([run['stages'] for run in theory['runs']])[0]:.2f}",
+        format_ratio(symbolic.get("search", {}).get("ratio")),  # older reports have none
         " ".join(f"{float(slope['measured']['value']):.2f}" for slope in slopes) or "-",
         format_caught([control["ok"] for control in theory["controls"]]),
     )

@@ -26,6 +26,8 @@ def trial_specs(names: Sequence[str] = ()) -> dict[int, TrialSpec]:
         if names and trial.theorem not in names:
             continue
         executed = trial.with_fault()
+        if executed.unknown_choice():  # `theory verify` reports it
+            continue
         stalest = executed.speeds == choices.STALEST_VIEWS  # the library never produces these
         if not stalest and (trial.control is None or trial.control.failing_check != "conditions"):
             values = {field.name: getattr(executed, field.name) for field in fields(TrialSpec)}

@@ -37,12 +37,16 @@ class Failure(NamedTuple):
 def theory_counts(reports: Sequence[TheoremReport]) -> list[Count]:
     """Count the checks of `theory verify`."""
     proofs = [report.symbolic for report in reports]
+    searches = [proof.search for proof in proofs]
     return [
         Count.of((report.ok for report in reports), "theorems pass their proofs and NumPy trials"),
-        Count(
-            sum(report.num_vacuous for report in reports),
-            sum(len(report.runs) for report in reports),
-            f"trials {VACUOUS}",
+        Count.of(
+            (not (search.untested or search.refuted) for search in searches),
+            "statements withstand a search for a counterexample",
+        ),
+        Count.of(
+            (search.is_close for search in searches),
+            "bounds are approached within a factor of ten in that search",
         ),
         Count(
             sum(proof.num_detected for proof in proofs),

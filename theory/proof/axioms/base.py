@@ -13,8 +13,8 @@ from theory.proof.kinds import FRESH_NOISE, INDEPENDENT_WORKERS, WHOLE_OBJECTIVE
 from theory.statement import Assumption, Status
 
 Terms = Mapping[str, Form]  # the labelled terms of a sum that an axiom asserts to be >= 0 or = 0
-# For a user's axiom that declares none: the settings in which gradients and noise are as usual.
-_DEFAULT_SETTINGS = WHOLE_OBJECTIVE & FRESH_NOISE & INDEPENDENT_WORKERS
+# For a user's axiom that declares none: the settings in which any gradients and noise are as usual.
+_DEFAULT_SETTINGS = (WHOLE_OBJECTIVE & FRESH_NOISE & INDEPENDENT_WORKERS) | {SettingKind.AVERAGING}
 
 
 @dataclass(frozen=True)

@@ -37,6 +37,7 @@ def compression_variance(inputs: Vector, variance: Scalar) -> Terms:
     Status.SAMPLED,
     "compression errors are independent across workers",
     Assumption.INDEPENDENT_COMPRESSION,
+    Assumption.UNBIASED_COMPRESSION,
     equality=True,
     settings=WITH_COMPRESSOR,
 )

@@ -33,6 +33,7 @@ def martingale_orthogonal(fixed: Vector, noise: Vector) -> Terms:
     Status.SAMPLED,
     "noise is independent between workers",
     Assumption.INDEPENDENT,
+    Assumption.UNBIASED,
     equality=True,
     settings=INDEPENDENT_WORKERS,
 )

@@ -47,6 +47,8 @@ EDGE_STREAM = 3  # keeps the choice of workers and edges independent of a seed's
 def simulate(trial: Trial) -> Trajectory:
     """Simulate all seeds of a trial, including the fault of a negative control."""
     trial = trial.with_fault()
+    if reason := trial.unknown_choice():
+        raise ValueError(reason)
     oracle = trial.oracle()
     if trial.gossip not in COMPRESSED_GOSSIP and needs_composed(trial):
         return run_composed(trial, oracle, gradient_draws(trial, oracle))

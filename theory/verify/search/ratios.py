@@ -1,0 +1,151 @@
+"""The two sides of a statement on runs of one instance."""
+
+from dataclasses import dataclass, replace
+from math import inf, sqrt
+from typing import Any
+
+import numpy as np
+
+from theory.common import choices
+from theory.proof.runs import SimulatedRun, sq_norm
+from theory.proof.setting import ProofSetting
+from theory.statement import Measure
+from theory.testbed import Floats
+from theory.testbed.recursions.simulate import simulate
+from theory.theorem import Theorem
+from theory.verify.measures import MEASURES, is_average
+from theory.verify.search import hypotheses
+from theory.verify.search.instances import FreshDraws, Inadmissible, Instance, instance_at
+from theory.verify.search.space import Point
+
+_ROUNDING = 1e-7  # a distance below this share of an instance's length may be rounding error
+_TRANSIENT = 1e6  # the factor by which a run may exceed its asymptotic growth
+
+# Work is counted in steps of a small recursion, so that a search does not depend on the clock.
+_SETUP_WORK = 8  # to build an instance
+_RUN_WORK = 20  # to start its runs and evaluate the bound
+_ENTRIES_PER_STEP = 400  # of the arrays, which take as long as the overhead of one step
+_MAX_WORK = 600  # of one estimate; larger instances are passed over
+ESTIMATE_RUNS = 12  # of a random instance, to compare it with others
+
+
+@dataclass(frozen=True)
+class Sides:
+    """The error of each run, the bound, and the symbols' values."""
+
+    errors: Floats
+    bound: float
+    rounding: float  # the error that rounding alone could cause
+    values: dict[str, float]
+    instance: Instance
+
+    def ratio(self, error: float) -> float:
+        """Return error / bound. Any error exceeds a negative bound."""
+        allowed = self.bound + self.rounding
+        return error / allowed if allowed > 0 else inf
+
+
+class Experiment:
+    """Runs of a theorem's recursion at points of the search. `work` adds up their cost."""
+
+    def __init__(self, theorem: Theorem, setting: ProofSetting, seed: int) -> None:
+        self.work = 0.0
+        self._theorem = theorem
+        self._setting = setting
+        self._conditions = hypotheses.Conditions(theorem)
+        self._rng = np.random.default_rng(seed)
+
+    def sides(self, point: Point, runs: int = ESTIMATE_RUNS) -> Sides:
+        """Make new runs, or one if all are equal. Raises `Inadmissible`."""
+        theorem = self._theorem
+        self.work += _SETUP_WORK
+        instance = instance_at(point, theorem, self._setting)
+        if _work(instance, ESTIMATE_RUNS) > _MAX_WORK:
+            raise Inadmissible("its runs are too long")
+
+        # The run gives the final Fd.
+        values = hypotheses.constants_of(instance)
+        provisional = {choices.DISTANCE_BOUND: inf} if instance.sqrt_schedule else {}
+        hypotheses.require_hypotheses(theorem, instance, values | provisional)
+        draws = FreshDraws(int(self._rng.integers(2**62)), rng=self._rng, models=instance.models)
+        fields = self._choose_step(instance, values, point.step)
+        instance = replace(instance, seeds=runs if instance.is_random else 1, draws=draws, **fields)
+
+        self.work += _work(instance, runs)
+        trajectory = simulate(instance)
+        values |= hypotheses.constants_of_run(instance, trajectory, values)
+        run = SimulatedRun(
+            instance, instance.oracle(), trajectory, np.empty(0), values, slice(None)
+        )
+        errors = _errors(theorem.measure, run, instance)
+        try:
+            bound = theorem.at(**values)
+        except (ValueError, TypeError, ArithmeticError) as error:  # TypeError: a complex number
+            raise Inadmissible(str(error) or "the bound has no value") from None
+        if not np.isfinite(errors.sum() + bound):
+            raise Inadmissible("the error or the bound overflows")
+        return Sides(errors, bound, _rounding(theorem.measure, instance), values, instance)
+
+    def _choose_step(
+        self, instance: Instance, values: dict[str, float], share: float
+    ) -> dict[str, Any]:
+        """Return the trial's fields for the step size, and add its symbols to `values`."""
+        try:
+            step = self._conditions.step_size(instance, values, share)
+        except (ValueError, ArithmeticError) as error:
+            raise Inadmissible(str(error)) from None
+        constants = hypotheses.step_constants(step, values)
+
+        if instance.sqrt_schedule is not None:
+            return {"sqrt_schedule": self._setting.trial_fields.get("sqrt_schedule", step)}
+        if instance.step_offset is None:
+            values |= {"gam": step, "eta": constants["eta"]}
+            return {"lr": step}
+        if "a" not in constants:
+            raise Inadmissible("the step sizes need mu")
+        values["a"] = self._setting.trial_fields.get("step_offset", constants["a"])
+        return {"step_offset": values["a"]}
+
+
+def _work(instance: Instance, runs: int) -> float:
+    runs = runs if instance.is_random else 1
+    steps = instance.T * (1 if instance.ssp_staleness is None else 2 * instance.n)
+    entries = runs * instance.objectives * instance.objective.d
+    if instance.gossip == choices.STALE_GOSSIP:  # each step has a weight for every gradient
+        entries += instance.n * instance.T // 8
+    overhead = 1 if instance.compressor == "identity" and instance.staleness is None else 2
+    return _RUN_WORK + runs + steps * (overhead + entries / _ENTRIES_PER_STEP)
+
+
+def _errors(measure: Measure, run: SimulatedRun, instance: Instance) -> Floats:
+    """Return the left side of the statement on each run, without its expectation."""
+    if measure.quantity == "GROWTH":
+        if instance.is_random:
+            raise Inadmissible("a growth factor is measured only without randomness")
+        models = run.x if measure is Measure.GROWTH_X else run.virtual
+        distance = np.sqrt(sq_norm(models - run.x_star))[:, instance.horizon, 0, 0]
+        growth = distance / instance.length
+        return np.where(growth > _ROUNDING, (growth / _TRANSIENT) ** (1 / instance.horizon), 0.0)
+
+    _, value = MEASURES[measure]
+    by_step = value(run)[..., : instance.horizon, 0, 0]
+    if measure is Measure.CONSENSUS:  # the statement sums over the workers
+        by_step = by_step * sqrt(instance.n)
+    return np.maximum(by_step.mean(axis=-1) if is_average(measure) else by_step[..., -1], 0)
+
+
+def _rounding(measure: Measure, instance: Instance) -> float:
+    distance = _ROUNDING * instance.length
+    gradient = instance.objective.L * distance
+    match measure.quantity:
+        case "GRADSQ" | "CLIPPED_GRAD":
+            return gradient**2
+        case "GRAD1":
+            return gradient
+        case "GAP" | "LAST_GAP":
+            return gradient * distance
+        case "DIST":
+            return distance**2
+        case "CONSENSUS":
+            return distance
+    return _ROUNDING

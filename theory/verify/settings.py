@@ -1,0 +1,114 @@
+"""A theorem's setting, and whether its recursion does what the setting says.
+
+A recursion ignores the options that it does not have. So each option is tested by its effect:
+without it, a run must differ.
+"""
+
+from collections.abc import Iterator
+from dataclasses import fields, replace
+from functools import lru_cache
+
+import numpy as np
+
+from theory import catalogue
+from theory.common import choices
+from theory.proof.runs import SimulatedRun
+from theory.proof.setting import FIELD_OF_PARAMETER, ProofSetting
+from theory.statement import INDEPENDENT_NOISE, Assumption
+from theory.testbed.recursions.simulate import simulate
+from theory.testbed.trial import Trial
+from theory.theorem import Theorem
+from theory.verify.witness import generic_runs
+
+_ABOUT_NOISE = INDEPENDENT_NOISE | {Assumption.VARIANCE_BY_ENTRY, Assumption.SYMMETRIC_NOISE}
+_CHOSEN_BY_RUNS = {"theorem", "n", "T", "lr", "seeds", "control"}
+_DEFAULTS = {x.name: x.default for x in fields(Trial) if x.name not in _CHOSEN_BY_RUNS}
+_NOT_ALGORITHM = {"problem", "options", "draws", "as_implemented"}
+
+# Parameters that set no field. Some describe any run, and the others need one of these fields.
+_OF_ANY_RUN = {"sigma2", "n", "gam", "T", "d", "L", "mu", "Delta", "R2", "zeta2", "zs", "G2"}
+_DESCRIBED_FIELDS = {
+    choices.CONSENSUS_STEP: {"topology", "moving_rate"},
+    "delta": {"compressor"},
+    **{name: {"topology"} for name in ("m", "lam", "nu", choices.LAPLACIAN_NORM)},
+    **{name: {"staleness", "delay"} for name in ("taumax", "tauavg", "tauC")},
+}
+
+
+def setting_of(theorem: Theorem) -> ProofSetting | None:
+    """Return the theorem's setting, or that of a theorem with the same statement."""
+    if theorem.setting:
+        return theorem.setting
+
+    # Prefer a theorem that also has the same name, and then one with the same derivation.
+    alike = [known for known in catalogue.THEOREMS.values() if known.statement == theorem.statement]
+    for field in ("name", "derive", "statement"):
+        for known in alike:
+            if getattr(known, field) == getattr(theorem, field):
+                return known.setting
+    return None
+
+
+def setting_to_run(theorem: Theorem) -> ProofSetting | None:
+    """Return the theorem's setting, with noise if a hypothesis is about noise."""
+    setting = setting_of(theorem)
+    if setting and theorem.assumes & _ABOUT_NOISE and "sigma2" not in setting.parameters:
+        return setting.extended("sigma2")
+    return setting
+
+
+@lru_cache(maxsize=128)
+def setting_failures(setting: ProofSetting) -> tuple[str, ...]:
+    """Report the setting's unknown names, or else the options that its recursion ignores."""
+    if unknown := tuple(_name_failures(setting)):
+        return unknown
+    if not setting.trial_fields and set(setting.parameters) <= _OF_ANY_RUN:
+        return ()
+
+    try:
+        runs = generic_runs(setting, False)
+    except ValueError as error:
+        return (f"the setting cannot be run: {error}",)
+
+    labels = {FIELD_OF_PARAMETER[x]: x for x in setting.parameters if x in FIELD_OF_PARAMETER}
+    labels |= {name: f"{name}={value!r}" for name, value in setting.trial_fields.items()}
+    return tuple(
+        f"the recursion ignores the setting's {label}: remove it, or add a recursion that has it "
+        "to theory.testbed.recursions"
+        for name, label in labels.items()
+        if name not in _NOT_ALGORITHM and all(_is_ignored(name, run) for run in runs)
+    )
+
+
+def _name_failures(setting: ProofSetting) -> Iterator[str]:
+    given = setting.trial_fields
+    for name in given:
+        if name not in _DEFAULTS:
+            yield f"a setting has no option {name!r}; choose from {', '.join(_DEFAULTS)}"
+    if "options" in given and "problem" not in given:
+        yield "the setting has a problem's options, but names no problem"
+
+    present = {*given, *map(FIELD_OF_PARAMETER.get, setting.parameters)}
+    for name in setting.parameters:
+        if name in FIELD_OF_PARAMETER:
+            if (field := FIELD_OF_PARAMETER[name]) in given:
+                yield f"the setting varies {name}, but also fixes {field}: remove one of them"
+        elif name not in _OF_ANY_RUN and not present & _DESCRIBED_FIELDS.get(name, set()):
+            known = ", ".join(("sigma2", *FIELD_OF_PARAMETER))
+            yield f"the setting's recursion has no parameter {name!r}; choose from {known}"
+
+
+def _is_ignored(name: str, run: SimulatedRun) -> bool:
+    """Return whether the field is switched on, but the run is bitwise the same without it."""
+    off = 0 if name == "residual_weight" else _DEFAULTS[name]
+    if getattr(run.trial, name) == off:
+        return False
+    if name == "residual_weight" and run.trial.compressor == "identity":  # no residual arises
+        return False
+
+    try:
+        with np.errstate(all="ignore"):
+            without = simulate(replace(run.trial, **{name: off}))
+    except (ValueError, TypeError, ZeroDivisionError):  # the recursion needs it
+        return False
+    return np.array_equal(without.query_points, run.trajectory.query_points)
