@@ -21,6 +21,7 @@ from rich.console import Console
 
 from mpiddl.system.saving import save_text, why_unwritable
 from theory.catalogue import THEOREMS
+from theory.common.arrays import reuse_freed_memory
 from theory.communication.compressors.outcomes import all_bound_failures
 from theory.verify.basis import dependency_failures
 from theory.verify.declarations import declaration_failures
@@ -73,13 +74,15 @@ def run(
 
 
 def tasks_of(names: Sequence[str], quick: bool, seed: int = 0) -> Tasks:
-    """Return the checks of the theorems `names`, or all checks, by name."""
+    """Return the checks of the theorems `names`, or all checks with a brief search, by name."""
     tasks: Tasks = {}
     if not names:
         tasks["compressor constants"] = all_bound_failures
         tasks["axioms and identities"] = dependency_failures
         tasks["axioms in their declared settings"] = declaration_failures
-    return tasks | {name: partial(verify, name, quick, seed) for name in names or THEOREMS}
+    for name in names or THEOREMS:
+        tasks[name] = partial(verify, name, quick, seed, thorough=bool(names))
+    return tasks
 
 
 def run_tasks(console: Console, tasks: Tasks) -> dict[str, Result]:
@@ -135,6 +138,7 @@ def failures_of(result: Result) -> Sequence[str]:
 
 def _start_worker() -> None:
     signal.signal(signal.SIGINT, signal.SIG_DFL)  # end silently; the parent reports it
+    reuse_freed_memory()
     gc.freeze()
     gc.set_threshold(50_000, 20, 100)  # the memoized algebra is large and never garbage
 

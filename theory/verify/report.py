@@ -12,6 +12,7 @@ import math
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, fields, is_dataclass
 from enum import Enum
+from functools import partial
 from typing import Any
 
 from rich.box import SIMPLE_HEAD
@@ -30,6 +31,7 @@ from theory.verify import error_rate
 from theory.verify.basis import dependency_failures
 from theory.verify.check import SymbolicReport, check
 from theory.verify.exposition import abbreviated, legend, show
+from theory.verify.search.climb import search_statement
 from theory.verify.slopes import Slope, slopes
 from theory.verify.stages import evaluate
 from theory.verify.suite import TRIALS
@@ -136,12 +138,13 @@ def run_trial(trial: Trial, coverage: float = COVERAGE) -> TrialResult:
     return TrialResult(trial, checks, exact, vacuous)
 
 
-def verify(name: str, quick: bool = False, seed: int = 0) -> TheoremReport:
+def verify(name: str, quick: bool = False, seed: int = 0, thorough: bool = True) -> TheoremReport:
     """Check the theorem called `name`; quick leaves out mutants and slopes.
 
-    `seed` is that of the search for a counterexample.
+    `seed` and `thorough` are those of the search for a counterexample; a quick one is brief.
     """
-    symbolic = check(THEOREMS[name], mutants=not quick, seed=seed)
+    search = partial(search_statement, seed=seed, thorough=thorough and not quick)
+    symbolic = check(THEOREMS[name], mutants=not quick, search=search)
 
     own = [trial for trial in TRIALS if trial.theorem == name]
     unknown = [trial.with_fault().unknown_choice() for trial in own]

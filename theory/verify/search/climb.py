@@ -1,15 +1,10 @@
 """Search for the instance with the largest ratio of error to bound, by hill climbing.
 
-A bound is a sum of terms, and a large one hides a mistake in another. So each source of error has
-climbs of its own, with the others switched off. Most bounds are nearly attained where the algorithm
-is plain SGD, which would attract every climb, so half of them must keep away from there.
-
 A climb's estimates only choose an instance. The verdict comes from new runs of it.
 """
 
 import random
 from collections import Counter
-from collections.abc import Iterator
 from dataclasses import dataclass
 from math import inf, sqrt
 
@@ -21,6 +16,7 @@ from theory.statement import Assumption
 from theory.theorem import Theorem
 from theory.verify.search.instances import Inadmissible
 from theory.verify.search.ratios import Experiment
+from theory.verify.search.regions import regions_of
 from theory.verify.search.space import Point, Space, space_of
 from theory.verify.search.wording import describe
 from theory.verify.settings import setting_failures, setting_to_run
@@ -28,28 +24,14 @@ from theory.verify.settings import setting_failures, setting_to_run
 FALSE_ALARM = 1e-9  # the probability that the verdict on one instance refutes a true statement
 CLOSE = 0.1  # a larger ratio shows that a tenth of the bound would be false
 _TOLERANCE = 1e-6  # relative, for rounding where a bound is attained
-_WORK = 30_000  # of all climbs, in the units of `Experiment.work`
-_EXPLORATION = 0.3  # the share of a climb's work that goes to random points
-_BATCH = 128  # runs that a verdict adds at a time
+# In the units of `Experiment.work`: the work of a climb, and of its largest instance.
+_BRIEF = (1_100, 500)
+_THOROUGH = (7_000, 2_500)
+_JUMP_PROBABILITY = 0.15  # that a move goes beyond the neighbours
+_BATCH = 64  # the first runs of a verdict
+_MAX_BATCH = 512  # they double up to this, which limits the memory
 _MAX_RUNS = 8192  # of a verdict; enough for an excess of a tenth of a standard deviation
-
-_SOURCES = ("start", "noise", "heterogeneity")
 _UNITS = ("L", "scale")
-# At their first two values, these leave an algorithm close to plain SGD.
-_MECHANISMS = ("n", "T", "H", "tau", "s", "mom", "density")
-# Where the other climbs begin: workers drift far apart, on a function for which that matters.
-_HARSH = {
-    "n": 16,
-    "T": 64,
-    "H": 16,
-    "tau": 8,
-    "s": 4,
-    "mom": 0.9,
-    "gc": 0.01,
-    "asymmetry": 0.3,
-    "damping": 0.1,
-    "density": 0.0,
-}
 
 
 @dataclass(frozen=True)
@@ -75,8 +57,11 @@ class SearchResult:
         return self.ratio is not None and self.ratio > CLOSE
 
 
-def search_statement(theorem: Theorem, seed: int = 0) -> SearchResult:
-    """Try to refute the bound of `theorem` under its hypotheses and conditions."""
+def search_statement(theorem: Theorem, seed: int = 0, *, thorough: bool = True) -> SearchResult:
+    """Try to refute the bound of `theorem` under its hypotheses and conditions.
+
+    A `thorough` search continues the brief one, for longer and on larger instances.
+    """
     setting = setting_to_run(theorem)
     if setting is None or setting_failures(setting):
         return SearchResult(untested="it has no valid setting")
@@ -87,25 +72,7 @@ def search_statement(theorem: Theorem, seed: int = 0) -> SearchResult:
         return SearchResult(untested="a growth factor is measured only on quadratics")
 
     with np.errstate(all="ignore"):  # a run may diverge
-        return _Search(theorem, setting, seed).run()
-
-
-def _regions(space: Space) -> Iterator[tuple[Space, Point]]:
-    """Yield the part of the space for each climb, with its first point."""
-    sources = [name for name in _SOURCES if name in space]
-    away = {name: space[name][2:] or space[name] for name in _MECHANISMS if name in space}
-    harsh = {name: value for name, value in _HARSH.items() if value in space.get(name, ())}
-    if "density" in space:
-        away["d"] = space["d"][1:]
-        harsh["d"] = space["d"][2]
-
-    for source in sources:
-        alone = space | {name: (float(name == source),) for name in sources}
-        mildest = Point(**{name: values[0] for name, values in alone.items()})
-        if source != "start":  # these need a step, and workers, before they cause an error
-            mildest = mildest._replace(n=2, T=max(mildest.T, 8))
-        yield alone, mildest
-        yield alone | away, mildest._replace(**harsh)
+        return _Search(theorem, setting, seed).run([_BRIEF, _THOROUGH] if thorough else [_BRIEF])
 
 
 class _Search:
@@ -118,49 +85,54 @@ class _Search:
         self._obstacles = Counter[str]()
         self._best = SearchResult()
 
-    def run(self) -> SearchResult:
-        """Climb in each region, and then in the whole space from the best point so far."""
-        regions = list(_regions(self._space))
-        work = _WORK / (len(regions) + 1)
-        for region, first in regions:
-            self._climb(region, first, work)
-        self._climb(self._space, max(self._estimates, key=self._estimates.__getitem__), work)
+    def run(self, passes: list[tuple[int, int]]) -> SearchResult:
+        """In each pass, climb in each region, and then from one of them in the whole space."""
+        regions = list(regions_of(self._space))
+        for work, max_work in passes:
+            self._experiment.max_work = max_work
+            self._estimates = {point: x for point, x in self._estimates.items() if x > -inf}
+            for region in regions:
+                top = self._climb(region.space, region.first, work)
+                best_shape = max(region.first, key=self._estimate)
+                region.first.extend([top, best_shape._replace(**region.furthest)])
+            self._climb(self._space, self._random.choice(regions).first, work)
 
         if self._best.ratio is None:
             return SearchResult(untested=self._obstacles.most_common(1)[0][0])
         admissible = sum(estimate > -inf for estimate in self._estimates.values())
         return SearchResult(self._best.ratio, self._best.instance, admissible)
 
-    def _climb(self, region: Space, best: Point, work: float) -> None:
+    def _climb(self, region: Space, first: list[Point], work: float) -> Point:
+        """Return the best point that is reached from the best of `first`."""
         experiment = self._experiment
-        begin = experiment.work
-        while not self._best.refuted and experiment.work < begin + work:
+        end = experiment.work + work
+        best = max(first, key=self._estimate)
+        while not self._best.refuted and experiment.work < end:
             experiment.work += 1  # so that a climb ends even if it has seen every point
-            explores = experiment.work < begin + _EXPLORATION * work
-            if self._estimate(best) == -inf or explores:
-                candidate = self._jump(region, best)
-            else:
-                candidate = self._neighbour(region, best)
+            jumps = self._estimate(best) == -inf or self._random.random() < _JUMP_PROBABILITY
+            candidate = self._jump(region, best) if jumps else self._neighbour(region, best)
             if self._estimate(candidate) >= self._estimate(best):
                 best = candidate
 
         if not self._best.refuted and self._estimate(best) > (self._best.ratio or -inf):
             self._judge(best)
+        return best
 
     def _jump(self, region: Space, point: Point) -> Point:
-        """Draw about half of the coordinates anew."""
+        """Draw about a third of the coordinates anew."""
         rng = self._random
-        drawn = {name: rng.choice(values) for name, values in region.items() if rng.random() < 0.5}
+        drawn = {name: rng.choice(values) for name, values in region.items() if rng.random() < 0.3}
         return point._replace(**drawn)
 
     def _neighbour(self, region: Space, point: Point) -> Point:
         """Change a few coordinates, and often the units, on which a true ratio rarely depends."""
         rng = self._random
-        free = [name for name, values in region.items() if len(values) > 1 and name not in _UNITS]
+        fixed = {*_UNITS, *point.idle_coordinates()}
+        free = [name for name, values in region.items() if len(values) > 1 and name not in fixed]
         free += [name for name in ("step", "step", "T", "n") if name in free]  # these matter most
 
         changes = {}
-        for name in rng.choices(free, k=rng.choice((1, 2, 2, 3))):
+        for name in rng.choices(free, k=rng.choice((1, 1, 2, 3))):
             values = region[name]
             index = values.index(getattr(point, name))
             changes[name] = rng.choice(values[max(0, index - 2) : index] + values[index + 1 :][:2])
@@ -170,6 +142,8 @@ class _Search:
 
     def _estimate(self, point: Point) -> float:
         """Return the ratio less a standard error, so that a climb does not chase lucky runs."""
+        if self._best.refuted:
+            return -inf
         if point not in self._estimates:
             try:
                 sides = self._experiment.sides(point)
@@ -189,7 +163,7 @@ class _Search:
         errors = np.empty(0)
         while errors.size < _MAX_RUNS:
             try:
-                sides = self._experiment.sides(point, _BATCH)
+                sides = self._experiment.sides(point, min(errors.size or _BATCH, _MAX_BATCH))
             except Inadmissible as reason:
                 self._obstacles[str(reason)] += 1
                 return

@@ -21,6 +21,7 @@ from theory.testbed.measured import Trajectory, sq_norm
 from theory.testbed.recursions.delayed import arrival_schedules
 from theory.theorem import Theorem
 from theory.verify.search.instances import Inadmissible, Instance, compressor_constants
+from theory.verify.search.space import Point
 
 # The hypotheses that hold exactly if the instance has this constant.
 _CONSTANT_OF = {
@@ -191,19 +192,22 @@ class Conditions:
         solutions = sp.solve(equations[0], symbols.gam) if equations else []
         self._prescribed = [CompiledExpression(theorem.name, step) for step in solutions]
 
-    def step_size(self, instance: Instance, values: Mapping[str, float], share: float) -> float:
-        """Return `share` of the largest admissible step size, or the one that is prescribed."""
+    def step_size(self, instance: Instance, values: Mapping[str, float], point: Point) -> float:
+        """Return the point's share of the largest step size, unless one is prescribed."""
         if self._prescribed:
             return float(self._prescribed[0](values))
 
         # A step along signs is a distance.
-        largest = instance.length if instance.optimizer == choices.SIGN_SGD else 1 / values["L"]
+        unit = instance.length if instance.optimizer == choices.SIGN_SGD else 1 / values["L"]
+        largest = unit
         for factors in _COARSE_STEPS, _FINE_STEPS:
             admissible = self._admissible(largest * factors, values)
             if not admissible.size:
                 raise Inadmissible("no instance meets the conditions")
             largest = float(admissible[-1])
-        return share * largest
+        if point.limits_step:
+            largest = min(largest, 2 * unit / point.lag)
+        return point.step * largest
 
     def _admissible(self, steps: Floats, values: Mapping[str, float]) -> Floats:
         verdicts = self._test({**values, **step_constants(steps, values)})

@@ -169,7 +169,7 @@ def _steps(point: Point, theorem: Theorem, fields: dict[str, Any]) -> tuple[int,
     by_clocks = is_weighted or "sqrt_schedule" in fields or fields.get("as_implemented", False)
     period = fields.get("H", 1) * (point.n if by_clocks else 1)
 
-    horizon = point.T
+    horizon = round(point.T * point.lag) if point.in_lags else point.T
     if by_clocks or _has_whole_rounds(tuple(theorem.conditions)):
         horizon = period * ceil(horizon / period)
     further = fields.get("delay", 0) + (0 if is_average(theorem.measure) else 1)

@@ -19,14 +19,13 @@ from theory.verify.search.instances import FreshDraws, Inadmissible, Instance, i
 from theory.verify.search.space import Point
 
 _ROUNDING = 1e-7  # a distance below this share of an instance's length may be rounding error
-_TRANSIENT = 1e6  # the factor by which a run may exceed its asymptotic growth
+_TRANSIENT = 1e5  # the factor by which a run may exceed its asymptotic growth
 
 # Work is counted in steps of a small recursion, so that a search does not depend on the clock.
 _SETUP_WORK = 8  # to build an instance
 _RUN_WORK = 20  # to start its runs and evaluate the bound
 _ENTRIES_PER_STEP = 400  # of the arrays, which take as long as the overhead of one step
-_MAX_WORK = 600  # of one estimate; larger instances are passed over
-ESTIMATE_RUNS = 12  # of a random instance, to compare it with others
+_ESTIMATE_RUNS = 8  # of a random instance, to compare it with others
 
 
 @dataclass(frozen=True)
@@ -50,17 +49,18 @@ class Experiment:
 
     def __init__(self, theorem: Theorem, setting: ProofSetting, seed: int) -> None:
         self.work = 0.0
+        self.max_work = inf  # of one estimate; larger instances are passed over
         self._theorem = theorem
         self._setting = setting
         self._conditions = hypotheses.Conditions(theorem)
         self._rng = np.random.default_rng(seed)
 
-    def sides(self, point: Point, runs: int = ESTIMATE_RUNS) -> Sides:
+    def sides(self, point: Point, runs: int = _ESTIMATE_RUNS) -> Sides:
         """Make new runs, or one if all are equal. Raises `Inadmissible`."""
         theorem = self._theorem
         self.work += _SETUP_WORK
         instance = instance_at(point, theorem, self._setting)
-        if _work(instance, ESTIMATE_RUNS) > _MAX_WORK:
+        if _work(instance, _ESTIMATE_RUNS) > self.max_work:
             raise Inadmissible("its runs are too long")
 
         # The run gives the final Fd.
@@ -68,7 +68,7 @@ class Experiment:
         provisional = {choices.DISTANCE_BOUND: inf} if instance.sqrt_schedule else {}
         hypotheses.require_hypotheses(theorem, instance, values | provisional)
         draws = FreshDraws(int(self._rng.integers(2**62)), rng=self._rng, models=instance.models)
-        fields = self._choose_step(instance, values, point.step)
+        fields = self._choose_step(instance, values, point)
         instance = replace(instance, seeds=runs if instance.is_random else 1, draws=draws, **fields)
 
         self.work += _work(instance, runs)
@@ -87,11 +87,11 @@ class Experiment:
         return Sides(errors, bound, _rounding(theorem.measure, instance), values, instance)
 
     def _choose_step(
-        self, instance: Instance, values: dict[str, float], share: float
+        self, instance: Instance, values: dict[str, float], point: Point
     ) -> dict[str, Any]:
         """Return the trial's fields for the step size, and add its symbols to `values`."""
         try:
-            step = self._conditions.step_size(instance, values, share)
+            step = self._conditions.step_size(instance, values, point)
         except (ValueError, ArithmeticError) as error:
             raise Inadmissible(str(error)) from None
         constants = hypotheses.step_constants(step, values)
@@ -113,8 +113,12 @@ def _work(instance: Instance, runs: int) -> float:
     entries = runs * instance.objectives * instance.objective.d
     if instance.gossip == choices.STALE_GOSSIP:  # each step has a weight for every gradient
         entries += instance.n * instance.T // 8
-    overhead = 1 if instance.compressor == "identity" and instance.staleness is None else 2
-    return _RUN_WORK + runs + steps * (overhead + entries / _ENTRIES_PER_STEP)
+    if instance.topology != "complete":  # the constants of a large matrix
+        steps += instance.n**2 // 20
+
+    is_plain = instance.compressor == "identity" and instance.staleness is None
+    overhead = 4 if instance.gossip == choices.PAIRWISE else 1 if is_plain else 2
+    return _RUN_WORK + runs * overhead + steps * (overhead + entries / _ENTRIES_PER_STEP)
 
 
 def _errors(measure: Measure, run: SimulatedRun, instance: Instance) -> Floats:

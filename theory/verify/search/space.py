@@ -16,15 +16,15 @@ from theory.verify.search.problems import CONSTANT, NORMAL, TWO_POINTS
 
 Space = dict[str, tuple[Any, ...]]  # the values of each field of `Point` that may vary
 
-GROWTH_STEPS = 400  # of a run that measures an asymptotic growth factor
+_GROWTH_STEPS = (300, 1200)  # of a run that measures an asymptotic growth factor
 _UNITS = (1.0, 2.0**-10, 2.0**-4, 2.0**4, 2.0**10)  # powers of two, which add no rounding error
 _SIZES = (0.0, 0.001, 0.03, 0.3, 1.0, 3.0, 30.0, 1000.0)
 _PATTERNS = ("halves", "alternating", "outlier", "irregular")
 _PARAMETERS: Space = {
-    "H": (1, 2, 4, 8, 16, 32, 128),
+    "H": (1, 2, 4, 8, 16, 32, 128, 512),
     choices.WARMUP_STEPS: (0, 1, 4, 16, 64),
-    "tau": (0, 1, 2, 4, 8, 16, 32),
-    "s": (0, 1, 2, 4, 16, 64),
+    "tau": (0, 1, 2, 4, 8, 16, 32, 128),
+    "s": (0, 1, 2, 4, 8, 16, 64),
     "mom": (0.0, 0.3, 0.6, 0.9, 0.97, 0.99),
     choices.CONSENSUS_STEP: (1.0, 0.6, 0.3, 0.1, 0.03, 0.01, 0.001),
 }
@@ -70,6 +70,32 @@ class Point(NamedTuple):
     density: float = 1.0  # k / d
     shared_masks: bool = False
     speeds: str = ""
+    takes_turns: bool = False  # a step has the gradient of one worker
+
+    # With these, a change of the `lag` takes T and the step size along.
+    in_lags: bool = False  # T counts lags
+    limits_step: bool = False  # to the order of 1 / (L lag)
+
+    @property
+    def lag(self) -> float:
+        """Roughly how many steps a gradient takes to reach all workers."""
+        density = max(self.density, 1 / self.d)
+        mixing = self.H / (min(1.0, self.damping) * self.gc * density)
+        turns = self.n - 1 if self.takes_turns else 0
+        return mixing + turns + self.tau + self.s + self.mom / (1 - self.mom)
+
+    def idle_coordinates(self) -> set[str]:
+        """Return the coordinates whose change alone would give the same instance."""
+        is_idle = {
+            ("condition", "direction", "density", "compressor"): self.d == 1,
+            ("direction",): not self.start,
+            ("width",): self.tail == 1,
+            ("distribution", "shared_noise"): not self.noise,
+            ("pattern",): not self.heterogeneity and self.contrast == 1,
+            ("damping", "s", "speeds", "shared_noise", "shared_masks"): self.n == 1,
+            ("graph",): self.n <= 2,
+        }
+        return {name for names, idle in is_idle.items() if idle for name in names}
 
 
 def space_of(theorem: Theorem, setting: ProofSetting) -> Space:
@@ -77,8 +103,8 @@ def space_of(theorem: Theorem, setting: ProofSetting) -> Space:
     space: Space = {
         "scale": _UNITS,
         "start": _SIZES,
-        "d": (1, 2, 4, 16),
-        "n": (1, 2, 3, 4, 8, 16, 64),
+        "d": (1, 2, 4, 16, 64),
+        "n": (1, 2, 3, 4, 8, 16, 64, 256),
         "T": (1, 2, 3, 4, 8, 16, 32, 64, 128, 512),
     }
     space |= {name: values for name, values in _PARAMETERS.items() if name in setting.parameters}
@@ -93,7 +119,7 @@ def space_of(theorem: Theorem, setting: ProofSetting) -> Space:
     space["L"] = _UNITS
     space["step"] = (1.0, 0.9, 0.7, *(2.0**-power for power in (1, 2, 3, 4, 5, 6, 8, 10, 13)))
     if theorem.measure.quantity == "GROWTH":
-        space["T"] = (GROWTH_STEPS,)
+        space["T"] = _GROWTH_STEPS
     return space | _objectives(theorem.assumes, setting) | _noise(theorem.assumes, setting)
 
 
@@ -144,7 +170,7 @@ def _graphs(assumes: frozenset[Assumption], setting: ProofSetting) -> Space:
     """Return other graphs than the setting's, if a hypothesis describes the graph."""
     fields = setting.trial_fields
     if "m" in setting.parameters or fields.get("topology") in TIME_VARYING:
-        return {"n": (2, 4, 8, 16, 64)}
+        return {"n": (2, 4, 8, 16, 64, 256)}
     if "topology" not in fields:
         return {}
 
@@ -159,7 +185,7 @@ def _graphs(assumes: frozenset[Assumption], setting: ProofSetting) -> Space:
     space: Space = {"graph": (*undirected, "exponential")}
     has_consensus_step = choices.CONSENSUS_STEP in setting.parameters
     if fields.get("gossip") not in COMPRESSED_GOSSIP and not has_consensus_step:
-        space["damping"] = (1.0, 1.9, 1.45, 0.5, 0.1, 0.02)
+        space["damping"] = (1.0, 1.9, 1.45, 0.5, 0.1, 0.03, 0.01, 0.003)
     return space
 
 
@@ -184,10 +210,12 @@ def _compressors(assumes: frozenset[Assumption], setting: ProofSetting) -> Space
 
 
 def _schedules(setting: ProofSetting) -> Space:
+    if setting.trial_fields.get("gossip") == choices.PAIRWISE:
+        return {"takes_turns": (True,)}
     if not {choices.NUM_WORKERS, "s"} & set(setting.parameters):
         return {}
 
-    space: Space = {"s": _PARAMETERS["s"]}
+    space: Space = {"s": _PARAMETERS["s"], "takes_turns": ("s" not in setting.parameters,)}
     if not {"speeds", "gossip"} & set(setting.trial_fields):
         stalest = (choices.STALEST_VIEWS,) if choices.DISTANCE_BOUND in setting.parameters else ()
         space["speeds"] = (choices.EQUAL_SPEEDS, "random", choices.ONE_STRAGGLER, *stalest)
