@@ -15,6 +15,7 @@ from theory.common import choices
 from theory.proof.runs import SimulatedRun
 from theory.proof.setting import FIELD_OF_PARAMETER, ProofSetting
 from theory.statement import INDEPENDENT_NOISE, Assumption
+from theory.testbed.recursions.compressed import RANDOM_COMPRESSORS
 from theory.testbed.recursions.simulate import simulate
 from theory.testbed.trial import Trial
 from theory.theorem import Theorem
@@ -76,7 +77,7 @@ def setting_failures(setting: ProofSetting) -> tuple[str, ...]:
         f"the recursion ignores the setting's {label}: remove it, or add a recursion that has it "
         "to theory.testbed.recursions"
         for name, label in labels.items()
-        if name not in _NOT_ALGORITHM and all(_is_ignored(name, run) for run in runs)
+        if name not in _NOT_ALGORITHM and all(_is_ignored(name, run, setting) for run in runs)
     )
 
 
@@ -98,12 +99,10 @@ def _name_failures(setting: ProofSetting) -> Iterator[str]:
             yield f"the setting's recursion has no parameter {name!r}; choose from {known}"
 
 
-def _is_ignored(name: str, run: SimulatedRun) -> bool:
+def _is_ignored(name: str, run: SimulatedRun, setting: ProofSetting) -> bool:
     """Return whether the field is switched on, but the run is bitwise the same without it."""
     off = 0 if name == "residual_weight" else _DEFAULTS[name]
-    if getattr(run.trial, name) == off:
-        return False
-    if name == "residual_weight" and run.trial.compressor == "identity":  # no residual arises
+    if getattr(run.trial, name) == off or _is_moot(name, run, setting):
         return False
 
     try:
@@ -112,3 +111,20 @@ def _is_ignored(name: str, run: SimulatedRun) -> bool:
     except (ValueError, TypeError, ZeroDivisionError):  # the recursion needs it
         return False
     return np.array_equal(without.query_points, run.trajectory.query_points)
+
+
+def _is_moot(name: str, run: SimulatedRun, setting: ProofSetting) -> bool:
+    """Return whether the algorithm itself is the same with and without the field."""
+    trial = run.trial
+    match name:
+        case "k":  # some compressors have no size
+            return "compressor" in setting.trial_fields
+        case "masks":
+            return (
+                "compressor" in setting.trial_fields and trial.compressor not in RANDOM_COMPRESSORS
+            )
+        case "residual_weight":
+            return trial.compressor == "identity"
+        case "gossip" if trial.gossip == choices.PUSH_SUM:  # the weights may stay 1
+            return np.allclose(run.matrices[0].sum(axis=1), 1)
+    return False

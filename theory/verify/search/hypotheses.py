@@ -102,6 +102,8 @@ def constants_of(instance: Instance) -> dict[str, float]:
     values |= compressor_constants(instance.compressor, instance.k, problem.d)
     values |= _delay_constants(instance)
 
+    if instance.noise == "frozen":  # the gradient depends on it: |g + xi|^2 <= 2 |g|^2 + 2 |xi|^2
+        values |= {name: 2 * values[name] for name in ("G2", "Gmax2") if name in values}
     if instance.moving_rate:
         values[choices.CONSENSUS_STEP] = instance.moving_rate
     if instance.initialization == choices.DISTINCT_STARTS:
@@ -208,6 +210,10 @@ class Conditions:
         if point.limits_step:
             largest = min(largest, 2 * unit / point.lag)
         return point.step * largest
+
+    def hold(self, values: Mapping[str, float]) -> bool:
+        """Return whether the conditions hold, without the tolerance of `Theorem.at`."""
+        return all(self._test(values))
 
     def _admissible(self, steps: Floats, values: Mapping[str, float]) -> Floats:
         verdicts = self._test({**values, **step_constants(steps, values)})

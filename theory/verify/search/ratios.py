@@ -72,13 +72,19 @@ class Experiment:
         instance = replace(instance, seeds=runs if instance.is_random else 1, draws=draws, **fields)
 
         self.work += _work(instance, runs)
-        trajectory = simulate(instance)
+        try:
+            trajectory = simulate(instance)
+        except ValueError as error:  # no recursion has this combination
+            raise Inadmissible(str(error)) from None
         values |= hypotheses.constants_of_run(instance, trajectory, values)
         run = SimulatedRun(
             instance, instance.oracle(), trajectory, np.empty(0), values, slice(None)
         )
         errors = _errors(theorem.measure, run, instance)
+
         try:
+            if not self._conditions.hold(values):
+                raise Inadmissible("no instance meets the conditions")
             bound = theorem.at(**values)
         except (ValueError, TypeError, ArithmeticError) as error:  # TypeError: a complex number
             raise Inadmissible(str(error) or "the bound has no value") from None

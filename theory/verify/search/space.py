@@ -171,7 +171,7 @@ def _graphs(assumes: frozenset[Assumption], setting: ProofSetting) -> Space:
     fields = setting.trial_fields
     if "m" in setting.parameters or fields.get("topology") in TIME_VARYING:
         return {"n": (2, 4, 8, 16, 64, 256)}
-    if "topology" not in fields:
+    if fields.get("topology", "complete") == "complete":
         return {}
 
     undirected = ("complete", "star", "ring", "path")
