@@ -125,6 +125,6 @@ def _is_moot(name: str, run: SimulatedRun, setting: ProofSetting) -> bool:
             )
         case "residual_weight":
             return trial.compressor == "identity"
-        case "gossip" if trial.gossip == choices.PUSH_SUM:  # the weights may stay 1
-            return np.allclose(run.matrices[0].sum(axis=1), 1)
+        case "gossip":  # push-sum with gradients mixes by P, and only the proof uses the weights
+            return trial.gossip == choices.PUSH_SUM
     return False
