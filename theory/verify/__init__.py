@@ -4,6 +4,8 @@ command, report, exposition  the command, all checks of a theorem together, and 
 check, obligations           a derivation against its theorem, and its side conditions
 basis, identities, witness   what a proof rests on, and runs that test its side conditions
 soundness, samplers          the axioms on random instances
+settings, measures           whether a setting does what it says, and the quantity that is bounded
+search                       a counterexample to the statement, without the proof
 suite, stages, slopes        trials, per-step inequalities and measured rates
 error_rate                   how often those statistical tests err
 reductions, tightness        one theorem as a limit of another, and the worst cases

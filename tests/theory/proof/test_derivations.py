@@ -164,7 +164,7 @@ def test_the_catalogue_is_complete():
 @pytest.mark.parametrize("name", sorted(NAMES))
 def test_derived_bound_equals_the_stated_bound(name):
     """`make verify-theory ARGS=--quick` derives all."""
-    report = check(THEOREMS[name], mutants=False)
+    report = check(THEOREMS[name], mutants=False, search=None)
     assert report.ok, report.failures
     assert report.is_derived
     assert report.tuning_ok is not False
@@ -211,7 +211,7 @@ def test_ranges_refer_to_declared_symbols():
     ],
 )
 def test_a_wrong_statement_is_rejected(change, complaint):
-    report = check(replace(THEOREMS["bsp-convex"], **change), mutants=False)
+    report = check(replace(THEOREMS["bsp-convex"], **change), mutants=False, search=None)
     assert report.ok == (complaint is None)
     assert complaint is None or complaint in " ".join(report.failures)
 
@@ -220,9 +220,9 @@ def test_a_wrong_statement_is_rejected(change, complaint):
 def test_cases_must_cover_the_domain_and_resolve_the_symbols():
     theorem = THEOREMS["bsp-sc-const"]
     short, long = theorem.cases
-    assert not check(replace(theorem, cases=(short,)), mutants=False).ok
+    assert not check(replace(theorem, cases=(short,)), mutants=False, search=None).ok
     swapped = replace(long, where=short.where)
-    assert not check(replace(theorem, cases=(short, swapped)), mutants=False).ok
+    assert not check(replace(theorem, cases=(short, swapped)), mutants=False, search=None).ok
 
 
 # --- numbers --------------------------------------------------------------------------------------

@@ -22,7 +22,7 @@ d, after, g, total = map(stacked_vector, ("d", "d'", "g", "d_H"))
 
 def failures(**changes):
     theorem = replace(GOSSIP, tuned=None, reductions=(), **changes)
-    return " ".join(check(theorem, mutants=False).failures)
+    return " ".join(check(theorem, mutants=False, search=None).failures)
 
 
 def gossip_proof(added="d_H", start="s"):

@@ -49,7 +49,7 @@ def test_other_stability_conditions_are_rejected(conditions: tuple[sp.Rel, ...])
     """The condition is necessary and sufficient; at equality a root lies on the unit circle."""
     with pytest.raises(ProofError, match="is not"):
         root_stability(Proof(Domain(conditions)))
-    assert not check(replace(THEOREMS[NAME], conditions=conditions), mutants=False).ok
+    assert not check(replace(THEOREMS[NAME], conditions=conditions), mutants=False, search=None).ok
 
 
 def test_root_that_may_reenter_the_unit_circle_is_rejected(monkeypatch: pytest.MonkeyPatch) -> None:

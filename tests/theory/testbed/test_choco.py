@@ -92,4 +92,6 @@ def test_bound_with_a_wrong_delta_is_not_derived():
     """Negative control: delta is halved, or the compression error is ignored."""
     delta = symbol("delta")
     for bound in (CHOCO.bound.subs(delta, delta / 2), CHOCO.bound.subs(delta, 1)):
-        assert not check(replace(CHOCO, bound=bound, reductions=()), mutants=False).is_derived
+        assert not check(
+            replace(CHOCO, bound=bound, reductions=()), mutants=False, search=None
+        ).is_derived

@@ -98,7 +98,7 @@ def test_d2_diverges_where_its_condition_is_violated(topology: str, n: int, grow
 def test_other_stability_conditions_are_rejected(conditions: tuple[sp.Rel, ...]) -> None:
     """Weaker conditions are not sufficient, and stronger ones are not necessary."""
     other = replace(THEOREMS["d2-stability"], conditions=conditions, reductions=())
-    assert not check(other, mutants=False).ok
+    assert not check(other, mutants=False, search=None).ok
 
 
 def test_proof_requires_the_stability_criterion(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -116,4 +116,4 @@ def test_bounds_need_the_heterogeneity_term() -> None:
     for name in ("d2", "gradient-tracking", "local-gd-bias", "gossip-gd-bias"):
         theorem = THEOREMS[name]
         wrong = replace(theorem, bound=theorem.bound.subs(symbol("zs"), 0), reductions=())
-        assert not check(wrong, mutants=False).is_derived
+        assert not check(wrong, mutants=False, search=None).is_derived

@@ -26,7 +26,7 @@ def failures_in(name, **fields):
     theorem = THEOREMS[name]
     setting = theorem.setting.extended(**fields)
     own = replace(theorem, statement="Mine.", setting=setting, tuned=None, reductions=())
-    return " ".join(check(own, mutants=False).failures)
+    return " ".join(check(own, mutants=False, search=None).failures)
 
 
 def test_every_shipped_axiom_declares_its_settings():
@@ -51,7 +51,8 @@ def test_one_worker_stands_for_the_mean_only_on_identical_objectives():
         ({"noise": "shared"}, "independent is not declared"),
         ({"noise": "frozen"}, "martingale_orthogonal is not declared"),
         ({"initialization": "apart"}, "martingale_orthogonal is not declared"),
-        ({"gossip": "new"}, "no axiom is declared"),
+        ({"gossip": "new"}, "unknown gossip 'new'"),
+        ({"staleness": 2, "noise": "frozen"}, "no axiom is declared"),
         ({"staleness": 2}, "IDENTICAL_OBJECTIVES"),
     ],
 )

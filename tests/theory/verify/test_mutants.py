@@ -19,7 +19,7 @@ SHORT = "bsp-nonconvex", "clipped-gd", "d2-stability", "delay-stability", "gossi
 def test_all_mutants_are_detected(name):
     """Short proofs; `make verify-theory` tries the mutants of all theorems."""
     theorem = THEOREMS[name]
-    report = check(theorem)
+    report = check(theorem, search=None)
     assert report.ok, report.failures
     assert report.num_detected == report.num_mutants > 10
     assert all(reason for _, reason in report.equivalent_mutants)
@@ -52,12 +52,16 @@ def test_equivalent_mutants_must_be_declared_and_must_survive():
         return theorem.derive(proof)
 
     unused = {f"square#1.square {kind}": "not used" for kind in ("dropped", "negated")}
-    undeclared = check(replace(theorem, derive=with_unused_axiom))
+    undeclared = check(replace(theorem, derive=with_unused_axiom), search=None)
     assert {f"mutant not detected: {name}" for name in unused} == set(undeclared.failures)
-    declared = check(replace(theorem, derive=with_unused_axiom, equivalent_mutants=unused))
+    declared = check(
+        replace(theorem, derive=with_unused_axiom, equivalent_mutants=unused), search=None
+    )
     assert declared.ok
     assert declared.num_detected == declared.num_mutants
-    stale = check(replace(theorem, equivalent_mutants={"unroll#1.start doubled": "no reason"}))
+    stale = check(
+        replace(theorem, equivalent_mutants={"unroll#1.start doubled": "no reason"}), search=None
+    )
     assert any("listed as equivalent but detected" in problem for problem in stale.failures)
 
 

@@ -1,6 +1,7 @@
 """The progress lines of `verify` keep a name as text, and say when a bound is vacuous."""
 
 from dataclasses import replace
+from functools import partial
 from io import StringIO
 
 from rich.console import Console
@@ -17,6 +18,15 @@ def test_a_line_has_the_name_as_text_and_the_verdict():
 
     assert "[red] gossip:ring: holds" in out.getvalue()
     assert "slow: vacuous" in out.getvalue()
+
+
+def test_of_many_tasks_only_a_failure_has_its_own_line():
+    out = StringIO()
+    tasks = {f"task {index}": list for index in range(50)}
+    run_tasks(Console(file=out), tasks | {"broken": partial(list, ["why"])})
+
+    assert "broken: FAILS" in out.getvalue()
+    assert len(out.getvalue().splitlines()) <= 7
 
 
 def test_the_bound_of_a_short_trial_is_vacuous():

@@ -49,7 +49,7 @@ def problems(name, derive=None, **changes):
             assumes=frozenset(proof.assumptions_used),
             perturbation=proof.perturbation,
         )
-    return " ".join(check(theorem, mutants=False).failures)
+    return " ".join(check(theorem, mutants=False, search=None).failures)
 
 
 def descend(proof, step=-gam * (g + xi), start=Delta):
@@ -239,7 +239,7 @@ def test_a_server_with_one_objective_must_assume_it(name):
     theorem = replace(
         THEOREMS[name], assumes=THEOREMS[name].assumes - {Assumption.IDENTICAL_OBJECTIVES}
     )
-    assert "IDENTICAL_OBJECTIVES" in " ".join(check(theorem, mutants=False).failures)
+    assert "IDENTICAL_OBJECTIVES" in " ".join(check(theorem, mutants=False, search=None).failures)
 
 
 def test_statement_must_match_the_proof():
@@ -263,7 +263,7 @@ def test_stability_needs_its_condition(name, axiom):
 def test_false_tuned_value_is_rejected():
     step, value = BSP.tuned.step, BSP.tuned.value / 10
     tuned = replace(BSP.tuned, value=value, compute=lambda theorem: (step, value))
-    (problem,) = check(replace(BSP, tuned=tuned), mutants=False).failures
+    (problem,) = check(replace(BSP, tuned=tuned), mutants=False, search=None).failures
     assert "exceeds the value" in problem
 
 

@@ -38,7 +38,7 @@ FALSE_STATEMENTS = {
 
 
 def is_proved(theorem):
-    return check(theorem, mutants=False).ok
+    return check(theorem, mutants=False, search=None).ok
 
 
 @pytest.mark.parametrize("name", FALSE_STATEMENTS)

@@ -13,10 +13,11 @@ import numpy as np
 from theory.common.statistics import nonnegative_mean_limit
 from theory.proof.setting import ProofSetting
 from theory.statement import Assumption
+from theory.symbols import L, gam, mu
 from theory.theorem import Theorem
 from theory.verify.search.instances import Inadmissible
 from theory.verify.search.ratios import Experiment
-from theory.verify.search.regions import regions_of
+from theory.verify.search.regions import regions_of, stability_tests
 from theory.verify.search.space import Point, Space, space_of
 from theory.verify.search.wording import describe
 from theory.verify.settings import setting_failures, setting_to_run
@@ -27,6 +28,7 @@ _TOLERANCE = 1e-6  # relative, for rounding where a bound is attained
 # In the units of `Experiment.work`: the work of a climb, and of its largest instance.
 _BRIEF = (1_100, 500)
 _THOROUGH = (7_000, 2_500)
+_STABILITY_WORK = 1_400  # of the largest instance that tests a limit on the step size
 _JUMP_PROBABILITY = 0.15  # that a move goes beyond the neighbours
 _BATCH = 64  # the first runs of a verdict
 _MAX_BATCH = 512  # they double up to this, which limits the memory
@@ -87,6 +89,7 @@ class _Search:
 
     def run(self, passes: list[tuple[int, int]]) -> SearchResult:
         """In each pass, climb in each region, and then from one of them in the whole space."""
+        self._test_stability()
         regions = list(regions_of(self._space))
         for work, max_work in passes:
             self._experiment.max_work = max_work
@@ -101,6 +104,18 @@ class _Search:
             return SearchResult(untested=self._obstacles.most_common(1)[0][0])
         admissible = sum(estimate > -inf for estimate in self._estimates.values())
         return SearchResult(self._best.ratio, self._best.instance, admissible)
+
+    def _test_stability(self) -> None:
+        """If the step size's limit depends on the algorithm, try it at extreme parameters."""
+        limits = [condition for condition in self._theorem.conditions if condition.has(gam)]
+        if all(limit.free_symbols <= {gam, L, mu} for limit in limits):
+            return
+
+        self._experiment.max_work = _STABILITY_WORK
+        for points in stability_tests(self._space):
+            for point in points:
+                if self._estimate(point) > -inf:
+                    break
 
     def _climb(self, region: Space, first: list[Point], work: float) -> Point:
         """Return the best point that is reached from the best of `first`."""

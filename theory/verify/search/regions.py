@@ -42,6 +42,7 @@ _SHAPES: tuple[dict[str, Any], ...] = (
 # The number of workers matters through the other mechanisms, so its regions begin with these.
 _MODERATE = {"H": 4, "tau": 2, "s": 1, "damping": 0.5}
 _FIRST_T = 4  # enough for noise and differences to cause an error
+_UNSTABLE_LAGS = 8  # enough for an unstable run to outgrow its start
 
 
 class Region(NamedTuple):
@@ -66,6 +67,19 @@ def regions_of(space: Space) -> Iterator[Region]:
         for extreme in (*_EXTREMES, *special.get(source, ())):
             if extreme.keys() <= space.keys():
                 yield _region(alone, extreme)
+
+
+def stability_tests(space: Space) -> Iterator[list[Point]]:
+    """Yield long runs at the largest step size for each mechanism, the most extreme one first.
+
+    A limit on the step size with a wrong power of a parameter fails only at its large values.
+    """
+    for extreme in _EXTREMES:
+        if extreme.keys() <= space.keys():
+            plain = _region(space | {"start": (1.0,)}, extreme).first[0]
+            plain = plain._replace(T=_UNSTABLE_LAGS) if plain.in_lags else plain
+            *_, name = extreme
+            yield [plain._replace(**{name: value}) for value in reversed(extreme[name])]
 
 
 def _region(space: Space, extreme: Space) -> Region:
