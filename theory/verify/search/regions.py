@@ -28,12 +28,15 @@ _NOISE_FLOOR: Space = {"n": (64, 256), "step": (1 / 16, 1 / 32, 1 / 64), "T": (3
 _NEGATIVE_EIGENVALUE: Space = {"damping": (1.45, 1.9), "step": (1 / 16, 1 / 4, 1.0)}
 
 # Changes to a region's first point, which is a quadratic in one dimension. Models that drift apart
-# cause no error on that.
+# cause no error on that. A change applies where the region has all of its values.
 _SHAPES: tuple[dict[str, Any], ...] = (
+    {"step": 0.5, "T": 1},
     {"asymmetry": 0.3},
     {"tail": 0.0, "width": 0.25},
-    {"contrast": 0.3},
-    {"contrast": -0.4, "tail": 0.0, "width": 0.5, "step": 0.5},
+    {"noise": 0.0, "contrast": 0.3, "step": 0.5},
+    {"noise": 0.0, "contrast": 0.01, "tail": 0.0, "width": 0.5, "step": 0.5},
+    {"noise": 1.0, "n": 64, "asymmetry": 0.3, "T": 2},
+    {"heterogeneity": 1.0, "n": 4, "pattern": "outlier", "step": 1 / 16, "T": 16},
     {"start": 1.0, "tail": -1.0, "width": 0.5},
     {"start": 1.0, "step": 1 / 256},
     {"start": 1.0, "d": 2, "condition": 10.0},
@@ -100,9 +103,10 @@ def _region(space: Space, extreme: Space) -> Region:
     if extreme.keys() == {"n"}:
         point = point._replace(**{name: x for name, x in _MODERATE.items() if name in space})
 
+    allowed = {name: (value,) for name, value in point._asdict().items()} | space
     shapes = [
         point._replace(**{name: value for name, value in shape.items() if name not in extreme})
         for shape in _SHAPES
-        if all(name in extreme or value in space.get(name, ()) for name, value in shape.items())
+        if all(name in extreme or value in allowed[name] for name, value in shape.items())
     ]
     return Region(space, [plain, *shapes], {name: values[-1] for name, values in extreme.items()})
