@@ -76,7 +76,7 @@ class SimulatedRun:
     trajectory: Trajectory
     draws: Array
     values: Mapping[str, float]
-    seed_index: int | slice = 0  # with a slice, the models have a leading axis of seeds
+    seed_index: int = 0
 
     def _recorded(self, name: str, default: Array | None = None) -> Array:
         by_seed = getattr(self.trajectory, name)

@@ -7,6 +7,7 @@ without it, a run must differ.
 from collections.abc import Iterator
 from dataclasses import fields, replace
 from functools import lru_cache
+from typing import Any
 
 import numpy as np
 
@@ -101,7 +102,7 @@ def _name_failures(setting: ProofSetting) -> Iterator[str]:
 
 def _is_ignored(name: str, run: SimulatedRun, setting: ProofSetting) -> bool:
     """Return whether the field is switched on, but the run is bitwise the same without it."""
-    off = 0 if name == "residual_weight" else _DEFAULTS[name]
+    off: Any = 0 if name == "residual_weight" else _DEFAULTS[name]
     if getattr(run.trial, name) == off or _is_moot(name, run, setting):
         return False
 

@@ -123,10 +123,7 @@ def _graph_constants(topology: str, gossip: str, n: int) -> dict[str, float]:
     found = {}
     if gossip in graph_constants.COMPRESSED_GOSSIP:
         topology, found[choices.CONSENSUS_STEP] = graph_constants.graph_and_consensus_step(topology)
-    try:
-        w = graph_constants.push_sum_matrix(topology, n)
-    except ValueError as error:  # n workers cannot form the graph
-        raise Inadmissible(str(error)) from None
+    w = graph_constants.push_sum_matrix(topology, n)
     if w.min() < 0:
         raise Inadmissible("W has a negative entry")
 

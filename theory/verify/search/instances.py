@@ -16,6 +16,7 @@ from theory.statement import Assumption
 from theory.testbed import Floats, LeastSquares, Problem
 from theory.testbed.compressor_constants import error_constants
 from theory.testbed.draws import Draws
+from theory.testbed.graph_constants import COMPRESSED_GOSSIP
 from theory.testbed.recursions.compressed import RANDOM_COMPRESSORS
 from theory.testbed.trial import Trial
 from theory.theorem import Theorem
@@ -134,7 +135,7 @@ def _algorithm(point: Point, setting: ProofSetting) -> dict[str, Any]:
     chosen = dict(setting.trial_fields)
     if point.graph:
         _, separator, damping = chosen["topology"].partition(",gamma=")
-        keeps_damping = chosen.get("gossip") in ("choco", "dcd")  # it is their consensus step
+        keeps_damping = chosen.get("gossip") in COMPRESSED_GOSSIP  # it is their consensus step
         chosen["topology"] = point.graph + (separator + damping) * keeps_damping
     if point.damping != 1:
         chosen["topology"] += f",gamma={point.damping}"

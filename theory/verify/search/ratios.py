@@ -7,7 +7,7 @@ from typing import Any
 import numpy as np
 
 from theory.common import choices
-from theory.proof.runs import SimulatedRun, sq_norm
+from theory.proof.runs import Array, SimulatedRun, sq_norm
 from theory.proof.setting import ProofSetting
 from theory.statement import Measure
 from theory.testbed import Floats
@@ -25,6 +25,8 @@ _TRANSIENT = 1e5  # the factor by which a run may exceed its asymptotic growth
 _SETUP_WORK = 8  # to build an instance
 _RUN_WORK = 20  # to start its runs and evaluate the bound
 _ENTRIES_PER_STEP = 400  # of the arrays, which take as long as the overhead of one step
+_MATRIX_ENTRIES_PER_STEP = 20  # of W, whose constants take singular values
+_WEIGHTS_PER_ENTRY = 8  # they are only multiplied, once
 _ESTIMATE_RUNS = 8  # of a random instance, to compare it with others
 
 
@@ -42,6 +44,14 @@ class Sides:
         """Return error / bound. Any error exceeds a negative bound."""
         allowed = self.bound + self.rounding
         return error / allowed if allowed > 0 else inf
+
+
+class _AllRuns(SimulatedRun):
+    """The models of all runs, with a leading axis for the run."""
+
+    def _recorded(self, name: str, default: Array | None = None) -> Array:
+        by_run = getattr(self.trajectory, name)
+        return np.asarray(default if by_run is None else by_run)
 
 
 class Experiment:
@@ -63,8 +73,12 @@ class Experiment:
         if _work(instance, _ESTIMATE_RUNS) > self.max_work:
             raise Inadmissible("its runs are too long")
 
+        try:
+            values = hypotheses.constants_of(instance)
+        except ValueError as error:  # such as a graph that n workers cannot form
+            raise Inadmissible(str(error)) from None
+
         # The run gives the final Fd.
-        values = hypotheses.constants_of(instance)
         provisional = {choices.DISTANCE_BOUND: inf} if instance.sqrt_schedule else {}
         hypotheses.require_hypotheses(theorem, instance, values | provisional)
         draws = FreshDraws(int(self._rng.integers(2**62)), rng=self._rng, models=instance.models)
@@ -77,9 +91,7 @@ class Experiment:
         except ValueError as error:  # no recursion has this combination
             raise Inadmissible(str(error)) from None
         values |= hypotheses.constants_of_run(instance, trajectory, values)
-        run = SimulatedRun(
-            instance, instance.oracle(), trajectory, np.empty(0), values, slice(None)
-        )
+        run = _AllRuns(instance, instance.oracle(), trajectory, np.empty(0), values)
         errors = _errors(theorem.measure, run, instance)
 
         try:
@@ -115,15 +127,21 @@ class Experiment:
 
 def _work(instance: Instance, runs: int) -> float:
     runs = runs if instance.is_random else 1
-    steps = instance.T * (1 if instance.ssp_staleness is None else 2 * instance.n)
     entries = runs * instance.objectives * instance.objective.d
+    steps = instance.T
+    if instance.ssp_staleness is not None:  # each worker reads and pushes by itself
+        steps *= 2 * instance.n
     if instance.gossip == choices.STALE_GOSSIP:  # each step has a weight for every gradient
-        entries += instance.n * instance.T // 8
-    if instance.topology != "complete":  # the constants of a large matrix
-        steps += instance.n**2 // 20
+        entries += instance.n * instance.T // _WEIGHTS_PER_ENTRY
+    if instance.topology != "complete":
+        steps += instance.n**2 // _MATRIX_ENTRIES_PER_STEP
 
-    is_plain = instance.compressor == "identity" and instance.staleness is None
-    overhead = 4 if instance.gossip == choices.PAIRWISE else 1 if is_plain else 2
+    # The cost of a step's NumPy calls, relative to plain SGD.
+    overhead = 1
+    if instance.gossip == choices.PAIRWISE:
+        overhead = 4
+    elif instance.compressor != "identity" or instance.staleness is not None:
+        overhead = 2
     return _RUN_WORK + runs * overhead + steps * (overhead + entries / _ENTRIES_PER_STEP)
 
 

@@ -43,7 +43,7 @@ _SHAPES: tuple[dict[str, Any], ...] = (
     {"density": 0.0, "d": 4, "pattern": "irregular", "n": 3},
 )
 # The number of workers matters through the other mechanisms, so its regions begin with these.
-_MODERATE = {"H": 4, "tau": 2, "s": 1, "damping": 0.5}
+_MODERATE: dict[str, Any] = {"H": 4, "tau": 2, "s": 1, "damping": 0.5}
 _FIRST_T = 4  # enough for noise and differences to cause an error
 _UNSTABLE_LAGS = 8  # enough for an unstable run to outgrow its start
 
