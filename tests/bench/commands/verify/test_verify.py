@@ -337,6 +337,15 @@ def test_an_entry_lists_its_failures(on_paper, run, control, problems):
     assert ("FAILS" in console.export_text()) is bool(problems)
 
 
+def test_the_table_shows_the_ratios_of_the_bound_and_not_of_a_lemma(capsys):
+    on_paper = theory()
+    on_paper["symbolic"]["search"] = {"ratio": 0.67}
+    on_paper["runs"][0]["stages"].append({"name": "bound", "low": 0.03, "limit": 1.0})
+    Console(width=110).print(table([TheoremRow("bsp-nonconvex", on_paper, [tried(RUN, 0.97)])]))
+
+    assert capsys.readouterr().out.splitlines()[-1].split()[3:5] == ["0.67", "0.03"]
+
+
 def test_the_report_is_written_and_a_theorem_without_runs_fails(tmp_path):
     console = Console(width=110, file=open("/dev/null", "w"))
     assert report(console, tmp_path, {"ranks": 8}, [theory()], [tried(RUN, 0.9)]) == 1
