@@ -13,6 +13,8 @@ _lambdify = lru_cache(maxsize=1024)(partial(sp.lambdify, docstring_limit=0))
 
 def with_tolerance(condition: sp.Rel) -> sp.Rel:
     """Allow rounding on weak inequalities: gam = 1/L must pass gam L <= 1."""
+    if not isinstance(condition, sp.Rel):  # such as gam > 0, which SymPy knows to be true
+        return condition
     left = condition.lhs
     right = condition.rhs
     slack = sp.Float(1e-12) * (1 + sp.Abs(left) + sp.Abs(right))

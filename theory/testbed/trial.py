@@ -47,7 +47,7 @@ _CHOICES = {
     ),
 }
 # The defaults in words, which mean the same.
-_SYNONYMS = {"masks": "independent", "noise": "independent"}
+SYNONYMS = {"masks": ("independent",), "noise": ("independent", "gaussian", "normal")}
 
 
 @dataclass(frozen=True)
@@ -130,7 +130,7 @@ class Trial:
         """Describe the first option whose value no recursion knows; empty if there is none."""
         for name, known in _CHOICES.items():
             value = getattr(self, name)
-            if value not in known and value != _SYNONYMS.get(name, known[0]):
+            if value not in (*known, *SYNONYMS.get(name, ())):
                 return f"unknown {name} {value!r}; choose from {', '.join(known)}"
         return ""
 

@@ -12,13 +12,15 @@ from typing import Any
 import numpy as np
 
 from theory import catalogue
+from theory._compat import current_statement
 from theory.common import choices
 from theory.proof.runs import SimulatedRun
 from theory.proof.setting import FIELD_OF_PARAMETER, ProofSetting
 from theory.statement import INDEPENDENT_NOISE, Assumption
+from theory.symbols import LOCALS
 from theory.testbed.recursions.compressed import RANDOM_COMPRESSORS
 from theory.testbed.recursions.simulate import simulate
-from theory.testbed.trial import Trial
+from theory.testbed.trial import SYNONYMS, Trial
 from theory.theorem import Theorem
 from theory.verify.witness import generic_runs
 
@@ -27,14 +29,14 @@ _CHOSEN_BY_RUNS = {"theorem", "n", "T", "lr", "seeds", "control"}
 _DEFAULTS = {x.name: x.default for x in fields(Trial) if x.name not in _CHOSEN_BY_RUNS}
 _NOT_ALGORITHM = {"problem", "options", "draws", "as_implemented"}
 
-# Parameters that set no field. Some describe any run, and the others need one of these fields.
-_OF_ANY_RUN = {"sigma2", "n", "gam", "T", "d", "L", "mu", "Delta", "R2", "zeta2", "zs", "G2"}
+# Parameters that set no field. Some need one of these fields, and the others describe any run.
 _DESCRIBED_FIELDS = {
     choices.CONSENSUS_STEP: {"topology", "moving_rate"},
     "delta": {"compressor"},
     **{name: {"topology"} for name in ("m", "lam", "nu", choices.LAPLACIAN_NORM)},
     **{name: {"staleness", "delay"} for name in ("taumax", "tauavg", "tauC")},
 }
+_OF_ANY_RUN = {*LOCALS} - {*FIELD_OF_PARAMETER, *_DESCRIBED_FIELDS}
 
 
 def setting_of(theorem: Theorem) -> ProofSetting | None:
@@ -43,6 +45,7 @@ def setting_of(theorem: Theorem) -> ProofSetting | None:
         return theorem.setting
 
     # Prefer a theorem that also has the same name, and then one with the same derivation.
+    theorem = replace(theorem, statement=current_statement(theorem.statement))
     alike = [known for known in catalogue.THEOREMS.values() if known.statement == theorem.statement]
     for field in ("name", "derive", "statement"):
         for known in alike:
@@ -126,6 +129,14 @@ def _is_moot(name: str, run: SimulatedRun, setting: ProofSetting) -> bool:
             )
         case "residual_weight":
             return trial.compressor == "identity"
+        case "noise":  # the default, in other words
+            return trial.noise in SYNONYMS[name]
+        case "warmup":  # it averages after every step
+            return trial.H == 1 and trial.topology == "complete"
+        case "speeds":  # of workers that wait for each other
+            return trial.speeds == choices.EQUAL_SPEEDS and trial.staleness is None
+        case "gossip" if trial.gossip == choices.MIX_THEN_STEP:  # there is no step to reorder
+            return trial.initialization == choices.DISTINCT_STARTS
         case "gossip":  # push-sum with gradients mixes by P, and only the proof uses the weights
             return trial.gossip == choices.PUSH_SUM
     return False

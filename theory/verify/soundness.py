@@ -17,6 +17,7 @@ from collections.abc import Iterator
 import sympy as sp
 
 from theory import catalogue
+from theory._compat import current_statement
 from theory.common.algebra import are_equal
 from theory.proof.axioms import AXIOMS
 from theory.proof.derivation import Proof
@@ -62,7 +63,8 @@ def soundness_failures(theorem: Theorem, proof: Proof, bound: sp.Expr) -> list[s
         return [*failures, why]
     if invalid := setting_failures(setting):
         return [*failures, *invalid]
-    stated = [x.setting for x in catalogue.THEOREMS.values() if x.statement == theorem.statement]
+    statement = current_statement(theorem.statement)
+    stated = [x.setting for x in catalogue.THEOREMS.values() if x.statement == statement]
     if stated and not any(x and x.recursion == setting.recursion for x in stated):
         failures.append("the setting's recursion is not the one that the statement describes")
     if any(map(depends_on_step, (bound, *proof.domain.conditions))):
@@ -102,7 +104,7 @@ def _failures_on_run(
     run = ev.run
     scopes, measure = MEASURES[theorem.measure]
     if not _is_derived(ev, measure(run), bound, scopes):
-        yield f"no step derives the returned bound for {theorem.measure.value}"
+        yield f"no step derives the returned bound for {theorem.measure_text}"
     if proof.perturbation is not None:
         # With plain error feedback y - v is the mean residual, so the residuals bound it too.
         offset = run.query - run.virtual

@@ -11,7 +11,7 @@ from theory.catalogue.shared.tuning import counterexample, nonconvex_tuning
 from theory.common.statistics import nonnegative_mean_limit
 from theory.proof.axioms import AXIOMS
 from theory.statement import Assumption, Status
-from theory.symbols import G2, H, L, gam, lam, n, omega, rho, sigma2, tau, zeta2
+from theory.symbols import G2, Delta, H, L, T, gam, lam, n, omega, rho, sigma2, tau, zeta2
 from theory.verify.check import check
 from theory.verify.command import untested_lines
 from theory.verify.report import verify
@@ -132,3 +132,24 @@ def test_the_confidence_limit_allows_for_an_outcome_that_was_not_drawn():
     # These samples have the probability 1e-9 if each is 1 with this probability, and else 0.
     least_mean = 1e-9 ** (1 / 100)
     assert 0.95 * least_mean < nonnegative_mean_limit(np.ones(100), level=1e-9) <= least_mean
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "condition",
+    [
+        gam > 0,
+        sp.Eq(gam, sp.Min(1 / L, sp.sqrt(Delta / (L * sigma2 * T)))),
+        sp.Eq((1 - gam * L) ** T, gam * L),
+    ],
+    ids=["always true", "step of zero", "no closed form"],
+)
+def test_a_further_condition_leaves_a_true_theorem_standing(condition):
+    assert not is_refuted(BSP, conditions=(*BSP.conditions, condition))
+
+
+def test_a_bound_with_a_sum_evaluates_to_the_number_that_the_search_uses():
+    values = {symbol.name: 0.01 for symbol in LOCAL.formula.free_symbols}
+    values |= {"T": 8, "H": 4, "n": 2, "L": 1}
+    assert float(LOCAL.formula.subs(values)) == pytest.approx(LOCAL.at(**values))
+    assert LOCAL.formula.evalf().free_symbols == LOCAL.formula.free_symbols

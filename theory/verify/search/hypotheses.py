@@ -188,7 +188,10 @@ class Conditions:
         conditions = [theorem.expand(sp.sympify(condition)) for condition in theorem.conditions]
         self._test = CompiledExpression(theorem.name, sp.Tuple(*map(_with_margin, conditions)))
         equations = [c for c in conditions if isinstance(c, sp.Eq) and c.has(symbols.gam)]
-        solutions = sp.solve(equations[0], symbols.gam) if equations else []
+        try:
+            solutions = sp.solve(equations[0], symbols.gam) if equations else []
+        except NotImplementedError:  # the step sizes are then tried, as for an inequality
+            solutions = []
         self._prescribed = [CompiledExpression(theorem.name, step) for step in solutions]
 
     def step_size(self, instance: Instance, values: Mapping[str, float], point: Point) -> float:

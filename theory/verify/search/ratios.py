@@ -110,8 +110,10 @@ class Experiment:
         """Return the trial's fields for the step size, and add its symbols to `values`."""
         try:
             step = self._conditions.step_size(instance, values, point)
-        except (ValueError, ArithmeticError) as error:
+        except (ValueError, TypeError, ArithmeticError) as error:  # TypeError: a complex number
             raise Inadmissible(str(error)) from None
+        if not 0 < step < inf:
+            raise Inadmissible("the prescribed step size is not positive and finite")
         constants = hypotheses.step_constants(step, values)
 
         if instance.sqrt_schedule is not None:
