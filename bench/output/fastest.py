@@ -17,9 +17,11 @@ MARKS = {"wins": "*", "ties": "="}
 
 def legend(records: Sequence[SpeedupRecord]) -> str:
     """Explain the marks that the table has."""
-    sentences = ["lr: step size; * wins; = ties."]
+    sentences = ["lr: step size; * wins; = is not clearly beaten."]
     if any(record.verdict for record in records):
         sentences.append(f"HOLDS: a round's time is within {ROUND_TOLERANCE:.0%} of its formula.")
+    else:
+        sentences.append("No row has a formula to check.")
     if any(record.at_grid_edge for record in records):
         sentences.append("! marks an edge of the grid: a better step size may lie outside.")
     if any(record.speedup is None for record in records):

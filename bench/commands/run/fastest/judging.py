@@ -48,7 +48,7 @@ def judge_cluster(
         trial = result.trial
         speedups = best[BASELINE].times(cluster) / result.times(cluster)
         speedup = float(np.exp(np.log(speedups).mean()))
-        grid = trial.step_sizes
+        grid = trial.setting.grid if method == BASELINE else trial.step_sizes
         is_at_edge = len(grid) > 1 and trial.step_size in (grid[0], grid[-1])
 
         measured = result.round_times.get(cluster) if method.ranks > 1 else None

@@ -1,11 +1,13 @@
 """The setting that `--only fastest` asks for, and the caption of a setting. For rank 0."""
 
+import warnings
 from dataclasses import replace
 from math import isclose
 
 import numpy as np
 
 from bench.commands.run.curves.terminal import SHARDING_DESCRIPTIONS
+from bench.commands.run.fastest.runs import round_time
 from bench.commands.run.fastest.setting import (
     BASELINE,
     COSTLY_MESSAGES,
@@ -25,6 +27,8 @@ from bench.commands.run.fastest.setting import (
 from bench.harness.variants import AUTO_TOPK, group_notices, step_size_grid
 from bench.inputs.dataset import Dataset
 from bench.options import Options
+from bench.output.numbers import count
+from mpiddl.architecture.shared import Shared
 from mpiddl.errors import ConfigurationError
 
 LOSS_ROUNDING = 1e-5  # relative; a loss in float32 may sum its terms in another order
@@ -86,8 +90,15 @@ def _require_comparable(trial: Trial) -> None:
         raise ConfigurationError(
             f"{spec.name} leaves no worker among the {RANKS} simulated ranks: use fewer servers"
         )
+    if isinstance(spec.parsed.architecture, Shared):
+        raise ConfigurationError(
+            f"{spec.name} needs all ranks on one host, but each has its own here: use allreduce"
+        )
     run = trial.run_on(NOTHING_SLOW)
     run.check(run.ranks)
+    if trial.method.spec.name not in METHODS:  # some variants are refused only once they run
+        with warnings.catch_warnings(action="ignore"):  # training gives these again
+            round_time(trial, NOTHING_SLOW, rounds=1)
 
     # At the start, which is often zero, different data may well have the same loss.
     baseline = trial.setting.problem(RANKS, trial.seed)
@@ -104,7 +115,7 @@ def describe(setting: Setting) -> str:
     name = setting.source if isinstance(setting.source, str) else setting.source.name
     title = (
         f"{name} on {RANKS} simulated ranks: speed-up to the loss of synchronous SGD after "
-        f"{setting.steps} steps"
+        f"{count(setting.steps, 'step')}"
     )
 
     facts = [np.dtype(setting.problem(RANKS, seed=0).dtype).name]

@@ -178,6 +178,8 @@ def test_the_options_of_the_lesson_reach_the_setting_and_its_caption():
         ("--problem iso --sharding iid", "leave out --sharding"),
         ("--variant 'asp / ps:servers=16'", "use fewer servers"),
         ("--variant 'bsp / allreduce / topk:free'", "use a number"),
+        ("--variant 'bsp / shared'", "on one host"),
+        ("--variant 'bsp / allreduce:native'", "native"),
         ("--problem iso --grid 1e9 --steps 2", "does not lower the loss"),
     ],
 )
