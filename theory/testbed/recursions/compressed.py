@@ -85,7 +85,8 @@ def compress(name: str, k: int, p: Floats, u: Floats | None = None) -> Floats:
         return random_k(p, k, top_k_mask(u, k))
     if name not in _TOP_K:
         raise ValueError(f"unknown compressor {name!r}")
-    return _TOP_K[name] * np.where(top_k_mask(p, k), p, 0.0)
+    largest = np.where(top_k_mask(p, k), p, 0.0)
+    return largest if name == "topk" else _TOP_K[name] * largest
 
 
 def compressor_draws(trial: Trial, d: int) -> Floats:

@@ -83,7 +83,7 @@ def run_compressed_gossip(trial: Trial, oracle: Problem, x: Floats, xi: NDArray[
         e = e if trial.gossip == "choco" else m * 0
         if not only_averages:
             g[:, t] = oracle.stochastic_grads(x, xi[:, t])
-        m = trial.momentum * m + g[:, t]
+        m = trial.momentum * m + g[:, t] if trial.momentum else g[:, t]
         x = x - step_sizes[t] * m
 
         # The exchange; `mixing` is consensus_step (W - I).
@@ -100,8 +100,8 @@ def run_compressed_gossip(trial: Trial, oracle: Problem, x: Floats, xi: NDArray[
             x_prev = x
 
         errors[:, t] = e
-        pending = step_sizes[t] * trial.momentum / (1 - trial.momentum) * m
-        virtual[:, t + 1] = (x - pending).mean(axis=1)
+        pending = step_sizes[t] * trial.momentum / (1 - trial.momentum)
+        virtual[:, t + 1] = (x - pending * m if pending else x).mean(axis=1)
 
     if trial.gossip == "dcd":
         decompressed = g + errors / step_sizes[:, None, None]

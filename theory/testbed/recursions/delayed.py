@@ -110,10 +110,11 @@ def _coordinate_moments(
     delay_error2 = np.empty(read.size)
     squares[0] = x0**2
 
-    for t, (r, gam) in enumerate(zip(read.tolist(), step_sizes, strict=True)):
+    for t, (r, gam) in enumerate(zip(read.tolist(), step_sizes.tolist(), strict=True)):
         k_now = k[t]
         k_read = k[r]
-        delay_error2[t] = (m[t] - m[r]) ** 2 + variance * float(np.sum((k_now - k_read)[:t] ** 2))
+        missed = k_now[:t] - k_read[:t]
+        delay_error2[t] = (m[t] - m[r]) ** 2 + variance * float(missed @ missed)
 
         # The recursions of m and K; the rows in k include the factor gam.
         m[t + 1] = m[t] - gam * a * m[r]

@@ -68,5 +68,5 @@ def run_easgd(trial: Trial, oracle: Problem, draws: NDArray[Any]) -> Trajectory:
             elastic = trial.moving_rate / trial.n * (x - centre)
             x = x - elastic
             centre = centre + elastic.sum(axis=1, keepdims=True)
-        v[:, t + 1] = np.hstack((x, centre)).mean(axis=1)
+        v[:, t + 1] = (np.einsum("sid->sd", x) + centre[:, 0]) / (trial.n + 1)
     return Trajectory(y, g, v)

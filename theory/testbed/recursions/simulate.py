@@ -211,7 +211,7 @@ def run_composed(trial: Trial, oracle: Problem, xi: Floats) -> Trajectory:
     y = np.empty(shape)
     g = np.empty(shape)
     inputs = np.zeros(shape)
-    decompressed = np.empty(shape)
+    errors = np.zeros(shape)  # of compression without feedback
     residuals = np.zeros((trial.seeds, trial.T + 1, trial.n, oracle.d))
     v = np.empty((trial.seeds, trial.T + 1, oracle.d))
     v[:, 0] = oracle.x0
@@ -225,11 +225,12 @@ def run_composed(trial: Trial, oracle: Problem, xi: Floats) -> Trajectory:
     m = np.zeros_like(x)
     e = np.zeros_like(x)
     for t in range(trial.T):
-        y[:, t] = history[max(t - trial.delay, 0)]
-        g[:, t] = oracle.stochastic_grads(y[:, t], xi[:, t])
-        m = trial.momentum * m + g[:, t]
+        delayed = history[max(t - trial.delay, 0)]
+        gradient = oracle.stochastic_grads(delayed, xi[:, t])
+        y[:, t] = delayed
+        g[:, t] = gradient
+        m = trial.momentum * m + gradient if trial.momentum else gradient
         x = x - step_sizes[t] * m
-        decompressed[:, t] = g[:, t]
 
         if t in round_of:
             if trial.compressor != "identity":
@@ -238,12 +239,14 @@ def run_composed(trial: Trial, oracle: Problem, xi: Floats) -> Trajectory:
                 x = s - sent
                 if trial.residual_weight:
                     e = p - sent
+                else:
+                    errors[:, t] = (sent - p) / step_sizes[t]
                 inputs[:, t] = p / step_sizes[t]
-                decompressed[:, t] += (sent - p) / step_sizes[t]
             x = matrices[round_of[t] % len(matrices)] @ x
             s = x
 
-        residuals[:, t + 1] = e
+        if trial.compressor != "identity":
+            residuals[:, t + 1] = e
         history[t + 1] = x
         virtual[t] = x - e
         if trial.momentum:
@@ -254,7 +257,7 @@ def run_composed(trial: Trial, oracle: Problem, xi: Floats) -> Trajectory:
         return Trajectory(y, g, v)
     if trial.residual_weight:
         return Trajectory(y, g, v, residuals=residuals, inputs=inputs)
-    return Trajectory(y, g, v, decompressed=decompressed, inputs=inputs)
+    return Trajectory(y, g, v, decompressed=g + errors, inputs=inputs)
 
 
 def run_pairwise(trial: Trial, oracle: Problem, draws: NDArray[Any]) -> Trajectory:
