@@ -82,8 +82,8 @@ def random_stream(seed: int, purpose: Purpose, *key: int) -> np.random.Generator
     """Return the stream of the run's `seed` and a `key` such as (worker, step); all are >= 0."""
     try:
         # These are the 32-bit words that NumPy would assemble below, far more slowly.
-        words = array("I", (seed, 0, 0, 0, purpose, *key))
-        sequence = np.random.SeedSequence(np.asarray(words))
+        entropy = array("I", (seed, 0, 0, 0, purpose, *key))
+        sequence = np.random.SeedSequence(np.asarray(entropy))
     except (OverflowError, TypeError):  # a part is not a single word
         sequence = np.random.SeedSequence(seed, spawn_key=(int(purpose), *key))
     return np.random.Generator(np.random.SFC64(sequence))

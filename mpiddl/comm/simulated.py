@@ -126,8 +126,8 @@ class SimulatedCommunicator:
 
     def for_bucket(self, index: int) -> SimulatedCommunicator:
         """Return the communicator of bucket `index`: separate tags, shared traffic counters."""
-        lanes, uncounted, _ = self._bucket_label.partition(UNCOUNTED)
-        bucket_label = f"{lanes}, lane {index}{uncounted}"
+        prefix, uncounted, _ = self._bucket_label.partition(UNCOUNTED)
+        bucket_label = f"{prefix}, lane {index}{uncounted}"
         return self._clone(self.network, self.traffic, self._batched, bucket_label)
 
     def shared_zeros(self, like: Array) -> Array:
