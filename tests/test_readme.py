@@ -88,11 +88,12 @@ def test_the_default_run_is_short_and_prints_the_rows_that_are_shown(tmp_path: P
 
 
 @pytest.mark.parametrize(
-    ("heading", "lesson"), [("nothing slow", "12-which-is-fastest"), ("MG-WFBP", "9-overlap")]
+    ("heading", "caption", "lesson"),
+    [("nothing slow", "speed-up", "12-which-is-fastest"), ("MG-WFBP", "MG-WFBP", "9-overlap")],
 )
-def test_the_rows_on_speed_are_those_of_the_lessons(heading, lesson):
+def test_the_rows_on_speed_are_those_of_the_lessons(heading, caption, lesson):
     shown = block("text", heading)
-    table = block("text", heading, guide(f"course/{lesson}"))
+    table = block("text", caption, guide(f"course/{lesson}"))
     assert not missing(shown, table)
     assert missing(shown.replace("3", "4"), table)
 

@@ -1012,7 +1012,10 @@ RENAMED: Renames = {
         "fields": "trial_fields",
     },
     "theory.proof.setting:ProofSetting.extended": {"names": "notation"},
-    "theory.verify.soundness": {"objections": "soundness_failures"},
+    "theory.verify.soundness": {
+        "objections": "soundness_failures",
+        "setting_of": "theory.verify.settings:setting_of",
+    },
     "theory.catalogue.shared.tuning": {
         "K": "ERROR_REDUCTION",
         "Prepare": "Relaxation",

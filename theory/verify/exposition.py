@@ -17,7 +17,8 @@ from theory.proof.notation import constants, definitions
 from theory.symbols import MEANING, RANGE, symbol
 from theory.theorem import Theorem, TunedStep
 from theory.verify.check import check, run_derivation
-from theory.verify.soundness import setting_of, side_conditions
+from theory.verify.settings import setting_of
+from theory.verify.soundness import side_conditions
 
 Lines = Iterator[tuple[str, object]]  # label and text
 

@@ -30,7 +30,6 @@ from theory.theorem import Theorem
 from theory.verify.measures import AVERAGE, LAST, MEASURES
 from theory.verify.obligations import SIDE_CONDITIONS, ends_with_full_round
 from theory.verify.settings import setting_failures, setting_to_run
-from theory.verify.settings import setting_of as setting_of
 from theory.verify.witness import Evaluator, fingerprint, generic_runs
 
 
