@@ -20,7 +20,7 @@ from mpiddl.registry import split_unquoted
 from mpiddl.variant import Variant, default_optimizers
 
 # options of architectures that may have to change with the number of ranks
-WORLD_SIZE_OPTIONS = ("servers", "graph", "collective", "quorum", "backup", "group")
+WORLD_SIZE_OPTIONS = ("servers", "graph", "collective", "quorum", "backup", "ranks_per_group")
 OPTIONAL = ("hash of the layers",)  # settings that a checkpoint may lack
 # The channels that the recipes ecq_sgd and gradiveq had up to version 0.8, and those that continue
 # their checkpoints. The method `migrate` of a channel's state adapts what was restored.

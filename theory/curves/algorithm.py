@@ -130,7 +130,9 @@ class Algorithm:
     @property
     def group(self) -> int:
         """The number of consecutive workers that average exactly before anything is compressed."""
-        return int(self.options.get("group", 1)) if self.architecture == "allreduce" else 1
+        if self.architecture != "allreduce":
+            return 1
+        return int(self.options.get("ranks_per_group", 1))
 
     @property
     def senders(self) -> int:
