@@ -86,6 +86,8 @@ def check_overlap(setting: Setting, runs: Mapping[str, TimedRun]) -> Iterator[Me
     ratios = np.divide(runs["planned"].steps, whole.steps).tolist()
     yield summarize("planned, step time", f"x {BASELINE}", ratios, MAX_PLANNED_RATIO)
 
+    # The library's time for each bucket must not lower what it is asked to achieve.
+    setting = replace(setting, host_bucket_seconds=0.0)
     compute = setting.workload.seconds + setting.host_byte_seconds * setting.workload.bytes
     shortest = min(predicted_seconds(method, setting) for method in OVERLAPPING.values())
     achievable = 1 - (shortest - compute) / (predicted_seconds(BASELINE_METHOD, setting) - compute)

@@ -14,12 +14,13 @@ import numpy as np
 
 from bench.harness.schedules.methods import MODELS, Setting, variant_of
 from bench.harness.schedules.prediction import least_seconds, predicted_seconds
-from bench.harness.schedules.scale_model import STEP_SIZE, TimedQuadratic
+from bench.harness.schedules.scale_model import STEP_SIZE, TimedQuadratic, scale_model
 from bench.harness.schedules.table import TOLERANCES, ScheduleRecord
 from bench.harness.timelines.bars import timeline
 from bench.perfmodel.models import workload
 from bench.perfmodel.workload import FORWARD_FRACTION
 from mpiddl.comm.simulated import Simulator, Span
+from mpiddl.layout import Layout
 from mpiddl.schedule.partitioned import Partitioned
 from mpiddl.train import Run, rank_program, run
 from mpiddl.variant import Variant
@@ -28,6 +29,7 @@ if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator
 
 ROUNDS = 4  # give three steps, each from the end of a backward pass to that of the next
+MESSAGE_ROUNDS = 16  # of a model without bytes, whose steps are short and vary more
 WARM_UP_STEPS = 2  # in which priority finds its order
 
 
@@ -87,12 +89,28 @@ def time_under_mpi(comm: MPICommunicator, variant: Variant, setting: Setting) ->
 
 
 def with_host_costs(comm: MPICommunicator, setting: Setting) -> Setting:
-    """Add the measured time of a step that neither sleeps nor communicates; collective."""
-    problem = TimedQuadratic(1, setting.workload.layout, perf_counter)
+    """Add the host's time for a byte and for a bucket, from steps that do not sleep; collective."""
+    # The bytes without messages: each worker trains the model alone.
     with comm.split(comm.rank) as alone:
-        run(Run(Variant.parse(f"bsp / sgd:{STEP_SIZE}"), problem, ROUNDS, curve=False), alone)
-    seconds = max(comm.allgather(float(np.median(_steps(problem)))))
-    return replace(setting, host_byte_seconds=seconds / setting.workload.bytes)
+        vector_seconds = _median_step(alone, "bsp", setting.workload.layout, ROUNDS)
+
+    # The messages without bytes: each has a single entry.
+    tiny = scale_model(workload(setting.model), scale=0.0, shards=comm.size)
+    layerwise = "bsp / allreduce:ring / identity / layerwise"
+    message_seconds = _median_step(comm, layerwise, tiny.layout, MESSAGE_ROUNDS)
+
+    return replace(
+        setting,
+        host_byte_seconds=max(comm.allgather(vector_seconds)) / setting.workload.bytes,
+        host_bucket_seconds=comm.allgather(message_seconds)[-1] / len(tiny.layers),
+    )
+
+
+def _median_step(comm: MPICommunicator, variant: str, layout: Layout, rounds: int) -> float:
+    """Return this rank's median step under `variant`, without emulated computation; collective."""
+    problem = TimedQuadratic(comm.size, layout, perf_counter)
+    run(Run(Variant.parse(f"{variant} / sgd:{STEP_SIZE}"), problem, rounds, curve=False), comm)
+    return float(np.median(np.diff(problem.backward_ends[comm.rank])))
 
 
 def judge(method: str, setting: Setting, timed: TimedRun, backend: str) -> ScheduleRecord:

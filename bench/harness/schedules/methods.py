@@ -35,7 +35,8 @@ class Setting:
 
     With `dedicated_servers` there is a server for each worker, as in the survey. The last worker
     computes `slowdown` times as long as the others. All times are `stretch` times those of the real
-    model. The loop's own work on the vectors takes `host_byte_seconds` for each byte and step.
+    model. The loop's own work on the vectors takes `host_byte_seconds` for each byte and step,
+    and posting and completing the messages of a bucket takes `host_bucket_seconds`.
     """
 
     model: str
@@ -45,6 +46,7 @@ class Setting:
     slowdown: float = 1.0
     stretch: float = 1.0
     host_byte_seconds: float = 0.0
+    host_bucket_seconds: float = 0.0
 
     @property
     def scale(self) -> float:

@@ -25,7 +25,7 @@ def predicted_seconds(method: str, setting: Setting) -> float:
         return messages * (network.alpha + network.beta * nbytes / setting.workers)
 
     def host_seconds(nbytes: Array) -> Array:  # half before an exchange, and half after it
-        return setting.host_byte_seconds / 2 * nbytes
+        return (setting.host_bucket_seconds + setting.host_byte_seconds * nbytes) / 2
 
     step = predict_step(
         setting.workload,
