@@ -14,7 +14,7 @@ import numpy as np
 
 from bench.harness.schedules.methods import MODELS, Setting, variant_of
 from bench.harness.schedules.prediction import least_seconds, predicted_seconds
-from bench.harness.schedules.scale_model import STEP_SIZE, TimedQuadratic, scale_model
+from bench.harness.schedules.scale_model import STEP_SIZE, TimedQuadratic
 from bench.harness.schedules.table import TOLERANCES, ScheduleRecord
 from bench.harness.timelines.bars import timeline
 from bench.perfmodel.models import workload
@@ -95,14 +95,15 @@ def with_host_costs(comm: MPICommunicator, setting: Setting) -> Setting:
         vector_seconds = _median_step(alone, "bsp", setting.workload.layout, ROUNDS)
 
     # The messages without bytes: each has a single entry.
-    tiny = scale_model(workload(setting.model), scale=0.0, shards=comm.size)
+    layers = setting.workload.layout.names
+    tiny = Layout(layers, ((comm.size,),) * len(layers))
     layerwise = "bsp / allreduce:ring / identity / layerwise"
-    message_seconds = _median_step(comm, layerwise, tiny.layout, MESSAGE_ROUNDS)
+    message_seconds = _median_step(comm, layerwise, tiny, MESSAGE_ROUNDS)
 
     return replace(
         setting,
         host_byte_seconds=max(comm.allgather(vector_seconds)) / setting.workload.bytes,
-        host_bucket_seconds=comm.allgather(message_seconds)[-1] / len(tiny.layers),
+        host_bucket_seconds=comm.allgather(message_seconds)[-1] / len(layers),
     )
 
 

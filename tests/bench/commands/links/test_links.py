@@ -142,10 +142,10 @@ def test_a_single_value_is_printed_without_quartiles():
     assert [str(cell) for cell in rows.columns[2].cells] == ["-", "[1.5, 2.5]"]
 
 
-def checks_of_overlap(overlapping):
+def checks_of_overlap(overlapping, **costs):
     runs = dict.fromkeys([*METHODS, "planned"], overlapping)
     runs["BSP-A2A"] = TimedRun([1.0], True, exposed_seconds=0.5)
-    return [*overlap.check_overlap(Setting("resnet50", 2, Network(2e-5, 8e-8)), runs)]
+    return [*overlap.check_overlap(Setting("resnet50", 2, Network(2e-5, 8e-8), **costs), runs)]
 
 
 @pytest.mark.parametrize(("exposed", "holds"), [(0.02, True), (0.1, False)])
@@ -154,6 +154,11 @@ def test_too_little_overlap_fails(exposed, holds):
     names = "layerwise", "partitioned", "merged", "planned", "best schedule"
     assert [one.label for one in overlaps] == [f"{name}, overlap" for name in names]
     assert overlaps[-1].holds == holds
+
+
+def test_a_slow_library_does_not_lower_the_achievable_overlap():
+    *_, best = checks_of_overlap(TimedRun([1.0], True, 0.1), host_bucket_seconds=2e-3)
+    assert best.holds is False
 
 
 @pytest.mark.parametrize(("step", "holds"), [(1.04, True), (1.1, False)])

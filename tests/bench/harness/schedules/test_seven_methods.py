@@ -130,6 +130,13 @@ def test_only_a_host_that_is_slow_beside_its_link_leaves_a_miss_open(host_cost, 
     assert printed([judge("BSP-PS", setting, timed, "mpi")])[4].endswith(verdict)
 
 
+@pytest.mark.parametrize(("method", "buckets"), [("BSP-A2A", 1), ("WFBP-PS", 54)])
+def test_the_host_pays_for_each_bucket_also_where_the_link_is_free(method, buckets):
+    setting = Setting("resnet50", 2, Network(0.0, 1e-15), host_bucket_seconds=1e-3)
+    added = predicted_seconds(method, setting) - setting.workload.seconds
+    assert added == pytest.approx(buckets * 1e-3, rel=1e-3)
+
+
 def test_a_stored_record_is_drawn_and_its_text_stays_text():
     record = replace(simulate_method("MG-WFBP", Setting("bert_base", 2, LINK)), model="<b>[red]")
     stored = build(ScheduleRecord, json.loads(json.dumps(asdict(record))), "schedules.json")
