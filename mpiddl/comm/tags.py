@@ -62,6 +62,9 @@ class Multiplexer:
 
     def match(self) -> Iterator[tuple[Any, MPI.Request]]:
         """Start the waiting receives whose messages have arrived; yield owners and requests."""
+        if not self.waiting:  # as in most polls
+            return
+
         status = MPI.Status()
         header = np.empty(1, np.int64)
         while self.waiting and (message := self._raw.Improbe(MPI.ANY_SOURCE, PAYLOAD_TAG, status)):

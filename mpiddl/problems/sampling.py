@@ -11,7 +11,7 @@ Notation n w_i: the weight of worker i's shard; 1 for replicated data or equal s
 """
 
 from collections.abc import Sequence
-from functools import cached_property
+from functools import cached_property, lru_cache
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -21,6 +21,9 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.layout import Layout
 from mpiddl.problems.base import BaseProblem, require_integer
 from mpiddl.problems.sharding import DIRICHLET, dirichlet, disjoint, given, replicated
+
+_CACHED_DRAWS = 4096  # those of 32 workers in 128 steps
+_MAX_CACHED_BATCH = 32  # rows, which keeps the cache near 2 MB
 
 
 class Batch(NamedTuple):
@@ -33,6 +36,16 @@ class Batch(NamedTuple):
     rows: Array
     scale: float
     shift: float = 0.0
+
+
+def _draw(seed: int, worker: int, step: int, shard_size: int, batch_size: int) -> Array:
+    """Return the positions (batch_size,) in its shard that `worker` draws at `step`."""
+    samples = random_stream(seed, Purpose.SAMPLES, worker, step)
+    return samples.integers(shard_size, size=batch_size)
+
+
+# All variants of a comparison draw the same batches, and seeding costs more than a small gradient.
+_cached_draw = lru_cache(maxsize=_CACHED_DRAWS)(_draw)
 
 
 class SampledProblem(BaseProblem):
@@ -95,8 +108,8 @@ class SampledProblem(BaseProblem):
         rows, scale, shift = self._full_batch(worker)
         if self._batch_size is None or not rows.size:
             return Batch(rows, scale, shift)
-        samples = random_stream(self.seed, Purpose.SAMPLES, worker, step)
-        drawn = rows[samples.integers(rows.size, size=self._batch_size)]
+        draw = _cached_draw if self._batch_size <= _MAX_CACHED_BATCH else _draw
+        drawn = rows[draw(self.seed, worker, step, rows.size, self._batch_size)]
         return Batch(drawn, self._shards.weights[worker] / self._batch_size, shift)
 
     def _shard(self, worker: int) -> tuple[float, Array]:
