@@ -118,6 +118,7 @@ class MPICommunicator(OutOfBand):
         self.staging = self._choose_staging(chunk_bytes, staging)
         self._bucket: int | None = None
         self._stream = 0
+        self._is_concurrent = False  # whether this is one of several `streams`
         self._envelopes: dict[tuple[int, int, object], Envelope] = {}
         self._multiplexer = Multiplexer(self._raw)  # for tags beyond MPI's limit; see tags.py
         self._out_of_band_multiplexer = Multiplexer(self._out_of_band)
@@ -248,8 +249,12 @@ class MPICommunicator(OutOfBand):
         traffic.received_from[peer].messages -= received
 
     def confirm_exchange(self, peer: int, tag: int) -> Task[None]:
-        """If `peer` is on another node, wait until it has called this too; nothing is counted."""
-        if peer not in self.local_ranks:
+        """If `peer` is on another node, wait until it has called this too; nothing is counted.
+
+        Concurrent `streams` skip this. They keep the links busy anyway, and a confirmation would
+        queue behind the data of the others.
+        """
+        if peer not in self.local_ranks and not self._is_concurrent:
             empty = np.empty(0, np.uint8)
             yield [self.isend(empty, peer, tag), self.irecv(empty, peer, tag)]
             self.uncount_segments(peer, sent=1, received=1)
@@ -387,11 +392,12 @@ class MPICommunicator(OutOfBand):
 
     def streams(self) -> list[MPICommunicator]:
         """Return communicators for concurrent parts of one collective; their tags are separate."""
-        clones = [copy.copy(self) for _ in range(1, STREAMS)]
-        for index, clone in enumerate(clones, 1):
+        clones = [copy.copy(self) for _ in range(STREAMS)]
+        for index, clone in enumerate(clones):
             clone._stream = index
+            clone._is_concurrent = True
             clone._envelopes = {}
-        return [self, *clones]
+        return clones
 
     def uncounted(self) -> MPICommunicator:
         """Return a communicator with separate tags and traffic counters, for measurements."""
