@@ -9,6 +9,7 @@ from typing import Any
 import numpy as np
 import pytest
 
+from mpiddl.arrays import Purpose, random_stream
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import problems
 from mpiddl.problems.logistic import LogisticRegression, error_probabilities
@@ -255,3 +256,15 @@ def test_problem_keeps_a_copy():
 def test_invalid_options_are_rejected_by_name(options, message):
     with pytest.raises(ConfigurationError, match=message):
         small(**options)
+
+
+def test_a_batch_does_not_depend_on_the_batches_drawn_before_it():
+    for seed, size, batch_size in product((0, 1), (20, 23), (4, 5, 40)):
+        problem = LogisticRegression.from_arrays(
+            FEATURES[:size], LABELS[:size], 2, seed, sharding="replicated", batch=batch_size
+        )
+        for worker, step in product((0, 1), (0, 1, 0)):
+            stream = random_stream(seed, Purpose.SAMPLES, worker, step)
+            rows = problem.batch(worker, step).rows
+            assert np.array_equal(rows, stream.integers(size, size=batch_size))
+            rows[...] = 0  # the caller owns them
