@@ -84,20 +84,23 @@ class Decay(ComponentSpec):
 @rate_factors.register("step")
 @dataclass(frozen=True)
 class Step(_FactorWithLength):
-    """Multiply the step size by `factor` every `length` steps."""
+    """Multiply the step size by `step_multiplier` every `length` steps."""
 
-    factor: float = field(default=0.1, kw_only=True)
+    # Strings call it `factor`. As an attribute, that name is left to subclasses.
+    step_multiplier: float = field(default=0.1, kw_only=True, metadata={"mpiddl_option": "factor"})
 
     def __post_init__(self) -> None:
         super().__post_init__()
-        check_interval(self.factor, "(0, 1]", "step requires a factor", "step:100;factor=0.9")
+        example = "step:100;factor=0.9"
+        check_interval(self.step_multiplier, "(0, 1]", "step requires a factor", example)
 
     def __str__(self) -> str:
-        return super().__str__().replace(",", ";")
+        text = super().__str__()
+        return text.replace(",", ";") if type(self) is Step else text
 
     def at(self, t: int) -> float:
         """Return the factor at time `t`."""
-        return float(self.factor ** (t // self.length))
+        return float(self.step_multiplier ** (t // self.length))
 
 
 @rate_factors.register("warmup")
@@ -120,18 +123,22 @@ class Cosine(_FactorWithLength):
         return (1 + cos(pi * t / self.length)) / 2 if t < self.length else 0.0
 
 
+def _is_step(text: str) -> bool:
+    return rate_factors.resolve(text.partition(":")[0]) == Step.name
+
+
 def _with_commas(text: str) -> str:
     """Return a factor as the registry reads it.
 
     Within a rate, a semicolon precedes the option of `step`: a comma starts one of the optimizer.
     """
-    is_step = rate_factors.resolve(text.partition(":")[0]) == Step.name
-    return text.replace(";", ",") if is_step else text
+    return text.replace(";", ",") if _is_step(text) else text
 
 
 def normalized_factor(text: str) -> str:
     """Return a factor of a rate in standard spelling."""
-    return rate_factors.normalized(_with_commas(text)).replace(",", ";")
+    normalized = rate_factors.normalized(_with_commas(text))
+    return normalized.replace(",", ";") if _is_step(text) else normalized
 
 
 @dataclass(frozen=True)

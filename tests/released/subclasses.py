@@ -153,6 +153,22 @@ loader = torch.utils.data.DataLoader(data, batch_size=4)
 RESULT = train("bsp", Mine(model, torch.nn.CrossEntropyLoss(), loader, 3))
 """
 
+# A new field of a base class would overwrite these attributes.
+OWN_CONSTANTS = """\
+from mpiddl.optim import rates
+class Mine({base}):
+    factor = group = minimum = offset = power = scale = FACTOR
+mine = Mine({arguments})
+RESULT = [mine.factor, mine.group, mine.minimum, mine.offset, mine.power, mine.scale]
+"""
+ARGUMENTS_BY_BASE = {
+    "architectures['allreduce']": "",
+    "architectures['ps']": "",
+    "rates.Cosine": "10",
+    "rates.Step": "10",
+    "rates.Warmup": "10",
+}
+
 COMPRESSORS = (
     "identity fp16 bf16 int8 sign onebit natural terngrad qsgd:4 topk:0.25 randk:0.5 "
     "threshold:0.01 sampled:0.25 gaussiank:0.25 dithering:4 binary:0.25"
@@ -249,6 +265,8 @@ def programs(seed, with_torch=False):
         for method, members in PROBLEM_METHODS.items():
             body = f"class Mine(TorchProblem):\n    {members}{USE_TORCH_PROBLEM}"
             bodies[f"TorchProblem.{method}"] = TORCH + body
+    for base, arguments in ARGUMENTS_BY_BASE.items():
+        bodies[f"{base} with constants"] = OWN_CONSTANTS.format(base=base, arguments=arguments)
     sources = {}
     for number, (name, body) in enumerate(bodies.items()):
         factor = random.Random(f"{seed} {name}").choice([0.5, 0.625, 0.75])

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -20,6 +22,7 @@ from mpiddl.optim.rates import (
     rate_at,
     rate_factors,
 )
+from mpiddl.registry import ComponentSpec
 from mpiddl.variant import Variant
 
 lengths = st.integers(1, 10**6)
@@ -153,3 +156,50 @@ def test_step_takes_a_factor_beside_the_optimizers_options():
 def test_a_wrong_factor_of_step_gets_an_example(name, option):
     with pytest.raises(ConfigurationError, match="step:100;factor=0.9"):
         Variant.parse(f"bsp / {name}:0.1@step:10{option}")
+
+
+# A user's schedule may have a `factor` of its own, and commas in its options.
+
+
+@dataclass(frozen=True)
+class DividingStep(Step):
+    floor: float = 0.0
+    factor: float = 2.0
+
+    def at(self, t):
+        return max(self.floor, self.factor ** -(t // self.length))
+
+
+class HalvingStep(Step):
+    factor = 0.5
+
+    def at(self, t):
+        return self.factor ** (t // self.length)
+
+
+@dataclass(frozen=True)
+class Milestones(ComponentSpec):
+    name = "milestones"
+    times: str
+
+    def at(self, t):
+        return 0.5 ** sum(t >= int(time) for time in self.times.split(","))
+
+
+def test_a_subclass_of_step_keeps_its_class_attribute():
+    assert HalvingStep(10).at(20) == 0.25
+
+
+def test_a_subclass_of_step_keeps_its_fields_and_its_text(monkeypatch):
+    schedule = DividingStep(10, 0.125, 4)
+    assert [schedule.at(t) for t in (9, 10, 20)] == [1, 0.25, 0.125]
+    assert str(schedule) == "step:10,floor=0.125,factor=4"  # as checkpoints store it
+
+    monkeypatch.setitem(rate_factors._components, "dividing", DividingStep)
+    assert Rate.parse("1@dividing:10,floor=0.125,factor=4").factors == (schedule,)
+
+
+def test_a_users_factor_keeps_the_commas_in_its_option(monkeypatch):
+    monkeypatch.setitem(rate_factors._components, "milestones", Milestones)
+    optimizer = Variant.parse('bsp / sgd:1@milestones:"3,6"').optimizers.outer
+    assert [optimizer.rate_at(t) for t in (2, 3, 6)] == [1, 0.5, 0.25]
