@@ -181,7 +181,8 @@ def test_the_bytes_between_hosts_match_the_kernels_counters(tmp_path):
     rows = json.loads(out.read_text())["measures"]
     judged = {row["what"] for row in rows if row["unit"] == "% off formula"}
     exchanges = "auto / identity", "auto / fp16", "auto,group=2 / fp16"
-    assert judged >= {f"bytes: allreduce:{text}" for text in exchanges}
+    assert judged >= {f"host bytes: allreduce:{text}" for text in exchanges}
+    assert {row["unit"] for row in rows if row["what"].startswith("bytes")} == {"% off counters"}
 
 
 WAITS_IN_BACKWARD = """

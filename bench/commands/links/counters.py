@@ -111,7 +111,7 @@ def compare_with_formula(
     """Yield the bytes that left a host in a round and, if there is a formula, its deviation."""
     from bench.harness.predict import bytes_between_hosts  # only rank 0 imports SymPy
 
-    label = f"bytes: {text}"
+    label = f"host bytes: {text}"
     yield summarize(label, "vectors per host", [measured / (ENTRIES * ENTRY_BYTES)])
 
     predicted = bytes_between_hosts(variant, ENTRIES, ENTRY_BYTES, *placement)

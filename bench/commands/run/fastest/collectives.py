@@ -11,11 +11,16 @@ from bench.commands.run.fastest.runs import TIMED_ROUNDS, round_time
 from bench.commands.run.fastest.setting import CLUSTERS, NOTHING_SLOW, Cluster, Method, Trial
 from mpiddl.architecture.allreduce import AllReduce
 from mpiddl.architecture.scatter import reduce_mode
-from mpiddl.comm.collectives import allgathers, allreduces
 from mpiddl.errors import ConfigurationError
 from mpiddl.spelling import split
 
-NOT_SIMULATED = ("auto", "native")  # what these do depends on the hosts and on the MPI library
+# What `auto` and `native` do depends on the hosts and on the MPI library. A plugin's collective
+# has no formula, and may need MPI.
+ALLREDUCES = (
+    *("double_tree", "halving_doubling", "hierarchical", "naive"),
+    *("recursive_doubling", "ring", "torus", "tree"),
+)
+ALLGATHERS = ("bruck", "ring")
 DECIMALS = 9  # of a time, so that rounding does not displace an equally fast default
 
 
@@ -30,12 +35,11 @@ def candidates(method: Method) -> list[AllReduce]:
     if variant.channel.compressor.allreducible:
         if own.collective != "auto" and own.collective in text:
             return []
-        names = (name for name in allreduces if name not in NOT_SIMULATED)
-        others = [replace(own, collective=name) for name in names]
+        others = [replace(own, collective=name) for name in ALLREDUCES]
     else:
         # An explicit `reduce` also silences the advice to use the other one.
         own = replace(own, reduce=reduce_mode(own.reduce, own.collective))
-        others = [] if own.gather in text else [replace(own, gather=name) for name in allgathers]
+        others = [] if own.gather in text else [replace(own, gather=name) for name in ALLGATHERS]
     return [*dict.fromkeys([own, *others])]
 
 

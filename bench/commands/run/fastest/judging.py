@@ -59,7 +59,7 @@ def judge_cluster(
 
         record = SpeedupRecord(
             method=method.title,
-            name=method.spec.name,
+            name=method.spec.name if method.ranks > 1 else "",
             variant=str(trial.run_on(cluster).variant),
             cluster=cluster.name,
             speedup=speedup if isfinite(speedup) else None,

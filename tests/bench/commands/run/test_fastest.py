@@ -38,6 +38,7 @@ from bench.output.console import Progress
 from bench.output.files import write
 from bench.output.schema import SpeedupRecord, build
 from bench.perfmodel.cluster import NETWORKS
+from mpiddl.comm.collectives import allgathers, allreduces
 from mpiddl.comm.simulated import SimulatedCommunicator
 from tests.bench.commands.run.test_large_data import checked_row
 from tests.bench.tables import table_of
@@ -264,6 +265,7 @@ def test_the_quick_table_is_saved_and_drawn(tmp_path):
         assert max(column, key=lambda record: record.speedup).name == name
         assert [record.name for record in column if record.standing and record.ranks > 1] == [name]
     assert {record.speedup for record in records if record.method == BASELINE.title} == {1}
+    assert {record.speedup for record in records if record.name == "bsp"} == {1}
 
     records[-1] = replace(records[-1], speedup=None, speedups=[nan] * 3)
     write(tmp_path / "fastest.json", [*map(asdict, records)])
@@ -271,3 +273,13 @@ def test_the_quick_table_is_saved_and_drawn(tmp_path):
     html = section([build(SpeedupRecord, entry, "") for entry in entries], with_plots=True)
     for text in "<svg", "never", "Encoding is free", "<td>0.5</td>", "recursive_doubling":
         assert text in html
+
+
+@pytest.mark.parametrize(("registry", "row"), [(allreduces, "bsp"), (allgathers, "ef-sign")])
+def test_the_collective_of_a_plugin_is_no_candidate(monkeypatch, registry, row):
+    shipped = candidates(METHODS[row])
+    names = {name for name in registry if registry[name].__module__.startswith(registry.package)}
+    assert len(shipped) == len(names - {"auto", "native"})
+
+    monkeypatch.setitem(registry._components, "butterfly", lambda *_: iter(()))
+    assert candidates(METHODS[row]) == shipped
