@@ -39,7 +39,12 @@ class CompiledExpression:
         """Return the value; raise ValueError if a symbol has no value."""
         if missing := [x for x in self.symbol_names if x not in values]:
             raise ValueError(f"{self.name} needs values for: {', '.join(missing)}")
-        return self.function(*(values[x] for x in self.symbol_names))
+        try:
+            return self.function(*(values[x] for x in self.symbol_names))
+        except NameError as error:
+            raise ValueError(
+                f"{self.name} uses the function {error.name}, which {self._module} lacks"
+            ) from None
 
 
 class PreciseExpression(CompiledExpression):

@@ -24,6 +24,7 @@ from theory.testbed.draws import Draws
 from theory.testbed.graph_constants import COMPRESSED_GOSSIP, CORRECTED_GOSSIP
 from theory.testbed.heterogeneous import HeterogeneousQuadratic
 from theory.testbed.measured import CheckResult, Trajectory
+from theory.testbed.recursions.events import SPEED_MODELS
 from theory.testbed.stale_gossip import gossip_weights
 from theory.testbed.weights import WeightedProblem
 
@@ -41,13 +42,9 @@ _CHOICES = {
     "masks": (choices.INDEPENDENT, "shared"),
     "noise": (choices.INDEPENDENT, "shared", "frozen", "skewed"),
     "initialization": ("common", choices.DISTINCT_STARTS),
-    "speeds": (
-        *("random", choices.EQUAL_SPEEDS, choices.ONE_STRAGGLER),
-        *(choices.STALEST_VIEWS, choices.ONLY_WORKER_0),
-    ),
 }
 # The defaults in words, which mean the same.
-SYNONYMS = {"masks": ("independent",), "noise": ("independent", "gaussian", "normal")}
+SYNONYMS = {"masks": ("independent", "iid"), "noise": ("independent", "iid", "gaussian", "normal")}
 
 
 @dataclass(frozen=True)
@@ -128,7 +125,9 @@ class Trial:
 
     def unknown_choice(self) -> str:
         """Describe the first option whose value no recursion knows; empty if there is none."""
-        for name, known in _CHOICES.items():
+        # A user may have added a speed model.
+        speeds = (*SPEED_MODELS, choices.STALEST_VIEWS, choices.ONLY_WORKER_0)
+        for name, known in {**_CHOICES, "speeds": speeds}.items():
             value = getattr(self, name)
             if value not in (*known, *SYNONYMS.get(name, ())):
                 return f"unknown {name} {value!r}; choose from {', '.join(known)}"

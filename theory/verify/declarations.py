@@ -191,12 +191,23 @@ def _instances(axioms: Sequence[Axiom], kind: SettingKind) -> Iterator[tuple[Axi
                     break
 
 
+def _is_declared(axiom: Axiom, kind: SettingKind) -> bool:
+    """Return whether `axiom` must hold in `kind`.
+
+    One that omits `settings=` may be about gradients, so averaging counts only if it is used there.
+    """
+    if kind is SettingKind.AVERAGING and axiom.settings is Axiom.settings:
+        trials = (_generic_run(use.setting).trial for use in _uses().get(axiom.name, []))
+        return any(kind_of(trial, identical=False) is kind for trial in trials)
+    return kind in axiom.settings
+
+
 def declaration_failures(axioms: Iterable[Axiom] | None = None) -> list[str]:
     """Test `axioms`, or all, in each of their settings; a pair without an instance fails too."""
     axioms = list(AXIOMS.values() if axioms is None else axioms)
     failures = []
     for kind in SettingKind:
-        declared = [axiom for axiom in axioms if kind in axiom.settings]
+        declared = [axiom for axiom in axioms if _is_declared(axiom, kind)]
         verdicts: dict[str, list[bool]] = {axiom.name: [] for axiom in declared}
         for axiom, terms in _instances(declared, kind):
             verdicts[axiom.name].append(_holds(axiom, terms))

@@ -42,7 +42,7 @@ _OF_ANY_RUN = {*LOCALS} - {*FIELD_OF_PARAMETER, *_DESCRIBED_FIELDS}
 def setting_of(theorem: Theorem) -> ProofSetting | None:
     """Return the theorem's setting, or that of a theorem with the same statement."""
     if theorem.setting:
-        return theorem.setting
+        return _without_fixed_parameters(theorem.setting, theorem)
 
     # Prefer a theorem that also has the same name, and then one with the same derivation.
     theorem = replace(theorem, statement=current_statement(theorem.statement))
@@ -52,6 +52,16 @@ def setting_of(theorem: Theorem) -> ProofSetting | None:
             if getattr(known, field) == getattr(theorem, field):
                 return known.setting
     return None
+
+
+def _without_fixed_parameters(setting: ProofSetting, theorem: Theorem) -> ProofSetting:
+    """Let an option such as `H=1` fix a parameter whose symbol is not in the theorem."""
+    varied = tuple(
+        name
+        for name in setting.parameters
+        if FIELD_OF_PARAMETER.get(name) not in setting.trial_fields or name in theorem.symbol_names
+    )
+    return replace(setting, parameters=varied) if len(varied) < len(setting.parameters) else setting
 
 
 def setting_to_run(theorem: Theorem) -> ProofSetting | None:

@@ -7,6 +7,7 @@ import pytest
 
 from theory.catalogue import THEOREMS
 from theory.proof.axioms import AXIOMS
+from theory.proof.axioms.base import Axiom
 from theory.proof.forms import Scalar, Vector
 from theory.proof.kinds import SettingKind, kind_of
 from theory.proof.setting import SGD, TOP_K
@@ -129,3 +130,12 @@ def test_expected_smoothness_at_different_models_needs_identical_objectives(iden
     holds = SIDE_CONDITIONS["expected_smoothness"].holds
 
     assert holds(Evaluator(setting, None, run), Scalar("mean_i f(x_i) - f*"), change) == identical
+
+
+@pytest.mark.slow
+def test_an_axiom_without_settings_is_tested_on_averaging_only_if_it_is_used_there(monkeypatch):
+    # Without instances, every pair that is tested fails.
+    monkeypatch.setattr("theory.verify.declarations._instances", lambda axioms, kind: ())
+    for name, is_used in ("bounded_variance", False), ("max_weight", True):
+        failures = declaration_failures([replace(AXIOMS[name], settings=Axiom.settings)])
+        assert any(SettingKind.AVERAGING.value in failure for failure in failures) == is_used

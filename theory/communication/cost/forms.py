@@ -93,7 +93,11 @@ class Cost:
 
         def value(expression: sp.Expr) -> Any:
             exact = {s: sp.Rational(numbers[s.name]) for s in expression.free_symbols}
-            return expression.xreplace(exact).doit()
+            try:
+                return expression.xreplace(exact).doit()
+            except (ArithmeticError, TypeError, ValueError):
+                # `subs` is slower, but skips the branches of a Piecewise that do not apply.
+                return expression.subs(exact).doit()
 
         messages, nbytes, time = map(value, (self.messages, self.bytes, self.time))
         return NumericCost(int(messages), int(nbytes), float(time))
