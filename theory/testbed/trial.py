@@ -24,27 +24,8 @@ from theory.testbed.draws import Draws
 from theory.testbed.graph_constants import COMPRESSED_GOSSIP, CORRECTED_GOSSIP
 from theory.testbed.heterogeneous import HeterogeneousQuadratic
 from theory.testbed.measured import CheckResult, Trajectory
-from theory.testbed.recursions.events import SPEED_MODELS
 from theory.testbed.stale_gossip import gossip_weights
 from theory.testbed.weights import WeightedProblem
-
-# The values of the options that are names. Problems and graphs check their own.
-_CHOICES = {
-    "optimizer": ("sgd", choices.SIGN_SGD, "clipped"),
-    "gossip": (
-        *(choices.STEP_THEN_MIX, choices.MIX_THEN_STEP, *CORRECTED_GOSSIP, *COMPRESSED_GOSSIP),
-        *(choices.PUSH_SUM, choices.PAIRWISE, choices.STALE_GOSSIP),
-    ),
-    "compressor": (
-        *("identity", "topk", "damped", choices.AMPLIFIED_TOP_K, "randk", "qsgd"),
-        *(choices.SCALED_SIGN, choices.UNSCALED_SIGN),
-    ),
-    "masks": (choices.INDEPENDENT, "shared"),
-    "noise": (choices.INDEPENDENT, "shared", "frozen", "skewed"),
-    "initialization": ("common", choices.DISTINCT_STARTS),
-}
-# The defaults in words, which mean the same.
-SYNONYMS = {"masks": ("independent", "iid"), "noise": ("independent", "iid", "gaussian", "normal")}
 
 
 @dataclass(frozen=True)
@@ -122,16 +103,6 @@ class Trial:
     def seed_range(self) -> Sequence[int]:
         """The seeds of the runs."""
         return range(self.draws.first_seed, self.draws.first_seed + self.seeds)
-
-    def unknown_choice(self) -> str:
-        """Describe the first option whose value no recursion knows; empty if there is none."""
-        # A user may have added a speed model.
-        speeds = (*SPEED_MODELS, choices.STALEST_VIEWS, choices.ONLY_WORKER_0)
-        for name, known in {**_CHOICES, "speeds": speeds}.items():
-            value = getattr(self, name)
-            if value not in (*known, *SYNONYMS.get(name, ())):
-                return f"unknown {name} {value!r}; choose from {', '.join(known)}"
-        return ""
 
     def with_fault(self) -> Trial:
         """Return the configuration to execute, with the negative control's overrides applied."""

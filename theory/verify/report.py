@@ -25,6 +25,7 @@ from theory.common.choices import PAIRWISE
 from theory.common.statistics import COVERAGE
 from theory.testbed.exact.moments import has_exact_moments
 from theory.testbed.measured import CheckResult
+from theory.testbed.recursions.options import unknown_choice
 from theory.testbed.recursions.simulate import simulate
 from theory.testbed.trial import NegativeControl, Trial
 from theory.verify import error_rate
@@ -147,7 +148,7 @@ def verify(name: str, quick: bool = False, seed: int = 0, thorough: bool = True)
     symbolic = check(THEOREMS[name], mutants=not quick, search=search)
 
     own = [trial for trial in TRIALS if trial.theorem == name]
-    unknown = [trial.with_fault().unknown_choice() for trial in own]
+    unknown = [unknown_choice(trial.with_fault()) for trial in own]
     trials = [trial for trial, reason in zip(own, unknown, strict=True) if not reason]
     if symbolic.search.is_close:
         trials = _without_vacuous(trials)

@@ -19,8 +19,9 @@ from theory.proof.setting import FIELD_OF_PARAMETER, ProofSetting
 from theory.statement import INDEPENDENT_NOISE, Assumption
 from theory.symbols import LOCALS
 from theory.testbed.recursions.compressed import RANDOM_COMPRESSORS
+from theory.testbed.recursions.options import SYNONYMS
 from theory.testbed.recursions.simulate import simulate
-from theory.testbed.trial import SYNONYMS, Trial
+from theory.testbed.trial import Trial
 from theory.theorem import Theorem
 from theory.verify.witness import generic_runs
 

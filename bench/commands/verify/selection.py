@@ -8,6 +8,7 @@ from bench.commands.verify.spec import TrialSpec
 from mpiddl.errors import ConfigurationError
 from theory.catalogue import THEOREMS
 from theory.common import choices
+from theory.testbed.recursions.options import unknown_choice
 from theory.verify.suite import TRIALS
 
 SHORT_ROUNDS = 16  # of each worker, after any warm-up and delay; above every staleness bound
@@ -26,7 +27,7 @@ def trial_specs(names: Sequence[str] = ()) -> dict[int, TrialSpec]:
         if names and trial.theorem not in names:
             continue
         executed = trial.with_fault()
-        if executed.unknown_choice():  # `theory verify` reports it
+        if unknown_choice(executed):  # `theory verify` reports it
             continue
         stalest = executed.speeds == choices.STALEST_VIEWS  # the library never produces these
         if not stalest and (trial.control is None or trial.control.failing_check != "conditions"):

@@ -35,6 +35,7 @@ from theory.testbed.recursions.decentralized import (
     run_tracking,
 )
 from theory.testbed.recursions.events import Ints, activation_order, activation_probabilities
+from theory.testbed.recursions.options import unknown_choice
 from theory.testbed.trial import Trial
 from theory.testbed.weights import WeightedProblem
 
@@ -47,7 +48,7 @@ EDGE_STREAM = 3  # keeps the choice of workers and edges independent of a seed's
 def simulate(trial: Trial) -> Trajectory:
     """Simulate all seeds of a trial, including the fault of a negative control."""
     trial = trial.with_fault()
-    if reason := trial.unknown_choice():
+    if reason := unknown_choice(trial):
         raise ValueError(reason)
     oracle = trial.oracle()
     if trial.gossip not in COMPRESSED_GOSSIP and needs_composed(trial):
