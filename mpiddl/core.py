@@ -27,7 +27,7 @@ from typing import Any
 from mpiddl.architecture import ExchangeContext, open_exchange
 from mpiddl.arrays import Array
 from mpiddl.comm import Communicator
-from mpiddl.comm.collectives import naive_sum
+from mpiddl.comm.collectives.chain import balanced_sum
 from mpiddl.comm.engine import Engine, Task
 from mpiddl.comm.once import once_per_simulation
 from mpiddl.compression import MessageKey
@@ -103,6 +103,7 @@ class Core:
         self.local_step = 0  # the steps completed in it
         self.rounds_started = 0  # a round starts with its first push
         self.updates_finite = True  # until this rank pushes one that is not
+        self.common_model_bytes = 0  # sent by `sum_models`; no part of the algorithm's traffic
 
         self.open_buckets(layout, plan, replica)
 
@@ -290,7 +291,13 @@ class Core:
             exchange: Any = bucket.unwrapped_exchange
             for server in exchange.servers:
                 out[server.span] = server.x
-        yield from naive_sum(self.comm.uncounted(), out)
+        yield from self.sum_models(out)
+
+    def sum_models(self, x: Array) -> Task[None]:
+        """Sum x (d,) over all ranks in place, and count that in `common_model_bytes`."""
+        comm = self.comm.uncounted()
+        yield from balanced_sum(comm, x)
+        self.common_model_bytes += comm.traffic.sent.bytes
 
     def release(self) -> None:
         """Free the buffers of exchanges and optimizers without waiting for garbage collection."""

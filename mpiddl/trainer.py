@@ -6,11 +6,13 @@ calls. Both come from `Session`, as do closing, logging and checkpoints.
 
 import warnings
 from collections.abc import Mapping
+from contextlib import ExitStack
 from typing import Any
 
 import numpy as np
 
-from mpiddl.arrays import Array, all_finite, namespace
+from mpiddl.arrays import Array, all_finite, namespace, wait_until_computed
+from mpiddl.comm.engine import Task
 from mpiddl.comm.watchdog import WARN_AFTER
 from mpiddl.core import replica_for
 from mpiddl.devices import common_device
@@ -18,6 +20,7 @@ from mpiddl.errors import BufferMismatch, ConfigurationError, Diverged
 from mpiddl.layout import Layout
 from mpiddl.names import parse_variant
 from mpiddl.optim.options import BaseOptimizerConfig
+from mpiddl.runtime.mean_model import mean_of_workers
 from mpiddl.runtime.session import Session, StrPath, watched
 from mpiddl.runtime.training_log import TrainingLog
 from mpiddl.variant import Variant
@@ -206,6 +209,22 @@ class Trainer(Session):
                 return array.reshape(-1)
             target[...] = array
         return self._core.replica.g
+
+    def _hold_mean(self, undo: ExitStack | None) -> Task[None]:
+        replica = self._core.replica
+        x = replica.x
+        if self.variant.architecture.shares_memory and x is replica.synced_x:
+            return  # all workers have the same array
+
+        if undo is not None:
+            undo.callback(self._set_model, x.copy())
+        workers = self._coordinator.open_workers()
+        yield from mean_of_workers(self._uncounted_comm, x, workers, None if undo is None else x)
+
+    def _set_model(self, model: Array) -> None:
+        x = self._core.replica.x
+        x[...] = model
+        wait_until_computed(x)  # `model` may return to the pool of another stream
 
     def _release(self) -> None:
         x_before = self._core.replica.x

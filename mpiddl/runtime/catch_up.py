@@ -10,7 +10,6 @@ from collections.abc import Sequence
 
 from mpiddl.architecture.pairwise import Pairwise
 from mpiddl.arrays import namespace
-from mpiddl.comm.collectives import naive_sum
 from mpiddl.comm.engine import Task
 from mpiddl.core import Core
 from mpiddl.event_log import CATCH_UP_LOG
@@ -47,9 +46,9 @@ def catch_up(core: Core, outdated: Sequence[int]) -> Task[None]:
     current = set(range(core.workers)) - set(outdated)
 
     total = x.copy() if rank in current else namespace(x).zeros_like(x)
-    yield from naive_sum(core.comm.uncounted(), total)
+    yield from core.sum_models(total)
     if rank in outdated:
-        x[...] = total / len(current)
+        namespace(x).divide(total, len(current), out=x)
 
 
 def finish_run(core: Core) -> Task[None]:

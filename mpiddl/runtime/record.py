@@ -24,6 +24,7 @@ from mpiddl.arrays import Array
 from mpiddl.checkpoint.state import Decoder, Encoder
 from mpiddl.comm import Communicator
 from mpiddl.comm.collectives import naive_sum
+from mpiddl.comm.collectives.chain import balanced_sum
 from mpiddl.comm.engine import Engine, Task
 from mpiddl.comm.watchdog import BACKGROUND
 from mpiddl.event_log import SNAPSHOT_LOG, EventLog, ReplayOrder
@@ -353,7 +354,7 @@ class Recorder:
                 model[...] = self._own_model(own)
             for begin, end, index in self._shards.get(clock, ()):
                 model[begin:end] = self.snapshots.get(index)
-        yield from naive_sum(comm, models.reshape(-1))
+        yield from balanced_sum(comm, models.reshape(-1))
         if not self.has_servers:
             models /= self.workers
 
@@ -406,7 +407,7 @@ class Recorder:
         times = np.zeros((self.workers, len(self.snapshot_rounds)))
         counts = np.minimum.outer(self.worker_rounds, self.snapshot_rounds)
         times[comm.rank] = [self._counters[int(clock)].seconds for clock in counts[comm.rank]]
-        yield from naive_sum(comm, times.reshape(-1))
+        yield from balanced_sum(comm, times.reshape(-1))
 
         # Put the snapshots of all workers in the order of their times.
         due = np.broadcast_to(self.snapshot_rounds, times.shape)

@@ -5,6 +5,8 @@ from __future__ import annotations
 import sys
 import time
 import warnings
+from contextlib import contextmanager
+from copy import deepcopy
 
 import numpy as np
 import pytest
@@ -43,17 +45,18 @@ def test_the_guides_program_loads_what_it_last_evaluated(comm, folder, monkeypat
         time.sleep(0.002 * (self.rank == 1))
         step(self, gradient)
 
-    def recorded(*arguments, allreduce=mpiddl.allreduce):
-        evaluated.append(allreduce(*arguments))
-        return evaluated[-1]
+    @contextmanager
+    def recorded(self, mean_model=mpiddl.Trainer.mean_model):
+        with mean_model(self):
+            evaluated.append(deepcopy(self.params))
+            yield
 
     monkeypatch.setattr(mpiddl.Trainer, "step", slow_step)
-    monkeypatch.setattr(mpiddl, "allreduce", recorded)
+    monkeypatch.setattr(mpiddl.Trainer, "mean_model", recorded)
     monkeypatch.setattr(sys, "argv", ["arrays.py", variant])
     monkeypatch.chdir(folder)
     names = {}
     exec(program, names)
-    names["workers"].Free()
 
     if comm.rank == 0:
         loss = names["evaluate"](names["model"])

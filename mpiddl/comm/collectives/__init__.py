@@ -36,7 +36,8 @@ lets a waiting peer start its long message, which delays the handshake for ours.
 are then serialized, and the exchange takes 1.8 times as long.
 
 Read naive.py first, then ring.py. blocks.py and trees.py hold shared utilities, barrier.py a
-barrier, and subgroup.py runs a collective on a subset of the ranks.
+barrier, and subgroup.py runs a collective on a subset of the ranks. chain.py sums whole models for
+evaluation and closing.
 """
 
 from functools import partial
@@ -109,7 +110,7 @@ def prepare(text: str, comm: Communicator) -> None:
 
 
 def naive_sum(comm: Communicator, x: Array) -> Task[None]:
-    """Sum x (b,) over all ranks, in place and in rank order; used for measurements."""
+    """Sum a short x (b,) over all ranks, in place and in rank order; chain.py sums models."""
     return _dispatch(allreduces["naive"], "naive", comm, x)
 
 
