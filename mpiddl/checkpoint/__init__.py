@@ -4,6 +4,7 @@ Reading order: state.py turns objects into JSON and arrays, folder.py stores the
 saves on all ranks and loading.py loads. settings.py decides which checkpoints fit a job, and
 lock.py keeps other jobs out of its folder. signals.py turns termination signals into a request.
 `mpiddl.runtime.coordinator` first brings the ranks to a point at which no message is in flight.
+stored_arrays.py moves arrays in blocks, and spill.py holds the copies that undo a failed load.
 
 For another number of ranks: resize.py, with saved.py and channels.py. For the mean that
 `load_model` returns: worker_models.py.

@@ -27,7 +27,8 @@ from typing import Any, BinaryIO
 
 import numpy as np
 
-from mpiddl.arrays import Array, on_host
+from mpiddl.arrays import Array
+from mpiddl.checkpoint.stored_arrays import write_array
 from mpiddl.errors import CheckpointError, ConfigurationError
 from mpiddl.system.symlinks import remove_link
 from mpiddl.validation import warn_at_users_line
@@ -36,6 +37,7 @@ VERSION = 1
 MANIFEST = "mpiddl-checkpoint.json"
 MODEL_FILE = "model.npz"
 LOOP_KEY = "owner"  # of the training loop's state in a rank's file
+FLAT_MODEL = "x"  # in that state, except under PyTorch
 PREFIX = "mpiddl-state-"
 UNFINISHED = "unfinished"
 MARKER = f"mpiddl-job-{os.urandom(8).hex()}"  # the same for all trainers of this process
@@ -109,8 +111,7 @@ class CheckpointFolder:
             with zipfile.ZipFile(file, "w") as archive:
                 for key, array in arrays:
                     with archive.open(f"{key}.npy", "w", force_zip64=True) as member:
-                        host = on_host(array.reshape(-1)).reshape(array.shape)
-                        np.lib.format.write_array(member, host, allow_pickle=False)
+                        write_array(member, array)
             file.flush()
             os.fsync(file.fileno())
         with open(directory / name, "rb") as written:

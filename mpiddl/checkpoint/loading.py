@@ -9,11 +9,11 @@ from contextlib import ExitStack
 from functools import partial
 from math import inf
 from typing import Any
-
-import numpy as np
+from zipfile import ZipFile
 
 from mpiddl.checkpoint.collective import LOOP_KEY, TrainingLoop, run_on_all_ranks
 from mpiddl.checkpoint.folder import (
+    FLAT_MODEL,
     MODEL_FILE,
     CheckpointFolder,
     DamagedCheckpoint,
@@ -27,6 +27,7 @@ from mpiddl.checkpoint.settings import (
     with_corrected_channel,
 )
 from mpiddl.checkpoint.state import Decoder, snapshot
+from mpiddl.checkpoint.stored_arrays import ArchivedArray
 from mpiddl.comm.engine import Task
 from mpiddl.core import Core
 from mpiddl.errors import CheckpointError
@@ -93,6 +94,7 @@ class _Checkpoint(ExitStack):
         self.resizes = not same and hasattr(loop, "after_resize") and isinstance(self.size, int)
         self.skip_buckets = getattr(loop, "stateless_buckets", False)
         self.saved_job: Any = None  # only if this job resizes it
+        self.model_node: Any = None  # of a flat model that is read straight into x
 
     def open(self) -> None:
         """Check the settings, open the files that this rank needs, and verify its share of them."""
@@ -126,16 +128,19 @@ class _Checkpoint(ExitStack):
         comm = self.core.comm.uncounted()
         undo: list[Callable[[], object]] = []
 
-        def apply() -> None:
-            if hasattr(loop, "snapshot"):
+        def prepare() -> None:
+            self._prepare()
+            if hasattr(loop, "snapshot"):  # before any rank writes, since they may share memory
                 restore_core = snapshot(core.state(), core.replica.x)
                 undo.extend([loop.snapshot(), lambda: self._resume(restore_core(core.state()))])
+
+        def apply() -> None:
             if self.layouts:
                 undo.insert(0, partial(self.layouts.adopt, settings_of(core)))
                 self.layouts.adopt(self.stored)
             self._restore()
 
-        yield from run_on_all_ranks(comm, _with_checkpoint_errors(self._prepare, comm.rank))
+        yield from run_on_all_ranks(comm, _with_checkpoint_errors(prepare, comm.rank))
         try:
             yield from run_on_all_ranks(comm, _with_checkpoint_errors(apply, comm.rank))
         except CheckpointError:
@@ -160,9 +165,8 @@ class _Checkpoint(ExitStack):
         core = self.core
         trees: list[tuple[Any, Any]] = []
         for file in self.rank_files.values():
-            archive = self.enter_context(np.load(file, allow_pickle=False))
-            tree = json.loads(archive["tree"].tobytes())
-            trees.append((tree, lambda index, archive=archive: archive[str(index)]))
+            read = partial(ArchivedArray, self.enter_context(ZipFile(file)))
+            trees.append((json.loads(read("tree").read().tobytes()), read))
         if self.resizes:
             from mpiddl.checkpoint.resize import SavedJob  # lazy: it imports most architectures
 
@@ -173,7 +177,12 @@ class _Checkpoint(ExitStack):
             self.decoder = Decoder(read, core.replica.x)
             if self._has_same_buckets():
                 self.decoder.check(self.tree["core"], core.state())
-            self.state = self.decoder.decode(self.tree[LOOP_KEY])
+            kind, entries = self.tree[LOOP_KEY]
+            if hasattr(self.loop, "snapshot"):  # a `Session`, which validates without the model
+                nodes = dict(entries)
+                self.model_node = nodes.pop(FLAT_MODEL, None)
+                entries = list(nodes.items())
+            self.state = self.decoder.decode([kind, entries])
         if self.state is not None:
             self.state |= {"saved workers": self.workers, "saved variant": self.stored["variant"]}
             self.loop.validate(self.state)
@@ -182,7 +191,10 @@ class _Checkpoint(ExitStack):
         core = self.core
         same_buckets = self._has_same_buckets()
         if self.state is not None:
+            if self.model_node:
+                self.state[FLAT_MODEL] = self.decoder.decode(self.model_node, core.replica.x)
             self.loop.restore(self.state)
+            self.state = None
 
         if self.saved_job is not None:
             self.saved_job.resize(core, same_buckets)

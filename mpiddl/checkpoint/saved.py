@@ -7,7 +7,6 @@ grow with the number of ranks that saved.
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from functools import partial
 from typing import Any, NoReturn
 
 import numpy as np
@@ -60,7 +59,7 @@ class LazyDecoder(Decoder):
         elif kind == "stateful":
             value = self.decode(content)
         else:
-            value = LazyArray(partial(self._read, content))
+            value = LazyArray(self._read(content).read)
 
         self._restored[number] = value
         return value

@@ -26,8 +26,10 @@ from typing import Any, cast
 
 import numpy as np
 
-from mpiddl.arrays import Array, namespace, on_host
+from mpiddl.arrays import BLOCK_ENTRIES, Array, namespace
 from mpiddl.checkpoint.keys import keys_of
+from mpiddl.checkpoint.spill import SpillFile, copy_in_memory
+from mpiddl.checkpoint.stored_arrays import StoredArray
 from mpiddl.comm import Request
 from mpiddl.comm.engine import Engine
 from mpiddl.devices import is_array
@@ -179,8 +181,8 @@ class Encoder:
 class Decoder:
     """Restores JSON trees in the order in which they were encoded.
 
-    `read` returns the stored array with a given index. New device arrays are allocated on the
-    device of `like`.
+    `read` returns the stored array with a given index, or a `StoredArray`, which then fills an
+    existing array block by block. New device arrays are allocated on the device of `like`.
     """
 
     def __init__(self, read: Callable[[int], Array], like: Array) -> None:
@@ -215,7 +217,7 @@ class Decoder:
         if kind == "same":
             return self._restored[content]
         if kind == "scalar":
-            return self._read(content)[()]
+            return self._array(self._read(content), None, on_device=False)[()]
         if kind == "bytes":
             return bytes.fromhex(content)
         if kind in SEQUENCES:
@@ -255,10 +257,18 @@ class Decoder:
             target.migrate()  # see `CORRECTED_CHANNELS` in settings.py
 
     def _array(self, stored: Array, current: Any, on_device: bool) -> Array:
-        if is_array(current) and (current.shape, current.dtype) == (stored.shape, stored.dtype):
-            if not isinstance(current, np.ndarray) or current.flags.writeable:
-                current[...] = namespace(current).asarray(stored)
+        is_read_only = isinstance(current, np.ndarray) and not current.flags.writeable
+        is_writable = is_array(current) and not is_read_only
+        if isinstance(stored, StoredArray):
+            is_long = is_writable and current.size > BLOCK_ENTRIES
+            if is_long and current.flags.c_contiguous and stored.fits(current):
+                stored.copy_to(current)
                 return current
+            stored = stored.read()
+
+        if is_writable and (current.shape, current.dtype) == (stored.shape, stored.dtype):
+            current[...] = namespace(current).asarray(stored)
+            return current
         return self._xp.asarray(stored) if on_device else stored
 
     def _sequence(self, kind: str, nodes: list[Any], current: Any) -> Any:
@@ -272,10 +282,10 @@ class Decoder:
 
     def _mapping(self, kind: str, pairs: list[Any], current: Any, owner: Any) -> Any:
         target = current if isinstance(current, dict) else MAPPINGS[kind]()
-        old = dict(target)
-        target.clear()
-        for key_node, node in pairs:
-            key = self.decode(key_node)
+        nodes = {self.decode(key_node): node for key_node, node in pairs}
+        old = {key: target[key] for key in nodes if key in target}
+        target.clear()  # frees the other entries before new ones are read
+        for key, node in nodes.items():
             missing = key not in old and isinstance(node, list) and node[0] == "object"
             if missing and hasattr(owner, "create_state"):
                 old[key] = owner.create_state(key)
@@ -283,11 +293,15 @@ class Decoder:
         return target
 
 
-def snapshot(value: Any, like: Array) -> Callable[[Any], Any]:
-    """Copy `value` to host memory; return a function that restores it into the given objects."""
+def snapshot(value: Any, like: Array, in_memory: bool = False) -> Callable[[Any], Any]:
+    """Copy `value`, and return a function that restores it into the given objects.
+
+    Large arrays go to a temporary file, or with `in_memory` to host memory.
+    """
     encoder = Encoder()
     tree = encoder.encode(value, "state")
-    arrays = [np.array(on_host(array.reshape(-1))).reshape(array.shape) for array in encoder.arrays]
+    copy = copy_in_memory if in_memory else SpillFile().put
+    arrays = [copy(array) for array in encoder.arrays]
     return partial(Decoder(arrays.__getitem__, like).decode, tree)
 
 

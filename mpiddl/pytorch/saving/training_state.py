@@ -20,6 +20,7 @@ from mpiddl.arrays import on_host
 from mpiddl.checkpoint.collective import run_on_all_ranks
 from mpiddl.checkpoint.settings import settings_of, with_corrected_channel
 from mpiddl.checkpoint.state import Decoder, Encoder
+from mpiddl.checkpoint.stored_arrays import HostArray
 from mpiddl.comm.engine import Task
 from mpiddl.core import Core
 from mpiddl.errors import CheckpointError
@@ -260,7 +261,8 @@ class TrainingState:
     def _decode(self, saved: dict[str, Any], parts: list[str]) -> None:
         core = self.core
         tree = json.loads(saved.get("tree", "{}"))
-        decoder = Decoder(lambda at: saved["arrays"][at].numpy(force=True).copy(), core.replica.x)
+        tensors = saved.get("arrays", ())
+        decoder = Decoder(lambda index: HostArray(tensors[index].numpy(force=True)), core.replica.x)
 
         if "outer" in parts and (self.can_infer_round or "core" in parts):
             decoder.decode(tree["outer"], self.outer)
