@@ -10,12 +10,14 @@ Cost    no message until a rank stalls; at most one unanswered request per pair 
 import socket
 import time
 from collections.abc import Callable
+from functools import partial
 from math import inf
 
 import numpy as np
 from mpi4py import MPI
 
 from mpiddl.comm.out_of_band import wait_with_backoff
+from mpiddl.comm.probes import try_receive
 from mpiddl.comm.tags import HEARTBEAT_TAG
 
 # The kinds of messages. A reply holds the seconds since its sender last progressed.
@@ -58,11 +60,10 @@ class Heartbeats:
 
     def poll(self, idle: float) -> None:
         """Read the replies, and answer requests with the seconds since this rank progressed."""
-        status = MPI.Status()
+        try_heartbeat = partial(try_receive, self._raw, HEARTBEAT_TAG)
         # A probe that finds nothing makes MPI progress, so the next one may succeed.
-        while message := self._probe(status) or self._probe(status):
-            rank = status.source
-            kind, content = message.recv()
+        while message := try_heartbeat() or try_heartbeat():
+            rank, (kind, content) = message
             self._received += 1
             if kind == REQUEST:
                 self._send(rank, REPLY, idle)
@@ -73,9 +74,6 @@ class Heartbeats:
                 self.last_reply[rank] = now = time.monotonic()
                 self.last_progress = max(self.last_progress, now - content)
         self._sends = [send for send in self._sends if not send.Test()]
-
-    def _probe(self, status: MPI.Status) -> MPI.Message | None:
-        return self._raw.improbe(MPI.ANY_SOURCE, HEARTBEAT_TAG, status)
 
     def _send(self, rank: int, kind: int, content: object = None) -> None:
         self._sends.append(self._raw.isend((kind, content), rank, HEARTBEAT_TAG))

@@ -20,6 +20,7 @@ from typing import Any, NamedTuple, TypeAlias
 from mpi4py import MPI
 
 from mpiddl.comm.guard import duplicate
+from mpiddl.comm.probes import try_receive
 from mpiddl.errors import ConfigurationError, Timeout
 from mpiddl.launch.places import script_line
 from mpiddl.pytorch import handlers
@@ -131,16 +132,15 @@ class Waits:
 
     def read(self) -> None:
         """Take the messages that have arrived."""
-        envelope = MPI.Status()
-        while incoming := self.comm.improbe(status=envelope):
-            owner, message = incoming.recv()
+        while incoming := try_receive(self.comm):
+            source, (owner, message) = incoming
             self._received += 1
             if owner in self.inboxes:
-                self.inboxes[owner](envelope.source, message)
+                self.inboxes[owner](source, message)
             elif owner is None and message:
-                self._statuses[envelope.source] = message
+                self._statuses[source] = message
             elif owner is None:
-                self._statuses.pop(envelope.source, None)
+                self._statuses.pop(source, None)
         self._sends = [request for request in self._sends if not request.Test()]
 
     def held_up(self) -> dict[int, Status]:
