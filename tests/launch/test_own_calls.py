@@ -1,4 +1,4 @@
-"""A script's collective calls between its steps, in the cases that end the job."""
+"""A script's collective calls between its steps, in the cases that need a job of their own."""
 
 from __future__ import annotations
 
@@ -32,6 +32,25 @@ with mpiddl.Trainer(np.ones(4), "asp / ps", world.Dup(), timeout=1) as trainer:
         trainer.step(trainer.params)
 """
 
+# Rank 0's thread sums on the world during the construction, and rank 1 only after it.
+SUM_IN_A_THREAD = """
+import numpy as np, mpiddl
+from concurrent.futures import ThreadPoolExecutor
+from mpi4py import MPI
+world = MPI.COMM_WORLD
+duplicate = world.Dup()
+world.allreduce(0)
+early = ThreadPoolExecutor().submit(world.allreduce, 3) if world.rank == 0 else None
+with mpiddl.Trainer(np.ones(4), "ssp:1 / ps", duplicate):
+    total = early.result() if early else world.allreduce(4)
+    assert total == 7, total
+"""
+
+
+def test_a_trainer_on_a_duplicate_leaves_the_world_to_another_thread():
+    job = launch(2, ["-c", SUM_IN_A_THREAD])
+    assert job.code == 0, job.all
+
 
 def test_a_deadlock_in_an_allreduce_ends_the_job():
     job = launch(2, ["-c", FORGOTTEN_SERVER])
@@ -43,4 +62,5 @@ def test_a_deadlock_in_an_allreduce_ends_the_job():
 def test_the_world_is_prepared_and_a_held_gil_is_explained(tmp_path):
     job = launch(2, ["-c", timeouts_on_request(tmp_path) + LATE_WORKER])
     assert "sum 2" in job.out, job.all
-    assert "call comm.allreduce(0) on that communicator" in job.err, job.all
+    assert "a collective call that holds the GIL" in job.err, job.all
+    assert "mpiddl.allreduce(0.0)" in job.err, job.all
