@@ -1,6 +1,8 @@
 """A printed statement says what its proof shows, and its formulas suit SymPy's usual calls."""
 
 import pickle
+import subprocess
+import sys
 from dataclasses import replace
 from pathlib import Path
 
@@ -8,6 +10,7 @@ import pytest
 import sympy as sp
 
 from tests.code_blocks import blocks
+from tests.launcher import HANG, environment
 from theory.catalogue import THEOREMS
 from theory.proof.setting import SGD
 from theory.statement import Assumption, Measure
@@ -16,6 +19,16 @@ from theory.verify.exposition import _tuned_lines, statement_lines
 
 GUIDE = Path(__file__).parents[3] / "docs/study/own-proof.md"
 GRADIENT_DESCENT = THEOREMS["gd-convex"]
+OWN_ALGEBRA_FIRST = """
+import sympy
+L, gam, T, Delta = sympy.symbols("L gam T Delta", positive=True)
+own = [2 * Delta, gam * T, gam * L, 1 / L]
+
+from mpiddl.theory import THEOREMS
+for theorem in THEOREMS.values():
+    names = {x.name for x in theorem.bound.subs({"L": 3, "gam": 0.1, "Delta": 1}).free_symbols}
+    assert not names & {"L", "gam", "Delta"}, theorem.name
+"""
 
 
 def prints_expectation(theorem) -> tuple[bool, bool]:
@@ -102,6 +115,25 @@ def test_subs_takes_the_name_of_every_symbol(name):
 def test_subs_by_name_enters_a_sum_and_leaves_its_index():
     drift = THEOREMS["local-sgd-nonconvex"].perturbation
     assert drift.subs({"H": 2, "L": 1, "k": 5}) == drift.subs({H: 2, L: 1})
+
+
+def test_a_value_in_a_string_refers_to_the_theorems_constants():
+    theorem = THEOREMS["bsp-nonconvex"]
+    expected = theorem.bound.subs(gam, 1 / (L * sp.sqrt(T)))
+    assert theorem.bound.subs({"gam": "1/(L*sqrt(T))"}) == expected
+    assert theorem.formula.subs({"gam": "1/L"}) == sp.sympify("2*Delta*L/T + sigma2/n")
+
+
+def test_the_step_size_can_be_renamed_to_a_symbol_of_ones_own():
+    own = sp.Symbol("eta")
+    assert (gam * L).subs({"gam": own}).diff(own) == L
+
+
+@pytest.mark.slow
+def test_subs_by_name_is_complete_after_the_users_algebra_with_those_names():
+    command = [sys.executable, "-c", OWN_ALGEBRA_FIRST]
+    done = subprocess.run(command, env=environment(), capture_output=True, text=True, timeout=HANG)
+    assert done.returncode == 0, done.stderr
 
 
 def test_a_symbol_of_ones_own_is_the_same_if_its_assumptions_are():
