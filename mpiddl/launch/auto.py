@@ -41,8 +41,7 @@ KINDS = {torch.optim.AdamW: "adam", torch.optim.Adam: "adam", torch.optim.SGD: "
 STATES = {"adam": {"step", "exp_avg", "exp_avg_sq"}, "momentum": {"momentum_buffer"}}
 MOVED_ZEROS = (
     "gradients are compressed, so a weight whose gradient is zero on every worker may still move. "
-    "Rows of embeddings that are never used stay. To hold other weights, mask their gradients "
-    "after backward(), or pass --variant dense"
+    "To hold such weights, mask their gradients after backward(), or pass --variant dense"
 )
 
 

@@ -159,6 +159,24 @@ def test_a_job_says_once_that_a_weight_without_a_gradient_may_move(capsys, varia
     assert printed(capsys).count("zero on every worker may still move") == notices
 
 
+@pytest.mark.parametrize(("variant", "moves"), [("int8", False), ("ef+sign", True)])
+def test_the_notice_does_not_promise_that_unused_rows_stay(capsys, variant, moves):
+    def script():
+        model = DDP(torch.nn.Embedding(8, 4))
+        optimizer = torch.optim.Adam(model.parameters(), 0.01)
+        before = model.module.weight.detach().clone()
+        for _ in range(5):
+            optimizer.zero_grad()
+            model(torch.tensor([RANK])).square().sum().backward()
+            optimizer.step()
+        return not torch.equal(model.module.weight[-1], before[-1])
+
+    assert call(seeded(script), "--variant", variant) == moves
+    notice = printed(capsys)
+    assert "may still move" in notice
+    assert "stay" not in notice
+
+
 def test_powersgd_overlaps_both_all_reduces_with_backward_and_keeps_its_result():
     def train_with(collective):
         torch.manual_seed(RANK)
