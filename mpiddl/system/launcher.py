@@ -36,7 +36,8 @@ INSTALL_REMEDY = (
 )
 MPI_REMEDY = (
     "pip install mpi4py mpich; or load your site's MPI and, if mpi4py does not find it, set "
-    "MPI4PY_LIBMPI to its libmpi.so"
+    "MPI4PY_LIBMPI to its libmpi.so. If libmpi.so.12 is then missing, as with MVAPICH, run "
+    "ln -s libmpi.so libmpi.so.12 in the library's folder, and add that to LD_LIBRARY_PATH"
 )
 SHELL_REMEDY = (
     "mpirun hangs in the shell of srun --pty, so use salloc instead, or export SLURM_OVERLAP=1"
