@@ -103,6 +103,7 @@ nav:
       - reference/survey-formulas.md
       - reference/survey-rates.md
       - reference/performance.md
+      - reference/versions.md
       - reference/files.md
       - reference/glossary.md
       - source/CHANGELOG.md.md

@@ -6,7 +6,6 @@ import os
 import runpy
 import sys
 from collections.abc import Sequence
-from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -98,10 +97,14 @@ def main(argv: Sequence[str]) -> int:
             os.environ.setdefault("OMP_NUM_THREADS", "1")
         local_rank = node.rank
         node.Free()
-        import_module("mpiddl.pytorch")  # without PyTorch, it says how to install it
-        from mpiddl.launch import auto, ddp, patches, servers
-        from mpiddl.launch.settings import LaunchSettings
-        from mpiddl.pytorch.process_group.lifetime import free_destroyed_groups
+
+        # Without PyTorch, this import says how to install it.
+        from mpiddl.pytorch.versions import note_untested_version
+
+        with note_untested_version():
+            from mpiddl.launch import auto, ddp, patches, servers
+            from mpiddl.launch.settings import LaunchSettings
+            from mpiddl.pytorch.process_group.lifetime import free_destroyed_groups
 
         settings = LaunchSettings(options.variant or DEFAULT, options.outer, options.seed)
         settings = auto.with_plan(settings._replace(local_steps=options.local_steps))

@@ -33,6 +33,7 @@ from mpiddl.pytorch import internals
 from mpiddl.pytorch.flat import tensor_checksum
 from mpiddl.pytorch.process_group import lifetime
 from mpiddl.pytorch.process_group.group import BACKEND, group_of
+from mpiddl.pytorch.versions import with_version_note
 
 NO_SPAWN = (
     "mpirun has started the processes, so call the function directly with the rank in LOCAL_RANK; "
@@ -40,6 +41,7 @@ NO_SPAWN = (
 )
 
 
+@with_version_note
 def install(workers: MPI.Intracomm, manager: SessionManager) -> None:
     """Give the script the ranks of `workers`, and hand its DDP objects to `manager`."""
     _patch_process_groups(workers, manager)
@@ -118,6 +120,7 @@ def _patch_process_groups(workers: MPI.Intracomm, manager: SessionManager) -> No
 
     original_new_group = dist.new_group
 
+    @with_version_note
     def new_group(given: dict[str, Any]) -> Any:
         given.pop("device_id", None)
         given.update(backend=BACKEND, pg_options=None)
@@ -151,6 +154,7 @@ def _patch_ddp(manager: SessionManager) -> None:
     construct = DistributedDataParallel.__init__
 
     @wraps(construct)
+    @with_version_note
     def construct_and_attach(ddp: DistributedDataParallel, *arguments: Any, **options: Any) -> None:
         bound = signature(construct).bind(ddp, *arguments, **options)
         given = bound.arguments

@@ -28,7 +28,10 @@ except ImportError as error:
         f"mpiddl.pytorch requires PyTorch, which failed to import ({error}): pip install torch"
     ) from error
 
-from mpiddl.pytorch.optimizer import DistributedOptimizer
+from mpiddl.pytorch.versions import note_untested_version
+
+with note_untested_version():
+    from mpiddl.pytorch.optimizer import DistributedOptimizer
 
 if TYPE_CHECKING:
     from mpiddl.pytorch.problem import TorchProblem
@@ -37,9 +40,11 @@ else:  # hidden, so that type checkers report misspelled names
 
     def __getattr__(name: str) -> Any:
         if name == "TorchProblem":  # lazy import: training in one's own loop does not need it
-            return _compat.submodule(__name__, "problem").TorchProblem
+            with note_untested_version():
+                return _compat.submodule(__name__, "problem").TorchProblem
         if name == "RuleOptimizer":
-            return _compat.submodule(__name__, "rule_optimizer").RuleOptimizer
+            with note_untested_version():
+                return _compat.submodule(__name__, "rule_optimizer").RuleOptimizer
         return _compat.submodule(__name__, name)
 
     def __dir__() -> list[str]:
@@ -63,6 +68,7 @@ def init_process_group(comm: Any = None, timeout: timedelta | None = None) -> No
     True
     >>> torch.distributed.destroy_process_group()
     """
-    from mpiddl.pytorch.process_group.lifetime import initialize  # lazy import: it initializes MPI
+    with note_untested_version():
+        from mpiddl.pytorch.process_group import lifetime  # lazy import: it initializes MPI
 
-    initialize(comm, timeout)
+    lifetime.initialize(comm, timeout)

@@ -13,8 +13,8 @@ from torch.optim import Optimizer
 from torch.utils.hooks import RemovableHandle
 
 from mpiddl.errors import ConfigurationError
+from mpiddl.pytorch.versions import VERSION_REMEDY
 
-TESTED_VERSION = "2.13"
 # The attributes of a tensor that hold its hooks, and the methods that register them.
 TENSOR_HOOKS = {
     "_backward_hooks": "register_hook",
@@ -29,8 +29,7 @@ def require(owner: Any, *paths: str) -> None:
             attrgetter(path)(owner)
         except AttributeError:
             raise ConfigurationError(
-                f"PyTorch {torch.__version__} lacks {path}, which mpiddl uses; it is tested with "
-                f"PyTorch {TESTED_VERSION}: pip install 'torch=={TESTED_VERSION}.*'"
+                f"PyTorch {torch.__version__} lacks {path}, which mpiddl uses. {VERSION_REMEDY}"
             ) from None
 
 
@@ -232,6 +231,11 @@ def register_backend(name: str, create: Callable[..., Any]) -> None:
     if backends._plugins.pop(name.upper(), None):
         delattr(backends, name.upper())
     backends.register_backend(name, create, extended_api=True, devices=["cpu", "cuda"])
+
+    # The flight recorder cannot attach to a group that is written in Python. It skips these.
+    c10d = torch.distributed.distributed_c10d
+    if hasattr(c10d, "_FR_SELF_RECORDING_BACKENDS"):
+        c10d._FR_SELF_RECORDING_BACKENDS.add(name)
 
 
 @cache

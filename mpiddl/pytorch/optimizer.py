@@ -14,6 +14,7 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.pytorch.optimizer_exchange import OptimizerExchange
 from mpiddl.pytorch.ownership import parameters_of
 from mpiddl.pytorch.rates import only_creates_state, rate_notice, total_rate
+from mpiddl.pytorch.versions import with_version_note
 from mpiddl.runtime.session import StrPath, watched
 
 
@@ -70,6 +71,7 @@ class DistributedOptimizer(Optimizer):  # type: ignore[misc]
     saved_workers: int | None = None
 
     @watched
+    @with_version_note
     def __init__(
         self,
         model: nn.Module,

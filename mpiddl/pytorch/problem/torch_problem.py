@@ -51,6 +51,7 @@ from mpiddl.pytorch.problem.forward import (
 )
 from mpiddl.pytorch.problem.module_state import State, changed_state, restore
 from mpiddl.pytorch.problem.seeding import seeded
+from mpiddl.pytorch.versions import with_version_note
 from mpiddl.runtime.agreement import DATA_KEY, digest
 from mpiddl.system.launcher import rank
 
@@ -113,6 +114,7 @@ class TorchProblem(SampledProblem):
         If the module or the loader is unsupported, or an option is out of range.
     """
 
+    @with_version_note
     def __init__(
         self,
         module: Any,

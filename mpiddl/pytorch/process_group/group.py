@@ -126,6 +126,7 @@ class ProcessGroup(internals.GroupWithoutBackend, dist.ProcessGroup):  # type: i
     """The ranks of `comm`, which the group owns. PyTorch defines the methods' names."""
 
     use_pg_for_symm_mem_rendezvous = False
+    supports_abort_hooks = False
     supports_reconfigure = False
     supports_window = False
 

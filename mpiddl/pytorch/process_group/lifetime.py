@@ -26,6 +26,7 @@ from mpiddl.pytorch.process_group.group import (
 from mpiddl.pytorch.process_group.transfer import (
     keep_alive,
 )
+from mpiddl.pytorch.versions import with_version_note
 from mpiddl.system.launcher import require_own_launcher
 
 _init_process_group = dist.init_process_group  # `python -m mpiddl launch` replaces it
@@ -64,6 +65,7 @@ def _subset(comm: MPI.Intracomm, ranks: Sequence[int]) -> MPI.Intracomm:
     return subset
 
 
+@with_version_note
 def initialize(
     comm: MPI.Intracomm | None, timeout: timedelta | None, kind: type = ProcessGroup
 ) -> None:

@@ -27,6 +27,7 @@ from mpiddl.pytorch.rule_optimizer.rule_model import (
     overwrite,
 )
 from mpiddl.pytorch.rule_optimizer.rule_state import load_worker, save_worker
+from mpiddl.pytorch.versions import with_version_note
 from mpiddl.rules.runtime.arrays import Vector
 from mpiddl.rules.runtime.execution import UNEQUAL_SHARDS
 from mpiddl.rules.runtime.isolation import RuleFunction, digest_of_variables
@@ -108,6 +109,7 @@ class RuleOptimizer(Optimizer):  # type: ignore[misc]
     _step_supports_amp_scaling = True  # so that a GradScaler shows itself to `step`
 
     @watched
+    @with_version_note
     def __init__(
         self,
         model: nn.Module,

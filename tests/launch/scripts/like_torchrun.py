@@ -62,6 +62,7 @@ def ddp_arguments():
         "find_unused_parameters": True,
         "skip_all_reduce_unused_params": True,
         "check_reduction": True,
+        "lazy_bucket_allocation": True,
     }
     second = {
         "forward_sync_buffers": False,

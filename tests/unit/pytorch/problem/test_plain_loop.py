@@ -89,6 +89,12 @@ def checkpointed(reentrant):
     return net(Layer(forward, block=nn.Sequential(linear(), nn.Dropout(), nn.Tanh())))
 
 
+def torchscript(name):
+    if not hasattr(torch.jit, name):
+        pytest.skip(f"this PyTorch has no torch.jit.{name}")
+    return getattr(torch.jit, name)
+
+
 def stateful():
     def forward(self, a):
         if self.training:
@@ -191,8 +197,8 @@ CASES = {
     "weight norm hook": lambda: net(nn.utils.weight_norm(linear())),
     "orthogonal": lambda: net(parametrizations.orthogonal(linear())),
     "pruned": lambda: net(prune.l1_unstructured(linear(), "weight", 0.5)),
-    "scripted": lambda: torch.jit.script(net(nn.BatchNorm1d(8), nn.Dropout())),
-    "traced": lambda: torch.jit.trace(net(), INPUTS),
+    "scripted": lambda: torchscript("script")(net(nn.BatchNorm1d(8), nn.Dropout())),
+    "traced": lambda: torchscript("trace")(net(), INPUTS),
     "fx": lambda: torch.fx.symbolic_trace(net(nn.BatchNorm1d(8))),
     "compiled": lambda: torch.compile(net(nn.BatchNorm1d(8)), backend="eager"),
     "tied": lambda: changed(lambda m: setattr(m[1], "weight", m[0].weight)),
