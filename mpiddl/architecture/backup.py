@@ -86,6 +86,8 @@ class BackupServer(SequentialServer):
     """Server with b = `backups`; a push belongs to the round after the worker's last reply."""
 
     transient: ClassVar[tuple[str, ...]] = ("reply_buffers", "keeps_late")
+    _reply_header_bytes: ClassVar[int] = HEADER_BYTES
+    _replies_once = True
 
     def __init__(self, context: ExchangeContext, shard: Shard, down: Channel, backups: int) -> None:
         super().__init__(context, shard, down)
@@ -96,7 +98,10 @@ class BackupServer(SequentialServer):
         self.round_pushes: dict[int, tuple[list[int], Request]] = {}  # with event log rows
         xp = namespace(self.x)
         capacity = HEADER_BYTES + self.states[0].capacity
-        self.reply_buffers = {worker: xp.empty(capacity, xp.uint8) for worker in self.recv_buffers}
+        self.reply_buffers = {
+            worker: buffer if self._reuses_buffers else xp.empty(capacity, xp.uint8)
+            for worker, buffer in self.recv_buffers.items()
+        }
         self.local_header = -1, 0  # reply header for the co-located worker
         if self.order is not None:
             self.order = senders(self.order)
@@ -149,7 +154,8 @@ class BackupServer(SequentialServer):
             message = self.reply_buffers[worker][: HEADER_BYTES + payload.nbytes]
             header_view = message[:HEADER_BYTES].view("int32")
             header_view[0], header_view[1] = header
-            message[HEADER_BYTES:] = payload
+            if not self._reuses_buffers:  # else it was encoded there
+                message[HEADER_BYTES:] = payload
             payload = message
         self.send_reply(worker, row, 0, state, payload)
         push.finish(push.nbytes)

@@ -71,6 +71,8 @@ class DelayCompensated(ServerArchitecture):
 
 
 class _Server(AsyncServer):
+    _replies_once = True
+
     def __init__(
         self, context: ExchangeContext, shard: Shard, down: Channel, config: DelayCompensated
     ) -> None:

@@ -46,6 +46,7 @@ from mpiddl.compression import (
     ChannelState,
     Compressor,
     MessageKey,
+    avoid_copies,
     open_state,
     restart_state,
 )
@@ -124,7 +125,8 @@ class WeightedChannel:
         """Return channel state for vectors like `like` (b + 1,), with reference `start` or 0."""
         inner_start = None if start is None else start[:-1]
         inner_key = key._replace(shapes=key.shapes[:-1])
-        return WeightedState(open_state(self.inner, like[:-1], inner_key, inner_start), like)
+        inner = open_state(self.inner, like[:-1], inner_key, inner_start)
+        return WeightedState(avoid_copies(inner), like)
 
 
 class WeightedState:

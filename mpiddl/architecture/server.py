@@ -23,7 +23,7 @@ Notation
         D: one worker's push
         c_j: the last clock received from unfinished worker j
         tau = t - `pushes_at_reply[i]`: the updates between a worker's read and its write
-Cost    a receive and a reply buffer per worker: 2 n shards of memory
+Cost    a buffer per worker, for its push and then the reply: n shards of memory
 Differs from the paper: pushes are weighted by 1/n, so with SGD n pushes move x as far as one mean,
 and the step size of Lian et al. is gam/n here. Adam normalizes this weight away and takes a full
 step for each push, so it moves up to n times as far as under bsp. The step size schedule is
@@ -37,11 +37,18 @@ from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from functools import cached_property
 from math import nan
-from typing import ClassVar
+from typing import Any, ClassVar
 
 from mpiddl.architecture import ExchangeContext
 from mpiddl.architecture.replay import slowest_count
-from mpiddl.arrays import Array, all_finite, has_several_blocks, namespace, short_blocks
+from mpiddl.arrays import (
+    BLOCK_ENTRIES,
+    Array,
+    all_finite,
+    has_several_blocks,
+    namespace,
+    short_blocks,
+)
 from mpiddl.comm import Request
 from mpiddl.comm.engine import Handle, Task
 from mpiddl.compression import (
@@ -110,6 +117,8 @@ class Server:
     """
 
     exchanges_models: ClassVar[bool] = False
+    _reply_header_bytes: ClassVar[int] = 0
+    _reuses_buffers = False  # see `SequentialServer`
     transient: ClassVar[tuple[str, ...]] = (
         "recorder",
         "clocks",
@@ -135,18 +144,25 @@ class Server:
         self.span = slice(start + part.start, start + part.stop)
 
         xp = namespace(self.x)
-        self.mean = xp.empty_like(self.x)
         self.outer = bucket.optimizers.outer.open(self.x, intersect(bucket.layers, part))
 
         self.up = open_uplink(context, shard, self.x, self.exchanges_models)
         others = [worker for worker in range(len(self.clocks)) if worker != self.comm.rank]
-        self.recv_buffers = {worker: xp.empty(self.up.capacity, xp.uint8) for worker in others}
+        capacity = self.up.capacity
+        if self._reuses_buffers:
+            capacity = max(capacity, self._reply_header_bytes + self.x.nbytes)
+        self.recv_buffers = {worker: xp.empty(capacity, xp.uint8) for worker in others}
         self.local_state: ChannelState  # channel state of the co-located worker's last push
         self.local_replied: Request  # completes when `local_reply` holds the reply to that push
 
         self.pushes = 0  # pushes processed, from all workers
         self.tasks: list[Handle[None]] = []
         self.record_shard(0)
+
+    @cached_property
+    def mean(self) -> Array:
+        """The buffer (b,) for the update of x, allocated on first use."""
+        return namespace(self.x).empty_like(self.x)
 
     @cached_property
     def local_reply(self) -> Array:
@@ -214,7 +230,7 @@ class Server:
         if not is_local:
             return self.comm.isend(payload, worker, PULL_TAG)
 
-        if works_in_place(state):
+        if works_in_place(state) or self._reuses_buffers:
             self.local_reply = state.decompressed()
         else:
             self.local_reply[...] = state.decompressed()
@@ -227,9 +243,25 @@ class Server:
 
 
 class SequentialServer(Server):
-    """Base class for servers that process pushes one at a time, in arrival or replay order."""
+    """Base class for servers that process pushes one at a time, in arrival or replay order.
+
+    A worker pushes again only when it has the reply, so that can leave from the buffer of the push.
+    This needs a class that itself sets `_replies_once`: it calls `send_reply` once for each push,
+    and has finished with the push before it encodes the reply.
+    """
+
+    transient: ClassVar[tuple[str, ...]] = ("_reuses_buffers", "_reply_started", "_reply_sent")
 
     def __init__(self, context: ExchangeContext, shard: Shard, down: Channel) -> None:
+        is_long = shard.part.stop - shard.part.start > BLOCK_ENTRIES
+        self._reuses_buffers = (
+            vars(type(self)).get("_replies_once", False)
+            and is_uncompressed(down)
+            and (context.bucket.in_place or is_long)  # small simulations need no more waits
+        )
+        self._reply_started: dict[int, Request] = {}  # by worker, for its last push
+        self._reply_sent: dict[int, Request] = {}
+
         super().__init__(context, shard, down)
         self.states = [self.open_downlink() for _ in self.clocks]  # replies differ by worker
         self.pending: dict[int, Request] = {}  # pushes, in arrival order
@@ -258,11 +290,34 @@ class SequentialServer(Server):
         """Queue the co-located worker's push."""
         self._arrive(self.comm.rank, 0)
 
+    def send_reply(
+        self, worker: int, row: list[int], staleness: int, state: ChannelState, payload: Array
+    ) -> Request:
+        """Send the reply, and tell the worker's listener if that waits for the buffer."""
+        sent = super().send_reply(worker, row, staleness, state, payload)
+        if worker in self._reply_started:
+            self._reply_sent[worker] = sent
+            self._reply_started[worker].finish()
+        return sent
+
     def _listen(self, worker: int) -> Task[None]:
         while self.expects(worker):
+            if worker in self._reply_started:  # MPI forbids a receive into a buffer being sent
+                yield self._reply_started[worker]
+                yield self._reply_sent[worker]
+
             push = self.comm.irecv(self.recv_buffers[worker], worker, PUSH_TAG)
             yield push
+            if self._reuses_buffers:
+                self._reserve_for_reply(worker)
             yield self._arrive(worker, push.nbytes)
+
+    def _reserve_for_reply(self, worker: int) -> None:
+        """Make the next reply to `worker` overwrite its push."""
+        start = self._reply_header_bytes
+        state: Any = self.states[worker]
+        state.payload = self.recv_buffers[worker][start : start + state.capacity]
+        self._reply_started[worker] = Request(f"the reply to worker {worker}")
 
     def _arrive(self, worker: int, nbytes: int) -> Request:
         """Queue a push and process those due; completes when its receive buffer is free."""
@@ -281,6 +336,8 @@ class SequentialServer(Server):
 
 class AsyncServer(SequentialServer):
     """SSP/ASP server: applies each push on arrival and delays replies to workers too far ahead."""
+
+    _replies_once = True
 
     def __init__(self, context: ExchangeContext, shard: Shard, down: Channel) -> None:
         super().__init__(context, shard, down)

@@ -29,6 +29,7 @@ from mpiddl.compression import (
     is_uncompressed,
     restart_state,
 )
+from mpiddl.devices import device_of
 from mpiddl.replica import Exchange
 
 
@@ -70,7 +71,7 @@ class ShardClient:
         # A reply is never received into x, which must stay whole if another server fails to reply.
         self.reuses_update = (
             type(self) is ShardClient
-            and has_several_blocks(self.delta)
+            and (has_several_blocks(self.delta) or device_of(self.delta) is not None)
             and bucket.in_place
             and is_uncompressed(context.channel)
             and is_uncompressed(down)

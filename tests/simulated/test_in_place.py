@@ -80,7 +80,13 @@ def models(cores):
         "local:2 / gossip:star / identity / layerwise / adam:0.1>sgd:0.7",
         "local:2 / gossip:ring / identity / whole / sgd:0.1>momentum:0.7",
         "ssp:2 / gossip:ring",
+        "ssp:2 / gossip:ring,order=cta",
+        "asp / gossip:ring,gamma=0.3 / diff+topk:0.3",
         "bsp / dcd:ring",
+        "ssp:1 / allreduce:quorum=majority / ef+topk:0.3",
+        "asp / allreduce:quorum=solo,accumulate=yes",
+        "ssp:1 / ps:servers=1 / ef+int8",
+        "asp / easgd:servers=1",
     ],
 )
 def test_neither_views_nor_blocks_change_a_bit(text, monkeypatch):
@@ -96,8 +102,12 @@ def test_neither_views_nor_blocks_change_a_bit(text, monkeypatch):
         ("bsp / allreduce", 2),  # the model and the gradient
         ("bsp / allreduce / identity / whole / adam:0.1", 4),
         ("bsp / allreduce / int8", 4.25),
-        ("bsp / ps", 3.25),
-        ("bsp / gossip:ring", 5),
+        ("asp / allreduce:quorum=solo", 4),
+        ("bsp / ps", 3),
+        ("asp / ps", 3.5),
+        ("bsp / gossip:ring", 4),
+        ("bsp / gossip:one_peer_exponential", 3),
+        ("bsp / gossip:ring / identity / whole / sgd:0.1>momentum:1", 6),
     ],
 )
 def test_the_copies_of_the_model_that_a_worker_keeps(text, copies):

@@ -22,7 +22,7 @@ Notation n ranks | b entries | w bytes per entry | m = b w | alpha, beta, gamma 
 | all-gather           | time                                          | good for                  |
 |----------------------|-----------------------------------------------|---------------------------|
 | `bruck`              | log n alpha + (n-1) beta (m + 4)              | short payloads, large n   |
-| `ring`               | (n-1) alpha + (n-1) beta m                    | long payloads; no copies  |
+| `ring`               | (n-1) alpha + (n-1) beta m                    | long payloads, few ranks  |
 
 The tables show leading terms; each module gives the exact cost. Compressors that select entries
 jointly also use `broadcast`, `merge` and `alltoall`.

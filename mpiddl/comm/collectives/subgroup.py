@@ -1,7 +1,7 @@
 """Subgroup communicators, for running a collective on a subset of the ranks."""
 
 from collections.abc import Sequence
-from typing import cast
+from typing import Any, cast
 
 from mpiddl.arrays import Array
 from mpiddl.comm import Communicator, Request, Traffic
@@ -40,6 +40,9 @@ class _Subgroup:
 
     def uncounted(self) -> Communicator:
         return subgroup(self._comm.uncounted(), self._ranks)
+
+    def uncount_segments(self, peer: int, sent: int, received: int) -> None:
+        cast(Any, self._comm).uncount_segments(self._ranks[peer], sent, received)
 
     def confirm_exchange(self, peer: int, tag: int) -> Task[None]:
         if hasattr(self._comm, "confirm_exchange"):
