@@ -6,13 +6,12 @@ Idea    Signs and `int8` have no zero, and a low-rank factor spreads over its ma
         no point at which all workers agree, and warn. Gradients are averaged in every step, so
         there the workers agree only on the rows of embeddings.
 Cost    nothing under other compressors. For updates, an all-reduce of a flag per layer; a layer in
-        which all workers have such entries adds a checksum and, if that differs, a deflated bitmap.
-        For gradients, an all-reduce of a flag per row.
+        which all workers have such entries adds a checksum and, if that differs, log2(n) deflated
+        bitmaps. For gradients, an all-reduce of a flag per row.
 """
 
 import warnings
 import zlib
-from base64 import b64decode, b64encode
 
 import numpy as np
 import torch
@@ -20,6 +19,7 @@ from torch import Tensor, nn
 
 from mpiddl.arrays import Array, namespace, on_host
 from mpiddl.checkpoint.collective import run_on_all_ranks
+from mpiddl.comm import Communicator
 from mpiddl.comm.collectives import recursive_doubling
 from mpiddl.comm.engine import Task
 from mpiddl.compression import Channel
@@ -40,6 +40,29 @@ def _keeps_entries(channel: Channel, carries_models: bool) -> bool:
     if carries_models and not channel.has_reference:
         return str(channel) == "identity"
     return keeps_zeros(channel.compressor)
+
+
+def intersect_bitmaps(comm: Communicator, bitmap: Array) -> Task[int]:
+    """Keep the bits of `bitmap` (b,) that all ranks have set; return the bytes sent. Collective.
+
+    As in a dissemination barrier, each message doubles the number of ranks that a bitmap covers.
+    """
+    buffer = np.empty_like(bitmap)
+    nbytes = 0
+    distance = 1
+    while distance < comm.size:
+        deflated = np.frombuffer(zlib.compress(bitmap), np.uint8)
+        message = deflated if deflated.size < bitmap.size else bitmap
+        receive = comm.irecv(buffer, (comm.rank - distance) % comm.size, TAG)
+        yield [comm.isend(message, (comm.rank + distance) % comm.size, TAG), receive]
+
+        if receive.nbytes < bitmap.size:
+            bitmap &= np.frombuffer(zlib.decompress(buffer[: receive.nbytes]), np.uint8)
+        else:
+            bitmap &= buffer
+        nbytes += message.size
+        distance *= 2
+    return nbytes
 
 
 class UnusedRows:
@@ -149,11 +172,13 @@ class UnchangedEntries:
         unequal = [bitmap for bitmap, *found in columns if len(set(found)) > 1]
         if not unequal:
             return 0
-        own = [b64encode(zlib.compress(bitmap)).decode() for bitmap in unequal]
-        for texts in (yield from run_on_all_ranks(comm, lambda: own)):
-            for bitmap, text in zip(unequal, texts, strict=True):
-                bitmap &= np.frombuffer(zlib.decompress(b64decode(text)), np.uint8)
-        return (comm.size - 1) * sum(map(len, own))
+
+        joined = np.concatenate(unequal)
+        nbytes = yield from intersect_bitmaps(comm, joined)
+        ends = np.cumsum([bitmap.size for bitmap in unequal])
+        for bitmap, common in zip(unequal, np.split(joined, ends[:-1]), strict=True):
+            bitmap[...] = common
+        return nbytes
 
     def _warn_of_rows(self) -> None:
         """Warn of an unchanged row or layer; a single entry may just have had a small update."""

@@ -11,18 +11,17 @@ import numpy as np
 import torch
 from torch import Tensor, nn
 
-from mpiddl.comm.collectives import allgathers, recursive_doubling
+from mpiddl.comm.collectives import recursive_doubling
 from mpiddl.comm.engine import Task
 from mpiddl.compression import Compressor
 from mpiddl.compression.after import without_delay
 from mpiddl.layout import Layout
 from mpiddl.pytorch.bypass import Bypass
-from mpiddl.pytorch.flat import FlatParameters, as_bytes
+from mpiddl.pytorch.flat import FlatParameters
 from mpiddl.pytorch.tensors import as_array
 
 TAG = 7  # on the uncounted communicator
 DENSE_GRADIENT = -1  # in place of a number of rows
-INDEX_BYTES = 8
 PLACEHOLDER_SHAPE = (1,)  # a table's layer keeps its number, and no bucket is empty
 CLEAR_GAIN = 2  # the factor in bytes from which compressing the tables is worth a warning
 
@@ -119,27 +118,33 @@ class SparseTables:
         if not any(counts):
             return gradient
 
+        rank = self._comm.rank
         workers = self._comm.size
-        width = gradient.shape[1]
-        payload = torch.cat([as_bytes(gradient.indices()), as_bytes(gradient.values() / workers)])
-        row_bytes = INDEX_BYTES + width * self._dtype.itemsize
-        capacity = max(counts) * row_bytes
-        padding = -capacity % INDEX_BYTES  # so that the indices of every message are aligned
-        gathered = payload.new_empty(workers, capacity + padding)
-        yield from allgathers["ring"](self._comm, as_array(payload), as_array(gathered), TAG)
-        self._bypass.bytes_sent += (workers - 1) * payload.nbytes
+        indices = gradient.indices().new_empty(sum(counts))
+        rows = gradient.values().new_empty(sum(counts), gradient.shape[1])
+        parts = list(zip(indices.split(counts), rows.split(counts), strict=True))
 
-        indices = []
-        rows = []
-        for message, count in zip(gathered, counts, strict=True):
-            indices.append(message[: count * INDEX_BYTES].view(torch.int64))
-            rows.append(message[count * INDEX_BYTES : count * row_bytes].view(self._dtype))
-        return torch.sparse_coo_tensor(
-            torch.cat(indices)[None],
-            torch.cat(rows).view(-1, width),
-            gradient.shape,
-            check_invariants=False,
-        ).coalesce()
+        own_indices, own_rows = parts[rank]
+        own_indices.copy_(gradient.indices()[0])
+        torch.div(gradient.values(), workers, out=own_rows)
+        yield from self._gather_in_place(parts)
+        self._bypass.bytes_sent += (workers - 1) * (own_indices.nbytes + own_rows.nbytes)
+
+        joined = torch.sparse_coo_tensor(
+            indices[None], rows, gradient.shape, check_invariants=False
+        )
+        return joined.coalesce()
+
+    def _gather_in_place(self, parts: list[tuple[Tensor, Tensor]]) -> Task[None]:
+        """Fill in the other workers' `parts` by a ring all-gather, whose sizes may be unequal."""
+        comm = self._comm
+        successor = (comm.rank + 1) % comm.size
+        predecessor = (comm.rank - 1) % comm.size
+        arrays = [[as_array(one.view(-1)) for one in part if one.numel()] for part in parts]
+        for step in range(comm.size - 1):
+            sends = [comm.isend(array, successor, TAG) for array in arrays[comm.rank - step]]
+            receives = [comm.irecv(array, predecessor, TAG) for array in arrays[predecessor - step]]
+            yield [*sends, *receives]
 
 
 def nonzero_rows(dense: Tensor) -> Tensor:

@@ -14,6 +14,7 @@ A factor is sent too, unless all senders have the same.
 from collections.abc import Sequence
 from enum import Enum, auto
 from functools import lru_cache
+from itertools import pairwise
 from math import isclose, prod
 from typing import NamedTuple
 
@@ -71,7 +72,7 @@ class Route(Enum):
     """How vectors get into a sum."""
 
     KNOWN = auto()  # the workers have its mean from compressing together
-    REDUCED = auto()  # dense, by an all-reduce or, if only some send, through the first of them
+    REDUCED = auto()  # dense, by an all-reduce or, if only some send, along a chain of those
     DIRECT = auto()  # each goes to every worker that has a weight for it
 
 
@@ -212,15 +213,16 @@ def _dense_sum(total: Array, senders: list[int], comm: Communicator) -> Task[Non
     if len(senders) == comm.size:
         yield from allreduces["tree"](comm, total)  # the bytes of a ring, in 1 / n of its messages
         return
-    root, *others = senders
-    if comm.rank in others:
-        yield comm.isend(total, root)
-    if comm.rank == root:
-        received = np.empty_like(total)
-        for source in others:
+
+    # Each sender adds its vector and passes the sum on, so that no rank receives them all.
+    for source, dest in pairwise(senders):
+        if comm.rank == source:
+            yield comm.isend(total, dest)
+        elif comm.rank == dest:
+            received = np.empty_like(total)
             yield comm.irecv(received, source)
             total += received
-    yield from broadcast(comm, total, root)
+    yield from broadcast(comm, total, root=senders[-1])
 
 
 def _exchange(
