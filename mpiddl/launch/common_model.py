@@ -15,8 +15,7 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from mpiddl.launch import preview
-from mpiddl.pytorch.exchange import ModelExchange
+from mpiddl.launch.exchange import LaunchedExchange
 from mpiddl.pytorch.flat import differing, tensor_checksum
 from mpiddl.pytorch.saving.training_state import COMMON_CHECKSUM, OWN_WEIGHTS, WRITES
 from mpiddl.pytorch.tensors import on_stream
@@ -72,7 +71,7 @@ class Habits:
 class _View:
     """One showing of the common model: the `own` tensors that it replaced, and what it showed."""
 
-    def __init__(self, exchange: ModelExchange, has_uncounted_step: bool) -> None:
+    def __init__(self, exchange: LaunchedExchange, has_uncounted_step: bool) -> None:
         assert exchange.rounds
         buffers = [buffer for buffer in exchange.model.buffers() if _is_plain(buffer)]
         self.tensors = exchange.flat.parameters + buffers
@@ -82,7 +81,7 @@ class _View:
         copied = [*writes.pending(), *range(len(own), len(self.tensors))]
         own |= {index: self.tensors[index].detach().clone() for index in copied}
 
-        exchange.run(preview.show(exchange.rounds, has_uncounted_step), "the common model")
+        exchange.show_common_model(has_uncounted_step)
         for index in copied:
             if torch.equal(own[index], self.tensors[index]):
                 own[index] = self.tensors[index].data  # frees the copy
@@ -113,7 +112,7 @@ def _is_plain(buffer: Tensor) -> bool:
 class CommonModel:
     """The common model of a session, whose current exchange `exchange()` returns."""
 
-    def __init__(self, exchange: Callable[[], ModelExchange]) -> None:
+    def __init__(self, exchange: Callable[[], LaunchedExchange]) -> None:
         self.exchange = exchange
         self.habits = Habits()
         self.times_shown = 0
@@ -181,6 +180,8 @@ class CommonModel:
 
     def add_own_weights(self, saved: dict[str, Any]) -> None:
         """Let the training state `saved` be resumed beside the common model's state dict."""
+        if not self.exchange().training_state.workers_hold_state:
+            return  # such a variant always resumes from the weights of the model's state dict
         if not self._store_own(saved) or not self.is_shown():
             self._saved_states.append(saved)
 

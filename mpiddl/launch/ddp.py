@@ -182,6 +182,10 @@ class SessionManager:
         reducer = cast(ReducerStub, ddp.reducer)
         group = group_of(ddp)
 
+        # DDP has broadcast the parameters, but an earlier session of theirs may still change them.
+        is_managed = not MANAGED_PARAM_IDS.isdisjoint(map(id, ddp.module.parameters()))
+        are_equal = not any(group.comm.allgather(is_managed))
+
         # Close the sessions whose DDP object is gone on all ranks, or that hold these parameters.
         earlier = [old for old in self.sessions if old.group is group]
         garbage = group.comm.allgather([old.ddp() is None for old in earlier])
@@ -192,7 +196,9 @@ class SessionManager:
         if settings.log or settings.save:
             settings = settings.for_model(next(_model_numbers), is_writer=group.rank() == 0)
         broadcast_buffers = self.sends_updates and ddp.broadcast_buffers
-        open_first = partial(self.cluster.open, ddp, settings, broadcast_buffers)
+        open_first = partial(
+            self.cluster.open, ddp, settings, broadcast_buffers, workers_are_equal=are_equal
+        )
         session = DDPSession(ddp, open_first, settings, self.waits)
         exchange = session.exchange
         reducer.session = session

@@ -14,7 +14,8 @@ from mpiddl.comm.placement import group_by_host
 from mpiddl.launch.preview import Preview
 from mpiddl.launch.settings import LaunchSettings
 from mpiddl.pytorch.exchange import ExchangeOptions, Handover, ModelExchange
-from mpiddl.pytorch.local_steps.rounds import average_over_workers
+from mpiddl.pytorch.local_steps.loads import Loads
+from mpiddl.pytorch.local_steps.rounds import Rounds, average_over_workers
 from mpiddl.pytorch.saving.training_state import ResumeAdvice
 from mpiddl.recipes import ladder
 from mpiddl.runtime.session import watched
@@ -49,12 +50,14 @@ class LaunchedExchange(ModelExchange):
         comm: MPI.Intracomm,
         broadcast_buffers: bool,
         listener: PassListener | None,
+        has_equal_parameters: bool = False,
     ) -> None:
         options = ExchangeOptions(
             broadcast_buffers=broadcast_buffers,
             resume_advice=ResumeAdvice(RESUME_REMEDY, variant_name=settings.variant),
             gradient_as_bucket_view=listener is not None and listener.gradient_as_bucket_view,
             can_switch_variant=listener is not None and settings.plan is not None,
+            has_equal_parameters=has_equal_parameters,
         )
         is_named = settings.variant.strip().lower() == ladder.GROUPED
         self.chooses_groups = is_named and not settings.outer
@@ -71,6 +74,15 @@ class LaunchedExchange(ModelExchange):
         if not self.chooses_groups:
             return variant
         return ladder.in_groups(self._stored_group or group_by_host(self.hosts))
+
+    def _open_rounds(self, loads: Loads) -> Rounds:
+        rounds = super()._open_rounds(loads)
+        self._preview = Preview(rounds, self.broadcast_latest_buffers)
+        return rounds
+
+    def show_common_model(self, has_uncounted_step: bool) -> None:
+        """Put the common model into the parameters and buffers; collective on the workers."""
+        self.run(self._preview.show(has_uncounted_step), "the common model")
 
     def expect_backward(self, static_graph: bool) -> None:
         """Average the next backward pass."""
@@ -133,12 +145,12 @@ def open_exchange(
     broadcast_buffers: bool,
     listener: PassListener | None = None,
     previous: Handover | None = None,
+    has_equal_parameters: bool = False,
 ) -> LaunchedExchange:
     """Return the exchange of `module`, which may continue a `previous` one; collective."""
     with _trainable(module, previous.parameters) if previous else nullcontext():
-        exchange = LaunchedExchange(module, settings, comm, broadcast_buffers, listener)
+        exchange = LaunchedExchange(
+            module, settings, comm, broadcast_buffers, listener, has_equal_parameters
+        )
         exchange.start(settings.seed, settings.log, settings.log_every, previous)
-    if exchange.rounds:
-        # The coordinator holds its tasks.
-        Preview(exchange.rounds, exchange.broadcast_latest_buffers)
     return exchange

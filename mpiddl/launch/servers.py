@@ -100,8 +100,12 @@ class Cluster:
         settings: LaunchSettings,
         broadcast_buffers: bool,
         listener: PassListener,
+        workers_are_equal: bool = False,
     ) -> LaunchedExchange:
-        """Return the exchange of the module of `ddp`; collective on its process group."""
+        """Return the exchange of the module of `ddp`; collective on its process group.
+
+        If the `workers_are_equal` in their parameters, only servers make a broadcast necessary.
+        """
         module = ddp.module
         comm = group_of(ddp).comm
         while isinstance(module, DistributedDataParallel):  # wrapped twice
@@ -127,7 +131,14 @@ class Cluster:
             self._tell_servers((tensors, ddp.device.type, broadcast_buffers))
             comm = self.world
 
-        return open_exchange(module, settings, comm, broadcast_buffers, listener)
+        return open_exchange(
+            module,
+            settings,
+            comm,
+            broadcast_buffers,
+            listener,
+            has_equal_parameters=workers_are_equal and not self.servers,
+        )
 
     def close(self) -> None:
         """Free the communicators."""

@@ -76,6 +76,7 @@ class ExchangeOptions(NamedTuple):
     resume_advice: ResumeAdvice
     gradient_as_bucket_view: bool = True
     can_switch_variant: bool = False  # then the caller acts on what rules the variant out
+    has_equal_parameters: bool = False  # whether all ranks already hold those of rank 0
 
 
 class ModelExchange(Session):
@@ -217,20 +218,25 @@ class ModelExchange(Session):
             self._take_over(previous)
 
     def _broadcast_model(self) -> None:
-        parameters = broadcast_tensors(self._shared.values(), self._broadcast)
-        self.driver.wait(parameters, "the broadcast of the parameters")
+        if not self.options.has_equal_parameters:
+            parameters = broadcast_tensors(self._shared.values(), self._broadcast)
+            self.driver.wait(parameters, "the broadcast of the parameters")
         self.driver.wait(self.broadcast_buffers(), "the broadcast of the buffers")
 
     def _replica(self, vector: Array) -> Replica:
         """Return the core's vectors. The parameters keep their own memory, and their aliases."""
         algorithm = self.algorithm
+        architecture = algorithm.variant.architecture
         if algorithm.averages_gradients:
             return Replica.of_gradient(vector)
         self.flat.copy_to(self.flat.views(vector))
         if algorithm.blocking_allreduce and not algorithm.warmup_steps:
             return Replica.updated_in_place(vector)
-        shared = self._comm if algorithm.variant.architecture.shares_memory else None
-        return Replica(vector, accumulate=False, inner_optimizer=True, shared_comm=shared)
+        shared = self._comm if architecture.shares_memory else None
+        # A subclass does not inherit the support; in a warm-up, `.grad` is a view of the update.
+        supports_in_place = vars(type(architecture)).get("supports_in_place", False)
+        in_place = supports_in_place and not algorithm.warmup_steps
+        return Replica(vector, accumulate=False, shared_comm=shared, in_place=in_place)
 
     def _open_rounds(self, loads: Loads) -> Rounds:
         refuses = not self.options.can_switch_variant
