@@ -6,6 +6,7 @@ from contextlib import contextmanager
 from functools import partial
 from typing import Any, NoReturn, Self
 
+import torch
 from torch import nn
 from torch.optim import Optimizer
 
@@ -153,6 +154,8 @@ class DistributedOptimizer(Optimizer):  # type: ignore[misc]
 
     def load_state_dict(self, state_dict: dict[str, Any]) -> None:
         """Load what `state_dict` returned, on all workers; warn about what it cannot restore."""
+        if "_exchange" in vars(self):
+            self._exchange.require_own_model("load_state_dict")
         self.optimizer.load_state_dict(state_dict)
 
     def add_param_group(self, param_group: dict[str, Any]) -> None:
@@ -199,6 +202,27 @@ class DistributedOptimizer(Optimizer):  # type: ignore[misc]
             if self._checks and ends_round:
                 self._checks.after_round()
         return loss
+
+    @contextmanager
+    def mean_model(self) -> Iterator[None]:
+        """Hold the mean of the workers' parameters and buffers in the model, for evaluation.
+
+        Every worker that has not closed must enter the block, between two steps. The mean is what
+        `load_model(folder, mean=True)` would return after a `save`, in the model's dtypes. Autograd
+        is off inside, and training continues unchanged afterwards.
+
+        >>> model = torch.nn.Linear(1, 1)
+        >>> sgd = torch.optim.SGD(model.parameters(), lr=0.1)
+        >>> with mpiddl.pytorch.DistributedOptimizer(model, sgd, "local:4") as optimizer:
+        ...     with optimizer.mean_model():
+        ...         prediction = model(torch.ones(1))
+        """
+        with self._exchange.mean_model(), torch.no_grad():
+            torch.clear_autocast_cache()  # an enclosing autocast has copies of the former weights
+            try:
+                yield
+            finally:
+                torch.clear_autocast_cache()
 
     def log_loss(self, loss: Any) -> None:
         """Record this worker's minibatch `loss` for the log, if any; call it before `step`."""

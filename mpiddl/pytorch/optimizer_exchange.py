@@ -1,7 +1,7 @@
 """The exchange of a `DistributedOptimizer`, whose checkpoints hold its model and optimizer."""
 
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from typing import Any, Protocol, TypeVar
 
 import torch
@@ -14,6 +14,7 @@ from mpiddl.errors import CheckpointError, ConfigurationError
 from mpiddl.pytorch.exchange import ExchangeOptions, Handover, ModelExchange
 from mpiddl.pytorch.internals import own_buffers
 from mpiddl.pytorch.local_steps.step_checks import StepChecks
+from mpiddl.pytorch.mean_model import OwnValues, saved_buffers, show_mean
 from mpiddl.pytorch.ownership import named_parameters, refuse_second_reducer, require_available
 from mpiddl.pytorch.rates import initial_rates, rescale
 from mpiddl.pytorch.saving.state_dicts import STATE_KEY, STEPS_KEY
@@ -140,6 +141,39 @@ class OptimizerExchange(ModelExchange):
     def _on_gradient(self, layer: int) -> None:
         if self.checks and self.active_rounds and not self._in_no_sync:
             self.checks.on_gradient(layer)
+
+    # The mean model
+
+    def _hold_mean(self, undo: ExitStack | None) -> Task[None]:
+        workers = self.coordinator.open_workers()
+        furthest = self.coordinator.furthest_worker()
+        buffers = saved_buffers(self.model)
+        own = None if undo is None else self._keep_own_model(undo, buffers)
+        yield from show_mean(self._uncounted_comm, self.named | buffers, workers, furthest, own)
+
+    def _keep_own_model(self, undo: ExitStack, buffers: dict[str, Tensor]) -> OwnValues:
+        """Let `undo` revert what the mean or the script does to trained parameters and buffers."""
+        undo.enter_context(self.training_state.loads.temporary())
+        own = OwnValues(undo)
+        own.keep_buffers(self.model, buffers)
+
+        copies = {}
+        if self.rounds:  # x has the weights, except for the script's pending writes
+            copies = dict(enumerate(self.rounds.writes.stepped))
+            for layer in self.rounds.writes.pending():
+                del copies[layer]
+
+        for layer, parameter in enumerate(self.flat.parameters):
+            own.keep(parameter, copies.get(layer))
+            own.set_gradient_aside(parameter)
+        return own
+
+    def require_own_model(self, call: str) -> None:
+        """Raise ConfigurationError if the public method `call` is used within `mean_model`."""
+        if self._undo_mean is not None:
+            raise ConfigurationError(
+                f"{call}() was called inside `with mean_model()`: call it after that block"
+            )
 
     # State dicts and checkpoints
 

@@ -1,7 +1,8 @@
 """The script's calls that overwrite whole layers: `load_state_dict`, or a broadcast into them."""
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 
 import torch
 from torch import Tensor
@@ -37,6 +38,15 @@ class Loads:
         """Note that the loads of `layers` have been undone."""
         for layer in layers:
             del self.counts[layer]
+
+    @contextmanager
+    def temporary(self) -> Iterator[None]:
+        """Forget the loads of a block after which the caller restores the weights."""
+        before = self.counts.copy(), self._restores.copy()
+        try:
+            yield
+        finally:
+            self.counts, self._restores = before
 
     def changed(self) -> set[int]:
         """Return the layers that differ from before the loads."""

@@ -17,6 +17,7 @@ from mpiddl.comm.engine import Engine
 from mpiddl.errors import ConfigurationError
 from mpiddl.pytorch.flat import FlatParameters, as_bytes, differing, tensor_checksum
 from mpiddl.pytorch.internals import renew_accumulator
+from mpiddl.pytorch.mean_model import saved_buffers
 from mpiddl.reduction import allreduce
 
 if TYPE_CHECKING:
@@ -105,10 +106,8 @@ class RuleModel:
         self._layers = [(layout.span(i), tuple(shape)) for i, shape in enumerate(layout.shapes)]
 
     def buffers(self) -> list[Tensor]:
-        """Return the dense buffers of the model's state dict. Others may be caches of any size."""
-        saved = {id(value) for value in self.module.state_dict(keep_vars=True).values()}
-        buffers = (buffer for buffer in self.module.buffers() if id(buffer) in saved)
-        return [buffer for buffer in buffers if buffer.layout == torch.strided]
+        """Return the dense buffers of the model's state dict."""
+        return list(saved_buffers(self.module).values())
 
     def describe(self) -> list[str]:
         """Return a line for each parameter and buffer."""
