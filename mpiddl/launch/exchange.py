@@ -84,6 +84,11 @@ class LaunchedExchange(ModelExchange):
         """Put the common model into the parameters and buffers; collective on the workers."""
         self.run(self._preview.show(has_uncounted_step), "the common model")
 
+    @property
+    def common_model_bytes(self) -> int:
+        """The bytes that this rank has sent to form the common model, also on closing."""
+        return self.core.common_model_bytes + (self._preview.round_bytes if self.rounds else 0)
+
     def expect_backward(self, static_graph: bool) -> None:
         """Average the next backward pass."""
         self._expects_backward = True

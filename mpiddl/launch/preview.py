@@ -15,6 +15,7 @@ from mpiddl.comm.engine import Task
 from mpiddl.core import SYNCED_X_KEY
 from mpiddl.pytorch.flat import differing
 from mpiddl.pytorch.local_steps.rounds import Rounds, average_over_workers, barrier
+from mpiddl.recipes.ladder import ring_factor
 from mpiddl.replica import Exchange
 from mpiddl.runtime.catch_up import catch_up, outdated_workers
 
@@ -30,6 +31,7 @@ class Preview:
         self.rounds = rounds
         self.core = rounds.core
         self.broadcast_buffers = broadcast_buffers
+        self.round_bytes = 0  # sent in the rounds that were finished early and undone
         self._has_uncounted_step = False
         rounds.coordinator.tasks_by_action[REMEMBER] = self._remember
         rounds.coordinator.tasks_by_action[READ_AND_UNDO] = self._read_and_undo
@@ -50,7 +52,14 @@ class Preview:
         """Copy the state, before any rank goes on to end the round."""
         has_work = yield from run_on_all_ranks(self.rounds.comm, self._has_work_to_flush)
         self._backup = _Backup(self.rounds, is_whole=any(has_work))
+        self._sent_before = self._bytes_sent()
         yield from barrier(self.core)
+
+    def _bytes_sent(self) -> float:
+        """Return this rank's bytes of all rounds; MPI's native all-reduce counts as a ring."""
+        traffic = self.core.comm.traffic
+        native = ring_factor(self.core.workers) * traffic.native_bytes
+        return traffic.sent.bytes + native + self.rounds.exact_bytes + self.rounds.bitmap_bytes
 
     def _has_work_to_flush(self) -> bool:
         """Return whether this rank has steps or a load to send, or may have rounds to apply."""
@@ -61,6 +70,7 @@ class Preview:
 
     def _read_and_undo(self) -> Task[None]:
         """Give the script the common model, and take the core back to the remembered state."""
+        self.round_bytes += round(self._bytes_sent() - self._sent_before)
         yield from self._form_common_model()
         yield from self.rounds.publish_common()
         yield from self.broadcast_buffers()
@@ -95,8 +105,8 @@ class _Backup:
 
         x = self.core.replica.x
         self._own_layers = self._layers_apart_from_synced_x()
-        self._restore_own_layers = snapshot(self._own_layers, x)
-        self._restore_state = snapshot(self._state(), x)
+        self._restore_own_layers = snapshot(self._own_layers, x, in_memory=True)
+        self._restore_state = snapshot(self._state(), x, in_memory=True)
         self._writes = rounds.history.table()
 
     def restore(self) -> None:

@@ -24,13 +24,14 @@ def summary(session: DDPSession) -> str:
     own = (
         session.new_steps,
         exchange.bytes_sent + ring * exchange.reduced_bytes,
+        session.common_model_bytes,
         session.passes.synced * sum(tensor.nbytes for tensor in session.flat.parameters),
         exchange.driver.wait_seconds,
         session.timings.script_seconds,
         time.perf_counter() - session.timings.started,
     )
     means = map(fmean, zip(*session.workers.allgather(own), strict=True))
-    steps, sent, gradient_bytes, waited, blocked, seconds = means
+    steps, sent, common_bytes, gradient_bytes, waited, blocked, seconds = means
 
     percentage = _percentage(sent, dense=ring * gradient_bytes)
     line = (
@@ -47,6 +48,8 @@ def summary(session: DDPSession) -> str:
         line += f"; {blocked:.1f} s in {session.timings.script_calls} collectives of the script"
     if session.common.times_shown:
         line += f"; extra exchanges for the common model: {session.common.times_shown}"
+    if common_bytes:
+        line += f"; {common_bytes:,.0f} bytes per worker for the common model"
     if not session.auto and waited > max(LONG_WAIT * seconds, 1.0):
         line += auto.hint(session.workload(), session.exchange.algorithm)
     return line

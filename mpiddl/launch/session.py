@@ -100,6 +100,7 @@ class DDPSession:
         self.optimizer_kind = ""  # in the ladder's table; known after the first step
         self.is_exchanging = False
         self.is_closing = False
+        self._earlier_common_bytes = 0  # of the exchanges that were replaced
         self._training_mode = self.model.training  # in the last step
         self._broadcasts_buffers = ddp.broadcast_buffers
         self._has_noted_zeros = False
@@ -133,6 +134,7 @@ class DDPSession:
         self.common.hide()
         with handlers.held():
             previous = self.exchange.hand_over()
+            self._earlier_common_bytes += self.exchange.common_model_bytes
             del self.exchange, self.core
             gc.collect()  # its vectors are held by cycles, and must go before the next ones come
             exchange = open_exchange(
@@ -270,6 +272,11 @@ class DDPSession:
     def may_differ(self) -> bool:
         """Return whether the models differ, or would once a skipped step is counted."""
         return self.differs() or (self.keeps_in_step and self.skipped.awaits_step)
+
+    @property
+    def common_model_bytes(self) -> int:
+        """The bytes that this worker has sent to form the common model."""
+        return self._earlier_common_bytes + self.exchange.common_model_bytes
 
     def show_common_model(self) -> None:
         """Put the common model into the parameters; collective."""

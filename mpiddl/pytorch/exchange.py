@@ -23,6 +23,8 @@ import torch
 from torch import Tensor, nn
 from torch.utils.hooks import RemovableHandle
 
+from mpiddl.architecture.allreduce import AllReduce
+from mpiddl.architecture.parameter_server import ParameterServer
 from mpiddl.arrays import Array
 from mpiddl.checkpoint.collective import run_on_all_ranks
 from mpiddl.comm.engine import Task
@@ -52,6 +54,7 @@ from mpiddl.runtime.replicas import CHECK_INTERVAL
 from mpiddl.runtime.session import POLL_SIGNALS, Session, StrPath
 from mpiddl.runtime.sketch import Sketch
 from mpiddl.runtime.streams import CallerStream
+from mpiddl.variant import Variant
 
 T = TypeVar("T")
 
@@ -232,6 +235,11 @@ class ModelExchange(Session):
         self.flat.copy_to(self.flat.views(vector))
         if algorithm.blocking_allreduce and not algorithm.warmup_steps:
             return Replica.updated_in_place(vector)
+        if _can_overwrite_x(algorithm.variant):
+            replica = Replica.updated_in_place(vector)
+            replica.in_place = True
+            return replica
+
         shared = self._comm if architecture.shares_memory else None
         # A subclass does not inherit the support; in a warm-up, `.grad` is a view of the update.
         supports_in_place = vars(type(architecture)).get("supports_in_place", False)
@@ -441,6 +449,8 @@ class ModelExchange(Session):
     # The backward pass
 
     def _after_gradient(self, layer: int, parameter: Tensor) -> None:
+        if self._undo_mean is not None:  # an evaluation of the mean model takes its own gradients
+            return
         self._on_gradient(layer)
         self.has_gradients = True
         self.state_dicts.apply_loads("backward")
@@ -658,6 +668,20 @@ class ModelExchange(Session):
         while self._hooks:
             self._hooks.pop().remove()
         handlers.release(self)
+
+
+def _can_overwrite_x(variant: Variant) -> bool:
+    """Return whether a pipeline or servers have finished with an update when they next set x.
+
+    The update can then take the memory of x, since the parameters hold the weights meanwhile.
+    """
+    architecture = variant.architecture
+    if type(architecture) is AllReduce:
+        return bool(variant.sync.staleness) and architecture.quorum == "all"
+    if type(architecture) is ParameterServer and not architecture.backup:
+        # On closing, synchronous workers use the update as scratch for dedicated servers.
+        return variant.timing_dependent or not architecture.servers
+    return False
 
 
 def _describe(name: str, tensor: Tensor) -> str:

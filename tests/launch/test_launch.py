@@ -59,7 +59,7 @@ def check_scripts(*names, ranks, folder):
 
 @needs_torch
 def test_the_checks_on_three_ranks(tmp_path):
-    names = "checks", "like_torchrun", "local_steps", "generated", "uneven"
+    names = "checks", "like_torchrun", "local_steps", "copies", "generated", "uneven"
     check_scripts(*names, ranks=3, folder=tmp_path)
 
 

@@ -29,8 +29,8 @@ from mpiddl.architecture.delivery import DeliveryWatch
 from mpiddl.architecture.skew import SkewWatch
 from mpiddl.arrays import Array, all_finite
 from mpiddl.checkpoint.collective import run_on_all_ranks
-from mpiddl.comm.collectives import halving_doubling, naive_sum, recursive_doubling
-from mpiddl.comm.collectives.broadcast import broadcast
+from mpiddl.comm.collectives import halving_doubling, recursive_doubling
+from mpiddl.comm.collectives.chain import balanced_broadcast
 from mpiddl.comm.engine import Task
 from mpiddl.core import Core
 from mpiddl.errors import Diverged
@@ -77,9 +77,10 @@ class Report(NamedTuple):
 def exact_mean(core: Core, x: Array) -> Task[None]:
     """Replace `x` (b,) by the workers' mean; an entry that they share stays bitwise. Collective."""
     comm = core.comm.uncounted()
-    reference = 0
+    reference: Array = 0
     if core.workers < comm.size or core.workers.bit_count() > 1:  # equal terms could be rounded
-        reference = yield from broadcast(comm, x.copy(), 0, TAG)
+        reference = x.copy()
+        yield from balanced_broadcast(comm, reference, root=0)
         x -= reference if core.is_worker else x
     yield from halving_doubling.allreduce(comm, x, TAG)
     x /= core.workers
@@ -91,7 +92,7 @@ def average_over_workers(core: Core) -> Task[None]:
     x = core.replica.x
     if not core.is_worker:
         x[...] = 0
-    yield from naive_sum(core.comm.uncounted(), x)
+    yield from core.sum_models(x)
     x /= core.workers
 
 

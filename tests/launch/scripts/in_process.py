@@ -39,7 +39,7 @@ def restored():
                 if callable(value) and "mpiddl/launch" in _source(vars(owner)[name]):
                     setattr(owner, name, value)
         ddp, saved = attributes[5]
-        for name in ("_ddp_init_helper", "_pre_forward", "_post_forward"):
+        for name in ("__init__", "_ddp_init_helper", "_pre_forward", "_post_forward"):
             setattr(ddp, name, saved[name])
         for table, copy in zip(tables, copies, strict=True):
             table.clear()
