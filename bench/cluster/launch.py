@@ -17,13 +17,18 @@ OPENMPI_ENVIRONMENT = {
 }
 
 
-def mpirun_command(hosts: int, ranks: int, command: Sequence[str]) -> list[str]:
-    """Return the argument list that runs `command` with `ranks` ranks per host."""
+def find_mpirun() -> str:
+    """Return the path of mpirun, preferably that of this Python environment."""
     search_path = os.pathsep.join([str(Path(sys.executable).parent), os.environ.get("PATH", "")])
     mpirun = shutil.which("mpirun", path=search_path)
     if mpirun is None:
         raise ConfigurationError("no mpirun found next to the Python executable or on the PATH")
+    return mpirun
 
+
+def mpirun_command(hosts: int, ranks: int, command: Sequence[str]) -> list[str]:
+    """Return the argument list that runs `command` with `ranks` ranks per host."""
+    mpirun = find_mpirun()
     version = subprocess.run([mpirun, "--version"], capture_output=True, text=True, check=False)
     launcher = _openmpi if "Open MPI" in version.stdout else _mpich
     host_list = ",".join(f"{host}:{ranks}" for host in hostnames(hosts))

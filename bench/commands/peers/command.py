@@ -14,6 +14,7 @@ from bench.commands.peers.memory import memory
 from bench.commands.peers.models import MODELS, ModelPair
 from bench.commands.peers.ours import ALLREDUCE, final_loss, step_seconds, torch_problem
 from bench.commands.peers.own_loop import setup_time, step_time
+from bench.commands.peers.peaks import PEAK_RANKS, PEAKS, measure_peaks
 from bench.commands.peers.rules import rule_costs
 from bench.commands.peers.slow_link import time_bsp, time_diloco
 from bench.commands.peers.text import TEXT_PARTS, time_on_text
@@ -57,6 +58,8 @@ def peers(options: Options) -> None:
         # These start their own jobs, while the other ranks sleep.
         if EXPERIMENTS in parts:
             measurements += from_root(comm, lambda: list(experiment_costs()))
+        if PEAKS in parts:
+            measurements += from_root(comm, lambda: list(measure_peaks()))
         # The long part on text includes the short one.
         if text_parts := [name for name in TEXT_PARTS if name in parts]:
             picture = (options.out or Path("out/text")).with_suffix(".png")
@@ -69,6 +72,8 @@ def peers(options: Options) -> None:
         ranks = max(comm.size, 2) if text_parts else comm.size
         if len(group_parts) == len(parts):
             ranks = HOSTS * RANKS_PER_HOST
+        elif set(parts) == {PEAKS}:
+            ranks = PEAK_RANKS
         report_measurements(console, machine, ranks, measurements, 1, options.out)
 
 
@@ -92,7 +97,7 @@ PARTS = {
 
 def _parts(comm: MPICommunicator, chosen: tuple[str, ...]) -> tuple[str, ...]:
     """Return the `chosen` parts, by default those that suit the hosts and download nothing."""
-    known = [*PARTS, *TEXT_PARTS, *GROUP_PARTS, EXPERIMENTS]
+    known = [*PARTS, *TEXT_PARTS, *GROUP_PARTS, EXPERIMENTS, PEAKS]
     for name in chosen:
         if name not in known:
             raise ConfigurationError(unknown_message("part", name, known))
