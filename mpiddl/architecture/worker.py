@@ -9,6 +9,8 @@ Update  mpiddl/architecture/server.py::SyncServer.aggregate, once per round;
 from collections.abc import Generator
 from typing import ClassVar
 
+import numpy as np
+
 from mpiddl.architecture import ExchangeContext
 from mpiddl.architecture.server import (
     PULL_TAG,
@@ -29,7 +31,6 @@ from mpiddl.compression import (
     is_uncompressed,
     restart_state,
 )
-from mpiddl.devices import device_of
 from mpiddl.replica import Exchange
 
 
@@ -69,14 +70,14 @@ class ShardClient:
         self.last_state: ChannelState = self.up
 
         # A reply is never received into x, which must stay whole if another server fails to reply.
+        xp = namespace(self.synced_x)
         self.reuses_update = (
             type(self) is ShardClient
-            and (has_several_blocks(self.delta) or device_of(self.delta) is not None)
+            and (has_several_blocks(self.delta) or xp is not np)
             and bucket.in_place
             and is_uncompressed(context.channel)
             and is_uncompressed(down)
         )
-        xp = namespace(self.synced_x)
         if self.reuses_update:
             self.recv_buffer = self.delta.view(xp.uint8)
         else:

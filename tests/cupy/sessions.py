@@ -62,6 +62,19 @@ def check_a_stream_for_each_step():
     np.testing.assert_array_equal(train(cupy), train(np))
 
 
+def check_the_mean_model(variant):
+    def train(xp):
+        start = xp.arange(70_000, dtype="float32")  # sums and all-gathers send it in segments
+        with mpiddl.Trainer(start, f"{variant} / sgd:0.5") as trainer:
+            for _ in range(3):
+                trainer.step(xp.ones_like(start) * trainer.rank)
+            with cupy.cuda.Stream(non_blocking=True), trainer.mean_model():
+                mean = on_host(trainer.params).copy()
+        return mean, on_host(trainer.params)
+
+    np.testing.assert_array_equal(train(cupy), train(np))
+
+
 def check_time_in_the_log(clock, path):
     with mpiddl.Trainer(cupy.ones(64), "bsp / allreduce", log=path) as trainer:
         trainer.step(cupy.ones(64))
@@ -94,6 +107,8 @@ if __name__ == "__main__":
     with guard():
         check_progress_thread_follows_the_caller()
         check_a_stream_for_each_step()
+        for exchange in ("ps", "gossip:ring", "allreduce / fp16"):
+            check_the_mean_model(f"local:2 / {exchange}")
         emulated = Clock()
         check_time_in_the_log(emulated, Path(sys.argv[1], "log.csv"))
         check_times_of_a_run(emulated)
