@@ -15,7 +15,7 @@ from mpiddl.comm.engine import Task
 
 # A long vector is averaged in parts. More of them need less scratch, but each adds latency.
 PART_BYTES = 1 << 20
-MAX_PARTS = 8
+MAX_PARTS = 16
 
 
 def mean_of_workers(
