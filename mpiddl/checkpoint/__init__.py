@@ -6,6 +6,6 @@ lock.py keeps other jobs out of its folder. signals.py turns termination signals
 `mpiddl.runtime.coordinator` first brings the ranks to a point at which no message is in flight.
 stored_arrays.py moves arrays in blocks, and spill.py holds the copies that undo a failed load.
 
-For another number of ranks: resize.py, with saved.py and channels.py. For the mean that
-`load_model` returns: worker_models.py.
+For another number of ranks: resize.py, with saved.py, channels.py and averaging.py. For the mean
+that `load_model` returns: worker_models.py.
 """

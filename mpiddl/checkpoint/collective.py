@@ -15,7 +15,7 @@ from mpiddl.checkpoint.folder import MODEL_FILE, CheckpointFolder, DamagedCheckp
 from mpiddl.checkpoint.lock import lock
 from mpiddl.checkpoint.state import Encoder
 from mpiddl.comm import Communicator
-from mpiddl.comm.collectives import naive_sum
+from mpiddl.comm.collectives import recursive_doubling
 from mpiddl.comm.engine import Task
 from mpiddl.core import Core
 from mpiddl.errors import CheckpointError
@@ -70,11 +70,11 @@ def run_on_all_ranks(comm: Communicator, stage: Callable[[], Any]) -> Task[list[
     text = np.frombuffer(json.dumps(outcome).encode(), np.uint8)
     sizes = np.zeros(comm.size, np.int64)
     sizes[comm.rank] = text.size
-    yield from naive_sum(comm, sizes)
+    yield from recursive_doubling.allreduce(comm, sizes)
     joined = np.zeros(sizes.sum(), np.uint8)
     parts = np.split(joined, np.cumsum(sizes)[:-1])
     parts[comm.rank][...] = text
-    yield from naive_sum(comm, joined)
+    yield from recursive_doubling.allreduce(comm, joined)
 
     outcomes = [json.loads(part.tobytes()) for part in parts]
     for reported in outcomes:

@@ -37,7 +37,6 @@ VERSION = 1
 MANIFEST = "mpiddl-checkpoint.json"
 MODEL_FILE = "model.npz"
 LOOP_KEY = "owner"  # of the training loop's state in a rank's file
-FLAT_MODEL = "x"  # in that state, except under PyTorch
 PREFIX = "mpiddl-state-"
 UNFINISHED = "unfinished"
 MARKER = f"mpiddl-job-{os.urandom(8).hex()}"  # the same for all trainers of this process

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import sys
 from collections.abc import Callable
 from contextlib import ExitStack
@@ -13,7 +12,6 @@ from zipfile import ZipFile
 
 from mpiddl.checkpoint.collective import LOOP_KEY, TrainingLoop, run_on_all_ranks
 from mpiddl.checkpoint.folder import (
-    FLAT_MODEL,
     MODEL_FILE,
     CheckpointFolder,
     DamagedCheckpoint,
@@ -27,7 +25,7 @@ from mpiddl.checkpoint.settings import (
     with_corrected_channel,
 )
 from mpiddl.checkpoint.state import Decoder, snapshot
-from mpiddl.checkpoint.stored_arrays import ArchivedArray
+from mpiddl.checkpoint.stored_arrays import FLAT_MODEL, ArchivedArray, read_tree
 from mpiddl.comm.engine import Task
 from mpiddl.core import Core
 from mpiddl.errors import CheckpointError
@@ -128,21 +126,32 @@ class _Checkpoint(ExitStack):
         comm = self.core.comm.uncounted()
         undo: list[Callable[[], object]] = []
 
+        def run_stage(stage: Callable[[], Any]) -> Task[list[Any]]:
+            return run_on_all_ranks(comm, _with_checkpoint_errors(stage, comm.rank))
+
+        def compute_means(restore: Callable[[], object]) -> Task[None]:
+            if self.resizes:
+                yield from self.saved_job.arrays.compute_together(comm, run_stage, restore)
+
         def prepare() -> None:
             self._prepare()
             if hasattr(loop, "snapshot"):  # before any rank writes, since they may share memory
                 restore_core = snapshot(core.state(), core.replica.x)
                 undo.extend([loop.snapshot(), lambda: self._resume(restore_core(core.state()))])
 
-        def apply() -> None:
+        def adopt_layout() -> None:
             if self.layouts:
                 undo.insert(0, partial(self.layouts.adopt, settings_of(core)))
                 self.layouts.adopt(self.stored)
-            self._restore()
 
-        yield from run_on_all_ranks(comm, _with_checkpoint_errors(prepare, comm.rank))
+        yield from run_stage(self._read_trees)
+        yield from compute_means(self._resized_loop_state)
+        yield from run_stage(prepare)
+
         try:
-            yield from run_on_all_ranks(comm, _with_checkpoint_errors(apply, comm.rank))
+            yield from run_stage(adopt_layout)
+            yield from compute_means(lambda: self.saved_job.resize(core, self._has_same_buckets()))
+            yield from run_stage(self._restore)
         except CheckpointError:
             yield from run_on_all_ranks(comm, lambda: [step() for step in undo] and None)
             raise
@@ -160,21 +169,26 @@ class _Checkpoint(ExitStack):
         """The number of workers that saved."""
         return int(self.size - self.architecture.servers)
 
-    def _prepare(self) -> None:
-        """Read and validate the loop's state; change nothing."""
-        core = self.core
-        trees: list[tuple[Any, Any]] = []
-        for file in self.rank_files.values():
-            read = partial(ArchivedArray, self.enter_context(ZipFile(file)))
-            trees.append((json.loads(read("tree").read().tobytes()), read))
+    def _read_trees(self) -> None:
+        archives = [self.enter_context(ZipFile(file)) for file in self.rank_files.values()]
+        trees = [read_tree(archive) for archive in archives]
         if self.resizes:
             from mpiddl.checkpoint.resize import SavedJob  # lazy: it imports most architectures
 
-            self.saved_job = SavedJob(self.architecture, trees)
-            self.state = self.saved_job.loop_state(core.comm.rank) if core.is_worker else None
+            self.saved_job = SavedJob(self.architecture, trees, archives)
         else:
-            self.tree, read = trees[0]
-            self.decoder = Decoder(read, core.replica.x)
+            self.tree = trees[0]
+            self.decoder = Decoder(partial(ArchivedArray, archives[0]), self.core.replica.x)
+
+    def _resized_loop_state(self) -> Any:
+        return self.saved_job.loop_state(self.core.comm.rank) if self.core.is_worker else None
+
+    def _prepare(self) -> None:
+        """Read and validate the loop's state; change nothing."""
+        core = self.core
+        if self.resizes:
+            self.state = self._resized_loop_state()
+        else:
             if self._has_same_buckets():
                 self.decoder.check(self.tree["core"], core.state())
             kind, entries = self.tree[LOOP_KEY]
@@ -219,12 +233,12 @@ def _describe_ranks(workers: int, servers: int) -> str:
     return " and ".join(f"{count} {name}{'s' * (count > 1)}" for count, name in counts if count)
 
 
-def _with_checkpoint_errors(stage: Callable[[], None], rank: int) -> Callable[[], None]:
+def _with_checkpoint_errors(stage: Callable[[], object], rank: int) -> Callable[[], object]:
     """Return `stage` with any error of the user's objects as a CheckpointError."""
 
-    def run() -> None:
+    def run() -> object:
         try:
-            stage()
+            return stage()
         except (CheckpointError, OSError):
             raise
         except Exception as error:

@@ -9,8 +9,8 @@ Rules   per worker: residuals, inner optimizer, progress within a round     the 
         reference vectors                                                   one value on both ends
         counters                                                            as if all workers had
                                                                             reached the latest round
-Cost    no message. A worker reads each former worker's arrays once, one at a time; a dedicated
-        server reads only the shards that overlap its own.
+Cost    the ranks divide the former ranks' arrays among them, and all-reduce the means
+        (averaging.py). Every rank reads the JSON tree of each former rank
 
 Exchanges are changed in place, since their background tasks have receives posted.
 """
@@ -21,6 +21,7 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
+from zipfile import ZipFile
 
 import numpy as np
 
@@ -30,6 +31,7 @@ from mpiddl.architecture.grouped import GroupedAverager
 from mpiddl.architecture.push_sum import WeightedChannel
 from mpiddl.architecture.server import open_downlink, open_uplink, shards
 from mpiddl.arrays import Array, block_slices, namespace
+from mpiddl.checkpoint.averaging import SavedArrays
 from mpiddl.checkpoint.channels import restart, restart_averager, restart_groups
 from mpiddl.checkpoint.collective import LOOP_KEY
 from mpiddl.checkpoint.keys import keys_of
@@ -41,6 +43,7 @@ from mpiddl.checkpoint.saved import (
     mean,
     refuse_resize,
     reshard,
+    weighted_mean,
 )
 from mpiddl.compression import avoid_copies, works_in_place
 from mpiddl.compression.channels import parse_channel
@@ -48,19 +51,20 @@ from mpiddl.core import SYNCED_X_KEY, Core
 
 
 class SavedJob:
-    """The job that saved, from its architecture and each rank's tree and reader of arrays.
+    """The job that saved, from its architecture and each rank's tree and archive.
 
     `loops` and `cores` hold each rank's state of the `Session` and of the core. `active` lists the
     workers that had not closed; all continue from the position of the `furthest` of them.
     """
 
-    def __init__(self, architecture: Any, trees: list[tuple[Any, Callable[[int], Array]]]) -> None:
+    def __init__(self, architecture: Any, trees: list[Any], archives: list[ZipFile]) -> None:
+        self.arrays = SavedArrays(archives)
         self.architecture = architecture
         self.workers = len(trees) - architecture.servers
         self.loops = []
         self.cores = []
-        for tree, read in trees:
-            decoder = LazyDecoder(read, np.zeros(0))
+        for rank, tree in enumerate(trees):
+            decoder = LazyDecoder(self.arrays, rank)
             self.loops.append(decoder.decode(tree[LOOP_KEY]))
             self.cores.append(decoder.decode(tree["core"]))
         self.active = [rank for rank in range(self.workers) if not self.loops[rank]["closed"]]
@@ -185,7 +189,8 @@ class _BucketResizer:
         bucket = self.bucket
         progress = bucket.x - bucket.synced_x
         copy_into(bucket.synced_x, model)
-        bucket.x[...] = bucket.synced_x + scale * progress
+        progress *= scale
+        namespace(progress).add(bucket.synced_x, progress, out=bucket.x)
 
     def allreduce(self, exchange: Any, architecture: Any) -> None:
         """Means that a pipeline has completed stay pending, and are applied when due."""
@@ -343,8 +348,8 @@ class _BucketResizer:
         """The weights w are folded in: the model is sum(w x) / sum(w), and w is 1."""
         cores = self.saved_job.cores
         weights = [float(worker.weight.read()[0]) for worker in self.old_workers]
-        models = (saved_core[SYNCED_X_KEY].read()[self.bucket.span] for saved_core in cores)
-        self.set_synced_x(sum(w * x for w, x in zip(weights, models, strict=True)) / sum(weights))
+        models = [saved_core[SYNCED_X_KEY] for saved_core in cores]
+        self.set_synced_x(weighted_mean(models, weights, self.bucket.span))
         exchange.numerator[...] = self.bucket.synced_x
         exchange.weight[...] = 1
         exchange.clock = self.clock - 1

@@ -1,17 +1,17 @@
 """Read the saved state of other ranks, average it over workers, and divide it into other shards.
 
-Arrays stay on disk until they are used, and a mean reads them one at a time, so memory does not
-grow with the number of ranks that saved.
+Arrays stay on disk until they are used, and averaging.py computes their means.
 """
 
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, NoReturn
 
 import numpy as np
 
 from mpiddl.arrays import Array, namespace
+from mpiddl.checkpoint.averaging import Mean, SavedArrays, Term
 from mpiddl.checkpoint.keys import keys_for
 from mpiddl.checkpoint.state import Decoder, restore_generator
 from mpiddl.errors import CheckpointError
@@ -23,7 +23,16 @@ GENERATORS = ("generator", "random_state", "random")
 class LazyArray:
     """An array on disk."""
 
-    read: Callable[[], Array]
+    arrays: SavedArrays
+    term: Term
+
+    def read(self) -> Array:
+        """Return the array, after verifying its checksum."""
+        return self.arrays.array(self.term).read()
+
+    def checksum(self) -> int:
+        """Return the checksum without reading the array."""
+        return self.arrays.array(self.term).checksum()
 
 
 class SavedObject(dict[str, Any]):
@@ -41,7 +50,12 @@ Shards = Sequence[tuple[slice, Sequence[Any]]]
 
 
 class LazyDecoder(Decoder):
-    """Decodes a tree without live objects, into `SavedObject`s and `LazyArray`s."""
+    """Decodes the tree of `rank` without live objects, into `SavedObject`s and `LazyArray`s."""
+
+    def __init__(self, arrays: SavedArrays, rank: int) -> None:
+        super().__init__(lambda key: arrays.array(Term(rank, key)), np.zeros(0))
+        self._arrays = arrays
+        self._rank = rank
 
     def decode(self, node: Any, current: Any = None, owner: Any = None) -> Any:
         """Return the value of `node`."""
@@ -59,7 +73,7 @@ class LazyDecoder(Decoder):
         elif kind == "stateful":
             value = self.decode(content)
         else:
-            value = LazyArray(self._read(content).read)
+            value = LazyArray(self._arrays, Term(self._rank, content))
 
         self._restored[number] = value
         return value
@@ -74,7 +88,8 @@ def mean(values: Sequence[Any]) -> Any:
     first = present[0] if present else None
 
     if isinstance(first, LazyArray):
-        return _mean_array(present, len(values))
+        terms = tuple(array.term for array in present)
+        return first.arrays.mean(Mean(terms, zeros=len(values) - len(present)))
     if isinstance(first, dict) and "coalesced" in first and len(values) > 1:
         return _mean_sparse(present, len(values))
 
@@ -91,25 +106,11 @@ def mean(values: Sequence[Any]) -> Any:
     return first
 
 
-def _mean_array(arrays: Sequence[LazyArray], count: int) -> Array:
-    """Sum the differences from the first array, so that the mean of equal ones is exact."""
-    first = arrays[0].read()
-    if first.dtype.kind not in "fc" or count == 1:
-        return first
-
-    total = np.zeros(first.shape, np.result_type(first, np.float32))
-    if count > len(arrays):
-        total -= first * (count - len(arrays))
-    for stored in arrays[1:]:
-        other = stored.read()
-        if other.shape != first.shape:  # a buffer that each rank sizes for itself
-            return first
-        differs = other != first  # infinite entries of a mask stay as they are
-        total += np.subtract(other, first, out=np.zeros_like(total), where=differs)
-
-    total /= count
-    total += first
-    return total.astype(first.dtype, copy=False)
+def weighted_mean(vectors: Sequence[LazyArray], weights: Sequence[float], part: slice) -> Array:
+    """Return the entries `part` of sum(w v) / sum(w)."""
+    pairs = zip(vectors, weights, strict=True)
+    terms = tuple(vector.term._replace(weight=weight) for vector, weight in pairs)
+    return vectors[0].arrays.mean(Mean(terms), part)
 
 
 def _mean_sparse(tensors: Sequence[dict[str, Any]], count: int) -> dict[str, Any]:
@@ -130,21 +131,38 @@ def reshard(parts: Shards, part: slice, name: str | None = None) -> Any:
         overlaps = span.start < part.stop and part.start < span.stop
         if overlaps or span == part:  # an empty part overlaps nothing
             values = [getattr(state, name) for state in states] if name else states
-            pieces.append((span, mean(values)))
+            pieces.append((span, values))
     return _join(pieces, part)
 
 
-def _join(pieces: Sequence[tuple[slice, Any]], part: slice) -> Any:
-    """Concatenate the entries `part` of the pieces' vectors; the rest is the first piece's."""
-    first = pieces[0][1]
-    if isinstance(first, dict):
-        return type(first)({k: _join([(s, piece[k]) for s, piece in pieces], part) for k in first})
-    if all(getattr(piece, "shape", None) == (span.stop - span.start,) for span, piece in pieces):
-        overlaps = [
-            piece[max(part.start - s.start, 0) : part.stop - s.start] for s, piece in pieces
-        ]
-        return np.concatenate(overlaps)
-    return first
+def _join(pieces: Shards, part: slice) -> Any:
+    """Concatenate the entries `part` of the pieces' mean vectors; the rest is the first piece's."""
+    _, first_values = pieces[0]
+    if isinstance(first := first_values[0], dict):
+        joined = type(first)()
+        for key in first:
+            entries = [(span, [value[key] for value in values]) for span, values in pieces]
+            joined[key] = _join(entries, part)
+        return joined
+
+    if len(pieces) == 1 and pieces[0][0] == part:
+        return mean(first_values)
+    if not all(_is_vector_of(span, values[0]) for span, values in pieces):
+        return mean(first_values)
+
+    overlaps = []
+    for span, vectors in pieces:
+        start = max(part.start, span.start) - span.start
+        stop = min(part.stop, span.stop) - span.start
+        overlaps.append(weighted_mean(vectors, [1] * len(vectors), slice(start, stop)))
+    return np.concatenate(overlaps)
+
+
+def _is_vector_of(span: slice, value: object) -> bool:
+    if not isinstance(value, LazyArray):
+        return False
+    shape, _ = value.arrays.array(value.term).shape_and_dtype
+    return shape == (span.stop - span.start,)
 
 
 def copy_into(target: Array, values: Array) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 from functools import cached_property
 from math import prod
@@ -13,6 +14,7 @@ from numpy.lib import format as npy
 
 from mpiddl.arrays import Array, block_slices, namespace, on_host
 
+FLAT_MODEL = "x"  # its key in the training loop's state, except under PyTorch
 NUMERIC_KINDS = "biufc"  # other arrays, such as those of strings, are left to NumPy
 
 
@@ -22,6 +24,10 @@ class StoredArray:
     def read(self) -> Array:
         """Return it as a new array on the host."""
         raise NotImplementedError
+
+    def read_part(self, part: slice) -> Array:
+        """Return the entries `part` of a vector as a new array on the host."""
+        return self.read()[part]
 
     def fits(self, target: Array) -> bool:
         """Return whether `blocks` can fill `target`, which needs the same shape and dtype."""
@@ -95,6 +101,11 @@ class ArchivedArray(StoredArray):
             for part in block_slices(prod(shape)):
                 count = part.stop - part.start
                 yield np.frombuffer(file.read(count * dtype.itemsize), dtype, count)
+
+
+def read_tree(archive: ZipFile) -> Any:
+    """Return the JSON tree in the `archive` of a rank."""
+    return json.loads(ArchivedArray(archive, "tree").read().tobytes())
 
 
 def _read_header(file: IO[bytes]) -> tuple[tuple[int, ...], bool, np.dtype[Any]]:

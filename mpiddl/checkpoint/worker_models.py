@@ -3,61 +3,40 @@
 A rank's file holds its model as the flat vector `x`, or under PyTorch as parameters and buffers by
 name. Workers that had finished earlier are left out, since their models are outdated.
 
-Cost    a comparison reads only the checksums that the archives list; a mean reads one array at a
+Cost    a comparison reads only the checksums that the archives list; a mean reads one block at a
         time
 """
 
 import io
-import json
 import re
 from contextlib import ExitStack
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
+from zipfile import ZipFile
 from zlib import crc32
 
 import numpy as np
-from numpy.lib.npyio import NpzFile
 
 from mpiddl.arrays import Array
 from mpiddl.checkpoint import saved
+from mpiddl.checkpoint.averaging import Mean, SavedArrays
 from mpiddl.checkpoint.saved import LazyArray
+from mpiddl.checkpoint.stored_arrays import FLAT_MODEL, read_tree
 from mpiddl.errors import CheckpointError
 
-FLAT_MODEL = "x"
 TENSOR_KEY = "torch.Tensor"  # see pytorch/state.py
 
 
-class StoredArray(NamedTuple):
-    """The array `name` of an open `archive`."""
-
-    archive: NpzFile
-    name: str
-
-    def read(self) -> Array:
-        """Return the array, after verifying its checksum."""
-        return self.archive[self.name]
-
-    def checksum(self) -> int:
-        """Return the checksum without reading the array."""
-        assert self.archive.zip
-        return self.archive.zip.getinfo(f"{self.name}.npy").CRC
-
-
 class _ModelDecoder(saved.LazyDecoder):
-    """Decodes arrays as `StoredArray`s, and skips random generators."""
-
-    def __init__(self, archive: NpzFile) -> None:
-        super().__init__(lambda index: archive[str(index)], np.zeros(0))
-        self.archive = archive
+    """Skips random generators."""
 
     def decode(self, node: Any, current: Any = None, owner: Any = None) -> Any:
         kind = node[0] if isinstance(node, list) else ""
-        if kind not in ("array", "device", *saved.GENERATORS):
+        if kind not in saved.GENERATORS:
             return super().decode(node)
-        number, index = node[1]
-        value = None if kind in saved.GENERATORS else StoredArray(self.archive, str(index))
-        self._restored[number] = value
-        return value
+        number, _ = node[1]
+        self._restored[number] = None
+        return None
 
 
 class WorkerModels:
@@ -73,12 +52,13 @@ class WorkerModels:
         servers = re.search(r"[:,]servers=(\d+)", settings["variant"])
         workers = settings["number of ranks"] - (int(servers[1]) if servers else 0)
 
+        paths = (directory / f"rank-{rank}.npz" for rank in range(workers))
+        archives = [files.enter_context(ZipFile(path)) for path in paths]
+        arrays = SavedArrays(archives)
+
         self.states: list[dict[str, Any]] = []
-        for rank in range(workers):
-            file = files.enter_context(open(directory / f"rank-{rank}.npz", "rb"))
-            archive = files.enter_context(np.load(file, allow_pickle=False))
-            tree = json.loads(archive["tree"].tobytes())
-            state = _ModelDecoder(archive).decode(tree[loop_key])
+        for rank, archive in enumerate(archives):
+            state = _ModelDecoder(arrays, rank).decode(read_tree(archive)[loop_key])
             if not _finished_earlier(rank, state):
                 self.states.append(state)
 
@@ -109,19 +89,20 @@ def _finished_earlier(rank: int, state: dict[str, Any]) -> bool:
     return bool(planned_rounds[rank] <= state["rounds"][rank] < max(state["rounds"]))
 
 
-def _arrays(state: dict[str, Any], *groups: str) -> dict[str, StoredArray]:
+def _arrays(state: dict[str, Any], *groups: str) -> dict[str, LazyArray]:
     """Return a worker's flat model, or else its dense tensors in `groups`, by name."""
     if FLAT_MODEL in state:
         return {FLAT_MODEL: state[FLAT_MODEL]}
     tensors = {name: entry[TENSOR_KEY] for group in groups for name, entry in state[group].items()}
-    return {name: array for name, array in tensors.items() if isinstance(array, StoredArray)}
+    return {name: array for name, array in tensors.items() if isinstance(array, LazyArray)}
 
 
-def _mean(name: str, stored: list[dict[str, StoredArray]]) -> Array:
-    return saved.mean([LazyArray(arrays[name].read) for arrays in stored if name in arrays])
+def _mean(name: str, stored: list[dict[str, LazyArray]]) -> Array:
+    present = [arrays[name] for arrays in stored if name in arrays]
+    return present[0].arrays.compute_alone(Mean(tuple(array.term for array in present)))
 
 
-def _mean_tensor(name: str, own: Array, stored: list[dict[str, StoredArray]]) -> Array:
+def _mean_tensor(name: str, own: Array, stored: list[dict[str, LazyArray]]) -> Array:
     """Return the mean of the entry `name` of a state dict, which is `own` on one worker."""
     if own.dtype.kind not in "fc" or name.endswith("_extra_state"):
         return own  # such as a count of batches
