@@ -10,6 +10,7 @@ import json
 import warnings
 from bisect import bisect_right
 from collections.abc import Container
+from contextlib import suppress
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -19,17 +20,19 @@ from torch.optim import Optimizer
 from mpiddl.arrays import on_host
 from mpiddl.checkpoint.collective import run_on_all_ranks
 from mpiddl.checkpoint.settings import settings_of, with_corrected_channel
-from mpiddl.checkpoint.state import Decoder, Encoder
+from mpiddl.checkpoint.state import UNSAVED, Decoder, Encoder
 from mpiddl.checkpoint.stored_arrays import HostArray
 from mpiddl.comm.engine import Task
+from mpiddl.compression.channels import parse_channel
 from mpiddl.core import Core
-from mpiddl.errors import CheckpointError
+from mpiddl.errors import CheckpointError, ConfigurationError
 from mpiddl.pytorch import residuals
 from mpiddl.pytorch.algorithm import Algorithm
 from mpiddl.pytorch.flat import FlatParameters, tensor_checksum
 from mpiddl.pytorch.gradients.compression_guard import CompressionGuard
 from mpiddl.pytorch.local_steps.loads import Loads
 from mpiddl.pytorch.local_steps.rounds import Rounds, barrier, exact_mean
+from mpiddl.pytorch.saving.statefulness import channel_has_state, optimizer_has_state
 from mpiddl.pytorch.saving.stored_layouts import StoredLayouts
 from mpiddl.pytorch.state import equalize_state
 from mpiddl.pytorch.tensors import on_stream
@@ -42,6 +45,7 @@ OWN_WEIGHTS = "own weights"
 COMMON_CHECKSUM = "common weights"
 WRITES = "writes"
 GUARD = "guard"
+CLOSED = -1  # in place of the weights' checksum, in a state that was saved after closing
 
 
 class ResumeAdvice(NamedTuple):
@@ -78,6 +82,9 @@ class TrainingState:
         self.stateless = algorithm.is_like_ddp
         self.workers_hold_state = not (variant.timing_dependent or architecture.servers)
         self.can_infer_round = not (variant.timing_dependent or architecture.has_servers)
+        # A restart from the mean takes from synced_x only what narrower parameters have lost of it.
+        has_rounded_weights = any(parameter.dtype != flat.dtype for parameter in flat.parameters)
+        self.needs_synced_x = self.workers_hold_state or has_rounded_weights
 
         self.outer = [bucket.outer for bucket in core.buckets]  # outlives `Core.release`
         self.settings = json.loads(json.dumps(settings_of(core)))  # at the start
@@ -111,7 +118,9 @@ class TrainingState:
         encoder = Encoder()
         tree = {"outer": encoder.encode(self.outer, "outer")}
         if not (closed or self.algorithm.averages_gradients):
-            tree[SYNCED_X] = encoder.encode(core.replica.synced_x, SYNCED_X)
+            tree[SYNCED_X] = UNSAVED
+            if self.needs_synced_x:
+                tree[SYNCED_X] = encoder.encode(core.replica.synced_x, SYNCED_X)
         if self.workers_hold_state and whole and not closed:
             tree["core"] = encoder.encode(core.state(), "state")
             if self.guard:
@@ -121,7 +130,7 @@ class TrainingState:
             "steps": steps,
             "rank": core.comm.rank,
             "settings": json.dumps(self._current_settings()),
-            "weights": -1 if closed else self.weights_checksum(),
+            "weights": CLOSED if closed else self.weights_checksum(),
             "tree": json.dumps(tree),
             "arrays": [torch.from_numpy(np.array(on_host(one))) for one in encoder.arrays],
         }
@@ -266,7 +275,7 @@ class TrainingState:
 
         if "outer" in parts and (self.can_infer_round or "core" in parts):
             decoder.decode(tree["outer"], self.outer)
-        if SYNCED_X in parts:
+        if SYNCED_X in parts and self.needs_synced_x:
             decoder.decode(tree[SYNCED_X], core.replica.synced_x)
 
         if "core" in parts:
@@ -303,16 +312,18 @@ class TrainingState:
         common_model = variant.architecture.sends_gradients and not local_step
         same_rank = saved.get("rank") == self.core.comm.rank
         is_own = "rank" not in saved or (same_rank and not self.workers_hold_state)
-        replicated = self.can_infer_round and not variant.architecture.shares_memory
+        down = getattr(variant.architecture, "down", "identity")
+        was_open = saved.get("weights") != CLOSED  # closing delivers the updates and the model
+        compressor_state = self._compressor_state(saved)
 
         is_lost = {
-            "the residuals and other state of the compressor": self.algorithm.compresses,
-            "the state of the outer optimizer": self.algorithm.has_outer
-            and not (replicated and "outer" in parts),
+            compressor_state: compressor_state,
+            "the state of the outer optimizer": self._loses_outer(parts),
+            "the servers' uncompressed model": down != "identity" and was_open and parts,
             "the other workers' own models and optimizer state": self.core.workers > 1
             and not (self.algorithm.averages_gradients or is_own)
             and (self.has_local_state or not common_model),
-            "the updates that were in flight": variant.sync.staleness,
+            "the updates that were in flight": variant.sync.staleness and was_open,
             "the position in the schedule of rounds": not self.can_infer_round
             and (local_step or variant.sync.steps(clock) != variant.sync.steps(0)),
         }
@@ -330,6 +341,36 @@ class TrainingState:
                 f"The variant is {self.variant_name}, and {cause}. {self.remedy}",
                 stacklevel=1,
             )
+
+    def _compressor_state(self, saved: dict[str, Any]) -> str:
+        """Describe the state that the compressor of `saved` had; "" if it had none.
+
+        A state dict that names no known channel may have been of this job's.
+        """
+        if not self.algorithm.compresses:
+            return ""
+
+        channel = self.core.variant.channel
+        if "settings" in saved:
+            _, _, text, *_ = json.loads(saved["settings"])["variant"].split(" / ")
+            with suppress(ConfigurationError):
+                channel = parse_channel(text)
+
+        if channel.has_residual:
+            return "the residuals and other state of the compressor"
+        return "the state of the compressor" if channel_has_state(channel) else ""
+
+    def _loses_outer(self, parts: list[str]) -> bool:
+        """Return whether the outer optimizer has moments or a schedule that `parts` leave out."""
+        variant = self.core.variant
+        is_replicated = self.can_infer_round and not variant.architecture.shares_memory
+        if not self.algorithm.has_outer or (is_replicated and "outer" in parts):
+            return False
+
+        outer = variant.optimizers.outer
+        has_schedule = callable(getattr(outer, "rate", None))
+        knows_round = self.can_infer_round and self.pending_load is not None
+        return (has_schedule and not knows_round) or optimizer_has_state(outer)
 
 
 def _sent_updates(saved: dict[str, Any] | None) -> bool:

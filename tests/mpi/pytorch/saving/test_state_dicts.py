@@ -102,6 +102,15 @@ def test_each_ranks_own_state_dict_continues_the_run(comm, variant, outer, dtype
         ("local:4", DILOCO, 8, 0, None),
         ("post_local:4,after=4", None, 8, 0, None),
         ("local:2 / ps", None, 8, 0, None),
+        ("local:2 / ps", "sgd:0.7", 8, 0, None),
+        ("local:2 / ps", lambda weights: torch.optim.SGD(weights, 0.7), 8, 0, None),
+        ("local:2 / ps", "sgd:0.7@cosine:20", 8, 0, "state of the outer optimizer"),
+        ("local:2 / ps", nesterov, 8, 0, "state of the outer optimizer"),
+        ("local:2 / ps:down=int8", None, 8, 0, "servers' uncompressed model"),
+        ("bsp / allreduce / int8", None, 8, 0.9, None),
+        ("local:2 / ps / topk:0.5", None, 8, 0, None),
+        ("bsp / allreduce / qsgd:64", None, 8, 0, "restore the state of the compressor"),
+        ("bsp / allreduce / ef+int8", None, 8, 0, "the residuals"),
         ("local:4", DILOCO, 8, 0.9, "other workers' own models and optimizer state"),
         ("local:4", DILOCO, 7, 0, "other workers' own models"),
         ("bsp / gossip:ring", None, 8, 0, "other workers' own models"),
@@ -151,6 +160,25 @@ def test_a_state_dict_without_usable_training_state_loads_with_a_warning(comm, s
     assert opt.steps == (2 if source == "plain optimizer" else 6)
     assert opt.param_groups[0]["momentum"] == 0.9
     assert "mpiddl_steps" not in opt.param_groups[0]
+
+
+def test_a_closed_pipeline_has_no_updates_to_lose(comm):
+    model, opt = start("ssp:1")
+    with opt:
+        train(model, opt, 4)
+    _, state = stored(model, opt)
+    model, opt = start("ssp:1")
+    with opt:
+        opt.load_state_dict(state)  # a warning is an error here
+        train(model, opt, 1)
+
+
+@pytest.mark.parametrize(("dtype", "vectors"), [(torch.float32, 0), (torch.bfloat16, 1)])
+def test_an_asynchronous_state_has_a_model_only_beside_rounded_weights(comm, dtype, vectors):
+    model, opt = start("asp / gossip:ring", dtype=dtype)
+    with opt:
+        train(model, opt, 2)
+        assert len(opt.state_dict()["mpiddl"]["arrays"]) == vectors
 
 
 def test_own_state_dicts_with_rank_0s_weights_of_an_unfinished_round_warn(comm):
