@@ -1,12 +1,13 @@
 """Sums and means of whole models load no rank more as the ranks grow."""
 
 from collections import Counter
+from zipfile import ZipFile
 
 import numpy as np
 import pytest
 
 from mpiddl import Run, problem, simulate
-from mpiddl.checkpoint import saved
+from mpiddl.checkpoint.averaging import Mean, SavedArrays, Term
 from mpiddl.comm import Traffic
 from mpiddl.comm.collectives import chain, naive_sum
 from mpiddl.comm.simulated import Simulator
@@ -51,12 +52,15 @@ def test_the_balanced_sum_has_the_bits_of_the_naive_one(ranks, moved):
 
 @np.errstate(invalid="ignore")
 @pytest.mark.parametrize(("ranks", "workers"), [(1, [0]), (5, [1, 2, 3]), (32, range(31))])
-def test_the_mean_has_the_bits_of_a_checkpoints(ranks, workers, moved, monkeypatch):
+def test_the_mean_has_the_bits_of_a_checkpoints(ranks, workers, moved, monkeypatch, tmp_path):
     monkeypatch.setattr(mean_model, "PART_BYTES", 15000)
     rows = vectors(ranks)
     rows[:, 0] = -np.inf
     expected = rows.copy()
-    expected[workers] = saved.mean([saved.LazyArray(rows[worker].copy) for worker in workers])
+    np.savez(tmp_path / "rows.npz", **{str(worker): rows[worker] for worker in workers})
+    with ZipFile(tmp_path / "rows.npz") as archive:
+        mean = Mean(tuple(Term(0, worker) for worker in workers))
+        expected[workers] = SavedArrays([archive]).compute_alone(mean)
 
     def rank(comm, engine):
         x = rows[comm.rank]
