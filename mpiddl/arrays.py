@@ -243,4 +243,4 @@ def indices_at_least(v: Array, least: Array) -> Array:
     below = xp.empty(v.size, bool)
     for part, block, magnitudes in blocks_with_scratch(v):
         xp.less(xp.abs(block, out=magnitudes), least, out=below[part])
-    return xp.flatnonzero(~below)
+    return xp.flatnonzero(xp.logical_not(below, out=below))

@@ -252,8 +252,32 @@ def is_uncompressed(channel: Channel) -> bool:
 
 def decodes_without_state(state: ChannelState) -> bool:
     """Return whether a channel state decodes a message from its payload and its key alone."""
-    classes = type(state), type(state.compressor_state)  # not their bases: a subclass may differ
-    return all(vars(cls).get("stateless_decoding", False) for cls in classes)
+    parts: tuple[Any, Any] = state, state.compressor_state
+    # Their own classes must declare it, since a subclass may differ.
+    is_declared = all("stateless_decoding" in vars(type(part)) for part in parts)
+    return is_declared and all(part.stateless_decoding for part in parts)
+
+
+def decode_into_one_buffer(state: ChannelState) -> None:
+    """Let `decompressed` and `decode_message` of `state` overwrite each other's results.
+
+    The caller must use each result at once. This saves a vector where decoding needs no state.
+    """
+    inner: Any = state.compressor_state
+    if hasattr(type(inner), "_share_buffer") and decodes_without_state(state):
+        inner._share_buffer()
+
+
+def last_capacity(state: ChannelState) -> int:
+    """Return the most bytes that any sender needs for the message that `state` has just encoded.
+
+    After a warm-up, that is far less than `capacity`, which covers all stages.
+    """
+    inner: Any = state.compressor_state
+    is_builtin = type(state).__module__.startswith(__name__)  # a user's channel may add bytes
+    if is_builtin and "_stage_capacity" in vars(type(inner)):
+        return int(inner._stage_capacity())
+    return state.capacity
 
 
 def restart_state(state: ChannelState, start: Array) -> None:

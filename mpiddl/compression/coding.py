@@ -131,8 +131,12 @@ def look_up(table: Array, packed: Array, out: Array) -> None:
     size = table.shape[1]
     n_rows = out.size // size
     rows = out[: n_rows * size].reshape(n_rows, size)
-    # mode="clip" avoids an intermediate buffer; only NumPy supports it
-    xp.take(table, packed[:n_rows], axis=0, out=rows, **({"mode": "clip"} if xp is np else {}))
+    if xp is np:
+        for start in range(0, n_rows, BLOCK_ENTRIES):  # NumPy copies the indices as int64
+            part = slice(start, min(start + BLOCK_ENTRIES, n_rows))
+            table.take(packed[part], axis=0, out=rows[part], mode="clip")  # "clip" is unbuffered
+    else:
+        xp.take(table, packed[:n_rows], axis=0, out=rows)
     if rest := out.size % size:
         out[-rest:] = table[packed[n_rows : n_rows + 1]][0, :rest]
 
@@ -163,6 +167,12 @@ def _index_layout(b: int, k: int) -> tuple[int, int, int]:
     bitmap = ceil_div(b, 8)
     is_smaller = low and low_bytes + high_bytes < bitmap
     return (low, low_bytes, high_bytes) if is_smaller else (0, 0, bitmap)
+
+
+def uses_bitmap(b: int, k: int) -> bool:
+    """Return whether `k` > 0 indices out of `b` are stored as a bitmap."""
+    low, _, _ = _index_layout(b, k)
+    return not low
 
 
 def index_nbytes(b: int, k: int) -> int:

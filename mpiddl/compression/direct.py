@@ -91,7 +91,8 @@ class CompressorState:
     single_phase = True
     stateless_decoding = True  # see `decodes_without_state`
     transient: ClassVar[tuple[str, ...]] = ("payload", "sent_vector", "received_vector")
-    transient += ("_empty", "_empty_payload")
+    transient += ("_empty", "_empty_payload", "_has_one_buffer")
+    _has_one_buffer = False  # see `decode_into_one_buffer`
     compressor_state: Any = MayBeSelf()
 
     def __init__(
@@ -122,7 +123,10 @@ class CompressorState:
     @cached_property
     def received_vector(self) -> Array:
         """The buffer of `decode_message`, allocated on first use."""
-        return self._empty()
+        return self.sent_vector if self._has_one_buffer else self._empty()
+
+    def _share_buffer(self) -> None:
+        self._has_one_buffer = True
 
     def encode_message(self, v: Array) -> Array:
         """Encode `v` (b,); return the payload, uint8 (used,)."""
@@ -217,6 +221,13 @@ class UpdateAwareState(CompressorState):
         if noted is not None:
             return noted
         return v if self.unsent is None else v - self.unsent
+
+
+def release_buffers(state: ChannelState) -> None:
+    """Free the buffers of a `state` that sends no more, if it would allocate them again on use."""
+    if type(state) is CompressorState and not state.allreducible:  # a pending sum needs its payload
+        for name in ("payload", "sent_vector", "received_vector"):
+            vars(state).pop(name, None)
 
 
 def note_update(state: ChannelState, update: Array) -> None:

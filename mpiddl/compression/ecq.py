@@ -36,6 +36,8 @@ class ErrorCompensation(ErrorFeedback):
 
 
 class _State(ErrorFeedbackState):
+    stateless_decoding = True  # see `decodes_without_state`
+
     def __init__(self, inner: ChannelState, like: Array, decay: float, alpha: float) -> None:
         super().__init__(inner, like, decay)
         self.alpha = alpha

@@ -43,6 +43,8 @@ class LowPass(BaseChannel):
 class LowPassState(ErrorFeedbackState):
     """Error-feedback state that also stores the previous residual."""
 
+    stateless_decoding = True  # see `decodes_without_state`
+
     def __init__(self, inner: ChannelState, like: Array, beta: float) -> None:
         super().__init__(inner, like)
         self.beta = beta

@@ -25,7 +25,7 @@ from dataclasses import dataclass
 from math import inf, sqrt
 from typing import ClassVar
 
-from mpiddl.arrays import Array, l2_norm, namespace
+from mpiddl.arrays import Array, block_slices_of, l2_norm, namespace
 from mpiddl.compression import BaseChannel, ChannelState, MessageKey, channel_types
 from mpiddl.compression.direct import open_compressor
 from mpiddl.compression.error_feedback import ErrorFeedbackState
@@ -73,6 +73,8 @@ class MomentumCorrection(BaseChannel):
 class MomentumCorrectionState(ErrorFeedbackState):
     """Channel state that applies error feedback to the momentum u (b,), stored in `velocity`."""
 
+    stateless_decoding = True  # see `decodes_without_state`
+
     def __init__(
         self, inner: ChannelState, like: Array, config: MomentumCorrection, clip_norm: float
     ) -> None:
@@ -87,10 +89,14 @@ class MomentumCorrectionState(ErrorFeedbackState):
         super()._add(self.velocity)
 
     def _update_residual(self) -> None:
-        decoded = self.compressor_state.decompressed()
-        self.residual -= decoded
-        if self.config.mask:
-            self.velocity *= decoded == 0
+        sent = self.compressor_state.decompressed()
+        for part in block_slices_of(sent):
+            decoded = sent[part]
+            residual = self.residual[part]
+            residual -= decoded
+            if self.config.mask:
+                velocity = self.velocity[part]
+                velocity *= decoded == 0
 
     def _clipped(self, v: Array) -> Array:
         factor = self.clip_norm / namespace(v).maximum(l2_norm(v), self.clip_norm)

@@ -14,7 +14,7 @@ import numpy as np
 
 from mpiddl._compat import accept_former_names
 from mpiddl.arrays import Array, ceil_div, indices_at_least, max_abs, namespace, on_host
-from mpiddl.compression import Compressor, coding
+from mpiddl.compression import Compressor, bitmap_topk, coding
 from mpiddl.compression.base import BaseCompressor, Contractive, MessageKey, SparseMessage
 from mpiddl.compression.identity import Identity
 from mpiddl.compression.sparse_entries import SparseEntries
@@ -167,9 +167,17 @@ class IndexedSparsifier(WithValueCompressor):
 
     def decode_entries(self, payload: Array, k: int, out: Array, key: MessageKey) -> None:
         """Decode the `k` entries of `payload`, uint8 (used,), into a zeroed `out` (b,)."""
+        if self._works_by_blocks(out):
+            bitmap_topk.decode(payload, k, out)
+            return
+
         indices, values = self.read_entries(payload, k, out, key)
         out[...] = 0
         out[indices] = values
+
+    def _works_by_blocks(self, v: Array) -> bool:
+        """Return whether bitmap_topk.py handles the payloads of vectors like `v` (b,)."""
+        return False
 
     def decode(self, payload: Array, out: Array, key: MessageKey) -> None:
         """Scatter `payload` into `out` (b,); the other entries become 0."""

@@ -19,8 +19,9 @@ magnitude, so it always propagates.
 from dataclasses import dataclass
 from typing import Any
 
-from mpiddl.arrays import Array
-from mpiddl.compression import Contractive, MessageKey, compressors
+from mpiddl.arrays import Array, has_several_blocks
+from mpiddl.compression import Contractive, MessageKey, bitmap_topk, compressors
+from mpiddl.compression.coding import uses_bitmap
 from mpiddl.compression.sparse import IndexedSparsifier, Sparsifier, topk_indices
 from mpiddl.compression.wire import WireFormat
 
@@ -47,8 +48,17 @@ class TopK(Sparsifier, IndexedSparsifier):
 
     def encode(self, v: Array, payload: Array, key: MessageKey) -> int:
         """Write the k largest entries of `v` (b,) into `payload`; return the bytes used."""
+        if self._works_by_blocks(v):
+            k = self.count(v.size)
+            if cutoff := bitmap_topk.find_cutoff(v, k):
+                return bitmap_topk.encode(v, k, cutoff, payload)
+
         largest = topk_indices(v, self.count(v.size))
         return self.encode_entries(v, largest, payload, key)
+
+    def _works_by_blocks(self, v: Array) -> bool:
+        is_plain = type(self) is TopK and not self.inner  # a subclass may have another payload
+        return is_plain and has_several_blocks(v) and uses_bitmap(v.size, self.count(v.size))
 
     def split_count(self, payload: Array, b: int) -> tuple[Array, int]:
         """Return `payload` and its number of entries, which follows from `b` and is not sent."""

@@ -15,7 +15,7 @@ from typing import Any, ClassVar
 
 from mpiddl._compat import accept_former_names
 from mpiddl.arrays import Array, on_host
-from mpiddl.compression import ChannelState, Compressor
+from mpiddl.compression import ChannelState, Compressor, decode_into_one_buffer, last_capacity
 from mpiddl.compression.base import (
     BaseCompressor,
     Contractive,
@@ -24,7 +24,7 @@ from mpiddl.compression.base import (
     Shapes,
     Unbiased,
 )
-from mpiddl.compression.direct import note_update, open_compressor
+from mpiddl.compression.direct import note_update, open_compressor, release_buffers
 from mpiddl.compression.identity import Identity
 from mpiddl.compression.topk import TopK
 from mpiddl.compression.wire import WireFormat
@@ -131,7 +131,9 @@ class StagedState:
     `starts` are message indices from `key.sequence`; `capacity` is the largest of any stage.
     """
 
-    transient: ClassVar[tuple[str, ...]] = ("out",)
+    transient: ClassVar[tuple[str, ...]] = ("out", "stateless_decoding", "_has_one_buffer")
+    stateless_decoding = False  # see `decodes_without_state`; it depends on the stages
+    _has_one_buffer = False  # see `decode_into_one_buffer`
     out: Array = None  # of `decode_into`
     compressor_state: Any = MayBeSelf()
 
@@ -169,7 +171,10 @@ class StagedState:
 
     def encode_message(self, v: Array) -> Array:
         """Encode `v` (b,) with the current stage and return the payload."""
-        self.last_state = self._state(self.sender)
+        state = self._state(self.sender)
+        if state is not self.last_state:
+            release_buffers(self.last_state)
+        self.last_state = state
         self.message_counts[self.sender] += 1
         return self.last_state.encode_message(v)
 
@@ -207,7 +212,17 @@ class StagedState:
         state = self.open_stage(index)
         if self.out is not None and hasattr(state, "decode_into"):
             state.decode_into(self.out)
+        if self._has_one_buffer:
+            decode_into_one_buffer(state)
         return state
+
+    def _stage_capacity(self) -> int:
+        return last_capacity(self.last_state)
+
+    def _share_buffer(self) -> None:
+        self._has_one_buffer = True
+        for state in self.states.values():
+            decode_into_one_buffer(state)
 
     def _stage(self, messages: int) -> int:
         return bisect_right(self.stage_starts, self.summed_count + messages) - 1
@@ -248,7 +263,12 @@ class StagedWrapper(CompressorWrapper):
         def open_stage(index: int) -> ChannelState:
             return open_compressor(compressors[index], like, key.at(starts[index]), contractive)
 
-        return StagedState(starts, open_stage, self.wire_format(like.size, like.dtype).nbytes, key)
+        state = StagedState(starts, open_stage, self.wire_format(like.size, like.dtype).nbytes, key)
+        state.stateless_decoding = all(
+            type(stage) is Identity or not hasattr(stage, "open")
+            for stage in self._accepted_delegates
+        )
+        return state
 
     def encode(self, v: Array, payload: Array, key: MessageKey) -> int:
         """Encode `v` (b,) with the compressor for message `key.sequence`."""
