@@ -15,10 +15,12 @@ from mpiddl.checkpoint.folder import MODEL_FILE, CheckpointFolder, DamagedCheckp
 from mpiddl.checkpoint.lock import lock
 from mpiddl.checkpoint.state import Encoder
 from mpiddl.comm import Communicator
-from mpiddl.comm.collectives import recursive_doubling
+from mpiddl.comm.collectives import naive_sum, recursive_doubling
 from mpiddl.comm.engine import Task
 from mpiddl.core import Core
 from mpiddl.errors import CheckpointError
+
+MAX_RANKS_THROUGH_ROOT = 8  # through rank 0 a report takes two hops, but that rank's load grows
 
 
 class TrainingLoop(Protocol):
@@ -67,14 +69,15 @@ def run_on_all_ranks(comm: Communicator, stage: Callable[[], Any]) -> Task[list[
         outcome = {"error": str(access_error(comm.rank, error))}
 
     # Gather the sizes and then the texts, as sums in which each rank fills only its own part.
+    allreduce = naive_sum if comm.size <= MAX_RANKS_THROUGH_ROOT else recursive_doubling.allreduce
     text = np.frombuffer(json.dumps(outcome).encode(), np.uint8)
     sizes = np.zeros(comm.size, np.int64)
     sizes[comm.rank] = text.size
-    yield from recursive_doubling.allreduce(comm, sizes)
+    yield from allreduce(comm, sizes)
     joined = np.zeros(sizes.sum(), np.uint8)
     parts = np.split(joined, np.cumsum(sizes)[:-1])
     parts[comm.rank][...] = text
-    yield from recursive_doubling.allreduce(comm, joined)
+    yield from allreduce(comm, joined)
 
     outcomes = [json.loads(part.tobytes()) for part in parts]
     for reported in outcomes:

@@ -15,6 +15,7 @@ import numpy as np
 
 from mpiddl.arrays import Array, block_slices, blocks_with_scratch, ceil_div
 
+MIN_ENTRIES = 2**21  # a shorter vector is faster with an array of indices
 SAMPLE_SIZE = 2**16  # about 2 % of the entries then lie between the bounds
 MARGIN = 5  # standard deviations of the threshold's position in the sample
 

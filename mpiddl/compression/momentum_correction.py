@@ -25,7 +25,7 @@ from dataclasses import dataclass
 from math import inf, sqrt
 from typing import ClassVar
 
-from mpiddl.arrays import Array, block_slices_of, l2_norm, namespace
+from mpiddl.arrays import Array, l2_norm, namespace
 from mpiddl.compression import BaseChannel, ChannelState, MessageKey, channel_types
 from mpiddl.compression.direct import open_compressor
 from mpiddl.compression.error_feedback import ErrorFeedbackState
@@ -89,14 +89,10 @@ class MomentumCorrectionState(ErrorFeedbackState):
         super()._add(self.velocity)
 
     def _update_residual(self) -> None:
-        sent = self.compressor_state.decompressed()
-        for part in block_slices_of(sent):
-            decoded = sent[part]
-            residual = self.residual[part]
-            residual -= decoded
-            if self.config.mask:
-                velocity = self.velocity[part]
-                velocity *= decoded == 0
+        decoded = self.compressor_state.decompressed()
+        self.residual -= decoded
+        if self.config.mask:
+            self.velocity *= decoded == 0
 
     def _clipped(self, v: Array) -> Array:
         factor = self.clip_norm / namespace(v).maximum(l2_norm(v), self.clip_norm)

@@ -57,6 +57,8 @@ class TopK(Sparsifier, IndexedSparsifier):
         return self.encode_entries(v, largest, payload, key)
 
     def _works_by_blocks(self, v: Array) -> bool:
+        if v.size < bitmap_topk.MIN_ENTRIES:
+            return False
         is_plain = type(self) is TopK and not self.inner  # a subclass may have another payload
         return is_plain and has_several_blocks(v) and uses_bitmap(v.size, self.count(v.size))
 

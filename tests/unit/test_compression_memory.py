@@ -42,7 +42,8 @@ def vector(kind, dtype):
 @pytest.mark.parametrize(
     "kind", ["normal", "few values", "many ties", "mostly zeros", "not finite", "misleading sample"]
 )
-def test_top_k_by_blocks_sends_and_decodes_the_same_bits(kind, ratio, dtype):
+def test_top_k_by_blocks_sends_and_decodes_the_same_bits(kind, ratio, dtype, monkeypatch):
+    monkeypatch.setattr(bitmap_topk, "MIN_ENTRIES", ENTRIES)
     v = vector(kind, dtype)
     ours, general = (open_compressor(cls(ratio), v, KEY) for cls in (TopK, TopKByIndices))
     assert np.array_equal(ours.encode_message(v), general.encode_message(v))
