@@ -33,7 +33,14 @@ from mpiddl.arrays import Array, all_finite, ceil_div, namespace
 from mpiddl.comm import Communicator
 from mpiddl.comm.collectives import Allgather
 from mpiddl.comm.engine import Task
-from mpiddl.compression import ChannelState, Compressor, Shapes, channel_types, open_state
+from mpiddl.compression import (
+    ChannelState,
+    Compressor,
+    Shapes,
+    channel_types,
+    decode_into_one_buffer,
+    open_state,
+)
 from mpiddl.errors import ConfigurationError
 
 REDUCE_MODES = ("gather", "scatter", "auto")
@@ -147,6 +154,9 @@ class ShardedChannel:
             if len(indices) > len(self.down):
                 owner_key = key._replace(shard=OWNER_STREAM, shapes=shapes)
                 self.down.append(open_state(owner_channel, like, owner_key))
+
+        for state in (*self.up.values(), *self.down):
+            decode_into_one_buffer(state)
 
 
 class ScatteredMean:

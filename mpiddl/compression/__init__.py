@@ -263,7 +263,7 @@ def decode_into_one_buffer(state: ChannelState) -> None:
 
     The caller must use each result at once. This saves a vector where decoding needs no state.
     """
-    inner: Any = state.compressor_state
+    inner: Any = getattr(state, "compressor_state", None)  # a user's state may have none
     if hasattr(type(inner), "_share_buffer") and decodes_without_state(state):
         inner._share_buffer()
 
@@ -273,7 +273,7 @@ def last_capacity(state: ChannelState) -> int:
 
     After a warm-up, that is far less than `capacity`, which covers all stages.
     """
-    inner: Any = state.compressor_state
+    inner: Any = getattr(state, "compressor_state", None)
     is_builtin = type(state).__module__.startswith(__name__)  # a user's channel may add bytes
     if is_builtin and "_stage_capacity" in vars(type(inner)):
         return int(inner._stage_capacity())

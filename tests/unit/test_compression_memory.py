@@ -7,10 +7,12 @@ import tracemalloc
 import numpy as np
 import pytest
 
+from mpiddl.comm.simulated import Simulator
 from mpiddl.compression import MessageKey, bitmap_topk, decode_into_one_buffer
 from mpiddl.compression.channels import parse_channel
 from mpiddl.compression.direct import open_compressor
 from mpiddl.compression.topk import TopK
+from tests.simulated.bare_core import open_core
 
 pytestmark = pytest.mark.slow
 KEY = MessageKey(seed=0, sender=0, bucket=0, senders=2)
@@ -80,3 +82,29 @@ def test_a_warm_up_holds_no_indices_of_a_dense_stage_and_no_earlier_stage(monkey
 
     monkeypatch.setattr(TopK, "_works_by_blocks", lambda self, v: False)
     assert max(vectors_held(channel, 2)) > 6
+
+
+def test_an_all_gather_after_a_warm_up_holds_as_much_as_one_without(monkeypatch):
+    def held(compressor):
+        def rank(comm, engine):
+            core = open_core(f"bsp / allreduce:ring / mc+{compressor}", ENTRIES, comm, engine)
+            for _ in range(6):
+                core.replica.g[...] = vector("normal", "f4")
+                yield from core.take_step()
+            return core
+
+        tracemalloc.start()
+        cores = Simulator(3).run(rank)
+        nbytes, _ = tracemalloc.get_traced_memory()
+        tracemalloc.stop()
+        return nbytes / len(cores) / (4 * ENTRIES)
+
+    held("warmup:1*topk:0.01")  # lazy imports
+    plain = held("topk:0.01")
+    assert plain < 4 + 3 + 1 + 0.2  # the replica, the channel, and two optimizers' scratch blocks
+    assert held("warmup:1*topk:0.01") < plain + 0.2
+
+    monkeypatch.setattr("mpiddl.architecture.means.last_capacity", lambda state: state.capacity)
+    assert held("warmup:1*topk:0.01") > plain + 2
+    monkeypatch.setattr("mpiddl.architecture.means.decode_into_one_buffer", lambda state: None)
+    assert held("topk:0.01") > plain + 0.9
