@@ -22,12 +22,13 @@ GRADIENT_DESCENT = THEOREMS["gd-convex"]
 OWN_ALGEBRA_FIRST = """
 import sympy
 L, gam, T, Delta = sympy.symbols("L gam T Delta", positive=True)
-own = [2 * Delta, gam * T, gam * L, 1 / L]
+own = sympy.solve((2 * Delta / (gam * T) + gam * L).diff(gam), gam)
 
 from mpiddl.theory import THEOREMS
 for theorem in THEOREMS.values():
-    names = {x.name for x in theorem.bound.subs({"L": 3, "gam": 0.1, "Delta": 1}).free_symbols}
-    assert not names & {"L", "gam", "Delta"}, theorem.name
+    for part in (theorem.bound, theorem.tuned.step) if theorem.tuned else ():
+        for name in ("L", "gam", "T", "Delta"):
+            assert name not in map(str, part.subs(name, 3).free_symbols), theorem.name
 """
 
 
