@@ -161,7 +161,7 @@ def test_cpu_tensors(comm):
             mpiddl.allreduce(bad, comm)
 
 
-def test_an_mpi4py_communicator_is_set_up_once_and_released_with_it():
+def test_an_mpi4py_communicator_is_set_up_once_and_released_with_it(windows):
     raw, x = MPI.COMM_WORLD.Dup(), np.ones(50_000)
     assert (mpiddl.allreduce(x, raw, "sum", "auto") == raw.size).all()
     ours = cached_communicator(raw).comm
@@ -171,7 +171,8 @@ def test_an_mpi4py_communicator_is_set_up_once_and_released_with_it():
     assert mpiddl.allreduce(1, raw) == 1
     assert cached_communicator(raw).comm is ours
     raw.Free()
-    assert not ours.windows._open
+    assert windows or MPI.COMM_WORLD.size == 1
+    assert not any(windows)
     for closed in (raw, ours):
         with pytest.raises(ConfigurationError, match="closed"):
             mpiddl.allreduce(x, closed)

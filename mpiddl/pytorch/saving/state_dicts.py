@@ -94,7 +94,7 @@ class OptimizerStateHooks:
             steps = first.pop(STEPS_KEY)
             saved = saved or {"steps": steps}
         if session.is_worker and not self._is_suspended:
-            self.state.load(optimizer, saved, session.steps, bool(state_dict.get("state", True)))
+            self.state.load(optimizer, saved, session.steps, _may_hold_state(state_dict))
             if saved:
                 session.set_steps(saved["steps"])
 
@@ -118,3 +118,16 @@ class OptimizerStateHooks:
             if self.state.steps_behind:
                 session.set_steps(session.steps + self.state.steps_behind)
         self.state.drop_outdated_gradients()
+
+
+def _may_hold_state(state_dict: dict[str, Any]) -> bool:
+    """Return whether an optimizer's `state_dict` holds state, or has a layout of its own."""
+    state = state_dict.get("state", True)
+    if not isinstance(state, dict):
+        return bool(state)
+
+    # Without momentum, the SGD of PyTorch 2.3 stores a buffer of None for each parameter.
+    for entry in state.values():
+        if not isinstance(entry, dict) or any(value is not None for value in entry.values()):
+            return True
+    return False
