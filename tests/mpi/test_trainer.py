@@ -187,7 +187,7 @@ def test_training_continues_after_failed_checkpoints(comm, folder, monkeypatch):
         trainer.step(np.ones(3))
         with monkeypatch.context() as patch:
             if comm.rank == 1:
-                patch.setattr(np.lib.format, "write_array", full)
+                patch.setattr("mpiddl.checkpoint.folder.write_array", full)
             with pytest.raises(CheckpointError, match="1 .*No space"):
                 trainer.save(folder)
         with pytest.raises(CheckpointError, match=r"\['f'\], of type function"):
