@@ -6,7 +6,9 @@ from dataclasses import replace
 
 import numpy as np
 import pytest
+import sympy as sp
 
+from theory import symbols
 from theory.communication.compressors import (
     ERROR_BOUNDS,
     FP16_ABSOLUTE_ERROR,
@@ -45,6 +47,21 @@ def test_a_wrong_constant_is_rejected(name: str) -> None:
     wrong = bound_failures(name, replace(right, value=loose))
     assert any("not attained" in why for why in wrong) is bool(right.attained_by)
     assert "not proved" in bound_failures(name, replace(right, proof=lambda: False))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ERROR_BOUNDS)
+def test_a_proof_gives_its_own_constant_and_no_better_one(name: str) -> None:
+    right = ERROR_BOUNDS[name]
+    gain = sp.Rational(-1 if right.unbiased else 1, 10**9)
+    assert right.proof()
+    assert not replace(right, value=right.value + gain).proof()
+
+
+def test_a_constant_that_fails_only_on_long_vectors_is_not_proved() -> None:
+    b, s = symbols.b, symbols.s
+    value = sp.Min(b / (4 * s**2), sp.sqrt(b) / (2 * s))
+    assert not replace(ERROR_BOUNDS["qsgd, s > 1"], value=value).proof()
 
 
 def test_a_biased_compressor_is_rejected() -> None:

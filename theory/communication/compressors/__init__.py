@@ -19,7 +19,7 @@ import sympy as sp
 from theory.common import choices
 from theory.common.algebra import is_zero
 from theory.common.positivity import Domain
-from theory.communication.compressors.base import ErrorBound
+from theory.communication.compressors.base import ErrorBound, ProofOfValue
 from theory.communication.compressors.low_rank import LOW_RANK
 from theory.communication.compressors.quantizers import QUANTIZERS
 from theory.communication.compressors.sparsifiers import EQUAL_MAGNITUDES, SPARSIFIERS
@@ -31,31 +31,38 @@ k = sp.Symbol("k", positive=True)
 l1, norm2 = sp.symbols("l1 norm2", positive=True)
 rest, p, q, u = sp.symbols("rest p q u", nonnegative=True)
 
+LARGEST_L1 = sp.sqrt(b)  # for norm2 = 1, by `_l1_l2_inequality`
 FP16_RELATIVE_ERROR = sp.Rational(1, 2**11)  # bounds rounding to 11 bits; loose by 1 part in 2049
 FP16_ABSOLUTE_ERROR = sp.Rational(1, 2**25)  # bounds rounding to float16 below 2^-14
 
 
-def _identity() -> bool:
+@ProofOfValue
+def _identity(omega: sp.Expr) -> bool:
     """C(x) = x."""
-    return True
+    return is_zero(omega)
 
 
-def _topk() -> bool:
+@ProofOfValue
+def _topk(delta: sp.Expr) -> bool:
     """With m the k-th largest square, kept = k m + p and dropped = (b - k) m - q, p and q >= 0."""
     m = sp.Symbol("m", positive=True)
     size = k + rest
     kept = k * m + p
     dropped = rest * m - q
-    return Domain().nonnegative((1 - k / size) * (kept + dropped) - dropped)
+    return Domain().nonnegative((1 - delta.subs(b, size)) * (kept + dropped) - dropped)
 
 
-def _topk_sign() -> bool:
+@ProofOfValue
+def _topk_sign(delta: sp.Expr) -> bool:
     """The k kept magnitudes have minimum m and sum k m + u, so kept = (k m + u)^2 / k.
 
     The squared excesses over m sum to at most u^2 and the dropped squares to at most (b - k) m^2,
     so norm2 <= b m^2 + 2 m u + u^2. With delta = v <= 1, k = b (v + p) and 1/k = v + q, it follows
     that v norm2 <= kept. Leaving out zeros divides by less than k, which keeps more.
     """
+    if not {k / b, 1 / k} <= set(sp.Min.make_args(delta)):  # p, q >= 0
+        return False
+
     m, v, w = sp.symbols("m v w", nonnegative=True)
     kept = b * (v + p) * m**2 + 2 * m * u * (v + w) + (v + q) * u**2  # v + w = 1
     exact = is_zero((k * m + u) ** 2 / k - (k * m**2 + 2 * m * u + u**2 / k))
@@ -68,21 +75,24 @@ def _random_mask_error(scale: sp.Expr, error2: sp.Expr) -> bool:
     return is_zero(probability * (scale - 1) ** 2 + (1 - probability) - error2)
 
 
-def _randk() -> bool:
+@ProofOfValue
+def _randk(omega: sp.Expr) -> bool:
     """Keeping an entry with probability k/b, scaled by b/k, has relative variance b/k - 1."""
-    return _random_mask_error(b / k, b / k - 1)
+    return _random_mask_error(b / k, omega)
 
 
-def _unscaled_randk() -> bool:
+@ProofOfValue
+def _unscaled_randk(delta: sp.Expr) -> bool:
     """Keeping an entry with probability k/b has relative squared error 1 - k/b."""
-    return _random_mask_error(sp.Integer(1), 1 - k / b)
+    return _random_mask_error(sp.Integer(1), 1 - delta)
 
 
-def _mean_magnitude() -> bool:
+@ProofOfValue
+def _mean_magnitude(delta: sp.Expr) -> bool:
     """|x - (l1/b) sign x|^2 = norm2 - l1^2/b, and l1^2 >= norm2 by induction on the entries."""
     scale = l1 / b
     entry = sp.Symbol("x", positive=True)
-    exact = is_zero(norm2 - 2 * scale * l1 + b * scale**2 - (norm2 - l1**2 / b))
+    exact = is_zero(norm2 - 2 * scale * l1 + b * scale**2 - (norm2 - delta * l1**2))
     induction_step = (entry + l1) ** 2 - (entry**2 + norm2)
     return exact and Domain().nonnegative(induction_step.subs(norm2, l1**2 - p))
 
@@ -94,32 +104,42 @@ def _l1_l2_inequality() -> bool:
     return is_zero(induction_step - (b * entry - l1) ** 2 / b - p * (1 + 1 / b))
 
 
-def _qsgd_one_level() -> bool:
+@ProofOfValue
+def _qsgd_one_level(omega: sp.Expr) -> bool:
     """For norm2 = 1, entry r rounds to 1 with probability r: variance sum r (1 - r) = l1 - 1."""
     r = Symbol("r", positive=True)
-    return is_zero(r * (1 - r) ** 2 + (1 - r) * r**2 - (r - r**2)) and _l1_l2_inequality()
+    per_entry = is_zero(r * (1 - r) ** 2 + (1 - r) * r**2 - (r - r**2))
+    return per_entry and is_zero(omega - (LARGEST_L1 - 1)) and _l1_l2_inequality()
 
 
-def _qsgd() -> bool:
+@ProofOfValue
+def _qsgd(omega: sp.Expr) -> bool:
     """With s r = floor + u, the variance u (1 - u)/s^2 is at most 1/(4 s^2) and u/s^2 <= r/s."""
     error2 = u * (1 - u) ** 2 + (1 - u) * u**2
-    quarter = is_zero(sp.Rational(1, 4) - error2 - (u - sp.Rational(1, 2)) ** 2)
-    return quarter and is_zero(u - error2 - u**2) and _l1_l2_inequality()
+
+    def bounds_the_sum(total: sp.Expr) -> bool:
+        in_equal_shares = is_zero(total * s**2 / b - error2 - (u - sp.Rational(1, 2)) ** 2)
+        by_magnitude = is_zero(total * s / LARGEST_L1 * u - error2 - u**2)
+        return in_equal_shares or by_magnitude
+
+    return all(map(bounds_the_sum, sp.Min.make_args(omega))) and _l1_l2_inequality()
 
 
-def _fp16() -> bool:
+@ProofOfValue
+def _fp16(delta: sp.Expr) -> bool:
     """The maximum is in [2^14, 2^15), so norm2 >= 2^28; each entry meets one of the two bounds."""
     excess = norm2 - 2**28
     dropped = FP16_RELATIVE_ERROR**2 * norm2 + b * FP16_ABSOLUTE_ERROR**2
-    allowed = (1 - ERROR_BOUNDS["fp16"].value) * norm2
+    allowed = (1 - delta) * norm2
     return is_zero(allowed - dropped - excess * b / sp.Integer(2) ** 78)
 
 
-def _rescaled() -> bool:
+@ProofOfValue
+def _rescaled(delta: sp.Expr) -> bool:
     """Expand E|Q/(1 + omega) - x|^2 with E|Q|^2 = (1 + omega) norm2 - p, p >= 0."""
     second_moment = (1 + omega) * norm2 - p
     error2 = second_moment / (1 + omega) ** 2 - 2 * norm2 / (1 + omega) + norm2
-    return is_zero((1 - 1 / (1 + omega)) * norm2 - error2 - p / (1 + omega) ** 2)
+    return is_zero((1 - delta) * norm2 - error2 - p / (1 + omega) ** 2)
 
 
 EVERY_VECTOR = "every vector"

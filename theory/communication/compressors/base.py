@@ -6,6 +6,19 @@ from dataclasses import dataclass
 import sympy as sp
 
 
+class ProofOfValue:
+    """A decorator for a proof that takes the constant to prove. An `ErrorBound` passes its own."""
+
+    def __init__(self, proves: Callable[[sp.Expr], bool], value: sp.Expr | None = None) -> None:
+        self.proves = proves
+        self.value = value
+        self.__doc__ = proves.__doc__
+
+    def __call__(self) -> bool:
+        """Return whether the proof gives the value."""
+        return self.value is not None and self.proves(sp.sympify(self.value))
+
+
 @dataclass(frozen=True)
 class ErrorBound:
     """A bound on the compression error that holds for every vector.
@@ -20,6 +33,10 @@ class ErrorBound:
     attained_by: str
     proof: Callable[[], bool]
     text: str = ""
+
+    def __post_init__(self) -> None:
+        if isinstance(self.proof, ProofOfValue) and self.proof.value != self.value:
+            object.__setattr__(self, "proof", ProofOfValue(self.proof.proves, self.value))
 
     def __str__(self) -> str:
         return f"{'omega' if self.unbiased else 'delta'} = {self.text or self.value}"

@@ -16,7 +16,7 @@ import sympy as sp
 from theory.common.algebra import is_zero
 from theory.common.arrays import Floats
 from theory.common.positivity import Domain
-from theory.communication.compressors.base import ErrorBound
+from theory.communication.compressors.base import ErrorBound, ProofOfValue
 from theory.symbols import b
 
 k = sp.Symbol("k", positive=True)
@@ -24,7 +24,17 @@ rows = sp.floor(sp.sqrt(b))
 columns = sp.floor(b / rows)
 
 
-def _random_projection() -> bool:
+def _where_factored(constant: sp.Expr, lossless: int) -> sp.Expr:
+    """Return a constant for the matrices that are factored. The others are sent whole."""
+    if constant.is_Piecewise:
+        factored = constant.args[0].expr
+        if constant == sp.Piecewise((factored, FACTORS_ARE_SMALLER), (lossless, True)):
+            return factored
+    return constant
+
+
+@ProofOfValue
+def _random_projection(delta: sp.Expr) -> bool:
     """Larger singular values retain larger fractions, so delta = r / min(m1, m2).
 
     In the basis u_i, the rows of M Q0 are s_i g_i with i.i.d. g_i. Let x and y be the g of two rows
@@ -34,6 +44,9 @@ def _random_projection() -> bool:
     never larger. The fractions sum to r, so Chebyshev's sum inequality, proved by induction, gives
     the result.
     """
+    if _where_factored(delta, lossless=1) * rows != k:  # the mean of the fractions
+        return False
+
     s, p, X, Y, G = sp.symbols("s p X Y G", nonnegative=True)
 
     def retained(this: sp.Expr, other: sp.Expr) -> sp.Expr:
@@ -47,7 +60,8 @@ def _random_projection() -> bool:
     return monotone and is_zero(u * m + v * n - u * n - v * m - (u - v) * (m - n))
 
 
-def _atomo() -> bool:
+@ProofOfValue
+def _atomo(omega: sp.Expr) -> bool:
     """The a largest singular values are always kept; the others have variance S1^2/c - S2.
 
     S1 and S2 are the sums of s and s^2 over the others, and c = r - a. Of d + r singular values,
@@ -60,7 +74,8 @@ def _atomo() -> bool:
     S2 = (S1**2 + p) / (c + d)
 
     # The variance must not exceed omega |M|^2, where omega = (d + r) / r - 1.
-    allowed = d / r * (S2 + a * S1**2 / c**2 + q)
+    omega = _where_factored(omega, lossless=0).xreplace({rows: d + r, k: r})
+    allowed = omega * (S2 + a * S1**2 / c**2 + q)
     return Domain().nonnegative(sp.together(allowed - (S1**2 / c - S2)))
 
 

@@ -7,7 +7,7 @@ import sympy as sp
 
 from theory.common.algebra import is_zero
 from theory.common.positivity import Domain
-from theory.communication.compressors.base import ErrorBound
+from theory.communication.compressors.base import ErrorBound, ProofOfValue
 from theory.symbols import b, s
 
 r = sp.Symbol("r", nonnegative=True)
@@ -19,40 +19,45 @@ EPS = sp.Rational(1, 2**8)  # bounds the relative error of rounding to bf16's 8 
 INT8_INTERVALS = 255
 
 
-def _ternary() -> bool:
+@ProofOfValue
+def _ternary(omega: sp.Expr) -> bool:
     """The largest entry, 1, is exact; an entry r has variance r - r^2.
 
     Each of the other b - 1 entries has the budget omega/(b - 1) + omega r^2, which exceeds its
     variance by a square.
     """
-    omega = (sp.sqrt(b) - 1) / 2
     c = 1 / (1 + sp.sqrt(b))
     variance = r * (1 - r) ** 2 + (1 - r) * r**2
     allowed = omega / (b - 1) + omega * r**2
     return is_zero(sp.simplify(allowed - variance - (omega + 1) * (r - c) ** 2))
 
 
-def _natural() -> bool:
+@ProofOfValue
+def _natural(omega: sp.Expr) -> bool:
     """Scaled into [1, 2], an entry r has variance (r - 1)(2 - r): r^2/8 minus a square."""
     variance = (2 - r) * (r - 1) ** 2 + (r - 1) * (2 - r) ** 2
-    return is_zero(r**2 / 8 - variance - sp.Rational(9, 8) * (r - sp.Rational(4, 3)) ** 2)
+    return is_zero(omega * r**2 - variance - sp.Rational(9, 8) * (r - sp.Rational(4, 3)) ** 2)
 
 
-def _two_means() -> bool:
+@ProofOfValue
+def _two_means(delta: sp.Expr) -> bool:
     """The mean of n <= b same-sign entries with squared norm r retains (r + p)/n >= r/b."""
     n = sp.Symbol("n", positive=True)
     q, p = sp.symbols("q p", nonnegative=True)
-    return Domain().nonnegative((r + p) / n - r / (n + q))  # b = n + q
+    return Domain().nonnegative((r + p) / n - r * delta.subs(b, n + q))
 
 
-def _bf16() -> bool:
+@ProofOfValue
+def _bf16(delta: sp.Expr) -> bool:
     """Rounding in [1, 2] has relative error at most 2^-8, even when saturating at 2 - 2^-7."""
     largest = 2 - 2 * EPS
-    margin = EPS * (2 - r) - (2 - r - largest)  # of a saturated entry 2 - r, r >= 0
-    return Domain().nonnegative(EPS * (1 + r) - EPS) and is_zero(margin - (1 - EPS) * r)
+    allowed = sp.sqrt(1 - delta)
+    margin = allowed * (2 - r) - (2 - r - largest)  # of a saturated entry 2 - r, r >= 0
+    return Domain().nonnegative(allowed * (1 + r) - EPS) and is_zero(margin - (1 - EPS) * r)
 
 
-def _dithering() -> bool:
+@ProofOfValue
+def _dithering(omega: sp.Expr) -> bool:
     """Below the lowest level t, an entry r has variance r (t - r); above it, see `_natural`.
 
     For s = 1 all entries are below t. Their variance is r^2/8 + 2 t^2/9 minus a square. If they
@@ -60,19 +65,27 @@ def _dithering() -> bool:
     y - 9 y^2/8, which for x >= 9/4 peaks at y = 1 with the value x - 1.
     """
     t, p, q = sp.symbols("t p q", nonnegative=True)
+    allowed = r**2 / 8 + 2 * t**2 / 9
     square = sp.Rational(9, 8) * (r - 4 * t / 9) ** 2
-    per_entry = is_zero(r**2 / 8 + 2 * t**2 / 9 - r * (t - r) - square)
-    x = BREAKPOINT + p
+    per_entry = is_zero(allowed - r * (t - r) - square)
+    total = allowed.subs({r: 1, t: x})  # the r^2 sum to 1, and the t^2 to x^2
+
+    large_x = BREAKPOINT + p
     y = 1 - q
-    margin = x - 1 - (sp.Rational(1, 8) + x * y - sp.Rational(9, 8) * y**2)
-    return per_entry and is_zero(margin - q * (p + sp.Rational(9, 8) * q))
+    margin = large_x - 1 - (sp.Rational(1, 8) + large_x * y - sp.Rational(9, 8) * y**2)
+    peaks_at_1 = is_zero(margin - q * (p + sp.Rational(9, 8) * q))
+
+    derived = sp.Piecewise((x - 1, sp.Or(sp.Eq(s, 1), x >= BREAKPOINT)), (total, True))
+    return per_entry and peaks_at_1 and bool(omega == derived)
 
 
-def _int8() -> bool:
+@ProofOfValue
+def _int8(delta: sp.Expr) -> bool:
     """Extremes m, n are exact; other errors are at most half a step; (m - n)^2 <= 2 (m^2 + n^2)."""
     m, n = sp.symbols("m n", real=True)
     step = (m - n) / INT8_INTERVALS
-    allowed = (m**2 + n**2) / (2 * INT8_INTERVALS**2)
+    rounded_entries = sp.Max(0, sp.Min(b, s) - 2)  # of a block
+    allowed = (1 - delta) / rounded_entries * (m**2 + n**2)
     return is_zero(allowed - (step / 2) ** 2 - ((m + n) / (2 * INT8_INTERVALS)) ** 2)
 
 
