@@ -1221,6 +1221,10 @@ RENAMED_AXIOMS = {
 
 # A theorem without a setting finds one by its statement, which may be a copy of a former one.
 _REWORDED = {
+    "H <- H + C(X - H); X <- X + gc (W H - H)": (
+        "Xhat <- Xhat + C(X - Xhat); X <- X + gc (W Xhat - Xhat)"
+    ),
+    "initializes the estimates H.": "initializes the estimates Xhat.",
     "The f_i may differ. The asymptotic bias is about": (
         "Common initial model. The f_i may differ. To first order in gam, the asymptotic bias is "
         "at most"

@@ -1,16 +1,16 @@
 """Convergence of CHOCO-Gossip and CHOCO-SGD: gossip with compressed communication.
 
-Workers keep public estimates H of the models X, send the compressed difference C(X - H), and mix
+Workers keep public estimates Xhat of the models X, send the difference C(X - Xhat), and mix
 the estimates with the consensus step size gc. The trials use the gc that optimizes the bound.
 
 Per-step inequalities:
 
-contraction   a message reduces |X - H|^2 by at least the factor 1 - delta
-perturbation  choco: V contracts by r per step, V^2 = |X - J X|^2 + sqrt(1 - delta) |X - H|^2
+contraction   a message reduces |X - Xhat|^2 by at least the factor 1 - delta
+perturbation  choco: V contracts by r per step, V^2 = |X - J X|^2 + sqrt(1 - delta) |X - Xhat|^2
 bound         choco: the last recorded |X - J X|, divided by the initial value of
-              sqrt(|X - J X|^2 + |X - H|^2) >= V
+              sqrt(|X - J X|^2 + |X - Xhat|^2) >= V
 
-As a number, H is the count of local steps per round.
+H is the count of local steps per round.
 
 `theory.catalogue` explains the common notation and the parts of this file.
 """
@@ -53,7 +53,7 @@ EXCHANGE = GOSSIP.extended(
         "x": SymbolDef("the models X before the exchange", lambda r: r.round_end(r.x_local)),
         "x'": SymbolDef("the models after the exchange", lambda r: r.round_end(next_step(r.x))),
         "p": SymbolDef(
-            "X - H, the compressor input",
+            "X - Xhat, the compressor input",
             lambda r: r.compressor_inputs * (r.lr if r.trial.H == 1 else 1),
         ),
         "e": SymbolDef(
@@ -79,9 +79,9 @@ EXCHANGE = GOSSIP.extended(
 
 
 def exchange(proof: Proof) -> CoupledNorms:
-    """Bound the consensus error x~ and the estimation error p = X - H after one exchange.
+    """Bound the consensus error x~ and the estimation error p = X - Xhat after one exchange.
 
-    With the compression error e = p - C(p), X' = X + gc (W - I)(X - e) and X' - H' = e + X' - X.
+    With the compression error e = p - C(p), X' = X + gc (W - I)(X - e) and X' - Xhat' = e + X' - X.
     """
     x, x_next, mixed, e_dev = map(Vector.deviation, ("x", "x'", "W x", "e"))
     p, p_next, e = map(stacked_vector, ("p", "p'", "e"))
@@ -114,7 +114,7 @@ def exchange(proof: Proof) -> CoupledNorms:
 def consensus(proof: Proof) -> sp.Expr:
     """Show that the consensus error and the error of the public estimates contract together.
 
-    Gossip shrinks the consensus error x~, but is disturbed by the estimates' error p = X - H.
+    Gossip shrinks the consensus error x~, but is disturbed by the estimates' error p = X - Xhat.
     Compressed messages shrink p, but are disturbed by the moving models. For a small enough
     consensus step size, V^2 = |x~|^2 + sqrt(1 - delta) |p|^2 contracts by r^2 per step.
     """
@@ -199,7 +199,7 @@ THEOREMS = (
         name="choco",
         source=KOLOSKOVA,
         measure=Measure.CONSENSUS,
-        statement="H <- H + C(X - H); X <- X + gc (W H - H).",
+        statement="Xhat <- Xhat + C(X - Xhat); X <- X + gc (W Xhat - Xhat).",
         assumes=ASSUMPTIONS,
         conditions=(CONTRACTION_CONDITION,),
         bound=r**T * sp.sqrt(C0**2 + RELATIVE_ERROR * B0**2),
@@ -212,9 +212,9 @@ THEOREMS = (
         name="choco-sgd",
         source=KOLOSKOVA_2020,
         measure=Measure.GRADSQ,
-        statement="x_i <- x_i - gam g_i(x_i); every H steps H <- H + C(X - H); X <- X + gc (W H - "
-        "H). Common initial model, which also initializes the estimates H. The f_i may differ. v "
-        "= mean x.",
+        statement="x_i <- x_i - gam g_i(x_i); every H steps Xhat <- Xhat + C(X - Xhat); "
+        "X <- X + gc (W Xhat - Xhat). Common initial model, which also initializes the estimates "
+        "Xhat. The f_i may differ. v = mean x.",
         assumes=bounds.BOUNDED_GRADIENTS | ASSUMPTIONS,
         conditions=(gam * L <= 1, CONTRACTION_CONDITION, bounds.H_DIVIDES_T),
         bound=bounds.leading_terms(gam) + gam**2 * L**2 * G2 * bounds.mean_square_radius(R0),
@@ -235,7 +235,7 @@ THEOREMS = (
 
 
 def _estimate_error(measured: RunStats) -> Floats:
-    """Return |X - H|^2 before each message."""
+    """Return |X - Xhat|^2 before each message."""
     assert measured.input2 is not None
     return measured.input2
 

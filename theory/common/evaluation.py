@@ -32,7 +32,7 @@ class CompiledExpression:
 
     def __init__(self, name: str, expression: sp.Basic) -> None:
         self.name = name
-        self.symbol_names = sorted(str(x) for x in expression.free_symbols)
+        self.symbol_names = sorted({str(x) for x in expression.free_symbols})
         self.function = _lambdify(tuple(self.symbol_names), expression, self._module)
 
     def __call__(self, values: Mapping[str, float]) -> Any:

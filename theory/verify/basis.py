@@ -56,6 +56,10 @@ class ProofDependencies:
 
 def dependencies(theorem: Theorem, proofs: Sequence[Proof] | None = None) -> ProofDependencies:
     """Return what `theorem` rests on. `proofs` are its derivations, if they have been run."""
+    assumed = sorted((assumption.name.lower(), assumption.value) for assumption in theorem.assumes)
+    if theorem.derive is None:
+        return ProofDependencies(assumed=tuple(assumed))
+
     if proofs is None:
         proofs = [Proof(Domain((*theorem.conditions, *case.conditions))) for case in theorem.cases]
         for proof in proofs:
@@ -84,7 +88,6 @@ def dependencies(theorem: Theorem, proofs: Sequence[Proof] | None = None) -> Pro
         proved.setdefault(name, (inspect.getdoc(IDENTITIES[name]) or name).partition("\n")[0])
     proved["algebra"] = "Every combination of inequalities, and the sign of every multiplier."
 
-    assumed = sorted((assumption.name.lower(), assumption.value) for assumption in theorem.assumes)
     return ProofDependencies(
         assumed=tuple(assumed),
         sampled=tuple(sampled.items()),

@@ -64,7 +64,7 @@ _NOTATION = (
     (r"\bJ\b", "J", "the matrix that averages exactly: all entries are 1/n"),
     (r"\bP\b", "P, w", "the push-sum matrix and the workers' weights"),
     (r"\bC\(", "C", "the compressor"),
-    (r"X - H", "H", "as a matrix: the public estimates of the models"),
+    (r"X - Xhat", "Xhat", "the public estimates of the models"),
     (r"\be_i", "e_i", "the residual of worker i; p_i is its compressor's input"),
     (r"\bh_i", "h_i", "worker i's running estimate of its gradient"),
     (r"\bmom m", "m", "as a vector: the momentum buffer"),
@@ -196,7 +196,7 @@ def proof_idea(theorem: Theorem) -> str:
 
 def _explanation(theorem: Theorem) -> list[str]:
     """Return the paragraphs of the derivation's docstring."""
-    docstring = inspect.getdoc(theorem.derive) or ""
+    docstring = (inspect.getdoc(theorem.derive) or "") if theorem.derive else "It has no proof."
     return [" ".join(paragraph.split()) for paragraph in docstring.split("\n\n")]
 
 

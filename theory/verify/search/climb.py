@@ -4,9 +4,9 @@ A climb's estimates only choose an instance. The verdict comes from new runs of 
 """
 
 import random
-from collections import Counter
 from dataclasses import dataclass
 from math import inf, sqrt
+from statistics import mode
 
 import numpy as np
 
@@ -15,9 +15,10 @@ from theory.proof.setting import ProofSetting
 from theory.statement import Assumption
 from theory.symbols import L, gam, mu
 from theory.theorem import Theorem
+from theory.verify.search.hypotheses import UNMET_CONDITIONS
 from theory.verify.search.instances import Inadmissible
 from theory.verify.search.ratios import Experiment
-from theory.verify.search.regions import regions_of, stability_tests
+from theory.verify.search.regions import SOURCES, regions_of, stability_tests
 from theory.verify.search.space import Point, Space, space_of
 from theory.verify.search.wording import describe
 from theory.verify.settings import setting_failures, setting_to_run
@@ -47,6 +48,16 @@ class SearchResult:
     instance: str = ""
     num_instances: int = 0
     untested: str = ""
+
+    def __str__(self) -> str:
+        if self.ratio is None:
+            return f"not searched: {self.untested}"
+        if self.refuted:
+            return f"refuted: {self.instance}"
+        return (
+            f"not refuted: the largest error / bound on {self.num_instances} instances is "
+            f"{self.ratio:.2g}"
+        )
 
     @property
     def refuted(self) -> bool:
@@ -84,7 +95,7 @@ class _Search:
         self._random = random.Random(seed)
         self._experiment = Experiment(theorem, setting, self._random.getrandbits(64))
         self._estimates: dict[Point, float] = {}
-        self._obstacles = Counter[str]()
+        self._obstacles: dict[Point, str] = {}
         self._best = SearchResult()
 
     def run(self, passes: list[tuple[int, int]]) -> SearchResult:
@@ -99,11 +110,21 @@ class _Search:
                 best_shape = max(region.first, key=self._estimate)
                 region.first.extend([top, best_shape._replace(**region.furthest)])
             self._climb(self._space, self._random.choice(regions).first, work)
+        return self._result()
 
+    def _result(self) -> SearchResult:
+        """Return the best instance, unless a source of error could never be tried."""
         if self._best.ratio is None:
-            return SearchResult(untested=self._obstacles.most_common(1)[0][0])
-        admissible = sum(estimate > -inf for estimate in self._estimates.values())
-        return SearchResult(self._best.ratio, self._best.instance, admissible)
+            return SearchResult(untested=mode(self._obstacles.values()))
+
+        admissible = [point for point, estimate in self._estimates.items() if estimate > -inf]
+        for source in SOURCES:
+            if self._best.refuted or any(getattr(point, source) for point in admissible):
+                continue
+            reasons = [why for point, why in self._obstacles.items() if getattr(point, source)]
+            if reasons and mode(reasons) != UNMET_CONDITIONS:  # a condition may exclude it
+                return SearchResult(untested=f"on instances with {source}, {mode(reasons)}")
+        return SearchResult(self._best.ratio, self._best.instance, len(admissible))
 
     def _test_stability(self) -> None:
         """If the step size's limit depends on the algorithm, try it at extreme parameters."""
@@ -163,7 +184,7 @@ class _Search:
             try:
                 sides = self._experiment.sides(point)
             except Inadmissible as reason:
-                self._obstacles[str(reason)] += 1
+                self._obstacles[point] = str(reason)
                 self._estimates[point] = -inf
             else:
                 errors = sides.errors
@@ -180,7 +201,7 @@ class _Search:
             try:
                 sides = self._experiment.sides(point, min(errors.size or _BATCH, _MAX_BATCH))
             except Inadmissible as reason:
-                self._obstacles[str(reason)] += 1
+                self._obstacles[point] = str(reason)
                 return
             errors = np.append(errors, sides.errors)
             is_exact = not sides.instance.is_random

@@ -23,6 +23,8 @@ from theory.theorem import Theorem
 from theory.verify.search.instances import Inadmissible, Instance, compressor_constants
 from theory.verify.search.space import Point
 
+UNMET_CONDITIONS = "no instance meets the conditions"
+
 # The hypotheses that hold exactly if the instance has this constant.
 _CONSTANT_OF = {
     Assumption.SMOOTH: "L",
@@ -205,7 +207,7 @@ class Conditions:
         for factors in _COARSE_STEPS, _FINE_STEPS:
             admissible = self._admissible(largest * factors, values)
             if not admissible.size:
-                raise Inadmissible("no instance meets the conditions")
+                raise Inadmissible(UNMET_CONDITIONS)
             largest = float(admissible[-1])
         if point.limits_step:
             largest = min(largest, 2 * unit / point.lag)

@@ -78,6 +78,10 @@ class Experiment:
         except ValueError as error:  # such as a graph that n workers cannot form
             raise Inadmissible(str(error)) from None
 
+        # The manual prints a server's Pw workers as n, which otherwise counts a step's gradients.
+        if choices.NUM_WORKERS in values and choices.NUM_WORKERS not in theorem.symbol_names:
+            values["n"] = values[choices.NUM_WORKERS]
+
         # The run gives the final Fd.
         provisional = {choices.DISTANCE_BOUND: inf} if instance.sqrt_schedule else {}
         hypotheses.require_hypotheses(theorem, instance, values | provisional)
@@ -96,7 +100,7 @@ class Experiment:
 
         try:
             if not self._conditions.hold(values):
-                raise Inadmissible("no instance meets the conditions")
+                raise Inadmissible(hypotheses.UNMET_CONDITIONS)
             bound = theorem.at(**values)
         except (ValueError, TypeError, ArithmeticError) as error:  # TypeError: a complex number
             raise Inadmissible(str(error) or "the bound has no value") from None

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 from theory.verify.search.space import Point, Space
 
-_SOURCES = ("start", "noise", "heterogeneity")
+SOURCES = ("start", "noise", "heterogeneity")
 
 # Each applies if the statement leaves its coordinates free. A climb begins at the first values.
 _EXTREMES: tuple[Space, ...] = (
@@ -58,7 +58,7 @@ class Region(NamedTuple):
 
 def regions_of(space: Space) -> Iterator[Region]:
     """Yield the regions of a statement's space."""
-    sources = [name for name in _SOURCES if name in space]
+    sources = [name for name in SOURCES if name in space]
     for source in sources:
         alone = space | {name: (float(name == source),) for name in sources}
         if source == "heterogeneity":
