@@ -59,6 +59,17 @@ def test_a_wrong_term_is_refuted(name, mistake):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(("power", "is_false"), [(1, True), (2, False)])
+def test_a_period_is_followed_until_a_wrong_power_shows(power, is_false):
+    drift = 4 * (L * gam) ** 2 * (H * sigma2 + H**power * zeta2)
+    bound = 4 * Delta / (gam * T) + 2 * L * gam * sigma2 / n + drift
+    claim = replace(LOCAL, bound=bound, conditions=(4 * gam * L * H <= 1, LOCAL.conditions[1]))
+
+    assert not is_refuted(claim)  # by the brief search
+    assert search_statement(claim).refuted == is_false
+
+
+@pytest.mark.slow
 def test_a_limit_that_fails_only_for_long_delays_is_refuted():
     limit = 4 * gam * L * sp.sqrt(tau + 1) <= 1
     assert is_refuted(THEOREMS["pipelined-sgd-nonconvex"], conditions=(limit,))

@@ -5,6 +5,7 @@ A climb's estimates only choose an instance. The verdict comes from new runs of 
 
 import random
 from dataclasses import dataclass
+from itertools import pairwise
 from math import inf, sqrt
 from statistics import mode
 
@@ -18,7 +19,7 @@ from theory.theorem import Theorem
 from theory.verify.search.hypotheses import UNMET_CONDITIONS
 from theory.verify.search.instances import Inadmissible
 from theory.verify.search.ratios import Experiment
-from theory.verify.search.regions import SOURCES, regions_of, stability_tests
+from theory.verify.search.regions import SOURCES, Region, rays_of, regions_of, stability_tests
 from theory.verify.search.space import Point, Space, space_of
 from theory.verify.search.wording import describe
 from theory.verify.settings import setting_failures, setting_to_run
@@ -30,6 +31,9 @@ _TOLERANCE = 1e-6  # relative, for rounding where a bound is attained
 _BRIEF = (1_100, 500)
 _THOROUGH = (7_000, 2_500)
 _STABILITY_WORK = 1_400  # of the largest instance that tests a limit on the step size
+_FOLLOWING_WORK = 40_000  # of the largest instance to which a parameter is followed
+_GROWTH = 1.4  # of the ratio when a parameter is multiplied by 4, if its power is wrong by 1/4
+_NEGLIGIBLE = 1e-9  # a smaller ratio may be rounding error
 _JUMP_PROBABILITY = 0.15  # that a move goes beyond the neighbours
 _BATCH = 64  # the first runs of a verdict
 _MAX_BATCH = 512  # they double up to this, which limits the memory
@@ -73,7 +77,8 @@ class SearchResult:
 def search_statement(theorem: Theorem, seed: int = 0, *, thorough: bool = True) -> SearchResult:
     """Try to refute the bound of `theorem` under its hypotheses and conditions.
 
-    A `thorough` search continues the brief one, for longer and on larger instances.
+    A `thorough` search continues the brief one, for longer and on larger instances. It then
+    follows each parameter for as long as the ratio grows.
     """
     setting = setting_to_run(theorem)
     if setting is None or setting_failures(setting):
@@ -85,7 +90,7 @@ def search_statement(theorem: Theorem, seed: int = 0, *, thorough: bool = True) 
         return SearchResult(untested="a growth factor is measured only on quadratics")
 
     with np.errstate(all="ignore"):  # a run may diverge
-        return _Search(theorem, setting, seed).run([_BRIEF, _THOROUGH] if thorough else [_BRIEF])
+        return _Search(theorem, setting, seed).run(thorough=thorough)
 
 
 class _Search:
@@ -98,11 +103,11 @@ class _Search:
         self._obstacles: dict[Point, str] = {}
         self._best = SearchResult()
 
-    def run(self, passes: list[tuple[int, int]]) -> SearchResult:
+    def run(self, *, thorough: bool) -> SearchResult:
         """In each pass, climb in each region, and then from one of them in the whole space."""
         self._test_stability()
         regions = list(regions_of(self._space))
-        for work, max_work in passes:
+        for work, max_work in [_BRIEF, _THOROUGH] if thorough else [_BRIEF]:
             self._experiment.max_work = max_work
             self._estimates = {point: x for point, x in self._estimates.items() if x > -inf}
             for region in regions:
@@ -110,7 +115,29 @@ class _Search:
                 best_shape = max(region.first, key=self._estimate)
                 region.first.extend([top, best_shape._replace(**region.furthest)])
             self._climb(self._space, self._random.choice(regions).first, work)
+
+        if thorough:
+            self._experiment.max_work = _FOLLOWING_WORK
+            self._experiment.exact_only = True  # a verdict would take thousands of such long runs
+            self._estimates = {point: x for point, x in self._estimates.items() if x > -inf}
+            for region in regions:
+                self._follow(region)
         return self._result()
+
+    def _follow(self, region: Region) -> None:
+        """Make the region's parameter harder for as long as the ratio grows with it.
+
+        A true bound's ratio levels off. A wrong power's does not, however generous its constant.
+        """
+        for ray in rays_of(region):
+            for point, further in pairwise(ray):
+                ratio = self._estimate(point)
+                if ratio < _NEGLIGIBLE or self._estimate(further) < _GROWTH * ratio:
+                    break
+
+            tried = [point for point in ray if point in self._estimates]
+            if tried:
+                self._judge_if_best(max(tried, key=self._estimate))
 
     def _result(self) -> SearchResult:
         """Return the best instance, unless a source of error could never be tried."""
@@ -150,9 +177,12 @@ class _Search:
             if self._estimate(candidate) >= self._estimate(best):
                 best = candidate
 
-        if not self._best.refuted and self._estimate(best) > (self._best.ratio or -inf):
-            self._judge(best)
+        self._judge_if_best(best)
         return best
+
+    def _judge_if_best(self, point: Point) -> None:
+        if not self._best.refuted and self._estimate(point) > (self._best.ratio or -inf):
+            self._judge(point)
 
     def _jump(self, region: Space, point: Point) -> Point:
         """Draw about a third of the coordinates anew."""

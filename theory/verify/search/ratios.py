@@ -60,6 +60,7 @@ class Experiment:
     def __init__(self, theorem: Theorem, setting: ProofSetting, seed: int) -> None:
         self.work = 0.0
         self.max_work = inf  # of one estimate; larger instances are passed over
+        self.exact_only = False  # whether random instances are passed over too
         self._theorem = theorem
         self._setting = setting
         self._conditions = hypotheses.Conditions(theorem)
@@ -72,6 +73,8 @@ class Experiment:
         instance = instance_at(point, theorem, self._setting)
         if _work(instance, _ESTIMATE_RUNS) > self.max_work:
             raise Inadmissible("its runs are too long")
+        if self.exact_only and instance.is_random:
+            raise Inadmissible("its runs are random")
 
         try:
             values = hypotheses.constants_of(instance)

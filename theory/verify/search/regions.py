@@ -47,6 +47,18 @@ _MODERATE: dict[str, Any] = {"H": 4, "tau": 2, "s": 1, "damping": 0.5}
 _FIRST_T = 4  # enough for noise and differences to cause an error
 _UNSTABLE_LAGS = 8  # enough for an unstable run to outgrow its start
 
+# The parameters that can be followed beyond the space: the first value, and the factor of a move.
+_UNBOUNDED: dict[str, tuple[float, float]] = {
+    "n": (16, 4),
+    "H": (8, 4),
+    "tau": (8, 4),
+    "s": (4, 4),
+    "d": (4, 4),
+    "damping": (1 / 8, 1 / 4),
+}
+_SETTLED_LAGS = 16  # enough for the workers' drift to move the mean model to its limit
+_MAX_ENTRIES = 2_000_000  # of a run's recorded models, which limits the memory
+
 
 class Region(NamedTuple):
     """A part of the space, and the points to try first."""
@@ -83,6 +95,21 @@ def stability_tests(space: Space) -> Iterator[list[Point]]:
             plain = plain._replace(T=_UNSTABLE_LAGS) if plain.in_lags else plain
             *_, name = extreme
             yield [plain._replace(**{name: value}) for value in reversed(extreme[name])]
+
+
+def rays_of(region: Region) -> Iterator[list[Point]]:
+    """Yield, for each first point, long runs in which the region's parameter grows ever harder."""
+    for name in region.furthest.keys() & _UNBOUNDED.keys():
+        first_value, factor = _UNBOUNDED[name]
+        for shape in (point for point in region.first if point.in_lags):
+            changes: dict[str, Any] = {name: first_value, "T": _SETTLED_LAGS}
+            point = shape._replace(**changes)
+            ray = []
+            while point.T * point.lag * point.n * point.d <= _MAX_ENTRIES:
+                ray.append(point)
+                point = point._replace(**{name: getattr(point, name) * factor})
+            if ray:
+                yield ray
 
 
 def _region(space: Space, extreme: Space) -> Region:
