@@ -32,7 +32,7 @@ def statement_of(name, **changes):
     statement = Theorem(
         name="claim",
         bound=retyped(known.bound),
-        conditions=tuple(map(retyped, known.conditions)),
+        conditions=tuple(x.func(*map(retyped, x.args), evaluate=False) for x in known.conditions),
         where={retyped(symbol): retyped(value) for symbol, value in known.where.items()},
         **{field: getattr(known, field) for field in kept},
     )
@@ -40,7 +40,7 @@ def statement_of(name, **changes):
 
 
 @pytest.mark.parametrize(
-    "name", sweep(quick=["asgd-any-delay", "ssp-nonconvex", "sign-sgd"], full=[*THEOREMS])
+    "name", sweep(quick=["asgd-any-delay", "ssp-nonconvex", "sign-sgd", "d2"], full=[*THEOREMS])
 )
 def test_a_shipped_theorem_typed_as_printed_is_not_refuted(name):
     report = check(statement_of(name), search=brief_search)
@@ -68,8 +68,13 @@ def test_a_bound_that_has_no_value_with_noise_is_not_searched():
 
 
 def test_a_condition_may_exclude_the_noise():
-    noiseless = (gam * L <= 1, sigma2 <= 1e-100)
+    noiseless = (gam * L <= 1, sp.Le(sigma2, 0, evaluate=False))
     assert not brief_search(statement_of("bsp-nonconvex", conditions=noiseless)).untested
+
+
+def test_a_condition_that_sympy_has_made_false_is_explained():
+    claim = statement_of("bsp-nonconvex", conditions=(sigma2 <= 0,))
+    assert "evaluate=False" in brief_search(claim).untested
 
 
 @pytest.mark.parametrize(("factor", "is_looser"), [(2, True), (sp.S.Half, False)])

@@ -10,6 +10,7 @@ from math import inf, sqrt
 from statistics import mode
 
 import numpy as np
+import sympy as sp
 
 from theory.common.statistics import nonnegative_mean_limit
 from theory.proof.setting import ProofSetting
@@ -18,7 +19,7 @@ from theory.symbols import L, gam, mu
 from theory.theorem import Theorem
 from theory.verify.search.hypotheses import UNMET_CONDITIONS
 from theory.verify.search.instances import Inadmissible
-from theory.verify.search.ratios import Experiment
+from theory.verify.search.ratios import TOO_LONG, Experiment
 from theory.verify.search.regions import SOURCES, Region, rays_of, regions_of, stability_tests
 from theory.verify.search.space import Point, Space, space_of
 from theory.verify.search.wording import describe
@@ -88,9 +89,19 @@ def search_statement(theorem: Theorem, seed: int = 0, *, thorough: bool = True) 
         return SearchResult(untested="its setting fixes the problem")
     if theorem.measure.quantity == "GROWTH" and Assumption.QUADRATIC not in theorem.assumes:
         return SearchResult(untested="a growth factor is measured only on quadratics")
+    if any(condition is False or condition is sp.false for condition in theorem.conditions):
+        return SearchResult(
+            untested="SymPy turned a condition into False, since it takes the symbols to be "
+            "positive; write it as in sympy.Le(neg, 0, evaluate=False)"
+        )
 
     with np.errstate(all="ignore"):  # a run may diverge
         return _Search(theorem, setting, seed).run(thorough=thorough)
+
+
+def _main_reason(reasons: list[str]) -> str:
+    """Return the commonest obstacle, preferring one that lies in the statement."""
+    return mode([reason for reason in reasons if reason != TOO_LONG] or [TOO_LONG])
 
 
 class _Search:
@@ -142,15 +153,16 @@ class _Search:
     def _result(self) -> SearchResult:
         """Return the best instance, unless a source of error could never be tried."""
         if self._best.ratio is None:
-            return SearchResult(untested=mode(self._obstacles.values()))
+            return SearchResult(untested=_main_reason([*self._obstacles.values()]))
 
         admissible = [point for point, estimate in self._estimates.items() if estimate > -inf]
         for source in SOURCES:
             if self._best.refuted or any(getattr(point, source) for point in admissible):
                 continue
             reasons = [why for point, why in self._obstacles.items() if getattr(point, source)]
-            if reasons and mode(reasons) != UNMET_CONDITIONS:  # a condition may exclude it
-                return SearchResult(untested=f"on instances with {source}, {mode(reasons)}")
+            reason = _main_reason(reasons)
+            if reasons and reason != UNMET_CONDITIONS:  # a condition may exclude it
+                return SearchResult(untested=f"on instances with {source}, {reason}")
         return SearchResult(self._best.ratio, self._best.instance, len(admissible))
 
     def _test_stability(self) -> None:

@@ -18,6 +18,8 @@ from theory.verify.search import hypotheses
 from theory.verify.search.instances import FreshDraws, Inadmissible, Instance, instance_at
 from theory.verify.search.space import Point
 
+TOO_LONG = "its runs are too long"
+
 _ROUNDING = 1e-7  # a distance below this share of an instance's length may be rounding error
 _TRANSIENT = 1e5  # the factor by which a run may exceed its asymptotic growth
 
@@ -72,9 +74,9 @@ class Experiment:
         self.work += _SETUP_WORK
         instance = instance_at(point, theorem, self._setting)
         if _work(instance, _ESTIMATE_RUNS) > self.max_work:
-            raise Inadmissible("its runs are too long")
+            raise Inadmissible(TOO_LONG)
         if self.exact_only and instance.is_random:
-            raise Inadmissible("its runs are random")
+            raise Inadmissible(TOO_LONG)
 
         try:
             values = hypotheses.constants_of(instance)
