@@ -54,6 +54,7 @@ nav:
       - study/formulas.md
       - study/proofs.md
       - study/stale.md
+      - study/claims.md
       - study/own-proof.md
       - study/bench.md
       - study/own-data.md
@@ -99,6 +100,7 @@ nav:
       - reference/rule-optimizer.md
       - reference/theorems.md
       - reference/applying-theorems.md
+      - reference/claims-reference.md
       - reference/reading-logs.md
       - reference/survey-formulas.md
       - reference/survey-rates.md

@@ -62,7 +62,14 @@ if TYPE_CHECKING:  # also the documented submodules, so that type checkers know 
     from mpiddl import stragglers as stragglers
     from mpiddl import synchronization as synchronization
     from mpiddl import theory as theory
-    from mpiddl.analysis import analyse_rule, compare_curves, compare_rules, prove_rule, theory_of
+    from mpiddl.analysis import (
+        analyse_rule,
+        check_rate,
+        compare_curves,
+        compare_rules,
+        prove_rule,
+        theory_of,
+    )
     from mpiddl.architecture.excess import TrafficWarning
     from mpiddl.checkpoint.folder import has_checkpoint, load_model
     from mpiddl.comm.guard import guard
@@ -88,6 +95,7 @@ _LAZY_MODULES = {
     "Variant": "mpiddl.variant",
     "allreduce": "mpiddl.reduction",
     "analyse_rule": "mpiddl.analysis",
+    "check_rate": "mpiddl.analysis",
     "compare_curves": "mpiddl.analysis",
     "compare_rules": "mpiddl.analysis",
     "guard": "mpiddl.comm.guard",
@@ -123,6 +131,7 @@ __all__ = [
     "__version__",
     "allreduce",
     "analyse_rule",
+    "check_rate",
     "compare_curves",
     "compare_rules",
     "guard",

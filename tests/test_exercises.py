@@ -8,6 +8,7 @@ import re
 
 import pytest
 
+from mpiddl import check_rate
 from tests.code_blocks import blocks, commands
 from tests.launch.demo_driver import run_demos
 from tests.launcher import ROOT, launch
@@ -244,3 +245,11 @@ def test_the_notebook_runs_after_its_exercise(capsys):
     assert "no bias" in str(names["result"])
     loss = float(re.search(r"loss (\S+)", str(names["network"]))[1])
     assert f"to {loss:.2g}," in exercise
+
+
+def test_the_claimed_speed_up_needs_the_ranges_of_the_answer():
+    *_, method, _, claim, _, given = command_of(10, "--claim")
+    assert check_rate(method, claim, given).verdict == "CONTRADICTED"
+
+    ranges = re.findall(r"`(\w+, T >= .*?)`", answer(10))
+    assert [check_rate(method, claim, given).verdict for given in ranges] == ["FOLLOWS"] * 2

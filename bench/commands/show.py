@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 from rich.console import Console
 
+from bench.commands.claim import check_rate
 from bench.rules.lookup import theory_of
 from bench.rules.setting import WORKERS
 from mpiddl.errors import ConfigurationError
@@ -17,8 +18,12 @@ from theory.catalogue import THEOREMS
 
 def main(argv: Sequence[str]) -> int:
     """Run the command; return 0 for an answer, also one without a theorem, and 2 for bad input."""
+    arguments = argument_parser().parse_args(argv)
     try:
-        _show(argument_parser().parse_args(argv))
+        if arguments.claim is None and arguments.given is None:
+            _show(arguments)
+        else:
+            _show_claim(arguments)
     except ConfigurationError as error:
         print(f"theory show: {error}", file=sys.stderr)
         return 2
@@ -44,7 +49,27 @@ def argument_parser() -> ArgumentParser:
         metavar="N",
         help=f"for the graph and the theorem's conditions (default: {WORKERS})",
     )
+    parser.add_argument(
+        "--claim",
+        metavar="FORMULA",
+        help="judge a rate, such as '1/sqrt(nT) + H/T'; NAME may be a row of the table of rates",
+    )
+    parser.add_argument(
+        "--given",
+        metavar="CONDITIONS",
+        help="the claim's hypotheses (any, similar, iid, bounded, convex, quadratic, hessian, "
+        "other) and range, such as 'iid, T >= n^3'",
+    )
     return parser
+
+
+def _show_claim(arguments: Namespace) -> None:
+    if arguments.claim is None:
+        raise ConfigurationError("--given describes a claim, so it needs --claim")
+    if arguments.steps or arguments.workers != WORKERS:
+        raise ConfigurationError("--claim takes no --steps or --workers; a rate is for every n")
+    answer = check_rate(arguments.name, arguments.claim, arguments.given or "")
+    print(answer.text(Console().width))
 
 
 def _show(arguments: Namespace) -> None:

@@ -54,8 +54,7 @@ def section(records: Sequence[ExponentRecord], with_plots: bool) -> Markup:
         tolerance=records[0].tolerance, compared=f"{steps} steps" if steps else "rounds"
     )
     parts = [intro(introduction), scrollable(table, "table of rates")]
-    if any(map(rates.assumes_fixed_lead, rows)):
-        parts.append(element("p", rates.LEAD_CAVEAT))
+    parts += [element("p", caveat) for caveat in rates.caveats([*rows])]
     parts.append(element("p", rates.variables_legend(records)))
     parts.append(element("p", f"{rates.bound_legend(records)}. {SAMPLING_ERROR}"))
     if with_plots:

@@ -34,7 +34,7 @@ def test_a_dropped_residual_in_the_library_fails_its_row_and_the_run(tmp_path):
     job = launch(4, ["-c", program, "--quick", "--steps", "4", "--out", str(tmp_path)])
     assert job.code == 1, job.all
     assert "1 row: 1 hold" in job.out
-    assert "12 exponents: 8 hold, 4 fail" in job.out
+    assert "13 exponents: 8 hold, 5 fail" in job.out
 
     records = json.loads((tmp_path / "rates.json").read_text("utf-8"))
     assert {record["method"] for record in records if record["verdict"] == "FAILS"} == {

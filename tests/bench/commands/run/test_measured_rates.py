@@ -228,6 +228,15 @@ def test_a_dropped_residual_changes_the_exponents(monkeypatch):
 
 
 @pytest.mark.slow
+def test_error_feedback_is_said_to_be_faster_in_n_than_its_theorem():
+    row = correct_row("Error feedback")
+    (faster,) = (record for record in row if record.faster_than_theorem)
+    assert (faster.term, faster.variable, faster.verdict) == ("added", "n", "HOLDS")
+    assert faster.measured < -rates.EXPONENT_TOLERANCE
+    assert rates.FASTER_CAVEAT in printed(row)
+
+
+@pytest.mark.slow
 def test_an_order_that_is_too_pessimistic_fails(monkeypatch):
     def former_order(theorem, case):
         exact_average = {symbol("lam"): 0, symbol("mom"): 0, symbol("H"): 1, symbol("delta"): 1}

@@ -1,0 +1,44 @@
+"""`theory show METHOD --claim`: judge a rate that has no constants.
+
+monomials  the symbols, an order as a sum of monomials, and when one order bounds another
+formulas   a typed formula as a SymPy expression
+subjects   the algorithm that a name stands for, with its theorems
+statement  a claim with its hypotheses and its range
+implying   whether a theorem implies it
+families   runs along which the error outgrows it
+verdict    the answer
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from bench.commands.claim.verdict import RateVerdict
+
+
+def check_rate(method: str, claim: str, given: str = "", *, seed: int = 0) -> RateVerdict:
+    """Judge a convergence rate without its proof, as `theory show METHOD --claim` does.
+
+    >>> answer = mpiddl.check_rate("local SGD", "O(1/√(nT) + nH²/T)", given="similar, T >= 1")
+    >>> answer.verdict, answer.theorem
+    ('FOLLOWS', 'local-sgd-nonconvex')
+
+    The result prints itself. Its `verdict` is FOLLOWS if the `theorem` implies the rate, possibly
+    `only_for_large_T`. It is CONTRADICTED if measured errors outgrow the rate, and otherwise OPEN.
+    Input that is ambiguous or unsupported raises ConfigurationError.
+
+    Parameters
+    ----------
+    method : str
+        A row of the table of rates, or a variant or recipe that belongs to one.
+    claim : str
+        The order of the error after T steps on each of n workers. It is never run as Python.
+    given : str
+        Hypotheses and conditions, separated by commas, such as "iid, convex, T >= n^3".
+    seed : int
+        Of the noise and the compressors in the runs.
+    """
+    from bench.commands.claim.verdict import judge  # lazy import: the catalogue takes a second
+
+    return judge(method, claim, given, seed)

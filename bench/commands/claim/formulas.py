@@ -1,0 +1,199 @@
+"""Read a formula as papers print it, in plain text, Unicode or LaTeX.
+
+Its tokens are rewritten in Python's grammar, so that `ast` can parse them. The tree is then
+translated to SymPy node by node; nothing is executed. The rewriting keeps what makes a formula
+ambiguous: a product without a sign becomes @, a root without brackets ~, and brackets a call.
+"""
+
+import ast
+import operator
+import re
+import unicodedata
+from collections.abc import Callable, Iterator, Mapping
+
+import sympy as sp
+
+from bench.commands.claim.monomials import LOGARITHM, SIZES, monomials_of
+from mpiddl.errors import ConfigurationError
+from theory.questions.summary.orders import exponent
+
+Names = Mapping[str, sp.Expr]
+
+MAX_LENGTH = 500  # characters
+_MAX_DEPTH = 12  # of brackets
+_MAX_EXPONENT = 24  # and the largest denominator of one
+_MAX_NUMBER = 10**12
+
+# Regular expressions and their replacements, in this order.
+_SPELLINGS = {
+    r"\\(left|right|[bB]igg?[lr]?|mathcal|widetilde|tilde)(?![a-zA-Z])|\\[,;!]|\$|</?sub>": "",
+    r"\{+O\}+|Õ|O~": "O",
+    r"\\cdot|\\times|[·⋅×]": "*",
+    r"\*\*": "^",
+    "[−–]": "-",
+    "[⁄∕]": "/",
+    r"\\[dt]frac": "frac",
+    r"\}\s*\{": ",",  # between the arguments of \frac
+    r"(π|\\?pi)_?(\{)?\\?(1|2|max)(?(2)\})": r" pi\3 ",
+    r"[\[{]": "(",
+    r"[\]}]": ")",
+    r"\\": " ",
+    "√": " sqrt ",
+    "σ": " sigma ",
+    "ζ": " zeta ",
+    "τ": " tau ",
+    "δ": " delta ",
+    "[Δ∆]": " Delta ",
+    "ω": " omega ",
+    r"λ|\blambda\b": " lam ",
+    r"[γη]|\b(gamma|eta|lr)\b": " gam ",
+    r"\bln\b": "log",
+    r"log\s*\^\s*(\d|\(\d\))": "log",
+    r"log\s*([a-zA-Z])\b": r"log(\1)",
+}
+
+
+def _logarithm(argument: sp.Expr) -> sp.Expr:
+    """Return the symbol for a logarithm that grows. One such as log(1 + 1/T) is really a power."""
+    for term in monomials_of(argument):
+        powers = [
+            exponent(term, x) * exponent(SIZES.get(x, sp.S.One), x) for x in term.free_symbols
+        ]
+        if min(powers, default=0) > 0:
+            return LOGARITHM
+    raise ConfigurationError("a logarithm must be of a large parameter, as in log(nT) or log(1/p)")
+
+
+def _divide(numerator: sp.Expr, denominator: sp.Expr) -> sp.Expr:
+    return numerator * _within_limits(1 / denominator)  # before two logarithms could cancel
+
+
+# Each has the order of the function that it stands for.
+_FUNCTIONS: dict[str, Callable[..., sp.Expr]] = {
+    "O": lambda x: x,
+    "sqrt": lambda x: sp.sqrt(x),
+    "log": _logarithm,
+    "frac": _divide,
+    "max": sp.Add,
+    "min": lambda *values: 1 / sp.Add(*(1 / x for x in values)),
+}
+_OPERATORS: dict[type[ast.operator], Callable[[sp.Expr, sp.Expr], sp.Expr]] = {
+    ast.Add: operator.add,
+    ast.Sub: operator.sub,
+    ast.Mult: operator.mul,
+    ast.MatMult: operator.mul,
+    ast.Div: _divide,
+    ast.Pow: operator.pow,
+}
+_NUMBER = r"[0-9]+(?:\.[0-9]+)?"
+
+
+def read_formula(text: str, names: Names) -> sp.Expr:
+    """Return the expression, in which each of `names` has its value; or ConfigurationError."""
+    try:
+        source = " ".join(_in_python_grammar(_tokens(text, names), names))
+        return _expression(ast.parse(source, mode="eval").body, names)
+    except ConfigurationError as error:
+        raise ConfigurationError(f"cannot read {text.strip()!r}: {error}") from None
+    except (SyntaxError, TypeError, RecursionError):  # TypeError: a function's arguments
+        raise ConfigurationError(
+            f"cannot read {text.strip()!r}: expected a formula such as 1/sqrt(nT) + 1/T^(2/3)"
+        ) from None
+
+
+def _tokens(text: str, names: Names) -> list[str]:
+    """Split a formula. A word such as nT is a product of the longest names that fit."""
+    if re.search(r"(sqrt|√)\s*\[\s*\d+\s*\]|[∛∜]", text):
+        raise ConfigurationError("write a higher root as a power, such as (H/T)^(1/3)")
+
+    text = re.sub("[⁻⁰¹²³⁴-⁹]+(?:[/⁄][⁰¹²³⁴-⁹]+)?|(?<=\\^)[¼-¾⅓⅔]", r"^(\g<0>)", text)
+    text = unicodedata.normalize("NFKC", text.replace("^^(", "^("))
+    for pattern, replacement in _SPELLINGS.items():
+        text = re.sub(pattern, replacement, text)
+
+    known = "|".join(sorted([*names, *_FUNCTIONS], key=len, reverse=True))
+    tokens = []
+    for word in re.findall(rf"{_NUMBER}|\w+|\S", text):
+        parts = re.findall(rf"{known}|^{_NUMBER}|[-+*/^(),]", word)
+        if "".join(parts) != word:
+            raise ConfigurationError(f"unknown {word!r}; the symbols here are {', '.join(names)}")
+        tokens += parts
+    return tokens
+
+
+def _in_python_grammar(tokens: list[str], names: Names) -> Iterator[str]:
+    depth = 0
+    for before, token, after in zip(["(", *tokens], tokens, [*tokens[1:], ")"], strict=False):
+        depth += (token == "(") - (token == ")")
+        if depth > _MAX_DEPTH:
+            raise ConfigurationError(f"it has over {_MAX_DEPTH} levels of brackets")
+
+        # A number after a value stays a syntax error: it may be an exponent that lost its place.
+        follows_value = before in names or before == ")" or before[0].isdigit()
+        if follows_value and (token == "(" or token[0].isalpha()):
+            yield "@"
+
+        if token == "(" and before not in _FUNCTIONS:
+            yield "O("
+        elif token == "sqrt" and after != "(":
+            yield "~"
+        else:
+            yield token.replace("^", "**")
+
+
+def _expression(node: ast.expr, names: Names) -> sp.Expr:
+    match node:
+        case ast.Constant(value):
+            return _within_limits(sp.Rational(str(value)))
+        case ast.Name(name) if name in names:
+            return names[name]
+        case ast.UnaryOp(ast.USub(), operand):
+            return -_expression(operand, names)
+        case ast.UnaryOp(ast.Invert(), operand):
+            return _within_limits(sp.sqrt(_expression(operand, names)))
+        case ast.Call(ast.Name(name), arguments, []) if name in _FUNCTIONS:
+            return _within_limits(_FUNCTIONS[name](*(_expression(x, names) for x in arguments)))
+        case ast.BinOp(left, sign, right) if type(sign) in _OPERATORS:
+            _require_unambiguous(node)
+            second = _expression(right, names)
+            if isinstance(sign, ast.Pow):
+                _require_plain_exponent(second)
+            return _within_limits(_OPERATORS[type(sign)](_expression(left, names), second))
+    raise SyntaxError
+
+
+def _require_unambiguous(node: ast.BinOp) -> None:
+    """Refuse what authors mean in different ways."""
+    last_factor = node.left
+    if isinstance(last_factor, ast.BinOp) and not isinstance(last_factor.op, ast.Pow):
+        last_factor = last_factor.right
+
+    match node, last_factor:
+        case ast.BinOp(ast.BinOp(op=ast.Div()), ast.MatMult()), _:
+            raise ConfigurationError("a/bc is ambiguous; write a/(bc) or (a/b)c")
+        case ast.BinOp(op=ast.MatMult()), ast.UnaryOp(ast.Invert()):
+            raise ConfigurationError("√ab is ambiguous; write √(ab) or √(a)b")
+        case ast.BinOp(op=ast.Div(), right=ast.Constant()), ast.BinOp(_, ast.Pow(), power):
+            if not isinstance(power, ast.Call):
+                raise ConfigurationError("a^2/3 is ambiguous; write a^(2/3) or (a^2)/3")
+
+
+def _require_plain_exponent(power: sp.Expr) -> None:
+    if not power.is_Rational or max(abs(power), power.q) > _MAX_EXPONENT:
+        raise ConfigurationError(
+            f"the exponent {power} is not supported; use a simple fraction such as 2/3, up to "
+            f"{_MAX_EXPONENT}"
+        )
+
+
+def _within_limits(expression: sp.Expr) -> sp.Expr:
+    """Return the expression, unless it is undefined or further arithmetic could take very long."""
+    if expression.has(sp.zoo, sp.nan):
+        raise ConfigurationError("it divides by zero")
+    if any(max(abs(x.p), x.q) > _MAX_NUMBER for x in expression.atoms(sp.Rational)):
+        raise ConfigurationError("a number has too many digits; an order needs no constants")
+    for power in expression.atoms(sp.Pow):
+        _require_plain_exponent(power.exp)
+        if power.exp < 0 and power.has(LOGARITHM):
+            raise ConfigurationError("a division by a logarithm is not supported")
+    return expression

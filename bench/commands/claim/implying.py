@@ -1,0 +1,166 @@
+"""Whether a theorem's order implies a claim: each of its terms must be O(the claim).
+
+The constant in O() must not depend on the algorithm's parameters, even on those that the claim
+omits. It may depend on the constants of the problem that the claim omits, such as L and sigma.
+"""
+
+from collections.abc import Iterator
+from dataclasses import replace
+from itertools import product
+from typing import NamedTuple
+
+import sympy as sp
+
+from bench.commands.claim.monomials import (
+    COMPLEMENTS,
+    DISTANCE,
+    SIZES,
+    Monomials,
+    before_tuning,
+    is_bounded_by,
+    with_units,
+    without,
+)
+from bench.commands.claim.statement import Claim, holds_at
+from theory.questions.summary.orders import G, exponent, sigma, zeta
+from theory.questions.summary.table import CONVEX, RateResult
+from theory.symbols import Delta, L, T, gam
+
+# For what a theorem assumes of the data, the hypotheses of which any one implies it.
+_IMPLIED_BY = {
+    "any data": {"any", "similar", "iid", "bounded"},
+    "similar data": {"similar", "iid", "bounded"},
+    "IID data": {"iid"},
+    "bounded gradients": {"bounded"},
+}
+_UNSTABLE_STEP = 2  # gam L, at which even gradient descent need not converge
+
+
+class Comparison(NamedTuple):
+    """A theorem's order beside a claim."""
+
+    theorem: str
+    terms: Monomials
+    step_limits: Monomials  # these must be small, if the claim has a step size
+    only_for_large_T: bool
+    excess_terms: Monomials  # which are not O(the claim)
+    unmet_limits: Monomials  # which the claim's conditions do not keep small
+
+    @property
+    def num_gaps(self) -> int:
+        """The number of reasons why the theorem does not imply the claim."""
+        return len(self.excess_terms) + len(self.unmet_limits)
+
+
+def nearest_theorem(claim: Claim) -> Comparison | None:
+    """Return the first theorem that implies the claim, or else the nearest that applies."""
+    failed = []
+    for comparison in _comparisons(claim):
+        if not comparison.num_gaps:
+            return comparison
+        failed.append(comparison)
+    return min(failed, key=lambda comparison: comparison.num_gaps, default=None)
+
+
+def follows(claim: Claim) -> bool:
+    """Return whether a theorem implies the claim."""
+    return any(not comparison.num_gaps for comparison in _comparisons(claim))
+
+
+def symbols_to_fix(claim: Claim) -> list[sp.Symbol]:
+    """Return symbols that an author may have hidden in O(), and with which the claim follows."""
+
+    def follows_with(symbols: set[sp.Symbol]) -> bool:
+        return follows(replace(claim, fixed=claim.fixed | symbols))
+
+    omitted_parameters = claim.subject.parameters - claim.named
+    named_constants = claim.named - claim.subject.parameters - {gam}
+    needed = omitted_parameters | named_constants
+    if not follows_with(needed):
+        return []
+    for symbol in sorted(needed, key=str):
+        if follows_with(needed - {symbol}):
+            needed.remove(symbol)
+    return sorted(needed, key=str)
+
+
+def hidden_constants(claim: Claim) -> set[sp.Symbol]:
+    """Return the constants of the problem on which the constant in O() may depend."""
+    if claim.has_units:
+        return set()
+    constants = {L, DISTANCE if claim.is_convex else Delta, sigma}
+    if "iid" not in claim.hypotheses and claim.hypotheses & {"similar", "bounded"}:
+        constants.add(zeta)
+    if "bounded" in claim.hypotheses:
+        constants.add(G)
+    return constants - claim.formula.free_symbols
+
+
+def _comparisons(claim: Claim) -> Iterator[Comparison]:
+    for only_for_large_T in (False,) if claim.has_range else (False, True):
+        for rate in claim.subject.rates:
+            has_same_error = (rate.objective == CONVEX) == claim.is_convex
+            if has_same_error and claim.hypotheses & _IMPLIED_BY[rate.assumptions]:
+                yield _compare(claim, rate, only_for_large_T)
+
+
+def at_any_step(tuned: Monomials) -> tuple[list[sp.Expr], list[sp.Expr]]:
+    """Return an order before its step size was tuned, and the products that must be small.
+
+    A term c / T is what remains of the limit gam L c <= 1.
+    """
+    terms = [before_tuning(x) for x in tuned if exponent(x, T) != -1]
+    limits = [gam * L * x * T for x in tuned if exponent(x, T) == -1]
+    return [1 / (gam * T), *terms], limits
+
+
+def _compare(claim: Claim, rate: RateResult, only_for_large_T: bool) -> Comparison:
+    hidden = hidden_constants(claim)
+    hidden_units = hidden & {L, Delta, DISTANCE}
+
+    def in_claims_units(term: sp.Expr) -> sp.Expr:
+        return without(with_units(term, convex=claim.is_convex), hidden_units)
+
+    bounded = [*claim.bounded, *sp.ordered(hidden)]
+    if "bounded" in claim.hypotheses:
+        bounded += [sigma / G, zeta / G]
+    if only_for_large_T:
+        bounded += claim.where_large(T)
+
+    terms = [x for x in rate.rate if not (x.has(zeta) and "iid" in claim.hypotheses)]
+    limits: list[sp.Expr] = []
+    if gam in claim.named:
+        terms, limits = at_any_step(terms)
+    terms = [in_claims_units(term) for term in terms]
+
+    # In a range that keeps T bounded, any order would follow.
+    if is_bounded_by(T, [sp.S.One], bounded) is not False:
+        return Comparison(rate.theorem, terms, limits, only_for_large_T, terms, ())
+
+    unmet = []
+    if claim.limits_step:
+        unmet = [x for x in limits if not _keeps_small(claim, x, bounded, only_for_large_T)]
+    bounded += limits
+    bounded += [1 / unit for unit in sp.ordered(hidden_units)]
+    if gam not in claim.named:  # a model that hardly moves meets any order above the initial error
+        bounded += [term / in_claims_units(sp.S.One) for term in claim.terms]
+
+    excess = [x for x in terms if not _in_every_case(claim, x, claim.terms, bounded)]
+    return Comparison(rate.theorem, terms, limits, only_for_large_T, excess, unmet)
+
+
+def _keeps_small(claim: Claim, limit: sp.Expr, bounded: Monomials, only_for_large_T: bool) -> bool:
+    """Return whether the conditions bound a product with gam, and exclude an unstable step."""
+    on_step = [x for x in claim.conditions if x.has(gam)]
+    shrinks_with_T = only_for_large_T and any(x.has(T) for x in on_step)
+    upper_limits = [x for x in on_step if exponent(x, gam) >= 0]
+    if not shrinks_with_T and all(holds_at(x, {gam: _UNSTABLE_STEP}) for x in upper_limits):
+        return False
+    return _in_every_case(claim, limit, [sp.S.One], bounded)
+
+
+def _in_every_case(claim: Claim, term: sp.Expr, order: Monomials, bounded: Monomials) -> bool:
+    """Return whether term = O(order). Either a size is at most 2, or 1 - 1 / size is above 1/2."""
+    complements = [COMPLEMENTS[x] for x in claim.complemented]
+    cases = product(*((SIZES[x], 1 / COMPLEMENTS[x]) for x in claim.complemented))
+    return all(is_bounded_by(term, order, [*bounded, *complements, *case]) for case in cases)

@@ -1,0 +1,254 @@
+"""A claim: an order for the error of an algorithm, with its hypotheses and its range."""
+
+import re
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, replace
+from functools import cached_property
+
+import sympy as sp
+
+from bench.commands.claim.formulas import MAX_LENGTH, Names, read_formula
+from bench.commands.claim.monomials import (
+    COMPLEMENTS,
+    DISTANCE,
+    LOGARITHM,
+    MAX_TERMS,
+    SIZES,
+    is_bounded_by,
+    monomials_of,
+    p,
+    q,
+    symbols_of,
+    with_units,
+    without,
+)
+from bench.commands.claim.subjects import (
+    STEP_THEN_GOSSIP,
+    SUBJECTS,
+    Subject,
+    subject_of_row,
+    subject_of_variant,
+)
+from mpiddl.errors import ConfigurationError
+from theory.questions.summary.orders import GRADIENT_SCALES, G, exponent, zeta
+from theory.symbols import Delta, Dw, H, L, Rw, T, gam
+
+DATA = {
+    "any": "any data",
+    "similar": "similar data (gradients differ by at most zeta)",
+    "iid": "IID data (f_i = f)",
+    "bounded": "bounded gradients (E||g_i||^2 <= G^2, so sigma, zeta <= G)",
+}
+# The hypotheses that the hard function does not meet.
+NARROWER = {
+    "convex": "convex f_i",
+    "quadratic": "quadratic losses",
+    "hessian": "a hypothesis on the Hessians",
+    "other": "a further hypothesis",
+}
+_DEFAULTS = ("nonconvex", "non-convex", "smooth")  # these may be given, and change nothing
+_RELATIONS = {
+    "<=": r"<=?|[≤≲]|\\leq?\b|(?<!>)=(?=\s*O\()",
+    ">=": r">=?|[≥≳]|\\geq?\b|=\s*(?:Ω|Omega)",
+    "==": r"==?(?:\s*(?:Θ|Theta))?",
+}
+_MAX_COMPLEMENTS = 3  # each doubles the cases
+_LARGE_POWER = 240  # a large value is at least this power of the other symbols and their inverses
+_ROUNDING = 1e-9
+
+
+@dataclass(frozen=True)
+class Claim:
+    """The error of `subject` is O(formula), wherever all `conditions` are at most 1."""
+
+    subject: Subject
+    formula: sp.Expr
+    hypotheses: frozenset[str]  # keys of DATA and NARROWER
+    conditions: tuple[sp.Expr, ...]
+    fixed: frozenset[sp.Symbol]  # on which the constant in O() may depend
+    typed_conditions: tuple[str, ...]
+
+    @cached_property
+    def terms(self) -> list[sp.Expr]:
+        """The monomials of the order. A logarithm counts as a constant."""
+        terms = [without(term, [LOGARITHM]) for term in monomials_of(self.formula)]
+        return [x for x in terms if "iid" not in self.hypotheses or exponent(x, zeta) <= 0]
+
+    @cached_property
+    def named(self) -> set[sp.Symbol]:
+        """The symbols in the formula and the conditions, and T."""
+        return symbols_of([T, self.formula, *self.conditions]) - {LOGARITHM}
+
+    @cached_property
+    def bounded(self) -> list[sp.Expr]:
+        """The monomials that are O(1), by the conditions or by the meaning of their symbols."""
+        parameters = self.subject.parameters
+        found = [term for condition in self.conditions for term in monomials_of(condition)]
+        found += [1 / size for x, size in SIZES.items() if x in parameters]
+        found += [x**sign for x in sp.ordered(self.fixed) for sign in (1, -1)]
+        return [*found, H / T] if H in parameters else found
+
+    @property
+    def complemented(self) -> list[sp.Symbol]:
+        """The parameters that occur in a difference such as H - 1."""
+        symbols = symbols_of([*self.terms, *self.bounded])
+        return [x for x, complement in COMPLEMENTS.items() if complement in symbols]
+
+    @property
+    def is_convex(self) -> bool:
+        """Whether the error is f - f* on convex losses, and not the squared gradient."""
+        return "convex" in self.hypotheses
+
+    @property
+    def has_units(self) -> bool:
+        """Whether every term has the unit of the error, so that O() hides none of the scales."""
+        return all(with_units(term, convex=self.is_convex) == term for term in self.terms)
+
+    @property
+    def has_range(self) -> bool:
+        """Whether a condition says for which T it is claimed. Tables leave out "for large T"."""
+        return any(x.has(T) and not x.has(gam) for x in self.conditions)
+
+    @property
+    def limits_step(self) -> bool:
+        """Whether a condition says for which step sizes it is claimed."""
+        return any(x.has(gam) for x in self.conditions)
+
+    def where_large(self, value: sp.Expr) -> list[sp.Expr]:
+        """Return the monomials that are bounded if `value`, T or 1 / gam, is far above the rest."""
+        others = (self.subject.parameters | self.named | {*GRADIENT_SCALES}) - {T, gam}
+        return [x**k / value for x in sp.ordered(others) for k in (_LARGE_POWER, -_LARGE_POWER)]
+
+
+def holds_at(condition: sp.Expr, values: Mapping[sp.Symbol, float]) -> bool:
+    """Return whether a condition holds, with its constants. A symbol without a value is 1."""
+    ratio = sp.S(condition.xreplace({x: sp.S(values.get(x, 1)) for x in condition.free_symbols}))
+    return bool(ratio.is_real and ratio <= 1 + _ROUNDING)
+
+
+def read_claim(method: str, formula: str, given: str) -> Claim:
+    """Return the claim that a user typed, or raise ConfigurationError."""
+    for label, text in (("method", method), ("claim", formula), ("given", given)):
+        if not isinstance(text, str) or len(text) > MAX_LENGTH:
+            raise ConfigurationError(f"{label} must be a text of at most {MAX_LENGTH} characters")
+
+    parts = [part for part in _split_at_commas(given) if part and _word(part) not in _DEFAULTS]
+    hypotheses = {*map(_word, parts)} & {*DATA, *NARROWER}
+    typed_conditions = [part for part in parts if _word(part) not in hypotheses]
+
+    row = subject_of_row(method)
+    subject = row or subject_of_variant(method)
+    if row is SUBJECTS["Gossip"] and hypotheses & {"convex", "bounded"}:
+        subject = STEP_THEN_GOSSIP  # as in the table of convex orders
+    in_table = _word(subject.rate.assumptions)
+    if in_table == "iid" and hypotheses & {"any", "similar"}:
+        raise ConfigurationError(f"{subject.name!r} assumes iid; for other data, name 'ASP'")
+    if in_table == "iid" or not hypotheses & {*DATA}:
+        hypotheses.add(in_table)
+
+    names = _names(subject, convex="convex" in hypotheses)
+    conditions: list[sp.Expr] = []
+    fixed: set[sp.Symbol] = set()
+    for part in typed_conditions:
+        if part.startswith("fixed "):
+            fixed |= read_formula(part.removeprefix("fixed "), names).free_symbols
+        else:
+            conditions += _ratios(part, names)
+
+    claim = Claim(
+        subject=subject,
+        formula=read_formula(formula, names),
+        hypotheses=frozenset(hypotheses),
+        conditions=tuple(conditions),
+        fixed=frozenset(fixed),
+        typed_conditions=tuple(typed_conditions),
+    )
+    if claim.named == {T}:  # a rate in T alone says nothing about the rest
+        claim = replace(claim, fixed=claim.fixed | (subject.parameters - {T}))
+    _require_supported(claim)
+    return claim
+
+
+def _split_at_commas(text: str) -> list[str]:
+    """Split at the commas outside of brackets."""
+    parts = [""]
+    depth = 0
+    for character in text:
+        depth += (character in "([{") - (character in ")]}")
+        if character == "," and not depth:
+            parts.append("")
+        else:
+            parts[-1] += character
+    return [" ".join(part.split()) for part in parts]
+
+
+def _word(hypothesis: str) -> str:
+    """Shorten a hypothesis as the table prints it, such as "IID data", to its key."""
+    return re.sub(r"(?<=bounded) gradients$|(?<!bounded) data$", "", hypothesis.lower())
+
+
+def _names(subject: Subject, *, convex: bool) -> Names:
+    """Return the symbols of a method. Papers reuse letters, so those of others are refused."""
+    parameters = subject.parameters
+    names = {x.name: x for x in (*sp.ordered(parameters), gam, L, *GRADIENT_SCALES)}
+    names |= {f"{scale}2": scale**2 for scale in GRADIENT_SCALES}
+    names |= {"D": DISTANCE, "R2": DISTANCE**2} if convex else {"Delta": Delta}
+    if p in parameters:
+        names["lam"] = 1 - p
+    if q in parameters:
+        names["omega"] = q - 1
+    if H in parameters and not convex:  # where R is as often the distance
+        names["R"] = T / H
+    if Rw in parameters:
+        names |= {"R": Rw, "D": Dw}
+    return names
+
+
+def _ratios(condition: str, names: Names) -> Iterator[sp.Expr]:
+    """Yield the expressions that are at most 1 under a condition."""
+    for relation, pattern in _RELATIONS.items():
+        sides = re.split(pattern, condition)
+        if len(sides) != 2:
+            continue
+
+        left, right = (read_formula(side, names) for side in sides)
+        if left.is_zero or right.is_zero or (left / right).is_number:
+            raise ConfigurationError(
+                f"the condition {condition!r} is not supported: it must compare positive orders, "
+                "as in T >= n^3. For a hypothesis that has no word here, give 'other'"
+            )
+        if relation != ">=":
+            yield left / right
+        if relation != "<=":
+            yield right / left
+        return
+
+    raise ConfigurationError(
+        f"unknown hypothesis {condition!r}; give any of {', '.join([*DATA, *NARROWER])}, "
+        "conditions such as 'T >= n^3', or 'fixed n', separated by commas"
+    )
+
+
+def _require_supported(claim: Claim) -> None:
+    if G in claim.named and "bounded" not in claim.hypotheses:
+        raise ConfigurationError("G bounds the gradients, so give the hypothesis 'bounded'")
+    if not claim.terms:
+        raise ConfigurationError("on IID data zeta is 0, and so is this order")
+    if len(claim.terms + claim.bounded) > MAX_TERMS or len(claim.complemented) > _MAX_COMPLEMENTS:
+        raise ConfigurationError("the claim has too many terms or differences; simplify it")
+
+    if any(exponent(term, x) < 0 for term in claim.terms for x in COMPLEMENTS.values()):
+        raise ConfigurationError(
+            "a division by a difference that can be 0 is not supported; "
+            "note that p and delta are small where the problem is hard"
+        )
+    prescribes_step = any(x.has(gam) and 1 / x in claim.conditions for x in claim.conditions)
+    if claim.limits_step and not (prescribes_step or claim.formula.has(gam)):
+        raise ConfigurationError(
+            "the order has no gam, so it cannot hold for a range of step sizes; leave out that "
+            "condition for the best step size, or prescribe one, as in 'gam = sqrt(n/T)'"
+        )
+    if LOGARITHM in symbols_of(claim.conditions):
+        raise ConfigurationError("a logarithm in a condition is not supported; use a power")
+    if is_bounded_by(T, [sp.S.One], claim.bounded):
+        raise ConfigurationError("the conditions keep T bounded, and then any order holds")

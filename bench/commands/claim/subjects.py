@@ -1,0 +1,205 @@
+"""The algorithm that a claim is about: a row of the table of rates, with its parameters free."""
+
+import re
+from dataclasses import dataclass, replace
+from functools import cached_property
+from math import isfinite
+
+import sympy as sp
+
+from bench.commands.claim.monomials import p, q, symbols_of
+from bench.commands.run.rates.measuring import order_of_row
+from bench.commands.run.rates.methods import GATHER, METHODS, WORKERS, Method
+from bench.rules.derived import variant_of
+from bench.rules.lookup.matching import EQUAL_VARIANTS, described_algorithm, keeps_model_whole
+from bench.rules.lookup.names import ABSENT
+from bench.rules.named import names_variant
+from mpiddl.errors import ConfigurationError
+from mpiddl.rules.runtime.names import SHIPPED
+from theory.catalogue import THEOREMS
+from theory.curves.guarantees import UNCOVERED, NoTheorem, select_for_any_order, select_theorem
+from theory.questions.summary.orders import GRADIENT_SCALES
+from theory.questions.summary.table import RateResult, counts_gradients, rate_of
+from theory.symbols import H, delta, s, symbol, tau
+
+
+@dataclass(frozen=True)
+class Subject:
+    """What claims need to know of a row, besides what the table measures."""
+
+    name: str
+    variant: str  # of its runs, with the parameters in braces
+    lag: sp.Expr = sp.S.One  # about how many steps a gradient takes to reach all workers
+    other_theorems: tuple[str, ...] = ()  # than the table's, about the same update rule
+    remark: str = ""  # what the theorem's statement does not say of the update rule
+    unmodelled: tuple[sp.Symbol, ...] = ()  # parameters that no theorem or run here has
+    first_sizes: tuple[int, ...] = (4, 2, 8, 16)  # at which runs may begin, by preference
+    theorem: str = ""  # in place of the table's
+
+    @property
+    def method(self) -> Method:
+        """The row of the table."""
+        return next(method for method in METHODS if method.name == self.name)
+
+    @cached_property
+    def rate(self) -> RateResult:
+        """The order in the table."""
+        return rate_of(THEOREMS[self.theorem], {}) if self.theorem else order_of_row(self.method)
+
+    @cached_property
+    def rates(self) -> list[RateResult]:
+        """The orders of all its theorems, each without the mechanisms that the row lacks."""
+        present = {"lam" if x == p else x.name for x in self.lag.free_symbols}
+        case = {symbol(x): sp.Integer(value) for x, value in ABSENT.items() if x not in present}
+        return [self.rate, *(rate_of(THEOREMS[name], case) for name in self.other_theorems)]
+
+    @property
+    def parameters(self) -> set[sp.Symbol]:
+        """T, n and the other symbols that describe the algorithm."""
+        return symbols_of([*self.rate.rate, self.lag, *self.unmodelled]) - {*GRADIENT_SCALES}
+
+    @property
+    def is_asynchronous(self) -> bool:
+        """Whether gradients are applied one by one."""
+        return counts_gradients(THEOREMS[self.rate.theorem])
+
+    @property
+    def update_rule(self) -> str:
+        """The algorithm, in the notation of its theorem."""
+        if self.is_asynchronous:  # one theorem covers many such algorithms
+            return self.remark
+        return f"{THEOREMS[self.rate.theorem].statement} {self.remark}".strip()
+
+
+def _taking_turns(name: str, variant: str, rule: str) -> Subject:
+    return Subject(
+        name,
+        variant,
+        lag=s,
+        other_theorems=("asgd-any-delay", "ssp-shards-convex"),
+        remark=f"x <- x - gam g_i(the model that worker i last read), {rule}. No worker is over s "
+        "rounds ahead of another, which only SSP enforces.",
+        unmodelled=(tau,),
+    )
+
+
+def _on_a_graph(name: str, variant: str, partners: str) -> Subject:
+    remark = (
+        f"Worker i subtracts gam g_i from its model, and averages with {partners}. The constants "
+        "of the arrival order are those of async-weighted, and f weights the workers as it does."
+    )
+    return Subject(name, variant, remark=remark, unmodelled=(p, s, tau))
+
+
+_GRAPH = "gossip:complete,gamma={p}"  # its spectral gap is p for every n
+_QUANTIZED = GATHER + " / randk:{share},mask=private"
+_FEEDBACK = GATHER + " / ef+randk:{delta},mask=private"
+_COMPOSED = ("composition-G", "composition-convex")
+_ON_ARRIVAL = "applied by one server on arrival"
+_PLAIN_MEAN = "There is no server step size."
+
+_SUBJECTS = (
+    Subject("Synchronous SGD", "bsp / allreduce", other_theorems=("bsp-convex",)),
+    Subject(
+        "Local SGD",
+        "local:{H} / allreduce",
+        lag=H,
+        other_theorems=("pr-sgd", "local-sgd-convex-iid", "composition-convex"),
+        remark=_PLAIN_MEAN,
+    ),
+    Subject("Pipelined SGD", "ssp:{tau} / allreduce", lag=tau, other_theorems=_COMPOSED),
+    Subject("Gossip", f"bsp / {_GRAPH},order=cta", lag=1 / p),
+    Subject(
+        "Local gossip",
+        "local:{H} / " + _GRAPH,
+        lag=H / p,
+        other_theorems=("cooperative-sgd", *_COMPOSED),
+    ),
+    Subject("Quantization", "bsp / " + _QUANTIZED, lag=q),
+    Subject("Local quantization", "local:{H} / " + _QUANTIZED, lag=H * q, remark=_PLAIN_MEAN),
+    Subject(
+        "Error feedback",
+        "bsp / " + _FEEDBACK,
+        lag=1 / delta,
+        other_theorems=("qsparse-local-sgd", "ef-sgd-convex", "composition-convex"),
+    ),
+    Subject(
+        "Local error feedback",
+        "local:{H} / " + _FEEDBACK,
+        lag=H / delta,
+        other_theorems=("qsparse-local-sgd", "composition-convex"),
+        remark=_PLAIN_MEAN,
+    ),
+    Subject(
+        "Compressed gossip",
+        "bsp / gossip:complete,gamma={mixing} / diff+randk:{delta},mask=private",
+        lag=4 / (delta * p**2),
+        other_theorems=("choco-sgd", "choco-convex"),
+        remark="H = 1, and the consensus step size is gc = p delta / 16.",
+        first_sizes=(2, 1),
+    ),
+    _taking_turns("SSP, one server", "ssp:{s} / ps:servers=1", _ON_ARRIVAL),
+    _taking_turns("ASP, one server", "asp / ps:servers=1", _ON_ARRIVAL),
+    _taking_turns("ASP, IID data", "asp / ps:servers=1", _ON_ARRIVAL),
+    _taking_turns("Eager-SGD", "asp / allreduce:quorum=solo", "applied by a partial all-reduce"),
+    _on_a_graph("Stale gossip", "ssp:1 / gossip:complete,gamma=0.5", "its neighbours' old models"),
+    _on_a_graph("Asynchronous gossip", "asp / gossip:complete,gamma=0.875", "models that arrive"),
+    _on_a_graph("AD-PSGD", "asp / pairwise:complete", "one random neighbour"),
+)
+SUBJECTS = {subject.name: subject for subject in _SUBJECTS}
+# The table measures gossip that mixes first. The other order has the same rate, and more theorems.
+STEP_THEN_GOSSIP = replace(
+    SUBJECTS["Gossip"],
+    variant=f"bsp / {_GRAPH}",
+    theorem="dpsgd-nonconvex-atc",
+    other_theorems=("cooperative-sgd", *_COMPOSED),
+)
+
+
+def subject_of_row(name: str) -> Subject | None:
+    """Return the row with this name. The part after a comma or in brackets may be left out."""
+    typed = re.sub(r" \((choco|a loose bound)\)$|\*$", "", name.strip().lower())
+    for row, subject in SUBJECTS.items():
+        if typed in (row.lower(), row.lower().partition(",")[0]):
+            return subject
+    return None
+
+
+def subject_of_variant(name: str) -> Subject:
+    """Return the row to which a variant, recipe or rule belongs, or raise ConfigurationError."""
+    try:
+        return _row_of(EQUAL_VARIANTS.get(name, name))
+    except NoTheorem as error:
+        reason = "" if str(error) == UNCOVERED else f" ({error})"
+        raise ConfigurationError(
+            f"{name!r} belongs to no row of the table of rates{reason}. The rows are: "
+            f"{'; '.join(SUBJECTS)}"
+        ) from None
+
+
+def _row_of(name: str) -> Subject:
+    if name in SHIPPED or not names_variant(name):
+        raise NoTheorem(UNCOVERED)
+    variant, _ = variant_of(name)
+    algorithm = described_algorithm(variant, WORKERS)
+    if algorithm.group > 1:
+        raise NoTheorem("the rows have no groups")
+
+    if not algorithm.asynchronous:
+        theorem, _ = select_theorem(algorithm, replicated=False)
+        for subject in (STEP_THEN_GOSSIP, *_SUBJECTS):
+            if subject.rate.theorem == theorem:
+                return subject
+        raise NoTheorem(UNCOVERED)
+
+    if not keeps_model_whole(variant, algorithm):
+        raise NoTheorem("the asynchronous rows have one bucket, and at most one server")
+    select_for_any_order(algorithm, replicated=False)  # raises for what no row has
+    is_limited = isfinite(algorithm.staleness)
+    rows = {
+        "ps": "SSP, one server" if is_limited else "ASP, one server",
+        "gossip": "Stale gossip" if is_limited else "Asynchronous gossip",
+        "allreduce": "Eager-SGD",
+        "pairwise": "AD-PSGD",
+    }
+    return SUBJECTS[rows[algorithm.architecture]]
