@@ -195,13 +195,13 @@ class CommonModel:
         own = []
         for layer, parameter in enumerate(state.flat.parameters):
             weights = hidden[layer][1] if layer in hidden else parameter.data
-            own.append(weights.to(parameter, copy=True))
+            own.append(weights.to(parameter))
         checksums = state.weights_checksum(own), state.weights_checksum()
         if saved.get("weights") not in checksums:
             return False
 
         writes = state.rounds.writes
         saved["weights"], saved[COMMON_CHECKSUM] = checksums
-        saved[OWN_WEIGHTS] = own
         saved[WRITES] = writes.state_dict(differing(own, writes.stepped))
+        saved[OWN_WEIGHTS] = [weights.clone() for weights in own]  # after freeing the old writes
         return True

@@ -88,7 +88,7 @@ def judge_rung(name: str, peaks: Peaks, dense: Peaks) -> Measurement:
         copy_time=0.0,
         shapes=((WIDTH, WIDTH),) * LAYERS,
     )
-    expected = RUNGS[name].extra_bytes(conditions) / MODEL_BYTES
+    expected = round(RUNGS[name].extra_bytes(conditions) / MODEL_BYTES, 2)
     return summarize(
         f"{name}, beyond dense", "models", [peaks.whole_life - dense.in_steps], expected
     )

@@ -23,9 +23,9 @@ from mpiddl.runtime.snapshots import release_free_memory
 from mpiddl.system.host_memory import process_sizes
 
 WIDTH = 512
-LAYERS = 32
+LAYERS = 16
 MODEL_BYTES = 4 * LAYERS * WIDTH**2
-STEPS = 9  # they fill a pipeline, and end within a round of 4 or 8 steps
+STEPS = 5  # they fill a pipeline, and end within a round of local steps
 RESULT_FILE = "peaks.json"
 # the interfaces
 GLOO = "gloo"
