@@ -105,6 +105,7 @@ nav:
       - reference/survey-formulas.md
       - reference/survey-rates.md
       - reference/performance.md
+      - reference/memory.md
       - reference/versions.md
       - reference/files.md
       - reference/glossary.md

@@ -266,7 +266,7 @@ class AutoState:
             group=group,
         )
 
-        held = RUNGS[self.rung].extra_bytes(conditions)  # a move frees it
+        held = RUNGS[self.rung].step_bytes(conditions)  # a move frees it
         return conditions._replace(spare_bytes=min(workers.allgather(spare)) + held)
 
     def choose(self, workload: Workload) -> str:

@@ -132,8 +132,9 @@ class Rung(NamedTuple):
     outer: str | None = None
     encode: float = 0.0  # the time, in memory copies of the model
     decode: float = 0.0  # likewise, of one message
-    vectors: float = 0.0  # the peak memory beyond dense training's, in models, without payloads
+    vectors: float = 0.0  # the whole life's peak beyond dense steps', in models, without payloads
     bucket_bytes: float = BUCKET_BYTES  # of its schedule
+    step_vectors: float = 0.0  # the part of `vectors` that it takes in steps, at least
 
     def recipe(self, rate: float | str = 0.001) -> Variant:
         """Local Adam that sends the signs of its largest updates, with decaying error feedback.
@@ -215,11 +216,15 @@ class Rung(NamedTuple):
         return nbytes, 2 if self.scatters(conditions.workers) else conditions.workers
 
     def extra_bytes(self, conditions: Conditions) -> float:
-        """Return the memory that a worker needs beyond that of dense training."""
+        """Return the memory that a worker needs beyond dense steps, also to save and to load."""
         if self == RUNGS[DENSE]:
             return 0.0
         payload, count = self._payloads(conditions)
         return self.vectors * conditions.nbytes + count * payload
+
+    def step_bytes(self, conditions: Conditions) -> float:
+        """Return the part of `extra_bytes` that a worker has used once it has taken steps."""
+        return self.extra_bytes(conditions) - (self.vectors - self.step_vectors) * conditions.nbytes
 
     def fits_in_memory(self, conditions: Conditions) -> bool:
         """Return whether every worker can spare its `extra_bytes`."""
@@ -274,7 +279,12 @@ FIXED = {
 def _adaptive(period: int, reduce: str, density: float, decode: float) -> Rung:
     parts = f"local:{period} / allreduce:auto,reduce={reduce} / ef:0.95+topk:{density}*sign"
     return Rung(
-        f"{parts} / fused:25MB,split=yes", "adaptive:1", encode=18, decode=decode, vectors=2.5
+        f"{parts} / fused:25MB,split=yes",
+        "adaptive:1",
+        encode=18,
+        decode=decode,
+        vectors=7,
+        step_vectors=2,
     )
 
 
@@ -285,13 +295,14 @@ ADAPTIVE = {
     "adaptive_loco_16": _adaptive(16, "auto", 0.06, decode=3.4),
 }
 SPARSE = FIXED | ADAPTIVE
-_INT8 = Rung("bsp / allreduce:auto / int8", encode=5.5, decode=4.3, vectors=3.5)
+_INT8 = Rung("bsp / allreduce:auto / int8", encode=5.5, decode=4.3, vectors=3.5, step_vectors=1)
 # Small buckets let all but the last few layers' factors travel during the backward pass.
 _POWERSGD = Rung(
     "bsp / allreduce:auto / ef+after:2*powersgd:4 / fused:2MB",
     encode=8,
     decode=1,
-    vectors=3,
+    vectors=3.5,
+    step_vectors=3,
     bucket_bytes=2 * 2**20,
 )
 AVERAGED = {"int8": _INT8, "powersgd": _POWERSGD}  # they average compressed gradients

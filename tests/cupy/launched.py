@@ -101,6 +101,22 @@ def train_a_table_with_exceptional_gradients():
     return nn.utils.parameters_to_vector(model.parameters())
 
 
+def train_around_the_mean_model():
+    torch.manual_seed(dist.get_rank())
+    model = nn.Sequential(nn.Linear(WIDTH, WIDTH), nn.BatchNorm1d(WIDTH)).double()
+    local = torch.optim.SGD(model.parameters(), lr=0.1)
+    with pytorch.use_stream(WRAPPING):
+        optimizer = DistributedOptimizer(model, local, "local:2 / ps")
+    with optimizer:
+        for _ in range(3):
+            optimizer.zero_grad()
+            model(torch.randn(4, WIDTH).double()).exp().mean().backward()
+            optimizer.step()
+            with optimizer.mean_model():
+                mean = torch.cat([model[0].weight.flatten(), model[1].running_mean])
+    return mean
+
+
 @contextmanager
 def on_the_gpu():
     events.clear()
@@ -132,6 +148,7 @@ if __name__ == "__main__":
         partial(train_in_own_loop, "bsp / allreduce / ef+powersgd:1", None),
         partial(train_in_own_loop, "local:2 / ps / int8", partial(torch.optim.SGD, lr=1)),
         train_a_table_with_exceptional_gradients,
+        train_around_the_mean_model,
         partial(train_with_ddp, torch.float64),
         partial(train_with_ddp, torch.bfloat16),
     ]

@@ -89,6 +89,14 @@ def test_a_rung_needs_its_memory(local_steps):
     assert choose(conditions(10, spare_bytes=-1), local_steps) == "dense"
 
 
+def test_room_for_a_rungs_steps_is_not_enough():
+    name = choose(conditions(10), local_steps=True)
+    # Beside what it holds, a worker loads its weights, the common model, the anchor and a residual.
+    spare = RUNGS[name].step_bytes(conditions(10)) + 3 * conditions(10).nbytes
+    assert choose(conditions(10, spare_bytes=spare), local_steps=True) != name
+    assert RUNGS["dense"].step_bytes(conditions(10)) == 0
+
+
 def test_the_fit_finds_a_power_law_in_its_own_tasks(monkeypatch):
     rung = RUNGS["adaptive_loco_8"]
     rows = [

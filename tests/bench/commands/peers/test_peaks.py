@@ -1,0 +1,25 @@
+"""`peers --only peaks` sees the copies of a job, and rejects a rung that needs too many."""
+
+import pytest
+
+pytest.importorskip("torch")
+
+from bench.commands.peers import peaks
+from bench.commands.peers.peaks_script import LAUNCH, Peaks
+
+RUNG = "adaptive_loco_4"
+
+
+def test_a_rung_is_judged_by_its_whole_life():
+    dense = Peaks(in_steps=3, whole_life=4)
+    assert peaks.judge_rung(RUNG, Peaks(in_steps=6, whole_life=9), dense).holds
+    assert not peaks.judge_rung(RUNG, Peaks(in_steps=6, whole_life=11), dense).holds
+
+
+@pytest.mark.slow
+def test_a_sparse_rung_needs_no_more_than_auto_expects(monkeypatch):
+    monkeypatch.setattr(peaks, "PEAK_RANKS", 2)
+    found = peaks.run_job(LAUNCH, [RUNG, "dense"])
+    assert round(found["dense"].in_steps) == 3  # weights, gradient and buckets
+    assert found[RUNG].whole_life > found[RUNG].in_steps + 2
+    assert peaks.judge_rung(RUNG, found[RUNG], found["dense"]).holds
