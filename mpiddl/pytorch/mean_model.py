@@ -23,7 +23,6 @@ from mpiddl.comm.collectives.chain import balanced_broadcast
 from mpiddl.comm.engine import Task
 from mpiddl.pytorch.flat import COALESCE_BYTES, as_bytes, differing, tensor_checksum
 from mpiddl.pytorch.internals import own_buffers
-from mpiddl.pytorch.tensors import as_array
 from mpiddl.runtime.mean_model import mean_of_workers
 
 MESSAGES = 4  # among which a large model is divided; more need less memory, but each adds latency
@@ -133,7 +132,7 @@ def _checksum(tensor: Tensor) -> int:
     """Return a CRC. Frozen layers get the weaker checksum that needs no copy to the host."""
     if isinstance(tensor, nn.Parameter) and not tensor.requires_grad:
         return tensor_checksum(tensor)
-    return crc32(as_array(as_bytes(tensor.detach().cpu())))
+    return crc32(as_bytes(tensor.detach()).numpy(force=True))
 
 
 def _wire_dtype(tensor: Tensor) -> str:

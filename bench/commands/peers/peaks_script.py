@@ -19,6 +19,7 @@ from torch import Tensor, nn
 from torch.nn.parallel import DistributedDataParallel
 
 import mpiddl
+from mpiddl.comm.mpi import MPICommunicator
 from mpiddl.runtime.snapshots import release_free_memory
 from mpiddl.system.host_memory import process_sizes
 
@@ -134,10 +135,8 @@ def ddp_life(variant: str, folder: Path, layers: int) -> Peaks:
     return Peaks(in_steps, meter.read())
 
 
-def main(interface: str, folder: Path, variants: list[str]) -> None:
+def main(comm: MPICommunicator, interface: str, folder: Path, variants: list[str]) -> None:
     """Run each variant, and write the peaks of its worst rank."""
-    from mpi4py.MPI import COMM_WORLD  # lazy import: it initializes MPI
-
     life = trainer_life if interface == TRAINER else ddp_life
     numbers = count()
 
@@ -145,16 +144,17 @@ def main(interface: str, folder: Path, variants: list[str]) -> None:
         files = folder / str(next(numbers))
         files.mkdir(exist_ok=True)
         peaks = life(variant, files, layers)
-        COMM_WORLD.Barrier()
-        if COMM_WORLD.rank == 0 and interface != GLOO:  # which still uses its file
+        comm.rendezvous()
+        if comm.rank == 0 and interface != GLOO:  # which still uses its file
             shutil.rmtree(files)
         return peaks
 
     measure(variants[0], layers=1)  # lazy imports are not counted
     own = [measure(variant, LAYERS) for variant in variants]
-    if by_rank := COMM_WORLD.gather(own):
+    if by_rank := comm.gather(own):
         (folder / RESULT_FILE).write_text(json.dumps(np.max(by_rank, axis=0).tolist()), "utf-8")
 
 
 if __name__ == "__main__":
-    main(interface=sys.argv[1], folder=Path(sys.argv[2]), variants=sys.argv[3:])
+    with MPICommunicator() as world:
+        main(world, interface=sys.argv[1], folder=Path(sys.argv[2]), variants=sys.argv[3:])
