@@ -92,7 +92,8 @@ def restart_averager(
         parts = [(whole, [old.state for old in saved])]
 
     if averager.sharded is None:
-        averager.state = restart(context.open_channel(averager.like), count, parts, whole)
+        averager._open_state(context)
+        restart(averager.state, count, parts, whole)
         senders = [(whole, averager.state)]
         if not old_shards:
             _copy_adaptive(averager.state, [old.state for old in saved])

@@ -205,6 +205,7 @@ class _BucketResizer:
         xp = namespace(self.bucket.x)
         pending = getattr(self.old_workers[0], "drained", ())
         if hasattr(exchange, "drained"):
+            exchange.drained.clear()  # before the saved ones are read
             exchange.drained = deque(
                 (clock, xp.asarray(update.read()), exchange._reference().copy())
                 for clock, update, _ in pending
