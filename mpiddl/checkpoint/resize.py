@@ -369,6 +369,8 @@ class _BucketResizer:
         copy_into(exchange.model, self.mean("model"))
         exchange.request_state = restart(self.context.open_channel(exchange.model), 0)
         exchange.reply_state = restart(self.context.open_channel(exchange.model, shard=1), 0)
+        avoid_copies(exchange.request_state)
+        avoid_copies(exchange.reply_state, in_place=True)
         exchange.answered_until = [self.clock] * len(exchange.answered_until)
         exchange.clock = self.clock - 1
 

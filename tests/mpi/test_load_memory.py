@@ -77,3 +77,29 @@ def test_a_read_that_fails_within_the_core_changes_no_rank(comm, folder, variant
         return trainer.params
 
     np.testing.assert_array_equal(train(loads=True), train(loads=False))
+
+
+def save_on_one_rank(comm, variant, gradient, folder):
+    from mpi4py import MPI
+
+    if comm.rank == 0:
+        with mpiddl.Trainer(np.zeros_like(gradient), variant, MPI.COMM_SELF) as trainer:
+            trainer.save(folder)
+    comm.allgather(None)
+
+
+@pytest.mark.parametrize("channel", ["identity", "ef+sign", "ef+powersgd"])
+def test_a_resized_job_holds_no_more_than_a_new_one(comm, folder, channel):
+    variant = f"bsp / allreduce:ring / {channel}"
+    gradient = np.ones((2048, 1024), "float32")
+    save_on_one_rank(comm, variant, gradient, folder)
+
+    tracemalloc.start()
+    with mpiddl.Trainer(gradient, variant, comm) as trainer:
+        trainer.step(gradient)
+        before, _ = tracemalloc.get_traced_memory()
+        trainer.load(folder)
+        trainer.step(gradient)
+        after, _ = tracemalloc.get_traced_memory()
+    tracemalloc.stop()
+    assert max(comm.allgather(after - before)) < gradient.nbytes / 2
