@@ -32,7 +32,7 @@ Update  mpiddl/replica.py::BucketState.apply_or_accumulate takes the gradient st
 from collections import Counter, deque
 from collections.abc import Generator, Sequence
 from itertools import pairwise
-from math import inf, isfinite
+from math import isfinite
 from typing import ClassVar
 
 from mpiddl.architecture import ExchangeContext
@@ -50,9 +50,6 @@ from mpiddl.event_log import ReplayOrder
 SEND_BYTES = 1 << 20
 MIN_SENDS = 8
 MAX_SENDS = 1024
-# Where a thread receives during the neighbour's steps, two long messages keep a link busy.
-LONG_MESSAGE_BYTES = 1 << 22
-LONG_SENDS = 2
 SKIPPED = -2  # in the event log, in place of a round: no model of this neighbour was mixed
 
 
@@ -133,7 +130,7 @@ class StaleGossipExchange(GossipExchange):
     """
 
     transient: ClassVar[tuple[str, ...]] = ("recorder", "round_limits", "sends", "last_model")
-    transient += ("queues", "_max_sends")
+    transient += ("queues",)
     _overwrites_update = True
 
     def __init__(self, context: ExchangeContext, w: Matrix, gamma: float, mix_first: bool) -> None:
@@ -155,7 +152,6 @@ class StaleGossipExchange(GossipExchange):
 
         self.sends: list[tuple[Array, list[Request]]] = []  # send buffers and their requests
         self.queues = [deque[Request]() for _ in self.neighbours.dests]  # pending sends under asp
-        self._max_sends = self._send_limit()
         self.state: ChannelState  # of the last send
         self.last_model: Array
 
@@ -163,16 +159,6 @@ class StaleGossipExchange(GossipExchange):
         self.listeners = [
             start(self._listen(source), f"recv from rank {source}") for source in sources
         ]
-
-    def _send_limit(self) -> float:
-        """Return the most send buffers that this bucket may have."""
-        capacity = self.mixer.state.capacity
-        has_thread = self.bucket.in_place and getattr(self.comm, "thread_level", "") == "MULTIPLE"
-        if has_thread and capacity >= LONG_MESSAGE_BYTES:
-            return LONG_SENDS
-        if isfinite(self.staleness):
-            return inf  # the staleness bound limits them
-        return min(max(SEND_BYTES // max(capacity, 1), MIN_SENDS), MAX_SENDS)
 
     def push(self, clock: int, is_finite: bool, /) -> None:
         """Send the model, or the NaN update after divergence."""
@@ -211,8 +197,6 @@ class StaleGossipExchange(GossipExchange):
         me = self.comm.rank
         if not isfinite(self.staleness):
             yield from self._limit_queues()
-        else:
-            yield from self._wait_for_buffer()
         requests = self._model_requests(through_round)
         while not all(request.done for request in requests):
             yield requests
@@ -240,14 +224,12 @@ class StaleGossipExchange(GossipExchange):
                 overdue += queue
             queue.append(last_request)
 
-        yield from self._wait_for_buffer()
-        if overdue:
-            yield overdue
-
-    def _wait_for_buffer(self) -> Generator[Wait, None, None]:
-        if len(self.sends) >= self._max_sends:
+        max_buffers = min(max(SEND_BYTES // self.mixer.state.capacity, MIN_SENDS), MAX_SENDS)
+        if len(self.sends) >= max_buffers:
             _, oldest_requests = self.sends[0]
             yield oldest_requests
+        if overdue:
+            yield overdue
 
     def _model_requests(self, clock: int) -> list[Request]:
         """Return requests for each neighbour's model of round `clock`, or its last one."""

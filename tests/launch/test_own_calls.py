@@ -46,6 +46,23 @@ with mpiddl.Trainer(np.ones(4), "ssp:1 / ps", duplicate):
     assert total == 7, total
 """
 
+# Rank 0 receives nothing in its first reduction, while rank 1 uses up the staleness bound.
+PAUSED_NEIGHBOUR = """
+import numpy as np, mpiddl
+from mpi4py import MPI
+with mpiddl.Trainer(np.ones(1 << 20), "ssp:4 / gossip:ring") as trainer:
+    fresh = MPI.COMM_WORLD.Dup()
+    for step in range(5):
+        if step == 4 * trainer.rank:
+            assert fresh.allreduce(1) == 2
+        trainer.step(trainer.params)
+"""
+
+
+def test_stale_gossip_runs_ahead_of_a_neighbour_that_receives_nothing():
+    job = launch(2, ["-c", PAUSED_NEIGHBOUR])
+    assert job.code == 0, job.all
+
 
 def test_a_trainer_on_a_duplicate_leaves_the_world_to_another_thread():
     job = launch(2, ["-c", SUM_IN_A_THREAD])

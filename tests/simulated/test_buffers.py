@@ -5,10 +5,9 @@ import tracemalloc
 import numpy as np
 import pytest
 
-from mpiddl.architecture import stale_gossip
 from mpiddl.architecture.server import AsyncServer
 from mpiddl.arrays import BLOCK_ENTRIES
-from mpiddl.comm.simulated import Network, SimulatedCommunicator, Simulator
+from mpiddl.comm.simulated import Network, Simulator
 from mpiddl.core import Core, replica_for
 from mpiddl.event_log import NoRecorder
 from mpiddl.layout import Layout
@@ -77,11 +76,15 @@ def test_draining_a_pipeline_takes_no_more_memory_than_its_steps():
 
 
 @pytest.mark.parametrize("sync", ["ssp:3", "asp"])
-def test_long_messages_to_a_thread_have_two_send_buffers(sync, monkeypatch):
-    def buffers():
-        return len(train(f"{sync} / gossip:ring", 3)[0].buckets.all[0].exchange.sends)
+def test_stale_gossip_gives_up_its_spare_send_buffers_before_a_checkpoint(sync):
+    counts = []
 
-    monkeypatch.setattr(stale_gossip, "LONG_MESSAGE_BYTES", ENTRIES)
-    assert buffers() > 2
-    monkeypatch.setattr(SimulatedCommunicator, "thread_level", "MULTIPLE", raising=False)
-    assert buffers() == 2
+    def drain(core):
+        exchange = core.buckets.all[0].exchange
+        before = len(exchange.sends)
+        yield from exchange.drain()
+        counts.append((before, len(exchange.sends)))
+
+    train(f"{sync} / gossip:ring", 3, after_steps=drain)
+    assert max(before for before, _ in counts) > 2
+    assert {after for _, after in counts} == {1}
