@@ -48,7 +48,8 @@ def allgather(comm: Communicator, payload: Array, /, out: Array, tag: int = 0) -
     staged_from = device_of(out) if staging == "staged" else None
 
     # The form must not depend on the device, which may differ between ranks.
-    if not (staging and out.shape[1] >= LONG_ROW_BYTES and out.flags.c_contiguous):
+    sends_segments = staging and hasattr(comm, "uncount_segments")
+    if not (sends_segments and out.shape[1] >= LONG_ROW_BYTES and out.flags.c_contiguous):
         return (yield from _gather_records(comm, payload, out, tag, staged_from))
     if staged_from:
         return (yield from _gather_staged_rows(comm, payload, out, tag, staged_from))
