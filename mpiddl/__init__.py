@@ -64,12 +64,12 @@ if TYPE_CHECKING:  # also the documented submodules, so that type checkers know 
     from mpiddl import theory as theory
     from mpiddl.analysis import (
         analyse_rule,
+        check_rate,
         compare_curves,
         compare_rules,
         prove_rule,
         theory_of,
     )
-    from mpiddl.analysis import check_rate as check_rate
     from mpiddl.architecture.excess import TrafficWarning
     from mpiddl.checkpoint.folder import has_checkpoint, load_model
     from mpiddl.comm.guard import guard
@@ -131,6 +131,7 @@ __all__ = [
     "__version__",
     "allreduce",
     "analyse_rule",
+    "check_rate",
     "compare_curves",
     "compare_rules",
     "guard",

@@ -27,7 +27,7 @@ SUPPORTED = {
         "mpiddl.stragglers": "parse ComputeTimes",
     },
     "Analysing an algorithm": {
-        "mpiddl": "analyse_rule compare_rules prove_rule theory_of compare_curves",
+        "mpiddl": "analyse_rule compare_rules prove_rule theory_of check_rate compare_curves",
     },
     "Problems": {
         "mpiddl": "problem",
