@@ -58,6 +58,11 @@ def test_a_proof_gives_its_own_constant_and_no_better_one(name: str) -> None:
     assert not replace(right, value=right.value + gain).proof()
 
 
+def test_a_looser_constant_follows_from_the_same_proof() -> None:
+    assert replace(ERROR_BOUNDS["natural"], value=sp.Rational(1, 4)).proof()
+    assert not replace(ERROR_BOUNDS["natural"], value=sp.Rational(1, 9)).proof()
+
+
 def test_a_constant_that_fails_only_on_long_vectors_is_not_proved() -> None:
     b, s = symbols.b, symbols.s
     value = sp.Min(b / (4 * s**2), sp.sqrt(b) / (2 * s))

@@ -5,6 +5,8 @@ from dataclasses import dataclass
 
 import sympy as sp
 
+from theory.common.positivity import Domain
+
 
 class ProofOfValue:
     """A decorator for a proof that takes the constant to prove. An `ErrorBound` passes its own."""
@@ -35,8 +37,17 @@ class ErrorBound:
     text: str = ""
 
     def __post_init__(self) -> None:
-        if isinstance(self.proof, ProofOfValue) and self.proof.value != self.value:
+        if isinstance(self.proof, ProofOfValue) and not self._follows_from(self.proof.value):
             object.__setattr__(self, "proof", ProofOfValue(self.proof.proves, self.value))
+
+    def _follows_from(self, other: sp.Expr | None) -> bool:
+        """Return whether the constant `other` is at least as strong as this one."""
+        if other is None:
+            return False
+        if other == self.value:
+            return True
+        slack = self.value - other if self.unbiased else other - self.value
+        return Domain().nonnegative(sp.sympify(slack))
 
     def __str__(self) -> str:
         return f"{'omega' if self.unbiased else 'delta'} = {self.text or self.value}"
