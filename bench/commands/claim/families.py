@@ -152,7 +152,7 @@ def outgrowing_cases(claim: Claim) -> list[HardCase]:
 
 def why_no_runs(claim: Claim) -> str:
     """Return why no run here is an instance of the claim, or nothing."""
-    if narrower := [text for word, text in NARROWER.items() if word in claim.hypotheses]:
+    if narrower := [text for name, text in NARROWER.items() if name in claim.hypotheses]:
         return f"the hard function is no instance of a claim that assumes {' and '.join(narrower)}"
     unknown = (claim.named & claim.subject.parameters) - symbols_of([T, n, claim.subject.lag])
     return f"no run here controls {', '.join(sorted(map(str, unknown)))}" if unknown else ""

@@ -113,10 +113,10 @@ def _tokens(text: str, names: Names) -> list[str]:
 
     known = "|".join(sorted([*names, *_FUNCTIONS], key=len, reverse=True))
     tokens = []
-    for word in re.findall(rf"{_NUMBER}|\w+|\S", text):
-        parts = re.findall(rf"{known}|^{_NUMBER}|[-+*/^(),]", word)
-        if "".join(parts) != word:
-            raise ConfigurationError(f"unknown {word!r}; the symbols here are {', '.join(names)}")
+    for chunk in re.findall(rf"{_NUMBER}|\w+|\S", text):
+        parts = re.findall(rf"{known}|^{_NUMBER}|[-+*/^(),]", chunk)
+        if "".join(parts) != chunk:
+            raise ConfigurationError(f"unknown {chunk!r}; the symbols here are {', '.join(names)}")
         tokens += parts
     return tokens
 

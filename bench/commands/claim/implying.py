@@ -93,7 +93,7 @@ def hidden_constants(claim: Claim) -> set[sp.Symbol]:
         constants.add(zeta)
     if "bounded" in claim.hypotheses:
         constants.add(G)
-    return constants - claim.formula.free_symbols
+    return constants.difference(claim.formula.free_symbols)
 
 
 def _comparisons(claim: Claim) -> Iterator[Comparison]:

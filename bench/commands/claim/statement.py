@@ -132,15 +132,15 @@ def read_claim(method: str, formula: str, given: str) -> Claim:
         if not isinstance(text, str) or len(text) > MAX_LENGTH:
             raise ConfigurationError(f"{label} must be a text of at most {MAX_LENGTH} characters")
 
-    parts = [part for part in _split_at_commas(given) if part and _word(part) not in _DEFAULTS]
-    hypotheses = {*map(_word, parts)} & {*DATA, *NARROWER}
-    typed_conditions = [part for part in parts if _word(part) not in hypotheses]
+    parts = [part for part in _split_at_commas(given) if part and _keyword(part) not in _DEFAULTS]
+    hypotheses = {*map(_keyword, parts)} & {*DATA, *NARROWER}
+    typed_conditions = [part for part in parts if _keyword(part) not in hypotheses]
 
     row = subject_of_row(method)
     subject = row or subject_of_variant(method)
     if row is SUBJECTS["Gossip"] and hypotheses & {"convex", "bounded"}:
         subject = STEP_THEN_GOSSIP  # as in the table of convex orders
-    in_table = _word(subject.rate.assumptions)
+    in_table = _keyword(subject.rate.assumptions)
     if in_table == "iid" and hypotheses & {"any", "similar"}:
         raise ConfigurationError(f"{subject.name!r} assumes iid; for other data, name 'ASP'")
     if in_table == "iid" or not hypotheses & {*DATA}:
@@ -182,7 +182,7 @@ def _split_at_commas(text: str) -> list[str]:
     return [" ".join(part.split()) for part in parts]
 
 
-def _word(hypothesis: str) -> str:
+def _keyword(hypothesis: str) -> str:
     """Shorten a hypothesis as the table prints it, such as "IID data", to its key."""
     return re.sub(r"(?<=bounded) gradients$|(?<!bounded) data$", "", hypothesis.lower())
 

@@ -88,7 +88,7 @@ def _reading(claim: Claim) -> Iterator[Line]:
     yield "claim", f"the mean of {error} is O({_sum(claim.terms)}){logarithms}, at {step}"
     yield "method", f"{subject.name}: {subject.update_rule}"
 
-    hypotheses = [text for word, text in (DATA | NARROWER).items() if word in claim.hypotheses]
+    hypotheses = [text for name, text in (DATA | NARROWER).items() if name in claim.hypotheses]
     standard = "L-smooth losses; independent, unbiased noise of variance sigma^2"
     yield "given", "; ".join([standard, *hypotheses, *claim.typed_conditions])
 
@@ -157,8 +157,11 @@ def _doubts(claim: Claim, nearest: Comparison | None, cases: list[HardCase]) -> 
         yield "runs", families.why_no_runs(claim) or unattained
 
     if symbols := implying.symbols_to_fix(claim):
-        words = ", ".join(f"fixed {x}" for x in symbols)
-        yield "note", f"it follows if O hides {_listed(symbols)}; if that is meant, give '{words}'"
+        conditions = ", ".join(f"fixed {x}" for x in symbols)
+        yield (
+            "note",
+            f"it follows if O hides {_listed(symbols)}; if that is meant, give '{conditions}'",
+        )
 
 
 def _sum(terms: Monomials) -> str:
