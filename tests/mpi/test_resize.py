@@ -140,3 +140,23 @@ def test_a_failed_load_changes_no_rank(on, folder, cell, saved_on):
     on(saved_on, lambda comm: train(comm, 2, "save"))
     found = on(3, lambda comm: train(comm, 11, "load"))
     assert found == on(3, lambda comm: train(comm, 11, None))
+
+
+def test_an_idle_eager_worker_sends_zeros_after_a_resized_load(on, folder):
+    variant = "asp / allreduce:quorum=solo / sgd:0.5"
+
+    def save(comm):
+        with mpiddl.Trainer(np.zeros(2), variant, comm) as trainer:
+            trainer.save(folder)
+
+    def train(comm):
+        with mpiddl.Trainer(np.zeros(2), variant, comm) as trainer:
+            if trainer.rank == 0:
+                trainer.step(np.ones(2))  # the idle worker's buffer receives this round's mean
+            trainer.load(folder)
+            if trainer.rank == 0:
+                trainer.step(np.zeros(2))
+        return trainer.params.tolist()
+
+    on(1, save)
+    assert on(2, train) == [[0, 0], [0, 0]]
