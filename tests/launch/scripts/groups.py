@@ -181,9 +181,9 @@ def test_state_dicts_resume_exactly(place, variant):
         ("dense", 100),
         ("int8", 100 / 8),  # of float64
         ("auto:int8", (100 + 6 * 100 / 8) / 7),
-        # Four vectors cross in a step, and the workers send more to assemble the final model.
-        ("bsp / ps", 100 * (7 * 4 + 4) / 14),
-        ("bsp / ps:servers=1", 100 * (7 * 4 + 3) / 14),
+        # Four vectors cross in a step. With a dedicated server, the final sum crosses and returns.
+        ("bsp / ps", 100 * (7 * 4) / 14),
+        ("bsp / ps:servers=1", 100 * (7 * 4 + 2) / 14),
     ],
 )
 def test_the_summary_has_the_bytes_between_hosts(place, capsys, variant, percentage):
