@@ -151,6 +151,7 @@ WRITE_DIRECTLY = {  # and why they may
     "bench/cluster/hosts.py": "the emulated hosts' own /run",
     "bench/harness/schedules/measuring.py": "a temporary file of layer times",
     "bench/commands/peers/memory.py": "/proc",
+    "bench/commands/peers/peaks_script.py": "/proc, and a temporary folder",
     "bench/mutants/launch.py": "a temporary folder",
     "bench/mutants/mutant.py": "a new copy of the source",
     "bench/mutants/worker.py": "a temporary folder",
