@@ -94,7 +94,7 @@ def restart_averager(
     if averager.sharded is None:
         averager._open_state(context)
         restart(averager.state, count, parts, whole)
-        senders = [(whole, averager.state)]
+        senders: list[tuple[slice, Any]] = [(whole, averager.state)]
         if not old_shards:
             _copy_adaptive(averager.state, [old.state for old in saved])
     else:

@@ -132,7 +132,7 @@ def _checksum(tensor: Tensor) -> int:
     """Return a CRC. Frozen layers get the weaker checksum that needs no copy to the host."""
     if isinstance(tensor, nn.Parameter) and not tensor.requires_grad:
         return tensor_checksum(tensor)
-    return crc32(as_bytes(tensor.detach()).numpy(force=True))
+    return crc32(as_bytes(tensor.detach()).numpy(force=True).data)
 
 
 def _wire_dtype(tensor: Tensor) -> str:
