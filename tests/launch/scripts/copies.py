@@ -39,7 +39,13 @@ def models_allocated_by(work):
 
 
 @pytest.mark.parametrize(
-    ("variant", "limit"), [("bsp / ps", 3), ("bsp / gossip:ring", 3.5), ("ssp:1 / allreduce", 4)]
+    ("variant", "limit"),
+    [
+        ("bsp / ps", 3),
+        ("bsp / gossip:ring", 3.5),
+        # One or two sums are in flight, by chance. Two rings' scratch is less than one model.
+        ("ssp:1 / allreduce:ring", 4),
+    ],
 )
 def test_updates_are_exchanged_in_place(variant, limit):
     run(trained, variant, None, 1)  # for the imports
