@@ -25,7 +25,6 @@ from bench.commands.verify.summary import Count, Failure, closing_lines, trial_c
 from bench.harness.jobs import Job, timing_dependent
 from mpiddl.architecture import pairwise
 from mpiddl.compression import MessageKey, coding
-from mpiddl.compression.direct import CompressorState
 from mpiddl.compression.error_feedback import ErrorFeedback
 from mpiddl.compression.topk import TopK
 from mpiddl.errors import ConfigurationError
@@ -83,7 +82,7 @@ def prefer_one_partner(patch):
 
 
 def skip_the_partner(patch):
-    patch.setattr(CompressorState, "decompressed", lambda self: 0.0)
+    patch.setattr("mpiddl.compression.identity._State.decompressed", lambda self: 0.0)
 
 
 @pytest.mark.slow
