@@ -23,6 +23,9 @@ AMPLE_SAVING = 10  # a run that still saves this factor needs no advice
 STEPS_TO_JUDGE = 20  # per worker, before a quorum is judged
 MAX_ROUNDS_PER_STEP = 1.5  # a synchronous step takes one all-reduce
 MAX_BUSY_SHARE = 0.75  # of the time in all-reduces; above it, most updates wait for two
+HOW_TO_PLACE = (
+    "place G consecutive ranks on every host (MPICH: -ppn G; Open MPI: --map-by ppr:G:node)"
+)
 
 
 class TrafficWarning(UserWarning):
@@ -137,12 +140,12 @@ def watch_hosts(context: ExchangeContext, gather: str, group: int, can_group: bo
         monitor.warned = True
         warnings.warn(
             f"a group of {group} consecutive ranks spans hosts, so its updates travel between them "
-            f"uncompressed: {_how_to_group(hosts)}",
+            f"uncompressed: {_how_to_group(hosts, group)}",
             TrafficWarning,
             stacklevel=1,
         )
     elif 1 < len(set(sending_hosts)) < len(sending_hosts):
-        remedy = _how_to_group(hosts)
+        remedy = _how_to_group(hosts, group)
         if not can_group:
             remedy += ", which needs allreduce without a quorum"
         monitor.between_hosts = _HostTraffic(sending_hosts, gather, remedy, _warm_up(context))
@@ -154,15 +157,17 @@ def _warm_up(context: ExchangeContext) -> int:
     return sum(getattr(compressor, "stage_starts", [0])[-1] for compressor in compressors)
 
 
-def _how_to_group(hosts: Sequence[int]) -> str:
-    """Return the advice that makes each of several hosts one group."""
+def _how_to_group(hosts: Sequence[int], current_group: int) -> str:
+    """Return the advice that leaves each of several hosts with the fewest senders."""
     if len(set(hosts)) == len(hosts):
         return "omit the option group, since each host has one rank"
+
     group = placement.group_by_host(hosts)
-    if group == 1:
-        return "place G consecutive ranks on every host, and use allreduce:auto,group=G"
+    if group in (1, current_group):
+        return f"{HOW_TO_PLACE}, and use allreduce:auto,group=G"
     return (
-        f"make each host a group, as in allreduce:auto,group={group} (in a recipe, group={group})"
+        f"group the ranks of each host, as in allreduce:auto,group={group} "
+        f"(in a recipe, group={group})"
     )
 
 

@@ -6,13 +6,21 @@
 from collections import Counter
 from collections.abc import Sequence
 from itertools import groupby
+from math import gcd
+
+
+def are_consecutive(hosts: Sequence[int]) -> bool:
+    """Return whether the ranks of every host are consecutive."""
+    return len(list(groupby(hosts))) == len(set(hosts))
 
 
 def group_by_host(hosts: Sequence[int]) -> int:
-    """Return G if there are several hosts, each with G consecutive ranks; otherwise 1."""
-    sizes = [len(list(ranks)) for _, ranks in groupby(hosts)]
-    are_consecutive = len(sizes) == len(set(hosts))
-    return sizes[0] if are_consecutive and len(sizes) > 1 and len(set(sizes)) == 1 else 1
+    """Return the largest group size with which no group spans hosts.
+
+    That is 1 on a single host, and unless every host's ranks are consecutive.
+    """
+    sizes = Counter(hosts).values()
+    return gcd(*sizes) if len(sizes) > 1 and are_consecutive(hosts) else 1
 
 
 def dense_crossings(hosts: Sequence[int]) -> int:

@@ -3,7 +3,7 @@
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
-from math import inf
+from math import gcd, inf
 from typing import Protocol
 
 from mpi4py import MPI
@@ -11,6 +11,7 @@ from torch import Tensor, nn
 
 from mpiddl.comm.engine import Task
 from mpiddl.comm.placement import group_by_host
+from mpiddl.launch.messages import notify
 from mpiddl.launch.preview import Preview
 from mpiddl.launch.settings import LaunchSettings
 from mpiddl.pytorch.exchange import ExchangeOptions, Handover, ModelExchange
@@ -158,4 +159,18 @@ def open_exchange(
             module, settings, comm, broadcast_buffers, listener, has_equal_parameters
         )
         exchange.start(settings.seed, settings.log, settings.log_every, previous)
+    if exchange.chooses_groups and settings.group is None:
+        _report_missing_groups(exchange.hosts, comm)
     return exchange
+
+
+def _report_missing_groups(hosts: list[int], workers: MPI.Intracomm) -> None:
+    """Tell the user if ranks share a link, but no group size divides the sizes of all hosts."""
+    sizes = Counter(hosts).values()
+    if 1 < len(sizes) < len(hosts) and gcd(*sizes) == 1:
+        listed = " and ".join(map(str, sorted(set(sizes), reverse=True)))
+        notify(
+            f"no group size fits hosts of {listed} ranks, so every rank sends its own payload "
+            "between hosts. To send less, start equally many ranks on each host",
+            workers,
+        )

@@ -137,13 +137,15 @@ def launched(variant, start=0, stop=7, saved=None):
     return values([model]), states
 
 
-def test_int8_groups_by_name_and_only_on_equal_hosts(place):
+def test_int8_groups_by_name_and_reports_hosts_that_fit_no_group(place, capsys):
     ungrouped, _ = launched(UNGROUPED)
     grouped, _ = launched(GROUPED)
     assert not are_equal(grouped, ungrouped)
     for hosts in "0000", "0123", "0001", "0011":
         place(hosts)
         assert are_equal(launched("int8")[0], grouped if hosts == "0011" else ungrouped), hosts
+        notices = capsys.readouterr().err.count("no group size fits")
+        assert WORLD.allreduce(notices) == (hosts == "0001")
     assert are_equal(launched(UNGROUPED)[0], ungrouped)
 
 
