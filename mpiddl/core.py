@@ -25,11 +25,13 @@ comm/collectives/.
 from typing import Any
 
 from mpiddl.architecture import ExchangeContext, open_exchange
+from mpiddl.architecture.placement_check import PlacementCheck
 from mpiddl.arrays import Array
 from mpiddl.comm import Communicator
 from mpiddl.comm.collectives.chain import balanced_sum
 from mpiddl.comm.engine import Engine, Task
 from mpiddl.comm.once import once_per_simulation
+from mpiddl.comm.placement import are_consecutive
 from mpiddl.compression import MessageKey
 from mpiddl.event_log import RecorderProtocol
 from mpiddl.layout import BucketPlan, Layout
@@ -104,6 +106,11 @@ class Core:
         self.rounds_started = 0  # a round starts with its first push
         self.updates_finite = True  # until this rank pushes one that is not
         self.common_model_bytes = 0  # sent by `sum_models`; no part of the algorithm's traffic
+
+        self._placement_check: PlacementCheck | None = None
+        hosts = getattr(comm, "hosts", ())  # simulated ranks have none
+        if self.is_worker and not are_consecutive(hosts):
+            self._placement_check = PlacementCheck(comm, engine, hosts, self.workers)
 
         self.open_buckets(layout, plan, replica)
 
@@ -225,6 +232,8 @@ class Core:
         if self.local_step == self.sync.steps(self.clock):
             self.clock += 1
             self.local_step = 0
+            if self._placement_check:
+                self._placement_check.after_round()
         return self.local_step == 0
 
     def end_round(self, diverged: bool = False) -> None:
@@ -283,6 +292,8 @@ class Core:
         """Complete the communication that peers still expect."""
         for bucket in self.buckets:
             yield from bucket.exchange.close()
+        if self._placement_check:
+            yield from self._placement_check.close()
 
     def read_servers(self, out: Array) -> Task[None]:
         """Assemble the servers' global model in `out` (d,) on every rank; collective."""

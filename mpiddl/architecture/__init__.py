@@ -36,7 +36,7 @@ Reading order:
   dc_asgd.py, easgd.py.
 - Decentralized: topology.py, weights.py, graphs/, neighbours.py, gossip.py, gossip_exchange.py;
   d2.py, dcd.py, ecd.py, tracking.py, push_sum.py, stale_gossip.py, pairwise.py.
-- Validation: checks.py, replay.py.
+- Validation: checks.py, replay.py, placement_check.py.
 
 `Rule` in a file's header names the algorithm as one round of a few lines, `Program` as a standalone
 mpi4py program, and `Update` the code that changes the model here.

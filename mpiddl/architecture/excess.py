@@ -76,6 +76,13 @@ class TrafficMonitor:
         self.warns_of_gather = True
         self.between_hosts: _HostTraffic | None = None  # if several senders share a host's link
         self.warned = False
+        self.advised_placement = False
+
+    def warn(self, message: str) -> None:
+        """Give the run's one warning."""
+        self.warned = True
+        self.advised_placement = HOW_TO_PLACE in message
+        warnings.warn(message, TrafficWarning, stacklevel=1)
 
     def count(self, payloads: int, vector: int, scattered: int = 0) -> None:
         """Record one mean: the bytes of all all-gathered payloads, and of one uncompressed vector.
@@ -97,8 +104,7 @@ class TrafficMonitor:
         if self.between_hosts:
             excess = self.between_hosts.excess(rounds, model_bytes=dense / (2 * rounds))
         if excess := excess or self._excess_of_gather(dense):
-            self.warned = True
-            warnings.warn(f"{self.subject} {excess}", TrafficWarning, stacklevel=1)
+            self.warn(f"{self.subject} {excess}")
 
     def _excess_of_gather(self, dense: int) -> str:
         sent = self.sent_bytes
@@ -124,6 +130,11 @@ def note_omitted(engine: Engine, nbytes: int) -> None:
         _monitors[engine].omitted_bytes = nbytes
 
 
+def has_advised_placement(engine: Engine) -> bool:
+    """Return whether a warning of this run has told the user how to place the ranks."""
+    return engine in _monitors and _monitors[engine].advised_placement
+
+
 def watch_hosts(context: ExchangeContext, gather: str, group: int, can_group: bool) -> None:
     """On rank 0, start the run's monitor, and warn if a group spans hosts; before `monitor_of`."""
     comm = context.comm
@@ -137,12 +148,9 @@ def watch_hosts(context: ExchangeContext, gather: str, group: int, can_group: bo
     hosts = getattr(comm, "hosts", ())  # simulated ranks have none
     sending_hosts = hosts[::group]
     if any(host != sending_hosts[rank // group] for rank, host in enumerate(hosts)):
-        monitor.warned = True
-        warnings.warn(
+        monitor.warn(
             f"a group of {group} consecutive ranks spans hosts, so its updates travel between them "
-            f"uncompressed: {_how_to_group(hosts, group)}",
-            TrafficWarning,
-            stacklevel=1,
+            f"uncompressed: {_how_to_group(hosts, group)}"
         )
     elif 1 < len(set(sending_hosts)) < len(sending_hosts):
         remedy = _how_to_group(hosts, group)

@@ -11,6 +11,7 @@ from torch import nn
 from torch.nn.parallel import DistributedDataParallel as DDP
 
 import mpiddl
+from mpiddl.architecture.placement_check import ROUNDS
 from mpiddl.comm import mpi
 from mpiddl.examples import host_as_worker
 from mpiddl.pytorch import DistributedOptimizer
@@ -87,6 +88,43 @@ def test_the_remedy_fits_the_placement(place, hosts, architecture, expected):
     messages, _ = traffic_warnings(f"bsp / {architecture} / fp16")
     assert len(messages) == bool(expected)
     assert re.search(expected, "".join(messages))
+
+
+def train_with_trainer(variant):
+    with mpiddl.Trainer(np.zeros(64), variant) as trainer:
+        for _ in range(ROUNDS + 4):
+            trainer.step(np.ones(64))
+
+
+def train_with_run(variant):
+    mpiddl.run(mpiddl.Run(variant, mpiddl.problem("het", 4), 4))
+
+
+def train_with_optimizer(variant):
+    model = nn.Linear(8, 8)
+    with DistributedOptimizer(model, torch.optim.SGD(model.parameters()), variant) as optimizer:
+        for _ in range(4):
+            optimizer.zero_grad()
+            model(torch.ones(8)).sum().backward()
+            optimizer.step()
+
+
+@pytest.mark.parametrize("train", [train_with_trainer, train_with_run, train_with_optimizer])
+@pytest.mark.parametrize(
+    ("hosts", "variant", "expected"),
+    [
+        ("0101", "bsp / allreduce", 1),
+        ("0101", "local:2 / gossip:ring", 1),
+        ("0101", "bsp / allreduce:auto", 0),
+        ("0101", "bsp / ps", 0),
+        ("0011", "bsp / allreduce", 0),
+    ],
+)
+def test_round_robin_ranks_are_reported_if_they_cost_more(place, train, hosts, variant, expected):
+    place(hosts)
+    with warnings.catch_warnings(record=True, action="always") as caught:
+        train(variant)
+    assert WORLD.allreduce(sum("-ppn" in str(one.message) for one in caught)) == expected
 
 
 def test_a_warm_up_is_not_judged(place):
