@@ -7,6 +7,7 @@ import threading
 import traceback
 from collections.abc import Callable, Mapping
 from pathlib import Path
+from types import FrameType
 from typing import TypeAlias
 
 ModuleGlobals: TypeAlias = Mapping[str, object]
@@ -28,16 +29,28 @@ def other_thread_may_call_mpi() -> bool:
 
 
 def _has_other_thread(is_relevant: Callable[[ModuleGlobals], bool]) -> bool:
-    """Return whether there is a second thread; a daemon counts only inside a relevant module."""
+    """Return whether a second thread has work; a daemon counts only inside a relevant module."""
     for thread in threading.enumerate():
         if thread is threading.main_thread():
             continue
 
         innermost = sys._current_frames().get(thread.ident or 0)
+        if innermost and _is_idle_pool_worker(innermost):
+            continue  # only a thread that counts can give it work
+
         frames = traceback.walk_stack(innermost) if innermost else ()
         if not thread.daemon or any(is_relevant(frame.f_globals) for frame, _ in frames):
             return True
     return False
+
+
+def _is_idle_pool_worker(innermost: FrameType) -> bool:
+    """Return whether this frame is of a `ThreadPoolExecutor` that waits on an empty queue."""
+    if innermost.f_globals.get("__name__") != "concurrent.futures.thread":
+        return False
+
+    queue = innermost.f_locals.get("work_queue")
+    return queue is not None and queue.empty() and innermost.f_locals.get("work_item") is None
 
 
 def _uses_mpiddl(module: ModuleGlobals) -> bool:

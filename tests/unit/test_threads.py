@@ -1,6 +1,7 @@
 """Which threads keep a trainer from making a collective call on the world."""
 
 import threading
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -34,3 +35,23 @@ def test_only_the_daemon_of_a_library_is_known_to_be_harmless(
     barrier.wait()
     thread.join()
     assert found == expected
+
+
+def test_a_pool_counts_only_while_it_has_work(monkeypatch):
+    barrier = threading.Barrier(2)
+    with ThreadPoolExecutor(max_workers=1) as pool:
+        thread = pool.submit(threading.current_thread).result()
+        monkeypatch.setattr(threading, "enumerate", lambda: [threading.main_thread(), thread])
+
+        pool.submit(barrier.wait)
+        while not barrier.n_waiting:
+            thread.join(0.001)
+        counts_while_busy = other_thread_may_call_mpi()
+
+        barrier.wait()
+        for _ in range(3000):  # until it is back at its queue
+            if not other_thread_may_call_mpi():
+                break
+            thread.join(0.01)
+        assert counts_while_busy
+        assert not other_thread_may_call_mpi()
