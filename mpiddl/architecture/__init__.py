@@ -35,7 +35,7 @@ Reading order:
 - Parameter server: parameter_server.py, server.py, worker.py; backup.py, staleness_aware.py,
   dc_asgd.py, easgd.py.
 - Decentralized: topology.py, weights.py, graphs/, neighbours.py, gossip.py, gossip_exchange.py;
-  d2.py, dcd.py, ecd.py, tracking.py, push_sum.py, stale_gossip.py, pairwise.py.
+  d2.py, dcd.py, ecd.py, tracking.py, push_sum.py, stale_gossip.py, pairwise.py, request_buffers.py.
 - Validation: checks.py, replay.py, placement_check.py.
 
 `Rule` in a file's header names the algorithm as one round of a few lines, `Program` as a standalone
