@@ -23,16 +23,17 @@ MARGINS = 0.8  # inches, for the titles and the caption
 
 def section(records: Sequence[SpeedupRecord], with_plots: bool) -> Markup:
     """Return the explanation, the table and the picture."""
-    names = "method", "lr", *fastest.clusters(records), "verdict"
+    has_verdicts = any(record.verdict for record in records)
+    names = ["method", "lr", *fastest.clusters(records)]
+    if has_verdicts:
+        names.append("verdict")
     headers = (element("th", name, scope="col") for name in names)
     body = []
     for method, row in by_method(records).items():
-        verdict = fastest.row_verdict(row)
-        texts = (
-            fastest.step_sizes(row),
-            *map(fastest.cell, row),
-            badge(verdict) if verdict else DASH,
-        )
+        texts: list[str | Markup] = [fastest.step_sizes(row), *map(fastest.cell, row)]
+        if has_verdicts:
+            verdict = fastest.row_verdict(row)
+            texts.append(badge(verdict) if verdict else DASH)
         title = element("th", method, element("small", row[0].name), scope="row")
         body.append(element("tr", title, *(element("td", text) for text in texts)))
     table = data_table("Speed-ups", headers, body, "variants")

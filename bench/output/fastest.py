@@ -17,11 +17,22 @@ MARKS = {"wins": "*", "ties": "="}
 
 def legend(records: Sequence[SpeedupRecord]) -> str:
     """Explain the marks that the table has."""
-    sentences = ["lr: step size; * wins; = is not clearly beaten."]
+    seeds = max(len(record.speedups) for record in records)
+    standings = {record.standing for record in records}
+
+    sentences = ["A speed-up above 1 is faster than synchronous SGD."]
+    if seeds == 1:
+        sentences.append("One seed cannot show a winner: give more with --seeds.")
+    elif seeds:
+        sentences.append(f"It is a mean over {seeds} seeds.")
+    if "wins" in standings:
+        sentences.append("* marks the winner at these step sizes.")
+    if "ties" in standings:
+        sentences.append("= marks the rows that no other clearly beats with these seeds.")
     if any(record.verdict for record in records):
-        sentences.append(f"HOLDS: a round's time is within {ROUND_TOLERANCE:.0%} of its formula.")
-    else:
-        sentences.append("No row has a formula to check.")
+        sentences.append(
+            f"HOLDS means that the time of a round is within {ROUND_TOLERANCE:.0%} of its formula."
+        )
     if any(record.at_grid_edge for record in records):
         sentences.append("! marks an edge of the grid: a better step size may lie outside.")
     if any(record.speedup is None for record in records):
@@ -69,10 +80,12 @@ def failures(records: Sequence[SpeedupRecord]) -> list[str]:
 
 def terminal_table(records: Sequence[SpeedupRecord], width: int) -> Table:
     """Return a row for each method and a column for each cluster; titles wrap to fit `width`."""
-    table = plain_table("method", "lr", *clusters(records), "verdict", ruled=False)
+    has_verdicts = any(record.verdict for record in records)
+    last_column = ["verdict"] if has_verdicts else []
+    table = plain_table("method", "lr", *clusters(records), *last_column, ruled=False)
     for method, row in by_method(records).items():
-        verdict = row_verdict(row) or "-"
-        table.add_row(Text(escaped(method)), step_sizes(row), *map(cell, row), verdict)
+        verdict = [row_verdict(row) or "-"] if has_verdicts else []
+        table.add_row(Text(escaped(method)), step_sizes(row), *map(cell, row), *verdict)
 
     if max(map(len, table_lines(table))) > width:
         for column in table.columns:

@@ -10,6 +10,8 @@ Ports   Each rank has one send port and one receive port (full duplex), joined b
         the same time if both are free. No port idles while a message waits for it, so a few more
         bytes change the times little. A send port serves its queue in the order of the sends, and a
         receive port in the order of arrival.
+Hosts   By default each rank has its own host. Ranks on one host share its two ports, and messages
+        between them take no time.
 Data    Copied once, on arrival, from the send buffer to the receive buffer. Reusing a send buffer
         too early corrupts the message, as it may on a real network.
 Delays  With `shuffle`, each transfer gets a random delay between a microsecond and a second.
@@ -52,6 +54,13 @@ class Network:
     def __post_init__(self) -> None:
         if not all(0 <= cost < float("inf") for cost in (self.alpha, self.beta, self.gamma)):
             raise ConfigurationError(f"network costs must be finite and >= 0, got {self}")
+
+
+@dataclass(frozen=True)
+class HostNetwork(Network):
+    """A network between hosts that each have `ranks_per_host` consecutive ranks."""
+
+    ranks_per_host: int = 1
 
 
 # 15 us, 1 GB/s, 9 GB/s: powers of two add exactly
@@ -110,10 +119,15 @@ class Fabric:
     """
 
     def __init__(
-        self, size: int, shuffle: int | None = None, trace: list[Span] | None = None
+        self,
+        size: int,
+        shuffle: int | None = None,
+        trace: list[Span] | None = None,
+        ranks_per_host: int = 1,
     ) -> None:
         self.now = 0.0
         self.trace = trace
+        self._host = [rank // ranks_per_host for rank in range(size)]
         self._rng = None if shuffle is None else Random(shuffle)
         self._last_arrival: defaultdict[Envelope, float] = defaultdict(float)  # with shuffle
         self._events: list[tuple[float, int, Operation, Operation | None]] = []
@@ -122,7 +136,7 @@ class Fabric:
         self._matched: list[Match] = []
         self._last_order = [(0.0, 0)] * size
         self._send_queues: list[list[Queued]] = [[] for _ in range(size)]  # heaps
-        self._departures: list[tuple[float, int, int]] = []  # heap of (time, sequence, rank)
+        self._departures: list[tuple[float, int, int]] = []  # heap of (time, sequence, host)
         self._send_port_free_at = [0.0] * size
         self._recv_port_free_at = [0.0] * size
 
@@ -143,7 +157,9 @@ class Fabric:
         if sent.buf.dtype != received.buf.dtype or sent.buf.size > received.buf.size:
             raise _mismatch(sent, received)
 
-        if network is ZERO_COST_NETWORK:
+        source, dest, _, _ = envelope
+        is_within_host = self._host[source] == self._host[dest] and source != dest
+        if network is ZERO_COST_NETWORK or is_within_host:
             self.schedule(self.now, received, sent)
         else:
             entry = (sent.order, len(self._matched), envelope, sent, received, network)
@@ -152,29 +168,29 @@ class Fabric:
     def _queue_at_senders(self) -> None:
         """Queue all pairs that matched at this instant for their send ports."""
         for order, _, envelope, sent, received, network in sorted(self._matched):
-            source = envelope[0]
-            queue = self._send_queues[source]
+            host = self._host[envelope[0]]
+            queue = self._send_queues[host]
             seconds = network.alpha + network.beta * sent.buf.nbytes
             self._sequence += 1
             if not queue:
-                leaves = max(self.now, self._send_port_free_at[source])
-                heappush(self._departures, (leaves, self._sequence, source))
+                leaves = max(self.now, self._send_port_free_at[host])
+                heappush(self._departures, (leaves, self._sequence, host))
             heappush(queue, (order, self._sequence, envelope, sent, received, seconds))
         self._matched.clear()
 
     def _depart(self) -> None:
         """Send the next message of the port that is free first, and queue it at its receiver."""
-        leaves, _, source = heappop(self._departures)
-        queue = self._send_queues[source]
+        leaves, _, host = heappop(self._departures)
+        queue = self._send_queues[host]
         _, _, envelope, sent, received, seconds = heappop(queue)
-        self._send_port_free_at[source] = leaves + seconds
+        self._send_port_free_at[host] = leaves + seconds
         if queue:
-            heappush(self._departures, (leaves + seconds, queue[0][1], source))
+            heappush(self._departures, (leaves + seconds, queue[0][1], host))
 
-        _, dest, tag, bucket = envelope
-        start = max(leaves, self._recv_port_free_at[dest])
+        source, dest, tag, bucket = envelope
+        start = max(leaves, self._recv_port_free_at[self._host[dest]])
         until = start + seconds
-        self._recv_port_free_at[dest] = until
+        self._recv_port_free_at[self._host[dest]] = until
 
         if self._rng is not None:
             until = max(until + 2.0 ** self._rng.uniform(-20, 0), self._last_arrival[envelope])

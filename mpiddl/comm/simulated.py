@@ -16,7 +16,15 @@ from mpiddl.comm import Request, Traffic
 from mpiddl.comm.batched import ALGORITHMS, BatchedCollectives
 from mpiddl.comm.buffers import require_flat, require_peer, require_writable
 from mpiddl.comm.engine import Engine, Handle, Task
-from mpiddl.comm.fabric import DEFAULT_NETWORK, ZERO_COST_NETWORK, Fabric, Network, Operation, Span
+from mpiddl.comm.fabric import (
+    DEFAULT_NETWORK,
+    ZERO_COST_NETWORK,
+    Fabric,
+    HostNetwork,
+    Network,
+    Operation,
+    Span,
+)
 from mpiddl.comm.once import sharing_values
 from mpiddl.errors import ConfigurationError, Deadlock, ProtocolError
 
@@ -173,9 +181,12 @@ class Simulator:
         if size < 1:
             raise ConfigurationError(f"a simulation needs at least one rank, got {size}")
 
-        fabric = Fabric(size, shuffle, trace)
+        ranks_per_host = network.ranks_per_host if isinstance(network, HostNetwork) else 1
+        fabric = Fabric(size, shuffle, trace, ranks_per_host)
         self._fabric = fabric
-        if batched is None:
+        if ranks_per_host > 1:
+            batched = False  # the formulas of batched collectives give each rank its own ports
+        elif batched is None:
             batched = size > MAX_UNBATCHED_RANKS and shuffle is None and trace is None
         collectives = BatchedCollectives(fabric, size)
         self.communicators = [

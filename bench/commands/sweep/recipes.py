@@ -74,6 +74,12 @@ class RecipeSpec(ScalableSpec):
         """The recipe as it was typed."""
         return self.typed
 
+    @property
+    def has_default_rate(self) -> bool:
+        """Whether the recipe takes a step size, and none was typed."""
+        parameters = recipes.parameters(self.recipe.partition(":")[0])
+        return "rate" in parameters and "rate" not in recipes.given_options(self.recipe)
+
     def _tuned(self) -> tuple[Registry[Any], str]:
         return recipes, self.recipe
 

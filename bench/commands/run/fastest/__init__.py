@@ -2,6 +2,7 @@
 
 setting      the rows, the clusters, and the run of each pair
 selection    the setting that the command line asks for
+caption      that setting in words
 collectives  the fastest collective of an all-reduce row
 runs         training until the target, and the time of a round
 formulas     that time according to theory (imports SymPy)

@@ -16,7 +16,6 @@ from bench.commands.run.fastest.setting import (
     CLUSTERS,
     ONE_WORKER,
     PROBLEM,
-    SEEDS,
     Method,
     Setting,
     Trial,
@@ -48,12 +47,12 @@ def speedup_table(
     execute: Executor, progress: Progress, seed: int, quick: bool, setting: Setting | None = None
 ) -> list[SpeedupRecord]:
     """Return a record for each method on each cluster; by default, for the main job's setting."""
+    from bench.commands.run.fastest.caption import describe
     from bench.commands.run.fastest.judging import judge_cluster  # imports SymPy
-    from bench.commands.run.fastest.selection import describe
 
     setting = setting or default_setting(quick)
     progress.stage("comparing methods on clusters", 1)
-    step_size, targets = _targets(execute, setting, seeds=range(seed, seed + SEEDS))
+    step_size, targets = _targets(execute, setting, seeds=range(seed, seed + setting.seeds))
 
     trials = [Trial(method, seed, step_size, setting) for method in setting.methods]
     trials = [*execute(partial(with_fastest_collectives, trial) for trial in trials)]

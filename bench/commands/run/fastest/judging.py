@@ -21,8 +21,11 @@ def standings(times: Mapping[str, Array]) -> dict[str, str]:
     """Return "wins" for one row or "ties" for several, given each row's time with every seed.
 
     A row is beaten if the whole interval of its time over that of some other row is above
-    `MIN_LEAD`, or if it misses the target with any seed.
+    `MIN_LEAD`, or if it misses the target with any seed. One seed gives no interval, so no result.
     """
+    if any(len(row) == 1 for row in times.values()):
+        return {}
+
     logs = {name: np.log(row) for name, row in times.items() if np.isfinite(row).all()}
 
     unbeaten = []
@@ -71,7 +74,7 @@ def judge_cluster(
             verdict=verdict,
             setting=caption,
             ranks=method.ranks,
-            step_size=None if method.spec.has_optimizer else trial.step_size,
+            step_size=None if method.keeps_step_size else trial.step_size,
             at_grid_edge=is_at_edge,
         )
         records.append(record)

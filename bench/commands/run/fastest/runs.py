@@ -103,7 +103,7 @@ def train_to_target(trial: Trial, cluster: Cluster, target: float) -> Cost:
     """Train until the loss is `target`, and interpolate within the last round."""
     run = trial.run_on(cluster)
     monitor = _LossMonitor(run, target)
-    network = cluster.network(run.problem)
+    network = cluster.network(run.problem, trial.setting.ranks_per_host)
     simulator = Simulator(run.ranks, network, batched=trial.method.has_equal_rounds)
     with suppress(_StopTraining), np.errstate(over="ignore", invalid="ignore"):
         simulator.run(partial(rank_program, run, callback=monitor))
@@ -119,13 +119,26 @@ def train_to_target(trial: Trial, cluster: Cluster, target: float) -> Cost:
 def round_time(trial: Trial, cluster: Cluster, rounds: int = TIMED_ROUNDS) -> float:
     """Return the mean time of the first `rounds`."""
     run = replace(trial.run_on(cluster), rounds=rounds)
-    results = simulate(run, cluster.network(run.problem))
+    results = simulate(run, cluster.network(run.problem, trial.setting.ranks_per_host))
     return max(result.train_seconds for result in results) / rounds
 
 
+@np.errstate(over="ignore", invalid="ignore")
+def first_round_bytes(trial: Trial) -> int:
+    """Return the bytes that all ranks send in a run of one round."""
+    run = replace(trial.run_on(NOTHING_SLOW), rounds=1)
+    simulator = Simulator(run.ranks, batched=False)
+    simulator.run(partial(rank_program, run))
+    return sum(comm.traffic.sent.bytes for comm in simulator.communicators)
+
+
 def round_times(trial: Trial) -> dict[Cluster, float]:
-    """Return the time of a round on each cluster of equal workers, if all rounds are equal."""
-    if not trial.method.has_equal_rounds:
+    """Return the time of a round on each cluster of equal workers, if all rounds are equal.
+
+    Where ranks share a host, a round's time depends on which of its messages leave the host.
+    """
+    shares_hosts = trial.method.ranks > 1 and trial.setting.ranks_per_host > 1
+    if shares_hosts or not trial.method.has_equal_rounds:
         return {}
     return {cluster: round_time(trial, cluster) for cluster in CLUSTERS if not cluster.sigma}
 

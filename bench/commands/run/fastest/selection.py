@@ -1,4 +1,4 @@
-"""The setting that `--only fastest` asks for, and the caption of a setting. For rank 0."""
+"""The setting that `--only fastest` asks for. For rank 0."""
 
 import warnings
 from dataclasses import replace
@@ -6,32 +6,31 @@ from math import isclose
 
 import numpy as np
 
-from bench.commands.run.curves.terminal import SHARDING_DESCRIPTIONS
-from bench.commands.run.fastest.runs import round_time
+from bench.commands.run.fastest.runs import first_round_bytes, round_time
 from bench.commands.run.fastest.setting import (
     BASELINE,
-    COSTLY_MESSAGES,
-    LOW_BANDWIDTH,
     METHODS,
     NOTHING_SLOW,
     ONE_WORKER,
     PROBLEM,
     RANKS,
     SHARDING,
-    UNEVEN_WORKERS,
     Method,
     Setting,
     Trial,
     default_setting,
 )
-from bench.harness.variants import AUTO_TOPK, group_notices, step_size_grid
+from bench.commands.sweep.recipes import RecipeSpec, with_recipe
+from bench.harness.variants import AUTO_TOPK, step_size_grid
 from bench.inputs.dataset import Dataset
-from bench.options import Options
+from bench.options import PART_OPTIONS, Options
 from bench.output.numbers import count
+from mpiddl.architecture.allreduce import group_size
 from mpiddl.architecture.shared import Shared
 from mpiddl.errors import ConfigurationError
 
 LOSS_ROUNDING = 1e-5  # relative; a loss in float32 may sum its terms in another order
+POOR_COMPRESSION = 0.75  # of the dense bytes; well above the half that fp16 leaves of float32
 
 
 def select_setting(options: Options, source: str | Dataset) -> Setting:
@@ -44,7 +43,11 @@ def select_setting(options: Options, source: str | Dataset) -> Setting:
     elif source != PROBLEM:
         setting = replace(setting, grid=step_size_grid(setting.problem(RANKS, options.seed)))
 
-    requested = [METHODS.get(spec.name, Method(spec.name, spec)) for spec in options.variant_specs]
+    # Three seeds separate the rows on the default problem. On others they often do not.
+    default_seeds = setting.seeds if source == PROBLEM else options.seeds
+    setting = replace(setting, seeds=options.speedup_seeds or default_seeds)
+
+    requested = _requested_methods(options)
     candidates = (BASELINE, *requested, ONE_WORKER) if requested else setting.methods
     notices = [] if isinstance(source, str) else [source.description, *source.notices]
     methods = []
@@ -57,8 +60,52 @@ def select_setting(options: Options, source: str | Dataset) -> Setting:
                 raise
             notices.append(f"left out: {method.title}: {error}")
 
-    notices += group_notices(method.spec for method in methods)
-    return replace(setting, methods=tuple(methods), notices=tuple(notices))
+    # Each size divides `RANKS`, a power of two, so smaller groups also lie within these hosts.
+    largest_group = max(group_size(method.spec.parsed.architecture) for method in methods)
+    setting = replace(setting, methods=tuple(methods), ranks_per_host=largest_group)
+
+    if source != PROBLEM:
+        notices += _compression_notices(setting, options.seed)
+    for flag, (field, parts) in PART_OPTIONS.items():
+        if "fastest" not in parts and getattr(options, field) != getattr(Options, field):
+            notices.append(f"{flag} does not apply to this table.")
+    return replace(setting, notices=tuple(notices))
+
+
+def _requested_methods(options: Options) -> list[Method]:
+    """Return a row for each --variant. A recipe keeps the name that was typed."""
+    methods = []
+    for spec in options.variant_specs:
+        texts = [text for text, parsed in options.typed_variants.items() if parsed == spec]
+        for text in texts or [spec.text]:
+            recipe = with_recipe(spec, text)
+            if isinstance(recipe, RecipeSpec):
+                is_tuned = bool(options.grid) and recipe.has_default_rate
+                methods.append(Method(recipe.name, recipe, is_tuned_recipe=is_tuned))
+            else:
+                methods.append(METHODS.get(spec.name, Method(spec.name, spec)))
+    return methods
+
+
+def _compression_notices(setting: Setting, seed: int) -> list[str]:
+    """Return a notice of the compressed rows that save few bytes or none, if there are any."""
+    dense_bytes = first_round_bytes(Trial(BASELINE, seed, setting=setting))
+    shares = []
+    for method in setting.methods:
+        # Most bytes of a grouped row are dense by design, and stay within a host.
+        if method.spec.compressed and group_size(method.spec.parsed.architecture) == 1:
+            with warnings.catch_warnings(action="ignore"):  # training gives these again
+                share = first_round_bytes(Trial(method, seed, setting=setting)) / dense_bytes
+            if share > POOR_COMPRESSION:
+                shares.append(f"'{method.title}' sends {share:.0%}")
+
+    if not shares:
+        return []
+    parameters = count(setting.problem(RANKS, seed).layout.size, "parameter")
+    return [
+        f"Of the bytes of synchronous SGD in the first round, {', '.join(shares)}. This model of "
+        f"{parameters} may be too small to compress in that way."
+    ]
 
 
 def _with_data_options(setting: Setting, sharding: str | None) -> Setting:
@@ -92,7 +139,7 @@ def _require_comparable(trial: Trial) -> None:
         )
     if isinstance(spec.parsed.architecture, Shared):
         raise ConfigurationError(
-            f"{spec.name} needs all ranks on one host, but each has its own here: use allreduce"
+            f"{spec.name} needs all ranks on one host, but this table has a network: use allreduce"
         )
     run = trial.run_on(NOTHING_SLOW)
     run.check(run.ranks)
@@ -108,47 +155,3 @@ def _require_comparable(trial: Trial) -> None:
             f"the loss of {baseline.name} depends on the number of workers: only variants with "
             f"{RANKS} workers and no dedicated servers can be compared"
         )
-
-
-def describe(setting: Setting) -> str:
-    """Return what the table compares, and what its clusters are."""
-    name = setting.source if isinstance(setting.source, str) else setting.source.name
-    title = (
-        f"{name} on {RANKS} simulated ranks: speed-up to the loss of synchronous SGD after "
-        f"{count(setting.steps, 'step')}"
-    )
-
-    facts = [np.dtype(setting.problem(RANKS, seed=0).dtype).name]
-    if setting.sharding:
-        facts.append(SHARDING_DESCRIPTIONS[setting.sharding])
-    if setting.batch:
-        facts.append(f"batch {setting.batch}")
-
-    specs = [method.spec for method in setting.methods]
-    compressed = [spec for spec in specs if spec.compressed]
-    if compressed and all(" ef+" in spec.text for spec in compressed):
-        facts.append("compression with error feedback")
-    if servers := sorted({spec.parsed.architecture.servers for spec in specs} - {0}):
-        facts.append(f"dedicated servers: {' or '.join(map(str, servers))}")
-
-    conditions = (
-        f"{', '.join(facts).capitalize()}. "
-        f"Sending takes {NOTHING_SLOW.message_time:g} of a gradient's time per message "
-        f"({COSTLY_MESSAGES.name}: {COSTLY_MESSAGES.message_time:g}), plus "
-        f"{NOTHING_SLOW.model_time:g} per model "
-        f"({LOW_BANDWIDTH.name}: {LOW_BANDWIDTH.model_time:g}). "
-        f"Uneven workers have log-normal times, with sigma {UNEVEN_WORKERS.sigma:g}. "
-        "Encoding is free."
-    )
-    if len(setting.grid) > 1:
-        grid = ", ".join(f"{step_size:g}" for step_size in setting.grid)
-        chosen_for = "each row" if setting.tunes_each_row else "synchronous SGD"
-        conditions += f" The step size is the best for {chosen_for} among {grid}."
-
-    # The facts above describe the default rows. Beside others, each short name is spelled out.
-    meanings = []
-    if any(spec.name not in METHODS for spec in specs):
-        for method in setting.methods:
-            if method.spec != BASELINE.spec and method.title != method.spec.short_text:
-                meanings.append(f"{method.title}: {method.spec.short_text}")
-    return "\n".join([title, *setting.notices, *meanings, conditions])

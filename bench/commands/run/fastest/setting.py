@@ -11,7 +11,7 @@ from bench.inputs.dataset import Dataset
 from bench.predictions.tables import SHARDINGS, build_problem
 from mpiddl import stragglers
 from mpiddl.architecture import Architecture
-from mpiddl.comm.simulated import Network
+from mpiddl.comm.fabric import HostNetwork, Network
 from mpiddl.problems import Problem
 from mpiddl.synchronization import rounds_in
 from mpiddl.train import Run
@@ -21,7 +21,7 @@ RANKS = 16  # dedicated servers included
 BATCH = 1  # with much less noise in a gradient, one worker would need no cluster
 SHARDING = "iid"
 STEP_SIZE = 0.5  # for `PROBLEM`; below every row's best, so that none is close to diverging
-SEEDS = 3  # two would give an interval that separates hardly any rows
+SEEDS = 3  # for `PROBLEM`; two would give an interval that separates hardly any rows
 TARGET_STEPS = 16  # the target is the loss of synchronous SGD after so many steps
 QUICK_TARGET_STEPS = 8
 PATIENCE = 8  # a run has missed the target after so many times the gradients of synchronous SGD
@@ -33,6 +33,12 @@ class Method(NamedTuple):
     title: str
     spec: VariantSpec
     ranks: int = RANKS
+    is_tuned_recipe: bool = False  # whether --grid replaces a recipe's default step size
+
+    @property
+    def keeps_step_size(self) -> bool:
+        """Whether the variant sets the step size, and not the table."""
+        return self.spec.has_optimizer and not self.is_tuned_recipe
 
     @property
     def has_equal_rounds(self) -> bool:
@@ -69,10 +75,14 @@ class Cluster:
     model_time: float = 0.01  # to send the bytes of one uncompressed model
     sigma: float = 0.0  # of the log-normal time of a gradient
 
-    def network(self, model: Problem) -> Network:
+    def network(self, model: Problem, ranks_per_host: int = 1) -> Network:
         """Return the costs of a message and of a byte."""
         model_bytes = model.layout.size * np.dtype(model.dtype).itemsize
-        return Network(alpha=self.message_time, beta=self.model_time / model_bytes)
+        return HostNetwork(
+            alpha=self.message_time,
+            beta=self.model_time / model_bytes,
+            ranks_per_host=ranks_per_host,
+        )
 
 
 NOTHING_SLOW = Cluster("nothing slow")
@@ -94,6 +104,8 @@ class Setting:
     grid: tuple[float, ...] = (STEP_SIZE,)
     tunes_each_row: bool = False  # otherwise the rows share the best step size of the baseline
     notices: tuple[str, ...] = ()
+    seeds: int = SEEDS
+    ranks_per_host: int = 1
 
     def problem(self, workers: int, seed: int) -> Problem:
         """Return the problem, divided among `workers`."""
@@ -120,14 +132,14 @@ class Trial:
 
     method: Method
     seed: int
-    step_size: float = STEP_SIZE  # unless the variant has its own optimizer
+    step_size: float = STEP_SIZE  # unless the method keeps its own
     setting: Setting = field(default_factory=Setting)
     architectures: Mapping[Cluster, Architecture] = field(default_factory=dict)
 
     @property
     def step_sizes(self) -> tuple[float, ...]:
         """The step sizes at which the method is trained; one worker searches on from this one."""
-        has_own = self.method == ONE_WORKER or self.method.spec.has_optimizer
+        has_own = self.method == ONE_WORKER or self.method.keeps_step_size
         if self.setting.tunes_each_row and not has_own:
             return self.setting.grid
         return (self.step_size,)
@@ -135,7 +147,7 @@ class Trial:
     def run_on(self, cluster: Cluster) -> Run:
         """Return the longest run that the trial may need."""
         spec = self.method.spec
-        variant = spec.variant(None if spec.has_optimizer else self.step_size)
+        variant = spec.variant(None if self.method.keeps_step_size else self.step_size)
         if cluster in self.architectures:
             variant = replace(variant, architecture=self.architectures[cluster])
 

@@ -17,10 +17,11 @@ import mpiddl
 from bench import cli
 from bench.commands.run.curves.results import RunOutput
 from bench.commands.run.fastest import runs, setting
+from bench.commands.run.fastest.caption import describe
 from bench.commands.run.fastest.collectives import candidates, with_fastest_collectives
 from bench.commands.run.fastest.command import speedup_table
 from bench.commands.run.fastest.judging import judge_cluster, standings
-from bench.commands.run.fastest.selection import describe, select_setting
+from bench.commands.run.fastest.selection import select_setting
 from bench.commands.run.fastest.setting import (
     BASELINE,
     COSTLY_MESSAGES,
@@ -35,6 +36,7 @@ from bench.commands.run.fastest.setting import (
 from bench.harness.variants import parse_spec
 from bench.html.fastest import section
 from bench.output.console import Progress
+from bench.output.fastest import legend, terminal_table
 from bench.output.files import write
 from bench.output.schema import SpeedupRecord, build
 from bench.perfmodel.cluster import NETWORKS
@@ -157,7 +159,7 @@ def test_a_row_that_any_other_beats_does_not_tie_with_a_noisy_leader():
 
 def test_the_options_of_the_lesson_reach_the_setting_and_its_caption():
     assert selected("") == selected("--problem digits_mlp") == Setting()
-    for fact in "split at random", "batch 1", "error feedback", "servers: 2":
+    for fact in "split at random", "1 sample", "error feedback", "servers take 2":
         assert fact in describe(Setting())
 
     chosen = selected("--problem digits --sharding sorted --steps 5 --grid 1,2 --variant top-k")
@@ -181,12 +183,82 @@ def test_the_options_of_the_lesson_reach_the_setting_and_its_caption():
         ("--variant 'bsp / allreduce / topk:free'", "use a number"),
         ("--variant 'bsp / shared'", "on one host"),
         ("--variant 'bsp / allreduce:native'", "native"),
-        ("--problem iso --grid 1e9 --steps 2", "does not lower the loss"),
+        ("--problem iso --grid 1e9 --steps 2 --seeds 2", "does not lower the loss"),
     ],
 )
 def test_what_cannot_be_compared_is_refused(options, cause):
     with pytest.raises(mpiddl.ConfigurationError, match=cause):
         cells_of(selected(options))
+
+
+def test_seeds_follow_the_option_or_else_the_problem():
+    assert selected("").seeds == selected("--quick").seeds == 3
+    assert selected("--problem diabetes --variant bsp").seeds == 8
+    assert selected("--seeds 8").seeds == 8
+
+
+@pytest.mark.slow
+def test_a_table_with_one_seed_and_no_formula_has_no_winner_and_no_verdicts():
+    chosen = selected("--problem diabetes --steps 2 --grid 0.1 --variant bsp --seeds 1")
+    records = [*cells_of(chosen).values()]
+    assert {(len(record.speedups), record.standing) for record in records} == {(1, "")}
+    assert "--seeds" in legend(records)
+    assert "verdict" not in [column.header for column in terminal_table(records, 100).columns]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("typed", "grid", "optimizer"),
+    [
+        ("local_sgd:period=2", "--grid 0.7", "sgd:0.7"),
+        ("local_sgd:period=2,rate=0.2", "--grid 0.7", "sgd:0.2"),
+        ("local_sgd:0.2,period=2", "--grid 0.7", "sgd:0.2"),
+        ("local:2 / allreduce / sgd:0.2", "--grid 0.7", "sgd:0.2"),
+        ("local_sgd:period=2", "", "sgd:0.1"),
+    ],
+)
+def test_a_grid_tunes_a_recipe_unless_its_step_size_was_typed(typed, grid, optimizer):
+    chosen = selected(f"{grid} --variant '{typed}'")
+    _, method, _ = chosen.methods
+    assert method.title == typed
+    variant = Trial(method, 0, 0.7, chosen).run_on(NOTHING_SLOW).variant
+    assert str(variant).endswith(optimizer)
+    assert (f"their own instead: '{typed}'" in describe(chosen)) == (optimizer != "sgd:0.7")
+
+
+@pytest.mark.slow
+def test_rows_that_hardly_compress_a_small_model_are_named():
+    (notice,) = selected("--problem diabetes").notices
+    for fact in "10 parameters", "too small", "Top 10 %", "'Matrices of rank 2' sends 100%":
+        assert fact in notice
+    assert not selected("--problem digits --variant ef-top-k-auto").notices
+
+
+def test_an_option_that_only_another_table_reads_is_named():
+    assert "--target does not apply" in describe(selected("--only curves --target 0.1"))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("groups", [(2,), (4,), (2, 8), (16,)])
+def test_all_rows_run_on_hosts_of_the_largest_group(groups):
+    chosen = selected(
+        " ".join(f"--variant 'bsp / allreduce:group={size} / int8'" for size in groups)
+    )
+    hosts = 16 // max(groups)
+    assert re.search(f"{hosts} hosts? of {max(groups)} ranks", describe(chosen))
+
+    # A dense all-reduce sends 2 (h - 1) / h models from each of h hosts.
+    dense = Trial(BASELINE, 0, setting=chosen)
+    sending = 2 * (hosts - 1) / hosts * LOW_BANDWIDTH.model_time
+    assert runs.round_time(dense, LOW_BANDWIDTH, rounds=1) == pytest.approx(1 + sending, rel=0.01)
+
+
+@pytest.mark.slow
+def test_groups_win_on_slow_links_between_hosts_and_no_formula_is_checked():
+    grouped = "bsp / allreduce:auto,group=4 / int8"
+    cells = cells_of(selected(f"--steps 2 --seeds 1 --variant '{grouped}'"))
+    assert cells[grouped, "low bandwidth"].speedup > 3
+    assert not any(record.verdict for record in cells.values())
 
 
 def test_default_rows_with_another_loss_are_left_out():
@@ -197,7 +269,7 @@ def test_default_rows_with_another_loss_are_left_out():
 
 @pytest.mark.slow
 def test_with_a_grid_each_row_has_its_best_step_size():
-    chosen = selected("--problem diabetes --steps 3 --grid 0.01,0.1,5 --variant local-4")
+    chosen = selected("--problem diabetes --seeds 3 --steps 3 --grid 0.01,0.1,5 --variant local-4")
     cells = cells_of(chosen)
     targets = {seed: runs.target_loss(Trial(BASELINE, seed, 0.1, chosen)) for seed in range(3)}
     per_round = dict.fromkeys([NOTHING_SLOW, LOW_BANDWIDTH, COSTLY_MESSAGES], 1.0)
@@ -271,7 +343,7 @@ def test_the_quick_table_is_saved_and_drawn(tmp_path):
     write(tmp_path / "fastest.json", [*map(asdict, records)])
     entries = json.loads((tmp_path / "fastest.json").read_text("utf-8"))
     html = section([build(SpeedupRecord, entry, "") for entry in entries], with_plots=True)
-    for text in "<svg", "never", "Encoding is free", "<td>0.5</td>", "recursive_doubling":
+    for text in "<svg", "never", "take no time", "<td>0.5</td>", "recursive_doubling":
         assert text in html
 
 
