@@ -47,6 +47,35 @@ nav:
       - The notebook: course/notebook.md
       - course/own-program.md
       - course/algorithms.md
+  - The bench:
+      - study/bench.md
+      - study/own-data.md
+      - study/sweep.md
+      - study/library.md
+      - study/torch-problem.md
+      - In detail:
+          - reference/bench-reference.md
+          - reference/bench-step-size.md
+          - reference/bench-time.md
+          - reference/bench-checks.md
+          - reference/bench-convergence.md
+          - reference/bench-experiments.md
+          - reference/bench-rates.md
+          - reference/bench-speed-ups.md
+          - reference/schedules.md
+          - reference/bench-groups.md
+          - reference/bench-files.md
+  - The theory:
+      - Verify the theory: maintain/theory.md
+      - reference/survey-rates.md
+      - reference/theorems.md
+      - study/claims.md
+      - study/own-proof.md
+      - reference/applying-theorems.md
+      - In detail:
+          - reference/claims-reference.md
+          - reference/reading-logs.md
+          - reference/survey-formulas.md
   - Study an algorithm:
       - study/rules.md
       - study/compare.md
@@ -54,13 +83,10 @@ nav:
       - study/formulas.md
       - study/proofs.md
       - study/stale.md
-      - study/claims.md
-      - study/own-proof.md
-      - study/bench.md
-      - study/own-data.md
-      - study/sweep.md
-      - study/library.md
-      - study/torch-problem.md
+      - In detail:
+          - reference/rules-reference.md
+          - reference/compare-reference.md
+          - reference/proofs-reference.md
   - Train:
       - train/launch.md
       - train/auto.md
@@ -73,39 +99,23 @@ nav:
       - train/gpu.md
       - train/clusters.md
       - train/advise.md
+      - In detail:
+          - reference/launch-reference.md
+          - reference/local-steps-reference.md
+          - reference/common-model.md
+          - reference/auto-reference.md
+          - reference/training-reference.md
+          - reference/rule-optimizer.md
+          - reference/groups.md
+          - reference/memory.md
+          - reference/advise-reference.md
   - Look up:
       - reference/variants.md
-      - reference/schedules.md
-      - reference/groups.md
+      - reference/commands.md
+      - api.md
       - reference/recipes.md
       - reference/recipe-claims.md
-      - reference/commands.md
-      - reference/advise-reference.md
-      - api.md
-      - reference/rules-reference.md
-      - reference/compare-reference.md
-      - reference/proofs-reference.md
-      - The bench:
-          - reference/bench-reference.md
-          - reference/bench-checks.md
-          - reference/bench-convergence.md
-          - reference/bench-experiments.md
-          - reference/bench-speed-ups.md
-          - reference/bench-groups.md
-          - reference/bench-files.md
-      - reference/launch-reference.md
-      - reference/local-steps-reference.md
-      - reference/auto-reference.md
-      - reference/training-reference.md
-      - reference/rule-optimizer.md
-      - reference/theorems.md
-      - reference/applying-theorems.md
-      - reference/claims-reference.md
-      - reference/reading-logs.md
-      - reference/survey-formulas.md
-      - reference/survey-rates.md
       - reference/performance.md
-      - reference/memory.md
       - reference/versions.md
       - reference/files.md
       - reference/glossary.md
@@ -113,7 +123,6 @@ nav:
   - Maintain:
       - source/CONTRIBUTING.md.md
       - maintain/architecture.md
-      - maintain/theory.md
       - maintain/proofs-mathematics.md
       - maintain/calibration.md
       - maintain/heuristics.md

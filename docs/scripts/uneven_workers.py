@@ -1,4 +1,4 @@
-"""Measure the table of docs/train/uneven.md; it takes two minutes.
+"""Measure the tables of docs/train/uneven.md; it takes two minutes.
 
 mpirun -np 4 python docs/scripts/uneven_workers.py [VARIANT ...]
 """
@@ -77,8 +77,8 @@ def synchronous_gradients(target: float) -> int:
     return gradients
 
 
-def measure(variant: str, scenario: Scenario) -> str:
-    """Train, and return on rank 0 the share of the gradients that were of use, and their number."""
+def measure(variant: str, scenario: Scenario) -> tuple[str, str]:
+    """Train, and return on rank 0 the number of gradients, and the share that was of use."""
     shuffled = np.random.default_rng(0).permutation(len(LABELS))
     order = np.argsort(LABELS) if scenario.is_sorted else shuffled
     shard = np.array_split(order, WORLD.size)[WORLD.rank]
@@ -94,17 +94,25 @@ def measure(variant: str, scenario: Scenario) -> str:
 
     final_loss = loss(mpiddl.allreduce(trainer.params))
     taken = mpiddl.allreduce(trainer.steps, op="sum")
-    return "" if WORLD.rank else f"{synchronous_gradients(final_loss) / taken:.2f} of {taken:.0f}"
+    share = "" if WORLD.rank else f"{synchronous_gradients(final_loss) / taken:.2f}"
+    return f"{taken:.0f}", share
 
 
 def main() -> None:
-    """Print the table."""
-    rows = [["Variant", *SCENARIOS], ["---"] * (1 + len(SCENARIOS))]
+    """Print the table of gradients, and that of their useful shares."""
+    header = [["Variant", *SCENARIOS], ["---"] * (1 + len(SCENARIOS))]
+    gradients = [*header]
+    shares = [*header]
     for variant in sys.argv[1:] or VARIANTS:
-        rows.append([f"`{variant}`", *(measure(variant, one) for one in SCENARIOS.values())])
+        cells = [measure(variant, scenario) for scenario in SCENARIOS.values()]
+        gradients.append([f"`{variant}`", *(taken for taken, _ in cells)])
+        shares.append([f"`{variant}`", *(share for _, share in cells)])
+
     if WORLD.rank == 0:
-        for row in rows:
-            print(f"| {' | '.join(row)} |")
+        for table in gradients, shares:
+            for row in table:
+                print(f"| {' | '.join(row)} |")
+            print()
 
 
 if __name__ == "__main__":

@@ -1,4 +1,16 @@
-"""What `DistributedOptimizer` checks around a local step; see also mpiddl/launch/optimizers.py."""
+"""What `DistributedOptimizer` checks around a local step; see also mpiddl/launch/optimizers.py.
+
+Local steps assume that each worker steps on its own, equally often, and goes on from the weights
+that an exchange leaves in the model. A script can break that without an error, in three ways:
+
+- It drops a gradient without a step, so the workers' counts of steps may differ. This shows when a
+  layer gets a new gradient tensor before the optimizer has used the last one (`on_gradient`).
+- Its optimizer communicates within `step()`, so the updates may no longer be local. Collectives are
+  counted during the step, leaving out those of the script's closure (`sample_update`).
+- Its optimizer keeps weights in its state, and would restore them after an exchange. A copy that
+  equals the weights is updated with them (`after_round`). One that runs ahead of them gets a
+  warning (`after_step`).
+"""
 
 import warnings
 from collections.abc import Callable
