@@ -48,7 +48,7 @@ endif
 
 # The emulated cluster.
 HOSTS ?= 4
-BANDWIDTH ?= 1gbit
+BANDWIDTH ?= 100mbit
 
 # The baseline of peers. On Linux it includes several GB of CUDA; docs/train/training.md has the CPU build.
 TORCH ?= torch==2.13.0
@@ -70,7 +70,7 @@ help:  ## this list
 	@echo
 	@echo "  NP=4                ranks (32 for bench, 8 for verify-theory, 4 for cells, 2 for compressors, 4, 8 and 32 for speed, 2 and 4 for peers)"
 	@echo "  ARGS='--quick'      options for bench, verify-theory, mutants, cells, compressors, speed, pytest; the command of cluster"
-	@echo "  HOSTS=4 BANDWIDTH=1gbit  size and link speed of the emulated cluster, with NP=2 ranks on each host"
+	@echo "  HOSTS=4 BANDWIDTH=100mbit  size and link speed of the emulated cluster, with NP=2 ranks on each host"
 	@echo "  MPI=openmpi|system  an MPI other than the embedded MPICH; see the top of the Makefile"
 	@echo "  PYTHON=python3.12   the interpreter for the environment, 3.11 or newer"
 	@echo "  VENV=.venv          the environment's folder"

@@ -1,6 +1,6 @@
 """Run a benchmark on a cluster emulated on one machine.
 
-    make cluster BANDWIDTH=1gbit HOSTS=4
+    make cluster BANDWIDTH=100mbit HOSTS=4
     python -m bench.cluster --bandwidth 100mbit --hosts 2 speed
 
 Each host is a network namespace with its own hostname and one link to a switch, rate-limited at

@@ -19,7 +19,7 @@ EXIT_SKIP = 77  # the exit code for a skipped test in Automake and Meson
 INSIDE_FLAG = "--inside"
 MIN_RATE = "10kbit"  # on slower links, a job takes minutes to start
 MAX_RATE = "1000gbit"
-COMPRESSION_RATE = "100mbit"  # at which compression is timed a second time
+DEFAULT_RATE = "100mbit"  # two cores can fill the links of four hosts at this rate
 # The models of `overlap` grow with the rate. On a fast link, it would time the cores that all hosts
 # share, as they copy and add those models.
 OVERLAP_RATE = "20mbit"
@@ -46,11 +46,11 @@ def _parser() -> argparse.ArgumentParser:
     positive = partial(parse_int, 1)
     add("--hosts", type=positive, default=4, metavar="N", help="number of hosts; default: 4")
     add("--ranks", type=positive, default=2, metavar="N", help="ranks per host; default: 2")
-    bandwidth_help = "link bandwidth, as in 100mbit; default: 1gbit"
-    add("--bandwidth", type=_bandwidth, default="1gbit", metavar="RATE", help=bandwidth_help)
+    bandwidth_help = f"link bandwidth, as in 1gbit; default: {DEFAULT_RATE}"
+    add("--bandwidth", type=_bandwidth, default=DEFAULT_RATE, metavar="RATE", help=bandwidth_help)
     command_help = (
         "arguments given to python -m mpiddl bench, such as cells --workers 8; default: links, "
-        f"with overlap at {OVERLAP_RATE}, and compression also at {COMPRESSION_RATE}"
+        f"with overlap at {OVERLAP_RATE}"
     )
     add("command", nargs=argparse.REMAINDER, metavar="COMMAND ..", help=command_help)
     return parser
@@ -80,7 +80,7 @@ def _skip(reason: str) -> int:
 def _default_runs(bandwidth: str) -> list[tuple[str, list[str]]]:
     """Return the rates and the commands that run all checks of `links`."""
     others = ",".join(check for check in CHECKS if check != "overlap")
-    parts = [(bandwidth, others), (COMPRESSION_RATE, "compression"), (OVERLAP_RATE, "overlap")]
+    parts = [(bandwidth, others), (OVERLAP_RATE, "overlap")]
     return [(rate, ["links", "--only", checks]) for rate, checks in parts]
 
 

@@ -50,7 +50,7 @@ def test_all_measurements_are_returned_on_rank_0(comm, monkeypatch):
     assert [one.unit for one in judged] == ["% off counters", "% off counters", "% off formula"]
     assert all(one.median > 90 and not one.holds for one in judged)
     assert {one.label.partition(",")[0] for one in found["fixed"]} == {
-        "the fastest",
+        "plain mpi4py",
         "ring",
         "halving_doubling",
     }

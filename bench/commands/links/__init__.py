@@ -1,8 +1,8 @@
 """`links`: measure communication between hosts and compare it with predictions.
 
 Run it with `make cluster` on an emulated cluster, or with `mpirun -hosts a,b,c,d` on a real one.
-hosts.py finds the placement of the ranks, command.py runs the checks, and each other file is one
-check.
+hosts.py finds the placement of the ranks, plain.py is the baseline of the all-reduces, command.py
+runs the checks, and each other file is one check.
 """
 
 CHECKS = ("bytes", "fixed", "auto", "overlap", "advice", "compression")

@@ -1,38 +1,42 @@
-"""Compare all-reduce times with the bandwidth lower bound, the cost model and MPI_Allreduce.
+"""Judge all-reduce times against a plain mpi4py all-reduce (plain.py) that is timed in turn.
 
+Limits  At most `UPPER_LIMIT` times the plain one's time. The ratios to MPI_Allreduce, the bound and
+        the model are only printed: the last two rest on a beta that the library itself measures.
 Bound   An all-reduce of N bytes takes at least 2 (hosts-1)/hosts N beta, regardless of the number
         of ranks per host and of how they communicate within it.
 Model   `theory.communication.cost`, with free intra-host communication. Halving-doubling (nearest
         ranks first) and the hierarchical all-reduce then cost the same as with one rank per host.
 Groups  One rank per host; all ranks of the first two hosts; all ranks. Emulated hosts share cores,
         so the last group is checked only on long vectors, where the links are the bottleneck.
-Limits  At most `UPPER_LIMIT` times the bound. A time below it means that beta was overestimated.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
 import numpy as np
 
 from bench.commands.links.hosts import Placement
+from bench.commands.links.plain import plain_allreduce
 from bench.commands.speed.collectives import MPI_ALLREDUCE, AllreduceCase, time_allreduces
 from bench.commands.speed.measure import Measurement, summarize
 from bench.harness.network import measure_machine
 from bench.perfmodel.machine import MachineCosts
+from mpiddl.arrays import Array
 
 if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator
 
 
 CASES = (
-    AllreduceCase(1 << 20, np.float32, calls=5, repetitions=9),
-    AllreduceCase(16 << 20, np.float32, calls=1, repetitions=5),
+    AllreduceCase(1 << 20, np.float32, calls=2, repetitions=9),
+    AllreduceCase(8 << 20, np.float32, calls=1, repetitions=5),
 )
 LONG_BYTES = 8 << 20  # from which links, rather than shared cores, are the bottleneck
-UPPER_LIMIT = 1.25  # of a time, relative to the lower bound
-LOWER_LIMIT = 0.95  # a time below this means that the link was measured wrongly
+PLAIN = "plain mpi4py"
+UPPER_LIMIT = 1.25  # of a time, relative to that of the plain all-reduce
 AUTO_LIMITS = {Placement(2, 2): 1.15}  # tighter limits for `auto` on long vectors
 EXTRAPOLATED = " ~"  # marks predictions extrapolated beyond the largest message timed
 
@@ -82,14 +86,15 @@ def time_auto(
 ) -> Iterator[Measurement]:
     """Time `auto` on all ranks and yield the results on rank 0; collective."""
     for case in CASES:
-        if timings := time_allreduces(comm, case, ["auto"]):
+        if timings := _time_with_plain(comm, placement, case, ["auto"]):
             label = f"auto, {case.nbytes >> 20} MB, {placement}"
             per_call = timings["auto"] / case.calls
             is_long = case.nbytes >= LONG_BYTES
             max_ratio = AUTO_LIMITS.get(placement, UPPER_LIMIT) if is_long else None
             bound = lower_bound(case.nbytes, placement, machine)
             yield summarize(label, "ms", 1e3 * per_call)
-            yield summarize(label, "x lower bound", per_call / bound, max_ratio)
+            yield summarize(label, f"x {PLAIN}", timings["auto"] / timings[PLAIN], max_ratio)
+            yield summarize(label, "x lower bound", per_call / bound)
             yield summarize(label, "x as fast as MPI", timings[MPI_ALLREDUCE] / timings["auto"])
 
 
@@ -97,7 +102,7 @@ def time_group(
     comm: MPICommunicator, rank_group: RankGroup, case: AllreduceCase, machine: MachineCosts
 ) -> Iterator[Measurement]:
     """Time all-reduces in one group and yield the results on rank 0; collective."""
-    timings = time_allreduces(comm, case, rank_group.algorithms)
+    timings = _time_with_plain(comm, rank_group.placement, case, rank_group.algorithms)
     if timings is None:
         return
 
@@ -106,8 +111,9 @@ def time_group(
     where = f"{case.nbytes >> 20} MB, {rank_group.placement}"
     for name in rank_group.algorithms:
         label = f"{name}, {where}"
-        max_ratio = UPPER_LIMIT if case.nbytes >= rank_group.min_judged_bytes else None
-        yield summarize(label, "x lower bound", timings[name] / bound, max_ratio)
+        max_ratio = _limit(name, rank_group, case)
+        yield summarize(label, f"x {PLAIN}", timings[name] / timings[PLAIN], max_ratio)
+        yield summarize(label, "x lower bound", timings[name] / bound)
 
         formula = "ring" if name == "ring" else "halving_doubling"
         predicted = _predicted(formula, rank_group, case, machine)
@@ -115,9 +121,26 @@ def time_group(
         yield summarize(label, unit, timings[name] / case.calls / predicted)
         yield summarize(label, "x as fast as MPI", timings[MPI_ALLREDUCE] / timings[name])
 
-    # Beating the lower bound would show that the link was measured wrongly.
-    fastest = np.min([timings[name] for name in rank_group.algorithms], axis=0) / bound
-    yield summarize(f"the fastest, {where}", "x lower bound", fastest, LOWER_LIMIT, at_least=True)
+    yield summarize(f"{PLAIN}, {where}", "x lower bound", timings[PLAIN] / bound)
+
+
+def _time_with_plain(
+    comm: MPICommunicator, placement: Placement, case: AllreduceCase, names: Sequence[str]
+) -> dict[str, Array] | None:
+    """Like `time_allreduces`, with the plain all-reduce as one more algorithm."""
+    raw = comm._raw.Dup()
+    scratch = np.empty(case.nbytes, np.uint8).view(case.dtype)
+    plain = partial(plain_allreduce, raw, placement, scratch=scratch)
+    timings = time_allreduces(comm, case, names, baselines={PLAIN: plain})
+    raw.Free()
+    return timings
+
+
+def _limit(name: str, group: RankGroup, case: AllreduceCase) -> float | None:
+    # Folding to a power of two sends whole vectors, which the plain all-reduce does not.
+    members = len(group.ranks) if name == "halving_doubling" else group.placement.hosts
+    folds = name != "ring" and members.bit_count() > 1
+    return None if folds or case.nbytes < group.min_judged_bytes else UPPER_LIMIT
 
 
 def _predicted(name: str, group: RankGroup, case: AllreduceCase, machine: MachineCosts) -> float:

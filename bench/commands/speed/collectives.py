@@ -6,7 +6,7 @@ MPI_Iallreduce, driven by the same progress engine as mpiddl's collectives.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any
@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 
 from bench.commands.speed.measure import Measurement, summarize, time_in_turn
+from mpiddl.arrays import Array
 from mpiddl.comm.collectives import Allreduce, parse_allreduce
 from mpiddl.comm.engine import Engine
 
@@ -66,11 +67,15 @@ def _measure_case(comm: MPICommunicator, case: AllreduceCase) -> Iterator[Measur
 
 
 def time_allreduces(
-    comm: MPICommunicator, case: AllreduceCase, names: Sequence[str]
+    comm: MPICommunicator,
+    case: AllreduceCase,
+    names: Sequence[str],
+    baselines: Mapping[str, Callable[[Array], None]] | None = None,
 ) -> dict[str, Any] | None:
     """Return the slowest rank's time in each repetition, by algorithm; collective.
 
-    The algorithms alternate, and include `MPI_ALLREDUCE`. Ranks other than 0 return None.
+    The algorithms alternate, and include `MPI_ALLREDUCE` and the `baselines`, which sum a vector
+    in place. Ranks other than 0 return None.
     """
     x = np.ones(case.nbytes // np.dtype(case.dtype).itemsize, case.dtype)
     engine = Engine(comm)
@@ -80,5 +85,7 @@ def time_allreduces(
 
     contenders = {name: partial(run, parse_allreduce(name, comm.size)) for name in names}
     contenders[MPI_ALLREDUCE] = partial(comm.native_sum, x)
+    for name, baseline in (baselines or {}).items():
+        contenders[name] = partial(baseline, x)
     reset = partial(x.fill, 1)  # repeated sums would overflow
     return time_in_turn(comm, contenders, case.repetitions, case.calls, reset)

@@ -9,7 +9,7 @@ import pytest
 
 from bench.commands.links import allreduce, overlap
 from bench.commands.links.advised import _candidates
-from bench.commands.links.allreduce import CASES, lower_bound, rank_groups
+from bench.commands.links.allreduce import CASES, PLAIN, lower_bound, rank_groups
 from bench.commands.links.counters import ENTRIES, compare_with_formula, parse_counters
 from bench.commands.links.hosts import Placement, find_placement
 from bench.commands.links.overlap import LAYERS, PHASE_SECONDS, layer_width, schedules
@@ -98,29 +98,39 @@ def judged(monkeypatch, group, case, **times):
         median_timing([2e-5]), median_timing([8e-9]), median_timing([1e-10]), 1 << 20
     )
 
-    def seconds(comm, case, names):
+    def seconds(comm, placement, case, names):
         floor = lower_bound(case.nbytes, group.placement, machine) * case.calls
-        alike = dict.fromkeys([*names], 1.1) | {"blocking": 2.0}
+        alike = dict.fromkeys([*names, PLAIN], 1.1) | {"blocking": 2.0}
         return {name: np.full(3, floor * much) for name, much in (alike | times).items()}
 
-    monkeypatch.setattr(allreduce, "time_allreduces", seconds)
+    monkeypatch.setattr(allreduce, "_time_with_plain", seconds)
     rows = allreduce.time_group(None, group, case, machine)
     return {f"{one.label.partition(',')[0]} {one.unit}": one.holds for one in rows}
 
 
-def test_an_allreduce_is_compared_with_the_lower_bound(monkeypatch):
+def test_an_allreduce_is_compared_with_the_plain_one(monkeypatch):
     apart, _, crowded = rank_groups(Placement(4, 2))
     for case in CASES:
         assert all(judged(monkeypatch, apart, case).values())
-        slow = judged(monkeypatch, apart, case, ring=1.3)
-        assert [row for row, holds in slow.items() if not holds] == ["ring x lower bound"]
-    busy = [judged(monkeypatch, crowded, case, halving_doubling=1.3) for case in CASES]
-    assert [rows["halving_doubling x lower bound"] for rows in busy] == [True, False]
+        slow = judged(monkeypatch, apart, case, ring=1.4)
+        assert [row for row, holds in slow.items() if not holds] == [f"ring x {PLAIN}"]
+    busy = [judged(monkeypatch, crowded, case, halving_doubling=1.4) for case in CASES]
+    assert [rows[f"halving_doubling x {PLAIN}"] for rows in busy] == [True, False]
 
 
-def test_an_allreduce_below_the_lower_bound_fails(monkeypatch):
+def test_the_lower_bound_decides_nothing(monkeypatch):
     apart, *_ = rank_groups(Placement(4, 2))
-    assert not judged(monkeypatch, apart, CASES[0], ring=0.8)["the fastest x lower bound"]
+    slow_cores = dict.fromkeys([*apart.algorithms, PLAIN], 2.0)
+    assert all(judged(monkeypatch, apart, CASES[1], **slow_cores).values())
+
+    # A slow transport also doubles the measured beta, and so meets the bound.
+    assert not judged(monkeypatch, apart, CASES[1], **{PLAIN: 0.55})[f"ring x {PLAIN}"]
+
+
+def test_halving_doubling_has_no_limit_if_it_must_fold(monkeypatch):
+    (three,) = rank_groups(Placement(3, 1))
+    rows = judged(monkeypatch, three, CASES[1], ring=2.0, halving_doubling=2.0)
+    assert [row for row, holds in rows.items() if not holds] == [f"ring x {PLAIN}"]
 
 
 def test_the_model_is_sized_for_the_links_and_has_valid_schedules():
