@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from bench.harness.root import from_root
 from bench.perfmodel import machine
 from bench.perfmodel.cluster import MEASURED, NamedNetwork, is_file, named_network, read_network
+from mpiddl.comm.fabric import HostNetwork
 from mpiddl.errors import ConfigurationError
 
 if TYPE_CHECKING:
@@ -32,4 +34,16 @@ def resolve_network(comm: MPICommunicator, text: str) -> NamedNetwork:
             raise ConfigurationError(f"{error}, or {instead}") from None
     return from_root(
         comm, lambda: read_network(Path(text)) if is_file(text) else named_network(text)
+    )
+
+
+def on_hosts(named: NamedNetwork, ranks_per_host: int) -> NamedNetwork:
+    """Return the network whose links are each shared by so many ranks; its name says so."""
+    if ranks_per_host == 1:
+        return named
+    link = named.network
+    return replace(
+        named,
+        network=HostNetwork(link.alpha, link.beta, link.gamma, ranks_per_host),
+        name=f"{named.name} (rows on hosts of {ranks_per_host} ranks)",
     )

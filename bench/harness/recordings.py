@@ -16,7 +16,7 @@ from bench.harness.arithmetic import fingerprint
 from bench.output.schema import Numbers, build
 from bench.perfmodel.cluster import NamedNetwork
 from mpiddl import stragglers
-from mpiddl.comm.simulated import Network
+from mpiddl.comm.fabric import HostNetwork, Network
 from mpiddl.errors import ConfigurationError, MpiddlError
 from mpiddl.event_log import EVENT_FIELDS, replay_order_of
 from mpiddl.problems import Problem, problem
@@ -144,8 +144,7 @@ def load(path: Path) -> Recording:
 
     try:
         run = _run(saved, rows, path.parent)
-        costs = (float(saved.network[cost]) for cost in ("alpha", "beta", "gamma"))
-        network = NamedNetwork(Network(*costs), str(saved.network["name"]))
+        network = NamedNetwork(_network(saved.network), str(saved.network["name"]))
         return Recording(path.stem, run, rows, curve, network, frozenset(saved.rounding_ids))
     except (MpiddlError, TypeError, KeyError) as error:
         raise ConfigurationError(f"{path} describes an invalid run: {error}") from error
@@ -159,6 +158,14 @@ def _problem(saved: _RecordingSchema, folder: Path) -> Problem:
     options = {name: value for name, value in saved.options.items() if name not in ("loss", "data")}
     data = read(folder / Path(saved.dataset).name, scaling=options.pop("features", "standardised"))
     return data.problem(saved.n, saved.seed, **options)
+
+
+def _network(saved: Mapping[str, Any]) -> Network:
+    alpha, beta, gamma = (float(saved[cost]) for cost in ("alpha", "beta", "gamma"))
+    ranks = saved.get("ranks_per_host", 1)
+    if not isinstance(ranks, int) or ranks < 1:
+        raise ConfigurationError(f"ranks_per_host must be a positive integer, got {ranks!r}")
+    return Network(alpha, beta, gamma) if ranks == 1 else HostNetwork(alpha, beta, gamma, ranks)
 
 
 def _run(saved: _RecordingSchema, event_log: Any, folder: Path) -> Run:

@@ -23,10 +23,10 @@ from bench.commands.sweep.runs import Choice, SweepExperiment, final_loss
 from bench.commands.sweep.store import RunStore
 from bench.harness.header import print_header
 from bench.harness.jobs import Execution, Job, Outcome
-from bench.harness.network import resolve_network
+from bench.harness.network import on_hosts, resolve_network
 from bench.harness.root import communicator, from_root, require_writable
 from bench.harness.runner import estimated_cost, simulate_job
-from bench.harness.variants import group_notices, shared_spec_files
+from bench.harness.variants import group_notices, ranks_per_host, shared_spec_files
 from bench.output.console import Progress
 from bench.output.numbers import count
 from mpiddl.errors import ConfigurationError, Diverged, MpiddlError
@@ -219,7 +219,9 @@ def sweep(options: SweepOptions) -> None:
     assert out is not None
     with communicator() as comm, shared_spec_files(comm, options.variant_specs):
         gc.freeze()  # exclude existing objects from the collection after each job
-        experiment = SweepExperiment(options, resolve_network(comm, options.network).network)
+        network = resolve_network(comm, options.network)
+        network = on_hosts(network, ranks_per_host(options.variant_specs))
+        experiment = SweepExperiment(options, network.network)
         notices = group_notices(options.variant_specs)
         for factory in experiment.factories.values():
             check_problem(comm, factory.example)  # else a result would depend on who computes it

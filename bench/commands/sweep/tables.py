@@ -71,6 +71,8 @@ def _legend(summary: SweepRecord) -> list[str]:
         "bytes      of all ranks; a dash means that the --target was not reached",
     ]
 
+    if network.ranks_per_host > 1:
+        lines.append(f"hosts      of {network.ranks_per_host} ranks, which share a link")
     if (weight := max(row.largest_weight for row in summary.rows)) >= UNEQUAL_WEIGHT:
         lines.append(
             f"shards     unequal: sizes weight the gradients, by up to {weight:.3g}, and models\n"

@@ -213,3 +213,12 @@ def test_a_folder_without_runs_and_an_unknown_run_are_refused(tmp_path, path):
 def test_every_run_has_a_trace_of_its_own(tmp_path):
     assert trace_path(tmp_path / "t.json", "a", several=False) == tmp_path / "t.json"
     assert trace_path(tmp_path / "t.json", "a", several=True) == tmp_path / "t-a.json"
+
+
+def test_a_recording_keeps_its_hosts(path):
+    changed(path, lambda content: content["network"].update(ranks_per_host=2))
+    assert load(path).network.network.ranks_per_host == 2
+
+    changed(path, lambda content: content["network"].update(ranks_per_host=0))
+    with pytest.raises(ConfigurationError, match="ranks_per_host"):
+        load(path)

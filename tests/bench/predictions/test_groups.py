@@ -169,4 +169,7 @@ def test_only_tables_with_groups_get_the_notice():
     specs = [parse_spec("bsp / allreduce:hierarchical:2"), parse_spec("gossip-ring")]
     assert not group_notices(specs)
     (notice,) = group_notices([*specs, parse_spec("bsp / allreduce:group=2 / fp16")])
-    assert "within a group" in notice
+    assert "hosts of 2 ranks" in notice
+
+    (notice,) = group_notices(parse_spec(f"bsp / allreduce:group={size}") for size in (2, 3))
+    assert "hosts of 6 ranks" in notice

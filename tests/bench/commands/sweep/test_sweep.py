@@ -71,7 +71,20 @@ def test_an_interrupted_sweep_resumes_with_the_same_result(original, tmp_path):
 def test_groups_reuse_no_ungrouped_run_and_their_costs_get_a_notice(folder, capsys):
     grouped = ["--problem", "digits_mlp", "--variant", "bsp / allreduce:group=2"]
     assert sweep(folder, cases=grouped)[1] == RUNS // 2
-    assert "groups: bytes and simulated times" in capsys.readouterr().out
+    assert "hosts of 2 ranks" in capsys.readouterr().out
+
+
+@pytest.mark.slow
+def test_groups_save_time_on_the_hosts_that_all_rows_share(tmp_path):
+    cases = ["--problem", "digits_mlp", "--network", "0,1e-4"]
+    for architecture in "allreduce:auto", "allreduce:auto,group=2":
+        cases += ["--variant", f"bsp / {architecture} / int8"]
+    sweep(tmp_path, cases=cases)
+
+    summary = read(tmp_path)
+    ungrouped, grouped = summary.rows
+    assert grouped.curve.seconds[-1] < 0.6 * ungrouped.curve.seconds[-1]
+    assert summary.network.ranks_per_host == 2
 
 
 @pytest.mark.slow
