@@ -230,8 +230,9 @@ def l2_norms(v: Array, size: int) -> Array:
         table = v[part].reshape(-1, size)
         largest = xp.abs(table).max(axis=1, keepdims=True)
         with np.errstate(invalid="ignore"):  # a chunk may contain inf
-            normalized = _normalized(xp, table, largest)
-            norms.append(largest[:, 0] * xp.sqrt((normalized * normalized).sum(axis=1)))
+            squares = _normalized(xp, table, largest)
+            squares *= squares
+            norms.append(largest[:, 0] * xp.sqrt(squares.sum(axis=1)))
     if full_end < v.size:
         norms.append(l2_norm(v[full_end:]).reshape(1))
     return norms[0] if len(norms) == 1 else xp.concatenate(norms)

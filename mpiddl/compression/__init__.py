@@ -71,7 +71,7 @@ Every compressor propagates non-finite input, and all except `signs` decode a ze
 Reading order: base.py, wire.py; identity.py, direct.py; topk.py with sparse.py; error_feedback.py,
 difference.py; channels.py. Then any compressor with the base module of its family: sparse.py
 (sparsifiers), joint.py (global sparsifiers), levels.py (quantizers), low_rank.py or wrappers.py.
-Shared utilities are in coding.py and mpiddl/arrays.py.
+Shared utilities are in coding.py, blocks.py and mpiddl/arrays.py.
 """
 
 from __future__ import annotations
@@ -256,6 +256,16 @@ def decodes_without_state(state: ChannelState) -> bool:
     # Their own classes must declare it, since a subclass may differ.
     is_declared = all("stateless_decoding" in vars(type(part)) for part in parts)
     return is_declared and all(part.stateless_decoding for part in parts)
+
+
+def decodes_by_blocks(state: ChannelState) -> bool:
+    """Return whether `compressor_state._block_message` can replace the decoding of `state`."""
+    inner: Any = getattr(state, "compressor_state", None)  # a user's state may have none
+    # Its own class must have the method, since a subclass may decode in its own way.
+    if "_block_message" not in vars(type(inner)) or not inner._is_blockwise:
+        return False
+    is_builtin = type(state).__module__.startswith(__name__)
+    return is_builtin and decodes_without_state(state)
 
 
 def decode_into_one_buffer(state: ChannelState) -> None:

@@ -219,6 +219,16 @@ class SparseMessage(NamedTuple):
     entries: Callable[[Array], SparseEntries]
 
 
+BlockDecoder: TypeAlias = Callable[[slice, Array], None]
+"""`decode(part, out)` writes the entries `part`, which start at a multiple of 8, to `out`."""
+
+
+class BlockMessage(NamedTuple):
+    """A payload that is decoded on demand: `decoder(like)`, for a vector like `like` (b,)."""
+
+    decoder: Callable[[Array], BlockDecoder]
+
+
 class MayBeSelf:
     """An attribute that can be its own object, without a cycle that would keep buffers alive."""
 

@@ -26,9 +26,21 @@ from typing import Any
 
 import numpy as np
 
-from mpiddl.arrays import BLOCK_ENTRIES, Array, block_slices, ceil_div, max_abs, namespace
+from mpiddl.arrays import (
+    BLOCK_ENTRIES,
+    Array,
+    block_slices,
+    block_slices_of,
+    ceil_div,
+    max_abs,
+    namespace,
+)
+from mpiddl.compression.base import BlockDecoder
+from mpiddl.compression.blocks import decode_all, per_entry
 from mpiddl.compression.draws import CounterGenerator
 from mpiddl.kernels import fused
+
+MAX_PAIRED_BITS = 4  # two such numbers fit a byte; NumPy joins them faster than it fills columns
 
 
 def uint_dtype(bits: int) -> str:
@@ -85,7 +97,15 @@ def pack(numbers: Array, bits: int, packed: Array) -> None:
             packed[...] = numbers if bits == 8 else xp.packbits(numbers)
         return
 
+    if xp is np and b > BLOCK_ENTRIES:
+        for part in block_slices(b):
+            pack(numbers[part], bits, packed[_byte_span(part, bits)])
+        return
+
     groups = padded_rows(numbers, size)
+    if xp is np and bits <= MAX_PAIRED_BITS:
+        pack(_join_pairs(groups.ravel(), bits), 2 * bits, packed)
+        return
     table = xp.zeros((len(groups), size * bits // 8), "uint8")
     _pack(xp, *_columns(groups), *_columns(table), bits=bits)
     packed[...] = table.reshape(-1)[: packed.size]
@@ -99,10 +119,41 @@ def unpack(packed: Array, bits: int, b: int) -> Array:
         return packed[:b] | unpack(packed[b:], bits - 8, b).astype("uint16") << 8
     if bits in (1, 8):
         return (packed if bits == 8 else xp.unpackbits(packed))[:b]
+    if xp is np and bits <= MAX_PAIRED_BITS:
+        return _split_pairs(unpack(packed, 2 * bits, ceil_div(b, 2)), bits)[:b]
     groups = padded_rows(packed, size * bits // 8)
     table = xp.zeros((len(groups), size), "uint8")
     _unpack(xp, *_columns(table), *_columns(groups), bits=bits)
     return table.reshape(-1)[:b] & (2**bits - 1)
+
+
+def unpack_block(packed: Array, bits: int, b: int, part: slice) -> Array:
+    """Return ``unpack(packed, bits, b)[part]``; `part` must start at a multiple of 8."""
+    if bits > 8:
+        return packed[part] | unpack_block(packed[b:], bits - 8, b, part).astype("uint16") << 8
+    return unpack(packed[_byte_span(part, bits)], bits, part.stop - part.start)
+
+
+def _byte_span(part: slice, bits: int) -> slice:
+    """Return the bytes that hold the numbers `part`, of at most 8 `bits` each."""
+    return slice(part.start * bits // 8, ceil_div(part.stop * bits, 8))
+
+
+def _join_pairs(numbers: Array, bits: int) -> Array:
+    """Return first << `bits` | second, uint8 (m,), for the pairs in `numbers`, uint8 (2 m,)."""
+    pairs = numbers.astype("uint8", copy=False).view("<u2")  # first + 256 second
+    joined = pairs * (1 + (256 << bits))  # adds first << bits to the high byte
+    joined >>= 8
+    return joined.astype("uint8")
+
+
+def _split_pairs(joined: Array, bits: int) -> Array:
+    """Invert `_join_pairs`."""
+    pairs = joined.astype("<u2")
+    pairs *= 1 + (256 << bits)  # a second copy, which the shift moves to the high byte
+    pairs >>= bits
+    pairs &= 0x0101 * (2**bits - 1)
+    return pairs.view("uint8")
 
 
 def _columns(table: Array) -> list[Array]:
@@ -141,6 +192,22 @@ def look_up(table: Array, packed: Array, out: Array) -> None:
         out[-rest:] = table[packed[n_rows : n_rows + 1]][0, :rest]
 
 
+def _table_decoder(table: Array, packed: Array) -> BlockDecoder:
+    """Return the decoder that does `look_up` by blocks, which may start within a row."""
+    size = table.shape[1]
+
+    def decode(part: slice, out: Array) -> None:
+        byte, skipped = divmod(part.start, size)
+        if skipped:
+            head = table[packed[byte], skipped : skipped + out.size]
+            out[: head.size] = head
+            out = out[head.size :]
+            byte += 1
+        look_up(table, packed[byte:], out)
+
+    return decode
+
+
 def write_signs(minus: Array, part: slice, packed: Array) -> None:
     """Pack the sign bits `minus` of the block `part` into the vector's bit array `packed`."""
     packed[part.start // 8 : ceil_div(part.stop, 8)] = namespace(minus).packbits(minus)
@@ -148,12 +215,17 @@ def write_signs(minus: Array, part: slice, packed: Array) -> None:
 
 def read_signs(packed: Array, ends: Array, out: Array) -> None:
     """Overwrite `out` (b,) with ends[bit], `ends` (2,), for every bit of `packed`."""
-    xp = namespace(out)
-    if xp is np and out.size <= 2048:  # no longer than the table
-        out[...] = ends.take(np.unpackbits(packed)[: out.size])
-        return
+    decode_all(sign_decoder(packed, ends), out)
+
+
+def sign_decoder(packed: Array, ends: Array) -> BlockDecoder:
+    """Return the decoder that does `read_signs` by blocks."""
+    xp = namespace(packed)
+    if xp is np and packed.size <= 256:  # no longer than the table
+        values = ends.take(np.unpackbits(packed))
+        return lambda part, out: np.copyto(out, values[part])
     bits_of_all_bytes = xp.unpackbits(xp.arange(256).astype("uint8"))
-    look_up(ends[bits_of_all_bytes.astype("int64")].reshape(256, 8), packed, out)
+    return _table_decoder(ends[bits_of_all_bytes.astype("int64")].reshape(256, 8), packed)
 
 
 MAX_BROADCAST = 512  # indices; for more, NumPy is faster bit by bit than along short rows
@@ -325,13 +397,13 @@ DITHERS = {"exact": _exact_dither, "recycled": _recycled_dither}
 
 
 def round_stochastically(
-    v: Array, unit: Array, levels: int, draws: Iterator[Any], out: Array
+    v: Array, unit: Array, levels: int, draws: Iterator[Any], out: Array, bucket: int = 1
 ) -> None:
     """Round `levels` + `v` (b,) / `unit` stochastically to integers <= 2 levels + 1 in `out`.
 
-    Requires |v| <= levels * unit up to rounding. `unit`, (1,) or (b,), is a normal float, or NaN
-    where `v` is not finite. `draws` comes from `DITHERS`; its values are coarse enough to add to
-    integers exactly, so zeros stay zero.
+    Requires |v| <= levels * unit up to rounding. `unit` has one value, or one for every `bucket`
+    entries: a normal float, or NaN where `v` is not finite. `draws` comes from `DITHERS`; its
+    values are coarse enough to add to integers exactly, so zeros stay zero.
     """
     xp = namespace(v)
     kernel = _round if xp is np else _round_by_unit
@@ -343,7 +415,7 @@ def round_stochastically(
         for dither in draws:
             part = slice(start, start + dither.size)
             start = part.stop
-            factor = scale[part] if scale.size > 1 else scale
+            factor = per_entry(scale, bucket, part)
             kernel(xp, v[part], factor, xp.asarray(dither), scratch[: dither.size], out[part])
 
     if start != v.size:
@@ -409,7 +481,10 @@ TRITS_PER_BYTE = 5  # a trit is a ternary digit
 
 def write_trits(numbers: Array, packed: Array) -> None:
     """Pack the ternary digits `numbers`, uint8 (b,), b > 0, least significant digit first."""
-    _pack_trits(namespace(packed), packed, *_columns(padded_rows(numbers, TRITS_PER_BYTE)))
+    for part in block_slices_of(numbers, TRITS_PER_BYTE):
+        groups = padded_rows(numbers[part], TRITS_PER_BYTE)
+        first = part.start // TRITS_PER_BYTE
+        _pack_trits(namespace(packed), packed[first : first + len(groups)], *_columns(groups))
 
 
 @fused
@@ -421,6 +496,11 @@ def _pack_trits(xp: Any, packed: Array, *digits: Array) -> None:
 
 def read_trits(packed: Array, scale: Array, out: Array) -> None:
     """Overwrite `out` (b,) with minus `scale` (1,) for 0, zero for 1 and `scale` for 2."""
-    xp = namespace(out)
+    decode_all(trit_decoder(packed, scale, out.dtype), out)
+
+
+def trit_decoder(packed: Array, scale: Array, dtype: Any) -> BlockDecoder:
+    """Return the decoder that does `read_trits` by blocks."""
+    xp = namespace(packed)
     digits = xp.arange(256)[:, None] // 3 ** xp.arange(TRITS_PER_BYTE) % 3
-    look_up((digits - 1).astype(out.dtype) * scale, packed, out)
+    return _table_decoder((digits - 1).astype(dtype) * scale, packed)

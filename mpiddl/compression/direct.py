@@ -15,9 +15,18 @@ from typing import Any, ClassVar, cast
 
 from mpiddl._compat import accept_former_names
 from mpiddl.arrays import Array, namespace
-from mpiddl.compression import BaseChannel, ChannelState, Compressor, MessageKey, StatefulCompressor
-from mpiddl.compression.base import MayBeSelf, SparseMessage, is_sparse
+from mpiddl.compression import (
+    BaseChannel,
+    ChannelState,
+    Compressor,
+    MessageKey,
+    StatefulCompressor,
+)
+from mpiddl.compression.base import BlockDecoder, BlockMessage, MayBeSelf, SparseMessage, is_sparse
+from mpiddl.compression.blocks import has_block_decoder
 from mpiddl.errors import BufferMismatch
+
+MIN_BLOCKWISE_ENTRIES = 2**14  # a shorter vector stays in the cache, and its buffer saves calls
 
 
 @dataclass(frozen=True)
@@ -91,7 +100,7 @@ class CompressorState:
     single_phase = True
     stateless_decoding = True  # see `decodes_without_state`
     transient: ClassVar[tuple[str, ...]] = ("payload", "sent_vector", "received_vector")
-    transient += ("_empty", "_empty_payload", "_has_one_buffer")
+    transient += ("_empty", "_empty_payload", "_has_one_buffer", "_is_blockwise")
     _has_one_buffer = False  # see `decode_into_one_buffer`
     compressor_state: Any = MayBeSelf()
 
@@ -107,6 +116,7 @@ class CompressorState:
         self.capacity = compressor.wire_format(like.size, like.dtype).nbytes
         self.used = 0
         self.message_counts: defaultdict[int, int] = defaultdict(lambda: key.sequence)
+        self._is_blockwise = like.size >= MIN_BLOCKWISE_ENTRIES and has_block_decoder(compressor)
         self._empty = partial(xp.empty, like.shape, like.dtype)
         self._empty_payload = partial(xp.empty, self.capacity, xp.uint8)
 
@@ -155,6 +165,25 @@ class CompressorState:
         key = self._received_key(self.key.sender if source is None else source)
         message: SparseMessage = cast(Any, self.compressor).sparse_message(payload, key)
         return message
+
+    def _block_message(self, payload: Array, source: int | None = None) -> BlockMessage:
+        """Like `decode_message`, without a dense vector; `source` is by default this rank.
+
+        `payload` must stay unchanged until it is decoded.
+        """
+        if source is not None:
+            self._received_key(source)  # counts the message
+
+        def decoder(like: Array) -> BlockDecoder:
+            decode: BlockDecoder = cast(Any, self.compressor)._block_decoder(payload, like)
+
+            def decode_and_scale(part: slice, out: Array) -> None:
+                decode(part, out)
+                out *= self.decode_scale
+
+            return decode if self.decode_scale == 1 else decode_and_scale
+
+        return BlockMessage(decoder)
 
     def average(self, v: Array) -> Generator[Array, Array, Array]:
         """Average the payload values in one all-reduce, then decode."""

@@ -24,14 +24,16 @@ import numpy as np
 
 from mpiddl.arrays import Array, blocks_with_scratch, l2_norm, namespace
 from mpiddl.compression import MessageKey, Unbiased, compressors
-from mpiddl.compression.coding import look_up, pack, round_to_powers, unpack
+from mpiddl.compression.base import BlockDecoder
+from mpiddl.compression.blocks import DecodesByBlocks
+from mpiddl.compression.coding import look_up, pack, round_to_powers, unpack_block
 from mpiddl.compression.draws import generator_for
 from mpiddl.compression.levels import LevelQuantizer
 
 
 @compressors.register("dithering")
 @dataclass(frozen=True)
-class Dithering(LevelQuantizer):
+class Dithering(DecodesByBlocks, LevelQuantizer):
     """Quantize to geometrically spaced levels. See `LevelQuantizer` for `levels`."""
 
     max_levels: ClassVar[int] = 127  # 2^-126 of the norm; a sign and a level fit into 8 bits
@@ -71,12 +73,16 @@ class Dithering(LevelQuantizer):
         exponents -= np.finfo(ratio.dtype).maxexp - 1  # their bias
         return xp.minimum(exponents, self.levels)
 
-    def decode(self, payload: Array, out: Array, key: MessageKey) -> None:
-        """Decode the signed levels, times the norm, into `out` (b,)."""
-        xp = namespace(out)
-        fields = self.wire_format(out.size, out.dtype).views(payload)
+    def _block_decoder(self, payload: Array, like: Array) -> BlockDecoder:
+        """Decode the signed levels, times the norm."""
+        xp = namespace(like)
+        fields = self.wire_format(like.size, like.dtype).views(payload)
         number = xp.minimum(xp.arange(2 ** (self.bits - 1)), self.levels)
-        powers_of_two = xp.ldexp((number > 0).astype(out.dtype), number - self.levels)
-        table = powers_of_two * fields.norm
-        codes = unpack(fields.packed, self.bits, out.size)
-        look_up(xp.concatenate((table, -table))[:, None], codes, out)
+        powers_of_two = xp.ldexp((number > 0).astype(like.dtype), number - self.levels)
+        magnitudes = powers_of_two * fields.norm
+        table = xp.concatenate((magnitudes, -magnitudes))[:, None]
+
+        def decode(part: slice, out: Array) -> None:
+            look_up(table, unpack_block(fields.packed, self.bits, like.size, part), out)
+
+        return decode

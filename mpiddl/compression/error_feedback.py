@@ -21,8 +21,14 @@ from collections.abc import Generator
 from dataclasses import dataclass
 from typing import ClassVar, cast
 
-from mpiddl.arrays import Array, namespace
-from mpiddl.compression import BaseChannel, ChannelState, MessageKey, channel_types
+from mpiddl.arrays import Array, blocks_with_scratch, namespace
+from mpiddl.compression import (
+    BaseChannel,
+    ChannelState,
+    MessageKey,
+    channel_types,
+    decodes_by_blocks,
+)
 from mpiddl.compression.base import is_sparse
 from mpiddl.compression.direct import (
     CompressorState,
@@ -130,6 +136,12 @@ class ErrorFeedbackState:
             message = state.sparse_message(state.payload[: state.used])
             indices, values = message.entries(self.residual)
             self.residual[indices] -= values
+        elif decodes_by_blocks(self.compressor_state):
+            state = cast(CompressorState, self.compressor_state)
+            decode = state._block_message(state.payload[: state.used]).decoder(self.residual)
+            for part, block, decoded in blocks_with_scratch(self.residual):
+                decode(part, decoded)
+                block -= decoded
         elif subtract_from := getattr(self.compressor_state, "subtract_from", None):
             subtract_from(self.residual)  # a low-rank compressor subtracts its factors' product
         else:

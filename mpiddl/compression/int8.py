@@ -14,12 +14,15 @@ decodes to NaN. The bound excludes ranges below the smallest normal number.
 
 from collections.abc import Iterator
 from dataclasses import dataclass
+from itertools import pairwise
 from typing import Any
 
 import numpy as np
 
 from mpiddl.arrays import Array, block_slices_of, ceil_div, namespace
 from mpiddl.compression import BaseCompressor, Contractive, MessageKey, compressors
+from mpiddl.compression.base import BlockDecoder
+from mpiddl.compression.blocks import DecodesByBlocks
 from mpiddl.compression.coding import padded_rows
 from mpiddl.compression.wire import WireFormat
 from mpiddl.errors import ConfigurationError
@@ -27,6 +30,7 @@ from mpiddl.kernels import fused
 
 MAX_LEVEL = 255
 MAX_BLOCK = 2**16
+LONG_ROW = 1024  # entries; on shorter rows, NumPy's buffer saves more in calls than it costs
 
 
 def _quantize(xp: Any, table: Array, low: Array, high: Array) -> None:
@@ -37,20 +41,18 @@ def _quantize(xp: Any, table: Array, low: Array, high: Array) -> None:
     xp.rint(table, out=table)
 
 
-def _dequantize(xp: Any, steps: Array, low: Array, high: Array) -> Array:
-    """Return (1 - w) low + w high for w = level / 255, which is exact at both ends."""
-    weight = steps.astype(low.dtype)
-    weight /= MAX_LEVEL
-    values = 1 - weight
-    values *= low
-    weight *= high
-    values += weight
-    return values
+def _broadcast_without_copies(table: Array) -> None:
+    """Make NumPy work on `table` row by row, until the enclosing `np.errstate` ends.
+
+    If its buffer holds several rows, it first fills that with copies of each row's operand.
+    """
+    if len(table) > 1 and table.shape[1] >= LONG_ROW:
+        np.setbufsize(LONG_ROW)
 
 
 @compressors.register("int8")
 @dataclass(frozen=True)
-class Int8(BaseCompressor):
+class Int8(DecodesByBlocks, BaseCompressor):
     """Affine quantization to 8 bits, with one range per `block` entries, or fewer at the end."""
 
     block: int = 2048
@@ -81,7 +83,7 @@ class Int8(BaseCompressor):
         size = min(self.block, max(v.size, 1))
 
         if xp is not np:
-            for table, steps, minima, maxima in self._device_tables(v, fields):
+            for table, steps, minima, maxima in self._tables(v, fields):
                 low = table.min(axis=1, keepdims=True) * 0.5
                 high = table.max(axis=1, keepdims=True) * 0.5
                 _write_ranges(xp, low, high, minima, maxima)
@@ -98,42 +100,42 @@ class Int8(BaseCompressor):
             _write_ranges(xp, low, high, ranges[0, span], ranges[1, span])
 
             with np.errstate(invalid="ignore"):  # the levels of a NaN block are unused
+                _broadcast_without_copies(table)
                 _quantize(xp, table, low[:, None], high[:, None])
                 fields.steps[part] = table.reshape(-1)[: part.stop - part.start]
             first_block = span.stop
         return wire.nbytes
 
-    def decode(self, payload: Array, out: Array, key: MessageKey) -> None:
-        """Dequantize `payload` into `out` (b,)."""
-        fields = self.wire_format(out.size, out.dtype).views(payload)
-        if (xp := namespace(out)) is not np:
-            for table, steps, minima, maxima in self._device_tables(out, fields):
-                _dequantize_into(xp, steps, minima, maxima, table)
-            return
+    def _block_decoder(self, payload: Array, like: Array) -> BlockDecoder:
+        """Decode each level within the range of its block."""
+        xp = namespace(like)
+        fields = self.wire_format(like.size, like.dtype).views(payload)
 
-        size = min(self.block, max(out.size, 1))
-        ranges = fields.ends.reshape(2, -1, 1)
-        first_block = 0
-        for part in block_slices_of(out, size):
-            steps = padded_rows(fields.steps[part], size)
-            low, high = (ranges[side, first_block : first_block + len(steps)] for side in (0, 1))
-            table = _dequantize(xp, steps, low, high)
-            out[part] = table.reshape(-1)[: part.stop - part.start]
-            first_block += len(steps)
+        def decode(part: slice, out: Array) -> None:
+            for table, steps, minima, maxima in self._tables(out, fields, part.start):
+                with np.errstate():
+                    _broadcast_without_copies(table)
+                    _dequantize_into(xp, steps, minima, maxima, table)
 
-    def _device_tables(self, v: Array, fields: Any) -> Iterator[tuple[Array, Array, Array, Array]]:
-        """Yield views of `v` (b,) with a block per row, and of their levels, minima and maxima.
+        return decode
 
-        A shorter last block is a table of its own. The host pads and copies within its cache, but
-        on a device each copy would be a pass over all of `v`.
+    def _tables(
+        self, v: Array, fields: Any, offset: int = 0
+    ) -> Iterator[tuple[Array, Array, Array, Array]]:
+        """Yield views of `v` with a block per row, and of their levels, minima and maxima.
+
+        `v` starts at entry `offset` of the message. A partial block at either end is a table of
+        its own, since padding it would copy all of `v`.
         """
-        whole = v.size - v.size % self.block
-        for start, stop in ((0, whole), (whole, v.size)):
+        head = min(-offset % self.block, v.size)
+        tail = (v.size - head) % self.block
+        for start, stop in pairwise((0, head, v.size - tail, v.size)):
             if start < stop:
                 table = v[start:stop].reshape(-1, min(self.block, stop - start))
-                first = start // self.block
+                steps = fields.steps[offset + start : offset + stop].reshape(table.shape)
+                first = (offset + start) // self.block
                 ranges = fields.ends.reshape(2, -1, 1)[:, first : first + len(table)]
-                yield table, fields.steps[start:stop].reshape(table.shape), ranges[0], ranges[1]
+                yield table, steps, ranges[0], ranges[1]
 
 
 @fused  # one kernel on a GPU
@@ -152,4 +154,10 @@ def _quantize_into(xp: Any, table: Array, low: Array, high: Array, steps: Array)
 
 @fused
 def _dequantize_into(xp: Any, steps: Array, low: Array, high: Array, table: Array) -> None:
-    table[...] = _dequantize(xp, steps, low, high)
+    """Write (1 - w) low + w high for w = level / 255, which is exact at both ends."""
+    weight = steps.astype(low.dtype)
+    weight /= MAX_LEVEL
+    xp.subtract(1, weight, out=table)
+    table *= low
+    weight *= high
+    table += weight

@@ -18,9 +18,11 @@ from typing import Any
 
 import numpy as np
 
-from mpiddl.arrays import Array, blocks_with_scratch, ceil_div, namespace
+from mpiddl.arrays import Array, block_slices_of, ceil_div, namespace
 from mpiddl.compression import BaseCompressor, MessageKey, Unbiased, compressors
-from mpiddl.compression.coding import pack, round_to_powers, unpack
+from mpiddl.compression.base import BlockDecoder
+from mpiddl.compression.blocks import DecodesByBlocks
+from mpiddl.compression.coding import pack, round_to_powers, unpack_block
 from mpiddl.compression.draws import generator_for
 from mpiddl.compression.wire import WireFormat
 from mpiddl.kernels import fused
@@ -28,7 +30,7 @@ from mpiddl.kernels import fused
 
 @compressors.register("natural")
 @dataclass(frozen=True)
-class NaturalCompression(BaseCompressor):
+class NaturalCompression(DecodesByBlocks, BaseCompressor):
     """Send signs and exponents."""
 
     keeps_zeros = True
@@ -49,25 +51,28 @@ class NaturalCompression(BaseCompressor):
         nan_code = 2 ** np.finfo(v.dtype).nexp
         codes = xp.empty(v.size, "uint16")
         generator = generator_for(xp, key.sender_rng())
-        for part, block, scratch in blocks_with_scratch(v):
-            scratch[...] = block
-            code = round_to_powers(scratch, generator).astype("uint16")  # stochastic rounding
+        for part in block_slices_of(v):
+            block = xp.ascontiguousarray(v[part])
+            code = round_to_powers(block, generator).astype("uint16")  # stochastic rounding
             _mark_nan(xp, code, block, nan_code)
             codes[part] = code
         pack(codes, 1 + np.finfo(v.dtype).nexp, wire.views(payload).packed)
         return wire.nbytes
 
-    def decode(self, payload: Array, out: Array, key: MessageKey) -> None:
-        """Overwrite `out` (b,) with plus or minus powers of two."""
-        xp = namespace(out)
-        finfo = np.finfo(out.dtype)
-        packed = self.wire_format(out.size, out.dtype).views(payload).packed
-        codes = unpack(packed, 1 + finfo.nexp, out.size)
-        for part, block, bits in blocks_with_scratch(out, f"uint{finfo.bits}"):
-            bits[...] = codes[part]
+    def _block_decoder(self, payload: Array, like: Array) -> BlockDecoder:
+        """Decode plus or minus powers of two."""
+        xp = namespace(like)
+        finfo = np.finfo(like.dtype)
+        packed = self.wire_format(like.size, like.dtype).views(payload).packed
+
+        def decode(part: slice, out: Array) -> None:
+            codes = unpack_block(packed, 1 + finfo.nexp, like.size, part)
+            bits = codes.astype(f"uint{finfo.bits}")
             bits <<= finfo.nmant
-            xp.clip(bits.view(out.dtype), finfo.min, finfo.max, out=block)
-            xp.copyto(block, np.nan, where=codes[part] == 2**finfo.nexp)
+            xp.clip(bits.view(out.dtype), finfo.min, finfo.max, out=out)
+            xp.copyto(out, np.nan, where=codes == 2**finfo.nexp)
+
+        return decode
 
 
 @fused  # one kernel on a GPU

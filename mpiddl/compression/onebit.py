@@ -19,13 +19,15 @@ import numpy as np
 
 from mpiddl.arrays import Array, blocks_with_scratch, ceil_div, namespace
 from mpiddl.compression import BaseCompressor, Contractive, MessageKey, compressors
-from mpiddl.compression.coding import read_signs, write_signs
+from mpiddl.compression.base import BlockDecoder
+from mpiddl.compression.blocks import DecodesByBlocks
+from mpiddl.compression.coding import sign_decoder, write_signs
 from mpiddl.compression.wire import WireFormat
 
 
 @compressors.register("onebit")
 @dataclass(frozen=True)
-class OneBit(BaseCompressor):
+class OneBit(DecodesByBlocks, BaseCompressor):
     """Quantize each entry to the mean of the entries with the same sign."""
 
     keeps_zeros = False
@@ -61,10 +63,10 @@ class OneBit(BaseCompressor):
             fields.means[side : side + 1] = total * (v.size / xp.maximum(entries, 1))
         return wire.nbytes
 
-    def decode(self, payload: Array, out: Array, key: MessageKey) -> None:
-        """Set each entry of `out` (b,) to the mean for its sign."""
-        fields = self.wire_format(out.size, out.dtype).views(payload)
-        read_signs(fields.bits, fields.means, out)
+    def _block_decoder(self, payload: Array, like: Array) -> BlockDecoder:
+        """Decode each entry as the mean for its sign."""
+        fields = self.wire_format(like.size, like.dtype).views(payload)
+        return sign_decoder(fields.bits, fields.means)
 
 
 def _sums_by_sign(block: Array, b: int, scratch: Array) -> tuple[Array, Array]:

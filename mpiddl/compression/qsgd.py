@@ -25,7 +25,15 @@ import numpy as np
 
 from mpiddl.arrays import Array, ceil_div, l2_norms, namespace
 from mpiddl.compression import MessageKey, Unbiased, compressors
-from mpiddl.compression.coding import DITHERS, pack, round_stochastically, unpack, unpacked_buffer
+from mpiddl.compression.base import BlockDecoder
+from mpiddl.compression.blocks import DecodesByBlocks, per_entry
+from mpiddl.compression.coding import (
+    DITHERS,
+    pack,
+    round_stochastically,
+    unpack_block,
+    unpacked_buffer,
+)
 from mpiddl.compression.draws import generator_for
 from mpiddl.compression.levels import LevelQuantizer
 from mpiddl.compression.wire import WireFormat
@@ -35,7 +43,7 @@ from mpiddl.kernels import fused
 
 @compressors.register("qsgd")
 @dataclass(frozen=True)
-class QSGD(LevelQuantizer):
+class QSGD(DecodesByBlocks, LevelQuantizer):
     """Quantize to uniformly spaced levels.
 
     `bucket` is the number of entries that share a norm; the last bucket may be shorter. 0 uses a
@@ -91,20 +99,22 @@ class QSGD(LevelQuantizer):
             generator = generator_for(namespace(v), key.sender_rng())
             draws = DITHERS[self.dither](generator, v.size, v.dtype, self.levels)
             numbers = unpacked_buffer(fields.packed, self.bits, v.size)
-            round_stochastically(v, self._spacing(fields.norm, v.size), self.levels, draws, numbers)
+            units = fields.norm / self.levels
+            round_stochastically(v, units, self.levels, draws, numbers, bucket=self.size(v.size))
             pack(numbers, self.bits, fields.packed)
         return wire.nbytes
 
-    def decode(self, payload: Array, out: Array, key: MessageKey) -> None:
-        """Decode the signed levels, times norm / s, into `out` (b,)."""
-        fields = self.wire_format(out.size, out.dtype).views(payload)
-        numbers = unpack(fields.packed, self.bits, out.size)
-        _dequantize(namespace(out), out, numbers, self.levels, self._spacing(fields.norm, out.size))
+    def _block_decoder(self, payload: Array, like: Array) -> BlockDecoder:
+        """Decode the signed levels, times norm / s."""
+        fields = self.wire_format(like.size, like.dtype).views(payload)
+        units = fields.norm / self.levels
+        bucket = self.size(like.size)
 
-    def _spacing(self, norm: Array, b: int) -> Array:
-        """Return the spacing of the levels: (1,) for a single norm, else (b,)."""
-        units = norm / self.levels
-        return units if units.size == 1 else namespace(norm).repeat(units, self.size(b))[:b]
+        def decode(part: slice, out: Array) -> None:
+            numbers = unpack_block(fields.packed, self.bits, like.size, part)
+            _dequantize(namespace(out), out, numbers, self.levels, per_entry(units, bucket, part))
+
+        return decode
 
 
 @fused  # one kernel on a GPU

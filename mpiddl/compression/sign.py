@@ -15,13 +15,15 @@ from typing import Any, ClassVar
 
 from mpiddl.arrays import Array, blocks_with_scratch, ceil_div, namespace
 from mpiddl.compression import BaseCompressor, Contractive, MessageKey, compressors
-from mpiddl.compression.coding import read_signs, write_signs
+from mpiddl.compression.base import BlockDecoder
+from mpiddl.compression.blocks import DecodesByBlocks
+from mpiddl.compression.coding import sign_decoder, write_signs
 from mpiddl.compression.wire import WireFormat
 
 
 @compressors.register("sign")
 @dataclass(frozen=True)
-class ScaledSign(BaseCompressor):
+class ScaledSign(DecodesByBlocks, BaseCompressor):
     """Send the sign of every entry and the mean magnitude."""
 
     sends_mean_magnitude: ClassVar[bool] = True
@@ -52,8 +54,7 @@ class ScaledSign(BaseCompressor):
         fields.scale[...] = total / max(v.size, 1)
         return wire.nbytes
 
-    def decode(self, payload: Array, out: Array, key: MessageKey) -> None:
-        """Overwrite `out` (b,) with plus or minus the scale."""
-        xp = namespace(out)
-        fields = self.wire_format(out.size, out.dtype).views(payload)
-        read_signs(fields.bits, xp.concatenate((fields.scale, -fields.scale)), out)
+    def _block_decoder(self, payload: Array, like: Array) -> BlockDecoder:
+        """Decode plus or minus the scale."""
+        fields = self.wire_format(like.size, like.dtype).views(payload)
+        return sign_decoder(fields.bits, namespace(like).concatenate((fields.scale, -fields.scale)))

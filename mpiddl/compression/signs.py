@@ -16,14 +16,16 @@ from typing import Any, NoReturn
 
 from mpiddl.arrays import Array, all_finite, ceil_div, namespace
 from mpiddl.compression import BaseCompressor, MessageKey, compressors
-from mpiddl.compression.coding import read_signs
+from mpiddl.compression.base import BlockDecoder
+from mpiddl.compression.blocks import DecodesByBlocks
+from mpiddl.compression.coding import sign_decoder
 from mpiddl.compression.wire import WireFormat
 from mpiddl.errors import ConfigurationError
 
 
 @compressors.register("signs")
 @dataclass(frozen=True)
-class UnscaledSign(BaseCompressor):
+class UnscaledSign(DecodesByBlocks, BaseCompressor):
     """Send the sign of each entry, decoded as +1 or -1."""
 
     keeps_zeros = False
@@ -49,9 +51,12 @@ class UnscaledSign(BaseCompressor):
         payload[: bits.size] = bits
         return int(bits.size)
 
-    def decode(self, payload: Array, out: Array, key: MessageKey) -> None:
-        """Overwrite `out` (b,) with 1 and -1."""
+    def _block_decoder(self, payload: Array, like: Array) -> BlockDecoder:
+        """Decode 1 and -1, or NaN from an empty payload."""
         if not payload.size:
-            out[...] = nan
-            return
-        read_signs(payload, namespace(out).asarray([1.0, -1.0], out.dtype), out)
+            return _decode_nan
+        return sign_decoder(payload, namespace(like).asarray([1.0, -1.0], like.dtype))
+
+
+def _decode_nan(part: slice, out: Array) -> None:
+    out[...] = nan

@@ -24,9 +24,10 @@ from typing import Any
 
 import numpy as np
 
-from mpiddl.arrays import Array, ceil_div, max_abs, namespace
+from mpiddl.arrays import Array, block_slices_of, ceil_div, max_abs, namespace
 from mpiddl.compression import ChannelState, coding, compressors
-from mpiddl.compression.base import AllGather, BaseCompressor, MessageKey, Unbiased
+from mpiddl.compression.base import AllGather, BaseCompressor, BlockDecoder, MessageKey, Unbiased
+from mpiddl.compression.blocks import DecodesByBlocks, per_entry
 from mpiddl.compression.direct import CompressorState
 from mpiddl.compression.draws import generator_for
 from mpiddl.compression.sparse import nan_unless_finite
@@ -69,7 +70,7 @@ class SharedScaleState(CompressorState):
 
 @compressors.register("terngrad")
 @dataclass(frozen=True)
-class TernGrad(BaseCompressor):
+class TernGrad(DecodesByBlocks, BaseCompressor):
     """Send ternary digits; `scale` is the sender's "own" largest magnitude, or "shared" by all.
 
     `bucket` is the number of entries that share a scale; 0 uses a single one.
@@ -125,7 +126,7 @@ class TernGrad(BaseCompressor):
     def encode(self, v: Array, payload: Array, key: MessageKey) -> int:
         """Write the largest magnitude of `v` (b,) and the digit of every entry."""
         if self._has_buckets(v.size):
-            maxima = coding.padded_rows(abs(v), self.bucket).max(axis=1)
+            maxima = _largest_magnitudes(v, self.bucket)
             maxima += nan_unless_finite(maxima)  # buckets share bytes, so all are spoilt
             return self.encode_with_scale(v, maxima, payload, key)
         return self.encode_with_scale(v, max_abs(v) if v.size else 0, payload, key)
@@ -138,26 +139,38 @@ class TernGrad(BaseCompressor):
         if v.size:
             scale = namespace(v).maximum(scale, np.finfo(v.dtype).tiny)
             fields.scale[...] = scale
-            if self._has_buckets(v.size):
-                scale = namespace(v).repeat(scale, self.bucket)[: v.size]
+            bucket = self.bucket if self._has_buckets(v.size) else 1
 
             digits = namespace(v).empty(v.size, "uint8")
             generator = generator_for(namespace(v), key.sender_rng())
             draws = coding.DITHERS["exact"](generator, v.size, v.dtype, 1)
-            coding.round_stochastically(v, scale, 1, draws, digits)
+            coding.round_stochastically(v, scale, 1, draws, digits, bucket=bucket)
             digits -= digits > 2  # the inverse of a scale may be rounded up
             coding.write_trits(digits, fields.digits)
         return wire.nbytes
 
-    def decode(self, payload: Array, out: Array, key: MessageKey) -> None:
-        """Decode `payload` into `out` (b,) as -1, 0 or 1 times the scale."""
-        fields = self.wire_format(out.size, out.dtype).views(payload)
-        if self._has_buckets(out.size):
-            xp = namespace(out)
-            coding.read_trits(fields.digits, xp.ones(1, out.dtype), out)
-            out *= xp.repeat(fields.scale, self.bucket)[: out.size]
-        else:
-            coding.read_trits(fields.digits, fields.scale, out)
+    def _block_decoder(self, payload: Array, like: Array) -> BlockDecoder:
+        """Decode -1, 0 or 1 times the scale."""
+        fields = self.wire_format(like.size, like.dtype).views(payload)
+        if not self._has_buckets(like.size):
+            return coding.trit_decoder(fields.digits, fields.scale, like.dtype)
+
+        one = namespace(like).ones(1, like.dtype)
+        decode_digits = coding.trit_decoder(fields.digits, one, like.dtype)
+
+        def decode(part: slice, out: Array) -> None:
+            decode_digits(part, out)
+            out *= per_entry(fields.scale, self.bucket, part)
+
+        return decode
 
     def _has_buckets(self, b: int) -> bool:
         return 0 < self.bucket < b
+
+
+def _largest_magnitudes(v: Array, bucket: int) -> Array:
+    """Return the largest magnitude of every `bucket` entries of `v` (b,), b > 0."""
+    maxima = [
+        coding.padded_rows(abs(v[part]), bucket).max(axis=1) for part in block_slices_of(v, bucket)
+    ]
+    return maxima[0] if len(maxima) == 1 else namespace(v).concatenate(maxima)

@@ -8,9 +8,11 @@ import pytest
 
 from mpiddl.arrays import block_slices
 from mpiddl.compression import MessageKey, compressors
+from mpiddl.compression.channels import parse_channel
 from mpiddl.optim import optimizers, sgd
 from tests.cupy.emulator import counting_only
 from tests.cupy.mock_runtime import MAX_LIVE_BYTES, counted
+from tests.simulated.test_block_means import mean_of_copies
 
 SIZE = 25_000_000
 
@@ -42,6 +44,20 @@ def check_limits(text, size=SIZE, dtype="float32"):
 )
 def test_limits(text, size, dtype):
     check_limits(text, size, dtype)
+
+
+@pytest.mark.parametrize("text", ["int8", "qsgd:7,bucket=512", "ef+sign", "terngrad:bucket=256"])
+def test_a_longer_mean_takes_no_more_launches(text):
+    @counting_only()
+    def launches(size):
+        v = cupy.empty(size, "float32")
+        state = parse_channel(text).open(v, MessageKey(0, 0, 0))
+        with counted() as found:
+            mean_of_copies(state, v, out=v)
+        assert found["synchronize"] == 0
+        return found["launch"]
+
+    assert 0 < launches(SIZE // 2) <= launches(SIZE // 20)
 
 
 def test_cache_blocking_would_exceed_the_limit(monkeypatch):

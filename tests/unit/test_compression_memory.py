@@ -71,7 +71,8 @@ def vectors_held(channel, messages, has_one_buffer=True):
 
 def test_error_feedback_holds_a_residual_and_one_decoded_vector():
     assert max(vectors_held("ef+sign", 2)) < 2.25
-    assert max(vectors_held("ef+sign", 2, has_one_buffer=False)) > 3
+    assert max(vectors_held("mc+sign", 2)) < 3.25  # with a velocity; it also decodes what it sends
+    assert max(vectors_held("mc+sign", 2, has_one_buffer=False)) > 4
 
 
 def test_a_warm_up_holds_no_indices_of_a_dense_stage_and_no_earlier_stage(monkeypatch):
