@@ -153,7 +153,7 @@ class BucketState:
     """
 
     transient: tuple[str, ...] = ("index", "span", "layers")  # never saved
-    transient += ("checks_finite", "in_place", "needs_update", "can_borrow_gradient")
+    transient += ("checks_finite", "in_place", "owns_update", "needs_update", "can_borrow_gradient")
     transient += ("x", "synced_x", "g", "delta", "updates")  # views of the replica
     checks_finite = True  # False where the caller handles a non-finite mean
     needs_update = True  # False where the exchange sends x, and reads delta only after divergence
@@ -181,6 +181,8 @@ class BucketState:
         self.updates = [delta[span] for delta in replica.updates]
         self.inner, self.outer = optimizers.open(self.x, layers)
 
+        # A problem may still read the gradient that it has written into delta; PyTorch does not.
+        self.owns_update = replica.in_place or replica.delta is replica.x
         self.in_place = replica.in_place
         if self.in_place and self.inner is None and not accumulates:
             self.checks_finite = False  # the update is the gradient, which the caller has checked

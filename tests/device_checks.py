@@ -38,6 +38,8 @@ VARIANTS = [
     "bsp / allreduce / randk:0.5,mask=shared / whole / sgd:0.1",
     "local:2 / allreduce:ring / ef+topk:0.1 / whole / sgd:0.1",
     "ssp:1 / allreduce / fp16 / whole / sgd:0.1",
+    "bsp / allreduce:auto,reduce=sum / fp16 / whole / sgd:0.1",
+    "ssp:1 / allreduce:reduce=sum / bf16 / layerwise / sgd:0.1",
     "ssp:1 / allreduce:group=2 / ef+topk:0.1 / whole / sgd:0.1",
     "bsp / ps / qsgd:15 / whole / sgd:0.1",
     "bsp / gossip:ring,gamma=0.3 / diff+int8 / whole / sgd:0.1",

@@ -75,6 +75,8 @@ class Dynamic(ServerlessArchitecture):
         parse_allreduce(self.collective, size)
         if self.reduce == "scatter":
             require_scatter(channel.compressor)
+        if self.reduce == "sum":
+            raise ConfigurationError("only allreduce takes reduce=sum: use reduce=auto")
 
         if sync.staleness:
             raise ConfigurationError(

@@ -43,7 +43,7 @@ from mpiddl.compression import (
 )
 from mpiddl.errors import ConfigurationError
 
-REDUCE_MODES = ("gather", "scatter", "auto")
+REDUCE_MODES = ("gather", "scatter", "auto", "sum")
 OWNER_STREAM = 1  # the owners' message stream; messages to owner j use stream 2 j, as with servers
 # Under the adaptive outer step. Two long memories in a row delay an update until it overshoots.
 MAX_OWNER_DECAY = 0.7
@@ -53,8 +53,8 @@ def reduce_mode(reduce: str, collective: str) -> str:
     """Return the one of `REDUCE_MODES` that an architecture's options select."""
     if reduce not in ("", *REDUCE_MODES):
         raise ConfigurationError(
-            f"reduce must be gather, scatter or auto, got {reduce!r}: use reduce=auto for the "
-            "form that sends fewer bytes"
+            f"reduce must be gather, scatter, auto or sum, got {reduce!r}: use reduce=auto for "
+            "the form that sends fewer bytes"
         )
     return reduce or ("auto" if collective == "auto" else "gather")
 
@@ -73,7 +73,7 @@ def uses_scatter(
     Summable payloads are always all-reduced. The form ``auto`` compares the payload sizes after any
     warm-up, or their upper bounds if they depend on the data.
     """
-    if form == "gather" or compressor.allreducible or _unsupported_reason(compressor):
+    if form in ("gather", "sum") or compressor.allreducible or _unsupported_reason(compressor):
         return False
     if form == "scatter":
         return True

@@ -33,11 +33,12 @@ VARIANTS = """\
 --variant takes:
   auto               measures the link, and chooses how much to compress
   a choice of auto   dense, int8, powersgd, or adaptive_loco_4, _8 or _16
+  fp16 or bf16       sums the gradients in 16 bits, like DDP's hooks of these names
   a recipe           a published algorithm, such as diloco or slowmo:period=8;
                      `python -m mpiddl bench list` shows them. If a part has the
                      same name, write recipe:NAME, as in recipe:gtopk
   up to four parts   SYNCHRONIZATION / ARCHITECTURE / COMPRESSOR / SCHEDULE,
-                     such as "local:8 / allreduce / ef+topk:0.1"
+                     such as "local:8 / allreduce:auto / ef+topk:0.1"
 """
 
 

@@ -11,6 +11,7 @@ from torch import Tensor, nn
 
 from mpiddl.comm.engine import Task
 from mpiddl.comm.placement import group_by_host
+from mpiddl.launch import forms
 from mpiddl.launch.messages import notify
 from mpiddl.launch.preview import Preview
 from mpiddl.launch.settings import LaunchSettings
@@ -18,7 +19,6 @@ from mpiddl.pytorch.exchange import ExchangeOptions, Handover, ModelExchange
 from mpiddl.pytorch.local_steps.loads import Loads
 from mpiddl.pytorch.local_steps.rounds import Rounds, average_over_workers
 from mpiddl.pytorch.saving.training_state import ResumeAdvice
-from mpiddl.recipes import ladder
 from mpiddl.runtime.session import watched
 
 RESUME_REMEDY = (
@@ -60,9 +60,10 @@ class LaunchedExchange(ModelExchange):
             can_switch_variant=listener is not None and settings.plan is not None,
             has_equal_parameters=has_equal_parameters,
         )
-        is_named = settings.variant.strip().lower() == ladder.GROUPED
-        self.chooses_groups = is_named and not settings.outer
-        self._stored_group = settings.group
+        self.name = settings.variant.strip().lower()
+        self.has_forms = forms.has_forms(self.name, settings.outer)
+        self.chooses_groups = self.has_forms and not settings.outer
+        self.form = settings.form
         super().__init__(module, settings.variant, settings.outer, comm, options)
 
         self._listener = listener
@@ -72,9 +73,15 @@ class LaunchedExchange(ModelExchange):
         self._usual_arrivals: Counter[int] = Counter()  # in the previous pass of a static graph
 
     def _variant_for_hosts(self, variant: str) -> str:
-        if not self.chooses_groups:
+        if not self.has_forms:
             return variant
-        return ladder.in_groups(self._stored_group or group_by_host(self.hosts))
+        self.form = self.form or self.form_for_hosts()
+        return self.form
+
+    def form_for_hosts(self) -> str:
+        """Return the variant that suits the hosts, if the name `has_forms`."""
+        group = group_by_host(self.hosts) if self.chooses_groups else 1
+        return forms.in_groups(self.name, group)
 
     def _open_rounds(self, loads: Loads) -> Rounds:
         rounds = super()._open_rounds(loads)
@@ -159,7 +166,8 @@ def open_exchange(
             module, settings, comm, broadcast_buffers, listener, has_equal_parameters
         )
         exchange.start(settings.seed, settings.log, settings.log_every, previous)
-    if exchange.chooses_groups and settings.group is None:
+    needs_groups = exchange.chooses_groups and exchange.name not in forms.HALF_PRECISION
+    if needs_groups and settings.form is None:
         _report_missing_groups(exchange.hosts, comm)
     return exchange
 

@@ -148,7 +148,7 @@ def _require_equal_parameters(ddp: DistributedDataParallel) -> None:
 def _patch_ddp(manager: SessionManager) -> None:
     def refuse_hook(ddp: DistributedDataParallel, *arguments: Any, **options: Any) -> NoReturn:
         hook = options.get("hook") or arguments[-1]
-        remedy = 'remove it and compress with the variant, as in --variant "bsp / allreduce / fp16"'
+        remedy = "remove it and compress with the variant, as in --variant fp16, bf16 or powersgd"
         refuse(f"the communication hook {getattr(hook, '__name__', hook)}", remedy)
 
     construct = DistributedDataParallel.__init__

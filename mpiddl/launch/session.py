@@ -61,7 +61,7 @@ class Step:
 
 
 class DeferredLoad(NamedTuple):
-    """A loaded state dict that waits for an exchange on its rung, and with its groups."""
+    """A loaded state dict that waits for an exchange on its rung, and in its form."""
 
     optimizer: Optimizer
     state_dict: dict[str, Any]
@@ -124,11 +124,11 @@ class DDPSession:
         if ddp := self.ddp():  # its broadcast before each forward pass would synchronize each step
             ddp.broadcast_buffers = self._broadcasts_buffers and not exchange.rounds
 
-    def move_to(self, name: str, group: int | None = None) -> None:
-        """Continue on the rung `name`, with the `group` size of a loaded state; collective."""
-        rung = RUNGS[name]
-        settings = self.settings._replace(variant=name, outer=rung.outer, group=group)
-        after_rounds = self._broadcasts_buffers and bool(rung.outer)
+    def move_to(self, name: str, form: str | None = None) -> None:
+        """Continue with the variant `name`, in the `form` of a loaded state; collective."""
+        outer = RUNGS[name].outer if self.auto else self.settings.outer
+        settings = self.settings._replace(variant=name, outer=outer, form=form)
+        after_rounds = self._broadcasts_buffers and bool(outer)
 
         began = busy_time(self.exchange)
         self.common.hide()

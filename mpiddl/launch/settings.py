@@ -17,7 +17,7 @@ class LaunchSettings(NamedTuple):
     save: str | None = None
     plan: tuple[str, ...] | None = None  # under `auto`: the rungs that it names, if any
     local_steps: bool = False  # whether `auto` may choose them
-    group: int | None = None  # of the rung `int8`, as a loaded state has it; by default a host
+    form: str | None = None  # of a name in forms.py, as a loaded state has it
 
     def for_model(self, number: int, is_writer: bool) -> "LaunchSettings":
         """Return the settings with a suffix in the files of later models and of other groups."""

@@ -1,17 +1,14 @@
 """Carry the sessions' training state in the state dicts of the script's own optimizers."""
 
-import json
 from collections.abc import Callable, Iterator
 from typing import Any
 
 from torch.optim import Optimizer
 
-from mpiddl.architecture.allreduce import group_size
-from mpiddl.comm.placement import group_by_host
+from mpiddl.launch.forms import stored_form
 from mpiddl.launch.messages import notify
 from mpiddl.launch.session import LOAD, DDPSession, DeferredLoad
 from mpiddl.pytorch.saving.state_dicts import STATE_KEY
-from mpiddl.recipes import ladder
 from mpiddl.system.launcher import rank
 
 ENTRY_KEY = "mpiddl_state"  # in a parameter group; see distributed_checkpoint.py
@@ -22,36 +19,25 @@ def _session_keys(state_dict: dict[str, Any]) -> list[str]:
     return [key for key in state_dict if key.startswith(STATE_KEY)]
 
 
-def _stored_group(state: dict[str, Any], workers: int) -> int | None:
-    """Return the group size of a `state` that as many `workers` saved on the rung with groups."""
-    settings = json.loads(state.get("settings", "{}"))
-    if settings.get("number of ranks") == workers:
-        for group in range(1, workers + 1):
-            if settings["variant"].startswith(f"{ladder.in_groups(group)} / "):
-                return group
-    return None
-
-
-def _required_move(session: DDPSession, state: dict[str, Any]) -> tuple[str, int | None] | None:
-    """Return the rung and the group size in which `state` continues, unless `session` has them."""
+def _required_move(session: DDPSession, state: dict[str, Any]) -> tuple[str, str | None] | None:
+    """Return the name and the form in which `state` continues, unless `session` has them."""
     workers = session.workers.size
-    group = _stored_group(state, workers)
-
     choice = state.get(CHOICE_KEY)
     if choice and session.auto and choice["workers"] == workers:
         if choice["rung"] != session.auto.rung:
-            return choice["rung"], group
+            return choice["rung"], stored_form(choice["rung"], state, workers)
 
-    current_group = group_size(session.core.variant.architecture)
-    if session.exchange.chooses_groups and group not in (None, current_group):
-        return ladder.GROUPED, group
+    exchange = session.exchange
+    form = stored_form(exchange.name, state, workers)
+    if exchange.has_forms and form not in (None, exchange.form):
+        return exchange.name, form
     return None
 
 
 def load_into(session: DDPSession, optimizer: Optimizer, state_dict: dict[str, Any]) -> None:
     """Load a training state, with the choice of `auto` if it was made for as many workers.
 
-    Loading is not collective, so a state of another rung or group size waits for the next pass.
+    Loading is not collective, so a state of another rung or form waits for the next pass.
     """
     saved = (state_dict[STATE_KEY] or {}).get(CHOICE_KEY)
     session.deferred_load = None
@@ -77,18 +63,17 @@ def apply_deferred_load(session: DDPSession) -> None:
         session.meet(LOAD)
         if move := _required_move(session, state_dict[STATE_KEY]):
             session.move_to(*move)
-            _report_stored_groups(session)
+            _report_stored_form(session)
         load_into(session, optimizer, state_dict)
 
 
-def _report_stored_groups(session: DDPSession) -> None:
-    """Say so if a state dict keeps `session` from making each host a group."""
+def _report_stored_form(session: DDPSession) -> None:
+    """Say so if a state dict keeps `session` from the form that suits its hosts."""
     exchange = session.exchange
-    by_host = group_by_host(exchange.hosts)
-    if exchange.chooses_groups and group_size(session.core.variant.architecture) != by_host:
+    if exchange.has_forms and exchange.form != exchange.form_for_hosts():
         notify(
             f"the run continues with {exchange.algorithm.text}, as the state dict says. For the "
-            f'form that suits these hosts, pass --variant "{ladder.in_groups(by_host)}"',
+            f'form that suits these hosts, pass --variant "{exchange.form_for_hosts()}"',
             session.workers,
         )
 

@@ -37,7 +37,7 @@ are then serialized, and the exchange takes 1.8 times as long.
 
 Read naive.py first, then ring.py. blocks.py and trees.py hold shared utilities, barrier.py a
 barrier, and subgroup.py runs a collective on a subset of the ranks. chain.py sums whole models for
-evaluation and closing.
+evaluation and closing, and by_host.py the 16-bit numbers of `reduce=sum`.
 """
 
 from functools import partial

@@ -82,6 +82,11 @@ def scatter_allgather(
     )
 
 
+def half_sum(allreduce: Cost, n: int, b: int) -> NumericCost:
+    """Return the cost of `reduce=sum`: an `allreduce` of one 16-bit exponent, then of b numbers."""
+    return total_cost(allreduce.at(n=n, b=1, w=2), allreduce.at(n=n, b=b, w=2))
+
+
 def grouped(between_groups: NumericCost, n: int, group: int, b: int, w: int) -> NumericCost:
     """Return the messages and bytes of n ranks in groups, given those of the groups' leaders.
 
