@@ -2,7 +2,7 @@
 
     import mpiddl
     problem = mpiddl.problem("breast_cancer", workers=4, seed=0)
-    variant = mpiddl.Variant.parse("bsp / allreduce / int8 / whole / sgd:0.1")
+    variant = mpiddl.Variant.parse("bsp / allreduce:auto / int8 / whole / sgd:0.1")
     job = mpiddl.Run(variant, problem, rounds=100)
     results = mpiddl.simulate(job)      # in one process
     result = mpiddl.run(job)            # under mpirun -np 4

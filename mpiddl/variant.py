@@ -72,7 +72,7 @@ def check_warmup(
 
 
 GRAMMAR = "SYNCHRONIZATION / ARCHITECTURE / COMPRESSOR / SCHEDULE / OPTIMIZER"
-EXAMPLE = "bsp / allreduce / int8 / whole / sgd:0.1"
+EXAMPLE = "bsp / allreduce:auto / int8 / whole / sgd:0.1"
 DEFAULTS = (*DEFAULT_PARTS, "sgd:0.1")
 
 

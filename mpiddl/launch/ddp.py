@@ -20,6 +20,7 @@ from torch.nn.parallel import DistributedDataParallel
 
 from mpiddl.errors import ConfigurationError, MpiddlError, PeerFailed
 from mpiddl.launch import slurm
+from mpiddl.launch.forms import half_precision_advice
 from mpiddl.launch.messages import notify, refuse
 from mpiddl.launch.places import call_site, in_optimizer_step
 from mpiddl.launch.report import report
@@ -107,6 +108,7 @@ class SessionManager:
         self.background_saves: WeakSet[Future[object]] = WeakSet()
 
         self.built_ddp = False
+        self.has_advised_half_precision = False
         self.stepped_without_ddp = False
         self.unmanaged_steps = 0  # of parameters that no session has
         self.exchanged_nothing = False
@@ -209,6 +211,10 @@ class SessionManager:
         self.built_ddp = True
         if exchange.stages_messages:
             self.staging_notice.for_model(exchange.core.replica.x.nbytes)
+        advice = "" if session.auto else half_precision_advice(exchange)
+        if advice and not self.has_advised_half_precision:
+            self.has_advised_half_precision = True
+            notify(advice, session.workers)
         if exchange.rank != exchange.workers - 1:  # rank 0 knows less of what a load lacks
             warnings.filterwarnings("ignore", COMMON_WARNINGS, module="mpiddl", append=True)
 

@@ -72,7 +72,7 @@ def test_auto_on_two_ranks(tmp_path):
 @pytest.mark.slow
 @needs_torch
 def test_groups_on_four_ranks(tmp_path):
-    check_scripts("groups", ranks=4, folder=tmp_path)
+    check_scripts("groups", "half_sum", ranks=4, folder=tmp_path)
 
 
 @pytest.mark.slow

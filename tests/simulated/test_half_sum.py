@@ -184,7 +184,7 @@ def test_pytorch_and_numpy_give_the_same_bits(half, monkeypatch):
     [
         ("bsp", ",group=2", "layerwise"),
         ("bsp", ",group=6", "whole"),
-        ("bsp", "", "priority"),
+        ("bsp", "", "partitioned:64,credit=128"),
         ("local:3", "", "layerwise"),
         ("ssp:2", "", "layerwise"),
         ("ssp:2", ",group=3", "whole"),

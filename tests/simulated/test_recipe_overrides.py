@@ -68,7 +68,7 @@ def test_every_setting_that_a_docstring_names_is_accepted():
     ("typed", "message"),
     [
         ("fedavg:reduce=scatter", "fedavg uses ps, which has no option reduce"),
-        ("mem_sgd:reduce=scater", "reduce must be gather, scatter or auto"),
+        ("mem_sgd:reduce=scater", "reduce must be gather, scatter, auto or sum"),
         ("mem_sgd:bucket=8", "topk:0.1, which has no option bucket"),
         ("mem_sgd:ratio=0.5,compressor=sampled", "ratio=0.5 has no effect"),
         ("mem_sgd:compressor=topq", "unknown compressor"),

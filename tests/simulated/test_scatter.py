@@ -139,7 +139,7 @@ def test_device_arrays_give_the_same_model(channel):
 
 
 def test_an_unknown_form_is_refused():
-    with pytest.raises(ConfigurationError, match="gather, scatter or auto"):
+    with pytest.raises(ConfigurationError, match="gather, scatter, auto or sum"):
         job("sign", architecture="allreduce:reduce=0")
 
 

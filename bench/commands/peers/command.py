@@ -8,7 +8,7 @@ from pathlib import Path
 import numpy as np
 
 from bench.commands.peers.experiments import EXPERIMENTS, experiment_costs
-from bench.commands.peers.groups import GROUP_PARTS, HOSTS, RANKS_PER_HOST, measure_groups
+from bench.commands.peers.groups import GROUP_PARTS, HOSTS, measure_groups
 from bench.commands.peers.language_model import language_model
 from bench.commands.peers.memory import memory
 from bench.commands.peers.models import MODELS, ModelPair
@@ -71,7 +71,7 @@ def peers(options: Options) -> None:
     if console is not None:
         ranks = max(comm.size, 2) if text_parts else comm.size
         if len(group_parts) == len(parts):
-            ranks = HOSTS * RANKS_PER_HOST
+            ranks = HOSTS * max(GROUP_PARTS[name].ranks_per_host for name in group_parts)
         elif set(parts) == {PEAKS}:
             ranks = PEAK_RANKS
         report_measurements(console, machine, ranks, measurements, 1, options.out)

@@ -15,6 +15,9 @@ from bench.commands.peers.groups import LOSS_PART, TIME_PART, Result, rows
         (TIME_PART, 0.1, 2.1, ["loss difference after 5 steps"]),
         (LOSS_PART, 9.0, 2.019, []),
         (LOSS_PART, 1.0, 2.021, ["loss difference after 5 steps"]),
+        ("fp16", 2.18, 2.009, []),
+        ("fp16", 2.22, 2.0, ["fp16 vs DDP's fp16 hook"]),
+        ("fp16-loss", 9.0, 2.011, ["loss difference after 5 steps"]),
     ],
 )
 def test_limits(part, seconds, loss, failed):
