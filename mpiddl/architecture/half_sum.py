@@ -100,7 +100,7 @@ class _SummedMean(PendingMean):
 
         xp = namespace(self.v)
         scale = self._scale()
-        for part, block, scaled in blocks_with_scratch(self.v, "float32"):
+        for part, block, scaled in _blocks(self.v):
             xp.multiply(block, scale, out=scaled)
             self.format.narrow(scaled, self.halves[part])
 
@@ -114,7 +114,7 @@ class _SummedMean(PendingMean):
 
         # From the end, so that a block only overwrites sums that have been read.
         with np.errstate(over="ignore"):
-            for part, block, sums in reversed(list(blocks_with_scratch(v, "float32"))):
+            for part, block, sums in reversed(_blocks(v)):
                 self.format.widen(self.halves[part], sums)
                 xp.multiply(sums, factor, out=block, dtype=v.dtype)
 
@@ -129,6 +129,18 @@ class _SummedMean(PendingMean):
         power = self.format.max_exponent - int(self.exponent[0])
         max_power = -int(np.finfo(self.v.dtype).minexp)
         return 2.0 ** (min(power, max_power) - headroom)
+
+
+def _blocks(v: Array) -> list[tuple[slice, Array, Array]]:
+    """Return the slice, the view and a float32 buffer for each block of `v` (b,).
+
+    Only the first block overlaps its 16-bit numbers. Later ones can be their own buffer, which
+    leaves more of the cache.
+    """
+    return [
+        (part, block, block if part.start and v.dtype == scratch.dtype else scratch)
+        for part, block, scratch in blocks_with_scratch(v, "float32")
+    ]
 
 
 def _exponent(v: Array) -> int:

@@ -65,6 +65,8 @@ class CompressionGuard:
         self._has_memory = not isinstance(self._channel, MemorylessChannel)
         allows_accumulation = getattr(self._channel, "on_gradients", False)
         self._is_corruptible = self._has_memory and not allows_accumulation
+        # A 16-bit sum of finite gradients is finite, and rounding a mean again does no harm.
+        self._is_half_sum = getattr(core.variant.architecture, "reduce", "") == "sum"
         self._spikes = SpikeDetector(protects_memory=self._has_memory)
 
         self._compressed: list[BucketState] = []  # the buckets that were sent as they are
@@ -123,7 +125,7 @@ class CompressionGuard:
 
     def accept_mean(self) -> Task[bool]:
         """Keep the compressed mean, and return whether it is finite; collective."""
-        if not all_finite(self.core.replica.g):  # as after a cast to half precision
+        if not self._is_half_sum and not all_finite(self.core.replica.g):
             self._restart()
             return False
         yield from self.undelivered.end_pass()
@@ -173,8 +175,10 @@ class CompressionGuard:
 
     def end_pass(self, votes: Votes, is_compressed: bool, layers: Iterable[int]) -> None:
         """Report what the pass has shown, once the mean is in the `.grad` of the `layers`."""
-        if self.last_mean.was_added_to and not votes.dropped:
+        if self.last_mean.was_added_to and not votes.dropped and not self._is_half_sum:
             warnings.warn(self._accumulation_message(), stacklevel=1)
+        if self._is_half_sum and is_compressed:
+            layers = ()  # only the fate of a spike matters, and recording reads the whole mean
         self.last_mean.record(layers, must_be_stepped=is_compressed)
         self._last_was_exceptional = bool(votes.exceptional)
 

@@ -11,6 +11,7 @@ from torch import nn
 from torch.nn.parallel import DistributedDataParallel as DDP
 
 import mpiddl
+from mpiddl.launch.forms import HALF_PRECISION
 from tests.launch.scripts import groups
 from tests.launch.scripts.checks import RANK, WORLD, seeded
 from tests.launch.scripts.groups import are_equal, launched
@@ -84,6 +85,24 @@ def test_a_grad_scaler_skips_the_same_steps(name):
     dense = call(seeded(scales), "--variant", "dense")
     assert {-1, 1} <= set(np.sign(np.diff(dense)))
     assert call(seeded(scales), "--variant", name) == dense
+
+
+@both_names
+@pytest.mark.filterwarnings("error:backward")
+@pytest.mark.parametrize("hosts", ["0000", "0011", "0012"])
+@pytest.mark.parametrize("size", [1e-30, 1.0, 1e38])
+def test_long_gradients_of_any_size_accumulate(place, name, hosts, size):
+    x = torch.linspace(0.5, 1, 300_001, dtype=torch.float32) * size
+
+    def gradient():
+        model = DDP(nn.Linear(len(x), 1, bias=False, dtype=torch.float32))
+        for _ in range(2):
+            model(x * (RANK / 3)).backward()
+        return model.module.weight.grad[0]
+
+    place(hosts)
+    tolerance = 4 * torch.finfo(HALF_PRECISION[name]).eps
+    torch.testing.assert_close(call(gradient, "--variant", name), x, rtol=tolerance, atol=0)
 
 
 @pytest.mark.parametrize("outer", [(), ("--outer", "momentum:1,0.5")])
