@@ -107,6 +107,7 @@ nav:
           - reference/training-reference.md
           - reference/rule-optimizer.md
           - reference/groups.md
+          - reference/half-precision.md
           - reference/memory.md
           - reference/advise-reference.md
   - Look up:

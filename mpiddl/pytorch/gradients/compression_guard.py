@@ -65,7 +65,8 @@ class CompressionGuard:
         self._has_memory = not isinstance(self._channel, MemorylessChannel)
         allows_accumulation = getattr(self._channel, "on_gradients", False)
         self._is_corruptible = self._has_memory and not allows_accumulation
-        # A 16-bit sum of finite gradients is finite, and rounding a mean again does no harm.
+        # A 16-bit sum of finite gradients is finite, and leaves nothing undelivered but its
+        # rounding error. Rounding a mean again does no harm.
         self._is_half_sum = getattr(core.variant.architecture, "reduce", "") == "sum"
         self._spikes = SpikeDetector(protects_memory=self._has_memory)
 
@@ -125,7 +126,9 @@ class CompressionGuard:
 
     def accept_mean(self) -> Task[bool]:
         """Keep the compressed mean, and return whether it is finite; collective."""
-        if not self._is_half_sum and not all_finite(self.core.replica.g):
+        if self._is_half_sum:
+            return True
+        if not all_finite(self.core.replica.g):  # as after a cast to half precision
             self._restart()
             return False
         yield from self.undelivered.end_pass()

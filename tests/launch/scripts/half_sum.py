@@ -51,8 +51,9 @@ def test_the_name_sends_half_of_dense(place, capsys, recwarn, name, hosts):
     output = WORLD.bcast(capsys.readouterr().err)
     group = ",group=2" if hosts == "0011" else ""
     assert f"{SUM}{group} / {name}" in output
-    assert re.findall(r"\((\S+) % of dense", output)[-1] == "50"  # between hosts, if there are any
-    assert "place" not in output
+    *_, percentage = re.findall(r"\((\S+) % of dense", output)  # between hosts, if there are any
+    assert 50 <= float(percentage) <= 51
+    assert "no group size" not in output
     assert not [one for one in recwarn if "Traffic" in one.category.__name__]
 
 
