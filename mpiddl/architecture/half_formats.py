@@ -10,7 +10,9 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from mpiddl.arrays import Array, blocks_with_scratch, namespace
-from mpiddl.compression.bf16 import round_to_upper_half
+from mpiddl.compression import MessageKey, compressors
+
+UNUSED_KEY = MessageKey(seed=0, sender=0, bucket=0)  # rounding draws no random numbers
 
 
 class HalfFormat(NamedTuple):
@@ -26,7 +28,7 @@ class HalfFormat(NamedTuple):
         elif self == FLOAT16:
             halves[...] = values
         else:
-            halves.view("uint16")[...] = round_to_upper_half(values)
+            compressors["bf16"]().encode(values, halves.view("uint8"), UNUSED_KEY)
 
     def widen(self, halves: Array, values: Array) -> None:
         """Convert `halves` (b,) into `values`, float32 (b,)."""

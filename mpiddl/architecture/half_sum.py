@@ -20,26 +20,24 @@ from math import frexp, isfinite
 import numpy as np
 
 from mpiddl.architecture import ExchangeContext
-from mpiddl.architecture.half_formats import BFLOAT16, FLOAT16, HalfFormat
+from mpiddl.architecture.half_formats import BFLOAT16, FLOAT16
 from mpiddl.architecture.means import Averager, PendingMean
 from mpiddl.arrays import Array, blocks_with_scratch, max_abs, namespace, on_host
 from mpiddl.comm.collectives import allgathers, by_host, parse_allreduce
 from mpiddl.comm.engine import Task
 from mpiddl.compression import Channel
-from mpiddl.compression.bf16 import BFloat16
-from mpiddl.compression.direct import MemorylessChannel
-from mpiddl.compression.fp16 import Half
+from mpiddl.compression.channels import parse_channel
 from mpiddl.errors import ConfigurationError
 from mpiddl.optim import Optimizers
 
-# By exact type: the sum calls no method of a compressor, so it would ignore those of a subclass.
-FORMATS: dict[type, HalfFormat] = {Half: FLOAT16, BFloat16: BFLOAT16}
+FORMATS = {"fp16": FLOAT16, "bf16": BFLOAT16}
 COLLECTIVES = ("halving_doubling", "auto")
 
 
 def require_sum(channel: Channel, optimizers: Optimizers, collective: str) -> None:
     """Raise ConfigurationError unless `collective` can sum the messages of `channel` in 16 bits."""
-    if type(channel) is not MemorylessChannel or type(channel.compressor) not in FORMATS:
+    # A subclass compares unequal, rightly: the sum would ignore its methods.
+    if all(channel != parse_channel(name) for name in FORMATS):
         raise ConfigurationError(
             f"reduce=sum adds plain fp16 or bf16 numbers, without a memory or a wrapper, got "
             f"{channel}: use one of those two, or reduce=auto"
@@ -71,7 +69,7 @@ class HalfSumAverager(Averager):
             # With staleness, the next step overwrites the update.
             in_place=context.bucket.owns_update and not context.sync.staleness,
         )
-        self.format = FORMATS[type(context.channel.compressor)]
+        self.format = FORMATS[str(context.channel)]
         self.hosts = hosts
 
     def encode(self, v: Array, finite: bool) -> PendingMean:

@@ -53,7 +53,7 @@ class BFloat16(BaseCompressor):
                 ldexp(block, -power, scratch)
             else:
                 scratch[...] = block
-            fields.values[part] = round_to_upper_half(scratch.astype("float32", copy=False))
+            fields.values[part] = _round_to_upper_half(scratch.astype("float32", copy=False))
         return wire.nbytes
 
     def decode(self, payload: Array, out: Array, key: MessageKey) -> None:
@@ -67,7 +67,7 @@ class BFloat16(BaseCompressor):
                 ldexp(block, fields.exponent.astype("int32"), block)
 
 
-def round_to_upper_half(v: Array) -> Array:
+def _round_to_upper_half(v: Array) -> Array:
     """Return the upper halves, uint32 (b,), of `v` (b,), float32, rounded to the nearest."""
     bits = v.view("uint32")
     half = (bits >> 16 & 1) + 0x7FFF  # half a unit in the last place; ties round to even

@@ -13,6 +13,7 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.optim import optimizers
 from tests import device_checks as checks
 from tests.launcher import launch
+from tests.simulated.test_half_sum import mean_of, updates
 
 pytestmark = pytest.mark.gpu
 SIZE = int(os.environ.get("GPU_CHECK_SIZE", 25_000_000))
@@ -57,6 +58,14 @@ def test_all_finite(gpu, values):
 @pytest.mark.parametrize("text", checks.MORE_VARIANTS)
 def test_simulated_training(gpu, text):
     checks.check_training(gpu, text, exact=False)
+
+
+@pytest.mark.parametrize("channel", ["fp16", "bf16"])
+@pytest.mark.parametrize("size", [1e-20, 3.4e38])
+def test_a_sum_in_16_bits_equals_numpy(gpu, channel, size):
+    v = updates(3) * size
+    mean, _ = mean_of(channel, gpu.namespace.asarray(v))
+    assert np.array_equal(mean, mean_of(channel, v)[0])
 
 
 @pytest.mark.parametrize("reduce", ["gather", "scatter"])

@@ -11,7 +11,7 @@ from bench.harness.predict import bytes_between_hosts, cost_per_round
 from bench.predictions.translate import missing_reference
 from mpiddl.architecture import half_sum
 from mpiddl.architecture.half_formats import BFLOAT16, FLOAT16
-from mpiddl.arrays import BLOCK_ENTRIES
+from mpiddl.arrays import BLOCK_ENTRIES, on_host
 from mpiddl.comm.collectives import by_host, halving_doubling, ring
 from mpiddl.comm.simulated import SimulatedCommunicator
 from mpiddl.errors import ConfigurationError, Diverged
@@ -34,7 +34,7 @@ def mean_of(channel, v, hosts=()):
             super().__init__(averager, v[averager.comm.rank].copy(), tag)
 
         def decode(self):
-            means.append((yield from super().decode()))
+            means.append(on_host((yield from super().decode())))
             for peer, count in self.comm.traffic.sent_to.items():
                 sent[self.comm.rank, peer] = count.bytes
             return np.zeros(2)
@@ -184,7 +184,7 @@ def test_pytorch_and_numpy_give_the_same_bits(half, monkeypatch):
     [
         ("bsp", ",group=2", "layerwise"),
         ("bsp", ",group=6", "whole"),
-        ("bsp", "", "partitioned:64,credit=128"),
+        ("bsp", "", "partitioned:64B,credit=128B"),
         ("local:3", "", "layerwise"),
         ("ssp:2", "", "layerwise"),
         ("ssp:2", ",group=3", "whole"),
