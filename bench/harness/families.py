@@ -6,9 +6,7 @@ from mpiddl.architecture.pairwise import Pairwise
 
 FAMILIES = ("Synchronous and local steps", "Stale gradients", "Compression", "Gossip")
 SYNCHRONOUS, STALE, COMPRESSION, GOSSIP = FAMILIES
-MEANING_OF_HOLDS = (
-    "HOLDS means that a variant computes its algorithm as predicted, not that it is a good one."
-)
+MEANING_OF_HOLDS = "HOLDS means that a result passed its checks, not that the method is a good one."
 
 # Of each name in `variants.NAMED_VARIANTS`. Those of the default run share a line with the variant
 # string and the name of the theorem.
@@ -72,25 +70,25 @@ SUMMARIES = {
     "local-16": "averages every 16 steps",
     "ps-2": "2 parameter servers",
     "fedavg-4": "servers, every 4 steps",
-    "easgd-4": "elastic averaging",
+    "easgd-4": "loosely tied to servers",
     "pipe-1": "gradients 1 step late",
     "pipe-15": "gradients 15 steps late",
     "eager-majority": "waits for most workers",
-    "ssp-3": "at most 3 steps apart",
+    "ssp-3": "workers up to 3 steps apart",
     "asp": "no worker waits",
-    "rand-k": "sends a random quarter",
-    "ps-2-qsgd": "rounds to 4 levels",
-    "ps-2-top-k": "sends the top 10 %",
-    "ps-2-ef-top-k": "top 10 %, error feedback",
-    "ps-2-ef-sign": "signs, error feedback",
-    "fedavg-4-ef-top-k": "top 10 % every 4 steps",
-    "gossip-ring": "gossip with 2 neighbours",
-    "gossip-exponential": "gossip with distant peers",
-    "local-4-gossip": "gossip every 4 steps",
-    "stale-gossip-3": "gossip with stale models",
+    "rand-k": "sends a random 25 %",
+    "ps-2-qsgd": "rounds entries to 4 levels",
+    "ps-2-top-k": "largest 10 %, rest dropped",
+    "ps-2-ef-top-k": "largest 10 %, rest later",
+    "ps-2-ef-sign": "sends signs, rest later",
+    "fedavg-4-ef-top-k": "largest 10 %, every 4 steps",
+    "gossip-ring": "averages with 2 neighbours",
+    "gossip-exponential": "averages with log2(n) peers",
+    "local-4-gossip": "log2(n) peers, every 4 steps",
+    "stale-gossip-3": "log2(n) peers, stale models",
     "sgp": "sends to 1 peer a step",
     "ad-psgd": "random pairs average",
-    "ef-sign-auto": "signs, error feedback",
+    "ef-sign-auto": "sends signs, rest later",
     "power-sgd": "sends matrices of rank 2",
 }
 # Of each name in `theory.curves.laws.LAWS`.

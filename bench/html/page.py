@@ -7,6 +7,7 @@ if the result folder has nothing for them.
 from collections import Counter
 from collections.abc import Iterator, Sequence
 
+from bench.harness import answers
 from bench.harness.families import MEANING_OF_HOLDS
 from bench.html import cells as method_grid
 from bench.html import checks, costs, curves, fastest, graphs, rates, schedules, tables, timelines
@@ -16,7 +17,7 @@ from bench.html.pictures import can_draw
 from bench.html.results import ResultFolder
 from bench.output import bounds
 from bench.output.numbers import count, format_plain, scientific, seconds
-from bench.output.rates import measured_verdicts
+from bench.output.rates import measured_verdicts, without_repeats
 from bench.output.schema import MachineRecord, RowRecord
 
 NO_MATPLOTLIB = (
@@ -47,20 +48,29 @@ LAWS_INTRO = (
     "the mean squared distance of the workers' models from one that gets all gradients at once. "
     "Limits: 0.15 for the exponent and 20 % for each value, plus sampling error."
 )
+EVIDENCE_LINKS = {  # by part of the run: how the id of its section starts, and what that shows
+    "curves": ("problem-", "Curves from MPI and NumPy"),
+    "laws": ("laws-", "Laws under MPI"),
+    "rates": ("rates", "Rates in NumPy"),
+    "fastest": ("fastest", "Speed-ups in the simulator"),
+    "schedules": ("seven-methods", "Timelines from the simulator"),
+    "bounds": ("bounds", "Runs beside their bounds"),
+}
 UNFINISHED = "This run did not finish; the page shows the rows that did."
 
 
 def page(results: ResultFolder) -> str:
     """Return the report of a result folder as an HTML document."""
     with_plots = can_draw()
-    sections = [*_problems(results, with_plots), *_bounds(results, with_plots)]
+    sections = [*_problems(results, with_plots)]
+    if results.rates:
+        sections.append(("rates", "Table of rates", rates.section(results.rates, with_plots)))
     if results.speedups:
         content = fastest.section(results.speedups, with_plots)
         sections.append(("fastest", "Which method is fastest", content))
-    if results.rates:
-        sections.append(("rates", "Table of rates", rates.section(results.rates, with_plots)))
     if results.schedules:
         sections.append(("seven-methods", "Seven methods", schedules.section(results.schedules)))
+    sections += _bounds(results, with_plots)
     sections += checks.sections(results, with_plots)
     sections += method_grid.section(results.cells, with_plots)
     sections += [*timelines.section(results.timelines), *_claims(results, with_plots)]
@@ -87,11 +97,37 @@ def page(results: ResultFolder) -> str:
         "mpiddl bench",
         element("header", element("h1", "mpiddl bench"), _summary(results)),
         None if results.machine.finished else element("p", UNFINISHED, class_="notice"),
+        _answers(results, [name for name, _, _ in sections]) if results.plots or only else None,
         *introduction,
         None if with_plots else element("p", NO_MATPLOTLIB, class_="notice", role="alert"),
         element("nav", *links, aria_label="sections"),
         element("main", *contents),
     )
+
+
+def _answers(results: ResultFolder, section_ids: Sequence[str]) -> Markup:
+    """Return the questions and answers that the terminal prints, each with a link to its plots."""
+    rows = [
+        answers.RowVerdict(row.problem, row.name, row.verdict, row.evidence)
+        for row in results.rows
+        if row.verdict
+    ]
+    found = answers.by_part(
+        rows=rows,
+        laws=results.laws,
+        exponents=results.rates,
+        speedups=results.speedups,
+        schedules=results.schedules,
+        bounds=results.bounds,
+    )
+
+    entries = []
+    for part, answer in found.items():
+        prefix, label = EVIDENCE_LINKS[part]
+        target = next(name for name in section_ids if name.startswith(prefix))
+        link = element("a", label, href=f"#{target}")
+        entries.append(element("li", element("b", answers.QUESTIONS[part]), answer, " ", link))
+    return element("ul", *entries, class_="answers")
 
 
 def _summary(results: ResultFolder) -> Markup:
@@ -100,7 +136,7 @@ def _summary(results: ResultFolder) -> Markup:
     outcomes.update((claim.outcome, "") for claim in results.verdicts)
     outcomes.update((law.verdict, "law") for law in results.laws)
     outcomes.update((bound.verdict, "proved bound") for bound in results.bounds)
-    exponent_verdicts = measured_verdicts(results.rates)
+    exponent_verdicts = measured_verdicts(without_repeats(results.rates))
     outcomes.update((verdict, "exponent") for verdict in exponent_verdicts)
     outcomes.update((record.verdict, "step time") for record in results.schedules)
     outcomes.update((cell.verdict, "round time") for cell in results.speedups if cell.verdict)
@@ -270,8 +306,8 @@ def _costs(results: ResultFolder, with_plots: bool) -> Iterator[tuple[str, str, 
     network = results.machine.run.network
     if with_plots and network is not None and ranks > 1:
         text = (
-            f"All-reduce time of {ranks} ranks on {network.name} from theory.communication.cost, "
-            "relative to the fastest algorithm. Thick lines are fastest at some message size: "
+            f"All-reduce time of {ranks} ranks on {network.name}, by its formula, "
+            "relative to the fastest algorithm. Solid lines are fastest at some message size: "
             "latency dominates for small messages, bandwidth for large ones."
         )
         plot = costs.costs(ranks, network)

@@ -19,8 +19,9 @@ if TYPE_CHECKING:
 
 INTRODUCTION = (
     "How the mean squared gradient scales with the steps T, the workers n and a method's own "
-    "variables, on a hard nonconvex function and at the best measured step size. A measured "
-    "exponent must be within {tolerance} of the theorem's, in brackets. The leading term is "
+    "variables, on a hard nonconvex function and at the best measured step size. Below each "
+    "term of the proved rate stands the measured power of each letter. It must be within "
+    "{tolerance} of the proved power, in brackets. The leading term is "
     "measured with gradient noise, and the term that a method adds with exact gradients. Terms "
     "that fall faster are not measured. The exponents come from each method's NumPy recursion, "
     "which the library must equal in the first {compared}. Compressors are random-k."
@@ -40,10 +41,17 @@ def section(records: Sequence[ExponentRecord], with_plots: bool) -> Markup:
     headers = (element("th", name, scope="col") for name in HEADERS)
     body = []
     rows = by_method(records).values()
+    repeats = rates.repeats(records)
     for row in rows:
-        notes = (element("small", text) for text in (row[0].theorem, *rates.reasons(row)))
+        remarks = [row[0].theorem, *rates.reasons(row)]
+        if original := repeats.get(row[0].method):
+            remarks.append(rates.repeat_text(original))
+        notes = (element("small", text) for text in remarks)
         cells = [element("th", rates.method_label(row), *notes, scope="row")]
-        terms = (rates.term_text(row, term) for term in rates.TERMS)
+        terms = (
+            join([rates.term_formula(row, term), element("small", rates.term_text(row, term))])
+            for term in rates.TERMS
+        )
         texts = badge(rates.row_verdict(row)), *terms, rates.bound_text(row)
         cells += [element("td", text) for text in texts]
         body.append(element("tr", *cells))

@@ -2,7 +2,13 @@
 
 from collections.abc import Sequence
 
-from bench.harness.schedules.table import ScheduleRecord, cells, explanation, failures
+from bench.harness.schedules.table import (
+    HEADERS,
+    ScheduleRecord,
+    explanation,
+    failures,
+    tables_by_model,
+)
 from bench.harness.timelines.bars import Timeline
 from bench.html import timelines
 from bench.html.markup import Markup, element, intro, join
@@ -19,16 +25,19 @@ INTRODUCTION = (
 
 def section(records: Sequence[ScheduleRecord]) -> Markup:
     """Return the explanation, the table and the timelines."""
-    header, *rows = cells(records)
-    headers = (element("th", name, scope="col") for name in header)
-    body = []
-    for name, *times, verdict in rows:
-        entries = (element("td", text) for text in (*times, verdict and badge(verdict)))
-        body.append(element("tr", element("th", name, scope="row"), *entries))
-    table = data_table("Step times of the seven methods", headers, body, "variants")
+    figures = []
+    for title, rows in tables_by_model(records).items():
+        headers = (element("th", name, scope="col") for name in HEADERS)
+        body = []
+        for name, *times, verdict in rows:
+            entries = (element("td", text) for text in (*times, badge(verdict)))
+            body.append(element("tr", element("th", name, scope="row"), *entries))
+        table = scrollable(data_table(title, headers, body, "variants"), "table of schedules")
+        figures.append(element("figure", element("h4", title), table))
 
-    parts = [intro(INTRODUCTION), scrollable(table, "table of schedules")]
-    parts += [element("p", line) for line in (*explanation(records), *failures(records))]
+    parts = [intro(INTRODUCTION), *map(intro, explanation(records))]
+    parts.append(element("div", *figures, class_="pairs"))
+    parts += [element("p", line) for line in failures(records)]
 
     by_model: dict[str, list[Timeline]] = {}
     for record in records:

@@ -33,8 +33,9 @@ def test_a_dropped_residual_in_the_library_fails_its_row_and_the_run(tmp_path):
     program = f"import sys; sys.path.insert(0, {str(tmp_path / 'source')!r}){ONE_ROW_AND_THE_RATES}"
     job = launch(4, ["-c", program, "--quick", "--steps", "4", "--out", str(tmp_path)])
     assert job.code == 1, job.all
-    assert "1 row: 1 hold" in job.out
-    assert "13 exponents: 8 hold, 5 fail" in job.out
+    assert "Every MPI run equals" in job.out
+    assert "No. A check fails for 1 of 3 methods: Error feedback." in job.out
+    assert " hold, 5 fail, 0 undecided" in job.out
 
     records = json.loads((tmp_path / "rates.json").read_text("utf-8"))
     assert {record["method"] for record in records if record["verdict"] == "FAILS"} == {
@@ -51,6 +52,6 @@ def test_a_dropped_residual_in_the_library_fails_its_row_and_the_run(tmp_path):
     assert "Table of rates" in page
 
     # The same job has the table of speed-ups, whose times this bug does not change.
-    assert "6 round times: 6 hold" in job.out
+    assert "wins with uneven workers" in job.out
     assert "Which method is fastest" in page
     assert len(json.loads((tmp_path / "fastest.json").read_text("utf-8"))) == 4 * 4

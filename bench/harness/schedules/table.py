@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from bench.harness.timelines.bars import Timeline
 
@@ -13,6 +13,7 @@ if TYPE_CHECKING:
 
 # How far a step may be from its prediction, on either side. Real links and timers vary more.
 TOLERANCES = {"simulator": 0.05, "mpi": 0.10}
+HEADERS = ("method", "measured", "predicted", "least possible", "verdict")
 
 
 @dataclass(frozen=True)
@@ -38,41 +39,78 @@ class ScheduleRecord:
     timeline: Timeline | None = None
 
 
+class OverlapGain(NamedTuple):
+    """The steps of one model on one architecture, without overlap and with the best schedule."""
+
+    architecture: str
+    without_overlap: ScheduleRecord
+    best: ScheduleRecord
+
+    @property
+    def hidden_share(self) -> float:
+        """The share of the time for communication that the best schedule saves."""
+        plain = self.without_overlap
+        return (plain.measured - self.best.measured) / (plain.measured - plain.compute)
+
+
+def overlap_gains(records: Sequence[ScheduleRecord]) -> list[OverlapGain]:
+    """Compare schedules on equal workers, within each architecture: servers add hosts."""
+    groups: dict[tuple[str, str], list[ScheduleRecord]] = {}
+    for record in records:
+        if record.slowdown == 1:
+            architecture = "parameter servers" if record.method.endswith("-PS") else "all-reduce"
+            groups.setdefault((record.model, architecture), []).append(record)
+
+    gains = []
+    for (_, architecture), group in groups.items():
+        # Of times that differ only by rounding, the first has the simpler schedule.
+        best = min(group, key=lambda record: round(record.measured, 9))
+        for record in group:
+            if record.method.startswith("BSP") and record.measured > record.compute:
+                gains.append(OverlapGain(architecture, record, best))
+    return gains
+
+
+def describe_link(record: ScheduleRecord) -> str:
+    """Return the bandwidth and the latency that the real model would have."""
+    return f"{8e-9 / record.beta:,.0f} Gbit/s and {1e3 * record.alpha:.2g} ms a message"
+
+
 def explanation(records: Sequence[ScheduleRecord]) -> list[str]:
     """Return the lines that say how the table was measured."""
     first = records[0]
-    alpha = f"{1e3 * first.alpha:.2g} ms a message"
-    speed = f"{8e-9 / first.beta:,.0f} Gbit/s"
+    link = describe_link(first)
     if first.backend == "simulator":
-        workers = f"simulated on {first.workers} workers (PS: and {first.workers} servers)"
-        lines = [f"schedules: scale models, {workers}, {speed}, {alpha}"]
+        lines = [
+            f"schedules: scale models, simulated on {first.workers} workers at {link}",
+            f"Methods named PS use {first.workers} parameter servers, and the others all-reduce.",
+        ]
     else:
         lines = [
             f"schedules: scale models under MPI on {first.workers} workers, which also serve (PS)",
-            f"Sized like the real models at {speed}, {first.stretch:g} times slower; {alpha}.",
+            f"Sized like the real models, but {first.stretch:g} times slower, at {link}.",
         ]
-
-    holds = f"HOLDS: within {TOLERANCES[first.backend]:.0%}"
-    uneven = f"Uneven: a worker takes {max(record.slowdown for record in records):g}x"
-    return [*lines, f"ms a step: measured (predicted, least possible). {holds}. {uneven}."]
+    tolerance = f"{TOLERANCES[first.backend]:.0%}"
+    return [*lines, f"Times are in ms per step. HOLDS: within {tolerance} of the predicted time."]
 
 
-def cells(records: Sequence[ScheduleRecord]) -> list[list[str]]:
-    """Return the header, a row for each method, and the models' intensities."""
-    models = {record.model: record for record in records}
-    rows = [["method", *models, "verdict"]]
-    for method in dict.fromkeys(record.method for record in records):
-        row = [record for record in records if record.method == method]
-        others = {record.verdict for record in row} - {"HOLDS"}
-        worst = "FAILS" if "FAILS" in others else min(others, default="HOLDS")
-        rows.append([method, *map(_times, row), worst])
+def tables_by_model(records: Sequence[ScheduleRecord]) -> dict[str, list[list[str]]]:
+    """Return the title of each model's table, and its rows under `HEADERS`."""
+    tables: dict[str, list[list[str]]] = {}
+    for record in records:
+        if record.slowdown == 1:
+            remark = f"{record.intensity:,.0f} operations per byte of the gradient"
+        else:
+            remark = f"one worker computes {record.slowdown:g} times as long"
+        times = map(milliseconds, (record.measured, record.predicted, record.least))
+        row = [record.method, *times, record.verdict]
+        tables.setdefault(f"{record.model}: {remark}", []).append(row)
+    return tables
 
-    intensities = (f"{record.intensity:,.0f}" for record in models.values())
-    return [*rows, ["intensity, FLOP/byte", *intensities, ""]]
 
-
-def _times(record: ScheduleRecord) -> str:
-    return f"{1e3 * record.measured:.0f} ({1e3 * record.predicted:.0f}, {1e3 * record.least:.0f})"
+def milliseconds(seconds: float) -> str:
+    """Format a time in whole milliseconds, without the unit."""
+    return f"{1e3 * seconds:.0f}"
 
 
 def failures(records: Sequence[ScheduleRecord]) -> list[str]:
@@ -87,12 +125,12 @@ def print_schedules(console: Console, records: Sequence[ScheduleRecord]) -> None
 
     from bench.output.tables import plain_table, print_table
 
-    header, *rows = cells(records)
-    table = plain_table(*map(Text, header), ruled=False)
-    for row in rows:
-        table.add_row(*map(Text, row))
-
     console.print(Text("\n".join(["", *explanation(records)])), soft_wrap=True)
-    print_table(console, table)
+    for title, rows in tables_by_model(records).items():
+        table = plain_table(*HEADERS, ruled=False)
+        for row in rows:
+            table.add_row(*map(Text, row))
+        console.print(Text(f"\n{title}"), soft_wrap=True)
+        print_table(console, table)
     for line in failures(records):
         console.print(Text(f"  {line}"), soft_wrap=True)

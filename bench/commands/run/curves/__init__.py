@@ -7,5 +7,5 @@
 | `rows`    | any   | one verdict per row                              |
 | `results` | 0     | output, through `terminal`, `folder` and `plots` |
 
-Without --verbose, `short_output` takes the place of `terminal`.
+Without --verbose or --only, `short_output` takes the place of `terminal`.
 """

@@ -28,7 +28,7 @@ def console():
 @pytest.mark.parametrize(
     ("model", "ending"),
     [
-        ("slow:1,factor=5", "takes 2 s on average, and a step's slowest 5 s"),  # of 5, 1, 1 and 1
+        ("slow:1,factor=5", "takes 2 s on average, and 5 s on a step's slowest worker"),
         ("constant:1", "a gradient takes 1 s"),
         ("constant:0", "a gradient takes 0 s"),
     ],

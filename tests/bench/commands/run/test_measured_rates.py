@@ -339,11 +339,12 @@ def test_exactly_the_listed_variables_are_unmeasured_and_not_counted(method):
     listed = {(term, name) for term, names in method.unmeasured.items() for name in names}
     assert {(one.term, one.variable) for one in records} == listed
     assert rates.measured_verdicts(records) == []
-    in_words = {"period with noise" if name == "H" else "arrival order" for _, name in listed}
-    assert rates.cells(records)[-1] == "".join(in_words)
+    caveats = " ".join(rates.caveats([records] if records else []))
+    for _, name in listed:
+        assert ("power of H" if name == "H" else "order of arrivals") in caveats
 
 
-def test_the_terminal_is_short_and_names_the_source_of_the_exponents():
+def test_the_terminal_names_the_source_of_the_exponents():
     records = [
         ExponentRecord(
             method.name, "", "a-theorem", base.term.name, variable, -0.5, "HOLDS", -0.5, values=[1]
@@ -352,9 +353,8 @@ def test_the_terminal_is_short_and_names_the_source_of_the_exponents():
         for variable, base, _ in method.comparisons
     ]
     text = printed(records)
-    assert len(text.splitlines()) <= 32
     assert max(map(len, text.splitlines())) <= 100
-    assert "recursion" in text
+    assert "NumPy" in text
     assert "random-k" in text
     assert "a-theorem" not in text
     assert printed(records, Printer).count("a-theorem") == len(METHODS)
@@ -405,16 +405,7 @@ def test_a_failed_row_shows_its_reason_as_text_after_saving(tmp_path):
     assert "&lt;b&gt;[red]" in page
     assert page.count("<svg") == 1
 
-    *_, row, theorem, exponents, reason = printed(records).splitlines()
-    assert "bsp-nonconvex" in theorem
-    assert exponents.endswith("n - (-1/2)")
-    assert row.split()[:6] == [
-        "Synchronous",
-        "SGD",
-        f"{first.measured:.2f}",
-        "(-1/2)",
-        "-",
-        "(-1/2)",
-    ]
-    assert row.endswith("FAILS")
-    assert reason == "  <b>[red]"
+    text = " ".join(printed(records).split())
+    assert f"Synchronous SGD 1/√(nT) {first.measured:.2f} - - FAILS" in text
+    for detail in "bsp-nonconvex", "n - (-1/2)", "<b>[red]":
+        assert detail in text

@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 from io import StringIO
+from math import nan
 from types import SimpleNamespace
 
 import pytest
@@ -48,35 +49,48 @@ def test_every_default_row_has_a_summary():
 def test_a_row_has_one_line_unless_it_fails():
     row = checked_row(table_of(steps=8), "local-4")
     lines = printed(table, row)
-    assert len(lines) == 7
     assert max(map(len, lines)) <= 100
-    assert "from 0.593 to" in lines[2]  # log 2 - f*
-    assert lines[-1].endswith("HOLDS: theory")
+    assert "from 0.593 to" in " ".join(lines)  # log 2 - f*
+    assert lines[-1].startswith("local-4")
+    assert lines[-1].endswith("HOLDS")
+    assert "ms to" in " ".join(lines)  # without a row bsp, costs have units
 
     row.checks["bytes"] = Check(Status.FAILED, "too many")
     row.checks["simulator"] = Check(Status.FAILED, "differs")
-    failure = " ".join(printed(table, row)[6:])
+    failure = " ".join(printed(table, row))
     for text in "FAILS", "local:4 / allreduce", "too many", "differs":
         assert text in failure
 
 
 @pytest.mark.slow
-def test_times_appear_only_on_request_and_below_their_cluster():
+@pytest.mark.parametrize(
+    ("bsp_cost", "cost", "shown"),
+    [
+        ((0.002, 100), (0.001, 300), "0.50 3.00"),
+        ((0.002, 100), (nan, nan), "never never"),
+        ((0.002, 0), (0.001, 0), "1 0"),  # one rank
+        ((nan, nan), (0.001, 300), "1 300"),  # bsp misses a given target
+    ],
+)
+def test_costs_are_multiples_of_those_of_bsp_if_it_has_any(bsp_cost, cost, shown):
     row = checked_row(table_of(steps=8), "bsp")
-    requests = "--verbose", "--variant bsp", "--problem iso", "--network 1,1", "--compute 0"
-    for options in "", "--stragglers constant:1", *requests:
-        console = Console(file=StringIO(), width=100)
-        RunOutput(cli.parse(options.split()), console, {}, NETWORKS["10gbe"]).add_row(row)
-        above, column, _ = console.file.getvalue().partition("ms to")
-        assert bool(column) == bool(options)
-        assert ("network 10gbe; stragglers lognormal" in above) == bool(options)
+    console = Console(file=StringIO(), width=100)
+    output = RunOutput(cli.parse([]), console, {}, NETWORKS["10gbe"])
+    for seconds, sent in bsp_cost, cost:
+        row.record.update(seconds_to_target=seconds, bytes_to_target=sent)
+        output.add_row(row)
+
+    text = " ".join(console.file.getvalue().split())
+    assert text.endswith(f" {shown} HOLDS")
+    assert ("times and bytes are multiples" in text) == (bsp_cost[1] > 0)
+    assert text.index("simulated cluster") < text.index("The target is") < text.index("verdict")
 
 
 @pytest.mark.parametrize("verdict", ["FAILS", "UNDECIDED"])
 def test_a_bound_is_printed_unless_it_holds(verdict):
     good = BoundRecord("sgd", "HOLDS", "", workers=4, steps=8, step_size=0.1, isolated=1)
     bad = replace(good, rule="d2", verdict=verdict, reason="the reason")
-    assert not printed(ShortPrinter.bounds, [good])
+    assert "sgd" not in " ".join(printed(ShortPrinter.bounds, [good]))
     *_, line, reason = printed(ShortPrinter.bounds, [good, bad])
     assert (line.split()[0], line.split()[-1], reason) == ("d2", verdict, "  the reason")
 

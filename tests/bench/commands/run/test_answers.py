@@ -1,0 +1,235 @@
+"""Each question's answer follows from the results, and is the same in the terminal and report."""
+
+import re
+from dataclasses import replace
+from html import unescape
+from io import StringIO
+from types import SimpleNamespace
+
+import pytest
+from rich.console import Console
+
+from bench import cli
+from bench.commands.run.curves.results import RunOutput
+from bench.commands.run.curves.short_output import CLUSTER_SUMMARIES, LAW_SUMMARIES
+from bench.commands.run.fastest.setting import CLUSTERS
+from bench.harness import answers
+from bench.harness.answers import RowVerdict
+from bench.harness.schedules.table import ScheduleRecord
+from bench.html.page import page
+from bench.html.results import ResultFolder
+from bench.options import RUN_PARTS
+from bench.output import rates
+from bench.output.schema import (
+    BoundRecord,
+    ExponentRecord,
+    LawRecord,
+    MachineRecord,
+    RunSettings,
+    SpeedupRecord,
+)
+from bench.perfmodel.cluster import NETWORKS
+from theory.curves.laws import LAWS
+
+ROW = RowVerdict("data", "bsp", "HOLDS", "theory")
+LAW = LawRecord("delay", "HOLDS", predicted=1, measured=0.97, ratios=[1], problem="data")
+BOUND = BoundRecord("d2", "HOLDS", "", workers=4, steps=8, step_size=0.1, isolated=1)
+EXPONENT = ExponentRecord(
+    "SSP", "ssp:1", "a-theorem", "leading", "T", -0.5, "HOLDS", -0.49, values=[1, 4], errors=[2, 1]
+)
+WINNER = SpeedupRecord(
+    "Signs", "", "low bandwidth", speedup=12.3, standing="wins", verdict="HOLDS", ranks=16
+)
+WITHOUT_OVERLAP = ScheduleRecord(
+    model="Net",
+    method="BSP-A2A",
+    measured=3.0,
+    predicted=3.0,
+    verdict="HOLDS",
+    reason="",
+    least=1.0,
+    compute=1.0,
+    intensity=1.0,
+    backend="simulator",
+    workers=4,
+    dedicated_servers=True,
+    slowdown=1.0,
+    stretch=1.0,
+    alpha=1e-3,
+    beta=1e-9,
+)
+OVERLAPPED = replace(WITHOUT_OVERLAP, method="MG-WFBP", measured=1.1)
+RECORDS = {
+    "laws": [LAW],
+    "rates": [EXPONENT],
+    "fastest": [WINNER],
+    "schedules": [WITHOUT_OVERLAP, OVERLAPPED],
+    "bounds": [BOUND],
+}
+
+
+def terminal(part, *batches, options=()):
+    """Return what a run prints for batches of records, as one line, and its exit code."""
+    console = Console(file=StringIO(), width=100)
+    output = RunOutput(cli.parse([*options]), console, {}, NETWORKS["10gbe"])
+    add = {
+        "laws": lambda laws: output.add_laws(SimpleNamespace(name="data"), {}, laws),
+        "rates": output.add_rates,
+        "fastest": output.add_speedups,
+        "schedules": output.add_schedules,
+        "bounds": output.add_bounds,
+    }
+    output.ask(part)
+    for records in batches:
+        add[part](records)
+    output.answer(part)
+    code = output.finish([], [])
+    return " ".join(console.file.getvalue().split()), code
+
+
+def reported_answer(monkeypatch, part, records):
+    """Return the answer with which the report opens, having followed its link."""
+    monkeypatch.setitem(page.__globals__, "can_draw", lambda: False)
+    machine = MachineRecord(run=RunSettings(only=[part]))
+    field = "speedups" if part == "fastest" else part
+    opening, sections = page(ResultFolder(machine, [], [], [], [], **{field: records})).split(
+        "<nav"
+    )
+
+    question = re.escape(answers.QUESTIONS[part])
+    answer, target = re.search(rf'{question}</b>([^<]*) <a href="#([^"]*)"', opening).groups()
+    assert f'id="{target}"' in sections
+    return unescape(answer)
+
+
+def test_every_part_law_and_cluster_has_its_text():
+    assert tuple(answers.QUESTIONS) == RUN_PARTS
+    assert set(LAW_SUMMARIES) == set(LAWS)
+    assert set(CLUSTER_SUMMARIES) == {cluster.name for cluster in CLUSTERS}
+
+
+@pytest.mark.parametrize(
+    ("part", "result", "source"),
+    [
+        ("laws", "0.97 1.00", "under MPI"),
+        ("rates", "1/√(T) -0.49", "in NumPy"),
+        ("fastest", "Signs (12.3x)", "the simulator"),
+        ("schedules", "1000 3000 1100 95%", "the simulator"),
+        ("bounds", "1 of 1", "the simulator"),
+    ],
+)
+def test_a_part_shows_its_result_where_it_ran_and_its_answer(monkeypatch, part, result, source):
+    text, code = terminal(part, RECORDS[part])
+    answer = reported_answer(monkeypatch, part, RECORDS[part])
+    assert code == 0
+    assert answer.startswith("Yes") or '"Signs" wins with low bandwidth' in answer
+    for expected in answers.QUESTIONS[part], result, source, f"Answer: {answer}":
+        assert expected in text
+
+
+@pytest.mark.parametrize(("verdict", "verb"), [("FAILS", "fails"), ("UNDECIDED", "is undecided")])
+@pytest.mark.parametrize(
+    ("part", "name"),
+    [("laws", "delay"), ("rates", "SSP"), ("schedules", "MG-WFBP"), ("bounds", "d2")],
+)
+def test_a_check_that_does_not_hold_changes_the_answer(monkeypatch, part, name, verdict, verb):
+    *others, last = RECORDS[part]
+    records = [*others, replace(last, verdict=verdict, reason="the [red]reason")]
+    text, code = terminal(part, records)
+    answer = reported_answer(monkeypatch, part, records)
+
+    assert code == (verdict == "FAILS")
+    assert "Yes" not in text
+    assert re.search(f"{verb} for 1 of .*{name}", answer)
+    assert f"Answer: {answer}" in text
+    assert "the [red]reason" in text
+
+
+@pytest.mark.parametrize("part", RUN_PARTS)
+def test_a_part_without_results_claims_nothing(part):
+    assert "Answer: Not measured" in terminal(part)[0]
+
+
+@pytest.mark.parametrize(
+    ("part", "detail"),
+    [
+        ("laws", "formula"),
+        ("rates", "a-theorem"),
+        ("schedules", "least possible"),
+        ("bounds", "d2"),
+    ],
+)
+def test_only_and_verbose_print_the_full_tables(part, detail):
+    for options in [], ["--verbose"], ["--only", part]:
+        assert (detail in terminal(part, RECORDS[part], options=options)[0]) == bool(options)
+
+
+@pytest.mark.parametrize(
+    ("verdict", "evidence", "expected"),
+    [
+        ("HOLDS", "theory", r"Yes.*\(2 of 2\)"),
+        ("HOLDS", "samples", "Yes.*weaker evidence"),
+        ("HOLDS", "bound", r"Yes.*\(1 of 2\)"),
+        ("HOLDS", "recursion", r"Yes.*\(1 of 2\)"),
+        ("HOLDS", "", "Every row passes"),
+        ("UNDECIDED", "", "Undecided.*1 of 2 rows: mine on data"),
+        ("FAILS", "", "No.*1 of 2 rows: mine on data"),
+    ],
+)
+def test_the_answer_about_curves_goes_as_far_as_the_evidence(verdict, evidence, expected):
+    rows = [ROW, RowVerdict("data", "mine", verdict, evidence)]
+    assert re.match(expected, answers.about_curves(rows))
+
+
+def test_networks_alone_do_not_confirm_theory():
+    assert answers.about_curves([ROW._replace(evidence="recursion")]).startswith("Not tested")
+
+
+def test_a_tie_or_a_wrong_time_has_no_winner():
+    tie, _ = terminal("fastest", [replace(WINNER, standing="ties")])
+    assert "no clear winner" in tie
+    assert "Answer: No method is clearly" in tie
+
+    wrong = replace(WINNER, verdict="FAILS", round_time=2, predicted_round_time=1)
+    text, code = terminal("fastest", [wrong])
+    assert code == 1
+    assert "its formula gives 1" in text
+    assert "Answer: The simulated times cannot be trusted" in text
+
+
+def test_a_users_name_stays_text_in_an_answer(monkeypatch):
+    records = [replace(WINNER, method="<i>[/b]\x1b")]
+    text, _ = terminal("fastest", records, options=["--only", "fastest"])
+    assert r'"<i>[/b]\x1b" wins' in text
+    assert "<i>[/b]" in reported_answer(monkeypatch, "fastest", records)
+
+
+@pytest.mark.parametrize(
+    ("seconds", "expected"), [(1, "Yes.* 100%"), (2, "Partly.* 50%"), (4, "No.* 0%")]
+)
+def test_overlap_is_compared_within_one_architecture(seconds, expected):
+    on_servers = replace(OVERLAPPED, method="WFBP-PS")
+    records = [WITHOUT_OVERLAP, replace(OVERLAPPED, measured=seconds), on_servers]
+    assert re.match(expected, answers.about_schedules(records))
+
+
+@pytest.mark.parametrize(
+    ("changes", "total"),
+    [({}, "1 check: 1"), ({"errors": [2, 1.001]}, "2 checks: 2"), ({"verdict": "FAILS"}, "1 fail")],
+)
+def test_equal_measurements_count_once_unless_one_fails(changes, total):
+    text, _ = terminal("rates", [EXPONENT], [replace(EXPONENT, method="ASP", **changes)])
+    assert total in text
+    assert ('same updates as "SSP"' in text) == (not changes)
+
+
+def test_a_formula_has_only_what_is_proved_and_the_answer_only_what_is_measured():
+    powers = {"T": -2 / 3, "delta": -2 / 3, "p": -4 / 3, "H": 0}
+    row = [replace(EXPONENT, variable=name, predicted=power) for name, power in powers.items()]
+    row.append(replace(EXPONENT, variable="n", predicted=-1 / 3, faster_than_theorem=True))
+    assert rates.term_formula(row, "leading") == "1/(Tδp²)^(2/3)"
+    assert re.match(r"Yes\. .* except", answers.about_rates(row))
+
+    row.append(replace(EXPONENT, variable="Rw", verdict=rates.UNMEASURED))
+    assert rates.term_formula(row, "leading").endswith("†")
+    assert answers.about_rates(row).startswith("Yes, as far as measured")
