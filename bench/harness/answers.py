@@ -70,9 +70,11 @@ def about_curves(rows: Sequence[RowVerdict]) -> str:
     if not predicted:
         return f"Not tested, since no row has a predicted curve. {equality}"
 
-    sentences = [f"Yes, in every row with a predicted curve ({predicted} of {len(rows)})."]
+    sentences = [f"Yes, in the {count(predicted, 'row')} with a predicted curve."]
     if sampled := evidence["samples"]:
         sentences.append(f"In {sampled} of them it is a mean of samples, which is weaker evidence.")
+    if predicted < len(rows):
+        sentences.append(f"There is no usable prediction for the other {len(rows) - predicted}.")
     return " ".join([*sentences, equality])
 
 
@@ -104,8 +106,8 @@ def about_rates(exponents: Sequence[ExponentRecord]) -> str:
     is_complete = all(record.verdict not in rates.NOT_COUNTED for record in exponents)
     answer = (
         f"{'Yes' if is_complete else 'Yes, as far as measured'}. For "
-        f"{count(len(verdicts), 'distinct method')}, the error on a hard function falls at the "
-        "proved rate, and no faster"
+        f"{count(len(verdicts), 'distinct method')}, the error on a hard function falls with the "
+        "proved powers"
     )
     if any(record.faster_than_theorem for record in exponents):
         answer += ", except that error feedback gains more from extra workers than is proved"

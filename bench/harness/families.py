@@ -81,7 +81,7 @@ SUMMARIES = {
     "ps-2-top-k": "largest 10 %, rest dropped",
     "ps-2-ef-top-k": "largest 10 %, rest later",
     "ps-2-ef-sign": "sends signs, rest later",
-    "fedavg-4-ef-top-k": "largest 10 %, every 4 steps",
+    "fedavg-4-ef-top-k": "fedavg-4; 10 %, rest later",
     "gossip-ring": "averages with 2 neighbours",
     "gossip-exponential": "averages with log2(n) peers",
     "local-4-gossip": "log2(n) peers, every 4 steps",

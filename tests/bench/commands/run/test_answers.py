@@ -167,10 +167,10 @@ def test_only_and_verbose_print_the_full_tables(part, detail):
 @pytest.mark.parametrize(
     ("verdict", "evidence", "expected"),
     [
-        ("HOLDS", "theory", r"Yes.*\(2 of 2\)"),
+        ("HOLDS", "theory", "Yes, in the 2 rows"),
         ("HOLDS", "samples", "Yes.*weaker evidence"),
-        ("HOLDS", "bound", r"Yes.*\(1 of 2\)"),
-        ("HOLDS", "recursion", r"Yes.*\(1 of 2\)"),
+        ("HOLDS", "bound", "Yes, in the 1 row .* the other 1"),
+        ("HOLDS", "recursion", "Yes, in the 1 row .* the other 1"),
         ("HOLDS", "", "Every row passes"),
         ("UNDECIDED", "", "Undecided.*1 of 2 rows: mine on data"),
         ("FAILS", "", "No.*1 of 2 rows: mine on data"),

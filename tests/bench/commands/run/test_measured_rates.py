@@ -341,7 +341,7 @@ def test_exactly_the_listed_variables_are_unmeasured_and_not_counted(method):
     assert rates.measured_verdicts(records) == []
     caveats = " ".join(rates.caveats([records] if records else []))
     for _, name in listed:
-        assert ("power of H" if name == "H" else "order of arrivals") in caveats
+        assert ("power of H" if name == "H" else "order of the messages") in caveats
 
 
 def test_the_terminal_names_the_source_of_the_exponents():
