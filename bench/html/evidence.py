@@ -46,7 +46,7 @@ def scaling_laws(records: Sequence[LawRecord], with_plots: bool) -> Markup:
             *(element("p", element("code", text)) for text in (law.formula, law.term)),
             class_="row",
         )
-        description = element("p", LAW_DESCRIPTIONS.get(law.law, ""))
+        description = element("p", typeset(LAW_DESCRIPTIONS.get(law.law, "")))
         reason = element("p", law.reason, class_="wrong") if law.reason else None
 
         figures += [

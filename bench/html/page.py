@@ -41,12 +41,15 @@ HOW_TO_READ = (
 CHECKS_INTRO = (
     "Each variant was trained under MPI and must equal an independent NumPy reference on the same "
     "batches. Thin lines are the mean of many runs of that reference. The broad, pale line under "
-    "each is the curve that theory predicts from the data; networks have none."
+    "each is the curve that theory predicts from the data; networks have none. f - f* is the "
+    "training loss above its minimum, and a legend gives its final value. The target is a value of "
+    "it; 'never' means that a run ends before reaching that."
 )
 LAWS_INTRO = (
     "MPI runs that start at the optimum, against formulas without fitted constants. The drift P is "
     "the mean squared distance of the workers' models from one that gets all gradients at once. "
-    "Limits: 0.15 for the exponent and 20 % for each value, plus sampling error."
+    "γ is the step size, and the exponent is the slope of a line. Beyond sampling error, the "
+    "exponent may be 0.15 off, and each value 20 %."
 )
 EVIDENCE_LINKS = {  # by part of the run: how the id of its section starts, and what that shows
     "curves": ("problem-", "Curves from MPI and NumPy"),
@@ -69,7 +72,7 @@ def page(results: ResultFolder) -> str:
         content = fastest.section(results.speedups, with_plots)
         sections.append(("fastest", "Which method is fastest", content))
     if results.schedules:
-        sections.append(("seven-methods", "Seven methods", schedules.section(results.schedules)))
+        sections.append(("seven-methods", "Overlap", schedules.section(results.schedules)))
     sections += _bounds(results, with_plots)
     sections += checks.sections(results, with_plots)
     sections += method_grid.section(results.cells, with_plots)
@@ -95,9 +98,10 @@ def page(results: ResultFolder) -> str:
     )
     return document(
         "mpiddl bench",
-        element("header", element("h1", "mpiddl bench"), _summary(results)),
+        element("header", element("h1", "mpiddl bench")),
         None if results.machine.finished else element("p", UNFINISHED, class_="notice"),
         _answers(results, [name for name, _, _ in sections]) if results.plots or only else None,
+        _summary(results),
         *introduction,
         None if with_plots else element("p", NO_MATPLOTLIB, class_="notice", role="alert"),
         element("nav", *links, aria_label="sections"),
@@ -131,7 +135,7 @@ def _answers(results: ResultFolder, section_ids: Sequence[str]) -> Markup:
 
 
 def _summary(results: ResultFolder) -> Markup:
-    """Return the line below the title: what was run, and a badge for each kind of verdict."""
+    """Return what was run, and a badge for each kind of verdict."""
     outcomes = Counter((row.verdict, row.evidence) for row in results.rows if row.verdict)
     outcomes.update((claim.outcome, "") for claim in results.verdicts)
     outcomes.update((law.verdict, "law") for law in results.laws)
@@ -221,7 +225,8 @@ def _describe_problem(results: ResultFolder, name: str, rows: Sequence[RowRecord
 
     facts = [
         problem.model_kind.capitalize(),
-        f"d = {format_plain(problem.d)}; {format_plain(problem.n)} workers",
+        count(problem.d, "parameter"),
+        count(problem.n, "worker"),
         f"{format_plain(problem.steps)} gradients each",
         None if gradient_seconds is None else f"{seconds(gradient_seconds)} per gradient",
         f"stragglers: {run.stragglers}" if run.stragglers else "equally fast workers",
@@ -255,7 +260,8 @@ def _bounds(results: ResultFolder, with_plots: bool) -> Iterator[tuple[str, str,
         parts.append(element("ul", *entries, class_="checks"))
 
         parts.append(tables.bounds(results.bounds))
-        parts.append(element("p", " ".join(bounds.conclusions(results.bounds))))
+        conclusions = (element("li", text) for text in bounds.conclusions(results.bounds))
+        parts.append(element("ul", *conclusions))
 
         plots = []
         if with_plots:
@@ -278,8 +284,9 @@ def _graphs(results: ResultFolder) -> tuple[str, str, Markup]:
     ranks = results.machine.ranks or 1
     text = (
         f"Gossip topologies, drawn for {graphs.RANKS} ranks. One mixing step multiplies the "
-        "consensus distance by at most λ = |W - J|, so it decays over about 1 / (1 - λ) rounds; "
-        "1 - λ is the spectral gap. Message counts are totals over all ranks for one mixing step."
+        "workers' distance from their mean by at most λ, so it decays over about 1 / (1 - λ) "
+        "rounds. 1 - λ is the spectral gap; it is also given for the ranks of this run. Message "
+        "counts are totals over all ranks for one mixing step."
     )
     drawn = graphs.graphs(ranks if ranks > 1 else None)
     return "graphs", "Graphs", join([intro(text), drawn])

@@ -128,6 +128,8 @@ def legend(lines: Sequence[PlotLine], *more: str) -> Markup:
 
 
 MIN_SPACING = 9.5  # minimum distance between the centres of two line numbers, in points
+NUMBER_OFFSET = 10.5  # from the end of a line to the centre of its number, in points
+NUMBER_RADIUS = 4.5  # in points
 
 
 class _NumberPosition(NamedTuple):
@@ -139,7 +141,7 @@ class _NumberPosition(NamedTuple):
 
 
 def number_lines(ax: Any, lines: Sequence[PlotLine]) -> None:
-    """Draw each line's number near its end, avoiding overlaps."""
+    """Draw each line's number near its end, avoiding overlaps; a thin leader joins the two."""
     (left, bottom), (right, top) = ax.transAxes.transform([(0, 0), (1, 1)])
     unit = ax.figure.dpi / 72  # pixels per point
 
@@ -149,7 +151,7 @@ def number_lines(ax: Any, lines: Sequence[PlotLine]) -> None:
         shown = pixels[np.isfinite(pixels).all(axis=1)]
         if len(shown):
             x, y = np.clip(shown[-1], (left, bottom), (right, top))
-            ends.append(_NumberPosition(x + 7 * unit, y, line))
+            ends.append(_NumberPosition(x + NUMBER_OFFSET * unit, y, line))
 
     # Numbers that are close in x form a column, within which they are moved apart in y.
     columns: list[list[_NumberPosition]] = []
@@ -161,8 +163,9 @@ def number_lines(ax: Any, lines: Sequence[PlotLine]) -> None:
     for column in columns:
         column.sort(key=lambda end: end.y)
         heights = spread_out(np.array([end.y for end in column]), MIN_SPACING * unit, bottom, top)
-        for (x, _, line), y in zip(column, heights, strict=True):
-            _draw_number(ax, ax.transAxes.inverted().transform((x, y)), line)
+        for (x, end_y, line), y in zip(column, heights, strict=True):
+            leader = [(x - NUMBER_OFFSET * unit, end_y), (x - NUMBER_RADIUS * unit, y), (x, y)]
+            _draw_number(ax, ax.transAxes.inverted().transform(leader), line)
 
 
 def spread_out(wanted: Array, least: float, low: float, high: float) -> Array:
@@ -186,12 +189,17 @@ def spread_out(wanted: Array, least: float, low: float, high: float) -> Array:
     return np.clip(fitted, low, high - steps[-1:]) + steps
 
 
-def _draw_number(ax: Any, position: Array, line: PlotLine) -> None:
+def _draw_number(ax: Any, leader: Array, line: PlotLine) -> None:
+    """Draw a leader through the points (m, 2), and the number of `line` at the last of them."""
+    position = leader[-1]
     text = str(line.number)
     common: dict[str, Any] = {"transform": ax.transAxes, "clip_on": False, "zorder": 5}
     colour = placeholder(line.colour)
     paper = placeholder("paper")
-    ax.plot(*position, "o", color=colour, markersize=9, mew=0.5, mec=paper, **common)
+    ax.plot(*leader.T, color=colour, linewidth=0.4, **common)
+    ax.plot(
+        *position, "o", color=colour, markersize=2 * NUMBER_RADIUS, mew=0.5, mec=paper, **common
+    )
     ax.text(
         *position, text, color=paper, fontsize=7.5 - len(text), fontweight="bold",
         ha="center", va="center_baseline", **common,

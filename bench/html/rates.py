@@ -37,7 +37,7 @@ CAPTION = "Dots: the NumPy recursion. Lines: the theorem's slope, through the mi
 
 
 def section(records: Sequence[ExponentRecord], with_plots: bool) -> Markup:
-    """Return the explanation, the table and the picture."""
+    """Return the explanation, the picture and the table."""
     headers = (element("th", name, scope="col") for name in HEADERS)
     body = []
     rows = by_method(records).values()
@@ -69,8 +69,9 @@ def section(records: Sequence[ExponentRecord], with_plots: bool) -> Markup:
         from matplotlib import rc_context
 
         with rc_context(RC_PARAMS):
-            picture = draw(records, colour=placeholder)
-            parts.append(embed(picture, f"The error of each method against its steps. {CAPTION}"))
+            picture = draw(rates.without_repeats(records), colour=placeholder)
+            alt = f"The error of each method against its steps. {CAPTION}"
+            parts.insert(1, embed(picture, alt))
     return join(parts)
 
 

@@ -24,7 +24,7 @@ INTRODUCTION = (
 
 
 def section(records: Sequence[ScheduleRecord]) -> Markup:
-    """Return the explanation, the table and the timelines."""
+    """Return the explanation, the timelines and the tables."""
     figures = []
     for title, rows in tables_by_model(records).items():
         headers = (element("th", name, scope="col") for name in HEADERS)
@@ -44,5 +44,5 @@ def section(records: Sequence[ScheduleRecord]) -> Markup:
         if record.timeline is not None:
             by_model.setdefault(record.model, []).append(record.timeline)
     if by_model:
-        parts.append(timelines.side_by_side(by_model))
+        parts.insert(1, timelines.side_by_side(by_model))
     return join(parts)

@@ -8,7 +8,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from bench.html import evidence, graphs, pictures
+from bench.html import costs, evidence, graphs, pictures
 from bench.html.curves import MODE_COLOURS
 from bench.html.markup import Markup, element, join
 from bench.output import numbers, schema
@@ -196,3 +196,26 @@ def test_every_colour_is_defined_for_a_light_and_a_dark_page():
     style = (Path(pictures.__file__).parent / "style.css").read_text("utf-8")
     for colour in pictures.COLOURS:
         assert style.count(f"--{colour}: ") == 2
+
+
+@pytest.mark.parametrize("ranks", [2, 6, 32])
+def test_collectives_share_a_colour_only_if_their_times_are_equal(monkeypatch, ranks):
+    drawn = []
+    monkeypatch.setattr(costs, "panel", lambda lines, *_: drawn.extend(lines))
+    figure = costs.costs(ranks, schema.NetworkRecord("", alpha=2e-5, beta=8e-10, gamma=1e-10))
+    assert all(name in figure for name in costs.ALLREDUCE)
+    for line in drawn:
+        for other in drawn:
+            assert (line.colour == other.colour) == np.allclose(line.y, other.y)
+
+
+@pytest.mark.slow
+def test_a_number_that_is_moved_aside_stays_joined_to_its_line():
+    axes = pytest.importorskip("matplotlib.figure").Figure().add_subplot()
+    lines = [pictures.PlotLine("", [0, 1], [0, 0.5], "blue", number=number) for number in (1, 2)]
+    pictures.number_lines(axes, lines)
+
+    leaders = [line.get_xydata() for line in axes.lines if len(line.get_xdata()) > 1]
+    for leader, label in zip(leaders, axes.texts, strict=True):
+        assert leader[0] == pytest.approx([1, 0.5])
+        assert leader[-1] == pytest.approx(label.get_position())

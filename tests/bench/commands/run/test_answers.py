@@ -3,6 +3,7 @@
 import re
 from dataclasses import replace
 from html import unescape
+from importlib import import_module
 from io import StringIO
 from types import SimpleNamespace
 
@@ -89,7 +90,7 @@ def terminal(part, *batches, options=()):
 
 def reported_answer(monkeypatch, part, records):
     """Return the answer with which the report opens, having followed its link."""
-    monkeypatch.setitem(page.__globals__, "can_draw", lambda: False)
+    monkeypatch.setattr(import_module("bench.html.page"), "can_draw", lambda: False)
     machine = MachineRecord(run=RunSettings(only=[part]))
     field = "speedups" if part == "fastest" else part
     opening, sections = page(ResultFolder(machine, [], [], [], [], **{field: records})).split(

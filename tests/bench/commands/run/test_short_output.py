@@ -13,6 +13,7 @@ from bench import cli
 from bench.commands.run.curves.results import RunOutput
 from bench.commands.run.curves.short_output import ShortPrinter
 from bench.harness.families import SUMMARIES
+from bench.harness.targets import Target
 from bench.output.console import Progress
 from bench.output.schema import BoundRecord
 from bench.perfmodel.cluster import NETWORKS
@@ -73,7 +74,7 @@ def test_a_row_has_one_line_unless_it_fails():
     ],
 )
 def test_costs_are_multiples_of_those_of_bsp_if_it_has_any(bsp_cost, cost, shown):
-    row = checked_row(table_of(steps=8), "bsp")
+    row = replace(checked_row(table_of(steps=8), "bsp"), target=Target(0.3, "given"))
     console = Console(file=StringIO(), width=100)
     output = RunOutput(cli.parse([]), console, {}, NETWORKS["10gbe"])
     for seconds, sent in bsp_cost, cost:
