@@ -165,7 +165,14 @@ def about_bounds(bounds: Sequence[BoundRecord]) -> str:
     """Answer whether runs stay within the bounds that are proved from their code."""
     if objection := _objection("algorithm", [(bound.rule, bound.verdict) for bound in bounds]):
         return objection
-    return f"Yes, for {len(bounds)} of {count(len(bounds), 'algorithm')}, up to sampling error."
+
+    answer = f"Yes, for {len(bounds)} of {count(len(bounds), 'algorithm')}, up to sampling error."
+    if ratios := [bound.looseness for bound in bounds if bound.looseness]:
+        answer += (
+            f" At the last step, the bounds are {min(ratios):.1f} to {max(ratios):.1f} times the "
+            "measured values."
+        )
+    return answer
 
 
 def _objection(noun: str, verdicts: Sequence[tuple[str, str]]) -> str:

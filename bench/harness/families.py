@@ -70,7 +70,7 @@ SUMMARIES = {
     "local-16": "averages every 16 steps",
     "ps-2": "2 parameter servers",
     "fedavg-4": "servers, every 4 steps",
-    "easgd-4": "loosely tied to servers",
+    "easgd-4": "pulled to a central model",
     "pipe-1": "gradients 1 step late",
     "pipe-15": "gradients 15 steps late",
     "eager-majority": "waits for most workers",

@@ -41,12 +41,8 @@ def section(records: Sequence[ExponentRecord], with_plots: bool) -> Markup:
     headers = (element("th", name, scope="col") for name in HEADERS)
     body = []
     rows = by_method(records).values()
-    repeats = rates.repeats(records)
     for row in rows:
-        remarks = [row[0].theorem, *rates.reasons(row)]
-        if original := repeats.get(row[0].method):
-            remarks.append(rates.repeat_text(original))
-        notes = (element("small", text) for text in remarks)
+        notes = (element("small", text) for text in (row[0].theorem, *rates.reasons(row)))
         cells = [element("th", rates.method_label(row), *notes, scope="row")]
         terms = (
             join([rates.term_formula(row, term), element("small", rates.term_text(row, term))])

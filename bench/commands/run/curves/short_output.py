@@ -56,9 +56,9 @@ OTHER_COLUMNS = Column("measured", "error", 8), Column("test", "accuracy", 9)
 RELATIVE_COST_COLUMNS = Column("time to", "target", 7), Column("bytes to", "target", 8)
 
 LAWS_INTRODUCTION = (
-    "Runs under MPI start at the optimum and vary one setting x. An exponent of 2 means that the "
-    "result grows as x². The drift is the mean squared distance of the workers' models from an "
-    "ideal one that gets every gradient at once. <= marks a prediction that is only an upper bound."
+    "Runs under MPI vary one setting x. Exponents are fitted to the runs and to theory's formula: "
+    "2 means growth as x², and <= marks an upper bound. The drift is the mean squared distance of "
+    "the workers' models from an ideal one that gets every gradient at once."
 )
 LAW_SUMMARIES = {
     "linear speed-up": "final error; x = number of workers",
@@ -109,7 +109,7 @@ class ShortPrinter(Printer):
         self._paragraph_once(CURVES_INTRODUCTION)
         link = network.network
         self.paragraph(
-            "Time and bytes come from a simulated cluster, where "
+            "The time, and the bytes of all ranks, come from a simulated cluster. There "
             f"{describe_gradient_times(table)}. "
             f"A message takes {seconds(link.alpha)} plus {seconds(link.beta)} per byte."
         )
@@ -129,7 +129,8 @@ class ShortPrinter(Printer):
         self._paragraph_once(
             f"{relative} are multiples of bsp's, so lower is better. "
             '"never": the run ends before it reaches the target. Ranks that are not workers are '
-            'parameter servers. Sending the "rest later" is called error feedback.'
+            'parameter servers, which reply uncompressed. Sending the "rest later" is called error '
+            "feedback."
         )
 
         errors = LINEAR_COLUMNS if table.is_linear else OTHER_COLUMNS
@@ -231,13 +232,15 @@ class ShortPrinter(Printer):
     def bounds(self, bounds: Sequence[BoundRecord]) -> None:
         """Explain the check, and print the proved bounds that do not hold."""
         first = bounds[0]
-        under_mpi = f" MPI repeats the first {first.mpi_steps} steps." if first.mpi_steps else ""
-        self.paragraph(
-            "From the Python code of an algorithm, mpiddl proves how far from the optimum it can "
-            "be on smooth, strongly convex losses. The algorithm then trains on quadratic losses "
-            f"that are chosen to be its worst, on {first.workers} workers in the simulator."
-            f"{under_mpi}"
+        names = ", ".join(bound.rule for bound in bounds)
+        text = (
+            "An automatic prover (`theory prove`) reads an algorithm's Python code, and bounds its "
+            "squared distance from the optimum on smooth, strongly convex losses. These algorithms "
+            f"then train on their worst quadratic losses, in the simulator: {names}."
         )
+        if first.mpi_steps:
+            text += f" MPI runs must match the first {first.mpi_steps} simulated steps."
+        self.paragraph(text)
         if doubtful := [bound for bound in bounds if bound.verdict != "HOLDS"]:
             super().bounds(doubtful)
 
@@ -248,7 +251,7 @@ class ShortPrinter(Printer):
         """Count all verdicts together."""
         verdicts = [*chain((row.verdict for row in rows), *others.values())]
         counts = verdict_counts("check", verdicts)
-        self.paragraph(f"{counts}. --verbose shows them all.")
+        self.paragraph(f"{counts}. --verbose also shows those not listed here.")
 
     def _paragraph_once(self, text: str) -> None:
         if text not in self._explained:

@@ -34,7 +34,9 @@ from theory.curves.laws import LAWS
 
 ROW = RowVerdict("data", "bsp", "HOLDS", "theory")
 LAW = LawRecord("delay", "HOLDS", predicted=1, measured=0.97, ratios=[1], problem="data")
-BOUND = BoundRecord("d2", "HOLDS", "", workers=4, steps=8, step_size=0.1, isolated=1)
+BOUND = BoundRecord(
+    "d2", "HOLDS", "", workers=4, steps=8, step_size=0.1, isolated=1, measured=2, proved=3
+)
 EXPONENT = ExponentRecord(
     "SSP", "ssp:1", "a-theorem", "leading", "T", -0.5, "HOLDS", -0.49, values=[1, 4], errors=[2, 1]
 )
@@ -116,7 +118,7 @@ def test_every_part_law_and_cluster_has_its_text():
         ("rates", "1/√(T) -0.49", "in NumPy"),
         ("fastest", "Signs (12.3x)", "the simulator"),
         ("schedules", "1000 3000 1100 95%", "the simulator"),
-        ("bounds", "1 of 1", "the simulator"),
+        ("bounds", "1.5 times the measured", "the simulator"),
     ],
 )
 def test_a_part_shows_its_result_where_it_ran_and_its_answer(monkeypatch, part, result, source):
@@ -157,7 +159,7 @@ def test_a_part_without_results_claims_nothing(part):
         ("laws", "formula"),
         ("rates", "a-theorem"),
         ("schedules", "least possible"),
-        ("bounds", "d2"),
+        ("bounds", "bugs caught"),
     ],
 )
 def test_only_and_verbose_print_the_full_tables(part, detail):
@@ -219,9 +221,11 @@ def test_overlap_is_compared_within_one_architecture(seconds, expected):
     [({}, "1 check: 1"), ({"errors": [2, 1.001]}, "2 checks: 2"), ({"verdict": "FAILS"}, "1 fail")],
 )
 def test_equal_measurements_count_once_unless_one_fails(changes, total):
-    text, _ = terminal("rates", [EXPONENT], [replace(EXPONENT, method="ASP", **changes)])
+    rows = [EXPONENT], [replace(EXPONENT, method="ASP", **changes)]
+    text, _ = terminal("rates", *rows)
     assert total in text
-    assert ('same updates as "SSP"' in text) == (not changes)
+    assert ("ASP" in text) == bool(changes)
+    assert ('"SSP" also stands for "ASP"' in "".join(rates.caveats(rows))) == (not changes)
 
 
 def test_a_formula_has_only_what_is_proved_and_the_answer_only_what_is_measured():

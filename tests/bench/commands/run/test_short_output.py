@@ -91,7 +91,7 @@ def test_costs_are_multiples_of_those_of_bsp_if_it_has_any(bsp_cost, cost, shown
 def test_a_bound_is_printed_unless_it_holds(verdict):
     good = BoundRecord("sgd", "HOLDS", "", workers=4, steps=8, step_size=0.1, isolated=1)
     bad = replace(good, rule="d2", verdict=verdict, reason="the reason")
-    assert "sgd" not in " ".join(printed(ShortPrinter.bounds, [good]))
+    assert "verdict" not in " ".join(printed(ShortPrinter.bounds, [good]))
     *_, line, reason = printed(ShortPrinter.bounds, [good, bad])
     assert (line.split()[0], line.split()[-1], reason) == ("d2", verdict, "  the reason")
 
