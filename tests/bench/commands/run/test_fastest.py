@@ -115,6 +115,7 @@ def test_bytes_at_half_the_speed_fail_the_row_and_the_run(monkeypatch):
     monkeypatch.setattr(SimulatedCommunicator, "isend", send_slowly)
     gossip = Trial(METHODS["sgp"], 0)
     output.add_speedups(judged(gossip, runs.round_times(gossip)))
+    output.answer("fastest")
     assert output.finish([], []) == 1
     assert "low bandwidth: a round takes as long as 21 gradients" in console.file.getvalue()
     assert "fails for 1 of 3 round times" in console.file.getvalue()
