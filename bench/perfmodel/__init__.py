@@ -12,5 +12,5 @@ measurements. Every `--network` option accepts the names of the clusters in clus
 
 Reading order: workload.py, models.py, step.py, speeds.py, cluster.py, collectives.py, machine.py.
 The rest ranks whole methods, for `advise`: waiting.py, schedules.py, methods.py, step_counts.py,
-ranking.py, rungs.py.
+ranking.py, rungs.py, half_sum.py.
 """

@@ -81,6 +81,13 @@ def tree_levels(ranks: int) -> int:
     return (ranks - 1).bit_length()
 
 
+def leaders_of(cluster: Cluster) -> Cluster:
+    """Return the cluster of the nodes' leaders."""
+    # A leader may use all NICs of its node, but reaches them through one PCIe slot.
+    link = replace(cluster.link, beta=cluster.link.beta / cluster.nics)
+    return replace(cluster, link=link, gpus=1, nics=1)
+
+
 def grouped_cost(cluster: Cluster, between_leaders: CostFunction) -> PipelinedCost:
     """Return the cost of a dense reduce to each node's leader, their exchange, and a broadcast."""
     net = cluster.intra_node
@@ -90,7 +97,7 @@ def grouped_cost(cluster: Cluster, between_leaders: CostFunction) -> PipelinedCo
     return PipelinedCost((broadcast + additions, between_leaders, broadcast))
 
 
-def _halving_doubling(cluster: Cluster) -> AffineCost:
+def halving_doubling_cost(cluster: Cluster) -> AffineCost:
     """Return the cost of halving-doubling; nodes beyond a power of two add two messages."""
     n = cluster.nodes
     net = cluster.inter_node
@@ -149,7 +156,7 @@ def allreduce_costs(cluster: Cluster, ratio: float = 1.0) -> dict[str, CostFunct
         return {"ring": intra_node}
 
     inter_node = {
-        "halving_doubling": _halving_doubling(cluster),
+        "halving_doubling": halving_doubling_cost(cluster),
         "ring": ring_cost(cluster.nodes, cluster.inter_node),
         "recursive_doubling": _recursive_doubling(cluster),
         "torus": _torus(cluster),
@@ -175,7 +182,7 @@ def allreduce_costs(cluster: Cluster, ratio: float = 1.0) -> dict[str, CostFunct
 def auto_cost(cluster: Cluster) -> CostFunction:
     """Return the cost of `allreduce:auto`, which takes a ring in place of folding long vectors."""
     intra_node = intra_node_cost(cluster)
-    halving_doubling = intra_node + _halving_doubling(cluster)
+    halving_doubling = intra_node + halving_doubling_cost(cluster)
     if cluster.nodes.bit_count() == 1:
         return halving_doubling
     ring = intra_node + ring_cost(cluster.nodes, cluster.inter_node)

@@ -48,6 +48,7 @@ from bench.perfmodel.collectives import (
     gossip_cost,
     grouped_cost,
     intra_node_cost,
+    leaders_of,
     scatter_cost,
     server_cost,
     two_level_stages,
@@ -207,12 +208,9 @@ def exchanges(
 
 def _grouped_exchanges(cluster: Cluster, compressor: CompressorCost) -> Iterator[ExchangeCost]:
     """Yield the all-reduces in which each node is a group, and only its leader compresses."""
-    # A leader may use all NICs of its node, but reaches them through one PCIe slot.
-    link = replace(cluster.link, beta=cluster.link.beta / cluster.nics)
-    leaders = replace(cluster, link=link, gpus=1, nics=1)
     busy_cluster = replace(cluster, gpus_busy=True)
 
-    for exchange in exchanges(leaders, compressor):
+    for exchange in exchanges(leaders_of(cluster), compressor):
         if exchange.architecture_name == "allreduce":
             yield replace(
                 exchange,

@@ -4,6 +4,7 @@ from bench.commands.advise.advice import Advice
 from bench.output.numbers import seconds as duration
 from bench.perfmodel.cluster import CPU_GAMMA, GPU_GAMMA, Cluster
 from bench.perfmodel.collectives import tree_levels
+from bench.perfmodel.half_sum import half_sum_method
 from bench.perfmodel.methods import IDENTITY
 from bench.perfmodel.ranking import MODEL_ERROR
 from bench.perfmodel.rungs import conditions_of
@@ -76,6 +77,12 @@ def _half_precision(advice: Advice) -> str:
     if gain <= 1 + MODEL_ERROR:
         return ""
     text = f"DDP with 16-bit gradients gains {gain:.2f}x if it needs no more steps"
+
+    own_gain = advice.baseline.seconds / half_sum_method(advice.setting).seconds
+    if own_gain > 1 + MODEL_ERROR:
+        text += f", and --variant fp16 {own_gain:.2f}x"
+        if own_gain >= advice.gain(advice.best):
+            return f"{text}: try that first."
     if gain >= advice.gain(advice.best):
-        return f"{text}: try its fp16 or bf16 hook first."
+        return f"{text}: try DDP's fp16 or bf16 hook first."
     return f"{text}."

@@ -6,12 +6,13 @@ from dataclasses import replace
 import pytest
 
 from bench.commands.advise.answer import launch_variant
-from bench.perfmodel import collectives
+from bench.perfmodel import collectives, half_sum
 from bench.perfmodel.cluster import BUSES, Bus
 from bench.perfmodel.methods import ROUGH_ERROR, methods
 from bench.perfmodel.ranking import Goal, rank_methods
 from bench.perfmodel.rungs import rank_rungs
 from mpiddl.comm.placement import group_by_host
+from mpiddl.comm.simulated import SimulatedCommunicator
 from mpiddl.recipes import ladder
 from tests.bench.perfmodel.simulated_steps import random_setting, simulated_seconds
 
@@ -82,3 +83,18 @@ def test_a_short_name_runs_the_form_that_was_timed(on_nodes, nodes, gpus):
     assert int8.text.startswith(ladder.in_groups(group))
     assert int8.group == group
     assert {method.group for method in rungs.values()} == {1}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("nodes", "gpus"), [(4, 1), (3, 1), (2, 4), (3, 2), (1, 4), (1, 3)])
+def test_a_sum_in_16_bits_takes_its_predicted_time(on_nodes, nodes, gpus, monkeypatch):
+    hosts = [rank // gpus for rank in range(nodes * gpus)]
+    monkeypatch.setattr(SimulatedCommunicator, "hosts", hosts, raising=False)
+    setting = on_nodes(0, nodes, gpus, bus_over_link=4)
+    method = half_sum.half_sum_method(setting)
+    assert method.group == group_by_host(hosts)
+
+    simulated = pytest.approx(simulated_seconds(setting, method), rel=ROUGH_ERROR)
+    assert method.seconds == simulated
+    monkeypatch.setattr(half_sum, "FP16", replace(half_sum.FP16, ratio=1.0))
+    assert half_sum.half_sum_method(setting).seconds != simulated

@@ -237,6 +237,14 @@ def test_the_cost_of_staging_is_the_estimate_of_launch():
 
 def test_16_bit_gradients_are_named_where_they_gain():
     waiting = "--model 1B --compute 1ms"  # all but the latency is halved
-    assert "gains 1.99x if it needs no more steps." in caveats_of(waiting, "bcube")
-    assert "hook first" in caveats_of(f"{waiting} --nodes 1", "v100-10gbe")
+    assert "gains 1.99x if it needs no more steps" in caveats_of(waiting, "bcube")
+    assert "try that first" in caveats_of(f"{waiting} --nodes 1", "v100-10gbe")
     assert "16-bit" not in caveats_of("--model 1B --compute 100", "bcube")
+
+
+def test_fp16_is_named_only_where_it_outweighs_its_conversions():
+    waiting = "--model 1B --compute 1ms --gpus 1 --device"
+    assert "--variant fp16" in caveats_of(f"{waiting} gpu", "a100-roce")
+    on_a_cpu = caveats_of(f"{waiting} cpu", "a100-roce")
+    assert "hook first" in on_a_cpu
+    assert "--variant fp16" not in on_a_cpu
