@@ -117,6 +117,7 @@ nav:
       - reference/recipes.md
       - reference/recipe-claims.md
       - reference/performance.md
+      - reference/break-even.md
       - reference/versions.md
       - reference/files.md
       - reference/glossary.md

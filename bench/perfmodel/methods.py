@@ -72,8 +72,8 @@ from mpiddl.stragglers import Constant, StragglerModel
 
 CODEC_COSTS = {  # encoding and decoding time, in memory copies
     "ef+int8": (RUNGS["int8"].encode, RUNGS["int8"].decode),
-    "natural": (18.0, 10.0),
-    "ef+sign": (3.9, 0.8),
+    "natural": (13.0, 3.8),
+    "ef+sign": (3.9, 0.9),
     "ef+topk:0.01": (8.3, 2.8),
     "ef+scalecom:0.01": (7.3, 2.4),
     "ef+powersgd:4": (RUNGS["powersgd"].encode, 2 * RUNGS["powersgd"].decode),  # two factors

@@ -295,7 +295,7 @@ ADAPTIVE = {
     "adaptive_loco_16": _adaptive(16, "auto", 0.06, decode=3.4),
 }
 SPARSE = FIXED | ADAPTIVE
-_INT8 = Rung("bsp / allreduce:auto / int8", encode=5.5, decode=4.3, vectors=3.5, step_vectors=1)
+_INT8 = Rung("bsp / allreduce:auto / int8", encode=4, decode=3, vectors=2.5)
 # Small buckets let all but the last few layers' factors travel during the backward pass.
 _POWERSGD = Rung(
     "bsp / allreduce:auto / ef+after:2*powersgd:4 / fused:2MB",
