@@ -101,7 +101,7 @@ def test_neither_views_nor_blocks_change_a_bit(text, monkeypatch):
     [
         ("bsp / allreduce", 2),  # the model and the gradient
         ("bsp / allreduce / identity / whole / adam:0.1", 4),
-        ("bsp / allreduce / int8", 4.25),
+        ("bsp / allreduce / int8", 3.25),  # five payloads, and no decoded vector
         ("asp / allreduce:quorum=solo", 4),
         ("bsp / ps", 3),
         ("asp / ps", 3.5),
