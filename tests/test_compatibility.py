@@ -222,6 +222,16 @@ def test_importing_everything_gives_the_released_names_and_none_of_the_modules_i
         assert not {"n", "np", "sp", "annotations"} & taken.keys(), module
 
 
+@pytest.mark.slow
+def test_importing_all_symbols_replaces_no_further_name_of_the_users():
+    own = dict.fromkeys(["gc", "skew", "neg", "ss", "s1", "L1"], "the user's")
+    taken = dict(own)
+    exec("from theory.symbols import *", taken)
+
+    assert own.items() <= taken.items()
+    assert len(taken.keys() - {"__builtins__", *own}) == 73  # as in 0.14.0
+
+
 def test_a_missing_module_a_missing_name_and_changed_parameters_are_reported():
     assert broken({"mpiddl.nowhere": {"Word": []}})
     assert broken({"mpiddl.compression.word": {"Nothing": []}})
