@@ -96,7 +96,8 @@ def run_tasks(console: Console, tasks: Tasks) -> dict[str, Result]:
     start_time = time.monotonic()
     for name, result in _run_in_parallel(tasks):
         results[name] = result
-        progress = f"  [{len(results)}/{len(tasks)}, {time.monotonic() - start_time:.0f} s]"
+        seconds = time.monotonic() - start_time
+        progress = f"  [{len(results)}/{len(tasks)} checks done, {seconds:.0f} s]"
         if tasks_per_line == 1 or failures_of(result):
             write(f"{name}: {_verdict(result)}{progress}")
         elif (len(tasks) - len(results)) % tasks_per_line == 0:

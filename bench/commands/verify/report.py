@@ -81,10 +81,12 @@ def report(
     results: Sequence[TrialResult],
     only: Sequence[str] = (),
     skipped: int = 0,
+    verbose: bool = True,
 ) -> int:
     """Print the table, write the report to the folder `out`, return the exit code.
 
     If given, `only` selects the theorems. `skipped` counts their trials that were not run.
+    Without `verbose`, only failures are printed.
     """
     by_name = {entry["name"]: entry for entry in theory}
     entries = []
@@ -92,22 +94,25 @@ def report(
         trials = [result for result in results if result.trial.theorem == name]
         entries.append(TheoremRow(name, by_name.get(name), trials))
 
-    console.print()
-    console.print(table(entries))
-    console.print(LEGEND, markup=False, highlight=False)
+    if verbose:
+        console.print()
+        console.print(table(entries))
+        console.print(LEGEND, markup=False, highlight=False)
     for entry in entries:
         for failure in entry.failures:
             console.print(f"{entry.name}: {failure}", markup=False)
     omitted = _not_checked(entries, skipped)
-    for text in omitted:
-        console.print(f"not checked (--quick): {text}", markup=False)
+    if verbose:
+        for text in omitted:
+            console.print(f"not checked (--quick): {text}", markup=False)
 
     if out is None:
         console.print(f"nothing was written; --out DIR writes {NAME}", markup=False)
     else:
         theorems = [entry.as_dict() for entry in entries]
         write(out / NAME, {"machine": machine, "theorems": theorems, "not_checked": omitted})
-        console.print(f"written to {out / NAME}", markup=False)
+        if verbose:
+            console.print(f"written to {out / NAME}", markup=False)
     return int(any(entry.failures for entry in entries))
 
 

@@ -7,6 +7,7 @@ is written in LaTeX, and otherwise in plain text.
 """
 
 import json
+import re
 from collections.abc import Callable, Sequence
 from itertools import groupby
 from pathlib import Path
@@ -61,7 +62,18 @@ EXPONENT_HEADER = ("theorem", "in", "predicted", "bound on the grid", "measured"
 NO_EXPONENTS = "The report has no exponents; verify measures them unless --quick is given."
 PIPE_WIDTH = 150  # columns, if the output is not a terminal
 
-
+LETTERS = {
+    "delta": "δ",
+    "tau": "τ",
+    "mom": "β",
+    "gc": "\N{GREEK SMALL LETTER ALPHA}",
+    "pi1": "π₁",
+    "pi2": "π₂",
+    "pimax": "πmax",
+    "Rw": "R",
+    "Dw": "D",
+}
+SUPERSCRIPTS = str.maketrans("0123456789", "⁰¹²³⁴⁵⁶⁷⁸⁹")
 ROOT_PLACEHOLDER = "zzz"  # a symbol that SymPy prints after all others
 
 
@@ -162,6 +174,21 @@ def _monomial(monomial: sp.Expr, tex: bool) -> str:
 def format_terms(terms: Sequence[sp.Expr], tex: bool) -> str:
     """Format a sum of monomials."""
     return " + ".join(_monomial(term, tex) for term in terms)
+
+
+def typeset_name(name: str) -> str:
+    """Return the letter of a symbol in a typeset rate."""
+    return LETTERS.get(name, name)
+
+
+def typeset_terms(terms: Sequence[sp.Expr]) -> str:
+    """Format a sum of monomials in plain text, as a paper does: 1/√(nT) + (H/T)^(2/3)."""
+    text = format_terms(terms, tex=False)
+    text = re.sub(r"(\w+)\^\(-(\d+)\)", r"1/\1^\2", text)
+    text = re.sub(r"\w+", lambda name: typeset_name(name[0]), text)
+    text = re.sub(r"\^(\d+)", lambda power: power[1].translate(SUPERSCRIPTS), text)
+    text = re.sub(r"\b(T\w*)\*(n\w*)", r"\2*\1", text)  # n before T, each with its power
+    return text.replace("sqrt", "√").replace("*", "")
 
 
 def format_rate(result: RateResult, tex: bool) -> str:

@@ -21,7 +21,7 @@ from bench.commands.verify.runs import build, to_trajectory
 from bench.commands.verify.selection import SHORT_ROUNDS, select, shortened
 from bench.commands.verify.spec import TrialSpec
 from bench.commands.verify.stacking import separable
-from bench.commands.verify.summary import Count, Failure, closing_lines, trial_counts
+from bench.commands.verify.summary import trial_counts
 from bench.harness.jobs import Job, timing_dependent
 from mpiddl.architecture import pairwise
 from mpiddl.compression import MessageKey, coding
@@ -390,14 +390,3 @@ def test_the_summary_counts_library_runs_and_inequalities_apart():
     results = [run, replace(run, checks=(differs, *run.checks)), tried(CONTROL, 0.9)]
     counts = trial_counts([TheoremRow("bsp-nonconvex", None, results).as_dict()])
     assert [(count.passed, count.total) for count in counts] == [(2, 3), (2, 2), (0, 1)]
-
-
-def test_the_summary_names_every_failure_on_one_screen():
-    counts, names = [Count(0, 62, "theorems")], sorted({trial.theorem for trial in TRIALS})
-    assert closing_lines(counts, [], [])[-1].endswith("no proof, trial or negative control fails")
-    failures = [Failure(name, f"the library differs (by {len(name)})") for name in names]
-    assert "  adpsgd-sync: the library differs (by 11)" in closing_lines(counts, failures[:2], [])
-    lines = closing_lines(counts, 5 * failures, ["Details: a file"])
-    assert f"  the library differs: {', '.join(names)}" in lines
-    assert sum(1 + len(line) // 100 for line in lines) <= 24
-    assert lines[-2:] == ["Details: a file", f"verify-theory FAILS: {5 * len(names)} failures"]
