@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from dataclasses import replace
 from itertools import groupby, product
 from pathlib import Path
@@ -12,12 +13,13 @@ import sympy as sp
 
 from theory.__main__ import main
 from theory.catalogue import THEOREMS
-from theory.common.latex import latex
+from theory.common.latex import assumption, latex
 from theory.questions.bound import evaluate, symbol_names
 from theory.questions.summary.formats import FORMATS, format_speedup, format_terms, read_exponents
 from theory.questions.summary.orders import order, rescale
 from theory.questions.summary.page import page
-from theory.questions.summary.table import CENTRAL, Combination, rate_of, rows
+from theory.questions.summary.table import CENTRAL, Combination, has_exact_gradients, rate_of, rows
+from theory.statement import Assumption
 from theory.symbols import symbol
 from theory.verify.report import as_json, verify
 
@@ -211,3 +213,23 @@ def test_no_two_symbols_of_a_theorem_are_typeset_alike() -> None:
     for theorem in THEOREMS.values():
         names = theorem.symbol_names
         assert len({latex(symbol(name)) for name in names}) == len(names), theorem.name
+
+
+@pytest.mark.slow
+def test_the_manual_gives_each_theorem_exactly_its_assumptions():
+    written = (Path(__file__).parents[3] / "docs/reference/theorems.md").read_text("utf-8")
+    standard = dict(re.findall(r"^- \*\*(.+?):\*\* (.+)\.$", written, re.MULTILINE))
+
+    for name, theorem in THEOREMS.items():
+        text = written.partition(f"### {name}\n")[2].partition("\nThen\n")[0]
+        items = re.findall("^- (.+)", text, re.MULTILINE)
+        for names in re.findall(r"\[(.+)\]\(#standard-assumptions\)", text):
+            items += [
+                x for one in names.split(", ") for x in standard[one.capitalize()].split("; ")
+            ]
+        assert {x for x in Assumption if assumption(x) in items} == theorem.assumes, name
+
+
+def test_a_theorem_with_symmetric_noise_is_not_said_to_need_exact_gradients():
+    assert not has_exact_gradients(THEOREMS["sign-majority"])
+    assert has_exact_gradients(THEOREMS["ef21"])

@@ -1,13 +1,14 @@
 """The documentation page that states every theorem: `python -m mpiddl theory page`."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator
 
 import sympy as sp
 
 from theory.catalogue import families
-from theory.common.latex import display, escape_markdown, latex
+from theory.common.latex import assumption, display, escape_markdown, latex
 from theory.questions.summary.formats import markdown
 from theory.questions.summary.table import rows
+from theory.statement import INDEPENDENT_NOISE, Assumption
 from theory.symbols import MEANING, RANGE, symbol
 from theory.theorem import Theorem
 from theory.verify.basis import dependencies
@@ -44,12 +45,45 @@ So drift adds up linearly, and noise in quadrature. The proof is by induction:
 $(p_{k+1} + q_{k+1})^2$ exceeds $(r (p_k + q_k) + a)^2 + b^2$ by
 $2 p_{k+1} (q_{k+1} - r q_k) \ge 0$."""
 
+# The page states these once, and a theorem names them.
+STANDARD_ASSUMPTIONS = {
+    "smoothness": {Assumption.SMOOTH},
+    "strong convexity": {Assumption.STRONGLY_CONVEX},
+    "standard noise": set(INDEPENDENT_NOISE),
+    "similar data": {Assumption.HETEROGENEITY},
+    "bounded gradients": {Assumption.SECOND_MOMENT},
+    "bounded delay": {Assumption.BOUNDED_DELAY},
+    "mixing matrix": {Assumption.MIXING},
+    "contractive compressor": {Assumption.CONTRACTION},
+    "unbiased compressor": {Assumption.UNBIASED_COMPRESSION},
+}
+
+
+def _written_out(hypotheses: Container[Assumption]) -> list[str]:
+    return [assumption(hypothesis) for hypothesis in Assumption if hypothesis in hypotheses]
+
+
+def _standard_assumptions() -> str:
+    """Return the list that defines the STANDARD_ASSUMPTIONS."""
+    return "\n".join(
+        f"- **{name.capitalize()}:** {'; '.join(_written_out(parts))}."
+        for name, parts in STANDARD_ASSUMPTIONS.items()
+    )
+
+
+def _hypotheses(theorem: Theorem) -> list[str]:
+    """Return a link that names a theorem's standard assumptions, and its others in full."""
+    names = [name for name, parts in STANDARD_ASSUMPTIONS.items() if parts <= theorem.assumes]
+    others = theorem.assumes.difference(*(STANDARD_ASSUMPTIONS[name] for name in names))
+    link = [f"[{', '.join(names)}](#standard-assumptions)"] if names else []
+    return link + _written_out(others)
+
 
 def _statement(theorem: Theorem, family: str) -> Iterator[str]:
     """Yield a theorem's paragraphs: statement, tuned step size, proof idea, basis and source."""
     source = theorem.source
     reference = f" ({source.reference})" if source.reference else ""
-    yield theorem._repr_markdown_()
+    yield theorem._markdown_assuming(_hypotheses(theorem))
     if tuned := theorem.tuned:
         conditions = " and ".join(f"${latex(condition)}$" for condition in tuned.assuming)
         yield f"If {conditions}, the step size" if conditions else "The step size"
@@ -102,6 +136,7 @@ def page(progress: Callable[[str], None] | None = None) -> str:
         ", ".join(f"[{theorem.name}](#{theorem.name.lower()})" for theorem in theorems),
         *("## The theorems' rates", markdown(rows(), None)),
         *("## Notation", NOTATION, _symbols(theorems)),
+        *("## Standard assumptions", _standard_assumptions()),
         *("## The pq-lemma", PQ_LEMMA),
         "## Statements",
     ]
