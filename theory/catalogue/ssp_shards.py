@@ -1,9 +1,20 @@
 """SSP on heterogeneous data, with any number of servers or a partial all-reduce.
 
-The sequence v moves by one gradient of every worker per round, whenever it arrives. A read for
-round t differs from v_t only in the rounds t - s .. t + s, which bounds the perturbation. The noise
-of round t may already be in v_t, through a slow worker that has read it, but not in v_{t-s}.
-Young's inequality bounds the difference, at the price of a factor 1 + sqrt(s) on the variance.
+The idea is to compare SSP with synchronous SGD. Sort the gradients by their rounds instead of their
+arrival: the virtual model v takes one gradient of every worker per round, so no worker's data weigh
+more than another's. The proof of synchronous SGD then applies to v, with two corrections.
+
+1. A gradient is taken at the model y that its worker has read, and not at v. The two differ only in
+   the rounds t - s .. t + s, so bounded gradients keep them close. `_perturbation` shows this, and
+   it gives the term in G2 of `DRIFT`.
+2. The noise of round t is not independent of v_t. A fast worker sends it early, a slow worker reads
+   it, and the slow worker's gradient belongs to an earlier round. But it is independent of v_{t-s}.
+   `_bound_noise` goes back that far, which gives the factor 1 + sqrt(s) in `VARIANCE` and the rest
+   of `DRIFT`.
+
+The way from v_{t-s} ("old") to v_t has two parts: the noise of those s rounds leads to a point
+"mid", and their exact gradients from there to v_t. They are bounded separately, since the norm of a
+sum of s noises grows only like sqrt(s).
 
 ASP is covered with s the largest lead that occurs. Independent unbiased compressors are covered
 too: C(g) is a stochastic gradient with sigma2 + omega G2 and (1 + omega) G2.

@@ -1,4 +1,18 @@
-"""The trial at a point of the search: its problem, its algorithm and its random numbers."""
+"""Turn a point of the search into a trial that can be run.
+
+The search moves among `Point`s, which are short descriptions such as "8 workers, period 4, no
+noise, and one worker's data differ". `instance_at` builds what a point describes, in three parts:
+
+1. The algorithm: the theorem's setting, with the point's graph, compressor and so on.
+2. The number of steps. The statement is about the first T, but the run may need more, to finish a
+   round or to record the models at T.
+3. The problem. An error has three sources: the start, the noise and the differences between the
+   workers' data. The point gives the size of each, in a common unit. The objectives are piecewise
+   quadratic or least squares, so that constants such as L are computed and not estimated.
+
+The step size is chosen later, since its limit depends on those constants. A point that describes
+no valid trial raises `Inadmissible`, and the search passes over it.
+"""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -107,6 +121,7 @@ def instance_at(point: Point, theorem: Theorem, setting: ProofSetting) -> Instan
     direction = np.ones(point.d) if point.direction == "diagonal" else np.eye(point.d)[-1]
     start = direction * (unit * point.start / sqrt(direction.sum()))
 
+    # On an asynchronous server, all workers share one objective.
     on_server = fields.get("staleness") is not None and fields.get("gossip") != choices.STALE_GOSSIP
     pattern = _pattern(point.pattern, 1 if on_server else point.n, point.d)
     if fields.pop("problem", None):
@@ -167,6 +182,7 @@ def _has_whole_rounds(conditions: tuple[sp.Rel, ...]) -> bool:
 def _steps(point: Point, theorem: Theorem, fields: dict[str, Any]) -> tuple[int, int]:
     """Return the statement's T, and the steps to run so that the models at T are recorded."""
     is_weighted = fields.get("gossip") == choices.STALE_GOSSIP
+    # Where a step is one gradient and each worker takes equally many, a round has n steps.
     by_clocks = is_weighted or "sqrt_schedule" in fields or fields.get("as_implemented", False)
     period = fields.get("H", 1) * (point.n if by_clocks else 1)
 
@@ -184,7 +200,7 @@ def _steps(point: Point, theorem: Theorem, fields: dict[str, Any]) -> tuple[int,
 
 @cache
 def _pattern(name: str, n: int, d: int) -> Floats:
-    """Return n vectors with the sum 0 and, if n > 1, the mean square 1."""
+    """Return how the workers differ: n vectors with the sum 0 and, if n > 1, the mean square 1."""
     workers = np.arange(n)
     if name == "irregular":
         vectors = np.sin(np.outer(workers + 1, np.arange(d) + 1) ** 2)
