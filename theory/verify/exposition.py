@@ -9,6 +9,7 @@ import sympy as sp
 from rich.console import Console
 
 from theory.common.latex import is_divisibility
+from theory.common.plain_text import name_summands, plain_text, term_lines
 from theory.proof.axioms import AXIOMS
 from theory.proof.derivation import Proof
 from theory.proof.facts import Scope
@@ -38,6 +39,10 @@ _PRETTY_SYMBOLS = {
 
 SCREEN_LINES = 50  # the outline repeats the bound in typeset form if it stays within these
 MAX_INLINE = 25  # repeated subexpressions longer than this many characters are abbreviated
+_WIDTH = 80  # columns, unless a width is given
+_TEXT_COLUMN = 12  # where the text beside a label starts
+_SHORT_PARENTHESES = re.compile(r"\([^()]{,20}\)")
+_NO_BREAK = "\N{NO-BREAK SPACE}"
 
 BRIEF_NOTATION = (
     "Worker i has the objective f_i, the model x_i and the stochastic gradient g_i; X and G stack "
@@ -77,7 +82,7 @@ _NOTATION = (
 
 def show_outline(console: Console, theorem: Theorem) -> None:
     """Print the statement of `theorem` and the idea of its proof, on one screen."""
-    statement = statement_lines(theorem)
+    statement = statement_lines(theorem, console.width)
     symbols = [("notation", BRIEF_NOTATION)]
     for name, meaning in legend(theorem, _symbols_in(_prose(theorem))):
         if symbol(name) not in theorem.where:
@@ -108,11 +113,12 @@ def show(console: Console, theorem: Theorem) -> None:
     proofs = [run_derivation(theorem, case)[0] for case in theorem.cases if report.is_derived]
     used = report.dependencies
 
-    section("", _statement(theorem))
+    section("", _statement(theorem, console.width))
     if typeset := _typeset(theorem.bound, console.width):
         console.out(typeset, highlight=False)
-    section("", _abbreviations(theorem))
-    section("", _tuned_lines(theorem.tuned) if theorem.tuned else ())
+    section("", _abbreviations(theorem, console.width))
+    section("", [("in SymPy", theorem.bound)])
+    section("", _tuned_lines(theorem.tuned, console.width) if theorem.tuned else ())
     section("Symbols", _symbols(theorem, proofs))
     section("Facts used", (("axiom", f"{x}: {AXIOMS[x].text}") for x in used.axioms))
 
@@ -150,11 +156,11 @@ def in_columns(lines: Iterable[tuple[str, object]], width: int) -> str:
         textwrap.fill(
             str(text),
             max(width, 40),
-            initial_indent=f"{label:<11} ",
-            subsequent_indent=" " * 14,
+            initial_indent=f"{label} ".ljust(_TEXT_COLUMN),
+            subsequent_indent=" " * (_TEXT_COLUMN + 2),
             break_long_words=False,
             break_on_hyphens=False,
-        )
+        ).replace(_NO_BREAK, " ")
         for label, text in lines
     )
 
@@ -165,12 +171,12 @@ def _typeset(bound: sp.Expr, width: int) -> str:
     return pretty if max(map(len, pretty.splitlines())) <= width else ""
 
 
-def statement_lines(theorem: Theorem) -> list[tuple[str, object]]:
+def statement_lines(theorem: Theorem, width: int = _WIDTH) -> list[tuple[str, object]]:
     """Return the algorithm, the assumptions, the conditions and the bound, each with its label."""
-    return [*_statement(theorem), *_abbreviations(theorem)]
+    return [*_statement(theorem, width), *_abbreviations(theorem, width)]
 
 
-def _statement(theorem: Theorem) -> Lines:
+def _statement(theorem: Theorem, width: int) -> Lines:
     source = theorem.source
     reference = f" ({source.reference})" if source.reference else ""
     yield "theorem", theorem.name
@@ -181,12 +187,23 @@ def _statement(theorem: Theorem) -> Lines:
     for condition in theorem.conditions:
         yield "condition", _condition(condition)
     yield "bounds", theorem.measure_text
-    yield "by", theorem.bound
+
+    bound, summands = name_summands(sp.sympify(theorem.bound))
+    yield from _formula("by", bound, width)
+    for name, meaning in summands.items():
+        yield from _formula("where", meaning, width, prefix=f"{name} = ")
 
 
-def _abbreviations(theorem: Theorem) -> Lines:
+def _formula(label: str, expression: sp.Expr, width: int, prefix: str = "") -> Lines:
+    """Yield the lines of a formula, which `in_columns` will not break within short parentheses."""
+    for number, line in enumerate(term_lines(expression, width - _TEXT_COLUMN, prefix)):
+        text = _SHORT_PARENTHESES.sub(lambda part: part[0].replace(" ", _NO_BREAK), line)
+        yield "" if number else label, text
+
+
+def _abbreviations(theorem: Theorem, width: int) -> Lines:
     for name, meaning in theorem.where.items():
-        yield "where", f"{name} = {meaning}"
+        yield from _formula("where", meaning, width, prefix=f"{name} = ")
 
 
 def proof_idea(theorem: Theorem) -> str:
@@ -243,14 +260,15 @@ def _condition(condition: sp.Rel) -> str:
     if is_divisibility(condition):
         multiple, divisor = condition.lhs.args
         return f"{divisor} divides {multiple}"
-    return str(condition)
+    return plain_text(condition)
 
 
-def _tuned_lines(tuned: TunedStep) -> Lines:
+def _tuned_lines(tuned: TunedStep, width: int = _WIDTH) -> Lines:
     names, (step, value) = abbreviated((tuned.step, tuned.value))
-    yield "tuned gam", step
-    yield "value", value
-    yield from (("where", f"{name} = {meaning}") for name, meaning in names.items())
+    yield from _formula("tuned gam", step, width)
+    yield from _formula("value", value, width)
+    for name, meaning in names.items():
+        yield from _formula("where", meaning, width, prefix=f"{name} = ")
     yield from (("provided", _condition(condition)) for condition in tuned.assuming)
 
     caveat = ", up to logarithmic factors" if tuned.value.has(sp.log) else ""

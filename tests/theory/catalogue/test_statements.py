@@ -83,7 +83,7 @@ def test_workers_that_train_on_a_graph_or_locally_are_said_to_start_together():
 def test_a_tuned_step_size_is_printed_with_its_conditions():
     tuned = THEOREMS["bsp-sc-const"].tuned
     lines = list(_tuned_lines(tuned))
-    assert ("provided", "R2*T*mu**2*n/sigma2 >= 1") in lines
+    assert ("provided", "R2 T mu² n/sigma2 >= 1") in lines
     assert dict(lines)["rate"] == "T^(-1) n^(-1), up to logarithmic factors"
 
 

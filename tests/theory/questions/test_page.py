@@ -12,6 +12,7 @@ from rich.console import Console
 
 from theory.__main__ import main
 from theory.catalogue import THEOREMS
+from theory.common.plain_text import plain_text
 from theory.proof.axioms import AXIOMS
 from theory.proof.forms import Form, Inequality, Scalar
 from theory.symbols import MEANING, symbol
@@ -39,14 +40,38 @@ def outline(theorem) -> str:
     return out.getvalue()
 
 
+def read_formula(text: str, values: dict) -> sp.Expr:
+    """Evaluate a printed formula."""
+    text = " ".join(text.split()).replace("²", "^2").replace("√", "sqrt")
+    text = re.sub(r"\(sum_\{k=(.+?)\.\.(.+?)\} (.+?)\)", r"Sum(\3, (k, \1, \2))", text)
+    return sp.sympify(re.sub(r"(?<=[\w)]) (?=[\w(])", "*", text), values).doit()
+
+
+def has_the_bound(page: str, theorem) -> bool:
+    """Whether the printed bound, with its definitions, has the theorem's value at some point."""
+    bound = theorem.expand(theorem.bound)
+    symbols = enumerate(sp.ordered(bound.free_symbols), 3)
+    point = {x: sp.Integer(i) if x.is_integer else sp.Float(1 / i) for i, x in symbols}
+    values = {x.name: value for x, value in point.items()}
+
+    printed, *definitions = page.partition("\nby ")[2].partition("\n\n")[0].split("\nwhere ")
+    for definition in definitions:
+        name, _, text = definition.strip().partition(" = ")
+        values[name] = read_formula(text, values)
+    expected = complex(bound.xreplace(point).doit())
+    return complex(read_formula(printed, values)) == pytest.approx(expected, rel=1e-9)
+
+
 def faults_of_outline(page: str, theorem) -> list[str]:
     """What the outline `page` lacks, or has too much of."""
     lines = page.splitlines()
     text = "".join(page.split())
-    parts = [theorem.statement, theorem.measure_text, theorem.bound, *theorem.where.values()]
+    parts = [theorem.statement, theorem.measure_text]
     parts += [assumption.value for assumption in theorem.assumes]
-    parts += [condition for condition in theorem.conditions if not condition.has(sp.Mod)]
+    parts += [plain_text(x) for x in theorem.conditions if not x.has(sp.Mod)]
     faults = [f"no {part}" for part in parts if "".join(str(part).split()) not in text]
+    if not has_the_bound(page, theorem):
+        faults.append("another bound")
     defined = re.findall(r"^(?:symbol|where) {6,7}(\w+)", page, re.MULTILINE)
     faults += [f"{name} is undefined" for name in theorem.symbol_names - {*defined}]
     idea = page.partition("\nproof idea")[2].partition("\n\n")[0]
@@ -74,7 +99,8 @@ def test_a_faulty_outline_is_detected() -> None:
     page = outline(theorem)
     for wrong, fault in [
         (outline(replace(theorem, derive=derive)), "no idea of its own"),
-        (outline(replace(theorem, conditions=())), "no L*gam < 2"),
+        (outline(replace(theorem, conditions=())), "no L gam < 2"),
+        (page.replace("2 Delta", "Delta"), "another bound"),
         (page.replace("symbol      Delta", ""), "Delta is undefined"),
         ("\n" * 30 + page, "more than a screen"),
         (page.replace("--steps", ""), "no way to the steps"),

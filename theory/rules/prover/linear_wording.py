@@ -55,7 +55,8 @@ def describe_linear(proof: RuleProof, theorem: LinearConvergence) -> RuleProof:
     statement = [heading, _bound_text(bound) if bound else reason]
     if theorem.rate:
         statement.append(
-            f"best proved contraction factor: {theorem.rate} per round, with larger constants"
+            f"another bound, with larger constants, has the best proved contraction factor: "
+            f"{theorem.rate}"
         )
     statement.append(step_sizes_text(proof.min_step_size, proof.max_step_size))
     return replace(

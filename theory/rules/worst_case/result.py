@@ -16,6 +16,9 @@ LABELS = {
     "noise_floor": "noise floor / sigma²",
     "bias": "bias / zeta²",
 }
+SEPARATE_BOUNDS = (
+    "each proved value below is the best of several bounds; they need not hold together:"
+)
 LABEL_WIDTH = max(map(len, LABELS.values()))
 NUMBER_WIDTH = 9  # with room for an exponent
 MAX_LISTED = 8  # workers whose numbers are printed one by one
@@ -79,6 +82,8 @@ class WorstCase:
         widths = [LABEL_WIDTH] + [NUMBER_WIDTH] * len(columns)
         header = table_row(["", *columns], widths, "on quadratics with the curvatures")
         lines = [header] if attained else []
+        if attained and proved:
+            lines.insert(0, SEPARATE_BOUNDS)
         for name, quadratics in self.quadratics.items():
             cells = [LABELS[name], *(_number(values[name], name) for values in columns.values())]
             lines.append(table_row(cells, widths, _of_workers(quadratics.curvatures)))
