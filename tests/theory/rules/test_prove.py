@@ -235,6 +235,8 @@ def test_a_proof_stands_beside_its_worst_case():
     assert worst.rate <= proof.rate < worst.rate + 1e-4
     assert worst.noise_floor <= proof.noise_floor < 1.05 * worst.noise_floor
     assert re.search(rf"noise floor / sigma² +{proof.noise_floor} +0.126 ", repr(proof))
+    assert f"{proof.rate} per round, in another bound" in repr(proof)
+    assert "need not hold together" in repr(proof)
     assert not worst.diverges
 
 

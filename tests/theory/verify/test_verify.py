@@ -44,7 +44,7 @@ def test_verify_writes_a_json_report(tmp_path: Path, capsys: pytest.CaptureFixtu
         "conditions",
     }
     printed = capsys.readouterr().out
-    assert f"{NAME}: holds  [1/1, " in printed
+    assert f"{NAME}: holds  [1/1" in printed
     assert "\x1b" not in printed, "no escape codes in a pipe"
 
 

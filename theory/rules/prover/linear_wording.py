@@ -15,6 +15,7 @@ from theory.rules.prover.wording import (
     ANY_WORKERS,
     ARITHMETIC_ASSUMPTION,
     CONSTANTS,
+    LARGER_CONSTANTS,
     NOISE_ASSUMPTION,
     Constant,
     heading_text,
@@ -55,8 +56,7 @@ def describe_linear(proof: RuleProof, theorem: LinearConvergence) -> RuleProof:
     statement = [heading, _bound_text(bound) if bound else reason]
     if theorem.rate:
         statement.append(
-            f"another bound, with larger constants, has the best proved contraction factor: "
-            f"{theorem.rate}"
+            f"best proved contraction factor: {theorem.rate} per round, {LARGER_CONSTANTS}"
         )
     statement.append(step_sizes_text(proof.min_step_size, proof.max_step_size))
     return replace(

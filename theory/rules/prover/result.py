@@ -18,7 +18,7 @@ from theory.rules.formulas.model import Model
 from theory.rules.formulas.stability import search_limit
 from theory.rules.formulas.symbols import NoFormulaError, h
 from theory.rules.formulas.time_limit import OutOfTime, cpu_time_limit
-from theory.rules.prover.wording import LOCK_STEP, NO_VERDICT, refusal_text
+from theory.rules.prover.wording import LARGER_CONSTANTS, LOCK_STEP, NO_VERDICT, refusal_text
 from theory.rules.worst_case.result import WorstCase, delays_text
 
 STRONGLY_CONVEX = "strongly convex"
@@ -77,6 +77,11 @@ class RuleProof:
     def lines(self) -> list[str]:
         """Return the statement, and below it what happens on quadratics."""
         lines = list(self.statement) or [f"{self.rule}: {refusal_text(self.reason)}"]
+
+        # A certificate stores the statement and is compared with it, so this is added only here.
+        lines = [
+            line.replace(LARGER_CONSTANTS, f"in another bound {LARGER_CONSTANTS}") for line in lines
+        ]
 
         # The statement ends with the proved step sizes. Set the unstable ones beside them.
         if self._limit_on_quadratics:

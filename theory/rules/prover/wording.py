@@ -17,6 +17,7 @@ from theory.rules.prover.theorem import BaseQuestion
 
 ANY_DIMENSION = ("topk", "randk")  # compressors whose error does not grow with the dimension
 NO_VERDICT = "that does not mean that the rule diverges"
+LARGER_CONSTANTS = "with larger constants"  # the price of the best contraction factor
 ANY_WORKERS = "on any number n of workers"
 SYMBOLS = ("L", "mu", "lr", "n", "t", "T", "R", "Delta", "sigma", "zeta")  # of some theorem
 NOISE_ASSUMPTION = (
