@@ -44,10 +44,7 @@ def section(records: Sequence[ExponentRecord], with_plots: bool) -> Markup:
     for row in rows:
         notes = (element("small", text) for text in (row[0].theorem, *rates.reasons(row)))
         cells = [element("th", rates.method_label(row), *notes, scope="row")]
-        terms = (
-            join([rates.term_formula(row, term), element("small", rates.term_text(row, term))])
-            for term in rates.TERMS
-        )
+        terms = (_term(row, term) for term in rates.TERMS)
         texts = badge(rates.row_verdict(row)), *terms, rates.bound_text(row)
         cells += [element("td", text) for text in texts]
         body.append(element("tr", *cells))
@@ -69,6 +66,13 @@ def section(records: Sequence[ExponentRecord], with_plots: bool) -> Markup:
             alt = f"The error of each method against its steps. {CAPTION}"
             parts.insert(1, embed(picture, alt))
     return join(parts)
+
+
+def _term(row: Sequence[ExponentRecord], term: str) -> Markup:
+    """Return the formula of a term above its measured powers."""
+    # Files without `library_steps` omit some variables, so they give no whole formula.
+    formula = rates.term_formula(row, term) if row[0].library_steps else None
+    return join([formula, element("small", rates.term_text(row, term))])
 
 
 def draw(records: Sequence[ExponentRecord], colour: Callable[[str], str]) -> Figure:

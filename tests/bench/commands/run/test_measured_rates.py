@@ -382,6 +382,7 @@ def test_a_stored_file_is_described_by_the_limits_that_judged_it():
     records = [build(ExponentRecord, entry, "rates.json")]
     page = report.section(records, with_plots=False)
     assert "within 0.15" in page
+    assert "√" not in page  # such a file lacks variables of the formula
     assert "in the first rounds" in page
     assert "s unmeasured (1/2)" in page
     assert rates.measured_verdicts(records) == []
@@ -402,6 +403,7 @@ def test_a_failed_row_shows_its_reason_as_text_after_saving(tmp_path):
 
     page = report.section(records, with_plots=True)
     assert "FAILS" in page
+    assert "1/√(nT)" in page
     assert "&lt;b&gt;[red]" in page
     assert page.count("<svg") == 1
 
