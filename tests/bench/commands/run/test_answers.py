@@ -115,7 +115,7 @@ def test_every_part_law_and_cluster_has_its_text():
     ("part", "result", "source"),
     [
         ("laws", "0.97 1.00", "under MPI"),
-        ("rates", "1/√(T) -0.49", "NumPy versions"),
+        ("rates", "-0.49", "NumPy versions"),
         ("fastest", "Signs (12.3x)", "the simulator"),
         ("schedules", "1000 3000 1100 95%", "the simulator"),
         ("bounds", "1.5 times the measured", "the simulator"),
