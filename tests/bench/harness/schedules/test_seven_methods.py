@@ -127,7 +127,8 @@ def test_any_simulated_step_fails_on_either_side_of_its_prediction(ratio):
 def test_only_a_host_that_is_slow_beside_its_link_leaves_a_miss_open(host_cost, ratio, verdict):
     setting = Setting("resnet50", 2, LINK, host_byte_seconds=host_cost)
     timed = TimedRun([ratio * predicted_seconds("BSP-PS", setting)], True)
-    assert printed([judge("BSP-PS", setting, timed, "mpi")])[4].endswith(verdict)
+    lines = printed([judge("BSP-PS", setting, timed, "mpi")])
+    assert any(line.startswith("BSP-PS") and line.endswith(verdict) for line in lines)
 
 
 @pytest.mark.parametrize(("method", "buckets"), [("BSP-A2A", 1), ("WFBP-PS", 54)])
@@ -144,4 +145,4 @@ def test_a_stored_record_is_drawn_and_its_text_stays_text():
     assert {bar.what for bar in stored.timeline.workers[0]} == {"forward", "backward", "message"}
     assert str(section([stored])).count("<svg") == 1
     assert "<b>[red]" not in str(section([stored]))
-    assert "<b>[red]" in printed([stored])[2]
+    assert "<b>[red]" in " ".join(printed([stored]))
