@@ -2,7 +2,8 @@
 
 The advisor is given the model of overlap.py, one worker per host and the measured network, with two
 compute times: one hides all communication, the other little of it. The recommendation is timed
-against the best methods of other kinds that need no extra machines. Any faster method is named.
+against the best methods of other kinds, and any faster one is named. Methods with dedicated servers
+are left out, since all hosts are workers.
 A kind is a synchronization mode on an architecture, with or without compression.
 """
 
@@ -20,6 +21,7 @@ from bench.harness.timing_model import ConstantGradient, time_runs, timing_run
 from bench.perfmodel.cluster import Cluster
 from bench.perfmodel.machine import MachineCosts
 from bench.perfmodel.methods import Scenario, candidate_compressors
+from bench.perfmodel.ranking import best_per_family, recommend
 from bench.perfmodel.workload import Layer, Workload
 from mpiddl.comm.mpi import MPICommunicator
 from mpiddl.stragglers import Constant
@@ -59,5 +61,9 @@ def _candidates(workload: Workload, nodes: int, machine: MachineCosts) -> list[s
     cluster = Cluster("links", machine.named_network.network, nodes=nodes)
     compressors = tuple(candidate_compressors(workload.layout))
     advice = Advice(Scenario(workload, cluster, compressors, Constant(workload.seconds)))
-    variants = [row.method.text for row in advice.shortlist if not row.method.servers]
-    return [advice.shortlist[0].method.text, *variants[1 : 1 + ALTERNATIVES]]
+    runnable = [row for row in advice.rows if not row.method.servers]
+
+    first = recommend(runnable).method
+    kinds = [row.method for row in best_per_family(runnable)]
+    others = [method.text for method in kinds if method.short_name != first.short_name]
+    return [first.text, *others[:ALTERNATIVES]]

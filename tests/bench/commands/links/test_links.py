@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 
 from bench.commands.links import allreduce, overlap
-from bench.commands.links.advised import _candidates
+from bench.commands.links.advised import GRADIENT_SECONDS, _candidates
 from bench.commands.links.allreduce import CASES, PLAIN, lower_bound, rank_groups
 from bench.commands.links.counters import ENTRIES, compare_with_formula, parse_counters
 from bench.commands.links.hosts import Placement, find_placement
@@ -145,6 +145,18 @@ def test_the_model_is_sized_for_the_links_and_has_valid_schedules():
     assert not any(Variant.parse(f"{line} / sgd:1").architecture.servers for line in lines)
     for text in schedules(4, machine):
         Variant.parse(f"bsp / allreduce / identity / {text} / sgd:1")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seconds", GRADIENT_SECONDS)
+def test_the_advice_on_a_slow_link_needs_no_further_hosts(seconds):
+    machine = MachineCosts(
+        median_timing([2.5e-5]), median_timing([8.4e-8]), median_timing([4e-10]), 1 << 20
+    )
+    edge = layer_width(4, machine)
+    layers = [Layer(f"{number}", (edge, edge), 1.0) for number in range(LAYERS)]
+    for text in _candidates(Workload("still", 1, seconds, layers), 4, machine):
+        assert not Variant.parse(f"{text} / sgd:1").architecture.servers
 
 
 def test_a_single_value_is_printed_without_quartiles():
