@@ -25,6 +25,8 @@ if TYPE_CHECKING:
 
 RANKS = 32  # the limit applies on this many ranks, with any MPI
 LIMIT = 1.5
+# Open MPI's bare loop is so fast on the smallest model that the ratio is mostly Python's overhead.
+OPEN_MPI_LIMITS = {"breast_cancer": 2.5}
 PROBLEMS = ("breast_cancer", "digits_mlp")
 ROUNDS = 100
 REPETITIONS = 7
@@ -49,7 +51,8 @@ def time_rounds(comm: MPICommunicator) -> Iterator[Measurement]:
 
         if per_rank := comm.gather(timings[1:]):  # drop the warm-up
             ours, bare = np.max(per_rank, axis=0).T
-            limit = LIMIT if comm.size == RANKS else None
+            limits = OPEN_MPI_LIMITS if comm.library.startswith("Open MPI") else {}
+            limit = limits.get(name, LIMIT) if comm.size == RANKS else None
             yield summarize(f"BSP round, {name}", "x bare loop", ours / bare, limit)
 
 
