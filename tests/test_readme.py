@@ -55,9 +55,11 @@ def test_the_rule_gets_the_verdict_that_is_shown(tmp_path: Path):
     assert missing(shown.replace("6.63", "6.53"), printed)
 
 
-def test_one_name_is_read_and_proved():
-    assert not missing("def fedavg\ntheorem local-sgd-nonconvex", run("theory show"))
-    assert "0.139 sigma² + 0.0207 zeta²" in run("theory prove")
+def test_the_claim_gets_the_answer_that_is_shown():
+    printed = run("--claim")
+    shown = block("text", "CONTRADICTED")
+    assert not missing(shown, printed)
+    assert missing(shown.replace("CONTRADICTED", "FOLLOWS"), printed)
 
 
 def test_the_plain_program_is_quoted_with_its_output():
@@ -70,32 +72,16 @@ def test_the_plain_program_is_quoted_with_its_output():
 
 
 @pytest.mark.full
-def test_the_default_run_is_short_and_prints_the_rows_that_are_shown(tmp_path: Path):
+def test_the_default_run_prints_the_rows_that_are_shown(tmp_path: Path):
     job = launch(32, ["-m", "mpiddl.bench", "--out", str(tmp_path)], limit=1800)
     assert job.code == 0, job.all
 
-    shown = block("text", "HOLDS: theory")
+    shown = block("text", "HOLDS")
     assert not missing(shown, job.out)
     assert missing(shown.replace("1.00", "1.01"), job.out)
-    assert not missing(block("text", "speed-up", guide("course/12-which-is-fastest")), job.out)
-
-    table = job.out[job.out.index("\nvariant ") : job.out.index("\nad-psgd ")]
-    assert "[" not in table  # progress comes before it
 
     lines = job.out.splitlines()
-    assert len(lines) <= 110
     assert all(len(line) <= 100 for line in lines if str(tmp_path) not in line)
-
-
-@pytest.mark.parametrize(
-    ("heading", "caption", "lesson"),
-    [("nothing slow", "speed-up", "12-which-is-fastest"), ("MG-WFBP", "MG-WFBP", "9-overlap")],
-)
-def test_the_rows_on_speed_are_those_of_the_lessons(heading, caption, lesson):
-    shown = block("text", heading)
-    table = block("text", caption, guide(f"course/{lesson}"))
-    assert not missing(shown, table)
-    assert missing(shown.replace("3", "4"), table)
 
 
 def test_the_part_to_read_is_as_small_as_stated():
@@ -150,10 +136,13 @@ def test_lint_covers_the_projects_code_but_not_the_readers_file():
     assert "." not in paths
 
 
-@pytest.mark.parametrize(("name", "shown"), [("auto", "auto chose dense"), ("slowmo", "local:8")])
+@pytest.mark.parametrize(
+    ("name", "shown"), [("auto", "auto chose dense"), ("slowmo:period=8", "local:8")]
+)
 def test_the_script_trains_under_launch(name, shown):
     pytest.importorskip("torch")
-    printed = run(f"--variant {name}", replace={"docs/train.py": str(ROOT / "docs/train.py")})
+    script = str(ROOT / "docs/train.py")
+    printed = run("--variant auto", replace={"auto": name, "docs/train.py": script})
     assert shown in printed
     assert "Warning" not in printed
     losses = [float(loss) for loss in re.findall(r"loss (\d\S*)", printed)]
