@@ -8,24 +8,28 @@ segments count as one message.
 from __future__ import annotations
 
 from collections import deque
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 import numpy as np
 
 from mpiddl.arrays import Array, namespace
-from mpiddl.comm import Request
+from mpiddl.comm import Communicator, Request
 from mpiddl.comm.engine import Task
 
-if TYPE_CHECKING:
-    from mpiddl.comm.mpi import MPICommunicator
-
 SHARED_BUFFERS = 2  # so that a request can arrive while the previous reply leaves
+
+
+class SendsSegments(Communicator, Protocol):
+    """A communicator that can count several segments as one message, as that of MPI can."""
+
+    def uncount_segments(self, peer: int, sent: int, received: int) -> None:
+        """Remove messages from the counts, but not their bytes."""
 
 
 class RequestBuffers:
     """Buffers such as `like` for the requests with `tag`, lent in the order of the calls."""
 
-    def __init__(self, comm: MPICommunicator, tag: int, like: Array) -> None:
+    def __init__(self, comm: SendsSegments, tag: int, like: Array) -> None:
         self.comm = comm
         self.tag = tag
         self.free = [namespace(like).empty_like(like) for _ in range(SHARED_BUFFERS)]
