@@ -407,7 +407,7 @@ class Recorder:
         times = np.zeros((self.workers, len(self.snapshot_rounds)))
         counts = np.minimum.outer(self.worker_rounds, self.snapshot_rounds)
         times[comm.rank] = [self._counters[int(clock)].seconds for clock in counts[comm.rank]]
-        yield from balanced_sum(comm, times.reshape(-1))
+        yield from naive_sum(comm, times.reshape(-1))
 
         # Put the snapshots of all workers in the order of their times.
         due = np.broadcast_to(self.snapshot_rounds, times.shape)
