@@ -107,7 +107,7 @@ def test_the_table_of_rates_is_the_generated_one():
 
 def test_the_taste_prints_the_rows_that_are_shown(tmp_path: Path):
     printed = run("--problem", "--out", str(tmp_path), page=guide("study/bench"))
-    assert not missing(block("text", "HOLDS", guide("study/bench")), printed)
+    assert not missing(block("text", "HOLDS: theory", guide("study/bench")), printed)
 
 
 def test_the_reference_program_prints_what_the_course_shows():
