@@ -71,9 +71,14 @@ SYMBOLS = {
     "gc": "strength with which EASGD pulls a worker to the central model",
     "delta": "share that a compressor keeps; for top-k, the fraction of the entries",
     "q": "factor by which an unbiased compressor raises a vector's mean square",
-    "tau": "largest delay of a gradient, in updates of the model",
+    "tau": "largest delay of a gradient, in steps; with a server, in gradients that it applies",
     "s": "most steps by which one worker may lead another",
     "mom": "momentum",
+    "pi1": "mean weight with which a gradient enters the model; 1 with a server",
+    "pi2": "mean square of those weights",
+    "pimax": "largest of those weights",
+    "Rw": "how outdated the models are that the workers read",
+    "Dw": "how far the workers get ahead of or behind their share of the updates",
 }
 RATE_WIDTH = 36  # columns that the other cells leave of DEFAULT_WIDTH
 LEGEND_INDENT = 9  # the longest name of a column, and a gap
@@ -193,7 +198,9 @@ def legend_lines(statements: Sequence[Statement], findings: Mapping[str, Finding
 
     return [
         *_column(
-            "theorem", "Its name. To read it, and its algorithm: python -m mpiddl theory show NAME"
+            "theorem",
+            "Its name. Theorems of one family can be about different algorithms. To read one, "
+            "with its algorithm: python -m mpiddl theory show NAME",
         ),
         *_column("error", "What the theorem bounds, in expectation:"),
         *_glossary({name: text for name, text in ERRORS.items() if name in errors}),

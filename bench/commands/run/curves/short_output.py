@@ -61,7 +61,7 @@ LAWS_INTRODUCTION = (
     "the workers' models from an ideal one that gets every gradient at once."
 )
 LAW_SUMMARIES = {
-    "linear speed-up": "final error; x = number of workers",
+    "linear speed-up": "error from gradient noise; x = number of workers",
     "period": "drift; x = steps between two averagings, less one",
     "spectral gap": "drift; x = steps that gossip needs to mix (1 / spectral gap)",
     "delay": "drift; x = steps by which gradients are late",
