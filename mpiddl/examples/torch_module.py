@@ -15,7 +15,7 @@ from mpiddl.pytorch import TorchProblem
 
 VARIANTS = (
     "bsp / allreduce / identity / layerwise / sgd:1",
-    "bsp / allreduce / int8 / whole / sgd:1",
+    "bsp / allreduce:auto / int8 / whole / sgd:1",
     "local:8 / allreduce / identity / whole / sgd:1",
 )
 

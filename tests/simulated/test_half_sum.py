@@ -205,7 +205,8 @@ def test_training_follows_dense_training(sync, option, schedule):
         assert sent == run.rounds * cost_per_round(run).bytes
 
 
-def test_a_problem_may_read_its_gradient_after_it_was_sent(monkeypatch):
+@pytest.mark.parametrize("architecture", [SUM, f"{SUM},group=2"])
+def test_a_problem_may_read_its_gradient_after_it_was_sent(monkeypatch, architecture):
     pull = BucketState.pull
     push = BucketState.push
     pushed = {}
@@ -220,7 +221,7 @@ def test_a_problem_may_read_its_gradient_after_it_was_sent(monkeypatch):
 
     monkeypatch.setattr(BucketState, "push", recording_push)
     monkeypatch.setattr(BucketState, "pull", checking_pull)
-    finish(job("fp16", 2, SUM, rounds=1))
+    finish(job("fp16", 4, architecture, rounds=1))
 
 
 def test_divergence_is_reported():
