@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import platform
 import subprocess
 import sys
 from importlib.util import find_spec
@@ -32,6 +33,15 @@ def test_one_rank():
 def test_all_ranks():
     COMM_WORLD.Barrier()
     assert False
+"""
+REALLOCATING = """
+import resource
+
+for _ in range(4):
+    before = resource.getrusage(resource.RUSAGE_SELF).ru_minflt
+    gradients = [b"1" * 2**20 for _ in range(40)]
+    del gradients
+print("page faults", resource.getrusage(resource.RUSAGE_SELF).ru_minflt - before)
 """
 LOADER = """
 import os, sys, torch, mpiddl
@@ -163,3 +173,14 @@ def test_a_process_of_torchs_spawn_is_refused():
 
     with pytest.raises(torch.multiprocessing.ProcessRaisedException, match="train separately"):
         torch.multiprocessing.start_processes(lambda index: mpiddl.size(), start_method="fork")
+
+
+@needs_torch
+@pytest.mark.slow
+@pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="is about glibc's malloc")
+def test_memory_that_a_step_frees_is_reused_without_page_faults(tmp_path):
+    script = tmp_path / "script.py"
+    script.write_text(REALLOCATING, "utf-8")
+    job = launch(1, [*LAUNCH, str(script)])
+    assert job.code == 0, job.all
+    assert int(job.out.partition("page faults")[2].split()[0]) < 1000  # of 10,240 pages
