@@ -123,6 +123,9 @@ def about_speedups(speedups: Sequence[SpeedupRecord]) -> str:
     if faults := _faults("round time", verdicts):
         return f"The simulated times cannot be trusted. {faults}"
 
+    if max(len(record.speedups) for record in speedups) == 1:
+        return "Undecided, since one seed cannot tell a winner from luck."
+
     winners = {record.cluster: record.method for record in speedups if record.standing == "wins"}
     open_clusters = [name for name in fastest.clusters(speedups) if name not in winners]
     if not winners:

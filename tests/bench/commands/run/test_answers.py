@@ -188,6 +188,10 @@ def test_networks_alone_do_not_confirm_theory():
     assert answers.about_curves([ROW._replace(evidence="recursion")]).startswith("Not tested")
 
 
+def test_one_seed_gives_no_finding():
+    assert answers.about_speedups([replace(WINNER, speedups=[12.3])]).startswith("Undecided")
+
+
 def test_a_tie_or_a_wrong_time_has_no_winner():
     tie, _ = terminal("fastest", [replace(WINNER, standing="ties")])
     assert "no clear winner" in tie
