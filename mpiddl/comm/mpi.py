@@ -503,27 +503,6 @@ def members_of(comm: object) -> tuple[int, ...]:
     return world_ranks(raw) if isinstance(raw, MPI.Intracomm) and raw else ()
 
 
-def prepare_object_reductions(ours: MPICommunicator, comm: object, is_world_idle: bool) -> None:
-    """Keep `reduce`, `allreduce`, `scan` and `exscan` of mpi4py from stopping other threads.
-
-    The first of them on a communicator duplicates it, and waits for all ranks with the GIL held
-    (https://github.com/mpi4py/mpi4py/issues/784). So make that call now, on the user's argument
-    `comm`. Make it on COMM_WORLD too, if that has the same ranks and all pass `is_world_idle`: the
-    call would match a reduction of another thread. Collective on `ours`, a duplicate of `comm`.
-    """
-    given = comm._base if isinstance(comm, MPICommunicator) else comm
-    given = MPI.COMM_WORLD if given is None else given
-    can_use_world = ours.size == MPI.COMM_WORLD.size and is_world_idle
-    world = MPI.COMM_WORLD if can_use_world and given != MPI.COMM_WORLD else MPI.COMM_NULL
-    candidates = [given, world]
-
-    # This waits for late ranks, within the set-up's timeout. A freed communicator is false.
-    usable = ours.allgather_short([bool(candidate) for candidate in candidates])
-    for index, candidate in enumerate(candidates):
-        if all(flags[index] for flags in usable):
-            cast(MPI.Intracomm, candidate).allreduce(0)
-
-
 def _machine(comm: MPI.Intracomm) -> MPI.Intracomm:
     """Return the ranks of `comm` that can share memory with this one, in order; collective."""
     return cast(MPI.Intracomm, comm.Split_type(MPI.COMM_TYPE_SHARED))

@@ -7,7 +7,7 @@ shutdown      closes sessions, or aborts the job, when the script ends
 coordinator   lets all ranks stop, save and load together
 gathering     finds the moment of an automatic save among asynchronous workers
 pauses        lets workers go on while one waits in another collective call
-deadlock      finds ranks that wait for each other; `threads` says what else might still call
+deadlock      finds ranks that wait for each other
 catch_up      updates the models of workers that finished early
 record        training curves; `snapshots` stores their models and tables
 training_log  `log=` in the user's loop; `sketch` shortens vectors, `log_file` writes the rows

@@ -15,8 +15,10 @@ Cost    none in a step; n - 1 short messages for each wait longer than `DELAY`
 
 from __future__ import annotations
 
+import sys
 import threading
 import time
+import traceback
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
@@ -32,7 +34,6 @@ from mpiddl.runtime.coordinator import Coordinator
 from mpiddl.runtime.driver import Driver
 from mpiddl.runtime.gathering import Gathering
 from mpiddl.runtime.replicas import ReplicaCheck
-from mpiddl.runtime.threads import on_main_thread, other_thread_may_call_mpiddl
 
 CHECK_INTERVAL = 0.05  # seconds between the checks of a wait; shorter waits cost nothing
 DELAY = 1.0  # seconds of waiting before the others are told
@@ -111,7 +112,7 @@ class DeadlockCheck:
         self.watchdog = watchdog
         self.heartbeats = watchdog.heartbeats
         self.calls: Counter[Group] = Counter()  # collective ones, since the session began
-        self.has_threaded_calls = not on_main_thread()  # ranks may count those in another order
+        self.has_threaded_calls = not _on_main_thread()  # ranks may count those in another order
         self._published: Status | None = None
         self._cycle_since = inf
         self._next_check = 0.0
@@ -208,8 +209,8 @@ class DeadlockCheck:
         """Return whether the script can make no other call of mpiddl during this one."""
         main = threading.main_thread()
         # On a GPU, the main thread waits for a backward pass that runs in another.
-        blocks_main = self.session._thread is main and (on_main_thread() or call == "backward()")
-        is_alone = not other_thread_may_call_mpiddl()
+        blocks_main = self.session._thread is main and (_on_main_thread() or call == "backward()")
+        is_alone = all(thread is main or _is_service(thread) for thread in threading.enumerate())
         may_call = self.has_threaded_calls or self.session._holds_signal()
         return blocks_main and is_alone and not may_call
 
@@ -237,7 +238,7 @@ def collective_call(call: str, ranks: Collection[int]) -> Iterator[None]:
     needs = {}
     for check in _open_checks():
         check.calls[group] += 1
-        check.has_threaded_calls |= not on_main_thread()
+        check.has_threaded_calls |= not _on_main_thread()
         needs[check] = Need(group, group, (check.calls[group],))
 
     began = time.monotonic()
@@ -300,3 +301,16 @@ def _needed_peers(core: Core, clock: int) -> Collection[int]:
 
     mixer = getattr(core.buckets.all[0].unwrapped_exchange, "mixer", None)
     return mixer.neighbourhoods[clock % len(mixer.neighbourhoods)].sources if mixer else ()
+
+
+def _is_service(thread: threading.Thread) -> bool:
+    """Return whether `thread` is a library's daemon, such as that of a progress bar."""
+    innermost = sys._current_frames().get(thread.ident or 0)
+    frames = traceback.walk_stack(innermost) if innermost else ()
+    modules = (frame.f_globals for frame, _ in frames)
+    runs_script = any(names.get("__name__") == "__main__" or "mpiddl" in names for names in modules)
+    return thread.daemon and not runs_script
+
+
+def _on_main_thread() -> bool:
+    return threading.current_thread() is threading.main_thread()

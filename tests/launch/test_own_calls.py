@@ -46,6 +46,41 @@ with mpiddl.Trainer(np.ones(4), "ssp:1 / ps", duplicate):
     assert total == 7, total
 """
 
+# The script has a thread and a pending barrier. Rank 1 steps during rank 0's first reduction.
+BUSY_WORLD = """
+import threading, numpy as np, mpiddl
+from mpi4py import MPI
+world = MPI.COMM_WORLD
+duplicate = world.Dup()
+done = threading.Event()
+threading.Thread(target=lambda: done.wait(), daemon=True).start()
+pending = world.Ibarrier() if world.rank == 0 else None
+with mpiddl.Trainer(np.ones(4), "asp / ps", duplicate, timeout=30) as trainer:
+    (pending or world.Ibarrier()).Wait()
+    for _ in range(50 * trainer.rank):
+        trainer.step(trainer.params)
+    assert [world.allreduce(1), world.allreduce(2)] == [2, 4]
+"""
+
+# As threads might: rank 0 begins a reduction just before the barrier is added, rank 1 just after.
+SUM_DURING_PREPARATION = """
+import numpy as np, mpiddl
+from mpi4py import MPI
+world = MPI.COMM_WORLD
+locks = MPI._comm_lock_table(world)
+totals = []
+class Interrupted(dict):
+    def setdefault(self, key, lock):
+        if world.rank == 1:
+            locks.setdefault(key, lock)
+        totals.append(world.allreduce(1))
+        return locks[key]
+MPI._comm_lock_table = lambda comm: Interrupted()
+with mpiddl.Trainer(np.ones(4), "asp / ps", world.Dup()):
+    totals.append(world.allreduce(2))
+assert totals == [2, 4], totals
+"""
+
 # Rank 0 receives nothing in its first reduction, while rank 1 uses up the staleness bound.
 PAUSED_NEIGHBOUR = """
 import numpy as np, mpiddl
@@ -64,8 +99,13 @@ def test_stale_gossip_runs_ahead_of_a_neighbour_that_receives_nothing():
     assert job.code == 0, job.all
 
 
-def test_a_trainer_on_a_duplicate_leaves_the_world_to_another_thread():
-    job = launch(2, ["-c", SUM_IN_A_THREAD])
+@pytest.mark.parametrize(
+    "script",
+    [SUM_IN_A_THREAD, BUSY_WORLD, SUM_DURING_PREPARATION],
+    ids=["sum in a thread", "busy world", "sum during preparation"],
+)
+def test_a_trainer_on_a_duplicate_leaves_the_world_to_the_script(script):
+    job = launch(2, ["-c", script])
     assert job.code == 0, job.all
 
 
