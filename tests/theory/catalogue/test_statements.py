@@ -122,12 +122,16 @@ def test_a_value_in_a_string_refers_to_the_theorems_constants():
     theorem = THEOREMS["bsp-nonconvex"]
     expected = theorem.bound.subs(gam, 1 / (L * sp.sqrt(T)))
     assert theorem.bound.subs({"gam": "1/(L*sqrt(T))"}) == expected
+    assert (gam * L * H).subs({"gam": "1/(L*H)"}) == 1
+    assert (H**2 / T).subs({"H": "sqrt(T)"}) == 1
     assert theorem.formula.subs({"gam": "1/L"}) == sp.sympify("2*Delta*L/T + sigma2/n")
 
 
-def test_the_step_size_can_be_renamed_to_a_symbol_of_ones_own():
-    own = sp.Symbol("eta")
+@pytest.mark.parametrize("name", ["eta", "m", "s", "H"])
+def test_a_symbol_of_ones_own_stays_in_a_value(name):
+    own = sp.Symbol(name)
     assert (gam * L).subs({"gam": own}).diff(own) == L
+    assert (T * L).subs({"T": 100 * own}).diff(own) == 100 * L
 
 
 @pytest.mark.slow
