@@ -54,6 +54,7 @@ from bench.perfmodel.collectives import (
     two_level_stages,
 )
 from bench.perfmodel.schedules import (
+    bucket_count,
     candidate_schedules,
     exchange_times,
     has_priority,
@@ -78,6 +79,8 @@ CODEC_COSTS = {  # encoding and decoding time, in memory copies
     "ef+scalecom:0.01": (7.3, 2.4),
     "ef+powersgd:4": (RUNGS["powersgd"].encode, 2 * RUNGS["powersgd"].decode),  # two factors
 }
+# The calls that compress a bucket take about 0.5 ms however small it is, like a copy of this size.
+BUCKET_OVERHEAD_BYTES = 5e6
 AUTO = "allreduce:auto"
 SCATTER = "allreduce:reduce=scatter"
 ENTRIES = 2**16  # length of the Gaussian vector used to estimate compression error
@@ -404,6 +407,8 @@ def predict_methods(
     decoding = exchange.payloads * compressor.decode * copy_seconds
     if exchange.text.startswith(SCATTER):
         encoding *= 1 + exchange.group / cluster.workers  # the mean of the own shard
+    if compressor.encode:
+        encoding += cluster.link.gamma * BUCKET_OVERHEAD_BYTES * bucket_count(workload, schedule)
 
     times_of = partial(
         exchange_times,

@@ -59,6 +59,12 @@ def has_priority(schedule: str) -> bool:
     return schedule.startswith("partitioned")
 
 
+def bucket_count(workload: Workload, schedule: str) -> int:
+    """Return the number of buckets that `schedule` makes."""
+    plan, _ = _plan(workload.layout, schedule)
+    return len(plan.buckets)
+
+
 def _round_size(nbytes: float) -> str:
     """Return the nearest power of two in its largest unit, such as 4MB."""
     return normalized_size(f"{2 ** round(log2(max(nbytes, ITEMSIZE))):.1f}B")

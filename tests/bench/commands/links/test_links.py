@@ -159,6 +159,18 @@ def test_the_advice_on_a_slow_link_needs_no_further_hosts(seconds):
         assert not Variant.parse(f"{text} / sgd:1").architecture.servers
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("gamma", [1e-10, 4e-10])
+def test_a_short_step_is_not_advised_to_compress_many_small_buckets(gamma):
+    machine = MachineCosts(
+        median_timing([2.5e-5]), median_timing([8.4e-8]), median_timing([gamma]), 1 << 20
+    )
+    edge = layer_width(4, machine)
+    layers = [Layer(f"{number}", (edge, edge), 1.0) for number in range(LAYERS)]
+    advised, *_ = _candidates(Workload("still", 1, min(GRADIENT_SECONDS), layers), 4, machine)
+    assert not (advised.startswith("bsp") and advised.endswith("KB"))
+
+
 def test_a_single_value_is_printed_without_quartiles():
     rows = table([summarize("once", "s", [2]), summarize("thrice", "s", [1, 2, 3])])
     assert [str(cell) for cell in rows.columns[2].cells] == ["-", "[1.5, 2.5]"]
