@@ -75,10 +75,15 @@ class RecipeSpec(ScalableSpec):
         return self.typed
 
     @property
-    def has_default_rate(self) -> bool:
-        """Whether the recipe takes a step size, and none was typed."""
-        parameters = recipes.parameters(self.recipe.partition(":")[0])
-        return "rate" in parameters and "rate" not in recipes.given_options(self.recipe)
+    def default_step_size(self) -> float | None:
+        """The recipe's default step size; None if one was typed, or if it has none."""
+        if "rate" in recipes.given_options(self.recipe):
+            return None
+        try:
+            step_size, _ = _rate(recipes, self.recipe)
+        except ConfigurationError:
+            return None
+        return step_size
 
     def _tuned(self) -> tuple[Registry[Any], str]:
         return recipes, self.recipe

@@ -43,7 +43,7 @@ def _variant_strings(setting: Setting) -> list[str]:
     lines = []
     for method in setting.methods:
         if method.spec != BASELINE.spec and method.title != method.spec.short_text:
-            remark = ", but with a step size from the grid" if method.is_tuned_recipe else ""
+            remark = ", or with a step size from the grid" if method.default_step_size else ""
             lines.append(f"{method.title}: {method.spec.short_text}{remark}")
     return lines
 

@@ -89,6 +89,8 @@ def _targets(
         if len(lowered) == len(seeds):
             losses[step_size] = lowered
 
+    if not losses and setting.fallback_seeds and len(seeds) > setting.fallback_seeds:
+        return _targets(execute, setting, seeds[: setting.fallback_seeds])
     if not losses:
         tried = " or ".join(f"{step_size:g}" for step_size in setting.grid)
         raise ConfigurationError(

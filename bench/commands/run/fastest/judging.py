@@ -11,6 +11,7 @@ from bench.commands.run.fastest.runs import Result
 from bench.commands.run.fastest.setting import BASELINE, Cluster, Method
 from bench.commands.run.rows import COVERAGE
 from bench.harness.targets import MIN_LEAD
+from bench.harness.variants import VariantSpec
 from bench.output.fastest import ROUND_TOLERANCE
 from bench.output.schema import SpeedupRecord
 from mpiddl.arrays import Array
@@ -62,7 +63,7 @@ def judge_cluster(
 
         record = SpeedupRecord(
             method=method.title,
-            name=method.spec.name if method.ranks > 1 else "",
+            name=VariantSpec(method.spec.text).name if method.ranks > 1 else "",
             variant=str(trial.run_on(cluster).variant),
             cluster=cluster.name,
             speedup=speedup if isfinite(speedup) else None,

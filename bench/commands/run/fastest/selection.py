@@ -43,9 +43,10 @@ def select_setting(options: Options, source: str | Dataset) -> Setting:
     elif source != PROBLEM:
         setting = replace(setting, grid=step_size_grid(setting.problem(RANKS, options.seed)))
 
-    # Three seeds separate the rows on the default problem. On others they often do not.
-    default_seeds = setting.seeds if source == PROBLEM else options.seeds
-    setting = replace(setting, seeds=options.speedup_seeds or default_seeds)
+    if options.speedup_seeds:
+        setting = replace(setting, seeds=options.speedup_seeds)
+    elif source != PROBLEM:  # on other problems, three seeds often do not separate the rows
+        setting = replace(setting, seeds=options.seeds, fallback_seeds=setting.seeds)
 
     requested = _requested_methods(options)
     candidates = (BASELINE, *requested, ONE_WORKER) if requested else setting.methods
@@ -80,8 +81,8 @@ def _requested_methods(options: Options) -> list[Method]:
         for text in texts or [spec.text]:
             recipe = with_recipe(spec, text)
             if isinstance(recipe, RecipeSpec):
-                is_tuned = bool(options.grid) and recipe.has_default_rate
-                methods.append(Method(recipe.name, recipe, is_tuned_recipe=is_tuned))
+                default = recipe.default_step_size if options.grid else None
+                methods.append(Method(recipe.name, recipe, default_step_size=default))
             else:
                 methods.append(METHODS.get(spec.name, Method(spec.name, spec)))
     return methods
@@ -104,7 +105,8 @@ def _compression_notices(setting: Setting, seed: int) -> list[str]:
     parameters = count(setting.problem(RANKS, seed).layout.size, "parameter")
     return [
         f"Of the bytes of synchronous SGD in the first round, {', '.join(shares)}. This model of "
-        f"{parameters} may be too small to compress in that way."
+        f"{parameters} may be too small to compress in that way. Other possible causes are a dense "
+        "warm-up, or that every rank receives every message."
     ]
 
 

@@ -33,12 +33,12 @@ class Method(NamedTuple):
     title: str
     spec: VariantSpec
     ranks: int = RANKS
-    is_tuned_recipe: bool = False  # whether --grid replaces a recipe's default step size
+    default_step_size: float | None = None  # of a recipe that also tries those of --grid
 
     @property
     def keeps_step_size(self) -> bool:
         """Whether the variant sets the step size, and not the table."""
-        return self.spec.has_optimizer and not self.is_tuned_recipe
+        return self.spec.has_optimizer and self.default_step_size is None
 
     @property
     def has_equal_rounds(self) -> bool:
@@ -106,6 +106,7 @@ class Setting:
     notices: tuple[str, ...] = ()
     seeds: int = SEEDS
     ranks_per_host: int = 1
+    fallback_seeds: int | None = None  # if no step size lowers the loss with all `seeds`
 
     def problem(self, workers: int, seed: int) -> Problem:
         """Return the problem, divided among `workers`."""
@@ -139,6 +140,9 @@ class Trial:
     @property
     def step_sizes(self) -> tuple[float, ...]:
         """The step sizes at which the method is trained; one worker searches on from this one."""
+        if self.method.default_step_size is not None:
+            return tuple(sorted({*self.setting.grid, self.method.default_step_size}))
+
         has_own = self.method == ONE_WORKER or self.method.keeps_step_size
         if self.setting.tunes_each_row and not has_own:
             return self.setting.grid

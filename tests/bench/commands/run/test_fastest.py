@@ -199,6 +199,29 @@ def test_seeds_follow_the_option_or_else_the_problem():
 
 
 @pytest.mark.slow
+def test_a_further_seed_without_a_target_is_refused_only_if_it_was_asked_for(monkeypatch):
+    target_loss = runs.target_loss
+    monkeypatch.setattr(
+        runs, "target_loss", lambda trial: None if trial.seed == 5 else target_loss(trial)
+    )
+    options = "--problem diabetes --steps 2 --grid 0.1 --variant bsp"
+    records = [*cells_of(selected(options)).values()]
+    assert {len(record.speedups) for record in records} == {3}
+    assert "3 seeds" in legend(records)
+    with pytest.raises(mpiddl.ConfigurationError, match="does not lower the loss"):
+        cells_of(selected(f"{options} --seeds 8"))
+
+
+@pytest.mark.slow
+def test_a_recipe_keeps_its_stored_name_and_a_default_that_beats_the_grid():
+    recipe = "local_sgd:period=2"
+    chosen = selected(f"--problem diabetes --steps 4 --seeds 1 --grid 0.001 --variant {recipe}")
+    record = cells_of(chosen)[recipe, "nothing slow"]
+    assert record.step_size == 0.1
+    assert record.name == parse_spec(recipe).name
+
+
+@pytest.mark.slow
 def test_a_table_with_one_seed_and_no_formula_has_no_winner_and_no_verdicts():
     chosen = selected("--problem diabetes --steps 2 --grid 0.1 --variant bsp --seeds 1")
     records = [*cells_of(chosen).values()]
