@@ -50,7 +50,7 @@ def _parser() -> argparse.ArgumentParser:
     add("--bandwidth", type=_bandwidth, default=DEFAULT_RATE, metavar="RATE", help=bandwidth_help)
     command_help = (
         "arguments given to python -m mpiddl bench, such as cells --workers 8; default: links, "
-        f"with overlap at {OVERLAP_RATE}"
+        f"with overlap at {OVERLAP_RATE}, and compression also at {DEFAULT_RATE}"
     )
     add("command", nargs=argparse.REMAINDER, metavar="COMMAND ..", help=command_help)
     return parser
@@ -81,6 +81,8 @@ def _default_runs(bandwidth: str) -> list[tuple[str, list[str]]]:
     """Return the rates and the commands that run all checks of `links`."""
     others = ",".join(check for check in CHECKS if check != "overlap")
     parts = [(bandwidth, others), (OVERLAP_RATE, "overlap")]
+    if bandwidth != DEFAULT_RATE:  # on a faster link, compression may not pay
+        parts.insert(1, (DEFAULT_RATE, "compression"))
     return [(rate, ["links", "--only", checks]) for rate, checks in parts]
 
 

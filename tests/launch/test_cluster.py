@@ -46,6 +46,7 @@ def test_the_default_runs_have_every_check_and_overlap_only_on_a_slow_link():
     checks = {rate: command[-1].split(",") for rate, command in _default_runs("1gbit")}
     assert checks == {
         "1gbit": [check for check in CHECKS if check != "overlap"],
+        "100mbit": ["compression"],
         "20mbit": ["overlap"],
     }
 
