@@ -110,7 +110,7 @@ def about_rates(exponents: Sequence[ExponentRecord]) -> str:
         "proved powers"
     )
     if any(record.faster_than_theorem for record in exponents):
-        answer += ", except that error feedback gains more from extra workers than is proved"
+        answer += ", except that with random-k, error feedback's added term also falls with n"
     return f"{answer}."
 
 
