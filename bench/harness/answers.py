@@ -110,7 +110,10 @@ def about_rates(exponents: Sequence[ExponentRecord]) -> str:
         "proved powers"
     )
     if any(record.faster_than_theorem for record in exponents):
-        answer += ", except that with random-k, error feedback's added term also falls with n"
+        answer += (
+            ". The exception is error feedback with random-k, which does better than proved as "
+            "workers are added"
+        )
     return f"{answer}."
 
 

@@ -67,18 +67,18 @@ SYMBOLS = {
     "n": "workers",
     "H": "local steps between two communications",
     "p": "spectral gap of the gossip graph: 1 if complete, near 0 if poorly connected",
-    "m": "log₂ n, the rounds in which the exponential graph averages exactly",
+    "m": "log₂ n, the rounds of gossip with peers 1, 2, 4, ... apart that give the exact mean",
     "gc": "strength with which EASGD pulls a worker to the central model",
     "delta": "share that a compressor keeps; for top-k, the fraction of the entries",
     "q": "factor by which an unbiased compressor raises a vector's mean square",
-    "tau": "largest delay of a gradient, in steps; with a server, in gradients that it applies",
-    "s": "most steps by which one worker may lead another",
+    "tau": "largest delay of a gradient, in updates of the model; a server makes n per step",
+    "s": "largest number of steps by which one worker may lead another",
     "mom": "momentum",
-    "pi1": "mean weight with which a gradient enters the model; 1 with a server",
-    "pi2": "mean square of those weights",
-    "pimax": "largest of those weights",
-    "Rw": "how outdated the models are that the workers read",
-    "Dw": "how far the workers get ahead of or behind their share of the updates",
+    "pi1": "stale gossip can count a gradient more or less than once; this is the mean count",
+    "pi2": "mean square of those counts",
+    "pimax": "largest of those counts",
+    "Rw": "largest number of gradients that a worker's model still lacks, divided by n",
+    "Dw": "how far the workers' numbers of steps get from their mean",
 }
 RATE_WIDTH = 36  # columns that the other cells leave of DEFAULT_WIDTH
 LEGEND_INDENT = 9  # the longest name of a column, and a gap
@@ -199,7 +199,7 @@ def legend_lines(statements: Sequence[Statement], findings: Mapping[str, Finding
     return [
         *_column(
             "theorem",
-            "Its name. Theorems of one family can be about different algorithms. To read one, "
+            "Its name. Similar rows can be about different algorithms. To read a theorem "
             "with its algorithm: python -m mpiddl theory show NAME",
         ),
         *_column("error", "What the theorem bounds, in expectation:"),

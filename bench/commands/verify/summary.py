@@ -212,7 +212,9 @@ class Results:
             mutants._replace(
                 description="mistakes that were put into proofs on purpose were caught."
             ),
-            Count.of(controls, "further runs, with a fault put in on purpose, were caught."),
+            Count.of(
+                controls, "runs that break an algorithm or an assumption on purpose were caught."
+            ),
             Count.of(
                 (not failures_of(result) for result in others),
                 "supporting checks passed, such as of lemmas and of mpiddl's automatic prover.",

@@ -56,16 +56,17 @@ OTHER_COLUMNS = Column("measured", "error", 8), Column("test", "accuracy", 9)
 RELATIVE_COST_COLUMNS = Column("time to", "target", 7), Column("bytes to", "target", 8)
 
 LAWS_INTRODUCTION = (
-    "Runs under MPI vary one setting x. Exponents are fitted to the runs and to theory's formula: "
-    "2 means growth as x², and <= marks an upper bound. The drift is the mean squared distance of "
-    "the workers' models from an ideal one that gets every gradient at once."
+    "Runs under MPI start at the optimum, and vary one setting x. Exponents are fitted to the "
+    "runs and to theory's formula: 2 means growth as x², and <= marks an upper bound. The drift "
+    "is the mean squared distance of the workers' models from an ideal one that gets every "
+    "gradient at once."
 )
 LAW_SUMMARIES = {
-    "linear speed-up": "error from gradient noise; x = number of workers",
+    "linear speed-up": "loss that gradient noise adds; x = number of workers",
     "period": "drift; x = steps between two averagings, less one",
     "spectral gap": "drift; x = steps that gossip needs to mix (1 / spectral gap)",
     "delay": "drift; x = steps by which gradients are late",
-    "top-k density": "drift; x = entries that top-k holds back for each one it sends",
+    "top-k density": "drift; x = entries that error feedback postpones, per one sent",
 }
 LAW_SUMMARY_WIDTH = max(map(len, LAW_SUMMARIES.values()))
 EXPONENT_COLUMNS = Column("measured", "exponent", 9), Column("predicted", "exponent", 9)
@@ -199,9 +200,10 @@ class ShortPrinter(Printer):
             f"In the simulator, {count(len(by_method(records)), 'method')} train the small neural "
             f"network on fixed clusters of {first.ranks} ranks, with the data split at random. 2x "
             "means reaching a loss from early in training in half the time of synchronous SGD. "
-            "The parallel methods share one step size, and compressing takes no time. A winner "
-            f"leads by more than the variation between {count(len(first.speedups), 'seed')}; "
-            "tuning or other seeds can change a close result."
+            "One method uses a single worker, and all others share one step size. Compressing "
+            "takes no time. A winner leads by more than the variation between "
+            f"{count(len(first.speedups), 'seed')}; tuning or other seeds can change a close "
+            "result."
         )
         for cluster in fastest.clusters(records):
             column = [record for record in records if record.cluster == cluster]
