@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from itertools import count
+
 import numpy as np
 import pytest
 
@@ -9,9 +11,12 @@ from bench.commands.links import CHECKS, advised, allreduce, command, compressio
 from bench.commands.links.command import RUNNERS
 from bench.commands.links.hosts import Placement
 from bench.commands.speed.collectives import AllreduceCase
+from bench.harness.schedules import measuring
+from bench.harness.schedules.methods import Setting
 from bench.harness.timing_model import ConstantGradient, time_runs, timing_run
 from bench.perfmodel.machine import MachineCosts, median_timing
 from bench.perfmodel.workload import Layer, Workload
+from mpiddl.comm.simulated import Network
 from mpiddl.layout import Layout
 
 pytestmark = pytest.mark.mpi
@@ -72,3 +77,11 @@ def test_step_time_is_compute_plus_exposed_communication(comm):
         steps, exposed = taken[..., 0], taken[..., 1]
         assert (steps - exposed >= 0.9 * 2e-3).all()
         assert (exposed >= 0).all()
+
+
+def test_waiting_for_a_core_is_not_counted_as_the_cost_of_a_bucket(comm, monkeypatch):
+    monkeypatch.setattr(measuring, "MESSAGE_ROUNDS", 2)
+    monkeypatch.setattr(measuring, "perf_counter", count(step=3.0).__next__)
+    monkeypatch.setattr(measuring, "process_time", count(step=1.0).__next__)
+    setting = measuring.with_host_costs(comm, Setting("resnet50", comm.size, Network(2e-5, 8e-7)))
+    assert setting.host_bucket_seconds == pytest.approx(1 / len(setting.workload.layers))

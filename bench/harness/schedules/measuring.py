@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
 from tempfile import NamedTemporaryFile
-from time import perf_counter
+from time import perf_counter, process_time
 from typing import TYPE_CHECKING, NamedTuple
 
 import numpy as np
@@ -92,13 +92,14 @@ def with_host_costs(comm: MPICommunicator, setting: Setting) -> Setting:
     """Add the host's time for a byte and for a bucket, from steps that do not sleep; collective."""
     # The bytes without messages: each worker trains the model alone.
     with comm.split(comm.rank) as alone:
-        vector_seconds = _median_step(alone, "bsp", setting.workload.layout, ROUNDS)
+        vector_seconds = _median_step(alone, "bsp", setting.workload.layout, ROUNDS, perf_counter)
 
-    # The messages without bytes: each has a single entry.
+    # The messages without bytes: each has a single entry. Only CPU time counts, since ranks that
+    # share a core wait for it here, but seldom in a timed step, in which they mostly sleep.
     layers = setting.workload.layout.names
     tiny = Layout(layers, ((comm.size,),) * len(layers))
     layerwise = "bsp / allreduce:ring / identity / layerwise"
-    message_seconds = _median_step(comm, layerwise, tiny, MESSAGE_ROUNDS)
+    message_seconds = _median_step(comm, layerwise, tiny, MESSAGE_ROUNDS, process_time)
 
     return replace(
         setting,
@@ -107,9 +108,11 @@ def with_host_costs(comm: MPICommunicator, setting: Setting) -> Setting:
     )
 
 
-def _median_step(comm: MPICommunicator, variant: str, layout: Layout, rounds: int) -> float:
+def _median_step(
+    comm: MPICommunicator, variant: str, layout: Layout, rounds: int, clock: Callable[[], float]
+) -> float:
     """Return this rank's median step under `variant`, without emulated computation; collective."""
-    problem = TimedQuadratic(comm.size, layout, perf_counter)
+    problem = TimedQuadratic(comm.size, layout, clock)
     run(Run(Variant.parse(f"{variant} / sgd:{STEP_SIZE}"), problem, rounds, curve=False), comm)
     return float(np.median(np.diff(problem.backward_ends[comm.rank])))
 
