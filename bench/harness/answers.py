@@ -72,7 +72,10 @@ def about_curves(rows: Sequence[RowVerdict]) -> str:
 
     sentences = [f"Yes, in the {count(predicted, 'row')} with a predicted curve."]
     if sampled := evidence["samples"]:
-        sentences.append(f"In {sampled} of them it is a mean of samples, which is weaker evidence.")
+        sentences.append(
+            f"In {sampled} of them it is the mean of a second program's random runs, which is "
+            "weaker evidence than a formula."
+        )
     if predicted < len(rows):
         sentences.append(f"There is no usable prediction for the other {len(rows) - predicted}.")
     return " ".join([*sentences, equality])

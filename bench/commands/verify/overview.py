@@ -45,7 +45,7 @@ ERRORS = {
     "other": "a quantity of its own, such as another norm of the gradient",
 }
 # Why a theorem about one of these quantities has no rate.
-WITHOUT_RATE = {"CONSENSUS": "only averages the models", "GROWTH": "a condition for stability"}
+WITHOUT_RATE = {"CONSENSUS": "gossip without gradients", "GROWTH": "a condition for stability"}
 
 DATA_OF_ASSUMPTION = {
     Assumption.IDENTICAL_OBJECTIVES: "IID",
@@ -78,7 +78,7 @@ SYMBOLS = {
     "pi2": "mean square of those counts",
     "pimax": "largest of those counts",
     "Rw": "largest number of gradients that a worker's model still lacks, divided by n",
-    "Dw": "how far the workers' numbers of steps get from their mean",
+    "Dw": "largest spread of the workers' step counts, as a mean absolute deviation",
 }
 RATE_WIDTH = 36  # columns that the other cells leave of DEFAULT_WIDTH
 LEGEND_INDENT = 9  # the longest name of a column, and a gap
