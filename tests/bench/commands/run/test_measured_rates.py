@@ -233,7 +233,7 @@ def test_error_feedback_is_said_to_be_faster_in_n_than_its_theorem():
     (faster,) = (record for record in row if record.faster_than_theorem)
     assert (faster.term, faster.variable, faster.verdict) == ("added", "n", "HOLDS")
     assert faster.measured < -rates.EXPONENT_TOLERANCE
-    assert rates.FASTER_CAVEAT in printed(row)
+    assert rates.FASTER_CAVEAT in " ".join(printed(row).split())
 
 
 @pytest.mark.slow
