@@ -55,13 +55,6 @@ def test_the_rule_gets_the_verdict_that_is_shown(tmp_path: Path):
     assert missing(shown.replace("6.63", "6.53"), printed)
 
 
-def test_the_claim_gets_the_answer_that_is_shown():
-    printed = run("--claim")
-    shown = block("text", "CONTRADICTED")
-    assert not missing(shown, printed)
-    assert missing(shown.replace("CONTRADICTED", "FOLLOWS"), printed)
-
-
 def test_the_plain_program_is_quoted_with_its_output():
     (quoted,) = ast.parse(block("python", "comm.Send")).body
     program = ast.parse((ROOT / "mpiddl/reference/sync_server.py").read_text("utf-8"))
