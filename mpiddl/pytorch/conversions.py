@@ -24,6 +24,7 @@ class Unconverted:
             for name, tensor in table.items()
             if tensor is not None and not nn.parameter.is_lazy(tensor)
         ]
+        self._trained = {parameter for parameter in model.parameters() if parameter.requires_grad}
         self._gradients = {
             parameter: (parameter.grad, parameter.grad.data)
             for parameter in model.parameters()
@@ -31,12 +32,18 @@ class Unconverted:
         }
 
     def restore(self) -> bool:
-        """Put back those that have been converted since, and return whether there were any."""
+        """Undo a conversion of trained parameters, and return whether there was one.
+
+        The other tensors return with them. A change of frozen layers alone is the script's to keep.
+        """
         converted = [
             (table, name, tensor, data)
             for table, name, tensor, data in self._entries
             if name in table and _is_conversion(table[name], data)
         ]
+        if self._trained.isdisjoint(tensor for _, _, tensor, _ in converted):
+            return False
+
         for table, name, tensor, data in converted:
             table[name] = tensor
             tensor.data = data
@@ -45,7 +52,7 @@ class Unconverted:
                 gradient, gradient_data = self._gradients[tensor]
                 gradient.data = gradient_data
                 tensor.grad = gradient
-        return bool(converted)
+        return True
 
 
 def _is_conversion(now: Tensor | None, before: Tensor) -> bool:

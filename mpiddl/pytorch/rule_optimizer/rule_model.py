@@ -63,9 +63,10 @@ class GradientOrigins:
     def moved(self) -> None:
         """Mark all graphs so far as outdated."""
         self._moves += 1
-        for parameter in self._parameters:
-            renew_accumulator(parameter)
-        self._watch()
+        with torch.inference_mode(False):  # an export may have entered it
+            for parameter in self._parameters:
+                renew_accumulator(parameter)
+            self._watch()
 
     def has_any(self) -> bool:
         """Return whether a backward pass has given gradients since `clear`."""

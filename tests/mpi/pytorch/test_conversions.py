@@ -94,6 +94,32 @@ def test_new_values_of_caches_and_frozen_parameters_stay(comm, method):
         assert model.last.bias.tolist() == [1] * 8
 
 
+@pytest.mark.parametrize("method", ["local:4", RULE])
+def test_a_cast_of_frozen_parameters_alone_stays(comm, method):
+    model, optimizer = open_training(method, comm)
+    with optimizer:
+        with optimizer.mean_model():
+            model.last.bias.data = torch.ones(8, dtype=torch.bfloat16)
+        assert model.last.bias.dtype == torch.bfloat16
+        assert model.last.bias.tolist() == [1] * 8
+
+
+@pytest.mark.parametrize("method", ["bsp", "local:4", RULE])
+def test_a_cast_in_inference_mode_is_undone(comm, method):
+    def train(convert):
+        model, optimizer = open_training(method, comm)
+        with optimizer:
+            for _ in range(3):
+                optimizer.zero_grad()
+                backward(model)
+                optimizer.step()
+                with torch.inference_mode(), optimizer.mean_model():
+                    convert(model)
+        return tensors_of(model)
+
+    torch.testing.assert_close(train(CONVERSIONS["cast"]), train(id), rtol=0, atol=0)
+
+
 @pytest.mark.filterwarnings("error")
 def test_a_rule_still_sees_backward_passes_after_a_cast(comm):
     model, optimizer = open_training(RULE, comm)
