@@ -92,7 +92,7 @@ class WatchedTrain:
 
 def wrong_entries(models: Array, expected: Array) -> NDArray[np.bool_]:
     """Return where `models` differ from `expected` by more than rounding, or are NaN."""
-    is_close: NDArray[np.bool_] = np.abs(models - expected) < TOLERANCE * np.abs(expected).max()
+    is_close: NDArray[np.bool_] = np.abs(models - expected) <= TOLERANCE * np.abs(expected).max()
     return ~is_close
 
 
