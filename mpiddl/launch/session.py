@@ -40,7 +40,7 @@ from mpiddl.launch.waits import Position, Waits
 from mpiddl.pytorch import handlers
 from mpiddl.pytorch.process_group.group import group_of, serve_peers
 from mpiddl.recipes.ladder import RUNGS
-from mpiddl.system.malloc import release_free_memory, reserve_heap
+from mpiddl.system.malloc import reserve_heap
 
 # The channels of a model's waits, as messages name them.
 ROUND = "the exchange"
@@ -108,8 +108,6 @@ class DDPSession:
 
         self._connect(exchange)
         self.timings = Timings(exchange)
-
-        release_free_memory()  # the small layers of a model that has left the host were in the heap
 
         # Spare each backward pass the page faults of the gradients that `zero_grad` has freed.
         # Any earlier, the heap would also keep a model that is built on the host and then moved.

@@ -39,19 +39,16 @@ REALLOCATING = """
 import resource, torch
 from mpiddl.system.host_memory import process_sizes
 
-before = process_sizes()["RssAnon"]
-model = torch.nn.Sequential(*(torch.nn.Linear(1024, 1024) for _ in range(20)))
-data = torch.ones(1024, 1024)
-model.to("meta")  # as a move to a GPU does, this frees the host's tensors
-print("layers kept", (process_sizes()["RssAnon"] - before) // data.nbytes)
+for width, count in ((1024, 20), (256, 320)):  # the small layers are in the heap
+    before = process_sizes()["RssAnon"]
+    model = torch.nn.Sequential(*(torch.nn.Linear(width, width) for _ in range(count)))
+    data = torch.ones(width, width)
+    model.to("meta")  # as a move to a GPU does, this frees the host's tensors
+    print("MB kept", (process_sizes()["RssAnon"] - before) // 10**6)
+for unusual in (torch.nn.LazyLinear(1), torch.nn.ReLU()):
+    assert unusual.to("meta") is unusual
 
-small = [b"1" * 100_000 for _ in range(800)]  # from the heap, as small layers are
-del small[:-1]
-before = process_sizes()["RssAnon"]
 torch.distributed.init_process_group("gloo")
-torch.nn.parallel.DistributedDataParallel(torch.nn.Linear(1, 1))
-print("MB returned", (before - process_sizes()["RssAnon"]) // 10**6)
-
 layers = (torch.nn.Linear(512, 512, bias=False) for _ in range(80))  # above the trim threshold
 model = torch.nn.parallel.DistributedDataParallel(torch.nn.Sequential(*layers))
 for _ in range(4):
@@ -200,6 +197,6 @@ def test_the_heap_keeps_what_a_step_frees_but_not_a_moved_model(tmp_path):
     script.write_text(REALLOCATING, "utf-8")
     job = launch(1, [*LAUNCH, str(script)])
     assert job.code == 0, job.all
-    assert int(job.out.partition("layers kept")[2].split()[0]) < 5  # of 20
-    assert int(job.out.partition("MB returned")[2].split()[0]) > 40  # of 80
+    large_layers, small_layers = (int(text.split()[0]) for text in job.out.split("MB kept")[1:])
+    assert max(large_layers, small_layers) < 20  # of 84
     assert int(job.out.partition("page faults")[2].split()[0]) < 1000  # of 20,480 pages
