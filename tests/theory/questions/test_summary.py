@@ -155,6 +155,19 @@ def test_every_format_has_the_rates_and_the_measured_exponents(table, tmp_path):
         assert all(x in text for x in ("bsp-nonconvex", "open", f"{exponents[0].value:.2f} ["))
 
 
+@pytest.mark.slow
+def test_a_cell_of_the_json_has_one_result_for_each_objective(table):
+    records = json.loads(FORMATS["json"]([*table.values()], None))["rows"]
+    for record in records:
+        cell = [] if record["convex"] == "open" else record["convex"]
+        assert len({result["objective"] for result in cell}) == len(cell)
+        assert not any("weighted gap" in result["remarks"] for result in cell)
+        assert cell or not record["further_convex"]
+
+    further = {x["theorem"]: x for record in records for x in record["further_convex"]}
+    assert further["bsp-sc-gap"]["terms"][-1] == "exp(-T*c*mu)"
+
+
 def test_a_bad_report_is_refused(tmp_path, capsys):
     (tmp_path / "other.json").write_text('{"a": 1}')
     for name in ("other.json", "absent.json"):

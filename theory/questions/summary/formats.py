@@ -211,6 +211,14 @@ def _with_exponential(terms: Sequence[sp.Expr], result: RateResult, tex: bool) -
     return f"{text} + {product.replace(ROOT_PLACEHOLDER, decay)}"
 
 
+def _exponential_terms(result: RateResult) -> list[str]:
+    """Return the exponential term of `result`, if it has one, with c for the constant in exp."""
+    if result.exponential is None:
+        return []
+    factor, steps = result.exponential
+    return [str(factor * sp.exp(-sp.Symbol("c") * T / steps))]
+
+
 def _typeset(text: str) -> str:
     text = re.sub(r"(\w+)\^\(-(\d+)\)", r"1/\1^\2", text)
     text = re.sub(r"\w+", lambda name: typeset_name(name[0]), text)
@@ -353,7 +361,10 @@ def as_latex(rows: Sequence[RateRow], exponents: Exponents) -> str:
 
 
 def as_json(rows: Sequence[RateRow], exponents: Exponents) -> str:
-    """Return the rows, the legend and any exponents; a cell is a list of results, or "open"."""
+    """Return the rows, the legend and any exponents; a cell is a list of results, or "open".
+
+    A cell has one result for each objective, so further ones have a list of their own.
+    """
 
     def record(result: RateResult) -> dict[str, object]:
         transient = result.speedup_after
@@ -361,7 +372,7 @@ def as_json(rows: Sequence[RateRow], exponents: Exponents) -> str:
             "theorem": result.theorem,
             "objective": result.objective,
             "rate": format_rate(result, tex=False),
-            "terms": list(map(str, result.rate)),
+            "terms": [*map(str, result.rate), *_exponential_terms(result)],
             "linear_speedup_after": transient and format_terms(transient, tex=False),
             "slowdown": result.slowdown and format_terms([result.slowdown], tex=False),
             "assumptions": result.assumptions,
@@ -373,7 +384,8 @@ def as_json(rows: Sequence[RateRow], exponents: Exponents) -> str:
         {
             **row.combination._asdict(),
             "bytes_per_round": {name: str(value) for name, value in row.traffic.items()},
-            "convex": list(map(record, row.convex)) or "open",
+            "convex": [record(x) for x in row.convex if not x.is_further] or "open",
+            "further_convex": [record(x) for x in row.convex if x.is_further],
             "nonconvex": list(map(record, row.nonconvex)) or "open",
         }
         for row in rows
