@@ -74,6 +74,9 @@ _SPELLINGS = {
 
 def _logarithm(argument: sp.Expr) -> sp.Expr:
     """Return the symbol for a logarithm that grows. One such as log(1 + 1/T) is really a power."""
+    if argument.is_number and argument >= 1:  # as log(1/p) is on the complete graph
+        return sp.sign(argument - 1)
+
     sizes = SIZES | {PRECISION: PRECISION}
     for term in monomials_of(argument):
         powers = [exponent(term, x) * exponent(size, x) for x, size in sizes.items()]
@@ -185,12 +188,11 @@ def _tokens(text: str, names: Iterable[str]) -> list[str]:
 
 
 def _require_one_step_size(tokens: list[str], names: Names) -> None:
-    for other in {"gam", "gamma"}.intersection(tokens):
-        if "eta" in tokens and names["eta"] == names[other]:
-            raise ConfigurationError(
-                f"eta and {other} would both be the one step size here; use one letter, or tell "
-                "them apart by definitions, as in 'eta := gam, gamma := 1'"
-            )
+    if {"eta", "gamma"} <= {*tokens} and names["eta"] == names["gamma"]:
+        raise ConfigurationError(
+            "eta and gamma would both be the one step size here; use one letter, or tell them "
+            "apart by definitions, as in 'eta := gam, gamma := 1'"
+        )
 
 
 def _in_python_grammar(tokens: list[str], names: Names) -> Iterator[str]:

@@ -55,6 +55,7 @@ _RELATIONS = {
     ">=": r">=?|[≥≳]|\\geq?\b|=\s*(?:Ω|Omega)",
     "==": r"==?(?:\s*(?:Θ|Theta))?",
 }
+_STEP_SYNONYMS = ("gamma", "eta")
 _MAX_COMPLEMENTS = 3  # each doubles the cases
 _LARGE_POWER = 240  # a large value is at least this power of the other symbols and their inverses
 _ROUNDING = 1e-9
@@ -199,14 +200,17 @@ def read_claim(name: str, formula: str, given: str) -> Claim:
             raise ConfigurationError(f"{subject.name!r} assumes iid; for other data, name 'ASP'")
         hypotheses.add("iid")
 
-    # The paper's symbols replace ours, also in a square such as sigma2.
+    # The paper's symbols replace ours, also in a square such as sigma2, and in a synonym.
     ours = _names(method, losses)
     definitions = read_definitions(typed_definitions, ours, subject.parameters)
     squares = {f"{x}2": value**2 for x, value in definitions.items() if f"{x}2" in ours}
-    names = {**ours, **squares, **definitions}
+    synonyms = dict.fromkeys(_STEP_SYNONYMS, definitions.get("gam", gam))
+    names = {**ours, **squares, **synonyms, **definitions}
 
     conditions, fixed = _read_conditions(typed_conditions, names)
     count, order, least_counts = _read_order(formula, names)
+    in_formula = _typed_names([formula], names)
+    in_conditions = _typed_names(typed_conditions, names)
     claim = Claim(
         method=method,
         formula=order,
@@ -218,10 +222,13 @@ def read_claim(name: str, formula: str, given: str) -> Claim:
         has_range=any(x.has(T) and not x.has(gam) for x in conditions),
         count=count,
         least_counts=tuple(least_counts),
-        has_two_step_names=_has_two_step_names([formula, *typed_conditions], names),
+        has_two_step_names=_has_two_step_names(in_formula, in_conditions, names),
     )
-    if claim.named == {T}:  # a rate in T alone says nothing about the rest
-        claim = replace(claim, fixed=claim.fixed | (subject.parameters - {T} - claim.unlimited))
+
+    # A rate in T alone says nothing about the rest. But in 1/sqrt(H R), the user has named H.
+    if claim.named == {T}:
+        typed = symbols_of([T, *(names[name] for name in in_formula)])
+        claim = replace(claim, fixed=claim.fixed | (subject.parameters - typed - claim.unlimited))
     _require_supported(claim)
     return claim
 
@@ -258,12 +265,17 @@ def _read_order(formula: str, names: Names) -> tuple[sp.Expr | None, sp.Expr, li
     return None, order, []
 
 
-def _has_two_step_names(texts: list[str], names: Names) -> bool:
-    """Return whether eta in one formula and gamma in another stand for the same."""
+def _typed_names(texts: list[str], names: Names) -> set[str]:
+    """Return the names in formulas or conditions, also those that cancel."""
     separators = "|".join([*_RELATIONS.values(), "^fixed "])
     sides = [side for text in texts for side in re.split(separators, text)]
-    used = {name for side in sides for name in names_in(side, names)}
-    return {"eta", "gamma"} <= used and names["eta"] == names["gamma"]
+    return {name for side in sides for name in names_in(side, names)}
+
+
+def _has_two_step_names(in_formula: set[str], in_conditions: set[str], names: Names) -> bool:
+    """Return whether eta and another name stand for the same. A condition may always use gam."""
+    typed = in_formula | (in_conditions - {"gam"})
+    return "eta" in typed and any(names[x] == names["eta"] for x in typed & {"gam", "gamma"})
 
 
 def _split_at_commas(text: str) -> list[str]:
@@ -296,7 +308,7 @@ def _names(method: NamedMethod, losses: str) -> Names:
     names = {x.name: x for x in (*sp.ordered(parameters), gam, L, *GRADIENT_SCALES)}
     names |= {f"{scale}2": scale**2 for scale in GRADIENT_SCALES}
     names |= {"D": DISTANCE, "R2": DISTANCE**2} if convex else {"Delta": Delta}
-    names |= {"gamma": gam, "eta": gam, "eps": 1 / PRECISION}
+    names |= dict.fromkeys(_STEP_SYNONYMS, gam) | {"eps": 1 / PRECISION}
     if losses == STRONGLY_CONVEX:
         names |= {"mu": mu, "kappa": L / mu}
     if method.averages_exactly:
@@ -322,6 +334,8 @@ def _ratios(condition: str, names: Names) -> Iterator[sp.Expr]:
         left, right = (read_formula(side, names) for side in sides)
         if left == right:  # such as S <= N, where both are defined as n
             return
+        if left.is_number and right.is_number and sp.Rel(left, right, relation):
+            return  # such as p >= 1/2 on the complete graph
         if left.is_zero or right.is_zero or (left / right).is_number:
             raise ConfigurationError(
                 f"the condition {condition!r} is not supported: it must compare positive orders, "

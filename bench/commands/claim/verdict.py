@@ -12,6 +12,7 @@ from bench.commands.claim.monomials import DISTANCE, LOGARITHM, PRECISION, Monom
 from bench.commands.claim.statement import DATA, LEADS, NARROWER, Claim, read_claim
 from bench.output.rates import MEANINGS
 from bench.rules.lookup.result import WIDTH
+from mpiddl.errors import ConfigurationError
 from mpiddl.problems.base import require_integer
 from theory.catalogue import THEOREMS
 from theory.questions.summary.formats import format_terms
@@ -79,7 +80,8 @@ def _answer(claim: Claim, seed: int) -> RateVerdict:
 
     # Many papers count rounds with T. A claim with a range is taken as it stands.
     if H in claim.named and not (claim.has_range or claim.says_what_T_counts):
-        if implying.follows(replace(claim, formula=claim.formula.subs(T, T / H))):
+        in_rounds = _nearest_with_count(claim, T / H)
+        if in_rounds and not in_rounds.num_gaps:
             remedy = "note", "for rounds, give 'T := T/H'; for steps, a range such as 'T >= 1'"
             return RateVerdict("OPEN", "as it would follow if T counted rounds", (remedy,))
 
@@ -90,6 +92,14 @@ def _answer(claim: Claim, seed: int) -> RateVerdict:
         return RateVerdict("CONTRADICTED", f"by {runs}: this is measured, not proved", lines)
     lines = tuple(_doubts(claim, nearest, cases))
     return RateVerdict("OPEN", "as it is neither implied nor contradicted", lines)
+
+
+def _nearest_with_count(claim: Claim, count: sp.Expr) -> Comparison | None:
+    """Return the nearest theorem if the formula's T stood for `count`."""
+    try:
+        return implying.nearest_theorem(replace(claim, formula=claim.formula.subs(T, count)))
+    except ConfigurationError:  # T - 1 has become a difference that is not supported
+        return None
 
 
 def _reading(claim: Claim) -> Iterator[Line]:
@@ -159,7 +169,7 @@ def _follows(claim: Claim, found: Comparison) -> RateVerdict:
 
     # Papers on asynchronous methods count the gradients of all workers, which claims more.
     if claim.subject.is_asynchronous and not claim.says_what_T_counts:
-        other = implying.nearest_theorem(replace(claim, formula=claim.formula.subs(T, n * T)))
+        other = _nearest_with_count(claim, n * T)
         if not other or other.num_gaps or other.only_for_large_T > found.only_for_large_T:
             summary += ", if T counts each worker's steps"
         note = "if the paper's T counts the gradients of all workers, give 'T := nT'"

@@ -105,6 +105,36 @@ def test_two_letters_for_the_step_size_in_two_formulas_are_pointed_out(letter, i
     assert ("one step size" in answer.summary) == is_said
 
 
+def test_eta_beside_our_own_name_of_the_step_size_is_pointed_out():
+    answer = check_rate("SGD", "1/(ηT) + gam/n")
+    assert answer.verdict == "FOLLOWS"
+    assert "one step size" in answer.summary
+
+
+def test_a_definition_of_the_step_size_holds_for_its_other_letters():
+    expected = read_claim("local SGD", "1/(gam H T)", "").terms
+    assert read_claim("local SGD", "1/(γT)", "gam := gam H").terms == expected
+
+
+@pytest.mark.parametrize(("formula", "given"), [("1/√(KT)", "K := H, T := T/H"), ("1/√(HR)", "")])
+def test_a_parameter_that_cancels_is_not_hidden(formula, given):
+    assert read_claim("local SGD", formula, given).fixed == {n}
+    assert check_rate("local SGD", formula, given).only_for_large_T
+
+
+@pytest.mark.parametrize(
+    ("method", "formula", "given"),
+    [
+        ("bsp / gossip:complete", "1/sqrt(nT)", "p >= 1/2"),
+        ("bsp / gossip:complete", "1/sqrt(nT)", "lam <= 1/2"),
+        ("bsp / gossip:complete", "1/sqrt(nT) + log(1/p)/T", ""),
+        ("SSP", "1/sqrt(T) + (T - 1)/T^2", ""),
+    ],
+)
+def test_a_substitution_of_ours_does_not_make_a_claim_unreadable(method, formula, given):
+    assert check_rate(method, formula, given).verdict == "FOLLOWS"
+
+
 def test_an_answer_for_large_T_names_what_it_did_not_check():
     answer = check_rate("gossip", "1/sqrt(nT) + 1/(pT)", "similar")
     lines = dict(answer.lines)
