@@ -7,9 +7,10 @@ import pytest
 from bench.cli import parse
 from bench.commands.links.command import links
 from bench.commands.links.scaling import command, resources
+from bench.commands.links.scaling.plan import describe, make_plan
 from bench.harness.schedules.methods import METHODS, MODELS
 from bench.harness.schedules.scale_model import TimedQuadratic
-from bench.perfmodel.machine import MachineCosts, median_timing
+from bench.perfmodel.machine import MachineCosts, Timing, median_timing
 from bench.perfmodel.workload import Layer, Workload
 from mpiddl.errors import ConfigurationError
 
@@ -90,3 +91,14 @@ def test_ranks_that_were_placed_round_robin_are_ordered_by_host(comm, monkeypatc
     with resources.by_host(comm) as ordered:
         former_ranks = ordered.allgather(comm.rank)
     assert former_ranks == [*range(0, comm.size, 2), *range(1, comm.size, 2)]
+
+
+@pytest.mark.parametrize(("low", "is_said"), [(1.7e-10, False), (-2e-9, True)])
+@pytest.mark.mpi(min_size=2)
+def test_a_disturbed_measurement_of_the_link_is_pointed_out(comm, monkeypatch, low, is_said):
+    timing = Timing(2e-10, low, 2.2e-10)
+    costs = MachineCosts(timing, timing, timing, max_timed_bytes=1)
+    monkeypatch.setattr(resources, "measure_machine", lambda _: costs)
+    monkeypatch.setattr(resources, "SPIN_SECONDS", 0.05)
+    lines = describe(make_plan(resources.measure_resources(comm), like=None))
+    assert ("disturbed" in " ".join(lines)) == is_said

@@ -37,6 +37,7 @@ class Resources:
     between_hosts: Network | None
     ranks_per_core: float  # as measured, so other programs count too
     free_bytes: float  # for the vectors of one rank
+    is_speed_uncertain: bool = False  # whether other load has disturbed the measurement of `speed`
 
     def link(self, workers: int) -> Network | None:
         """Return the slowest link between the first `workers` ranks."""
@@ -176,6 +177,8 @@ def describe(plan: Plan) -> list[str]:
     if resources.speed:
         where = "between hosts" if resources.between_hosts else "within the host"
         layout += f" Measured {where}: {speed_text(resources.speed)}."
+    if resources.is_speed_uncertain:
+        layout += " Other load disturbed that measurement, so it may be far off."
     lines = [
         layout,
         "Computation is a sleep with a V100's layer times. Messages, sums and updates are real.",

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, cast
 
 from bench.commands.links.scaling.plan import MIN_SCALE, Resources, scale_that_fits
 from bench.harness.network import measure_machine
-from bench.perfmodel.machine import MachineCosts, barrier
+from bench.perfmodel.machine import MachineCosts, Timing, barrier
 from mpiddl.comm.mpi import MPICommunicator
 from mpiddl.comm.simulated import Network
 from mpiddl.errors import ConfigurationError
@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from mpi4py import MPI
 
 SPIN_SECONDS = 1.0  # many time slices, and several periods of a container's CPU quota
+MAX_SPREAD = 2.0  # between the ends of a speed's confidence interval; idle cores give about 1.2
 BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 ROOT_BYTES = 200e6  # that rank 0 still needs, for SciPy and Matplotlib
 RANK_BYTES = 60e6  # that every rank still needs: MPI's buffers, and what malloc retains
@@ -50,16 +51,28 @@ def measure_resources(comm: MPICommunicator) -> Resources:
     scale_that_fits(memory, MIN_SCALE)  # since measuring a link takes memory too
 
     on_first_host = comm.hosts.count(0)
+    within = _link(comm, on_first_host) if on_first_host > 1 else None
+    between = _link(comm, comm.size) if on_first_host < comm.size else None
+    slowest = between or within
     return Resources(
         hosts=tuple(comm.hosts),
-        within_host=_link(comm, on_first_host) if on_first_host > 1 else None,
-        between_hosts=_link(comm, comm.size) if on_first_host < comm.size else None,
+        within_host=_network(within) if within else None,
+        between_hosts=_network(between) if between else None,
         ranks_per_core=ranks_per_core(comm),
         free_bytes=memory,
+        is_speed_uncertain=slowest is not None and _is_uncertain(slowest.beta),
     )
 
 
-def _link(comm: MPICommunicator, ranks: int) -> Network:
+def _network(costs: MachineCosts) -> Network:
+    return Network(costs.alpha.value, costs.beta.value, costs.gamma.value)
+
+
+def _is_uncertain(timing: Timing) -> bool:
+    return timing.high > MAX_SPREAD * timing.low
+
+
+def _link(comm: MPICommunicator, ranks: int) -> MachineCosts:
     """Return the link between the first and the last of the first `ranks`; collective."""
     machine: MachineCosts | ConfigurationError | None = None
     with comm.split(int(comm.rank < ranks)) as group:
@@ -69,10 +82,10 @@ def _link(comm: MPICommunicator, ranks: int) -> Network:
             except ConfigurationError as error:  # which the other ranks must raise too
                 machine = error
 
-    measured = comm.allgather(machine)[0]
+    measured: MachineCosts | ConfigurationError = comm.allgather(machine)[0]
     if isinstance(measured, ConfigurationError):
         raise measured
-    return Network(measured.alpha.value, measured.beta.value, measured.gamma.value)
+    return measured
 
 
 def ranks_per_core(comm: MPICommunicator) -> float:
