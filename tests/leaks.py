@@ -41,6 +41,8 @@ def _holdings():
 
     # A window has a communicator of its own.
     held["communicators"] = _highest_handle(MPI.COMM_SELF.Dup, MPI.Comm.Free)
+
+    # Open MPI numbers a request only when asked to, so a leaked one shows under MPICH alone.
     new_request = partial(MPI.COMM_SELF.Recv_init, bytearray())
     held["requests"] = _highest_handle(new_request, MPI.Request.Free)
     return held

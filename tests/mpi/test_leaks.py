@@ -60,7 +60,9 @@ def test_every_kind_of_leak_is_found(leaks):
         return MPI.Win.Allocate_shared(8, comm=MPI.COMM_SELF)
 
     with ExitStack() as held:
-        assert leaks(leak) >= {"arrays", "ConfigurationError", "files", "requests"}
+        found = leaks(leak)
+        assert found >= {"arrays", "ConfigurationError", "files"}
+        assert "requests" in found or MPI.get_vendor()[0] == "Open MPI"
         assert "communicators" in leaks(lambda: held.callback(MPI.COMM_SELF.Dup().Free))
         assert "communicators" in leaks(lambda: held.callback(new_window().Free))
 
