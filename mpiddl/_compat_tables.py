@@ -147,7 +147,10 @@ MOVED: Table = {
     "mpiddl.schedule.merging": ("mpiddl.schedule.merged", {}),
     "mpiddl.session": ("mpiddl.runtime.session", {}),
     "mpiddl.shared_files": ("mpiddl.runtime.shared_files", {}),
-    "mpiddl.snapshots": ("mpiddl.runtime.snapshots", {}),
+    "mpiddl.snapshots": (
+        "mpiddl.runtime.snapshots",
+        {"release_free_memory": "mpiddl.system.malloc:release_free_memory"},
+    ),
     "mpiddl.startup": ("mpiddl.system.startup", {}),
     "mpiddl.stragglers.constant": ("mpiddl.stragglers", {}),
     "mpiddl.stragglers.intermittent": ("mpiddl.stragglers", {}),
