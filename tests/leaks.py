@@ -12,7 +12,7 @@ from mpi4py import MPI
 
 from tests.sampling import sweep
 
-REPETITIONS = sweep(quick=4, full=50)
+REPETITIONS = sweep(quick=2, full=25)  # in each of two intervals
 WARM_UP = 2  # calls that fill caches
 FREE_HANDLES = 100  # more than the calls use at a time
 # The standard library's JSON encoder and `ast.literal_eval` leave small cycles of their own.
@@ -48,19 +48,26 @@ def _holdings():
     return held
 
 
+def _holdings_after(call, times):
+    for _ in range(times):
+        call()
+    return _holdings()
+
+
 def leaks(call):
-    """Return the kinds of objects, files and handles of which each `call()` leaves one or more."""
+    """Return the kinds of objects, files and handles of which each `call()` leaves one or more.
+
+    An ending thread or a message in flight may still hold some objects of the last call. So a kind
+    must grow in two intervals.
+    """
     gc.disable()
     tracemalloc.start()
     try:
-        for _ in range(WARM_UP):
-            call()
-        before = _holdings()
-        for _ in range(REPETITIONS):
-            call()
-        growth = _holdings() - before
+        first = _holdings_after(call, WARM_UP)
+        second = _holdings_after(call, REPETITIONS)
+        third = _holdings_after(call, REPETITIONS)
     finally:
         tracemalloc.stop()
         gc.enable()
-    # Messages in flight and ending threads make the counts vary a little.
-    return {kind for kind, count in growth.items() if count >= REPETITIONS}
+    least_growth = (second - first) & (third - second)
+    return {kind for kind, count in least_growth.items() if count >= REPETITIONS}
