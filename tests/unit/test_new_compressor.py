@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-import mpiddl.examples.my_compressor as example
 from tests.import_rules import violations
 
 ROOT = Path(__file__).parents[2]
-TEMPLATE = Path(example.__file__).read_text("utf-8")
+# An import would register the example, and add cases to the tests that are collected after these.
+TEMPLATE = (ROOT / "mpiddl/examples/my_compressor.py").read_text("utf-8")
 # As CONTRIBUTING.md tells, the copy has no `main`, and so does not import the whole library.
 COPY = TEMPLATE.partition("\n\ndef main")[0].replace("import mpiddl\n", "")
 COPY = COPY.replace("my_random_k", "copied")
@@ -35,6 +35,7 @@ def test_the_copied_template_follows_the_import_rules():
 def test_a_copy_passes_the_generic_tests_and_is_told_what_it_lacks(tmp_path):
     (tmp_path / "copied.py").write_text(COPY, "utf-8")
     tests = ["tests/unit/test_compressors.py", "tests/unit/test_channels.py"]
+    tests += ["tests/unit/test_randomness.py", "tests/unit/test_wrappers.py"]
     tests += ["tests/unit/test_compressor_attributes.py", "tests/test_components.py"]
     ended = subprocess.run(
         [sys.executable, "-c", SHIM, str(tmp_path), *tests],
