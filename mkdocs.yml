@@ -48,6 +48,7 @@ nav:
       - The notebook: course/notebook.md
       - course/own-program.md
       - course/algorithms.md
+      - course/answers.md
   - The bench:
       - study/bench.md
       - study/own-data.md

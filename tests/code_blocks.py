@@ -5,6 +5,9 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Iterator
+from pathlib import Path
+
+ANSWERS = Path(__file__).resolve().parents[1] / "docs/course/answers.md"
 
 
 def blocks(text: str, *languages: str) -> list[str]:
@@ -21,3 +24,10 @@ def commands(text: str) -> Iterator[list[str]]:
             for command in re.split(r"&&|\|\||[;|]", row.partition(" #")[0]):
                 if words := shlex.split(command):
                     yield words
+
+
+def answers_to(title: str) -> str:
+    """The section of the course's answers whose heading starts with `title`."""
+    sections = ANSWERS.read_text("utf-8").split("\n## ")
+    (section,) = (section for section in sections if section.startswith(title))
+    return section

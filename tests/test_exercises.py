@@ -1,4 +1,4 @@
-"""Doing an exercise of the course gives the answer that its lesson prints."""
+"""Doing an exercise of the course gives what the page of answers says."""
 
 import json
 import re
@@ -6,7 +6,7 @@ import re
 import pytest
 
 from mpiddl import check_rate
-from tests.code_blocks import blocks, commands
+from tests.code_blocks import answers_to, blocks, commands
 from tests.launch.demo_driver import run_demos
 from tests.launcher import ROOT, launch
 from tests.sampling import sweep
@@ -20,7 +20,7 @@ def lesson(number):
 
 
 def answer(number):
-    return " ".join(lesson(number).partition("<summary>Answer</summary>")[2].split())
+    return " ".join(answers_to(f"{number}.").split())
 
 
 def edit_of(number):
@@ -234,7 +234,7 @@ def test_the_notebook_runs_after_its_exercise(capsys):
     assert "no offset" in capsys.readouterr().out
     assert "no bias" in str(names["result"])
     loss = float(re.search(r"loss (\S+)", str(names["network"]))[1])
-    assert f"to {loss:.2g}," in exercise
+    assert f"to {loss:.2g}," in answers_to("The notebook")
 
 
 def test_the_claimed_speed_up_needs_the_ranges_of_the_answer():

@@ -5,7 +5,7 @@ import re
 
 import pytest
 
-from tests.code_blocks import blocks, commands
+from tests.code_blocks import answers_to, blocks, commands
 from tests.launch.test_check_program import DRIVER
 from tests.launcher import ROOT, launch
 from tests.sampling import sweep
@@ -49,7 +49,8 @@ def exercise(number):
     """Return a lesson's skeleton, its solution, and the grader's arguments after the file."""
     (path,) = ROOT.glob(f"docs/course/{number}-*.md")
     section = path.read_text("utf-8").partition("\n## Write the exchange\n")[2]
-    skeleton, answer = blocks(section, "python")
+    (skeleton,) = blocks(section, "python")
+    (answer,) = blocks(answers_to(f"{number}."), "python")
     (words,) = commands(section)
     return skeleton, f"{skeleton}\n\n{answer}", words[words.index("mine.py") + 1 :]
 
