@@ -37,10 +37,12 @@ EXCHANGES = (
     "gossip:ring / qsgd:4",
     "allreduce:auto / fp16",
 )
-GROUPED_COMPRESSORS = (
-    "fp16",
-    "sign",
-)  # also run with each host as a group, if it has several ranks
+GROUPED_EXCHANGES = (  # with each host as a group, if it has several ranks
+    "allreduce:auto,group={} / fp16",
+    "allreduce:auto,group={} / sign",
+    "ps:group={} / identity",
+    "gossip:ring,group={} / identity",
+)
 
 
 class TxCounters(NamedTuple):
@@ -70,8 +72,8 @@ def _read_counters() -> TxCounters:
 def _exchanges(placement: Placement) -> Iterator[str]:
     yield from EXCHANGES
     if placement.per_host > 1:
-        for compressor in GROUPED_COMPRESSORS:
-            yield f"allreduce:auto,group={placement.per_host} / {compressor}"
+        for text in GROUPED_EXCHANGES:
+            yield text.format(placement.per_host)
 
 
 def compare_byte_counts(comm: MPICommunicator, placement: Placement) -> Iterator[Measurement]:

@@ -49,6 +49,20 @@ class _Subgroup:
             yield from self._comm.confirm_exchange(self._ranks[peer], tag)
 
 
+class _SubgroupWithHosts(_Subgroup):
+    """A subgroup that also knows which of its ranks are on this host."""
+
+    def __init__(self, comm: Communicator, ranks: Sequence[int]) -> None:
+        super().__init__(comm, ranks)
+        local = getattr(comm, "local_ranks", range(comm.size))  # simulated ranks have no hosts
+        self.local_ranks = frozenset(index for index, rank in enumerate(ranks) if rank in local)
+
+
+def subgroup_with_hosts(comm: Communicator, ranks: Sequence[int]) -> Communicator:
+    """Like `subgroup`, with the attribute `local_ranks` of an MPI communicator."""
+    return cast(Communicator, _SubgroupWithHosts(comm, ranks))
+
+
 def subgroup(comm: Communicator, ranks: Sequence[int]) -> Communicator:
     """Return a communicator of `ranks`, numbered in that order; they must include this rank.
 
