@@ -31,8 +31,8 @@ def path(comm, tmp_path, monkeypatch):
     return tmp_path / "scaling.json"
 
 
-def run(path):
-    links(parse(["links", "--only", "scaling", "--json", str(path)]))
+def run(path, *options):
+    links(parse(["links", "--only", "scaling", "--json", str(path), *options]))
 
 
 def test_every_cell_is_saved_before_the_next_row_starts(comm, path, monkeypatch, capsys):
@@ -61,6 +61,20 @@ def test_every_cell_is_saved_before_the_next_row_starts(comm, path, monkeypatch,
     assert {cell["efficiency"] for cell in cells.values() if cell["workers"] == 1} == {1}
     assert saved == [(7 * rows, False) for rows in range(1, 2 * comm.size)]
     assert result["finished"]
+
+
+@pytest.mark.mpi(min_size=3)
+@pytest.mark.parametrize(("hosts", "workers"), [("001", 2), ("011", 1)])
+def test_servers_on_a_host_of_their_own(comm, path, monkeypatch, hosts, workers):
+    host = int(hosts[comm.rank])
+    monkeypatch.setattr("mpiddl.comm.mpi._machine", lambda raw: raw.Split(host))
+    run(path, "--server-hosts", "1", "--quick")
+    if comm.rank == 0:
+        cells = json.loads(path.read_text())["scaling"]
+        assert all(cell["is_correct"] and len(cell["steps"]) == 4 for cell in cells)
+        last = cells[-1]
+        assert [last[key] for key in ("workers", "hosts", "group")] == [workers, 1, workers]
+        assert last["server_hosts"] == (workers > 1)
 
 
 def test_a_wrong_model_on_the_last_rank_fails(comm, path, monkeypatch, capsys):

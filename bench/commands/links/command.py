@@ -56,6 +56,9 @@ def links(options: Options) -> None:
         return
     if options.like is not None:
         raise ConfigurationError(f"--like sizes the models of {SCALING}: add --only {SCALING}")
+    if options.quick or options.server_hosts:
+        flag = "--quick" if options.quick else "--server-hosts"
+        raise ConfigurationError(f"{flag} is an option of {SCALING}: add --only {SCALING}")
 
     with MPICommunicator() as comm:
         require_writable(comm, options.out, file=True)

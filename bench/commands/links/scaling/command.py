@@ -9,7 +9,7 @@ from statistics import median
 from typing import TYPE_CHECKING, Any
 
 from bench.commands.links.scaling.plan import Plan, describe, make_plan, methods_on
-from bench.commands.links.scaling.resources import by_host, measure_resources
+from bench.commands.links.scaling.resources import by_host, is_used, measure_resources
 from bench.harness.header import print_header
 from bench.harness.root import from_root, require_writable
 from bench.harness.schedules.measuring import TimedRun, backward_times_file, time_under_mpi
@@ -29,20 +29,41 @@ if TYPE_CHECKING:
 def scaling(options: Options) -> None:
     """Measure the table; rank 0 exits with code 1 if a method ends at a wrong model; collective."""
     with MPICommunicator() as world, by_host(world) as comm:
+        takes_part = is_used(comm, options.server_hosts)
         require_writable(comm, options.out, file=True)
         console, machine = print_header(comm, verbose=False)
-        plan = make_plan(measure_resources(comm), options.like)
-        path = options.out or from_root(comm, _default_path)
-        output = console and Output(console, machine, plan, path)
 
-        for model in MODELS:
-            for workers in plan.worker_counts:
-                runs = time_row(comm, plan.setting(model, workers))
-                if output:
-                    output.add_row(model, workers, runs)
+        with comm.split(int(takes_part)) as used:
+            plan = _shared_plan(comm, used if takes_part else None, options)
+            path = options.out or from_root(comm, _default_path)
+            output = console and Output(console, machine, plan, path)
+
+            for model in MODELS if takes_part else ():
+                for workers in plan.worker_counts:
+                    runs = time_row(used, plan.setting(model, workers))
+                    if output:
+                        output.add_row(model, workers, runs)
+            comm.rendezvous()
 
     if output and not output.finish():
         raise SystemExit(1)
+
+
+def _shared_plan(comm: MPICommunicator, used: MPICommunicator | None, options: Options) -> Plan:
+    """Return the plan that the `used` ranks make, or raise their error, on all; collective."""
+    plan: Plan | ConfigurationError | None = None
+    if used is not None:
+        try:
+            resources = measure_resources(used, options.server_hosts)
+            plan = make_plan(resources, options.like, options.quick)
+        except ConfigurationError as error:
+            plan = error
+
+    comm.rendezvous()  # in which the other ranks sleep
+    shared: Plan | ConfigurationError = comm.allgather(plan)[0]
+    if isinstance(shared, ConfigurationError):
+        raise shared
+    return shared
 
 
 def _default_path() -> Path:
@@ -54,16 +75,19 @@ def _default_path() -> Path:
 
 
 def time_row(comm: MPICommunicator, setting: Setting) -> dict[str, TimedRun]:
-    """Time the methods on the first ranks, while the others sleep; collective."""
+    """Time the methods on the first ranks, and any dedicated servers on the last; collective."""
     runs = {}
-    is_worker = comm.rank < setting.workers
-    with comm.split(int(is_worker)) as group, backward_times_file(setting) as own_path:
-        path = group.allgather(own_path)[0]  # rank 0 reads the file for all
-        for method in methods_on(setting.workers) if is_worker else ():
+    with backward_times_file(setting) as own_path:
+        path = comm.allgather(own_path)[0]  # rank 0 reads the file for all
+        for method in methods_on(setting.workers):
             variant = variant_of(method, setting, path)
-            runs[method] = time_under_mpi(group, variant, setting, sampled=True)
-            gc.collect()  # the memory was planned for one method's vectors
-    comm.rendezvous()
+            first_server = comm.size - variant.architecture.servers
+            takes_part = comm.rank < setting.workers or comm.rank >= first_server
+            with comm.split(int(takes_part)) as ranks:
+                if takes_part:
+                    runs[method] = time_under_mpi(ranks, variant, setting, sampled=True)
+                    gc.collect()  # the memory was planned for one method's vectors
+                comm.rendezvous()  # in which the other ranks sleep
     return runs
 
 
@@ -105,6 +129,7 @@ class Output:
         plan = self.plan
         results = {
             "finished": finished,
+            "quick": plan.quick,
             "scale": plan.scale,
             "stretch": plan.stretch,
             "link_bits_per_second": plan.resources.speed,

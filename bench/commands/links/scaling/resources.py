@@ -45,8 +45,29 @@ def by_host(comm: MPICommunicator) -> Iterator[MPICommunicator]:
     raw.Free()
 
 
-def measure_resources(comm: MPICommunicator) -> Resources:
-    """Return the same resources on all ranks, which must be ordered by host; collective."""
+def is_used(comm: MPICommunicator, server_hosts: int) -> bool:
+    """Return whether this rank takes part: of the last `server_hosts` hosts, only the first do.
+
+    The ranks must be ordered by host. Raises ConfigurationError if no host is left for workers.
+    """
+    hosts = list(dict.fromkeys(comm.hosts))
+    if server_hosts >= len(hosts):
+        raise ConfigurationError(
+            f"--server-hosts {server_hosts} needs at least {server_hosts + 1} hosts, so that one "
+            f"is left for the workers, but this job has {len(hosts)}: start it on more hosts, or "
+            "omit the option"
+        )
+
+    host = comm.hosts[comm.rank]
+    has_workers = hosts.index(host) < len(hosts) - server_hosts
+    return has_workers or comm.hosts.index(host) == comm.rank
+
+
+def measure_resources(comm: MPICommunicator, server_hosts: int = 0) -> Resources:
+    """Return the same resources on all ranks, which must be ordered by host; collective.
+
+    The last `server_hosts` ranks are servers, each on a host of its own.
+    """
     memory = memory_per_rank(comm)
     scale_that_fits(memory, MIN_SCALE)  # since measuring a link takes memory too
 
@@ -55,12 +76,13 @@ def measure_resources(comm: MPICommunicator) -> Resources:
     between = _link(comm, comm.size) if on_first_host < comm.size else None
     slowest = between or within
     return Resources(
-        hosts=tuple(comm.hosts),
+        hosts=tuple(comm.hosts[: comm.size - server_hosts]),
         within_host=_network(within) if within else None,
         between_hosts=_network(between) if between else None,
         ranks_per_core=ranks_per_core(comm),
         free_bytes=memory,
         is_speed_uncertain=slowest is not None and _is_uncertain(slowest.beta),
+        server_hosts=server_hosts,
     )
 
 

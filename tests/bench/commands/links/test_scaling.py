@@ -17,7 +17,7 @@ from bench.commands.links.scaling import resources
 from bench.commands.links.scaling.answer import answer
 from bench.commands.links.scaling.cells import make_row, row_lines
 from bench.commands.links.scaling.figure import speedup_figure
-from bench.commands.links.scaling.plan import VECTORS, Resources, describe, make_plan
+from bench.commands.links.scaling.plan import QUICK_SECONDS, VECTORS, Resources, describe, make_plan
 from bench.harness.schedules import measuring
 from bench.harness.schedules.measuring import TimedRun, backward_times_file, sampled_rounds
 from bench.harness.schedules.methods import METHODS, MODELS, variant_of
@@ -31,18 +31,18 @@ BERT_BYTES = workload("bert_base").bytes
 MEMORY = Network(5e-6, 1.5e-10, 1e-10)
 
 
-def cluster(ranks_by_host, speed=10e9, ranks_per_core=1.02, free_bytes=30e9):
+def cluster(ranks_by_host, speed=10e9, ranks_per_core=1.02, free_bytes=30e9, server_hosts=0):
     hosts = [host for host, ranks in enumerate(ranks_by_host) for _ in range(ranks)]
     within = MEMORY if ranks_by_host[0] > 1 else None
-    between = Network(3e-5, 8 / speed, 1e-10) if len(ranks_by_host) > 1 else None
-    return Resources(hosts, within, between, ranks_per_core, free_bytes)
+    between = Network(3e-5, 8 / speed, 1e-10) if len(ranks_by_host) + server_hosts > 1 else None
+    return Resources(hosts, within, between, ranks_per_core, free_bytes, server_hosts=server_hosts)
 
 
 def text_of(plan):
     return " ".join(describe(plan))
 
 
-@pytest.mark.parametrize(("speed", "minutes"), [(10e9, 10), (100e9, 7)])
+@pytest.mark.parametrize(("speed", "minutes"), [(10e9, 8), (100e9, 6)])
 def test_eight_hosts_of_four_run_the_real_models_on_their_own_link(speed, minutes):
     plan = make_plan(cluster([4] * 8, speed), like=None)
     assert (plan.scale, plan.stretch) == (1, 1)
@@ -93,7 +93,54 @@ def test_hosts_fill_in_turn_and_a_row_plans_for_its_own_link(ranks_by_host, host
     for workers in plan.worker_counts[1:]:
         beta = MEMORY.beta if hosts_by_row[workers] == 1 else 0.8e-9
         assert plan.setting("resnet50", workers).network.beta == beta
-    assert "servers" in text_of(plan)
+    assert "server" in text_of(plan)
+
+
+@pytest.mark.parametrize(
+    ("ranks_by_host", "server_hosts", "servers", "is_like_the_survey"),
+    [
+        ([4], 0, "ps", False),
+        ([4, 4], 0, "ps:group=4", True),
+        ([4, 2], 0, "ps:group=2", False),
+        ([2, 1], 0, "ps", False),
+        ([4], 1, "ps:servers=1,group=4", True),
+        ([4, 4], 2, "ps:servers=2,group=4", True),
+    ],
+)
+def test_servers_are_grouped_by_host_and_their_cells_say_so(
+    ranks_by_host, server_hosts, servers, is_like_the_survey
+):
+    plan = make_plan(cluster(ranks_by_host, server_hosts=server_hosts), like=None)
+    workers = sum(ranks_by_host)
+    architecture = variant_of("WFBP-PS", plan.setting("resnet50", workers), "").architecture
+    assert str(architecture) == servers
+    assert ("as in the survey" in text_of(plan)) == is_like_the_survey
+
+    for cell in table({}, {}, plan, workers):
+        has_servers = cell.workers > 1 and cell.method.endswith("-PS")
+        marks = (architecture.ranks_per_group, server_hosts) if has_servers else (1, 0)
+        assert (cell.group, cell.server_hosts) == marks
+
+
+def test_the_last_hosts_each_give_one_rank_to_the_servers():
+    hosts = [0, 0, 2, 2, 4, 4, 4]
+    comms = [SimpleNamespace(hosts=hosts, rank=rank) for rank in range(len(hosts))]
+    assert [comm.rank for comm in comms if resources.is_used(comm, 2)] == [0, 1, 2, 4]
+    assert all(resources.is_used(comm, 0) for comm in comms)
+    with pytest.raises(ConfigurationError, match="at least 4 hosts"):
+        resources.is_used(comms[0], 3)
+
+
+@pytest.mark.parametrize("ranks", [8, 32])
+def test_a_quick_plan_is_short_and_stands_for_the_same_link(ranks):
+    described = cluster([ranks], ranks_per_core=ranks / 2)
+    full = make_plan(described, like=None)
+    quick = make_plan(described, like=None, quick=True)
+    assert quick.worker_counts == [1, ranks]
+    assert QUICK_SECONDS / 2 < quick.estimated_seconds() <= QUICK_SECONDS < full.estimated_seconds()
+    assert quick.stands_for == pytest.approx(full.stands_for)
+    assert f"by {quick.shortening:g}." in text_of(quick)
+    assert f"stretched by {full.stretch:g}." in text_of(quick)
 
 
 @pytest.mark.parametrize("ranks_per_core", [1, 4])
@@ -135,8 +182,9 @@ def test_scaling_runs_alone_and_like_needs_it():
     for arguments in (["--only", "scaling,bytes"], ["--only", "scaling", "--like", "10"]):
         with pytest.raises(SystemExit):
             parse(["links", *arguments])
-    with pytest.raises(ConfigurationError, match="--only scaling"):
-        links(parse(["links", "--like", "10gbit"]))
+    for option in (["--like", "10gbit"], ["--quick"], ["--server-hosts", "1"]):
+        with pytest.raises(ConfigurationError, match=f"{option[0]}.*--only scaling"):
+            links(parse(["links", *option]))
 
 
 def test_hosts_on_one_kernel_share_its_memory_and_a_process_has_its_own_limit(monkeypatch):
@@ -187,6 +235,11 @@ def test_a_cell_is_a_share_of_linear_speedup_beside_the_surveys():
         (cluster([4, 4], 1e8), 100e9, 4, {"100GbE-TCP", "100GbIB-RDMA"}),
         (cluster([4, 4], 1e8), 25e9, 8, set()),
         (cluster([4, 2], 1e8), 10e9, 6, set()),
+        (cluster([2, 2], 1e8), 10e9, 4, set()),  # the survey's four GPUs were one host
+        (cluster([2] * 4, 1e8), 10e9, 8, set()),
+        (cluster([8, 8], 1e8), 10e9, 8, set()),
+        (cluster([4, 4], 1e8, server_hosts=2), 10e9, 8, {"10GbE-TCP"}),
+        (cluster([4, 4], 1e8, server_hosts=2), 10e9, 4, set()),  # and they used no network
         (cluster([4, 4], 1e9, free_bytes=1e8), 10e9, 8, set()),  # it stands for a faster link
     ],
 )
