@@ -74,6 +74,12 @@ def test_simulated_groups(gpu, reduce):
     checks.check_training(gpu, text, exact=False, workers=4)
 
 
+@pytest.mark.parametrize("architecture", ["ps:", "ps:servers=1,", "gossip:ring,gamma=0.3,"])
+def test_simulated_groups_of_servers_and_gossip(gpu, architecture):
+    text = f"local:2 / {architecture}group=2 / diff+int8 / whole / sgd:0.1"
+    checks.check_training(gpu, text, exact=False, workers=4)
+
+
 @pytest.mark.parametrize("text", checks.OPTIMIZERS)
 def test_optimizer(gpu, text):
     for dtype in checks.DTYPES:

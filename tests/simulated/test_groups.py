@@ -200,7 +200,7 @@ def test_resizing_delivers_every_gradient_once(sync, reduce, tmp_path):
         ("bsp / allreduce:native,group=2", "use allreduce:auto,group=2"),
         ("bsp / allreduce:torus:4,group=2", "does not divide those 2"),
         ("local:2 / dynamic:0.1,group=2", "group"),
-        ("bsp / ps:group=2", "group"),
+        ("bsp / easgd:group=2", "group"),
     ],
 )
 def test_refusals(variant, message):

@@ -166,7 +166,7 @@ def architecture(spec: TrialSpec, seed: int = 0) -> Architecture:
     gamma = float(gamma_text or 1)
     unstable = (spec.gossip, gamma) == ("d2", 1.0)  # on the hypercube
     unchecked = graph in UNCHECKED_MATRICES and (graph != "hypercube" or unstable)
-    options = {"matrix_name": graph} if unchecked else {}
+    options: dict[str, Any] = {"matrix_name": graph} if unchecked else {}
     graph = "ring" if unchecked else graph
 
     if spec.gossip == "dcd":

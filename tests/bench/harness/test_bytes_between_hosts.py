@@ -21,10 +21,12 @@ def predicted(text, hosts, per_host):
 
 
 def simulated(text, hosts, per_host):
-    model = ConstantGradient(hosts * per_host, Layout(("x",), ((ENTRIES,),)))
+    workers = hosts * per_host
+    model = ConstantGradient(workers, Layout(("x",), ((ENTRIES,),)))
     spans = []
     mpiddl.simulate(mpiddl.Run(text, model, rounds=1, curve=False), trace=spans)
-    crossing = (span.bytes for span in spans if span.rank // per_host != span.peer // per_host)
+    sent = (span for span in spans if span.rank < workers)  # dedicated servers come last
+    crossing = (span.bytes for span in sent if span.rank // per_host != span.peer // per_host)
     return Fraction(sum(crossing), hosts)
 
 
@@ -48,7 +50,30 @@ def test_dense_bytes_are_exact_only_if_hosts_sum_first(hosts, per_host):
     assert simulated("bsp / allreduce:ring", hosts, per_host) > formula
 
 
+@pytest.mark.parametrize(("hosts", "per_host", "group"), [(2, 3, 1), (2, 4, 4), (3, 4, 2)])
+@pytest.mark.parametrize(
+    "template",
+    [
+        "ps:group={} / identity",
+        "ps:down=diff+int8,group={} / topk:0.1",
+        "ps:servers=2,group={} / sign",
+        "gossip:exponential,group={} / fp16",
+    ],
+)
+def test_the_bytes_of_servers_and_gossip_are_exact(template, hosts, per_host, group):
+    text = f"bsp / {template.format(group)}"
+    assert simulated(text, hosts, per_host) == predicted(text, hosts, per_host)
+
+
+def test_a_host_of_four_sends_one_model_to_grouped_servers():
+    model = ENTRIES * ENTRY_BYTES
+    assert predicted("bsp / ps", 2, 4) == predicted("bsp / ps:servers=2", 2, 4) == 4 * model
+    assert predicted("bsp / ps:group=4", 2, 4) == model
+    assert predicted("bsp / ps:servers=2,group=4", 2, 4) == model
+
+
 def test_a_grouped_host_sends_what_one_rank_does():
+    assert predicted("bsp / gossip:torus,group=4", 9, 4) == predicted("bsp / gossip:torus", 9, 1)
     one_rank = predicted("bsp / allreduce:auto / fp16", 8, 1)
     assert predicted("bsp / allreduce:auto,group=4 / fp16", 8, 4) == one_rank
     assert predicted("bsp / allreduce:auto / fp16", 8, 4) > 4 * one_rank
@@ -57,7 +82,8 @@ def test_a_grouped_host_sends_what_one_rank_does():
 @pytest.mark.parametrize(
     "text",
     [
-        "bsp / ps",
+        "asp / ps",
+        "bsp / easgd",
         "bsp / allreduce:ring",
         "asp / allreduce:auto,quorum=solo",
         "bsp / allreduce:auto / ef+powersgd:2",

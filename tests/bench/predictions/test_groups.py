@@ -1,4 +1,4 @@
-"""`allreduce:group=G` in the reference, the predicted curve and the theorems."""
+"""The option `group=G` in the reference, the predicted curve and the theorems."""
 
 from dataclasses import replace
 
@@ -48,6 +48,11 @@ def with_shards(model, shards, batch):
         "ssp:2 / allreduce:reduce=scatter,group=2 / diana+qsgd:2 / layerwise",
         "local:2 / allreduce:group=3 / mc:clip=0.2+topk:0.2 / whole",
         "local:3 / allreduce:group=2 / ef+topk:0.3 / whole / adam:0.05>adaptive:1",
+        "bsp / ps:group=2 / qsgd:4 / layerwise",
+        "local:2 / ps:servers=2,down=diff+qsgd:4,group=3 / ef+topk:0.3 / whole",
+        "bsp / ps:down=diff+qsgd:4,group=2 / identity / whole",
+        "local:2 / gossip:path,gamma=0.3,group=2 / diff+qsgd:4 / layerwise",
+        "bsp / gossip:path,order=cta,group=2 / identity / whole",
     ],
 )
 def test_a_grouped_run_has_its_reference_and_its_bytes(text):
@@ -85,6 +90,41 @@ def test_the_predicted_curve_is_that_of_the_groups(sync, channel):
     assert is_confirmed(expected_loss(grouped, model, points))
     assert is_confirmed(sampled_loss(grouped, model, points, None, 2048).mean(axis=0))
     assert not is_confirmed(expected_loss(ungrouped, model, points))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "template",
+    [
+        "bsp / ps:group={} / randk:0.25",
+        "bsp / gossip:path,gamma=0.1,group={} / identity",
+        "local:2 / gossip:path,gamma=0.1,order=cta,group={} / identity",
+    ],
+)
+def test_servers_and_gossip_have_the_predicted_curve_of_their_groups(template):
+    table = table_of("least_squares", RANKS, sharding="sorted")
+    model = table.objective()
+    f_star = table.problem().constants.f_star
+    points = [0, 8, 16, 32]
+    grouped, ungrouped = (described(table, template.format(size), 0.1) for size in (3, 1))
+
+    models = iterate(grouped, model, Draws(2048, 0), points).model
+    gaps = np.transpose([model.loss(x) for x in models]) - f_star
+
+    def is_confirmed(algorithm):
+        predicted = expected_loss(algorithm, model, points) - f_star
+        return confirmed_points(predicted, gaps, tolerance=0.05).all()
+
+    assert is_confirmed(grouped)
+    assert not is_confirmed(ungrouped)
+
+
+@pytest.mark.slow
+def test_the_theorem_of_grouped_gossip_is_about_the_graph_of_the_groups():
+    found = mpiddl.theory_of("bsp / gossip:ring,group=2", workers=12)
+    expected = mpiddl.theory_of("bsp / gossip:ring", workers=6)
+    assert (found.theorem, found.values) == (expected.theorem, expected.values)
+    assert "sets group" in found.why_no_rule
 
 
 @pytest.mark.slow

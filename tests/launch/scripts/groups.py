@@ -12,6 +12,7 @@ from torch.nn.parallel import DistributedDataParallel as DDP
 
 import mpiddl
 from mpiddl.architecture.placement_check import ROUNDS
+from mpiddl.arrays import BLOCK_ENTRIES
 from mpiddl.comm import mpi
 from mpiddl.examples import host_as_worker
 from mpiddl.pytorch import DistributedOptimizer
@@ -175,6 +176,34 @@ def launched(variant, start=0, stop=7, saved=None):
     return values([model]), states
 
 
+@pytest.mark.parametrize("architecture", ["ps:group=2", "gossip:complete,group=2"])
+def test_launched_groups_average_like_all_reduce(architecture):
+    found, _ = launched(f"local:2 / {architecture}")
+    torch.testing.assert_close(found, launched("local:2 / allreduce")[0])
+
+
+@pytest.mark.parametrize(
+    "variant",
+    ["bsp / ps:group=2", "local:2 / ps:servers=1,group=3", "bsp / gossip:complete,group=2"],
+)
+def test_a_trainer_in_groups_works_in_the_memory_of_long_vectors(variant):
+    gradient = np.linspace(0, 1, 4 * BLOCK_ENTRIES)
+    with mpiddl.Trainer(np.zeros_like(gradient), f"{variant} / sgd:1") as trainer:
+        for _ in range(4 if trainer.is_worker else 0):
+            trainer.step(RANK * gradient)
+    assert np.allclose(trainer.params, -4 * (trainer.workers - 1) / 2 * gradient)
+
+
+def test_every_rank_learns_that_a_member_of_a_group_has_closed_early():
+    def train():
+        with mpiddl.Trainer(np.zeros(8), "bsp / ps:servers=1,group=3") as trainer:
+            for _ in range((4, 2, 4, 0)[RANK]):
+                trainer.step(np.ones(8))
+
+    with pytest.raises(mpiddl.ConfigurationError, match=r"rank 1 called close\(\) after 2 rounds"):
+        train()
+
+
 def test_int8_groups_by_name_and_reports_hosts_that_fit_no_group(place, capsys):
     ungrouped, _ = launched(UNGROUPED)
     grouped, _ = launched(GROUPED)
@@ -207,6 +236,8 @@ def test_a_state_resumes_in_the_form_in_which_it_was_saved(place, capsys, varian
         "local:2 / allreduce:reduce=scatter,group=2 / ef:0.9+topk:0.1*sign",
         "ssp:1 / allreduce:group=2 / ef+int8 / layerwise",
         "post_local:2,after=2 / allreduce:group=2",
+        "local:2 / ps:down=diff+int8,group=2 / ef+topk:0.1 / layerwise",
+        "bsp / gossip:ring,gamma=0.3,group=2 / diff+int8",
     ],
 )
 def test_state_dicts_resume_exactly(place, variant):
@@ -223,6 +254,7 @@ def test_state_dicts_resume_exactly(place, variant):
         ("auto:int8", (100 + 6 * 100 / 8) / 7),
         # Four vectors cross in a step. With a dedicated server, the final sum crosses and returns.
         ("bsp / ps", 100 * (7 * 4) / 14),
+        ("bsp / ps:group=2", 100),
         ("bsp / ps:servers=1", 100 * (7 * 4 + 2) / 14),
     ],
 )

@@ -8,9 +8,9 @@ Gather   Other payloads travel in cyclic shifts. If all ranks send over the dist
          all-gather shifts by d = 1, 2, 4, .., with min(d, n - d) payloads in a message.
 Scatter  Each of a host's r ranks sends a shard of p / n bytes to the n - r owners on other hosts.
          The owners' shards are then gathered. This is exact if all shards have the same size.
-Servers  On the workers' ranks, each of a host's r ranks pushes a shard to the n - r servers on other
-         hosts, and each of its r servers replies to the n - r workers there. If the servers have
-         hosts of their own, a workers' host sends r whole pushes, and no reply.
+Servers  On the workers' ranks, each of a host's r ranks pushes a shard to the n - r servers on
+         other hosts, and each of its r servers replies to the n - r workers there. If the servers
+         have hosts of their own, a workers' host sends r whole pushes, and no reply.
 Gossip   Each edge of the graph between two hosts carries one payload.
 Groups   One rank of every G sends a payload, so r / G takes the place of r. The dense messages
          within a group stay on its host.
