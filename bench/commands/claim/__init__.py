@@ -4,13 +4,18 @@ It is unrelated to `bench.claims`, which has the experiments of `bench --claims`
 
 monomials    the symbols, an order as a sum of monomials, and when one order bounds another
 formulas     a typed formula as a SymPy expression
+conditions   a range, a setting or a fixed symbol
 definitions  a paper's own symbols
 complexity   a number of steps as a rate
 subjects     the rows of the table of rates, with their theorems
 names        the row that a name stands for
 statement    a claim with its hypotheses and its range
+constants    those that O() hides
 implying     whether a theorem implies it
 families     runs along which the error outgrows it
+lower_bounds errors on convex losses that outgrow it
+instances    the exact computations that check those bounds
+neighbours   its other readings, and the claims that say less
 verdict      the answer
 """
 
@@ -30,8 +35,8 @@ def check_rate(method: str, claim: str, given: str = "", *, seed: int = 0) -> Ra
     ('FOLLOWS', 'local-sgd-nonconvex')
 
     The result prints itself. Its `verdict` is FOLLOWS if the `theorem` implies the rate, possibly
-    `only_for_large_T`. It is CONTRADICTED if measured errors outgrow the rate, and otherwise OPEN.
-    Input that is ambiguous or unsupported raises ConfigurationError.
+    `only_for_large_T`. It is CONTRADICTED if measured errors or a lower bound outgrow the rate, and
+    otherwise OPEN. Input that is ambiguous or unsupported raises ConfigurationError.
 
     Parameters
     ----------

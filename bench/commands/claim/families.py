@@ -21,6 +21,7 @@ from bench.commands.claim.monomials import (
     exponents_of,
     is_bounded_by,
     p,
+    pinned,
     q,
     symbols_of,
     without,
@@ -144,8 +145,8 @@ def outgrowing_cases(claim: Claim) -> list[HardCase]:
 
         claimed = _claimed_on(claim, case)
         constants = symbols_of([*bounded, *claimed]) - {*_varied(claim, case)}
-        bounded += [x**sign for x in sp.ordered(constants) for sign in (1, -1)]
-        if is_bounded_by(case.term, claimed, bounded) is False:
+        bounded += pinned(constants)
+        if not claim.can_avoid(case.term) and is_bounded_by(case.term, claimed, bounded) is False:
             found.append(case)
     return found
 
@@ -154,8 +155,13 @@ def why_no_runs(claim: Claim) -> str:
     """Return why no run here is an instance of the claim, or nothing."""
     if narrower := [text for name, text in NARROWER.items() if name in claim.hypotheses]:
         return f"the hard function is no instance of a claim that assumes {' and '.join(narrower)}"
-    unknown = (claim.named & claim.subject.parameters) - symbols_of([T, n, claim.subject.lag])
+    unknown = claim.uncontrolled
     return f"no run here controls {', '.join(sorted(map(str, unknown)))}" if unknown else ""
+
+
+def has_instance(claim: Claim, case: HardCase) -> bool:
+    """Return whether some run of a hard case meets the claim's conditions, with their constants."""
+    return any(_first_points(claim, case))
 
 
 def find_contradiction(claim: Claim, cases: list[HardCase], seed: int) -> Measurement | None:

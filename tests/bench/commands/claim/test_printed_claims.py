@@ -79,7 +79,6 @@ DOUBLING = ", ".join(f"a{k + 1} := a{k}*n + sqrt(a{k})" for k in range(16))
         ("1/T", f"a0 := T, {DOUBLING}", "too long"),
         ("1/T", "a := 9^9, b := a^9", "digits"),
         ("σ/T", "sigma := 0", "positive"),
-        ("H/T", "H := 1", "H = 1"),
         ("1/(ηγT)", "", "tell them apart"),
         ("1/(ηγT)", "eta := gam", "tell them apart"),
         ("1/ε²", "", "number of steps"),

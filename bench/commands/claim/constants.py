@@ -1,0 +1,60 @@
+"""The constants of the problem that O() hides, such as L and sigma.
+
+It hides those that a formula omits, but none that a condition ties to a parameter. Under
+T <= kappa, a constant that may depend on kappa would also hide T, and any rate would hold.
+"""
+
+from collections.abc import Iterable
+
+import sympy as sp
+
+from bench.commands.claim.monomials import DISTANCE, SIZES, is_unbounded, pinned, symbols_of
+from bench.commands.claim.statement import Claim
+from theory.questions.summary.orders import G, sigma, zeta
+from theory.questions.summary.table import STRONGLY_CONVEX
+from theory.symbols import Delta, H, L, T, mu
+
+
+def hidden_constants(claim: Claim) -> set[sp.Symbol]:
+    """Return the constants of the problem on which the constant in O() may depend."""
+    omitted = _omitted_constants(claim)
+    in_conditions = omitted & symbols_of(claim.conditions)
+    if not claim.conditions or not _limit_a_parameter(claim, omitted):
+        return omitted
+
+    # A condition also ties the constants that bound its own, as G bounds sigma.
+    return {x for x in omitted - in_conditions if not _limit_a_parameter(claim, [x])}
+
+
+def _omitted_constants(claim: Claim) -> set[sp.Symbol]:
+    if claim.has_units:
+        return set()
+    constants = {L, DISTANCE if claim.is_convex else Delta, sigma}
+    if claim.has_heterogeneity:
+        constants.add(zeta)
+    if "bounded" in claim.hypotheses:
+        constants.add(G)
+    if claim.losses == STRONGLY_CONVEX:
+        constants.add(mu)
+    return constants - symbols_of([claim.formula, *claim.least_counts])
+
+
+def _limit_a_parameter(claim: Claim, constants: Iterable[sp.Symbol]) -> bool:
+    """Return whether fixed constants would limit a parameter that can otherwise grow.
+
+    That is also so if they limit it beside the others, as in T <= kappa n. The period and the step
+    size are exempt from this, since a method may choose them by the constants.
+    """
+    if not symbols_of(claim.conditions) - claim.subject.parameters:
+        return False
+    fixed_constants = pinned(constants)
+    parameters = claim.subject.parameters
+    sizes = [SIZES.get(x, x) for x in sp.ordered(parameters)]
+    sizes += [T / H] if H in parameters else []
+
+    for size in sizes:
+        others = parameters - size.free_symbols - {T, H}
+        for bounded in (claim.bounded, [*claim.bounded, *pinned(others)]):
+            if not is_unbounded(size, [*bounded, *fixed_constants]) and is_unbounded(size, bounded):
+                return True
+    return False

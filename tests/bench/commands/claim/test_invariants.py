@@ -1,0 +1,220 @@
+"""What holds of every verdict, on generated claims. No run is made."""
+
+import random
+import re
+from contextlib import suppress
+
+import pytest
+
+from bench.commands.claim import families, implying, lower_bounds
+from bench.commands.claim.constants import hidden_constants
+from bench.commands.claim.statement import read_claim
+from bench.commands.claim.subjects import SUBJECTS
+from mpiddl import ConfigurationError, check_rate
+from theory.questions.summary.formats import format_terms
+from theory.questions.summary.table import CONVEX, STRONGLY_CONVEX
+
+pytestmark = pytest.mark.slow
+
+# For each method, its parameter and that parameter as a size.
+METHODS = {
+    "local SGD": ("H", "H"),
+    "pipelined SGD": ("tau", "tau"),
+    "gossip": ("p", "(1/p)"),
+    "quantization": ("q", "q"),
+    "error feedback": ("delta", "(1/delta)"),
+}
+POWERS = "1/4", "1/2", "2/3", "1", "2"
+
+
+class Outgrown(Exception):
+    """Runs would be made."""
+
+
+@pytest.fixture(autouse=True)
+def no_runs(monkeypatch):
+    def find_contradiction(claim, cases, seed):
+        if cases:
+            raise Outgrown
+
+    monkeypatch.setattr(families, "find_contradiction", find_contradiction)
+
+
+def verdict(method, order, given):
+    """Return the verdict. A claim that runs could contradict counts as contradicted."""
+    try:
+        answer = check_rate(method, order, given)
+    except Outgrown:
+        return "CONTRADICTED"
+    except ConfigurationError:
+        return "refused"
+    return answer.verdict + " for large T" * answer.only_for_large_T
+
+
+def claims(count, losses=("nonconvex", "convex", "strongly convex")):
+    """Yield the generator, and a method with the terms (factor, power) of an order in 1 / T."""
+    rng = random.Random(0)
+    for _ in range(count):
+        method = rng.choice([*METHODS])
+        _, size = METHODS[method]
+        terms = [
+            ("1/n", rng.choice(("1/2", "1/2", "1"))),
+            (f"{size}^({rng.choice(POWERS)})", rng.choice(POWERS[1:])),
+        ]
+        given = [rng.choice(losses), rng.choice(("similar", "iid")), rng.choice(("T >= 1", ""))]
+        yield rng, method, terms, ", ".join(given)
+
+
+def as_rate(terms):
+    return " + ".join(f"(({factor})/T)^({power})" for factor, power in terms)
+
+
+def as_steps(terms):
+    return "T = " + " + ".join(f"({factor})/eps^(1/({power}))" for factor, power in terms)
+
+
+def a_setting(rng, method):
+    parameter, size = METHODS[method]
+    large = rng.choice(("T", "sqrt(T)", "T^(1/4)", "n", "n^2", "4"))
+    settings = [
+        (parameter, large if size == parameter else f"1/({large})"),
+        (rng.choice(("gamma", "eta", "lr")), rng.choice(("1/L", "1/T", "sqrt(n/T)", "0.1"))),
+        (rng.choice(("L", "sigma", "sigma2")), large),
+    ]
+    return rng.choice(settings)
+
+
+def test_a_definition_changes_the_problem_or_is_named():
+    for rng, method, terms, given in claims(40):
+        order = as_rate(terms)
+        name, value = a_setting(rng, method)
+        plain = read_claim(method, order, given)
+        assert (
+            read_claim(method, order, f"{given}, {name} := {value}").conditions != plain.conditions
+        )
+
+        if value not in ("T", "n"):  # these would only get a second name
+            answer = check_rate(method, order, f"{given}, alpha := {value}")
+            assert answer.verdict == "OPEN"
+            assert "alpha" in answer.summary
+
+
+def test_a_renaming_changes_nothing():
+    for rng, method, terms, given in claims(15):
+        order = as_rate(terms)
+        ours = rng.choice((METHODS[method][0], "n"))
+        letter = rng.choice(("K", "L", "zeta", "gamma"))
+        renamed = re.sub(rf"\b{ours}\b", letter, order)
+        expected = read_claim(method, order, given)
+        claim = read_claim(method, renamed, f"{given}, {letter} := {ours}")
+        assert (claim.formula, claim.bounded) == (expected.formula, expected.bounded)
+        assert not claim.unclear
+
+
+def test_equal_meanings_get_equal_verdicts():
+    found = set()
+    for rng, method, terms, given in claims(15):
+        order = as_rate(terms)
+        name, value = a_setting(rng, method)
+        limit = rng.choice(
+            (r"n = \mathcal{O}(T)", r"n = O\left(T\right)", "Õ(T) = n", r"T = \Omega(n)")
+        )
+        expected = verdict(method, order, f"{given}, {name} = {value}")
+        assert verdict(method, order, f"{given}, {name} := {value}") == expected
+        assert verdict(method, as_steps(terms), f"{given}, {name} = {value}") == expected
+        assert (
+            read_claim(method, order, limit).bounded == read_claim(method, order, "n <= T").bounded
+        )
+        found.add(expected)
+    assert found >= {"FOLLOWS", "CONTRADICTED", "OPEN"}
+
+
+def test_O_hides_no_constant_that_is_tied_to_a_parameter():
+    for rng, method, terms, given in claims(25, losses=("strongly convex",)):
+        constant, symbol = rng.choice(
+            (("kappa", "mu"), ("L", "L"), ("sigma2", "sigma"), ("D", "D"))
+        )
+        size = rng.choice(("T", "sqrt(T)", "n", "T/n", METHODS[method][1]))
+
+        def hidden(condition, method=method, terms=terms, given=given):
+            claim = read_claim(method, as_rate(terms), f"{given}, {condition}")
+            return {x.name for x in hidden_constants(claim)}
+
+        assert symbol not in hidden(f"{constant} {rng.choice(('=', '>=', ':='))} {size}")
+        assert symbol in hidden(f"T >= n {constant}")
+
+
+def test_no_theorem_implies_a_claim_below_a_lower_bound():
+    found = set()
+    for rng, method, terms, given in claims(40, losses=("convex", "strongly convex")):
+        name, value = a_setting(rng, method)
+        setting = rng.choice(("", f"{name} = {value}"))
+        with suppress(ConfigurationError):
+            claim = read_claim(method, as_rate(terms), f"{given}, {setting}")
+            found.add((implying.follows(claim), bool(lower_bounds.exceeding_bound(claim))))
+    assert found == {(True, False), (False, True), (False, False)}
+
+
+@pytest.mark.parametrize("losses", [CONVEX, STRONGLY_CONVEX])
+def test_no_order_of_a_theorem_is_below_a_lower_bound(losses):
+    for name, subject in SUBJECTS.items():
+        for rate in subject.rates(losses):
+            order = format_terms(rate.rate, tex=False)
+            if rate.exponential:
+                factor, steps = rate.exponential
+                order += f" + ({factor}) exp(-T/({steps}))"
+            claim = read_claim(name, order, f"{losses}, {rate.assumptions}, T >= 1")
+            assert not lower_bounds.exceeding_bound(claim), rate.theorem
+
+
+def test_no_claim_is_contradicted_that_follows_for_some_period():
+    rng = random.Random(0)
+    found = set()
+    for _ in range(12):
+        rounds = f"T/H = 1/eps^({rng.choice(('1/2', '1', '3/2', '2'))})"
+        given = f"{rng.choice(('nonconvex', 'convex'))}, {rng.choice(('similar', 'iid'))}"
+        periods = (read_claim("FedAvg", rounds, f"{given}, H = T^({k}/6)") for k in range(1, 6))
+        is_contradicted = verdict("FedAvg", rounds, given) == "CONTRADICTED"
+        found.add((any(map(implying.follows, periods)), is_contradicted))
+    assert found >= {(True, False), (False, True)}
+    assert (True, True) not in found
+
+
+@pytest.mark.parametrize(
+    ("method", "order", "given", "change"),
+    [
+        ("local SGD", "1/√(nT) + (H/T)^(2/3)", "T >= 1, any", "similar"),
+        ("local SGD", "1/√(nT) + nH/T", "T >= 1, convex, quadratic", "iid"),
+        ("QSGD", "1/√(nT)", "", "fixed q"),
+        ("FedAvg", "R = 1/ε^(3/2)", "", "H = T^(1/4)"),
+    ],
+)
+def test_an_open_answer_names_a_claim_that_follows(method, order, given, change):
+    answer = check_rate(method, order, given)
+    assert answer.verdict == "OPEN"
+    assert change in dict(answer.lines)["nearest"]
+    assert check_rate(method, order, f"{given}, {change}").verdict == "FOLLOWS"
+
+
+def test_the_given_line_shows_how_each_part_was_read():
+    given = r"convex, K := H, K = \mathcal{O}(T), gamma := 1/L, fixed n, ζ_* := zeta"
+    answer = check_rate("FedAvg", "1/T + K^2 ζ_*^2 + 1", given)
+    parts = dict(answer.lines)["given"].split("; ")
+    assert {"H <= T", "gam = 1/L", "fixed n"} <= {*parts}
+    assert "every model" in answer.summary
+
+
+@pytest.mark.parametrize(
+    ("name", "order", "given", "expected"),
+    [
+        ("D-PSGD", "1/√(nT) + 1/(pT)^(2/3)", "convex, T >= 1", "FOLLOWS"),
+        ("D-PSGD", "σD/√(nT) + (Lσ²D⁴/(pT²))^(1/3) + LD²/T", "convex, iid, T >= 1", "OPEN"),
+        ("SGP", "1/√(nT)", "", "FOLLOWS"),
+        ("SGP", "1/√(nT) + 1/(pT)^(2/3)", "T >= 1", "OPEN"),
+    ],
+)
+def test_a_printed_name_does_not_silently_get_a_nearby_theorem(name, order, given, expected):
+    assert check_rate("gossip", order, given).verdict == "FOLLOWS"
+    answer = check_rate(name, order, given)
+    assert answer.verdict == expected
+    assert expected == "OPEN" or "not covered" in answer.summary
