@@ -53,8 +53,12 @@ def _limit_a_parameter(claim: Claim, constants: Iterable[sp.Symbol]) -> bool:
     sizes += [T / H] if H in parameters else []
 
     for size in sizes:
-        others = parameters - size.free_symbols - {T, H}
-        for bounded in (claim.bounded, [*claim.bounded, *pinned(others)]):
-            if not is_unbounded(size, [*bounded, *fixed_constants]) and is_unbounded(size, bounded):
-                return True
+        beside_others = [*claim.bounded, *pinned(parameters - size.free_symbols - {T, H})]
+        if is_unbounded(size, [*beside_others, *fixed_constants]):
+            continue
+        if is_unbounded(size, beside_others):
+            return True
+        can_grow = is_unbounded(size, claim.bounded)
+        if can_grow and not is_unbounded(size, [*claim.bounded, *fixed_constants]):
+            return True
     return False
