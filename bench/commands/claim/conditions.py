@@ -48,6 +48,7 @@ def read_condition(text: str, names: Names) -> Condition:
     # Such as S <= N, where both are defined as n, or p >= 1/2 on the complete graph.
     if left == right or (left.is_number and right.is_number and sp.Rel(left, right, relation)):
         return Condition(f"{_relation_text(left, relation, right)}, which always holds")
+    left, right = _without_common_terms(left, right)
     if left.is_zero or right.is_zero or (left / right).is_number:
         raise ConfigurationError(
             f"the condition {text!r} is not supported: it must compare positive orders, "
@@ -69,6 +70,15 @@ def typed_names(texts: Iterable[str], names: Iterable[str]) -> set[str]:
         with suppress(ConfigurationError):  # it is reported when the formula is read
             found |= names_in(side, names)
     return found
+
+
+def _without_common_terms(left: sp.Expr, right: sp.Expr) -> tuple[sp.Expr, sp.Expr]:
+    """Turn the sides of lam <= 1 - 1/n, whose orders say nothing, into those of 1/n <= p."""
+    terms = sp.Add.make_args(left - right)
+    negative = [-x for x in terms if x.could_extract_minus_sign()]
+    if len(terms) == 2 and len(negative) == 1:
+        return left - right + negative[0], negative[0]
+    return left, right
 
 
 def _read_fixed(text: str, names: Names) -> Condition:

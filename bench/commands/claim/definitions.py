@@ -19,8 +19,9 @@ import sympy as sp
 
 from bench.commands.claim.conditions import typed_names
 from bench.commands.claim.formulas import Names, names_in, plain_text, read_formula, read_name
+from bench.commands.claim.monomials import p, q
 from mpiddl.errors import ConfigurationError
-from theory.symbols import L, T, gam, mu, n
+from theory.symbols import L, T, delta, gam, mu, n
 
 DEFINES = ":="
 STEP_SYNONYMS = ("gamma", "eta")
@@ -90,6 +91,8 @@ def _is_letter(value: sp.Expr, ours: Names, in_formula: list[sp.Expr]) -> bool:
     """
     if _is_count(value):
         return not any(x.has(T) for x in in_formula)
+    if len(value.free_symbols) == 1 and value.has(p, q, delta):  # papers have many forms of these
+        return not any(x.free_symbols == value.free_symbols for x in in_formula)
     return not value.is_number and value in ours.values() and value not in in_formula
 
 

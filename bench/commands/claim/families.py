@@ -159,9 +159,9 @@ def why_no_runs(claim: Claim) -> str:
     return f"no run here controls {', '.join(sorted(map(str, unknown)))}" if unknown else ""
 
 
-def has_instance(claim: Claim, case: HardCase) -> bool:
-    """Return whether some run of a hard case meets the claim's conditions, with their constants."""
-    return any(_first_points(claim, case))
+def has_family(claim: Claim, case: HardCase) -> bool:
+    """Return whether runs that should show the growth meet the claim's conditions exactly."""
+    return _best_family(claim, case) is not None
 
 
 def find_contradiction(claim: Claim, cases: list[HardCase], seed: int) -> Measurement | None:
@@ -221,10 +221,11 @@ def _claimed_on(claim: Claim, case: HardCase) -> list[sp.Expr]:
     """
     terms = claim.terms
     if claim.has_units and (claim.has_range or claim.formula.has(gam)):
+        in_range = symbols_of([*claim.conditions, *claim.fixed])
         is_present = {sigma: case.has_noise, zeta: case.data_differ, Delta: bool(case.start)}
         for scale, present in is_present.items():
             divides = any(exponent(term, scale) < 0 for term in claim.terms)
-            if not (present or divides or scale in symbols_of(claim.bounded)):
+            if not (present or divides or scale in in_range):
                 terms = [term for term in terms if not term.has(scale)] or terms
 
     constants = symbols_of(terms) - symbols_of([T, n, gam, case.subject.lag])

@@ -110,6 +110,9 @@ def test_a_renaming_changes_nothing():
         assert (claim.formula, claim.bounded) == (expected.formula, expected.bounded)
         assert not claim.unclear
 
+    ratio = read_claim("error feedback", "γ/T", "gamma := 1/delta")
+    assert (ratio.formula, ratio.conditions) == (read_claim("EF-SGD", "1/(δT)", "").formula, ())
+
 
 def test_equal_meanings_get_equal_verdicts():
     found = set()
@@ -127,6 +130,12 @@ def test_equal_meanings_get_equal_verdicts():
         )
         found.add(expected)
     assert found >= {"FOLLOWS", "CONTRADICTED", "OPEN"}
+
+
+@pytest.mark.parametrize("given", ["lam = 1 - 1/n²", "lam := 1 - 1/n²", "1 - lam = 1/n²"])
+def test_a_condition_on_an_eigenvalue_is_one_on_the_gap(given):
+    expected = read_claim("gossip", "1/√(nT)", "p = 1/n²").conditions
+    assert {*read_claim("gossip", "1/√(nT)", given).conditions} == {*expected}
 
 
 def test_O_hides_no_constant_that_is_tied_to_a_parameter():
