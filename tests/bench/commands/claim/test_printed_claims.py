@@ -152,6 +152,10 @@ def test_an_asynchronous_claim_says_what_it_counts():
     assert "steps" not in check_rate("ASGD", "σ/√T + n/T", "iid, T >= 1, T := nT").summary
 
 
+def test_a_rate_in_T_alone_hides_the_parameters_also_if_a_constant_is_set():
+    assert check_rate("local SGD", "1/√T", "T >= 1, L := 1").verdict == "FOLLOWS"
+
+
 def test_a_fixed_step_size_leaves_a_floor():
     assert check_rate("SGD", "1/sqrt(nT)", "fixed gam").verdict == "CONTRADICTED"
     assert check_rate("SGD", "1/T + 1/n", "fixed gam").verdict == "FOLLOWS"
