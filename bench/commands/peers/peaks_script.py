@@ -100,13 +100,22 @@ class Network(nn.Module):  # type: ignore[misc]
         return torch.stack([layer(inputs) for layer in self.layers]).sum(0).square().mean()
 
 
-def memory_after_move() -> float:
-    """Return the model sizes that stay resident when a new model moves to another device."""
+def memory_after_move(folder: Path) -> float:
+    """Return the model sizes that stay of a model on another device, once training can start."""
+    rank = mpiddl.rank()
+    dist.init_process_group("gloo", f"file://{folder}/moved", rank=rank, world_size=mpiddl.size())
+    _groups.append(dist.group.WORLD)
+    DistributedDataParallel(nn.Linear(1, 1))  # lazy imports are not counted
+
     before = process_sizes()["RssAnon"]
     model = Network(LAYERS)
     data = torch.ones(WIDTH, WIDTH)  # it comes later, so a heap cannot shrink below it
     model.to("meta")  # as a move to a GPU does, this frees the host's tensors
-    return float(process_sizes()["RssAnon"] - before - data.nbytes) / MODEL_BYTES
+    DistributedDataParallel(nn.Linear(1, 1))  # a model on that device cannot be wrapped
+    kept = process_sizes()["RssAnon"] - before - data.nbytes
+
+    dist.destroy_process_group()
+    return float(kept) / MODEL_BYTES
 
 
 def ddp_life(variant: str, folder: Path, layers: int, optimizer_name: str) -> Peaks:
@@ -151,7 +160,7 @@ def main(
 ) -> None:
     """Run each variant, and write the peaks of its worst rank."""
     life = trainer_life if interface == TRAINER else partial(ddp_life, optimizer_name=optimizer)
-    after_move = memory_after_move()  # first, while malloc is as the script has found it
+    after_move = memory_after_move(folder)  # first, before any training has grown the heap
     numbers = count()
 
     def measure(variant: str, layers: int) -> Peaks:
