@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import time
+from itertools import pairwise
+
 import pytest
 
 from bench.harness.timelines.bars import TracingCommunicator
 from mpiddl.comm.engine import Engine
+from mpiddl.problems import GRAD_READY
 from mpiddl.problems.quadratic import isotropic_quadratic
 from mpiddl.train import Run, rank_program
 from mpiddl.variant import Variant
@@ -55,3 +59,27 @@ def test_communication_overlaps_the_backward_pass(comm):
         pytest.skip("nobody to send to")
     assert overlapped_messages(comm, "layerwise") > 0
     assert overlapped_messages(comm, "whole") == 0
+
+
+def test_the_layers_of_a_rank_follow_each_other_when_it_runs_late(comm):
+    problem = isotropic_quadratic(comm.size, 0, d=60, layers=4)
+    gradient = problem.gradient
+
+    def late_gradient(x, batch, out):
+        for event, layer in gradient(x, batch, out):
+            if event is GRAD_READY:
+                time.sleep(0.002)
+            yield event, layer
+
+    problem.gradient = late_gradient
+    run = Run(
+        "bsp / layerwise", problem, 3, compute_seconds=1e-3, layer_costs=(1, 1e-9, 1e-9, 1e-9)
+    )
+    traced = TracingCommunicator(comm)
+    engine = Engine(traced)
+    engine.run(rank_program(run, traced, engine))
+    traced.progress()
+
+    layers = sorted((span.start, span.end) for span in traced.spans if span.kind == "computation")
+    assert len(layers) == 3 * 2 * 4
+    assert all(end <= start for (_, end), (start, _) in pairwise(layers))
