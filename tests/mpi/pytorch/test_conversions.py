@@ -129,3 +129,33 @@ def test_a_rule_still_sees_backward_passes_after_a_cast(comm):
         backward(model)
         assert not optimizer.between_rounds  # it warns if it has seen only a forward pass
         optimizer.step()
+
+
+def rotary_embedding():
+    module = nn.Module()
+    module.register_buffer("frequencies", 10000 ** -(torch.arange(8) / 8), persistent=False)
+    return module
+
+
+def test_a_cast_that_changes_only_buffers_is_undone(comm):
+    from mpiddl.pytorch import DistributedOptimizer
+
+    model = nn.Sequential(nn.Linear(8, 8, dtype=torch.bfloat16), rotary_embedding())
+    adam = torch.optim.Adam(model.parameters())
+    with DistributedOptimizer(model, adam, "bsp", comm) as optimizer:
+        with optimizer.mean_model():
+            model.to(torch.bfloat16)
+        assert model[1].frequencies.dtype == torch.float32
+        assert torch.equal(model[1].frequencies, rotary_embedding().frequencies)
+
+
+def test_a_cast_of_a_frozen_network_with_buffers_stays(comm):
+    from mpiddl.pytorch import DistributedOptimizer
+
+    teacher = nn.Sequential(nn.BatchNorm1d(8), rotary_embedding()).requires_grad_(False)
+    model = nn.Sequential(nn.Linear(8, 8), teacher)
+    adam = torch.optim.Adam(model[0].parameters())
+    with DistributedOptimizer(model, adam, "bsp", comm) as optimizer:
+        with optimizer.mean_model():
+            teacher.half()
+        assert teacher[0].weight.dtype == teacher[1].frequencies.dtype == torch.float16
