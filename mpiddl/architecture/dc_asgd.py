@@ -83,6 +83,12 @@ class _Server(AsyncServer):
         self.mean_square = xp.zeros_like(self.x)
         self.scratch = xp.empty_like(self.x)
 
+    def restart(self) -> None:
+        """Count the new model as the one that every worker was sent last."""
+        super().restart()
+        for model in self.sent_models:
+            model[...] = self.x
+
     def apply_push(self, worker: int, delay: int, nbytes: int) -> None:
         """Apply the delay-compensated gradient of `worker`, which is built in `mean`."""
         xp = namespace(self.x)

@@ -26,7 +26,7 @@ from mpiddl.arrays import Array, namespace
 from mpiddl.comm.once import once_per_simulation
 from mpiddl.compression import Channel
 from mpiddl.errors import ConfigurationError
-from mpiddl.optim import Optimizers
+from mpiddl.optim import Optimizers, apply_optimizer
 from mpiddl.replica import Exchange
 from mpiddl.synchronization import Synchronization
 
@@ -74,7 +74,7 @@ class _Exchange(GossipExchange):
         xp = namespace(self.bucket.x)
         xp.add(mixed, bucket.delta, out=self.difference)
         xp.multiply(self.mixer.state.decompressed(), -1, out=self.scratch)
-        bucket.outer.apply(bucket.synced_x, self.scratch, self.clock)
+        apply_optimizer(bucket.outer, bucket.synced_x, self.scratch, self.clock)
         bucket.x[...] = bucket.synced_x
 
     def restart(self) -> None:

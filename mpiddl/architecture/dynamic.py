@@ -31,7 +31,7 @@ from mpiddl.comm.collectives.native import require_tags
 from mpiddl.comm.engine import Handle, Task, Wait
 from mpiddl.compression import Channel
 from mpiddl.errors import ConfigurationError
-from mpiddl.optim import Optimizers
+from mpiddl.optim import Optimizers, apply_optimizer
 from mpiddl.registry import is_number
 from mpiddl.replica import Exchange
 from mpiddl.synchronization import Synchronization
@@ -128,5 +128,6 @@ class _Exchange(Exchange):
     def pull(self, through_round: int, /) -> Generator[Wait, None, None]:
         yield self.handle
         if self.handle.value is not None:
-            self.bucket.outer.apply(self.bucket.synced_x, self.handle.value, through_round)
-            self.bucket.x[...] = self.bucket.synced_x
+            bucket = self.bucket
+            apply_optimizer(bucket.outer, bucket.synced_x, self.handle.value, through_round)
+            bucket.x[...] = bucket.synced_x

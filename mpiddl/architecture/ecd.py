@@ -24,6 +24,7 @@ from mpiddl.architecture.dcd import DCD
 from mpiddl.architecture.gossip_exchange import GossipExchange
 from mpiddl.arrays import Array, namespace
 from mpiddl.comm.once import once_per_simulation
+from mpiddl.optim import apply_optimizer
 from mpiddl.replica import Exchange
 
 
@@ -69,7 +70,7 @@ class _Exchange(GossipExchange):
         self.scratch *= 2 / (self.clock + 1)
         estimate += self.scratch
         xp.subtract(bucket.synced_x, self.next_model, out=self.scratch)
-        bucket.outer.apply(bucket.synced_x, self.scratch, self.clock)
+        apply_optimizer(bucket.outer, bucket.synced_x, self.scratch, self.clock)
         bucket.x[...] = bucket.synced_x
 
     def restart(self) -> None:

@@ -33,6 +33,7 @@ from mpiddl.comm.collectives.subgroup import subgroup_with_hosts
 from mpiddl.comm.engine import Task, Wait
 from mpiddl.errors import ConfigurationError
 from mpiddl.event_log import RecorderProtocol
+from mpiddl.optim import apply_optimizer
 from mpiddl.replica import BucketState, Exchange
 from mpiddl.synchronization import Synchronization
 
@@ -193,7 +194,7 @@ class GroupedGossipExchange(GroupedExchange):
 
     def apply(self, result: Array) -> None:
         """Take the step."""
-        self.bucket.outer.apply(self.bucket.synced_x, result, self.clock)
+        apply_optimizer(self.bucket.outer, self.bucket.synced_x, result, self.clock)
 
 
 @dataclass(frozen=True)

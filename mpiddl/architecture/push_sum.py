@@ -38,7 +38,7 @@ from mpiddl.architecture.graphs.from_file import FromFile
 from mpiddl.architecture.neighbours import GraphArchitecture
 from mpiddl.architecture.topology import Matrix, is_path
 from mpiddl.architecture.weights import TOLERANCE, require_nonnegative
-from mpiddl.arrays import Array, namespace
+from mpiddl.arrays import Array, defensive_copy, namespace
 from mpiddl.comm.engine import Handle, Wait
 from mpiddl.comm.once import once_per_simulation
 from mpiddl.compression import (
@@ -52,7 +52,7 @@ from mpiddl.compression import (
 )
 from mpiddl.compression.base import MayBeSelf
 from mpiddl.errors import ConfigurationError, ProtocolError
-from mpiddl.optim import Optimizers
+from mpiddl.optim import Optimizers, apply_optimizer
 from mpiddl.replica import Exchange
 from mpiddl.synchronization import Synchronization
 
@@ -150,7 +150,7 @@ class WeightedState:
 
     def encode_message(self, v: Array) -> Array:
         """Encode `v` (b + 1,); return the payload, uint8 (used,)."""
-        body = self.inner.encode_message(v[:-1])
+        body = self.inner.encode_message(defensive_copy(v[:-1], self.inner))
         payload = self.payload[: body.size + self.weight_bytes]
         payload[: body.size] = body
         payload[body.size :] = v[-1:].view("uint8")  # as bytes: the offset may be unaligned
@@ -227,7 +227,7 @@ class _Exchange(Exchange):
         namespace(bucket.x).divide(self.handle.value[:-1], self.weight, out=update)
         update -= bucket.synced_x
         update *= -1
-        bucket.outer.apply(bucket.synced_x, update, self.clock)
+        apply_optimizer(bucket.outer, bucket.synced_x, update, self.clock)
         bucket.x[...] = bucket.synced_x
 
     def restart(self) -> None:

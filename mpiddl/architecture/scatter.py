@@ -29,7 +29,7 @@ from mpiddl.architecture.messages import (
     write_message,
 )
 from mpiddl.architecture.server import shards
-from mpiddl.arrays import Array, all_finite, ceil_div, namespace
+from mpiddl.arrays import Array, all_finite, ceil_div, defensive_copy, namespace
 from mpiddl.comm import Communicator
 from mpiddl.comm.collectives import Allgather
 from mpiddl.comm.engine import Task
@@ -197,7 +197,7 @@ class ScatteredMean:
         self.nbytes = 0
         for owner, (start, stop) in channel.bounds.items():
             state = channel.up[owner] if is_finite else channel.up[owner].compressor_state
-            payload = state.encode_message(v[start:stop])
+            payload = state.encode_message(defensive_copy(v[start:stop], state))
             self.nbytes += payload.nbytes
             if overlaps:
                 payload = payload.copy()
@@ -252,7 +252,7 @@ class ScatteredMean:
             mean[...] = nan
             down = down.compressor_state
 
-        payload = down.encode_message(mean)
+        payload = down.encode_message(defensive_copy(mean, down))
         rows[me, : payload.size] = payload
         self.own_shard = sent_message(down, rows[me, : payload.size], mean)
         channel.means_reduced += 1

@@ -28,7 +28,7 @@ from mpiddl.comm.engine import Wait
 from mpiddl.compression import Channel
 from mpiddl.errors import ConfigurationError
 from mpiddl.layout import intersect
-from mpiddl.optim import InnerOuterPair, Optimizers
+from mpiddl.optim import InnerOuterPair, Optimizers, apply_optimizer
 from mpiddl.replica import Exchange
 from mpiddl.synchronization import Synchronization
 
@@ -100,7 +100,7 @@ class _Exchange(Exchange):
             for other in others:
                 yield self.comm.add(mean, other)  # accumulate in rank 0's update buffer
             mean /= self.comm.size
-            outer.apply(x, mean, through_round)
+            apply_optimizer(outer, x, mean, through_round)
         yield from self._barrier()
         self.bucket.x[...] = self.bucket.synced_x
 

@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from math import sqrt
 
-from mpiddl.arrays import Array, l2_norm, namespace, on_host
+from mpiddl.arrays import Array, defensive_copy, l2_norm, namespace, on_host
 from mpiddl.compression import Compressor, Contractive, MessageKey, compressors
 from mpiddl.compression.base import IF_INNER_KEEPS_ZEROS
 from mpiddl.compression.identity import Identity
@@ -79,6 +79,6 @@ class ErrorBudget(AdaptiveWrapper):
     def _error(self, compressor: Compressor, payload: Array, v: Array, key: MessageKey) -> Array:
         """Return the norm of the difference between the decoded `payload` and `v` (b,)."""
         decoded = namespace(v).empty_like(v)
-        compressor.decode(payload, decoded, key)
+        compressor.decode(defensive_copy(payload, compressor), decoded, key)
         decoded -= v
         return l2_norm(decoded)

@@ -1,7 +1,7 @@
 """Run an inner and outer optimizer pair on a single worker, with one round per step."""
 
 from mpiddl.arrays import Array, namespace
-from mpiddl.optim import Optimizer
+from mpiddl.optim import Optimizer, apply_optimizer
 
 
 class SingleWorker:
@@ -15,7 +15,7 @@ class SingleWorker:
     def apply(self, x: Array, direction: Array, t: int) -> None:
         """Compute the inner optimizer's update and apply it to `x` (b,) with the outer one."""
         self.update[...] = x
-        self.inner.apply(x, direction, t)
+        apply_optimizer(self.inner, x, direction, t)
         self.update -= x
         x += self.update
-        self.outer.apply(x, self.update, t)
+        apply_optimizer(self.outer, x, self.update, t)

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 
 from mpiddl.arrays import Array, multiply_add, namespace
 from mpiddl.errors import ConfigurationError
-from mpiddl.optim import Optimizer
+from mpiddl.optim import Optimizer, apply_optimizer
 from mpiddl.optim.options import BaseOptimizerConfig
 
 
@@ -45,7 +45,7 @@ class _Penalized:
 
     def apply(self, x: Array, direction: Array, t: int, fraction: float = 1.0) -> None:
         g = multiply_add(namespace(x), x, self.weight_decay * fraction, direction, out=self.scratch)
-        self.inner.apply(x, g, t)
+        apply_optimizer(self.inner, x, g, t)
 
 
 def apply_fraction(
@@ -59,4 +59,4 @@ def apply_fraction(
     if isinstance(optimizer, _Penalized):
         optimizer.apply(x, direction, t, fraction)
     else:
-        optimizer.apply(x, direction, t)
+        apply_optimizer(optimizer, x, direction, t)

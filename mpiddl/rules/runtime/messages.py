@@ -21,7 +21,7 @@ from typing import NamedTuple
 import numpy as np
 
 from mpiddl.architecture.means import CollectiveRunner
-from mpiddl.arrays import Array
+from mpiddl.arrays import Array, defensive_copy
 from mpiddl.comm import Communicator
 from mpiddl.comm.collectives import allgathers, allreduces
 from mpiddl.comm.collectives import auto as auto_collective
@@ -92,9 +92,9 @@ def encode(text: str, v: Array, key: MessageKey) -> Message:
     """Compress v (b,) without any state."""
     compressor = compressor_of(text, key.shapes)
     buffer = np.empty(compressor.wire_format(v.size, v.dtype).nbytes, np.uint8)
-    payload = buffer[: compressor.encode(v, buffer, key)]
+    payload = buffer[: compressor.encode(defensive_copy(v, compressor), buffer, key)]
     decoded = np.empty_like(v)
-    compressor.decode(payload, decoded, key)
+    compressor.decode(defensive_copy(payload, compressor), decoded, key)
     return Message(text, key, decoded, payload)
 
 
@@ -112,7 +112,7 @@ def is_random(text: str) -> bool:
 def compress_jointly(channel: ChannelState, v: Array, comm: Communicator) -> Task[Array]:
     """Return the compressed mean of v (b,), by the collectives that the compressor asks for."""
     run_collective = CollectiveRunner(comm, allreduces["ring"], allgathers["ring"])
-    steps = channel.average(v)
+    steps = channel.average(defensive_copy(v, channel))
     request = next(steps)
     while True:
         answer = yield from run_collective(request, 0)
@@ -257,7 +257,8 @@ def _exchange(
         term = buffer
         if key := sent[source].key:
             term = np.empty_like(total)
-            compressor_of(sent[source].compressor, key.shapes).decode(buffer, term, key)
+            compressor = compressor_of(sent[source].compressor, key.shapes)
+            compressor.decode(defensive_copy(buffer, compressor), term, key)
             if factors[source] != 1:
                 term *= factors[source]
         weight = weights[comm.rank, source]
