@@ -60,3 +60,15 @@ def warn_at_users_line(message: str | Warning) -> None:
         frame = frame.f_back
         level += 1
     warnings.warn(message, stacklevel=level)
+
+
+def divergence_advice(has_moved: bool | None) -> str:
+    """Return the likely cause of a non-finite value, given whether a step `has_moved` the model.
+
+    None means that this is not known.
+    """
+    after_steps = "a smaller step size may help"
+    at_start = "check the initial model, and that this rank's data is finite and not empty"
+    if has_moved is None:
+        return f"{at_start}; otherwise {after_steps}"
+    return after_steps if has_moved else f"no step has been taken yet, so {at_start}"

@@ -31,6 +31,7 @@ class ConstantGradient(BaseProblem):
 
     constants = Constants(L=None, mu=None, sigma2=None, zeta2=None, f_star=0.0)
     optimum = None
+    _counts_as_builtin = True  # so that the loop adds no copy to the steps that are timed
 
     def __init__(self, workers: int, layout: Layout) -> None:
         super().__init__("constant_gradient", workers, 0, layout, np.float32)

@@ -20,6 +20,11 @@ def sharing_values() -> Iterator[None]:
         _values.reset(token)
 
 
+def is_simulating() -> bool:
+    """Return whether the caller is a simulated rank, which shares its process with the others."""
+    return _values.get(None) is not None
+
+
 def once_per_simulation(function: Callable[[A], T], argument: A) -> T:
     """Return `function(argument)`, which the caller must not modify."""
     values = _values.get({})
