@@ -102,3 +102,10 @@ def test_launched_script(cuda_aware, tmp_path):
     times = re.search(r"104 steps.* (\S+) of (\S+) s waiting; (\S+) s in", job.err)
     waiting, total, in_collectives = (float(seconds) // 3600 for seconds in times.groups())
     assert (waiting, total, in_collectives) == (0, 105, 0), job.err
+
+
+def test_programs_use_their_freedoms_on_a_gpu():
+    arguments = ["-m", "pytest", "-q", "--with-mpi", "-p", "no:cacheprovider"]
+    arguments += ["tests/mpi/test_freedoms.py", "-k", "short and (first_step or later_write)"]
+    job = launch(2, arguments, extra={"FREEDOMS_DEVICE": "cuda", "MPIDDL_TEST_FULL": "0"})
+    assert job.code == 0, job.all

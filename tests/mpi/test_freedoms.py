@@ -1,0 +1,291 @@
+"""Under MPI too, a program that uses a freedom gets the cautious result, or is told once.
+
+On the emulator of CuPy, tests/cupy runs this file with FREEDOMS_DEVICE=cuda.
+"""
+
+import os
+import warnings
+
+import numpy as np
+import pytest
+
+import mpiddl
+from mpiddl.arrays import namespace, on_host
+from mpiddl.runtime.param_writes import ParamWrites
+from tests import freedoms
+from tests.freedoms import COMPONENTS, FREEDOMS, LONG, MEDIUM, SHORT, differs, variants_with
+from tests.sampling import sweep
+
+pytestmark = [pytest.mark.mpi(min_size=2), pytest.mark.filterwarnings("ignore")]
+DEVICE = os.environ.get("FREEDOMS_DEVICE", "cpu")
+STEPS = 5  # within a round of local steps
+ARCHITECTURES = [one for one in COMPONENTS if one[0] == 1]
+# Every architecture, and a part of the other components
+SAMPLED = list(dict.fromkeys(ARCHITECTURES + COMPONENTS[:: sweep(quick=12, full=1)]))
+CASES = [(SHORT, SAMPLED), (MEDIUM, SAMPLED[::8]), (LONG, SAMPLED[::16])]
+all_sizes = pytest.mark.parametrize(
+    ("entries", "components"), CASES, ids=["short", "medium", "long"]
+)
+
+
+@pytest.fixture(autouse=True)
+def users_components():
+    with freedoms.registered():
+        yield
+
+
+def on_device(array):
+    problem = mpiddl.problems.to_device(freedoms.ThreeLayers(1), DEVICE)
+    return namespace(problem.start()).asarray(array)
+
+
+def variants(components, ranks, entries, accepts):
+    def fits(variant):
+        return accepts(variant) and (DEVICE == "cpu" or not variant.architecture.shares_memory)
+
+    count = sweep(quick=1, full=3)
+    found = [one for part in components for one in variants_with(part, count, ranks, entries, fits)]
+    assert found
+    return found
+
+
+def is_deterministic(variant):
+    return not variant.timing_dependent
+
+
+def is_repeatable(variant):
+    """Without gradients, even an asynchronous run keeps its start if it sends it exactly."""
+    parts = variant.channel, getattr(variant.architecture, "down", "identity")
+    return is_deterministic(variant) or set(map(str, parts)) == {"identity"}
+
+
+def weights(entries, shift=0):
+    values = freedoms.data(3 * entries)[shift:][: 3 * entries].reshape(3, -1, 4)
+    return {name: on_device(layer) for name, layer in zip("abc", values, strict=True)}
+
+
+def assign(trainer, values):
+    for name, array in trainer.params.items():
+        array[...] = values[name]
+
+
+def is_writable(trainer):
+    return getattr(trainer.params["a"].flags, "writeable", True)
+
+
+def train(comm, variant, start, before_step=lambda trainer, step: None, scale=1.0, steps=STEPS):
+    """Return the final model, and the warnings about writes of all ranks.
+
+    `before_step` is also called before `close`. The gradients are multiplied by `scale`.
+    """
+    with warnings.catch_warnings(record=True, action="always") as caught:
+        with mpiddl.Trainer(start, variant, comm) as trainer:
+            for step in range(steps + 1 if trainer.is_worker else 0):
+                before_step(trainer, step)
+                if step < steps:
+                    target = trainer.rank + step
+                    trainer.step({name: scale * (x - target) for name, x in trainer.params.items()})
+
+    own = [str(one.message) for one in caught if "written to params" in str(one.message)]
+    model = np.concatenate([on_host(array).ravel() for array in trainer.params.values()])
+    return model, [text for texts in comm.allgather(own) for text in texts]
+
+
+def assigning(values, at_step, ranks=None):
+    def before_step(trainer, step):
+        if step == at_step and (ranks is None or trainer.rank in ranks):
+            assign(trainer, values)
+
+    return before_step
+
+
+def writable(comm, variants):
+    def has_writable_params(variant):
+        with mpiddl.Trainer(weights(SHORT), variant, comm) as trainer:
+            return is_writable(trainer)
+
+    return [one for one in variants if one.optimizers.inner or has_writable_params(one)]
+
+
+def anywhere(comm, condition):
+    return any(comm.allgather(bool(condition)))
+
+
+@all_sizes
+def test_a_problem_and_components_use_their_freedoms(comm, entries, components):
+    def fails(variant):
+        job = freedoms.job_of(variant, comm.size, entries, DEVICE)
+        return anywhere(comm, differs(lambda: on_host(mpiddl.run(job, comm).x), FREEDOMS))
+
+    tried = variants(components, comm.size, entries, is_deterministic)
+    assert not [str(variant) for variant in tried if fails(variant)]
+
+
+def start_is_lost(comm, variant, entries=SHORT):
+    """Return whether assigned weights give another model than the constructor's, or a warning."""
+    start = weights(entries, shift=1)
+    scale = float(is_deterministic(variant))
+    expected, warned = train(comm, variant, start, scale=scale)
+    with freedoms.using(FREEDOMS):
+        found, told = train(comm, variant, weights(entries), assigning(start, 0), scale)
+
+    tolerance = 0 if is_deterministic(variant) else 1e-12
+    return anywhere(comm, warned or told or not np.allclose(found, expected, 0, tolerance))
+
+
+@all_sizes
+def test_weights_assigned_before_the_first_step_are_the_start(comm, entries, components):
+    tried = writable(comm, variants(components, comm.size, entries, is_repeatable))
+    assert not [str(variant) for variant in tried if start_is_lost(comm, variant, entries)]
+
+
+def write_is_lost_silently(comm, variant, step, entries=SHORT):
+    """Without gradients, the model after a write must be that of a trainer that starts from it."""
+    written = weights(entries, shift=1)
+    found, told = train(comm, variant, weights(entries), assigning(written, step), scale=0.0)
+    if told:
+        return len(told) > 1
+    if step == STEPS:  # no step follows
+        expected = np.concatenate([on_host(array).ravel() for array in written.values()])
+    else:
+        expected, _ = train(comm, variant, written, scale=0.0)
+    is_worker = comm.rank < comm.size - variant.architecture.servers
+    return anywhere(comm, is_worker and not np.allclose(found, expected, 0, 1e-12))
+
+
+@all_sizes
+@pytest.mark.parametrize("step", [2, STEPS])
+def test_a_later_write_takes_effect_or_is_told_once(comm, entries, components, step):
+    def keeps_still(variant):  # without gradients
+        sends_models = not variant.architecture.sends_gradients or variant.optimizers.inner is None
+        return is_repeatable(variant) and (str(variant.channel) == "identity" or not sends_models)
+
+    tried = writable(comm, variants(components[::2], comm.size, entries, keeps_still))
+    assert not [str(one) for one in tried if write_is_lost_silently(comm, one, step, entries)]
+
+
+def test_the_checks_fail_without_the_librarys_care(comm, monkeypatch):
+    variant = mpiddl.Variant.parse("local:2 / allreduce / sgd:0.1>momentum:0.7")
+    assert not start_is_lost(comm, variant)
+    assert not write_is_lost_silently(comm, variant, step=2)
+
+    monkeypatch.setattr(ParamWrites, "agree_on_start", lambda self: iter(()))
+    monkeypatch.setattr(ParamWrites, "is_written", lambda self: False)
+    assert start_is_lost(comm, variant)
+    assert write_is_lost_silently(comm, variant, step=2)
+
+
+def clip(trainer, step):
+    for array in trainer.params.values():
+        array[...] = array.clip(-0.5, 0.5)
+
+
+@pytest.mark.parametrize(
+    "text",
+    ["bsp / allreduce / efg+topk:0.5", "local:2 / ps", "local:2", "bsp / gossip:ring"],
+)
+def test_a_projection_that_is_exact_draws_no_warning(comm, text):
+    found, told = train(comm, f"{text} / sgd:0.1", weights(SHORT), clip)
+    assert not told
+    assert np.abs(found).max() <= 0.5 + 1e-12
+
+
+@pytest.mark.parametrize("step", [0, 2])
+@pytest.mark.parametrize("text", ["diloco:period=4", "asp / ps / sgd:0.1>sgd:1"])
+def test_a_write_on_the_last_rank_alone_is_told(comm, text, step):
+    last = comm.size - 1
+    write = assigning(weights(SHORT, shift=1), step, ranks=[last])
+
+    def write_and_meet(trainer, step):  # a writer must not wait for a rank that is in this call
+        write(trainer, step)
+        mpiddl.allreduce(0.0, comm=comm)
+
+    _, (told,) = train(comm, text, weights(SHORT), write_and_meet)
+    assert told.startswith(f"rank {last} ")
+
+
+def test_workers_may_start_from_weights_of_their_own(comm):
+    write = assigning(weights(SHORT, shift=1 + comm.rank), 0)
+    found, told = train(comm, "local:2 / allreduce / sgd:0.1", weights(SHORT), write, scale=0.0)
+    shifted = [freedoms.data(3 * SHORT)[1 + rank :][: 3 * SHORT] for rank in range(comm.size)]
+    assert not told
+    np.testing.assert_allclose(found, np.mean(shifted, axis=0), atol=1e-12)
+
+
+def test_assigned_weights_outlast_a_close_without_a_step(comm):
+    start = weights(SHORT, shift=1)
+    text = "asp / ps:servers=1 / sgd:0.1>sgd:1"
+    found, told = train(comm, text, weights(SHORT), assigning(start, 0), steps=0)
+    assert not told
+    assert np.array_equal(found, freedoms.data(3 * SHORT)[1:][: 3 * SHORT])
+
+
+@pytest.mark.parametrize("saved_step", [0, 3])
+@pytest.mark.parametrize("text", ["diloco:period=2", "asp / pairwise:complete / sgd:0.1"])
+def test_the_librarys_own_changes_are_no_writes(comm, text, saved_step, tmp_path):
+    folder = comm.allgather(tmp_path)[0]
+
+    def save_and_load(trainer, step):
+        with trainer.mean_model():
+            pass
+        if step == saved_step:
+            trainer.save(folder)
+        if step == 4:
+            trainer.load(folder)
+
+    def load(trainer, step):
+        if step == 0:
+            trainer.load(folder)
+
+    assert not train(comm, text, weights(SHORT), save_and_load)[1]
+    assert not train(comm, text, weights(SHORT, shift=1), load)[1]
+
+
+def test_a_write_in_a_checkpoint_is_told_to_the_job_that_resumes(comm, tmp_path):
+    folder = comm.allgather(tmp_path)[0]
+
+    def write_and_save(trainer, step):
+        if step == 2:
+            clip(trainer, step)
+            trainer.save(folder)
+
+    def load(trainer, step):
+        if step == 0:
+            trainer.load(folder)
+
+    assert not train(comm, "diloco:period=2", weights(SHORT), write_and_save, steps=2)[1]
+    assert len(train(comm, "diloco:period=2", weights(SHORT), load)[1]) == 1
+
+
+def test_a_recurring_write_to_one_entry_of_a_long_model_is_found(comm):
+    def prune(trainer, step):
+        if step:
+            trainer.params["b"][1, 1] = 0
+
+    _, told = train(comm, "diloco:period=64", weights(MEDIUM), prune, steps=64)
+    assert len(told) == 1
+
+
+@pytest.mark.skipif(DEVICE != "cpu", reason="a GPU's memory is not shared")
+@pytest.mark.parametrize("step", [0, 2])
+def test_a_decay_of_the_shared_model_is_told(comm, step):
+    with warnings.catch_warnings(record=True, action="always") as caught:
+        with mpiddl.Trainer(np.ones(4), "bsp / shared / sgd:0.1", comm) as trainer:
+            for _ in range(step):
+                trainer.step(np.zeros(4))
+            trainer.params *= 0.9
+            trainer.step(np.zeros(4))
+    told = [one for one in caught if "Use allreduce" in str(one.message)]
+    assert len(told) == (comm.rank == 0)
+
+
+def test_a_rule_in_place_of_the_variant_is_named(comm):
+    with pytest.raises(mpiddl.ConfigurationError, match="RuleOptimizer"):
+        mpiddl.Trainer(np.ones(2), lambda worker, state, lr: None, comm)
+
+
+def test_a_first_gradient_that_is_not_finite_is_blamed_on_the_data(comm):
+    with pytest.raises(mpiddl.Diverged, match="not empty") as caught:
+        with mpiddl.Trainer(np.ones(2), "bsp / sgd:0.1", comm) as trainer:
+            trainer.step(np.full(2, np.nan))
+    assert "step size" not in str(caught.value)
