@@ -1,4 +1,4 @@
-"""The free memory of a Linux host, within the limits of a container or a Slurm job."""
+"""The free memory of a Linux host, within the cgroup limits of a container or a Slurm job."""
 
 import re
 from collections.abc import Iterator
@@ -28,7 +28,7 @@ def _sizes(file: Path) -> dict[str, int]:
 
 
 def _free_on_host() -> Iterator[float]:
-    """Yield what is left of the host's memory, and of each limit of a container or a Slurm job."""
+    """Yield what is left of the host's memory, and of the limit of each cgroup around us."""
     yield _sizes(PROC / "meminfo").get("MemAvailable", inf)
     groups = re.findall(r"^\d+:(|memory):/(.*)$", _read(PROC / "self/cgroup"), re.MULTILINE)
     for controller, path in groups:
