@@ -99,7 +99,6 @@ nav:
       - In detail:
           - reference/launch-reference.md
           - reference/local-steps-reference.md
-          - reference/common-model.md
           - reference/auto-reference.md
           - reference/training-reference.md
           - reference/rule-optimizer.md
