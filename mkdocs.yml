@@ -123,7 +123,6 @@ nav:
       - maintain/architecture.md
       - maintain/proofs-mathematics.md
       - maintain/calibration.md
-      - maintain/heuristics.md
       - maintain/mutants.md
       - maintain/ci.md
       - maintain/releases.md

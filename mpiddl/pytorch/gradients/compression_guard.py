@@ -37,7 +37,9 @@ DROPPED = (
 # takes five steps for each of the generator's.
 REGULAR_DROPS = 8
 REMEMBERED_STEPS = 40
-EARLY_SERIES = 3  # steps in a row that suffice at first; a long run has such a series by chance
+# Until the compressor has run for REMEMBERED_STEPS, drops in so many steps in a row suffice.
+# A long run has such a series by chance.
+EARLY_SERIES = 3
 UNDELIVERED = f"more than {100 * HIGH_SHARE:.0f} % of the recent gradient stays undelivered"
 
 

@@ -3,6 +3,9 @@
 A compressor's memory assumes that each mean is stepped on once. But the script may drop a mean,
 which includes copying it away, or let the next backward pass add to it. A write that leaves
 the sum of each layer exactly as it was, such as clipping below its threshold, is no drop.
+
+So a mean is *dropped* if the next backward pass finds it removed or changed, and no optimizer has
+stepped in between.
 """
 
 from collections.abc import Iterable

@@ -1,14 +1,17 @@
 """Tell an exceptional gradient from an ordinary one, by this worker's recent norms.
 
 A script may clip, repair or skip such a gradient, which no compressor can know. So reducer.py sends
-it uncompressed. The norm is summed while the buckets leave, and compared with that of whole
-gradients, so a single layer may grow freely.
+it uncompressed: in a compressor's memory, such a *spike* would swamp later gradients, even if the
+script clips it. The norm is summed while the buckets leave, without a `GradScaler`'s scale. It is
+compared with that of whole gradients, so a single layer may grow freely.
 
     limit = SPIKE_FACTOR min(high^2 / low, the largest `high` so far)
 
 `high` and `low` are quantiles of the recent norms, so steady norms give 10 times the usual one.
 Late in training most batches have a tiny gradient, and a hard one has that of the first steps. Then
 the spread high / low widens the limit, but never beyond what it was in those steps.
+
+The history of norms is empty on a new rung of `auto`, and after a resume from rank 0's checkpoint.
 """
 
 from dataclasses import dataclass, field
@@ -18,12 +21,15 @@ from mpiddl.arrays import Array, on_host
 from mpiddl.devices import device_of
 
 SPIKE_FACTOR = 10  # ordinary training was measured to reach about half of the limit
-REMEMBERED_PASSES = 64
+REMEMBERED_PASSES = 64  # ordinary backward passes, whose norms give the quantiles
 LOW_QUANTILE = 0.1
 HIGH_QUANTILE = 0.9
-MAX_SERIES = 8  # spikes in one series; then the norm has risen for good
-# The ordinary passes that end a series. Without a memory, a large gradient that recurs, as that of
-# one task among several, soon counts as ordinary. In a memory it would swamp the small ones.
+# After so many spikes in a series, the norm has risen for good, and theirs replace the history.
+# Early in a run, a shorter series is enough if it outnumbers the ordinary passes before it.
+MAX_SERIES = 8
+# The ordinary passes in a row that end a series. Without a memory, a large gradient that recurs, as
+# that of one task among several, soon counts as ordinary. In a memory it would swamp the small
+# ones, so there it is always sent uncompressed.
 GAP_WITH_MEMORY = 1
 GAP_WITHOUT_MEMORY = 16
 FIRST_PASSES = 2  # that have too few norms before them to be judged
@@ -89,7 +95,15 @@ class SpikeDetector:
 
     @property
     def follows_missed_spike(self) -> bool:
-        """Whether the whole gradient shows that the first, risen or dropped ones were spikes."""
+        """Whether the whole gradient shows that the first, risen or dropped ones were spikes.
+
+        A spike can enter the memory unnoticed: the first gradient, for example, has nothing to be
+        compared with. That shows when a later norm is SPIKE_FACTOR times below all recent ones.
+        The memory is then reset, and the small gradient is sent uncompressed.
+
+        This is tested only while the history is in doubt: in the second and third pass, after a
+        lasting rise until the history is full again, and in the pass after a dropped gradient.
+        """
         recent = self.history.recent
         unproven = REMEMBERED_PASSES - 1 if self.history.has_risen else FIRST_PASSES
         is_in_doubt = len(recent) <= unproven or self.follows_drop

@@ -3,6 +3,11 @@
 That happens on closing, for the common model, and on a worker that has skipped the round's last
 step. The script may yet undo its writes, so the round is computed without them, and its result
 does not overwrite them. Only a constraint, such as a mask, is part of training and enters it.
+
+A worker that skips a round's last step may apply its mask before it learns that the round has
+ended. Entries that were already zero then show no write. If the mask adds any zeros to a layer, all
+of that layer's zeros are kept. Otherwise the mask is invisible, and the round can move the masked
+entries until the script applies it again.
 """
 
 import torch
@@ -11,7 +16,10 @@ from torch import Tensor
 from mpiddl.pytorch.local_steps.write_history import REMEMBERED_STEPS, USUAL_STEPS
 from mpiddl.pytorch.local_steps.writes import Writes
 
-MAX_DECAY = 0.5  # a constraint on a whole layer moves it by less than this fraction of its norm
+# Weight decay and a swap of weights both give most of a layer new, nonzero values, so such a write
+# gets a stricter test. It is a constraint only if it has followed all REMEMBERED_STEPS (USUAL_STEPS
+# if the layer is a scalar), and moves the layer by less than this fraction of its norm.
+MAX_DECAY = 0.5
 
 
 class SetAside:

@@ -1,8 +1,14 @@
 """What the script has written into each layer: in the current round, and after the last steps.
 
-A write that follows almost every step, like a mask or a clamp, is a *constraint*. It concerns only
-the entries that it changes. Any other write *replaces* its layers, since a rollback also means the
-entries that happen to have the old value.
+A write that follows almost every step, like a mask or a clamp, is a *constraint*. It clears only
+the residuals of the entries that it changes. Any other write, and every load, *replaces* its layers
+and clears all their residuals, since a rollback also means the entries that happen to have the old
+value. The number of changed entries in a layer decides between the two; see the constants.
+
+A script may undo a round by copying older weights through `.data`. If a sparse compressor sent
+nothing of some layer in that round, the copy does not change that layer, yet its residual holds the
+unwanted update. So a replacement directly after a round also clears the layers that the round did
+not move. A write of zeros alone is taken for a new mask, and does not clear them.
 
 Entries are counted on the device. The counts are read when they are needed, usually at the end of
 the round, so that a step does not wait for a GPU.
@@ -18,10 +24,14 @@ from torch import Tensor
 
 from mpiddl.pytorch.flat import FlatParameters
 
+# A write is a constraint if both of these hold:
+# - USUAL_STEPS of the last REMEMBERED_STEPS were followed by a write of at least MIN_SHARE times as
+#   many entries.
+# - It changes at most MAX_GROWTH times as many entries as the largest write after those steps.
 REMEMBERED_STEPS = 3
-USUAL_STEPS = 2  # of those, which a constraint has followed; a round may leave it nothing to do
-MAX_GROWTH = 1.1  # a write of more than this many times the usual entries is no constraint
-MIN_SHARE = 0.5  # an earlier write resembles this one if it had at least this share of its entries
+USUAL_STEPS = 2  # not all, since a round may leave a constraint nothing to do
+MAX_GROWTH = 1.1
+MIN_SHARE = 0.5
 # A stored table has a column for each layer. Its rows are these marks, then the counts, and then
 # the mark `load_calls`, which older tables lack.
 LEADING_MARKS = "written", "replaced", "loaded", "unmoved"
