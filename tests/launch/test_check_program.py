@@ -23,7 +23,11 @@ SLIPS = {
 }
 REFUSALS = {
     "depends on timing": ["asp / ps"],
-    "server's rank": ["bsp / ps:servers=1"],
+    "at least 5 ranks": ["bsp / ps:servers=4"],
+    "mpirun -np 5": [*LOCAL, "--ranks", "3,5"],
+    "at least 2 ranks": [*LOCAL, "--ranks", "1,4"],
+    "--entries must": [*LOCAL, "--entries", "0"],
+    "must be positive": [*LOCAL, "--max-bytes", "nan"],
     "unknown": ["bsp / ring_reduce"],
     "NAME=VALUE": ["bsp", "period="],
     "missing a required argument: 'period'": ["bsp"],
@@ -155,6 +159,11 @@ def test_another_algorithm_gets_none(results, case):
     assert "DIFFERS" in output
     assert "\ntheorem" not in output
     assert ("in place" in output) == (case in NOT_IN_PLACE)
+
+
+def test_gossip_in_the_other_order_is_named(results):
+    assert "order=cta" in results["other order"][0]
+    assert "order=" not in results["no division"][0]
 
 
 @pytest.mark.parametrize("reason", REFUSALS)

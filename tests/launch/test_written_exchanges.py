@@ -12,7 +12,7 @@ from tests.sampling import sweep
 
 pytestmark = pytest.mark.slow
 
-GOSSIP, TOP_K, RING = 4, 6, 8  # the lessons
+LESSONS = SERVER, GOSSIP, TOP_K, RING = 2, 4, 6, 8
 SHIFT_RIGHT = "comm.Sendrecv(x, dest=right, recvbuf=from_left, source=left)"
 SEND_FIRST = "comm.Send(x, dest=right); comm.Recv(from_left, source=left)"
 RING_SHIFT = "comm.Sendrecv(outgoing, dest=right, recvbuf=partial_sum, source=left)"
@@ -30,6 +30,71 @@ SLIPS = {
     "top-k that sends twice": (TOP_K, "residual[indices] = 0", "pass", "Earlier rounds match"),
     "top-k without a division": (TOP_K, " / comm.size", "", "4 times"),
     "top-k of signed entries": (TOP_K, "np.abs(update)", "update", "which entries"),
+    "top-k in float32": (TOP_K, "= update[indices]", "= update[indices].astype('f4')", "float32"),
+    "gossip for four ranks": (GOSSIP, " / 3", " / (comm.size - 1)", "1.5 times"),
+    "gossip without the wrap": (
+        GOSSIP,
+        "    return (",
+        "    from_left *= comm.rank > 0\n    return (",
+        "only on rank 0.",
+    ),
+    "server that counts itself": (SERVER, "mean(axis=0)", "sum(axis=0) / comm.size", "0.75 times"),
+    "server with another period": (SERVER, "(t + 1) % period", "t % period", "should be equal"),
+}
+# A lesson, an edit of its answer that keeps the models right, and the limit that it breaks.
+WASTE = {
+    "ring by allreduce": (
+        RING,
+        "    n = comm.size\n    left",
+        "    vector[:] = comm.allreduce(vector) / comm.size\n    return\n    left",
+        "bytes",
+    ),
+    "ring by two collectives": (
+        RING,
+        "    n = comm.size\n    left",
+        "    mine = sum(comm.alltoall(np.array_split(vector / comm.size, comm.size)))\n"
+        "    vector[:] = np.concatenate(comm.allgather(mine))\n    return\n    left",
+        "ranks 1, 2, 3",
+    ),
+    "top-k with all entries": (
+        TOP_K,
+        GATHER,
+        "[pair[:2] for pair in comm.allgather((indices, values, update))]",
+        "bytes",
+    ),
+}
+# Other right ways to fill from_left in lesson 4. Each must be counted as one model.
+WAYS = {
+    "pickled": "q = comm.isend(x, right); from_left = comm.irecv(source=left).wait(); q.wait()",
+    "list": "from_left[:] = comm.sendrecv({'model': x.tolist()}, right, source=left)['model']",
+    "count": "comm.Sendrecv([np.tile(x, 2), x.size, MPI.DOUBLE], right, 0, from_left, left)",
+    "world": SHIFT_RIGHT.replace("comm", "MPI.COMM_WORLD"),
+    "own communicator": "c = comm.Split(0, -comm.rank); last = c.size - 1; "
+    "c.Sendrecv(x, last - right, 0, from_left, last - left); c.Free()",
+    "persistent": "q = [comm.Send_init(x, right), comm.Recv_init(from_left, left)]; "
+    "MPI.Prequest.Startall(q); MPI.Request.Waitall(q)",
+    "graph": "c = comm.Create_dist_graph_adjacent([left], [right]); "
+    "c.Neighbor_allgather(x, from_left); c.Free()",
+    "alltoall": "parts = [x if i == right else None for i in range(comm.size)]; "
+    "from_left = comm.alltoall(parts)[left]",
+    "window": "w = MPI.Win.Allocate(x.nbytes, comm=comm); w.Fence(); w.Put(x, right); w.Fence(); "
+    "from_left[:] = np.frombuffer(w.tomemory()); w.Free()",
+}
+# A replacement for the first shift of lesson 4, the ranks that fail, and their error.
+ERRORS = {
+    "all ranks": ("x.missing", "ranks 0, 1, 2, 3", "AttributeError"),
+    "one rank": ("1 / (comm.rank - 2); comm.Barrier()", "rank 2", "ZeroDivisionError"),
+    "exit": ("__import__('sys').exit(0)", "ranks 0, 1, 2, 3", "SystemExit"),
+    "changed buffer": (
+        "y = +x; q = comm.Isend(y, right); comm.Recv(from_left, left); y += 1; q.Wait()",
+        "ranks 0, 1, 2, 3",
+        "BufferError",
+    ),
+    "no wait": (
+        "comm.Isend(+x, right); comm.Recv(from_left, left)",
+        "ranks 0, 1, 2, 3",
+        "RuntimeError",
+    ),
 }
 # A lesson, an edit of its answer, and where the ranks then are.
 HANGS = {
@@ -41,6 +106,8 @@ HANGS = {
         f"({GATHER} if comm.rank == 0 else [])",
         ["allgather", "returned", "returned", "returned"],
     ),
+    "large send": (GOSSIP, SHIFT_RIGHT, SEND_FIRST.replace("comm", "MPI.COMM_WORLD"), ["Send"] * 4),
+    "server waits": (SERVER, "range(rounds)", "range(rounds + 1)", ["returned"] * 3 + ["Recv"]),
     "endless loop": (TOP_K, "in range(steps)", "in iter(int, 1)", [""] * 4),
 }
 
@@ -52,7 +119,11 @@ def exercise(number):
     (skeleton,) = blocks(section, "python")
     (answer,) = blocks(answers_to(f"{number}."), "python")
     (words,) = commands(section)
-    return skeleton, f"{skeleton}\n\n{answer}", words[words.index("mine.py") + 1 :]
+    return (
+        skeleton,
+        f"from mpi4py import MPI\n{skeleton}\n\n{answer}",
+        words[words.index("mine.py") + 1 :],
+    )
 
 
 def with_slip(number, right, wrong):
@@ -75,18 +146,36 @@ def grade(ranks, programs, folder):
 
 @pytest.fixture(scope="module")
 def results(tmp_path_factory):
-    programs = {case: with_slip(*slip[:3]) for case, slip in SLIPS.items()}
-    for number in GOSSIP, TOP_K, RING:
+    programs = {case: with_slip(*slip[:3]) for case, slip in WASTE.items()}
+    for case, (number, right, wrong, _) in SLIPS.items():
+        source, arguments = with_slip(number, right, wrong)
+        small = ["--entries", "203", *(["k=11"] if number == TOP_K else [])]  # which is quicker
+        programs[case] = source, [*arguments, *small]
+
+    for number in LESSONS:
         skeleton, solution, arguments = exercise(number)
         programs[f"skeleton {number}"] = skeleton, arguments
         programs[f"solution {number}"] = solution, arguments
 
     source, arguments = with_slip(GOSSIP, SHIFT_RIGHT, SEND_FIRST)
-    programs["buffered"] = source, arguments[:-1]
+    programs["buffered"] = source, arguments[:1]
+
+    source, arguments = with_slip(
+        TOP_K, "    residual = np.z", "    comm.Bcast(x); residual = np.z"
+    )
+    programs["initial model"] = source, arguments
     return grade(4, programs, tmp_path_factory.mktemp("exchanges"))
 
 
-@pytest.mark.parametrize("number", [GOSSIP, TOP_K, RING])
+def run_grader(source, arguments, folder):
+    """Return a job of its own, for a program that makes the grader abort."""
+    file = folder / "mine.py"
+    file.write_text(source, "utf-8")
+    grader = ["-m", "mpi4py", "-m", "mpiddl.examples.check_program"]
+    return launch(4, [*grader, str(file), *arguments])
+
+
+@pytest.mark.parametrize("number", LESSONS)
 def test_the_skeleton_fails_and_the_answer_passes(results, number):
     output, code = results[f"skeleton {number}"]
     assert (code, "DIFFERS" in output) == (1, True), output
@@ -96,7 +185,8 @@ def test_the_skeleton_fails_and_the_answer_passes(results, number):
 
 @pytest.mark.parametrize("ranks", sweep(quick=[3], full=[2, 3, 5]))
 def test_the_ring_passes_on_other_numbers_of_ranks(ranks, tmp_path):
-    output, code = grade(ranks, {"ring": exercise(RING)[1:]}, tmp_path)["ring"]
+    _, solution, arguments = exercise(RING)
+    output, code = grade(ranks, {"ring": (solution, arguments[:1])}, tmp_path)["ring"]
     assert code == 0, output
 
 
@@ -106,6 +196,47 @@ def test_a_slip_is_described(results, case):
     assert code == 1
     assert SLIPS[case][-1] in output
     assert ("times the library's" in output) == ("times" in SLIPS[case][-1])
+    assert ("float32" in output) == ("float32" in case)
+    assert ("only on" in output) == ("only on" in SLIPS[case][-1])
+    assert ("on 3 ranks" in output) == ("four ranks" in case)
+
+
+@pytest.mark.parametrize("case", WASTE)
+def test_right_models_with_too_much_traffic_fail(results, case):
+    output, code = results[case]
+    assert (code, "SENDS MORE" in output) == (1, True), output
+    assert ("bytes in a round" in output) == (WASTE[case][-1] == "bytes")
+    assert WASTE[case][-1] in output
+
+
+def test_what_is_sent_once_is_free(results):
+    output, code = results["initial model"]
+    assert code == 0, output
+
+
+def test_every_way_to_send_passes_and_is_counted(tmp_path):
+    entries = 10_000  # more than mpi4py's buffer for irecv holds
+    programs = {}
+    for way, code in WAYS.items():
+        source, arguments = with_slip(GOSSIP, SHIFT_RIGHT, code)
+        programs[way] = source, [*arguments, "--entries", str(entries)]
+
+    for way, (output, code) in grade(4, programs, tmp_path).items():
+        assert code == 0, (way, output)
+        counted = re.search(r"in a round: (\S+)", output)[1].replace(",", "")
+        assert int(counted) == pytest.approx(2 * 8 * entries, rel=0.005), way
+
+
+@pytest.mark.parametrize("case", sweep(quick=["changed buffer"], full=list(ERRORS)))
+def test_an_error_is_printed_once_with_its_ranks(case, tmp_path):
+    code, ranks, error = ERRORS[case]
+    job = run_grader(*with_slip(GOSSIP, SHIFT_RIGHT, code), tmp_path)
+
+    assert job.code != 0
+    assert f"{ranks} of 4" in job.out, job.all
+    assert job.all.count(error) == 1, job.all
+    assert "mine.py" in job.err
+    assert "mpiddl/examples" not in job.err
 
 
 def test_a_small_send_is_buffered_unless_sends_are_synchronous(results):
@@ -117,10 +248,7 @@ def test_a_small_send_is_buffered_unless_sends_are_synchronous(results):
 def test_a_program_that_hangs_is_ended_with_the_line_of_each_rank(case, tmp_path):
     *slip, places = HANGS[case]
     source, arguments = with_slip(*slip)
-    file = tmp_path / "mine.py"
-    file.write_text(source, "utf-8")
-    grader = ["-m", "mpi4py", "-m", "mpiddl.examples.check_program"]
-    job = launch(4, [*grader, str(file), *arguments, "--timeout", "3"])
+    job = run_grader(source, [*arguments, "--timeout", "3"], tmp_path)
 
     assert job.code != 0
     assert job.out.count("HANGS") == 1, job.all
