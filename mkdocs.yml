@@ -102,8 +102,6 @@ nav:
           - reference/auto-reference.md
           - reference/training-reference.md
           - reference/rule-optimizer.md
-          - reference/groups.md
-          - reference/half-precision.md
           - reference/memory.md
           - reference/advise-reference.md
   - Look up:
