@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import warnings
 from typing import TYPE_CHECKING
 
 import numpy as np
 
 from mpiddl.architecture import ExchangeContext
+from mpiddl.architecture.excess import TrafficWarning
 from mpiddl.arrays import Array
 from mpiddl.comm.engine import Engine, Task
 from mpiddl.compression import MessageKey
@@ -37,7 +39,7 @@ class BucketExchange:
         spans = (slice(0, update.size),)
         self.state = state = BucketState(replica, bucket, spans, variant.optimizers, True)
 
-        # The architecture's exchange for that bucket.
+        # The architecture's exchange for that bucket. The bench chose it, so it needs no advice.
         per_worker = (max_rounds,) * comm.size
         recorder = Recorder(max_rounds, per_worker, comm.rank, variant.architecture.has_servers)
         self.engine = Engine(comm)
@@ -45,7 +47,8 @@ class BucketExchange:
         context = ExchangeContext(
             comm.for_bucket(0), self.engine, state, variant.channel, key, variant.sync, recorder
         )
-        state.exchange = variant.architecture.open(context)
+        with warnings.catch_warnings(action="ignore", category=TrafficWarning):
+            state.exchange = variant.architecture.open(context)
         self.round = 0
 
     def run_rounds(self, count: int) -> None:
