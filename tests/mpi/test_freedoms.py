@@ -11,6 +11,7 @@ import pytest
 
 import mpiddl
 from mpiddl.arrays import namespace, on_host
+from mpiddl.runtime.common_start import CommonStart
 from mpiddl.runtime.param_writes import ParamWrites
 from tests import freedoms
 from tests.freedoms import COMPONENTS, FREEDOMS, LONG, MEDIUM, SHORT, differs, variants_with
@@ -21,8 +22,9 @@ DEVICE = os.environ.get("FREEDOMS_DEVICE", "cpu")
 STEPS = 5  # within a round of local steps
 ARCHITECTURES = [one for one in COMPONENTS if one[0] == 1]
 # Every architecture, and a part of the other components
-SAMPLED = list(dict.fromkeys(ARCHITECTURES + COMPONENTS[:: sweep(quick=12, full=1)]))
-CASES = [(SHORT, SAMPLED), (MEDIUM, SAMPLED[::8]), (LONG, SAMPLED[::16])]
+SAMPLED = list(dict.fromkeys(ARCHITECTURES + COMPONENTS[:: sweep(quick=24, full=1)]))
+CASES = [(SHORT, SAMPLED), (MEDIUM, SAMPLED[:: sweep(quick=12, full=4)])]
+CASES += [(LONG, SAMPLED[:: sweep(quick=24, full=8)])]
 all_sizes = pytest.mark.parametrize(
     ("entries", "components"), CASES, ids=["short", "medium", "long"]
 )
@@ -160,7 +162,9 @@ def test_a_later_write_takes_effect_or_is_told_once(comm, entries, components, s
         sends_models = not variant.architecture.sends_gradients or variant.optimizers.inner is None
         return is_repeatable(variant) and (str(variant.channel) == "identity" or not sends_models)
 
-    tried = writable(comm, variants(components[::2], comm.size, entries, keeps_still))
+    tried = writable(
+        comm, variants(components[:: sweep(quick=3, full=1)], comm.size, entries, keeps_still)
+    )
     assert not [str(one) for one in tried if write_is_lost_silently(comm, one, step, entries)]
 
 
@@ -169,7 +173,8 @@ def test_the_checks_fail_without_the_librarys_care(comm, monkeypatch):
     assert not start_is_lost(comm, variant)
     assert not write_is_lost_silently(comm, variant, step=2)
 
-    monkeypatch.setattr(ParamWrites, "agree_on_start", lambda self: iter(()))
+    monkeypatch.setattr(CommonStart, "before_step", lambda self: iter(()))
+    monkeypatch.setattr(CommonStart, "before_meeting", lambda self: iter(()))
     monkeypatch.setattr(ParamWrites, "is_written", lambda self: False)
     assert start_is_lost(comm, variant)
     assert write_is_lost_silently(comm, variant, step=2)
@@ -210,6 +215,51 @@ def test_workers_may_start_from_weights_of_their_own(comm):
     shifted = [freedoms.data(3 * SHORT)[1 + rank :][: 3 * SHORT] for rank in range(comm.size)]
     assert not told
     np.testing.assert_allclose(found, np.mean(shifted, axis=0), atol=1e-12)
+
+
+def test_local_steps_from_assigned_weights_wait_for_nobody(comm):
+    def step_in_turn(trainer, step):
+        if step == 0:
+            assign(trainer, weights(SHORT, shift=1))
+        if step == (trainer.rank == 0):  # the others begin once rank 0 has taken its first step
+            mpiddl.allreduce(0.0, comm=comm)
+
+    found, told = train(comm, "diloco:period=4", weights(SHORT), step_in_turn)
+    assert not told
+    assert np.array_equal(found, train(comm, "diloco:period=4", weights(SHORT, shift=1))[0])
+
+
+@pytest.mark.parametrize("saved_step", [0, 1])
+@pytest.mark.parametrize("text", ["diloco:period=4", "bsp / tracking:complete / diff+topk:0.5"])
+def test_assigned_weights_are_the_start_of_a_checkpoint(comm, text, saved_step, tmp_path):
+    folder = comm.allgather(tmp_path)[0]
+    start = weights(SHORT, shift=1)
+
+    def resume(initial):
+        def assign_and_save(trainer, step):
+            assigning(start, 0)(trainer, step)
+            if step == saved_step:
+                trainer.save(folder)
+
+        train(comm, text, initial, assign_and_save)
+        return train(comm, text, initial, lambda trainer, step: step or trainer.load(folder))
+
+    found, told = resume(weights(SHORT))
+    assert not told
+    assert np.array_equal(found, resume(start)[0])
+
+
+@pytest.mark.parametrize("text", ["local:4 / none>sgd:0.1", "ssp:1 / allreduce / sgd:0.1"])
+def test_a_last_write_that_close_changes_is_told(comm, text):
+    _, (told,) = train(comm, text, weights(SHORT), assigning(weights(SHORT, shift=1), STEPS))
+    assert "after close()" in told
+
+
+def test_a_channel_that_cannot_restart_is_named(comm, monkeypatch):
+    monkeypatch.setattr(freedoms.Scaled, "has_reference", True, raising=False)
+    text = "bsp / gossip:ring / scaled+identity / sgd:0.1"
+    _, (told,) = train(comm, text, weights(SHORT), assigning(weights(SHORT, shift=1), 0))
+    assert "ScaledState has no method restart" in told
 
 
 def test_assigned_weights_outlast_a_close_without_a_step(comm):
