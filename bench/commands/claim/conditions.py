@@ -24,6 +24,7 @@ class Condition(NamedTuple):
     reading: str
     ratios: tuple[sp.Expr, ...] = ()  # these are at most 1
     fixed: frozenset[sp.Symbol] = frozenset()
+    why_unclear: str = ""
 
 
 def is_condition(text: str) -> bool:
@@ -48,6 +49,11 @@ def read_condition(text: str, names: Names) -> Condition:
     # Such as S <= N, where both are defined as n, or p >= 1/2 on the complete graph.
     if left == right or (left.is_number and right.is_number and sp.Rel(left, right, relation)):
         return Condition(f"{_relation_text(left, relation, right)}, which always holds")
+    is_own_value = left in names.values() and left.free_symbols <= right.free_symbols
+    if relation == "==" and is_own_value and left.free_symbols and not (left / right).is_number:
+        reason = f"{text!r} has a symbol on both sides, like a definition, which is typed with :="
+        return Condition(_relation_text(left, relation, right), why_unclear=reason)
+
     left, right = _without_common_terms(left, right)
     if left.is_zero or right.is_zero or (left / right).is_number:
         raise ConfigurationError(

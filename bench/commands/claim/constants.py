@@ -17,13 +17,18 @@ from theory.symbols import Delta, H, L, T, mu
 
 def hidden_constants(claim: Claim) -> set[sp.Symbol]:
     """Return the constants of the problem on which the constant in O() may depend."""
-    omitted = _omitted_constants(claim)
-    in_conditions = omitted & symbols_of(claim.conditions)
-    if not claim.conditions or not _limit_a_parameter(claim, omitted):
-        return omitted
+    hidden = _omitted_constants(claim)
+    if _limit_a_parameter(claim, hidden):
+        # A condition also ties the constants that bound its own, as L bounds mu.
+        others = hidden - symbols_of(claim.conditions)
+        hidden = {x for x in others if not _limit_a_parameter(claim, [x])}
 
-    # A condition also ties the constants that bound its own, as G bounds sigma.
-    return {x for x in omitted - in_conditions if not _limit_a_parameter(claim, [x])}
+    # G stands for sigma and zeta, and a hidden D hides the factor L D^2 of an exponential term.
+    if "bounded" in claim.hypotheses and _limit_a_parameter(claim, [G]):
+        hidden -= {sigma, zeta}
+    if claim.losses == STRONGLY_CONVEX and _limit_a_parameter(claim, [L]):
+        hidden -= {DISTANCE}
+    return hidden
 
 
 def _omitted_constants(claim: Claim) -> set[sp.Symbol]:

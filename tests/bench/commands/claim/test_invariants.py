@@ -138,6 +138,19 @@ def test_a_condition_on_an_eigenvalue_is_one_on_the_gap(given):
     assert {*read_claim("gossip", "1/√(nT)", given).conditions} == {*expected}
 
 
+@pytest.mark.parametrize("given", ["T = T/H", "T = nT", "kappa = mu/L"])
+def test_a_definition_without_its_colon_is_named(given):
+    answer = check_rate("FedAvg", "1/√T", f"strongly convex, {given}")
+    assert answer.verdict == "OPEN"
+    assert given in answer.summary
+
+
+def test_a_setting_by_T_is_no_range():
+    assert verdict("FedAvg", "1/√(nT)", "convex, H = T^(1/8)") == "FOLLOWS for large T"
+    assert verdict("FedAvg", "1/√(nT)", "convex, H = T^(1/8), T >= 1") == "CONTRADICTED"
+    assert verdict("FedAvg", "1/√(nT)", "convex, H = √T") == "CONTRADICTED"
+
+
 def test_O_hides_no_constant_that_is_tied_to_a_parameter():
     for rng, method, terms, given in claims(25, losses=("strongly convex",)):
         constant, symbol = rng.choice(
@@ -151,6 +164,9 @@ def test_O_hides_no_constant_that_is_tied_to_a_parameter():
 
         assert symbol not in hidden(f"{constant} {rng.choice(('=', '>=', ':='))} {size}")
         assert symbol in hidden(f"T >= n {constant}")
+
+    assert verdict("SGD", "1/√(nT) + 1/T", "bounded, G = n, T >= 1") == "OPEN"
+    assert verdict("SGD", "1/(μnT) + exp(-T/κ)", "strongly convex, L = n, T >= 1") == "OPEN"
 
 
 def test_no_theorem_implies_a_claim_below_a_lower_bound():
@@ -187,6 +203,7 @@ def test_no_claim_is_contradicted_that_follows_for_some_period():
         found.add((any(map(implying.follows, periods)), is_contradicted))
     assert found >= {(True, False), (False, True)}
     assert (True, True) not in found
+    assert verdict("FedAvg", "T/H = 1/(nε²) + 1/ε", "convex, T >= 1") == "OPEN"  # as H = 1 gives it
 
 
 @pytest.mark.parametrize(

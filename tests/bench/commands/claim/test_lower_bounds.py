@@ -51,6 +51,7 @@ def test_the_answer_names_the_bound_and_its_basis(name, order, given, cause, is_
         ("FedAvg", "1/√(nT) + 1/T", "convex, T >= 1, n = 1"),
         ("FedAvg", "1/√(nT) + 1/T", "convex, T >= 1, iid, quadratic"),
         ("FedAvg", f"{NOISE} + {START}", f"{STRONG}, mu = L"),
+        ("FedAvg", "1/√(nT)", "convex, H = T^(1/8)"),
         ("FedAvg", "κ/T", "strongly convex"),
         ("FedAvg", "1/√(nHT)", "convex, any"),
         ("gossip", "1/√(nT) + 1/T", "convex, T >= 1, p = 1"),
