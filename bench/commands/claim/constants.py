@@ -31,6 +31,19 @@ def hidden_constants(claim: Claim) -> set[sp.Symbol]:
     return hidden
 
 
+def varying_constants(claim: Claim) -> list[set[sp.Symbol]]:
+    """Return each least set of omitted constants that must vary, for the parameters to do so.
+
+    Under kappa = n, the user may think of either L or mu as the one that varies.
+    """
+    omitted = _omitted_constants(claim)
+    found: list[set[sp.Symbol]] = []
+    for choice in map(set, sp.subsets([*sp.ordered(omitted - hidden_constants(claim))])):
+        if not any(x <= choice for x in found) and not _limit_a_parameter(claim, omitted - choice):
+            found.append(choice)
+    return found
+
+
 def _omitted_constants(claim: Claim) -> set[sp.Symbol]:
     if claim.has_units:
         return set()

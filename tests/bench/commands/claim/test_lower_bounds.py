@@ -29,6 +29,7 @@ def test_a_bound_holds_on_its_instance_and_a_larger_one_does_not(cause, variable
     [
         ("SGD", f"σ²/(μn²T) + {START}", STRONG, "noise", True),
         ("SGD", "T = σ²/(μnε) + √(κ)log(1/ε)", STRONG, "start", True),
+        ("SGD", "1/T²", "strongly convex, T <= kappa", "noise", True),
         ("AD-PSGD", "1/(n√T)", "convex, iid", "noise", True),
         ("QSGD", "√(q/(nT)) + q/T²", "convex, T >= 1", "start", True),
         ("pipelined SGD", "1/√(nT) + τ/T²", "convex, T >= 1", "start", False),
@@ -52,12 +53,14 @@ def test_the_answer_names_the_bound_and_its_basis(name, order, given, cause, is_
         ("FedAvg", "1/√(nT) + 1/T", "convex, T >= 1, iid, quadratic"),
         ("FedAvg", f"{NOISE} + {START}", f"{STRONG}, mu = L"),
         ("FedAvg", "1/√(nT)", "convex, H = T^(1/8)"),
+        ("FedAvg", "1/√(nT) + (H/T²)^(1/3)", "convex, ζ <= σ/√H, T >= 1"),
         ("FedAvg", "κ/T", "strongly convex"),
         ("FedAvg", "1/√(nHT)", "convex, any"),
         ("gossip", "1/√(nT) + 1/T", "convex, T >= 1, p = 1"),
         ("SGD", f"{NOISE} + μD² exp(-T)", f"{STRONG}, mu := L"),
         ("SGD", f"{NOISE} + Δ exp(-μT/L)", STRONG),
         ("SGD", "σ²/(nT) + Δ exp(-T)", STRONG),
+        ("SGD", "1/(nT)", "strongly convex, kappa = n, T >= n²"),  # if mu is the constant
         ("SGD", "G²/(μT)", f"{STRONG}, bounded"),
         ("SGD", "GD/√T", "convex, bounded, T >= 1"),
         ("SGD", "LD² exp(-γμT) + γσ²/n", "strongly convex, γL <= 1"),
