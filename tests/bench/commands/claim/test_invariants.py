@@ -3,16 +3,18 @@
 import random
 import re
 from contextlib import suppress
+from dataclasses import replace
 
 import pytest
+import sympy as sp
 
 from bench.commands.claim import families, implying, lower_bounds
 from bench.commands.claim.constants import hidden_constants
 from bench.commands.claim.statement import read_claim
 from bench.commands.claim.subjects import SUBJECTS
 from mpiddl import ConfigurationError, check_rate
-from theory.questions.summary.formats import format_terms
 from theory.questions.summary.table import CONVEX, STRONGLY_CONVEX
+from theory.symbols import T
 
 pytestmark = pytest.mark.slow
 
@@ -149,6 +151,7 @@ def test_a_setting_by_T_is_no_range():
     assert verdict("FedAvg", "1/√(nT)", "convex, H = T^(1/8)") == "FOLLOWS for large T"
     assert verdict("FedAvg", "1/√(nT)", "convex, H = T^(1/8), T >= 1") == "CONTRADICTED"
     assert verdict("FedAvg", "1/√(nT)", "convex, H = √T") == "CONTRADICTED"
+    assert verdict("SSP", "1/√(nT)", "bounded, tau = T") == "OPEN"  # the lead grows with it
 
 
 def test_O_hides_no_constant_that_is_tied_to_a_parameter():
@@ -184,11 +187,13 @@ def test_no_theorem_implies_a_claim_below_a_lower_bound():
 def test_no_order_of_a_theorem_is_below_a_lower_bound(losses):
     for name, subject in SUBJECTS.items():
         for rate in subject.rates(losses):
-            order = format_terms(rate.rate, tex=False)
+            terms = [*rate.rate]
             if rate.exponential:
                 factor, steps = rate.exponential
-                order += f" + ({factor}) exp(-T/({steps}))"
-            claim = read_claim(name, order, f"{losses}, {rate.assumptions}, T >= 1")
+                terms += [factor * sp.exp(-T / x) for x in sp.Add.make_args(steps)]
+            data = "iid" if "IID" in name else rate.assumptions
+            claim = read_claim(name, "1/(nT)", f"{losses}, {data}, T >= 1")
+            claim = replace(claim, formula=sp.Add(*terms))
             assert not lower_bounds.exceeding_bound(claim), rate.theorem
 
 
