@@ -7,8 +7,13 @@ from pathlib import Path
 
 import pytest
 
+from bench.commands.run.rates.convex import order_in_class
+from bench.commands.run.rates.measuring import order_of_row
+from bench.commands.run.rates.methods import METHODS
 from tests.launcher import ROOT, launch, mpirun
 from tests.source_files import PACKAGES
+from theory.questions.summary.formats import typeset_order
+from theory.questions.summary.table import STRONGLY_CONVEX
 
 README = (ROOT / "README.md").read_text("utf-8")
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(mpirun() is None, reason="no mpirun")]
@@ -89,15 +94,15 @@ def test_the_part_to_read_is_as_small_as_stated():
 
 def test_the_table_of_rates_is_the_generated_one():
     table = re.search(r"^\| Method .*?\n\n", README, re.MULTILINE | re.DOTALL)[0]
-    generated = guide("reference/survey-rates")
-    rows = table.replace("docs/reference/", "").strip().splitlines()[2:]
+    rows = table.strip().splitlines()[2:]
     assert rows
     for row in rows:
-        method, *links, assumption = row.strip("| ").split(" | ")
-        cells = re.search(rf"^\| {method} \| (.*) \|$", generated, re.MULTILINE)[1]
-        nonconvex, _convex, strongly_convex = cells.split(" | ")
-        shown = [link[1:].replace("](", f"<br>[{assumption}](") for link in links]
-        assert shown == [nonconvex, strongly_convex]
+        name, *links, assumption = row.strip("| ").split(" | ")
+        (method,) = (method for method in METHODS if method.name == name)
+        rates = order_of_row(method), order_in_class(name, STRONGLY_CONVEX)
+        for link, rate in zip(links, rates, strict=True):
+            assert link == f"[{typeset_order(rate)}](docs/reference/theorems.md#{rate.theorem})"
+            assert assumption == rate.assumptions
 
 
 def test_the_taste_prints_the_rows_that_are_shown(tmp_path: Path):

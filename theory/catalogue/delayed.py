@@ -175,7 +175,11 @@ def delay_below_noise(mean: sp.Expr, upper: sp.Expr, noise: sp.Expr) -> Relaxati
     For gam L (1 + 2 upper) <= 1, the delay term gam L noise (2 gam L upper) is below the noise
     term gam L noise.
     """
-    relaxed_bound = 2 * Delta / (gam * T) + 2 * gam * L * noise
+    return delay_below(mean, upper, 2 * Delta / (gam * T) + 2 * gam * L * noise)
+
+
+def delay_below(mean: sp.Expr, upper: sp.Expr, relaxed_bound: sp.Expr) -> Relaxation:
+    """Return a relaxation that bounds the mean delay by `upper`, and then by `relaxed_bound`."""
 
     def relax(bound: sp.Expr, domain: Domain) -> sp.Expr:
         if not domain.nonnegative(upper**2 - mean**2) or not domain.nonnegative(mean):

@@ -81,6 +81,11 @@ ASSUMPTIONS = {
     "SECOND_MOMENT": r"$AVG_i E |g_i|^2 \le G^2$ at every step "
     r"($E |g|^2 \le G^2$ on an asynchronous server)",
     "EACH_SECOND_MOMENT": r"$E |g_i(x)|^2 \le G_{\max}^2$ for every worker and every $x$",
+    "EACH_HETEROGENEITY": r"$|\nabla f_i(x) - \nabla f(x)|^2 \le \zeta_{\max}^2$ "
+    "for every worker and every $x$",
+    "EACH_HETEROGENEITY_AT_MINIMUM": r"$|\nabla f_i(x*)|^2 \le \zeta_{\star\max}^2$ "
+    "for every worker",
+    "SERVER_CONTRACTION": r"the server's compressor has $E |S(x) - x|^2 \le (1 - \delta_S) |x|^2$",
     "GRADIENT_WEIGHTS": r"$i_t$, $a_{tl}$ and the weights $\pi_t \ge 0$ "
     "are independent of the noise",
     "BOUNDED_DELAY": r"gradients are delayed by $\tau$ steps (at most $\tau$ if all workers "

@@ -56,9 +56,10 @@ INDEPENDENT_WORKERS = WITH_GRADIENTS - {SettingKind.SHARED_NOISE}
 _COMMON = {"theorem", "problem", "options", "n", "T", "lr", "seeds", "draws", "noise", "gossip"}
 _COMPRESSION = {"compressor", "k", "residual_weight", "masks"}
 _ARRIVALS = {"speeds", "as_implemented"}
+_STALE_GOSSIP_FIELDS = {"staleness", "topology", "unit_mean_weights", *_ARRIVALS}
 _SYNCHRONOUS_FIELDS = {
     *("H", "warmup", "delay", "topology", "moving_rate", "initialization"),
-    *("optimizer", "clip", "momentum", "step_offset", "shift_step_size"),
+    *("optimizer", "clip", "momentum", "step_offset", "shift_step_size", "server_k"),
     *_COMPRESSION,
     *_ARRIVALS,
 }
@@ -86,7 +87,7 @@ def kind_of(trial: Trial, identical: bool) -> SettingKind | None:
     match trial.gossip:
         case choices.PAIRWISE if changed <= {"topology"}:
             return SettingKind.PAIRWISE
-        case choices.STALE_GOSSIP if changed <= {"staleness", "topology", *_ARRIVALS}:
+        case choices.STALE_GOSSIP if changed <= _STALE_GOSSIP_FIELDS:
             return SettingKind.WEIGHTED_IID if identical else SettingKind.WEIGHTED
         case choices.STEP_THEN_MIX if changed <= {"ssp_staleness", *_ARRIVALS}:
             return SettingKind.SSP_ROUNDS

@@ -70,5 +70,7 @@ class HeterogeneousQuadratic(Synthetic):
         found = super().constants | {
             "mu": float(np.linalg.eigvalsh(self.A).min()),
             choices.ZETA2_STAR: float((at_optimum**2).sum(axis=1).mean()),
+            "zsmax2": float((at_optimum**2).sum(axis=1).max()),
         }
-        return found if self.n == 1 else {x: v for x, v in found.items() if x != "zeta2"}
+        unbounded = ("zeta2", "zmax2") if self.n > 1 else ()
+        return {name: value for name, value in found.items() if name not in unbounded}

@@ -47,3 +47,11 @@ def gossip_weights(topology: str, n: int, rounds: int, staleness: float) -> Grad
         weights=models[-1].mean(axis=0),
         shares=np.full(n, 1 / n),
     )
+
+
+@lru_cache(maxsize=8)
+def unit_mean_gossip_weights(
+    topology: str, n: int, rounds: int, staleness: float
+) -> GradientWeights:
+    """Return `gossip_weights`, scaled to the mean 1."""
+    return gossip_weights(topology, n, rounds, staleness).with_unit_mean()

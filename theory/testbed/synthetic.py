@@ -67,6 +67,7 @@ class Synthetic(Problem):
         found = super().constants | {"sigma2": self.sigma2, "zeta2": zeta2}
         found[choices.ZETA2_STAR] = zeta2
         found[choices.SIGMA_L1] = float(np.sqrt(self.d * self.sigma2))
+        found["zmax2"] = found["zsmax2"] = float((self.s**2).sum(axis=1).max())
         if self.gradient_bound is not None:
             found["G2"] = (self.gradient_bound + np.sqrt(zeta2)) ** 2 + self.sigma2
             largest_term = np.linalg.norm(self.s, axis=1).max()

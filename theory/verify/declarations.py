@@ -18,10 +18,11 @@ from theory.catalogue import THEOREMS, push_sum
 from theory.common.choices import PUSH_SUM
 from theory.common.positivity import Domain
 from theory.common.statistics import t_quantile
+from theory.common.weighted_mean import weighted_mean
 from theory.proof.axioms import AXIOMS
 from theory.proof.axioms.base import Axiom
 from theory.proof.derivation import Proof
-from theory.proof.facts import Facts, Obligation, ProofError
+from theory.proof.facts import Facts, Obligation, ProofError, Scope
 from theory.proof.forms import Inequality, Scalar, Vector
 from theory.proof.kinds import CORRELATED_NOISE, SettingKind, kind_of
 from theory.proof.runs import Array, SimulatedRun, deviation
@@ -142,7 +143,10 @@ def _terms(use: _Use, runs: Sequence[SimulatedRun]) -> Array | None:
         return None  # this recursion lacks one of its names or constants
 
     terms = np.array([c * atoms[:, index] for index, c in enumerate(coefficients)])
-    return terms[..., : first.steps, 0, 0]
+    terms = terms[..., : first.steps, 0, 0]
+    if use.facts.lines[use.condition.line - 1].scope is Scope.WEIGHTED_AVERAGE:
+        return weighted_mean(terms, runs[0].values)[..., None]
+    return terms
 
 
 def _holds(axiom: Axiom, terms: Array) -> bool:

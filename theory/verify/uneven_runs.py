@@ -36,6 +36,8 @@ class _UnevenProblem(GenericProblem):
             "zeta2": sq_norm(np.abs(deviation(self.a)) + np.abs(self.b)).item(),
             symbols.zeta2_star.name: at_minimum,
             symbols.sigma2_star.name: at_minimum + self.sigma2,
+            "zmax2": np.sum((np.abs(deviation(self.a)) + np.abs(self.b))[0] ** 2),
+            "zsmax2": np.sum(self.b[0] ** 2),
             "G2": sq_norm(largest_gradients).item() + self.sigma2,
             "Gmax2": np.sum(largest_gradients[0] ** 2) + self.sigma2,
         }

@@ -90,17 +90,17 @@ class AmplifiedTopK(TopK):
 
 def channel(spec: TrialSpec, d: int) -> Channel:
     """Return the channel of a trial whose vectors have `d` entries."""
-    compressor = _compressor(spec, d)
+    inner = compressor(spec, d)
     if spec.shift_step_size:
         # 1 / (1 + omega) for an unbiased compressor of relative variance omega, and otherwise 1.
-        correct_step = compressor.error_bound(d).contraction_scale
+        correct_step = inner.error_bound(d).contraction_scale
         if not isclose(correct_step, spec.shift_step_size):
-            return WrongStepDiana(compressor, spec.shift_step_size)
-        return Difference(compressor) if correct_step == 1 else Diana(compressor)
+            return WrongStepDiana(inner, spec.shift_step_size)
+        return Difference(inner) if correct_step == 1 else Diana(inner)
 
     if not sends_updates(spec):
-        return MemorylessChannel(compressor)
-    return {1: ErrorFeedback, 2: DoubledResidual}[spec.residual_weight](compressor)
+        return MemorylessChannel(inner)
+    return {1: ErrorFeedback, 2: DoubledResidual}[spec.residual_weight](inner)
 
 
 def sends_updates(spec: TrialSpec) -> bool:
@@ -121,7 +121,7 @@ def innovations(spec: TrialSpec, g: Array, decompressed: Array) -> Array:
     return differences
 
 
-def _compressor(spec: TrialSpec, d: int) -> Compressor:
+def compressor(spec: TrialSpec, d: int) -> Compressor:
     """Return the library's compressor for the name that the theory uses."""
     fraction = (spec.k - 0.5) / d  # rounded up: exactly k entries
     if spec.compressor == "topk":

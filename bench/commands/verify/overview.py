@@ -59,6 +59,7 @@ DATA_OF_ASSUMPTION = {
     Assumption.UNIFORM_SAMPLES: "IID",
     Assumption.STALE_VIEWS: "IID",  # its recursion has one objective
     Assumption.HETEROGENEITY: "similar",
+    Assumption.EACH_HETEROGENEITY: "similar",
     Assumption.SECOND_MOMENT: "bounded",
     Assumption.EACH_SECOND_MOMENT: "bounded",
 }
@@ -77,6 +78,7 @@ SYMBOLS = {
     "m": "log₂ n, the rounds of gossip with peers 1, 2, 4, ... apart that give the exact mean",
     "gc": "strength with which EASGD pulls a worker to the central model",
     "delta": "share that a compressor keeps; for top-k, the fraction of the entries",
+    "deltaS": "that share, for the compressor of a server's replies",
     "q": "factor by which an unbiased compressor raises a vector's mean square",
     "tau": "largest delay of a gradient, in updates of the model; a server makes n per step",
     "s": "largest number of steps by which one worker may lead another",
@@ -86,7 +88,9 @@ SYMBOLS = {
     "pi2": "mean square of those counts",
     "pimax": "largest of those counts",
     "Rw": "largest number of gradients that a worker's model still lacks, divided by n",
+    "Cw": "most steps of each worker for which a gradient stays missing from their models",
     "Dw": "largest spread of the workers' step counts, as a mean absolute deviation",
+    "Mw": "that spread as a standard deviation",
 }
 RATE_WIDTH = 36  # columns that the other cells leave of DEFAULT_WIDTH
 LEGEND_INDENT = 9  # the longest name of a column, and a gap

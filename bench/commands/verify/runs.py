@@ -19,6 +19,7 @@ from bench.commands.verify.spec import TrialSpec
 from bench.harness.jobs import Outcome, stack_traces
 from bench.harness.wrappers import FrozenNoise, PureAveraging, SharedNoise
 from mpiddl.architecture.allreduce import AllReduce
+from mpiddl.architecture.parameter_server import ParameterServer
 from mpiddl.architecture.tracking import Tracking
 from mpiddl.arrays import Array
 from mpiddl.optim import Optimizers
@@ -71,6 +72,9 @@ def build(spec: TrialSpec, seed: int) -> Run:
     optimizer = components.optimizer(spec, rate)
     architecture = decentralized.architecture(spec, seed)
     channel = components.channel(spec, objective.layout.size)
+    if spec.server_k:
+        replies = components.compressor(replace(spec, k=spec.server_k), objective.layout.size)
+        architecture = ParameterServer(servers=1, down=f"diff+{replies}")
 
     # The optimizer acts either on the mean gradient, or on each worker before models are averaged.
     averages_gradients = isinstance(architecture, AllReduce | Tracking) and spec.H == 1
@@ -112,6 +116,8 @@ def to_trajectory(spec: TrialSpec, outcomes: Sequence[Outcome]) -> Trajectory:
         return Trajectory(y, g, v, view_mismatches=mismatches)
     if spec.gossip == choices.STALE_GOSSIP:
         order = gossip_weights(spec.topology, spec.n, spec.T // spec.n, spec.staleness)
+        if spec.unit_mean_weights:
+            order = order.with_unit_mean()
         return stale_gossip.weighted_trajectory(order, spec.lr, outcomes)
     if spec.staleness is not None:
         pushes = server.trajectories(outcomes)
@@ -123,6 +129,8 @@ def to_trajectory(spec: TrialSpec, outcomes: Sequence[Outcome]) -> Trajectory:
         )
     if spec.ssp_staleness is not None or spec.moving_rate:
         return Trajectory(*server.round_trajectories(spec, outcomes))
+    if spec.server_k:
+        return _trajectory_with_replies(spec, outcomes)
     if spec.gossip == choices.PAIRWISE:
         return Trajectory(*pairwise.trajectories(spec, outcomes))
     if decentralized.compresses_models(spec):
@@ -144,6 +152,15 @@ def to_trajectory(spec: TrialSpec, outcomes: Sequence[Outcome]) -> Trajectory:
         v[:, 1:] += spec.momentum / (1 - spec.momentum) * np.diff(v, axis=1)
     v = v[:, spec.delay :][:, : spec.T + 1]
     return Trajectory(y[:, :last], g[:, :last], v)
+
+
+def _trajectory_with_replies(spec: TrialSpec, outcomes: Sequence[Outcome]) -> Trajectory:
+    """Return runs with compressed replies. v is the server's own model less the mean residual."""
+    workers = [replace(outcome, traces=outcome.traces[: spec.n]) for outcome in outcomes]
+    y, g = decentralized.points_and_gradients(spec, workers)
+    after_steps = np.array([outcome.traces[-1].server_models for outcome in outcomes])
+    models = np.concatenate((y[:, :1, 0], after_steps), axis=1)
+    return _compressed_trajectory(spec, workers, y, g, models)
 
 
 def _compressed_trajectory(

@@ -37,6 +37,8 @@ class TrialSpec:
     speeds: str  # the workers' speed profile
     ssp_staleness: int | None = None  # if set, SSP with an objective per worker
     moving_rate: float = 0.0  # of EASGD
+    unit_mean_weights: bool = False  # in stale gossip, `lr` is the step size times the mean weight
+    server_k: int = 0  # if nonzero, the entries that a server keeps of its replies
 
     @property
     def ranks(self) -> int:
@@ -44,4 +46,4 @@ class TrialSpec:
         if self.gossip == STALE_GOSSIP:
             return self.n
         stale = self.staleness is not None or self.ssp_staleness is not None
-        return self.n + (stale or self.moving_rate > 0)
+        return self.n + (stale or self.moving_rate > 0 or self.server_k > 0)

@@ -1,10 +1,10 @@
-"""Hold async-weighted against runs of the library; a part of `make verify-theory`.
+"""Hold the asynchronous theorems against runs of the library; a part of `make verify-theory`.
 
-The simulator runs each variant with uneven compute times and no forced order. The theorem's
+The simulator runs each variant with uneven compute times and no forced order. The theorems'
 constants are then computed from the order in the event log.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 
 import numpy as np
@@ -19,11 +19,14 @@ from mpiddl.problems import problem
 from mpiddl.train import Run
 from mpiddl.variant import Variant
 from theory import testbed
+from theory.catalogue import weighted_convex, weighted_similar_data
 from theory.catalogue.weighted import THEOREM
-from theory.common.choices import NONCONVEX
+from theory.common.choices import ISOTROPIC, NONCONVEX
+from theory.common.evaluation import CompiledExpression
 from theory.curves.weights import gradient_weights
 from theory.testbed.measured import TOLERANCE, Trajectory
 from theory.testbed.weights import GradientWeights, WeightedProblem
+from theory.theorem import Theorem
 from theory.verify.error_rate import SEEDS_WITHOUT_RANDOMNESS
 from theory.verify.stages import evaluate
 from theory.verify.vacuous import Vacuous, is_vacuous
@@ -48,13 +51,17 @@ ROUNDS = 128
 STEP_SIZE = 0.05  # near the one with the least bound
 # Without noise, one run gives the expectations. The theorem's trials have noise.
 OPTIONS = {"d": 2, "sigma2": 0.0, "zeta2": 0.1}
+# These do not assume bounded gradients, and so they run on a quadratic.
+WITHOUT_BOUNDED_GRADIENTS = (weighted_similar_data.THEOREM, *weighted_convex.THEOREMS)
 
 
-def library_run(variant: str, timing: Timing) -> tuple[Trajectory, GradientWeights]:
+def library_run(
+    variant: str, timing: Timing, objective: str = NONCONVEX, step_size: float = STEP_SIZE
+) -> tuple[Trajectory, GradientWeights]:
     """Return a simulated run, and the weights that follow from its arrival order."""
-    objective = problem(NONCONVEX, WORKERS, 0, device=None, **OPTIONS)
-    trained = Variant.parse(f"{variant} / sgd:{STEP_SIZE}")
-    run = Run(trained, objective, ROUNDS, eval_every=ROUNDS, compute_seconds=timing)
+    losses = problem(objective, WORKERS, 0, device=None, **OPTIONS)
+    trained = Variant.parse(f"{variant} / sgd:{step_size}")
+    run = Run(trained, losses, ROUNDS, eval_every=ROUNDS, compute_seconds=timing)
     job = Job(variant, run, traced=True, network=NETWORK)
     simulated = simulate_job(job)
 
@@ -63,18 +70,23 @@ def library_run(variant: str, timing: Timing) -> tuple[Trajectory, GradientWeigh
     assert order is not None
     weights = gradient_weights(algorithm, order, ROUNDS)
     outcomes = [Outcome.of(job, simulated, None, None)] * SEEDS_WITHOUT_RANDOMNESS
-    return weighted_trajectory(weights, STEP_SIZE / WORKERS, outcomes), weights
+    return weighted_trajectory(weights, step_size / WORKERS, outcomes), weights
 
 
-def _oracle(order: GradientWeights) -> WeightedProblem:
-    return WeightedProblem.of(testbed.problem(NONCONVEX, WORKERS, **OPTIONS), order)
+def _oracle(order: GradientWeights, objective: str) -> WeightedProblem:
+    return WeightedProblem.of(testbed.problem(objective, WORKERS, **OPTIONS), order)
 
 
-def failed_checks(run: Trajectory, order: GradientWeights) -> list[str]:
+def failed_checks(
+    run: Trajectory,
+    order: GradientWeights,
+    theorem: Theorem = THEOREM,
+    objective: str = NONCONVEX,
+    gam: float = STEP_SIZE / WORKERS,
+) -> list[str]:
     """Return the assumptions and inequalities of the theorem that a run violates."""
-    gam = STEP_SIZE / WORKERS
-    oracle = _oracle(order)
-    results = evaluate(THEOREM.name, run, oracle, oracle.constants | {"gam": gam})
+    oracle = _oracle(order, objective)
+    results = evaluate(theorem.name, run, oracle, oracle.constants | {"gam": gam})
     holds = {result.name: result.ok for result in results}
 
     models = oracle.x0 - gam * np.tril(order.coefficients, -1) @ run.gradients[:, :, 0]
@@ -83,22 +95,51 @@ def failed_checks(run: Trajectory, order: GradientWeights) -> list[str]:
     return [name for name, ok in holds.items() if not ok]
 
 
-def check_run(variant: str, timing: Timing) -> list[str] | Vacuous:
-    """Describe where a run of one of VARIANTS violates the theorem."""
-    run, order = library_run(variant, timing)
-    failures = [f"{check} failed" for check in failed_checks(run, order)]
-
+def _verdict(
+    run: Trajectory, order: GradientWeights, theorems: Sequence[Theorem], objective: str, gam: float
+) -> list[str] | Vacuous:
+    """Describe where a run violates the `theorems`. It is vacuous if all of their bounds are."""
     # The negative control claims that every model has all earlier gradients.
     fresh = replace(order, coefficients=order.coefficients + order.read_errors)
-    if "perturbation" not in failed_checks(run, fresh):
-        failures.append("fault not detected: the constants ignore the delays")
+    failures = []
+    for theorem in theorems:
+        failed = failed_checks(run, order, theorem, objective, gam)
+        failures += [f"{theorem.name}: {check} failed" for check in failed]
+        if "perturbation" not in failed_checks(run, fresh, theorem, objective, gam):
+            failures.append(f"{theorem.name}: constants that ignore the delays were not detected")
 
-    oracle = _oracle(order)
-    if not failures and is_vacuous(
-        THEOREM, oracle, oracle.constants | {"gam": STEP_SIZE / WORKERS}
-    ):
+    oracle = _oracle(order, objective)
+    values = oracle.constants | {"gam": gam}
+    if not failures and all(is_vacuous(theorem, oracle, values) for theorem in theorems):
         return Vacuous()
     return failures
+
+
+def check_run(variant: str, timing: Timing) -> list[str] | Vacuous:
+    """Describe where a run of one of VARIANTS violates async-weighted."""
+    return _verdict(*library_run(variant, timing), [THEOREM], NONCONVEX, STEP_SIZE / WORKERS)
+
+
+def largest_step(order: GradientWeights) -> float:
+    """Return the largest gam that all theorems WITHOUT_BOUNDED_GRADIENTS admit on the quadratic."""
+    values = _oracle(order, ISOTROPIC).constants
+    limits = weighted_similar_data.STEP_LIMIT, weighted_convex.STEP_LIMIT
+    return min(float(CompiledExpression("the limit", limit)(values)) for limit in limits)
+
+
+def check_quadratic_run(variant: str, timing: str) -> list[str] | Vacuous:
+    """Describe where a run with a key of TIMINGS violates the theorems WITHOUT_BOUNDED_GRADIENTS.
+
+    Their step size depends on the arrival order. A first run shows that, and a second repeats it.
+    """
+    _, order = library_run(variant, TIMINGS[timing])
+    gam = largest_step(order.with_unit_mean())
+    step_size = WORKERS * gam / order.constants["pi1"]
+    run, order = library_run(variant, TIMINGS[timing], ISOTROPIC, step_size)
+
+    order = order.with_unit_mean()
+    run = replace(run, weights=order.weights)
+    return _verdict(run, order, WITHOUT_BOUNDED_GRADIENTS, ISOTROPIC, gam)
 
 
 def check_named_run(variant: str, timing: str) -> list[str] | Vacuous:

@@ -55,7 +55,7 @@ def matching_theorem(variant: Variant, workers: int) -> tuple[Theorem, dict[str,
     name, specific = select_theorem(algorithm, replicated=has_one_block)
     if name == "diana" and not has_one_block:
         raise NoTheorem("diana has one omega, and here each bucket or shard has its own")
-    if name == "async-weighted" and not has_one_block:
+    if name == "async-nonconvex" and not has_one_block:
         raise NoTheorem(SEVERAL_ORDERS)
 
     theorem = THEOREMS[name]
@@ -130,7 +130,9 @@ def on_same_algorithm(theorem: Theorem) -> tuple[str, ...]:
     def recursion(one: Theorem) -> object:
         assert one.setting is not None
         has_threshold = Assumption.BOUNDED_STALENESS in one.assumes
-        return one.setting.trial_fields, set(one.setting.parameters), has_threshold
+        fields = dict(one.setting.trial_fields)
+        fields.pop("unit_mean_weights", None)  # it only rescales the step size
+        return fields, set(one.setting.parameters), has_threshold
 
     general = THEOREMS.get(INCLUDED_IN.get(theorem.name, ""), theorem)
     covering = recursion(theorem), recursion(general)

@@ -36,7 +36,7 @@ def variants(setting, result):
     graph = "ring,gamma=0.05" if fields.get("gossip") == "choco" else "ring"
     asynchronous = setting.synchronization == "ASP"
     architectures = {
-        "PS": "ps:servers=1" if "IID data" in result.remarks else "ps:servers=2",
+        "PS": "ps:servers=1" if {"IID data", "one server"} & {*result.remarks} else "ps:servers=2",
         "all-reduce": "allreduce:quorum=majority" if asynchronous else "allreduce",
         "gossip": "pairwise:ring" if asynchronous else f"gossip:{graph}",
     }
@@ -94,11 +94,12 @@ def mismatch(setting, result):
 @pytest.mark.parametrize(("setting", "theorem"), ENTRIES, ids=str)
 def test_the_bench_selects_a_theorem_about_the_recursion_of_each_entry(setting, theorem):
     result = ENTRIES[setting, theorem]
-    if result.theorem in ("asgd-any-delay", "async-weighted"):  # as in the measured rates
+    if result.theorem.startswith(("asgd-any-delay", "async-")):  # as in the measured rates
         for text in variants(setting, result):
             iid = "IID data" in result.remarks
             _, plan, _ = planned(text, iid)
-            assert select_for_any_order(plan.algorithm, iid)[0] == result.theorem
+            selected, _ = select_for_any_order(plan.algorithm, iid)
+            assert THEOREMS[selected].setting.recursion == THEOREMS[theorem].setting.recursion
     else:
         assert mismatch(setting, result) == ""
 
@@ -106,7 +107,7 @@ def test_the_bench_selects_a_theorem_about_the_recursion_of_each_entry(setting, 
 @pytest.mark.parametrize(
     ("setting", "theorem", "remarks", "why"),
     [
-        (("gossip", "SSP", "none"), "composition-G", ("H=1", "delta=1", "mom=0"), "weighted"),
+        (("gossip", "SSP", "none"), "composition-G", ("H=1", "delta=1", "mom=0"), "async-"),
         (("gossip", "BSP", "sparsification"), "composition-sc", ("H=1", "tau=0"), "none of"),
         (("PS", "ASP", "sparsification"), "asgd-feedback", (), "replicated"),
         (("PS", "ASP", "none"), "asgd-sc", (), "selects ssp-shards"),

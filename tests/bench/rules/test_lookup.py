@@ -310,4 +310,4 @@ def test_bad_input_is_refused(name, workers, message):
 
 @pytest.mark.parametrize("name", ["pairwise", "pairwise:complete", "asp / pairwise:ring"])
 def test_pairwise_alone_is_shown_as_asynchronous(name):
-    assert theory_of(name).theorem.name == "async-weighted"
+    assert theory_of(name).theorem.name == "async-nonconvex"

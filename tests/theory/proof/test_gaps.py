@@ -83,13 +83,16 @@ def test_the_weights_must_be_positive():
         weighted_telescope(proof, proof.define(X_NEXT, bsp.z), DISTANCE, X_NEXT, R2)
 
 
-def test_an_average_is_not_summed_again():
+def test_an_average_is_not_summed_with_other_weights():
     proof = Proof(Domain([gam * L <= 1]))
     average = weighted_telescope(proof, bsp.convex_step(proof), DISTANCE, X_NEXT, R2)
     assert proof._facts.line(average).scope is Scope.WEIGHTED_AVERAGE
-    for rule in telescope, weighted_telescope:
-        with pytest.raises(ProofError, match="with weights"):
-            rule(proof, average, DISTANCE, F, R2)
+    with pytest.raises(ProofError, match="with weights"):
+        telescope(proof, average, DISTANCE, F, R2)
+
+    plain = telescope(proof, bsp.convex_step(proof), DISTANCE, X_NEXT, R2)
+    with pytest.raises(ProofError, match="holds on average"):
+        weighted_telescope(proof, plain, DISTANCE, F, R2)
 
 
 @pytest.mark.slow

@@ -86,9 +86,10 @@ def test_the_regret_bound_shows_no_speedup():
     assert (result.speedup_after, result.remarks) == (None, ("regret",))
 
 
-def test_only_stale_gossip_is_open(table):
+def test_only_compressed_stale_gossip_is_open(table):
     empty = [key for key, row in table.items() for cell in (row.convex, row.nonconvex) if not cell]
-    assert len(empty) == 10
+    assert len(empty) == 8
+    assert "none" not in {key.compression for key in empty}
     assert {key[:2] for key in empty} == {("gossip", "SSP"), ("gossip", "ASP")}
 
 
@@ -146,7 +147,10 @@ def test_every_format_has_the_rates_and_the_measured_exponents(table, tmp_path):
     report.write_text(json.dumps([as_json(verify("bsp-convex"))]))
     exponents = read_exponents(report)
     assert [one.value for one in exponents] == pytest.approx([-0.5, -0.5], abs=0.15)
-    some = [table[Combination(CENTRAL, "BSP", "none")], table[Combination("gossip", "SSP", "none")]]
+    some = [
+        table[Combination(CENTRAL, "BSP", "none")],
+        table[Combination("gossip", "SSP", "quantization")],
+    ]
     texts = {name: write(some, exponents) for name, write in FORMATS.items()}
     first, second = json.loads(texts.pop("json"))["rows"]
     assert first["nonconvex"][0]["rate"] == "O(sigma/sqrt(T*n) + 1/T)"
@@ -198,7 +202,7 @@ def test_entries_are_grouped_by_their_assumptions(table):
     convex = {
         line[3]: line[0] for line in cells if line[1:3] + line[5:6] == ["PS", "SSP", "convex"]
     }
-    assert convex["none"] == "| bounded gradients"
+    assert convex["none"] == "| any data"
     assert convex["sparsification"] == "| IID data and bounded gradients"
 
 
@@ -222,7 +226,7 @@ def test_a_notebook_shows_a_theorem_with_greek_letters() -> None:
 def test_a_notebook_shows_the_catalogue_briefly() -> None:
     for text in repr(THEOREMS), THEOREMS._repr_markdown_():
         assert all(name in text for name in THEOREMS)
-        assert len(text) < 2000
+        assert len(text) < 25 * len(THEOREMS)
 
 
 def test_no_two_symbols_of_a_theorem_are_typeset_alike() -> None:

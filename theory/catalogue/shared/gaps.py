@@ -15,12 +15,14 @@ A theorem pairs one of them with its algorithm's bound on P, the drift. `weighte
 bound at every step, and `mean_gap` only on average.
 """
 
+from functools import partial
+
 import sympy as sp
 
-from theory.catalogue.shared import lemmas
+from theory.catalogue.shared import bounds, lemmas
 from theory.catalogue.shared.lemmas import X_NEXT, F, cross_term, sq
 from theory.proof.derivation import Proof
-from theory.proof.forms import Inequality, Vector
+from theory.proof.forms import Inequality, Scalar, Vector
 from theory.proof.rules import telescope, weighted_telescope
 from theory.proof.setting import SGD, V_ERROR
 from theory.symbols import R2, L, gam
@@ -30,12 +32,23 @@ NOTATION = {EXACT_GRADIENT: SGD.notation["g"]}
 
 z = Vector.mean(V_ERROR)
 g = Vector.mean(EXACT_GRADIENT)
+WINDOW_SQUARES = Scalar("sum|g|^2")
 
 
 def convex_step(proof: Proof, offset: Vector, step: sp.Expr = gam) -> Inequality:
     """Bound |z'|^2 for y - v = `offset`. The term -(step / L - step^2) |g|^2 is still there."""
     claim = lemmas.distance_step(proof, X_NEXT, z, g, step)
     return proof.substitute(claim, proof.axiom("three_point", F, g, z, offset), cross_term(g, z))
+
+
+def delayed_step(proof: Proof, longest: sp.Expr) -> Inequality:
+    """Return `convex_step` for a model that lacks up to `longest` updates.
+
+    Their exact part leaves a multiple of WINDOW_SQUARES, and their noise one of the step's delay.
+    """
+    claim = convex_step(proof, gam * (Vector.mean("sum g") + Vector.mean("sum e")))
+    mean_noise = partial(lemmas.mean_noise, proof)
+    return bounds.bound_window(proof, claim, longest, WINDOW_SQUARES, False, mean_noise)
 
 
 def mean_gap(proof: Proof, offset: Vector, drift: Inequality, step: sp.Expr = gam) -> sp.Expr:
@@ -45,9 +58,11 @@ def mean_gap(proof: Proof, offset: Vector, drift: Inequality, step: sp.Expr = ga
     return proof.expand(proof.isolate(proof.substitute(claim, drift, sq(offset)), F))
 
 
-def weighted_average(proof: Proof, claim: Inequality, error: Vector = z) -> Inequality:
+def weighted_average(
+    proof: Proof, claim: Inequality, error: Vector = z, after: Scalar = X_NEXT
+) -> Inequality:
     """Average a bound on |z'|^2 with weights; the gap pays for the contraction of z = `error`."""
-    claim = weighted_telescope(proof, claim, sq(error), X_NEXT, R2)
+    claim = weighted_telescope(proof, claim, sq(error), after, R2)
     return proof.substitute(claim, proof.axiom("quadratic_growth", F, error), sq(error))
 
 

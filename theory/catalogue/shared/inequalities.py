@@ -151,6 +151,11 @@ def average_gap(measured: RunStats) -> Floats:
     return time_average(measured.loss[:, :-1])
 
 
+def gaps(measured: RunStats) -> Floats:
+    """Return f(v) - f* before each step, (S, T)."""
+    return measured.loss[:, :-1]
+
+
 def final_distance2(measured: RunStats) -> Floats:
     """Return |v_T - x*|^2, (S,)."""
     return measured.distance2[:, -1]

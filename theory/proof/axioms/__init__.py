@@ -5,9 +5,10 @@ result that `theory.verify.samplers` tests on random instances. `Status.PROVED` 
 proved in `theory.verify.identities`. Symbols are defined in `theory.symbols`.
 
 Each axiom returns labelled terms and asserts that their sum is >= 0, or = 0 with `equality`. With
-`averaged` it holds on average over t < T, and otherwise for every t. ubar is the mean of u over
-workers, and u~ its deviation from that mean. `settings` has the kinds of recursion in which it
-holds (`theory.proof.kinds`); the checker refuses it in any other.
+`averaged` it holds on average over t < T, with `weighted` on the average that has the weights
+(1 - gam mu/2)^-t, and otherwise for every t. ubar is the mean of u over workers, and u~ its
+deviation from that mean. `settings` has the kinds of recursion in which it holds
+(`theory.proof.kinds`); the checker refuses it in any other.
 """
 
 from theory.proof.axioms import (
@@ -22,6 +23,7 @@ from theory.proof.axioms import (
     sampling,
     signs,
     stability,
+    turns,  # noqa: F401 - registers its axioms
     weights,  # noqa: F401 - registers its axioms
     workers,
 )

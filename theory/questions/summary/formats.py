@@ -48,7 +48,7 @@ LEGEND = (
     "Linear speed-up after: the order of T from which the largest term is that of BSP without "
     "compression, for sigma, zeta and G of order 1. If it stays larger, the entry says how many "
     "times more steps the bound needs. On a server, tau is at least n - 1. The other symbols must "
-    "stay bounded as T grows, which ASP does not ensure for s and Dw.",
+    "stay bounded as T grows, which ASP does not ensure for s, Dw and Mw.",
     "Bytes are totals over all workers, per round (H steps of local SGD): B for a full vector, C "
     "for a compressed one, k neighbours. A server replies uncompressed; all-reduce gathers "
     "compressed messages.",
@@ -78,7 +78,10 @@ LETTERS = {
     "pi2": "π₂",
     "pimax": "πmax",
     "Rw": "R",
+    "Cw": "C",
     "Dw": "D",
+    "Mw": "M",
+    "deltaS": "δₛ",
 }
 SUPERSCRIPTS = str.maketrans("0123456789", "⁰¹²³⁴⁵⁶⁷⁸⁹")
 ROOT_PLACEHOLDER = "zzz"  # a symbol that SymPy prints after all others
@@ -205,8 +208,10 @@ def _with_exponential(terms: Sequence[sp.Expr], result: RateResult, tex: bool) -
         return text
 
     factor, steps = result.exponential
-    speed = _monomial(T / steps, tex)
+    speed = _monomial(T / sp.factor_terms(steps), tex)
     decay = rf"e^{{-\Theta({speed})}}" if tex else f"exp(-Theta({speed}))"
+    if factor.is_Add:
+        return f"{text} + ({_monomial(factor, tex)}){' ' if tex else '*'}{decay}"
     product = _monomial(factor * sp.Symbol(ROOT_PLACEHOLDER), tex)
     return f"{text} + {product.replace(ROOT_PLACEHOLDER, decay)}"
 
@@ -224,7 +229,7 @@ def _typeset(text: str) -> str:
     text = re.sub(r"\w+", lambda name: typeset_name(name[0]), text)
     text = re.sub(r"\^(\d+)", lambda power: power[1].translate(SUPERSCRIPTS), text)
     text = re.sub(r"\b(T\w*)\*(n\w*)", r"\2*\1", text)  # n before T, each with its power
-    return text.replace("sqrt", "√").replace("*", "")
+    return text.replace("sqrt", "√").replace("*exp", " exp").replace("*", "")
 
 
 def format_rate(result: RateResult, tex: bool) -> str:

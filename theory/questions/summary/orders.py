@@ -22,6 +22,7 @@ INVERSE_GAP, COMPRESSION_RATIO, VARIANCE_FACTOR, MOMENTUM_HORIZON = sp.symbols(
     "GAP RATIO VARIANCE MEMORY", positive=True
 )
 COUPLING_TIME = sp.Symbol("COUPLING", positive=True)
+SERVER_RATIO = sp.Symbol("SERVER", positive=True)
 CONDITION_NUMBER = sp.Symbol("KAPPA", positive=True)  # L / mu, in an order that shows mu
 GRADIENT_SCALES = sigma, zeta, G = sp.symbols("sigma zeta G", positive=True)  # of any size
 # The symbols of `theory.symbols` in these variables.
@@ -29,12 +30,13 @@ RESCALING = {
     **dict.fromkeys(("L", "Lmax", symbols.L_rms.name, "mu", "Delta", "R2"), sp.Integer(1)),
     **dict.fromkeys((choices.INITIAL_GRAD_ERROR, distance_bound.name), sp.Integer(1)),
     **dict.fromkeys(("sigma2", sigma2_star.name), sigma**2),
-    **dict.fromkeys(("zeta2", zeta2_star.name), zeta**2),
+    **dict.fromkeys(("zeta2", zeta2_star.name, "zmax2", "zsmax2"), zeta**2),
     **dict.fromkeys(("lam", "nu"), 1 - 1 / INVERSE_GAP),
     "a": sp.Integer(2),  # at 1, the term (a - 1)^2 / T^2 of the start would vanish
     **dict.fromkeys(("G2", "Gmax2"), G**2),
     choices.CONSENSUS_STEP: 1 / COUPLING_TIME,
     "delta": 1 / COMPRESSION_RATIO,  # k / d for top-k
+    "deltaS": 1 / SERVER_RATIO,
     "omega": VARIANCE_FACTOR - 1,
     "mom": 1 - 1 / MOMENTUM_HORIZON,
     laplacian_norm.name: sp.Integer(2),  # its largest value
@@ -44,6 +46,7 @@ RESCALING = {
 DISPLAY_FORMS = {
     INVERSE_GAP: 1 / sp.Symbol("p", positive=True),
     COMPRESSION_RATIO: 1 / symbol("delta"),
+    SERVER_RATIO: 1 / symbols.delta_server,
     VARIANCE_FACTOR: sp.Symbol("q", positive=True),
     COUPLING_TIME: 1 / symbol(choices.CONSENSUS_STEP),
     MOMENTUM_HORIZON: 1 / (1 - symbol("mom")),
@@ -52,10 +55,19 @@ DISPLAY_FORMS = {
 
 
 class ExponentialTerm(NamedTuple):
-    """The term `factor` exp(-c T / `steps`) of an order, for two monomials and a constant c > 0."""
+    """The term `factor` exp(-c T / `steps`) of an order, for a constant c > 0.
+
+    Both are monomials, or else sums that differ by a monomial factor.
+    """
 
     factor: sp.Expr
     steps: sp.Expr
+
+    @property
+    def parts(self) -> list["ExponentialTerm"]:
+        """Terms in monomials whose sum has the same order; that with the most steps dominates."""
+        ratio = sp.cancel(self.factor / self.steps)
+        return [ExponentialTerm(ratio * x, x) for x in sp.Add.make_args(self.steps)]
 
 
 def rescale(expression: sp.Expr) -> sp.Expr:
@@ -151,11 +163,9 @@ def order(expression: sp.Expr) -> tuple[sp.Expr, ...]:
 
 
 def exponential_term(term: sp.Expr) -> ExponentialTerm:
-    """Return the order of a rescaled term a exp(-b T), where a and b have that of a monomial."""
+    """Return the order of a rescaled term a exp(-b T), where a b has that of a monomial."""
     (decay,) = term.atoms(sp.exp)
-    (factor,) = order(term / decay)
-    (steps,) = order(-T / decay.exp)
-    return ExponentialTerm(factor, steps)
+    return ExponentialTerm(sp.Add(*order(term / decay)), sp.Add(*order(-T / decay.exp)))
 
 
 def at_unit_scales(terms: Iterable[sp.Expr]) -> tuple[sp.Expr, ...]:

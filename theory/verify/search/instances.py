@@ -156,6 +156,8 @@ def _algorithm(point: Point, setting: ProofSetting) -> dict[str, Any]:
         chosen["topology"] += f",gamma={point.damping}"
     if point.compressor:
         chosen |= {"compressor": point.compressor, "k": max(1, int(point.density * point.d))}
+    if point.compressor and chosen.get("server_k"):
+        chosen["server_k"] = max(1, int(point.server_density * point.d))
     if point.shared_masks:
         chosen["masks"] = "shared"
     if point.shared_noise:

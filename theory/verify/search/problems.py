@@ -129,6 +129,7 @@ class PiecewiseQuadratic(Problem):
             choices.SIGMA_L1: sqrt(self.d * self.sigma2),
             choices.L_SUM: float(self._mean_a.sum()),
             choices.ZETA2_STAR: at_minimum,
+            "zsmax2": float((self.b**2).sum(axis=1).max()),
             symbols.L_rms.name: sqrt((self.a**2).max(axis=1).sum() / self.n),
         }
         if self.mu > 0:
@@ -136,7 +137,7 @@ class PiecewiseQuadratic(Problem):
         if self.profile.tail <= 0:
             found |= self._suprema()
         elif (self.a == self.a[0]).all():
-            found["zeta2"] = at_minimum
+            found |= {"zeta2": at_minimum, "zmax2": found["zsmax2"]}
         return found
 
     def _suprema(self) -> dict[str, float]:
@@ -153,6 +154,7 @@ class PiecewiseQuadratic(Problem):
         by_worker = squares.max(axis=0).sum(axis=1)
         return {
             "zeta2": float((deviations**2).sum(axis=1).max(axis=0).sum()) / self.n,
+            "zmax2": float((deviations**2).max(axis=0).sum(axis=1).max()),
             "G2": float(by_worker.sum()) / self.n,
             "Gmax2": float(by_worker.max()),
         }

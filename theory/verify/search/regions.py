@@ -22,6 +22,7 @@ _EXTREMES: tuple[Space, ...] = (
     {"gc": (0.03, 0.01, 0.001)},
     {"damping": (0.03, 0.01, 0.003)},
     {"density": (0.0,), "d": (16, 64)},
+    {"server_density": (0.0,), "d": (16, 64)},
 )
 # Noise that does not average out shows only with many workers and small steps.
 _NOISE_FLOOR: Space = {"n": (64, 256), "step": (1 / 16, 1 / 32, 1 / 64), "T": (32, 64, 128)}

@@ -76,10 +76,12 @@ class Point(NamedTuple):
     in_lags: bool = False  # T counts lags
     limits_step: bool = False  # to the order of 1 / (L lag)
 
+    server_density: float = 1.0  # k / d of the replies, if the server compresses them
+
     @property
     def lag(self) -> float:
         """Roughly how many steps a gradient takes to reach all workers."""
-        density = max(self.density, 1 / self.d)
+        density = max(self.density, 1 / self.d) * max(self.server_density, 1 / self.d)
         mixing = self.H / (min(1.0, self.damping) * self.gc * density)
         turns = self.n - 1 if self.takes_turns else 0
         return mixing + turns + self.tau + self.s + self.mom / (1 - self.mom)
@@ -87,7 +89,7 @@ class Point(NamedTuple):
     def idle_coordinates(self) -> set[str]:
         """Return the coordinates whose change alone would give the same instance."""
         is_idle = {
-            ("condition", "direction", "density", "compressor"): self.d == 1,
+            ("condition", "direction", "density", "server_density", "compressor"): self.d == 1,
             ("direction",): not self.start,
             ("width",): self.tail == 1,
             ("distribution", "shared_noise"): not self.noise,
@@ -196,6 +198,8 @@ def _compressors(assumes: frozenset[Assumption], setting: ProofSetting) -> Space
         return {}
 
     space: Space = {"density": (1.0, 0.9, 0.5, 0.25, 0.0)}
+    if Assumption.SERVER_CONTRACTION in assumes:
+        space["server_density"] = space["density"]
     if Assumption.SHARED_MASK in assumes:
         return space | {"compressor": ("randk",), "shared_masks": (True,)}
     if Assumption.UNBIASED_COMPRESSION in assumes:

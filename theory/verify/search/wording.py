@@ -14,6 +14,7 @@ from theory.verify.search.ratios import Sides
 _OPTIONS = (
     *("H", "warmup", "delay", "momentum", "staleness", "ssp_staleness", "speeds", "topology"),
     *("moving_rate", "compressor", "k", "masks", "noise", "clip", "step_offset", "sqrt_schedule"),
+    *("server_k", "unit_mean_weights"),
 )
 
 

@@ -32,7 +32,7 @@ def rows_of_the_manual():
         section = page.partition(f"## Orders on {losses} losses")[2].partition("\n## ")[0]
         rows = re.findall(r"\n\| \[(.*?)\]\S* \| (.*?) \|.* (\w+ \w+) \|", section)
         for name, order, data in rows:
-            yield name, order, f"{data}, {losses}, T >= 1"
+            yield name, order.replace("C", " Cw "), f"{data}, {losses}, T >= 1"
 
 
 def test_every_row_of_the_table_can_be_judged():

@@ -21,6 +21,15 @@ DRIFT = "L(H²ζ² + Hσ²)/(μT)²"
 START = "LD² exp(-μT/L)"
 
 
+def in_claims_names(order, given):
+    """Write the table's K and c as the constants that they bound."""
+    if "K" in order:
+        given += ", Rw <= Cw, Dw <= Cw, Mw <= Cw"
+    if re.search(r"\bc\b", order):
+        given += ", pi1 = 1, pi2 <= pimax, pimax >= 1"
+    return re.sub(r"\bc\b", "pimax", order.replace("K", "Cw")), given
+
+
 def rows_of_the_table():
     """Yield each method with its orders, and the hypotheses of each."""
     page = (ROOT / "docs/reference/survey-rates.md").read_text("utf-8")
@@ -29,8 +38,8 @@ def rows_of_the_table():
         if name in SUBJECTS:
             orders = []
             for losses, cell in zip(("nonconvex", "convex", "strongly convex"), cells, strict=True):
-                if found := re.match(r"(.*)<br>\[(.*?)\]", cell):
-                    orders.append((found[1], f"{found[2]}, {losses}, T >= 1"))
+                order, data = re.match(r"(.*)<br>\[(.*?)\]", cell).groups()
+                orders.append(in_claims_names(order, f"{data}, {losses}, T >= 1"))
             yield pytest.param(name, orders, id=name)
 
 
@@ -50,7 +59,7 @@ def is_too_small(name, changed, order, given):
     for x in symbols:
         size = 1e4 ** rng.integers(0, 9, size=20_000)
         values[x] = 1 / size if x == mu or SIZES.get(x) == 1 / x else size
-    values[T] *= rng.choice([1, 16], size=20_000)  # where exp(-T mu) has begun to fall
+    values[T] *= rng.choice([1, 16, 64], size=20_000)  # where exp(-T mu) has begun to fall
     if H in values:
         values[H] = np.minimum(values[H], values[T])
 
@@ -71,12 +80,27 @@ def test_an_order_of_the_table_follows_and_none_with_a_term_too_small(name, orde
         num_too_small = 0
         for index, term in enumerate(terms):
             # A faster exponential term is smaller by more than any power.
-            smaller = term.replace("Θ(T", "Θ(√(n)T") if "exp" in term else f"({term})/T^(1/4)"
+            smaller = (
+                term.replace("Theta(", "Theta(√(n) ") if "Theta" in term else f"({term})/T^(1/4)"
+            )
             changed = " + ".join([*terms[:index], smaller, *terms[index + 1 :]])
             too_small = is_too_small(name, changed, order, given)
             assert follows(name, changed, given) != too_small, changed
             num_too_small += too_small
         assert num_too_small >= 2
+
+
+@pytest.mark.parametrize(
+    ("order", "losses", "is_proved"),
+    [
+        ("1/√(nT) + √(τ/n)/T + 1/T", "convex", True),
+        ("1/√(nT) + τ^(1/3)/(T√(n)) + 1/T", "convex", False),
+        ("1/(μnT) + exp(-μT) + (τ/n) exp(-μnT/τ)", "strongly convex", True),
+        ("1/(μnT) + exp(-μT) + (τ/n) exp(-μnT/√τ)", "strongly convex", False),
+    ],
+)
+def test_asp_on_iid_data_has_orders_in_the_longest_delay(order, losses, is_proved):
+    assert follows("ASP, IID data", order, f"iid, {losses}, T >= 1") == is_proved
 
 
 @pytest.mark.parametrize(

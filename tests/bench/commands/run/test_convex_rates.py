@@ -4,12 +4,13 @@ import pytest
 import sympy as sp
 
 from bench.commands.run.rates.convex import CONVEX_THEOREMS, order_in_class
+from bench.commands.run.rates.measuring import order_of_row
 from bench.commands.run.rates.methods import METHODS
 from mpiddl import theory_of
 from theory.questions.summary.formats import format_rate, typeset_order
 from theory.questions.summary.orders import G, sigma, zeta
 from theory.questions.summary.table import CONVEX, STRONGLY_CONVEX
-from theory.symbols import H, T, delta, mu, n, tau
+from theory.symbols import H, T, delta, mu, n, s, tau
 
 p, q = sp.symbols("p q", positive=True)
 NOISE = sigma / sp.sqrt(n * T)
@@ -26,7 +27,14 @@ def with_radius(steps):
 
 def test_each_method_has_a_row():
     assert [*CONVEX_THEOREMS] == [method.name for method in METHODS]
-    assert order_in_class("AD-PSGD", CONVEX) is None
+
+
+@pytest.mark.slow
+def test_at_most_two_cells_assume_bounded_gradients():
+    cells = [order_of_row(method) for method in METHODS]
+    cells += [order_in_class(row, x) for row in CONVEX_THEOREMS for x in (CONVEX, STRONGLY_CONVEX)]
+    assert len(cells) == 51
+    assert sum("bounded" in cell.assumptions for cell in cells) <= 2
 
 
 @pytest.mark.slow
@@ -36,7 +44,9 @@ def test_each_method_has_a_row():
         ("Local SGD", [NOISE, *drift(H * sigma**2, (H * zeta) ** 2), 1 / T]),
         ("Gossip", [NOISE, *drift(sigma**2 / p, (zeta / p) ** 2), 1 / T]),
         ("Pipelined SGD", [NOISE, tau / T]),
-        ("Local gossip", with_radius(H / p)),
+        ("Local gossip", [*with_radius(H / p)[:-1], 1 / T]),
+        ("SSP, one server", [NOISE, *drift(s * sigma**2, (s * zeta) ** 2), s / T]),
+        ("ASP, IID data", [NOISE, sp.sqrt(s) / T]),
         ("Local error feedback", with_radius(H / delta)),
         ("Compressed gossip", with_radius(1 / (delta * p**2))),
         ("Quantization", [sp.sqrt(q) * NOISE, zeta * sp.sqrt(q / (n * T)), 1 / T, q / (n * T)]),
@@ -57,9 +67,11 @@ def test_a_convex_order(row, terms):
         ("Local SGD", [H * sigma**2, (H * zeta) ** 2], 1),
         ("Gossip", [sigma**2 / p, (zeta / p) ** 2], 1),
         ("Error feedback", [sigma**2 / delta, (zeta / delta) ** 2], 1 / delta),
-        ("Pipelined SGD", [(G * tau) ** 2], 1),
-        ("Local gossip", [(G * H / p) ** 2], 1),
-        ("Local error feedback", [(G * H / delta) ** 2], 1),
+        ("Pipelined SGD", [], tau),
+        ("Local gossip", [(sigma * H / p) ** 2, (zeta * H / p) ** 2], 1),
+        ("Local error feedback", [(sigma * H / delta) ** 2, (zeta * H / delta) ** 2], H / delta),
+        ("Eager-SGD", [s * sigma**2, (s * zeta) ** 2], s),
+        ("ASP, IID data", [], s),
         ("Compressed gossip", [(G / (delta * p**2)) ** 2], 1),
     ],
 )
@@ -77,3 +89,9 @@ def test_show_gives_the_order_with_its_exponential_term():
     found = theory_of("bsp-sc-gap")
     assert str(found.order) == str(sigma**2 / (mu * n * T) + sp.exp(-mu * T))
     assert "bsp-sc-gap" in str(theory_of("sgd"))
+
+
+@pytest.mark.slow
+def test_an_exponential_term_with_a_sum_is_split_into_monomials():
+    rate = order_in_class("Quantization", STRONGLY_CONVEX)
+    assert {*rate.exponential.parts} == {(1, 1 / mu), (q / n, q / (n * mu))}
