@@ -70,7 +70,6 @@ nav:
       - In detail:
           - reference/claims-reference.md
           - reference/reading-logs.md
-          - reference/unbounded-staleness.md
           - reference/survey-formulas.md
   - Study an algorithm:
       - study/rules.md
