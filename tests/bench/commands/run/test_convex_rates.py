@@ -10,7 +10,7 @@ from mpiddl import theory_of
 from theory.questions.summary.formats import format_rate, typeset_order
 from theory.questions.summary.orders import G, sigma, zeta
 from theory.questions.summary.table import CONVEX, STRONGLY_CONVEX
-from theory.symbols import H, T, delta, mu, n, s, tau
+from theory.symbols import H, Mw, T, delta, mu, n, pi1, s, tau
 
 p, q = sp.symbols("p q", positive=True)
 NOISE = sigma / sp.sqrt(n * T)
@@ -89,6 +89,13 @@ def test_show_gives_the_order_with_its_exponential_term():
     found = theory_of("bsp-sc-gap")
     assert str(found.order) == str(sigma**2 / (mu * n * T) + sp.exp(-mu * T))
     assert "bsp-sc-gap" in str(theory_of("sgd"))
+
+
+@pytest.mark.slow
+def test_the_convex_orders_on_a_graph_are_for_weights_with_the_mean_1():
+    terms = order_in_class("Stale gossip", CONVEX).rate
+    assert drift((Mw * zeta) ** 2)[0] in terms
+    assert not sp.Add(*terms).has(pi1)
 
 
 @pytest.mark.slow
