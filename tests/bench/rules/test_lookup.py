@@ -311,3 +311,21 @@ def test_bad_input_is_refused(name, workers, message):
 @pytest.mark.parametrize("name", ["pairwise", "pairwise:complete", "asp / pairwise:ring"])
 def test_pairwise_alone_is_shown_as_asynchronous(name):
     assert theory_of(name).theorem.name == "async-nonconvex"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("name", "is_covered"),
+    [
+        ("double_squeeze", True),
+        ("bsp / ps:servers=1,down=diff+sign / ef+topk:0.1", True),
+        ("bsp / ps:down=topk:0.1 / ef+topk:0.1", False),  # the server keeps no residual
+        ("bsp / ps:down=diff+topk:0.1 / qsgd:4", False),  # the workers keep none
+        ("local:4 / ps:down=diff+topk:0.1 / ef+topk:0.1", False),
+        ("ssp:2 / ps:down=diff+topk:0.1 / ef+topk:0.1", False),
+        ("bsp / ps:servers=1,backup=1,down=diff+topk:0.1 / ef+topk:0.1", False),
+    ],
+)
+def test_only_feedback_in_both_directions_gets_its_theorem(name, is_covered):
+    theorem = theory_of(name).theorem
+    assert (theorem is not None and theorem.name == "double-squeeze") == is_covered
