@@ -38,6 +38,20 @@ SLIPS = {
         "    from_left *= comm.rank > 0\n    return (",
         "only on rank 0.",
     ),
+    "gossip that reads before Wait": (
+        GOSSIP,
+        SHIFT_RIGHT,
+        "q = comm.Irecv(from_left, left); comm.Send(x, right); comm.Barrier(); "
+        "from_left = +from_left; q.Wait()",
+        "after round 1,",
+    ),
+    "gossip with random weights": (GOSSIP, " / 3", " / np.random.uniform(2, 4)", "Two runs"),
+    "worker that rebinds x": (
+        SERVER,
+        "comm.Recv(x, source=comm.size - 1)",
+        "x = +x; comm.Recv(x, source=comm.size - 1)",
+        "in place",
+    ),
     "server that counts itself": (SERVER, "mean(axis=0)", "sum(axis=0) / comm.size", "0.75 times"),
     "server with another period": (SERVER, "(t + 1) % period", "t % period", "should be equal"),
 }
@@ -66,6 +80,8 @@ WASTE = {
 # Other right ways to fill from_left in lesson 4. Each must be counted as one model.
 WAYS = {
     "pickled": "q = comm.isend(x, right); from_left = comm.irecv(source=left).wait(); q.wait()",
+    "nonblocking": "q = [comm.Irecv([from_left, MPI.DOUBLE], left), comm.Isend(x, right)]; "
+    "MPI.Request.Waitany(q); MPI.Request.Waitany(q)",
     "list": "from_left[:] = comm.sendrecv({'model': x.tolist()}, right, source=left)['model']",
     "count": "comm.Sendrecv([np.tile(x, 2), x.size, MPI.DOUBLE], right, 0, from_left, left)",
     "world": SHIFT_RIGHT.replace("comm", "MPI.COMM_WORLD"),
@@ -80,19 +96,19 @@ WAYS = {
     "window": "w = MPI.Win.Allocate(x.nbytes, comm=comm); w.Fence(); w.Put(x, right); w.Fence(); "
     "from_left[:] = np.frombuffer(w.tomemory()); w.Free()",
 }
-# A replacement for the first shift of lesson 4, the ranks that fail, and their error.
+# A replacement for the first shift of lesson 4, the digits of the ranks that fail, and their error.
 ERRORS = {
-    "all ranks": ("x.missing", "ranks 0, 1, 2, 3", "AttributeError"),
-    "one rank": ("1 / (comm.rank - 2); comm.Barrier()", "rank 2", "ZeroDivisionError"),
-    "exit": ("__import__('sys').exit(0)", "ranks 0, 1, 2, 3", "SystemExit"),
+    "all ranks": ("x.missing", "0123", "AttributeError"),
+    "one rank": ("1 / (comm.rank - 2); comm.Barrier()", "2", "ZeroDivisionError"),
+    "exit": ("__import__('sys').exit(0)", "0123", "SystemExit"),
     "changed buffer": (
         "y = +x; q = comm.Isend(y, right); comm.Recv(from_left, left); y += 1; q.Wait()",
-        "ranks 0, 1, 2, 3",
+        "0123",
         "BufferError",
     ),
     "no wait": (
         "comm.Isend(+x, right); comm.Recv(from_left, left)",
-        "ranks 0, 1, 2, 3",
+        "0123",
         "RuntimeError",
     ),
 }
@@ -196,6 +212,8 @@ def test_a_slip_is_described(results, case):
     assert code == 1
     assert SLIPS[case][-1] in output
     assert ("times the library's" in output) == ("times" in SLIPS[case][-1])
+    assert ("Two runs" in output) == ("random" in case)
+    assert ("in place" in output) == ("rebinds" in case)
     assert ("float32" in output) == ("float32" in case)
     assert ("only on" in output) == ("only on" in SLIPS[case][-1])
     assert ("on 3 ranks" in output) == ("four ranks" in case)
@@ -233,8 +251,10 @@ def test_an_error_is_printed_once_with_its_ranks(case, tmp_path):
     job = run_grader(*with_slip(GOSSIP, SHIFT_RIGHT, code), tmp_path)
 
     assert job.code != 0
-    assert f"{ranks} of 4" in job.out, job.all
+    named = re.search(r"FAILS on ranks? (.*) of 4", job.out)[1]
+    assert set(named.split(", ")) <= set(ranks), job.all  # a rank that is late is not named
     assert job.all.count(error) == 1, job.all
+    assert job.all.count("Traceback") == 1, job.all
     assert "mine.py" in job.err
     assert "mpiddl/examples" not in job.err
 
