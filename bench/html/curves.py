@@ -23,6 +23,7 @@ from theory.common.statistics import mean
 MODE_COLOURS = {"bsp": "blue", "local": "green", "ssp": "orange", "asp": "purple"}
 PALETTE = ("blue", "orange", "green", "purple", "red", "teal")  # further variants are grey
 COVERAGE = 0.95
+LINE_WIDTH = 0.05  # curves within this share of each other cannot be told apart on the log axis
 # (column, label, unit)
 X_AXES = (
     ("step", "steps", "plain"),
@@ -139,6 +140,23 @@ def _y_range(means: Sequence[MeanCurve]) -> tuple[float, float] | None:
     return float(positive.min()) / 1.3, max(starts) * 1.15
 
 
+def overlapping(means: Sequence[MeanCurve]) -> list[list[str]]:
+    """Return the groups of curves that hide one another in the plot against steps, by name."""
+
+    def coincide(first: MeanCurve, second: MeanCurve) -> bool:
+        sparse, dense = sorted((first, second), key=lambda curve: len(curve.y))
+        between = np.interp(sparse.x["step"], dense.x["step"], dense.y)
+        return bool(np.allclose(sparse.y, between, rtol=LINE_WIDTH, atol=0))
+
+    groups: list[list[MeanCurve]] = []
+    for curve in means:
+        if group := next((group for group in groups if coincide(group[0], curve)), None):
+            group.append(curve)
+        else:
+            groups.append([curve])
+    return [[curve.row.name for curve in group] for group in groups if len(group) > 1]
+
+
 def _row(
     problem: str,
     title: str,
@@ -176,6 +194,8 @@ def _row(
         plots.append(element("div", panel(lines, axes, alt)))
 
     notes = [f"grey: {len(grey)} more"] if grey else []
+    for names in overlapping([curve for curve, _ in coloured]):
+        notes.append(f"on top of each other against steps: {', '.join(names)}")
     if any(line.wide for line in lines):
         notes.append("broad and pale: predicted")
     if any(line.low is not None for line in lines):

@@ -39,10 +39,10 @@ HOW_TO_READ = (
     "agrees with theory, FAILS if it does not, and is UNDECIDED if the interval is too wide."
 )
 HOW_PREDICTED = (
-    "A run of SGD is random, but the mean and the covariance of its models are not, and the update "
-    "rule says how a step changes them. To predict a loss curve, mpiddl carries these two through "
-    "all steps as if the models were Gaussian, and computes the expected loss from them. The "
-    "manual's page docs/course/prediction.md has a worked case, with a bug that misses its curve."
+    "How a curve is predicted: runs of SGD scatter around a mean. mpiddl computes from the update "
+    "rule how each step changes that mean and scatter, which it approximates by a normal "
+    "distribution. That gives the expected loss without looking at any run. The manual's page "
+    "docs/course/prediction.md has a worked case, with a bug that misses its curve."
 )
 CHECKS_INTRO = (
     "Each variant was trained under MPI and must equal an independent NumPy reference on the same "
@@ -107,10 +107,10 @@ def page(results: ResultFolder) -> str:
         "mpiddl bench",
         element("header", element("h1", "mpiddl bench")),
         None if results.machine.finished else element("p", UNFINISHED, class_="notice"),
-        element("p", HOW_PREDICTED, class_="reading") if has_predicted_curves else None,
         _answers(results, [name for name, _, _ in sections]) if results.plots or only else None,
         _summary(results),
         *introduction,
+        element("p", HOW_PREDICTED, class_="reading") if has_predicted_curves else None,
         None if with_plots else element("p", NO_MATPLOTLIB, class_="notice", role="alert"),
         element("nav", *links, aria_label="sections"),
         element("main", *contents),

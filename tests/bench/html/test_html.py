@@ -388,9 +388,10 @@ def test_a_mismatch_opens_the_details_of_a_row_without_a_verdict(values, is_open
 
 
 @pytest.mark.parametrize("evidence", ["theory", "reference"])
-def test_the_page_opens_with_how_curves_are_predicted_if_one_is(folder, monkeypatch, evidence):
+def test_the_method_of_prediction_follows_the_results_if_it_was_used(folder, monkeypatch, evidence):
     monkeypatch.setattr("bench.html.page.can_draw", lambda: False)
     change(folder, "table.json", lambda rows: [row | {"evidence": evidence} for row in rows])
-    opening = written(folder).partition('class="summary"')[0]
-    pages = re.findall(r"docs/\S+\.md", opening)
+    opening, _, rest = written(folder).partition('class="summary"')
+    assert "docs/" not in opening
+    pages = re.findall(r"docs/\S+\.md", rest.partition("<nav")[0])
     assert [(ROOT / page).exists() for page in pages] == [True] * (evidence == "theory")

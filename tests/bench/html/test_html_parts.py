@@ -4,12 +4,13 @@ import re
 import warnings
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 
 import numpy as np
 import pytest
 
 from bench.html import costs, evidence, graphs, pictures
-from bench.html.curves import MODE_COLOURS
+from bench.html.curves import MODE_COLOURS, MeanCurve, overlapping
 from bench.html.markup import Markup, element, join
 from bench.output import numbers, schema
 from mpiddl.architecture.topology import contraction, find_topology, matrix_cycle, topologies
@@ -219,3 +220,12 @@ def test_a_number_that_is_moved_aside_stays_joined_to_its_line():
     for leader, label in zip(leaders, axes.texts, strict=True):
         assert leader[0] == pytest.approx([1, 0.5])
         assert leader[-1] == pytest.approx(label.get_position())
+
+
+def test_curves_that_hide_each_other_are_named():
+    def curve(name, period, factor):
+        steps = np.arange(0, 65, period)
+        return MeanCurve(SimpleNamespace(name=name), {"step": steps}, factor / (1 + steps))
+
+    curves = [curve("bsp", 1, 1), curve("far", 1, 1.5), curve("near", 16, 1.02)]
+    assert overlapping(curves) == [["bsp", "near"]]
