@@ -103,9 +103,8 @@ def on_files(files: Files, config: MkDocsConfig) -> None:
 
 
 def on_page_markdown(markdown: str, **_: object) -> str:
-    """Spell GitHub's formula blocks and folded answers as Python-Markdown expects them."""
-    markdown = MATH_FENCE.sub(r"$$\n\1$$", markdown)
-    return re.sub(r"^<details>", '<details markdown="1">', markdown, flags=re.M)
+    """Spell GitHub's formula blocks as Python-Markdown expects them."""
+    return MATH_FENCE.sub(r"$$\n\1$$", markdown)
 
 
 def on_page_content(content: str, **_: object) -> str:
