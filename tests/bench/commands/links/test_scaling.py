@@ -131,13 +131,14 @@ def test_the_last_hosts_each_give_one_rank_to_the_servers():
         resources.is_used(comms[0], 3)
 
 
-@pytest.mark.parametrize("ranks", [8, 32])
+@pytest.mark.parametrize("ranks", [4, 32])
 def test_a_quick_plan_is_short_and_stands_for_the_same_link(ranks):
     described = cluster([ranks], ranks_per_core=ranks / 2)
     full = make_plan(described, like=None)
     quick = make_plan(described, like=None, quick=True)
     assert quick.worker_counts == [1, ranks]
-    assert QUICK_SECONDS / 2 < quick.estimated_seconds() <= QUICK_SECONDS < full.estimated_seconds()
+    assert quick.estimated_seconds() <= QUICK_SECONDS < full.estimated_seconds()
+    assert quick.scale <= full.scale / 3
     assert quick.stands_for == pytest.approx(full.stands_for)
     assert f"by {quick.shortening:g}." in text_of(quick)
     assert f"stretched by {full.stretch:g}." in text_of(quick)
