@@ -147,6 +147,11 @@ def test_a_definition_without_its_colon_is_named(given):
     assert given in answer.summary
 
 
+def test_the_mean_weight_is_1_on_convex_losses():
+    for order in ("√(pi2/(nT))", "√(pi2/(nT))/pi1"):
+        assert verdict("stale gossip", order, "convex") == "FOLLOWS for large T"
+
+
 def test_a_setting_by_T_is_no_range():
     assert verdict("FedAvg", "1/√(nT)", "convex, H = T^(1/8)") == "FOLLOWS for large T"
     assert verdict("FedAvg", "1/√(nT)", "convex, H = T^(1/8), T >= 1") == "CONTRADICTED"
@@ -233,6 +238,9 @@ def test_the_given_line_shows_how_each_part_was_read():
     parts = dict(answer.lines)["given"].split("; ")
     assert {"H <= T", "gam = 1/L", "fixed n"} <= {*parts}
     assert "every model" in answer.summary
+
+    steps = check_rate("SGD", "T = κ log(1/ε) + σ²/(μnε)", "strongly convex, T >= 1")
+    assert "logarithm" in dict(steps.lines)["given"]
 
 
 @pytest.mark.parametrize(
