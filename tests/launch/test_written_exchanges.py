@@ -93,6 +93,8 @@ WAYS = {
     "c.Neighbor_allgather(x, from_left); c.Free()",
     "alltoall": "parts = [x if i == right else None for i in range(comm.size)]; "
     "from_left = comm.alltoall(parts)[left]",
+    "counts": "at = np.zeros(comm.size, int); counts = x.size * np.eye(comm.size, dtype=int); "
+    "comm.Alltoallv([x, (counts[right], at)], [from_left, counts[left], at, MPI.DOUBLE])",
     "window": "w = MPI.Win.Allocate(x.nbytes, comm=comm); w.Fence(); w.Put(x, right); w.Fence(); "
     "from_left[:] = np.frombuffer(w.tomemory()); w.Free()",
 }
