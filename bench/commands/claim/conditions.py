@@ -16,6 +16,7 @@ RELATIONS = {
     "==": r"==?(?:\s*(?:Θ|\\?Theta))?",
 }
 _FIXED = "fixed "
+_THETA = "Θ|Theta"
 
 
 class Condition(NamedTuple):
@@ -25,6 +26,7 @@ class Condition(NamedTuple):
     ratios: tuple[sp.Expr, ...] = ()  # these are at most 1
     fixed: frozenset[sp.Symbol] = frozenset()
     why_unclear: str = ""
+    is_exact: bool = False  # whether it is an equality of values, and not only of orders
 
 
 def is_condition(text: str) -> bool:
@@ -41,10 +43,9 @@ def read_condition(text: str, names: Names) -> Condition:
     splits = {relation: re.split(pattern, text) for relation, pattern in RELATIONS.items()}
     relation, sides = next(item for item in splits.items() if len(item[1]) == 2)
     left, right = (read_formula(side, names) for side in sides)
-    if relation == "==":  # n = O(T) and O(T) = n are upper limits of n
-        left_has_o, right_has_o = (has_big_o(side, names) for side in sides)
-        if left_has_o != right_has_o:
-            relation = ">=" if left_has_o else "<="
+    left_has_o, right_has_o = (has_big_o(side, names) for side in sides)
+    if relation == "==" and left_has_o != right_has_o:  # n = O(T) and O(T) = n limit n from above
+        relation = ">=" if left_has_o else "<="
 
     # Such as S <= N, where both are defined as n, or p >= 1/2 on the complete graph.
     if left == right or (left.is_number and right.is_number and sp.Rel(left, right, relation)):
@@ -64,7 +65,10 @@ def read_condition(text: str, names: Names) -> Condition:
     ratios = {"<=": (left / right,), ">=": (right / left,), "==": (left / right, right / left)}
     if not left.is_Symbol:
         left, right = sp.fraction(left / right)
-    return Condition(_relation_text(left, relation, right), ratios[relation])
+    if relation == "==" and (left_has_o or re.search(_THETA, text)):
+        return Condition(f"{plain_text(left)} = Theta({plain_text(right)})", ratios[relation])
+    reading = _relation_text(left, relation, right)
+    return Condition(reading, ratios[relation], is_exact=relation == "==")
 
 
 def typed_names(texts: Iterable[str], names: Iterable[str]) -> set[str]:

@@ -10,8 +10,7 @@ import sympy as sp
 
 from bench.commands.claim import implying
 from bench.commands.claim.formulas import order_text, plain_text
-from bench.commands.claim.statement import Claim, holds_at
-from bench.commands.claim.subjects import STEP_THEN_GOSSIP, SUBJECTS
+from bench.commands.claim.statement import Claim
 from mpiddl.errors import ConfigurationError
 from theory.symbols import H, T, gam
 
@@ -36,7 +35,7 @@ def other_readings(claim: Claim) -> Iterator[Reading]:
             remedy = "for rounds, give 'T := T/H'; for steps, a range such as 'T >= 1'"
             yield Reading(in_rounds, "T counted rounds", remedy)
 
-    if claim.leaves_period_free and (in_every_step := _without_local_steps(claim)):
+    if claim.leaves_period_free and (in_every_step := claim.at_one(H)):
         remedy = f"it follows for {in_every_step.subject.name!r}, where a round is one step"
         yield Reading(in_every_step, "the period, which it leaves free, were 1", remedy)
 
@@ -49,38 +48,9 @@ def other_readings(claim: Claim) -> Iterator[Reading]:
                 yield Reading(with_setting, f"'{name} := {value}' set our {name}", remedy)
 
 
-def _without_local_steps(claim: Claim) -> Claim | None:
-    """Return the claim about the method with H = 1, if its conditions allow that."""
-    variant = claim.subject.variant.replace("local:{H}", "bsp")
-    subject = next(x for x in (STEP_THEN_GOSSIP, *SUBJECTS.values()) if x.variant == variant)
-    changed = _substituted(claim, H, sp.S.One)
-    conditions = [x.subs(H, 1) for x in claim.conditions]
-    if not changed or not all(holds_at(x, {}) for x in conditions if x.is_number):
-        return None
-    return replace(
-        changed,
-        method=claim.method._replace(subject=subject),
-        conditions=tuple(x for x in conditions if not x.is_number and not x.has(sp.zoo)),
-        least_counts=tuple(x.subs(H, 1) for x in claim.least_counts),
-    )
-
-
 def with_count(claim: Claim, count: sp.Expr) -> Claim | None:
     """Return the claim if its formula's T stood for `count`."""
-    return _substituted(claim, T, count)
-
-
-def _substituted(claim: Claim, symbol: sp.Symbol, value: sp.Expr) -> Claim | None:
-    with_gap = claim.formula_with_gap
-    changed = replace(
-        claim,
-        formula=claim.formula.subs(symbol, value),
-        formula_with_gap=None if with_gap is None else with_gap.subs(symbol, value),
-    )
-    try:
-        return changed if changed.all_terms else None
-    except ConfigurationError:  # T - 1 has become a difference that is not supported
-        return None
+    return claim.substituted(T, count)
 
 
 def weaker_claims(claim: Claim) -> Iterator[tuple[Claim, str]]:

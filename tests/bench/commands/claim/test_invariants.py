@@ -134,6 +134,83 @@ def test_equal_meanings_get_equal_verdicts():
     assert found >= {"FOLLOWS", "CONTRADICTED", "OPEN"}
 
 
+@pytest.mark.parametrize(
+    ("method", "rate", "steps", "given"),
+    [
+        ("SSP", "1/(nT) + s²/T²", "T = 1/(nε) + s/√ε", "T >= s"),
+        ("SSP", "1/(nT) + s²/T²", "T = 1/(nε) + s/√ε", "T >= 1"),
+        ("pipelined SGD", "1/(nT) + τ²/T²", "T = 1/(nε) + τ/√ε", "T >= 1"),
+    ],
+)
+def test_the_initial_error_covers_the_steps_before_an_exponential_falls(method, rate, steps, given):
+    for order in (rate, steps):
+        answer = check_rate(method, order, f"strongly convex, {given}")
+        assert (answer.verdict, answer.only_for_large_T) == ("FOLLOWS", False)
+        assert "logarithms" in answer.summary
+
+
+def test_a_rate_below_the_initial_error_gets_no_logarithm_of_steps():
+    given = "strongly convex, T >= κ"
+    rate, steps = (check_rate("SGD", x, given) for x in ("σ²/(μnT)", "T = κ + σ²/(μnε)"))
+    assert (rate.verdict, steps.verdict) == ("CONTRADICTED", "FOLLOWS")
+    assert dict(rate.lines)["given"] != dict(steps.lines)["given"]
+
+
+@pytest.mark.parametrize(
+    ("method", "setting", "same_method"),
+    [
+        ("local SGD", "H = 1", "local:1"),
+        ("local SGD", "H := 1", "local:1"),
+        ("local SGD", "K := H, K = 1", "local:1"),
+        ("local quantization", "H = 1", "quantization"),
+        ("local gossip", "p = 1", "local SGD"),
+        ("local gossip", "lam = 0, H = 1", "SGD"),
+        ("quantization", "omega = 0", "SGD"),
+        ("error feedback", "delta = 1", "SGD"),
+    ],
+)
+def test_a_parameter_of_exactly_1_gives_the_method_without_it(method, setting, same_method):
+    given = "convex, similar, T >= 1"
+    for order in ("LD²/T + σD/√(nT)", "1/√T", "1/(nT)"):
+        assert verdict(method, order, f"{given}, {setting}") == verdict(same_method, order, given)
+
+
+@pytest.mark.parametrize(
+    ("method", "setting"),
+    [
+        *(("local SGD", x) for x in ("H = 2", "H = O(1)", "H = Θ(1)", "H := Θ(1)", "O(H) = O(1)")),
+        ("D-PSGD", "p = 1"),  # its models differ by one step
+        ("compressed gossip", "delta = 1, p = 1"),  # it keeps its consensus step size
+        ("pipelined SGD", "tau = 1"),
+    ],
+)
+def test_a_method_that_can_still_drift_is_not_synchronous(method, setting):
+    answer = check_rate(method, "LD²/T + σD/√(nT)", f"convex, similar, T >= 1, {setting}")
+    assert "Synchronous" not in dict(answer.lines)["method"]
+    assert "H = 1" not in dict(answer.lines)["given"]
+
+
+@pytest.mark.parametrize(
+    ("method", "order", "given", "name", "value"),
+    [
+        ("pipelined SGD", "1/√T + tau/T", "T >= 1", "tau", "n"),
+        ("SGD", "σ²/(μnT) + μD² exp(-T)", "strongly convex, T >= 1", "mu", "L"),
+    ],
+)
+def test_a_renaming_that_could_be_a_setting_says_so(method, order, given, name, value):
+    renamed = check_rate(method, order, f"{given}, {name} := {value}")
+    setting = check_rate(method, order, f"{given}, {name} = {value}")
+    assert (renamed.verdict, setting.verdict) == ("OPEN", "FOLLOWS")
+    assert f"{name} := {value}" in dict(renamed.lines)["given"]
+    assert f"{name} = {value}" in dict(setting.lines)["given"]
+
+
+def test_a_reading_is_printed_in_its_plain_form():
+    lines = dict(check_rate("QSGD", "T = (1 + ω)/(nε⁴) + ω/ε²", "eps := sqrt(eps), T >= 1").lines)
+    assert lines["read with"] == "eps := sqrt(eps)"
+    assert "(q - 1)/T" in lines["claim"]
+
+
 @pytest.mark.parametrize("given", ["lam = 1 - 1/n²", "lam := 1 - 1/n²", "1 - lam = 1/n²"])
 def test_a_condition_on_an_eigenvalue_is_one_on_the_gap(given):
     expected = read_claim("gossip", "1/√(nT)", "p = 1/n²").conditions

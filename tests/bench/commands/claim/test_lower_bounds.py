@@ -86,7 +86,8 @@ def test_no_claim_follows_below_a_bound_even_from_a_wrong_theorem(monkeypatch):
         ("1/√(nT) + H/T", "similar", "FALSE"),
         ("T = 1/(nε²) + H/ε", "convex", "FALSE"),
         ("1/√(nT) + H/T", "iid", "OPEN"),
-        ("1/√(nT) + 1/T", "similar, H = 1", "OPEN"),
+        ("1/√(nT) + 1/T", "similar, H = 2", "FALSE"),
+        ("1/√(nT) + 1/T", "similar, H = Θ(1)", "OPEN"),
     ],
 )
 def test_the_first_line_says_what_holds_for_every_T(order, given, for_every_T):
