@@ -51,7 +51,6 @@ def is_too_small(name, changed, order, given):
     """Whether `order` is far above `changed` somewhere, by numbers and not by exponents.
 
     No error is above the initial one, 1. So H/T adds nothing to (H/T)^(2/3), however small it is.
-    A strongly convex order holds up to logarithms, and its term in 1/T² hides two.
     """
     formulas = [read_claim(name, text, given).formula for text in (changed, order)]
     symbols = sorted(formulas[0].free_symbols | formulas[1].free_symbols, key=str)
@@ -65,8 +64,7 @@ def is_too_small(name, changed, order, given):
         values[H] = np.minimum(values[H], values[T])
 
     smaller, larger = (sp.lambdify(symbols, x)(*values.values()) for x in formulas)
-    logarithms = np.log(np.e * values[T]) ** 2 if "strongly convex" in given else 1
-    return bool((np.minimum(larger, 1) > 50 * logarithms * smaller).any())
+    return bool((np.minimum(larger, 1) > 50 * smaller).any())
 
 
 def test_the_table_has_every_method():

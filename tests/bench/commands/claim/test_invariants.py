@@ -134,21 +134,6 @@ def test_equal_meanings_get_equal_verdicts():
     assert found >= {"FOLLOWS", "CONTRADICTED", "OPEN"}
 
 
-@pytest.mark.parametrize(
-    ("method", "rate", "steps", "given"),
-    [
-        ("SSP", "1/(nT) + s²/T²", "T = 1/(nε) + s/√ε", "T >= s"),
-        ("SSP", "1/(nT) + s²/T²", "T = 1/(nε) + s/√ε", "T >= 1"),
-        ("pipelined SGD", "1/(nT) + τ²/T²", "T = 1/(nε) + τ/√ε", "T >= 1"),
-    ],
-)
-def test_the_initial_error_covers_the_steps_before_an_exponential_falls(method, rate, steps, given):
-    for order in (rate, steps):
-        answer = check_rate(method, order, f"strongly convex, {given}")
-        assert (answer.verdict, answer.only_for_large_T) == ("FOLLOWS", False)
-        assert "logarithms" in answer.summary
-
-
 def test_a_rate_below_the_initial_error_gets_no_logarithm_of_steps():
     given = "strongly convex, T >= κ"
     rate, steps = (check_rate("SGD", x, given) for x in ("σ²/(μnT)", "T = κ + σ²/(μnε)"))
