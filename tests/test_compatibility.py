@@ -16,6 +16,7 @@ import re
 import subprocess
 import sys
 from contextlib import suppress
+from enum import EnumType
 from importlib import import_module
 from importlib.util import find_spec
 from pathlib import Path
@@ -99,6 +100,8 @@ def broken(modules: dict[str, dict[str, list[str]]]) -> list[str]:
             except Exception as error:
                 if getattr(error.__cause__ or error, "name", None) not in ("torch", "transformers"):
                     found.append(f"{module}:{name}: {error}")
+                continue
+            if isinstance(value, EnumType):  # its signature is Python's, and differs by version
                 continue
             for recorded in signatures:
                 if not accepts(value, recorded):
@@ -486,7 +489,8 @@ def test_a_hot_method_runs_with_the_names_of_its_source():
 
 def test_help_shows_the_current_names_and_the_former_keywords_work():
     shown = pydoc.render_doc(mpiddl.Run, renderer=pydoc.plaintext)
-    assert re.search(r"__init__\(self, variant.* rounds:.* eval_every:", shown)
+    in_one_line = re.sub(r"\n \|  {6}", " ", shown)  # newer Pythons wrap a long signature
+    assert re.search(r"__init__\( ?self, variant.* rounds:.* eval_every:", in_one_line)
     assert re.search(r"clocks\s+\|\s+Former name of `rounds`", shown)
     assert not re.search(r"\b(clocks|every|script|ends): ", shown)
     arguments = (
