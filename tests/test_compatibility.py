@@ -489,7 +489,7 @@ def test_a_hot_method_runs_with_the_names_of_its_source():
 
 def test_help_shows_the_current_names_and_the_former_keywords_work():
     shown = pydoc.render_doc(mpiddl.Run, renderer=pydoc.plaintext)
-    in_one_line = re.sub(r"\n \|  {6}", " ", shown)  # newer Pythons wrap a long signature
+    in_one_line = re.sub(r"\n \| {6}", " ", shown)  # newer Pythons wrap a long signature
     assert re.search(r"__init__\( ?self, variant.* rounds:.* eval_every:", in_one_line)
     assert re.search(r"clocks\s+\|\s+Former name of `rounds`", shown)
     assert not re.search(r"\b(clocks|every|script|ends): ", shown)
