@@ -55,10 +55,17 @@ def is_deterministic(variant):
     return not variant.timing_dependent
 
 
+def decays(variant):
+    """Weight decay moves a model without gradients, so that the number of updates matters."""
+    configs = variant.optimizers.inner, variant.optimizers.outer
+    return any(getattr(config, "weight_decay", 0) for config in configs)
+
+
 def is_repeatable(variant):
     """Without gradients, even an asynchronous run keeps its start if it sends it exactly."""
     parts = variant.channel, getattr(variant.architecture, "down", "identity")
-    return is_deterministic(variant) or set(map(str, parts)) == {"identity"}
+    keeps_start = set(map(str, parts)) == {"identity"} and not decays(variant)
+    return is_deterministic(variant) or keeps_start
 
 
 def weights(entries, shift=0):
@@ -160,7 +167,8 @@ def write_is_lost_silently(comm, variant, step, entries=SHORT):
 def test_a_later_write_takes_effect_or_is_told_once(comm, entries, components, step):
     def keeps_still(variant):  # without gradients
         sends_models = not variant.architecture.sends_gradients or variant.optimizers.inner is None
-        return is_repeatable(variant) and (str(variant.channel) == "identity" or not sends_models)
+        is_exact = str(variant.channel) == "identity" or not sends_models
+        return is_repeatable(variant) and is_exact and not decays(variant)
 
     tried = writable(
         comm, variants(components[:: sweep(quick=3, full=1)], comm.size, entries, keeps_still)
