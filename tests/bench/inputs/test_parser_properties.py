@@ -163,6 +163,12 @@ def test_matrix_market_files_that_scipy_crashes_on_or_misreads(text, message):
         read_graph(Path("graph.mtx"), f"%%MatrixMarket matrix {text}".encode())
 
 
+@pytest.mark.filterwarnings("error")
+def test_a_sparse_matrix_market_file_is_read_without_a_warning():
+    text = b"%%MatrixMarket matrix coordinate pattern symmetric\n2 2 1\n2 1\n"
+    assert read_graph(Path("graph.mtx"), text).values.tolist() == [[0, 1], [1, 0]]
+
+
 def test_a_symmetric_matrix_market_array_lists_one_triangle():
     text = b"%%MatrixMarket matrix array real symmetric\n2 2\n.75\n2.5E-1\n7.5e-1\n"
     assert read_graph(Path("graph.mtx"), text).values.tolist() == [[0.75, 0.25], [0.25, 0.75]]
