@@ -1,4 +1,4 @@
-"""Make each host one worker of any variant, so that servers and gossip send once for each host.
+"""Make each host one worker of any variant, also of those that have no option `group`.
 
 mpirun -np 8 python -m mpiddl.examples.host_as_worker "bsp / gossip:ring"
 
