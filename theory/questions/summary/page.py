@@ -6,8 +6,6 @@ import sympy as sp
 
 from theory.catalogue import families
 from theory.common.latex import assumption, display, escape_markdown, latex
-from theory.questions.summary.formats import markdown
-from theory.questions.summary.table import rows
 from theory.statement import INDEPENDENT_NOISE, Assumption
 from theory.symbols import MEANING, RANGE, symbol
 from theory.theorem import Theorem
@@ -20,6 +18,7 @@ INTRODUCTION = """\
 Every theorem in the catalogue, the idea of its proof, and which parts are sampled or proved.
 `python -m mpiddl theory show NAME --steps` prints the proof. [Theory](../maintain/theory.md)
 explains how it is verified, and [this guide](applying-theorems.md) how to apply one.
+[The table of rates](survey-rates.md) compares their orders.
 This page is generated; to update it, run:
 
 ```bash
@@ -48,8 +47,10 @@ $2 p_{k+1} (q_{k+1} - r q_k) \ge 0$."""
 # The page states these once, and a theorem names them.
 STANDARD_ASSUMPTIONS = {
     "smoothness": {Assumption.SMOOTH},
+    "smooth convex losses": {Assumption.EACH_CONVEX},
     "strong convexity": {Assumption.STRONGLY_CONVEX},
     "standard noise": set(INDEPENDENT_NOISE),
+    "identical objectives": {Assumption.IDENTICAL_OBJECTIVES},
     "similar data": {Assumption.HETEROGENEITY},
     "bounded gradients": {Assumption.SECOND_MOMENT},
     "bounded delay": {Assumption.BOUNDED_DELAY},
@@ -79,11 +80,21 @@ def _hypotheses(theorem: Theorem) -> list[str]:
     return link + _written_out(others)
 
 
-def _statement(theorem: Theorem, family: str) -> Iterator[str]:
-    """Yield a theorem's paragraphs: statement, tuned step size, proof idea, basis and source."""
+def _link(theorem: Theorem) -> str:
+    return f"[{theorem.name}](#{theorem.name.lower()})"
+
+
+def _statement(theorem: Theorem, family: str, first_on_algorithm: Theorem) -> Iterator[str]:
+    """Yield a theorem's paragraphs: statement, tuned step size, proof idea, basis and source.
+
+    An algorithm is described once, by the first theorem about it.
+    """
     source = theorem.source
     reference = f" ({source.reference})" if source.reference else ""
-    yield theorem._markdown_assuming(_hypotheses(theorem))
+    algorithm = None
+    if first_on_algorithm is not theorem:
+        algorithm = f"The algorithm is that of {_link(first_on_algorithm)}."
+    yield theorem._markdown_assuming(_hypotheses(theorem), algorithm)
     if tuned := theorem.tuned:
         conditions = " and ".join(f"${latex(condition)}$" for condition in tuned.assuming)
         yield f"If {conditions}, the step size" if conditions else "The step size"
@@ -133,16 +144,17 @@ def page(progress: Callable[[str], None] | None = None) -> str:
 
     parts = [
         INTRODUCTION,
-        ", ".join(f"[{theorem.name}](#{theorem.name.lower()})" for theorem in theorems),
-        *("## The theorems' rates", markdown(rows(), None)),
+        ", ".join(map(_link, theorems)),
         *("## Notation", NOTATION, _symbols(theorems)),
         *("## Standard assumptions", _standard_assumptions()),
         *("## The pq-lemma", PQ_LEMMA),
         "## Statements",
     ]
 
+    first_by_algorithm: dict[str, Theorem] = {}
     for number, theorem in enumerate(theorems, 1):
         if progress:
             progress(f"[{number}/{len(theorems)}] {theorem.name}")
-        parts += _statement(theorem, family_of[theorem])
+        first = first_by_algorithm.setdefault(theorem.statement, theorem)
+        parts += _statement(theorem, family_of[theorem], first_on_algorithm=first)
     return "\n\n".join(parts)
