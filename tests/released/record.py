@@ -1,7 +1,8 @@
 """Record a release: python -m tests.released.record
 
-It adds the public API to api.json, and stores a sample of each kind of file under the version
-`mpiddl.__version__`. It needs PyTorch and Clarabel, and stores nothing unless every step succeeds.
+It adds the public API to api.json, and stores a sample of each kind of file that has changed under
+the version `mpiddl.__version__`. It needs PyTorch and Clarabel, and stores nothing unless every
+step succeeds.
 """
 
 import argparse

@@ -3,6 +3,7 @@
 A sample stands for what users have stored, so it is never regenerated.
 """
 
+import io
 import tarfile
 from pathlib import Path
 
@@ -26,7 +27,10 @@ def unpack(sample, root):
 
 
 def pack(folder, version):
-    """Store `folder` as a new sample, without owners, times and what can be drawn again."""
+    """Store `folder` as a new sample, without owners, times and what can be drawn again.
+
+    A sample that an earlier release wrote byte for byte is not stored again.
+    """
 
     def anonymous(member):
         if member.name.endswith((".html", ".pdf", "__pycache__")):
@@ -35,6 +39,14 @@ def pack(folder, version):
         member.uname = member.gname = ""
         return member
 
-    (FOLDER / version).mkdir(exist_ok=True)
-    with tarfile.open(FOLDER / version / f"{folder.name}.tar.xz", "x:xz") as archive:
+    packed = io.BytesIO()
+    with tarfile.open(fileobj=packed, mode="w:xz") as archive:
         archive.add(folder, folder.name, filter=anonymous)
+
+    name = f"{folder.name}.tar.xz"
+    if any(path.read_bytes() == packed.getvalue() for path in FOLDER.glob(f"*/{name}")):
+        return
+
+    (FOLDER / version).mkdir(exist_ok=True)
+    with (FOLDER / version / name).open("xb") as file:
+        file.write(packed.getvalue())
