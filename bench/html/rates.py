@@ -11,6 +11,7 @@ from bench.html.markup import Markup, element, intro, join
 from bench.html.pictures import RC_PARAMS, embed, placeholder
 from bench.html.tables import badge, data_table, scrollable
 from bench.output import rates
+from bench.output.row_names import row_name
 from bench.output.schema import ExponentRecord, by_method
 
 if TYPE_CHECKING:
@@ -91,7 +92,8 @@ def draw(records: Sequence[ExponentRecord], colour: Callable[[str], str]) -> Fig
     for number, (method, row) in enumerate(rows.items(), 1):
         axes = figure.add_subplot(panel_rows, PANELS_PER_ROW, number, sharex=first, sharey=first)
         first = first or axes
-        axes.set_title(method, loc="left", fontsize=9, fontweight="bold", color=colour("ink"))
+        title = row_name(method)
+        axes.set_title(title, loc="left", fontsize=9, fontweight="bold", color=colour("ink"))
         _draw_method(axes, row, colour)
         axes.label_outer()
     axes.set_ylim(bottom=axes.get_ylim()[0] / LEGEND_MARGIN)

@@ -43,6 +43,7 @@ STATELESS = {"terngrad"}  # it lacks a reference recursion only for the sake of 
 INCLUDED_IN = {
     "pipelined-sgd-nonconvex": "composition-G",
     "local-gossip-nonconvex": "composition-G",
+    "local-gossip-drift": "composition-G",
 }
 DIGITS = 12  # of a graph's constants, beyond which they are rounding errors
 

@@ -191,6 +191,8 @@ CASES = [
     ("qsparse-local-sgd", LOCAL | {"delta": 0.8}),
     ("choco-sgd", FEEDBACK | {"gc": 0.3, "bW": 1.0}),
     ("local-gossip-nonconvex", {"H": 2, "lam": 0.5, "gam": 0.1}),
+    ("local-gossip-drift", {"H": 2, "lam": 0.5, "gam": 0.1}),
+    *((name, LOCAL | GOSSIP) for name in ("local-gossip-gap", "local-gossip-sc-gap")),
     ("local-ef-nonconvex", {"H": 2, "delta": 0.8, "gam": 0.1}),
     ("choco-nonconvex", FEEDBACK | {"gc": 0.3, "bW": 1.0, "gam": 0.02}),
     ("pipelined-sgd-nonconvex", {"gam": 0.5, "tau": 1}),

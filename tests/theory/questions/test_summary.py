@@ -53,7 +53,7 @@ def test_formulas_use_the_usual_notation():
         ((CENTRAL, "BSP", "sparsification"), "ef-sgd-nonconvex", "n**3/delta**4"),
         (("all-reduce", "SSP", "none"), "pipelined-sgd-nonconvex", "n*tau**2"),
         ((CENTRAL, "local SGD", "sparsification"), "local-ef-nonconvex", "H**4*n**3/delta**4"),
-        (("gossip", "local SGD", "none"), "local-gossip-nonconvex", "H**4*n**3/p**4"),
+        (("gossip", "local SGD", "none"), "local-gossip-drift", "H**4*n**3/p**4"),
         (("PS", "ASP", "none"), "asgd-any-delay", "n"),
         (("gossip", "BSP", "none"), "dpsgd-nonconvex-atc", "n**3/p**4"),
         (("gossip", "BSP", "quantization"), "choco-nonconvex", "n**3*q**4/p**8"),

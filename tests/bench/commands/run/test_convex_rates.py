@@ -44,8 +44,8 @@ def test_at_most_two_cells_assume_bounded_gradients():
         ("Local SGD", [NOISE, *drift(H * sigma**2, (H * zeta) ** 2), 1 / T]),
         ("Gossip", [NOISE, *drift(sigma**2 / p, (zeta / p) ** 2), 1 / T]),
         ("Pipelined SGD", [NOISE, tau / T]),
-        ("Local gossip", [*with_radius(H / p)[:-1], 1 / T]),
-        ("SSP, one server", [NOISE, *drift(s * sigma**2, (s * zeta) ** 2), s / T]),
+        ("Local gossip", [NOISE, *drift(H * sigma**2 / p, (H * zeta / p) ** 2), 1 / T]),
+        ("SSP", [NOISE, *drift(s * sigma**2, (s * zeta) ** 2), s / T]),
         ("ASP, IID data", [NOISE, sp.sqrt(s) / T]),
         ("Local error feedback", with_radius(H / delta)),
         ("Compressed gossip", with_radius(1 / (delta * p**2))),
@@ -68,7 +68,7 @@ def test_a_convex_order(row, terms):
         ("Gossip", [sigma**2 / p, (zeta / p) ** 2], 1),
         ("Error feedback", [sigma**2 / delta, (zeta / delta) ** 2], 1 / delta),
         ("Pipelined SGD", [], tau),
-        ("Local gossip", [(sigma * H / p) ** 2, (zeta * H / p) ** 2], 1),
+        ("Local gossip", [H * sigma**2 / p, (zeta * H / p) ** 2], 1),
         ("Local error feedback", [(sigma * H / delta) ** 2, (zeta * H / delta) ** 2], H / delta),
         ("Eager-SGD", [s * sigma**2, (s * zeta) ** 2], s),
         ("ASP, IID data", [], s),
@@ -82,6 +82,15 @@ def test_a_strongly_convex_order_has_its_powers_of_mu(row, drifts, slowdown):
     assert rate.logarithmic
     assert rate.slowdown is None
     assert all("exp(-" in text for text in (typeset_order(rate), format_rate(rate, tex=False)))
+
+
+@pytest.mark.slow
+def test_the_period_multiplies_only_the_heterogeneity_in_the_noise_of_local_quantization():
+    (method,) = (method for method in METHODS if method.name == "Local quantization")
+    for rate in order_of_row(method), order_in_class(method.name, CONVEX):
+        assert {sp.sqrt(q) * NOISE, zeta * sp.sqrt(H * q / (n * T))} == {*rate.rate[:2]}
+    rate = order_in_class(method.name, STRONGLY_CONVEX)
+    assert {q * sigma**2 / (mu * n * T), H * q * zeta**2 / (mu * n * T)} == {*rate.rate[:2]}
 
 
 @pytest.mark.slow

@@ -1,0 +1,14 @@
+"""The rows of the table of rates that files know by another name than readers do."""
+
+STORED_NAMES = {"SSP": "SSP, one server", "ASP": "ASP, one server"}
+_ROWS = {stored: row for row, stored in STORED_NAMES.items()}
+
+
+def stored_name(row: str) -> str:
+    """Return the name under which files hold a row."""
+    return STORED_NAMES.get(row, row)
+
+
+def row_name(stored: str) -> str:
+    """Return the name under which a stored row is shown."""
+    return _ROWS.get(stored, stored)
