@@ -186,3 +186,22 @@ def _pairwise_events(
     edges = [algorithm.matrices[0][pair] for pair in asked]
     require(edges, "delivery: two workers averaged that are not neighbours")
     return result
+
+
+def largest_lead(algorithm: Algorithm, order: ArrivalOrder) -> int:
+    """Return the least s for which the read for round t has all rounds < t - s and none > t + s."""
+    lead = 0
+    for events in order.events:
+        counts = np.zeros(algorithm.n, int)
+        for event in events:
+            senders, readers = ([event], [event]) if algorithm.has_servers else event
+            counts[senders] += 1
+            for t in counts[readers]:
+                lead = max(lead, t - counts.min(), counts.max() - 1 - t)
+    return int(lead)
+
+
+def longest_delay(algorithm: Algorithm, order: ArrivalOrder) -> int:
+    """Return the most pushes of other workers that one server gets between two of one worker."""
+    pushes = np.array(order.events[0] * 2)  # a long run repeats the order
+    return int(max(np.diff(np.flatnonzero(pushes == i)).max() - 1 for i in range(algorithm.n)))

@@ -14,7 +14,8 @@ from mpiddl.variant import Variant
 from theory.catalogue import THEOREMS
 from theory.common.choices import FULL_FEEDBACK
 from theory.curves.algorithm import Algorithm
-from theory.curves.guarantees import SEVERAL_ORDERS, NoTheorem, select_theorem
+from theory.curves.coverage import SEVERAL_ORDERS, NoTheorem
+from theory.curves.guarantees import select_theorem
 from theory.statement import Assumption
 from theory.symbols import symbol
 from theory.theorem import Theorem

@@ -13,9 +13,9 @@ from bench.predictions.planning import plan_row
 from tests.bench.tables import table_of
 from theory.catalogue import THEOREMS
 from theory.curves.algorithm import Algorithm
-from theory.curves.guarantees import _largest_lead, select_for_any_order
+from theory.curves.guarantees import select_for_any_order
 from theory.curves.measures import _steps_of_v, measure
-from theory.curves.orders import ArrivalOrder
+from theory.curves.orders import ArrivalOrder, largest_lead
 from theory.questions.summary.table import Combination, rows
 
 pytestmark = pytest.mark.slow
@@ -187,7 +187,7 @@ def test_compression_enlarges_the_bound_on_shards():
 )
 def test_the_lead_of_an_order(pushes, lead):
     served = Algorithm(2, (), "ps", staleness=np.inf)
-    assert _largest_lead(served, ArrivalOrder(len(pushes) // 2, [pushes], None)) == lead
+    assert largest_lead(served, ArrivalOrder(len(pushes) // 2, [pushes], None)) == lead
     rounds = [(np.array([i]), np.array([i])) for i in pushes]
     eager = replace(served, architecture="allreduce")
-    assert _largest_lead(eager, ArrivalOrder(len(pushes) // 2, [rounds], None)) == lead
+    assert largest_lead(eager, ArrivalOrder(len(pushes) // 2, [rounds], None)) == lead
