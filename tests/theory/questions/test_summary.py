@@ -247,13 +247,12 @@ def test_the_manual_gives_each_theorem_exactly_its_assumptions():
     standard = dict(re.findall(r"^- \*\*(.+?):\*\* (.+)\.$", written, re.MULTILINE))
 
     for name, theorem in THEOREMS.items():
-        text = written.partition(f"### {name}\n")[2].partition("\nThen\n")[0]
+        text = written.partition(f"### {name}\n")[2].partition("\nThen")[0]
         items = re.findall("^- (.+)", text, re.MULTILINE)
         for names in re.findall(r"\[(.+)\]\(#standard-assumptions\)", text):
-            items += [
-                x for one in names.split(", ") for x in standard[one.capitalize()].split("; ")
-            ]
-        assert {x for x in Assumption if assumption(x) in items} == theorem.assumes, name
+            items += [standard[one.capitalize()] for one in names.split(", ")]
+        stated = f"; {'; '.join(items)}; "
+        assert {x for x in Assumption if f"; {assumption(x)}; " in stated} == theorem.assumes, name
 
 
 def test_a_theorem_with_symmetric_noise_is_not_said_to_need_exact_gradients():

@@ -498,8 +498,26 @@ def test_text_stays_text_in_html():
 def test_the_page_of_the_survey_is_current():
     page = runpy.run_path(str(DOCS / "scripts/survey_formulas.py"))["page"]()
     assert page == (DOCS / "reference/survey-formulas.md").read_text("utf-8")
-    assert page.count("| stable for | $") == 10
+    assert page.count("| On quadratics | Formula |") == 10
     assert "no formula:" not in page
+
+
+@pytest.mark.slow
+def test_the_formulas_that_the_page_leaves_out_are_those_of_sgd():
+    script = runpy.run_path(str(DOCS / "scripts/survey_formulas.py"))
+    page = (DOCS / "reference/survey-formulas.md").read_text("utf-8")
+    tables = re.findall(r"^## (\w+)\n(?:(?!^## ).)*?Formula \|\n\S+\n(.*?)\n\n", page, re.M | re.S)
+    shown = {name: by_label(table.splitlines()) for name, table in tables}
+    assert len(shown) == 10
+
+    for name, rows in shown.items():
+        rule = script["on_lazy_ring"](getattr(survey, name))
+        derived = by_label(script["formula_rows"](derive(rule, script["WORKERS"])))
+        assert shown["sgd"] | rows == derived, name
+
+
+def by_label(rows):
+    return {row.split("|")[1]: row for row in rows}
 
 
 @pytest.mark.slow

@@ -1,12 +1,15 @@
 """The documentation page that states every theorem: `python -m mpiddl theory page`."""
 
+import re
+import textwrap
 from collections.abc import Callable, Container, Iterator
 
 import sympy as sp
 
 from theory.catalogue import families
 from theory.common.latex import assumption, display, escape_markdown, latex
-from theory.statement import INDEPENDENT_NOISE, Assumption
+from theory.questions.summary.repeats import name_repeated_parts
+from theory.statement import INDEPENDENT_NOISE, Assumption, Source
 from theory.symbols import MEANING, RANGE, symbol
 from theory.theorem import Theorem
 from theory.verify.basis import dependencies
@@ -43,20 +46,36 @@ $$
 So drift adds up linearly, and noise in quadrature. The proof is by induction:
 $(p_{k+1} + q_{k+1})^2$ exceeds $(r (p_k + q_k) + a)^2 + b^2$ by
 $2 p_{k+1} (q_{k+1} - r q_k) \ge 0$."""
+STATEMENTS = """\
+Besides the facts that it lists, every proof has side conditions, which are sampled, and algebra,
+which is proved. The names $c_1$, $c_2$ and so on stand for long parts of one theorem's formulas.
+A paper is cited in full once, and later citations link there."""
+IN_EVERY_PROOF = {"side conditions", "algebra"}
+# A definition with fewer words of LaTeX is repeated, since a link would be no shorter.
+MIN_LINKED_DEFINITION = 12
 
-# The page states these once, and a theorem names them.
+# The page states these once, and a theorem names them. Where two overlap, it names the first.
 STANDARD_ASSUMPTIONS = {
     "smoothness": {Assumption.SMOOTH},
     "smooth convex losses": {Assumption.EACH_CONVEX},
     "strong convexity": {Assumption.STRONGLY_CONVEX},
     "standard noise": set(INDEPENDENT_NOISE),
+    "unbiased noise": {Assumption.UNBIASED},
+    "bounded variance": {Assumption.VARIANCE},
     "identical objectives": {Assumption.IDENTICAL_OBJECTIVES},
     "similar data": {Assumption.HETEROGENEITY},
+    "similar data at the minimum": {Assumption.HETEROGENEITY_AT_MINIMUM},
     "bounded gradients": {Assumption.SECOND_MOMENT},
     "bounded delay": {Assumption.BOUNDED_DELAY},
+    "bounded concurrency": {Assumption.DELAYS},
+    "bounded staleness": {Assumption.BOUNDED_STALENESS},
+    "bounded lead": {Assumption.LEAD},
+    "stale views": {Assumption.STALE_VIEWS},
+    "independent weights": {Assumption.GRADIENT_WEIGHTS},
     "mixing matrix": {Assumption.MIXING},
     "contractive compressor": {Assumption.CONTRACTION},
     "unbiased compressor": {Assumption.UNBIASED_COMPRESSION},
+    "independent compression": {Assumption.INDEPENDENT_COMPRESSION},
 }
 
 
@@ -74,8 +93,13 @@ def _standard_assumptions() -> str:
 
 def _hypotheses(theorem: Theorem) -> list[str]:
     """Return a link that names a theorem's standard assumptions, and its others in full."""
-    names = [name for name, parts in STANDARD_ASSUMPTIONS.items() if parts <= theorem.assumes]
-    others = theorem.assumes.difference(*(STANDARD_ASSUMPTIONS[name] for name in names))
+    names = []
+    others = set(theorem.assumes)
+    for name, parts in STANDARD_ASSUMPTIONS.items():
+        if parts <= others:
+            names.append(name)
+            others -= parts
+
     link = [f"[{', '.join(names)}](#standard-assumptions)"] if names else []
     return link + _written_out(others)
 
@@ -84,34 +108,143 @@ def _link(theorem: Theorem) -> str:
     return f"[{theorem.name}](#{theorem.name.lower()})"
 
 
-def _statement(theorem: Theorem, family: str, first_on_algorithm: Theorem) -> Iterator[str]:
-    """Yield a theorem's paragraphs: statement, tuned step size, proof idea, basis and source.
+def _algorithm(theorem: Theorem, theorems: list[Theorem]) -> Iterator[str]:
+    """Yield a theorem's algorithm. One that another theorem describes is linked, not repeated."""
+    # The shortest description that this one starts with. Its own theorem gives it in full.
+    starts = [
+        other for other in theorems if f"{theorem.statement} ".startswith(f"{other.statement} ")
+    ]
+    first = min(starts, key=lambda other: len(other.statement))
 
-    An algorithm is described once, by the first theorem about it.
-    """
-    source = theorem.source
-    reference = f" ({source.reference})" if source.reference else ""
-    algorithm = None
-    if first_on_algorithm is not theorem:
-        algorithm = f"The algorithm is that of {_link(first_on_algorithm)}."
-    yield theorem._markdown_assuming(_hypotheses(theorem), algorithm)
+    description = theorem.statement
+    if first is not theorem:
+        description = description.removeprefix(first.statement).strip()
+        addition = " In addition:" if description else ""
+        yield f"The algorithm is that of {_link(first)}.{addition}"
+    if description:
+        yield f"```text\n{textwrap.fill(description, 96, break_on_hyphens=False)}\n```"
+
+
+def _definitions(theorem: Theorem, theorems: list[Theorem]) -> Iterator[str]:
+    """Yield the definitions of a theorem's abbreviations. A long one is written out once."""
+    for name, meaning in theorem.where.items():
+        definition = f"{latex(name)} = {latex(meaning)}"
+        first = next(other for other in theorems if other.where.get(name) == meaning)
+        is_short = len(definition.split()) < MIN_LINKED_DEFINITION
+        # Another abbreviation within it might mean something else in the first theorem.
+        if first is theorem or is_short or meaning.has(*theorem.where):
+            yield display(definition)
+        else:
+            yield f"${latex(name)}$ is defined as in {_link(first)}."
+
+
+def _formulas(theorem: Theorem) -> list[sp.Expr]:
+    """Return a theorem's bound and, if it is tuned, the step size and the bound at that step."""
+    formulas = [sp.sympify(theorem.bound)]
     if tuned := theorem.tuned:
-        conditions = " and ".join(f"${latex(condition)}$" for condition in tuned.assuming)
-        yield f"If {conditions}, the step size" if conditions else "The step size"
-        yield display(rf"\gamma = {latex(_abbreviated(tuned.step, theorem))}")
-        yield "makes this at most"
-        yield display(latex(_abbreviated(tuned.value, theorem)))
+        formulas += [_abbreviated(tuned.step, theorem), _abbreviated(tuned.value, theorem)]
+    return formulas
 
-    yield f"**Proof idea.** {escape_markdown(proof_idea(theorem))}"
-    parts = dependencies(theorem)
-    yield " ".join(
-        f"{status}: {', '.join(f'`{name}`' for name, _ in items)}."
-        for status, items in (("Sampled", parts.sampled), ("Proved", parts.proved))
+
+def _concludes_alike(one: Theorem, other: Theorem) -> bool:
+    """Return whether two tuned theorems conclude the same, but for what their names stand for."""
+    if one.tuned is None or other.tuned is None or one.bound != other.bound:
+        return False
+    return (
+        one.measure_latex == other.measure_latex
+        and one.where.keys() == other.where.keys()
+        and one.tuned.assuming == other.tuned.assuming
+        and _formulas(one) == _formulas(other)
     )
 
-    credit = f"{source.authors}, {source.year}, {source.title}{reference}".replace("*", r"\*")
-    credit = credit.replace("pq-lemma", "[pq-lemma](#the-pq-lemma)")
-    yield f"Source: {credit}. [Proof](../../theory/catalogue/{family}.py)."
+
+def _conclusion(theorem: Theorem, theorems: list[Theorem]) -> Iterator[str]:
+    """Yield a theorem's bounds and its tuned step size, or a link to a theorem with the same."""
+    first = next((other for other in theorems if _concludes_alike(other, theorem)), theorem)
+    if first is theorem:
+        yield from _conclusion_in_full(theorem, theorems)
+        return
+
+    sentence = f"Then the bounds and the step size are those of {_link(first)}"
+    if theorem.where == first.where:
+        yield f"{sentence}."
+    else:
+        yield f"{sentence}, but here"
+        yield from _definitions(theorem, theorems)
+
+
+def _conclusion_in_full(theorem: Theorem, theorems: list[Theorem]) -> Iterator[str]:
+    (bound, *tuning), meanings = name_repeated_parts(_formulas(theorem))
+    parts = {name: display(f"{latex(name)} = {latex(part)}") for name, part in meanings.items()}
+
+    # A part is defined after the bound if the bound needs it, and otherwise after the tuning.
+    needed = bound.free_symbols
+    for _ in meanings:
+        needed = needed.union(*(meanings[name].free_symbols for name in needed & set(meanings)))
+    of_bound = [text for name, text in parts.items() if name in needed]
+    of_tuning = [text for name, text in parts.items() if name not in needed]
+
+    yield "Then"
+    yield display(rf"{theorem.measure_latex} \le {latex(bound)}")
+    yield from _where([*of_bound, *_definitions(theorem, theorems)])
+
+    if tuned := theorem.tuned:
+        step, value = tuning
+        conditions = " and ".join(f"${latex(condition)}$" for condition in tuned.assuming)
+        yield f"If {conditions}, the step size" if conditions else "The step size"
+        yield display(rf"\gamma = {latex(step)}")
+        yield "makes this at most"
+        yield display(latex(value))
+        yield from _where(of_tuning)
+
+
+def _where(definitions: list[str]) -> list[str]:
+    return ["where", *definitions] if definitions else []
+
+
+def _basis(theorem: Theorem) -> str:
+    """Return the facts that a theorem's proof uses, besides those IN_EVERY_PROOF."""
+    basis = dependencies(theorem)
+    sentences = []
+    for status, facts in (("Sampled", basis.sampled), ("Proved", basis.proved)):
+        if names := [f"`{name}`" for name, _ in facts if name not in IN_EVERY_PROOF]:
+            sentences.append(f"{status}: {', '.join(names)}.")
+    return " ".join(sentences)
+
+
+def _paper(source: Source) -> str:
+    return f"{source.authors}, {source.year}, {source.title}"
+
+
+def _citation(theorem: Theorem, theorems: list[Theorem]) -> str:
+    """Return a theorem's source: in full, or as a link to the first theorem from the same paper."""
+    source = theorem.source
+    first = next(other for other in theorems if _paper(other.source) == _paper(source))
+    paper = _paper(source)
+    remarks = source.reference
+
+    if first is not theorem:
+        authors = source.authors.split(", ")
+        names = source.authors if len(authors) <= 2 else f"{authors[0]} et al."
+        paper = f"[{names}, {source.year}](#{first.name.lower()})"
+        if number := re.match(r"arXiv:[\d.]+; ", first.source.reference):
+            remarks = remarks.removeprefix(number[0])
+
+    citation = f"{paper} ({remarks})" if remarks else paper
+    return citation.replace("*", r"\*").replace("pq-lemma", "[pq-lemma](#the-pq-lemma)")
+
+
+def _statement(theorem: Theorem, family: str, theorems: list[Theorem]) -> Iterator[str]:
+    """Yield a theorem's paragraphs. For a repeated text, they link to another of `theorems`."""
+    yield f"### {theorem.name}"
+    yield from _algorithm(theorem, theorems)
+    yield theorem._markdown_premises(_hypotheses(theorem))
+    yield from _conclusion(theorem, theorems)
+
+    yield f"**Proof idea.** {escape_markdown(proof_idea(theorem))}"
+    if basis := _basis(theorem):
+        yield basis
+    yield f"Source: {_citation(theorem, theorems)}. [Proof](../../theory/catalogue/{family}.py)."
 
 
 def _abbreviated(expression: sp.Expr, theorem: Theorem) -> sp.Expr:
@@ -148,13 +281,11 @@ def page(progress: Callable[[str], None] | None = None) -> str:
         *("## Notation", NOTATION, _symbols(theorems)),
         *("## Standard assumptions", _standard_assumptions()),
         *("## The pq-lemma", PQ_LEMMA),
-        "## Statements",
+        *("## Statements", STATEMENTS),
     ]
 
-    first_by_algorithm: dict[str, Theorem] = {}
     for number, theorem in enumerate(theorems, 1):
         if progress:
             progress(f"[{number}/{len(theorems)}] {theorem.name}")
-        first = first_by_algorithm.setdefault(theorem.statement, theorem)
-        parts += _statement(theorem, family_of[theorem], first_on_algorithm=first)
+        parts += _statement(theorem, family_of[theorem], theorems)
     return "\n\n".join(parts)
