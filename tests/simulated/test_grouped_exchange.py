@@ -250,7 +250,7 @@ def test_recipes_take_the_option_and_subclasses_keep_their_own():
 
 
 def traffic_warnings(text, hosts):
-    """Return the warnings of a run on `hosts`, and its bytes between them over a dense mean's."""
+    """Return the warnings of a run on `hosts`, and its bytes between them over dense means'."""
     variant = Variant.parse(text)
     workers = len(hosts) - variant.architecture.servers
     job = mpiddl.Run(variant, problem("digits", workers), rounds=1, curve=False)
@@ -265,7 +265,7 @@ def traffic_warnings(text, hosts):
         patch.setattr(SimulatedCommunicator, "hosts", hosts, raising=False)
         crossing = sum(Simulator(len(hosts), batched=False).run(program))
     dense = 2 * max(len(set(hosts[:workers])) - 1, 1) * job.problem.start().nbytes
-    return [str(one.message) for one in caught], crossing / dense
+    return [str(one.message) for one in caught], crossing / (variant.sync.period * dense)
 
 
 @pytest.mark.parametrize(
@@ -273,18 +273,16 @@ def traffic_warnings(text, hosts):
     [
         ("bsp / ps", "000111", "ps:group=3"),
         ("bsp / ps:group=2", "00001111", "ps:group=4"),
-        ("local:2 / ps:servers=2", "001123", "ps:group=2"),
-        ("bsp / gossip:complete", "001122", "gossip:complete,group=2"),
+        ("local:2 / ps:servers=2", "001123", "ps:servers=2,group=2"),
+        ("bsp / ps:servers=2,group=2", "0000111123", "ps:servers=2,group=4"),
     ],
 )
 def test_the_warning_has_the_excess_and_names_a_group_that_ends_it(variant, hosts, advice):
     (message,), ratio = traffic_warnings(variant, hosts)
     assert f"{ratio:.1f} times" in message
-    assert advice in message
+    assert f" {advice} " in message
 
-    separator = "," if re.search(r"servers=|gossip", variant) else ":"
-    grouped = f"{variant.removesuffix(':group=2')}{separator}group={advice[-1]}"
-    messages, grouped_ratio = traffic_warnings(grouped, hosts)
+    messages, grouped_ratio = traffic_warnings(f"{variant.split('/')[0]}/ {advice}", hosts)
     assert not messages
     assert grouped_ratio < ratio
 
@@ -296,7 +294,11 @@ def test_the_warning_has_the_excess_and_names_a_group_that_ends_it(variant, host
         ("bsp / ps", "0123", ""),
         ("asp / ps", "0011", ""),  # it cannot have groups
         ("bsp / ps:down=diff+int8 / int8", "0011", ""),
-        ("bsp / gossip:ring", "001122", ""),  # groups would send as much
+        ("local:8 / ps", "000111", ""),  # less than a dense all-reduce in every step
+        ("bsp / ps:servers=1", "00001", ""),
+        ("bsp / gossip:ring", "000111", ""),  # groups would change the algorithm
+        ("bsp / gossip:complete", "001122", ""),
+        ("bsp / gossip:ring,order=cta,group=4", "0011", "spans hosts.*ring,order=cta,group=2"),
         ("bsp / ps:group=4", "0011", "spans hosts.*ps:group=2"),
         ("bsp / gossip:ring,group=2", "0123", "spans hosts.*omit"),
     ],
