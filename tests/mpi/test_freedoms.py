@@ -4,6 +4,7 @@ On the emulator of CuPy, tests/cupy runs this file with FREEDOMS_DEVICE=cuda.
 """
 
 import os
+import re
 import warnings
 
 import numpy as np
@@ -11,6 +12,7 @@ import pytest
 
 import mpiddl
 from mpiddl.arrays import namespace, on_host
+from mpiddl.runtime import common_start, param_writes, replicas
 from mpiddl.runtime.common_start import CommonStart
 from mpiddl.runtime.param_writes import ParamWrites
 from tests import freedoms
@@ -19,6 +21,7 @@ from tests.sampling import sweep
 
 pytestmark = [pytest.mark.mpi(min_size=2), pytest.mark.filterwarnings("ignore")]
 DEVICE = os.environ.get("FREEDOMS_DEVICE", "cpu")
+ABOUT_WRITES = "written to params|replicas of the model differ"
 STEPS = 5  # within a round of local steps
 ARCHITECTURES = [one for one in COMPONENTS if one[0] == 1]
 # Every architecture, and a part of the other components
@@ -68,6 +71,13 @@ def is_repeatable(variant):
     return is_deterministic(variant) or keeps_start
 
 
+def keeps_still(variant):
+    """Return whether a run without gradients ends at its start."""
+    sends_models = not variant.architecture.sends_gradients or variant.optimizers.inner is None
+    is_exact = str(variant.channel) == "identity" or not sends_models
+    return is_repeatable(variant) and is_exact and not decays(variant)
+
+
 def weights(entries, shift=0):
     values = freedoms.data(3 * entries)[shift:][: 3 * entries].reshape(3, -1, 4)
     return {name: on_device(layer) for name, layer in zip("abc", values, strict=True)}
@@ -95,7 +105,7 @@ def train(comm, variant, start, before_step=lambda trainer, step: None, scale=1.
                     target = trainer.rank + step
                     trainer.step({name: scale * (x - target) for name, x in trainer.params.items()})
 
-    own = [str(one.message) for one in caught if "written to params" in str(one.message)]
+    own = [str(one.message) for one in caught if re.search(ABOUT_WRITES, str(one.message))]
     model = np.concatenate([on_host(array).ravel() for array in trainer.params.values()])
     return model, [text for texts in comm.allgather(own) for text in texts]
 
@@ -111,7 +121,10 @@ def assigning(values, at_step, ranks=None):
 def writable(comm, variants):
     def has_writable_params(variant):
         with mpiddl.Trainer(weights(SHORT), variant, comm) as trainer:
-            return is_writable(trainer)
+            if trainer.is_worker:
+                trainer.step(weights(SHORT))
+            is_locked = not is_writable(trainer)
+        return not anywhere(comm, is_locked)
 
     return [one for one in variants if one.optimizers.inner or has_writable_params(one)]
 
@@ -144,7 +157,7 @@ def start_is_lost(comm, variant, entries=SHORT):
 
 @all_sizes
 def test_weights_assigned_before_the_first_step_are_the_start(comm, entries, components):
-    tried = writable(comm, variants(components, comm.size, entries, is_repeatable))
+    tried = variants(components, comm.size, entries, is_repeatable)
     assert not [str(variant) for variant in tried if start_is_lost(comm, variant, entries)]
 
 
@@ -165,15 +178,79 @@ def write_is_lost_silently(comm, variant, step, entries=SHORT):
 @all_sizes
 @pytest.mark.parametrize("step", [2, STEPS])
 def test_a_later_write_takes_effect_or_is_told_once(comm, entries, components, step):
-    def keeps_still(variant):  # without gradients
-        sends_models = not variant.architecture.sends_gradients or variant.optimizers.inner is None
-        is_exact = str(variant.channel) == "identity" or not sends_models
-        return is_repeatable(variant) and is_exact and not decays(variant)
-
     tried = writable(
         comm, variants(components[:: sweep(quick=3, full=1)], comm.size, entries, keeps_still)
     )
     assert not [str(one) for one in tried if write_is_lost_silently(comm, one, step, entries)]
+
+
+def sharpness_aware(rank, step, x):
+    gradient = x - rank - step
+    return 0.05 * gradient / namespace(x).sqrt((gradient**2).sum())
+
+
+def weight_noise(rank, step, x):
+    return on_device(np.random.default_rng([rank, step]).normal(scale=0.3, size=x.shape))
+
+
+def shifting(habit, start=None):
+    """Shift the weights and undo that before each step, after assigning `start` if it is given."""
+
+    def before_step(trainer, step):
+        if step == 0 and start:
+            assign(trainer, start)
+        for x in trainer.params.values() if is_writable(trainer) else ():
+            shift = habit(trainer.rank, step, x)
+            x += shift
+            x -= shift
+
+    return before_step
+
+
+def shift_is_noticed(comm, variant, habit, entries=SHORT):
+    """Return whether an undone shift draws a warning, or loses the weights that were assigned."""
+    start = weights(entries, shift=1)
+    _, told = train(comm, variant, start, shifting(habit))
+    found, told_too = train(comm, variant, weights(entries), shifting(habit, start), scale=0.0)
+    if told or told_too:
+        return True
+    if not (keeps_still(variant) and str(variant.channel) == "identity"):
+        return False  # a compressor can magnify the errors
+    expected, _ = train(comm, variant, start, scale=0.0)
+    return anywhere(comm, not np.allclose(found, expected, 0, 1e-6))
+
+
+@all_sizes
+@pytest.mark.parametrize("habit", [sharpness_aware, weight_noise])
+def test_a_shift_that_is_undone_is_no_write(comm, entries, components, habit):
+    def has_own_params(variant):
+        return variant.optimizers.inner or not variant.architecture.shares_memory
+
+    tried = variants(components[:: sweep(quick=2, full=1)], comm.size, entries, has_own_params)
+    assert not [str(one) for one in tried if shift_is_noticed(comm, one, habit, entries)]
+
+
+@pytest.mark.parametrize(
+    ("text", "module"),
+    [
+        ("local:2 / allreduce / sgd:0.1>momentum:0.7", param_writes),
+        ("bsp / tracking:complete / diff+topk:0.5", common_start),
+        ("bsp / allreduce", replicas),
+    ],
+)
+def test_an_undone_shift_is_noticed_if_bits_are_compared(comm, text, module, monkeypatch):
+    variant = mpiddl.Variant.parse(text)
+    assert not shift_is_noticed(comm, variant, weight_noise)
+    monkeypatch.setattr(module, "exceeds_rounding", lambda new, old, *_: bool((new != old).any()))
+    assert shift_is_noticed(comm, variant, weight_noise)
+
+
+def test_replicas_that_differ_by_more_than_rounding_are_told(comm):
+    def nudge(trainer, step):
+        trainer.params["b"][0, 0] += 1e-9 * trainer.rank
+
+    _, told = train(comm, "bsp / allreduce", weights(SHORT), nudge)
+    assert "1 of 3 parameters differ" in told[0]
 
 
 def test_the_checks_fail_without_the_librarys_care(comm, monkeypatch):
@@ -237,8 +314,88 @@ def test_local_steps_from_assigned_weights_wait_for_nobody(comm):
     assert np.array_equal(found, train(comm, "diloco:period=4", weights(SHORT, shift=1))[0])
 
 
+ASYNCHRONOUS = [
+    "asp / ps / sgd:0.1",
+    "asp:period=4 / ps / sgd:0.1",
+    "asp:period=2 / ps:down=diff+topk:0.5 / none>sgd:0.1",
+    "asp / pairwise:complete / sgd:0.1",
+    "asp / gossip:complete / sgd:0.1",
+    "asp / allreduce:quorum=1 / sgd:0.1",
+    "bsp / ps:backup=1 / sgd:0.1",
+]
+
+
+def train_on_shards(comm, text, batches, assigns_late=False):
+    """Assign the optimum, take `batches[rank]` steps, and meet in the script's own barrier.
+
+    Return whether the optimum is lost, and the warnings of all ranks.
+    """
+    optimum = weights(SHORT, shift=1)
+    with warnings.catch_warnings(record=True, action="always") as caught:
+        with mpiddl.Trainer(weights(SHORT), text, comm, timeout=60) as trainer:
+            steps = batches[trainer.rank]
+            if steps or not assigns_late:
+                assign(trainer, optimum)
+            for _ in range(steps):
+                trainer.step({name: x - optimum[name] for name, x in trainer.params.items()})
+            comm.allgather(None)
+            if not steps and assigns_late:
+                assign(trainer, optimum)
+
+    own = [str(one.message) for one in caught if re.search(ABOUT_WRITES, str(one.message))]
+    errors = [np.abs(on_host(x - optimum[name])).max() for name, x in trainer.params.items()]
+    return anywhere(comm, max(errors) > 1e-12), [one for one in comm.allgather(own) if one]
+
+
+@pytest.mark.parametrize(("last", "assigns_late"), [(1, False), (0, False), (0, True)])
+@pytest.mark.parametrize("text", ASYNCHRONOUS)
+def test_assigned_weights_make_no_worker_wait_for_a_short_shard(comm, text, last, assigns_late):
+    batches = [6] * (comm.size - 1) + [last]
+    assert train_on_shards(comm, text, batches, assigns_late) == (False, [])
+
+
+def test_assigned_weights_make_no_pipeline_wait_for_a_short_round(comm):
+    batches = [4] * (comm.size - 1) + [3]
+    assert train_on_shards(comm, "ssp:1,period=4 / allreduce / sgd:0.1", batches) == (False, [])
+
+
+@pytest.mark.parametrize("text", ["asp / ps / sgd:0.1", "asp / pairwise:complete / sgd:0.1"])
+def test_a_late_worker_without_the_assigned_weights_names_the_writer(comm, text):
+    def start_alone(trainer, step):
+        assigning(weights(SHORT, shift=1), 0, ranks=[0])(trainer, step)
+        if step == (trainer.rank == 0):  # the others begin once rank 0 has taken its first step
+            comm.allgather(None)
+
+    _, (told,) = train(comm, text, weights(SHORT), start_alone)
+    assert told.startswith("rank 0 ")
+
+
+@pytest.mark.parametrize("text", ["bsp / ps / sgd:0.1", "asp / ps / sgd:0.1"])
+def test_weights_of_a_workers_own_are_told_under_servers(comm, text):
+    write = assigning(weights(SHORT, shift=1 + comm.rank), 0)
+    _, (told,) = train(comm, text, weights(SHORT), write)
+    assert "other weights" in told
+
+
+@pytest.mark.skipif(DEVICE != "cpu", reason="CuPy's arrays are never read-only")
+@pytest.mark.parametrize("entries", [SHORT, MEDIUM])
+def test_a_write_through_an_earlier_slice_is_told_under_servers(comm, entries):
+    slices = []
+
+    def write_once(trainer, step):
+        if step == 0:
+            slices.append(trainer.params["b"][1])
+        if step == 2:
+            slices[0][1] = 7
+
+    _, (told,) = train(comm, "bsp / ps / sgd:0.1", weights(entries), write_once)
+    assert "lost" in told
+
+
 @pytest.mark.parametrize("saved_step", [0, 1])
-@pytest.mark.parametrize("text", ["diloco:period=4", "bsp / tracking:complete / diff+topk:0.5"])
+@pytest.mark.parametrize(
+    "text", ["diloco:period=4", "bsp / tracking:complete / diff+topk:0.5", "bsp / ps"]
+)
 def test_assigned_weights_are_the_start_of_a_checkpoint(comm, text, saved_step, tmp_path):
     folder = comm.allgather(tmp_path)[0]
     start = weights(SHORT, shift=1)

@@ -126,6 +126,7 @@ def test_the_mean_omits_closed_workers_and_needs_intact_files(comm, folder):
 def test_the_parameters_are_writable_once_training_has_ended(comm):
     with mpiddl.Trainer({"w": np.ones(4)}, "bsp / ps", comm) as trainer:
         weights = trainer.params["w"]
+        trainer.step({"w": np.zeros(4)})
         assert not weights.flags.writeable
     weights[...] = 7
     assert trainer.params["w"][0] == 7
