@@ -7,7 +7,10 @@ import io
 import tarfile
 from pathlib import Path
 
+from tests.released.formats import format_of
+
 FOLDER = Path(__file__).parent
+MAX_BYTES = 250_000  # of one release's samples, which stay in the repository for good
 
 
 def stored(kind):
@@ -26,11 +29,8 @@ def unpack(sample, root):
     return folder
 
 
-def pack(folder, version):
-    """Store `folder` as a new sample, without owners, times and what can be drawn again.
-
-    A sample that an earlier release wrote byte for byte is not stored again.
-    """
+def pack(folder):
+    """Return `folder` as an archive, without owners, times and what can be drawn again."""
 
     def anonymous(member):
         if member.name.endswith((".html", ".pdf", "__pycache__")):
@@ -42,11 +42,32 @@ def pack(folder, version):
     packed = io.BytesIO()
     with tarfile.open(fileobj=packed, mode="w:xz") as archive:
         archive.add(folder, folder.name, filter=anonymous)
+    return packed.getvalue()
 
-    name = f"{folder.name}.tar.xz"
-    if any(path.read_bytes() == packed.getvalue() for path in FOLDER.glob(f"*/{name}")):
-        return
 
-    (FOLDER / version).mkdir(exist_ok=True)
-    with (FOLDER / version / name).open("xb") as file:
-        file.write(packed.getvalue())
+def is_new(name, packed):
+    """Return whether no release has stored a sample `name` with the format of `packed`."""
+    wanted = format_of(packed)
+    return all(format_of(path.read_bytes()) != wanted for path in FOLDER.glob(f"*/{name}"))
+
+
+def store(folders, version):
+    """Store those `folders` whose format is new as samples of `version`, and return their names.
+
+    Raises ValueError, and stores nothing, if together they exceed MAX_BYTES.
+    """
+    archives = {f"{folder.name}.tar.xz": pack(folder) for folder in folders}
+    new = {name: packed for name, packed in archives.items() if is_new(name, packed)}
+
+    sizes = {name: len(packed) for name, packed in new.items()}
+    if sum(sizes.values()) > MAX_BYTES:
+        raise ValueError(
+            f"the new samples exceed {MAX_BYTES:,} bytes: {sizes}. "
+            "Make the largest smaller, in its writer in record.py."
+        )
+
+    for name, packed in new.items():
+        (FOLDER / version).mkdir(exist_ok=True)
+        with (FOLDER / version / name).open("xb") as file:
+            file.write(packed)
+    return list(new)
