@@ -1,0 +1,75 @@
+"""The phase `pytorch` of .ci/run, with stand-ins for every program that installs or tests."""
+
+import os
+import shutil
+import subprocess
+
+import pytest
+
+from tests.launcher import HANG, ROOT
+
+# It logs its call, and answers as the real program would where the script reads the answer.
+STAND_IN = """#!/bin/sh
+echo "$(basename "$0") $*" >>"$CALLS"
+case "$*" in
+*torch.__version__*) echo "$INSTALLED" ;;
+*freeze*) echo "torch==$INSTALLED" ;;
+*pytest*) echo '1 passed in 0.1s' ;;
+esac
+"""
+PROGRAMS = "make", "python", "python3.11", "mpirun", "apt-get"
+
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(not shutil.which("timeout"), reason="the script needs GNU's utilities"),
+]
+
+
+def run_phase(root, installed, versions):
+    """Run the phase in a mock project. Return its process, and the programs that it called."""
+    for folder in ".ci", "bin", "mpiddl/pytorch", "tests/mpi":
+        (root / folder).mkdir(parents=True)
+    shutil.copy(ROOT / ".ci/run", root / ".ci")
+    (root / "mpiddl/pytorch/versions.py").write_text(versions, "utf-8")
+    for program in PROGRAMS:
+        (root / "bin" / program).write_text(STAND_IN)
+        (root / "bin" / program).chmod(0o755)
+
+    variables = {
+        "PATH": f"{root / 'bin'}{os.pathsep}{os.environ['PATH']}",
+        "PYTHON": "python",
+        "CALLS": str(root / "calls"),
+        "INSTALLED": installed,
+    }
+    command = ["bash", root / ".ci/run", "pytorch"]
+    done = subprocess.run(command, env=variables, capture_output=True, text=True, timeout=HANG)
+    return done, (root / "calls").read_text()
+
+
+@pytest.mark.parametrize("installed", ["2.16.0", "2.16.1", "2.17.0", "2.100.0", "3.0.0"])
+def test_the_newest_tested_pytorch_or_a_later_one_is_tested(installed, tmp_path):
+    done, calls = run_phase(tmp_path, installed, 'NEWEST_TESTED = "2.16"\n')
+    assert done.returncode == 0, done.stdout
+    assert "pytest" in calls
+
+
+@pytest.mark.parametrize("installed", ["2.15.9", "2.9.1", "1.20.0"])
+def test_an_older_pytorch_fails_before_any_test(installed, tmp_path):
+    done, calls = run_phase(tmp_path, installed, 'NEWEST_TESTED = "2.16"\n')
+    assert done.returncode != 0
+    assert installed in done.stdout
+    assert "2.16" in done.stdout
+    assert "pytest" not in calls
+
+
+@pytest.mark.parametrize(("installed", "passes"), [("2.3.0", False), ("99.0.0", True)])
+def test_the_version_is_read_from_the_library(installed, passes, tmp_path):
+    versions = (ROOT / "mpiddl/pytorch/versions.py").read_text("utf-8")
+    done, _ = run_phase(tmp_path, installed, versions)
+    assert (done.returncode == 0) == passes, done.stdout
+
+
+def test_the_phase_fails_if_it_cannot_read_the_version(tmp_path):
+    done, calls = run_phase(tmp_path, "2.16.0", 'RENAMED = "2.16"\n')
+    assert done.returncode != 0
+    assert "pytest" not in calls
