@@ -81,12 +81,14 @@ def released(tmp_path, monkeypatch):
     return folder
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("change", OTHER_VALUES)
 def test_other_values_make_no_new_sample(change, released, tmp_path):
     assert store([write(tmp_path / "kind", FILES | OTHER_VALUES[change])], "2") == []
     assert [path.name for path in released.iterdir()] == ["1"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("change", OTHER_FORMATS)
 def test_another_format_is_stored_beside_the_earlier_one(change, released, tmp_path):
     folder = write(tmp_path / "kind", FILES | OTHER_FORMATS[change])
