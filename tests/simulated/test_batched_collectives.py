@@ -80,6 +80,16 @@ def test_batched_runs_match_point_to_point(line, n):
         assert np.array_equal(one["seconds"], other["seconds"])
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("network", [None, NETWORK])
+@pytest.mark.parametrize("collective", ALGORITHMS)
+def test_a_batched_pipeline_counts_whole_rounds(collective, network):
+    n = MAX_UNBATCHED_RANKS + 1
+    run = Run(f"ssp:2 / allreduce:{collective}", problem("iso", n, d=128), 6, eval_every=2)
+    curve = simulate(run, network)[0].curve
+    assert curve["bytes"].tolist() == [clock * 2 * (n - 1) * 8 * 128 for clock in (0, 2, 4, 6)]
+
+
 def test_only_large_worlds_without_shuffle_or_trace_are_batched():
     def at_once(*args, **options):
         comm = Simulator(*args, **options).communicators[0]
