@@ -76,7 +76,7 @@ def test_a_stability_theorem_gives_the_largest_step():
 
 def test_constants_as_typed():
     typed = ["l", "=", "2,N=1e2", "delta=1%", "Delta=3;", "lr=1/8", "f*=-1"]
-    expected = {"L": 2, "n": 100, "delta": 0.01, "Delta": 3, "gam": 0.125, "f_star": -1}
+    expected = {"L": 2, "n": 100, "delta": 0.01, "Delta": 3, "lr": 0.125, "f_star": -1}
     assert parse_constants(typed) == expected
 
 
