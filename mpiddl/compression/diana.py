@@ -34,7 +34,8 @@ class Diana(Difference):
     def open(self, like: Array, key: MessageKey, start: Array | None = None) -> DianaState:
         """Return the state for vectors like `like` (b,), with references at `start` or 0."""
         inner = open_compressor(self.compressor, like, key)
-        step_size = self.compressor.error_bound(like.size).contraction_scale
+        compressor = self.compressor.for_shapes(key.shapes) if key.shapes else self.compressor
+        step_size = compressor.error_bound(like.size).contraction_scale
         return DianaState(inner, like, start, key.sender, step_size)
 
 

@@ -40,3 +40,24 @@ def fp16(v: Floats) -> Floats:
     """Cast to float16 after scaling the largest magnitude into [2^14, 2^15) by a power of two."""
     power = 15 - np.frexp(np.abs(v).max(axis=-1, keepdims=True))[1]
     return np.asarray(np.ldexp(np.ldexp(v, power).astype(np.float16).astype(float), -power))
+
+
+def inclusion_probabilities(magnitudes: Floats, total: int) -> Floats:
+    """Return min(1, c magnitudes), with c such that the sum is `total`."""
+    tails = np.cumsum(np.sort(magnitudes))[::-1][:total]
+    return np.minimum(1, magnitudes * np.max((total - np.arange(total)) / tails))
+
+
+def atomo(matrix: Floats, rank: int, uniform: float) -> Floats:
+    """Keep the singular value s_i with the probability p_i = min(1, c s_i), divided by p_i."""
+    if not np.isfinite(matrix).all():  # a run that has diverged; the SVD would raise
+        return np.full_like(matrix, np.nan)
+
+    left, values, right = np.linalg.svd(matrix, full_matrices=False)
+    nonzero = np.count_nonzero(values)
+    if nonzero <= rank:
+        return matrix
+
+    p = inclusion_probabilities(values[:nonzero], rank)
+    drawn = np.diff(np.ceil(np.cumsum(p) - uniform), prepend=0)  # systematic sampling
+    return left[:, :nonzero] * (drawn * values[:nonzero] / p) @ right[:nonzero]

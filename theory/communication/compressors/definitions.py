@@ -14,7 +14,13 @@ from typing import Any, TypeAlias
 import numpy as np
 
 from theory.common.choices import SCALED_SIGN
-from theory.communication.basic_compressors import qsgd, random_k, top_k_mask
+from theory.communication.basic_compressors import (
+    atomo,
+    inclusion_probabilities,
+    qsgd,
+    random_k,
+    top_k_mask,
+)
 from theory.communication.compressors.outcomes import MOMENTS
 
 Array: TypeAlias = Any
@@ -140,15 +146,9 @@ def _bernoulli(v: Array, options: Options, rng: Random) -> Array:
     return v * _mask(b, max(1, rng.binomial(b, p)), rng) * b / expected_count
 
 
-def _probabilities(magnitudes: Array, total: int) -> Array:
-    """Return min(1, c magnitudes), with c such that the sum is `total`."""
-    tails = np.cumsum(np.sort(magnitudes))[::-1][:total]
-    return np.minimum(1, magnitudes * np.max((total - np.arange(total)) / tails))
-
-
 def _optimal_sampling(v: Array, options: Options, rng: Random) -> Array:
     """Keep entry j with the probability p_j = min(1, c |v_j|), divided by p_j."""
-    p = _probabilities(abs(v), _entries_kept(options["ratio"], v.size))
+    p = inclusion_probabilities(abs(v), _entries_kept(options["ratio"], v.size))
     return v / p * (rng.random(v.size) < p)
 
 
@@ -258,11 +258,7 @@ def _random_projection(v: Array, options: Options, rng: Random) -> Array:
 
 
 def _atomo(v: Array, options: Options, rng: Random) -> Array:
-    """Keep the singular value s_i with the probability p_i = min(1, c s_i), divided by p_i."""
-    left, values, right = np.linalg.svd(_matrix(v))
-    p = _probabilities(values, options["rank"])
-    drawn = np.diff(np.ceil(np.cumsum(p) - rng.random()), prepend=0)  # systematic sampling
-    return (left * (drawn * values / p) @ right).ravel()
+    return atomo(_matrix(v), options["rank"], rng.random()).ravel()
 
 
 def _gradiveq(v: Array, context: DefinitionContext) -> Array:
