@@ -276,5 +276,4 @@ RATES: SlopeGrids = {
     "bsp-nonconvex": (SLOPE_ISOTROPIC, T_GRID, N_GRID),
     "bsp-sc-const": (SLOPE_FAR_START, T_GRID, N_GRID),
     "bsp-sc-decreasing": (replace(SLOPE_ISOTROPIC, step_offset=1.0), T_GRID, N_GRID),
-    "bsp-convex": (SLOPE_ISOTROPIC, T_GRID, N_GRID),
 }

@@ -24,7 +24,7 @@ from theory.catalogue.delayed import CONCURRENCY, MAX_DELAY, NO_DELAY, SSP_DELAY
 from theory.catalogue.shared import faults, gaps
 from theory.catalogue.shared.bounds import DELAY, UNIT, ZERO
 from theory.catalogue.shared.gaps import WINDOW_SQUARES
-from theory.catalogue.shared.grids import N_GRID, SHORT_T_GRID, T_GRID, SlopeGrids
+from theory.catalogue.shared.grids import N_GRID, T_GRID, SlopeGrids
 from theory.catalogue.shared.lemmas import X_NEXT, F, sq
 from theory.catalogue.shared.tuning import (
     WEIGHTED_GAP_BOUND,
@@ -252,12 +252,7 @@ def trials() -> list[Trial]:
 
 
 SLOPE_ASP = replace(delayed.SLOPE_ASYNC, options={"d": 1, "radius": 1.0})
-SLOPE_SSP = replace(SLOPE_ASP, staleness=1)
-SLOPE_PIPELINE = replace(pipelined.SLOPE_PIPELINE, options={"d": 10, "radius": 3.0})
 RATES: SlopeGrids = {
     "asgd-convex": delayed.RATES[ASP.name],
-    "ssp-convex": delayed.RATES[SSP.name],
     "asgd-sc-gap": (SLOPE_ASP, T_GRID, N_GRID),
-    "ssp-sc-gap": (SLOPE_SSP, T_GRID, N_GRID),
-    "pipelined-sgd-sc-gap": (SLOPE_PIPELINE, SHORT_T_GRID, N_GRID[:3]),
 }

@@ -60,7 +60,7 @@ def theory_counts(reports: Sequence[TheoremReport]) -> list[Count]:
         ),
         Count.of(
             (slope.ok for report in reports for slope in report.slopes or ()),
-            "measured rates are no slower than the bounds', within the tolerance",
+            "slopes of a leading term are no flatter than the bound's, within the tolerance",
         ),
     ]
 

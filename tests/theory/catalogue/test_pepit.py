@@ -164,7 +164,7 @@ def choco(p, n, T, gam, gc, **_):
 
 ALGORITHMS = {"dpsgd-nonconvex-cta": combine_first, "d2": d2, "gradient-tracking": tracking}
 ALGORITHMS |= {"ef21": ef21, "choco-sgd": choco, "choco-nonconvex": choco}
-ALGORITHMS |= {"choco-convex-similar": choco, "choco-sc-gap": choco}
+ALGORITHMS |= {"choco-convex-similar": choco, "choco-sc-gap": choco, "choco-sc-similar": choco}
 LOCAL, GOSSIP, FEEDBACK = {"H": 2, "gam": 0.5}, {"lam": 0.5, "gam": 0.4}, {"delta": 0.8, "T": 3}
 DELAY = {"n": 1, "gam": 0.5, "tau": 1, "taumax": 1, "tauC": 1, "tauavg": 1, "Pw": 2, "s": 0}
 TIGHT = [
@@ -208,6 +208,7 @@ CASES = [
     ("bsp-sc-gap", {"n": 1, "gam": 1.0}),
     ("ef-sgd-sc-gap", FEEDBACK),
     ("choco-sc-gap", FEEDBACK | {"gc": 0.3, "bW": 1.0}),
+    ("choco-sc-similar", FEEDBACK | {"gc": 0.3, "bW": 1.0, "gam": 0.01}),
     ("composition-sc-gap", FEEDBACK | GOSSIP | {"tau": 1, "gam": 0.02}),
 ]
 

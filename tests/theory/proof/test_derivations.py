@@ -124,6 +124,7 @@ NAMES = {
     "dpsgd-sc-gap",
     "composition-sc-gap",
     "choco-sc-gap",
+    "choco-sc-similar",
     "ef-sgd-sc-gap",
 }
 

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 import sympy as sp
 
-from theory.catalogue import THEOREMS, fedpaq_convex, similar_data, weighted_convex
+from theory.catalogue import THEOREMS, similar_data, weighted_convex
 from theory.catalogue.delayed import MAX_DELAY
 from theory.catalogue.shared import gaps
 from theory.catalogue.shared.bounds import DELAY, norm, stacked_vector
@@ -228,7 +228,7 @@ def test_a_round_s_cost_must_be_the_same_at_all_of_its_steps():
     def use(unit):
         def derive(proof):
             before, sent = sq(Vector.mean("z_H")), Scalar("X''")
-            claim = gaps.convex_step(proof, fedpaq_convex.r)
+            claim = gaps.convex_step(proof, similar_data.r)
             exchange = Inequality(Form.of(before) + Form.of(sq(unit)) - Form.of(sent))
             step = Scalar("X'"), Scalar("X+")
             rules.amortize_round_cost(proof, claim, exchange, before, sent, step, unit=sq(unit))

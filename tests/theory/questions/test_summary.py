@@ -131,7 +131,7 @@ def test_no_convention_makes_a_term_vanish():
     for theorem in THEOREMS.values():
         if theorem.tuned and "mu" in theorem.symbol_names:
             terms = sp.Add.make_args(theorem.expand(theorem.tuned.value))
-            value = sp.Add(*(term for term in terms if not falls_exponentially(term)))
+            value = sp.Add(*(x for x in terms if not falls_exponentially(x, theorem.tuned.decays)))
             assert order(rescale(value)) == order(rescale(value.xreplace(generic))), theorem.name
     assert symbol("T") ** -2 in order(rescale(THEOREMS["bsp-sc-decreasing"].bound))
 

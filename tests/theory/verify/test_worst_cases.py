@@ -11,7 +11,7 @@ from theory.catalogue import THEOREMS
 from theory.common.statistics import Estimate
 from theory.symbols import symbol
 from theory.testbed.trial import Trial
-from theory.verify.slopes import RATES, Slope, slopes
+from theory.verify.slopes import MEASURED_BY_THE_BENCH, RATES, Slope, slopes
 from theory.verify.tightness import (
     TIGHTENING_FACTOR,
     WORST_CASES,
@@ -66,8 +66,9 @@ def test_measured_rates_match_the_theorem(theorem: str) -> None:
 
 
 def test_every_theorem_with_a_rate_is_measured() -> None:
-    assert set(RATES) == {name for name, theorem in THEOREMS.items() if theorem.tuned}
-    assert slopes("gossip-consensus") == ()
+    tuned = {name for name, theorem in THEOREMS.items() if theorem.tuned}
+    assert set(RATES) == tuned - MEASURED_BY_THE_BENCH
+    assert slopes("gossip-consensus") == slopes("bsp-convex") == ()
 
 
 def test_a_wrong_rate_is_rejected(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -10,7 +10,7 @@ import sympy as sp
 
 from bench.rules.lookup.names import ABSENT
 from theory.catalogue import THEOREMS
-from theory.curves.guarantees import EQUAL_WEIGHTS, WITH_A_LEAD
+from theory.curves.guarantees import EQUAL_WEIGHTS, WITH_A_LEAD, WITH_SHARDS
 from theory.questions.summary.table import CONVEX, STRONGLY_CONVEX, RateResult, rate_of
 from theory.symbols import symbol
 
@@ -40,7 +40,9 @@ CONVEX_THEOREMS = {
     "Local quantization": ConvexTheorems("fedpaq-convex", "fedpaq-sc-gap", ("H",)),
     "Error feedback": ConvexTheorems("ef-sgd-convex", "ef-sgd-sc-gap", ("delta",)),
     "Local error feedback": ConvexTheorems("local-ef-convex", "local-ef-sc-gap", ("H", "delta")),
-    "Compressed gossip": ConvexTheorems("choco-convex-similar", "choco-sc-gap", ("lam", "delta")),
+    "Compressed gossip": ConvexTheorems(
+        "choco-convex-similar", "choco-sc-similar", ("lam", "delta")
+    ),
     "SSP": _TAKING_TURNS,
     "ASP": _TAKING_TURNS,
     "ASP, IID data": _TAKING_TURNS._replace(convex="ssp-convex", strongly_convex="ssp-sc-gap"),
@@ -51,11 +53,15 @@ CONVEX_THEOREMS = {
 }
 
 
-def order_for_row(row: str, theorem: str) -> RateResult:
-    """Return the order of a theorem without the mechanisms that the method called `row` lacks."""
+def order_for_row(row: str, theorem: str, sharded: bool = False) -> RateResult:
+    """Return the order of a theorem without the mechanisms that the method called `row` lacks.
+
+    A `sharded` method has several servers or buckets, each with an arrival order of its own.
+    """
+    constants = WITH_SHARDS if sharded else CONVEX_THEOREMS[row].constants
     used = CONVEX_THEOREMS[row].mechanisms
     case = {symbol(name): sp.Integer(value) for name, value in ABSENT.items() if name not in used}
-    return rate_of(THEOREMS[theorem], case | dict(CONVEX_THEOREMS[row].constants))
+    return rate_of(THEOREMS[theorem], case | dict(constants))
 
 
 def order_in_class(row: str, objective: str) -> RateResult:

@@ -3,17 +3,20 @@
 import pytest
 import sympy as sp
 
-from bench.commands.run.rates.convex import CONVEX_THEOREMS, order_in_class
+from bench.commands.run.rates.convex import CONVEX_THEOREMS, order_for_row, order_in_class
 from bench.commands.run.rates.measuring import order_of_row
 from bench.commands.run.rates.methods import METHODS
 from mpiddl import theory_of
+from theory.catalogue import THEOREMS
 from theory.questions.summary.formats import format_rate, typeset_order
-from theory.questions.summary.orders import G, sigma, zeta
+from theory.questions.summary.orders import at_unit_scales, sigma, zeta
 from theory.questions.summary.table import CONVEX, STRONGLY_CONVEX
 from theory.symbols import H, Mw, T, delta, mu, n, pi1, s, tau
+from theory.verify.slopes import MEASURED_BY_THE_BENCH
 
 p, q = sp.symbols("p q", positive=True)
 NOISE = sigma / sp.sqrt(n * T)
+CHOCO_LAG = 1 / (delta * p**2)
 
 
 def drift(*coefficients):
@@ -29,12 +32,29 @@ def test_each_method_has_a_row():
     assert [*CONVEX_THEOREMS] == [method.name for method in METHODS]
 
 
+def test_verify_leaves_out_the_slopes_of_these_theorems_and_of_no_others():
+    names = {name for row in CONVEX_THEOREMS.values() for name in (row.convex, row.strongly_convex)}
+    assert names == MEASURED_BY_THE_BENCH
+
+
 @pytest.mark.slow
-def test_at_most_two_cells_assume_bounded_gradients():
+@pytest.mark.parametrize("name", ["async-nonconvex", "async-convex", "async-sc-gap"])
+def test_several_servers_have_the_order_of_one_but_for_the_convex_drift_from_noise(name):
+    one = order_for_row("SSP", name)
+    several = order_for_row("SSP", name, sharded=True)
+    assert at_unit_scales(one.rate) == at_unit_scales(several.rate)
+    assert one.exponential == several.exponential
+    assert sp.Add(*several.rate).subs(sigma, 0) == sp.Add(*one.rate).subs(sigma, 0)
+    assert (several.rate == one.rate) == (name == "async-nonconvex")
+
+
+@pytest.mark.slow
+def test_no_cell_assumes_bounded_gradients():
     cells = [order_of_row(method) for method in METHODS]
     cells += [order_in_class(row, x) for row in CONVEX_THEOREMS for x in (CONVEX, STRONGLY_CONVEX)]
     assert len(cells) == 51
-    assert sum("bounded" in cell.assumptions for cell in cells) <= 2
+    for cell in cells:
+        assert not THEOREMS[cell.theorem].symbol_names & {"G2", "Gmax2"}, cell.theorem
 
 
 @pytest.mark.slow
@@ -72,7 +92,7 @@ def test_a_convex_order(row, terms):
         ("Local error feedback", [(sigma * H / delta) ** 2, (zeta * H / delta) ** 2], H / delta),
         ("Eager-SGD", [s * sigma**2, (s * zeta) ** 2], s),
         ("ASP, IID data", [], s),
-        ("Compressed gossip", [(G / (delta * p**2)) ** 2], 1),
+        ("Compressed gossip", [(sigma * CHOCO_LAG) ** 2, (zeta * CHOCO_LAG) ** 2], CHOCO_LAG),
     ],
 )
 def test_a_strongly_convex_order_has_its_powers_of_mu(row, drifts, slowdown):
