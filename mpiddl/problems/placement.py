@@ -6,6 +6,7 @@ from typing import Any
 from mpiddl.arrays import Array, on_host
 from mpiddl.devices import Device, select
 from mpiddl.errors import ConfigurationError
+from mpiddl.problems.attributes import require_attributes
 
 METRICS = ("loss", "full_gradient", "noise2", "heterogeneity2", "accuracy", "test_accuracy")
 
@@ -33,6 +34,7 @@ class OnDevice:
     """
 
     def __init__(self, host: Any, device: Device) -> None:
+        require_attributes(host, ["options"])
         self.host = host
         self.device = device
         # Ranks compare options. They must not mix CPUs and GPUs, which draw different numbers.

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
+from types import SimpleNamespace
 
 import numpy as np
 import pytest
 
-from mpiddl.errors import ConfigurationError
-from mpiddl.problems import problem
-from mpiddl.train import Run
+from mpiddl.errors import ConfigurationError, Diverged
+from mpiddl.problems import Problem, problem
+from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
 
 JOB = Run(
@@ -62,3 +64,29 @@ def test_signature_stays_short_with_many_layers():
         *("the options", "the layers"),
         "the plan, which requires identical files and packages on every host",
     ]
+
+
+def job_without(*attributes):
+    whole = JOB.problem
+    kept = {name for name in dir(whole) if not name.startswith("_")} - {*attributes}
+    return replace(JOB, problem=SimpleNamespace(**{name: getattr(whole, name) for name in kept}))
+
+
+@pytest.mark.parametrize("attribute", Problem.__annotations__)
+def test_one_refusal_names_all_attributes_that_a_problem_lacks(attribute):
+    missing = {attribute, "seed"}
+    with pytest.raises(ConfigurationError) as caught:
+        simulate(job_without(*missing))
+    assert set(re.findall(r"(\w+) = ", str(caught.value))) == missing
+
+    with pytest.raises(ConfigurationError, match=f"has no {attribute}:"):
+        dict(job_without(attribute).signature)  # which `run` compares first
+
+
+def test_a_simulation_needs_no_name_or_options_even_to_fail():
+    job = job_without("name", "options")
+    assert np.array_equal(simulate(job)[0].x, simulate(JOB)[0].x)
+    with pytest.raises(Diverged, match="SimpleNamespace"):
+        simulate(replace(job, variant="bsp / sgd:1e200", rounds=4))
+    with pytest.raises(ConfigurationError, match="workers=3"):
+        job.check(3)
