@@ -64,3 +64,14 @@ def test_unanswered_requests_do_not_reach_a_later_communicator():
             assert comm.heartbeats._received == 0
             comm.rendezvous()
             comm.heartbeats.request()
+
+
+@pytest.mark.mpi(min_size=2)
+def test_a_worker_that_leaves_its_group_is_told_that_asynchrony_has_no_groups(comm):
+    def train():
+        with mpiddl.Trainer(np.ones(2), f"bsp / ps:group={comm.size}", comm) as trainer:
+            for _ in range(2 if comm.rank else 1):
+                trainer.step(np.ones(2))
+
+    with pytest.raises(mpiddl.ConfigurationError, match="ssp or asp.*without groups"):
+        train()

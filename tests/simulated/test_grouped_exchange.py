@@ -239,6 +239,37 @@ def test_a_graph_from_a_file_has_a_node_for_each_group(tmp_path):
     assert path[0] == path[1] != triangle[0] == triangle[1]
 
 
+@pytest.mark.parametrize(
+    ("graph", "ranks", "advised"),
+    [
+        ("hypercube", 12, [8, 16]),
+        ("hypercube", 400, [256, 512]),
+        ("random_regular:3", 8, [16]),
+        ("{folder}/path.txt", 8, [20]),
+        ("{folder}/path.txt", 28, [20]),
+    ],
+)
+def test_an_error_about_the_graph_advises_numbers_of_ranks_that_work(
+    graph, ranks, advised, tmp_path
+):
+    (tmp_path / "path.txt").write_text("0 1\n1 2\n2 3\n3 4\n")
+    architecture = Gossip(graph.format(folder=tmp_path), ranks_per_group=4)
+    variant = replace(Variant.parse("bsp / gossip:ring"), architecture=architecture)
+    with pytest.raises(ConfigurationError) as caught:
+        variant.check(problem("iso", ranks), ranks)
+
+    (advice,) = re.findall(r"use ([\d or]+) ranks", str(caught.value))
+    assert [int(size) for size in advice.split(" or ")] == advised
+    for size in advised:
+        variant.check(problem("iso", size), size)
+
+
+def test_an_error_that_no_number_of_ranks_ends_keeps_its_cause():
+    variant = Variant.parse("bsp / gossip:torus,weights=fastest,group=2")
+    with pytest.raises(ConfigurationError, match="3 nodes.*weights=metropolis"):
+        variant.check(problem("iso", 6), 6)
+
+
 def test_recipes_take_the_option_and_subclasses_keep_their_own():
     @dataclass(frozen=True)
     class Racks(ParameterServer):

@@ -161,6 +161,11 @@ def test_large_arrays_are_refused_before_they_are_copied(features):
         datasets.from_arrays(features, [0, 1])
 
 
+def test_a_wide_libsvm_file_is_refused_with_its_whole_width(read):
+    with pytest.raises(ConfigurationError, match="20,000 features exceed"):
+        read("1 1:1 2005:1\n-1 3:1 20000:1 # 30000:1\n", "a.libsvm")
+
+
 def test_a_large_array_is_refused_from_its_header(tmp_path):
     header = {"descr": "<f8", "fortran_order": False, "shape": (10**9, 1000)}
     with zipfile.ZipFile(tmp_path / "a.npz", "w") as archive:
