@@ -25,6 +25,7 @@ SLIPS = {
     "ring that fills a copy": (RING, "recvbuf=incoming", "recvbuf=+incoming", "should be equal"),
     "gossip without a division": (GOSSIP, " / 3", "", "3 times"),
     "gossip divided by the ranks": (GOSSIP, " / 3", " / comm.size", "0.75 times"),
+    "gossip without an exchange": (GOSSIP, "(from_left + x + from_right) / 3", "x", "no rank's"),
     "gossip with one side": (GOSSIP, "x + from_right", "x + from_left", "mean over the ranks"),
     "top-k without a residual": (TOP_K, "residual[indices] = 0", "residual[:] = 0", "round 2,"),
     "top-k that sends twice": (TOP_K, "residual[indices] = 0", "pass", "Earlier rounds match"),
@@ -95,9 +96,25 @@ WAYS = {
     "from_left = comm.alltoall(parts)[left]",
     "counts": "at = np.zeros(comm.size, int); counts = x.size * np.eye(comm.size, dtype=int); "
     "comm.Alltoallv([x, (counts[right], at)], [from_left, counts[left], at, MPI.DOUBLE])",
+    "own class": "from_left = comm.sendrecv(Parcel(x), right, source=left).model",
+    "class made later": "global Late; Late = type('Late', (Parcel,), {}); "
+    "from_left = comm.sendrecv(Late(x), right, source=left).model",
+    "buffered": "comm.Bsend(x, right); comm.Recv(from_left, left); comm.Barrier()",
     "window": "w = MPI.Win.Allocate(x.nbytes, comm=comm); w.Fence(); w.Put(x, right); w.Fence(); "
     "from_left[:] = np.frombuffer(w.tomemory()); w.Free()",
 }
+# What those ways need at the top of the file, which the grader runs more than once.
+PREAMBLE = """\
+from dataclasses import dataclass
+from mpi4py import MPI
+
+MPI.Attach_buffer(bytearray(2**20))
+
+
+@dataclass
+class Parcel:
+    model: object
+"""
 # A replacement for the first shift of lesson 4, the digits of the ranks that fail, and their error.
 ERRORS = {
     "all ranks": ("x.missing", "0123", "AttributeError"),
@@ -216,6 +233,8 @@ def test_a_slip_is_described(results, case):
     assert ("times the library's" in output) == ("times" in SLIPS[case][-1])
     assert ("Two runs" in output) == ("random" in case)
     assert ("in place" in output) == ("rebinds" in case)
+    assert ("no rank's" in output) == ("without an exchange" in case)
+    assert ("mean over" in output) == ("mean over" in SLIPS[case][-1])
     assert ("float32" in output) == ("float32" in case)
     assert ("only on" in output) == ("only on" in SLIPS[case][-1])
     assert ("on 3 ranks" in output) == ("four ranks" in case)
@@ -239,7 +258,7 @@ def test_every_way_to_send_passes_and_is_counted(tmp_path):
     programs = {}
     for way, code in WAYS.items():
         source, arguments = with_slip(GOSSIP, SHIFT_RIGHT, code)
-        programs[way] = source, [*arguments, "--entries", str(entries)]
+        programs[way] = PREAMBLE + source, [*arguments, "--entries", str(entries)]
 
     for way, (output, code) in grade(4, programs, tmp_path).items():
         assert code == 0, (way, output)
