@@ -16,6 +16,7 @@ from mpiddl.registry import fold_name
 from mpiddl.rules.runtime.isolation import RuleFunction
 from mpiddl.rules.runtime.names import SHIPPED, function_of
 from mpiddl.spelling import part_position
+from mpiddl.variant import Variant
 
 
 class NamedRule(NamedTuple):
@@ -63,6 +64,11 @@ def training_hint(name: str) -> str:
     return f" To train it, type recipe:{name}." if is_also_part else ""
 
 
+def is_written_out(name: str, variant: Variant) -> bool:
+    """Return whether a name is its variant's full text, up to spaces, and so needs no note."""
+    return "".join(name.split()) == "".join(str(variant).split())
+
+
 def named_rule(name: str, workers: int, shapes: Shapes, graph: str, compressor: str) -> NamedRule:
     """Return what a name means. `graph` and `compressor` are the defaults of shipped rules."""
     if not names_variant(name):
@@ -71,7 +77,10 @@ def named_rule(name: str, workers: int, shapes: Shapes, graph: str, compressor: 
     rule = derived_rule(name, workers, shapes)
     size = f" on {rule.dimension} parameters" if rule.dimension else ""
     first = "first " if ">" in str(rule.variant) else ""
-    note = f"Here {name} is {rule.variant}{size}, with lr in place of its {first}step size."
+    if is_written_out(name, rule.variant):
+        note = f"The rule of {name}{size} has lr in place of its {first}step size."
+    else:
+        note = f"Here {name} is {rule.variant}{size}, with lr in place of its {first}step size."
     return NamedRule(
         name=name,
         notes=(note + training_hint(name),),

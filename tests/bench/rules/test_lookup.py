@@ -329,3 +329,12 @@ def test_pairwise_alone_is_shown_as_asynchronous(name):
 def test_only_feedback_in_both_directions_gets_its_theorem(name, is_covered):
     theorem = theory_of(name).theorem
     assert (theorem is not None and theorem.name == "double-squeeze") == is_covered
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["local:4", "asp / ps"])
+def test_only_a_short_name_is_written_out(name):
+    text = str(Variant.parse(name))
+    for typed in name, text:
+        notes = " ".join(theory_of(typed).notes)
+        assert (f"{typed} is {text}" in notes) == (typed == name)
