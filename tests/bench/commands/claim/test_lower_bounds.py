@@ -4,10 +4,12 @@ import pytest
 import sympy as sp
 
 from bench.commands.claim import instances, lower_bounds
-from bench.commands.claim.monomials import p
+from bench.commands.claim.monomials import DISTANCE, p, with_units
 from bench.commands.claim.statement import read_claim
+from bench.commands.claim.subjects import SUBJECTS
 from mpiddl import check_rate
-from theory.symbols import H, T, n
+from theory.questions.summary.orders import GRADIENT_SCALES
+from theory.symbols import H, L, T, mu, n
 
 pytestmark = pytest.mark.slow
 
@@ -30,6 +32,8 @@ def test_a_bound_holds_on_its_instance_and_a_larger_one_does_not(cause, variable
         ("SGD", f"σ²/(μn²T) + {START}", STRONG, "noise", True),
         ("SGD", "T = σ²/(μnε) + √(κ)log(1/ε)", STRONG, "start", True),
         ("SGD", "1/T²", "strongly convex, T <= kappa", "noise", True),
+        ("SGD", "κ/(n²T)", "strongly convex", "noise", True),
+        ("SGD", "1/(nT) + κ²/T²", f"{STRONG}, fixed L", "noise", True),
         ("AD-PSGD", "1/(n√T)", "convex, iid", "noise", True),
         ("QSGD", "√(q/(nT)) + q/T²", "convex, T >= 1", "start", True),
         ("pipelined SGD", "1/√(nT) + τ/T²", "convex, T >= 1", "start", False),
@@ -68,6 +72,24 @@ def test_the_answer_names_the_bound_and_its_basis(name, order, given, cause, is_
 )
 def test_a_true_rate_without_a_theorem_is_not_contradicted(name, order, given):
     assert check_rate(name, order, given).verdict != "CONTRADICTED"
+
+
+@pytest.mark.parametrize("name", [x for x, row in SUBJECTS.items() if not row.is_asynchronous])
+@pytest.mark.parametrize("at_one", [L, mu], ids=str)
+@pytest.mark.parametrize("given", ["strongly convex", STRONG])
+@pytest.mark.sampled(pairs=True)
+def test_a_theorem_that_is_written_with_kappa_is_not_contradicted(name, at_one, given):
+    kappa = sp.Symbol("kappa", positive=True)
+    units = {L: 1, mu: 1 / kappa} if at_one is L else {L: kappa, mu: 1}
+    units |= dict.fromkeys([DISTANCE, *GRADIENT_SCALES], 1)
+
+    rate = read_claim(name, "1/T", given).subject.rates("strongly convex")[-1]
+    terms = [with_units(term, convex=True) for term in rate.rate]
+    for decay in rate.exponential.parts:
+        terms.append(L * decay.factor * sp.exp(-T / (L * decay.steps)))
+    order = str(sp.Add(*terms).subs(units)).replace("**", "^")
+
+    assert not lower_bounds.exceeding_bound(read_claim(name, order, given))
 
 
 def test_no_claim_follows_below_a_bound_even_from_a_wrong_theorem(monkeypatch):
