@@ -1,6 +1,7 @@
 """An answer is about the method that was typed, or says what it is about instead."""
 
 import random
+import re
 from itertools import product
 
 import numpy as np
@@ -10,9 +11,12 @@ import mpiddl
 from bench.commands.claim import families
 from bench.commands.claim.statement import read_claim
 from bench.commands.run.rates.methods import HardProblem
+from bench.predictions.adapters import order_of
+from bench.predictions.translate import algorithm_of
 from mpiddl import ConfigurationError, check_rate
 from tests.sampling import sweep
 from theory.curves.hard_function import HardFunction
+from theory.curves.weights import gradient_weights
 
 pytestmark = pytest.mark.slow
 
@@ -87,14 +91,75 @@ def test_no_rate_follows_while_the_lead_can_grow(name, given):
         ("ASP", "1/sqrt(T)", "fixed s"),
         ("ASP", "1/sqrt(T)", "s <= 4"),
         ("ASP", "1/sqrt(nT) + s/T", ""),
-        ("AD-PSGD", "1/sqrt(nT)", "fixed s"),
-        ("AD-PSGD", "1/sqrt(nT)", "iid, bounded"),
     ],
 )
 def test_a_claim_can_limit_the_lead(name, order, given):
     answer = check_rate(name, order, given)
     assert answer.verdict == "FOLLOWS"
     assert "lead" in answer.summary
+
+
+@pytest.mark.parametrize(
+    ("name", "given", "remedy"),
+    [
+        ("asynchronous gossip", "fixed s", "fixed Dw"),
+        ("asynchronous gossip", "convex, fixed Dw", "fixed Mw"),
+        ("AD-PSGD", "fixed Cw", "fixed s"),
+        ("stale gossip", "convex, fixed pi2", "fixed Mw"),
+    ],
+)
+def test_a_limit_on_one_constant_is_none_on_another(name, given, remedy):
+    answer = check_rate(name, "1/sqrt(T)", given)
+    assert answer.verdict == "OPEN"
+    assert remedy in dict(answer.lines)["nearest"]
+    assert follows(name, given=f"{given}, {remedy}")
+
+
+@pytest.mark.parametrize("name", ["stale gossip", "asynchronous gossip", "AD-PSGD"])
+@pytest.mark.parametrize("losses", ["nonconvex", "bounded", "convex", "strongly convex"])
+@pytest.mark.parametrize("given", ["fixed Mw", "iid, T >= 1"])
+@pytest.mark.sampled
+def test_the_first_line_names_every_constant_of_the_arrival_order(name, losses, given):
+    answer = check_rate(name, "1/sqrt(T)", f"{losses}, {given}")
+    constants = {"pi1", "pi2", "pimax", "Rw", "Cw", "Dw", "Mw"}
+    order = dict(answer.lines)["theorem"].rpartition(" = O")[2]
+    in_theorem = constants & {*re.findall(r"\w+", order)}
+
+    assert in_theorem
+    assert in_theorem == constants & {*re.findall(r"\w+", answer.summary)}
+
+
+def bursts(worker, step):
+    """Worker 0 takes four steps at once and then pauses. On average, all are equally fast."""
+    if worker > 0:
+        return 1 + 0.1 * worker * (step == 0)
+    return 0.01 if step % 4 else 3.97
+
+
+def slow_worker(worker, step):
+    return 2.0 if worker == 0 else 1 + 0.01 * worker
+
+
+@pytest.mark.filterwarnings("ignore")
+@pytest.mark.parametrize(
+    ("variant", "seconds", "growing"),
+    [
+        ("asp / gossip:ring", bursts, {"Dw"}),
+        ("asp / pairwise:complete", bursts, set()),
+        ("asp / pairwise:complete", slow_worker, {"Dw"}),
+        ("ssp:2 / gossip:ring", slow_worker, set()),
+    ],
+)
+def test_runs_show_which_limit_keeps_the_weights_even(variant, seconds, growing):
+    constants = []
+    for rounds in 25, 100:
+        job = mpiddl.Run(variant, mpiddl.problem("het", 4, seed=0), rounds, compute_seconds=seconds)
+        algorithm = algorithm_of(job)
+        order = order_of(algorithm, mpiddl.simulate(job)[0].events, rounds)
+        constants.append(gradient_weights(algorithm, order, rounds).with_unit_mean().constants)
+
+    short, long = constants
+    assert {x for x in ("Cw", "Dw", "Rw") if long[x] > 2 * short[x]} == growing
 
 
 def test_ssp_limits_the_lead_in_any_row():

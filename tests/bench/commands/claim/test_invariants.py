@@ -211,7 +211,7 @@ def test_a_definition_without_its_colon_is_named(given):
 
 def test_the_mean_weight_is_1_on_convex_losses():
     for order in ("√(pi2/(nT))", "√(pi2/(nT))/pi1"):
-        assert verdict("stale gossip", order, "convex") == "FOLLOWS for large T"
+        assert verdict("stale gossip", order, "convex, fixed Mw") == "FOLLOWS for large T"
 
 
 def test_a_setting_by_T_is_no_range():
