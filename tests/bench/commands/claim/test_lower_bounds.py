@@ -38,6 +38,7 @@ def test_a_bound_holds_on_its_instance_and_a_larger_one_does_not(cause, variable
         ("QSGD", "√(q/(nT)) + q/T²", "convex, T >= 1", "start", True),
         ("pipelined SGD", "1/√(nT) + τ/T²", "convex, T >= 1", "start", False),
         ("FedAvg", "1/(nT) + H/T²", STRONG, "drift", False),
+        ("FedAvg", "1/(nT) + κH/T² + κ exp(-T/κ)", STRONG, "drift", False),
         ("FedAvg", "T/H = 1/ε", "convex", "drift", False),
         ("gossip", "1/√(nT) + 1/T^(2/3)", "convex, p := 1/n², T >= 1", "drift", False),
     ],
