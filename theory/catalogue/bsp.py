@@ -16,8 +16,9 @@ from dataclasses import replace
 import numpy as np
 import sympy as sp
 
-from theory.catalogue.shared import faults, inequalities, lemmas, tuning
+from theory.catalogue.shared import counterparts, faults, gaps, inequalities, lemmas, tuning
 from theory.catalogue.shared.bounds import UNIT, ZERO
+from theory.catalogue.shared.counterparts import weighted_checks
 from theory.catalogue.shared.grids import (
     N_GRID,
     SLOPE_FAR_START,
@@ -33,6 +34,7 @@ from theory.catalogue.shared.inequalities import (
     time_average,
 )
 from theory.catalogue.shared.lemmas import NOISE, X_NEXT, F, cross_term, sq
+from theory.catalogue.shared.tuning import CONVEX_BOUND, WEIGHTED_GAP_BOUND, weighted_gap_tuning
 from theory.common.choices import ANISOTROPIC, ISOTROPIC, NONCONVEX
 from theory.proof.derivation import Proof
 from theory.proof.forms import Inequality, Vector
@@ -129,11 +131,10 @@ LARGE_STEP = Case("gam > 2/(mu + L)", (gam * (mu + L) > 2,), {rho: gam * L - 1})
 
 # Linear speed-up: n workers with variance n sigma2 match one worker with variance sigma2.
 SPEED_UP = {sigma2: n * sigma2}
-CONVEX_BOUND = R2 / (2 * gam * T) + gam * sigma2 / (2 * n)
 DECREASING_BOUND = ((a - 1) ** 2 * R2 + T * sigma2 / (n * mu**2)) / (T + a - 1) ** 2
 TEXTBOOK_BOUND = (1 - gam * mu) ** T * R2 + gam * sigma2 / (n * mu)
 
-THEOREMS = (
+TEXTBOOK_THEOREMS = (
     Theorem(
         name="bsp-nonconvex",
         source=GHADIMI_LAN,
@@ -204,6 +205,43 @@ THEOREMS = (
 )
 
 
+# --- Strongly convex losses: the weighted gap ---
+
+
+def weighted_gap(proof: Proof) -> sp.Expr:
+    """Average the step of bsp-convex with weights that grow geometrically.
+
+    A step lowers E|x - x*|^2 by 2 gam (f(x) - f*), less the noise. By strong convexity, half of
+    that contracts the squared distance by 1 - gam mu / 2. With weights that grow at this rate the
+    distances telescope, and the other half is the weighted gap.
+    """
+    return proof.isolate(gaps.weighted_average(proof, convex_step(proof), z), F)
+
+
+STICH = Source(
+    "Stich",
+    2019,
+    "Unified optimal analysis of the (stochastic) gradient method",
+    "arXiv:1907.04232; here for n workers, with the exact sum of the weights",
+)
+_CONVEX = TEXTBOOK_THEOREMS[-1]
+WEIGHTED_THEOREM = Theorem(
+    name="bsp-sc-gap",
+    source=STICH,
+    measure=Measure.WEIGHTED_GAP,
+    statement=_CONVEX.statement,
+    assumes=lemmas.SMOOTH_SGD | {Assumption.CONVEX, Assumption.STRONGLY_CONVEX},
+    conditions=(gam * L <= 1,),
+    bound=WEIGHTED_GAP_BOUND,
+    derive=weighted_gap,
+    setting=_CONVEX.setting,
+    tuned=weighted_gap_tuning(1 / L, ZERO),
+    reductions=(Reduction("bsp-sc-gap", SPEED_UP, target_values={n: UNIT}),),
+)
+
+THEOREMS = (*TEXTBOOK_THEOREMS, WEIGHTED_THEOREM)
+
+
 # --- Per-step inequalities ---
 
 
@@ -238,6 +276,7 @@ STEP_INEQUALITIES = {
     ),
     "bsp-convex": standard_checks("bsp-convex", convex_descent, inequalities.average_gap),
 }
+STEP_INEQUALITIES["bsp-sc-gap"] = weighted_checks(standard_checks("bsp-sc-gap"))
 
 
 # --- Trials and rates ---
@@ -269,7 +308,13 @@ def trials() -> list[Trial]:
         *with_controls(convex, faults.SHARED_NOISE),
         *controls_only(convex, faults.STEP_TOO_LARGE, lr=1.5),
         replace(convex, problem=ISOTROPIC, options={}, lr=0.9),
+        *_gap_trials(),
     ]
+
+
+def _gap_trials() -> list[Trial]:
+    weighted = replace(counterparts.WEIGHTED_TRIAL, theorem="bsp-sc-gap")
+    return with_controls(weighted, faults.SHARED_NOISE)
 
 
 RATES: SlopeGrids = {

@@ -11,13 +11,12 @@ from dataclasses import replace
 import sympy as sp
 
 from theory.catalogue import local_sgd
-from theory.catalogue.bsp import CONVEX_BOUND
 from theory.catalogue.local_sgd import consensus_error_step, mean_gap, z_dev
 from theory.catalogue.shared import faults
 from theory.catalogue.shared.grids import N_GRID, SLOPE_ISOTROPIC, T_GRID, SlopeGrids
 from theory.catalogue.shared.inequalities import perturbation_bound
 from theory.catalogue.shared.lemmas import D_NEXT, sq
-from theory.catalogue.shared.tuning import convex_tuning
+from theory.catalogue.shared.tuning import CONVEX_BOUND, convex_tuning
 from theory.common.choices import ISOTROPIC
 from theory.proof.derivation import Proof
 from theory.proof.forms import Vector

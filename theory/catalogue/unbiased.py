@@ -16,7 +16,9 @@ from dataclasses import replace
 
 import sympy as sp
 
-from theory.catalogue.shared import faults, inequalities, lemmas
+from theory.catalogue.shared import counterparts, faults, gaps, inequalities, lemmas
+from theory.catalogue.shared.bounds import ZERO
+from theory.catalogue.shared.counterparts import convex_checks, weighted_checks
 from theory.catalogue.shared.grids import N_GRID, SLOPE_RANDK, T_GRID, SlopeGrids
 from theory.catalogue.shared.inequalities import (
     Check,
@@ -25,16 +27,32 @@ from theory.catalogue.shared.inequalities import (
     summed_descent,
     time_average,
 )
-from theory.catalogue.shared.lemmas import COMPRESSION_ERROR, NOISE, Q_VARIANCE, F, sq
-from theory.catalogue.shared.tuning import enlarge, nonconvex_tuning
+from theory.catalogue.shared.lemmas import (
+    COMPRESSION_ERROR,
+    NOISE,
+    Q_VARIANCE,
+    X_NEXT,
+    F,
+    cross_term,
+    sq,
+)
+from theory.catalogue.shared.tuning import (
+    CONVEX_BOUND,
+    WEIGHTED_GAP_BOUND,
+    convex_tuning,
+    enlarge,
+    nonconvex_tuning,
+    weighted_gap_tuning,
+)
 from theory.common import choices
+from theory.common.evaluation import CompiledExpression
 from theory.proof.derivation import Proof
 from theory.proof.forms import Inequality, Vector
 from theory.proof.rules import telescope
 from theory.proof.runs import mean, sq_norm
 from theory.proof.setting import QSGD, SGD, SymbolDef
 from theory.statement import Assumption, Measure, Source
-from theory.symbols import Delta, L, T, gam, n, omega, sigma2, zeta2
+from theory.symbols import R2, Delta, L, T, gam, n, omega, sigma2, zeta2
 from theory.testbed import Floats, trial
 from theory.testbed.measured import COMPRESSION_BIAS_CHECK, RunStats
 from theory.testbed.trial import NegativeControl, Trial, controls_only, with_controls
@@ -132,7 +150,7 @@ def _tuned_step(curvature: sp.Expr, noise: sp.Expr) -> TunedStep:
     return nonconvex_tuning(1 / curvature, sp.S.Zero, relax, noise=noise)
 
 
-THEOREMS = (
+NONCONVEX_THEOREMS = (
     Theorem(
         name="qsgd-nonconvex",
         source=ALISTARH,
@@ -171,6 +189,64 @@ THEOREMS = (
         is_tight=True,
     ),
 )
+
+
+# --- Convex and strongly convex losses ---
+
+CURVATURE = L * (1 + omega / n)
+
+
+def _convex_step(proof: Proof) -> Inequality:
+    """Return the step of bsp-convex, with the variance of the compressed messages."""
+    z = gaps.z
+    claim = proof.define(X_NEXT, z - gam * (h + NOISE.part("mean") + COMPRESSION_ERROR))
+    claim = lemmas.mean_noise(proof, lemmas.drop_random_terms(proof, claim))
+    claim = independent_errors(proof, claim)
+
+    claim = proof.substitute(claim, proof.axiom("convex_smooth_gap", F, h, z), cross_term(z, h))
+    return proof.absorb(claim, sq(h), at={gam: 1 / CURVATURE})
+
+
+def convex(proof: Proof) -> sp.Expr:
+    """Follow bsp-convex, with the independent compression errors as further noise.
+
+    The mean message has the further variance omega / n times the mean |g_i|^2. Its part
+    |grad f|^2 lowers the admissible step size, and its parts zeta2 and sigma2 add to the noise.
+    """
+    return proof.isolate(telescope(proof, _convex_step(proof), sq(gaps.z), X_NEXT, R2), F)
+
+
+def weighted_gap(proof: Proof) -> sp.Expr:
+    """Follow bsp-sc-gap, with the independent compression errors as further noise.
+
+    The mean message has the further variance omega / n times the mean |g_i|^2. Its part
+    |grad f|^2 lowers the admissible step size, and its parts zeta2 and sigma2 add to the noise.
+    """
+    return proof.isolate(gaps.weighted_average(proof, _convex_step(proof)), F)
+
+
+CONVEX_THEOREM = counterparts.convex_theorem(
+    NONCONVEX_THEOREMS[0],
+    "qsgd-convex",
+    convex,
+    assumes=NONCONVEX_THEOREMS[0].assumes | {Assumption.CONVEX},
+    conditions=(gam * CURVATURE <= 1,),
+    bound=CONVEX_BOUND.subs(sigma2, INDEPENDENT_VARIANCE),
+    tuned=convex_tuning(1 / CURVATURE, ZERO, noise=INDEPENDENT_VARIANCE),
+    reductions=(Reduction("bsp-convex", {omega: ZERO}),),
+)
+WEIGHTED_THEOREM = replace(
+    CONVEX_THEOREM,
+    name="qsgd-sc-gap",
+    measure=Measure.WEIGHTED_GAP,
+    assumes=CONVEX_THEOREM.assumes | {Assumption.STRONGLY_CONVEX},
+    bound=WEIGHTED_GAP_BOUND.subs(sigma2, INDEPENDENT_VARIANCE),
+    derive=weighted_gap,
+    tuned=weighted_gap_tuning(1 / CURVATURE, ZERO, noise=INDEPENDENT_VARIANCE),
+    reductions=(Reduction("bsp-sc-gap", {omega: ZERO}),),
+)
+
+THEOREMS = (*NONCONVEX_THEOREMS, CONVEX_THEOREM, WEIGHTED_THEOREM)
 
 
 # --- Per-step inequalities ---
@@ -219,6 +295,18 @@ STEP_INEQUALITIES = {
 }
 
 
+def _with_compression_noise(values: Values) -> Values:
+    """Return the values with the variance of a compressed gradient as sigma2."""
+    variance = CompiledExpression("the variance", INDEPENDENT_VARIANCE)
+    return {**values, "sigma2": variance(values)}
+
+
+STEP_INEQUALITIES |= {
+    "qsgd-convex": convex_checks(STEP_INEQUALITIES["qsgd-nonconvex"], _with_compression_noise),
+    "qsgd-sc-gap": weighted_checks(STEP_INEQUALITIES["qsgd-nonconvex"], _with_compression_noise),
+}
+
+
 # --- Trials and rates ---
 
 NO_SHARED_MASK = NegativeControl(
@@ -247,7 +335,19 @@ def trials() -> list[Trial]:
         *controls_only(replace(shared_mask, options={"zeta2": 4.0}), NO_SHARED_MASK),
         *controls_only(shared_mask, faults.STEP_TOO_LARGE, lr=1.2),
         replace(shared_mask, problem=choices.NONCONVEX, lr=0.1),
+        *_gap_trials(),
     ]
+
+
+def _gap_trials() -> list[Trial]:
+    found = []
+    for base, theorem in (
+        (counterparts.CONVEX_TRIAL, "qsgd-convex"),
+        (counterparts.WEIGHTED_TRIAL, "qsgd-sc-gap"),
+    ):
+        randk = replace(base, theorem=theorem, compressor="randk", k=5, residual_weight=0)
+        found += with_controls(randk, faults.FEWER_ENTRIES)
+    return found
 
 
 RATES: SlopeGrids = {

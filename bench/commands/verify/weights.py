@@ -19,8 +19,7 @@ from mpiddl.problems import problem
 from mpiddl.train import Run
 from mpiddl.variant import Variant
 from theory import testbed
-from theory.catalogue import weighted_convex, weighted_similar_data
-from theory.catalogue.weighted import THEOREM
+from theory.catalogue.weighted import THEOREM, convex, nonconvex
 from theory.common.choices import ISOTROPIC, NONCONVEX
 from theory.common.evaluation import CompiledExpression
 from theory.curves.weights import gradient_weights
@@ -52,7 +51,7 @@ STEP_SIZE = 0.05  # near the one with the least bound
 # Without noise, one run gives the expectations. The theorem's trials have noise.
 OPTIONS = {"d": 2, "sigma2": 0.0, "zeta2": 0.1}
 # These do not assume bounded gradients, and so they run on a quadratic.
-WITHOUT_BOUNDED_GRADIENTS = (weighted_similar_data.THEOREM, *weighted_convex.THEOREMS)
+WITHOUT_BOUNDED_GRADIENTS = (nonconvex.THEOREM, *convex.THEOREMS)
 
 
 def library_run(
@@ -123,7 +122,7 @@ def check_run(variant: str, timing: Timing) -> list[str] | Vacuous:
 def largest_step(order: GradientWeights) -> float:
     """Return the largest gam that all theorems WITHOUT_BOUNDED_GRADIENTS admit on the quadratic."""
     values = _oracle(order, ISOTROPIC).constants
-    limits = weighted_similar_data.STEP_LIMIT, weighted_convex.STEP_LIMIT
+    limits = nonconvex.STEP_LIMIT, convex.STEP_LIMIT
     return min(float(CompiledExpression("the limit", limit)(values)) for limit in limits)
 
 

@@ -6,7 +6,8 @@ import numpy as np
 import pytest
 import sympy as sp
 
-from theory.catalogue import THEOREMS, similar_data
+from theory.catalogue import THEOREMS
+from theory.catalogue.shared import small_gain
 from theory.catalogue.shared.bounds import norm, stacked_vector
 from theory.common.positivity import Domain
 from theory.communication.mixing import mixing_matrix
@@ -33,7 +34,7 @@ def gossip_proof(added="d_H", start="s"):
         gain = gains.over_rounds(proof, claim, *norms)
         if added != "d_H":
             return sp.S.Zero
-        return similar_data.small_gain(proof, offset, gain)
+        return small_gain.nonconvex(proof, offset, gain)
 
     return derive
 

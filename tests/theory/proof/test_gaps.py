@@ -6,8 +6,8 @@ import numpy as np
 import pytest
 import sympy as sp
 
-from theory.catalogue import THEOREMS, bsp, similar_data
-from theory.catalogue.shared import bounds, gaps
+from theory.catalogue import THEOREMS, bsp, local_gossip
+from theory.catalogue.shared import bounds, gaps, small_gain
 from theory.catalogue.shared.lemmas import X_NEXT, F, sq
 from theory.catalogue.shared.tuning import counterexample
 from theory.common.positivity import Domain
@@ -98,10 +98,10 @@ def test_an_average_is_not_summed_with_other_weights():
 @pytest.mark.slow
 def test_a_drift_that_is_bounded_only_on_plain_average_does_not_serve():
     proof = Proof(Domain(THEOREMS["local-gossip-convex"].conditions))
-    drift = similar_data.small_gain_drift(proof, *similar_data.gossip_gain(proof))
-    claim = gaps.weighted_average(proof, gaps.convex_step(proof, similar_data.r))
+    drift = small_gain.drift_bound(proof, *local_gossip.gossip_gain(proof))
+    claim = gaps.weighted_average(proof, gaps.convex_step(proof, small_gain.r))
     with pytest.raises(ProofError, match="mixes claims"):
-        proof.substitute(claim, drift, sq(similar_data.r))
+        proof.substitute(claim, drift, sq(small_gain.r))
 
 
 WRONG_SHARES = {

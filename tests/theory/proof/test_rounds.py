@@ -6,8 +6,8 @@ import numpy as np
 import pytest
 import sympy as sp
 
-from theory.catalogue import THEOREMS, choco, similar_data
-from theory.catalogue.shared import bounds, lemmas
+from theory.catalogue import THEOREMS, choco
+from theory.catalogue.shared import bounds, lemmas, small_gain
 from theory.catalogue.shared.bounds import norm
 from theory.catalogue.shared.lemmas import D_NEXT, sq
 from theory.common.evaluation import CompiledExpression
@@ -138,7 +138,7 @@ def test_slow_weights_enlarge_a_coupled_gain_by_the_stated_factor_at_most():
 def test_a_weighted_coupled_gain_needs_slow_weights_and_a_radius_above_the_gain():
     def derive(conditions=ESTIMATES.conditions, radius=lambda gain: H * gain):
         proof = Proof(Domain(conditions))
-        norms = norm(similar_data.round_update), norm(first)
+        norms = norm(small_gain.round_update), norm(first)
         return gains.weighted_coupled_over_rounds(proof, choco.exchange(proof), *norms, radius)
 
     derive()

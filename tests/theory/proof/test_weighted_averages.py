@@ -6,12 +6,13 @@ import numpy as np
 import pytest
 import sympy as sp
 
-from theory.catalogue import THEOREMS, similar_data, weighted_convex
+from theory.catalogue import THEOREMS, qsparse
 from theory.catalogue.delayed import MAX_DELAY
-from theory.catalogue.shared import gaps
+from theory.catalogue.shared import gaps, small_gain
 from theory.catalogue.shared.bounds import DELAY, norm, stacked_vector
 from theory.catalogue.shared.lemmas import V_NEXT, V, sq
-from theory.catalogue.weighted_similar_data import GRADIENT_SIZE, LAG, xi
+from theory.catalogue.weighted import convex as weighted_convex
+from theory.catalogue.weighted.nonconvex import GRADIENT_SIZE, LAG, xi
 from theory.common.positivity import Domain
 from theory.proof import gains, rules
 from theory.proof.axioms.turns import UNEVENNESS
@@ -212,7 +213,7 @@ def test_a_limit_in_terms_of_the_period_needs_rounds_of_that_length():
 
     def failures(setting):
         proof = Proof(Domain([4 * gam * mu * H <= delta]))
-        similar_data.feedback_gain(proof, weighted=True)
+        qsparse.feedback_gain(proof, weighted=True)
         changed = replace(theorem, statement="error feedback", setting=setting)
         return " ".join(soundness_failures(changed, proof, sp.S.Zero))
 
@@ -228,7 +229,7 @@ def test_a_round_s_cost_must_be_the_same_at_all_of_its_steps():
     def use(unit):
         def derive(proof):
             before, sent = sq(Vector.mean("z_H")), Scalar("X''")
-            claim = gaps.convex_step(proof, similar_data.r)
+            claim = gaps.convex_step(proof, small_gain.r)
             exchange = Inequality(Form.of(before) + Form.of(sq(unit)) - Form.of(sent))
             step = Scalar("X'"), Scalar("X+")
             rules.amortize_round_cost(proof, claim, exchange, before, sent, step, unit=sq(unit))

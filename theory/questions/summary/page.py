@@ -3,10 +3,12 @@
 import re
 import textwrap
 from collections.abc import Callable, Container, Iterator
+from inspect import getfile
+from pathlib import Path
 
 import sympy as sp
 
-from theory.catalogue import families
+from theory import catalogue
 from theory.common.latex import assumption, display, escape_markdown, latex
 from theory.questions.summary.repeats import name_repeated_parts
 from theory.statement import INDEPENDENT_NOISE, Assumption, Source
@@ -234,7 +236,7 @@ def _citation(theorem: Theorem, theorems: list[Theorem]) -> str:
     return citation.replace("*", r"\*").replace("pq-lemma", "[pq-lemma](#the-pq-lemma)")
 
 
-def _statement(theorem: Theorem, family: str, theorems: list[Theorem]) -> Iterator[str]:
+def _statement(theorem: Theorem, file: str, theorems: list[Theorem]) -> Iterator[str]:
     """Yield a theorem's paragraphs. For a repeated text, they link to another of `theorems`."""
     yield f"### {theorem.name}"
     yield from _algorithm(theorem, theorems)
@@ -244,7 +246,7 @@ def _statement(theorem: Theorem, family: str, theorems: list[Theorem]) -> Iterat
     yield f"**Proof idea.** {escape_markdown(proof_idea(theorem))}"
     if basis := _basis(theorem):
         yield basis
-    yield f"Source: {_citation(theorem, theorems)}. [Proof](../../theory/catalogue/{family}.py)."
+    yield f"Source: {_citation(theorem, theorems)}. [Proof](../../theory/catalogue/{file})."
 
 
 def _abbreviated(expression: sp.Expr, theorem: Theorem) -> sp.Expr:
@@ -270,10 +272,13 @@ def _symbols(theorems: list[Theorem]) -> str:
 
 def page(progress: Callable[[str], None] | None = None) -> str:
     """Return the page as Markdown with LaTeX formulas. `progress` gets a line for each theorem."""
-    family_of = {
-        theorem: name for name, family in families().items() for theorem in family.THEOREMS
+    folder = Path(catalogue.__file__).parent
+    file_of = {
+        theorem: Path(getfile(family)).relative_to(folder).as_posix()
+        for family in catalogue.families().values()
+        for theorem in family.THEOREMS
     }
-    theorems = sorted(family_of, key=lambda theorem: theorem.name)
+    theorems = sorted(file_of, key=lambda theorem: theorem.name)
 
     parts = [
         INTRODUCTION,
@@ -287,5 +292,5 @@ def page(progress: Callable[[str], None] | None = None) -> str:
     for number, theorem in enumerate(theorems, 1):
         if progress:
             progress(f"[{number}/{len(theorems)}] {theorem.name}")
-        parts += _statement(theorem, family_of[theorem], theorems)
+        parts += _statement(theorem, file_of[theorem], theorems)
     return "\n\n".join(parts)

@@ -7,7 +7,7 @@ from bench.commands.run.rates.convex import CONVEX_THEOREMS, order_for_row, orde
 from bench.commands.run.rates.measuring import order_of_row
 from bench.commands.run.rates.methods import METHODS
 from mpiddl import theory_of
-from theory.catalogue import THEOREMS
+from theory.catalogue import THEOREMS, families
 from theory.questions.summary.formats import format_rate, typeset_order
 from theory.questions.summary.orders import at_unit_scales, sigma, zeta
 from theory.questions.summary.table import CONVEX, STRONGLY_CONVEX
@@ -30,6 +30,19 @@ def with_radius(steps):
 
 def test_each_method_has_a_row():
     assert [*CONVEX_THEOREMS] == [method.name for method in METHODS]
+
+
+@pytest.mark.slow
+def test_the_theorems_of_a_row_are_in_one_file_or_folder():
+    home = {
+        theorem.name: name.partition(".")[0]
+        for name, family in families().items()
+        for theorem in family.THEOREMS
+    }
+    for method in METHODS:
+        row = CONVEX_THEOREMS[method.name]
+        names = order_of_row(method).theorem, row.convex, row.strongly_convex
+        assert len({home[name] for name in names}) == 1, method.name
 
 
 def test_verify_leaves_out_the_slopes_of_these_theorems_and_of_no_others():

@@ -1,8 +1,8 @@
-"""Delayed gradients on convex losses: a server on IID data, and a pipeline on any data.
+"""Convergence of an asynchronous server on convex losses and IID data.
 
-In both, every gradient estimates that of f at an earlier model. So a delay causes no drift towards
-one worker's optimum. It only limits the step size, and repeats some noise at the order gam^2. The
-algorithms are those of `delayed` and `pipelined`, and so are the per-step inequalities.
+Every gradient estimates that of f at an earlier model. So a delay causes no drift towards one
+worker's optimum. It only limits the step size, and repeats some noise at the order gam^2. The
+algorithms are those of `theory.catalogue.delayed`, and so are the per-step inequalities.
 
 The longest delay must appear in a bound on the server's model. A gradient that was computed at the
 start and arrives at the end undoes the convergence, so no constant step size gives an exponential
@@ -18,11 +18,11 @@ from typing import Any
 import sympy as sp
 
 from theory import symbols
-from theory.catalogue import delayed, pipelined
-from theory.catalogue.convex import convex_checks
+from theory.catalogue import delayed
 from theory.catalogue.delayed import CONCURRENCY, MAX_DELAY, NO_DELAY, SSP_DELAYS
-from theory.catalogue.shared import faults, gaps
-from theory.catalogue.shared.bounds import DELAY, UNIT, ZERO
+from theory.catalogue.shared import counterparts, faults, gaps
+from theory.catalogue.shared.bounds import DELAY, UNIT, ZERO, stacked_vector
+from theory.catalogue.shared.counterparts import convex_checks, weighted_checks
 from theory.catalogue.shared.gaps import WINDOW_SQUARES
 from theory.catalogue.shared.grids import N_GRID, T_GRID, SlopeGrids
 from theory.catalogue.shared.lemmas import X_NEXT, F, sq
@@ -32,14 +32,13 @@ from theory.catalogue.shared.tuning import (
     relax_to,
     weighted_gap_tuning,
 )
-from theory.catalogue.strongly_convex_gap import weighted_checks
 from theory.common.choices import EQUAL_SPEEDS, ISOTROPIC, ONE_STRAGGLER
 from theory.proof.derivation import Proof
 from theory.proof.forms import Inequality
 from theory.proof.rules import telescope
 from theory.statement import INDEPENDENT_NOISE, Assumption, Measure
-from theory.symbols import R2, L, T, gam, n, sigma2, tau, tauC, taumax, workers
-from theory.testbed.trial import HIGH_HETEROGENEITY, Trial, with_controls
+from theory.symbols import R2, L, T, gam, n, sigma2, tauC, taumax, workers
+from theory.testbed.trial import Trial, with_controls
 from theory.theorem import Reduction, Theorem
 
 # --- Theorems and proofs ---
@@ -61,7 +60,7 @@ def _mean_gap(proof: Proof, longest: sp.Expr, concurrency: sp.Expr, delay: Inequ
     return proof.isolate(proof.absorb(claim, sq(gaps.g)), F).subs(n, UNIT)
 
 
-def _weighted_gap(
+def weighted_gap(
     proof: Proof, longest: sp.Expr, concurrency: sp.Expr, effective: sp.Expr
 ) -> sp.Expr:
     """Bound the weighted gap. The `effective` delay is the expected root of the limits' product."""
@@ -108,7 +107,7 @@ def asynchronous_weighted(proof: Proof) -> sp.Expr:
     a plain average.
     """
     limits = _limits(proof, "max_delay", "max_concurrency")
-    return _weighted_gap(proof, *limits, delayed.EFFECTIVE_DELAY).subs(n, UNIT)
+    return weighted_gap(proof, *limits, delayed.EFFECTIVE_DELAY).subs(n, UNIT)
 
 
 def bounded_staleness_weighted(proof: Proof) -> sp.Expr:
@@ -118,21 +117,21 @@ def bounded_staleness_weighted(proof: Proof) -> sp.Expr:
     step size is so small that the weights of the average at most double during a delay.
     """
     limits = _limits(proof, "ssp_max_delay", "ssp_concurrency")
-    return _weighted_gap(proof, *limits, delayed.EFFECTIVE_SSP_DELAY).subs(n, UNIT)
+    return weighted_gap(proof, *limits, delayed.EFFECTIVE_SSP_DELAY).subs(n, UNIT)
 
 
-def pipeline_weighted(proof: Proof) -> sp.Expr:
-    """Average the step of pipelined-sgd-convex with weights that grow geometrically.
+def with_feedback(proof: Proof) -> sp.Expr:
+    """Telescope the squared distance from v, the model less the residuals, to the minimizer.
 
-    By strong convexity, half of the gap contracts the squared distance to x* by 1 - gam mu / 2. The
-    weights at most double during tau steps, so the updates in flight cost twice as much as in a
-    plain average.
+    With gradients taken at mean squared distance P from v, a step lowers E|v - x*|^2 in proportion
+    to f(v) - f* - L P / 2, less the noise. As in asgd-feedback, the workers' residuals and the
+    change of v during the delay bound sqrt(P).
     """
-    longest = proof.isolate(proof.axiom("bounded_delay", MAX_DELAY), MAX_DELAY)
-    return _weighted_gap(proof, longest, longest, effective=tau)
+    drift = delayed.feedback_perturbation(proof)
+    return gaps.mean_gap(proof, stacked_vector("r"), drift).subs(n, UNIT)
 
 
-def _theorem(
+def gap_theorem(
     nonconvex: Theorem, name: str, derive: Callable[[Proof], sp.Expr], **fields: Any
 ) -> Theorem:
     """Return a theorem on the gap for the algorithm of `nonconvex`, with these other `fields`."""
@@ -164,7 +163,7 @@ def _convex(mean: sp.Expr, effective: sp.Expr) -> dict[str, Any]:
     }
 
 
-def _strongly_convex(curvature: sp.Expr, noise: sp.Expr, delay: sp.Expr) -> dict[str, Any]:
+def weighted_fields(curvature: sp.Expr, noise: sp.Expr, delay: sp.Expr) -> dict[str, Any]:
     """Return the fields for gam `curvature` <= 1, where delays add gam L `delay` of the `noise`."""
     at_most = 5 * noise  # since gam L delay <= 4
     relax = relax_to(WEIGHTED_GAP_BOUND.subs(sigma2, at_most))
@@ -180,45 +179,44 @@ def _strongly_convex(curvature: sp.Expr, noise: sp.Expr, delay: sp.Expr) -> dict
 
 
 ASP, _, SSP = delayed.DELAY_THEOREMS
-(PIPELINE,) = pipelined.THEOREMS
+(FEEDBACK,) = delayed.FEEDBACK_THEOREMS
 ASP_CURVATURE = L * (1 + 2 * taumax + tauC)
 SSP_CURVATURE = ASP_CURVATURE.subs(SSP_DELAYS)
 
 THEOREMS = (
-    _theorem(
+    gap_theorem(
         ASP,
         "asgd-convex",
         asynchronous,
         reductions=(Reduction("bsp-convex", NO_DELAY, target_values={n: UNIT}),),
         **_convex(symbols.tauavg, delayed.EFFECTIVE_DELAY),
     ),
-    _theorem(
+    gap_theorem(
         SSP,
         "ssp-convex",
         bounded_staleness,
         reductions=(Reduction("asgd-convex", {}, target_values=SSP_DELAYS),),
         **_convex(workers - 1, delayed.EFFECTIVE_SSP_DELAY),
     ),
-    _theorem(
+    gap_theorem(
         ASP,
         "asgd-sc-gap",
         asynchronous_weighted,
         reductions=(Reduction("bsp-sc-gap", NO_DELAY, target_values={n: UNIT}),),
-        **_strongly_convex(ASP_CURVATURE, delayed.UNAVERAGED_VARIANCE, 4 * tauC),
+        **weighted_fields(ASP_CURVATURE, delayed.UNAVERAGED_VARIANCE, 4 * tauC),
     ),
-    _theorem(
+    gap_theorem(
         SSP,
         "ssp-sc-gap",
         bounded_staleness_weighted,
         reductions=(Reduction("asgd-sc-gap", {}, target_values=SSP_DELAYS),),
-        **_strongly_convex(SSP_CURVATURE, delayed.UNAVERAGED_VARIANCE, 4 * (workers - 1)),
+        **weighted_fields(SSP_CURVATURE, delayed.UNAVERAGED_VARIANCE, 4 * (workers - 1)),
     ),
-    _theorem(
-        PIPELINE,
-        "pipelined-sgd-sc-gap",
-        pipeline_weighted,
-        reductions=(Reduction("bsp-sc-gap", {tau: ZERO}),),
-        **_strongly_convex(L * (1 + 2 * tau), sigma2, 4 * tau),
+    counterparts.with_bounded_gradients(
+        FEEDBACK,
+        "asgd-feedback-convex",
+        with_feedback,
+        replace(counterparts.TO_BSP, target_values={n: UNIT}),
     ),
 )
 
@@ -229,7 +227,7 @@ STEP_INEQUALITIES = {
     "ssp-convex": convex_checks(delayed.STEP_INEQUALITIES[SSP.name]),
     "asgd-sc-gap": weighted_checks(delayed.STEP_INEQUALITIES[ASP.name]),
     "ssp-sc-gap": weighted_checks(delayed.STEP_INEQUALITIES[SSP.name]),
-    "pipelined-sgd-sc-gap": weighted_checks(pipelined.STEP_INEQUALITIES[PIPELINE.name]),
+    "asgd-feedback-convex": convex_checks(delayed.STEP_INEQUALITIES[FEEDBACK.name]),
 }
 
 # --- Trials and rates ---
@@ -240,10 +238,10 @@ def trials() -> list[Trial]:
     base = Trial("", ISOTROPIC, n=2, T=120, lr=0.1, options={"radius": 5.0})
     asp = replace(base, staleness=float("inf"), speeds=EQUAL_SPEEDS)
     ssp = replace(base, staleness=1, speeds=ONE_STRAGGLER)
-    pipeline = replace(base, theorem="pipelined-sgd-sc-gap", n=4, T=64, lr=0.05, delay=2)
-    pipeline = replace(pipeline, options={**HIGH_HETEROGENEITY, "radius": 5.0})
+    feedback = replace(counterparts.BOUNDED_TRIAL, theorem="asgd-feedback-convex", options={})
+    feedback = replace(feedback, H=1, staleness=1, compressor="topk", k=1)
 
-    found = with_controls(pipeline, pipelined.LONGER_DELAY)
+    found = with_controls(feedback, faults.RESIDUAL_DROPPED)
     for name in "asgd-convex", "asgd-sc-gap":
         found += with_controls(replace(asp, theorem=name), delayed.MORE_WORKERS)
     for name in "ssp-convex", "ssp-sc-gap":
@@ -255,4 +253,5 @@ SLOPE_ASP = replace(delayed.SLOPE_ASYNC, options={"d": 1, "radius": 1.0})
 RATES: SlopeGrids = {
     "asgd-convex": delayed.RATES[ASP.name],
     "asgd-sc-gap": (SLOPE_ASP, T_GRID, N_GRID),
+    "asgd-feedback-convex": counterparts.convex_grids(delayed.RATES, FEEDBACK.name),
 }

@@ -21,6 +21,8 @@ Notation:
     n: gradients averaged per step, here 1; in a trial, the number of workers (Pw in theorems)
     v: the server model, minus the residuals under error feedback
 
+A theorem without the longest delay is in `any_delay`, and those for convex losses are in `convex`.
+
 `theory.catalogue` explains the common notation and the parts of this file.
 """
 

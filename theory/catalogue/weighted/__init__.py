@@ -19,6 +19,9 @@ They are not derived here: `theory.curves.weights` computes them from an arrival
 In the per-step inequalities, "smoothness" bounds the error e of the step of z. The trials run stale
 gossip, and `bench.commands.verify.weights` holds the bound against runs of the other variants.
 
+The theorem here needs bounded gradients. Those of the table of rates are in `nonconvex` and
+`convex`.
+
 `theory.catalogue` explains the common notation and the parts of this file.
 """
 

@@ -3,6 +3,9 @@
 Workers keep public estimates Xhat of the models X, send the difference C(X - Xhat), and mix
 the estimates with the consensus step size gc. The trials use the gc that optimizes the bound.
 
+This file has the exchange, and the theorems for bounded gradients. Those of the table of rates are
+in `similar_data`.
+
 Per-step inequalities:
 
 contraction   a message reduces |X - Xhat|^2 by at least the factor 1 - delta
@@ -23,9 +26,17 @@ import sympy as sp
 from theory import catalogue, symbols
 from theory.catalogue.error_feedback import contraction
 from theory.catalogue.second_moment import bounded_gradient_checks
-from theory.catalogue.shared import bounds, faults
+from theory.catalogue.shared import bounds, counterparts, faults, gaps
 from theory.catalogue.shared.bounds import UNIT, ZERO, Mechanisms, norm, stacked_vector
-from theory.catalogue.shared.grids import N_GRID, SLOPE_LOCAL_TOPK, T_GRID, SlopeGrids
+from theory.catalogue.shared.counterparts import convex_checks, weighted_checks
+from theory.catalogue.shared.grids import (
+    N_GRID,
+    SHORT_T_GRID,
+    SLOPE_FAR_START,
+    SLOPE_LOCAL_TOPK,
+    T_GRID,
+    SlopeGrids,
+)
 from theory.catalogue.shared.inequalities import TheoremChecks, Values
 from theory.catalogue.shared.lemmas import V_NEXT, V
 from theory.common import choices
@@ -194,7 +205,7 @@ ASSUMPTIONS = frozenset({Assumption.MIXING, Assumption.GOSSIP_UPDATE_NORM, Assum
 PLAIN_GOSSIP = {delta: UNIT, symbols.consensus_step: UNIT}
 GOSSIP_ONLY = {delta: UNIT, mom: ZERO, tau: ZERO}
 
-THEOREMS = (
+BASIC_THEOREMS = (
     Theorem(
         name="choco",
         source=KOLOSKOVA,
@@ -229,6 +240,45 @@ THEOREMS = (
         ),
     ),
 )
+
+
+# --- Convex and strongly convex losses, with bounded gradients ---
+
+
+def convex(proof: Proof) -> sp.Expr:
+    """Telescope the squared distance from the mean model v to the minimizer.
+
+    With gradients taken at mean squared distance P from v, a step lowers E|v - x*|^2 in proportion
+    to f(v) - f* - L P / 2, less the noise. As in choco-sgd, a round starts within R0 gam sqrt(G2)
+    of v, and each local step adds gam sqrt(G2).
+    """
+    return counterparts.gap_in_rounds(proof, sgd_mechanisms(proof), R0)
+
+
+def weighted_gap(proof: Proof) -> sp.Expr:
+    """Follow bsp-sc-gap at the mean model v, with the drift of choco-sgd.
+
+    Gradients from points at mean squared distance P from v add L P to the weighted gap. A round
+    starts within R0 gam sqrt(G2) of v, and each local step adds gam sqrt(G2).
+    """
+    return gaps.weighted_gap(proof, *bounds.largest_drift(proof, sgd_mechanisms(proof), R0))
+
+
+_, CHOCO_SGD = BASIC_THEOREMS
+GAP_THEOREMS = (
+    counterparts.with_bounded_gradients(CHOCO_SGD, "choco-convex", convex, counterparts.TO_BSP),
+    counterparts.weighted_theorem(
+        CHOCO_SGD,
+        "choco-sc-gap",
+        weighted_gap,
+        drift=G2 * (R0 + H - 1) ** 2,
+        synchronous_at={H: UNIT, lam: ZERO, delta: UNIT, symbols.consensus_step: UNIT},
+        conditions=(gam * L <= 1, CONTRACTION_CONDITION),
+        source=replace(KOLOSKOVA, reference="arXiv:1902.00340; here with a constant step"),
+    ),
+)
+
+THEOREMS = (*BASIC_THEOREMS, *GAP_THEOREMS)
 
 
 # --- Per-step inequalities ---
@@ -274,6 +324,12 @@ STEP_INEQUALITIES = {
     ),
     "choco-sgd": bounded_gradient_checks("choco-sgd").with_checks(contraction=contraction),
 }
+STEP_INEQUALITIES |= {
+    "choco-convex": convex_checks(STEP_INEQUALITIES["choco-sgd"]),
+    "choco-sc-gap": weighted_checks(
+        bounded_gradient_checks("choco-sc-gap").with_checks(contraction=contraction)
+    ),
+}
 
 
 # --- Trials and rates ---
@@ -313,6 +369,26 @@ def trials() -> list[Trial]:
         replace(top9, topology=tuned_topology("hypercube", 8), k=8),
         *with_controls(top1, FULL_MIXING),
         *_sgd_trials(sgd),
+        *_gap_trials(),
+    ]
+
+
+def with_estimates(base: Trial, theorem: str) -> Trial:
+    """Return `base` with compressed gossip that sends 9 entries, on the complete graph."""
+    topk = replace(base, theorem=theorem, compressor="topk", k=9, residual_weight=0)
+    graph = tuned_topology("complete", 9)
+    return replace(topk, gossip="choco", shift_step_size=1.0, topology=graph)
+
+
+def _gap_trials() -> list[Trial]:
+    options = {**counterparts.LOW_CURVATURE, "spectrum": (0.1,) * 10}
+    convex = replace(counterparts.BOUNDED_TRIAL, T=128, options=options)
+    weighted = replace(counterparts.WEIGHTED_TRIAL, second_moment=6.5)
+    return [
+        *with_controls(
+            with_estimates(convex, "choco-convex"), faults.LONGER_ROUNDS, faults.SHARED_NOISE
+        ),
+        *with_controls(with_estimates(weighted, "choco-sc-gap"), TOP_1),
     ]
 
 
@@ -340,6 +416,12 @@ SLOPE_CHOCO = replace(
     residual_weight=0,
 )
 SLOPE_CHOCO = replace(SLOPE_CHOCO, options={"d": 10, "radius": 0.3, "sigma2": 10.0}, k=9)
+# The drift of compressed gossip is below the noise in so few steps only if little is left out.
+SLOPE_WEIGHTED = replace(SLOPE_FAR_START, options={"d": 40}, T=1000, seeds=4, second_moment=2.5)
+SLOPE_WEIGHTED = replace(SLOPE_WEIGHTED, compressor="topk", k=39, residual_weight=0, gossip="choco")
+SLOPE_WEIGHTED = replace(SLOPE_WEIGHTED, topology="complete,gamma=0.9", shift_step_size=1.0)
 RATES: SlopeGrids = {
     "choco-sgd": (SLOPE_CHOCO, T_GRID, N_GRID[:4]),
 }
+RATES["choco-convex"] = counterparts.convex_grids(RATES, "choco-sgd")
+RATES["choco-sc-gap"] = (SLOPE_WEIGHTED, SHORT_T_GRID[1:], N_GRID[:3])
