@@ -11,6 +11,7 @@ from typing import NamedTuple
 from bench.harness.schedules.table import ScheduleRecord, overlap_gains
 from bench.output import fastest, rates
 from bench.output.numbers import count
+from bench.output.row_names import row_name
 from bench.output.schema import BoundRecord, ExponentRecord, LawRecord, SpeedupRecord, by_method
 
 QUESTIONS = {  # by the part of the run
@@ -97,9 +98,9 @@ def about_laws(laws: Sequence[LawRecord]) -> str:
 
 def about_rates(exponents: Sequence[ExponentRecord]) -> str:
     """Answer whether the proved rates are attained."""
-    rows = by_method(rates.without_repeats(exponents))
+    rows = by_method(exponents)
     verdicts = [
-        (method, rates.row_verdict(row))
+        (row_name(method), rates.row_verdict(row))
         for method, row in rows.items()
         if rates.measured_verdicts(row)
     ]
@@ -107,16 +108,21 @@ def about_rates(exponents: Sequence[ExponentRecord]) -> str:
         return objection
 
     is_complete = all(record.verdict not in rates.NOT_COUNTED for record in exponents)
+    cells = {(record.method, record.losses) for record in exponents}
+    subject = "the library's error" if rates.is_from_library(exponents) else "the error in NumPy"
     answer = (
-        f"{'Yes' if is_complete else 'Yes, as far as measured'}. For "
-        f"{count(len(verdicts), 'distinct method')}, the error on a hard function falls with the "
-        "proved powers"
+        f"{'Yes' if is_complete else 'Yes, as far as measured'}. On hard functions, {subject} "
+        f"falls with the proved powers in {count(len(cells), 'cell')} of the table of rates"
     )
-    if any(record.faster_than_theorem for record in exponents):
-        answer += (
-            ". The exception is error feedback with random-k, which does better than proved as "
-            "workers are added"
-        )
+
+    better = [record for record in exponents if record.faster_than_theorem]
+    exceptions = []
+    if own := {(record.method, record.losses) for record in better if record.variable != "n"}:
+        exceptions.append(f"in {len(own)} of them")
+    if with_workers := {record.method for record in better if record.variable == "n"}:
+        exceptions.append(f"for {count(len(with_workers), 'method')} as workers are added")
+    if exceptions:
+        answer += f". It is better than proved {', and '.join(exceptions)}"
     return f"{answer}."
 
 

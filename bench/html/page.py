@@ -17,7 +17,7 @@ from bench.html.pictures import can_draw
 from bench.html.results import ResultFolder
 from bench.output import bounds
 from bench.output.numbers import count, format_plain, scientific, seconds
-from bench.output.rates import measured_verdicts, without_repeats
+from bench.output.rates import measured_verdicts
 from bench.output.schema import MachineRecord, RowRecord
 
 NO_MATPLOTLIB = (
@@ -60,7 +60,7 @@ LAWS_INTRO = (
 EVIDENCE_LINKS = {  # by part of the run: how the id of its section starts, and what that shows
     "curves": ("problem-", "Curves from MPI and NumPy"),
     "laws": ("laws-", "Laws under MPI"),
-    "rates": ("rates", "Rates in NumPy"),
+    "rates": ("rates", "Measured exponents"),
     "fastest": ("fastest", "Speed-ups in the simulator"),
     "schedules": ("seven-methods", "Timelines from the simulator"),
     "bounds": ("bounds", "Runs beside their bounds"),
@@ -72,8 +72,8 @@ def page(results: ResultFolder) -> str:
     """Return the report of a result folder as an HTML document."""
     with_plots = can_draw()
     sections = [*_problems(results, with_plots)]
-    if results.rates:
-        sections.append(("rates", "Table of rates", rates.section(results.rates, with_plots)))
+    if results.exponents:
+        sections.append(("rates", "Table of rates", rates.section(results.exponents, with_plots)))
     if results.speedups:
         content = fastest.section(results.speedups, with_plots)
         sections.append(("fastest", "Which method is fastest", content))
@@ -127,7 +127,7 @@ def _answers(results: ResultFolder, section_ids: Sequence[str]) -> Markup:
     found = answers.by_part(
         rows=rows,
         laws=results.laws,
-        exponents=results.rates,
+        exponents=results.exponents,
         speedups=results.speedups,
         schedules=results.schedules,
         bounds=results.bounds,
@@ -148,7 +148,7 @@ def _summary(results: ResultFolder) -> Markup:
     outcomes.update((claim.outcome, "") for claim in results.verdicts)
     outcomes.update((law.verdict, "law") for law in results.laws)
     outcomes.update((bound.verdict, "proved bound") for bound in results.bounds)
-    exponent_verdicts = measured_verdicts(without_repeats(results.rates))
+    exponent_verdicts = measured_verdicts(results.exponents)
     outcomes.update((verdict, "exponent") for verdict in exponent_verdicts)
     outcomes.update((record.verdict, "step time") for record in results.schedules)
     outcomes.update((cell.verdict, "round time") for cell in results.speedups if cell.verdict)

@@ -47,6 +47,12 @@ class ResultFolder:
     rates: list[ExponentRecord] = field(default_factory=list)
     schedules: list[ScheduleRecord] = field(default_factory=list)
     speedups: list[SpeedupRecord] = field(default_factory=list)
+    convex_rates: list[ExponentRecord] = field(default_factory=list)
+
+    @property
+    def exponents(self) -> list[ExponentRecord]:
+        """The table of rates, with all classes of losses."""
+        return [*self.rates, *self.convex_rates]
 
     @property
     def problems(self) -> list[str]:
@@ -75,6 +81,7 @@ def read(folder: Path) -> ResultFolder:
         rates=_records(ExponentRecord, folder / "rates.json", optional=True),
         schedules=_records(ScheduleRecord, folder / "schedules.json", optional=True),
         speedups=_records(SpeedupRecord, folder / "fastest.json", optional=True),
+        convex_rates=_records(ExponentRecord, folder / "convex_rates.json", optional=True),
     )
 
 

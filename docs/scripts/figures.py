@@ -14,7 +14,7 @@ from matplotlib.ticker import EngFormatter
 import mpiddl
 from bench.api import analyse_rule
 from bench.harness.families import FAMILIES
-from bench.html import rates
+from bench.html import rates_picture
 from bench.html.curves import X_AXES, MeanCurve, mean_curves
 from bench.html.results import read
 from bench.output.schema import BoundRecord
@@ -267,8 +267,8 @@ def main() -> None:
     draw_prediction(curves).savefig(options.out / "prediction.png", dpi=110)
     if BOUND_TITLES.keys() <= {record.rule for record in results.bounds if record.series}:
         draw_bounds(results.bounds).savefig(options.out / "bounds.png", dpi=120)
-    if results.rates:
-        picture = rates.draw(results.rates, colour=REPORT_COLOURS.__getitem__)
+    if results.exponents:
+        picture = rates_picture.draw(results.exponents, colour=REPORT_COLOURS.__getitem__)
         picture.savefig(options.out / "rates.png", dpi=110)
     bsp = curves.pop("bsp")
     groups = {

@@ -34,19 +34,21 @@ def test_a_dropped_residual_in_the_library_fails_its_row_and_the_run(tmp_path):
     assert job.code == 1, job.all
     assert "Every MPI run equals" in job.out
     assert "No. A check fails for 1 of 3 methods: Error feedback." in job.out
-    assert " hold, 5 fail, 0 undecided" in job.out
 
     records = json.loads((tmp_path / "rates.json").read_text("utf-8"))
-    assert {record["method"] for record in records if record["verdict"] == "FAILS"} == {
-        "Error feedback"
+    records += json.loads((tmp_path / "convex_rates.json").read_text("utf-8"))
+    failed = [record for record in records if record["verdict"] == "FAILS"]
+    assert {record["method"] for record in failed} == {"Error feedback"}
+    assert f" hold, {len(failed)} fail, 0 undecided" in job.out
+    for check in "exponent", "reference":
+        assert any(check in record["reason"] for record in failed)
+
+    under_mpi = [record for record in records if record["backend"] == "mpi"]
+    assert {(record["method"], record["term"]) for record in under_mpi} == {
+        ("Local SGD", "leading")
     }
-    assert all(abs(record["measured"] - record["predicted"]) < 0.08 for record in records)
-    simulated = {
-        record["variable"] for record in records if record["library_backend"] == "simulator"
-    }
-    assert simulated == {"n"}  # 8 and 16 workers
-    sources = {(record["backend"], record["compressor"]) for record in records}
-    assert sources == {("recursion", ""), ("recursion", "random-k")}
+    assert [record["values"] for record in under_mpi if record["variable"] == "n"] == [[2, 4]] * 3
+    assert "Local SGD ran under MPI, on 2 to 4 ranks" in " ".join(job.out.split())
     page = (tmp_path / "report.html").read_text("utf-8")
     assert "Table of rates" in page
 
@@ -54,3 +56,26 @@ def test_a_dropped_residual_in_the_library_fails_its_row_and_the_run(tmp_path):
     assert "wins with uneven workers" in job.out
     assert "Which method is fastest" in page
     assert len(json.loads((tmp_path / "fastest.json").read_text("utf-8"))) == 4 * 4
+
+
+WHO_BUILDS_THEOREMS = """
+import sys
+from mpiddl.bench import main
+from bench.commands.run.rates import command
+
+command.QUICK_METHODS = ("Local SGD",)
+code = main(sys.argv[1:])
+if "THEOREMS" in vars(sys.modules.get("theory.catalogue", sys)):
+    print("this rank has built the theorems")
+sys.exit(code)
+"""
+
+
+def test_one_rank_builds_the_theorems_and_a_small_job_simulates_all_rows(tmp_path):
+    job = launch(
+        3, ["-c", WHO_BUILDS_THEOREMS, "--only", "rates", "--quick", "--out", str(tmp_path)]
+    )
+    assert job.code == 0, job.all
+    assert job.out.count("this rank has built the theorems") == 1
+    assert "in 3 cells" in " ".join(job.out.split())
+    assert "under MPI" not in job.out

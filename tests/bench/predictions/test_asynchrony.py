@@ -6,8 +6,8 @@ import textwrap
 import pytest
 
 import mpiddl
-from bench.commands.run.rates import measuring
 from bench.commands.run.rates.methods import METHODS
+from bench.commands.run.rates.recursions import check_library
 from bench.harness.jobs import Job, Outcome
 from bench.harness.runner import simulate_job
 from bench.predictions.checks import Status, reasons
@@ -109,7 +109,7 @@ def test_a_wrong_decision_fails_its_row(monkeypatch, variant, edit, message):
 def test_a_wrong_decision_fails_the_table_of_rates(monkeypatch):
     seed_bug(monkeypatch, *BUGS["every other model is ignored"][1])
     (method,) = (method for method in METHODS if method.name == "Asynchronous gossip")
-    assert reasons(measuring._check_library(method, {}, seed=0)).startswith("asynchrony of")
+    assert reasons(check_library(method, {}, seed=0)).startswith("asynchrony of")
 
 
 @pytest.mark.parametrize("architecture", ["gossip:mine", "allreduce:mine"])

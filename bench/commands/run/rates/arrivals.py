@@ -6,7 +6,7 @@ workers take equally many steps, and none is more than `lead` rounds ahead of an
 
 from collections import defaultdict
 from math import isfinite
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeAlias
 
 import numpy as np
 
@@ -18,6 +18,8 @@ from mpiddl.arrays import Array
 from mpiddl.event_log import ReplayOrder
 from mpiddl.train import Run
 
+Choices: TypeAlias = defaultdict[tuple[int, int], list[int]]  # by bucket and rank
+
 
 class Arrivals(NamedTuple):
     """One order, as the `ArrivalOrder.events` of a block and as the library's replay order."""
@@ -26,19 +28,26 @@ class Arrivals(NamedTuple):
     replay_order: ReplayOrder
 
 
-def design(run: Run, *, rounds: int, lead: int) -> Arrivals:
-    """Return an order of `rounds` rounds for an asynchronous run that has one bucket."""
+def design(run: Run, *, rounds: int, lead: int, requests_cross: bool = True) -> Arrivals:
+    """Return an order of `rounds` rounds for an asynchronous run that has one bucket.
+
+    In AD-PSGD, either the `requests_cross` or the workers take turns of `lead` steps.
+    """
     architecture = run.variant.architecture
     n = run.problem.workers
     if isinstance(architecture, Gossip):
         (matrix,) = architecture.matrices(n)
         return _bursts(matrix, rounds, lead, mixes_again=isfinite(run.variant.sync.staleness))
-    if isinstance(architecture, Pairwise):
-        return _alternating_halves(architecture.adjacency(n), rounds, run.problem.seed)
 
     # Each worker in turn sends `lead` updates, which pull the model towards its own optimum.
     turns = sorted((t // lead, worker) for t in range(rounds) for worker in range(n))
     senders = [worker for _, worker in turns]
+    if isinstance(architecture, Pairwise):
+        drawn = partners(architecture.adjacency(n), run.problem.seed, [rounds] * n)
+        chosen = [sequence.tolist() for sequence in drawn]
+        choices = _alternating_halves(chosen) if requests_cross else _single_pairs(chosen, senders)
+        events = [(replay.senders(choices[0, worker]), chosen[worker]) for worker in range(n)]
+        return Arrivals(events, dict(choices))
     if architecture.has_servers:
         return Arrivals(senders, {(0, 0): senders})
     return _solo_rounds(senders, n)
@@ -73,16 +82,24 @@ def _bursts(matrix: Array, rounds: int, lead: int, mixes_again: bool) -> Arrival
     return Arrivals(events, replay_order)
 
 
-def _alternating_halves(adjacency: Array, rounds: int, seed: int) -> Arrivals:
+def _single_pairs(chosen: list[list[int]], senders: list[int]) -> Choices:
+    """AD-PSGD: each sender averages with its next `chosen` partner before anyone else acts."""
+    next_partners = [iter(sequence) for sequence in chosen]
+    choices: Choices = defaultdict(list)
+    for worker in senders:
+        for rank in worker, next(next_partners[worker]), worker:  # the request, reply and read
+            choices[0, rank].append(worker)
+    return choices
+
+
+def _alternating_halves(chosen: list[list[int]]) -> Choices:
     """AD-PSGD: half of the workers send their requests at once, and then the other half.
 
     So requests cross, and models are averaged while their gradients are computed.
     """
-    n = len(adjacency)
-    chosen = [sequence.tolist() for sequence in partners(adjacency, seed, [rounds] * n)]
-
-    choices: defaultdict[tuple[int, int], list[int]] = defaultdict(list)
-    for t in range(rounds):
+    n = len(chosen)
+    choices: Choices = defaultdict(list)
+    for t in range(len(chosen[0])):
         for half in (range(n // 2), range(n // 2, n)):
             for worker in half:  # the requests
                 choices[0, worker].append(worker)
@@ -92,6 +109,4 @@ def _alternating_halves(adjacency: Array, rounds: int, seed: int) -> Arrivals:
                 choices[0, partner].append(-1 - worker if is_crossing else worker)
             for worker in half:  # the reads
                 choices[0, worker].append(worker)
-
-    events = [(replay.senders(choices[0, worker]), chosen[worker]) for worker in range(n)]
-    return Arrivals(events, dict(choices))
+    return choices

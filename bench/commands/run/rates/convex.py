@@ -1,4 +1,4 @@
-"""The convex and the strongly convex column of the table of rates. No run measures them.
+"""The convex and the strongly convex column of the table of rates.
 
 Both bound f - f*: its mean over the steps, or on a strongly convex loss its weighted mean.
 """

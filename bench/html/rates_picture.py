@@ -1,0 +1,156 @@
+"""One picture of the table of rates, for the report and the manual.
+
+Each method has two panels: the error against T, and against n and the x of its added term. Both
+axes show multiples of the first run's values, so that all terms fit, and only their slopes differ.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from typing import TYPE_CHECKING, NamedTuple
+
+import numpy as np
+
+from bench.output import rates
+from bench.output.row_names import row_name
+from bench.output.schema import (
+    CONVEX,
+    LEADING,
+    NONCONVEX,
+    STRONGLY_CONVEX,
+    ExponentRecord,
+    by_method,
+)
+from mpiddl.arrays import Array
+
+if TYPE_CHECKING:
+    from matplotlib.axes import Axes
+    from matplotlib.figure import Figure
+
+METHODS_PER_LINE = 3
+METHOD_WIDTH = 3.6  # inches, as is the height
+METHOD_HEIGHT = 1.85
+PANEL_MARGINS = {"left": 0.12, "right": 0.96, "bottom": 0.25, "top": 0.85, "wspace": 0.4}
+MARKERS = {NONCONVEX: "o", CONVEX: "x", STRONGLY_CONVEX: "s"}
+LEGEND_TITLE = "The error on log-log axes, as a multiple of\nthe first run's. Lines: proved slopes."
+CAPTION = "Marks: measured. Lines: the proved slopes. All values are multiples of the first run's."
+
+
+class Series(NamedTuple):
+    """The errors of `record` at multiples of a variable, and the theorem's slope in that."""
+
+    record: ExponentRecord
+    multiples: Array
+    slope: float
+
+
+def draw(records: Sequence[ExponentRecord], colour: Callable[[str], str]) -> Figure:
+    """Return the picture. `colour` maps the report's names of colours to values."""
+    from matplotlib.figure import Figure
+
+    rows = by_method([record for record in records if record.measured is not None])
+    lines = len(rows) // METHODS_PER_LINE + 1  # with room for the legend
+    size = METHOD_WIDTH * METHODS_PER_LINE, METHOD_HEIGHT * lines
+    figure = Figure(figsize=size, facecolor=colour("paper"))
+
+    for index, (method, row) in enumerate(rows.items()):
+        left, right = _panels(figure, index, lines)
+        title = row_name(method)
+        left.set_title(title, loc="left", fontsize=9, fontweight="bold", color=colour("ink"))
+        cells = rates.by_losses(row).values()
+
+        against_steps = (_in_own_variable(record) for record in row if record.variable == "T")
+        _draw_panel(left, [*against_steps], "steps T", colour)
+
+        has_x = any(map(rates.letters_of_x, cells))
+        label = f"n, and x = {rates.x_formula(row)}" if has_x else "workers n"
+        _draw_panel(right, [one for cell in cells for one in _in_n_and_x(cell)], label, colour)
+
+    place, _ = _panels(figure, len(rows), lines, count=1)
+    _draw_legend(place, [*rates.by_losses(records)], colour)
+    return figure
+
+
+def _panels(figure: Figure, index: int, lines: int, count: int = 2) -> tuple[Axes, Axes]:
+    """Return the first and the last of `count` panels in the place of one method."""
+    line, column = divmod(index, METHODS_PER_LINE)
+    grid = figure.add_gridspec(
+        ncols=count,
+        left=(column + PANEL_MARGINS["left"]) / METHODS_PER_LINE,
+        right=(column + PANEL_MARGINS["right"]) / METHODS_PER_LINE,
+        bottom=(lines - line - 1 + PANEL_MARGINS["bottom"]) / lines,
+        top=(lines - line - 1 + PANEL_MARGINS["top"]) / lines,
+        wspace=PANEL_MARGINS["wspace"],
+    )
+    panels = [figure.add_subplot(grid[0, panel]) for panel in range(count)]
+    return panels[0], panels[-1]
+
+
+def _relative(values: Sequence[float | None]) -> Array:
+    array = np.array(values, dtype=float)
+    return array / array[:1]
+
+
+def _in_own_variable(record: ExponentRecord) -> Series:
+    return Series(record, _relative(record.values), float(rates.proved_power(record)))
+
+
+def _in_n_and_x(cell: Sequence[ExponentRecord]) -> Iterator[Series]:
+    """Yield the leading term against n, and the added term against x, once for each letter of x."""
+    for record in cell:
+        if (record.term, record.variable) == (LEADING, "n"):
+            yield _in_own_variable(record)
+
+    for record, power_in_x in rates.letters_of_x(cell):
+        multiples = _relative(record.values) ** float(power_in_x)
+        yield Series(record, multiples, float(rates.proved_power(record) / power_in_x))
+
+
+@np.errstate(all="ignore")  # a failed run may have any errors
+def _draw_panel(
+    axes: Axes, series: Sequence[Series], label: str, colour: Callable[[str], str]
+) -> None:
+    from matplotlib.ticker import FuncFormatter, LogLocator
+
+    for record, multiples, slope in series:
+        term_colour = colour("blue" if record.term == LEADING else "orange")
+        axes.plot(multiples, multiples**slope, color=term_colour, linewidth=0.8)
+        axes.plot(
+            multiples,
+            _relative(record.errors),
+            linestyle="none",
+            marker=MARKERS.get(record.losses, "."),
+            markersize=4.5,
+            markerfacecolor="none",
+            color=term_colour,
+        )
+
+    axes.set(xscale="log", yscale="log", facecolor="none")
+    for axis in axes.xaxis, axes.yaxis:
+        axis.set_major_locator(LogLocator(base=2, numticks=6))
+        axis.set_major_formatter(FuncFormatter(_multiple))
+    axes.minorticks_off()
+    axes.set_xlabel(label, fontsize=8, color=colour("ink"), labelpad=1)
+    axes.tick_params(colors=colour("muted"), labelsize=8, pad=1)
+    axes.spines[["top", "right"]].set_visible(False)
+    axes.spines[["left", "bottom"]].set_edgecolor(colour("muted"))
+    axes.grid(color=colour("rule"), linewidth=0.5)
+
+
+def _multiple(value: float, position: int) -> str:
+    return f"{value:g}" if value >= 1 else f"1/{1 / value:g}"
+
+
+def _draw_legend(axes: Axes, classes: Sequence[str], colour: Callable[[str], str]) -> None:
+    ink = colour("ink")
+    axes.plot([], [], color=colour("blue"), label="leading term, against T and n")
+    axes.plot([], [], color=colour("orange"), label="added term, against T and x")
+    for losses in classes:
+        marker = MARKERS.get(losses, ".")
+        axes.plot([], [], marker, color=ink, markerfacecolor="none", label=f"measured, {losses}")
+
+    legend = axes.legend(
+        loc="center", frameon=False, fontsize=8, labelcolor=ink, title=LEGEND_TITLE
+    )
+    legend.get_title().set(color=ink, fontsize=8)
+    axes.set_axis_off()
