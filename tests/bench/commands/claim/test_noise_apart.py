@@ -53,3 +53,14 @@ def test_several_servers_get_the_table_s_order_but_none_that_needs_one_server(va
     ]:
         assert follows(one_server, order, given)
         assert not follows(variant, order, given)
+
+
+@pytest.mark.parametrize(
+    ("row", "order", "losses"),
+    [
+        ("Local quantization", "√(Hq/(nT)) + (H/T)^(2/3)", "nonconvex"),
+        ("Compressed gossip", "1/(μnT) + 1/(δp²μT)² + exp(-μT)", "strongly convex"),
+    ],
+)
+def test_bounded_gradients_still_give_their_own_order(row, order, losses):
+    assert implying.follows(read_claim(row, order, f"bounded, T >= 1, {losses}"))
