@@ -60,4 +60,5 @@ def atomo(matrix: Floats, rank: int, uniform: float) -> Floats:
 
     p = inclusion_probabilities(values[:nonzero], rank)
     drawn = np.diff(np.ceil(np.cumsum(p) - uniform), prepend=0)  # systematic sampling
-    return left[:, :nonzero] * (drawn * values[:nonzero] / p) @ right[:nonzero]
+    weights = drawn * values[:nonzero] / p
+    return np.asarray(left[:, :nonzero] * weights @ right[:nonzero])

@@ -205,12 +205,12 @@ class Linearization:
         unbiased = True
         draws = Draws(points, int(self.rng.integers(2**30)))
         stateless = replace(up, memory="")
-        stream = StreamId(0, 0)
 
         for block in self.algorithm.blocks:
+            stream = StreamId(0, 0, block.shapes)
             senders = BatchedChannel(stateless, stream, np.arange(k), np.zeros(block.size), draws)
             outputs[..., block.span] = senders.send(inputs[..., block.span])
-            constants = up.constants(block.size)
+            constants = up.constants(block.size, block.shapes)
             factor[block.span] /= 1 + (constants.get("omega", 0.0) if up.memory else 0.0)
             unbiased &= "omega" in constants
         return factor * outputs, factor, unbiased

@@ -76,6 +76,8 @@ def unsupported_reason(
 
     # The compressors that it can linearize.
     modelled = up.compressor in COMPRESSORS and up.compressor != choices.UNSCALED_SIGN
+    if up.per_layer is not None:  # only the noise of an unbiased one is fitted, as without layers
+        modelled = "omega" in algorithm.omega_delta()
     memories = ("",) if up.options.get("mask") == "shared" else ("", *choices.FULL_FEEDBACK)
     modelled = modelled and algorithm.is_averaging and up.memory in memories
     modelled = modelled and not algorithm.sharded_buckets
