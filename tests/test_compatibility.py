@@ -16,7 +16,9 @@ import re
 import subprocess
 import sys
 from contextlib import suppress
+from dataclasses import replace
 from enum import EnumType
+from functools import wraps
 from importlib import import_module
 from importlib.util import find_spec
 from pathlib import Path
@@ -33,7 +35,7 @@ import theory._compat
 from bench.rules.result import RuleAnalysis
 from mpiddl import stragglers
 from mpiddl.architecture import architectures
-from mpiddl.architecture.allreduce import AllReduceExchange
+from mpiddl.architecture.allreduce import AllReduce, AllReduceExchange
 from mpiddl.architecture.pairwise import PairwiseExchange
 from mpiddl.compression import ChannelState, compressors
 from mpiddl.errors import ConfigurationError
@@ -559,3 +561,17 @@ def test_a_subclass_of_an_optimizer_may_lack_an_optional_member():
     config = mpiddl._compat.accept_former_names(Mine(0.1), BaseOptimizerConfig)
     assert not getattr(config, "outer_is_identity", False)
     assert "outer_is_identity" not in vars(Mine)
+
+
+def test_an_override_that_wraps_a_method_with_former_keywords_is_called():
+    calls = []
+
+    class Logged(AllReduce):
+        @wraps(AllReduce.open)
+        def open(self, *args, **kwargs):
+            calls.append(self)
+            return super().open(*args, **kwargs)
+
+    variant = replace(mpiddl.Variant.parse("bsp"), architecture=Logged())
+    mpiddl.simulate(mpiddl.Run(variant, mpiddl.problem("iso", 2), rounds=1))
+    assert len(calls) == 2
