@@ -35,7 +35,7 @@ def test_the_example_verifies(tmp_path):
 
 @pytest.mark.parametrize(
     ("addition", "named"),
-    [("", ["THEOREMS"]), ("THEOREMS = (theorem,)", ["STEP_INEQUALITIES", "trials()"])],
+    [("del THEOREMS", ["THEOREMS"]), ("", ["STEP_INEQUALITIES", "trials()"])],
 )
 def test_what_a_module_lacks_is_named(tmp_path, addition, named):
     done = verified(tmp_path, lambda _: addition, "--quick")
