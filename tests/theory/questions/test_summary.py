@@ -144,7 +144,7 @@ def test_an_order_without_its_last_term_is_no_bound():
 @pytest.mark.slow
 def test_every_format_has_the_rates_and_the_measured_exponents(table, tmp_path):
     report = tmp_path / "theory.json"
-    report.write_text(json.dumps([as_json(verify("bsp-convex"))]))
+    report.write_text(json.dumps([as_json(verify("bsp-nonconvex"))]))
     exponents = read_exponents(report)
     assert [one.value for one in exponents] == pytest.approx([-0.5, -0.5], abs=0.15)
     some = [
