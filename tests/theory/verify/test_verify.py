@@ -101,7 +101,9 @@ def test_faulty_run_is_a_failure(trials: list[Trial]) -> None:
 @pytest.mark.slow
 def test_theorem_without_trials_is_a_failure(trials: list[Trial]) -> None:
     trials.clear()
-    assert set(quick().failures) == {"no trial was run", "no negative control"}
+    lacking, *others = quick().failures
+    assert "trials()" in lacking
+    assert set(others) == {"no trial was run", "no negative control"}
 
 
 @pytest.mark.slow
