@@ -245,6 +245,36 @@ def test_an_undone_shift_is_noticed_if_bits_are_compared(comm, text, module, mon
     assert shift_is_noticed(comm, variant, weight_noise)
 
 
+def masked_model(value):
+    """Return float32 weights of `value`, beside a masked logit."""
+    model = {"a": np.full(8, value, np.float32), "mask": np.array([-1e9, 0], np.float32)}
+    return {name: on_device(array) for name, array in model.items()}
+
+
+@pytest.mark.parametrize("value", [7, 1e-6, 1e-30])
+@pytest.mark.parametrize(
+    "text", ["asp / ps", "asp / gossip:complete", "ssp:1,period=2 / sgd:0.1>momentum:0.7"]
+)
+def test_an_assigned_start_is_kept_however_small(comm, text, value):
+    found, told = train(comm, text, masked_model(0), assigning(masked_model(value), 0), scale=0.0)
+    assert not told
+    assert not anywhere(comm, not np.allclose(found[:8], value, rtol=1e-5, atol=0))
+
+
+def test_a_small_start_outlasts_an_undone_shift(comm):
+    small = {name: 1e-13 + 0 * x for name, x in weights(SHORT).items()}
+    zeros = {name: 0 * x for name, x in small.items()}
+    found, told = train(comm, "bsp / ps", zeros, shifting(weight_noise, small), scale=0.0)
+    assert not told
+    np.testing.assert_allclose(found, 1e-13, rtol=0.01)
+
+
+@pytest.mark.parametrize("text", ["diloco:period=2", "bsp / allreduce"])
+def test_a_large_entry_hides_no_later_write(comm, text):
+    write = assigning(masked_model(7), 2, ranks=[0])
+    assert train(comm, text, masked_model(0), write, scale=0.0)[1]
+
+
 def test_replicas_that_differ_by_more_than_rounding_are_told(comm):
     def nudge(trainer, step):
         trainer.params["b"][0, 0] += 1e-9 * trainer.rank

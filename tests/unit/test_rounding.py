@@ -43,6 +43,33 @@ def test_a_write_is_no_rounding(dtype, scale):
     assert all(exceeds_rounding(new, old) for new in writes)
 
 
+@pytest.mark.parametrize("masked", [1, 400])
+@pytest.mark.parametrize(("mask", "write"), [(-1e9, 7), (-1e4, 0.01)])
+def test_large_entries_hide_no_write_to_another(masked, mask, write):
+    old = weights(1, np.float32)
+    old[:masked] = mask
+    noise = np.random.default_rng(1).normal(size=old.size).astype(np.float32)
+    for new in old.copy(), shifted(old, [noise, -noise]):
+        assert not exceeds_rounding(new, old)
+        new[-1] += write
+        assert exceeds_rounding(new, old)
+
+
+@pytest.mark.parametrize("scale", SCALES)
+def test_noise_in_proportion_to_the_weights_is_rounding(scale):
+    old = weights(scale, np.float32)
+    noise = (0.3 * scale * np.random.default_rng(1).normal(size=old.size)).astype(np.float32)
+    assert not exceeds_rounding(shifted(old, [noise, -noise]), old)
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_the_many_shifts_of_an_evolution_strategy_are_rounding(seed):
+    old = weights(1, np.float32, size=5000)
+    noises = 0.1 * np.random.default_rng(seed).normal(size=(100, old.size)).astype(np.float32)
+    shifts = [factor * noise for noise in noises for factor in (1, -2, 1)]
+    assert not exceeds_rounding(shifted(old, shifts), old)
+
+
 def test_entries_that_are_not_finite_must_stay_as_they_are():
     old = np.array([1.0, -np.inf, np.nan])
     assert not exceeds_rounding(old + 1e-15, old)
