@@ -14,8 +14,8 @@ from theory.common.evaluation import CompiledExpression
 from theory.common.positivity import Domain
 from theory.proof import gains, rules
 from theory.proof.derivation import Proof, ProofError
-from theory.proof.forms import ONE, Form, Inequality, Vector
-from theory.symbols import H, L, R, gam, lam, sigma2, zeta2
+from theory.proof.forms import ONE, Form, Inequality, Scalar, Vector
+from theory.symbols import H, L, R, T, gam, k, lam, sigma2, zeta2
 from theory.verify.check import check
 from theory.verify.soundness import soundness_failures
 
@@ -154,3 +154,39 @@ def test_a_weighted_coupled_gain_needs_whole_rounds():
     conditions = tuple(x for x in ESTIMATES.conditions if x != bounds.H_DIVIDES_T)
     theorem = replace(ESTIMATES, conditions=conditions, tuned=None, reductions=())
     assert "H divides T" in " ".join(check(theorem, mutants=False, search=None).failures)
+
+
+def test_unrolling_in_rounds_does_not_prove_its_own_side_condition():
+    true = THEOREMS["local-sgd-convex"]
+
+    def derive(proof):
+        start, copy, after = Vector.mean("z0"), Vector.mean("copy"), Scalar("C'")
+        roots = proof.axiom("minkowski", copy, start)
+        zero, _ = rules.unroll_in_rounds(proof, roots, proof.define(after, copy), sq(start), after)
+        assert zero == 0  # as if every run started at the optimum
+        return true.derive(proof)
+
+    report = check(replace(true, derive=derive), mutants=False, search=None)
+    assert any("z0" in failure for failure in report.failures)
+
+
+def test_a_symbol_for_a_bound_in_k_is_no_constant_coefficient():
+    def derive(bound):
+        proof = Proof(Domain(GOSSIP.conditions))
+        inner = proof._name_bound(bound)
+        roots = at_most(norm(y), {norm(z): sp.S.One, ONE: proof._name_bound(2 * inner)})
+        squares = at_most(D_NEXT, {sq(y): sp.S.One, ONE: sigma2})
+        return rules.unroll_in_rounds(proof, roots, squares, sq(z), D_NEXT)
+
+    derive(H * sigma2)
+    with pytest.raises(ProofError, match="depends on the step"):
+        derive(k * sigma2)
+
+
+@pytest.mark.parametrize("abbreviated", [sp.exp(1 / T), sp.exp(-R * T)])
+def test_a_stated_decay_must_be_proved(abbreviated):
+    theorem = THEOREMS["bsp-nonconvex"]
+    tuned = replace(theorem.tuned, decays={sp.exp(1 / T): abbreviated})
+    report = check(replace(theorem, tuned=tuned), mutants=False, search=None)
+    assert not report.rate_ok
+    assert "not proved to fall" in " ".join(report.failures)
