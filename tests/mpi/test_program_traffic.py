@@ -149,6 +149,49 @@ def test_a_receive_leaves_what_no_message_covers(MPI, world):
     check(world, program)
 
 
+def probed(world, left, right):
+    request = world.isend(None, right, 1)
+    world.Probe(left, 1)
+    yield
+    world.recv(source=left, tag=1)
+    request.Wait()
+
+
+def waited(world, left, right):
+    world.Ibarrier().Wait()
+    yield
+
+
+def synchronized(world, left, right):
+    world.Barrier()
+    yield
+
+
+def answered(world, left, right):
+    world.sendrecv(None, right, 1, source=left, recvtag=1)
+    yield
+
+
+@pytest.mark.parametrize("free", ["Free", "free"])
+@pytest.mark.parametrize("learn", [probed, waited, synchronized, answered])
+def test_a_freed_receive_is_filled_once(world, learn, free):
+    """Each `learn` pauses when it knows that the left rank's Ssend has returned."""
+    left, right = neighbours(world)
+
+    def program(out, into):
+        request = world.Irecv(into[:COUNT], left, 0)
+        getattr(request, free)()
+        world.Barrier()
+        world.Ssend(out[:COUNT], right, 0)
+        for _ in learn(world, left, right):
+            out[:] = into
+            into[0] = left  # the buffer is the program's again
+        world.Barrier()
+        out[-1] = bool(request)
+
+    check(world, program, messages=1 + (learn in (probed, answered)))
+
+
 def test_threads_send_at_once(MPI, world):
     if MPI.Query_thread() < MPI.THREAD_MULTIPLE:
         pytest.skip("this MPI allows only one thread")
@@ -285,6 +328,86 @@ def test_a_window_is_read(MPI, world, call):
         window.Free()
 
     check(world, program)
+
+
+class FirstRow(np.ndarray):
+    def __reduce_ex__(self, protocol):
+        return np.array, (np.asarray(self)[0],)
+
+
+class WithCopy(np.ndarray):
+    def __reduce_ex__(self, protocol):
+        return tuple, ([np.array(self), np.array(self)],)
+
+
+class HandedOver:
+    """Can be pickled only once."""
+
+    def __init__(self, array):
+        self.array = array
+
+    def __getstate__(self):
+        return {"array": vars(self).pop("array")}
+
+
+class Summand(HandedOver):
+    """Arrives as a plain array, since a sum is pickled again on its way."""
+
+    def __reduce__(self):
+        return np.array, (vars(self).pop("array"),)
+
+
+# An object made of the array a, and the bytes that its pickle holds for each entry.
+PICKLES = {
+    "the same bytes twice": (lambda a: dict.fromkeys("ab", a.tobytes()), 8),
+    "equal bytes twice": (lambda a: [a.tobytes(), a.tobytes()], 16),
+    "part of a subclass": (lambda a: np.stack([a, a]).view(FirstRow), 8),
+    "more than a subclass": (lambda a: a.view(WithCopy), 16),
+    "mask": (lambda a: np.ma.masked_array(a, mask=a < 0), 9),
+    "side effect": (HandedOver, 8),
+    "numbers": (lambda a: list(enumerate(a.tolist())), 16),
+    "scalars": (list, 8),
+    "rows": (lambda a: list(a.reshape(-1, 2)), 8),
+    "objects": (lambda a: a.astype(object), 8),
+}
+
+
+def bytes_per_entry(world, send):
+    """Return by how much each entry of the array raises the count of what rank 0 sends to 1."""
+    if world.size == 1:
+        pytest.skip("what a rank sends to itself is not counted")
+    *_, whole = run(world, lambda out, into: send(out), followed=True)
+    *_, half = run(world, lambda out, into: send(out[: ENTRIES // 2]), followed=True)
+    return (whole - half)[0, 1] / (ENTRIES // 2)
+
+
+@pytest.mark.parametrize("kind", PICKLES)
+def test_an_object_counts_as_what_its_pickle_holds(world, kind):
+    pack, expected = PICKLES[kind]
+    assert bytes_per_entry(world, lambda a: world.allgather(pack(a))) == expected
+
+
+@pytest.mark.parametrize("call", ["bcast", "allreduce", "scan", "scatter", "alltoall"])
+def test_a_collective_pickles_no_more_often_than_without_the_grader(world, call):
+    def send(a):
+        parts = [HandedOver(a) for _ in range(world.size)]
+        if call in ("scatter", "alltoall"):
+            getattr(world, call)(parts)
+        else:
+            getattr(world, call)(parts[0] if call == "bcast" else Summand(a))
+
+    assert bytes_per_entry(world, send) == 8
+
+
+@pytest.mark.parametrize("copies", [1, 2])
+def test_a_program_keeps_its_own_serializer(MPI, world, copies):
+    def send(a):
+        world.allgather(a)
+        MPI.pickle.__init__(lambda array: array.tobytes() * copies, bytes)
+        world.allgather(a)
+        MPI.pickle.__init__()
+
+    assert bytes_per_entry(world, send) == 8 + 8 * copies
 
 
 # An object with the entries of the array a, and the function that finds them in it.
