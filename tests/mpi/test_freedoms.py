@@ -311,7 +311,9 @@ def test_a_projection_that_is_exact_draws_no_warning(comm, text):
 
 
 @pytest.mark.parametrize("step", [0, 2])
-@pytest.mark.parametrize("text", ["diloco:period=4", "asp / ps / sgd:0.1>sgd:1"])
+@pytest.mark.parametrize(
+    "text", ["diloco:period=4", "asp / ps / sgd:0.1>sgd:1", "asp / gossip:complete"]
+)
 def test_a_write_on_the_last_rank_alone_is_told(comm, text, step):
     last = comm.size - 1
     write = assigning(weights(SHORT, shift=1), step, ranks=[last])
@@ -364,7 +366,7 @@ def train_on_shards(comm, text, batches, assigns_late=False):
     with warnings.catch_warnings(record=True, action="always") as caught:
         with mpiddl.Trainer(weights(SHORT), text, comm, timeout=60) as trainer:
             steps = batches[trainer.rank]
-            if steps or not assigns_late:
+            if trainer.is_worker and (steps or not assigns_late):
                 assign(trainer, optimum)
             for _ in range(steps):
                 trainer.step({name: x - optimum[name] for name, x in trainer.params.items()})
@@ -389,6 +391,21 @@ def test_assigned_weights_make_no_pipeline_wait_for_a_short_round(comm):
     assert train_on_shards(comm, "ssp:1,period=4 / allreduce / sgd:0.1", batches) == (False, [])
 
 
+@pytest.mark.parametrize("text", ["bsp / ps:servers=1 / sgd:0.1", "local:2 / ps:servers=1"])
+def test_assigned_weights_do_not_wait_for_a_call_of_serve(comm, text):
+    assert train_on_shards(comm, text, [4] * (comm.size - 1) + [0]) == (False, [])
+
+
+@pytest.mark.parametrize("assigns_late", [False, True])
+@pytest.mark.parametrize(
+    "text", ["asp / gossip:complete / sgd:0.1", "asp / gossip:complete / sgd:0.1>momentum:0.7"]
+)
+def test_gossip_from_assigned_weights_needs_no_thread(comm, text, assigns_late, monkeypatch):
+    monkeypatch.setattr(mpiddl.Trainer, "_start_thread", lambda self, interval: None)
+    batches = [2] * (comm.size - 1) + [0]
+    assert train_on_shards(comm, text, batches, assigns_late) == (False, [])
+
+
 @pytest.mark.parametrize("text", ["asp / ps / sgd:0.1", "asp / pairwise:complete / sgd:0.1"])
 def test_a_late_worker_without_the_assigned_weights_names_the_writer(comm, text):
     def start_alone(trainer, step):
@@ -400,8 +417,8 @@ def test_a_late_worker_without_the_assigned_weights_names_the_writer(comm, text)
     assert told.startswith("rank 0 ")
 
 
-@pytest.mark.parametrize("text", ["bsp / ps / sgd:0.1", "asp / ps / sgd:0.1"])
-def test_weights_of_a_workers_own_are_told_under_servers(comm, text):
+@pytest.mark.parametrize("text", ["bsp / ps", "asp / ps", "asp / gossip:complete"])
+def test_weights_of_a_workers_own_are_told(comm, text):
     write = assigning(weights(SHORT, shift=1 + comm.rank), 0)
     _, (told,) = train(comm, text, weights(SHORT), write)
     assert "other weights" in told
