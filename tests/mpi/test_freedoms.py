@@ -398,7 +398,7 @@ def test_assigned_weights_do_not_wait_for_a_call_of_serve(comm, text):
 
 @pytest.mark.parametrize("assigns_late", [False, True])
 @pytest.mark.parametrize(
-    "text", ["asp / gossip:complete / sgd:0.1", "asp / gossip:complete / sgd:0.1>momentum:0.7"]
+    "text", ["ssp:2 / gossip:complete / sgd:0.1", "asp / gossip:complete / sgd:0.1>momentum:0.7"]
 )
 def test_gossip_from_assigned_weights_needs_no_thread(comm, text, assigns_late, monkeypatch):
     monkeypatch.setattr(mpiddl.Trainer, "_start_thread", lambda self, interval: None)
