@@ -10,14 +10,15 @@ from bench.commands.claim import families
 from bench.commands.claim.implying import at_any_step
 from bench.commands.claim.statement import read_claim
 from bench.commands.claim.subjects import STEP_THEN_GOSSIP, SUBJECTS
-from bench.commands.run.rates.measuring import AttainedTerm
+from bench.commands.run.rates.measuring import AttainedTerm, order_of_row
 from bench.commands.run.rates.methods import METHODS, consensus_step
 from bench.commands.show import main
 from mpiddl import check_rate
 from tests.code_blocks import blocks
 from tests.launcher import ROOT
 from theory.catalogue import THEOREMS
-from theory.questions.summary.formats import format_terms
+from theory.questions.summary.formats import format_terms, typeset_terms
+from theory.questions.summary.orders import at_unit_scales
 from theory.questions.summary.table import CONVEX, NONCONVEX
 from theory.symbols import T, tau
 
@@ -27,12 +28,16 @@ SGD = "Δ/(γT) + γLσ²/n"
 
 
 def rows_of_the_manual():
+    """Yield each row's nonconvex order with all its constants, and the page's further orders."""
+    for method in METHODS:
+        rate = order_of_row(method)
+        order = typeset_terms(at_unit_scales(rate.rate)).replace("πmax", "π<sub>max</sub>")
+        yield method.name, order.replace("C", " Cw "), f"{rate.assumptions}, nonconvex, T >= 1"
+
     page = (ROOT / "docs/reference/survey-rates.md").read_text("utf-8")
-    for losses in ("nonconvex", "convex"):
-        section = page.partition(f"## Orders on {losses} losses")[2].partition("\n## ")[0]
-        rows = re.findall(r"\n\| \[(.*?)\]\S* \| (.*?) \|.* (\w+ \w+) \|", section)
-        for name, order, data in rows:
-            yield name, order.replace("C", " Cw "), f"{data}, {losses}, T >= 1"
+    section = page.split("## Under stronger assumptions")[1]
+    for name, order, data in re.findall(r"\n\| \[(.*?)\]\S* \| (.*?) \|.* (\w+ \w+) \|", section):
+        yield name, order, f"{data}, convex, T >= 1"
 
 
 def test_every_row_of_the_table_can_be_judged():
