@@ -8,7 +8,7 @@ import sympy as sp
 
 from theory.catalogue import THEOREMS
 from theory.common.latex import latex
-from theory.questions.summary.page import _formulas
+from theory.questions.summary.page import _formulas, bounded_quantity
 from theory.questions.summary.repeats import name_repeated_parts
 from theory.symbols import MEANING, R, symbol
 
@@ -74,7 +74,7 @@ def agree(one, other):
 def has_its_conclusion(theorem, sections):
     link = re.search("are those of " + ANCHOR, sections[theorem.name.lower()])
     if not link:
-        return f"\n{theorem.measure_latex} \\le " in sections[theorem.name.lower()]
+        return f"\n{bounded_quantity(theorem)} \\le " in sections[theorem.name.lower()]
 
     (linked,) = (other for name, other in THEOREMS.items() if name.lower() == link[1])
     if linked.tuned is None or "are those of" in sections[link[1]]:

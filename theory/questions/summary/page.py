@@ -11,7 +11,7 @@ import sympy as sp
 from theory import catalogue
 from theory.common.latex import assumption, display, escape_markdown, latex
 from theory.questions.summary.repeats import name_repeated_parts
-from theory.statement import INDEPENDENT_NOISE, Assumption, Source
+from theory.statement import INDEPENDENT_NOISE, Assumption, Measure, Source
 from theory.symbols import MEANING, RANGE, symbol
 from theory.theorem import Theorem
 from theory.verify.basis import dependencies
@@ -37,6 +37,7 @@ the points at which gradients are taken; push-sum also calls its matrix $P$.
 The noise is $g_i - \nabla f_i$. An expectation $\mathbb{E}$ is over all that is random in a run,
 including its compressors. A bound without one holds on every run.
 The names are those of the algorithms and proof ideas below, and of `--set`."""
+WEIGHTED_GAP = r"\bar{F}_T"  # the page defines this long quantity once
 PQ_LEMMA = r"""The proofs for local SGD and gossip bound the root mean square distance $u_k$ of the
 workers' models from their mean. A step multiplies it by at most $r$, and adds a drift $a$ and noise
 of size $b$. If these are nonnegative, $u_0 = 0$ and $u_{k+1}^2 \le (r u_k + a)^2 + b^2$, then
@@ -175,6 +176,17 @@ def _conclusion(theorem: Theorem, theorems: list[Theorem]) -> Iterator[str]:
         yield from _definitions(theorem, theorems)
 
 
+def bounded_quantity(theorem: Theorem) -> str:
+    """Return the left side of a theorem's bound, as the page writes it."""
+    return WEIGHTED_GAP if theorem.measure is Measure.WEIGHTED_GAP else theorem.measure_latex
+
+
+def _weighted_gap(theorems: list[Theorem]) -> str:
+    """Return the definition of WEIGHTED_GAP."""
+    (meaning,) = {one.measure_latex for one in theorems if one.measure is Measure.WEIGHTED_GAP}
+    return f"The *weighted gap* is\n\n{display(f'{WEIGHTED_GAP} = {meaning}')}"
+
+
 def _conclusion_in_full(theorem: Theorem, theorems: list[Theorem]) -> Iterator[str]:
     (bound, *tuning), meanings = name_repeated_parts(_formulas(theorem))
     parts = {name: display(f"{latex(name)} = {latex(part)}") for name, part in meanings.items()}
@@ -187,7 +199,7 @@ def _conclusion_in_full(theorem: Theorem, theorems: list[Theorem]) -> Iterator[s
     of_tuning = [text for name, text in parts.items() if name not in needed]
 
     yield "Then"
-    yield display(rf"{theorem.measure_latex} \le {latex(bound)}")
+    yield display(rf"{bounded_quantity(theorem)} \le {latex(bound)}")
     yield from _where([*of_bound, *_definitions(theorem, theorems)])
 
     if tuned := theorem.tuned:
@@ -283,7 +295,7 @@ def page(progress: Callable[[str], None] | None = None) -> str:
     parts = [
         INTRODUCTION,
         ", ".join(map(_link, theorems)),
-        *("## Notation", NOTATION, _symbols(theorems)),
+        *("## Notation", NOTATION, _weighted_gap(theorems), _symbols(theorems)),
         *("## Standard assumptions", _standard_assumptions()),
         *("## The pq-lemma", PQ_LEMMA),
         *("## Statements", STATEMENTS),
