@@ -7,13 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from bench.commands.run.rates.convex import order_in_class
-from bench.commands.run.rates.measuring import order_of_row
-from bench.commands.run.rates.methods import METHODS
+from bench.commands.run.rates.cells import order_of_cell
+from bench.output.schema import NONCONVEX
 from tests.launcher import ROOT, launch, mpirun
 from tests.source_files import PACKAGES
 from theory.questions.summary.formats import typeset_order
-from theory.questions.summary.table import STRONGLY_CONVEX
 
 README = (ROOT / "README.md").read_text("utf-8")
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(mpirun() is None, reason="no mpirun")]
@@ -80,6 +78,7 @@ def test_the_default_run_prints_the_rows_that_are_shown(tmp_path: Path):
 
     lines = job.out.splitlines()
     assert all(len(line) <= 100 for line in lines if str(tmp_path) not in line)
+    assert sum(not line.startswith("  [") for line in lines) <= 100
 
 
 def test_the_part_to_read_is_as_small_as_stated():
@@ -96,13 +95,16 @@ def test_the_table_of_rates_is_the_generated_one():
     table = re.search(r"^\| Method .*?\n\n", README, re.MULTILINE | re.DOTALL)[0]
     rows = table.strip().splitlines()[2:]
     assert rows
+    measured = guide("reference/survey-rates").partition("## Measured exponents")[2]
     for row in rows:
-        name, *links, assumption = row.strip("| ").split(" | ")
-        (method,) = (method for method in METHODS if method.name == name)
-        rates = order_of_row(method), order_in_class(name, STRONGLY_CONVEX)
-        for link, rate in zip(links, rates, strict=True):
-            assert link == f"[{typeset_order(rate)}](docs/reference/theorems.md#{rate.theorem})"
-            assert assumption == rate.assumptions
+        name, link, proved, powers = row.strip("| ").split(" | ")
+        rate = order_of_cell(name, NONCONVEX)
+        assert link == f"[{typeset_order(rate)}](docs/reference/theorems.md#{rate.theorem})"
+        assert rate.assumptions == ("any data" if row is rows[0] else "similar data")
+
+        a, b = proved.split(", ")
+        assert a == "1/2"
+        assert re.search(rf"\n\| {name} \| \S+ \| {re.escape(f'{powers} ({b})')} ", measured)
 
 
 def test_the_taste_prints_the_rows_that_are_shown(tmp_path: Path):

@@ -15,9 +15,9 @@ from bench.output.row_names import row_name
 from bench.output.schema import BoundRecord, ExponentRecord, LawRecord, SpeedupRecord, by_method
 
 QUESTIONS = {  # by the part of the run
-    "curves": "Do the loss curves follow theory?",
-    "laws": "Do the MPI runs scale as predicted?",
     "rates": "Are the proved rates attained?",
+    "curves": "Do the loss curves follow theory?",
+    "laws": "Do gradient noise and the drift between workers scale as predicted?",
     "fastest": "Which method is fastest?",
     "schedules": "Does overlap hide communication?",
     "bounds": "Do runs stay within the bounds that are proved from their code?",
@@ -46,9 +46,9 @@ def by_part(
 ) -> dict[str, str]:
     """Return the answer of each part that has results, in the order of `QUESTIONS`."""
     answers = {
+        "rates": about_rates(exponents),
         "curves": about_curves(rows),
         "laws": about_laws(laws),
-        "rates": about_rates(exponents),
         "fastest": about_speedups(speedups),
         "schedules": about_schedules(schedules),
         "bounds": about_bounds(bounds),
@@ -83,7 +83,7 @@ def about_curves(rows: Sequence[RowVerdict]) -> str:
 
 
 def about_laws(laws: Sequence[LawRecord]) -> str:
-    """Answer whether the MPI runs scale as predicted."""
+    """Answer whether noise and drift scale as predicted."""
     verdicts = [(f"{law.law} on {law.problem}", law.verdict) for law in laws]
     if objection := _objection("law", verdicts):
         return objection
@@ -93,7 +93,7 @@ def about_laws(laws: Sequence[LawRecord]) -> str:
         findings.append(f"follow {count(len(exact), 'scaling law')}")
     if bounded := len(laws) - len(exact):
         findings.append(f"stay below {count(bounded, 'upper bound')}")
-    return f"Yes. They {' and '.join(findings)}."
+    return f"Yes. Runs under MPI {' and '.join(findings)}."
 
 
 def about_rates(exponents: Sequence[ExponentRecord]) -> str:
@@ -131,7 +131,9 @@ def about_speedups(speedups: Sequence[SpeedupRecord]) -> str:
     if not speedups:
         return NOT_MEASURED
     checked = [record for record in speedups if record.verdict]
-    verdicts = [(f"{record.method} with {record.cluster}", record.verdict) for record in checked]
+    verdicts = [
+        (f"{row_name(record.method)} with {record.cluster}", record.verdict) for record in checked
+    ]
     if faults := _faults("round time", verdicts):
         return f"The simulated times cannot be trusted. {faults}"
 
@@ -144,8 +146,8 @@ def about_speedups(speedups: Sequence[SpeedupRecord]) -> str:
         return "No method is clearly the fastest on any of the simulated clusters."
 
     sentences = ["It depends on what is slow."] if len(set(winners.values())) > 1 else []
-    wins = (f'"{method}" wins with {cluster}' for cluster, method in winners.items())
-    sentences.append(f"At these step sizes and seeds, {'; '.join(wins)}.")
+    wins = (f'"{row_name(method)}" wins with {cluster}' for cluster, method in winners.items())
+    sentences.append(f"In the simulator, at these step sizes and seeds, {'; '.join(wins)}.")
     if open_clusters:
         sentences.append(f"There is no clear winner with {', nor with '.join(open_clusters)}.")
     return " ".join(sentences)
@@ -173,7 +175,9 @@ def about_schedules(records: Sequence[ScheduleRecord]) -> str:
         ends = dict.fromkeys(f"{share:.0%}" for share in shares)
         amounts.append(f"{' to '.join(ends)} for {model}")
     hidden = ", and ".join(amounts)
-    return f"{conclusion}. Of the time for communication, the best schedules hide {hidden}."
+    return (
+        f"{conclusion}. Of the simulated time for communication, the best schedules hide {hidden}."
+    )
 
 
 def about_bounds(bounds: Sequence[BoundRecord]) -> str:
@@ -181,7 +185,9 @@ def about_bounds(bounds: Sequence[BoundRecord]) -> str:
     if objection := _objection("algorithm", [(bound.rule, bound.verdict) for bound in bounds]):
         return objection
 
-    answer = f"Yes, for {len(bounds)} of {count(len(bounds), 'algorithm')}, up to sampling error."
+    where = " in the simulator" if all(bound.backend == "simulator" for bound in bounds) else ""
+    total = count(len(bounds), "algorithm")
+    answer = f"Yes, for {len(bounds)} of {total}{where}, up to sampling error."
     if ratios := [bound.looseness for bound in bounds if bound.looseness]:
         answer += (
             f" At the last step, the bounds are {min(ratios):.1f} to {max(ratios):.1f} times the "

@@ -7,14 +7,15 @@ from typing import Any
 
 import numpy as np
 
-from bench.harness.families import DESCRIPTIONS
+from bench.harness.families import DESCRIPTIONS, method_title
 from bench.html.curves import gap_name
 from bench.html.markup import Markup, document, element, intro, join
 from bench.html.pictures import Axes, PlotLine, legend, panel
+from bench.html.rates import theorems_of
 from bench.html.results import ResultFolder
 from bench.html.tables import all_figures, badge
 from bench.output.numbers import DIVERGED_ABOVE
-from bench.output.schema import CHECK_LABELS, CheckRecord, Plot, RowRecord
+from bench.output.schema import CHECK_LABELS, CheckRecord, ExponentRecord, Plot, RowRecord
 
 LINE_STYLES = {
     "measured": ("blue", ""),
@@ -36,14 +37,23 @@ def sections(results: ResultFolder, with_plots: bool) -> Iterator[tuple[str, str
         # Failed rows come first, and those that hold last.
         rows.sort(key=lambda row: (row.verdict != "FAILS", row.verdict == "HOLDS"))
         gap = gap_name(results, problem)
-        details = (_details(row, plots.get((problem, row.name), ()), gap) for row in rows)
+        details = (
+            _details(row, plots.get((problem, row.name), ()), gap, results.exponents)
+            for row in rows
+        )
         yield f"checks-{number}", f"{problem}: each variant in detail", join(details)
 
 
-def _details(row: RowRecord, plots: Sequence[Plot], gap: str) -> Markup:
+def _details(
+    row: RowRecord, plots: Sequence[Plot], gap: str, exponents: Sequence[ExponentRecord]
+) -> Markup:
     verdict = badge(row.verdict, row.evidence) if row.verdict else None
-    summary = element("summary", row.name, " ", verdict, element("small", row.variant))
-    description = intro(DESCRIPTIONS[row.name]) if row.name in DESCRIPTIONS else None
+    title = method_title(row.name, row.method) or row.name
+    summary = element("summary", title, " ", verdict, element("small", row.variant))
+    description = None
+    if row.name in DESCRIPTIONS:
+        description = intro(f"--variant {row.name}: {DESCRIPTIONS[row.name]}")
+    theorems = theorems_of(row.method, exponents) if row.method else None
 
     names = [name for name in ALWAYS_SHOWN if name in row.checks]
     for name, check in row.checks.items():
@@ -54,7 +64,7 @@ def _details(row: RowRecord, plots: Sequence[Plot], gap: str) -> Markup:
     panels = (curve_plot(row.name, series) for series in plots)
     body = element("div", *panels, checks, class_="pictures checked")
 
-    content = summary, description, all_figures(row, gap), body
+    content = summary, description, theorems, all_figures(row, gap), body
     return element("details", *content, class_="row", open=_needs_attention(row))
 
 

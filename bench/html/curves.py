@@ -11,7 +11,7 @@ from math import inf, isfinite
 
 import numpy as np
 
-from bench.harness.families import FAMILIES, family_of
+from bench.harness.families import FAMILIES, family_of, method_and_variant
 from bench.html.markup import Markup, element, figure, join
 from bench.html.pictures import Axes, PlotLine, legend, panel
 from bench.html.results import ResultFolder
@@ -21,7 +21,7 @@ from mpiddl.arrays import Array
 from theory.common.statistics import mean
 
 MODE_COLOURS = {"bsp": "blue", "local": "green", "ssp": "orange", "asp": "purple"}
-PALETTE = ("blue", "orange", "green", "purple", "red", "teal")  # further variants are grey
+PALETTE = ("blue", "orange", "green", "purple", "red", "teal", "brown")  # further ones are grey
 COVERAGE = 0.95
 LINE_WIDTH = 0.05  # curves within this share of each other cannot be told apart on the log axis
 # (column, label, unit)
@@ -154,7 +154,9 @@ def overlapping(means: Sequence[MeanCurve]) -> list[list[str]]:
             group.append(curve)
         else:
             groups.append([curve])
-    return [[curve.row.name for curve in group] for group in groups if len(group) > 1]
+    return [
+        [method_and_variant(curve.row) for curve in group] for group in groups if len(group) > 1
+    ]
 
 
 def _row(
@@ -185,7 +187,7 @@ def _row(
             if curve.predicted is not None:
                 lines.append(PlotLine("", curve.x[name], curve.predicted, colour, wide=True))
         for number, (curve, colour) in enumerate(coloured, 1):
-            caption = f"{curve.row.name}: {scientific(curve.row.gap)}"
+            caption = f"{method_and_variant(curve.row)}: {scientific(curve.row.gap)}"
             x = curve.x[name]
             lines.append(
                 PlotLine(caption, x, curve.y, colour, curve.low, curve.high, number=number)
@@ -195,7 +197,7 @@ def _row(
 
     notes = [f"grey: {len(grey)} more"] if grey else []
     for names in overlapping([curve for curve, _ in coloured]):
-        notes.append(f"on top of each other against steps: {', '.join(names)}")
+        notes.append(f"on top of each other against steps: {'; '.join(names)}")
     if any(line.wide for line in lines):
         notes.append("broad and pale: predicted")
     if any(line.low is not None for line in lines):

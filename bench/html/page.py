@@ -71,9 +71,10 @@ UNFINISHED = "This run did not finish; the page shows the rows that did."
 def page(results: ResultFolder) -> str:
     """Return the report of a result folder as an HTML document."""
     with_plots = can_draw()
-    sections = [*_problems(results, with_plots)]
+    sections = []
     if results.exponents:
         sections.append(("rates", "Table of rates", rates.section(results.exponents, with_plots)))
+    sections += _problems(results, with_plots)
     if results.speedups:
         content = fastest.section(results.speedups, with_plots)
         sections.append(("fastest", "Which method is fastest", content))

@@ -1,12 +1,15 @@
 """The report's section on the table of rates."""
 
+import shlex
 from collections.abc import Sequence
+from urllib.parse import quote
 
 from bench.html.markup import Markup, element, intro, join
 from bench.html.pictures import RC_PARAMS, embed, placeholder
 from bench.html.rates_picture import CAPTION, draw
 from bench.html.tables import badge, data_table, scrollable
 from bench.output import rates
+from bench.output.row_names import row_name
 from bench.output.schema import EXPONENTIAL, ExponentRecord, by_method
 
 INTRODUCTION = (
@@ -73,7 +76,23 @@ def _row(row: Sequence[ExponentRecord], classes: Sequence[str]) -> Markup:
     cells = rates.by_losses(row)
     exponents = (_cell(cells.get(losses, [])) for losses in classes)
     texts = badge(rates.row_verdict(row)), *exponents, rates.bound_text(row)
-    return element("tr", name, *(element("td", text) for text in texts))
+    data = (element("td", text) for text in texts)
+    return element("tr", name, *data, id=_anchor(row_name(row[0].method)))
+
+
+def _anchor(method: str) -> str:
+    return f"rate/{quote(method, errors='backslashreplace')}"
+
+
+def theorems_of(method: str, records: Sequence[ExponentRecord]) -> Markup:
+    """Return a paragraph that leads from a variant to its row in the table of rates."""
+    theorems = dict.fromkeys(one.theorem for one in records if row_name(one.method) == method)
+    opening = "In the table of rates, this method is "
+    command = element("code", f"python -m mpiddl theory show {shlex.quote(method)}")
+    if not theorems:  # the run has not measured it
+        return element("p", opening, method, ". For its theorems, run ", command)
+    link = element("a", method, href=f"#{_anchor(method)}")
+    return element("p", opening, link, f", with the theorems {', '.join(theorems)}. See ", command)
 
 
 def _cell(cell: Sequence[ExponentRecord]) -> Markup:

@@ -5,7 +5,7 @@ from itertools import compress
 from typing import NamedTuple
 from urllib.parse import quote
 
-from bench.harness.families import DESCRIPTIONS, FAMILIES, SUMMARIES, family_of
+from bench.harness.families import FAMILIES, family_of, method_title, short_variant
 from bench.html.markup import Markup, Piece, element, join
 from bench.output.bounds import TERM_LABELS
 from bench.output.bounds import cells as bound_cells
@@ -143,9 +143,10 @@ def _anchor(row: RowRecord) -> str:
 
 def _name(row: RowRecord, mark: str) -> Markup:
     prefix = element("span", f"{mark} ", class_="star") if mark else None
-    link = element("a", row.name, href=f"#{_anchor(row)}")
-    description = SUMMARIES.get(row.name) or DESCRIPTIONS.get(row.name, "")
-    return element("th", prefix, link, _small(description), scope="row", title=row.variant)
+    title = method_title(row.name, row.method) or row.name
+    link = element("a", title, href=f"#{_anchor(row)}")
+    variant = "" if short_variant(row) == title else short_variant(row)
+    return element("th", prefix, link, _small(variant), scope="row", title=row.variant)
 
 
 def _cells(row: RowRecord) -> list[_Cell]:

@@ -1,7 +1,8 @@
-"""The rows of the table of rates that files know by another name than readers do."""
+"""The methods that files know by another name than readers do."""
 
 STORED_NAMES = {"SSP": "SSP, one server", "ASP": "ASP, one server"}
 _ROWS = {stored: row for row, stored in STORED_NAMES.items()}
+_ROWS |= {"Asynchronous servers": "ASP", "Matrices of rank 2": "PowerSGD"}  # in fastest.json
 
 
 def stored_name(row: str) -> str:

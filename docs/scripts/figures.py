@@ -13,7 +13,7 @@ from matplotlib.ticker import EngFormatter
 
 import mpiddl
 from bench.api import analyse_rule
-from bench.harness.families import FAMILIES
+from bench.harness.families import FAMILIES, method_and_variant
 from bench.html import rates_picture
 from bench.html.curves import X_AXES, MeanCurve, mean_curves
 from bench.html.results import read
@@ -24,10 +24,10 @@ from mpiddl.rules.survey import local_sgd
 PROBLEM = "breast_cancer"
 IMAGES = Path(__file__).parents[1] / "images"
 FRONT_PAGE = {
-    "bsp": "synchronous SGD",
-    "ps-2-top-k": "top-k",
-    "gossip-ring": "gossip on a ring",
-    "local-16": "local SGD, period 16",
+    "bsp": "Synchronous SGD",
+    "ps-2-top-k": "Top-k",
+    "gossip-ring": "Gossip on a ring",
+    "local-16": "Local SGD, period 16",
 }
 BOUND_TITLES = {"sgd": "SGD", "local_sgd": "local SGD", "d_psgd": "gossip on a ring"}
 BOUND_TICKS = (0.1, 0.3, 1)
@@ -35,7 +35,7 @@ RULE_STEPS = 384  # enough to reach the noise floor
 CHANNELS = ("fp16", "int8", "qsgd:4", "ef+sign", "ef+topk:0.01")
 RANKS = (2, 4, 8, 16, 32)
 ENTRIES = 10**5
-COLOURS = ("#1b1f24", "#0a6ebd", "#c06a00", "#00875f", "#a3478f", "#c8321e", "#0f9fb3")
+COLOURS = ("#1b1f24", "#0a6ebd", "#c06a00", "#00875f", "#a3478f", "#c8321e", "#0f9fb3", "#7a5c1e")
 REPORT_COLOURS = {  # by the names that the report's own drawings use
     "ink": COLOURS[0],
     "blue": COLOURS[1],
@@ -44,7 +44,7 @@ REPORT_COLOURS = {  # by the names that the report's own drawings use
     "rule": "0.92",
     "paper": "white",
 }
-MARKERS = "os^Dv<>"
+MARKERS = "os^Dv<>p"
 MARKER_SPACING = 0.22  # a fraction of the panel's diagonal
 BAND_WIDTH = 5
 BAND_OPACITY = 0.22
@@ -82,7 +82,7 @@ def draw_curves(axes: Axes, curves: Sequence[MeanCurve], column: str) -> list[Li
         x = curve.x[column]
         if has_long_rounds(curve.x["step"]):
             lines.append(draw_points(axes, x, curve.y, curve.predicted, colour, marker))
-            lines[-1].set_label(curve.row.name)
+            lines[-1].set_label(method_and_variant(curve.row))
             continue
 
         if curve.predicted is not None:
@@ -96,7 +96,7 @@ def draw_curves(axes: Axes, curves: Sequence[MeanCurve], column: str) -> list[Li
             markersize=5,
             fillstyle="none",
             markevery=(MARKER_SPACING * index / len(curves), MARKER_SPACING),
-            label=curve.row.name,
+            label=method_and_variant(curve.row),
             zorder=3,
         )
     lines.append(Line2D([], [], color=COLOURS[0], linewidth=1.2, label="thin: measured"))
@@ -125,7 +125,7 @@ def format_axes(axes: Axes, column: str, label: str, unit: str) -> None:
 
 def draw(groups: Mapping[str, Sequence[MeanCurve]]) -> Figure:
     """Return the report's comparison: for each group, the gap against steps, bytes and time."""
-    figure = Figure(figsize=(10, 0.6 + 2.3 * len(groups)), layout="constrained")
+    figure = Figure(figsize=(12, 0.6 + 2.3 * len(groups)), layout="constrained")
     rows = figure.subplots(len(groups), len(X_AXES), sharex="col", sharey=True, squeeze=False)
     for panels, (title, curves) in zip(rows, groups.items(), strict=True):
         for axes, (column, label, unit) in zip(panels, X_AXES, strict=True):
@@ -138,10 +138,10 @@ def draw(groups: Mapping[str, Sequence[MeanCurve]]) -> Figure:
     return figure
 
 
-def drawn_rows(figure: Figure) -> str:
-    """Return the names of the curves in `figure`. A test reads them from the picture's file."""
+def drawn_rows(figure: Figure, curves: Sequence[MeanCurve]) -> str:
+    """Return the short names of the curves in `figure`. A test reads them from its file."""
     labels = [label for axes in figure.axes for label in axes.get_legend_handles_labels()[1]]
-    return " ".join(dict.fromkeys(labels))
+    return " ".join(curve.row.name for curve in curves if method_and_variant(curve.row) in labels)
 
 
 def draw_prediction(curves: Mapping[str, MeanCurve]) -> Figure:
@@ -276,7 +276,8 @@ def main() -> None:
         for family in FAMILIES
     }
     figure = draw(groups)
-    figure.savefig(options.out / "curves.png", dpi=110, metadata={"Rows": drawn_rows(figure)})
+    rows = drawn_rows(figure, [bsp, *curves.values()])
+    figure.savefig(options.out / "curves.png", dpi=100, metadata={"Rows": rows})
     draw_bytes().savefig(options.out / "bytes-per-rank.png", dpi=120)
 
 

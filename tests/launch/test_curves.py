@@ -87,7 +87,7 @@ def test_a_quick_bench_holds_and_writes_its_report(tmp_path):
     assert lines[at].split()[:3] == ["asp", "1", "0.3"]
     error, limit = re.search(r"([\d.]+)%/([\d.]+)%", lines[at]).groups()
     assert max(float(error), 5) <= float(limit)
-    assert lines[at + 1].startswith(f"  asp / ps:servers=2 ({DESCRIPTIONS['asp']}) ")
+    assert lines[at + 1].startswith(f"  ASP: asp / ps:servers=2 ({DESCRIPTIONS['asp']}) ")
     assert lines[at + 1].endswith(f" see {rows_of(tmp_path)[1]['theorem']}")
     assert "minimum 0.1004\n" in job.out
     assert job.out.count("\n  [") == 2  # before the table, and before the summary
@@ -108,7 +108,7 @@ def test_a_quick_bench_holds_and_writes_its_report(tmp_path):
         assert text in page
     assert page.index(MEANING_OF_HOLDS) < page.index("Stale gradients") < page.index("no worker w")
     assert "step sizes tuned" not in page
-    assert "asp</a><small>no worker waits</small></th>" in page
+    assert "ASP</a><small>asp / ps:servers=2</small></th>" in page
 
 
 @pytest.mark.slow

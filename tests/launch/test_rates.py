@@ -20,7 +20,7 @@ from bench.predictions import tables
 
 default_specs = tables.default_specs
 tables.default_specs = lambda is_linear, quick: default_specs(is_linear, quick)[:is_linear]
-options.RUN_PARTS = "curves", "rates", "fastest"
+options.RUN_PARTS = "rates", "curves", "fastest"
 command.timelines = lambda *_: []
 sys.exit(main(sys.argv[1:]))
 """
@@ -32,7 +32,7 @@ def test_a_dropped_residual_in_the_library_fails_its_row_and_the_run(tmp_path):
     program = f"import sys; sys.path.insert(0, {str(tmp_path / 'source')!r}){ONE_ROW_AND_THE_RATES}"
     job = launch(4, ["-c", program, "--quick", "--steps", "4", "--out", str(tmp_path)])
     assert job.code == 1, job.all
-    assert "Every MPI run equals" in job.out
+    assert "Every MPI run equals" in " ".join(job.out.split())
     assert "No. A check fails for 1 of 3 methods: Error feedback." in job.out
 
     records = json.loads((tmp_path / "rates.json").read_text("utf-8"))
@@ -53,7 +53,7 @@ def test_a_dropped_residual_in_the_library_fails_its_row_and_the_run(tmp_path):
     assert "Table of rates" in page
 
     # The same job has the table of speed-ups, whose times this bug does not change.
-    assert "wins with uneven workers" in job.out
+    assert "wins with uneven workers" in " ".join(job.out.split())
     assert "Which method is fastest" in page
     assert len(json.loads((tmp_path / "fastest.json").read_text("utf-8"))) == 4 * 4
 

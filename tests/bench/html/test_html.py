@@ -365,7 +365,7 @@ def test_every_cell_of_the_table_stands_under_its_heading():
     expected = {"workers": "4", "relative to bsp": "1.5", "time to target": "2"}
     expected |= {"MPI bytes": "7", "bytes to target": "3", "accuracy": "25.0"}
     assert expected.items() <= shown.items()
-    assert re.findall("<small>(.*?)</small>", page) == ["synchronous SGD"]  # no figure has a note
+    assert re.findall("<small>(.*?)</small>", page) == ["bsp / allreduce"]  # no figure has a note
 
     details = all_figures(row, "f - f*")
     shown = dict(re.findall(r">([^<]*)</dt><dd>([^<\s]*)", details))
@@ -384,7 +384,7 @@ def test_every_cell_of_the_table_stands_under_its_heading():
 )
 def test_a_mismatch_opens_the_details_of_a_row_without_a_verdict(values, is_open):
     row = RowRecord("p", "bsp", "bsp", "bsp", "allreduce", "identity", 4, 8, 0.5, **values)
-    assert (" open>" in _details(row, (), "loss")) == is_open
+    assert (" open>" in _details(row, (), "loss", ())) == is_open
 
 
 @pytest.mark.parametrize("evidence", ["theory", "reference"])

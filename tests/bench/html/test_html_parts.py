@@ -225,7 +225,9 @@ def test_a_number_that_is_moved_aside_stays_joined_to_its_line():
 def test_curves_that_hide_each_other_are_named():
     def curve(name, period, factor):
         steps = np.arange(0, 65, period)
-        return MeanCurve(SimpleNamespace(name=name), {"step": steps}, factor / (1 + steps))
+        return MeanCurve(
+            SimpleNamespace(name=name, method=None), {"step": steps}, factor / (1 + steps)
+        )
 
     curves = [curve("bsp", 1, 1), curve("far", 1, 1.5), curve("near", 16, 1.02)]
     assert overlapping(curves) == [["bsp", "near"]]

@@ -187,7 +187,7 @@ def test_without_noise_prediction_and_particles_equal_the_recursion(text):
     assert expected_loss(algorithm.with_step_size(0.1), *problem) != pytest.approx(exact, rel=1e-2)
 
 
-@pytest.mark.parametrize("text", LINEAR_ROWS.split())
+@pytest.mark.parametrize("text", [*LINEAR_ROWS.split(), "ps-2-ef-sign"])
 @pytest.mark.parametrize("loss", ["least_squares", "softmax"])
 @pytest.mark.sampled
 def test_every_row_is_predicted_for_every_loss(loss, text):

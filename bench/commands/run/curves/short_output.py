@@ -1,7 +1,6 @@
-"""The default run without --verbose or --only: a small table for each question.
+"""The default run without --verbose or --only: the rates, the curves, and then all answers.
 
-Each table says what ran where, and explains its own columns. Whatever does not hold is printed in
-full.
+The other parts print only what does not hold, and that in full.
 """
 
 from collections.abc import Mapping, Sequence
@@ -13,7 +12,6 @@ from rich.console import Console
 from bench.commands.run.curves.rows import CheckedRow
 from bench.commands.run.curves.terminal import (
     EVIDENCE_LEGEND,
-    NAME_WIDTH,
     TARGET_COLUMNS,
     Column,
     Printer,
@@ -23,138 +21,118 @@ from bench.commands.run.curves.terminal import (
     target_cells,
     verdict_counts,
 )
-from bench.commands.run.fastest.setting import (
-    COSTLY_MESSAGES,
-    LOW_BANDWIDTH,
-    NOTHING_SLOW,
-    UNEVEN_WORKERS,
-)
-from bench.harness.families import SUMMARIES
-from bench.harness.schedules.table import (
-    TOLERANCES,
-    ScheduleRecord,
-    describe_link,
-    milliseconds,
-    overlap_gains,
-)
+from bench.commands.run.rows import excess_warning
+from bench.harness.answers import QUESTIONS
+from bench.harness.families import method_title
+from bench.harness.schedules.table import ScheduleRecord
 from bench.harness.targets import TargetCost
 from bench.output import fastest
-from bench.output.numbers import count, seconds, size
-from bench.output.schema import BoundRecord, LawRecord, SpeedupRecord, by_method
+from bench.output.rates import WHERE_THEOREMS_ARE
+from bench.output.schema import BoundRecord, LawRecord, SpeedupRecord
 from bench.perfmodel.cluster import NamedNetwork
 from bench.predictions.checks import Status
 from bench.predictions.tables import ProblemTable
 
+PARTS_WITH_TABLES = ("rates", "curves")
 CURVES_INTRODUCTION = (
-    "Each variant trains under MPI, and must equal a separate NumPy version of its algorithm. The "
-    "mean curve of repeated NumPy runs (measured) must then follow the one that theory predicts."
+    "Each variant trains on real MPI ranks, and must equal a NumPy version of its algorithm. "
+    "The mean curve of many NumPy runs (measured) must then follow the one that theory predicts."
 )
-NAME_AND_SUMMARY_WIDTH = NAME_WIDTH + 1 + max(map(len, SUMMARIES.values()))
-WORKERS_COLUMN = Column("workers", "n", 7)
+NETWORKS_NOT_LISTED = (
+    "Other rows train a neural network. They have no predicted curve, and are not listed."
+)
+METHOD_WIDTH = 21  # with the space before the variant string
+METHOD_AND_VARIANT_WIDTH = 57
 LINEAR_COLUMNS = Column("measured", "error", 8), Column("predicted", "error", 9)
 OTHER_COLUMNS = Column("measured", "error", 8), Column("test", "accuracy", 9)
-RELATIVE_COST_COLUMNS = Column("time to", "target", 7), Column("bytes to", "target", 8)
-
-LAWS_INTRODUCTION = (
-    "Runs under MPI start at the optimum, and vary one setting x. Exponents are fitted to the "
-    "runs and to theory's formula: 2 means growth as x², and <= marks an upper bound. The drift "
-    "is the mean squared distance of the workers' models from an ideal one that gets every "
-    "gradient at once."
-)
-LAW_SUMMARIES = {
-    "linear speed-up": "loss that gradient noise adds; x = number of workers",
-    "period": "drift; x = steps between two averagings, less one",
-    "spectral gap": "drift; x = steps that gossip needs to mix (1 / spectral gap)",
-    "delay": "drift; x = steps by which gradients are late",
-    "top-k density": "drift with error feedback; x = entries not sent / entries sent",
-}
-LAW_SUMMARY_WIDTH = max(map(len, LAW_SUMMARIES.values()))
-EXPONENT_COLUMNS = Column("measured", "exponent", 9), Column("predicted", "exponent", 9)
-
-CLUSTER_SUMMARIES = {
-    NOTHING_SLOW.name: "equal workers, and sending is almost free",
-    UNEVEN_WORKERS.name: "the time to compute a gradient varies widely, at random",
-    LOW_BANDWIDTH.name: (
-        "sending one model takes as long as computing "
-        f"{count(LOW_BANDWIDTH.model_time, 'gradient')}"
-    ),
-    COSTLY_MESSAGES.name: (
-        "even the smallest message takes as long as computing "
-        f"{count(COSTLY_MESSAGES.message_time, 'gradient')}"
-    ),
-}
-
-OVERLAP_NAME_WIDTH = 29
-OVERLAP_COLUMNS = (
-    Column("computation", "alone", 11),
-    Column("without", "overlap", 8),
-    Column("with", "overlap", 8),
-    Column("communication", "hidden", 14),
-    Column("best", "schedule", 15),
-)
+RELATIVE_COST_COLUMNS = Column("", "time", 6), Column("", "bytes", 6)
 
 
 class ShortPrinter(Printer):
-    """Prints what a first reading needs, and whatever does not hold."""
+    """Prints what a first reading needs, and whatever does not hold.
+
+    Without `lists_networks`, the rows that hold are listed only for linear models.
+    """
 
     verbose = False
 
-    def __init__(self, console: Console) -> None:
+    def __init__(self, console: Console, lists_networks: bool = True) -> None:
         super().__init__(console)
+        self._lists_networks = lists_networks
         self._bsp_cost: TargetCost | None = None  # the unit of the current table's costs
+        self._has_curves = False  # whether a table of them has begun
+        self._unprinted_start: CheckedRow | None = None  # the first row of an unlisted table
+        self._numbers: dict[str, str] = {}  # of the questions so far, by part
+        self._answers: dict[str, str] = {}
+
+    def question(self, part: str, number: str) -> None:
+        """Print the question if a table follows."""
+        self._numbers[part] = number
+        if part in PARTS_WITH_TABLES:
+            super().question(part, number)
+
+    def answer(self, part: str, text: str) -> None:
+        """Keep the answer for the end."""
+        self._answers[part] = text
 
     def cluster(self, table: ProblemTable, network: NamedNetwork) -> None:
-        """Explain, once, where the errors and the costs come from."""
-        if CURVES_INTRODUCTION in self._explained:
-            return
+        """Explain, once, where the errors come from."""
         self._paragraph_once(CURVES_INTRODUCTION)
-        link = network.network
-        self.paragraph(
-            "The time, and the bytes of all ranks, come from a simulated cluster. There "
-            f"{describe_gradient_times(table)}. "
-            f"A message takes {seconds(link.alpha)} plus {seconds(link.beta)} per byte."
-        )
         if table.ranks == 1:
-            self.paragraph("One rank sends nothing. To compare variants, use mpirun -np 4 or more.")
+            self._paragraph_once(
+                "One rank sends nothing. To compare variants, use mpirun -np 4 or more."
+            )
+
+    def _is_listed(self, table: ProblemTable) -> bool:
+        return table.is_linear or self._lists_networks
 
     def start_table(self, first: CheckedRow) -> None:
-        """Print the problem, what `bsp` reaches on it, and the titles."""
+        """Print all that comes before a table's first row, or say that it is not listed."""
+        if self._is_listed(first.table):
+            self._print_start(first)
+        else:
+            self._unprinted_start = first
+            self.paragraph(NETWORKS_NOT_LISTED)
+
+    def _print_start(self, first: CheckedRow) -> None:
         table = first.table
         cost = first.target_cost
         has_unit = first.name == "bsp" and cost.seconds > 0 and cost.bytes > 0
         self._bsp_cost = cost if has_unit else None
 
-        self.text("", table_title(table))
-        self.paragraph(_describe_baseline(first, self._bsp_cost))
-        relative = "Final errors, times and bytes" if has_unit else "Final errors"
-        self._paragraph_once(
-            f"{relative} are multiples of bsp's, so lower is better. "
-            '"never": the run ends before it reaches the target. Ranks that are not workers are '
-            'parameter servers, which reply uncompressed. Sending the "rest later" is called error '
-            "feedback. An error just below 1 need not mean a better method: in a short run, late "
-            "updates can act like a larger step size."
-        )
-
+        if self._has_curves:
+            self.text("")
+        self.text(table_title(table))
+        self._has_curves = True
+        self.paragraph(_describe_columns(first, has_unit))
         errors = LINEAR_COLUMNS if table.is_linear else OTHER_COLUMNS
         costs = RELATIVE_COST_COLUMNS if has_unit else TARGET_COLUMNS
-        self._titles("variant", WORKERS_COLUMN, *errors, *costs, name_width=NAME_AND_SUMMARY_WIDTH)
+        names = _method_and_variant("method", "variant")
+        self._titles(names, *errors, *costs, name_width=METHOD_AND_VARIANT_WIDTH)
 
     def row(self, row: CheckedRow) -> None:
         """Print one line and, unless the row holds, its variant and all reasons."""
-        record = row.record
-        summary = SUMMARIES.get(row.name, "")
-        if row.plan.step_size is None:  # tuned by --grid
-            summary = f"at step size {row.study.step_size:g}"
+        needs_attention = row.verdict != "HOLDS" or excess_warning(row.tuned_row)
+        if not (self._is_listed(row.table) or needs_attention):
+            return
+        if self._unprinted_start is not None:
+            self._print_start(self._unprinted_start)
+            self._unprinted_start = None
 
-        cells = [str(record["n"]), ratio_text(record["gap_over_bsp"])]
+        record = row.record
+        cells = [ratio_text(record["gap_over_bsp"])]
         if row.table.is_linear:
             cells.append(ratio_text(record["predicted_gap_over_bsp"]))
         else:
             cells.append(f"{record['accuracy']:.1%}" if isfinite(record["accuracy"]) else "-")
-        self._line(f"{row.name:{NAME_WIDTH}} {summary}", cells + self._costs(row), row.verdict)
+        method = method_title(row.name, record["method"])
+        names = _method_and_variant(method, row.plan.spec.short_text)
+        self._line(names, cells + self._costs(row), row.verdict)
 
+        if row.plan.step_size is None:  # tuned by --grid
+            self.describe(f"at step size {row.study.step_size:g}")
         if row.verdict != "HOLDS":
-            self.text(f"  {record['variant']}")
+            self.text(f"  {row.name}: {record['variant']}")
             if row.table.is_linear and row.curve_check.status is Status.NOT_APPLICABLE:
                 self.text(f"  {row.curve_check.detail}")
         elif row.table.is_linear and record["evidence"] != "theory":
@@ -171,19 +149,16 @@ class ShortPrinter(Printer):
             return target_cells(row)
         return [ratio_text(cost.seconds / unit.seconds), ratio_text(cost.bytes / unit.bytes)]
 
+    def legend(self, rows: Sequence[CheckedRow], network: NamedNetwork) -> None:
+        """Say where the methods' theorems are, unless the table of rates has."""
+        if any(row.record["method"] for row in rows):
+            self._paragraph_once(WHERE_THEOREMS_ARE)
+        self.text("")
+
     def laws(
         self, table: ProblemTable, left_out: Mapping[str, str], laws: Sequence[LawRecord]
     ) -> None:
-        """Print the exponent of each law, and all columns of those that do not hold."""
-        if laws:
-            self._paragraph_once(LAWS_INTRODUCTION)
-            self._titles(f"result on {table.name}", *EXPONENT_COLUMNS, name_width=LAW_SUMMARY_WIDTH)
-        for law in laws:
-            is_measured = law.measured is not None and isfinite(law.measured)
-            measured = f"{law.measured:.2f}" if is_measured else "-"
-            predicted = f"{'<= ' if law.relation == '<=' else ''}{law.predicted:.2f}"
-            self._line(LAW_SUMMARIES[law.law], [measured, predicted], law.verdict)
-
+        """Print the laws that are left out or do not hold."""
         if left_out:
             names = (f"{name} ({reason})" for name, reason in left_out.items())
             self.paragraph(f"{table.name}, laws left out: {', '.join(names)}")
@@ -191,59 +166,17 @@ class ShortPrinter(Printer):
             super().laws(table, {}, doubtful)
 
     def speedups(self, records: Sequence[SpeedupRecord]) -> None:
-        """Print the two fastest methods on each cluster, or the whole table if a check fails."""
+        """Print the table if a check fails."""
         if fastest.failures(records):
             super().speedups(records)
-            return
-
-        first = records[0]
-        self.paragraph(
-            f"In the simulator, {count(len(by_method(records)), 'method')} train the small neural "
-            f"network on fixed clusters of {first.ranks} ranks, with the data split at random. 2x "
-            "means reaching a loss from early in training in half the time of synchronous SGD. "
-            "One method uses a single worker, and all others share one step size. Compressing "
-            "takes no time. A winner leads by more than the variation between "
-            f"{count(len(first.speedups), 'seed')}; tuning or other seeds can change a close "
-            "result."
-        )
-        for cluster in fastest.clusters(records):
-            column = [record for record in records if record.cluster == cluster]
-            self.text(f"{cluster}: {CLUSTER_SUMMARIES[cluster]}", f"    {_leaders(column)}")
 
     def schedules(self, records: Sequence[ScheduleRecord]) -> None:
-        """Print what the best schedules hide, or the whole table unless all of it holds."""
+        """Print the table unless all of it holds."""
         if any(record.verdict != "HOLDS" for record in records):
             super().schedules(records)
-            return
-
-        first = records[0]
-        self.paragraph(
-            "Overlap means sending some layers' gradients while others are computed. These are "
-            f"milliseconds per step in the simulator, for {first.workers} workers with the layer "
-            f"sizes and times of real models, at {describe_link(first)}. Each must be within "
-            f"{TOLERANCES[first.backend]:.0%} of its prediction. WFBP sends each layer once it is "
-            "ready, MG-WFBP merges small layers, and ByteScheduler sends the most urgent first."
-        )
-        self._titles("model, averaged by", *OVERLAP_COLUMNS, name_width=OVERLAP_NAME_WIDTH)
-        for gain in overlap_gains(records):
-            best = gain.best
-            times = best.compute, gain.without_overlap.measured, best.measured
-            schedule = best.method.removesuffix("-PS").removesuffix("-A2A")
-            cells = [*map(milliseconds, times), f"{gain.hidden_share:.0%}", schedule]
-            self._line(f"{best.model}, {gain.architecture}", cells, best.verdict)
 
     def bounds(self, bounds: Sequence[BoundRecord]) -> None:
-        """Explain the check, and print the proved bounds that do not hold."""
-        first = bounds[0]
-        names = ", ".join(bound.rule for bound in bounds)
-        text = (
-            "An automatic prover (`theory prove`) reads an algorithm's Python code, and bounds its "
-            "squared distance from the optimum on smooth, strongly convex losses. These algorithms "
-            f"then train on their worst quadratic losses, in the simulator: {names}."
-        )
-        if first.mpi_steps:
-            text += f" MPI runs must match the first {first.mpi_steps} simulated steps."
-        self.paragraph(text)
+        """Print the proved bounds that do not hold."""
         if doubtful := [bound for bound in bounds if bound.verdict != "HOLDS"]:
             super().bounds(doubtful)
 
@@ -251,41 +184,37 @@ class ShortPrinter(Printer):
         """Leave the ranking to the columns."""
 
     def totals(self, rows: Sequence[CheckedRow], others: Mapping[str, Sequence[str]]) -> None:
-        """Count all verdicts together."""
+        """Print all answers, and count all verdicts together."""
+        self.paragraph("Answers", style="bold")
+        for part, answer in self._answers.items():
+            number = self._numbers[part]
+            self.paragraph(f"{QUESTIONS[part]} (details: --only {part})", number, style="bold")
+            self.paragraph(answer, label=" " * len(number))
+
         verdicts = [*chain((row.verdict for row in rows), *others.values())]
-        counts = verdict_counts("check", verdicts)
-        self.paragraph(f"{counts}. --verbose also shows those not listed here.")
-
-    def _paragraph_once(self, text: str) -> None:
-        if text not in self._explained:
-            self._explained.add(text)
-            self.paragraph(text)
+        self.text("", verdict_counts("check", verdicts))
 
 
-def _describe_baseline(first: CheckedRow, cost: TargetCost | None) -> str:
-    """Define a table's error and target, and give the values of `bsp`."""
-    bsp = first.baseline
-    has_minimum = first.table.problem().constants.f_star is not None
+def _method_and_variant(method: str, variant: str) -> str:
+    """Return two columns as one text, in which a long entry may take the other's room."""
+    width = min(METHOD_WIDTH, METHOD_AND_VARIANT_WIDTH - len(variant))
+    return f"{method + ' ':{max(width, 0)}}{variant}"
+
+
+def _describe_columns(first: CheckedRow, are_costs_relative: bool) -> str:
+    """Define a table's error, time and bytes."""
+    table = first.table
+    has_minimum = table.problem().constants.f_star is not None
     sentences = [
-        f"The error is the training loss{' above its minimum' if has_minimum else ''}.",
-        f"At step size {bsp.step_size:g}, bsp takes it from {first.study.gaps[0, 0]:.3g} to "
-        f"{bsp.gap:.2g}.",
+        f"The error is the final training loss{' above its minimum' if has_minimum else ''}."
     ]
     if first.target is not None:
-        target = f"The target is an error of {first.target.value:.2g}"
-        if cost is not None:
-            target += f", which bsp reaches after {seconds(cost.seconds)} and {size(cost.bytes)}"
-        sentences.append(f"{target}.")
-    if not first.table.is_linear:
+        sentences.append(f"Time and bytes are counted until it falls to {first.target.value:.2g}.")
+    sentences += [
+        f"Times are simulated: {describe_gradient_times(table)}.",
+        f"{'Errors, times and bytes' if are_costs_relative else 'Errors'} are multiples of "
+        "synchronous SGD's.",
+    ]
+    if not table.is_linear:
         sentences.append("Theory predicts no curve here, so HOLDS only compares MPI with NumPy.")
     return " ".join(sentences)
-
-
-def _leaders(column: Sequence[SpeedupRecord]) -> str:
-    """Name the two fastest methods on one cluster."""
-    speedups = {record.method: record.speedup for record in column if record.speedup}
-    ranking = sorted(speedups, key=lambda method: -speedups[method])
-    leaders = [f"{method} ({speedups[method]:.1f}x)" for method in ranking[:2]]
-    if any(record.standing == "wins" for record in column):
-        return f"winner: {'; next: '.join(leaders)}"
-    return f"no clear winner; best on average: {' and '.join(leaders) or 'none'}"

@@ -35,7 +35,9 @@ def console():
 )
 def test_slow_workers_are_described_only_if_there_are_any(console, model, ending):
     table = replace(table_of(ranks=4), compute_times=stragglers.parse(model, 0))
-    Printer(console).legend([SimpleNamespace(table=table)], NETWORKS["10gbe"])
+    Printer(console).legend(
+        [SimpleNamespace(table=table, record={"method": None})], NETWORKS["10gbe"]
+    )
     assert console.file.getvalue().splitlines()[-1].endswith(ending)
 
 

@@ -253,7 +253,7 @@ def test_a_grid_tunes_a_recipe_unless_its_step_size_was_typed(typed, grid, optim
 @pytest.mark.slow
 def test_rows_that_hardly_compress_a_small_model_are_named():
     (notice,) = selected("--problem diabetes").notices
-    for fact in "10 parameters", "too small", "Top 10 %", "'Matrices of rank 2' sends 100%":
+    for fact in "10 parameters", "too small", "Top 10 %", "'PowerSGD' sends 100%":
         assert fact in notice
     assert not selected("--problem digits --variant ef-top-k-auto").notices
 
