@@ -159,7 +159,7 @@ def test_sympy_typesets_the_notation_of_the_manual():
 def test_the_wrong_constant_of_the_guide_is_refused_as_shown(capsys):
     """tests/test_docs.py runs the unchanged program."""
     page = GUIDE.read_text("utf-8")
-    (program,) = blocks(page, "python")
+    program = blocks(page, "python")[0]
     (change,) = blocks(page, "diff")
     right, wrong = (line[1:] for line in change.splitlines())
 

@@ -62,6 +62,12 @@ def has_the_bound(page: str, theorem) -> bool:
     return complex(read_formula(printed, values)) == pytest.approx(expected, rel=1e-9)
 
 
+NO_IDEA = (
+    "no proof idea: give it in the first two paragraphs of the docstring of `derive`, "
+    "in 30 words or more and without backticks"
+)
+
+
 def faults_of_outline(page: str, theorem) -> list[str]:
     """What the outline `page` lacks, or has too much of."""
     lines = page.splitlines()
@@ -76,7 +82,7 @@ def faults_of_outline(page: str, theorem) -> list[str]:
     faults += [f"{name} is undefined" for name in theorem.symbol_names - {*defined}]
     idea = page.partition("\nproof idea")[2].partition("\n\n")[0]
     if len(idea.split()) < 30 or "`" in idea:
-        faults.append("no idea of its own")
+        faults.append(NO_IDEA)
     if len(lines) > 50 or max(map(len, lines)) > 100:
         faults.append("more than a screen")
     if not lines[-1].endswith(f"theory show {theorem.name} --steps"):
@@ -98,7 +104,7 @@ def test_a_faulty_outline_is_detected() -> None:
 
     page = outline(theorem)
     for wrong, fault in [
-        (outline(replace(theorem, derive=derive)), "no idea of its own"),
+        (outline(replace(theorem, derive=derive)), NO_IDEA),
         (outline(replace(theorem, conditions=())), "no L gam < 2"),
         (page.replace("2 Delta", "Delta"), "another bound"),
         (page.replace("symbol      Delta", ""), "Delta is undefined"),

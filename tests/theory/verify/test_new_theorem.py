@@ -7,6 +7,11 @@ from pathlib import Path
 
 import pytest
 
+from tests.theory.questions.test_page import NO_IDEA, faults_of_outline, outline
+from theory.verify.check import check
+from theory.verify.report import verify
+from theory.verify.slopes import RATES
+
 pytestmark = pytest.mark.slow
 
 PAGE = Path(__file__).parents[3] / "docs/study/own-proof.md"
@@ -19,27 +24,62 @@ sys.exit(main(["verify", "biased-sgd", "--quiet", *sys.argv[2:]]))
 """
 
 
-def verified(folder, addition, *options):
-    statement, for_catalogue = re.findall(r"```python\n(.*?)```", PAGE.read_text("utf-8"), re.S)
+def example():
+    """Return the module that the page tells its reader to save in the catalogue."""
+    statement, addition = re.findall(r"```python\n(.*?)```", PAGE.read_text("utf-8"), re.S)
     lines = [line for line in statement.splitlines()[:-3] if not line.endswith("import check")]
-    (folder / "biased_sgd.py").write_text("\n".join([*lines, addition(for_catalogue)]))
+    return "\n".join([*lines, addition])
+
+
+def verified(folder, source, *options):
+    (folder / "biased_sgd.py").write_text(source)
     command = [sys.executable, "-c", VERIFY, str(folder), *options]
     return subprocess.run(command, capture_output=True, text=True, cwd=PAGE.parents[2])
 
 
 def test_the_example_verifies(tmp_path):
-    done = verified(tmp_path, lambda text: text)
+    done = verified(tmp_path, example())
 
     assert done.returncode == 0, done.stdout + done.stderr
 
 
+def test_the_example_has_a_proof_idea_which_check_does_not_need():
+    module = {}
+    exec(example(), module)
+    theorem = module["theorem"]
+    assert faults_of_outline(outline(theorem), theorem) == []
+
+    module["derive"].__doc__ = None
+    assert faults_of_outline(outline(theorem), theorem) == [NO_IDEA]
+    assert check(theorem, mutants=False, search=None).ok
+
+
 @pytest.mark.parametrize(
-    ("addition", "named"),
-    [("del THEOREMS", ["THEOREMS"]), ("", ["STEP_INEQUALITIES", "trials()"])],
+    ("pattern", "replacement", "named"),
+    [
+        ("THEOREMS = .*", "", ["THEOREMS"]),
+        ("(?s)STEP_INEQUALITIES = .*", "", ["STEP_INEQUALITIES", "trials()"]),
+        ("return proof.isolate", "proof.isolate", ["`derive` must return"]),
+        ("return proof.isolate.*", "return claim", ["`derive` must return"]),
+        (r'checks\("biased-sgd', 'checks("misspelled', ["STEP_INEQUALITIES", "misspelled"]),
+        ("measure=.*", "", ["biased_sgd.py, line {line}:", "'measure'"]),
+    ],
+    ids=["theorems", "tables", "return", "isolate", "name", "argument"],
 )
-def test_what_a_module_lacks_is_named(tmp_path, addition, named):
-    done = verified(tmp_path, lambda _: addition, "--quick")
+def test_what_a_module_lacks_is_named(tmp_path, pattern, replacement, named):
+    source = re.sub(pattern, replacement, example())
+    line = source.splitlines().index("theorem = Theorem(") + 1
+
+    done = verified(tmp_path, source, "--quick")
 
     assert done.returncode != 0
     assert "Traceback" not in done.stderr
-    assert all(name in done.stdout + done.stderr for name in named)
+    assert all(name.format(line=line) in done.stdout + done.stderr for name in named)
+
+
+def test_a_tuned_theorem_without_rates_is_told_so(monkeypatch):
+    monkeypatch.delitem(RATES, "bsp-nonconvex")
+
+    report = verify("bsp-nonconvex", quick=True)
+
+    assert any("RATES" in failure for failure in report.failures)

@@ -130,6 +130,11 @@ def perturbation_bound(theorem: str) -> Check:
     """Return the check that compares P with the theorem's perturbation bound (0 if it has none)."""
 
     def sides(measured: RunStats, values: Values) -> tuple[Floats, float]:
+        if theorem not in catalogue.THEOREMS:  # only known once every module is imported
+            raise catalogue.IncompleteModule(
+                f"STEP_INEQUALITIES has checks for the unknown theorem {theorem!r}; "
+                "give standard_checks the name of your theorem"
+            )
         bound = catalogue.THEOREMS[theorem].perturbation_at(**values)
         return time_average(measured.perturbation), bound
 
