@@ -35,7 +35,7 @@ from bench.predictions.tables import ProblemTable
 
 PARTS_WITH_TABLES = ("rates", "curves")
 CURVES_INTRODUCTION = (
-    "Each variant trains on real MPI ranks, and must equal a NumPy version of its algorithm. "
+    "Each variant trains once on MPI ranks, and must equal a NumPy version of its algorithm. "
     "The mean curve of many NumPy runs (measured) must then follow the one that theory predicts."
 )
 NETWORKS_NOT_LISTED = (
