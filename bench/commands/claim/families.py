@@ -28,8 +28,8 @@ from bench.commands.claim.monomials import (
 )
 from bench.commands.claim.statement import NARROWER, Claim, holds_at
 from bench.commands.claim.subjects import SUBJECTS, Subject
-from bench.commands.run.rates.measuring import attained_terms
 from bench.commands.run.rates.methods import COMPRESSED_DIMENSION, Setting, Term, consensus_step
+from bench.commands.run.rates.nonconvex import attained_terms
 from bench.commands.run.rates.recursions import errors_by_step_size
 from mpiddl.arrays import Array
 from theory.curves.hard_function import START

@@ -8,8 +8,8 @@ from typing import NamedTuple
 import sympy as sp
 
 from bench.commands.run.rates.convex import CONVEX_THEOREMS, order_for_row, order_in_class
-from bench.commands.run.rates.measuring import order_of_row
 from bench.commands.run.rates.methods import METHODS
+from bench.commands.run.rates.nonconvex import order_of_row
 from bench.commands.run.rates.packed_problem import DRIFT, NOISE, START
 from bench.output.schema import ADDED, LEADING, NONCONVEX
 from theory.catalogue import THEOREMS

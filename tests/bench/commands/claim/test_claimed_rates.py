@@ -10,8 +10,8 @@ from bench.commands.claim import families
 from bench.commands.claim.implying import at_any_step
 from bench.commands.claim.statement import read_claim
 from bench.commands.claim.subjects import STEP_THEN_GOSSIP, SUBJECTS
-from bench.commands.run.rates.measuring import AttainedTerm, order_of_row
 from bench.commands.run.rates.methods import METHODS, consensus_step
+from bench.commands.run.rates.nonconvex import AttainedTerm, order_of_row
 from bench.commands.show import main
 from mpiddl import check_rate
 from tests.code_blocks import blocks

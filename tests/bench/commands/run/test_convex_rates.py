@@ -4,8 +4,8 @@ import pytest
 import sympy as sp
 
 from bench.commands.run.rates.convex import CONVEX_THEOREMS, order_for_row, order_in_class
-from bench.commands.run.rates.measuring import order_of_row
 from bench.commands.run.rates.methods import METHODS
+from bench.commands.run.rates.nonconvex import order_of_row
 from mpiddl import theory_of
 from theory.catalogue import THEOREMS, families
 from theory.questions.summary.formats import format_rate, typeset_order
