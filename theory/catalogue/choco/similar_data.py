@@ -61,9 +61,9 @@ def weighted_gap(proof: Proof) -> sp.Expr:
     """Follow bsp-sc-gap at the mean model v, as in choco-convex-similar.
 
     The models stay R steps from v, now in a root mean square with weights. These grow more slowly
-    than the exchange contracts its two errors, so R is only a constant factor larger. A step is
-    bounded by the gradient at v, and that by the gap, of which this costs two thirds.
+    than the exchange contracts its two errors, so R is only a constant factor larger.
 
+    A step is bounded by the gradient at v, and that by the gap, of which this costs two thirds.
     rms(u) is the root of the weighted mean of |u|^2 over the steps t < T.
     """
     start = Vector.deviation("s")

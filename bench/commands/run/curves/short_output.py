@@ -187,7 +187,7 @@ class ShortPrinter(Printer):
         """Print all answers, and count all verdicts together."""
         self.paragraph("Answers", style="bold")
         for part, answer in self._answers.items():
-            number = self._numbers[part]
+            number = self._numbers.get(part, "")
             self.paragraph(f"{QUESTIONS[part]} (details: --only {part})", number, style="bold")
             self.paragraph(answer, label=" " * len(number))
 
