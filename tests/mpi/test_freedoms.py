@@ -406,6 +406,47 @@ def test_gossip_from_assigned_weights_needs_no_thread(comm, text, assigns_late, 
     assert train_on_shards(comm, text, batches, assigns_late) == (False, [])
 
 
+DEDICATED_SERVER = [
+    "asp / ps:servers=1 / sgd:0.1",
+    "asp:period=2 / ps:servers=1 / ef+topk:0.5 / layerwise / sgd:0.1",
+    "ssp:4 / ps:servers=1 / momentum:0.1",
+    "asp / dc_asgd:servers=1 / sgd:0.1",
+    "asp:period=2 / easgd:servers=1 / sgd:0.1",
+    "bsp / ps:servers=1,backup=1 / sgd:0.1",
+]
+
+
+@pytest.mark.mpi(min_size=3)
+@pytest.mark.parametrize("assigns_late", [False, True])
+@pytest.mark.parametrize("text", DEDICATED_SERVER)
+def test_a_dedicated_server_needs_no_thread_of_an_idle_worker(
+    comm, text, assigns_late, monkeypatch
+):
+    if comm.rank == comm.size - 2:
+        monkeypatch.setattr(mpiddl.Trainer, "_start_thread", lambda self, interval: None)
+    batches = [4] * (comm.size - 2) + [0, 0]
+    assert train_on_shards(comm, text, batches, assigns_late) == (False, [])
+
+
+@pytest.mark.mpi(min_size=3)
+@pytest.mark.parametrize("writer", [0, 1])
+def test_a_start_that_one_worker_lacks_is_told_under_a_dedicated_server(comm, writer):
+    start = weights(SHORT)
+    with warnings.catch_warnings(record=True, action="always") as caught:
+        with mpiddl.Trainer(start, "asp / ps:servers=1 / sgd:0.1", comm, timeout=60) as trainer:
+            for worker in 0, 1:  # in turn
+                if trainer.rank == worker == writer:
+                    assign(trainer, weights(SHORT, shift=1))
+                if trainer.rank == worker:
+                    trainer.step({name: 0 * x for name, x in start.items()})
+                comm.allgather(None)
+
+    (told,) = comm.allgather([str(one.message) for one in caught])[0]
+    assert told.startswith(f"rank {writer} ")
+    expected = weights(SHORT, shift=int(writer == 0))  # a late writer does not undo the training
+    assert np.array_equal(on_host(trainer.params["a"]), on_host(expected["a"]))
+
+
 @pytest.mark.parametrize("text", ["asp / ps / sgd:0.1", "asp / pairwise:complete / sgd:0.1"])
 def test_a_late_worker_without_the_assigned_weights_names_the_writer(comm, text):
     def start_alone(trainer, step):
@@ -421,6 +462,25 @@ def test_a_late_worker_without_the_assigned_weights_names_the_writer(comm, text)
 def test_weights_of_a_workers_own_are_told(comm, text):
     write = assigning(weights(SHORT, shift=1 + comm.rank), 0)
     _, (told,) = train(comm, text, weights(SHORT), write)
+    assert "other weights" in told
+
+
+@pytest.mark.skipif(DEVICE != "cpu", reason="shared memory is on the host")
+def test_weights_that_a_later_rank_overwrites_in_shared_memory_are_told(comm, monkeypatch):
+    find_write = CommonStart._find_write
+
+    def find_and_let_the_others_write(common_start, outlasts_step):
+        find_write(common_start, outlasts_step)
+        if comm.rank == 0:
+            comm.allgather(None)
+
+    def write_in_turn(trainer, step):
+        if step == 0 and comm.rank > 0:
+            comm.allgather(None)
+        assigning(weights(SHORT, shift=1 + (comm.rank > 0)), 0)(trainer, step)
+
+    monkeypatch.setattr(CommonStart, "_find_write", find_and_let_the_others_write)
+    _, (told,) = train(comm, "bsp / shared / sgd:0.1", weights(SHORT), write_in_turn)
     assert "other weights" in told
 
 
