@@ -6,9 +6,11 @@ ranks resume in another order within one instant, and fewer functions are called
 notice both, for example if all workers draw from one random generator.
 
 So a run must prove that it holds plain data and mpiddl's own classes, at any depth. Whatever else
-it holds, known or not, rules the shortcuts out.
+it holds, known or not, rules the shortcuts out. So does a replaced method of the states that it
+will open.
 """
 
+import sys
 from collections.abc import Iterable
 from fractions import Fraction
 from types import FunctionType, NoneType
@@ -25,6 +27,7 @@ MIN_RANKS = 5  # fewer ranks send so few messages that a shortcut saves little
 PLAIN_TYPES = (NoneType, bool, int, float, Fraction, str, bytes, slice, range)
 CONTAINER_TYPES = (tuple, list, set, frozenset)
 DECORATOR_PACKAGES = ("mpiddl", "numpy", "")  # "" stands for the code that _compat.py generates
+STATE_PACKAGES = ("mpiddl.compression", "mpiddl.optim")  # whose components `open` a public state
 
 
 def may_take_shortcuts(job: Run, network: Network) -> bool:
@@ -34,7 +37,7 @@ def may_take_shortcuts(job: Run, network: Network) -> bool:
     # This comes first, since the questions below would call a user's code.
     if type(architecture) is not AllReduce or not _is_own(job, network):
         return False
-    if job.ranks < MIN_RANKS:
+    if job.ranks < MIN_RANKS or not all(map(_has_own_methods, _state_classes())):
         return False
 
     # One collective of all ranks at a time: batching ignores contention, and one mean is kept.
@@ -45,6 +48,17 @@ def may_take_shortcuts(job: Run, network: Network) -> bool:
     allreduce = allreduces[architecture.collective.partition(":")[0].strip()]
     allgather = allgathers[architecture.gather]
     return _is_own_function(allreduce) and _is_own_function(allgather)
+
+
+def _state_classes() -> list[type]:
+    """Return the classes of `STATE_PACKAGES` that are loaded, and so may have been changed."""
+    return [
+        value
+        for name, module in sys.modules.copy().items()
+        if name.startswith(STATE_PACKAGES)
+        for value in vars(module).copy().values()
+        if isinstance(value, type) and value.__module__ == name
+    ]
 
 
 def _is_own(*roots: object) -> bool:

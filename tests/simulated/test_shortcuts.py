@@ -12,7 +12,7 @@ from mpiddl import shortcuts
 from mpiddl.architecture.allreduce import AllReduce
 from mpiddl.comm.collectives import allgathers, allreduces, bruck, parse_allreduce
 from mpiddl.comm.simulated import MAX_UNBATCHED_RANKS, SimulatedCommunicator
-from mpiddl.compression import compressors
+from mpiddl.compression import MessageKey, compressors
 from mpiddl.compression.direct import CompressorState
 from mpiddl.compression.identity import Identity
 from mpiddl.compression.randk import RandK
@@ -74,6 +74,8 @@ def calls(monkeypatch):
         counts["decodings", state.key.sender] += 1
         return decode_message(state, source, payload)
 
+    is_own = shortcuts._is_own_function
+    monkeypatch.setattr(shortcuts, "_is_own_function", lambda f: f is counted_decode or is_own(f))
     monkeypatch.setattr(SimulatedCommunicator, "isend", counted_isend)
     monkeypatch.setattr(CompressorState, "decode_message", counted_decode)
     return counts
@@ -219,6 +221,19 @@ def method_of_a_class(note, patch):
     return job, {}
 
 
+def method_of_a_channel_state(note, patch):
+    job = job_of("bsp / allreduce / ef+randk:0.2")
+    state = type(job.variant.channel.open(np.zeros(8), MessageKey(0, 0, 0)))
+    patch.setattr(state, "decode_message", noting(note, state.decode_message))
+    return job, {}
+
+
+def method_of_an_optimizer_state(note, patch):
+    state = type(SGD(0.1).open(np.zeros(8), (slice(0, 8),)))
+    patch.setattr(state, "apply", noting(note, state.apply))
+    return job_of("local:2 / allreduce / identity / whole / sgd:0.1"), {}
+
+
 def layer_of_a_network(note, patch):
     problem = mpiddl.problem("digits_mlp", WORKERS)
     (model,) = (value for value in vars(problem).values() if hasattr(value, "forward"))
@@ -300,7 +315,7 @@ PROGRAMS = [
     *(callback, own_problem, subclass_of_a_problem, method_of_an_instance, method_of_a_class),
     *(layer_of_a_network, compute_seconds, straggler_model, subclass_of_run, compressor),
     *(inner_compressor, optimizer, step_size_factor, synchronization, schedule, architecture),
-    *(allreduce, allgather),
+    *(allreduce, allgather, method_of_a_channel_state, method_of_an_optimizer_state),
 ]
 
 
@@ -321,6 +336,12 @@ def test_a_users_code_sees_a_run_without_shortcuts(program, calls):
     assert run() == with_shortcuts_set(False, run)
     if program is not callback:  # which `simulate` rules out itself
         assert run() != with_shortcuts_set(True, run)
+
+
+def test_no_built_in_state_counts_as_a_users():
+    for registry in compressors, optimizers:
+        list(registry)  # imports the built-in components
+    assert shortcuts.may_take_shortcuts(job_of("bsp / allreduce / ef+randk:0.2"), NETWORK)
 
 
 def test_workers_may_share_a_random_generator():
