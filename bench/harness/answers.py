@@ -112,7 +112,7 @@ def about_rates(exponents: Sequence[ExponentRecord]) -> str:
     subject = "the library's error" if rates.is_from_library(exponents) else "the error in NumPy"
     answer = (
         f"{'Yes' if is_complete else 'Yes, as far as measured'}. On hard functions, {subject} "
-        f"falls at least as fast as proved in {count(len(cells), 'cell')} of the table"
+        f"falls at least as fast as proved in {count(len(cells), 'cell')}"
     )
 
     better = [record for record in exponents if record.faster_than_theorem]
