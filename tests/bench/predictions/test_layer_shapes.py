@@ -4,14 +4,17 @@ from dataclasses import replace
 
 import pytest
 
+from bench.harness.variants import parse_spec
 from bench.predictions import reference
 from bench.predictions.checks import Check, Status
 from bench.predictions.convergence import check_compressor
 from bench.predictions.reference import check_run
+from bench.predictions.tables import require_runnable
 from bench.predictions.translate import algorithm_of, missing_reference
 from mpiddl.compression import compressors
 from mpiddl.errors import ConfigurationError
 from tests.bench.predictions.test_curves_reference import assert_holds, outcome_of
+from tests.bench.tables import table_of
 
 pytestmark = pytest.mark.slow
 
@@ -72,3 +75,11 @@ def test_no_built_in_compressor_fails(form, name, monkeypatch):
     if not missing_reference(outcome.job.run):
         checks["compressor"] = check_compressor(algorithm_of(outcome.job.run), messages=20)
     assert not [check for check in checks.values() if check.status is Status.FAILED]
+
+
+@pytest.mark.parametrize("compressor", ["signs", "each*signs"])
+def test_a_compressor_without_an_error_bound_needs_no_step_size(compressor):
+    table = table_of(steps=8)
+    require_runnable(table, parse_spec(f"bsp / allreduce / {compressor}"))
+    with pytest.raises(ConfigurationError, match="no magnitude"):
+        require_runnable(table, parse_spec(f"local:2 / allreduce / {compressor}"))
