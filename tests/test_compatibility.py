@@ -333,7 +333,8 @@ def test_every_former_path_imports_and_hides_no_file():
         path = ROOT / former.replace(".", "/")
         assert not path.with_suffix(".py").exists()
         assert not (path / "__init__.py").exists()
-        if former == "bench.peers" and not find_spec("torch"):
+        needs_torch = former.startswith(("bench.peers", "mpiddl.pytorch"))
+        if needs_torch and not find_spec("torch"):
             continue
         module = import_module(former)
         assert [name for name in [*module.__all__, *renamed] if not hasattr(module, name)] == []
