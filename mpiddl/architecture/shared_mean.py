@@ -3,7 +3,7 @@
 Idea    Under MPI every rank decodes all n payloads, and gets the same mean. Simulated ranks would
         do so one after another. A rank copies the mean only if it has received the same bytes.
 Cost    n decodings in a round instead of n^2; one more vector and n more payloads in all
-Scope   One synchronous bucket, so that only the last mean is needed; see mpiddl/shortcuts.py.
+Scope   One synchronous bucket, so that only the last mean is needed; see train/shortcuts.py.
 """
 
 from collections.abc import Iterable, Iterator

@@ -6,8 +6,8 @@ import numpy as np
 
 from mpiddl.comm.simulated import Network, Simulator
 from mpiddl.problems import problem
-from mpiddl.resume import Checkpoints
 from mpiddl.train import Run, rank_program
+from mpiddl.train.resume import Checkpoints
 from mpiddl.variant import Variant
 
 

@@ -15,8 +15,8 @@ import mpiddl
 from mpiddl.checkpoint import lock
 from mpiddl.checkpoint.folder import MANIFEST, CheckpointFolder
 from mpiddl.errors import CheckpointError, ConfigurationError
-from mpiddl.resume import Checkpoints
 from mpiddl.runtime.coordinator import Coordinator
+from mpiddl.train.resume import Checkpoints
 from tests.simulated.bare_core import START, Loop, train
 from tests.simulated.interrupted_runs import Killed, checkpointed, flip, job_of
 from tests.symlinks import linked_copy

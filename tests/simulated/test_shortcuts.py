@@ -8,7 +8,6 @@ import numpy as np
 import pytest
 
 import mpiddl
-from mpiddl import shortcuts
 from mpiddl.architecture.allreduce import AllReduce
 from mpiddl.comm.collectives import allgathers, allreduces, bruck, parse_allreduce
 from mpiddl.comm.simulated import MAX_UNBATCHED_RANKS, SimulatedCommunicator
@@ -26,6 +25,7 @@ from mpiddl.problems.quadratic import Quadratic
 from mpiddl.schedule.whole import Whole
 from mpiddl.stragglers import ComputeTimes, Constant
 from mpiddl.synchronization.bsp import BSP
+from mpiddl.train import shortcuts
 
 pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("ignore")]
 

@@ -2,7 +2,6 @@
 
 import io
 import json
-import sys
 from dataclasses import asdict, replace
 from functools import cache
 
@@ -18,7 +17,7 @@ from bench.harness.schedules.table import ScheduleRecord, print_schedules
 from bench.html.schedules import section
 from bench.mutants.catalogue import MUTANTS
 from bench.output.schema import build
-from mpiddl import Network, core, priority
+from mpiddl import Network, core, priority, train
 from tests.launcher import ROOT
 from tests.sampling import sweep
 
@@ -69,9 +68,10 @@ def test_other_models_and_links_are_predicted(method, model, workers, dedicated)
 @pytest.mark.parametrize("workers", sweep(quick=[QUICK_WORKERS], full=[QUICK_WORKERS, WORKERS]))
 @pytest.mark.parametrize("bug", BUGS, ids=lambda bug: bug.name)
 def test_a_seeded_bug_fails(bug, workers, monkeypatch):
-    mutated = dict(vars(sys.modules[f"mpiddl.{bug.path.stem}"]))
+    module = train if bug.file == "train/__init__.py" else priority
+    mutated = dict(vars(module))
     exec(bug.source(), mutated)
-    if bug.file == "train.py":
+    if module is train:
         monkeypatch.setattr(measuring, "rank_program", mutated["rank_program"])
     else:
         monkeypatch.setattr(core, "CreditScheduler", mutated["CreditScheduler"])

@@ -12,7 +12,7 @@ from mpiddl.job import Progress, Run
 from mpiddl.runtime.record import Recorder
 
 if TYPE_CHECKING:
-    from mpiddl.resume import Checkpoints
+    from mpiddl.train.resume import Checkpoints
 
 
 class RoundObserver:

@@ -35,22 +35,22 @@ from mpiddl.comm.engine import Engine, Task
 from mpiddl.comm.watchdog import WARN_AFTER, Watchdog
 from mpiddl.core import Core, replica_for, warn_of_risks
 from mpiddl.devices import blocked_seconds
-from mpiddl.emulated_compute import EmulatedCompute
 from mpiddl.errors import ConfigurationError, Diverged
 from mpiddl.job import Progress, Result, Run
 from mpiddl.problems import PARAMS_NEEDED
 from mpiddl.problems.attributes import name_of
-from mpiddl.round_observer import RoundObserver
 from mpiddl.runtime.agreement import check_problem
 from mpiddl.runtime.catch_up import finish_run
 from mpiddl.runtime.gradient_events import GradientEvents
 from mpiddl.runtime.record import Recorder
 from mpiddl.runtime.shared_files import shared_files
+from mpiddl.train.emulated_compute import EmulatedCompute
+from mpiddl.train.round_observer import RoundObserver
 from mpiddl.validation import MAX_SIMULATED_RANKS, divergence_advice, require_at_most
 
 if TYPE_CHECKING:
     from mpiddl.comm.simulated import Network, Span
-    from mpiddl.resume import Checkpoints
+    from mpiddl.train.resume import Checkpoints
 
 __all__ = [
     "Result",
@@ -323,7 +323,7 @@ def simulate(
         If given, a `Span` is appended for every transfer and computation.
     """
     from mpiddl.comm.simulated import Network, Simulator  # lazy imports: not needed under MPI
-    from mpiddl.shortcuts import may_take_shortcuts
+    from mpiddl.train.shortcuts import may_take_shortcuts
 
     size = job.ranks
     require_at_most(size, MAX_SIMULATED_RANKS, "simulated ranks")
@@ -407,7 +407,7 @@ def run(
         with ExitStack() as stack, np.errstate(over="ignore", invalid="ignore"):
             checkpoints = None
             if checkpoint is not None or checkpoint_every is not None:
-                from mpiddl.resume import Checkpoints
+                from mpiddl.train.resume import Checkpoints
 
                 checkpoints = Checkpoints(job, checkpoint, checkpoint_every, checkpoint_keep)
                 stack.enter_context(checkpoints)
