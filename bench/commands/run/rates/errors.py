@@ -37,12 +37,12 @@ def errors_of(block: Block, models: Array, horizons: Sequence[int]) -> list[Erro
     if block.losses == NONCONVEX:
         gradients = slopes(x)
         curves = _mean_product(gradients, gradients)
-        return [_at_best_step_size(block, curves[:T].mean(axis=0)) for T in horizons]
+        return [at_best_step_size(block, curves[:T].mean(axis=0)) for T in horizons]
 
     if block.losses != STRONGLY_CONVEX:
         gradients = x.clip(-1.0, 1.0)
         curves = _mean_product(gradients, x - gradients / 2)  # Huber's loss
-        return [_at_best_step_size(block, curves[:T].mean(axis=0)) for T in horizons]
+        return [at_best_step_size(block, curves[:T].mean(axis=0)) for T in horizons]
 
     curves = _mean_product(x, x)
     if block.cause == START:
@@ -62,7 +62,7 @@ def _mean_product(first: Array, second: Array) -> Array:
     return np.einsum("tmsk,tmsk->ts", first, second) / (models * samples)
 
 
-def _at_best_step_size(block: Block, errors: Array) -> Error:
+def at_best_step_size(block: Block, errors: Array) -> Error:
     """Return the least error, interpolated between step sizes by a parabola on log-log axes."""
     best = int(errors.argmin())
     step_size = block.step_sizes[best]
