@@ -73,6 +73,20 @@ def test_a_formula_is_refused(text, reason):
 
 
 @pytest.mark.parametrize(
+    ("method", "order", "given", "data"),
+    [
+        ("FedPAQ", "G/sqrt(T)", "", "bounded"),
+        ("CHOCO-SGD", "G2/(mu T)", "strongly convex", "bounded"),
+        ("local SGD", "1/sqrt(T)", "T >= G^2", "bounded"),
+        ("local SGD", "G/sqrt(T)", "G := zeta", "similar"),
+        ("FedPAQ", "1/sqrt(T)", "", "similar"),
+    ],
+)
+def test_a_claim_with_the_gradient_bound_assumes_it(method, order, given, data):
+    assert read_claim(method, order, given).hypotheses - {"strongly convex"} == {data}
+
+
+@pytest.mark.parametrize(
     ("given", "reason"),
     [
         ("weakly convex", "unknown hypothesis"),
