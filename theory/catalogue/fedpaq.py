@@ -343,6 +343,7 @@ SIMILAR_DATA_THEOREMS = (
         ),
         reductions=(Reduction("bsp-nonconvex", SYNCHRONOUS, Relation.IMPLIED_BY),),
         equivalent_mutants=EXCHANGE_EQUIVALENT_MUTANTS,
+        with_bounded_gradients=BOUNDED,
     ),
 )
 

@@ -24,7 +24,8 @@ def theory_of(name: str, workers: int = WORKERS) -> AlgorithmTheory:
 
     The result prints itself. Its `rule` is Python source, and its `theorem` is from `THEOREMS`.
     If one of them is None, `why_no_rule` or `why_no_theorem` gives the reason. `notes` say what the
-    name was taken to mean.
+    name was taken to mean. A later release may name a better theorem, with other constants. To keep
+    one, take it from `THEOREMS` by its name.
 
     `bound`, its `conditions`, its `order` and `speedup_after` are SymPy expressions on which `subs`
     works by name. The last is the order of the steps after which the speed-up is linear. Where a

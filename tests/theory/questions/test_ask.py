@@ -27,6 +27,24 @@ def test_the_convex_bound_has_its_closed_form():
 
 
 @pytest.mark.slow
+def test_a_gradient_bound_can_replace_the_heterogeneity_of_fedpaq():
+    similar = THEOREMS["fedpaq-similar"]
+    bounded = THEOREMS["fedpaq-nonconvex"]
+    given = {"L": 1, "Delta": 1, "sigma2": 1, "H": 4, "n": 4, "omega": 1, "T": 400}
+    long_step = {**given, "G2": 4, "gam": 0.5}  # which only the second theorem admits
+    both = {**given, "G2": 4, "zeta2": 1, "gam": 0.1}
+
+    assert (similar.measure, similar.statement) == (bounded.measure, bounded.statement)
+    assert similar.at(**long_step) == bounded.at(**long_step)
+    assert similar.perturbation_at(**long_step) == bounded.perturbation_at(**long_step)
+    assert ask(similar.name, **long_step).bound == pytest.approx(bounded.at(**long_step))
+    assert ask(similar.name, **long_step).theorem == bounded.name
+    assert similar.at(**both) == pytest.approx(float(similar.formula.subs(both)))
+    with pytest.raises(ValueError, match="zeta2"):
+        similar.at(**given, gam=0.1)
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "name",
     [
