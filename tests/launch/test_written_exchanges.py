@@ -266,6 +266,24 @@ def test_every_way_to_send_passes_and_is_counted(tmp_path):
         assert int(counted) == pytest.approx(2 * 8 * entries, rel=0.005), way
 
 
+def test_a_buffer_that_a_package_attaches_once_serves_every_run(tmp_path):
+    package = tmp_path / "buffers"
+    package.mkdir()
+    (package / "__init__.py").write_text(PREAMBLE, "utf-8")
+    source, arguments = with_slip(GOSSIP, SHIFT_RIGHT, WAYS["buffered"])
+    attach = "MPI.Attach_buffer(bytearray(2**20))\n"
+    arguments = [*arguments, "--entries", "100"]
+    in_each_run = f"def train(*args, steps=train):\n    {attach}    steps(*args)\n"
+    programs = {
+        "package": f"import sys; sys.path.append({str(tmp_path)!r}); import buffers\n{source}",
+        "in train": f"{source}\n{in_each_run}",
+    }
+
+    graded = grade(4, {case: (text, arguments) for case, text in programs.items()}, tmp_path)
+    assert [code for _, code in graded.values()] == [0, 0], graded
+    assert run_grader(source + attach + attach, arguments, tmp_path).code != 0
+
+
 @pytest.mark.parametrize("case", sweep(quick=["changed buffer"], full=list(ERRORS)))
 def test_an_error_is_printed_once_with_its_ranks(case, tmp_path):
     code, ranks, error = ERRORS[case]

@@ -273,13 +273,14 @@ def test_a_collective_divides_its_message_by_counts(MPI, world, vector, call):
     check(world, program)
 
 
-@pytest.mark.parametrize("has_counts", [False, True])
-def test_each_block_has_its_own_datatype(MPI, world, has_counts):
+@pytest.mark.parametrize("pair", [None, tuple, list])
+def test_each_block_has_its_own_datatype(MPI, world, pair):
     n = world.size
+    has_counts = pair is not None
 
     def program(out, into):
         types = [MPI.DOUBLE.Create_contiguous(rank + 1).Commit() for rank in range(n)]
-        message = [out, ([2] * n, [0] * n), types] if has_counts else [out, types]
+        message = [out, pair([[2] * n, [0] * n]), types] if has_counts else [out, types]
         own = [(1 + has_counts) * (world.rank + 1)] * n
         world.Alltoallw(message, [into, own, [80 * rank for rank in range(n)], [MPI.DOUBLE] * n])
 
