@@ -18,6 +18,7 @@ SLOW = [
     "theory ask bsp-nonconvex --set L=1 Delta=1 sigma2=1 n=8",
     "theory show bsp-convex",
     "theory verify gd-convex --quick",
+    "theory rates",
     "theory table",
     "theory page",
     "theory.verify.reductions",

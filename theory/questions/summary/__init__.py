@@ -1,6 +1,8 @@
-"""Overviews generated from the catalogue: `python -m mpiddl theory table` and `page`.
+"""Overviews generated from the catalogue: `python -m mpiddl theory rates`, `table` and `page`.
 
 orders           a rate up to constant factors, and when its leading term dominates
 table, formats   which theorem covers which combination; the table in four formats
+methods, cells   the 17 methods of the table of rates, and their orders
+rates            that table in four formats
 page             the page that states every theorem
 """

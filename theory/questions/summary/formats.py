@@ -20,7 +20,7 @@ from rich.table import Table
 
 from theory.common.latex import escape, latex
 from theory.questions.constants import InputError
-from theory.questions.summary.orders import at_unit_scales
+from theory.questions.summary.orders import ExponentialTerm, at_unit_scales
 from theory.questions.summary.table import RateResult, RateRow
 from theory.symbols import T
 
@@ -37,9 +37,15 @@ LEGEND = (
     "mean that weights the last steps most. It holds for every T and shows mu, in units of L. "
     "Theta hides a constant factor.",
     "n workers; T steps per worker; H local steps; tau largest delay; s staleness threshold; p "
-    "spectral gap; mom momentum; sigma noise; zeta heterogeneity; G gradient size. Quantization is "
-    "unbiased with q = 1 + omega. Sparsification and biased quantization are delta-contractions "
-    "with error compensation. CHOCO uses the consensus step size p delta / 16.",
+    "spectral gap, 1 - lam; mom momentum; L smoothness; mu strong convexity; sigma noise; zeta "
+    "heterogeneity; G gradient size; sigma2 and G2 their squares. Quantization is unbiased, with "
+    "the relative variance omega and q = 1 + omega. Sparsification and biased quantization are "
+    "delta-contractions with error compensation; top-k keeps the share delta. CHOCO uses the "
+    "consensus step size p delta / 16.",
+    "Constants from the arrival order: pi1, pi2 and pimax are the mean, mean square and largest "
+    "weight of a gradient; Rw how many rounds of gradients a model lacks; Cw for how many rounds a "
+    "gradient stays missing; Dw and Mw how uneven the workers' turns are. All weights are 1 in "
+    "AD-PSGD, on servers and under all-reduce. In the last two, s bounds the other constants.",
     "Entries are grouped by what they assume: any data (zeta is the heterogeneity at the optimum), "
     "similar data (zeta bounds it everywhere), gradients bounded by G, IID data, or the last two. "
     "Compare rates only within a group, and as upper bounds. Not tight in s: the factor s in the "
@@ -198,22 +204,19 @@ def typeset_terms(terms: Sequence[sp.Expr]) -> str:
 
 def typeset_order(result: RateResult) -> str:
     """Format all terms of a tuned rate as a paper does, for noise and gradients of size 1."""
-    return _typeset(_with_exponential(at_unit_scales(result.rate), result, tex=False))
+    powers = format_terms(at_unit_scales(result.rate), tex=False)
+    decays = result.exponential.parts if result.exponential else []
+    return _typeset(" + ".join([powers, *(_decay(term, tex=False) for term in decays)]))
 
 
-def _with_exponential(terms: Sequence[sp.Expr], result: RateResult, tex: bool) -> str:
-    """Format `terms`, and after them the exponential term of `result`, if it has one."""
-    text = format_terms(terms, tex)
-    if result.exponential is None:
-        return text
-
-    factor, steps = result.exponential
+def _decay(term: ExponentialTerm, tex: bool) -> str:
+    """Format an exponential term."""
+    factor, steps = term
     speed = _monomial(T / sp.factor_terms(steps), tex)
     decay = rf"e^{{-\Theta({speed})}}" if tex else f"exp(-Theta({speed}))"
     if factor.is_Add:
-        return f"{text} + ({_monomial(factor, tex)}){' ' if tex else '*'}{decay}"
-    product = _monomial(factor * sp.Symbol(ROOT_PLACEHOLDER), tex)
-    return f"{text} + {product.replace(ROOT_PLACEHOLDER, decay)}"
+        return f"({_monomial(factor, tex)}){' ' if tex else '*'}{decay}"
+    return _monomial(factor * sp.Symbol(ROOT_PLACEHOLDER), tex).replace(ROOT_PLACEHOLDER, decay)
 
 
 def _exponential_terms(result: RateResult) -> list[str]:
@@ -234,7 +237,9 @@ def _typeset(text: str) -> str:
 
 def format_rate(result: RateResult, tex: bool) -> str:
     """Format a rate as O(...), with a tilde if that hides logarithms; an untuned one has no O."""
-    terms = _with_exponential(result.rate, result, tex)
+    terms = format_terms(result.rate, tex)
+    if result.exponential:
+        terms += f" + {_decay(result.exponential, tex)}"
     if not result.tuned:
         return terms
     if tex:
@@ -325,19 +330,20 @@ def terminal(rows: Sequence[RateRow], exponents: Exponents) -> str:
     return "\n".join(line.rstrip() for line in captured.get().splitlines())
 
 
+def pipe_table(header: Sequence[str], *body: Sequence[str]) -> str:
+    """Return a table in Markdown."""
+    rule = ["---"] * len(header)
+    return "\n".join(f"| {' | '.join(cells)} |" for cells in (header, rule, *body))
+
+
 def markdown(rows: Sequence[RateRow], exponents: Exponents) -> str:
     """Return pipe tables with formulas between dollar signs."""
-
-    def table(header: Sequence[str], body: Sequence[Sequence[str]]) -> str:
-        rule = ["---"] * len(header)
-        return "\n".join(f"| {' | '.join(cells)} |" for cells in (header, rule, *body))
-
     body = _lines(rows, tex=True, escape_text=lambda text: text.replace("*", r"\*"))
     legend = "\n".join(f"- {paragraph}" for paragraph in LEGEND)
-    parts = [table(COMBINATION_HEADER + RESULT_HEADER, body), legend]
+    parts = [pipe_table(COMBINATION_HEADER + RESULT_HEADER, *body), legend]
 
     if exponents is not None:
-        measured = table(EXPONENT_HEADER, [exponent.cells() for exponent in exponents])
+        measured = pipe_table(EXPONENT_HEADER, *(exponent.cells() for exponent in exponents))
         parts += [f"{EXPONENTS_TITLE}:", measured if exponents else NO_EXPONENTS]
     return "\n\n".join(parts)
 
