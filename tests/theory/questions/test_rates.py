@@ -167,6 +167,13 @@ def test_the_json_has_the_speedups_of_all_cells(capsys):
     assert cells["Quantization", "convex"]["slowdown"] == "q"
 
 
+@pytest.mark.parametrize("words", [["rates"], ["show", "SSP"]], ids=" ".join)
+def test_orders_are_printed_in_a_locale_without_their_symbols(words, monkeypatch):
+    monkeypatch.setenv("PYTHONIOENCODING", "ascii")
+    command = [sys.executable, "-m", "mpiddl", "theory", *words]
+    assert b"(s/T)^(2/3)" in subprocess.check_output(command, timeout=HANG)
+
+
 def test_the_records_need_no_sympy():
     program = "import sys, theory.questions.summary.methods; sys.exit('sympy' in sys.modules)"
     subprocess.run([sys.executable, "-c", program], check=True, timeout=HANG)

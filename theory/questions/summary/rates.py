@@ -18,8 +18,8 @@ from theory.questions.summary.typeset import latex_terms
 WIDTH = 100  # columns, at most
 TITLE = "The table of rates: the order of the error after T steps on each of n workers"
 NOTES = (
-    "The error is the mean squared gradient on a smooth nonconvex loss, the mean of f - min f on a "
-    "convex one, and a weighted mean of that on a strongly convex one. The orders are upper bounds "
+    "The error is the mean squared gradient on a smooth nonconvex loss, the mean optimality gap on "
+    "a convex one, and a weighted mean of that on a strongly convex one. Orders are upper bounds "
     "at a tuned step size, derived in this package. They hide the smoothness L, the initial error, "
     "the noise and the data's differences, and on strongly convex losses logarithms. {Theta} hides "
     "a constant factor. Compressed gossip has the consensus step size {p} {delta} / 16.",
@@ -31,6 +31,9 @@ NOTES = (
     "such limit, so s and K can grow with T. In stale gossip, so can the convex K.",
     'To see the theorems of a row, run: python -m mpiddl theory show "Local SGD"',
 )
+# It opens with no brace, since beamer would take that for the frame's subtitle.
+BEGIN_TABLE = r"""\begingroup\tiny\setlength{\tabcolsep}{3pt}\noindent
+\begin{tabular}{@{}l>{\raggedright}p{0.4\linewidth}ll@{}}"""
 
 ShowTerms = Callable[[Sequence[sp.Expr]], str]
 
@@ -50,7 +53,8 @@ def _lines(
 def _legend(show_terms: ShowTerms) -> list[str]:
     letters = {name: show_terms([sp.Symbol(name)]) for name in (*MEANINGS, "Theta")}
     meanings = "; ".join(f"{letters[name]}: {meaning}" for name, meaning in MEANINGS.items())
-    return [f"{meanings}.", *(note.format(**letters) for note in NOTES)]
+    notes = [note.format(**letters) for note in NOTES]
+    return [f"n: workers; T: steps of each worker; {meanings}.", *notes]
 
 
 def _plain_order(rate: RateResult) -> str:
@@ -96,11 +100,10 @@ def markdown() -> str:
 
 def as_latex() -> str:
     """Return a tabular for each class of losses, each of which fits on a slide."""
-    parts = [r"% Needs \usepackage{amsmath}. Each table fits on a slide."]
+    parts = [r"% Needs \usepackage{amsmath,array}. Each table fits on a slide of beamer."]
     for losses in LOSSES:
-        head, *body = (" & ".join(cells) + r" \\" for cells in _latex_lines(losses))
-        lines = [r"{\tiny\begin{tabular}{llll}", head, r"\hline", *body, r"\end{tabular}}"]
-        parts.append("\n".join(lines))
+        head, *body = (" & ".join(cells) + r" \\[2pt]" for cells in _latex_lines(losses))
+        parts.append("\n".join([BEGIN_TABLE, head, r"\hline", *body, r"\end{tabular}\endgroup"]))
     return "\n\n".join([*parts, *_legend(_latex_sum)])
 
 
