@@ -338,3 +338,9 @@ def test_only_a_short_name_is_written_out(name):
     for typed in name, text:
         notes = " ".join(theory_of(typed).notes)
         assert (f"{typed} is {text}" in notes) == (typed == name)
+        assert bool(notes) == (typed == name)
+
+
+@pytest.mark.slow
+def test_a_rule_that_depends_on_the_size_of_the_model_says_so():
+    assert "32 parameters" in " ".join(theory_of("bsp / allreduce / ef+qsgd:4").notes)

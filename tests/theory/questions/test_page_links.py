@@ -51,7 +51,7 @@ def has_its_source(theorem, sections):
     own = sections[theorem.name.lower()]
     linked = followed(sections, own, "Source: ")
     cited = " ".join(re.findall(r"^Source: .*", linked + own, re.MULTILINE))
-    cited = cited.replace("[pq-lemma](#the-pq-lemma)", "pq-lemma").replace("\\*", "*")
+    cited = cited.replace("[are ours](#the-pq-lemma)", "are ours").replace("\\*", "*")
 
     source = theorem.source
     parts = [f"{source.authors}, {source.year}, {source.title}", *source.reference.split("; ", 1)]

@@ -245,7 +245,7 @@ def _citation(theorem: Theorem, theorems: list[Theorem]) -> str:
             remarks = remarks.removeprefix(number[0])
 
     citation = f"{paper} ({remarks})" if remarks else paper
-    return citation.replace("*", r"\*").replace("pq-lemma", "[pq-lemma](#the-pq-lemma)")
+    return citation.replace("*", r"\*").replace("are ours", "[are ours](#the-pq-lemma)")
 
 
 def _statement(theorem: Theorem, file: str, theorems: list[Theorem]) -> Iterator[str]:
