@@ -32,6 +32,7 @@ QUICK = [
     "tests/mpi/test_cells.py",
     "tests/mpi/test_collectives.py",
     "tests/mpi/test_communicator.py",
+    "tests/mpi/test_long_vectors.py::test_blocks_change_no_model",
 ]
 # `make test` runs QUICK and `make test-slow` these, so that every file runs, most of them on three
 # ranks. `make test-full` runs all on every number.
