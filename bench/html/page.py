@@ -10,7 +10,18 @@ from collections.abc import Iterator, Sequence
 from bench.harness import answers
 from bench.harness.families import MEANING_OF_HOLDS
 from bench.html import cells as method_grid
-from bench.html import checks, costs, curves, fastest, graphs, rates, schedules, tables, timelines
+from bench.html import (
+    checks,
+    costs,
+    curves,
+    fastest,
+    graphs,
+    rates,
+    schedules,
+    tables,
+    timelines,
+    variant_rates,
+)
 from bench.html import evidence as figures
 from bench.html.markup import Markup, document, element, intro, join
 from bench.html.pictures import can_draw
@@ -19,6 +30,7 @@ from bench.output import bounds
 from bench.output.numbers import count, format_plain, scientific, seconds
 from bench.output.rates import measured_verdicts
 from bench.output.schema import MachineRecord, RowRecord
+from bench.output.variant_rates import VariantRates
 
 NO_MATPLOTLIB = (
     "Plots are missing: matplotlib is not installed. Install it with "
@@ -74,6 +86,7 @@ def page(results: ResultFolder) -> str:
     sections = []
     if results.exponents:
         sections.append(("rates", "Table of rates", rates.section(results.exponents, with_plots)))
+    sections += variant_rates.sections(results.variant_rates, with_plots)
     sections += _problems(results, with_plots)
     if results.speedups:
         content = fastest.section(results.speedups, with_plots)
@@ -114,6 +127,21 @@ def page(results: ResultFolder) -> str:
         element("p", HOW_PREDICTED, class_="reading") if has_predicted_curves else None,
         None if with_plots else element("p", NO_MATPLOTLIB, class_="notice", role="alert"),
         element("nav", *links, aria_label="sections"),
+        element("main", *contents),
+    )
+
+
+def variant_rates_page(records: Sequence[VariantRates]) -> str:
+    """Return the report of a folder that has only the rates of users' variants."""
+    with_plots = can_draw()
+    contents = (
+        element("section", element("h2", title), content, id=name)
+        for name, title, content in variant_rates.sections(records, with_plots)
+    )
+    return document(
+        "mpiddl bench",
+        element("header", element("h1", "mpiddl bench")),
+        None if with_plots else element("p", NO_MATPLOTLIB, class_="notice", role="alert"),
         element("main", *contents),
     )
 

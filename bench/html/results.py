@@ -25,6 +25,7 @@ from bench.output.schema import (
     VerdictRecord,
     build,
 )
+from bench.output.variant_rates import VARIANT_RATES_FILE, VariantRates
 from mpiddl.errors import ConfigurationError
 
 T = TypeVar("T")
@@ -48,6 +49,7 @@ class ResultFolder:
     schedules: list[ScheduleRecord] = field(default_factory=list)
     speedups: list[SpeedupRecord] = field(default_factory=list)
     convex_rates: list[ExponentRecord] = field(default_factory=list)
+    variant_rates: list[VariantRates] = field(default_factory=list)
 
     @property
     def exponents(self) -> list[ExponentRecord]:
@@ -82,7 +84,13 @@ def read(folder: Path) -> ResultFolder:
         schedules=_records(ScheduleRecord, folder / "schedules.json", optional=True),
         speedups=_records(SpeedupRecord, folder / "fastest.json", optional=True),
         convex_rates=_records(ExponentRecord, folder / "convex_rates.json", optional=True),
+        variant_rates=read_variant_rates(folder),
     )
+
+
+def read_variant_rates(folder: Path) -> list[VariantRates]:
+    """Read the rates of users' variants, which a folder may hold with or without other results."""
+    return _records(VariantRates, folder / VARIANT_RATES_FILE, optional=True)
 
 
 def _load(path: Path) -> Any:

@@ -1,0 +1,160 @@
+"""The measured rates of a user's variant: their record, and its table and sentences."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+from fractions import Fraction
+from itertools import zip_longest
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from rich.console import Console
+
+VARIANT_RATES_FILE = "variant_rates.json"
+STALL_POWER = 0.15  # below it, twice the steps lower the error by less than a tenth
+LINEAR_SHARE = 0.8  # of a, from which c is called linear: twice the workers are 1.74 times as fast
+LEGEND = """\
+The error is the mean squared gradient in T steps on a hard function, at the best step size lr.
+With noise on equal data, it falls as 1/(T^a n^c) on n workers, so c = a is a linear speed-up.
+With exact gradients on unlike data, it falls as 1/T^b. Each a and b compares T with T/2."""
+
+
+@dataclass(frozen=True)
+class Point:
+    """The error after some steps at the best step size; None if every step size diverged."""
+
+    steps: int
+    error: float | None = None
+    step_size: float | None = None
+    power: float | None = None  # of 1/T since the point before, or of 1/n for doubled workers
+    at_grid_edge: bool = False
+    on_plateau: bool = False  # whether most of the error comes from where the slope is constant
+
+
+@dataclass(frozen=True)
+class ProvedPowers:
+    """The powers in the nonconvex order of a `row` of the table of rates; see `LEGEND`."""
+
+    row: str
+    a: float
+    b: float
+    c: float
+
+
+@dataclass(frozen=True)
+class VariantRates:
+    """An entry of variant_rates.json. Give every new field a default, as in `schema`."""
+
+    variant: str
+    seed: int
+    workers: int
+    noise: Sequence[Point]
+    unlike_data: Sequence[Point]
+    doubled_workers: Sequence[Point]  # with noise; empty if the variant has a fixed number
+    proved: ProvedPowers | None = None
+    lead_steps: int | None = None  # the largest lead in the runs, if the variant does not limit it
+    diverged_runs: int = 0
+    warnings: Sequence[str] = field(default_factory=list)
+
+    @property
+    def run(self) -> tuple[str, int, int]:
+        """The variant, the steps and the seed."""
+        return self.variant, max((point.steps for point in self.noise), default=0), self.seed
+
+    @property
+    def series(self) -> dict[str, Sequence[Point]]:
+        """The points, by the words that say how they were measured."""
+        return {
+            "with noise": self.noise,
+            f"on {2 * self.workers} workers": self.doubled_workers,
+            "on unlike data": self.unlike_data,
+        }
+
+
+def table_rows(record: VariantRates) -> list[list[str]]:
+    """Return the cells of a variant's table, with the header first."""
+    rows = [["T", "noise", "lr", "a", f"{2 * record.workers} workers", "lr", "c"]]
+    rows[0] += ["unlike data", "lr", "b"]
+    for points in zip_longest(*record.series.values(), fillvalue=None):
+        steps = max(point.steps for point in points if point)
+        rows.append([str(steps), *(cell for point in points for cell in _cells(point))])
+
+    if proved := record.proved:
+        fractions = (Fraction(x).limit_denominator(12) for x in (proved.a, proved.c, proved.b))
+        rows.append(["proved", *(cell for power in fractions for cell in ("", "", str(power)))])
+    return rows
+
+
+def _cells(point: Point | None) -> tuple[str, str, str]:
+    if point is None:
+        return "", "", ""
+    if point.error is None or point.step_size is None:
+        return "diverges", "", ""
+    power = "" if point.power is None else f"{point.power:z.2f}"
+    return f"{point.error:#.3g}", f"{point.step_size:.2g}", power
+
+
+def summary(record: VariantRates) -> str:
+    """Return one sentence on what the last doubling of T, and that of the workers, have shown."""
+    a = record.noise[-1].power if record.noise else None
+    b = record.unlike_data[-1].power if record.unlike_data else None
+    c = record.doubled_workers[-1].power if record.doubled_workers else None
+
+    speedup = ""
+    if a is not None and a >= STALL_POWER and c is not None:
+        kind = "about linear" if c >= LINEAR_SHARE * a else "less than linear"
+        speedup = f", where its speed-up from {record.workers} to {2 * record.workers} workers is "
+        speedup += f"{kind},"
+    _, steps, _ = record.run
+    return f"At T = {steps}, it {_trend(a)} with noise{speedup} and {_trend(b)} on unlike data."
+
+
+def _trend(power: float | None) -> str:
+    if power is None:
+        return "diverges at every step size"
+    return "stalls" if power < STALL_POWER else f"converges as 1/T^{power:.2f}"
+
+
+def notes(record: VariantRates) -> Iterator[str]:
+    """Yield what a reader must know beside the numbers."""
+    if record.proved:
+        yield f'The proved powers are of the row "{record.proved.row}" in the table of rates.'
+    if record.lead_steps is not None:
+        yield (
+            "The variant has no limit on the lead. These runs set one: no worker is more than "
+            f"{record.lead_steps} steps ahead of another."
+        )
+    if not record.doubled_workers:
+        yield f"It cannot run on {2 * record.workers} workers, so no speed-up is measured."
+    if record.diverged_runs:
+        yield f"Runs that diverged, and whose step size is skipped: {record.diverged_runs}."
+
+    for name, points in record.series.items():
+        if steps := ", ".join(str(point.steps) for point in points if point.at_grid_edge):
+            yield (
+                f"The best step size {name} is at the end of the grid for T = {steps}, so "
+                "another may do better."
+            )
+        if steps := ", ".join(str(point.steps) for point in points if point.on_plateau):
+            yield (
+                f"The error {name} is mostly on the function's plateau for T = {steps}: far from "
+                "the minimum the squared gradient is 0.25, which is no floor of the method."
+            )
+    yield from (f"warning: {warning}" for warning in record.warnings)
+
+
+def print_rates(console: Console, record: VariantRates) -> None:
+    """Print a variant's table, its sentence and its notes."""
+    from bench.output.tables import plain_table, print_table  # imports rich
+
+    header, *rows = table_rows(record)
+    table = plain_table(*header, ruled=False)
+    for row in rows:
+        table.add_row(*row)
+
+    title = f"{record.variant}, on {record.workers} workers"
+    console.print(title, style="bold", markup=False, soft_wrap=True)
+    print_table(console, table)
+    for text in summary(record), *notes(record):
+        console.print(text, markup=False, soft_wrap=True)
