@@ -110,20 +110,19 @@ def about_rates(exponents: Sequence[ExponentRecord]) -> str:
     is_complete = all(record.verdict not in rates.NOT_COUNTED for record in exponents)
     cells = {(record.method, record.losses) for record in exponents}
     subject = "the library's error" if rates.is_from_library(exponents) else "the error in NumPy"
-    answer = (
-        f"{'Yes' if is_complete else 'Yes, as far as measured'}. On hard functions, {subject} "
-        f"falls at least as fast as proved in {count(len(cells), 'cell')}"
-    )
+    sentences = ["Yes." if is_complete else "Yes, as far as measured."]
+    finding = "falls at least as fast as proved"
+    if rates.has_cell_bounds(exponents):
+        finding = f"stays below the bound, and {finding},"
+    sentences.append(f"On hard functions, {subject} {finding} in {count(len(cells), 'cell')}.")
 
     better = [record for record in exponents if record.faster_than_theorem]
-    exceptions = []
     if own := {(record.method, record.losses) for record in better if record.variable != "n"}:
-        exceptions.append(f"in {len(own)} of them")
+        sentences.append(f"It beats the proved order in {len(own)} of them.")
     if with_workers := {record.method for record in better if record.variable == "n"}:
-        exceptions.append(f"for {count(len(with_workers), 'method')} as workers are added")
-    if exceptions:
-        answer += f". It is better than proved {', and '.join(exceptions)}"
-    return f"{answer}."
+        methods = count(len(with_workers), "method")
+        sentences.append(f"Added workers help more than proved for {methods}.")
+    return " ".join(sentences)
 
 
 def about_speedups(speedups: Sequence[SpeedupRecord]) -> str:

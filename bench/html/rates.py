@@ -1,16 +1,22 @@
 """The report's section on the table of rates."""
 
 import shlex
-from collections.abc import Sequence
+from collections.abc import Callable, Iterator, Sequence
+from typing import TYPE_CHECKING, TypeAlias
 from urllib.parse import quote
 
+from bench.html import bounds_picture, rates_picture
 from bench.html.markup import Markup, element, intro, join
 from bench.html.pictures import RC_PARAMS, embed, placeholder
-from bench.html.rates_picture import CAPTION, draw
 from bench.html.tables import badge, data_table, scrollable
 from bench.output import rates
 from bench.output.row_names import row_name
 from bench.output.schema import EXPONENTIAL, ExponentRecord, by_method
+
+if TYPE_CHECKING:
+    from matplotlib.figure import Figure
+
+Draw: TypeAlias = Callable[[Sequence[ExponentRecord], Callable[[str], str]], "Figure"]
 
 INTRODUCTION = (
     "How the error scales with the steps T, the workers n and a method's own variables, on hard "
@@ -19,39 +25,68 @@ INTRODUCTION = (
     "its measured power, which must be within {tolerance} of the proved power in brackets. "
     "Compressors are random-k."
 )
+SEPARATE_RUNS = (
+    "The two terms come from separate runs, over a factor of 4 in T, and the leading one from mild "
+    "settings such as H = 2."
+)
 FROM_THE_LIBRARY = "The library must also equal each method's NumPy recursion in the first {}."
 FROM_RECURSIONS = (
     "The exponents come from each method's NumPy recursion, which the library must equal in the "
     "first {}."
 )
-EXPONENTIAL_TERM = "Of an exponential term exp(-T/x), the powers are those of x/T."
-SAMPLING_ERROR = "A bound is on the expectation, so a run may exceed it by its sampling error."
+EXPONENTIAL_TERM = (
+    "For a term exp(-T/x), the runs measure x, the steps in which the error falls by a factor e. "
+    "The table has the powers of x/T."
+)
+BOUNDS_INTRODUCTION = (
+    "The library's error must stay below the bound of each cell's theorem, at every step size of a "
+    "grid that the theorem admits. It is taken where the theorem takes it: at the workers' mean "
+    "model, or at the model that has all gradients so far."
+)
 
 
 def section(records: Sequence[ExponentRecord], with_plots: bool) -> Markup:
-    """Return the explanation, the picture and the table."""
-    rows = [*by_method(records).values()]
-    classes = [*rates.by_losses(records)]
-    titles = "method", "verdict", *classes, "run/bound"
-    headers = (element("th", title, scope="col") for title in titles)
-    body = [_row(row, classes) for row in rows]
-    table = data_table("Measured exponents", headers, body, "variants")
+    """Return the picture of the bounds, that of the exponents, and the table."""
+    parts = [intro(BOUNDS_INTRODUCTION)] if rates.has_cell_bounds(records) else []
+    if with_plots and bounds_picture.pictured_curves(records):
+        parts.insert(0, _picture(bounds_picture.draw, records, bounds_picture.TITLE))
 
-    notes = [*rates.caveats(rows), rates.variables_legend(records)]
-    if any(record.term == EXPONENTIAL for record in records):
-        notes.append(EXPONENTIAL_TERM)
-    notes.append(f"{rates.bound_legend(records)}. {SAMPLING_ERROR}")
-
-    parts = [intro(_introduction(records)), scrollable(table, "table of rates")]
-    parts += [element("p", note) for note in notes]
+    parts.append(intro(_introduction(records)))
     if with_plots:
-        from matplotlib import rc_context
+        alt = "The error of each method against its steps and its parameter."
+        parts.append(_picture(rates_picture.draw, records, f"{alt} {rates_picture.CAPTION}"))
 
-        with rc_context(RC_PARAMS):
-            picture = draw(records, colour=placeholder)
-            alt = f"The error of each method against its steps and its parameter. {CAPTION}"
-            parts.insert(1, embed(picture, alt))
+    parts.append(scrollable(_table(records), "table of rates"))
+    parts += [element("p", note) for note in _notes(records)]
     return join(parts)
+
+
+def _picture(draw: Draw, records: Sequence[ExponentRecord], alt: str) -> Markup:
+    from matplotlib import rc_context
+
+    with rc_context(RC_PARAMS):
+        return embed(draw(records, placeholder), alt)
+
+
+def _table(records: Sequence[ExponentRecord]) -> Markup:
+    classes = [*rates.by_losses(records)]
+    titles = ["method", "verdict", *classes]
+    has_bound_column = not rates.has_cell_bounds(records)
+    if has_bound_column:
+        titles.append("run/bound")
+
+    headers = (element("th", title, scope="col") for title in titles)
+    body = [_row(row, classes, has_bound_column) for row in by_method(records).values()]
+    return data_table("Measured exponents", headers, body, "variants")
+
+
+def _notes(records: Sequence[ExponentRecord]) -> Iterator[str]:
+    yield from rates.marks_legend([*by_method(records).values()])
+    yield from rates.caveats(records)
+    yield rates.variables_legend(records)
+    if any(record.term == EXPONENTIAL for record in records):
+        yield EXPONENTIAL_TERM
+    yield f"{rates.bound_legend(records)}. {rates.SAMPLING_ERROR}"
 
 
 def _introduction(records: Sequence[ExponentRecord]) -> str:
@@ -63,19 +98,22 @@ def _introduction(records: Sequence[ExponentRecord]) -> str:
 
     sentences = [INTRODUCTION.format(tolerance=tolerance)]
     if rates.is_from_library(records):
-        sentences += [rates.where_measured(records), FROM_THE_LIBRARY.format(compared)]
+        sentences += [SEPARATE_RUNS, rates.where_measured(records)]
+        sentences.append(FROM_THE_LIBRARY.format(compared))
     else:
         sentences.append(FROM_RECURSIONS.format(compared))
     return " ".join(sentences)
 
 
-def _row(row: Sequence[ExponentRecord], classes: Sequence[str]) -> Markup:
+def _row(row: Sequence[ExponentRecord], classes: Sequence[str], has_bound_column: bool) -> Markup:
     reasons = (element("small", reason) for reason in rates.reasons(row))
     name = element("th", rates.method_label(row), *reasons, scope="row")
 
     cells = rates.by_losses(row)
     exponents = (_cell(cells.get(losses, [])) for losses in classes)
-    texts = badge(rates.row_verdict(row)), *exponents, rates.bound_text(row)
+    texts: list[str] = [badge(rates.row_verdict(row)), *exponents]
+    if has_bound_column:
+        texts.append(rates.bound_text(row))
     data = (element("td", text) for text in texts)
     return element("tr", name, *data, id=_anchor(row_name(row[0].method)))
 
@@ -96,7 +134,9 @@ def theorems_of(method: str, records: Sequence[ExponentRecord]) -> Markup:
 
 
 def _cell(cell: Sequence[ExponentRecord]) -> Markup:
-    """Return the name of a cell's theorem above the measured powers of each term."""
+    """Return the name of a cell's theorem above the measured powers of each term, and its bound."""
     terms = dict.fromkeys(record.term for record in cell)
-    lines = (element("small", f"{term}: {rates.term_text(cell, term)}") for term in terms)
-    return join([cell[0].theorem if cell else None, *lines])
+    lines = [f"{term}: {rates.term_text(cell, term)}" for term in terms]
+    if rates.has_cell_bounds(cell):
+        lines.append(f"error/bound: {rates.bound_text(cell)}")
+    return join([cell[0].theorem if cell else None, *(element("small", line) for line in lines)])

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 METHODS_PER_LINE = 3
 METHOD_WIDTH = 3.6  # inches, as is the height
 METHOD_HEIGHT = 1.85
-PANEL_MARGINS = {"left": 0.12, "right": 0.96, "bottom": 0.25, "top": 0.85, "wspace": 0.4}
+PANEL_MARGINS = {"left": 0.175, "right": 0.96, "bottom": 0.25, "top": 0.85, "wspace": 0.45}
 MARKERS = {NONCONVEX: "o", CONVEX: "x", STRONGLY_CONVEX: "s"}
 LEGEND_TITLE = "The error on log-log axes, as a multiple of\nthe first run's. Lines: proved slopes."
 CAPTION = "Marks: measured. Lines: the proved slopes. All values are multiples of the first run's."
@@ -60,11 +60,11 @@ def draw(records: Sequence[ExponentRecord], colour: Callable[[str], str]) -> Fig
         cells = rates.by_losses(row).values()
 
         against_steps = (_in_own_variable(record) for record in row if record.variable == "T")
-        _draw_panel(left, [*against_steps], "steps T", colour)
+        _draw_panel(left, [*against_steps], "multiple of T", colour)
+        left.set_ylabel("multiple of the error", fontsize=8, color=colour("ink"), labelpad=1)
 
-        has_x = any(map(rates.letters_of_x, cells))
-        label = f"n, and x = {rates.x_formula(row)}" if has_x else "workers n"
-        _draw_panel(right, [one for cell in cells for one in _in_n_and_x(cell)], label, colour)
+        in_n_and_x = [one for cell in cells for one in _in_n_and_x(cell)]
+        _draw_panel(right, in_n_and_x, f"multiple of {_n_and_x(row)}", colour)
 
     place, _ = _panels(figure, len(rows), lines, count=1)
     _draw_legend(place, [*rates.by_losses(records)], colour)
@@ -84,6 +84,12 @@ def _panels(figure: Figure, index: int, lines: int, count: int = 2) -> tuple[Axe
     )
     panels = [figure.add_subplot(grid[0, panel]) for panel in range(count)]
     return panels[0], panels[-1]
+
+
+def _n_and_x(row: Sequence[ExponentRecord]) -> str:
+    """Return what a method's second panel varies."""
+    x = rates.x_formula(row)
+    return {"1": "n", rates.SEE_NOTE: "n or x"}.get(x, f"n or {x}")
 
 
 def _relative(values: Sequence[float | None]) -> Array:
@@ -138,7 +144,7 @@ def _draw_panel(
 
 
 def _multiple(value: float, position: int) -> str:
-    return f"{value:g}" if value >= 1 else f"1/{1 / value:g}"
+    return f"×{value:g}" if value >= 1 else f"×1/{1 / value:g}"
 
 
 def _draw_legend(axes: Axes, classes: Sequence[str], colour: Callable[[str], str]) -> None:

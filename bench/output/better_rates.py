@@ -26,7 +26,7 @@ INDEPENDENT_RESIDUALS = (
     "theorems allow any compressor"
 )
 LAG_ROWS = ("Stale gossip", "Asynchronous gossip", "AD-PSGD")
-LAG_GROWS = "K grows with n here, and the bound's added term with it, but hardly the error"
+LAG_GROWS = "with more workers, K and so the bound rise, but the measured error hardly does"
 FEW_STALE_GRADIENTS = (
     "the convex bounds grow with s, but these errors do not. Only the first gradient of a "
     "worker's turn is stale"

@@ -3,6 +3,8 @@
 STORED_NAMES = {"SSP": "SSP, one server", "ASP": "ASP, one server"}
 _ROWS = {stored: row for row, stored in STORED_NAMES.items()}
 _ROWS |= {"Asynchronous servers": "ASP", "Matrices of rank 2": "PowerSGD"}  # in fastest.json
+# In the picture of the bounds: no saving, compression, local steps and asynchrony.
+PICTURED_ROWS = ("Synchronous SGD", "Quantization", "Local SGD", "SSP")
 
 
 def stored_name(row: str) -> str:

@@ -48,8 +48,8 @@ def test_a_dropped_residual_in_the_library_fails_its_row_and_the_run(tmp_path):
         ("Local SGD", "leading")
     }
     assert [record["values"] for record in under_mpi if record["variable"] == "n"] == [[2, 4]] * 3
-    assert "Local SGD ran under MPI, on 2 to 4 ranks" in " ".join(job.out.split())
     page = (tmp_path / "report.html").read_text("utf-8")
+    assert "Local SGD ran under MPI, on 2 to 4 ranks" in page
     assert "Table of rates" in page
 
     # The same job has the table of speed-ups, whose times this bug does not change.
@@ -79,3 +79,34 @@ def test_one_rank_builds_the_theorems_and_a_small_job_simulates_all_rows(tmp_pat
     assert job.out.count("this rank has built the theorems") == 1
     assert "in 3 cells" in " ".join(job.out.split())
     assert "under MPI" not in job.out
+
+
+LOSES_A_MESSAGE = """
+import sys
+from bench.commands.run.rates.command import plan_row
+from bench.commands.run.rates.methods import METHODS
+from bench.commands.run.rates.training import train_under_mpi
+from bench.harness import interleaving
+from bench.harness.root import communicator
+from mpi4py import MPI
+from mpiddl.comm import Request
+
+class EndAfterTheReport:
+    def write(self, text):
+        print(text, flush=True)
+        MPI.COMM_WORLD.Abort(3)
+
+interleaving.WARN_AFTER = 0.2
+with communicator() as comm:
+    training = plan_row(METHODS[1], seed=0).trainings[0]
+    if comm.rank == 1:
+        type(comm).isend = lambda *args, **keywords: Request(done=True)
+    sys.stderr = EndAfterTheReport()
+    train_under_mpi(comm, [training])
+"""
+
+
+def test_a_lost_message_under_mpi_is_reported():
+    job = launch(2, ["-c", LOSES_A_MESSAGE])
+    assert job.code != 0
+    assert "has made no progress" in job.out, job.all

@@ -135,7 +135,7 @@ def test_it_has_at_most_100_lines_of_100_columns_and_ends_with_the_answers(rows,
     assert tables.index("AD-PSGD") < tables.index("bsp / allreduce")
     assert all(question in answers for question in QUESTIONS.values())
     assert "Not measured" not in answers
-    for fact in "Local SGD ran under MPI", "better than proved", "(q/(nT))^a", "theory show":
+    for fact in "separate runs", "simulator", "theory show":
         assert fact in " ".join(tables.split())
 
 
