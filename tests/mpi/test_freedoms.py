@@ -5,6 +5,7 @@ On the emulator of CuPy, tests/cupy runs this file with FREEDOMS_DEVICE=cuda.
 
 import os
 import re
+import tracemalloc
 import warnings
 
 import numpy as np
@@ -485,18 +486,34 @@ def test_weights_that_a_later_rank_overwrites_in_shared_memory_are_told(comm, mo
 
 
 @pytest.mark.skipif(DEVICE != "cpu", reason="CuPy's arrays are never read-only")
-@pytest.mark.parametrize("entries", [SHORT, MEDIUM])
-def test_a_write_through_an_earlier_slice_is_told_under_servers(comm, entries):
+@pytest.mark.parametrize(("entries", "written"), [(SHORT, (1, 1)), (MEDIUM, ...)])
+def test_a_write_through_an_earlier_slice_is_told_under_servers(comm, entries, written):
+    """Of a long model, only a sample is compared."""
     slices = []
 
     def write_once(trainer, step):
         if step == 0:
-            slices.append(trainer.params["b"][1])
+            slices.append(trainer.params["b"][1:])
         if step == 2:
-            slices[0][1] = 7
+            slices[0][written] = 7
 
     _, (told,) = train(comm, "bsp / ps / sgd:0.1", weights(entries), write_once)
     assert "lost" in told
+
+
+def test_a_slice_that_is_held_costs_no_copy_of_the_model(comm):
+    model = np.ones(200_000)
+
+    def kept_bytes(holds_slice):
+        with mpiddl.Trainer(model, "bsp / ps / sgd:0.1", comm) as trainer:
+            gradient = trainer.params[:] if holds_slice else model
+            tracemalloc.start()
+            trainer.step(gradient)
+            kept, _ = tracemalloc.get_traced_memory()
+            tracemalloc.stop()
+        return kept
+
+    assert kept_bytes(holds_slice=True) < kept_bytes(holds_slice=False) + model.nbytes / 2
 
 
 @pytest.mark.parametrize("saved_step", [0, 1])
