@@ -6,7 +6,7 @@ a quorum, those steps would wait for this worker, which waits for them.
 
 import threading
 from collections.abc import Collection, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from typing import Protocol
 
 from mpiddl.comm.engine import Handle, Task
@@ -52,6 +52,31 @@ def meet(sessions: Iterable[Session], ranks: Collection[int]) -> None:
     """Pause until all workers of `sessions` have come to a collective call of `ranks`."""
     with paused(sessions, ranks, WAIT):
         pass
+
+
+@contextmanager
+def excused(sessions: Iterable[Session], ranks: Collection[int]) -> Iterator[None]:
+    """Enclose a collective call in which rounds with backup workers close without this worker.
+
+    The slow workers have skipped rounds, so they need further ones even for equally many steps.
+    Unlike a pause, this waits for nobody: a dedicated server may not be in `serve` yet.
+    """
+    with ExitStack() as on_return:
+        for session in sessions:
+            core = session._coordinator.core
+            is_own = core.is_worker and session._thread is threading.current_thread()
+            if is_own and getattr(core.variant.architecture, "backup", 0):
+                _announce_limit(session, ranks, core.clock)
+                planned_rounds = core.recorder.worker_rounds[core.comm.rank]
+                on_return.callback(_announce_limit, session, ranks, planned_rounds)
+        yield
+
+
+def _announce_limit(session: Session, ranks: Collection[int], rounds: int) -> None:
+    """Tell all ranks to wait for no more than so many `rounds` of this worker."""
+    with session._driver.lock:
+        if _needs_pause(session, ranks):
+            session._driver.call(session._coordinator.announce, "limit", rounds)
 
 
 def _needs_pause(session: Session, ranks: Collection[int]) -> bool:

@@ -16,6 +16,30 @@ with mpiddl.Trainer(np.ones(4), "bsp / ps:servers=1") as trainer:
         mpiddl.allreduce(0.0)
 """
 
+# Rank 0 diverges after the other rank's last step, and so skips the all-reduce of the epoch.
+SKIPPED_ALLREDUCE = """
+import sys
+from contextlib import suppress
+import numpy as np
+from mpi4py import MPI
+import mpiddl
+
+variant, catches, afterwards = sys.argv[1:]
+inside = [mpiddl.Diverged] if catches == "inside" else []
+mpiddl.allreduce(0.0, collective="auto")  # later calls wait in shared memory
+with suppress(mpiddl.Diverged), mpiddl.Trainer(np.ones(4), variant) as trainer, suppress(*inside):
+    trainer.step(trainer.params)
+    MPI.COMM_WORLD.Barrier()
+    if trainer.rank == 0:
+        trainer.step(np.nan * trainer.params)
+    print("mean", mpiddl.allreduce(1.0, collective="auto"), flush=True)
+
+if afterwards == "trainer":
+    mpiddl.Trainer(np.ones(4), variant).close()
+if afterwards == "allreduce":
+    print("mean", mpiddl.allreduce(100.0, collective="auto"), flush=True)
+"""
+
 # Rank 1 steps while rank 0 is in its first reduction on the world, and then holds the GIL.
 LATE_WORKER = """
 import ctypes, numpy as np, mpiddl
@@ -116,8 +140,25 @@ def test_a_deadlock_in_an_allreduce_ends_the_job():
     assert "a communicator of the workers" in job.err, job.all
 
 
+@pytest.mark.parametrize(
+    ("variant", "catches", "afterwards"),
+    [
+        ("local:4 / allreduce", "outside", "trainer"),
+        ("local:4 / allreduce", "inside", "allreduce"),
+        ("asp / ps", "outside", "exit"),
+    ],
+)
+def test_an_allreduce_that_a_failed_rank_has_skipped_ends_the_job(variant, catches, afterwards):
+    job = launch(2, ["-c", SKIPPED_ALLREDUCE, variant, catches, afterwards])
+    assert job.code == 1, job.all
+    assert "mpiddl.allreduce() waits for rank 0" in job.err, job.all
+    assert "non-finite gradient" in job.err, job.all
+    assert "mean" not in job.out, job.all
+
+
 def test_the_world_is_prepared_and_a_held_gil_is_explained(tmp_path):
     job = launch(2, ["-c", timeouts_on_request(tmp_path) + LATE_WORKER])
     assert "sum 2" in job.out, job.all
     assert "a collective call that holds the GIL" in job.err, job.all
     assert "mpiddl.allreduce(0.0)" in job.err, job.all
+    assert "MPI4PY_RC_FAST_REDUCE=0" in job.err, job.all

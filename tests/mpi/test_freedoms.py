@@ -13,7 +13,7 @@ import pytest
 
 import mpiddl
 from mpiddl.arrays import namespace, on_host
-from mpiddl.runtime import common_start, param_writes, replicas
+from mpiddl.runtime import asynchronous_start, common_start, param_writes, replicas
 from mpiddl.runtime.common_start import CommonStart
 from mpiddl.runtime.param_writes import ParamWrites
 from tests import freedoms
@@ -392,6 +392,43 @@ def test_assigned_weights_make_no_pipeline_wait_for_a_short_round(comm):
     assert train_on_shards(comm, "ssp:1,period=4 / allreduce / sgd:0.1", batches) == (False, [])
 
 
+def pipeline_with_head_start(comm, early, before_step):
+    """Return what `train` does, if the rank `early` finishes a round before the others begin."""
+
+    def in_turn(trainer, step):
+        if step == (2 if trainer.rank == early else 0):
+            comm.allgather(None)
+        before_step(trainer, step)
+
+    return train(comm, "ssp:1,period=2 / allreduce / sgd:0.1", weights(SHORT), in_turn, steps=7)
+
+
+@pytest.mark.parametrize("assigns", [False, True])
+def test_a_pipeline_gives_the_same_bits_whichever_rank_is_late(comm, assigns, monkeypatch):
+    def large_noise(rank, step, x):  # its rounding errors outlast those of the steps
+        return 1000 * weight_noise(rank, step, x)
+
+    def depends_on_timing():
+        before_step = shifting(large_noise, weights(SHORT, shift=1) if assigns else None)
+        first, told = pipeline_with_head_start(comm, 0, before_step)
+        last, told_too = pipeline_with_head_start(comm, comm.size - 1, before_step)
+        assert not told + told_too
+        assert all(np.array_equal(first, other) for other in comm.allgather(first))
+        return not np.array_equal(first, last)
+
+    assert not depends_on_timing()
+    monkeypatch.setattr(asynchronous_start, "PipelineStart", asynchronous_start.AsynchronousStart)
+    assert depends_on_timing()
+
+
+@pytest.mark.parametrize("early", [0, 1])
+def test_a_start_that_a_worker_of_a_pipeline_lacks_is_told(comm, early):
+    write = assigning(weights(SHORT, shift=1), 0, ranks=[0])
+    found, (told,) = pipeline_with_head_start(comm, early, write)
+    assert told.startswith("rank 0 ")
+    assert all(np.array_equal(found, other) for other in comm.allgather(found))
+
+
 @pytest.mark.parametrize("text", ["bsp / ps:servers=1 / sgd:0.1", "local:2 / ps:servers=1"])
 def test_assigned_weights_do_not_wait_for_a_call_of_serve(comm, text):
     assert train_on_shards(comm, text, [4] * (comm.size - 1) + [0]) == (False, [])
@@ -486,7 +523,7 @@ def test_weights_that_a_later_rank_overwrites_in_shared_memory_are_told(comm, mo
 
 
 @pytest.mark.skipif(DEVICE != "cpu", reason="CuPy's arrays are never read-only")
-@pytest.mark.parametrize(("entries", "written"), [(SHORT, (1, 1)), (MEDIUM, ...)])
+@pytest.mark.parametrize(("entries", "written"), [(SHORT, (0, 1)), (MEDIUM, ...)])
 def test_a_write_through_an_earlier_slice_is_told_under_servers(comm, entries, written):
     """Of a long model, only a sample is compared."""
     slices = []
@@ -518,7 +555,8 @@ def test_a_slice_that_is_held_costs_no_copy_of_the_model(comm):
 
 @pytest.mark.parametrize("saved_step", [0, 1])
 @pytest.mark.parametrize(
-    "text", ["diloco:period=4", "bsp / tracking:complete / diff+topk:0.5", "bsp / ps"]
+    "text",
+    ["diloco:period=4", "bsp / tracking:complete / diff+topk:0.5", "bsp / ps", "ssp:1,period=2"],
 )
 def test_assigned_weights_are_the_start_of_a_checkpoint(comm, text, saved_step, tmp_path):
     folder = comm.allgather(tmp_path)[0]
@@ -594,6 +632,18 @@ def test_a_write_in_a_checkpoint_is_told_to_the_job_that_resumes(comm, tmp_path)
 
     assert not train(comm, "diloco:period=2", weights(SHORT), write_and_save, steps=2)[1]
     assert len(train(comm, "diloco:period=2", weights(SHORT), load)[1]) == 1
+
+
+def test_a_close_within_a_round_is_no_write_to_the_job_that_resumes(comm, tmp_path):
+    folder = comm.allgather(tmp_path)[0]
+    text = "asp:period=4 / ps / sgd:0.1"
+
+    def save_at_the_end(trainer, step):
+        if step == 9:
+            trainer.save(folder)
+
+    train(comm, text, weights(SHORT), save_at_the_end, steps=9 if comm.rank else 6)
+    assert not train(comm, text, weights(SHORT), lambda one, step: step or one.load(folder))[1]
 
 
 def test_a_recurring_write_to_one_entry_of_a_long_model_is_found(comm):

@@ -116,6 +116,44 @@ def test_two_trainers_with_unequal_steps_save_and_close(folder, variant):
     assert np.abs([first.params, second.params]).max() < TOLERANCE
 
 
+@pytest.mark.parametrize("variant", ["bsp / ps:backup=1"])
+def test_backup_workers_go_on_while_the_others_construct_a_trainer(comm, variant):
+    """Rank 0 begins after the others' last step, so it needs rounds in which they take no part."""
+    with trainer_for(variant) as first:
+        if comm.rank == 0:
+            comm.rendezvous()
+        for _ in range(4):
+            first.step(first.params)
+        if comm.rank > 0:
+            comm.rendezvous()
+        with trainer_for(variant) as second:
+            second.step(second.params)
+    assert first.steps == 4
+
+
+@pytest.mark.parametrize("variant", ["bsp / ps:servers=1,backup=1"])
+def test_a_second_trainer_does_not_wait_for_a_call_of_serve(comm, variant):
+    with trainer_for(variant) as first, trainer_for(variant):
+        comm.rendezvous()
+        while first._core.round_limits != list(first._core.recorder.worker_rounds):
+            first.progress()  # until rounds wait for all workers again
+
+
+@pytest.mark.parametrize("variant", ["bsp", "asp / ps"])
+@pytest.mark.parametrize("calls_inside", [False, True])
+def test_all_ranks_can_agree_on_a_failure_that_they_have_caught(comm, variant, calls_inside):
+    with trainer_for(variant) as trainer:
+        assert mpiddl.allreduce(1.0, comm) == 1
+        with pytest.raises(Diverged):
+            trainer.step(trainer.params * np.nan)
+        if calls_inside:
+            assert mpiddl.allreduce(2.0, comm) == 2
+    assert mpiddl.allreduce(3.0, comm) == 3
+
+    with trainer_for(variant):
+        assert trainer not in shutdown.open_sessions
+
+
 @pytest.mark.sampled
 @pytest.mark.parametrize("together", [True, False])
 @pytest.mark.parametrize("cause", ["pruned", "diverged"])
