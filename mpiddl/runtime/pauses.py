@@ -65,7 +65,8 @@ def excused(sessions: Iterable[Session], ranks: Collection[int]) -> Iterator[Non
         for session in sessions:
             core = session._coordinator.core
             is_own = core.is_worker and session._thread is threading.current_thread()
-            if is_own and getattr(core.variant.architecture, "backup", 0):
+            backups = getattr(core.variant.architecture, "backup", 0)
+            if is_own and backups:
                 _announce_limit(session, ranks, core.clock)
                 planned_rounds = core.recorder.worker_rounds[core.comm.rank]
                 on_return.callback(_announce_limit, session, ranks, planned_rounds)
