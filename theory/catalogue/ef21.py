@@ -31,7 +31,7 @@ from theory.catalogue.shared.tuning import tune_largest_step
 from theory.common.choices import AMPLIFIED_TOP_K, ANISOTROPIC, NON_IID, NONCONVEX, SCALED_SIGN
 from theory.proof.derivation import Proof
 from theory.proof.forms import Scalar, Vector
-from theory.proof.lyapunov import define_lyapunov, lyapunov_step
+from theory.proof.lyapunov import certificate, define_lyapunov, lyapunov_step
 from theory.proof.rules import telescope
 from theory.proof.runs import next_step
 from theory.proof.setting import NOTATION, TOP_K, ProofSetting, SymbolDef
@@ -96,8 +96,9 @@ def nonconvex(proof: Proof) -> sp.Expr:
     error = Vector.stack("d'")
     g_claim = proof.axiom("contraction", d - u, error)
     g_claim = lemmas.define_mean_square(proof, g_claim, G_next, error)
-    young = proof.axiom("young", d, -u, 1 / DECAY - 1)
-    g_claim = proof.substitute(g_claim, young, cross_term(d, u))
+    young = proof.axiom("square", (1 - DECAY) * d + DECAY * u)  # Young's, also for delta = 1
+    parts = {"the contraction": (sp.S.One, g_claim), "the square": (DECAY_SUM, young)}
+    g_claim = certificate(proof, g_claim.form + DECAY_SUM * young.form, parts)
     g_claim = proof.substitute(g_claim, total, sq(d.part("mean")))
     change = proof.axiom("smooth_on_average", u, gam * s)
     g_claim = proof.substitute(g_claim, change, sq(u.part("mean")))

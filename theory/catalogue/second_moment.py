@@ -42,7 +42,7 @@ from theory.common.choices import NONCONVEX, ONE_STRAGGLER
 from theory.proof import setting
 from theory.proof.derivation import Proof
 from theory.proof.forms import Vector
-from theory.proof.rules import transfer_bound, unroll
+from theory.proof.rules import single_worker, transfer_bound, unroll
 from theory.proof.runs import Array, SimulatedRun, earlier
 from theory.proof.setting import LOCAL_UPDATE_NOTATION, SGD, STOCHASTIC_NOTATION, TOP_K, SymbolDef
 from theory.statement import Assumption, Measure, Relation, Source
@@ -268,9 +268,12 @@ def one_peer_radius(proof: Proof) -> sp.Expr:
     """Bound the consensus error on the one-peer exponential graph by the last m - 1 steps.
 
     Write u~ for the deviation of u from its mean over the workers. The older part of x~ has been
-    averaged to zero, and the rest a~ comes from these steps, each mixed at least once. For a single
-    worker (m = 0) the bound holds trivially.
+    averaged to zero, and the rest a~ comes from these steps, each mixed at least once.
     """
+    x = Vector.deviation("x")
+    if proof.is_at(m, 0):
+        return proof.isolate(single_worker(proof, x), norm(x))
+
     _, g_bound = bounds.gradient_bound(proof)  # |g| <= sqrt(G2)
     before = Vector.deviation("a_j")
     g = Vector.deviation("g_j")
@@ -287,7 +290,6 @@ def one_peer_radius(proof: Proof) -> sp.Expr:
     a_bound = unroll(proof, claim, norm(before), norm(mixed), start=ZERO, steps=m - 1)
 
     # The models: |x~| <= |older~| + |a~|, where |older~| = 0.
-    x = Vector.deviation("x")
     older = Vector.deviation(OLDER)
     a = Vector.deviation("a")
     claim = proof.axiom("minkowski", x, older + a)

@@ -17,7 +17,7 @@ p(1), p(-1) and p(0), without solving for the roots.
 import sympy as sp
 
 from theory.common.algebra import is_zero
-from theory.proof.derivation import Proof
+from theory.proof.derivation import Proof, atomic
 from theory.proof.forms import cancel_factors
 from theory.symbols import L, gam, lam_negative
 
@@ -58,6 +58,7 @@ def _characteristic_polynomial(proof: Proof, label: str) -> sp.Expr:
     return cancel_factors(sp.Add(*proof.mutate_numbers(label, terms)))
 
 
+@atomic
 def stability_margins(proof: Proof) -> tuple[sp.Expr, sp.Expr]:
     """Prove that D2 is stable in the theorem's domain, and return its two margins of stability.
 

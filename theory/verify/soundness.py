@@ -18,14 +18,15 @@ import sympy as sp
 
 from theory import catalogue
 from theory._compat import current_statement
-from theory.common.algebra import are_equal
+from theory.common.positivity import Domain
 from theory.proof.axioms import AXIOMS
 from theory.proof.derivation import Proof
 from theory.proof.facts import Obligation, ProofError, Scope, depends_on_step
 from theory.proof.kinds import kind_of
+from theory.proof.notation import constants
 from theory.proof.runs import Array, sq_norm
 from theory.statement import Assumption
-from theory.symbols import n
+from theory.symbols import n, workers
 from theory.theorem import Theorem
 from theory.verify.measures import AVERAGE, LAST, MEASURES
 from theory.verify.obligations import SIDE_CONDITIONS, ends_with_full_round
@@ -75,6 +76,8 @@ def soundness_failures(theorem: Theorem, proof: Proof, bound: sp.Expr) -> list[s
     kind = kind_of(runs[0].trial, identical)
     if kind is None:
         return [*failures, "no axiom is declared for this recursion: add it to theory.proof.kinds"]
+    if runs[0].trial.staleness is not None and _confuses_workers_with_gradients(proof):
+        return failures + _server_failures(theorem, proof._facts.hypotheses, bound)
     undeclared = [name for name in proof._facts.axioms if kind not in AXIOMS[name].settings]
     failures += [f"the axiom {name} is not declared for {kind.value}" for name in undeclared]
     if undeclared:
@@ -84,6 +87,29 @@ def soundness_failures(theorem: Theorem, proof: Proof, bound: sp.Expr) -> list[s
     for run in runs:
         failures += _failures_on_run(theorem, proof, bound, Evaluator(setting, proof._facts, run))
     return list(dict.fromkeys(failures))
+
+
+def _confuses_workers_with_gradients(proof: Proof) -> bool:
+    """Return whether n is in the conditions and in the lines, which matters on a server."""
+    return n in proof.domain.symbols and n not in proof.domain.point and "n" in constants(proof)
+
+
+def _server_failures(theorem: Theorem, domain: Domain, bound: sp.Expr) -> list[str]:
+    """Derive `bound` again with n = 1, since a server applies one gradient per step.
+
+    The n of a condition is the number of workers, unless the theorem calls that Pw.
+    """
+    assert theorem.derive is not None
+    renamed = {} if workers.name in theorem.symbol_names else {n: workers}
+    conditions = (condition.xreplace(renamed) for condition in domain.conditions)
+    proof = Proof(Domain(conditions, domain.point | {n: sp.S.One}))
+    try:
+        theorem.derive(proof)
+    except ProofError as error:
+        return [f"a server applies one gradient per step, so n is 1 in a proof, and then {error}"]
+    if not proof.assumptions_used <= theorem.assumes:
+        return ["with n = 1, as on a server, the proof uses a hypothesis that is not assumed"]
+    return soundness_failures(theorem, proof, bound)
 
 
 def _failures_on_run(
@@ -132,6 +158,6 @@ def _is_derived(ev: Evaluator, value: Array, bound: sp.Expr, scopes: tuple[Scope
         for derived, line in reversed(bounds):
             expanded = ev.facts.expanded(derived).subs(one_per_step)
             applies = line.scope in scopes and not depends_on_step(expanded)
-            if applies and (expanded == bound or are_equal(expanded, bound)):
+            if applies and (expanded == bound or ev.facts.domain.are_equal(expanded, bound)):
                 return True
     return False

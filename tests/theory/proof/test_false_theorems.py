@@ -55,7 +55,7 @@ def test_a_named_bound_of_zero_is_no_divisor():
         claim = proof.substitute(proof.known_value(product, sp.S.Zero), definition, product)
         return proof.isolate(claim, sq(gradient))
 
-    assert "may vanish" in failures_of_an_error_of_zero(derive)
+    assert "divisor b1 is 0" in failures_of_an_error_of_zero(derive)
 
 
 @pytest.mark.parametrize("order", [1, -1])

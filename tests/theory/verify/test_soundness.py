@@ -280,8 +280,9 @@ def test_only_the_kernel_touches_its_private_state():
         for x in files
         if re.search(r"(?<!self)\._(facts|abbreviate)\b", x.read_text("utf-8"))
     }
-    writers = {"rules", "lyapunov", "gains", "roots"}
-    assert touching == writers | {"basis", "check", "declarations", "notation", "soundness"}
+    writers = {"derivation", "rules", "lyapunov", "gains", "roots"}
+    readers = {"basis", "boundary", "check", "declarations", "notation", "soundness"}
+    assert touching == writers | readers
 
 
 @pytest.mark.slow

@@ -255,15 +255,15 @@ def residual_step(
     w = Vector.deviation("w")
     error = Vector.stack("e'")
     g = h + w
-    s = delta / (2 * (1 - delta))
 
     # E' <= (1 - delta) (|e + gam g|^2 + gam^2 sigma2)
     claim = proof.axiom("contraction", e + gam * (g + NOISE), error)
     claim = define_mean_square(proof, claim, after, error)
     claim = worker_noise(proof, drop_noise(proof, claim))
 
-    # Young's inequality, with the s for which (1 - delta) (1 + s) = 1 - delta/2.
-    claim = proof.substitute(claim, proof.axiom("young", e, gam * g, s), cross_term(e, h))
+    # Young's inequality with (1 - delta) (1 + s) = 1 - delta/2. As a square, it allows delta = 1.
+    young = proof.axiom("square", delta * e - 2 * (1 - delta) * gam * g)
+    claim = proof.substitute(claim, young, cross_term(e, h))
     for atom in (sq(h), sq(w)):
         claim = proof.relax(claim, atom, 2 / (2 - delta))
     claim = proof.substitute(claim, proof.axiom("heterogeneity", w), sq(w))

@@ -1,0 +1,199 @@
+"""What the kernel must refuse, each beside a true derivation of the same shape that it accepts."""
+
+from contextlib import nullcontext
+from dataclasses import replace
+
+import pytest
+import sympy as sp
+
+from theory.catalogue import THEOREMS
+from theory.catalogue.shared import lemmas
+from theory.catalogue.shared.lemmas import NOISE, F, sq
+from theory.common.positivity import Domain
+from theory.proof import rules
+from theory.proof.derivation import Proof, ProofError
+from theory.proof.facts import at_most
+from theory.proof.forms import ONE, Form, Norm, Scalar, Vector
+from theory.proof.lyapunov import certificate, define_lyapunov
+from theory.proof.setting import SymbolDef
+from theory.symbols import H, L, R, T, gam, k, n, t
+from theory.verify.boundary import not_derived
+from theory.verify.check import check
+
+ZERO = sp.S.Zero
+UNIT = sp.S.One
+P, Q, U, W = map(Scalar, "PQUW")
+h = Vector.mean("h")
+
+
+def failures(name, **changes):
+    theorem = replace(THEOREMS[name], tuned=None, reductions=(), **changes)
+    return " ".join(check(theorem, mutants=False, search=None).failures)
+
+
+def add(proof, *parts):
+    goal = Form.total(factor * claim.form for factor, claim in parts)
+    return certificate(proof, goal, {str(i): part for i, part in enumerate(parts)})
+
+
+def bound_in_round(proof):
+    """Derive P <= k, at step k of a round."""
+    step = define_lyapunov(proof, Q, {P: UNIT, ONE: UNIT})
+    return rules.unroll(proof, step, P, Q, ZERO, steps=k)
+
+
+def test_a_name_hides_no_step():
+    proof = Proof(Domain())
+    term = proof.use_bound(U, proof.isolate(proof.known_value(U, t), U), "so").form[ONE]
+    step = define_lyapunov(proof, Q, {P: UNIT, ONE: term})
+    assert sp.expand(rules.unroll_weighted(proof, step, P, Q, ZERO, UNIT) - T * (T - 1) / 2) == 0
+
+
+def test_a_bound_in_k_keeps_its_sign():
+    proof = Proof(Domain())
+    distance, bound = lemmas.consensus(proof)
+    root = proof.sqrt(proof.use_bound(distance, bound.squared, "in a round"))
+    assert root.form[Norm(distance.left)] == -1
+
+
+@pytest.mark.parametrize(
+    ("divisor", "can_vanish"),
+    [(t, True), (k, True), (H - 1 - k, True), (k + 1, False), (H - k, False), (T - t, False)],
+)
+def test_a_multiplier_divides_by_zero_at_no_step(divisor, can_vanish):
+    proof = Proof(Domain())
+    product = proof.define(P, divisor * h)
+    with pytest.raises(ProofError, match="divides by 0") if can_vanish else nullcontext():
+        proof.substitute(proof.define(Q, h), product, sq(h))
+    assert not not_derived([proof])
+
+
+def test_the_first_step_of_a_round_is_named_if_a_premise_excludes_it():
+    proof = Proof(Domain())
+    drift = Vector.mean("r")
+    young = proof.axiom("young", h, drift, k)
+    proof.substitute(young, proof.known_value(sq(drift), k**2), sq(drift))
+    assert not_derived([proof]) == ("k = 0",)
+
+
+ROOT = sp.sqrt(sp.expand((1 - gam * L) ** 2))
+
+
+@pytest.mark.parametrize(
+    ("difference", "conditions", "is_zero"),
+    [
+        (ROOT - (1 - gam * L), (gam * L <= 1,), True),
+        (ROOT - (1 - gam * L), (gam * L >= 1,), False),
+        (ROOT - (1 - gam * L), (), False),
+        (ROOT * (1 + n) - ROOT - n * ROOT, (), True),
+        ((1 + ROOT) ** 2 - 1 - 2 * ROOT - (1 - gam * L) ** 2, (), True),
+        ((1 - gam * L) ** (2 * T) - ROOT ** (2 * T), (), True),
+    ],
+)
+def test_a_root_has_the_sign_that_the_domain_gives_it(difference, conditions, is_zero):
+    assert Domain(conditions).is_zero(difference) == is_zero
+
+
+@pytest.mark.slow
+def test_a_bound_is_compared_with_the_sign_of_its_root():
+    sgd = THEOREMS["bsp-nonconvex"]
+
+    # sqrt((1 - gam L)^2) exceeds 1 - gam L where gam L > 1, which the theorem admits.
+    wrong = sgd.bound + (1 - gam * L) - ROOT
+    assert "differs" in failures(sgd.name, bound=wrong)
+
+    def derive(proof):
+        return sgd.derive(proof) + (1 - gam * L) - ROOT
+
+    assert "no step derives" in failures(sgd.name, bound=wrong, derive=derive)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("factor", [UNIT, 1 / sp.sqrt(n)])
+def test_the_total_of_pythagoras_is_tested_if_it_is_a_square(factor):
+    def derive(proof):
+        copy = Vector.mean("copy")
+        proof.define_vector(copy, NOISE.part("mean"))
+        proof.axiom("pythagoras", factor * copy, sq(NOISE.part("mean")))
+        return THEOREMS["bsp-nonconvex"].derive(proof)
+
+    assert bool(failures("bsp-nonconvex", derive=derive)) == (factor != 1)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("factor", "in_warmup", "holds"), [(0.5, 1, False), (0.5, 0, True), (2, 1, True)]
+)
+def test_a_round_of_the_warm_up_contracts_only_once(factor, in_warmup, holds):
+    theorem = THEOREMS["post-local-sgd"]
+
+    def power(run, k):
+        return run.scalar(factor**k * (in_warmup + (run.t >= run.trial.warmup)))
+
+    values = {
+        "P": lambda run: power(run, run.k),
+        "Q": lambda run: power(run, run.k + 1),
+        "U": lambda run: power(run, 0),
+        "W": lambda run: run.round_end(power(run, run.k + 1)),
+    }
+    setting = theorem.setting.extended(notation={x: SymbolDef(x, f) for x, f in values.items()})
+
+    def derive(proof):
+        step = define_lyapunov(proof, Q, {P: sp.Rational(factor)})
+        rules.contract_over_round(proof, step, P, Q, W, U)
+        return theorem.derive(proof)
+
+    assert (not failures(theorem.name, derive=derive, setting=setting)) == holds
+
+
+@pytest.mark.slow
+def test_a_condition_on_a_servers_workers_says_nothing_about_its_gradients_per_step():
+    theorem = THEOREMS["asgd-convex"]
+
+    def derive(proof):
+        claim = proof.use_bound(F, theorem.derive(proof), "so")
+        one = proof.absorb(define_lyapunov(proof, P, {ONE: UNIT}), P)
+        return proof.isolate(add(proof, (UNIT, claim), (UNIT / 1000 - 1 / n, one)), F).subs(n, 1)
+
+    conditions = (*theorem.conditions, n >= 1000)
+    bound = theorem.bound - sp.Rational(999, 1000)
+    assert "n is 1" in failures(theorem.name, derive=derive, bound=bound, conditions=conditions)
+    assert not failures(theorem.name, conditions=conditions)
+
+
+@pytest.mark.slow
+def test_a_condition_on_a_servers_workers_may_limit_the_step():
+    theorem = THEOREMS["asgd-convex"]
+
+    def derive(proof):
+        proof.require_nonnegative(1 - 1000 * gam * L)
+        return theorem.derive(proof)
+
+    conditions = (gam * L * n <= 1, n >= 1000)
+    assert not failures(theorem.name, derive=derive, conditions=(*conditions, *theorem.conditions))
+
+
+def test_a_rule_that_refuses_leaves_nothing():
+    proof = Proof(Domain())
+    bound = bound_in_round(proof)
+    before = proof._facts.snapshot()
+
+    refused = [
+        lambda: rules.round_average(proof, W, t),
+        lambda: rules.round_average(proof, lemmas.cross_term(h, NOISE), bound),
+        lambda: proof.use_bound(lemmas.cross_term(h, NOISE), UNIT, "underived"),
+        lambda: rules.unroll(proof, at_most(Q, UNIT), P, Q, ZERO, steps=n - 2),
+    ]
+    for rule in refused:
+        with pytest.raises(ProofError):
+            rule()
+        assert vars(proof._facts) == before
+
+
+@pytest.mark.slow
+def test_a_gain_whose_weights_may_grow_too_fast_leaves_no_line():
+    theorem = THEOREMS["choco-sc-similar"]
+    proof = Proof(Domain(c for c in theorem.conditions if not c.has(R)))
+    with pytest.raises(ProofError, match="grow too fast"):
+        theorem.derive(proof)
+    assert not any(step.rule.startswith("coupled gain") for step in proof.steps)
