@@ -54,7 +54,6 @@ nav:
       - study/own-data.md
       - study/sweep.md
       - study/library.md
-      - study/torch-problem.md
       - In detail:
           - reference/bench-reference.md
           - reference/bench-checks.md
@@ -64,45 +63,18 @@ nav:
       - Verify the theory: maintain/theory.md
       - reference/survey-rates.md
       - reference/theorems.md
-      - study/claims.md
+      - reference/survey-formulas.md
       - study/own-proof.md
       - reference/applying-theorems.md
-      - In detail:
-          - reference/claims-reference.md
-          - reference/reading-logs.md
-          - reference/survey-formulas.md
-  - Study an algorithm:
-      - study/rules.md
-      - study/compare.md
-      - study/papers.md
-      - study/formulas.md
-      - study/proofs.md
-      - study/stale.md
-      - In detail:
-          - reference/rules-reference.md
-          - reference/compare-reference.md
-          - reference/proofs-reference.md
   - Train:
-      - train/launch.md
-      - train/auto.md
       - train/training.md
-      - train/rules.md
       - train/allreduce.md
-      - train/logging.md
-      - train/checkpoints.md
       - train/uneven.md
       - train/gpu.md
       - train/clusters.md
-      - train/scaling.md
-      - train/advise.md
       - In detail:
-          - reference/launch-reference.md
-          - reference/local-steps-reference.md
-          - reference/auto-reference.md
           - reference/training-reference.md
-          - reference/rule-optimizer.md
           - reference/memory.md
-          - reference/advise-reference.md
   - Look up:
       - reference/variants.md
       - reference/commands.md
@@ -115,6 +87,37 @@ nav:
       - reference/files.md
       - reference/glossary.md
       - source/CHANGELOG.md.md
+  - "Extra: your own algorithm":
+      - study/rules.md
+      - study/compare.md
+      - study/papers.md
+      - study/formulas.md
+      - study/proofs.md
+      - study/stale.md
+      - In detail:
+          - reference/rules-reference.md
+          - reference/compare-reference.md
+          - reference/proofs-reference.md
+  - "Extra: PyTorch":
+      - train/launch.md
+      - train/auto.md
+      - train/rules.md
+      - study/torch-problem.md
+      - In detail:
+          - reference/launch-reference.md
+          - reference/local-steps-reference.md
+          - reference/auto-reference.md
+          - reference/rule-optimizer.md
+  - "Extra: further tools":
+      - study/claims.md
+      - train/logging.md
+      - train/checkpoints.md
+      - train/scaling.md
+      - train/advise.md
+      - In detail:
+          - reference/claims-reference.md
+          - reference/reading-logs.md
+          - reference/advise-reference.md
   - Maintain:
       - source/CONTRIBUTING.md.md
       - maintain/architecture.md

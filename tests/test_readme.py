@@ -48,12 +48,43 @@ def missing(shown, printed):
     return [line for line in lines if normalize(line) not in normalize(printed)]
 
 
-def test_the_rule_gets_the_verdict_that_is_shown(tmp_path: Path):
+def test_the_first_program_and_its_change_print_what_is_shown(tmp_path: Path):
     page = guide("index")
+    source = (ROOT / re.search(r"^cp (\S+) mine.py", page, re.MULTILINE)[1]).read_text("utf-8")
     file = tmp_path / "mine.py"
-    file.write_text(block("python", "worker.grad", page), "utf-8")
-    printed = run("bench rule", "--out", str(tmp_path), replace={"mine.py": str(file)}, page=page)
-    shown = block("text", "noise floor", page)
+
+    def printed_by(program):
+        file.write_text(program, "utf-8")
+        return run("python mine.py", replace={"mine.py": str(file)}, page=page)
+
+    old, new = re.search(r"replace\s`(.*?)` by `(.*?)`", page).groups()
+    before, after = re.findall(r"```text\n(mean squared error.*?)```", page, re.DOTALL)
+    printed = printed_by(source)
+    assert not missing(before, printed)
+    assert missing(after, printed)
+    assert not missing(after, printed_by(source.replace(old, new)))
+
+
+def test_the_quick_bench_prints_the_rows_that_are_shown(tmp_path: Path):
+    page = guide("index")
+    printed = run("--quick", "--out", str(tmp_path), page=page)
+    assert not missing(block("text", "HOLDS", page), printed)
+
+
+@pytest.mark.parametrize(
+    ("command", "shown"), [("rates", "speed-up"), ("show", "condition"), ("verify", "holds")]
+)
+def test_the_first_theorem_is_printed_as_shown(command, shown):
+    page = guide("index")
+    assert not missing(block("text", shown, page), run(f"theory {command}", page=page))
+
+
+def test_the_rule_gets_the_verdict_that_is_shown(tmp_path: Path):
+    page = guide("study/rules")
+    file = tmp_path / "mine.py"
+    file.write_text(block("python", "def local_sgd", page), "utf-8")
+    printed = run("mine.py", "--out", str(tmp_path), replace={"mine.py": str(file)}, page=page)
+    shown = block("text", "BIASED", page)
     assert not missing(shown, printed)
     assert missing(shown.replace("6.63", "6.53"), printed)
 
