@@ -114,6 +114,8 @@ def _is_nonzero(value: sp.Expr, domain: Domain) -> bool:
             return True
     if any(domain.nonnegative(x, strict=True) for x in (value, -value)):
         return True
+    if value.is_positive and all(domain.nonnegative(x, strict=True) for x in value.free_symbols):
+        return True  # SymPy knows the signs of functions, but takes every symbol to be positive
 
     # The domain knows little about a root or a power, so compare it with the other terms.
     for power in sp.ordered(x for x in value.atoms(sp.Pow) if not x.exp.is_Integer):

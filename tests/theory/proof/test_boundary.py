@@ -76,6 +76,8 @@ def test_the_points_that_readers_try_first_are_derived(name, points):
         (1 - sp.sqrt(1 - delta), (), ()),
         (k, (), ("k = 0",)),
         (t + 1, (), ()),
+        (sp.log(T + 1), (), ()),
+        (sp.log(G2 + 1), (), ("log(G2 + 1) = 0",)),
     ],
 )
 def test_a_divisor_is_named_if_it_can_be_zero(weight, conditions, points):

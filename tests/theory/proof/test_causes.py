@@ -51,9 +51,13 @@ def test_a_name_hides_no_step():
 
 def test_a_bound_in_k_keeps_its_sign():
     proof = Proof(Domain())
-    distance, bound = lemmas.consensus(proof)
-    root = proof.sqrt(proof.use_bound(distance, bound.squared, "in a round"))
-    assert root.form[Norm(distance.left)] == -1
+    bound = rules.geometric_series(gam * L, k)  # the domain cannot prove its sign
+    claim = proof.use_bound(sq(h), proof.isolate(proof.known_value(sq(h), bound), sq(h)), "so")
+    assert proof.sqrt(proof.relax(claim, ONE, sp.Integer(4))).form[Norm(sq(h).left)] == -1
+
+    product = proof.known_value(lemmas.cross_term(h, NOISE), bound)
+    with pytest.raises(ProofError, match="not proved to be larger"):
+        proof.relax(product, ONE, sp.Integer(4))
 
 
 @pytest.mark.parametrize(
@@ -62,10 +66,16 @@ def test_a_bound_in_k_keeps_its_sign():
 )
 def test_a_multiplier_divides_by_zero_at_no_step(divisor, can_vanish):
     proof = Proof(Domain())
-    product = proof.define(P, divisor * h)
+    product = proof.substitute(proof.known_value(P, ZERO), proof.define(P, divisor * h), P)
     with pytest.raises(ProofError, match="divides by 0") if can_vanish else nullcontext():
         proof.substitute(proof.define(Q, h), product, sq(h))
     assert not not_derived([proof])
+
+
+def test_a_line_may_divide_by_t_for_the_last_step():
+    proof = Proof(Domain([T >= 2]))
+    quotient = proof.substitute(proof.define(Q, h), proof.define(P, t * h), sq(h))
+    assert rules.at_last_step(proof, quotient).form[P] == 1 / (T - 1) ** 2
 
 
 def test_the_first_step_of_a_round_is_named_if_a_premise_excludes_it():
