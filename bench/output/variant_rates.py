@@ -8,12 +8,15 @@ from fractions import Fraction
 from itertools import zip_longest
 from typing import TYPE_CHECKING
 
+from bench.output.numbers import count
+
 if TYPE_CHECKING:
     from rich.console import Console
 
 VARIANT_RATES_FILE = "variant_rates.json"
 STALL_POWER = 0.15  # below it, twice the steps lower the error by less than a tenth
-LINEAR_SHARE = 0.8  # of a, from which c is called linear: twice the workers are 1.74 times as fast
+LINEAR_TOLERANCE = 0.2  # of c / a around 1; twice the workers are then 1.74 to 2.3 times as fast
+LONGER_RUNS = " More --steps can tell a slow start from a stall."
 LEGEND = """\
 The error is the mean squared gradient in T steps on a hard function, at the best step size lr.
 With noise on equal data, it falls as 1/(T^a n^c) on n workers, so c = a is a linear speed-up.
@@ -103,27 +106,30 @@ def summary(record: VariantRates) -> str:
 
     speedup = ""
     if a is not None and a >= STALL_POWER and c is not None:
-        kind = "about linear" if c >= LINEAR_SHARE * a else "less than linear"
-        speedup = f", where its speed-up from {record.workers} to {2 * record.workers} workers is "
-        speedup += f"{kind},"
+        kind = "about" if abs(c / a - 1) <= LINEAR_TOLERANCE else "below" if c < a else "above"
+        workers = f"from {record.workers} to {2 * record.workers} workers"
+        speedup = f", where the speed-up {workers} is {kind} linear,"
+
     _, steps, _ = record.run
-    return f"At T = {steps}, it {_trend(a)} with noise{speedup} and {_trend(b)} on unlike data."
+    with_noise = f"{_trend(a)} with noise{speedup}"
+    return f"At T = {steps}, the error {with_noise} and {_trend(b)} on unlike data."
 
 
 def _trend(power: float | None) -> str:
     if power is None:
         return "diverges at every step size"
-    return "stalls" if power < STALL_POWER else f"converges as 1/T^{power:.2f}"
+    return "stalls" if power < STALL_POWER else f"falls as 1/T^{power:.2f}"
 
 
 def notes(record: VariantRates) -> Iterator[str]:
     """Yield what a reader must know beside the numbers."""
     if record.proved:
-        yield f'The proved powers are of the row "{record.proved.row}" in the table of rates.'
+        row = record.proved.row
+        yield f'The proved powers are those of the row "{row}", under its theorem\'s conditions.'
     if record.lead_steps is not None:
         yield (
             "The variant has no limit on the lead. These runs set one: no worker is more than "
-            f"{record.lead_steps} steps ahead of another."
+            f"{count(record.lead_steps, 'step')} ahead of another."
         )
     if not record.doubled_workers:
         yield f"It cannot run on {2 * record.workers} workers, so no speed-up is measured."
@@ -137,9 +143,10 @@ def notes(record: VariantRates) -> Iterator[str]:
                 "another may do better."
             )
         if steps := ", ".join(str(point.steps) for point in points if point.on_plateau):
+            advice = LONGER_RUNS if points[-1].on_plateau else ""
             yield (
                 f"The error {name} is mostly on the function's plateau for T = {steps}: far from "
-                "the minimum the squared gradient is 0.25, which is no floor of the method."
+                f"the minimum, it is 0.25 for any method.{advice}"
             )
     yield from (f"warning: {warning}" for warning in record.warnings)
 

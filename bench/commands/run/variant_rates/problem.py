@@ -5,9 +5,9 @@ In entry j, worker i has the stochastic gradient
     g_ij(x) = f'(x) + c_i (zeta_j + spread clip(x, 1)) + sigma N(0, 1)
 
 where c_i is 1 for the first half of the workers, and -1 for the others. Unlike in `packed_problem`,
-the model is a matrix and every entry has its own zeta_j. Otherwise a low-rank or sign compressor
-would lose nothing. The library applies the step size, since a threshold or a sign would ignore a
-factor in the gradient.
+the model is a matrix, and every entry has its own start and zeta_j. Otherwise a low-rank or sign
+compressor would lose nothing. The library applies the step size, since a factor in the gradient
+would change what a threshold lets through.
 """
 
 from collections import defaultdict
@@ -25,8 +25,16 @@ from theory.curves.hard_function import slopes
 
 SHAPE = (16, 16)
 ENTRIES = prod(SHAPE)
+ZETA_RANGE = 1 / 2  # by which share an entry's zeta may differ from the block's
+START_RANGE = 1 / 4  # likewise; every entry still starts where the function is concave
 PLATEAU_START = 2.0  # beyond this |x|, the slope is constant
 NOISE_STEPS = 128  # drawn at once, so that a long run needs no more memory than a short one
+
+
+def _scattered(middle: float, share: float, rng: np.random.Generator) -> Array:
+    """Return numbers (d,) of both signs in random order, within a `share` of the size `middle`."""
+    sizes = middle * np.linspace(1 - share, 1 + share, ENTRIES)
+    return rng.permutation(sizes * (-1.0) ** np.arange(ENTRIES))
 
 
 class HardProblem(BaseProblem):
@@ -45,8 +53,9 @@ class HardProblem(BaseProblem):
 
         # An odd worker in the middle has f itself, so that the mean loss is always f.
         self._sides = np.sign((workers - 1) / 2 - np.arange(workers))
-        shifts = np.linspace(0.5, 1.5, ENTRIES) * (-1.0) ** np.arange(ENTRIES)
-        self._zeta = block.zeta * np.random.default_rng(seed).permutation(shifts)
+        rng = np.random.default_rng(seed)
+        self._zeta = _scattered(block.zeta, ZETA_RANGE, rng)
+        self._start = _scattered(INITIAL_POINT, START_RANGE, rng)
         self._noise: dict[int, tuple[int, Array]] = {}  # by worker: the number of a draw, and it
 
         self.lead = 0
@@ -56,7 +65,7 @@ class HardProblem(BaseProblem):
 
     def start(self) -> Array:
         """Return the initial model (d,)."""
-        return np.full(ENTRIES, INITIAL_POINT)
+        return self._start.copy()
 
     def batch(self, worker: int, step: int) -> tuple[int, int]:
         """Return what selects the noise."""

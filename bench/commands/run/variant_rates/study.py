@@ -9,7 +9,7 @@ import numpy as np
 from bench.commands.run.rates.errors import at_best_step_size
 from bench.commands.run.rates.packed_problem import DRIFT, NOISE, Block
 from bench.commands.run.variant_rates.problem import ENTRIES
-from bench.commands.run.variant_rates.runs import Outcome, Trial, library_run
+from bench.commands.run.variant_rates.runs import Outcome, Trial, library_run, run_trial
 from bench.harness.variants import AUTO_TOPK, VariantSpec
 from bench.output.schema import ADDED, LEADING, NONCONVEX
 from bench.output.variant_rates import Point, ProvedPowers, VariantRates
@@ -40,6 +40,7 @@ class VariantStudy:
         drift = Block(NONCONVEX, DRIFT, _grid(steps, **DRIFT_GRID), ENTRIES, zeta=1.5, spread=1.0)
 
         first = _on_fewest_workers(Trial(spec, noise, WORKERS, horizons, 1.0, seed))
+        run_trial(first._replace(horizons=(1,)))  # raises now if the simulator cannot run it
         self.noise = _at_each_step_size(first)
         self.drift = _at_each_step_size(first._replace(block=drift))
 
@@ -81,9 +82,8 @@ def _require_measurable(spec: VariantSpec, steps: int) -> None:
         *parts, optimizer = map(str.strip, split(spec.text))
         plain = VariantSpec(" / ".join(parts)).short_text
         raise ConfigurationError(
-            f"--only rates tunes the step size of plain SGD, but {spec.short_text} has its own "
-            f"optimizer, {optimizer}, as every recipe does: leave that out, as in "
-            f'--variant "{plain}"'
+            "--only rates tunes the step size of plain SGD, so it takes no optimizer, and no "
+            f'recipe that brings one; got {optimizer}: for the other parts, use --variant "{plain}"'
         )
 
     least_steps = spec.parsed.sync.period << DOUBLINGS
@@ -159,9 +159,10 @@ def _with_power(point: Point, before: Point) -> Point:
 def _proved_powers(trial: Trial) -> ProvedPowers | None:
     """Return the powers of the variant's row in the table of rates, if it has one."""
     # These import SymPy, which a rank that only trains does not need.
-    from bench.commands.run.rates.cells import order_of_cell, proved_term
+    from bench.commands.run.rates.cells import proved_term
     from bench.predictions.table_rows import table_row
     from bench.predictions.translate import algorithm_of, missing_reference
+    from theory.questions.summary.cells import order_of_cell
 
     job = library_run(trial)
     row = None if missing_reference(job) else table_row(algorithm_of(job))

@@ -1,0 +1,228 @@
+"""`--only rates --variant` measures a user's variants, and says only what its runs have shown."""
+
+import json
+from dataclasses import asdict, replace
+from xml.etree import ElementTree
+
+import numpy as np
+import pytest
+
+from bench.commands.run.variant_rates.runs import TURN_ROUNDS, Outcome, run_trial
+from bench.commands.run.variant_rates.study import VariantStudy
+from bench.harness.variants import parse_spec
+from bench.html import results, write_report
+from bench.html.variant_rates import picture
+from bench.output.files import write
+from bench.output.variant_rates import Point, VariantRates, notes, summary, table_rows
+from mpiddl.errors import ConfigurationError
+from tests.launcher import launch_commands
+from tests.released.samples import unpack
+
+UNCOVERED = "bsp / tracking:ring"  # it has no row in the table of rates
+
+
+def study_of(variant, steps=64, seed=0):
+    return VariantStudy(parse_spec(variant), steps, seed)
+
+
+def record_of(study, error, plateau_share=0.0):
+    """Return the record of runs whose error is `error(trial, T)`, or None if they diverge."""
+    outcomes = {}
+    for trial in study.trials:
+        errors = [error(trial, T) for T in trial.horizons]
+        parts = None if None in errors else np.outer(errors, [1, plateau_share])
+        outcomes[trial] = Outcome(parts, lead=1, warnings=[])
+    return study.record(outcomes)
+
+
+def with_powers(a, b, c):
+    """Return an error with these powers, which is least at the step size 1/8."""
+
+    def error(trial, T):
+        rate = T**-a * trial.workers**-c if trial.block.sigma else T**-b
+        return rate * (8 * trial.step_size + 1 / (8 * trial.step_size))
+
+    return error
+
+
+def measured_b(variant, steps, least, largest):
+    """Return the record from only those step sizes on unlike data; the best must be among them."""
+    study = study_of(variant, steps, seed=3)
+    study.drift = [trial for trial in study.drift if least <= trial.step_size <= largest]
+    study.noise = study.drift[:1]
+    study.doubled = []
+    return study.record({trial: run_trial(trial) for trial in study.drift})
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("variant", "steps", "step_sizes", "row", "b"),
+    [
+        ("local:8 / allreduce", 512, (0.02, 0.07), "Local SGD", 2 / 3),
+        ("bsp / gossip:ring", 128, (0.1, 0.4), "Gossip", 2 / 3),
+        ("bsp / allreduce / ef+topk:0.1", 256, (0.04, 0.13), "Error feedback", 2 / 3),
+        (UNCOVERED, 128, (0.5, 2), None, 1),
+    ],
+)
+def test_the_drift_has_its_known_power(variant, steps, step_sizes, row, b):
+    record = measured_b(variant, steps, *step_sizes)
+    assert record.unlike_data[-1].power == pytest.approx(b, abs=0.1)
+    assert "stalls on unlike data" not in summary(record)
+    if row:
+        assert asdict(record.proved) == {"row": row, "a": 0.5, "b": b, "c": 0.5}
+    else:
+        assert record.proved is None
+
+
+@pytest.mark.slow
+def test_top_k_without_error_feedback_is_said_to_stall():
+    assert "stalls on unlike data" in summary(measured_b("local:8 / topk:0.1", 256, 0, 2))
+
+
+@pytest.mark.slow
+def test_noise_shows_the_leading_term_and_its_speedup():
+    study = study_of("local:2 / allreduce", 256, seed=3)
+    study.drift = study.drift[:1]
+    trials = [*study.noise, *study.doubled, *study.drift]
+    record = study.record({trial: run_trial(trial) for trial in trials})
+    assert record.noise[-1].power == pytest.approx(0.5, abs=0.1)
+    assert record.doubled_workers[-1].power == pytest.approx(0.5, abs=0.1)
+
+
+@pytest.mark.parametrize("compressor", ["powersgd:1", "sign"])
+def test_the_problem_hides_no_compressors_loss(compressor):
+    def error(variant):
+        return run_trial(study_of(variant, 16).drift[2]).errors[-1, 0]
+
+    assert error(f"bsp / allreduce / {compressor}") != pytest.approx(error("bsp"), rel=0.01)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "variant",
+    [
+        "asp / ps:servers=2",
+        "asp / ps",
+        "asp / allreduce:quorum=solo",
+        "asp / gossip:ring",
+        "asp / pairwise:ring",
+    ],
+)
+def test_the_runs_limit_the_lead_and_say_so(variant):
+    study = study_of(variant, 128)
+    outcome = run_trial(study.drift[4])
+    record = study.record(dict.fromkeys(study.trials, outcome._replace(errors=None)))
+    assert record.lead_steps == TURN_ROUNDS
+    assert any(f"{TURN_ROUNDS} steps ahead" in note for note in notes(record))
+
+
+@pytest.mark.parametrize(
+    ("powers", "said", "unsaid"),
+    [
+        ((0.5, 1.0, 0.5), ["T^0.50 with noise", "about linear", "T^1.00 on unlike"], ["stalls"]),
+        ((0.5, 0.0, 0.2), ["below linear", "stalls on unlike data"], ["stalls with"]),
+        ((0.0, 0.7, 0.0), ["stalls with noise"], ["linear", "stalls on"]),
+    ],
+)
+def test_the_sentence_follows_the_powers(powers, said, unsaid):
+    record = record_of(study_of(UNCOVERED, steps=1000), with_powers(*powers))
+    assert [point.steps for point in record.noise] == [62, 125, 250, 500, 1000]
+    assert [point.power for point in record.noise[1:]] == pytest.approx([powers[0]] * 4)
+    assert {point.step_size for point in record.unlike_data} == {1 / 8}
+    assert [text for text in said + unsaid if text in summary(record)] == said
+    assert [*notes(record)] == []
+
+
+def test_the_end_of_the_grid_and_the_plateau_are_named():
+    study = study_of(UNCOVERED)
+    at_the_end = " ".join(notes(record_of(study, lambda trial, T: trial.step_size)))
+    far_away = " ".join(notes(record_of(study, with_powers(0, 0, 0), plateau_share=0.9)))
+    assert ("end of the grid" in at_the_end, "plateau" in at_the_end) == (True, False)
+    assert ("end of the grid" in far_away, "plateau" in far_away) == (False, True)
+
+
+def test_a_step_size_that_diverges_is_skipped():
+    study = study_of(UNCOVERED)
+    record = record_of(study, lambda trial, T: None if trial.step_size > 0.25 else 1 / T)
+    assert record.diverged_runs == sum(trial.step_size > 0.25 for trial in study.trials)
+    assert record.unlike_data[-1].power == pytest.approx(1)
+
+    hopeless = record_of(study, lambda trial, T: None)
+    assert summary(hopeless).count("diverges") == 2
+    assert "diverges" in table_rows(hopeless)[-1]
+
+
+def test_the_library_reports_divergence_and_its_warnings():
+    trial = study_of("bsp / gossip:ring / ef+topk:0.01", 16).noise[0]
+    assert "likely to diverge" in " ".join(run_trial(trial).warnings)
+    assert run_trial(trial._replace(step_size=1e308)).errors is None
+    assert run_trial(study_of("bsp", 16).noise[0]).warnings == []
+
+
+def test_a_variant_gets_the_workers_that_it_needs(tmp_path):
+    graph = tmp_path / "five.txt"
+    graph.write_text("0 1\n1 2\n2 3\n3 4\n")
+    fixed = study_of(f'bsp / gossip:"{graph}"')
+    assert ({trial.workers for trial in fixed.trials}, fixed.doubled) == ({5}, [])
+    assert {trial.workers for trial in study_of("bsp / allreduce:group=4").trials} == {8, 16}
+
+
+@pytest.mark.parametrize(
+    ("variant", "reason"),
+    [
+        ("bsp / allreduce / adam:0.01", 'use --variant "bsp / allreduce"'),
+        ("diloco", "no recipe that brings one"),
+        ("ssp:1 / allreduce / ef+topk:free", "use a number"),
+        ("local:8 / allreduce", "--steps 128"),
+        ("bsp / allreduce:native", "only under MPI"),
+        ("asp / allreduce", "quorum"),
+    ],
+)
+def test_what_cannot_be_measured_is_refused_with_the_reason(variant, reason):
+    with pytest.raises(ConfigurationError, match=reason):
+        study_of(variant)
+
+
+@pytest.mark.slow
+def test_the_report_and_the_picture_keep_text_as_text(tmp_path):
+    points = [Point(16, 0.5, 0.25), Point(32, 0.25, 0.25, power=1.0)]
+    record = VariantRates("<b>$x$", 0, 4, points, points, [], warnings=["<i>"])
+    diverged = replace(record, variant="other", noise=[Point(16), Point(32)])
+    texts = "".join(ElementTree.fromstring(picture([record, diverged])).itertext())
+    assert "<b>$x$" in texts
+    assert "other" in texts
+
+    write(tmp_path / "variant_rates.json", [asdict(diverged), asdict(record)])
+    for _ in range(2):
+        page = write_report(tmp_path).read_text("utf-8")
+    assert "&lt;b&gt;$x$" in page
+    assert "warning: &lt;i&gt;" in page
+
+    (tmp_path / "report.html").write_text("of a sweep")
+    with pytest.raises(ConfigurationError, match="another command"):
+        write_report(tmp_path)
+
+
+@pytest.mark.slow
+def test_the_command_takes_a_plugin_and_erases_no_other_result(tmp_path):
+    folder = unpack("0.18.0/results", tmp_path)
+    before = {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()}
+    common = ["--only", "rates", "--steps", "16", "--out", str(folder)]
+    own = ["--plugin", "mpiddl/examples/my_compressor.py", "--variant", "bsp / ps / my_random_k:64"]
+    plain = ["--variant", UNCOVERED]
+    commands = [*common, *plain], [*common, *own, *plain], [*common, "--variant", "diloco"]
+
+    first, second, refused = launch_commands(3, commands)
+    assert (first.code, second.code, refused.code) == (0, 0, 2), first.all + second.all
+    assert refused.err.count("no optimizer") == 1
+    assert {path: path.read_bytes() for path in before} == before
+
+    records = results.read(folder).variant_rates
+    assert [record.variant for record in records] == [UNCOVERED, "bsp / ps / my_random_k:64"]
+    assert all(summary(record) in second.out for record in records)
+    assert json.loads((folder / "variant_rates.json").read_text("utf-8")) == [*map(asdict, records)]
+    assert "my_random_k" in (folder / "variant_rates.svg").read_text("utf-8")
+
+    page = write_report(folder).read_text("utf-8")
+    assert "my_random_k" in page
+    assert "breast_cancer" in page
