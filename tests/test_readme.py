@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from bench.commands.run.rates.cells import order_of_cell
 from bench.output.schema import NONCONVEX
 from tests.launcher import ROOT, launch, mpirun
 from tests.source_files import PACKAGES
+from theory.questions.summary.cells import order_of_cell
 from theory.questions.summary.formats import typeset_order
 
 README = (ROOT / "README.md").read_text("utf-8")

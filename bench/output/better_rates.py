@@ -7,6 +7,7 @@ checked against the power that they should attain.
 from typing import NamedTuple
 
 from bench.output.schema import CONVEX, LEADING, NONCONVEX, STRONGLY_CONVEX
+from theory.questions.summary.methods import TABLE_OF_RATES
 
 
 class BetterPower(NamedTuple):
@@ -25,7 +26,7 @@ INDEPENDENT_RESIDUALS = (
     "the added term falls with n, because random-k's errors partly cancel between workers. The "
     "theorems allow any compressor"
 )
-LAG_ROWS = ("Stale gossip", "Asynchronous gossip", "AD-PSGD")
+LAG_ROWS = tuple(name for name, row in TABLE_OF_RATES.items() if "K" in row.letters)
 LAG_GROWS = "with more workers, K and so the bound rise, but the measured error hardly does"
 FEW_STALE_GRADIENTS = (
     "the convex bounds grow with s, but these errors do not. Only the first gradient of a "

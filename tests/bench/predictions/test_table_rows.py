@@ -5,7 +5,6 @@ from itertools import product
 import pytest
 
 from bench.commands.claim.names import method_named
-from bench.commands.run.rates.cells import order_of_cell
 from bench.commands.run.rates.methods import METHODS
 from bench.commands.show import main as show
 from bench.harness.families import OWN_NAMES, method_title
@@ -14,6 +13,7 @@ from bench.output.schema import LOSSES
 from bench.predictions.table_rows import table_row
 from bench.predictions.tables import LINEAR_ROWS, NEURAL_ROWS, default_specs
 from bench.rules.lookup.matching import described_algorithm
+from theory.questions.summary.cells import order_of_cell
 
 pytestmark = pytest.mark.slow
 

@@ -9,7 +9,7 @@ MEANINGS = {  # of the letters in the orders
     "tau": "steps of delay",
     "s": "steps by which a worker may lead",
     "p": "spectral gap, the share of the workers' disagreement that a gossip step removes",
-    "q": "factor by which an unbiased compressor raises a gradient's mean square",
+    "q": "factor by which unbiased compression raises a gradient's mean square",
     "delta": "share of the entries that top-k or random-k sends",
     "K": "about how many steps a worker's model lags behind the others' gradients",
     "c": "largest weight of a gradient in the final model",

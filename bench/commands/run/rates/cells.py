@@ -1,28 +1,16 @@
-"""The orders in the cells of the table of rates, and the powers of their two measured terms."""
+"""The powers of the two measured terms in a cell of the table of rates."""
 
 from collections.abc import Mapping
-from functools import cache
 from math import prod
 from typing import NamedTuple
 
 import sympy as sp
 
-from bench.commands.run.rates.convex import CONVEX_THEOREMS, order_for_row, order_in_class
-from bench.commands.run.rates.methods import METHODS
-from bench.commands.run.rates.nonconvex import order_of_row
 from bench.commands.run.rates.packed_problem import DRIFT, NOISE, START
-from bench.output.schema import ADDED, LEADING, NONCONVEX
-from theory.catalogue import THEOREMS
+from bench.output.schema import ADDED, LEADING
 from theory.questions.summary import orders
-from theory.questions.summary.table import RateResult, rate_of
-from theory.symbols import Cw, Dw, Mw, Rw, T, mu, pi1, pi2, pimax
-
-SHARDED_ROWS = ("SSP", "ASP")  # their cells hold for any number of servers
-GRAPH_ROWS = ("Stale gossip", "Asynchronous gossip", "AD-PSGD")
-LAG, LARGEST_WEIGHT = sp.symbols("K c", positive=True)
-# Upper bounds on the constants of an arrival order, for weights with the mean 1.
-IN_SHORT = {pi1: sp.S.One, pi2: LARGEST_WEIGHT, pimax: LARGEST_WEIGHT}
-IN_SHORT |= dict.fromkeys((Rw, Cw, Dw, Mw), LAG)
+from theory.questions.summary.table import RateResult
+from theory.symbols import T, mu
 
 
 class ProvedTerm(NamedTuple):
@@ -30,18 +18,6 @@ class ProvedTerm(NamedTuple):
 
     cause: str
     powers: Mapping[str, float]
-
-
-@cache
-def order_of_cell(row: str, losses: str) -> RateResult:
-    """Return the order of a row on one class of losses, with K and c for an arrival order."""
-    (method,) = (method for method in METHODS if method.name == row)
-    rate = order_of_row(method) if losses == NONCONVEX else order_in_class(row, losses)
-    if row in SHARDED_ROWS:
-        return order_for_row(row, rate.theorem, sharded=True)
-    if row not in GRAPH_ROWS:
-        return rate
-    return rate_of(THEOREMS[rate.theorem], IN_SHORT | dict(CONVEX_THEOREMS[row].constants))
 
 
 def proved_term(rate: RateResult, term: str, values: Mapping[str, float]) -> ProvedTerm:

@@ -11,12 +11,13 @@ from bench.commands.claim.implying import at_any_step
 from bench.commands.claim.statement import read_claim
 from bench.commands.claim.subjects import STEP_THEN_GOSSIP, SUBJECTS
 from bench.commands.run.rates.methods import METHODS, consensus_step
-from bench.commands.run.rates.nonconvex import AttainedTerm, order_of_row
+from bench.commands.run.rates.nonconvex import AttainedTerm
 from bench.commands.show import main
 from mpiddl import check_rate
 from tests.code_blocks import blocks
 from tests.launcher import ROOT
 from theory.catalogue import THEOREMS
+from theory.questions.summary.cells import order_in_class
 from theory.questions.summary.formats import format_terms, typeset_terms
 from theory.questions.summary.orders import at_unit_scales
 from theory.questions.summary.table import CONVEX, NONCONVEX
@@ -30,7 +31,7 @@ SGD = "Δ/(γT) + γLσ²/n"
 def rows_of_the_manual():
     """Yield each row's nonconvex order with all its constants, and the page's further orders."""
     for method in METHODS:
-        rate = order_of_row(method)
+        rate = order_in_class(method.name, "nonconvex")
         order = typeset_terms(at_unit_scales(rate.rate)).replace("πmax", "π<sub>max</sub>")
         yield method.name, order.replace("C", " Cw "), f"{rate.assumptions}, nonconvex, T >= 1"
 

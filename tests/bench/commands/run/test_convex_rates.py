@@ -1,14 +1,20 @@
 """The convex and the strongly convex column of the table of rates."""
 
+from math import isfinite
+
 import pytest
 import sympy as sp
 
-from bench.commands.run.rates.convex import CONVEX_THEOREMS, order_for_row, order_in_class
+from bench.commands.claim.subjects import SUBJECTS
+from bench.commands.run.rates.experiments import EXPERIMENTS
 from bench.commands.run.rates.methods import METHODS
-from bench.commands.run.rates.nonconvex import order_of_row
+from bench.predictions.translate import algorithm_of
 from mpiddl import theory_of
 from theory.catalogue import THEOREMS, families
+from theory.curves.guarantees import select_for_any_order, select_theorem
+from theory.questions.summary.cells import known_constants, order_for_row, order_in_class
 from theory.questions.summary.formats import format_rate, typeset_order
+from theory.questions.summary.methods import LOSSES, TABLE_OF_RATES
 from theory.questions.summary.orders import at_unit_scales, sigma, zeta
 from theory.questions.summary.table import CONVEX, STRONGLY_CONVEX
 from theory.symbols import H, Mw, T, delta, mu, n, pi1, s, tau
@@ -29,7 +35,25 @@ def with_radius(steps):
 
 
 def test_each_method_has_a_row():
-    assert [*CONVEX_THEOREMS] == [method.name for method in METHODS]
+    assert [*TABLE_OF_RATES] == [method.name for method in METHODS] == [*EXPERIMENTS] == [*SUBJECTS]
+
+
+@pytest.mark.parametrize("method", METHODS, ids=lambda method: method.name)
+def test_a_record_describes_the_variant_that_the_bench_runs(method):
+    row = TABLE_OF_RATES[method.name]
+    setting = method.settings[0]
+    algorithm = algorithm_of(setting.library_run(seed=0))
+    select = select_for_any_order if algorithm.asynchronous else select_theorem
+    theorem, constants = select(algorithm, replicated=not setting.term.shift)
+
+    assert theorem == row.theorem("nonconvex")
+    assert algorithm.asynchronous == bool(row.arrivals)
+    assert isfinite(algorithm.staleness) == row.limits_lead
+    if algorithm.asynchronous:
+        known = known_constants(row.name).items()
+        assert constants == {
+            x: value for x, value in known if x.name in THEOREMS[theorem].symbol_names
+        }
 
 
 @pytest.mark.slow
@@ -39,14 +63,12 @@ def test_the_theorems_of_a_row_are_in_one_file_or_folder():
         for name, family in families().items()
         for theorem in family.THEOREMS
     }
-    for method in METHODS:
-        row = CONVEX_THEOREMS[method.name]
-        names = order_of_row(method).theorem, row.convex, row.strongly_convex
-        assert len({home[name] for name in names}) == 1, method.name
+    for row in TABLE_OF_RATES.values():
+        assert len({home[name] for name in row.theorems}) == 1, row.name
 
 
 def test_verify_leaves_out_the_slopes_of_these_theorems_and_of_no_others():
-    names = {name for row in CONVEX_THEOREMS.values() for name in (row.convex, row.strongly_convex)}
+    names = {name for row in TABLE_OF_RATES.values() for name in row.theorems[1:]}
     assert names == MEASURED_BY_THE_BENCH
 
 
@@ -63,8 +85,7 @@ def test_several_servers_have_the_order_of_one_but_for_the_convex_drift_from_noi
 
 @pytest.mark.slow
 def test_no_cell_assumes_bounded_gradients():
-    cells = [order_of_row(method) for method in METHODS]
-    cells += [order_in_class(row, x) for row in CONVEX_THEOREMS for x in (CONVEX, STRONGLY_CONVEX)]
+    cells = [order_in_class(row, losses) for row in TABLE_OF_RATES for losses in LOSSES]
     assert len(cells) == 51
     for cell in cells:
         assert not THEOREMS[cell.theorem].symbol_names & {"G2", "Gmax2"}, cell.theorem
@@ -120,7 +141,7 @@ def test_a_strongly_convex_order_has_its_powers_of_mu(row, drifts, slowdown):
 @pytest.mark.slow
 def test_the_period_multiplies_only_the_heterogeneity_in_the_noise_of_local_quantization():
     (method,) = (method for method in METHODS if method.name == "Local quantization")
-    for rate in order_of_row(method), order_in_class(method.name, CONVEX):
+    for rate in order_in_class(method.name, "nonconvex"), order_in_class(method.name, CONVEX):
         assert {sp.sqrt(q) * NOISE, zeta * sp.sqrt(H * q / (n * T))} == {*rate.rate[:2]}
     rate = order_in_class(method.name, STRONGLY_CONVEX)
     assert {q * sigma**2 / (mu * n * T), H * q * zeta**2 / (mu * n * T)} == {*rate.rate[:2]}

@@ -10,7 +10,7 @@ from rich.console import Console
 
 from bench import cli
 from bench.commands.run.curves.results import RunOutput
-from bench.commands.run.rates.cells import order_of_cell, proved_term
+from bench.commands.run.rates.cells import proved_term
 from bench.commands.run.rates.experiments import MPI_ROW
 from bench.commands.run.rates.methods import METHODS
 from bench.harness.answers import QUESTIONS
@@ -40,6 +40,7 @@ from mpiddl import stragglers
 from tests.bench.commands.run.test_large_data import checked_row
 from tests.bench.tables import table_of
 from tests.released.samples import unpack
+from theory.questions.summary.cells import order_of_cell
 
 pytestmark = pytest.mark.slow
 # Two lines precede all results. A full run has more winners to name than the stored, quick one.
