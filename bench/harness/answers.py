@@ -15,12 +15,23 @@ from bench.output.row_names import row_name
 from bench.output.schema import BoundRecord, ExponentRecord, LawRecord, SpeedupRecord, by_method
 
 QUESTIONS = {  # by the part of the run
-    "rates": "Are the proved rates attained?",
     "curves": "Do the loss curves follow theory?",
+    "rates": "Are the proved rates attained?",
     "laws": "Do gradient noise and the drift between workers scale as predicted?",
     "fastest": "Which method is fastest?",
     "schedules": "Does overlap hide communication?",
-    "bounds": "Do runs stay within the bounds that are proved from their code?",
+    "bounds": "Do runs meet the bounds that a program derives from each update rule?",
+}
+NOISE_LAW = "linear speed-up"
+DRIFT_CAUSES = {  # by the name of any other law
+    "period": "the period",
+    "spectral gap": "a poor graph",
+    "delay": "the delay",
+    "top-k density": "top-k",
+}
+PLAIN_NAMES = {  # of the rows and columns of speed-ups whose titles need their table
+    "Signs": "One-bit compression",
+    "nothing slow": "fast links and equal workers",
 }
 NOT_MEASURED = "Not measured in this run."
 NEGLIGIBLE_SHARE = 0.1  # of the time for communication; twice the tolerance of a step time
@@ -46,8 +57,8 @@ def by_part(
 ) -> dict[str, str]:
     """Return the answer of each part that has results, in the order of `QUESTIONS`."""
     answers = {
-        "rates": about_rates(exponents),
         "curves": about_curves(rows),
+        "rates": about_rates(exponents),
         "laws": about_laws(laws),
         "fastest": about_speedups(speedups),
         "schedules": about_schedules(schedules),
@@ -89,11 +100,20 @@ def about_laws(laws: Sequence[LawRecord]) -> str:
         return objection
 
     findings = []
-    if exact := [law for law in laws if law.relation == "="]:
-        findings.append(f"follow {count(len(exact), 'scaling law')}")
-    if bounded := len(laws) - len(exact):
-        findings.append(f"stay below {count(bounded, 'upper bound')}")
-    return f"Yes. Runs under MPI {' and '.join(findings)}."
+    if any(law.law == NOISE_LAW for law in laws):
+        findings.append("The error from noise falls as 1/n.")
+    if exact := _drift_causes(law for law in laws if law.relation == "="):
+        findings.append(f"The drift grows as predicted with {exact}.")
+    if bounded := _drift_causes(law for law in laws if law.relation != "="):
+        findings.append(f"The drift from {bounded} stays below its bound.")
+    return " ".join(["Yes, under MPI.", *findings])
+
+
+def _drift_causes(laws: Iterable[LawRecord]) -> str:
+    """Return what these laws vary, as a list in words."""
+    names = dict.fromkeys(law.law for law in laws if law.law != NOISE_LAW)
+    causes = [DRIFT_CAUSES.get(name, name) for name in names]
+    return " and ".join(filter(None, [", ".join(causes[:-1]), *causes[-1:]]))
 
 
 def about_rates(exponents: Sequence[ExponentRecord]) -> str:
@@ -145,11 +165,18 @@ def about_speedups(speedups: Sequence[SpeedupRecord]) -> str:
         return "No method is clearly the fastest on any of the simulated clusters."
 
     sentences = ["It depends on what is slow."] if len(set(winners.values())) > 1 else []
-    wins = (f'"{row_name(method)}" wins with {cluster}' for cluster, method in winners.items())
+    wins = (
+        f'"{_plain(method)}" wins with {_plain(cluster)}' for cluster, method in winners.items()
+    )
     sentences.append(f"In the simulator, at these step sizes and seeds, {'; '.join(wins)}.")
     if open_clusters:
-        sentences.append(f"There is no clear winner with {', nor with '.join(open_clusters)}.")
+        clusters = ", nor with ".join(map(_plain, open_clusters))
+        sentences.append(f"There is no clear winner with {clusters}.")
     return " ".join(sentences)
+
+
+def _plain(name: str) -> str:
+    return PLAIN_NAMES.get(name, row_name(name))
 
 
 def about_schedules(records: Sequence[ScheduleRecord]) -> str:
@@ -180,7 +207,7 @@ def about_schedules(records: Sequence[ScheduleRecord]) -> str:
 
 
 def about_bounds(bounds: Sequence[BoundRecord]) -> str:
-    """Answer whether runs stay within the bounds that are proved from their code."""
+    """Answer whether runs stay within the bounds that the prover derives."""
     if objection := _objection("algorithm", [(bound.rule, bound.verdict) for bound in bounds]):
         return objection
 

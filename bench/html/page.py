@@ -83,11 +83,11 @@ UNFINISHED = "This run did not finish; the page shows the rows that did."
 def page(results: ResultFolder) -> str:
     """Return the report of a result folder as an HTML document."""
     with_plots = can_draw()
-    sections = []
+    sections = [*_loss_curves(results, with_plots)]
     if results.exponents:
         sections.append(("rates", "Table of rates", rates.section(results.exponents, with_plots)))
     sections += variant_rates.sections(results.variant_rates, with_plots)
-    sections += _problems(results, with_plots)
+    sections += _laws(results, with_plots)
     if results.speedups:
         content = fastest.section(results.speedups, with_plots)
         sections.append(("fastest", "Which method is fastest", content))
@@ -237,16 +237,20 @@ def _machine(machine: MachineRecord) -> Markup:
     return join([element("dl", *pairs), note])
 
 
-def _problems(results: ResultFolder, with_plots: bool) -> Iterator[tuple[str, str, Markup]]:
+def _loss_curves(results: ResultFolder, with_plots: bool) -> Iterator[tuple[str, str, Markup]]:
+    for number, name in enumerate(results.problems, 1):
+        rows = [row for row in results.rows if row.problem == name]
+        text = intro(_describe_problem(results, name, rows))
+        if data := results.settings(name).data_description:
+            text = join([intro(data), text])
+        plots = curves.curves(results, name) if with_plots else None
+        table = tables.variants(rows, name, curves.gap_name(results, name))
+        yield f"problem-{number}", name, join([text, plots, table])
+
+
+def _laws(results: ResultFolder, with_plots: bool) -> Iterator[tuple[str, str, Markup]]:
     names = dict.fromkeys([*results.problems, *(law.problem for law in results.laws)])
     for number, name in enumerate(names, 1):
-        if rows := [row for row in results.rows if row.problem == name]:
-            text = intro(_describe_problem(results, name, rows))
-            if data := results.settings(name).data_description:
-                text = join([intro(data), text])
-            plots = curves.curves(results, name) if with_plots else None
-            table = tables.variants(rows, name, curves.gap_name(results, name))
-            yield f"problem-{number}", name, join([text, plots, table])
         if scaling_laws := [law for law in results.laws if law.problem == name]:
             parts = intro(LAWS_INTRO), figures.scaling_laws(scaling_laws, with_plots)
             yield f"laws-{number}", f"{name}: laws", join(parts)

@@ -17,9 +17,10 @@ from bench.html.tables import badge, data_table, scrollable
 INTRODUCTION = (
     "The methods of the quantitative survey, with ring all-reduce (A2A) or parameter servers (PS). "
     "BSP sends one message after the backward pass, and WFBP one for each layer during it. MG-WFBP "
-    "merges layers, and ByteScheduler sends chunks of the earliest layers first. A scale model has "
-    "a real network's layers and times, with smaller tensors on a slower link. A method holds only "
-    "if it also ends at the model of synchronous SGD. The timelines show two steps of one worker."
+    "merges layers, and ByteScheduler sends chunks of the earliest layers first. Each model has a "
+    "real network's layers. Its tensors and the link are shrunk by the same factor, so the times "
+    "stay. A method holds only if it also ends at the model of synchronous SGD. The timelines show "
+    "two steps of one worker."
 )
 
 

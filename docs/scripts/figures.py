@@ -14,9 +14,10 @@ from matplotlib.ticker import EngFormatter
 import mpiddl
 from bench.api import analyse_rule
 from bench.harness.families import FAMILIES, method_and_variant
-from bench.html import rates_picture
+from bench.html import bounds_picture, rates_picture
 from bench.html.curves import X_AXES, MeanCurve, mean_curves
 from bench.html.results import read
+from bench.html.slides import light_colour
 from bench.output.schema import BoundRecord
 from mpiddl.arrays import Array
 from mpiddl.rules.survey import local_sgd
@@ -36,14 +37,6 @@ CHANNELS = ("fp16", "int8", "qsgd:4", "ef+sign", "ef+topk:0.01")
 RANKS = (2, 4, 8, 16, 32)
 ENTRIES = 10**5
 COLOURS = ("#1b1f24", "#0a6ebd", "#c06a00", "#00875f", "#a3478f", "#c8321e", "#0f9fb3", "#7a5c1e")
-REPORT_COLOURS = {  # by the names that the report's own drawings use
-    "ink": COLOURS[0],
-    "blue": COLOURS[1],
-    "orange": COLOURS[2],
-    "muted": "0.35",
-    "rule": "0.92",
-    "paper": "white",
-}
 MARKERS = "os^Dv<>p"
 MARKER_SPACING = 0.22  # a fraction of the panel's diagonal
 BAND_WIDTH = 5
@@ -268,8 +261,11 @@ def main() -> None:
     if BOUND_TITLES.keys() <= {record.rule for record in results.bounds if record.series}:
         draw_bounds(results.bounds).savefig(options.out / "bounds.png", dpi=120)
     if results.exponents:
-        picture = rates_picture.draw(results.exponents, colour=REPORT_COLOURS.__getitem__)
+        picture = rates_picture.draw(results.exponents, light_colour)
         picture.savefig(options.out / "rates.png", dpi=110)
+    if bounds_picture.pictured_curves(results.exponents):
+        picture = bounds_picture.draw(results.exponents, light_colour)
+        picture.savefig(options.out / "errors-under-bounds.png", dpi=110)
     bsp = curves.pop("bsp")
     groups = {
         family: [bsp, *(curve for curve in curves.values() if curve.family == family)]

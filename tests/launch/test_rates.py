@@ -1,6 +1,7 @@
 """The table of rates in the default run, with a bug in the library's error feedback alone."""
 
 import json
+from xml.etree import ElementTree
 
 import pytest
 
@@ -20,7 +21,7 @@ from bench.predictions import tables
 
 default_specs = tables.default_specs
 tables.default_specs = lambda is_linear, quick: default_specs(is_linear, quick)[:is_linear]
-options.RUN_PARTS = "rates", "curves", "fastest"
+options.DEFAULT_PARTS = "curves", "rates", "fastest"
 command.timelines = lambda *_: []
 sys.exit(main(sys.argv[1:]))
 """
@@ -50,7 +51,10 @@ def test_a_dropped_residual_in_the_library_fails_its_row_and_the_run(tmp_path):
     assert [record["values"] for record in under_mpi if record["variable"] == "n"] == [[2, 4]] * 3
     page = (tmp_path / "report.html").read_text("utf-8")
     assert "Local SGD ran under MPI, on 2 to 4 ranks" in page
-    assert "Table of rates" in page
+    assert page.index('id="problem-1"') < page.index('id="rates"')
+    for name, label in ("loss-curves", "bsp / allreduce"), ("errors-under-bounds", "Local SGD"):
+        picture = ElementTree.parse(tmp_path / f"{name}.svg").getroot()
+        assert label in "".join(picture.itertext())
 
     # The same job has the table of speed-ups, whose times this bug does not change.
     assert "wins with uneven workers" in " ".join(job.out.split())

@@ -1,4 +1,4 @@
-"""The default run without --verbose or --only: the rates, the curves, and then all answers.
+"""The default run without --verbose or --only: the curves, the rates, and then all answers.
 
 The other parts print only what does not hold, and that in full.
 """
@@ -23,7 +23,7 @@ from bench.commands.run.curves.terminal import (
 )
 from bench.commands.run.rows import excess_warning
 from bench.harness.answers import QUESTIONS
-from bench.harness.families import method_title
+from bench.harness.families import OWN_NAMES
 from bench.harness.schedules.table import ScheduleRecord
 from bench.harness.targets import TargetCost
 from bench.output import fastest
@@ -35,7 +35,8 @@ from bench.predictions.tables import ProblemTable
 
 PARTS_WITH_TABLES = ("rates", "curves")
 CURVES_INTRODUCTION = (
-    "Each variant trains once on MPI ranks, and must equal a NumPy version of its algorithm. "
+    "A variant (synchronization / architecture / compressor) trains once on MPI ranks, and must "
+    "equal a NumPy version of its algorithm. "
     "The mean curve of many NumPy runs (measured) must then follow the one that theory predicts."
 )
 NETWORKS_NOT_LISTED = (
@@ -125,7 +126,7 @@ class ShortPrinter(Printer):
             cells.append(ratio_text(record["predicted_gap_over_bsp"]))
         else:
             cells.append(f"{record['accuracy']:.1%}" if isfinite(record["accuracy"]) else "-")
-        method = method_title(row.name, record["method"])
+        method = OWN_NAMES.get(row.name) or record["method"] or ""
         names = _method_and_variant(method, row.plan.spec.short_text)
         self._line(names, cells + self._costs(row), row.verdict)
 
@@ -196,9 +197,8 @@ class ShortPrinter(Printer):
 
 
 def _method_and_variant(method: str, variant: str) -> str:
-    """Return two columns as one text, in which a long entry may take the other's room."""
-    width = min(METHOD_WIDTH, METHOD_AND_VARIANT_WIDTH - len(variant))
-    return f"{method + ' ':{max(width, 0)}}{variant}"
+    """Return two columns as one text. If that is too long, the numbers get the next line."""
+    return f"{method + ' ':{METHOD_WIDTH}}{variant}"
 
 
 def _describe_columns(first: CheckedRow, are_costs_relative: bool) -> str:

@@ -133,11 +133,23 @@ def test_it_has_at_most_100_lines_of_100_columns_and_ends_with_the_answers(rows,
     )
 
     tables, answers = text.split("\nAnswers\n")
-    assert tables.index("AD-PSGD") < tables.index("bsp / allreduce")
+    assert tables.index("bsp / allreduce") < tables.index("strongly convex")
     assert all(question in answers for question in QUESTIONS.values())
     assert "Not measured" not in answers
     for fact in "separate runs", "simulator", "theory show":
         assert fact in " ".join(tables.split())
+
+
+def test_the_columns_of_the_curves_are_straight(rows, stored):
+    lines = printed(rows, stored).splitlines()
+    titles = next(line for line in lines if line.startswith("method"))
+    listed = [row for row in rows if row.table.is_linear]
+    body = lines[lines.index(titles) + 1 :]
+    body = body[: next(at for at, line in enumerate(body) if line.startswith("Other rows"))]
+
+    variants = [line[titles.index("variant") :].split("  ")[0] for line in body if line[0] != " "]
+    assert variants == [row.plan.spec.short_text for row in listed]
+    assert {line.index("HOLDS") for line in body if "HOLDS" in line} == {titles.index("verdict")}
 
 
 @pytest.mark.parametrize("status", [Status.FAILED, Status.UNDECIDED])

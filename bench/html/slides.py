@@ -1,0 +1,109 @@
+"""The pictures that a run saves beside its report. Their colours are fixed, to suit any slide."""
+
+from __future__ import annotations
+
+import re
+import warnings
+from collections.abc import Iterator, Sequence
+from io import StringIO
+from math import ceil
+from typing import TYPE_CHECKING, Any
+
+from bench.harness.families import FAMILIES, method_and_variant
+from bench.html import BOUNDS_PICTURE, CURVES_PICTURE, bounds_picture
+from bench.html.curves import PALETTE, MeanCurve, gap_name, mean_curves, positive_values
+from bench.html.markup import STYLE
+from bench.html.pictures import RC_PARAMS
+from bench.html.results import ResultFolder
+from mpiddl.inputs.errors import escaped
+
+if TYPE_CHECKING:
+    from matplotlib.axes import Axes
+    from matplotlib.figure import Figure
+
+PANEL_SIZE = 6.4, 3.5  # inches
+TITLE_HEIGHT = 0.9  # inches, as is the next
+LABEL_HEIGHT = 0.55
+# A user's names may have dollar signs, which are no formulas.
+SETTINGS: dict[Any, Any] = RC_PARAMS | {"font.size": 11.0, "text.parse_math": False}
+
+
+def light_colour(name: str) -> str:
+    """Return the value of one of the report's colours in its light theme."""
+    light, _dark = re.findall(rf"--{name}: (#\w+)", STYLE)
+    return str(light)
+
+
+def pictures(results: ResultFolder) -> dict[str, str]:
+    """Return the SVG documents by file name, for those that the results have the data of."""
+    from matplotlib import rc_context
+
+    # The viewer draws the text, so it does not matter which letters Matplotlib's font lacks.
+    with rc_context(SETTINGS), warnings.catch_warnings(action="ignore", category=UserWarning):
+        return {name: _svg(figure) for name, figure in _figures(results)}
+
+
+def _figures(results: ResultFolder) -> Iterator[tuple[str, Figure]]:
+    for problem in results.problems[:1]:
+        curves = [one for one in mean_curves(results, problem) if positive_values([one.y]).size]
+        if curves:
+            yield CURVES_PICTURE, _draw_curves(curves, problem, gap_name(results, problem))
+    if bounds_picture.pictured_curves(results.exponents):
+        yield BOUNDS_PICTURE, bounds_picture.draw(results.exponents, light_colour)
+
+
+def _svg(figure: Figure) -> str:
+    buffer = StringIO()
+    figure.savefig(buffer, format="svg", metadata={"Date": None})
+    return buffer.getvalue()
+
+
+def _draw_curves(curves: Sequence[MeanCurve], problem: str, error_name: str) -> Figure:
+    """Return the loss against the steps, with a panel for each family and BSP in all of them."""
+    from matplotlib.figure import Figure
+
+    bsp = [curve for curve in curves if curve.row.name == "bsp"]
+    groups = []
+    for family in FAMILIES:
+        members = [one for one in curves if one.family == family and one.row.name != "bsp"]
+        for first in range(0, len(members), len(PALETTE)):
+            groups.append((family, members[first : first + len(PALETTE)]))
+    groups = groups or [(FAMILIES[0], [])]
+
+    columns = min(len(groups), 2)
+    rows = ceil(len(groups) / columns)
+    width, height = PANEL_SIZE
+    figure = Figure(figsize=(columns * width, rows * height + TITLE_HEIGHT))
+    figure.subplots_adjust(
+        left=0.14 / columns,
+        right=0.98,
+        bottom=LABEL_HEIGHT / figure.get_figheight(),
+        top=1 - TITLE_HEIGHT / figure.get_figheight(),
+        hspace=0.35,
+    )
+
+    for number, (family, members) in enumerate(groups, 1):
+        axes = figure.add_subplot(rows, columns, number, xlabel="steps", ylabel=error_name)
+        axes.set_title(family, loc="left", weight="bold", fontsize=11)
+        _draw_panel(axes, [*zip(bsp, ["ink"], strict=False), *zip(members, PALETTE, strict=False)])
+
+    has_predictions = any(curve.predicted is not None for curve in curves)
+    key = ": measured (thin) and predicted (pale)" if has_predictions else ""
+    figure.suptitle(escaped(problem) + key, weight="bold")
+    return figure
+
+
+def _draw_panel(axes: Axes, coloured: Sequence[tuple[MeanCurve, str]]) -> None:
+    for curve, name in coloured:
+        steps = curve.x["step"]
+        colour = light_colour(name)
+        if curve.predicted is not None:
+            axes.plot(steps, curve.predicted, color=colour, linewidth=5, alpha=0.22)
+        label = escaped(method_and_variant(curve.row))
+        axes.plot(steps, curve.y, color=colour, linewidth=1.2, label=label, zorder=3)
+
+    axes.set_yscale("log", nonpositive="mask")
+    axes.yaxis.set_major_formatter("{x:g}")
+    axes.yaxis.set_minor_formatter("")
+    axes.spines[["top", "right"]].set_visible(False)
+    axes.legend(loc="best", edgecolor="none", fontsize=8)
