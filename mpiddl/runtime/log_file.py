@@ -33,6 +33,9 @@ COLUMNS = (
 )
 HEADER = (",".join(COLUMNS) + "\n").encode()
 FORMER_HEADER = HEADER.replace(b",undelivered", b"")  # such a log continues with its own columns
+# A further column, which is 1, if a row's probes are of one model at different moments. Their
+# consensus2 then includes how far that model has moved, and is no sign of workers that drift.
+SHARED_MODEL = "shared_model"
 
 
 class WorkerRecord(NamedTuple):
@@ -56,6 +59,7 @@ class LogFile:
 
     def __init__(self, path: Path) -> None:
         self.path = path.resolve()
+        self.has_shared_model = False
         self._latest: dict[int, WorkerRecord] = {}
         self._probes: dict[int, tuple[Array, Array]] = {}  # not yet in a row
         self._deviations: dict[int, Array] = {}  # u_i of the last probe
@@ -80,7 +84,8 @@ class LogFile:
 
         with self.path.open("rb") as file:
             header = file.readline(2 * len(HEADER))
-            if header and header.rstrip() not in (HEADER.rstrip(), FORMER_HEADER.rstrip()):
+            usual_columns = header.rstrip().removesuffix(f",{SHARED_MODEL}".encode())
+            if header and usual_columns not in (HEADER.rstrip(), FORMER_HEADER.rstrip()):
                 raise ValueError("it exists and is not a training log")
             self._columns = (header or HEADER).decode().rstrip().split(",")
             self._sizes = [len(header) or self._file.write(HEADER)]
@@ -106,6 +111,7 @@ class LogFile:
             "lr": next((one.lr for one in records.values() if one.lr is not None), None),
             "loss": total / count if count else None,
             "workers": len(records),
+            SHARED_MODEL: 1 if self.has_shared_model else None,
             "undelivered": next(iter(records.values())).undelivered,  # equal on all workers
         }
         self._counters = {name: row[name] for name in ("seconds", "bytes", "lr", "workers")}
@@ -115,7 +121,7 @@ class LogFile:
             self._probes = {}
             with np.errstate(over="ignore", invalid="ignore"):
                 row |= self._estimates(probes)
-        self._write([row.get(name) for name in self._columns])
+        self._write(row)
 
     def end_diverged(self, step: int, seconds: float, sent: float, workers: int) -> None:
         """Write a last row whose loss is NaN, at `step` or after this run's rows, and close.
@@ -126,7 +132,7 @@ class LogFile:
             nbytes = None if math.isnan(sent) else sent
             counters = self._counters or {"seconds": seconds, "bytes": nbytes, "workers": workers}
             row = counters | {"step": max(step, self._next_step), "loss": math.nan}
-            self._write([row.get(name) for name in self._columns])
+            self._write(row)
             self.close()
 
     def _estimates(self, probes: Mapping[int, tuple[Array, Array]]) -> dict[str, float]:
@@ -144,13 +150,15 @@ class LogFile:
         norm2 = mean @ mean - variance / n
         return columns | {"grad_norm2": norm2, "grad_variance": variance, "workers": n}
 
-    def _write(self, row: list[float | None]) -> None:
-        line = (",".join(map(_cell, row)) + "\n").encode()
-
-        step = int(row[0] or 0)
+    def _write(self, row: Mapping[str, float | None]) -> None:
+        step = int(row["step"] or 0)
         self._next_step = step + 1
         rows = bisect_left(self._steps, step)
         try:
+            if not rows and self.has_shared_model != (SHARED_MODEL in self._columns):
+                self._replace_header()
+
+            line = (",".join(_cell(row.get(name)) for name in self._columns) + "\n").encode()
             if self._file.seek(0, os.SEEK_END) > self._sizes[rows]:
                 self._file.truncate(self._sizes[rows])
             if self._file.write(line) != len(line):
@@ -162,6 +170,14 @@ class LogFile:
         else:
             self._steps[rows:] = [step]
             self._sizes[rows + 1 :] = [self._sizes[rows] + len(line)]
+
+    def _replace_header(self) -> None:
+        """Empty the file, and begin it with the columns of this run."""
+        columns = [*COLUMNS, SHARED_MODEL] if self.has_shared_model else [*COLUMNS]
+        self._file.truncate(0)
+        self._steps = []
+        self._sizes = [self._file.write((",".join(columns) + "\n").encode())]
+        self._columns = columns
 
 
 def _cell(value: float | None) -> str:

@@ -217,6 +217,11 @@ class _Collector:
         self.size = size
         self.comm = core.comm.uncounted()
         self.latest_only = core.variant.timing_dependent
+
+        architecture = core.variant.architecture
+        has_one_model = architecture.has_servers or architecture.global_mean
+        file.has_shared_model = self.latest_only and has_one_model and architecture.sends_gradients
+
         self.queues: list[deque[WorkerRecord]] = [deque() for _ in range(core.workers)]
         self.running = set(range(core.workers))
         self.receives: dict[int, tuple[Request, Array]] = {}  # they outlive a cancelled task

@@ -61,6 +61,9 @@ def test_rows_are_exact_and_results_unchanged(comm, folder, text):
     assert (np.diff(rows["bytes"]) >= 0).all()
     total = sum(comm.allgather(trainer.bytes_sent))
     assert 0 < rows["bytes"][-1] <= total / n or (total, rows["bytes"][-1]) == (0, 0)
+    has_own_models = "gossip" in text or "pairwise" in text
+    is_marked = "shared_model" in rows.dtype.names
+    assert is_marked == (trainer.variant.timing_dependent and not has_own_models)
     if trainer.variant.timing_dependent:  # the first row has one probe of each worker, any one
         choices = np.stack(np.meshgrid(*[range(0, 14, 4)] * n), -1).reshape(-1, n)
         possible = [exact_columns(gradients[range(n), steps]) for steps in choices if n > 1]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import csv
 import errno
 import warnings
 from unittest.mock import Mock
@@ -114,6 +115,23 @@ def test_a_row_replaces_those_from_its_step_on(tmp_path):
     assert written(path, [5]) == [(1, 1), (2, 2), (4, 4), (5, 5)]
     assert written(path, [0]) == [(0, 0)]
     assert path.read_bytes().startswith(HEADER.rstrip())
+
+
+def test_a_new_run_decides_whether_the_file_marks_a_shared_model(tmp_path):
+    path = tmp_path / "log.csv"
+
+    def marks(steps, has_shared_model):
+        log = SimulatedLog(path, np.zeros(2))
+        log.file.has_shared_model = has_shared_model
+        for step in steps:
+            log.add(step, np.eye(2))
+        return [row.get("shared_model") for row in csv.DictReader(path.read_text().splitlines())]
+
+    assert marks([0, 1], False) == [None, None]
+    assert marks([2], True) == [None, None, None]
+    assert marks([0, 1], True) == ["1", "1"]
+    assert marks([2], False) == ["1", "1", ""]
+    assert marks([0], False) == [None]
 
 
 def test_another_file_is_not_overwritten(tmp_path):

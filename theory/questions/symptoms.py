@@ -153,8 +153,10 @@ def find_bad_values(log: Log) -> Finding | None:
         return Finding(Verdict.UNDECIDED, reason, "write nan there, or remove those rows")
 
     # consensus2 is the models' mean squared distance from their mean. Average it by fifths.
+    # Workers that share a model cannot drift apart: their probes differ since it moves.
+    shared_steps = {run.label: run.steps for run in log.columns.get("shared_model", ())}
     for run in log.columns.get("consensus2", ()):
-        if len(run.steps) >= 10:
+        if len(run.steps) >= 10 and run.steps[-1] not in shared_steps.get(run.label, ()):
             even_steps = np.linspace(run.steps[0], run.steps[-1], 1000)  # early probes are denser
             fifths = np.interp(even_steps, run.steps, run.values).reshape(5, -1).mean(axis=1)
             if fifths[-1] > DRIFT_GROWTH * fifths[0] and fifths[-1] > NEAR_PEAK * fifths.max():
