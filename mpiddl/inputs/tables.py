@@ -51,6 +51,10 @@ NUMBER = {  # by decimal mark
     )
     for mark, group in ((".", ","), (",", "."))
 }
+NOT_TEXT = re.compile(
+    "[\x01-\x06\x0e-\x19\ufffd]"
+)  # codes that no terminal gets, and invalid UTF-8
+MAX_NOT_TEXT = 0.05  # their share in a text, such as one with accents in Windows-1252
 OPENERS: dict[str, Callable[..., Any]] = {".gz": gzip.open, ".bz2": bz2.open, ".xz": lzma.open}
 
 
@@ -93,6 +97,14 @@ def _encodings(data: bytes) -> tuple[str, ...]:
     return "utf-8-sig", "cp1252", "latin-1"
 
 
+def _is_text_with_zeros(data: bytes) -> bool:
+    """Whether `data` would be UTF-8 text, or nearly so, without its zero bytes."""
+    if 0 not in data or data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+        return False
+    sample = data.replace(b"\0", b"")[:MAX_LINE].decode(errors="replace")
+    return len(NOT_TEXT.findall(sample)) < MAX_NOT_TEXT * len(sample)
+
+
 def decode(path: Path, data: bytes) -> str:
     """Return UTF-8, UTF-16, UTF-32 or Windows-1252 `data` as text with Unix line ends."""
     for encoding in _encodings(data):
@@ -104,6 +116,13 @@ def decode(path: Path, data: bytes) -> str:
                 text = text.removesuffix("\x1a")
                 text = text.replace("\r\n", "\n")
                 return text.replace("\r", "\n")
+
+    if _is_text_with_zeros(data):
+        before = data[: data.index(0)]
+        line = max(before.count(b"\n"), before.count(b"\r")) + 1
+        cause = "the text has zero bytes, as a crash or several writers leave them"
+        remedy = "Check that nothing is lost there, and remove them with tr -d '\\0'"
+        raise file_error(path, line, cause, remedy)
     raise file_error(path, None, "this is not a text file", "Export it as UTF-8 text, such as CSV")
 
 

@@ -100,6 +100,8 @@ ERRORS = [
     ("a,b\n", {}, "no data rows"),
     ("1\n2\n", {}, "no feature column"),
     (b"\x89PNG\0\0\0\rIHDR", {}, "not a text file"),
+    (b"\x93NUMPY\1\0", {}, r"Save an \.npz"),
+    (CSV + "\0\0\0" + BODY, {}, "line 6: .* zero bytes"),
     (CSV + "\n1,,no", {}, r"line 7: column 2 \('b'\) has a missing value"),
     (CSV + "1,NaN,no", {}, "line 6: .* missing"),
     (CSV + "#N/A,1,no", {}, "line 6: column 1 .* missing"),

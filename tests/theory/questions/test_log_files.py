@@ -34,6 +34,88 @@ def test_files_as_saved(name, tmp_path):
     assert (run.steps.tolist(), run.values.tolist()) == ([0, 10, 20], [2.5, 1.25, 0.5])
 
 
+STEPS = np.array([0, 10, 20])
+LOSSES = np.array([2.5, 1.25, 0.1])
+RECORDS = np.rec.fromarrays([STEPS, LOSSES], names="step,loss")
+BY_NUMBER = {"step": "1", "loss": "2"}
+# An array or named arrays, and the columns that must be chosen.
+SAVED = {
+    "matrix": (np.column_stack([STEPS, LOSSES]), BY_NUMBER),
+    "records": (RECORDS, {}),
+    "unnamed": ({"arr_0": STEPS, "arr_1": LOSSES}, BY_NUMBER),
+    "float32": ({"step": STEPS[:, None], "train/loss": LOSSES.astype(">f4")}, {}),
+    "chosen": ({"t": STEPS, "f": LOSSES, "x": np.ones((3, 2))}, {"step": "t", "loss": "f"}),
+    "with others": ({"step": STEPS, "loss": LOSSES, "val_loss": [7, 6], "config": {}}, {}),
+}
+
+
+def saved(folder, arrays):
+    """Return a file with the arrays, whose name does not tell its format."""
+    path = folder / "curve"
+    with path.open("wb") as file:
+        if isinstance(arrays, dict):
+            np.savez_compressed(file, **arrays)
+        else:
+            np.save(file, arrays)
+    return path
+
+
+@pytest.mark.parametrize("name", SAVED)
+def test_arrays_as_numpy_saves_them(name, tmp_path):
+    arrays, columns = SAVED[name]
+    log = read_log([saved(tmp_path, arrays)], columns)
+
+    assert points(log) == [[(0, 2.5), (10, 1.25), (20, 0.1)]]
+    assert any("val_loss" in notice for notice in log.notices) == (name == "with others")
+
+
+def test_a_saved_vector_is_read_like_its_text(tmp_path):
+    losses = np.r_[0.81 ** np.arange(200), np.nan]
+    np.savetxt(tmp_path / "curve.txt", losses)
+    files = saved(tmp_path, losses), tmp_path / "curve.txt"
+
+    binary, text = (points(read_log([file], {"loss": "1"}, steps_per_count=1)) for file in files)
+    np.testing.assert_array_equal(binary, text)
+
+
+@pytest.mark.parametrize(
+    ("arrays", "cause"),
+    [
+        ({"step": np.arange(30), "loss": LOSSES}, "one length"),
+        ({"step": STEPS, "loss": np.ones((3, 3))}, "one length"),
+        (np.ones((2, 2, 2)), "one length"),
+        (np.ones((10**9, 0)), "one length"),
+        (LOSSES.astype(object), "Python objects"),
+        ({"step": STEPS, "loss": LOSSES.astype(object)}, "Python objects"),
+    ],
+)
+def test_arrays_that_are_no_table_are_refused(arrays, cause, tmp_path):
+    with pytest.raises(InputError, match=cause):
+        read_log([saved(tmp_path, arrays)])
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "cause"),
+    [(b"(3,), }       ", b"(30000000,), }", "limit"), (b"(3", b"(4", "read")],
+)
+def test_an_array_with_a_false_size_is_refused(old, new, cause, tmp_path):
+    path = saved(tmp_path, LOSSES)
+    path.write_bytes(path.read_bytes().replace(old, new))
+
+    with pytest.raises(InputError, match=cause):
+        read_log([path])
+
+
+@pytest.mark.parametrize("line", [1, 2, 40, 51])
+def test_zero_bytes_are_refused_with_their_line(line, tmp_path):
+    lines = [f"step {t}: loss {0.9**t}\r\n".encode() for t in range(50)]
+    lines.insert(line - 1, bytes(4096))
+    (tmp_path / "job.log").write_bytes(b"".join(lines))
+
+    with pytest.raises(InputError, match=f"line {line}: .*zero bytes"):
+        read_log([tmp_path / "job.log"])
+
+
 def test_seeds_and_files_separate_runs(tmp_path):
     rows = "step,seed,loss\n0,run a,4\n0,run b,3\n1,run\u00a0a,2\n1,run b,1\n"
     (tmp_path / "two.csv").write_text(rows, "utf-8")

@@ -286,6 +286,44 @@ def test_no_hint_leads_to_an_occasional_extra_loss(ranks, test_comes_first, read
         assert points(read(text, options={"where": choice})) == [CURVE]
 
 
+def test_runs_that_each_begin_with_the_size_of_a_test_set_lead_to_restarts(read):
+    banner = "900 training rows and 300 test rows\n"
+    text = banner + printed("step {t} loss 7") + banner + printed("step {t} loss {y}")
+
+    with pytest.raises(InputError, match="--restarts last"):
+        read(text)
+    assert points(read(text, options={"restarts": "last"})) == [CURVE]
+
+
+@pytest.mark.parametrize("name", ["stepsize", "step_size", "Step size", "current_lr", "gam"])
+@pytest.mark.parametrize("form", ["step,loss,{name}\n1,4,0.5\n2,3,0.25\n", None])
+def test_other_names_of_the_step_size_are_read_as_lr(read, name, form):
+    form = form or "step 1, loss 4.0, {name}: 0.5\nstep 2, loss 3.0, {name}: 0.25\n"
+
+    assert points(read(form.format(name=name)), "lr") == [[(1, 0.5), (2, 0.25)]]
+
+
+@pytest.mark.parametrize("cells", [("30", "30"), ("auto", "auto"), ("0.5", "-0.5")])
+def test_a_column_that_cannot_hold_step_sizes_is_not_used(read, cells):
+    assert "lr" not in read("step,loss,step_size\n1,4,{}\n2,3,{}\n".format(*cells)).columns
+
+
+def test_the_learning_rate_comes_before_a_step_size(read):
+    log = read("step,loss,step_size,learning_rate\n1,4,0.7,0.5\n2,3,0.6,0.25\n")
+
+    assert points(log, "lr") == [[(1, 0.5), (2, 0.25)]]
+
+
+def test_models_drift_apart_unless_the_workers_share_one_until_the_end(read):
+    def finding(shared_until):
+        rows = [f"{t},{1 / t},{t},{1 if t <= shared_until else ''}\n" for t in range(1, 41)]
+        return find_bad_values(read("step,loss,consensus2,shared_model\n" + "".join(rows)))
+
+    assert finding(shared_until=40) is None
+    assert "drift apart" in finding(shared_until=20).reason
+    assert "drift apart" in finding(shared_until=0).reason
+
+
 def test_no_hint_leads_to_a_loop_over_test_data(read):
     text = printed("step {t} loss {y}") + "Testing\n" + printed("step {t} loss 7")
     with pytest.raises(InputError) as refusal:

@@ -13,7 +13,8 @@ from mpiddl.inputs.tables import normalized
 
 QUANTITIES = ("loss", "grad_norm2", "grad_norm", "grad_norm1", "distance2", "consensus")
 COSTS = ("seconds", "bytes")
-DIAGNOSTICS = ("grad_variance", "heterogeneity", "consensus2", "workers")  # written by `log=`
+# These are written by `log=`.
+DIAGNOSTICS = ("grad_variance", "heterogeneity", "consensus2", "workers", "shared_model")
 COUNTERS = (  # a log's step is a counter of the first group that it has
     ("globalstep", "numupdates", "optimizerstep"),
     ("step", "steps", "iteration", "iter", "itr"),
@@ -39,6 +40,9 @@ COLUMNS = {  # other accepted names, without punctuation or a prefix such as tra
 ROLES = {name: role for role in COLUMNS for name in (role.replace("_", ""), *COLUMNS[role])}
 ROUND = re.compile(  # canonical names of a federated log's counter, which is the last resort
     r"(global|comm|communication|server|fl|fed|federated|current)?rounds?(number|num|no|id|idx|index)?"
+)
+STEP_SIZE = re.compile(  # canonical names that stand for lr in a log without that column
+    r"(current|cur|last)?(stepsize|learningrate|learnrate|lrate|lr)|gam"
 )
 TEST_HEADING = "test_heading"  # marks a printed line that follows one like "running the test set"
 METRIC = "metric"  # the word in lines such as "250 train 3.1"
