@@ -7,8 +7,9 @@ from math import inf
 
 import numpy as np
 
+from bench.options import Options
 from bench.output.numbers import format_short
-from bench.rules.candidates import Candidate, is_shipped
+from bench.rules.candidates import Candidate, is_shipped, options_of
 from bench.rules.comparison import TIE, Cost, final_ties, leaders
 from bench.rules.experiment import Experiment
 from bench.rules.scoring import Curves
@@ -92,7 +93,33 @@ def verdict(results: Sequence[Result], experiment: Experiment, target: float) ->
 
     if setting.rank_by == "target":
         yield from _doubts_about_target(results, setting)
+    yield from _options_of_other_compressors(results, experiment)
     yield from _caveats(results, experiment, target)
+
+
+def _options_of_other_compressors(
+    results: Sequence[Result], experiment: Experiment
+) -> Iterator[str]:
+    """Name the options of the rules that fail with a compressor that the user has chosen."""
+    setting = experiment.setting
+    failed: dict[str, list[Result]] = {}
+    for result in results:
+        candidate = result.candidate
+        options = options_of(candidate.function)
+        if "compressor" in options:
+            is_chosen = "compressor" in getattr(candidate.function, "keywords", ())
+        else:
+            compressor = candidate.compressor or experiment.compressor
+            is_chosen = bool(result.curves.compressors) and compressor != Options.compressor
+
+        trains = result.final_gap < setting.initial_gap
+        succeeds = trains if setting.rank_by == "final" else result.reaches_target
+        kept = [x for x in options if isinstance(options[x], float) and x not in candidate.swept]
+        if is_chosen and kept and not succeeds:
+            failed.setdefault(escaped(" or ".join(kept)), []).append(result)
+
+    for kept_names, group in failed.items():
+        yield f"The compressor of {_names(group)} may need another {kept_names}: sweep that too."
 
 
 def _doubts_about_target(results: Sequence[Result], setting: Setting) -> Iterator[str]:

@@ -2,6 +2,7 @@
 
 import warnings
 from dataclasses import replace
+from typing import cast
 
 from bench.predictions.translate import algorithm_of, missing_parts
 from bench.rules.derived.simulation import SIZE
@@ -9,6 +10,7 @@ from mpiddl.architecture.scatter import nested_compressors, reduce_mode
 from mpiddl.compression import Compressor
 from mpiddl.errors import ConfigurationError
 from mpiddl.job import Run
+from mpiddl.optim.rates import Decay, Rate
 from mpiddl.problems import problem
 from mpiddl.variant import Variant
 from theory.catalogue import THEOREMS
@@ -53,6 +55,9 @@ def matching_theorem(variant: Variant, workers: int) -> tuple[Theorem, dict[str,
     """Return the theorem, and the values that the variant gives its symbols; else NoTheorem."""
     algorithm = described_algorithm(variant, workers)
 
+    if decay := _decay_of_synchronous_sgd(variant, algorithm):
+        return THEOREMS["bsp-sc-decreasing"], {"n": algorithm.senders, **decay}
+
     has_one_block = keeps_model_whole(variant, algorithm)
     name, specific = select_theorem(algorithm, replicated=has_one_block)
     if name == "diana" and not has_one_block:
@@ -69,6 +74,25 @@ def matching_theorem(variant: Variant, workers: int) -> tuple[Theorem, dict[str,
     if algorithm.uplink.lossless:
         values |= {"omega": 0, "delta": 1}
     return theorem, {x: value for x, value in values.items() if x in {"n", *theorem.symbol_names}}
+
+
+def _decay_of_synchronous_sgd(variant: Variant, algorithm: Algorithm) -> dict[str, float]:
+    """Return mu and a if this is synchronous SGD with the step sizes 1 / (mu (t + a)); else {}."""
+    place = "inner" if algorithm.inner else "outer"
+    rate = getattr(getattr(variant.optimizers, place), "rate", None)
+    if not isinstance(rate, Rate) or [*map(type, rate.factors)] != [Decay]:
+        return {}
+
+    constant = replace(getattr(algorithm, place), schedule=None)
+    try:
+        name, _ = select_theorem(replace(algorithm, **{place: constant}), replicated=False)
+    except NoTheorem:
+        return {}
+
+    shift = cast(Decay, rate.factors[0]).a
+    if name != "bsp-nonconvex" or shift < 1 or not rate.base:  # mu <= L, so its a is at least 1
+        return {}
+    return {"a": shift, "mu": 1 / (rate.base * shift)}
 
 
 def keeps_model_whole(variant: Variant, algorithm: Algorithm) -> bool:

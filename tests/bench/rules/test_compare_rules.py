@@ -3,6 +3,7 @@
 import json
 from functools import cache, partial
 from math import inf
+from types import SimpleNamespace
 
 import numpy as np
 import pytest
@@ -253,3 +254,24 @@ def test_a_problem_on_a_gpu_is_refused_with_a_remedy_that_works():
 
     on_host = mpiddl.problems.to_device(problem, "cpu")
     assert mpiddl.compare_rules(["sgd"], on_host, steps=8, runs=4).rows
+
+
+@pytest.mark.parametrize("attribute", ["layout", "name", "seed", "workers"])
+def test_a_problem_that_lacks_an_attribute_is_refused_with_its_name(attribute):
+    whole = mpiddl.problem("iso", 2, d=4)
+    kept = {name: getattr(whole, name) for name in dir(whole) if name[0] != "_"}
+    del kept[attribute]
+
+    for call, rules in ((mpiddl.compare_rules, ["sgd"]), (mpiddl.analyse_rule, "sgd")):
+        with pytest.raises(mpiddl.ConfigurationError, match=f"has no {attribute}"):
+            call(rules, SimpleNamespace(**kept))
+
+
+@pytest.mark.slow
+def test_a_rule_that_fails_with_a_chosen_compressor_is_told_the_options_that_it_kept():
+    short = partial(compared, ["diana"], steps=4, target=1e-9)
+    strong = {"diana.compressor": ["randk:0.2"], "lr": [0.1]}
+
+    assert "another alpha" in short(sweep=strong).verdict
+    assert "another alpha" not in short(sweep=strong | {"alpha": [0.1]}).verdict
+    assert "alpha" not in short(sweep={"lr": [0.1]}).verdict

@@ -19,6 +19,7 @@ from mpiddl.__main__ import main
 from mpiddl.compression import MessageKey
 from mpiddl.compression.channels import parse_channel
 from mpiddl.names import EntryPoint, resolve
+from mpiddl.optim.rates import Rate
 from mpiddl.recipes import recipes
 from mpiddl.rules.runtime.names import SHIPPED
 from tests.source_files import ROOT
@@ -105,6 +106,9 @@ def test_a_name_leads_to_the_theorem_of_its_own_variant(name, theorem):
         ("bsp / fp16", "the theorems for SGD need error feedback"),
         ("ef+sign / momentum:0.1,nesterov=yes", "is known to cover ef+sign with momentum"),
         ("momentum:0.1@warmup:20", "warmup"),
+        ("local:4 / sgd:0.1@decay:4", "decay"),
+        ("momentum:0.1@decay:4", "decay"),
+        ("sgd:0.1@decay:4@warmup:20", "decay"),
         ("ssp:1 / allreduce / identity / whole / signs:0.1", "ssp:1"),
     ],
 )
@@ -344,3 +348,14 @@ def test_only_a_short_name_is_written_out(name):
 @pytest.mark.slow
 def test_a_rule_that_depends_on_the_size_of_the_model_says_so():
     assert "32 parameters" in " ".join(theory_of("bsp / allreduce / ef+qsgd:4").notes)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("others", ["bsp / allreduce", "bsp / ps", "local:1"])
+def test_a_decaying_step_size_is_that_of_its_theorem(others):
+    found = theory_of(f"{others} / sgd:0.125@decay:4")
+    mu, a = found.values["mu"], found.values["a"]
+
+    assert found.theorem.name == "bsp-sc-decreasing"
+    for t in (0, 1, 50):
+        assert 1 / (mu * (t + a)) == pytest.approx(Rate.parse("0.125@decay:4")(t))
