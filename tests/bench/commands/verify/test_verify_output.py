@@ -200,3 +200,13 @@ def test_every_tuned_theorem_has_a_rate_whose_symbols_are_explained():
 )
 def test_a_rate_comes_with_its_restriction(name, rate):
     assert overview.statement_of(THEOREMS[name]).rate == rate
+
+
+def test_the_help_lists_its_own_options_and_those_that_it_passes_on(capsys):
+    def options(command, arguments):
+        with pytest.raises(SystemExit):
+            command(arguments)
+        return set(re.findall(r"(?m)^ +(--[a-z-]+)", capsys.readouterr().out))
+
+    passed_on = options(parse, ["verify", "--help"]) - {"--theory", "--no-table"}
+    assert options(verify_theory.main, ["--help"]) == passed_on | {"--ranks", "--verbose"}
